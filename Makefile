@@ -2,6 +2,8 @@
 # build, test and run the demo. The linters are fetched through the Go module proxy.
 
 GO          ?= go
+# What the programs and the package call themselves. Only the command line overrides it: VERSION is common in environments.
+VERSION     := $(shell scripts/version)
 # The linters' versions are fixed, so that a new release of one breaks nobody's build.
 STATICCHECK ?= honnef.co/go/tools/cmd/staticcheck@v0.8.2
 DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.52.0
@@ -12,7 +14,7 @@ FUZZTIME    ?= 10s
 SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(automation|cli|hosts|histories|upgrade)$$
 
 # Static binaries: no C library, no paths of the machine that built them, no symbols.
-GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w"
+GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X incusd/buildinfo.version=$(VERSION)"
 
 .DEFAULT_GOAL := help
 .PHONY: help build check test test-tools lint deadcode fuzz histories failures bench demo demo-stop docs clean

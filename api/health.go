@@ -11,7 +11,9 @@ type MemberReport struct {
 	Name    string `json:"name" yaml:"name"`
 	ID      string `json:"id" yaml:"id"`
 	Address string `json:"address" yaml:"address"`
+	// Version is that of the protocol, and Build that of the daemon itself. The first builds report no Build.
 	Version string `json:"version" yaml:"version"`
+	Build   string `json:"build,omitempty" yaml:"build,omitempty"`
 	// CommandVersion is the highest version of the store's commands that the member can apply.
 	CommandVersion int `json:"command_version" yaml:"command_version"`
 	// Time is the member's wall clock when it answered. TookMS is how long it had worked on the answer by then.
@@ -185,6 +187,8 @@ type MemberHealth struct {
 	Name string `json:"name" yaml:"name"`
 	// Role is leader, voter, stand-by or spare.
 	Role string `json:"role" yaml:"role"`
+	// Build is the version of the member's daemon when it last answered; empty if that is not known.
+	Build string `json:"build,omitempty" yaml:"build,omitempty"`
 	// MatchIndex is the newest entry that is known to be in the member's log. Lag is how many entries are missing
 	// there. Both are null if that is not known.
 	MatchIndex *uint64 `json:"match_index" yaml:"match_index"`

@@ -2,8 +2,14 @@ package api
 
 import "slices"
 
-// Version is the version of the protocol and of the product.
+// Version is the version of the protocol.
 const Version = "7.3"
+
+// ServerBuild is GET /internal/build. Incus does not have that call.
+type ServerBuild struct {
+	// Version is that of the daemon itself, such as 1.2.0.
+	Version string `json:"version" yaml:"version"`
+}
 
 // APIVersion is the first part of all paths.
 const APIVersion = "1.0"

@@ -24,3 +24,10 @@ func (c *Client) ClusterHealth(ctx context.Context) (*api.ClusterHealth, error) 
 	}
 	return &h, nil
 }
+
+// Build returns the version of the daemon itself. It fails with api.NotFound on a server that has none, such as Incus.
+func (c *Client) Build(ctx context.Context) (string, error) {
+	var b api.ServerBuild
+	_, err := c.get(ctx, "/internal/build", &b)
+	return b.Version, err
+}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,6 +51,7 @@ func (h memberHealth) columns(date func(time.Time) string) []column[api.ClusterM
 			return unknown
 		}},
 		{'o', "OFFLINE SINCE", func(m api.ClusterMember) string { return date(h[m.ServerName].OfflineSince) }},
+		{'v', "VERSION", func(m api.ClusterMember) string { return cmp.Or(h[m.ServerName].Build, unknown) }},
 	}
 }
 

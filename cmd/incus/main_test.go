@@ -266,7 +266,7 @@ func TestWithoutDaemonTheErrorNamesTheSocket(t *testing.T) {
 	s.world.connect = func(opts client.Options) *client.Client { return client.Unix(path, opts) }
 	s.mustFail(t, "Error: The incus daemon doesn't appear to be started (socket path: "+path+")\n"+
 		"Hint: start incusd, or set INCUS_DIR to the state directory of a running one\n", "", "cluster", "list")
-	if got := s.mustRun(t, "", "version"); got != "Client version: 7.3\nServer version: unreachable\n" {
+	if got := s.mustRun(t, "", "version"); got != "Client version: 7.3\nServer version: unreachable\nClient build: 0.0.0+unknown\nServer build: unreachable\n" {
 		t.Errorf("got %q", got)
 	}
 	s.mustFail(t, "Error: Daemon still not running after 1s timeout (The incus daemon doesn't appear to be started (socket path: "+path+"))\n"+

@@ -6,23 +6,31 @@ import (
 	"github.com/spf13/cobra"
 
 	"incusd/api"
+	"incusd/buildinfo"
 )
 
 func (a *app) versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "version [<remote>:]",
 		Short: "Show the versions of this command and of the daemon",
-		Args:  argCount(0, 1),
+		Long: "Show the versions of this command and of the daemon.\n\n" +
+			"The versions are those of the protocol, as Incus counts them. The builds are those of the programs themselves.\n" +
+			"For all members, see: incus cluster list -c nsv",
+		Args: argCount(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, _, err := a.leadingRemote(args)
 			if err != nil {
 				return err
 			}
-			version := "unreachable"
+			version, itsBuild := "unreachable", "unreachable"
 			if server, _, err := c.Server(cmd.Context()); err == nil {
 				version = server.Environment.ServerVersion
+				if itsBuild, err = c.Build(cmd.Context()); err != nil {
+					itsBuild = "unknown"
+				}
 			}
 			fmt.Fprintf(a.stdout, "Client version: %s\nServer version: %s\n", api.Version, version)
+			fmt.Fprintf(a.stdout, "Client build: %s\nServer build: %s\n", buildinfo.Version(), itsBuild)
 			return nil
 		},
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"incusd/api"
+	"incusd/buildinfo"
 	"incusd/cmd/internal/help"
 	"incusd/internal/daemon"
 	"incusd/internal/raftstore"
@@ -59,7 +60,7 @@ func rootCommand() *cobra.Command {
 	flags.BoolVarP(&o.verbose, "verbose", "v", false, "Show all information messages")
 	root.AddCommand(
 		&cobra.Command{Use: "daemon", Short: "Run the daemon", Hidden: true, Args: cobra.NoArgs, RunE: run},
-		&cobra.Command{Use: "version", Short: "Show the version", Args: cobra.NoArgs, Run: func(cmd *cobra.Command, _ []string) {
+		&cobra.Command{Use: "version", Short: "Show the version of the protocol", Args: cobra.NoArgs, Run: func(cmd *cobra.Command, _ []string) {
 			fmt.Fprintln(cmd.OutOrStdout(), api.Version)
 		}},
 		&cobra.Command{Use: runtime.InsideCommand, Short: "Become a command in a container", Hidden: true, Args: cobra.NoArgs, Run: func(*cobra.Command, []string) {
@@ -67,7 +68,7 @@ func rootCommand() *cobra.Command {
 		}},
 		activateCommand(), waitreadyCommand(), shutdownCommand(), clusterCommand(), adminCommand(), help.ManualCommand(),
 	)
-	help.Version(root, api.Version)
+	help.Version(root, api.Version+"\nBuild: "+buildinfo.Version())
 	return root
 }
 
@@ -83,6 +84,7 @@ func runDaemon(o options) error {
 		return err
 	}
 	defer closeLog()
+	logStart(logger)
 	timing, err := timingFromEnvironment()
 	if err != nil {
 		return err
@@ -108,6 +110,13 @@ func runDaemon(o options) error {
 		notify(logger, sdaemon.SdNotifyStopping)
 	}
 	return explain(d.Err())
+}
+
+// logStart writes which version starts. It does so at every log level, because whoever reads a log needs to know that.
+func logStart(logger *slog.Logger) {
+	line := slog.NewRecord(time.Now(), slog.LevelInfo, "starting", 0)
+	line.Add("version", buildinfo.Version(), "protocol", api.Version)
+	_ = logger.Handler().Handle(context.Background(), line) // there is no other place to say that the log fails
 }
 
 // useActivation takes the unix socket from systemd, if systemd has opened one.

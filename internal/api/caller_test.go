@@ -34,6 +34,7 @@ var mayCall = map[string]Callers{
 	"PUT /1.0/warnings/{uuid}":                     administrators,
 	"PATCH /1.0/warnings/{uuid}":                   administrators,
 	"DELETE /1.0/warnings/{uuid}":                  administrators,
+	"GET /internal/build":                          trusted,
 	"GET /internal/ready":                          UnixSocket,
 	"PUT /internal/shutdown":                       UnixSocket,
 	"PUT /internal/cluster/address":                Client | Member | UnixSocket,

@@ -6,8 +6,14 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/buildinfo"
 	"incusd/internal/membership"
 )
+
+// buildGet says which version this daemon is: GET /internal/build. GET /1.0 has the version of the protocol.
+func (s *Server) buildGet(*call) (reply, error) {
+	return reply{metadata: api.ServerBuild{Version: buildinfo.Version()}}, nil
+}
 
 // readyTime limits how long readyGet waits for the leader.
 const readyTime = time.Second

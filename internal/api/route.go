@@ -244,6 +244,7 @@ func Routes() []Route {
 		{"PATCH", "/1.0/warnings/{uuid}", administrators, anyMember, (*Server).warningPut},
 		{"DELETE", "/1.0/warnings/{uuid}", administrators, anyMember, (*Server).warningDelete},
 
+		{"GET", "/internal/build", trusted, thisMember, (*Server).buildGet},
 		{"GET", "/internal/ready", local, anyMember, (*Server).readyGet},
 		{"PUT", "/internal/shutdown", local, patient, (*Server).shutdownPut},
 		{"PUT", "/internal/server-certificate", local, anyMember, (*Server).serverCertificatePut},

@@ -78,7 +78,7 @@ func healthOf(view *raftstore.View, contacts raftstore.Contacts) api.ClusterHeal
 		contact, isKnown := known[m.ID]
 		switch {
 		case m.ID == contacts.From:
-			out.From = m.Name
+			out.From, row.Build = m.Name, contacts.Build
 			if contacts.Leads {
 				out.Leader, row.Role = m.Name, "leader"
 				row.LastContactMS, row.MatchIndex, row.Lag = new(int64), &out.LastIndex, new(uint64)
@@ -93,6 +93,7 @@ func healthOf(view *raftstore.View, contacts raftstore.Contacts) api.ClusterHeal
 
 // fillContact adds what is known about the connection to a member. Some of it only a leader knows.
 func fillContact(row *api.MemberHealth, contact raftstore.Contact, contacts raftstore.Contacts) {
+	row.Build = contact.Build
 	if contact.Heard {
 		ago := contact.Ago.Milliseconds()
 		row.LastContactMS = &ago

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/buildinfo"
 	"incusd/internal/health"
 	"incusd/internal/raftstore"
 	"incusd/internal/raftstore/state"
@@ -39,7 +40,7 @@ type Reporter struct {
 func (r *Reporter) Report(ctx context.Context, asker string) api.MemberReport {
 	began := time.Now()
 	report := api.MemberReport{
-		Version: api.Version, CommandVersion: state.CommandVersion, UptimeSeconds: int64(time.Since(r.Begun).Seconds()),
+		Version: api.Version, Build: buildinfo.Version(), CommandVersion: state.CommandVersion, UptimeSeconds: int64(time.Since(r.Begun).Seconds()),
 		Process: r.Process, Certificates: r.Certificates(), Peers: []api.PeerReach{},
 	}
 	report.Disk.FreeBytes, report.Disk.TotalBytes = space(r.Dir)

@@ -314,10 +314,10 @@ var cases = []struct {
 	{
 		"an upgrade half-way", 3,
 		func(e *Evidence) {
-			e.member("m2").Report.Version, e.member("m2").Report.CommandVersion = "7.4", 2
+			e.member("m2").Report.Build, e.member("m2").Report.CommandVersion = "1.2.0", 2
 		},
-		[]string{"warning command_version m1 m3", "notice versions_differ m1 m3 m2"},
-		[]string{"m1 and m3 know only commands up to version 1, others know 2", "7.3 on m1 and m3 and 7.4 on m2", "upgrade m1 and m3"},
+		[]string{"warning command_version m1 m3", "notice versions_differ m2 m1 m3"},
+		[]string{"m1 and m3 know only commands up to version 1, others know 2", "1.2.0 on m2; unnumbered on m1 and m3", "upgrade m1 and m3"},
 	},
 	{
 		"a slow disk", 3,

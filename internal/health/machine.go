@@ -1,12 +1,15 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"incusd/api"
+	"incusd/buildinfo"
 )
 
 // clocks compares the members' clocks. Whether a member is online does not depend on them, but the expiry of tokens
@@ -89,7 +92,8 @@ func (d *diagnosis) versions() {
 	byVersion := make(map[string][]string)
 	oldest, newest := 0, 0
 	for i, m := range d.reported() {
-		byVersion[m.Report.Version] = append(byVersion[m.Report.Version], m.Name)
+		version := cmp.Or(m.Report.Build, buildinfo.Unnumbered)
+		byVersion[version] = append(byVersion[version], m.Name)
 		if i == 0 {
 			oldest = m.Report.CommandVersion
 		}
@@ -101,8 +105,8 @@ func (d *diagnosis) versions() {
 			parts = append(parts, fmt.Sprintf("%s on %s", version, list(byVersion[version])))
 			all = append(all, byVersion[version]...)
 		}
-		d.found(api.SeverityNotice, VersionsDiffer, all, fmt.Sprintf("The members run different versions: %s", list(parts)),
-			"finish the upgrade: bring all members to the newest of these versions")
+		d.found(api.SeverityNotice, VersionsDiffer, all, fmt.Sprintf("The members run different versions: %s", strings.Join(parts, "; ")),
+			"finish the upgrade: bring all members to the newest of these versions, see docs/upgrade.md")
 	}
 	if oldest < newest {
 		var old []string

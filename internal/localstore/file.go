@@ -17,6 +17,7 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"incusd/api"
+	"incusd/buildinfo"
 )
 
 // Format is the version of the file format that this build writes. It reads this version and all older ones.
@@ -237,7 +238,7 @@ func read(tx *bolt.Tx) (contents, error) {
 	}
 	if format > Format {
 		return data, api.Errorf(api.StoreTooNew, "The local store %s has format %d, written by a newer version; this one (%s) reads up to format %d",
-			tx.DB().Path(), format, api.Version, Format)
+			tx.DB().Path(), format, buildinfo.Version(), Format)
 	}
 	if size, err := os.Stat(tx.DB().Path()); err == nil && size.Size() < tx.Size() {
 		return data, damageError{fmt.Sprintf("it is cut off: %d bytes of %d", size.Size(), tx.Size())}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/buildinfo"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
 	"incusd/internal/raftstore/state"
@@ -240,7 +241,7 @@ func (a *applicant) checkClock(now time.Time, limit time.Duration) {
 func (a *applicant) checkVersion(view *raftstore.View) {
 	if needed := view.CommandVersion(); a.req.CommandVersion != 0 && a.req.CommandVersion < needed {
 		a.add(api.Errorf(api.VersionTooOld, "The joining server knows commands up to version %d, the cluster needs version %d", a.req.CommandVersion, needed).
-			WithHint("install version %s or newer on the joining server", api.Version))
+			WithHint("install version %s or newer on the joining server", buildinfo.Version()))
 	}
 }
 

@@ -1,25 +1,39 @@
 package raftstore
 
 import (
+	"context"
 	"sync"
 
+	"incusd/buildinfo"
 	"incusd/internal/raftstore/state"
 )
 
-// builds remembers the newest command version that each member's build knows. Members say it when this one connects
-// to them. Its zero value is empty.
-type builds struct {
-	mu    sync.Mutex
-	knows map[string]int
+// A peerBuild describes the daemon of another member. Its zero value means that nothing is known.
+type peerBuild struct {
+	version string
+	knows   int // the newest command version
 }
 
-func (b *builds) note(id string, version int) {
+// builds remembers which build each member runs. Members say it when this one connects to them. Its zero value is
+// empty.
+type builds struct {
+	mu   sync.Mutex
+	byID map[string]peerBuild
+}
+
+func (b *builds) note(id string, build peerBuild) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.knows == nil {
-		b.knows = make(map[string]int)
+	if b.byID == nil {
+		b.byID = make(map[string]peerBuild)
 	}
-	b.knows[id] = version
+	b.byID[id] = build
+}
+
+func (b *builds) of(id string) peerBuild {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.byID[id]
 }
 
 // BuildKnows returns the newest command version that a member's build knows; 0 if this member has not heard it yet.
@@ -29,7 +43,23 @@ func (s *Store) BuildKnows(id string) int {
 	if id == s.cfg.ID {
 		return state.CommandVersion
 	}
-	s.builds.mu.Lock()
-	defer s.builds.mu.Unlock()
-	return s.builds.knows[id]
+	return s.builds.of(id).knows
+}
+
+// askBuilds completes the contacts of a leader that is too old to know about versions, by asking the members themselves.
+func (s *Store) askBuilds(ctx context.Context, contacts *Contacts) {
+	contacts.Build = buildinfo.Unnumbered
+	var wg sync.WaitGroup
+	for i := range contacts.Members {
+		c := &contacts.Members[i]
+		if c.ID == s.cfg.ID {
+			c.Build = buildinfo.Version()
+			continue
+		}
+		wg.Go(func() {
+			_, _ = s.Probe(ctx, c.ID) // without an answer, the member's last word counts
+			c.Build = s.builds.of(c.ID).version
+		})
+	}
+	wg.Wait()
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"incusd/buildinfo"
 	"incusd/internal/raftstore/state"
 )
 
@@ -91,8 +92,8 @@ func (e *connectedError) Connected() bool { return true }
 
 // Contacts is what a member knows of the others.
 type Contacts struct {
-	// From is the member whose knowledge this is, by ID.
-	From string
+	// From is the member whose knowledge this is, by ID. Build is the version of its daemon.
+	From, Build string
 	// Leads is true if that member leads. Only then are Match, Ago and Heard in Members up to date.
 	Leads           bool
 	Term, LastIndex uint64
@@ -102,6 +103,8 @@ type Contacts struct {
 // A Contact is what is known of one member.
 type Contact struct {
 	ID string
+	// Build is the version of its daemon at the last connection; empty if there was none.
+	Build string
 	// Match is the index of the newest entry known to be in its log; 0 if that is not known.
 	Match uint64
 	// Ago is how long ago it last answered; Heard is false if it never did.
@@ -115,6 +118,9 @@ func (s *Store) Contacts(ctx context.Context) Contacts {
 	if leader := s.Leader(); leader != "" && leader != s.cfg.ID {
 		var reply Contacts
 		if err := s.call(ctx, leader, "Contacts", &struct{}{}, &reply); err == nil && reply.Leads {
+			if reply.Build == "" {
+				s.askBuilds(ctx, &reply)
+			}
 			return reply
 		}
 	}
@@ -132,7 +138,7 @@ func (c *calls) Contacts(_ *struct{}, reply *Contacts) error {
 
 func (s *Store) ownContacts() Contacts {
 	term := s.raft.CurrentTerm()
-	out := Contacts{From: s.cfg.ID, Leads: s.leads(term), Term: term, LastIndex: s.raft.LastIndex()}
+	out := Contacts{From: s.cfg.ID, Build: buildinfo.Version(), Leads: s.leads(term), Term: term, LastIndex: s.raft.LastIndex()}
 	for _, srv := range s.servers() {
 		if srv.ID != s.cfg.ID {
 			out.Members = append(out.Members, s.contact(srv))
@@ -143,7 +149,7 @@ func (s *Store) ownContacts() Contacts {
 
 func (s *Store) contact(srv state.Server) Contact {
 	_, match := s.transport.lastAnswer(srv.ID)
-	c := Contact{ID: srv.ID, Match: match}
+	c := Contact{ID: srv.ID, Build: s.builds.of(srv.ID).version, Match: match}
 	c.Ago, c.Heard = s.LastAnswer(srv.ID)
 	return c
 }

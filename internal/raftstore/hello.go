@@ -2,6 +2,7 @@ package raftstore
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/buildinfo"
 	"incusd/internal/raftstore/state"
 )
 
@@ -50,8 +52,10 @@ type hello struct {
 type welcome struct {
 	Lineage
 	// CommandVersion has the same meaning as in a hello.
-	CommandVersion int        `json:"command_version,omitempty"`
-	Error          *api.Error `json:"error,omitempty"`
+	CommandVersion int `json:"command_version,omitempty"`
+	// Build is the version of the daemon that answers; empty if it is too old to have one.
+	Build string     `json:"build,omitempty"`
+	Error *api.Error `json:"error,omitempty"`
 	// Removed is set if the caller is refused because it was removed.
 	Removed *state.Removed `json:"removed,omitempty"`
 }
@@ -100,8 +104,8 @@ func fingerprintOf(chain []*x509.Certificate) string {
 type stream struct {
 	net.Conn
 	r *bufio.Reader
-	// knows is the command version in the other side's welcome.
-	knows int
+	// build is what the other side's welcome says about its daemon.
+	build peerBuild
 }
 
 func (s *stream) Read(p []byte) (int, error) { return s.r.Read(p) }
@@ -146,7 +150,7 @@ func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string) (net.Co
 	link := s.link()
 	st, err := link.open(ctx, peer, purpose)
 	if err == nil {
-		s.builds.note(peer.ID, st.knows)
+		s.builds.note(peer.ID, st.build)
 		return st, nil
 	}
 	s.moves.missed(peer.ID, peer.Address)
@@ -216,7 +220,7 @@ func openStream(ctx context.Context, conn *tls.Conn, h hello) (*stream, error) {
 	if w.Error != nil {
 		return nil, &refusedError{w}
 	}
-	st.knows = w.CommandVersion
+	st.build = peerBuild{version: cmp.Or(w.Build, buildinfo.Unnumbered), knows: w.CommandVersion}
 	return st, conn.SetDeadline(time.Time{})
 }
 
@@ -259,7 +263,7 @@ func (e *Endpoint) welcome(h hello, chain []*x509.Certificate) (*Store, *welcome
 		answer = &welcome{}
 	}
 	if s != nil {
-		answer.Lineage, answer.CommandVersion = s.lineage(), state.CommandVersion
+		answer.Lineage, answer.CommandVersion, answer.Build = s.lineage(), state.CommandVersion, buildinfo.Version()
 	}
 	return s, answer
 }

@@ -27,7 +27,7 @@ const module = "incusd"
 // aside. It is read from the top: everything points downwards.
 var allowed = map[string][]string{
 	// The daemon's side.
-	"cmd/incusd": {"cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
+	"cmd/incusd": {"buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
 		"internal/api", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events",
 		"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api",
@@ -36,18 +36,18 @@ var allowed = map[string][]string{
 	},
 	"internal/recovery": {"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/api": {
-		"internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
+		"buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
 		"internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api",
 		"internal/images", "internal/instances", "internal/runtime", /* the streams of commands */
 		"internal/doctor", "internal/peer", "internal/resources", "internal/listen", /* where a client comes from */
 	},
 	"internal/doctor": {
-		"internal/health", "internal/membership", "internal/entities", "internal/peer", "internal/raftstore", "internal/raftstore/state", "api",
+		"buildinfo", "internal/health", "internal/membership", "internal/entities", "internal/peer", "internal/raftstore", "internal/raftstore/state", "api",
 	},
 	"internal/join": {
 		"internal/membership", "internal/peer", "internal/localstore", "internal/trust", "endorsement", "internal/raftstore", "internal/raftstore/state", "api",
 	},
-	"internal/membership":      {"internal/tokens", "internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
+	"internal/membership":      {"buildinfo", "internal/tokens", "internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/peer":            {"internal/trust", "internal/raftstore/state", "api"},
 	"internal/entities":        {"internal/schema", "internal/storage", "internal/network", "internal/turns", "internal/localstore", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/images":          {"internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/turns", "internal/raftstore", "internal/raftstore/state", "api"},
@@ -56,17 +56,18 @@ var allowed = map[string][]string{
 	"internal/listen":          {"internal/config", "internal/trust", "internal/raftstore", "api"},
 	"internal/settings":        {"internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/tokens":          {"internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
-	"internal/raftstore":       {"internal/raftstore/state", "endorsement", "api"},
+	"internal/raftstore":       {"buildinfo", "internal/raftstore/state", "endorsement", "api"},
 	"internal/raftstore/state": {"api"},
 	"internal/schema":          {"internal/config", "api"},
 
 	// Each of these does one thing, for whoever needs it, and knows of no other.
 	"internal/archive":    {"api"},
+	"buildinfo":           {},
 	"internal/config":     {"api"},
 	"internal/events":     {"api"},
 	"internal/filter":     {"api"},
-	"internal/health":     {"api"},
-	"internal/localstore": {"api"},
+	"internal/health":     {"buildinfo", "api"},
+	"internal/localstore": {"buildinfo", "api"},
 	"internal/network":    {"internal/turns", "api"},
 	"internal/operations": {"api"},
 	"internal/resources":  {"api"},
@@ -79,7 +80,7 @@ var allowed = map[string][]string{
 	"endorsement": {},
 
 	// The command line's side: it knows the daemon by the wire only.
-	"cmd/incus":                   {"client", "simplestreams" /* an image server is the same for both sides */, "cmd/incus/internal/conf", "cmd/incus/internal/document", "cmd/incus/internal/pack", "cmd/incus/internal/session", "cmd/incus/internal/table", "cmd/internal/help", "api"},
+	"cmd/incus":                   {"buildinfo", "client", "simplestreams" /* an image server is the same for both sides */, "cmd/incus/internal/conf", "cmd/incus/internal/document", "cmd/incus/internal/pack", "cmd/incus/internal/session", "cmd/incus/internal/table", "cmd/internal/help", "api"},
 	"cmd/incus/internal/session":  {"cmd/incus/internal/cpace", "api"},
 	"cmd/incus/internal/cpace":    {},
 	"cmd/incus/internal/conf":     {"api"},
