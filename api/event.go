@@ -38,6 +38,8 @@ type EventRequestor struct {
 	Address  string `json:"address" yaml:"address"`
 	// Standing is only for the server, while it carries out the request. It is never sent.
 	Standing Standing `json:"-" yaml:"-"`
+	// AuditID is the ID of the request's AuditEntry. It is only for the server, too.
+	AuditID string `json:"-" yaml:"-"`
 }
 
 // Standing says on what a caller's rights are based, so that they can be checked again where a change is made.

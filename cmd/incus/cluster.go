@@ -31,7 +31,7 @@ func (a *app) clusterMembers() *noun[api.ClusterMember, api.ClusterMemberPut] {
 func (a *app) clusterCommand() *cobra.Command {
 	members := a.clusterMembers()
 	return parent("cluster", "Manage the members of the cluster",
-		a.clusterListCommand(), members.showCommand(), a.clusterInfoCommand(), a.clusterDoctorCommand(),
+		a.clusterListCommand(), members.showCommand(), a.clusterInfoCommand(), a.clusterDoctorCommand(), a.clusterLogCommand(),
 		members.getCommand(), members.setCommand(), members.unsetCommand(), members.editCommand(),
 		a.clusterRenameCommand(), a.clusterRoleCommand(), a.clusterGroupCommand(),
 		a.clusterEvacuateCommand(), a.clusterRestoreCommand(),

@@ -21,6 +21,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/audit"
 	"incusd/internal/config"
 	"incusd/internal/doctor"
 	"incusd/internal/events"
@@ -256,6 +257,7 @@ func (o *openAddresses) Probe(context.Context, string) (string, error) { return 
 
 // A bed is one server with everything that it works with.
 type bed struct {
+	audit    *auditStore
 	machine  *instancestest.Machine // has the containers
 	recovery fakeRecovery
 	t        testing.TB
@@ -308,7 +310,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	pictures := images.New(images.Config{Dir: t.TempDir(), Store: b.store, Peer: b.peer, Now: b.now, Log: slog.New(slog.DiscardHandler)})
 	b.server = New(Config{
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
-		Images: pictures,
+		Images: pictures, Audit: b.recorder(),
 		Instances: instances.NewService(instances.Config{
 			Store: b.store, Runtime: b.machine, Roots: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64", Now: b.now, Log: slog.New(slog.DiscardHandler),
 			Pool: func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil },
@@ -341,6 +343,14 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	}
 	t.Cleanup(b.server.Close)
 	return b
+}
+
+// recorder returns a recorder that writes to tables of its own, so that tests can tell whether a call changes others.
+func (b *bed) recorder() *audit.Recorder {
+	b.audit = &auditStore{tables: state.New()}
+	r := audit.New(b.audit, time.Now, slog.New(slog.DiscardHandler))
+	go r.Run(b.t.Context())
+	return r
 }
 
 func operationEvent(project string, op api.Operation) api.Event {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/audit"
 	"incusd/internal/config"
 	"incusd/internal/listen"
 	"incusd/internal/peer"
@@ -77,6 +78,8 @@ type caller struct {
 	// since is closed when members or certificates have changed since the caller was identified; nil if that is not
 	// known.
 	since <-chan struct{}
+	// record is what the audit log will say about the request; nil if it is not recorded.
+	record *audit.Request
 }
 
 // admin reports whether the caller may do and see everything.
@@ -101,7 +104,7 @@ func (c *caller) requestor() *api.EventRequestor {
 	if c.protocol == protocolUnix {
 		address = "@" // Incus writes this for the other end of a unix socket
 	}
-	return &api.EventRequestor{Username: c.username, Protocol: c.toldProtocol(), Address: address, Standing: standing}
+	return &api.EventRequestor{Username: c.username, Protocol: c.toldProtocol(), Address: address, Standing: standing, AuditID: c.record.ID()}
 }
 
 // identity tells callers apart, also those that another member passes on.
@@ -321,6 +324,7 @@ func confirmed(change handler) handler {
 		if err := s.confirm(c); err != nil {
 			return reply{}, err
 		}
+		c.caller.record.HasSteps()
 		return change(s, c)
 	}
 }

@@ -35,6 +35,7 @@ var mayCall = map[string]Callers{
 	"PATCH /1.0/warnings/{uuid}":                   administrators,
 	"DELETE /1.0/warnings/{uuid}":                  administrators,
 	"GET /internal/build":                          trusted,
+	"GET /internal/cluster/log":                    administrators,
 	"GET /internal/ready":                          UnixSocket,
 	"PUT /internal/shutdown":                       UnixSocket,
 	"PUT /internal/cluster/address":                Client | Member | UnixSocket,

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/audit"
 	"incusd/internal/entities"
 	"incusd/internal/events"
 	"incusd/internal/membership"
@@ -39,6 +40,7 @@ type Config struct {
 	Daemon     Daemon
 	Recovery   Recovery
 	Doctor     Doctor
+	Audit      *audit.Recorder
 	Operations *operations.Registry
 	Events     *events.Hub
 	Entities   Entities

@@ -5,6 +5,7 @@
 //   - refuse requests that a browser sends for a page of another site,
 //   - identify the caller (caller.go) and check that the route and its projects allow the call (confine.go),
 //   - read the body, within limits of size and time (body.go, limits.go),
+//   - record a change in the audit log (audit.go),
 //   - forward the call to the member that target= names (forward.go),
 //   - write the answer in the protocol's envelope, and log a failure once (answer.go, reply.go).
 //

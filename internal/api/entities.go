@@ -38,7 +38,11 @@ func change[O, P any](c *call, part func(O) P, tag func(O) any) (func(O) (P, err
 		if err != nil {
 			return next, err
 		}
-		return next, unmarshal(data, &next)
+		if err := unmarshal(data, &next); err != nil {
+			return next, err
+		}
+		c.caller.record.Changes(part(now), next)
+		return next, nil
 	}, nil
 }
 

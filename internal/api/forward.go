@@ -93,12 +93,16 @@ func (s *Server) proxy(c *call, m *state.Member) *httputil.ReverseProxy {
 			p.Out.URL.RawQuery = p.In.URL.RawQuery
 			maps.Copy(p.Out.Header, c.behalf())
 		},
-		ModifyResponse: func(r *http.Response) error { return s.distrusted(m, r) },
+		ModifyResponse: func(r *http.Response) error {
+			c.caller.record.Drop() // the other member has recorded the call
+			return s.distrusted(m, r)
+		},
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			var refusal *api.Error
 			if !errors.As(err, &refusal) {
 				refusal = api.AsError(unreachable(m, err))
 			}
+			c.caller.record.End(api.OutcomeUnknown)
 			s.fail(w, r, refusal)
 		},
 	}

@@ -16,8 +16,10 @@ func (s *Server) sftpGet(c *call, _ *raftstore.View, i *state.Instance) (reply, 
 	if c.ProtoMajor != 1 || !hasToken(c.Header, "Connection", "Upgrade") || !hasToken(c.Header, "Upgrade", "sftp") {
 		return reply{}, api.Errorf(api.BadRequest, "Missing or invalid upgrade header")
 	}
+	c.caller.record.Started()
 	return reply{serve: func(w http.ResponseWriter, r *http.Request) {
 		if err := s.serveFiles(w, r, &c.caller, i); err != nil {
+			c.caller.record.End(reasonOf(err))
 			s.fail(w, r, err)
 		}
 	}}, nil

@@ -49,6 +49,8 @@ func (s *Server) shutdownPut(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
+	c.caller.record.Started()
+	c.caller.record.Drop() // when it has succeeded, nobody is there to say so
 	if err := s.cfg.Daemon.Shutdown(c.Context(), force); err != nil {
 		return reply{}, err
 	}

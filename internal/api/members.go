@@ -114,6 +114,7 @@ func (s *Server) memberPut(c *call) (reply, error) {
 	if c.givenETag() != "" {
 		expect = m.WritableHash() // the hash belongs to the same state as the ETag
 	}
+	c.caller.record.Changes(membership.Member(view, m, s.cfg.Now()).ClusterMemberPut, put)
 	return empty, s.cfg.Members.UpdateMember(c.Context(), m.ID, put, expect, c.caller.requestor())
 }
 
@@ -148,6 +149,7 @@ func (s *Server) patchMember(c *call, body []byte) error {
 	if err := writeOver(&put, body); err != nil {
 		return err
 	}
+	c.caller.record.Changes(membership.Member(view, m, s.cfg.Now()).ClusterMemberPut, put)
 	return s.cfg.Members.UpdateMember(c.Context(), m.ID, put, m.WritableHash(), c.caller.requestor())
 }
 

@@ -49,6 +49,7 @@ func (s *Server) backupGet(c *call) (reply, error) {
 		defer cancel()
 		if err := s.cfg.Recovery.Backup(ctx, w); err != nil {
 			s.cfg.Log.Error("a backup was cut off", "err", err)
+			c.caller.record.End(reasonOf(err))
 			panic(http.ErrAbortHandler)
 		}
 	}}, nil

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/gorilla/mux"
+
 	"incusd/api"
 )
 
@@ -22,6 +24,10 @@ type call struct {
 	query  url.Values
 	// across is true for a list that can be about all projects of a restricted client; see acrossProjects.
 	across bool
+}
+
+func newCall(route *Route, r *http.Request, who caller) *call {
+	return &call{Request: r, caller: who, vars: mux.Vars(r), query: r.URL.Query(), across: route.Method == http.MethodGet && acrossProjects[route.Path]}
 }
 
 // param returns a query parameter. It does not use FormValue, which would read a body sent by curl -d as a form.

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"maps"
 	"net"
 	"os"
 	"strings"
@@ -185,6 +186,12 @@ func (s *Server) serverPut(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
+	before := config.Visible(s.settings())
+	maps.DeleteFunc(before, func(key, _ string) bool {
+		_, named := req.Config[key]
+		return !named && strings.HasPrefix(key, "user.") // such a key stays
+	})
+	c.caller.record.Changes(api.ServerPut{Config: before}, req)
 	return s.configure(c, req.Config, true)
 }
 

@@ -260,6 +260,7 @@ func Routes() []Route {
 		{"GET", doctor.PathReport, Member | UnixSocket, anyMember, (*Server).reportGet},
 		{"GET", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageFiles},
 		{"GET", "/internal/cluster/health", trusted, anyMember, (*Server).healthGet},
+		{"GET", "/internal/cluster/log", administrators, patient, (*Server).auditGet},
 		{"GET", "/internal/cluster/doctor", administrators, anyMember, (*Server).doctorGet},
 		{"PUT", "/internal/cluster/address", administrators, thisMember, confirmed((*Server).addressPut)},
 		{"GET", "/internal/cluster/roles", trusted, anyMember, (*Server).rolesGet},

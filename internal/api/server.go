@@ -94,6 +94,7 @@ func (s *Server) lasting(c *call, serve http.HandlerFunc) reply {
 	return reply{serve: func(w http.ResponseWriter, r *http.Request) {
 		leave, err := s.stream()
 		if err != nil {
+			c.caller.record.End(reasonOf(err))
 			s.fail(w, r, err)
 			return
 		}
@@ -203,7 +204,7 @@ func (e *endpoint) answer(w http.ResponseWriter, r *http.Request) (reply, error)
 		recognized(r.Context(), &who)
 	}
 	if err := route.authorize(r, &who); err != nil && !(s.hasMoreRights(r.Context(), &who) && route.authorize(r, &who) == nil) {
-		return reply{}, err
+		return s.recorded(route, newCall(route, r, who), func() (reply, error) { return reply{}, err })
 	}
 	s.cfg.Log.LogAttrs(r.Context(), slog.LevelDebug, "request", slog.String("method", r.Method), slog.String("path", r.URL.Path),
 		slog.String("caller", who.kind.String()))
@@ -212,19 +213,24 @@ func (e *endpoint) answer(w http.ResponseWriter, r *http.Request) (reply, error)
 	} else if err := s.readBody(w, r, &who); err != nil {
 		return reply{}, err
 	}
-	rep, err := s.carryOut(route, r, who)
-	if errors.Is(err, api.NotAuthorized) && s.hasMoreRights(r.Context(), &who) {
-		if body, ok := r.Body.(*heldBody); ok {
-			body.Reset(body.all)
-		}
-		rep, err = s.carryOut(route, r, who)
-	}
-	return rep, who.maskPlaces(err)
+	c := newCall(route, r, who)
+	return s.recorded(route, c, func() (reply, error) { return s.carryOut(route, c) })
 }
 
-// carryOut calls the handler for a caller whom the route lets in, as far as the caller's rights allow it.
-func (s *Server) carryOut(route *Route, r *http.Request, who caller) (reply, error) {
-	c := &call{Request: r, caller: who, vars: mux.Vars(r), query: r.URL.Query(), across: route.Method == http.MethodGet && acrossProjects[route.Path]}
+// carryOut answers a caller whom the route lets in. It tries once more if the caller has just got more rights.
+func (s *Server) carryOut(route *Route, c *call) (reply, error) {
+	rep, err := s.attempt(route, new(*c))
+	if errors.Is(err, api.NotAuthorized) && s.hasMoreRights(c.Context(), &c.caller) {
+		if body, ok := c.Body.(*heldBody); ok {
+			body.Reset(body.all)
+		}
+		rep, err = s.attempt(route, new(*c))
+	}
+	return rep, c.caller.maskPlaces(err)
+}
+
+// attempt calls the handler, as far as the caller's rights allow it. It may change c.
+func (s *Server) attempt(route *Route, c *call) (reply, error) {
 	if err := s.confine(route, c); err != nil {
 		return reply{}, err
 	}

@@ -18,6 +18,7 @@ import (
 
 	"incusd/api"
 	restapi "incusd/internal/api"
+	"incusd/internal/audit"
 	"incusd/internal/entities"
 	"incusd/internal/events"
 	"incusd/internal/guest"
@@ -218,6 +219,7 @@ func newDaemon(cfg Config) *Daemon {
 	d.log = slog.New(&logEvents{Handler: cfg.Logger.Handler(), daemon: d})
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	d.failed, d.fail = context.WithCancelCause(context.Background())
+	d.current.audit = audit.New(d.current, cfg.Now, d.log)
 	d.operations = operations.New(d.location, d.publishOperation, cfg.Now)
 	own := func() *tls.Certificate { return d.own.tls() }
 	d.peers = peer.NewPool(peer.Config{Dial: cfg.Dial, Own: own, Now: cfg.Now, IsMember: d.isMember})
@@ -242,6 +244,7 @@ func (d *Daemon) start() error {
 	d.wg.Go(d.comeBack)
 	d.wg.Go(d.watchTwin)
 	d.wg.Go(d.followNames)
+	d.wg.Go(func() { d.current.audit.Run(d.ctx) })
 	d.wg.Go(func() { d.applier.Run(d.ctx) })
 	d.wg.Go(func() { d.images.Run(d.ctx) })
 	d.serveGuests()
@@ -333,6 +336,7 @@ func (d *Daemon) buildServices() error {
 		Daemon:         (*lifecycle)(d),
 		Recovery:       (*recoverer)(d),
 		Doctor:         d.doctor(),
+		Audit:          d.current.audit,
 		Operations:     d.operations,
 		Events:         d.events,
 		Entities:       d.entities,

@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/audit"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
@@ -26,6 +27,8 @@ import (
 // do not notice. A call that is under way on the old replica ends with an error.
 type current struct {
 	store atomic.Pointer[raftstore.Store]
+	// audit gives each command its entry for the audit log.
+	audit *audit.Recorder
 }
 
 func (c *current) get() (*raftstore.Store, error) {
@@ -56,6 +59,7 @@ func (c *current) Propose(ctx context.Context, cmd state.Command) (state.Result,
 	if err != nil {
 		return state.Result{}, err
 	}
+	c.audit.Attach(&cmd)
 	return s.Propose(ctx, cmd)
 }
 

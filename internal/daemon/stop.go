@@ -71,6 +71,7 @@ func (d *Daemon) stop(ctx context.Context) {
 	defer close(d.done)
 	d.quiesce(ctx)
 	d.finishRequests()
+	d.current.audit.Flush()
 	d.close()
 }
 

@@ -70,6 +70,9 @@ type Op struct {
 	status   api.StatusCode
 	metadata map[string]any
 	err      error
+	// outcome is set when the work is over. atEnd is called then, before clients learn of it.
+	outcome *error
+	atEnd   func(error)
 }
 
 // Run starts an operation at once and returns it. The context of run ends when the operation is cancelled, or when
@@ -109,7 +112,9 @@ func (r *Registry) start(op *Op, run func(ctx context.Context, op *Op) error) (*
 	go func() {
 		defer r.running.Done()
 		defer cancel()
-		op.end(run(ctx, op))
+		err := run(ctx, op)
+		op.finish(err)
+		op.end(err)
 		time.AfterFunc(retention, func() { r.forget(op) })
 	}()
 	return op, nil
@@ -233,6 +238,28 @@ func (o *Op) Cancel() error {
 	o.changed()
 	o.cancel()
 	return nil
+}
+
+// AtEnd has f called with the operation's error when its work is over; at once if it is over already. The operation
+// ends only when f has returned. An operation has one such function.
+func (o *Op) AtEnd(f func(error)) {
+	o.mu.Lock()
+	o.atEnd = f
+	outcome := o.outcome
+	o.mu.Unlock()
+	if outcome != nil {
+		f(*outcome)
+	}
+}
+
+func (o *Op) finish(err error) {
+	o.mu.Lock()
+	o.outcome = &err
+	f := o.atEnd
+	o.mu.Unlock()
+	if f != nil {
+		f(err)
+	}
 }
 
 // end records how the operation ended. If it was cancelled but has finished its work all the same, it has succeeded.

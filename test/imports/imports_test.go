@@ -29,14 +29,14 @@ var allowed = map[string][]string{
 	// The daemon's side.
 	"cmd/incusd": {"buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
-		"internal/api", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events",
+		"internal/audit", "internal/api", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events",
 		"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api",
 		"internal/storage", "internal/network", "internal/resources", "internal/recovery",
 		"internal/guest", "internal/images", "internal/instances", "internal/runtime", "internal/listen", "internal/settings", "internal/join", "internal/peer", "internal/doctor",
 	},
 	"internal/recovery": {"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/api": {
-		"buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
+		"internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
 		"internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api",
 		"internal/images", "internal/instances", "internal/runtime", /* the streams of commands */
 		"internal/doctor", "internal/peer", "internal/resources", "internal/listen", /* where a client comes from */
@@ -48,6 +48,7 @@ var allowed = map[string][]string{
 		"internal/membership", "internal/peer", "internal/localstore", "internal/trust", "endorsement", "internal/raftstore", "internal/raftstore/state", "api",
 	},
 	"internal/membership":      {"buildinfo", "internal/tokens", "internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
+	"internal/audit":           {"internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/peer":            {"internal/trust", "internal/raftstore/state", "api"},
 	"internal/entities":        {"internal/schema", "internal/storage", "internal/network", "internal/turns", "internal/localstore", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/images":          {"internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/turns", "internal/raftstore", "internal/raftstore/state", "api"},
@@ -120,7 +121,7 @@ var libraries = map[string][]string{
 	"github.com/coreos/go-systemd/v22": {"cmd/incusd"},
 	"github.com/flosch/pongo2/v6":      {"internal/images"},
 	"github.com/golang-jwt/jwt/v5":     {"internal/trust"},
-	"github.com/google/uuid":           {"internal/daemon", "internal/entities", "internal/instances", "internal/join", "internal/membership", "internal/operations", "internal/raftstore", "internal/recovery", "internal/tokens"},
+	"github.com/google/uuid":           {"internal/audit", "internal/daemon", "internal/entities", "internal/instances", "internal/join", "internal/membership", "internal/operations", "internal/raftstore", "internal/recovery", "internal/tokens"},
 	"github.com/gorilla/mux":           {"internal/api"},
 	"github.com/hashicorp/go-hclog":    {"internal/raftstore"},
 	"github.com/hashicorp/go-memdb":    {"internal/raftstore/state"},

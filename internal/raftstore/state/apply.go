@@ -147,6 +147,7 @@ func bodyOf[B any](apply func(*transaction, *B) (any, error)) version {
 // do the same to the same tables. A new rule, kind or field begins only when all members know it; see
 // transaction.knows.
 var kinds = map[string][]version{
+	KindAuditRecord:       {bodyOf(applyAuditRecord).since(2)},
 	KindClusterInit:       {bodyOf(applyClusterInit)},
 	KindClusterEnable:     {bodyOf(applyClusterEnable)},
 	KindLeaderElected:     {bodyOf(applyLeaderElected)},
@@ -269,6 +270,7 @@ type counts struct {
 	entities, volumes, profiles, projects, attempts             int
 	groups, removed, warnings                                   int
 	images, aliases, instances                                  int
+	audit, restrictedAudit                                      int // in bytes
 	// configSize is the size of all keys and values of the configuration, in bytes.
 	configSize int
 }
@@ -356,7 +358,11 @@ func (tx *transaction) carryOut(st step) (any, error) {
 	if err := tx.judge(st.body); err != nil {
 		return nil, err
 	}
-	return st.do(tx)
+	value, err := st.do(tx)
+	if err == nil && st.cmd.Audit != nil {
+		tx.audit(*st.cmd.Audit)
+	}
+	return value, err
 }
 
 // emit adds a lifecycle event of the command. token, which may be nil, is a token

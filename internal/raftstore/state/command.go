@@ -23,6 +23,9 @@ type Command struct {
 	Requestor *api.EventRequestor `json:"requestor,omitempty"`
 	// Standing says what the requestor's rights rest on. Command version 2 introduced it.
 	Standing api.Standing `json:"standing,omitzero"`
+	// Audit is written into the audit log if the command takes effect, so that neither is there without the other.
+	// Command version 2 introduced it.
+	Audit *api.AuditEntry `json:"audit,omitempty"`
 	// Origin is the ID of the member that proposed the command. Its events show it.
 	Origin string          `json:"origin,omitempty"`
 	Body   json.RawMessage `json:"body"`
@@ -55,6 +58,7 @@ type Event struct {
 
 // Kinds of commands.
 const (
+	KindAuditRecord       = "audit.record"
 	KindClusterInit       = "cluster.init"
 	KindClusterEnable     = "cluster.enable"
 	KindConfigSet         = "config.set"

@@ -89,7 +89,7 @@ func Check(c *Command, view *View) error {
 // Fit removes from c what a member in view with an older build cannot read. The command works without it.
 func Fit(c *Command, view *View) {
 	if view.CommandVersion() < 2 {
-		c.Standing = api.Standing{}
+		c.Standing, c.Audit = api.Standing{}, nil
 	}
 }
 

@@ -58,6 +58,7 @@ var rights = map[string]right{
 	KindCertificateRemove: ownRemoval,
 	KindMemberMaintenance: beginningMaintenance,
 
+	KindAuditRecord:    administrator,
 	KindClusterInit:    administrator,
 	KindClusterEnable:  administrator,
 	KindClusterDisable: administrator,

@@ -17,7 +17,7 @@ type topic uint8
 const (
 	topicNone     topic = 0
 	topicMembers  topic = 1 << iota // cluster, members, servers and certificates
-	topicOther                      // tokens and configuration
+	topicOther                      // tokens, configuration, warnings and the audit log
 	topicEntities                   // pools, networks, volumes, profiles, projects and images
 )
 
@@ -59,7 +59,7 @@ type anyTable interface {
 // tables are all tables, in the order of the snapshot.
 var tables = []anyTable{clusterTable, memberTable, tokenTable, configTable, certificateTable,
 	groupTable, projectTable, entityTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable,
-	imageTable, imageFileTable, imageAliasTable, instanceTable}
+	imageTable, imageFileTable, imageAliasTable, instanceTable, mainAudit, restrictedAudit}
 
 func newDB() *memdb.MemDB {
 	schema := &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{}}
@@ -116,9 +116,17 @@ func (t *table[T]) edge(txn *memdb.Txn, index string, last bool) (*T, bool) {
 // list returns the records with that key in the index, or all in the index's order. The result is a copy, so the
 // table may be changed while the caller goes through it.
 func (t *table[T]) list(txn *memdb.Txn, index string, key ...any) []*T {
-	var out []*T
-	rows, err := txn.Get(t.name, index, key...)
+	return t.collect(txn.Get(t.name, index, key...))
+}
+
+// from returns the records with that key or a later one in the index, in the index's order.
+func (t *table[T]) from(txn *memdb.Txn, index, key string) []*T {
+	return t.collect(txn.LowerBound(t.name, index, key))
+}
+
+func (t *table[T]) collect(rows memdb.ResultIterator, err error) []*T {
 	must(err)
+	var out []*T
 	for obj := rows.Next(); obj != nil; obj = rows.Next() {
 		out = append(out, obj.(*T))
 	}

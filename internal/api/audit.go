@@ -1,0 +1,116 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/raftstore"
+)
+
+// auditWait is how long a caller who follows the audit log waits for news, before it gets an empty answer.
+const auditWait = 20 * time.Second
+
+// recorded calls answer, and sees to it that the audit log gets the call and its result. A call that is forwarded is
+// recorded by the member that carries it out.
+func (s *Server) recorded(route *Route, c *call, answer func() (reply, error)) (reply, error) {
+	view := s.cfg.Store.Local()
+	if view == nil || !route.audited() {
+		return answer()
+	}
+	record := s.cfg.Audit.Begin(s.auditEntry(view, route, c))
+	c.caller.record = record
+	if route.Scope == lengthy || route.Scope == streaming {
+		record.HasSteps()
+	}
+	rep, err := answer()
+	switch serve := rep.serve; {
+	case err != nil && c.caller.kind&trusted == 0:
+		record.Drop() // strangers must not be able to make the cluster write
+	case err != nil:
+		record.End(reasonOf(err))
+	case serve != nil:
+		rep.serve = func(w http.ResponseWriter, r *http.Request) {
+			defer record.End("")
+			serve(w, r)
+		}
+	case rep.operation != nil:
+		s.recordOperation(c, rep.operation.ID)
+	default:
+		record.End("")
+	}
+	return rep, err
+}
+
+// recordOperation lets the record of a call end with its operation.
+func (s *Server) recordOperation(c *call, id string) {
+	record := c.caller.record
+	op, runs := s.cfg.Operations.Get(id)
+	if !runs { // it is a token
+		record.End("")
+		return
+	}
+	op.AtEnd(func(err error) { record.End(reasonOf(err)) })
+	record.Started()
+}
+
+// reasonOf returns the reason code of an error; "" for nil.
+func reasonOf(err error) api.Reason {
+	if err == nil {
+		return ""
+	}
+	return refusalOf(err).Reason
+}
+
+// auditGet lists who did what: GET /internal/cluster/log, with after=NUMBER and filter=. With wait=true it waits a while
+// for an entry. It is answered from stale data, too.
+func (s *Server) auditGet(c *call) (reply, error) {
+	number, err := integer(c, "after", 0)
+	if err != nil {
+		return reply{}, err
+	}
+	after := uint64(max(number, 0))
+	if wait, err := boolean(c, "wait"); err != nil {
+		return reply{}, err
+	} else if wait {
+		s.awaitAudit(c.Context(), after)
+	}
+	s.cfg.Audit.Flush()
+	view, err := s.cfg.Store.ReadOrStale(c.Context())
+	if err != nil {
+		return reply{}, err
+	}
+	log, err := auditLog(c, view, after)
+	return ok(view, log), err
+}
+
+func auditLog(c *call, view *raftstore.View, after uint64) (api.AuditLog, error) {
+	if view.CommandVersion() < 2 {
+		return api.AuditLog{}, api.Errorf(api.UpgradeUnfinished, "The cluster keeps this log only when all members run a version that has it")
+	}
+	log := api.AuditLog{Entries: []api.AuditEntry{}, Last: view.LastAudit()}
+	if view.Stale != nil { // the caller may have seen more on another member
+		log.Last = max(log.Last, after)
+	}
+	rows, err := filtered(c, view.AuditAfter(after), func(e *api.AuditEntry) api.AuditEntry { return *e })
+	for _, e := range rows {
+		log.Entries = append(log.Entries, *e)
+	}
+	return log, err
+}
+
+// awaitAudit blocks until the audit log has an entry after that number, for auditWait at most.
+func (s *Server) awaitAudit(ctx context.Context, after uint64) {
+	ctx, cancel := context.WithTimeout(ctx, auditWait)
+	defer cancel()
+	for view := s.cfg.Store.Local(); view.LastAudit() <= after; view = s.cfg.Store.Local() {
+		select {
+		case <-view.Watch():
+		case <-ctx.Done():
+			return
+		case <-s.closing.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,194 @@
+package api
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"maps"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/raftstore"
+)
+
+// This file turns a call into an entry of the audit log.
+
+// actions has the verbs of those routes whose method does not tell them. The last part of such a path is not a part of
+// the object's name.
+var actions = map[string]string{
+	"POST /1.0/cluster/members/{name}/state": "change-state",
+	"POST /1.0/images/{fingerprint}/secret":  "issue-secret",
+	"POST /1.0/images/{fingerprint}/refresh": "refresh",
+	"PUT /1.0/instances/{name}/state":        "change-state",
+	"POST /1.0/instances/{name}/rebuild":     "rebuild",
+	"POST /1.0/instances/{name}/exec":        "exec",
+	"POST /1.0/instances/{name}/console":     "console",
+	"GET /1.0/instances/{name}/sftp":         "access-files",
+	"POST /1.0/instances/{name}/files":       "write-file",
+	"DELETE /1.0/instances/{name}/files":     "delete-file",
+	"PUT /internal/shutdown":                 "shutdown",
+	"GET /internal/cluster/backup":           "backup",
+	"PUT /internal/cluster/restore":          "restore",
+	"PUT /internal/cluster/address":          "set-address",
+	"POST /internal/cluster/transfer-leader": "transfer-leader",
+	"POST /internal/cluster/rotate-key":      "rotate-key",
+	"POST /internal/cluster/reset":           "reset",
+}
+
+// stateVerbs are the verbs that the body of a change of state can have.
+var stateVerbs = []string{"start", "stop", "restart", "freeze", "unfreeze", "evacuate", "restore"}
+
+func (rt *Route) String() string { return rt.Method + " " + rt.Path }
+
+// audited reports whether calls of the route are recorded: all changes, but not what servers tell each other.
+func (rt *Route) audited() bool {
+	if rt.Method == http.MethodGet {
+		return actions[rt.String()] != ""
+	}
+	return rt.Who != Member && !strings.HasPrefix(rt.Path, "/internal/cluster/join/")
+}
+
+// An outline is all that the audit log reads of a body.
+type outline struct {
+	Name       string            `json:"name"`
+	ServerName string            `json:"server_name"`
+	Action     string            `json:"action"`
+	Command    []string          `json:"command"`
+	Config     map[string]unread `json:"config"`
+	Devices    map[string]unread `json:"devices"`
+	Enabled    bool              `json:"enabled"`
+	Token      bool              `json:"token"`
+	// State is what a change of all instances has.
+	State struct {
+		Action string `json:"action"`
+	} `json:"state"`
+	// With one of these a server joins a cluster.
+	ClusterAddress unread `json:"cluster_address"`
+	ClusterToken   unread `json:"cluster_token"`
+}
+
+// unread stands for a value of which only is known whether it is given.
+type unread struct{ given bool }
+
+func (u *unread) UnmarshalJSON(data []byte) error {
+	u.given = string(data) != `""` && string(data) != "null"
+	return nil
+}
+
+func outlineOf(c *call) (o outline) {
+	if body, ok := c.Body.(*heldBody); ok {
+		_ = json.NewDecoder(bytes.NewReader(body.all)).Decode(&o) // the handler refuses what cannot be read
+	}
+	return o
+}
+
+func (o *outline) keys() []string {
+	keys := slices.Collect(maps.Keys(o.Config))
+	for name := range o.Devices {
+		keys = append(keys, "devices."+name)
+	}
+	slices.Sort(keys)
+	return keys
+}
+
+// auditEntry describes a call. The handler of a PUT adds the keys, since its body also has those that stay.
+func (s *Server) auditEntry(view *raftstore.View, route *Route, c *call) api.AuditEntry {
+	e, body := s.author(view, &c.caller), outlineOf(c)
+	object := strings.TrimPrefix(strings.TrimPrefix(c.URL.Path, "/1.0"), "/internal")
+	switch action := actions[route.String()]; {
+	case action != "":
+		e.Action, object = action, path.Dir(object)
+	case route.Method == http.MethodDelete:
+		e.Action = "delete"
+	case route.Method != http.MethodPost:
+		e.Action = "update"
+	case strings.HasSuffix(route.Path, "}") && !route.isList():
+		e.Action, e.Detail = "rename", cmp.Or(body.Name, body.ServerName)
+	default:
+		e.Action, object = "create", object+"/"+cmp.Or(body.Name, body.ServerName)
+	}
+	e.Object, e.Target = cmp.Or(strings.Trim(object, "/"), "server"), c.param("target")
+	if route.owned() != "" {
+		e.Project = cmp.Or(c.param("project"), defaultName)
+	}
+	if route.Method != http.MethodPut {
+		e.Keys = body.keys()
+	}
+	refine(&e, view, route, c, &body)
+	return e
+}
+
+// author returns an entry that says who the caller is, and which server it has asked.
+func (s *Server) author(view *raftstore.View, c *caller) api.AuditEntry {
+	e := api.AuditEntry{Protocol: cmp.Or(c.protocol, protocolTLS), Address: c.address, Restricted: c.kind == RestrictedClient}
+	e.Member, _ = s.name(view)
+	if m, ok := view.MemberByFingerprint(c.fingerprint); ok && c.forwarded {
+		e.Member = m.Name
+	}
+	if c.protocol == protocolUnix {
+		e.User = c.username
+		return e
+	}
+	e.Fingerprint = cmp.Or(c.username, c.fingerprint)
+	if cert, ok := view.Certificate(e.Fingerprint); ok {
+		e.User = cert.Name
+	} else if m, ok := view.MemberByFingerprint(e.Fingerprint); ok {
+		e.User = m.Name
+	} else if c.vouched && !c.forwarded {
+		e.User = c.certificate.Subject.CommonName
+	}
+	return e
+}
+
+// refine says more for the routes whose path hides what happens.
+func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body *outline) {
+	switch route.Path {
+	case "/1.0/instances", "/1.0/instances/{name}/state", "/1.0/cluster/members/{name}/state":
+		if action := cmp.Or(body.Action, body.State.Action); e.Action != "create" && slices.Contains(stateVerbs, action) {
+			e.Action = action
+		}
+	case "/1.0/instances/{name}/exec":
+		if len(body.Command) > 0 {
+			e.Detail, _, _ = strings.Cut(body.Command[0], " ") // arguments may be secrets
+		}
+	case "/1.0/instances/{name}/files", "/1.0/instances/{name}/metadata/templates":
+		e.Detail = c.param("path")
+	case "/1.0/cluster":
+		e.Action, e.Detail = body.clusterAction(), body.ServerName
+	case "/1.0/cluster/members":
+		e.Action = "issue-token"
+	case "/1.0/certificates":
+		e.Object, e.Detail = "certificates", body.Name
+		if c.caller.kind&trusted == 0 {
+			e.Action = "redeem-token"
+		} else if body.Token {
+			e.Action = "issue-token"
+		}
+	case "/1.0/certificates/{fingerprint}":
+		if found := view.CertificatesFrom(c.name("fingerprint")); len(found) == 1 {
+			e.Detail = found[0].Name
+		}
+	case "/1.0/operations/{id}":
+		switch t, isToken := view.TokenByOperation(c.name("id")); {
+		case !isToken:
+			e.Action = "cancel"
+		case t.Client != nil:
+			e.Action, e.Object, e.Detail = "revoke-token", "certificates", t.Name
+		default:
+			e.Action, e.Object = "revoke-token", "cluster/members/"+t.Name
+		}
+	}
+}
+
+func (o *outline) clusterAction() string {
+	switch {
+	case !o.Enabled:
+		return "leave"
+	case o.ClusterAddress.given || o.ClusterToken.given:
+		return "join"
+	}
+	return "bootstrap"
+}

@@ -1,0 +1,176 @@
+package audit
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/raftstore"
+	"incusd/internal/raftstore/state"
+)
+
+const (
+	// maxWaiting bounds the entries that wait for the cluster. Each has less than 12 KiB, and mostly some hundred bytes.
+	maxWaiting = 1000
+	// batchSize is how many entries one command has. So many fit into it even if all their letters must be escaped.
+	batchSize = 50
+	// proposeTime limits one attempt to write, and retryPause is the time until the next.
+	proposeTime = 5 * time.Second
+	retryPause  = time.Second
+	// patience is how long a caller is kept waiting for the audit log. Usually it takes a millisecond or two.
+	patience = 250 * time.Millisecond
+)
+
+// Store is the replicated store.
+type Store interface {
+	raftstore.Proposer
+	Local() *raftstore.View
+}
+
+// A Recorder has the requests of this member until the audit log has their results. Its methods may be called from any
+// goroutine.
+type Recorder struct {
+	store Store
+	now   func() time.Time
+	log   *slog.Logger
+	wake  chan struct{}
+
+	mu      sync.Mutex
+	open    map[string]*Request // by ID
+	waiting []waiting           // the oldest first
+	// stuck is true from when writing has failed, or has taken too long, until it works. Nobody waits for it meanwhile.
+	stuck bool
+}
+
+type waiting struct {
+	entry   api.AuditEntry
+	written chan struct{}
+}
+
+// New returns a recorder, which writes to store while Run runs.
+func New(store Store, now func() time.Time, log *slog.Logger) *Recorder {
+	return &Recorder{store: store, now: now, log: log, wake: make(chan struct{}, 1), open: make(map[string]*Request)}
+}
+
+// Attach gives a command the entry of the request for which it is proposed, if there is one.
+func (r *Recorder) Attach(cmd *state.Command) {
+	if cmd.Requestor == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if request, ok := r.open[cmd.Requestor.AuditID]; ok {
+		cmd.Audit = new(request.entry)
+	}
+}
+
+// write sees to it that the log gets an entry. If the log knows nothing of the request yet, write blocks as Flush does.
+func (r *Recorder) write(e api.AuditEntry) {
+	isThere, isNews := r.store.Local().Audited(&e)
+	if !isNews {
+		return
+	}
+	e.Time = r.now().UTC()
+	if !r.enqueue(e) {
+		r.giveUp(e)
+	} else if !isThere {
+		r.Flush()
+	}
+}
+
+// enqueue reports whether there was room. Restricted clients leave half of it to the others.
+func (r *Recorder) enqueue(e api.AuditEntry) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.waiting) >= maxWaiting || e.Restricted && len(r.waiting) >= maxWaiting/2 {
+		return false
+	}
+	r.waiting = append(r.waiting, waiting{e, make(chan struct{})})
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+	return true
+}
+
+func (r *Recorder) giveUp(e api.AuditEntry) {
+	r.log.Warn("a request is missing in the audit log, since the cluster did not take its entry", "at", e.Time, "user", e.User,
+		"address", e.Address, "action", e.Action, "object", e.Object, "project", e.Project, "keys", e.Keys, "result", e.Result)
+}
+
+// Flush blocks until the entries that wait are in the log, for a moment at most, and not at all while the cluster is
+// known to take none.
+func (r *Recorder) Flush() {
+	r.mu.Lock()
+	all, stuck := r.waiting, r.stuck
+	r.mu.Unlock()
+	if len(all) == 0 || stuck || r.store.Local().Leader == "" {
+		return
+	}
+	select {
+	case <-all[len(all)-1].written:
+	case <-time.After(patience):
+		r.mu.Lock()
+		r.stuck = len(r.waiting) > 0
+		r.mu.Unlock()
+	}
+}
+
+// Run writes the entries that wait, until ctx ends.
+func (r *Recorder) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		switch batch := r.oldest(batchSize); {
+		case len(batch) == 0:
+			select {
+			case <-r.wake:
+			case <-ctx.Done():
+			}
+		case !r.propose(ctx, batch):
+			select {
+			case <-time.After(retryPause):
+			case <-ctx.Done():
+			}
+		}
+	}
+	for _, e := range r.oldest(maxWaiting) {
+		r.giveUp(e)
+	}
+}
+
+// oldest returns up to n of the entries that wait.
+func (r *Recorder) oldest(n int) (entries []api.AuditEntry) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, w := range r.waiting[:min(n, len(r.waiting))] {
+		entries = append(entries, w.entry)
+	}
+	return entries
+}
+
+// propose writes the oldest entries, and reports whether that has worked. The command needs no request ID, since it is
+// harmless when repeated.
+func (r *Recorder) propose(ctx context.Context, batch []api.AuditEntry) bool {
+	ctx, cancel := context.WithTimeout(ctx, proposeTime)
+	defer cancel()
+	cmd, err := state.NewCommand(state.KindAuditRecord, "", r.now(), nil, state.AuditRecord{Entries: batch})
+	if err == nil {
+		err = state.Check(&cmd, r.store.Local().View) // a leader of an older build is not bothered with it
+	}
+	if err == nil {
+		_, err = r.store.Propose(ctx, cmd)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.stuck = err != nil; r.stuck {
+		r.log.Debug("entries of the audit log wait", "entries", len(r.waiting), "err", err)
+		return false
+	}
+	for _, w := range r.waiting[:len(batch)] {
+		close(w.written)
+	}
+	r.waiting = slices.Clone(r.waiting[len(batch):])
+	return true
+}

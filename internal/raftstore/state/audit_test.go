@@ -1,0 +1,76 @@
+package state
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"incusd/api"
+)
+
+func (w *world) audit(entries ...api.AuditEntry) {
+	w.must(KindAuditRecord, AuditRecord{Entries: entries})
+}
+
+func TestAuditEntryIsWrittenOnlyWithItsChange(t *testing.T) {
+	w := newCluster(t)
+	for id, expect := range map[string]string{"made": "", "refused": "another state"} {
+		cmd, err := NewCommand(KindConfigSet, id, start, nil, ConfigSet{Set: map[string]string{"user.a": "1"}, Expect: expect})
+		if err != nil {
+			t.Fatal(err)
+		}
+		cmd.Audit = &api.AuditEntry{ID: id, Result: api.AuditSuccess}
+		w.entry(cmd, cmd)
+		if Fit(&cmd, clusterThatKnows(t, 1).s.View()); cmd.Audit != nil {
+			t.Error("a member of the released build would get an entry")
+		}
+	}
+	if got := w.s.View().AuditAfter(0); len(got) != 1 || got[0].ID != "made" || got[0].Number != 1 || !got[0].Time.Equal(start) {
+		t.Errorf("the log has %+v", got)
+	}
+}
+
+func TestNewsOfOneRequestMayArriveInAnyOrder(t *testing.T) {
+	for order, want := range map[string]string{
+		"started success": "2 success", "success started": "1 success", "success success": "1 success",
+		"unknown success": "2 success", "success unknown": "1 success", "started success failure": "3 failure",
+	} {
+		w := newCluster(t)
+		for result := range strings.FieldsSeq(order) {
+			w.audit(api.AuditEntry{ID: "a", Result: result})
+		}
+		if got := w.s.View().AuditAfter(0); len(got) != 1 || fmt.Sprint(got[0].Number, " ", got[0].Result) != want {
+			t.Errorf("%s: %d entries, the first is %+v", order, len(got), got[0])
+		}
+	}
+}
+
+func TestAuditLogIsBoundedAndRestrictedClientsPushOutNoOthers(t *testing.T) {
+	w := newCluster(t)
+	w.audit(api.AuditEntry{ID: "first"})
+	keys := slices.Repeat([]string{strings.Repeat("ü", 150)}, MaxAuditKeys+3)
+	flood := func(restricted bool) []*api.AuditEntry {
+		for n := range 260 {
+			w.audit(api.AuditEntry{ID: fmt.Sprint(restricted, n), Restricted: restricted, Keys: keys})
+		}
+		return w.s.View().AuditAfter(0)
+	}
+	if all := flood(true); all[0].ID != "first" || len(all) > 130 || all[1].MoreKeys != 3 {
+		t.Errorf("%d entries, from %s", len(all), all[0].ID)
+	}
+	if all := flood(false); all[0].ID == "first" {
+		t.Error("the oldest entry has stayed")
+	}
+	data, again := persist(t, w.s.View()), New()
+	if len(data) > (MaxAudit+MaxRestrictedAudit)*21/20 {
+		t.Errorf("a snapshot has %d bytes", len(data))
+	}
+	if err := again.Restore(bytes.NewReader(data)); err != nil || again.View().counts != w.s.View().counts {
+		t.Errorf("restored: %v, %+v", err, again.View().counts)
+	}
+	if newest := again.View().AuditAfter(510); len(newest) != 11 || newest[10].Number != again.View().LastAudit() {
+		t.Errorf("%d of 521 entries follow number 510", len(newest))
+	}
+}
