@@ -32,6 +32,7 @@ type MemberReport struct {
 	// Raft is nil while the replicated store is being opened.
 	Raft         *MemberRaft         `json:"raft" yaml:"raft"`
 	Disk         MemberDisk          `json:"disk" yaml:"disk"`
+	Pauses       MemberPauses        `json:"pauses" yaml:"pauses"`
 	Certificates []MemberCertificate `json:"certificates" yaml:"certificates"`
 	// Peers are the other members that this one has tried to reach. In a small cluster these are all; in a large one
 	// they are the voters, the stand-bys and the member that asked.
@@ -65,6 +66,15 @@ type MemberDisk struct {
 	// TotalBytes is 0 if the file system's size could not be read.
 	FreeBytes  uint64 `json:"free_bytes" yaml:"free_bytes"`
 	TotalBytes uint64 `json:"total_bytes" yaml:"total_bytes"`
+}
+
+// MemberPauses says how long the member's daemon had to wait lately when it wanted to run: for a processor, for memory,
+// or because it was stopped.
+type MemberPauses struct {
+	// Count is how many times that was measured.
+	Count int     `json:"count" yaml:"count"`
+	P90MS float64 `json:"p90_ms" yaml:"p90_ms"`
+	P99MS float64 `json:"p99_ms" yaml:"p99_ms"`
 }
 
 // Kinds of certificates in a MemberReport.

@@ -15,6 +15,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/audit"
+	"incusd/internal/doctor"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
@@ -200,6 +201,7 @@ func (d *Daemon) openReplica(rep localstore.Replica, peers []raftstore.Peer, cre
 			}
 			set := d.cfg.Membership
 			set.ClockAgrees = d.clockAgrees
+			set.SlowMembers = func(ctx context.Context) []state.Sighting { return doctor.SlowMembers(ctx, store) }
 			membership.NewLeader(store, store, set, d.cfg.Now, d.log).Run(ctx)
 		},
 		WrapLog:       d.cfg.WrapLog,

@@ -17,6 +17,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	if e.Stale && view.Stale.Reason != api.NoQuorum {
 		e.Out = view.Stale.Reason
 	}
+	slow := warnedSlow(view)
 	for _, m := range view.Members() {
 		if m.ID == own {
 			e.By = m.Name
@@ -26,6 +27,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 			Name: m.Name, ID: m.ID, Address: m.Address, Role: membership.RoleOf(view, m), Voter: view.IsVoter(m.ID),
 			Offline: m.Offline, Maintenance: m.Maintenance, MaintenanceSince: m.MaintenanceSince, Stopping: m.Stopping, Fenced: m.Fenced != 0, Rival: view.Rivals[m.ID],
 			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Error: x.uncertain, ClockKnown: x.clockKnown,
+			Slow: slow[m.ID],
 		}
 		if m.Offline {
 			row.Since = m.Since

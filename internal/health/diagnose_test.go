@@ -185,7 +185,7 @@ var cases = []struct {
 			e.member("m3").Offline, e.member("m3").Since = true, now.Add(-time.Minute)
 		},
 		[]string{"error member_offline m3", "warning too_few_voters m1 m2 m3", "warning no_slack m1 m2"},
-		[]string{"m3 is down: its machine answers, but nothing listens at 10.0.0.3:8443, since 2026-11-28 02:59:00 UTC (1m ago)", "journalctl -u incusd", "2 of 3 voters are online, and 2 are needed"},
+		[]string{"m3 is down: its machine answers, but nothing listens at 10.0.0.3:8443, since 2026-11-28 02:59:00 UTC (1m ago)", "journalctl -u incus", "2 of 3 voters are online, and 2 are needed"},
 	},
 	{
 		"a spare that hangs for all", 4,
@@ -328,6 +328,25 @@ var cases = []struct {
 		"a slow member", 3,
 		func(e *Evidence) { e.heartbeats("m2", 340); e.heartbeats("m3", 2) },
 		[]string{"warning member_slow m2"}, []string{"m2 answers slowly: of the last 200 heartbeats one in ten took 340ms or more"},
+	},
+	{
+		"a member that does not get to run, also while it writes", 3,
+		func(e *Evidence) {
+			e.heartbeats("m2", 340)
+			e.heartbeats("m3", 2)
+			e.member("m2").Report.Pauses, e.member("m2").Report.Disk.P99MS = api.MemberPauses{Count: 256, P99MS: 390}, 400
+		},
+		[]string{"warning member_slow m2"}, []string{"the cause is its processor: its daemon waits up to 390ms"},
+	},
+	{
+		"a leader that does not get to run between its heartbeats", 3,
+		func(e *Evidence) { e.member("m1").Report.Pauses = api.MemberPauses{Count: 256, P90MS: 300, P99MS: 390} },
+		[]string{"warning member_slow m1"}, []string{"the cause is its processor", "transfer-leader"},
+	},
+	{
+		"a member that was kept waiting a few times", 3,
+		func(e *Evidence) { e.member("m2").Report.Pauses = api.MemberPauses{Count: 256, P90MS: 1, P99MS: 390} },
+		nil, nil,
 	},
 	{
 		"a slow leader", 3,

@@ -48,6 +48,8 @@ type Member struct {
 	// Offset is how far the member's clock is ahead of By's. It may be wrong by Error.
 	Offset, Error time.Duration
 	ClockKnown    bool
+	// Slow has what the leader's warnings say about the member's speed.
+	Slow []Slowness
 }
 
 // An Entity is a pool, network or volume that is not what it should be on a member.
@@ -76,12 +78,16 @@ const (
 	// clockWarning is how far a clock may be off. Beyond clockError servers cannot join.
 	clockWarning = 5 * time.Second
 	clockError   = time.Minute
-	// slowWrite is how long the slowest of a hundred writes may take. At least enoughWrites must have been measured.
-	slowWrite    = 250 * time.Millisecond
-	enoughWrites = 10
+	// slowWrite is how long the slowest of a hundred writes may take, and slowUsualWrite how long every other one.
+	// At least enoughWrites must have been measured.
+	slowUsualWrite = 100 * time.Millisecond
+	slowWrite      = 250 * time.Millisecond
+	enoughWrites   = 10
 	// slowAnswer is how long one heartbeat in ten may take. Fewer than enoughAnswers heartbeats are not judged.
 	slowAnswer    = 200 * time.Millisecond
 	enoughAnswers = 50
+	// longPause is how long a daemon may have to wait, one time in ten, until it gets to run.
+	longPause = 100 * time.Millisecond
 	// hangingWrite is how long a single write may take.
 	hangingWrite = 3 * time.Second
 	// lagEntries is how many entries a member may be behind.

@@ -123,22 +123,16 @@ func (d *diagnosis) versions() {
 
 func (d *diagnosis) disks() {
 	for _, m := range d.reported() {
-		d.diskSpeed(m, m.Report.Disk)
+		d.diskHangs(m, m.Report.Disk)
 		d.diskSpace(m, m.Report.Disk)
 	}
 }
 
-func (d *diagnosis) diskSpeed(m Member, disk api.MemberDisk) {
-	switch stalled, p99 := milliseconds(disk.StalledMS), milliseconds(disk.P99MS); {
-	case stalled > hangingWrite:
+func (d *diagnosis) diskHangs(m Member, disk api.MemberDisk) {
+	if stalled := milliseconds(disk.StalledMS); stalled > hangingWrite {
 		d.found(api.SeverityError, DiskHangs, []string{m.Name},
 			fmt.Sprintf("A write to the disk of %s has been under way for %s", m.Name, length(stalled)),
 			fmt.Sprintf("on %s, look for what hangs the disk (dmesg, iostat -x 1)", m.Name))
-	case disk.Writes >= enoughWrites && p99 > slowWrite:
-		d.found(api.SeverityWarning, DiskSlow, []string{m.Name},
-			fmt.Sprintf("The disk of %s is slow: of the last %d writes to the log one in a hundred took %s or more, the longest %s", m.Name, disk.Writes,
-				p99.Round(time.Millisecond), milliseconds(disk.MaxMS).Round(time.Millisecond)),
-			fmt.Sprintf("on %s, look for what else uses the disk (iostat -x 1, iotop), or put the state directory on a faster one", m.Name))
 	}
 }
 

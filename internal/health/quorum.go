@@ -148,35 +148,6 @@ func (d *diagnosis) leaders() {
 	}
 }
 
-// slow finds members that answer slowly. If all members seem slow to the leader, the leader itself is slow.
-func (d *diagnosis) slow() {
-	leader, ok := d.leader()
-	if !ok {
-		return
-	}
-	var timed int
-	var slow []api.PeerReach
-	for _, p := range leader.Report.Peers {
-		if p.Heartbeats >= enoughAnswers {
-			timed++
-			if milliseconds(p.HeartbeatP90MS) > slowAnswer {
-				slow = append(slow, p)
-			}
-		}
-	}
-	if len(slow) > 1 && len(slow) == timed {
-		d.found(api.SeverityWarning, MemberSlow, []string{leader.Name},
-			fmt.Sprintf("%s, which leads, gets all answers late: one heartbeat in ten takes %s or more", leader.Name, milliseconds(slow[0].HeartbeatP90MS).Round(time.Millisecond)),
-			fmt.Sprintf("look at the load, the memory and the network of %s (top, vmstat 1); until that is mended, let another member lead: incus admin cluster transfer-leader NAME", leader.Name))
-		return
-	}
-	for _, p := range slow {
-		d.found(api.SeverityWarning, MemberSlow, []string{p.Name},
-			fmt.Sprintf("%s answers slowly: of the last %d heartbeats one in ten took %s or more", p.Name, p.Heartbeats, milliseconds(p.HeartbeatP90MS).Round(time.Millisecond)),
-			fmt.Sprintf("look at the load and the memory of %s (top, vmstat 1), and at the network between it and %s", p.Name, leader.Name))
-	}
-}
-
 func (d *diagnosis) lag() {
 	var newest uint64
 	if leader, ok := d.leader(); ok {

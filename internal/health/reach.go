@@ -21,7 +21,9 @@ func newDiagnosis(e Evidence) *diagnosis {
 	}
 	for _, m := range d.reported() {
 		for _, p := range m.Report.Peers {
-			d.tried[link{m.Name, p.Name}] = p
+			if to, _ := d.member(p.Name); !onlySlow(m, p.Problem) && !onlySlow(to, p.Problem) {
+				d.tried[link{m.Name, p.Name}] = p
+			}
 		}
 	}
 	return d
@@ -60,7 +62,7 @@ func (d *diagnosis) absent() {
 	for _, m := range d.Members {
 		reached := d.reachedBy(m)
 		switch {
-		case m.Fenced:
+		case m.Fenced, onlySlow(m, m.Problem):
 		case m.Report != nil:
 			if m.Offline && !d.Stale {
 				d.found(api.SeverityWarning, MemberUnheard, []string{m.Name},
@@ -104,7 +106,7 @@ func (d *diagnosis) offline(m Member) {
 	severity, cause := api.SeverityError, ""
 	kind, detail := d.worst(m)
 	host, port := splitAddress(m.Address)
-	next := fmt.Sprintf("start incusd on %s; why it stopped is in its log (journalctl -u incusd)", m.Name)
+	next := fmt.Sprintf("start incusd on %s; why it stopped is in its log (journalctl -u incus)", m.Name)
 	switch kind {
 	case api.ReachRefused:
 		cause = fmt.Sprintf("%s is down: its machine answers, but nothing listens at %s", m.Name, m.Address)

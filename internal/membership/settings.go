@@ -3,6 +3,8 @@ package membership
 import (
 	"context"
 	"time"
+
+	"incusd/internal/raftstore/state"
 )
 
 // Settings has the intervals and limits of the package. A zero field means its default.
@@ -52,6 +54,8 @@ type Settings struct {
 	// ClockAgrees reports whether the leader's clock is good enough to renew certificates by it. The daemon provides
 	// it. Nil means always.
 	ClockAgrees func(ctx context.Context) bool
+	// SlowMembers returns the warnings about slow members that are due. The daemon provides it. Nil means none.
+	SlowMembers func(ctx context.Context) []state.Sighting
 }
 
 func (s Settings) withDefaults() Settings {
@@ -77,6 +81,9 @@ func (s Settings) withDefaults() Settings {
 	def(&s.MaxClockSkew, time.Minute)
 	if s.ClockAgrees == nil {
 		s.ClockAgrees = func(context.Context) bool { return true }
+	}
+	if s.SlowMembers == nil {
+		s.SlowMembers = func(context.Context) []state.Sighting { return nil }
 	}
 	return s
 }

@@ -23,14 +23,18 @@ const (
 	seenAgain = 24 * time.Hour
 )
 
-// keepWarnings keeps the replicated warnings equal to what the state gives cause for. It looks only at replicated
-// data, so a change of leader does not change the warnings.
+// keepWarnings keeps the replicated warnings equal to what there is cause for. A change of leader does not change them:
+// most follow from replicated data, and those about slow members stay until the new leader has measured by itself.
 func (t *term) keepWarnings(ctx context.Context) {
-	ends := make(certificateEnds)
+	ends := make(trust.Ends)
+	slow, due := t.store.Local().OpenWarnings(state.WarnSlow), time.Now().Add(2*t.set.SweepInterval)
 	for {
-		wait := t.set.SweepInterval
+		if !time.Now().Before(due) {
+			slow, due = t.set.SlowMembers(ctx), time.Now().Add(t.set.SweepInterval)
+		}
+		wait := min(t.set.SweepInterval, time.Until(due))
 		view := t.store.Local()
-		if report := t.warningReport(view, ends); report != nil {
+		if report := t.warningReport(view, ends, slow); report != nil {
 			switch err := t.propose(ctx, state.KindWarningReport, report); {
 			case err == nil:
 				t.logWarnings(view, report)
@@ -54,12 +58,12 @@ func (t *term) logWarnings(view *raftstore.View, report *state.WarningReport) {
 }
 
 // warningReport returns the changes of warnings to write; nil if there are none.
-func (t *term) warningReport(view *raftstore.View, ends certificateEnds) *state.WarningReport {
+func (t *term) warningReport(view *raftstore.View, ends trust.Ends, slow []state.Sighting) *state.WarningReport {
 	if view.Cluster().Leader != t.store.ID() {
 		return nil
 	}
 	now := t.now()
-	return compareWarnings(view.View, sightings(view.View, ends, now), now)
+	return compareWarnings(view.View, append(sightings(view.View, ends, now), slow...), now)
 }
 
 // compareWarnings finds out which of the things seen are new, and which warnings have no cause any more. When there
@@ -100,11 +104,11 @@ func compareWarnings(view *state.View, seen []state.Sighting, now time.Time) *st
 	return &report
 }
 
-// sightings returns everything to warn about, the most important first.
-func sightings(view *state.View, ends certificateEnds, now time.Time) []state.Sighting {
+// sightings returns everything that the state gives cause to warn about, the most important first.
+func sightings(view *state.View, ends trust.Ends, now time.Time) []state.Sighting {
 	var seen []state.Sighting
 	certificate := func(s state.Sighting, what, pem, effect string) {
-		if end, known := ends.of(pem); known {
+		if end, known := ends.Of(pem); known {
 			if severity, message := expiry(what, end, effect, now); severity != "" {
 				s.Severity, s.Message = severity, message
 				seen = append(seen, s)
@@ -170,27 +174,6 @@ func expiry(what string, end time.Time, effect string, now time.Time) (severity,
 
 func stamp(t time.Time) string { return t.UTC().Format(time.DateTime + " MST") }
 
-// certificateEnds remembers when certificates end, by their PEM. The state changes often, and there may be thousands
-// of clients, so each certificate is parsed only once. A certificate that cannot be read has no end. When the map
-// reaches maxEnds it is emptied, so that certificates that are gone are not kept for ever.
-type certificateEnds map[string]time.Time
-
-const maxEnds = 20000
-
-func (e certificateEnds) of(pem string) (end time.Time, known bool) {
-	end, seen := e[pem]
-	if !seen {
-		if cert, err := trust.ParseCertificate(pem); err == nil {
-			end = cert.NotAfter
-		}
-		if len(e) >= maxEnds {
-			clear(e)
-		}
-		e[pem] = end
-	}
-	return end, !end.IsZero()
-}
-
 // Warnings returns all warnings as the wire has them, ordered by UUID.
 func Warnings(view *raftstore.View) []api.Warning {
 	out := []api.Warning{}
@@ -236,7 +219,7 @@ func entityURL(view *raftstore.View, w *state.Warning, member string) string {
 		path = "networks/" + url.PathEscape(e.Name)
 	case w.Type == state.WarnClientCertificate:
 		path = "certificates/" + w.Entity
-	case w.Entity == "" && member != "" && view.Cluster().Enabled:
+	case (w.Entity == "" || w.Type == state.WarnSlow) && member != "" && view.Cluster().Enabled:
 		path = "cluster/members/" + url.PathEscape(member)
 	default:
 		return ""

@@ -23,6 +23,8 @@ type Health struct {
 	Leader   string
 	NoLeader time.Duration
 	Writes   Writes
+	// Pauses is how much too late this process woke up when it had slept.
+	Pauses Times
 	// Answers is how long each other member took to answer heartbeats, by ID. It is empty if this member does not lead.
 	Answers map[string]Times
 }
@@ -50,6 +52,7 @@ func (s *Store) Health() Health {
 		AppliedIndex:  s.fsm.applied.Load(),
 		SnapshotIndex: s.snapshotIndex(),
 		Leader:        s.Leader(),
+		Pauses:        s.pauses.summary(time.Now()),
 		Writes:        Writes{Times: s.log.recent.summary(time.Now())},
 	}
 	h.Writes.Stalled = s.log.underWay()
@@ -60,6 +63,42 @@ func (s *Store) Health() Health {
 		h.Answers = s.transport.answerTimes(time.Now())
 	}
 	return h
+}
+
+// HealthOf asks a member for its Health. It blocks for Timing.Call at most. A member of the first build fails.
+func (s *Store) HealthOf(ctx context.Context, id string) (Health, error) {
+	if id == s.cfg.ID {
+		return s.Health(), nil
+	}
+	var reply Health
+	if err := s.call(ctx, id, "Health", &struct{}{}, &reply); err != nil {
+		return Health{}, err
+	}
+	return reply, nil
+}
+
+// Health answers another member.
+func (c *calls) Health(_ *struct{}, reply *Health) error {
+	if err := c.known(); err != nil {
+		return err
+	}
+	*reply = c.store.Health()
+	return nil
+}
+
+// watchPauses sleeps again and again, and notes how much too late it wakes up. Neither disk nor network has a part in
+// that, so it tells a member that does not get to run from one that is far away.
+func (s *Store) watchPauses() {
+	const nap = 100 * time.Millisecond
+	for {
+		due := time.Now().Add(nap)
+		select {
+		case <-time.After(nap):
+			s.pauses.add(due, time.Since(due))
+		case <-s.closed:
+			return
+		}
+	}
 }
 
 // Probe opens a new connection to the member with that ID, in the same way as Raft does, and returns how long that
@@ -160,7 +199,7 @@ const (
 	timeAge   = 5 * time.Minute
 )
 
-// recentTimes remembers how long the last writes to the log took, or the last answers of a member.
+// recentTimes remembers how long something took the last times, such as a write to the log.
 type recentTimes struct {
 	mu   sync.Mutex
 	ring [keptTimes]oneTime

@@ -50,6 +50,7 @@ type Store struct {
 	rivals  rivals
 	silence silence
 	builds  builds
+	pauses  recentTimes
 
 	// shutOut is why this member takes no part any more; nil while it does.
 	shutOut atomic.Pointer[api.Error]
@@ -150,6 +151,7 @@ func (s *Store) start() error {
 	s.wg.Go(s.fold)
 	s.wg.Go(s.saveHints)
 	s.wg.Go(s.compact)
+	s.wg.Go(s.watchPauses)
 	if s.cfg.ShutOut != nil {
 		return nil
 	}

@@ -17,6 +17,7 @@ const (
 	WarnClusterCertificate = "Cluster certificate expires"
 	WarnMemberCertificate  = "Member certificate expires"
 	WarnClientCertificate  = "Client certificate expires"
+	WarnSlow               = "Slow cluster member"
 )
 
 const (
@@ -35,7 +36,8 @@ type Sighting struct {
 	Member string `json:"member,omitempty"`
 	// Project is that of the entity; empty if the entity is in no project.
 	Project string `json:"project,omitempty"`
-	// Entity is the ID of a pool, network or instance, or the fingerprint of a client's certificate.
+	// Entity is the ID of a pool, network or instance, the fingerprint of a client's certificate, or what makes a
+	// member slow.
 	Entity   string `json:"entity,omitempty"`
 	Severity string `json:"severity"`
 	Message  string `json:"message"`
@@ -104,6 +106,16 @@ func (v *View) WarningOf(s Sighting) (*Warning, bool) {
 
 // Warnings returns all warnings, resolved ones too, by UUID.
 func (v *View) Warnings() []*Warning { return warningTable.list(v.txn, primary) }
+
+// OpenWarnings returns what the warnings of one type are about, without those that are resolved.
+func (v *View) OpenWarnings(kind string) (open []Sighting) {
+	for _, w := range v.Warnings() {
+		if w.Type == kind && w.Status != api.WarningResolved {
+			open = append(open, w.Sighting)
+		}
+	}
+	return open
+}
 
 func applyWarningReport(tx *transaction, b *WarningReport) (any, error) {
 	for _, uuid := range b.Resolve {
