@@ -29,6 +29,7 @@ import (
 	"incusd/internal/instances"
 	"incusd/internal/instances/instancestest"
 	"incusd/internal/membership"
+	"incusd/internal/metrics"
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
 	"incusd/internal/raftstore/state"
@@ -308,6 +309,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	service := membership.NewAdmissions(b.store, b.probed, tokens, fakeInventory{}, membership.Settings{HandoverTimeout: 20 * time.Millisecond}, b.now, slog.New(slog.DiscardHandler))
 	b.machine = instancestest.New()
 	pictures := images.New(images.Config{Dir: t.TempDir(), Store: b.store, Peer: b.peer, Now: b.now, Log: slog.New(slog.DiscardHandler)})
+	doctor := doctor.New(doctor.Config{ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, Peer: b.peer, Now: b.now})
 	b.server = New(Config{
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(),
@@ -324,8 +326,11 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Join:       func(context.Context, api.ClusterPut, *api.EventRequestor, func(string)) error { return nil },
 		Reset:      func(context.Context, bool) error { return nil },
 		Leadership: fakeLeadership{b},
-		Doctor:     doctor.New(doctor.Config{ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, Peer: b.peer, Now: b.now}),
-		Settings:   b.settings, TrustStore: fakeTrust{b}, Daemon: b.daemon, Recovery: &b.recovery, Operations: ops, Events: hub,
+		Doctor:     doctor,
+		Metrics: metrics.New(metrics.Config{
+			ID: b.store.ID, Report: func() api.MemberReport { return api.MemberReport{} }, Health: doctor.Health, Operations: ops.Len,
+		}),
+		Settings: b.settings, TrustStore: fakeTrust{b}, Daemon: b.daemon, Recovery: &b.recovery, Operations: ops, Events: hub,
 		Facts: resources.Facts{
 			Hostname: "host1", Architectures: []string{"x86_64", "i686"}, Kernel: "Linux", KernelArchitecture: "x86_64",
 		},

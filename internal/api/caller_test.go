@@ -20,6 +20,8 @@ import (
 // mayCall says for each route who may call it, independently of the table of routes. The routes at the top need the
 // most thought.
 var mayCall = map[string]Callers{
+	"GET /healthz":                                 anyone,
+	"GET /readyz":                                  anyone,
 	"GET /":                                        anyone,
 	"GET /1.0":                                     anyone,
 	"GET /1.0/cluster":                             trusted | Joiner,

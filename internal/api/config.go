@@ -12,6 +12,7 @@ import (
 	"incusd/internal/entities"
 	"incusd/internal/events"
 	"incusd/internal/membership"
+	"incusd/internal/metrics"
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
 	"incusd/internal/raftstore/state"
@@ -41,6 +42,7 @@ type Config struct {
 	Recovery   Recovery
 	Doctor     Doctor
 	Audit      *audit.Recorder
+	Metrics    *metrics.Metrics
 	Operations *operations.Registry
 	Events     *events.Hub
 	Entities   Entities

@@ -2,6 +2,7 @@ package api
 
 import (
 	"net/http"
+	"slices"
 
 	"incusd/api"
 )
@@ -12,9 +13,9 @@ import (
 // an error. The header tells them that only this server is the problem.
 //
 // An administrator can still examine the server. The unix socket shows what the server last knew, members may ask it,
-// and the metrics continue.
+// and the metrics and the answers to load balancers continue.
 func (s *Server) refuseExcluded(w http.ResponseWriter, route *Route, who *caller) error {
-	if who.kind == UnixSocket || who.kind == Member || who.forwarded || route.Path == "/1.0/metrics" {
+	if who.kind == UnixSocket || who.kind == Member || who.forwarded || slices.Contains([]string{"/1.0/metrics", pathAlive, pathWritable}, route.Path) {
 		return nil
 	}
 	out := s.cfg.Store.Excluded()

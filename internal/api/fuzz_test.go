@@ -40,7 +40,7 @@ func FuzzRequests(f *testing.F) {
 		w := httptest.NewRecorder()
 		b.daemon.stopping = false // one of the routes is the shutdown
 		b.handlers[UnixListener].ServeHTTP(w, r)
-		if method == http.MethodOptions || w.Header().Get("Content-Type") == "application/octet-stream" {
+		if method == http.MethodOptions || u.Path == pathAlive || u.Path == pathWritable || w.Header().Get("Content-Type") == "application/octet-stream" {
 			return
 		}
 		var e api.Response

@@ -1,22 +1,19 @@
 package api
 
 import (
-	"fmt"
 	"net/http"
 	"slices"
-	"strings"
-	"time"
 
 	"incusd/api"
 	"incusd/internal/config"
-	"incusd/internal/membership"
+	"incusd/internal/metrics"
 	"incusd/internal/raftstore"
 )
 
 // metricsRoutes returns the routes of the listener that serves only metrics.
 func metricsRoutes() []Route {
 	return slices.DeleteFunc(Routes(), func(r Route) bool {
-		return r.Method != http.MethodGet || !slices.Contains([]string{"/", "/1.0", "/1.0/metrics"}, r.Path)
+		return r.Method != http.MethodGet || !slices.Contains([]string{"/", "/1.0", "/1.0/metrics", pathAlive, pathWritable}, r.Path)
 	})
 }
 
@@ -35,63 +32,57 @@ func (s *Server) metricsGet(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	var m metrics
-	if c.caller.kind != RestrictedClient { // these numbers count what happens in all projects
-		s.addWork(&m, view)
-	}
-	m.add("incus_cluster_quorum", "gauge", "1 if a leader answers, else 0.", one(view.Stale == nil))
-	m.add("incus_cluster_leader", "gauge", "1 if this member leads.", one(view.Leader == s.cfg.Store.ID()))
-	online, offline := 0, 0
-	for _, member := range view.Members() {
-		if membership.Online(view, member) {
-			online++
-		} else {
-			offline++
+	scrape := metrics.Scrape{View: view, Instances: s.measureInstances(c, view), Restricted: c.caller.kind == RestrictedClient}
+	return reply{serve: func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", metrics.ContentType)
+		if err := s.cfg.Metrics.Write(r.Context(), s.steadily(w), scrape); err != nil {
+			s.cfg.Log.Debug("metrics are not complete", "err", err)
 		}
-	}
-	m.head("incus_cluster_members", "gauge", "The members of the cluster by status.")
-	m.value(`incus_cluster_members{status="online"}`, float64(online))
-	m.value(`incus_cluster_members{status="offline"}`, float64(offline))
-	s.addInstances(c.Context(), c, &m, view)
-	text := m.String() + "# EOF\n"
-	return reply{serve: func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "text/plain; version=0.0.4")
-		s.limitAnswer(w)
-		_, _ = w.Write([]byte(text)) // if the caller is gone, there is nothing to do
 	}}, nil
 }
 
-// addWork adds numbers about the work of this member and of the cluster, and about warnings.
-func (s *Server) addWork(m *metrics, view *raftstore.View) {
-	m.add("incus_uptime_seconds", "counter", "The daemon uptime in seconds.", time.Since(s.begun).Seconds())
-	m.add("incus_operations_total", "counter", "The number of running operations", float64(len(s.cfg.Operations.List())))
-	active := 0
-	for _, w := range view.Warnings() {
-		if w.Status != api.WarningResolved {
-			active++
+// measureInstances measures the running containers of this member that the caller may see: those of the project that it
+// names, or of all.
+func (s *Server) measureInstances(c *call, view *raftstore.View) (all []metrics.Instance) {
+	project, isLimited := c.param("project"), c.caller.kind == RestrictedClient || c.caller.projects != nil
+	for _, i := range view.InstancesOn(s.cfg.Store.ID()) {
+		if project != "" && project != i.Project || isLimited && !slices.Contains(c.caller.projects, i.Project) || c.Context().Err() != nil {
+			continue
 		}
+		values, err := s.cfg.Instances.Metrics(c.Context(), view, i)
+		if err != nil {
+			s.cfg.Log.Debug("an instance is not measured", "instance", i.Name, "project", i.Project, "err", err) // it may just have ended
+		}
+		all = append(all, metrics.Instance{Name: i.Name, Project: i.Project, Values: values})
 	}
-	m.add("incus_warnings_total", "counter", "The number of active warnings.", float64(active))
-	m.add("incus_cluster_applied_index", "counter", "The last entry of the replicated log that is applied here.", float64(view.Index()))
+	return all
 }
 
-func one(is bool) float64 {
-	if is {
-		return 1
-	}
-	return 0
+// otherLabel stands for all paths and methods that there are not, so that callers cannot add series.
+const otherLabel = "other"
+
+// counted counts the answers of a handler under the name of its route.
+func (s *Server) counted(route string, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		method, noted := r.Method, &statusWriter{ResponseWriter: w, status: http.StatusOK}
+		if !methods[method] {
+			method = otherLabel
+		}
+		defer func() { s.cfg.Metrics.Answered(method, route, noted.status) }()
+		next.ServeHTTP(noted, r)
+	})
 }
 
-// metrics is a text in the format of Prometheus.
-type metrics struct{ strings.Builder }
-
-func (m *metrics) head(name, kind, help string) {
-	fmt.Fprintf(m, "# HELP %s %s\n# TYPE %s %s\n", name, help, name, kind)
+// A statusWriter remembers the status of an answer.
+type statusWriter struct {
+	http.ResponseWriter
+	status int
 }
 
-func (m *metrics) value(series string, value float64) { fmt.Fprintf(m, "%s %g\n", series, value) }
-
-func (m *metrics) add(name, kind, help string, value float64) {
-	m.head(name, kind, help)
-	m.value(name, value)
+func (w *statusWriter) WriteHeader(status int) {
+	w.status = status
+	w.ResponseWriter.WriteHeader(status)
 }
+
+// Unwrap gives http.ResponseController the writer below.
+func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -23,6 +23,8 @@ func TestTheMetricsListenerIsForMetricsAlone(t *testing.T) {
 		{b.trustMetrics(), "GET", "/1.0/metrics", 200, "incus_cluster_members"},
 		{b.trustClient(false), "GET", "/1.0/metrics", 200, "# EOF"},
 		{nil, "GET", "/1.0/metrics", 403, "not authorized"},
+		{nil, "GET", "/healthz", 200, "ok"},
+		{nil, "GET", "/readyz", 200, "ok"},
 		{nil, "GET", "/", 200, "/1.0"},
 		{nil, "GET", "/1.0", 200, `"auth":"untrusted"`},
 		{b.trustClient(false), "PUT", "/1.0", 501, "not implemented"},
@@ -70,5 +72,19 @@ func TestRestrictedClientCannotNoticeChangesInOtherProjects(t *testing.T) {
 	}
 	if w := b.do(request{method: "GET", path: "/1.0/metrics", cert: b.trustMetrics()}); !strings.Contains(w.Body.String(), "incus_cluster_applied_index") {
 		t.Errorf("Prometheus gets %s", w.Body)
+	}
+}
+
+func TestRequestsAreCountedByRouteAndNoCallerAddsSeries(t *testing.T) {
+	b := newCluster(t, "node1")
+	for _, name := range []string{"OWN1", "OWN2"} {
+		b.do(request{method: "GET", path: "/1.0/profiles/" + name})
+		b.do(request{method: name, path: "/" + name, stranger: true})
+	}
+	text := b.do(request{method: "GET", path: "/1.0/metrics"}).Body.String()
+	for _, want := range []string{`{code="404",method="GET",route="/1.0/profiles/{name}"} 2`, `{code="404",method="other",route="other"} 2`} {
+		if !strings.Contains(text, "incus_api_requests_total"+want) || strings.Contains(text, "OWN") {
+			t.Errorf("want %s in\n%s", want, text)
+		}
 	}
 }

@@ -102,6 +102,8 @@ type handler func(*Server, *call) (reply, error)
 func Routes() []Route {
 	return []Route{
 		{"GET", "/", anyone, anyMember, (*Server).rootGet},
+		{"GET", pathAlive, anyone, anyMember, (*Server).aliveGet},
+		{"GET", pathWritable, anyone, anyMember, (*Server).writableGet},
 		{"GET", "/1.0", anyone, thisMember, (*Server).serverGet},
 		{"PUT", "/1.0", administrators, thisMember, (*Server).serverPut},
 		{"PATCH", "/1.0", administrators, thisMember, (*Server).serverPatch},

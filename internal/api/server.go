@@ -46,8 +46,8 @@ type Server struct {
 	relay    relay
 	sockets  sockets
 	consoles consoles
+	writable writable
 
-	begun   time.Time
 	closing context.Context // ends with Close, and ends all streams
 	close   context.CancelFunc
 	mu      sync.Mutex // keeps streams.Add from running after the Wait of Close
@@ -60,10 +60,10 @@ func New(cfg Config) *Server {
 	return &Server{
 		cfg:      cfg,
 		limits:   newLimits(),
+		writable: writable{turn: make(chan struct{}, 1)},
 		bodyTime: callTimeout,
 		readTime: answerTimeout,
 		refusals: rate.Sometimes{First: 20, Interval: 10 * time.Second},
-		begun:    time.Now(),
 		closing:  closing, close: closeStreams,
 	}
 }
@@ -130,13 +130,13 @@ func (s *Server) router(listener ListenerKind, routes []Route) http.Handler {
 		if !ok {
 			e = &endpoint{server: s, listener: listener, routes: make(map[string]*Route)}
 			endpoints[route.Path] = e
-			router.Handle(route.Path, e)
+			router.Handle(route.Path, s.counted(route.Path, e))
 		}
 		e.routes[route.Method] = &route
 	}
-	router.NotFoundHandler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	router.NotFoundHandler = s.counted(otherLabel, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.fail(w, r, api.Errorf(api.NotFound, "not found"))
-	})
+	}))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.limitBody(w, r)
 		s.allowOrigin(w, r)

@@ -35,7 +35,7 @@ func metricsAddress(local map[string]string) string {
 
 // listen makes all listeners follow the configuration.
 func (d *Daemon) listen() error {
-	return errors.Join(d.https.Follow(d.addresses), d.metrics.Follow(func() []string { return []string{metricsAddress(d.local.Config())} }))
+	return errors.Join(d.https.Follow(d.addresses), d.metricsPort.Follow(func() []string { return []string{metricsAddress(d.local.Config())} }))
 }
 
 // listenOn makes all listeners follow local keys that are not saved yet. If a listener cannot, all listeners stay as
@@ -44,7 +44,7 @@ func (d *Daemon) listenOn(local map[string]string) error {
 	if err := d.https.Set(listenAddresses(local)...); err != nil {
 		return err
 	}
-	if err := d.metrics.Set(metricsAddress(local)); err != nil {
+	if err := d.metricsPort.Set(metricsAddress(local)); err != nil {
 		d.listenAgain()
 		return err
 	}

@@ -19,6 +19,7 @@ import (
 	"incusd/api"
 	restapi "incusd/internal/api"
 	"incusd/internal/audit"
+	"incusd/internal/doctor"
 	"incusd/internal/entities"
 	"incusd/internal/events"
 	"incusd/internal/guest"
@@ -28,6 +29,7 @@ import (
 	"incusd/internal/listen"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
+	"incusd/internal/metrics"
 	"incusd/internal/network"
 	"incusd/internal/operations"
 	"incusd/internal/peer"
@@ -132,6 +134,8 @@ type Daemon struct {
 	network    *networkCertificate
 	operations *operations.Registry
 	events     *events.Hub
+	doctor     *doctor.Doctor
+	metrics    *metrics.Metrics
 	// logLocation has the last result of location. The log reads it, because it must not take locks.
 	logLocation atomic.Value
 	tokens      *tokens.Service
@@ -148,7 +152,7 @@ type Daemon struct {
 	building    builder
 	rest        *restapi.Server
 	https       *listen.Listeners
-	metrics     *listen.Listeners // serves only metrics
+	metricsPort *listen.Listeners // serves only metrics
 	unix        *listen.Server
 	underWay    requests
 	peers       *peer.Pool
@@ -223,6 +227,7 @@ func newDaemon(cfg Config) *Daemon {
 	d.operations = operations.New(d.location, d.publishOperation, cfg.Now)
 	own := func() *tls.Certificate { return d.own.tls() }
 	d.peers = peer.NewPool(peer.Config{Dial: cfg.Dial, Own: own, Now: cfg.Now, IsMember: d.isMember})
+	d.buildObservers()
 	return d
 }
 
@@ -335,7 +340,8 @@ func (d *Daemon) buildServices() error {
 		TrustStore:     (*trustStore)(d),
 		Daemon:         (*lifecycle)(d),
 		Recovery:       (*recoverer)(d),
-		Doctor:         d.doctor(),
+		Doctor:         d.doctor,
+		Metrics:        d.metrics,
 		Audit:          d.current.audit,
 		Operations:     d.operations,
 		Events:         d.events,
@@ -356,9 +362,8 @@ func (d *Daemon) buildServices() error {
 		Handler: d.underWay.counted(d.rest.Handler(restapi.TLSListener)), ConnContext: restapi.ConnContext, Log: d.log,
 	}
 	d.https = listen.New(https)
-	metrics := https
-	metrics.Members, metrics.Handler = nil, d.underWay.counted(d.rest.MetricsHandler())
-	d.metrics = listen.New(metrics)
+	https.Members, https.Handler = nil, d.underWay.counted(d.rest.MetricsHandler())
+	d.metricsPort = listen.New(https)
 	return nil
 }
 

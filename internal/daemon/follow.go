@@ -83,6 +83,9 @@ func (d *Daemon) publishApplied(replica string, evs []state.Event) {
 		if e.Action != "" {
 			d.publishLifecycle(e)
 		}
+		if e.Action == "cluster-member-added" {
+			d.metrics.Joined()
+		}
 		if e.Token != nil {
 			d.publishToken(e.Token)
 		}
@@ -131,6 +134,9 @@ func (d *Daemon) publishToken(t *state.Token) {
 // publishOperation publishes a change of one of this server's operations, here and on the other members. The event of an
 // operation that belongs to the cluster has no project, so every listener gets it.
 func (d *Daemon) publishOperation(project string, op api.Operation) {
+	if op.StatusCode.IsFinal() {
+		d.metrics.OperationEnded(op.StatusCode)
+	}
 	d.rest.Relay(d.publish(api.Event{Type: api.EventOperation, Timestamp: d.cfg.Now(), Location: d.location(), Project: project}, op))
 }
 

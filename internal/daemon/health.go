@@ -6,17 +6,19 @@ import (
 
 	"incusd/api"
 	"incusd/internal/doctor"
+	"incusd/internal/metrics"
 	"incusd/internal/raftstore"
 	"incusd/internal/trust"
 )
 
-// doctor returns the service that reports how this member and the others are.
-func (d *Daemon) doctor() *doctor.Doctor {
+// buildObservers makes the services that report how this member and the others are.
+func (d *Daemon) buildObservers() {
 	own := &doctor.Reporter{
 		Process: d.process, Begun: d.begun, Dir: d.cfg.Paths.Dir, Store: d.current.store.Load, Certificates: d.certificates,
 		Addresses: d.ownAddresses(), Now: d.cfg.Now,
 	}
-	return doctor.New(doctor.Config{ID: d.current.ID, Report: own.Report, Contacts: d.contacts, Peer: d.peers.To, Now: d.cfg.Now})
+	d.doctor = doctor.New(doctor.Config{ID: d.current.ID, Report: own.Report, Contacts: d.contacts, Peer: d.peers.To, Now: d.cfg.Now})
+	d.metrics = metrics.New(metrics.Config{ID: d.current.ID, Report: own.Local, Health: d.doctor.Health, Operations: d.operations.Len})
 }
 
 // certificates returns this server's own certificate and, in a cluster, the one that all members show.

@@ -34,12 +34,12 @@ func (d *Daemon) followNames() {
 func (d *Daemon) followNamesOnce() {
 	ctx, cancel := context.WithTimeout(d.ctx, namedTime)
 	defer cancel()
-	moved := append(d.https.Moved(ctx, d.cfg.Lookup), d.metrics.Moved(ctx, d.cfg.Lookup)...)
+	moved := append(d.https.Moved(ctx, d.cfg.Lookup), d.metricsPort.Moved(ctx, d.cfg.Lookup)...)
 	if len(moved) == 0 {
 		return
 	}
 	d.https.Drop(moved)
-	d.metrics.Drop(moved)
+	d.metricsPort.Drop(moved)
 	if err := d.listen(); err != nil {
 		d.log.Warn("a name has another address by now, which cannot be listened on yet; trying again", "names", moved, "err", err)
 		d.listenOnSome()

@@ -204,6 +204,8 @@ func (d *Daemon) openReplica(rep localstore.Replica, peers []raftstore.Peer, cre
 			set.SlowMembers = func(ctx context.Context) []state.Sighting { return doctor.SlowMembers(ctx, store) }
 			membership.NewLeader(store, store, set, d.cfg.Now, d.log).Run(ctx)
 		},
+		OnWrite:       d.metrics.Wrote,
+		OnCommit:      d.metrics.Committed,
 		WrapLog:       d.cfg.WrapLog,
 		Reach:         d.cfg.Reach,
 		Timing:        d.cfg.Timing,

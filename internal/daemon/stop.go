@@ -120,7 +120,7 @@ func (d *Daemon) close() {
 	defer cancel()
 	if d.https != nil {
 		d.https.Close(short)
-		d.metrics.Close(short)
+		d.metricsPort.Close(short)
 	}
 	if d.unix != nil {
 		d.unix.End(short)

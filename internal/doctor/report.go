@@ -39,6 +39,23 @@ type Reporter struct {
 // other members, among them asker (an ID, which may be empty), and blocks for less than a second.
 func (r *Reporter) Report(ctx context.Context, asker string) api.MemberReport {
 	began := time.Now()
+	report := r.report(func(report *api.MemberReport, store *raftstore.Store) {
+		if report.ID != "" {
+			report.AddressProblem = r.Addresses.Problem(ctx, report.Address)
+		}
+		report.Peers = probe(ctx, store, probed(store.Local(), store.ID(), asker))
+	})
+	report.Time, report.TookMS = r.Now(), milliseconds(time.Since(began))
+	return report
+}
+
+// Local is Report without all that needs the network.
+func (r *Reporter) Local() api.MemberReport {
+	return r.report(func(*api.MemberReport, *raftstore.Store) {})
+}
+
+// report calls reach, which adds what the network shows, if the store is open.
+func (r *Reporter) report(reach func(*api.MemberReport, *raftstore.Store)) api.MemberReport {
 	report := api.MemberReport{
 		Version: api.Version, Build: buildinfo.Version(), CommandVersion: state.CommandVersion, UptimeSeconds: int64(time.Since(r.Begun).Seconds()),
 		Process: r.Process, Certificates: r.Certificates(), Peers: []api.PeerReach{},
@@ -48,15 +65,13 @@ func (r *Reporter) Report(ctx context.Context, asker string) api.MemberReport {
 		view := store.Local()
 		if m, ok := view.Member(store.ID()); ok && view.Cluster().Enabled {
 			report.Name, report.ID, report.Address = m.Name, m.ID, m.Address
-			report.AddressProblem = r.Addresses.Problem(ctx, m.Address)
 		}
 		if out := store.ShutOutReason(); out != nil {
 			report.ShutOut, report.ShutOutReason = out.Message, out.Reason
 		}
-		report.Peers = probe(ctx, store, probed(view, store.ID(), asker))
+		reach(&report, store)
 		describe(&report, view, store.Health())
 	}
-	report.Time, report.TookMS = r.Now(), milliseconds(time.Since(began))
 	return report
 }
 

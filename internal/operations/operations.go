@@ -147,6 +147,13 @@ func (r *Registry) List() []*Op {
 	})
 }
 
+// Len returns how many operations List would return.
+func (r *Registry) Len() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.operations)
+}
+
 // Get returns the operation with that ID, if there is one.
 func (r *Registry) Get(id string) (*Op, bool) {
 	r.mu.Lock()

@@ -128,6 +128,9 @@ type Config struct {
 	OnFenced func(reason *api.Error)
 	// OnLeader, if set, runs while this member leads; its context ends with leadership.
 	OnLeader func(ctx context.Context)
+	// OnWrite and OnCommit, if set, are told how long each write to the log has taken, and each proposal of this member
+	// that was committed. They must not block.
+	OnWrite, OnCommit func(took time.Duration)
 	// WrapLog, if set, puts another log store between Raft and its log; for tests of bad disks.
 	WrapLog func(raft.LogStore) raft.LogStore
 	// Reach, if set, is called at each named step of a write, and may make it fail or block; for tests that end a

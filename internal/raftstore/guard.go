@@ -19,6 +19,7 @@ type guardedLog struct {
 	writing   atomic.Int64 // monotonic start of the write under way, in ns since epoch; 0 if none
 	epoch     time.Time
 	recent    recentTimes
+	wrote     func(took time.Duration) // may be nil
 }
 
 func (g *guardedLog) StoreLog(l *raft.Log) error { return g.StoreLogs([]*raft.Log{l}) }
@@ -30,6 +31,9 @@ func (g *guardedLog) StoreLogs(logs []*raft.Log) error {
 	g.writing.Store(0)
 	ended := time.Now()
 	g.recent.add(ended, ended.Sub(began))
+	if g.wrote != nil {
+		g.wrote(ended.Sub(began))
+	}
 	if err != nil {
 		g.fail(diskError("write the log", err))
 	}

@@ -60,6 +60,9 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 		reply := s.offer(ctx, cmd, changed)
 		maybe = maybe || reply.Maybe
 		if reply.Refused == "" {
+			if s.cfg.OnCommit != nil && reply.Commit.Index != 0 {
+				s.cfg.OnCommit(time.Since(start))
+			}
 			s.follow(ctx, reply.Commit)
 			if reply.Result.Err != nil {
 				return reply.Result, reply.Result.Err

@@ -110,7 +110,7 @@ func newStore(cfg Config, d *disk) *Store {
 	if cfg.WrapLog != nil {
 		logs = cfg.WrapLog(logs)
 	}
-	s.log = &guardedLog{LogStore: logs, fail: s.fail, mayDelete: s.mayDelete, epoch: time.Now()}
+	s.log = &guardedLog{LogStore: logs, fail: s.fail, mayDelete: s.mayDelete, epoch: time.Now(), wrote: cfg.OnWrite}
 	s.ahead = &aheadLog{LogStore: s.log, leads: s.IsLeader, spawn: s.spawn, closed: s.closed}
 	s.transport = newTransport(s)
 	return s

@@ -29,14 +29,14 @@ var allowed = map[string][]string{
 	// The daemon's side.
 	"cmd/incusd": {"buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
-		"internal/audit", "internal/api", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events",
+		"internal/metrics", "internal/audit", "internal/api", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events",
 		"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api",
 		"internal/storage", "internal/network", "internal/resources", "internal/recovery",
 		"internal/guest", "internal/images", "internal/instances", "internal/runtime", "internal/listen", "internal/settings", "internal/join", "internal/peer", "internal/doctor",
 	},
 	"internal/recovery": {"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/api": {
-		"internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
+		"internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
 		"internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api",
 		"internal/images", "internal/instances", "internal/runtime", /* the streams of commands */
 		"internal/doctor", "internal/peer", "internal/resources", "internal/listen", /* where a client comes from */
@@ -49,6 +49,7 @@ var allowed = map[string][]string{
 	},
 	"internal/membership":      {"buildinfo", "internal/tokens", "internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/audit":           {"internal/raftstore", "internal/raftstore/state", "api"},
+	"internal/metrics":         {"internal/health", "internal/membership", "internal/runtime", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/peer":            {"internal/trust", "internal/raftstore/state", "api"},
 	"internal/entities":        {"internal/schema", "internal/storage", "internal/network", "internal/turns", "internal/localstore", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/images":          {"internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/turns", "internal/raftstore", "internal/raftstore/state", "api"},
@@ -132,6 +133,8 @@ var libraries = map[string][]string{
 	"pgregory.net/rapid":                  {"test/property"},
 	"github.com/pires/go-proxyproto":      {"internal/listen"},
 	"github.com/pkg/sftp":                 {"client/clienttest", "cmd/incus", "internal/api", "internal/instances/instancestest", "internal/runtime"},
+	"github.com/prometheus/client_golang": {"internal/metrics"},
+	"github.com/prometheus/common":        {"internal/metrics"},
 	"github.com/prometheus/procfs":        {"internal/resources"},
 	"github.com/sethvargo/go-diceware":    {"cmd/incus/internal/session"},
 	"github.com/spf13/cobra":              {"cmd/incus", "cmd/incusd", "cmd/internal/help"},

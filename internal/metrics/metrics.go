@@ -1,0 +1,129 @@
+// Package metrics describes this member to Prometheus.
+//
+// What happens is counted when it happens. Everything else is read from the replicated state and the machine when
+// somebody asks, so that no series outlives its member or container. Only the leader has series for each member: their
+// number grows with the cluster, and not with its square.
+//
+// The package does not know who may see what; the caller of Write says that.
+package metrics
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/common/expfmt"
+
+	"incusd/api"
+	"incusd/internal/raftstore"
+	"incusd/internal/trust"
+)
+
+// ContentType is that of what Write writes.
+const ContentType = "text/plain; version=0.0.4"
+
+// A Config has the sources of what is not in the replicated state.
+type Config struct {
+	// ID returns the ID of this member.
+	ID func() string
+	// Report describes this member without asking others.
+	Report func() api.MemberReport
+	// Health returns what the leader knows about the members. It is called on the leader only.
+	Health func(context.Context, *raftstore.View) (api.ClusterHealth, error)
+	// Operations returns how many operations this member has.
+	Operations func() int
+}
+
+// Metrics are those of one daemon. The methods may be called from any goroutine.
+type Metrics struct {
+	cfg     Config
+	begun   time.Time
+	counted *prometheus.Registry
+
+	requests, operations *prometheus.CounterVec
+	joins                prometheus.Counter
+	writes, commits      prometheus.Histogram
+
+	mu   sync.Mutex
+	ends trust.Ends
+}
+
+// New returns metrics in which nothing is counted yet.
+func New(cfg Config) *Metrics {
+	counters := func(name, help string, labels ...string) *prometheus.CounterVec {
+		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
+	}
+	times := func(name, help string) prometheus.Histogram {
+		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: prometheus.ExponentialBuckets(0.00025, 2, 16)})
+	}
+	m := &Metrics{
+		cfg: cfg, begun: time.Now(), counted: prometheus.NewRegistry(), ends: make(trust.Ends),
+		requests:   counters("incus_api_requests_total", "Requests that this member has answered.", "method", "route", "code"),
+		operations: counters("incus_operations_ended_total", "Operations that have ended on this member.", "status"),
+		joins:      prometheus.NewCounter(prometheus.CounterOpts{Name: "incus_cluster_joins_total", Help: "Servers that this member has seen join."}),
+		writes:     times("incus_cluster_disk_write_seconds", "How long a durable write to the replicated log takes on this member."),
+		commits:    times("incus_cluster_commit_seconds", "How long a change that this member proposes takes until it is committed."),
+	}
+	for _, status := range []api.StatusCode{api.Success, api.Failure, api.Cancelled} {
+		m.operations.WithLabelValues(strings.ToLower(status.String()))
+	}
+	m.counted.MustRegister(m.requests, m.operations, m.joins, m.writes, m.commits,
+		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	return m
+}
+
+// Answered counts a request. route is the pattern of its path, and not the path.
+func (m *Metrics) Answered(method, route string, code int) {
+	m.requests.WithLabelValues(method, route, strconv.Itoa(code)).Inc()
+}
+
+// OperationEnded counts an operation by its final status.
+func (m *Metrics) OperationEnded(status api.StatusCode) {
+	m.operations.WithLabelValues(strings.ToLower(status.String())).Inc()
+}
+
+// Joined counts a new member.
+func (m *Metrics) Joined() { m.joins.Inc() }
+
+// Wrote notes how long a write to the replicated log has taken.
+func (m *Metrics) Wrote(took time.Duration) { m.writes.Observe(took.Seconds()) }
+
+// Committed notes how long a proposal has taken.
+func (m *Metrics) Committed(took time.Duration) { m.commits.Observe(took.Seconds()) }
+
+// A Scrape says what one caller gets.
+type Scrape struct {
+	View      *raftstore.View
+	Instances []Instance
+	// Restricted leaves out all that tells what happens in other projects, or on the machine.
+	Restricted bool
+}
+
+// Write writes the metrics as a text. If some of them cannot be had, it writes the others and fails.
+func (m *Metrics) Write(ctx context.Context, w io.Writer, scrape Scrape) error {
+	var now samples
+	now.addQuorum(scrape.View, m.cfg.ID())
+	now.addInstances(scrape.Instances)
+	read := prometheus.NewRegistry()
+	sources := prometheus.Gatherers{read}
+	if !scrape.Restricted {
+		m.addCluster(ctx, &now, scrape.View)
+		m.addMember(&now, scrape.View)
+		sources = append(sources, m.counted)
+	}
+	read.MustRegister(now)
+	families, incomplete := sources.Gather()
+	for _, family := range families {
+		if _, err := expfmt.MetricFamilyToText(w, family); err != nil {
+			return err
+		}
+	}
+	_, err := io.WriteString(w, "# EOF\n")
+	return errors.Join(incomplete, err)
+}
