@@ -11,7 +11,7 @@ DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.52.0
 FUZZTIME    ?= 10s
 
 # Packages whose tests start whole members or servers, which takes minutes: `make check` leaves them out.
-SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(automation|cli|hosts|histories|upgrade)$$
+SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(automation|cli|hosts|histories|upgrade|web)$$
 
 # Static binaries: no C library, no paths of the machine that built them, no symbols.
 GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X incusd/buildinfo.version=$(VERSION)"

@@ -17,7 +17,6 @@ var absentCommands = []struct{ under, names, why, instead string }{
 	{"", "export import", "instances have no backups yet", "make an image of the instance, and write it to a file: incus publish, incus image export"},
 	{"", "port-forward", "it forwards no ports", "ssh can do that: ssh -L PORT:ADDRESS:PORT SERVER, with the instance's address from incus list"},
 	{"", "low-level debug", "it is for virtual machines", "see incus info INSTANCE --show-log"},
-	{"", "webui", "there is no web interface", "incus --help lists the commands that are there"},
 
 	{"admin", "os", "it is for servers with IncusOS", "use the tools of the server's own system"},
 	{"admin", "recover", "pools are known by a mark on their disk", "a server in the place of a dead member uses its disks on: incus cluster replace"},

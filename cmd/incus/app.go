@@ -247,7 +247,7 @@ func (a *app) rootCommand() *cobra.Command {
 		a.adminCommand(), a.aliasCommand(), a.clusterCommand(), a.configCommand(), a.consoleCommand(), a.copyCommand(), a.createCommand(), a.deleteCommand(), a.execCommand(), a.fileCommand(),
 		a.imageCommand(), a.infoCommand(), a.launchCommand(), a.listCommand(), a.monitorCommand(), a.moveCommand(), a.topCommand(), a.networkCommand(), a.operationCommand(),
 		a.profileCommand(), a.projectCommand(), a.publishCommand(), a.queryCommand(), a.remoteCommand(), a.rebuildCommand(), a.renameCommand(),
-		a.shellCommand(), a.storageCommand(), a.versionCommand(), a.waitCommand(), a.warningCommand())
+		a.shellCommand(), a.storageCommand(), a.versionCommand(), a.waitCommand(), a.warningCommand(), a.webuiCommand())
 	root.AddCommand(a.stateCommands()...)
 	root.AddCommand(help.ManualCommand(), a.defaultCommand())
 	addAbsent(root)

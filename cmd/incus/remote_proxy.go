@@ -41,19 +41,24 @@ func (a *app) remoteProxyCommand() *cobra.Command {
 			}
 			ctx, stop := context.WithCancel(cmd.Context())
 			defer stop()
-			server := &http.Server{Handler: c.Proxy(), ReadHeaderTimeout: 10 * time.Second}
-			context.AfterFunc(ctx, func() { server.Close() })
 			if timeout > 0 {
 				socket = stopWhenQuiet(socket, time.Duration(timeout)*time.Second, stop)
 			}
-			if err := server.Serve(socket); !errors.Is(err, http.ErrServerClosed) {
-				return err
-			}
-			return nil
+			return serveUntilDone(ctx, socket, c.Proxy())
 		},
 	}
 	cmd.Flags().IntVar(&timeout, "timeout", 0, "End when nobody is connected for `SECONDS`; 0 means never")
 	return cmd
+}
+
+// serveUntilDone answers the requests of a listener until ctx ends.
+func serveUntilDone(ctx context.Context, listener net.Listener, handler http.Handler) error {
+	server := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second}
+	defer context.AfterFunc(ctx, func() { server.Close() })()
+	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
 }
 
 // listenPrivately listens on a socket that only its user can open. It takes the place of one whose program has died.

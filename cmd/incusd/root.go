@@ -27,6 +27,7 @@ import (
 	"incusd/internal/daemon"
 	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
+	"incusd/internal/webui"
 )
 
 // options are the flags of the daemon.
@@ -92,7 +93,7 @@ func runDaemon(o options) error {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGPWR)
 	signal.Ignore(syscall.SIGHUP)
-	cfg := daemon.Config{Paths: daemon.DefaultPaths(), Group: o.group, Timing: timing, Logger: logger}
+	cfg := daemon.Config{Paths: daemon.DefaultPaths(), Group: o.group, UI: uiFromEnvironment(logger), Timing: timing, Logger: logger}
 	if err := useActivation(&cfg); err != nil {
 		return err
 	}
@@ -229,4 +230,13 @@ func timingFromEnvironment() (raftstore.Timing, error) {
 		return raftstore.Timing{}, fmt.Errorf("INCUS_ELECTION_TIMEOUT is %q, expected milliseconds from %d to %d", text, minElection.Milliseconds(), maxElection.Milliseconds())
 	}
 	return raftstore.Timing{Election: d}, nil
+}
+
+// uiFromEnvironment reads INCUS_UI. A wrong folder keeps no member from starting.
+func uiFromEnvironment(logger *slog.Logger) string {
+	folder := os.Getenv("INCUS_UI")
+	if err := webui.Check(folder); folder != "" && err != nil {
+		logger.Warn("INCUS_UI names no web interface; until it does, the daemon serves its own page", "err", err)
+	}
+	return folder
 }

@@ -253,7 +253,7 @@ func (b *bed) stubRoutes() []Route {
 		routes[i].handle = func(*Server, *call) (reply, error) { return reached, nil }
 	}
 	for _, listener := range []ListenerKind{TLSListener, UnixListener} {
-		b.handlers[listener] = b.server.router(listener, routes)
+		b.handlers[listener] = b.server.routeAPI(newRouter(), listener, routes)
 	}
 	return routes
 }

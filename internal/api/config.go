@@ -21,7 +21,7 @@ import (
 	"incusd/internal/trust"
 )
 
-// Config is what a Server works with. All fields but Authority are required.
+// Config is what a Server works with. All fields but Authority and UI are required.
 type Config struct {
 	Store  Store
 	Tokens Tokens
@@ -58,6 +58,8 @@ type Config struct {
 	Peer func(m *state.Member) http.RoundTripper
 	// Authority must have signed the certificates of clients; nil if this server has none.
 	Authority *trust.Authority
+	// UI is the folder of a web interface; empty for the daemon's own page.
+	UI string
 	// Now is the clock by which certificates and claims are checked.
 	Now func() time.Time
 	Log *slog.Logger

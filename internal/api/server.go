@@ -14,7 +14,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"incusd/api"
-	"incusd/internal/config"
 	"incusd/internal/doctor"
 	"incusd/internal/listen"
 	"incusd/internal/peer"
@@ -116,14 +115,20 @@ func (s *Server) untilClosed(ctx context.Context) (context.Context, context.Canc
 
 // Handler returns the handler for one kind of listener.
 func (s *Server) Handler(listener ListenerKind) http.Handler {
-	return s.router(listener, append(Routes(), absentRoutes()...))
+	router := newRouter()
+	s.routeUI(router)
+	return s.routeAPI(router, listener, append(Routes(), absentRoutes()...))
 }
 
 // MetricsHandler returns the handler for the listener of core.metrics_address.
-func (s *Server) MetricsHandler() http.Handler { return s.router(TLSListener, metricsRoutes()) }
+func (s *Server) MetricsHandler() http.Handler {
+	return s.routeAPI(newRouter(), TLSListener, metricsRoutes())
+}
 
-func (s *Server) router(listener ListenerKind, routes []Route) http.Handler {
-	router := mux.NewRouter().UseEncodedPath().SkipClean(true)
+func newRouter() *mux.Router { return mux.NewRouter().UseEncodedPath().SkipClean(true) }
+
+// routeAPI adds routes to a router, and returns the handler of all that it has.
+func (s *Server) routeAPI(router *mux.Router, listener ListenerKind, routes []Route) http.Handler {
 	endpoints := make(map[string]*endpoint)
 	for _, route := range routes {
 		e, ok := endpoints[route.Path]
@@ -164,6 +169,7 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			body.release()
 		}
 	}()
+	defuse(w, r)
 	rep, err := e.answer(w, r)
 	if rep.serve == nil {
 		e.server.limitAnswer(w)
@@ -273,39 +279,6 @@ func (e *endpoint) route(method string) (*Route, error) {
 		return route, nil
 	}
 	return nil, api.Errorf(api.NotImplemented, "not implemented")
-}
-
-// sameSite refuses requests that a browser sends for a page of another site.
-func sameSite(r *http.Request) error {
-	switch r.Header.Get("Sec-Fetch-Site") {
-	case "cross-site", "same-site":
-		return api.Errorf(api.NotAuthorized, "Forbidden Sec-Fetch-Site header value")
-	}
-	return nil
-}
-
-// allowOrigin sets the headers that the configuration has for pages of other origins.
-func (s *Server) allowOrigin(w http.ResponseWriter, r *http.Request) {
-	if r.Header.Get("Origin") == "" || strings.HasPrefix(r.URL.Path, "/internal") {
-		return
-	}
-	view := s.cfg.Store.Local()
-	if view == nil {
-		return
-	}
-	settings := s.cfg.Settings.Effective(view)
-	for key, header := range map[string]string{
-		"core.https_allowed_origin":  "Access-Control-Allow-Origin",
-		"core.https_allowed_methods": "Access-Control-Allow-Methods",
-		"core.https_allowed_headers": "Access-Control-Allow-Headers",
-	} {
-		if value := config.Get(settings, key); value != "" {
-			w.Header().Set(header, value)
-		}
-	}
-	if config.GetBool(settings, "core.https_allowed_credentials") {
-		w.Header().Set("Access-Control-Allow-Credentials", "true")
-	}
 }
 
 // takesWork refuses calls while the server stops, and lets calls wait while it starts.

@@ -45,6 +45,8 @@ type Config struct {
 	Paths Paths
 	// Group, if set, owns the unix socket.
 	Group string
+	// UI, if set, is the folder of a web interface, which is served in place of the daemon's own page.
+	UI string
 	// Timing has the intervals of the replicated store.
 	Timing raftstore.Timing
 	// Membership has the intervals of the leader's loops.
@@ -353,6 +355,7 @@ func (d *Daemon) buildServices() error {
 		Facts:          facts,
 		Certificate:    d.network.describe,
 		Peer:           d.peers.To,
+		UI:             d.cfg.UI,
 		Authority:      d.authority,
 		Now:            d.cfg.Now,
 		Log:            d.log,

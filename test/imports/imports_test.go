@@ -27,7 +27,7 @@ const module = "incusd"
 // aside. It is read from the top: everything points downwards.
 var allowed = map[string][]string{
 	// The daemon's side.
-	"cmd/incusd": {"buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
+	"cmd/incusd": {"internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
 		"internal/metrics", "internal/audit", "internal/api", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events",
 		"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api",
@@ -36,7 +36,7 @@ var allowed = map[string][]string{
 	},
 	"internal/recovery": {"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/api": {
-		"internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
+		"internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
 		"internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api",
 		"internal/images", "internal/instances", "internal/runtime", /* the streams of commands */
 		"internal/doctor", "internal/peer", "internal/resources", "internal/listen", /* where a client comes from */
@@ -78,15 +78,17 @@ var allowed = map[string][]string{
 	"internal/storage":    {"internal/archive", "internal/turns", "api"},
 	"internal/trust":      {"endorsement", "api"},
 	"internal/turns":      {},
+	"internal/webui":      {},
 	// What a fingerprint leads to is the same question on both sides.
 	"endorsement": {},
 
 	// The command line's side: it knows the daemon by the wire only.
-	"cmd/incus":                   {"buildinfo", "client", "simplestreams" /* an image server is the same for both sides */, "cmd/incus/internal/conf", "cmd/incus/internal/document", "cmd/incus/internal/pack", "cmd/incus/internal/session", "cmd/incus/internal/table", "cmd/internal/help", "api"},
+	"cmd/incus":                   {"cmd/incus/internal/gate", "buildinfo", "client", "simplestreams" /* an image server is the same for both sides */, "cmd/incus/internal/conf", "cmd/incus/internal/document", "cmd/incus/internal/pack", "cmd/incus/internal/session", "cmd/incus/internal/table", "cmd/internal/help", "api"},
 	"cmd/incus/internal/session":  {"cmd/incus/internal/cpace", "api"},
 	"cmd/incus/internal/cpace":    {},
 	"cmd/incus/internal/conf":     {"api"},
 	"cmd/incus/internal/document": {},
+	"cmd/incus/internal/gate":     {},
 	"cmd/incus/internal/pack":     {},
 	"cmd/incus/internal/table":    {},
 	"cmd/internal/help":           {}, // both programs explain themselves in the same way
@@ -111,6 +113,8 @@ var allowed = map[string][]string{
 	"test/memory":                      {},
 	"test/ownnet":                      {},
 	"test/property":                    {},
+	"test/servers":                     {"test/binaries", "test/loopback"},
+	"test/web":                         {},
 	"test/upgrade":                     {},
 }
 

@@ -4,8 +4,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
+
+	"incusd/test/servers"
 )
 
 // released is the commit whose clusters must open in every later version.
@@ -27,22 +28,8 @@ func buildReleased(t *testing.T) string {
 	if err := os.Mkdir(source, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	must(t, root, nil, "git", "archive", "--format=tar", "--output="+archive, released)
-	must(t, source, nil, "tar", "-xf", archive)
-	must(t, source, []string{"CGO_ENABLED=0"}, "go", "build", "-buildvcs=false", "-o", dir+"/", "./cmd/incusd", "./cmd/incus")
+	servers.Must(t, root, nil, "git", "archive", "--format=tar", "--output="+archive, released)
+	servers.Must(t, source, nil, "tar", "-xf", archive)
+	servers.Must(t, source, []string{"CGO_ENABLED=0"}, "go", "build", "-buildvcs=false", "-o", dir+"/", "./cmd/incusd", "./cmd/incus")
 	return dir
-}
-
-// must runs a program and returns what it prints.
-func must(t *testing.T, dir string, env []string, name string, args ...string) string {
-	t.Helper()
-	cmd := exec.CommandContext(t.Context(), name, args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), env...)
-	var stderr strings.Builder
-	cmd.Stderr = &stderr
-	output, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("%s %s: %v\n%s%s", filepath.Base(name), strings.Join(args, " "), err, output, stderr.String())
-	}
-	return strings.TrimSpace(string(output))
 }
