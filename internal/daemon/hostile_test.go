@@ -30,7 +30,7 @@ type crowdedDaemon struct {
 
 func newCrowdedDaemon(t *testing.T) *crowdedDaemon {
 	t.Helper()
-	address, err := loopback.NewBook().Take()
+	address, err := loopback.Take()
 	if err != nil {
 		t.Skip(err)
 	}

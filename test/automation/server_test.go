@@ -54,10 +54,9 @@ func servers(t *testing.T, names ...string) []*server {
 	if err := os.Chmod(dir, 0o711); err != nil { // as /var/lib: containers and the DHCP server have no rights of root
 		t.Fatal(err)
 	}
-	book := loopback.NewBook()
 	var all []*server
 	for _, name := range names {
-		address, err := book.Take()
+		address, err := loopback.Take()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,16 +9,13 @@ import (
 	"strconv"
 	"syscall"
 	"time"
-
-	"incusd/test/loopback"
 )
 
 // A bench measures. Its steps go in the order of measure and share one cluster of three.
 type bench struct {
 	settings
-	dir       string
-	table     *table
-	addresses *loopback.Book
+	dir   string
+	table *table
 	// running are the members whose processes this bench has to end.
 	running []*member
 }
@@ -27,7 +24,6 @@ type bench struct {
 // once would give figures that mean nothing.
 func (b *bench) measure(ctx context.Context) error {
 	defer b.stopAll()
-	b.addresses = loopback.NewBook()
 	for _, step := range []struct {
 		name string
 		run  func(context.Context) error
@@ -62,14 +58,12 @@ func (b *bench) measure(ctx context.Context) error {
 // measureSize measures one large cluster and nothing else.
 func (b *bench) measureSize(ctx context.Context) error {
 	defer b.stopAll()
-	b.addresses = loopback.NewBook()
 	return b.scale(ctx)
 }
 
 // measureOnly measures one thing, in a cluster of its own.
 func (b *bench) measureOnly(ctx context.Context) error {
 	defer b.stopAll()
-	b.addresses = loopback.NewBook()
 	switch b.only {
 	case "writes":
 		if err := b.threeMembers(ctx); err != nil {

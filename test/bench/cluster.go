@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/test/loopback"
 )
 
 // waitStatus waits until m's member list says status for the member called name.
@@ -85,7 +86,7 @@ func (m *member) settled(ctx context.Context, n int) bool {
 
 // newMember prepares a member below folder and remembers to end it.
 func (b *bench) newMember(folder, name string) (*member, error) {
-	address, err := b.addresses.Take()
+	address, err := loopback.Take()
 	if err != nil {
 		return nil, err
 	}

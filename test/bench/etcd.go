@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"incusd/test/loopback"
 )
 
 // An etcdMember is one process of etcd, which writes beside this project are compared with.
@@ -86,7 +88,7 @@ func (b *bench) startEtcd(ctx context.Context) ([]*etcdMember, error) {
 	for i := range 3 {
 		m := &etcdMember{name: fmt.Sprintf("e%d", i+1)}
 		for _, url := range []*string{&m.peer, &m.client} {
-			address, err := b.addresses.Take()
+			address, err := loopback.Take()
 			if err != nil {
 				return nil, err
 			}

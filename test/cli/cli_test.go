@@ -45,14 +45,13 @@ func TestMain(m *testing.M) {
 }
 
 func TestStories(t *testing.T) {
-	book := loopback.NewBook()
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata",
 		WorkdirRoot:         workRoot(t),
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
 		UpdateScripts:       *update,
-		Setup:               func(env *testscript.Env) error { return setup(env, book) },
+		Setup:               setup,
 		Condition:           condition,
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"start": start,
@@ -102,7 +101,7 @@ func workRoot(t *testing.T) string {
 var architectures = map[string]string{"amd64": "x86_64", "arm64": "aarch64", "386": "i686", "arm": "armv7l"}
 
 // setup gives a story its variables, and ends its daemons with it.
-func setup(env *testscript.Env, book *loopback.Book) error {
+func setup(env *testscript.Env) error {
 	env.Setenv("PATH", binaries.Dir+string(filepath.ListSeparator)+os.Getenv("PATH"))
 	env.Setenv("HOME", env.WorkDir)
 	env.Setenv("INCUS_CONF", filepath.Join(env.WorkDir, "client"))
@@ -110,7 +109,7 @@ func setup(env *testscript.Env, book *loopback.Book) error {
 	env.Setenv("TZ", "UTC")
 	env.Setenv("ARCH", cmp.Or(architectures[runtime.GOARCH], runtime.GOARCH))
 	for i := 1; i <= 5; i++ {
-		address, err := book.Take()
+		address, err := loopback.Take()
 		if err != nil {
 			return err
 		}

@@ -186,10 +186,9 @@ func formProcesses(ctx context.Context, t *testing.T, n int) *processes {
 		}
 		os.RemoveAll(dir)
 	})
-	book := loopback.NewBook()
 	for i := range n {
 		name := fmt.Sprintf("m%d", i+1)
-		address, err := book.Take()
+		address, err := loopback.Take()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -8,30 +8,22 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"sync"
+	"sync/atomic"
 )
 
 // Port is the port of every address: that of the product's HTTPS listener.
 const Port = 8443
 
-// A Book hands out each address once. It takes them from 127.128.0.0/9, out of the way of
-// connections that use 127.0.0.1 with any port, and begins at a place that depends on the
-// process, so that two runs at the same time seldom meet.
-type Book struct {
-	mu   sync.Mutex
-	next int
-}
+// taken counts the addresses of this process, whose tests may run side by side.
+var taken atomic.Int64
 
-// NewBook returns a book of which nothing is taken.
-func NewBook() *Book { return &Book{next: os.Getpid() % 0x7f00 << 8} }
-
-// Take returns an address, host:port, that was not given before and on which nothing listens.
-func (b *Book) Take() (string, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+// Take returns an address, host:port, that was not given before and on which nothing listens. It is from 127.128.0.0/9,
+// out of the way of connections that use 127.0.0.1 with any port. The first one depends on the process, so that two runs
+// at the same time seldom meet.
+func Take() (string, error) {
 	for range 1000 {
-		b.next++
-		address := fmt.Sprintf("127.%d.%d.%d:%d", 128+b.next>>16&0x7f, b.next>>8&0xff, b.next&0xff, Port)
+		next := os.Getpid()%0x7f00<<8 + int(taken.Add(1))
+		address := fmt.Sprintf("127.%d.%d.%d:%d", 128+next>>16&0x7f, next>>8&0xff, next&0xff, Port)
 		if l, err := net.Listen("tcp", address); err == nil {
 			return address, l.Close()
 		}

@@ -3,10 +3,9 @@ package loopback
 import "testing"
 
 func TestEveryAddressIsNew(t *testing.T) {
-	book := NewBook()
 	seen := map[string]bool{}
 	for range 300 {
-		address, err := book.Take()
+		address, err := Take()
 		if err != nil {
 			t.Fatal(err)
 		}

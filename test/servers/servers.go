@@ -17,12 +17,8 @@ import (
 	"testing"
 	"time"
 
-	"incusd/test/binaries"
 	"incusd/test/loopback"
 )
-
-// book has the addresses of all tests of a process, which may run side by side.
-var book = loopback.NewBook()
 
 // patience is how long a condition may take to come true.
 const patience = 90 * time.Second
@@ -48,9 +44,12 @@ func New(t *testing.T, bin string, n int) []*Server {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
+	if err := os.Chmod(dir, 0o711); err != nil { // as /var/lib: the DHCP server has no rights of root
+		t.Fatal(err)
+	}
 	var all []*Server
 	for i := range n {
-		address, err := book.Take()
+		address, err := loopback.Take()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -120,11 +119,11 @@ func (s *Server) Stop(signal syscall.Signal) {
 	s.cmd = nil
 }
 
-// Upgrade stops the daemon and starts that of the present sources in its place.
-func (s *Server) Upgrade() {
+// Restart stops the daemon, and starts that of the folder bin in its place.
+func (s *Server) Restart(bin string) {
 	s.T.Helper()
 	s.Stop(syscall.SIGTERM)
-	s.Bin = binaries.Dir
+	s.Bin = bin
 	s.Start()
 }
 

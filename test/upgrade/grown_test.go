@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"incusd/test/binaries"
 	"incusd/test/servers"
 )
 
@@ -29,7 +30,7 @@ func upgradeGrown(t *testing.T, bin string) {
 		t.Fatalf("the released server has only %d bytes on the disk", size)
 	}
 	before := content(t, s)
-	s.Upgrade()
+	s.Restart(binaries.Dir)
 	if err := same(before, s); err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +43,7 @@ func upgradeGrown(t *testing.T, bin string) {
 	if backup := s.Incus("admin", "cluster", "backup", "-"); len(backup) > 5<<20 {
 		t.Errorf("a backup has %d bytes", len(backup))
 	}
-	s.Upgrade() // a restart
+	s.Restart(binaries.Dir)
 	if err := same(before, s); err != nil {
 		t.Fatal(err)
 	}

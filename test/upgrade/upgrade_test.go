@@ -34,7 +34,7 @@ func upgradeCluster(t *testing.T, bin string) {
 	w := servers.Write(t, new(*members[0]).Try, new(*members[1]).Try)
 
 	members[2].Stop(syscall.SIGKILL)
-	members[0].Upgrade()
+	members[0].Restart(binaries.Dir)
 	members[2].Start()
 	w.GoesOn()
 	servers.Eventually(t, "the member that was away catches up", func() error { return same(before, members[2]) })
@@ -74,7 +74,7 @@ func upgradeCluster(t *testing.T, bin string) {
 	members[1].Incus("profile", "delete", "mixed-new")
 
 	for _, s := range []*servers.Server{members[1], members[2], all[4]} {
-		s.Upgrade()
+		s.Restart(binaries.Dir)
 		w.GoesOn()
 	}
 	w.End()
@@ -109,7 +109,7 @@ func upgradeAlone(t *testing.T, bin string) {
 	s.Incus("storage", "volume", "create", "local", "photos", "size=1GiB")
 	s.Incus("config", "set", "user.owner=ops")
 	before := content(t, s)
-	s.Upgrade()
+	s.Restart(binaries.Dir)
 	if err := same(before, s); err != nil {
 		t.Fatal(err)
 	}
