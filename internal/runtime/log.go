@@ -28,11 +28,14 @@ func (r *Runtime) Log(name string) ([]byte, error) {
 // ends finds how LXC says that init ended.
 var ends = regexp.MustCompile(`Child <\d+> ended on (?:signal ([^\n(]+)\((\d+)\)|error \((\d+)\))`)
 
+// harmlessError is what LXC logs at every start inside a container, where it cannot filter devices and goes on without.
+const harmlessError = "Operation not permitted - Failed to load bpf program"
+
 // firstError finds the first error in a log of LXC: later ones follow from it.
 func firstError(path string) string {
 	b, _ := os.ReadFile(path)
 	for line := range strings.Lines(string(b)) {
-		if _, text, ok := strings.Cut(line, " ERROR "); ok {
+		if _, text, ok := strings.Cut(line, " ERROR "); ok && !strings.Contains(text, harmlessError) {
 			// conf - ../src/lxc/conf.c:run_buffer:322 - Script exited with status 1
 			if parts := strings.SplitN(text, " - ", 3); len(parts) == 3 {
 				text = parts[2]
