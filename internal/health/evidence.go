@@ -85,9 +85,11 @@ const (
 	enoughWrites   = 10
 	// slowAnswer is how long one heartbeat in ten may take. Fewer than enoughAnswers heartbeats are not judged.
 	slowAnswer    = 200 * time.Millisecond
-	enoughAnswers = 50
-	// longPause is how long a daemon may have to wait, one time in ten, until it gets to run.
-	longPause = 100 * time.Millisecond
+	enoughAnswers = 20
+	// longPause is how long a daemon may have to wait, one time in ten, until it gets to run. Fewer than
+	// enoughPauses times are not judged.
+	enoughPauses = 50
+	longPause    = 100 * time.Millisecond
 	// hangingWrite is how long a single write may take.
 	hangingWrite = 3 * time.Second
 	// lagEntries is how many entries a member may be behind.

@@ -93,7 +93,7 @@ func slowness(m Member, beats heartbeats) (all []Slowness) {
 		report = *m.Report
 	}
 	symptom, pauses, disk := beats.symptom(m), report.Pauses, report.Disk
-	if symptom == "" && pauses.Count >= enoughAnswers && milliseconds(pauses.P90MS) > longPause {
+	if symptom == "" && pauses.Count >= enoughPauses && milliseconds(pauses.P90MS) > longPause {
 		symptom = m.Name + " answers slowly"
 	}
 	switch {

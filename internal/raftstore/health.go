@@ -52,8 +52,8 @@ func (s *Store) Health() Health {
 		AppliedIndex:  s.fsm.applied.Load(),
 		SnapshotIndex: s.snapshotIndex(),
 		Leader:        s.Leader(),
-		Pauses:        s.pauses.summary(time.Now()),
-		Writes:        Writes{Times: s.log.recent.summary(time.Now())},
+		Pauses:        s.pauses.summary(time.Now(), timeAge),
+		Writes:        Writes{Times: s.log.recent.summary(time.Now(), timeAge)},
 	}
 	h.Writes.Stalled = s.log.underWay()
 	if lost, since := s.leaderLost(); lost {
@@ -89,7 +89,6 @@ func (c *calls) Health(_ *struct{}, reply *Health) error {
 // watchPauses sleeps again and again, and notes how much too late it wakes up. Neither disk nor network has a part in
 // that, so it tells a member that does not get to run from one that is far away.
 func (s *Store) watchPauses() {
-	const nap = 100 * time.Millisecond
 	for {
 		due := time.Now().Add(nap)
 		select {
@@ -197,6 +196,10 @@ const (
 	// keptTimes is how many recent times are remembered, and timeAge is how long they count.
 	keptTimes = 256
 	timeAge   = 5 * time.Minute
+	// nap is how long watchPauses sleeps. Answers count no longer than pauses are remembered: otherwise a member that
+	// gets to run again would seem to have a slow network.
+	nap       = 100 * time.Millisecond
+	answerAge = keptTimes * nap
 )
 
 // recentTimes remembers how long something took the last times, such as a write to the log.
@@ -218,14 +221,14 @@ func (w *recentTimes) add(at time.Time, took time.Duration) {
 	w.mu.Unlock()
 }
 
-// summary sums up the times of the last timeAge before now.
-func (w *recentTimes) summary(now time.Time) Times {
+// summary sums up the times that are no older than age.
+func (w *recentTimes) summary(now time.Time, age time.Duration) Times {
 	w.mu.Lock()
 	ring := w.ring
 	w.mu.Unlock()
 	var took []time.Duration
 	for _, write := range ring {
-		if !write.at.IsZero() && now.Sub(write.at) <= timeAge {
+		if !write.at.IsZero() && now.Sub(write.at) <= age {
 			took = append(took, write.took)
 		}
 	}

@@ -207,7 +207,7 @@ func (t *transport) answerTimes(now time.Time) map[string]Times {
 	out := make(map[string]Times, len(t.peers))
 	for id, c := range t.peers {
 		if c.answers != nil && !c.gone {
-			out[id] = c.answers.summary(now)
+			out[id] = c.answers.summary(now, answerAge)
 		}
 	}
 	return out
