@@ -4,6 +4,10 @@
 GO          ?= go
 # What the programs and the package call themselves. Only the command line overrides it: VERSION is common in environments.
 VERSION     := $(shell scripts/version)
+# Where the programs and the package are built, and where `make install` puts its files: below DESTDIR/PREFIX.
+BIN         = bin
+DIST        = dist
+PREFIX      ?= /usr/local
 # The linters' versions are fixed, so that a new release of one breaks nobody's build.
 STATICCHECK ?= honnef.co/go/tools/cmd/staticcheck@v0.8.2
 DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.52.0
@@ -11,19 +15,32 @@ DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.52.0
 FUZZTIME    ?= 10s
 
 # Packages whose tests start whole members or servers, which takes minutes: `make check` leaves them out.
-SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(automation|cli|hosts|histories|upgrade|web)$$
+SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(alerts|automation|cli|hosts|histories|install|upgrade|web)$$
 
 # Static binaries: no C library, no paths of the machine that built them, no symbols.
 GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X incusd/buildinfo.version=$(VERSION)"
 
 .DEFAULT_GOAL := help
-.PHONY: help build check test test-tools lint deadcode fuzz histories failures bench demo demo-stop docs clean
+.PHONY: help build install uninstall package check test test-tools lint deadcode fuzz histories failures bench demo demo-stop docs clean
 
 help: ## list the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' Makefile
 
 build: ## build bin/incusd and bin/incus
-	$(GOBUILD) -o bin/ ./cmd/incusd ./cmd/incus
+	$(GOBUILD) -o "$(BIN)/" ./cmd/incusd ./cmd/incus
+
+# Under sudo there is often no go; then what was built before is installed.
+BUILT   = $(if $(shell command -v $(GO)),build)
+INSTALL = BIN="$(BIN)" DESTDIR="$(DESTDIR)" PREFIX="$(PREFIX)" scripts/install
+
+install: $(BUILT) ## install programs, units, manual pages and completions below PREFIX (/usr/local)
+	@$(INSTALL)
+
+uninstall: $(BUILT) ## remove these files again, and keep all data
+	@$(INSTALL) remove
+
+package: build ## build a Debian package in dist/
+	@BIN="$(BIN)" DIST="$(DIST)" VERSION="$(VERSION)" scripts/package
 
 check: ## build, vet, formatting and the quick tests, in a minute or two
 	$(GO) build ./...
@@ -32,6 +49,7 @@ check: ## build, vet, formatting and the quick tests, in a minute or two
 
 test-tools: ## install the tools that some tests drive (Debian, as root)
 	scripts/test-tools
+	scripts/test-roots
 
 test: build test-tools ## run all tests
 	GO="$(GO)" INCUS_BIN_DIR="$(CURDIR)/bin" scripts/test
@@ -72,5 +90,5 @@ docs: ## write docs/configuration.md and docs/reasons.md anew from the code
 	$(GO) test ./test/docs -run TestReasonsPageIsCurrent -update
 
 clean: demo-stop ## remove what was built, and the demo
-	rm -rf bin
+	rm -rf bin dist
 	$(GO) clean -testcache

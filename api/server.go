@@ -62,3 +62,9 @@ type StorageDriverInfo struct {
 	Version string `yaml:"version"`
 	Remote  bool   `yaml:"remote"`
 }
+
+// ShutdownResult is the answer to PUT /internal/shutdown.
+type ShutdownResult struct {
+	// Activated is true if a service manager holds the unix socket, so that the next connection starts the daemon again.
+	Activated bool `json:"activated,omitempty" yaml:"activated,omitempty"`
+}

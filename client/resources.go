@@ -202,9 +202,13 @@ func (c *Client) SetAddress(ctx context.Context, address string, force bool) err
 // Shutdown stops the daemon and blocks until it has stopped or ctx ends. With force it does not wait for running
 // operations. If the connection ends without an answer, the daemon counts as stopped.
 func (c *Client) Shutdown(ctx context.Context, force bool) error {
-	_, err := c.query(ctx, 0, http.MethodPut, fmt.Sprintf("/internal/shutdown?force=%t", force), nil, "")
+	reply, err := c.query(ctx, 0, http.MethodPut, fmt.Sprintf("/internal/shutdown?force=%t", force), nil, "")
 	if err != nil && (ctx.Err() != nil || !errors.Is(err, api.OutcomeUnknown)) {
 		return err
+	}
+	var result api.ShutdownResult
+	if err == nil && reply.Decode(&result) == nil && result.Activated {
+		return nil // to ask whether it has ended would start it again, and its containers
 	}
 	return c.awaitEnd(ctx)
 }

@@ -7,17 +7,13 @@ import (
 	"io"
 	"log/slog"
 	"log/syslog"
-	"net"
 	"os"
-	"os/exec"
 	"os/signal"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
-	"github.com/coreos/go-systemd/v22/activation"
 	sdaemon "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
 
@@ -67,7 +63,7 @@ func rootCommand() *cobra.Command {
 		&cobra.Command{Use: runtime.InsideCommand, Short: "Become a command in a container", Hidden: true, Args: cobra.NoArgs, Run: func(*cobra.Command, []string) {
 			os.Exit(runtime.Inside())
 		}},
-		activateCommand(), waitreadyCommand(), shutdownCommand(), clusterCommand(), adminCommand(), help.ManualCommand(),
+		activateCommand(), checkdirCommand(), waitreadyCommand(), shutdownCommand(), clusterCommand(), adminCommand(), help.ManualCommand(),
 	)
 	help.Version(root, api.Version+"\nBuild: "+buildinfo.Version())
 	return root
@@ -102,6 +98,7 @@ func runDaemon(o options) error {
 		return explain(err)
 	}
 	notify(logger, sdaemon.SdNotifyReady)
+	go feedWatchdog(d, logger)
 	select {
 	case s := <-signals:
 		logger.Info("stopping", "signal", s.String())
@@ -118,21 +115,6 @@ func logStart(logger *slog.Logger) {
 	line := slog.NewRecord(time.Now(), slog.LevelInfo, "starting", 0)
 	line.Add("version", buildinfo.Version(), "protocol", api.Version)
 	_ = logger.Handler().Handle(context.Background(), line) // there is no other place to say that the log fails
-}
-
-// useActivation takes the unix socket from systemd, if systemd has opened one.
-func useActivation(cfg *daemon.Config) error {
-	listeners, err := activation.Listeners()
-	if err != nil {
-		return fmt.Errorf("sockets passed by systemd: %w", err)
-	}
-	for _, l := range listeners {
-		if socket, ok := l.(*net.UnixListener); ok {
-			cfg.ListenUnix = func() (net.Listener, error) { return socket, nil }
-			return nil
-		}
-	}
-	return nil
 }
 
 // stop stops the daemon, and its containers if the machine goes down. After SIGTERM or SIGPWR it waits for operations.
@@ -158,15 +140,6 @@ func stop(d *daemon.Daemon, s os.Signal, more <-chan os.Signal) {
 	d.Stop(limited)
 }
 
-// machineStops reports whether systemd is about to stop or restart this machine. A service learns that by SIGTERM only, as
-// when it is restarted alone.
-func machineStops() bool {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails unless all is well
-	return strings.TrimSpace(string(state)) == "stopping"
-}
-
 // explain adds the next step to a refusal.
 func explain(err error) error {
 	var refusal *api.Error
@@ -174,13 +147,6 @@ func explain(err error) error {
 		return err
 	}
 	return fmt.Errorf("%w\nHint: %s", err, refusal.NextStep())
-}
-
-// notify tells systemd about the daemon's state, if systemd is there.
-func notify(logger *slog.Logger, what string) {
-	if _, err := sdaemon.SdNotify(false, what); err != nil {
-		logger.Warn("tell systemd", "err", err)
-	}
 }
 
 func newLogger(o options) (*slog.Logger, func(), error) {

@@ -21,7 +21,7 @@ import (
 	"incusd/internal/trust"
 )
 
-// Config is what a Server works with. All fields but Authority and UI are required.
+// Config is what a Server works with. All fields but Authority, UI and Activated are required.
 type Config struct {
 	Store  Store
 	Tokens Tokens
@@ -60,6 +60,8 @@ type Config struct {
 	Authority *trust.Authority
 	// UI is the folder of a web interface; empty for the daemon's own page.
 	UI string
+	// Activated is what api.ShutdownResult says.
+	Activated bool
 	// Now is the clock by which certificates and claims are checked.
 	Now func() time.Time
 	Log *slog.Logger

@@ -56,7 +56,7 @@ func (s *Server) shutdownPut(c *call) (reply, error) {
 	}
 	return reply{serve: func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Connection", "close")
-		if err := s.write(w, r, empty); err != nil {
+		if err := s.write(w, r, reply{metadata: api.ShutdownResult{Activated: s.cfg.Activated}}); err != nil {
 			s.fail(w, r, err)
 		}
 	}}, nil

@@ -45,6 +45,8 @@ type Config struct {
 	Paths Paths
 	// Group, if set, owns the unix socket.
 	Group string
+	// Activated is true if a service manager holds the unix socket, and starts a daemon for whoever connects.
+	Activated bool
 	// UI, if set, is the folder of a web interface, which is served in place of the daemon's own page.
 	UI string
 	// Timing has the intervals of the replicated store.
@@ -356,6 +358,7 @@ func (d *Daemon) buildServices() error {
 		Certificate:    d.network.describe,
 		Peer:           d.peers.To,
 		UI:             d.cfg.UI,
+		Activated:      d.cfg.Activated,
 		Authority:      d.authority,
 		Now:            d.cfg.Now,
 		Log:            d.log,

@@ -47,3 +47,11 @@ func (d *Daemon) contacts(ctx context.Context) (raftstore.Contacts, error) {
 func (d *Daemon) ownAddresses() doctor.AddressCheck {
 	return doctor.AddressCheck{Lookup: d.cfg.Lookup, Interfaces: d.cfg.Interfaces}
 }
+
+// Pulse returns at once, unless one of the locks is stuck that requests need. It does not depend on other members: a
+// restart mends no lost quorum.
+func (d *Daemon) Pulse() {
+	d.current.store.Load().Health()
+	d.operations.Len()
+	d.local.Config()
+}

@@ -50,7 +50,7 @@ func Open(files Files) (*Server, error) {
 // Running returns the refusal of everything for which the daemon must be stopped.
 func Running() error {
 	return api.Errorf(api.Conflict, "The daemon is running, please stop it first.").
-		WithHint("incus admin shutdown")
+		WithHint("incus admin shutdown; under systemd, which would start it again: systemctl stop incus.socket incus.service")
 }
 
 func (s *Server) read() error {

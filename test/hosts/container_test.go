@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -14,26 +13,9 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
-)
 
-// tinyImage is a script that makes an image whose containers ask for an address by DHCP.
-const tinyImage = `
-set -e
-mkdir -p rootfs/bin rootfs/sbin rootfs/dev rootfs/proc rootfs/sys rootfs/etc rootfs/root rootfs/usr/share/udhcpc
-cp "$(command -v busybox)" rootfs/bin/busybox
-for program in sh sleep true ip ping udhcpc nc dd cat test rm; do ln -s busybox rootfs/bin/$program; done
-ln -s /bin/busybox rootfs/sbin/init
-echo '::respawn:/bin/udhcpc -f -i eth0 -t 20 -T 1 -s /root/configure' > rootfs/etc/inittab
-cat > rootfs/root/configure <<'END'
-#!/bin/sh
-[ "$1" = bound ] || exit 0
-ip address add $ip/$mask dev $interface
-ip route add default via $router
-END
-chmod +x rootfs/root/configure
-printf 'architecture: %s\ncreation_date: 1767312000\n' "$(uname -m)" > metadata.yaml
-tar cf image.tar metadata.yaml rootfs
-`
+	"incusd/test/servers"
+)
 
 // withContainers is a host that runs containers of the image tiny on the bridge br0.
 func withContainers(t *testing.T) *host {
@@ -45,14 +27,8 @@ func withContainers(t *testing.T) *host {
 			t.Skip(err)
 		}
 	}
-	make := exec.Command("sh", "-c", tinyImage)
-	make.Dir = filepath.Join(l.dir, "image")
-	l.must(os.Mkdir(make.Dir, 0o755))
-	if said, err := make.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, said)
-	}
 	l.must(os.Chmod(l.dir, 0o711)) // as /var/lib: the DHCP server has no rights of root
-	h.incus("image", "import", filepath.Join(make.Dir, "image.tar"), "--alias", "tiny")
+	h.incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
 	h.incus("storage", "create", "local", "dir")
 	h.incus("profile", "device", "add", "default", "root", "disk", "path=/", "pool=local")
 	h.incus("network", "create", "br0", "ipv4.address=10.9.0.1/24", "ipv6.address=none")

@@ -101,6 +101,8 @@ var allowed = map[string][]string{
 	"internal/instances/instancestest": {"internal/network", "internal/runtime", "internal/storage", "api"},
 	"internal/clustertest":             {"internal/daemon", "internal/instances/instancestest", "internal/recovery", "internal/localstore", "internal/membership", "internal/network", "internal/raftstore", "internal/storage", "test/memory", "api"},
 	"test/bench":                       {"test/crowd", "test/loopback", "test/ownnet", "client", "internal/trust", "api"},
+	"test/alerts":                      {},
+	"test/install":                     {},
 	"test/automation":                  {},
 	"test/binaries":                    {},
 	"test/cli":                         {},
@@ -113,7 +115,7 @@ var allowed = map[string][]string{
 	"test/memory":                      {},
 	"test/ownnet":                      {},
 	"test/property":                    {},
-	"test/servers":                     {"test/binaries", "test/loopback"},
+	"test/servers":                     {"test/loopback"},
 	"test/web":                         {},
 	"test/upgrade":                     {},
 }

@@ -73,9 +73,7 @@ func TestPageFollowsTheClusterWithoutAReload(t *testing.T) {
 }
 
 func TestContainersAreListedAndTheirTextsStayTexts(t *testing.T) {
-	if servers.Need(t, "lxc-start"); os.Geteuid() != 0 {
-		t.Skip("containers need root")
-	}
+	servers.NeedContainers(t)
 	b, s := newBrowser(t, t.TempDir()), servers.New(t, binaries.Dir, 1)[0]
 	s.Start()
 	s.Incus("storage", "create", "local", "dir")

@@ -1,0 +1,95 @@
+# Alert rules for Prometheus. Each cluster is one job, whose name begins with "incus"; see docs/monitoring.md.
+groups:
+  - name: incusd
+    rules:
+      - alert: IncusNoQuorum
+        expr: max by (job) (incus_cluster_quorum) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster {{ $labels.job }} has no quorum"
+          description: "Containers run on, and nothing can be changed. On any member, run: incus cluster doctor"
+
+      - alert: IncusNotScraped
+        expr: up{job=~"incus.*"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} gives no metrics"
+          description: "Its daemon is down, or one side does not trust the other's certificate. See the targets of Prometheus."
+
+      - alert: IncusMemberOffline
+        expr: max by (job, member) (incus_cluster_member_info{status="offline"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.member }} is offline"
+          description: "The leader does not hear it. For the cause, run: incus cluster doctor"
+
+      - alert: IncusMemberSlow
+        expr: max by (job, member, cause) (incus_cluster_member_slow) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} is slow; cause: {{ $labels.cause }}"
+          description: "For the figures and the next step, run: incus cluster doctor"
+
+      - alert: IncusMemberLags
+        expr: >-
+          max by (job, member) (incus_cluster_member_lag_entries) > 1000
+          and on (job, member) incus_cluster_member_info{status="online"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} is {{ $value }} entries behind"
+          description: "Look at its disk, its network and its log."
+
+      - alert: IncusLeaderChangesOften
+        expr: max by (job) (changes(incus_cluster_term[15m])) > 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster {{ $labels.job }} has many elections"
+          description: "Its voters are overloaded, or lose packets between them. Run: incus cluster doctor"
+
+      - alert: IncusDiskNearlyFull
+        expr: >-
+          incus_cluster_disk_free_bytes < 2 * 1024^3
+          and incus_cluster_disk_free_bytes / incus_cluster_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B left for its state directory"
+          description: "Free space there: the daemon stops at the first write that fails."
+
+      - alert: IncusCertificateExpires
+        expr: min by (job, kind) (incus_certificate_expiry_timestamp_seconds) - time() < 30 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "A {{ $labels.kind }} certificate of {{ $labels.job }} ends within 30 days, or has ended"
+          description: "To see which one, run: incus warning list --all"
+
+      - alert: IncusVersionsDiffer
+        expr: count by (job) (count by (job, version) (incus_build_info)) > 1
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "The members of {{ $labels.job }} run different versions"
+          description: "Finish the upgrade. To see who runs what: incus cluster list -c nsv"
+
+      - alert: IncusRequestsFail
+        expr: sum by (job, instance) (increase(incus_api_requests_total{code=~"50[0234]", route=~"/1.0.*"}[10m])) > 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} fails requests"
+          description: "Its log has the reasons: journalctl -u incus"
+
+      - alert: IncusPoolOrNetworkUnavailable
+        expr: max by (job, warning) (incus_warnings_new{warning=~"(Storage pool|Network) unavailable"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.warning }} in {{ $labels.job }}"
+          description: "To see which one, where and why, run: incus cluster doctor"

@@ -1,0 +1,170 @@
+package alerts
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"regexp"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"incusd/test/binaries"
+	"incusd/test/servers"
+)
+
+type cluster = []*servers.Server
+
+// A cause is something that really goes wrong with a cluster of some members.
+type cause struct {
+	members int
+	// labels are those that the alert must have.
+	labels string
+	// prepare, if set, is called before the servers start.
+	prepare func(*testing.T, cluster)
+	// begin lets it go wrong, and returns what mends it.
+	begin func(*testing.T, cluster) (mend func())
+}
+
+var causes = map[string]cause{
+	"IncusNoQuorum":                 {members: 2, begin: killLeader},
+	"IncusNotScraped":               {members: 1, begin: killLeader},
+	"IncusMemberOffline":            {members: 2, labels: `member="m2"`, begin: killFollower},
+	"IncusMemberSlow":               {members: 2, labels: `member="m2", cause="processor"`, begin: starve},
+	"IncusMemberLags":               {members: 2, labels: `member="m2"`, begin: leaveBehind},
+	"IncusLeaderChangesOften":       {members: 3, begin: changeLeaders},
+	"IncusDiskNearlyFull":           {members: 1, prepare: smallDisk, begin: fillDisk},
+	"IncusCertificateExpires":       {members: 1, labels: `kind="client"`, begin: trustBriefly},
+	"IncusVersionsDiffer":           {members: 2, begin: upgradeOne},
+	"IncusRequestsFail":             {members: 2, begin: askTheDead},
+	"IncusPoolOrNetworkUnavailable": {members: 1, labels: `warning="Storage pool unavailable"`, begin: losePool},
+}
+
+func TestEachAlertFiresFromItsCauseAndClears(t *testing.T) {
+	servers.Need(t, "prometheus", "openssl")
+	rules := regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, rulesFile), -1)
+	if len(rules) != len(causes) {
+		t.Fatalf("there are %d rules and %d causes", len(rules), len(causes))
+	}
+	for name, cause := range causes {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			all := servers.New(t, binaries.Dir, cause.members)
+			if cause.prepare != nil {
+				cause.prepare(t, all)
+			}
+			servers.Form(all)
+			p := watch(t, all)
+			quiet := fmt.Sprintf(`absent(ALERTS{alertname=%q}) and on () sum(up) == %d`, name, len(all))
+			p.await(t, quiet)
+			mend := cause.begin(t, all)
+			p.await(t, fmt.Sprintf(`ALERTS{alertname=%q, alertstate="firing", %s}`, name, cause.labels))
+			mend()
+			p.await(t, quiet)
+		})
+	}
+}
+
+// repeat calls f again and again, until stop is called or the test ends.
+func repeat(t *testing.T, f func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for ctx.Err() == nil {
+			f(ctx)
+			<-time.After(100 * time.Millisecond)
+		}
+	})
+	stop = func() { cancel(); wg.Wait() }
+	t.Cleanup(stop)
+	return stop
+}
+
+// killLeader kills the first member, which is the only voter of one or two.
+func killLeader(_ *testing.T, all cluster) func() {
+	all[0].Stop(syscall.SIGKILL)
+	return all[0].Start
+}
+
+func killFollower(_ *testing.T, all cluster) func() {
+	all[0].Incus("config", "set", "cluster.offline_threshold=11")
+	all[1].Stop(syscall.SIGKILL)
+	return all[1].Start
+}
+
+// starve lets a daemon run for a fifth of the time.
+func starve(t *testing.T, all cluster) func() {
+	stop := repeat(t, func(context.Context) {
+		all[1].Signal(syscall.SIGSTOP)
+		<-time.After(400 * time.Millisecond)
+		all[1].Signal(syscall.SIGCONT)
+	})
+	servers.Await(t, "member_slow: m2 answers slowly.*the cause is its processor", func() string {
+		said, _ := all[0].Try(t.Context(), "cluster", "doctor") // the text counts
+		return said
+	})
+	return stop
+}
+
+func leaveBehind(_ *testing.T, all cluster) func() {
+	all[0].Incus("config", "set", "cluster.offline_threshold=600")
+	all[1].Signal(syscall.SIGSTOP)
+	for n := range 1100 {
+		all[0].Put("/1.0/profiles/default", map[string]any{"description": fmt.Sprint(n)})
+	}
+	return func() { all[1].Signal(syscall.SIGCONT) }
+}
+
+func changeLeaders(t *testing.T, all cluster) func() {
+	return repeat(t, func(ctx context.Context) {
+		_, _ = all[0].Try(ctx, "admin", "cluster", "transfer-leader") // most work
+	})
+}
+
+func smallDisk(t *testing.T, all cluster) {
+	must(t, os.Mkdir(all[0].Dir, 0o711))
+	if err := syscall.Mount("tmpfs", all[0].Dir, "tmpfs", 0, "size=200m,mode=711"); err != nil {
+		t.Skip("a small disk cannot be mounted: ", err)
+	}
+	t.Cleanup(func() { must(t, syscall.Unmount(all[0].Dir, syscall.MNT_DETACH)) })
+}
+
+func fillDisk(t *testing.T, all cluster) func() {
+	servers.Must(t, all[0].Dir, nil, "fallocate", "--length", "181M", "ballast")
+	return func() { must(t, os.Remove(all[0].Dir+"/ballast")) }
+}
+
+func trustBriefly(t *testing.T, all cluster) func() {
+	all[0].Incus("config", "trust", "add-certificate", certificate(t, t.TempDir(), "10"), "--name", "brief")
+	fingerprint := servers.Await(t, `brief,(\w+)`, func() string { return all[0].Incus("config", "trust", "list", "-c", "nf", "-f", "csv") })
+	return func() { all[0].Incus("config", "trust", "remove", fingerprint) }
+}
+
+func upgradeOne(t *testing.T, all cluster) func() {
+	newer := t.TempDir()
+	servers.Must(t, sources, nil, "make", "build", "VERSION=99.0.0", "BIN="+newer)
+	all[1].Restart(newer)
+	return func() { all[0].Restart(newer) }
+}
+
+func askTheDead(t *testing.T, all cluster) func() {
+	revive := killFollower(t, all)
+	stop := repeat(t, func(ctx context.Context) {
+		_, _ = all[0].Try(ctx, "cluster", "info", "m2") // it fails
+	})
+	return func() { stop(); revive() }
+}
+
+// losePool starts a daemon while the disk of its pool is away.
+func losePool(t *testing.T, all cluster) func() {
+	disk := all[0].Dir + ".disk"
+	must(t, os.Mkdir(disk, 0o711))
+	all[0].Incus("storage", "create", "local", "dir", "source="+disk)
+	must(t, os.Rename(disk, disk+".away"))
+	all[0].Restart(binaries.Dir)
+	return func() {
+		must(t, os.Rename(disk+".away", disk))
+		all[0].Restart(binaries.Dir)
+	}
+}
