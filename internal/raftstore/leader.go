@@ -3,6 +3,7 @@ package raftstore
 import (
 	"context"
 	"errors"
+	"reflect"
 	"sync"
 	"time"
 
@@ -246,9 +247,18 @@ func (s *Store) CaughtUp(id string) bool {
 	return time.Since(last) < s.cfg.Timing.Election*4 && match > 0 && match+slack >= s.raft.LastIndex()
 }
 
-// await waits for one of Raft's futures. Raft never answers the future of an entry that was committed while Raft shut
-// down. So nothing waits for the goroutine that await starts.
+// giveUpAt makes a future fail when closed is closed. Raft never answers the future of an entry that was committed while
+// Raft shut down, and a goroutine would wait for it for ever. Its futures have an exported field for this case, which it
+// sets only for those that it awaits itself.
+func giveUpAt(closed chan struct{}, future raft.Future) {
+	if field := reflect.Indirect(reflect.ValueOf(future)).FieldByName("ShutdownCh"); field.CanSet() && field.IsNil() {
+		field.Set(reflect.ValueOf(closed))
+	}
+}
+
+// await waits for one of Raft's futures, until the store is closed or ctx ends.
 func (s *Store) await(ctx context.Context, future raft.Future) error {
+	giveUpAt(s.closed, future)
 	done := make(chan error, 1)
 	go func() { done <- future.Error() }()
 	select {
