@@ -13,10 +13,10 @@ import (
 const auditWait = 20 * time.Second
 
 // recorded calls answer, and sees to it that the audit log gets the call and its result. A call that is forwarded is
-// recorded by the member that carries it out.
+// recorded by the member that carries it out. If other members only do their parts of a call, they record nothing.
 func (s *Server) recorded(route *Route, c *call, answer func() (reply, error)) (reply, error) {
 	view := s.cfg.Store.Local()
-	if view == nil || !route.audited() {
+	if view == nil || !route.audited() || c.caller.notification {
 		return answer()
 	}
 	record := s.cfg.Audit.Begin(s.auditEntry(view, route, c))
@@ -51,7 +51,12 @@ func (s *Server) recordOperation(c *call, id string) {
 		record.End("")
 		return
 	}
-	op.AtEnd(func(err error) { record.End(reasonOf(err)) })
+	op.AtEnd(func(err error) {
+		if fingerprint, ok := op.API().Metadata["fingerprint"].(string); ok {
+			record.Made("images/" + fingerprint)
+		}
+		record.End(reasonOf(err))
+	})
 	record.Started()
 }
 

@@ -56,6 +56,9 @@ func (q *Request) Changes(before, after any) {
 	})
 }
 
+// Made notes the object, if its name is known only now.
+func (q *Request) Made(object string) { q.edit(func() { q.entry.Object = object }) }
+
 // HasSteps notes that a command which takes effect does not mean yet that the request has succeeded.
 func (q *Request) HasSteps() { q.edit(q.onlyStarted) }
 
