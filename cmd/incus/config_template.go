@@ -70,11 +70,12 @@ func (a *app) configTemplateCommand() *cobra.Command {
 	create.Example = "  incus config template create web1 motd.tpl < motd.tpl"
 	edit := a.ofInstance("edit"+which, "Edit a template", 1, a.editTemplate)
 	edit.Long = edit.Short + ".\n\nWhen stdin is no terminal, the text is read from there."
+	remove := a.ofInstance("delete"+which, "Delete a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
+		return c.DeleteInstanceTemplate(ctx, name, args[0])
+	})
+	remove.Aliases = []string{"rm", "remove"}
 	return parent("template", "Manage the templates by which files of an instance are written when it starts",
-		create, edit, a.templateListCommand(),
-		a.ofInstance("delete"+which, "Delete a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
-			return c.DeleteInstanceTemplate(ctx, name, args[0])
-		}),
+		create, edit, remove, a.templateListCommand(),
 		a.ofInstance("show"+which, "Show a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
 			text, err := c.InstanceTemplate(ctx, name, args[0])
 			if err == nil {

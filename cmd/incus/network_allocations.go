@@ -34,5 +34,6 @@ func (a *app) networkAllocationsCommand() *cobra.Command {
 	}
 	flags.add(cmd, "uatnm")
 	cmd.Flags().BoolVar(&everywhere, "all-projects", false, "List those of all projects")
+	cmd.Flags().StringVarP(&a.project, "project", "p", a.getenv("INCUS_PROJECT"), "List those of the project called `NAME`")
 	return cmd
 }
