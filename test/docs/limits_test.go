@@ -25,6 +25,8 @@ var limits = map[string]string{
 	"trusted certificates of clients":                                            number(state.MaxCertificates),
 	"tokens that can still be used":                                              number(state.MaxTokens),
 	"warnings; the oldest resolved one makes room":                               number(state.MaxWarnings),
+	"entries of the audit log; the oldest make room":                             size(state.MaxAudit),
+	"those of restricted clients, apart from that":                               size(state.MaxRestrictedAudit),
 	"name, in characters":                                                        number(api.MaxName),
 	"keys of a configuration":                                                    number(state.MaxConfigKeys),
 	"value of a key, or description":                                             size(state.MaxConfigValue),
