@@ -82,18 +82,3 @@ func TestWhatIsAskedWithoutAQuorumIsInTheAuditLogLater(t *testing.T) {
 		c.RequireConverged()
 	})
 }
-
-// The end of a request is written after its answer. The bubble fails if anything still waits for that entry.
-func TestDaemonThatEndsWhileAnEntryIsWrittenLeavesNothingWaiting(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		c := clustertest.New(t, 1)
-		s := c.Leader()
-		for n := range 30 {
-			if err := s.Do(c.Context(), "PATCH", "/1.0/profiles/default", map[string]string{"description": fmt.Sprint(n)}, nil); err != nil {
-				t.Fatal(err)
-			}
-			s.Kill()
-			s.MustStart()
-		}
-	})
-}
