@@ -152,7 +152,8 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 		}
 	case "/1.0/instances/{name}/exec":
 		if len(body.Command) > 0 {
-			e.Detail, _, _ = strings.Cut(body.Command[0], " ") // arguments may be secrets
+			program, _, _ := strings.Cut(body.Command[0], " ") // arguments may be secrets
+			e.Detail = strings.Clone(program)                  // and must not stay in memory with it
 		}
 	case "/1.0/instances/{name}/files", "/1.0/instances/{name}/metadata/templates":
 		e.Detail = c.param("path")

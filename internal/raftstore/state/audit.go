@@ -19,17 +19,31 @@ const (
 	MaxAuditKeys = 32
 	// auditOverhead is what an entry counts for beside its texts, in bytes: about the rest of its line in a snapshot.
 	auditOverhead = 250
+	// auditPageLength is how many entries one row has. With a row for each, the index would take several times their
+	// memory.
+	auditPageLength = 32
 )
 
 // AuditRecord is the body of "audit.record", version 1: entries that no other command has carried. It is harmless when
 // repeated.
+//
+// In a command, the Number of an entry is View.LastAudit as it was when the request began. Whatever the log knows of the
+// request comes after that.
 type AuditRecord struct {
 	Entries []api.AuditEntry `json:"entries"`
 }
 
+// An auditPage has entries that follow each other. None has a number below First.
+type auditPage struct {
+	First   uint64            `json:"first"`
+	Entries []*api.AuditEntry `json:"entries"`
+	// Size is what they count for together, in bytes.
+	Size int `json:"size"`
+}
+
 // An auditPart is a table of the audit log with its limit. The parts share one sequence of numbers.
 type auditPart struct {
-	*table[api.AuditEntry]
+	*table[auditPage]
 	limit int
 	size  func(*counts) *int
 }
@@ -41,15 +55,50 @@ var (
 )
 
 func newAuditPart(name string, limit int, size func(*counts) *int) auditPart {
-	return auditPart{limit: limit, size: size, table: &table[api.AuditEntry]{
-		name:  name,
-		topic: topicOther,
-		indexes: []index[api.AuditEntry]{
-			{name: primary, key: func(e *api.AuditEntry) string { return ordered(e.Number) }},
-			{name: "request", key: func(e *api.AuditEntry) string { return e.ID }},
-		},
-		count: func(c *counts, e *api.AuditEntry, n int) { *size(c) += n * auditSize(e) },
+	return auditPart{limit: limit, size: size, table: &table[auditPage]{
+		name:    name,
+		topic:   topicOther,
+		indexes: []index[auditPage]{{name: primary, key: func(p *auditPage) string { return ordered(p.First) }}},
+		count:   func(c *counts, p *auditPage, n int) { *size(c) += n * p.Size },
 	}}
+}
+
+// after calls yield for the entries with a higher number, the newest first, until it returns false.
+func (p auditPart) after(txn *memdb.Txn, number uint64, yield func(*auditPage, *api.AuditEntry) bool) {
+	pages, err := txn.GetReverse(p.name, primary)
+	must(err)
+	for row := pages.Next(); row != nil; row = pages.Next() {
+		page := row.(*auditPage)
+		for _, e := range slices.Backward(page.Entries) {
+			if e.Number <= number || !yield(page, e) {
+				return
+			}
+		}
+	}
+}
+
+// add appends an entry. The oldest pages make room for it.
+func (p auditPart) add(tx *transaction, e *api.AuditEntry) {
+	page := auditPage{First: e.Number}
+	if last, ok := p.edge(tx.Txn, primary, true); ok && len(last.Entries) < auditPageLength {
+		page = *last
+	}
+	page.Entries, page.Size = append(slices.Clip(page.Entries), e), page.Size+auditSize(e)
+	p.put(tx, &page)
+	for *p.size(&tx.counts) > p.limit {
+		oldest, _ := p.edge(tx.Txn, primary, false)
+		p.drop(tx, oldest)
+	}
+}
+
+// remove takes an entry out of its page. No page stays empty.
+func (p auditPart) remove(tx *transaction, page *auditPage, e *api.AuditEntry) {
+	if len(page.Entries) == 1 {
+		p.drop(tx, page)
+		return
+	}
+	rest := slices.DeleteFunc(slices.Clone(page.Entries), func(other *api.AuditEntry) bool { return other == e })
+	p.put(tx, &auditPage{First: page.First, Entries: rest, Size: page.Size - auditSize(e)})
 }
 
 func auditPartOf(e *api.AuditEntry) auditPart {
@@ -83,7 +132,7 @@ func ShortAudit(e api.AuditEntry) api.AuditEntry {
 	e.MoreKeys += len(e.Keys) - kept
 	e.Keys = slices.Clone(e.Keys[:kept])
 	for _, text := range auditTexts(&e) {
-		*text = strings.Clone(cutText(strings.ToValidUTF8(*text, "\uFFFD"), maxKeyText)) // a part of a text would keep all of it in memory
+		*text = cutText(strings.ToValidUTF8(*text, "\uFFFD"), maxKeyText)
 	}
 	return e
 }
@@ -92,15 +141,20 @@ func ShortAudit(e api.AuditEntry) api.AuditEntry {
 // order, and more than once. A request fails as a whole if a later step of it does.
 var auditResults = []string{api.AuditUnknown, api.AuditStarted, api.AuditSuccess, api.AuditFailure}
 
-// audited returns the entry that the log has for e's request, or nil, and whether e says more than that.
-func audited(txn *memdb.Txn, e *api.AuditEntry) (old *api.AuditEntry, isNews bool) {
-	old, ok := auditPartOf(e).get(txn, "request", e.ID)
-	return old, !ok || slices.Index(auditResults, e.Result) > slices.Index(auditResults, old.Result)
+// audited returns the entry that the log has for e's request with its page, or nil, and whether e says more than that.
+func audited(txn *memdb.Txn, e *api.AuditEntry) (page *auditPage, old *api.AuditEntry, isNews bool) {
+	auditPartOf(e).after(txn, e.Number, func(p *auditPage, other *api.AuditEntry) bool {
+		if other.ID == e.ID {
+			page, old = p, other
+		}
+		return old == nil
+	})
+	return page, old, old == nil || slices.Index(auditResults, e.Result) > slices.Index(auditResults, old.Result)
 }
 
 // Audited reports whether the log has an entry for e's request, and whether e would change the log.
 func (v *View) Audited(e *api.AuditEntry) (isThere, isNews bool) {
-	old, isNews := audited(v.txn, e)
+	_, old, isNews := audited(v.txn, e)
 	return old != nil, isNews
 }
 
@@ -109,8 +163,8 @@ func (v *View) LastAudit() uint64 { return lastAudit(v.txn) }
 
 func lastAudit(txn *memdb.Txn) (last uint64) {
 	for _, part := range auditParts {
-		if e, ok := part.edge(txn, primary, true); ok {
-			last = max(last, e.Number)
+		if page, ok := part.edge(txn, primary, true); ok && len(page.Entries) > 0 {
+			last = max(last, page.Entries[len(page.Entries)-1].Number)
 		}
 	}
 	return last
@@ -120,7 +174,10 @@ func lastAudit(txn *memdb.Txn) (last uint64) {
 func (v *View) AuditAfter(number uint64) []*api.AuditEntry {
 	var all []*api.AuditEntry
 	for _, part := range auditParts {
-		all = append(all, part.from(v.txn, primary, ordered(number+1))...)
+		part.after(v.txn, number, func(_ *auditPage, e *api.AuditEntry) bool {
+			all = append(all, e)
+			return true
+		})
 	}
 	slices.SortFunc(all, func(a, b *api.AuditEntry) int { return cmp.Compare(a.Number, b.Number) })
 	return all
@@ -137,7 +194,7 @@ func applyAuditRecord(tx *transaction, b *AuditRecord) (any, error) {
 // that of the command.
 func (tx *transaction) audit(e api.AuditEntry) {
 	e = ShortAudit(e)
-	old, isNews := audited(tx.Txn, &e)
+	page, old, isNews := audited(tx.Txn, &e)
 	if !isNews {
 		return
 	}
@@ -147,11 +204,7 @@ func (tx *transaction) audit(e api.AuditEntry) {
 		e.Time = tx.now
 	}
 	if old != nil {
-		part.drop(tx, old)
+		part.remove(tx, page, old)
 	}
-	part.put(tx, &e)
-	for *part.size(&tx.counts) > part.limit {
-		oldest, _ := part.edge(tx.Txn, primary, false)
-		part.drop(tx, oldest)
-	}
+	part.add(tx, &e)
 }

@@ -74,3 +74,26 @@ func TestAuditLogIsBoundedAndRestrictedClientsPushOutNoOthers(t *testing.T) {
 		t.Errorf("%d of 521 entries follow number 510", len(newest))
 	}
 }
+
+func TestRequestsThatEndMuchLaterAreInTheAuditLogOnce(t *testing.T) {
+	w := newCluster(t)
+	const requests = 10*auditPageLength + 1
+	var earlier *View
+	for _, result := range []string{api.AuditStarted, api.AuditSuccess} {
+		earlier = w.s.View()
+		for n := range requests {
+			w.audit(api.AuditEntry{ID: fmt.Sprint(n), Number: uint64(n), Result: result})
+		}
+	}
+	for result, view := range map[string]*View{api.AuditStarted: earlier, api.AuditSuccess: w.s.View()} {
+		all, size := view.AuditAfter(0), 0
+		for n, e := range all {
+			if size += auditSize(e); e.ID != fmt.Sprint(n) || e.Result != result {
+				t.Fatalf("entry %d is %+v, want %s", n, e, result)
+			}
+		}
+		if len(all) != requests || size != view.counts.audit {
+			t.Errorf("%d entries of %d bytes count for %d", len(all), size, view.counts.audit)
+		}
+	}
+}

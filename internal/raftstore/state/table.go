@@ -116,17 +116,9 @@ func (t *table[T]) edge(txn *memdb.Txn, index string, last bool) (*T, bool) {
 // list returns the records with that key in the index, or all in the index's order. The result is a copy, so the
 // table may be changed while the caller goes through it.
 func (t *table[T]) list(txn *memdb.Txn, index string, key ...any) []*T {
-	return t.collect(txn.Get(t.name, index, key...))
-}
-
-// from returns the records with that key or a later one in the index, in the index's order.
-func (t *table[T]) from(txn *memdb.Txn, index, key string) []*T {
-	return t.collect(txn.LowerBound(t.name, index, key))
-}
-
-func (t *table[T]) collect(rows memdb.ResultIterator, err error) []*T {
-	must(err)
 	var out []*T
+	rows, err := txn.Get(t.name, index, key...)
+	must(err)
 	for obj := rows.Next(); obj != nil; obj = rows.Next() {
 		out = append(out, obj.(*T))
 	}
