@@ -210,6 +210,9 @@ func (e *endpoint) answer(w http.ResponseWriter, r *http.Request) (reply, error)
 		recognized(r.Context(), &who)
 	}
 	if err := route.authorize(r, &who); err != nil && !(s.hasMoreRights(r.Context(), &who) && route.authorize(r, &who) == nil) {
+		if who.kind&trusted == 0 {
+			return reply{}, err // the audit log would not keep it
+		}
 		return s.recorded(route, newCall(route, r, who), func() (reply, error) { return reply{}, err })
 	}
 	s.cfg.Log.LogAttrs(r.Context(), slog.LevelDebug, "request", slog.String("method", r.Method), slog.String("path", r.URL.Path),

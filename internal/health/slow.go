@@ -29,7 +29,7 @@ type Slowness struct {
 // Slow returns which members are slow, and why. Of the reports it needs only the part in Raft, the times of disks and
 // pauses, and the leader's heartbeats.
 func Slow(e Evidence) (all []Slowness) {
-	beats := newDiagnosis(e).heartbeats()
+	beats := (&diagnosis{Evidence: e}).heartbeats() // without the links, which are not needed
 	for _, m := range e.Members {
 		all = append(all, slowness(m, beats)...)
 	}
