@@ -270,6 +270,7 @@ type bed struct {
 	clock    time.Time
 	own      *trust.KeyPair // of this server
 	pair     *trust.KeyPair // of the cluster
+	peersMu  sync.Mutex     // events are sent to the peers after a request was answered
 	peers    map[string]http.RoundTripper
 	health   *fakeHealth
 	probed   *openAddresses
@@ -366,9 +367,21 @@ func operationEvent(project string, op api.Operation) api.Event {
 	return api.Event{Type: api.EventOperation, Project: project, Timestamp: op.UpdatedAt, Metadata: metadata, Location: op.Location}
 }
 
+func (b *bed) setPeer(name string, peer http.RoundTripper) {
+	b.peersMu.Lock()
+	defer b.peersMu.Unlock()
+	b.peers[name] = peer
+}
+
+func (b *bed) peerNamed(name string) http.RoundTripper {
+	b.peersMu.Lock()
+	defer b.peersMu.Unlock()
+	return b.peers[name]
+}
+
 // peer returns the transport to another member.
 func (b *bed) peer(m *state.Member) http.RoundTripper {
-	if peer, ok := b.peers[m.Name]; ok {
+	if peer := b.peerNamed(m.Name); peer != nil {
 		return peer
 	}
 	return deadPeer{}
@@ -622,6 +635,6 @@ func (b *bed) secondServer(name string) *bed {
 	b.t.Helper()
 	other := bedOn(b.t, &fakeStore{fakeLog: b.store.fakeLog, id: b.member(name).ID})
 	other.pair = b.pair
-	b.peers[name] = livePeer{other.handlers[TLSListener], b.own.Cert}
+	b.setPeer(name, livePeer{other.handlers[TLSListener], b.own.Cert})
 	return other
 }

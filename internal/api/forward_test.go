@@ -29,9 +29,9 @@ func (p distrustingMember) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestAnswerForStrangersIsNotPassedOn(t *testing.T) {
 	b := newCluster(t, "node1", "node2")
 	get := request{method: "GET", path: "/1.0?target=node2"}
-	b.peers["node2"] = distrustingMember{time.Now().AddDate(20, 0, 0)}
+	b.setPeer("node2", distrustingMember{time.Now().AddDate(20, 0, 0)})
 	wantRefusal(t, b.do(get), http.StatusServiceUnavailable, api.Unavailable, `takes nothing that "node1" passes on: the certificate of "node1" is valid from`)
-	b.peers["node2"] = distrustingMember{time.Now()}
+	b.setPeer("node2", distrustingMember{time.Now()})
 	if w := b.do(get); w.Code != http.StatusForbidden {
 		t.Errorf("a refusal of the caller became %d %s", w.Code, w.Body)
 	}
@@ -49,7 +49,7 @@ func (n breaking) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestForwardedAnswerThatBreaksOffIsNotTakenForAWhole(t *testing.T) {
 	for _, http2 := range []bool{false, true} {
 		b := newCluster(t, "node1", "node2")
-		b.peers["node2"] = breaking(3 * answerStep)
+		b.setPeer("node2", breaking(3*answerStep))
 		server := b.serve(UnixListener, http2)
 		resp, err := server.Client().Get(server.URL + "/1.0/networks?recursion=1&target=node2")
 		if err != nil {

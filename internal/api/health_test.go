@@ -36,7 +36,7 @@ func (f *fakeHealth) Report(_ context.Context, asker string) api.MemberReport {
 		report.Name = m.Name
 	}
 	for _, m := range view.Members() {
-		if f.bed.peers[m.Name] != nil { // otherwise no connection is tried
+		if f.bed.peerNamed(m.Name) != nil { // otherwise no connection is tried
 			report.Peers = append(report.Peers, api.PeerReach{Name: m.Name, ID: m.ID, Reached: true})
 		}
 	}
@@ -93,7 +93,7 @@ func TestDoctorAnswersWithoutAQuorum(t *testing.T) {
 func TestDoctorNoticesAMemberAtTheAddressOfAnother(t *testing.T) {
 	b := newCluster(t, "node1", "node2", "node3")
 	b.secondServer("node3")
-	b.peers["node2"] = b.peers["node3"] // all members show the same certificate
+	b.setPeer("node2", b.peerNamed("node3")) // all members show the same certificate
 	d := get[api.Diagnosis](b, "/internal/cluster/doctor")
 	if m := d.Members[1]; m.Problem != api.ReachWrongServer || !strings.Contains(m.Detail, "node3") {
 		t.Errorf("node2: %+v", m)
@@ -113,7 +113,7 @@ func (r refusing) RoundTrip(*http.Request) (*http.Response, error) {
 func TestDoctorTellsAWrongClockFromTheRefusalThatItCauses(t *testing.T) {
 	b := newCluster(t, "node1", "node2", "node3")
 	b.secondServer("node3")
-	b.peers["node2"] = refusing{b.clock.Add(-time.Hour).UTC().Format(http.TimeFormat)}
+	b.setPeer("node2", refusing{b.clock.Add(-time.Hour).UTC().Format(http.TimeFormat)})
 	d := get[api.Diagnosis](b, "/internal/cluster/doctor")
 	got := codes(d)
 	if !slices.Contains(got, "member_refuses node2 node1") || !slices.Contains(got, "clock_skew node2") {

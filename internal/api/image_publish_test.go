@@ -92,9 +92,9 @@ func TestMemberThatHasTheInstanceMakesItsImage(t *testing.T) {
 	b.mustPropose(state.KindInstanceCreate, state.InstanceCreate{Instance: state.Instance{
 		ID: "id-c2", Project: defaultName, Name: "c2", MemberID: b.member("node2").ID, Architecture: "x86_64",
 	}})
-	b.peers["node2"] = roundTrip(func(r *http.Request) (*http.Response, error) {
+	b.setPeer("node2", roundTrip(func(r *http.Request) (*http.Response, error) {
 		return &http.Response{StatusCode: 202, Header: http.Header{}, Body: r.Body, Request: r}, nil
-	})
+	}))
 	if w := b.do(request{method: "POST", path: "/1.0/images", body: published}); w.Code != 202 || w.Body.String() != published {
 		t.Errorf("it is asked for %d %s", w.Code, w.Body)
 	}

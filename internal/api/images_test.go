@@ -177,9 +177,9 @@ func TestMemberWithoutTheFilesLetsAnotherOneAnswer(t *testing.T) {
 		Image: state.Image{Project: "default", Fingerprint: strings.Repeat("a", 64), Architecture: "x86_64"}, MemberID: b.member("node2").ID,
 	})
 	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/images/aaaa/export"}), 503, api.MemberOffline, `Cluster member "node2" does not answer`)
-	b.peers["node2"] = roundTrip(func(r *http.Request) (*http.Response, error) {
+	b.setPeer("node2", roundTrip(func(r *http.Request) (*http.Response, error) {
 		return &http.Response{StatusCode: 200, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(r.URL.Path)), Request: r}, nil
-	})
+	}))
 	if w := b.do(request{method: "GET", path: "/1.0/images/aaaa/export"}); w.Body.String() != "/internal/images/"+strings.Repeat("a", 64) {
 		t.Errorf("it is answered %d %s", w.Code, w.Body)
 	}
