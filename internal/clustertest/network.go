@@ -396,7 +396,9 @@ func (c *conn) setDeadline(i int, field *time.Time, t time.Time) {
 		c.timers[i].Stop()
 		c.timers[i] = nil
 	}
-	if !t.IsZero() && !c.closed {
+	// A deadline that has passed needs no timer. In a bubble such a timer runs at once, and two of them at the same time
+	// can crash the race detector.
+	if time.Until(t) > 0 && !c.closed {
 		c.timers[i] = time.AfterFunc(time.Until(t), c.wake)
 	}
 	c.in.moved.Broadcast()
