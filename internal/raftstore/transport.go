@@ -48,7 +48,7 @@ type peerContact struct {
 func newTransport(s *Store) *transport {
 	t := &transport{
 		store:    s,
-		streams:  &streamLayer{store: s, incoming: make(chan net.Conn)},
+		streams:  &streamLayer{store: s, incoming: make(chan net.Conn), closed: make(chan struct{})},
 		consume:  make(chan raft.RPC),
 		peers:    make(map[string]*peerContact),
 		answered: make(chan struct{}, 1),
@@ -351,6 +351,7 @@ func (t *transport) inject(ctx context.Context, n CommitNotice) error {
 type streamLayer struct {
 	store    *Store
 	incoming chan net.Conn
+	closed   chan struct{} // by Raft's transport, once
 }
 
 var errNoAccept = errors.New("raftstore: closed")
@@ -360,11 +361,12 @@ func (l *streamLayer) Accept() (net.Conn, error) {
 	case c := <-l.incoming:
 		return c, nil
 	case <-l.store.closed:
+		<-l.closed // before that, Raft would log the end as an error
 		return nil, errNoAccept
 	}
 }
 
-func (l *streamLayer) Close() error   { return nil }
+func (l *streamLayer) Close() error   { close(l.closed); return nil }
 func (l *streamLayer) Addr() net.Addr { return idAddr(l.store.cfg.ID) }
 
 func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
