@@ -13,15 +13,19 @@ STATICCHECK ?= honnef.co/go/tools/cmd/staticcheck@v0.8.2
 DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.52.0
 # How long `make fuzz` spends on each target.
 FUZZTIME    ?= 10s
+# The tests that `make test-vm` runs, as a pattern for `go test -run`; empty selects all.
+RUN         =
 
 # Packages whose tests start whole members or servers, which takes minutes: `make check` leaves them out.
 SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(alerts|automation|cli|hosts|histories|install|upgrade|web)$$
 
 # Static binaries: no C library, no paths of the machine that built them, no symbols.
 GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X incusd/buildinfo.version=$(VERSION)"
+# With the same settings, other go commands reuse the packages that GOBUILD compiles.
+STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help build install uninstall package check test test-tools lint deadcode fuzz histories failures bench demo demo-stop docs clean
+.PHONY: help build install uninstall package check test test-tools test-vm lint deadcode fuzz histories failures bench demo demo-stop docs clean
 
 help: ## list the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' Makefile
@@ -51,20 +55,27 @@ test-tools: ## install the tools that some tests drive (Debian, as root)
 	scripts/test-tools
 	scripts/test-roots
 
-test: build test-tools ## run all tests
+test: ## run all tests except those of test-vm, and list the skipped ones
+	@$(MAKE) --no-print-directory -j2 build test-tools
 	GO="$(GO)" INCUS_BIN_DIR="$(CURDIR)/bin" scripts/test
+
+test-vm: test-tools ## test in QEMU guests; RUN=PATTERN selects, VM_KEEP=1 keeps them up, VM_SUITE=bookworm is Debian 12
+	scripts/test-tools vm
+	$(GO) test -tags vm -count=1 -v -timeout 3h ./test/vm -run '$(value RUN)'
 
 .PHONY: vet
 vet:
-	$(GO) vet ./...
-	@unformatted=$$(gofmt -l $$($(GO) list -f '{{.Dir}}' ./...)); \
+	$(STATIC) $(GO) vet -tags vm ./...
+	@unformatted=$$(gofmt -l $$($(GO) list -tags vm -f '{{.Dir}}' ./...)); \
 	if [ -n "$$unformatted" ]; then echo "gofmt -w is due for:"; echo "$$unformatted"; exit 1; fi
 
-lint: vet ## go vet, gofmt and staticcheck
-	$(GO) run $(STATICCHECK) ./...
+lint: vet ## go vet, gofmt, staticcheck and shellcheck
+	$(STATIC) $(GO) run $(STATICCHECK) -tags vm ./...
+	scripts/test-tools lint
+	shellcheck $$(grep -rlE '^#!.*sh$$' .ci scripts packaging)
 
 deadcode: ## name functions that nothing reaches
-	$(GO) run $(DEADCODE) -test ./...
+	$(GO) run $(DEADCODE) -tags vm -test ./...
 
 fuzz: ## fuzz each target for FUZZTIME (10s)
 	GO="$(GO)" FUZZTIME="$(FUZZTIME)" scripts/fuzz
