@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
@@ -30,8 +31,8 @@ func (b byStatus) add(ops ...api.Operation) {
 // tokens, and the operations of the other members that answer in time. If a member asks, it gets only those that run
 // here.
 //
-// Most operations belong to the cluster and to no project, and the secret of a token is in its operation. So only
-// administrators see them. A restricted client sees those that are about its project.
+// The list is limited to the requested project. Operations without a project are in every list, but only for
+// administrators, as are tokens, whose operations contain their secrets.
 func (s *Server) operationsGet(c *call) (reply, error) {
 	scope, err := c.projects()
 	if err != nil {
@@ -39,7 +40,7 @@ func (s *Server) operationsGet(c *call) (reply, error) {
 	}
 	all := make(byStatus)
 	for _, op := range s.cfg.Operations.List() {
-		if c.caller.mayFollow(op) && (c.caller.admin() || scope.includes(op.Project())) {
+		if c.caller.mayFollow(op) && (op.Project() == "" || scope.includes(op.Project())) {
 			all.add(c.caller.maskOperation(op.API()))
 		}
 	}
@@ -53,7 +54,12 @@ func (s *Server) operationsGet(c *call) (reply, error) {
 	if scope.includes(defaultName) && c.caller.admin() { // tokens are in the default project
 		all.add(tokens.Operations(view, s.cfg.Now())...)
 	}
-	for _, theirs := range askAll[byStatus](c.Context(), s, s.online(view), "/1.0/operations?recursion=1&all-projects=true") {
+	// Only the member that runs an operation knows its project.
+	query := "project=" + url.QueryEscape(scope.name)
+	if scope.all {
+		query = "all-projects=true"
+	}
+	for _, theirs := range askAll[byStatus](c.Context(), s, s.online(view), "/1.0/operations?recursion=1&"+query) {
 		for _, ops := range theirs {
 			for _, op := range ops {
 				if c.caller.mayFollowOther(op) && (c.caller.admin() || scope.includes(projectOf(op))) {

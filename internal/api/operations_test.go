@@ -334,3 +334,22 @@ func TestOperationsAreForAdministrators(t *testing.T) {
 	wantRefusal(t, see("GET", operationURL(op.ID())+"/wait"), 403, api.NotAuthorized, "not authorized")
 	wantRefusal(t, see("DELETE", operationURL(op.ID())), 403, api.NotAuthorized, restricted)
 }
+
+func TestOperationListIsLimitedToTheProject(t *testing.T) {
+	b := newCluster(t, "node1", "node2")
+	done := make(chan struct{})
+	defer close(done)
+	for _, member := range []*bed{b, b.secondServer("node2")} {
+		for _, project := range []string{"", "web"} {
+			wait := func(context.Context, *operations.Op) error { <-done; return nil }
+			if _, err := member.server.cfg.Operations.RunIn(project, "Waiting", nil, false, wait); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	for query, want := range map[string]int{"": 2, "?project=default": 2, "?project=web": 4, "?all-projects=true": 4} {
+		if got := get[map[string][]string](b, "/1.0/operations"+query)["running"]; len(got) != want {
+			t.Errorf("%q lists %d operations, want %d", query, len(got), want)
+		}
+	}
+}

@@ -47,7 +47,7 @@ func TestTenantLearnsNothingOfOthersByAnyRoute(t *testing.T) {
 			b := newBed(t)
 			b.neighbours()
 			tenant := b.trustClient(true, "web")
-			theirs := slices.DeleteFunc(get[map[string][]api.Operation](b, "/1.0/operations?recursion=1")["success"], func(op api.Operation) bool { return projectOf(op) != "theirs" })
+			theirs := slices.DeleteFunc(get[map[string][]api.Operation](b, "/1.0/operations?recursion=1&all-projects=true")["success"], func(op api.Operation) bool { return projectOf(op) != "theirs" })
 			names := strings.NewReplacer("{fingerprint}", strings.Repeat("5ec", 21)+"1", "{id}", theirs[0].ID, "{type}", "custom", "{name:.+}", "secret", "{name}", "secret", "{volume}", "secret")
 			before := b.all()
 			for _, query := range []string{"project=web", "project=theirs", "", "all-projects=true", "project=web&recursion=2", "project=web&filter=config.user.a+eq+secret"} {
