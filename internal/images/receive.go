@@ -58,7 +58,7 @@ func (w *writer) form(parts *multipart.Reader) error {
 			return cutOff(err)
 		case part.FormName() == "rootfs.img":
 			return api.Errorf(api.BadRequest, "The image is that of a virtual machine").WithHint("this server runs containers only")
-		case part.FormName() != want || part.FileName() == "":
+		case part.FormName() != want:
 			return notSplit()
 		}
 		w.upload.Filename = part.FileName()

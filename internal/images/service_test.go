@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"math"
+	"mime/multipart"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -314,4 +315,16 @@ func TestPoolsLoseImagesThatNoProjectHas(t *testing.T) {
 			t.Errorf("the pools have %d images, and were asked %d times more", n, again-asked)
 		}
 	})
+}
+
+func TestSplitUploadNeedsNoFileNames(t *testing.T) {
+	meta, root := tarOf(t, entry{name: metadataFile, body: goodMetadata}), tarOf(t, entry{name: "motd"})
+	var body bytes.Buffer
+	w := multipart.NewWriter(&body)
+	if err := errors.Join(w.WriteField(metadataName, string(meta)), w.WriteField(rootfsName, string(root)), w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if got := newCluster(t).member("id1").mustAdd(w.FormDataContentType(), body.Bytes()); got != printOf(meta, root) {
+		t.Errorf("fingerprint = %s", got)
+	}
 }
