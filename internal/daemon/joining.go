@@ -201,7 +201,8 @@ func (d *Daemon) adopt(rec *localstore.JoinRecord, r join.Replica) error {
 // use replaces the open replica by next, which the local store already names, and deletes the old one.
 func (d *Daemon) use(next *raftstore.Store) {
 	old := d.current.store.Swap(next)
-	d.applier.Kick() // the applier watches the old replica
+	d.applier.Kick()
+	old.WakeWatchers()
 	d.watchFailure(next)
 	d.announceSwap()
 	if err := d.listen(); err != nil {

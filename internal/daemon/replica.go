@@ -109,12 +109,19 @@ func (c *current) Probe(ctx context.Context, id string) (time.Duration, error) {
 	return s.Probe(ctx, id)
 }
 
-// Local returns the local view; nil before the store is open.
+// Local returns the local view; nil before the store is open. The view's watch channels are also closed when the
+// replica is replaced.
 func (c *current) Local() *raftstore.View {
-	if s := c.store.Load(); s != nil {
-		return s.Local()
+	for {
+		s := c.store.Load()
+		if s == nil {
+			return nil
+		}
+		// A view taken after the replacement may have missed the wake-up.
+		if view := s.Local(); c.store.Load() == s {
+			return view
+		}
 	}
-	return nil
 }
 
 func (c *current) Excluded() *api.Error {
