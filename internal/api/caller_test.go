@@ -177,6 +177,7 @@ var mayCall = map[string]Callers{
 	"GET /1.0/images/{fingerprint}/export":                        anyone,
 	"POST /1.0/images/{fingerprint}/refresh":                      trusted,
 	"POST /1.0/images/{fingerprint}/secret":                       trusted,
+	"POST /internal/images/{fingerprint}":                         Member,
 	"GET /internal/images/{fingerprint}":                          Member,
 	"GET /internal/cluster/health":                                trusted,
 	"GET /internal/cluster/doctor":                                administrators,

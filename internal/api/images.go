@@ -29,6 +29,7 @@ type Images interface {
 	Secret(view *raftstore.View, project, fingerprint string) string
 	Opens(view *raftstore.View, secret, project, fingerprint string) bool
 	Open(fingerprint string) (*images.Export, error)
+	FetchReplica(ctx context.Context, fingerprint string) error
 	Update(ctx context.Context, project, fingerprint string, change func(api.Image) (api.ImagePut, error), by *api.EventRequestor) error
 	Delete(ctx context.Context, project, fingerprint string, by *api.EventRequestor) error
 	CreateAlias(ctx context.Context, project string, alias api.ImageAliasesPost, by *api.EventRequestor) error
@@ -254,6 +255,25 @@ func (s *Server) imageFiles(c *call) (reply, error) {
 		return reply{}, err
 	}
 	return s.sendImage(c, export), nil
+}
+
+// imageReplicate fetches a replica at another member's request: POST /internal/images/FINGERPRINT. The transfer can
+// outlast the caller's header timeout, so the headers are sent first and the body reports a failure.
+func (s *Server) imageReplicate(c *call) (reply, error) {
+	view, err := s.cfg.Store.Read(c.Context())
+	if err != nil {
+		return reply{}, err
+	}
+	fingerprint := c.name("fingerprint")
+	if !view.ImageExists(fingerprint) {
+		return reply{}, api.Errorf(api.NotFound, "Image not found")
+	}
+	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
+		_ = http.NewResponseController(w).Flush() // a lost connection also cancels the request
+		if err := s.cfg.Images.FetchReplica(r.Context(), fingerprint); err != nil {
+			_, _ = io.WriteString(w, err.Error())
+		}
+	}), nil
 }
 
 // sendImage returns the answer with the files of an image. A client may ask for a part of a single file.

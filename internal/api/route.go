@@ -261,6 +261,7 @@ func Routes() []Route {
 		{"POST", pathEvents, Member, anyMember, (*Server).eventsPost},
 		{"GET", doctor.PathReport, Member | UnixSocket, anyMember, (*Server).reportGet},
 		{"GET", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageFiles},
+		{"POST", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageReplicate},
 		{"GET", "/internal/cluster/health", trusted, anyMember, (*Server).healthGet},
 		{"GET", "/internal/cluster/log", administrators, patient, (*Server).auditGet},
 		{"GET", "/internal/cluster/doctor", administrators, anyMember, (*Server).doctorGet},

@@ -82,8 +82,14 @@ type member struct {
 func (c *cluster) member(id string) *member {
 	m := &member{cluster: c, id: id}
 	m.Service = New(Config{Dir: filepath.Join(c.t.TempDir(), "images"), Store: m, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
+	m.cfg.Peer = func(*state.Member) http.RoundTripper { return unreachable{} }
 	return m
 }
+
+// unreachable is the transport to a member that is down.
+type unreachable struct{}
+
+func (unreachable) RoundTrip(*http.Request) (*http.Response, error) { return nil, io.ErrClosedPipe }
 
 func (m *member) ID() string { return m.id }
 func (m *member) Local() *raftstore.View {

@@ -78,7 +78,11 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 	if err != nil {
 		return false, err
 	}
-	return true, s.publish(u, func() error { return replace(next) })
+	if err := s.publish(u, func() error { return replace(next) }); err != nil {
+		return false, err
+	}
+	s.replicate(ctx, next.Fingerprint)
+	return true, nil
 }
 
 // checked remembers when newer builds of images were looked for.
@@ -107,14 +111,12 @@ func (c checked) due(view *raftstore.View) []*state.Image {
 }
 
 // keepUpdated replaces images by newer builds until ctx ends, if they are to be kept up to date. Only the leader does so, one
-// image after the other. The other members then copy what they need.
+// image after the other.
 func (s *Service) keepUpdated(ctx context.Context) {
 	done := checked{}
-	for {
+	for ctx.Err() == nil {
 		view := s.cfg.Store.Local()
-		var changed <-chan struct{}
 		if view != nil && view.Leader == s.cfg.Store.ID() {
-			changed = view.WatchEntities()
 			for _, i := range done.due(view) {
 				if now := s.cfg.Store.Local(); ctx.Err() != nil || now.Leader != s.cfg.Store.ID() {
 					break
@@ -123,12 +125,7 @@ func (s *Service) keepUpdated(ctx context.Context) {
 				s.updateOne(ctx, view, i)
 			}
 		}
-		select {
-		case <-changed:
-		case <-time.After(upkeepTime):
-		case <-ctx.Done():
-			return
-		}
+		s.awaitChange(ctx, view, upkeepTime)
 	}
 }
 

@@ -88,8 +88,8 @@ type Wanted struct {
 	source *state.ImageSource // where it was downloaded
 }
 
-// Add keeps an upload as an image of a project. It blocks until the cluster knows of the image. If it fails, nothing is
-// left of the upload.
+// Add keeps an upload as an image of a project. It blocks until the cluster knows of the image and the reachable
+// members have their replicas. If it fails, nothing is left of the upload.
 func (s *Service) Add(ctx context.Context, u *Upload, w Wanted, by *api.EventRequestor) error {
 	defer u.Discard()
 	if w.Fingerprint != "" && w.Fingerprint != u.Fingerprint {
@@ -103,7 +103,11 @@ func (s *Service) Add(ctx context.Context, u *Upload, w Wanted, by *api.EventReq
 	for _, name := range w.Aliases {
 		body.Aliases = append(body.Aliases, state.ImageAlias{Name: name})
 	}
-	return s.publish(u, func() error { return s.propose(ctx, state.KindImageCreate, body, by) })
+	err = s.publish(u, func() error { return s.propose(ctx, state.KindImageCreate, body, by) })
+	if err == nil && !w.Cached { // a launch does not wait for replicas of what can be downloaded again
+		s.replicate(ctx, u.Fingerprint)
+	}
+	return err
 }
 
 // rowOf returns the row of an upload: what the files say of themselves, and what is wanted of them.

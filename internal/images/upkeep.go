@@ -1,14 +1,11 @@
 package images
 
 import (
-	"cmp"
 	"context"
-	"crypto/sha256"
-	"slices"
+	"maps"
 	"time"
 
 	"incusd/api"
-	"incusd/internal/config"
 	"incusd/internal/raftstore"
 	"incusd/internal/raftstore/state"
 )
@@ -23,76 +20,56 @@ const (
 	updateKey       = "images.auto_update_interval"
 	updateCachedKey = "images.auto_update_cached"
 
-	// upkeepTime is how often the images are looked through if nothing changes, and the pause after a failure.
+	// upkeepTime is how often the images are looked through if nothing changes, and the longest retry delay.
 	upkeepTime = 10 * time.Minute
 	// useTime is how exactly the cluster knows when an image was last used.
 	useTime = time.Hour
 )
 
-// upkeep copies images to this member until ctx ends, so that they outlive the loss of a member. On the leader it also
-// deletes images that nobody needs any more.
+// upkeep replicates images to this member until ctx ends. On the leader it also deletes expired images.
 func (s *Service) upkeep(ctx context.Context) {
-	for {
-		failed := false
+	var retries map[string]retry
+	for ctx.Err() == nil {
 		if err := s.sweepPartial(); err != nil {
-			s.cfg.Log.Warn("remove downloads that were cut off", "err", err)
+			s.cfg.Log.Warn("remove interrupted downloads", "err", err)
 		}
-		var changed <-chan struct{}
-		if view := s.cfg.Store.Local(); view != nil {
-			changed = view.WatchEntities()
-			for _, fingerprint := range missingCopies(view, s.cfg.Store.ID()) {
-				if err := s.fetch(ctx, fingerprint, false, func(string) {}); err != nil && ctx.Err() == nil {
-					s.cfg.Log.Warn("copy an image to this member", "fingerprint", fingerprint, "err", err)
-					failed = true
-				}
-			}
+		view := s.cfg.Store.Local()
+		if view != nil {
+			retries = s.fetchMissing(ctx, view, retries)
 			if view.Leader == s.cfg.Store.ID() {
 				s.expire(ctx, view)
 			}
 		}
-		if failed {
-			changed = nil // each change would lead to the same failure
+		timeout := upkeepTime
+		for _, r := range retries {
+			timeout = min(timeout, time.Until(r.at))
 		}
+		s.awaitChange(ctx, view, timeout)
+	}
+}
+
+// awaitChange blocks until images, members, the leader or the image settings differ from view, for timeout at most.
+// view is nil before the store is open.
+func (s *Service) awaitChange(ctx context.Context, view *raftstore.View, timeout time.Duration) {
+	if view == nil {
+		timeout = time.Second
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if view == nil {
+		<-ctx.Done()
+		return
+	}
+	settings := func(v *raftstore.View) map[string]string { return v.ConfigOf(copiesKey, expiryKey, updateKey) }
+	for now := view; now.Leader == view.Leader && maps.Equal(settings(now), settings(view)); now = s.cfg.Store.Local() {
 		select {
-		case <-changed:
-		case <-time.After(upkeepTime):
+		case <-now.Watch():
+		case <-view.WatchEntities():
+			return
 		case <-ctx.Done():
 			return
 		}
 	}
-}
-
-// missingCopies returns the images that the member should copy. If too few members have an image, all members choose the
-// same others for it, each by itself: they are ordered by a hash, so that images spread over the cluster. A member that is
-// offline keeps what it has.
-func missingCopies(view *raftstore.View, member string) []string {
-	wanted := int(config.GetInt(view.ConfigOf(copiesKey), copiesKey))
-	members := view.Members()
-	if wanted < 0 {
-		wanted = len(members)
-	}
-	var out []string
-	for _, fingerprint := range view.ImageFingerprints() {
-		sources := view.ImageHolders(fingerprint)
-		holders := slices.DeleteFunc(slices.Clone(sources), func(m *state.Member) bool { return m.Removal != nil }) // its copies go with it
-		if len(sources) == 0 || len(holders) >= wanted {
-			continue
-		}
-		others := slices.DeleteFunc(slices.Clone(members), func(m *state.Member) bool {
-			isHolder := slices.ContainsFunc(sources, func(h *state.Member) bool { return h.ID == m.ID })
-			return isHolder || m.Removal != nil || m.State != state.MemberActive || m.Offline
-		})
-		order := func(m *state.Member) string {
-			sum := sha256.Sum256([]byte(fingerprint + m.ID))
-			return string(sum[:])
-		}
-		slices.SortFunc(others, func(a, b *state.Member) int { return cmp.Compare(order(a), order(b)) })
-		chosen := others[:min(wanted-len(holders), len(others))]
-		if slices.ContainsFunc(chosen, func(m *state.Member) bool { return m.ID == member }) {
-			out = append(out, fingerprint)
-		}
-	}
-	return out
 }
 
 // noteUse notes that an instance is made from an image.

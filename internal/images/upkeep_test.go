@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -150,4 +151,34 @@ func TestUseOfAnImageIsNoted(t *testing.T) {
 	if i, err := Find(m.Local(), api.DefaultProject, source.Fingerprint); err != nil || i.LastUsedAt.IsZero() {
 		t.Errorf("it was used at %v, %v", i.LastUsedAt, err)
 	}
+}
+
+func TestReplicationFollowsTheSettingAndBacksOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newClusterOf(t, 2).member("id2")
+		var attempts atomic.Int32
+		m.cfg.Peer = func(*state.Member) http.RoundTripper { attempts.Add(1); return unreachable{} }
+		expect := func(when string, want int32) {
+			t.Helper()
+			synctest.Wait()
+			if got := attempts.Swap(0); got != want {
+				t.Errorf("%s: %d attempts, want %d", when, got, want)
+			}
+		}
+		create := func(digit string) {
+			m.must(state.KindImageCreate, state.ImageCreate{Image: state.Image{Project: "default", Fingerprint: strings.Repeat(digit, 64)}, MemberID: "id1"})
+		}
+		m.must(state.KindConfigSet, state.ConfigSet{Set: map[string]string{copiesKey: "1"}})
+		create("a")
+		go m.upkeep(t.Context())
+		expect("one replica wanted", 0)
+		m.must(state.KindConfigSet, state.ConfigSet{Set: map[string]string{copiesKey: "2"}})
+		expect("two replicas wanted", 1)
+		create("b")
+		expect("a second image", 1)
+		time.Sleep(retryTime)
+		expect("first retry", 2)
+		time.Sleep(retryTime)
+		expect("within the doubled delay", 0)
+	})
 }
