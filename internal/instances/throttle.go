@@ -26,9 +26,9 @@ func throttles(spec runtime.Spec, devices map[string]map[string]string, refuse f
 		if n := slices.IndexFunc(spec.Mounts, func(m runtime.Mount) bool { return m.Device == name }); n >= 0 {
 			path = spec.Mounts[n].Source
 		}
-		var disk string
+		var disks []string
 		if err == nil {
-			disk, err = runtime.DiskOf(path)
+			disks, err = runtime.DisksOf(path)
 		}
 		if err != nil {
 			if err := refuse(name, err); err != nil {
@@ -36,10 +36,12 @@ func throttles(spec runtime.Spec, devices map[string]map[string]string, refuse f
 			}
 			continue
 		}
-		had := all[disk]
-		all[disk] = runtime.Rates{
-			ReadBytes: lowest(had.ReadBytes, r.ReadBytes), WriteBytes: lowest(had.WriteBytes, r.WriteBytes),
-			ReadOps: lowest(had.ReadOps, r.ReadOps), WriteOps: lowest(had.WriteOps, r.WriteOps),
+		for _, disk := range disks {
+			had := all[disk]
+			all[disk] = runtime.Rates{
+				ReadBytes: lowest(had.ReadBytes, r.ReadBytes), WriteBytes: lowest(had.WriteBytes, r.WriteBytes),
+				ReadOps: lowest(had.ReadOps, r.ReadOps), WriteOps: lowest(had.WriteOps, r.WriteOps),
+			}
 		}
 	}
 	return runtime.Throttles(all), nil

@@ -1,12 +1,17 @@
 package runtime
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -17,7 +22,7 @@ type Rates struct{ ReadBytes, WriteBytes, ReadOps, WriteOps int64 }
 // ratesFormat is how Limits.Disks has the rates of a disk, in a line of its own.
 const ratesFormat = "%s rbps=%d wbps=%d riops=%d wiops=%d"
 
-// Throttles returns rates by disk as Limits have them. DiskOf names the disks.
+// Throttles returns rates by disk as Limits have them. DisksOf names the disks.
 func Throttles(rates map[string]Rates) string {
 	var lines []string
 	for _, disk := range slices.Sorted(maps.Keys(rates)) {
@@ -71,32 +76,74 @@ func (g cgroups) unthrottled() []limit {
 	return all
 }
 
-// DiskOf returns the disk that has a file of this machine, in the words of control groups.
+// DisksOf returns the disks that hold a file of the host, as MAJOR:MINOR. Only ZFS has more than one.
+func DisksOf(path string) ([]string, error) {
+	kind, source := containingMount(path)
+	if kind != "zfs" {
+		disk, err := DiskOf(path)
+		return []string{disk}, err
+	}
+	zpool, _, _ := strings.Cut(source, "/")
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	listing, err := exec.CommandContext(ctx, "zpool", "list", "-HPv", zpool).CombinedOutput()
+	if err != nil {
+		return nil, fmt.Errorf("list the disks of zpool %s: %w: %s", zpool, err, listing)
+	}
+	var disks []string
+	for line := range strings.Lines(string(listing)) {
+		vdev, _, _ := strings.Cut(strings.TrimSpace(line), "\t")
+		if !filepath.IsAbs(vdev) {
+			continue // the zpool itself, or a group such as a mirror
+		}
+		found, err := DisksOf(vdev)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // missing from a degraded zpool
+		}
+		if err != nil {
+			return nil, err
+		}
+		disks = append(disks, found...)
+	}
+	return disks, nil
+}
+
+// DiskOf returns the disk that holds a file or block device of the host, as MAJOR:MINOR.
 func DiskOf(path string) (string, error) {
 	var file unix.Stat_t
 	if err := unix.Stat(path, &file); err != nil {
 		return "", fmt.Errorf("find the disk of %s: %w", path, err)
 	}
-	number := file.Dev
-	if unix.Major(number) == 0 { // some file systems have several disks, or none
-		source := sourceOf(path)
-		if err := unix.Stat(source, &file); err != nil || file.Mode&unix.S_IFMT != unix.S_IFBLK {
-			return "", fmt.Errorf("this machine cannot limit what is read and written at %s: it is on %s, which is no disk", path, source)
-		}
-		number = file.Rdev
+	switch {
+	case file.Mode&unix.S_IFMT == unix.S_IFBLK:
+		return DiskOfDevice(file.Rdev)
+	case unix.Major(file.Dev) != 0:
+		return DiskOfDevice(file.Dev)
 	}
-	device := fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(number), unix.Minor(number))
-	if _, err := os.Stat(device + "/partition"); err == nil { // only whole disks have limits
+	_, source := containingMount(path) // btrfs and virtual file systems have anonymous device numbers
+	if err := unix.Stat(source, &file); err != nil || file.Mode&unix.S_IFMT != unix.S_IFBLK {
+		return "", fmt.Errorf("cannot limit I/O at %s: it is on %s, which is not a block device", path, source)
+	}
+	return DiskOfDevice(file.Rdev)
+}
+
+// DiskOfDevice returns the whole disk of a block device, as MAJOR:MINOR. Partitions cannot have I/O limits.
+func DiskOfDevice(rdev uint64) (string, error) {
+	device := fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(rdev), unix.Minor(rdev))
+	if _, err := os.Stat(device + "/partition"); err == nil {
 		device += "/.."
 	}
 	b, err := os.ReadFile(device + "/dev")
 	return strings.TrimSpace(string(b)), err
 }
 
-// sourceOf returns what is mounted where a path is.
-func sourceOf(path string) string {
+// containingMount returns the file system type and the source of the mount that contains path.
+func containingMount(path string) (fsType, source string) {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		path = resolved
+	}
 	mounts, _ := os.ReadFile("/proc/self/mountinfo")
-	place, source := "", ""
+	place := ""
 	for line := range strings.Lines(string(mounts)) {
 		where, what, _ := strings.Cut(line, " - ")
 		from, kind := strings.Fields(where), strings.Fields(what)
@@ -105,8 +152,8 @@ func sourceOf(path string) string {
 		}
 		point := unescape.Replace(from[4])
 		if below, err := filepath.Rel(point, path); err == nil && below != ".." && !strings.HasPrefix(below, "../") && len(point) >= len(place) {
-			place, source = point, kind[1]
+			place, fsType, source = point, kind[0], unescape.Replace(kind[1])
 		}
 	}
-	return source
+	return fsType, source
 }
