@@ -26,12 +26,15 @@ func logged(t *testing.T) (*Manager, *bytes.Buffer) {
 	return New(Config{Dir: t.TempDir(), Log: slog.New(slog.NewTextHandler(log, nil))}), log
 }
 
-// mustRun runs a tool. If the tool does not work here, it skips the test.
-func mustRun(t *testing.T, name string, args ...string) {
+// mustRun runs a tool that needs root, and returns its output. It skips the test without root or without the tool.
+func mustRun(t *testing.T, name string, args ...string) string {
 	t.Helper()
-	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
-		t.Skipf("%s %v: %v: %s", name, args, err, out)
+	if err := errors.Join(asRoot(), tools(name)); err != nil {
+		t.Skip(err)
 	}
+	out, err := execute(context.Background(), name, args...) // t.Context has ended when cleanups run
+	must(t, err)
+	return strings.TrimSpace(out)
 }
 
 func write(t *testing.T, path string) {

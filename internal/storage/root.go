@@ -19,6 +19,9 @@ type Root struct {
 	// Size limits the space that the instance can take, such as "10GiB"; "0" is for no limit. If it is empty, a new
 	// instance gets the pool's volume.size.
 	Size string
+	// EnforceSize is set if a project's disk limit depends on Size. A driver without quotas then refuses the size, which
+	// it otherwise ignores.
+	EnforceSize bool
 }
 
 // The trees of instances and of images lie in folders of these names in a pool.
@@ -60,7 +63,7 @@ type trees interface {
 	clones(p Pool) bool
 	// instant reports whether cloneTree takes the files as they are at one moment, so that the instance may run on.
 	instant(p Pool) bool
-	// rootSize returns the size of an instance. It refuses a size that the driver cannot keep to.
+	// rootSize returns the size of an instance. It refuses a size that must be enforced if the driver cannot do so.
 	rootSize(p Pool, r Root) (uint64, error)
 	hasTree(ctx context.Context, p Pool, t tree) (bool, error)
 	// names lists the trees in one of a pool's folders. The name of a tree that is not finished ends with unfinished.

@@ -94,10 +94,10 @@ func (d *dirDriver) clones(Pool) bool { return true }
 
 func (d *dirDriver) instant(Pool) bool { return false }
 
-func (d *dirDriver) rootSize(_ Pool, r Root) (uint64, error) {
-	if r.Size != "" {
-		return 0, api.Errorf(api.ConfigInvalid, "Invalid option %q: a storage pool of the driver dir cannot limit the size of an instance", "size").
-			WithHint("leave the size out, or choose a pool of another driver")
+func (d *dirDriver) rootSize(p Pool, r Root) (uint64, error) {
+	if r.Size != "" && r.EnforceSize {
+		return 0, api.Errorf(api.ConfigInvalid, "The project's limits.disk depends on the root disk's size, but the dir pool %q cannot limit it", p.Name).
+			WithHint("use a btrfs, lvm or zfs pool, or unset the project's limits.disk and limits.disk.pool.%s", p.Name)
 	}
 	return 0, nil
 }

@@ -346,8 +346,11 @@ func TestSizeOfAnInstanceHoldsOrIsRefused(t *testing.T) {
 		}
 		switch p.Driver {
 		case "dir":
+			ignored := r
+			r.EnforceSize = true
 			refused(t, m.CreateRoot(t.Context(), p, r, image.unpack), api.ConfigInvalid, "cannot limit")
-			must(t, m.CreateRoot(t.Context(), p, instance("1"), image.unpack))
+			must(t, m.CreateRoot(t.Context(), p, ignored, image.unpack))
+			must(t, m.ResizeRoot(t.Context(), p, ignored))
 			refused(t, m.ResizeRoot(t.Context(), p, r), api.ConfigInvalid, "cannot limit")
 			usage(t, m, p, instance("1"), -1, -1, 0)
 			return
