@@ -116,6 +116,7 @@ var allowed = map[string][]string{
 	"test/ownnet":                      {},
 	"test/property":                    {},
 	"test/servers":                     {"test/loopback"},
+	"test/vm":                          {},
 	"test/web":                         {},
 	"test/upgrade":                     {},
 }

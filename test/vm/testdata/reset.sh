@@ -1,0 +1,22 @@
+#!/bin/bash
+# Returns a guest to the state of a new server. It runs in the guest, and is much faster than a boot from a new disk.
+set -e
+[ -e /share/incusd.deb ] # never on a developer's host
+
+if [ -e /usr/bin/incus ]; then
+    timeout 120 incus stop --all --force || true
+fi
+dpkg --purge incusd
+if [ -e /sys/module/zfs ]; then
+    zpool list -Ho name | xargs -rn1 zpool destroy -f
+fi
+vgs --noheadings -o name | xargs -r vgremove -ff
+losetup --detach-all
+for disk in /dev/vd{b,c,d}; do blkdiscard -f $disk; done
+ip -brief link show type bridge | awk '$1 != "lxcbr0" {print $1}' | xargs -rn1 ip link delete
+ip -all netns delete
+if grep -q ENABLED=yes /etc/ufw/ufw.conf; then ufw --force reset; fi
+nft flush ruleset
+rm -rf /root/.config/incus /root/* /srv/*
+dmesg --clear
+[ ! -e /var/lib/incus ]
