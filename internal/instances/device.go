@@ -23,9 +23,11 @@ import (
 var kept = map[string][]string{
 	"root": {"type", "path", "pool", "size", "limits.read", "limits.write", "limits.max"}, // the disk with the container's own files
 	"disk": {
-		"type", "path", "source", "pool", "size", "readonly", "recursive", "shift", "required", "propagation", "raw.mount.options", "initial.uid", "initial.gid", "initial.mode",
+		"type", "path", "source", "pool", "size", "readonly", "recursive", "shift", "required", "optional", "attached", "propagation", "raw.mount.options", "initial.uid", "initial.gid", "initial.mode",
 		"limits.read", "limits.write", "limits.max",
 	},
+	"unix-char":  {"type", "source", "path", "major", "minor", "uid", "gid", "mode", "required"},
+	"unix-block": {"type", "source", "path", "major", "minor", "uid", "gid", "mode", "required", "limits.read", "limits.write"},
 	"nic": {
 		"type", "name", "network", "nictype", "parent", "hwaddr", "host_name", "mtu", "attached", "connected", "mode", "queue.tx.length",
 		"ipv4.address", "ipv6.address", "ipv4.routes", "ipv6.routes", "limits.ingress", "limits.egress", "limits.max",
@@ -51,6 +53,9 @@ func addDevice(view *raftstore.View, spec *runtime.Spec, i *state.Instance, name
 		if (!slices.Contains(known, key) || onlyInMemory) && !strings.HasPrefix(key, "user.") {
 			return refused(fmt.Sprintf("%ss with the key %q", device["type"], key))
 		}
+	}
+	if isUnixDevice(device) {
+		return addUnixDevice(spec, name, device)
 	}
 	if device["type"] == "disk" {
 		if device["path"] == "/" || state.IsVolumeDevice(device) {
@@ -79,7 +84,7 @@ func refuseDevice(i *state.Instance, name, what string) error {
 
 // checkSource refuses a disk whose files are not on this machine.
 func checkSource(view *raftstore.View, i *state.Instance, name string, device map[string]string) error {
-	if device["type"] != "disk" || !filepath.IsAbs(device["source"]) || isOptional(device) {
+	if device["type"] != "disk" || !filepath.IsAbs(device["source"]) || isOptional(device) || isFalse(device["attached"]) {
 		return nil
 	}
 	if isMissing(device["source"], view.DiskFolder(i.Project, device["source"])) {
@@ -109,8 +114,7 @@ func isMissing(source, folder string) bool {
 }
 
 func isOptional(device map[string]string) bool {
-	required, known := api.ParseBool(device["required"])
-	return known && !required
+	return isFalse(device["required"]) || isTrue(device["optional"])
 }
 
 // mount returns what a disk device shows of this machine.
@@ -155,19 +159,24 @@ func inMemory(device map[string]string) (*runtime.MemoryDisk, error) {
 			return nil, err
 		}
 	}
-	for _, key := range []struct {
-		name string
-		base int
-		to   *uint32
-	}{{"initial.uid", 10, &m.UID}, {"initial.gid", 10, &m.GID}, {"initial.mode", 8, &m.Mode}} {
-		if device[key.name] == "" {
+	return &m, parseNumbers(device, map[string]*uint32{"initial.uid": &m.UID, "initial.gid": &m.GID, "initial.mode": &m.Mode})
+}
+
+// parseNumbers parses those of a device's numeric options that are set. Modes are octal.
+func parseNumbers(device map[string]string, options map[string]*uint32) error {
+	for _, key := range slices.Sorted(maps.Keys(options)) {
+		if device[key] == "" {
 			continue
 		}
-		n, err := strconv.ParseUint(device[key.name], key.base, 32)
-		if err != nil {
-			return nil, api.Errorf(api.BadRequest, "Invalid value for device option %q: %q", key.name, device[key.name])
+		base := 10
+		if strings.HasSuffix(key, "mode") {
+			base = 8
 		}
-		*key.to = uint32(n)
+		n, err := strconv.ParseUint(device[key], base, 32)
+		if err != nil {
+			return api.Errorf(api.BadRequest, "Invalid value for device option %q: %q", key, device[key])
+		}
+		*options[key] = uint32(n)
 	}
-	return &m, nil
+	return nil
 }

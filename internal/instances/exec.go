@@ -3,7 +3,6 @@ package instances
 import (
 	"context"
 	"maps"
-	"strings"
 
 	"incusd/api"
 	"incusd/internal/raftstore"
@@ -27,14 +26,12 @@ func (s *Service) Command(view *raftstore.View, i *state.Instance, post api.Inst
 		environment["HOME"], environment["USER"] = "/root", "root"
 	}
 	config, _ := view.Expand(i)
-	for key, value := range config {
-		if name, ok := strings.CutPrefix(key, "environment."); ok {
-			environment[name] = value
-		}
-	}
-	maps.Copy(environment, post.Environment)
+	given := below(config, "environment.")
+	maps.Copy(given, post.Environment)
+	maps.Copy(environment, given)
+	_, hasPath := given["PATH"]
 	return runtime.Command{
-		Args: post.Command, Environment: environment, User: post.User, Group: post.Group, Dir: post.Cwd,
+		Args: post.Command, Environment: environment, ExtendPath: !hasPath, User: post.User, Group: post.Group, Dir: post.Cwd,
 		Terminal: post.Interactive && post.WaitForWS, Width: post.Width, Height: post.Height,
 	}, nil
 }

@@ -158,7 +158,7 @@ func credentials(config map[string]string) (map[string][]byte, error) {
 	}
 	for name, value := range below(config, "systemd.credential-binary.") {
 		var err error
-		if all[name], err = base64.StdEncoding.DecodeString(value); err != nil {
+		if all[name], err = base64.RawStdEncoding.DecodeString(strings.TrimRight(value, "=\r\n")); err != nil {
 			return nil, fmt.Errorf("systemd.credential-binary.%s: %w", name, err)
 		}
 	}

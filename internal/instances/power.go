@@ -60,7 +60,7 @@ func (s *Service) start(ctx context.Context, id string, by *api.EventRequestor, 
 	if err := s.applyTemplates(ctx, view, i); err != nil {
 		return err
 	}
-	if i.Config[state.ReadyKey] == "true" { // of its last run; the new one may soon say the same
+	if ready := i.Config[state.ReadyKey]; ready == "true" || ready != "" && !s.hasBooted() { // of its last run; the new one may soon say the same
 		forget := state.InstancePower{ID: i.ID, Running: i.Running, Config: map[string]string{state.ReadyKey: ""}}
 		if err := s.propose(ctx, state.KindInstancePower, forget, nil); err != nil {
 			return err

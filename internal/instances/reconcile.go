@@ -41,7 +41,7 @@ type expansion [sha256.Size]byte
 
 func expansionOf(view *raftstore.View, i *state.Instance) expansion {
 	config, all := view.Expand(i)
-	text, _ := json.Marshal([]any{config, all}) // maps of strings always have a text
+	text, _ := json.Marshal([]any{config, all, optionalDevices(all)}) // maps of strings always have a text
 	return sha256.Sum256(text)
 }
 
@@ -75,9 +75,15 @@ func (a *adapted) forget(id string) {
 func (s *Service) keepAdapted(ctx context.Context) {
 	for {
 		var changed <-chan struct{}
-		done, begun := false, time.Now()
+		done, begun, optional := false, time.Now(), hostDevices{}
 		if view := s.cfg.Store.Local(); view != nil {
 			changed = view.WatchEntities()
+			for _, i := range view.InstancesOn(s.cfg.Store.ID()) {
+				if i.Running {
+					_, devices := view.Expand(i)
+					maps.Copy(optional, optionalDevices(devices))
+				}
+			}
 			done = s.adaptAll(ctx, view)
 		}
 		pause := 9 * time.Since(begun) // so that many changes take a tenth of a processor, and not all of it
@@ -85,10 +91,14 @@ func (s *Service) keepAdapted(ctx context.Context) {
 		if !done {
 			retry = time.After(adaptAgainTime)
 		}
+		watching, cancel := context.WithCancel(ctx)
 		select {
 		case <-changed:
+		case <-optional.watch(watching):
 		case <-retry:
 		case <-ctx.Done():
+		}
+		if cancel(); ctx.Err() != nil {
 			return
 		}
 		select {
@@ -176,13 +186,12 @@ func (s *Service) adaptToRow(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	missing := runtime.Missing{}
+	done, missing := adaption{to: expansionOf(view, i)}, runtime.Missing{}
 	err = s.adapt(ctx, view, next, func(string) bool { return false }, missing, volatile)
 	err = errors.Join(err, s.noteVolatile(ctx, i, volatile))
 	for _, name := range slices.Sorted(maps.Keys(missing)) {
 		err = errors.Join(err, missing[name])
 	}
-	done := adaption{to: expansionOf(view, i)}
 	if err != nil {
 		done.missing, done.again = err.Error(), time.Now().Add(adaptAgainTime)
 	}

@@ -1,6 +1,7 @@
 package instances
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -19,7 +20,7 @@ func (s *Service) spec(ctx context.Context, view *raftstore.View, i *state.Insta
 	if protected, _ := api.ParseBool(config["security.protection.start"]); protected {
 		return runtime.Spec{}, api.Errorf(api.BadRequest, "Instance has startup protection enabled")
 	}
-	if err := keepsPromises(config); err != nil {
+	if err := cmp.Or(keepsPromises(config), checkImageRequirements(config)); err != nil {
 		return runtime.Spec{}, err
 	}
 	i, err := s.settleIDs(ctx, view, i)
@@ -49,8 +50,9 @@ func (s *Service) wanted(ctx context.Context, view *raftstore.View, i *state.Ins
 	spec := runtime.Spec{
 		Name: nameOf(i), Hostname: i.Name, Root: filepath.Join(folder, "rootfs"),
 		Environment: below(config, "environment."), Raw: config["raw.lxc"], AppArmor: config["raw.apparmor"],
+		Architecture: i.Architecture, Modules: runtime.Modules(config["linux.kernel_modules"]), CgroupVersion: config["image.requirements.cgroup"],
 	}
-	if s.cfg.Guest != "" {
+	if s.cfg.Guest != "" && !isFalse(config["security.guestapi"]) {
 		spec.Mounts = append(spec.Mounts, runtime.Mount{Source: s.cfg.Guest, Target: "/dev/incus", ReadOnly: true})
 	}
 	spec.Privileged, _ = api.ParseBool(config["security.privileged"])
@@ -71,6 +73,10 @@ func (s *Service) wanted(ctx context.Context, view *raftstore.View, i *state.Ins
 		return spec, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if all[name]["type"] == "disk" && isFalse(all[name]["attached"]) && all[name]["path"] != "/" {
+			delete(all, name)
+			continue
+		}
 		err := addDevice(view, &spec, i, name, all[name])
 		if err == nil && state.IsVolumeDevice(all[name]) {
 			err = s.addVolume(ctx, view, &spec, i, name, all[name])
@@ -84,4 +90,26 @@ func (s *Service) wanted(ctx context.Context, view *raftstore.View, i *state.Ins
 	}
 	spec.Limits.Disks, err = throttles(spec, all, refuse)
 	return spec, err
+}
+
+// checkImageRequirements refuses a configuration in which the instance's image does not work.
+func checkImageRequirements(config map[string]string) error {
+	switch {
+	case isTrue(config["image.requirements.nesting"]) && !isTrue(config["security.nesting"]):
+		return api.Errorf(api.BadRequest, "The image used by this instance requires nesting. Please set security.nesting=true on the instance")
+	case isFalse(config["image.requirements.privileged"]) && isTrue(config["security.privileged"]):
+		return api.Errorf(api.BadRequest, "The image used by this instance is incompatible with privileged containers. Please unset security.privileged on the instance")
+	}
+	return nil
+}
+
+func isTrue(value string) bool {
+	on, _ := api.ParseBool(value)
+	return on
+}
+
+// isFalse reports whether a key is set to false; an unset key is not.
+func isFalse(value string) bool {
+	on, set := api.ParseBool(value)
+	return set && !on
 }

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"incusd/api"
 	"incusd/internal/runtime"
 )
@@ -22,13 +24,9 @@ func throttles(spec runtime.Spec, devices map[string]map[string]string, refuse f
 		if err == nil && r == (runtime.Rates{}) {
 			continue
 		}
-		path := spec.Root
-		if n := slices.IndexFunc(spec.Mounts, func(m runtime.Mount) bool { return m.Device == name }); n >= 0 {
-			path = spec.Mounts[n].Source
-		}
 		var disks []string
 		if err == nil {
-			disks, err = runtime.DisksOf(path)
+			disks, err = disksOf(spec, name, devices[name])
 		}
 		if err != nil {
 			if err := refuse(name, err); err != nil {
@@ -47,6 +45,30 @@ func throttles(spec runtime.Spec, devices map[string]map[string]string, refuse f
 	return runtime.Throttles(all), nil
 }
 
+// disksOf returns the host's disks behind a device. An optional device that is missing has none.
+func disksOf(spec runtime.Spec, name string, device map[string]string) ([]string, error) {
+	if device["path"] == "/" {
+		return runtime.DisksOf(spec.Root)
+	}
+	n := slices.IndexFunc(spec.Mounts, func(m runtime.Mount) bool { return m.Device == name })
+	if n < 0 {
+		return nil, nil
+	}
+	m := spec.Mounts[n]
+	switch {
+	case m.Node != nil:
+		disk, err := runtime.DiskOfDevice(unix.Mkdev(m.Node.Major, m.Node.Minor))
+		return []string{disk}, err
+	case m.Optional && isMissing(m.Source, m.Within):
+		return nil, nil
+	}
+	return runtime.DisksOf(m.Source)
+}
+
+func hasRates(device map[string]string) bool {
+	return device["type"] == "disk" || device["type"] == "unix-block"
+}
+
 // lowest is the lower of two limits, of which 0 is none.
 func lowest(a, b int64) int64 {
 	if a == 0 || b == 0 {
@@ -57,7 +79,7 @@ func lowest(a, b int64) int64 {
 
 // ratesOf reads the rates of a disk, such as "10MB", "50iops" or both with a comma between them.
 func ratesOf(device map[string]string) (r runtime.Rates, err error) {
-	if device["type"] != "disk" {
+	if !hasRates(device) {
 		return r, nil
 	}
 	for _, key := range rateKeys {
@@ -93,7 +115,7 @@ func rates(devices map[string]map[string]string) map[string]string {
 	out := map[string]string{}
 	for name, device := range devices {
 		for _, key := range rateKeys {
-			if device["type"] == "disk" && device[key] != "" {
+			if hasRates(device) && device[key] != "" {
 				out[name+" "+key] = device[key]
 			}
 		}

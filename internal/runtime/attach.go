@@ -6,15 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"math"
 	"os"
-	"os/exec"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -43,7 +40,7 @@ func (m Mount) addTo(s *Spec) { s.Mounts = append(s.Mounts, m) }
 // container's root has.
 func (m Mount) attach(ctx context.Context, c *live) error {
 	tree, isFolder, err := m.ready(ctx, c)
-	if errors.Is(err, fs.ErrNotExist) && m.Optional {
+	if m.canSkip(err) {
 		return nil
 	}
 	if err != nil {
@@ -52,7 +49,7 @@ func (m Mount) attach(ctx context.Context, c *live) error {
 	var found unix.Statx_t
 	if err = unix.Statx(tree, "", unix.AT_EMPTY_PATH, unix.STATX_MNT_ID, &found); err == nil {
 		c.MountIDs[m.place()] = found.Mnt_id
-		err = c.save()
+		err = errors.Join(c.save(), c.setDeviceAccess(ctx, m, "allow"))
 	}
 	if err != nil {
 		unix.Close(tree)
@@ -83,7 +80,7 @@ func (m Mount) ready(ctx context.Context, c *live) (tree int, isFolder bool, err
 	done := make(chan found, 1)
 	err = onOwnThread(ctx, func() error {
 		defer close(done)
-		tree, isFolder, err := m.open(s)
+		tree, isFolder, err := m.open(r, s)
 		if err != nil || s.Privileged {
 			done <- found{tree, isFolder}
 			return err
@@ -94,7 +91,7 @@ func (m Mount) ready(ctx context.Context, c *live) (tree int, isFolder bool, err
 			return fmt.Errorf("keep the container from changing how it is mounted: %w", err)
 		}
 		if m.Mapped {
-			if err := m.mapOwners(locked, init); err != nil {
+			if err := m.mapOwners(locked, init.pid); err != nil {
 				unix.Close(locked)
 				return err
 			}
@@ -128,41 +125,23 @@ func (m Mount) lock(r *Runtime, s Spec, tree int, isFolder bool) (int, error) {
 	if !isFolder {
 		point = r.path(s.Name, "config")
 	}
-	self, err := r.self.open(false)
-	if err != nil {
-		return -1, err
-	}
-	defer self.Close()
 	if err := unix.MoveMount(tree, "", unix.AT_FDCWD, point, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
 		return -1, err
 	}
-	ours, theirs, err := socketPair()
+	pid, release, err := r.holdNamespaces(s.IDs, unix.CLONE_NEWUSER|unix.CLONE_NEWNS)
 	if err != nil {
 		return -1, err
 	}
-	defer ours.Close()
-	defer theirs.Close()
-	// This program waits for a command on its socket, and does nothing else.
-	cmd := exec.Command("/proc/self/fd/"+strconv.Itoa(programFD), InsideCommand)
-	cmd.Env, cmd.Dir = []string{}, "/"
-	cmd.ExtraFiles = []*os.File{self, theirs}
-	users, groups := s.IDs.maps()
-	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Setsid: true, Cloneflags: unix.CLONE_NEWUSER | unix.CLONE_NEWNS, UidMappings: users, GidMappings: groups, Credential: &syscall.Credential{NoSetGroups: true},
-	}
-	if err := cmd.Start(); err != nil {
-		return -1, err
-	}
-	defer func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }()
-	if err := enterMounts(cmd.Process.Pid); err != nil {
+	defer release()
+	if err := enterMounts(pid); err != nil {
 		return -1, err
 	}
 	return unix.OpenTree(unix.AT_FDCWD, point, m.deep()|unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 }
 
 // mapOwners lets the files of a mount belong to the IDs in the container that they have on this machine.
-func (m Mount) mapOwners(tree int, init *process) error {
-	ids, err := os.Open(fmt.Sprintf("/proc/%d/ns/user", init.pid))
+func (m Mount) mapOwners(tree, pid int) error {
+	ids, err := os.Open(fmt.Sprintf("/proc/%d/ns/user", pid))
 	if err != nil {
 		return err
 	}
@@ -252,6 +231,10 @@ func actAs(id int) error {
 // detach takes a mount out of a running container. Programs that have files of it open keep those.
 func (m Mount) detach(ctx context.Context, c *live) error {
 	init, id, place := c.init, c.MountIDs[m.place()], cmp.Or(c.Places[m.place()], m.place())
+	s := c.Spec
+	if err := c.setDeviceAccess(ctx, m, "deny"); err != nil {
+		return err
+	}
 	err := onOwnThread(ctx, func() error {
 		list, err := os.Open(fmt.Sprintf("/proc/%d/mountinfo", init.pid))
 		if err != nil {
@@ -272,6 +255,9 @@ func (m Mount) detach(ctx context.Context, c *live) error {
 			}
 			if err := unix.Unmount(point, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {
 				return fmt.Errorf("unmount %s in the container: %w", point, err)
+			}
+			if m.Node != nil {
+				s.removeMountPoint(point)
 			}
 		}
 		return fmt.Errorf("the container mounts something at %s again and again", m.place())

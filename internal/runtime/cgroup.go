@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // hierarchies are where the kernel shows control groups on this machine. Version 2 has one tree for all controllers.
@@ -68,8 +70,10 @@ func parseHierarchies(mountinfo string) hierarchies {
 }
 
 // sweep removes the empty control groups that remain when the monitor of a container was killed, or a start has failed.
-// While some are there, LXC makes others for the next start, with a number behind the name.
-func (h hierarchies) sweep(name string) {
+// While some are there, LXC makes others for the next start, with a number behind the name. sweep reports whether
+// all processes of the container are gone.
+func (h hierarchies) sweep(name string) (gone bool) {
+	gone = true
 	roots := []string{h.v2}
 	for _, root := range h.v1 {
 		roots = append(roots, root)
@@ -87,10 +91,31 @@ func (h hierarchies) sweep(name string) {
 				})
 			}
 			for _, path := range slices.Backward(found) {
-				_ = os.Remove(path) // the kernel refuses while a process is in it
+				if errors.Is(unix.Rmdir(path), unix.EBUSY) && kind == "lxc.payload." { // it has a process
+					gone = false
+				}
 			}
 		}
 	}
+	return gone
+}
+
+// killOrphans kills the processes that have outlived a container's monitor, and removes their cgroups.
+func (h hierarchies) killOrphans(ctx context.Context, name string) error {
+	tick := time.NewTicker(pollPause)
+	defer tick.Stop()
+	for !h.sweep(name) {
+		// Without cgroup.kill, init has at least been sent SIGKILL when its monitor died, which needs it thawed.
+		group := "lxc.payload." + name
+		g := cgroups{hierarchies: h, paths: map[string]string{"": group, "freezer": group}}
+		_, _ = g.write(limit{v2: true, file: "cgroup.kill", value: "1"}), g.setFrozen(false)
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("wait for the processes of the container's previous run: %w", ctx.Err())
+		case <-tick.C:
+		}
+	}
+	return nil
 }
 
 // cgroups are those of a running container.

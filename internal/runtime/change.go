@@ -23,9 +23,9 @@ type part interface {
 
 // parts are all that can come and go, in the order in which they come.
 func (s Spec) parts() []part {
-	var all []part
-	if s.Limits != (Limits{}) {
-		all = append(all, s.Limits)
+	all := []part{s.Limits}
+	if s.Modules != "" {
+		all = append(all, s.Modules)
 	}
 	for _, n := range s.NICs {
 		all = append(all, n)
@@ -38,7 +38,7 @@ func (s Spec) parts() []part {
 
 // withParts returns s with these parts and no others.
 func (s Spec) withParts(all []part) Spec {
-	s.Limits, s.NICs, s.Mounts = Limits{}, nil, nil
+	s.Limits, s.Modules, s.NICs, s.Mounts = Limits{}, "", nil, nil
 	for _, p := range all {
 		p.addTo(&s)
 	}
@@ -107,6 +107,15 @@ func (now running) save(r *Runtime) error {
 	return replace(r.path(now.Spec.Name, "running"), string(b))
 }
 
+// readRunning reads what save has written.
+func (r *Runtime) readRunning(name string) (now running, err error) {
+	b, err := os.ReadFile(r.path(name, "running"))
+	if err == nil {
+		err = json.Unmarshal(b, &now)
+	}
+	return now, err
+}
+
 // live is a running container that is being changed.
 type live struct {
 	running
@@ -135,11 +144,7 @@ func (r *Runtime) Change(ctx context.Context, s Spec, must func(device string) b
 	}
 	defer init.close()
 	c := &live{runtime: r, init: init, plugs: plugs}
-	b, err := os.ReadFile(r.path(s.Name, "running"))
-	if err == nil {
-		err = json.Unmarshal(b, &c.running)
-	}
-	if err != nil {
+	if c.running, err = r.readRunning(s.Name); err != nil {
 		return fmt.Errorf("read what the container runs with: %w", err)
 	}
 	if c.MountIDs == nil {
@@ -151,6 +156,7 @@ func (r *Runtime) Change(ctx context.Context, s Spec, must func(device string) b
 	if err := c.settle(ctx); err != nil {
 		return err
 	}
+	s.Mounts = withDefaultDevices(s.Mounts)
 	for {
 		failed, err := c.become(ctx, missing.keep(c.Spec.parts(), s.parts()))
 		if err == nil || ctx.Err() != nil || must(failed.device()) || missing[failed.device()] != nil {
@@ -170,7 +176,7 @@ func (m Missing) keep(has, wanted []part) []part {
 	return Spec{}.withParts(append(slices.DeleteFunc(wanted, isMissing), kept...)).parts()
 }
 
-// settle removes the part that a former daemon was about to change.
+// settle removes the device that a previous daemon was about to change, or restores the recorded limits.
 func (c *live) settle(ctx context.Context) error {
 	for _, p := range c.Spec.parts() {
 		if c.Doubt != nil && p.device() == *c.Doubt {
@@ -184,7 +190,11 @@ func (c *live) settle(ctx context.Context) error {
 func (c *live) become(ctx context.Context, wanted []part) (failed part, err error) {
 	var done []step
 	has := c.Spec.parts()
-	for _, next := range append(c.adjustments(has, wanted), steps(has, wanted)...) {
+	var limits []step // the first of all parts
+	if has[0] != wanted[0] {
+		limits = []step{{part: wanted[0], instead: has[0]}}
+	}
+	for _, next := range slices.Concat(limits, c.adjustments(has, wanted), steps(has[1:], wanted[1:])) {
 		if err := c.take(ctx, next); err != nil {
 			return next.part, errors.Join(err, c.undo(ctx, done))
 		}
@@ -195,6 +205,9 @@ func (c *live) become(ctx context.Context, wanted []part) (failed part, err erro
 
 // take takes a step, or leaves the container as it was.
 func (c *live) take(ctx context.Context, s step) error {
+	if limits, ok := s.part.(Limits); ok {
+		return c.replaceLimits(ctx, limits)
+	}
 	if s.instead != nil {
 		return c.adjust(ctx, s)
 	}
@@ -227,6 +240,8 @@ func (s step) explain(err error) error {
 	switch name := s.part.device(); {
 	case err == nil:
 		return nil
+	case name == ModulesPart:
+		return err
 	case name == "":
 		return fmt.Errorf("change the limits: %w", err)
 	case s.adds:
@@ -248,22 +263,3 @@ func (c *live) undo(ctx context.Context, done []step) error {
 	}
 	return errors.Join(all...)
 }
-
-func (l Limits) device() string { return "" }
-
-func (l Limits) addTo(s *Spec) { s.Limits = l }
-
-// attach gives a running container limits. If one of them cannot be had, such as less memory than the container uses, all
-// stay as they were. For a moment in between there are none.
-func (l Limits) attach(_ context.Context, c *live) error {
-	g, err := cgroupsOf(c.init.pid)
-	if err != nil {
-		return err
-	}
-	if l.CPUs, err = c.runtime.share(c.Spec.Name, l); err != nil {
-		return err
-	}
-	return g.setLimits(l)
-}
-
-func (l Limits) detach(ctx context.Context, c *live) error { return Limits{}.attach(ctx, c) }

@@ -31,6 +31,8 @@ type Command struct {
 	Args []string
 	// Environment is added to that of the container.
 	Environment map[string]string
+	// ExtendPath adds the program directories of Snap and NixOS to PATH, if the container has them.
+	ExtendPath  bool
 	User, Group uint32 // as they are inside
 	// Dir is where it begins; HOME or the root if it is empty or cannot be entered.
 	Dir string
@@ -193,7 +195,7 @@ func (p *Process) begin(ctx context.Context, socket *net.UnixConn, c Command) er
 		return errors.New("the container has ended meanwhile")
 	}
 	if c.Terminal {
-		p.Stdin, p.Stdout = p.terminal, &output{file: p.terminal, ended: p.ended}
+		p.Stdin, p.Stdout = p.terminal, &output{file: p.terminal}
 	}
 	_, err = socket.Write([]byte{1})
 	return explain(err)
@@ -210,7 +212,7 @@ func (p *Process) pipes(owner int) (inner []*os.File, err error) {
 		if i == 0 {
 			ours, theirs = write, read
 			p.Stdin = ours
-		} else if out := (&output{file: ours, ended: p.ended}); i == 1 {
+		} else if out := (&output{file: ours}); i == 1 {
 			p.Stdout = out
 		} else {
 			p.Stderr = out
@@ -251,7 +253,7 @@ func (p *Process) await(cmd *exec.Cmd) {
 	close(p.ended)
 	for _, s := range []io.ReadCloser{p.Stdout, p.Stderr} {
 		if out, ok := s.(*output); ok {
-			out.hurry()
+			out.commandExited()
 		}
 	}
 	p.command.close()
@@ -295,30 +297,6 @@ func (p *Process) Signal(s syscall.Signal) error {
 
 // Kill ends the command's own process at once. Those that it has started on its terminal end when that is closed.
 func (p *Process) Kill() { _ = p.Signal(unix.SIGKILL) }
-
-// output is what a command says. It ends when the last process closes it that has it. If the command has left somebody
-// behind who does not, it ends a moment after the command.
-type output struct {
-	file  *os.File
-	ended <-chan struct{}
-}
-
-func (o *output) Read(b []byte) (int, error) {
-	select {
-	case <-o.ended:
-		o.hurry()
-	default:
-	}
-	n, err := o.file.Read(b)
-	if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, unix.EIO) { // EIO: nobody has the terminal any more
-		err = io.EOF
-	}
-	return n, err
-}
-
-func (o *output) Close() error { return o.file.Close() }
-
-func (o *output) hurry() { _ = o.file.SetReadDeadline(time.Now().Add(restTime)) }
 
 // socketPair makes a socket whose first end tells from which process a message comes.
 func socketPair() (*net.UnixConn, *os.File, error) {

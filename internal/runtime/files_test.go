@@ -122,6 +122,9 @@ func TestNoPathOrLinkLeadsOutOfAContainer(t *testing.T) {
 				path = "/proc/self/fd/" + fd.Name()
 			}
 			target, err := c.ReadLink(path)
+			if strings.HasPrefix(target, "/sys/fs/cgroup/") && strings.HasPrefix(filepath.Base(target), "cpu.") {
+				continue // the Go runtime watches the container's own CPU limit
+			}
 			if err == nil && strings.HasPrefix(target, "/") && !strings.HasPrefix(target, "/memfd:") && !strings.HasPrefix(target, "/proc/") && target != "/dev/null" {
 				t.Errorf("%s is %s", path, target)
 			}

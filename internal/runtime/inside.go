@@ -173,6 +173,11 @@ func (c Command) become() int {
 		environment[key] = value
 	}
 	maps.Copy(environment, c.Environment)
+	for _, extra := range [][2]string{{"/snap", "/snap/bin"}, {"/etc/NIXOS", "/run/current-system/sw/bin"}} {
+		if _, err := os.Lstat(extra[0]); err == nil && c.ExtendPath {
+			environment["PATH"] += ":" + extra[1]
+		}
+	}
 	var list []string
 	for _, key := range slices.Sorted(maps.Keys(environment)) {
 		list = append(list, key+"="+environment[key])

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -111,14 +110,6 @@ func (p *process) startedAt() (time.Time, error) {
 		return time.Time{}, err
 	}
 	return time.Unix(seconds+ticks/100, 0).UTC(), nil // a tick has 10 milliseconds wherever Go runs
-}
-
-// haltSignal is the one on which the program that runs as init halts the container.
-func (p *process) haltSignal() unix.Signal {
-	if path, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", p.pid)); err == nil && strings.HasPrefix(filepath.Base(path), "systemd") { // "systemd (deleted)" after an upgrade
-		return 37 // SIGRTMIN+3
-	}
-	return unix.SIGPWR
 }
 
 // monitor finds the process that LXC has beside a running container; nil if the container does not run.

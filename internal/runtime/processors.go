@@ -2,7 +2,6 @@ package runtime
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -268,9 +267,8 @@ func (r *Runtime) findShares() error {
 			continue
 		}
 		m.close()
-		var now running
-		b, err := os.ReadFile(r.path(name, "running"))
-		if err != nil || json.Unmarshal(b, &now) != nil || now.Spec.Limits.anyCPU() {
+		now, err := r.readRunning(name)
+		if err != nil || now.Spec.Limits.anyCPU() {
 			continue
 		}
 		if g, err := r.cgroups(name); err == nil { // it runs
@@ -322,7 +320,9 @@ func (r *Runtime) tidy(name string, run int) {
 		_, err = r.spread(name, Limits{})
 	}
 	h, err2 := readHierarchies()
-	h.sweep(r.lxcName(name))
+	if err2 == nil && h.sweep(r.lxcName(name)) {
+		err2 = r.removeLXCFiles(name)
+	}
 	if err := errors.Join(err, err2); err != nil {
 		r.log.Warn("clean up behind a container", "container", name, "err", err)
 	}

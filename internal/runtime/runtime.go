@@ -149,6 +149,9 @@ func (r *Runtime) lxcName(name string) string {
 	return fmt.Sprintf("%s.%08x", name, hash.Sum32())
 }
 
+// lxcDir is where LXC writes a container's AppArmor profile.
+func (r *Runtime) lxcDir(name string) string { return filepath.Join(lxcPath, r.lxcName(name)) }
+
 // Start starts a container and returns when its init runs. Whatever else happens, nothing of the container runs
 // afterwards, and the error has the cause. A container that runs already is left alone, and is an error.
 func (r *Runtime) Start(ctx context.Context, s Spec) error {
@@ -167,7 +170,7 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 	}
 	// Mounts are in the container as soon as its init runs, and are not needed here any longer.
 	defer func() {
-		if err := r.unmount(s.Name); err != nil {
+		if err := unstage(r.stagingDir(s.Name)); err != nil {
 			r.log.Warn("unmount what a container has got", "container", s.Name, "err", err)
 		}
 	}()
@@ -206,26 +209,33 @@ func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string
 	if err != nil {
 		return now, "", err
 	}
-	s.Mounts = byPlace(s.Mounts)
+	if err := s.Modules.load(ctx); err != nil {
+		return now, "", err
+	}
+	s.Mounts = byPlace(withDefaultDevices(s.Mounts))
 	shown, err := r.shown(s)
 	if err != nil {
 		return now, "", err
 	}
-	placed := s
-	placed.Mounts = byPlace(slices.Concat(s.Mounts, shown))
-	now.Spec = s
-	if now.Places, err = placed.followLinks(ctx); err != nil {
-		return now, "", err
-	}
-	mounts, err := r.mount(placed)
+	override, err := r.confinePrivileged(&s)
 	if err != nil {
 		return now, "", err
+	}
+	mounts, err := r.stage(s, slices.Concat(override, s.Mounts, shown))
+	if err != nil {
+		return now, "", err
+	}
+	now.Spec, now.Places = s, map[string]string{}
+	for _, m := range mounts {
+		if m.point != m.place() {
+			now.Places[m.place()] = m.point
+		}
 	}
 	if cpus, err = r.share(s.Name, s.Limits); err != nil {
 		return now, "", err
 	}
-	placed.Limits.CPUs = cpus
-	text, err := placed.config(r.path(s.Name), cgroups, mounts)
+	s.Limits.CPUs = cpus
+	text, err := s.config(r.path(s.Name), cgroups, mounts)
 	if err != nil {
 		return now, "", err
 	}
@@ -294,7 +304,7 @@ func (r *Runtime) clear(ctx context.Context, name string) error {
 			return fmt.Errorf("wait until the former run of the container is cleaned up: %w", err)
 		}
 	}
-	if err := r.unmount(name); err != nil {
+	if err := errors.Join(unstage(r.stagingDir(name)), os.RemoveAll(r.path(name, "devices"))); err != nil {
 		return err
 	}
 	for _, file := range []string{"lxc.log", "monitor.pid", consoleLog, formerConsoleLog, againFile} {
@@ -306,8 +316,17 @@ func (r *Runtime) clear(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	cgroups.sweep(r.lxcName(name))
-	return nil
+	if err := cgroups.killOrphans(ctx, r.lxcName(name)); err != nil {
+		return err
+	}
+	r.processors.mu.Lock() // as tidy, which may remove the same files
+	defer r.processors.mu.Unlock()
+	return r.removeLXCFiles(name)
+}
+
+// removeLXCFiles removes LXC's directory of a container without processes. Earlier versions staged mounts there.
+func (r *Runtime) removeLXCFiles(name string) error {
+	return errors.Join(r.unloadProfile(name), unstage(r.lxcDir(name)))
 }
 
 // command is a call of one of LXC's programs. It gets nothing of the daemon's environment. Its PATH has no newuidmap:
@@ -413,7 +432,7 @@ func (r *Runtime) Stop(ctx context.Context, name string) error {
 	for {
 		init, err := r.init(name)
 		if err == nil && init != nil { // else LXC may still clean up behind it
-			err = errors.Join(thaw(init), init.signal(init.haltSignal()))
+			err = errors.Join(thaw(init), init.signal(r.haltSignal(name, init)))
 			init.close()
 		}
 		if err != nil {

@@ -1,13 +1,14 @@
 package runtime
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"incusd/api"
 )
 
 // Spec is what a container should be. It counts from its next start.
@@ -27,9 +28,14 @@ type Spec struct {
 	NICs        []NIC
 	Limits      Limits
 	Kernel      Kernel
+	Modules     Modules
 	Syscalls    Syscalls
 	// AppArmor has rules that are added to the container's profile, if the machine has AppArmor.
 	AppArmor string
+	// Architecture is the kernel's name for that of the container's programs, such as i686.
+	Architecture string
+	// CgroupVersion is "v1" or "v2" if the container's init works only with that version.
+	CgroupVersion string
 	// Nesting lets containers run inside.
 	Nesting bool
 	// Raw has lines of LXC's configuration. They come last, so they win.
@@ -50,6 +56,8 @@ type Mount struct {
 	Follow bool
 	// Memory makes a file system in memory instead of showing a Source.
 	Memory *MemoryDisk
+	// Node creates a device file instead of showing a Source.
+	Node *Node
 	// Recursive shows what is mounted below Source, too.
 	Recursive bool
 	// Optional mounts are left out if Source is missing.
@@ -68,27 +76,25 @@ type MemoryDisk struct {
 }
 
 // config is the container's configuration for LXC. Folder has its list of forbidden system calls, and gets its logs.
-// Mounts are the paths for s.Mounts; an empty one is left out.
-func (s Spec) config(folder string, h hierarchies, mounts []string) (string, error) {
+func (s Spec) config(folder string, h hierarchies, mounts []stagedMount) (string, error) {
+	if s.CgroupVersion == "v1" && len(h.v1) == 0 || s.CgroupVersion == "v2" && h.v2 == "" {
+		return "", api.Errorf(api.BadRequest, "The image used by this instance requires a CGroup%s host system", strings.ToUpper(s.CgroupVersion)).
+			WithHint("use another image, or try it anyway after unsetting image.requirements.cgroup")
+	}
 	var c config
 	c.set("uts.name", s.Hostname)
 	c.set("rootfs.path", "dir:"+s.Root)
-	if s.Privileged {
-		c.set("mount.auto", "proc:mixed sys:mixed")
-	} else { // the kernel lets its root change what is the container's own
-		c.set("mount.auto", "proc:rw sys:mixed")
+	if slices.Contains([]string{"i686", "armv6l", "armv7l", "armv8l", "ppc", "mips", "riscv32"}, s.Architecture) {
+		c.set("arch", "linux32")
 	}
+	c.kernelMounts(s, h)
 	c.set("pty.max", "1024")
 	c.set("tty.max", "0")
-	c.set("seccomp.profile", filepath.Join(folder, "seccomp"))
-	c.set("apparmor.profile", "generated")
-	if s.AppArmor != "" {
-		if b, _ := os.ReadFile("/sys/module/apparmor/parameters/enabled"); !strings.HasPrefix(string(b), "Y") {
-			return "", errors.New("this machine has no AppArmor, which raw.apparmor is for")
-		}
-		for rule := range strings.SplitSeq(strings.TrimSpace(s.AppArmor), "\n") {
-			c.set("apparmor.raw", rule)
-		}
+	if s.Syscalls != (Syscalls{Unusual: true}) {
+		c.set("seccomp.profile", filepath.Join(folder, "seccomp"))
+	}
+	if err := c.appArmor(s); err != nil {
+		return "", err
 	}
 	// systemd knows more signals, and Stop chooses.
 	c.set("signal.halt", "SIGPWR")
@@ -99,7 +105,7 @@ func (s Spec) config(folder string, h hierarchies, mounts []string) (string, err
 	c.set("hook.post-stop", stopHook)
 	if s.Privileged {
 		c.set("cap.drop", "mac_admin mac_override sys_time sys_module sys_rawio")
-		if err := c.devices(h); err != nil {
+		if err := c.devices(h, s.Mounts); err != nil {
 			return "", err
 		}
 	} else {
@@ -110,18 +116,8 @@ func (s Spec) config(folder string, h hierarchies, mounts []string) (string, err
 		c.set("rootfs.options", "idmap=container,nodev")
 		c.setIDs(s.IDs)
 	}
-	// systemd would fail to mount the kernel's own there, and call the whole container degraded.
-	c.set("mount.entry", "tmpfs sys/kernel/debug tmpfs ro,nosuid,nodev,noexec,mode=700,optional 0 0")
-	if s.Nesting {
-		c.set("apparmor.allow_nesting", "1")
-		// A container may mount its own proc and sys only while it sees whole ones.
-		c.set("mount.entry", "proc dev/.lxc/proc proc create=dir,optional 0 0")
-		c.set("mount.entry", "sysfs dev/.lxc/sys sysfs create=dir,optional 0 0")
-	}
-	for i, m := range s.Mounts {
-		if mounts[i] != "" {
-			c.set("mount.entry", m.entry(mounts[i], s.Privileged))
-		}
+	for _, m := range mounts {
+		c.set("mount.entry", m.entry())
 	}
 	for i, n := range s.NICs {
 		if err := c.nic(fmt.Sprintf("net.%d.", i), n); err != nil {
@@ -173,23 +169,39 @@ func (c *config) set(key, value string) {
 	c.text.WriteString("lxc." + key + " = " + value + "\n")
 }
 
-// devices lets a privileged container use only devices that have nothing of this machine.
-func (c *config) devices(h hierarchies) error {
-	group := "cgroup2"
-	switch _, old := h.v1["devices"]; {
-	case old:
-		group = "cgroup"
-	case h.v2 == "":
-		return errors.New("this machine cannot keep a privileged container from its disks: it has no devices cgroup")
+// kernelMounts adds /proc, /sys and the cgroups.
+func (c *config) kernelMounts(s Spec, h hierarchies) {
+	files := newFileView(s.Root)
+	switch {
+	case s.Privileged:
+		c.set("mount.auto", "proc:mixed sys:mixed")
+	case files.hasSystemdProgram("systemd-networkd") && !files.hasSystemdProgram("systemd-udevd"):
+		c.set("mount.auto", "proc:rw sys:mixed") // with a writable /sys, networkd would wait for udev forever
+	default:
+		c.set("mount.auto", "proc:rw sys:rw") // the user namespace limits writes to the container's own objects
 	}
-	c.set(group+".devices.deny", "a")
-	for _, device := range []string{
-		"c *:* m", "b *:* m", // to make the files is harmless
-		"c 1:3 rwm", "c 1:5 rwm", "c 1:7 rwm", "c 1:8 rwm", "c 1:9 rwm", // null, zero, full, random, urandom
-		"c 5:0 rwm", "c 5:1 rwm", "c 5:2 rwm", "c 136:* rwm", // terminals
-		"c 10:229 rwm", // fuse
-	} {
-		c.set(group+".devices.allow", device)
+	// Where the host has both cgroup versions, systemd chooses: recent releases refuse to boot on v1.
+	if len(h.v1) == 0 || !files.bootsSystemd() {
+		c.set("mount.auto", "cgroup:rw:force")
 	}
-	return nil
+	// systemd would fail to mount the kernel's file systems here, and report the container as degraded.
+	for _, dir := range []string{"sys/kernel/config", "sys/kernel/debug", "sys/kernel/tracing"} {
+		if _, err := os.Stat("/" + dir); err == nil {
+			c.set("mount.entry", "tmpfs "+dir+" tmpfs ro,nosuid,nodev,noexec,mode=700,optional 0 0")
+		}
+	}
+	if s.Nesting { // the kernel allows new mounts of proc and sysfs only while an uncovered one exists
+		c.set("mount.entry", "proc dev/.lxc/proc proc create=dir,optional 0 0")
+		c.set("mount.entry", "sysfs dev/.lxc/sys sysfs create=dir,optional 0 0")
+	}
+}
+
+// rawValue returns the last value that lines of LXC's configuration give to lxc.KEY.
+func rawValue(raw, key string) (value string) {
+	for line := range strings.Lines(raw) {
+		if name, text, _ := strings.Cut(line, "="); strings.TrimSpace(name) == "lxc."+key {
+			value = strings.Trim(strings.TrimSpace(text), `"'`)
+		}
+	}
+	return value
 }

@@ -4,7 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"os/exec"
 	"runtime"
+	"strconv"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -66,4 +70,34 @@ func enterMounts(pid int) error {
 		return fmt.Errorf("enter the mounts of process %d: %w", pid, err)
 	}
 	return nil
+}
+
+// holdNamespaces starts an idle process in new namespaces, with an ID map. It runs until release is called or the daemon exits.
+func (r *Runtime) holdNamespaces(ids IDs, cloneFlags uintptr) (pid int, release func(), err error) {
+	self, err := r.self.open(false)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer self.Close()
+	ours, theirs, err := socketPair()
+	if err != nil {
+		return 0, nil, err
+	}
+	defer theirs.Close()
+	cmd := exec.Command("/proc/self/fd/"+strconv.Itoa(programFD), InsideCommand) // it waits for a command on its socket
+	cmd.Env, cmd.Dir = []string{}, "/"
+	cmd.ExtraFiles = []*os.File{self, theirs}
+	users, groups := ids.maps()
+	cmd.SysProcAttr = &syscall.SysProcAttr{
+		Setsid: true, Cloneflags: cloneFlags, UidMappings: users, GidMappings: groups, Credential: &syscall.Credential{NoSetGroups: true},
+	}
+	if err := cmd.Start(); err != nil {
+		ours.Close()
+		return 0, nil, err
+	}
+	return cmd.Process.Pid, func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+		ours.Close()
+	}, nil
 }

@@ -1,0 +1,93 @@
+package instances
+
+import (
+	"cmp"
+	"context"
+	"path"
+	"reflect"
+	"slices"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/runtime"
+)
+
+// hotplugInterval is how often the sources of optional devices are checked.
+const hotplugInterval = 500 * time.Millisecond
+
+func isUnixDevice(device map[string]string) bool {
+	return device["type"] == "unix-char" || device["type"] == "unix-block"
+}
+
+func unixSource(device map[string]string) string { return cmp.Or(device["source"], device["path"]) }
+
+// addUnixDevice adds a unix-char or unix-block device to a container. Of several with one path, the first is used.
+func addUnixDevice(spec *runtime.Spec, name string, device map[string]string) error {
+	block := device["type"] == "unix-block"
+	node, err := runtime.StatNode(unixSource(device))
+	switch {
+	case err == nil && node.Block != block:
+		return api.Errorf(api.BadRequest, "Path specified is not a %s device", device["type"]).
+			WithHint("use unix-char for character devices and unix-block for block devices")
+	case err == nil, device["major"] != "" && device["minor"] != "":
+	case isOptional(device):
+		return nil
+	default:
+		return api.Errorf(api.BadRequest, "The required device path doesn't exist and the major and minor settings are not specified").
+			WithHint("%v; with required=false the device is attached when it appears", err)
+	}
+	node.Block, node.Mode = block, 0o660
+	options := map[string]*uint32{"major": &node.Major, "minor": &node.Minor, "uid": &node.UID, "gid": &node.GID, "mode": &node.Mode}
+	if err := parseNumbers(device, options); err != nil {
+		return err
+	}
+	if node.Major >= 1<<12 || node.Minor >= 1<<20 { // the kernel would truncate them to another device's
+		return api.Errorf(api.BadRequest, "Invalid device number %d:%d", node.Major, node.Minor).WithHint("the largest is 4095:1048575")
+	}
+	target := path.Clean(cmp.Or(device["path"], device["source"]))
+	if !slices.ContainsFunc(spec.Mounts, func(m runtime.Mount) bool { return m.Node != nil && m.Target == target }) {
+		spec.Mounts = append(spec.Mounts, runtime.Mount{Device: name, Source: unixSource(device), Target: target, Node: &node})
+	}
+	return nil
+}
+
+// hostDevices has the observed device files of the host by path. A missing one is nil.
+type hostDevices map[string]*runtime.Node
+
+func statDevice(source string) *runtime.Node {
+	if node, err := runtime.StatNode(source); err == nil {
+		return &node
+	}
+	return nil
+}
+
+// optionalDevices observes the sources of the devices that follow the host's hot-plug events.
+func optionalDevices(devices map[string]map[string]string) hostDevices {
+	found := hostDevices{}
+	for _, device := range devices {
+		if isUnixDevice(device) && isOptional(device) {
+			found[unixSource(device)] = statDevice(unixSource(device))
+		}
+	}
+	return found
+}
+
+// watch returns a channel that is closed when one of the devices changes before ctx ends. It polls, because a source may
+// be a symbolic link in a directory that does not exist yet.
+func (d hostDevices) watch(ctx context.Context) <-chan struct{} {
+	if len(d) == 0 {
+		return nil
+	}
+	changed := make(chan struct{})
+	go func() {
+		for ; ctx.Err() == nil; pause(ctx, hotplugInterval) {
+			for source, node := range d {
+				if !reflect.DeepEqual(node, statDevice(source)) {
+					close(changed)
+					return
+				}
+			}
+		}
+	}()
+	return changed
+}

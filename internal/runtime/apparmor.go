@@ -1,0 +1,146 @@
+package runtime
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// Containers run under the AppArmor profile that LXC generates, with the additions in this file.
+
+const appArmorFS = "/sys/kernel/security/apparmor"
+
+func hasAppArmor() bool {
+	enabled, _ := os.ReadFile("/sys/module/apparmor/parameters/enabled")
+	return strings.HasPrefix(string(enabled), "Y")
+}
+
+// unprivilegedRules allow the mounts of systemd's service sandboxes. The user namespace limits what they can expose.
+const unprivilegedRules = "mount,"
+
+// privilegedRules allow no second view of /proc or /sys, which would escape the profile's path-based rules.
+const privilegedRules = `mount fstype=ramfs,
+mount fstype=cgroup2 -> /sys/fs/cgroup/,`
+
+// credentialsRule lets systemd 254 and later make a service's credentials read-only.
+const credentialsRule = "mount options=(ro,remount,bind,nosuid,nodev,noexec,nosymfollow) -> /dev/shm/,"
+
+// canAllowCredentials reports whether the host's parser accepts credentialsRule. That of Debian 12 lacks nosymfollow.
+func canAllowCredentials() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), startTime)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "/sbin/apparmor_parser", "--skip-kernel-load", "--skip-cache")
+	cmd.Stdin = strings.NewReader("profile probe { " + credentialsRule + " }")
+	return cmd.Run() == nil
+}
+
+// newMountAPI are the system calls whose mounts AppArmor cannot tell apart. With ENOSYS, programs fall back to mount(2).
+const newMountAPI = `fsopen errno 38
+fsconfig errno 38
+fsmount errno 38
+fspick errno 38
+open_tree errno 38
+move_mount errno 38
+mount_setattr errno 38
+`
+
+// appArmor adds the container's profile.
+func (c *config) appArmor(s Spec) error {
+	c.set("apparmor.profile", "generated")
+	if s.AppArmor != "" && !hasAppArmor() {
+		return errors.New("this machine has no AppArmor, which raw.apparmor is for")
+	}
+	rules := unprivilegedRules
+	if s.Privileged {
+		rules = privilegedRules
+	}
+	for rule := range strings.Lines(rules + "\n" + s.AppArmor) {
+		if rule = strings.TrimSpace(rule); rule != "" { // an empty value would clear the earlier rules
+			c.set("apparmor.raw", rule)
+		}
+	}
+	if s.Nesting {
+		c.set("apparmor.allow_nesting", "1")
+	}
+	return nil
+}
+
+// noSandboxes is a drop-in for all services that turns off the settings for which systemd rebuilds the mount tree.
+const noSandboxes = `# The host's AppArmor profile for privileged containers denies the mounts of these settings.
+[Service]
+ExecPaths=
+InaccessiblePaths=
+NoExecPaths=
+PrivateDevices=no
+PrivateIPC=no
+PrivateMounts=no
+PrivateTmp=no
+ProcSubset=all
+ProtectControlGroups=no
+ProtectHome=no
+ProtectKernelLogs=no
+ProtectKernelModules=no
+ProtectKernelTunables=no
+ProtectProc=default
+ProtectSystem=no
+ReadOnlyPaths=
+ReadWritePaths=
+`
+
+// confinePrivileged completes the Spec of a privileged container without nesting, and returns the mounts that let systemd
+// start its services there. A service sandbox binds the whole tree elsewhere, and no rule can allow that without letting
+// the container write to the host's /proc/sys. The host's protection wins. The drop-in that turns the sandboxes off lives
+// in /run, so it never becomes part of a copy or an image.
+func (r *Runtime) confinePrivileged(s *Spec) ([]Mount, error) {
+	if !s.Privileged || s.Nesting || !hasAppArmor() || rawValue(s.Raw, "apparmor.profile") != "" {
+		return nil, nil
+	}
+	if !s.Syscalls.Unusual {
+		s.Syscalls.Deny = newMountAPI + s.Syscalls.Deny
+	}
+	if !newFileView(s.Root).bootsSystemd() {
+		return nil, nil
+	}
+	file, dropIn := r.path(s.Name, "no-sandboxes.conf"), noSandboxes
+	if canAllowCredentials() {
+		s.AppArmor += "\n" + credentialsRule
+	} else {
+		dropIn += "ImportCredential=\n"
+	}
+	return []Mount{
+		{Target: "/run", Memory: &MemoryDisk{Mode: 0o755, Size: Memory() / 5}, Flags: unix.MOUNT_ATTR_NOSUID | unix.MOUNT_ATTR_NODEV},
+		{Target: "/run/systemd/system/service.d/zz-incusd.conf", Source: file, ReadOnly: true},
+	}, errors.Join(os.WriteFile(file, []byte(dropIn), 0o644), os.Chmod(file, 0o644))
+}
+
+// appArmorNames returns LXC's names for a container's profile and for its policy namespace and files.
+func (r *Runtime) appArmorNames(name string) (profile, namespace string) {
+	profile = "lxc-" + r.lxcName(name) + "_<" + lxcPath + ">"
+	return profile, strings.ReplaceAll(profile, "/", "-")
+}
+
+// unloadProfile removes the profile that a killed monitor has left, and the compiled copy that every run leaves. No
+// process of the container may remain, because it would become unconfined.
+func (r *Runtime) unloadProfile(name string) error {
+	profile, namespace := r.appArmorNames(name)
+	cached, _ := filepath.Glob("/var/cache/lxc/apparmor/*/" + namespace)
+	for _, file := range cached {
+		_ = os.Remove(file) // only wastes space
+	}
+	dir := filepath.Join(r.lxcDir(name), "apparmor")
+	if _, err := os.Lstat(dir); err != nil {
+		return nil
+	}
+	for _, err := range []error{os.WriteFile(appArmorFS+"/.remove", []byte(profile), 0), unix.Rmdir(appArmorFS + "/policy/namespaces/" + namespace)} {
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			r.log.Warn("unload AppArmor profile", "container", name, "err", err) // the next start replaces it
+		}
+	}
+	return os.RemoveAll(dir)
+}

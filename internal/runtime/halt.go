@@ -1,0 +1,44 @@
+package runtime
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// The range of real-time signals, as the C library numbers them.
+const sigRTMin, sigRTMax = 34, 64
+
+// haltSignal returns the signal that asks a container's init to halt: that of lxc.signal.halt, if the user has set it.
+func (r *Runtime) haltSignal(name string, init *process) unix.Signal {
+	now, _ := r.readRunning(name) // without it the default still applies
+	if signal := parseSignal(rawValue(now.Spec.Raw, "signal.halt")); signal != 0 {
+		return signal
+	}
+	program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", init.pid))
+	if strings.HasPrefix(filepath.Base(program), "systemd") { // "systemd (deleted)" after an upgrade
+		return sigRTMin + 3
+	}
+	return unix.SIGPWR
+}
+
+// parseSignal parses a signal as LXC writes it, such as 9, SIGKILL or SIGRTMIN+3. It returns 0 for anything else.
+func parseSignal(text string) unix.Signal {
+	text = strings.ToUpper(text)
+	base := 0
+	if offset, ok := strings.CutPrefix(text, "SIGRTMIN"); ok {
+		base, text = sigRTMin, offset
+	} else if offset, ok := strings.CutPrefix(text, "SIGRTMAX"); ok {
+		base, text = sigRTMax, offset
+	} else if signal := unix.SignalNum(text); signal != 0 {
+		return signal
+	}
+	if n, err := strconv.ParseInt(text, 10, 8); err == nil && base+int(n) > 0 && base+int(n) <= sigRTMax {
+		return unix.Signal(base + int(n))
+	}
+	return 0
+}

@@ -1,0 +1,116 @@
+package runtime
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+)
+
+// maxSymlinks is how many symbolic links a path may contain, as in the kernel.
+const maxSymlinks = 40
+
+// A fileView is the file system that a container will see, before it is started. It maps mount points in the container
+// to host directories. An empty directory name stands for a file system that does not exist yet.
+type fileView map[string]string
+
+func newFileView(rootfs string) fileView {
+	return fileView{"/": rootfs, "/dev": "", "/proc": "", "/sys": ""}
+}
+
+// readlink returns the target of a symbolic link, or "" for any other file. The file's parents must not be links.
+func (v fileView) readlink(file string) (string, error) {
+	point := file
+	dir, mounted := v[point]
+	for ; !mounted; dir, mounted = v[point] {
+		point = path.Dir(point)
+	}
+	switch {
+	case point == file:
+		return "", nil
+	case dir == "":
+		return "", fs.ErrNotExist
+	}
+	root, err := os.OpenRoot(dir) // another container may replace a parent with a link at any moment
+	if err != nil {
+		return "", err
+	}
+	defer root.Close()
+	name := strings.TrimPrefix(file[len(point):], "/")
+	if info, err := root.Lstat(name); err != nil || info.Mode()&fs.ModeSymlink == 0 {
+		return "", err
+	}
+	return root.Readlink(name)
+}
+
+// resolve returns the path of a file without symbolic links. The file may be missing, but not the target of a link.
+func (v fileView) resolve(file string) (resolved string, exists bool, err error) {
+	resolved = "/"
+	rest := strings.Split(file, "/")
+	own := len(rest) // how many elements at the end of rest come from file and not from a link
+	for links := 0; len(rest) > 0; {
+		next, fromLink := path.Join(resolved, rest[0]), len(rest) > own
+		rest = rest[1:]
+		own = min(own, len(rest))
+		target, err := v.readlink(next)
+		switch exists = !errors.Is(err, fs.ErrNotExist); {
+		case !exists && fromLink:
+			return "", false, fmt.Errorf("%s in the container has a symbolic link that leads nowhere", file)
+		case exists && err != nil:
+			return "", false, fmt.Errorf("open %s in the container: %w", file, err)
+		case target == "":
+			resolved = next
+			continue
+		case links == maxSymlinks:
+			return "", false, fmt.Errorf("%s in the container has too many symbolic links", file)
+		case path.IsAbs(target):
+			resolved = "/"
+		}
+		links++
+		rest = append(strings.Split(target, "/"), rest...)
+	}
+	return resolved, exists, nil
+}
+
+// hasSystemdProgram reports whether the container has a program of systemd, such as systemd-udevd.
+func (v fileView) hasSystemdProgram(name string) bool {
+	return slices.ContainsFunc([]string{"/usr/lib/systemd/", "/lib/systemd/"}, func(dir string) bool {
+		_, exists, _ := v.resolve(dir + name)
+		return exists
+	})
+}
+
+// bootsSystemd reports whether the container's init is systemd.
+func (v fileView) bootsSystemd() bool {
+	init, _, _ := v.resolve("/sbin/init")
+	return path.Base(init) == "systemd"
+}
+
+// resolveMountPoints sets the mounts' points to paths without symbolic links, and sorts parents first. LXC creates
+// missing mount points while it still sees the host's files, so a link in the root file system or in another mount could
+// lead it to the host.
+func resolveMountPoints(rootfs string, mounts []stagedMount) error {
+	parentsFirst := func(a, b stagedMount) int { return strings.Compare(a.point, b.point) }
+	// A link can lead into a mount that came later, which may have links of its own.
+	for range maxSymlinks {
+		slices.SortStableFunc(mounts, parentsFirst)
+		view := newFileView(rootfs)
+		for i, m := range mounts {
+			point, _, err := view.resolve(m.point)
+			if err != nil {
+				return err
+			}
+			if point == "/" {
+				return fmt.Errorf("mount %q at %q: expected a place below the root", m.Source, m.Target)
+			}
+			mounts[i].point, view[point] = point, m.path
+		}
+		if slices.IsSortedFunc(mounts, parentsFirst) {
+			return nil
+		}
+	}
+	return errors.New("the paths of the container's disks have too many symbolic links")
+}
