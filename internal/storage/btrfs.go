@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -26,8 +25,8 @@ func (d *btrfsDriver) available(ctx context.Context) (string, error) {
 	if err := errors.Join(asRoot(), tools("btrfs", "mkfs.btrfs", "mount", "umount", "losetup", "wipefs", "blkid")); err != nil {
 		return "", err
 	}
-	if !kernelHas(ctx, "btrfs", d.run) {
-		return "", errors.New("the kernel has no btrfs")
+	if err := loadFilesystem(ctx, d.run, "btrfs"); err != nil {
+		return "", err
 	}
 	out, err := d.run(ctx, "btrfs", "--version")
 	if err != nil {
@@ -181,7 +180,7 @@ func (d *btrfsDriver) createSubvolume(ctx context.Context, p Pool) error {
 	if err := unix.Renameat2(unix.AT_FDCWD, begun, unix.AT_FDCWD, source, unix.RENAME_NOREPLACE); err != nil {
 		return fmt.Errorf("give the subvolume its place at %s: %w", source, err)
 	}
-	return syncFolder(filepath.Dir(source))
+	return syncPath(filepath.Dir(source))
 }
 
 func (d *btrfsDriver) format(ctx context.Context, p Pool, on string) error {
@@ -263,13 +262,10 @@ func (d *btrfsDriver) attach(ctx context.Context, p Pool) error {
 }
 
 func (d *btrfsDriver) update(ctx context.Context, before, next Pool) (map[string]string, error) {
-	if options := next.Config["btrfs.mount_options"]; options != before.Config["btrfs.mount_options"] && !d.isSubvolume(next) {
-		if _, err := d.run(ctx, "mount", "-o", "remount,"+options, d.mountpoint(next)); err != nil {
-			return nil, api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the file system does not take %q: %v", "btrfs.mount_options", options, err)
-		}
-		for _, off := range dropped(before.Config["btrfs.mount_options"], options) {
-			// An option that cannot be switched off this way ends with the mount.
-			_, _ = d.run(ctx, "mount", "-o", "remount,"+off, d.mountpoint(next))
+	if !d.isSubvolume(next) {
+		const key = "btrfs.mount_options"
+		if err := remount(ctx, d.run, d.mountpoint(next), key, before.Config[key], next.Config[key]); err != nil {
+			return nil, err
 		}
 	}
 	return nil, d.growLoop(ctx, d.run, before, next, func(string) error {
@@ -283,33 +279,6 @@ func (d *btrfsDriver) update(ctx context.Context, before, next Pool) (map[string
 
 // leastGrown is the size below which the kernel resizes no btrfs file system, though there may be smaller ones.
 const leastGrown = 256 * mebibyte
-
-// opposites has the mount options that switch another one off, where that is not done by "no" before the option.
-var opposites = map[string]string{"ro": "rw", "sync": "async", "noatime": "atime,relatime", "strictatime": "relatime", "commit": "commit=30", "metadata_ratio": "metadata_ratio=0"}
-
-// dropped lists the mount options that switch off what is in before and not in next. Leaving an option out when
-// remounting does not switch it off.
-func dropped(before, next string) []string {
-	var off []string
-	still := strings.Split(next, ",")
-	for _, option := range strings.Split(before, ",") {
-		name, _, _ := strings.Cut(option, "=")
-		same := func(o string) bool { n, _, _ := strings.Cut(o, "="); return n == name }
-		positive, isNo := strings.CutPrefix(name, "no")
-		switch {
-		case name == "" || slices.ContainsFunc(still, same):
-		case strings.HasPrefix(name, "compress"):
-			off = append(off, "compress=no")
-		case opposites[name] != "":
-			off = append(off, opposites[name])
-		case isNo:
-			off = append(off, positive)
-		default:
-			off = append(off, "no"+name)
-		}
-	}
-	return off
-}
 
 func (d *btrfsDriver) remove(ctx context.Context, p Pool) (kept string, err error) {
 	if d.isSubvolume(p) {
@@ -521,7 +490,7 @@ func (d *btrfsDriver) createVolume(ctx context.Context, p Pool, v Volume) error 
 		return err
 	}
 	size, err := ParseSize(v.Config["size"])
-	if err != nil {
+	if err != nil || size == 0 {
 		return err
 	}
 	if err := d.countSpace(ctx, p); err != nil {
@@ -558,7 +527,7 @@ func (d *btrfsDriver) updateVolume(ctx context.Context, p Pool, before, next Vol
 	if err != nil {
 		return err
 	}
-	if resized {
+	if size > 0 {
 		if err := d.checkRoom(ctx, p, at, fmt.Sprintf("the volume %q", next.Name), size); err != nil {
 			return err
 		}
@@ -567,9 +536,12 @@ func (d *btrfsDriver) updateVolume(ctx context.Context, p Pool, before, next Vol
 		return err
 	}
 	switch {
-	case resized:
+	case size > 0:
 		return d.limit(ctx, to, decimal(size))
-	case before.Config["size"] != "" && next.Config["size"] == "":
+	case resized, before.Config["size"] != "" && next.Config["size"] == "":
+		if _, _, err := counted(to); errors.Is(err, errNoQuotas) {
+			return nil
+		}
 		return d.limit(ctx, to, "none")
 	}
 	return nil
@@ -585,11 +557,10 @@ func (d *btrfsDriver) checkRoom(ctx context.Context, p Pool, path, what string, 
 		return err
 	}
 	used, _, err := counted(path)
-	if err == nil && used > size {
-		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: %s has %d bytes in it", "size", what, used).
-			WithHint("remove what is not needed first, or choose a larger size")
+	if err != nil {
+		return err
 	}
-	return err
+	return checkFits(what, used, size)
 }
 
 func (d *btrfsDriver) removeVolume(ctx context.Context, p Pool, v Volume) (kept string, err error) {

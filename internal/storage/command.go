@@ -9,6 +9,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -24,7 +26,7 @@ const (
 	commandTime = 2 * time.Minute
 	// copyTime is the time limit for copying all files of an instance.
 	copyTime = 12 * time.Hour
-	// probeTime is the time limit for finding out which drivers work.
+	// probeTime is the time limit for probing one driver.
 	probeTime = 10 * time.Second
 )
 
@@ -34,7 +36,7 @@ type runner func(ctx context.Context, name string, args ...string) (string, erro
 // execute runs a tool of this machine without a shell. The tool's messages are in English.
 func execute(ctx context.Context, name string, args ...string) (string, error) {
 	limit := commandTime
-	if name == "cp" {
+	if name == "cp" || slices.Contains(args, sendReceive) {
 		limit = copyTime
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
@@ -42,6 +44,8 @@ func execute(ctx context.Context, name string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	cmd.WaitDelay = time.Second
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // cancellation must also kill the tool's children
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	var out, problems bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &problems
 	err := cmd.Run()
@@ -55,10 +59,24 @@ func execute(ctx context.Context, name string, args ...string) (string, error) {
 	if strings.Contains(said, "No space left on device") {
 		return "", fmt.Errorf("%s: %w", name, syscall.ENOSPC)
 	}
+	if outOfSpace.MatchString(said) {
+		return "", fmt.Errorf("%s: %s: %w", name, said, syscall.ENOSPC)
+	}
 	if said == "" {
 		said = err.Error()
 	}
 	return "", fmt.Errorf("%s: %s", name, said)
+}
+
+// outOfSpace matches the messages of ZFS and LVM about a full pool.
+var outOfSpace = regexp.MustCompile(`out of (data )?space|[Ii]nsufficient free space|free space in thin pool .* reached threshold`)
+
+// says reports whether a tool has failed with a message that contains text.
+func says(err error, text string) bool { return err != nil && strings.Contains(err.Error(), text) }
+
+// interrupted reports whether a tool was killed before it could answer.
+func interrupted(err error) bool {
+	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // twoNumbers reads the output of a tool that prints two sizes.
@@ -95,7 +113,7 @@ func explain(err error) error {
 // saysNotThere reports whether a tool has answered that something is not there. A tool that was interrupted has not
 // answered.
 func saysNotThere(err error) bool {
-	return err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded)
+	return err != nil && !interrupted(err)
 }
 
 // tools fails with the names of those tools that are not installed.
@@ -122,21 +140,31 @@ func asRoot() error {
 	return nil
 }
 
-// kernelHas reports whether the kernel supports a file system. It loads the module if there is one.
-func kernelHas(ctx context.Context, filesystem string, run runner) bool {
-	known := func() bool {
-		list, err := os.ReadFile("/proc/filesystems")
-		return err == nil && strings.Contains(string(list), "\t"+filesystem+"\n")
+// loadModule loads a kernel module, unless the file list in /proc already names the feature that it provides.
+func loadModule(ctx context.Context, run runner, module, list, feature string) error {
+	loaded := func() bool {
+		features, err := os.ReadFile(list)
+		return err == nil && slices.Contains(strings.Fields(string(features)), feature)
 	}
-	if known() {
-		return true
+	if loaded() {
+		return nil
 	}
-	_, err := run(ctx, "modprobe", filesystem)
-	return err == nil && known()
+	if _, err := run(ctx, "modprobe", module); interrupted(err) {
+		return err
+	}
+	if !loaded() {
+		return fmt.Errorf("the kernel has no %s", feature)
+	}
+	return nil
+}
+
+// loadFilesystem fails unless the kernel supports a file system.
+func loadFilesystem(ctx context.Context, run runner, name string) error {
+	return loadModule(ctx, run, name, "/proc/filesystems", name)
 }
 
 // A mount is one line of this process's mounts.
-type mount struct{ point, source string }
+type mount struct{ point, source, options string }
 
 // mounts lists what is mounted, in the order of mounting. The paths have no symbolic links.
 func mounts() ([]mount, error) {
@@ -151,7 +179,7 @@ func mounts() ([]mount, error) {
 		place, what, _ := strings.Cut(line, " - ")
 		where, which := strings.Fields(place), strings.Fields(what)
 		if len(where) > 4 && len(which) > 1 {
-			all = append(all, mount{point: plain.Replace(where[4]), source: plain.Replace(which[1])})
+			all = append(all, mount{point: plain.Replace(where[4]), source: plain.Replace(which[1]), options: which[len(which)-1]})
 		}
 	}
 	return all, nil

@@ -173,7 +173,7 @@ func makeFolderVolume(path string, v Volume, mkdir func(string) error) error {
 		return err
 	}
 	if v.ContentType != api.VolumeBlock {
-		return setInitial(path, v)
+		return errors.Join(setInitial(path, v), syncPath(path))
 	}
 	size, err := blockSize(v)
 	if err != nil {
@@ -183,7 +183,7 @@ func makeFolderVolume(path string, v Volume, mkdir func(string) error) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(file.Truncate(int64(size)), file.Close())
+	return errors.Join(file.Truncate(int64(size)), file.Sync(), file.Close(), syncPath(path))
 }
 
 func blockFile(volume string) string { return filepath.Join(volume, "root.img") }
@@ -225,7 +225,7 @@ func changeFolderVolume(from, to string, before, next Volume) error {
 	if err := renameFolder(at, to); err != nil || !resized {
 		return err
 	}
-	return os.Truncate(blockFile(to), int64(size))
+	return truncateSynced(blockFile(to), int64(size))
 }
 
 // newSize returns the size in bytes that a change gives to a volume. resized is false if the change has no size, or the

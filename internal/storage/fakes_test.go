@@ -42,6 +42,10 @@ func restarted(m *Manager, wrap func(runner) runner) *Manager {
 			next.drivers[name] = &dirDriver{d.place, wrap(d.run)}
 		case *btrfsDriver:
 			next.drivers[name] = &btrfsDriver{d.place, wrap(d.run)}
+		case *lvmDriver:
+			next.drivers[name] = &lvmDriver{d.place, wrap(d.run)}
+		case *zfsDriver:
+			next.drivers[name] = &zfsDriver{d.place, wrap(d.run)}
 		case working:
 			if lvm, ok := d.driver.(*lvmDriver); ok {
 				next.drivers[name] = working{&lvmDriver{lvm.place, wrap(lvm.run)}}
@@ -85,6 +89,8 @@ func (f *fakeLVM) run(ctx context.Context, name string, args ...string) (string,
 		}
 	}
 	switch {
+	case name == "unshare" && strings.Contains(args[3], "resize2fs"): // lvextend has done that
+		return "", nil
 	case name == "mount":
 		return execute(ctx, name, append([]string{"-o", "loop"}, args...)...)
 	case !strings.HasPrefix(name, "lv") && !strings.HasPrefix(name, "vg"):
@@ -92,7 +98,7 @@ func (f *fakeLVM) run(ctx context.Context, name string, args ...string) (string,
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	given, rest := options(args, "--noheadings", "--nosuffix", "--yes", "--force", "--snapshot", "--resizefs")
+	given, rest := options(args, "--noheadings", "--nosuffix", "--yes", "--force", "--snapshot")
 	volume := ""
 	if len(rest) > 0 {
 		volume = strings.TrimPrefix(rest[0], "vg0/")
@@ -149,6 +155,9 @@ func (f *fakeLVM) run(ctx context.Context, name string, args ...string) (string,
 	case "lvs lv_size,vg_extent_size":
 		info, err := os.Stat(file)
 		return fmt.Sprint(info.Size(), 4<<20), err
+	case "lvchange":
+		f.volumes[volume] = strings.TrimSuffix(tag, ","+growingTag) + strings.Replace(given["--addtag"], " ", ",", 1)
+		return "", nil
 	case "lvremove":
 		delete(f.volumes, volume)
 		return "", removeFile(file)
@@ -240,6 +249,9 @@ func (f *fakeZFS) run(ctx context.Context, name string, args ...string) (string,
 		}
 		return execute(ctx, "mount", "--bind", what.folder, args[3])
 	}
+	if name == "zpool" {
+		return "", nil
+	}
 	if name != "zfs" {
 		return execute(ctx, name, args...)
 	}
@@ -292,9 +304,11 @@ func (f *fakeZFS) list(target string, given map[string]string) string {
 		isSnapshot := strings.Contains(below, "@")
 		switch {
 		case !ok || below != "" && below[0] != '/' && below[0] != '@':
-		case given["-o"] == " clones" && isSnapshot:
-			out += strings.Join(f.clones(f.all[name]), ",") + "\n"
-		case given["-o"] == " clones" || isSnapshot:
+		case given["-t"] == " filesystem,snapshot":
+			out += name + "\n"
+		case given["-t"] == " snapshot" && isSnapshot:
+			out += name + "\t" + strings.Join(f.clones(f.all[name]), ",") + "\n"
+		case given["-t"] == " snapshot" || isSnapshot:
 		case below == "" || given["-r"] != "" || given["-d"] != "" && strings.Count(below, "/") == 1:
 			out += name + "\n"
 		}
@@ -315,7 +329,7 @@ func (f *fakeZFS) clones(snapshot *dataset) []string {
 func (f *fakeZFS) add(ctx context.Context, how string, rest []string, given map[string]string) error {
 	f.last++
 	name := rest[len(rest)-1]
-	made := &dataset{folder: filepath.Join(f.dir, fmt.Sprint(f.last)), values: map[string]string{"guid": fmt.Sprint(f.last), "used": "4096", "quota": "0"}}
+	made := &dataset{folder: filepath.Join(f.dir, fmt.Sprint(f.last)), values: map[string]string{"guid": fmt.Sprint(f.last), "used": "4096", "quota": "0", "refquota": "0", "referenced": "4096"}}
 	for _, option := range strings.Fields(given["-o"]) {
 		key, value, _ := strings.Cut(option, "=")
 		made.values[key] = value

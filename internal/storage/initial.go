@@ -49,7 +49,7 @@ func (at place) setInitialOn(ctx context.Context, run runner, v Volume, kind, de
 		return nil
 	}
 	owner := cmp.Or(v.Config["initial.uid"], "0") + ":" + cmp.Or(v.Config["initial.gid"], "0")
-	return at.inMount(ctx, run, kind, device, `chown "$1" "$0" && chmod "$2" "$0"`, owner, cmp.Or(v.Config["initial.mode"], "0711"))
+	return at.inMount(ctx, run, kind, device, `chown "$1" "$0" && chmod "$2" "$0" && sync -f "$0"`, owner, cmp.Or(v.Config["initial.mode"], "0711"))
 }
 
 // inMount runs a line of shell while a device is mounted. In the line, $0 is the mount point, and $1 and so on are

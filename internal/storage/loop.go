@@ -69,7 +69,7 @@ func (at place) createLoop(p Pool) (size uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := errors.Join(file.Truncate(int64(size)), file.Close()); err != nil {
+	if err := errors.Join(file.Truncate(int64(size)), file.Sync(), file.Close()); err != nil {
 		return 0, err
 	}
 	if err := os.Link(at.loopMark(p), at.loopFile(p)); errors.Is(err, fs.ErrExist) {
@@ -77,7 +77,7 @@ func (at place) createLoop(p Pool) (size uint64, err error) {
 	} else if err != nil {
 		return 0, err
 	}
-	return size, syncFolder(filepath.Dir(at.loopFile(p)))
+	return size, syncPath(filepath.Dir(at.loopFile(p)))
 }
 
 // loopMark returns the second name of the pool's loop file, which has the pool's key. The file gets this name first and
@@ -124,23 +124,24 @@ func (at place) growLoop(ctx context.Context, run runner, before, next Pool, use
 	if err != nil {
 		return err
 	}
+	recorded, _ := sizeOf(before.Config, "size")
 	switch had := uint64(info.Size()); {
-	case had == size:
+	case had == size && recorded >= size: // otherwise an interrupted resize may have grown only the file
 		return nil
 	case had > size:
 		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the pool has %s and cannot shrink", "size", FormatSize(had))
 	}
 	err = at.resizeLoop(ctx, run, next, int64(size), use)
-	if err != nil {
+	if err != nil && !interrupted(err) { // an interrupted tool may have used the new space
 		same := func(string) error { return nil }
 		return errors.Join(err, at.resizeLoop(context.WithoutCancel(ctx), run, next, info.Size(), same))
 	}
-	return nil
+	return err
 }
 
 func (at place) resizeLoop(ctx context.Context, run runner, p Pool, size int64, use func(device string) error) error {
 	file := at.loopFile(p)
-	if err := os.Truncate(file, size); err != nil {
+	if err := truncateSynced(file, size); err != nil {
 		return err
 	}
 	device, err := loopDevice(file)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -31,14 +30,8 @@ func (d *lvmDriver) available(ctx context.Context) (string, error) {
 	if err := errors.Join(asRoot(), tools("lvm", "vgcreate", "lvcreate", "mkfs.ext4", "resize2fs", "losetup", "wipefs", "blkid", "unshare")); err != nil {
 		return "", err
 	}
-	devices, err := os.ReadFile("/proc/misc")
-	if err != nil {
+	if err := loadModule(ctx, d.run, "dm-mod", "/proc/misc", "device-mapper"); err != nil {
 		return "", err
-	}
-	if !strings.Contains(string(devices), "device-mapper") {
-		if _, err := d.run(ctx, "modprobe", "dm-mod"); err != nil {
-			return "", errors.New("the kernel has no device-mapper")
-		}
 	}
 	out, err := d.run(ctx, "lvm", "version")
 	if err != nil {
@@ -271,11 +264,13 @@ func (d *lvmDriver) update(ctx context.Context, before, next Pool) (map[string]s
 		if _, err := d.run(ctx, "pvresize", device); err != nil {
 			return err
 		}
-		if thin := d.thinPool(next); thin != "" {
-			_, err := d.run(ctx, "lvextend", "--extents", "+100%FREE", d.group(next)+"/"+thin)
+		thin := d.thinPool(next)
+		unused, err := d.run(ctx, "vgs", "--noheadings", "-o", "vg_free_count", d.group(next))
+		if err != nil || thin == "" || strings.TrimSpace(unused) == "0" {
 			return err
 		}
-		return nil
+		_, err = d.run(ctx, "lvextend", "--extents", "+100%FREE", d.group(next)+"/"+thin)
+		return err
 	})
 }
 
@@ -473,6 +468,7 @@ func (d *lvmDriver) updateVolume(ctx context.Context, p Pool, before, next Volum
 	if err != nil {
 		return err
 	}
+	extend := false
 	if resized {
 		now, unit, err := d.volumeSize(ctx, d.group(p)+"/"+from)
 		if err != nil {
@@ -482,7 +478,11 @@ func (d *lvmDriver) updateVolume(ctx context.Context, p Pool, before, next Volum
 		if err := checkGrowth(next, now, size); err != nil {
 			return err
 		}
-		resized = size > now
+		extend = size > now
+	}
+	const key = "block.mount_options"
+	if err := remount(ctx, d.run, d.volumeMount(p, before), key, withDiscard(before.Config[key]), withDiscard(next.Config[key])); err != nil {
+		return err
 	}
 	if from != to {
 		if err := unmount(ctx, d.run, d.volumeMount(p, before)); err != nil {
@@ -492,10 +492,15 @@ func (d *lvmDriver) updateVolume(ctx context.Context, p Pool, before, next Volum
 			return err
 		}
 	}
-	if !resized {
+	if extend {
+		if err := d.extend(ctx, p, to, size); err != nil {
+			return err
+		}
+	}
+	if !resized || next.ContentType == api.VolumeBlock {
 		return nil
 	}
-	return d.grow(ctx, p, to, next.ContentType, size)
+	return d.growFilesystem(ctx, d.device(p, next)) // an interrupted resize may have extended only the volume
 }
 
 // volumeSize returns the size of a logical volume, and the unit of which the size is a multiple, both in bytes.
@@ -503,25 +508,31 @@ func (d *lvmDriver) volumeSize(ctx context.Context, name string) (size, unit uin
 	return twoNumbers(d.run(ctx, "lvs", "--noheadings", "--nosuffix", "--units", "b", "-o", "lv_size,vg_extent_size", name))
 }
 
-// grow makes a logical volume larger, and the file system on it if there is one.
-func (d *lvmDriver) grow(ctx context.Context, p Pool, logical, contentType string, size uint64) error {
-	args, name := []string{"--size", decimal(size) + "B"}, d.group(p)+"/"+logical
-	if contentType == api.VolumeBlock {
-		_, err := d.run(ctx, "lvextend", append(args, name)...)
-		return err
-	}
-	kind, err := d.kindOf(ctx, d.deviceOf(p, logical))
+// extend enlarges a logical volume. The new size is durable before a file system can depend on it.
+func (d *lvmDriver) extend(ctx context.Context, p Pool, logical string, size uint64) error {
+	_, err := d.run(ctx, "lvextend", "--size", decimal(size)+"B", d.group(p)+"/"+logical)
+	return syncAfter(ctx, d, p, err)
+}
+
+// growCommands has the scripts that grow a file system, which is mounted at $0, to the size of its device $1.
+var growCommands = map[string]string{
+	"ext4":  `resize2fs "$1"`,
+	"xfs":   `xfs_growfs "$0"`,
+	"btrfs": `btrfs filesystem resize max "$0"`,
+}
+
+// growFilesystem grows a file system, mounted or not, to the size of its device. lvextend --resizefs cannot grow btrfs,
+// prompts for an unmounted xfs, and cannot resume after an interruption.
+func (d *lvmDriver) growFilesystem(ctx context.Context, device string) error {
+	kind, err := d.kindOf(ctx, device)
 	if err != nil {
 		return err
 	}
-	if kind != "btrfs" {
-		_, err := d.run(ctx, "lvextend", append(args, "--resizefs", name)...)
-		return err
+	command, ok := growCommands[kind]
+	if !ok {
+		return fmt.Errorf("grow %s: unsupported file system %q", device, kind)
 	}
-	if _, err := d.run(ctx, "lvextend", append(args, name)...); err != nil { // lvextend cannot resize a btrfs
-		return err
-	}
-	return d.inMount(ctx, d.run, "btrfs", d.deviceOf(p, logical), `btrfs filesystem resize max "$0"`)
+	return d.inMount(ctx, d.run, kind, device, command+` && sync -f "$0"`, device)
 }
 
 // kindOf returns the type of the file system on a device.

@@ -84,7 +84,7 @@ func claimAs(folder string, p Pool, m mark) (err error) {
 	case err != nil:
 		return err
 	}
-	return syncFolder(folder)
+	return syncPath(folder)
 }
 
 // checkUnclaimed refuses a folder that belongs to a pool, or that lies in the folder of a pool.
@@ -151,7 +151,7 @@ func release(folder string, p Pool, empty func() error) (kept string, err error)
 	if err := removeFile(filepath.Join(folder, markFile)); err != nil {
 		return "", err
 	}
-	return "", syncFolder(folder)
+	return "", syncPath(folder)
 }
 
 // removeFile removes a file. It is harmless if there is none.
@@ -184,13 +184,4 @@ func writeSynced(name string, data []byte) error {
 	}
 	_, err = file.Write(data)
 	return errors.Join(err, file.Sync(), file.Close())
-}
-
-// syncFolder makes sure that the names in a folder are still there after a power cut.
-func syncFolder(path string) error {
-	folder, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(folder.Sync(), folder.Close())
 }

@@ -73,12 +73,14 @@ type trees interface {
 	cloneTree(ctx context.Context, p Pool, from, to tree, size uint64) error
 	// openTree returns the folder of a tree. It mounts the tree if that is needed.
 	openTree(ctx context.Context, p Pool, t tree) (string, error)
-	// limitTree gives a tree a size. It does nothing if the tree has that size.
+	// limitTree durably gives a tree a size. It does nothing if the tree has that size.
 	limitTree(ctx context.Context, p Pool, t tree, size uint64) error
 	// treeUsage returns how many bytes a tree takes, or -1 if the driver cannot tell, and its size.
 	treeUsage(ctx context.Context, p Pool, t tree) (used, total int64, err error)
 	// dropTree removes a tree, or what is left of it. It is harmless if nothing is there.
 	dropTree(ctx context.Context, p Pool, t tree) error
+	// sync makes the completed changes of trees, of volumes and of the pool durable. It is also called after remove.
+	sync(ctx context.Context, p Pool) error
 }
 
 // doTree carries out work on a tree of a pool that is present. Work on other trees goes on at the same time, and so do
@@ -93,7 +95,7 @@ func (m *Manager) doTree(ctx context.Context, p Pool, t tree, work func(trees) e
 	}
 	defer m.trees.Share(p.Name)()
 	defer m.trees.Take(p.Name + "/" + t.String())()
-	if err := d.present(ctx, p); err != nil {
+	if err := m.present(ctx, d, p); err != nil {
 		return explain(err)
 	}
 	return explain(work(d))
@@ -130,12 +132,12 @@ func (m *Manager) CreateRoot(ctx context.Context, p Pool, r Root, unpack func(ct
 // it fails.
 func makeWhole(ctx context.Context, d trees, p Pool, t tree, make func() error) error {
 	if there, err := d.hasTree(ctx, p, t); err != nil || there {
-		return err
+		return syncAfter(ctx, d, p, err) // the daemon may have crashed before the flush
 	}
 	if err := d.dropTree(ctx, p, t); err != nil {
 		return err
 	}
-	if err := make(); err != nil {
+	if err := syncAfter(ctx, d, p, make()); err != nil {
 		return undo(err, d.dropTree(context.WithoutCancel(ctx), p, t))
 	}
 	return nil
@@ -216,7 +218,7 @@ func mustHave(ctx context.Context, d trees, p Pool, r Root) error {
 // DeleteRoot removes the files of an instance that does not run. It is harmless if only half of them is there, or
 // nothing.
 func (m *Manager) DeleteRoot(ctx context.Context, p Pool, r Root) error {
-	return m.doTree(ctx, p, r.tree(), func(d trees) error { return d.dropTree(ctx, p, r.tree()) })
+	return m.doTree(ctx, p, r.tree(), func(d trees) error { return syncAfter(ctx, d, p, d.dropTree(ctx, p, r.tree())) })
 }
 
 // ResizeRoot gives the instance the size that r has, also while it runs. If r has none, the instance keeps its size. It
@@ -244,7 +246,7 @@ func (m *Manager) RootUsage(ctx context.Context, p Pool, r Root) (used, total in
 	if !ok {
 		return 0, 0, m.CheckDriver(ctx, p.Driver)
 	}
-	if err := d.present(ctx, p); err != nil {
+	if err := m.present(ctx, d, p); err != nil {
 		return 0, 0, explain(err)
 	}
 	used, total, err = d.treeUsage(ctx, p, r.tree())
@@ -259,7 +261,7 @@ func (m *Manager) Images(ctx context.Context, p Pool) (fingerprints []string, er
 		return nil, err
 	}
 	defer m.trees.Share(p.Name)()
-	if err := d.present(ctx, p); err != nil {
+	if err := m.present(ctx, d, p); err != nil {
 		return nil, explain(err)
 	}
 	names, err := d.names(ctx, p, imagesFolder)
@@ -277,7 +279,7 @@ func (m *Manager) Images(ctx context.Context, p Pool) (fingerprints []string, er
 // harmless if the image is not there.
 func (m *Manager) DeleteImage(ctx context.Context, p Pool, fingerprint string) error {
 	image := tree{imagesFolder, fingerprint}
-	return m.doTree(ctx, p, image, func(d trees) error { return d.dropTree(ctx, p, image) })
+	return m.doTree(ctx, p, image, func(d trees) error { return syncAfter(ctx, d, p, d.dropTree(ctx, p, image)) })
 }
 
 // checkUnused refuses to remove a pool that has the files of instances.
@@ -295,6 +297,15 @@ func checkUnused(ctx context.Context, d driver, p Pool) error {
 	slices.Sort(found)
 	return api.Errorf(api.InUse, "The storage pool %q has the files of %d instances, such as %s", p.Name, len(found), found[0]).
 		WithHint("delete these instances, or move them to another pool")
+}
+
+// checkFits refuses a size below the space that an instance or volume uses. subject names it in the message.
+func checkFits(subject string, used, size uint64) error {
+	if used > size {
+		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: %s has %d bytes in it", "size", subject, used).
+			WithHint("remove what is not needed first, or choose a larger size")
+	}
+	return nil
 }
 
 // limitOf returns the size of an instance in bytes: its own, or the one that the pool has for new volumes.

@@ -138,9 +138,9 @@ func (d *btrfsDriver) limitTree(ctx context.Context, p Pool, t tree, size uint64
 		return err
 	}
 	if size == 0 {
-		return d.limit(ctx, t.in(d.root(p)), "none")
+		return syncAfter(ctx, d, p, d.limit(ctx, t.in(d.root(p)), "none"))
 	}
-	return d.limitRoot(ctx, p, t.in(d.root(p)), size)
+	return syncAfter(ctx, d, p, d.limitRoot(ctx, p, t.in(d.root(p)), size))
 }
 
 // limitRoot sets the quota of a subvolume, if size is not 0. It refuses a size that is too small for what is in the

@@ -30,19 +30,7 @@ func makeFolderTree(root string, t tree, make func(begun string) error) error {
 	if err := make(t.begun(root)); err != nil {
 		return err
 	}
-	if err := os.Rename(t.begun(root), t.in(root)); err != nil {
-		return err
-	}
-	return syncFolder(filepath.Join(root, t.folder))
-}
-
-// syncAll writes everything to the disk that was written to the file system at path.
-func syncAll(path string) error {
-	folder, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(unix.Syncfs(int(folder.Fd())), folder.Close())
+	return os.Rename(t.begun(root), t.in(root))
 }
 
 // dropFolderTree removes a tree. It first takes its name away, so that no half of it is ever taken for the whole.
@@ -56,10 +44,12 @@ func dropFolderTree(root string, t tree, remove func(path string) error) error {
 	switch err := os.Rename(t.in(root), t.begun(root)); {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
+	case t.folder == instancesFolder && (errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)):
+		return remove(t.in(root)) // unlike an image, a deleted instance is never used again
 	case err != nil:
 		return err
 	}
-	if err := syncFolder(filepath.Join(root, t.folder)); err != nil {
+	if err := syncPath(filepath.Join(root, t.folder)); err != nil {
 		return err
 	}
 	return remove(t.begun(root))

@@ -2,7 +2,6 @@ package storage
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
@@ -94,11 +93,35 @@ func (d *lvmDriver) finishTree(ctx context.Context, p Pool, t tree) error {
 // treeOptions returns the options for mounting a tree. The file system of a clone has the same UUID as that of its
 // image. xfs has to be told that this is right.
 func treeOptions(p Pool, kind string) string {
-	options := p.Config[volumePrefix+"block.mount_options"]
+	options := withDiscard(p.Config[volumePrefix+"block.mount_options"])
 	if kind == "xfs" {
-		options = strings.TrimPrefix(options+",nouuid", ",")
+		options += ",nouuid"
 	}
 	return options
+}
+
+// withDiscard adds the mount option that returns the space of deleted files to a thin pool or loop file, unless options
+// has discard or nodiscard.
+func withDiscard(options string) string {
+	if strings.Contains(options, "discard") {
+		return options
+	}
+	return strings.TrimSuffix("discard,"+options, ",")
+}
+
+// mountLogical mounts a logical volume. If an earlier release has mounted it, it turns on discard, which xfs only allows
+// at the next mount.
+func (d *lvmDriver) mountLogical(ctx context.Context, p Pool, path, kind, options, device string) error {
+	all, err := mounts()
+	if err != nil {
+		return err
+	}
+	point := resolve(path)
+	lacksDiscard := func(m mount) bool { return m.point == point && !strings.Contains(m.options, "discard") }
+	if kind != "xfs" && !strings.Contains(options, "nodiscard") && slices.ContainsFunc(all, lacksDiscard) {
+		_, _ = d.run(ctx, "mount", "-o", "remount,discard", path) // the volume is usable without it
+	}
+	return d.mountTree(ctx, d.run, p, path, kind, options, device)
 }
 
 // cloneTree makes a snapshot where that is possible. A snapshot cannot be smaller than its origin, and the kernel would
@@ -121,9 +144,12 @@ func (d *lvmDriver) cloneTree(ctx context.Context, p Pool, from, to tree, size u
 		return err
 	}
 	if size > now {
+		if err := d.extend(ctx, p, begun, size); err != nil {
+			return err
+		}
 		device := d.deviceOf(p, begun)
 		err := d.fillTree(ctx, d.run, p, to, kind, treeOptions(p, kind), device, func(ctx context.Context, _ string) error {
-			return d.grow(ctx, p, begun, api.VolumeFilesystem, size)
+			return d.growFilesystem(ctx, device)
 		})
 		if err != nil {
 			return err
@@ -132,24 +158,17 @@ func (d *lvmDriver) cloneTree(ctx context.Context, p Pool, from, to tree, size u
 	return d.finishTree(ctx, p, to)
 }
 
-// copyTree copies the files of a tree into a new logical volume. It mounts the tree for that, unless it is mounted.
+// copyTree copies the files of a tree into a new logical volume. The source stays mounted, since other copies may be
+// reading it.
 func (d *lvmDriver) copyTree(ctx context.Context, p Pool, from, to tree, size uint64) error {
-	_, mounted, err := mountedAt(from.in(d.mountpoint(p)))
-	if err != nil {
-		return err
-	}
 	path, err := d.openTree(ctx, p, from)
 	if err != nil {
 		return err
 	}
-	err = d.makeTree(ctx, p, to, size, func(ctx context.Context, into string) error {
+	return d.makeTree(ctx, p, to, size, func(ctx context.Context, into string) error {
 		_, err := d.run(ctx, "cp", "--archive", path+"/.", into)
 		return err
 	})
-	if mounted {
-		return err
-	}
-	return errors.Join(err, unmount(context.WithoutCancel(ctx), d.run, path))
 }
 
 func (d *lvmDriver) openTree(ctx context.Context, p Pool, t tree) (string, error) {
@@ -158,23 +177,40 @@ func (d *lvmDriver) openTree(ctx context.Context, p Pool, t tree) (string, error
 	if err != nil {
 		return "", err
 	}
-	return path, d.mountTree(ctx, d.run, p, path, kind, treeOptions(p, kind), device)
+	return path, d.mountLogical(ctx, p, path, kind, treeOptions(p, kind), device)
 }
 
-// limitTree mounts the tree, since not every file system can grow without that.
+// growingTag marks a tree whose file system may be smaller than its logical volume, so that an interrupted resize resumes.
+const growingTag = tagPrefix + "growing"
+
 func (d *lvmDriver) limitTree(ctx context.Context, p Pool, t tree, size uint64) error {
-	now, unit, err := d.volumeSize(ctx, d.group(p)+"/"+t.logical())
+	name := d.group(p) + "/" + t.logical()
+	now, unit, err := d.volumeSize(ctx, name)
 	if err != nil {
 		return err
 	}
 	size = roundUp(size, unit)
-	if err := checkGrowth(Volume{Name: t.name}, now, size); err != nil || size == now {
+	if err := checkGrowth(Volume{Name: t.name}, now, size); err != nil {
 		return err
 	}
-	if _, err := d.openTree(ctx, p, t); err != nil {
+	if size > now {
+		if _, err := d.run(ctx, "lvchange", "--addtag", growingTag, name); err != nil {
+			return err
+		}
+		if err := d.extend(ctx, p, t.logical(), size); err != nil {
+			return err
+		}
+	} else if tags, err := d.tags(ctx, name); err != nil || !slices.Contains(tags, growingTag) {
 		return err
 	}
-	return d.grow(ctx, p, t.logical(), api.VolumeFilesystem, size)
+	if _, err := d.openTree(ctx, p, t); err != nil { // the first mount of a clone needs treeOptions
+		return err
+	}
+	if err := d.growFilesystem(ctx, d.deviceOf(p, t.logical())); err != nil {
+		return err
+	}
+	_, err = d.run(ctx, "lvchange", "--deltag", growingTag, name)
+	return err
 }
 
 // treeUsage can only tell while the tree is mounted.

@@ -27,6 +27,9 @@ func (at place) mountTree(ctx context.Context, run runner, p Pool, path, kind, o
 		args = append(args, "-o", options)
 	}
 	_, err := run(ctx, "mount", append(args, source, path)...)
+	if _, mounted, _ := mountedAt(path); mounted {
+		return nil // possibly by a concurrent copy of the same tree
+	}
 	return err
 }
 
@@ -37,6 +40,9 @@ func (at place) fillTree(ctx context.Context, run runner, p Pool, t tree, kind, 
 		return err
 	}
 	why := fill(ctx, path)
+	if why == nil {
+		why = syncAll(path) // umount reports no write errors, and does not flush while another namespace has the mount
+	}
 	_, err := run(context.WithoutCancel(ctx), "umount", path)
 	return errors.Join(why, err, removeEmpty(path))
 }

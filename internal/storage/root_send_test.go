@@ -10,7 +10,7 @@ import (
 	"incusd/api"
 )
 
-func TestFilesOfAnInstanceAreSentAsTheyWereWhenItBecameFree(t *testing.T) {
+func TestConformanceFilesOfAnInstanceAreSentAsTheyWereWhenItBecameFree(t *testing.T) {
 	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
 		one, two := instance("1"), instance("2")
 		var sent bytes.Buffer

@@ -32,52 +32,28 @@ func (i *tiny) unpack(_ context.Context, into string) error {
 
 func instance(id string) Root { return Root{ID: id, Image: fingerprint} }
 
-// withRoots calls test with a pool of each driver that works on this machine, and of the fakes.
-func withRoots(t *testing.T, test func(t *testing.T, m *Manager, p Pool)) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root gives files away")
-	}
-	for _, driver := range driverNames {
-		t.Run(driver, func(t *testing.T) {
-			m, _ := newTestManager(t)
-			useFakes(t, m, t.TempDir())
-			usable(t, m, driver)
-			p := small(driver)
-			switch driver {
-			case "lvm":
-				p.Config = map[string]string{"source": "vg0", "volume.size": "64MiB"}
-			case "zfs":
-				p.Config = map[string]string{"source": "tank/x"}
-			}
-			p = made(t, m, p)
-			t.Cleanup(func() { // before the pool's own removal, which refuses while instances are there
-				left, _ := m.drivers[driver].names(context.Background(), p, instancesFolder)
-				for _, id := range left {
-					_ = m.DeleteRoot(context.Background(), p, Root{ID: id})
-				}
-			})
-			test(t, m, p)
-		})
-	}
-}
+// cachesImages is false for thick LVM, which unpacks the image for each instance.
+func cachesImages(m *Manager, p Pool) bool { return m.drivers[p.Driver].clones(p) }
 
 // remains lists what there is of instances and images in the pool, finished or not.
 func remains(t *testing.T, m *Manager, p Pool) []string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(m.cfg.Dir, "storage-pools", p.Name, "*", "*"))
 	must(t, err)
-	if on, ok := m.drivers[p.Driver].(working); ok {
-		switch d := on.driver.(type) {
-		case *lvmDriver:
-			more, err := d.madeTrees(t.Context(), p)
+	d := m.drivers[p.Driver]
+	if fake, ok := d.(working); ok {
+		d = fake.driver
+	}
+	switch d := d.(type) {
+	case *lvmDriver:
+		more, err := d.madeTrees(t.Context(), p)
+		must(t, err)
+		found = append(found, more...)
+	case *zfsDriver:
+		for _, folder := range []string{instancesFolder, imagesFolder, deletedFolder} {
+			more, err := d.below(t.Context(), d.dataset(p)+"/"+folder)
 			must(t, err)
 			found = append(found, more...)
-		case *zfsDriver:
-			for _, folder := range []string{instancesFolder, imagesFolder, deletedFolder} {
-				more, err := d.below(t.Context(), d.dataset(p)+"/"+folder)
-				must(t, err)
-				found = append(found, more...)
-			}
 		}
 	}
 	return found
@@ -97,7 +73,7 @@ func files(t *testing.T, m *Manager, p Pool, r Root) string {
 	return path
 }
 
-func TestInstanceHasTheFilesOfItsImageAndChangesOnlyItsOwn(t *testing.T) {
+func TestConformanceInstanceHasTheFilesOfItsImageAndChangesOnlyItsOwn(t *testing.T) {
 	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
 		image := &tiny{}
 		one, two := instance("1"), instance("2")
@@ -119,14 +95,17 @@ func TestInstanceHasTheFilesOfItsImageAndChangesOnlyItsOwn(t *testing.T) {
 		if got := listed(t, files(t, m, p, two)) + " " + names(t, filepath.Join(files(t, m, p, two), "rootfs")); got != "metadata.yaml rootfs bin" {
 			t.Errorf("the second has %s", got)
 		}
-		if n := image.unpacked.Load(); n != 1 {
-			t.Errorf("the image was unpacked %d times", n)
-		}
 		parent := filepath.Dir(files(t, m, p, one))
 		requireOwner(t, parent, 0, 0, 0o700) // others could run the programs in it with root's rights
 
 		refused(t, m.DeletePool(t.Context(), p), api.InUse, "2 instances")
 		must(t, m.MountPool(t.Context(), p))
+		if !cachesImages(m, p) {
+			return
+		}
+		if n := image.unpacked.Load(); n != 1 {
+			t.Errorf("the image was unpacked %d times", n)
+		}
 		if unpacked, err := m.Images(t.Context(), p); err != nil || fmt.Sprint(unpacked) != "["+fingerprint+"]" {
 			t.Errorf("the pool has the images %v, %v", unpacked, err)
 		}
@@ -158,7 +137,7 @@ func TestInstanceHasTheFilesOfItsImageAndChangesOnlyItsOwn(t *testing.T) {
 	})
 }
 
-func TestCopyOfAnInstanceHasItsFilesAndNothingElseInCommon(t *testing.T) {
+func TestConformanceCopyOfAnInstanceHasItsFilesAndNothingElseInCommon(t *testing.T) {
 	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
 		image := &tiny{}
 		one, two := instance("1"), Root{ID: "2"}
@@ -236,7 +215,7 @@ func TestCopyNeverLeavesTheFolderOfTheInstance(t *testing.T) {
 	})
 }
 
-func TestInstanceWithoutAnImageHasAnEmptyRoot(t *testing.T) {
+func TestConformanceInstanceWithoutAnImageHasAnEmptyRoot(t *testing.T) {
 	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
 		must(t, m.CreateRoot(t.Context(), p, Root{ID: "1"}, nil))
 		if got := listed(t, files(t, m, p, Root{ID: "1"})); got != "rootfs" {
@@ -245,7 +224,7 @@ func TestInstanceWithoutAnImageHasAnEmptyRoot(t *testing.T) {
 	})
 }
 
-func TestInstancesThatAreMadeAtOnceUnpackTheirImageOnce(t *testing.T) {
+func TestConformanceInstancesThatAreMadeAtOnceUnpackTheirImageOnce(t *testing.T) {
 	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
 		image := &tiny{}
 		var wg sync.WaitGroup
@@ -257,13 +236,13 @@ func TestInstancesThatAreMadeAtOnceUnpackTheirImageOnce(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if n := image.unpacked.Load(); n != 1 {
+		if n := image.unpacked.Load(); n != 1 && cachesImages(m, p) {
 			t.Errorf("it was unpacked %d times", n)
 		}
 	})
 }
 
-func TestImageThatIsHalfUnpackedIsNeverCloned(t *testing.T) {
+func TestConformanceImageThatIsHalfUnpackedIsNeverCloned(t *testing.T) {
 	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
 		image := &tiny{}
 		boom := errors.New("the disk of the image is gone")
@@ -282,7 +261,7 @@ func TestImageThatIsHalfUnpackedIsNeverCloned(t *testing.T) {
 			defer func() { _ = recover() }()
 			_ = m.CreateRoot(t.Context(), p, instance("1"), died)
 		}()
-		if left, err := m.Images(t.Context(), p); err != nil || fmt.Sprint(left) != "["+fingerprint+"]" {
+		if left, err := m.Images(t.Context(), p); err != nil || cachesImages(m, p) && fmt.Sprint(left) != "["+fingerprint+"]" {
 			t.Errorf("the crash has left %v, %v", left, err)
 		}
 		m = restarted(m, func(run runner) runner { return run })
@@ -294,7 +273,7 @@ func TestImageThatIsHalfUnpackedIsNeverCloned(t *testing.T) {
 }
 
 // Each tool fails from some call on, so that nothing can be undone either.
-func TestInstanceThatWasCutOffAtAnyStepIsWholeOrAbsent(t *testing.T) {
+func TestConformanceInstanceThatWasCutOffAtAnyStepIsWholeOrAbsent(t *testing.T) {
 	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
 		image := &tiny{}
 		r := instance("1")
@@ -333,17 +312,12 @@ func TestInstanceThatWasCutOffAtAnyStepIsWholeOrAbsent(t *testing.T) {
 	})
 }
 
-func TestSizeOfAnInstanceHoldsOrIsRefused(t *testing.T) {
+func TestConformanceSizeOfAnInstanceHoldsOrIsRefused(t *testing.T) {
 	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
 		image := &tiny{}
 		r := instance("1")
 		r.Size = "20MiB"
-		fill := func(mib int) error {
-			file, err := os.Create(filepath.Join(files(t, m, p, r), "rootfs", "big"))
-			must(t, err)
-			_, err = file.Write(make([]byte, mib<<20))
-			return errors.Join(err, file.Sync(), file.Close())
-		}
+		fill := func(mib int64) error { return writeRandom(filepath.Join(files(t, m, p, r), "rootfs", "big"), mib) }
 		switch p.Driver {
 		case "dir":
 			ignored := r
@@ -355,6 +329,9 @@ func TestSizeOfAnInstanceHoldsOrIsRefused(t *testing.T) {
 			usage(t, m, p, instance("1"), -1, -1, 0)
 			return
 		case "zfs":
+			if *realDrivers {
+				break
+			}
 			must(t, m.CreateRoot(t.Context(), p, r, image.unpack))
 			usage(t, m, p, r, 4096, 4096, 20<<20)
 			r.Size = "30MiB"
@@ -369,7 +346,11 @@ func TestSizeOfAnInstanceHoldsOrIsRefused(t *testing.T) {
 		}
 		must(t, m.CreateRoot(t.Context(), p, r, image.unpack))
 		files(t, m, p, r)
-		usage(t, m, p, r, 1<<20, 5<<20, 20<<20)
+		if p.Driver == "zfs" { // a clone's shared data do not count
+			usage(t, m, p, r, 0, 1<<20, 20<<20)
+		} else {
+			usage(t, m, p, r, 1<<20, 5<<20, 20<<20)
+		}
 		if err := fill(30); !errors.Is(err, unix.EDQUOT) && !errors.Is(err, unix.ENOSPC) {
 			t.Errorf("30 MiB in 20: %v", err)
 		}
@@ -409,7 +390,7 @@ func TestInstancesOfOneImageAreMountedTogetherOnEveryFileSystem(t *testing.T) {
 	}
 	for _, kind := range []string{"ext4", "xfs", "btrfs"} {
 		t.Run(kind, func(t *testing.T) {
-			if tools("mkfs."+kind) != nil || !kernelHas(t.Context(), kind, execute) {
+			if tools("mkfs."+kind) != nil || loadFilesystem(t.Context(), execute, kind) != nil {
 				t.Skip("this machine cannot make it")
 			}
 			m, _ := newTestManager(t)

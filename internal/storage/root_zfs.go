@@ -2,22 +2,19 @@ package storage
 
 import (
 	"context"
-	"errors"
+	"slices"
 	"strings"
 
 	"incusd/api"
 )
 
 // The trees of the driver zfs are datasets. Instances are clones of a snapshot of their image.
-//
-// A dataset cannot be destroyed while it has clones. So a tree that is removed first goes to the folder deletedFolder,
-// under a name that no other has, and is destroyed there as soon as its last clone is gone.
 
-const (
-	deletedFolder = "deleted"
-	// unpacked is the snapshot of an image from which instances are cloned.
-	unpacked = "@unpacked"
-)
+// unpacked is the snapshot of an image from which instances are cloned.
+const unpacked = "@unpacked"
+
+// copySnapshot returns the snapshot of an instance from which the tree to is copied.
+func copySnapshot(to tree) string { return "@copy-" + to.name }
 
 func (d *zfsDriver) clones(Pool) bool { return true }
 
@@ -41,7 +38,8 @@ func (d *zfsDriver) hasTree(ctx context.Context, p Pool, t tree) (bool, error) {
 }
 
 func (d *zfsDriver) names(ctx context.Context, p Pool, folder string) ([]string, error) {
-	return d.below(ctx, d.dataset(p)+"/"+folder)
+	all, err := d.below(ctx, d.dataset(p)+"/"+folder)
+	return slices.DeleteFunc(all, func(name string) bool { return strings.HasSuffix(name, deletedSuffix) }), err
 }
 
 // below lists the names of the datasets in a folder, which need not exist.
@@ -65,8 +63,16 @@ func (d *zfsDriver) makeFolder(ctx context.Context, p Pool, folder string) error
 	if there, err := d.isThere(ctx, name); err != nil || there {
 		return err
 	}
-	// With -p it is no mistake if another goroutine has just made it.
+	return d.createParent(ctx, p, folder)
+}
+
+// createParent creates the dataset from which the volumes or trees of a kind inherit their properties.
+func (d *zfsDriver) createParent(ctx context.Context, p Pool, kind string) error {
+	name := d.dataset(p) + "/" + kind
 	_, err := d.run(ctx, "zfs", "create", "-p", "-o", "mountpoint=none", "-o", "acltype=posixacl", "-o", "xattr=sa", "-o", madeBy+"="+p.key(), name)
+	if says(err, "already exists") { // -p does not cover a concurrent creation
+		return nil
+	}
 	return err
 }
 
@@ -75,7 +81,7 @@ func (d *zfsDriver) makeTree(ctx context.Context, p Pool, t tree, size uint64, f
 		return err
 	}
 	begun := d.tree(p, t) + unfinished
-	if _, err := d.run(ctx, "zfs", "create", "-o", madeBy+"="+p.key(), "-o", "mountpoint=legacy", begun); err != nil {
+	if _, err := d.run(ctx, "zfs", treeArgs(p, "create", begun)...); err != nil {
 		return err
 	}
 	if err := d.fillTree(ctx, d.run, p, t, "zfs", "", begun, fill); err != nil {
@@ -87,6 +93,15 @@ func (d *zfsDriver) makeTree(ctx context.Context, p Pool, t tree, size uint64, f
 		}
 	}
 	return d.finishTree(ctx, p, t, size)
+}
+
+// treeArgs returns the arguments of a zfs subcommand that creates a tree.
+func treeArgs(p Pool, subcommand string, operands ...string) []string {
+	args := []string{subcommand, "-o", madeBy + "=" + p.key(), "-o", "mountpoint=legacy"}
+	if size, _ := sizeOf(p.Config, volumePrefix+"zfs.blocksize"); size > 0 { // validated with the pool
+		args = append(args, "-o", "recordsize="+decimal(size))
+	}
+	return append(args, operands...)
 }
 
 // finishTree sets the size of a tree, and gives it its own name.
@@ -110,29 +125,78 @@ func (d *zfsDriver) cloneTree(ctx context.Context, p Pool, from, to tree, size u
 	if err := d.makeFolder(ctx, p, to.folder); err != nil {
 		return err
 	}
-	snapshot := d.tree(p, from) + unpacked
-	if from.folder == instancesFolder {
-		snapshot = d.tree(p, from) + "@copy-" + to.name
-		if there, err := d.isThere(ctx, snapshot); err != nil {
-			return err
-		} else if there { // an earlier copy was cut off
-			if _, err := d.run(ctx, "zfs", "destroy", snapshot); err != nil {
-				return err
-			}
-		}
-		if _, err := d.run(ctx, "zfs", "snapshot", snapshot); err != nil {
-			return err
-		}
-	}
-	if _, err := d.run(ctx, "zfs", "clone", "-o", madeBy+"="+p.key(), "-o", "mountpoint=legacy", snapshot, d.tree(p, to)+unfinished); err != nil {
+	if err := d.checkQuota(ctx, p, d.tree(p, from), "the instance", size); err != nil {
 		return err
 	}
-	if from.folder == instancesFolder {
-		if _, err := d.run(ctx, "zfs", "destroy", "-d", snapshot); err != nil { // it goes with its clone
+	var err error
+	if from.folder == imagesFolder {
+		err = d.clone(ctx, p, d.tree(p, from)+unpacked, to)
+	} else {
+		err = d.copyInstance(ctx, p, from, to)
+	}
+	if err != nil {
+		return err
+	}
+	return d.finishTree(ctx, p, to, size)
+}
+
+// clone creates an unfinished tree as a clone of a snapshot.
+func (d *zfsDriver) clone(ctx context.Context, p Pool, snapshot string, to tree) error {
+	_, err := d.run(ctx, "zfs", treeArgs(p, "clone", snapshot, d.tree(p, to)+unfinished)...)
+	return err
+}
+
+// copyInstance creates an unfinished tree from an instance, as zfs.clone_copy says. The temporary tree of SendRoot is
+// always a clone.
+func (d *zfsDriver) copyInstance(ctx context.Context, p Pool, from, to tree) error {
+	snapshot := d.tree(p, from) + copySnapshot(to)
+	if _, err := d.run(ctx, "zfs", "snapshot", snapshot); err != nil {
+		return err
+	}
+	create := d.clone
+	if to.folder == instancesFolder && (isOff(p.Config, "zfs.clone_copy") || rebases(p)) {
+		create = d.replicate
+	}
+	if err := create(ctx, p, snapshot, to); err != nil {
+		return err
+	}
+	_, err := d.run(ctx, "zfs", "destroy", "-d", snapshot) // deferred while it has a clone
+	return err
+}
+
+func rebases(p Pool) bool { return p.Config["zfs.clone_copy"] == "rebase" }
+
+// sendReceive is a script that sends the snapshot $1, incrementally from $2 unless that is empty, to the zfs command in
+// the remaining arguments. The receiver fails if the sender does.
+const sendReceive = `snapshot=$1 base=$2; shift 2; zfs send -L -c ${base:+-i "$base"} "$snapshot" | zfs "$@"`
+
+// replicate creates an unfinished tree that does not depend on the snapshot. If the pool rebases copies, the tree is a
+// clone of the source's image.
+func (d *zfsDriver) replicate(ctx context.Context, p Pool, snapshot string, to tree) (err error) {
+	base, target := "", d.tree(p, to)+unfinished
+	if rebases(p) {
+		if base, err = d.imageOf(ctx, snapshot); err != nil {
 			return err
 		}
 	}
-	return d.finishTree(ctx, p, to, size)
+	args := append([]string{"-c", sendReceive, "sh", snapshot, base}, treeArgs(p, "receive", "-u", target)...)
+	if _, err := d.run(ctx, "sh", args...); err != nil {
+		return err
+	}
+	return d.destroy(ctx, target+copySnapshot(to))
+}
+
+// imageOf returns the image snapshot from which a snapshot descends, or "" if there is none.
+func (d *zfsDriver) imageOf(ctx context.Context, snapshot string) (string, error) {
+	dataset, _, _ := strings.Cut(snapshot, "@")
+	switch origin, err := d.property(ctx, dataset, "origin"); {
+	case err != nil || !strings.Contains(origin, "@"):
+		return "", err
+	case strings.HasSuffix(origin, unpacked):
+		return origin, nil
+	default:
+		return d.imageOf(ctx, origin)
+	}
 }
 
 func (d *zfsDriver) openTree(ctx context.Context, p Pool, t tree) (string, error) {
@@ -142,6 +206,9 @@ func (d *zfsDriver) openTree(ctx context.Context, p Pool, t tree) (string, error
 
 func (d *zfsDriver) limitTree(ctx context.Context, p Pool, t tree, size uint64) error {
 	if _, total, err := d.treeUsage(ctx, p, t); err != nil || uint64(total) == size {
+		return err
+	}
+	if err := d.checkQuota(ctx, p, d.tree(p, t), "the instance", size); err != nil {
 		return err
 	}
 	return d.limitDataset(ctx, d.tree(p, t), d.treeConfig(p, size))
@@ -154,67 +221,4 @@ func (d *zfsDriver) treeUsage(ctx context.Context, p Pool, t tree) (used, total 
 	}
 	a, b, err := twoNumbers(d.run(ctx, "zfs", "get", "-H", "-p", "-o", "value", properties, d.tree(p, t)))
 	return int64(a), int64(b), err
-}
-
-func (d *zfsDriver) dropTree(ctx context.Context, p Pool, t tree) error {
-	if err := d.unmountTree(ctx, d.run, p, t); err != nil {
-		return err
-	}
-	for _, name := range []string{d.tree(p, t) + unfinished, d.tree(p, t)} {
-		made, err := d.has(ctx, p, madeBy, name)
-		switch {
-		case saysNotThere(err):
-			continue
-		case err != nil:
-			return err
-		case !made:
-			return api.Errorf(api.Conflict, "The dataset '%s' isn't the pool's", name).WithHint("rename it; nothing in it was touched")
-		}
-		if err := d.discard(ctx, p, name); err != nil {
-			return err
-		}
-	}
-	return d.sweep(ctx, p)
-}
-
-// discard moves a dataset to deletedFolder.
-func (d *zfsDriver) discard(ctx context.Context, p Pool, name string) error {
-	if err := d.makeFolder(ctx, p, deletedFolder); err != nil {
-		return err
-	}
-	id, err := d.run(ctx, "zfs", "get", "-H", "-o", "value", "guid", name)
-	if err != nil {
-		return err
-	}
-	_, err = d.run(ctx, "zfs", "rename", name, d.dataset(p)+"/"+deletedFolder+"/"+strings.TrimSpace(id))
-	return err
-}
-
-// sweep destroys the datasets in deletedFolder that have no clones. That may take the last clone of another one there.
-func (d *zfsDriver) sweep(ctx context.Context, p Pool) error {
-	folder := d.dataset(p) + "/" + deletedFolder
-	for swept := true; swept; {
-		swept = false
-		names, err := d.below(ctx, folder)
-		if err != nil {
-			return err
-		}
-		for _, name := range names {
-			name = folder + "/" + name
-			clones, err := d.run(ctx, "zfs", "list", "-H", "-r", "-t", "snapshot", "-o", "clones", name)
-			if err == nil && strings.Trim(clones, "-\n\t ") != "" {
-				continue
-			}
-			if err == nil {
-				_, err = d.run(ctx, "zfs", "destroy", "-r", name)
-			}
-			if err != nil {
-				if there, err2 := d.isThere(ctx, name); err2 != nil || there { // else somebody else has swept it
-					return errors.Join(err, err2)
-				}
-			}
-			swept = true
-		}
-	}
-	return nil
 }

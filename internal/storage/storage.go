@@ -51,8 +51,8 @@ type Config struct {
 }
 
 // A driver makes one kind of pool. Its methods do what the Manager's methods of similar names promise. For each pool
-// the Manager calls one method at a time, except for resources, present and the methods for trees. If a pool is not present, it only calls
-// mount and remove.
+// the Manager calls one method at a time, except for resources, present and the methods for trees. If a pool is
+// not present, it only calls mount, remove and sync.
 type driver interface {
 	// available returns the driver's version, or says why it cannot be used here.
 	available(ctx context.Context) (version string, err error)
@@ -89,6 +89,8 @@ type Manager struct {
 	trees   turns.Turns // by pool, and by pool and tree; see doTree
 	seen    sync.Map    // the drivers that worked here once, by name
 	sent    sync.Map    // the names of the trees that SendRoot has made
+
+	mountErrors sync.Map // why the last MountPool failed, by pool key
 
 	probing    sync.Mutex // guards the fields below
 	found      []api.StorageDriverInfo
@@ -139,20 +141,25 @@ func (m *Manager) refresh() {
 	m.found, m.foundAt, m.refreshing = found, time.Now(), false
 }
 
+// probe probes all drivers concurrently. A driver that times out has its tools installed, so it is listed.
 func (m *Manager) probe() []api.StorageDriverInfo {
 	ctx, cancel := context.WithTimeout(context.Background(), probeTime)
 	defer cancel()
-	list := []api.StorageDriverInfo{}
-	for _, name := range driverNames {
-		if version, err := m.drivers[name].available(ctx); err == nil {
-			list = append(list, api.StorageDriverInfo{Name: name, Version: version})
-		}
+	list := make([]api.StorageDriverInfo, len(driverNames))
+	var wg sync.WaitGroup
+	for i, name := range driverNames {
+		wg.Go(func() {
+			if version, err := m.drivers[name].available(ctx); err == nil || interrupted(err) {
+				list[i] = api.StorageDriverInfo{Name: name, Version: cmp.Or(version, "unknown")}
+			}
+		})
 	}
-	return list
+	wg.Wait()
+	return slices.DeleteFunc(list, func(d api.StorageDriverInfo) bool { return d.Name == "" })
 }
 
 // CheckDriver fails if this machine cannot use a driver: with api.DriverUnavailable, which names what is missing, or
-// with api.ConfigInvalid if there is no such driver.
+// with api.ConfigInvalid if there is no such driver. A timeout is api.Unavailable.
 func (m *Manager) CheckDriver(ctx context.Context, name string) error {
 	d, ok := m.drivers[name]
 	switch {
@@ -162,7 +169,9 @@ func (m *Manager) CheckDriver(ctx context.Context, name string) error {
 	default:
 		return api.Errorf(api.ConfigInvalid, "Invalid storage driver %q; use one of %s", name, strings.Join(driverNames, ", "))
 	}
-	if _, err := d.available(ctx); err != nil {
+	if _, err := d.available(ctx); interrupted(err) {
+		return api.Errorf(api.Unavailable, "The storage driver %q did not respond: %v", name, err)
+	} else if err != nil {
 		return api.Errorf(api.DriverUnavailable, "The storage driver %q isn't available on this machine: %v", name, err)
 	}
 	m.seen.Store(name, true)
@@ -206,7 +215,10 @@ func (m *Manager) CreatePool(ctx context.Context, p Pool) (chosen map[string]str
 		if err := d.check(ctx, p); err != nil {
 			return err
 		}
-		if chosen, err = d.create(ctx, p); err != nil {
+		if chosen, err = d.create(ctx, p); err == nil {
+			err = m.syncPool(ctx, d, p)
+		}
+		if err != nil {
 			return undo(err, m.remove(context.WithoutCancel(ctx), d, p))
 		}
 		return nil
@@ -232,10 +244,26 @@ func undo(why, remains error) error {
 func (m *Manager) MountPool(ctx context.Context, p Pool) error {
 	return m.do(ctx, p, func(d driver) error {
 		if err := d.mount(ctx, p); err != nil {
+			m.mountErrors.Store(p.key(), err)
 			return err
 		}
+		m.mountErrors.Delete(p.key())
 		return d.present(ctx, p)
 	})
+}
+
+// present fails with api.Unavailable if the pool is not present. If mounting it has failed, the error names that cause.
+func (m *Manager) present(ctx context.Context, d driver, p Pool) error {
+	err := d.present(ctx, p)
+	stored, _ := m.mountErrors.Load(p.key())
+	switch cause, _ := stored.(error); {
+	case cause == nil || !errors.Is(err, api.Unavailable):
+		return err
+	case errors.Is(cause, api.Unavailable):
+		return cause
+	default:
+		return api.Errorf(api.Unavailable, "The storage pool %q cannot be mounted: %v", p.Name, cause).WithHint("fix that; the pool comes back by itself")
+	}
 }
 
 // FindPool looks for a pool that another server has made, on the disk that its configuration names. It returns the
@@ -292,11 +320,11 @@ func (m *Manager) ReleasePool(ctx context.Context, p Pool) error {
 // UpdatePool changes the pool from before to next. It returns keys as CreatePool does, and fails as MountPool does.
 func (m *Manager) UpdatePool(ctx context.Context, before, next Pool) (chosen map[string]string, err error) {
 	err = m.do(ctx, next, func(d driver) error {
-		if err := d.present(ctx, before); err != nil {
+		if err := m.present(ctx, d, before); err != nil {
 			return err
 		}
 		chosen, err = d.update(ctx, before, next)
-		return err
+		return syncAfter(ctx, d, next, err)
 	})
 	return chosen, err
 }
@@ -314,7 +342,11 @@ func (m *Manager) DeletePool(ctx context.Context, p Pool) error {
 		if err := checkUnused(ctx, d, p); err != nil {
 			return err
 		}
-		return m.remove(ctx, d, p)
+		if err := m.remove(ctx, d, p); err != nil {
+			return err
+		}
+		m.mountErrors.Delete(p.key())
+		return m.syncPool(ctx, d, p)
 	})
 }
 
@@ -332,7 +364,7 @@ func (m *Manager) PoolResources(ctx context.Context, p Pool) (*api.ResourcesStor
 	if !ok {
 		return nil, m.CheckDriver(ctx, p.Driver)
 	}
-	if err := d.present(ctx, p); err != nil {
+	if err := m.present(ctx, d, p); err != nil {
 		return nil, explain(err)
 	}
 	res, err := d.resources(ctx, p)
@@ -351,7 +383,7 @@ func (m *Manager) CreateVolume(ctx context.Context, p Pool, v Volume) error {
 		if err := d.checkVolume(ctx, p, v); err != nil {
 			return err // nothing is removed here: what is there is not this volume
 		}
-		if err := d.createVolume(ctx, p, v); err != nil {
+		if err := syncAfter(ctx, d, p, d.createVolume(ctx, p, v)); err != nil {
 			return undo(err, m.removeVolume(context.WithoutCancel(ctx), d, p, v))
 		}
 		return nil
@@ -360,12 +392,12 @@ func (m *Manager) CreateVolume(ctx context.Context, p Pool, v Volume) error {
 
 // UpdateVolume changes the volume from before to next, which may have another name, project or size.
 func (m *Manager) UpdateVolume(ctx context.Context, p Pool, before, next Volume) error {
-	return m.doVolume(ctx, p, next, func(d driver) error { return d.updateVolume(ctx, p, before, next) })
+	return m.doVolume(ctx, p, next, func(d driver) error { return syncAfter(ctx, d, p, d.updateVolume(ctx, p, before, next)) })
 }
 
 // DeleteVolume removes the volume. It is harmless if nothing is left of it.
 func (m *Manager) DeleteVolume(ctx context.Context, p Pool, v Volume) error {
-	return m.doVolume(ctx, p, v, func(d driver) error { return m.removeVolume(ctx, d, p, v) })
+	return m.doVolume(ctx, p, v, func(d driver) error { return syncAfter(ctx, d, p, m.removeVolume(ctx, d, p, v)) })
 }
 
 func (m *Manager) removeVolume(ctx context.Context, d driver, p Pool, v Volume) error {
@@ -381,7 +413,7 @@ func (m *Manager) doVolume(ctx context.Context, p Pool, v Volume, change func(dr
 		return api.Errorf(api.NameInvalid, "Invalid storage volume name: %q cannot be a folder", v.Name)
 	}
 	return m.do(ctx, p, func(d driver) error {
-		if err := d.present(ctx, p); err != nil {
+		if err := m.present(ctx, d, p); err != nil {
 			return err
 		}
 		return change(d)

@@ -23,7 +23,9 @@ func newTestManager(t *testing.T) (*Manager, string) {
 // usable skips the test of a driver that this machine cannot use.
 func usable(t *testing.T, m *Manager, driver string) {
 	t.Helper()
-	if err := m.CheckDriver(t.Context(), driver); err != nil {
+	if err := m.CheckDriver(t.Context(), driver); *realDrivers {
+		must(t, err)
+	} else if err != nil {
 		t.Skip(err)
 	}
 }
@@ -33,6 +35,9 @@ func small(driver string) Pool {
 	p := Pool{ID: "0b1c-" + driver, Owner: "me", Name: "pool", Driver: driver, Config: map[string]string{}}
 	if driver != "dir" {
 		p.Config["size"] = "256MiB"
+	}
+	if driver == "lvm-thick" {
+		p.Driver, p.Config["lvm.use_thinpool"] = "lvm", "false"
 	}
 	return p
 }
@@ -83,14 +88,12 @@ func made(t *testing.T, m *Manager, p Pool) Pool {
 	return p
 }
 
-// This is the one suite for all drivers.
-func TestEveryDriverKeepsTheSamePromises(t *testing.T) {
-	for _, driver := range driverNames {
+func TestConformancePoolAndVolumeLifecycle(t *testing.T) {
+	for _, driver := range variants() {
 		t.Run(driver, func(t *testing.T) {
 			m, dir := newTestManager(t)
-			usable(t, m, driver)
-			ctx := t.Context()
-			p := small(driver)
+			ctx, p := t.Context(), small(driver)
+			usable(t, m, p.Driver)
 			must(t, m.DeletePool(ctx, p)) // there is none yet
 			must(t, m.CheckPool(ctx, p))
 			if left := leftovers(t, dir); len(left) > 0 {

@@ -69,8 +69,8 @@ func TestCommandsOfZFSForAPoolInAFile(t *testing.T) {
 	if err != nil || chosen["zfs.pool_name"] != "local" || chosen["size"] != "" || chosen["source"] != d.loopFile(p) {
 		t.Fatalf("%v, %v", chosen, err)
 	}
-	r.were(t, "zpool create -m none -O compression=on -O incus:pool=m1-id1 -O incus:made=m1-id1 local "+d.loopFile(p),
-		"zfs create -o mountpoint=none -o incus:made=m1-id1 local/custom")
+	r.were(t, "zpool create -m none -o autotrim=on -O compression=on -O incus:pool=m1-id1 -O incus:made=m1-id1 local "+d.loopFile(p),
+		"zfs create -p -o mountpoint=none -o acltype=posixacl -o xattr=sa -o incus:made=m1-id1 local/custom")
 	if space, err := d.resources(t.Context(), p); err != nil || space.Space.Used != 10 || space.Space.Total != 30 {
 		t.Errorf("%+v, %v", space, err)
 	}
@@ -160,7 +160,7 @@ func TestCommandsOfZFSForADataset(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.were(t, "zfs list -H tank/x", "zfs create -o mountpoint=legacy -o incus:pool=m1-id1 -o incus:made=m1-id1 tank/x",
-		"zfs create -o mountpoint=none -o incus:made=m1-id1 tank/x/custom")
+		"zfs create -p -o mountpoint=none -o acltype=posixacl -o xattr=sa -o incus:made=m1-id1 tank/x/custom")
 
 	r.fail, r.answers["zfs list -H -r"] = nil, "tank/x\n" // the dataset exists and is empty
 	must(t, d.check(t.Context(), p))
@@ -168,7 +168,7 @@ func TestCommandsOfZFSForADataset(t *testing.T) {
 	if _, err := d.create(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
-	r.were(t, "zfs list -H tank/x", "zfs set incus:pool=m1-id1 tank/x", "zfs create -o mountpoint=none -o incus:made=m1-id1 tank/x/custom")
+	r.were(t, "zfs list -H tank/x", "zfs set incus:pool=m1-id1 tank/x", "zfs create -p -o mountpoint=none -o acltype=posixacl -o xattr=sa -o incus:made=m1-id1 tank/x/custom")
 
 	r.answers["zfs get -H -o value incus:pool"] = "m1-other\n" // set on the dataset, or on the one above it
 	refused(t, d.check(t.Context(), p), api.Conflict, "m1-other")
@@ -178,11 +178,11 @@ func TestCommandsOfZFSForADataset(t *testing.T) {
 
 func TestZFSPoolIsPresentOnlyWithItsProperty(t *testing.T) {
 	t.Parallel()
-	r := &recorder{answers: map[string]string{"zfs get -H -s local -o value incus:pool": "m2-id1\n"}, fail: map[string]bool{"zfs list": true}}
+	r := &recorder{answers: map[string]string{"zfs get -H -s local -o value incus:pool": "m2-id1\n"}, fail: map[string]bool{"zpool list": true}}
 	d := &zfsDriver{place{t.TempDir()}, r.run}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{"source": "tank/x", "zfs.pool_name": "tank/x"}}
 	refused(t, d.mount(t.Context(), p), api.Unavailable, "isn't the storage pool")
-	r.were(t, "zfs list -H tank/x", "zpool import tank", "zfs get -H -s local -o value incus:pool tank/x", "zpool export tank")
+	r.were(t, "zpool list tank", "zpool import tank", "zfs get -H -s local -o value incus:pool tank/x", "zpool export tank")
 	r.fail["zfs get"] = true
 	refused(t, d.present(t.Context(), p), api.Unavailable, "isn't there")
 	r.fail, r.answers["zfs get -H -s local -o value incus:pool"] = nil, "m1-id1\n"
@@ -391,7 +391,7 @@ func TestCommandsOfZFSForTheKeysOfVolumes(t *testing.T) {
 	must(t, d.createVolume(t.Context(), p, v))
 	r.were(t, "zfs create -o incus:made=m1-id1 -o recordsize=1048576 -o mountpoint=legacy local/custom/default_v",
 		"zfs set quota=none refquota=1048576 refreservation=1048576 reservation=none local/custom/default_v",
-		`unshare --mount sh -c mount -t "$1" "$2" "$0" && shift 2 && chown "$1" "$0" && chmod "$2" "$0" /state zfs local/custom/default_v 0:0 0700`)
+		`unshare --mount sh -c mount -t "$1" "$2" "$0" && shift 2 && chown "$1" "$0" && chmod "$2" "$0" && sync -f "$0" /state zfs local/custom/default_v 0:0 0700`)
 	next = v
 	next.Name, next.Config = "w", map[string]string{}
 	r.fail = map[string]bool{"zfs list -H local/custom/default_w": true}
@@ -416,11 +416,11 @@ func TestCommandsOfLVMForTheKeysOfVolumes(t *testing.T) {
 	r.answers["blkid"] = "btrfs\n"
 	must(t, d.updateVolume(t.Context(), p, v, next))
 	r.were(t, "lvs --noheadings --nosuffix --units b -o lv_size,vg_extent_size vg0/custom_default_v",
-		"blkid --probe --output value --match-tag TYPE /dev/vg0/custom_default_v", "lvextend --size 1002438656B vg0/custom_default_v",
-		`unshare --mount sh -c mount -t "$1" "$2" "$0" && shift 2 && btrfs filesystem resize max "$0" /state btrfs /dev/vg0/custom_default_v`)
+		"lvextend --size 1002438656B vg0/custom_default_v", "blkid --probe --output value --match-tag TYPE /dev/vg0/custom_default_v",
+		`unshare --mount sh -c mount -t "$1" "$2" "$0" && shift 2 && btrfs filesystem resize max "$0" && sync -f "$0" /state btrfs /dev/vg0/custom_default_v /dev/vg0/custom_default_v`)
 	r.answers["blkid"] = "ext4\n"
 	must(t, d.updateVolume(t.Context(), p, v, next))
-	if last := r.calls[len(r.calls)-1]; last != "lvextend --size 1002438656B --resizefs vg0/custom_default_v" {
+	if last := r.calls[len(r.calls)-1]; !strings.Contains(last, `resize2fs "$1"`) {
 		t.Error(last)
 	}
 	r.calls = nil
@@ -487,26 +487,27 @@ func TestCommandsOfZFSForInstances(t *testing.T) {
 		"zfs create -o incus:made=m1-id1 -o mountpoint=legacy local/images/f.begun", "mount -t zfs local/images/f.begun "+at, "umount "+at,
 		"zfs snapshot local/images/f.begun@unpacked", "zfs rename local/images/f.begun local/images/f")
 	r.fail = nil
+	const get = "zfs get -H -p -o value "
+	r.answers[get+"quota"], r.answers[get+"referenced"] = "0\n0\n", "4096\n"
 	must(t, d.cloneTree(t.Context(), p, image, one, 1<<20))
-	r.were(t, "zfs list -H -o name local/containers", "zfs clone -o incus:made=m1-id1 -o mountpoint=legacy local/images/f@unpacked local/containers/1.begun",
+	r.were(t, "zfs list -H -o name local/containers", get+"quota,refquota local/images/f", "zpool sync local", get+"referenced local/images/f",
+		"zfs clone -o incus:made=m1-id1 -o mountpoint=legacy local/images/f@unpacked local/containers/1.begun",
 		"zfs set quota=none refquota=1048576 refreservation=none reservation=none local/containers/1.begun", "zfs rename local/containers/1.begun local/containers/1")
-	r.fail = map[string]bool{"zfs list -H -o name local/containers/1@": true}
 	must(t, d.cloneTree(t.Context(), p, one, two, 0))
-	r.were(t, "zfs list -H -o name local/containers", "zfs list -H -o name local/containers/1@copy-2", "zfs snapshot local/containers/1@copy-2",
+	r.were(t, "zfs list -H -o name local/containers", "zfs snapshot local/containers/1@copy-2",
 		"zfs clone -o incus:made=m1-id1 -o mountpoint=legacy local/containers/1@copy-2 local/containers/2.begun", "zfs destroy -d local/containers/1@copy-2",
 		"zfs rename local/containers/2.begun local/containers/2")
-	r.fail = map[string]bool{"zfs get -H -s local -o value incus:made local/containers/1.begun": true}
-	r.answers["zfs list -H -d 1"] = "local/deleted\nlocal/deleted/77\nlocal/deleted/78\n"
-	r.answers["zfs list -H -r -t snapshot -o clones local/deleted/77"] = "local/containers/2\n"
-	r.answers["zfs list -H -r -t snapshot -o clones local/deleted/78"] = "-\n\n"
-	r.fail["zfs destroy -r local/deleted/78"] = true
+	// The deleted trees of an earlier release are swept too.
+	const all, clones = "zfs list -H -d 3 -t filesystem,snapshot -o name local", "zfs list -H -r -t snapshot -s createtxg -o name,clones "
+	r.answers[all] = "local/deleted\nlocal/deleted/77\nlocal/deleted/78\n"
+	r.answers[clones+"local/deleted/77"] = "local/deleted/77@unpacked\tlocal/containers/2\n"
+	r.answers[clones+"local/deleted/78"] = "local/deleted/78@unpacked\t-\n"
+	r.fail = map[string]bool{"zfs destroy -r local/deleted/78": true}
 	if err := d.dropTree(t.Context(), p, one); err == nil {
 		t.Error("it is not said that a dataset cannot be destroyed")
 	}
-	r.were(t, "zfs get -H -s local -o value incus:made local/containers/1.begun", "zfs get -H -s local -o value incus:made local/containers/1",
-		"zfs list -H -o name local/deleted", "zfs get -H -o value guid local/containers/1", "zfs rename local/containers/1 local/deleted/77",
-		"zfs list -H -o name local/deleted", "zfs list -H -d 1 -o name local/deleted", "zfs list -H -r -t snapshot -o clones local/deleted/77",
-		"zfs list -H -r -t snapshot -o clones local/deleted/78", "zfs destroy -r local/deleted/78", "zfs list -H -o name local/deleted/78")
+	r.were(t, all, clones+"local/deleted/77", clones+"local/deleted/78", "zfs destroy -r local/deleted/78", "zfs list -H -o name local/deleted/78")
+	r.answers[all] = "local/containers/2\n"
 	r.answers["zfs get -H -s local"] = "m2-id1\n"
 	refused(t, d.dropTree(t.Context(), p, two), api.Conflict, "isn't the pool's")
 }
@@ -526,8 +527,10 @@ func TestCommandsOfLVMForInstances(t *testing.T) {
 	snapshot := "lvcreate --yes --snapshot --setactivationskip n --addtag incus-m1-id1 --name containers_1.begun vg0/images_f"
 	r.were(t, measured+"images_f", kind+"images_f", snapshot, "lvrename vg0 containers_1.begun containers_1")
 	must(t, d.cloneTree(t.Context(), p, image, one, 20<<30))
-	r.were(t, measured+"images_f", kind+"images_f", snapshot, "mount -t xfs -o discard,nouuid /dev/vg0/containers_1.begun "+begun, kind+"containers_1.begun",
-		"lvextend --size 21474836480B --resizefs vg0/containers_1.begun", "umount "+begun, "lvrename vg0 containers_1.begun containers_1")
+	r.were(t, measured+"images_f", kind+"images_f", snapshot, "lvextend --size 21474836480B vg0/containers_1.begun", "vgs --noheadings -o pv_name vg0",
+		"mount -t xfs -o discard,nouuid /dev/vg0/containers_1.begun "+begun, kind+"containers_1.begun",
+		`unshare --mount sh -c mount -t "$1" "$2" "$0" && shift 2 && xfs_growfs "$0" && sync -f "$0" `+d.dir+" xfs /dev/vg0/containers_1.begun /dev/vg0/containers_1.begun",
+		"umount "+begun, "lvrename vg0 containers_1.begun containers_1")
 
 	// No snapshot is smaller than its origin. Two btrfs with one UUID cannot be mounted, and without a thin pool a snapshot
 	// takes space of its own.

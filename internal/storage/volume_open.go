@@ -2,8 +2,12 @@ package storage
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
+
+	"incusd/api"
 )
 
 // MountVolume returns the folder with the files of a volume. It mounts the volume if that is needed. The volume stays
@@ -20,7 +24,10 @@ func (m *Manager) MountVolume(ctx context.Context, p Pool, v Volume) (path strin
 
 // openFolderVolume closes the folder of all volumes to everybody but root.
 func openFolderVolume(path string) (string, error) {
-	if _, err := os.Stat(path); err != nil {
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		return "", api.Errorf(api.NotFound, "The storage volume's directory '%s' is missing", path).
+			WithHint("restore it, or delete the volume and create it again")
+	} else if err != nil {
 		return "", err
 	}
 	return path, os.Chmod(filepath.Dir(path), 0o700)
@@ -45,7 +52,7 @@ func (d *lvmDriver) openVolume(ctx context.Context, p Pool, v Volume) (string, e
 	if err != nil {
 		return "", err
 	}
-	return path, d.mountTree(ctx, d.run, p, path, kind, v.Config["block.mount_options"], device)
+	return path, d.mountLogical(ctx, p, path, kind, withDiscard(v.Config["block.mount_options"]), device)
 }
 
 func (d *zfsDriver) openVolume(ctx context.Context, p Pool, v Volume) (string, error) {

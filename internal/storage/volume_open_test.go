@@ -8,7 +8,7 @@ import (
 	"incusd/api"
 )
 
-func TestVolumeOfAContainerKeepsItsFilesAndOnlyRootLooksIntoIt(t *testing.T) {
+func TestConformanceVolumeOfAContainerKeepsItsFilesAndOnlyRootLooksIntoIt(t *testing.T) {
 	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
 		v := Volume{ID: "v1", Project: "default", Name: "data", ContentType: api.VolumeFilesystem, Config: map[string]string{"size": "64MiB"}}
 		if p.Driver == "dir" {

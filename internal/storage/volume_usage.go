@@ -16,7 +16,7 @@ func (m *Manager) VolumeUsage(ctx context.Context, p Pool, v Volume) (used int64
 	if !ok {
 		return 0, m.CheckDriver(ctx, p.Driver)
 	}
-	if err := d.present(ctx, p); err != nil {
+	if err := m.present(ctx, d, p); err != nil {
 		return 0, explain(err)
 	}
 	meter, ok := d.(volumeMeter)

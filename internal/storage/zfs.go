@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"incusd/api"
@@ -23,8 +24,8 @@ func (d *zfsDriver) available(ctx context.Context) (string, error) {
 	if err := errors.Join(asRoot(), tools("zfs", "zpool")); err != nil {
 		return "", err
 	}
-	if !kernelHas(ctx, "zfs", d.run) {
-		return "", errors.New("the kernel has no zfs")
+	if err := loadFilesystem(ctx, d.run, "zfs"); err != nil {
+		return "", err
 	}
 	out, err := d.run(ctx, "zfs", "version")
 	if err != nil {
@@ -66,6 +67,12 @@ const (
 func (d *zfsDriver) has(ctx context.Context, p Pool, property, name string) (bool, error) {
 	out, err := d.run(ctx, "zfs", "get", "-H", "-s", "local", "-o", "value", property, name)
 	return strings.TrimSpace(out) == p.key(), err
+}
+
+// property returns a property of a dataset; "-" if it has no value.
+func (d *zfsDriver) property(ctx context.Context, dataset, name string) (string, error) {
+	out, err := d.run(ctx, "zfs", "get", "-H", "-p", "-o", "value", name, dataset)
+	return strings.TrimSpace(out), err
 }
 
 func (d *zfsDriver) check(ctx context.Context, p Pool) error {
@@ -128,8 +135,7 @@ func (d *zfsDriver) create(ctx context.Context, p Pool) (map[string]string, erro
 	} else if err := d.createPool(ctx, p, chosen); err != nil {
 		return nil, err
 	}
-	_, err := d.run(ctx, "zfs", "create", "-o", "mountpoint=none", "-o", madeBy+"="+p.key(), name+"/"+volumesFolder)
-	return chosen, err
+	return chosen, d.createParent(ctx, p, volumesFolder)
 }
 
 // takeDataset marks an existing dataset, or makes a new one.
@@ -155,27 +161,8 @@ func (d *zfsDriver) createPool(ctx context.Context, p Pool, chosen map[string]st
 	} else if err := wipe(ctx, d.run, p); err != nil {
 		return err
 	}
-	_, err := d.run(ctx, "zpool", "create", "-m", "none", "-O", "compression=on", "-O", usedBy+"="+p.key(), "-O", madeBy+"="+p.key(), d.dataset(p), on)
+	_, err := d.run(ctx, "zpool", "create", "-m", "none", "-o", "autotrim=on", "-O", "compression=on", "-O", usedBy+"="+p.key(), "-O", madeBy+"="+p.key(), d.dataset(p), on)
 	return err
-}
-
-func (d *zfsDriver) mount(ctx context.Context, p Pool) error {
-	if _, err := d.run(ctx, "zfs", "list", "-H", d.dataset(p)); err == nil {
-		return nil
-	}
-	name, _, _ := strings.Cut(d.dataset(p), "/")
-	args := []string{"import"}
-	if d.isLoop(p) {
-		args = append(args, "-d", d.loopFile(p))
-	}
-	if _, err := d.run(ctx, "zpool", append(args, name)...); err != nil {
-		return err
-	}
-	if why := d.present(ctx, p); why != nil { // another zpool has that name
-		_, err := d.run(ctx, "zpool", "export", name)
-		return errors.Join(why, err)
-	}
-	return nil
 }
 
 func (d *zfsDriver) present(ctx context.Context, p Pool) error {
@@ -190,35 +177,15 @@ func (d *zfsDriver) present(ctx context.Context, p Pool) error {
 	return err
 }
 
-// found may have to import the zpool for a moment, since its properties cannot be read otherwise.
-func (d *zfsDriver) found(ctx context.Context, p Pool) bool {
-	if d.present(ctx, p) == nil {
-		return true
-	}
-	name, _, _ := strings.Cut(d.dataset(p), "/")
-	if _, err := d.run(ctx, "zpool", "list", name); err == nil {
-		return false // a zpool of that name is there, and it is not the pool
-	}
-	if d.mount(ctx, p) != nil {
-		return false
-	}
-	return d.release(ctx, p) == nil
-}
-
-func (d *zfsDriver) release(ctx context.Context, p Pool) error {
-	if err := d.unmountTrees(ctx, d.run, p); err != nil {
-		return err
-	}
-	name, _, _ := strings.Cut(d.dataset(p), "/")
-	_, err := d.run(ctx, "zpool", "export", name)
-	return err
-}
-
 func (d *zfsDriver) update(ctx context.Context, before, next Pool) (map[string]string, error) {
-	return nil, d.growLoop(ctx, d.run, before, next, func(string) error {
+	err := d.growLoop(ctx, d.run, before, next, func(string) error {
 		_, err := d.run(ctx, "zpool", "online", "-e", d.dataset(next), d.loopFile(next))
 		return err
 	})
+	if err == nil && before.Config["size"] != next.Config["size"] {
+		_, err = d.run(ctx, "zpool", "sync", d.zpool(next)) // the expansion is asynchronous
+	}
+	return nil, err
 }
 
 // remove decides by the properties alone. The configuration may have changed, and name another dataset.
@@ -252,8 +219,7 @@ func (d *zfsDriver) removeDataset(ctx context.Context, p Pool) (kept string, err
 	case !made:
 		return d.emptyDataset(ctx, p)
 	case strings.Contains(name, "/"):
-		_, err = d.run(ctx, "zfs", "destroy", "-r", name)
-		return "", err
+		return "", d.destroy(ctx, name)
 	}
 	_, err = d.run(ctx, "zpool", "destroy", "-f", name)
 	return "", err
@@ -283,8 +249,7 @@ func (d *zfsDriver) destroyMade(ctx context.Context, p Pool, name string) (kept 
 	case !made:
 		return fmt.Sprintf("the dataset '%s' has no property of the pool's", name), nil
 	}
-	_, err = d.run(ctx, "zfs", "destroy", "-r", name)
-	return "", err
+	return "", d.destroy(ctx, name)
 }
 
 func (d *zfsDriver) resources(ctx context.Context, p Pool) (*api.ResourcesStoragePool, error) {
@@ -381,7 +346,34 @@ func (d *zfsDriver) limitDataset(ctx context.Context, name string, config map[st
 		args = append(args, limit+"="+limits[limit])
 	}
 	_, err = d.run(ctx, "zfs", append(args, name)...)
+	if says(err, "size is less than current") {
+		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: %v", "size", err).WithHint("choose a larger size")
+	}
 	return err
+}
+
+// checkQuota refuses a new or lower quota that is below the data in a dataset. ZFS itself ignores the data that a clone
+// shares with its origin, and data that are not written yet.
+func (d *zfsDriver) checkQuota(ctx context.Context, p Pool, dataset, subject string, size uint64) error {
+	if size == 0 {
+		return nil
+	}
+	quota, refquota, err := twoNumbers(d.property(ctx, dataset, "quota,refquota"))
+	if current := max(quota, refquota); err != nil || current > 0 && size >= current {
+		return err
+	}
+	if _, err := d.run(ctx, "zpool", "sync", d.zpool(p)); err != nil {
+		return err
+	}
+	referenced, err := d.property(ctx, dataset, "referenced")
+	if err != nil {
+		return err
+	}
+	used, err := strconv.ParseUint(referenced, 10, 64)
+	if err != nil {
+		return err
+	}
+	return checkFits(subject, used, size)
 }
 
 func (d *zfsDriver) updateVolume(ctx context.Context, p Pool, before, next Volume) error {
@@ -396,6 +388,11 @@ func (d *zfsDriver) updateVolume(ctx context.Context, p Pool, before, next Volum
 	size, err := d.newVolsize(ctx, from, before, next)
 	if err != nil {
 		return err
+	}
+	if quota, resized, _ := newSize(before, next); resized && next.ContentType != api.VolumeBlock {
+		if err := d.checkQuota(ctx, p, from, fmt.Sprintf("the volume %q", next.Name), quota); err != nil {
+			return err
+		}
 	}
 	if from != to {
 		if err := unmount(ctx, d.run, d.volumeMount(p, before)); err != nil {

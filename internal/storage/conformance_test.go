@@ -1,0 +1,135 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"incusd/api"
+)
+
+// The conformance suite is every test named TestConformance*. It runs on dir and btrfs and on fakes of LVM and ZFS, and
+// with -real, as in test/vm, on all real drivers.
+var realDrivers = flag.Bool("real", false, "use the host's LVM and ZFS instead of fakes, and fail if a driver is missing")
+
+// variants lists the kinds of pool that the suite covers.
+func variants() []string {
+	if *realDrivers {
+		return append(slices.Clone(driverNames), "lvm-thick")
+	}
+	return driverNames
+}
+
+// withRoots calls test with a pool of each variant.
+func withRoots(t *testing.T, test func(t *testing.T, m *Manager, p Pool)) {
+	withPools(t, variants(), test)
+}
+
+// withRealPools calls test with a pool of each variant that is not a fake.
+func withRealPools(t *testing.T, test func(t *testing.T, m *Manager, p Pool)) {
+	if *realDrivers {
+		withRoots(t, test)
+	} else {
+		withPools(t, []string{"btrfs", "dir"}, test)
+	}
+}
+
+func withPools(t *testing.T, variants []string, test func(t *testing.T, m *Manager, p Pool)) {
+	if os.Geteuid() != 0 {
+		t.Skip("changing the owners of files needs root")
+	}
+	for _, variant := range variants {
+		t.Run(variant, func(t *testing.T) {
+			m, _ := newTestManager(t)
+			p := small(variant)
+			if source := map[string]string{"lvm": "vg0", "zfs": "tank/x"}[variant]; source != "" && !*realDrivers {
+				useFakes(t, m, t.TempDir())
+				p.Config = map[string]string{"source": source}
+			} else if p.Driver == "lvm" {
+				p.Config["size"] = "2GiB"
+			}
+			if p.Driver == "lvm" {
+				p.Config["volume.size"] = "64MiB"
+			}
+			usable(t, m, p.Driver)
+			p = made(t, m, p)
+			t.Cleanup(func() { // before the pool's own removal, which refuses while instances exist
+				left, _ := m.drivers[p.Driver].names(context.Background(), p, instancesFolder)
+				for _, id := range left {
+					_ = m.DeleteRoot(context.Background(), p, Root{ID: id})
+				}
+			})
+			test(t, m, p)
+		})
+	}
+}
+
+// writeRandom writes and syncs a file that cannot be compressed.
+func writeRandom(path string, mib int64) error {
+	block := make([]byte, 1<<20)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(block)
+	file, err := os.Create(path)
+	for ; err == nil && mib > 0; mib-- {
+		_, err = file.Write(block)
+	}
+	return errors.Join(err, file.Sync(), file.Close())
+}
+
+func TestConformanceFullInstanceCanBeDeleted(t *testing.T) {
+	withRealPools(t, func(t *testing.T, m *Manager, p Pool) {
+		if p.Driver == "dir" { // on a file system that is small enough to fill
+			disk := t.TempDir()
+			must(t, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=32m"))
+			t.Cleanup(func() { _ = unix.Unmount(disk, unix.MNT_DETACH) })
+			p = made(t, m, Pool{ID: "small", Name: "small", Driver: "dir", Config: map[string]string{"source": disk}})
+		}
+		ctx, full, clone := t.Context(), instance("1"), Root{ID: "2"}
+		must(t, m.CreateRoot(ctx, p, Root{ID: "1"}, nil))
+		must(t, m.CopyRoot(ctx, p, full, clone))
+		if err := writeRandom(filepath.Join(files(t, m, p, full), "big"), 300); !errors.Is(err, unix.ENOSPC) {
+			t.Fatalf("filling the instance: %v", err)
+		}
+		must(t, m.DeleteRoot(ctx, p, full))
+		must(t, m.DeleteRoot(ctx, p, clone))
+		if left := remains(t, m, p); len(left) > 0 {
+			t.Errorf("left behind: %v", left)
+		}
+		must(t, m.DeletePool(ctx, p))
+	})
+}
+
+func TestConformanceVolumesAndRootsHaveACLs(t *testing.T) {
+	// Version 2, and the entries user::rwx, user:7:r, group::, mask::r, other::.
+	const acl = "\x02\x00\x00\x00\x01\x00\x07\x00\xff\xff\xff\xff\x02\x00\x04\x00\x07\x00\x00\x00\x04\x00\x00\x00\xff\xff\xff\xff" +
+		"\x10\x00\x04\x00\xff\xff\xff\xff\x20\x00\x00\x00\xff\xff\xff\xff"
+	withRealPools(t, func(t *testing.T, m *Manager, p Pool) {
+		v := Volume{ID: "v1", Project: "default", Name: "v", ContentType: api.VolumeFilesystem, Config: map[string]string{"size": "32MiB"}}
+		must(t, errors.Join(m.CreateVolume(t.Context(), p, v), m.CreateRoot(t.Context(), p, Root{ID: "1"}, nil)))
+		defer func() { must(t, m.DeleteVolume(t.Context(), p, v)) }()
+		volume, err := m.MountVolume(t.Context(), p, v)
+		must(t, err)
+		for _, dir := range []string{volume, files(t, m, p, Root{ID: "1"})} {
+			must(t, unix.Setxattr(dir, "system.posix_acl_access", []byte(acl), 0))
+		}
+	})
+}
+
+func TestSlowProbeDoesNotHideADriver(t *testing.T) {
+	m, _ := newTestManager(t)
+	m.drivers["zfs"] = timedOut{}
+	if found := m.probe(); !slices.ContainsFunc(found, func(d api.StorageDriverInfo) bool { return d.Name == "zfs" }) {
+		t.Errorf("drivers: %v", found)
+	}
+	refused(t, m.CheckDriver(t.Context(), "zfs"), api.Unavailable, "did not respond")
+}
+
+type timedOut struct{ driver }
+
+func (timedOut) available(context.Context) (string, error) { return "", context.DeadlineExceeded }
