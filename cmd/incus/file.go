@@ -55,14 +55,15 @@ func (a *app) withFiles(ctx context.Context, do func(*reached) error) error {
 	return err
 }
 
-// find returns the files and the path that "[remote:]instance/path" names. The path keeps a slash at its end.
+// find returns the files and the path that "[remote:]instance/path" names. The path ends in a slash if the argument
+// can only name a directory.
 func (r *reached) find(ctx context.Context, arg string) (*sftp.Client, string, error) {
 	instance, rest, hasPath := strings.Cut(arg, "/")
 	if !hasPath || instance == "" {
 		return nil, "", api.Errorf(api.BadRequest, "Invalid path %s", arg).WithHint("name the instance and a path in it: web1/etc/hosts")
 	}
 	where := path.Clean("/" + rest)
-	if strings.HasSuffix(arg, "/") && where != "/" {
+	if (strings.HasSuffix(arg, "/") || meansContents(arg)) && where != "/" {
 		where += "/"
 	}
 	if files := r.open[instance]; files != nil {
@@ -182,6 +183,24 @@ func makeFolders(files *sftp.Client, where string, o owned) error {
 	return own(files, where, owned{o.uid, o.gid, 0o755})
 }
 
+// statRemote describes a file in an instance, or with follow the target of a symlink.
+func statRemote(files *sftp.Client, where string, follow bool) (os.FileInfo, error) {
+	stat := files.Lstat
+	if follow {
+		stat = files.Stat
+	}
+	info, err := stat(where)
+	return info, withPath(where, err)
+}
+
+// withPath adds the path to the SFTP errors that lack it.
+func withPath(where string, err error) error {
+	if err == os.ErrNotExist || err == os.ErrPermission {
+		return fmt.Errorf("%s: %w", where, err)
+	}
+	return err
+}
+
 // isFolder reports whether there is a folder, or a link to one.
 func isFolder(files *sftp.Client, where string) bool {
 	info, err := files.Stat(where)
@@ -248,7 +267,7 @@ func (a *app) fileCreateCommand() *cobra.Command {
 				case "directory":
 					if !isFolder(files, where) {
 						if err := files.Mkdir(where); err != nil {
-							return err
+							return withPath(where, err)
 						}
 					}
 					return own(files, where, o.or(owned{0, 0, 0o755}))
@@ -283,7 +302,7 @@ func (a *app) fileDeleteCommand() *cobra.Command {
 					default:
 						err = files.Remove(where)
 					}
-					errs = append(errs, err)
+					errs = append(errs, withPath(where, err))
 				}
 				return errors.Join(errs...)
 			})
@@ -305,7 +324,7 @@ func (a *app) fileEditCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				info, err := files.Stat(where)
+				info, err := statRemote(files, where, true)
 				if err != nil {
 					return err
 				}

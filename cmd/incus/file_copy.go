@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -39,6 +40,22 @@ func (f *copyFlags) follows(named bool) bool {
 	return f.followAll || named && (f.followNamed || !f.recursive && !f.never)
 }
 
+// meansContents reports whether a source ends in "." or "..". As with cp, its contents are then copied into the target
+// directory itself.
+func meansContents(source string) bool {
+	base := path.Base(source)
+	return base == "." || base == ".."
+}
+
+// statLocal describes a local source, following a symlink if the flags say so. The kernel follows it anyway if the
+// path ends in a slash.
+func (f *copyFlags) statLocal(source string, named bool) (os.FileInfo, error) {
+	if f.follows(named) {
+		return os.Stat(source)
+	}
+	return os.Lstat(source)
+}
+
 func notCopied(name string) error { return fmt.Errorf("'%s' isn't a supported file type", name) }
 
 func (a *app) filePushCommand() *cobra.Command {
@@ -46,8 +63,8 @@ func (a *app) filePushCommand() *cobra.Command {
 	var to ownedFlags
 	cmd := &cobra.Command{
 		Use: "push <source>... [<remote>:]<instance>/<path>", Short: "Copy files into an instance",
-		Long: "Copy files into an instance, which may run or not.\n\nThe source - is stdin. Copies have the owner and mode of the source, unless flags say otherwise;\n" +
-			"of a folder, flags count for the folder itself.",
+		Long: "Copy files into an instance, which may run or not.\n\nThe source - is stdin, and DIRECTORY/. is a directory's contents. Copies have the owner and mode of\n" +
+			"the source. With -r, --uid and --gid apply to the whole tree, and --mode to its top directory.",
 		Example: "  incus file push index.html web1/srv/www/\n  incus file push -r site web1/srv/\n  date | incus file push - web1/tmp/date",
 		Args:    argCount(2, -1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -77,7 +94,7 @@ func (a *app) filePushCommand() *cobra.Command {
 // checkFolders refuses folders without --recursive before anything is copied.
 func (f *copyFlags) checkFolders(sources []string) error {
 	for _, source := range sources {
-		if info, err := os.Stat(source); source != "-" && err == nil && info.IsDir() && !f.recursive {
+		if info, err := f.statLocal(source, true); source != "-" && err == nil && info.IsDir() && !f.recursive {
 			return errors.New("--recursive/-r is required when pushing directories")
 		}
 	}
@@ -102,12 +119,8 @@ func (p push) all(sources []string, where string, o owned) error {
 	var errs []error
 	for _, source := range sources {
 		target := where
-		if into {
-			name, err := filepath.Abs(source) // "." has a name, too
-			if err != nil {
-				return err
-			}
-			target = path.Join(where, filepath.Base(name))
+		if into && !meansContents(source) {
+			target = path.Join(where, filepath.Base(source))
 		}
 		if source == "-" {
 			if into {
@@ -129,20 +142,22 @@ func (p push) prepare(target string, o owned) error {
 	return makeFolders(p.files, path.Dir(target), o)
 }
 
-// one copies a file, a folder or a link. Above are the folders that it is in; there are none if the user has named it.
-func (p push) one(source, target string, o owned, above []os.FileInfo) error {
-	look := os.Lstat
-	if p.flags.follows(above == nil) {
-		look = os.Stat
-	}
-	info, err := look(source)
+// one copies a file, directory or symlink. above lists its ancestors within the copy; it is nil for a source named on
+// the command line, which may also be a pipe or device.
+func (p push) one(source, target string, requested owned, above []os.FileInfo) error {
+	named := above == nil
+	info, err := p.flags.statLocal(source, named)
 	if err != nil {
 		return err
 	}
-	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
-		o = o.or(owned{int(stat.Uid), int(stat.Gid), int(info.Mode().Perm())})
+	o, mode := requested, info.Mode().Perm()
+	if info.Mode()&os.ModeDevice != 0 {
+		mode &^= 0o022 // a copy of /dev/null must not be world-writable
 	}
-	if above == nil {
+	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
+		o = o.or(owned{int(stat.Uid), int(stat.Gid), int(mode)})
+	}
+	if named {
 		if err := p.prepare(target, o); err != nil {
 			return err
 		}
@@ -155,8 +170,8 @@ func (p push) one(source, target string, o owned, above []os.FileInfo) error {
 		}
 		return makeLink(p.files, to, target)
 	case info.IsDir():
-		return p.folder(source, target, info, o, above)
-	case !info.Mode().IsRegular():
+		return p.directory(source, target, info, o, requested, above)
+	case info.Mode()&os.ModeSocket != 0, !info.Mode().IsRegular() && !named: // a pipe in a tree would block forever
 		return notCopied(source)
 	}
 	file, err := os.Open(source)
@@ -173,7 +188,8 @@ func (p push) file(name, target string, from io.Reader, size int64, o owned) err
 	return writeInto(p.files, target, io.TeeReader(from, shown), o)
 }
 
-func (p push) folder(source, target string, info os.FileInfo, o owned, above []os.FileInfo) error {
+// directory copies a tree. Its top gets o, and the entries get the requested owner.
+func (p push) directory(source, target string, info os.FileInfo, o, requested owned, above []os.FileInfo) error {
 	for _, other := range above {
 		if os.SameFile(info, other) {
 			return fmt.Errorf("%s leads back to a directory that it is in", source)
@@ -183,14 +199,18 @@ func (p push) folder(source, target string, info os.FileInfo, o owned, above []o
 		if err := p.files.Mkdir(target); err != nil {
 			return fmt.Errorf("create %s: %w", target, err)
 		}
+	} else if meansContents(source) {
+		o = requested // "push -r . c/tmp" must not change who can use /tmp
 	}
 	if err := own(p.files, target, o); err != nil {
 		return err
 	}
 	entries, err := os.ReadDir(source)
 	errs := []error{err}
+	requested.mode, above = -1, append(slices.Clip(above), info)
 	for _, entry := range entries {
-		errs = append(errs, p.one(filepath.Join(source, entry.Name()), path.Join(target, entry.Name()), whoever, append(above[:len(above):len(above)], info)))
+		from := strings.TrimSuffix(source, "/") + "/" + entry.Name() // Join would resolve "link/.." lexically
+		errs = append(errs, p.one(from, path.Join(target, entry.Name()), requested, above))
 	}
 	return errors.Join(errs...)
 }
@@ -199,7 +219,7 @@ func (a *app) filePullCommand() *cobra.Command {
 	var flags copyFlags
 	cmd := &cobra.Command{
 		Use: "pull [<remote>:]<instance>/<path>... <target>", Short: "Copy files out of an instance",
-		Long:    "Copy files out of an instance, which may run or not.\n\nThe target - is stdout. Copies have the mode of the source, and belong to you.",
+		Long:    "Copy files out of an instance, which may run or not.\n\nThe target - is stdout, and DIRECTORY/. is a directory's contents. Copies have the mode of the\nsource, and belong to you.",
 		Example: "  incus file pull web1/etc/hosts .\n  incus file pull -r web1/srv/www site\n  incus file pull web1/etc/hosts -",
 		Args:    argCount(2, -1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -214,7 +234,12 @@ func (a *app) filePullCommand() *cobra.Command {
 
 func (a *app) pullAll(ctx context.Context, r *reached, sources []string, target string, flags copyFlags) error {
 	into := false
-	if target != "-" {
+	if target == "-" {
+		if flags.never {
+			return errors.New("--no-dereference/-P cannot be used together with stdout as a target")
+		}
+		flags.followNamed = true
+	} else {
 		if flags.parents {
 			if err := os.MkdirAll(filepath.Dir(target), 0o755); err != nil { // all of it if it ends with a slash
 				return err
@@ -237,13 +262,7 @@ func (a *app) pullAll(ctx context.Context, r *reached, sources []string, target 
 			errs = append(errs, err)
 			continue
 		}
-		where = path.Clean(where)
-		p := pull{a, files, flags}
-		if into {
-			errs = append(errs, p.named(where, filepath.Join(target, path.Base(where)), false))
-		} else {
-			errs = append(errs, p.named(where, target, true))
-		}
+		errs = append(errs, pull{a, files, flags}.named(where, target, into, meansContents(source)))
 	}
 	return errors.Join(errs...)
 }
@@ -256,18 +275,20 @@ type pull struct {
 	flags copyFlags
 }
 
-func (p pull) look(where string, named bool) (os.FileInfo, error) {
-	if p.flags.follows(named) {
-		return p.files.Stat(where)
-	}
-	return p.files.Lstat(where)
-}
-
-// named copies what the user has named. Exact says that the user has named the target, too, and not only its folder.
-func (p pull) named(where, target string, exact bool) error {
-	info, err := p.look(where, true)
+// named copies a source from the command line to target, or into it. See meansContents for contents.
+func (p pull) named(where, target string, into, contents bool) error {
+	wantsDir := strings.HasSuffix(where, "/")
+	where = path.Clean(where)
+	info, err := statRemote(p.files, where, wantsDir || p.flags.follows(true))
 	if err != nil {
 		return err
+	}
+	if wantsDir && !info.IsDir() {
+		return fmt.Errorf("%s is not a directory", where)
+	}
+	merge := into && (contents || where == "/") // the target directory keeps its mode
+	if into && !merge {
+		target = filepath.Join(target, path.Base(where))
 	}
 	if info.IsDir() && !p.flags.recursive {
 		return errors.New("--recursive/-r is required when pulling directories")
@@ -278,7 +299,7 @@ func (p pull) named(where, target string, exact bool) error {
 		}
 		return p.content(where, "stdout", info, p.app.stdout)
 	}
-	if _, err := os.Stat(target); err == nil && exact && info.Mode().IsRegular() {
+	if _, err := os.Stat(target); err == nil && !into && info.Mode().IsRegular() {
 		return p.over(where, target, info)
 	}
 	if !info.IsDir() {
@@ -297,7 +318,10 @@ func (p pull) named(where, target string, exact bool) error {
 		return err
 	}
 	defer root.Close()
-	return p.folder(root, where, ".", info, 0)
+	if merge {
+		return p.entries(root, where, ".", 0)
+	}
+	return p.directory(root, where, ".", info, 0)
 }
 
 // over writes a file over what the user has named. That may be a link to anywhere, or /dev/null.
@@ -341,7 +365,7 @@ func (p pull) one(root *os.Root, where, target string, info os.FileInfo) error {
 func (p pull) content(where, target string, info os.FileInfo, to io.Writer) error {
 	from, err := p.files.Open(where)
 	if err != nil {
-		return err
+		return withPath(where, err)
 	}
 	defer from.Close()
 	shown := &transfer{title: fmt.Sprintf("Pulling %s from %s", target, where), all: info.Size(), show: p.app.statusLine(), begun: time.Now()}
@@ -353,12 +377,21 @@ func (p pull) content(where, target string, info os.FileInfo, to io.Writer) erro
 // deepest is how many folders may be in each other. Links in an instance can lead round in circles.
 const deepest = 200
 
-func (p pull) folder(root *os.Root, where, target string, info os.FileInfo, depth int) error {
+// directory fills target and then sets its mode, which may be read-only.
+func (p pull) directory(root *os.Root, where, target string, info os.FileInfo, depth int) error {
+	if there, err := root.Stat(target); err != nil || !there.IsDir() {
+		return fmt.Errorf("%s is not a directory", filepath.Join(root.Name(), target))
+	}
+	return errors.Join(p.entries(root, where, target, depth), root.Chmod(target, info.Mode().Perm()))
+}
+
+// entries copies the entries of a directory.
+func (p pull) entries(root *os.Root, where, target string, depth int) error {
 	if depth > deepest {
 		return fmt.Errorf("%s has more than %d directories above it", where, deepest)
 	}
 	entries, err := p.files.ReadDir(where)
-	errs := []error{err}
+	errs := []error{withPath(where, err)}
 	for _, entry := range entries {
 		name := entry.Name()
 		if name != path.Base(name) || !filepath.IsLocal(name) || name == "." {
@@ -366,18 +399,17 @@ func (p pull) folder(root *os.Root, where, target string, info os.FileInfo, dept
 			continue
 		}
 		from, to := path.Join(where, name), filepath.Join(target, name)
-		below, err := p.look(from, false)
+		below, err := statRemote(p.files, from, p.flags.follows(false))
 		switch {
 		case err != nil:
 		case below.IsDir():
 			if err = root.Mkdir(to, 0o700); err == nil || errors.Is(err, os.ErrExist) {
-				err = p.folder(root, from, to, below, depth+1)
+				err = p.directory(root, from, to, below, depth+1)
 			}
 		default:
 			err = p.one(root, from, to, below)
 		}
 		errs = append(errs, err)
 	}
-	// A folder that cannot be written gets its mode only when it is full.
-	return errors.Join(append(errs, root.Chmod(target, info.Mode().Perm()))...)
+	return errors.Join(errs...)
 }

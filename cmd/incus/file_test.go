@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -168,7 +169,8 @@ func TestCopiesHaveTheModeAndOwnerThatTheUserWants(t *testing.T) {
 		return
 	}
 	s.mustRun(t, "", "file", "push", "-p", "--uid", "1000", here+"/a", "c1"+there+"/new/a")
-	for _, path := range []string{there + "/new", there + "/new/a"} {
+	s.mustRun(t, "", "file", "push", "-r", "--uid", "1000", here+"/dir", "c1"+there)
+	for _, path := range []string{there + "/new", there + "/new/a", there + "/dir", there + "/dir/b"} {
 		info, err := os.Stat(path)
 		if err != nil {
 			t.Fatal(err)
@@ -213,7 +215,12 @@ func TestImpossibleCopiesAreRefused(t *testing.T) {
 	for _, c := range []struct{ args, want string }{
 		{"push " + here + "/dir " + c1, "--recursive/-r is required when pushing directories"},
 		{"pull " + c1 + "/dir " + here, "--recursive/-r is required when pulling directories"},
-		{"pull " + c1 + "/nothere .", "file does not exist"},
+		{"pull " + c1 + "/nothere .", there + "/nothere: file does not exist"},
+		{"edit " + c1 + "/nothere", there + "/nothere: file does not exist"},
+		{"delete -f " + c1 + "/nothere", there + "/nothere: file does not exist"},
+		{"pull " + c1 + "/a/ -", there + "/a is not a directory"},
+		{"pull -P " + c1 + "/a -", "--no-dereference/-P cannot be used together with stdout as a target"},
+		{"push -r " + there + " c1" + here, "'" + there + "/pipe' isn't a supported file type"},
 		{"pull " + c1 + "/a " + c1 + "/dir " + here + "/a", "More than one file to download, but target is not a directory"},
 		{"push " + here + "/a " + here + "/a " + c1 + "/new", "Missing target directory"},
 		{"pull " + c1 + "/a " + here + "/a/", here + "/a/ is not a directory"},
@@ -272,5 +279,57 @@ func TestLostConnectionSaysWhatMayHaveHappened(t *testing.T) {
 	code := run(t.Context(), s.world, []string{"file", "push", "-", "c1" + there + "/endless"})
 	if code != 1 || !strings.HasPrefix(s.stderr.String(), "Error: The connection to the files has ended before all was done\nHint: ") {
 		t.Errorf("exit code %d, stderr %q", code, &s.stderr)
+	}
+}
+
+func TestSourcesAreInterpretedAsByCp(t *testing.T) {
+	for args, want := range map[string]map[string]string{
+		"-r @/dir/.":        {"sub/c": "C"},
+		"-r @/dir/./":       {"sub/c": "C"},
+		"-r @/dir/sub/..":   {"sub/c": "C"},
+		"-r @/dir/. @/dir/": {"sub/c": "C", "dir/sub/c": "C"},
+		"-P @/link":         {"link": "-> dir"},
+		"-r @/link":         {"link": "-> dir"},
+		"-r @/link/":        {"link/sub/c": "C"},
+		"-rP @/link/":       {"link/sub/c": "C"},
+		"-r @/link/.":       {"sub/c": "C"},
+	} {
+		for verb, prefix := range map[string][2]string{"push": {"", "c1"}, "pull": {"c1", ""}} {
+			t.Run(verb+" "+args, func(t *testing.T) {
+				s, from, to := withFolders(t)
+				put(t, from, map[string]string{"dir/sub/c": "C", "link": "-> dir"})
+				if err := os.Chmod(to, 0o710); err != nil {
+					t.Fatal(err)
+				}
+				sources := strings.ReplaceAll(args, "@", prefix[0]+from)
+				s.mustRun(t, "", strings.Fields("file "+verb+" "+sources+" "+prefix[1]+to)...)
+				has(t, to, want)
+				if info, err := os.Stat(to); err != nil || info.Mode().Perm() != 0o710 {
+					t.Errorf("the target directory changed: %v, %v", info, err)
+				}
+			})
+		}
+	}
+}
+
+func TestPullToStdoutFollowsSymlinks(t *testing.T) {
+	s, _, there := withFolders(t)
+	put(t, there, map[string]string{"a": "A", "link": "-> a"})
+	if out := s.mustRun(t, "", "file", "pull", "-r", "c1"+there+"/link", "-"); out != "A" {
+		t.Errorf("stdout = %q", out)
+	}
+}
+
+func TestPushReadsPipesAndDevices(t *testing.T) {
+	s, here, there := withFolders(t)
+	if err := unix.Mkfifo(here+"/pipe", 0o600); err != nil {
+		t.Fatal(err)
+	}
+	text := strings.Repeat("z", 200_001)
+	go func() { _ = os.WriteFile(here+"/pipe", []byte(text), 0) }() // a failure shows in the copy
+	s.mustRun(t, "", "file", "push", "--uid", strconv.Itoa(os.Getuid()), "--gid", strconv.Itoa(os.Getgid()), here+"/pipe", os.DevNull, "c1"+there)
+	has(t, there, map[string]string{"pipe": text, "null": ""})
+	if info, err := os.Stat(there + "/null"); err != nil || info.Mode() != 0o644 {
+		t.Errorf("the copy of the device: %v, %v", info, err)
 	}
 }

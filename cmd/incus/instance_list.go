@@ -288,7 +288,10 @@ func (a *app) listCommand() *cobra.Command {
 		Example: "  incus list\n  incus list web state=running\n  incus list -c n,user.team:TEAM,devices:root.pool",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			isUsual := !cmd.Flags().Changed("columns")
-			if fast && isUsual {
+			if fast {
+				if !isUsual {
+					return api.Errorf(api.BadRequest, "Can't specify --fast with --columns").WithHint("--fast is short for -c %s", fastColumns)
+				}
 				flags.columns, isUsual = fastColumns, false
 			}
 			flags := flags.withProject(cmd)

@@ -111,3 +111,7 @@ func TestWrongFiltersAndColumnsOfListsAreRefusedFirst(t *testing.T) {
 	s.mustFail(t, "Error: Empty column entry (redundant, leading or trailing comma) in 'n,'\n", "", "list", "-c", "n,")
 	s.mustAsk(t)
 }
+
+func TestFastListTakesNoColumns(t *testing.T) {
+	newShell(t).mustFail(t, "Error: Can't specify --fast with --columns\nHint: --fast is short for -c nsacPt\n", "", "list", "--fast", "--columns=nsp")
+}

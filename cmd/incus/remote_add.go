@@ -77,6 +77,8 @@ type addition struct {
 	// pinned is the server's certificate; nil if an authority has signed it. own is the client's certificate.
 	pinned *x509.Certificate
 	own    *conf.ClientCert
+	// provided is the server certificate that the user has put in place beforehand, if any.
+	provided *x509.Certificate
 	// ownKey is the key of own, if both are for this remote only.
 	ownKey []byte
 	// fingerprint is that of the certificate which the server must show; "" if it is not known.
@@ -106,6 +108,13 @@ func (d *addition) run(ctx context.Context, targets []string) error {
 	}
 	if err := free(d.conf, d.name); err != nil {
 		return err
+	}
+	if token == nil && d.flags.token == "" { // a token identifies the certificate itself
+		var err error
+		if d.provided, err = d.conf.ServerCert(d.name); err != nil {
+			return api.AsError(err).WithHint("replace or delete that file")
+		}
+		d.pinned = d.provided
 	}
 	d.remote = conf.Remote{
 		Protocol: d.flags.protocol, AuthType: d.flags.authType, KeepAlive: d.flags.keepAlive, CredHelper: d.flags.credentials,
@@ -459,8 +468,10 @@ func (d *addition) save() error {
 		if err := free(c, d.name); err != nil {
 			return err
 		}
-		if err := c.SaveServerCert(d.name, d.pinned); err != nil {
-			return err
+		if d.provided == nil || d.pinned != d.provided {
+			if err := c.SaveServerCert(d.name, d.pinned); err != nil {
+				return err
+			}
 		}
 		if d.ownKey != nil {
 			if err := c.SaveClientCert(d.name, d.own.PEM, d.ownKey); err != nil {

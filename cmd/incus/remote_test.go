@@ -714,3 +714,18 @@ func TestServerThatAnAuthorityVouchesForIsNotAskedAbout(t *testing.T) {
 	}
 	s.mustRun(t, "", "cluster", "list", "prod:")
 }
+
+func TestRemoteAddKeepsAProvidedServerCertificate(t *testing.T) {
+	s, f, other := remoteShell(t), newRemoteServer(t, "s3cret"), newRemoteServer(t, "s3cret")
+	s.mustRun(t, "", "remote", "add", "first", f.address, "--public", "--accept-certificate")
+	cert := "a comment\n" + s.file("servercerts/first.crt")
+	put(t, s.env["INCUS_CONF"], map[string]string{"servercerts/a.crt": cert, "servercerts/b.crt": cert, "servercerts/c.crt": cert})
+	s.mustRun(t, "", "remote", "add", "a", "https://"+f.address, "--protocol", "simplestreams")
+	s.mustRun(t, "", "remote", "add", "b", f.address, "--public")
+	s.mustRun(t, "", "remote", "add", "c", other.address, "--public", "--accept-certificate")
+	for name, kept := range map[string]bool{"a": true, "b": true, "c": false} {
+		if got := s.file("servercerts/" + name + ".crt"); (got == cert) != kept {
+			t.Errorf("%s.crt is %q", name, got)
+		}
+	}
+}
