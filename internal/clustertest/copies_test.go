@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/clustertest"
@@ -76,6 +77,7 @@ func TestCopyGoesWhereItIsWantedAndElseToTheMemberWithTheFewest(t *testing.T) {
 		c.Eventually("the machines have what the rows say", func() error { return inOrder(c) })
 		c.Servers()[1].Kill()
 		c.Eventually("m2 is known to be away", func() error {
+			time.Sleep(time.Second) // in virtual time: each attempt creates and deletes an instance
 			if err := m1.Run(c.Context(), "POST", "/1.0/instances?target=m1", copyOf("c5")); !errors.Is(err, api.MemberOffline) {
 				return fmt.Errorf("a copy of what is away: %w", err)
 			}

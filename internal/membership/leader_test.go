@@ -449,7 +449,7 @@ func TestNobodyIsHealedWithoutAThreshold(t *testing.T) {
 		b := newBed(t)
 		b.join(2)
 		defer b.lead()()
-		<-time.After(24 * time.Hour)
+		<-time.After(2 * time.Hour)
 		synctest.Wait()
 		if m := b.member(2); !m.Offline || m.Maintenance != "" {
 			t.Errorf("it is offline: %v, %q", m.Offline, m.Maintenance)

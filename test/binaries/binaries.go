@@ -36,7 +36,7 @@ func run(m *testing.M) (code int, err error) {
 		return 0, err
 	}
 	defer os.RemoveAll(Dir)
-	build := exec.Command("go", "build", "-buildvcs=false", "-o", Dir, "incusd/cmd/incusd", "incusd/cmd/incus")
+	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", Dir, "incusd/cmd/incusd", "incusd/cmd/incus")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if output, err := build.CombinedOutput(); err != nil {
 		return 0, fmt.Errorf("build the binaries: %w\n%s", err, bytes.TrimSpace(output))

@@ -27,16 +27,16 @@ const module = "incusd"
 // aside. It is read from the top: everything points downwards.
 var allowed = map[string][]string{
 	// The daemon's side.
-	"cmd/incusd": {"internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
+	"cmd/incusd": {"internal/images" /* the process that renders templates */, "internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
 		"internal/metrics", "internal/audit", "internal/api", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events",
 		"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api",
 		"internal/storage", "internal/network", "internal/resources", "internal/recovery",
-		"internal/guest", "internal/images", "internal/instances", "internal/runtime", "internal/listen", "internal/settings", "internal/join", "internal/peer", "internal/doctor",
+		"internal/guest", "internal/images", "internal/instances", "internal/runtime", "internal/listen", "internal/settings", "internal/join", "internal/peer", "internal/doctor", "internal/hostcheck",
 	},
 	"internal/recovery": {"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/api": {
-		"internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
+		"internal/support", "internal/schema", "internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
 		"internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api",
 		"internal/images", "internal/instances", "internal/runtime", /* the streams of commands */
 		"internal/doctor", "internal/peer", "internal/resources", "internal/listen", /* where a client comes from */
@@ -44,6 +44,7 @@ var allowed = map[string][]string{
 	"internal/doctor": {
 		"buildinfo", "internal/health", "internal/membership", "internal/entities", "internal/peer", "internal/raftstore", "internal/raftstore/state", "api",
 	},
+	"internal/hostcheck": {"internal/firewall", "internal/health", "internal/instances", "internal/network", "internal/runtime", "internal/raftstore/state", "api"},
 	"internal/join": {
 		"internal/membership", "internal/peer", "internal/localstore", "internal/trust", "endorsement", "internal/raftstore", "internal/raftstore/state", "api",
 	},
@@ -51,32 +52,34 @@ var allowed = map[string][]string{
 	"internal/audit":           {"internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/metrics":         {"internal/health", "internal/membership", "internal/runtime", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/peer":            {"internal/trust", "internal/raftstore/state", "api"},
-	"internal/entities":        {"internal/schema", "internal/storage", "internal/network", "internal/turns", "internal/localstore", "internal/raftstore", "internal/raftstore/state", "api"},
+	"internal/entities":        {"internal/support", "internal/schema", "internal/storage", "internal/network", "internal/turns", "internal/localstore", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/images":          {"internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/turns", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/instances":       {"internal/archive", "internal/images", "internal/network", "internal/peer", "internal/runtime", "internal/schema", "internal/storage", "internal/turns", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/guest":           {"internal/listen", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/listen":          {"internal/config", "internal/trust", "internal/raftstore", "api"},
-	"internal/settings":        {"internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
+	"internal/settings":        {"internal/support", "internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/tokens":          {"internal/config", "internal/trust", "internal/raftstore", "internal/raftstore/state", "api"},
 	"internal/raftstore":       {"buildinfo", "internal/raftstore/state", "endorsement", "api"},
 	"internal/raftstore/state": {"api"},
-	"internal/schema":          {"internal/config", "api"},
+	"internal/schema":          {"internal/support", "internal/config", "api"},
 
 	// Each of these does one thing, for whoever needs it, and knows of no other.
 	"internal/archive":    {"api"},
 	"buildinfo":           {},
-	"internal/config":     {"api"},
+	"internal/config":     {"internal/support", "api"},
 	"internal/events":     {"api"},
 	"internal/filter":     {"api"},
 	"internal/health":     {"buildinfo", "api"},
 	"internal/localstore": {"buildinfo", "api"},
-	"internal/network":    {"internal/turns", "api"},
+	"internal/network":    {"internal/support", "internal/turns", "api"},
 	"internal/operations": {"api"},
 	"internal/resources":  {"api"},
 	"internal/runtime":    {"internal/turns", "api"},
 	"simplestreams":       {"api"},
-	"internal/storage":    {"internal/archive", "internal/turns", "api"},
+	"internal/storage":    {"internal/support", "internal/archive", "internal/turns", "api"},
 	"internal/trust":      {"endorsement", "api"},
+	"internal/support":    {},
+	"internal/firewall":   {},
 	"internal/turns":      {},
 	"internal/webui":      {},
 	// What a fingerprint leads to is the same question on both sides.
@@ -117,6 +120,8 @@ var allowed = map[string][]string{
 	"test/property":                    {},
 	"test/servers":                     {"test/loopback"},
 	"test/vm":                          {},
+	"test/interop":                     {},
+	"test/report":                      {},
 	"test/web":                         {},
 	"test/upgrade":                     {},
 }
@@ -145,12 +150,12 @@ var libraries = map[string][]string{
 	"github.com/prometheus/procfs":        {"internal/resources"},
 	"github.com/sethvargo/go-diceware":    {"cmd/incus/internal/session"},
 	"github.com/spf13/cobra":              {"cmd/incus", "cmd/incusd", "cmd/internal/help"},
-	"github.com/vishvananda/netlink":      {"internal/network", "internal/runtime", "test/ownnet"},
+	"github.com/vishvananda/netlink":      {"internal/firewall", "internal/network", "internal/runtime", "test/ownnet"},
 	"github.com/vishvananda/netns":        {"internal/runtime"},
 	"go.etcd.io/bbolt":                    {"internal/localstore", "internal/raftstore"},
 	"go.yaml.in/yaml/v3":                  {"api", "cmd/incus", "cmd/incus/internal/conf", "cmd/incus/internal/document", "cmd/incus/internal/table", "cmd/incusd", "internal/images", "internal/schema"},
 	"golang.org/x/crypto":                 {"internal/trust"},
-	"golang.org/x/sys":                    {"client", "cmd/incus", "cmd/incus/internal/pack", "internal/api", "internal/archive", "internal/images", "internal/instances", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "test/ownnet"},
+	"golang.org/x/sys":                    {"internal/firewall", "client", "cmd/incus", "cmd/incus/internal/pack", "internal/api", "internal/archive", "internal/images", "internal/instances", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "test/ownnet"},
 	"golang.org/x/term":                   {"cmd/incus", "cmd/incusd"},
 	"golang.org/x/time":                   {"cmd/incus/internal/session", "internal/api"},
 }
