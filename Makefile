@@ -17,7 +17,7 @@ FUZZTIME    ?= 10s
 RUN         =
 
 # Packages whose tests start whole members or servers, which takes minutes: `make check` leaves them out.
-SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(alerts|automation|cli|hosts|histories|install|upgrade|web)$$
+SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(alerts|automation|cli|hosts|histories|install|interop|upgrade|web)$$
 
 # Static binaries: no C library, no paths of the machine that built them, no symbols.
 GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X incusd/buildinfo.version=$(VERSION)"
@@ -54,6 +54,7 @@ check: ## build, vet, formatting and the quick tests, in a minute or two
 test-tools: ## install the tools that some tests drive (Debian, as root)
 	scripts/test-tools
 	scripts/test-roots
+	scripts/incus-root || [ "$$CI" != true ]
 
 test: ## run all tests except those of test-vm, and list the skipped ones
 	@$(MAKE) --no-print-directory -j2 build test-tools
@@ -61,7 +62,7 @@ test: ## run all tests except those of test-vm, and list the skipped ones
 
 test-vm: test-tools ## test in QEMU guests; RUN=PATTERN selects, VM_KEEP=1 keeps them up, VM_SUITE=bookworm is Debian 12
 	scripts/test-tools vm
-	$(GO) test -tags vm -count=1 -v -timeout 3h ./test/vm -run '$(value RUN)'
+	$(STATIC) $(GO) test -tags vm -count=1 -v -timeout 3h ./test/vm -run '$(value RUN)'
 
 .PHONY: vet
 vet:
@@ -96,9 +97,9 @@ demo: build ## start three servers that form a cluster
 demo-stop: ## end the demo's servers and remove their data
 	scripts/demo stop
 
-docs: ## write docs/configuration.md and docs/reasons.md anew from the code
+docs: ## regenerate the reference pages in docs/ from the code
 	$(GO) test ./internal/config -run TestConfigurationReferenceIsCurrent -update
-	$(GO) test ./test/docs -run TestReasonsPageIsCurrent -update
+	$(GO) test ./test/docs -run PageIsCurrent -update
 
 clean: demo-stop ## remove what was built, and the demo
 	rm -rf bin dist

@@ -34,9 +34,31 @@ type MemberReport struct {
 	Disk         MemberDisk          `json:"disk" yaml:"disk"`
 	Pauses       MemberPauses        `json:"pauses" yaml:"pauses"`
 	Certificates []MemberCertificate `json:"certificates" yaml:"certificates"`
+	// Host is nil if the member's build does not check its host.
+	Host *MemberHost `json:"host,omitempty" yaml:"host,omitempty"`
 	// Peers are the other members that this one has tried to reach. In a small cluster these are all; in a large one
 	// they are the voters, the stand-bys and the member that asked.
 	Peers []PeerReach `json:"peers" yaml:"peers"`
+}
+
+// MemberHost is the result of a member's checks of its host.
+type MemberHost struct {
+	Problems []HostProblem `json:"problems,omitempty" yaml:"problems,omitempty"`
+	// Pending is true until the first check has finished.
+	Pending bool `json:"pending,omitempty" yaml:"pending,omitempty"`
+	// AgeMS is the age of an earlier result, which is used if a new check takes too long; 0 for a new one.
+	AgeMS float64 `json:"age_ms,omitempty" yaml:"age_ms,omitempty"`
+}
+
+// A HostProblem keeps containers on a host from starting, being confined or reaching the network. Severity and Code are
+// as in a Finding.
+type HostProblem struct {
+	Severity string `json:"severity" yaml:"severity"`
+	Code     string `json:"code" yaml:"code"`
+	Cause    string `json:"cause" yaml:"cause"`
+	Remedy   string `json:"remedy" yaml:"remedy"`
+	// NetworkID is set if the problem concerns one network.
+	NetworkID string `json:"network_id,omitempty" yaml:"network_id,omitempty"`
 }
 
 // MemberRaft describes the member's part in Raft.
@@ -176,6 +198,8 @@ type Diagnosis struct {
 	Members []DiagnosedMember `json:"members" yaml:"members"`
 	// Findings has the worst finding first. It is empty if nothing is wrong.
 	Findings []Finding `json:"findings" yaml:"findings"`
+	// Notes has limitations of hosts that affect no existing instance.
+	Notes []Finding `json:"notes,omitempty" yaml:"notes,omitempty"`
 	// Checked lists what was checked.
 	Checked []string `json:"checked" yaml:"checked"`
 }

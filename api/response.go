@@ -27,3 +27,7 @@ type Response struct {
 	Error      string          `json:"error" yaml:"error"`
 	Metadata   json.RawMessage `json:"metadata" yaml:"metadata"`
 }
+
+// WarningHeader is repeated in a response for each setting of the request that is accepted but does not work. Incus does
+// not have it.
+const WarningHeader = "X-Incus-Warning"

@@ -51,6 +51,8 @@ type Options struct {
 	Timeout time.Duration
 	// OnStale is called for every answer that the server has marked as stale.
 	OnStale func(Stale)
+	// OnWarning is called for each setting of a request that the server accepts but does not support.
+	OnWarning func(text string)
 	// Logger gets one debug line for each request. Nil means none.
 	Logger *slog.Logger
 }

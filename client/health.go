@@ -31,3 +31,10 @@ func (c *Client) Build(ctx context.Context) (string, error) {
 	_, err := c.get(ctx, "/internal/build", &b)
 	return b.Version, err
 }
+
+// StandaloneDiagnosis checks the host of a server for which Diagnosis fails with api.NotClustered.
+func (c *Client) StandaloneDiagnosis(ctx context.Context) (*api.Diagnosis, error) {
+	var d api.Diagnosis
+	_, err := c.get(ctx, "/internal/cluster/doctor?standalone=true", &d)
+	return &d, err
+}

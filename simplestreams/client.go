@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
@@ -27,13 +28,26 @@ type Guard struct {
 	Unreachable error
 	// Dial takes the place of the network of this machine, if it is not nil.
 	Dial func(ctx context.Context, network, host string) (net.Conn, error)
+	// Proxy chooses the proxy for a request, as in http.Transport. The default is http.ProxyFromEnvironment.
+	Proxy func(*http.Request) (*url.URL, error)
+	// Trusted reports whether a host, with its port, is exempt from Address. Only such hosts are passed to a proxy by
+	// name while Address is set.
+	Trusted func(host string) bool
+}
+
+// checksAddress reports whether Address applies to a host.
+func (g Guard) checksAddress(host string) bool {
+	return g.Address != nil && (g.Trusted == nil || !g.Trusted(host))
 }
 
 // NewClient returns a client for files of image servers, which speaks HTTPS only, and which gives up a server that is too
 // slow. If certificate is not empty, the server must show exactly that one, in PEM; otherwise one that the system trusts.
 func NewClient(certificate string, guard Guard) (*http.Client, error) {
+	if guard.Proxy == nil {
+		guard.Proxy = http.ProxyFromEnvironment
+	}
 	t := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: guard.dial,
+		DialContext: guard.dial, TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12},
 		TLSHandshakeTimeout: 10 * time.Second, DisableKeepAlives: true,
 	}
 	if certificate != "" {
@@ -52,12 +66,9 @@ func NewClient(certificate string, guard Guard) (*http.Client, error) {
 
 // guarded judges each request before it is sent.
 type guarded struct {
-	http.RoundTripper
-	guard Guard
+	direct *http.Transport
+	guard  Guard
 }
-
-// byProxy marks the context of a request that a proxy passes on. The connection is one to the proxy then.
-type byProxy struct{}
 
 func (g guarded) RoundTrip(r *http.Request) (*http.Response, error) {
 	if g.guard.URL != nil {
@@ -65,15 +76,18 @@ func (g guarded) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
-	if proxy, err := http.ProxyFromEnvironment(r); err == nil && proxy != nil {
-		if at, err := netip.ParseAddr(r.URL.Hostname()); err == nil && g.guard.Address != nil {
-			if err := g.guard.Address(r.URL.Host, at.Unmap()); err != nil {
-				return nil, g.guard.hide(err)
-			}
-		}
-		r = r.WithContext(context.WithValue(r.Context(), byProxy{}, true))
+	proxy, err := g.guard.Proxy(r)
+	if err != nil {
+		return nil, g.guard.hide(err)
 	}
-	return steadily(g.RoundTripper, r)
+	if proxy == nil {
+		return steadily(g.direct, r)
+	}
+	answer, err := g.viaProxy(proxy, r)
+	if err != nil {
+		return nil, g.guard.hide(fmt.Errorf("via proxy %s://%s: %w", proxy.Scheme, proxy.Host, err))
+	}
+	return answer, nil
 }
 
 // dial connects to a host. The address is judged after the name was looked up, since a name may have another address each
@@ -83,7 +97,7 @@ func (g Guard) dial(ctx context.Context, network, host string) (net.Conn, error)
 		return g.Dial(ctx, network, host)
 	}
 	dialer := &net.Dialer{Timeout: 10 * time.Second}
-	if g.Address != nil && ctx.Value(byProxy{}) == nil {
+	if g.checksAddress(host) {
 		dialer.Control = func(_, address string, _ syscall.RawConn) error {
 			at, err := netip.ParseAddrPort(address)
 			if err != nil {
@@ -106,6 +120,8 @@ func (g Guard) hide(err error) error {
 	return err
 }
 
+var errWrongCertificate = errors.New("the image server shows another certificate than the expected one")
+
 // pinned returns a configuration that accepts only one certificate, whatever its names and dates are.
 func pinned(certificate string) (*tls.Config, error) {
 	block, _ := pem.Decode([]byte(certificate))
@@ -121,7 +137,7 @@ func pinned(certificate string) (*tls.Config, error) {
 		InsecureSkipVerify: true, // the comparison takes its place
 		VerifyConnection: func(state tls.ConnectionState) error {
 			if len(state.PeerCertificates) == 0 || !state.PeerCertificates[0].Equal(want) {
-				return errors.New("the image server shows another certificate than the expected one")
+				return errWrongCertificate
 			}
 			return nil
 		},

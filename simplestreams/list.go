@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"io/fs"
 	"maps"
 	"path"
 	"slices"
@@ -31,7 +32,7 @@ type Image struct {
 	Architecture, Listed string
 	Properties           map[string]string
 	CreatedAt, ExpiresAt time.Time
-	// Aliases are those that mean this image and no other one of the architecture.
+	// Aliases are those that mean this image and no other one with the same Listed.
 	Aliases []string
 }
 
@@ -60,8 +61,8 @@ func lists(data []byte) ([]string, error) {
 	}
 	var paths []string
 	for _, entry := range file.Index {
-		if entry.DataType == "image-downloads" && len(entry.Products) > 0 {
-			paths = append(paths, entry.Path)
+		if entry.DataType == "image-downloads" && len(entry.Products) > 0 && cleanPath(entry.Path) != "" {
+			paths = append(paths, cleanPath(entry.Path))
 		}
 	}
 	slices.Sort(paths)
@@ -127,7 +128,7 @@ func Parse(files ...[]byte) ([]*Image, error) {
 	out := make([]*Image, 0, len(all))
 	for _, c := range all {
 		for _, name := range c.names {
-			if of := name + " " + c.Architecture; !taken[of] {
+			if of := name + " " + c.Listed; !taken[of] {
 				taken[of] = true
 				c.Aliases = append(c.Aliases, name)
 			}
@@ -164,7 +165,7 @@ func (p product) images() []candidate {
 				i.Fingerprint = v.fingerprint(kind)
 			}
 			i.Properties = p.properties(serial, v.Label, kind)
-			if !isHash(i.Fingerprint) || slices.ContainsFunc(files, func(f File) bool { return !isHash(f.SHA256) || !isInside(f.Path) }) {
+			if !isHash(i.Fingerprint) || slices.ContainsFunc(files, func(f File) bool { return !isHash(f.SHA256) || f.Path == "" }) {
 				continue
 			}
 			out = append(out, candidate{Image: i, serial: serial, kind: kind, names: names})
@@ -177,7 +178,7 @@ func (p product) images() []candidate {
 func (v version) files() map[string][]File {
 	out := map[string][]File{}
 	for _, i := range v.Items {
-		file := File{i.Path, i.SHA256, i.Size}
+		file := File{cleanPath(i.Path), i.SHA256, i.Size}
 		switch i.Type {
 		case "incus_combined.tar.gz":
 			if i.CombinedType != "virtual-machine" {
@@ -185,7 +186,7 @@ func (v version) files() map[string][]File {
 			}
 		case "squashfs", "root.tar.xz":
 			if meta, ok := v.metadata(); ok {
-				out[i.Type] = []File{{meta.Path, meta.SHA256, meta.Size}, file}
+				out[i.Type] = []File{{cleanPath(meta.Path), meta.SHA256, meta.Size}, file}
 			}
 		}
 	}
@@ -229,9 +230,14 @@ func (p product) properties(serial, label, kind string) map[string]string {
 
 func isHash(text string) bool { return len(text) == 64 && strings.Trim(text, "0123456789abcdef") == "" }
 
-// isInside reports whether a path stays below the URL of its server.
-func isInside(file string) bool {
-	return file != "" && !path.IsAbs(file) && path.Clean(file) == file && !strings.HasPrefix(file, "..") && !strings.ContainsAny(file, "?#\\")
+// cleanPath normalizes a path relative to the server's URL, which a leading slash also refers to. It returns "" if the
+// path does not name a file below that URL.
+func cleanPath(file string) string {
+	clean := path.Clean(strings.TrimLeft(file, "/"))
+	if clean == "." || !fs.ValidPath(clean) || strings.Contains(file, "://") || strings.ContainsAny(file, "?#\\") {
+		return ""
+	}
+	return clean
 }
 
 // Find returns the image that an alias, or the beginning of a fingerprint, means on a machine that runs programs of these

@@ -68,7 +68,7 @@ func TestAliasMeansTheNewestBuildForTheMachine(t *testing.T) {
 }
 
 func TestFilesOutsideTheServerAreLeftOut(t *testing.T) {
-	for _, path := range []string{"/etc/passwd", "../x", "a/../../x", "", "a?b", "https://example.com/x"} {
+	for _, path := range []string{"/../x", "/", "..", "../x", "a/../../x", "", "a?b", "https://example.com/x"} {
 		one := strings.ReplaceAll(build("20260101", "a", "b"), "a/20260101/incus.tar.xz", path)
 		if images := parse(t, product1("amd64", "default", "tiny", one)); len(images) != 0 {
 			t.Errorf("%q: %+v", path, images[0])
@@ -76,6 +76,33 @@ func TestFilesOutsideTheServerAreLeftOut(t *testing.T) {
 	}
 	if images := parse(t, product1("amd64", "default", "tiny", build("20260101", "x", "y"))); len(images) != 0 {
 		t.Errorf("without hashes: %+v", images[0])
+	}
+}
+
+func TestPathsAreNormalized(t *testing.T) {
+	for path, want := range map[string]string{"/a/x": "a/x", "./a/x": "a/x", "a//x": "a/x", "b/../a/x": "a/x", "..x": "..x"} {
+		one := strings.ReplaceAll(build("20260101", "a", "b"), "a/20260101/incus.tar.xz", path)
+		if images := parse(t, product1("amd64", "default", "tiny", one)); len(images) == 0 || images[0].Files[0].Path != want {
+			t.Errorf("image at %q: %+v", path, images)
+		}
+		index := fmt.Appendf(nil, `{"index":{"a":{"datatype":"image-downloads","path":%q,"products":["a"]}}}`, path)
+		if got, err := lists(index); !slices.Equal(got, []string{want}) {
+			t.Errorf("list at %q: %q, %v", path, got, err)
+		}
+	}
+}
+
+func TestEveryListedArchitectureCanBeNamed(t *testing.T) {
+	kernel := map[string]string{"armel": "armv6l", "armhf": "armv7l", "amd64": "x86_64", "x86_64_v2": "x86_64", "generic_64": "x86_64", "mipsel": "mips"}
+	var products []string
+	for listed := range kernel {
+		products = append(products, product1(listed, "default", "tiny", build("20260101", "a", "b")))
+	}
+	images := parse(t, products...)
+	for listed, want := range kernel {
+		if i, err := Find(images, "tiny/"+listed, nil); err != nil || i.Listed != listed || i.Architecture != want {
+			t.Errorf("%s: %+v, %v", listed, i, err)
+		}
 	}
 }
 

@@ -2,12 +2,12 @@ package simplestreams
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -44,14 +44,11 @@ func (s *Server) Images(ctx context.Context) ([]*Image, error) {
 	if err != nil {
 		return nil, s.failed(err)
 	}
-	if !slices.ContainsFunc(paths, isInside) {
+	if len(paths) == 0 {
 		return nil, s.failed(errors.New("its index names no list of images"))
 	}
 	var files [][]byte
 	for _, path := range paths {
-		if !isInside(path) {
-			continue
-		}
 		if data, err = s.read(ctx, path); err != nil {
 			return nil, err
 		}
@@ -73,7 +70,11 @@ func (s *Server) failed(err error) error {
 	if errors.As(err, &outer) {
 		err = outer.Err // it repeats the address
 	}
-	return api.Errorf(api.Unavailable, "Failed getting images of %s: %v", s.url, err).WithHint("check the address of the image server, or try again later")
+	failure := api.Errorf(api.Unavailable, "Failed getting images of %s: %v", s.url, err)
+	if errors.As(err, new(*tls.CertificateVerificationError)) || errors.Is(err, errWrongCertificate) {
+		return failure.WithHint("if you trust the server, save its certificate as ~/.config/incus/servercerts/REMOTE.crt")
+	}
+	return failure.WithHint("check the address of the image server, or try again later")
 }
 
 func (s *Server) read(ctx context.Context, path string) ([]byte, error) {

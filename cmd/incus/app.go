@@ -200,6 +200,7 @@ type app struct {
 	// used is the remote to which the last connection was made.
 	used         *usedRemote
 	staleWarning sync.Once
+	warned       sync.Map // the texts that warnUnsupported has printed
 	// following, if set, hears the progress of operations.
 	following func(progress string)
 	// bare is true if errors are printed without hints; see exec.
@@ -321,6 +322,13 @@ func (a *app) say(format string, args ...any) {
 // warn tells the user about a problem that does not stop the command.
 func (a *app) warn(format string, args ...any) {
 	fmt.Fprintf(a.stderr, "Warning: "+format+"\n", args...)
+}
+
+// warnUnsupported prints a warning of the server, once per command.
+func (a *app) warnUnsupported(text string) {
+	if _, repeated := a.warned.LoadOrStore(text, true); !repeated {
+		fmt.Fprintln(a.stderr, "Warning:", text)
+	}
 }
 
 // warnStale warns, once per command, that the output may be out of date.

@@ -136,6 +136,11 @@ func (a *app) clusterDoctorCommand() *cobra.Command {
 				return err
 			}
 			diagnosis, err := c.Diagnosis(cmd.Context())
+			if errors.Is(err, api.NotClustered) { // an error for scripts, but the host can still be checked
+				if host, failed := c.StandaloneDiagnosis(cmd.Context()); failed == nil {
+					return cmp.Or(a.printDiagnosis(format, host), err)
+				}
+			}
 			if err != nil {
 				return err
 			}
@@ -167,6 +172,9 @@ func (a *app) printDiagnosis(format string, d *api.Diagnosis) error {
 		fmt.Fprintln(a.stdout)
 	}
 	fmt.Fprintln(a.stdout, summary(d))
+	for _, note := range d.Notes {
+		fmt.Fprintf(a.stdout, "Note (%s): %s.\n  -> %s.\n", note.Code, note.Cause, note.NextStep)
+	}
 	return nil
 }
 

@@ -14,10 +14,11 @@ import (
 )
 
 func (a *app) configCommand() *cobra.Command {
-	devices := a.instanceDevices()
+	devices, profile := a.instanceDevices(), a.profileCommand()
+	profile.Hidden = true // the former place of incus profile
 	return parent("config", "Manage the configuration of instances, and of the server and its cluster",
 		a.configGetCommand(), a.configSetCommand(), a.configUnsetCommand(), a.configShowCommand(), a.configEditCommand(),
-		devices.command(devices.overrideCommand()), a.configMetadataCommand(), a.configTemplateCommand(), a.configTrustCommand())
+		devices.command(devices.overrideCommand()), a.configMetadataCommand(), a.configTemplateCommand(), a.configTrustCommand(), profile)
 }
 
 // configServer connects to the server that a config command is about, and returns the other arguments.

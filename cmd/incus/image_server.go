@@ -118,7 +118,10 @@ func shown(i *simplestreams.Image) api.Image {
 		Size: i.Size(), Type: "container", CreatedAt: i.CreatedAt, UploadedAt: i.CreatedAt,
 	}
 	for _, name := range i.Aliases {
-		out.Aliases = append(out.Aliases, api.ImageAlias{Name: name}, api.ImageAlias{Name: name + "/" + i.Listed})
+		if i.Architecture == ownArchitecture() {
+			out.Aliases = append(out.Aliases, api.ImageAlias{Name: name})
+		}
+		out.Aliases = append(out.Aliases, api.ImageAlias{Name: name + "/" + i.Listed})
 	}
 	return out
 }
@@ -139,7 +142,7 @@ func (s *imageServer) listed(ctx context.Context, name string) (*simplestreams.I
 	if err != nil {
 		return nil, err
 	}
-	return simplestreams.Find(images, name, []string{ownArchitecture()})
+	return simplestreams.Find(images, name, api.RunnableArchitectures(ownArchitecture()))
 }
 
 // ownArchitecture returns the kernel's name for the architecture of this machine.
@@ -198,12 +201,12 @@ func (s *imageServer) aliases(ctx context.Context) ([]api.ImageAliasesEntry, err
 	if err != nil {
 		return nil, err
 	}
-	means := map[string]string{}
+	means, runnable := map[string]string{}, api.RunnableArchitectures(ownArchitecture())
 	for _, i := range listed {
 		for _, name := range i.Aliases {
 			means[name+"/"+i.Listed] = i.Fingerprint
-			if means[name] == "" || i.Architecture == ownArchitecture() {
-				means[name] = i.Fingerprint
+			if best, err := simplestreams.Find(listed, name, runnable); err == nil {
+				means[name] = best.Fingerprint
 			}
 		}
 	}

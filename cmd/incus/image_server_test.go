@@ -55,9 +55,9 @@ func withImageFiles(t *testing.T, files map[string]string) *shell {
 func TestImagesOfAnImageServerAreListed(t *testing.T) {
 	s := withImageServer(t)
 	for args, want := range map[string]string{
-		"tiny:":                    "tinybox (3 more),bbbbbbbbbbbb\ntinybox/1/cloud (1 more),cccccccccccc\n,aaaaaaaaaaaa\n",
-		"tiny: cloud":              "tinybox/1/cloud (1 more),cccccccccccc\n",
-		"tiny:cloud":               "tinybox/1/cloud (1 more),cccccccccccc\n",
+		"tiny:":                    "tinybox (3 more),bbbbbbbbbbbb\ntinybox/1/cloud/arm64,cccccccccccc\n,aaaaaaaaaaaa\n",
+		"tiny: cloud":              "tinybox/1/cloud/arm64,cccccccccccc\n",
+		"tiny:cloud":               "tinybox/1/cloud/arm64,cccccccccccc\n",
 		"tiny: architecture=X86.*": "tinybox (3 more),bbbbbbbbbbbb\n,aaaaaaaaaaaa\n",
 		"tiny: serial=20260101":    ",aaaaaaaaaaaa\n",
 		"tiny: release=2":          "",
@@ -128,7 +128,7 @@ func TestImageIsCopiedFromAnImageServer(t *testing.T) {
 	if got := s.mustRun(t, "", "image", "copy", "tiny:tinybox/1/cloud", "local:", "--alias", "mine", "--copy-aliases"); got != "Image copied successfully!\n" {
 		t.Errorf("it says %q", got)
 	}
-	for _, part := range []string{`"fingerprint":"tinybox/1/cloud"`, `"protocol":"simplestreams"`, `"certificate":"-----BEGIN`, `"mode":"pull"`, `{"name":"mine",`, `{"name":"tinybox/1/cloud",`} {
+	for _, part := range []string{`"fingerprint":"tinybox/1/cloud"`, `"protocol":"simplestreams"`, `"certificate":"-----BEGIN`, `"mode":"pull"`, `{"name":"mine",`, `{"name":"tinybox/1/cloud/arm64",`} {
 		if !strings.Contains(body, part) {
 			t.Errorf("the request %s lacks %s", body, part)
 		}

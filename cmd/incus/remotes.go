@@ -189,7 +189,7 @@ func (a *app) onlyRemote(args []string) (*client.Client, error) {
 func (a *app) daemon() *client.Client { return a.connect(a.options()) }
 
 func (a *app) options() client.Options {
-	return client.Options{OnStale: a.warnStale, Logger: a.logger()}
+	return client.Options{OnStale: a.warnStale, OnWarning: a.warnUnsupported, Logger: a.logger()}
 }
 
 // connectTo returns a client of a remote. Its project is the one in this command's flags, or the one to which the

@@ -7,9 +7,14 @@ package main
 import (
 	"fmt"
 	"os"
+
+	"incusd/internal/images"
 )
 
 func main() {
+	if len(os.Args) == 2 && os.Args[1] == images.RenderFlag {
+		os.Exit(images.RenderMain())
+	}
 	if err := rootCommand().Execute(); err != nil {
 		fmt.Fprintf(os.Stderr, "Error: %v\n", err)
 		os.Exit(1)

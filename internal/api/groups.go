@@ -6,6 +6,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/membership"
+	"incusd/internal/schema"
+	"incusd/internal/support"
 )
 
 func groupURL(g api.ClusterGroup) string { return resource("cluster/groups", g.Name) }
@@ -64,6 +66,7 @@ func (s *Server) groupsPost(c *call) (reply, error) {
 	if err := s.cfg.Members.CreateGroup(c.Context(), post, c.caller.requestor()); err != nil {
 		return reply{}, err
 	}
+	support.Warn(c.Context(), schema.GroupWarnings(nil, post.Config))
 	return created(resource("cluster/groups", post.Name)), nil
 }
 
@@ -77,7 +80,12 @@ func (s *Server) groupPut(c *call) (reply, error) {
 	if _, err := clustered(s.cfg.Store.Local(), nil); err != nil {
 		return reply{}, err
 	}
-	return empty, s.cfg.Members.UpdateGroup(c.Context(), c.name("name"), next, c.Method == http.MethodPatch, c.caller.requestor())
+	warning := func(now api.ClusterGroup) (api.ClusterGroupPut, error) {
+		put, err := next(now)
+		support.Warn(c.Context(), schema.GroupWarnings(now.Config, put.Config))
+		return put, err
+	}
+	return empty, s.cfg.Members.UpdateGroup(c.Context(), c.name("name"), warning, c.Method == http.MethodPatch, c.caller.requestor())
 }
 
 // groupPost renames a group: POST /1.0/cluster/groups/NAME.

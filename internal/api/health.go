@@ -18,7 +18,10 @@ func (s *Server) reportGet(c *call) (reply, error) {
 // doctorGet says what is wrong with the cluster: GET /internal/cluster/doctor. Any member answers within two seconds,
 // even if no other member does.
 func (s *Server) doctorGet(c *call) (reply, error) {
-	view, err := clustered(s.cfg.Store.ReadOrStale(c.Context()))
+	view, err := s.cfg.Store.ReadOrStale(c.Context())
+	if c.param("standalone") != "true" {
+		view, err = clustered(view, err)
+	}
 	if err != nil {
 		return reply{}, err
 	}

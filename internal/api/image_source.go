@@ -44,7 +44,7 @@ func (s *Server) imageFrom(c *call, view *raftstore.View, project string, body i
 	default:
 		return reply{}, api.Errorf(api.BadRequest, "Invalid images JSON").WithHint("source.type is image, with a server; url, with a url; or instance, with a name")
 	}
-	wanted := images.Wanted{Project: project, Public: post.Public, AutoUpdate: post.AutoUpdate, Properties: post.Properties, Profiles: post.Profiles}
+	wanted := images.Wanted{Project: project, ProfilesOf: project, Public: post.Public, AutoUpdate: post.AutoUpdate, Properties: post.Properties, Profiles: post.Profiles}
 	if wanted.Profiles == nil {
 		wanted.Profiles = []string{api.DefaultProfile}
 	}

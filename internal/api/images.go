@@ -3,6 +3,7 @@ package api
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -74,7 +75,7 @@ func (s *Server) imagesGet(c *call) (reply, error) {
 	urlOf := func(i *state.Image) string { return api.InProject(resource("images", i.Fingerprint), i.Project) }
 	rows := inProjects(c, scope, urlOf, func(project string, all bool) []*state.Image { return images.Rows(view, project, all) })
 	rows = slices.DeleteFunc(rows, func(i *state.Image) bool { return !c.caller.shows(i) })
-	show := func(i *state.Image) api.Image { return images.Show(view, i) }
+	show := func(i *state.Image) api.Image { return images.Show(view, i, cmp.Or(scope.name, i.Project)) }
 	list, err := listed(c, rows, urlOf, show)
 	return ok(view, list), err
 }
@@ -104,7 +105,7 @@ func (s *Server) imageGet(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	i := images.Show(view, row)
+	i := images.Show(view, row, cmp.Or(c.param("project"), row.Project))
 	return ok(view, i).tag(imageTag(i)), nil
 }
 
@@ -118,7 +119,7 @@ func (s *Server) imagesPost(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	wanted.Project = view.Owner(project, state.FeatureImages)
+	wanted.Project, wanted.ProfilesOf = view.Owner(project, state.FeatureImages), project
 	body := bufio.NewReader(c.Body)
 	begin, err := body.Peek(1)
 	if err == nil && bytes.Equal(begin, []byte("{")) || c.Header.Get("Content-Type") == "application/json" {

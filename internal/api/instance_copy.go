@@ -62,6 +62,7 @@ func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, pos
 			return s.cfg.Instances.Refresh(ctx, source, former.ID, by, progress)
 		})
 	}
+	warnAboutInstance(c, view, project, instances.Show(view, from, nil).InstancePut, post.InstancePut)
 	draft, err := s.cfg.Instances.DraftCopy(c.Context(), view, from, project, post)
 	if err != nil {
 		return reply{}, err

@@ -222,6 +222,7 @@ func (s *Server) instancesPost(c *call) (reply, error) {
 	if group, ok := strings.CutPrefix(c.param("target"), "@"); ok {
 		post.Config = instances.InGroup(post.Config, group)
 	}
+	warnAboutInstance(c, view, project, api.InstancePut{}, post.InstancePut)
 	var draft *state.Instance
 	if post.Source.Server == "" { // else the image may have to be downloaded, which takes too long for this answer
 		if draft, err = s.cfg.Instances.Draft(c.Context(), view, project, post, by, func(string) {}); err != nil {
@@ -319,6 +320,7 @@ func (s *Server) instancePut(c *call, view *raftstore.View, i *state.Instance) (
 	if err := instances.CheckProfiles(view, i.Project, put.Profiles); err != nil {
 		return reply{}, err
 	}
+	warnAboutInstance(c, view, i.Project, instances.Show(view, i, nil).InstancePut, put)
 	if c.Method == http.MethodPatch {
 		return empty, s.cfg.Instances.Update(c.Context(), i.ID, next, c.caller.requestor())
 	}

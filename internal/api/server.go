@@ -267,7 +267,7 @@ func (s *Server) dispatch(route *Route, c *call) (reply, error) {
 		defer cancel()
 		c.Request = c.WithContext(ctx)
 	}
-	return route.handle(s, c)
+	return s.withWarnings(c, route.handle)
 }
 
 // route returns the route for a method. HEAD uses the route of GET; net/http leaves the body out.

@@ -2,8 +2,10 @@ package archive
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
-	"fmt"
+	"errors"
+	"io"
 	"maps"
 	"os"
 	"strings"
@@ -11,65 +13,77 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Pack writes some entries of a folder to a tar, each with all that is in it. Those that are not there are left out. It keeps
-// and leaves out what Send does, but a tar has no holes. Equal folders give equal tars. Pack fails if a file becomes shorter
-// meanwhile.
-func Pack(ctx context.Context, folder string, entries []string, to *tar.Writer) error {
-	root, err := os.OpenFile(folder, unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+// Pack writes the named entries of a directory, recursively, as a tar. Missing entries are skipped. It preserves what
+// Send does, holes included, and equal directories give equal tars. Pack fails if a file is truncated meanwhile.
+func Pack(ctx context.Context, dir string, entries []string, to io.Writer) error {
+	root, err := os.OpenFile(dir, unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	p := &packer{to: to}
-	s := &sender{ctx: ctx, put: p.put, buffer: make([]byte, pieceLength), links: map[inode]string{}}
+	p := &packer{ctx: ctx, to: to, buffer: make([]byte, pieceLength)}
+	s := &sender{ctx: ctx, put: func(i item) error { return p.header(i.Head) }, file: p.file, links: map[inode]string{}}
 	for _, name := range entries {
 		if err := s.entry(root, name, name); err != nil {
 			return err
 		}
 	}
-	return nil
+	return tar.NewWriter(to).Close()
 }
 
-// A packer writes to a tar what a sender has read.
+// A packer writes tar entries. It uses archive/tar for headers only, because that package cannot write sparse files.
 type packer struct {
-	to *tar.Writer
-	// at is how much of the file that has begun is written, and size its length.
-	at, size int64
+	ctx    context.Context
+	to     io.Writer
+	buffer []byte
+	sparse int64 // total length of the sparse files so far
 }
 
-func (p *packer) put(i item) error {
-	switch i.Kind {
-	case entry:
-		p.at, p.size = 0, i.Head.Size
-		return p.to.WriteHeader(inTar(i.Head))
-	case piece:
-		if err := p.hole(i.At); err != nil {
-			return err
-		}
-		n, err := p.to.Write(i.Data)
-		p.at += int64(n)
+func (p *packer) header(head *tar.Header) error { return tar.NewWriter(p.to).WriteHeader(inTar(head)) }
+
+func (p *packer) file(file *os.File, head *tar.Header) error {
+	extents, stored, err := extentsOf(file, head.Size)
+	switch {
+	case err != nil:
+	case stored == head.Size:
+		err = p.header(head)
+	case head.Size > maxSparse-p.sparse: // it could not be unpacked
+		err = tooSparse(head.Name)
+	default:
+		p.sparse += head.Size
+		err = writeSparseHeader(p.to, *inTar(head), extents, stored)
+	}
+	if err != nil {
 		return err
-	case length:
-		if i.At < p.size {
-			return fmt.Errorf("it has become shorter meanwhile")
-		}
-		return p.hole(i.At)
 	}
-	return errOrder
-}
-
-// hole writes nothing up to a place in the file.
-func (p *packer) hole(end int64) error {
-	for p.at < end {
-		n, err := p.to.Write(nothing[:min(end-p.at, int64(len(nothing)))])
-		if p.at += int64(n); err != nil {
+	for _, e := range extents {
+		if err := p.extent(file, e); err != nil {
 			return err
 		}
 	}
-	return nil
+	if info, err := file.Stat(); err != nil || info.Size() < head.Size {
+		return cmp.Or(err, errTruncated)
+	}
+	_, err = p.to.Write(padding(stored))
+	return err
 }
 
-var nothing [pieceLength]byte
+var errTruncated = errors.New("the file was truncated meanwhile")
+
+func (p *packer) extent(file *os.File, e extent) error {
+	for at := e.start; at < e.end && p.ctx.Err() == nil; at += pieceLength {
+		data := p.buffer[:min(pieceLength, e.end-at)]
+		if _, err := file.ReadAt(data, at); errors.Is(err, io.EOF) {
+			return errTruncated
+		} else if err != nil {
+			return err
+		}
+		if _, err := p.to.Write(data); err != nil {
+			return err
+		}
+	}
+	return p.ctx.Err()
+}
 
 // inTar returns the header of an entry as a tar has it. Attributes whose names have "=" do not fit into one.
 func inTar(head *tar.Header) *tar.Header {

@@ -48,8 +48,10 @@ func Send(ctx context.Context, folder string, to io.Writer) error {
 }
 
 type sender struct {
-	ctx    context.Context
-	put    func(item) error
+	ctx context.Context
+	put func(item) error
+	// file sends a regular file with its header.
+	file   func(*os.File, *tar.Header) error
 	buffer []byte
 	// links has the first name of each file that has several.
 	links map[inode]string
@@ -58,7 +60,9 @@ type sender struct {
 
 func newSender(ctx context.Context, to io.Writer) *sender {
 	stream := gob.NewEncoder(to)
-	return &sender{ctx: ctx, put: func(i item) error { return stream.Encode(i) }, buffer: make([]byte, pieceLength), links: map[inode]string{}}
+	s := &sender{ctx: ctx, put: func(i item) error { return stream.Encode(i) }, buffer: make([]byte, pieceLength), links: map[inode]string{}}
+	s.file = s.content
+	return s
 }
 
 type inode struct{ device, number uint64 }
@@ -171,11 +175,11 @@ func (s *sender) entry(dir *os.File, name, at string) error {
 	if head.Typeflag != tar.TypeDir && head.Typeflag != tar.TypeReg {
 		return s.send(item{Kind: entry, Head: head})
 	}
-	return s.opened(fd, head, info.Size)
+	return s.opened(fd, head)
 }
 
 // opened sends the folder or file of which fd is a mere handle.
-func (s *sender) opened(fd int, head *tar.Header, size int64) error {
+func (s *sender) opened(fd int, head *tar.Header) error {
 	at := head.Name
 	opened, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), unix.O_NOATIME, 0)
 	if err != nil {
@@ -185,38 +189,34 @@ func (s *sender) opened(fd int, head *tar.Header, size int64) error {
 	if head.PAXRecords, err = attributes(int(opened.Fd())); err != nil {
 		return &os.PathError{Op: "read attributes of", Path: at, Err: err}
 	}
-	if err := s.send(item{Kind: entry, Head: head}); err != nil {
-		return err
-	}
 	if head.Typeflag == tar.TypeDir {
+		if err := s.send(item{Kind: entry, Head: head}); err != nil {
+			return err
+		}
 		return s.folder(opened, at)
 	}
-	if err := s.content(opened, size); err != nil {
+	if err := s.file(opened, head); err != nil {
 		return fmt.Errorf("read %s: %w", at, err)
 	}
 	return nil
 }
 
 // content sends a file without its holes.
-func (s *sender) content(file *os.File, size int64) error {
-	fd := int(file.Fd())
+func (s *sender) content(file *os.File, head *tar.Header) error {
+	if err := s.send(item{Kind: entry, Head: head}); err != nil {
+		return err
+	}
+	size := head.Size
 	for at := int64(0); at < size; {
 		if err := s.ctx.Err(); err != nil {
 			return err
 		}
-		begin, err := unix.Seek(fd, at, unix.SEEK_DATA)
-		if errors.Is(err, unix.ENXIO) {
-			break // only a hole is left
-		}
+		data, err := nextExtent(file, at, size)
 		if err != nil {
 			return err
 		}
-		end, err := unix.Seek(fd, begin, unix.SEEK_HOLE)
-		if err != nil {
-			return err
-		}
-		for at = begin; at < min(end, size); {
-			n, err := file.ReadAt(s.buffer[:min(int64(len(s.buffer)), min(end, size)-at)], at)
+		for at = data.start; at < data.end; {
+			n, err := file.ReadAt(s.buffer[:min(int64(len(s.buffer)), data.end-at)], at)
 			if n > 0 {
 				if err := s.send(item{Kind: piece, At: at, Data: s.buffer[:n]}); err != nil {
 					return err

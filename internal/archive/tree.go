@@ -27,6 +27,8 @@ type Tree struct {
 	at     string
 	// folders have what is set at the end.
 	folders []lateFolder
+	// sparse is the total length of the sparse files so far.
+	sparse int64
 }
 
 // A lateFolder has the time of a folder, which each new entry in it changes, and the access list that each new entry would
@@ -199,7 +201,7 @@ func (t *Tree) file(base, name string, head *tar.Header, content io.Reader) (err
 	}
 	f := os.NewFile(uintptr(fd), name)
 	defer func() { err = errors.Join(err, f.Close()) }()
-	if _, err := io.Copy(f, content); err != nil {
+	if err := t.fill(f, head, content); err != nil {
 		return err
 	}
 	if err := own(f, head); err != nil {

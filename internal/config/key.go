@@ -9,6 +9,7 @@ import (
 	"unicode"
 
 	"incusd/api"
+	"incusd/internal/support"
 )
 
 // A Scope says whether a key belongs to one member or to the cluster.
@@ -66,6 +67,14 @@ type Key struct {
 	// Validate checks a normalized value that is not empty. If it is nil, every value is allowed. Its error is a text
 	// for people.
 	Validate func(value string) error
+}
+
+// GapOf says why a key does not work, if it is only stored.
+func GapOf(key string) support.Gap {
+	if k := find(key); k != nil && k.Stored {
+		return support.Gap{Reason: "it is stored only for compatibility with Incus"}
+	}
+	return support.Gap{}
 }
 
 func (k *Key) isPattern() bool { return strings.Contains(k.Name, "*") }

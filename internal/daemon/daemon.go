@@ -139,6 +139,7 @@ type Daemon struct {
 	operations *operations.Registry
 	events     *events.Hub
 	doctor     *doctor.Doctor
+	host       *doctor.HostMonitor // nil with a fake runtime
 	metrics    *metrics.Metrics
 	// logLocation has the last result of location. The log reads it, because it must not take locks.
 	logLocation atomic.Value
@@ -257,6 +258,7 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.applier.Run(d.ctx) })
 	d.wg.Go(func() { d.images.Run(d.ctx) })
 	d.serveGuests()
+	d.wg.Go(func() { d.host.Run(d.ctx) })
 	d.wg.Go(func() { d.instances.Run(d.ctx) })
 	d.settleJoin()
 	d.joins.Go(d.watchRemoval)

@@ -6,6 +6,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/doctor"
+	"incusd/internal/hostcheck"
 	"incusd/internal/metrics"
 	"incusd/internal/raftstore"
 	"incusd/internal/trust"
@@ -13,9 +14,15 @@ import (
 
 // buildObservers makes the services that report how this member and the others are.
 func (d *Daemon) buildObservers() {
+	if d.cfg.Runtime == nil {
+		checker := hostcheck.New(func() error { return d.cfg.Runtime.Check() }) // openMachine creates the runtime
+		d.host = doctor.NewHostMonitor(func(ctx context.Context) []api.HostProblem {
+			return checker.Check(ctx, d.current.Local().View, d.current.ID())
+		})
+	}
 	own := &doctor.Reporter{
 		Process: d.process, Begun: d.begun, Dir: d.cfg.Paths.Dir, Store: d.current.store.Load, Certificates: d.certificates,
-		Addresses: d.ownAddresses(), Now: d.cfg.Now,
+		Addresses: d.ownAddresses(), Host: d.host, Now: d.cfg.Now,
 	}
 	d.doctor = doctor.New(doctor.Config{ID: d.current.ID, Report: own.Report, Contacts: d.contacts, Peer: d.peers.To, Now: d.cfg.Now})
 	d.metrics = metrics.New(metrics.Config{ID: d.current.ID, Report: own.Local, Health: d.doctor.Health, Operations: d.operations.Len})

@@ -44,7 +44,9 @@ func (d *Daemon) openMachine() {
 	if d.cfg.Network == nil {
 		manager := network.New(network.Config{
 			Dir: d.cfg.Paths.Dir, Owner: d.networkOwner, Log: d.log, Ailing: func(id string) { d.applier.Recheck(id) },
+			MACPattern: d.macPattern,
 		})
+		defer d.wg.Go(func() { manager.WatchFirewall(d.ctx) }) // once the applier exists
 		d.cfg.Network, d.cfg.NICs = manager, manager
 	}
 	// Supported calls other programs. It is started here, so that the first request need not wait for them.
@@ -198,6 +200,14 @@ func (d *Daemon) networkOwner() string {
 	}
 	if view := d.current.Local(); view != nil {
 		return view.Cluster().ID
+	}
+	return ""
+}
+
+// macPattern returns the pattern for the MAC addresses of a project's bridges.
+func (d *Daemon) macPattern(project string) string {
+	if view := d.current.Local(); view != nil {
+		return view.MACPattern(project)
 	}
 	return ""
 }

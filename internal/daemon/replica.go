@@ -163,6 +163,7 @@ func (d *Daemon) openReplica(rep localstore.Replica, peers []raftstore.Peer, cre
 	var store *raftstore.Store
 	isOpen := make(chan struct{})
 	cfg := raftstore.Config{
+		Host:        d.host.Latest,
 		ID:          rep.ID,
 		ClusterID:   rep.ClusterID,
 		Dir:         d.replicaDir(rep),
@@ -208,7 +209,7 @@ func (d *Daemon) openReplica(rep localstore.Replica, peers []raftstore.Peer, cre
 			}
 			set := d.cfg.Membership
 			set.ClockAgrees = d.clockAgrees
-			set.SlowMembers = func(ctx context.Context) []state.Sighting { return doctor.SlowMembers(ctx, store) }
+			set.MemberWarnings = func(ctx context.Context) []state.Sighting { return doctor.MemberWarnings(ctx, store) }
 			membership.NewLeader(store, store, set, d.cfg.Now, d.log).Run(ctx)
 		},
 		OnWrite:       d.metrics.Wrote,

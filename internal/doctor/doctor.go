@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/health"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/raftstore/state"
@@ -50,7 +51,22 @@ func (d *Doctor) Report(ctx context.Context, asker string) api.MemberReport {
 // Diagnose says what is wrong with the cluster of view. It asks all members, and blocks for less than two seconds,
 // even if they do not answer.
 func (d *Doctor) Diagnose(ctx context.Context, view *raftstore.View) api.Diagnosis {
+	if !view.Cluster().Enabled {
+		return d.diagnoseStandalone(ctx, view)
+	}
 	return diagnosisOf(evidenceOf(view, d.cfg.Now(), d.cfg.ID(), d.examine(ctx, view)))
+}
+
+// diagnoseStandalone checks only the host, since all other checks concern a cluster.
+func (d *Doctor) diagnoseStandalone(ctx context.Context, view *raftstore.View) api.Diagnosis {
+	report := d.cfg.Report(ctx, "")
+	e := evidenceOf(view, d.cfg.Now(), "", map[string]examination{d.cfg.ID(): {report: &report}})
+	for i := range e.Members {
+		e.Members[i].Name = e.By
+	}
+	out := diagnosisOf(e)
+	out.Findings, out.Checked = append([]api.Finding{}, health.HostFindings(e)...), []string{health.HostChecks}
+	return out
 }
 
 // Health returns what the leader knows about the members of view. Without a leader it returns what this member knows.

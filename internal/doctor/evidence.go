@@ -29,6 +29,11 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Error: x.uncertain, ClockKnown: x.clockKnown,
 			Slow: slow[m.ID],
 		}
+		for _, i := range view.InstancesOn(m.ID) {
+			config, _ := view.Expand(i)
+			privileged, _ := api.ParseBool(config["security.privileged"])
+			row.HasInstances, row.HasPrivileged = true, row.HasPrivileged || privileged
+		}
 		if m.Offline {
 			row.Since = m.Since
 		}
@@ -52,7 +57,7 @@ var entityWords = map[string]string{
 
 func diagnosisOf(e health.Evidence) api.Diagnosis {
 	out := api.Diagnosis{
-		CheckedAt: e.Now.UTC(), By: e.By, Stale: e.Stale, Checked: health.Checked(),
+		CheckedAt: e.Now.UTC(), By: e.By, Stale: e.Stale, Checked: health.Checked(), Notes: health.Notes(e),
 		Findings: append([]api.Finding{}, health.Diagnose(e)...), Members: []api.DiagnosedMember{},
 	}
 	for _, m := range e.Members {

@@ -32,19 +32,22 @@ type Reporter struct {
 	Store        func() *raftstore.Store
 	Certificates func() []api.MemberCertificate
 	Addresses    AddressCheck
+	Host         *HostMonitor
 	Now          func() time.Time
 }
 
 // Report reports about this member. It works without a quorum, and before the store is open. It tries to reach the
 // other members, among them asker (an ID, which may be empty), and blocks for less than a second.
 func (r *Reporter) Report(ctx context.Context, asker string) api.MemberReport {
-	began := time.Now()
+	began, host := time.Now(), make(chan *api.MemberHost, 1)
+	go func() { host <- r.Host.refresh(ctx) }()
 	report := r.report(func(report *api.MemberReport, store *raftstore.Store) {
 		if report.ID != "" {
 			report.AddressProblem = r.Addresses.Problem(ctx, report.Address)
 		}
 		report.Peers = probe(ctx, store, probed(store.Local(), store.ID(), asker))
 	})
+	report.Host = <-host
 	report.Time, report.TookMS = r.Now(), milliseconds(time.Since(began))
 	return report
 }

@@ -15,13 +15,13 @@ import (
 func ownLeases(view *raftstore.View, on *state.Entity, member string) []api.NetworkLease {
 	var own []api.NetworkLease
 	for _, i := range view.InstancesOn(member) {
-		if view.Owner(i.Project, state.FeatureNetworks) != on.Project || i.Phase == state.InstanceDeleting {
+		if i.Phase == state.InstanceDeleting {
 			continue
 		}
 		_, devices := view.Expand(i)
 		for _, name := range slices.Sorted(maps.Keys(devices)) {
 			nic := devices[name]
-			if nic["type"] != "nic" || nic["network"] != on.Name {
+			if bridge := view.BridgeOf(i.Project, nic); bridge == nil || bridge.ID != on.ID {
 				continue
 			}
 			lease := api.NetworkLease{Hostname: i.Name, Hwaddr: i.HWAddr(name, nic), Type: "static"}

@@ -9,6 +9,7 @@ import (
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
 	"incusd/internal/raftstore/state"
+	"incusd/internal/support"
 )
 
 // defaultNetworkType is the type of a network that is created without one.
@@ -27,6 +28,7 @@ func (s *Service) CreateNetwork(ctx context.Context, project string, post api.Ne
 	if err != nil {
 		return err
 	}
+	support.Warn(ctx, network.Warnings(post.Type, nil, post.Config))
 	config, err := networkConfig(view, post.Type, post.Name, post.Config, nil)
 	if err != nil {
 		return err
@@ -100,6 +102,7 @@ func (s *Service) UpdateNetwork(ctx context.Context, project, name, target strin
 		if err != nil {
 			return err
 		}
+		support.Warn(ctx, network.Warnings(row.Type, now.Config, put.Config))
 		config, err := networkConfig(view, row.Type, row.Name, put.Config, now.Config)
 		if err != nil {
 			return err

@@ -10,6 +10,7 @@ import (
 	"incusd/internal/raftstore/state"
 	"incusd/internal/schema"
 	"incusd/internal/storage"
+	"incusd/internal/support"
 )
 
 // CreatePool makes a storage pool. With target it does the first of two steps: it only defines the pool for that
@@ -22,6 +23,7 @@ func (s *Service) CreatePool(ctx context.Context, post api.StoragePoolsPost, tar
 	if err != nil {
 		return err
 	}
+	support.Warn(ctx, storage.PoolWarnings(post.Driver, nil, post.Config))
 	config, err := poolConfig(view, post.Driver, nil, post.Config)
 	if err != nil {
 		return err
@@ -61,6 +63,7 @@ func (s *Service) UpdatePool(ctx context.Context, name, target string, change fu
 		if err != nil {
 			return err
 		}
+		support.Warn(ctx, storage.PoolWarnings(row.Type, now.Config, put.Config))
 		config, err := poolConfig(view, row.Type, now.Config, put.Config)
 		if err != nil {
 			return err

@@ -8,6 +8,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/raftstore/state"
 	"incusd/internal/schema"
+	"incusd/internal/support"
 )
 
 // CreateProfile makes a profile. It belongs to project, or to the default project if project has no profiles of its
@@ -17,7 +18,7 @@ func (s *Service) CreateProfile(ctx context.Context, project string, post api.Pr
 	if err != nil {
 		return err
 	}
-	if err := checkProfile(view, project, api.ProfilePut{}, post.ProfilePut); err != nil {
+	if err := checkProfile(ctx, view, project, api.ProfilePut{}, post.ProfilePut); err != nil {
 		return err
 	}
 	_, err = s.decide(ctx, state.KindProfileCreate, state.ProfileCreate{
@@ -57,7 +58,7 @@ func (s *Service) UpdateProfile(ctx context.Context, project, name string, chang
 		if err != nil {
 			return err
 		}
-		if err := checkProfile(view, row.Project, now.ProfilePut, put); err != nil {
+		if err := checkProfile(ctx, view, row.Project, now.ProfilePut, put); err != nil {
 			return err
 		}
 		_, err = s.decide(ctx, state.KindProfileUpdate, state.ProfileUpdate{Profile: profileRow(row.Project, name, put), Expect: row.Hash()}, by)
@@ -94,15 +95,13 @@ func (s *Service) owner(ctx context.Context, project, feature string) (string, e
 }
 
 // checkProfile checks the keys and values that a change of a project's profile sets.
-func checkProfile(view *raftstore.View, project string, before, after api.ProfilePut) error {
+func checkProfile(ctx context.Context, view *raftstore.View, project string, before, after api.ProfilePut) error {
 	if err := schema.CheckProfile(before.Config, after.Config); err != nil {
 		return err
 	}
-	return schema.CheckDevices(before.Devices, after.Devices, func(network string) string {
-		row, ok := view.Network(view.Owner(project, state.FeatureNetworks), network)
-		if !ok {
-			return ""
-		}
-		return row.Type
-	})
+	if err := schema.CheckDevices(before.Devices, after.Devices, view.NetworkTypes(project)); err != nil {
+		return err
+	}
+	support.Warn(ctx, schema.InstanceWarnings(before, after, view.NetworkTypes(project), view.PoolDriver))
+	return checkProfileNICs(view, project, before.Devices, after.Devices)
 }

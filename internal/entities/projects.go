@@ -2,6 +2,7 @@ package entities
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"strings"
 
@@ -9,6 +10,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/raftstore/state"
 	"incusd/internal/schema"
+	"incusd/internal/support"
 )
 
 // defaultFeatures are the features that a new project has, unless its configuration says otherwise.
@@ -23,6 +25,7 @@ func (s *Service) CreateProject(ctx context.Context, post api.ProjectsPost, by *
 	if err != nil {
 		return err
 	}
+	support.Warn(ctx, schema.ProjectWarnings(nil, post.Config))
 	config := merged(post.Config, nil)
 	for _, feature := range defaultFeatures {
 		if config[feature] == "" {
@@ -53,6 +56,7 @@ func (s *Service) UpdateProject(ctx context.Context, name string, change func(ap
 		if err != nil {
 			return err
 		}
+		support.Warn(ctx, append(schema.ProjectWarnings(row.Config, put.Config), diskLimitWarnings(view, name, put.Config)...))
 		config, err := projectConfig(view, row.Config, put.Config)
 		if err != nil {
 			return err
@@ -163,4 +167,17 @@ func mayBorrow(view *raftstore.View, project, pool string) error {
 		return nil
 	}
 	return api.Errorf(api.ProjectRestricted, "Storage pool %q is not accessible from this project", pool)
+}
+
+// diskLimitWarnings names the instances that a project's new disk limit keeps from starting.
+func diskLimitWarnings(view *raftstore.View, project string, config map[string]string) (warnings []string) {
+	for _, i := range view.Instances(project) {
+		_, devices := view.Expand(i)
+		_, root := state.RootDisk(devices)
+		pool := root["pool"]
+		if config["limits.disk"]+config["limits.disk.pool."+pool] != "" && !view.LimitsDisk(project, pool) && view.PoolDriver(pool) == "dir" {
+			warnings = append(warnings, fmt.Sprintf("The disk limit prevents instance %q from starting: %s", i.Name, support.NoQuotas.Reason))
+		}
+	}
+	return warnings
 }

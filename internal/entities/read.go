@@ -269,6 +269,10 @@ func (s Showing) status(e *state.Entity, m *state.Member) (status, message strin
 			messages = append(messages, fmt.Sprintf("%s: %s", member.Name, part.Reason))
 		}
 	}
+	usable := func(m *state.Member) bool { return e.Members[m.ID].Status != api.EntityUnavailable }
+	if status == api.EntityCreated && len(s.members) > 0 && !slices.ContainsFunc(s.members, usable) {
+		status = api.EntityUnavailable
+	}
 	return status, strings.Join(messages, "; ")
 }
 

@@ -1,6 +1,7 @@
 package entities
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -11,6 +12,7 @@ import (
 	"incusd/internal/raftstore/state"
 	"incusd/internal/schema"
 	"incusd/internal/storage"
+	"incusd/internal/support"
 )
 
 // CreateVolume makes a custom volume, and returns the name of the member that it lies on. That is the member that at
@@ -24,6 +26,8 @@ func (s *Service) CreateVolume(ctx context.Context, at VolumeAt, post api.Storag
 	if err != nil {
 		return "", err
 	}
+	on, _ := view.Pool(at.Pool) // newVolume has found it
+	support.Warn(ctx, storage.VolumeWarnings(storage.Pool{Driver: on.Type, Config: on.Config}, cmp.Or(post.ContentType, api.VolumeFilesystem), nil, post.Config))
 	made, err := s.propose(ctx, state.KindEntityCreate, row, by)
 	if err != nil {
 		return "", err
@@ -90,6 +94,7 @@ func (s *Service) UpdateVolume(ctx context.Context, at VolumeAt, change func(api
 		if err != nil {
 			return err
 		}
+		support.Warn(ctx, storage.VolumeWarnings(storage.Pool{Driver: on.Type, Config: on.Config}, row.Type, merged(row.Config, nil), put.Config))
 		config, err := storage.ValidateVolume(on.Type, row.Type, row.Config, put.Config)
 		if err != nil {
 			return err

@@ -38,6 +38,14 @@ const (
 	NoneInService   Code = "none_in_service"
 	EntityErrored   Code = "entity_errored"
 	EntityPending   Code = "entity_pending"
+
+	LXCUnavailable        Code = "lxc_unavailable"
+	IDRange               Code = "id_range"
+	CgroupMissing         Code = "cgroup_missing"
+	AppArmorDisabled      Code = "apparmor_disabled"
+	AppArmorParserMissing Code = "apparmor_parser_missing"
+	FirewallBlocks        Code = "firewall_blocks"
+	HostUnchecked         Code = "host_unchecked"
 )
 
 // Codes lists all codes.
@@ -46,5 +54,6 @@ func Codes() []Code {
 		NoQuorum, MemberOffline, MemberHangs, MemberSlow, MemberUnheard, MemberRefuses, WrongServer, AddressWrong, OneWay, LinkBroken, Partition, ClockSkew,
 		VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag, CertExpired, CertNotYetValid, CertExpires,
 		TooFewVoters, NoSlack, Fenced, Copied, Rival, Removed, RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending,
+		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
 	}
 }

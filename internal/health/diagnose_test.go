@@ -548,6 +548,22 @@ var cases = []struct {
 		},
 		[]string{"error member_offline m4", "warning entity_pending m2", "notice entity_pending m4"}, []string{"catches up when it is back"},
 	},
+	{
+		"problems of hosts", 3,
+		func(e *Evidence) {
+			m := &e.Members[1]
+			m.HasInstances, m.HasPrivileged, m.Report.Host = true, true, &api.MemberHost{}
+			for _, code := range []Code{LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks} {
+				problem := api.HostProblem{Severity: api.SeverityError, Code: string(code), Cause: "a check fails", Remedy: "repair the host"}
+				m.Report.Host.Problems = append(m.Report.Host.Problems, problem)
+			}
+			e.Members[2].HasInstances, e.Members[2].Report.Host = true, &api.MemberHost{Pending: true}
+		},
+		[]string{
+			"error lxc_unavailable m2", "error id_range m2", "error cgroup_missing m2", "error apparmor_disabled m2", "error apparmor_parser_missing m2",
+			"error firewall_blocks m2", "notice host_unchecked m3",
+		}, []string{"On m2, a check fails", "repair the host"},
+	},
 }
 
 func TestDiagnose(t *testing.T) {

@@ -50,6 +50,8 @@ type Member struct {
 	ClockKnown    bool
 	// Slow has what the leader's warnings say about the member's speed.
 	Slow []Slowness
+	// HasInstances and HasPrivileged decide which problems of the host matter.
+	HasInstances, HasPrivileged bool
 }
 
 // An Entity is a pool, network or volume that is not what it should be on a member.
@@ -67,7 +69,7 @@ func Checked() []string {
 	return []string{
 		"quorum", "members that do not answer, or slowly", "reachability each way", "leaders that are followed", "clocks", "versions",
 		"disks", "lag behind the leader", "certificates", "number of voters", "recovery, removal and maintenance",
-		"storage pools, networks and volumes",
+		"storage pools, networks and volumes", HostChecks,
 	}
 }
 

@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"incusd/api"
 	"incusd/internal/raftstore"
@@ -26,7 +27,7 @@ func (s *Service) update(ctx context.Context, project, fingerprint string, chang
 		if err != nil {
 			return err
 		}
-		put, err := change(Show(view, row))
+		put, err := change(Show(view, row, project))
 		if err != nil {
 			return err
 		}
@@ -50,6 +51,12 @@ func (s *Service) update(ctx context.Context, project, fingerprint string, chang
 		}
 		if put.Profiles == nil {
 			body.Profiles = []string{api.DefaultProfile}
+		}
+		if view.HasOwnImageProfiles(project, row.Project) {
+			if !slices.Equal(body.Profiles, view.ImageProfiles(row, project)) {
+				body.ProjectProfiles = map[string][]string{project: body.Profiles}
+			}
+			body.Profiles = row.Profiles
 		}
 		return markStale(s.propose(ctx, state.KindImageUpdate, body, by))
 	})

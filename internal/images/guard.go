@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"os"
 	"strings"
 
 	"incusd/api"
@@ -30,11 +31,15 @@ func (s *Service) way(view *raftstore.View, project string, from Source) (*http.
 		return api.Errorf(api.ProjectRestricted, "Image server %q isn't allowed in this project", u.Host).
 			WithHint("an administrator can allow it with %s; a server that sends to others needs these in the list, too", allowedServers)
 	}}
+	guard.Proxy = func(r *http.Request) (*url.URL, error) {
+		return proxyFor(r.URL, view.ConfigFrom("core.proxy_"), os.Getenv)
+	}
 	if from.PublicOnly {
+		guard.Trusted = func(host string) bool { return view.NamesImageServer(project, host) }
 		guard.Unreachable = api.Errorf(api.Unavailable, "The image server cannot be reached").
 			WithHint("check its address. If it is a private one, an administrator must name the server in %s of the project", allowedServers)
 		guard.Address = func(host string, address netip.Addr) error {
-			if isPublic(address) && !isOurs(view, address) || view.NamesImageServer(project, host) {
+			if isPublic(address) && !isOurs(view, address) {
 				return nil
 			}
 			return fmt.Errorf("%s has the address %s, which is not public", host, address)

@@ -115,17 +115,17 @@ type packing struct {
 }
 
 func (p *packing) unified(to io.Writer) error {
-	return p.tar(to, func(t *tar.Writer) error { return p.withMetadata(t, templates, rootfs) })
+	return p.tar(to, func(t io.Writer) error { return p.withMetadata(t, templates, rootfs) })
 }
 
 // split writes both files as Receive wants them.
 func (p *packing) split(form *multipart.Writer) error {
 	for _, file := range []struct {
 		name string
-		fill func(*tar.Writer) error
+		fill func(io.Writer) error
 	}{
-		{metadataName, func(t *tar.Writer) error { return p.withMetadata(t, templates) }},
-		{rootfsName, func(t *tar.Writer) error {
+		{metadataName, func(t io.Writer) error { return p.withMetadata(t, templates) }},
+		{rootfsName, func(t io.Writer) error {
 			return archive.Pack(p.ctx, filepath.Join(p.folder, rootfs), []string{"."}, t)
 		}},
 	} {
@@ -141,27 +141,28 @@ func (p *packing) split(form *multipart.Writer) error {
 }
 
 // withMetadata writes the metadata, and then entries of the folder. So the metadata are found quickly.
-func (p *packing) withMetadata(t *tar.Writer, entries ...string) error {
+func (p *packing) withMetadata(to io.Writer, entries ...string) error {
+	t := tar.NewWriter(to)
 	err := t.WriteHeader(&tar.Header{Name: metadataFile, Mode: 0o644, Size: int64(len(p.metadata)), Format: tar.FormatPAX})
 	if err == nil {
 		_, err = t.Write(p.metadata)
 	}
 	if err == nil {
-		err = archive.Pack(p.ctx, p.folder, entries, t)
+		err = t.Flush()
+	}
+	if err == nil {
+		err = archive.Pack(p.ctx, p.folder, entries, to)
 	}
 	return err
 }
 
 // tar writes a compressed tar that fill fills.
-func (p *packing) tar(to io.Writer, fill func(*tar.Writer) error) error {
+func (p *packing) tar(to io.Writer, fill func(io.Writer) error) error {
 	compressed, err := compress(p.ctx, p.compression, to)
 	if err != nil {
 		return err
 	}
-	t := tar.NewWriter(io.MultiWriter(compressed, p.watch))
-	if err = fill(t); err == nil {
-		err = t.Close()
-	}
+	err = fill(io.MultiWriter(compressed, p.watch))
 	return errors.Join(err, compressed.Close())
 }
 

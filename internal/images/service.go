@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"time"
 
 	"incusd/api"
@@ -83,6 +84,8 @@ type Wanted struct {
 	// Aliases are made together with the image.
 	Aliases  []string
 	Profiles []string
+	// ProfilesOf is the project that asks, and whose profiles these are. It may share the images of another one.
+	ProfilesOf string
 	// Cached is true if the image is fetched for an instance.
 	Cached bool
 	source *state.ImageSource // where it was downloaded
@@ -98,6 +101,9 @@ func (s *Service) Add(ctx context.Context, u *Upload, w Wanted, by *api.EventReq
 	row, err := s.rowOf(ctx, u, w)
 	if err != nil {
 		return err
+	}
+	if w.ProfilesOf != "" && !slices.Equal(w.Profiles, []string{api.DefaultProfile}) && s.cfg.Store.Local().HasOwnImageProfiles(w.ProfilesOf, row.Project) {
+		row.Profiles, row.ProjectProfiles = []string{api.DefaultProfile}, map[string][]string{w.ProfilesOf: w.Profiles}
 	}
 	body := state.ImageCreate{Image: *row, MemberID: s.cfg.Store.ID()}
 	for _, name := range w.Aliases {

@@ -101,7 +101,7 @@ func TestImageHasWhatItsFileAndItsSenderSay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	i := Show(view, row)
+	i := Show(view, row, row.Project)
 	if i.Architecture != "x86_64" || i.CreatedAt.Unix() != 1767312000 || i.ExpiresAt.Unix() != 1769904000 || i.Filename != "tiny.tar" || !i.Public ||
 		i.Size != u.Size || len(i.Properties) != 2 || i.Properties["release"] != "13" || i.Properties["note"] != "a" ||
 		len(i.Aliases) != 1 || i.Aliases[0].Name != "tiny" || len(i.Locations) != 1 {

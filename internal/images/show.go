@@ -49,12 +49,12 @@ func FindAlias(view *raftstore.View, project, name string) (*state.ImageAlias, e
 	return alias, nil
 }
 
-// Show returns an image as the protocol has it.
-func Show(view *raftstore.View, row *state.Image) api.Image {
+// Show returns an image as the protocol has it, with the profiles that it has in a project.
+func Show(view *raftstore.View, row *state.Image, project string) api.Image {
 	out := api.Image{
 		ImagePut: api.ImagePut{
 			AutoUpdate: row.AutoUpdate, Properties: maps.Clone(row.Properties), Public: row.Public, ExpiresAt: row.ExpiresAt,
-			Profiles: append([]string{}, row.Profiles...),
+			Profiles: append([]string{}, view.ImageProfiles(row, project)...),
 		},
 		Aliases: []api.ImageAlias{}, Architecture: row.Architecture, Cached: row.Cached, Filename: row.Filename, Fingerprint: row.Fingerprint,
 		Size: row.Size, Type: "container", CreatedAt: row.CreatedAt, LastUsedAt: row.LastUsedAt, UploadedAt: row.UploadedAt, Project: row.Project,

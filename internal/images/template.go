@@ -1,10 +1,9 @@
 package images
 
 import (
-	"bytes"
+	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -14,7 +13,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/flosch/pongo2/v6"
 	"go.yaml.in/yaml/v3"
 	"golang.org/x/sys/unix"
 
@@ -52,9 +50,9 @@ type rule struct {
 // for the next one. Triggers are "create", "copy", "rename" and "start"; empty ones are left out. dir is the folder of the
 // instance, as Unpack has filled it. The instance must not run.
 //
-// Strangers have written the templates and the root file system. So templates have no access to files, loops or other
-// means to use up the server, and no link leads out of the root file system.
-func ApplyTemplates(dir string, triggers []string, about TemplateData) error {
+// Templates and root file system are untrusted: a template has no access to files and bounded time and memory, and no link
+// leads out of the root file system.
+func ApplyTemplates(ctx context.Context, dir string, triggers []string, about TemplateData) error {
 	data, err := os.ReadFile(filepath.Join(dir, metadataFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // the instance was made without an image
@@ -79,7 +77,7 @@ func ApplyTemplates(dir string, triggers []string, about TemplateData) error {
 			if trigger == "" || !slices.Contains(r.When, trigger) {
 				continue
 			}
-			if err := r.apply(dir, root, target, trigger, about); err != nil {
+			if err := r.apply(ctx, dir, root, target, trigger, about); err != nil {
 				return fmt.Errorf("Failed to render template %q: %w", target, err) //nolint // text of the protocol
 			}
 		}
@@ -87,7 +85,7 @@ func ApplyTemplates(dir string, triggers []string, about TemplateData) error {
 	return nil
 }
 
-func (r rule) apply(dir string, root *os.File, target, trigger string, about TemplateData) error {
+func (r rule) apply(ctx context.Context, dir string, root *os.File, target, trigger string, about TemplateData) error {
 	if r.Template != filepath.Base(r.Template) || r.Template == "." || r.Template == ".." {
 		return api.Errorf(api.BadRequest, "Invalid name of a template: %q", r.Template)
 	}
@@ -103,88 +101,11 @@ func (r rule) apply(dir string, root *os.File, target, trigger string, about Tem
 	if err != nil {
 		return err
 	}
-	out, err := render(text, r.context(target, trigger, about))
+	out, err := rendering{text, target, trigger, r.Properties, about}.render(ctx)
 	if err != nil {
 		return err
 	}
 	return r.write(root, target, out)
-}
-
-// context returns what the template can name: plain texts and maps, because a template can call the methods of a value.
-func (r rule) context(target, trigger string, about TemplateData) pongo2.Context {
-	instance := map[string]string{
-		"name": about.Name, "type": "container", "architecture": about.Architecture,
-		"ephemeral": strconv.FormatBool(about.Ephemeral), "privileged": strconv.FormatBool(about.Privileged),
-	}
-	return pongo2.Context{
-		"trigger": trigger, "path": target, "instance": instance, "container": instance,
-		"config": about.Config, "devices": about.Devices, "properties": r.Properties,
-		"config_get": func(key, missing *pongo2.Value) *pongo2.Value {
-			value, ok := about.Config[key.String()]
-			if !ok {
-				return missing
-			}
-			return pongo2.AsValue(strings.TrimRight(value, "\r\n"))
-		},
-	}
-}
-
-// bannedTags read files of the server, or let a short template use much time or memory. bannedFilters do the latter.
-var (
-	bannedTags    = []string{"extends", "import", "include", "ssi", "block", "cycle", "filter", "for", "ifchanged", "lorem", "macro", "set", "widthratio", "with"}
-	bannedFilters = []string{"center", "floatformat", "ljust", "rjust", "stringformat"}
-)
-
-// render fills in a template.
-func render(text []byte, context pongo2.Context) (out []byte, err error) {
-	set := pongo2.NewSet("image", noFiles{})
-	for _, tag := range bannedTags {
-		if err := set.BanTag(tag); err != nil {
-			return nil, err
-		}
-	}
-	for _, filter := range bannedFilters {
-		if err := set.BanFilter(filter); err != nil {
-			return nil, err
-		}
-	}
-	// The template is of a stranger, and a mistake in its parser must not end the daemon.
-	defer func() {
-		if cause := recover(); cause != nil {
-			out, err = nil, api.Errorf(api.BadRequest, "The template cannot be read: %v", cause)
-		}
-	}()
-	// What comes out are files for programs, and not HTML.
-	t, err := set.FromBytes(slices.Concat([]byte("{% autoescape off %}"), text, []byte("{% endautoescape %}")))
-	if err != nil {
-		return nil, api.Errorf(api.BadRequest, "The template cannot be read: %v", err)
-	}
-	limited := &limitedBuffer{left: maxRendered}
-	if err := t.ExecuteWriterUnbuffered(context, limited); err != nil {
-		return nil, api.Errorf(api.BadRequest, "The template cannot be filled in: %v", err)
-	}
-	if limited.left < 0 { // the library does not tell of every error of its writer
-		return nil, api.Errorf(api.TooLarge, "The file of the template would have more than %d bytes", maxRendered)
-	}
-	return limited.Bytes(), nil
-}
-
-// noFiles has no templates, so that a template cannot use another one.
-type noFiles struct{}
-
-func (noFiles) Abs(_, name string) string     { return name }
-func (noFiles) Get(string) (io.Reader, error) { return nil, fs.ErrNotExist }
-
-type limitedBuffer struct {
-	bytes.Buffer
-	left int
-}
-
-func (b *limitedBuffer) Write(p []byte) (int, error) {
-	if b.left -= len(p); b.left < 0 {
-		return 0, errors.New("too long")
-	}
-	return b.Buffer.Write(p)
 }
 
 // write writes a file of the root file system. A file that is there keeps its owner and mode.

@@ -9,6 +9,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+func TestMain(m *testing.M) {
+	if len(os.Args) == 2 && os.Args[1] == RenderFlag {
+		os.Exit(RenderMain())
+	}
+	m.Run()
+}
+
 // instanceWith returns the folder of an instance with templates. rules are the part of metadata.yaml about them.
 func instanceWith(t *testing.T, rules string, templates map[string]string) string {
 	t.Helper()
@@ -50,10 +57,12 @@ func TestTemplatesSayWhatTheInstanceIs(t *testing.T) {
 		"{% if instance.type == \"container\" %}yes{% else %}no{% endif %}":                    "yes",
 		"a\n{%- if config_get(\"user.b\", \"\") == \"\" -%}\n b {{- \" c\" -}} \n{%- endif %}": "ab c",
 		"{{ trigger }} {{ path }} {{ instance.privileged }} {{ instance.ephemeral }}":          "create /etc/x true false",
+		"{% for k, d in devices sorted %}{{ k }} {% endfor %}":                                 "eth0 ",
+		"{% set n = instance.name %}{{ n|upper }}":                                             "C1",
 		"{{ config.nothing }}{{ devices.eth0.type }}":                                          "nic",
 	} {
 		dir := instanceWith(t, "  /etc/x: {when: [create], template: x.tpl, properties: {default: d&d}}", map[string]string{"x.tpl": text})
-		if err := ApplyTemplates(dir, []string{"", "create", "start"}, about); err != nil {
+		if err := ApplyTemplates(t.Context(), dir, []string{"", "create", "start"}, about); err != nil {
 			t.Errorf("%s: %v", text, err)
 			continue
 		}
@@ -69,7 +78,7 @@ func TestTemplatesAreAppliedWhenTheirTimeComes(t *testing.T) {
   /new/folder/file: {when: [create], template: a, mode: "755"}
   /etc/later: {when: [rename], template: a}`, map[string]string{"a": "{{ trigger }}"})
 	for _, want := range []string{"start", "create"} {
-		if err := ApplyTemplates(dir, []string{want}, TemplateData{}); err != nil {
+		if err := ApplyTemplates(t.Context(), dir, []string{want}, TemplateData{}); err != nil {
 			t.Fatal(err)
 		}
 		if got := contentOf(t, dir, "etc/hosts") + contentOf(t, dir, "etc/once"); got != want+"start" {
@@ -84,7 +93,7 @@ func TestTemplatesAreAppliedWhenTheirTimeComes(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dir, rootfs, "etc/later")); err == nil {
 		t.Error("a file was written too early")
 	}
-	if err := ApplyTemplates(t.TempDir(), []string{"create"}, TemplateData{}); err != nil {
+	if err := ApplyTemplates(t.Context(), t.TempDir(), []string{"create"}, TemplateData{}); err != nil {
 		t.Errorf("an instance without an image: %v", err)
 	}
 }
@@ -97,13 +106,14 @@ func TestHostileTemplatesAreRefused(t *testing.T) {
 	big := TemplateData{Config: map[string]string{"a": strings.Repeat("x", 64<<10)}}
 	for name, text := range map[string]string{
 		"another file": `{% include "` + secret + `" %}`, "a file as it is": `{% ssi "` + secret + `" %}`, "a file to extend": `{% extends "` + secret + `" %}`,
-		"a macro of a file": `{% import "` + secret + `" x %}`, "a loop": "{% for x in config %}{% endfor %}", "much text": "{% lorem 1000000000 %}",
-		"a wide text": `{{ "a"|center:1000000000 }}`, "a wide number": `{{ 1|stringformat:"%01000000000d" }}`, "doubling": "{% set a=config.a+config.a %}",
-		"much output": strings.Repeat("{{ config.a }}", 100), "too long": strings.Repeat("x", maxTemplate+1),
+		"a macro of a file": `{% import "` + secret + `" x %}`, "a loop": "{% for x in config.a %}{% for y in config.a %}{% endfor %}{% endfor %}", "much text": "{% lorem 1000000000 %}",
+		"a wide text": `{{ "a"|center:1000000000 }}`, "recursion": "{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}", "doubling": "{% set a=config.a %}" + strings.Repeat("{% set a=a|add:a %}", 40),
+		"buffered output": "{% spaceless %}" + strings.Repeat("{{config.a}}", 5000) + "{% endspaceless %}",
+		"much output":     strings.Repeat("{{ config.a }}", 100), "too long": strings.Repeat("x", maxTemplate+1),
 		"parentheses": "{{ " + strings.Repeat("(", maxTemplate-10) + " }}", "negations": "{% if " + strings.Repeat("not ", maxTemplate/4-5) + " %}", "half a tag": "{% if",
 	} {
 		dir := instanceWith(t, "  /etc/x: {when: [create], template: x}", map[string]string{"x": text})
-		if err := ApplyTemplates(dir, []string{"create"}, big); err == nil {
+		if err := ApplyTemplates(t.Context(), dir, []string{"create"}, big); err == nil {
 			t.Errorf("%s: %.100q", name, contentOf(t, dir, "etc/x"))
 		} else if strings.Contains(err.Error(), "safe") {
 			t.Errorf("%s: %v", name, err)
@@ -121,7 +131,7 @@ func TestHostileTemplatesAreRefused(t *testing.T) {
 		if err := unix.Mkfifo(filepath.Join(dir, rootfs, "pipe"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := ApplyTemplates(dir, []string{"create"}, big); err == nil {
+		if err := ApplyTemplates(t.Context(), dir, []string{"create"}, big); err == nil {
 			t.Errorf("%s is applied", rules)
 		}
 	}
@@ -136,7 +146,7 @@ func TestFilesOfTemplatesStayInTheRootFileSystem(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_ = ApplyTemplates(dir, []string{"start"}, TemplateData{}) // whether this works does not matter here
+	_ = ApplyTemplates(t.Context(), dir, []string{"start"}, TemplateData{}) // whether this works does not matter here
 	if entries, err := os.ReadDir(outside); err != nil || len(entries) != 0 {
 		t.Errorf("outside there is %v, %v", entries, err)
 	}
@@ -145,7 +155,7 @@ func TestFilesOfTemplatesStayInTheRootFileSystem(t *testing.T) {
 	if err := os.Symlink("/etc", filepath.Join(dir, rootfs, "link")); err != nil {
 		t.Fatal(err)
 	}
-	if err := ApplyTemplates(dir, []string{"start"}, TemplateData{}); err != nil || contentOf(t, dir, "etc/x") != "x" {
+	if err := ApplyTemplates(t.Context(), dir, []string{"start"}, TemplateData{}); err != nil || contentOf(t, dir, "etc/x") != "x" {
 		t.Errorf("through a link: %v", err)
 	}
 }

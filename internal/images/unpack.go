@@ -153,7 +153,7 @@ func eachEntry(ctx context.Context, file io.Reader, watch *meter, add func(name 
 		if !ok {
 			return leaves(head.Name)
 		}
-		if err := add(name, head, t); err != nil {
+		if err := add(name, head, &cancelled{ctx, t}); err != nil {
 			return err
 		}
 	}

@@ -127,15 +127,16 @@ func TestFormatsAreToldByTheirContent(t *testing.T) {
 	}
 	packed[".tar.zst"] = encoder.EncodeAll(plain, nil)
 	for extension, program := range map[string][]string{".tar.xz": {"xz", "-c"}, ".tar.lzma": {"xz", "-c", "--format=lzma"}, ".tar.bz2": {"bzip2", "-c"}, ".tar.lz4": {"lz4", "-c"}} {
-		if _, err := exec.LookPath(program[0]); err != nil {
-			t.Logf("%s is not tested: %v", extension, err)
-			continue
-		}
-		cmd := exec.Command(program[0], program[1:]...)
-		cmd.Stdin = strings.NewReader(string(plain))
-		if packed[extension], err = cmd.Output(); err != nil {
-			t.Fatal(err)
-		}
+		t.Run("compress"+extension, func(t *testing.T) {
+			if _, err := exec.LookPath(program[0]); err != nil {
+				t.Skip(err)
+			}
+			cmd := exec.Command(program[0], program[1:]...)
+			cmd.Stdin = strings.NewReader(string(plain))
+			if packed[extension], err = cmd.Output(); err != nil {
+				t.Fatal(err)
+			}
+		})
 	}
 	for extension, data := range packed {
 		m := newCluster(t).member("id1")

@@ -1,6 +1,7 @@
 package instances
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,7 +53,7 @@ func (s *Service) update(ctx context.Context, id string, change func(api.Instanc
 		return err
 	}
 	keepVolatile(i, next)
-	if err := check(view, i, next); err != nil {
+	if err := cmp.Or(permitVolatile(view, i, next), check(view, i, next)); err != nil {
 		return err
 	}
 	if err := view.PermitInstance(i, next); err != nil { // before the machine does any of it
@@ -90,16 +91,6 @@ func (s *Service) update(ctx context.Context, id string, change func(api.Instanc
 		err = errors.Join(err, back(), s.adaptToRow(ctx, id))
 	}
 	return err
-}
-
-// keepVolatile gives the instance back what is its own for good, if a client has not sent it back. A MAC address can be
-// left out to get a new one.
-func keepVolatile(before, next *state.Instance) {
-	for key, value := range before.Config {
-		if _, sent := next.Config[key]; !sent && strings.HasPrefix(key, "volatile.") && !strings.HasSuffix(key, ".hwaddr") {
-			next.Config[key] = value
-		}
-	}
 }
 
 // resize gives the files of an instance their new size, and returns what takes that back. The files cannot go to another
@@ -169,6 +160,9 @@ func differences(view *raftstore.View, before, next *state.Instance) func(device
 	from, had := view.Expand(before)
 	to, has := view.Expand(next)
 	return func(device string) bool {
+		if device == runtime.ModulesPart {
+			return from["linux.kernel_modules"] != to["linux.kernel_modules"]
+		}
 		if device != "" {
 			return !maps.Equal(had[device], has[device])
 		}

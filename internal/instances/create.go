@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -71,7 +72,7 @@ func (s *Service) Draft(ctx context.Context, view *raftstore.View, project strin
 	if i.Profiles == nil {
 		i.Profiles = []string{api.DefaultProfile}
 		if image != nil {
-			i.Profiles = image.Profiles
+			i.Profiles = view.ImageProfiles(image, project)
 		}
 	}
 	if i.Architecture == "" {
@@ -80,7 +81,10 @@ func (s *Service) Draft(ctx context.Context, view *raftstore.View, project strin
 			i.Architecture = image.Architecture
 		}
 	}
-	if i.Architecture != s.cfg.Architecture {
+	if name, ok := api.Architecture(i.Architecture); ok {
+		i.Architecture = name
+	}
+	if !slices.Contains(api.RunnableArchitectures(s.cfg.Architecture), i.Architecture) {
 		return nil, api.Errorf(api.BadRequest, "Requested architecture isn't supported by this host").
 			WithHint("this machine is %s, the instance would be %s", s.cfg.Architecture, i.Architecture)
 	}
@@ -90,6 +94,7 @@ func (s *Service) Draft(ctx context.Context, view *raftstore.View, project strin
 	if err := addType(view, i, post.InstanceType); err != nil {
 		return nil, err
 	}
+	dropUnsafeVolatile(view, i)
 	err := check(view, &state.Instance{Project: project}, i)
 	if err == nil {
 		_, _, _, err = s.root(view, i)
@@ -116,13 +121,7 @@ func check(view *raftstore.View, before, after *state.Instance) error {
 		}
 		return err
 	}
-	err := schema.CheckDevices(devices(before.Devices), devices(after.Devices), func(network string) string {
-		row, ok := view.Network(view.Owner(after.Project, state.FeatureNetworks), network)
-		if !ok {
-			return ""
-		}
-		return row.Type
-	})
+	err := schema.CheckDevices(devices(before.Devices), devices(after.Devices), view.NetworkTypes(after.Project))
 	if err != nil {
 		return fmt.Errorf("Invalid devices: %w", err) //nolint // text of the protocol
 	}
@@ -130,19 +129,6 @@ func check(view *raftstore.View, before, after *state.Instance) error {
 		return err
 	}
 	return checkNICs(view, before, after)
-}
-
-// addVolatile chooses what is the instance's own for good.
-func addVolatile(i *state.Instance) {
-	id := uuid.NewString()
-	i.Config["volatile.uuid"], i.Config["volatile.uuid.generation"] = id, id
-	i.Config["volatile.cloud-init.instance-id"] = uuid.NewString()
-	i.Config["volatile.apply_template"] = "create"
-	maps.DeleteFunc(i.Config, func(key, _ string) bool { return isIDKey(key) }) // those of the instance that a client has copied
-	i.Config["volatile.last_state.idmap"] = "[]"                                // the files on the disk belong to whom they belong inside
-	if i.Image != "" {
-		i.Config["volatile.base_image"] = i.Image
-	}
 }
 
 // make makes an instance of its row, or leaves nothing of it.
@@ -206,7 +192,7 @@ func (s *Service) root(view *raftstore.View, i *state.Instance) (device string, 
 	_, all := view.Expand(i)
 	if name, disk := state.RootDisk(all); disk != nil {
 		pool, err := s.cfg.Pool(disk["pool"])
-		return name, pool, storage.Root{ID: i.Root(), Image: i.Image, Size: disk["size"]}, err
+		return name, pool, storage.Root{ID: i.Root(), Image: i.Image, Size: disk["size"], EnforceSize: view.LimitsDisk(i.Project, disk["pool"])}, err
 	}
 	return "", pool, root, api.Errorf(api.BadRequest, "Failed getting root disk: No root device could be found").
 		WithHint("no profile of the instance has a root disk: add one to the profile default, or use --storage POOL")

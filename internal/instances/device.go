@@ -17,42 +17,21 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/schema"
 )
-
-// kept are the keys of devices that containers are given. Others promise something that would be missing silently.
-var kept = map[string][]string{
-	"root": {"type", "path", "pool", "size", "limits.read", "limits.write", "limits.max"}, // the disk with the container's own files
-	"disk": {
-		"type", "path", "source", "pool", "size", "readonly", "recursive", "shift", "required", "optional", "attached", "propagation", "raw.mount.options", "initial.uid", "initial.gid", "initial.mode",
-		"limits.read", "limits.write", "limits.max",
-	},
-	"unix-char":  {"type", "source", "path", "major", "minor", "uid", "gid", "mode", "required"},
-	"unix-block": {"type", "source", "path", "major", "minor", "uid", "gid", "mode", "required", "limits.read", "limits.write"},
-	"nic": {
-		"type", "name", "network", "nictype", "parent", "hwaddr", "host_name", "mtu", "attached", "connected", "mode", "queue.tx.length",
-		"ipv4.address", "ipv6.address", "ipv4.routes", "ipv6.routes", "limits.ingress", "limits.egress", "limits.max",
-		"security.mac_filtering", "security.ipv4_filtering", "security.ipv6_filtering", "security.port_isolation",
-	},
-}
 
 // addDevice adds a device to a container, or refuses it.
 func addDevice(view *raftstore.View, spec *runtime.Spec, i *state.Instance, name string, device map[string]string) error {
 	refused := func(what string) error { return refuseDevice(i, name, what) }
-	known := kept[device["type"]]
-	if device["type"] == "disk" && device["path"] == "/" {
-		known = kept["root"]
-	}
-	switch {
+	switch option := schema.BlockingOption(device); {
 	case device["type"] == "none":
 		return nil
-	case known == nil:
+	case option == "type":
 		return refused(fmt.Sprintf("devices of type %q", device["type"]))
-	}
-	for _, key := range slices.Sorted(maps.Keys(device)) {
-		onlyInMemory := strings.HasPrefix(key, "initial.") && device["source"] != "tmpfs:"
-		if (!slices.Contains(known, key) || onlyInMemory) && !strings.HasPrefix(key, "user.") {
-			return refused(fmt.Sprintf("%ss with the key %q", device["type"], key))
-		}
+	case slices.Contains([]string{"source", "nictype", "propagation"}, option):
+		return refused(fmt.Sprintf("%ss with the %s %q", device["type"], option, device[option]))
+	case option != "":
+		return refused(fmt.Sprintf("%ss with the key %q", device["type"], option))
 	}
 	if isUnixDevice(device) {
 		return addUnixDevice(spec, name, device)
@@ -65,8 +44,8 @@ func addDevice(view *raftstore.View, spec *runtime.Spec, i *state.Instance, name
 		if err != nil {
 			return err
 		}
-		if m.Memory == nil && !filepath.IsAbs(m.Source) {
-			return refused(fmt.Sprintf("disks with the source %q", m.Source))
+		if err := view.PermitShift(i.Project, device); err != nil {
+			return err
 		}
 		m.Within = view.DiskFolder(i.Project, m.Source)
 		spec.Mounts = append(spec.Mounts, m)
@@ -123,13 +102,7 @@ func mount(name string, device map[string]string) (m runtime.Mount, err error) {
 	m.ReadOnly, _ = api.ParseBool(device["readonly"])
 	m.Recursive, _ = api.ParseBool(device["recursive"])
 	m.Mapped, _ = api.ParseBool(device["shift"])
-	switch device["propagation"] {
-	case "", "private", "rprivate":
-	case "slave", "rslave":
-		m.Follow = true
-	default:
-		return m, api.Errorf(api.NotImplemented, "This version gives containers no disks with propagation=%s", device["propagation"]).WithHint("private and slave are possible")
-	}
+	m.Follow = strings.HasSuffix(device["propagation"], "slave")
 	for option := range strings.SplitSeq(device["raw.mount.options"], ",") {
 		flag, known := mountFlags[strings.TrimSpace(option)]
 		if !known {

@@ -14,8 +14,8 @@ import (
 func checkDisks(view *raftstore.View, before, after *state.Instance) error {
 	_, had := view.Expand(before)
 	_, has := view.Expand(after)
-	roots := rootDisks(has)
-	if len(roots) > 1 && len(rootDisks(had)) < 2 {
+	roots := state.RootDisks(has)
+	if len(roots) > 1 && len(state.RootDisks(had)) < 2 {
 		return api.Errorf(api.BadRequest, "Invalid devices: Failed detecting root disk device: More than one root device found").
 			WithHint("these devices have the path /: %q; to replace the one of a profile, use its name", roots)
 	}
@@ -37,15 +37,4 @@ func checkDisks(view *raftstore.View, before, after *state.Instance) error {
 		}
 	}
 	return nil
-}
-
-// rootDisks returns the names of the devices that are root disks.
-func rootDisks(devices map[string]map[string]string) []string {
-	var names []string
-	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		if devices[name]["type"] == "disk" && devices[name]["path"] == "/" {
-			names = append(names, name)
-		}
-	}
-	return names
 }

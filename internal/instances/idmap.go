@@ -304,3 +304,9 @@ func (s *Service) settleIDs(ctx context.Context, view *raftstore.View, i *state.
 	}
 	return next, s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Running: i.Running, Config: changed}, nil)
 }
+
+// HostIDRange returns the host's user and group IDs that unprivileged containers use.
+func HostIDRange() (base, size uint64) {
+	r := machineIDs()
+	return uint64(r.base), uint64(r.size)
+}

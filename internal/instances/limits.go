@@ -4,33 +4,20 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/runtime"
+	"incusd/internal/schema"
 )
 
-// unkept are the keys that promise a limit or a protection which this version does not give yet. They end with a dot if
-// they are the beginning of several.
-var unkept = []string{
-	"security.selinux.", "security.syscalls.blacklist_compat", "security.syscalls.deny_compat",
-	"security.syscalls.intercept.",
-}
-
-// keepsPromises refuses a container that would run without a limit or a protection that its configuration promises.
-func keepsPromises(config map[string]string) error {
-	for _, key := range slices.Sorted(maps.Keys(config)) {
-		if on, isBool := api.ParseBool(config[key]); isBool && !on {
-			continue
-		}
-		if slices.ContainsFunc(unkept, func(k string) bool { return key == k || strings.HasSuffix(k, ".") && strings.HasPrefix(key, k) }) {
-			return api.Errorf(api.NotImplemented, "This version does not keep to %s yet, so it does not start instances that have it", key).
-				WithHint("unset it on the instance or its profile")
-		}
+// rejectUnsupported refuses a container that would run without a protection that its configuration promises.
+func rejectUnsupported(config map[string]string) error {
+	if key := schema.BlockingKey(config); key != "" {
+		return api.Errorf(api.NotImplemented, "This version does not keep to %s yet, so it does not start instances that have it", key).
+			WithHint("unset it on the instance or its profile")
 	}
 	return nil
 }

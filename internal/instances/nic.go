@@ -20,6 +20,9 @@ type NICs interface {
 	Unplug(ctx context.Context, container, device string) error
 	Reserve(networkID, network string, hosts map[string]network.Host) error
 	Adjust(ctx context.Context, n network.NIC) (done bool, err error)
+	RefreshCarrier(container, device string) error
+	Retained() []network.Retained
+	ReleaseLeases(r network.Retained) error
 }
 
 // launch starts the container of an instance, with its network interfaces. It returns the volatile keys that say what it
@@ -32,11 +35,7 @@ func (s *Service) launch(ctx context.Context, view *raftstore.View, i *state.Ins
 	_, all := view.Expand(i)
 	attached := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return !isAttached(all[name]) })
 	for _, name := range attached {
-		err := checkNIC(view, i, name, all[name]) // the network may have changed
-		if err == nil {
-			err = checkConflict(view, i, name, all[name])
-		}
-		if err != nil {
+		if err := s.checkStart(view, i, name, all[name]); err != nil {
 			return nil, fmt.Errorf("Failed start validation for device %q: %w", name, err) //nolint // text of the protocol
 		}
 	}
@@ -53,7 +52,19 @@ func (s *Service) launch(ctx context.Context, view *raftstore.View, i *state.Ins
 		s.unplugAll(ctx, i.ID)
 		return nil, fmt.Errorf("start instance %q: %w", i.Name, err)
 	}
+	s.refreshCarriers(i, volatile)
 	return volatile, nil
+}
+
+// refreshCarriers updates the link state of the NICs that a container has just received. volatile has their host names.
+func (s *Service) refreshCarriers(i *state.Instance, volatile map[string]string) {
+	for key := range volatile {
+		if device, ok := deviceOf(key); ok && strings.HasSuffix(key, ".host_name") {
+			if err := s.cfg.NICs.RefreshCarrier(nameOf(i), device); err != nil {
+				s.cfg.Log.Warn("cannot refresh the link state of a NIC", "instance", i.Name, "project", i.Project, "device", device, "err", err)
+			}
+		}
+	}
 }
 
 // isAttached reports whether a device is a network interface that the container is given.
@@ -82,8 +93,9 @@ func (s *Service) plug(ctx context.Context, view *raftstore.View, i *state.Insta
 }
 
 // unplug removes what plug has made for an interface. The container has ended, or has given the interface back. It is
-// harmless if nothing is left.
+// harmless if nothing is left. DHCP leases end only if the instance or the device has been deleted.
 func (s *Service) unplug(ctx context.Context, id, name string) error {
+	defer s.releaseLeases(ctx, id)
 	return s.cfg.NICs.Unplug(ctx, id, name)
 }
 

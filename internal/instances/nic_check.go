@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/network"
 	"incusd/internal/raftstore"
 	"incusd/internal/raftstore/state"
 )
@@ -31,57 +32,59 @@ func checkNICs(view *raftstore.View, before, after *state.Instance) error {
 		if maps.Equal(device, had[name]) {
 			continue
 		}
-		if err := checkNIC(view, after, name, device); err != nil {
+		if err := checkNIC(view, after, name, had[name], device); err != nil {
 			return fmt.Errorf("Invalid devices: Device validation failed for %q: %w", name, err) //nolint // text of the protocol
 		}
 	}
 	return nil
 }
 
-// checkNIC refuses an interface that does not fit its network.
-func checkNIC(view *raftstore.View, i *state.Instance, name string, device map[string]string) error {
-	if device["network"] == "" {
-		return nil
-	}
-	row, err := networkOf(view, i, name, device)
-	if err != nil || row.Type != "bridge" {
+// checkNIC refuses a new or changed NIC that does not fit its network. before is nil for a new one.
+func checkNIC(view *raftstore.View, i *state.Instance, name string, before, device map[string]string) error {
+	if err := checkAddresses(view, i, name, before, device); err != nil {
 		return err
 	}
-	for _, family := range []string{"ipv4", "ipv6"} {
-		if err := checkAddress(row, device, family); err != nil {
-			return err
+	bridge := view.BridgeOf(i.Project, device)
+	if !hasDNSRecords(bridge) || segment(view, i, before) == segment(view, i, device) {
+		return nil
+	}
+	for _, other := range nicsOn(view, i, bridge) {
+		if other != name {
+			return taken("Instance DNS name %q conflict between %q and %q because both are connected to same network", strings.ToLower(i.Name), name, other).
+				WithHint("use another network, or turn its DNS records off: incus network set %s dns.mode=none", bridge.Name)
 		}
 	}
 	return nil
 }
 
-// checkAddress refuses an address that the DHCP server of a bridge cannot keep for an interface.
-func checkAddress(row *state.Entity, device map[string]string, family string) error {
-	key := family + ".address"
-	if device[key] == "" || device[key] == "none" {
-		return nil
+// hasDNSRecords reports whether a bridge, which may be nil, publishes the names of instances.
+func hasDNSRecords(bridge *state.Entity) bool {
+	return bridge != nil && bridge.Config["dns.mode"] != "none"
+}
+
+// checkAddresses refuses a NIC whose network does not exist or cannot assign its static addresses.
+func checkAddresses(view *raftstore.View, i *state.Instance, name string, before, device map[string]string) error {
+	if row := view.BridgeOf(i.Project, device); row != nil {
+		return network.CheckNICAddresses(&network.Network{Name: row.Name, Type: row.Type, Config: row.Config}, before, device)
 	}
-	ip := net.ParseIP(device[key])
-	own, subnet, err := net.ParseCIDR(row.Config[key])
-	if err == nil && !subnet.Contains(ip) {
-		return api.Errorf(api.BadRequest, "Device IP address %q not within network %q subnet", device[key], row.Name).WithHint("it is %s", subnet)
+	if device["network"] == "" {
+		return network.CheckNICAddresses(nil, before, device)
 	}
-	if err == nil && own.Equal(ip) {
-		return api.Errorf(api.BadRequest, "IP address %q is assigned to parent managed network device %q", device[key], row.Name)
+	_, err := networkOf(view, i, name, device)
+	return err
+}
+
+// checkStart validates a NIC at the start of its instance, since the network and other instances may have changed.
+//
+// Earlier versions checked neither the addresses nor the DNS name of a NIC with parent=. To keep such instances
+// startable, an unusable address is only logged, and the name is checked only at the first start.
+func (s *Service) checkStart(view *raftstore.View, i *state.Instance, name string, device map[string]string) error {
+	if err := checkAddresses(view, i, name, nil, device); err != nil && device["network"] != "" {
+		return err
+	} else if err != nil {
+		s.cfg.Log.Warn("the static address of a NIC is not assigned", "instance", i.Name, "project", i.Project, "device", name, "err", err)
 	}
-	gives, said := api.ParseBool(row.Config[family+".dhcp"])
-	stateful, _ := api.ParseBool(row.Config["ipv6.dhcp.stateful"])
-	filters, _ := api.ParseBool(device["security."+family+"_filtering"])
-	off := err != nil || said && !gives
-	switch {
-	case filters:
-	case family == "ipv4" && off:
-		return api.Errorf(api.BadRequest, "Cannot specify %q when DHCP is disabled (unless using security.ipv4_filtering) on network %q", key, row.Name)
-	case family == "ipv6" && (off || !stateful):
-		return api.Errorf(api.BadRequest, `Cannot specify %q when DHCP or "ipv6.dhcp.stateful" are disabled (unless using security.ipv6_filtering) on network %q`, key, row.Name).
-			WithHint("incus network set %s ipv6.dhcp.stateful=true", row.Name)
-	}
-	return nil
+	return checkConflict(view, i, name, device, i.LastUsedAt.IsZero())
 }
 
 // checkConflicts refuses interfaces that a change brings if another one has their names or addresses; see checkConflict.
@@ -92,19 +95,22 @@ func checkConflicts(view *raftstore.View, before, after *state.Instance) error {
 		if all[name]["type"] != "nic" || maps.Equal(all[name], had[name]) {
 			continue
 		}
-		if err := checkConflict(view, after, name, all[name]); err != nil {
+		joins := segment(view, before, had[name]) != segment(view, after, all[name])
+		if err := checkConflict(view, after, name, all[name], joins); err != nil {
 			return fmt.Errorf("Invalid devices: Device validation failed for %q: %w", name, err) //nolint // text of the protocol
 		}
 	}
 	return nil
 }
 
-// checkConflict refuses an interface whose name or addresses another one has on the same network of this member.
-func checkConflict(view *raftstore.View, i *state.Instance, name string, device map[string]string) error {
+// checkConflict refuses an interface whose name or addresses another one has on the same network of this member. joins
+// says that the NIC is new on the network; otherwise a shared DNS name is tolerated if one of the two uses parent=.
+func checkConflict(view *raftstore.View, i *state.Instance, name string, device map[string]string, joins bool) error {
 	on := segment(view, i, device)
 	if on == "" {
 		return nil
 	}
+	named := hasDNSRecords(view.BridgeOf(i.Project, device))
 	for _, other := range view.InstancesOn(i.MemberID) {
 		if other.Phase == state.InstanceDeleting {
 			continue
@@ -117,6 +123,11 @@ func checkConflict(view *raftstore.View, i *state.Instance, name string, device 
 			if devices[key]["type"] != "nic" || segment(view, other, devices[key]) != on || other.ID == i.ID && key == name {
 				continue
 			}
+			strict := joins || device["network"] != "" && devices[key]["network"] != ""
+			if named && strict && other.ID != i.ID && strings.EqualFold(i.Name, other.Name) {
+				return taken("Instance DNS name %q already used on network", strings.ToLower(i.Name)).
+					WithHint("the instance of that name in the project %s has it; rename one of them", other.Project)
+			}
 			if err := conflict(i, name, device, other, key, devices[key]); err != nil {
 				return err
 			}
@@ -127,6 +138,9 @@ func checkConflict(view *raftstore.View, i *state.Instance, name string, device 
 
 // segment names the bridge or interface of this member that an interface is on; "" if others cannot meet it there.
 func segment(view *raftstore.View, i *state.Instance, device map[string]string) string {
+	if bridge := view.BridgeOf(i.Project, device); bridge != nil {
+		return bridge.Name
+	}
 	if device["network"] != "" {
 		return view.Owner(i.Project, state.FeatureNetworks) + "/" + device["network"]
 	}
@@ -138,11 +152,7 @@ func segment(view *raftstore.View, i *state.Instance, device map[string]string) 
 
 func conflict(i *state.Instance, name string, device map[string]string, other *state.Instance, otherName string, otherDevice map[string]string) error {
 	mac := macOf(i, name, device)
-	switch {
-	case i.ID != other.ID && device["network"] != "" && strings.EqualFold(i.Name, other.Name):
-		return taken("Instance DNS name %q already used on network", strings.ToLower(i.Name)).
-			WithHint("the instance of that name in the project %s has it; rename one of them", other.Project)
-	case mac != "" && strings.EqualFold(mac, macOf(other, otherName, otherDevice)):
+	if mac != "" && strings.EqualFold(mac, macOf(other, otherName, otherDevice)) {
 		return taken("MAC address %q already defined on another NIC", mac).WithHint("that is %s of %s", otherName, other.Name)
 	}
 	for _, key := range []string{"ipv4.address", "ipv6.address"} {

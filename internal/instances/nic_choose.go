@@ -8,12 +8,10 @@ import (
 	"slices"
 	"strings"
 
+	"incusd/internal/network"
 	"incusd/internal/raftstore"
 	"incusd/internal/raftstore/state"
 )
-
-// macKey is the key of projects and of the server that says what new MAC addresses look like; x is any digit.
-const macKey = "network.hwaddr_pattern"
 
 // chooseNICs chooses the names inside the container and the MAC addresses of network interfaces that have none, and gives
 // them to i as volatile keys. It returns the keys that it has set.
@@ -78,13 +76,13 @@ func freeName(taken []string) string {
 	}
 }
 
-// freeMAC returns a MAC address that no other instance has.
+// freeMAC returns a MAC address that no bridge and no other instance has.
 func freeMAC(view *raftstore.View, i *state.Instance) (string, error) {
-	pattern := view.ConfigOf(macKey)[macKey]
-	if p, ok := view.Project(i.Project); ok {
-		pattern = cmp.Or(p.Config[macKey], pattern)
-	}
+	pattern := view.MACPattern(i.Project)
 	taken := map[string]bool{}
+	for _, row := range view.Entities(state.EntityNetwork) {
+		taken[network.DeriveMAC(view.MACPattern(row.Project), row.ID).String()] = true
+	}
 	for _, other := range append(view.Instances(""), i) {
 		for key, value := range other.Config {
 			if strings.HasSuffix(key, ".hwaddr") {
@@ -93,25 +91,9 @@ func freeMAC(view *raftstore.View, i *state.Instance) (string, error) {
 		}
 	}
 	for range 1000 {
-		mac, err := randomMAC(cmp.Or(pattern, "10:66:6a:xx:xx:xx"))
-		if err != nil || !taken[mac] {
-			return mac, err
+		if mac := network.DeriveMAC(pattern, rand.Text()).String(); !taken[mac] {
+			return mac, nil
 		}
 	}
 	return "", fmt.Errorf("no MAC address is left that looks like %s", pattern)
-}
-
-// randomMAC replaces each x of a pattern with a random digit.
-func randomMAC(pattern string) (string, error) {
-	mac := []byte(strings.ToLower(pattern))
-	digits := make([]byte, len(mac))
-	if _, err := rand.Read(digits); err != nil {
-		return "", err
-	}
-	for n, c := range mac {
-		if c == 'x' {
-			mac[n] = "0123456789abcdef"[digits[n]%16]
-		}
-	}
-	return string(mac), nil
 }

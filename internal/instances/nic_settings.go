@@ -14,7 +14,10 @@ import (
 
 // settingsOf reads what of a network interface can change while the container has it, apart from its host.
 func settingsOf(device map[string]string) (network.Settings, error) {
-	s := network.Settings{Routes: append(api.ParseList(device["ipv4.routes"]), api.ParseList(device["ipv6.routes"])...)}
+	var s network.Settings
+	for _, key := range []string{"ipv4.routes", "ipv6.routes"} {
+		s.Routes = append(s.Routes, api.ParseList(device[key])...)
+	}
 	// Without a managed network nobody gives the addresses out, but filters know them.
 	s.Host.IPv4, s.Host.IPv6 = fixed(device["ipv4.address"]), fixed(device["ipv6.address"])
 	var err error
@@ -65,7 +68,7 @@ func bytesPerSecond(text string) (int64, error) {
 			break
 		}
 		rate := float64(n) * unit.bits / 8
-		if rate > math.MaxInt64/2 {
+		if n == 0 || rate > math.MaxInt64/2 {
 			return 0, nil
 		}
 		return max(int64(rate), 1), nil
@@ -77,7 +80,7 @@ func bytesPerSecond(text string) (int64, error) {
 func needsAddresses(i *state.Instance, name string, device map[string]string) error {
 	for _, family := range []string{"ipv4", "ipv6"} {
 		filters, _ := api.ParseBool(device["security."+family+"_filtering"])
-		if filters && device["network"] == "" && device[family+".address"] == "" {
+		if filters && device[family+".address"] == "" {
 			return api.Errorf(api.BadRequest, "A filter for %s needs %s.address on a bridge that is not managed", family, family).
 				WithHint("incus config device set %s %s %s.address=ADDRESS, or none to let nothing through", i.Name, name, family)
 		}
@@ -88,20 +91,19 @@ func needsAddresses(i *state.Instance, name string, device map[string]string) er
 // reserve keeps the fixed addresses of other instances, which may not run yet, on the bridge of an interface that i gets.
 // Otherwise i could get one of them by DHCP.
 func (s *Service) reserve(view *raftstore.View, i *state.Instance, device map[string]string) error {
-	owner := view.Owner(i.Project, state.FeatureNetworks)
-	row, ok := view.Network(owner, device["network"])
-	if !ok || row.Type != "bridge" {
+	row := view.BridgeOf(i.Project, device)
+	if row == nil {
 		return nil
 	}
 	hosts := map[string]network.Host{}
 	for _, other := range view.InstancesOn(i.MemberID) {
-		if other.ID == i.ID || other.Phase != state.InstanceMade || view.Owner(other.Project, state.FeatureNetworks) != owner {
+		if other.ID == i.ID || other.Phase != state.InstanceMade {
 			continue
 		}
 		_, devices := view.Expand(other)
 		for name, d := range devices {
 			host := hostOf(row, other, d)
-			if mac := macOf(other, name, d); d["type"] == "nic" && d["network"] == row.Name && mac != "" && host.IPv4+host.IPv6 != "" {
+			if mac := macOf(other, name, d); mac != "" && host.IPv4+host.IPv6 != "" && isOnBridge(view, other, d, row) {
 				hosts[mac] = host
 			}
 		}

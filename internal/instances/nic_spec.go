@@ -3,6 +3,7 @@ package instances
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,7 +25,13 @@ func nicOf(view *raftstore.View, i *state.Instance, name string, device map[stri
 		return nic, err
 	}
 	mtu := device["mtu"]
-	if device["network"] != "" {
+	if bridge := view.BridgeOf(i.Project, device); bridge != nil {
+		if err := connect(view, i, &nic, device, bridge); err != nil {
+			return nic, err
+		}
+	} else if err := needsAddresses(i, name, device); err != nil {
+		return nic, err
+	} else if device["network"] != "" {
 		row, err := networkOf(view, i, name, device)
 		if err != nil {
 			return nic, err
@@ -32,17 +39,6 @@ func nicOf(view *raftstore.View, i *state.Instance, name string, device map[stri
 		own := row.Members[i.MemberID].Config
 		mtu = cmp.Or(mtu, own["mtu"], row.Config["mtu"])
 		switch row.Type {
-		case "bridge":
-			nic.Kind, nic.Parent, nic.Settings.Host = "bridged", row.Name, hostOf(row, i, device)
-			if nic.Settings.Filter.IPv4 && device["ipv4.address"] == "" {
-				nic.Settings.Pick = network.Given(row.Config)
-			}
-			if nic.Settings.Filter.IPv6 && device["ipv6.address"] == "" {
-				nic.Settings.Host.IPv6 = network.OwnIPv6(row.Config, nic.HWAddr)
-				if stateful, _ := api.ParseBool(row.Config["ipv6.dhcp.stateful"]); stateful {
-					return nic, refuseDevice(i, name, "filter for IPv6 without ipv6.address where ipv6.dhcp.stateful is on")
-				}
-			}
 		case "macvlan", "physical":
 			nic.Kind, nic.Parent = row.Type, own["parent"]
 			if vlan := row.Config["vlan"]; vlan != "" && row.Type == "macvlan" {
@@ -63,10 +59,52 @@ func nicOf(view *raftstore.View, i *state.Instance, name string, device map[stri
 	if nic.MTU, err = number(mtu); err != nil {
 		return nic, err
 	}
-	if nic.TxQueue, err = number(device["queue.tx.length"]); err != nil {
-		return nic, err
+	nic.TxQueue, err = number(device["queue.tx.length"])
+	return nic, err
+}
+
+// connect completes a NIC on a managed bridge with its DHCP and DNS entry.
+func connect(view *raftstore.View, i *state.Instance, nic *network.NIC, device map[string]string, bridge *state.Entity) error {
+	nic.Kind, nic.Parent, nic.Settings.Host = "bridged", bridge.Name, hostOf(bridge, i, device)
+	_, all := view.Expand(i)
+	for _, other := range nicsOn(view, i, bridge) {
+		if other < nic.Device && isAttached(all[other]) {
+			nic.Settings.Host.Name = "" // the DNS name would move to the latest lease
+		}
 	}
-	return nic, needsAddresses(i, name, device)
+	if nic.Settings.Filter.IPv4 && device["ipv4.address"] == "" {
+		nic.Settings.Pick = network.Given(bridge.Config)
+	}
+	if nic.Settings.Filter.IPv6 && device["ipv6.address"] == "" {
+		nic.Settings.Host.IPv6 = network.OwnIPv6(bridge.Config, nic.HWAddr)
+		if stateful, _ := api.ParseBool(bridge.Config["ipv6.dhcp.stateful"]); stateful {
+			return refuseDevice(i, nic.Device, "filter for IPv6 without ipv6.address where ipv6.dhcp.stateful is on")
+		}
+	}
+	return nil
+}
+
+// isOnBridge reports whether a device of an instance is a NIC on that managed bridge.
+func isOnBridge(view *raftstore.View, i *state.Instance, device map[string]string, bridge *state.Entity) bool {
+	row := view.BridgeOf(i.Project, device)
+	return row != nil && row.ID == bridge.ID
+}
+
+// nicsOn returns the sorted names of an instance's NICs on a managed bridge.
+func nicsOn(view *raftstore.View, i *state.Instance, bridge *state.Entity) []string {
+	_, all := view.Expand(i)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return !isOnBridge(view, i, all[name], bridge) })
+}
+
+// bridgeConfigs returns the configuration of the managed bridge of each NIC. DNS entries and filters depend on it.
+func bridgeConfigs(view *raftstore.View, project string, devices map[string]map[string]string) map[string]map[string]string {
+	configs := map[string]map[string]string{}
+	for name, device := range devices {
+		if row := view.BridgeOf(project, device); row != nil {
+			configs[name] = row.Config
+		}
+	}
+	return configs
 }
 
 // number reads a whole number; an empty text is 0.

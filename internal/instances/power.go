@@ -57,14 +57,19 @@ func (s *Service) start(ctx context.Context, id string, by *api.EventRequestor, 
 	if err != nil {
 		return err
 	}
-	if err := s.applyTemplates(ctx, view, i); err != nil {
-		return err
+	reset := missingIdentity(i)
+	if ready := i.Config[state.ReadyKey]; ready == "true" || ready != "" && !s.hasBooted() { // of its last run
+		reset[state.ReadyKey] = ""
 	}
-	if ready := i.Config[state.ReadyKey]; ready == "true" || ready != "" && !s.hasBooted() { // of its last run; the new one may soon say the same
-		forget := state.InstancePower{ID: i.ID, Running: i.Running, Config: map[string]string{state.ReadyKey: ""}}
-		if err := s.propose(ctx, state.KindInstancePower, forget, nil); err != nil {
+	if len(reset) > 0 { // before the start, since the container may report or ask at once
+		if err := s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Running: i.Running, Config: reset}, nil); err != nil {
 			return err
 		}
+		i = i.Clone()
+		setVolatile(i, reset)
+	}
+	if err := s.applyTemplates(ctx, view, i); err != nil {
+		return err
 	}
 	volatile, err := s.launch(ctx, view, i, spec)
 	if err != nil {

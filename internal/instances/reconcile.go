@@ -41,7 +41,7 @@ type expansion [sha256.Size]byte
 
 func expansionOf(view *raftstore.View, i *state.Instance) expansion {
 	config, all := view.Expand(i)
-	text, _ := json.Marshal([]any{config, all, optionalDevices(all)}) // maps of strings always have a text
+	text, _ := json.Marshal([]any{config, all, optionalDevices(all), bridgeConfigs(view, i.Project, all)}) // maps of strings always have a text
 	return sha256.Sum256(text)
 }
 
@@ -85,6 +85,7 @@ func (s *Service) keepAdapted(ctx context.Context) {
 				}
 			}
 			done = s.adaptAll(ctx, view)
+			done = s.releaseLeases(ctx, "") && done
 		}
 		pause := 9 * time.Since(begun) // so that many changes take a tenth of a processor, and not all of it
 		var retry <-chan time.Time
@@ -220,6 +221,10 @@ func (s *Service) adapt(ctx context.Context, view *raftstore.View, i *state.Inst
 	if err != nil {
 		return err
 	}
+	// A limit that is already stored, as by a profile, cannot be refused, and the project counts on it.
+	if p, ok := view.Project(i.Project); ok && p.Config["limits.memory"] != "" {
+		spec.ForceMemory = !must("")
+	}
 	if spec.NICs, err = nicsOf(view, i, refuse); err != nil {
 		return err
 	}
@@ -229,5 +234,6 @@ func (s *Service) adapt(ctx context.Context, view *raftstore.View, i *state.Inst
 		}
 		return err
 	}
+	s.refreshCarriers(i, volatile)
 	return nil
 }

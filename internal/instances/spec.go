@@ -20,7 +20,7 @@ func (s *Service) spec(ctx context.Context, view *raftstore.View, i *state.Insta
 	if protected, _ := api.ParseBool(config["security.protection.start"]); protected {
 		return runtime.Spec{}, api.Errorf(api.BadRequest, "Instance has startup protection enabled")
 	}
-	if err := cmp.Or(keepsPromises(config), checkImageRequirements(config)); err != nil {
+	if err := cmp.Or(rejectUnsupported(config), checkImageRequirements(config)); err != nil {
 		return runtime.Spec{}, err
 	}
 	i, err := s.settleIDs(ctx, view, i)

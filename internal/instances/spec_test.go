@@ -44,11 +44,11 @@ func TestLimitsAreReadAsInIncus(t *testing.T) {
 // A promise that a container would not keep must not be taken silently.
 func TestWhatContainersCannotKeepIsRefused(t *testing.T) {
 	for _, key := range []string{"security.selinux.type", "security.syscalls.deny_compat"} {
-		if err := keepsPromises(map[string]string{"user.x": "1", key: "yes"}); !errors.Is(err, api.NotImplemented) || !strings.Contains(err.Error(), key) {
+		if err := rejectUnsupported(map[string]string{"user.x": "1", key: "yes"}); !errors.Is(err, api.NotImplemented) || !strings.Contains(err.Error(), key) {
 			t.Errorf("%s: %v", key, err)
 		}
 	}
-	if err := keepsPromises(map[string]string{"limits.memory": "1GiB", "security.nesting": "true", "security.syscalls.deny_compat": "no", "raw.lxc": "x"}); err != nil {
+	if err := rejectUnsupported(map[string]string{"limits.memory": "1GiB", "security.nesting": "true", "security.syscalls.deny_compat": "no", "raw.lxc": "x"}); err != nil {
 		t.Error(err)
 	}
 }

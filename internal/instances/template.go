@@ -22,5 +22,5 @@ func (s *Service) applyTemplates(ctx context.Context, view *raftstore.View, i *s
 	about := images.TemplateData{Name: i.Name, Architecture: i.Architecture, Ephemeral: i.Ephemeral}
 	about.Config, about.Devices = view.Expand(i)
 	about.Privileged, _ = api.ParseBool(about.Config["security.privileged"])
-	return images.ApplyTemplates(folder, []string{i.Config["volatile.apply_template"], "start"}, about)
+	return images.ApplyTemplates(ctx, folder, []string{i.Config["volatile.apply_template"], "start"}, about)
 }

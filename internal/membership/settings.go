@@ -54,8 +54,8 @@ type Settings struct {
 	// ClockAgrees reports whether the leader's clock is good enough to renew certificates by it. The daemon provides
 	// it. Nil means always.
 	ClockAgrees func(ctx context.Context) bool
-	// SlowMembers returns the warnings about slow members that are due. The daemon provides it. Nil means none.
-	SlowMembers func(ctx context.Context) []state.Sighting
+	// MemberWarnings returns the warnings for which members must be polled. The daemon provides it. Nil means none.
+	MemberWarnings func(ctx context.Context) []state.Sighting
 }
 
 func (s Settings) withDefaults() Settings {
@@ -82,8 +82,8 @@ func (s Settings) withDefaults() Settings {
 	if s.ClockAgrees == nil {
 		s.ClockAgrees = func(context.Context) bool { return true }
 	}
-	if s.SlowMembers == nil {
-		s.SlowMembers = func(context.Context) []state.Sighting { return nil }
+	if s.MemberWarnings == nil {
+		s.MemberWarnings = func(context.Context) []state.Sighting { return nil }
 	}
 	return s
 }

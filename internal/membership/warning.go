@@ -27,14 +27,14 @@ const (
 // most follow from replicated data, and those about slow members stay until the new leader has measured by itself.
 func (t *term) keepWarnings(ctx context.Context) {
 	ends := make(trust.Ends)
-	slow, due := t.store.Local().OpenWarnings(state.WarnSlow), time.Now().Add(2*t.set.SweepInterval)
+	polled, due := append(t.store.Local().OpenWarnings(state.WarnSlow), t.store.Local().OpenWarnings(state.WarnFirewall)...), time.Now().Add(2*t.set.SweepInterval)
 	for {
 		if !time.Now().Before(due) {
-			slow, due = t.set.SlowMembers(ctx), time.Now().Add(t.set.SweepInterval)
+			polled, due = t.set.MemberWarnings(ctx), time.Now().Add(t.set.SweepInterval)
 		}
 		wait := min(t.set.SweepInterval, time.Until(due))
 		view := t.store.Local()
-		if report := t.warningReport(view, ends, slow); report != nil {
+		if report := t.warningReport(view, ends, polled); report != nil {
 			switch err := t.propose(ctx, state.KindWarningReport, report); {
 			case err == nil:
 				t.logWarnings(view, report)
@@ -58,12 +58,12 @@ func (t *term) logWarnings(view *raftstore.View, report *state.WarningReport) {
 }
 
 // warningReport returns the changes of warnings to write; nil if there are none.
-func (t *term) warningReport(view *raftstore.View, ends trust.Ends, slow []state.Sighting) *state.WarningReport {
+func (t *term) warningReport(view *raftstore.View, ends trust.Ends, polled []state.Sighting) *state.WarningReport {
 	if view.Cluster().Leader != t.store.ID() {
 		return nil
 	}
 	now := t.now()
-	return compareWarnings(view.View, append(sightings(view.View, ends, now), slow...), now)
+	return compareWarnings(view.View, append(sightings(view.View, ends, now), polled...), now)
 }
 
 // compareWarnings finds out which of the things seen are new, and which warnings have no cause any more. When there

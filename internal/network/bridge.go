@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -56,11 +55,12 @@ func (m *Manager) startBridge(n Network) (absent []string, err error) {
 		return nil, fmt.Errorf("mark the bridge: %w", err)
 	}
 	for _, step := range []func() error{
-		func() error { return setHardwareAddress(link, n) },
-		func() error { return setMTU(link, n.Config["bridge.mtu"]) },
+		func() error { return m.setHardwareAddress(link, n) },
+		func() error { return setBridgeMTU(link, n) },
 		func() error { return quietIPv6(n) },
 		func() error { return setAddresses(link, n) },
 		func() error { return netlink.LinkSetUp(link) },
+		func() error { return setRoutes(link, n) },
 		func() error { absent, err = m.attach(link, n); return err },
 		func() error { return forward(n) },
 	} {
@@ -78,7 +78,7 @@ func (m *Manager) makeLink(n Network) (netlink.Link, error) {
 		return nil, err
 	}
 	draft := m.draftName(n)
-	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: draft, HardwareAddr: hardwareAddress(n)}}
+	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: draft, HardwareAddr: m.hardwareAddress(n)}}
 	if err := netlink.LinkAdd(bridge); err != nil {
 		return nil, fmt.Errorf("make the bridge: %w", err)
 	}
@@ -114,18 +114,8 @@ func (m *Manager) removeDraft(n Network) error {
 	return netlink.LinkDel(link)
 }
 
-// hardwareAddress returns the MAC address that the network sets. If there is none, it follows from the network's ID, so
-// that it is the same after every start.
-func hardwareAddress(n Network) net.HardwareAddr {
-	if given, err := net.ParseMAC(n.Config["bridge.hwaddr"]); err == nil {
-		return given
-	}
-	sum := sha256.Sum256([]byte(n.ID))
-	return net.HardwareAddr{0x10, 0x66, 0x6a, sum[0], sum[1], sum[2]}
-}
-
-func setHardwareAddress(link netlink.Link, n Network) error {
-	wanted := hardwareAddress(n)
+func (m *Manager) setHardwareAddress(link netlink.Link, n Network) error {
+	wanted := m.hardwareAddress(n)
 	if bytes.Equal(link.Attrs().HardwareAddr, wanted) {
 		return nil
 	}
@@ -133,6 +123,15 @@ func setHardwareAddress(link netlink.Link, n Network) error {
 		return fmt.Errorf("give %s the MAC address %s: %w", n.Name, wanted, err)
 	}
 	return nil
+}
+
+// setBridgeMTU sets the configured MTU. Without one, the kernel uses the smallest MTU of the ports. That is intended for
+// external interfaces, but not for a NIC that an earlier version plugged with its own MTU on the host end.
+func setBridgeMTU(link netlink.Link, n Network) error {
+	if n.Config["bridge.mtu"] == "" && len(ports(n)) == 0 && link.Attrs().MTU < defaultMTU {
+		return setMTU(link, strconv.Itoa(defaultMTU))
+	}
+	return setMTU(link, n.Config["bridge.mtu"])
 }
 
 func setMTU(link netlink.Link, text string) error {
@@ -196,8 +195,7 @@ func setAddresses(link netlink.Link, n Network) error {
 		if text := a.IPNet.String(); slices.Contains(wanted, text) {
 			wanted = slices.DeleteFunc(wanted, func(s string) bool { return s == text })
 		} else if !a.IP.IsLinkLocalUnicast() {
-			// Another member on this machine may have removed it meanwhile.
-			if err := netlink.AddrDel(link, &a); err != nil && !errors.Is(err, syscall.EADDRNOTAVAIL) {
+			if err := deleteAddress(link, a); err != nil {
 				return err
 			}
 		}
@@ -243,7 +241,7 @@ func (m *Manager) removeBridge(ctx context.Context, n Network) error {
 		ours = err == nil // something else has removed it, or an earlier removal was cut off
 	}
 	if ours {
-		if err := m.removeNAT(ctx, n); err != nil {
+		if err := m.removeRules(ctx, n); err != nil {
 			return err
 		}
 	}

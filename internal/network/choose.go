@@ -58,7 +58,7 @@ func random6() string {
 
 // unused calls choose until the machine has no route or address in the subnet.
 func unused(choose func() string) (string, error) {
-	routes, err := askKernel(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+	routes, err := listRoutes(nil)
 	if err != nil {
 		return "", explain(err)
 	}

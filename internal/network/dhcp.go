@@ -3,14 +3,17 @@ package network
 import (
 	"cmp"
 	"encoding/binary"
-	"incusd/api"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
+
+	"incusd/api"
 )
 
 const (
 	leaseFile = "dnsmasq.leases"
+	pidFile   = "dnsmasq.pid"
 	rawFile   = "dnsmasq.raw"
 )
 
@@ -22,17 +25,17 @@ func (m *Manager) serverArgs(n Network) ([]string, error) {
 	}
 	domain := cmp.Or(n.Config["dns.domain"], "incus")
 	args := []string{
-		"--keep-in-foreground", "--pid-file=", "--no-ping", "--strict-order",
+		"--keep-in-foreground", "--pid-file=" + filepath.Join(m.folder(n), pidFile), "--no-ping", "--strict-order",
 		"--bind-interfaces", "--except-interface=lo", "--interface=" + n.Name, "--dhcp-no-override", "--dhcp-authoritative",
-		m.leaseArg(n), "--dhcp-hostsfile=" + m.hosts(n.Name), "--interface-name=_gateway." + domain + "," + n.Name,
+		m.leaseArg(n), "--dhcp-hostsfile=" + m.hosts(n.Name),
 	}
 	if os.Geteuid() == 0 {
 		args = append(args, "--user=nobody")
 	}
 	if n.Config["dns.mode"] == "none" {
-		args = append(args, "--port=0")
+		args = append(args, "--dhcp-ignore-names")
 	} else {
-		args = append(args, "--domain="+domain, "--local=/"+domain+"/")
+		args = append(args, "--domain="+domain, "--local=/"+domain+"/", "--interface-name=_gateway."+domain+","+n.Name)
 	}
 	if v4 != "" {
 		more, err := dhcp4(n, v4)
@@ -68,11 +71,10 @@ func dhcp4(n Network, cidr string) ([]string, error) {
 	for _, r := range ranges {
 		args = append(args, "--dhcp-range="+strings.ReplaceAll(r, "-", ",")+","+expiry)
 	}
-	if gateway := n.Config["ipv4.dhcp.gateway"]; gateway != "" {
-		args = append(args, "--dhcp-option-force=3,"+gateway)
-	}
+	args = append(args, routeOptions(n, ip)...)
+	args = append(args, resolverOptions(n, 4)...)
 	if mtu := n.Config["bridge.mtu"]; mtu != "" {
-		args = append(args, "--dhcp-option-force=26,"+mtu)
+		args = append(args, option("option:mtu", mtu))
 	}
 	return args, nil
 }
@@ -96,7 +98,7 @@ func dhcp6(n Network) []string {
 	if expiry == "" {
 		expiry = "1h"
 	}
-	args := []string{"--enable-ra"}
+	args := append(resolverOptions(n, 6), "--enable-ra")
 	switch {
 	case n.Config["ipv6.dhcp"] == "false":
 		return append(args, "--dhcp-range=::,constructor:"+n.Name+",ra-only")

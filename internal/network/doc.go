@@ -17,5 +17,7 @@
 // disk before it is made, so that it is found after a crash. Rules and limits belong to one interface each, and hosts are
 // files that dnsmasq reads again: what one container costs does not depend on how many others there are.
 //
+// WatchFirewall restores the nftables rules of bridges and NICs when another program deletes them.
+//
 // The package knows nothing of clusters, except for the ID in the mark, and nothing of who asks.
 package network

@@ -62,7 +62,10 @@ func (m *Manager) addHost(n NIC) error {
 	if err := m.claim(n); err != nil {
 		return err
 	}
-	return m.writeHost(n)
+	if err := m.writeHost(n); err != nil {
+		return err
+	}
+	return ignoreMissing(os.Remove(m.retainedFile(n.retained())))
 }
 
 // reservedFile has the hosts that Reserve keeps addresses for.
@@ -123,20 +126,18 @@ func (m *Manager) claim(n NIC) error {
 			return api.Errorf(api.BadRequest, "IP address %q is in use by %q, which got it by DHCP", h.IPv4, cmp.Or(lease.Hostname, lease.Hwaddr)).
 				WithHint("restart that instance: it gets another address")
 		}
-		other := n
-		other.HWAddr = lease.Hwaddr
-		return m.endLeases(other)
+		return m.endLeases(Host{NetworkID: h.NetworkID, Network: h.Network}, lease.Hwaddr)
 	}
 	return nil
 }
 
-// present returns the MAC addresses of the containers that are on a bridge.
+// present returns the MAC addresses, static addresses and names of the NICs that are plugged into a bridge.
 func (m *Manager) present(network string) (map[string]bool, error) {
 	files, err := os.ReadDir(m.hosts(network))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	macs := map[string]bool{}
+	fields := map[string]bool{}
 	for _, file := range files {
 		if file.Name() == reservedFile {
 			continue
@@ -145,14 +146,34 @@ func (m *Manager) present(network string) (map[string]bool, error) {
 		if err != nil {
 			return nil, err
 		}
-		mac, _, _ := strings.Cut(strings.TrimSpace(string(line)), ",")
-		macs[mac] = true
+		for _, field := range api.ParseList(string(line)) {
+			fields[field] = true
+		}
 	}
-	return macs, nil
+	return fields, nil
+}
+
+// unreserve drops outdated reservations of a NIC's addresses, since dnsmasq uses only one of two conflicting entries.
+func (m *Manager) unreserve(n NIC) error {
+	h := n.Settings.Host
+	file := filepath.Join(m.hosts(h.Network), reservedFile)
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return ignoreMissing(err)
+	}
+	kept := strings.Join(slices.DeleteFunc(strings.SplitAfter(string(text), "\n"), func(line string) bool {
+		return slices.ContainsFunc(api.ParseList(line), func(field string) bool {
+			return field == n.HWAddr || field == h.IPv4 || field == "["+h.IPv6+"]"
+		})
+	}), "")
+	if kept == string(text) {
+		return nil
+	}
+	return os.WriteFile(file, []byte(kept), 0o644)
 }
 
 func (m *Manager) writeHost(n NIC) error {
-	if err := m.makeHosts(n.Settings.Host.Network); err != nil {
+	if err := errors.Join(m.makeHosts(n.Settings.Host.Network), m.unreserve(n)); err != nil {
 		return err
 	}
 	file := filepath.Join(m.hosts(n.Settings.Host.Network), linkName(n, ""))
@@ -163,7 +184,7 @@ func (m *Manager) writeHost(n NIC) error {
 	return nil
 }
 
-// removeHost undoes addHost, and ends the leases that the interface had.
+// removeHost undoes addHost, and retains the leases of the interface.
 func (m *Manager) removeHost(n NIC) error {
 	if n.Settings.Host.Network == "" || n.HWAddr == "" {
 		return nil
@@ -173,5 +194,8 @@ func (m *Manager) removeHost(n NIC) error {
 		return err
 	}
 	m.servers.reload(n.Settings.Host.NetworkID)
-	return m.endLeases(n)
+	if m.retain(n) != nil { // for example on a full disk, which must not block the deletion of a container
+		return m.endLeases(n.Settings.Host, n.HWAddr)
+	}
+	return nil
 }

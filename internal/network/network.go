@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -34,7 +35,9 @@ type Config struct {
 	// Ailing, if set, is called with the ID of a network that has stopped working as it should, or works again. Call
 	// Start then: it returns what is wrong, and repairs what it can. Ailing must not block.
 	Ailing func(id string)
-	Log    *slog.Logger
+	// MACPattern, if set, returns the pattern for the MAC addresses of a project's bridges; see DeriveMAC.
+	MACPattern func(project string) string
+	Log        *slog.Logger
 }
 
 // A Manager makes networks on this machine, in the network namespace of the process. Several goroutines may call its
@@ -46,9 +49,8 @@ type Manager struct {
 	nics     turns.Turns // by container
 	// links is locked from a search for free interfaces and addresses until they are taken, so that no two networks
 	// take the same.
-	links sync.Mutex
-	// firewall is locked during a change of the rules, since the last network also removes the table.
-	firewall sync.Mutex
+	links    sync.Mutex
+	firewall firewall
 	servers  servers
 	left     leftovers
 	accepted sync.Map // by network ID: the last configuration that dnsmasq has accepted
@@ -56,7 +58,9 @@ type Manager struct {
 }
 
 // New returns a Manager.
-func New(cfg Config) *Manager { return &Manager{cfg: cfg} }
+func New(cfg Config) *Manager {
+	return &Manager{cfg: cfg, firewall: firewall{chains: map[chainID]chain{}}}
+}
 
 // Close ends the processes of all networks. It also ends those that an earlier daemon has left, if their networks were
 // not started since. Interfaces stay. Start starts the processes again.
@@ -97,7 +101,8 @@ func (m *Manager) checkNew(before, next Network) error {
 			return err
 		}
 	}
-	return nil
+	added := slices.DeleteFunc(routedSubnets(next), func(s string) bool { return slices.Contains(routedSubnets(before), s) })
+	return checkRoutes(next.Name, added...)
 }
 
 // check refuses a network that cannot be started at all. former is the name that it had before.
@@ -124,7 +129,7 @@ func (m *Manager) Create(ctx context.Context, n Network) error {
 	}
 	absent, begun, err := m.makeNew(n)
 	if err == nil {
-		err = m.nat(ctx, n)
+		err = m.setRules(ctx, n)
 	}
 	if err == nil {
 		err = m.serve(n)
@@ -165,13 +170,13 @@ func (f Flaw) Unwrap() error { return f.Reason }
 
 // Start makes an existing network usable again, after a start of the daemon or of the machine, or after a call of
 // Config.Ailing. It is harmless if the network is usable. It fails with a Flaw if the network works, but not its DHCP
-// and DNS, or if interfaces are not there yet, or if DHCP has addresses that it cannot give.
+// and DNS, or if interfaces are not there yet, or if a DHCP range or a route cannot take effect.
 func (m *Manager) Start(ctx context.Context, n Network) error {
 	defer m.networks.Take(n.Name)()
 	n = plain(n)
 	absent, err := m.startAgain(n)
 	if err == nil {
-		err = m.nat(ctx, n)
+		err = m.setRules(ctx, n)
 	}
 	if err != nil {
 		return explain(err)
@@ -183,10 +188,18 @@ func (m *Manager) Start(ctx context.Context, n Network) error {
 		return Flaw{api.Errorf(api.Unavailable, "External interface %q is not there yet", strings.Join(absent, ", ")).
 			WithHint("the bridge works without it, and takes it when it comes")}
 	}
-	if err := checkGiven(n); err != nil {
+	if err := checkEffective(n); err != nil {
 		return Flaw{err}
 	}
 	return nil
+}
+
+// checkEffective finds settings of a working network that cannot take effect.
+func checkEffective(n Network) error {
+	if err := checkGiven(n); err != nil {
+		return err
+	}
+	return checkRoutes(n.Name, routedSubnets(n)...)
 }
 
 func (m *Manager) startAgain(n Network) (absent []string, err error) {
@@ -211,7 +224,7 @@ func (m *Manager) await(n Network, absent []string) {
 	if len(absent) > 0 {
 		m.cfg.Log.Warn("external interfaces are not there yet; the bridge takes them when they come", "network", n.Name, "interfaces", absent)
 	}
-	if len(absent) > 0 || checkGiven(n) != nil {
+	if len(absent) > 0 || checkEffective(n) != nil {
 		m.ailing(n.ID)
 	}
 }

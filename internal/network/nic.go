@@ -58,7 +58,7 @@ func (m *Manager) Plug(ctx context.Context, n NIC) (Plugged, error) {
 }
 
 // Unplug removes what Plug has made for an interface, or for all of a container if device is empty. The container must
-// have ended, or given the interface back. Unplug is harmless if nothing is there.
+// have ended, or given the interface back. Unplug is harmless if nothing is there. DHCP leases are Retained.
 func (m *Manager) Unplug(ctx context.Context, container, device string) error {
 	defer m.nics.Take(container)()
 	devices := []string{device}
@@ -163,7 +163,11 @@ func makeNIC(note nicNote, parent netlink.Link) error {
 		}
 		return nil
 	}
-	if err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: hostName, PeerMTU: uint32(attrs.MTU)}); err != nil {
+	hostMTU := attrs.MTU
+	if parent != nil {
+		hostMTU = parent.Attrs().MTU // a bridge adopts the smallest MTU of its ports
+	}
+	if err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: hostName, PeerMTU: uint32(hostMTU)}); err != nil {
 		return fmt.Errorf("make a pair of interfaces: %w", err)
 	}
 	outer, err := linkByName(hostName)
@@ -199,7 +203,7 @@ func (m *Manager) unplug(ctx context.Context, container, device string) error {
 		return err
 	}
 	if note.Filtered {
-		if err := removeFilter(ctx, note.Plugged.HostName); err != nil {
+		if err := m.removeFilter(ctx, note.Plugged.HostName); err != nil {
 			return err
 		}
 	}

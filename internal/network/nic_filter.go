@@ -73,41 +73,34 @@ func linkLocal(mac string) net.IP {
 
 // filterTable names the table of nft for one interface. Its rules are only asked for packets of that interface, so it
 // does not matter how many others there are.
-func filterTable(hostName string) string {
-	var name strings.Builder
-	for _, c := range []byte(hostName) {
-		if c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' {
-			name.WriteByte(c)
-		} else {
-			fmt.Fprintf(&name, "_%02x", c)
-		}
+func filterTable(hostName string) string { return "netdev " + tablePrefix + "." + identifier(hostName) }
+
+// filterChain returns the only chain of that table.
+func filterChain(n NIC, hostName string) chain {
+	return chain{
+		chainID: chainID{filterTable(hostName), "in"}, hook: fmt.Sprintf("type filter hook ingress device %q priority 0", hostName),
+		rules: n.rules(), link: hostName,
 	}
-	return "netdev incus." + name.String()
 }
 
 // filter gives an interface its rules, in place of those that it had.
 func (m *Manager) filter(ctx context.Context, n NIC, hostName string) error {
-	rules := n.rules()
-	if len(rules) == 0 {
+	c := filterChain(n, hostName)
+	if len(c.rules) == 0 {
 		return nil
 	}
 	if Firewall() == "none" {
 		return api.Errorf(api.DriverUnavailable, "Filters and limits of what an instance sends need nft, which is not installed").
 			WithHint("install the package nftables")
 	}
-	var script strings.Builder
-	table := filterTable(hostName)
-	fmt.Fprintf(&script, "add table %s\ndelete table %s\nadd table %s\n", table, table, table)
-	fmt.Fprintf(&script, "add chain %s in { type filter hook ingress device %q priority 0; policy accept; }\n", table, hostName)
-	for _, rule := range rules {
-		fmt.Fprintf(&script, "add rule %s in %s\n", table, rule)
-	}
-	_, err := nft(ctx, script.String())
-	return err
+	return m.firewall.install(ctx, c)
 }
 
 // removeFilter removes the rules of an interface, if it has any.
-func removeFilter(ctx context.Context, hostName string) error {
+func (m *Manager) removeFilter(ctx context.Context, hostName string) error {
+	m.firewall.Lock()
+	defer m.firewall.Unlock()
+	delete(m.firewall.chains, filterChain(NIC{}, hostName).chainID)
 	if Firewall() == "none" {
 		return nil
 	}

@@ -46,6 +46,9 @@ func (n NIC) keeps(other NIC) bool {
 func (m *Manager) Adjust(ctx context.Context, n NIC) (done bool, err error) {
 	defer m.nics.Take(n.Container)()
 	note, ok, err := m.notedNIC(n.Container, n.Device)
+	if n.Kind == "physical" && note.NIC.Kind == "bridged" { // the parent is a bridge; see plug
+		n.Kind = "bridged"
+	}
 	if err != nil || !ok || !note.NIC.keeps(n) {
 		return false, explain(err)
 	}
@@ -69,7 +72,7 @@ func (m *Manager) adjust(ctx context.Context, note nicNote, n NIC) error {
 		return err
 	}
 	if len(n.rules()) == 0 && note.Filtered {
-		if err := removeFilter(ctx, hostName); err != nil {
+		if err := m.removeFilter(ctx, hostName); err != nil {
 			return err
 		}
 	}
@@ -121,6 +124,21 @@ func (m *Manager) set(ctx context.Context, n NIC, hostName string) error {
 	return addRoutes(n, hostName)
 }
 
+// RefreshCarrier must be called after a NIC has moved into its container. The kernel computes the operational state
+// only when the carrier changes, so a disconnected NIC would keep "lowerlayerdown" from the host instead of "down".
+func (m *Manager) RefreshCarrier(container, device string) error {
+	defer m.nics.Take(container)()
+	note, _, err := m.notedNIC(container, device)
+	if err != nil || !note.NIC.Settings.Unplugged || note.Plugged.HostName == "" {
+		return err
+	}
+	outer, err := find(note.Plugged.HostName)
+	if err != nil || outer == nil {
+		return err
+	}
+	return errors.Join(netlink.LinkSetUp(outer), netlink.LinkSetDown(outer))
+}
+
 // unset removes the routes and the host that set has added, apart from those that next has, too.
 func (m *Manager) unset(n NIC, hostName string, next Settings) error {
 	gone := n
@@ -166,11 +184,7 @@ func routeOf(n NIC, hostName, subnet string) (*netlink.Route, error) {
 	if err != nil || link == nil {
 		return nil, err
 	}
-	route := &netlink.Route{LinkIndex: link.Attrs().Index, Dst: to, Protocol: syscall.RTPROT_STATIC}
-	if to.IP.To4() != nil {
-		route.Scope = netlink.SCOPE_LINK
-	}
-	return route, nil
+	return linkRoute(link, to), nil
 }
 
 func addRoutes(n NIC, hostName string) error {

@@ -1,6 +1,7 @@
 package network
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"net"
@@ -65,6 +66,11 @@ func (m *Manager) pick(n NIC) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	for address, holder := range taken {
+		if holder == n.HWAddr && inRanges(net.ParseIP(address), n.Settings.Pick) {
+			return address, nil
+		}
+	}
 	start := binary.BigEndian.Uint32([]byte(linkName(n, ""))[:4]) // so that it is likely to be the same each time
 	for _, r := range api.ParseList(n.Settings.Pick) {
 		first, last, err := parseRange(r)
@@ -74,12 +80,19 @@ func (m *Manager) pick(n NIC) (string, error) {
 		from, size := binary.BigEndian.Uint32(first.To4()), binary.BigEndian.Uint32(last.To4())-binary.BigEndian.Uint32(first.To4())+1
 		for i := range min(size, 1<<16) {
 			address := ipv4(from + (start%size+i)%size).String()
-			if holder, isTaken := taken[address]; !isTaken || holder == n.HWAddr {
+			if _, isTaken := taken[address]; !isTaken {
 				return address, nil
 			}
 		}
 	}
 	return "", api.Errorf(api.Conflict, "No address is free on network %q", n.Settings.Host.Network)
+}
+
+func inRanges(ip net.IP, ranges string) bool {
+	return slices.ContainsFunc(api.ParseList(ranges), func(r string) bool {
+		first, last, err := parseRange(r)
+		return err == nil && bytes.Compare(first, ip) <= 0 && bytes.Compare(ip, last) <= 0
+	})
 }
 
 // taken returns the addresses of a bridge that somebody has or that are kept, with the MAC address that has them.

@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
@@ -16,39 +15,53 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// endLeases ends the leases of a network interface that is no longer there. The server of the bridge does that when it
-// is told in the name of the interface. If none runs, the leases are removed from its file. The caller has the turn of
-// the network.
-func (m *Manager) endLeases(n NIC) error {
-	bridge := Network{ID: n.Settings.Host.NetworkID, Name: n.Settings.Host.Network}
-	file := filepath.Join(m.folder(bridge), leaseFile)
-	text, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
+// endLeases ends the DHCPv4 leases of a MAC address. DHCPv6 leases record none, so they are found by the name or the
+// static address of the host. The caller holds the network's lock.
+func (m *Manager) endLeases(h Host, mac string) error {
+	bridge := Network{ID: h.NetworkID, Name: h.Network}
+	text, err := os.ReadFile(filepath.Join(m.folder(bridge), leaseFile))
 	if err != nil {
-		return err
+		return ignoreMissing(err)
 	}
-	lines := strings.SplitAfter(string(text), "\n")
+	isOwn6 := func(line string) bool {
+		lease, _ := parseLease(line)
+		return strings.Contains(lease.Address, ":") &&
+			(h.Name != "" && strings.EqualFold(lease.Hostname, h.Name) || net.ParseIP(lease.Address).Equal(net.ParseIP(h.IPv6)))
+	}
 	isOwn := func(line string) bool {
 		lease, ok := parseLease(line)
-		return ok && lease.Hwaddr == n.HWAddr
+		return ok && lease.Hwaddr == mac || isOwn6(line)
 	}
-	if !slices.ContainsFunc(lines, isOwn) {
-		return nil
+	own := slices.DeleteFunc(strings.Split(string(text), "\n"), func(line string) bool { return !isOwn(line) })
+	// A DHCPv6 release needs a link-local address, which a bridge without running containers may lack.
+	if len(own) > 0 && (m.servers.get(bridge.ID) == nil || slices.ContainsFunc(own, isOwn6)) {
+		return m.deleteLeases(bridge, isOwn)
 	}
-	if m.servers.get(bridge.ID) == nil {
-		if err := m.endLeftover(bridge); err != nil {
-			return err
-		}
-		return os.WriteFile(file, []byte(strings.Join(slices.DeleteFunc(lines, isOwn), "")), 0o644)
-	}
-	for _, line := range slices.DeleteFunc(lines, func(line string) bool { return !isOwn(line) }) {
+	for _, line := range own {
 		if err := release(bridge.Name, strings.Fields(line)); err != nil {
-			return fmt.Errorf("end the lease of %s: %w", n.HWAddr, err)
+			return fmt.Errorf("end the lease of %s: %w", mac, err)
 		}
 	}
 	return nil
+}
+
+// deleteLeases removes lines from the lease file. dnsmasq reads that only when it starts, so it is restarted.
+func (m *Manager) deleteLeases(bridge Network, matches func(line string) bool) error {
+	if running := m.servers.get(bridge.ID); running != nil {
+		defer func() {
+			if m.serve(running.network) != nil {
+				m.ailing(bridge.ID) // Start retries, and reports the cause
+			}
+		}()
+	}
+	if err := m.endServer(bridge); err != nil {
+		return err
+	}
+	text, err := os.ReadFile(filepath.Join(m.folder(bridge), leaseFile))
+	if err != nil {
+		return err
+	}
+	return m.writeFile(bridge, leaseFile, strings.Join(slices.DeleteFunc(strings.SplitAfter(string(text), "\n"), matches), ""))
 }
 
 // release gives the address of a lease back to the DHCP server of a bridge on this machine, as the host itself would.

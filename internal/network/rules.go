@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"net"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,13 +14,6 @@ import (
 
 // A rule checks a value, and returns it in the one spelling that programs compare; see Plain.
 type rule func(value string) (string, error)
-
-func text(value string) (string, error) {
-	if strings.ContainsAny(value, "\x00\r\n") {
-		return "", fmt.Errorf("it has control characters")
-	}
-	return value, nil
-}
 
 func anyText(value string) (string, error) { return value, nil }
 
@@ -189,4 +183,27 @@ func leaseTime(value string) (string, error) {
 		return "", fmt.Errorf("%q is no time of a lease, such as 45m, 12h, 7d or infinite", value)
 	}
 	return value, nil
+}
+
+// gateway accepts an IPv4 address or "none".
+func gateway(value string) (string, error) {
+	if value == "none" {
+		return value, nil
+	}
+	return ip(4)(value)
+}
+
+var domainPattern = regexp.MustCompile(`^[\pL\d_-]{1,63}(\.[\pL\d_-]{1,63})*\.?$`)
+
+// domain accepts a DNS domain. It excludes the characters that dnsmasq treats as syntax.
+func domain(value string) (string, error) {
+	if len(value) > 253 || !domainPattern.MatchString(value) {
+		return "", fmt.Errorf("%q is not a domain name, such as example.com", value)
+	}
+	return strings.TrimSuffix(value, "."), nil
+}
+
+// domains accepts DNS domains separated by commas or, as in resolv.conf, by spaces.
+func domains(value string) (string, error) {
+	return listOf(domain)(strings.Join(strings.Fields(strings.ReplaceAll(value, ",", " ")), ","))
 }

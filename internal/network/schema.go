@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/support"
 )
 
 // Types lists the types of networks that can be made.
@@ -16,8 +17,8 @@ func Types() []string { return slices.Sorted(maps.Keys(keys)) }
 var keys = map[string]map[string]rule{
 	"bridge": {
 		"bridge.driver": oneOf("native"), "bridge.external_interfaces": interfaces, "bridge.hwaddr": mac, "bridge.mtu": mtu,
-		"dns.domain": text, "dns.mode": oneOf("none", "managed", "dynamic"), "dns.nameservers": listOf(anyIP), "dns.search": text,
-		"ipv4.address": cidr(4), "ipv4.dhcp": boolean, "ipv4.dhcp.expiry": leaseTime, "ipv4.dhcp.gateway": ip(4), "ipv4.dhcp.ranges": listOf(ipRange(4)),
+		"dns.domain": domain, "dns.mode": oneOf("none", "managed", "dynamic"), "dns.nameservers": listOf(anyIP), "dns.search": domains,
+		"ipv4.address": cidr(4), "ipv4.dhcp": boolean, "ipv4.dhcp.expiry": leaseTime, "ipv4.dhcp.gateway": gateway, "ipv4.dhcp.ranges": listOf(ipRange(4)),
 		"ipv4.dhcp.routes": dhcpRoutes, "ipv4.firewall": boolean, "ipv4.nat": boolean, "ipv4.nat.address": ip(4),
 		"ipv4.nat.order": oneOf("before", "after"), "ipv4.routes": listOf(subnet(4)), "ipv4.routing": boolean, "ipv4.ovn.ranges": listOf(ipRange(4)),
 		"ipv6.address": cidr(6), "ipv6.dhcp": boolean, "ipv6.dhcp.expiry": leaseTime, "ipv6.dhcp.ranges": listOf(ipRange(6)), "ipv6.dhcp.stateful": boolean,
@@ -33,6 +34,34 @@ var keys = map[string]map[string]rule{
 		"volatile.last_state.created": boolean, // a dump of another server has it
 	},
 	"sriov": {"parent": interfaceName, "mtu": mtu, "vlan": vlan},
+}
+
+var (
+	noBGP    = support.Gap{Reason: "BGP is not supported"}
+	ownTable = support.Gap{Reason: "the NAT rules are in an nftables table of their own"}
+	noSRIOV  = support.Gap{Reason: "SR-IOV NICs are not supported", BlocksStart: true}
+)
+
+// gaps has those of the keys that do not work.
+var gaps = map[string]map[string]support.Gap{
+	"bridge": {
+		"ipv4.nat.order": ownTable, "ipv6.nat.order": ownTable, "ipv4.ovn.ranges": support.NoOVN, "ipv6.ovn.ranges": support.NoOVN,
+		"bgp.ipv4.nexthop": noBGP, "bgp.ipv6.nexthop": noBGP,
+	},
+	"macvlan": {"vlan": {Reason: "VLANs on macvlan networks are not supported", BlocksStart: true}, "gvrp": {Reason: "VLANs on macvlan networks are not supported"}},
+	"physical": {
+		"ipv4.gateway": support.NoOVN, "ipv6.gateway": support.NoOVN, "ipv4.routes": support.NoOVN, "ipv6.routes": support.NoOVN, "dns.nameservers": support.NoOVN,
+		"ipv4.ovn.ranges": support.NoOVN, "ipv6.ovn.ranges": support.NoOVN, "bgp.ipv4.nexthop": noBGP, "bgp.ipv6.nexthop": noBGP,
+	},
+	"sriov": {"parent": noSRIOV, "mtu": noSRIOV, "vlan": noSRIOV},
+}
+
+// Gaps returns the keys of a type of network that do not work.
+func Gaps(kind string) map[string]support.Gap { return maps.Clone(gaps[kind]) }
+
+// Warnings returns the warnings about a change of a network.
+func Warnings(kind string, before, after map[string]string) []string {
+	return support.Warnings(before, after, "", func(key string) support.Gap { return gaps[kind][key] })
 }
 
 // refused has options for features that this daemon does not have, with the reason.

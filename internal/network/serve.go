@@ -37,8 +37,11 @@ func (m *Manager) serve(n Network) error {
 	if old := m.servers.get(n.ID); old != nil && old.key == key {
 		return old.health()
 	}
-	if err := m.endServer(n); err != nil || args == nil {
+	if err := m.endServer(n); err != nil {
 		return err
+	}
+	if args == nil {
+		return ignoreMissing(os.Remove(filepath.Join(m.folder(n), leaseFile)))
 	}
 	if !hasDNSMasq() {
 		m.warnOnce("dnsmasq", "DHCP and DNS")
@@ -53,9 +56,17 @@ func (m *Manager) serve(n Network) error {
 	raw := filepath.Join(m.folder(n), rawFile)
 	s := &server{
 		key: key, args: append(args, "--conf-file="+raw), raw: raw, log: m.cfg.Log.With("network", n.Name),
+		network: n, pidFile: filepath.Join(m.folder(n), pidFile),
 		shared: func() bool { return m.servedByAnother(n) }, ailing: func() { m.ailing(n.ID) },
 	}
-	if err := s.start(); err != nil {
+	err = s.start()
+	if isPortTaken(err) && n.Config["dns.mode"] == "none" { // the host may have a DNS server of its own
+		s.log.Warn("a port is in use; starting dnsmasq without DNS", "err", err)
+		s.stop()
+		s.args = append(s.args, "--port=0")
+		err = s.start()
+	}
+	if err != nil {
 		return err
 	}
 	m.servers.put(n.ID, s)

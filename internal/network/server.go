@@ -1,7 +1,6 @@
 package network
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -17,8 +16,11 @@ const (
 	// firstRetry and lastRetry are the shortest and the longest pause before a server that has ended is started again.
 	firstRetry = time.Second
 	lastRetry  = 30 * time.Second
-	// readyTime is how long a server must run to count as ready if it does not show that it is.
-	readyTime = 500 * time.Millisecond
+	// readyTimeout is how long a server may take to become ready.
+	readyTimeout = 30 * time.Second
+	// A server that exits crashLimit times in a row, each within stableTime, is reported until it has run that long.
+	crashLimit = 3
+	stableTime = 10 * time.Second
 	// lookTime is the pause between two checks whether the server is ready.
 	lookTime = 2 * time.Millisecond
 	// stopTime is how long a server may take to end when it is told to. Then it is killed.
@@ -33,10 +35,12 @@ const (
 
 // A server is the DHCP and DNS server of one bridge: a process that is started again when it ends.
 type server struct {
-	key  string // what it was started with; see serverKey
-	raw  string // the file with the administrator's own lines
-	args []string
-	log  *slog.Logger
+	key     string // what it was started with; see serverKey
+	raw     string // the file with the administrator's own lines
+	pidFile string
+	network Network
+	args    []string
+	log     *slog.Logger
 	// shared reports whether another member that shares the bridge runs a server for it. Then this one waits.
 	shared func() bool
 	// ailing is called when the process cannot be started again, and when it can.
@@ -69,11 +73,16 @@ func (s *server) run(first chan<- error) {
 			first <- err
 		}
 	}
-	tries := 0
+	tries, crashes := 0, 0
 	for pause := firstRetry; ; pause = min(2*pause, lastRetry) {
 		tries++
 		served, err := s.once(func() {
 			tell(nil)
+			if crashes < crashLimit {
+				s.note(nil)
+			}
+		}, func() {
+			crashes = 0
 			s.note(nil)
 		})
 		if s.isStopped() {
@@ -84,6 +93,9 @@ func (s *server) run(first chan<- error) {
 		case served:
 			pause = firstRetry
 			s.log.Warn("the DHCP and DNS server has ended; it is started again", "err", err)
+			if crashes++; crashes >= crashLimit {
+				s.note(err)
+			}
 		case s.shared():
 			tell(nil)
 			s.note(nil)
@@ -135,8 +147,12 @@ func (s *server) isStopped() bool {
 	}
 }
 
-// once runs the process until it ends or stop is called. It calls ready when the process is ready.
-func (s *server) once(ready func()) (served bool, err error) {
+// once runs the process until it ends or stop is called. It calls ready when the process is ready, and stable
+// stableTime later.
+func (s *server) once(ready, stable func()) (served bool, err error) {
+	if err := ignoreMissing(os.Remove(s.pidFile)); err != nil {
+		return false, err
+	}
 	cmd := exec.Command("dnsmasq", s.args...)
 	said := new(words)
 	cmd.Stderr, cmd.WaitDelay = said, time.Second
@@ -144,26 +160,29 @@ func (s *server) once(ready func()) (served bool, err error) {
 		return false, err
 	}
 	ended := make(chan error, 1)
-	go func() {
-		err := cmd.Wait()
-		s.use(nil)
-		ended <- err
-	}()
+	go func() { ended <- cmd.Wait() }()
+	defer s.use(nil)
 	looks := time.NewTicker(lookTime)
 	defer looks.Stop()
+	process, timer := cmd.Process, time.After(readyTimeout)
 	for began := time.Now(); ; {
 		select {
 		case err := <-ended:
 			return served, s.failure(err, said.String())
 		case <-s.stopped:
-			return served, endChild(cmd.Process, ended)
+			return served, endChild(process, ended)
 		case <-looks.C:
-			if isReady(cmd.Process.Pid) || time.Since(began) > readyTime {
-				served = true
+			if p := s.readyProcess(cmd.Process, time.Since(began)); p != nil {
+				process, served, timer = p, true, time.After(stableTime)
 				looks.Stop()
-				s.use(cmd.Process)
+				s.use(process)
 				ready()
 			}
+		case <-timer:
+			if !served {
+				return false, errors.Join(fmt.Errorf("dnsmasq did not become ready within %s", readyTimeout), endChild(process, ended))
+			}
+			stable()
 		}
 	}
 }
@@ -183,13 +202,6 @@ func (s *server) reload() {
 	if s.process != nil {
 		_ = s.process.Signal(syscall.SIGHUP) // this fails if the process has just ended; the next one reads the hosts
 	}
-}
-
-// isReady reports whether the server runs as another user than root. It changes its user once it has its ports and
-// files.
-func isReady(pid int) bool {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	return err == nil && os.Geteuid() == 0 && bytes.Contains(status, []byte("\nUid:")) && !bytes.Contains(status, []byte("\nUid:\t0\t"))
 }
 
 // endChild ends a process. ended gets a value when the process has ended.

@@ -8,10 +8,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 )
 
 // defaultMTU is the MTU of a bridge whose network does not set one.
-const defaultMTU = "1500"
+const defaultMTU = 1500
 
 // HalfChanged is the error of an update that could not be undone completely. Start does the rest.
 type HalfChanged struct{ error }
@@ -75,7 +76,7 @@ func (m *Manager) change(ctx context.Context, from, to Network, check bool) (abs
 	if absent, err = m.changeLinks(ctx, from, to); err != nil {
 		return nil, true, err
 	}
-	return absent, true, m.nat(ctx, to)
+	return absent, true, m.setRules(ctx, to)
 }
 
 // serveChanged starts the DHCP and DNS server of a network that was changed. If the server did not work before either,
@@ -123,7 +124,7 @@ func (m *Manager) changeLinks(ctx context.Context, from, to Network) (absent []s
 		if link, err := find(to.Name); err != nil {
 			return nil, err
 		} else if link != nil {
-			if err := setMTU(link, defaultMTU); err != nil {
+			if err := setMTU(link, strconv.Itoa(defaultMTU)); err != nil {
 				return nil, err
 			}
 		}

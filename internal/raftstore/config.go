@@ -144,6 +144,8 @@ type Config struct {
 	// Now is the wall clock that commands are stamped with; default time.Now.
 	Now    func() time.Time
 	Logger *slog.Logger
+	// Host, if set, returns the last check of this host, which the leader collects with Health. It must not block.
+	Host func() *api.MemberHost
 }
 
 // These are the steps of a write at which Config.Reach is called.

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"incusd/api"
 	"incusd/buildinfo"
 	"incusd/internal/raftstore/state"
 )
@@ -27,6 +28,8 @@ type Health struct {
 	Pauses Times
 	// Answers is how long each other member took to answer heartbeats, by ID. It is empty if this member does not lead.
 	Answers map[string]Times
+	// Host is what Config.Host returns.
+	Host *api.MemberHost
 }
 
 // Writes sums up the recent writes to the log.
@@ -54,6 +57,9 @@ func (s *Store) Health() Health {
 		Leader:        s.Leader(),
 		Pauses:        s.pauses.summary(time.Now(), timeAge),
 		Writes:        Writes{Times: s.log.recent.summary(time.Now(), timeAge)},
+	}
+	if s.cfg.Host != nil {
+		h.Host = s.cfg.Host()
 	}
 	h.Writes.Stalled = s.log.underWay()
 	if lost, since := s.leaderLost(); lost {

@@ -65,6 +65,12 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 			}
 			s.follow(ctx, reply.Commit)
 			if reply.Result.Err != nil {
+				// An older leader takes a command that it cannot decode for damage.
+				if reason := reply.Result.Err.Reason; reason == api.StoreDamaged || reason == api.StoreTooNew {
+					if err := state.Check(&cmd, s.fsm.state.View()); err != nil {
+						return reply.Result, err
+					}
+				}
 				return reply.Result, reply.Result.Err
 			}
 			return reply.Result, nil

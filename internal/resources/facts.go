@@ -35,7 +35,7 @@ func ReadFacts() (Facts, error) {
 		KernelArchitecture: unix.ByteSliceToString(names.Machine[:]),
 		KernelVersion:      unix.ByteSliceToString(names.Release[:]),
 	}
-	facts.Architectures = architectures(facts.KernelArchitecture)
+	facts.Architectures = api.RunnableArchitectures(facts.KernelArchitecture)
 	if data, err := os.ReadFile("/etc/os-release"); err == nil {
 		facts.OSName, facts.OSVersion = parseOSRelease(data)
 	}
@@ -52,19 +52,7 @@ func Architecture() string {
 
 // Architectures lists the architectures of programs that this machine can run, by the kernel's names; the best one is
 // first.
-func Architectures() []string { return architectures(Architecture()) }
-
-// architectures lists the architectures of programs that a machine can run: its own, and the one with 32 bits if there
-// is one.
-func architectures(machine string) []string {
-	switch machine {
-	case "x86_64":
-		return []string{"x86_64", "i686"}
-	case "aarch64":
-		return []string{"aarch64", "armv7l"}
-	}
-	return []string{machine}
-}
+func Architectures() []string { return api.RunnableArchitectures(Architecture()) }
 
 // parseOSRelease reads NAME and VERSION_ID of os-release(5).
 func parseOSRelease(data []byte) (name, version string) {

@@ -110,7 +110,7 @@ func TestLimitsOfVersion2AreChanged(t *testing.T) {
 		"lxc.payload.c1/cpuset.cpus": "0\n", "lxc.payload.c1/cpu.weight": "7\n", "lxc.payload.c1/cpu.max": "1000 2000\n",
 	})
 	g := cgroups{hierarchies: hierarchies{v2: root, v2Controllers: []string{"cpu", "cpuset", "memory", "pids"}}, paths: parseCgroups("0::/lxc.payload.c1\n")}
-	must(t, g.setLimits(Limits{Memory: 4096, CPUs: "1"}, ""))
+	must(t, g.setLimits(Limits{Memory: 4096, CPUs: "1"}, Spec{}))
 	got := map[string]string{}
 	for _, l := range g.unlimited() {
 		b, err := os.ReadFile(g.path(l))

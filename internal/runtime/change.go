@@ -147,6 +147,7 @@ func (r *Runtime) Change(ctx context.Context, s Spec, must func(device string) b
 	if c.running, err = r.readRunning(s.Name); err != nil {
 		return fmt.Errorf("read what the container runs with: %w", err)
 	}
+	c.Spec.ForceMemory = s.ForceMemory
 	if c.MountIDs == nil {
 		c.MountIDs = map[string]uint64{}
 	}

@@ -27,11 +27,11 @@ func TestParentsAreMountedFirstWhateverTheirKind(t *testing.T) {
 	eachMode(t, func(t *testing.T, r *Runtime, s Spec) {
 		volume, inner, outside := files(t, map[string]string{"real/.keep": ""}), files(t, map[string]string{"f": "inner\n"}), t.TempDir()
 		must(t, errors.Join(os.Chmod(inner, 0o755), os.Chmod(inner+"/f", 0o644)))
-		must(t, errors.Join(os.Symlink("/v/real", volume+"/link"), os.Symlink(outside, volume+"/out")))
+		must(t, errors.Join(os.Symlink("/v/real", volume+"/link"), os.Symlink(outside, volume+"/out"), os.Symlink("/v/link", s.Root+"/app")))
 		parent := Mount{Device: "v", Source: volume, Target: "/v", Mapped: true}
 		s.Mounts = []Mount{
 			{Device: "a", Source: inner, Target: "/v/sub"}, {Device: "b", Memory: &MemoryDisk{Mode: 0o755}, Target: "/v/tmp"},
-			{Device: "c", Source: inner, Target: "/v/tmp/deep", Mapped: true}, {Device: "d", Source: inner, Target: "/v/link/d"}, parent,
+			{Device: "c", Source: inner, Target: "/v/tmp/deep", Mapped: true}, {Device: "d", Source: inner, Target: "/app/d"}, parent,
 		}
 		start(t, r, s)
 		expect(t, r, s, map[string]string{"echo > /v/tmp/new; cat /v/sub/f /v/tmp/deep/f /v/real/d/f": "inner\ninner\ninner\n"})

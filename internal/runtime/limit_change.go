@@ -28,7 +28,7 @@ func (l Limits) attach(_ context.Context, c *live) error {
 	if l.CPUs, err = c.runtime.share(c.Spec.Name, l); err != nil {
 		return err
 	}
-	return g.setLimits(l, c.Spec.Raw)
+	return g.setLimits(l, c.Spec)
 }
 
 // detach does nothing: limits are only ever replaced, so that a container never runs without them.
@@ -51,8 +51,8 @@ func (c *live) replaceLimits(ctx context.Context, next Limits) error {
 }
 
 // setLimits takes each file directly from its current value to the new one, and restores all if one write fails. Files
-// that raw, the user's own LXC configuration, sets are left alone.
-func (g cgroups) setLimits(l Limits, raw string) error {
+// that s.Raw, the user's own LXC configuration, sets are left alone.
+func (g cgroups) setLimits(l Limits, s Spec) error {
 	writes, err := g.limits(l)
 	if err != nil {
 		return err
@@ -65,10 +65,10 @@ func (g cgroups) setLimits(l Limits, raw string) error {
 	var undo []limit
 	for _, w := range g.swapOrder(writes) {
 		old := w
-		if old.value = g.read(w); old.value == strings.TrimSpace(w.value) || rawValue(raw, w.key()) != "" {
+		if old.value = g.read(w); old.value == strings.TrimSpace(w.value) || rawValue(s.Raw, w.key()) != "" {
 			continue
 		}
-		if err := g.set(w); err != nil {
+		if err := g.set(w, s.ForceMemory); err != nil {
 			for _, old := range slices.Backward(undo) {
 				err = errors.Join(err, g.write(old))
 			}
@@ -97,12 +97,12 @@ func (g cgroups) swapOrder(writes []limit) []limit {
 
 // set writes a limit, but no memory limit below what the container needs. cgroup v1 refuses that itself, while v2 would
 // kill or stall the container.
-func (g cgroups) set(l limit) error {
+func (g cgroups) set(l limit, force bool) error {
 	size, err := strconv.ParseInt(l.value, 10, 64)
 	if err != nil || !slices.Contains([]string{"memory.max", "memory.high", "memory.limit_in_bytes"}, l.file) {
 		return g.write(l)
 	}
-	if !l.v2 || g.reclaim(size) {
+	if !l.v2 || force || g.reclaim(size) {
 		if err := g.write(l); !errors.Is(err, unix.EBUSY) {
 			return err
 		}

@@ -23,11 +23,12 @@ func TestLimitChangeWritesOnlyWhatDiffersAndRollsBack(t *testing.T) {
 		"one limit":  {Limits{Memory: 4096, Processes: 5, CPUs: "0"}, raw, "", map[string]string{"c/memory.max": "4096"}},
 		"unpin":      {Limits{Memory: 8192, Processes: 5}, raw, "", map[string]string{"c/cpuset.cpus": "0-3"}},
 		"below use":  {Limits{Memory: 1024}, raw, "more than the new limit", map[string]string{"c/memory.high": "max"}},
+		"forced":     {Limits{Memory: 1024, Processes: 5, CPUs: "0"}, raw, "", map[string]string{"c/memory.max": "1024"}},
 		"later fail": {Limits{Memory: 4096, CPUQuota: 1, CPUPeriod: 2}, "", "set cpu.max", map[string]string{"c/memory.max": "8192"}},
 	} {
 		root := files(t, before)
 		g := cgroups{hierarchies{v2: root, v2Controllers: []string{"cpu", "cpuset", "memory", "pids"}}, parseCgroups("0::/c\n")}
-		if err := g.setLimits(c.limits, c.raw); (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+		if err := g.setLimits(c.limits, Spec{Raw: c.raw, ForceMemory: name == "forced"}); (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
 			t.Errorf("%s: %v", name, err)
 		}
 		want := maps.Clone(before)
@@ -48,7 +49,7 @@ func TestInterruptedLimitChangeIsRolledBack(t *testing.T) {
 	must(t, err)
 	now.Doubt = new("")
 	g, err := r.cgroups(s.Name)
-	must(t, errors.Join(err, now.save(r), g.setLimits(Limits{Memory: 128 << 20}, "")))
+	must(t, errors.Join(err, now.save(r), g.setLimits(Limits{Memory: 128 << 20}, Spec{})))
 	must(t, New(r.dir, r.log).Change(soon(t), s, all, nil, nil))
 	if memory, pids := g.memory().Total, g.number("pids", "pids.max", "pids.max"); memory != 64<<20 || pids != 50 {
 		t.Errorf("memory %d, processes %d", memory, pids)

@@ -145,7 +145,7 @@ func (c *live) setDeviceAccess(ctx context.Context, m Mount, verb string) error 
 		return nil
 	}
 	others := slices.DeleteFunc(slices.Clone(c.Spec.Mounts), func(other Mount) bool { return other.device() == m.device() })
-	if slices.Contains(deviceRules(others), m.Node.rule()) {
+	if verb == "deny" && slices.Contains(deviceRules(others), m.Node.rule()) {
 		return nil
 	}
 	if output, err := c.runtime.command(ctx, "lxc-cgroup", c.Spec.Name, "devices."+verb, m.Node.rule()).CombinedOutput(); err != nil {

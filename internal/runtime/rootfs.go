@@ -57,7 +57,7 @@ func (v fileView) resolve(file string) (resolved string, exists bool, err error)
 		own = min(own, len(rest))
 		target, err := v.readlink(next)
 		switch exists = !errors.Is(err, fs.ErrNotExist); {
-		case !exists && fromLink:
+		case !exists && fromLink && !strings.HasPrefix(next, "/run/"): // init populates /run
 			return "", false, fmt.Errorf("%s in the container has a symbolic link that leads nowhere", file)
 		case exists && err != nil:
 			return "", false, fmt.Errorf("open %s in the container: %w", file, err)
@@ -98,17 +98,28 @@ func resolveMountPoints(rootfs string, mounts []stagedMount) error {
 	for range maxSymlinks {
 		slices.SortStableFunc(mounts, parentsFirst)
 		view := newFileView(rootfs)
-		for i, m := range mounts {
-			point, _, err := view.resolve(m.point)
-			if err != nil {
+		var postponed []int
+		resolve := func(i int) error {
+			point, _, err := view.resolve(mounts[i].point)
+			if point == "/" {
+				return fmt.Errorf("mount %q at %q: expected a place below the root", mounts[i].Source, mounts[i].Target)
+			}
+			if err == nil {
+				mounts[i].point, view[point] = point, mounts[i].path
+			}
+			return err
+		}
+		for i := range mounts {
+			if resolve(i) != nil {
+				postponed = append(postponed, i)
+			}
+		}
+		for _, i := range postponed {
+			if err := resolve(i); err != nil {
 				return err
 			}
-			if point == "/" {
-				return fmt.Errorf("mount %q at %q: expected a place below the root", m.Source, m.Target)
-			}
-			mounts[i].point, view[point] = point, m.path
 		}
-		if slices.IsSortedFunc(mounts, parentsFirst) {
+		if len(postponed) == 0 && slices.IsSortedFunc(mounts, parentsFirst) {
 			return nil
 		}
 	}

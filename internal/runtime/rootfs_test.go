@@ -6,6 +6,8 @@ import (
 	"path"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 func TestKernelMountsSuitTheInit(t *testing.T) {
@@ -58,4 +60,13 @@ func FuzzResolvedPathHasNoSymlinks(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestRootWithoutIDMappingIsNamedAsTheCause(t *testing.T) {
+	r, s := newContainer(t)
+	must(t, unix.Mount("ramfs", s.Root, "ramfs", 0, ""))
+	defer unix.Unmount(s.Root, unix.MNT_DETACH)
+	if err := r.Start(soon(t), s); err == nil || !strings.Contains(err.Error(), "does not support idmapped mounts") {
+		t.Error(err)
+	}
 }

@@ -187,6 +187,9 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 	err = r.launch(ctx, s.Name)
 	if err == nil {
 		err = s.Syscalls.check(r.path(s.Name, "lxc.log"))
+	} else if r.lacksIDMapping(s) {
+		err = api.Errorf(api.DriverUnavailable, "The file system of the container's storage pool does not support idmapped mounts").
+			WithHint("ZFS needs version 2.2, which Debian 12 has in bookworm-backports; or use a pool on btrfs, LVM, ext4 or XFS")
 	} else if s.Syscalls.Allow != "" {
 		err = fmt.Errorf("%w; a start may need a system call that security.syscalls.allow does not name", err)
 	}

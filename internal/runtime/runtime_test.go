@@ -106,7 +106,7 @@ func inside(t *testing.T) string {
 
 var buildInside = sync.OnceValues(func() (string, error) {
 	path := filepath.Join(folder, "inside")
-	cmd := exec.Command("go", "build", "-o", path, "./testdata/inside")
+	cmd := exec.Command("go", "build", "-trimpath", "-o", path, "./testdata/inside")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if said, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("%w: %s", err, said)

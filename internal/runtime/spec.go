@@ -36,6 +36,8 @@ type Spec struct {
 	Architecture string
 	// CgroupVersion is "v1" or "v2" if the container's init works only with that version.
 	CgroupVersion string
+	// ForceMemory makes Change lower the memory limit even if that kills processes of the container.
+	ForceMemory bool `json:"-"`
 	// Nesting lets containers run inside.
 	Nesting bool
 	// Raw has lines of LXC's configuration. They come last, so they win.

@@ -118,3 +118,23 @@ func unstage(dir string) error {
 	}
 	return errors.Join(append(all, os.Remove(dir))...)
 }
+
+// lacksIDMapping reports whether the container needs an idmapped mount that its root file system does not support. LXC's
+// log does not name that cause.
+func (r *Runtime) lacksIDMapping(s Spec) bool {
+	if s.Privileged {
+		return false
+	}
+	root := Mount{Source: s.Root}
+	tree, err := root.clone()
+	if err != nil {
+		return false
+	}
+	defer unix.Close(tree)
+	pid, release, err := r.holdNamespaces(s.IDs, unix.CLONE_NEWUSER)
+	if err != nil {
+		return false
+	}
+	defer release()
+	return errors.Is(root.mapOwners(tree, pid), unix.EINVAL)
+}

@@ -98,6 +98,9 @@ func checkUnix(device map[string]string) error {
 	if device["source"] == "" && device["path"] == "" {
 		return errors.New(`Unix device entry is missing the required "source" or "path" property`)
 	}
+	if (device["major"] == "") != (device["minor"] == "") {
+		return errors.New("Both major and minor must be supplied for a Unix device")
+	}
 	return nil
 }
 

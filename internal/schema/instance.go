@@ -1,146 +1,189 @@
 package schema
 
 import (
-	"maps"
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/support"
 )
 
 var priority = between(0, 10)
 
-// instanceKeys has the keys that profiles and instances may have; see projectKeys. Some have an effect on virtual
-// machines only. A profile may have them, and containers ignore them.
-var instanceKeys = map[string]rule{
-	"agent.nic_config":           boolean,
-	"boot.autorestart":           boolean,
-	"boot.autostart":             either(boolean, oneOf("last-state")),
-	"boot.autostart.delay":       number,
-	"boot.autostart.priority":    number,
-	"boot.host_shutdown_action":  oneOf("stop", "force-stop", "stateful-stop"),
-	"boot.host_shutdown_timeout": number,
-	"boot.pxe":                   boolean,
-	"boot.stop.priority":         number,
-	"cloud-init.network-config":  document,
-	"cloud-init.user-data":       cloudConfig,
-	"cloud-init.vendor-data":     cloudConfig,
-	"cluster.evacuate":           oneOf("auto", "migrate", "live-migrate", "refresh-migrate", "stop", "stateful-stop", "force-stop"),
-	"environment.":               line,
+// instanceKeys has the keys that profiles and instances may have; see projectKeys.
+var instanceKeys = with(
+	working(rules{
+		"boot.autorestart":           boolean,
+		"boot.autostart":             either(boolean, oneOf("last-state")),
+		"boot.autostart.delay":       number,
+		"boot.autostart.priority":    number,
+		"boot.host_shutdown_timeout": number,
+		"boot.stop.priority":         number,
+		"cloud-init.network-config":  document,
+		"cloud-init.user-data":       cloudConfig,
+		"cloud-init.vendor-data":     cloudConfig,
+		"environment.":               line,
 
-	"limits.cpu":                  cpus,
-	"limits.cpu.allowance":        allowance,
-	"limits.cpu.nodes":            either(cpuSet, oneOf("balanced")),
-	"limits.cpu.priority":         priority,
-	"limits.disk.priority":        priority,
-	"limits.hugepages.1GB":        size,
-	"limits.hugepages.1MB":        size,
-	"limits.hugepages.2MB":        size,
-	"limits.hugepages.64KB":       size,
-	"limits.kernel.":              kernelLimit,
-	"limits.memory":               memory,
-	"limits.memory.enforce":       oneOf("soft", "hard"),
-	"limits.memory.hotplug":       either(boolean, size),
-	"limits.memory.hugepages":     boolean,
-	"limits.memory.oom_priority":  between(-1000, 1000),
-	"limits.memory.swap":          either(boolean, size),
-	"limits.memory.swap.priority": priority,
-	"limits.processes":            positive,
+		"limits.cpu":                 cpus,
+		"limits.cpu.allowance":       allowance,
+		"limits.cpu.nodes":           either(cpuSet, oneOf("balanced")),
+		"limits.cpu.priority":        priority,
+		"limits.disk.priority":       priority,
+		"limits.hugepages.1GB":       size,
+		"limits.hugepages.1MB":       size,
+		"limits.hugepages.2MB":       size,
+		"limits.hugepages.64KB":      size,
+		"limits.kernel.":             kernelLimit,
+		"limits.memory":              memory,
+		"limits.memory.enforce":      oneOf("soft", "hard"),
+		"limits.memory.oom_priority": between(-1000, 1000),
+		"limits.memory.swap":         either(boolean, size),
+		"limits.processes":           positive,
 
-	"linux.kernel_modules":                    anything,
-	"linux.sysctl.":                           anything,
-	"migration.incremental.memory":            boolean,
-	"migration.incremental.memory.goal":       number,
-	"migration.incremental.memory.iterations": number,
-	"migration.stateful":                      boolean,
-	"nvidia.driver.capabilities":              anything,
-	"nvidia.require.cuda":                     anything,
-	"nvidia.require.driver":                   anything,
-	"nvidia.runtime":                          boolean,
-	"oci.":                                    anything,
+		"linux.kernel_modules": listOf(kernelModule),
+		"linux.sysctl.":        anything,
 
-	"raw.apparmor":            anything,
-	"raw.idmap":               idMap,
-	"raw.lxc":                 lxcLines,
-	"raw.qemu":                anything,
-	"raw.qemu.conf":           anything,
-	"raw.qemu.qmp.early":      anything,
-	"raw.qemu.qmp.post-start": anything,
-	"raw.qemu.qmp.pre-start":  anything,
-	"raw.qemu.scriptlet":      anything,
-	"raw.seccomp":             anything,
+		"raw.apparmor": anything,
+		"raw.idmap":    idMap,
+		"raw.lxc":      lxcLines,
+		"raw.seccomp":  anything,
 
-	"security.agent.metrics":                         boolean,
-	"security.bpffs.delegate_attachs":                anything,
-	"security.bpffs.delegate_cmds":                   anything,
-	"security.bpffs.delegate_maps":                   anything,
-	"security.bpffs.delegate_progs":                  anything,
-	"security.bpffs.path":                            absolutePath,
-	"security.csm":                                   boolean,
-	"security.guestapi":                              boolean,
-	"security.guestapi.images":                       boolean,
-	"security.idmap.base":                            id,
-	"security.idmap.isolated":                        boolean,
-	"security.idmap.size":                            id,
-	"security.iommu":                                 boolean,
-	"security.nesting":                               boolean,
-	"security.privileged":                            boolean,
-	"security.protection.delete":                     boolean,
-	"security.protection.shift":                      boolean,
-	"security.protection.start":                      boolean,
-	"security.secureboot":                            boolean,
-	"security.selinux.domain":                        anything,
-	"security.selinux.label_rootfs":                  oneOf("auto", "always", "never"),
-	"security.selinux.level":                         anything,
-	"security.selinux.type":                          anything,
-	"security.sev":                                   boolean,
-	"security.sev.policy.es":                         boolean,
-	"security.sev.session.data":                      anything,
-	"security.sev.session.dh":                        anything,
-	"security.syscalls.allow":                        anything,
-	"security.syscalls.blacklist":                    anything,
-	"security.syscalls.blacklist_compat":             boolean,
-	"security.syscalls.blacklist_default":            boolean,
-	"security.syscalls.deny":                         anything,
-	"security.syscalls.deny_compat":                  boolean,
-	"security.syscalls.deny_default":                 boolean,
-	"security.syscalls.intercept.bpf":                boolean,
-	"security.syscalls.intercept.bpf.devices":        boolean,
-	"security.syscalls.intercept.mknod":              boolean,
-	"security.syscalls.intercept.mount":              boolean,
-	"security.syscalls.intercept.mount.allowed":      anything,
-	"security.syscalls.intercept.mount.fuse":         anything,
-	"security.syscalls.intercept.mount.shift":        boolean,
-	"security.syscalls.intercept.sched_setscheduler": boolean,
-	"security.syscalls.intercept.setxattr":           boolean,
-	"security.syscalls.intercept.sysinfo":            boolean,
-	"security.syscalls.whitelist":                    anything,
-	"security.tags":                                  anything,
+		"security.guestapi":                   boolean,
+		"security.idmap.base":                 id,
+		"security.idmap.isolated":             boolean,
+		"security.idmap.size":                 id,
+		"security.nesting":                    boolean,
+		"security.privileged":                 boolean,
+		"security.protection.delete":          boolean,
+		"security.protection.shift":           boolean,
+		"security.protection.start":           boolean,
+		"security.syscalls.allow":             anything,
+		"security.syscalls.blacklist":         anything,
+		"security.syscalls.blacklist_default": boolean,
+		"security.syscalls.deny":              anything,
+		"security.syscalls.deny_default":      boolean,
+		"security.syscalls.whitelist":         anything,
 
-	"smbios11.":                  anything,
-	"snapshots.expiry":           expiry,
-	"snapshots.expiry.manual":    expiry,
-	"snapshots.pattern":          anything,
-	"snapshots.schedule":         schedule,
-	"snapshots.schedule.stopped": boolean,
-	"systemd.credential-binary.": encoded,
-	"systemd.credential.":        anything,
-	"ubuntu_pro.guest_attach":    anything,
-	"user.":                      anything,
-}
+		"systemd.credential-binary.": encoded,
+		"systemd.credential.":        anything,
+		"user.":                      anything,
+	}),
+	limited(support.NoVMs, rules{
+		"agent.nic_config":          boolean,
+		"boot.pxe":                  boolean,
+		"limits.memory.hotplug":     either(boolean, size),
+		"limits.memory.hugepages":   boolean,
+		"raw.qemu":                  anything,
+		"raw.qemu.conf":             anything,
+		"raw.qemu.qmp.early":        anything,
+		"raw.qemu.qmp.post-start":   anything,
+		"raw.qemu.qmp.pre-start":    anything,
+		"raw.qemu.scriptlet":        anything,
+		"security.agent.metrics":    boolean,
+		"security.csm":              boolean,
+		"security.iommu":            boolean,
+		"security.secureboot":       boolean,
+		"security.sev":              boolean,
+		"security.sev.policy.es":    boolean,
+		"security.sev.session.data": anything,
+		"security.sev.session.dh":   anything,
+		"smbios11.":                 anything,
+	}),
+	limited(support.NoSnapshots, rules{
+		"snapshots.expiry":           expiry,
+		"snapshots.expiry.manual":    expiry,
+		"snapshots.pattern":          anything,
+		"snapshots.schedule":         schedule,
+		"snapshots.schedule.stopped": boolean,
+	}),
+	limited(support.Gap{Reason: "stateful-stop acts as stop", When: support.ValueIn("stateful-stop")}, rules{
+		"boot.host_shutdown_action": oneOf("stop", "force-stop", "stateful-stop"),
+	}),
+	limited(support.Gap{
+		Reason: "evacuation only stops containers; it neither moves them nor saves their state",
+		When:   support.ValueIn("migrate", "live-migrate", "refresh-migrate", "stateful-stop"),
+	}, rules{
+		"cluster.evacuate": oneOf("auto", "migrate", "live-migrate", "refresh-migrate", "stop", "stateful-stop", "force-stop"),
+	}),
+	ignored("cgroup v2 has no swap priority", rules{
+		"limits.memory.swap.priority": priority,
+	}),
+	ignored("live migration is not supported", rules{
+		"migration.incremental.memory":            boolean,
+		"migration.incremental.memory.goal":       number,
+		"migration.incremental.memory.iterations": number,
+		"migration.stateful":                      boolean,
+	}),
+	ignored("the NVIDIA runtime is not supported", rules{
+		"nvidia.driver.capabilities": anything,
+		"nvidia.require.cuda":        anything,
+		"nvidia.require.driver":      anything,
+		"nvidia.runtime":             boolean,
+	}),
+	ignored("BPF delegation is not supported", rules{
+		"security.bpffs.delegate_attachs": anything,
+		"security.bpffs.delegate_cmds":    anything,
+		"security.bpffs.delegate_maps":    anything,
+		"security.bpffs.delegate_progs":   anything,
+		"security.bpffs.path":             absolutePath,
+	}),
+	ignored("OCI containers are not supported", rules{
+		"oci.": anything,
+	}),
+	ignored("the feature is not implemented", rules{
+		"security.guestapi.images": boolean,
+		"security.tags":            anything,
+		"ubuntu_pro.guest_attach":  anything,
+	}),
+	blocking("SELinux is not supported", rules{
+		"security.selinux.domain":       anything,
+		"security.selinux.label_rootfs": oneOf("auto", "always", "never"),
+		"security.selinux.level":        anything,
+		"security.selinux.type":         anything,
+	}),
+	blocking("system calls of other architectures cannot be denied", rules{
+		"security.syscalls.blacklist_compat": boolean,
+		"security.syscalls.deny_compat":      boolean,
+	}),
+	blocking("system call interception is not supported", rules{
+		"security.syscalls.intercept.bpf":                boolean,
+		"security.syscalls.intercept.bpf.devices":        boolean,
+		"security.syscalls.intercept.mknod":              boolean,
+		"security.syscalls.intercept.mount":              boolean,
+		"security.syscalls.intercept.mount.allowed":      anything,
+		"security.syscalls.intercept.mount.fuse":         anything,
+		"security.syscalls.intercept.mount.shift":        boolean,
+		"security.syscalls.intercept.sched_setscheduler": boolean,
+		"security.syscalls.intercept.setxattr":           boolean,
+		"security.syscalls.intercept.sysinfo":            boolean,
+	}),
+)
 
 // CheckProfile checks what a change does to the configuration of a profile. It fails with api.ConfigInvalid.
 func CheckProfile(before, after map[string]string) error {
 	for _, key := range changed(before, after) {
-		judge, ok := find(instanceKeys, key)
 		switch {
 		case strings.HasPrefix(key, "volatile."):
 			return api.Errorf(api.ConfigInvalid, "Volatile keys can only be set on instances")
 		case strings.HasPrefix(key, "image."):
 			return api.Errorf(api.ConfigInvalid, "Image keys can only be set on instances")
+		}
+	}
+	return checkKeys(before, after)
+}
+
+func checkKeys(before, after map[string]string) error {
+	for _, key := range changed(before, after) {
+		check, ok := find(instanceKeys, key)
+		if name, volatile := strings.CutPrefix(key, "volatile."); volatile {
+			check.rule, ok = findVolatile(name)
+		}
+		switch {
+		case strings.HasPrefix(key, "image."):
+			continue
 		case !ok:
 			return api.Errorf(api.ConfigInvalid, "Unknown configuration key: %s", key).WithHint("keys of your own begin with user.")
 		}
-		if err := judge.of(after[key]); err != nil {
+		if err := check.of(after[key]); err != nil {
 			return api.Errorf(api.ConfigInvalid, "Invalid value for configuration key %q: %v", key, err).
 				WithHint("correct the value; an empty one unsets the key")
 		}
@@ -151,18 +194,11 @@ func CheckProfile(before, after map[string]string) error {
 // CheckInstance checks what a change does to the configuration of an instance. Unlike a profile, an instance also has
 // keys that the server sets: volatile.* and image.*. CheckInstance fails with api.ConfigInvalid.
 func CheckInstance(before, after map[string]string) error {
-	own := func(config map[string]string) map[string]string {
-		out := maps.Clone(config)
-		maps.DeleteFunc(out, func(key, _ string) bool {
-			return strings.HasPrefix(key, "volatile.") || strings.HasPrefix(key, "image.")
-		})
-		return out
-	}
 	if cpus := after["limits.cpu"]; cpus != before["limits.cpu"] && strings.Contains(cpus, "=") {
 		return api.Errorf(api.ConfigInvalid, "CPU topology syntax for limits.cpu is only supported for virtual machines").
 			WithHint("give a number of processors, such as 2, or a set of them, such as 0-3")
 	}
-	return CheckProfile(own(before), own(after))
+	return checkKeys(before, after)
 }
 
 // CheckSnapshots checks what a change does to the snapshot keys of a storage volume, which have the same values as

@@ -6,74 +6,91 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/support"
 )
 
 var allowOrBlock = oneOf("allow", "block")
 
 // projectKeys has the keys of projects. A key that ends with a dot stands for all keys that begin with it.
-var projectKeys = map[string]rule{
-	"features.images":          boolean,
-	"features.networks":        boolean,
-	"features.networks.zones":  boolean,
-	"features.profiles":        boolean,
-	"features.storage.buckets": boolean,
-	"features.storage.volumes": boolean,
+var projectKeys = with(
+	working(rules{
+		"features.images":          boolean,
+		"features.networks":        boolean,
+		"features.profiles":        boolean,
+		"features.storage.volumes": boolean,
 
-	"limits.containers":       count,
-	"limits.cpu":              count,
-	"limits.disk":             size,
-	"limits.disk.pool.":       size,
-	"limits.instances":        count,
-	"limits.memory":           size,
-	"limits.networks":         count,
-	"limits.processes":        count,
-	"limits.virtual-machines": count,
+		"limits.containers": count,
+		"limits.cpu":        count,
+		"limits.disk":       size,
+		"limits.disk.pool.": size,
+		"limits.instances":  count,
+		"limits.memory":     size,
+		"limits.networks":   count,
+		"limits.processes":  count,
 
-	"restricted":                           boolean,
-	"restricted.backups":                   allowOrBlock,
-	"restricted.cluster.groups":            listOf(name),
-	"restricted.cluster.target":            allowOrBlock,
-	"restricted.containers.interception":   oneOf("allow", "block", "full"),
-	"restricted.containers.lowlevel":       allowOrBlock,
-	"restricted.containers.nesting":        allowOrBlock,
-	"restricted.containers.privilege":      oneOf("allow", "unprivileged", "isolated"),
-	"restricted.devices.disk":              oneOf("allow", "block", "managed"),
-	"restricted.devices.disk.paths":        listOf(absolutePath),
-	"restricted.devices.gpu":               allowOrBlock,
-	"restricted.devices.infiniband":        allowOrBlock,
-	"restricted.devices.nic":               oneOf("allow", "block", "managed"),
-	"restricted.devices.pci":               allowOrBlock,
-	"restricted.devices.proxy":             allowOrBlock,
-	"restricted.devices.unix-block":        allowOrBlock,
-	"restricted.devices.unix-char":         allowOrBlock,
-	"restricted.devices.unix-hotplug":      allowOrBlock,
-	"restricted.devices.usb":               allowOrBlock,
-	"restricted.idmap.gid":                 listOf(idRange),
-	"restricted.idmap.uid":                 listOf(idRange),
-	"restricted.images.servers":            listOf(anything),
-	"restricted.networks.access":           listOf(anything),
-	"restricted.networks.integrations":     listOf(anything),
-	"restricted.networks.subnets":          either(oneOf("block"), listOf(uplinkSubnet)),
-	"restricted.networks.uplinks":          listOf(anything),
-	"restricted.networks.zones":            listOf(anything),
-	"restricted.snapshots":                 allowOrBlock,
-	"restricted.storage-pools.access":      listOf(anything),
-	"restricted.virtual-machines.lowlevel": allowOrBlock,
-	"restricted.virtual-machines.nesting":  allowOrBlock,
+		"restricted":                           boolean,
+		"restricted.cluster.groups":            listOf(name),
+		"restricted.cluster.target":            allowOrBlock,
+		"restricted.containers.interception":   oneOf("allow", "block", "full"),
+		"restricted.containers.lowlevel":       allowOrBlock,
+		"restricted.containers.nesting":        allowOrBlock,
+		"restricted.containers.privilege":      oneOf("allow", "unprivileged", "isolated"),
+		"restricted.devices.disk":              oneOf("allow", "block", "managed"),
+		"restricted.devices.disk.paths":        listOf(absolutePath),
+		"restricted.devices.gpu":               allowOrBlock,
+		"restricted.devices.infiniband":        allowOrBlock,
+		"restricted.devices.nic":               oneOf("allow", "block", "managed"),
+		"restricted.devices.pci":               allowOrBlock,
+		"restricted.devices.proxy":             allowOrBlock,
+		"restricted.devices.unix-block":        allowOrBlock,
+		"restricted.devices.unix-char":         allowOrBlock,
+		"restricted.devices.unix-hotplug":      allowOrBlock,
+		"restricted.devices.usb":               allowOrBlock,
+		"restricted.idmap.gid":                 listOf(idRange),
+		"restricted.idmap.uid":                 listOf(idRange),
+		"restricted.images.servers":            listOf(anything),
+		"restricted.networks.access":           listOf(anything),
+		"restricted.storage-pools.access":      listOf(anything),
+		"restricted.virtual-machines.lowlevel": allowOrBlock,
 
-	"backups.compression_algorithm": server("backups.compression_algorithm"),
-	"images.auto_update_cached":     server("images.auto_update_cached"),
-	"images.auto_update_interval":   server("images.auto_update_interval"),
-	"images.compression_algorithm":  server("images.compression_algorithm"),
-	"images.default_architecture":   server("images.default_architecture"),
-	"images.remote_cache_expiry":    server("images.remote_cache_expiry"),
-	"network.hwaddr_pattern":        server("network.hwaddr_pattern"),
-	"user.":                         anything,
-}
+		"images.auto_update_cached":    server("images.auto_update_cached"),
+		"images.auto_update_interval":  server("images.auto_update_interval"),
+		"images.compression_algorithm": server("images.compression_algorithm"),
+		"images.remote_cache_expiry":   server("images.remote_cache_expiry"),
+		"network.hwaddr_pattern":       server("network.hwaddr_pattern"),
+		"user.":                        anything,
+	}),
+	limited(support.NoVMs, rules{
+		"limits.virtual-machines":             count,
+		"restricted.virtual-machines.nesting": allowOrBlock,
+	}),
+	limited(support.NoSnapshots, rules{
+		"restricted.snapshots": allowOrBlock,
+	}),
+	limited(support.NoOVN, rules{
+		"restricted.networks.integrations": listOf(anything),
+		"restricted.networks.subnets":      either(oneOf("block"), listOf(uplinkSubnet)),
+		"restricted.networks.uplinks":      listOf(anything),
+	}),
+	ignored("network zones are not supported", rules{
+		"features.networks.zones":   boolean,
+		"restricted.networks.zones": listOf(anything),
+	}),
+	ignored("storage buckets are not supported", rules{
+		"features.storage.buckets": boolean,
+	}),
+	ignored("backups of instances and volumes are not supported", rules{
+		"restricted.backups":            allowOrBlock,
+		"backups.compression_algorithm": server("backups.compression_algorithm"),
+	}),
+	ignored("placement does not consider architectures", rules{
+		"images.default_architecture": server("images.default_architecture"),
+	}),
+)
 
 // find returns the rule of a key. If the key has no rule of its own, that is the rule of the longest beginning with a
 // dot.
-func find(keys map[string]rule, key string) (rule, bool) {
+func find[T any](keys map[string]T, key string) (none T, ok bool) {
 	if r, ok := keys[key]; ok && !strings.HasSuffix(key, ".") {
 		return r, true
 	}
@@ -82,7 +99,7 @@ func find(keys map[string]rule, key string) (rule, bool) {
 			return r, true
 		}
 	}
-	return nil, false
+	return none, false
 }
 
 // changed lists the keys that have another value in after than in before, in order. It leaves out keys that are unset.

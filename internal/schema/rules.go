@@ -231,7 +231,7 @@ func line(value string) error {
 }
 
 func encoded(value string) error {
-	if _, err := base64.StdEncoding.DecodeString(value); err != nil {
+	if _, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(value, "=\r\n")); err != nil {
 		return errors.New("Invalid value: it is not encoded as base64")
 	}
 	return nil
@@ -330,27 +330,6 @@ var rlimit = regexp.MustCompile(`^(unlimited|[0-9]+)(:(unlimited|[0-9]+))?$`)
 func kernelLimit(value string) error {
 	if !rlimit.MatchString(value) {
 		return fmt.Errorf("Invalid value %q: the form is SOFT:HARD, each a number or unlimited", value)
-	}
-	return nil
-}
-
-// lxcLines accepts lines of LXC's own configuration.
-func lxcLines(value string) error {
-	for text := range strings.Lines(value) {
-		text = strings.TrimSpace(text)
-		if text == "" || strings.HasPrefix(text, "#") {
-			continue
-		}
-		key, _, ok := strings.Cut(text, "=")
-		key = strings.ToLower(strings.TrimSpace(key))
-		switch {
-		case !ok:
-			return fmt.Errorf("Invalid raw.lxc line: %s", text)
-		case key == "lxc.logfile" || key == "lxc.log.file":
-			return errors.New("Setting lxc.logfile is not allowed")
-		case key == "lxc.ephemeral":
-			return errors.New("Setting lxc.ephemeral is not allowed")
-		}
 	}
 	return nil
 }
@@ -526,6 +505,15 @@ var fourDigits = regexp.MustCompile(`^[0-9a-fA-F]{4}$`)
 func deviceID(value string) error {
 	if !fourDigits.MatchString(value) {
 		return fmt.Errorf("Invalid value %q: four hexadecimal digits are needed", value)
+	}
+	return nil
+}
+
+var modulePattern = regexp.MustCompile(`^\w[\w-]*$`)
+
+func kernelModule(value string) error {
+	if !modulePattern.MatchString(value) {
+		return fmt.Errorf("Invalid kernel module name %q", value)
 	}
 	return nil
 }

@@ -111,12 +111,13 @@ func TestInstanceKeys(t *testing.T) {
 func TestKeysOfInstances(t *testing.T) {
 	t.Parallel()
 	values{
-		"limits.cpu=sockets=1,cores=2": "CPU topology syntax for limits.cpu is only supported for virtual machines",
-		"security.idmap.base=-1":       `Invalid value for uint32 "-1": invalid syntax`,
-		"security.idmap.size=65536":    "",
-		"volatile.eth0.hwaddr=x":       "",
-		"image.os=x":                   "",
-		"limits.nope=1":                "Unknown configuration key: limits.nope",
+		"limits.cpu=sockets=1,cores=2":          "CPU topology syntax for limits.cpu is only supported for virtual machines",
+		"security.idmap.base=-1":                `Invalid value for uint32 "-1": invalid syntax`,
+		"security.idmap.size=65536":             "",
+		"volatile.eth0.hwaddr=x":                "Invalid MAC address",
+		"volatile.a.b.hwaddr=10:66:6a:00:00:01": "",
+		"image.os=x":                            "",
+		"limits.nope=1":                         "Unknown configuration key: limits.nope",
 	}.check(t, CheckInstance)
 }
 
@@ -154,7 +155,8 @@ func TestDevices(t *testing.T) {
 		"type=disk path=/ pool=p size=10GiB initial.uid=5 limits.read=10MB,50iops":    "",
 		"type=disk path=/ pool=p size=big":                                            `Invalid value for device option "size": Invalid value: big`,
 		"type=disk path=/x source=/y readonly=maybe":                                  `Invalid value for a boolean "maybe"`,
-		"type=unix-char path=/dev/x mode=0660 major=10":                               "",
+		"type=unix-char path=/dev/x major=10":                                         "Both major and minor",
+		"type=unix-char path=/dev/x mode=0660 major=10 minor=1":                       "",
 		"type=unix-char path=/dev/x mode=rw":                                          "octal",
 		"type=proxy listen=tcp:0.0.0.0:80 connect=tcp:127.0.0.1:80 bind=here":         `Invalid value "here"`,
 		"type=proxy listen=tcp:[::1]:80,90-99 connect=unix:@x":                        "",
@@ -263,5 +265,13 @@ func TestSnapshotsOfVolumes(t *testing.T) {
 	old := map[string]string{"snapshots.expiry": "soon"}
 	if err := CheckSnapshots("", old, old); err != nil {
 		t.Errorf("what is stored already is judged: %v", err)
+	}
+}
+
+func TestOnlyBooleanOptionsCanBeSwitchedOff(t *testing.T) {
+	for option, want := range map[string]string{"vlan": "vlan", "security.acls": "security.acls", "gvrp": "", "typo": "typo"} {
+		if got := BlockingOption(map[string]string{"type": "nic", "network": "br0", option: "0"}); got != want {
+			t.Errorf("%s=0 is blocked by %q, want %q", option, got, want)
+		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
 	"incusd/internal/raftstore/state"
+	"incusd/internal/support"
 	"incusd/internal/trust"
 )
 
@@ -76,6 +77,7 @@ func (s *Settings) Update(ctx context.Context, set map[string]string, replace bo
 	if err != nil {
 		return err
 	}
+	support.Warn(ctx, support.Warnings(nil, changes, "", config.GapOf))
 	if address, ok := changes[config.ClusterAddress]; ok && view.Cluster().Enabled &&
 		config.CanonicalAddress(address, config.DefaultPort) == s.cfg.Local.Config()[config.ClusterAddress] {
 		// A member has saved the address with its port. A file that is applied again may lack the port.

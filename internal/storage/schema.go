@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/support"
 )
 
 // driverNames has the drivers of this daemon, in the order in which it offers them.
@@ -22,62 +23,64 @@ type key struct {
 	fixed   bool   // cannot be changed once the pool or volume is made
 	driver  string // the driver whose volumes have it; "" for all
 	content string // the content type that has it; "" for both
+	initial bool   // applied only when a volume is created
+	gap     support.Gap
 }
 
 // poolKeys has the options of all pools under "", and those of each driver's pools.
 var poolKeys = map[string][]key{
 	"": {
 		{name: "source", rule: text, own: true, fixed: true},
-		{name: "source.wipe", rule: boolean, own: true, fixed: true},
+		{name: "source.wipe", rule: boolean, own: true, fixed: true, gap: onlyDisks},
 		{name: "volatile.initial_source", rule: text, own: true},
-		{name: "rsync.bwlimit", rule: text},
-		{name: "rsync.compression", rule: boolean},
+		{name: "rsync.bwlimit", rule: text, gap: noRsync},
+		{name: "rsync.compression", rule: boolean, gap: noRsync},
 	},
 	"dir": {},
 	"btrfs": {
-		{name: "size", rule: size, own: true},
-		{name: "btrfs.mount_options", rule: text},
-		{name: "btrfs.create_options", rule: text, fixed: true},
+		{name: "size", rule: size, own: true, gap: onlyLoop},
+		{name: "btrfs.mount_options", rule: text, gap: ownBtrfs},
+		{name: "btrfs.create_options", rule: text, fixed: true, gap: ownBtrfs},
 	},
 	"lvm": {
-		{name: "size", rule: size, own: true},
+		{name: "size", rule: size, own: true, gap: onlyLoop},
 		{name: "lvm.vg_name", rule: text, own: true, fixed: true},
-		{name: "lvm.thinpool_name", rule: text, own: true, fixed: true},
-		{name: "lvm.vg.force_reuse", rule: boolean, own: true, fixed: true},
+		{name: "lvm.thinpool_name", rule: text, own: true, fixed: true, gap: onlyThin},
+		{name: "lvm.vg.force_reuse", rule: boolean, own: true, fixed: true, gap: existingGroup},
 		{name: "lvm.use_thinpool", rule: boolean, fixed: true},
-		{name: "lvm.thinpool_metadata_size", rule: size, fixed: true},
-		{name: "lvm.metadata_size", rule: size, fixed: true},
+		{name: "lvm.thinpool_metadata_size", rule: size, fixed: true, gap: onlyThin},
+		{name: "lvm.metadata_size", rule: size, fixed: true, gap: newGroup},
 	},
 	"zfs": {
-		{name: "size", rule: size, own: true},
+		{name: "size", rule: size, own: true, gap: onlyLoop},
 		{name: "zfs.pool_name", rule: text, own: true, fixed: true},
 		{name: "zfs.clone_copy", rule: oneOf("true", "false", "rebase")},
-		{name: "zfs.export", rule: boolean},
+		{name: "zfs.export", rule: boolean, gap: staysImported},
 	},
 }
 
 // volumeKeys has the options of volumes. With the prefix "volume." they are options of pools, which give them to new
 // volumes.
 var volumeKeys = []key{
-	{name: "size", rule: size},
-	{name: "snapshots.expiry", rule: text},
-	{name: "snapshots.expiry.manual", rule: text},
-	{name: "snapshots.schedule", rule: text},
-	{name: "snapshots.pattern", rule: text},
-	{name: "security.shared", rule: boolean, content: api.VolumeBlock},
+	{name: "size", rule: size, gap: support.NoQuotas},
+	{name: "snapshots.expiry", rule: text, gap: support.NoSnapshots},
+	{name: "snapshots.expiry.manual", rule: text, gap: support.NoSnapshots},
+	{name: "snapshots.schedule", rule: text, gap: support.NoSnapshots},
+	{name: "snapshots.pattern", rule: text, gap: support.NoSnapshots},
+	{name: "security.shared", rule: boolean, content: api.VolumeBlock, gap: support.NoVMs},
 	{name: "security.shifted", rule: boolean, content: api.VolumeFilesystem},
 	{name: "security.unmapped", rule: boolean, content: api.VolumeFilesystem},
-	{name: "initial.uid", rule: number, content: api.VolumeFilesystem},
-	{name: "initial.gid", rule: number, content: api.VolumeFilesystem},
-	{name: "initial.mode", rule: mode, content: api.VolumeFilesystem},
+	{name: "initial.uid", rule: number, content: api.VolumeFilesystem, initial: true},
+	{name: "initial.gid", rule: number, content: api.VolumeFilesystem, initial: true},
+	{name: "initial.mode", rule: mode, content: api.VolumeFilesystem, initial: true},
 	{name: "block.filesystem", rule: oneOf("btrfs", "ext4", "xfs"), driver: "lvm", content: api.VolumeFilesystem, fixed: true},
 	{name: "block.mount_options", rule: text, driver: "lvm", content: api.VolumeFilesystem},
-	{name: "lvm.stripes", rule: number, driver: "lvm", fixed: true},
-	{name: "lvm.stripes.size", rule: size, driver: "lvm", fixed: true},
+	{name: "lvm.stripes", rule: number, driver: "lvm", fixed: true, gap: thinStripes},
+	{name: "lvm.stripes.size", rule: size, driver: "lvm", fixed: true, gap: thinStripes},
 	{name: "zfs.blocksize", rule: blocksize, driver: "zfs"},
 	{name: "zfs.block_mode", rule: notYet, driver: "zfs", content: api.VolumeFilesystem},
-	{name: "zfs.delegate", rule: boolean, driver: "zfs", content: api.VolumeFilesystem},
-	{name: "zfs.remove_snapshots", rule: boolean, driver: "zfs"},
+	{name: "zfs.delegate", rule: boolean, driver: "zfs", content: api.VolumeFilesystem, gap: noDelegation},
+	{name: "zfs.remove_snapshots", rule: boolean, driver: "zfs", gap: support.NoSnapshots},
 	{name: "zfs.reserve_space", rule: boolean, driver: "zfs"},
 	{name: "zfs.use_refquota", rule: boolean, driver: "zfs", content: api.VolumeFilesystem},
 }

@@ -37,7 +37,7 @@ func TestEveryFindingIsDocumented(t *testing.T) {
 }
 
 func TestEveryProjectKeyIsDocumented(t *testing.T) {
-	page := read(t, "docs/projects.md")
+	page := read(t, "docs/projects.md") + gapRows(schema.Gaps()["project"])
 	for _, key := range schema.ProjectKeys() {
 		short := key[strings.LastIndexByte(strings.TrimSuffix(key, "."), '.')+1:]
 		if !strings.Contains(page, "`"+key) && !strings.Contains(page, "`."+short+"`") {

@@ -43,15 +43,16 @@ func reasonsPage() string {
 	return b.String()
 }
 
-func TestReasonsPageIsCurrent(t *testing.T) {
-	want := reasonsPage()
+func TestReasonsPageIsCurrent(t *testing.T) { generated(t, "docs/reasons.md", reasonsPage()) }
+
+// generated compares a generated page with its file or, with -update, writes it.
+func generated(t *testing.T, name, want string) {
+	t.Helper()
 	if *update {
-		if err := os.WriteFile(filepath.Join(root, "docs/reasons.md"), []byte(want), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(root, name), []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		return
-	}
-	if read(t, "docs/reasons.md") != want {
-		t.Error("docs/reasons.md is not what the catalogue in api/reason.go says; write it with: make docs")
+	} else if read(t, name) != want {
+		t.Errorf("%s is out of date; run: make docs", name)
 	}
 }

@@ -16,6 +16,10 @@ func TestInterfacesComeAndGoWhileAContainerRuns(t *testing.T) {
 			t.Errorf("the container has the interfaces %q, expected %q", said, want)
 		}
 	}
+	if said := h.refused("", "config", "device", "add", "web1", "more", "nic", "network=br0"); !strings.Contains(said, "connected to same network") {
+		t.Errorf("a second NIC on one network: %s", said)
+	}
+	h.incus("network", "set", "br0", "dns.mode=none")
 	h.incus("config", "device", "add", "web1", "more", "nic", "network=br0", "name=eth1")
 	h.incus("profile", "device", "add", "default", "third", "nic", "nictype=p2p")
 	interfaces("eth0 eth1 eth2 lo")

@@ -65,7 +65,7 @@ func (h *host) resolve(name string) string {
 	return answer
 }
 
-func TestContainerIsFoundByItsNameForAsLongAsItRuns(t *testing.T) {
+func TestContainerIsFoundByItsNameUntilItIsDeleted(t *testing.T) {
 	h := withContainers(t)
 	h.incus("launch", "tiny", "web1", "-n", "br0")
 	address := h.addressOf("web1")
@@ -100,13 +100,13 @@ func TestContainerIsFoundByItsNameForAsLongAsItRuns(t *testing.T) {
 		t.Errorf("web1.incus is still %q", got)
 	}
 
-	// A container that ended while no daemon ran starts again, and leaves nothing when it stops.
+	// A container that ended while no daemon ran starts again, and leaves nothing when it is deleted.
 	init := h.initOf("shop")
 	h.kill()
 	h.must(syscall.Kill(init, syscall.SIGKILL))
 	h.start()
 	h.addressOf("shop")
-	h.incus("stop", "--force", "shop")
+	h.incus("delete", "--force", "shop")
 	h.eventually("nothing of shop is left", func() error {
 		if got := h.resolve("shop.incus"); strings.Contains(got, "10.9.0.") {
 			return fmt.Errorf("shop.incus is %q", got)

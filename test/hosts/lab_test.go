@@ -7,6 +7,7 @@ package hosts
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,6 +106,7 @@ type host struct {
 	ns            netns.NsHandle
 	links         *netlink.Handle
 	state         string // its INCUS_DIR
+	path          string // a directory that precedes PATH
 	daemon        *exec.Cmd
 	ended         chan error
 }
@@ -185,7 +187,7 @@ func (h *host) command(ctx context.Context, name string, args ...string) *exec.C
 	}
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Env = []string{
-		"PATH=" + binaries.Dir + ":" + os.Getenv("PATH"), "INCUS_DIR=" + h.state, "HOME=" + h.state, "TZ=UTC",
+		"PATH=" + cmp.Or(h.path, binaries.Dir) + ":" + binaries.Dir + ":" + os.Getenv("PATH"), "INCUS_DIR=" + h.state, "HOME=" + h.state, "TZ=UTC",
 		"INCUS_CONF=" + filepath.Join(h.dir, h.name+"-client"),
 	}
 	return cmd

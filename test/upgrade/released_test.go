@@ -9,12 +9,15 @@ import (
 	"incusd/test/servers"
 )
 
-// released is the commit whose clusters must open in every later version.
-const released = "450886d52e8a6188336fa547484c29343477de61"
+// The released commits, whose clusters must open in every later version.
+const (
+	format1 = "450886d52e8a6188336fa547484c29343477de61"
+	format2 = "919139ca7fdb9337913fda25cd209c3c4b8bf37a"
+)
 
 // buildReleased returns a folder with the programs of the released commit. It skips the test where the
 // commit is missing, as in a shallow clone or in sources without git.
-func buildReleased(t *testing.T) string {
+func buildReleased(t *testing.T, released string) string {
 	t.Helper()
 	root, err := filepath.Abs("../..")
 	if err != nil {
@@ -30,6 +33,6 @@ func buildReleased(t *testing.T) string {
 	}
 	servers.Must(t, root, nil, "git", "archive", "--format=tar", "--output="+archive, released)
 	servers.Must(t, source, nil, "tar", "-xf", archive)
-	servers.Must(t, source, []string{"CGO_ENABLED=0"}, "go", "build", "-buildvcs=false", "-o", dir+"/", "./cmd/incusd", "./cmd/incus")
+	servers.Must(t, source, []string{"CGO_ENABLED=0"}, "go", "build", "-trimpath", "-buildvcs=false", "-o", dir+"/", "./cmd/incusd", "./cmd/incus")
 	return dir
 }

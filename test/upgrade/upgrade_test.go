@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"syscall"
@@ -10,13 +11,19 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"incusd/test/binaries"
+	"incusd/test/ownnet"
 	"incusd/test/servers"
 )
 
-func TestMain(m *testing.M) { binaries.Main(m) }
+func TestMain(m *testing.M) {
+	if code, ran := ownnet.Again(); ran {
+		os.Exit(code)
+	}
+	binaries.Main(m)
+}
 
 func TestReleasedDataStayWhole(t *testing.T) {
-	bin := buildReleased(t)
+	bin := buildReleased(t, format1)
 	t.Run("of a cluster", func(t *testing.T) { upgradeCluster(t, bin) })
 	t.Run("of a server alone", func(t *testing.T) { upgradeAlone(t, bin) })
 	t.Run("of a server that was changed often", func(t *testing.T) { upgradeGrown(t, bin) })

@@ -31,6 +31,9 @@ func TestSystemdBootsConfined(t *testing.T) {
 				} else {
 					g.says("incus exec c -- systemd-run -qP -p ProtectSystem=strict sh -c 'touch /x || true'", "Read-only file system")
 				}
+				if release == "13" && key != "privileged=true" {
+					g.sh("incus exec c -- udevadm control --reload") // as netplan apply does
+				}
 				g.sh("incus stop c --timeout 120")
 			})
 		}

@@ -41,3 +41,12 @@ func (m *Machine) Plugged() []string {
 
 // Reserve does nothing: no addresses are given here.
 func (m *Machine) Reserve(string, string, map[string]network.Host) error { return nil }
+
+// Retained returns nothing: there is no DHCP server.
+func (m *Machine) Retained() []network.Retained { return nil }
+
+// ReleaseLeases does nothing.
+func (m *Machine) ReleaseLeases(network.Retained) error { return nil }
+
+// RefreshCarrier does nothing.
+func (m *Machine) RefreshCarrier(string, string) error { return nil }

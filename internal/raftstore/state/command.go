@@ -136,8 +136,8 @@ const (
 // CommandVersion is the newest set of commands and rules that this build can apply. Members tell each other theirs
 // when they connect. When all members know a newer one, the leader writes that into their rows; see ClusterUpgrade.
 //
-// Version 1 is what commit 450886d knows.
-const CommandVersion = 2
+// Version 1 is what commit 450886d knows, and version 2 what 919139c knows.
+const CommandVersion = 3
 
 // A Server is one entry of Raft's committed configuration.
 type Server struct {

@@ -130,12 +130,14 @@ func samples() []sample {
 		{KindGroupRename, 1, GroupRename{Name: "gpu", NewName: "fast"}},
 		{KindGroupDelete, 1, GroupDelete{Name: "gpu"}},
 		{KindImageCreate, 1, ImageCreate{MemberID: "id1", Aliases: []ImageAlias{alias}, Image: Image{
-			Project: "web", Fingerprint: fingerprint, Filename: "tiny.tar.xz", Architecture: "x86_64", Size: 5, Public: true, AutoUpdate: true,
+			ProjectProfiles: map[string][]string{"lab": {"web"}},
+			Project:         "web", Fingerprint: fingerprint, Filename: "tiny.tar.xz", Architecture: "x86_64", Size: 5, Public: true, AutoUpdate: true,
 			Properties: options, Profiles: []string{"default"}, Cached: true,
 			Source:    &ImageSource{Server: "https://images.example", Protocol: "simplestreams", Alias: "tiny", Certificate: "pem"},
 			CreatedAt: start, ExpiresAt: start, UploadedAt: start, LastUsedAt: start}}},
 		{KindImageUpdate, 1, ImageUpdate{Project: "web", Fingerprint: fingerprint, Public: true, AutoUpdate: true, Properties: options,
-			Profiles: []string{"default"}, ExpiresAt: start, Keep: true, Source: &ImageSource{Server: "https://images.example", PublicOnly: true}, Expect: "hash"}},
+			ProjectProfiles: map[string][]string{"lab": {"web"}},
+			Profiles:        []string{"default"}, ExpiresAt: start, Keep: true, Source: &ImageSource{Server: "https://images.example", PublicOnly: true}, Expect: "hash"}},
 		{KindImageReplace, 1, ImageReplace{Project: "web", Fingerprint: strings.Repeat("1f", 32), MemberID: "id1", Image: Image{
 			Project: "web", Fingerprint: fingerprint, Filename: "tiny.tar.xz", Architecture: "x86_64", Size: 5, Public: true, AutoUpdate: true,
 			Properties: options, Profiles: []string{"default"}, Cached: true, Source: &ImageSource{Server: "https://images.example"},
@@ -169,7 +171,7 @@ func samples() []sample {
 // additions names the newest golden file of each kind that got a field without a new version. The earlier files stay.
 var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate: "-by",
 	KindTokenIssue: "-replaces", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-kept",
-	KindMemberMaintenance: "-mode", KindEntityCreate: "-shared", KindEntityUpdate: "-unshown", KindImageUpdate: "-source", KindImageDelete: "-unused"}
+	KindMemberMaintenance: "-mode", KindEntityCreate: "-shared", KindEntityUpdate: "-unshown", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused"}
 
 func sampleCommand(t testing.TB, s sample) Command {
 	t.Helper()
@@ -194,6 +196,7 @@ func requireFilled(t *testing.T, path string, v reflect.Value) {
 	switch {
 	case slices.Contains(rowOnly, path[strings.LastIndex(path, ".")+1:]):
 	case strings.HasSuffix(path, ".Token."+invited) && !strings.HasPrefix(path, KindTokenInvite):
+	case path == KindImageReplace+".Image.ProjectProfiles": // inherited from the old build
 	case v.IsZero():
 		t.Errorf("the sample leaves %s empty", path)
 	case v.Type() == reflect.TypeFor[time.Time]():

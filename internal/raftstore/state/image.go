@@ -28,6 +28,8 @@ type Image struct {
 	Properties   map[string]string `json:"properties,omitempty"`
 	// Profiles are those of instances that are made from the image and name none.
 	Profiles []string `json:"profiles,omitempty"`
+	// ProjectProfiles has the same for projects that share the image; see View.ImageProfiles.
+	ProjectProfiles map[string][]string `json:"project_profiles,omitempty"`
 	// Cached is true if the image was fetched for an instance, and not by a user.
 	Cached bool `json:"cached,omitempty"`
 	// Source is where the image came from; nil if it was uploaded.
@@ -80,6 +82,8 @@ type ImageUpdate struct {
 	Properties  map[string]string `json:"properties"`
 	Profiles    []string          `json:"profiles"`
 	ExpiresAt   time.Time         `json:"expires_at,omitzero"`
+	// ProjectProfiles replaces the lists of these projects, and leaves the others.
+	ProjectProfiles map[string][]string `json:"project_profiles,omitempty"`
 	// Keep makes an image that was fetched for an instance one that a user wants.
 	Keep bool `json:"keep,omitempty"`
 	// Source, if not nil, is where newer builds are looked for from now on.
@@ -133,7 +137,11 @@ func imageKey(project, fingerprint string) string { return project + separator +
 
 // Hash is a SHA-256 of what "image.update" writes, in hex.
 func (i *Image) Hash() string {
-	return hashOf(i.Public, i.AutoUpdate, withoutEmpty(i.Properties), i.Profiles, i.ExpiresAt)
+	hash := hashOf(i.Public, i.AutoUpdate, withoutEmpty(i.Properties), i.Profiles, i.ExpiresAt)
+	if len(i.ProjectProfiles) > 0 {
+		return hashOf(hash, i.ProjectProfiles)
+	}
+	return hash
 }
 
 func (i *Image) url() string { return api.InProject(source("/1.0/images", i.Fingerprint), i.Project) }
@@ -263,16 +271,12 @@ func (tx *transaction) checkImage(i *Image) error {
 	if size > MaxEntityConfig {
 		return api.Errorf(api.TooLarge, "The properties of the image have %d bytes, the limit is %d", size, MaxEntityConfig)
 	}
-	if n := len(i.Profiles); n > MaxDevices {
-		return api.Errorf(api.TooLarge, "The image has %d profiles, the limit is %d", n, MaxDevices)
-	}
-	owner := ownerOf(tx.Txn, i.Project, FeatureProfiles)
-	for _, name := range i.Profiles {
-		if _, ok := findProfile(tx.Txn, owner, name); !ok {
-			return badRequest("Profile '%s' doesn't exist", name)
+	for _, project := range slices.Sorted(maps.Keys(i.ProjectProfiles)) {
+		if err := tx.checkImageProfiles(project, i.ProjectProfiles[project]); err != nil {
+			return err
 		}
 	}
-	return nil
+	return tx.checkImageProfiles(ownerOf(tx.Txn, i.Project, FeatureProfiles), i.Profiles)
 }
 
 func applyImageUpdate(tx *transaction, b *ImageUpdate) (any, error) {
@@ -286,6 +290,7 @@ func applyImageUpdate(tx *transaction, b *ImageUpdate) (any, error) {
 	next := *old
 	next.Public, next.AutoUpdate, next.Properties, next.Profiles, next.ExpiresAt = b.Public, b.AutoUpdate, b.Properties, b.Profiles, b.ExpiresAt
 	next.Cached = old.Cached && !b.Keep
+	next.addProjectProfiles(b.ProjectProfiles)
 	if b.Source != nil {
 		next.Source = b.Source
 	}

@@ -78,6 +78,7 @@ func applyImageReplace(tx *transaction, b *ImageReplace) (any, error) {
 func (i *Image) inherit(old *Image) {
 	i.Public, i.AutoUpdate = i.Public || old.Public, i.AutoUpdate || old.AutoUpdate
 	i.Source, i.Profiles = old.Source, old.Profiles
+	i.addProjectProfiles(old.ProjectProfiles)
 	if i.LastUsedAt.Before(old.LastUsedAt) {
 		i.LastUsedAt = old.LastUsedAt
 	}

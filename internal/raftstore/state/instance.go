@@ -181,3 +181,14 @@ func instancesWith(txn *memdb.Txn, p *Profile) []string {
 func (tx *transaction) emitInstance(i *Instance, what string, context map[string]any) {
 	tx.add(Event{Action: "instance-" + what, Source: i.URL(), Project: i.Project, Name: i.Name, Context: context})
 }
+
+// RootDisks returns the names of the devices that are root disks.
+func RootDisks(devices map[string]map[string]string) []string {
+	var names []string
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		if devices[name]["type"] == "disk" && devices[name]["path"] == "/" {
+			names = append(names, name)
+		}
+	}
+	return names
+}

@@ -107,7 +107,7 @@ func applyInstanceUpdate(tx *transaction, b *InstanceUpdate) (any, error) {
 	if err := tx.checkInstance(old, next); err != nil {
 		return nil, err
 	}
-	instanceTable.put(tx, next)
+	instanceTable.put(tx, tx.withCloudInitID(next, tx.cloudInitInput(old)))
 	tx.emitInstance(next, "updated", nil)
 	return nil, nil
 }
@@ -141,13 +141,13 @@ func applyInstanceRename(tx *transaction, b *InstanceRename) (any, error) {
 	if err := tx.checkInstanceName(i.Project, b.Name); err != nil {
 		return nil, err
 	}
-	former := i.Name
+	former, input := i.Name, tx.cloudInitInput(i)
 	i = i.Clone()
 	i.Name = b.Name
 	if i.Config["volatile.apply_template"] == "" { // else it has never been started
 		i.setConfig(map[string]string{"volatile.apply_template": "rename"})
 	}
-	instanceTable.put(tx, i)
+	instanceTable.put(tx, tx.withCloudInitID(i, input))
 	tx.emitInstance(i, "renamed", map[string]any{"old_name": former})
 	return nil, nil
 }

@@ -59,6 +59,8 @@ type breach struct {
 	over int64
 	// err refuses a change that would break the rule. late refuses a new rule that existing objects break.
 	err, late *api.Error
+	// since is the command version that introduced the rule; 0 for the first rules.
+	since int
 }
 
 // permit refuses a change that breaks a rule which was not broken before, or breaks it by more. had is what the
@@ -76,7 +78,7 @@ func (tx *transaction) permit(old *Project, had holding, next *Project, has hold
 	for _, b := range broken {
 		over, known := before[b.what]
 		switch {
-		case known && b.over <= over:
+		case known && b.over <= over, !tx.knows(b.since):
 		case old != next:
 			return b.late
 		default:

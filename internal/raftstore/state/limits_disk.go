@@ -5,3 +5,11 @@ func (v *View) LimitsDisk(project, pool string) bool {
 	p, ok := v.Project(project)
 	return ok && (p.Config[limitDisk] != "" || p.Config[limitPool+pool] != "")
 }
+
+// PoolDriver returns the driver of a storage pool, or "" if there is no such pool.
+func (v *View) PoolDriver(pool string) string {
+	if row, ok := v.Pool(pool); ok {
+		return row.Type
+	}
+	return ""
+}

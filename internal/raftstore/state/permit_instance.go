@@ -95,9 +95,9 @@ func (tx *transaction) instancesForRules(project string) []*expandedInstance {
 // the rules of their projects.
 func (tx *transaction) putProfile(next *Profile) error {
 	users := instancesHaving(tx.Txn, next)
-	before := make([]*expandedInstance, len(users))
+	before, inputs := make([]*expandedInstance, len(users)), map[string]string{}
 	for n, i := range users {
-		before[n] = expandForRules(tx.Txn, i)
+		before[n], inputs[i.ID] = expandForRules(tx.Txn, i), tx.cloudInitInput(i)
 	}
 	profileTable.put(tx, next)
 	for len(users) > 0 {
@@ -111,6 +111,11 @@ func (tx *transaction) putProfile(next *Profile) error {
 				WithHint("an administrator can change that project")
 		} else if err != nil {
 			return err
+		}
+		for _, i := range users[:n] {
+			if renewed := tx.withCloudInitID(i, inputs[i.ID]); renewed != i {
+				instanceTable.put(tx, renewed)
+			}
 		}
 		users, before = users[n:], before[n:]
 	}
@@ -134,6 +139,10 @@ func (tx *transaction) permitInstances(project string, before []*expandedInstanc
 	p, ok := projectOf(tx.Txn, project)
 	for n, i := range users {
 		next := expandForRules(tx.Txn, i)
+		if roots := RootDisks(next.Devices); tx.knows(3) && len(roots) > max(1, len(RootDisks(before[n].Devices))) {
+			return api.Errorf(api.BadRequest, "Invalid devices of instance %q: More than one root device found", i.Name).
+				WithHint("these devices would have the path /: %q; to replace a root disk, use its name", roots)
+		}
 		if err := p.keepsRoot(before[n], next); err != nil {
 			return err
 		}

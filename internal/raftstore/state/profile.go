@@ -141,6 +141,7 @@ func profileRowsIn(txn *memdb.Txn, project string) []*Profile {
 // dropProfiles deletes the remaining profiles of a project that is deleted, or that has no profiles of its own any
 // more.
 func (tx *transaction) dropProfiles(project string) {
+	tx.editProjectProfiles(project, func(lists map[string][]string) { delete(lists, project) })
 	for _, p := range profileRowsIn(tx.Txn, project) {
 		profileTable.drop(tx, p)
 	}
@@ -148,6 +149,10 @@ func (tx *transaction) dropProfiles(project string) {
 
 // moveProfiles moves the profiles of a project to the project's new name.
 func (tx *transaction) moveProfiles(project, name string) {
+	tx.editProjectProfiles(project, func(lists map[string][]string) {
+		lists[name] = lists[project]
+		delete(lists, project)
+	})
 	for _, p := range profileRowsIn(tx.Txn, project) {
 		profileTable.drop(tx, p)
 		next := *p
@@ -237,6 +242,7 @@ func applyProfileRename(tx *transaction, b *ProfileRename) (any, error) {
 		instanceTable.put(tx, i)
 	}
 	tx.renameForImages(p, b.NewName)
+	tx.replaceInProjectProfiles(p, b.NewName)
 	tx.emitProfile(&next, "renamed", map[string]any{"old_name": b.Name})
 	return nil, nil
 }
@@ -268,6 +274,7 @@ func applyProfileDelete(tx *transaction, b *ProfileDelete) (any, error) {
 		return nil, err.WithHint("instances have it: %s", strings.Join(users, ", "))
 	}
 	profileTable.drop(tx, p)
+	tx.replaceInProjectProfiles(p)
 	tx.emitProfile(p, "deleted", nil)
 	return nil, nil
 }

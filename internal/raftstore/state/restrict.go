@@ -154,6 +154,12 @@ func (p *Project) deviceBreaches(kind string, profile *Profile) []breach {
 			err := forbidden("Invalid device %q on %s %q of project %q: %s", name, kind, profile.Name, p.Name, why)
 			out = append(out, p.forbids(rule, strings.Join([]string{"device", profile.Name, name, reach(device)}, "\x01"), err))
 		}
+		if p.forbidsShift(device) {
+			err := forbidden("Invalid device %q on %s %q of project %q: %s", name, kind, profile.Name, p.Name, shiftForbidden).WithHint(shiftHint)
+			b := p.forbids(restrictedDisk+".paths", strings.Join([]string{"shift", profile.Name, name, reach(device)}, "\x01"), err)
+			b.since = 3
+			out = append(out, b)
+		}
 	}
 	return out
 }
@@ -317,6 +323,32 @@ func (p *Project) judgeDisk(device map[string]string) (rule, why string) {
 		return restrictedDisk + ".paths", "Disk source path " + strconv.Quote(source) + " not allowed"
 	}
 	return "", ""
+}
+
+const (
+	shiftForbidden = `The "shift" property cannot be used with a restricted source path`
+	shiftHint      = "unset shift, or use a storage volume"
+)
+
+// forbidsShift reports whether a device would let the root of a container create setuid-root files on the host, although
+// the project may use only certain host paths.
+func (p *Project) forbidsShift(device map[string]string) bool {
+	shift, _ := api.ParseBool(device["shift"])
+	return shift && device["type"] == "disk" && path.IsAbs(device["source"]) && p.restricted() && p.Config[restrictedDisk+".paths"] != ""
+}
+
+// PermitShift refuses to attach such a device, which an earlier version may have stored.
+func (v *View) PermitShift(project string, device map[string]string) error {
+	if p, ok := v.Project(project); ok && p.forbidsShift(device) {
+		return forbidden(shiftForbidden).WithHint(shiftHint)
+	}
+	return nil
+}
+
+// AllowsLowLevel reports whether a project's containers may have low-level keys.
+func (v *View) AllowsLowLevel(project string) bool {
+	p, ok := v.Project(project)
+	return !ok || !p.restricted() || p.Config["restricted.containers.lowlevel"] == allow
 }
 
 // allowsPath reports whether disks may show a path of the host: it must be one of the allowed paths, or lie below

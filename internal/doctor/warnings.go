@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"incusd/api"
@@ -10,9 +11,9 @@ import (
 	"incusd/internal/raftstore/state"
 )
 
-// SlowMembers returns the warnings about slow members that are due. It is for the leader, and costs one small call to each
+// MemberWarnings returns the warnings about slow members and blocked bridges. It is for the leader, and costs one small call to each
 // online member, on a connection that is open anyway. It blocks for as long as such a call may take.
-func SlowMembers(ctx context.Context, store *raftstore.Store) (seen []state.Sighting) {
+func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.Sighting) {
 	view := store.Local()
 	members := view.Members()
 	evidence := health.Evidence{Members: make([]health.Member, len(members))}
@@ -27,16 +28,37 @@ func SlowMembers(ctx context.Context, store *raftstore.Store) (seen []state.Sigh
 	for _, s := range health.Slow(evidence) {
 		seen = append(seen, state.Sighting{Type: state.WarnSlow, Member: s.Member, Entity: s.Cause, Severity: api.WarningModerate, Message: s.Text})
 	}
+	for _, m := range evidence.Members {
+		seen = append(seen, firewallWarnings(view, m)...)
+	}
 	return seen
 }
 
-// shortReport returns as much of a member's report as health.Slow needs; nil if the member does not answer.
+// firewallWarnings returns one warning for each blocked bridge of a member. Without an answer, the open ones stay.
+func firewallWarnings(view *raftstore.View, m health.Member) (seen []state.Sighting) {
+	if m.Report == nil {
+		return slices.DeleteFunc(view.OpenWarnings(state.WarnFirewall), func(s state.Sighting) bool { return s.Member != m.ID })
+	}
+	if m.Report.Host == nil {
+		return nil
+	}
+	for _, p := range m.Report.Host.Problems {
+		if p.NetworkID != "" && !slices.ContainsFunc(seen, func(s state.Sighting) bool { return s.Entity == p.NetworkID }) {
+			seen = append(seen, state.Sighting{
+				Type: state.WarnFirewall, Member: m.ID, Project: api.DefaultProject, Entity: p.NetworkID, Severity: api.WarningHigh, Message: p.Cause + "; " + p.Remedy,
+			})
+		}
+	}
+	return seen
+}
+
+// shortReport returns as much of a member's report as MemberWarnings needs; nil if the member does not answer.
 func shortReport(ctx context.Context, store *raftstore.Store, view *raftstore.View, m *state.Member) *api.MemberReport {
 	h, err := store.HealthOf(ctx, m.ID)
 	if err != nil {
 		return nil
 	}
-	report := &api.MemberReport{}
+	report := &api.MemberReport{Host: h.Host}
 	for id := range h.Answers {
 		if other, ok := view.Member(id); ok && !other.Offline {
 			report.Peers = append(report.Peers, api.PeerReach{Name: other.Name, ID: id})

@@ -1,0 +1,35 @@
+package api
+
+import (
+	"net/http"
+
+	"incusd/api"
+	"incusd/internal/raftstore"
+	"incusd/internal/schema"
+	"incusd/internal/support"
+)
+
+// withWarnings runs a handler and, if it succeeds, reports the settings of the request that do not work: in the log, and
+// in a header that clients of Incus ignore.
+func (s *Server) withWarnings(c *call, handle func(*Server, *call) (reply, error)) (reply, error) {
+	ctx, warnings := support.Collect(c.Context())
+	c.Request = c.WithContext(ctx)
+	rep, err := handle(s, c)
+	if err != nil {
+		return rep, err
+	}
+	for _, warning := range warnings() {
+		if rep.header == nil {
+			rep.header = http.Header{}
+		}
+		rep.header.Add(api.WarningHeader, warning)
+		s.cfg.Log.Warn("unsupported setting", "path", c.URL.Path, "warning", warning)
+	}
+	return rep, nil
+}
+
+// warnAboutInstance must be called before the operation begins, since the response does not wait for that.
+func warnAboutInstance(c *call, view *raftstore.View, project string, before, after api.InstancePut) {
+	settings := func(i api.InstancePut) api.ProfilePut { return api.ProfilePut{Config: i.Config, Devices: i.Devices} }
+	support.Warn(c.Context(), schema.InstanceWarnings(settings(before), settings(after), view.NetworkTypes(project), view.PoolDriver))
+}

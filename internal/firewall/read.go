@@ -1,0 +1,126 @@
+package firewall
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+)
+
+// read returns the tables of nftables and of iptables-legacy. The kernel applies both.
+func (c *Checker) read(ctx context.Context) ([]*table, error) {
+	if current := generation(); current == 0 || current != c.generation {
+		tables, err := readNftables(ctx)
+		if err != nil {
+			return nil, err
+		}
+		c.tables, c.generation = tables, current
+	}
+	tables := slices.Clone(c.tables)
+	for _, family := range []string{"ip", "ip6"} {
+		if names, _ := os.ReadFile("/proc/net/" + family + "_tables_names"); len(names) == 0 {
+			continue
+		}
+		legacy, err := readIptables(ctx, family, "legacy")
+		if err != nil {
+			return nil, err
+		}
+		tables = append(tables, legacy...)
+	}
+	return tables, nil
+}
+
+// generation returns a number that the kernel increments with each change of the nftables ruleset; 0 if unknown.
+func generation() uint32 {
+	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETGEN, 0)
+	request.AddData(&nl.Nfgenmsg{})
+	replies, err := request.Execute(unix.NETLINK_NETFILTER, 0)
+	if err != nil || len(replies) != 1 || len(replies[0]) < nl.SizeofNfgenmsg {
+		return 0
+	}
+	attributes, _ := nl.ParseRouteAttr(replies[0][nl.SizeofNfgenmsg:])
+	for _, a := range attributes {
+		if a.Attr.Type == unix.NFTA_GEN_ID && len(a.Value) == 4 {
+			return binary.BigEndian.Uint32(a.Value)
+		}
+	}
+	return 0
+}
+
+// readNftables reads the tables of iptables-nft with iptables itself, because nft omits the options of its extensions.
+func readNftables(ctx context.Context) (tables []*table, err error) {
+	hasNft := installed("nft")
+	if hasNft {
+		data, err := run(ctx, "nft", "--json", "list", "ruleset")
+		if err != nil {
+			return nil, err
+		}
+		if tables, err = parseNftables(data); err != nil {
+			return nil, err
+		}
+	}
+	for _, family := range []string{"ip", "ip6"} {
+		if hasNft && !slices.ContainsFunc(tables, func(t *table) bool { return t.family == family && t.fitsIptables() }) {
+			continue
+		}
+		// iptables may fail on rules that nft has written. Those have been read above.
+		saved, _ := readIptables(ctx, family, "nft")
+		for _, s := range saved {
+			i := slices.IndexFunc(tables, func(t *table) bool { return t.family == family && t.name == s.name })
+			if !hasNft {
+				tables = append(tables, s)
+			} else if i >= 0 && tables[i].fitsIptables() {
+				tables[i] = s
+			}
+		}
+	}
+	return tables, ctx.Err()
+}
+
+// fitsIptables reports whether all base chains are named as iptables names them. It does not show others.
+func (t *table) fitsIptables() bool {
+	return !slices.ContainsFunc(t.bases, func(c baseChain) bool { return c.name != strings.ToUpper(c.hook) })
+}
+
+// readIptables reads the tables of the backend "nft" or "legacy"; none if its programs are not installed.
+func readIptables(ctx context.Context, family, backend string) ([]*table, error) {
+	generic := family + "tables"
+	program := generic + "-" + backend
+	if !installed(program + "-save") {
+		return nil, nil
+	}
+	data, err := run(ctx, program+"-save")
+	if err != nil {
+		return nil, err
+	}
+	if executable(generic) == executable(program) {
+		program = generic
+	}
+	return parseIptables(string(data), family, program), nil
+}
+
+// executable returns the file behind a command, following Debian's alternatives.
+func executable(program string) string {
+	path, _ := exec.LookPath(program)
+	path, _ = filepath.EvalSymlinks(path)
+	return path
+}
+
+func run(ctx context.Context, program string, args ...string) ([]byte, error) {
+	cmd := exec.CommandContext(ctx, program, args...)
+	var stderr strings.Builder
+	cmd.Stderr, cmd.WaitDelay = &stderr, time.Second
+	data, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w: %.200s", program, err, strings.Join(strings.Fields(stderr.String()), " "))
+	}
+	return data, nil
+}

@@ -1,0 +1,93 @@
+package network
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os/exec"
+	"strings"
+	"sync"
+	"time"
+)
+
+// toolTime is the timeout for one call of nft or dnsmasq.
+const toolTime = 20 * time.Second
+
+// tablePrefix begins the name of every nftables table of this daemon.
+const tablePrefix = "incus"
+
+// Firewall names the program that does NAT: "nftables", or "none" if it is not installed.
+func Firewall() string {
+	if _, err := exec.LookPath("nft"); err != nil {
+		return "none"
+	}
+	return "nftables"
+}
+
+// firewall is the desired state of this daemon's nftables rules. It is locked while the kernel's rules are changed.
+type firewall struct {
+	sync.Mutex
+	chains map[chainID]chain
+}
+
+// A chainID identifies an nftables chain. table includes the family, as in "inet incus".
+type chainID struct{ table, name string }
+
+// A chain is an nftables base chain with its rules.
+type chain struct {
+	chainID
+	hook  string // type, hook and priority, in nft's syntax
+	rules []string
+	// link is the interface that the rules are for, and networkID its network if it is a managed bridge.
+	link, networkID string
+}
+
+// script returns the nft commands that create the chain, or replace its rules.
+func (c chain) script() string {
+	var s strings.Builder
+	if c.table != bridgeTable { // a NIC's table is replaced, since its chain may be bound to a deleted interface
+		fmt.Fprintf(&s, "add table %[1]s\ndelete table %[1]s\n", c.table)
+	}
+	fmt.Fprintf(&s, "add table %[1]s\nadd chain %[1]s %[2]s { %[3]s; policy accept; }\nflush chain %[1]s %[2]s\n", c.table, c.name, c.hook)
+	for _, rule := range c.rules {
+		fmt.Fprintf(&s, "add rule %s %s %s\n", c.table, c.name, rule)
+	}
+	return s.String()
+}
+
+// install applies a chain and adds it to the desired state.
+func (f *firewall) install(ctx context.Context, c chain) error {
+	f.Lock()
+	defer f.Unlock()
+	if _, err := nft(ctx, c.script()); err != nil {
+		return err
+	}
+	f.chains[c.chainID] = c
+	return nil
+}
+
+// identifier encodes an interface name for the name of a table or chain. Only letters and digits stay as they are.
+func identifier(name string) string {
+	var id strings.Builder
+	for _, c := range []byte(name) {
+		if c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' {
+			id.WriteByte(c)
+		} else {
+			fmt.Fprintf(&id, "_%02x", c)
+		}
+	}
+	return id.String()
+}
+
+// nft runs a script. If one line fails, none has an effect.
+func nft(ctx context.Context, script string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, toolTime)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "nft", "-f", "-")
+	var out, problems bytes.Buffer
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(script), &out, &problems
+	if err := cmd.Run(); err != nil {
+		return "", fmt.Errorf("nft: %w: %s", err, strings.Join(strings.Fields(problems.String()), " "))
+	}
+	return out.String(), nil
+}

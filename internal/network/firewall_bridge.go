@@ -1,0 +1,101 @@
+package network
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+)
+
+// bridgeTable is the nftables table with the chains of all bridges.
+const bridgeTable = "inet " + tablePrefix
+
+// bridgeChains returns the NAT and forwarding chains of a bridge. A chain without rules must not exist.
+func bridgeChains(n Network) []chain {
+	empty := func(prefix, hook string) chain {
+		return chain{chainID: chainID{bridgeTable, prefix + identifier(n.Name)}, hook: hook, link: n.Name, networkID: n.ID}
+	}
+	nat, forward := empty("pstrt.", "type nat hook postrouting priority 100"), empty("fwd.", "type filter hook forward priority 0")
+	for _, f := range []struct{ family, header string }{{"ipv4", "ip"}, {"ipv6", "ip6"}} {
+		_, subnet, err := net.ParseCIDR(address(n, f.family+".address"))
+		if err != nil {
+			continue // the bridge has no address of this family
+		}
+		if n.Config[f.family+".nat"] == "true" {
+			action := "masquerade"
+			if to := n.Config[f.family+".nat.address"]; to != "" {
+				action = "snat " + f.header + " to " + to
+			}
+			nat.rules = append(nat.rules, fmt.Sprintf("%[1]s saddr %[2]s %[1]s daddr != %[2]s %[3]s", f.header, subnet, action))
+		}
+		// The forwarding sysctl is global, so it may be on for another interface. With br_netfilter, traffic within
+		// the bridge passes this hook too.
+		if n.Config[f.family+".routing"] == "false" && n.Config[f.family+".firewall"] != "false" {
+			forward.rules = append(forward.rules,
+				fmt.Sprintf("meta nfproto %s iifname %[2]q oifname != %[2]q drop", f.family, n.Name),
+				fmt.Sprintf("meta nfproto %s iifname != %[2]q oifname %[2]q drop", f.family, n.Name))
+		}
+	}
+	return []chain{nat, forward}
+}
+
+// setRules reconciles the nftables chains of a network.
+func (m *Manager) setRules(ctx context.Context, n Network) error {
+	if n.Type != "bridge" {
+		return nil
+	}
+	for _, c := range bridgeChains(n) {
+		var err error
+		switch installed := Firewall() != "none"; {
+		case installed && len(c.rules) > 0:
+			err = m.firewall.install(ctx, c)
+		case installed:
+			err = m.firewall.removeChain(ctx, c.chainID)
+		case len(c.rules) > 0:
+			m.warnOnce("nft", "NAT and forwarding rules")
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// removeRules removes the nftables chains of a network.
+func (m *Manager) removeRules(ctx context.Context, n Network) error {
+	n.Config = nil
+	return m.setRules(ctx, n)
+}
+
+// removeChain removes a chain, and its table if no other chain is left.
+func (f *firewall) removeChain(ctx context.Context, id chainID) error {
+	f.Lock()
+	defer f.Unlock()
+	delete(f.chains, id)
+	script, err := removalOf(ctx, id)
+	if err != nil || script == "" {
+		return err
+	}
+	if _, err := nft(ctx, script); err != nil {
+		// A member that shares the network namespace may just have removed it.
+		if again, listErr := removalOf(ctx, id); listErr == nil && again == "" {
+			return nil
+		}
+		return err
+	}
+	return nil
+}
+
+// removalOf returns the script that removes a chain, or "" if it does not exist.
+func removalOf(ctx context.Context, id chainID) (string, error) {
+	listed, err := nft(ctx, "list table "+id.table+"\n")
+	switch {
+	case err != nil:
+		return "", ctx.Err() // without an error of ctx, there is no table
+	case !strings.Contains(listed, "chain "+id.name+" "):
+		return "", nil
+	case strings.Count(listed, "\tchain ") == 1:
+		return "delete table " + id.table + "\n", nil
+	}
+	return fmt.Sprintf("delete chain %s %s\n", id.table, id.name), nil
+}

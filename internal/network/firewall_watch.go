@@ -1,0 +1,209 @@
+package network
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// restoreInterval is the minimum time between two comparisons of the rules.
+	restoreInterval = 100 * time.Millisecond
+	// restoreRetry is the time until the next comparison after a failure, or while notifications are unavailable.
+	restoreRetry = 5 * time.Second
+)
+
+// WatchFirewall restores the nftables rules of bridges and NICs whenever another program deletes them, as a reload of
+// the host's firewall does. It returns when ctx ends.
+func (m *Manager) WatchFirewall(ctx context.Context) {
+	if err := m.loadFilters(); err != nil {
+		m.cfg.Log.Warn("cannot load the NIC filters of running containers; they are not restored after a flush", "err", err)
+	}
+	wake := make(chan struct{}, 1)
+	notify := func() {
+		select {
+		case wake <- struct{}{}:
+		default:
+		}
+	}
+	var listener sync.WaitGroup
+	defer listener.Wait()
+	listener.Go(func() {
+		for ok := true; ok; ok = pause(ctx, restoreRetry) {
+			watchDeletions(ctx, notify)
+			notify()
+		}
+	})
+	var retry <-chan time.Time
+	for pause(ctx, restoreInterval) {
+		select {
+		case <-wake:
+		case <-retry:
+		case <-ctx.Done():
+			return
+		}
+		retry = nil
+		if err := m.restoreRules(ctx); err != nil && ctx.Err() == nil {
+			m.cfg.Log.Warn("cannot restore nftables rules; retrying", "err", err)
+			retry = time.After(restoreRetry)
+		}
+	}
+}
+
+// pause waits for d, and returns false if ctx ends first.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// loadFilters adds the filters that an earlier daemon installed to the desired state.
+func (m *Manager) loadFilters() error {
+	containers, problems := os.ReadDir(m.nicFolder(""))
+	if errors.Is(problems, fs.ErrNotExist) {
+		return nil
+	}
+	for _, container := range containers {
+		problems = errors.Join(problems, m.loadFiltersOf(container.Name()))
+	}
+	return problems
+}
+
+func (m *Manager) loadFiltersOf(container string) error {
+	defer m.nics.Take(container)()
+	m.firewall.Lock()
+	defer m.firewall.Unlock()
+	devices, problems := m.plugged(container)
+	for _, device := range devices {
+		note, _, err := m.notedNIC(container, device)
+		problems = errors.Join(problems, err)
+		if c := filterChain(note.NIC, note.Plugged.HostName); len(c.rules) > 0 {
+			m.firewall.chains[c.chainID] = c
+		}
+	}
+	return problems
+}
+
+// restoreRules applies the chains that have lost rules.
+func (m *Manager) restoreRules(ctx context.Context) error {
+	m.firewall.Lock()
+	defer m.firewall.Unlock()
+	damaged, err := m.firewall.damaged()
+	if err != nil || len(damaged) == 0 {
+		return err
+	}
+	m.cfg.Log.Warn("another program deleted nftables rules of this daemon; restoring them", "chains", len(damaged))
+	var script strings.Builder
+	for _, c := range damaged {
+		script.WriteString(c.script())
+	}
+	if _, err := nft(ctx, script.String()); err == nil {
+		return nil
+	}
+	var problems error
+	for _, c := range damaged { // one chain must not block the others
+		if _, err := nft(ctx, c.script()); err != nil {
+			problems = errors.Join(problems, fmt.Errorf("%s: %w", c.link, err))
+			if c.networkID != "" {
+				m.ailing(c.networkID)
+			}
+		}
+	}
+	return problems
+}
+
+// damaged returns the chains with fewer rules than desired. It does not compare their contents: members that share a
+// bridge would overwrite each other's rules endlessly while only one has applied a change. The caller holds the lock.
+func (f *firewall) damaged() ([]chain, error) {
+	if len(f.chains) == 0 {
+		return nil, nil
+	}
+	counts, err := askKernel(countRules)
+	if err != nil {
+		return nil, fmt.Errorf("list the nftables rules: %w", err)
+	}
+	var damaged []chain
+	for id, c := range f.chains {
+		if counts[id] >= len(c.rules) {
+			continue
+		}
+		link, err := find(c.link)
+		if err != nil {
+			return nil, err
+		}
+		if link != nil { // the kernel removes a NIC's chain with its interface
+			damaged = append(damaged, c)
+		}
+	}
+	return damaged, nil
+}
+
+// countRules returns the number of rules per chain, in the families that this daemon uses.
+func countRules() (map[chainID]int, error) {
+	counts := map[chainID]int{}
+	for name, family := range map[string]uint8{"inet": unix.NFPROTO_INET, "netdev": unix.NFPROTO_NETDEV} {
+		req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETRULE, unix.NLM_F_DUMP)
+		req.AddData(&nl.Nfgenmsg{NfgenFamily: family})
+		rules, err := req.Execute(unix.NETLINK_NETFILTER, 0)
+		if err != nil {
+			return counts, err
+		}
+		for _, rule := range rules {
+			counts[chainID{name + " " + attribute(rule, unix.NFTA_RULE_TABLE), attribute(rule, unix.NFTA_RULE_CHAIN)}]++
+		}
+	}
+	return counts, nil
+}
+
+// watchDeletions calls notify once it has subscribed, and whenever rules of this daemon may have been deleted. It returns
+// when ctx ends or the subscription fails, as it does without CAP_NET_ADMIN.
+func watchDeletions(ctx context.Context, notify func()) {
+	socket, err := nl.Subscribe(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
+	if err != nil {
+		return
+	}
+	defer socket.Close()
+	defer context.AfterFunc(ctx, socket.Close)()
+	notify()
+	for {
+		messages, _, err := socket.Receive()
+		if errors.Is(err, unix.ENOBUFS) || slices.ContainsFunc(messages, deletesOwnRules) {
+			notify()
+		} else if err != nil {
+			return
+		}
+	}
+}
+
+func deletesOwnRules(message syscall.NetlinkMessage) bool {
+	switch message.Header.Type & 0xff {
+	case unix.NFT_MSG_NEWTABLE, unix.NFT_MSG_NEWCHAIN, unix.NFT_MSG_NEWRULE:
+		return false
+	}
+	// Messages about tables, chains and rules all name the table in the same attribute.
+	return strings.HasPrefix(attribute(message.Data, unix.NFTA_RULE_TABLE), tablePrefix)
+}
+
+// attribute returns a string attribute of an nftables message, or "" if it has none.
+func attribute(message []byte, kind uint16) string {
+	attributes, _ := nl.ParseRouteAttr(message[min(nl.SizeofNfgenmsg, len(message)):])
+	for _, a := range attributes {
+		if a.Attr.Type == kind {
+			return unix.ByteSliceToString(a.Value)
+		}
+	}
+	return ""
+}

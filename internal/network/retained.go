@@ -1,0 +1,82 @@
+package network
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+)
+
+// retainedDir, in the directory of a network, has a file CONTAINER_MAC for each Retained. It contains the Host.
+const retainedDir = "retained"
+
+// Retained identifies the DHCP leases of an unplugged NIC. They stay valid until they expire or ReleaseLeases is called, so
+// that a stopped container gets its addresses back.
+type Retained struct{ Network, Container, HWAddr string }
+
+func (n NIC) retained() Retained { return Retained{n.Settings.Host.Network, n.Container, n.HWAddr} }
+
+func (m *Manager) retainedFile(r Retained) string {
+	return filepath.Join(m.folder(Network{Name: r.Network}), retainedDir, r.Container+"_"+r.HWAddr)
+}
+
+// retain records the leases of a NIC that is being unplugged. The caller holds the network's lock.
+func (m *Manager) retain(n NIC) error {
+	text, err := json.Marshal(n.Settings.Host)
+	if err != nil {
+		return err
+	}
+	file := m.retainedFile(n.retained())
+	if err := os.Mkdir(filepath.Dir(file), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return os.WriteFile(file, text, 0o600)
+}
+
+// Retained lists the retained leases of all bridges.
+func (m *Manager) Retained() []Retained {
+	files, _ := fs.Glob(os.DirFS(m.folder(Network{})), "*/"+retainedDir+"/*") // fails only for a malformed pattern
+	all := make([]Retained, len(files))
+	for i, file := range files {
+		all[i].Network, _, _ = strings.Cut(file, "/")
+		all[i].Container, all[i].HWAddr, _ = strings.Cut(path.Base(file), "_")
+	}
+	return all
+}
+
+// ReleaseLeases ends retained leases, unless a NIC with the same MAC address has been plugged since. It is idempotent.
+func (m *Manager) ReleaseLeases(r Retained) error {
+	defer m.networks.Take(r.Network)()
+	text, err := os.ReadFile(m.retainedFile(r))
+	if err != nil {
+		return ignoreMissing(err)
+	}
+	present, err := m.present(r.Network)
+	if err != nil {
+		return err
+	}
+	var host Host
+	// If a power cut has truncated the file, the leases are left to expire.
+	if json.Unmarshal(text, &host) == nil && !present[r.HWAddr] {
+		if present[host.Name] {
+			host.Name = ""
+		}
+		if present["["+host.IPv6+"]"] {
+			host.IPv6 = ""
+		}
+		if err := m.endLeases(host, r.HWAddr); err != nil {
+			return err
+		}
+	}
+	return os.Remove(m.retainedFile(r))
+}
+
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}

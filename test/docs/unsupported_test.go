@@ -1,0 +1,60 @@
+package docs
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"incusd/internal/network"
+	"incusd/internal/schema"
+	"incusd/internal/storage"
+	"incusd/internal/support"
+)
+
+const unsupportedIntro = `# Unsupported settings
+
+<!-- Generated from the schemas by make docs. -->
+
+These keys are validated and stored, so that configurations written for Incus load, but they do not work here. Setting one
+succeeds with a warning: on stderr of ´incus´, in the response header ´X-Incus-Warning´ and in the daemon's log.
+
+    $ incus config set web1 snapshots.schedule=@daily
+    Warning: "snapshots.schedule" has no effect: snapshots are not supported
+
+A key that promises a protection, a limit or a device also keeps the container from starting. Where a reason names a
+condition, the key works otherwise. A pool's ´volume.KEY´ behaves like ´KEY´ of a volume. The server's keys are in
+[the configuration reference](configuration.md#keys-without-a-function-here).
+`
+
+func TestUnsupportedPageIsCurrent(t *testing.T) {
+	all := schema.Gaps()
+	maps.Copy(all, storage.Gaps())
+	for _, kind := range network.Types() {
+		all["network, "+kind] = network.Gaps(kind)
+	}
+	page := strings.ReplaceAll(unsupportedIntro, "´", "`")
+	for _, object := range slices.Sorted(maps.Keys(all)) {
+		if rows := gapRows(all[object]); rows != "" {
+			page += "\n## " + strings.ToUpper(object[:1]) + object[1:] + "\n\n| Key | Result | Reason |\n|---|---|---|\n" + rows
+		}
+	}
+	generated(t, "docs/unsupported.md", page)
+}
+
+// gapRows returns a table row for each group of keys with the same gap.
+func gapRows(gaps map[string]support.Gap) string {
+	keys := map[string][]string{}
+	for _, key := range slices.Sorted(maps.Keys(gaps)) {
+		if gap := gaps[key]; gap.Reason != "" {
+			cells := gap.Consequence() + " | " + gap.Reason
+			keys[cells] = append(keys[cells], strings.Replace("`"+key+"`", ".`", ".*`", 1))
+		}
+	}
+	var rows []string
+	for cells, names := range keys {
+		rows = append(rows, "| "+strings.Join(names, ", ")+" | "+cells+" |\n")
+	}
+	slices.Sort(rows)
+	return strings.Join(rows, "")
+}

@@ -1,0 +1,87 @@
+package upgrade
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+
+	"incusd/test/binaries"
+	"incusd/test/ownnet"
+	"incusd/test/servers"
+)
+
+func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
+	servers.NeedContainers(t)
+	if servers.Need(t, "dnsmasq", "nft"); !ownnet.Inside() {
+		t.Skip("the test has no network of its own")
+	}
+	t.Parallel()
+	members := servers.New(t, buildReleased(t, format2), 3)
+	first, share := members[0], t.TempDir()
+	incus := func(line string) string { return first.Incus(strings.Fields(line)...) }
+	refused := func(line, want string) {
+		t.Helper()
+		if said, err := first.Try(t.Context(), strings.Fields(line)...); err == nil || !strings.Contains(said, want) {
+			t.Errorf("%s: %s, want an error with %s", line, said, want)
+		}
+	}
+	servers.Form(members[:1])
+	for _, line := range []string{
+		"storage create local dir", "storage volume create local v", "network create br0 ipv4.address=10.9.0.1/24 ipv6.address=none",
+		"profile device add default root disk path=/ pool=local", "profile device add default eth0 nic nictype=bridged parent=br0",
+		"image import --alias tiny " + servers.TinyImage(t),
+		"project create t -c features.images=false -c restricted=true -c restricted.devices.disk=allow -c restricted.devices.disk.paths=" + share,
+		"profile create web --project t", "create tiny shifted -s local --project t",
+		"config device add shifted d disk path=/mnt shift=true --project t source=" + share,
+	} {
+		incus(line)
+	}
+	for _, s := range members[1:] {
+		s.Start()
+		s.Join(incus("cluster add -q " + s.Name))
+	}
+	t.Cleanup(func() {
+		for _, s := range members {
+			s.Stop(syscall.SIGTERM) // which stops dnsmasq
+		}
+	})
+	first.Launch("tiny", "c", "--target", "m1", "-c", "limits.cpu=1", "-c", "limits.memory=64MiB", "-c", "volatile.nonsense=1")
+	incus("storage volume attach local v c /v")
+	first.Incus("exec", "c", "--", "sh", "-c", "echo kept >/v/f")
+	running := servers.Await(t, `^\d+,10\.9\..*`, func() string { return incus("list -c p4 -f csv") })
+	ownProfiles := `query -X PATCH -d {"profiles":["web"]} /1.0/images/` + incus("image list -c F -f csv") + "?project=t"
+	const cloudInitID = "config get c volatile.cloud-init.instance-id"
+	id := incus(cloudInitID)
+
+	// While one member is older, all apply the old rules.
+	first.Stop(syscall.SIGKILL)
+	first.Bin = binaries.Dir
+	first.Start()
+	incus("config set c limits.memory=128MiB cloud-init.user-data=a")
+	incus("config device add c z unix-char source=/dev/zero path=/dev/z")
+	if incus(cloudInitID) != id || members[1].Incus("config", "show", "c") != incus("config show c") {
+		t.Error("the members of a mixed cluster apply different rules")
+	}
+	refused(ownProfiles, "upgrade")
+	refused("start shifted --project t", "restricted source path")
+
+	for _, s := range members[1:] {
+		s.Restart(binaries.Dir)
+	}
+	servers.Eventually(t, "the upgrade finishes", func() error {
+		_, err := first.Try(t.Context(), strings.Fields(ownProfiles)...)
+		return err
+	})
+	first.Restart(binaries.Dir)
+	if incus("config set c cloud-init.user-data=b"); incus(cloudInitID) == id {
+		t.Error("the cloud-init ID is not renewed")
+	}
+	if now := incus("list -c p4 -f csv"); now != running {
+		t.Errorf("process and address were %s, and are %s", running, now)
+	}
+	incus("config device unset shifted d shift --project t")
+	incus("restart -f c")
+	if got := incus("exec c -- cat /v/f") + incus("image show tiny --project t"); !strings.HasPrefix(got, "kept") || !strings.Contains(got, "- web") {
+		t.Errorf("volume and image: %s", got)
+	}
+}

@@ -1,0 +1,77 @@
+//go:build vm
+
+package vm
+
+import (
+	"strings"
+	"testing"
+
+	"incusd/test/servers"
+)
+
+func TestStorageConformance(t *testing.T) {
+	g := newGuest(t, "server1")
+	servers.Must(t, sources, []string{"CGO_ENABLED=0"}, "go", "test", "-c", "-trimpath", "-o", shared("storage.test"), "./internal/storage")
+	for name := range strings.FieldsSeq(g.sh("cp /share/storage.test .; ./storage.test -test.list ^TestConformance")) {
+		g.run(strings.TrimPrefix(name, "TestConformance"), func(g *guest) {
+			if output := g.sh("TMPDIR=/srv ./storage.test -real -test.v -test.run ^" + name + "$"); strings.Contains(output, "--- SKIP") {
+				g.t.Error(output)
+			}
+		})
+	}
+}
+
+// createPools adds a pool of every other kind to the ZFS pool "default".
+const createPools = `incus storage create dir dir; incus storage create btrfs btrfs size=1GiB
+	incus storage create thin lvm size=2GiB volume.size=400MiB
+	incus storage create thick lvm source=/dev/vdb lvm.use_thinpool=false volume.size=64MiB`
+
+// eachPool returns a script that runs with each pool's name in $p.
+func eachPool(script string) string {
+	return "for p in default thin thick btrfs dir; do " + script + "; done"
+}
+
+func TestStorage(t *testing.T) {
+	g := newServer(t, "zfs")
+	g.sh(createPools)
+	g.runContainer("full zpool", "tiny c -s $(zpool create small $(truncate -s 128M /srv/z; echo /srv/z); incus storage create -q small zfs source=small; echo small)", func(g *guest) {
+		g.fails("incus exec c -- dd if=/dev/urandom of=/big bs=1M", "No space left")
+		g.sh("incus delete -f c; incus storage delete small; zpool destroy small")
+	})
+	g.runContainer("zfs copies", "tiny c -d root,size=40MiB", func(g *guest) {
+		g.sh("incus exec c -- dd if=/dev/urandom of=/big bs=1M count=16")
+		for _, mode := range []string{"false", "rebase"} {
+			g.says("incus storage set default zfs.clone_copy="+mode+"; incus copy c b; zfs list -Ht snapshot -r default/containers", "^$")
+			g.says("incus file pull b/big - | wc -c", "^16777216$")
+			g.fails("incus config device set b root size=5MiB", "bytes in it")
+			g.sh("incus delete b")
+		}
+		g.says("incus config device set c root limits.write=1MB; cat "+cgroup+"io.max; zpool get -Ho value autotrim default", "wbps=1000000 .*\non$")
+	})
+	g.runContainer("lvm", "tiny c -s thin", func(g *guest) {
+		const used = "sync; lvs --noheadings -o data_percent -S 'lv_name=~^containers' thin | cut -d. -f1"
+		g.says("incus exec c -- dd if=/dev/zero of=/big bs=1M count=120 2>/dev/null; "+used, `^[3-5]\d$`)
+		g.sh("incus exec c -- rm /big")
+		g.await(used, `^1?\d$`)
+		for _, kind := range []string{"xfs", "ext4", "btrfs"} {
+			g.says("v="+kind+`; incus storage volume create thick $v size=320MiB block.filesystem=$v; incus storage volume set thick $v size=640MiB
+				incus storage volume attach thick $v c /$v; incus exec c -- busybox df -m /$v`, ` [56]\d\d +\d+ +\d+ +\d+%`)
+		}
+	})
+	g.run("power cut and new host ID", func(g *guest) {
+		g.sh("zgenhostid -f; incus storage create disk zfs source=/dev/vdc; incus create tiny stranded -s disk")
+		g.sh(eachPool("incus launch tiny on-$p -s $p; incus exec on-$p -- sh -c 'echo kept >/marker'") + "; zgenhostid -f; sync")
+		g.sh(eachPool("incus storage volume create $p last size=32MiB"))
+		g.powerCut()
+		g.await("incus list -c s -f csv on- | uniq", "^RUNNING$")
+		g.says(eachPool("incus storage volume attach -q $p last on-$p /l; incus exec on-$p -- sh -c 'cat /marker >/l/f; cat /l/f'")+" | xargs", "^(kept ?){5}$")
+		g.await("incus storage list -f csv", "disk,zfs,.*UNAVAILABLE")
+		g.fails("incus start stranded", "zpool import -f disk")
+		g.sh("zpool import -f disk; incus start stranded")
+	})
+	g.run("purge", func(g *guest) {
+		g.sh("dpkg --purge incusd; test ! -e /var/lib/incus")
+		g.says("(zpool list -Ho name | grep -vx disk || true; vgs --noheadings -o name; losetup --all) | xargs", "^thick$")
+		g.sh("dpkg --install /share/incusd.deb; incus storage create default zfs; incus storage create thin lvm size=1GiB")
+	})
+}
