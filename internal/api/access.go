@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // accessTo lists the clients that may use a project, and what is in it.

@@ -6,7 +6,7 @@ import (
 	"incusd/api"
 	"incusd/internal/entities"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // allocationsGet lists the addresses of networks and of the instances there: GET /1.0/network-allocations. As in Incus, the

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/peer"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
 )

@@ -15,8 +15,8 @@ import (
 	"incusd/internal/metrics"
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/resources"
+	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
 )

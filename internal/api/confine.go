@@ -13,7 +13,7 @@ import (
 	"incusd/api"
 	"incusd/internal/entities"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // The table of routes lets a restricted client in. Its projects decide what it may do there. This is checked here,

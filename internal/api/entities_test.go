@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // send makes a request with a body and checks the status.

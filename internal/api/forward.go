@@ -14,7 +14,7 @@ import (
 	"incusd/api"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 

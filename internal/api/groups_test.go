@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // newGroups returns a cluster of node1 to node3. node1 and node2 are in the group "gpu", and nobody is in "old".

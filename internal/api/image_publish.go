@@ -10,7 +10,7 @@ import (
 	"incusd/internal/images"
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // formatSplit is the format of an image whose root file system is a file of its own.

@@ -11,7 +11,7 @@ import (
 	"incusd/internal/images"
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // maxImageRequest limits the JSON that says where to get an image, in bytes.

@@ -18,7 +18,7 @@ import (
 	"incusd/internal/operations"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Images has the images of this member and changes those of the cluster; see *images.Service.

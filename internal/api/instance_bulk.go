@@ -10,7 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/operations"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // bulkFailed is the beginning of the protocol's error for several instances. A line for each that has failed follows.

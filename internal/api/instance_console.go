@@ -13,8 +13,8 @@ import (
 	"incusd/api"
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // consoles are the operations by which clients use the consoles of instances, by the instance's ID. Each console has one

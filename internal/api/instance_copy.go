@@ -13,7 +13,7 @@ import (
 	"incusd/internal/instances"
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // wantsCopy reports whether a request for a new instance is about a copy. The body can be read again afterwards.

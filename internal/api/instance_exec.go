@@ -14,8 +14,8 @@ import (
 	"incusd/api"
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // The names that the protocol has for the streams of a command.

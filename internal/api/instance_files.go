@@ -8,7 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // sftpGet lets a client work with the files of an instance by SFTP: GET /1.0/instances/NAME/sftp.

@@ -12,7 +12,7 @@ import (
 	"github.com/pkg/sftp"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 

@@ -14,8 +14,8 @@ import (
 	"incusd/api"
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // lxcLog is the one log that containers have. The others of the protocol are about migrations and saved states.

@@ -5,7 +5,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func wholeMetadata(m api.ImageMetadata) api.ImageMetadata { return m }

@@ -6,7 +6,7 @@ import (
 	"incusd/api"
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // instanceRebuild gives an instance a new root file system: POST /1.0/instances/NAME/rebuild.

@@ -17,8 +17,8 @@ import (
 	"incusd/internal/instances"
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // Instances has the containers of this member; see *instances.Service.

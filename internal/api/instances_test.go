@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 	"incusd/internal/storage"
 )
 

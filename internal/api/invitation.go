@@ -3,7 +3,7 @@ package api
 import (
 	"incusd/api"
 	"incusd/internal/config"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/tokens"
 )
 

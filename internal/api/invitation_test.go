@@ -11,7 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 

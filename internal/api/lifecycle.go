@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Changes of the replicated state have events of their own; see state.Event. Those here are about what callers do beside

@@ -10,7 +10,7 @@ import (
 	"incusd/internal/instances"
 	"incusd/internal/membership"
 	"incusd/internal/operations"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // memberStatePost evacuates or restores a member: POST /1.0/cluster/members/NAME/state. The operation runs on the

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // stateOf sends a change of a member's state and waits for its operation.

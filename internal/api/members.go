@@ -10,8 +10,8 @@ import (
 	"incusd/internal/entities"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/resources"
+	"incusd/internal/state"
 	"incusd/internal/tokens"
 )
 

@@ -15,7 +15,7 @@ import (
 	"incusd/api"
 	"incusd/internal/operations"
 	"incusd/internal/peer"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/tokens"
 )
 

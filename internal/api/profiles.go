@@ -3,7 +3,7 @@ package api
 import (
 	"incusd/api"
 	"incusd/internal/entities"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // profileTag returns the value from which a profile's ETag is made.

@@ -9,7 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/peer"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // removalsAtOnce is how many instances of a project are removed at the same time.

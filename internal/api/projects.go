@@ -7,7 +7,7 @@ import (
 	"incusd/internal/entities"
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // projectTag returns the value from which a project's ETag is made.

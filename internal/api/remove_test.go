@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // removed removes a member, as the member and the leader do it together.

@@ -13,7 +13,7 @@ import (
 	"incusd/api"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func TestUnknownPathsAndMethods(t *testing.T) {

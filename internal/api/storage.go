@@ -8,7 +8,7 @@ import (
 	"incusd/api"
 	"incusd/internal/entities"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // poolTag returns the value from which a pool's ETag is made.

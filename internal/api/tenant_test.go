@@ -11,7 +11,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/operations"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 
 	"context"
 )

@@ -3,7 +3,7 @@ package api
 import (
 	"incusd/api"
 	"incusd/internal/entities"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // The protocol can copy, move and restore volumes, and this daemon cannot. The types below read the fields that ask

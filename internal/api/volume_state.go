@@ -9,7 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/entities"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // pathVolumeStates is where a member says how full its volumes on a pool are, or one of them.

@@ -4,7 +4,7 @@ import (
 	"incusd/api"
 	"incusd/internal/entities"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func volumeTag(v api.StorageVolume) any { return []any{v.Name, v.Type, v.Description, v.Config} }

@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // newWarnings returns a cluster with two warnings: "w1" about node2, and "w2" about a network in the project web.

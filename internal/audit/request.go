@@ -4,7 +4,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A Request is one that is being carried out. It must end with End or Drop; after that its methods do nothing. The same

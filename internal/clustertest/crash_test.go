@@ -16,7 +16,7 @@ import (
 	"incusd/api"
 	"incusd/internal/clustertest"
 	"incusd/internal/daemon"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A recovery, a restore, a readmission and a reset each have one write at which they happen. These

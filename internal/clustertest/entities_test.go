@@ -14,7 +14,7 @@ import (
 	"incusd/api"
 	"incusd/internal/clustertest"
 	"incusd/internal/entities"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 var errDisk = errors.New("no space left on device")

@@ -22,7 +22,7 @@ import (
 	"incusd/internal/config"
 	"incusd/internal/daemon"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // sampleEnv names how sparse a sample of the failures is taken: 1 takes all, as `make failures` does.

@@ -11,7 +11,7 @@ import (
 	"incusd/api"
 	"incusd/internal/clustertest"
 	"incusd/internal/instances"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // emptyInstance is a request for an instance without an image, which is started.

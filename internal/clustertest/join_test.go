@@ -12,7 +12,7 @@ import (
 	"incusd/internal/clustertest"
 	"incusd/internal/join"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // errCrash is what a crashed step returns; the process it stands for is gone by then.

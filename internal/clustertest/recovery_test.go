@@ -11,8 +11,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/recovery"
+	"incusd/internal/state"
 )
 
 // withRoles waits until the members have the database roles that they are to have.

@@ -10,7 +10,7 @@ import (
 	"incusd/internal/clustertest"
 	"incusd/internal/daemon"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func reset(s *clustertest.Server) error {

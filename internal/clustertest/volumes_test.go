@@ -9,7 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 const volumes = "/1.0/storage-pools/local/volumes/custom"

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"incusd/internal/doctor"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 const (

@@ -3,7 +3,7 @@ package daemon
 import (
 	"testing"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func TestPlanIdentityTakesOneStepAfterTheOther(t *testing.T) {

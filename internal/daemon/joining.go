@@ -13,7 +13,7 @@ import (
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
 )

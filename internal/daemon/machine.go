@@ -18,9 +18,9 @@ import (
 	"incusd/internal/localstore"
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/resources"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 	"incusd/internal/storage"
 )
 

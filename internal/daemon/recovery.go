@@ -14,9 +14,9 @@ import (
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/recovery"
 	"incusd/internal/resources"
+	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 

@@ -19,8 +19,8 @@ import (
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/resources"
+	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 

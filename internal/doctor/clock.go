@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // ClockOffsets asks all these members for the time, at the same time and within reportTime. It returns how far the

@@ -9,7 +9,7 @@ import (
 	"incusd/internal/health"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 const (

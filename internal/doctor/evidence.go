@@ -8,7 +8,7 @@ import (
 	"incusd/internal/health"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // evidenceOf combines what the replicated state says with what the members have answered.

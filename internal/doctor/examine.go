@@ -12,7 +12,7 @@ import (
 	"incusd/internal/health"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // An examination is the answer of one member.

@@ -10,7 +10,7 @@ import (
 	"incusd/buildinfo"
 	"incusd/internal/health"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"incusd/api"
 	"incusd/internal/health"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // MemberWarnings returns the warnings about slow members and blocked bridges. It is for the leader, and costs one small call to each

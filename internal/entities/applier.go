@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 const (

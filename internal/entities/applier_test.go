@@ -15,7 +15,7 @@ import (
 	"incusd/internal/localstore"
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/storage"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // settled waits until every online member has reported on the row, or until the row is gone. If the row changes

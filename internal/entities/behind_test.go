@@ -10,7 +10,7 @@ import (
 	"incusd/internal/localstore"
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // wires has networks in memory: their addresses by name, once they are started.

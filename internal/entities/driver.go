@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"incusd/internal/localstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // drivers has a row for each kind of entity, in the order in which they are made: a pool comes before the volumes

@@ -7,7 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // DeleteProjectWithAll removes a project and everything in it. If it fails, what was removed stays removed, and another

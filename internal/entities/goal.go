@@ -2,7 +2,7 @@ package entities
 
 import (
 	"incusd/internal/localstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A goal is what the cluster wants of one entity on this member. What the member has made of it stands in its notes.

@@ -10,7 +10,7 @@ import (
 	"incusd/api"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // CheckJoin returns all that would keep a cluster's pools and networks from being made on this machine, with the

@@ -7,7 +7,7 @@ import (
 	"incusd/api"
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // ownLeases lists the addresses of a network that are kept for instances of a member, whether they run or not, and those

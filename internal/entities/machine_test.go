@@ -9,7 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/localstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/storage"
 )
 

@@ -7,7 +7,7 @@ import (
 	"incusd/api"
 	"incusd/internal/localstore"
 	"incusd/internal/network"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // networkDriver is the driver of managed networks.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"incusd/internal/localstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func TestNetworksComeAfterThoseWhoseInterfacesTheyNeed(t *testing.T) {

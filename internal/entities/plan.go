@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"incusd/internal/localstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A verb says what a step does.

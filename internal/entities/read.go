@@ -9,7 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A Showing makes the protocol's objects from the rows of one view. It makes them one by one, so that a long list need

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"incusd/internal/localstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/test/property"
 )
 

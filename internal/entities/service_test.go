@@ -9,7 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // lagging is the store of a member that has not applied all that the leader has.

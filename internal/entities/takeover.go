@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"incusd/internal/localstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A server may take the place of a former member: its state was restored from a backup, or it has joined with a

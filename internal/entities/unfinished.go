@@ -5,7 +5,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // An Unfinished says that a member does not have an entity yet as it should.

@@ -6,7 +6,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/localstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/storage"
 )
 

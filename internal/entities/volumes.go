@@ -9,8 +9,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/schema"
+	"incusd/internal/state"
 	"incusd/internal/storage"
 	"incusd/internal/support"
 )

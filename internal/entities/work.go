@@ -9,7 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // An outcome is the result of a step.

@@ -25,7 +25,7 @@ import (
 	"incusd/api"
 	"incusd/internal/listen"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 const (

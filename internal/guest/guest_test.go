@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A world has one instance, which asks about itself.

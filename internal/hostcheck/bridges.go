@@ -8,7 +8,7 @@ import (
 	"incusd/internal/firewall"
 	"incusd/internal/health"
 	"incusd/internal/network"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // checkBridges checks the firewall for the managed bridges that the member has finished configuring.

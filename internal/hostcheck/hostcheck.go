@@ -16,8 +16,8 @@ import (
 	"incusd/internal/firewall"
 	"incusd/internal/health"
 	"incusd/internal/instances"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // A Checker checks the host. It is not safe for concurrent use.

@@ -24,7 +24,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A cluster is one set of tables for several members.

@@ -7,7 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // tries is how often a change is worked out anew because somebody else has changed the same object meanwhile.

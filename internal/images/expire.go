@@ -10,7 +10,7 @@ import (
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // clockTime is how far the clocks of members may be apart when images expire.

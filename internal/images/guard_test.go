@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func TestOnlyAddressesThatEverybodyReachesArePublic(t *testing.T) {

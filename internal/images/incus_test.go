@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // incusServer answers as another server of Incus that has the images of m.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func TestProxyIsChosenBySettingsThenEnvironment(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // instanceFolder returns a folder as an instance has it, with a file in which nothing repeats.

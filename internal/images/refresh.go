@@ -10,7 +10,7 @@ import (
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Refresh looks for a newer build of an image where the image came from, and lets it take the image's place. It reports

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func (m *member) only(t *testing.T) *state.Image {

@@ -16,7 +16,7 @@ import (
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Protocols of servers that have images.

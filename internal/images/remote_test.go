@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func TestImageOfAnImageServerIsDownloadedOnce(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"incusd/internal/config"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // replicateTimeout limits how long a request that adds an image waits for its replicas.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // retryTime is the pause after a round that has failed, such as one without a quorum.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // An imageServer speaks simplestreams on this machine. The test changes its files.

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func TestImagesThatCannotBeUsedAreRefused(t *testing.T) {

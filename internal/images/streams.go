@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/simplestreams"
 )
 

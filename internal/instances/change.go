@@ -12,8 +12,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // changeTries is how often Update looks again if something else has changed the instance meanwhile.

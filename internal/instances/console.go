@@ -5,8 +5,8 @@ import (
 	"io/fs"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // runs refuses what needs a running container.

@@ -15,9 +15,9 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
 	"incusd/internal/schema"
+	"incusd/internal/state"
 )
 
 // addDevice adds a device to a container, or refuses it.

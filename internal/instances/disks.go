@@ -6,7 +6,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // checkDisks refuses a change that brings a disk on a pool that does not exist, one without a place in the container, or

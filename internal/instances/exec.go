@@ -6,8 +6,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // Command works out how a command is to run in an instance of this member. It fails if the instance does not run.

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // Files opens the files of an instance of this member, whether it runs or not; see runtime.Runtime.Files.

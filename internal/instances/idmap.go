@@ -13,8 +13,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // The users and groups of unprivileged containers are others on the machine. Usually all containers have the same ones

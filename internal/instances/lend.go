@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/storage"
 	"incusd/internal/turns"
 )

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // outputFolder has what commands have said whose output is recorded. It is in the instance's own volume.

@@ -8,7 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/images"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Metadata returns what an instance of this member has from its image, and decides by which templates files are written

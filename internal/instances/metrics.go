@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // Metrics measures the container of an instance of this member; nothing if it does not run.

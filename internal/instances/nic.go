@@ -10,8 +10,8 @@ import (
 	"incusd/api"
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // NICs makes what the network interfaces of containers need on this machine; *network.Manager does.

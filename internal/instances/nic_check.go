@@ -11,7 +11,7 @@ import (
 	"incusd/api"
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // checkNICs refuses network interfaces that a change brings and that do not fit their networks, or each other.

@@ -10,7 +10,7 @@ import (
 
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // chooseNICs chooses the names inside the container and the MAC addresses of network interfaces that have none, and gives

@@ -7,7 +7,7 @@ import (
 
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // releaseLeases ends the DHCP leases of NICs that no longer exist: those of one instance, or of all if id is empty. It

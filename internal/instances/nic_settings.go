@@ -9,7 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // settingsOf reads what of a network interface can change while the container has it, apart from its host.

@@ -11,7 +11,7 @@ import (
 	"incusd/api"
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // nicOf says what a network interface of an instance is on this machine, or refuses it.

@@ -10,8 +10,8 @@ import (
 
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // plugs makes the network interfaces that an instance gets while it runs.

@@ -5,7 +5,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/images"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Publish makes an image from a stopped instance of this member, and returns its fingerprint; see images.Service.Publish. One

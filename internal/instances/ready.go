@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // readyTime is how long SetReady waits until the start of the instance is noted. Its init may be faster.

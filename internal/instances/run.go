@@ -10,7 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // retryTime is how long Run waits before it tries again what did not work.

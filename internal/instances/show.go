@@ -7,7 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // unknown is the state of an instance whose member does not say what it is doing.

@@ -13,7 +13,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // haltingTime is how long a container has to halt when its machine goes down or its member is evacuated, unless it says

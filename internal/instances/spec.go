@@ -10,8 +10,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // spec says what the container of an instance is to be, or refuses to start it.

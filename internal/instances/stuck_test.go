@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 // A stuck machine has containers that run, and do not end.

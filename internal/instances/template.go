@@ -6,7 +6,7 @@ import (
 	"incusd/api"
 	"incusd/internal/images"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // applyTemplates writes the files that the image wants to be written before a start, such as /etc/hostname.

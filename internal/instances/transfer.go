@@ -14,7 +14,7 @@ import (
 	"incusd/internal/archive"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/storage"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func isVolatile(key string) bool { return strings.HasPrefix(key, "volatile.") }

@@ -8,8 +8,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 	"incusd/internal/storage"
 )
 

@@ -12,7 +12,7 @@ import (
 	"incusd/api"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 

@@ -8,7 +8,7 @@ import (
 	"incusd/api"
 	"incusd/internal/membership"
 	"incusd/internal/peer"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // NewRemote returns the member at address. way must lead to that member.

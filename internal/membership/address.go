@@ -11,7 +11,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Neighbours are the other members of the cluster. A member that moves to another address asks them for help. Each

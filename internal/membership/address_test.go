@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // neighbours is a member whose neighbours answer as the test says.

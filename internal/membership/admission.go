@@ -8,7 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Admit makes a server a joining member and returns what the server needs to take part. The server is known by the

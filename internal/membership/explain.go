@@ -5,7 +5,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // An Explanation says why a member has the database role that it has, or is about to get another one.

@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/test/property"
 )
 

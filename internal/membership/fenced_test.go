@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // fencedBed returns a cluster that was recovered on node1. node2, which was a voter, is shut out.

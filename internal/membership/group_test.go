@@ -6,7 +6,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func TestUpdateGroupBeginsAnewWhenTheGroupWasChanged(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // within fails unless cond holds within d of the bubble's time.

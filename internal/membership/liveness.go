@@ -8,7 +8,7 @@ import (
 
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // judge writes into the state which members are online, as this leader sees them. It writes nothing while nothing

@@ -9,7 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Evacuate takes the member with that ID out of service, whether it is online or not: new work goes to other members,

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A stuckStore takes some changes, and then hangs: later ones wait until their caller gives up.

@@ -14,7 +14,7 @@ import (
 	"incusd/buildinfo"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // RenameMember gives the member called name another name. The member need not be online: the name is kept in the

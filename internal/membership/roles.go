@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A Candidate is an active member as the roles planner sees it.

@@ -8,7 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/test/property"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Settings has the intervals and limits of the package. A zero field means its default.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A StoppingStore is the replicated store on a member that is about to stop.

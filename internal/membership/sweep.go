@@ -6,7 +6,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // sweep ends what ran out of time: tokens, claims, ended tokens and resolved warnings that are still remembered, and

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // UpdateMember replaces the writable part of the member with that ID. expect, if not empty, is the WritableHash that

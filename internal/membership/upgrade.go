@@ -3,7 +3,7 @@ package membership
 import (
 	"context"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // finishUpgrade tells the cluster when all members know the commands of this leader's build. From then on the members

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func TestUpgradeIsFinishedWhenTheLastMemberRunsTheNewBuild(t *testing.T) {

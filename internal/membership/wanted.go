@@ -2,7 +2,7 @@ package membership
 
 import (
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // WantedVoters is how many voters the cluster of view should have. That depends on its configuration and on how many

@@ -8,7 +8,7 @@ import (
 	"incusd/internal/health"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // addQuorum adds what every client can see in the list of members, too.

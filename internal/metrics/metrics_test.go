@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
 	"incusd/internal/runtime"
+	"incusd/internal/state"
 )
 
 func TestContainerWithAStrangeInterfaceSpoilsNoOtherSeries(t *testing.T) {

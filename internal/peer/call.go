@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Agent is the User-Agent of a member that asks another one only for that member's own part of an answer.

@@ -18,7 +18,7 @@ import (
 	"github.com/coder/websocket"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A recovery fences the members that it goes on without: they are not part of the recovered cluster. A fenced member

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // lossyDisk can hold writes back, and then carry them out or lose them.

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"incusd/buildinfo"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A peerBuild describes the daemon of another member. Its zero value means that nothing is known.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Members call each other for more than what Raft does. For example, they send proposals to the leader, ask for the

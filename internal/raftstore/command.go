@@ -7,7 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A Proposer takes changes of the replicated state.

@@ -13,7 +13,7 @@ import (
 
 	"incusd/api"
 	"incusd/endorsement"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Timing has the time limits of the store. Shorter ones make a fail-over faster, longer ones avoid needless elections

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A member cannot keep access by opening a connection while it is being removed.

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A member is excluded from its cluster when it was removed, when a recovery went on without it, or when it is a copy

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // askIfNewer connects to a fenced member that claims to be of a later lineage. A fenced member's key alone must not

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // fsm applies committed entries to the tables.

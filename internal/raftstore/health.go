@@ -9,7 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/buildinfo"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // This file describes the health of this replica, and what the leader knows of the other members, to people who ask

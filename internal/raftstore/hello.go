@@ -15,7 +15,7 @@ import (
 
 	"incusd/api"
 	"incusd/buildinfo"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // ALPN is the protocol name in TLS that tells members' connections from those of the REST API. Both use the one HTTPS

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 var (

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A Lineage says from which recoveries of the cluster a replica comes. Each recovery begins a new incarnation of the

@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func TestLineagesAreComparedByTheirRecoveries(t *testing.T) {

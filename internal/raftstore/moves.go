@@ -4,7 +4,7 @@ import (
 	"maps"
 	"sync"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // moves has addresses of members that are used in place of those in the tables. Such an override is dropped once the

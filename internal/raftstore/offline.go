@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A Copy is the state that the replica of a stopped member holds. Its snapshot and its whole log are applied, whether

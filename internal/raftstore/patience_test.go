@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // These are sizes and the speed of a slow link. Such data take longer than a call may go without any progress.

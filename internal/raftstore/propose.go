@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A View is the result of a read: the tables at one index, and who led at that time.

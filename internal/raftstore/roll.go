@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // rollPause is the time between two roll calls.

@@ -8,7 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 func TestErrorWithoutAQuorumNamesTheMissingMembers(t *testing.T) {

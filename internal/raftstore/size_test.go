@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // fill changes the same keys n times. Each value has 60 KB.

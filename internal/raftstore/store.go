@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A Store is one open replica. All its methods may be called concurrently.

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // SurveyReply is what a running member says of itself to a member that is to recover the cluster.

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // TransferArgs asks the leader to hand leadership to the member To. If To is "", the leader chooses.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // transport is Raft's network transport with six additions:

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Servers returns Raft's latest configuration as this member knows it.

@@ -7,7 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Alive tries the addresses of all members in a backup, at the same time, and returns the members that run, in the

@@ -16,7 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // A backup is a line with a Header, the snapshot of the state (see state.View.Persist), and the SHA-256 of everything

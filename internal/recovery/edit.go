@@ -6,7 +6,7 @@ import (
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/localstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // CheckEdit returns why an edited list of members cannot be accepted; nil if it can. Its messages are those of Incus.

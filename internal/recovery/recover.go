@@ -14,7 +14,7 @@ import (
 	"incusd/api"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Steps of a recovery, for the function reach. Tests can end a recovery there.

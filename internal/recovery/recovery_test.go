@@ -14,7 +14,7 @@ import (
 	"incusd/api"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 var now = time.Date(2026, 11, 28, 3, 0, 0, 0, time.UTC)

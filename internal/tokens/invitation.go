@@ -13,7 +13,7 @@ import (
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // Lingering is how long an ended token stays visible as an operation, like any other operation that has ended.

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // MaxText is the longest text of a token that Issue makes, in bytes, however large the cluster is. People must be

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/raftstore/state"
+	"incusd/internal/state"
 )
 
 // limits has the numbers of the tables in docs/limits.md, each by the words before it.
