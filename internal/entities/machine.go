@@ -7,11 +7,11 @@ import (
 	"maps"
 
 	"incusd/api"
+	"incusd/internal/keyedmutex"
 	"incusd/internal/localstore"
 	"incusd/internal/network"
 	"incusd/internal/state"
 	"incusd/internal/storage"
-	"incusd/internal/turns"
 )
 
 // Points at which a Machine calls MachineConfig.Reach. Each names what was just done.
@@ -82,7 +82,7 @@ type MachineConfig struct {
 // forgotten in a crash. It does the work of one queue in order, whoever asks for it.
 type Machine struct {
 	cfg    MachineConfig
-	queues turns.Turns
+	queues keyedmutex.Mutex
 	// usable has the IDs of the entities that were made or started since this process began.
 	usable idSet
 }
@@ -102,7 +102,7 @@ func (m *Machine) note(id string) (localstore.Made, bool) { return m.cfg.Notes.M
 
 // turn blocks until nobody else works on the queue of the entity, and returns what ends the turn.
 func (m *Machine) turn(n localstore.Made) (end func()) {
-	return m.queues.Take(driverOf(n.Kind).queue(n.Pool, n.Name))
+	return m.queues.Lock(driverOf(n.Kind).queue(n.Pool, n.Name))
 }
 
 // check finds out what would keep the entity from being made. It changes nothing.

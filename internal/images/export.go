@@ -32,13 +32,13 @@ type Part struct {
 
 // Open returns the files of an image that this member has. It fails with fs.ErrNotExist if it has none.
 func (s *Service) Open(fingerprint string) (*Export, error) {
-	giveBack := s.turns.Share(fingerprint)
+	unlock := s.locks.RLock(fingerprint)
 	f, err := openFiles(s.folder(fingerprint))
 	if err != nil {
-		giveBack()
+		unlock()
 		return nil, err
 	}
-	e := &Export{done: func() { f.close(); giveBack() }}
+	e := &Export{done: func() { f.close(); unlock() }}
 	for i, file := range f.all() {
 		head := make([]byte, headLength)
 		n, err := file.ReadAt(head, 0)
@@ -107,7 +107,7 @@ const PathFiles = "/internal/images/"
 
 // fetch gets the files of an image from another member. Unless they are damaged, it keeps files that are there by now.
 func (s *Service) fetch(ctx context.Context, fingerprint string, damaged bool, progress func(string)) error {
-	defer s.turns.Take(fingerprint)()
+	defer s.locks.Lock(fingerprint)()
 	if !damaged && s.Has(fingerprint) {
 		return nil // somebody else has fetched them meanwhile
 	}

@@ -47,11 +47,11 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 		return false, err
 	}
 	defer s.audience.add(found.fingerprint, progress)()
-	giveBack, err := s.turns.TakeWithin(ctx, "download "+found.fingerprint)
+	unlock, err := s.locks.LockContext(ctx, "download "+found.fingerprint)
 	if err != nil {
 		return false, err
 	}
-	defer giveBack()
+	defer unlock()
 	if view, err = s.cfg.Store.Read(ctx); err != nil {
 		return false, err
 	}

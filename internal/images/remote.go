@@ -112,11 +112,11 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 	}
 	// Others wait, hear how far the download is, and find the image then.
 	defer s.audience.add(found.fingerprint, progress)()
-	giveBack, err := s.turns.TakeWithin(ctx, "download "+found.fingerprint)
+	unlock, err := s.locks.LockContext(ctx, "download "+found.fingerprint)
 	if err != nil {
 		return nil, err
 	}
-	defer giveBack()
+	defer unlock()
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
 		return nil, err
@@ -235,9 +235,9 @@ func (s *Service) filesOf(ctx context.Context, view *raftstore.View, client *htt
 	}
 	tell := func(text string) { s.audience.tell(found.fingerprint, text) }
 	if view.ImageExists(found.fingerprint) && mayShare(view, from, found.fingerprint) {
-		f, giveBack, err := s.use(ctx, found.fingerprint, tell)
+		f, unlock, err := s.use(ctx, found.fingerprint, tell)
 		if err == nil {
-			defer giveBack()
+			defer unlock()
 			return s.copyOf(f, found.fingerprint)
 		}
 		s.cfg.Log.Warn("the cluster cannot give an image that it has; it is downloaded again", "fingerprint", found.fingerprint, "err", err)
@@ -328,11 +328,11 @@ func mayShare(view *raftstore.View, from Source, fingerprint string) bool {
 }
 
 func (s *Service) downloadInto(ctx context.Context, client *http.Client, u *Upload, name string, file remoteFile, limit int64, progress func(string)) error {
-	giveBack, err := s.turns.TakeWithin(ctx, "file "+file.sha256) // other images may have the same file
+	unlock, err := s.locks.LockContext(ctx, "file "+file.sha256) // other images may have the same file
 	if err != nil {
 		return err
 	}
-	defer giveBack()
+	defer unlock()
 	at, err := s.download(ctx, client, file, limit, progress)
 	if err != nil {
 		return err

@@ -112,7 +112,7 @@ func (s *Service) settle(ctx context.Context, view *raftstore.View) error {
 // removeSuperfluous deletes the files of an image, unless a project has got the image meanwhile. Nobody can add the image
 // while it has the image's turn.
 func (s *Service) removeSuperfluous(ctx context.Context, fingerprint string) error {
-	defer s.turns.Take(fingerprint)()
+	defer s.locks.Lock(fingerprint)()
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil || view.ImageExists(fingerprint) || s.spared.has(fingerprint) {
 		return err

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/keyedmutex"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/turns"
 )
 
 // Store is the replicated store.
@@ -48,8 +48,8 @@ type Config struct {
 // A Service has the images of this member. Its methods may be called from any goroutine.
 type Service struct {
 	cfg Config
-	// turns has a lock for each fingerprint. Who reads the files shares it, who adds or removes them has it alone.
-	turns turns.Turns
+	// locks has a lock per fingerprint: shared to read the files, exclusive to add or remove them.
+	locks keyedmutex.Mutex
 	lists lists
 	// audience hears of downloads.
 	audience audience
@@ -143,7 +143,7 @@ func (s *Service) rowOf(ctx context.Context, u *Upload, w Wanted) (*state.Image,
 // publish gives an upload the place of its image, and tells the cluster by tell.
 func (s *Service) publish(u *Upload, tell func() error) error {
 	// Run must not remove the files before the cluster knows that they are needed.
-	defer s.turns.Take(u.Fingerprint)()
+	defer s.locks.Lock(u.Fingerprint)()
 	if err := s.keep(u); err != nil {
 		return full(err)
 	}
@@ -174,25 +174,25 @@ func (u *Upload) metadata(ctx context.Context) (*Metadata, error) {
 // files, or if they are damaged, it gets them from another member first. progress is called with a text for people. If
 // Unpack fails, the folder has an unusable part of the image.
 func (s *Service) Unpack(ctx context.Context, fingerprint, into string, progress func(string)) error {
-	f, giveBack, err := s.use(ctx, fingerprint, progress)
+	f, unlock, err := s.use(ctx, fingerprint, progress)
 	if err != nil {
 		return err
 	}
-	defer giveBack()
+	defer unlock()
 	s.inPools.add(fingerprint)
 	defer s.wake() // the image may have been deleted meanwhile
 	defer s.spared.remove(fingerprint)
 	return f.extract(ctx, into, progress)
 }
 
-// use returns the verified files of an image. They stay there until the caller calls giveBack.
-func (s *Service) use(ctx context.Context, fingerprint string, progress func(string)) (f *files, giveBack func(), err error) {
+// use returns the verified files of an image. They stay there until the caller calls unlock.
+func (s *Service) use(ctx context.Context, fingerprint string, progress func(string)) (f *files, unlock func(), err error) {
 	for try := 1; ; try++ {
-		f, giveBack, err = s.open(ctx, fingerprint)
+		f, unlock, err = s.open(ctx, fingerprint)
 		var damaged *damagedError
 		isDamaged := errors.As(err, &damaged)
 		if err == nil || !isDamaged && !errors.Is(err, fs.ErrNotExist) || try == 3 {
-			return f, giveBack, err
+			return f, unlock, err
 		}
 		if isDamaged {
 			s.cfg.Log.Error("the files of an image are damaged; they are fetched anew", "fingerprint", fingerprint, "err", err)
@@ -205,7 +205,7 @@ func (s *Service) use(ctx context.Context, fingerprint string, progress func(str
 
 // open is use for an image that this member has.
 func (s *Service) open(ctx context.Context, fingerprint string) (*files, func(), error) {
-	done := s.turns.Share(fingerprint)
+	done := s.locks.RLock(fingerprint)
 	f, err := openFiles(s.folder(fingerprint))
 	if err != nil {
 		done()

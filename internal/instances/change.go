@@ -37,7 +37,7 @@ func (s *Service) Update(ctx context.Context, id string, change func(api.Instanc
 }
 
 func (s *Service) update(ctx context.Context, id string, change func(api.Instance) (api.InstancePut, error), by *api.EventRequestor) error {
-	defer s.adapted.turns.Take(id)()
+	defer s.adapted.locks.Lock(id)()
 	view, i, err := s.find(ctx, id)
 	if err != nil {
 		return err

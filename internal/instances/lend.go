@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/keyedmutex"
 	"incusd/internal/state"
 	"incusd/internal/storage"
-	"incusd/internal/turns"
 )
 
 // freezeTime bounds how long a container may take to stand still.
@@ -18,7 +18,7 @@ const freezeTime = 30 * time.Second
 // action.
 type lending struct {
 	// turns are those of who lends or holds an instance, or lets it go. That may take long, and others do not wait for it.
-	turns turns.Turns
+	locks keyedmutex.Mutex
 	mu    sync.Mutex
 	to    map[string]*borrowed // by the instance's ID
 }
@@ -60,7 +60,7 @@ type loan struct {
 
 // lend keeps other actions than copies off an instance until the loan has ended.
 func (s *Service) lend(id string) (*loan, error) {
-	defer s.lending.turns.Take(id)()
+	defer s.lending.locks.Lock(id)()
 	b := s.lending.of(id)
 	if b == nil {
 		end, err := s.begin(id, "copy")
@@ -93,7 +93,7 @@ func (l *loan) settle(ctx context.Context, i *state.Instance, pool storage.Pool,
 func (l *loan) hold(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, freezeTime)
 	defer cancel()
-	defer l.s.lending.turns.Take(l.id)()
+	defer l.s.lending.locks.Lock(l.id)()
 	if err := l.s.cfg.Runtime.Hold(ctx, l.id); err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (l *loan) hold(ctx context.Context) error {
 func (l *loan) end() {
 	l.once.Do(func() {
 		s := l.s
-		defer s.lending.turns.Take(l.id)()
+		defer s.lending.locks.Lock(l.id)()
 		b := s.lending.of(l.id)
 		if l.holds {
 			b.holds--
@@ -126,7 +126,7 @@ func (l *loan) end() {
 
 // releaseLeft lets a container go on that stands still for a copy which was cut off.
 func (s *Service) releaseLeft(id string) error {
-	defer s.lending.turns.Take(id)()
+	defer s.lending.locks.Lock(id)()
 	if s.lending.of(id) != nil {
 		return nil
 	}

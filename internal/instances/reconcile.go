@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/keyedmutex"
 	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
 	"incusd/internal/state"
-	"incusd/internal/turns"
 )
 
 // adaptAgainTime is how long a container waits for another try to give it what it could not have.
@@ -23,7 +23,7 @@ const adaptAgainTime = 30 * time.Second
 // adapted knows how far running containers are what their instances, with their profiles, are to be.
 type adapted struct {
 	// turns let one goroutine at a time change what an instance is to be, or its container.
-	turns turns.Turns
+	locks keyedmutex.Mutex
 	mu    sync.Mutex
 	all   map[string]adaption // by the instance's ID
 }
@@ -157,7 +157,7 @@ func (s *Service) adaptThese(ctx context.Context, all []*state.Instance) map[str
 		room <- struct{}{}
 		working.Go(func() {
 			defer func() { <-room }()
-			defer s.adapted.turns.Take(i.ID)()
+			defer s.adapted.locks.Lock(i.ID)()
 			if err := s.adaptToRow(ctx, i.ID); err != nil {
 				mu.Lock()
 				defer mu.Unlock()

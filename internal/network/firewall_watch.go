@@ -83,7 +83,7 @@ func (m *Manager) loadFilters() error {
 }
 
 func (m *Manager) loadFiltersOf(container string) error {
-	defer m.nics.Take(container)()
+	defer m.nics.Lock(container)()
 	m.firewall.Lock()
 	defer m.firewall.Unlock()
 	devices, problems := m.plugged(container)

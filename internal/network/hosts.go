@@ -58,7 +58,7 @@ func (m *Manager) addHost(n NIC) error {
 	if n.Settings.Host.Network == "" || n.HWAddr == "" {
 		return nil
 	}
-	defer m.networks.Take(n.Settings.Host.Network)()
+	defer m.networks.Lock(n.Settings.Host.Network)()
 	if err := m.claim(n); err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ const reservedFile = "reserved"
 // Reserve keeps addresses of a bridge for hosts that may come, instead of those that it kept before. The key is the MAC
 // address. Those that are there already have their addresses.
 func (m *Manager) Reserve(networkID, network string, hosts map[string]Host) error {
-	defer m.networks.Take(network)()
+	defer m.networks.Lock(network)()
 	var present map[string]bool
 	if len(hosts) > 0 {
 		var err error
@@ -189,7 +189,7 @@ func (m *Manager) removeHost(n NIC) error {
 	if n.Settings.Host.Network == "" || n.HWAddr == "" {
 		return nil
 	}
-	defer m.networks.Take(n.Settings.Host.Network)()
+	defer m.networks.Lock(n.Settings.Host.Network)()
 	if err := os.Remove(filepath.Join(m.hosts(n.Settings.Host.Network), linkName(n, ""))); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 	"syscall"
 
 	"incusd/api"
-	"incusd/internal/turns"
+	"incusd/internal/keyedmutex"
 )
 
 // A Network is a managed network on this machine, as the cluster wants it.
@@ -45,8 +45,8 @@ type Config struct {
 // something.
 type Manager struct {
 	cfg      Config
-	networks turns.Turns // by name
-	nics     turns.Turns // by container
+	networks keyedmutex.Mutex // by name
+	nics     keyedmutex.Mutex // by container
 	// links is locked from a search for free interfaces and addresses until they are taken, so that no two networks
 	// take the same.
 	links    sync.Mutex
@@ -72,7 +72,7 @@ func (m *Manager) Close() error {
 // Check finds out what would keep Create from making the network. It changes nothing. It fails with api.ConfigInvalid,
 // or with api.Conflict if an interface has the name or an address of the bridge.
 func (m *Manager) Check(ctx context.Context, n Network) error {
-	defer m.networks.Take(n.Name)()
+	defer m.networks.Lock(n.Name)()
 	n = plain(n)
 	if err := m.checkLinks(n); err != nil {
 		return explain(err)
@@ -122,7 +122,7 @@ func (m *Manager) check(n Network, former string) error {
 
 // Create makes the network and starts it. When it fails, it has undone what it did.
 func (m *Manager) Create(ctx context.Context, n Network) error {
-	defer m.networks.Take(n.Name)()
+	defer m.networks.Lock(n.Name)()
 	n = plain(n)
 	if err := m.checkServer(ctx, Network{}, n); err != nil {
 		return explain(err)
@@ -172,7 +172,7 @@ func (f Flaw) Unwrap() error { return f.Reason }
 // Config.Ailing. It is harmless if the network is usable. It fails with a Flaw if the network works, but not its DHCP
 // and DNS, or if interfaces are not there yet, or if a DHCP range or a route cannot take effect.
 func (m *Manager) Start(ctx context.Context, n Network) error {
-	defer m.networks.Take(n.Name)()
+	defer m.networks.Lock(n.Name)()
 	n = plain(n)
 	absent, err := m.startAgain(n)
 	if err == nil {
@@ -244,7 +244,7 @@ func plain(n Network) Network {
 // Delete removes the network and everything that Create has made for it, even if only half of it is there. It is
 // harmless if nothing is left.
 func (m *Manager) Delete(ctx context.Context, n Network) error {
-	defer m.networks.Take(n.Name)()
+	defer m.networks.Lock(n.Name)()
 	return explain(m.remove(ctx, plain(n)))
 }
 

@@ -46,7 +46,7 @@ type Plugged struct {
 // Plug makes everything that a network interface of a container needs on this machine, before the container gets it.
 // What was left of the same interface is removed first. When Plug fails, nothing is left.
 func (m *Manager) Plug(ctx context.Context, n NIC) (Plugged, error) {
-	defer m.nics.Take(n.Container)()
+	defer m.nics.Lock(n.Container)()
 	if err := m.unplug(ctx, n.Container, n.Device); err != nil {
 		return Plugged{}, explain(err)
 	}
@@ -60,7 +60,7 @@ func (m *Manager) Plug(ctx context.Context, n NIC) (Plugged, error) {
 // Unplug removes what Plug has made for an interface, or for all of a container if device is empty. The container must
 // have ended, or given the interface back. Unplug is harmless if nothing is there. DHCP leases are Retained.
 func (m *Manager) Unplug(ctx context.Context, container, device string) error {
-	defer m.nics.Take(container)()
+	defer m.nics.Lock(container)()
 	devices := []string{device}
 	if device == "" {
 		var err error

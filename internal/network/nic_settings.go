@@ -44,7 +44,7 @@ func (n NIC) keeps(other NIC) bool {
 // differs, too: then the container must give the interface back and get a new one. If Adjust is cut off, it can be
 // repeated, and Unplug finds everything.
 func (m *Manager) Adjust(ctx context.Context, n NIC) (done bool, err error) {
-	defer m.nics.Take(n.Container)()
+	defer m.nics.Lock(n.Container)()
 	note, ok, err := m.notedNIC(n.Container, n.Device)
 	if n.Kind == "physical" && note.NIC.Kind == "bridged" { // the parent is a bridge; see plug
 		n.Kind = "bridged"
@@ -127,7 +127,7 @@ func (m *Manager) set(ctx context.Context, n NIC, hostName string) error {
 // RefreshCarrier must be called after a NIC has moved into its container. The kernel computes the operational state
 // only when the carrier changes, so a disconnected NIC would keep "lowerlayerdown" from the host instead of "down".
 func (m *Manager) RefreshCarrier(container, device string) error {
-	defer m.nics.Take(container)()
+	defer m.nics.Lock(container)()
 	note, _, err := m.notedNIC(container, device)
 	if err != nil || !note.NIC.Settings.Unplugged || note.Plugged.HostName == "" {
 		return err

@@ -48,7 +48,7 @@ func (m *Manager) keepAddress(note *nicNote) error {
 	if s.Pick == "" || s.Host.IPv4 != "" {
 		return nil
 	}
-	defer m.networks.Take(s.Host.Network)()
+	defer m.networks.Lock(s.Host.Network)()
 	address, err := m.pick(note.NIC)
 	if err != nil {
 		return err

@@ -49,7 +49,7 @@ func (m *Manager) Retained() []Retained {
 
 // ReleaseLeases ends retained leases, unless a NIC with the same MAC address has been plugged since. It is idempotent.
 func (m *Manager) ReleaseLeases(r Retained) error {
-	defer m.networks.Take(r.Network)()
+	defer m.networks.Lock(r.Network)()
 	text, err := os.ReadFile(m.retainedFile(r))
 	if err != nil {
 		return ignoreMissing(err)

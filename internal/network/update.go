@@ -55,11 +55,11 @@ func (m *Manager) Update(ctx context.Context, before, next Network) error {
 // turn blocks until nobody else works on the network under either name, and returns what ends the turn.
 func (m *Manager) turn(before, next Network) (end func()) {
 	first, second := min(before.Name, next.Name), max(before.Name, next.Name)
-	endFirst := m.networks.Take(first)
+	endFirst := m.networks.Lock(first)
 	if first == second {
 		return endFirst
 	}
-	endSecond := m.networks.Take(second)
+	endSecond := m.networks.Lock(second)
 	return func() { endSecond(); endFirst() }
 }
 

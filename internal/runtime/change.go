@@ -132,7 +132,7 @@ func (c *live) save() error { return c.running.save(c.runtime) }
 // the container stays as it was. The others are in missing then, and what the container had for them stays, as it does for
 // those that are in missing already.
 func (r *Runtime) Change(ctx context.Context, s Spec, must func(device string) bool, missing Missing, plugs Plugs) error {
-	defer r.turns.Take(s.Name)()
+	defer r.locks.Lock(s.Name)()
 	ctx, cancel := context.WithTimeout(ctx, startTime)
 	defer cancel()
 	init, err := r.init(s.Name)

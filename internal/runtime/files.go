@@ -34,9 +34,9 @@ func (r *Runtime) Files(ctx context.Context, s Spec) (io.ReadWriteCloser, error)
 	c := Command{Args: []string{"sftp"}, Dir: "/", Files: true}
 	init, err := r.init(s.Name)
 	if err == nil && init == nil { // it may be starting: then it is not entered as a stopped one
-		var giveBack func()
-		if giveBack, err = r.turns.TakeWithin(ctx, s.Name); err == nil {
-			defer giveBack()
+		var unlock func()
+		if unlock, err = r.locks.LockContext(ctx, s.Name); err == nil {
+			defer unlock()
 			init, err = r.init(s.Name)
 		}
 	}

@@ -29,7 +29,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/turns"
+	"incusd/internal/keyedmutex"
 )
 
 const (
@@ -46,7 +46,7 @@ const (
 type Runtime struct {
 	dir        string
 	log        *slog.Logger
-	turns      turns.Turns // of what starts and removes a container, by its name
+	locks      keyedmutex.Mutex // of what starts and removes a container, by its name
 	self       program
 	processors processors
 	lxcfs      string // see lxcfsPath
@@ -158,7 +158,7 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 	if err := checkName(s.Name); err != nil {
 		return err
 	}
-	defer r.turns.Take(s.Name)()
+	defer r.locks.Lock(s.Name)()
 	ctx, cancel := context.WithTimeout(ctx, startTime)
 	defer cancel()
 	if err := r.clear(ctx, s.Name); err != nil {
@@ -496,7 +496,7 @@ func (r *Runtime) Remove(ctx context.Context, name string) error {
 	if err := checkName(name); err != nil {
 		return err
 	}
-	defer r.turns.Take(name)()
+	defer r.locks.Lock(name)()
 	ctx, cancel := context.WithTimeout(ctx, killTime)
 	defer cancel()
 	if err := r.clear(ctx, name); err != nil {

@@ -93,8 +93,8 @@ func (m *Manager) doTree(ctx context.Context, p Pool, t tree, work func(trees) e
 	if err != nil {
 		return err
 	}
-	defer m.trees.Share(p.Name)()
-	defer m.trees.Take(p.Name + "/" + t.String())()
+	defer m.trees.RLock(p.Name)()
+	defer m.trees.Lock(p.Name + "/" + t.String())()
 	if err := m.present(ctx, d, p); err != nil {
 		return explain(err)
 	}
@@ -151,14 +151,14 @@ func (m *Manager) withImage(ctx context.Context, d trees, p Pool, image tree, un
 	}
 	lock := p.Name + "/" + image.String()
 	ifThere := func() (there bool, err error) {
-		defer m.trees.Share(lock)()
+		defer m.trees.RLock(lock)()
 		if there, err = d.hasTree(ctx, p, image); err != nil || !there {
 			return there, err
 		}
 		return true, use(image)
 	}
 	fetch := func() error {
-		defer m.trees.Take(lock)()
+		defer m.trees.Lock(lock)()
 		return makeWhole(ctx, d, p, image, func() error { return d.makeTree(ctx, p, image, 0, unpack) })
 	}
 	for { // the image may be deleted between the two steps
@@ -189,7 +189,7 @@ func (m *Manager) CopyRoot(ctx context.Context, p Pool, from, to Root) error {
 			if err := mustHave(ctx, d, p, from); err != nil { // also if it is the same one, whose lock is taken
 				return err
 			}
-			defer m.trees.Share(p.Name + "/" + from.tree().String())()
+			defer m.trees.RLock(p.Name + "/" + from.tree().String())()
 			return d.cloneTree(ctx, p, from.tree(), to.tree(), size)
 		})
 	})
@@ -260,7 +260,7 @@ func (m *Manager) Images(ctx context.Context, p Pool) (fingerprints []string, er
 	if err != nil {
 		return nil, err
 	}
-	defer m.trees.Share(p.Name)()
+	defer m.trees.RLock(p.Name)()
 	if err := m.present(ctx, d, p); err != nil {
 		return nil, explain(err)
 	}

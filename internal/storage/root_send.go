@@ -24,7 +24,7 @@ func (m *Manager) SendRoot(ctx context.Context, p Pool, r Root, to io.Writer, fr
 		if err != nil {
 			return err
 		}
-		defer m.trees.Share(p.Name)()
+		defer m.trees.RLock(p.Name)()
 		return archive.Send(ctx, path, to)
 	}
 	// The snapshot is one of the images of the pool. So if a crash leaves it, it goes with the images that nobody has.
@@ -43,7 +43,7 @@ func (m *Manager) sendSnapshot(ctx context.Context, d trees, p Pool, r Root, sna
 		}
 	}()
 	take := func() error {
-		defer m.trees.Share(p.Name + "/" + r.tree().String())()
+		defer m.trees.RLock(p.Name + "/" + r.tree().String())()
 		if err := mustHave(ctx, d, p, r); err != nil {
 			return err
 		}

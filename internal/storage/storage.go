@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/turns"
+	"incusd/internal/keyedmutex"
 )
 
 // A Pool is a storage pool on this machine, as the cluster wants it.
@@ -84,11 +84,11 @@ type driver interface {
 type Manager struct {
 	cfg     Config
 	drivers map[string]driver
-	pools   turns.Turns // by name
-	sources turns.Turns // by what pools are made on; see ground
-	trees   turns.Turns // by pool, and by pool and tree; see doTree
-	seen    sync.Map    // the drivers that worked here once, by name
-	sent    sync.Map    // the names of the trees that SendRoot has made
+	pools   keyedmutex.Mutex // by name
+	sources keyedmutex.Mutex // by what pools are made on; see ground
+	trees   keyedmutex.Mutex // by pool, and by pool and tree; see doTree
+	seen    sync.Map         // the drivers that worked here once, by name
+	sent    sync.Map         // the names of the trees that SendRoot has made
 
 	mountErrors sync.Map // why the last MountPool failed, by pool key
 
@@ -197,7 +197,7 @@ func (m *Manager) do(ctx context.Context, p Pool, change func(driver) error) err
 	if !filepath.IsLocal(p.Name) || strings.ContainsRune(p.Name, filepath.Separator) {
 		return api.Errorf(api.NameInvalid, "Invalid storage pool name: %q cannot be a folder", p.Name)
 	}
-	defer m.pools.Take(p.Name)()
+	defer m.pools.Lock(p.Name)()
 	return explain(change(d))
 }
 
@@ -211,7 +211,7 @@ func (m *Manager) CheckPool(ctx context.Context, p Pool) error {
 // did.
 func (m *Manager) CreatePool(ctx context.Context, p Pool) (chosen map[string]string, err error) {
 	err = m.do(ctx, p, func(d driver) error {
-		defer m.sources.Take(p.ground())()
+		defer m.sources.Lock(p.ground())()
 		if err := d.check(ctx, p); err != nil {
 			return err
 		}
@@ -307,7 +307,7 @@ func (m *Manager) AnewPool(p Pool) map[string]string {
 // again.
 func (m *Manager) ReleasePool(ctx context.Context, p Pool) error {
 	return m.do(ctx, p, func(d driver) error {
-		defer m.trees.Take(p.Name)()
+		defer m.trees.Lock(p.Name)()
 		if err := d.present(ctx, p); errors.Is(err, api.Unavailable) {
 			return nil
 		} else if err != nil {
@@ -336,9 +336,9 @@ func (m *Manager) UpdatePool(ctx context.Context, before, next Pool) (chosen map
 func (m *Manager) DeletePool(ctx context.Context, p Pool) error {
 	return m.do(ctx, p, func(d driver) error {
 		if on := p.ground(); on != folders { // a folder needs no lock: no other pool is made where this pool's mark is
-			defer m.sources.Take(on)()
+			defer m.sources.Lock(on)()
 		}
-		defer m.trees.Take(p.Name)()
+		defer m.trees.Lock(p.Name)()
 		if err := checkUnused(ctx, d, p); err != nil {
 			return err
 		}

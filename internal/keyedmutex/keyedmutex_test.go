@@ -1,4 +1,4 @@
-package turns
+package keyedmutex
 
 import (
 	"sync"
@@ -8,74 +8,74 @@ import (
 
 func TestOneGoroutineAtATimeHasALock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var all Turns
-		giveA := all.Take("a")
-		all.Take("b")() // does not wait for a
+		var all Mutex
+		unlockA := all.Lock("a")
+		all.Lock("b")() // does not wait for a
 		order := make(chan string, 2)
 		go func() {
-			defer all.Take("a")()
+			defer all.Lock("a")()
 			order <- "second"
 		}()
 		synctest.Wait()
 		order <- "first"
-		giveA()
+		unlockA()
 		if one, two := <-order, <-order; one != "first" || two != "second" {
 			t.Errorf("%s, %s", one, two)
 		}
 		synctest.Wait()
-		if len(all.taken) != 0 {
-			t.Errorf("%d names are remembered", len(all.taken))
+		if len(all.entries) != 0 {
+			t.Errorf("%d names are remembered", len(all.entries))
 		}
 	})
 }
 
-func TestManyGoroutinesTakeTurns(t *testing.T) {
-	var all Turns
+func TestLockSerializesManyGoroutines(t *testing.T) {
+	var all Mutex
 	var wg sync.WaitGroup
 	count := map[string]*int{"a": new(int), "b": new(int)}
 	for i := range 200 {
 		name := []string{"a", "b"}[i%2]
 		wg.Go(func() {
-			defer all.Take(name)()
+			defer all.Lock(name)()
 			*count[name]++
 		})
 	}
 	wg.Wait()
-	if *count["a"] != 100 || *count["b"] != 100 || len(all.taken) != 0 {
-		t.Errorf("%d, %d; %d left", *count["a"], *count["b"], len(all.taken))
+	if *count["a"] != 100 || *count["b"] != 100 || len(all.entries) != 0 {
+		t.Errorf("%d, %d; %d left", *count["a"], *count["b"], len(all.entries))
 	}
 }
 
-func TestALockThatIsSharedIsTakenOnlyAfterAllHaveGivenItBack(t *testing.T) {
+func TestLockWaitsForAllReaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var all Turns
-		first, second := all.Share("a"), all.Share("a")
+		var all Mutex
+		first, second := all.RLock("a"), all.RLock("a")
 		taken := false
 		go func() {
-			defer all.Take("a")()
+			defer all.Lock("a")()
 			taken = true
 		}()
-		for _, giveBack := range []func(){first, second} {
+		for _, unlock := range []func(){first, second} {
 			synctest.Wait()
 			if taken {
 				t.Error("it was taken while it was shared")
 			}
-			giveBack()
+			unlock()
 		}
 		synctest.Wait()
-		if !taken || len(all.taken) != 0 {
-			t.Errorf("it was taken: %v; %d names are remembered", taken, len(all.taken))
+		if !taken || len(all.entries) != 0 {
+			t.Errorf("it was taken: %v; %d names are remembered", taken, len(all.entries))
 		}
-		giveBack := all.Take("a")
+		unlock := all.Lock("a")
 		shared := false
 		go func() {
-			defer all.Share("a")()
+			defer all.RLock("a")()
 			shared = true
 		}()
 		synctest.Wait()
 		if shared {
 			t.Error("it was shared while it was taken")
 		}
-		giveBack()
+		unlock()
 	})
 }

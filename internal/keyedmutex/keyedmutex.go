@@ -1,0 +1,84 @@
+// Package keyedmutex provides reader/writer locks by key. Work on one key is serialized, and other keys are unaffected.
+package keyedmutex
+
+import (
+	"context"
+	"sync"
+)
+
+// A Mutex is a set of locks by key. It keeps no memory for a key that is not in use. The zero value is ready to use.
+type Mutex struct {
+	mu      sync.Mutex
+	entries map[string]*entry
+}
+
+// An entry is the lock of one key. It blocks on channels, because testing/synctest does not advance its clock while a
+// goroutine waits for a sync.Mutex.
+type entry struct {
+	held     chan struct{} // has an element while the lock is held
+	readLock chan struct{} // guards readers
+	readers  int
+	refs     int // goroutines that hold the lock or wait for it
+}
+
+// Lock blocks until it holds the key exclusively.
+func (m *Mutex) Lock(key string) (unlock func()) {
+	unlock, _ = m.LockContext(context.Background(), key) // fails only with its context
+	return unlock
+}
+
+// LockContext is like Lock, but returns the error of ctx if that ends first.
+func (m *Mutex) LockContext(ctx context.Context, key string) (unlock func(), err error) {
+	e := m.ref(key)
+	select {
+	case e.held <- struct{}{}:
+		return func() {
+			<-e.held
+			m.unref(key, e)
+		}, nil
+	case <-ctx.Done():
+		m.unref(key, e)
+		return nil, ctx.Err()
+	}
+}
+
+// RLock blocks until it holds the key together with any other readers. Lock waits for all of them.
+func (m *Mutex) RLock(key string) (unlock func()) {
+	e := m.ref(key)
+	e.readLock <- struct{}{}
+	if e.readers++; e.readers == 1 {
+		e.held <- struct{}{}
+	}
+	<-e.readLock
+	return func() {
+		e.readLock <- struct{}{}
+		if e.readers--; e.readers == 0 {
+			<-e.held
+		}
+		<-e.readLock
+		m.unref(key, e)
+	}
+}
+
+func (m *Mutex) ref(key string) *entry {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	e, ok := m.entries[key]
+	if !ok {
+		if m.entries == nil {
+			m.entries = map[string]*entry{}
+		}
+		e = &entry{held: make(chan struct{}, 1), readLock: make(chan struct{}, 1)}
+		m.entries[key] = e
+	}
+	e.refs++
+	return e
+}
+
+func (m *Mutex) unref(key string, e *entry) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if e.refs--; e.refs == 0 {
+		delete(m.entries, key)
+	}
+}
