@@ -17,6 +17,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/archive"
+	"incusd/internal/durable"
 )
 
 // Each image is a folder, named by its fingerprint. It has the file "image", or the files "metadata" and "rootfs". A
@@ -164,25 +165,14 @@ func (s *Service) keep(u *Upload) error {
 		u.Discard() // the same image, for another project
 		return nil
 	}
-	if err := syncFolder(u.dir); err != nil {
+	if err := durable.Sync(u.dir); err != nil {
 		return err
 	}
-	if err := os.Rename(u.dir, at); err != nil {
-		return err
-	}
-	return syncFolder(s.cfg.Dir)
+	return durable.Rename(u.dir, at)
 }
 
 // linkInto gives a file another name in a folder.
 func linkInto(file, dir string) error { return os.Link(file, filepath.Join(dir, filepath.Base(file))) }
-
-func syncFolder(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
-}
 
 // present lists the fingerprints of the images on this member's disk, in order.
 func (s *Service) present() ([]string, error) {

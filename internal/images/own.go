@@ -10,13 +10,11 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
 // TemplatesFolder is where the templates of an instance lie, in its folder.
 const TemplatesFolder = templates
-
-// unfinishedFile has the new text of a file until that is whole.
-const unfinishedFile = ".unfinished"
 
 // ReadOwn returns what metadata.yaml in the folder of an instance says. It is the zero value if there is none, since the
 // instance was made without an image.
@@ -46,20 +44,7 @@ func WriteOwn(folder *os.Root, m api.ImageMetadata) error {
 	if err != nil {
 		return err
 	}
-	return replaceFile(folder, metadataFile, text)
-}
-
-// replaceFile writes a file whole or not at all.
-func replaceFile(folder *os.Root, name string, text []byte) error {
-	file, err := folder.Create(unfinishedFile)
-	if err != nil {
-		return err
-	}
-	_, err = file.Write(text)
-	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
-		return errors.Join(err, folder.Remove(unfinishedFile))
-	}
-	return folder.Rename(unfinishedFile, name)
+	return durable.WriteFileIn(folder, metadataFile, text, 0o666)
 }
 
 // checkTemplate refuses what is not the name of a template.
@@ -97,7 +82,7 @@ func WriteTemplate(folder *os.Root, name string, text []byte) error {
 	if err := folder.Mkdir(templates, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return replaceFile(folder, path.Join(templates, name), text)
+	return durable.WriteFileIn(folder, path.Join(templates, name), text, 0o666)
 }
 
 // DeleteTemplate deletes a template from the folder of an instance.

@@ -18,6 +18,7 @@ import (
 
 	"incusd/api"
 	"incusd/buildinfo"
+	"incusd/internal/durable"
 )
 
 // Format is the version of the file format that this build writes. It reads this version and all older ones.
@@ -116,7 +117,7 @@ func create(path string) error {
 	if err := os.Link(fresh, path); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return syncDir(filepath.Dir(path))
+	return durable.Sync(filepath.Dir(path))
 }
 
 // fill makes an empty store in the empty file at path.
@@ -134,15 +135,6 @@ func fill(path string) error {
 		return put(tx, bucketMeta, keyFormat, Format)
 	})
 	return errors.Join(err, db.Close())
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	return d.Sync()
 }
 
 func openBolt(path string) (db *bolt.DB, err error) {

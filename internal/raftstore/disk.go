@@ -64,7 +64,7 @@ func openDisk(cfg *Config) (*disk, error) {
 	}
 	if cfg.Create {
 		// The caller will note that this replica is in use, so its folder must survive a power cut.
-		if err := syncFolders(cfg.Dir); err != nil {
+		if err := syncDirs(cfg.Dir); err != nil {
 			return nil, errors.Join(err, d.close())
 		}
 	}

@@ -13,6 +13,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/durable"
 )
 
 // journalSize is the size of the journal in bytes. The file gets its full size when it is made, and later records
@@ -48,7 +50,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 func openJournal(dir string) (*journal, []*raft.Log, error) {
 	file, err := os.OpenFile(journalFile(dir), os.O_RDWR, 0)
 	if errors.Is(err, os.ErrNotExist) {
-		file, err = makeJournal(journalFile(dir))
+		file, err = createJournal(journalFile(dir))
 	}
 	if err != nil {
 		return nil, nil, err
@@ -74,27 +76,12 @@ func readJournal(dir string) ([]*raft.Log, error) {
 	return (&journal{file: file}).read()
 }
 
-// makeJournal makes an empty journal. After a crash the file is complete or not there at all.
-func makeJournal(path string) (*os.File, error) {
-	begun := path + ".new"
-	file, err := os.OpenFile(begun, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
+// createJournal atomically creates an empty journal and opens it.
+func createJournal(path string) (*os.File, error) {
+	if err := durable.WriteFile(path, make([]byte, journalSize), 0o600); err != nil {
 		return nil, err
 	}
-	_, err = file.Write(make([]byte, journalSize))
-	if err == nil {
-		err = file.Sync()
-	}
-	if err == nil {
-		err = os.Rename(begun, path)
-	}
-	if err == nil {
-		err = syncFolder(filepath.Dir(path))
-	}
-	if err != nil {
-		return nil, errors.Join(err, file.Close(), os.RemoveAll(begun))
-	}
-	return file, nil
+	return os.OpenFile(path, os.O_RDWR, 0)
 }
 
 // reset empties the journal. On the disk the old records are valid until the next one is written.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"incusd/internal/durable"
 	"incusd/internal/state"
 )
 
@@ -124,7 +125,7 @@ func Build(dir string, view *state.View, term uint64) error {
 	if err := errors.Join(d.fill(view, max(term, view.Term())), d.close()); err != nil {
 		return diskError("write the new store", err)
 	}
-	return syncFolders(dir)
+	return syncDirs(dir)
 }
 
 func (d *disk) fill(view *state.View, term uint64) error {
@@ -151,20 +152,7 @@ type idEncoder struct{ raft.Transport }
 
 func (idEncoder) EncodePeer(id raft.ServerID, _ raft.ServerAddress) []byte { return []byte(id) }
 
-// syncFolders brings the entries of dir, of its folder of snapshots and of its parent folder to the disk.
-func syncFolders(dir string) error {
-	for _, path := range []string{filepath.Join(dir, "snapshots"), dir, filepath.Dir(dir)} {
-		if err := syncFolder(path); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func syncFolder(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return diskError("write the new store", errors.Join(f.Sync(), f.Close()))
+// syncDirs flushes the entries of dir, of its snapshot directory and of its parent.
+func syncDirs(dir string) error {
+	return diskError("write the new store", durable.Sync(filepath.Join(dir, "snapshots"), dir, filepath.Dir(dir)))
 }

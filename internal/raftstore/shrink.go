@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 
 	"go.etcd.io/bbolt"
+
+	"incusd/internal/durable"
 )
 
 // A log file never gets smaller by itself, because bbolt keeps the space of deleted entries for later ones. So a log
@@ -34,7 +36,7 @@ func shrinkLog(path string) error {
 	if err := os.Rename(fresh, path); err != nil {
 		return errors.Join(err, os.Remove(fresh))
 	}
-	return syncFolder(filepath.Dir(path))
+	return diskError("write the new store", durable.Sync(filepath.Dir(path)))
 }
 
 // sweepShrunk removes an unfinished copy that a crash has left.

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/durable"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -51,10 +52,10 @@ func (s *Server) backUp(now time.Time) (to string, err error) {
 	if err := os.RemoveAll(to); err != nil {
 		return "", err
 	}
-	if err := os.Rename(part, to); err != nil {
+	if err := durable.Rename(part, to); err != nil {
 		return "", err
 	}
-	return to, syncFolder(s.files.Dir)
+	return to, nil
 }
 
 // copyTree copies files and folders so that only their owner can read them, and waits until they are on the disk.
@@ -89,14 +90,6 @@ func copyFile(from, to string) error {
 	}
 	_, err = io.Copy(out, in)
 	return errors.Join(err, out.Sync(), out.Close())
-}
-
-func syncFolder(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }
 
 // A Recovered is the result of a recovery.

@@ -347,7 +347,8 @@ func (r *Runtime) command(ctx context.Context, program, name string, args ...str
 	return cmd
 }
 
-// replace writes a file whole or not at all: a broken configuration makes a container unreachable for LXC.
+// replace atomically replaces a file: LXC cannot reach a container with a truncated configuration. It does not sync,
+// because every start rewrites these files and no container outlives a power failure.
 func replace(path, text string) error {
 	if err := os.WriteFile(path+".new", []byte(text), 0o600); err != nil {
 		return err

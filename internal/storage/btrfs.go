@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
 // btrfsDriver makes a pool in a loop file, on a block device, or as a subvolume of an existing btrfs. The pool's mark
@@ -180,7 +181,7 @@ func (d *btrfsDriver) createSubvolume(ctx context.Context, p Pool) error {
 	if err := unix.Renameat2(unix.AT_FDCWD, begun, unix.AT_FDCWD, source, unix.RENAME_NOREPLACE); err != nil {
 		return fmt.Errorf("give the subvolume its place at %s: %w", source, err)
 	}
-	return syncPath(filepath.Dir(source))
+	return durable.Sync(filepath.Dir(source))
 }
 
 func (d *btrfsDriver) format(ctx context.Context, p Pool, on string) error {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
 // volumesFolder is the folder of the custom volumes in a pool's root.
@@ -173,7 +174,7 @@ func makeFolderVolume(path string, v Volume, mkdir func(string) error) error {
 		return err
 	}
 	if v.ContentType != api.VolumeBlock {
-		return errors.Join(setInitial(path, v), syncPath(path))
+		return errors.Join(setInitial(path, v), durable.Sync(path))
 	}
 	size, err := blockSize(v)
 	if err != nil {
@@ -183,7 +184,7 @@ func makeFolderVolume(path string, v Volume, mkdir func(string) error) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(file.Truncate(int64(size)), file.Sync(), file.Close(), syncPath(path))
+	return errors.Join(file.Truncate(int64(size)), file.Sync(), file.Close(), durable.Sync(path))
 }
 
 func blockFile(volume string) string { return filepath.Join(volume, "root.img") }

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"incusd/internal/durable"
 )
 
 // Not every machine that runs the tests has LVM or zfs. The fakes here answer like their tools, and keep the files of the
@@ -135,7 +137,7 @@ func (f *fakeLVM) run(ctx context.Context, name string, args ...string) (string,
 		}
 		f.volumes[created] = tag
 		if given["--snapshot"] != "" {
-			if point, err := mountOf(file); err != nil || point != "" && syncAll(point) != nil {
+			if point, err := mountOf(file); err != nil || point != "" && durable.SyncFS(point) != nil {
 				return "", fmt.Errorf("lvcreate: %s cannot be frozen: %w", volume, err)
 			}
 			return execute(ctx, "cp", file, filepath.Join(f.dir, created))

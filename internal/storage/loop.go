@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
 const (
@@ -77,7 +78,7 @@ func (at place) createLoop(p Pool) (size uint64, err error) {
 	} else if err != nil {
 		return 0, err
 	}
-	return size, syncPath(filepath.Dir(at.loopFile(p)))
+	return size, durable.Sync(filepath.Dir(at.loopFile(p)))
 }
 
 // loopMark returns the second name of the pool's loop file, which has the pool's key. The file gets this name first and

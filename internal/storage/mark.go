@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
 // markFile is in the root of a pool that is a folder or a file system, and says to which pool that belongs. It is on
@@ -66,14 +67,14 @@ func claim(folder string, p Pool) error { return claimAs(folder, p, markOf(p)) }
 func claimAs(folder string, p Pool, m mark) (err error) {
 	name := draft(folder, p)
 	defer func() { err = errors.Join(err, removeFile(name)) }()
-	if err := writeSynced(name, make([]byte, probeSize)); err != nil {
+	if err := durable.Stage(name, make([]byte, probeSize), 0o666); err != nil {
 		return err
 	}
 	text, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
-	if err := writeSynced(name, append(text, '\n')); err != nil {
+	if err := durable.Stage(name, append(text, '\n'), 0o666); err != nil {
 		return err
 	}
 	switch err := os.Link(name, filepath.Join(folder, markFile)); {
@@ -84,7 +85,7 @@ func claimAs(folder string, p Pool, m mark) (err error) {
 	case err != nil:
 		return err
 	}
-	return syncPath(folder)
+	return durable.Sync(folder)
 }
 
 // checkUnclaimed refuses a folder that belongs to a pool, or that lies in the folder of a pool.
@@ -151,7 +152,7 @@ func release(folder string, p Pool, empty func() error) (kept string, err error)
 	if err := removeFile(filepath.Join(folder, markFile)); err != nil {
 		return "", err
 	}
-	return "", syncPath(folder)
+	return "", durable.Sync(folder)
 }
 
 // removeFile removes a file. It is harmless if there is none.
@@ -175,13 +176,4 @@ func removeFolder(path string) (kept string, err error) {
 	default:
 		return "", fmt.Errorf("remove %s: %w", path, err)
 	}
-}
-
-func writeSynced(name string, data []byte) error {
-	file, err := os.Create(name)
-	if err != nil {
-		return err
-	}
-	_, err = file.Write(data)
-	return errors.Join(err, file.Sync(), file.Close())
 }

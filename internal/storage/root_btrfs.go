@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"incusd/internal/durable"
 )
 
 // The trees of the driver btrfs are subvolumes, and clones are snapshots.
@@ -37,7 +39,7 @@ func (d *btrfsDriver) makeTree(ctx context.Context, p Pool, t tree, size uint64,
 		if err := fill(ctx, begun); err != nil {
 			return err
 		}
-		if err := syncAll(begun); err != nil {
+		if err := durable.SyncFS(begun); err != nil {
 			return err
 		}
 		return d.limitRoot(ctx, p, begun, size)

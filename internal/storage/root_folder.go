@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
 // The trees of the drivers dir and btrfs are folders. Only root can look into them: programs in them may run with the
@@ -49,7 +50,7 @@ func dropFolderTree(root string, t tree, remove func(path string) error) error {
 	case err != nil:
 		return err
 	}
-	if err := syncPath(filepath.Join(root, t.folder)); err != nil {
+	if err := durable.Sync(filepath.Join(root, t.folder)); err != nil {
 		return err
 	}
 	return remove(t.begun(root))
@@ -108,7 +109,7 @@ func (d *dirDriver) makeTree(ctx context.Context, p Pool, t tree, _ uint64, fill
 		if err := fill(ctx, begun); err != nil {
 			return err
 		}
-		return syncAll(begun)
+		return durable.SyncFS(begun)
 	})
 }
 
@@ -118,7 +119,7 @@ func (d *dirDriver) cloneTree(ctx context.Context, p Pool, from, to tree, _ uint
 		if _, err := d.run(ctx, "cp", "--archive", "--reflink=auto", from.in(d.root(p)), begun); err != nil {
 			return err
 		}
-		return syncAll(begun)
+		return durable.SyncFS(begun)
 	})
 }
 

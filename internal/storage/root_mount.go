@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"incusd/internal/durable"
 )
 
 // The trees of the drivers lvm and zfs are file systems of their own. They are mounted below the pool's folder in the
@@ -41,7 +43,7 @@ func (at place) fillTree(ctx context.Context, run runner, p Pool, t tree, kind, 
 	}
 	why := fill(ctx, path)
 	if why == nil {
-		why = syncAll(path) // umount reports no write errors, and does not flush while another namespace has the mount
+		why = durable.SyncFS(path) // umount reports no write errors, and does not flush while another namespace has the mount
 	}
 	_, err := run(context.WithoutCancel(ctx), "umount", path)
 	return errors.Join(why, err, removeEmpty(path))

@@ -10,6 +10,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/durable"
 )
 
 // The database records a change as soon as the Manager returns, so the change must survive a power cut by then.
@@ -73,7 +75,7 @@ func (d *lvmDriver) sync(ctx context.Context, p Pool) error {
 	case !saysNotThere(err):
 		return errors.Join(err, syncExisting(strings.Fields(devices)...))
 	case isBlockDevice(p.asked()): // the volume group was deleted
-		return syncPath(p.asked())
+		return durable.Sync(p.asked())
 	}
 	return nil
 }
@@ -81,32 +83,14 @@ func (d *lvmDriver) sync(ctx context.Context, p Pool) error {
 // sync has nothing to do: zfs commands return after their transaction group is on the disk.
 func (d *zfsDriver) sync(context.Context, Pool) error { return nil }
 
-// syncPath flushes a file, a block device or the entries of a directory.
-func syncPath(path string) error {
-	file, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(file.Sync(), file.Close())
-}
-
-// syncExisting calls syncPath for the paths that exist.
+// syncExisting calls durable.Sync for the paths that exist.
 func syncExisting(paths ...string) error {
 	for _, path := range paths {
-		if err := syncPath(path); err != nil && exists(path) {
+		if err := durable.Sync(path); err != nil && exists(path) {
 			return err
 		}
 	}
 	return nil
-}
-
-// syncAll flushes the whole file system that contains path.
-func syncAll(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(unix.Syncfs(int(dir.Fd())), dir.Close())
 }
 
 // truncateSynced durably sets the size of a file.
@@ -114,5 +98,5 @@ func truncateSynced(path string, size int64) error {
 	if err := os.Truncate(path, size); err != nil {
 		return err
 	}
-	return syncPath(path)
+	return durable.Sync(path)
 }

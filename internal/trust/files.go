@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
 // File modes of a key pair's two files.
@@ -106,14 +107,14 @@ func (k *KeyPair) Save(certFile, keyFile string) error {
 	// Two files cannot be replaced in one step. So Save writes both beside their targets, then moves the key, and
 	// then the certificate. As soon as the new key is in place, the new pair counts, even if its certificate still
 	// has to be moved. See finishSave.
-	if err := writeFile(pending(keyFile), k.KeyPEM, keyMode); err != nil {
-		return err
+	if err := durable.Stage(pending(keyFile), k.KeyPEM, keyMode); err != nil {
+		return diskFull(err)
 	}
-	if err := writeFile(pending(certFile), k.CertPEM, certMode); err != nil {
-		return err
+	if err := durable.Stage(pending(certFile), k.CertPEM, certMode); err != nil {
+		return diskFull(err)
 	}
-	if err := syncDir(filepath.Dir(keyFile)); err != nil {
-		return err
+	if err := durable.Sync(filepath.Dir(keyFile)); err != nil {
+		return diskFull(err)
 	}
 	if err := move(pending(keyFile), keyFile); err != nil {
 		return err
@@ -150,42 +151,7 @@ func exists(name string) (bool, error) {
 	return err == nil, err
 }
 
-// writeFile writes a file that is not in use yet, and waits until it is on disk.
-func writeFile(name string, data []byte, mode fs.FileMode) error {
-	// An old file may have another mode, and mode has an effect only on new files.
-	if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
-	if err != nil {
-		return diskFull(err)
-	}
-	_, err = f.Write(data)
-	if err == nil {
-		err = f.Sync()
-	}
-	if closeErr := f.Close(); err == nil {
-		err = closeErr
-	}
-	return diskFull(err)
-}
-
-func move(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
-		return diskFull(err)
-	}
-	return syncDir(filepath.Dir(to))
-}
-
-// syncDir waits until the names of the files in dir are on disk.
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	return diskFull(d.Sync())
-}
+func move(from, to string) error { return diskFull(durable.Rename(from, to)) }
 
 // diskFull gives an error about missing space the reason api.DiskFull.
 func diskFull(err error) error {
