@@ -10,9 +10,9 @@ import (
 	"os"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -245,12 +245,12 @@ func (m Mount) detach(ctx context.Context, c *live) error {
 			return err
 		}
 		for range 100 { // what the container has mounted at the same place goes first
-			mounts, err := io.ReadAll(io.NewSectionReader(list, 0, math.MaxInt64))
+			mounts, err := mountinfo.GetMountsFromReader(io.NewSectionReader(list, 0, math.MaxInt64), nil)
 			if err != nil {
 				return err
 			}
 			point := ""
-			if point, id = findMount(string(mounts), id, place); point == "" {
+			if point, id = findMount(mounts, id, place); point == "" {
 				return nil
 			}
 			if err := unix.Unmount(point, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {
@@ -268,21 +268,13 @@ func (m Mount) detach(ctx context.Context, c *live) error {
 	return err
 }
 
-// findMount returns where a mount is now by the lines of /proc/PID/mountinfo, or "", and its ID. Without an ID it is the first
-// one that was mounted at its place, since the container had it when it started.
-func findMount(mounts string, id uint64, place string) (string, uint64) {
-	for line := range strings.Lines(mounts) {
-		fields := strings.Fields(line)
-		if len(fields) < 5 {
-			continue
-		}
-		n, err := strconv.ParseUint(fields[0], 10, 64)
-		if point := unescape.Replace(fields[4]); err == nil && (n == id || id == 0 && point == place) {
-			return point, n
+// findMount returns the current mount point of a mount, or "", and its ID. Without an ID it takes the first mount at
+// place, which is the one that the container started with.
+func findMount(mounts []*mountinfo.Info, id uint64, place string) (string, uint64) {
+	for _, m := range mounts {
+		if uint64(m.ID) == id || id == 0 && m.Mountpoint == place {
+			return m.Mountpoint, uint64(m.ID)
 		}
 	}
 	return "", id
 }
-
-// unescape reads the paths of /proc/PID/mountinfo.
-var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)

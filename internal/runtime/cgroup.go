@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -24,11 +25,11 @@ type hierarchies struct {
 }
 
 func readHierarchies() (hierarchies, error) {
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	mounts, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return hierarchies{}, err
 	}
-	h := parseHierarchies(string(mounts))
+	h := findHierarchies(mounts)
 	if h.v2 == "" && len(h.v1) == 0 {
 		return h, errors.New("containers need control groups, and none are mounted below /sys/fs/cgroup")
 	}
@@ -47,21 +48,16 @@ func readHierarchies() (hierarchies, error) {
 	return h, nil
 }
 
-func parseHierarchies(mountinfo string) hierarchies {
+func findHierarchies(mounts []*mountinfo.Info) hierarchies {
 	h := hierarchies{v1: map[string]string{}}
-	for line := range strings.Lines(mountinfo) {
-		place, kind, _ := strings.Cut(line, " - ")
-		from, what := strings.Fields(place), strings.Fields(kind)
-		if len(from) < 5 || len(what) < 3 {
-			continue
-		}
-		switch what[0] {
+	for _, m := range mounts {
+		switch m.FSType {
 		case "cgroup2":
-			h.v2 = from[4]
+			h.v2 = m.Mountpoint
 		case "cgroup":
-			for option := range strings.SplitSeq(what[2], ",") {
+			for option := range strings.SplitSeq(m.VFSOptions, ",") {
 				if option != "rw" && option != "ro" {
-					h.v1[option] = from[4]
+					h.v1[option] = m.Mountpoint
 				}
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/moby/sys/mountinfo"
 
 	"incusd/api"
 )
@@ -25,7 +26,11 @@ func TestHierarchiesOfBothVersionsAreFound(t *testing.T) {
 			hierarchies{v1: map[string]string{"cpu": "/sys/fs/cgroup/cpu,cpuacct", "cpuacct": "/sys/fs/cgroup/cpu,cpuacct"}, v2: "/sys/fs/cgroup/unified"},
 		},
 	} {
-		if diff := cmp.Diff(c.want, parseHierarchies(c.mounts), cmp.AllowUnexported(hierarchies{})); diff != "" {
+		mounts, err := mountinfo.GetMountsFromReader(strings.NewReader(c.mounts), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if diff := cmp.Diff(c.want, findHierarchies(mounts), cmp.AllowUnexported(hierarchies{})); diff != "" {
 			t.Errorf("%s: %s", name, diff)
 		}
 	}

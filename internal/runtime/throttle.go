@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -142,17 +143,11 @@ func containingMount(path string) (fsType, source string) {
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {
 		path = resolved
 	}
-	mounts, _ := os.ReadFile("/proc/self/mountinfo")
-	place := ""
-	for line := range strings.Lines(string(mounts)) {
-		where, what, _ := strings.Cut(line, " - ")
-		from, kind := strings.Fields(where), strings.Fields(what)
-		if len(from) < 5 || len(kind) < 2 {
-			continue
-		}
-		point := unescape.Replace(from[4])
-		if below, err := filepath.Rel(point, path); err == nil && below != ".." && !strings.HasPrefix(below, "../") && len(point) >= len(place) {
-			place, fsType, source = point, kind[0], unescape.Replace(kind[1])
+	mounts, _ := mountinfo.GetMounts(nil)
+	longest := ""
+	for _, m := range mounts {
+		if rel, err := filepath.Rel(m.Mountpoint, path); err == nil && filepath.IsLocal(rel) && len(m.Mountpoint) >= len(longest) {
+			longest, fsType, source = m.Mountpoint, m.FSType, m.Source
 		}
 	}
 	return fsType, source

@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
@@ -163,35 +164,13 @@ func loadFilesystem(ctx context.Context, run runner, name string) error {
 	return loadModule(ctx, run, name, "/proc/filesystems", name)
 }
 
-// A mount is one line of this process's mounts.
-type mount struct{ point, source, options string }
-
-// mounts lists what is mounted, in the order of mounting. The paths have no symbolic links.
-func mounts() ([]mount, error) {
-	text, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return nil, err
-	}
-	// The kernel writes blanks and some other characters as octal numbers.
-	plain := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	var all []mount
-	for line := range strings.Lines(string(text)) {
-		place, what, _ := strings.Cut(line, " - ")
-		where, which := strings.Fields(place), strings.Fields(what)
-		if len(where) > 4 && len(which) > 1 {
-			all = append(all, mount{point: plain.Replace(where[4]), source: plain.Replace(which[1]), options: which[len(which)-1]})
-		}
-	}
-	return all, nil
-}
-
 // mountedAt returns the source of what is mounted at path. Of several mounts, that is the last, which hides the others.
 func mountedAt(path string) (source string, mounted bool, err error) {
-	all, err := mounts()
+	all, err := mountinfo.GetMounts(nil)
 	real := resolve(path)
 	for _, m := range all {
-		if m.point == real {
-			source, mounted = m.source, true
+		if m.Mountpoint == real {
+			source, mounted = m.Source, true
 		}
 	}
 	return source, mounted, err
@@ -199,14 +178,14 @@ func mountedAt(path string) (source string, mounted bool, err error) {
 
 // checkNoMounts refuses a folder if something is mounted at it or below it.
 func checkNoMounts(path string) error {
-	all, err := mounts()
+	all, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return err
 	}
 	real := resolve(path)
 	for _, m := range all {
-		if isWithin(real, m.point) {
-			return api.Errorf(api.Conflict, "'%s' cannot be removed: '%s' is mounted at '%s'", path, m.source, m.point).WithHint("unmount it, then try again")
+		if isWithin(real, m.Mountpoint) {
+			return api.Errorf(api.Conflict, "'%s' cannot be removed: '%s' is mounted at '%s'", path, m.Source, m.Mountpoint).WithHint("unmount it, then try again")
 		}
 	}
 	return nil

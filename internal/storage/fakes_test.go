@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
+
 	"incusd/internal/durable"
 )
 
@@ -175,10 +177,10 @@ func mountOf(file string) (string, error) {
 	if err != nil || device == "" {
 		return "", err
 	}
-	all, err := mounts()
+	all, err := mountinfo.GetMounts(nil)
 	for _, m := range all {
-		if m.source == device {
-			return m.point, err
+		if m.Source == device {
+			return m.Mountpoint, err
 		}
 	}
 	return "", err

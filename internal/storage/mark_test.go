@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moby/sys/mountinfo"
+
 	"incusd/api"
 )
 
@@ -382,11 +384,11 @@ func TestStateDirectoryMayBeASymlink(t *testing.T) {
 		for _, at := range []*Manager{m, direct} {
 			must(t, at.MountPool(t.Context(), p))
 		}
-		all, err := mounts()
+		all, err := mountinfo.GetMounts(nil)
 		must(t, err)
 		count := 0
 		for _, one := range all {
-			if isWithin(real, one.point) {
+			if isWithin(real, one.Mountpoint) {
 				count++
 			}
 		}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
+
 	"incusd/api"
 )
 
@@ -112,12 +114,14 @@ func withDiscard(options string) string {
 // mountLogical mounts a logical volume. If an earlier release has mounted it, it turns on discard, which xfs only allows
 // at the next mount.
 func (d *lvmDriver) mountLogical(ctx context.Context, p Pool, path, kind, options, device string) error {
-	all, err := mounts()
+	all, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return err
 	}
 	point := resolve(path)
-	lacksDiscard := func(m mount) bool { return m.point == point && !strings.Contains(m.options, "discard") }
+	lacksDiscard := func(m *mountinfo.Info) bool {
+		return m.Mountpoint == point && !strings.Contains(m.VFSOptions, "discard")
+	}
 	if kind != "xfs" && !strings.Contains(options, "nodiscard") && slices.ContainsFunc(all, lacksDiscard) {
 		_, _ = d.run(ctx, "mount", "-o", "remount,discard", path) // the volume is usable without it
 	}

@@ -144,6 +144,7 @@ var libraries = map[string][]string{
 	"github.com/hashicorp/raft":           {"internal/raftstore", "internal/daemon", "internal/clustertest"},
 	"github.com/hashicorp/raft-boltdb/v2": {"internal/raftstore"},
 	"github.com/klauspost/compress":       {"internal/images"},
+	"github.com/moby/sys/mountinfo":       {"internal/runtime", "internal/storage"},
 	"pgregory.net/rapid":                  {"test/property"},
 	"github.com/pires/go-proxyproto":      {"internal/listen"},
 	"github.com/pkg/sftp":                 {"client/clienttest", "cmd/incus", "internal/api", "internal/instances/instancestest", "internal/runtime"},
