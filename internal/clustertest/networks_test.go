@@ -31,7 +31,7 @@ func TestNetworkThatLacksSomethingSaysSoAndCanBeChanged(t *testing.T) {
 		s := c.Servers()[0]
 		mustNetwork(t, s, "br0")
 		s.Kill()
-		mend := failing(s, "start", "network br0", network.Flaw{Reason: errors.New("no DHCP")})
+		mend := failing(s, "start", "network br0", network.DegradedError{Reason: errors.New("no DHCP")})
 		s.MustStart()
 		c.Eventually("the flaw is shown and warned of", func() error {
 			if n := networkOf(t, s, "br0"); n.Status != api.EntityCreated || !strings.Contains(n.Message, "no DHCP") {

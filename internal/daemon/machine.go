@@ -43,7 +43,7 @@ func (d *Daemon) openMachine() {
 	}
 	if d.cfg.Network == nil {
 		manager := network.New(network.Config{
-			Dir: d.cfg.Paths.Dir, Owner: d.networkOwner, Log: d.log, Ailing: func(id string) { d.applier.Recheck(id) },
+			Dir: d.cfg.Paths.Dir, Owner: d.networkOwner, Log: d.log, OnHealthChange: func(id string) { d.applier.Recheck(id) },
 			MACPattern: d.macPattern,
 		})
 		defer d.wg.Go(func() { manager.WatchFirewall(d.ctx) }) // once the applier exists

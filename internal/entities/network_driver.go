@@ -24,11 +24,11 @@ func (networkDriver) holds(n localstore.Made, leaving bool) []string {
 	if leaving {
 		return []string{freeLinks}
 	}
-	return interfaces(networkFrom(n).Makes())
+	return interfaces(networkFrom(n).CreatedLinks())
 }
 
 func (networkDriver) needs(n localstore.Made, changes bool) []string {
-	needed := interfaces(networkFrom(n).Needs())
+	needed := interfaces(networkFrom(n).RequiredLinks())
 	if changes {
 		needed = append(needed, freeLinks)
 	}
@@ -55,7 +55,7 @@ func (networkDriver) update(ctx context.Context, m *Machine, before, next locals
 	switch {
 	case err == nil:
 		return nil, nil
-	case errors.As(err, new(network.HalfChanged)):
+	case errors.As(err, new(network.RollbackError)):
 		return nil, halfChanged{err}
 	}
 	return nil, untouched{err}
@@ -76,10 +76,7 @@ func (networkDriver) release(context.Context, *Machine, localstore.Made) error {
 func (networkDriver) isOwnKey(ofType, key string) bool { return network.MemberSpecific(ofType, key) }
 
 func (networkDriver) ownKeys(ofType string) []string {
-	if ofType == "bridge" {
-		return []string{"bridge.external_interfaces"}
-	}
-	return []string{"parent"}
+	return []string{network.TraitsOf(ofType).MemberKey}
 }
 
 func (networkDriver) withOwn(g goal, own map[string]string) (goal, map[string]string, error) {
@@ -92,7 +89,7 @@ func (networkDriver) withOwn(g goal, own map[string]string) (goal, map[string]st
 }
 
 func (networkDriver) checkServer(_ context.Context, _ *Machine, g goal) error {
-	if g.Type == "bridge" || g.Config["parent"] != "" {
+	if !network.TraitsOf(g.Type).NeedsParent || g.Config["parent"] != "" {
 		return nil
 	}
 	return api.Errorf(api.ConfigInvalid, "it needs an interface of this server").

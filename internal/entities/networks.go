@@ -12,14 +12,11 @@ import (
 	"incusd/internal/support"
 )
 
-// defaultNetworkType is the type of a network that is created without one.
-const defaultNetworkType = "bridge"
-
 // CreateNetwork makes a managed network. With target it does the first of two steps: it only defines the network for
 // that member.
 func (s *Service) CreateNetwork(ctx context.Context, project string, post api.NetworksPost, target string, by *api.EventRequestor) error {
 	if post.Type == "" {
-		post.Type = defaultNetworkType
+		post.Type = network.DefaultType
 	}
 	if err := network.ValidateName(post.Type, post.Name); err != nil {
 		return err
@@ -56,7 +53,7 @@ func networkConfig(view *raftstore.View, kind, name string, config, stored map[s
 	if err != nil || view.CommandVersion() >= 2 {
 		return checked, err
 	}
-	return network.Plain(kind, checked), nil
+	return network.Normalize(kind, checked), nil
 }
 
 // OfTheMachine reports whether a key of a network has an effect on the machine outside the network. Such keys are those
@@ -75,7 +72,7 @@ func isNew(view *raftstore.View, project, name string) bool {
 // sharesParent reports whether the parent of a physical network is a bridge of this machine, which several networks can
 // use. Each member has a parent of its own; this member's parent stands for all.
 func (s *Service) sharesParent(view *raftstore.View, row *state.Entity) bool {
-	if row.Kind != state.EntityNetwork || row.Type != "physical" || view.CommandVersion() < 2 {
+	if row.Kind != state.EntityNetwork || !network.TraitsOf(row.Type).ExclusiveParent || view.CommandVersion() < 2 {
 		return false
 	}
 	parent := row.Config["parent"]
@@ -170,7 +167,7 @@ func (s *Service) Interfaces(context.Context) ([]api.Network, error) {
 	}
 	managed := map[string]bool{}
 	for _, e := range s.store.Local().Entities(state.EntityNetwork) {
-		managed[e.Name] = e.Type == defaultNetworkType
+		managed[e.Name] = network.TraitsOf(e.Type).OwnsBridge
 	}
 	all = slices.DeleteFunc(all, func(n api.Network) bool { return managed[n.Name] })
 	for i := range all {
@@ -183,7 +180,7 @@ func (s *Service) Interfaces(context.Context) ([]api.Network, error) {
 // that is the parent interface.
 func (s *Service) NetworkState(_ context.Context, name string) (*api.NetworkState, error) {
 	row, ok := s.store.Local().Network(api.DefaultProject, name)
-	if ok && row.Type != defaultNetworkType {
+	if ok && network.TraitsOf(row.Type).NeedsParent {
 		if parent := row.Members[s.store.ID()].Config["parent"]; parent != "" {
 			name = parent
 		}

@@ -36,8 +36,8 @@ func (r *rechecks) take() []string {
 	return ids
 }
 
-// hasFlaw reports whether err says that a network works, but lacks something.
-func hasFlaw(err error) bool { return errors.As(err, new(network.Flaw)) }
+// isDegraded reports whether err is that of a usable network that lacks a feature.
+func isDegraded(err error) bool { return errors.As(err, new(network.DegradedError)) }
 
 // notNow is the error of an entity that was made and cannot be used at present. The applier tries it again by itself.
 type notNow struct{ error }

@@ -103,8 +103,8 @@ func (a *Applier) change(ctx context.Context, s step) (localstore.Made, error) {
 	if !a.machine.usable.has(s.row.ID) && (takenBack || driverOf(s.row.Kind).startsFirst()) {
 		err := a.machine.start(ctx, s.note)
 		switch {
-		case hasFlaw(err):
-			a.Recheck(s.row.ID) // the start that follows reports the flaw
+		case isDegraded(err):
+			a.Recheck(s.row.ID) // the start that follows reports the cause
 		case err != nil && takenBack:
 			return s.note, notNow{err}
 		case err != nil:
@@ -205,7 +205,7 @@ func (a *Applier) start(ctx, work context.Context, s step) outcome {
 		return outcome{report: &state.EntityReport{Status: state.EntityCreated}}
 	}
 	report := state.EntityReport{Status: state.EntityUnavailable, Reason: reasonOf(err)}
-	if hasFlaw(err) {
+	if isDegraded(err) {
 		report.Status = state.EntityCreated
 	}
 	if s.part.Status == report.Status && s.part.Reason == report.Reason {

@@ -16,7 +16,7 @@ func (c *Checker) checkBridges(ctx context.Context, view *state.View, member str
 	var bridges []firewall.Bridge
 	ids := map[string]string{}
 	for _, e := range view.Entities(state.EntityNetwork) {
-		if part := e.Members[member]; e.Type == "bridge" && !e.Deleting && part.Status == state.EntityCreated && part.Revision == e.Revision {
+		if part := e.Members[member]; network.TraitsOf(e.Type).OwnsBridge && !e.Deleting && part.Status == state.EntityCreated && part.Revision == e.Revision {
 			bridges, ids[e.Name] = append(bridges, bridgeOf(e)), e.ID
 		}
 	}
@@ -36,7 +36,7 @@ func (c *Checker) checkBridges(ctx context.Context, view *state.View, member str
 }
 
 func bridgeOf(e *state.Entity) firewall.Bridge {
-	bridge, config := firewall.Bridge{Name: e.Name}, network.Plain(e.Type, e.Config)
+	bridge, config := firewall.Bridge{Name: e.Name}, network.Normalize(e.Type, e.Config)
 	for _, family := range []string{"ipv4", "ipv6"} {
 		if gateway, err := netip.ParsePrefix(config[family+".address"]); err == nil {
 			bridge.Subnets = append(bridge.Subnets, firewall.Subnet{

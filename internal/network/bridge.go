@@ -15,30 +15,47 @@ import (
 	"syscall"
 
 	"github.com/vishvananda/netlink"
+
+	"incusd/api"
 )
 
-// markFile has the mark of the bridge that this daemon has made, or is about to make.
+// defaultMTU is the MTU of a bridge whose network does not set one.
+const defaultMTU = 1500
+
+// markFile holds the mark of the bridge that this daemon has created, or is about to create.
 const markFile = "mark"
 
-// mark returns the alias of a bridge that this daemon makes.
+// mark returns the alias of a bridge that this daemon creates.
 func (m *Manager) mark(n Network) string {
 	return fmt.Sprintf("incus:%s/%s/%s", m.cfg.Owner(), n.Project, n.Name)
 }
 
-// isOurs reports whether a link is the bridge of this network. Its alias is the cluster's mark, or the mark that is
-// noted here, which may have the ID of a former cluster.
+// isOurs reports whether a link is the bridge of this network. Its alias is the cluster's mark, or the mark in
+// markFile, which may have the ID of a former cluster.
 func (m *Manager) isOurs(link netlink.Link, n Network) bool {
 	if link.Type() != "bridge" {
 		return false
 	}
-	noted, err := os.ReadFile(filepath.Join(m.folder(n), markFile))
+	saved, err := os.ReadFile(filepath.Join(m.dir(n), markFile))
 	alias := link.Attrs().Alias
-	return alias == m.mark(n) || err == nil && alias != "" && alias == string(noted)
+	return alias == m.mark(n) || err == nil && alias != "" && alias == string(saved)
 }
 
-// startBridge makes the bridge if it is not there, and sets everything that the network says, except for NAT, DHCP and
-// DNS. It returns the names of ports that are not there yet.
-func (m *Manager) startBridge(n Network) (absent []string, err error) {
+// checkBridge rejects a bridge whose name belongs to a foreign interface, or whose ports are unusable.
+func (m *Manager) checkBridge(n Network, formerName string) error {
+	link, err := find(n.Name)
+	if err != nil {
+		return err
+	}
+	if link != nil && !m.isOurs(link, n) {
+		return api.Errorf(api.Conflict, "Network interface %q already exists", n.Name).WithHint("choose another name; docs/networks.md says how to end a bridge that a former daemon has left")
+	}
+	return checkPorts(n, formerName)
+}
+
+// setUpBridge creates the bridge if necessary and applies its configuration, except for NAT, DHCP and DNS. It returns
+// the names of the ports that do not exist yet.
+func (m *Manager) setUpBridge(n Network) (missing []string, err error) {
 	if err := m.writeFile(n, markFile, m.mark(n)); err != nil {
 		return nil, err
 	}
@@ -47,7 +64,7 @@ func (m *Manager) startBridge(n Network) (absent []string, err error) {
 		return nil, err
 	}
 	if link == nil {
-		if link, err = m.makeLink(n); err != nil {
+		if link, err = m.createBridge(n); err != nil {
 			return nil, err
 		}
 	}
@@ -57,23 +74,23 @@ func (m *Manager) startBridge(n Network) (absent []string, err error) {
 	for _, step := range []func() error{
 		func() error { return m.setHardwareAddress(link, n) },
 		func() error { return setBridgeMTU(link, n) },
-		func() error { return quietIPv6(n) },
+		func() error { return configureIPv6(n) },
 		func() error { return setAddresses(link, n) },
 		func() error { return netlink.LinkSetUp(link) },
 		func() error { return setRoutes(link, n) },
-		func() error { absent, err = m.attach(link, n); return err },
-		func() error { return forward(n) },
+		func() error { missing, err = m.attach(link, n); return err },
+		func() error { return enableForwarding(n) },
 	} {
 		if err := step(); err != nil {
-			return absent, err
+			return missing, err
 		}
 	}
-	return absent, nil
+	return missing, nil
 }
 
-// makeLink makes the bridge under a temporary name, marks it, and then gives it its real name. So there is never a
-// bridge of that name without a mark. Another member that shares the bridge may be faster.
-func (m *Manager) makeLink(n Network) (netlink.Link, error) {
+// createBridge creates the bridge under a temporary name, marks it and renames it, so that a bridge with the final name
+// always has a mark. Another member that shares the bridge may be faster.
+func (m *Manager) createBridge(n Network) (netlink.Link, error) {
 	if err := m.removeDraft(n); err != nil {
 		return nil, err
 	}
@@ -90,7 +107,7 @@ func (m *Manager) makeLink(n Network) (netlink.Link, error) {
 		return nil, fmt.Errorf("mark the bridge: %w", err)
 	}
 	if err := netlink.LinkSetName(link, n.Name); errors.Is(err, syscall.EEXIST) {
-		if err := errors.Join(m.removeDraft(n), m.check(n, n.Name)); err != nil {
+		if err := errors.Join(m.removeDraft(n), m.checkBridge(n, n.Name)); err != nil {
 			return nil, err
 		}
 	} else if err != nil {
@@ -99,13 +116,13 @@ func (m *Manager) makeLink(n Network) (netlink.Link, error) {
 	return linkByName(n.Name)
 }
 
-// draftName returns the name of the bridge while it is made. It follows from the folder, which no other daemon has.
+// draftName returns the temporary name of the bridge. It derives from the directory, which is unique to this daemon.
 func (m *Manager) draftName(n Network) string {
-	sum := sha256.Sum256([]byte(m.folder(n)))
+	sum := sha256.Sum256([]byte(m.dir(n)))
 	return fmt.Sprintf("i%x", sum[:6])
 }
 
-// removeDraft removes a bridge that was only half made.
+// removeDraft removes a bridge that still has its temporary name.
 func (m *Manager) removeDraft(n Network) error {
 	link, err := find(m.draftName(n))
 	if err != nil || link == nil {
@@ -148,9 +165,8 @@ func setMTU(link netlink.Link, text string) error {
 	return nil
 }
 
-// quietIPv6 keeps the machine from taking addresses or routes from its own bridge. If the bridge has no IPv6 address,
-// it switches IPv6 off there.
-func quietIPv6(n Network) error {
+// configureIPv6 disables autoconfiguration on the bridge, and IPv6 altogether if the bridge has no IPv6 address.
+func configureIPv6(n Network) error {
 	off := "0"
 	if address(n, "ipv6.address") == "" {
 		off = "1"
@@ -213,8 +229,8 @@ func setAddresses(link netlink.Link, n Network) error {
 	return nil
 }
 
-// forward makes the machine route packets for networks that have an address.
-func forward(n Network) error {
+// enableForwarding enables IP forwarding for the routed address families of the bridge.
+func enableForwarding(n Network) error {
 	for key, path := range map[string]string{"ipv4": "net/ipv4/ip_forward", "ipv6": "net/ipv6/conf/all/forwarding"} {
 		if address(n, key+".address") == "" || n.Config[key+".routing"] == "false" {
 			continue
@@ -237,8 +253,8 @@ func (m *Manager) removeBridge(ctx context.Context, n Network) error {
 	}
 	ours := link != nil && m.isOurs(link, n)
 	if link == nil {
-		_, err := os.Stat(filepath.Join(m.folder(n), markFile))
-		ours = err == nil // something else has removed it, or an earlier removal was cut off
+		_, err := os.Stat(filepath.Join(m.dir(n), markFile))
+		ours = err == nil // something else has removed it, or an earlier removal was interrupted
 	}
 	if ours {
 		if err := m.removeRules(ctx, n); err != nil {
@@ -254,5 +270,5 @@ func (m *Manager) removeBridge(ctx context.Context, n Network) error {
 			return fmt.Errorf("remove the bridge: %w", err)
 		}
 	}
-	return os.RemoveAll(m.folder(n))
+	return os.RemoveAll(m.dir(n))
 }

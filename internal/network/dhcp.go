@@ -25,7 +25,7 @@ func (m *Manager) serverArgs(n Network) ([]string, error) {
 	}
 	domain := cmp.Or(n.Config["dns.domain"], "incus")
 	args := []string{
-		"--keep-in-foreground", "--pid-file=" + filepath.Join(m.folder(n), pidFile), "--no-ping", "--strict-order",
+		"--keep-in-foreground", "--pid-file=" + filepath.Join(m.dir(n), pidFile), "--no-ping", "--strict-order",
 		"--bind-interfaces", "--except-interface=lo", "--interface=" + n.Name, "--dhcp-no-override", "--dhcp-authoritative",
 		m.leaseArg(n), "--dhcp-hostsfile=" + m.hosts(n.Name),
 	}

@@ -1,23 +1,20 @@
-// Package network makes a managed network on this machine: a bridge, or the use of an existing interface.
+// Package network implements managed networks and container NICs on this host.
 //
-// Bridges are made through netlink, in the network namespace of the process. They stay when the daemon ends. After a
-// restart of the machine, Start makes them again. nft does NAT, and dnsmasq gives addresses and answers DNS, with one
-// process for each bridge. If one of these tools is missing, the bridge works without it, and the log says so. Without
-// nft, Firewall returns "none".
+// Each network type has a driver and a row in the table in driver.go. The type bridge creates a Linux bridge through
+// netlink, in the network namespace of the process. nft provides NAT, and one dnsmasq per bridge provides DHCP and DNS. If
+// either tool is missing, the bridge works without it and a warning is logged. Bridges outlive the daemon; Start
+// recreates them after a reboot. The types physical, macvlan and sriov use an existing interface.
 //
-// What always holds: if this daemon has not made an interface, it does not remove it, and changes it only as a network
-// asks, for example to make it a port of a bridge. Our bridges have a mark, which is their alias and names the cluster
-// and the network. The mark is noted on disk before the bridge is made. Members of one cluster that share a network
-// namespace share the bridge.
+// The package never removes an interface that it did not create, and changes one only as a network's configuration
+// requires, for example to add it to a bridge. The alias of each managed bridge is a mark that names the cluster and the
+// network. The mark is saved to disk before the bridge is created. Members of one cluster that share a network namespace
+// share the bridge.
 //
-// The types physical, macvlan and sriov make no bridge. They say which interface instances would use. There was no
-// machine with SR-IOV to test the checks of that type.
-//
-// Plug makes what a network interface of a container needs on this machine, and Unplug removes it. Everything is noted on
-// disk before it is made, so that it is found after a crash. Rules and limits belong to one interface each, and hosts are
-// files that dnsmasq reads again: what one container costs does not depend on how many others there are.
+// Plug creates the host side of a container's NIC, and Unplug removes it. Each resource is recorded on disk before it is
+// created, so that it is found after a crash. Rules and limits are per interface, and DHCP hosts are files that dnsmasq
+// reloads: the cost of one container does not depend on the number of others.
 //
 // WatchFirewall restores the nftables rules of bridges and NICs when another program deletes them.
 //
-// The package knows nothing of clusters, except for the ID in the mark, and nothing of who asks.
+// The package knows nothing of clusters, except for the ID in the mark, and nothing of authorization.
 package network

@@ -39,11 +39,8 @@ func bridgeChains(n Network) []chain {
 	return []chain{nat, forward}
 }
 
-// setRules reconciles the nftables chains of a network.
-func (m *Manager) setRules(ctx context.Context, n Network) error {
-	if n.Type != "bridge" {
-		return nil
-	}
+// setBridgeRules reconciles the nftables chains of a network.
+func (m *Manager) setBridgeRules(ctx context.Context, n Network) error {
 	for _, c := range bridgeChains(n) {
 		var err error
 		switch installed := Firewall() != "none"; {
@@ -64,7 +61,7 @@ func (m *Manager) setRules(ctx context.Context, n Network) error {
 // removeRules removes the nftables chains of a network.
 func (m *Manager) removeRules(ctx context.Context, n Network) error {
 	n.Config = nil
-	return m.setRules(ctx, n)
+	return m.setBridgeRules(ctx, n)
 }
 
 // removeChain removes a chain, and its table if no other chain is left.

@@ -72,7 +72,7 @@ func pause(ctx context.Context, d time.Duration) bool {
 
 // loadFilters adds the filters that an earlier daemon installed to the desired state.
 func (m *Manager) loadFilters() error {
-	containers, problems := os.ReadDir(m.nicFolder(""))
+	containers, problems := os.ReadDir(m.nicDir(""))
 	if errors.Is(problems, fs.ErrNotExist) {
 		return nil
 	}
@@ -118,7 +118,7 @@ func (m *Manager) restoreRules(ctx context.Context) error {
 		if _, err := nft(ctx, c.script()); err != nil {
 			problems = errors.Join(problems, fmt.Errorf("%s: %w", c.link, err))
 			if c.networkID != "" {
-				m.ailing(c.networkID)
+				m.healthChanged(c.networkID)
 			}
 		}
 	}

@@ -12,9 +12,9 @@ import (
 	"incusd/api"
 )
 
-// hostsFolder has a file for each network interface of a container that the DHCP and DNS server of a bridge knows. The
+// hostsDir has a file for each network interface of a container that the DHCP and DNS server of a bridge knows. The
 // server reads all of them again when it is told to, without a restart.
-const hostsFolder = "hosts"
+const hostsDir = "hosts"
 
 // A Host is what the DHCP and DNS server of a managed bridge knows of a network interface. The zero value is none.
 type Host struct {
@@ -42,10 +42,10 @@ func (h Host) line(mac string) string {
 }
 
 func (m *Manager) hosts(network string) string {
-	return filepath.Join(m.folder(Network{Name: network}), hostsFolder)
+	return filepath.Join(m.dir(Network{Name: network}), hostsDir)
 }
 
-// makeHosts makes the folder for hosts. The server reads it without the rights of root.
+// makeHosts makes the directory for hosts. The server reads it without the rights of root.
 func (m *Manager) makeHosts(network string) error {
 	if err := os.MkdirAll(m.hosts(network), 0o755); err != nil {
 		return err
@@ -106,7 +106,7 @@ func (m *Manager) Reserve(networkID, network string, hosts map[string]Host) erro
 // of a container that is there: that one got it before it was fixed.
 func (m *Manager) claim(n NIC) error {
 	h := n.Settings.Host
-	leases, err := os.ReadFile(filepath.Join(m.folder(Network{Name: h.Network}), leaseFile))
+	leases, err := os.ReadFile(filepath.Join(m.dir(Network{Name: h.Network}), leaseFile))
 	if h.IPv4 == "" || errors.Is(err, os.ErrNotExist) {
 		return nil
 	}

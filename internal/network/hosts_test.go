@@ -39,10 +39,10 @@ func TestFixedAddressIsNotGivenToOthers(t *testing.T) {
 	// Somebody got the address before it was fixed: a container that is there keeps it, and others lose it.
 	lease := func(mac, ip string) {
 		t.Helper()
-		must(t, m.endServer(n))
+		must(t, m.stopServer(n))
 		line := fmt.Sprintf("%d %s %s web1 *\n", time.Now().Add(time.Hour).Unix(), mac, ip)
-		must(t, os.WriteFile(filepath.Join(m.folder(n), leaseFile), []byte(line), 0o644))
-		must(t, m.serve(n))
+		must(t, os.WriteFile(filepath.Join(m.dir(n), leaseFile), []byte(line), 0o644))
+		must(t, m.startServer(n))
 	}
 	lease("10:66:6a:00:00:01", "10.77.0.20")
 	if _, err := m.Plug(t.Context(), nic("c4", "10.77.0.20")); err == nil || err.Error() != `IP address "10.77.0.20" is in use by "web1", which got it by DHCP` {
@@ -52,7 +52,7 @@ func TestFixedAddressIsNotGivenToOthers(t *testing.T) {
 	_, err := m.Plug(t.Context(), nic("c4", "10.77.0.20"))
 	must(t, err)
 	leases := func() string {
-		text, err := os.ReadFile(filepath.Join(m.folder(n), leaseFile))
+		text, err := os.ReadFile(filepath.Join(m.dir(n), leaseFile))
 		must(t, err)
 		return string(text)
 	}

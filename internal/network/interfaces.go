@@ -126,18 +126,17 @@ func bridgeState(name string) *api.NetworkStateBridge {
 	return b
 }
 
-// Leases lists the addresses that the network has given out on this machine, and the network's own.
-func (m *Manager) Leases(n Network) ([]api.NetworkLease, error) {
+// Leases returns the network's DHCP leases on this host, and its gateway addresses.
+func (m *Manager) Leases(n Network) ([]api.NetworkLease, error) { return n.driver().leases(m, n) }
+
+func (m *Manager) bridgeLeases(n Network) ([]api.NetworkLease, error) {
 	leases := []api.NetworkLease{}
-	if n.Type != "bridge" {
-		return leases, nil
-	}
 	for _, key := range []string{"ipv4.address", "ipv6.address"} {
 		if ip, _, err := net.ParseCIDR(address(n, key)); err == nil {
 			leases = append(leases, api.NetworkLease{Hostname: n.Name + ".gw", Address: ip.String(), Type: "gateway"})
 		}
 	}
-	file, err := os.Open(filepath.Join(m.folder(n), leaseFile))
+	file, err := os.Open(filepath.Join(m.dir(n), leaseFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return leases, nil
 	}

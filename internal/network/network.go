@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -17,44 +17,42 @@ import (
 	"incusd/internal/keyedmutex"
 )
 
-// A Network is a managed network on this machine, as the cluster wants it.
+// A Network is the desired state of a managed network on this host.
 type Network struct {
-	// ID is a UUID that no other network has or had.
+	// ID is a UUID that is never reused.
 	ID, Project, Name, Type string
-	// Config has the cluster-wide and this member's own keys, as Validate let them through.
+	// Config has the validated cluster-wide and member-specific keys.
 	Config map[string]string
 }
 
-// Config is what a Manager works with.
+// Config configures a Manager.
 type Config struct {
 	// Dir is the state directory. Files of a network are in Dir/networks/NAME.
 	Dir string
 	// Owner returns the cluster's ID, which changes when the server joins a cluster. It distinguishes the interfaces of
 	// this cluster from those of another daemon in the same network namespace.
 	Owner func() string
-	// Ailing, if set, is called with the ID of a network that has stopped working as it should, or works again. Call
-	// Start then: it returns what is wrong, and repairs what it can. Ailing must not block.
-	Ailing func(id string)
+	// OnHealthChange, if set, is called with the ID of a network that has become degraded or has recovered. The receiver
+	// should call Start, which repairs what it can and returns the remaining problem. OnHealthChange must not block.
+	OnHealthChange func(id string)
 	// MACPattern, if set, returns the pattern for the MAC addresses of a project's bridges; see DeriveMAC.
 	MACPattern func(project string) string
 	Log        *slog.Logger
 }
 
-// A Manager makes networks on this machine, in the network namespace of the process. Several goroutines may call its
-// methods at once. It does one thing at a time to a network. Several networks wait for each other only where they share
-// something.
+// A Manager manages the networks in the network namespace of the process. It is safe for concurrent use: operations on
+// one network are serialized, and different networks wait for each other only to change interfaces.
 type Manager struct {
 	cfg      Config
 	networks keyedmutex.Mutex // by name
 	nics     keyedmutex.Mutex // by container
-	// links is locked from a search for free interfaces and addresses until they are taken, so that no two networks
-	// take the same.
+	// links is held from the check for free interfaces and addresses until they are claimed.
 	links    sync.Mutex
 	firewall firewall
 	servers  servers
 	left     leftovers
 	accepted sync.Map // by network ID: the last configuration that dnsmasq has accepted
-	warned   sync.Map // missing tools that the log has named already
+	warned   sync.Map // missing tools that have been logged
 }
 
 // New returns a Manager.
@@ -62,212 +60,167 @@ func New(cfg Config) *Manager {
 	return &Manager{cfg: cfg, firewall: firewall{chains: map[chainID]chain{}}}
 }
 
-// Close ends the processes of all networks. It also ends those that an earlier daemon has left, if their networks were
-// not started since. Interfaces stay. Start starts the processes again.
+// Close stops the processes of all networks, including those left by an earlier daemon. Interfaces stay, and Start
+// restarts the processes.
 func (m *Manager) Close() error {
 	m.servers.endAll()
 	return m.endLeftovers()
 }
 
-// Check finds out what would keep Create from making the network. It changes nothing. It fails with api.ConfigInvalid,
-// or with api.Conflict if an interface has the name or an address of the bridge.
+// FillIn returns config with the values that are chosen once and then stored, such as the subnets of a bridge.
+func (m *Manager) FillIn(kind string, config map[string]string) (map[string]string, error) {
+	return driverFor(kind).fillIn(maps.Clone(config))
+}
+
+// Check reports why Create would fail, without changing anything. It fails with api.ConfigInvalid, or with api.Conflict
+// if another interface has the network's name or one of its addresses.
 func (m *Manager) Check(ctx context.Context, n Network) error {
 	defer m.networks.Lock(n.Name)()
-	n = plain(n)
-	if err := m.checkLinks(n); err != nil {
+	n = normalized(n)
+	m.links.Lock()
+	err := m.checkChange(Network{}, n)
+	m.links.Unlock()
+	if err != nil {
 		return explain(err)
 	}
-	return explain(m.checkServer(ctx, Network{}, n))
+	return explain(n.driver().checkServices(ctx, m, Network{}, n))
 }
 
-func (m *Manager) checkLinks(n Network) error {
-	m.links.Lock()
-	defer m.links.Unlock()
-	return m.checkNew(Network{}, n)
-}
-
-// checkNew refuses a change from before to next that cannot be made, apart from DHCP and DNS. For a new network, before
-// is empty. Start does not use it, since a bridge with a problem is better than no bridge. The caller must have locked
-// links, and so must the callers of all functions below that change interfaces.
-func (m *Manager) checkNew(before, next Network) error {
-	if err := m.check(next, before.Name); err != nil || next.Type != "bridge" {
+// checkChange rejects a change of interfaces from before to next; before is zero for a new network. Start skips the
+// check for conflicts, since a degraded network is better than none. The caller holds links.
+func (m *Manager) checkChange(before, next Network) error {
+	if err := next.driver().checkLinks(m, next, before.Name); err != nil {
 		return err
 	}
-	for _, key := range []string{"ipv4.address", "ipv6.address"} {
-		if address(next, key) == address(before, key) {
-			continue
-		}
-		if err := checkAddress(next, key); err != nil {
-			return err
-		}
-	}
-	added := slices.DeleteFunc(routedSubnets(next), func(s string) bool { return slices.Contains(routedSubnets(before), s) })
-	return checkRoutes(next.Name, added...)
+	return next.driver().checkConflicts(before, next)
 }
 
-// check refuses a network that cannot be started at all. former is the name that it had before.
-func (m *Manager) check(n Network, former string) error {
-	if n.Type != "bridge" {
-		return checkParent(n)
-	}
-	link, err := find(n.Name)
-	if err != nil {
-		return err
-	}
-	if link != nil && !m.isOurs(link, n) {
-		return api.Errorf(api.Conflict, "Network interface %q already exists", n.Name).WithHint("choose another name; docs/networks.md says how to end a bridge that a former daemon has left")
-	}
-	return checkPorts(n, former)
-}
-
-// Create makes the network and starts it. When it fails, it has undone what it did.
+// Create creates and starts the network. It rolls back on failure.
 func (m *Manager) Create(ctx context.Context, n Network) error {
 	defer m.networks.Lock(n.Name)()
-	n = plain(n)
-	if err := m.checkServer(ctx, Network{}, n); err != nil {
+	n = normalized(n)
+	d := n.driver()
+	if err := d.checkServices(ctx, m, Network{}, n); err != nil {
 		return explain(err)
 	}
-	absent, begun, err := m.makeNew(n)
+	missing, begun, err := m.createLinks(n)
 	if err == nil {
-		err = m.setRules(ctx, n)
+		err = d.setRules(ctx, m, n)
 	}
 	if err == nil {
-		err = m.serve(n)
+		err = d.startServices(m, n)
 	}
 	switch {
 	case err != nil && begun:
-		return explain(undo(err, m.remove(context.WithoutCancel(ctx), n)))
+		return explain(withCleanup(err, m.remove(context.WithoutCancel(ctx), n)))
 	case err != nil:
 		return explain(err)
 	}
-	m.await(n, absent)
+	m.reportDegraded(n, missing)
 	return nil
 }
 
-// makeNew makes the interfaces of a network. begun is false if nothing was changed.
-func (m *Manager) makeNew(n Network) (absent []string, begun bool, err error) {
+// createLinks creates the interfaces of a new network. begun is false if nothing was changed.
+func (m *Manager) createLinks(n Network) (missing []string, begun bool, err error) {
 	m.links.Lock()
 	defer m.links.Unlock()
-	if err := m.checkNew(Network{}, n); err != nil {
+	if err := m.checkChange(Network{}, n); err != nil {
 		return nil, false, err
 	}
-	absent, err = m.start(n)
-	return absent, true, err
+	missing, err = n.driver().setUpLinks(m, n)
+	return missing, true, err
 }
 
-func undo(why, remains error) error {
-	if remains == nil {
-		return why
+// withCleanup adds the error of a failed cleanup, if any, to the error that caused the cleanup.
+func withCleanup(cause, cleanup error) error {
+	if cleanup == nil {
+		return cause
 	}
-	return fmt.Errorf("%w (and what was begun could not be removed: %w)", why, remains)
+	return fmt.Errorf("%w (and what was begun could not be removed: %w)", cause, cleanup)
 }
 
-// A Flaw is the error of a network that works, but lacks something.
-type Flaw struct{ Reason error }
+// A DegradedError is the error of a network that is usable, but lacks a configured feature.
+type DegradedError struct{ Reason error }
 
-func (f Flaw) Error() string { return f.Reason.Error() }
-func (f Flaw) Unwrap() error { return f.Reason }
+func (e DegradedError) Error() string { return e.Reason.Error() }
+func (e DegradedError) Unwrap() error { return e.Reason }
 
-// Start makes an existing network usable again, after a start of the daemon or of the machine, or after a call of
-// Config.Ailing. It is harmless if the network is usable. It fails with a Flaw if the network works, but not its DHCP
-// and DNS, or if interfaces are not there yet, or if a DHCP range or a route cannot take effect.
+// Start reconciles an existing network, after a restart of the daemon or the host, or after Config.OnHealthChange. It is
+// idempotent. It fails with a DegradedError if DHCP and DNS do not run, external interfaces are missing, or a DHCP range
+// or route cannot take effect.
 func (m *Manager) Start(ctx context.Context, n Network) error {
 	defer m.networks.Lock(n.Name)()
-	n = plain(n)
-	absent, err := m.startAgain(n)
+	n = normalized(n)
+	d := n.driver()
+	missing, err := m.restoreLinks(n)
 	if err == nil {
-		err = m.setRules(ctx, n)
+		err = d.setRules(ctx, m, n)
 	}
 	if err != nil {
 		return explain(err)
 	}
-	if err := m.serve(n); err != nil {
-		return Flaw{explain(err)}
+	if err := d.startServices(m, n); err != nil {
+		return DegradedError{explain(err)}
 	}
-	if len(absent) > 0 {
-		return Flaw{api.Errorf(api.Unavailable, "External interface %q is not there yet", strings.Join(absent, ", ")).
+	if len(missing) > 0 {
+		return DegradedError{api.Errorf(api.Unavailable, "External interface %q is not there yet", strings.Join(missing, ", ")).
 			WithHint("the bridge works without it, and takes it when it comes")}
 	}
-	if err := checkEffective(n); err != nil {
-		return Flaw{err}
+	if err := d.checkEffective(n); err != nil {
+		return DegradedError{err}
 	}
 	return nil
 }
 
-// checkEffective finds settings of a working network that cannot take effect.
-func checkEffective(n Network) error {
-	if err := checkGiven(n); err != nil {
-		return err
-	}
-	return checkRoutes(n.Name, routedSubnets(n)...)
-}
-
-func (m *Manager) startAgain(n Network) (absent []string, err error) {
+func (m *Manager) restoreLinks(n Network) (missing []string, err error) {
 	m.links.Lock()
 	defer m.links.Unlock()
-	if err := m.check(n, n.Name); err != nil {
+	if err := n.driver().checkLinks(m, n, n.Name); err != nil {
 		return nil, err
 	}
-	return m.start(n)
+	return n.driver().setUpLinks(m, n)
 }
 
-// start makes the network usable, except for its NAT, DHCP and DNS.
-func (m *Manager) start(n Network) (absent []string, err error) {
-	if n.Type != "bridge" {
-		return nil, m.useParent(n)
+// reportDegraded calls Config.OnHealthChange if Start would find the network degraded.
+func (m *Manager) reportDegraded(n Network, missing []string) {
+	if len(missing) > 0 {
+		m.cfg.Log.Warn("external interfaces are missing; attaching them when they appear", "network", n.Name, "interfaces", missing)
 	}
-	return m.startBridge(n)
-}
-
-// await reports the network to Config.Ailing if it lacks something that Start would find.
-func (m *Manager) await(n Network, absent []string) {
-	if len(absent) > 0 {
-		m.cfg.Log.Warn("external interfaces are not there yet; the bridge takes them when they come", "network", n.Name, "interfaces", absent)
-	}
-	if len(absent) > 0 || checkEffective(n) != nil {
-		m.ailing(n.ID)
+	if len(missing) > 0 || n.driver().checkEffective(n) != nil {
+		m.healthChanged(n.ID)
 	}
 }
 
-func (m *Manager) ailing(id string) {
-	if m.cfg.Ailing != nil {
-		m.cfg.Ailing(id)
+func (m *Manager) healthChanged(id string) {
+	if m.cfg.OnHealthChange != nil {
+		m.cfg.OnHealthChange(id)
 	}
 }
 
-// plain returns the network with its configuration in the spelling that this package compares.
-func plain(n Network) Network {
-	n.Config = Plain(n.Type, n.Config)
+// normalized returns the network with its configuration in canonical form.
+func normalized(n Network) Network {
+	n.Config = Normalize(n.Type, n.Config)
 	return n
 }
 
-// Delete removes the network and everything that Create has made for it, even if only half of it is there. It is
-// harmless if nothing is left.
+// Delete removes the network, even a partly created one. It is idempotent.
 func (m *Manager) Delete(ctx context.Context, n Network) error {
 	defer m.networks.Lock(n.Name)()
-	return explain(m.remove(ctx, plain(n)))
+	return explain(m.remove(ctx, normalized(n)))
 }
 
 func (m *Manager) remove(ctx context.Context, n Network) error {
 	m.accepted.Delete(n.ID)
-	if err := m.endServer(n); err != nil {
+	if err := n.driver().stopServices(m, n); err != nil {
 		return err
 	}
 	m.links.Lock()
 	defer m.links.Unlock()
-	return m.removeLinks(ctx, n)
+	return n.driver().removeLinks(ctx, m, n)
 }
 
-// removeLinks removes the interfaces of a network whose DHCP and DNS server has ended.
-func (m *Manager) removeLinks(ctx context.Context, n Network) error {
-	if n.Type != "bridge" {
-		return m.leaveParent(n)
-	}
-	return m.removeBridge(ctx, n)
-}
-
-// folder returns the folder of a network's files.
-func (m *Manager) folder(n Network) string { return filepath.Join(m.cfg.Dir, "networks", n.Name) }
+// dir returns the directory of a network's files.
+func (m *Manager) dir(n Network) string { return filepath.Join(m.cfg.Dir, "networks", n.Name) }
 
 // explain gives an error of the kernel its reason code.
 func explain(err error) error {
@@ -288,14 +241,14 @@ func explain(err error) error {
 // warnOnce logs once that a tool is missing, and what does not work without it.
 func (m *Manager) warnOnce(tool, what string) {
 	if _, again := m.warned.LoadOrStore(tool, true); !again {
-		m.cfg.Log.Warn("a tool is not installed: networks work without "+what, "tool", tool)
+		m.cfg.Log.Warn("tool is not installed; networks run without "+what, "tool", tool)
 	}
 }
 
 // writeFile writes a small file of a network.
 func (m *Manager) writeFile(n Network, name, content string) error {
-	if err := os.MkdirAll(m.folder(n), 0o711); err != nil {
+	if err := os.MkdirAll(m.dir(n), 0o711); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(m.folder(n), name), []byte(content), 0o644)
+	return os.WriteFile(filepath.Join(m.dir(n), name), []byte(content), 0o644)
 }

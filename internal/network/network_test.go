@@ -107,7 +107,7 @@ func TestBridgeLivesFromCreateToDelete(t *testing.T) {
 	if link, _ := find("br0"); link != nil {
 		t.Error("the bridge is still there")
 	}
-	if _, err := os.Stat(m.folder(n)); !os.IsNotExist(err) {
+	if _, err := os.Stat(m.dir(n)); !os.IsNotExist(err) {
 		t.Errorf("left on disk: %v", err)
 	}
 }
@@ -414,8 +414,8 @@ func TestLeasesAreRead(t *testing.T) {
 	dir := t.TempDir()
 	m := New(Config{Dir: dir})
 	n := bridge("br0", nil)
-	must(t, os.MkdirAll(m.folder(n), 0o755))
-	must(t, os.WriteFile(filepath.Join(m.folder(n), leaseFile), []byte(
+	must(t, os.MkdirAll(m.dir(n), 0o755))
+	must(t, os.WriteFile(filepath.Join(m.dir(n), leaseFile), []byte(
 		"1700000000 00:16:3e:01:02:03 10.77.0.5 web 01:00:16:3e:01:02:03\n1700000000 00:16:3e:01:02:04 10.77.0.6 * *\nduid 00:01\nrubbish\n"), 0o600))
 	leases, err := m.Leases(n)
 	must(t, err)
@@ -485,7 +485,7 @@ func TestValuesKeepTheirSpellingAndMeanTheSame(t *testing.T) {
 		if got, err := Validate("bridge", "br0", config, nil); err != nil || got[key] != value {
 			t.Errorf("%s is stored as %q, %v", given, got[key], err)
 		}
-		if got := Plain("bridge", config); got[key] != want {
+		if got := Normalize("bridge", config); got[key] != want {
 			t.Errorf("%s means %q, want %q", given, got[key], want)
 		}
 	}

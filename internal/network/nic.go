@@ -52,7 +52,7 @@ func (m *Manager) Plug(ctx context.Context, n NIC) (Plugged, error) {
 	}
 	p, err := m.plug(ctx, n)
 	if err != nil {
-		return Plugged{}, explain(undo(err, m.unplug(context.WithoutCancel(ctx), n.Container, n.Device)))
+		return Plugged{}, explain(withCleanup(err, m.unplug(context.WithoutCancel(ctx), n.Container, n.Device)))
 	}
 	return p, nil
 }

@@ -17,7 +17,7 @@ func CheckNICAddresses(bridge *Network, before, device map[string]string) error 
 		}
 		filtered, _ := api.ParseBool(device[filter])
 		if bridge != nil {
-			if err := checkStatic(plain(*bridge), family, device[key], filtered); err != nil {
+			if err := checkStatic(normalized(*bridge), family, device[key], filtered); err != nil {
 				return err
 			}
 		} else if device["nictype"] == "bridged" && !filtered {

@@ -33,13 +33,13 @@ func (n nicNote) made() []string {
 	return []string{n.Plugged.Link, n.Plugged.HostName}
 }
 
-func (m *Manager) nicFolder(container string) string {
+func (m *Manager) nicDir(container string) string {
 	return filepath.Join(m.cfg.Dir, "nics", container)
 }
 
 // plugged lists the devices of a container that have a note.
 func (m *Manager) plugged(container string) ([]string, error) {
-	files, err := os.ReadDir(m.nicFolder(container))
+	files, err := os.ReadDir(m.nicDir(container))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -55,16 +55,16 @@ func (m *Manager) noteNIC(note nicNote) error {
 	if err != nil {
 		return err
 	}
-	folder := m.nicFolder(note.NIC.Container)
-	if err := os.MkdirAll(folder, 0o700); err != nil {
+	dir := m.nicDir(note.NIC.Container)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(folder, note.NIC.Device), text, 0o600)
+	return os.WriteFile(filepath.Join(dir, note.NIC.Device), text, 0o600)
 }
 
 // notedNIC returns the note of an interface; ok is false if there is none.
 func (m *Manager) notedNIC(container, device string) (note nicNote, ok bool, err error) {
-	text, err := os.ReadFile(filepath.Join(m.nicFolder(container), device))
+	text, err := os.ReadFile(filepath.Join(m.nicDir(container), device))
 	if errors.Is(err, fs.ErrNotExist) {
 		return note, false, nil
 	}
@@ -77,9 +77,9 @@ func (m *Manager) notedNIC(container, device string) (note nicNote, ok bool, err
 }
 
 func (m *Manager) forgetNIC(container, device string) error {
-	if err := os.Remove(filepath.Join(m.nicFolder(container), device)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(filepath.Join(m.nicDir(container), device)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	_ = os.Remove(m.nicFolder(container)) // this fails while the container has other interfaces
+	_ = os.Remove(m.nicDir(container)) // this fails while the container has other interfaces
 	return nil
 }

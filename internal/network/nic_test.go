@@ -48,7 +48,7 @@ func TestInterfaceOfAContainerIsThereUntilItIsUnplugged(t *testing.T) {
 	if len(all) != 2 {
 		t.Errorf("these interfaces are left: %+v", all)
 	}
-	if _, err := os.Stat(m.nicFolder("c1")); !os.IsNotExist(err) {
+	if _, err := os.Stat(m.nicDir("c1")); !os.IsNotExist(err) {
 		t.Errorf("left on disk: %v", err)
 	}
 }

@@ -101,7 +101,7 @@ func (m *Manager) taken(n NIC) (map[string]string, error) {
 	if own, err := ipv4Of(n.Settings.Host.Network); err == nil {
 		taken[own.String()] = ""
 	}
-	leases, err := os.ReadFile(filepath.Join(m.folder(Network{Name: n.Settings.Host.Network}), leaseFile))
+	leases, err := os.ReadFile(filepath.Join(m.dir(Network{Name: n.Settings.Host.Network}), leaseFile))
 	if err != nil && !os.IsNotExist(err) {
 		return nil, err
 	}
@@ -110,13 +110,13 @@ func (m *Manager) taken(n NIC) (map[string]string, error) {
 			taken[lease.Address] = lease.Hwaddr
 		}
 	}
-	folder := m.hosts(n.Settings.Host.Network)
-	files, err := os.ReadDir(folder)
+	dir := m.hosts(n.Settings.Host.Network)
+	files, err := os.ReadDir(dir)
 	if err != nil && !os.IsNotExist(err) {
 		return nil, err
 	}
 	for _, file := range files {
-		text, err := os.ReadFile(filepath.Join(folder, file.Name()))
+		text, err := os.ReadFile(filepath.Join(dir, file.Name()))
 		if err != nil {
 			return nil, fmt.Errorf("read the hosts of a bridge: %w", err)
 		}

@@ -149,7 +149,7 @@ func (m *Manager) attach(bridge netlink.Link, n Network) (absent []string, err e
 
 // detachOthers removes the ports that are not wanted any more from the bridge, and notes the wanted ones.
 func (m *Manager) detachOthers(n Network, wanted []port) error {
-	noted, err := os.ReadFile(filepath.Join(m.folder(n), portsFile))
+	noted, err := os.ReadFile(filepath.Join(m.dir(n), portsFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -195,7 +195,7 @@ func (p port) link(n Network) (netlink.Link, error) {
 	if err != nil {
 		return nil, fmt.Errorf("parent interface %q: %w", p.parent, err)
 	}
-	return makeVLAN(p.name, parent, p.vlan, n)
+	return createVLAN(p.name, parent, p.vlan, n)
 }
 
 // detach undoes what attach did with an interface, if that is still there.

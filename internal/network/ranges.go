@@ -15,7 +15,7 @@ func checkRouterRanges(config, stored map[string]string) error {
 		if config[f.family+".ovn.ranges"] == "" || same(config, stored, involved) {
 			continue
 		}
-		if err := checkRouterRangesOf(f.family, f.managed, Plain("bridge", config)); err != nil {
+		if err := checkRouterRangesOf(f.family, f.managed, Normalize("bridge", config)); err != nil {
 			return err
 		}
 	}
@@ -62,13 +62,9 @@ func checkRouterRangesOf(family, managed string, config map[string]string) error
 	return nil
 }
 
-// checkGiven finds addresses in the DHCP ranges that are outside of the bridge's network, so that DHCP cannot give
-// them. That is no reason to refuse a change, since an administrator may change the bridge's address first and the
-// ranges later.
-func checkGiven(n Network) error {
-	if n.Type != "bridge" {
-		return nil
-	}
+// checkDHCPRanges reports a DHCP range outside the bridge's subnet. That does not reject an update: an administrator
+// may change the bridge's address first and the ranges later.
+func checkDHCPRanges(n Network) error {
 	for _, f := range []struct {
 		family string
 		gives  bool

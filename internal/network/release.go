@@ -19,7 +19,7 @@ import (
 // static address of the host. The caller holds the network's lock.
 func (m *Manager) endLeases(h Host, mac string) error {
 	bridge := Network{ID: h.NetworkID, Name: h.Network}
-	text, err := os.ReadFile(filepath.Join(m.folder(bridge), leaseFile))
+	text, err := os.ReadFile(filepath.Join(m.dir(bridge), leaseFile))
 	if err != nil {
 		return ignoreMissing(err)
 	}
@@ -49,15 +49,15 @@ func (m *Manager) endLeases(h Host, mac string) error {
 func (m *Manager) deleteLeases(bridge Network, matches func(line string) bool) error {
 	if running := m.servers.get(bridge.ID); running != nil {
 		defer func() {
-			if m.serve(running.network) != nil {
-				m.ailing(bridge.ID) // Start retries, and reports the cause
+			if m.startServer(running.network) != nil {
+				m.healthChanged(bridge.ID) // Start retries, and reports the cause
 			}
 		}()
 	}
-	if err := m.endServer(bridge); err != nil {
+	if err := m.stopServer(bridge); err != nil {
 		return err
 	}
-	text, err := os.ReadFile(filepath.Join(m.folder(bridge), leaseFile))
+	text, err := os.ReadFile(filepath.Join(m.dir(bridge), leaseFile))
 	if err != nil {
 		return err
 	}

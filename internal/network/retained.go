@@ -20,7 +20,7 @@ type Retained struct{ Network, Container, HWAddr string }
 func (n NIC) retained() Retained { return Retained{n.Settings.Host.Network, n.Container, n.HWAddr} }
 
 func (m *Manager) retainedFile(r Retained) string {
-	return filepath.Join(m.folder(Network{Name: r.Network}), retainedDir, r.Container+"_"+r.HWAddr)
+	return filepath.Join(m.dir(Network{Name: r.Network}), retainedDir, r.Container+"_"+r.HWAddr)
 }
 
 // retain records the leases of a NIC that is being unplugged. The caller holds the network's lock.
@@ -38,7 +38,7 @@ func (m *Manager) retain(n NIC) error {
 
 // Retained lists the retained leases of all bridges.
 func (m *Manager) Retained() []Retained {
-	files, _ := fs.Glob(os.DirFS(m.folder(Network{})), "*/"+retainedDir+"/*") // fails only for a malformed pattern
+	files, _ := fs.Glob(os.DirFS(m.dir(Network{})), "*/"+retainedDir+"/*") // fails only for a malformed pattern
 	all := make([]Retained, len(files))
 	for i, file := range files {
 		all[i].Network, _, _ = strings.Cut(file, "/")

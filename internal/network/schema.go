@@ -10,58 +10,14 @@ import (
 	"incusd/internal/support"
 )
 
-// Types lists the types of networks that can be made.
-func Types() []string { return slices.Sorted(maps.Keys(keys)) }
-
-// keys has the options of each type of network.
-var keys = map[string]map[string]rule{
-	"bridge": {
-		"bridge.driver": oneOf("native"), "bridge.external_interfaces": interfaces, "bridge.hwaddr": mac, "bridge.mtu": mtu,
-		"dns.domain": domain, "dns.mode": oneOf("none", "managed", "dynamic"), "dns.nameservers": listOf(anyIP), "dns.search": domains,
-		"ipv4.address": cidr(4), "ipv4.dhcp": boolean, "ipv4.dhcp.expiry": leaseTime, "ipv4.dhcp.gateway": gateway, "ipv4.dhcp.ranges": listOf(ipRange(4)),
-		"ipv4.dhcp.routes": dhcpRoutes, "ipv4.firewall": boolean, "ipv4.nat": boolean, "ipv4.nat.address": ip(4),
-		"ipv4.nat.order": oneOf("before", "after"), "ipv4.routes": listOf(subnet(4)), "ipv4.routing": boolean, "ipv4.ovn.ranges": listOf(ipRange(4)),
-		"ipv6.address": cidr(6), "ipv6.dhcp": boolean, "ipv6.dhcp.expiry": leaseTime, "ipv6.dhcp.ranges": listOf(ipRange(6)), "ipv6.dhcp.stateful": boolean,
-		"ipv6.firewall": boolean, "ipv6.nat": boolean, "ipv6.nat.address": ip(6), "ipv6.nat.order": oneOf("before", "after"),
-		"ipv6.routes": listOf(subnet(6)), "ipv6.routing": boolean, "ipv6.ovn.ranges": listOf(ipRange(6)),
-		"bgp.ipv4.nexthop": ip(4), "bgp.ipv6.nexthop": ip(6), "raw.dnsmasq": anyText,
-	},
-	"macvlan": {"parent": interfaceName, "mtu": mtu, "vlan": vlan, "gvrp": boolean},
-	"physical": {
-		"parent": interfaceName, "mtu": mtu, "vlan": vlan, "gvrp": boolean, "ipv4.gateway": hostIn(4), "ipv6.gateway": hostIn(6),
-		"ipv4.routes": listOf(subnet(4)), "ipv6.routes": listOf(subnet(6)), "ipv4.ovn.ranges": listOf(ipRange(4)), "ipv6.ovn.ranges": listOf(ipRange(6)),
-		"dns.nameservers": listOf(anyIP), "bgp.ipv4.nexthop": ip(4), "bgp.ipv6.nexthop": ip(6),
-		"volatile.last_state.created": boolean, // a dump of another server has it
-	},
-	"sriov": {"parent": interfaceName, "mtu": mtu, "vlan": vlan},
-}
-
-var (
-	noBGP    = support.Gap{Reason: "BGP is not supported"}
-	ownTable = support.Gap{Reason: "the NAT rules are in an nftables table of their own"}
-	noSRIOV  = support.Gap{Reason: "SR-IOV NICs are not supported", BlocksStart: true}
-)
-
-// gaps has those of the keys that do not work.
-var gaps = map[string]map[string]support.Gap{
-	"bridge": {
-		"ipv4.nat.order": ownTable, "ipv6.nat.order": ownTable, "ipv4.ovn.ranges": support.NoOVN, "ipv6.ovn.ranges": support.NoOVN,
-		"bgp.ipv4.nexthop": noBGP, "bgp.ipv6.nexthop": noBGP,
-	},
-	"macvlan": {"vlan": {Reason: "VLANs on macvlan networks are not supported", BlocksStart: true}, "gvrp": {Reason: "VLANs on macvlan networks are not supported"}},
-	"physical": {
-		"ipv4.gateway": support.NoOVN, "ipv6.gateway": support.NoOVN, "ipv4.routes": support.NoOVN, "ipv6.routes": support.NoOVN, "dns.nameservers": support.NoOVN,
-		"ipv4.ovn.ranges": support.NoOVN, "ipv6.ovn.ranges": support.NoOVN, "bgp.ipv4.nexthop": noBGP, "bgp.ipv6.nexthop": noBGP,
-	},
-	"sriov": {"parent": noSRIOV, "mtu": noSRIOV, "vlan": noSRIOV},
-}
+var noBGP = support.Gap{Reason: "BGP is not supported"}
 
 // Gaps returns the keys of a type of network that do not work.
-func Gaps(kind string) map[string]support.Gap { return maps.Clone(gaps[kind]) }
+func Gaps(kind string) map[string]support.Gap { return maps.Clone(types[kind].gaps) }
 
 // Warnings returns the warnings about a change of a network.
 func Warnings(kind string, before, after map[string]string) []string {
-	return support.Warnings(before, after, "", func(key string) support.Gap { return gaps[kind][key] })
+	return support.Warnings(before, after, "", func(key string) support.Gap { return types[kind].gaps[key] })
 }
 
 // refused has options for features that this daemon does not have, with the reason.
@@ -72,29 +28,12 @@ var refused = map[string]string{
 	"fan.":          "fan networking is not supported",
 }
 
-// ValidateName checks that the name of a bridge can be that of an interface, and refuses reserved names. It fails with
-// api.NameInvalid.
+// ValidateName rejects reserved names, and names that the type cannot use. It fails with api.NameInvalid.
 func ValidateName(kind, name string) error {
-	invalid := func(format string, args ...any) error {
-		return api.Errorf(api.NameInvalid, "Invalid network name: "+format, args...).
-			WithHint("use 2 to 15 letters, digits, dots, dashes and underscores, with a letter or digit at both ends")
-	}
-	switch {
-	case name == "none":
+	if name == "none" {
 		return api.Errorf(api.NameInvalid, "Invalid network name: %q is reserved", name).WithHint("choose another name")
-	case kind != "bridge":
-		return nil
-	case name == "all" || name == "default":
-		return api.Errorf(api.NameInvalid, "Invalid network name: the kernel has no interface called %q", name).WithHint("choose another name, such as incusbr0")
-	case len(name) < 2:
-		return invalid("Network interface is too short (minimum 2 characters)")
-	case len(name) > 15:
-		return invalid("Network interface is too long (maximum 15 characters)")
 	}
-	if err := checkInterfaceName(name); err != nil {
-		return invalid("%v", err)
-	}
-	return nil
+	return driverFor(kind).validateName(name)
 }
 
 func checkInterfaceName(name string) error {
@@ -104,12 +43,12 @@ func checkInterfaceName(name string) error {
 	return nil
 }
 
-// Validate checks the configuration of the network called name against the schema of its type, without looking at the
-// machine. It returns the values as they were given, without empty ones. stored is the present configuration. Unchanged
+// Validate checks the configuration of the network called name against the schema of its type, without inspecting the
+// host. It returns the values as they were given, without empty ones. stored is the present configuration. Unchanged
 // values are not checked, since an earlier version may have accepted them, and the network works with them. Validate
 // fails with api.ConfigInvalid, or with api.DriverUnavailable for a type that Incus has and this daemon has not.
 func Validate(kind, name string, config, stored map[string]string) (map[string]string, error) {
-	schema, ok := keys[kind]
+	t, ok := types[kind]
 	switch {
 	case kind == "ovn":
 		return nil, api.Errorf(api.DriverUnavailable, "Network type %q isn't available: OVN is not supported by this daemon", kind).WithHint("use one of %s", strings.Join(Types(), ", "))
@@ -125,7 +64,7 @@ func Validate(kind, name string, config, stored map[string]string) (map[string]s
 		if strings.HasPrefix(key, "user.") || value != "" && value == stored[key] {
 			continue
 		}
-		check, ok := schema[key]
+		check, ok := t.keys[key]
 		switch {
 		case !ok && (value != "" || stored[key] == ""):
 			return nil, unknown(name, key)
@@ -136,20 +75,17 @@ func Validate(kind, name string, config, stored map[string]string) (map[string]s
 			return nil, api.Errorf(api.ConfigInvalid, "Invalid value for network %q option %q: %v", name, key, err)
 		}
 	}
-	if kind == "bridge" {
-		return out, checkRouterRanges(out, stored)
-	}
-	return out, nil
+	return out, t.driver.validate(out, stored)
 }
 
-// Plain returns a configuration with each value in the one spelling that programs compare, such as "true" for "Yes",
-// and lower-case letters in addresses. An invalid value stays as it is.
-func Plain(kind string, config map[string]string) map[string]string {
+// Normalize returns a configuration with each value in its canonical form, such as "true" for "Yes" and lower-case
+// addresses. Invalid values are kept.
+func Normalize(kind string, config map[string]string) map[string]string {
 	out := maps.Clone(config)
 	for key, value := range config {
-		if check, ok := keys[kind][key]; ok && value != "" {
-			if plain, err := check(value); err == nil {
-				out[key] = plain
+		if check, ok := types[kind].keys[key]; ok && value != "" {
+			if canonical, err := check(value); err == nil {
+				out[key] = canonical
 			}
 		}
 	}

@@ -13,12 +13,9 @@ import (
 	"incusd/api"
 )
 
-// serve starts the DHCP and DNS server of a bridge that has addresses. A server that already runs with the same
+// startServer starts the DHCP and DNS server of a bridge that has addresses. A server that already runs with the same
 // configuration is left alone.
-func (m *Manager) serve(n Network) error {
-	if n.Type != "bridge" {
-		return nil
-	}
+func (m *Manager) startServer(n Network) error {
 	args, err := m.serverArgs(n)
 	if err != nil {
 		return err
@@ -37,11 +34,11 @@ func (m *Manager) serve(n Network) error {
 	if old := m.servers.get(n.ID); old != nil && old.key == key {
 		return old.health()
 	}
-	if err := m.endServer(n); err != nil {
+	if err := m.stopServer(n); err != nil {
 		return err
 	}
 	if args == nil {
-		return ignoreMissing(os.Remove(filepath.Join(m.folder(n), leaseFile)))
+		return ignoreMissing(os.Remove(filepath.Join(m.dir(n), leaseFile)))
 	}
 	if !hasDNSMasq() {
 		m.warnOnce("dnsmasq", "DHCP and DNS")
@@ -53,11 +50,11 @@ func (m *Manager) serve(n Network) error {
 	if err := m.makeHosts(n.Name); err != nil {
 		return err
 	}
-	raw := filepath.Join(m.folder(n), rawFile)
+	raw := filepath.Join(m.dir(n), rawFile)
 	s := &server{
 		key: key, args: append(args, "--conf-file="+raw), raw: raw, log: m.cfg.Log.With("network", n.Name),
-		network: n, pidFile: filepath.Join(m.folder(n), pidFile),
-		shared: func() bool { return m.servedByAnother(n) }, ailing: func() { m.ailing(n.ID) },
+		network: n, pidFile: filepath.Join(m.dir(n), pidFile),
+		shared: func() bool { return m.servedByAnother(n) }, onHealthChange: func() { m.healthChanged(n.ID) },
 	}
 	err = s.start()
 	if isPortTaken(err) && n.Config["dns.mode"] == "none" { // the host may have a DNS server of its own
@@ -73,8 +70,8 @@ func (m *Manager) serve(n Network) error {
 	return nil
 }
 
-// endServer ends the DHCP and DNS server of a network, if it has one.
-func (m *Manager) endServer(n Network) error {
+// stopServer stops the DHCP and DNS server of a network, if it has one.
+func (m *Manager) stopServer(n Network) error {
 	m.servers.end(n.ID)
 	return m.endLeftover(n)
 }
@@ -92,7 +89,7 @@ func hasDNSMasq() bool {
 
 // checkServer asks dnsmasq itself whether it accepts the configuration that it would get by a change.
 func (m *Manager) checkServer(ctx context.Context, before, n Network) error {
-	if n.Type != "bridge" || m.sameServer(before, n) {
+	if m.sameServer(before, n) {
 		return nil
 	}
 	args, err := m.serverArgs(n)
@@ -124,7 +121,7 @@ func (m *Manager) checkServer(ctx context.Context, before, n Network) error {
 
 // leaseArg returns the argument by which the server of this network is found among all processes.
 func (m *Manager) leaseArg(n Network) string {
-	return "--dhcp-leasefile=" + filepath.Join(m.folder(n), leaseFile)
+	return "--dhcp-leasefile=" + filepath.Join(m.dir(n), leaseFile)
 }
 
 // servedByAnother reports whether another member that shares the bridge, in the same network namespace, runs a server

@@ -43,8 +43,8 @@ type server struct {
 	log     *slog.Logger
 	// shared reports whether another member that shares the bridge runs a server for it. Then this one waits.
 	shared func() bool
-	// ailing is called when the process cannot be started again, and when it can.
-	ailing func()
+	// onHealthChange is called when the process cannot be started again, and when it can.
+	onHealthChange func()
 
 	stopped, ended chan struct{}
 	mu             sync.Mutex
@@ -127,7 +127,7 @@ func (s *server) note(trouble error) {
 	s.trouble = trouble
 	s.mu.Unlock()
 	if changed {
-		s.ailing()
+		s.onHealthChange()
 	}
 }
 

@@ -47,7 +47,7 @@ func (m *Manager) seen(t *testing.T, n Network) string {
 		must(t, err)
 		fmt.Fprintf(&s, "%q\n", args)
 	}
-	files, err := filepath.Glob(m.folder(n) + "/*")
+	files, err := filepath.Glob(m.dir(n) + "/*")
 	must(t, err)
 	hosts, err := filepath.Glob(m.hosts(n.Name) + "/*")
 	must(t, err)
@@ -70,7 +70,7 @@ func needDNSMasq(t *testing.T) {
 	}
 }
 
-// readable makes a folder that the user nobody may enter.
+// readable makes a directory that the user nobody may enter.
 func readable(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -161,7 +161,7 @@ func TestServerThatEndsIsStartedAgainOrReported(t *testing.T) {
 	needDNSMasq(t)
 	m := newTestManager(t, readable(t), "c1")
 	told := make(chan string, 100)
-	m.cfg.Ailing = func(id string) { told <- id }
+	m.cfg.OnHealthChange = func(id string) { told <- id }
 	n := bridge("ends0", map[string]string{"ipv4.address": "10.94.0.1/24"})
 	create(t, m, n)
 	kill := func() {
@@ -181,7 +181,7 @@ func TestServerThatEndsIsStartedAgainOrReported(t *testing.T) {
 	}
 
 	// The server cannot start again while its settings are invalid.
-	raw := filepath.Join(m.folder(n), rawFile)
+	raw := filepath.Join(m.dir(n), rawFile)
 	must(t, os.WriteFile(raw, []byte("no-such-option\n"), 0o644))
 	kill()
 	await := func() {
@@ -189,7 +189,7 @@ func TestServerThatEndsIsStartedAgainOrReported(t *testing.T) {
 		select {
 		case id := <-told:
 			if id != n.ID {
-				t.Errorf("%q is told to be ailing", id)
+				t.Errorf("%q was reported", id)
 			}
 		case <-time.After(time.Minute):
 			t.Fatal("nothing is reported")
@@ -209,11 +209,11 @@ func TestOtherKeysOfANetworkWithABrokenServerCanBeChanged(t *testing.T) {
 	needDNSMasq(t)
 	m := newTestManager(t, readable(t), "c1")
 	told := 0
-	m.cfg.Ailing = func(string) { told++ }
+	m.cfg.OnHealthChange = func(string) { told++ }
 	// An earlier version has accepted options that the server refuses.
 	n := bridge("broken0", map[string]string{"ipv4.address": "10.98.0.1/24", "raw.dnsmasq": "no-such-option"})
 	t.Cleanup(func() { _ = m.Delete(context.Background(), n) })
-	if err := m.Start(t.Context(), n); !errors.As(err, new(Flaw)) || !strings.Contains(err.Error(), `bad option at line 1 of "raw.dnsmasq"`) {
+	if err := m.Start(t.Context(), n); !errors.As(err, new(DegradedError)) || !strings.Contains(err.Error(), `bad option at line 1 of "raw.dnsmasq"`) {
 		t.Errorf("start: %v", err)
 	}
 	other := bridge("broken0", map[string]string{"ipv4.address": "10.98.0.1/24", "raw.dnsmasq": "no-such-option", "user.a": "b", "ipv4.nat": "false"})
@@ -249,12 +249,12 @@ func TestServerWaitsForPortsThatAnotherOneIsGivingUp(t *testing.T) {
 
 func TestPortMayComeLater(t *testing.T) {
 	m := newTestManager(t, t.TempDir(), "c1")
-	var ailing []string
-	m.cfg.Ailing = func(id string) { ailing = append(ailing, id) }
+	var reported []string
+	m.cfg.OnHealthChange = func(id string) { reported = append(reported, id) }
 	n := bridge("late0", map[string]string{"bridge.external_interfaces": "bond9, bond8", "ipv4.address": "none"})
 	create(t, m, n)
-	if len(ailing) != 1 || ailing[0] != n.ID {
-		t.Errorf("told: %v", ailing)
+	if len(reported) != 1 || reported[0] != n.ID {
+		t.Errorf("told: %v", reported)
 	}
 	if err := m.Start(t.Context(), n); !errors.Is(err, api.Unavailable) || !strings.Contains(err.Error(), "bond9, bond8") {
 		t.Errorf("start without it: %v", err)
@@ -271,7 +271,7 @@ func TestPortMayComeLater(t *testing.T) {
 func TestRangeOutsideOfTheNetworkIsReported(t *testing.T) {
 	m := newTestManager(t, t.TempDir(), "m1")
 	told := 0
-	m.cfg.Ailing = func(string) { told++ }
+	m.cfg.OnHealthChange = func(string) { told++ }
 	n := bridge("br0", map[string]string{"ipv4.dhcp.ranges": "10.77.0.5-10.77.0.9"})
 	must(t, m.Create(t.Context(), n))
 	must(t, m.Start(t.Context(), n))
@@ -280,7 +280,7 @@ func TestRangeOutsideOfTheNetworkIsReported(t *testing.T) {
 		t.Error("told of a range that is right")
 	}
 	must(t, m.Update(t.Context(), n, moved))
-	if err := m.Start(t.Context(), moved); told == 0 || !errors.As(err, new(Flaw)) || !strings.Contains(err.Error(), "10.77.0.5-10.77.0.9") {
+	if err := m.Start(t.Context(), moved); told == 0 || !errors.As(err, new(DegradedError)) || !strings.Contains(err.Error(), "10.77.0.5-10.77.0.9") {
 		t.Errorf("told %d times: %v", told, err)
 	}
 }
@@ -306,7 +306,7 @@ func TestUpdateThatWasCutOffIsCompletedOrUndone(t *testing.T) {
 		// The killed daemon has done all but the last two steps, and its server still runs.
 		link, err := linkByName("cut")
 		must(t, err)
-		half := plain(next)
+		half := normalized(next)
 		must(t, setMTU(link, "1400"))
 		must(t, setAddresses(link, half))
 		_, err = m.attach(link, half)

@@ -2,7 +2,6 @@ package network
 
 import (
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -14,35 +13,31 @@ import (
 	"incusd/api"
 )
 
-// FillIn chooses the addresses of a new bridge that are "auto" or not set, so that this machine does not use them yet.
-// It also switches NAT on for them, unless that is set. The result is stored.
-func (m *Manager) FillIn(kind string, config map[string]string) (map[string]string, error) {
-	out := maps.Clone(config)
-	if kind != "bridge" {
-		return out, nil
-	}
-	if out == nil {
-		out = map[string]string{}
+// chooseSubnets replaces the bridge addresses that are "auto" or unset by random ones that the host does not use. It
+// enables NAT for them unless the NAT key is set. It modifies config.
+func chooseSubnets(config map[string]string) (map[string]string, error) {
+	if config == nil {
+		config = map[string]string{}
 	}
 	for family, choose := range map[string]func() string{"ipv4": random4, "ipv6": random6} {
 		key := family + ".address"
-		if out[key] != "" && out[key] != "auto" {
+		if config[key] != "" && config[key] != "auto" {
 			continue
 		}
 		if family == "ipv6" && !hasIPv6() {
-			out[key] = "none"
+			config[key] = "none"
 			continue
 		}
 		subnet, err := unused(choose)
 		if err != nil {
 			return nil, err
 		}
-		out[key] = subnet
-		if out[family+".nat"] == "" {
-			out[family+".nat"] = "true"
+		config[key] = subnet
+		if config[family+".nat"] == "" {
+			config[family+".nat"] = "true"
 		}
 	}
-	return out, nil
+	return config, nil
 }
 
 func hasIPv6() bool {
@@ -56,7 +51,7 @@ func random6() string {
 	return fmt.Sprintf("fd42:%x:%x:%x::1/64", rand.IntN(1<<16), rand.IntN(1<<16), rand.IntN(1<<16))
 }
 
-// unused calls choose until the machine has no route or address in the subnet.
+// unused calls choose until the host has no route or address in the subnet.
 func unused(choose func() string) (string, error) {
 	routes, err := listRoutes(nil)
 	if err != nil {

@@ -1,0 +1,42 @@
+package network
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestDriversDescribeLinksAndAttachments(t *testing.T) {
+	for _, tt := range []struct {
+		kind              string
+		config            map[string]string
+		created, required []string
+		attachment        Attachment
+	}{
+		{"bridge", nil, []string{"net0"}, nil, Attachment{Kind: "bridged", Parent: "net0"}},
+		{"bridge", map[string]string{"bridge.external_interfaces": "eth1,v5/eth2/5"}, []string{"net0", "v5"}, []string{"eth1", "eth2"}, Attachment{Kind: "bridged", Parent: "net0"}},
+		{"physical", map[string]string{"parent": "eth0"}, nil, []string{"eth0"}, Attachment{Kind: "physical", Parent: "eth0"}},
+		{"physical", map[string]string{"parent": "eth0", "vlan": "5"}, []string{"eth0.5"}, []string{"eth0"}, Attachment{Kind: "physical", Parent: "eth0.5"}},
+		{"macvlan", map[string]string{"parent": "eth0"}, nil, []string{"eth0"}, Attachment{Kind: "macvlan", Parent: "eth0"}},
+		{"macvlan", map[string]string{"parent": "eth0", "vlan": "5"}, nil, []string{"eth0"}, Attachment{Unsupported: "interfaces on a macvlan network with a VLAN"}},
+		{"sriov", map[string]string{"parent": "eth0"}, nil, []string{"eth0"}, Attachment{Unsupported: `interfaces on networks of type "sriov"`}},
+		{"unknown", map[string]string{"parent": "eth0"}, nil, []string{"eth0"}, Attachment{Unsupported: `interfaces on networks of type "unknown"`}},
+	} {
+		n := Network{Name: "net0", Type: tt.kind, Config: tt.config}
+		if !slices.Equal(n.CreatedLinks(), tt.created) || !slices.Equal(n.RequiredLinks(), tt.required) || n.Attachment() != tt.attachment {
+			t.Errorf("%s %v: creates %v, requires %v, attachment %+v", tt.kind, tt.config, n.CreatedLinks(), n.RequiredLinks(), n.Attachment())
+		}
+	}
+}
+
+func TestEachTypeAgreesWithItsSchema(t *testing.T) {
+	for kind, row := range types {
+		if key := row.traits.MemberKey; row.keys[key] == nil || !MemberSpecific(kind, key) {
+			t.Errorf("%s: %q is not a member-specific key", kind, key)
+		}
+		for key := range row.gaps {
+			if row.keys[key] == nil {
+				t.Errorf("%s: the unsupported key %q is not in the schema", kind, key)
+			}
+		}
+	}
+}
