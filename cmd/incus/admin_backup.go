@@ -28,8 +28,8 @@ func (a *app) adminBackupCommand() *cobra.Command {
 		Args:    argCount(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			const advice = "It holds secrets: keep it like a private key."
-			if isStream(args[0], a.printed.Writer) {
-				size, err := a.backupTo(cmd.Context(), a.printed.Writer, "stdout")
+			if isStream(args[0], a.rawStdout()) {
+				size, err := a.backupTo(cmd.Context(), a.rawStdout(), "stdout")
 				if err == nil && !a.quiet {
 					fmt.Fprintf(a.stderr, "Wrote a backup of %d bytes. %s\n", size, advice)
 				}

@@ -34,7 +34,7 @@ func (a *app) offlineCommand(name, short string, aliases ...string) *cobra.Comma
 				return err
 			}
 			run := exec.CommandContext(cmd.Context(), program, append([]string{"admin", "cluster", name}, args...)...)
-			run.Stdin, run.Stdout, run.Stderr = a.stdin, a.printed.Writer, a.stderr
+			run.Stdin, run.Stdout, run.Stderr = a.stdin, a.rawStdout(), a.stderr
 			err = run.Run()
 			var exit *exec.ExitError
 			if errors.As(err, &exit) {

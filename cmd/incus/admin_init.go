@@ -15,8 +15,13 @@ import (
 
 // initFlags are the flags of "incus admin init".
 type initFlags struct {
-	auto, minimal, dump                        bool
-	preseed                                    string // empty: not given; "-": stdin
+	auto, minimal, dump bool
+	preseed             string // empty: not given; "-": stdin
+	autoOptions
+}
+
+// autoOptions configure a non-interactive setup. The zero value selects the defaults.
+type autoOptions struct {
 	networkAddress                             string
 	networkPort                                int
 	storageBackend, storageDevice, storagePool string
@@ -121,7 +126,7 @@ func (a *app) adminInit(ctx context.Context, f initFlags) error {
 		}
 		return a.applyPreseed(ctx, c, p)
 	case f.auto || f.minimal:
-		p, err := a.automatic(ctx, c, &f)
+		p, err := a.automatic(ctx, c, &f.autoOptions)
 		if err != nil {
 			return err
 		}

@@ -15,7 +15,6 @@ import (
 
 	"incusd/api"
 	"incusd/cmd/incus/internal/conf"
-	"incusd/cmd/incus/internal/table"
 )
 
 // expand replaces an alias at the beginning of a command line. isProgram says that the alias stands for another
@@ -92,7 +91,7 @@ const insideAlias = "INCUS_ALIASES"
 // runOther runs the program that an alias stands for.
 func (a *app) runOther(ctx context.Context, args []string) error {
 	run := exec.CommandContext(ctx, args[0], args[1:]...)
-	run.Stdin, run.Stdout, run.Stderr = a.stdin, a.printed.Writer, a.stderr
+	run.Stdin, run.Stdout, run.Stderr = a.stdin, a.rawStdout(), a.stderr
 	run.Env = append(os.Environ(), insideAlias+"=1")
 	err := run.Run()
 	var exit *exec.ExitError
@@ -142,7 +141,7 @@ func noAlias(name string) error {
 
 type alias struct{ name, target string }
 
-func aliasColumns(table.Format) []column[alias] {
+func aliasColumns() []column[alias] {
 	return []column[alias]{
 		{'a', "ALIAS", func(a alias) string { return a.name }},
 		{'t', "TARGET", func(a alias) string { return a.target }},
@@ -153,15 +152,15 @@ func (a *app) aliasListCommand() *cobra.Command {
 	var flags listFlags
 	cmd := &cobra.Command{
 		Use: "list", Aliases: []string{"ls"}, Short: "List the aliases",
-		Long:              "List the aliases.\n\n" + columnHelp(aliasColumns(table.Format{})),
+		Long:              "List the aliases.\n\n" + columnHelp(aliasColumns()),
 		Args:              argCount(0, 0),
 		ValidArgsFunction: a.completeArgs(),
 		RunE: func(*cobra.Command, []string) error {
-			list, err := newListing(flags, aliasColumns)
+			list, err := newListing(flags, aliasColumns())
 			if err != nil {
 				return err
 			}
-			objects, all := a.conf.Aliases(), []alias{}
+			objects, all := a.settings().Aliases(), []alias{}
 			for name, target := range objects {
 				all = append(all, alias{name, target})
 			}

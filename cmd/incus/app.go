@@ -209,24 +209,26 @@ type app struct {
 	stale *client.Stale
 }
 
-// run executes one command line and returns its exit code.
-func run(ctx context.Context, w *world, args []string) int {
+// newApp returns the state for one command line. It does not modify w.
+func newApp(w *world) *app {
 	own := *w
 	a := &app{world: &own, printed: &output{Writer: w.stdout}, used: &usedRemote{}}
 	own.stdout = a.printed
-	root := a.rootCommand()
-	root.SetIn(a.stdin)
-	root.SetOut(a.stdout)
-	root.SetErr(a.stderr)
-	args, isProgram, err := a.expand(args)
-	switch {
-	case err != nil:
-	case isProgram:
-		err = a.runOther(ctx, args)
-	default:
-		root.SetArgs(args)
-		err = root.ExecuteContext(ctx)
-	}
+	return a
+}
+
+// addGlobalFlags adds the flags that every command accepts to the root command.
+func (a *app) addGlobalFlags(root *cobra.Command) {
+	flags := root.PersistentFlags()
+	flags.StringVar(&a.project, "project", a.getenv("INCUS_PROJECT"), "Use the project called `NAME`")
+	flags.BoolVar(&a.forceLocal, "force-local", false, "Use the local unix socket, and leave config.yml aside")
+	flags.BoolVar(&a.debug, "debug", false, "Print every request to stderr")
+	flags.BoolVarP(&a.verbose, "verbose", "v", false, "Print the reason code of an error, too")
+	flags.BoolVarP(&a.quiet, "quiet", "q", false, "Print no progress and no confirmations")
+}
+
+// finish ends a command that returned err: it saves the connection state, prints the error and returns the exit code.
+func (a *app) finish(ctx context.Context, err error) int {
 	a.remember()
 	if a.printed.err != nil && (err == nil || errors.Is(err, a.printed.err)) {
 		err = a.printed.incomplete()
@@ -242,15 +244,51 @@ func run(ctx context.Context, w *world, args []string) int {
 	return 1
 }
 
+// run executes one command line and returns its exit code.
+func run(ctx context.Context, w *world, args []string) int {
+	a := newApp(w)
+	root := a.rootCommand()
+	root.SetIn(a.stdin)
+	root.SetOut(a.stdout)
+	root.SetErr(a.stderr)
+	args, isProgram, err := a.expand(args)
+	switch {
+	case err != nil:
+	case isProgram:
+		err = a.runOther(ctx, args)
+	default:
+		root.SetArgs(args)
+		err = root.ExecuteContext(ctx)
+	}
+	return a.finish(ctx, err)
+}
+
 func (a *app) rootCommand() *cobra.Command {
 	explain := false
 	root := parent("incus", "Run containers on servers, and manage clusters of them",
-		a.adminCommand(), a.aliasCommand(), a.clusterCommand(), a.configCommand(), a.consoleCommand(), a.copyCommand(), a.createCommand(), a.deleteCommand(), a.execCommand(), a.fileCommand(),
-		a.imageCommand(), a.infoCommand(), a.launchCommand(), a.listCommand(), a.monitorCommand(), a.moveCommand(), a.topCommand(), a.networkCommand(), a.operationCommand(),
-		a.profileCommand(), a.projectCommand(), a.publishCommand(), a.queryCommand(), a.remoteCommand(), a.rebuildCommand(), a.renameCommand(),
-		a.shellCommand(), a.storageCommand(), a.versionCommand(), a.waitCommand(), a.warningCommand(), a.webuiCommand())
-	root.AddCommand(a.stateCommands()...)
-	root.AddCommand(help.ManualCommand(), a.defaultCommand())
+		a.adminCommand(),
+		a.aliasCommand(),
+		a.clusterCommand(),
+		a.configCommand(),
+		a.defaultCommand(),
+		a.fileCommand(),
+		a.imageCommand(),
+		a.publishCommand(),
+		a.infoCommand(),
+		a.monitorCommand(),
+		a.networkCommand(),
+		a.operationCommand(),
+		a.profileCommand(),
+		a.projectCommand(),
+		a.queryCommand(),
+		a.remoteCommand(),
+		a.webuiCommand(),
+		a.storageCommand(),
+		a.versionCommand(),
+		a.warningCommand(),
+		help.ManualCommand(),
+	)
+	root.AddCommand(a.instanceCommands()...)
 	addAbsent(root)
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
@@ -260,7 +298,7 @@ func (a *app) rootCommand() *cobra.Command {
 		if err := a.configure(); err != nil {
 			return err
 		}
-		return chooseFormat(cmd, a.conf.Preferences()["list_format"])
+		return chooseFormat(cmd, a.settings().Preferences()["list_format"])
 	}
 	help.Version(root, api.Version)
 	giveHelp(root)
@@ -268,11 +306,7 @@ func (a *app) rootCommand() *cobra.Command {
 	flags := root.PersistentFlags()
 	flags.BoolVar(&explain, "explain", false, "")
 	flags.Lookup("explain").Hidden = true
-	flags.StringVar(&a.project, "project", a.getenv("INCUS_PROJECT"), "Use the project called `NAME`")
-	flags.BoolVar(&a.forceLocal, "force-local", false, "Use the local unix socket, and leave config.yml aside")
-	flags.BoolVar(&a.debug, "debug", false, "Print every request to stderr")
-	flags.BoolVarP(&a.verbose, "verbose", "v", false, "Print the reason code of an error, too")
-	flags.BoolVarP(&a.quiet, "quiet", "q", false, "Print no progress and no confirmations")
+	a.addGlobalFlags(root)
 	return root
 }
 

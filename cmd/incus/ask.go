@@ -21,7 +21,13 @@ type prompter struct {
 // prompter reads answers from stdin. After the first question nothing else may read from stdin, except between two
 // questions.
 func (a *app) prompter() *prompter {
-	return &prompter{in: bufio.NewReader(a.stdin), out: a.stdout, err: a.stderr, hidden: a.hidden}
+	return newPrompter(a.stdin, a.stdout, a.stderr, a.hidden)
+}
+
+// newPrompter returns a prompter that writes questions to out and validation errors to errOut. readPassword reads a
+// line with echo disabled; if it is nil, secrets are read from in.
+func newPrompter(in io.Reader, out, errOut io.Writer, readPassword func(ask func()) (string, error)) *prompter {
+	return &prompter{in: bufio.NewReader(in), out: out, err: errOut, hidden: readPassword}
 }
 
 // line asks question and returns the answer without white space around it. If the input ends, it fails, because
@@ -75,9 +81,11 @@ func (p *prompter) read(ctx context.Context, question string, get func() (string
 }
 
 // An unanswered error does not come from the answer, so asking again would not help.
-type unanswered struct{ error }
+type unanswered struct{ cause error }
 
-func (u unanswered) Unwrap() error { return u.error }
+func (u unanswered) Error() string { return u.cause.Error() }
+
+func (u unanswered) Unwrap() error { return u.cause }
 
 // text asks until check accepts the answer. An empty answer means fallback. If check returns an unanswered error,
 // text fails with it.
@@ -96,7 +104,7 @@ func (p *prompter) text(ctx context.Context, question, fallback string, check fu
 		case err == nil:
 			return text, nil
 		case errors.As(err, &end):
-			return "", end.error
+			return "", end.cause
 		}
 		p.invalid(err)
 	}

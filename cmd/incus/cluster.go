@@ -94,7 +94,7 @@ func (a *app) clusterListCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			health := memberHealth{}
 			extra := health.columns(a.date)
-			list, err := newListing(flags, func(f table.Format) []column[api.ClusterMember] { return append(memberColumns(f), extra...) })
+			list, err := newListingFunc(flags, func(f table.Format) []column[api.ClusterMember] { return append(memberColumns(f), extra...) })
 			if err != nil {
 				return err
 			}

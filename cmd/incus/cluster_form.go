@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -134,7 +135,7 @@ func (a *app) clusterForm(ctx context.Context, f formFlags, passphrase string) e
 	}
 	host := &formHost{forming: s, expect: f.expect}
 	if len(f.expect) > 0 && !cluster.Enabled {
-		if host.plan, err = a.automatic(ctx, c, &initFlags{}); err != nil {
+		if host.plan, err = a.automatic(ctx, c, &autoOptions{}); err != nil {
 			return err
 		}
 	}
@@ -200,7 +201,7 @@ func (s *forming) memberAddress() (string, error) {
 // note tells a person something that is neither a result nor a warning.
 func (a *app) note(format string, args ...any) {
 	if !a.quiet {
-		writeLine(a.stderr, format, args...)
+		fmt.Fprintf(a.stderr, format+"\n", args...)
 	}
 }
 

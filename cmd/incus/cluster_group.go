@@ -11,7 +11,6 @@ import (
 
 	"incusd/api"
 	"incusd/client"
-	"incusd/cmd/incus/internal/table"
 )
 
 func (a *app) clusterGroups() *noun[api.ClusterGroup, api.ClusterGroupPut] {
@@ -47,7 +46,7 @@ func (a *app) clusterGroupCommand() *cobra.Command {
 		n.renameCommand(), a.groupDeleteCommand(), a.groupAssignCommand(), a.groupAddCommand(), a.groupRemoveCommand())
 }
 
-func groupColumns(table.Format) []column[api.ClusterGroup] {
+func groupColumns() []column[api.ClusterGroup] {
 	return []column[api.ClusterGroup]{
 		{'n', "NAME", func(g api.ClusterGroup) string { return g.Name }},
 		{'d', "DESCRIPTION", func(g api.ClusterGroup) string { return g.Description }},
@@ -61,9 +60,9 @@ func (a *app) groupListCommand() *cobra.Command {
 		Use:     "list [<remote>:] [<filter>...]",
 		Aliases: []string{"ls"},
 		Short:   "List the cluster groups",
-		Long:    "List the cluster groups.\n\n" + filterHelp("members=server1") + columnHelp(groupColumns(table.Format{})),
+		Long:    "List the cluster groups.\n\n" + filterHelp("members=server1") + columnHelp(groupColumns()),
 		Example: "  incus cluster group list\n  incus cluster group list members=server1 -c nm -f csv",
-		RunE: listSome(a, &flags, groupColumns, func(ctx context.Context, c *client.Client) ([]api.ClusterGroup, error) {
+		RunE: listSome(a, &flags, groupColumns(), func(ctx context.Context, c *client.Client) ([]api.ClusterGroup, error) {
 			if err := requireCluster(ctx, c); err != nil {
 				return nil, err
 			}

@@ -68,7 +68,7 @@ func (a *app) clusterJoin(ctx context.Context, clusterArg, serverArg string) err
 		return api.Errorf(api.BadRequest, "The cluster is reached over a socket, where no other server could reach it").
 			WithHint("add it as a remote by its address: incus remote add NAME ADDRESS; or issue a token there: incus cluster add NAME")
 	}
-	d := &dialogue{prompter: a.prompter(), app: a, client: server, server: joining}
+	d := newDialogue(a, a.prompter(), server, joining)
 	p := &preseed{Cluster: &preseedCluster{}}
 	p.Cluster.Enabled = true
 	if p.Cluster.ServerAddress, err = d.address(ctx); err != nil {

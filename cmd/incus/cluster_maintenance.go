@@ -6,7 +6,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"incusd/api"
-	"incusd/cmd/incus/internal/table"
 )
 
 func (a *app) clusterEvacuateCommand() *cobra.Command {
@@ -68,11 +67,11 @@ func (a *app) clusterRoleExplainCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "explain [<remote>:][<member>]",
 		Short:             "Say why members have their database roles",
-		Long:              "Say why members have their database roles, or are about to get others.\n\n" + columnHelp(roleColumns(table.Format{})),
+		Long:              "Say why members have their database roles, or are about to get others.\n\n" + columnHelp(roleColumns()),
 		Args:              argCount(0, 1),
 		ValidArgsFunction: a.completeMembers(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			list, err := newListing(flags, roleColumns)
+			list, err := newListing(flags, roleColumns())
 			if err != nil {
 				return err
 			}
@@ -104,7 +103,7 @@ func (a *app) clusterRoleExplainCommand() *cobra.Command {
 	return cmd
 }
 
-func roleColumns(table.Format) []column[api.ClusterMemberRole] {
+func roleColumns() []column[api.ClusterMemberRole] {
 	return []column[api.ClusterMemberRole]{
 		{'n', "NAME", func(r api.ClusterMemberRole) string { return r.ServerName }},
 		{'r', "ROLE", func(r api.ClusterMemberRole) string { return r.Role }},

@@ -8,7 +8,6 @@ import (
 
 	"incusd/api"
 	"incusd/client"
-	"incusd/cmd/incus/internal/table"
 )
 
 func (a *app) clusterAddCommand() *cobra.Command {
@@ -51,7 +50,7 @@ func (a *app) clusterAddCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) tokenColumns(table.Format) []column[client.JoinToken] {
+func (a *app) tokenColumns() []column[client.JoinToken] {
 	return []column[client.JoinToken]{
 		{'n', "NAME", func(t client.JoinToken) string { return t.ServerName }},
 		{'t', "TOKEN", func(t client.JoinToken) string { return t.String() }},
@@ -64,9 +63,9 @@ func (a *app) clusterListTokensCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list-tokens [<remote>:]",
 		Short: "List the join tokens that can still be used",
-		Long:  "List the join tokens that can still be used.\n\n" + columnHelp(a.tokenColumns(table.Format{})),
+		Long:  "List the join tokens that can still be used.\n\n" + columnHelp(a.tokenColumns()),
 		Args:  argCount(0, 1),
-		RunE: listAll(a, &flags, a.tokenColumns, func(ctx context.Context, c *client.Client) ([]client.JoinToken, error) {
+		RunE: listAll(a, &flags, a.tokenColumns(), func(ctx context.Context, c *client.Client) ([]client.JoinToken, error) {
 			if err := requireCluster(ctx, c); err != nil {
 				return nil, err
 			}

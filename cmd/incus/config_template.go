@@ -118,14 +118,14 @@ func (a *app) editTemplate(ctx context.Context, c *client.Client, name string, a
 	return c.SetInstanceTemplate(ctx, name, args[0], text)
 }
 
-func templateColumns(table.Format) []column[string] {
+func templateColumns() []column[string] {
 	return []column[string]{{'f', "FILENAME", func(name string) string { return name }}}
 }
 
 func (a *app) templateListCommand() *cobra.Command {
 	var flags listFlags
 	cmd := a.ofInstance("list [<remote>:]<instance>", "List the templates of an instance", 0, func(ctx context.Context, c *client.Client, name string, _ []string) error {
-		list, err := newListing(flags, templateColumns)
+		list, err := newListing(flags, templateColumns())
 		if err != nil {
 			return err
 		}

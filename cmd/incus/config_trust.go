@@ -203,7 +203,7 @@ type trustedCertificate struct {
 	x509 *x509.Certificate
 }
 
-func (a *app) certificateColumns(table.Format) []column[trustedCertificate] {
+func (a *app) certificateColumns() []column[trustedCertificate] {
 	return []column[trustedCertificate]{
 		{'n', "NAME", func(c trustedCertificate) string { return c.Name }},
 		{'t', "TYPE", func(c trustedCertificate) string { return c.Type }},
@@ -230,10 +230,10 @@ func (a *app) trustListCommand() *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the trusted certificates",
 		Long: "List the trusted certificates: those of clients, and those of the cluster's members.\n\n" +
-			"A filter is the start of a name, or key=value.\n\n" + columnHelp(a.certificateColumns(table.Format{})),
+			"A filter is the start of a name, or key=value.\n\n" + columnHelp(a.certificateColumns()),
 		Example: "  incus config trust list\n  incus config trust list type=client -c nFr",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			list, err := newListing(flags, a.certificateColumns)
+			list, err := newListing(flags, a.certificateColumns())
 			if err != nil {
 				return err
 			}
@@ -276,7 +276,7 @@ func certificateFilter(args []string) string {
 	return strings.Join(clauses, " and ")
 }
 
-func (a *app) addTokenColumns(f table.Format) []column[client.AddToken] {
+func (a *app) addTokenColumns() []column[client.AddToken] {
 	return []column[client.AddToken]{
 		{'n', "NAME", func(t client.AddToken) string { return t.ClientName }},
 		{'t', "TOKEN", func(t client.AddToken) string { return t.String() }},
@@ -289,10 +289,10 @@ func (a *app) trustListTokensCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list-tokens [<remote>:]",
 		Short:   "List the tokens that can still be used",
-		Long:    "List the tokens that can still be used to add a client.\n\n" + columnHelp(a.addTokenColumns(table.Format{})),
+		Long:    "List the tokens that can still be used to add a client.\n\n" + columnHelp(a.addTokenColumns()),
 		Example: "  incus config trust list-tokens",
 		Args:    argCount(0, 1),
-		RunE: listAll(a, &flags, a.addTokenColumns, func(ctx context.Context, c *client.Client) ([]client.AddToken, error) {
+		RunE: listAll(a, &flags, a.addTokenColumns(), func(ctx context.Context, c *client.Client) ([]client.AddToken, error) {
 			return c.AddTokens(ctx)
 		}),
 	}

@@ -58,7 +58,7 @@ func (a *app) defaultCommand() *cobra.Command {
 		},
 		&cobra.Command{
 			Use: "show", Short: "Show the defaults as YAML", Args: argCount(0, 0),
-			RunE: func(*cobra.Command, []string) error { return table.WriteYAML(a.stdout, a.conf.Preferences()) },
+			RunE: func(*cobra.Command, []string) error { return table.WriteYAML(a.stdout, a.settings().Preferences()) },
 		})
 	cmd.Hidden = true
 	return cmd

@@ -38,7 +38,7 @@ type ownedDevices struct {
 // profileDevices has the commands on the devices of a profile.
 func (a *app) profileDevices() *deviceOwner {
 	return &deviceOwner{
-		app: a, path: "profile device", word: "profile", one: "a profile", example: "default", names: a.profiles().names,
+		app: a, path: "profile device", word: "profile", one: "a profile", example: "default", names: profileNames,
 		read: func(ctx context.Context, c *client.Client, name string) (*ownedDevices, error) {
 			profile, etag, err := c.Profile(ctx, name)
 			if err != nil {

@@ -23,9 +23,14 @@ type dialogue struct {
 	server *api.Server
 }
 
+// newDialogue returns a dialogue about server, which c is connected to.
+func newDialogue(a *app, p *prompter, c *client.Client, server *api.Server) *dialogue {
+	return &dialogue{prompter: p, app: a, client: c, server: server}
+}
+
 // ask asks all questions of the dialogue.
 func (a *app) ask(ctx context.Context, c *client.Client, server *api.Server) (*preseed, error) {
-	d := &dialogue{a.prompter(), a, c, server}
+	d := newDialogue(a, a.prompter(), c, server)
 	clustering, err := d.yesNo(ctx, "Would you like to use Incus clustering? (yes/no) [default=no]: ", false)
 	if err != nil {
 		return nil, err

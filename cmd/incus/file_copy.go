@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/pkg/sftp"
 	"github.com/spf13/cobra"
@@ -183,9 +182,9 @@ func (p push) one(source, target string, requested owned, above []os.FileInfo) e
 }
 
 func (p push) file(name, target string, from io.Reader, size int64, o owned) error {
-	shown := &transfer{title: fmt.Sprintf("Pushing %s to %s", name, target), all: size, show: p.app.statusLine(), begun: time.Now()}
-	defer shown.show("")
-	return writeInto(p.files, target, io.TeeReader(from, shown), o)
+	progress := p.app.newTransfer(fmt.Sprintf("Pushing %s to %s", name, target), size)
+	defer progress.clear()
+	return writeInto(p.files, target, io.TeeReader(from, progress), o)
 }
 
 // directory copies a tree. Its top gets o, and the entries get the requested owner.
@@ -368,9 +367,9 @@ func (p pull) content(where, target string, info os.FileInfo, to io.Writer) erro
 		return withPath(where, err)
 	}
 	defer from.Close()
-	shown := &transfer{title: fmt.Sprintf("Pulling %s from %s", target, where), all: info.Size(), show: p.app.statusLine(), begun: time.Now()}
-	defer shown.show("")
-	_, err = from.WriteTo(io.MultiWriter(to, shown))
+	progress := p.app.newTransfer(fmt.Sprintf("Pulling %s from %s", target, where), info.Size())
+	defer progress.clear()
+	_, err = from.WriteTo(io.MultiWriter(to, progress))
 	return err
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -140,7 +141,7 @@ func (s *forming) find(ctx context.Context, search session.Search) (*session.Con
 func quotedList(words []string) string {
 	out := make([]string, len(words))
 	for i, word := range words {
-		out[i] = quoted(word)
+		out[i] = strconv.Quote(word)
 	}
 	return strings.Join(out, " or ")
 }

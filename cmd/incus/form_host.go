@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"path/filepath"
 	"slices"
@@ -304,7 +303,7 @@ func (h *formHost) toggle(name string, guests []session.Guest, unmarked map[stri
 
 // ask asks the questions about storage and networks, once for all servers.
 func (h *formHost) ask(ctx context.Context, chosen []session.Guest) (*preseed, error) {
-	d := &dialogue{h.prompt, h.app, h.client, h.server}
+	d := newDialogue(h.app, h.prompt, h.client, h.server)
 	p := &preseed{}
 	root, err := d.storage(ctx, p, true)
 	if err != nil {
@@ -508,7 +507,7 @@ func (h *formHost) showMembers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	list, err := newListing(listFlags{format: table.Table, columns: "nurafdsm"}, memberColumns)
+	list, err := newListingFunc(listFlags{format: table.Table, columns: "nurafdsm"}, memberColumns)
 	if err != nil {
 		return err
 	}
@@ -524,5 +523,3 @@ func printable(text string) string {
 		return ' '
 	}, text)
 }
-
-func writeLine(w io.Writer, format string, args ...any) { fmt.Fprintf(w, format+"\n", args...) }

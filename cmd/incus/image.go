@@ -58,7 +58,7 @@ func imageNames(ctx context.Context, c *client.Client, _ []string) ([]string, er
 	return namesOf(aliases, func(a api.ImageAliasesEntry) string { return a.Name }), err
 }
 
-func (a *app) imageColumns(table.Format) []column[api.Image] {
+func (a *app) imageColumns() []column[api.Image] {
 	return []column[api.Image]{
 		{'e', "PROJECT", func(i api.Image) string { return i.Project }},
 		{'l', "ALIAS", shortAlias},
@@ -98,10 +98,10 @@ func (a *app) imageListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "list [<remote>:] [<filter>...]", Aliases: []string{"ls"}, Short: "List the images",
 		Long: "List the images.\n\nA filter is a part of an alias or fingerprint, or the value of a property, such as os=Debian.\n\n" +
-			columnHelp(a.imageColumns(table.Format{})),
+			columnHelp(a.imageColumns()),
 		Example: "  incus image list\n  incus image list os=Debian release=13",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			list, err := newListing(flags.withProject(cmd), a.imageColumns)
+			list, err := newListing(flags.withProject(cmd), a.imageColumns())
 			if err != nil {
 				return err
 			}

@@ -9,7 +9,6 @@ import (
 
 	"incusd/api"
 	"incusd/client"
-	"incusd/cmd/incus/internal/table"
 )
 
 func (a *app) imageAliasCommand() *cobra.Command {
@@ -31,7 +30,7 @@ func (a *app) imageAliasCreateCommand() *cobra.Command {
 	return cmd
 }
 
-func imageAliasColumns(table.Format) []column[api.ImageAliasesEntry] {
+func imageAliasColumns() []column[api.ImageAliasesEntry] {
 	return []column[api.ImageAliasesEntry]{
 		{'a', "ALIAS", func(a api.ImageAliasesEntry) string { return a.Name }},
 		{'f', "FINGERPRINT", func(a api.ImageAliasesEntry) string { return a.Target[:min(12, len(a.Target))] }},
@@ -44,9 +43,9 @@ func (a *app) imageAliasListCommand() *cobra.Command {
 	var flags listFlags
 	cmd := &cobra.Command{
 		Use: "list [<remote>:] [<filter>...]", Aliases: []string{"ls"}, Short: "List the names of images",
-		Long: "List the names of images.\n\nA filter is a part of a name or fingerprint; one that fits is enough.\n\n" + columnHelp(imageAliasColumns(table.Format{})),
+		Long: "List the names of images.\n\nA filter is a part of a name or fingerprint; one that fits is enough.\n\n" + columnHelp(imageAliasColumns()),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			list, err := newListing(flags, imageAliasColumns)
+			list, err := newListing(flags, imageAliasColumns())
 			if err != nil {
 				return err
 			}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -197,9 +196,9 @@ func (a *app) pullBetween(ctx context.Context, to *client.Client, ways []api.Ima
 func (a *app) relayImage(ctx context.Context, from, to *client.Client, image *api.Image, names []string, f imageCopyFlags) (string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	shown := &transfer{title: "Copying the image", all: image.Size, show: a.statusLine(), begun: time.Now()}
-	defer shown.show("")
-	parts := getParts(ctx, from, image.Fingerprint, shown)
+	progress := a.newTransfer("Copying the image", image.Size)
+	defer progress.clear()
+	parts := getParts(ctx, from, image.Fingerprint, progress)
 	first, err := parts.next()
 	if err != nil {
 		return "", err
@@ -249,7 +248,7 @@ type imagePart struct {
 	kind, name string
 }
 
-func getParts(ctx context.Context, from *client.Client, fingerprint string, shown io.Writer) *imageParts {
+func getParts(ctx context.Context, from *client.Client, fingerprint string, progress io.Writer) *imageParts {
 	p := &imageParts{arriving: make(chan *imagePart), ended: make(chan struct{})}
 	go func() {
 		defer close(p.ended)
@@ -261,7 +260,7 @@ func getParts(ctx context.Context, from *client.Client, fingerprint string, show
 			r, w := io.Pipe()
 			last = w
 			select {
-			case p.arriving <- &imagePart{io.TeeReader(r, shown), kind, name}:
+			case p.arriving <- &imagePart{io.TeeReader(r, progress), kind, name}:
 				return w, nil
 			case <-ctx.Done():
 				return nil, ctx.Err()

@@ -198,8 +198,8 @@ func (a *app) awaitImage(ctx context.Context, c *client.Client, op *api.Operatio
 
 // sendImage sends the files.
 func (a *app) sendImage(ctx context.Context, c *client.Client, what imported, f importFlags) (*api.Operation, error) {
-	shown := &transfer{title: "Transferring image", show: a.statusLine(), begun: time.Now()}
-	defer shown.show("")
+	progress := a.newTransfer("Transferring image", 0)
+	defer progress.clear()
 	var files []client.ImageFile
 	for _, path := range what.files {
 		file, err := a.openImage(ctx, path, len(what.files) == 1)
@@ -207,7 +207,7 @@ func (a *app) sendImage(ctx context.Context, c *client.Client, what imported, f 
 			return nil, err
 		}
 		defer file.Close()
-		files = append(files, client.ImageFile{Name: file.name, Content: io.TeeReader(file, shown)})
+		files = append(files, client.ImageFile{Name: file.name, Content: io.TeeReader(file, progress)})
 	}
 	var rootfs *client.ImageFile
 	if len(files) == 2 {

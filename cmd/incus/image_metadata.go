@@ -35,7 +35,7 @@ func (a *app) imageGenerateMetadataCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if isStream(args[0], a.printed.Writer) {
+			if isStream(args[0], a.rawStdout()) {
 				return metadata.write(a.stdout)
 			}
 			file, err := os.Create(args[0])

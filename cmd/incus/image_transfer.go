@@ -64,8 +64,8 @@ func (a *app) imageFiles(ctx context.Context, arg string) (int64, fileFetcher, e
 func (a *app) exportImage(size int64, fetch fileFetcher, target string) (err error) {
 	info, statErr := os.Stat(target)
 	isFolder := statErr == nil && info.IsDir()
-	shown := &transfer{title: "Exporting the image", all: size, show: a.statusLine(), begun: time.Now()}
-	defer shown.show("")
+	progress := a.newTransfer("Exporting the image", size)
+	defer progress.clear()
 	names := map[string]string{} // by the temporary one
 	var open []*os.File
 	defer func() {
@@ -97,7 +97,7 @@ func (a *app) exportImage(size int64, fetch fileFetcher, target string) (err err
 			return nil, err
 		}
 		open, names[at+".part"] = append(open, file), at
-		return io.MultiWriter(file, shown), nil
+		return io.MultiWriter(file, progress), nil
 	})
 }
 
@@ -109,6 +109,14 @@ type transfer struct {
 	show    func(string)
 	stepped time.Time
 }
+
+// newTransfer starts a progress display for total bytes; 0 means that the size is unknown.
+func (a *app) newTransfer(title string, total int64) *transfer {
+	return &transfer{title: title, all: total, show: a.statusLine(), begun: time.Now()}
+}
+
+// clear removes the progress display from the terminal.
+func (t *transfer) clear() { t.show("") }
 
 func (t *transfer) Write(p []byte) (int, error) {
 	t.n += int64(len(p))

@@ -14,7 +14,7 @@ import (
 )
 
 // automatic returns the preseed for --auto and --minimal. Everything that exists stays as it is.
-func (a *app) automatic(ctx context.Context, c *client.Client, f *initFlags) (*preseed, error) {
+func (a *app) automatic(ctx context.Context, c *client.Client, f *autoOptions) (*preseed, error) {
 	p := &preseed{}
 	if f.networkAddress != "" {
 		address := client.CanonicalAddress(f.networkAddress)
@@ -58,7 +58,7 @@ func hasDevice(p *api.Profile, is func(api.ConfigMap) bool) bool {
 }
 
 // autoPool adds a pool if there is none. It returns the pool for root disks.
-func (a *app) autoPool(ctx context.Context, c *client.Client, f *initFlags, p *preseed) (string, error) {
+func (a *app) autoPool(ctx context.Context, c *client.Client, f *autoOptions, p *preseed) (string, error) {
 	pools, err := c.StoragePools(ctx)
 	if err != nil {
 		return "", err

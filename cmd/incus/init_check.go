@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"incusd/api"
@@ -168,13 +169,13 @@ func (c *preseedCheck) readProjects(ctx context.Context) error {
 // checkTwice refuses two entries for the same object, because it is not clear which one should count.
 func (c *preseedCheck) checkTwice() {
 	p := c.preseed
-	twice(c, "storage_pools", p.StoragePools, func(e api.StoragePoolsPost) string { return quoted(e.Name) })
+	twice(c, "storage_pools", p.StoragePools, func(e api.StoragePoolsPost) string { return strconv.Quote(e.Name) })
 	twice(c, "networks", p.Networks, func(e preseedNetwork) string { return inProject(e.Name, e.Project) })
-	twice(c, "projects", p.Projects, func(e api.ProjectsPost) string { return quoted(e.Name) })
+	twice(c, "projects", p.Projects, func(e api.ProjectsPost) string { return strconv.Quote(e.Name) })
 	twice(c, "profiles", p.Profiles, func(e preseedProfile) string { return inProject(e.Name, e.Project) })
-	twice(c, "cluster_groups", p.ClusterGroups, func(e api.ClusterGroupsPost) string { return quoted(e.Name) })
+	twice(c, "cluster_groups", p.ClusterGroups, func(e api.ClusterGroupsPost) string { return strconv.Quote(e.Name) })
 	twice(c, "certificates", p.Certificates, fingerprintOf)
-	twice(c, "storage_volumes", p.StorageVolumes, func(e preseedVolume) string { return inProject(e.Name, e.Project) + " on " + quoted(e.Pool) })
+	twice(c, "storage_volumes", p.StorageVolumes, func(e preseedVolume) string { return inProject(e.Name, e.Project) + " on " + strconv.Quote(e.Pool) })
 }
 
 func twice[T any](c *preseedCheck, section string, entries []T, what func(T) string) {
@@ -187,11 +188,9 @@ func twice[T any](c *preseedCheck, section string, entries []T, what func(T) str
 	}
 }
 
-func quoted(name string) string { return fmt.Sprintf("%q", name) }
-
 func inProject(name, project string) string {
 	if project == "" || project == api.DefaultProject {
-		return quoted(name)
+		return strconv.Quote(name)
 	}
 	return fmt.Sprintf("%q in project %q", name, project)
 }
@@ -317,7 +316,7 @@ func (c *preseedCheck) checkProfiles(ctx context.Context) error {
 		for _, name := range slices.Sorted(maps.Keys(profile.Devices)) {
 			device := profile.Devices[name]
 			c.look("profiles", i, "devices", name, "type")
-			c.misspelt("profiles: for device "+quoted(name)+", the type", device["type"], deviceTypes()...)
+			c.misspelt("profiles: for device "+strconv.Quote(name)+", the type", device["type"], deviceTypes()...)
 			if pool := wants(device, "disk", "pool"); pool != "" {
 				c.look("profiles", i, "devices", name, "pool")
 				c.hasPool(fmt.Sprintf("profiles: the storage pool %q of device %q of %q", pool, name, profile.Name), pool)

@@ -12,6 +12,25 @@ import (
 	"incusd/client"
 )
 
+// instanceCommands returns the top-level commands that operate on instances.
+func (a *app) instanceCommands() []*cobra.Command {
+	return append(a.stateCommands(),
+		a.consoleCommand(),
+		a.copyCommand(),
+		a.createCommand(),
+		a.deleteCommand(),
+		a.execCommand(),
+		a.launchCommand(),
+		a.listCommand(),
+		a.moveCommand(),
+		a.rebuildCommand(),
+		a.renameCommand(),
+		a.shellCommand(),
+		a.topCommand(),
+		a.waitCommand(),
+	)
+}
+
 // instance returns a client for the instance that "[remote:]name" names, and its name.
 func (a *app) instance(arg string) (*client.Client, string, error) {
 	c, name, err := a.server(arg)

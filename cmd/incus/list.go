@@ -116,8 +116,13 @@ type listing[T any] struct {
 	columns []column[T]
 }
 
-// newListing checks the flags. It calls columns when the format is known, because some cells depend on it.
-func newListing[T any](flags listFlags, columns func(table.Format) []column[T]) (*listing[T], error) {
+// newListing validates the flags and selects the requested columns.
+func newListing[T any](flags listFlags, columns []column[T]) (*listing[T], error) {
+	return newListingFunc(flags, func(table.Format) []column[T] { return columns })
+}
+
+// newListingFunc is newListing for columns whose cells depend on the output format.
+func newListingFunc[T any](flags listFlags, columns func(table.Format) []column[T]) (*listing[T], error) {
 	format, err := table.Parse(flags.format)
 	if err != nil {
 		return nil, err
@@ -173,7 +178,7 @@ func (l *listing[T]) printAs(a *app, items []T, object any) error {
 type fetcher[T any] func(context.Context, *client.Client) ([]T, error)
 
 // listAll returns the function of a list command without filters: it prints what fetch returns.
-func listAll[T any](a *app, flags *listFlags, columns func(table.Format) []column[T], fetch fetcher[T]) func(*cobra.Command, []string) error {
+func listAll[T any](a *app, flags *listFlags, columns []column[T], fetch fetcher[T]) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		list, err := newListing(flags.withProject(cmd), columns)
 		if err != nil {
@@ -192,7 +197,7 @@ func listAll[T any](a *app, flags *listFlags, columns func(table.Format) []colum
 }
 
 // listSome returns the function of a list command with filters.
-func listSome[T any](a *app, flags *listFlags, columns func(table.Format) []column[T], fetch fetcher[T]) func(*cobra.Command, []string) error {
+func listSome[T any](a *app, flags *listFlags, columns []column[T], fetch fetcher[T]) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		list, err := newListing(flags.withProject(cmd), columns)
 		if err != nil {

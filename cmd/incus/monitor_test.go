@@ -41,7 +41,7 @@ func TestMonitorShowsEvents(t *testing.T) {
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := newShell(t)
-			show, err := (&app{world: s.world}).eventPrinter(test.format, test.level)
+			show, err := newApp(s.world).eventPrinter(test.format, test.level)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -11,7 +11,6 @@ import (
 
 	"incusd/api"
 	"incusd/client"
-	"incusd/cmd/incus/internal/table"
 )
 
 func (a *app) networks() *noun[api.Network, api.NetworkPut] {
@@ -89,7 +88,7 @@ func (a *app) networkCreateCommand() *cobra.Command {
 	return cmd
 }
 
-func networkColumns(table.Format) []column[api.Network] {
+func networkColumns() []column[api.Network] {
 	return []column[api.Network]{
 		{'e', "PROJECT", func(n api.Network) string { return n.Project }},
 		{'n', "NAME", func(n api.Network) string { return n.Name }},
@@ -112,9 +111,9 @@ func (a *app) networkListCommand() *cobra.Command {
 		Short:   "List the networks, and the interfaces of a member",
 		Long: "List the networks, and the interfaces of the member that answers or that --target names.\n\n" +
 			"The state is ERRORED if one of the members could not make the network; \"incus network show\" says why.\n\n" +
-			filterHelp("type=bridge") + columnHelp(networkColumns(table.Format{})),
+			filterHelp("type=bridge") + columnHelp(networkColumns()),
 		Example: "  incus network list\n  incus network list type=bridge --all-projects\n  incus network list -c ns -f csv --target server2",
-		RunE: listSome(a, &flags, networkColumns, func(ctx context.Context, c *client.Client) ([]api.Network, error) {
+		RunE: listSome(a, &flags, networkColumns(), func(ctx context.Context, c *client.Client) ([]api.Network, error) {
 			c, err := aim(ctx, c, target)
 			if err != nil {
 				return nil, err
@@ -174,7 +173,7 @@ func (a *app) printNetworkState(s *api.NetworkState) {
 	}
 }
 
-func leaseColumns(table.Format) []column[api.NetworkLease] {
+func leaseColumns() []column[api.NetworkLease] {
 	return []column[api.NetworkLease]{
 		{'h', "HOSTNAME", func(l api.NetworkLease) string { return l.Hostname }},
 		{'m', "MAC ADDRESS", func(l api.NetworkLease) string { return l.Hwaddr }},
@@ -189,7 +188,7 @@ func (a *app) networkLeasesCommand() *cobra.Command {
 	var cmd *cobra.Command
 	cmd = a.networks().command("list-leases [<remote>:]<network>", "List the addresses that a network has given", 1, 1,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
-			list, err := newListing(flags, leaseColumns)
+			list, err := newListing(flags, leaseColumns())
 			if err != nil {
 				return err
 			}
@@ -203,7 +202,7 @@ func (a *app) networkLeasesCommand() *cobra.Command {
 			return list.print(a, leases)
 		})
 	flags.add(cmd, "hmitL")
-	cmd.Long = cmd.Short + ", on all members.\n\n" + columnHelp(leaseColumns(table.Format{}))
+	cmd.Long = cmd.Short + ", on all members.\n\n" + columnHelp(leaseColumns())
 	cmd.Example = "  incus network list-leases incusbr0"
 	return cmd
 }

@@ -7,10 +7,9 @@ import (
 
 	"incusd/api"
 	"incusd/client"
-	"incusd/cmd/incus/internal/table"
 )
 
-func allocationColumns(table.Format) []column[api.NetworkAllocation] {
+func allocationColumns() []column[api.NetworkAllocation] {
 	return []column[api.NetworkAllocation]{
 		{'u', "USED BY", func(a api.NetworkAllocation) string { return a.UsedBy }},
 		{'a', "ADDRESS", func(a api.NetworkAllocation) string { return a.Address }},
@@ -25,10 +24,10 @@ func (a *app) networkAllocationsCommand() *cobra.Command {
 	var everywhere bool
 	cmd := &cobra.Command{
 		Use: "list-allocations [<remote>:]", Short: "List the addresses of all networks, and those that they have given",
-		Long:    "List the addresses of all networks, and those that they have given.\n\n" + columnHelp(allocationColumns(table.Format{})),
+		Long:    "List the addresses of all networks, and those that they have given.\n\n" + columnHelp(allocationColumns()),
 		Example: "  incus network list-allocations\n  incus network list-allocations --all-projects -c ua -f csv",
 		Args:    argCount(0, 1),
-		RunE: listAll(a, &flags, allocationColumns, func(ctx context.Context, c *client.Client) ([]api.NetworkAllocation, error) {
+		RunE: listAll(a, &flags, allocationColumns(), func(ctx context.Context, c *client.Client) ([]api.NetworkAllocation, error) {
 			return c.NetworkAllocations(ctx, everywhere)
 		}),
 	}

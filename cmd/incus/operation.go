@@ -17,7 +17,7 @@ func (a *app) operationCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) operationColumns(table.Format) []column[api.Operation] {
+func (a *app) operationColumns() []column[api.Operation] {
 	return []column[api.Operation]{
 		{'i', "ID", func(op api.Operation) string { return op.ID }},
 		{'t', "TYPE", func(op api.Operation) string { return strings.ToUpper(op.Class) }},
@@ -37,7 +37,7 @@ func (a *app) operationListCommand() *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the operations",
 		Long: "List the operations.\n\nThose that have ended are listed for 5 seconds.\n\n" +
-			columnHelp(a.operationColumns(table.Format{})),
+			columnHelp(a.operationColumns()),
 		Args: argCount(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.onlyRemote(args)
@@ -49,7 +49,7 @@ func (a *app) operationListCommand() *cobra.Command {
 					return err
 				}
 			}
-			list, err := newListing(flags, a.operationColumns)
+			list, err := newListing(flags, a.operationColumns())
 			if err != nil {
 				return err
 			}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"strconv"
 	"strings"
 
 	"incusd/api"
@@ -27,9 +28,9 @@ type preseed struct {
 	Cluster        *preseedCluster         `yaml:"cluster,omitempty"`
 
 	// token is the decoded join token; nil if there is none.
-	token *api.ClusterMemberJoinToken
+	token *api.ClusterMemberJoinToken `yaml:"-"`
 	// source is the text from which the preseed was read; nil if there is none.
-	source *document.Document
+	source *document.Document `yaml:"-"`
 }
 
 // preseedVolume is a volume of the section storage_volumes.
@@ -215,7 +216,7 @@ func (p *preseed) checkCertificateEntry(i int, c api.CertificatesPost) error {
 func fingerprintOf(c api.CertificatesPost) string {
 	cert, err := document.Certificate([]byte(c.Certificate))
 	if err != nil {
-		return quoted(c.Name)
+		return strconv.Quote(c.Name)
 	}
 	return client.Fingerprint(cert)
 }

@@ -9,7 +9,6 @@ import (
 
 	"incusd/api"
 	"incusd/client"
-	"incusd/cmd/incus/internal/table"
 )
 
 func (a *app) profiles() *noun[api.Profile, api.ProfilePut] {
@@ -107,7 +106,7 @@ func (a *app) profileCopyCommand() *cobra.Command {
 	return cmd
 }
 
-func profileColumns(table.Format) []column[api.Profile] {
+func profileColumns() []column[api.Profile] {
 	return []column[api.Profile]{
 		{'e', "PROJECT", func(p api.Profile) string { return p.Project }},
 		{'n', "NAME", func(p api.Profile) string { return p.Name }},
@@ -122,9 +121,9 @@ func (a *app) profileListCommand() *cobra.Command {
 		Use:     "list [<remote>:] [<filter>...]",
 		Aliases: []string{"ls"},
 		Short:   "List the profiles",
-		Long:    "List the profiles.\n\n" + filterHelp("description=.*shop.*") + columnHelp(profileColumns(table.Format{})),
+		Long:    "List the profiles.\n\n" + filterHelp("description=.*shop.*") + columnHelp(profileColumns()),
 		Example: "  incus profile list\n  incus profile list web --all-projects -f csv",
-		RunE: listSome(a, &flags, profileColumns, func(ctx context.Context, c *client.Client) ([]api.Profile, error) {
+		RunE: listSome(a, &flags, profileColumns(), func(ctx context.Context, c *client.Client) ([]api.Profile, error) {
 			return c.Profiles(ctx, flags.allProjects)
 		}),
 	}

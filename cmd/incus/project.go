@@ -158,7 +158,7 @@ func (a *app) projectCurrentCommand() *cobra.Command {
 			if len(args) > 0 {
 				name = strings.TrimSuffix(args[0], ":")
 			}
-			r, known := a.conf.Remote(name)
+			r, known := a.settings().Remote(name)
 			if !known {
 				return a.unknownRemote(name)
 			}
@@ -173,7 +173,7 @@ func (a *app) projectCurrentCommand() *cobra.Command {
 }
 
 // projectColumns also marks the project in which the command works.
-func (a *app) projectColumns(table.Format) []column[api.Project] {
+func (a *app) projectColumns() []column[api.Project] {
 	current := sync.OnceValue(func() string { return a.used.client.InProject() })
 	feature := func(key string) func(api.Project) string {
 		return func(p api.Project) string {
@@ -207,9 +207,9 @@ func (a *app) projectListCommand() *cobra.Command {
 		Short:   "List the projects",
 		Long: "List the projects.\n\nThe one that --project or INCUS_PROJECT names, or that was switched to, or else the default one, is marked\n" +
 			"as current.\n\n" +
-			filterHelp("restricted=true") + columnHelp(a.projectColumns(table.Format{})),
+			filterHelp("restricted=true") + columnHelp(a.projectColumns()),
 		Example: "  incus project list\n  incus project list restricted=true -c nu -f csv",
-		RunE: listSome(a, &flags, a.projectColumns, func(ctx context.Context, c *client.Client) ([]api.Project, error) {
+		RunE: listSome(a, &flags, a.projectColumns(), func(ctx context.Context, c *client.Client) ([]api.Project, error) {
 			return c.Projects(ctx)
 		}),
 	}
@@ -232,7 +232,7 @@ func (u projectUse) amount(n int64) string {
 	return strconv.FormatInt(n, 10)
 }
 
-func projectUseColumns(table.Format) []column[projectUse] {
+func projectUseColumns() []column[projectUse] {
 	return []column[projectUse]{
 		{'r', "RESOURCE", func(u projectUse) string {
 			kind, pool, found := strings.Cut(strings.ToUpper(u.Resource), ".")
@@ -263,7 +263,7 @@ func (a *app) projectInfoCommand() *cobra.Command {
 				}
 				return table.WriteYAML(a.stdout, clients)
 			}
-			list, err := newListing(flags, projectUseColumns)
+			list, err := newListing(flags, projectUseColumns())
 			if err != nil {
 				return err
 			}
@@ -279,7 +279,7 @@ func (a *app) projectInfoCommand() *cobra.Command {
 		})
 	flags.add(cmd, "rlu")
 	cmd.Flags().BoolVar(&access, "show-access", false, "Show only who may use the project")
-	cmd.Long = cmd.Short + ".\n\n" + columnHelp(projectUseColumns(table.Format{}))
+	cmd.Long = cmd.Short + ".\n\n" + columnHelp(projectUseColumns())
 	cmd.Example = "  incus project info default"
 	return cmd
 }

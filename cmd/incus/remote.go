@@ -107,13 +107,13 @@ func (a *app) remoteListCommand() *cobra.Command {
 		Args:              argCount(0, 0),
 		ValidArgsFunction: a.completeArgs(),
 		RunE: func(*cobra.Command, []string) error {
-			list, err := newListing(flags, a.remoteColumns)
+			list, err := newListingFunc(flags, func(f table.Format) []column[listedRemote] { return a.remoteColumns(f) })
 			if err != nil {
 				return err
 			}
 			all, objects := []listedRemote{}, map[string]remoteObject{}
-			for _, name := range a.conf.Names() {
-				r, _ := a.conf.Remote(name)
+			for _, name := range a.settings().Names() {
+				r, _ := a.settings().Remote(name)
 				all = append(all, listedRemote{name, r})
 				objects[name] = all[len(all)-1].object()
 			}
@@ -216,7 +216,7 @@ func (a *app) remoteRemoveCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.conf.ForgetServer(name)
+			return a.settings().ForgetServer(name)
 		},
 	}
 }
@@ -250,7 +250,7 @@ func (a *app) remoteRenameCommand() *cobra.Command {
 			if err != nil || global {
 				return err
 			}
-			return a.conf.RemoveFiles(name)
+			return a.settings().RemoveFiles(name)
 		},
 	}
 }

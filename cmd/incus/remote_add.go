@@ -69,7 +69,7 @@ func (a *app) remoteAddCommand() *cobra.Command {
 // An addition is one run of "incus remote add". Before the server trusts the client, nothing is written except this
 // client's own key. So a failed or interrupted addition can be repeated.
 type addition struct {
-	*app
+	app *app
 	*prompter
 	flags  addFlags
 	name   string
@@ -106,12 +106,12 @@ func (d *addition) run(ctx context.Context, targets []string) error {
 	if token != nil && targets[0] == d.name {
 		return api.Errorf(api.NameInvalid, "A remote that is added by a token needs a name").WithHint("incus remote add NAME TOKEN")
 	}
-	if err := free(d.conf, d.name); err != nil {
+	if err := free(d.app.settings(), d.name); err != nil {
 		return err
 	}
 	if token == nil && d.flags.token == "" { // a token identifies the certificate itself
 		var err error
-		if d.provided, err = d.conf.ServerCert(d.name); err != nil {
+		if d.provided, err = d.app.settings().ServerCert(d.name); err != nil {
 			return api.AsError(err).WithHint("replace or delete that file")
 		}
 		d.pinned = d.provided
@@ -173,7 +173,7 @@ func (d *addition) imageServer(targets []string) error {
 
 // bySocket adds a daemon behind a socket. A user who may open the socket needs no certificate.
 func (d *addition) bySocket(ctx context.Context) error {
-	d.client = d.overSocket(d.remote.Addrs[0])
+	d.client = d.app.overSocket(d.remote.Addrs[0])
 	if _, _, err := d.client.Server(ctx); err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func (d *addition) makeOwn(needed bool) (err error) {
 		return nil
 	}
 	if d.flags.tlsCert != "" {
-		certificate, key, err := d.readPair(d.flags.tlsCert, d.flags.tlsKey)
+		certificate, key, err := d.app.readPair(d.flags.tlsCert, d.flags.tlsKey)
 		if err != nil {
 			return err
 		}
@@ -223,22 +223,22 @@ func (d *addition) makeOwn(needed bool) (err error) {
 		d.own, err = conf.ParseClientCert([]byte(certificate), d.ownKey, d.flags.tlsCert, d.flags.tlsKey)
 		return err
 	}
-	if err := d.ensureClientCert(); err != nil {
+	if err := d.app.ensureClientCert(); err != nil {
 		return err
 	}
-	d.own, err = d.clientCert(d.name)
+	d.own, err = d.app.clientCert(d.name)
 	return err
 }
 
 // connect makes a client for the remote as far as it is known.
 func (d *addition) connect() (err error) {
-	d.used = &usedRemote{name: d.name, remote: d.remote}
-	remote, err := d.secured(d.used, d.pinned, d.own)
+	d.app.used = &usedRemote{name: d.name, remote: d.remote}
+	remote, err := d.app.secured(d.app.used, d.pinned, d.own)
 	if err != nil {
 		return err
 	}
 	remote.Fingerprint = d.fingerprint
-	d.client = remote.Client(d.options())
+	d.client = remote.Client(d.app.options())
 	return nil
 }
 
@@ -258,7 +258,7 @@ func (d *addition) meet(ctx context.Context) (*api.Server, error) {
 	d.pinned = shown[0].Cert
 	for _, other := range shown[1:] {
 		if !other.Cert.Equal(d.pinned) {
-			d.warn("%s shows another certificate (%s), and will not be used", other.Address, client.Fingerprint(other.Cert))
+			d.app.warn("%s shows another certificate (%s), and will not be used", other.Address, client.Fingerprint(other.Cert))
 		}
 	}
 	if err := d.connect(); err != nil {
@@ -330,7 +330,7 @@ func (d *addition) introduce(ctx context.Context) error {
 		return api.Errorf(api.NotAuthorized, "Server doesn't trust us after authentication").
 			WithHint("it may have removed the certificate at once; see incus config trust list there")
 	}
-	d.say("Client certificate now trusted by server: %s", d.name)
+	d.app.say("Client certificate now trusted by server: %s", d.name)
 	return nil
 }
 
@@ -348,7 +348,7 @@ func (d *addition) redeem(ctx context.Context, post api.CertificatesPost) error 
 	if asked != nil || server.Auth != trusted {
 		return err
 	}
-	d.warn("the server trusts this client already (%v)", err)
+	d.app.warn("the server trusts this client already (%v)", err)
 	return nil
 }
 
@@ -401,7 +401,7 @@ func (d *addition) recognize(ctx context.Context, token *api.CertificateAddToken
 	}
 	_, _, err := d.client.Server(ctx)
 	if err == nil {
-		if _, cert := d.used.peer(); strings.EqualFold(client.Fingerprint(cert), token.Fingerprint) {
+		if _, cert := d.app.used.peer(); strings.EqualFold(client.Fingerprint(cert), token.Fingerprint) {
 			return nil
 		}
 	} else if len(client.Untrusted(err)) == 0 {
@@ -417,7 +417,7 @@ func (d *addition) recognize(ctx context.Context, token *api.CertificateAddToken
 			"https://"+others[0].Address, client.Fingerprint(others[0].Cert), token.Fingerprint).
 			WithHint("it is another server, or has a new certificate (then issue another token: incus config trust add NAME), or somebody sits in between; the token was not sent")
 	}
-	_, d.pinned = d.used.peer()
+	_, d.pinned = d.app.used.peer()
 	return err
 }
 
@@ -464,7 +464,7 @@ func (d *addition) chooseProject(ctx context.Context) (string, error) {
 // save writes the remote and its certificates. The certificates are written first, because without the remote they have
 // no effect.
 func (d *addition) save() error {
-	return d.change(func(c *conf.Config) error {
+	return d.app.change(func(c *conf.Config) error {
 		if err := free(c, d.name); err != nil {
 			return err
 		}

@@ -23,7 +23,7 @@ import (
 
 // ensureClientCert makes this client's certificate if there is none.
 func (a *app) ensureClientCert() error {
-	if own, err := a.conf.ClientCert(""); own != nil || err != nil {
+	if own, err := a.settings().ClientCert(""); own != nil || err != nil {
 		return err
 	}
 	if !a.quiet {
@@ -42,7 +42,7 @@ func (a *app) remoteGenerateCertificateCommand() *cobra.Command {
 		Args:              argCount(0, 0),
 		ValidArgsFunction: a.completeArgs(),
 		RunE: func(*cobra.Command, []string) error {
-			if own, err := a.conf.ClientCert(""); own != nil || err != nil {
+			if own, err := a.settings().ClientCert(""); own != nil || err != nil {
 				if err == nil {
 					err = api.Errorf(api.Conflict, "A client certificate is already present").
 						WithHint("servers know this client by it. To give it up, move client.crt and client.key away from %s", a.dirs.User)
@@ -79,7 +79,7 @@ func (a *app) remoteGetClientCertificateCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if len(args) > 0 && !isStream(args[0], a.printed.Writer) {
+			if len(args) > 0 && !isStream(args[0], a.rawStdout()) {
 				return os.WriteFile(args[0], own.PEM, 0o644)
 			}
 			_, err = a.stdout.Write(own.PEM)

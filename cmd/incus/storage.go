@@ -100,7 +100,7 @@ func driverNames(ctx context.Context, c *client.Client, _ []string) ([]string, e
 	return drivers(server), nil
 }
 
-func poolColumns(table.Format) []column[api.StoragePool] {
+func poolColumns() []column[api.StoragePool] {
 	return []column[api.StoragePool]{
 		{'n', "NAME", func(p api.StoragePool) string { return p.Name }},
 		{'D', "DRIVER", func(p api.StoragePool) string { return p.Driver }},
@@ -118,9 +118,9 @@ func (a *app) storageListCommand() *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the storage pools",
 		Long: "List the storage pools.\n\nThe state is ERRORED if one of the members could not make the pool; \"incus storage show\" says why.\n\n" +
-			filterHelp("driver=btrfs") + columnHelp(poolColumns(table.Format{})),
+			filterHelp("driver=btrfs") + columnHelp(poolColumns()),
 		Example: "  incus storage list\n  incus storage list driver=btrfs -c nDs -f csv",
-		RunE: listSome(a, &flags, poolColumns, func(ctx context.Context, c *client.Client) ([]api.StoragePool, error) {
+		RunE: listSome(a, &flags, poolColumns(), func(ctx context.Context, c *client.Client) ([]api.StoragePool, error) {
 			return c.StoragePools(ctx)
 		}),
 	}

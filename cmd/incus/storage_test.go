@@ -488,7 +488,7 @@ func TestCompletionOffersEntitiesAndTheirKeys(t *testing.T) {
 }
 
 func TestEveryCommandExplainsItself(t *testing.T) {
-	a := &app{world: newShell(t).world}
+	a := newApp(newShell(t).world)
 	root := a.rootCommand()
 	for _, noun := range []string{"storage", "network", "profile", "project", "remote", "config trust"} {
 		cmd, _, err := root.Find(strings.Fields(noun))

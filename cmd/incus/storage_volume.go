@@ -10,7 +10,6 @@ import (
 
 	"incusd/api"
 	"incusd/client"
-	"incusd/cmd/incus/internal/table"
 )
 
 // volumeNoun is the noun for custom volumes. Their pool is a separate argument.
@@ -168,7 +167,7 @@ func (a *app) volumeCreateCommand() *cobra.Command {
 	return cmd
 }
 
-func (s volumeSpace) columns(table.Format) []column[api.StorageVolume] {
+func (s volumeSpace) columns() []column[api.StorageVolume] {
 	return []column[api.StorageVolume]{
 		{'e', "PROJECT", func(v api.StorageVolume) string { return v.Project }},
 		{'t', "TYPE", func(v api.StorageVolume) string { return v.Type }},
@@ -189,14 +188,14 @@ func (a *app) volumeListCommand() *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the custom volumes on a storage pool",
 		Long: "List the custom volumes on a storage pool: those of all members, or with --target of one.\n\n" +
-			filterHelp("content_type=block") + columnHelp(volumeSpace{}.columns(table.Format{})),
+			filterHelp("content_type=block") + columnHelp(volumeSpace{}.columns()),
 		Example: "  incus storage volume list local\n  incus storage volume list local backup --all-projects -f csv\n" +
 			"  incus storage volume list local --target server1",
 		Args:              argCount(1, -1),
 		ValidArgsFunction: a.completeArgs(poolNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			space := volumeSpace{}
-			list, err := newListing(flags.withProject(cmd), space.columns)
+			list, err := newListing(flags.withProject(cmd), space.columns())
 			if err != nil {
 				return err
 			}

@@ -99,3 +99,7 @@ func isTerminal(w io.Writer) bool {
 	f, isFile := w.(*os.File)
 	return isFile && term.IsTerminal(int(f.Fd()))
 }
+
+// rawStdout returns the stream behind Stdout, without write error tracking. A child process inherits it, and a caller
+// can test whether it is a terminal or a particular file.
+func (a *app) rawStdout() io.Writer { return a.printed.Writer }

@@ -72,7 +72,7 @@ func (a *app) topCommand() *cobra.Command {
 			if refresh < leastRefresh {
 				return api.Errorf(api.BadRequest, "Invalid refresh rate: %d", refresh).WithHint("it is %d seconds or more", leastRefresh)
 			}
-			list, err := newListing(flags.withProject(cmd), loadColumns)
+			list, err := newListingFunc(flags.withProject(cmd), loadColumns)
 			if err != nil {
 				return err
 			}

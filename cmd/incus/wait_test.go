@@ -31,7 +31,7 @@ func TestWaitEndsWhenTheInstanceIsAsWanted(t *testing.T) {
 		t.Run(condition, func(t *testing.T) {
 			s := newShell(t)
 			states(s, seen...)
-			a := &app{world: s.world, used: &usedRemote{}}
+			a := newApp(s.world)
 			isMet, err := stateCondition(condition)
 			if err == nil {
 				err = a.waitFor(t.Context(), "web1", time.Millisecond, isMet)

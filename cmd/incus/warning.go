@@ -20,7 +20,7 @@ func (a *app) warningCommand() *cobra.Command {
 		a.warningListCommand(), a.warningShowCommand(), a.warningAcknowledgeCommand(), a.warningDeleteCommand())
 }
 
-func (a *app) warningColumns(table.Format) []column[api.Warning] {
+func (a *app) warningColumns() []column[api.Warning] {
 	return []column[api.Warning]{
 		{'u', "UUID", func(w api.Warning) string { return w.UUID }},
 		{'t', "TYPE", func(w api.Warning) string { return w.Type }},
@@ -42,7 +42,7 @@ func (a *app) warningListCommand() *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the warnings",
 		Long: "List the warnings.\n\nThose that are acknowledged, and those whose cause is gone, are listed with --all.\n\n" +
-			columnHelp(a.warningColumns(table.Format{})),
+			columnHelp(a.warningColumns()),
 		Example: "  incus warning list\n  incus warning list --all --format json",
 		Args:    argCount(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -53,7 +53,7 @@ func (a *app) warningListCommand() *cobra.Command {
 			if flags.columns, err = warningPlaces(cmd, c, flags.columns); err != nil {
 				return err
 			}
-			list, err := newListing(flags, a.warningColumns)
+			list, err := newListing(flags, a.warningColumns())
 			if err != nil {
 				return err
 			}
