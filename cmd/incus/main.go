@@ -1,8 +1,8 @@
-// Command incus is the command line of the cluster. It asks the user, prints, and calls the REST API through package
-// client. It has no other way to the cluster. Its only state is the user's settings; see package conf.
+// Command incus is the command-line client. It reaches the cluster only through the REST API, using package client.
+// Its only state is the user's configuration; see package conf.
 //
-// There is one file per noun. Everything that a command needs from outside (streams, environment, connections,
-// terminal) is in world. So tests can run commands as a shell does, but inside their own process.
+// Each command group is a package under internal/cmd, and internal/cmd/root assembles them. Package internal/cli holds
+// what they share.
 package main
 
 import (
@@ -10,12 +10,15 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/cmd/root"
 )
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // after the first Ctrl-C, a second one ends the process at once
-	code := run(ctx, systemWorld(), os.Args[1:])
+	code := root.Run(ctx, cli.NewSystem(), os.Args[1:])
 	stop()
 	os.Exit(code)
 }

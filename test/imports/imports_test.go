@@ -23,6 +23,21 @@ import (
 // module is the project's own path.
 const module = "incusd"
 
+// cli is the prefix of the command line's packages.
+const cli = "cmd/incus/internal/"
+
+// inCLI returns the paths of packages of the command line.
+func inCLI(names ...string) []string {
+	paths := make([]string, len(names))
+	for i, name := range names {
+		paths[i] = cli + name
+	}
+	return paths
+}
+
+// withClient is inCLI plus the REST client and its types.
+func withClient(names ...string) []string { return append(inCLI(names...), "client", "api") }
+
 // allowed says which packages of the project each of its packages may import, tests
 // aside. It is read from the top: everything points downwards.
 var allowed = map[string][]string{
@@ -87,19 +102,61 @@ var allowed = map[string][]string{
 	"endorsement": {},
 
 	// The command line's side: it knows the daemon by the wire only.
-	"cmd/incus":                   {"cmd/incus/internal/gate", "buildinfo", "client", "simplestreams" /* an image server is the same for both sides */, "cmd/incus/internal/conf", "cmd/incus/internal/document", "cmd/incus/internal/pack", "cmd/incus/internal/session", "cmd/incus/internal/table", "cmd/internal/help", "api"},
-	"cmd/incus/internal/session":  {"cmd/incus/internal/cpace", "api"},
-	"cmd/incus/internal/cpace":    {},
-	"cmd/incus/internal/conf":     {"api"},
-	"cmd/incus/internal/document": {},
-	"cmd/incus/internal/gate":     {},
-	"cmd/incus/internal/pack":     {},
-	"cmd/incus/internal/table":    {},
-	"cmd/internal/help":           {}, // both programs explain themselves in the same way
-	"client":                      {"endorsement", "api"},
-	"api":                         {},
+	"cmd/incus": inCLI("cmd/root", "cli"),
+	cli + "cmd/root": append(withClient(
+		"cmd/admin", "cmd/alias", "cmd/cluster", "cmd/config", "cmd/defaults", "cmd/file", "cmd/image", "cmd/info", "cmd/instance", "cmd/monitor",
+		"cmd/network", "cmd/operation", "cmd/profile", "cmd/project", "cmd/query", "cmd/remote", "cmd/storage", "cmd/version", "cmd/warning",
+		"cli", "listing",
+	), "cmd/internal/help"),
+
+	// Command groups. One imports another only to mount it as a subcommand, except that cmd/instance resolves images with cmd/image.
+	cli + "cmd/admin":       withClient("cli", "clusterops", "cmd/admininit"),
+	cli + "cmd/admininit":   withClient("cli", "dialogue", "preseed"),
+	cli + "cmd/alias":       withClient("cli", "conf", "listing"),
+	cli + "cmd/cluster":     withClient("cli", "clusterops", "cmd/clusterform", "dialogue", "jsonfield", "listing", "preseed", "resource", "table"),
+	cli + "cmd/clusterform": withClient("cli", "clusterops", "dialogue", "document", "listing", "preseed", "prompt", "session", "table"),
+	cli + "cmd/config":      withClient("cli", "cmd/profile", "device", "document", "instanceops", "listing", "table"),
+	cli + "cmd/defaults":    withClient("cli", "conf", "table"),
+	cli + "cmd/file":        withClient("cli"),
+	cli + "cmd/image":       append(withClient("cli", "conf", "instanceops", "listing", "pack", "table"), "simplestreams" /* an image server is the same for both sides */),
+	cli + "cmd/info":        withClient("cli", "table"),
+	cli + "cmd/instance":    withClient("cli", "cmd/image", "conf", "device", "instanceops", "listing", "table"),
+	cli + "cmd/monitor":     withClient("cli", "table"),
+	cli + "cmd/network":     withClient("cli", "device", "listing", "resource"),
+	cli + "cmd/operation":   withClient("cli", "listing", "table"),
+	cli + "cmd/profile":     withClient("cli", "device", "instanceops", "listing", "resource"),
+	cli + "cmd/project":     withClient("cli", "conf", "listing", "resource", "table"),
+	cli + "cmd/query":       withClient("cli"),
+	cli + "cmd/remote":      withClient("cli", "conf", "gate", "listing", "prompt", "table"),
+	cli + "cmd/storage":     withClient("cli", "device", "listing", "resource", "table"),
+	cli + "cmd/version":     append(withClient("cli"), "buildinfo"),
+	cli + "cmd/warning":     withClient("cli", "listing", "table"),
+
+	// What the command groups share.
+	cli + "dialogue":    withClient("cli", "device", "preseed", "prompt", "table"),
+	cli + "preseed":     withClient("cli", "clusterops", "device", "document", "table"),
+	cli + "device":      withClient("cli", "instanceops", "table"),
+	cli + "resource":    withClient("cli", "jsonfield", "table"),
+	cli + "clusterops":  withClient("cli", "listing", "table"),
+	cli + "instanceops": withClient("cli"),
+	cli + "listing":     withClient("cli", "jsonfield", "table"),
+	cli + "cli":         withClient("conf", "document", "prompt", "table"),
+	cli + "prompt":      {},
+	cli + "jsonfield":   {},
+
+	cli + "session":     {cli + "cpace", "api"},
+	cli + "cpace":       {},
+	cli + "conf":        {"api"},
+	cli + "document":    {},
+	cli + "gate":        {},
+	cli + "pack":        {},
+	cli + "table":       {},
+	"cmd/internal/help": {}, // both programs explain themselves in the same way
+	"client":            {"endorsement", "api"},
+	"api":               {},
 
 	// For tests only; see TestWhatIsForTestsIsInNoProgram.
+	cli + "clitest":                    append(withClient("cli", "cmd/root", "conf"), "client/clienttest"),
 	"client/clienttest":                {"api"},
 	"internal/listen/listentest":       {"internal/config"},
 	"internal/instances/instancestest": {"internal/network", "internal/runtime", "internal/storage", "api"},
@@ -130,12 +187,13 @@ var allowed = map[string][]string{
 // libraries says which packages may import each library, tests aside. What is not here
 // may be imported by nobody.
 var libraries = map[string][]string{
-	"github.com/cloudflare/circl":      {"cmd/incus/internal/cpace"},
+	"github.com/cloudflare/circl":      {cli + "cpace"},
 	"github.com/coder/websocket":       {"internal/api", "internal/guest", "client", "client/clienttest", "internal/clustertest"},
 	"github.com/coreos/go-systemd/v22": {"cmd/incusd"},
 	"github.com/flosch/pongo2/v6":      {"internal/images"},
 	"github.com/golang-jwt/jwt/v5":     {"internal/trust"},
 	"github.com/google/renameio/v2":    {"internal/durable"},
+	"github.com/google/go-cmp":         {cli + "clitest"},
 	"github.com/google/uuid":           {"internal/audit", "internal/daemon", "internal/entities", "internal/instances", "internal/join", "internal/membership", "internal/operations", "internal/raftstore", "internal/recovery", "internal/tokens"},
 	"github.com/gorilla/mux":           {"internal/api"},
 	"github.com/hashicorp/go-hclog":    {"internal/raftstore"},
@@ -147,20 +205,24 @@ var libraries = map[string][]string{
 	"github.com/moby/sys/mountinfo":       {"internal/runtime", "internal/storage"},
 	"pgregory.net/rapid":                  {"test/property"},
 	"github.com/pires/go-proxyproto":      {"internal/listen"},
-	"github.com/pkg/sftp":                 {"client/clienttest", "cmd/incus", "internal/api", "internal/instances/instancestest", "internal/runtime"},
+	"github.com/pkg/sftp":                 {"client/clienttest", cli + "cmd/file", "internal/api", "internal/instances/instancestest", "internal/runtime"},
 	"github.com/prometheus/client_golang": {"internal/metrics"},
 	"github.com/prometheus/common":        {"internal/metrics"},
 	"github.com/prometheus/procfs":        {"internal/resources"},
-	"github.com/sethvargo/go-diceware":    {"cmd/incus/internal/session"},
-	"github.com/spf13/cobra":              {"cmd/incus", "cmd/incusd", "cmd/internal/help"},
-	"github.com/vishvananda/netlink":      {"internal/firewall", "internal/network", "internal/runtime", "test/ownnet"},
-	"github.com/vishvananda/netns":        {"internal/runtime"},
-	"go.etcd.io/bbolt":                    {"internal/localstore", "internal/raftstore"},
-	"go.yaml.in/yaml/v3":                  {"api", "cmd/incus", "cmd/incus/internal/conf", "cmd/incus/internal/document", "cmd/incus/internal/table", "cmd/incusd", "internal/images", "internal/schema"},
-	"golang.org/x/crypto":                 {"internal/trust"},
-	"golang.org/x/sys":                    {"internal/firewall", "client", "cmd/incus", "cmd/incus/internal/pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "test/ownnet"},
-	"golang.org/x/term":                   {"cmd/incus", "cmd/incusd"},
-	"golang.org/x/time":                   {"cmd/incus/internal/session", "internal/api"},
+	"github.com/sethvargo/go-diceware":    {cli + "session"},
+	"github.com/spf13/cobra": append(inCLI(
+		"cli", "device", "listing", "resource",
+		"cmd/admin", "cmd/admininit", "cmd/alias", "cmd/cluster", "cmd/clusterform", "cmd/config", "cmd/defaults", "cmd/file", "cmd/image", "cmd/info", "cmd/instance",
+		"cmd/monitor", "cmd/network", "cmd/operation", "cmd/profile", "cmd/project", "cmd/query", "cmd/remote", "cmd/root", "cmd/storage", "cmd/version", "cmd/warning",
+	), "cmd/incusd", "cmd/internal/help"),
+	"github.com/vishvananda/netlink": {"internal/firewall", "internal/network", "internal/runtime", "test/ownnet"},
+	"github.com/vishvananda/netns":   {"internal/runtime"},
+	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
+	"go.yaml.in/yaml/v3":             {"api", cli + "cmd/image", cli + "conf", cli + "document", cli + "table", "cmd/incusd", "internal/images", "internal/schema"},
+	"golang.org/x/crypto":            {"internal/trust"},
+	"golang.org/x/sys":               {"internal/firewall", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "test/ownnet"},
+	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
+	"golang.org/x/time":              {cli + "session", "internal/api"},
 }
 
 // programs are what is installed.

@@ -1,0 +1,56 @@
+package cli
+
+import (
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"os"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/document"
+)
+
+// ReadKeyPair reads the files of a certificate and its key; one of them may be stdin.
+func (a *App) ReadKeyPair(certFile, keyFile string) (certificate, key string, err error) {
+	if certFile == StdStream && keyFile == StdStream {
+		return "", "", api.Errorf(api.BadRequest, "Stdin cannot be both the certificate and its key").WithHint("name a file for one of them")
+	}
+	if certificate, err = a.readPEM("certificate", certFile, document.Certificates); err != nil {
+		return "", "", err
+	}
+	key, err = a.readPEM("certificate key", keyFile, document.Key)
+	return certificate, key, err
+}
+
+// readPEM reads one file of a pair. what says which one, for errors, and kind what is wanted from it.
+func (a *App) readPEM(what, name, kind string) (string, error) {
+	data, err := a.ReadFile(name)
+	switch {
+	case os.IsNotExist(err):
+		return "", api.Errorf(api.NotFound, "Could not find %s file path: %s", what, name).WithHint("give the paths of two PEM files: first the certificate, then its key")
+	case err != nil:
+		return "", fmt.Errorf("Could not read %s file: %w", what, err)
+	case len(data) > maxPairFile:
+		return "", api.Errorf(api.TooLarge, "Could not read %s file: %s has more than %d bytes", what, name, maxPairFile)
+	}
+	text, err := document.PEM(data, kind)
+	if err != nil {
+		return "", api.Errorf(api.CertInvalid, "Could not read %s file: %s: %v", what, name, err).WithHint("give two PEM files: first the certificate, then its key")
+	}
+	return text, nil
+}
+
+// maxPairFile limits the size of a certificate or key file, in bytes.
+const maxPairFile = 64 << 10
+
+func ParseCertificate(text string) (*x509.Certificate, error) {
+	block, _ := pem.Decode([]byte(text))
+	if block == nil || block.Type != "CERTIFICATE" {
+		return nil, fmt.Errorf("Invalid certificate")
+	}
+	return x509.ParseCertificate(block.Bytes)
+}
+
+func EncodeCertificate(certificate *x509.Certificate) string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Raw}))
+}

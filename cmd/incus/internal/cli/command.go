@@ -1,0 +1,59 @@
+package cli
+
+import (
+	"context"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+)
+
+// NewGroup returns a command that only has other commands below it.
+func NewGroup(use, short string, children ...*cobra.Command) *cobra.Command {
+	cmd := &cobra.Command{Use: use, Short: short}
+	cmd.AddCommand(children...)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return cmd.Help()
+		}
+		err := api.Errorf(api.BadRequest, "unknown command %q for %q", args[0], cmd.CommandPath())
+		cmd.SuggestionsMinimumDistance = 2
+		if near := cmd.SuggestionsFor(args[0]); len(near) > 0 {
+			return err.WithHint("did you mean %s? See %s --help", strings.Join(near, " or "), cmd.CommandPath())
+		}
+		return err.WithHint("see %s --help", cmd.CommandPath())
+	}
+	return cmd
+}
+
+// ArgsRange refuses any other number of arguments, and shows the command's usage.
+func ArgsRange(least, most int) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) >= least && (most < 0 || len(args) <= most) {
+			return nil
+		}
+		return api.Errorf(api.BadRequest, "Invalid number of arguments").WithHint("usage: %s", cmd.UseLine())
+	}
+}
+
+// ForEach calls change for each argument. If one fails, it goes on with the others. It reports all errors but the last
+// one, which it returns.
+func (a *App) ForEach(args []string, change func(arg string) error) error {
+	var last error
+	for _, arg := range args {
+		err := change(arg)
+		if err == nil {
+			continue
+		}
+		if last != nil {
+			a.PrintError(last)
+		}
+		last = err
+	}
+	return last
+}
+
+// Action is what a command does with the object called name. args are the arguments after the name.
+type Action func(ctx context.Context, c *client.Client, name string, args []string) error

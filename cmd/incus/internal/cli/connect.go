@@ -1,0 +1,235 @@
+package cli
+
+import (
+	"cmp"
+	"crypto/x509"
+	"errors"
+	"net"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/conf"
+)
+
+// LocalRemote is the daemon behind the unix socket.
+const LocalRemote = conf.Local
+
+// ParseRemote splits "[remote:]name". If there is a slash or an equals sign before the colon, the argument has no remote.
+func (a *App) ParseRemote(arg string) (remote, name string, err error) {
+	before, after, found := strings.Cut(arg, ":")
+	if !found || strings.Contains(before, "=") {
+		return a.DefaultRemote(), arg, nil
+	}
+	if _, known := a.Config().Remote(before); known {
+		return before, after, nil
+	}
+	if strings.Contains(before, "/") {
+		return a.DefaultRemote(), arg, nil
+	}
+	return "", "", a.UnknownRemoteError(before)
+}
+
+func (a *App) UnknownRemoteError(name string) error {
+	err := api.Errorf(api.NotFound, "The remote %q doesn't exist", name)
+	if a.forceLocal {
+		return err.WithHint("--force-local leaves the remotes in config.yml aside")
+	}
+	return err.WithHint("those that there are: %s; add it: incus remote add %s ADDRESS", strings.Join(a.Config().Names(), ", "), cmp.Or(name, "NAME"))
+}
+
+// Connect splits "[remote:]name" and returns a client of the remote.
+func (a *App) Connect(arg string) (*client.Client, string, error) {
+	remote, name, err := a.ParseRemote(arg)
+	if err != nil {
+		return nil, "", err
+	}
+	c, err := a.ConnectRemote(remote)
+	return c, name, err
+}
+
+// ConnectLeading removes a first argument of the form "remote:" from args, and returns a client of that remote.
+func (a *App) ConnectLeading(args []string) (*client.Client, []string, error) {
+	remote := ""
+	if len(args) > 0 && strings.HasSuffix(args[0], ":") && !strings.Contains(args[0], "=") {
+		remote, args = args[0], args[1:]
+	}
+	c, _, err := a.Connect(remote)
+	return c, args, err
+}
+
+// SplitRemoteFilter separates the remote from the first filter of a list: "images:debian" means "images: debian". Names have no
+// colon, so what is before one is a remote, unless it is a part of a regular expression.
+func (a *App) SplitRemoteFilter(args []string) ([]string, error) {
+	if len(args) == 0 {
+		return args, nil
+	}
+	remote, filter, found := strings.Cut(args[0], ":")
+	if !found || filter == "" || strings.ContainsAny(remote, "=()[]|^?*") {
+		return args, nil
+	}
+	if _, known := a.Config().Remote(remote); !known {
+		return nil, a.UnknownRemoteError(remote)
+	}
+	return append([]string{remote + ":", filter}, args[1:]...), nil
+}
+
+// ConnectFiltered returns a client of the remote that the arguments of a list may begin with, and the filters.
+func (a *App) ConnectFiltered(args []string) (*client.Client, []string, error) {
+	args, err := a.SplitRemoteFilter(args)
+	if err != nil {
+		return nil, nil, err
+	}
+	return a.ConnectLeading(args)
+}
+
+// ConnectOnly returns a client of the remote in args. args must have no other argument, and may be empty.
+func (a *App) ConnectOnly(args []string) (*client.Client, error) {
+	c, rest, err := a.ConnectLeading(args)
+	if err == nil && len(rest) > 0 {
+		err = api.Errorf(api.BadRequest, "%q is not a remote", rest[0]).WithHint("a remote ends with a colon: %s:", LocalRemote)
+	}
+	return c, err
+}
+
+// ConnectLocal returns a client of the daemon of this machine, even if another remote is the default.
+func (a *App) ConnectLocal() *client.Client { return a.LocalClient(a.ClientOptions()) }
+
+func (a *App) ClientOptions() client.Options {
+	return client.Options{OnStale: a.warnStale, OnWarning: a.warnUnsupported, Logger: a.logger()}
+}
+
+// ConnectRemote returns a client of a remote. Its project is the one in this command's flags, or the one to which the
+// remote was switched, or that of the socket.
+func (a *App) ConnectRemote(name string) (*client.Client, error) {
+	r, known := a.Config().Remote(name)
+	if !known {
+		return nil, a.UnknownRemoteError(name)
+	}
+	c, err := a.reach(name, r)
+	if err != nil {
+		return nil, err
+	}
+	if project := cmp.Or(a.Project, r.Project); project != "" {
+		c = c.WithProject(project)
+	}
+	a.Conn.Client = c
+	return c, nil
+}
+
+// reach returns a client of the remote r, without a project.
+func (a *App) reach(name string, r conf.Remote) (*client.Client, error) {
+	switch {
+	case r.Public, r.Protocol != conf.ProtocolIncus:
+		return nil, api.Errorf(api.BadRequest, "The remote isn't a private server").
+			WithHint("%s serves images to anybody; this command needs a server that knows you", name)
+	case r.AuthType != "" && r.AuthType != AuthTLS:
+		return nil, UnsupportedAuthError(r.AuthType)
+	case len(r.Addrs) == 0:
+		return nil, api.Errorf(api.ConfigInvalid, "The remote %q has no address", name).WithHint("give it one: incus remote set-urls %s ADDRESS", name)
+	}
+	a.Conn = &Connection{Name: name, Remote: r}
+	switch {
+	case r.Static:
+		return a.LocalClient(a.ClientOptions()), nil
+	case r.Unix():
+		return a.ConnectSocket(r.Addrs[0]), nil
+	}
+	cert, err := a.Config().ServerCert(name)
+	if err != nil {
+		return nil, err
+	}
+	own, err := a.ClientCert(name)
+	if err != nil {
+		return nil, err
+	}
+	if a.Conn.TLS, err = a.TLSRemote(a.Conn, cert, own); err != nil {
+		return nil, err
+	}
+	return a.Conn.TLS.Client(a.ClientOptions()), nil
+}
+
+// ConnectSocket returns a client of the daemon behind a socket; unix:// means the usual socket.
+func (a *App) ConnectSocket(addr string) *client.Client {
+	path := strings.TrimPrefix(strings.TrimPrefix(addr, "unix:"), "//")
+	if path == "" {
+		return a.LocalClient(a.ClientOptions())
+	}
+	return client.Unix(path, a.ClientOptions())
+}
+
+// TLSRemote returns how to reach the servers at a remote's addresses. pinned is nil if authorities have signed their
+// certificates.
+func (a *App) TLSRemote(used *Connection, pinned *x509.Certificate, own *conf.ClientCert) (client.Remote, error) {
+	remote := client.Remote{Name: used.Name, Pinned: pinned, Connected: used.connected, Moved: used.moved, LeftOut: a.leftOut}
+	for _, addr := range used.Remote.Rolling() {
+		address, err := hostOf(addr)
+		if err != nil {
+			return remote, err
+		}
+		remote.Addresses = append(remote.Addresses, address)
+	}
+	if own != nil {
+		remote.Own, remote.Roots = &own.TLS, own.Roots
+	}
+	return remote, nil
+}
+
+// leftOut warns that an address of a remote was skipped, and says why.
+func (a *App) leftOut(address string, why error) {
+	a.Warnf("%s was left out: %v", address, why)
+}
+
+// ClientCert returns the certificate that this client shows to a remote's servers.
+func (a *App) ClientCert(name string) (*conf.ClientCert, error) {
+	cert, err := a.Config().ClientCert(name)
+	if cert == nil && err == nil {
+		err = api.Errorf(api.CertInvalid, "Missing TLS client certificate and key").
+			WithHint("make them: incus remote generate-certificate; the server has to be told of the new certificate")
+	}
+	return cert, err
+}
+
+// hostOf returns the host and port in a remote's URL.
+func hostOf(addr string) (string, error) {
+	u, err := url.Parse(addr)
+	if err != nil || u.Scheme != "https" || u.Host == "" {
+		return "", api.Errorf(api.AddressInvalid, "Invalid address %q of a remote", addr).WithHint("use https://HOST:PORT, or unix://PATH")
+	}
+	return client.CanonicalAddress(u.Host), nil
+}
+
+// Words in the answer to GET /1.0.
+const (
+	AuthTrusted = "trusted"
+	untrusted   = "untrusted"
+	AuthTLS     = "tls"
+)
+
+func UnsupportedAuthError(kind string) error {
+	return api.Errorf(api.NotImplemented, "Authentication type '%s' is not supported by this client", kind).
+		WithHint("use tls, which needs a certificate and a token: incus config trust add NAME on the server")
+}
+
+// ValidateAddress refuses an address to which no other server could connect.
+func ValidateAddress(text string) error {
+	host, port, err := net.SplitHostPort(client.CanonicalAddress(text))
+	if n, notNumber := strconv.Atoi(port); notNumber == nil && (n < 1 || n > 65535) {
+		return errors.New("A port is a number from 1 to 65535")
+	}
+	if ip := net.ParseIP(host); err != nil || host == "" || strings.ContainsAny(host, " \t/") || ip != nil && ip.IsUnspecified() {
+		return errors.New("Invalid IP address or DNS name")
+	}
+	return nil
+}
+
+// ConnectInstance returns a client for the instance that "[remote:]name" names, and its name.
+func (a *App) ConnectInstance(arg string) (*client.Client, string, error) {
+	c, name, err := a.Connect(arg)
+	if err == nil && name == "" {
+		err = api.Errorf(api.BadRequest, "Missing instance name").WithHint("see incus list")
+	}
+	return c, name, err
+}

@@ -1,0 +1,130 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/document"
+	"incusd/cmd/incus/internal/table"
+)
+
+// EditObject lets the user change object, and calls update with the result. If stdin is no terminal, the changed
+// object is read from there. Otherwise an editor shows the object below the comment help. If the text cannot be read
+// or is refused, the user may edit it again.
+func EditObject[T any](ctx context.Context, a *App, object T, help string, update func(T) error) error {
+	if !a.StdinIsTerminal {
+		data, err := io.ReadAll(a.Stdin)
+		if err != nil {
+			return fmt.Errorf("read stdin: %w", err)
+		}
+		changed, err := changedObject[T](a, data)
+		if err != nil {
+			return err
+		}
+		return update(changed)
+	}
+	var text bytes.Buffer
+	text.WriteString(help + "\n")
+	if err := table.WriteYAML(&text, object); err != nil {
+		return err
+	}
+	p := a.Prompter()
+	content := text.Bytes()
+	for {
+		var err error
+		if content, err = a.RunEditor(ctx, content); err != nil {
+			return err
+		}
+		changed, err := changedObject[T](a, content)
+		if err == nil {
+			err = update(changed)
+		}
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+		a.PrintError(err)
+		if _, err := p.Line(ctx, "Press enter to open the editor again or ctrl+c to abort change"); err != nil {
+			return err
+		}
+	}
+}
+
+// changedObject reads what an object shall become. It refuses a text without any values, which is what a failed command
+// leaves in a pipe, because it would remove all that the object has.
+func changedObject[T any](a *App, data []byte) (T, error) {
+	object, doc, err := document.Read[T](data)
+	a.WarnDocument(doc)
+	if err == nil && doc.Empty() {
+		err = api.Errorf(api.BadRequest, "The text is empty; nothing was changed").WithHint("to remove all values, write {}")
+	}
+	return object, err
+}
+
+// runEditor opens text in the user's editor and returns what was saved.
+func runEditor(ctx context.Context, getenv func(string) string, text []byte) ([]byte, error) {
+	editor, err := findEditor(getenv)
+	if err != nil {
+		return nil, err
+	}
+	file, err := os.CreateTemp("", "incus_editor_*.yaml")
+	if err != nil {
+		return nil, err
+	}
+	defer os.Remove(file.Name())
+	_, err = file.Write(text)
+	if err := errors.Join(err, file.Close()); err != nil {
+		return nil, err
+	}
+	// The editor's command may have arguments, so a shell splits it.
+	cmd := exec.CommandContext(ctx, "sh", "-c", editor+` "$1"`, "sh", file.Name())
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	if err := cmd.Run(); err != nil {
+		return nil, fmt.Errorf("editor %s: %w", editor, err)
+	}
+	return os.ReadFile(file.Name())
+}
+
+func findEditor(getenv func(string) string) (string, error) {
+	for _, name := range []string{"VISUAL", "EDITOR"} {
+		if editor := getenv(name); editor != "" {
+			return editor, nil
+		}
+	}
+	for _, editor := range []string{"editor", "vi", "nano"} {
+		if _, err := exec.LookPath(editor); err == nil {
+			return editor, nil
+		}
+	}
+	return "", errors.New("No text editor found, please set the EDITOR environment variable")
+}
+
+// ReadObject reads an object as YAML from stdin. If stdin is a terminal, it returns an empty object.
+func ReadObject[T any](a *App) (T, error) {
+	var object T
+	if a.StdinIsTerminal {
+		return object, nil
+	}
+	data, err := io.ReadAll(a.Stdin)
+	if err != nil {
+		return object, fmt.Errorf("read stdin: %w", err)
+	}
+	object, doc, err := document.Read[T](data)
+	a.WarnDocument(doc)
+	return object, err
+}
+
+// WarnDocument tells the user which values of a document are not stored as they are written.
+func (a *App) WarnDocument(doc *document.Document) {
+	if doc == nil {
+		return
+	}
+	for _, note := range doc.Notes {
+		a.Warnf("%s", note)
+	}
+}

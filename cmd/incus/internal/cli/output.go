@@ -1,0 +1,113 @@
+package cli
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"incusd/api"
+	"incusd/client"
+)
+
+// Infof tells the user what was done.
+func (a *App) Infof(format string, args ...any) {
+	if !a.Quiet {
+		fmt.Fprintf(a.Stdout, format+"\n", args...)
+	}
+}
+
+// Warnf tells the user about a problem that does not stop the command.
+func (a *App) Warnf(format string, args ...any) {
+	fmt.Fprintf(a.Stderr, "Warning: "+format+"\n", args...)
+}
+
+// warnUnsupported prints a warning of the server, once per command.
+func (a *App) warnUnsupported(text string) {
+	if _, repeated := a.warned.LoadOrStore(text, true); !repeated {
+		fmt.Fprintln(a.Stderr, "Warning:", text)
+	}
+}
+
+// warnStale warns, once per command, that the output may be out of date.
+func (a *App) warnStale(s client.Stale) {
+	a.staleWarning.Do(func() {
+		a.stale = &s
+		why := "this answer may be out of date"
+		switch s.Reason {
+		case api.NoQuorum:
+			why = "this cluster has no quorum"
+		case api.MemberRemoved:
+			why = "this server was removed from the cluster"
+		case api.MemberFenced:
+			why = "this member was shut out when its cluster was recovered"
+		case api.MemberCopied:
+			why = "this server is a copy of a member that runs elsewhere"
+		}
+		since := ""
+		if !s.Since.IsZero() {
+			since = ", since " + a.FormatTime(s.Since)
+		}
+		a.Warnf("%s (%s); showing what this member last knew (index %d%s)", why, string(s.Reason), s.Index, since)
+		if s.Voters > 0 {
+			a.Warnf("%s", missing(s))
+		}
+	})
+}
+
+// missing says which members must come back so that the cluster can make changes again, and what to do.
+func missing(s client.Stale) string {
+	present := s.Voters - len(s.Missing)
+	const elected = "a leader is being elected, or does not reach this member; if it stays so, see: incus cluster doctor"
+	switch {
+	case len(s.Missing) == 0:
+		return fmt.Sprintf("all %d voters answer; %s", s.Voters, elected)
+	case present > s.Voters/2:
+		return fmt.Sprintf("%d of %d voters answer (missing: %s); %s", present, s.Voters, strings.Join(s.Missing, ", "), elected)
+	}
+	answer, needed := "answer", "are"
+	if present == 1 {
+		answer = "answers"
+	}
+	if s.Voters == 1 {
+		needed = "is"
+	}
+	return fmt.Sprintf("%d of %d voters %s, %d %s needed; start those that are missing: %s. What keeps them away: incus cluster doctor",
+		present, s.Voters, answer, s.Voters/2+1, needed, strings.Join(s.Missing, ", "))
+}
+
+// FormatTime writes a time for people. The zero time is written as "".
+func (a *App) FormatTime(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.In(a.Location).Format(DateFormat)
+}
+
+// Noticef tells a person something that is neither a result nor a warning.
+func (a *App) Noticef(format string, args ...any) {
+	if !a.Quiet {
+		fmt.Fprintf(a.Stderr, format+"\n", args...)
+	}
+}
+
+// YesNo returns a boolean as lists show it.
+func YesNo(b bool) string {
+	if b {
+		return "YES"
+	}
+	return "NO"
+}
+
+// FormatSize writes a size for people.
+func FormatSize(bytes uint64) string {
+	const unit = 1024
+	if bytes < unit {
+		return strconv.FormatUint(bytes, 10) + "B"
+	}
+	size, i := float64(bytes)/unit, 0
+	for size >= unit && i < 5 {
+		size, i = size/unit, i+1
+	}
+	return fmt.Sprintf("%.2f%ciB", size, "KMGTPE"[i])
+}

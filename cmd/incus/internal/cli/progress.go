@@ -1,0 +1,105 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"incusd/api"
+	"incusd/client"
+)
+
+// WaitBounded blocks until op has ended, for OperationTimeout at most. Meanwhile it shows the operation's progress after
+// title. It returns the operation's last state.
+func (a *App) WaitBounded(ctx context.Context, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
+	tooLong := Errorf(api.OutcomeUnknown, "%s: not ended within %v", title, OperationTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, OperationTimeout, tooLong)
+	defer cancel()
+	return a.Wait(ctx, c, op, title)
+}
+
+// Wait is await without a limit of time. Without a title it shows no progress.
+func (a *App) Wait(ctx context.Context, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
+	line := a.StatusLine()
+	ended, err := c.Wait(ctx, op, func(op *api.Operation) {
+		if text := progressOf(op); text != "" && title != "" {
+			line(title + ": " + text)
+			if a.OnProgress != nil {
+				a.OnProgress(text)
+			}
+		}
+	})
+	line("")
+	if errors.Is(err, context.Canceled) {
+		return nil, InterruptedError(op)
+	}
+	return ended, err
+}
+
+// InterruptedError is the error of a command that was interrupted while it waited for op.
+func InterruptedError(op *api.Operation) error {
+	return api.Errorf(api.OutcomeUnknown, "interrupted; the daemon goes on with operation %s", op.ID).
+		WithHint("see how it ends: incus operation show %s", op.ID)
+}
+
+// progressOf returns what a running operation says about its progress, or "".
+func progressOf(op *api.Operation) string {
+	keys := make([]string, 0, len(op.Metadata))
+	for key := range op.Metadata {
+		if key == "progress" || strings.HasSuffix(key, "_progress") {
+			keys = append(keys, key)
+		}
+	}
+	if op.StatusCode.IsFinal() || len(keys) == 0 {
+		return ""
+	}
+	text, _ := op.Metadata[slices.Min(keys)].(string)
+	return text
+}
+
+// StatusLine returns a function that replaces the last line of a terminal; "" clears it. The function does nothing if
+// stderr is no terminal or the user has chosen --quiet.
+func (a *App) StatusLine() func(string) {
+	shown := ""
+	return func(text string) {
+		if !a.StderrIsTerminal || a.Quiet || text == shown {
+			return
+		}
+		shown = text
+		fmt.Fprintf(a.Stderr, "\r\x1b[K%s", harmless(text))
+	}
+}
+
+// A Transfer shows how many bytes were written to it.
+type Transfer struct {
+	title   string
+	all, n  int64 // all is 0 if it is not known
+	begun   time.Time
+	show    func(string)
+	stepped time.Time
+}
+
+// NewTransfer starts a progress display for total bytes; 0 means that the size is unknown.
+func (a *App) NewTransfer(title string, total int64) *Transfer {
+	return &Transfer{title: title, all: total, show: a.StatusLine(), begun: time.Now()}
+}
+
+// Clear removes the progress display from the terminal.
+func (t *Transfer) Clear() { t.show("") }
+
+func (t *Transfer) Write(p []byte) (int, error) {
+	t.n += int64(len(p))
+	if now := time.Now(); now.Sub(t.stepped) > 200*time.Millisecond {
+		t.stepped = now
+		speed := fmt.Sprintf("%.2fMB/s", float64(t.n)/1e6/max(now.Sub(t.begun).Seconds(), 0.001))
+		if t.all > 0 {
+			t.show(fmt.Sprintf("%s: %d%% (%s)", t.title, t.n*100/t.all, speed))
+		} else {
+			t.show(fmt.Sprintf("%s: %.2fMB (%s)", t.title, float64(t.n)/1e6, speed))
+		}
+	}
+	return len(p), nil
+}

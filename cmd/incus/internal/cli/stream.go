@@ -1,0 +1,105 @@
+package cli
+
+import (
+	"errors"
+	"io"
+	"os"
+
+	"golang.org/x/sys/unix"
+	"golang.org/x/term"
+
+	"incusd/api"
+)
+
+// StdStream means stdin if a command reads a file, and stdout if it writes one.
+const StdStream = "-"
+
+// IsStream reports whether path means stream, which is stdin or stdout. That is so for "-", and for a name that the
+// system has for the same open file, such as /dev/stdout.
+func IsStream(path string, stream any) bool {
+	if path == StdStream {
+		return true
+	}
+	f, isFile := stream.(*os.File)
+	if !isFile {
+		return false
+	}
+	opened, err := f.Stat()
+	if err != nil {
+		return false
+	}
+	named, err := os.Stat(path)
+	return err == nil && os.SameFile(opened, named)
+}
+
+// maxFile limits what is read into memory, in bytes, because a device may have no end.
+const maxFile = 64 << 20
+
+// ReadFile reads a text file that is an argument of a command, or stdin.
+func (a *App) ReadFile(path string) ([]byte, error) { return a.ReadFileLimit(path, maxFile) }
+
+// ReadFileLimit is ReadFile with another limit, in bytes. It reads no further than the limit.
+func (a *App) ReadFileLimit(path string, limit int) ([]byte, error) {
+	var in = a.Stdin
+	if !IsStream(path, a.Stdin) {
+		file, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		defer file.Close()
+		in = file
+	}
+	data, err := io.ReadAll(io.LimitReader(in, int64(limit)+1))
+	if len(data) > limit {
+		return nil, api.Errorf(api.TooLarge, "%s has more than %d bytes", path, limit)
+	}
+	return data, err
+}
+
+// RequirePipedStdin refuses to read a file from a terminal, where a user would have to type it.
+func (a *App) RequirePipedStdin(what string) error {
+	if !a.StdinIsTerminal {
+		return nil
+	}
+	return api.Errorf(api.BadRequest, "Stdin is a terminal, and no %s", what).WithHint("name a file, or pipe the %s into the command", what)
+}
+
+// An output is stdout. It remembers write errors: if the output could not be written, the command has failed.
+type output struct {
+	io.Writer
+	err error
+}
+
+func (o *output) Write(p []byte) (int, error) {
+	n, err := o.Writer.Write(p)
+	if err != nil && o.err == nil {
+		o.err = err
+	}
+	return n, err
+}
+
+// incomplete returns the error for a command that has done its work but could not print all of its output.
+func (o *output) incomplete() error {
+	var number unix.Errno
+	if !errors.As(o.err, &number) {
+		return o.err
+	}
+	reason := api.BadRequest
+	if IsDiskFull(number) {
+		reason = api.DiskFull
+	}
+	return api.Errorf(reason, "The output could not be written: %v", number).
+		WithHint("the command itself was carried out: look at what it has done before you repeat it")
+}
+
+func IsDiskFull(number unix.Errno) bool { return number == unix.ENOSPC || number == unix.EDQUOT }
+
+// IsTerminal reports whether w is a terminal.
+func IsTerminal(w io.Writer) bool {
+	f, isFile := w.(*os.File)
+	return isFile && term.IsTerminal(int(f.Fd()))
+}
+
+// RawStdout returns the stream behind Stdout, without write error tracking. A child process inherits it, and a caller
+// can test whether it is a terminal or a particular file.
+func (a *App) RawStdout() io.Writer { return a.printed.Writer }

@@ -1,0 +1,39 @@
+package cli
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+)
+
+// InstanceTargetError refuses --target for an instance, which is on one member anyway.
+func InstanceTargetError() error {
+	return api.Errorf(api.BadRequest, "--target cannot be used with instances")
+}
+
+// AddTargetFlag adds --target to a command.
+func (a *App) AddTargetFlag(cmd *cobra.Command, target *string) {
+	cmd.Flags().StringVar(target, "target", "", "Ask the cluster member called `MEMBER`")
+	MustCompleteFlag(cmd, "target", a.CompleteMembers(AnyPosition))
+}
+
+// WithTarget returns a client whose requests are answered by the member called target. If target is empty, it returns c.
+func WithTarget(ctx context.Context, c *client.Client, target string) (*client.Client, error) {
+	if target == "" {
+		return c, nil
+	}
+	server, _, err := c.Server(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if server.Auth == untrusted { // the answer for strangers does not say whether there is a cluster
+		return nil, api.Errorf(api.NotAuthorized, "not authorized")
+	}
+	if !server.Environment.ServerClustered {
+		return nil, Errorf(api.NotClustered, "To use --target, the destination remote must be a cluster")
+	}
+	return c.WithTarget(target), nil
+}

@@ -1,0 +1,82 @@
+package cli
+
+import (
+	"os"
+	"os/signal"
+
+	"golang.org/x/sys/unix"
+	"golang.org/x/term"
+)
+
+// rawTerminal switches the terminal on stdin to raw mode.
+func rawTerminal() (restore func(), err error) {
+	before, err := term.MakeRaw(int(os.Stdin.Fd()))
+	if err != nil {
+		return nil, err
+	}
+	return func() { _ = term.Restore(int(os.Stdin.Fd()), before) }, nil
+}
+
+// terminalSize returns the size of the terminal on stdout; 0, 0 if it is not known.
+func terminalSize() (width, height int) {
+	width, height, err := term.GetSize(int(os.Stdout.Fd()))
+	if err != nil {
+		return 0, 0
+	}
+	return width, height
+}
+
+// commandSignals returns the signals that are meant for a command in an instance, and those about the size of the
+// terminal. SIGTTIN and SIGTTOU are not among them: a process in the background that catches them would get them without
+// end when it uses the terminal, where it has to stop.
+func commandSignals() (signals <-chan os.Signal, stop func()) {
+	c := make(chan os.Signal, 16)
+	signal.Notify(c, unix.SIGWINCH, unix.SIGTERM, unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGABRT, unix.SIGTSTP,
+		unix.SIGUSR1, unix.SIGUSR2, unix.SIGSEGV, unix.SIGCONT)
+	return c, func() { signal.Stop(c) }
+}
+
+// HasControllingTerminal reports whether this process still has a terminal.
+func HasControllingTerminal() bool {
+	tty, err := os.OpenFile("/dev/tty", os.O_RDONLY|unix.O_NOCTTY, 0)
+	if err != nil {
+		return false
+	}
+	tty.Close()
+	return true
+}
+
+// hidden reads a line from the terminal without showing it. It switches the echo off before it asks, so that the
+// answer of a fast typist is not shown either. After Ctrl-C the terminal is as it was before.
+func hidden(ask func()) (string, error) {
+	fd := int(os.Stdin.Fd())
+	before, err := term.GetState(fd)
+	if err != nil {
+		return "", err
+	}
+	restore := func() { _ = term.Restore(fd, before) }
+	defer restore()
+	interrupted := make(chan os.Signal, 1)
+	signal.Notify(interrupted, os.Interrupt)
+	defer signal.Stop(interrupted)
+	done := make(chan struct{})
+	defer close(done)
+	go func() {
+		select {
+		case <-interrupted:
+			restore()
+		case <-done:
+		}
+	}()
+	quiet, err := unix.IoctlGetTermios(fd, unix.TCGETS)
+	if err != nil {
+		return "", err
+	}
+	quiet.Lflag &^= unix.ECHO
+	if err := unix.IoctlSetTermios(fd, unix.TCSETS, quiet); err != nil {
+		return "", err
+	}
+	ask()
+	text, err := term.ReadPassword(fd)
+	return string(text), err
+}

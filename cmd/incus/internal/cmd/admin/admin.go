@@ -1,0 +1,123 @@
+// Package admin implements "incus admin".
+package admin
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/cmd/admininit"
+)
+
+func NewCommand(a *cli.App) *cobra.Command {
+	certificate := updateCertificateCommand(a)
+	certificate.Aliases = []string{"update-cert"}
+	return cli.NewGroup("admin", "Set up, start and stop the daemon of this server",
+		admininit.NewCommand(a), waitreadyCommand(a), shutdownCommand(a), certificate, clusterCommand(a))
+}
+
+func waitreadyCommand(a *cli.App) *cobra.Command {
+	var timeout int
+	cmd := &cobra.Command{
+		Use:   "waitready",
+		Short: "Wait until the daemon answers requests",
+		Args:  cli.ArgsRange(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.ConnectLocal().WaitReady(cmd.Context(), client.Patience(timeout))
+		},
+	}
+	timeoutFlag(cmd, &timeout)
+	return cmd
+}
+
+func timeoutFlag(cmd *cobra.Command, timeout *int) {
+	cmd.Flags().IntVarP(timeout, "timeout", "t", 0, fmt.Sprintf("Give up after `SECONDS`; 0 means %d", client.DefaultPatience))
+}
+
+func shutdownCommand(a *cli.App) *cobra.Command {
+	var timeout int
+	var force bool
+	cmd := &cobra.Command{
+		Use:   "shutdown",
+		Short: "Stop the containers and the daemon of this server",
+		Long: "Stop the containers and the daemon of this server.\n\n" +
+			"The containers that ran run again when the daemon starts. To restart the daemon alone, and leave\nthem running, restart its service, or send it SIGTERM.",
+		Args: cli.ArgsRange(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c := a.ConnectLocal()
+			ctx, cancel := context.WithCancel(cmd.Context())
+			var saying sync.WaitGroup
+			saying.Go(func() { sayWhatBlocks(ctx, a, c) })
+			defer saying.Wait()
+			defer cancel()
+			return c.ShutdownWithin(ctx, client.Patience(timeout), force)
+		},
+	}
+	timeoutFlag(cmd, &timeout)
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Do not wait for running operations")
+	return cmd
+}
+
+// blockingInterval is how often a user who waits for the end of the daemon is told why it takes time.
+const blockingInterval = 2 * time.Second
+
+// sayWhatBlocks says which operations a daemon that stops waits for, each time that this changes.
+func sayWhatBlocks(ctx context.Context, a *cli.App, c *client.Client) {
+	said := ""
+	for {
+		select {
+		case <-time.After(blockingInterval):
+		case <-ctx.Done():
+			return
+		}
+		all, err := c.Operations(ctx, true)
+		if err != nil {
+			continue
+		}
+		var running []string
+		for _, op := range all {
+			if !op.StatusCode.IsFinal() {
+				running = append(running, whatBlocks(op))
+			}
+		}
+		if text := strings.Join(running, "; "); text != said && text != "" {
+			said = text
+			fmt.Fprintln(a.Stderr, "Waiting for: "+text)
+		}
+	}
+}
+
+func whatBlocks(op api.Operation) string {
+	if text, _ := op.Metadata["shutdown_progress"].(string); text != "" {
+		return text
+	}
+	return strings.Join(append([]string{op.Description}, op.Resources["instances"]...), " ")
+}
+
+func updateCertificateCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "update-certificate <certificate> <key>",
+		Short: "Replace the certificate of this server, which is in no cluster",
+		Long: "Replace the certificate of this server, which is in no cluster.\n\nBoth files are PEM. Remotes that know the present certificate are led to the new one. In a\n" +
+			"cluster there is \"incus cluster update-certificate\"; a member's own certificate is renewed\nby itself.",
+		Args: cli.ArgsRange(2, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			certificate, key, err := a.ReadKeyPair(args[0], args[1])
+			if err != nil {
+				return err
+			}
+			if err := a.ConnectLocal().UpdateServerCertificate(cmd.Context(), certificate, key); err != nil {
+				return err
+			}
+			a.Infof("Successfully updated server certificate")
+			return nil
+		},
+	}
+}

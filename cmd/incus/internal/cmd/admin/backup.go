@@ -1,0 +1,204 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+)
+
+func backupCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "backup FILE",
+		Short: "Write the cluster's whole state to a file",
+		Long: "Write the cluster's whole state to a file, as of one moment, while the cluster runs.\n\n" +
+			"Any member will do. The file holds the cluster's key and live join tokens: keep it\nlike a private key. What pools and networks hold on the members' disks is not in it.\n" +
+			"- is stdout, for a pipe or a redirection.",
+		Example: "  incus admin cluster backup cluster.backup\n  ssh node1 incus admin cluster backup - > cluster.backup",
+		Args:    cli.ArgsRange(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			const advice = "It holds secrets: keep it like a private key."
+			if cli.IsStream(args[0], a.RawStdout()) {
+				size, err := backupTo(cmd.Context(), a, a.RawStdout(), "stdout")
+				if err == nil && !a.Quiet {
+					fmt.Fprintf(a.Stderr, "Wrote a backup of %d bytes. %s\n", size, advice)
+				}
+				return err
+			}
+			size, err := writeBackup(cmd.Context(), a, args[0])
+			if err == nil {
+				a.Infof("Wrote %d bytes to %s. %s", size, args[0], advice)
+			}
+			return err
+		},
+	}
+}
+
+// writeBackup writes a backup to the file, pipe or device at path.
+func writeBackup(ctx context.Context, a *cli.App, path string) (int64, error) {
+	info, err := os.Stat(path)
+	switch {
+	case err != nil || info.Mode().IsRegular():
+		return backupFile(ctx, a, path)
+	case info.IsDir() || info.Mode()&fs.ModeType == fs.ModeDevice: // a device without ModeCharDevice is a disk
+		return 0, notAFile(path)
+	}
+	open, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return 0, notWritten(path, err)
+	}
+	size, err := backupTo(ctx, a, open, path)
+	return size, cmp.Or(err, notWritten(path, open.Close()))
+}
+
+// backupTo writes a backup directly to w. So if it fails, a part of the backup may have been written already.
+func backupTo(ctx context.Context, a *cli.App, w io.Writer, name string) (int64, error) {
+	if cli.IsTerminal(w) {
+		return 0, api.Errorf(api.BadRequest, "A backup holds the cluster's key, and is not shown on a terminal").
+			WithHint("name a file, or redirect stdout")
+	}
+	size, err := a.ConnectLocal().Backup(ctx, w)
+	return size, notWritten(name, err)
+}
+
+// backupFile first writes to a temporary file beside path. So a file at path is always a complete backup. If path is
+// a link, the link stays, and leads to the new backup.
+func backupFile(ctx context.Context, a *cli.App, path string) (int64, error) {
+	target := path
+	if real, err := filepath.EvalSymlinks(path); err == nil {
+		target = real
+	}
+	file, err := os.CreateTemp(filepath.Dir(target), "."+filepath.Base(target)+".part") // 0600
+	if err != nil {
+		return 0, notWritten(path, err)
+	}
+	defer os.Remove(file.Name())
+	size, err := a.ConnectLocal().Backup(ctx, file)
+	if err := cmp.Or(err, file.Sync()); err != nil {
+		return 0, errors.Join(notWritten(path, err), file.Close())
+	}
+	if err := file.Close(); err != nil {
+		return 0, notWritten(path, err)
+	}
+	if err := os.Rename(file.Name(), target); err != nil {
+		return 0, notWritten(path, err)
+	}
+	return size, nil
+}
+
+// notWritten returns why there is no backup at path. It does not mention the temporary file.
+func notWritten(path string, err error) error {
+	var number syscall.Errno
+	if !errors.As(err, &number) || errors.As(err, new(*api.Error)) {
+		return err // an error of the daemon, or no error
+	}
+	refusal := api.Errorf(api.BadRequest, "No backup was written to %s: %v", path, number)
+	switch {
+	case cli.IsDiskFull(number):
+		return api.Errorf(api.DiskFull, "%s", refusal.Message).WithHint("make room there, or name a file elsewhere")
+	case number == syscall.EPIPE:
+		return refusal.WithHint("what was to read it has ended: look why")
+	}
+	return refusal.WithHint("name a file in a folder that is there and that you may write to")
+}
+
+func notAFile(path string) error {
+	return api.Errorf(api.BadRequest, "%s is not a file", path).WithHint("name the file of the backup")
+}
+
+func restoreCommand(a *cli.App) *cobra.Command {
+	var name, address string
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "restore FILE",
+		Short: "Make a backup the state of this server, as a cluster of one",
+		Long: "Make a backup the state of this server, as a cluster of one.\n\n" +
+			"The server must be standalone and have no pools, networks or volumes. It becomes the\nmember of the backup that has its key or the given name; all other members are forgotten.\n" +
+			"- is stdin; the command asks nothing then, and needs --yes.",
+		Args: cli.ArgsRange(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runRestore(cmd.Context(), a, args[0], name, address, yes)
+		},
+	}
+	cmd.Flags().StringVar(&name, "name", "", "Be the member called `NAME`, of the backup or new")
+	cmd.Flags().StringVar(&address, "address", "", "Be reached by other servers at `ADDRESS`")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Ask nothing")
+	return cmd
+}
+
+const restoreQuestion = `This drops the configuration and trusted certificates of this server, and makes it the
+only member of a cluster with the state of the backup. It is refused while members of the
+old cluster answer here. If some run that are not reached, there will be two clusters.
+
+Do you want to proceed? (yes/no): `
+
+// openBackup opens the file of a backup. If stdin is the backup, it cannot answer a question as well.
+func openBackup(a *cli.App, path string, asksNothing bool) (io.ReadCloser, error) {
+	if cli.IsStream(path, a.Stdin) {
+		if err := a.RequirePipedStdin("backup"); err != nil {
+			return nil, err
+		}
+		if !asksNothing {
+			return nil, api.Errorf(api.BadRequest, "The backup comes from stdin, which cannot answer a question as well").
+				WithHint("add --yes if this server may become the only member of a restored cluster")
+		}
+		return io.NopCloser(a.Stdin), nil
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	if info, err := file.Stat(); err == nil && info.IsDir() {
+		return nil, errors.Join(notAFile(path), file.Close())
+	}
+	return file, nil
+}
+
+func runRestore(ctx context.Context, a *cli.App, path, name, address string, yes bool) error {
+	file, err := openBackup(a, path, yes)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if !yes {
+		answer, err := a.Prompter().Line(ctx, restoreQuestion)
+		if err != nil && !errors.Is(err, io.EOF) {
+			return err
+		}
+		if !strings.EqualFold(answer, "yes") {
+			return api.Errorf(api.BadRequest, "Restore aborted")
+		}
+	}
+	done, err := a.ConnectLocal().Restore(ctx, file, name, address)
+	if err != nil {
+		return err
+	}
+	a.Infof("Restored %q from the backup of %s.", done.ServerName, a.FormatTime(done.CreatedAt))
+	if len(done.Forgotten) > 0 {
+		a.Infof("Forgotten members: %s. Add new ones with: incus cluster add NAME", strings.Join(done.Forgotten, ", "))
+	}
+	if len(done.RevokedTokens) > 0 {
+		a.Infof("Revoked join tokens: %s. Issue new ones with: incus cluster add NAME", strings.Join(done.RevokedTokens, ", "))
+	}
+	if len(done.RevokedClientTokens) > 0 {
+		a.Infof("Revoked certificate add tokens: %s. Issue new ones with: incus config trust add NAME", strings.Join(done.RevokedClientTokens, ", "))
+	}
+	if len(done.Certificates) > 0 {
+		a.Infof("These certificates are trusted as they were then. If one was removed since, remove it again: incus config trust remove FINGERPRINT")
+		for _, c := range done.Certificates {
+			a.Infof("  %s  %s  %s", c.Fingerprint, c.Type, c.Name)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,161 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/clusterops"
+)
+
+// clusterCommand has the commands for the whole cluster. Those that work on the stores of this server, most of
+// them while its daemon is stopped, are commands of incusd.
+func clusterCommand(a *cli.App) *cobra.Command {
+	return cli.NewGroup("cluster", "Manage the cluster as a whole: leader, recovery, backup",
+		transferLeaderCommand(a), clusterDisableCommand(a), clusterResetCommand(a),
+		backupCommand(a), restoreCommand(a),
+		offlineCommand(a, "list-database", "Print the addresses of the members that vote", "ls"),
+		offlineCommand(a, "show", "Show the members as this server's database has them"),
+		offlineCommand(a, "edit", "Edit the members' addresses while the daemon is stopped"),
+		offlineCommand(a, "set-address", "Move this member to another address"),
+		offlineCommand(a, "recover-from-quorum-loss", "Make this server the only voter of its cluster"),
+		offlineCommand(a, "remove-raft-node", "Remove a Raft node that is no member any more"),
+	)
+}
+
+// offlineCommand passes a command and all its arguments on to incusd.
+func offlineCommand(a *cli.App, name, short string, aliases ...string) *cobra.Command {
+	return &cobra.Command{
+		Use: name, Aliases: aliases, Short: short, DisableFlagParsing: true,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			program, err := findDaemon()
+			if err != nil {
+				return err
+			}
+			run := exec.CommandContext(cmd.Context(), program, append([]string{"admin", "cluster", name}, args...)...)
+			run.Stdin, run.Stdout, run.Stderr = a.Stdin, a.RawStdout(), a.Stderr
+			err = run.Run()
+			var exit *exec.ExitError
+			if errors.As(err, &exit) {
+				return cli.ExitError{Code: exit.ExitCode()}
+			}
+			return err
+		},
+	}
+}
+
+// findDaemon looks for incusd in PATH, and beside this program.
+func findDaemon() (string, error) {
+	if path, err := exec.LookPath("incusd"); err == nil {
+		return path, nil
+	}
+	if own, err := os.Executable(); err == nil {
+		beside := filepath.Join(filepath.Dir(own), "incusd")
+		if _, err := os.Stat(beside); err == nil {
+			return beside, nil
+		}
+	}
+	return "", errors.New("incusd is neither in PATH nor beside incus: run this where the daemon is installed")
+}
+
+func transferLeaderCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "transfer-leader [[<remote>:]<member>]",
+		Short: "Let another member lead: the one that is named, or any that can",
+		Args:  cli.ArgsRange(0, 1),
+
+		ValidArgsFunction: a.CompleteMembers(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			arg := ""
+			if len(args) > 0 {
+				arg = args[0]
+			}
+			c, name, err := clusterops.ConnectMember(cmd.Context(), a, arg)
+			if err != nil {
+				return err
+			}
+			leader, err := c.TransferLeader(cmd.Context(), name)
+			if err != nil {
+				return err
+			}
+			a.Infof("Member %s leads now", leader)
+			return nil
+		},
+	}
+}
+
+func clusterDisableCommand(a *cli.App) *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "disable",
+		Short: "Turn clustering off on this server",
+		Long: "Turn clustering off on this server.\n\nThe last member of a cluster keeps its storage pools, networks and profiles. Any other\n" +
+			"member is removed from its cluster, and becomes an empty standalone server.",
+		Args: cli.ArgsRange(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			ctx, c := cmd.Context(), a.ConnectLocal()
+			cluster, etag, err := c.Cluster(ctx)
+			if err != nil {
+				return err
+			}
+			if !cluster.Enabled {
+				return cli.Errorf(api.NotClustered, "Server isn't part of a cluster")
+			}
+			members, err := c.Members(ctx, "")
+			if err != nil {
+				return err
+			}
+			question := fmt.Sprintf("Are you sure you want to turn clustering off on %s? (yes/no): ", cluster.ServerName)
+			if len(members) > 1 {
+				question = fmt.Sprintf("%s is not the only member: it leaves the cluster and becomes an empty standalone server.\n", cluster.ServerName) + question
+			}
+			if err := a.ConfirmUnless(ctx, yes, question); err != nil {
+				return err
+			}
+			err = clusterops.WithMemberStatus(ctx, a, c, cluster.ServerName, func(ctx context.Context) error {
+				_, err := c.UpdateCluster(ctx, api.ClusterPut{}, etag)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			a.Infof("Clustering disabled")
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "Do not ask")
+	return cmd
+}
+
+func clusterResetCommand(a *cli.App) *cobra.Command {
+	var yes, force bool
+	cmd := &cobra.Command{
+		Use:   "reset",
+		Short: "Make this server, which its cluster has removed, a clean standalone one",
+		Long: "Make this server, which its cluster has removed or lost, a clean standalone one.\n\nWhat the cluster had here goes: storage pools with their volumes, and networks. The\n" +
+			"server's own key and addresses stay. A member of a cluster that works is refused: it\nleaves with \"incus cluster remove\".",
+		Args: cli.ArgsRange(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			const question = "This removes all storage pools, volumes and networks that this server has from its\n" +
+				"cluster, and its copy of the cluster's state. Are you sure? (yes/no): "
+			if err := a.ConfirmUnless(cmd.Context(), yes, question); err != nil {
+				return err
+			}
+			if err := a.ConnectLocal().ResetCluster(cmd.Context(), force); err != nil {
+				return err
+			}
+			a.Infof("This server is a standalone server now")
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "Do not ask")
+	cmd.Flags().BoolVar(&force, "force", false, "Give the cluster up although it may come back: it has not removed this server, and does not answer")
+	return cmd
+}

@@ -1,0 +1,137 @@
+// Package admininit implements "incus admin init".
+package admininit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/dialogue"
+	"incusd/cmd/incus/internal/preseed"
+)
+
+// initFlags are the flags of "incus admin init".
+type initFlags struct {
+	auto, minimal, dump bool
+	preseed             string // empty: not given; "-": stdin
+	preseed.AutoOptions
+}
+
+// configFlags are the flags that say what --auto sets up.
+var configFlags = []string{
+	"network-address", "network-port", "storage-backend", "storage-create-device", "storage-create-loop", "storage-pool",
+}
+
+func NewCommand(a *cli.App) *cobra.Command {
+	var f initFlags
+	cmd := &cobra.Command{
+		Use:   "init [--preseed [<file>|-]]",
+		Short: "Set up this server: alone, as the first of a cluster, or as one more member",
+		Long: "Set up this server: alone, as the first of a cluster, or as one more member.\n\n" +
+			"Without flags, it asks. Nothing is changed before the last question is answered.",
+		Example: "  incus admin init\n  incus admin init --preseed < server1.yaml",
+		Args:    cli.ArgsRange(0, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := f.check(cmd, args); err != nil {
+				return err
+			}
+			return run(cmd.Context(), a, f)
+		},
+	}
+	flags := cmd.Flags()
+	flags.BoolVar(&f.auto, "auto", false, "Set up with the values of the flags, and ask nothing")
+	flags.BoolVar(&f.minimal, "minimal", false, "Set up with as little as possible, and ask nothing")
+	flags.BoolVar(&f.dump, "dump", false, "Print the present set-up as YAML")
+	flags.StringVar(&f.preseed, "preseed", "", "Set up as a YAML `FILE` says; - or nothing is stdin")
+	flags.Lookup("preseed").NoOptDefVal = "-"
+	flags.StringVar(&f.NetworkAddress, "network-address", "", "The `ADDRESS` to listen on (with --auto)")
+	flags.IntVar(&f.NetworkPort, "network-port", 0, "The `PORT` to listen on (with --auto; default 8443)")
+	flags.StringVar(&f.StorageBackend, "storage-backend", "", "Make the storage pool with this `DRIVER` (with --auto; default dir)")
+	flags.StringVar(&f.StorageDevice, "storage-create-device", "", "Make the storage pool on the block device `PATH` (with --auto)")
+	flags.IntVar(&f.StorageLoop, "storage-create-loop", 0, "Make the storage pool in a file of `GIB` (with --auto)")
+	flags.StringVar(&f.StoragePool, "storage-pool", "", "Use the existing pool or dataset `NAME`; with --storage-create-…, call the new pool so (with --auto)")
+	return cmd
+}
+
+// check refuses flags that cannot be combined, before anything is read or changed.
+func (f *initFlags) check(cmd *cobra.Command, args []string) error {
+	preseed := cmd.Flags().Changed("preseed")
+	if len(args) > 0 {
+		if !preseed || f.preseed != "-" {
+			return api.Errorf(api.BadRequest, "Invalid number of arguments").WithHint("usage: %s", cmd.UseLine())
+		}
+		f.preseed = args[0]
+	}
+	if !preseed {
+		f.preseed = ""
+	}
+	isConfigured := ""
+	for _, name := range configFlags {
+		if cmd.Flags().Changed(name) {
+			isConfigured = name
+		}
+	}
+	switch {
+	case f.auto && preseed:
+		return errors.New("Can't use --auto and --preseed together")
+	case f.minimal && preseed:
+		return errors.New("Can't use --minimal and --preseed together")
+	case f.minimal && f.auto:
+		return errors.New("Can't use --minimal and --auto together")
+	case !f.auto && isConfigured != "":
+		return errors.New("Configuration flags require --auto")
+	case f.dump && (f.auto || f.minimal || preseed):
+		return errors.New("Can't use --dump with other flags")
+	case f.NetworkPort != 0 && f.NetworkAddress == "":
+		return errors.New("--network-port can't be used without --network-address")
+	case f.NetworkPort < 0 || f.NetworkPort > 65535:
+		return fmt.Errorf("Invalid port %d: use 1 to 65535", f.NetworkPort)
+	}
+	if f.StorageBackend == "" || f.StorageBackend == "dir" {
+		for _, name := range configFlags[3:] {
+			if cmd.Flags().Changed(name) {
+				return fmt.Errorf("None of --storage-pool, --storage-create-device or --storage-create-loop may be used with the 'dir' backend: --%s is given", name)
+			}
+		}
+	}
+	switch {
+	case f.StorageDevice != "" && f.StorageLoop != 0:
+		return errors.New("Only one of --storage-create-device or --storage-create-loop can be specified")
+	case f.StorageLoop < 0 || cmd.Flags().Changed("storage-create-loop") && f.StorageLoop == 0:
+		return errors.New("--storage-create-loop needs a whole number of GiB, at least 1")
+	}
+	return nil
+}
+
+func run(ctx context.Context, a *cli.App, f initFlags) error {
+	c := a.ConnectLocal().WithProject("") // the server is set up outside of the project in which the user works
+	switch {
+	case f.dump:
+		return preseed.Dump(ctx, a, c)
+	case f.preseed != "":
+		p, err := preseed.Read(a, f.preseed)
+		if err != nil {
+			return err
+		}
+		return preseed.Apply(ctx, a, c, p)
+	case f.auto || f.minimal:
+		p, err := preseed.Auto(ctx, a, c, &f.AutoOptions)
+		if err != nil {
+			return err
+		}
+		return preseed.Apply(ctx, a, c, p)
+	}
+	server, _, err := c.Server(ctx)
+	if err != nil {
+		return err
+	}
+	p, err := dialogue.Run(ctx, a, c, server)
+	if err != nil {
+		return err
+	}
+	return preseed.Apply(ctx, a, c, p)
+}

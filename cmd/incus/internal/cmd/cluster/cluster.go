@@ -1,0 +1,172 @@
+// Package cluster implements "incus cluster".
+package cluster
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/clusterops"
+	"incusd/cmd/incus/internal/cmd/clusterform"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/resource"
+	"incusd/cmd/incus/internal/table"
+)
+
+func memberType(a *cli.App) *resource.Type[api.ClusterMember, api.ClusterMemberPut] {
+	return &resource.Type[api.ClusterMember, api.ClusterMemberPut]{
+		App: a, Path: "cluster", Noun: "cluster member", Argument: "<member>",
+		ExampleName: "server1", ExamplePair: "user.owner=jane",
+		ExampleYAML:      "roles: [event-hub]\nfailure_domain: rack1\ndescription: The one beside the window\nconfig:\n  user.owner: jane\ngroups: [default]\n",
+		RenamedFormat:    "Member %s renamed to %s",
+		MissingKeyFormat: "The key %q does not exist on cluster member %q",
+		Get:              clusteredMember,
+		Put:              (*client.Client).UpdateMember,
+		Rename:           (*client.Client).RenameMember,
+		Writable:         func(m *api.ClusterMember) *api.ClusterMemberPut { return &m.ClusterMemberPut },
+		Config:           func(m *api.ClusterMemberPut) *api.ConfigMap { return &m.Config },
+		Names:            cli.MemberNames,
+	}
+}
+
+func NewCommand(a *cli.App) *cobra.Command {
+	members := memberType(a)
+	return cli.NewGroup("cluster", "Manage the members of the cluster",
+		listCommand(a), members.ShowCommand(), infoCommand(a), doctorCommand(a), logCommand(a),
+		members.GetCommand(), members.SetCommand(), members.UnsetCommand(), members.EditCommand(),
+		renameCommand(a), roleCommand(a), groupCommand(a),
+		evacuateCommand(a), restoreCommand(a),
+		clusterform.NewCommand(a), enableCommand(a), joinCommand(a), addCommand(a), listTokensCommand(a), revokeTokenCommand(a),
+		removeCommand(a), replaceCommand(a),
+		updateCertificateCommand(a), rotateKeyCommand(a))
+}
+
+// clusteredMember reads a member, and fails if the server is in no cluster.
+func clusteredMember(c *client.Client, ctx context.Context, name string) (*api.ClusterMember, string, error) {
+	if err := clusterops.RequireClustered(ctx, c); err != nil {
+		return nil, "", err
+	}
+	return c.Member(ctx, name)
+}
+
+func listCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use:     "list [<remote>:] [<filter>...]",
+		Aliases: []string{"ls"},
+		Short:   "List the members",
+		Long: "List the members.\n\n" + listing.FilterHelp("roles=database-leader") +
+			listing.ColumnHelp(append(clusterops.MemberColumns(table.Format{}), memberHealth{}.columns(a.FormatTime)...)),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			health := memberHealth{}
+			extra := health.columns(a.FormatTime)
+			list, err := listing.NewFunc(flags, func(f table.Format) []listing.Column[api.ClusterMember] {
+				return append(clusterops.MemberColumns(f), extra...)
+			})
+			if err != nil {
+				return err
+			}
+			c, filters, err := a.ConnectFiltered(args)
+			if err != nil {
+				return err
+			}
+			if err := clusterops.RequireClustered(cmd.Context(), c); err != nil {
+				return err
+			}
+			members, err := listing.FetchFiltered(cmd.Context(), a, c, filters, func(ctx context.Context, c *client.Client) ([]api.ClusterMember, error) {
+				return c.Members(ctx, "")
+			})
+			if err != nil {
+				return err
+			}
+			if list.Shows(extra) {
+				if err := health.fetch(cmd.Context(), c); err != nil {
+					return err
+				}
+			}
+			return list.Print(a, members)
+		},
+	}
+	flags.Register(cmd, "nurafdsm")
+	cmd.Flags().Bool("all-projects", false, "Has no effect: members belong to no project")
+	return cmd
+}
+
+func infoCommand(a *cli.App) *cobra.Command {
+	var withRaft bool
+	cmd := &cobra.Command{
+		Use:               "info [<remote>:]<member>",
+		Short:             "Show how the machine of a member is doing",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteMembers(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := clusterops.ConnectMember(cmd.Context(), a, args[0])
+			if err != nil {
+				return err
+			}
+			if withRaft {
+				return showRaft(cmd.Context(), a, c, name)
+			}
+			state, err := c.MemberState(cmd.Context(), name)
+			if err != nil {
+				return err
+			}
+			return table.WriteYAML(a.Stdout, state)
+		},
+	}
+	cmd.Flags().BoolVar(&withRaft, "raft", false, "Show the member's part in the replicated store, too; also of one that is offline")
+	return cmd
+}
+
+func renameCommand(a *cli.App) *cobra.Command {
+	cmd := memberType(a).RenameCommand()
+	cmd.Long = cmd.Short + ".\n\nThe member need not be online: it takes its new name from the cluster."
+	return cmd
+}
+
+func enableCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "enable [<remote>:]<name>",
+		Short: "Make this server the first member, called <name>, of a new cluster",
+		Args:  cli.ArgsRange(1, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 2 && !strings.HasSuffix(args[0], ":") {
+				return cli.ArgsRange(1, 1)(cmd, args)
+			}
+			c, name, err := a.Connect(strings.Join(args, "")) // the remote may be an argument of its own
+			if err != nil {
+				return err
+			}
+			ctx := cmd.Context()
+			server, _, err := c.Server(ctx)
+			if err != nil {
+				return err
+			}
+			if server.Config["core.https_address"] == "" && server.Config["cluster.https_address"] == "" {
+				return cli.Errorf(api.NoAddress, "This server is not available on the network")
+			}
+			cluster, etag, err := c.Cluster(ctx)
+			if err != nil {
+				return err
+			}
+			if cluster.Enabled {
+				return errors.New("This server is already clustered")
+			}
+			op, err := c.UpdateCluster(ctx, api.ClusterPut{Cluster: api.Cluster{ServerName: name, Enabled: true}}, etag)
+			if err != nil {
+				return err
+			}
+			if _, err := a.WaitBounded(ctx, c, op, "Enabling clustering"); err != nil {
+				return err
+			}
+			a.Infof("Clustering enabled")
+			clusterops.WarnAddresses(ctx, a, c)
+			return nil
+		},
+	}
+}

@@ -1,0 +1,212 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/clusterops"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/resource"
+)
+
+func groupType(a *cli.App) *resource.Type[api.ClusterGroup, api.ClusterGroupPut] {
+	return &resource.Type[api.ClusterGroup, api.ClusterGroupPut]{
+		App: a, Path: "cluster group", Noun: "cluster group", Argument: "<group>",
+		ExampleName: "gpu", ExamplePair: "user.owner=jane",
+		ExampleYAML:   "description: Those with a graphics card\nmembers: [server1, server3]\nconfig:\n  user.owner: jane\n",
+		DeletedFormat: "Cluster group %s deleted", RenamedFormat: "Cluster group %s renamed to %s",
+		MissingKeyFormat: "The key %q does not exist on cluster group %q",
+		Get:              (*client.Client).ClusterGroup,
+		Put:              (*client.Client).UpdateClusterGroup,
+		Delete:           (*client.Client).DeleteClusterGroup,
+		Rename:           (*client.Client).RenameClusterGroup,
+		Writable:         func(g *api.ClusterGroup) *api.ClusterGroupPut { return &g.ClusterGroupPut },
+		Config:           func(g *api.ClusterGroupPut) *api.ConfigMap { return &g.Config },
+		Names:            groupNames,
+	}
+}
+
+func groupNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
+	return c.Names(ctx, "cluster", "groups")
+}
+
+func groupCommand(a *cli.App) *cobra.Command {
+	n := groupType(a)
+	return cli.NewGroup("group", "Manage groups of members",
+		groupListCommand(a), groupCreateCommand(a), n.ShowCommand(), n.GetCommand(), n.SetCommand(), n.UnsetCommand(), n.EditCommand(),
+		n.RenameCommand(), groupDeleteCommand(a), groupAssignCommand(a), groupAddCommand(a), groupRemoveCommand(a))
+}
+
+func groupColumns() []listing.Column[api.ClusterGroup] {
+	return []listing.Column[api.ClusterGroup]{
+		{Key: 'n', Title: "NAME", Cell: func(g api.ClusterGroup) string { return g.Name }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(g api.ClusterGroup) string { return g.Description }},
+		{Key: 'm', Title: "MEMBERS", Cell: func(g api.ClusterGroup) string { return strconv.Itoa(len(g.Members)) }},
+	}
+}
+
+func groupListCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use:     "list [<remote>:] [<filter>...]",
+		Aliases: []string{"ls"},
+		Short:   "List the cluster groups",
+		Long:    "List the cluster groups.\n\n" + listing.FilterHelp("members=server1") + listing.ColumnHelp(groupColumns()),
+		Example: "  incus cluster group list\n  incus cluster group list members=server1 -c nm -f csv",
+		RunE: listing.RunFiltered(a, &flags, groupColumns(), func(ctx context.Context, c *client.Client) ([]api.ClusterGroup, error) {
+			if err := clusterops.RequireClustered(ctx, c); err != nil {
+				return nil, err
+			}
+			return c.ClusterGroups(ctx)
+		}),
+	}
+	flags.Register(cmd, "ndm")
+	return cmd
+}
+
+func groupCreateCommand(a *cli.App) *cobra.Command {
+	var description string
+	n := groupType(a)
+	cmd := &cobra.Command{
+		Use:   "create [<remote>:]<group>",
+		Short: "Create a cluster group",
+		Long: "Create a cluster group.\n\n" +
+			"When stdin is no terminal, description, members and configuration are read from there as YAML.",
+		Example: "  incus cluster group create gpu --description \"Those with a graphics card\"\n" +
+			"  incus cluster group create gpu < gpu.yaml",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteArgs(),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			put, err := n.ReadNew(nil, description)
+			if err != nil {
+				return err
+			}
+			if err := c.CreateClusterGroup(cmd.Context(), api.ClusterGroupsPost{ClusterGroupPut: put, Name: name}); err != nil {
+				return err
+			}
+			a.Infof("Cluster group %s created", name)
+			return nil
+		},
+	}
+	n.AddDescriptionFlag(cmd, &description)
+	return cmd
+}
+
+func groupDeleteCommand(a *cli.App) *cobra.Command {
+	cmd := groupType(a).DeleteCommand()
+	cmd.Aliases = []string{"rm"} // "remove" takes a member out of a group
+	cmd.Long = cmd.Short + ".\n\nA group with members stays: take them out first with \"incus cluster group remove\". So does one that the\n" +
+		"restricted.cluster.groups of a project names; \"incus cluster group show\" lists those in used_by."
+	return cmd
+}
+
+// manyGroups is for how many groups of one member the shell offers completions.
+const manyGroups = 16
+
+func groupAssignCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "assign [<remote>:]<member> <group>...",
+		Aliases: []string{"apply"},
+		Short:   "Put a member into these groups, and out of all others",
+		Long:    "Put a member into these groups, and out of all others.\n\nCommas may separate groups, too.",
+		Example: "  incus cluster group assign server1 default gpu",
+		Args:    cli.ArgsRange(2, -1),
+		ValidArgsFunction: a.CompleteArgs(append([]cli.ArgCompleter{cli.MemberNames},
+			slices.Repeat([]cli.ArgCompleter{groupNames}, manyGroups)...)...),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var groups []string
+			for _, arg := range args[1:] {
+				groups = append(groups, strings.FieldsFunc(arg, func(r rune) bool { return r == ',' })...)
+			}
+			name, err := changeMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, _ string) error {
+				m.Groups = groups
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+			a.Infof("Cluster member %s added to cluster groups %v", name, groups)
+			return nil
+		},
+	}
+}
+
+func groupAddCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "add [<remote>:]<member> <group>",
+		Short:             "Put a member into a group",
+		Example:           "  incus cluster group add server1 gpu",
+		Args:              cli.ArgsRange(2, 2),
+		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, groupNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			name, err := changeMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, name string) error {
+				if slices.Contains(m.Groups, args[1]) {
+					return fmt.Errorf("Cluster member %s is already in group %s", name, args[1])
+				}
+				m.Groups = append(m.Groups, args[1])
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+			a.Infof("Cluster member %s added to group %s", name, args[1])
+			return nil
+		},
+	}
+}
+
+func groupRemoveCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "remove [<remote>:]<member> <group>",
+		Short:             "Take a member out of a group",
+		Example:           "  incus cluster group remove server1 gpu",
+		Args:              cli.ArgsRange(2, 2),
+		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, groupNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			name, err := changeMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, name string) error {
+				at := slices.Index(m.Groups, args[1])
+				if at < 0 {
+					return fmt.Errorf("Cluster group %s isn't currently applied to %s", args[1], name)
+				}
+				m.Groups = slices.Delete(m.Groups, at, at+1)
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+			a.Infof("Cluster member %s removed from group %s", name, args[1])
+			return nil
+		},
+	}
+}
+
+// changeMember changes the member "[remote:]member". If somebody else changes it at the same time, changeMember reads
+// it again and repeats change. It returns the member's name.
+func changeMember(ctx context.Context, a *cli.App, arg string, change func(m *api.ClusterMemberPut, name string) error) (string, error) {
+	c, name, err := a.Connect(arg)
+	if err != nil {
+		return "", err
+	}
+	return name, cli.RetryOnConflict(func() error {
+		member, etag, err := c.Member(ctx, name)
+		if err != nil {
+			return err
+		}
+		if err := change(&member.ClusterMemberPut, name); err != nil {
+			return err
+		}
+		return c.UpdateMember(ctx, name, member.ClusterMemberPut, etag)
+	})
+}

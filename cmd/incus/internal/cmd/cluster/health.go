@@ -1,0 +1,207 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/table"
+)
+
+// memberHealth has what the leader knows about each member, by name. It is requested only if the user wants to see
+// it.
+type memberHealth map[string]api.MemberHealth
+
+// fetch fills h from the server.
+func (h memberHealth) fetch(ctx context.Context, c *client.Client) error {
+	all, err := c.ClusterHealth(ctx)
+	if err != nil {
+		return err
+	}
+	for _, m := range all.Members {
+		h[m.Name] = m
+	}
+	return nil
+}
+
+// unknown is shown in a cell whose value nobody knows at present.
+const unknown = "-"
+
+// columns returns the columns that Incus does not have. They are shown only on request.
+func (h memberHealth) columns(date func(time.Time) string) []listing.Column[api.ClusterMember] {
+	return []listing.Column[api.ClusterMember]{
+		{Key: 'l', Title: "LAG", Cell: func(m api.ClusterMember) string {
+			if lag := h[m.ServerName].Lag; lag != nil {
+				return fmt.Sprint(*lag)
+			}
+			return unknown
+		}},
+		{Key: 'c', Title: "LAST CONTACT", Cell: func(m api.ClusterMember) string {
+			if ago := h[m.ServerName].LastContactMS; ago != nil {
+				return lengthOf(*ago)
+			}
+			return unknown
+		}},
+		{Key: 'o', Title: "OFFLINE SINCE", Cell: func(m api.ClusterMember) string { return date(h[m.ServerName].OfflineSince) }},
+		{Key: 'v', Title: "VERSION", Cell: func(m api.ClusterMember) string { return cmp.Or(h[m.ServerName].Build, unknown) }},
+	}
+}
+
+// lengthOf writes a number of milliseconds as a duration. From one second on it is rounded to seconds.
+func lengthOf(milliseconds int64) string {
+	t := time.Duration(milliseconds) * time.Millisecond
+	if t >= time.Second {
+		t = t.Round(time.Second)
+	}
+	if t == 0 {
+		return "0ms"
+	}
+	return t.String()
+}
+
+// raftInfo is the output of "cluster info --raft".
+type raftInfo struct {
+	*api.ClusterMemberState `yaml:",inline"`
+	Raft                    raftMember `yaml:"raft"`
+}
+
+type raftMember struct {
+	Role string `yaml:"role"`
+	// From is the member whose knowledge this is. Leader is empty if there is no leader.
+	From         string    `yaml:"from"`
+	Leader       string    `yaml:"leader"`
+	Term         uint64    `yaml:"term"`
+	LastIndex    uint64    `yaml:"last_index"`
+	MatchIndex   *uint64   `yaml:"match_index"`
+	Lag          *uint64   `yaml:"lag"`
+	LastContact  string    `yaml:"last_contact"`
+	OfflineSince time.Time `yaml:"offline_since,omitempty"`
+}
+
+// showRaft prints the state of a member's machine, and the member's part in Raft. The first part may be missing,
+// because the second is most interesting for a member that is offline.
+func showRaft(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+	all, err := c.ClusterHealth(ctx)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(all.Members, func(m api.MemberHealth) bool { return m.Name == name })
+	if i < 0 {
+		return cli.Errorf(api.MemberNotFound, "Cluster member not found")
+	}
+	m := all.Members[i]
+	info := raftInfo{Raft: raftMember{
+		Role: m.Role, From: all.From, Leader: all.Leader, Term: all.Term, LastIndex: all.LastIndex, MatchIndex: m.MatchIndex, Lag: m.Lag,
+		LastContact: unknown, OfflineSince: m.OfflineSince,
+	}}
+	if m.LastContactMS != nil {
+		info.Raft.LastContact = lengthOf(*m.LastContactMS)
+	}
+	switch info.ClusterMemberState, err = c.MemberState(ctx, name); {
+	case err == nil:
+		return table.WriteYAML(a.Stdout, info)
+	case errors.Is(err, api.MemberOffline), errors.Is(err, api.NoQuorum), errors.Is(err, api.Timeout):
+		a.Warnf("the machine of %s cannot be asked: %v", name, err)
+		return table.WriteYAML(a.Stdout, struct {
+			Raft raftMember `yaml:"raft"`
+		}{info.Raft})
+	}
+	return err
+}
+
+func doctorCommand(a *cli.App) *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Use:   "doctor [<remote>:]",
+		Short: "Find out what is wrong with the cluster, and what to do",
+		Long: "Find out what is wrong with the cluster, and what to do.\n\n" +
+			"All members are asked how they are and whom they reach. This takes about two seconds at most,\n" +
+			"and works without a quorum and when members do not answer.\n\n" +
+			"The exit code is 1 if there is an error among the findings (or if the daemon does not answer),\n" +
+			"and 0 if there are only warnings and notices.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if !slices.Contains(doctorFormats, format) {
+				return fmt.Errorf("Invalid format %q: use one of %s", format, strings.Join(doctorFormats, ", "))
+			}
+			c, err := a.ConnectOnly(args)
+			if err != nil {
+				return err
+			}
+			diagnosis, err := c.Diagnosis(cmd.Context())
+			if errors.Is(err, api.NotClustered) { // an error for scripts, but the host can still be checked
+				if host, failed := c.StandaloneDiagnosis(cmd.Context()); failed == nil {
+					return cmp.Or(printDiagnosis(a, format, host), err)
+				}
+			}
+			if err != nil {
+				return err
+			}
+			if err := printDiagnosis(a, format, diagnosis); err != nil {
+				return err
+			}
+			if slices.ContainsFunc(diagnosis.Findings, func(f api.Finding) bool { return f.Severity == api.SeverityError }) {
+				return cli.ExitError{Code: 1}
+			}
+			return nil
+		},
+	}
+	cmd.Flags().StringVarP(&format, "format", "f", table.Table, "Print as `FORMAT` ("+strings.Join(doctorFormats, "|")+")")
+	cli.MustCompleteFlag(cmd, "format", cobra.FixedCompletions(doctorFormats, cobra.ShellCompDirectiveNoFileComp))
+	return cmd
+}
+
+// doctorFormats are the formats for a diagnosis. The format "table" prints lines for people.
+var doctorFormats = []string{table.Table, table.JSON, table.YAML}
+
+func printDiagnosis(a *cli.App, format string, d *api.Diagnosis) error {
+	if format != table.Table {
+		return table.Write(a.Stdout, table.Format{Kind: format}, nil, nil, d)
+	}
+	for _, f := range d.Findings {
+		fmt.Fprintf(a.Stdout, "%s %s: %s.\n  -> %s.\n", marks[f.Severity], f.Code, f.Cause, f.NextStep)
+	}
+	if len(d.Findings) > 0 {
+		fmt.Fprintln(a.Stdout)
+	}
+	fmt.Fprintln(a.Stdout, summary(d))
+	for _, note := range d.Notes {
+		fmt.Fprintf(a.Stdout, "Note (%s): %s.\n  -> %s.\n", note.Code, note.Cause, note.NextStep)
+	}
+	return nil
+}
+
+// marks begin the lines of findings, so that people and grep find them.
+var marks = map[string]string{api.SeverityError: "[ERROR]", api.SeverityWarning: "[WARNING]", api.SeverityNotice: "[NOTICE]"}
+
+// summary says how much was found, and what was checked.
+func summary(d *api.Diagnosis) string {
+	answered := 0
+	for _, m := range d.Members {
+		if m.Report != nil {
+			answered++
+		}
+	}
+	text := fmt.Sprintf("%d of %d members answered %s.", answered, len(d.Members), d.By)
+	if len(d.Findings) == 0 {
+		return "Nothing wrong was found: " + text + "\nChecked: " + strings.Join(d.Checked, ", ") + "."
+	}
+	counts := make(map[string]int)
+	for _, f := range d.Findings {
+		counts[f.Severity]++
+	}
+	text = fmt.Sprintf("Errors: %d, warnings: %d, notices: %d. %s", counts[api.SeverityError], counts[api.SeverityWarning], counts[api.SeverityNotice], text)
+	if d.Stale {
+		text += " Without a leader, what " + d.By + " last knew of the members was taken for true."
+	}
+	return text
+}

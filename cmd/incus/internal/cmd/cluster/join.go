@@ -1,0 +1,104 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/dialogue"
+	"incusd/cmd/incus/internal/preseed"
+)
+
+func joinCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "join <cluster>: [<server>:]",
+		Short: "Let a server join a cluster",
+		Long: "Let a server join a cluster, from a machine that may administer both.\n\nThe cluster is a remote, reached over HTTPS; the server is another one, or this machine's.\n" +
+			"It asks for the address and the name of the new member. A token is issued, and used at once.",
+		Example:           "  incus cluster join prod: newserver:\n  incus cluster join prod: local:",
+		Args:              cli.ArgsRange(1, 2),
+		ValidArgsFunction: a.CompleteArgs(),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			target := ""
+			if len(args) > 1 {
+				target = args[1]
+			}
+			return runJoin(cmd.Context(), a, args[0], target)
+		},
+	}
+}
+
+// aRemote returns a client of the remote in arg, which must not have a name after the colon. It also returns what is
+// known about that remote.
+func aRemote(a *cli.App, arg string) (*client.Client, *cli.Connection, error) {
+	c, name, err := a.Connect(arg)
+	if err == nil && name != "" {
+		err = api.Errorf(api.BadRequest, "%q is not a remote", arg).WithHint("a remote ends with a colon: %s:", cli.LocalRemote)
+	}
+	return c, a.Conn, err
+}
+
+// runJoin asks the questions, and then lets the server join. Before the last answer nothing is changed, except
+// that the cluster has issued a token. The token is revoked if it is not used.
+func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) error {
+	cluster, clusterUsed, err := aRemote(a, clusterArg)
+	if err != nil {
+		return err
+	}
+	server, serverUsed, err := aRemote(a, serverArg)
+	if err != nil {
+		return err
+	}
+	c, _, err := cluster.Cluster(ctx)
+	switch {
+	case err != nil:
+		return err
+	case !c.Enabled:
+		return cli.Errorf(api.NotClustered, "Target isn't a cluster")
+	}
+	joining, _, err := server.Server(ctx)
+	switch {
+	case err != nil:
+		return err
+	case joining.Environment.ServerClustered:
+		return cli.Errorf(api.AlreadyClustered, "Target server is already clustered")
+	}
+	address, certificate := clusterUsed.Peer()
+	if address == "" {
+		return api.Errorf(api.BadRequest, "The cluster is reached over a socket, where no other server could reach it").
+			WithHint("add it as a remote by its address: incus remote add NAME ADDRESS; or issue a token there: incus cluster add NAME")
+	}
+	d := dialogue.New(a, a.Prompter(), server, joining)
+	p := &preseed.Preseed{Cluster: &preseed.Cluster{}}
+	p.Cluster.Enabled = true
+	if p.Cluster.ServerAddress, err = d.AskAddress(ctx); err != nil {
+		return err
+	}
+	if p.Cluster.ServerName, err = d.AskMemberName(ctx); err != nil {
+		return err
+	}
+	token, err := cluster.CreateJoinToken(ctx, p.Cluster.ServerName)
+	if err != nil {
+		return err
+	}
+	p.Token, p.Cluster.ClusterToken = &token.ClusterMemberJoinToken, token.String()
+	report, err := d.Preflight(ctx, p, address, certificate)
+	if err == nil {
+		err = d.ConfirmJoin(ctx, p, report)
+	}
+	if err != nil {
+		// Only the first error matters. If the token cannot be revoked, it expires.
+		_ = cluster.CancelOperation(context.WithoutCancel(ctx), token.Operation)
+		return err
+	}
+	if secured := serverUsed.TLS; secured.Name != "" {
+		// As soon as the server is a member, it shows the cluster's certificate. If the connection is lost then, the
+		// new certificate must not look like an attack.
+		secured.Successor = certificate
+		server = secured.Client(a.ClientOptions())
+	}
+	return preseed.Join(ctx, a, server, p)
+}

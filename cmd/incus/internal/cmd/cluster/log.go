@@ -1,0 +1,211 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/jsonfield"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/table"
+)
+
+// followPatience is for how long whoever follows the log tries to reach a daemon that has stopped answering.
+const followPatience = time.Minute
+
+// logFormats are the formats of the audit log.
+var logFormats = []string{"text", table.JSON, table.YAML}
+
+// logFlags are the flags of "cluster log".
+type logFlags struct {
+	format, since string
+	last          int
+	follow        bool
+}
+
+func logCommand(a *cli.App) *cobra.Command {
+	var flags logFlags
+	cmd := &cobra.Command{
+		Use:   "log [<remote>:] [<filter>...]",
+		Short: "Show who has changed what",
+		Long: "Show who has changed what, the oldest first. Every member has the log, also without a quorum.\n\n" +
+			"A filter is a part of the object's name, or key=value with a key such as user, address, member, action,\n" +
+			"object, project, keys or result. A value is a regular expression, or several with commas between them.\n\n" +
+			"JSON is one list, and with --follow one object in each line.",
+		Example: "  incus cluster log --since 2h result=failure\n  incus cluster log web1 action=stop,delete\n  incus cluster log -f -n 0 --format json",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("project") {
+				args = append(args, "project="+a.Project)
+			}
+			return showLog(cmd.Context(), a, flags, args)
+		},
+	}
+	cmd.Flags().BoolVarP(&flags.follow, "follow", "f", false, "Go on with new entries, until interrupted")
+	cmd.Flags().StringVar(&flags.format, "format", logFormats[0], "Print as `FORMAT` ("+strings.Join(logFormats, "|")+")")
+	cmd.Flags().StringVar(&flags.since, "since", "", "Leave out what is older than `TIME`: 30m, 2h, 7d, 2026-12-24 or \"2026-12-24 18:00\"")
+	cmd.Flags().IntVarP(&flags.last, "lines", "n", -1, "Show only the last `NUMBER` entries; -1 means all")
+	cli.MustCompleteFlag(cmd, "format", cobra.FixedCompletions(logFormats, cobra.ShellCompDirectiveNoFileComp))
+	return cmd
+}
+
+func showLog(ctx context.Context, a *cli.App, flags logFlags, args []string) error {
+	if !slices.Contains(logFormats, flags.format) {
+		return fmt.Errorf("Invalid format %q: use one of %s", flags.format, strings.Join(logFormats, ", "))
+	}
+	since, err := parseSince(flags.since, time.Now().In(a.Location))
+	if err != nil {
+		return err
+	}
+	c, filters, err := a.ConnectFiltered(args)
+	if err != nil {
+		return err
+	}
+	expression, err := logFilter(filters, flags.follow)
+	if err != nil {
+		return err
+	}
+	c = c.WithFilter(expression)
+	log, err := c.AuditLog(ctx, 0, false)
+	if errors.Is(err, api.NotFound) {
+		return api.Errorf(api.NotImplemented, "This server keeps no log of changes").WithHint("upgrade it; incus version shows what it runs")
+	} else if err != nil {
+		return err
+	}
+	entries := slices.DeleteFunc(log.Entries, func(e api.AuditEntry) bool { return e.Time.Before(since) })
+	if flags.last >= 0 {
+		entries = entries[max(len(entries)-flags.last, 0):]
+	}
+	if err := printLog(a, flags, entries); err != nil || !flags.follow {
+		return err
+	}
+	return followLog(ctx, a, c, flags, log.Last)
+}
+
+// followLog prints the entries after a number as they come. It misses none if the daemon is restarted meanwhile.
+func followLog(ctx context.Context, a *cli.App, c *client.Client, flags logFlags, after uint64) error {
+	for answered := time.Now(); ; {
+		log, err := c.AuditLog(ctx, after, true)
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err == nil:
+			after, answered = log.Last, time.Now()
+			if err := printLog(a, flags, log.Entries); err != nil {
+				return err
+			}
+		case errors.Is(err, api.NotAuthorized), time.Since(answered) > followPatience:
+			return err
+		default:
+			select {
+			case <-time.After(time.Second):
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+// parseSince reads a date, or how long before now something was. The empty text is the zero time.
+func parseSince(text string, now time.Time) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	if ago, err := time.ParseDuration(text); err == nil {
+		return now.Add(-ago.Abs()), nil
+	}
+	if days, err := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); err == nil && strings.HasSuffix(text, "d") {
+		return now.AddDate(0, 0, -int(days)), nil
+	}
+	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02 15:04", time.DateOnly} {
+		if at, err := time.ParseInLocation(layout, strings.ReplaceAll(text, "/", "-"), now.Location()); err == nil {
+			return at, nil
+		}
+	}
+	return time.Time{}, api.Errorf(api.BadRequest, "Invalid time %q for --since", text).WithHint(`write it as 30m, 2h, 7d, 2026-12-24 or "2026-12-24 18:00"`)
+}
+
+// logFilter returns the expression for the filters of a command line.
+func logFilter(args []string, follows bool) (string, error) {
+	fields := jsonfield.Names(reflect.TypeFor[api.AuditEntry]())
+	var pairs, words []string
+	for _, arg := range listing.SplitFilters(args) {
+		switch key, _, isPair := strings.Cut(arg, "="); {
+		case follows && slices.Contains(table.Kinds(), arg):
+			return "", api.Errorf(api.BadRequest, "Here -f means --follow, and takes no format").WithHint("use --format, with one of %s", strings.Join(logFormats, ", "))
+		case !isPair:
+			words = append(words, regexp.QuoteMeta(arg))
+		case !slices.Contains(fields, key):
+			return "", api.Errorf(api.BadRequest, "Entries of the log have no key %q", key).WithHint("they have: %s", strings.Join(fields, ", "))
+		default:
+			pairs = append(pairs, arg)
+		}
+	}
+	if len(words) > 0 {
+		pairs = append(pairs, "object=.*("+strings.Join(words, "|")+").*")
+	}
+	return listing.ParseFilter[api.AuditEntry](pairs).Expression, nil
+}
+
+func printLog(a *cli.App, flags logFlags, entries []api.AuditEntry) (err error) {
+	if flags.format != logFormats[0] && !flags.follow {
+		return table.Write(a.Stdout, table.Format{Kind: flags.format}, nil, nil, entries)
+	}
+	for _, e := range entries {
+		switch flags.format {
+		case table.JSON:
+			err = json.NewEncoder(a.Stdout).Encode(e)
+		case table.YAML:
+			err = table.WriteYAML(a.Stdout, []api.AuditEntry{e})
+		default:
+			_, err = fmt.Fprintln(a.Stdout, logLine(a, e))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// logLine returns an entry as one line for people.
+func logLine(a *cli.App, e api.AuditEntry) string {
+	who := oneWord(cmp.Or(e.User, e.Fingerprint[:min(12, len(e.Fingerprint))], unknown)) + "@" + oneWord(cmp.Or(e.Address, e.Member))
+	line := fmt.Sprintf("%s  %-7s  %s  %s %s", e.Time.In(a.Location).Format("2006/01/02 15:04:05 MST"), e.Result, who, e.Action, oneWord(e.Object))
+	add := func(label, value string) {
+		if value != "" {
+			line += " " + label + oneWord(value)
+		}
+	}
+	add("", e.Detail)
+	if e.Project != api.DefaultProject {
+		add("project=", e.Project)
+	}
+	add("target=", e.Target)
+	add("keys=", strings.Join(e.Keys, ","))
+	if e.MoreKeys > 0 {
+		add("more_keys=", strconv.Itoa(e.MoreKeys))
+	}
+	add("reason=", e.Reason)
+	return line
+}
+
+// oneWord quotes a text that somebody else has chosen, if it could be taken for more than a word or could control the
+// terminal.
+func oneWord(text string) string {
+	if strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) || strings.ContainsRune(` "=`, r) }) {
+		return strconv.Quote(text)
+	}
+	return text
+}

@@ -1,0 +1,65 @@
+package cluster
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/clusterops"
+)
+
+func evacuateCommand(a *cli.App) *cobra.Command {
+	cmd := maintenanceCommand(a, "evacuate", "Evacuating cluster member")
+	cmd.Use, cmd.Aliases = "evacuate [<remote>:]<member>", []string{"evac"}
+	cmd.Short = "Take a member out of service"
+	cmd.Long = "Take a member out of service, so that it can be worked on.\n\n" +
+		"Another member gets its database role, if one can take it. Its instances stop, and start again when\nit is restored. It stays a member, and shows EVACUATED until then."
+	return cmd
+}
+
+func restoreCommand(a *cli.App) *cobra.Command {
+	cmd := maintenanceCommand(a, "restore", "Restoring cluster member")
+	cmd.Use = "restore [<remote>:]<member>"
+	cmd.Short = "Take an evacuated member back into service"
+	return cmd
+}
+
+// maintenanceCommand returns the command evacuate or restore, without its help texts.
+func maintenanceCommand(a *cli.App, action, title string) *cobra.Command {
+	var mode string
+	var force bool
+	cmd := &cobra.Command{
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteMembers(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := clusterops.ConnectMember(cmd.Context(), a, args[0])
+			if err != nil {
+				return err
+			}
+			ctx := cmd.Context()
+			if !force {
+				question := fmt.Sprintf("Are you sure you want to %s cluster member %q? (yes/no) [default=no]: ", action, name)
+				if yes, err := a.Prompter().YesNo(ctx, question, false); err != nil || !yes {
+					return err
+				}
+			}
+			op, err := c.UpdateMemberState(ctx, name, api.ClusterMemberStatePost{Action: action, Mode: mode})
+			if err != nil {
+				return err
+			}
+			ended, err := a.WaitBounded(ctx, c, op, title)
+			if err != nil {
+				return err
+			}
+			if text, _ := ended.Metadata["remains"].(string); text != "" && !a.Quiet {
+				fmt.Fprintln(a.Stderr, text)
+			}
+			return nil
+		},
+	}
+	cmd.Flags().StringVar(&mode, "action", "", "What becomes of its instances: stop or force-stop; they cannot move yet")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Do not ask for a confirmation")
+	return cmd
+}

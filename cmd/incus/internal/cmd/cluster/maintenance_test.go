@@ -1,0 +1,43 @@
+package cluster_test
+
+import (
+	"strings"
+	"testing"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/clitest"
+)
+
+func TestEvacuateAsksFirst(t *testing.T) {
+	s := clitest.Clustered(t)
+	const question = `Are you sure you want to evacuate cluster member "node1"? (yes/no) [default=no]: `
+	for _, answer := range []string{"no\n", "\n"} {
+		if got := s.MustRun(t, answer, "cluster", "evacuate", "node1"); got != question {
+			t.Errorf("it printed %q", got)
+		}
+	}
+	s.WantNoWrites(t)
+	s.Refuse("POST /1.0/cluster/members/node1/state", 400, "Cluster member is already restored", nil)
+	if s.Run("yes\n", "cluster", "restore", "node1") || !strings.Contains(s.Stderr.String(), "Error: Cluster member is already restored") {
+		t.Errorf("it printed %q", &s.Stderr)
+	}
+	if !strings.Contains(s.Stdout.String(), `restore cluster member "node1"?`) {
+		t.Errorf("it asked %q", &s.Stdout)
+	}
+}
+
+func TestRoleExplainShowsOneOrAll(t *testing.T) {
+	s := clitest.Clustered(t)
+	s.Reply("GET /internal/cluster/roles", []api.ClusterMemberRole{
+		{ServerName: "node1", Role: "database", Leader: true, Message: "votes: one of 1 wanted voter; leads"},
+		{ServerName: "node2", Role: "database-standby", Message: "stand-by: 1 of 2; next to vote if a voter fails"},
+	})
+	all := "node1,database,votes: one of 1 wanted voter; leads\nnode2,database-standby,stand-by: 1 of 2; next to vote if a voter fails\n"
+	if got := s.MustRun(t, "", "cluster", "role", "explain", "--format", "csv"); got != all {
+		t.Errorf("got %q", got)
+	}
+	if got := s.MustRun(t, "", "cluster", "role", "explain", "node2", "-f", "csv", "-c", "nl"); got != "node2,NO\n" {
+		t.Errorf("got %q", got)
+	}
+	s.MustFail(t, "Error: Cluster member not found\nHint: see incus cluster list for the names\n", "", "cluster", "role", "explain", "node9")
+}

@@ -1,0 +1,81 @@
+package cluster_test
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"incusd/api"
+	"incusd/client/clienttest"
+	"incusd/cmd/incus/internal/clitest"
+)
+
+func TestClusterRemoveSendsOneRequest(t *testing.T) {
+	s := clitest.NewShell(t)
+	s.Reply("DELETE /1.0/cluster/members/node2", nil)
+	for args, want := range map[string]string{
+		"cluster remove node2":                   "DELETE /1.0/cluster/members/node2",
+		"cluster rm local:node2":                 "DELETE /1.0/cluster/members/node2",
+		"cluster delete node2 --force --yes":     "DELETE /1.0/cluster/members/node2?force=1",
+		"cluster remove node2 -f --yes --quiet ": "DELETE /1.0/cluster/members/node2?force=1",
+	} {
+		before := len(s.Lines())
+		got := s.MustRun(t, "", strings.Fields(args)...)
+		if strings.Contains(args, "--quiet") != (got == "") || got != "" && got != "Member node2 removed\n" {
+			t.Errorf("incus %s prints %q", args, got)
+		}
+		if sent := strings.Join(s.Lines()[before:], ", "); sent != want {
+			t.Errorf("incus %s sends %s, want %s", args, sent, want)
+		}
+	}
+}
+
+func TestClusterRemoveByForceAsksForALiteralYes(t *testing.T) {
+	s := clitest.NewShell(t)
+	s.Reply("DELETE /1.0/cluster/members/node2", nil)
+	for _, answer := range []string{"y\n", "no\n", "\n"} {
+		s.MustFail(t, "Error: User aborted delete operation\n", answer, "cluster", "remove", "node2", "--force")
+	}
+	if len(s.Lines()) > 0 {
+		t.Fatalf("it sent %q", s.Lines())
+	}
+	got := s.MustRun(t, "yes\n", "cluster", "remove", "node2", "--force")
+	if !strings.HasPrefix(got, "Forcefully removing a server from the cluster should only be done as a last\nresort.\n") ||
+		!strings.HasSuffix(got, "Are you really sure you want to force removing node2? (yes/no): Member node2 removed\n") {
+		t.Errorf("prints %q", got)
+	}
+}
+
+func TestClusterRemoveShowsATerminalWhatItWaitsFor(t *testing.T) {
+	s := clitest.Clustered(t)
+	s.System.StderrIsTerminal = true
+	shown := make(chan struct{})
+	s.Handle("GET /1.0/cluster/members/node2", func(w http.ResponseWriter, _ *http.Request) {
+		clienttest.Sync(w, api.ClusterMember{ServerName: "node2", Message: "Being removed: waiting for it to leave"})
+		close(shown)
+	})
+	s.Handle("DELETE /1.0/cluster/members/node2", func(w http.ResponseWriter, _ *http.Request) {
+		<-shown
+		clienttest.Sync(w, nil)
+	})
+	if !s.Run("", "cluster", "remove", "node2") || !strings.Contains(s.Stderr.String(), "node2: Being removed: waiting for it to leave") {
+		t.Errorf("exit code %d, stderr %q", s.ExitCode, &s.Stderr)
+	}
+}
+
+func TestClusterReplacePrintsTheToken(t *testing.T) {
+	s := clitest.Clustered(t)
+	op := clitest.LoadJSON[map[string][]api.Operation](t, "query-operations.out")["cancelled"][0]
+	s.ReplyAsync("POST /1.0/cluster/members", op)
+	token, err := op.JoinToken()
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := s.MustRun(t, "", "cluster", "replace", "node3")
+	if want := "Member node3 join token, for a server in its place:\n" + token.String() + "\n"; got != want {
+		t.Errorf("prints %q, want %q", got, want)
+	}
+	if body := s.Body(t, "POST /1.0/cluster/members"); body != `{"server_name":"node3","replace":true}` {
+		t.Errorf("sends %s", body)
+	}
+}

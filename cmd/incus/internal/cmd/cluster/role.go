@@ -1,0 +1,127 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/clusterops"
+	"incusd/cmd/incus/internal/listing"
+)
+
+func roleCommand(a *cli.App) *cobra.Command {
+	return cli.NewGroup("role", "Manage what a member is there for", roleAddCommand(a), roleRemoveCommand(a), roleExplainCommand(a))
+}
+
+// givenRoles returns the roles that an administrator can give. The cluster chooses the others.
+func givenRoles(context.Context, *client.Client, []string) ([]string, error) {
+	return []string{api.RoleDatabaseClient, api.RoleEventHub, api.RoleOVNChassis}, nil
+}
+
+const roleHelp = "Roles are separated by commas: event-hub, ovn-chassis and database-client, which keeps a member from voting.\n" +
+	"The roles database, database-standby and database-leader are the cluster's own choice."
+
+func roleAddCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "add [<remote>:]<member> <role>[,<role>...]",
+		Aliases:           []string{"create"},
+		Short:             "Give a member roles",
+		Long:              "Give a member roles.\n\n" + roleHelp,
+		Example:           "  incus cluster role add server1 event-hub",
+		Args:              cli.ArgsRange(2, 2),
+		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, givenRoles),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			_, err := changeMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, name string) error {
+				for role := range strings.SplitSeq(args[1], ",") {
+					if slices.Contains(m.Roles, role) {
+						return fmt.Errorf("Member %q already has role %q", name, role)
+					}
+					m.Roles = append(m.Roles, role)
+				}
+				return nil
+			})
+			return err
+		},
+	}
+}
+
+func roleRemoveCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "remove [<remote>:]<member> <role>[,<role>...]",
+		Aliases:           []string{"rm", "delete"},
+		Short:             "Take roles from a member",
+		Long:              "Take roles from a member.\n\n" + roleHelp,
+		Example:           "  incus cluster role remove server1 event-hub",
+		Args:              cli.ArgsRange(2, 2),
+		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, givenRoles),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			_, err := changeMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, name string) error {
+				for role := range strings.SplitSeq(args[1], ",") {
+					at := slices.Index(m.Roles, role)
+					if at < 0 {
+						return fmt.Errorf("Member %q does not have role %q", name, role)
+					}
+					m.Roles = slices.Delete(m.Roles, at, at+1)
+				}
+				return nil
+			})
+			return err
+		},
+	}
+}
+
+func roleExplainCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use:               "explain [<remote>:][<member>]",
+		Short:             "Say why members have their database roles",
+		Long:              "Say why members have their database roles, or are about to get others.\n\n" + listing.ColumnHelp(roleColumns()),
+		Args:              cli.ArgsRange(0, 1),
+		ValidArgsFunction: a.CompleteMembers(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			list, err := listing.New(flags, roleColumns())
+			if err != nil {
+				return err
+			}
+			arg := ""
+			if len(args) > 0 {
+				arg = args[0]
+			}
+			c, name, err := clusterops.ConnectMember(cmd.Context(), a, arg)
+			if err != nil {
+				return err
+			}
+			all, err := c.MemberRoles(cmd.Context())
+			if err != nil {
+				return err
+			}
+			shown := all[:0]
+			for _, r := range all {
+				if name == "" || r.ServerName == name {
+					shown = append(shown, r)
+				}
+			}
+			if len(shown) == 0 {
+				return cli.Errorf(api.MemberNotFound, "Cluster member not found")
+			}
+			return list.Print(a, shown)
+		},
+	}
+	flags.Register(cmd, "nrw")
+	return cmd
+}
+
+func roleColumns() []listing.Column[api.ClusterMemberRole] {
+	return []listing.Column[api.ClusterMemberRole]{
+		{Key: 'n', Title: "NAME", Cell: func(r api.ClusterMemberRole) string { return r.ServerName }},
+		{Key: 'r', Title: "ROLE", Cell: func(r api.ClusterMemberRole) string { return r.Role }},
+		{Key: 'l', Title: "LEADER", Cell: func(r api.ClusterMemberRole) string { return cli.YesNo(r.Leader) }},
+		{Key: 'w', Title: "WHY", Cell: func(r api.ClusterMemberRole) string { return r.Message }},
+	}
+}

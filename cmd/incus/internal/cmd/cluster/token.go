@@ -1,0 +1,117 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/clusterops"
+	"incusd/cmd/incus/internal/listing"
+)
+
+func addCommand(a *cli.App) *cobra.Command {
+	var name string
+	cmd := &cobra.Command{
+		Use:   "add [<remote>:]<name>",
+		Short: "Issue the token with which a server called <name> may join",
+		Long: "Issue the token with which a server called <name> may join.\n\nA token admits one server, once, before it expires. " +
+			"Issuing another for the\nsame name revokes the earlier one.",
+		Example: "  incus cluster add node2",
+		Args:    cli.ArgsRange(0, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			arg := name
+			if len(args) > 0 {
+				arg = args[0]
+			}
+			c, member, err := a.Connect(arg)
+			if err != nil {
+				return err
+			}
+			switch {
+			case member == "" && name != "":
+				member = name
+			case name != "" && len(args) > 0 && member != name:
+				return fmt.Errorf("Cannot use both an argument and --name")
+			case member == "":
+				return api.Errorf(api.NameInvalid, "No name for the new member").WithHint("usage: %s", cmd.UseLine())
+			}
+			token, err := c.CreateJoinToken(cmd.Context(), member)
+			if err != nil {
+				return err
+			}
+			a.Infof("Member %s join token:", member)
+			fmt.Fprintln(a.Stdout, token.String())
+			clusterops.WarnAddresses(cmd.Context(), a, c)
+			return nil
+		},
+	}
+	cmd.Flags().StringVar(&name, "name", "", "The `NAME` of the new member, in place of the argument")
+	return cmd
+}
+
+func tokenColumns(a *cli.App) []listing.Column[client.JoinToken] {
+	return []listing.Column[client.JoinToken]{
+		{Key: 'n', Title: "NAME", Cell: func(t client.JoinToken) string { return t.ServerName }},
+		{Key: 't', Title: "TOKEN", Cell: func(t client.JoinToken) string { return t.String() }},
+		{Key: 'E', Title: "EXPIRES AT", Cell: func(t client.JoinToken) string { return a.FormatTime(t.ExpiresAt) }},
+	}
+}
+
+func listTokensCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use:   "list-tokens [<remote>:]",
+		Short: "List the join tokens that can still be used",
+		Long:  "List the join tokens that can still be used.\n\n" + listing.ColumnHelp(tokenColumns(a)),
+		Args:  cli.ArgsRange(0, 1),
+		RunE: listing.RunAll(a, &flags, tokenColumns(a), func(ctx context.Context, c *client.Client) ([]client.JoinToken, error) {
+			if err := clusterops.RequireClustered(ctx, c); err != nil {
+				return nil, err
+			}
+			return c.JoinTokens(ctx)
+		}),
+	}
+	flags.Register(cmd, "ntE")
+	return cmd
+}
+
+func revokeTokenCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "revoke-token [<remote>:]<name>",
+		Short:             "Revoke the join token for the member called <name>",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: completeTokens(a),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := clusterops.ConnectMember(cmd.Context(), a, args[0])
+			if err != nil {
+				return err
+			}
+			tokens, err := c.JoinTokens(cmd.Context())
+			if err != nil {
+				return err
+			}
+			for _, token := range tokens {
+				if token.ServerName != name {
+					continue
+				}
+				if err := c.CancelOperation(cmd.Context(), token.Operation); err != nil {
+					return err
+				}
+				a.Infof("Cluster join token for %s deleted", name)
+				return nil
+			}
+			return a.NotFoundf("No cluster join token for member %s on remote: %s", name, a.Conn.Name)
+		},
+	}
+}
+
+func completeTokens(a *cli.App) cobra.CompletionFunc {
+	return a.Complete(0, func(ctx context.Context, c *client.Client) ([]string, error) {
+		tokens, err := c.JoinTokens(ctx)
+		return cli.NamesOf(tokens, func(t client.JoinToken) string { return t.ServerName }), err
+	})
+}

@@ -1,0 +1,239 @@
+package clusterform
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/dialogue"
+	"incusd/cmd/incus/internal/document"
+	"incusd/cmd/incus/internal/preseed"
+	"incusd/cmd/incus/internal/session"
+)
+
+// A formFile says for all servers at once what cluster they shall be. Each finds itself in it by its name.
+type formFile struct {
+	// Initiator is the server that opens the session. The others look for it at InitiatorAddress, or else by multicast,
+	// on the network LookupSubnet if that is given.
+	Initiator         string `yaml:"initiator"`
+	InitiatorAddress  string `yaml:"initiator_address"`
+	LookupSubnet      string `yaml:"lookup_subnet"`
+	SessionPassphrase string `yaml:"session_passphrase"`
+	// LookupTimeout and SessionTimeout are in seconds. The longer one counts: servers may start minutes apart.
+	LookupTimeout  int          `yaml:"lookup_timeout"`
+	SessionTimeout int          `yaml:"session_timeout"`
+	Systems        []formSystem `yaml:"systems"`
+
+	// The rest is for the whole cluster, as in the file of "incus admin init".
+	preseedSections `yaml:",inline"`
+
+	// source is the text from which it was read.
+	source *document.Document
+}
+
+// preseedSections are the sections of a preseed that a cluster has in common.
+type preseedSections struct {
+	Config        api.ConfigMap           `yaml:"config"`
+	StoragePools  []api.StoragePoolsPost  `yaml:"storage_pools"`
+	Networks      []preseed.Network       `yaml:"networks"`
+	Profiles      []preseed.Profile       `yaml:"profiles"`
+	Projects      []api.ProjectsPost      `yaml:"projects"`
+	ClusterGroups []api.ClusterGroupsPost `yaml:"cluster_groups"`
+	Certificates  []api.CertificatesPost  `yaml:"certificates"`
+}
+
+// A formSystem is one server of the file.
+type formSystem struct {
+	Name    string `yaml:"name"`
+	Address string `yaml:"address"`
+	// MemberConfig has the keys of pools and networks that are this server's own.
+	MemberConfig []api.ClusterMemberConfigKey `yaml:"member_config"`
+	// Storage is how MicroCloud names the disk of the pool "local".
+	Storage *struct {
+		Local *struct {
+			Path string `yaml:"path"`
+			Wipe bool   `yaml:"wipe"`
+		} `yaml:"local"`
+	} `yaml:"storage"`
+}
+
+// localPool is the pool that a system's key storage.local is about.
+const localPool = "local"
+
+// own are the member-specific keys of a system, in our words.
+func (s formSystem) own() []api.ClusterMemberConfigKey {
+	own := slices.Clone(s.MemberConfig)
+	if s.Storage != nil && s.Storage.Local != nil {
+		own = append(own, api.ClusterMemberConfigKey{Entity: "storage-pool", Name: localPool, Key: "source", Value: s.Storage.Local.Path})
+		if s.Storage.Local.Wipe {
+			own = append(own, api.ClusterMemberConfigKey{Entity: "storage-pool", Name: localPool, Key: "source.wipe", Value: "true"})
+		}
+	}
+	return own
+}
+
+// parseFormFile reads and checks a file. Nothing has been touched then.
+func parseFormFile(data []byte) (*formFile, error) {
+	f, source, err := document.Read[formFile](data)
+	if err != nil {
+		return nil, api.Errorf(api.BadRequest, "Failed to parse the file: %v", err).
+			WithHint("correct the file; its keys are in docs/form-together.md")
+	}
+	f.source = source
+	f.takeAddresses()
+	return &f, f.check()
+}
+
+// takeAddresses takes the addresses out of URLs, as for the file of one server.
+func (f *formFile) takeAddresses() {
+	(&preseed.Preseed{Config: f.Config}).NormalizeAddresses()
+	f.InitiatorAddress = preseed.TrimScheme(f.InitiatorAddress)
+	for i := range f.Systems {
+		f.Systems[i].Address = preseed.TrimScheme(f.Systems[i].Address)
+	}
+}
+
+func (f *formFile) check() error {
+	refused := func(format string, args ...any) error {
+		return api.Errorf(api.BadRequest, format+"; nothing was changed", args...).WithHint("the keys of the file are in docs/form-together.md")
+	}
+	seen := map[string]bool{}
+	for i, s := range f.Systems {
+		line := f.source.Line("systems", i)
+		if err := api.ValidateMemberName(s.Name); err != nil {
+			return refused("line %d: systems: %q: %v", line, s.Name, err)
+		}
+		if s.Address != "" && cli.ValidateAddress(s.Address) != nil {
+			return refused("line %d: systems: the address %q of %q is none", line, s.Address, s.Name)
+		}
+		if key := strings.ToLower(s.Name); seen[key] {
+			return refused("line %d: systems: %q is there more than once", line, s.Name)
+		} else {
+			seen[key] = true
+		}
+	}
+	switch {
+	case f.Initiator == "":
+		return refused("initiator is missing: the name of the server that begins")
+	case f.SessionPassphrase == "":
+		return refused("session_passphrase is missing: any text that nobody else knows")
+	case len(f.Systems) == 0:
+		return refused("systems is missing: the names of the servers")
+	case f.InitiatorAddress != "" && cli.ValidateAddress(f.InitiatorAddress) != nil:
+		return refused("initiator_address %q is no address", f.InitiatorAddress)
+	case f.LookupTimeout < 0 || f.SessionTimeout < 0:
+		return refused("lookup_timeout and session_timeout are seconds")
+	}
+	if _, err := f.subnet(); err != nil {
+		return refused("lookup_subnet: %v", err)
+	}
+	return (&preseed.Preseed{
+		Config: f.Config, StoragePools: f.StoragePools, Networks: f.Networks, Profiles: f.Profiles, Projects: f.Projects,
+		ClusterGroups: f.ClusterGroups, Certificates: f.Certificates, Source: f.source,
+	}).ValidateSections()
+}
+
+func (f *formFile) subnet() (*net.IPNet, error) {
+	if f.LookupSubnet == "" {
+		return nil, nil
+	}
+	_, subnet, err := net.ParseCIDR(f.LookupSubnet)
+	return subnet, err
+}
+
+// system is the entry of a server.
+func (f *formFile) system(name string) (formSystem, bool) {
+	at := slices.IndexFunc(f.Systems, func(s formSystem) bool { return strings.EqualFold(s.Name, name) })
+	if at < 0 {
+		return formSystem{}, false
+	}
+	return f.Systems[at], true
+}
+
+// byFile does this server's part of a file.
+func (s *forming) byFile(ctx context.Context, flags formFlags) error {
+	data, err := s.app.ReadFile(flags.preseed)
+	if err != nil {
+		return err
+	}
+	file, err := parseFormFile(data)
+	if err != nil {
+		return err
+	}
+	s.app.WarnDocument(file.source)
+	s.unattended, s.passphrase = true, file.SessionPassphrase
+	if seconds := max(file.LookupTimeout, file.SessionTimeout); seconds > 0 {
+		s.timeout = time.Duration(seconds) * time.Second
+	}
+	subnet, err := file.subnet()
+	if err != nil {
+		return err
+	}
+	own, isListed := s.findIn(file, flags.name)
+	if strings.EqualFold(s.name, file.Initiator) {
+		if s.address, err = s.ownAddress(cmp.Or(flags.address, own.Address, file.InitiatorAddress), subnet); err != nil {
+			return err
+		}
+		return s.hostOf(file, own).run(ctx)
+	}
+	if !isListed {
+		return api.Errorf(api.NotFound, "This server, %q, is not among the systems of the file: %s", s.name, strings.Join(cli.NamesOf(file.Systems, func(s formSystem) string { return s.Name }), ", ")).
+			WithHint("say which of them it is with --name")
+	}
+	search := session.Search{Passphrase: s.passphrase, Address: cmp.Or(flags.initiator, file.InitiatorAddress), From: hostIn(subnet), Patient: true}
+	address := cmp.Or(flags.address, own.Address)
+	if address != "" {
+		address = client.CanonicalAddress(address)
+	}
+	return s.join(ctx, search, address, file.Initiator)
+}
+
+// findIn finds this server in the file: by --name, by its name in a cluster, or by its host name, with or without domain.
+func (s *forming) findIn(file *formFile, given string) (formSystem, bool) {
+	names := []string{given, s.name}
+	if host, err := os.Hostname(); err == nil && given == "" && !s.cluster.Enabled {
+		short, _, _ := strings.Cut(host, ".")
+		names = append(names, host, short)
+	}
+	for _, name := range names {
+		if system, ok := file.system(name); ok && name != "" {
+			s.name = system.Name
+			return system, true
+		}
+		if name != "" && strings.EqualFold(name, file.Initiator) {
+			s.name = file.Initiator
+			return formSystem{}, false
+		}
+	}
+	return formSystem{}, false
+}
+
+// hostOf is the initiator's part of the file.
+func (s *forming) hostOf(file *formFile, own formSystem) *formHost {
+	h := &formHost{forming: s, expect: []string{}, memberConfig: map[string][]api.ClusterMemberConfigKey{}}
+	for _, system := range file.Systems {
+		if !strings.EqualFold(system.Name, s.name) {
+			h.expect = append(h.expect, system.Name)
+			h.memberConfig[system.Name] = system.own()
+		}
+	}
+	h.plan = &preseed.Preseed{
+		Config: file.Config, StoragePools: slices.Clone(file.StoragePools), Networks: slices.Clone(file.Networks), Profiles: file.Profiles,
+		Projects: file.Projects, ClusterGroups: file.ClusterGroups, Certificates: file.Certificates, Source: file.source,
+	}
+	if own.Storage != nil && !slices.ContainsFunc(h.plan.StoragePools, func(p api.StoragePoolsPost) bool { return p.Name == localPool }) {
+		driver := dialogue.DefaultDriver(s.app, cli.StorageDrivers(s.server))
+		h.plan.StoragePools = append(h.plan.StoragePools, api.StoragePoolsPost{Name: localPool, Driver: driver})
+	}
+	for _, key := range own.own() {
+		h.plan.SetMemberKey(key)
+	}
+	return h
+}

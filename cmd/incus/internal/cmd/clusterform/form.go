@@ -1,0 +1,245 @@
+// Package clusterform implements "incus cluster form", which forms a cluster of several servers in one session.
+//
+// The initiator opens the session, bootstraps the cluster and issues join tokens. Each joiner discovers the session,
+// proves that it knows the passphrase, and joins with its token. Package session implements the protocol.
+package clusterform
+
+import (
+	"context"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/preseed"
+)
+
+// formFlags are those of "incus cluster form".
+type formFlags struct {
+	address, name, initiator string
+	expect                   []string
+	preseed                  string // empty: not given; "-": stdin
+	timeout                  time.Duration
+}
+
+// forming is one server's part in the forming of a cluster.
+type forming struct {
+	app    *cli.App
+	client *client.Client
+	// server and cluster are what this server is now.
+	server  *api.Server
+	cluster *api.Cluster
+	// name and address are those of this server in the cluster; the address has a port.
+	name, address string
+	passphrase    string
+	// timeout ends the wait for other servers.
+	timeout time.Duration
+	// unattended is set where a file says all, and nobody is asked.
+	unattended bool
+}
+
+func NewCommand(a *cli.App) *cobra.Command {
+	f := formFlags{timeout: time.Hour}
+	cmd := &cobra.Command{
+		Use:   "form [<passphrase>]",
+		Short: "Form a cluster of several servers at once, or add several to it",
+		Long: "Form a cluster of several servers at once, or add several to it.\n\n" +
+			"Without a passphrase, this server opens a session, and prints the command for the others. They find it by multicast,\n" +
+			"and show that they know the passphrase. You choose who comes in, and answer the questions about storage and networks\n" +
+			"once for all.\n\nWith --preseed, nothing is asked: give the same file to all servers.",
+		Example: "  incus cluster form\n  incus cluster form \"maple orbit violin cactus\"\n  incus cluster form --preseed < cluster.yaml\n  incus cluster form --expect server2,server3 --quiet",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if !cmd.Flags().Changed("preseed") {
+				f.preseed = ""
+			} else if f.preseed == "-" && len(args) == 1 {
+				f.preseed, args = args[0], nil
+			}
+			if err := f.check(args); err != nil {
+				return err
+			}
+			return run(cmd.Context(), a, f, strings.Join(args, " "))
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&f.preseed, "preseed", "", "Do what a YAML `FILE` for all servers says; - or nothing is stdin")
+	flags.Lookup("preseed").NoOptDefVal = "-"
+	flags.StringSliceVar(&f.expect, "expect", nil, "Let exactly the servers called `NAMES` in, and ask nothing")
+	flags.StringVar(&f.address, "address", "", "The `ADDRESS` at which the other servers reach this one, where it has several")
+	flags.StringVar(&f.name, "name", "", "The `NAME` of this server in the cluster (default its host name)")
+	flags.StringVar(&f.initiator, "initiator-address", "", "The `ADDRESS` of the server with the session, where no multicast passes")
+	flags.DurationVar(&f.timeout, "timeout", f.timeout, "How long to wait for the other servers")
+	return cmd
+}
+
+// check refuses what does not go together, before anything is read or touched.
+func (f *formFlags) check(args []string) error {
+	refused := func(text string) error {
+		return api.Errorf(api.BadRequest, "%s", text).WithHint("see incus cluster form --help")
+	}
+	switch {
+	case f.preseed != "" && (len(args) > 0 || len(f.expect) > 0):
+		return refused("--preseed says who takes part, and has the passphrase: leave the other arguments out")
+	case len(args) > 0 && len(f.expect) > 0:
+		return refused("--expect is for the first server, a passphrase for the others")
+	case len(args) == 0 && f.initiator != "" && f.preseed == "":
+		return refused("--initiator-address is for the other servers, together with the passphrase")
+	case f.timeout <= 0:
+		return refused("--timeout must be longer than nothing, for example 10m")
+	}
+	if f.address != "" {
+		if err := cli.ValidateAddress(f.address); err != nil {
+			return api.Errorf(api.AddressInvalid, "--address %q: %v", f.address, err)
+		}
+	}
+	for _, name := range append(slices.Clone(f.expect), f.name) {
+		if name == "" {
+			continue
+		}
+		if err := api.ValidateMemberName(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// run takes part in the forming of a cluster, as the first server or as another one.
+func run(ctx context.Context, a *cli.App, f formFlags, passphrase string) error {
+	c := a.ConnectLocal().WithProject("")
+	if err := awaitFormerTry(ctx, a, c); err != nil {
+		return err
+	}
+	server, _, err := c.Server(ctx)
+	if err != nil {
+		return err
+	}
+	cluster, _, err := c.Cluster(ctx)
+	if err != nil {
+		return err
+	}
+	s := &forming{app: a, client: c, server: server, cluster: cluster, name: f.name, passphrase: passphrase, timeout: f.timeout}
+	if s.name == "" || cluster.Enabled {
+		s.name = server.Environment.ServerName
+	}
+	if f.preseed != "" {
+		return s.byFile(ctx, f)
+	}
+	if passphrase != "" {
+		address := f.address
+		if address != "" {
+			address = client.CanonicalAddress(address)
+		}
+		return s.join(ctx, f.search(passphrase), address, "")
+	}
+	if s.address, err = s.ownAddress(f.address, nil); err != nil {
+		return err
+	}
+	host := &formHost{forming: s, expect: f.expect}
+	if len(f.expect) > 0 && !cluster.Enabled {
+		if host.plan, err = preseed.Auto(ctx, a, c, &preseed.AutoOptions{}); err != nil {
+			return err
+		}
+	}
+	return host.run(ctx)
+}
+
+// awaitFormerTry waits until an earlier try to form or join a cluster has ended. The daemon goes on with it when the
+// command is ended. How it has ended is seen by what the server is then.
+func awaitFormerTry(ctx context.Context, a *cli.App, c *client.Client) error {
+	all, err := c.Operations(ctx, false)
+	if err != nil {
+		return err
+	}
+	for _, op := range all {
+		_, forms := op.Metadata["bootstrap_progress"]
+		_, joins := op.Metadata["join_progress"]
+		if (forms || joins) && !op.StatusCode.IsFinal() {
+			if _, err := a.WaitBounded(ctx, c, &op, "An earlier try goes on"); err != nil && ctx.Err() != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// ownAddress is where other servers reach this one: the given address, that of the member, the one that is configured,
+// or else one that this machine has in the subnet, which may be nil.
+func (s *forming) ownAddress(given string, subnet *net.IPNet) (string, error) {
+	if s.cluster.Enabled {
+		return s.memberAddress()
+	}
+	if given != "" {
+		return client.CanonicalAddress(given), nil
+	}
+	for _, key := range []string{"cluster.https_address", "core.https_address"} {
+		if configured := s.server.Config[key]; configured != "" && cli.ValidateAddress(configured) == nil {
+			return client.CanonicalAddress(configured), nil
+		}
+	}
+	all := usableAddresses(subnet)
+	switch {
+	case len(all) == 0 && subnet != nil:
+		return "", api.Errorf(api.NoAddress, "This server has no address in %s", subnet).WithHint("correct lookup_subnet, or give this server an address in systems")
+	case len(all) == 0:
+		return "", api.Errorf(api.NoAddress, "This server has no address that another one could reach").WithHint("give it one, or choose with --address")
+	case len(all) > 1:
+		s.app.Noticef("This server has several addresses: %s. The others reach it at %s, which leads to other networks; --address chooses another.",
+			strings.Join(all, ", "), all[0])
+	}
+	return client.CanonicalAddress(all[0]), nil
+}
+
+// memberAddress is the address of this member.
+func (s *forming) memberAddress() (string, error) {
+	for _, key := range []string{"cluster.https_address", "core.https_address"} {
+		if address := s.server.Config[key]; address != "" {
+			return client.CanonicalAddress(address), nil
+		}
+	}
+	return "", cli.Errorf(api.NoAddress, "This member does not know its address")
+}
+
+// usableAddresses are the addresses of this machine that others may reach, in the subnet if there is one. The one that
+// leads to other networks is the first.
+func usableAddresses(subnet *net.IPNet) []string {
+	all, err := net.InterfaceAddrs()
+	if err != nil {
+		return nil
+	}
+	var out []string
+	for _, address := range all {
+		network, ok := address.(*net.IPNet)
+		if ok && network.IP.IsGlobalUnicast() && (subnet == nil || subnet.Contains(network.IP)) {
+			out = append(out, network.IP.String())
+		}
+	}
+	outward := outwardAddress()
+	slices.SortStableFunc(out, func(a, b string) int {
+		switch {
+		case a == outward && b != outward:
+			return -1
+		case b == outward && a != outward:
+			return 1
+		}
+		return 0
+	})
+	return out
+}
+
+// outwardAddress is the address from which this machine would speak to one elsewhere; "" if there is no way. Nothing is
+// sent: the kernel only looks at its routes.
+func outwardAddress() string {
+	for _, documentation := range []string{"192.0.2.1:9", "[2001:db8::1]:9"} {
+		conn, err := net.Dial("udp", documentation)
+		if err != nil {
+			continue
+		}
+		defer conn.Close()
+		return conn.LocalAddr().(*net.UDPAddr).IP.String()
+	}
+	return ""
+}

@@ -1,0 +1,225 @@
+package clusterform
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/preseed"
+	"incusd/cmd/incus/internal/session"
+)
+
+// searchTime is how long a session is looked for whose passphrase somebody has typed: it is open already.
+const searchTime = time.Minute
+
+// search says where the session of a passphrase is looked for.
+func (f *formFlags) search(passphrase string) session.Search {
+	return session.Search{Passphrase: passphrase, Address: f.initiator}
+}
+
+// join finds the session, waits until this server is let in, and joins the cluster. Without an address this server is
+// reached where it reaches the session. initiator is the name of the server with the session, if it is known.
+func (s *forming) join(ctx context.Context, search session.Search, address, initiator string) error {
+	if s.cluster.Enabled {
+		return s.joinedBefore(ctx, initiator)
+	}
+	if err := s.mayLoseData(ctx); err != nil {
+		return err
+	}
+	// An earlier try may make this server a member meanwhile: its daemon goes on without the command.
+	waiting, stop := s.untilMember(ctx)
+	defer stop()
+	contact, err := s.find(waiting, search)
+	if errors.Is(context.Cause(waiting), errMember) {
+		return s.joinedBefore(ctx, initiator)
+	}
+	if err != nil {
+		return err
+	}
+	defer contact.Close()
+	if address == "" {
+		address = client.CanonicalAddress(contact.Local())
+	}
+	disks, err := emptyDisks(ctx, s.client)
+	if err != nil {
+		return err
+	}
+	hello := session.Hello{Name: s.name, Address: address, Disks: disks, Version: api.Version}
+	if err := contact.Send(session.Message{Hello: &hello}); err != nil {
+		return err
+	}
+	s.app.Infof("This server asks %s to let it in as %s. Waiting …", contact.Host(), s.name)
+	message, err := contact.Receive(waiting)
+	switch {
+	case errors.Is(context.Cause(waiting), errMember):
+		return s.joinedBefore(ctx, initiator)
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil:
+		return api.Errorf(api.Unavailable, "The session at %s has ended; this server was not let in, and nothing was changed", contact.Host()).
+			WithHint("open another one there: incus cluster form")
+	case message.Admission == nil:
+		return api.Errorf(api.JoinRefused, "%s This server was not let in, and nothing was changed", printable(message.End)).
+			WithHint("open another session there: incus cluster form")
+	}
+	stop()
+	return s.enter(ctx, contact, address, message.Admission)
+}
+
+// errMember ends a wait for the reason that this server has become a member.
+var errMember = errors.New("this server is a member")
+
+// untilMember returns a context that ends with errMember once this server is a member of a cluster.
+func (s *forming) untilMember(ctx context.Context) (context.Context, func()) {
+	ctx, end := context.WithCancelCause(ctx)
+	go func() {
+		for {
+			select {
+			case <-time.After(time.Second):
+			case <-ctx.Done():
+				return
+			}
+			if cluster, _, err := s.client.Cluster(ctx); err == nil && cluster.Enabled {
+				s.cluster, s.name = cluster, cluster.ServerName
+				end(errMember)
+			}
+		}
+	}()
+	return ctx, func() { end(nil) }
+}
+
+// memberAfterAll waits until this server knows that it is a member, as the cluster says.
+func (s *forming) memberAfterAll(ctx context.Context) error {
+	const settles = 20 * time.Second // an interrupted join asks the cluster how it has ended
+	ctx, cancel := context.WithTimeout(ctx, settles)
+	defer cancel()
+	waiting, stop := s.untilMember(ctx)
+	defer stop()
+	<-waiting.Done()
+	if errors.Is(context.Cause(waiting), errMember) {
+		return nil
+	}
+	return api.Errorf(api.NameTaken, "The cluster has another member called %q", s.name).
+		WithHint("choose another name with --name; to take the place of a dead member: incus cluster replace %s", s.name)
+}
+
+// find looks for the session, and says what may be wrong if there is none.
+func (s *forming) find(ctx context.Context, search session.Search) (*session.Contact, error) {
+	limit := min(searchTime, s.timeout)
+	if search.Patient {
+		limit = s.timeout
+	}
+	s.app.Noticef("Looking for the session …")
+	looking, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	contact, err := search.Find(looking)
+	switch {
+	case err == nil:
+		return contact, nil
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case errors.Is(err, session.ErrPassphrase):
+		refusal := api.Errorf(api.PasswordWrong, "There is a session, and its passphrase is another one")
+		if misspelt := session.Misspelt(search.Passphrase); len(misspelt) > 0 && len(misspelt) < 4 {
+			return nil, refusal.WithHint("no passphrase has the word %s: look at what incus cluster form has printed on the first server", quotedList(misspelt))
+		}
+		return nil, refusal.WithHint("copy the command that incus cluster form has printed on the first server")
+	case search.Address != "":
+		return nil, api.Errorf(api.Unavailable, "No session was found at %s within %v", search.Address, limit).
+			WithHint("is incus cluster form still running there, and does a firewall let TCP port %d pass?", session.Port)
+	}
+	return nil, api.Errorf(api.Unavailable, "No session was found on the networks of this server within %v", limit).
+		WithHint("is incus cluster form still running on the first server? Where no multicast passes (UDP port %d), add its address: --initiator-address ADDRESS", session.Port)
+}
+
+func quotedList(words []string) string {
+	out := make([]string, len(words))
+	for i, word := range words {
+		out[i] = strconv.Quote(word)
+	}
+	return strings.Join(out, " or ")
+}
+
+// enter joins with the token that the session has given, and tells the host how it goes.
+func (s *forming) enter(ctx context.Context, contact *session.Contact, address string, admission *session.Admission) error {
+	p := &preseed.Preseed{Cluster: &preseed.Cluster{}}
+	p.Cluster.Enabled, p.Cluster.ServerAddress = true, address
+	p.Cluster.ClusterToken, p.Cluster.MemberConfig = admission.Token, admission.MemberConfig
+	var err error
+	if admission.Token == "" {
+		err = s.memberAfterAll(ctx)
+	} else if err = p.ValidateCluster(); err == nil {
+		s.app.OnProgress = func(progress string) { _ = contact.Send(session.Message{Progress: progress}) } // the join goes on without the host
+		err = preseed.Join(ctx, s.app, s.client, p)
+	}
+	result := session.Result{}
+	if err != nil {
+		refusal := api.AsError(err)
+		result.Error, result.Hint = err.Error(), refusal.NextStep()
+	}
+	_ = contact.Send(session.Message{Result: &result}) // the host sees in the cluster what became of it
+	if err == nil {
+		s.app.Infof("This server is a member of the cluster, as %s.", s.name)
+	}
+	return err
+}
+
+// joinedBefore ends a command that was given once more on a server that is a member.
+func (s *forming) joinedBefore(ctx context.Context, initiator string) error {
+	members, err := cli.MemberNames(ctx, s.client, nil)
+	if err != nil {
+		return err
+	}
+	if initiator == "" || slices.Contains(members, initiator) {
+		s.app.Infof("This server is a member of a cluster already, as %s, with %s.", s.name, strings.Join(others(members, s.name), ", "))
+		return nil
+	}
+	return api.Errorf(api.AlreadyClustered, "This server is a member of another cluster, as %q, without %q", s.name, initiator).
+		WithHint("remove it there first: incus cluster remove %s", s.name)
+}
+
+func others(members []string, own string) []string {
+	out := slices.DeleteFunc(slices.Clone(members), func(name string) bool { return name == own })
+	if len(out) == 0 {
+		return []string{"no other member"}
+	}
+	return out
+}
+
+// mayLoseData asks before a server that has storage pools joins: they are lost. A file has nobody to ask, as with
+// incus admin init.
+func (s *forming) mayLoseData(ctx context.Context) error {
+	if s.unattended {
+		return nil
+	}
+	pools, err := s.client.StoragePools(ctx)
+	if err != nil || len(pools) == 0 {
+		return err
+	}
+	names := cli.NamesOf(pools, func(p api.StoragePool) string { return p.Name })
+	if !s.app.StdinIsTerminal {
+		return api.Errorf(api.Conflict, "This server has storage pools (%s), which are lost when it joins a cluster", strings.Join(names, ", ")).
+			WithHint("delete them first, or run the command where it can ask")
+	}
+	yes, err := s.app.Prompter().YesNo(ctx, fmt.Sprintf("This server has storage pools (%s). All existing data is lost when joining a cluster, continue? (yes/no) [default=no] ", strings.Join(names, ", ")), false)
+	if err == nil && !yes {
+		err = errors.New("User aborted configuration")
+	}
+	return err
+}
+
+// hostIn is the first address of this machine in a subnet.
+func hostIn(subnet *net.IPNet) net.IP {
+	if all := usableAddresses(subnet); subnet != nil && len(all) > 0 {
+		return net.ParseIP(all[0])
+	}
+	return nil
+}

@@ -1,0 +1,61 @@
+package config
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+)
+
+// completeSettings offers the keys that can be set, each followed by an equals sign.
+func completeSettings(a *cli.App) cobra.CompletionFunc {
+	return func(cmd *cobra.Command, args []string, start string) ([]string, cobra.ShellCompDirective) {
+		of := start
+		if len(args) > 0 {
+			of = args[0]
+		}
+		return a.Completions(cmd, of, start, len(args) == 0, func(ctx context.Context, c *client.Client) ([]string, error) {
+			keys, err := c.ConfigurationKeys(ctx)
+			for i := range keys {
+				keys[i] += "="
+			}
+			return keys, err
+		}), cli.NoFiles | cobra.ShellCompDirectiveNoSpace
+	}
+}
+
+// completeConfigKeys offers the keys of the server and the names of instances, and after an instance its keys.
+func completeConfigKeys(a *cli.App) cobra.CompletionFunc {
+	return func(cmd *cobra.Command, args []string, start string) ([]string, cobra.ShellCompDirective) {
+		if len(args) == 0 {
+			return a.Complete(0, keysAndInstances)(cmd, args, start)
+		}
+		_, name, err := a.ParseRemote(args[0])
+		if err != nil || !namesInstance(args[0]) {
+			return nil, cli.NoFiles
+		}
+		return a.Completions(cmd, args[0], start, false, func(ctx context.Context, c *client.Client) ([]string, error) {
+			instance, _, err := c.Instance(ctx, name)
+			if err != nil {
+				return nil, err
+			}
+			return slices.Sorted(maps.Keys(instance.Config)), nil
+		}), cli.NoFiles
+	}
+}
+
+func keysAndInstances(ctx context.Context, c *client.Client) ([]string, error) {
+	server, _, err := c.Server(ctx)
+	if err != nil {
+		return nil, err
+	}
+	words := slices.Sorted(maps.Keys(server.Config))
+	if names, err := cli.InstanceNames(ctx, c, nil); err == nil { // the keys are of use without them
+		words = append(words, names...)
+	}
+	return words, nil
+}

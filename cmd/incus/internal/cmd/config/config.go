@@ -1,0 +1,238 @@
+// Package config implements "incus config".
+package config
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/cmd/profile"
+	"incusd/cmd/incus/internal/device"
+	"incusd/cmd/incus/internal/table"
+)
+
+func NewCommand(a *cli.App) *cobra.Command {
+	devices, profile := device.InstanceOwner(a), profile.NewCommand(a)
+	profile.Hidden = true // the former place of incus profile
+	return cli.NewGroup("config", "Manage the configuration of instances, and of the server and its cluster",
+		getCommand(a), setCommand(a), unsetCommand(a), showCommand(a), editCommand(a),
+		devices.Command(devices.OverrideCommand()), metadataCommand(a), templateCommand(a), trustCommand(a), profile)
+}
+
+// configServer connects to the server that a config command is about, and returns the other arguments.
+func configServer(ctx context.Context, a *cli.App, args []string, target string) (*client.Client, []string, error) {
+	c, rest, err := a.ConnectLeading(args)
+	if err != nil {
+		return nil, nil, err
+	}
+	c, err = cli.WithTarget(ctx, c, target)
+	return c, rest, err
+}
+
+func getCommand(a *cli.App) *cobra.Command {
+	var target string
+	var expanded, isProperty bool
+	cmd := &cobra.Command{
+		Use:               "get [<remote>:][<instance>] <key>",
+		Short:             "Print a configuration key",
+		Example:           "  incus config get core.https_address\n  incus config get web1 limits.memory --expanded",
+		Args:              cli.ArgsRange(1, 2),
+		ValidArgsFunction: completeConfigKeys(a),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 2 && namesInstance(args[0]) {
+				return onInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, args []string) error {
+					return getInstanceKey(ctx, a, c, name, args[0], expanded, isProperty)
+				})
+			}
+			c, rest, err := configServer(cmd.Context(), a, args, target)
+			if err != nil {
+				return err
+			}
+			if err := cli.ArgsRange(1, 1)(cmd, rest); err != nil {
+				return err
+			}
+			server, _, err := c.Server(cmd.Context())
+			if err != nil {
+				return err
+			}
+			fmt.Fprintln(a.Stdout, server.Config[rest[0]])
+			return nil
+		},
+	}
+	a.AddTargetFlag(cmd, &target)
+	expandedFlag(cmd, &expanded)
+	instancePropertyFlag(cmd, &isProperty)
+	return cmd
+}
+
+func setCommand(a *cli.App) *cobra.Command {
+	var target string
+	var isProperty bool
+	cmd := &cobra.Command{
+		Use:     "set [<remote>:][<instance>] <key>=<value>...",
+		Short:   "Set configuration keys",
+		Long:    "Set configuration keys.\n\nAn empty value unsets a key; the value - is read from stdin.",
+		Example: "  incus config set core.https_address=192.0.2.101:8443\n  incus config set web1 limits.memory=1GiB",
+		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: completeSettings(a),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 1 && namesInstance(args[0]) {
+				return onInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, args []string) error {
+					values, err := a.ReadKeyValues(args)
+					if err != nil {
+						return err
+					}
+					return setInstanceKeys(ctx, a, c, name, values, isProperty)
+				})
+			}
+			c, rest, err := configServer(cmd.Context(), a, args, target)
+			if err != nil {
+				return err
+			}
+			if err := cli.ArgsRange(1, -1)(cmd, rest); err != nil {
+				return err
+			}
+			values, err := a.ReadKeyValues(rest)
+			if err != nil {
+				return err
+			}
+			return cli.SetServerConfig(cmd.Context(), c, values)
+		},
+	}
+	a.AddTargetFlag(cmd, &target)
+	instancePropertyFlag(cmd, &isProperty)
+	return cmd
+}
+
+func unsetCommand(a *cli.App) *cobra.Command {
+	var target string
+	var isProperty bool
+	cmd := &cobra.Command{
+		Use:               "unset [<remote>:][<instance>] <key>...",
+		Short:             "Unset configuration keys; of the server, one",
+		Example:           "  incus config unset core.https_address\n  incus config unset web1 limits.memory limits.cpu",
+		Args:              cli.ArgsRange(1, -1),
+		ValidArgsFunction: completeConfigKeys(a),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 1 && namesInstance(args[0]) {
+				return onInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, args []string) error {
+					return unsetInstanceKeys(ctx, a, c, name, args, isProperty)
+				})
+			}
+			c, rest, err := configServer(cmd.Context(), a, args, target)
+			if err != nil {
+				return err
+			}
+			if err := cli.ArgsRange(1, 1)(cmd, rest); err != nil {
+				return err
+			}
+			// The key is sent with an empty value, so that the server refuses a key that it does not know.
+			return cli.SetServerConfig(cmd.Context(), c, map[string]string{rest[0]: ""})
+		},
+	}
+	a.AddTargetFlag(cmd, &target)
+	instancePropertyFlag(cmd, &isProperty)
+	return cmd
+}
+
+func showCommand(a *cli.App) *cobra.Command {
+	var target string
+	var expanded bool
+	cmd := &cobra.Command{
+		Use:               "show [<remote>:][<instance>]",
+		Short:             "Print the configuration",
+		Example:           "  incus config show\n  incus config show web1 --expanded",
+		Args:              cli.ArgsRange(0, 1),
+		ValidArgsFunction: a.CompleteInstances(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 1 && namesInstance(args[0]) {
+				return onInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, _ []string) error {
+					return showInstanceConfig(ctx, a, c, name, expanded)
+				})
+			}
+			c, rest, err := configServer(cmd.Context(), a, args, target)
+			if err != nil {
+				return err
+			}
+			if err := cli.ArgsRange(0, 0)(cmd, rest); err != nil {
+				return err
+			}
+			server, _, err := c.Server(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return table.WriteYAML(a.Stdout, server.ServerPut)
+		},
+	}
+	a.AddTargetFlag(cmd, &target)
+	expandedFlag(cmd, &expanded)
+	return cmd
+}
+
+const configHelp = `### This is the configuration of the server, as YAML.
+### Lines that begin with # are ignored.
+###
+### A sample:
+###   config:
+###     core.https_address: 192.0.2.101:8443
+`
+
+// withoutLines unsets the keys beginning with "user." that the user has deleted in the editor. Servers keep such keys
+// if a request does not name them.
+func withoutLines(before, after api.ConfigMap) api.ConfigMap {
+	out := api.ConfigMap{}
+	for key := range before {
+		if strings.HasPrefix(key, "user.") {
+			out[key] = ""
+		}
+	}
+	maps.Copy(out, after)
+	return out
+}
+
+func editCommand(a *cli.App) *cobra.Command {
+	var target string
+	cmd := &cobra.Command{
+		Use:               "edit [<remote>:][<instance>]",
+		Short:             "Edit the configuration as YAML",
+		Long:              "Edit the configuration as YAML.\n\nWhen stdin is no terminal, the YAML is read from there.",
+		Example:           "  incus config edit < config.yaml\n  incus config edit web1",
+		Args:              cli.ArgsRange(0, 1),
+		ValidArgsFunction: a.CompleteInstances(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 1 && namesInstance(args[0]) {
+				return onInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, _ []string) error {
+					return editInstance(ctx, a, c, name)
+				})
+			}
+			ctx := cmd.Context()
+			c, rest, err := configServer(ctx, a, args, target)
+			if err != nil {
+				return err
+			}
+			if err := cli.ArgsRange(0, 0)(cmd, rest); err != nil {
+				return err
+			}
+			server, etag, err := c.Server(ctx)
+			if err != nil {
+				return err
+			}
+			if !a.StdinIsTerminal {
+				etag = "" // the text on stdin was not made from the object that was just read
+			}
+			return cli.EditObject(ctx, a, server.ServerPut, configHelp, func(put api.ServerPut) error {
+				if a.StdinIsTerminal {
+					put.Config = withoutLines(server.Config, put.Config)
+				}
+				return c.UpdateServer(ctx, put, etag)
+			})
+		},
+	}
+	a.AddTargetFlag(cmd, &target)
+	return cmd
+}

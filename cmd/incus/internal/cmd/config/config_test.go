@@ -1,0 +1,38 @@
+package config_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/clitest"
+)
+
+func TestConfigSet(t *testing.T) {
+	deprecated := "Warning: the “<key> <value>” syntax is deprecated; please switch to the “<key>=<value>” syntax\n"
+	for _, tt := range []struct {
+		args, stdin, warning, method, want string
+	}{
+		{"set user.y=2 user.z=", "", "", "PATCH", `{"config":{"user.y":"2","user.z":""}}`},
+		{"set local: core.https_address=[::]:8443", "", "", "PATCH", `{"config":{"core.https_address":"[::]:8443"}}`},
+		{"set user.y 2", "", deprecated, "PATCH", `{"config":{"user.y":"2"}}`},
+		{"set user.y=-", "long\ntext\n", "", "PATCH", `{"config":{"user.y":"long\ntext"}}`},
+		{"unset user.x", "", "", "PATCH", `{"config":{"user.x":""}}`},
+		{"edit", "config: {user.n: 5}\n", "", "PUT", `{"config":{"user.n":"5"}}`},
+	} {
+		s := clitest.Standalone(t, api.ConfigMap{"user.x": "1"})
+		if !s.Run(tt.stdin, append([]string{"config"}, strings.Fields(tt.args)...)...) || s.Stderr.String() != tt.warning {
+			t.Errorf("%s: %s", tt.args, &s.Stderr)
+			continue
+		}
+		if diff := cmp.Diff(tt.want, s.Body(t, tt.method+" /1.0")); diff != "" {
+			t.Errorf("%s: %s", tt.args, diff)
+		}
+	}
+	s := clitest.Standalone(t, nil)
+	s.Refuse("PATCH /1.0", 400, "cannot set 'core.nokey' to '1': unknown key", nil)
+	s.MustFail(t, clitest.Golden(t, "config-set-badkey.err"), "", "config", "set", "core.nokey", "1")
+	s.MustFail(t, "Error: Invalid key=value configuration: user.a\n", "", "config", "set", "user.a", "b=c", "d=e")
+}

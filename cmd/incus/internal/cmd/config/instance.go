@@ -1,0 +1,167 @@
+package config
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/instanceops"
+	"incusd/cmd/incus/internal/table"
+)
+
+// namesInstance reports whether the first argument of a config command is an instance, and not a key of the server or
+// only a remote. Keys of the server have a dot, which names of instances do not have.
+func namesInstance(arg string) bool {
+	_, name, found := strings.Cut(arg, ":")
+	if !found {
+		name = arg
+	}
+	return name != "" && !strings.ContainsAny(arg, "=") && !strings.Contains(name, ".")
+}
+
+// onInstance runs the part of a config command that is for instances. args begin with the instance.
+func onInstance(ctx context.Context, a *cli.App, args []string, target string, run cli.Action) error {
+	if target != "" {
+		return cli.InstanceTargetError()
+	}
+	c, name, err := a.ConnectInstance(args[0])
+	if err != nil {
+		return err
+	}
+	return run(ctx, c, name, args[1:])
+}
+
+func expandedFlag(cmd *cobra.Command, expanded *bool) {
+	cmd.Flags().BoolVarP(expanded, "expanded", "e", false, "Show also what an instance has from its profiles")
+}
+
+func instancePropertyFlag(cmd *cobra.Command, isProperty *bool) {
+	cmd.Flags().BoolVarP(isProperty, "property", "p", false, "The key is a property of an instance: "+strings.Join(instanceProperties(), ", "))
+}
+
+func instanceProperties() []string { return []string{"architecture", "description", "ephemeral"} }
+
+func noInstanceProperty(name, key string) error {
+	return api.Errorf(api.BadRequest, "The property %q does not exist on the instance %q", key, name).
+		WithHint("those that there are: %s", strings.Join(instanceProperties(), ", "))
+}
+
+func getInstanceKey(ctx context.Context, a *cli.App, c *client.Client, name, key string, expanded, isProperty bool) error {
+	instance, _, err := c.Instance(ctx, name)
+	if err != nil {
+		return err
+	}
+	value := instance.Config[key]
+	switch {
+	case isProperty && key == "architecture":
+		value = instance.Architecture
+	case isProperty && key == "description":
+		value = instance.Description
+	case isProperty && key == "ephemeral":
+		value = strconv.FormatBool(instance.Ephemeral)
+	case isProperty:
+		return noInstanceProperty(name, key)
+	case expanded:
+		value = instance.ExpandedConfig[key]
+	}
+	fmt.Fprintln(a.Stdout, value)
+	return nil
+}
+
+// setInstanceKeys sets configuration keys or properties. A key with an empty value is unset.
+func setInstanceKeys(ctx context.Context, a *cli.App, c *client.Client, name string, values map[string]string, isProperty bool) error {
+	return instanceops.Update(ctx, a, c, name, func(put *api.InstancePut) error {
+		for key, value := range values {
+			switch {
+			case isProperty:
+				if err := setInstanceProperty(put, name, key, value); err != nil {
+					return err
+				}
+			case value == "":
+				delete(put.Config, key)
+			default:
+				put.Config[key] = value
+			}
+		}
+		return nil
+	})
+}
+
+func setInstanceProperty(put *api.InstancePut, name, key, value string) (err error) {
+	switch key {
+	case "architecture":
+		put.Architecture = value
+	case "description":
+		put.Description = value
+	case "ephemeral":
+		if put.Ephemeral, err = strconv.ParseBool(value); err != nil {
+			return api.Errorf(api.BadRequest, "Invalid value for a boolean %q", value).WithHint("use true or false")
+		}
+	default:
+		return noInstanceProperty(name, key)
+	}
+	return nil
+}
+
+func unsetInstanceKeys(ctx context.Context, a *cli.App, c *client.Client, name string, keys []string, isProperty bool) error {
+	return instanceops.Update(ctx, a, c, name, func(put *api.InstancePut) error {
+		for _, key := range keys {
+			_, isSet := put.Config[key]
+			switch {
+			case isProperty && key == "ephemeral":
+				put.Ephemeral = false
+			case isProperty:
+				if err := setInstanceProperty(put, name, key, ""); err != nil {
+					return err
+				}
+			case !isSet:
+				return fmt.Errorf("Can't unset key '%s', it's not currently set", key)
+			default:
+				delete(put.Config, key)
+			}
+		}
+		return nil
+	})
+}
+
+func showInstanceConfig(ctx context.Context, a *cli.App, c *client.Client, name string, expanded bool) error {
+	instance, _, err := c.Instance(ctx, name)
+	if err != nil {
+		return err
+	}
+	if expanded {
+		instance.Config, instance.Devices = instance.ExpandedConfig, instance.ExpandedDevices
+	}
+	return table.WriteYAML(a.Stdout, instance.InstancePut)
+}
+
+const instanceHelp = `### This is the writable part of an instance, as YAML.
+### Lines that begin with # are ignored. Leave the keys that begin with volatile. as they are.
+###
+### A sample:
+###   config:
+###     limits.memory: 1GiB
+###   devices:
+###     data:
+###       type: disk
+###       source: /srv/data
+###       path: /srv
+###   profiles: [default]
+`
+
+func editInstance(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+	if !a.StdinIsTerminal {
+		return cli.EditObject(ctx, a, api.InstancePut{}, "", func(put api.InstancePut) error { return instanceops.Put(ctx, a, c, name, put, "") })
+	}
+	instance, etag, err := c.Instance(ctx, name)
+	if err != nil {
+		return err
+	}
+	return cli.EditObject(ctx, a, instance.InstancePut, instanceHelp, func(put api.InstancePut) error { return instanceops.Put(ctx, a, c, name, put, etag) })
+}

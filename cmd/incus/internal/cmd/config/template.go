@@ -1,0 +1,147 @@
+package config
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/table"
+)
+
+// ofInstance returns a command about something that belongs to an instance. run gets the other arguments.
+func ofInstance(a *cli.App, use, short string, others int, run cli.Action) *cobra.Command {
+	return &cobra.Command{
+		Use: use, Short: short, Args: cli.ArgsRange(1+others, 1+others),
+		ValidArgsFunction: a.CompleteInstances(0),
+		RunE:              func(cmd *cobra.Command, args []string) error { return onInstance(cmd.Context(), a, args, "", run) },
+	}
+}
+
+const metadataHelp = `### This is what the instance has from its image, as YAML.
+### Lines that begin with # are ignored.
+###
+### A sample:
+###   architecture: x86_64
+###   creation_date: 1767312000
+###   properties:
+###     os: Debian
+###   templates:
+###     /etc/motd:
+###       when: [start]
+###       template: motd.tpl
+`
+
+// metadataCommand works with what instances have from their images.
+func metadataCommand(a *cli.App) *cobra.Command {
+	edit := ofInstance(a, "edit [<remote>:]<instance>", "Edit what an instance has from its image, as YAML", 0,
+		func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			now, etag, err := c.InstanceMetadata(ctx, name)
+			if err != nil {
+				return err
+			}
+			if !a.StdinIsTerminal {
+				etag = "" // the text was not made from the present one
+			}
+			return cli.EditObject(ctx, a, *now, metadataHelp, func(next api.ImageMetadata) error {
+				return c.UpdateInstanceMetadata(ctx, name, next, etag)
+			})
+		})
+	edit.Long = edit.Short + ".\n\nWhen stdin is no terminal, the YAML is read from there."
+	return cli.NewGroup("metadata", "Show and change what instances have from their images",
+		edit,
+		ofInstance(a, "show [<remote>:]<instance>", "Show what an instance has from its image", 0,
+			func(ctx context.Context, c *client.Client, name string, _ []string) error {
+				metadata, _, err := c.InstanceMetadata(ctx, name)
+				if err != nil {
+					return err
+				}
+				return table.WriteYAML(a.Stdout, metadata)
+			}))
+}
+
+// templateCommand works with the templates by which files of instances are written.
+func templateCommand(a *cli.App) *cobra.Command {
+	const which = " [<remote>:]<instance> <template>"
+	create := ofInstance(a, "create"+which, "Add a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
+		return createTemplate(ctx, a, c, name, args[0])
+	})
+	create.Long = create.Short + ".\n\nIts text is read from stdin if that is no terminal. Files are written by it when the metadata name it: incus config metadata edit."
+	create.Example = "  incus config template create web1 motd.tpl < motd.tpl"
+	edit := ofInstance(a, "edit"+which, "Edit a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
+		return editTemplate(ctx, a, c, name, args[0])
+	})
+	edit.Long = edit.Short + ".\n\nWhen stdin is no terminal, the text is read from there."
+	remove := ofInstance(a, "delete"+which, "Delete a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
+		return c.DeleteInstanceTemplate(ctx, name, args[0])
+	})
+	remove.Aliases = []string{"rm", "remove"}
+	return cli.NewGroup("template", "Manage the templates by which files of an instance are written when it starts",
+		create, edit, remove, templateListCommand(a),
+		ofInstance(a, "show"+which, "Show a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
+			text, err := c.InstanceTemplate(ctx, name, args[0])
+			if err == nil {
+				_, err = a.Stdout.Write(text)
+			}
+			return err
+		}))
+}
+
+func createTemplate(ctx context.Context, a *cli.App, c *client.Client, name, template string) error {
+	names, err := c.InstanceTemplates(ctx, name)
+	if err != nil {
+		return err
+	}
+	if slices.Contains(names, template) {
+		return api.Errorf(api.Conflict, "The template %q exists already", template).WithHint("incus config template edit %s %s", name, template)
+	}
+	var text []byte
+	if !a.StdinIsTerminal {
+		if text, err = a.ReadFile(cli.StdStream); err != nil {
+			return err
+		}
+	}
+	return c.SetInstanceTemplate(ctx, name, template, text)
+}
+
+func editTemplate(ctx context.Context, a *cli.App, c *client.Client, name, template string) error {
+	text, err := c.InstanceTemplate(ctx, name, template) // it must be there
+	if err != nil {
+		return err
+	}
+	if a.StdinIsTerminal {
+		text, err = a.RunEditor(ctx, text)
+	} else {
+		text, err = a.ReadFile(cli.StdStream)
+	}
+	if err != nil {
+		return err
+	}
+	return c.SetInstanceTemplate(ctx, name, template, text)
+}
+
+func templateColumns() []listing.Column[string] {
+	return []listing.Column[string]{{Key: 'f', Title: "FILENAME", Cell: func(name string) string { return name }}}
+}
+
+func templateListCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	cmd := ofInstance(a, "list [<remote>:]<instance>", "List the templates of an instance", 0, func(ctx context.Context, c *client.Client, name string, _ []string) error {
+		list, err := listing.New(flags, templateColumns())
+		if err != nil {
+			return err
+		}
+		names, err := c.InstanceTemplates(ctx, name)
+		if err != nil {
+			return err
+		}
+		return list.Print(a, names)
+	})
+	cmd.Aliases = []string{"ls"}
+	flags.Register(cmd, "f")
+	return cmd
+}

@@ -1,0 +1,457 @@
+package config
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/document"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/table"
+)
+
+func trustCommand(a *cli.App) *cobra.Command {
+	return cli.NewGroup("trust", "Manage the clients that the server trusts",
+		trustAddCommand(a), trustAddCertificateCommand(a), trustListCommand(a), trustListTokensCommand(a),
+		trustRemoveCommand(a), trustRevokeTokenCommand(a), trustEditCommand(a), trustShowCommand(a))
+}
+
+// rights are what a new client may do.
+type rights struct {
+	restricted bool
+	projects   string
+}
+
+func (r *rights) add(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&r.restricted, "restricted", false, "Let the client use some projects only")
+	cmd.Flags().StringVar(&r.projects, "projects", "", "The `PROJECTS` that a restricted client may use, separated by commas")
+	cli.MustCompleteFlag(cmd, "projects", cobra.NoFileCompletions)
+}
+
+// list returns the projects as a request has them.
+func (r *rights) list() []string {
+	return strings.FieldsFunc(r.projects, func(c rune) bool { return c == ',' || c == ' ' })
+}
+
+// check refuses flags that would give the client more rights than the user probably means.
+func (r *rights) check() error {
+	if r.projects != "" && !r.restricted {
+		return api.Errorf(api.BadRequest, "--projects has no effect without --restricted: the client could do everything").
+			WithHint("add --restricted, or leave --projects out")
+	}
+	return nil
+}
+
+// A trustEntry is an entry of the trust store as users edit it.
+type trustEntry struct {
+	Name string `yaml:"name"`
+	Type string `yaml:"type"`
+	// Restricted is nil if its line is missing.
+	Restricted  *bool    `yaml:"restricted"`
+	Projects    []string `yaml:"projects"`
+	Certificate string   `yaml:"certificate"`
+	Description string   `yaml:"description"`
+	// Fingerprint is in the output of "show". It cannot be changed, and is ignored.
+	Fingerprint string `yaml:"fingerprint,omitempty"`
+}
+
+func entryOf(c api.CertificatePut) trustEntry {
+	return trustEntry{Name: c.Name, Type: c.Type, Restricted: &c.Restricted, Projects: c.Projects, Certificate: c.Certificate, Description: c.Description}
+}
+
+// put returns the entry for the request. It fails if the line "restricted:" is missing for a client with projects, or
+// for one that was restricted: the client would become an administrator.
+func (e trustEntry) put(was bool) (api.CertificatePut, error) {
+	if e.Restricted == nil && (len(e.Projects) > 0 || was) {
+		and := "there are projects"
+		if len(e.Projects) == 0 {
+			and = "the client is restricted"
+		}
+		return api.CertificatePut{}, api.Errorf(api.BadRequest, `The line "restricted:" is missing, and %s: without it the client could do everything`, and).
+			WithHint(`add "restricted: true"; if the client is to do everything, "restricted: false"`)
+	}
+	restricted := e.Restricted != nil && *e.Restricted
+	return api.CertificatePut{
+		Name: e.Name, Type: e.Type, Restricted: restricted, Projects: e.Projects, Certificate: e.Certificate, Description: e.Description,
+	}, nil
+}
+
+func trustAddCommand(a *cli.App) *cobra.Command {
+	var may rights
+	cmd := &cobra.Command{
+		Use:   "add [<remote>:]<name>",
+		Short: "Issue a token with which a client lets itself in",
+		Long: "Issue a token with which a client lets itself in.\n\nThere it is given to \"incus remote add\". It works once; after core.remote_token_expiry, if\n" +
+			"that is set, it does not work any longer.",
+		Example: "  incus config trust add laptop\n  incus config trust add build --restricted --projects shop,web",
+		Args:    cli.ArgsRange(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			if name == "" {
+				return api.Errorf(api.NameInvalid, "Missing client name").WithHint("usage: %s", cmd.UseLine())
+			}
+			if err := may.check(); err != nil {
+				return err
+			}
+			token, err := c.CreateAddToken(cmd.Context(), api.CertificatesPost{
+				Name: name, Type: api.CertificateClient, Restricted: may.restricted, Projects: may.list(),
+			})
+			if err != nil {
+				return err
+			}
+			a.Infof("Client %s certificate add token:", name)
+			_, err = fmt.Fprintln(a.Stdout, token.String())
+			return err
+		},
+	}
+	may.add(cmd)
+	return cmd
+}
+
+func trustAddCertificateCommand(a *cli.App) *cobra.Command {
+	var may rights
+	var name, kind, description string
+	cmd := &cobra.Command{
+		Use:     "add-certificate [<remote>:] <file>",
+		Short:   "Trust a client's certificate",
+		Long:    "Trust a client's certificate: the file that \"incus remote get-client-certificate\" prints there.\n- is stdin.",
+		Example: "  incus config trust add-certificate laptop.crt --name laptop",
+		Args:    cli.ArgsRange(1, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, rest, err := a.ConnectLeading(args)
+			if err != nil {
+				return err
+			}
+			if err := cli.ArgsRange(1, 1)(cmd, rest); err != nil {
+				return err
+			}
+			if kind != api.CertificateClient && kind != api.CertificateMetrics {
+				return api.Errorf(api.BadRequest, "Unknown certificate type %q", kind).WithHint("use client or metrics")
+			}
+			if err := may.check(); err != nil {
+				return err
+			}
+			cert, err := readCertificate(a, rest[0])
+			if err != nil {
+				return err
+			}
+			return c.CreateCertificate(cmd.Context(), api.CertificatesPost{
+				Name: cmp.Or(name, certificateName(a, rest[0], cert)), Type: kind, Restricted: may.restricted, Projects: may.list(),
+				Description: description, Certificate: base64.StdEncoding.EncodeToString(cert.Raw),
+			})
+		},
+	}
+	may.add(cmd)
+	cmd.Flags().StringVar(&name, "name", "", "Call it `NAME`, and not as the file is called")
+	cmd.Flags().StringVarP(&kind, "type", "t", api.CertificateClient, "The `TYPE` of the certificate (client or metrics)")
+	cmd.Flags().StringVar(&description, "description", "", "Describe it as `TEXT`")
+	cli.MustCompleteFlag(cmd, "type", cobra.FixedCompletions([]string{api.CertificateClient, api.CertificateMetrics}, cli.NoFiles))
+	return cmd
+}
+
+// certificateName returns the default name for a certificate: the name of its file or, if it comes from stdin, the
+// name in the certificate.
+func certificateName(a *cli.App, path string, cert *x509.Certificate) string {
+	if cli.IsStream(path, a.Stdin) && cert.Subject.CommonName != "" {
+		return cert.Subject.CommonName
+	}
+	return filepath.Base(path)
+}
+
+// readCertificate reads a PEM file; "-" is stdin.
+func readCertificate(a *cli.App, path string) (*x509.Certificate, error) {
+	data, err := a.ReadFile(path)
+	switch {
+	case os.IsNotExist(err):
+		return nil, api.Errorf(api.NotFound, "Provided certificate path doesn't exist: %s", path).
+			WithHint("on the client: incus remote get-client-certificate > %s", path)
+	case err != nil:
+		return nil, err
+	}
+	cert, err := document.Certificate(data)
+	if err != nil {
+		return nil, api.Errorf(api.CertInvalid, "%s: %v", path, err).WithHint("give a PEM certificate, as incus remote get-client-certificate prints it")
+	}
+	return cert, nil
+}
+
+// A trustedCertificate is one line of "incus config trust list".
+type trustedCertificate struct {
+	api.Certificate
+	x509 *x509.Certificate
+}
+
+func certificateColumns(a *cli.App) []listing.Column[trustedCertificate] {
+	return []listing.Column[trustedCertificate]{
+		{Key: 'n', Title: "NAME", Cell: func(c trustedCertificate) string { return c.Name }},
+		{Key: 't', Title: "TYPE", Cell: func(c trustedCertificate) string { return c.Type }},
+		{Key: 'c', Title: "COMMON NAME", Cell: func(c trustedCertificate) string { return c.x509.Subject.CommonName }},
+		{Key: 'f', Title: "FINGERPRINT", Cell: func(c trustedCertificate) string { return c.Fingerprint[:min(12, len(c.Fingerprint))] }},
+		{Key: 'F', Title: "FULL FINGERPRINT", Cell: func(c trustedCertificate) string { return c.Fingerprint }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(c trustedCertificate) string { return c.Description }},
+		{Key: 'i', Title: "ISSUE DATE", Cell: func(c trustedCertificate) string { return a.FormatTime(c.x509.NotBefore) }},
+		{Key: 'e', Title: "EXPIRY DATE", Cell: func(c trustedCertificate) string { return a.FormatTime(c.x509.NotAfter) }},
+		{Key: 'r', Title: "RESTRICTED", Cell: func(c trustedCertificate) string {
+			if c.Restricted {
+				return "yes"
+			}
+			return "no"
+		}},
+		{Key: 'p', Title: "PROJECTS", Cell: func(c trustedCertificate) string { return strings.Join(slices.Sorted(slices.Values(c.Projects)), "\n") }},
+	}
+}
+
+func trustListCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use:     "list [<remote>:] [<filter>...]",
+		Aliases: []string{"ls"},
+		Short:   "List the trusted certificates",
+		Long: "List the trusted certificates: those of clients, and those of the cluster's members.\n\n" +
+			"A filter is the start of a name, or key=value.\n\n" + listing.ColumnHelp(certificateColumns(a)),
+		Example: "  incus config trust list\n  incus config trust list type=client -c nFr",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			list, err := listing.New(flags, certificateColumns(a))
+			if err != nil {
+				return err
+			}
+			c, filters, err := a.ConnectFiltered(args)
+			if err != nil {
+				return err
+			}
+			found, err := c.Certificates(cmd.Context(), certificateFilter(filters))
+			if err != nil {
+				return err
+			}
+			var rows []trustedCertificate
+			for _, certificate := range found {
+				cert, err := cli.ParseCertificate(certificate.Certificate)
+				if err != nil {
+					return fmt.Errorf("certificate %s: %w", certificate.Fingerprint, err)
+				}
+				rows = append(rows, trustedCertificate{certificate, cert})
+			}
+			return list.PrintAs(a, rows, found)
+		},
+	}
+	flags.Register(cmd, "ntdfe")
+	return cmd
+}
+
+// certificateFilter turns the filters of a command line into a filter expression of the API.
+func certificateFilter(args []string) string {
+	var clauses []string
+	for _, arg := range args {
+		key, value, isPair := strings.Cut(arg, "=")
+		if !isPair {
+			key, value = "name", fmt.Sprintf("(^%s$|^%s.*)", arg, arg)
+		}
+		if strings.ContainsAny(value, " \t") || value == "" {
+			value = `"` + value + `"`
+		}
+		clauses = append(clauses, key+" eq "+value)
+	}
+	return strings.Join(clauses, " and ")
+}
+
+func addTokenColumns(a *cli.App) []listing.Column[client.AddToken] {
+	return []listing.Column[client.AddToken]{
+		{Key: 'n', Title: "NAME", Cell: func(t client.AddToken) string { return t.ClientName }},
+		{Key: 't', Title: "TOKEN", Cell: func(t client.AddToken) string { return t.String() }},
+		{Key: 'E', Title: "EXPIRES AT", Cell: func(t client.AddToken) string { return cmp.Or(a.FormatTime(t.ExpiresAt), " ") }},
+	}
+}
+
+func trustListTokensCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use:     "list-tokens [<remote>:]",
+		Short:   "List the tokens that can still be used",
+		Long:    "List the tokens that can still be used to add a client.\n\n" + listing.ColumnHelp(addTokenColumns(a)),
+		Example: "  incus config trust list-tokens",
+		Args:    cli.ArgsRange(0, 1),
+		RunE: listing.RunAll(a, &flags, addTokenColumns(a), func(ctx context.Context, c *client.Client) ([]client.AddToken, error) {
+			return c.AddTokens(ctx)
+		}),
+	}
+	flags.Register(cmd, "ntE")
+	return cmd
+}
+
+func trustRevokeTokenCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "revoke-token [<remote>:]<name>",
+		Short:   "Revoke the tokens for the client called <name>",
+		Example: "  incus config trust revoke-token laptop",
+		Args:    oneOnRemote,
+		ValidArgsFunction: a.Complete(0, func(ctx context.Context, c *client.Client) ([]string, error) {
+			tokens, err := c.AddTokens(ctx)
+			return cli.NamesOf(tokens, func(t client.AddToken) string { return t.ClientName }), err
+		}),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.Connect(withRemote(args))
+			if err != nil {
+				return err
+			}
+			tokens, err := c.AddTokens(cmd.Context())
+			if err != nil {
+				return err
+			}
+			// There may be several tokens for one name. All of them are revoked, so that no client can come in under
+			// that name.
+			revoked := 0
+			for _, token := range tokens {
+				if token.ClientName != name {
+					continue
+				}
+				if err := c.CancelOperation(cmd.Context(), token.Operation); err != nil && !errors.Is(err, api.NotFound) {
+					return err
+				}
+				revoked++
+			}
+			switch revoked {
+			case 0:
+			case 1:
+				a.Infof("Certificate add token for %s deleted", name)
+				return nil
+			default:
+				a.Infof("%d certificate add tokens for %s deleted", revoked, name)
+				return nil
+			}
+			return a.NotFoundf("No certificate add token for member %s on remote: %s", name, a.Conn.Name)
+		},
+	}
+}
+
+// completeFingerprints offers the fingerprints of trusted certificates.
+func completeFingerprints(a *cli.App) cobra.CompletionFunc {
+	return a.Complete(0, func(ctx context.Context, c *client.Client) ([]string, error) {
+		found, err := c.Certificates(ctx, "")
+		return cli.NamesOf(found, func(c api.Certificate) string { return c.Fingerprint }), err
+	})
+}
+
+// withRemote joins a remote that stands alone to the argument after it: some versions of Incus have "remote: name" for
+// "remote:name".
+func withRemote(args []string) string {
+	if len(args) == 2 && strings.HasSuffix(args[0], ":") {
+		return args[0] + args[1]
+	}
+	return args[0]
+}
+
+// oneOnRemote accepts one argument, or a remote and one.
+func oneOnRemote(cmd *cobra.Command, args []string) error {
+	if len(args) == 2 && strings.HasSuffix(args[0], ":") {
+		return nil
+	}
+	return cli.ArgsRange(1, 1)(cmd, args)
+}
+
+// connectCertificate splits "[remote:]fingerprint", connects to the remote, and returns the fingerprint.
+func connectCertificate(a *cli.App, cmd *cobra.Command, arg string) (*client.Client, string, error) {
+	c, fingerprint, err := a.Connect(arg)
+	if err == nil && fingerprint == "" {
+		err = api.Errorf(api.BadRequest, "Missing fingerprint").WithHint("usage: %s; see incus config trust list", cmd.UseLine())
+	}
+	return c, fingerprint, err
+}
+
+func trustRemoveCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "remove [<remote>:]<fingerprint>",
+		Aliases: []string{"delete", "rm"},
+		Short:   "Trust a client no longer",
+		Long: "Trust a client no longer.\n\nEvery member refuses it as soon as it has the change, on open connections, too. The start\n" +
+			"of a fingerprint is enough, if there is only one such.",
+		Example:           "  incus config trust remove 3fe578c8392c",
+		Args:              oneOnRemote,
+		ValidArgsFunction: completeFingerprints(a),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, fingerprint, err := connectCertificate(a, cmd, withRemote(args))
+			if err != nil {
+				return err
+			}
+			return c.DeleteCertificate(cmd.Context(), fingerprint)
+		},
+	}
+}
+
+func trustShowCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "show [<remote>:]<fingerprint>",
+		Short:             "Show a trusted certificate as YAML",
+		Example:           "  incus config trust show 3fe578c8392c",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: completeFingerprints(a),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, fingerprint, err := connectCertificate(a, cmd, args[0])
+			if err != nil {
+				return err
+			}
+			certificate, _, err := c.Certificate(cmd.Context(), fingerprint)
+			if err != nil {
+				return err
+			}
+			return table.WriteYAML(a.Stdout, certificate)
+		},
+	}
+}
+
+const trustHelp = `### This is an entry of the trust store, as YAML.
+### Lines that begin with # are ignored.
+###
+### The type cannot be changed. A sample:
+###   name: laptop
+###   type: client
+###   restricted: true
+###   projects: [shop]
+###   description: Jane's
+`
+
+func trustEditCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "edit [<remote>:]<fingerprint>",
+		Short:             "Edit a trusted certificate as YAML",
+		Long:              "Edit a trusted certificate as YAML.\n\nWhen stdin is no terminal, the YAML is read from there.",
+		Example:           "  incus config trust edit 3fe578c8392c < laptop.yaml",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: completeFingerprints(a),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, fingerprint, err := connectCertificate(a, cmd, args[0])
+			if err != nil {
+				return err
+			}
+			ctx := cmd.Context()
+			certificate, etag, err := c.Certificate(ctx, fingerprint)
+			if err != nil {
+				return err
+			}
+			if !a.StdinIsTerminal {
+				etag = "" // the text in the file was not made from the present entry
+			}
+			return cli.EditObject(ctx, a, entryOf(certificate.Put()), trustHelp, func(changed trustEntry) error {
+				put, err := changed.put(certificate.Restricted)
+				if err != nil {
+					return err
+				}
+				return c.UpdateCertificate(ctx, certificate.Fingerprint, put, etag)
+			})
+		},
+	}
+}

@@ -1,0 +1,128 @@
+package image
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/listing"
+)
+
+func aliasCommand(a *cli.App) *cobra.Command {
+	return cli.NewGroup("alias", "Manage the names of images",
+		aliasCreateCommand(a), aliasListCommand(a), aliasRenameCommand(a), aliasDeleteCommand(a))
+}
+
+func aliasCreateCommand(a *cli.App) *cobra.Command {
+	var description string
+	cmd := onImage(a, "create [<remote>:]<alias> <fingerprint>", "Give an image a name", 2, 2,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			return c.CreateImageAlias(ctx, api.ImageAliasesPost{
+				ImageAliasesEntryPut: api.ImageAliasesEntryPut{Description: description, Target: args[0]}, Name: name,
+			})
+		})
+	cmd.Aliases = []string{"add"}
+	cmd.Example = "  incus image alias create debian/13 371d916aac6d"
+	cmd.Flags().StringVar(&description, "description", "", "Describe the alias as `TEXT`")
+	return cmd
+}
+
+func imageAliasColumns() []listing.Column[api.ImageAliasesEntry] {
+	return []listing.Column[api.ImageAliasesEntry]{
+		{Key: 'a', Title: "ALIAS", Cell: func(a api.ImageAliasesEntry) string { return a.Name }},
+		{Key: 'f', Title: "FINGERPRINT", Cell: func(a api.ImageAliasesEntry) string { return a.Target[:min(12, len(a.Target))] }},
+		{Key: 't', Title: "TYPE", Cell: func(a api.ImageAliasesEntry) string { return strings.ToUpper(a.Type) }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(a api.ImageAliasesEntry) string { return a.Description }},
+	}
+}
+
+func aliasListCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use: "list [<remote>:] [<filter>...]", Aliases: []string{"ls"}, Short: "List the names of images",
+		Long: "List the names of images.\n\nA filter is a part of a name or fingerprint; one that fits is enough.\n\n" + listing.ColumnHelp(imageAliasColumns()),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			list, err := listing.New(flags, imageAliasColumns())
+			if err != nil {
+				return err
+			}
+			aliases, words, err := aliasesOf(cmd.Context(), a, args)
+			if err != nil {
+				return err
+			}
+			return list.Print(a, slices.DeleteFunc(aliases, func(alias api.ImageAliasesEntry) bool {
+				return len(words) > 0 && !slices.ContainsFunc(words, func(word string) bool {
+					return strings.Contains(alias.Name, word) || strings.Contains(alias.Target, word)
+				})
+			}))
+		},
+	}
+	flags.Register(cmd, "aftd")
+	return cmd
+}
+
+// aliasesOf returns the aliases on the remote that args may begin with, and the other arguments.
+func aliasesOf(ctx context.Context, a *cli.App, args []string) ([]api.ImageAliasesEntry, []string, error) {
+	args, err := a.SplitRemoteFilter(args)
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(args) > 0 && strings.HasSuffix(args[0], ":") {
+		server, _, err := lookupImageServer(a, args[0])
+		if err != nil {
+			return nil, nil, err
+		}
+		if server != nil {
+			aliases, err := server.aliases(ctx)
+			return aliases, args[1:], err
+		}
+	}
+	c, words, err := leadingImages(a, args)
+	if err != nil {
+		return nil, nil, err
+	}
+	if !a.Conn.Remote.Public {
+		aliases, err := c.ImageAliases(ctx)
+		return aliases, words, err
+	}
+	images, err := c.Images(ctx, "", false) // a server tells strangers the names of its images with them only
+	aliases := []api.ImageAliasesEntry{}
+	for _, i := range images {
+		for _, alias := range i.Aliases {
+			entry := api.ImageAliasesEntryPut{Description: alias.Description, Target: i.Fingerprint}
+			aliases = append(aliases, api.ImageAliasesEntry{ImageAliasesEntryPut: entry, Name: alias.Name, Type: i.Type})
+		}
+	}
+	return aliases, words, err
+}
+
+func aliasRenameCommand(a *cli.App) *cobra.Command {
+	cmd := onImage(a, "rename [<remote>:]<alias> <new-name>", "Rename an alias", 2, 2,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			return c.RenameImageAlias(ctx, name, args[0])
+		})
+	cmd.Aliases = []string{"mv"}
+	return cmd
+}
+
+func aliasDeleteCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use: "delete [<remote>:]<alias>...", Aliases: []string{"rm", "remove"}, Short: "Delete names of images",
+		Long: "Delete names of images. The images stay.",
+		Args: cli.ArgsRange(1, -1), ValidArgsFunction: a.CompleteArgs(imageNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.ForEach(args, func(arg string) error {
+				c, name, err := a.Connect(arg)
+				if err != nil {
+					return err
+				}
+				return c.DeleteImageAlias(cmd.Context(), name)
+			})
+		},
+	}
+}

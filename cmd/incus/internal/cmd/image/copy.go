@@ -1,0 +1,312 @@
+package image
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+)
+
+// imageCopyFlags say what becomes of the copy of an image.
+type imageCopyFlags struct {
+	aliases, profiles   []string
+	copyAliases, reuse  bool
+	public, update      bool
+	mode, targetProject string
+}
+
+func copyCommand(a *cli.App) *cobra.Command {
+	var f imageCopyFlags
+	cmd := &cobra.Command{
+		Use: "copy [<remote>:]<image> [<remote>:]", Aliases: []string{"cp"}, Short: "Copy an image to another server",
+		Long: "Copy an image from an image server, or from one server to another.\n\nWith --mode pull the target gets the image from the source. With relay it goes through this\n" +
+			"machine, for servers that do not reach each other.",
+		Example: "  incus image copy images:debian/13 local: --alias debian\n  incus image copy lab:debian shop: --copy-aliases",
+		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: a.CompleteArgs(imageNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := f.check(); err != nil {
+				return err
+			}
+			if err := copyImage(cmd.Context(), a, args[0], append(args, "")[1], f); err != nil {
+				return err
+			}
+			a.Infof("Image copied successfully!")
+			return nil
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringArrayVar(&f.aliases, "alias", nil, "Give the image this `NAME`; may be repeated")
+	flags.BoolVar(&f.copyAliases, "copy-aliases", false, "Give it the names that it has on its server")
+	flags.BoolVar(&f.reuse, "reuse", false, "Take these names away from other images, and delete those that have none left")
+	flags.BoolVar(&f.update, "auto-update", false, "Replace the image by newer builds of its server")
+	flags.BoolVar(&f.public, "public", false, "Let everybody who can reach the server use the image")
+	flags.StringArrayVarP(&f.profiles, "profile", "p", nil, "Let instances of the image have the `PROFILE`; may be repeated")
+	flags.StringVar(&f.mode, "mode", "pull", "Which `WAY` it takes: pull or relay")
+	flags.StringVar(&f.targetProject, "target-project", "", "Copy it into this `PROJECT`")
+	return cmd
+}
+
+func (f *imageCopyFlags) check() error {
+	switch {
+	case f.reuse && !f.copyAliases:
+		return api.Errorf(api.BadRequest, "--reuse requires --copy-aliases")
+	case f.update && f.mode != "pull":
+		return api.Errorf(api.BadRequest, "Auto update is only available in pull mode")
+	case f.mode == "push":
+		return api.Errorf(api.NotImplemented, "Servers do not push images yet").WithHint("leave --mode out, or use --mode relay")
+	case f.mode != "pull" && f.mode != "relay":
+		return api.Errorf(api.BadRequest, "Invalid mode %q", f.mode).WithHint("it is pull or relay")
+	}
+	return nil
+}
+
+func copyImage(ctx context.Context, a *cli.App, source, target string, f imageCopyFlags) error {
+	to, rest, err := a.Connect(target)
+	if err != nil {
+		return err
+	}
+	if rest != "" {
+		return api.Errorf(api.BadRequest, "%q is not a remote", target).WithHint("a remote ends with a colon: %s:", cli.LocalRemote)
+	}
+	if f.targetProject != "" {
+		to = to.WithProject(f.targetProject)
+	}
+	server, name, err := lookupImageServer(a, source)
+	if err != nil {
+		return err
+	}
+	var fingerprint string
+	var names []string
+	if server != nil {
+		fingerprint, names, err = copyFromServer(ctx, a, server, name, to, f)
+	} else {
+		fingerprint, names, err = copyBetween(ctx, a, source, target, to, f)
+	}
+	if err != nil || !f.reuse {
+		return err
+	}
+	return moveAliases(ctx, a, to, names, fingerprint)
+}
+
+// names returns the aliases that the copy gets.
+func (f *imageCopyFlags) names(image *api.Image) []string {
+	names := slices.Clone(f.aliases)
+	if f.copyAliases {
+		names = append(names, aliasNames(*image)...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// post returns the request for a copy. With --reuse the aliases are moved afterwards.
+func (f *imageCopyFlags) post(source api.ImagesPostSource, names []string) api.ImagesPost {
+	source.Type, source.Mode = "image", "pull"
+	post := api.ImagesPost{Source: source}
+	post.Public, post.AutoUpdate, post.Profiles = f.public, f.update, f.profiles
+	if !f.reuse {
+		for _, name := range names {
+			post.Aliases = append(post.Aliases, api.ImageAlias{Name: name})
+		}
+	}
+	return post
+}
+
+// copyFromServer copies an image of an image server.
+func copyFromServer(ctx context.Context, a *cli.App, from *imageServer, name string, to *client.Client, f imageCopyFlags) (string, []string, error) {
+	found := &api.Image{}
+	if f.copyAliases {
+		var err error
+		if found, err = from.find(ctx, name); err != nil {
+			return "", nil, err
+		}
+	}
+	names := f.names(found)
+	fingerprint, err := pullImage(ctx, a, to, f.post(api.ImagesPostSource{Fingerprint: name, ImageSource: from.sources[0]}, names))
+	return fingerprint, names, err
+}
+
+func pullImage(ctx context.Context, a *cli.App, to *client.Client, post api.ImagesPost) (string, error) {
+	op, err := to.CopyImage(ctx, post)
+	if err != nil {
+		return "", err
+	}
+	ended, err := awaitImage(ctx, a, to, op, "Copying the image")
+	if err != nil {
+		return "", err
+	}
+	fingerprint, _ := ended.Metadata["fingerprint"].(string)
+	return fingerprint, nil
+}
+
+// copyBetween copies an image from one of our servers to another, or to another project.
+func copyBetween(ctx context.Context, a *cli.App, source, target string, to *client.Client, f imageCopyFlags) (string, []string, error) {
+	from, name, err := connectImages(a, source)
+	if err != nil {
+		return "", nil, err
+	}
+	sourceRemote, _, err := a.ParseRemote(source)
+	if err != nil {
+		return "", nil, err
+	}
+	targetRemote, _, err := a.ParseRemote(target)
+	if err != nil {
+		return "", nil, err
+	}
+	same := sourceRemote == targetRemote
+	if same && from.InProject() == to.InProject() {
+		return "", nil, api.Errorf(api.BadRequest, "The source and target servers must be different").
+			WithHint("--target-project copies an image to another project; incus image alias create gives it another name")
+	}
+	image, _, err := from.Image(ctx, name)
+	if err != nil {
+		return "", nil, err
+	}
+	names := f.names(image)
+	if f.mode == "relay" || same {
+		fingerprint, err := relayImage(ctx, a, from, to, image, names, f)
+		return fingerprint, names, err
+	}
+	ways, err := pullSources(ctx, a, from, sourceRemote, name, image)
+	if err != nil {
+		return "", nil, err
+	}
+	fingerprint, err := pullBetween(ctx, a, to, ways, names, f)
+	return fingerprint, names, err
+}
+
+// pullBetween lets the target get an image from another server, by each of its addresses until one is good.
+func pullBetween(ctx context.Context, a *cli.App, to *client.Client, ways []api.ImagesPostSource, names []string, f imageCopyFlags) (fingerprint string, err error) {
+	for _, way := range ways {
+		fingerprint, err = pullImage(ctx, a, to, f.post(way, names))
+		if err == nil || !errors.Is(err, api.Unavailable) || ctx.Err() != nil {
+			return fingerprint, err
+		}
+		err = api.AsError(err).WithHint("if the target does not reach %s, copy the image through this machine: --mode relay", way.Server)
+	}
+	return "", err
+}
+
+// relayImage gets an image from one server and sends it to another at the same time.
+func relayImage(ctx context.Context, a *cli.App, from, to *client.Client, image *api.Image, names []string, f imageCopyFlags) (string, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	progress := a.NewTransfer("Copying the image", image.Size)
+	defer progress.Clear()
+	parts := getParts(ctx, from, image.Fingerprint, progress)
+	first, err := parts.next()
+	if err != nil {
+		return "", err
+	}
+	file := client.ImageFile{Name: cmp.Or(image.Filename, first.name), Content: first}
+	var rootfs *client.ImageFile
+	if first.kind == "metadata" {
+		rootfs = &client.ImageFile{Name: file.Name, Content: &laterPart{parts: parts}}
+		file.Name = first.name
+	}
+	if f.reuse {
+		names = nil
+	}
+	op, err := to.ImportImage(ctx, file, rootfs, f.public, image.Properties, names)
+	if err != nil {
+		return "", cmp.Or(parts.failure(), err)
+	}
+	ended, err := awaitImage(ctx, a, to, op, "Copying the image")
+	if ended == nil {
+		return "", err
+	}
+	if err != nil && f.reuse && errors.Is(err, api.Conflict) {
+		err = reuseImage(ctx, to, image.Fingerprint, image.Properties, f.public)
+	}
+	if err == nil && f.profiles != nil {
+		err = cli.RetryOnConflict(func() error {
+			i, etag, err := to.Image(ctx, image.Fingerprint)
+			if err != nil {
+				return err
+			}
+			i.Profiles = f.profiles
+			return to.UpdateImage(ctx, i.Fingerprint, i.ImagePut, etag)
+		})
+	}
+	return image.Fingerprint, err
+}
+
+// imageParts are the files of an image while they arrive.
+type imageParts struct {
+	arriving chan *imagePart
+	ended    chan struct{}
+	err      error // why they ended; to be read after ended is closed
+}
+
+type imagePart struct {
+	io.Reader
+	kind, name string
+}
+
+func getParts(ctx context.Context, from *client.Client, fingerprint string, progress io.Writer) *imageParts {
+	p := &imageParts{arriving: make(chan *imagePart), ended: make(chan struct{})}
+	go func() {
+		defer close(p.ended)
+		var last *io.PipeWriter
+		p.err = from.ExportImage(ctx, fingerprint, func(kind, name string) (io.Writer, error) {
+			if last != nil {
+				last.Close()
+			}
+			r, w := io.Pipe()
+			last = w
+			select {
+			case p.arriving <- &imagePart{io.TeeReader(r, progress), kind, name}:
+				return w, nil
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			}
+		})
+		if last != nil {
+			last.CloseWithError(p.err) // nil is the usual end
+		}
+	}()
+	return p
+}
+
+// next waits for the next file.
+func (p *imageParts) next() (*imagePart, error) {
+	select {
+	case part := <-p.arriving:
+		return part, nil
+	case <-p.ended:
+		return nil, cmp.Or(p.err, io.ErrUnexpectedEOF)
+	}
+}
+
+// failure returns why the source has broken off; nil if it has not.
+func (p *imageParts) failure() error {
+	select {
+	case <-p.ended:
+		return p.err
+	default:
+		return nil
+	}
+}
+
+// laterPart is a file that comes after another one.
+type laterPart struct {
+	parts *imageParts
+	part  *imagePart
+}
+
+func (l *laterPart) Read(data []byte) (int, error) {
+	if l.part == nil {
+		part, err := l.parts.next()
+		if err != nil {
+			return 0, err
+		}
+		l.part = part
+	}
+	return l.part.Read(data)
+}

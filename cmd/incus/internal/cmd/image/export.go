@@ -1,0 +1,102 @@
+package image
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/cmd/incus/internal/cli"
+)
+
+func exportCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use: "export [<remote>:]<image> [<target>]", Short: "Write the files of an image",
+		Long: "Write the files of an image.\n\nIn a folder they get the names that the server has for them. Else the target is the name of\n" +
+			"the file; the root file system has .root after it if it is a file of its own.",
+		Example: "  incus image export debian/13 /srv/images\n  incus image export debian/13 debian",
+		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: a.CompleteArgs(imageNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			size, fetch, err := imageFiles(cmd.Context(), a, args[0])
+			if err != nil {
+				return err
+			}
+			if err := exportImage(a, size, fetch, append(args, ".")[1]); err != nil {
+				return err
+			}
+			a.Infof("Image exported successfully!")
+			return nil
+		},
+	}
+}
+
+// A fileFetcher gets the files of an image, and writes each of them to what create returns.
+type fileFetcher func(create func(part, name string) (io.Writer, error)) error
+
+// imageFiles finds an image on one of our servers, or on an image server. It returns how many bytes its files have.
+func imageFiles(ctx context.Context, a *cli.App, arg string) (int64, fileFetcher, error) {
+	server, name, err := lookupImageServer(a, arg)
+	if err != nil {
+		return 0, nil, err
+	}
+	if server != nil {
+		i, err := server.listed(ctx, name)
+		if err != nil {
+			return 0, nil, err
+		}
+		return i.Size(), func(create func(part, name string) (io.Writer, error)) error { return server.export(ctx, i, create) }, nil
+	}
+	i, err := imageOf(ctx, a, arg)
+	if err != nil {
+		return 0, nil, err
+	}
+	c, _, err := connectImages(a, arg)
+	return i.Size, func(create func(part, name string) (io.Writer, error)) error {
+		return c.ExportImage(ctx, i.Fingerprint, create)
+	}, err
+}
+
+// exportImage writes the files beside their place, and gives them their names when all are complete.
+func exportImage(a *cli.App, size int64, fetch fileFetcher, target string) (err error) {
+	info, statErr := os.Stat(target)
+	isFolder := statErr == nil && info.IsDir()
+	progress := a.NewTransfer("Exporting the image", size)
+	defer progress.Clear()
+	names := map[string]string{} // by the temporary one
+	var open []*os.File
+	defer func() {
+		for _, file := range open {
+			err = errors.Join(err, file.Close())
+		}
+		for part, name := range names {
+			if err == nil {
+				err = os.Rename(part, name)
+			} else {
+				os.Remove(part)
+			}
+		}
+	}()
+	return fetch(func(part, name string) (io.Writer, error) {
+		at := filepath.Join(target, name)
+		if !isFolder {
+			at = target
+			_, extension, _ := strings.Cut(strings.TrimPrefix(name, "meta-"), ".")
+			switch {
+			case part == "rootfs":
+				at += ".root"
+			case extension != "":
+				at += "." + extension
+			}
+		}
+		file, err := os.OpenFile(at+".part", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
+		if err != nil {
+			return nil, err
+		}
+		open, names[at+".part"] = append(open, file), at
+		return io.MultiWriter(file, progress), nil
+	})
+}

@@ -1,0 +1,388 @@
+// Package image implements "incus image" and "incus publish", and resolves the image of a new instance.
+package image
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/table"
+)
+
+func NewCommand(a *cli.App) *cobra.Command {
+	return cli.NewGroup("image", "Manage images, from which instances are made",
+		listCommand(a), refusingMachines(infoCommand(a)), refusingMachines(showCommand(a)), editCommand(a), deleteCommand(a),
+		getCommand(a), setCommand(a), unsetCommand(a), importCommand(a), generateMetadataCommand(a),
+		refusingMachines(exportCommand(a)), refusingMachines(copyCommand(a)), refreshCommand(a), aliasCommand(a))
+}
+
+// refusingMachines adds --vm to a command about an image. It means the image of a virtual machine, where a container has
+// one of the same name.
+func refusingMachines(cmd *cobra.Command) *cobra.Command {
+	run, machine := cmd.RunE, cmd.Flags().Bool("vm", false, "Mean the image of a virtual machine, which this version refuses")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *machine {
+			return api.Errorf(api.NotImplemented, "Images of virtual machines are not supported").WithHint("servers of this version run containers only")
+		}
+		return run(cmd, args)
+	}
+	return cmd
+}
+
+// onImage returns a command whose first argument is an image: an alias, or the beginning of a fingerprint.
+func onImage(a *cli.App, use, short string, least, most int, run func(ctx context.Context, c *client.Client, name string, args []string) error) *cobra.Command {
+	return &cobra.Command{
+		Use: use, Short: short, Args: cli.ArgsRange(least, most), ValidArgsFunction: a.CompleteArgs(imageNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			if name == "" {
+				return api.Errorf(api.BadRequest, "Missing image name").WithHint("usage: %s", cmd.UseLine())
+			}
+			return run(cmd.Context(), c, name, args[1:])
+		},
+	}
+}
+
+// imageNames returns the aliases of all images, for completion.
+func imageNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
+	aliases, err := c.ImageAliases(ctx)
+	return cli.NamesOf(aliases, func(a api.ImageAliasesEntry) string { return a.Name }), err
+}
+
+func imageColumns(a *cli.App) []listing.Column[api.Image] {
+	return []listing.Column[api.Image]{
+		{Key: 'e', Title: "PROJECT", Cell: func(i api.Image) string { return i.Project }},
+		{Key: 'l', Title: "ALIAS", Cell: shortAlias},
+		{Key: 'L', Title: "ALIASES", Cell: func(i api.Image) string { return strings.Join(aliasNames(i), "\n") }},
+		{Key: 'f', Title: "FINGERPRINT", Cell: func(i api.Image) string { return i.Fingerprint[:min(12, len(i.Fingerprint))] }},
+		{Key: 'F', Title: "FINGERPRINT", Cell: func(i api.Image) string { return i.Fingerprint }},
+		{Key: 'p', Title: "PUBLIC", Cell: func(i api.Image) string { return strings.ToLower(cli.YesNo(i.Public)) }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(i api.Image) string { return i.Properties["description"] }},
+		{Key: 'a', Title: "ARCHITECTURE", Cell: func(i api.Image) string { return i.Architecture }},
+		{Key: 't', Title: "TYPE", Cell: func(i api.Image) string { return strings.ToUpper(i.Type) }},
+		{Key: 's', Title: "SIZE", Cell: func(i api.Image) string { return imageSize(i.Size) }},
+		{Key: 'u', Title: "UPLOAD DATE", Cell: func(i api.Image) string { return a.FormatTime(i.UploadedAt) }},
+	}
+}
+
+func imageSize(n int64) string { return fmt.Sprintf("%.2fMiB", float64(n)/(1<<20)) }
+
+func aliasNames(i api.Image) []string {
+	return cli.NamesOf(i.Aliases, func(a api.ImageAlias) string { return a.Name })
+}
+
+// shortAlias returns the shortest alias, and how many more there are.
+func shortAlias(i api.Image) string {
+	names := aliasNames(i)
+	if len(names) == 0 {
+		return ""
+	}
+	shortest := slices.MinFunc(names, func(a, b string) int { return len(a) - len(b) })
+	if len(names) == 1 {
+		return shortest
+	}
+	return fmt.Sprintf("%s (%d more)", shortest, len(names)-1)
+}
+
+func listCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use: "list [<remote>:] [<filter>...]", Aliases: []string{"ls"}, Short: "List the images",
+		Long: "List the images.\n\nA filter is a part of an alias or fingerprint, or the value of a property, such as os=Debian.\n\n" +
+			listing.ColumnHelp(imageColumns(a)),
+		Example: "  incus image list\n  incus image list os=Debian release=13",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			list, err := listing.New(flags.WithProject(cmd), imageColumns(a))
+			if err != nil {
+				return err
+			}
+			if args, err = a.SplitRemoteFilter(args); err != nil {
+				return err
+			}
+			if len(args) > 0 && strings.HasSuffix(args[0], ":") {
+				server, _, err := lookupImageServer(a, args[0])
+				if err != nil {
+					return err
+				}
+				if server != nil {
+					images, err := server.list(cmd.Context(), args[1:])
+					if err != nil {
+						return err
+					}
+					return list.Print(a, images)
+				}
+			}
+			c, args, err := leadingImages(a, args)
+			if err != nil {
+				return err
+			}
+			filter, words := imageFilter(args)
+			images, err := c.Images(cmd.Context(), filter, flags.AllProjects)
+			if err != nil {
+				return err
+			}
+			return list.Print(a, slices.DeleteFunc(images, func(i api.Image) bool { return !hasWords(i, words) }))
+		},
+	}
+	flags.Register(cmd, "lfpdatsu")
+	flags.RegisterAllProjects(cmd)
+	return cmd
+}
+
+// imageFields are the fields of an image that a filter can name. Every other key is that of a property.
+var imageFields = []string{"architecture", "auto_update", "cached", "filename", "fingerprint", "profiles", "project", "public", "size", "type"}
+
+// imageFilter returns the expression for the server, and the words that this command looks for itself.
+func imageFilter(args []string) (expression string, words []string) {
+	var clauses []string
+	for _, arg := range args {
+		key, value, isPair := strings.Cut(arg, "=")
+		if !isPair {
+			words = append(words, arg)
+			continue
+		}
+		if !slices.Contains(imageFields, key) && !strings.HasPrefix(key, "properties.") {
+			key = "properties." + key
+		}
+		if value == "" || strings.ContainsAny(value, " \t") {
+			value = `"` + value + `"`
+		}
+		clauses = append(clauses, key+" eq "+value)
+	}
+	return strings.Join(clauses, " and "), words
+}
+
+// hasWords reports whether each word is a part of an alias or of the fingerprint.
+func hasWords(i api.Image, words []string) bool {
+	return !slices.ContainsFunc(words, func(word string) bool {
+		return !strings.Contains(i.Fingerprint, word) &&
+			!slices.ContainsFunc(aliasNames(i), func(name string) bool { return strings.Contains(name, word) })
+	})
+}
+
+func infoCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use: "info [<remote>:]<image>", Short: "Show what an image is", Example: "  incus image info debian/13\n  incus image info images:debian/13",
+		Args: cli.ArgsRange(1, 1), ValidArgsFunction: a.CompleteArgs(imageNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			i, err := imageOf(cmd.Context(), a, args[0])
+			if err == nil {
+				fmt.Fprint(a.Stdout, describeImage(a, i))
+			}
+			return err
+		},
+	}
+}
+
+// imageOf returns an image of one of our servers, or of an image server.
+func imageOf(ctx context.Context, a *cli.App, arg string) (*api.Image, error) {
+	server, name, err := lookupImageServer(a, arg)
+	if err != nil {
+		return nil, err
+	}
+	if server != nil {
+		return server.find(ctx, name)
+	}
+	c, name, err := connectImages(a, arg)
+	if err != nil {
+		return nil, err
+	}
+	if name == "" {
+		return nil, api.Errorf(api.BadRequest, "Missing image name").WithHint("see incus image list %s", arg)
+	}
+	i, _, err := c.Image(ctx, name)
+	return i, err
+}
+
+func describeImage(a *cli.App, i *api.Image) string {
+	var out strings.Builder
+	line := func(format string, args ...any) { fmt.Fprintf(&out, format+"\n", args...) }
+	never := func(t time.Time) string {
+		if t.IsZero() {
+			return "never"
+		}
+		return a.FormatTime(t)
+	}
+	line("Fingerprint: %s", i.Fingerprint)
+	line("Size: %s", imageSize(i.Size))
+	line("Architecture: %s", i.Architecture)
+	line("Type: %s", i.Type)
+	line("Public: %s", strings.ToLower(cli.YesNo(i.Public)))
+	line("Timestamps:")
+	if !i.CreatedAt.IsZero() {
+		line("    Created: %s", a.FormatTime(i.CreatedAt))
+	}
+	line("    Uploaded: %s", a.FormatTime(i.UploadedAt))
+	line("    Expires: %s", never(i.ExpiresAt))
+	line("    Last used: %s", never(i.LastUsedAt))
+	line("Properties:")
+	for _, key := range slices.Sorted(maps.Keys(i.Properties)) {
+		line("    %s: %s", key, i.Properties[key])
+	}
+	line("Aliases:")
+	for _, name := range aliasNames(*i) {
+		line("    - %s", name)
+	}
+	line("Cached: %s", strings.ToLower(cli.YesNo(i.Cached)))
+	line("Auto update: %s", map[bool]string{true: "enabled", false: "disabled"}[i.AutoUpdate])
+	if from := i.UpdateSource; from != nil {
+		line("Source:\n    Server: %s\n    Protocol: %s\n    Alias: %s", from.Server, from.Protocol, from.Alias)
+	}
+	if len(i.Profiles) == 0 {
+		line("Profiles: []")
+	} else {
+		line("Profiles:\n    - %s", strings.Join(i.Profiles, "\n    - "))
+	}
+	if len(i.Locations) > 0 {
+		line("Locations:\n    - %s", strings.Join(i.Locations, "\n    - "))
+	}
+	return out.String()
+}
+
+func showCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use: "show [<remote>:]<image>", Short: "Show the writable part of an image as YAML",
+		Args: cli.ArgsRange(1, 1), ValidArgsFunction: a.CompleteArgs(imageNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			i, err := imageOf(cmd.Context(), a, args[0])
+			if err != nil {
+				return err
+			}
+			return table.WriteYAML(a.Stdout, i.ImagePut)
+		},
+	}
+}
+
+const imageHelp = `### This is the writable part of an image, as YAML.
+### Lines that begin with # are ignored.
+###
+### A sample:
+###   public: false
+###   properties:
+###     os: Debian
+###     release: "13"
+###   profiles:
+###     - default`
+
+func editCommand(a *cli.App) *cobra.Command {
+	cmd := onImage(a, "edit [<remote>:]<image>", "Edit an image as YAML", 1, 1, func(ctx context.Context, c *client.Client, name string, _ []string) error {
+		i, etag, err := c.Image(ctx, name)
+		if err != nil {
+			return err
+		}
+		if !a.StdinIsTerminal {
+			etag = "" // the text was not made from the present image
+		}
+		return cli.EditObject(ctx, a, i.ImagePut, imageHelp, func(put api.ImagePut) error { return c.UpdateImage(ctx, i.Fingerprint, put, etag) })
+	})
+	cmd.Long = cmd.Short + ".\n\nWhen stdin is no terminal, the YAML is read from there."
+	cmd.Example = "  incus image edit debian/13\n  incus image edit debian/13 < image.yaml"
+	return cmd
+}
+
+func deleteCommand(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "delete [<remote>:]<image>...", Aliases: []string{"rm", "remove"}, Short: "Delete images",
+		Long:    "Delete images, with their aliases.\n\nInstances that were made from them stay.",
+		Example: "  incus image delete debian/13",
+		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: a.CompleteArgs(imageNames),
+		RunE: func(cmd *cobra.Command, args []string) error { return a.ForEach(args, deleteImage(cmd.Context(), a)) },
+	}
+	return cmd
+}
+
+func deleteImage(ctx context.Context, a *cli.App) func(string) error {
+	return func(arg string) error {
+		c, name, err := a.Connect(arg)
+		if err != nil {
+			return err
+		}
+		i, _, err := c.Image(ctx, name)
+		if err != nil {
+			return err
+		}
+		return removeImage(ctx, a, c, i.Fingerprint)
+	}
+}
+
+func removeImage(ctx context.Context, a *cli.App, c *client.Client, fingerprint string) error {
+	op, err := c.DeleteImage(ctx, fingerprint)
+	if err == nil {
+		_, err = a.WaitBounded(ctx, c, op, "Deleting the image")
+	}
+	return err
+}
+
+func getCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use: "get-property [<remote>:]<image> <key>", Short: "Print a property of an image",
+		Args: cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(imageNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			i, err := imageOf(cmd.Context(), a, args[0])
+			if err != nil {
+				return err
+			}
+			value, ok := i.Properties[args[1]]
+			if !ok {
+				return api.Errorf(api.NotFound, "Property not found").WithHint("incus image info %s lists those that are there", args[0])
+			}
+			fmt.Fprintln(a.Stdout, value)
+			return nil
+		},
+	}
+}
+
+func setCommand(a *cli.App) *cobra.Command {
+	cmd := onImage(a, "set-property [<remote>:]<image> <key>=<value>...", "Set properties of an image", 2, -1,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			values, err := a.ReadKeyValues(args)
+			if err != nil {
+				return err
+			}
+			return setProperties(ctx, c, name, values)
+		})
+	cmd.Long = cmd.Short + ".\n\nAn empty value unsets a property; the value - is read from stdin."
+	cmd.Example = "  incus image set-property debian/13 description=\"Debian for the shop\""
+	return cmd
+}
+
+func unsetCommand(a *cli.App) *cobra.Command {
+	return onImage(a, "unset-property [<remote>:]<image> <key>...", "Unset properties of an image", 2, -1,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			values := make(map[string]string, len(args))
+			for _, key := range args {
+				values[key] = ""
+			}
+			return setProperties(ctx, c, name, values)
+		})
+}
+
+func setProperties(ctx context.Context, c *client.Client, name string, values map[string]string) error {
+	return cli.RetryOnConflict(func() error {
+		i, etag, err := c.Image(ctx, name)
+		if err != nil {
+			return err
+		}
+		if i.Properties == nil {
+			i.Properties = map[string]string{}
+		}
+		for key, value := range values {
+			if i.Properties[key] = value; value == "" {
+				delete(i.Properties, key)
+			}
+		}
+		return c.UpdateImage(ctx, i.Fingerprint, i.ImagePut, etag)
+	})
+}

@@ -1,0 +1,311 @@
+package image
+
+import (
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/pack"
+)
+
+// importFlags say what becomes of an image that is imported.
+type importFlags struct {
+	aliases       []string
+	public, reuse bool
+}
+
+func importCommand(a *cli.App) *cobra.Command {
+	var f importFlags
+	cmd := &cobra.Command{
+		Use: "import (<file> [<rootfs file>] | <folder> | <URL>) [<remote>:] [<key>=<value>...]", Short: "Add an image from files, a folder or a URL",
+		Long: "Add an image from files, a folder or a URL.\n\nAn image is one tar with metadata.yaml and the folder rootfs; or a tar with metadata.yaml,\n" +
+			"and the root file system as a second file. The file - is stdin. A folder has the same content as\n" +
+			"one tar, and is packed. The server itself gets the image of a URL, which begins with https://.",
+		Example: "  incus image import debian.tar.xz --alias debian/13\n  incus image import incus.tar.xz rootfs.squashfs os=Debian\n" +
+			"  incus image import https://example.com/debian local:",
+		Args: cli.ArgsRange(1, -1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			what, err := importArgs(args)
+			if err != nil {
+				return err
+			}
+			c, _, err := a.Connect(what.remote)
+			if err != nil {
+				return err
+			}
+			if !f.reuse {
+				if err := freeAliases(cmd.Context(), c, f.aliases); err != nil {
+					return err
+				}
+			}
+			fingerprint, err := importImage(cmd.Context(), a, c, what, f)
+			if err != nil {
+				return err
+			}
+			if f.reuse {
+				if err := moveAliases(cmd.Context(), a, c, f.aliases, fingerprint); err != nil {
+					return err
+				}
+			}
+			fmt.Fprintf(a.Stdout, "Image imported with fingerprint: %s\n", fingerprint)
+			return nil
+		},
+	}
+	f.add(cmd)
+	return cmd
+}
+
+func (f *importFlags) add(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringArrayVar(&f.aliases, "alias", nil, "Give the image this `NAME`; may be repeated")
+	flags.BoolVar(&f.public, "public", false, "Let everybody who can reach the server use the image")
+	flags.BoolVar(&f.reuse, "reuse", false, "Take aliases away from other images, and delete those that have none left")
+}
+
+// imported says what is to be imported.
+type imported struct {
+	url        string // of the image; else it is in files
+	files      []string
+	remote     string // with its colon; empty for the default one
+	properties map[string]string
+}
+
+func importArgs(args []string) (imported, error) {
+	what := imported{properties: map[string]string{}}
+	for i, arg := range args {
+		key, value, isPair := strings.Cut(arg, "=")
+		switch {
+		case i == 0 && strings.HasPrefix(arg, "http://"):
+			return what, api.Errorf(api.BadRequest, "Only https:// is supported for remote image import")
+		case i == 0 && strings.HasPrefix(arg, "https://"):
+			what.url = arg
+		case isPair && i > 0:
+			what.properties[key] = value
+		case strings.HasSuffix(arg, ":") && what.remote == "":
+			what.remote = arg
+		case what.url != "":
+			return what, api.Errorf(api.BadRequest, "%q is too much: the URL leads to the whole image", arg)
+		case len(what.files) < 2:
+			what.files = append(what.files, arg)
+		default:
+			return what, api.Errorf(api.BadRequest, "%q is too much: an image has two files at most", arg)
+		}
+	}
+	if len(what.files) == 0 && what.url == "" {
+		return what, api.Errorf(api.BadRequest, "No file is named").WithHint("incus image import FILE")
+	}
+	return what, nil
+}
+
+// freeAliases refuses aliases that are taken, before a large image is sent for nothing.
+func freeAliases(ctx context.Context, c *client.Client, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	there, err := c.ImageAliases(ctx)
+	if err != nil {
+		return err
+	}
+	for _, alias := range there {
+		if slices.Contains(names, alias.Name) {
+			return api.Errorf(api.Conflict, "Alias %q already exists", alias.Name).WithHint("choose another name, or take it over with --reuse")
+		}
+	}
+	return nil
+}
+
+// importImage adds the image, and returns its fingerprint. With --reuse it does not give the image its aliases, which are
+// moved afterwards, and is content with an image that is there already.
+func importImage(ctx context.Context, a *cli.App, c *client.Client, what imported, f importFlags) (string, error) {
+	if f.reuse {
+		f.aliases = nil
+	}
+	var op *api.Operation
+	var err error
+	if what.url != "" {
+		post := api.ImagesPost{Source: api.ImagesPostSource{Type: "url", Mode: "pull", URL: what.url}}
+		post.Source.Protocol = "direct"
+		post.Public, post.Properties = f.public, what.properties
+		for _, name := range f.aliases {
+			post.Aliases = append(post.Aliases, api.ImageAlias{Name: name})
+		}
+		op, err = c.CopyImage(ctx, post)
+	} else {
+		op, err = sendImage(ctx, a, c, what, f)
+	}
+	if err != nil {
+		return "", err
+	}
+	return madeImage(ctx, a, c, op, "Importing the image", what.properties, f)
+}
+
+// madeImage waits until the server has an image, and returns its fingerprint. With --reuse it is content with one that is there
+// already.
+func madeImage(ctx context.Context, a *cli.App, c *client.Client, op *api.Operation, title string, properties map[string]string, f importFlags) (string, error) {
+	ended, err := awaitImage(ctx, a, c, op, title)
+	if ended == nil {
+		return "", err
+	}
+	fingerprint, _ := ended.Metadata["fingerprint"].(string)
+	if err != nil && f.reuse && fingerprint != "" && errors.Is(err, api.Conflict) {
+		err = reuseImage(ctx, c, fingerprint, properties, f.public)
+	}
+	return fingerprint, err
+}
+
+// reuseImage gives an image that the server has already what it would have got by the import.
+func reuseImage(ctx context.Context, c *client.Client, fingerprint string, properties map[string]string, public bool) error {
+	return cli.RetryOnConflict(func() error {
+		i, etag, err := c.Image(ctx, fingerprint)
+		if err != nil {
+			return err
+		}
+		if i.Properties == nil {
+			i.Properties = map[string]string{}
+		}
+		maps.Copy(i.Properties, properties)
+		i.Public = i.Public || public
+		return c.UpdateImage(ctx, i.Fingerprint, i.ImagePut, etag)
+	})
+}
+
+// awaitImage waits until the server has an image, however long that takes. If the command is interrupted, the server does
+// not go on either.
+func awaitImage(ctx context.Context, a *cli.App, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
+	ended, err := a.Wait(ctx, c, op, title)
+	if ctx.Err() == nil || !op.MayCancel {
+		return ended, err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	if c.CancelOperation(ctx, op.ID) == nil {
+		err = api.Errorf(api.BadRequest, "interrupted").WithHint("the same command goes on where this one ended")
+	}
+	return nil, err
+}
+
+// sendImage sends the files.
+func sendImage(ctx context.Context, a *cli.App, c *client.Client, what imported, f importFlags) (*api.Operation, error) {
+	progress := a.NewTransfer("Transferring image", 0)
+	defer progress.Clear()
+	var files []client.ImageFile
+	for _, path := range what.files {
+		file, err := openImage(ctx, a, path, len(what.files) == 1)
+		if err != nil {
+			return nil, err
+		}
+		defer file.Close()
+		files = append(files, client.ImageFile{Name: file.name, Content: io.TeeReader(file, progress)})
+	}
+	var rootfs *client.ImageFile
+	if len(files) == 2 {
+		rootfs = &files[1]
+	}
+	return c.ImportImage(ctx, files[0], rootfs, f.public, what.properties, f.aliases)
+}
+
+// An imageFile is a file to send, with the name that the server is told.
+type imageFile struct {
+	io.ReadCloser
+	name string
+}
+
+// openImage opens a file, a pipe, stdin, or a folder if that is allowed.
+func openImage(ctx context.Context, a *cli.App, path string, folder bool) (*imageFile, error) {
+	if path == "-" {
+		return &imageFile{io.NopCloser(a.Stdin), "stdin"}, nil
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	info, err := file.Stat()
+	if err != nil || !info.IsDir() {
+		return &imageFile{file, filepath.Base(path)}, err
+	}
+	file.Close()
+	if !folder {
+		return nil, api.Errorf(api.BadRequest, "%s is a folder", path).WithHint("a folder has the whole image: name it alone")
+	}
+	return packFolder(ctx, path)
+}
+
+// packFolder returns the image that is in a folder. It is packed while it is read.
+func packFolder(ctx context.Context, path string) (*imageFile, error) {
+	for _, name := range []string{"metadata.yaml", "rootfs"} {
+		if _, err := os.Lstat(filepath.Join(path, name)); err != nil {
+			return nil, api.Errorf(api.BadRequest, "%s is no image: it has no %s", path, name).
+				WithHint("the folder needs metadata.yaml and the folder rootfs, and may have templates")
+		}
+	}
+	if os.Geteuid() != 0 {
+		return nil, api.Errorf(api.NotPermitted, "Must run as root to import from directory").
+			WithHint("the files of an image belong to other users than you: use sudo, or fakeroot with tar")
+	}
+	whole, err := filepath.Abs(path)
+	if err != nil {
+		return nil, err
+	}
+	r, w := io.Pipe()
+	go func() { w.CloseWithError(writeFolder(ctx, w, path)) }()
+	return &imageFile{r, filepath.Base(whole) + ".tar.gz"}, nil
+}
+
+func writeFolder(ctx context.Context, out io.Writer, path string) error {
+	packed := gzip.NewWriter(out)
+	t := pack.New(ctx, packed)
+	for _, name := range []string{"metadata.yaml", "templates", "rootfs"} {
+		if err := t.Add(filepath.Join(path, name), name); err != nil && !(name == "templates" && errors.Is(err, os.ErrNotExist)) {
+			return err
+		}
+	}
+	return errors.Join(t.Close(), packed.Close())
+}
+
+// moveAliases gives aliases to an image, and deletes the images that thereby lose their last one.
+func moveAliases(ctx context.Context, a *cli.App, c *client.Client, aliases []string, fingerprint string) error {
+	there, err := c.ImageAliases(ctx)
+	if err != nil {
+		return err
+	}
+	var former []string
+	for _, name := range aliases {
+		put := api.ImageAliasesEntryPut{Target: fingerprint}
+		i := slices.IndexFunc(there, func(alias api.ImageAliasesEntry) bool { return alias.Name == name })
+		if i < 0 {
+			err = c.CreateImageAlias(ctx, api.ImageAliasesPost{ImageAliasesEntryPut: put, Name: name})
+		} else {
+			former, put.Description = append(former, there[i].Target), there[i].Description
+			err = c.UpdateImageAlias(ctx, name, put, "")
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for _, old := range slices.Compact(slices.Sorted(slices.Values(former))) {
+		image, _, err := c.Image(ctx, old)
+		if errors.Is(err, api.NotFound) || err == nil && (len(image.Aliases) > 0 || old == fingerprint) {
+			continue
+		}
+		if err == nil {
+			err = removeImage(ctx, a, c, old)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,117 @@
+package image
+
+import (
+	"archive/tar"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+	"go.yaml.in/yaml/v3"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+)
+
+// imageMetadata is what metadata.yaml says of an image.
+type imageMetadata struct {
+	Architecture string            `yaml:"architecture"`
+	CreationDate int64             `yaml:"creation_date"` // seconds since 1970
+	Properties   map[string]string `yaml:"properties"`
+}
+
+func generateMetadataCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use: "generate-metadata <file>", Short: "Write the metadata of an image whose root file system exists",
+		Long: "Write the metadata of an image whose root file system exists.\n\nIt asks what the image is, and writes a tar with metadata.yaml.\n" +
+			"Then the image can be imported: incus image import <file> <rootfs file>.",
+		Example: "  incus image generate-metadata incus.tar.gz",
+		Args:    cli.ArgsRange(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			metadata, err := askImageMetadata(cmd.Context(), a, time.Now().UTC())
+			if err != nil {
+				return err
+			}
+			if cli.IsStream(args[0], a.RawStdout()) {
+				return metadata.write(a.Stdout)
+			}
+			file, err := os.Create(args[0])
+			if err != nil {
+				return err
+			}
+			defer file.Close()
+			if err := metadata.write(file); err != nil {
+				return err
+			}
+			return file.Close()
+		},
+	}
+}
+
+// askImageMetadata asks the questions of Incus.
+func askImageMetadata(ctx context.Context, a *cli.App, now time.Time) (*imageMetadata, error) {
+	m := &imageMetadata{CreationDate: now.Unix(), Properties: map[string]string{}}
+	p := a.Prompter()
+	p.Out = a.Stderr // stdout may be the file
+	for _, q := range []struct{ key, question, fallback string }{
+		{"os", "Operating system name", ""},
+		{"release", "Release name", ""},
+		{"variant", "Variant name", "default"},
+		{"architecture", "Architecture name", ""},
+		{"description", "Description", ""},
+	} {
+		if q.key == "description" {
+			q.fallback = fmt.Sprintf("%s %s (%s) (%s) (%s)", m.Properties["os"], m.Properties["release"], m.Properties["variant"],
+				m.Properties["architecture"], now.Format("200601021504"))
+		}
+		if q.fallback != "" {
+			q.question += fmt.Sprintf(" [default=%q]", q.fallback)
+		}
+		answer, err := p.Text(ctx, q.question+": ", q.fallback, func(text string) error { return m.check(q.key, text) })
+		if err != nil {
+			return nil, err
+		}
+		m.Properties[q.key] = answer
+	}
+	return m, nil
+}
+
+// check refuses an answer that an image cannot have. It notes the kernel's name of the architecture.
+func (m *imageMetadata) check(key, text string) error {
+	if text == "" {
+		return errors.New("An image needs this")
+	}
+	if key != "architecture" {
+		return nil
+	}
+	known := false
+	if m.Architecture, known = api.Architecture(text); !known {
+		return fmt.Errorf("Architecture isn't supported: %s", text)
+	}
+	return nil
+}
+
+// write writes a compressed tar with the metadata.
+func (m *imageMetadata) write(out io.Writer) error {
+	text, err := yaml.Marshal(m)
+	if err != nil {
+		return err
+	}
+	compressed := gzip.NewWriter(out)
+	packed := tar.NewWriter(compressed)
+	created := time.Unix(m.CreationDate, 0)
+	if err := packed.WriteHeader(&tar.Header{Name: "metadata.yaml", Size: int64(len(text)), Mode: 0o644, ModTime: created}); err != nil {
+		return err
+	}
+	if _, err := packed.Write(text); err != nil {
+		return err
+	}
+	if err := packed.Close(); err != nil {
+		return err
+	}
+	return compressed.Close()
+}

@@ -1,0 +1,179 @@
+package image
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/instanceops"
+)
+
+// publishFlags say what becomes of the image of an instance.
+type publishFlags struct {
+	importFlags
+	force                       bool
+	compression, expire, format string
+}
+
+func NewPublishCommand(a *cli.App) *cobra.Command {
+	var f publishFlags
+	cmd := &cobra.Command{
+		Use: "publish [<remote>:]<instance> [<remote>:] [<key>=<value>...]", Short: "Make an image from an instance",
+		Long: "Make an image from an instance.\n\nThe image has the files and templates of the instance, and its metadata. Properties such as\n" +
+			"description=\"…\" are added to these.",
+		Example: "  incus publish web1 --alias shop description=\"The shop, ready to run\"\n  incus publish --force web1 --alias shop --reuse",
+		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: a.CompleteInstances(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			post, err := publication(a, args, f)
+			if err != nil {
+				return err
+			}
+			return runPublish(cmd.Context(), a, args[0], post, f)
+		},
+	}
+	f.add(cmd)
+	flags := cmd.Flags()
+	flags.BoolVarP(&f.force, "force", "f", false, "If it runs, kill it first, and start it afterwards")
+	flags.StringVar(&f.compression, "compression", "", "Compress with this `PROGRAM`: gzip, zstd, xz or none")
+	flags.StringVar(&f.expire, "expire", "", "Note that the image expires at this `TIME`, such as 2030-12-31T00:00:00Z")
+	flags.StringVar(&f.format, "format", "unified", "The `FORMAT` of the image: unified, which is one file, or split, which is two")
+	return cmd
+}
+
+// publication returns the request for the image. The arguments are the instance, the remote, and properties.
+func publication(a *cli.App, args []string, f publishFlags) (api.ImagesPost, error) {
+	post := api.ImagesPost{Compression: f.compression, Format: f.format}
+	post.Public, post.Properties, post.Source.Type = f.public, map[string]string{}, "instance"
+	from, name, err := a.ParseRemote(args[0])
+	if err != nil {
+		return post, err
+	}
+	if strings.Contains(name, "/") {
+		return post, api.Errorf(api.NotImplemented, "Instances have no snapshots yet that could be published").WithHint("publish the instance itself")
+	}
+	post.Source.Name = name
+	rest := args[1:]
+	if len(rest) > 0 && strings.HasSuffix(rest[0], ":") && !strings.Contains(rest[0], "=") {
+		to, _, err := a.ParseRemote(rest[0])
+		if err != nil {
+			return post, err
+		}
+		if to != from {
+			return post, api.Errorf(api.NotImplemented, "The image is made on the server of the instance, and not on %q", to).
+				WithHint("leave out %s; then copy the image: incus image copy %s:IMAGE %s", rest[0], from, rest[0])
+		}
+		rest = rest[1:]
+	}
+	for _, pair := range cli.JoinKeyValues(rest) {
+		key, value, isPair := strings.Cut(pair, "=")
+		if !isPair {
+			return post, api.Errorf(api.BadRequest, "%q is neither a remote nor a property", pair).WithHint("a property is KEY=VALUE, and a remote ends with a colon")
+		}
+		post.Properties[key] = value
+	}
+	if f.expire != "" {
+		if post.ExpiresAt, err = time.Parse(time.RFC3339, f.expire); err != nil {
+			return post, api.Errorf(api.BadRequest, "Invalid expiration date %q", f.expire).WithHint("write it like this: 2030-12-31T00:00:00Z")
+		}
+	}
+	if !f.reuse {
+		for _, alias := range f.aliases {
+			post.Aliases = append(post.Aliases, api.ImageAlias{Name: alias})
+		}
+	}
+	return post, nil
+}
+
+func runPublish(ctx context.Context, a *cli.App, arg string, post api.ImagesPost, f publishFlags) error {
+	c, name, err := a.ConnectInstance(arg)
+	if err != nil {
+		return err
+	}
+	instance, _, err := c.Instance(ctx, name)
+	if err != nil {
+		return err
+	}
+	if !f.reuse {
+		if err := freeAliases(ctx, c, f.aliases); err != nil {
+			return err
+		}
+	}
+	var fingerprint string
+	publish := func() (err error) {
+		fingerprint, err = makeImage(ctx, a, c, post, f.importFlags)
+		return err
+	}
+	switch {
+	case !instanceops.IsActive(instance.StatusCode):
+		err = publish()
+	case !f.force:
+		return api.Errorf(api.BadRequest, "The instance is currently running. Use --force to have it stopped and restarted")
+	default:
+		err = whileStopped(ctx, a, c, instance, publish)
+	}
+	if err == nil && f.reuse {
+		err = moveAliases(ctx, a, c, f.aliases, fingerprint)
+	}
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(a.Stdout, "Instance published with fingerprint: %s\n", fingerprint)
+	return nil
+}
+
+// afterTime is how long the server may take for what an interrupted command leaves to do.
+const afterTime = 2 * time.Minute
+
+// makeImage lets the server make the image, and returns its fingerprint. If the command is interrupted, makeImage returns when the
+// server has let go of the instance.
+func makeImage(ctx context.Context, a *cli.App, c *client.Client, post api.ImagesPost, f importFlags) (string, error) {
+	op, err := c.CopyImage(ctx, post)
+	if err != nil {
+		return "", err
+	}
+	fingerprint, err := madeImage(ctx, a, c, op, "Publishing instance", post.Properties, f)
+	if ctx.Err() == nil || !errors.Is(err, api.BadRequest) {
+		return fingerprint, err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), afterTime)
+	defer cancel()
+	if ended, err := c.Wait(ctx, op, nil); ended == nil {
+		return "", err
+	}
+	return "", api.Errorf(api.BadRequest, "interrupted").WithHint("nothing is left of the image")
+}
+
+// whileStopped kills an instance that runs, and starts it again after do, however that ends. An ephemeral instance would be
+// deleted, so it is none until it runs again.
+func whileStopped(ctx context.Context, a *cli.App, c *client.Client, i *api.Instance, do func() error) error {
+	keep := func(ctx context.Context, ephemeral bool) error {
+		if !i.Ephemeral {
+			return nil
+		}
+		return instanceops.Update(ctx, a, c, i.Name, func(put *api.InstancePut) error { put.Ephemeral = ephemeral; return nil })
+	}
+	if err := keep(ctx, false); err != nil {
+		return err
+	}
+	timeout := -1
+	err := instanceops.SetState(ctx, a, c, i.Name, api.InstanceStatePut{Action: "stop", Timeout: &timeout, Force: true})
+	stopped := err == nil
+	if stopped {
+		err = do()
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), afterTime)
+	defer cancel()
+	if stopped {
+		if again := instanceops.SetState(ctx, a, c, i.Name, api.InstanceStatePut{Action: "start", Timeout: &timeout}); again != nil {
+			return errors.Join(err, fmt.Errorf("the instance is stopped, and does not start again: %w", again))
+		}
+	}
+	return errors.Join(err, keep(ctx, true))
+}

@@ -1,0 +1,49 @@
+package image
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+)
+
+func refreshCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use: "refresh [<remote>:]<image>...", Short: "Replace images by newer builds",
+		Long:    "Replace images by newer builds, if the servers from which they came have any.\n\nAliases, profiles and other settings stay. Instances are not changed.",
+		Example: "  incus image refresh debian/13",
+		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: a.CompleteArgs(imageNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.ForEach(args, func(arg string) error {
+				c, name, err := a.Connect(arg)
+				if err != nil {
+					return err
+				}
+				return refreshImage(cmd.Context(), a, c, name)
+			})
+		},
+	}
+}
+
+func refreshImage(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+	i, _, err := c.Image(ctx, name)
+	if err != nil {
+		return err
+	}
+	op, err := c.RefreshImage(ctx, i.Fingerprint)
+	if err != nil {
+		return err
+	}
+	ended, err := awaitImage(ctx, a, c, op, "Refreshing the image")
+	if err != nil {
+		return err
+	}
+	if refreshed, _ := ended.Metadata["refreshed"].(bool); refreshed {
+		a.Infof("Image refreshed successfully!")
+	} else {
+		a.Infof("Image already up to date.")
+	}
+	return nil
+}

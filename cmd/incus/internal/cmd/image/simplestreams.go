@@ -1,0 +1,219 @@
+package image
+
+import (
+	"context"
+	"encoding/pem"
+	"errors"
+	"io"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/conf"
+	"incusd/simplestreams"
+)
+
+// An imageServer is a remote that has nothing but images, for everybody.
+type imageServer struct {
+	name string
+	// sources say how to reach it, by one address each.
+	sources []api.ImageSource
+}
+
+// lookupImageServer returns the image server that an argument of the form "remote:image" names, and the image. It returns nil if
+// the remote is a server of ours.
+func lookupImageServer(a *cli.App, arg string) (*imageServer, string, error) {
+	remote, image, err := a.ParseRemote(arg)
+	if err != nil {
+		return nil, "", err
+	}
+	r, known := a.Config().Remote(remote)
+	if !known || r.Protocol == conf.ProtocolIncus {
+		return nil, image, nil
+	}
+	if r.Protocol != conf.ProtocolSimpleStreams {
+		return nil, "", api.Errorf(api.NotImplemented, "The remote %q speaks %s, which is not supported yet", remote, r.Protocol).
+			WithHint("images can come from servers that speak simplestreams")
+	}
+	cert, err := a.Config().ServerCert(remote)
+	if err != nil {
+		return nil, "", err
+	}
+	s := &imageServer{name: remote}
+	for _, addr := range r.Rolling() {
+		source := api.ImageSource{Server: addr, Protocol: r.Protocol}
+		if cert != nil {
+			source.Certificate = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}))
+		}
+		s.sources = append(s.sources, source)
+	}
+	if len(s.sources) == 0 {
+		return nil, "", api.Errorf(api.ConfigInvalid, "The remote %q has no address", remote).WithHint("give it one: incus remote set-urls %s ADDRESS", remote)
+	}
+	return s, image, nil
+}
+
+// images returns what the server lists, from the first address that answers.
+func (s *imageServer) images(ctx context.Context) (images []*simplestreams.Image, err error) {
+	for _, source := range s.sources {
+		if images, err = listImages(ctx, source); err == nil || !errors.Is(err, api.Unavailable) || ctx.Err() != nil {
+			return images, err
+		}
+	}
+	return nil, err
+}
+
+func listImages(ctx context.Context, source api.ImageSource) ([]*simplestreams.Image, error) {
+	server, err := reachImages(source)
+	if err != nil {
+		return nil, err
+	}
+	return server.Images(ctx)
+}
+
+func reachImages(source api.ImageSource) (*simplestreams.Server, error) {
+	way, err := simplestreams.NewClient(source.Certificate, simplestreams.Guard{})
+	if err != nil {
+		return nil, err
+	}
+	return simplestreams.New(source.Server, way, client.UserAgent())
+}
+
+// export gets the files of an image from the first address that answers. It writes each of them to what create returns.
+func (s *imageServer) export(ctx context.Context, i *simplestreams.Image, create func(part, name string) (io.Writer, error)) error {
+	parts := []string{"metadata", "rootfs"}
+	if len(i.Files) == 1 {
+		parts = []string{"image"}
+	}
+	for n, file := range i.Files {
+		var err error
+		for _, source := range s.sources {
+			var server *simplestreams.Server
+			if server, err = reachImages(source); err != nil {
+				return err
+			}
+			var out io.Writer
+			if out, err = create(parts[n], path.Base(file.Path)); err != nil {
+				return err
+			}
+			if err = server.Fetch(ctx, file, out); err == nil || !errors.Is(err, api.Unavailable) || ctx.Err() != nil {
+				break
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// shown returns an image of an image server as one of our servers would show it.
+func shown(i *simplestreams.Image) api.Image {
+	out := api.Image{
+		ImagePut: api.ImagePut{Properties: i.Properties, Public: true, ExpiresAt: i.ExpiresAt}, Architecture: i.Architecture, Fingerprint: i.Fingerprint,
+		Size: i.Size(), Type: "container", CreatedAt: i.CreatedAt, UploadedAt: i.CreatedAt,
+	}
+	for _, name := range i.Aliases {
+		if i.Architecture == ownArchitecture() {
+			out.Aliases = append(out.Aliases, api.ImageAlias{Name: name})
+		}
+		out.Aliases = append(out.Aliases, api.ImageAlias{Name: name + "/" + i.Listed})
+	}
+	return out
+}
+
+// find returns one image of the server as one of our servers would show it.
+func (s *imageServer) find(ctx context.Context, name string) (*api.Image, error) {
+	i, err := s.listed(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	found := shown(i)
+	return &found, nil
+}
+
+// listed returns one image of the server. Without an architecture in its name, it is that of this machine.
+func (s *imageServer) listed(ctx context.Context, name string) (*simplestreams.Image, error) {
+	images, err := s.images(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return simplestreams.Find(images, name, api.RunnableArchitectures(ownArchitecture()))
+}
+
+// ownArchitecture returns the kernel's name for the architecture of this machine.
+func ownArchitecture() string {
+	agent := client.UserAgent()
+	return strings.TrimSuffix(agent[strings.LastIndexByte(agent, ' ')+1:], ")")
+}
+
+// list returns the images that fit all filters. As on our servers, a value is a regular expression for the whole text.
+func (s *imageServer) list(ctx context.Context, filters []string) ([]api.Image, error) {
+	listed, err := s.images(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var words []string
+	wanted := map[string]*regexp.Regexp{}
+	for _, filter := range filters {
+		key, value, isPair := strings.Cut(filter, "=")
+		if !isPair {
+			words = append(words, filter)
+			continue
+		}
+		if wanted[strings.TrimPrefix(key, "properties.")], err = regexp.Compile("(?i)^(?:" + value + ")$"); err != nil {
+			return nil, api.Errorf(api.BadRequest, "Invalid filter %q: %v", filter, err)
+		}
+	}
+	images := []api.Image{}
+	for _, one := range listed {
+		i, fits := shown(one), true
+		for key, value := range wanted {
+			text := i.Properties[key]
+			switch key {
+			case "architecture":
+				fits = fits && (value.MatchString(i.Architecture) || value.MatchString(text))
+				continue
+			case "type":
+				text = i.Type
+			case "fingerprint":
+				text = i.Fingerprint
+			}
+			fits = fits && value.MatchString(text)
+		}
+		if fits && !slices.ContainsFunc(words, func(word string) bool {
+			return !hasWords(i, []string{word}) && !strings.Contains(i.Properties["architecture"], word)
+		}) {
+			images = append(images, i)
+		}
+	}
+	return images, nil
+}
+
+// aliases returns the names of the server's images, each once. A name without an architecture means the image for this machine,
+// if there is one.
+func (s *imageServer) aliases(ctx context.Context) ([]api.ImageAliasesEntry, error) {
+	listed, err := s.images(ctx)
+	if err != nil {
+		return nil, err
+	}
+	means, runnable := map[string]string{}, api.RunnableArchitectures(ownArchitecture())
+	for _, i := range listed {
+		for _, name := range i.Aliases {
+			means[name+"/"+i.Listed] = i.Fingerprint
+			if best, err := simplestreams.Find(listed, name, runnable); err == nil {
+				means[name] = best.Fingerprint
+			}
+		}
+	}
+	out := []api.ImageAliasesEntry{}
+	for _, name := range slices.Sorted(maps.Keys(means)) {
+		out = append(out, api.ImageAliasesEntry{ImageAliasesEntryPut: api.ImageAliasesEntryPut{Target: means[name]}, Name: name, Type: "container"})
+	}
+	return out, nil
+}

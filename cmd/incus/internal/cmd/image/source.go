@@ -1,0 +1,158 @@
+package image
+
+import (
+	"cmp"
+	"context"
+	"encoding/pem"
+	"errors"
+	"strings"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/conf"
+)
+
+// connectImages returns a client that reads the images of the remote in "[remote:]image", and the image. The remote may be a server
+// that shows images to anybody, and does not know this client.
+func connectImages(a *cli.App, arg string) (*client.Client, string, error) {
+	remote, image, err := a.ParseRemote(arg)
+	if err != nil {
+		return nil, "", err
+	}
+	r, _ := a.Config().Remote(remote)
+	if !r.Public || r.Protocol != conf.ProtocolIncus || len(r.Addrs) == 0 {
+		return a.Connect(arg)
+	}
+	a.Conn = &cli.Connection{Name: remote, Remote: r}
+	cert, err := a.Config().ServerCert(remote)
+	if err != nil {
+		return nil, "", err
+	}
+	if a.Conn.TLS, err = a.TLSRemote(a.Conn, cert, nil); err != nil {
+		return nil, "", err
+	}
+	a.Conn.Client = a.Conn.TLS.Client(a.ClientOptions())
+	return a.Conn.Client, image, nil
+}
+
+// leadingImages is images for the remote that args may begin with. It returns the other arguments, too.
+func leadingImages(a *cli.App, args []string) (*client.Client, []string, error) {
+	remote := ""
+	if len(args) > 0 && strings.HasSuffix(args[0], ":") {
+		remote, args = args[0], args[1:]
+	}
+	c, _, err := connectImages(a, remote)
+	return c, args, err
+}
+
+// pullSources returns how another server gets an image from the remote of the client from, by each address of the remote. name is
+// what the user has called the image.
+func pullSources(ctx context.Context, a *cli.App, from *client.Client, remote, name string, image *api.Image) ([]api.ImagesPostSource, error) {
+	way := api.ImagesPostSource{Fingerprint: image.Fingerprint, Project: from.InProject()}
+	way.Protocol = conf.ProtocolIncus
+	r, _ := a.Config().Remote(remote)
+	addresses := r.Rolling()
+	if r.Public {
+		cert, err := a.Config().ServerCert(remote)
+		if err != nil {
+			return nil, err
+		}
+		if cert != nil {
+			way.Certificate = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}))
+		}
+	} else {
+		server, _, err := from.Server(ctx)
+		if err != nil {
+			return nil, err
+		}
+		addresses, way.Certificate = server.Environment.Addresses, server.Environment.Certificate
+	}
+	if len(addresses) == 0 {
+		return nil, api.Errorf(api.NoAddress, "The source server isn't listening on the network").
+			WithHint("copy the image through this machine: incus image copy --mode relay")
+	}
+	if image.Public {
+		way.Fingerprint = name // so that the target finds newer builds
+	} else {
+		var err error
+		if way.Secret, err = from.ImageSecret(ctx, image.Fingerprint); err != nil {
+			return nil, err
+		}
+	}
+	ways := make([]api.ImagesPostSource, len(addresses))
+	for i, address := range addresses {
+		ways[i] = way
+		ways[i].Server = "https://" + strings.TrimPrefix(address, "https://")
+	}
+	return ways, nil
+}
+
+// InstanceSources returns what an instance of the server c is made from, with one entry for each address at which the server may get
+// the image. arg names the instance. Without an image the instance is empty.
+func InstanceSources(ctx context.Context, a *cli.App, c *client.Client, arg, image, kind string) ([]api.InstanceSource, error) {
+	if image == "" {
+		return []api.InstanceSource{{Type: "none"}}, nil
+	}
+	remote, name, err := a.ParseRemote(image)
+	if err != nil {
+		return nil, err
+	}
+	name = cmp.Or(name, "default")
+	here, _, err := a.ParseRemote(arg)
+	if err != nil {
+		return nil, err
+	}
+	if remote != here {
+		return sourcesElsewhere(ctx, a, remote, name)
+	}
+	found, _, err := c.Image(ctx, name)
+	switch {
+	case errors.Is(err, api.NotFound):
+		return nil, api.Errorf(api.NotFound, "Image %q not found", name).WithHint("see incus image list")
+	case err != nil:
+		return nil, err
+	case kind != found.Type && found.Type == api.InstanceContainer:
+		return nil, errors.New("Asked for a VM but image is of type container")
+	}
+	return []api.InstanceSource{{Type: "image", Fingerprint: found.Fingerprint}}, nil
+}
+
+// sourcesElsewhere is sources for an image of another remote. One that is not public is opened by a secret.
+func sourcesElsewhere(ctx context.Context, a *cli.App, remote, name string) ([]api.InstanceSource, error) {
+	server, _, err := lookupImageServer(a, remote+":")
+	if err != nil {
+		return nil, err
+	}
+	var ways []api.ImagesPostSource
+	if server != nil {
+		for _, source := range server.sources {
+			ways = append(ways, api.ImagesPostSource{ImageSource: source})
+		}
+	} else {
+		from, _, err := connectImages(a, remote+":")
+		if err != nil {
+			return nil, err
+		}
+		image, _, err := from.Image(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		if ways, err = pullSources(ctx, a, from, remote, name, image); err != nil {
+			return nil, err
+		}
+	}
+	sources := make([]api.InstanceSource, len(ways))
+	for i, way := range ways {
+		sources[i] = api.InstanceSource{Type: "image", Mode: "pull", Server: way.Server, Protocol: way.Protocol, Certificate: way.Certificate}
+		if way.Project != api.DefaultProject {
+			sources[i].Project = way.Project
+		}
+		if way.Secret == "" {
+			sources[i].Alias = name
+		} else {
+			sources[i].Fingerprint, sources[i].Secret = way.Fingerprint, way.Secret
+		}
+	}
+	return sources, nil
+}

@@ -1,0 +1,122 @@
+// Package info implements "incus info".
+package info
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/table"
+)
+
+// serverInfo is a server as "incus info" prints it. It has the number of API extensions and not their names, because
+// there are hundreds.
+type serverInfo struct {
+	api.ServerPut      `yaml:",inline"`
+	APIExtensionsCount int                   `yaml:"api_extensions_count"`
+	APIStatus          string                `yaml:"api_status"`
+	APIVersion         string                `yaml:"api_version"`
+	Auth               string                `yaml:"auth"`
+	Public             bool                  `yaml:"public"`
+	AuthMethods        []string              `yaml:"auth_methods"`
+	AuthUserName       string                `yaml:"auth_user_name"`
+	AuthUserMethod     string                `yaml:"auth_user_method"`
+	Environment        api.ServerEnvironment `yaml:"environment"`
+}
+
+func NewCommand(a *cli.App) *cobra.Command {
+	var target, log string
+	var access, resources, sensitive bool
+	cmd := &cobra.Command{
+		Use:   "info [<remote>:][<instance>]",
+		Short: "Show what an instance does, or what the server is and runs on",
+		Long: "Show what an instance does. Without one, show what the server is and runs on.\n\n" +
+			"With --resources, show what its machine is made of: processors, memory, disks, network cards.\n" +
+			"For programs, incus query /1.0/resources tells the same as JSON.",
+		Example:           "  incus info web1\n  incus info web1 --show-log\n  incus info --resources --target server2",
+		Args:              cli.ArgsRange(0, 1),
+		ValidArgsFunction: a.CompleteInstances(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.Connect(append(args, "")[0])
+			switch {
+			case err != nil:
+				return err
+			case name != "" && target != "":
+				return cli.InstanceTargetError()
+			case name != "" && resources:
+				return api.Errorf(api.BadRequest, "--resources cannot be used with instances")
+			case name != "" && access:
+				clients, err := c.InstanceAccess(cmd.Context(), name)
+				if err != nil {
+					return err
+				}
+				return table.WriteYAML(a.Stdout, clients)
+			case name != "":
+				return showInstance(cmd.Context(), a, c, name, log)
+			case access, log != "":
+				return api.Errorf(api.BadRequest, "--show-access and --show-log are about an instance").WithHint("usage: %s", cmd.UseLine())
+			}
+			if c, err = cli.WithTarget(cmd.Context(), c, target); err != nil {
+				return err
+			}
+			if resources {
+				found, err := c.Resources(cmd.Context())
+				if err != nil {
+					return err
+				}
+				printResources(a.Stdout, found)
+				return nil
+			}
+			server, _, err := c.Server(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if sensitive {
+				return table.WriteYAML(a.Stdout, server)
+			}
+			return table.WriteYAML(a.Stdout, newServerInfo(server))
+		},
+	}
+	cmd.Flags().BoolVar(&resources, "resources", false, "Show what the machine is made of")
+	cmd.Flags().BoolVar(&access, "show-access", false, "Show only who may use the instance")
+	cmd.Flags().BoolVar(&sensitive, "show-sensitive", false, "Show all of the server's answer: its certificate, secrets and API extensions")
+	cmd.Flags().StringVar(&log, "show-log", "", "Show the last log of the instance, too, or another `FILE`")
+	cmd.Flags().Lookup("show-log").NoOptDefVal = "lxc.log"
+	a.AddTargetFlag(cmd, &target)
+	return cmd
+}
+
+func newServerInfo(s *api.Server) serverInfo {
+	info := serverInfo{
+		ServerPut:          api.ServerPut{Config: masked(s.Config)},
+		APIExtensionsCount: len(s.APIExtensions),
+		APIStatus:          s.APIStatus,
+		APIVersion:         s.APIVersion,
+		Auth:               s.Auth,
+		Public:             s.Public,
+		AuthMethods:        s.AuthMethods,
+		AuthUserName:       s.AuthUserName,
+		AuthUserMethod:     s.AuthUserMethod,
+		Environment:        s.Environment,
+	}
+	info.Environment.Certificate = "" // the fingerprint is enough
+	return info
+}
+
+// masked hides the values of keys that look like secrets by the last part of their name, because people copy this
+// output into reports.
+func masked(config api.ConfigMap) api.ConfigMap {
+	out := make(api.ConfigMap, len(config))
+	for key, value := range config {
+		last := key[strings.LastIndexByte(key, '.')+1:]
+		for _, ending := range []string{"key", "cert", "hmac", "password", "secret", "token"} {
+			if strings.HasSuffix(last, ending) && value != "" {
+				value = "SENSITIVE"
+			}
+		}
+		out[key] = value
+	}
+	return out
+}

@@ -1,0 +1,132 @@
+package info
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+)
+
+// showInstance prints what an instance is and does. log is the name of a log file to print, too; "" for none.
+func showInstance(ctx context.Context, a *cli.App, c *client.Client, name, log string) error {
+	instance, err := c.InstanceFull(ctx, name)
+	if err != nil {
+		return err
+	}
+	writeInstance(a, instance)
+	if log == "" {
+		return nil
+	}
+	text, err := c.InstanceLog(ctx, name, log)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(a.Stdout, "\nLog (%s):\n\n%s\n", log, text)
+	return nil
+}
+
+func writeInstance(a *cli.App, i *api.InstanceFull) {
+	o := outline{w: a.Stdout}
+	o.line("Name", i.Name)
+	fmt.Fprintf(a.Stdout, "Description: %s\n", i.Description)
+	o.line("Status", strings.ToUpper(i.Status))
+	if i.Ephemeral {
+		o.line("Type", i.Type+" (ephemeral)")
+	} else {
+		o.line("Type", i.Type)
+	}
+	o.line("Architecture", i.Architecture)
+	if i.Location != "none" {
+		o.line("Location", i.Location)
+	}
+	isRunning := i.State != nil && i.State.PID != 0
+	if isRunning {
+		o.line("PID", strconv.FormatInt(i.State.PID, 10))
+	}
+	o.line("Created", a.FormatTime(i.CreatedAt))
+	o.line("Last Used", a.FormatTime(i.LastUsedAt))
+	if isRunning {
+		o.line("Started", a.FormatTime(i.State.StartedAt))
+		fmt.Fprintln(a.Stdout)
+		o.section("Resources", func(o outline) { writeState(o, i.State) })
+	}
+}
+
+// writeState writes what an instance uses. What is 0 is not known.
+func writeState(o outline, s *api.InstanceState) {
+	size := func(o outline, name string, bytes int64) {
+		if bytes > 0 {
+			o.line(name, cli.FormatSize(uint64(bytes)))
+		}
+	}
+	o.line("Processes", strconv.FormatInt(s.Processes, 10))
+	disks := maps.Clone(s.Disk)
+	maps.DeleteFunc(disks, func(_ string, d api.InstanceStateDisk) bool { return d.Usage <= 0 })
+	if len(disks) > 0 {
+		o.section("Disk usage", func(o outline) {
+			for _, name := range slices.Sorted(maps.Keys(disks)) {
+				size(o, name, disks[name].Usage)
+			}
+		})
+	}
+	if s.CPU.Usage > 0 {
+		o.section("CPU usage", func(o outline) { o.line("CPU usage (in seconds)", strconv.FormatInt(s.CPU.Usage/1e9, 10)) })
+	}
+	if m := s.Memory; cmp.Or(m.Usage, m.UsagePeak, m.SwapUsage, m.SwapUsagePeak) > 0 {
+		o.section("Memory usage", func(o outline) {
+			size(o, "Memory (current)", m.Usage)
+			size(o, "Memory (peak)", m.UsagePeak)
+			size(o, "Swap (current)", m.SwapUsage)
+			size(o, "Swap (peak)", m.SwapUsagePeak)
+		})
+	}
+	if len(s.Network) > 0 {
+		o.section("Network usage", func(o outline) {
+			for _, name := range slices.Sorted(maps.Keys(s.Network)) {
+				o.section(name, func(o outline) { writeNetwork(o, s.Network[name]) })
+			}
+		})
+	}
+}
+
+func writeNetwork(o outline, n api.InstanceStateNetwork) {
+	o.line("Type", n.Type)
+	o.line("State", strings.ToUpper(n.State))
+	o.line("Host interface", n.HostName)
+	o.line("MAC address", n.Hwaddr)
+	if n.MTU != 0 {
+		o.line("MTU", strconv.Itoa(n.MTU))
+	}
+	o.line("Bytes received", formatTraffic(n.Counters.BytesReceived))
+	o.line("Bytes sent", formatTraffic(n.Counters.BytesSent))
+	o.line("Packets received", strconv.FormatInt(n.Counters.PacketsReceived, 10))
+	o.line("Packets sent", strconv.FormatInt(n.Counters.PacketsSent, 10))
+	if len(n.Addresses) > 0 {
+		o.section("IP addresses", func(o outline) {
+			for _, address := range n.Addresses {
+				text := fmt.Sprintf("%s/%s (%s)", address.Address, address.Netmask, address.Scope)
+				o.line(address.Family, strings.Repeat(" ", max(0, len("inet6")-len(address.Family)))+text)
+			}
+		})
+	}
+}
+
+// formatTraffic writes how much was sent, with the decimal units that are usual for networks.
+func formatTraffic(bytes int64) string {
+	const unit = 1000
+	if bytes < unit {
+		return strconv.FormatInt(bytes, 10) + "B"
+	}
+	size, i := float64(bytes)/unit, 0
+	for size >= unit && i < 5 {
+		size, i = size/unit, i+1
+	}
+	return fmt.Sprintf("%.2f%cB", size, "kMGTPE"[i])
+}

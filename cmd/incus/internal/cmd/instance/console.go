@@ -1,0 +1,161 @@
+package instance
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+)
+
+// detachTime is how long the server may take to end a console that the user leaves.
+const detachTime = 2 * time.Second
+
+// consoleType is the one type of consoles that containers have.
+const consoleType = "console"
+
+func consoleCommand(a *cli.App) *cobra.Command {
+	var force, log bool
+	var kind string
+	cmd := &cobra.Command{
+		Use: "console [<remote>:]<instance>", Short: "Use the console of an instance, or show what was on it",
+		Long: "Use the console of an instance, or show what was on it.\n\nThe console has what the instance writes while it boots, and mostly a login prompt: press Enter to see it.\n" +
+			"For a shell without a password, use incus shell.",
+		Example:           "  incus console web1\n  incus console web1 --show-log",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteInstances(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.ConnectInstance(args[0])
+			if err != nil {
+				return err
+			}
+			if !log {
+				return attachConsole(cmd.Context(), a, c, name, api.InstanceConsolePost{Type: kind, Force: force}, false)
+			}
+			text, err := c.InstanceConsoleLog(cmd.Context(), name)
+			if err == nil {
+				fmt.Fprintf(a.Stdout, "%s\n", text)
+			}
+			return err
+		},
+	}
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Take the console over from another user")
+	cmd.Flags().BoolVar(&log, "show-log", false, "Show what was on the console since the instance was started")
+	cmd.Flags().StringVarP(&kind, "type", "t", consoleType, "Use this `TYPE` of console; containers have one")
+	return cmd
+}
+
+// needsConsole refuses a console without a terminal. The first text is that of the protocol's client.
+func needsConsole(a *cli.App) error {
+	if a.StdinIsTerminal {
+		return nil
+	}
+	return api.Errorf(api.BadRequest, "inappropriate ioctl for device").WithHint("a console needs a terminal; to see what was on it: incus console INSTANCE --show-log")
+}
+
+// attachConsole connects the terminal with the console of an instance, until the user leaves or the instance stops. With log,
+// it first shows what was on the console.
+func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name string, post api.InstanceConsolePost, log bool) error {
+	if err := needsConsole(a); err != nil {
+		return err
+	}
+	post.Width, post.Height = a.TerminalSize()
+	console, err := c.Console(ctx, name, post)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	signals, stop := a.NotifySignals()
+	defer stop()
+	restore, err := a.MakeRaw()
+	if err != nil {
+		return err
+	}
+	defer restore()
+	fmt.Fprint(a.Stdout, "To detach from the console, press: <ctrl>+a q\r\n")
+	if log {
+		text, err := c.InstanceConsoleLog(ctx, name)
+		if err != nil {
+			return err
+		}
+		if _, err := a.Stdout.Write(text); err != nil {
+			return err
+		}
+	}
+	var once sync.Once
+	left := make(chan struct{})
+	leave := func() {
+		once.Do(func() {
+			close(left)
+			go console.Detach()
+			time.AfterFunc(detachTime, cancel) // the server does not answer
+		})
+	}
+	go func() {
+		for {
+			select {
+			case s := <-signals:
+				switch s {
+				case unix.SIGWINCH:
+					width, height := a.TerminalSize()
+					_ = console.Resize(ctx, width, height) // else the console has just ended
+				case unix.SIGTSTP, unix.SIGCONT:
+				default:
+					leave()
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	err = console.Run(ctx, &keys{from: a.Stdin, leave: leave}, a.Stdout)
+	select {
+	case <-left:
+		return nil
+	default:
+	}
+	if err != nil {
+		fmt.Fprint(a.Stdout, "\r\n") // the message begins a line
+	}
+	return err
+}
+
+// keys is what the user types. Ctrl-a and q leaves the console. Ctrl-a is sent when it is pressed twice.
+type keys struct {
+	from           io.Reader
+	leave          func()
+	commands, left bool // the last key was Ctrl-a; the user has left
+}
+
+func (k *keys) Read(b []byte) (int, error) {
+	for {
+		if k.left { // all keys before are sent
+			k.leave()
+			return 0, io.EOF
+		}
+		n, err := k.from.Read(b)
+		typed := b[:0]
+		for _, key := range b[:n] {
+			if !k.commands && key == 1 {
+				k.commands = true
+				continue
+			}
+			if k.left = k.commands && key == 'q'; k.left {
+				break
+			}
+			k.commands = false
+			typed = append(typed, key)
+		}
+		if len(typed) > 0 || err != nil {
+			return len(typed), err
+		}
+	}
+}

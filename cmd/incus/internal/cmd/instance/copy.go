@@ -1,0 +1,211 @@
+package instance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+)
+
+// instanceCopyFlags say how a copy differs from its source.
+type instanceCopyFlags struct {
+	config, devices, profiles   []string
+	noProfiles, ephemeral       bool
+	target, project, pool, mode string
+	instanceOnly, stateless     bool
+	inconsistent                bool
+	refresh, excludeOlder       bool
+}
+
+func copyCommand(a *cli.App) *cobra.Command {
+	var f instanceCopyFlags
+	cmd := &cobra.Command{
+		Use: "copy [<remote>:]<source> [[<remote>:]<destination>]", Aliases: []string{"cp"}, Short: "Copy an instance",
+		Long: "Copy an instance.\n\nThe copy is stopped. It has the files, the configuration and the devices of its source, and MAC addresses of its own.",
+		Example: "  incus copy web1 web2\n  incus copy web1 web2 --target server2 --storage fast\n" +
+			"  incus copy web1 web2 -c limits.memory=1GiB -d root,size=20GiB",
+		Args:              cli.ArgsRange(1, 2),
+		ValidArgsFunction: a.CompleteInstances(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return copyInstance(cmd.Context(), a, args[0], append(args, "")[1], f)
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringArrayVarP(&f.config, "config", "c", nil, "Set a configuration key, as `KEY=VALUE`; may be repeated")
+	flags.StringArrayVarP(&f.devices, "device", "d", nil, "Set a key of a device, as `DEVICE,KEY=VALUE`; may be repeated")
+	flags.StringArrayVarP(&f.profiles, "profile", "p", nil, "Use the `PROFILE` instead of those of the source; may be repeated")
+	flags.BoolVar(&f.noProfiles, "no-profiles", false, "Use no profile")
+	flags.BoolVarP(&f.ephemeral, "ephemeral", "e", false, "Delete the copy when it stops")
+	flags.StringVarP(&f.pool, "storage", "s", "", "Put it on the storage `POOL`")
+	flags.StringVar(&f.target, "target", "", "Put it on the cluster `MEMBER`, or on one of @GROUP")
+	flags.StringVar(&f.project, "target-project", "", "Put it into the `PROJECT`")
+	flags.BoolVar(&f.instanceOnly, "instance-only", false, "Copy it without its snapshots")
+	flags.BoolVar(&f.stateless, "stateless", false, "Copy the files of an instance that runs, and not its memory; it is always so")
+	flags.BoolVar(&f.inconsistent, "allow-inconsistent", false, "Let an instance that runs change its files while they are copied")
+	flags.BoolVar(&f.refresh, "refresh", false, "Bring a copy up to date that is there already")
+	flags.BoolVar(&f.excludeOlder, "refresh-exclude-older", false, "Leave snapshots out that are older than the newest one of the copy")
+	flags.StringVar(&f.mode, "mode", "pull", "Which `SERVER` connects to the other: pull, push or relay. It counts between clusters only")
+	cli.MustCompleteFlag(cmd, "target", a.CompleteMembers(cli.AnyPosition))
+	for flag, collection := range map[string]string{"profile": "profiles", "storage": "storage-pools", "target-project": "projects"} {
+		cli.MustCompleteFlag(cmd, flag, a.Complete(cli.AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) { return c.Names(ctx, collection) }))
+	}
+	return cmd
+}
+
+// copyInstance copies the instance that source names. destination may have a remote, a name, both or nothing.
+func copyInstance(ctx context.Context, a *cli.App, source, destination string, f instanceCopyFlags) error {
+	copied, err := copyName(a, source, destination, f)
+	if err != nil {
+		return err
+	}
+	c, name, err := a.Connect(source)
+	if err != nil {
+		return err
+	}
+	to := c
+	if f.project != "" {
+		to = c.WithProject(f.project)
+	}
+	if f.target != "" {
+		server, _, err := c.Server(ctx)
+		if err != nil {
+			return err
+		}
+		if !server.Environment.ServerClustered {
+			return api.Errorf(api.BadRequest, "To use --target, the destination remote must be a cluster")
+		}
+	}
+	instance, _, err := c.Instance(ctx, name)
+	if err != nil {
+		return err
+	}
+	post := api.InstancesPost{InstancePut: instance.InstancePut, Name: copied, Type: instance.Type}
+	if err := changeCopy(ctx, to, &post.InstancePut, f); err != nil {
+		return err
+	}
+	post.Source = api.InstanceSource{Type: "copy", Source: name, InstanceOnly: f.instanceOnly, AllowInconsistent: f.inconsistent, Refresh: f.refresh}
+	if to.InProject() != c.InProject() {
+		post.Source.Project = c.InProject()
+	}
+	op, err := to.WithTarget(f.target).CreateInstance(ctx, post)
+	if err != nil {
+		return err
+	}
+	if _, err = a.Wait(ctx, to, op, "Transferring instance"); err != nil || !f.refresh {
+		return err
+	}
+	return redefine(ctx, a, to, copied, post.InstancePut)
+}
+
+// redefine gives a copy that was there before the present definition of its source. It keeps what is its own: its identity
+// and MAC addresses, and the storage pool that it is on.
+func redefine(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstancePut) error {
+	now, etag, err := c.Instance(ctx, name)
+	if err != nil {
+		return err
+	}
+	for key, value := range now.Config {
+		if strings.HasPrefix(key, "volatile.") {
+			put.Config[key] = value
+		}
+	}
+	if own := rootOf(now.ExpandedDevices); own != "" {
+		if root := rootOf(put.Devices); root != "" {
+			put.Devices[root]["pool"] = now.ExpandedDevices[own]["pool"]
+		} else if now.Devices[own] != nil {
+			put.Devices[own] = now.Devices[own]
+		}
+	}
+	op, err := c.UpdateInstance(ctx, name, put, etag)
+	if err == nil {
+		_, err = a.Wait(ctx, c, op, "")
+	}
+	return err
+}
+
+// rootOf returns the name of the root disk, or "".
+func rootOf(devices map[string]api.ConfigMap) string {
+	for name, device := range devices {
+		if device["type"] == "disk" && device["path"] == "/" {
+			return name
+		}
+	}
+	return ""
+}
+
+// copyName returns the name of the copy. It refuses what cannot be copied before anything is asked of a server.
+func copyName(a *cli.App, source, destination string, f instanceCopyFlags) (string, error) {
+	from, name, err := a.ParseRemote(source)
+	if err != nil {
+		return "", err
+	}
+	to, copied, err := a.ParseRemote(destination)
+	if err != nil {
+		return "", err
+	}
+	instance, _, isSnapshot := strings.Cut(name, "/")
+	if copied == "" && destination != "" && f.target == "" {
+		copied = instance
+	}
+	switch {
+	case name == "":
+		return "", api.Errorf(api.BadRequest, "You must specify a source instance name").WithHint("see incus list")
+	case f.refresh && f.noProfiles:
+		return "", errors.New("--no-profiles cannot be used with --refresh")
+	case copied == "":
+		return "", api.Errorf(api.BadRequest, "You must specify a destination instance name").WithHint("incus copy %s NAME", source)
+	case isSnapshot && f.instanceOnly:
+		return "", errors.New("--instance-only can't be passed when the source is a snapshot")
+	case isSnapshot && f.refresh:
+		return "", errors.New("--refresh can only be used with instances")
+	case isSnapshot:
+		return "", api.Errorf(api.NotImplemented, "Instances have no snapshots yet that could be copied").WithHint("copy the instance itself: incus copy %s %s", instance, copied)
+	case destination != "" && from != to:
+		return "", api.Errorf(api.NotImplemented, "Instances cannot be copied from one cluster to another yet").
+			WithHint("make an instance on %s from the same image, and bring the files there: incus file pull -r, incus file push -r", to)
+	}
+	return copied, nil
+}
+
+// changeCopy makes the definition of the copy from that of the source. to is a client for the project of the copy.
+func changeCopy(ctx context.Context, to *client.Client, put *api.InstancePut, f instanceCopyFlags) error {
+	if put.Config == nil {
+		put.Config = api.ConfigMap{}
+	}
+	if put.Devices == nil {
+		put.Devices = map[string]api.ConfigMap{}
+	}
+	maps.DeleteFunc(put.Config, func(key, _ string) bool {
+		return strings.HasPrefix(key, "volatile.") && key != "volatile.base_image"
+	})
+	values, err := cli.ParseKeyValues(f.config)
+	if err != nil {
+		return err
+	}
+	maps.Copy(put.Config, values)
+	put.Ephemeral = f.ephemeral
+	switch {
+	case f.noProfiles:
+		put.Profiles = []string{}
+	case f.profiles != nil:
+		put.Profiles = f.profiles
+	}
+	if err := overrideDevices(ctx, to, put, f.devices); err != nil {
+		return err
+	}
+	if f.pool != "" {
+		root := cmp.Or(rootOf(put.Devices), "root")
+		if put.Devices[root] == nil {
+			put.Devices[root] = api.ConfigMap{"type": "disk", "path": "/"}
+		}
+		put.Devices[root]["pool"] = f.pool
+	}
+	return nil
+}

@@ -1,0 +1,271 @@
+package instance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/cmd/image"
+	"incusd/cmd/incus/internal/device"
+)
+
+// createFlags describe a new instance.
+type createFlags struct {
+	config, devices, profiles []string
+	environmentFile           string
+	network, pool             string
+	kind, target, description string
+	console                   string
+	empty, ephemeral          bool
+	noProfiles, machine       bool
+}
+
+func (f *createFlags) add(a *cli.App, cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringArrayVarP(&f.config, "config", "c", nil, "Set a configuration key, as `KEY=VALUE`; may be repeated")
+	flags.StringArrayVarP(&f.devices, "device", "d", nil, "Set a key of a device, as `DEVICE,KEY=VALUE`; may be repeated")
+	flags.StringArrayVarP(&f.profiles, "profile", "p", nil, "Use the `PROFILE`; may be repeated")
+	flags.BoolVar(&f.noProfiles, "no-profiles", false, "Use no profile")
+	flags.StringVar(&f.environmentFile, "environment-file", "", "Read environment variables from `FILE`, one KEY=VALUE in each line")
+	flags.StringVarP(&f.network, "network", "n", "", "Connect it to the `NETWORK`")
+	flags.StringVarP(&f.pool, "storage", "s", "", "Put it on the storage `POOL`")
+	flags.StringVarP(&f.kind, "type", "t", "", "Give it what a `TYPE` of machine has, such as c2-m4 for two processors and 4 GiB of memory")
+	flags.StringVar(&f.target, "target", "", "Put it on the cluster `MEMBER`, or on one of @GROUP")
+	flags.StringVar(&f.description, "description", "", "Describe it as `TEXT`")
+	flags.BoolVar(&f.empty, "empty", false, "Give it an empty file system, with which it cannot start")
+	flags.BoolVarP(&f.ephemeral, "ephemeral", "e", false, "Delete it when it stops")
+	flags.BoolVar(&f.machine, "vm", false, "Make a virtual machine, which this server refuses")
+	cli.MustCompleteFlag(cmd, "target", a.CompleteMembers(cli.AnyPosition))
+	for flag, collection := range map[string]string{"profile": "profiles", "network": "networks", "storage": "storage-pools"} {
+		cli.MustCompleteFlag(cmd, flag, a.Complete(cli.AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) { return c.Names(ctx, collection) }))
+	}
+}
+
+const createHelp = "\n\nThe image is one of the server, by its alias or fingerprint, or of an image server: images:debian/13.\n" +
+	"Without a name for the instance, the server chooses one.\n" +
+	"When stdin is no terminal, configuration, devices and profiles are read from there as YAML."
+
+func createCommand(a *cli.App) *cobra.Command {
+	cmd := newInstanceCommand(a, "create", "Create an instance", "Creating", false)
+	cmd.Aliases = []string{"init"}
+	return cmd
+}
+
+func launchCommand(a *cli.App) *cobra.Command {
+	return newInstanceCommand(a, "launch", "Create an instance and start it", "Launching", true)
+}
+
+func newInstanceCommand(a *cli.App, verb, short, doing string, start bool) *cobra.Command {
+	var flags createFlags
+	cmd := &cobra.Command{
+		Use: verb + " ([<remote>:]<image> | --empty) [[<remote>:]<name>]", Short: short, Long: short + "." + createHelp,
+		Example: "  incus " + verb + " images:debian/13 web1\n  incus " + verb + " debian/13 web1 -c limits.memory=1GiB -d root,size=10GiB\n" +
+			"  incus " + verb + " debian/13 web1 < web.yaml",
+		Args: cli.ArgsRange(0, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			imageRef := ""
+			if !flags.empty {
+				if len(args) == 0 {
+					err := api.Errorf(api.BadRequest, "Missing image name").WithHint("usage: %s", cmd.UseLine())
+					if cmd.CalledAs() == "init" {
+						err = err.WithHint("to set this server up: incus admin init")
+					}
+					return err
+				}
+				imageRef, args = args[0], args[1:]
+			}
+			if err := cli.ArgsRange(0, 1)(cmd, args); err != nil {
+				return err
+			}
+			return newInstance(cmd.Context(), a, imageRef, append(args, "")[0], doing, start, flags)
+		},
+	}
+	flags.add(a, cmd)
+	if start {
+		consoleFlag(cmd, &flags.console)
+	}
+	return cmd
+}
+
+// newInstance makes an instance. imageRef is empty for one without files, and arg has the remote and the name, if any.
+func newInstance(ctx context.Context, a *cli.App, imageRef, arg, doing string, start bool, flags createFlags) error {
+	c, name, err := a.Connect(arg)
+	if err != nil {
+		return err
+	}
+	if flags.console != "" {
+		if err := needsConsole(a); err != nil {
+			return err
+		}
+	}
+	put, err := cli.ReadObject[api.InstancePut](a)
+	if err != nil {
+		return err
+	}
+	if name == "" {
+		a.Infof("%s the instance", doing)
+	} else {
+		a.Infof("%s %s", doing, name)
+	}
+	post := api.InstancesPost{InstancePut: put, Name: name, Type: api.InstanceContainer, InstanceType: flags.kind, Start: start}
+	if flags.machine {
+		post.Type = "virtual-machine"
+	}
+	if err := applyCreateFlags(ctx, a, c, &post.InstancePut, flags); err != nil {
+		return err
+	}
+	sources, err := image.InstanceSources(ctx, a, c, arg, imageRef, post.Type)
+	if err != nil {
+		return err
+	}
+	var op *api.Operation
+	err = fromFirst(sources, func(source api.InstanceSource) (err error) {
+		post.Source = source
+		if op, err = c.WithTarget(flags.target).CreateInstance(ctx, post); err == nil {
+			_, err = a.Wait(ctx, c, op, "Retrieving image")
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if name == "" {
+		name = client.InstanceOf(op)
+		fmt.Fprintf(a.Stdout, "Instance name is: %s\n", name) // also with --quiet, because nobody knows it otherwise
+	}
+	if err := checkNetwork(ctx, a, c, name); err != nil || flags.console == "" {
+		return err
+	}
+	return attachConsole(ctx, a, c, name, api.InstanceConsolePost{Type: flags.console}, true)
+}
+
+// fromFirst calls use with one source after the other, until the server reaches one.
+func fromFirst(sources []api.InstanceSource, use func(api.InstanceSource) error) (err error) {
+	for _, source := range sources {
+		if err = use(source); !errors.Is(err, api.Unavailable) {
+			break
+		}
+	}
+	return err
+}
+
+// checkNetwork says that an instance has no network, because that is rarely wanted.
+func checkNetwork(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+	instance, _, err := c.Instance(ctx, name)
+	if err != nil {
+		return err
+	}
+	for _, device := range instance.ExpandedDevices {
+		if device["type"] == "nic" {
+			return nil
+		}
+	}
+	if !a.Quiet {
+		fmt.Fprintf(a.Stderr, "The instance you are starting doesn't have any network attached to it.\n"+
+			"Hint: give it one: incus config device add %s eth0 nic network=NETWORK\n", name)
+	}
+	return nil
+}
+
+// applyCreateFlags adds what the flags say to the writable part of a new instance.
+func applyCreateFlags(ctx context.Context, a *cli.App, c *client.Client, put *api.InstancePut, flags createFlags) error {
+	if put.Config == nil {
+		put.Config = api.ConfigMap{}
+	}
+	if put.Devices == nil {
+		put.Devices = map[string]api.ConfigMap{}
+	}
+	if flags.environmentFile != "" {
+		data, err := a.ReadFile(flags.environmentFile)
+		if err != nil {
+			return err
+		}
+		variables, err := cli.ParseKeyValues(strings.FieldsFunc(string(data), func(r rune) bool { return r == '\n' }))
+		if err != nil {
+			return err
+		}
+		for key, value := range variables {
+			put.Config["environment."+key] = value
+		}
+	}
+	values, err := cli.ParseKeyValues(flags.config)
+	if err != nil {
+		return err
+	}
+	maps.Copy(put.Config, values)
+	put.Ephemeral = put.Ephemeral || flags.ephemeral
+	if flags.description != "" {
+		put.Description = flags.description
+	}
+	switch {
+	case flags.noProfiles:
+		put.Profiles = []string{}
+	case flags.profiles != nil:
+		put.Profiles = flags.profiles
+	}
+	if flags.network != "" {
+		network, _, err := c.Network(ctx, flags.network)
+		if err != nil {
+			return fmt.Errorf("Failed loading network %q: %w", flags.network, err)
+		}
+		put.Devices["eth0"] = device.NIC(network)
+		put.Devices["eth0"]["name"] = "eth0"
+	}
+	if flags.pool != "" {
+		if _, _, err := c.StoragePool(ctx, flags.pool); err != nil {
+			return fmt.Errorf("Failed loading storage pool %q: %w", flags.pool, err)
+		}
+		put.Devices["root"] = api.ConfigMap{"type": "disk", "path": "/", "pool": flags.pool}
+	}
+	return overrideDevices(ctx, c, put, flags.devices)
+}
+
+// overrideDevices sets keys of devices, each given as DEVICE,KEY=VALUE. A device of a profile is copied first, because
+// the instance's own device replaces it as a whole.
+func overrideDevices(ctx context.Context, c *client.Client, put *api.InstancePut, pairs []string) error {
+	var inherited map[string]api.ConfigMap
+	for _, pair := range pairs {
+		name, text, _ := strings.Cut(pair, ",")
+		key, value, isPair := strings.Cut(text, "=")
+		if !isPair || name == "" || key == "" {
+			return api.Errorf(api.BadRequest, "Invalid device setting %q", pair).WithHint("use DEVICE,KEY=VALUE: root,size=10GiB")
+		}
+		if put.Devices[name] == nil {
+			if inherited == nil {
+				var err error
+				if inherited, err = devicesOf(ctx, c, put.Profiles); err != nil {
+					return err
+				}
+			}
+			if inherited[name] == nil {
+				return fmt.Errorf("Cannot override config for device %q: Device not found in profile devices", name)
+			}
+			put.Devices[name] = maps.Clone(inherited[name])
+		}
+		put.Devices[name][key] = value
+	}
+	return nil
+}
+
+// devicesOf returns the devices that an instance has from its profiles. Nil means the default profile.
+func devicesOf(ctx context.Context, c *client.Client, profiles []string) (map[string]api.ConfigMap, error) {
+	if profiles == nil {
+		profiles = []string{"default"}
+	}
+	devices := map[string]api.ConfigMap{}
+	for _, name := range profiles {
+		profile, _, err := c.Profile(ctx, name)
+		if err != nil {
+			return nil, fmt.Errorf("load profile %q: %w", name, err)
+		}
+		maps.Copy(devices, profile.Devices)
+	}
+	return devices, nil
+}

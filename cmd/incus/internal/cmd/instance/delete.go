@@ -1,0 +1,75 @@
+package instance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/instanceops"
+)
+
+func deleteCommand(a *cli.App) *cobra.Command {
+	var force, ask bool
+	cmd := &cobra.Command{
+		Use: "delete [<remote>:]<instance>...", Aliases: []string{"rm"}, Short: "Delete instances",
+		Example:           "  incus delete web1 web2\n  incus delete -f web1",
+		Args:              cli.ArgsRange(1, -1),
+		ValidArgsFunction: completeEachInstance(a),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			p := a.Prompter()
+			var errs []error
+			for _, arg := range args {
+				if ask {
+					answer, err := p.Line(cmd.Context(), fmt.Sprintf("Remove %s (yes/no): ", arg))
+					if err != nil {
+						return err
+					}
+					if !strings.EqualFold(answer, "yes") && !strings.EqualFold(answer, "y") {
+						return errors.New("User aborted delete operation")
+					}
+				}
+				errs = append(errs, deleteInstance(cmd.Context(), a, arg, force))
+			}
+			return errors.Join(errs...)
+		},
+	}
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Kill them first if they run")
+	cmd.Flags().BoolVarP(&ask, "interactive", "i", false, "Ask before each of them")
+	return cmd
+}
+
+func deleteInstance(ctx context.Context, a *cli.App, arg string, force bool) error {
+	c, name, err := a.ConnectInstance(arg)
+	if err != nil {
+		return err
+	}
+	instance, _, err := c.Instance(ctx, name)
+	if err != nil {
+		return fmt.Errorf("Failed checking instance %s exists: %w", arg, err)
+	}
+	if instanceops.IsActive(instance.StatusCode) {
+		if !force {
+			return fmt.Errorf("The instance %s is currently running, stop it first or pass --force", arg)
+		}
+		timeout := -1
+		if err := instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "stop", Timeout: &timeout, Force: true}); err != nil {
+			return fmt.Errorf("Stopping the instance failed: %w", err)
+		}
+		if instance.Ephemeral {
+			return nil // it is deleted when it stops
+		}
+	}
+	op, err := c.DeleteInstance(ctx, name)
+	if err == nil {
+		_, err = a.Wait(ctx, c, op, "")
+	}
+	if err != nil {
+		return fmt.Errorf("Failed deleting instance %s in project %q: %w", arg, c.InProject(), err)
+	}
+	return nil
+}

@@ -1,0 +1,193 @@
+package instance
+
+import (
+	"context"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+)
+
+// execFlags say how a command runs in an instance.
+type execFlags struct {
+	environment                 []string
+	mode                        string
+	interactive, noninteractive bool
+	noStdin                     bool
+	user, group                 uint32
+	dir                         string
+}
+
+// The modes of a command.
+const (
+	modeAuto           = "auto"
+	modeInteractive    = "interactive"
+	modeNonInteractive = "non-interactive"
+)
+
+func (f *execFlags) add(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringArrayVar(&f.environment, "env", nil, "Set an environment variable, as `KEY=VALUE`; may be repeated")
+	flags.StringVar(&f.mode, "mode", modeAuto, "Give the command a terminal or not: `MODE` is auto, interactive or non-interactive")
+	flags.BoolVarP(&f.interactive, "force-interactive", "t", false, "Give the command a terminal")
+	flags.BoolVarP(&f.noninteractive, "force-noninteractive", "T", false, "Give the command no terminal")
+	flags.BoolVarP(&f.noStdin, "disable-stdin", "n", false, "Let the command read nothing from stdin")
+	flags.Uint32Var(&f.user, "user", 0, "Run as the user with this `ID`")
+	flags.Uint32Var(&f.group, "group", 0, "Run as the group with this `ID`")
+	flags.StringVar(&f.dir, "cwd", "", "Run in this `FOLDER` of the instance")
+	cli.MustCompleteFlag(cmd, "mode", cobra.FixedCompletions([]string{modeAuto, modeInteractive, modeNonInteractive}, cli.NoFiles))
+}
+
+// wantsTerminal reports whether the command gets a terminal.
+func (f *execFlags) wantsTerminal(a *cli.App) (bool, error) {
+	mode := f.mode
+	switch {
+	case f.interactive && f.noninteractive:
+		return false, api.Errorf(api.BadRequest, "You can't pass -t and -T at the same time")
+	case mode != modeAuto && (f.interactive || f.noninteractive):
+		return false, api.Errorf(api.BadRequest, "You can't pass -t or -T at the same time as --mode")
+	case f.interactive:
+		mode = modeInteractive
+	case f.noninteractive:
+		mode = modeNonInteractive
+	}
+	switch mode {
+	case modeInteractive:
+		return !f.noStdin, nil
+	case modeNonInteractive:
+		return false, nil
+	case modeAuto:
+		return a.StdinIsTerminal && a.StdoutIsTerminal && !f.noStdin, nil
+	}
+	return false, api.Errorf(api.BadRequest, "Unknown mode %q", mode).WithHint("use auto, interactive or non-interactive")
+}
+
+func execCommand(a *cli.App) *cobra.Command {
+	var flags execFlags
+	cmd := &cobra.Command{
+		Use:   "exec [<remote>:]<instance> [flags] [--] <command> [<argument>...]",
+		Short: "Run a command in an instance",
+		Long: "Run a command in an instance.\n\nThe command is run without a shell. For pipes and variables, run one: sh -c \"...\".\n" +
+			"It gets a terminal if stdin and stdout are one. The exit code is that of the command.",
+		Example:           "  incus exec web1 -- ls -l /srv\n  incus exec web1 --env LANG=C -- sh -c \"cd /srv && ls\"\n  incus exec web1 bash",
+		Args:              cli.ArgsRange(2, -1),
+		ValidArgsFunction: a.CompleteInstances(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runExec(cmd.Context(), a, args[0], args[1:], flags)
+		},
+	}
+	flags.add(cmd)
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
+		return api.Errorf(api.BadRequest, "%v", err).WithHint("flags of the command that is to run come after --: incus exec INSTANCE -- ls -l")
+	})
+	return cmd
+}
+
+func shellCommand(a *cli.App) *cobra.Command {
+	var flags execFlags
+	cmd := &cobra.Command{
+		Use:               "shell [<remote>:]<instance>",
+		Short:             "Open a shell in an instance",
+		Long:              "Open a shell in an instance, as root logs in: incus exec INSTANCE -- su -l.",
+		Example:           "  incus shell web1",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteInstances(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runExec(cmd.Context(), a, args[0], []string{"su", "-l"}, flags)
+		},
+	}
+	flags.add(cmd)
+	return cmd
+}
+
+// runExec runs a command in the instance that arg names, and ends with its exit code.
+func runExec(ctx context.Context, a *cli.App, arg string, command []string, flags execFlags) error {
+	isTerminal, err := flags.wantsTerminal(a)
+	if err != nil {
+		return err
+	}
+	environment, err := cli.ParseKeyValues(flags.environment)
+	if err != nil {
+		return err
+	}
+	if term := a.Getenv("TERM"); term != "" && environment["TERM"] == "" {
+		environment["TERM"] = term
+	}
+	c, name, err := a.ConnectInstance(arg)
+	if err != nil {
+		return err
+	}
+	post := api.InstanceExecPost{
+		Command: command, Interactive: isTerminal, Environment: environment, User: flags.user, Group: flags.group, Cwd: flags.dir,
+	}
+	if isTerminal {
+		post.Width, post.Height = a.TerminalSize()
+	}
+	signals, stop := a.NotifySignals()
+	defer stop()
+	// Programs such as Ansible tell by the last words on stderr that the instance does not exist, or does not run.
+	a.OmitHints = !a.StderrIsTerminal
+	process, err := c.Exec(ctx, name, post)
+	if err != nil {
+		return err
+	}
+	stdin := a.Stdin
+	if flags.noStdin {
+		stdin = nil
+	}
+	// From here on signals are for the command, and do not end this process.
+	code, err := streamProcess(context.WithoutCancel(ctx), a, process, stdin, signals, isTerminal)
+	if err != nil {
+		a.PrintError(err)
+	}
+	if code == 0 && err == nil {
+		return nil
+	}
+	return cli.ExitError{Code: code}
+}
+
+// streamProcess runs a command, and passes signals on to it. If they do not reach it any more, they end the call.
+func streamProcess(ctx context.Context, a *cli.App, process *client.Process, stdin io.Reader, signals <-chan os.Signal, isTerminal bool) (int, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		for {
+			select {
+			case s := <-signals:
+				if forwardSignal(ctx, a, process, s, isTerminal) != nil && s != unix.SIGWINCH {
+					cancel()
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	if isTerminal && a.StdinIsTerminal {
+		restore, err := a.MakeRaw()
+		if err != nil {
+			return 1, err
+		}
+		defer restore()
+	}
+	return process.Run(ctx, stdin, a.Stdout, a.Stderr)
+}
+
+// forwardSignal passes a signal on to a command.
+func forwardSignal(ctx context.Context, a *cli.App, process *client.Process, s os.Signal, isTerminal bool) error {
+	number, _ := s.(unix.Signal)
+	switch {
+	case number == unix.SIGWINCH && isTerminal:
+		width, height := a.TerminalSize()
+		return process.Resize(ctx, width, height)
+	case number == unix.SIGWINCH:
+		return nil
+	case number == unix.SIGHUP && !cli.HasControllingTerminal():
+		number = unix.SIGTERM // the terminal was closed, and many programs only end with this signal
+	}
+	return process.Signal(ctx, int(number))
+}

@@ -1,0 +1,5 @@
+package instance
+
+var StateCondition = stateCondition
+
+var WaitFor = waitFor

@@ -1,0 +1,413 @@
+package instance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/conf"
+	"incusd/cmd/incus/internal/instanceops"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/table"
+)
+
+// An instance is a line of "incus list".
+type instance struct {
+	api.InstanceFull
+	remote string
+}
+
+// instanceColumns returns the columns with a letter. Those in stateColumns need the instance's state.
+func instanceColumns(a *cli.App, format table.Format) []listing.Column[instance] {
+	size := func(bytes int64) string {
+		switch {
+		case bytes <= 0:
+			return "" // unknown
+		case format.Raw:
+			return strconv.FormatInt(bytes, 10)
+		}
+		return cli.FormatSize(uint64(bytes))
+	}
+	// state returns a cell that is empty while the instance does not run.
+	state := func(cell func(*api.InstanceState) string) func(instance) string {
+		return func(i instance) string {
+			if i.State == nil || !instanceops.IsActive(i.StatusCode) {
+				return ""
+			}
+			return cell(i.State)
+		}
+	}
+	return []listing.Column[instance]{
+		{Key: '4', Title: "IPV4", Cell: state(func(s *api.InstanceState) string { return addresses(s, "inet") })},
+		{Key: '6', Title: "IPV6", Cell: state(func(s *api.InstanceState) string { return addresses(s, "inet6") })},
+		{Key: 'a', Title: "ARCHITECTURE", Cell: func(i instance) string { return i.Architecture }},
+		{Key: 'b', Title: "STORAGE POOL", Cell: func(i instance) string { return rootDisk(i.ExpandedDevices)["pool"] }},
+		{Key: 'c', Title: "CREATED AT", Cell: func(i instance) string { return a.FormatTime(i.CreatedAt) }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(i instance) string { return i.Description }},
+		{Key: 'D', Title: "DISK USAGE", Cell: func(i instance) string {
+			if i.State == nil {
+				return ""
+			}
+			return size(i.State.Disk[rootName(i.ExpandedDevices)].Usage)
+		}},
+		{Key: 'e', Title: "PROJECT", Cell: func(i instance) string { return i.Project }},
+		{Key: 'f', Title: "BASE IMAGE", Cell: func(i instance) string {
+			image := i.Config["volatile.base_image"]
+			return image[:min(12, len(image))]
+		}},
+		{Key: 'F', Title: "BASE IMAGE", Cell: func(i instance) string { return i.Config["volatile.base_image"] }},
+		{Key: 'l', Title: "LAST USED AT", Cell: func(i instance) string { return a.FormatTime(i.LastUsedAt) }},
+		{Key: 'L', Title: "LOCATION", Cell: func(i instance) string { return i.Location }},
+		{Key: 'm', Title: "MEMORY USAGE", Cell: state(func(s *api.InstanceState) string { return size(s.Memory.Usage) })},
+		{Key: 'M', Title: "MEMORY USAGE%", Cell: func(i instance) string {
+			if i.State == nil || i.ExpandedConfig["limits.memory"] == "" || i.State.Memory.Total <= 0 || i.State.Memory.Usage <= 0 {
+				return ""
+			}
+			return fmt.Sprintf("%.1f%%", 100*float64(i.State.Memory.Usage)/float64(i.State.Memory.Total))
+		}},
+		{Key: 'n', Title: "NAME", Cell: func(i instance) string { return i.Name }},
+		{Key: 'N', Title: "PROCESSES", Cell: state(func(s *api.InstanceState) string { return strconv.FormatInt(s.Processes, 10) })},
+		{Key: 'p', Title: "PID", Cell: state(func(s *api.InstanceState) string { return strconv.FormatInt(s.PID, 10) })},
+		{Key: 'P', Title: "PROFILES", Cell: func(i instance) string { return strings.Join(i.Profiles, "\n") }},
+		{Key: 'R', Title: "REMOTE", Cell: func(i instance) string { return i.remote }},
+		{Key: 's', Title: "STATE", Cell: func(i instance) string { return strings.ToUpper(i.Status) }},
+		{Key: 'S', Title: "SNAPSHOTS", Cell: func(i instance) string { return strconv.Itoa(len(i.Snapshots)) }},
+		{Key: 't', Title: "TYPE", Cell: func(i instance) string {
+			if i.Ephemeral {
+				return strings.ToUpper(i.Type) + " (EPHEMERAL)"
+			}
+			return strings.ToUpper(i.Type)
+		}},
+		{Key: 'u', Title: "CPU USAGE", Cell: state(func(s *api.InstanceState) string {
+			if s.CPU.Usage <= 0 {
+				return "" // unknown
+			}
+			return strconv.FormatInt(s.CPU.Usage/1e9, 10) + "s"
+		})},
+		{Key: 'U', Title: "STARTED AT", Cell: state(func(s *api.InstanceState) string { return a.FormatTime(s.StartedAt) })},
+	}
+}
+
+// stateColumns are the letters of the columns for which the member that has an instance is asked.
+const stateColumns = "46DmMNpSuU"
+
+// addresses lists the addresses of one family by which others reach an instance, one in each line.
+func addresses(s *api.InstanceState, family string) string {
+	var found []string
+	for name, network := range s.Network {
+		for _, address := range network.Addresses {
+			if network.Type != "loopback" && address.Family == family && address.Scope != "link" && address.Scope != "local" {
+				found = append(found, address.Address+" ("+name+")")
+			}
+		}
+	}
+	slices.Sort(found)
+	slices.Reverse(found)
+	return strings.Join(found, "\n")
+}
+
+// rootName returns the name of the device that is the instance's root file system; "" if there is none.
+func rootName(devices map[string]api.ConfigMap) string {
+	for name, device := range devices {
+		if device["type"] == "disk" && device["path"] == "/" && device["source"] == "" {
+			return name
+		}
+	}
+	return ""
+}
+
+func rootDisk(devices map[string]api.ConfigMap) api.ConfigMap { return devices[rootName(devices)] }
+
+// pickInstance returns the columns that the user has chosen, and reports whether one of them needs the state. An entry
+// with a dot is a configuration key, or a key of a device.
+func pickInstance(all []listing.Column[instance], text string) (picked []listing.Column[instance], needState bool, err error) {
+	for entry := range strings.SplitSeq(text, ",") {
+		if strings.Contains(entry, ".") {
+			c, err := keyColumn(entry)
+			if err != nil {
+				return nil, false, err
+			}
+			picked = append(picked, c)
+			continue
+		}
+		if entry == "" {
+			entry = text // for the message
+		}
+		columns, err := listing.SelectColumns(all, entry)
+		if err != nil {
+			return nil, false, err
+		}
+		picked = append(picked, columns...)
+		needState = needState || strings.ContainsAny(entry, stateColumns)
+	}
+	return picked, needState, nil
+}
+
+// keyColumn reads a column of the form KEY[:HEADER[:WIDTH]], or devices:DEVICE.KEY[:HEADER[:WIDTH]].
+func keyColumn(entry string) (listing.Column[instance], error) {
+	text, isDevice := strings.CutPrefix(entry, "devices:")
+	parts := strings.Split(strings.TrimPrefix(text, "config:"), ":")
+	if len(parts) > 3 {
+		return listing.Column[instance]{}, fmt.Errorf("Invalid config key column format (too many fields): '%s'", entry)
+	}
+	key, title, width := parts[0], parts[0], -1
+	if len(parts) > 1 {
+		title = parts[1]
+	}
+	if len(parts) > 2 {
+		var err error
+		if width, err = strconv.Atoi(parts[2]); err != nil || width < -1 {
+			return listing.Column[instance]{}, fmt.Errorf("Invalid max width (must be -1, 0 or a positive integer) '%s' in '%s'", parts[2], entry)
+		}
+		if width == 0 {
+			width = len(title)
+		}
+	}
+	return listing.Column[instance]{Title: title, Cell: func(i instance) string {
+		value := i.ExpandedConfig[key]
+		if isDevice {
+			device, option, _ := strings.Cut(key, ".")
+			value = i.ExpandedDevices[device][option]
+		}
+		if short := []rune(value); width >= 0 && len(short) > width {
+			return string(short[:width])
+		}
+		return value
+	}}, nil
+}
+
+// An instanceFilter says which instances are listed.
+type instanceFilter struct {
+	expression string // for the server
+	// addresses has the networks in which an instance must have an address, by the family. The server cannot check that.
+	addresses map[string]netip.Prefix
+}
+
+// filterInstances reads the filters of a list: the beginning of a name, or a property with its value.
+func filterInstances(args []string) (instanceFilter, error) {
+	f := instanceFilter{addresses: map[string]netip.Prefix{}}
+	var clauses []string
+	for _, arg := range args {
+		key, value, hasValue := strings.Cut(arg, "=")
+		switch {
+		case !hasValue && strings.ContainsAny(arg, "^$"):
+			clauses = append(clauses, fmt.Sprintf("name eq (%s|^%s.*)", arg, arg))
+		case !hasValue:
+			clauses = append(clauses, fmt.Sprintf("name eq (^%s$|^%s.*)", arg, arg))
+		case key == "ipv4", key == "ipv6":
+			network, err := parseNetwork(value)
+			if err != nil || network.Addr().Is4() != (key == "ipv4") {
+				return f, api.Errorf(api.BadRequest, "Invalid address %q in the filter %s", value, key).WithHint("use an address, or a network such as 192.0.2.0/24")
+			}
+			f.addresses[map[string]string{"ipv4": "inet", "ipv6": "inet6"}[key]] = network
+		default:
+			if strings.ContainsAny(value, " \t") {
+				value = `"` + value + `"`
+			}
+			clauses = append(clauses, filterField(key)+" eq "+value)
+		}
+	}
+	f.expression = strings.Join(clauses, " and ")
+	return f, nil
+}
+
+// parseNetwork reads a network, or a single address.
+func parseNetwork(text string) (netip.Prefix, error) {
+	if strings.Contains(text, "/") {
+		network, err := netip.ParsePrefix(text)
+		return network.Masked(), err
+	}
+	address, err := netip.ParseAddr(text)
+	if err != nil {
+		return netip.Prefix{}, err
+	}
+	return address.Prefix(address.BitLen())
+}
+
+// filterField returns the name that the server has for a property. What is no field of an instance is a configuration
+// key.
+func filterField(key string) string {
+	if key == "state" {
+		return "status"
+	}
+	first, _, _ := strings.Cut(key, ".")
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[api.InstanceFull]()) {
+		if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); name == first {
+			return key
+		}
+	}
+	return "expanded_config." + key
+}
+
+// matches reports whether an instance has the addresses that the user wants.
+func (f instanceFilter) matches(i instance) bool {
+	for family, network := range f.addresses {
+		if i.State == nil {
+			return false
+		}
+		has := false
+		for _, n := range i.State.Network {
+			has = has || slices.ContainsFunc(n.Addresses, func(a api.InstanceStateAddress) bool {
+				address, err := netip.ParseAddr(a.Address)
+				return err == nil && a.Family == family && network.Contains(address)
+			})
+		}
+		if !has {
+			return false
+		}
+	}
+	return true
+}
+
+const (
+	usualColumns = "ns46tSL"
+	fastColumns  = "nsacPt"
+)
+
+func listCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	var fast, allRemotes bool
+	cmd := &cobra.Command{
+		Use: "list [<remote>:] [<filter>...]", Aliases: []string{"ls"}, Short: "List the instances",
+		Long: "List the instances.\n\nA filter is the beginning of a name, or has the form property=value: state=running, user.team=web,\n" +
+			"ipv4=192.0.2.0/24. An instance must match all of them.\n\n" + listing.ColumnHelp(instanceColumns(a, table.Format{})) +
+			"\nA configuration key is a column, too: KEY[:HEADER[:WIDTH]], or devices:DEVICE.KEY for a key of a device.\n" +
+			"Commas separate it from others. LOCATION is shown only in a cluster. With the format csv,raw sizes are in bytes.",
+		Example: "  incus list\n  incus list web state=running\n  incus list -c n,user.team:TEAM,devices:root.pool",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			isUsual := !cmd.Flags().Changed("columns")
+			if fast {
+				if !isUsual {
+					return api.Errorf(api.BadRequest, "Can't specify --fast with --columns").WithHint("--fast is short for -c %s", fastColumns)
+				}
+				flags.Columns, isUsual = fastColumns, false
+			}
+			flags := flags.WithProject(cmd)
+			if allRemotes && !cmd.Flags().Changed("columns") {
+				flags.Columns = "R" + flags.Columns
+			}
+			args, err := a.SplitRemoteFilter(args)
+			if err != nil {
+				return err
+			}
+			remotes := []string{""}
+			switch hasRemote := len(args) > 0 && strings.HasSuffix(args[0], ":") && !strings.Contains(args[0], "="); {
+			case allRemotes && hasRemote:
+				return api.Errorf(api.BadRequest, "Both --all-remotes and a remote given")
+			case allRemotes:
+				remotes = privateRemotes(a)
+			case hasRemote:
+				remotes, args = args[:1], args[1:]
+			}
+			filter, err := filterInstances(args)
+			if err != nil {
+				return err
+			}
+			return listInstances(cmd.Context(), a, remotes, filter, flags, isUsual)
+		},
+	}
+	flags.Register(cmd, usualColumns)
+	flags.RegisterAllProjects(cmd)
+	cmd.Flags().BoolVar(&fast, "fast", false, "Show only columns that take little time (-c "+fastColumns+")")
+	cmd.Flags().BoolVar(&allRemotes, "all-remotes", false, "List those of all remotes")
+	return cmd
+}
+
+// privateRemotes returns the remotes that may have instances, each with its colon.
+func privateRemotes(a *cli.App) []string {
+	var found []string
+	for _, name := range a.Config().Names() {
+		if r, _ := a.Config().Remote(name); !r.Public && r.Protocol == conf.ProtocolIncus {
+			found = append(found, name+":")
+		}
+	}
+	return found
+}
+
+// listInstances lists the instances of remotes. isUsual says that the user has chosen no columns.
+func listInstances(ctx context.Context, a *cli.App, remotes []string, filter instanceFilter, flags listing.Flags, isUsual bool) error {
+	format, err := table.Parse(flags.Format)
+	if err != nil {
+		return err
+	}
+	columns, needState, err := pickInstance(instanceColumns(a, format), flags.Columns)
+	if err != nil {
+		return err
+	}
+	full := needState || format.Kind == table.JSON || format.Kind == table.YAML || len(filter.addresses) > 0
+	all, clustered := []instance{}, false
+	var failed []error
+	for _, remote := range remotes {
+		found, inCluster, err := instancesOf(ctx, a, remote, filter, full, flags)
+		if err != nil && len(remotes) > 1 {
+			failed = append(failed, fmt.Errorf("%s %w", remote, err))
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		all, clustered = append(all, found...), clustered || inCluster
+	}
+	if !clustered && slices.ContainsFunc(columns, isLocation) {
+		if !isUsual {
+			return errors.New("Can't specify column L when not clustered")
+		}
+		columns = slices.DeleteFunc(columns, isLocation)
+	}
+	objects := make([]api.InstanceFull, len(all))
+	for i := range all {
+		objects[i] = all[i].InstanceFull
+	}
+	list := listing.Listing[instance]{Format: format, Columns: columns}
+	return cmp.Or(list.PrintAs(a, all, objects), errors.Join(failed...))
+}
+
+func isLocation(c listing.Column[instance]) bool { return c.Key == 'L' }
+
+// instancesOf lists the instances of one remote, and reports whether its server is in a cluster.
+func instancesOf(ctx context.Context, a *cli.App, remote string, filter instanceFilter, full bool, flags listing.Flags) ([]instance, bool, error) {
+	c, _, err := a.Connect(remote)
+	if err != nil {
+		return nil, false, err
+	}
+	var clustered bool
+	var clusterErr error
+	var asking sync.WaitGroup // both at once, since each takes a moment while members do not answer
+	asking.Go(func() { clustered, clusterErr = isClustered(ctx, c, flags.Columns) })
+	found, err := c.InstanceList(ctx, filter.expression, full, flags.AllProjects)
+	asking.Wait()
+	if err := cmp.Or(clusterErr, err); err != nil {
+		return nil, false, err
+	}
+	all, name := []instance{}, cmp.Or(strings.TrimSuffix(remote, ":"), a.DefaultRemote())
+	for _, f := range found {
+		if i := (instance{f, name}); filter.matches(i) {
+			all = append(all, i)
+		}
+	}
+	return all, clustered, nil
+}
+
+// isClustered reports whether a server is in a cluster. It asks only if the location of instances is to be shown.
+func isClustered(ctx context.Context, c *client.Client, columns string) (bool, error) {
+	if !strings.Contains(columns, "L") {
+		return false, nil
+	}
+	server, _, err := c.Server(ctx)
+	if err != nil {
+		return false, err
+	}
+	return server.Environment.ServerClustered, nil
+}

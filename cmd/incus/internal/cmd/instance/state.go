@@ -1,0 +1,202 @@
+package instance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/instanceops"
+)
+
+// A stateChange is a command that changes whether instances run.
+type stateChange struct {
+	verb, alias string
+	action      string // in the protocol
+	short       string
+	// graceful is true if the instance is asked first, and can be forced.
+	graceful bool
+}
+
+func stateCommands(a *cli.App) []*cobra.Command {
+	var commands []*cobra.Command
+	for _, s := range []stateChange{
+		{"start", "", "start", "Start instances", false},
+		{"stop", "", "stop", "Stop instances", true},
+		{"restart", "", "restart", "Restart instances", true},
+		{"pause", "freeze", "freeze", "Pause instances: their processes stay, and get no processor", false},
+		{"resume", "unfreeze", "unfreeze", "Let paused instances go on", false},
+	} {
+		commands = append(commands, stateCommand(a, s))
+	}
+	return commands
+}
+
+func stateCommand(a *cli.App, s stateChange) *cobra.Command {
+	var all, force, stateful, stateless bool
+	var console string
+	timeout := -1
+	cmd := &cobra.Command{
+		Use: s.verb + " ([<remote>:]<instance>... | --all [<remote>:...])", Short: s.short,
+		Example:           "  incus " + s.verb + " web1 web2\n  incus " + s.verb + " --all",
+		ValidArgsFunction: completeEachInstance(a),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			put := api.InstanceStatePut{Action: s.action, Timeout: &timeout, Force: force, Stateful: stateful}
+			if console != "" {
+				return changeWithConsole(a, cmd, args, s, put, console, all)
+			}
+			if all {
+				return changeAll(cmd.Context(), a, args, put)
+			}
+			if err := cli.ArgsRange(1, -1)(cmd, args); err != nil {
+				return err
+			}
+			return changeEach(cmd.Context(), a, args, s, put)
+		},
+	}
+	if s.alias != "" {
+		cmd.Aliases = []string{s.alias}
+	}
+	cmd.Flags().BoolVar(&all, "all", false, "Do it with all instances of the project")
+	switch s.action {
+	case "start":
+		cmd.Flags().BoolVar(&stateless, "stateless", false, "Start it anew; it is always so")
+	case "stop":
+		cmd.Flags().BoolVar(&stateful, "stateful", false, "Keep its state; it is lost, because that is not possible yet")
+	}
+	if s.graceful || s.action == "start" {
+		consoleFlag(cmd, &console)
+	}
+	if s.graceful {
+		cmd.Long = s.short + ".\n\nAn instance is asked to end, and has ten minutes for it. With --force it is killed at once."
+		cmd.Flags().BoolVarP(&force, "force", "f", false, "Kill them at once")
+		cmd.Flags().IntVar(&timeout, "timeout", -1, "Give up after this many `SECONDS`")
+	}
+	return cmd
+}
+
+// changeWithConsole changes one instance, and then shows its console.
+func changeWithConsole(a *cli.App, cmd *cobra.Command, args []string, s stateChange, put api.InstanceStatePut, kind string, all bool) error {
+	switch {
+	case all:
+		return api.Errorf(api.BadRequest, "--console can't be used with --all")
+	case len(args) != 1:
+		return api.Errorf(api.BadRequest, "--console only works with a single instance")
+	case s.action == "stop" && put.Force:
+		return api.Errorf(api.BadRequest, "--console can't be used while forcing instance shutdown")
+	}
+	c, name, err := a.ConnectInstance(args[0])
+	if err == nil {
+		err = needsConsole(a)
+	}
+	if err == nil && s.action == "stop" {
+		return stopOnConsole(cmd.Context(), a, c, name, put, kind)
+	}
+	if err == nil {
+		err = changeEach(cmd.Context(), a, args, s, put)
+	}
+	if err != nil {
+		return err
+	}
+	return attachConsole(cmd.Context(), a, c, name, api.InstanceConsolePost{Type: kind}, true)
+}
+
+// stopOnConsole stops an instance while the user sees its console. Whether it has stopped counts, and not how the console
+// has ended.
+func stopOnConsole(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstanceStatePut, kind string) error {
+	op, err := c.UpdateInstanceState(ctx, name, put)
+	if err != nil {
+		return err
+	}
+	shown := attachConsole(ctx, a, c, name, api.InstanceConsolePost{Type: kind}, false)
+	if _, err := a.Wait(ctx, c, op, ""); err != nil {
+		return errors.Join(err, shown)
+	}
+	return nil
+}
+
+// consoleFlag adds --console to a command.
+func consoleFlag(cmd *cobra.Command, kind *string) {
+	cmd.Flags().StringVar(kind, "console", "", "Use its console then; the `TYPE` can be left out")
+	cmd.Flags().Lookup("console").NoOptDefVal = consoleType
+}
+
+// changeAll changes all instances of remotes.
+func changeAll(ctx context.Context, a *cli.App, remotes []string, put api.InstanceStatePut) error {
+	if len(remotes) == 0 {
+		remotes = []string{a.DefaultRemote() + ":"}
+	}
+	var errs []error
+	for _, remote := range remotes {
+		c, name, err := a.Connect(remote)
+		if err != nil {
+			return err
+		}
+		if name != "" {
+			return api.Errorf(api.BadRequest, "Both --all and instance name given")
+		}
+		op, err := c.UpdateInstanceStates(ctx, put)
+		if err == nil {
+			_, err = a.Wait(ctx, c, op, "")
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s %w", remote, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// changeEach changes the instances that args name, all at the same time.
+func changeEach(ctx context.Context, a *cli.App, args []string, s stateChange, put api.InstanceStatePut) error {
+	type one struct {
+		client *client.Client
+		name   string
+		err    error
+	}
+	instances := make([]one, len(args))
+	for i, arg := range args {
+		c, name, err := a.ConnectInstance(arg)
+		if err != nil {
+			return err
+		}
+		instances[i] = one{client: c, name: name}
+	}
+	var changes sync.WaitGroup
+	for i := range instances {
+		changes.Go(func() { instances[i].err = instanceops.SetState(ctx, a, instances[i].client, instances[i].name, put) })
+	}
+	changes.Wait()
+	if len(instances) == 1 {
+		return instances[0].err
+	}
+	hasFailed := false
+	for i, instance := range instances {
+		if instance.err != nil {
+			hasFailed = true
+			reportOne(a, args[i], instance.err)
+		}
+	}
+	if !hasFailed {
+		return nil
+	}
+	fmt.Fprintln(a.Stderr)
+	return fmt.Errorf("Some instances failed to %s", s.verb)
+}
+
+// reportOne prints why a command has failed for one of several instances.
+func reportOne(a *cli.App, name string, err error) {
+	text := "error: " + err.Error()
+	var e *api.Error
+	if errors.As(err, &e) && e.Hint != "" {
+		text += "\nHint: " + e.Hint
+	}
+	for line := range strings.SplitSeq(text, "\n") {
+		fmt.Fprintf(a.Stderr, "%s: %s\n", name, line)
+	}
+}

@@ -1,0 +1,133 @@
+package instance_test
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"incusd/api"
+	"incusd/client/clienttest"
+	"incusd/cmd/incus/internal/clitest"
+)
+
+// fails lets changes of an instance's state fail. late says that the operation still runs when the client first looks.
+func fails(s *clitest.Shell, name, text string, late bool, reason api.Reason) {
+	op := clitest.SucceededTask("")
+	op.Metadata = map[string]any{"reason": reason}
+	op.ID, op.StatusCode, op.Err = "fails-"+name, api.Failure, text
+	s.ReplyAsync("PUT /1.0/instances/"+name+"/state", op)
+	if !late {
+		return
+	}
+	first := true
+	s.Handle("GET /1.0/operations/"+op.ID, func(w http.ResponseWriter, _ *http.Request) {
+		if first {
+			first = false
+			clienttest.Sync(w, api.Operation{ID: op.ID, StatusCode: api.Running})
+			s.Publish(op)
+			return
+		}
+		clienttest.Sync(w, op)
+	})
+}
+
+func TestStatesOfInstancesAreChanged(t *testing.T) {
+	put := func(action, timeout, force string) string {
+		return `{"action":"` + action + `","timeout":` + timeout + `,"force":` + force + `,"stateful":false}`
+	}
+	for args, want := range map[string][2]string{
+		"start halt":                 {"PUT /1.0/instances/halt/state", put("start", "-1", "false")},
+		"start ice":                  {"PUT /1.0/instances/ice/state", put("unfreeze", "-1", "false")},
+		"stop run":                   {"PUT /1.0/instances/run/state", put("stop", "-1", "false")},
+		"stop -f local:run":          {"PUT /1.0/instances/run/state", put("stop", "-1", "true")},
+		"restart run --timeout 5":    {"PUT /1.0/instances/run/state", put("restart", "5", "false")},
+		"start --stateless halt":     {"PUT /1.0/instances/halt/state", put("start", "-1", "false")},
+		"stop --stateful run":        {"PUT /1.0/instances/run/state", strings.Replace(put("stop", "-1", "false"), `"stateful":false`, `"stateful":true`, 1)},
+		"pause run":                  {"PUT /1.0/instances/run/state", put("freeze", "-1", "false")},
+		"freeze run":                 {"PUT /1.0/instances/run/state", put("freeze", "-1", "false")},
+		"resume ice":                 {"PUT /1.0/instances/ice/state", put("unfreeze", "-1", "false")},
+		"stop --all":                 {"PUT /1.0/instances", `{"state":` + put("stop", "-1", "false") + `}`},
+		"stop --all local:":          {"PUT /1.0/instances", `{"state":` + put("stop", "-1", "false") + `}`},
+		"start --all --project shop": {"PUT /1.0/instances?project=shop", `{"state":` + put("start", "-1", "false") + `}`},
+	} {
+		t.Run(args, func(t *testing.T) {
+			s := clitest.WithInstanceStates(t)
+			if got := s.MustRun(t, "", strings.Fields(args)...); got != "" {
+				t.Errorf("it printed %q", got)
+			}
+			if diff := cmp.Diff(want[1], s.Body(t, want[0])); diff != "" {
+				t.Errorf("-want +got of the request:\n%s", diff)
+			}
+		})
+	}
+}
+
+func TestStateThatCannotBeChangedSaysWhy(t *testing.T) {
+	s := clitest.WithInstanceStates(t)
+	s.MustFail(t, "Error: Instance not found\n", "", "stop", "nope")
+	s.MustFail(t, clitest.Golden(t, "instance-stop-all-and-name.err"), "", "stop", "--all", "web1")
+	fails(s, "run", "The instance is already running", false, "")
+	s.MustFail(t, "Error: The instance is already running\n", "", "start", "run")
+	s.MustFail(t, "run: error: The instance is already running\n\nError: Some instances failed to start\n", "", "start", "halt", "run")
+	fails(s, "run", "The container is already running", true, "")
+	s.MustFail(t, "Error: The container is already running\nTry `incus info --show-log run` for more info\n", "", "resume", "run")
+	fails(s, "run", "The container is already running", true, api.BadRequest) // nothing has happened that a log would tell
+	s.MustFail(t, "Error: The container is already running\n", "", "resume", "run")
+	fails(s, "run", "no", true, "")
+	s.MustFail(t, "run: error: no\nrun: Try `incus info --show-log run` for more info\n\nError: Some instances failed to stop\n", "", "stop", "halt", "run")
+	s.Refuse("PUT /1.0/instances", 403, "Cluster member is evacuated", nil)
+	s.MustFail(t, "Error: local: Cluster member is evacuated\n", "", "start", "--all")
+	s.Refuse("PUT /1.0/instances/ice/state", 400, "no", api.ErrorMetadata{Reason: api.BadRequest, Hint: "wait"})
+	s.MustFail(t, "ice: error: no\nice: Hint: wait\n\nError: Some instances failed to pause\n", "", "pause", "ice", "halt")
+}
+
+func TestInstancesAreDeleted(t *testing.T) {
+	const stop, remove = "PUT /1.0/instances/run/state", "DELETE /1.0/instances/run"
+	for args, want := range map[string][]string{
+		"delete halt":    {"DELETE /1.0/instances/halt"},
+		"rm -f run halt": {stop, remove, "DELETE /1.0/instances/halt"},
+		"delete -f once": {"PUT /1.0/instances/once/state"},
+	} {
+		t.Run(args, func(t *testing.T) {
+			s := clitest.WithInstanceStates(t)
+			s.MustRun(t, "", strings.Fields(args)...)
+			var changes []string
+			for _, line := range s.Lines() {
+				if !strings.HasPrefix(line, "GET ") {
+					changes = append(changes, line)
+				}
+			}
+			if diff := cmp.Diff(want, changes); diff != "" {
+				t.Errorf("-want +got of the changes:\n%s", diff)
+			}
+		})
+	}
+}
+
+func TestInstanceThatRunsOrIsWantedIsNotDeleted(t *testing.T) {
+	s := clitest.WithInstanceStates(t)
+	s.MustFail(t, "Error: The instance run is currently running, stop it first or pass --force\n", "", "delete", "run")
+	s.MustFail(t, "Error: User aborted delete operation\n", "no\n", "delete", "-i", "halt")
+	s.WantNoWrites(t)
+	s.Refuse("DELETE /1.0/instances/ice", 400, "Instance is protected", nil)
+	s.Reply("GET /1.0/instances/ice", api.Instance{Name: "ice", StatusCode: api.Stopped})
+	s.MustFail(t, "Error: Failed checking instance nope exists: Instance not found\n"+
+		"Failed deleting instance ice in project \"default\": Instance is protected\n", "", "delete", "halt", "nope", "ice")
+	if got := s.MustRun(t, "yes\ny\n", "delete", "-i", "halt", "halt"); got != "Remove halt (yes/no): Remove halt (yes/no): " {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestInstancesAreRenamed(t *testing.T) {
+	s := clitest.WithInstanceStates(t)
+	s.MustRun(t, "", "rename", "halt", "rest")
+	if got := s.Body(t, "POST /1.0/instances/halt"); got != `{"name":"rest","migration":false}` {
+		t.Errorf("got %s", got)
+	}
+	const notYet = "Error: Instances cannot be moved to another member, pool, project or cluster yet\nHint: copy it there and delete it here: incus copy halt NEW-NAME, with the same flags\n"
+	for _, args := range []string{"move halt --target node2", "mv halt rest -s fast", "move halt rest --instance-only", "mv halt rest -c limits.cpu=1 -d root,size=1GiB -p web", "mv halt images:"} {
+		s.MustFail(t, notYet, "", strings.Fields(args)...)
+	}
+}

@@ -1,0 +1,101 @@
+package instance
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+)
+
+func waitCommand(a *cli.App) *cobra.Command {
+	interval, timeout := 5, -1
+	cmd := &cobra.Command{
+		Use: "wait [<remote>:]<instance> <condition>", Short: "Wait until an instance is as you want it",
+		Long: "Wait until an instance is as you want it.\n\nConditions:\n" +
+			"  ip, ipv4, ipv6 - It has an address at which others can reach it\n" +
+			"  status=STATUS  - Its status is STATUS, such as running or stopped",
+		Example:           "  incus wait web1 ipv4 --timeout 60\n  incus wait web1 status=stopped",
+		Args:              cli.ArgsRange(2, 2),
+		ValidArgsFunction: a.CompleteInstances(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			isMet, err := stateCondition(args[1])
+			switch {
+			case err != nil:
+				return err
+			case interval < 1:
+				return api.Errorf(api.BadRequest, "--interval needs at least 1 second")
+			}
+			ctx := cmd.Context()
+			if timeout > 0 {
+				tooLong := api.Errorf(api.Timeout, "Timeout for instance %s for condition: %s", args[0], args[1]).WithHint("see how it is: incus info %s", args[0])
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeoutCause(ctx, time.Duration(timeout)*time.Second, tooLong)
+				defer cancel()
+			}
+			return waitFor(ctx, a, args[0], time.Duration(interval)*time.Second, isMet)
+		},
+	}
+	cmd.Flags().IntVar(&interval, "interval", interval, "Look again after `SECONDS`")
+	cmd.Flags().IntVar(&timeout, "timeout", timeout, "Give up after `SECONDS`")
+	return cmd
+}
+
+// waitFor looks at an instance until its state is as isMet wants it.
+func waitFor(ctx context.Context, a *cli.App, arg string, interval time.Duration, isMet func(*api.InstanceState) bool) error {
+	c, name, err := a.ConnectInstance(arg)
+	if err != nil {
+		return err
+	}
+	for isFirst := true; ; isFirst = false {
+		instance, err := c.InstanceFull(ctx, name)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err != nil && (isFirst || errors.Is(err, api.NotFound)):
+			return err // later the member may be away for a while
+		case err == nil && instance.State != nil && isMet(instance.State):
+			return nil
+		}
+		select {
+		case <-time.After(interval):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// instanceStatuses are those that an instance can have.
+var instanceStatuses = []api.StatusCode{api.Running, api.Stopped, api.Frozen, api.ErrorStatus, api.Ready, api.Starting, api.Stopping, api.Freezing, api.Thawed}
+
+// stateCondition returns the function that looks whether a state meets the condition in text.
+func stateCondition(text string) (func(*api.InstanceState) bool, error) {
+	if status, ok := strings.CutPrefix(text, "status="); ok {
+		if !slices.ContainsFunc(instanceStatuses, func(s api.StatusCode) bool { return strings.EqualFold(s.String(), status) }) {
+			return nil, api.Errorf(api.BadRequest, "Instances never have the status %q", status).WithHint("use one of %s", strings.Join(cli.NamesOf(instanceStatuses, api.StatusCode.String), ", "))
+		}
+		return func(s *api.InstanceState) bool { return strings.EqualFold(s.Status, status) }, nil
+	}
+	families, known := map[string][]string{"ip": {"inet", "inet6"}, "ipv4": {"inet"}, "ipv6": {"inet6"}}[text]
+	switch {
+	case text == "agent":
+		return nil, api.Errorf(api.BadRequest, "The agent condition is only valid for virtual-machines")
+	case !known:
+		return nil, api.Errorf(api.BadRequest, "Unknown condition %q", text).WithHint("use ip, ipv4, ipv6 or status=STATUS")
+	}
+	return func(s *api.InstanceState) bool {
+		for _, nic := range s.Network {
+			if slices.ContainsFunc(nic.Addresses, func(a api.InstanceStateAddress) bool {
+				return a.Scope == "global" && slices.Contains(families, a.Family)
+			}) {
+				return true
+			}
+		}
+		return false
+	}, nil
+}

@@ -1,0 +1,3 @@
+package monitor
+
+var EventPrinter = eventPrinter

@@ -1,0 +1,40 @@
+package network
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/listing"
+)
+
+func allocationColumns() []listing.Column[api.NetworkAllocation] {
+	return []listing.Column[api.NetworkAllocation]{
+		{Key: 'u', Title: "USED BY", Cell: func(a api.NetworkAllocation) string { return a.UsedBy }},
+		{Key: 'a', Title: "ADDRESS", Cell: func(a api.NetworkAllocation) string { return a.Address }},
+		{Key: 't', Title: "TYPE", Cell: func(a api.NetworkAllocation) string { return a.Type }},
+		{Key: 'n', Title: "NAT", Cell: func(a api.NetworkAllocation) string { return cli.YesNo(a.NAT) }},
+		{Key: 'm', Title: "MAC ADDRESS", Cell: func(a api.NetworkAllocation) string { return a.Hwaddr }},
+	}
+}
+
+func allocationsCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	var everywhere bool
+	cmd := &cobra.Command{
+		Use: "list-allocations [<remote>:]", Short: "List the addresses of all networks, and those that they have given",
+		Long:    "List the addresses of all networks, and those that they have given.\n\n" + listing.ColumnHelp(allocationColumns()),
+		Example: "  incus network list-allocations\n  incus network list-allocations --all-projects -c ua -f csv",
+		Args:    cli.ArgsRange(0, 1),
+		RunE: listing.RunAll(a, &flags, allocationColumns(), func(ctx context.Context, c *client.Client) ([]api.NetworkAllocation, error) {
+			return c.NetworkAllocations(ctx, everywhere)
+		}),
+	}
+	flags.Register(cmd, "uatnm")
+	cmd.Flags().BoolVar(&everywhere, "all-projects", false, "List those of all projects")
+	cmd.Flags().StringVarP(&a.Project, "project", "p", a.Getenv("INCUS_PROJECT"), "List those of the project called `NAME`")
+	return cmd
+}

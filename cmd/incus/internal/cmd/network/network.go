@@ -1,0 +1,213 @@
+// Package network implements "incus network".
+package network
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/device"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/resource"
+)
+
+func networkType(a *cli.App) *resource.Type[api.Network, api.NetworkPut] {
+	return &resource.Type[api.Network, api.NetworkPut]{
+		App: a, Path: "network", Noun: "network", Argument: "<network>", MemberSpecific: true,
+		ExampleName: "incusbr0", ExamplePair: "ipv4.address=10.1.2.1/24",
+		ExampleYAML:   "description: For the web servers\nconfig:\n  ipv4.address: 10.1.2.1/24\n  ipv4.nat: \"true\"\n",
+		DeletedFormat: "Network %s deleted", RenamedFormat: "Network %s renamed to %s",
+		Get:      (*client.Client).Network,
+		Put:      updateNetwork,
+		Delete:   (*client.Client).DeleteNetwork,
+		Rename:   (*client.Client).RenameNetwork,
+		Writable: func(n *api.Network) *api.NetworkPut { return &n.NetworkPut },
+		Config:   func(n *api.NetworkPut) *api.ConfigMap { return &n.Config },
+		Names: func(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
+			return c.Names(ctx, "networks")
+		},
+	}
+}
+
+// updateNetwork says why an interface, which is in the list of networks, too, cannot be changed.
+func updateNetwork(c *client.Client, ctx context.Context, name string, put api.NetworkPut, etag string) error {
+	err := c.UpdateNetwork(ctx, name, put, etag)
+	if errors.Is(err, api.NotFound) {
+		if network, _, err := c.Network(ctx, name); err == nil && !network.Managed {
+			return api.Errorf(api.BadRequest, "Only managed networks can be modified").WithHint("%s is an interface of the server; incus network list shows which are managed", name)
+		}
+	}
+	return err
+}
+
+func NewCommand(a *cli.App) *cobra.Command {
+	profiles, instances := device.ProfileOwner(a), device.InstanceOwner(a)
+	cmds := append([]*cobra.Command{createCommand(a), listCommand(a), infoCommand(a), leasesCommand(a), allocationsCommand(a),
+		attachCommand(a, profiles), detachCommand(a, profiles), attachCommand(a, instances), detachCommand(a, instances)},
+		networkType(a).CommonCommands()...)
+	return cli.NewGroup("network", "Manage networks", cmds...)
+}
+
+func createCommand(a *cli.App) *cobra.Command {
+	var target, description, kind string
+	cmd := &cobra.Command{
+		Use: "create [<remote>:]<network> [<key>=<value>...]", Aliases: []string{"add"},
+		Short: "Create a network",
+		Long:  "Create a network." + fmt.Sprintf(resource.TwoPhaseHelp, "parent"),
+		Example: "  incus network create incusbr0 ipv4.address=10.1.2.1/24\n\n" +
+			"  incus network create uplink --type physical parent=eth1 --target server1\n" +
+			"  incus network create uplink --type physical parent=eth0 --target server2\n" +
+			"  incus network create uplink --type physical",
+		Args:              cli.ArgsRange(1, -1),
+		ValidArgsFunction: a.CompleteArgs(),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			put, err := networkType(a).ReadNew(args[1:], description)
+			if err != nil {
+				return err
+			}
+			if c, err = cli.WithTarget(cmd.Context(), c, target); err != nil {
+				return err
+			}
+			if err := c.CreateNetwork(cmd.Context(), api.NetworksPost{NetworkPut: put, Name: name, Type: kind}); err != nil {
+				return err
+			}
+			resource.PrintCreated(a, "Network", name, target)
+			return nil
+		},
+	}
+	networkType(a).AddDescriptionFlag(cmd, &description)
+	cmd.Flags().StringVarP(&kind, "type", "t", "", "Make a network of this `TYPE`: bridge (if none is given), macvlan, physical or sriov")
+	cli.MustCompleteFlag(cmd, "type", cobra.FixedCompletions([]string{"bridge", "macvlan", "physical", "sriov"}, cobra.ShellCompDirectiveNoFileComp))
+	a.AddTargetFlag(cmd, &target)
+	return cmd
+}
+
+func networkColumns() []listing.Column[api.Network] {
+	return []listing.Column[api.Network]{
+		{Key: 'e', Title: "PROJECT", Cell: func(n api.Network) string { return n.Project }},
+		{Key: 'n', Title: "NAME", Cell: func(n api.Network) string { return n.Name }},
+		{Key: 't', Title: "TYPE", Cell: func(n api.Network) string { return n.Type }},
+		{Key: 'm', Title: "MANAGED", Cell: func(n api.Network) string { return cli.YesNo(n.Managed) }},
+		{Key: '4', Title: "IPV4", Cell: func(n api.Network) string { return n.Config["ipv4.address"] }},
+		{Key: '6', Title: "IPV6", Cell: func(n api.Network) string { return n.Config["ipv6.address"] }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(n api.Network) string { return n.Description }},
+		{Key: 'u', Title: "USED BY", Cell: func(n api.Network) string { return strconv.Itoa(len(n.UsedBy)) }},
+		{Key: 's', Title: "STATE", Cell: func(n api.Network) string { return strings.ToUpper(n.Status) }},
+	}
+}
+
+func listCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	var target string
+	cmd := &cobra.Command{
+		Use:     "list [<remote>:] [<filter>...]",
+		Aliases: []string{"ls"},
+		Short:   "List the networks, and the interfaces of a member",
+		Long: "List the networks, and the interfaces of the member that answers or that --target names.\n\n" +
+			"The state is ERRORED if one of the members could not make the network; \"incus network show\" says why.\n\n" +
+			listing.FilterHelp("type=bridge") + listing.ColumnHelp(networkColumns()),
+		Example: "  incus network list\n  incus network list type=bridge --all-projects\n  incus network list -c ns -f csv --target server2",
+		RunE: listing.RunFiltered(a, &flags, networkColumns(), func(ctx context.Context, c *client.Client) ([]api.Network, error) {
+			c, err := cli.WithTarget(ctx, c, target)
+			if err != nil {
+				return nil, err
+			}
+			return c.Networks(ctx, flags.AllProjects)
+		}),
+	}
+	flags.Register(cmd, "ntm46dus")
+	flags.RegisterAllProjects(cmd)
+	a.AddTargetFlag(cmd, &target)
+	return cmd
+}
+
+func infoCommand(a *cli.App) *cobra.Command {
+	cmd := networkType(a).MemberCommand("info [<remote>:]<network>", "Show what a network or interface is doing", 1, 1,
+		func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			network, _, err := c.Network(ctx, name)
+			if err != nil {
+				return err
+			}
+			trouble := network.Message != "" || network.Managed && network.Status != api.EntityCreated
+			state, err := c.NetworkState(ctx, name)
+			if err != nil && !trouble {
+				return err
+			}
+			fmt.Fprintf(a.Stdout, "Name: %s\n", name)
+			if trouble {
+				fmt.Fprintf(a.Stdout, "Status: %s\n", network.Status)
+			}
+			if network.Message != "" {
+				fmt.Fprintf(a.Stdout, "Message: %s\n", network.Message)
+			}
+			if err != nil { // if the network could not be made, it has no state
+				return err
+			}
+			printNetworkState(a, state)
+			return nil
+		})
+	cmd.Long = cmd.Short + " on the member that answers, or on the one that --target names."
+	cmd.Example = "  incus network info incusbr0\n  incus network info eth0 --target server2"
+	return cmd
+}
+
+func printNetworkState(a *cli.App, s *api.NetworkState) {
+	fmt.Fprintf(a.Stdout, "MAC address: %s\nMTU: %d\nState: %s\nType: %s\n", s.Hwaddr, s.MTU, s.State, s.Type)
+	if len(s.Addresses) > 0 {
+		fmt.Fprintln(a.Stdout, "\nIP addresses:")
+		for _, addr := range s.Addresses {
+			fmt.Fprintf(a.Stdout, "  %s\t%s/%s (%s)\n", addr.Family, addr.Address, addr.Netmask, addr.Scope)
+		}
+	}
+	fmt.Fprintf(a.Stdout, "\nNetwork usage:\n  Bytes received: %s\n  Bytes sent: %s\n  Packets received: %d\n  Packets sent: %d\n",
+		cli.FormatSize(uint64(max(s.Counters.BytesReceived, 0))), cli.FormatSize(uint64(max(s.Counters.BytesSent, 0))), s.Counters.PacketsReceived, s.Counters.PacketsSent)
+	if b := s.Bridge; b != nil {
+		fmt.Fprintf(a.Stdout, "\nBridge:\n  ID: %s\n  STP: %t\n  Forward delay: %d\n  Default VLAN ID: %d\n  VLAN filtering: %t\n  Upper devices: %s\n",
+			b.ID, b.STP, b.ForwardDelay, b.VLANDefault, b.VLANFiltering, strings.Join(b.UpperDevices, ", "))
+	}
+}
+
+func leaseColumns() []listing.Column[api.NetworkLease] {
+	return []listing.Column[api.NetworkLease]{
+		{Key: 'h', Title: "HOSTNAME", Cell: func(l api.NetworkLease) string { return l.Hostname }},
+		{Key: 'm', Title: "MAC ADDRESS", Cell: func(l api.NetworkLease) string { return l.Hwaddr }},
+		{Key: 'i', Title: "IP ADDRESS", Cell: func(l api.NetworkLease) string { return l.Address }},
+		{Key: 't', Title: "TYPE", Cell: func(l api.NetworkLease) string { return strings.ToUpper(l.Type) }},
+		{Key: 'L', Title: "LOCATION", Cell: func(l api.NetworkLease) string { return l.Location }},
+	}
+}
+
+func leasesCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	var cmd *cobra.Command
+	cmd = networkType(a).Command("list-leases [<remote>:]<network>", "List the addresses that a network has given", 1, 1,
+		func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			list, err := listing.New(flags, leaseColumns())
+			if err != nil {
+				return err
+			}
+			if err := list.DropLocation(cmd, c); err != nil {
+				return err
+			}
+			leases, err := c.NetworkLeases(ctx, name)
+			if err != nil {
+				return err
+			}
+			return list.Print(a, leases)
+		})
+	flags.Register(cmd, "hmitL")
+	cmd.Long = cmd.Short + ", on all members.\n\n" + listing.ColumnHelp(leaseColumns())
+	cmd.Example = "  incus network list-leases incusbr0"
+	return cmd
+}

@@ -1,0 +1,131 @@
+// Package operation implements "incus operation".
+package operation
+
+import (
+	"context"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/table"
+)
+
+func NewCommand(a *cli.App) *cobra.Command {
+	cmd := cli.NewGroup("operation", "List, show and cancel operations",
+		listCommand(a), showCommand(a), deleteCommand(a))
+	return cmd
+}
+
+func operationColumns(a *cli.App) []listing.Column[api.Operation] {
+	return []listing.Column[api.Operation]{
+		{Key: 'i', Title: "ID", Cell: func(op api.Operation) string { return op.ID }},
+		{Key: 't', Title: "TYPE", Cell: func(op api.Operation) string { return strings.ToUpper(op.Class) }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(op api.Operation) string { return op.Description }},
+		{Key: 's', Title: "STATE", Cell: func(op api.Operation) string { return strings.ToUpper(op.Status) }},
+		{Key: 'c', Title: "CANCELABLE", Cell: func(op api.Operation) string { return cli.YesNo(op.MayCancel) }},
+		{Key: 'C', Title: "CREATED", Cell: func(op api.Operation) string { return a.FormatTime(op.CreatedAt) }},
+		{Key: 'L', Title: "LOCATION", Cell: func(op api.Operation) string { return op.Location }},
+	}
+}
+
+func listCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	var allProjects bool
+	cmd := &cobra.Command{
+		Use:     "list [<remote>:]",
+		Aliases: []string{"ls"},
+		Short:   "List the operations",
+		Long: "List the operations.\n\nThose that have ended are listed for 5 seconds.\n\n" +
+			listing.ColumnHelp(operationColumns(a)),
+		Args: cli.ArgsRange(0, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := a.ConnectOnly(args)
+			if err != nil {
+				return err
+			}
+			if !cmd.Flags().Changed("columns") {
+				if flags.Columns, err = operationDefault(cmd.Context(), c, flags.Columns); err != nil {
+					return err
+				}
+			}
+			list, err := listing.New(flags, operationColumns(a))
+			if err != nil {
+				return err
+			}
+			operations, err := c.Operations(cmd.Context(), allProjects)
+			if err != nil {
+				return err
+			}
+			return list.Print(a, operations)
+		},
+	}
+	flags.Register(cmd, "itdscC")
+	cmd.Flags().BoolVar(&allProjects, "all-projects", false, "List the operations of all projects")
+	return cmd
+}
+
+// operationDefault adds the location to the columns if the server is clustered.
+func operationDefault(ctx context.Context, c *client.Client, columns string) (string, error) {
+	server, _, err := c.Server(ctx)
+	if err != nil {
+		return "", err
+	}
+	if server.Environment.ServerClustered {
+		columns += "L"
+	}
+	return columns, nil
+}
+
+func showCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "show [<remote>:]<operation>",
+		Short:             "Show an operation",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: completeOperations(a),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, id, err := a.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			op, err := c.Operation(cmd.Context(), id)
+			if err != nil {
+				return err
+			}
+			return table.WriteYAML(a.Stdout, op)
+		},
+	}
+}
+
+func deleteCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "delete [<remote>:]<operation>...",
+		Aliases:           []string{"cancel", "rm", "remove"},
+		Short:             "Cancel operations",
+		Args:              cli.ArgsRange(1, -1),
+		ValidArgsFunction: completeOperations(a),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.ForEach(args, func(arg string) error {
+				c, id, err := a.Connect(arg)
+				if err != nil {
+					return err
+				}
+				if err := c.CancelOperation(cmd.Context(), id); err != nil {
+					return err
+				}
+				a.Infof("Operation %s deleted", id)
+				return nil
+			})
+		},
+	}
+}
+
+func completeOperations(a *cli.App) cobra.CompletionFunc {
+	return a.Complete(0, func(ctx context.Context, c *client.Client) ([]string, error) {
+		operations, err := c.Operations(ctx, false)
+		return cli.NamesOf(operations, func(op api.Operation) string { return op.ID }), err
+	})
+}

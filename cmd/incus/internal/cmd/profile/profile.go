@@ -1,0 +1,138 @@
+// Package profile implements "incus profile".
+package profile
+
+import (
+	"context"
+	"errors"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/device"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/resource"
+)
+
+func profileType(a *cli.App) *resource.Type[api.Profile, api.ProfilePut] {
+	return &resource.Type[api.Profile, api.ProfilePut]{
+		App: a, Path: "profile", Noun: "profile", Argument: "<profile>",
+		ExampleName: "web", ExamplePair: "user.owner=jane",
+		ExampleYAML: "description: For the web servers\nconfig:\n  user.owner: jane\ndevices:\n" +
+			"  eth0:\n    type: nic\n    network: incusbr0\n",
+		DeletedFormat: "Profile %s deleted", RenamedFormat: "Profile %s renamed to %s", BlankIfUnset: true,
+		Get:      (*client.Client).Profile,
+		Put:      (*client.Client).UpdateProfile,
+		Delete:   (*client.Client).DeleteProfile,
+		Rename:   (*client.Client).RenameProfile,
+		Writable: func(p *api.Profile) *api.ProfilePut { return &p.ProfilePut },
+		Config:   func(p *api.ProfilePut) *api.ConfigMap { return &p.Config },
+		Names:    cli.ProfileNames,
+	}
+}
+
+func NewCommand(a *cli.App) *cobra.Command {
+	cmds := profileType(a).CommonCommands()
+	for _, cmd := range cmds {
+		if cmd.Name() == "delete" {
+			cmd.Aliases = []string{"rm"} // "remove" takes a profile from an instance
+		}
+	}
+	return cli.NewGroup("profile", "Manage profiles", append(cmds,
+		createCommand(a), listCommand(a), copyCommand(a), device.ProfileOwner(a).Command(),
+		addCommand(a), removeCommand(a), assignCommand(a))...)
+}
+
+func createCommand(a *cli.App) *cobra.Command {
+	var description string
+	cmd := &cobra.Command{
+		Use:   "create [<remote>:]<profile>",
+		Short: "Create a profile",
+		Long: "Create a profile.\n\nWhen stdin is no terminal, its description, configuration and devices are read from\n" +
+			"there as YAML.",
+		Example:           "  incus profile create web --description \"For the web servers\"\n  incus profile create web < web.yaml",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteArgs(),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			put, err := profileType(a).ReadNew(nil, description)
+			if err != nil {
+				return err
+			}
+			if err := c.CreateProfile(cmd.Context(), api.ProfilesPost{ProfilePut: put, Name: name}); err != nil {
+				return err
+			}
+			a.Infof("Profile %s created", name)
+			return nil
+		},
+	}
+	profileType(a).AddDescriptionFlag(cmd, &description)
+	return cmd
+}
+
+func copyCommand(a *cli.App) *cobra.Command {
+	var refresh bool
+	var project string
+	cmd := profileType(a).Command("copy [<remote>:]<profile> [<remote>:]<new-name>", "Copy a profile", 2, 2,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			to, newName, err := a.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			if project != "" {
+				to = to.WithProject(project)
+			}
+			profile, _, err := c.Profile(ctx, name)
+			if err != nil {
+				return err
+			}
+			if refresh {
+				err := to.UpdateProfile(ctx, newName, profile.ProfilePut, "")
+				if !errors.Is(err, api.NotFound) {
+					return err
+				}
+			}
+			if err := to.CreateProfile(ctx, api.ProfilesPost{ProfilePut: profile.ProfilePut, Name: newName}); err != nil {
+				return err
+			}
+			a.Infof("Profile %s created", newName)
+			return nil
+		})
+	cmd.Aliases = []string{"cp"}
+	cmd.Example = "  incus profile copy default web\n  incus profile copy default default --target-project shop --refresh"
+	cmd.Flags().BoolVar(&refresh, "refresh", false, "Overwrite the profile if it is there already")
+	cmd.Flags().StringVar(&project, "target-project", "", "Copy to the project called `NAME`")
+	cli.MustCompleteFlag(cmd, "target-project", a.Complete(cli.AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) { return cli.ProjectNames(ctx, c, nil) }))
+	return cmd
+}
+
+func profileColumns() []listing.Column[api.Profile] {
+	return []listing.Column[api.Profile]{
+		{Key: 'e', Title: "PROJECT", Cell: func(p api.Profile) string { return p.Project }},
+		{Key: 'n', Title: "NAME", Cell: func(p api.Profile) string { return p.Name }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(p api.Profile) string { return p.Description }},
+		{Key: 'u', Title: "USED BY", Cell: func(p api.Profile) string { return strconv.Itoa(len(p.UsedBy)) }},
+	}
+}
+
+func listCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use:     "list [<remote>:] [<filter>...]",
+		Aliases: []string{"ls"},
+		Short:   "List the profiles",
+		Long:    "List the profiles.\n\n" + listing.FilterHelp("description=.*shop.*") + listing.ColumnHelp(profileColumns()),
+		Example: "  incus profile list\n  incus profile list web --all-projects -f csv",
+		RunE: listing.RunFiltered(a, &flags, profileColumns(), func(ctx context.Context, c *client.Client) ([]api.Profile, error) {
+			return c.Profiles(ctx, flags.AllProjects)
+		}),
+	}
+	flags.Register(cmd, "ndu")
+	flags.RegisterAllProjects(cmd)
+	return cmd
+}

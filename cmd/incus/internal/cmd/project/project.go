@@ -1,0 +1,285 @@
+// Package project implements "incus project".
+package project
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/conf"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/resource"
+	"incusd/cmd/incus/internal/table"
+)
+
+func projectType(a *cli.App) *resource.Type[api.Project, api.ProjectPut] {
+	return &resource.Type[api.Project, api.ProjectPut]{
+		App: a, Path: "project", Noun: "project", Argument: "<project>",
+		ExampleName: "shop", ExamplePair: "limits.disk=100GiB",
+		ExampleYAML:   "description: The web shop\nconfig:\n  features.profiles: \"false\"\n",
+		DeletedFormat: "Project %s deleted", RenamedFormat: "Project %s renamed to %s", BlankIfUnset: true,
+		Get:      (*client.Client).Project,
+		Put:      (*client.Client).UpdateProject,
+		Rename:   (*client.Client).RenameProject,
+		Writable: func(p *api.Project) *api.ProjectPut { return &p.ProjectPut },
+		Config:   func(p *api.ProjectPut) *api.ConfigMap { return &p.Config },
+		Names:    cli.ProjectNames,
+	}
+}
+
+func NewCommand(a *cli.App) *cobra.Command {
+	cmds := append([]*cobra.Command{createCommand(a), listCommand(a), infoCommand(a),
+		switchCommand(a), currentCommand(a)}, projectCommonCommands(a)...)
+	return cli.NewGroup("project", "Manage projects", cmds...)
+}
+
+// projectCommonCommands returns the commands that every noun has. Here delete has a flag to delete the project's
+// content, too.
+func projectCommonCommands(a *cli.App) []*cobra.Command {
+	var force bool
+	projects := projectType(a)
+	projects.Delete = func(c *client.Client, ctx context.Context, name string) error {
+		return deleteProject(a, c, ctx, name, force)
+	}
+	cmds := projects.CommonCommands()
+	for _, cmd := range cmds {
+		if cmd.Name() == "delete" {
+			cmd.Flags().BoolVarP(&force, "force", "f", false, "Delete it with everything that is in it; a terminal is asked first")
+			cmd.Example += "\n" + projects.Example("delete", "--force")
+		}
+	}
+	return cmds
+}
+
+func createCommand(a *cli.App) *cobra.Command {
+	var description string
+	var config []string
+	cmd := &cobra.Command{
+		Use: "create [<remote>:]<project>", Aliases: []string{"add"},
+		Short: "Create a project",
+		Long: "Create a project.\n\nIt has profiles, images and storage volumes of its own, and shares the networks of the default\n" +
+			"project, unless its features.* keys say otherwise.\n\n" +
+			"When stdin is no terminal, description and configuration are read from there as YAML.",
+		Example: "  incus project create shop --description \"The web shop\"\n" +
+			"  incus project create shop -c limits.disk=100GiB -c restricted=true\n" +
+			"  incus project create shop < shop.yaml",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteArgs(),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			put, err := projectType(a).ReadNew(config, description)
+			if err != nil {
+				return err
+			}
+			if err := c.CreateProject(cmd.Context(), api.ProjectsPost{ProjectPut: put, Name: name}); err != nil {
+				return err
+			}
+			a.Infof("Project %s created", name)
+			return nil
+		},
+	}
+	projectType(a).AddDescriptionFlag(cmd, &description)
+	cmd.Flags().StringArrayVarP(&config, "config", "c", nil, "Set a `KEY=VALUE`; may be given several times")
+	return cmd
+}
+
+// deleteProject deletes a project, with force also its content. If later commands would use this project, they use
+// the default one from then on.
+func deleteProject(a *cli.App, c *client.Client, ctx context.Context, name string, force bool) error {
+	remove := c.DeleteProject
+	if force {
+		remove = c.DeleteProjectWithAll
+		if a.StdinIsTerminal {
+			question := fmt.Sprintf("Remove %s and everything it contains (instances, images, profiles, volumes)? (yes/no): ", name)
+			if err := a.Confirm(ctx, question, "Nothing was deleted"); err != nil {
+				return err
+			}
+		}
+	}
+	if err := remove(ctx, name); err != nil {
+		return err
+	}
+	if a.Conn.Remote.Project != name {
+		return nil
+	}
+	return switchProject(a, api.DefaultProject)
+}
+
+// switchProject sets the project for all later commands that use the same remote.
+func switchProject(a *cli.App, project string) error {
+	return a.UpdateConfig(func(c *conf.Config) error {
+		r, err := cli.LookupRemote(c, a.Conn.Name)
+		if err != nil {
+			return err
+		}
+		if err := cli.CopyGlobalFiles(c, a.Conn.Name, r); err != nil {
+			return err
+		}
+		c.SetProject(a.Conn.Name, project)
+		return nil
+	})
+}
+
+func switchCommand(a *cli.App) *cobra.Command {
+	cmd := projectType(a).Command("switch [<remote>:]<project>", "Work in a project from now on", 1, 1,
+		func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			if _, _, err := c.WithProject("").Project(ctx, name); err != nil {
+				return err
+			}
+			return switchProject(a, name)
+		})
+	cmd.Long = cmd.Short + ".\n\nIt is kept for the remote in config.yml in INCUS_CONF, or in ~/.config/incus. --project and INCUS_PROJECT name another\none for a single command."
+	cmd.Example = "  incus project switch shop\n  incus project switch default"
+	return cmd
+}
+
+func currentCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "get-current [<remote>:]",
+		Short:             "Print the project that was switched to",
+		Example:           "  incus project get-current",
+		Args:              cli.ArgsRange(0, 1),
+		ValidArgsFunction: a.CompleteRemotes(),
+		RunE: func(_ *cobra.Command, args []string) error {
+			name := a.DefaultRemote()
+			if len(args) > 0 {
+				name = strings.TrimSuffix(args[0], ":")
+			}
+			r, known := a.Config().Remote(name)
+			if !known {
+				return a.UnknownRemoteError(name)
+			}
+			current := r.Project
+			if current == "" && r.Static { // the socket may set a project of its own
+				current = a.LocalClient(client.Options{}).InProject()
+			}
+			_, err := fmt.Fprintln(a.Stdout, cmp.Or(current, api.DefaultProject))
+			return err
+		},
+	}
+}
+
+// projectColumns also marks the project in which the command works.
+func projectColumns(a *cli.App) []listing.Column[api.Project] {
+	current := sync.OnceValue(func() string { return a.Conn.Client.InProject() })
+	feature := func(key string) func(api.Project) string {
+		return func(p api.Project) string {
+			on, _ := api.ParseBool(p.Config[key])
+			return cli.YesNo(on)
+		}
+	}
+	return []listing.Column[api.Project]{
+		{Key: 'n', Title: "NAME", Cell: func(p api.Project) string {
+			if p.Name == current() {
+				return p.Name + " (current)"
+			}
+			return p.Name
+		}},
+		{Key: 'i', Title: "IMAGES", Cell: feature("features.images")},
+		{Key: 'p', Title: "PROFILES", Cell: feature("features.profiles")},
+		{Key: 'v', Title: "STORAGE VOLUMES", Cell: feature("features.storage.volumes")},
+		{Key: 'b', Title: "STORAGE BUCKETS", Cell: feature("features.storage.buckets")},
+		{Key: 'w', Title: "NETWORKS", Cell: feature("features.networks")},
+		{Key: 'z', Title: "NETWORK ZONES", Cell: feature("features.networks.zones")},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(p api.Project) string { return p.Description }},
+		{Key: 'u', Title: "USED BY", Cell: func(p api.Project) string { return strconv.Itoa(len(p.UsedBy)) }},
+	}
+}
+
+func listCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use:     "list [<remote>:] [<filter>...]",
+		Aliases: []string{"ls"},
+		Short:   "List the projects",
+		Long: "List the projects.\n\nThe one that --project or INCUS_PROJECT names, or that was switched to, or else the default one, is marked\n" +
+			"as current.\n\n" +
+			listing.FilterHelp("restricted=true") + listing.ColumnHelp(projectColumns(a)),
+		Example: "  incus project list\n  incus project list restricted=true -c nu -f csv",
+		RunE: listing.RunFiltered(a, &flags, projectColumns(a), func(ctx context.Context, c *client.Client) ([]api.Project, error) {
+			return c.Projects(ctx)
+		}),
+	}
+	flags.Register(cmd, "nipvbwzdu")
+	return cmd
+}
+
+// projectUse is one line of "incus project info". Limit is -1 if there is no limit.
+type projectUse struct {
+	Resource     string
+	Limit, Usage int64
+}
+
+// amount writes an amount of the resource. Disk space and memory are written as sizes.
+func (u projectUse) amount(n int64) string {
+	kind, _, _ := strings.Cut(u.Resource, ".") // the name of a pool may follow "disk"
+	if n >= 0 && (kind == "disk" || kind == "memory") {
+		return cli.FormatSize(uint64(n))
+	}
+	return strconv.FormatInt(n, 10)
+}
+
+func projectUseColumns() []listing.Column[projectUse] {
+	return []listing.Column[projectUse]{
+		{Key: 'r', Title: "RESOURCE", Cell: func(u projectUse) string {
+			kind, pool, found := strings.Cut(strings.ToUpper(u.Resource), ".")
+			if found {
+				return kind + " (" + pool + ")"
+			}
+			return kind
+		}},
+		{Key: 'l', Title: "LIMIT", Cell: func(u projectUse) string {
+			if u.Limit < 0 {
+				return "UNLIMITED"
+			}
+			return u.amount(u.Limit)
+		}},
+		{Key: 'u', Title: "USAGE", Cell: func(u projectUse) string { return u.amount(u.Usage) }},
+	}
+}
+
+func infoCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	var access bool
+	cmd := projectType(a).Command("info [<remote>:]<project>", "Show what a project uses", 1, 1,
+		func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			if access {
+				clients, err := c.ProjectAccess(ctx, name)
+				if err != nil {
+					return err
+				}
+				return table.WriteYAML(a.Stdout, clients)
+			}
+			list, err := listing.New(flags, projectUseColumns())
+			if err != nil {
+				return err
+			}
+			state, err := c.ProjectState(ctx, name)
+			if err != nil {
+				return err
+			}
+			uses := []projectUse{}
+			for _, resource := range slices.Sorted(maps.Keys(state.Resources)) {
+				uses = append(uses, projectUse{resource, state.Resources[resource].Limit, state.Resources[resource].Usage})
+			}
+			return list.PrintAs(a, uses, state)
+		})
+	flags.Register(cmd, "rlu")
+	cmd.Flags().BoolVar(&access, "show-access", false, "Show only who may use the project")
+	cmd.Long = cmd.Short + ".\n\n" + listing.ColumnHelp(projectUseColumns())
+	cmd.Example = "  incus project info default"
+	return cmd
+}

@@ -1,0 +1,205 @@
+// Package query implements "incus query".
+package query
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+)
+
+func NewCommand(a *cli.App) *cobra.Command {
+	var q query
+	cmd := &cobra.Command{
+		Use:   "query [<remote>:]<path>",
+		Short: "Send a request to the REST API and print the answer",
+		Example: "  incus query /1.0/cluster/members?recursion=1\n" +
+			"  incus query -X PATCH -d '{\"config\": {\"user.site\": \"Berlin\"}}' /1.0",
+		Args: cli.ArgsRange(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			remote, path := a.DefaultRemote(), args[0]
+			if !strings.HasPrefix(path, "/") {
+				var err error
+				if remote, path, err = a.ParseRemote(path); err != nil {
+					return err
+				}
+			}
+			if !strings.HasPrefix(path, "/") {
+				return api.Errorf(api.BadRequest, "Query path must start with /").WithHint("for example: incus query /1.0")
+			}
+			c, err := a.ConnectRemote(remote)
+			if err != nil {
+				return err
+			}
+			return q.run(cmd.Context(), a, c, path)
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVarP(&q.method, "request", "X", http.MethodGet, "The HTTP `METHOD`")
+	flags.StringVarP(&q.data, "data", "d", "", "The `JSON` to send; - reads it from stdin")
+	flags.StringVar(&q.dataFile, "data-file", "", "The `FILE` to send; - is stdin")
+	flags.BoolVar(&q.wait, "wait", false, "Wait for the operation to end")
+	flags.BoolVar(&q.raw, "raw", false, "Print the whole answer, not only its metadata")
+	cmd.MarkFlagsMutuallyExclusive("data", "data-file")
+	return cmd
+}
+
+// query has the flags of "incus query".
+type query struct {
+	method, data, dataFile string
+	wait, raw              bool
+}
+
+func (q *query) run(ctx context.Context, a *cli.App, c *client.Client, path string) error {
+	body, err := q.body(a)
+	if err != nil {
+		return err
+	}
+	list := listPrinter{out: a.Stdout}
+	reply, err := q.ask(ctx, c, path, body, &list)
+	if err != nil {
+		return err
+	}
+	if q.wait && reply.Type == api.AsyncResponse {
+		if err := waitFor(ctx, a, c, reply); err != nil {
+			return err
+		}
+	}
+	switch {
+	case list.begun:
+		return list.end()
+	case reply.Text != nil:
+		_, err := a.Stdout.Write(reply.Text)
+		return err
+	case q.raw:
+		return printRaw(a.Stdout, reply.Response)
+	case len(reply.Metadata) == 0, string(reply.Metadata) == "{}", string(reply.Metadata) == "null":
+		return nil
+	default:
+		return printSorted(a.Stdout, reply.Metadata)
+	}
+}
+
+// ask sends the request. A list is printed while it arrives, unless --raw needs the whole answer.
+func (q *query) ask(ctx context.Context, c *client.Client, path string, body any, list *listPrinter) (*client.Reply, error) {
+	method := strings.ToUpper(q.method)
+	if q.raw {
+		return c.Query(ctx, method, path, body, "")
+	}
+	return c.QueryEach(ctx, method, path, body, "", list.add)
+}
+
+// body returns what to send: nil, or checked JSON.
+func (q *query) body(a *cli.App) (any, error) {
+	data, err := []byte(q.data), error(nil)
+	switch {
+	case q.data == cli.StdStream:
+		data, err = a.ReadFileLimit(cli.StdStream, api.MaxBody)
+	case q.dataFile != "":
+		data, err = a.ReadFileLimit(q.dataFile, api.MaxBody)
+	}
+	if errors.Is(err, api.TooLarge) {
+		return nil, api.AsError(err).WithHint("no server takes more in one request")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read request body: %w", err)
+	}
+	if len(data) == 0 {
+		return nil, nil
+	}
+	if !json.Valid(data) {
+		return nil, api.Errorf(api.BadRequest, "The request body is not valid JSON")
+	}
+	return json.RawMessage(data), nil
+}
+
+// waitFor waits for the operation in reply, and puts the operation's last state into reply.
+func waitFor(ctx context.Context, a *cli.App, c *client.Client, reply *client.Reply) error {
+	op, err := reply.Operation()
+	if err != nil {
+		return err
+	}
+	if op, err = a.WaitBounded(ctx, c, op, op.Description); err != nil {
+		return err
+	}
+	metadata, err := json.Marshal(op)
+	if err != nil {
+		return err
+	}
+	reply.Response = api.Response{
+		Type: api.SyncResponse, Status: api.Success.String(), StatusCode: int(api.Success), Metadata: metadata,
+	}
+	return nil
+}
+
+// A listPrinter prints the objects of a list one by one. The output is the same as that of printSorted for the whole
+// list.
+type listPrinter struct {
+	out   io.Writer
+	begun bool
+}
+
+func (l *listPrinter) add(object json.RawMessage) error {
+	between := "[\n\t"
+	if l.begun {
+		between = ",\n\t"
+	}
+	l.begun = true
+	value, err := decodeAny(object)
+	if err != nil {
+		return err
+	}
+	var text bytes.Buffer
+	if err := encodeIndented(&text, "\t", value); err != nil {
+		return err
+	}
+	_, err = fmt.Fprint(l.out, between, strings.TrimSuffix(text.String(), "\n"))
+	return err
+}
+
+func (l *listPrinter) end() error {
+	_, err := fmt.Fprint(l.out, "\n]\n\n")
+	return err
+}
+
+// printSorted prints JSON with sorted keys and an empty line at the end, as "incus query" does in Incus.
+func printSorted(w io.Writer, data json.RawMessage) error {
+	value, err := decodeAny(data)
+	if err != nil {
+		return err
+	}
+	return printRaw(w, value)
+}
+
+func decodeAny(data json.RawMessage) (value any, err error) {
+	d := json.NewDecoder(bytes.NewReader(data))
+	d.UseNumber() // numbers are printed as they are written
+	err = d.Decode(&value)
+	return value, err
+}
+
+func printRaw(w io.Writer, value any) error {
+	if err := encodeIndented(w, "", value); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(w)
+	return err
+}
+
+// encodeIndented writes value as JSON. prefix begins every line except the first.
+func encodeIndented(w io.Writer, prefix string, value any) error {
+	e := json.NewEncoder(w)
+	e.SetEscapeHTML(false)
+	e.SetIndent(prefix, "\t")
+	return e.Encode(value)
+}

@@ -1,0 +1,486 @@
+package remote
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/conf"
+	"incusd/cmd/incus/internal/prompt"
+)
+
+// addFlags are the flags of "incus remote add".
+type addFlags struct {
+	acceptCertificate, public bool
+	token, protocol, authType string
+	project, credentials      string
+	tlsCert, tlsKey           string
+	keepAlive                 int
+}
+
+func addCommand(a *cli.App) *cobra.Command {
+	var f addFlags
+	cmd := &cobra.Command{
+		Use:   "add [<remote>] <address>...|<token>",
+		Short: "Add a server, or a cluster",
+		Long: "Add a server, or a cluster.\n\n" +
+			"With a token (from \"incus config trust add\" on the server) nothing is asked: it names the\n" +
+			"addresses and the certificate of the server, and lets this client in. Without one, the\n" +
+			"fingerprint of the server's certificate is shown and has to be confirmed; \"incus info\" on the\n" +
+			"server shows it, too.\n\n" +
+			"Several addresses are tried in turn, so give those of several members of a cluster. The name\n" +
+			"may be left out if there is one address.",
+		Example: "  incus remote add prod eyJjbGllbnRfbmFtZSI6…\n  incus remote add prod 192.0.2.101 192.0.2.102\n" +
+			"  incus remote add prod https://192.0.2.101:8443 --token eyJjbGllbnRfbmFtZSI6…",
+		Args:              cli.ArgsRange(1, -1),
+		ValidArgsFunction: a.CompleteArgs(),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			name, targets := args[0], args[1:]
+			if len(targets) == 0 {
+				targets = args
+			}
+			add := &addition{app: a, Prompter: a.Prompter(), flags: f, name: name}
+			return add.run(cmd.Context(), targets)
+		},
+	}
+	flags := cmd.Flags()
+	flags.BoolVar(&f.acceptCertificate, "accept-certificate", false, "Accept the server's certificate without asking")
+	flags.StringVar(&f.token, "token", "", "The trust `TOKEN` that lets this client in")
+	flags.StringVar(&f.protocol, "protocol", conf.ProtocolIncus, "The server's `PROTOCOL` (incus, oci or simplestreams)")
+	flags.StringVar(&f.authType, "auth-type", "", "How the server knows this client: `TYPE` tls")
+	flags.BoolVar(&f.public, "public", false, "The server serves images to anybody")
+	flags.StringVar(&f.project, "project", "", "Work in the project called `NAME` of that server")
+	flags.IntVar(&f.keepAlive, "keepalive", 0, "Kept in config.yml for Incus, which keeps a connection open for so many `SECONDS`")
+	flags.StringVar(&f.credentials, "credentials-helper", "", "Kept in config.yml for Incus: a `PROGRAM` that knows passwords of image servers")
+	flags.StringVar(&f.tlsCert, "tls-cert", "", "Show that server the certificate in this `FILE`, and not that of this client")
+	flags.StringVar(&f.tlsKey, "tls-key", "", "The `FILE` with the key of that certificate")
+	cmd.MarkFlagsRequiredTogether("tls-cert", "tls-key")
+	cli.MustCompleteFlag(cmd, "protocol", cobra.FixedCompletions([]string{conf.ProtocolIncus, conf.ProtocolOCI, conf.ProtocolSimpleStreams}, cli.NoFiles))
+	cli.MustCompleteFlag(cmd, "auth-type", cobra.FixedCompletions([]string{cli.AuthTLS}, cli.NoFiles))
+	return cmd
+}
+
+// An addition is one run of "incus remote add". Before the server trusts the client, nothing is written except this
+// client's own key. So a failed or interrupted addition can be repeated.
+type addition struct {
+	app *cli.App
+	*prompt.Prompter
+	flags  addFlags
+	name   string
+	remote conf.Remote
+	// pinned is the server's certificate; nil if an authority has signed it. own is the client's certificate.
+	pinned *x509.Certificate
+	own    *conf.ClientCert
+	// provided is the server certificate that the user has put in place beforehand, if any.
+	provided *x509.Certificate
+	// ownKey is the key of own, if both are for this remote only.
+	ownKey []byte
+	// fingerprint is that of the certificate which the server must show; "" if it is not known.
+	fingerprint string
+	client      *client.Client
+}
+
+func (d *addition) run(ctx context.Context, targets []string) error {
+	var token *api.CertificateAddToken
+	if len(targets) == 1 {
+		var err error
+		if token, err = addToken(targets[0]); err != nil && tokenLike(targets[0]) {
+			return err
+		} // a text that is no token is an address
+	}
+	if d.flags.token != "" && !d.flags.public { // whoever gives images to anybody needs no token
+		if _, err := addToken(d.flags.token); err != nil {
+			return err
+		}
+	}
+	if token == nil && strings.Contains(d.name, ":") && targets[0] == d.name {
+		return api.Errorf(api.NameInvalid, "Remote names may not contain colons; please provide an explicit one").
+			WithHint("incus remote add NAME %s", d.name)
+	}
+	if token != nil && targets[0] == d.name {
+		return api.Errorf(api.NameInvalid, "A remote that is added by a token needs a name").WithHint("incus remote add NAME TOKEN")
+	}
+	if err := free(d.app.Config(), d.name); err != nil {
+		return err
+	}
+	if token == nil && d.flags.token == "" { // a token identifies the certificate itself
+		var err error
+		if d.provided, err = d.app.Config().ServerCert(d.name); err != nil {
+			return api.AsError(err).WithHint("replace or delete that file")
+		}
+		d.pinned = d.provided
+	}
+	d.remote = conf.Remote{
+		Protocol: d.flags.protocol, AuthType: d.flags.authType, KeepAlive: d.flags.keepAlive, CredHelper: d.flags.credentials,
+	}
+	switch d.flags.protocol {
+	case conf.ProtocolIncus:
+	case conf.ProtocolOCI, conf.ProtocolSimpleStreams:
+		return d.imageServer(targets)
+	default:
+		return api.Errorf(api.BadRequest, "Invalid protocol: %s", d.flags.protocol).WithHint("use incus, oci or simplestreams")
+	}
+	if d.flags.authType != "" && d.flags.authType != cli.AuthTLS {
+		return cli.UnsupportedAuthError(d.flags.authType)
+	}
+	if token != nil {
+		return d.byToken(ctx, token, targets[0])
+	}
+	addrs, err := normalized(targets)
+	if err != nil {
+		return err
+	}
+	d.remote.Addrs = addrs
+	if d.remote.Unix() {
+		return d.bySocket(ctx)
+	}
+	return d.byAddress(ctx)
+}
+
+// addToken reads a token that lets a client in. If a text is no such token, or is one for a server, it is refused
+// here, so that no server sees it.
+func addToken(text string) (*api.CertificateAddToken, error) {
+	token, err := api.ParseCertificateAddToken(text)
+	if err == nil {
+		return token, nil
+	}
+	if _, notJoin := api.ParseJoinToken(text); notJoin == nil {
+		return nil, api.Errorf(api.TokenMalformed, "A join token lets a server join the cluster, and no client in").
+			WithHint("a client needs the token of: incus config trust add NAME")
+	}
+	return nil, err
+}
+
+// tokenLike reports whether a text cannot be an address, and so is probably a token: the parts of a DNS name have 63
+// bytes at most.
+func tokenLike(text string) bool { return len(text) > 63 && !strings.ContainsAny(text, ".:/,") }
+
+// imageServer adds a server of images. Nobody asks it before it is used.
+func (d *addition) imageServer(targets []string) error {
+	addrs, err := imageURLs(targets)
+	if err != nil {
+		return err
+	}
+	d.remote.Addrs, d.remote.Public = addrs, true
+	return d.save()
+}
+
+// bySocket adds a daemon behind a socket. A user who may open the socket needs no certificate.
+func (d *addition) bySocket(ctx context.Context) error {
+	d.client = d.app.ConnectSocket(d.remote.Addrs[0])
+	if _, _, err := d.client.Server(ctx); err != nil {
+		return err
+	}
+	d.remote.AuthType = cli.AuthTLS // Incus writes the same
+	return d.finish(ctx)
+}
+
+// byAddress adds the servers at these addresses.
+func (d *addition) byAddress(ctx context.Context) error {
+	if err := d.makeOwn(!d.flags.public); err != nil {
+		return err
+	}
+	server, err := d.meet(ctx)
+	if err != nil {
+		return err
+	}
+	if d.flags.public || server.Public {
+		d.remote.Public, d.remote.AuthType = true, ""
+		return d.save()
+	}
+	if d.remote.AuthType == "" {
+		d.remote.AuthType = cli.AuthTLS
+	}
+	if !slices.Contains(server.AuthMethods, d.remote.AuthType) {
+		return api.Errorf(api.NotImplemented, "Authentication type '%s' not supported by server", d.remote.AuthType).
+			WithHint("it supports: %s", strings.Join(server.AuthMethods, ", "))
+	}
+	if server.Auth != cli.AuthTrusted {
+		if err := d.introduce(ctx); err != nil {
+			return err
+		}
+	}
+	return d.finish(ctx)
+}
+
+// makeOwn finds the certificate that this client shows to the servers. It makes one if there is none.
+func (d *addition) makeOwn(needed bool) (err error) {
+	if !needed {
+		return nil
+	}
+	if d.flags.tlsCert != "" {
+		certificate, key, err := d.app.ReadKeyPair(d.flags.tlsCert, d.flags.tlsKey)
+		if err != nil {
+			return err
+		}
+		d.ownKey = []byte(key)
+		d.own, err = conf.ParseClientCert([]byte(certificate), d.ownKey, d.flags.tlsCert, d.flags.tlsKey)
+		return err
+	}
+	if err := ensureClientCert(d.app); err != nil {
+		return err
+	}
+	d.own, err = d.app.ClientCert(d.name)
+	return err
+}
+
+// connect makes a client for the remote as far as it is known.
+func (d *addition) connect() (err error) {
+	d.app.Conn = &cli.Connection{Name: d.name, Remote: d.remote}
+	remote, err := d.app.TLSRemote(d.app.Conn, d.pinned, d.own)
+	if err != nil {
+		return err
+	}
+	remote.Fingerprint = d.fingerprint
+	d.client = remote.Client(d.app.ClientOptions())
+	return nil
+}
+
+// meet connects to the server. If no authority has signed the server's certificate, the user must accept it first.
+func (d *addition) meet(ctx context.Context) (*api.Server, error) {
+	if err := d.connect(); err != nil {
+		return nil, err
+	}
+	server, _, err := d.client.Server(ctx)
+	shown := client.Untrusted(err)
+	if len(shown) == 0 {
+		return server, unreached(err)
+	}
+	if err := d.accept(ctx, shown[0].Cert); err != nil {
+		return nil, err
+	}
+	d.pinned = shown[0].Cert
+	for _, other := range shown[1:] {
+		if !other.Cert.Equal(d.pinned) {
+			d.app.Warnf("%s shows another certificate (%s), and will not be used", other.Address, client.Fingerprint(other.Cert))
+		}
+	}
+	if err := d.connect(); err != nil {
+		return nil, err
+	}
+	server, _, err = d.client.Server(ctx)
+	return server, err
+}
+
+// unreached adds a hint to the error if no address of a new remote answers.
+func unreached(err error) error {
+	var refusal *api.Error
+	if !errors.As(err, &refusal) || refusal.Reason != api.Unavailable {
+		return err
+	}
+	return refusal.WithHint("check the address, that the server runs, and that this machine reaches it; nothing was added")
+}
+
+// accept asks the user whether the certificate is the server's.
+func (d *addition) accept(ctx context.Context, cert *x509.Certificate) error {
+	if d.flags.acceptCertificate {
+		return nil
+	}
+	fingerprint := client.Fingerprint(cert)
+	fmt.Fprintf(d.Out, "Certificate fingerprint: %s\n", fingerprint)
+	for {
+		text, err := d.Line(ctx, "ok (y/n/[fingerprint])? ")
+		if err != nil {
+			return err
+		}
+		switch yes, isAnswer := prompt.ParseYesNo(text, false); {
+		case isAnswer && yes, strings.EqualFold(text, fingerprint):
+			return nil
+		case isAnswer:
+			return api.Errorf(api.FingerprintMatch, "Server certificate NACKed by user").
+				WithHint("\"incus info\" on the server shows its fingerprint; nothing was added")
+		case len(text) == len(fingerprint):
+			return api.Errorf(api.FingerprintMatch, "The server shows certificate %s, not %s", fingerprint, text).
+				WithHint("it is another server, or somebody sits in between; nothing was added")
+		}
+		fmt.Fprintln(d.Err, "Please type 'y', 'n' or the fingerprint:")
+	}
+}
+
+// introduce redeems a token, so that the server trusts this client.
+func (d *addition) introduce(ctx context.Context) error {
+	token := d.flags.token
+	if token == "" {
+		var err error
+		if token, err = d.Line(ctx, fmt.Sprintf("Trust token for %s: ", d.name)); err != nil {
+			return err
+		}
+		if token == "" {
+			return api.Errorf(api.NotAuthorized, "The server does not trust this client, and no token was given").
+				WithHint("an administrator of the server makes one: incus config trust add NAME; nothing was added")
+		}
+		if _, err := addToken(token); err != nil {
+			return err
+		}
+	}
+	if err := d.redeem(ctx, api.CertificatesPost{Type: api.CertificateClient, TrustToken: compact(token)}); err != nil {
+		return err
+	}
+	server, _, err := d.client.Server(ctx)
+	if err != nil {
+		return err
+	}
+	if server.Auth != cli.AuthTrusted {
+		return api.Errorf(api.NotAuthorized, "Server doesn't trust us after authentication").
+			WithHint("it may have removed the certificate at once; see incus config trust list there")
+	}
+	d.app.Infof("Client certificate now trusted by server: %s", d.name)
+	return nil
+}
+
+// compact removes white space from a token that was copied in several lines.
+func compact(token string) string { return strings.Join(strings.Fields(token), "") }
+
+// redeem makes the server trust this client. If the server refuses but trusts the client already, an earlier attempt
+// has succeeded and its answer was lost.
+func (d *addition) redeem(ctx context.Context, post api.CertificatesPost) error {
+	err := d.client.CreateCertificate(ctx, post)
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	server, _, asked := d.client.Server(ctx)
+	if asked != nil || server.Auth != cli.AuthTrusted {
+		return err
+	}
+	d.app.Warnf("the server trusts this client already (%v)", err)
+	return nil
+}
+
+// byToken adds the servers in a token, and redeems the token.
+func (d *addition) byToken(ctx context.Context, token *api.CertificateAddToken, text string) error {
+	if err := d.makeOwn(true); err != nil {
+		return err
+	}
+	addrs, err := normalized(token.Addresses)
+	if err != nil {
+		return err
+	}
+	for {
+		d.remote.Addrs = addrs
+		err := d.recognize(ctx, token)
+		if err == nil {
+			break
+		}
+		if !errors.Is(err, api.Unavailable) {
+			return err
+		}
+		fmt.Fprintf(d.Err, "%v\n", err)
+		fmt.Fprintln(d.Out, "All server addresses are unavailable")
+		line, lineErr := d.Line(ctx, "Please provide alternate server addresses separated with commas (empty to abort): ")
+		switch {
+		case lineErr != nil && ctx.Err() == nil, line == "":
+			return api.Errorf(api.Unavailable, "Failed to add remote: %v", err).
+				WithHint("the token was not used: try again where the server can be reached, or give an address of it when asked")
+		case lineErr != nil:
+			return lineErr
+		}
+		if addrs, err = normalized([]string{line}); err != nil {
+			return err
+		}
+	}
+	if err := d.redeem(ctx, api.CertificatesPost{TrustToken: compact(text)}); err != nil {
+		return fmt.Errorf("Failed to create certificate: %w", err)
+	}
+	d.remote.AuthType = cli.AuthTLS
+	return d.finish(ctx)
+}
+
+// recognize connects to the first address at which the server of the token answers. Other servers are not accepted,
+// even if an authority has signed their certificates. If an authority has signed the right server's certificate, that
+// certificate is not pinned.
+func (d *addition) recognize(ctx context.Context, token *api.CertificateAddToken) error {
+	d.pinned, d.fingerprint = nil, ""
+	if err := d.connect(); err != nil {
+		return err
+	}
+	_, _, err := d.client.Server(ctx)
+	if err == nil {
+		if _, cert := d.app.Conn.Peer(); strings.EqualFold(client.Fingerprint(cert), token.Fingerprint) {
+			return nil
+		}
+	} else if len(client.Untrusted(err)) == 0 {
+		return err
+	}
+	d.fingerprint = token.Fingerprint
+	if err := d.connect(); err != nil {
+		return err
+	}
+	_, _, err = d.client.Server(ctx)
+	if others := client.Untrusted(err); len(others) > 0 {
+		return api.Errorf(api.FingerprintMatch, "Certificate fingerprint mismatch between certificate token and server %q: it shows %s, and the token names %s",
+			"https://"+others[0].Address, client.Fingerprint(others[0].Cert), token.Fingerprint).
+			WithHint("it is another server, or has a new certificate (then issue another token: incus config trust add NAME), or somebody sits in between; the token was not sent")
+	}
+	_, d.pinned = d.app.Conn.Peer()
+	return err
+}
+
+// finish chooses a project and saves the remote.
+func (d *addition) finish(ctx context.Context) error {
+	project, err := d.chooseProject(ctx)
+	if err != nil {
+		return fmt.Errorf("Failed to find project: %w", err)
+	}
+	d.remote.Project = project
+	return d.save()
+}
+
+// chooseProject returns the project in which to work: the one in the flags, or the only one, or the default one. If
+// the client may not use the default one, the user is asked.
+func (d *addition) chooseProject(ctx context.Context) (string, error) {
+	if d.flags.project != "" {
+		_, _, err := d.client.Project(ctx, d.flags.project)
+		return d.flags.project, err
+	}
+	projects, err := d.client.Projects(ctx)
+	if err != nil {
+		return "", err
+	}
+	names := cli.NamesOf(projects, func(p api.Project) string { return p.Name })
+	switch {
+	case len(names) == 0, len(names) > 1 && slices.Contains(names, api.DefaultProject):
+		return "", nil
+	case len(names) == 1:
+		return names[0], nil
+	}
+	fmt.Fprintln(d.Out, "Available projects:")
+	for _, name := range names {
+		fmt.Fprintf(d.Out, " - %s\n", name)
+	}
+	return d.Text(ctx, "Name of the project to use for this remote: ", "", func(name string) error {
+		if !slices.Contains(names, name) {
+			return fmt.Errorf("There is no project %q among them", name)
+		}
+		return nil
+	})
+}
+
+// save writes the remote and its certificates. The certificates are written first, because without the remote they have
+// no effect.
+func (d *addition) save() error {
+	return d.app.UpdateConfig(func(c *conf.Config) error {
+		if err := free(c, d.name); err != nil {
+			return err
+		}
+		if d.provided == nil || d.pinned != d.provided {
+			if err := c.SaveServerCert(d.name, d.pinned); err != nil {
+				return err
+			}
+		}
+		if d.ownKey != nil {
+			if err := c.SaveClientCert(d.name, d.own.PEM, d.ownKey); err != nil {
+				return err
+			}
+		}
+		c.Put(d.name, d.remote)
+		return nil
+	})
+}

@@ -1,0 +1,3 @@
+package remote
+
+var ClientToken = clientToken

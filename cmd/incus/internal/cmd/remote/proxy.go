@@ -1,0 +1,133 @@
+package remote
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+)
+
+func proxyCommand(a *cli.App) *cobra.Command {
+	var timeout int
+	cmd := &cobra.Command{
+		Use:   "proxy <remote>: <socket>",
+		Short: "Let programs reach a remote through a unix socket",
+		Long: "Let programs reach a remote through a unix socket, with the certificate of this client.\n\n" +
+			"It goes on until it is interrupted. Only you can open the socket.",
+		Example:           "  incus remote proxy prod: /tmp/prod.socket\n  INCUS_SOCKET=/tmp/prod.socket terraform plan",
+		Args:              cli.ArgsRange(2, 2),
+		ValidArgsFunction: a.CompleteRemotes(),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := a.ConnectRemote(bareName(args[0]))
+			if err != nil {
+				return err
+			}
+			if _, _, err := c.Server(cmd.Context()); err != nil {
+				return err
+			}
+			socket, err := listenPrivately(args[1])
+			if err != nil {
+				return err
+			}
+			ctx, stop := context.WithCancel(cmd.Context())
+			defer stop()
+			if timeout > 0 {
+				socket = stopWhenQuiet(socket, time.Duration(timeout)*time.Second, stop)
+			}
+			return serveUntilDone(ctx, socket, c.Proxy())
+		},
+	}
+	cmd.Flags().IntVar(&timeout, "timeout", 0, "End when nobody is connected for `SECONDS`; 0 means never")
+	return cmd
+}
+
+// serveUntilDone answers the requests of a listener until ctx ends.
+func serveUntilDone(ctx context.Context, listener net.Listener, handler http.Handler) error {
+	server := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second}
+	defer context.AfterFunc(ctx, func() { server.Close() })()
+	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
+}
+
+// listenPrivately listens on a socket that only its user can open. It takes the place of one whose program has died.
+func listenPrivately(path string) (net.Listener, error) {
+	if info, err := os.Lstat(path); err == nil {
+		conn, err := net.Dial("unix", path)
+		switch {
+		case err == nil:
+			conn.Close()
+			return nil, api.Errorf(api.Conflict, "Another program listens on %s", path).WithHint("choose another path")
+		case info.Mode()&os.ModeSocket == 0:
+			return nil, api.Errorf(api.Conflict, "%s is there already, and is no socket", path).WithHint("choose another path")
+		}
+		if err := os.Remove(path); err != nil {
+			return nil, err
+		}
+	}
+	before := unix.Umask(0o177)
+	defer unix.Umask(before)
+	return net.Listen("unix", path)
+}
+
+// A quietListener calls stop when it has had no connection for a while.
+type quietListener struct {
+	net.Listener
+	patience time.Duration
+	timer    *time.Timer
+	mu       sync.Mutex
+	open     int
+}
+
+func stopWhenQuiet(l net.Listener, patience time.Duration, stop func()) *quietListener {
+	quiet := &quietListener{Listener: l, patience: patience}
+	quiet.timer = time.AfterFunc(patience, func() {
+		quiet.mu.Lock()
+		defer quiet.mu.Unlock()
+		if quiet.open == 0 {
+			stop()
+		}
+	})
+	return quiet
+}
+
+func (l *quietListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.open++
+	l.timer.Stop()
+	return &countedConn{Conn: conn, closed: sync.OnceFunc(l.left)}, nil
+}
+
+func (l *quietListener) left() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.open--; l.open == 0 {
+		l.timer.Reset(l.patience)
+	}
+}
+
+// A countedConn tells when it is closed.
+type countedConn struct {
+	net.Conn
+	closed func()
+}
+
+func (c *countedConn) Close() error {
+	defer c.closed()
+	return c.Conn.Close()
+}

@@ -1,0 +1,325 @@
+// Package remote implements "incus remote", and "incus webui", which proxies a remote for a browser.
+package remote
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/conf"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/table"
+)
+
+func NewCommand(a *cli.App) *cobra.Command {
+	return cli.NewGroup("remote", "Manage the servers that this command knows",
+		addCommand(a), listCommand(a), getDefaultCommand(a), switchCommand(a),
+		removeCommand(a), renameCommand(a), setURLCommand(a), setKeepaliveCommand(a), proxyCommand(a),
+		generateCertificateCommand(a), getClientCertificateCommand(a), getClientTokenCommand(a))
+}
+
+// A listedRemote is one line of "incus remote list".
+type listedRemote struct {
+	name string
+	conf.Remote
+}
+
+func remoteColumns(a *cli.App, f table.Format) []listing.Column[listedRemote] {
+	addresses := func(r listedRemote) string { return strings.Join(r.lines(), "\n") }
+	if f.Kind == table.CSV { // one line for each remote, so that cut and while read work; the address to use is the first
+		addresses = func(r listedRemote) string { return strings.Join(r.Rolling(), " ") }
+	}
+	return []listing.Column[listedRemote]{
+		{Key: 'n', Title: "NAME", Cell: func(r listedRemote) string {
+			if r.name == a.DefaultRemote() {
+				return r.name + " (current)"
+			}
+			return r.name
+		}},
+		{Key: 'u', Title: "URL", Cell: addresses},
+		{Key: 'p', Title: "PROTOCOL", Cell: func(r listedRemote) string { return r.Protocol }},
+		{Key: 'a', Title: "AUTH TYPE", Cell: listedRemote.auth},
+		{Key: 'P', Title: "PUBLIC", Cell: func(r listedRemote) string { return cli.YesNo(r.Public) }},
+		{Key: 's', Title: "STATIC", Cell: func(r listedRemote) string { return cli.YesNo(r.Static) }},
+		{Key: 'g', Title: "GLOBAL", Cell: func(r listedRemote) string { return cli.YesNo(r.Global) }},
+	}
+}
+
+// lines returns the addresses. If there are several, the one that answered last is marked.
+func (r listedRemote) lines() []string {
+	lines := slices.Clone(r.Addrs)
+	for i, addr := range lines {
+		if len(lines) > 1 && addr == r.LastWorking {
+			lines[i] = addr + " (last)"
+		}
+	}
+	return lines
+}
+
+// auth returns how the server identifies the client.
+func (r listedRemote) auth() string {
+	switch {
+	case r.AuthType != "":
+		return r.AuthType
+	case r.Unix():
+		return "file access"
+	case r.Protocol != conf.ProtocolIncus:
+		return "none"
+	}
+	return cli.AuthTLS
+}
+
+// object returns the remote as JSON and YAML show it, with the names of Incus.
+func (r listedRemote) object() remoteObject {
+	return remoteObject{
+		Addrs: r.Addrs, LastWorkingAddr: r.LastWorking, AuthType: r.AuthType, KeepAlive: r.KeepAlive, Project: r.Project,
+		Protocol: r.Protocol, CredHelper: r.CredHelper, Public: r.Public, Global: r.Global, Static: r.Static,
+		Addr: strings.Join(r.Addrs, ","),
+	}
+}
+
+// remoteObject has the names that Incus prints. They differ between JSON and YAML.
+type remoteObject struct {
+	Addrs           []string `yaml:"-"`
+	LastWorkingAddr string   `yaml:"last_working_address,omitempty"`
+	AuthType        string   `yaml:"auth_type,omitempty"`
+	KeepAlive       int      `yaml:"keepalive,omitempty"`
+	Project         string   `yaml:"project,omitempty"`
+	Protocol        string   `yaml:"protocol,omitempty"`
+	CredHelper      string   `yaml:"credentials_helper,omitempty"`
+	Public          bool     `yaml:"public"`
+	Global          bool     `yaml:"-"`
+	Static          bool     `yaml:"-"`
+	TLS             *string  `yaml:"-"` // always null
+	Addr            string   `json:"-" yaml:"addr"`
+}
+
+func listCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List the remotes",
+		Long: "List the remotes.\n\nThe current one is that which commands mean which name none. A global one comes from the\n" +
+			"administrator's file, /etc/incus/config.yml; a static one cannot be changed.\n\n" + listing.ColumnHelp(remoteColumns(a, table.Format{})),
+		Example:           "  incus remote list\n  incus remote list -c nu -f csv",
+		Args:              cli.ArgsRange(0, 0),
+		ValidArgsFunction: a.CompleteArgs(),
+		RunE: func(*cobra.Command, []string) error {
+			list, err := listing.NewFunc(flags, func(f table.Format) []listing.Column[listedRemote] { return remoteColumns(a, f) })
+			if err != nil {
+				return err
+			}
+			all, objects := []listedRemote{}, map[string]remoteObject{}
+			for _, name := range a.Config().Names() {
+				r, _ := a.Config().Remote(name)
+				all = append(all, listedRemote{name, r})
+				objects[name] = all[len(all)-1].object()
+			}
+			return list.PrintAs(a, all, objects)
+		},
+	}
+	flags.Register(cmd, "nupaPsg")
+	return cmd
+}
+
+func getDefaultCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "get-default",
+		Short:             "Print the remote that commands mean which name none",
+		Example:           "  incus remote get-default",
+		Args:              cli.ArgsRange(0, 0),
+		ValidArgsFunction: a.CompleteArgs(),
+		RunE: func(*cobra.Command, []string) error {
+			_, err := fmt.Fprintln(a.Stdout, a.DefaultRemote())
+			return err
+		},
+	}
+}
+
+// changeable returns the remote of that name. It fails if the remote is static.
+func changeable(c *conf.Config, name string) (conf.Remote, error) {
+	r, err := cli.LookupRemote(c, name)
+	if err == nil && r.Static {
+		err = api.Errorf(api.BadRequest, "Remote %s is static and cannot be modified", name).
+			WithHint("%s: is always the daemon behind the unix socket of this machine", name)
+	}
+	return r, err
+}
+
+// bareName removes the colon that people write after a remote's name out of habit.
+func bareName(arg string) string { return strings.TrimSuffix(arg, ":") }
+
+func switchCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "switch <remote>",
+		Aliases:           []string{"set-default"},
+		Short:             "Let commands mean another remote where they name none",
+		Long:              "Let commands mean another remote where they name none.\n\nINCUS_REMOTE in the environment wins.",
+		Example:           "  incus remote switch prod\n  incus remote switch local",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteRemotes(),
+		RunE: func(_ *cobra.Command, args []string) error {
+			name := bareName(args[0])
+			return a.UpdateConfig(func(c *conf.Config) error {
+				if _, err := cli.LookupRemote(c, name); err != nil {
+					return err
+				}
+				c.SetDefault(name)
+				return nil
+			})
+		},
+	}
+}
+
+func removeCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "remove <remote>",
+		Aliases: []string{"delete", "rm"},
+		Short:   "Forget a remote",
+		Long: "Forget a remote, and the certificate of its server.\n\nThe server goes on trusting this client until its administrator removes the certificate\n" +
+			"there: incus config trust remove.",
+		Example:           "  incus remote remove prod",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteRemotes(),
+		RunE: func(_ *cobra.Command, args []string) error {
+			name := bareName(args[0])
+			err := a.UpdateConfig(func(c *conf.Config) error {
+				r, err := changeable(c, name)
+				switch {
+				case err != nil:
+					return err
+				case r.Global:
+					return api.Errorf(api.BadRequest, "Remote %s is global and cannot be removed", name).
+						WithHint("the administrator of this machine has it in /etc/incus/config.yml")
+				case c.Default() == name:
+					return api.Errorf(api.BadRequest, "Can't remove the default remote").WithHint("make another one the default first: incus remote switch %s", cli.LocalRemote)
+				}
+				c.Remove(name)
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+			return a.Config().ForgetServer(name)
+		},
+	}
+}
+
+func renameCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "rename <remote> <new-name>",
+		Aliases:           []string{"mv"},
+		Short:             "Rename a remote",
+		Example:           "  incus remote rename prod berlin",
+		Args:              cli.ArgsRange(2, 2),
+		ValidArgsFunction: a.CompleteRemotes(),
+		RunE: func(_ *cobra.Command, args []string) error {
+			name, to, global := bareName(args[0]), args[1], false
+			err := a.UpdateConfig(func(c *conf.Config) error {
+				r, err := changeable(c, name)
+				if err != nil {
+					return err
+				}
+				if err := free(c, to); err != nil {
+					return err
+				}
+				// The files exist under both names until the remote has its new name.
+				if err := c.CopyFiles(name, to); err != nil {
+					return err
+				}
+				global = r.Global
+				c.Rename(name, to)
+				return nil
+			})
+			if err != nil || global {
+				return err
+			}
+			return a.Config().RemoveFiles(name)
+		},
+	}
+}
+
+// free refuses a name that a new remote cannot have.
+func free(c *conf.Config, name string) error {
+	if r, taken := c.Remote(name); taken {
+		err := api.Errorf(api.Conflict, "Remote %s already exists", name)
+		if r.Static {
+			return err.WithHint("choose another name")
+		}
+		return err.WithHint("choose another name; for other addresses of the same servers: incus remote set-urls %s ADDRESS...", name)
+	}
+	return conf.CheckName(name)
+}
+
+func setURLCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "set-urls <remote> <address>...",
+		Aliases: []string{"set-url"},
+		Short:   "Change the addresses of a remote",
+		Long: "Change the addresses of a remote.\n\nThey are tried in turn, the one that answered last first. The server must show the same\n" +
+			"certificate there as before.",
+		Example:           "  incus remote set-urls prod 192.0.2.101\n  incus remote set-urls prod 192.0.2.101 192.0.2.102:8444",
+		Args:              cli.ArgsRange(2, -1),
+		ValidArgsFunction: a.CompleteRemotes(),
+		RunE: func(_ *cobra.Command, args []string) error {
+			name := bareName(args[0])
+			return a.UpdateConfig(func(c *conf.Config) error {
+				r, err := changeable(c, name)
+				if err != nil {
+					return err
+				}
+				if r.Protocol == conf.ProtocolIncus {
+					r.Addrs, err = normalized(args[1:])
+				} else {
+					r.Addrs, err = imageURLs(args[1:])
+				}
+				if err != nil {
+					return err
+				}
+				r.LastWorking = ""
+				if err := cli.CopyGlobalFiles(c, name, r); err != nil {
+					return err
+				}
+				c.Put(name, r)
+				return nil
+			})
+		},
+	}
+}
+
+func setKeepaliveCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "set-keepalive <remote> <seconds>",
+		Short: "Note for Incus how long it keeps a connection to a remote open",
+		Long: "Note for Incus how long it keeps a connection to a remote open; 0 is not at all.\n\n" +
+			"It stands in config.yml, which both clients read. This one needs no connection to be fast.",
+		Example:           "  incus remote set-keepalive prod 30",
+		Args:              cli.ArgsRange(2, 2),
+		ValidArgsFunction: a.CompleteRemotes(),
+		RunE: func(_ *cobra.Command, args []string) error {
+			name := bareName(args[0])
+			seconds, err := strconv.Atoi(args[1])
+			if err != nil || seconds < 0 {
+				return api.Errorf(api.BadRequest, "Invalid keepalive timeout %q", args[1]).WithHint("give a number of seconds; 0 is not at all")
+			}
+			return a.UpdateConfig(func(c *conf.Config) error {
+				r, err := changeable(c, name)
+				if err != nil {
+					return err
+				}
+				r.KeepAlive = seconds
+				if err := cli.CopyGlobalFiles(c, name, r); err != nil {
+					return err
+				}
+				c.Put(name, r)
+				return nil
+			})
+		},
+	}
+}

@@ -1,0 +1,61 @@
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/gate"
+)
+
+// uiPath is where a server has its web interface.
+const uiPath = "/ui/"
+
+func NewWebUICommand(a *cli.App) *cobra.Command {
+	var port uint16
+	cmd := &cobra.Command{
+		Use:   "webui [<remote>:]",
+		Short: "Print a link to the web interface",
+		Long: "Print a link to the web interface, which works once.\n\n" +
+			"The browser that opens it has your rights, until this command is interrupted. It must run on this\n" +
+			"machine, or reach it through ssh.",
+		Example: "  incus webui prod:\n  ssh -t -L 8080:127.0.0.1:8080 server1 incus webui --port 8080",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := a.ConnectOnly(args)
+			if err != nil {
+				return err
+			}
+			if err := requireUI(cmd.Context(), c); err != nil {
+				return err
+			}
+			listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
+			if err != nil {
+				return api.Errorf(api.BadRequest, "%v", err).WithHint("choose another --port, or leave it out")
+			}
+			entrance := gate.New(c.Proxy(), uiPath)
+			fmt.Fprintf(a.Stdout, "Web server running at: http://%s%s\n", listener.Addr(), entrance.Link())
+			a.Infof("The link works once, within %.0f minutes. Ctrl-C ends the browser's access.", gate.LinkTime.Minutes())
+			return serveUntilDone(cmd.Context(), listener, entrance)
+		},
+	}
+	cmd.Flags().Uint16Var(&port, "port", 0, "Listen on this `PORT` of 127.0.0.1, and not on any free one")
+	return cmd
+}
+
+// requireUI fails unless the server trusts this client and has a web interface.
+func requireUI(ctx context.Context, c *client.Client) error {
+	if _, _, err := c.Cluster(ctx); err != nil {
+		return err
+	}
+	if _, err := c.Query(ctx, http.MethodGet, uiPath, nil, ""); errors.Is(err, api.NotFound) {
+		return api.Errorf(api.NotFound, "The server doesn't have a web UI installed").WithHint("upgrade it, or give its daemon one by INCUS_UI")
+	}
+	return nil
+}

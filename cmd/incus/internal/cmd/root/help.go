@@ -1,0 +1,35 @@
+package root
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"incusd/cmd/internal/help"
+)
+
+// giveHelp adds the flag --sub-commands, with which a help text also lists what is below the commands that it names.
+func giveHelp(root *cobra.Command) {
+	all := root.PersistentFlags().Bool("sub-commands", false, "In a help text, list the commands below each command, too")
+	print := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		print(cmd, args)
+		if !*all || !cmd.HasAvailableSubCommands() {
+			return
+		}
+		fmt.Fprintln(cmd.OutOrStdout(), "\nAll commands:")
+		help.EachBelow(cmd, func(c *cobra.Command) {
+			if c.IsAvailableCommand() {
+				fmt.Fprintf(cmd.OutOrStdout(), "  %-42s %s\n", c.CommandPath(), c.Short)
+			}
+		})
+	})
+	// Incus leaves some commands out of its help unless --all is given. Here the help has all of them anyway.
+	root.InitDefaultHelpCmd()
+	for _, words := range [][]string{{}, {"help"}} {
+		if cmd, _, err := root.Find(words); err == nil {
+			cmd.Flags().BoolP("all", "a", false, "")
+			cmd.Flags().Lookup("all").Hidden = true
+		}
+	}
+}

@@ -1,0 +1,98 @@
+// Package root assembles the command tree and runs a command line.
+package root
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/cmd/admin"
+	"incusd/cmd/incus/internal/cmd/alias"
+	"incusd/cmd/incus/internal/cmd/cluster"
+	"incusd/cmd/incus/internal/cmd/config"
+	"incusd/cmd/incus/internal/cmd/defaults"
+	"incusd/cmd/incus/internal/cmd/file"
+	"incusd/cmd/incus/internal/cmd/image"
+	"incusd/cmd/incus/internal/cmd/info"
+	"incusd/cmd/incus/internal/cmd/instance"
+	"incusd/cmd/incus/internal/cmd/monitor"
+	"incusd/cmd/incus/internal/cmd/network"
+	"incusd/cmd/incus/internal/cmd/operation"
+	"incusd/cmd/incus/internal/cmd/profile"
+	"incusd/cmd/incus/internal/cmd/project"
+	"incusd/cmd/incus/internal/cmd/query"
+	"incusd/cmd/incus/internal/cmd/remote"
+	"incusd/cmd/incus/internal/cmd/storage"
+	"incusd/cmd/incus/internal/cmd/version"
+	"incusd/cmd/incus/internal/cmd/warning"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/internal/help"
+)
+
+// Run executes one command line and returns its exit code.
+func Run(ctx context.Context, w *cli.System, args []string) int {
+	a := cli.New(w)
+	root := NewCommand(a)
+	root.SetIn(a.Stdin)
+	root.SetOut(a.Stdout)
+	root.SetErr(a.Stderr)
+	args, isProgram, err := alias.Expand(a, args)
+	switch {
+	case err != nil:
+	case isProgram:
+		err = alias.RunExternal(ctx, a, args)
+	default:
+		root.SetArgs(args)
+		err = root.ExecuteContext(ctx)
+	}
+	return a.Finish(ctx, err)
+}
+
+func NewCommand(a *cli.App) *cobra.Command {
+	explain := false
+	root := cli.NewGroup("incus", "Run containers on servers, and manage clusters of them",
+		admin.NewCommand(a),
+		alias.NewCommand(a),
+		cluster.NewCommand(a),
+		config.NewCommand(a),
+		defaults.NewCommand(a),
+		file.NewCommand(a),
+		image.NewCommand(a),
+		image.NewPublishCommand(a),
+		info.NewCommand(a),
+		monitor.NewCommand(a),
+		network.NewCommand(a),
+		operation.NewCommand(a),
+		profile.NewCommand(a),
+		project.NewCommand(a),
+		query.NewCommand(a),
+		remote.NewCommand(a),
+		remote.NewWebUICommand(a),
+		storage.NewCommand(a),
+		version.NewCommand(a),
+		warning.NewCommand(a),
+		help.ManualCommand(),
+	)
+	root.AddCommand(instance.NewCommands(a)...)
+	addAbsent(root)
+	root.SilenceErrors, root.SilenceUsage = true, true
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		if explain {
+			return api.Errorf(api.NotImplemented, "This version does not have the flag --explain of Incus; nothing was done").WithHint("usage: %s", cmd.UseLine())
+		}
+		if err := a.LoadConfig(); err != nil {
+			return err
+		}
+		return listing.ApplyDefaultFormat(cmd, a.Config().Preferences()["list_format"])
+	}
+	help.Version(root, api.Version)
+	giveHelp(root)
+
+	flags := root.PersistentFlags()
+	flags.BoolVar(&explain, "explain", false, "")
+	flags.Lookup("explain").Hidden = true
+	a.AddGlobalFlags(root)
+	return root
+}

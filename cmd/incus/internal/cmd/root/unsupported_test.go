@@ -1,0 +1,30 @@
+package root_test
+
+import (
+	"strings"
+	"testing"
+
+	"incusd/cmd/incus/internal/clitest"
+	"incusd/cmd/incus/internal/cmd/root"
+)
+
+func TestCommandsThatOnlyIncusHasSaySo(t *testing.T) {
+	s := clitest.NewShell(t)
+	s.MustFail(t, "Error: This version does not have the command \"incus snapshot\" of Incus: instances have no snapshots yet\n"+
+		"Hint: copy the instance, which may run: incus copy INSTANCE NAME\n", "", "snapshot", "create", "c1", "--stateful")
+	s.MustFail(t, "Error: This version does not have the command \"incus storage volume cp\" of Incus: volumes cannot be copied yet\n"+
+		"Hint: make another volume, attach both to an instance, and copy the files there\n", "", "storage", "volume", "cp", "--mode", "push", "a/b", "a/c")
+	s.WantRequests(t)
+}
+
+func TestAbsentCommandsAreInNoHelp(t *testing.T) {
+	s := clitest.NewShell(t)
+	for parent, names := range root.UnsupportedCommands() {
+		help := s.MustRun(t, "", append(strings.Fields(parent), "--help")...)
+		for _, name := range names {
+			if strings.Contains(help, "\n  "+name+" ") {
+				t.Errorf("the help of %q offers %s", parent, name)
+			}
+		}
+	}
+}

@@ -1,0 +1,207 @@
+// Package storage implements "incus storage".
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/resource"
+	"incusd/cmd/incus/internal/table"
+)
+
+func poolType(a *cli.App) *resource.Type[api.StoragePool, api.StoragePoolPut] {
+	return &resource.Type[api.StoragePool, api.StoragePoolPut]{
+		App: a, Path: "storage", Noun: "storage pool", Argument: "<pool>", MemberSpecific: true,
+		ExampleName: "local", ExamplePair: "size=30GiB",
+		ExampleYAML:   "description: The fast disks\nconfig:\n  size: 30GiB\n",
+		DeletedFormat: "Storage pool %s deleted",
+		Get:           (*client.Client).StoragePool,
+		Put:           (*client.Client).UpdateStoragePool,
+		Delete:        (*client.Client).DeleteStoragePool,
+		Writable:      func(p *api.StoragePool) *api.StoragePoolPut { return &p.StoragePoolPut },
+		Config:        func(p *api.StoragePoolPut) *api.ConfigMap { return &p.Config },
+		Resources:     (*client.Client).StoragePoolResources,
+		Names:         poolNames,
+	}
+}
+
+func poolNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
+	return c.Names(ctx, "storage-pools")
+}
+
+func NewCommand(a *cli.App) *cobra.Command {
+	cmds := append([]*cobra.Command{createCommand(a), listCommand(a), infoCommand(a), volumeCommand(a)}, poolType(a).CommonCommands()...)
+	return cli.NewGroup("storage", "Manage storage pools and volumes", cmds...)
+}
+
+func createCommand(a *cli.App) *cobra.Command {
+	var target, description string
+	cmd := &cobra.Command{
+		Use: "create [<remote>:]<pool> <driver> [<key>=<value>...]", Aliases: []string{"add"},
+		Short: "Create a storage pool",
+		Long:  "Create a storage pool." + fmt.Sprintf(resource.TwoPhaseHelp, "source and size"),
+		Example: "  incus storage create local btrfs size=20GiB\n\n" +
+			"  incus storage create local dir source=/srv/a --target server1\n" +
+			"  incus storage create local dir source=/srv/b --target server2\n" +
+			"  incus storage create local dir",
+		Args:              cli.ArgsRange(2, -1),
+		ValidArgsFunction: a.CompleteArgs(nil, driverNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			put, err := poolType(a).ReadNew(args[2:], description)
+			if err != nil {
+				return err
+			}
+			if c, err = cli.WithTarget(cmd.Context(), c, target); err != nil {
+				return err
+			}
+			if err := c.CreateStoragePool(cmd.Context(), api.StoragePoolsPost{StoragePoolPut: put, Name: name, Driver: args[1]}); err != nil {
+				return err
+			}
+			resource.PrintCreated(a, "Storage pool", name, target)
+			return nil
+		},
+	}
+	poolType(a).AddDescriptionFlag(cmd, &description)
+	a.AddTargetFlag(cmd, &target)
+	return cmd
+}
+
+// driverNames returns the storage drivers that work on the server.
+func driverNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
+	server, _, err := c.Server(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return cli.StorageDrivers(server), nil
+}
+
+func poolColumns() []listing.Column[api.StoragePool] {
+	return []listing.Column[api.StoragePool]{
+		{Key: 'n', Title: "NAME", Cell: func(p api.StoragePool) string { return p.Name }},
+		{Key: 'D', Title: "DRIVER", Cell: func(p api.StoragePool) string { return p.Driver }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(p api.StoragePool) string { return p.Description }},
+		{Key: 'S', Title: "SOURCE", Cell: func(p api.StoragePool) string { return p.Config["source"] }},
+		{Key: 'u', Title: "USED BY", Cell: func(p api.StoragePool) string { return strconv.Itoa(len(p.UsedBy)) }},
+		{Key: 's', Title: "STATE", Cell: func(p api.StoragePool) string { return strings.ToUpper(p.Status) }},
+	}
+}
+
+func listCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	cmd := &cobra.Command{
+		Use:     "list [<remote>:] [<filter>...]",
+		Aliases: []string{"ls"},
+		Short:   "List the storage pools",
+		Long: "List the storage pools.\n\nThe state is ERRORED if one of the members could not make the pool; \"incus storage show\" says why.\n\n" +
+			listing.FilterHelp("driver=btrfs") + listing.ColumnHelp(poolColumns()),
+		Example: "  incus storage list\n  incus storage list driver=btrfs -c nDs -f csv",
+		RunE: listing.RunFiltered(a, &flags, poolColumns(), func(ctx context.Context, c *client.Client) ([]api.StoragePool, error) {
+			return c.StoragePools(ctx)
+		}),
+	}
+	flags.Register(cmd, "nDdus")
+	return cmd
+}
+
+// poolInfo is a pool as "incus storage info" prints it.
+type poolInfo struct {
+	Info   poolFacts           `yaml:"info"`
+	UsedBy map[string][]string `yaml:"used by"`
+}
+
+// poolFacts has the facts about a pool. Measured values are left out if the pool could not be measured; some file
+// systems do not count inodes.
+type poolFacts struct {
+	Description string `yaml:"description"`
+	Driver      string `yaml:"driver"`
+	InodesUsed  string `yaml:"inodes used,omitempty"`
+	Message     string `yaml:"message,omitempty"`
+	Name        string `yaml:"name"`
+	SpaceUsed   string `yaml:"space used,omitempty"`
+	Status      string `yaml:"status"`
+	TotalInodes string `yaml:"total inodes,omitempty"`
+	TotalSpace  string `yaml:"total space,omitempty"`
+}
+
+func infoCommand(a *cli.App) *cobra.Command {
+	var bytes bool
+	cmd := poolType(a).MemberCommand("info [<remote>:]<pool>", "Show how full a storage pool is, and what uses it", 1, 1,
+		func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			pool, _, err := c.StoragePool(ctx, name)
+			if err != nil {
+				return err
+			}
+			info := poolInfo{
+				Info:   poolFacts{Description: pool.Description, Driver: pool.Driver, Name: pool.Name, Status: pool.Status, Message: pool.Message},
+				UsedBy: byCollection(pool.UsedBy),
+			}
+			space, err := c.StoragePoolResources(ctx, name)
+			switch {
+			case err == nil:
+				info.Info.measured(space, bytes)
+			case pool.Status == api.EntityCreated && pool.Message == "":
+				return err
+			}
+			// A pool that could not be made cannot be measured, but its status and message are still printed.
+			return errors.Join(table.WriteYAML(a.Stdout, info), err)
+		})
+	cmd.Long = cmd.Short + ".\n\nSpace is that on the member that answers, or on the one that --target names."
+	cmd.Example = "  incus storage info local\n  incus storage info local --target server1 --bytes"
+	cmd.Flags().BoolVar(&bytes, "bytes", false, "Print sizes in bytes")
+	return cmd
+}
+
+// measured adds how full a pool is. With plain, sizes are written as numbers of bytes.
+func (f *poolFacts) measured(r *api.ResourcesStoragePool, plain bool) {
+	count := func(n uint64) string { return strconv.FormatUint(n, 10) }
+	size := cli.FormatSize
+	if plain {
+		size = count
+	}
+	f.SpaceUsed, f.TotalSpace = size(r.Space.Used), size(r.Space.Total)
+	if r.Inodes.Total > 0 {
+		f.InodesUsed, f.TotalInodes = count(r.Inodes.Used), count(r.Inodes.Total)
+	}
+}
+
+// byCollection groups URLs by the kind of object, such as "profiles". If an object is in another project than the
+// default one, or belongs to one member, that is added to its name, because several objects may have the same name.
+func byCollection(urls []string) map[string][]string {
+	out := map[string][]string{}
+	for _, text := range urls {
+		u, err := url.Parse(text)
+		if err != nil {
+			continue // servers do not send such a URL
+		}
+		parts := strings.Split(strings.TrimPrefix(u.Path, "/1.0/"), "/")
+		kind, name := parts[0], parts[len(parts)-1]
+		if kind == "storage-pools" {
+			kind = "volumes"
+		}
+		var where []string
+		for _, attribute := range [][2]string{{"project", "project"}, {"target", "location"}} {
+			if value := u.Query().Get(attribute[0]); value != "" {
+				where = append(where, fmt.Sprintf("%s %q", attribute[1], value))
+			}
+		}
+		if len(where) > 0 {
+			name += " (" + strings.Join(where, ", ") + ")"
+		}
+		out[kind] = append(out[kind], name)
+	}
+	return out
+}

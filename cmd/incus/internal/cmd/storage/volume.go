@@ -1,0 +1,234 @@
+package storage
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/device"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/resource"
+)
+
+// volumeResource is the noun for custom volumes. Their pool is a separate argument.
+type volumeResource = resource.Type[api.StorageVolume, api.StorageVolumePut]
+
+// volumeType returns the noun for the custom volumes on a pool. *pool is set when a command runs.
+func volumeType(a *cli.App, pool *string) *volumeResource {
+	return &volumeResource{
+		App: a, Path: "storage volume", Noun: "storage volume", Argument: "<pool> <volume>", Located: true,
+		ExampleName: "local backups", ExamplePair: "size=10GiB",
+		ExampleYAML:   "description: Last week's backups\nconfig:\n  size: 10GiB\n",
+		DeletedFormat: "Storage volume %s deleted", RenamedFormat: "Renamed storage volume from %q to %q",
+		Get: func(c *client.Client, ctx context.Context, name string) (*api.StorageVolume, string, error) {
+			return c.StorageVolume(ctx, *pool, name)
+		},
+		Put: func(c *client.Client, ctx context.Context, name string, put api.StorageVolumePut, etag string) error {
+			return c.UpdateStorageVolume(ctx, *pool, name, put, etag)
+		},
+		Delete: func(c *client.Client, ctx context.Context, name string) error {
+			return c.DeleteStorageVolume(ctx, *pool, name)
+		},
+		Rename: func(c *client.Client, ctx context.Context, name, to string) error {
+			return c.RenameStorageVolume(ctx, *pool, name, to)
+		},
+		Writable: func(v *api.StorageVolume) *api.StorageVolumePut { return &v.StorageVolumePut },
+		Config:   func(v *api.StorageVolumePut) *api.ConfigMap { return &v.Config },
+		Names: func(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
+			return volumeNames(ctx, c, []string{*pool})
+		},
+	}
+}
+
+// volumeNames returns the names of the custom volumes on the pool that is the first argument. Several members may have a
+// volume of the same name.
+func volumeNames(ctx context.Context, c *client.Client, args []string) ([]string, error) {
+	names, err := c.Names(ctx, "storage-pools", args[0], "volumes", api.VolumeCustom)
+	slices.Sort(names)
+	return slices.Compact(names), err
+}
+
+// volumeCommand has the commands on custom volumes.
+func volumeCommand(a *cli.App) *cobra.Command {
+	profiles, instances := device.ProfileOwner(a), device.InstanceOwner(a)
+	return cli.NewGroup("volume", "Manage custom storage volumes",
+		volumeAttachCommand(a, profiles), volumeDetachCommand(a, profiles), volumeAttachCommand(a, instances), volumeDetachCommand(a, instances),
+		volumeCreateCommand(a), volumeListCommand(a), onVolume(a, volumeInfoCommand),
+		onVolume(a, (*volumeResource).ShowCommand), onVolume(a, (*volumeResource).GetCommand),
+		onVolume(a, (*volumeResource).SetCommand), onVolume(a, (*volumeResource).UnsetCommand),
+		onVolume(a, (*volumeResource).EditCommand), onVolume(a, volumeDeleteCommand),
+		onVolume(a, volumeRenameCommand), volumeMoveCommand(a))
+}
+
+// onVolume changes a command of the noun so that it has the pool as an argument before the volume's name.
+func onVolume(a *cli.App, command func(*volumeResource) *cobra.Command) *cobra.Command {
+	pool := new(string)
+	cmd := command(volumeType(a, pool))
+	check, run, words := cmd.Args, cmd.RunE, cmd.ValidArgsFunction
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if len(args) < 2 {
+			return cli.ArgsRange(2, -1)(cmd, args)
+		}
+		if kind, name, _ := strings.Cut(args[1], "/"); slices.Contains([]string{"container", "virtual-machine", "image"}, kind) {
+			return api.Errorf(api.NotImplemented, "This version has commands for custom volumes only, and not for %s/%s", kind, name).
+				WithHint("an instance has its root disk in its devices: incus config show %s --expanded", name)
+		}
+		return check(cmd, args[1:])
+	}
+	// shift removes the pool from args. If the pool had a remote, the next argument gets that remote.
+	shift := func(args []string) []string {
+		remote, name, found := strings.Cut(args[0], ":")
+		if found {
+			remote += ":"
+		} else {
+			remote, name = "", args[0]
+		}
+		*pool = name
+		if len(args) == 1 {
+			return nil
+		}
+		return append([]string{remote + volumeName(args[1])}, args[2:]...)
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { return run(cmd, shift(args)) }
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, start string) ([]string, cobra.ShellCompDirective) {
+		if len(args) == 0 {
+			return a.CompleteArgs(poolNames)(cmd, args, start)
+		}
+		return words(cmd, shift(args), start)
+	}
+	return cmd
+}
+
+// volumeDeleteCommand takes several volumes. The first has the remote of the pool already, and the others get it, too.
+func volumeDeleteCommand(n *volumeResource) *cobra.Command {
+	cmd := n.DeleteCommand()
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		remote, _, found := strings.Cut(args[0], ":")
+		for i := 1; i < len(args); i++ {
+			if args[i] = volumeName(args[i]); found {
+				args[i] = remote + ":" + args[i]
+			}
+		}
+		return run(cmd, args)
+	}
+	return cmd
+}
+
+func volumeRenameCommand(n *volumeResource) *cobra.Command {
+	cmd := n.RenameCommand()
+	cmd.Aliases = nil // mv is move
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { return run(cmd, []string{args[0], volumeName(args[1])}) }
+	return cmd
+}
+
+// volumeName removes the type "custom" from the argument, because there is no other type.
+func volumeName(arg string) string { return strings.TrimPrefix(arg, api.VolumeCustom+"/") }
+
+func volumeCreateCommand(a *cli.App) *cobra.Command {
+	var target, description, kind string
+	cmd := &cobra.Command{
+		Use: "create [<remote>:]<pool> <volume> [<key>=<value>...]", Aliases: []string{"add"},
+		Short: "Create a custom storage volume",
+		Long: "Create a custom storage volume.\n\nIt lies on the member that answers, or on the one that --target names.\n\n" +
+			"When stdin is no terminal, description and configuration are read from there as YAML.",
+		Example: "  incus storage volume create local backups size=10GiB\n" +
+			"  incus storage volume create local disk1 size=10GiB --type block --target server2",
+		Args:              cli.ArgsRange(2, -1),
+		ValidArgsFunction: a.CompleteArgs(poolNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, pool, err := a.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			put, err := volumeType(a, nil).ReadNew(args[2:], description)
+			if err != nil {
+				return err
+			}
+			if c, err = cli.WithTarget(cmd.Context(), c, target); err != nil {
+				return err
+			}
+			name := volumeName(args[1])
+			err = c.CreateStorageVolume(cmd.Context(), pool, api.StorageVolumesPost{StorageVolumePut: put, Name: name, Type: api.VolumeCustom, ContentType: kind})
+			if err != nil {
+				return err
+			}
+			a.Infof("Storage volume %s created", name)
+			return nil
+		},
+	}
+	volumeType(a, nil).AddDescriptionFlag(cmd, &description)
+	cmd.Flags().StringVarP(&kind, "type", "t", api.VolumeFilesystem, "Content `TYPE`: filesystem or block")
+	cli.MustCompleteFlag(cmd, "type", cobra.FixedCompletions([]string{api.VolumeFilesystem, api.VolumeBlock}, cobra.ShellCompDirectiveNoFileComp))
+	a.AddTargetFlag(cmd, &target)
+	return cmd
+}
+
+func (s volumeSpace) columns() []listing.Column[api.StorageVolume] {
+	return []listing.Column[api.StorageVolume]{
+		{Key: 'e', Title: "PROJECT", Cell: func(v api.StorageVolume) string { return v.Project }},
+		{Key: 't', Title: "TYPE", Cell: func(v api.StorageVolume) string { return v.Type }},
+		{Key: 'n', Title: "NAME", Cell: func(v api.StorageVolume) string { return v.Name }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(v api.StorageVolume) string { return v.Description }},
+		{Key: 'c', Title: "CONTENT-TYPE", Cell: func(v api.StorageVolume) string { return v.ContentType }},
+		{Key: 'u', Title: "USED BY", Cell: func(v api.StorageVolume) string { return strconv.Itoa(len(v.UsedBy)) }},
+		{Key: 'U', Title: "USAGE", Cell: func(v api.StorageVolume) string { return s[placeOf(v)] }},
+		{Key: 'L', Title: "LOCATION", Cell: func(v api.StorageVolume) string { return v.Location }},
+	}
+}
+
+func volumeListCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	var target string
+	cmd := &cobra.Command{
+		Use:     "list [<remote>:]<pool> [<filter>...]",
+		Aliases: []string{"ls"},
+		Short:   "List the custom volumes on a storage pool",
+		Long: "List the custom volumes on a storage pool: those of all members, or with --target of one.\n\n" +
+			listing.FilterHelp("content_type=block") + listing.ColumnHelp(volumeSpace{}.columns()),
+		Example: "  incus storage volume list local\n  incus storage volume list local backup --all-projects -f csv\n" +
+			"  incus storage volume list local --target server1",
+		Args:              cli.ArgsRange(1, -1),
+		ValidArgsFunction: a.CompleteArgs(poolNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			space := volumeSpace{}
+			list, err := listing.New(flags.WithProject(cmd), space.columns())
+			if err != nil {
+				return err
+			}
+			c, pool, err := a.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			if c, err = cli.WithTarget(cmd.Context(), c, target); err != nil {
+				return err
+			}
+			if err := list.DropLocation(cmd, c); err != nil {
+				return err
+			}
+			volumes, err := listing.FetchFiltered(cmd.Context(), a, c, args[1:], func(ctx context.Context, c *client.Client) ([]api.StorageVolume, error) {
+				return c.StorageVolumes(ctx, pool, flags.AllProjects)
+			})
+			if err != nil {
+				return err
+			}
+			if list.Shows([]listing.Column[api.StorageVolume]{{Key: 'U'}}) {
+				if err := space.fetch(cmd.Context(), c, pool, volumes); err != nil {
+					return err
+				}
+			}
+			return list.Print(a, volumes)
+		},
+	}
+	flags.Register(cmd, "tndcuL")
+	flags.RegisterAllProjects(cmd)
+	a.AddTargetFlag(cmd, &target)
+	return cmd
+}

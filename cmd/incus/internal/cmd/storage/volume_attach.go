@@ -1,0 +1,92 @@
+package storage
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/device"
+)
+
+func volumeAttachCommand(a *cli.App, o *device.Owner) *cobra.Command {
+	example := "  incus storage volume " + o.Verb("attach") + " local backups " + o.ExampleName
+	return &cobra.Command{
+		Use:   o.Verb("attach") + " [<remote>:]<pool> <volume> <" + o.Noun + "> [<device>] [<path>]",
+		Short: "Attach a storage volume to " + o.WithArticle,
+		Long: "Attach a storage volume to " + o.WithArticle + ", as a device that is called <device>, or like the volume.\n\n" +
+			"Its files are at <path> in the instance. A volume of the type block has no path.",
+		Example:           example + " /srv/backups\n" + example + " data /srv/backups",
+		Args:              cli.ArgsRange(3, 5),
+		ValidArgsFunction: a.CompleteArgs(poolNames, volumeNames, o.Names),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, pool, err := a.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			volume, err := findVolume(cmd.Context(), c, pool, volumeName(args[1]))
+			if err != nil {
+				return err
+			}
+			device, path := deviceAndPath(volume, args[3:])
+			disk := api.ConfigMap{"type": "disk", "pool": pool, "source": volume.Name}
+			switch {
+			case path != "":
+				disk["path"] = path
+			case volume.ContentType != api.VolumeBlock:
+				return api.Errorf(api.BadRequest, "Custom filesystem volumes require a path to be defined").WithHint("usage: %s", cmd.UseLine())
+			}
+			return o.Attach(cmd.Context(), c, args[2], device, disk)
+		},
+	}
+}
+
+// deviceAndPath reads the last arguments of attach: a device and a path. A single one is the path, or for a volume
+// without files the device.
+func deviceAndPath(volume *api.StorageVolume, args []string) (device, path string) {
+	switch {
+	case len(args) == 2:
+		return args[0], args[1]
+	case len(args) == 0:
+		return volume.Name, ""
+	case volume.ContentType == api.VolumeBlock:
+		return args[0], ""
+	}
+	return volume.Name, args[0]
+}
+
+// findVolume returns a custom volume. If several members have one of that name, any will do.
+func findVolume(ctx context.Context, c *client.Client, pool, name string) (*api.StorageVolume, error) {
+	volumes, err := c.StorageVolumes(ctx, pool, false)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(volumes, func(v api.StorageVolume) bool { return v.Name == name })
+	if i < 0 {
+		return nil, api.Errorf(api.NotFound, "Storage volume not found").WithHint("see incus storage volume list %s", pool)
+	}
+	return &volumes[i], nil
+}
+
+func volumeDetachCommand(a *cli.App, o *device.Owner) *cobra.Command {
+	example := "  incus storage volume " + o.Verb("detach") + " local backups " + o.ExampleName
+	return &cobra.Command{
+		Use:               o.Verb("detach") + " [<remote>:]<pool> <volume> <" + o.Noun + "> [<device>]",
+		Short:             "Detach a storage volume from " + o.WithArticle,
+		Example:           example + "\n" + example + " data",
+		Args:              cli.ArgsRange(3, 4),
+		ValidArgsFunction: a.CompleteArgs(poolNames, volumeNames, o.Names),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, pool, err := a.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			volume := volumeName(args[1])
+			on := func(d api.ConfigMap) bool { return d["type"] == "disk" && d["pool"] == pool && d["source"] == volume }
+			return o.Detach(cmd.Context(), c, args[2], `storage volume "`+volume+`"`, on, args[3:])
+		},
+	}
+}

@@ -1,0 +1,95 @@
+package storage
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+)
+
+// volumeSpace has how much space volumes use, by placeOf. It is requested only if the user wants to see it.
+type volumeSpace map[string]string
+
+// placeOf tells volumes of one pool apart. Several projects and members may have one of the same name.
+func placeOf(v api.StorageVolume) string { return v.Project + "/" + v.Location + "/" + v.Name }
+
+// fetch fills s from the server. What is not known stays empty.
+func (s volumeSpace) fetch(ctx context.Context, c *client.Client, pool string, volumes []api.StorageVolume) error {
+	for _, v := range volumes {
+		state, err := volumeState(ctx, c, pool, v)
+		if err != nil {
+			return fmt.Errorf("%s: %w", v.Name, err)
+		}
+		if state.Usage != nil {
+			s[placeOf(v)] = cli.FormatSize(state.Usage.Used)
+		}
+	}
+	return nil
+}
+
+func volumeState(ctx context.Context, c *client.Client, pool string, v api.StorageVolume) (*api.StorageVolumeState, error) {
+	c = c.WithProject(v.Project)
+	if v.Location != "none" {
+		c = c.WithTarget(v.Location)
+	}
+	return c.StorageVolumeState(ctx, pool, v.Name)
+}
+
+func volumeInfoCommand(n *volumeResource) *cobra.Command {
+	cmd := n.LocatedCommand(n.Usage("info"), "Show what a storage volume is and where it lies", 1, 1,
+		func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			volume, _, err := n.Get(c, ctx, name)
+			if err != nil {
+				return err
+			}
+			printVolume(n.App, volume, spaceOf(ctx, c, *volume))
+			return nil
+		})
+	cmd.Example = n.TargetExamples("info", "")
+	return cmd
+}
+
+// spaceOf returns how full a volume is, as far as that is known. Servers of Incus do not name the volume's pool.
+func spaceOf(ctx context.Context, c *client.Client, v api.StorageVolume) api.StorageVolumeStateUsage {
+	if v.Pool != "" {
+		if state, err := volumeState(ctx, c, v.Pool, v); err == nil && state.Usage != nil {
+			return *state.Usage
+		}
+	}
+	return api.StorageVolumeStateUsage{}
+}
+
+func printVolume(a *cli.App, v *api.StorageVolume, space api.StorageVolumeStateUsage) {
+	line := func(name, value string) {
+		if value != "" {
+			fmt.Fprintf(a.Stdout, "%s: %s\n", name, value)
+		}
+	}
+	line("Name", v.Name)
+	line("Description", v.Description)
+	line("Type", v.Type)
+	line("Content type", v.ContentType)
+	line("Pool", v.Pool)
+	line("Project", v.Project)
+	if v.Location != "none" {
+		line("Location", v.Location)
+	}
+	line("Size", v.Config["size"])
+	if space.Used > 0 {
+		line("Usage", cli.FormatSize(space.Used))
+	}
+	if space.Total > 0 {
+		line("Total", cli.FormatSize(uint64(space.Total)))
+	}
+	line("Created", a.FormatTime(v.CreatedAt))
+	if len(v.UsedBy) > 0 {
+		fmt.Fprintln(a.Stdout, "Used by:")
+	}
+	for _, url := range v.UsedBy {
+		fmt.Fprintf(a.Stdout, "  - %s\n", url)
+	}
+}

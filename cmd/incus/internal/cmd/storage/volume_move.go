@@ -1,0 +1,59 @@
+package storage
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+)
+
+// volumeMoveCommand renames a volume: it cannot leave its pool yet. It also takes the arguments of rename.
+func volumeMoveCommand(a *cli.App) *cobra.Command {
+	rename := onVolume(a, volumeRenameCommand)
+	var member, project string
+	cmd := &cobra.Command{
+		Use: "move [<remote>:]<pool>/<volume> [<remote>:]<pool>/<new-name>", Aliases: []string{"mv"}, Short: "Rename a storage volume",
+		Long:    "Rename a storage volume.\n\nVolumes do not move to other pools, members or projects yet.",
+		Example: "  incus storage volume move local/backups local/old",
+		Args:    cli.ArgsRange(2, 3),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 3 {
+				return rename.RunE(cmd, args)
+			}
+			from, volume, err := volumeIn(a, args[0])
+			if err != nil {
+				return err
+			}
+			to, name, err := volumeIn(a, args[1])
+			if err != nil {
+				return err
+			}
+			if from != to || member != "" || project != "" {
+				return api.Errorf(api.NotImplemented, "This version does not move volumes to other pools, members or projects").
+					WithHint("make another volume there, attach both to an instance, and copy the files")
+			}
+			return rename.RunE(cmd, []string{from, volume, name})
+		},
+	}
+	cmd.Flags().AddFlagSet(rename.Flags())
+	for name, value := range map[string]*string{"destination-target": &member, "target-project": &project, "mode": new(string)} {
+		cmd.Flags().StringVar(value, name, "", "")
+		cmd.Flag(name).Hidden = true // they are for moves to other places
+	}
+	return cmd
+}
+
+// volumeIn splits "[remote:]pool/volume" into a pool with its remote, and a volume.
+func volumeIn(a *cli.App, arg string) (pool, volume string, err error) {
+	remote, path, err := a.ParseRemote(arg)
+	if err != nil {
+		return "", "", err
+	}
+	pool, volume, found := strings.Cut(path, "/")
+	if !found || pool == "" || volume == "" {
+		return "", "", api.Errorf(api.BadRequest, "Invalid volume %q", arg).WithHint("name the pool, too: POOL/VOLUME")
+	}
+	return remote + ":" + pool, volume, nil
+}

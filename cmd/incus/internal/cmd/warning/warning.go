@@ -1,0 +1,200 @@
+// Package warning implements "incus warning".
+package warning
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/table"
+)
+
+func NewCommand(a *cli.App) *cobra.Command {
+	return cli.NewGroup("warning", "List, acknowledge and delete warnings",
+		listCommand(a), showCommand(a), acknowledgeCommand(a), deleteCommand(a))
+}
+
+func warningColumns(a *cli.App) []listing.Column[api.Warning] {
+	return []listing.Column[api.Warning]{
+		{Key: 'u', Title: "UUID", Cell: func(w api.Warning) string { return w.UUID }},
+		{Key: 't', Title: "TYPE", Cell: func(w api.Warning) string { return w.Type }},
+		{Key: 'S', Title: "STATE", Cell: func(w api.Warning) string { return strings.ToUpper(w.Status) }},
+		{Key: 's', Title: "SEVERITY", Cell: func(w api.Warning) string { return strings.ToUpper(w.Severity) }},
+		{Key: 'c', Title: "COUNT", Cell: func(w api.Warning) string { return strconv.Itoa(w.Count) }},
+		{Key: 'p', Title: "PROJECT", Cell: func(w api.Warning) string { return w.Project }},
+		{Key: 'L', Title: "LOCATION", Cell: func(w api.Warning) string { return w.Location }},
+		{Key: 'l', Title: "LAST SEEN", Cell: func(w api.Warning) string { return a.FormatTime(w.LastSeenAt) }},
+		{Key: 'f', Title: "FIRST SEEN", Cell: func(w api.Warning) string { return a.FormatTime(w.FirstSeenAt) }},
+	}
+}
+
+func listCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	var all bool
+	cmd := &cobra.Command{
+		Use:     "list [<remote>:]",
+		Aliases: []string{"ls"},
+		Short:   "List the warnings",
+		Long: "List the warnings.\n\nThose that are acknowledged, and those whose cause is gone, are listed with --all.\n\n" +
+			listing.ColumnHelp(warningColumns(a)),
+		Example: "  incus warning list\n  incus warning list --all --format json",
+		Args:    cli.ArgsRange(0, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := a.ConnectOnly(args)
+			if err != nil {
+				return err
+			}
+			if flags.Columns, err = warningPlaces(cmd, c, flags.Columns); err != nil {
+				return err
+			}
+			list, err := listing.New(flags, warningColumns(a))
+			if err != nil {
+				return err
+			}
+			warnings, err := c.Warnings(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if !all {
+				warnings = slices.DeleteFunc(warnings, func(w api.Warning) bool { return w.Status != api.WarningNew })
+			}
+			return list.Print(a, warnings)
+		},
+	}
+	flags.Register(cmd, "utSscpLl")
+	cmd.Flags().BoolVarP(&all, "all", "a", false, "List all warnings")
+	return cmd
+}
+
+// warningPlaces removes the location from the default columns if the server is not clustered.
+func warningPlaces(cmd *cobra.Command, c *client.Client, columns string) (string, error) {
+	if !strings.Contains(columns, "L") {
+		return columns, nil
+	}
+	server, _, err := c.Server(cmd.Context())
+	switch {
+	case err != nil:
+		return "", err
+	case server.Environment.ServerClustered:
+		return columns, nil
+	case cmd.Flags().Changed("columns"):
+		return "", fmt.Errorf("Can't specify column L when not clustered")
+	}
+	return strings.ReplaceAll(columns, "L", ""), nil
+}
+
+func warningNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
+	warnings, err := c.Warnings(ctx)
+	return cli.NamesOf(warnings, func(w api.Warning) string { return w.UUID }), err
+}
+
+// connectWarning splits "[remote:]UUID", and returns a client and the UUID.
+func connectWarning(a *cli.App, cmd *cobra.Command, arg string) (*client.Client, string, error) {
+	c, uuid, err := a.Connect(arg)
+	if err == nil && uuid == "" {
+		err = api.Errorf(api.BadRequest, "Missing warning UUID").WithHint("usage: %s", cmd.UseLine())
+	}
+	return c, uuid, err
+}
+
+func showCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "show [<remote>:]<UUID>",
+		Short:             "Show a warning as YAML",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteArgs(warningNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, uuid, err := connectWarning(a, cmd, args[0])
+			if err != nil {
+				return err
+			}
+			w, err := c.Warning(cmd.Context(), uuid)
+			if err != nil {
+				return err
+			}
+			return table.WriteYAML(a.Stdout, w)
+		},
+	}
+}
+
+func acknowledgeCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "acknowledge [<remote>:]<UUID>",
+		Aliases:           []string{"ack"},
+		Short:             "Acknowledge a warning",
+		Long:              "Acknowledge a warning.\n\nIt is listed with --all only, until it gets worse or comes back after its cause was gone.",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteArgs(warningNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, uuid, err := connectWarning(a, cmd, args[0])
+			if err != nil {
+				return err
+			}
+			return c.UpdateWarning(cmd.Context(), uuid, api.WarningPut{Status: api.WarningAcknowledged})
+		},
+	}
+}
+
+// deleteCommand deletes as many warnings as it can, and reports all that it could not delete.
+func deleteCommand(a *cli.App) *cobra.Command {
+	var all bool
+	cmd := &cobra.Command{
+		Use:     "delete [<remote>:]<UUID>... | --all [<remote>:]",
+		Aliases: []string{"rm", "remove"},
+		Short:   "Delete warnings",
+		Long:    "Delete warnings.\n\nOne whose cause lasts comes back: acknowledge it instead.",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if all {
+				return cli.ArgsRange(0, 1)(cmd, args)
+			}
+			return cli.ArgsRange(1, -1)(cmd, args)
+		},
+		ValidArgsFunction: a.CompleteArgs(warningNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if all {
+				return deleteAllWarnings(cmd.Context(), a, args)
+			}
+			var errs []error
+			for _, arg := range args {
+				c, uuid, err := connectWarning(a, cmd, arg)
+				if err == nil {
+					err = c.DeleteWarning(cmd.Context(), uuid)
+				}
+				errs = append(errs, err)
+			}
+			return errors.Join(errs...)
+		},
+	}
+	cmd.Flags().BoolVarP(&all, "all", "a", false, "Delete all warnings")
+	return cmd
+}
+
+func deleteAllWarnings(ctx context.Context, a *cli.App, args []string) error {
+	c, rest, err := a.ConnectLeading(args)
+	if err != nil {
+		return err
+	}
+	if len(rest) > 0 {
+		return fmt.Errorf("--all cannot be used together with other arguments")
+	}
+	warnings, err := c.Warnings(ctx)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, w := range warnings {
+		if err := c.DeleteWarning(ctx, w.UUID); !errors.Is(err, api.NotFound) { // somebody else has deleted it, or it was swept away
+			errs = append(errs, err)
+		}
+	}
+	return errors.Join(errs...)
+}

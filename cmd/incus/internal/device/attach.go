@@ -1,0 +1,88 @@
+package device
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/client"
+)
+
+// Networks and storage volumes are attached to instances and profiles as devices. The commands for profiles have a name
+// of their own, such as attach-profile.
+
+// Verb returns the name of a command that attaches or detaches something.
+func (o *Owner) Verb(verb string) string {
+	if o.Noun == "profile" {
+		verb += "-profile"
+	}
+	return verb
+}
+
+// Attach adds a device, and says so.
+func (o *Owner) Attach(ctx context.Context, c *client.Client, owner, name string, device api.ConfigMap) error {
+	err := o.add(ctx, c, owner, name, device)
+	if err == nil {
+		o.app.Infof("Device %s added to %s", name, owner)
+	}
+	return err
+}
+
+// Detach removes the device that is on something: the one in named, or otherwise the only one. what names that thing.
+func (o *Owner) Detach(ctx context.Context, c *client.Client, owner, what string, on func(api.ConfigMap) bool, named []string) error {
+	device := ""
+	err := o.change(ctx, c, owner, func(devices *ownedDevices) error {
+		var err error
+		if device, err = o.attached(devices.own, what, on, named); err == nil {
+			delete(devices.own, device)
+		}
+		return err
+	})
+	if err == nil {
+		o.app.Infof("Device %s removed from %s", device, owner)
+	}
+	return err
+}
+
+func (o *Owner) attached(devices map[string]api.ConfigMap, what string, on func(api.ConfigMap) bool, named []string) (string, error) {
+	if len(named) > 0 {
+		device := named[0]
+		switch _, ok := devices[device]; {
+		case !ok:
+			return "", noSuchDevice(device, o.path)
+		case !on(devices[device]):
+			return "", api.Errorf(api.BadRequest, "Device %q is not on %s", device, what)
+		}
+		return device, nil
+	}
+	found := slices.DeleteFunc(slices.Sorted(maps.Keys(devices)), func(device string) bool { return !on(devices[device]) })
+	switch len(found) {
+	case 0:
+		return "", api.Errorf(api.NotFound, "No device found for %s", what).WithHint("see incus %s show", o.path)
+	case 1:
+		return found[0], nil
+	}
+	return "", api.Errorf(api.BadRequest, "More than one device is on %s: %s", what, strings.Join(found, ", ")).
+		WithHint("name one of them as the last argument")
+}
+
+// NIC returns the device that connects an instance to a network. For an unmanaged interface the device must name
+// the interface itself.
+func NIC(n *api.Network) api.ConfigMap {
+	switch {
+	case n.Managed:
+		return api.ConfigMap{"type": "nic", "network": n.Name}
+	case n.Type == "bridge":
+		return api.ConfigMap{"type": "nic", "nictype": "bridged", "parent": n.Name}
+	}
+	return api.ConfigMap{"type": "nic", "nictype": "macvlan", "parent": n.Name}
+}
+
+// FirstNIC returns the device eth0 for a network.
+func FirstNIC(n *api.Network) api.ConfigMap {
+	nic := NIC(n)
+	nic["name"] = "eth0"
+	return nic
+}

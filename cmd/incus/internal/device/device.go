@@ -1,0 +1,324 @@
+// Package device builds the commands that manage the devices of an instance or a profile.
+package device
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/instanceops"
+	"incusd/cmd/incus/internal/table"
+)
+
+// A Owner is a kind of object that has devices: profiles, and instances.
+type Owner struct {
+	app *cli.App
+	// path comes before the commands, such as "profile device". word is the word for people, and one has its article.
+	path, Noun, WithArticle string
+	ExampleName             string // a name of such an object
+	// Names returns the names of the existing objects, for completion.
+	Names cli.ArgCompleter
+	read  func(ctx context.Context, c *client.Client, name string) (*ownedDevices, error)
+}
+
+// ownedDevices are the devices of one object.
+type ownedDevices struct {
+	own map[string]api.ConfigMap
+	// inherited are those that an instance has from its profiles. They cannot be changed there.
+	inherited map[string]api.ConfigMap
+	// save writes own back, if the object has not changed since.
+	save func() error
+}
+
+// ProfileOwner has the commands on the devices of a profile.
+func ProfileOwner(a *cli.App) *Owner {
+	return &Owner{
+		app: a, path: "profile device", Noun: "profile", WithArticle: "a profile", ExampleName: "default", Names: cli.ProfileNames,
+		read: func(ctx context.Context, c *client.Client, name string) (*ownedDevices, error) {
+			profile, etag, err := c.Profile(ctx, name)
+			if err != nil {
+				return nil, err
+			}
+			if profile.Devices == nil {
+				profile.Devices = map[string]api.ConfigMap{}
+			}
+			return &ownedDevices{own: profile.Devices, save: func() error { return c.UpdateProfile(ctx, name, profile.ProfilePut, etag) }}, nil
+		},
+	}
+}
+
+func (o *Owner) Command(more ...*cobra.Command) *cobra.Command {
+	return cli.NewGroup("device", "Manage the devices of "+o.WithArticle, append(more,
+		o.addCommand(), o.listCommand(), o.showCommand(), o.getCommand(), o.setCommand(), o.unsetCommand(), o.removeCommand())...)
+}
+
+// device returns a command on the devices of an object. The shell completes the names of objects and devices. rest
+// comes after the object's name in the usage line.
+func (o *Owner) device(verb, rest, short, example string, least, most int, run cli.Action) *cobra.Command {
+	return &cobra.Command{
+		Use: strings.TrimRight(verb+" [<remote>:]<"+o.Noun+"> "+rest, " "), Short: short, Args: cli.ArgsRange(least, most),
+		Example:           strings.TrimRight("  incus "+o.path+" "+verb+" "+o.ExampleName+" "+example, " "),
+		ValidArgsFunction: o.app.CompleteArgs(o.Names, o.deviceNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := o.app.Connect(args[0])
+			if err != nil {
+				return err
+			}
+			if name == "" {
+				return api.Errorf(api.BadRequest, "Missing %s name", o.Noun).WithHint("usage: %s", cmd.UseLine())
+			}
+			return run(cmd.Context(), c, name, args[1:])
+		},
+	}
+}
+
+func (o *Owner) deviceNames(ctx context.Context, c *client.Client, args []string) ([]string, error) {
+	devices, err := o.read(ctx, c, args[0])
+	if err != nil {
+		return nil, err
+	}
+	return slices.Sorted(maps.Keys(devices.own)), nil
+}
+
+// deviceKeys returns the keys of the device that args[1] names.
+func (o *Owner) deviceKeys(ctx context.Context, c *client.Client, args []string) ([]string, error) {
+	devices, err := o.read(ctx, c, args[0])
+	if err != nil {
+		return nil, err
+	}
+	return slices.Sorted(maps.Keys(devices.own[args[1]])), nil
+}
+
+// Types returns the types of devices in the protocol.
+func Types() []string {
+	return strings.Fields("disk gpu infiniband nic none pci proxy tpm unix-block unix-char unix-hotplug usb")
+}
+
+// change changes the devices of an object. If somebody else changes the object at the same time, it tries again.
+func (o *Owner) change(ctx context.Context, c *client.Client, name string, change func(*ownedDevices) error) error {
+	return cli.RetryOnConflict(func() error {
+		devices, err := o.read(ctx, c, name)
+		if err != nil {
+			return err
+		}
+		if err := change(devices); err != nil {
+			return err
+		}
+		return devices.save()
+	})
+}
+
+// add adds a device. It refuses a name that another device has.
+func (o *Owner) add(ctx context.Context, c *client.Client, owner, name string, device api.ConfigMap) error {
+	return o.change(ctx, c, owner, func(devices *ownedDevices) error {
+		if _, ok := devices.own[name]; ok {
+			return o.deviceTaken()
+		}
+		devices.own[name] = device
+		return nil
+	})
+}
+
+func (o *Owner) deviceTaken() error {
+	return api.Errorf(api.Conflict, "The device already exists").WithHint("choose another name, or change it: incus %s set", o.path)
+}
+
+// noDevice returns the error for a device that is not the object's own. inherited is the message if it belongs to a
+// profile.
+func (o *Owner) noDevice(devices *ownedDevices, name, inherited string) error {
+	if _, ok := devices.inherited[name]; ok {
+		return api.Errorf(api.BadRequest, "%s", inherited).WithHint("incus %s override %s %s KEY=VALUE", o.path, strings.ToUpper(o.Noun), name)
+	}
+	return noSuchDevice(name, o.path)
+}
+
+// noSuchDevice returns the error for a device that does not exist. path comes before the commands on such devices.
+func noSuchDevice(name, path string) error {
+	return api.Errorf(api.NotFound, "Device doesn't exist: %s", name).WithHint("see incus %s list", path)
+}
+
+func (o *Owner) addCommand() *cobra.Command {
+	cmd := o.device("add", "<device> <type> [<key>=<value>...]", "Add a device to "+o.WithArticle, "eth1 nic network=incusbr0", 3, -1,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			device, err := cli.ParseKeyValues(cli.JoinKeyValues(args[2:]))
+			if err != nil {
+				return err
+			}
+			device["type"] = args[1]
+			if err := o.add(ctx, c, name, args[0], device); err != nil {
+				return err
+			}
+			o.app.Infof("Device %s added to %s", args[0], name)
+			return nil
+		})
+	cmd.Aliases = []string{"create"}
+	types := func(context.Context, *client.Client, []string) ([]string, error) { return Types(), nil }
+	cmd.ValidArgsFunction = o.app.CompleteArgs(o.Names, nil, types)
+	return cmd
+}
+
+func (o *Owner) listCommand() *cobra.Command {
+	cmd := o.device("list", "", "List the devices of "+o.WithArticle, "", 1, 1,
+		func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			devices, err := o.deviceNames(ctx, c, []string{name})
+			for _, device := range devices {
+				fmt.Fprintln(o.app.Stdout, device)
+			}
+			return err
+		})
+	cmd.Aliases = []string{"ls"}
+	cmd.ValidArgsFunction = o.app.CompleteArgs(o.Names)
+	return cmd
+}
+
+func (o *Owner) showCommand() *cobra.Command {
+	cmd := o.device("show", "", "Show the devices of "+o.WithArticle+" as YAML", "", 1, 1,
+		func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			devices, err := o.read(ctx, c, name)
+			if err != nil {
+				return err
+			}
+			return table.WriteYAML(o.app.Stdout, devices.own)
+		})
+	cmd.ValidArgsFunction = o.app.CompleteArgs(o.Names)
+	return cmd
+}
+
+func (o *Owner) getCommand() *cobra.Command {
+	cmd := o.device("get", "<device> <key>", "Print a key of a device", "eth0 network", 3, 3,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			devices, err := o.read(ctx, c, name)
+			if err != nil {
+				return err
+			}
+			device, ok := devices.own[args[0]]
+			if !ok {
+				device, ok = devices.inherited[args[0]]
+			}
+			if !ok {
+				return noSuchDevice(args[0], o.path)
+			}
+			fmt.Fprintln(o.app.Stdout, device[args[1]])
+			return nil
+		})
+	cmd.ValidArgsFunction = o.app.CompleteArgs(o.Names, o.deviceNames, o.deviceKeys)
+	return cmd
+}
+
+func (o *Owner) setCommand() *cobra.Command {
+	cmd := o.device("set", "<device> <key>=<value>...", "Set keys of a device", "root size=10GiB", 3, -1,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			values, err := o.app.ReadKeyValues(args[1:])
+			if err != nil {
+				return err
+			}
+			return o.change(ctx, c, name, func(devices *ownedDevices) error { return o.setDevice(devices, args[0], values) })
+		})
+	cmd.Long = "Set keys of a device.\n\nAn empty value unsets a key; the value - is read from stdin."
+	return cmd
+}
+
+func (o *Owner) unsetCommand() *cobra.Command {
+	cmd := o.device("unset", "<device> <key>", "Unset a key of a device", "root size", 3, 3,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			return o.change(ctx, c, name, func(devices *ownedDevices) error {
+				return o.setDevice(devices, args[0], map[string]string{args[1]: ""})
+			})
+		})
+	cmd.ValidArgsFunction = o.app.CompleteArgs(o.Names, o.deviceNames, o.deviceKeys)
+	return cmd
+}
+
+// setDevice sets keys of a device. Keys with an empty value are unset.
+func (o *Owner) setDevice(devices *ownedDevices, name string, values map[string]string) error {
+	device, ok := devices.own[name]
+	if !ok {
+		return o.noDevice(devices, name, "Device from profile(s) cannot be modified for individual instance. Override device or modify profile instead")
+	}
+	for key, value := range values {
+		if value == "" {
+			delete(device, key)
+		} else {
+			device[key] = value
+		}
+	}
+	return nil
+}
+
+func (o *Owner) removeCommand() *cobra.Command {
+	cmd := o.device("remove", "<device>...", "Remove devices from "+o.WithArticle, "eth0", 2, -1,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			err := o.change(ctx, c, name, func(devices *ownedDevices) error {
+				var errs []error
+				for _, device := range args {
+					if _, ok := devices.own[device]; !ok {
+						errs = append(errs, o.noDevice(devices, device, "Device from profile(s) cannot be removed from individual instance. Override device “"+device+"” or modify profile instead"))
+					}
+					delete(devices.own, device)
+				}
+				return errors.Join(errs...)
+			})
+			if err == nil {
+				o.app.Infof("Device %s removed from %s", strings.Join(args, ", "), name)
+			}
+			return err
+		})
+	cmd.Aliases = []string{"delete", "rm"}
+	return cmd
+}
+
+// OverrideCommand copies a device of a profile to an instance, where it can be changed.
+func (o *Owner) OverrideCommand() *cobra.Command {
+	cmd := o.device("override", "<device> [<key>=<value>...]", "Copy a device of a profile, and set keys of the copy", "root size=10GiB", 2, -1,
+		func(ctx context.Context, c *client.Client, name string, args []string) error {
+			values, err := cli.ParseKeyValues(cli.JoinKeyValues(args[1:]))
+			if err != nil {
+				return err
+			}
+			err = o.change(ctx, c, name, func(devices *ownedDevices) error {
+				if _, ok := devices.own[args[0]]; ok {
+					return o.deviceTaken()
+				}
+				inherited, ok := devices.inherited[args[0]]
+				if !ok {
+					return api.Errorf(api.NotFound, "The profile device doesn't exist").WithHint("see incus config show %s --expanded", name)
+				}
+				devices.own[args[0]] = maps.Clone(inherited)
+				return o.setDevice(devices, args[0], values)
+			})
+			if err == nil {
+				o.app.Infof("Device %s overridden for %s", args[0], name)
+			}
+			return err
+		})
+	cmd.Long = cmd.Short + ".\n\nLater changes of the device in the profile have no effect on this " + o.Noun + " then."
+	return cmd
+}
+
+// InstanceOwner has the commands on the devices of an instance.
+func InstanceOwner(a *cli.App) *Owner {
+	return &Owner{
+		app: a, path: "config device", Noun: "instance", WithArticle: "an instance", ExampleName: "web1", Names: cli.InstanceNames,
+		read: func(ctx context.Context, c *client.Client, name string) (*ownedDevices, error) {
+			instance, etag, err := c.Instance(ctx, name)
+			if err != nil {
+				return nil, err
+			}
+			if instance.Devices == nil {
+				instance.Devices = map[string]api.ConfigMap{}
+			}
+			return &ownedDevices{
+				own: instance.Devices, inherited: instance.ExpandedDevices,
+				save: func() error { return instanceops.Put(ctx, a, c, name, instance.InstancePut, etag) },
+			}, nil
+		},
+	}
+}

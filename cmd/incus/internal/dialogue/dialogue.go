@@ -1,0 +1,329 @@
+// Package dialogue asks the interactive setup questions. It does not modify the server: the answers become a preseed.
+package dialogue
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/preseed"
+	"incusd/cmd/incus/internal/prompt"
+	"incusd/cmd/incus/internal/table"
+)
+
+// dialogue asks the questions of "incus admin init", with the texts of the Incus documentation. It changes nothing.
+// Its result is a preseed, which is applied after the last answer.
+type dialogue struct {
+	*prompt.Prompter
+	app    *cli.App
+	client *client.Client
+	server *api.Server
+}
+
+// New returns a dialogue about server, which c is connected to.
+func New(a *cli.App, p *prompt.Prompter, c *client.Client, server *api.Server) *dialogue {
+	return &dialogue{Prompter: p, app: a, client: c, server: server}
+}
+
+// Run asks all questions of the dialogue.
+func Run(ctx context.Context, a *cli.App, c *client.Client, server *api.Server) (*preseed.Preseed, error) {
+	d := New(a, a.Prompter(), c, server)
+	clustering, err := d.YesNo(ctx, "Would you like to use Incus clustering? (yes/no) [default=no]: ", false)
+	if err != nil {
+		return nil, err
+	}
+	p := &preseed.Preseed{}
+	if clustering {
+		if p, err = d.cluster(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if !p.Joins() {
+		if err := d.machine(ctx, p, clustering); err != nil {
+			return nil, err
+		}
+	}
+	printed, err := d.YesNo(ctx, `Would you like a YAML "incus admin init" preseed to be printed? (yes/no) [default=no]: `, false)
+	if err != nil {
+		return nil, err
+	}
+	if printed {
+		err = table.WriteYAML(a.Stdout, p.Printable())
+	}
+	return p, err
+}
+
+// cluster asks whether to form a cluster or to join one, and then for the necessary values.
+func (d *dialogue) cluster(ctx context.Context) (*preseed.Preseed, error) {
+	if d.server.Environment.ServerClustered {
+		return nil, cli.Errorf(api.AlreadyClustered, "This server is already clustered, as %q", d.server.Environment.ServerName)
+	}
+	address, err := d.AskAddress(ctx)
+	if err != nil {
+		return nil, err
+	}
+	joining, err := d.YesNo(ctx, "Are you joining an existing cluster? (yes/no) [default=no]: ", false)
+	if err != nil {
+		return nil, err
+	}
+	if joining {
+		return d.join(ctx, address)
+	}
+	return d.bootstrap(ctx, address)
+}
+
+// AskAddress asks for the address of this server and returns it with a port.
+func (d *dialogue) AskAddress(ctx context.Context) (string, error) {
+	var current, fallback string
+	if addresses := d.server.Environment.Addresses; len(addresses) > 0 {
+		current = addresses[0]
+		fallback, _, _ = net.SplitHostPort(current)
+	}
+	if fallback == "" {
+		fallback = d.app.LocalAddress()
+	}
+	question := "What IP address or DNS name should be used to reach this server?"
+	if fallback != "" {
+		question += " [default=" + fallback + "]"
+	}
+	address, err := d.Text(ctx, question+": ", fallback, cli.ValidateAddress)
+	if err != nil {
+		return "", err
+	}
+	// If the answer has no port, and the server listens on that address already, its present port is used.
+	if host, _, err := net.SplitHostPort(current); err == nil && address == host {
+		return current, nil
+	}
+	return client.CanonicalAddress(address), nil
+}
+
+// AskMemberName asks for this server's name in the cluster.
+func (d *dialogue) AskMemberName(ctx context.Context) (string, error) {
+	fallback := d.server.Environment.ServerName
+	question := "What member name should be used to identify this server in the cluster? [default=" + fallback + "]: "
+	return d.Text(ctx, question, fallback, api.ValidateMemberName)
+}
+
+// bootstrap asks for the values for the first member of a cluster.
+func (d *dialogue) bootstrap(ctx context.Context, address string) (*preseed.Preseed, error) {
+	name, err := d.AskMemberName(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p := &preseed.Preseed{
+		Config:  api.ConfigMap{"core.https_address": address, "cluster.https_address": address},
+		Cluster: &preseed.Cluster{},
+	}
+	p.Cluster.ServerName, p.Cluster.Enabled = name, true
+	byPassword, err := d.YesNo(ctx, "Setup password authentication on the cluster? (yes/no) [default=no]: ", false)
+	if err != nil || !byPassword {
+		return p, err
+	}
+	password, err := d.newPassword(ctx)
+	p.Config["core.trust_password"] = password
+	return p, err
+}
+
+// newPassword asks for a password twice, until both answers are the same.
+func (d *dialogue) newPassword(ctx context.Context) (string, error) {
+	for {
+		password, err := d.Secret(ctx, "Trust password for new clients: ")
+		if err != nil {
+			return "", err
+		}
+		again, err := d.Secret(ctx, "Again: ")
+		switch {
+		case err != nil:
+			return "", err
+		case password == "":
+			d.PrintInvalid(errors.New("The password must not be empty"))
+		case password != again:
+			d.PrintInvalid(errors.New("The two differ"))
+		default:
+			return password, nil
+		}
+	}
+}
+
+// join asks for the values that a joining server needs. It asks the cluster for problems before it asks whether the
+// data may be lost, so that nobody agrees to that in vain. It does not claim the token.
+func (d *dialogue) join(ctx context.Context, address string) (*preseed.Preseed, error) {
+	token, err := d.token(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p := &preseed.Preseed{Cluster: &preseed.Cluster{}, Token: token}
+	p.Cluster.Enabled, p.Cluster.ServerAddress = true, address
+	var report *api.JoinReport
+	if token != nil {
+		report, err = d.byToken(ctx, p)
+	} else {
+		report, err = d.byPassword(ctx, p)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return p, d.ConfirmJoin(ctx, p, report)
+}
+
+// ConfirmJoin asks whether this server's data may be lost, and for the member-specific keys.
+func (d *dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *api.JoinReport) error {
+	lose, err := d.YesNo(ctx, "All existing data is lost when joining a cluster, continue? (yes/no) [default=no] ", false)
+	if err != nil {
+		return err
+	}
+	if !lose {
+		return errors.New("User aborted configuration")
+	}
+	p.Cluster.MemberConfig, err = d.memberConfig(ctx, report.MemberConfig)
+	return err
+}
+
+// byToken finds the cluster that the token names.
+func (d *dialogue) byToken(ctx context.Context, p *preseed.Preseed) (*api.JoinReport, error) {
+	member, certificate, err := d.app.FindMember(ctx, p.Token)
+	if err != nil {
+		return nil, err
+	}
+	p.Cluster.ServerName, p.Cluster.ClusterToken = p.Token.ServerName, p.Token.String()
+	return d.Preflight(ctx, p, member, certificate)
+}
+
+// byPassword asks for the cluster's address, lets the user check the cluster's fingerprint, and asks for the
+// password.
+func (d *dialogue) byPassword(ctx context.Context, p *preseed.Preseed) (*api.JoinReport, error) {
+	name, err := d.AskMemberName(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p.Cluster.ServerName = name
+	var certificate *x509.Certificate
+	member, err := d.Text(ctx, "IP address or FQDN of an existing cluster member (may include port): ", "", func(text string) (err error) {
+		if err := cli.ValidateAddress(text); err != nil {
+			return err
+		}
+		certificate, err = d.app.RemoteCertificate(ctx, text)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := d.recognize(ctx, client.Fingerprint(certificate)); err != nil {
+		return nil, err
+	}
+	for try := 1; ; try++ {
+		password, err := d.Secret(ctx, "Cluster trust password: ")
+		switch {
+		case err != nil:
+			return nil, err
+		case password == "":
+			d.PrintInvalid(errors.New("Without a password or a join token no server joins"))
+			try--
+			continue
+		}
+		p.Cluster.ClusterPassword = password
+		report, err := d.Preflight(ctx, p, client.CanonicalAddress(member), certificate)
+		if !errors.Is(err, api.PasswordWrong) || try == passwordTries {
+			return report, err
+		}
+		d.PrintInvalid(err)
+	}
+}
+
+// passwordTries is how often the user may enter the password. The cluster has a limit of its own.
+const passwordTries = 3
+
+// recognize shows the fingerprint and asks whether it is the right one.
+func (d *dialogue) recognize(ctx context.Context, fingerprint string) error {
+	fmt.Fprintf(d.Out, "Cluster fingerprint: %s\n", fingerprint)
+	fmt.Fprintln(d.Out, `You can validate this fingerprint by running "incus info" locally on an existing cluster member.`)
+	for {
+		text, err := d.Line(ctx, "Is this the correct fingerprint? (yes/no/[fingerprint]) [default=no]: ")
+		if err != nil {
+			return err
+		}
+		yes, isAnswer := prompt.ParseYesNo(text, false)
+		switch {
+		case isAnswer && yes, strings.EqualFold(text, fingerprint):
+			return nil
+		case isAnswer:
+			return errors.New("User aborted configuration")
+		}
+		d.PrintInvalid(errors.New("That is not the fingerprint above"))
+	}
+}
+
+// Preflight asks the member what would keep this server from joining, and which keys it must give.
+func (d *dialogue) Preflight(ctx context.Context, p *preseed.Preseed, member string, certificate *x509.Certificate) (*api.JoinReport, error) {
+	p.Cluster.ClusterAddress, p.Cluster.ClusterCertificate = member, cli.EncodeCertificate(certificate)
+	report, err := d.app.Preflight(ctx, member, certificate, api.JoinRequest{
+		Token: p.Cluster.ClusterToken, Password: api.Secret(p.Cluster.ClusterPassword), Name: p.Cluster.ServerName,
+		Certificate: d.server.Environment.Certificate, Architecture: d.server.Environment.KernelArchitecture,
+	})
+	if err != nil {
+		return nil, err
+	}
+	switch len(report.Problems) {
+	case 0:
+		return report, nil
+	case 1:
+		return nil, cli.WithDefaultHint(&report.Problems[0])
+	}
+	for _, problem := range report.Problems {
+		d.app.PrintProblem(&problem)
+	}
+	return nil, cli.Errorf(api.JoinRefused, "The cluster refuses this server for the %d reasons above", len(report.Problems))
+}
+
+// memberConfig asks for the value of each member-specific key.
+func (d *dialogue) memberConfig(ctx context.Context, keys []api.ClusterMemberConfigKey) ([]api.ClusterMemberConfigKey, error) {
+	var given []api.ClusterMemberConfigKey
+	for _, key := range keys {
+		value, err := d.Line(ctx, "Choose "+key.Description+": ")
+		if err != nil {
+			return nil, err
+		}
+		key.Value = value
+		given = append(given, key)
+	}
+	return given, nil
+}
+
+// token asks for a join token; it returns nil if there is none. The user may also enter the token itself as the first
+// answer, as in the dialogue of Incus 7.3.
+func (d *dialogue) token(ctx context.Context) (*api.ClusterMemberJoinToken, error) {
+	for {
+		text, err := d.Line(ctx, "Do you have a join token? (yes/no/[token]) [default=no]: ")
+		if err != nil {
+			return nil, err
+		}
+		yes, isAnswer := prompt.ParseYesNo(text, false)
+		switch {
+		case isAnswer && !yes:
+			return nil, nil
+		case isAnswer:
+			return d.tokenText(ctx)
+		}
+		token, err := api.ParseJoinToken(text)
+		if err == nil {
+			return token, nil
+		}
+		d.PrintInvalid(err)
+	}
+}
+
+// tokenText asks until the answer is a token.
+func (d *dialogue) tokenText(ctx context.Context) (*api.ClusterMemberJoinToken, error) {
+	var token *api.ClusterMemberJoinToken
+	_, err := d.Text(ctx, "Please provide join token: ", "", func(text string) (err error) {
+		token, err = api.ParseJoinToken(text)
+		return err
+	})
+	return token, err
+}

@@ -1,0 +1,70 @@
+// Package instanceops holds the operations on instances that several command groups need.
+package instanceops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+)
+
+// Put replaces the writable part of an instance, and waits until that is done.
+func Put(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstancePut, etag string) error {
+	op, err := c.UpdateInstance(ctx, name, put, etag)
+	if err != nil {
+		return err
+	}
+	_, err = a.Wait(ctx, c, op, "")
+	return err
+}
+
+// Update changes the writable part of an instance. If somebody else changes it at the same time, it tries
+// again.
+func Update(ctx context.Context, a *cli.App, c *client.Client, name string, change func(*api.InstancePut) error) error {
+	return cli.RetryOnConflict(func() error {
+		instance, etag, err := c.Instance(ctx, name)
+		if err != nil {
+			return err
+		}
+		if instance.Config == nil {
+			instance.Config = api.ConfigMap{}
+		}
+		if err := change(&instance.InstancePut); err != nil {
+			return err
+		}
+		return Put(ctx, a, c, name, instance.InstancePut, etag)
+	})
+}
+
+// IsActive reports whether an instance with this status has processes.
+func IsActive(status api.StatusCode) bool { return status != api.Stopped && status != api.ErrorStatus }
+
+// SetState changes the state of one instance. A paused one that is to start goes on.
+func SetState(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstanceStatePut) error {
+	if put.Action == "start" {
+		instance, _, err := c.Instance(ctx, name)
+		if err != nil {
+			return err
+		}
+		if instance.StatusCode == api.Frozen {
+			put.Action = "unfreeze"
+		}
+	}
+	op, err := c.UpdateInstanceState(ctx, name, put)
+	if err != nil {
+		return err
+	}
+	// What is refused at once has its reason in the message. What has run has a log.
+	hasRun := false
+	_, err = c.Wait(ctx, op, func(op *api.Operation) { hasRun = hasRun || !op.StatusCode.IsFinal() })
+	switch {
+	case errors.Is(err, context.Canceled):
+		return cli.InterruptedError(op)
+	case err != nil && hasRun && !errors.Is(err, api.BadRequest):
+		return fmt.Errorf("%w\nTry `incus info --show-log %s` for more info", err, name)
+	}
+	return err
+}

@@ -1,0 +1,226 @@
+// Package listing implements list commands: the --format and --columns flags, column selection and filters.
+package listing
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/table"
+)
+
+// Column describes one column of a list.
+type Column[T any] struct {
+	Key   rune // its letter in --columns
+	Title string
+	Cell  func(T) string
+}
+
+// Flags are the flags that all lists have.
+type Flags struct {
+	Format, Columns string
+	AllProjects     bool
+}
+
+func (l *Flags) Register(cmd *cobra.Command, columns string) {
+	flags := cmd.Flags()
+	flags.StringVarP(&l.Format, "format", "f", table.Table,
+		"Print as `FORMAT` ("+strings.Join(table.Kinds(), "|")+"), with \",noheader\" or \",header\" after it")
+	flags.StringVarP(&l.Columns, "columns", "c", columns, "Show these `COLUMNS`")
+	flags.Lookup("format").Annotations = map[string][]string{isList: {}}
+	cli.MustCompleteFlag(cmd, "format", cobra.FixedCompletions(table.Kinds(), cobra.ShellCompDirectiveNoFileComp))
+	cli.MustCompleteFlag(cmd, "columns", cobra.NoFileCompletions)
+}
+
+// isList marks the flag --format of lists, which config.yml can give another default.
+const isList = "list"
+
+// ApplyDefaultFormat gives a list the user's default format, if the command line names none.
+func ApplyDefaultFormat(cmd *cobra.Command, format string) error {
+	flag := cmd.Flag("format")
+	if format == "" || flag == nil || flag.Changed || flag.Annotations[isList] == nil {
+		return nil
+	}
+	if _, err := table.Parse(format); err != nil {
+		return api.Errorf(api.ConfigInvalid, "defaults.list_format in config.yml: %v", err).WithHint("correct the file, or use --format")
+	}
+	return flag.Value.Set(format)
+}
+
+// RegisterAllProjects adds --all-projects to a list that has a column e, the project.
+func (l *Flags) RegisterAllProjects(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&l.AllProjects, "all-projects", false, "List those of all projects")
+}
+
+// WithProject adds the project as the first column if the list has objects of all projects, and the user has not
+// chosen the columns.
+func (l Flags) WithProject(cmd *cobra.Command) Flags {
+	if l.AllProjects && !cmd.Flags().Changed("columns") {
+		l.Columns = "e" + l.Columns
+	}
+	return l
+}
+
+// FilterHelp is the part of a help text about the filters of a list. The example is a key=value.
+func FilterHelp(example string) string {
+	return "A filter is the start of a name, or key=value, such as " + example + ", with a key of \"show\" or of the configuration.\n" +
+		"A value is a regular expression, or several with commas between them.\n\n"
+}
+
+// ColumnHelp returns the letters of the columns for a help text.
+func ColumnHelp[T any](columns []Column[T]) string {
+	var b strings.Builder
+	b.WriteString("Columns:\n")
+	for _, c := range columns {
+		fmt.Fprintf(&b, "  %c - %s\n", c.Key, c.Title)
+	}
+	return b.String()
+}
+
+// SelectColumns returns the columns with these letters, in the order of the letters. There may be commas between letters.
+func SelectColumns[T any](all []Column[T], letters string) ([]Column[T], error) {
+	var picked []Column[T]
+	for group := range strings.SplitSeq(letters, ",") {
+		if group == "" {
+			return nil, fmt.Errorf("Empty column entry (redundant, leading or trailing comma) in '%s'", letters)
+		}
+	next:
+		for _, letter := range group {
+			for _, c := range all {
+				if c.Key == letter {
+					picked = append(picked, c)
+					continue next
+				}
+			}
+			return nil, fmt.Errorf("Unknown column shorthand char '%c' in '%s'", letter, letters)
+		}
+	}
+	return picked, nil
+}
+
+// A Listing is a list with checked flags. It is made before the server is asked, so that a wrong flag is reported
+// first.
+type Listing[T any] struct {
+	Format  table.Format
+	Columns []Column[T]
+}
+
+// New validates the flags and selects the requested columns.
+func New[T any](flags Flags, columns []Column[T]) (*Listing[T], error) {
+	return NewFunc(flags, func(table.Format) []Column[T] { return columns })
+}
+
+// NewFunc is New for columns whose cells depend on the output format.
+func NewFunc[T any](flags Flags, columns func(table.Format) []Column[T]) (*Listing[T], error) {
+	format, err := table.Parse(flags.Format)
+	if err != nil {
+		return nil, err
+	}
+	picked, err := SelectColumns(columns(format), flags.Columns)
+	if err != nil {
+		return nil, err
+	}
+	return &Listing[T]{format, picked}, nil
+}
+
+// DropLocation removes the location from the default columns if the server is in no cluster.
+func (l *Listing[T]) DropLocation(cmd *cobra.Command, c *client.Client) error {
+	if cmd.Flags().Changed("columns") {
+		return nil
+	}
+	server, _, err := c.Server(cmd.Context())
+	if err == nil && !server.Environment.ServerClustered {
+		l.Columns = slices.DeleteFunc(l.Columns, func(c Column[T]) bool { return c.Key == 'L' })
+	}
+	return err
+}
+
+// Shows reports whether the list prints one of these columns.
+func (l *Listing[T]) Shows(columns []Column[T]) bool {
+	if l.Format.Kind == table.JSON || l.Format.Kind == table.YAML {
+		return false // the objects themselves are printed
+	}
+	return slices.ContainsFunc(l.Columns, func(c Column[T]) bool {
+		return slices.ContainsFunc(columns, func(other Column[T]) bool { return c.Key == other.Key })
+	})
+}
+
+// Print prints items. As JSON and YAML it prints the same items.
+func (l *Listing[T]) Print(a *cli.App, items []T) error { return l.PrintAs(a, items, items) }
+
+// PrintAs prints items. As JSON and YAML it prints object, from which the items were taken.
+func (l *Listing[T]) PrintAs(a *cli.App, items []T, object any) error {
+	header := make([]string, len(l.Columns))
+	for i, c := range l.Columns {
+		header[i] = c.Title
+	}
+	rows := make([][]string, len(items))
+	for i, item := range items {
+		for _, c := range l.Columns {
+			rows[i] = append(rows[i], c.Cell(item))
+		}
+	}
+	return table.Write(a.Stdout, l.Format, header, rows, object)
+}
+
+// A Fetcher reads the objects of a list. The client may have a filter.
+type Fetcher[T any] func(context.Context, *client.Client) ([]T, error)
+
+// RunAll returns the function of a list command without filters: it prints what fetch returns.
+func RunAll[T any](a *cli.App, flags *Flags, columns []Column[T], fetch Fetcher[T]) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		list, err := New(flags.WithProject(cmd), columns)
+		if err != nil {
+			return err
+		}
+		c, err := a.ConnectOnly(args)
+		if err != nil {
+			return err
+		}
+		items, err := fetch(cmd.Context(), c)
+		if err != nil {
+			return err
+		}
+		return list.Print(a, items)
+	}
+}
+
+// RunFiltered returns the function of a list command with filters.
+func RunFiltered[T any](a *cli.App, flags *Flags, columns []Column[T], fetch Fetcher[T]) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		list, err := New(flags.WithProject(cmd), columns)
+		if err != nil {
+			return err
+		}
+		c, filters, err := a.ConnectFiltered(args)
+		if err != nil {
+			return err
+		}
+		items, err := FetchFiltered(cmd.Context(), a, c, filters, fetch)
+		if err != nil {
+			return err
+		}
+		return list.Print(a, items)
+	}
+}
+
+// FetchFiltered returns the objects that match the filters of a command line. If there are none, it warns about keys that
+// nothing has, because they may be misspelt.
+func FetchFiltered[T any](ctx context.Context, a *cli.App, c *client.Client, filters []string, fetch Fetcher[T]) ([]T, error) {
+	wanted := ParseFilter[T](filters)
+	items, err := fetch(ctx, c.WithFilter(wanted.Expression))
+	if err != nil || len(items) > 0 || len(wanted.assumed) == 0 {
+		return items, err
+	}
+	all, err := fetch(ctx, c)
+	for _, key := range misspelt(wanted, all) {
+		a.Warnf("nothing that could be listed has the key %q", key)
+	}
+	return items, err
+}

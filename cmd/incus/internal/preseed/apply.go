@@ -1,0 +1,180 @@
+package preseed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/clusterops"
+)
+
+// Apply sets the server up as p says. It may be repeated without harm.
+func Apply(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
+	if p.Joins() {
+		return Join(ctx, a, c, p)
+	}
+	return Bootstrap(ctx, a, c, p)
+}
+
+// Bootstrap writes the configuration. If p says so, it also makes the server the first member of a cluster.
+func Bootstrap(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
+	cluster, etag, err := c.Cluster(ctx)
+	if err != nil {
+		return err
+	}
+	if p.enables() && cluster.Enabled && cluster.ServerName != p.Cluster.ServerName {
+		return cli.Errorf(api.AlreadyClustered, "This server is already clustered, as %q", cluster.ServerName)
+	}
+	run := &application{app: a, client: c, clustered: cluster.Enabled}
+	if err := run.check(ctx, p); err != nil {
+		return err
+	}
+	if config := p.configFor(cluster.Enabled); len(config) > 0 {
+		err := run.step("config", func() error {
+			server, _, err := c.Server(ctx)
+			if err != nil {
+				return err
+			}
+			maps.DeleteFunc(config, func(key, value string) bool { return server.Config[key] == value })
+			if len(config) == 0 {
+				return nil // the file was applied before
+			}
+			return cli.SetServerConfig(ctx, c, config)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if err := run.entities(ctx, p); err != nil {
+		return err
+	}
+	if err := run.certificates(ctx, p); err != nil {
+		return err
+	}
+	if p.enables() && !cluster.Enabled {
+		if err := run.step("cluster", func() error { return enable(ctx, a, c, p.Cluster.ServerName, etag) }); err != nil {
+			return err
+		}
+	}
+	return run.groups(ctx, p)
+}
+
+// enable makes the server the first member of a cluster.
+func enable(ctx context.Context, a *cli.App, c *client.Client, name, etag string) error {
+	op, err := c.UpdateCluster(ctx, api.ClusterPut{Cluster: api.Cluster{ServerName: name, Enabled: true}}, etag)
+	if err != nil {
+		return err
+	}
+	if _, err = a.WaitBounded(ctx, c, op, "Creating the cluster"); err == nil {
+		clusterops.WarnAddresses(ctx, a, c)
+	}
+	return err
+}
+
+// Join makes the server a member of the cluster that p names. The daemon does the work. A second attempt continues
+// where the first one stopped.
+func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
+	isMember, err := looksJoined(ctx, c, p.Token)
+	if err != nil {
+		return err
+	}
+	if isMember {
+		return joinAgain(ctx, a, c, p)
+	}
+	put, err := resolveJoin(ctx, a, p)
+	if err != nil {
+		return err
+	}
+	if ignored := p.sections(); len(ignored) > 0 {
+		a.Warnf("ignored: %s. A server that joins takes what the cluster has", strings.Join(ignored, ", "))
+	}
+	op, err := c.UpdateCluster(ctx, *put, "")
+	if errors.Is(err, api.AlreadyClustered) { // the daemon may have finished an earlier attempt meanwhile
+		if isMember, lookErr := looksJoined(ctx, c, p.Token); lookErr == nil && isMember {
+			return joinAgain(ctx, a, c, p)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	_, err = a.WaitBounded(ctx, c, op, "Joining cluster")
+	return err
+}
+
+// joinAgain is join for a server that has the name and the certificate of the cluster already. The daemon decides
+// whether the server is a member. If it has just been removed, it joins again.
+func joinAgain(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
+	put := p.Cluster.ClusterPut
+	put.ServerAddress = client.CanonicalAddress(put.ServerAddress)
+	put.MemberConfig = withoutDrivers(a, put.MemberConfig)
+	put.ServerName = p.Token.ServerName
+	op, err := c.UpdateCluster(ctx, put, "")
+	if errors.Is(err, api.AlreadyClustered) {
+		if !a.Quiet {
+			fmt.Fprintf(a.Stderr, "This server is already a member of that cluster, as %q\n", p.Token.ServerName)
+		}
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	_, err = a.WaitBounded(ctx, c, op, "Joining cluster")
+	return err
+}
+
+// looksJoined reports whether the server seems to have joined with token already. So a preseed can be applied again
+// when the first answer was lost.
+func looksJoined(ctx context.Context, c *client.Client, token *api.ClusterMemberJoinToken) (bool, error) {
+	if token == nil {
+		return false, nil
+	}
+	server, _, err := c.Server(ctx)
+	if err != nil {
+		return false, err
+	}
+	env := server.Environment
+	return env.ServerClustered && env.ServerName == token.ServerName && env.CertificateFingerprint == token.Fingerprint, nil
+}
+
+// resolveJoin makes the daemon's request from p. If p has only a token, resolveJoin finds the cluster. It removes
+// values that a joining server cannot choose. It changes nothing.
+func resolveJoin(ctx context.Context, a *cli.App, p *Preseed) (*api.ClusterPut, error) {
+	put := p.Cluster.ClusterPut
+	put.ServerAddress = client.CanonicalAddress(put.ServerAddress)
+	put.MemberConfig = withoutDrivers(a, put.MemberConfig)
+	if p.Token != nil {
+		if put.ServerName != "" && put.ServerName != p.Token.ServerName {
+			a.Warnf("server_name %q is ignored: the token is for %q", put.ServerName, p.Token.ServerName)
+		}
+		put.ServerName = p.Token.ServerName
+	}
+	if put.ClusterCertificate == "" {
+		address, certificate, err := a.FindMember(ctx, p.Token)
+		if err != nil {
+			return nil, err
+		}
+		put.ClusterAddress, put.ClusterCertificate = address, cli.EncodeCertificate(certificate)
+	}
+	put.ClusterAddress = client.CanonicalAddress(put.ClusterAddress)
+	return &put, nil
+}
+
+// withoutDrivers removes the drivers of pools from the member-specific keys, and prints a warning. The cluster
+// decides about them, but an example in the Incus documentation sets one. The daemon checks all other keys, because
+// it knows what the cluster has.
+func withoutDrivers(a *cli.App, keys []api.ClusterMemberConfigKey) []api.ClusterMemberConfigKey {
+	var kept []api.ClusterMemberConfigKey
+	for _, k := range keys {
+		if k.Key == "driver" {
+			a.Warnf("member_config: key %q of %s %q is ignored: it is not member-specific", k.Key, k.Entity, k.Name)
+			continue
+		}
+		kept = append(kept, k)
+	}
+	return kept
+}

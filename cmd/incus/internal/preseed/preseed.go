@@ -1,0 +1,401 @@
+// Package preseed parses, validates, applies and dumps preseeds, the declarative setup of a server.
+//
+// A preseed is validated against the server before the first change, and applying it is idempotent.
+package preseed
+
+import (
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"os"
+	"strconv"
+	"strings"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/document"
+)
+
+// A Preseed says how "incus admin init" should set up the server.
+type Preseed struct {
+	Config         api.ConfigMap           `yaml:"config,omitempty"`
+	StoragePools   []api.StoragePoolsPost  `yaml:"storage_pools,omitempty"`
+	StorageVolumes []Volume                `yaml:"storage_volumes,omitempty"`
+	Networks       []Network               `yaml:"networks,omitempty"`
+	Profiles       []Profile               `yaml:"profiles,omitempty"`
+	Projects       []api.ProjectsPost      `yaml:"projects,omitempty"`
+	ClusterGroups  []api.ClusterGroupsPost `yaml:"cluster_groups,omitempty"`
+	Certificates   []api.CertificatesPost  `yaml:"certificates,omitempty"`
+	Cluster        *Cluster                `yaml:"cluster,omitempty"`
+
+	// Token is the decoded join token; nil if there is none.
+	Token *api.ClusterMemberJoinToken `yaml:"-"`
+	// Source is the text from which the preseed was read; nil if there is none.
+	Source *document.Document `yaml:"-"`
+}
+
+// Volume is a volume of the section storage_volumes.
+type Volume struct {
+	api.StorageVolumesPost `yaml:",inline"`
+	Pool                   string `yaml:"pool"`
+	Project                string `yaml:"project,omitempty"`
+}
+
+// Network is a network of the section networks.
+type Network struct {
+	api.NetworksPost `yaml:",inline"`
+	Project          string `yaml:"project,omitempty"`
+}
+
+// Profile is a profile of the section profiles.
+type Profile struct {
+	api.ProfilesPost `yaml:",inline"`
+	Project          string `yaml:"project,omitempty"`
+}
+
+// Cluster is the section cluster.
+type Cluster struct {
+	api.ClusterPut `yaml:",inline"`
+}
+
+// Joins reports whether the server should join an existing cluster.
+func (p *Preseed) Joins() bool {
+	return p.Cluster != nil && (p.Cluster.ClusterToken != "" || p.Cluster.ClusterAddress != "")
+}
+
+// sections returns the names of all sections that are not empty, except cluster.
+func (p *Preseed) sections() []string {
+	var names []string
+	for _, section := range []struct {
+		name    string
+		entries int
+	}{
+		{"config", len(p.Config)}, {"storage_pools", len(p.StoragePools)}, {"storage_volumes", len(p.StorageVolumes)},
+		{"networks", len(p.Networks)}, {"profiles", len(p.Profiles)}, {"projects", len(p.Projects)}, {"cluster_groups", len(p.ClusterGroups)},
+		{"certificates", len(p.Certificates)},
+	} {
+		if section.entries > 0 {
+			names = append(names, section.name)
+		}
+	}
+	return names
+}
+
+// enables reports whether the server should become the first member of a cluster.
+func (p *Preseed) enables() bool {
+	return p.Cluster != nil && p.Cluster.Enabled && !p.Joins()
+}
+
+// configFor returns the configuration to write. clustered says whether the server is a member already; then its
+// address in the cluster stays. For a new first member, the address in the cluster is server_address, which may be in
+// a file for all servers, or otherwise the address on which the server listens.
+func (p *Preseed) configFor(clustered bool) api.ConfigMap {
+	config := maps.Clone(p.Config)
+	address, isSet := config["cluster.https_address"]
+	if !p.enables() || clustered || isSet && address != "" {
+		return config
+	}
+	if address = config["core.https_address"]; p.Cluster.ServerAddress != "" {
+		address = client.CanonicalAddress(p.Cluster.ServerAddress)
+	}
+	if address != "" {
+		config = MergeConfig(config, api.ConfigMap{"cluster.https_address": address})
+	}
+	return config
+}
+
+// Parse reads and checks a preseed. Its errors name what is wrong. It changes nothing.
+func Parse(data []byte) (*Preseed, error) {
+	p, source, err := document.Read[Preseed](data)
+	if err != nil {
+		return nil, api.Errorf(api.BadRequest, "Failed to parse the preseed: %v", err).
+			WithHint("correct the file; keys are listed in docs/form-a-cluster.md")
+	}
+	p.Source = source
+	p.NormalizeAddresses()
+	if err := p.ValidateSections(); err != nil {
+		return nil, err
+	}
+	if p.Cluster == nil {
+		return &p, nil
+	}
+	return &p, p.ValidateCluster()
+}
+
+// NormalizeAddresses takes the addresses out of URLs, because "incus cluster list" shows URLs, and people copy them.
+func (p *Preseed) NormalizeAddresses() {
+	for _, key := range []string{"core.https_address", "cluster.https_address"} {
+		if value, ok := p.Config[key]; ok {
+			p.Config[key] = TrimScheme(value)
+		}
+	}
+	if p.Cluster != nil {
+		p.Cluster.ServerAddress, p.Cluster.ClusterAddress = TrimScheme(p.Cluster.ServerAddress), TrimScheme(p.Cluster.ClusterAddress)
+	}
+}
+
+func TrimScheme(address string) string {
+	if rest, isURL := strings.CutPrefix(address, "https://"); isURL {
+		return strings.TrimSuffix(rest, "/")
+	}
+	return address
+}
+
+// at returns the place of a value in the file, to begin an error with. Without a file it is empty.
+func (p *Preseed) at(path ...any) string {
+	if p.Source == nil {
+		return ""
+	}
+	return fmt.Sprintf("line %d: ", p.Source.Line(path...))
+}
+
+// ValidateSections refuses entries without a name, and entries with invalid certificates.
+func (p *Preseed) ValidateSections() error {
+	named := []error{
+		p.checkNames("storage_pools", cli.NamesOf(p.StoragePools, func(e api.StoragePoolsPost) string { return e.Name })),
+		p.checkNames("storage_volumes", cli.NamesOf(p.StorageVolumes, func(e Volume) string { return e.Name })),
+		p.checkNames("networks", cli.NamesOf(p.Networks, func(e Network) string { return e.Name })),
+		p.checkNames("profiles", cli.NamesOf(p.Profiles, func(e Profile) string { return e.Name })),
+		p.checkNames("projects", cli.NamesOf(p.Projects, func(e api.ProjectsPost) string { return e.Name })),
+		p.checkNames("cluster_groups", cli.NamesOf(p.ClusterGroups, func(e api.ClusterGroupsPost) string { return e.Name })),
+	}
+	for _, err := range named {
+		if err != nil {
+			return err
+		}
+	}
+	for i, v := range p.StorageVolumes {
+		if v.Pool == "" {
+			return api.Errorf(api.BadRequest, "%sthe storage volume %q has no pool; nothing was changed", p.at("storage_volumes", i, "pool"), v.Name).
+				WithHint(`write the name of its storage pool after "pool:"; in a file that was printed from Incus 7.3 it is missing`)
+		}
+	}
+	for i, c := range p.Certificates {
+		if err := p.checkCertificateEntry(i, c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkNames refuses entries of a section that have no name.
+func (p *Preseed) checkNames(section string, names []string) error {
+	for i, name := range names {
+		if name == "" {
+			return api.Errorf(api.BadRequest, "%san entry of %s has no name; nothing was changed", p.at(section, i, "name"), section).
+				WithHint(`add the key "name" to it`)
+		}
+	}
+	return nil
+}
+
+// checkCertificateEntry refuses an entry in the section certificates that does not simply add a client. A preseed
+// cannot print a new token, and has no connection of the client to redeem one.
+func (p *Preseed) checkCertificateEntry(i int, c api.CertificatesPost) error {
+	refused := func(key, format string, args ...any) *api.Error {
+		return api.Errorf(api.CertInvalid, p.at("certificates", i, key)+"certificates: "+format+"; nothing was changed", args...).
+			WithHint("give name, type (client or metrics) and certificate: what incus remote get-client-certificate prints on the client")
+	}
+	switch {
+	case c.Token || c.TrustToken != "" || c.Password != "":
+		return refused("name", "the entry %q is about a token", c.Name)
+	case c.Type != api.CertificateClient && c.Type != api.CertificateMetrics:
+		return refused("type", "the entry %q has type %q", c.Name, c.Type)
+	case len(c.Projects) > 0 && !c.Restricted:
+		return refused("projects", "the entry %q has projects and is not restricted: the client could do everything", c.Name).
+			WithHint(`add "restricted: true" to it, or leave projects out`)
+	}
+	cert, err := document.Certificate([]byte(c.Certificate))
+	if err != nil {
+		return refused("certificate", "the certificate of %q: %v", c.Name, err)
+	}
+	p.Certificates[i].Certificate = base64.StdEncoding.EncodeToString(cert.Raw)
+	return nil
+}
+
+// fingerprintOf returns the fingerprint of a certificate that was checked already.
+func fingerprintOf(c api.CertificatesPost) string {
+	cert, err := document.Certificate([]byte(c.Certificate))
+	if err != nil {
+		return strconv.Quote(c.Name)
+	}
+	return client.Fingerprint(cert)
+}
+
+// ValidateCluster checks the section cluster, as far as that is possible without a server.
+func (p *Preseed) ValidateCluster() error {
+	c := p.Cluster
+	switch {
+	case p.Joins():
+		return p.checkJoin()
+	case !c.Enabled && c.ServerName != "":
+		return api.Errorf(api.BadRequest, "cluster: server_name %q is given, but enabled is not true", c.ServerName)
+	case !c.Enabled:
+		return nil
+	case c.ClusterCertificate != "" || c.ClusterCertificatePath != "":
+		return api.Errorf(api.BadRequest, "cluster: there is neither cluster_token nor cluster_address, but other keys of a join").
+			WithHint("to join, add the token from incus cluster add NAME; to bootstrap, leave those keys out")
+	case c.ClusterPassword != "":
+		return api.Errorf(api.BadRequest, "cluster: cluster_password is given without cluster_address and cluster_certificate, which say of which cluster it is")
+	case c.ServerName == "":
+		return api.Errorf(api.BadRequest, "ServerName is required when enabling clustering").WithHint("add server_name to the section cluster")
+	}
+	if err := api.ValidateMemberName(c.ServerName); err != nil {
+		return p.wrong("server_name", c.ServerName, err)
+	}
+	return nil
+}
+
+// wrong adds to the refusal of a value where it stands in the file, and the value itself if it is no secret.
+func (p *Preseed) wrong(key, value string, err error) error {
+	refusal := cli.WithDefaultHint(err)
+	if value != "" {
+		refusal.Message += fmt.Sprintf(": %q", value)
+	}
+	refusal.Message = p.at("cluster", key) + refusal.Message
+	return refusal
+}
+
+// checkJoin checks the keys for a join, and reads the certificate file and the token.
+func (p *Preseed) checkJoin() error {
+	c := p.Cluster
+	switch {
+	case !c.Enabled:
+		return api.Errorf(api.BadRequest, "cluster: a join needs enabled: true")
+	case c.ClusterPassword != "" && c.ClusterToken != "":
+		return api.Errorf(api.BadRequest, "cluster: give cluster_token or cluster_password, not both")
+	case c.ClusterPassword != "" && c.ServerName == "":
+		return api.Errorf(api.BadRequest, "cluster: a join with cluster_password needs server_name, the name under which this server joins")
+	case c.ServerAddress == "":
+		return api.Errorf(api.AddressInvalid, "cluster: a join needs server_address, the address under which members reach this server")
+	}
+	if c.ClusterCertificatePath != "" {
+		data, err := os.ReadFile(c.ClusterCertificatePath)
+		if err != nil {
+			return fmt.Errorf("cluster_certificate_path: %w", err)
+		}
+		if _, err := document.Certificate(data); err != nil {
+			return cli.Errorf(api.CertInvalid, "cluster_certificate_path: %s: %v", c.ClusterCertificatePath, err)
+		}
+		c.ClusterCertificate = string(data)
+	}
+	if c.ClusterToken != "" {
+		token, err := api.ParseJoinToken(c.ClusterToken)
+		if err != nil {
+			return p.wrong("cluster_token", "", err)
+		}
+		p.Token = token
+		c.ClusterToken = strings.Join(strings.Fields(c.ClusterToken), "")
+	}
+	return p.checkCertificate()
+}
+
+// checkCertificate checks the certificate that the cluster must show. Without a token the preseed must have one. With
+// a token the preseed may have one, which must be the certificate that the token names.
+func (p *Preseed) checkCertificate() error {
+	c := p.Cluster
+	if c.ClusterCertificate == "" {
+		if p.Token == nil {
+			return api.Errorf(api.BadRequest, "cluster: a join needs cluster_token, or cluster_address and cluster_certificate").
+				WithHint("issue a token on a member: incus cluster add NAME")
+		}
+		return nil
+	}
+	if c.ClusterAddress == "" {
+		return api.Errorf(api.BadRequest, "cluster: cluster_certificate is given without cluster_address")
+	}
+	certificate, err := document.Certificate([]byte(c.ClusterCertificate))
+	if err != nil {
+		return cli.Errorf(api.CertInvalid, "%scluster_certificate: %v", p.at("cluster", "cluster_certificate"), err)
+	}
+	c.ClusterCertificate = cli.EncodeCertificate(certificate)
+	if p.Token != nil && !strings.EqualFold(client.Fingerprint(certificate), p.Token.Fingerprint) {
+		return cli.Errorf(api.FingerprintMatch, "cluster_certificate is not the certificate that the token names")
+	}
+	return nil
+}
+
+// Read reads and checks the preseed in the file called name; "-" is stdin.
+func Read(a *cli.App, name string) (*Preseed, error) {
+	data, err := a.ReadFile(name)
+	if err != nil {
+		return nil, fmt.Errorf("read preseed: %w", err)
+	}
+	p, err := Parse(data)
+	if err != nil {
+		return nil, err
+	}
+	a.WarnDocument(p.Source)
+	if p.Source.Empty() {
+		a.Warnf("the preseed has no keys; nothing is changed")
+	}
+	return p, nil
+}
+
+// Printable returns the preseed without the values that are also in the token.
+func (p *Preseed) Printable() any {
+	type cluster struct {
+		ServerName         string                       `yaml:"server_name"`
+		Enabled            bool                         `yaml:"enabled"`
+		ServerAddress      string                       `yaml:"server_address,omitempty"`
+		ClusterToken       string                       `yaml:"cluster_token,omitempty"`
+		ClusterAddress     string                       `yaml:"cluster_address,omitempty"`
+		ClusterCertificate string                       `yaml:"cluster_certificate,omitempty"`
+		ClusterPassword    string                       `yaml:"cluster_password,omitempty"`
+		MemberConfig       []api.ClusterMemberConfigKey `yaml:"member_config,omitempty"`
+	}
+	out := struct {
+		Config       api.ConfigMap          `yaml:"config,omitempty"`
+		StoragePools []api.StoragePoolsPost `yaml:"storage_pools,omitempty"`
+		Networks     []Network              `yaml:"networks,omitempty"`
+		Profiles     []Profile              `yaml:"profiles,omitempty"`
+		Cluster      *cluster               `yaml:"cluster,omitempty"`
+	}{Config: p.Config, StoragePools: p.StoragePools, Networks: p.Networks, Profiles: p.Profiles}
+	if c := p.Cluster; c != nil {
+		out.Cluster = &cluster{
+			ServerName: c.ServerName, Enabled: c.Enabled, ServerAddress: c.ServerAddress, ClusterToken: c.ClusterToken,
+			ClusterPassword: c.ClusterPassword, MemberConfig: c.MemberConfig,
+		}
+		if c.ClusterPassword != "" {
+			out.Cluster.ClusterAddress, out.Cluster.ClusterCertificate = c.ClusterAddress, c.ClusterCertificate
+		}
+	}
+	return out
+}
+
+// SetMemberKey gives the first member its own value of a key.
+func (p *Preseed) SetMemberKey(key api.ClusterMemberConfigKey) {
+	for i, pool := range p.StoragePools {
+		if key.Entity == "storage-pool" && pool.Name == key.Name {
+			p.StoragePools[i].Config = MergeConfig(pool.Config, api.ConfigMap{key.Key: key.Value})
+		}
+	}
+	for i, network := range p.Networks {
+		if key.Entity == "network" && network.Name == key.Name {
+			p.Networks[i].Config = MergeConfig(network.Config, api.ConfigMap{key.Key: key.Value})
+		}
+	}
+}
+
+// SetConfig sets a key of the section config.
+func (p *Preseed) SetConfig(key, value string) {
+	if p.Config == nil {
+		p.Config = api.ConfigMap{}
+	}
+	p.Config[key] = value
+}
+
+// AddDevices adds a root disk on pool and a network device to the default profile. Either may be missing.
+func (p *Preseed) AddDevices(pool string, nic api.ConfigMap) {
+	devices := map[string]api.ConfigMap{}
+	if pool != "" {
+		devices["root"] = api.ConfigMap{"type": "disk", "path": "/", "pool": pool}
+	}
+	if nic != nil {
+		devices["eth0"] = nic
+	}
+	if len(devices) > 0 {
+		p.Profiles = []Profile{{ProfilesPost: api.ProfilesPost{Name: api.DefaultProfile, ProfilePut: api.ProfilePut{Devices: devices}}}}
+	}
+}

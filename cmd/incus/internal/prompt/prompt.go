@@ -1,0 +1,141 @@
+// Package prompt asks questions and reads one-line answers. A canceled context interrupts a pending read.
+package prompt
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+)
+
+// A Prompter asks the user questions. Each answer is one line.
+type Prompter struct {
+	in       *bufio.Reader
+	Out, Err io.Writer
+	// hidden calls ask, and then reads a line from the terminal without showing it. It is nil if there is no
+	// terminal.
+	hidden func(ask func()) (string, error)
+}
+
+// New returns a prompter that writes questions to out and validation errors to errOut. readPassword reads a
+// line with echo disabled; if it is nil, secrets are read from in.
+func New(in io.Reader, out, errOut io.Writer, readPassword func(ask func()) (string, error)) *Prompter {
+	return &Prompter{in: bufio.NewReader(in), Out: out, Err: errOut, hidden: readPassword}
+}
+
+// Line asks question and returns the answer without white space around it. If the input ends, it fails, because
+// nobody can answer.
+func (p *Prompter) Line(ctx context.Context, question string) (string, error) {
+	return p.read(ctx, question, func() (string, error) {
+		text, err := p.in.ReadString('\n')
+		return strings.TrimSpace(text), err
+	})
+}
+
+// Secret is line for an answer that must not be shown.
+func (p *Prompter) Secret(ctx context.Context, question string) (string, error) {
+	if p.hidden == nil {
+		return p.Line(ctx, question)
+	}
+	text, err := p.read(ctx, "", func() (string, error) {
+		return p.hidden(func() { fmt.Fprint(p.Out, question) })
+	})
+	fmt.Fprintln(p.Out) // the newline after the answer was not shown either
+	return text, err
+}
+
+func (p *Prompter) read(ctx context.Context, question string, get func() (string, error)) (string, error) {
+	fmt.Fprint(p.Out, question)
+	type answer struct {
+		text string
+		err  error
+	}
+	answers := make(chan answer, 1)
+	// A read from a terminal cannot be interrupted, and Ctrl-C must not wait for it. The goroutine that remains ends
+	// with the process.
+	go func() {
+		text, err := get()
+		answers <- answer{text, err}
+	}()
+	select {
+	case a := <-answers:
+		switch {
+		case errors.Is(a.err, io.EOF) && a.text != "": // the last line has no newline
+			return a.text, nil
+		case errors.Is(a.err, io.EOF):
+			lines := strings.Split(strings.TrimSpace(question), "\n")
+			return "", fmt.Errorf("the input ended before the answer to %q", lines[len(lines)-1])
+		}
+		return a.text, a.err
+	case <-ctx.Done():
+		fmt.Fprintln(p.Out)
+		return "", ctx.Err()
+	}
+}
+
+// An AbortError error does not come from the answer, so asking again would not help.
+type AbortError struct{ Err error }
+
+func (u AbortError) Error() string { return u.Err.Error() }
+
+func (u AbortError) Unwrap() error { return u.Err }
+
+// Text asks until check accepts the answer. An empty answer means fallback. If check returns an unanswered error,
+// text fails with it.
+func (p *Prompter) Text(ctx context.Context, question, fallback string, check func(string) error) (string, error) {
+	for {
+		text, err := p.Line(ctx, question)
+		if err != nil {
+			return "", err
+		}
+		if text == "" {
+			text = fallback
+		}
+		err = check(text)
+		var end AbortError
+		switch {
+		case err == nil:
+			return text, nil
+		case errors.As(err, &end):
+			return "", end.Err
+		}
+		p.PrintInvalid(err)
+	}
+}
+
+// YesNo asks until the answer is yes or no. An empty answer means fallback.
+func (p *Prompter) YesNo(ctx context.Context, question string, fallback bool) (bool, error) {
+	for {
+		text, err := p.Line(ctx, question)
+		if err != nil {
+			return false, err
+		}
+		if yes, ok := ParseYesNo(text, fallback); ok {
+			return yes, nil
+		}
+		p.PrintInvalid(nil)
+	}
+}
+
+// PrintInvalid says that the answer cannot be used. why is printed first if it is not nil.
+func (p *Prompter) PrintInvalid(why error) {
+	if why != nil {
+		fmt.Fprintf(p.Err, "%v\n", why)
+	}
+	fmt.Fprintln(p.Err, "Invalid input, try again.")
+}
+
+func ParseYesNo(text string, fallback bool) (yes, ok bool) {
+	switch strings.ToLower(text) {
+	case "":
+		return fallback, true
+	case "yes", "y":
+		return true, true
+	case "no", "n":
+		return false, true
+	default:
+		return false, false
+	}
+}
