@@ -12,6 +12,7 @@ import (
 	"incusd/api"
 	"incusd/internal/instances"
 	"incusd/internal/operations"
+	"incusd/internal/placement"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -42,12 +43,10 @@ func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, pos
 		return reply{}, api.Errorf(api.BadRequest, "An instance cannot be a copy of itself")
 	case refresh:
 		m, err = s.having(c, view, former)
-	case s.on(c, view) == "" && usesVolumes(view, from):
-		if m, err = s.having(c, view, from); m != nil {
-			err = instances.MayPlaceOn(view, project, m)
-		}
 	default:
-		m, err = s.placeFor(c, view, project, from.MemberID)
+		m, err = s.place(c, view, func(target string) (*state.Member, error) {
+			return placement.ChooseForCopy(view.View, project, target, from)
+		})
 	}
 	if err != nil || m != nil {
 		return s.forward(c, m), err
@@ -87,17 +86,6 @@ func (s *Server) having(c *call, view *raftstore.View, i *state.Instance) (*stat
 		return nil, nil
 	}
 	return s.other(c, view, m.Name)
-}
-
-// usesVolumes reports whether an instance has storage volumes. A copy needs the same, so it stays where they are.
-func usesVolumes(view *raftstore.View, i *state.Instance) bool {
-	_, all := view.Expand(i)
-	for _, device := range all {
-		if state.IsVolumeDevice(device) {
-			return true
-		}
-	}
-	return false
 }
 
 // copySource returns the instance that a request wants to copy into a project.

@@ -15,7 +15,9 @@ import (
 	"incusd/api"
 	"incusd/internal/images"
 	"incusd/internal/instances"
+	"incusd/internal/instances/validate"
 	"incusd/internal/operations"
+	"incusd/internal/placement"
 	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
 	"incusd/internal/state"
@@ -207,7 +209,7 @@ func (s *Server) instancesPost(c *call) (reply, error) {
 	if post, ok := wantsCopy(c); ok {
 		return s.instanceCopy(c, view, project, post)
 	}
-	m, err := s.placeFor(c, view, project, "")
+	m, err := s.place(c, view, func(target string) (*state.Member, error) { return placement.Choose(view.View, project, target) })
 	if err != nil || m != nil {
 		return s.forward(c, m), err
 	}
@@ -219,16 +221,14 @@ func (s *Server) instancesPost(c *call) (reply, error) {
 	if post.Name == "" {
 		post.Name = instances.NewName(view, project)
 	}
-	if group, ok := strings.CutPrefix(c.param("target"), "@"); ok {
-		post.Config = instances.InGroup(post.Config, group)
-	}
+	post.Config = placement.RecordTarget(post.Config, c.param("target"))
 	warnAboutInstance(c, view, project, api.InstancePut{}, post.InstancePut)
 	var draft *state.Instance
 	if post.Source.Server == "" { // else the image may have to be downloaded, which takes too long for this answer
 		if draft, err = s.cfg.Instances.Draft(c.Context(), view, project, post, by, func(string) {}); err != nil {
 			return reply{}, err
 		}
-	} else if err := cmp.Or(view.PermitOneMore(project), instances.CheckName(view, project, post.Name), instances.CheckType(post.InstanceType)); err != nil {
+	} else if err := cmp.Or(view.PermitOneMore(project), validate.Name(view.View, project, post.Name), instances.CheckType(post.InstanceType)); err != nil {
 		return reply{}, err
 	}
 	return s.onInstance("Creating instance", &state.Instance{Project: project, Name: post.Name}, func(ctx context.Context, op *operations.Op) error {
@@ -245,33 +245,16 @@ func (s *Server) instancesPost(c *call) (reply, error) {
 	})
 }
 
-// placeFor returns the member that gets a new instance; nil if it is this one. See instances.Place for near.
-func (s *Server) placeFor(c *call, view *raftstore.View, project, near string) (*state.Member, error) {
-	target := s.on(c, view)
-	switch {
-	case c.caller.forwarded:
-		return nil, nil // another member has chosen this one
-	case !view.Cluster().Enabled && target != "":
-		return nil, api.Errorf(api.BadRequest, "Target only allowed when clustered")
-	case !view.Cluster().Enabled:
+// place returns the member that choose selects for a new instance, or nil if that is this member.
+func (s *Server) place(c *call, view *raftstore.View, choose func(target string) (*state.Member, error)) (*state.Member, error) {
+	if c.caller.forwarded { // another member has chosen this one
 		return nil, nil
 	}
-	group, isGroup := strings.CutPrefix(target, "@")
-	if isGroup || target == "" {
-		m, err := instances.Place(view, project, group, near)
-		if err != nil {
-			return nil, err
-		}
-		return s.other(c, view, m.Name)
-	}
-	m, ok := view.MemberByName(target)
-	if !ok {
-		return nil, api.Errorf(api.MemberNotFound, "Cluster member %q not found", target)
-	}
-	if err := instances.MayPlaceOn(view, project, m); err != nil {
+	m, err := choose(s.on(c, view))
+	if err != nil || m == nil {
 		return nil, err
 	}
-	return s.other(c, view, target)
+	return s.other(c, view, m.Name)
 }
 
 // onInstance answers that an operation about an instance has begun.
@@ -317,7 +300,7 @@ func (s *Server) instancePut(c *call, view *raftstore.View, i *state.Instance) (
 		return reply{}, api.Errorf(api.NotImplemented, "Snapshots of instances cannot be restored yet").
 			WithHint("before a risky change, copy the stopped instance: incus copy %s %s-before", i.Name, i.Name)
 	}
-	if err := instances.CheckProfiles(view, i.Project, put.Profiles); err != nil {
+	if err := validate.Profiles(view.View, i.Project, put.Profiles); err != nil {
 		return reply{}, err
 	}
 	warnAboutInstance(c, view, i.Project, instances.Show(view, i, nil).InstancePut, put)

@@ -15,7 +15,7 @@ import (
 	"incusd/api"
 	"incusd/internal/firewall"
 	"incusd/internal/health"
-	"incusd/internal/instances"
+	"incusd/internal/instances/idmap"
 	"incusd/internal/runtime"
 	"incusd/internal/state"
 )
@@ -34,10 +34,10 @@ func New(checkRuntime func() error) *Checker { return &Checker{checkRuntime: che
 // Check returns the problems of the host, which is that of the member with the given ID.
 func (c *Checker) Check(ctx context.Context, view *state.View, member string) []api.HostProblem {
 	root := os.DirFS("/")
-	base, size := instances.HostIDRange()
+	ids := idmap.HostRange()
 	problems := c.checkLXC()
 	if os.Geteuid() == 0 {
-		problems = append(problems, checkIDs(root, idRange{base, size})...)
+		problems = append(problems, checkIDs(root, idRange{ids.Base, ids.Size})...)
 		problems = append(problems, checkCgroups(runtime.MissingControllers())...)
 		problems = append(problems, checkAppArmor(root)...)
 	}

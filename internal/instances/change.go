@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strconv"
-	"strings"
 
 	"incusd/api"
+	"incusd/internal/instances/idmap"
+	"incusd/internal/instances/spec"
+	"incusd/internal/instances/validate"
 	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
 	"incusd/internal/state"
@@ -49,27 +49,27 @@ func (s *Service) update(ctx context.Context, id string, change func(api.Instanc
 	next := i.Clone()
 	next.Description, next.Ephemeral, next.Profiles = put.Description, put.Ephemeral, put.Profiles
 	next.Config, next.Devices = set(put.Config), rows(put.Devices)
-	if err := keepIDs(i, next); err != nil {
+	if err := idmap.Keep(i, next); err != nil {
 		return err
 	}
-	keepVolatile(i, next)
-	if err := cmp.Or(permitVolatile(view, i, next), check(view, i, next)); err != nil {
+	validate.KeepVolatile(i, next)
+	if err := cmp.Or(validate.PermitVolatile(view.View, i, next), validate.Config(view.View, i, next)); err != nil {
 		return err
 	}
 	if err := view.PermitInstance(i, next); err != nil { // before the machine does any of it
 		return err
 	}
-	if err := checkConflicts(view, i, next); err != nil {
+	if err := validate.NICConflicts(view.View, i, next); err != nil {
 		return err
 	}
-	changed := differences(view, i, next)
-	if err := checkSources(view, changed, next); err != nil {
+	changed := spec.Changed(view.View, i, next)
+	if err := validate.Sources(view.View, changed, next); err != nil {
 		return err
 	}
-	if err := s.mapIDs(view, next); err != nil {
+	if err := idmap.Assign(view.View, next); err != nil {
 		return err
 	}
-	if _, err := chooseNICs(view, next); err != nil {
+	if _, err := spec.AssignNICs(view.View, next); err != nil {
 		return err
 	}
 	back, err := s.resize(ctx, view, i, next)
@@ -113,7 +113,7 @@ func (s *Service) resize(ctx context.Context, view *raftstore.View, before, next
 	}
 	_, had := view.Expand(before)
 	_, has := view.Expand(next)
-	if now.Status != api.Stopped && !sameRoot(had[device], has[name]) {
+	if now.Status != api.Stopped && !spec.SameRootDisk(had[device], has[name]) {
 		return back, api.Errorf(api.BadRequest, "Cannot apply changes to root disk device %q while the instance is running", name).WithHint("stop it first: incus stop %s", next.Name)
 	}
 	if old.Size == root.Size {
@@ -128,50 +128,6 @@ func (s *Service) resize(ctx context.Context, view *raftstore.View, before, next
 	return back, s.cfg.Roots.ResizeRoot(ctx, to, root)
 }
 
-// sameRoot reports whether two root disks differ in nothing but what can change while a container runs.
-func sameRoot(a, b map[string]string) bool {
-	fixed := func(device map[string]string) map[string]string {
-		device = maps.Clone(device)
-		maps.DeleteFunc(device, func(key, _ string) bool {
-			return key == "size" || strings.HasPrefix(key, "user.") || slices.Contains(rateKeys, key)
-		})
-		return device
-	}
-	return maps.Equal(fixed(a), fixed(b))
-}
-
-// checkSources refuses disks that a change brings, and whose files are not on this machine.
-func checkSources(view *raftstore.View, changed func(device string) bool, next *state.Instance) error {
-	_, all := view.Expand(next)
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if err := checkSource(view, next, name, all[name]); err != nil && changed(name) {
-			return failedToAdd(name, err)
-		}
-	}
-	return nil
-}
-
-func failedToAdd(device string, err error) error {
-	return fmt.Errorf("Failed add validation for device %q: %w", device, err) //nolint // text of the protocol
-}
-
-// differences reports which devices a change is about, and whether it is about the limits, which are the device "".
-func differences(view *raftstore.View, before, next *state.Instance) func(device string) bool {
-	from, had := view.Expand(before)
-	to, has := view.Expand(next)
-	return func(device string) bool {
-		if device == runtime.ModulesPart {
-			return from["linux.kernel_modules"] != to["linux.kernel_modules"]
-		}
-		if device != "" {
-			return !maps.Equal(had[device], has[device])
-		}
-		old, _ := limits(from)
-		wanted, err := limits(to)
-		return err != nil || old != wanted || !maps.Equal(rates(had), rates(has))
-	}
-}
-
 // Rename gives a stopped instance another name.
 func (s *Service) Rename(ctx context.Context, id, name string, by *api.EventRequestor) error {
 	end, err := s.begin(id, "rename")
@@ -180,15 +136,4 @@ func (s *Service) Rename(ctx context.Context, id, name string, by *api.EventRequ
 	}
 	defer end()
 	return s.propose(ctx, state.KindInstanceRename, state.InstanceRename{ID: id, Name: name}, by)
-}
-
-// CheckProfiles refuses profiles that are not there, before anything else is said about an instance.
-func CheckProfiles(view *raftstore.View, project string, profiles []string) error {
-	owner := view.Owner(project, state.FeatureProfiles)
-	for _, name := range profiles {
-		if _, ok := view.Profile(owner, name); !ok {
-			return api.Errorf(api.NotFound, "Requested profile %q doesn't exist", name).WithHint("see incus profile list")
-		}
-	}
-	return nil
 }

@@ -10,8 +10,10 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/instances/idmap"
+	"incusd/internal/instances/spec"
+	"incusd/internal/instances/validate"
 	"incusd/internal/raftstore"
-	"incusd/internal/schema"
 	"incusd/internal/state"
 	"incusd/internal/storage"
 )
@@ -48,7 +50,7 @@ func (s *Service) Draft(ctx context.Context, view *raftstore.View, project strin
 	}
 	if i.Name == "" {
 		i.Name = NewName(view, project)
-	} else if err := CheckName(view, project, i.Name); err != nil {
+	} else if err := validate.Name(view.View, project, i.Name); err != nil {
 		return nil, err
 	}
 	var image *state.Image
@@ -88,14 +90,14 @@ func (s *Service) Draft(ctx context.Context, view *raftstore.View, project strin
 		return nil, api.Errorf(api.BadRequest, "Requested architecture isn't supported by this host").
 			WithHint("this machine is %s, the instance would be %s", s.cfg.Architecture, i.Architecture)
 	}
-	if err := CheckProfiles(view, project, i.Profiles); err != nil {
+	if err := validate.Profiles(view.View, project, i.Profiles); err != nil {
 		return nil, err
 	}
 	if err := addType(view, i, post.InstanceType); err != nil {
 		return nil, err
 	}
-	dropUnsafeVolatile(view, i)
-	err := check(view, &state.Instance{Project: project}, i)
+	validate.DropUnsafeVolatile(view.View, i)
+	err := validate.Config(view.View, &state.Instance{Project: project}, i)
 	if err == nil {
 		_, _, _, err = s.root(view, i)
 	}
@@ -106,29 +108,11 @@ func (s *Service) Draft(ctx context.Context, view *raftstore.View, project strin
 		return nil, fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol
 	}
 	addVolatile(i)
-	if err := s.mapIDs(view, i); err != nil {
+	if err := idmap.Assign(view.View, i); err != nil {
 		return nil, fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol
 	}
-	_, err = chooseNICs(view, i)
+	_, err = spec.AssignNICs(view.View, i)
 	return i, err
-}
-
-// check checks the keys and devices that a change sets.
-func check(view *raftstore.View, before, after *state.Instance) error {
-	if err := schema.CheckInstance(before.Config, after.Config); err != nil {
-		if before.ID != "" {
-			err = fmt.Errorf("Invalid config: %w", err) //nolint // text of the protocol
-		}
-		return err
-	}
-	err := schema.CheckDevices(devices(before.Devices), devices(after.Devices), view.NetworkTypes(after.Project))
-	if err != nil {
-		return fmt.Errorf("Invalid devices: %w", err) //nolint // text of the protocol
-	}
-	if err := checkDisks(view, before, after); err != nil {
-		return err
-	}
-	return checkNICs(view, before, after)
 }
 
 // make makes an instance of its row, or leaves nothing of it.

@@ -5,6 +5,7 @@ import (
 	"maps"
 
 	"incusd/api"
+	"incusd/internal/instances/spec"
 	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
 	"incusd/internal/state"
@@ -26,7 +27,7 @@ func (s *Service) Command(view *raftstore.View, i *state.Instance, post api.Inst
 		environment["HOME"], environment["USER"] = "/root", "root"
 	}
 	config, _ := view.Expand(i)
-	given := below(config, "environment.")
+	given := spec.Environment(config)
 	maps.Copy(given, post.Environment)
 	maps.Copy(environment, given)
 	_, hasPath := given["PATH"]

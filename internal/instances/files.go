@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"incusd/api"
+	"incusd/internal/instances/idmap"
 	"incusd/internal/runtime"
 	"incusd/internal/state"
 )
@@ -34,7 +35,7 @@ func (s *Service) Files(ctx context.Context, i *state.Instance) (io.ReadWriteClo
 	if err != nil {
 		return nil, err
 	}
-	spec := runtime.Spec{Name: nameOf(i), Root: filepath.Join(folder, "rootfs"), IDs: idsOf(i)}
+	spec := runtime.Spec{Name: nameOf(i), Root: filepath.Join(folder, "rootfs"), IDs: idmap.Next(i)}
 	config, _ := view.Expand(i)
 	spec.Privileged, _ = api.ParseBool(config["security.privileged"])
 	return s.cfg.Runtime.Files(ctx, spec)

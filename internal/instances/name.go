@@ -3,7 +3,6 @@ package instances
 import (
 	"math/rand/v2"
 
-	"incusd/api"
 	"incusd/internal/raftstore"
 )
 
@@ -20,17 +19,6 @@ var (
 		"quail", "raven", "robin", "seal", "stork", "swan", "tiger", "wolf",
 	}
 )
-
-// CheckName refuses a name that an instance cannot have, or that another one has.
-func CheckName(view *raftstore.View, project, name string) error {
-	if err := api.ValidateInstanceName(name); err != nil {
-		return err
-	}
-	if _, taken := view.InstanceNamed(project, name); taken {
-		return api.Errorf(api.Conflict, "Instance %q already exists", name).WithHint("choose another name, or delete that one first: incus delete %s", name)
-	}
-	return nil
-}
 
 // NewName returns a name that is free in the project.
 func NewName(view *raftstore.View, project string) string {

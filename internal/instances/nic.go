@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/instances/spec"
+	"incusd/internal/instances/validate"
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
@@ -27,15 +29,15 @@ type NICs interface {
 
 // launch starts the container of an instance, with its network interfaces. It returns the volatile keys that say what it
 // has on this machine.
-func (s *Service) launch(ctx context.Context, view *raftstore.View, i *state.Instance, spec runtime.Spec) (volatile map[string]string, err error) {
+func (s *Service) launch(ctx context.Context, view *raftstore.View, i *state.Instance, container runtime.Spec) (volatile map[string]string, err error) {
 	i = i.Clone()
-	if volatile, err = chooseNICs(view, i); err != nil { // a profile may have got one
+	if volatile, err = spec.AssignNICs(view.View, i); err != nil { // a profile may have got one
 		return nil, err
 	}
 	_, all := view.Expand(i)
-	attached := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return !isAttached(all[name]) })
+	attached := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return !spec.IsAttachedNIC(all[name]) })
 	for _, name := range attached {
-		if err := s.checkStart(view, i, name, all[name]); err != nil {
+		if err := validate.NICAtStart(view.View, i, name, all[name], s.cfg.Log); err != nil {
 			return nil, fmt.Errorf("Failed start validation for device %q: %w", name, err) //nolint // text of the protocol
 		}
 	}
@@ -45,10 +47,10 @@ func (s *Service) launch(ctx context.Context, view *raftstore.View, i *state.Ins
 			s.unplugAll(ctx, i.ID)
 			return nil, fmt.Errorf("Failed to start device %q: %w", name, err) //nolint // text of the protocol
 		}
-		spec.NICs = append(spec.NICs, nic)
+		container.NICs = append(container.NICs, nic)
 		volatile["volatile."+name+".host_name"] = hostName
 	}
-	if err := s.cfg.Runtime.Start(ctx, spec); err != nil {
+	if err := s.cfg.Runtime.Start(ctx, container); err != nil {
 		s.unplugAll(ctx, i.ID)
 		return nil, fmt.Errorf("start instance %q: %w", i.Name, err)
 	}
@@ -59,7 +61,7 @@ func (s *Service) launch(ctx context.Context, view *raftstore.View, i *state.Ins
 // refreshCarriers updates the link state of the NICs that a container has just received. volatile has their host names.
 func (s *Service) refreshCarriers(i *state.Instance, volatile map[string]string) {
 	for key := range volatile {
-		if device, ok := deviceOf(key); ok && strings.HasSuffix(key, ".host_name") {
+		if device, ok := spec.NICOfKey(key); ok && strings.HasSuffix(key, ".host_name") {
 			if err := s.cfg.NICs.RefreshCarrier(nameOf(i), device); err != nil {
 				s.cfg.Log.Warn("cannot refresh the link state of a NIC", "instance", i.Name, "project", i.Project, "device", device, "err", err)
 			}
@@ -67,24 +69,20 @@ func (s *Service) refreshCarriers(i *state.Instance, volatile map[string]string)
 	}
 }
 
-// isAttached reports whether a device is a network interface that the container is given.
-func isAttached(device map[string]string) bool {
-	attached, said := api.ParseBool(device["attached"])
-	return device["type"] == "nic" && (attached || !said)
-}
-
 // plug makes everything that a network interface of an instance needs on this machine. The caller then gives the
 // interface to the container. hostName is for the volatile key of that name; it is empty if nothing of the interface
 // stays on this machine.
 func (s *Service) plug(ctx context.Context, view *raftstore.View, i *state.Instance, name string, device map[string]string) (nic runtime.NIC, hostName string, err error) {
-	n, err := nicOf(view, i, name, device)
+	n, err := spec.NIC(view.View, i, name, device)
 	if err != nil {
 		return nic, "", err
 	}
-	if err := s.reserve(view, i, device); err != nil {
-		return nic, "", err
+	if bridge := view.BridgeOf(i.Project, device); bridge != nil {
+		if err := s.cfg.NICs.Reserve(bridge.ID, bridge.Name, spec.Reservations(view.View, i, bridge)); err != nil {
+			return nic, "", err
+		}
 	}
-	if nic, err = described(i, device, n); err != nil {
+	if nic, err = spec.RuntimeNIC(i, device, n); err != nil {
 		return nic, "", err
 	}
 	plugged, err := s.cfg.NICs.Plug(ctx, n)
@@ -127,7 +125,7 @@ func (s *Service) unplugEnded(ctx context.Context, id string) error {
 func withoutHostNames(i *state.Instance) map[string]string {
 	unset := map[string]string{}
 	for key := range i.Config {
-		if _, ok := deviceOf(key); ok && strings.HasSuffix(key, ".host_name") {
+		if _, ok := spec.NICOfKey(key); ok && strings.HasSuffix(key, ".host_name") {
 			unset[key] = ""
 		}
 	}

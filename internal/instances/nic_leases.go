@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"incusd/internal/instances/spec"
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -44,7 +45,7 @@ func hasNIC(view *raftstore.View, r network.Retained) bool {
 	}
 	_, all := view.Expand(i)
 	for name, device := range all {
-		if row := view.BridgeOf(i.Project, device); row != nil && row.Name == r.Network && macOf(i, name, device) == r.HWAddr {
+		if row := view.BridgeOf(i.Project, device); row != nil && row.Name == r.Network && spec.MAC(i, name, device) == r.HWAddr {
 			return true
 		}
 	}

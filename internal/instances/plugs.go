@@ -2,15 +2,12 @@ package instances
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"maps"
 	"reflect"
-	"slices"
 
+	"incusd/internal/instances/spec"
 	"incusd/internal/network"
-	"incusd/internal/raftstore"
-	"incusd/internal/runtime"
 	"incusd/internal/state"
 )
 
@@ -23,7 +20,7 @@ type plugs struct {
 
 // Plug makes an interface. made is the text of a network.NIC.
 func (p plugs) Plug(ctx context.Context, made string) (link string, err error) {
-	n, err := readNIC(made)
+	n, err := spec.DecodeNIC(made)
 	if err != nil {
 		return "", err
 	}
@@ -34,7 +31,7 @@ func (p plugs) Plug(ctx context.Context, made string) (link string, err error) {
 
 // Unplug removes what Plug has made.
 func (p plugs) Unplug(ctx context.Context, made string) error {
-	n, err := readNIC(made)
+	n, err := spec.DecodeNIC(made)
 	if err != nil {
 		return err
 	}
@@ -44,15 +41,15 @@ func (p plugs) Unplug(ctx context.Context, made string) error {
 
 // Keeps reports whether Adjust can make one interface of the other.
 func (p plugs) Keeps(from, to string) bool {
-	a, errA := readNIC(from)
-	b, errB := readNIC(to)
+	a, errA := spec.DecodeNIC(from)
+	b, errB := spec.DecodeNIC(to)
 	a.Settings, b.Settings = network.Settings{}, network.Settings{}
 	return errA == nil && errB == nil && reflect.DeepEqual(a, b)
 }
 
 // Adjust gives an interface other settings.
 func (p plugs) Adjust(ctx context.Context, to string) error {
-	n, err := readNIC(to)
+	n, err := spec.DecodeNIC(to)
 	if err != nil {
 		return err
 	}
@@ -61,40 +58,6 @@ func (p plugs) Adjust(ctx context.Context, to string) error {
 		return errors.New("the container must give the interface back first: restart it")
 	}
 	return err
-}
-
-func readNIC(made string) (n network.NIC, err error) {
-	err = json.Unmarshal([]byte(made), &n)
-	return n, err
-}
-
-// described returns an interface as the container gets it, with what it is, so that it can be made again.
-func described(i *state.Instance, device map[string]string, n network.NIC) (runtime.NIC, error) {
-	text, err := json.Marshal(n)
-	return runtime.NIC{Device: n.Device, Name: nameInside(i, n.Device, device), Made: string(text)}, err
-}
-
-// nicsOf returns the network interfaces that the container of an instance is to have while it runs. Those that it cannot
-// have are left out, as in wanted.
-func nicsOf(view *raftstore.View, i *state.Instance, refuse func(device string, err error) error) ([]runtime.NIC, error) {
-	var nics []runtime.NIC
-	_, all := view.Expand(i)
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if !isAttached(all[name]) {
-			continue
-		}
-		n, err := nicOf(view, i, name, all[name])
-		var nic runtime.NIC
-		if err == nil {
-			nic, err = described(i, all[name], n)
-		}
-		if err == nil {
-			nics = append(nics, nic)
-		} else if err := refuse(name, err); err != nil {
-			return nil, err
-		}
-	}
-	return nics, nil
 }
 
 // noteVolatile writes the volatile keys of an instance that have changed with its container.

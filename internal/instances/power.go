@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/instances/idmap"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/storage"
@@ -79,7 +80,7 @@ func (s *Service) start(ctx context.Context, id string, by *api.EventRequestor, 
 		return err
 	}
 	s.started(i.ID)
-	volatile["volatile.idmap.current"] = saveIDs(spec.IDs)
+	volatile["volatile.idmap.current"] = idmap.Encode(spec.IDs)
 	volatile["volatile.last_state.power"], volatile["volatile.apply_template"] = "RUNNING", ""
 	return s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Running: true, Event: event, Config: volatile}, by)
 }

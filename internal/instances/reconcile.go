@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/instances/spec"
+	"incusd/internal/instances/validate"
 	"incusd/internal/keyedmutex"
 	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
@@ -41,7 +43,7 @@ type expansion [sha256.Size]byte
 
 func expansionOf(view *raftstore.View, i *state.Instance) expansion {
 	config, all := view.Expand(i)
-	text, _ := json.Marshal([]any{config, all, optionalDevices(all), bridgeConfigs(view, i.Project, all)}) // maps of strings always have a text
+	text, _ := json.Marshal([]any{config, all, spec.OptionalDevices(all), spec.BridgeConfigs(view.View, i.Project, all)}) // maps of strings always have a text
 	return sha256.Sum256(text)
 }
 
@@ -75,13 +77,13 @@ func (a *adapted) forget(id string) {
 func (s *Service) keepAdapted(ctx context.Context) {
 	for {
 		var changed <-chan struct{}
-		done, begun, optional := false, time.Now(), hostDevices{}
+		done, begun, optional := false, time.Now(), spec.HostDevices{}
 		if view := s.cfg.Store.Local(); view != nil {
 			changed = view.WatchEntities()
 			for _, i := range view.InstancesOn(s.cfg.Store.ID()) {
 				if i.Running {
 					_, devices := view.Expand(i)
-					maps.Copy(optional, optionalDevices(devices))
+					maps.Copy(optional, spec.OptionalDevices(devices))
 				}
 			}
 			done = s.adaptAll(ctx, view)
@@ -95,7 +97,7 @@ func (s *Service) keepAdapted(ctx context.Context) {
 		watching, cancel := context.WithCancel(ctx)
 		select {
 		case <-changed:
-		case <-optional.watch(watching):
+		case <-optional.Watch(watching):
 		case <-retry:
 		case <-ctx.Done():
 		}
@@ -183,7 +185,7 @@ func (s *Service) adaptToRow(ctx context.Context, id string) error {
 		return err
 	}
 	next := i.Clone()
-	volatile, err := chooseNICs(view, next) // a profile may have got one
+	volatile, err := spec.AssignNICs(view.View, next) // a profile may have got one
 	if err != nil {
 		return err
 	}
@@ -210,25 +212,25 @@ func (s *Service) adapt(ctx context.Context, view *raftstore.View, i *state.Inst
 		return err
 	}
 	refuse := func(name string, err error) error {
-		err = failedToAdd(name, err)
+		err = validate.DeviceError(name, err)
 		if must(name) {
 			return err
 		}
 		missing[name] = err
 		return nil
 	}
-	spec, err := s.wanted(ctx, view, i, refuse)
+	container, err := s.wanted(ctx, view, i, refuse)
 	if err != nil {
 		return err
 	}
 	// A limit that is already stored, as by a profile, cannot be refused, and the project counts on it.
 	if p, ok := view.Project(i.Project); ok && p.Config["limits.memory"] != "" {
-		spec.ForceMemory = !must("")
+		container.ForceMemory = !must("")
 	}
-	if spec.NICs, err = nicsOf(view, i, refuse); err != nil {
+	if container.NICs, err = spec.RuntimeNICs(view.View, i, refuse); err != nil {
 		return err
 	}
-	if err := s.cfg.Runtime.Change(ctx, spec, must, missing, plugs{nics: s.cfg.NICs, volatile: volatile}); err != nil {
+	if err := s.cfg.Runtime.Change(ctx, container, must, missing, plugs{nics: s.cfg.NICs, volatile: volatile}); err != nil {
 		if now, stateErr := s.cfg.Runtime.State(nameOf(i)); stateErr == nil && now.PID == 0 {
 			return nil // it has ended meanwhile, and its next start gives it all
 		}

@@ -1,26 +1,22 @@
 package instances
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
-	"path/filepath"
-	"slices"
 
-	"incusd/api"
+	"incusd/internal/instances/idmap"
+	"incusd/internal/instances/spec"
 	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
 	"incusd/internal/state"
+	"incusd/internal/storage"
 )
 
 // spec says what the container of an instance is to be, or refuses to start it.
 func (s *Service) spec(ctx context.Context, view *raftstore.View, i *state.Instance) (runtime.Spec, error) {
 	config, _ := view.Expand(i)
-	if protected, _ := api.ParseBool(config["security.protection.start"]); protected {
-		return runtime.Spec{}, api.Errorf(api.BadRequest, "Instance has startup protection enabled")
-	}
-	if err := cmp.Or(rejectUnsupported(config), checkImageRequirements(config)); err != nil {
+	if err := spec.CheckStartable(config); err != nil {
 		return runtime.Spec{}, err
 	}
 	i, err := s.settleIDs(ctx, view, i)
@@ -32,10 +28,8 @@ func (s *Service) spec(ctx context.Context, view *raftstore.View, i *state.Insta
 	})
 }
 
-// wanted is what the container of an instance is to be. Devices that it cannot have are left out unless refuse, which is
-// told why, returns an error.
-func (s *Service) wanted(ctx context.Context, view *raftstore.View, i *state.Instance, refuse func(device string, err error) error) (runtime.Spec, error) {
-	config, all := view.Expand(i)
+// wanted mounts the volumes of an instance, and returns the spec of its container.
+func (s *Service) wanted(ctx context.Context, view *raftstore.View, i *state.Instance, reject spec.RejectFunc) (runtime.Spec, error) {
 	_, pool, root, err := s.root(view, i)
 	if err != nil {
 		return runtime.Spec{}, err
@@ -43,73 +37,46 @@ func (s *Service) wanted(ctx context.Context, view *raftstore.View, i *state.Ins
 	if err := s.cfg.Roots.ResizeRoot(ctx, pool, root); err != nil { // a profile may have another size now
 		return runtime.Spec{}, err
 	}
-	folder, err := s.cfg.Roots.MountRoot(ctx, pool, root)
+	dir, err := s.cfg.Roots.MountRoot(ctx, pool, root)
 	if err != nil {
 		return runtime.Spec{}, err
 	}
-	spec := runtime.Spec{
-		Name: nameOf(i), Hostname: i.Name, Root: filepath.Join(folder, "rootfs"),
-		Environment: below(config, "environment."), Raw: config["raw.lxc"], AppArmor: config["raw.apparmor"],
-		Architecture: i.Architecture, Modules: runtime.Modules(config["linux.kernel_modules"]), CgroupVersion: config["image.requirements.cgroup"],
-	}
-	if s.cfg.Guest != "" && !isFalse(config["security.guestapi"]) {
-		spec.Mounts = append(spec.Mounts, runtime.Mount{Source: s.cfg.Guest, Target: "/dev/incus", ReadOnly: true})
-	}
-	spec.Privileged, _ = api.ParseBool(config["security.privileged"])
-	if !spec.Privileged {
-		spec.IDs = idsOf(i)
-	}
-	spec.Nesting, _ = api.ParseBool(config["security.nesting"])
-	if spec.Limits, err = limits(config); err != nil {
-		return spec, err
-	}
-	if spec.Kernel, err = kernel(config); err != nil {
-		return spec, err
-	}
-	if spec.Credentials, err = credentials(config); err != nil {
-		return spec, err
-	}
-	if spec.Syscalls, err = syscalls(config); err != nil {
-		return spec, err
-	}
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if all[name]["type"] == "disk" && isFalse(all[name]["attached"]) && all[name]["path"] != "/" {
-			delete(all, name)
-			continue
+	return spec.Build(view.View, i, spec.Host{RootDir: dir, GuestDir: s.cfg.Guest, MountVolume: func(row *state.Entity) (string, error) {
+		pool, err := s.cfg.Pool(row.Pool)
+		if err != nil {
+			return "", err
 		}
-		err := addDevice(view, &spec, i, name, all[name])
-		if err == nil && state.IsVolumeDevice(all[name]) {
-			err = s.addVolume(ctx, view, &spec, i, name, all[name])
-		}
-		if err == nil {
-			continue
-		}
-		if err := refuse(name, err); err != nil {
-			return spec, err
-		}
-	}
-	spec.Limits.Disks, err = throttles(spec, all, refuse)
-	return spec, err
+		return s.cfg.Roots.MountVolume(ctx, pool, storage.Volume{ID: row.ID, Project: row.Project, Name: row.Name, ContentType: row.Type, Config: row.Config})
+	}}, reject)
 }
 
-// checkImageRequirements refuses a configuration in which the instance's image does not work.
-func checkImageRequirements(config map[string]string) error {
-	switch {
-	case isTrue(config["image.requirements.nesting"]) && !isTrue(config["security.nesting"]):
-		return api.Errorf(api.BadRequest, "The image used by this instance requires nesting. Please set security.nesting=true on the instance")
-	case isFalse(config["image.requirements.privileged"]) && isTrue(config["security.privileged"]):
-		return api.Errorf(api.BadRequest, "The image used by this instance is incompatible with privileged containers. Please unset security.privileged on the instance")
+// settleIDs notes the IDs that an instance is about to be started with, if its row has others: a profile or the machine may
+// have changed, or another instance has chosen the same range at the same time.
+func (s *Service) settleIDs(ctx context.Context, view *raftstore.View, i *state.Instance) (*state.Instance, error) {
+	next := i.Clone()
+	if err := idmap.Assign(view.View, next); err != nil {
+		return nil, err
 	}
-	return nil
-}
-
-func isTrue(value string) bool {
-	on, _ := api.ParseBool(value)
-	return on
-}
-
-// isFalse reports whether a key is set to false; an unset key is not.
-func isFalse(value string) bool {
-	on, set := api.ParseBool(value)
-	return set && !on
+	if next.Config["volatile.idmap.base"] != "0" {
+		s.choosingIDs.Lock()
+		defer s.choosingIDs.Unlock()
+		view, err := s.cfg.Store.Read(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if err := idmap.Assign(view.View, next); err != nil {
+			return nil, err
+		}
+		next.Config["volatile.idmap.current"] = next.Config["volatile.idmap.next"]
+	}
+	if maps.Equal(next.Config, i.Config) {
+		return next, nil
+	}
+	changed := map[string]string{}
+	for key, value := range next.Config {
+		if idmap.IsKey(key) {
+			changed[key] = value
+		}
+	}
+	return next, s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Running: i.Running, Config: changed}, nil)
 }

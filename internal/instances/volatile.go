@@ -2,68 +2,12 @@ package instances
 
 import (
 	"maps"
-	"slices"
-	"strings"
 
 	"github.com/google/uuid"
 
-	"incusd/api"
-	"incusd/internal/raftstore"
+	"incusd/internal/instances/idmap"
 	"incusd/internal/state"
 )
-
-func isVolatile(key string) bool { return strings.HasPrefix(key, "volatile.") }
-
-// keepVolatile restores the volatile keys if a client has sent back none but those of the ID map, which are mandatory.
-// Otherwise a missing key was unset on purpose. A MAC address can always be left out to get a new one.
-func keepVolatile(before, next *state.Instance) {
-	for key := range next.Config {
-		if isVolatile(key) && !isIDKey(key) && next.Config[key] == before.Config[key] && !isSafeVolatile(key) {
-			return
-		}
-	}
-	for key, value := range before.Config {
-		if _, sent := next.Config[key]; !sent && isVolatile(key) && !strings.HasSuffix(key, ".hwaddr") {
-			next.Config[key] = value
-		}
-	}
-}
-
-// isSafeVolatile reports whether a restricted project may set a volatile key.
-func isSafeVolatile(key string) bool {
-	return slices.Contains([]string{"volatile.apply_template", "volatile.base_image", "volatile.last_state.power"}, key) ||
-		strings.HasSuffix(key, ".hwaddr") || strings.HasSuffix(key, ".apply_quota")
-}
-
-// permitVolatile refuses a client's change of volatile keys in a restricted project. The replicated command cannot decide
-// that, because the daemon sets these keys by the same command.
-func permitVolatile(view *raftstore.View, before, next *state.Instance) error {
-	if view.AllowsLowLevel(next.Project) {
-		return nil
-	}
-	for _, key := range slices.Sorted(maps.Keys(next.Config)) {
-		if !isVolatile(key) || isSafeVolatile(key) || next.Config[key] == before.Config[key] {
-			continue
-		}
-		verb := "Changing"
-		if before.Config[key] == "" {
-			verb = "Setting"
-		}
-		return api.Errorf(api.ProjectRestricted, "%s %q on container %q in project %q is forbidden", verb, key, next.Name, next.Project).
-			WithHint("an administrator can allow it with the key restricted.containers.lowlevel of project %q", next.Project)
-	}
-	return nil
-}
-
-// dropUnsafeVolatile removes what permitVolatile would refuse from a new instance, whose configuration may be a copy.
-// The cluster group is the daemon's own record of the placement.
-func dropUnsafeVolatile(view *raftstore.View, i *state.Instance) {
-	if !view.AllowsLowLevel(i.Project) {
-		maps.DeleteFunc(i.Config, func(key, _ string) bool {
-			return isVolatile(key) && !isSafeVolatile(key) && key != "volatile.cluster.group"
-		})
-	}
-}
 
 // missingIdentity returns new values for the identifying keys that a user has unset.
 func missingIdentity(i *state.Instance) map[string]string {
@@ -82,8 +26,8 @@ func addVolatile(i *state.Instance) {
 	i.Config["volatile.uuid"], i.Config["volatile.uuid.generation"] = id, id
 	i.Config[state.CloudInitIDKey] = uuid.NewString()
 	i.Config["volatile.apply_template"] = "create"
-	maps.DeleteFunc(i.Config, func(key, _ string) bool { return isIDKey(key) }) // those of the instance that a client has copied
-	i.Config["volatile.last_state.idmap"] = "[]"                                // the files on the disk belong to whom they belong inside
+	maps.DeleteFunc(i.Config, func(key, _ string) bool { return idmap.IsKey(key) }) // those of the instance that a client has copied
+	i.Config["volatile.last_state.idmap"] = "[]"                                    // the files on the disk belong to whom they belong inside
 	if i.Image != "" {
 		i.Config["volatile.base_image"] = i.Image
 	}

@@ -53,13 +53,13 @@ var allowed = map[string][]string{
 	"internal/api": {
 		"internal/support", "internal/schema", "internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
 		"internal/config", "internal/trust", "internal/raftstore", "internal/state", "api",
-		"internal/images", "internal/instances", "internal/runtime", /* the streams of commands */
+		"internal/images", "internal/instances", "internal/instances/validate", "internal/placement", "internal/runtime", /* the streams of commands */
 		"internal/doctor", "internal/peer", "internal/resources", "internal/listen", /* where a client comes from */
 	},
 	"internal/doctor": {
 		"buildinfo", "internal/health", "internal/membership", "internal/entities", "internal/peer", "internal/raftstore", "internal/state", "api",
 	},
-	"internal/hostcheck": {"internal/firewall", "internal/health", "internal/instances", "internal/network", "internal/runtime", "internal/state", "api"},
+	"internal/hostcheck": {"internal/firewall", "internal/health", "internal/instances/idmap", "internal/network", "internal/runtime", "internal/state", "api"},
 	"internal/join": {
 		"internal/membership", "internal/peer", "internal/localstore", "internal/trust", "endorsement", "internal/raftstore", "internal/state", "api",
 	},
@@ -69,7 +69,7 @@ var allowed = map[string][]string{
 	"internal/peer":       {"internal/trust", "internal/state", "api"},
 	"internal/entities":   {"internal/support", "internal/schema", "internal/storage", "internal/network", "internal/keyedmutex", "internal/localstore", "internal/raftstore", "internal/state", "api"},
 	"internal/images":     {"internal/durable", "internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
-	"internal/instances":  {"internal/archive", "internal/images", "internal/network", "internal/peer", "internal/runtime", "internal/schema", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
+	"internal/instances":  {"internal/instances/spec", "internal/instances/idmap", "internal/instances/validate", "internal/archive", "internal/images", "internal/network", "internal/peer", "internal/runtime", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
 	"internal/guest":      {"internal/listen", "internal/raftstore", "internal/state", "api"},
 	"internal/listen":     {"internal/config", "internal/trust", "internal/raftstore", "api"},
 	"internal/settings":   {"internal/support", "internal/config", "internal/trust", "internal/raftstore", "internal/state", "api"},
@@ -77,6 +77,12 @@ var allowed = map[string][]string{
 	"internal/raftstore":  {"internal/durable", "buildinfo", "internal/state", "endorsement", "api"},
 	"internal/state":      {"api"},
 	"internal/schema":     {"internal/support", "internal/config", "api"},
+
+	// The decisions about instances that need nothing but the state.
+	"internal/instances/validate": {"internal/instances/spec", "internal/instances/idmap", "internal/network", "internal/schema", "internal/state", "api"},
+	"internal/instances/spec":     {"internal/instances/idmap", "internal/network", "internal/runtime", "internal/schema", "internal/state", "api"},
+	"internal/instances/idmap":    {"internal/runtime", "internal/state", "api"},
+	"internal/placement":          {"internal/state", "api"},
 
 	// Each of these does one thing, for whoever needs it, and knows of no other.
 	"internal/archive":    {"api"},
@@ -220,7 +226,7 @@ var libraries = map[string][]string{
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
 	"go.yaml.in/yaml/v3":             {"api", cli + "cmd/image", cli + "conf", cli + "document", cli + "table", "cmd/incusd", "internal/images", "internal/schema"},
 	"golang.org/x/crypto":            {"internal/trust"},
-	"golang.org/x/sys":               {"internal/firewall", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "test/ownnet"},
+	"golang.org/x/sys":               {"internal/firewall", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "test/ownnet"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
 	"golang.org/x/time":              {cli + "session", "internal/api"},
 }

@@ -1,7 +1,8 @@
-package instances
+package validate
 
 import (
 	"fmt"
+	"log/slog"
 	"maps"
 	"net"
 	"net/http"
@@ -9,13 +10,13 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/instances/spec"
 	"incusd/internal/network"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
-// checkNICs refuses network interfaces that a change brings and that do not fit their networks, or each other.
-func checkNICs(view *raftstore.View, before, after *state.Instance) error {
+// checkNICs refuses new or changed NICs that do not fit their networks or each other.
+func checkNICs(view *state.View, before, after *state.Instance) error {
 	_, had := view.Expand(before)
 	_, all := view.Expand(after)
 	names := map[string]bool{}
@@ -40,7 +41,7 @@ func checkNICs(view *raftstore.View, before, after *state.Instance) error {
 }
 
 // checkNIC refuses a new or changed NIC that does not fit its network. before is nil for a new one.
-func checkNIC(view *raftstore.View, i *state.Instance, name string, before, device map[string]string) error {
+func checkNIC(view *state.View, i *state.Instance, name string, before, device map[string]string) error {
 	if err := checkAddresses(view, i, name, before, device); err != nil {
 		return err
 	}
@@ -48,9 +49,9 @@ func checkNIC(view *raftstore.View, i *state.Instance, name string, before, devi
 	if !hasDNSRecords(bridge) || segment(view, i, before) == segment(view, i, device) {
 		return nil
 	}
-	for _, other := range nicsOn(view, i, bridge) {
+	for _, other := range spec.NICsOn(view, i, bridge) {
 		if other != name {
-			return taken("Instance DNS name %q conflict between %q and %q because both are connected to same network", strings.ToLower(i.Name), name, other).
+			return errTaken("Instance DNS name %q conflict between %q and %q because both are connected to same network", strings.ToLower(i.Name), name, other).
 				WithHint("use another network, or turn its DNS records off: incus network set %s dns.mode=none", bridge.Name)
 		}
 	}
@@ -63,32 +64,32 @@ func hasDNSRecords(bridge *state.Entity) bool {
 }
 
 // checkAddresses refuses a NIC whose network does not exist or cannot assign its static addresses.
-func checkAddresses(view *raftstore.View, i *state.Instance, name string, before, device map[string]string) error {
+func checkAddresses(view *state.View, i *state.Instance, name string, before, device map[string]string) error {
 	if row := view.BridgeOf(i.Project, device); row != nil {
 		return network.CheckNICAddresses(&network.Network{Name: row.Name, Type: row.Type, Config: row.Config}, before, device)
 	}
 	if device["network"] == "" {
 		return network.CheckNICAddresses(nil, before, device)
 	}
-	_, err := networkOf(view, i, name, device)
+	_, err := spec.NetworkOf(view, i, name, device)
 	return err
 }
 
-// checkStart validates a NIC at the start of its instance, since the network and other instances may have changed.
+// NICAtStart validates a NIC at the start of its instance, since the network and other instances may have changed.
 //
 // Earlier versions checked neither the addresses nor the DNS name of a NIC with parent=. To keep such instances
 // startable, an unusable address is only logged, and the name is checked only at the first start.
-func (s *Service) checkStart(view *raftstore.View, i *state.Instance, name string, device map[string]string) error {
+func NICAtStart(view *state.View, i *state.Instance, name string, device map[string]string, log *slog.Logger) error {
 	if err := checkAddresses(view, i, name, nil, device); err != nil && device["network"] != "" {
 		return err
 	} else if err != nil {
-		s.cfg.Log.Warn("the static address of a NIC is not assigned", "instance", i.Name, "project", i.Project, "device", name, "err", err)
+		log.Warn("the static address of a NIC is not assigned", "instance", i.Name, "project", i.Project, "device", name, "err", err)
 	}
 	return checkConflict(view, i, name, device, i.LastUsedAt.IsZero())
 }
 
-// checkConflicts refuses interfaces that a change brings if another one has their names or addresses; see checkConflict.
-func checkConflicts(view *raftstore.View, before, after *state.Instance) error {
+// NICConflicts refuses new or changed NICs whose DNS name or address another NIC uses.
+func NICConflicts(view *state.View, before, after *state.Instance) error {
 	_, had := view.Expand(before)
 	_, all := view.Expand(after)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -103,9 +104,9 @@ func checkConflicts(view *raftstore.View, before, after *state.Instance) error {
 	return nil
 }
 
-// checkConflict refuses an interface whose name or addresses another one has on the same network of this member. joins
-// says that the NIC is new on the network; otherwise a shared DNS name is tolerated if one of the two uses parent=.
-func checkConflict(view *raftstore.View, i *state.Instance, name string, device map[string]string, joins bool) error {
+// checkConflict refuses a NIC whose DNS name or address another NIC uses on the same network of this member. joins says
+// that the NIC is new on the network; otherwise a shared DNS name is tolerated if one of the two uses parent=.
+func checkConflict(view *state.View, i *state.Instance, name string, device map[string]string, joins bool) error {
 	on := segment(view, i, device)
 	if on == "" {
 		return nil
@@ -125,7 +126,7 @@ func checkConflict(view *raftstore.View, i *state.Instance, name string, device 
 			}
 			strict := joins || device["network"] != "" && devices[key]["network"] != ""
 			if named && strict && other.ID != i.ID && strings.EqualFold(i.Name, other.Name) {
-				return taken("Instance DNS name %q already used on network", strings.ToLower(i.Name)).
+				return errTaken("Instance DNS name %q already used on network", strings.ToLower(i.Name)).
 					WithHint("the instance of that name in the project %s has it; rename one of them", other.Project)
 			}
 			if err := conflict(i, name, device, other, key, devices[key]); err != nil {
@@ -136,8 +137,8 @@ func checkConflict(view *raftstore.View, i *state.Instance, name string, device 
 	return nil
 }
 
-// segment names the bridge or interface of this member that an interface is on; "" if others cannot meet it there.
-func segment(view *raftstore.View, i *state.Instance, device map[string]string) string {
+// segment names the bridge or host interface that a NIC is connected to; "" if no other NIC can share it.
+func segment(view *state.View, i *state.Instance, device map[string]string) string {
 	if bridge := view.BridgeOf(i.Project, device); bridge != nil {
 		return bridge.Name
 	}
@@ -151,21 +152,20 @@ func segment(view *raftstore.View, i *state.Instance, device map[string]string) 
 }
 
 func conflict(i *state.Instance, name string, device map[string]string, other *state.Instance, otherName string, otherDevice map[string]string) error {
-	mac := macOf(i, name, device)
-	if mac != "" && strings.EqualFold(mac, macOf(other, otherName, otherDevice)) {
-		return taken("MAC address %q already defined on another NIC", mac).WithHint("that is %s of %s", otherName, other.Name)
+	mac := spec.MAC(i, name, device)
+	if mac != "" && strings.EqualFold(mac, spec.MAC(other, otherName, otherDevice)) {
+		return errTaken("MAC address %q already defined on another NIC", mac).WithHint("that is %s of %s", otherName, other.Name)
 	}
 	for _, key := range []string{"ipv4.address", "ipv6.address"} {
 		ip := net.ParseIP(device[key])
 		if ip != nil && ip.Equal(net.ParseIP(otherDevice[key])) {
-			return taken("IP address %q already defined on another NIC", device[key]).WithHint("that is %s of %s", otherName, other.Name)
+			return errTaken("IP address %q already defined on another NIC", device[key]).WithHint("that is %s of %s", otherName, other.Name)
 		}
 	}
 	return nil
 }
 
-// taken is the refusal of something that another interface has. Its reason is not api.Conflict, which means that the
-// instance is busy, and that it helps to try again.
-func taken(format string, args ...any) *api.Error {
+// errTaken is the error for a name or address in use. Its reason is not api.Conflict, which tells clients to retry.
+func errTaken(format string, args ...any) *api.Error {
 	return api.Errorf(api.BadRequest, format, args...).WithCode(http.StatusConflict)
 }

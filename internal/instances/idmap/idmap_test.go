@@ -1,4 +1,4 @@
-package instances
+package idmap
 
 import (
 	"errors"
@@ -12,14 +12,14 @@ import (
 	"incusd/internal/state"
 )
 
-func TestContainersHaveTheUsersThatTheMachineGivesRoot(t *testing.T) {
-	usual := ids{1_000_000, 1_000_000_000}
+func TestHostRangeComesFromSubuidAndSubgid(t *testing.T) {
+	usual := Range{1_000_000, 1_000_000_000}
 	for _, c := range []struct {
 		users, groups string
-		want          ids
+		want          Range
 	}{
 		{"", "", usual},
-		{"me:100000:65536\nroot:200000:70000\n", "root:200000:70000\n", ids{200_000, 70_000}},
+		{"me:100000:65536\nroot:200000:70000\n", "root:200000:70000\n", Range{200_000, 70_000}},
 		{"root:200000:70000\n", "root:300000:70000\n", usual},
 		{"root:200000:1\nroot:0:70000\n", "root:200000:1\nroot:0:70000\n", usual},
 	} {
@@ -29,9 +29,9 @@ func TestContainersHaveTheUsersThatTheMachineGivesRoot(t *testing.T) {
 	}
 }
 
-func TestIsolatedContainerHasUsersOfItsOwn(t *testing.T) {
-	machine := ids{1_000_000, 300_000}
-	taken := []ids{{1_065_536, 65_536}, {1_200_000, 10_000}}
+func TestIsolatedRangesDoNotOverlap(t *testing.T) {
+	host := Range{1_000_000, 300_000}
+	taken := []Range{{1_065_536, 65_536}, {1_200_000, 10_000}}
 	for _, c := range []struct {
 		config map[string]string
 		had    string
@@ -48,15 +48,15 @@ func TestIsolatedContainerHasUsersOfItsOwn(t *testing.T) {
 		{map[string]string{"security.idmap.base": "0"}, "", 0, "security.idmap.base=0"},
 		{map[string]string{"security.idmap.size": "0"}, "", 0, "at least one user"},
 	} {
-		got, err := isolate(machine, taken, c.config, c.had)
-		if c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) || c.err == "" && (err != nil || got.base != c.want) {
+		got, err := isolate(host, taken, c.config, c.had)
+		if c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) || c.err == "" && (err != nil || got.Base != c.want) {
 			t.Errorf("%v, %q: %v %v, expected %d %s", c.config, c.had, got, err, c.want, c.err)
 		}
 	}
 }
 
-func TestGivenUsersTakeThePlaceOfOthers(t *testing.T) {
-	got, err := withGiven(ids{1_000_000, 2000}, "uid 1000 1000\nboth 50-59 0-9\n")
+func TestRawMapOverridesTheRange(t *testing.T) {
+	got, err := withRawMap(Range{1_000_000, 2000}, "uid 1000 1000\nboth 50-59 0-9\n")
 	want := runtime.IDs{
 		{Users: true, Inside: 0, Outside: 50, Size: 10}, {Users: true, Inside: 10, Outside: 1_000_010, Size: 990},
 		{Users: true, Inside: 1000, Outside: 1000, Size: 1}, {Users: true, Inside: 1001, Outside: 1_001_001, Size: 999},
@@ -65,7 +65,7 @@ func TestGivenUsersTakeThePlaceOfOthers(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" || err != nil {
 		t.Error(err, diff)
 	}
-	if diff := cmp.Diff(got, savedIDs(saveIDs(got))); diff != "" {
+	if diff := cmp.Diff(got, decode(Encode(got))); diff != "" {
 		t.Error(diff)
 	}
 	for lines, text := range map[string]string{
@@ -76,23 +76,23 @@ func TestGivenUsersTakeThePlaceOfOthers(t *testing.T) {
 		"user 1 5":                  "Invalid ID map line: user 1 5",
 		"gid 1000 1\nuid 1000 1 \n": "",
 	} {
-		if _, err := withGiven(ids{1_000_000, 2000}, lines); (err != nil) != (text != "") || err != nil && !strings.Contains(err.Error(), text) {
+		if _, err := withRawMap(Range{1_000_000, 2000}, lines); (err != nil) != (text != "") || err != nil && !strings.Contains(err.Error(), text) {
 			t.Errorf("%q: %v, expected %q", lines, err, text)
 		}
 	}
 }
 
-func TestClientsNeitherChangeNorLoseTheUsersOfAnInstance(t *testing.T) {
+func TestClientsCannotChangeOrRemoveTheMap(t *testing.T) {
 	before := &state.Instance{Config: map[string]string{"volatile.idmap.base": "0", "volatile.last_state.idmap": "[]"}}
 	next := &state.Instance{Config: map[string]string{"volatile.idmap.base": "5", "volatile.last_state.idmap": "[]", "volatile.idmap.next": "[1]", "user.a": "b"}}
-	if err := keepIDs(before, next); err != nil {
+	if err := Keep(before, next); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(map[string]string{"volatile.idmap.base": "0", "volatile.last_state.idmap": "[]", "user.a": "b"}, next.Config); diff != "" {
 		t.Error(diff)
 	}
 	delete(next.Config, "volatile.idmap.base")
-	if err := keepIDs(before, next); !errors.Is(err, api.BadRequest) || api.AsError(err).Error() != "Volatile idmap keys can't be deleted by the user" {
+	if err := Keep(before, next); !errors.Is(err, api.BadRequest) || api.AsError(err).Error() != "Volatile idmap keys can't be deleted by the user" {
 		t.Error(err)
 	}
 }

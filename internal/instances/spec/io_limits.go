@@ -1,4 +1,4 @@
-package instances
+package spec
 
 import (
 	"maps"
@@ -12,12 +12,11 @@ import (
 	"incusd/internal/runtime"
 )
 
-// rateKeys are the keys of disks that limit what is read and written in a second.
+// rateKeys are the I/O limit options of a disk.
 var rateKeys = []string{"limits.max", "limits.read", "limits.write"}
 
-// throttles returns the rates that the devices of a container limit. They hold for the whole disk of the machine, so the
-// lowest of several counts.
-func throttles(spec runtime.Spec, devices map[string]map[string]string, refuse func(device string, err error) error) (string, error) {
+// ioLimits returns the I/O limits of all devices. They apply per host disk, so the lowest of several wins.
+func ioLimits(spec runtime.Spec, devices map[string]map[string]string, reject func(device string, err error) error) (string, error) {
 	all := map[string]runtime.Rates{}
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		r, err := ratesOf(devices[name])
@@ -29,7 +28,7 @@ func throttles(spec runtime.Spec, devices map[string]map[string]string, refuse f
 			disks, err = disksOf(spec, name, devices[name])
 		}
 		if err != nil {
-			if err := refuse(name, err); err != nil {
+			if err := reject(name, err); err != nil {
 				return "", err
 			}
 			continue
@@ -69,7 +68,7 @@ func hasRates(device map[string]string) bool {
 	return device["type"] == "disk" || device["type"] == "unix-block"
 }
 
-// lowest is the lower of two limits, of which 0 is none.
+// lowest returns the lower of two limits, where 0 is unlimited.
 func lowest(a, b int64) int64 {
 	if a == 0 || b == 0 {
 		return a + b
@@ -77,7 +76,7 @@ func lowest(a, b int64) int64 {
 	return min(a, b)
 }
 
-// ratesOf reads the rates of a disk, such as "10MB", "50iops" or both with a comma between them.
+// ratesOf parses the I/O limits of a disk, such as "10MB", "50iops" or both separated by a comma.
 func ratesOf(device map[string]string) (r runtime.Rates, err error) {
 	if !hasRates(device) {
 		return r, nil
@@ -110,7 +109,7 @@ func ratesOf(device map[string]string) (r runtime.Rates, err error) {
 	return r, nil
 }
 
-// rates are the keys of all devices that limit what is read and written.
+// rates returns the I/O limit options of all devices.
 func rates(devices map[string]map[string]string) map[string]string {
 	out := map[string]string{}
 	for name, device := range devices {

@@ -1,4 +1,4 @@
-package instances
+package spec
 
 import (
 	"cmp"
@@ -7,7 +7,7 @@ import (
 	"incusd/internal/runtime"
 )
 
-// syscalls reads which system calls an instance may use. The keys have older names, too.
+// syscalls parses the seccomp policy. The keys also have legacy names.
 func syscalls(config map[string]string) (runtime.Syscalls, error) {
 	get := func(name, old string) string {
 		return cmp.Or(config["security.syscalls."+name], config["security.syscalls."+old])

@@ -1,4 +1,4 @@
-package instances
+package spec
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package instances
+package spec
 
 import (
 	"errors"
@@ -41,8 +41,7 @@ func TestLimitsAreReadAsInIncus(t *testing.T) {
 	}
 }
 
-// A promise that a container would not keep must not be taken silently.
-func TestWhatContainersCannotKeepIsRefused(t *testing.T) {
+func TestUnsupportedProtectionsBlockTheStart(t *testing.T) {
 	for _, key := range []string{"security.selinux.type", "security.syscalls.deny_compat"} {
 		if err := rejectUnsupported(map[string]string{"user.x": "1", key: "yes"}); !errors.Is(err, api.NotImplemented) || !strings.Contains(err.Error(), key) {
 			t.Errorf("%s: %v", key, err)

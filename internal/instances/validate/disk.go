@@ -1,17 +1,16 @@
-package instances
+package validate
 
 import (
 	"maps"
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
-// checkDisks refuses a change that brings a disk on a pool that does not exist, one without a place in the container, or
-// a second root disk. A device counts if the instance has it itself or by a profile.
-func checkDisks(view *raftstore.View, before, after *state.Instance) error {
+// checkDisks refuses a second root disk, and a new or changed disk without a path or on an unknown pool. Devices of
+// profiles count.
+func checkDisks(view *state.View, before, after *state.Instance) error {
 	_, had := view.Expand(before)
 	_, has := view.Expand(after)
 	roots := state.RootDisks(has)
@@ -25,7 +24,7 @@ func checkDisks(view *raftstore.View, before, after *state.Instance) error {
 			continue
 		}
 		if device["path"] == "" {
-			return failedToAdd(name, api.Errorf(api.BadRequest, "Custom filesystem volumes require a path to be defined").
+			return DeviceError(name, api.Errorf(api.BadRequest, "Custom filesystem volumes require a path to be defined").
 				WithHint("say where the container shall have it: path=/mnt/data"))
 		}
 		if device["pool"] == "" {
@@ -33,7 +32,7 @@ func checkDisks(view *raftstore.View, before, after *state.Instance) error {
 		}
 		if _, ok := view.Pool(device["pool"]); !ok {
 			err := api.Errorf(api.NotFound, "Failed to get storage pool %q: Storage pool not found", device["pool"]).WithHint("see incus storage list")
-			return failedToAdd(name, err)
+			return DeviceError(name, err)
 		}
 	}
 	return nil

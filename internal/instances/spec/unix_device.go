@@ -1,19 +1,13 @@
-package instances
+package spec
 
 import (
 	"cmp"
-	"context"
 	"path"
-	"reflect"
 	"slices"
-	"time"
 
 	"incusd/api"
 	"incusd/internal/runtime"
 )
-
-// hotplugInterval is how often the sources of optional devices are checked.
-const hotplugInterval = 500 * time.Millisecond
 
 func isUnixDevice(device map[string]string) bool {
 	return device["type"] == "unix-char" || device["type"] == "unix-block"
@@ -49,45 +43,4 @@ func addUnixDevice(spec *runtime.Spec, name string, device map[string]string) er
 		spec.Mounts = append(spec.Mounts, runtime.Mount{Device: name, Source: unixSource(device), Target: target, Node: &node})
 	}
 	return nil
-}
-
-// hostDevices has the observed device files of the host by path. A missing one is nil.
-type hostDevices map[string]*runtime.Node
-
-func statDevice(source string) *runtime.Node {
-	if node, err := runtime.StatNode(source); err == nil {
-		return &node
-	}
-	return nil
-}
-
-// optionalDevices observes the sources of the devices that follow the host's hot-plug events.
-func optionalDevices(devices map[string]map[string]string) hostDevices {
-	found := hostDevices{}
-	for _, device := range devices {
-		if isUnixDevice(device) && isOptional(device) {
-			found[unixSource(device)] = statDevice(unixSource(device))
-		}
-	}
-	return found
-}
-
-// watch returns a channel that is closed when one of the devices changes before ctx ends. It polls, because a source may
-// be a symbolic link in a directory that does not exist yet.
-func (d hostDevices) watch(ctx context.Context) <-chan struct{} {
-	if len(d) == 0 {
-		return nil
-	}
-	changed := make(chan struct{})
-	go func() {
-		for ; ctx.Err() == nil; pause(ctx, hotplugInterval) {
-			for source, node := range d {
-				if !reflect.DeepEqual(node, statDevice(source)) {
-					close(changed)
-					return
-				}
-			}
-		}
-	}()
-	return changed
 }

@@ -1,4 +1,4 @@
-package instances
+package spec
 
 import (
 	"os"
@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestLinksInAnAllowedFolderTellNothingOfOtherFiles(t *testing.T) {
+func TestSymlinksDoNotRevealFilesOutsideTheAllowedDirectory(t *testing.T) {
 	top := t.TempDir()
 	allowed := filepath.Join(top, "allowed")
 	if err := os.MkdirAll(filepath.Join(allowed, "data"), 0o700); err != nil {

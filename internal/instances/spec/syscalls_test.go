@@ -1,4 +1,4 @@
-package instances
+package spec
 
 import (
 	"testing"
@@ -6,7 +6,7 @@ import (
 	"incusd/internal/runtime"
 )
 
-func TestSystemCallsAreReadByBothNames(t *testing.T) {
+func TestSyscallKeysAcceptLegacyNames(t *testing.T) {
 	for _, c := range []struct {
 		config map[string]string
 		want   runtime.Syscalls

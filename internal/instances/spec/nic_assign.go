@@ -1,4 +1,4 @@
-package instances
+package spec
 
 import (
 	"cmp"
@@ -9,18 +9,17 @@ import (
 	"strings"
 
 	"incusd/internal/network"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
-// chooseNICs chooses the names inside the container and the MAC addresses of network interfaces that have none, and gives
-// them to i as volatile keys. It returns the keys that it has set.
-func chooseNICs(view *raftstore.View, i *state.Instance) (chosen map[string]string, err error) {
+// AssignNICs assigns guest interface names and MAC addresses to the NICs that lack them, as volatile keys of i, and
+// removes the keys of NICs that no longer exist. It returns the changed keys.
+func AssignNICs(view *state.View, i *state.Instance) (chosen map[string]string, err error) {
 	_, all := view.Expand(i)
 	chosen = map[string]string{}
 	choose := func(key, value string) { chosen[key], i.Config[key] = value, value }
 	for key := range i.Config {
-		if device, ok := deviceOf(key); ok && all[device]["type"] != "nic" {
+		if device, ok := NICOfKey(key); ok && all[device]["type"] != "nic" {
 			delete(i.Config, key)
 			chosen[key] = ""
 		}
@@ -52,8 +51,8 @@ func chooseNICs(view *raftstore.View, i *state.Instance) (chosen map[string]stri
 	return chosen, nil
 }
 
-// deviceOf returns the network device that a volatile key belongs to; ok is false for other keys.
-func deviceOf(key string) (device string, ok bool) {
+// NICOfKey returns the NIC that a volatile key belongs to; ok is false for other keys.
+func NICOfKey(key string) (device string, ok bool) {
 	rest, ok := strings.CutPrefix(key, "volatile.")
 	dot := strings.LastIndexByte(rest, '.')
 	if !ok || dot < 0 || strings.HasSuffix(rest[:dot], ".last_state") || !slices.Contains([]string{"hwaddr", "host_name", "name"}, rest[dot+1:]) {
@@ -62,8 +61,8 @@ func deviceOf(key string) (device string, ok bool) {
 	return rest[:dot], true
 }
 
-// nameInside is the name that a network interface has in the container.
-func nameInside(i *state.Instance, name string, device map[string]string) string {
+// guestName is the name of a NIC in the container.
+func guestName(i *state.Instance, name string, device map[string]string) string {
 	return cmp.Or(device["name"], i.Config["volatile."+name+".name"], name)
 }
 
@@ -77,7 +76,7 @@ func freeName(taken []string) string {
 }
 
 // freeMAC returns a MAC address that no bridge and no other instance has.
-func freeMAC(view *raftstore.View, i *state.Instance) (string, error) {
+func freeMAC(view *state.View, i *state.Instance) (string, error) {
 	pattern := view.MACPattern(i.Project)
 	taken := map[string]bool{}
 	for _, row := range view.Entities(state.EntityNetwork) {

@@ -1,0 +1,78 @@
+// Package validate checks the configuration that a client sends for an instance, beyond what the schema and the
+// replicated command check: whether its disks and NICs fit the pools, the networks, this host and the other instances.
+package validate
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/instances/spec"
+	"incusd/internal/schema"
+	"incusd/internal/state"
+)
+
+// Config validates the keys and devices that differ between before and after.
+func Config(view *state.View, before, after *state.Instance) error {
+	if err := schema.CheckInstance(before.Config, after.Config); err != nil {
+		if before.ID != "" {
+			err = fmt.Errorf("Invalid config: %w", err) //nolint // text of the protocol
+		}
+		return err
+	}
+	err := schema.CheckDevices(apiDevices(before.Devices), apiDevices(after.Devices), view.NetworkTypes(after.Project))
+	if err != nil {
+		return fmt.Errorf("Invalid devices: %w", err) //nolint // text of the protocol
+	}
+	if err := checkDisks(view, before, after); err != nil {
+		return err
+	}
+	return checkNICs(view, before, after)
+}
+
+// Sources refuses changed disks whose sources do not exist on this host.
+func Sources(view *state.View, changed func(device string) bool, next *state.Instance) error {
+	_, all := view.Expand(next)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if err := spec.CheckSource(view, next, name, all[name]); err != nil && changed(name) {
+			return DeviceError(name, err)
+		}
+	}
+	return nil
+}
+
+// Profiles refuses profiles that do not exist.
+func Profiles(view *state.View, project string, profiles []string) error {
+	owner := view.Owner(project, state.FeatureProfiles)
+	for _, name := range profiles {
+		if _, ok := view.Profile(owner, name); !ok {
+			return api.Errorf(api.NotFound, "Requested profile %q doesn't exist", name).WithHint("see incus profile list")
+		}
+	}
+	return nil
+}
+
+// Name refuses an invalid or taken instance name.
+func Name(view *state.View, project, name string) error {
+	if err := api.ValidateInstanceName(name); err != nil {
+		return err
+	}
+	if _, taken := view.InstanceNamed(project, name); taken {
+		return api.Errorf(api.Conflict, "Instance %q already exists", name).WithHint("choose another name, or delete that one first: incus delete %s", name)
+	}
+	return nil
+}
+
+// DeviceError wraps the reason why a device cannot be added.
+func DeviceError(device string, err error) error {
+	return fmt.Errorf("Failed add validation for device %q: %w", device, err) //nolint // text of the protocol
+}
+
+func apiDevices(devices map[string]map[string]string) map[string]api.ConfigMap {
+	out := make(map[string]api.ConfigMap, len(devices))
+	for name, device := range devices {
+		out[name] = device
+	}
+	return out
+}

@@ -1,0 +1,64 @@
+package validate
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/instances/idmap"
+	"incusd/internal/state"
+)
+
+func isVolatile(key string) bool { return strings.HasPrefix(key, "volatile.") }
+
+// KeepVolatile restores the volatile keys if a client has sent back none but those of the ID map, which are mandatory.
+// Otherwise a missing key was unset on purpose. A MAC address can always be left out to get a new one.
+func KeepVolatile(before, next *state.Instance) {
+	for key := range next.Config {
+		if isVolatile(key) && !idmap.IsKey(key) && next.Config[key] == before.Config[key] && !isSafeVolatile(key) {
+			return
+		}
+	}
+	for key, value := range before.Config {
+		if _, sent := next.Config[key]; !sent && isVolatile(key) && !strings.HasSuffix(key, ".hwaddr") {
+			next.Config[key] = value
+		}
+	}
+}
+
+// isSafeVolatile reports whether a restricted project may set a volatile key.
+func isSafeVolatile(key string) bool {
+	return slices.Contains([]string{"volatile.apply_template", "volatile.base_image", "volatile.last_state.power"}, key) ||
+		strings.HasSuffix(key, ".hwaddr") || strings.HasSuffix(key, ".apply_quota")
+}
+
+// PermitVolatile refuses a client's change of volatile keys in a restricted project. The replicated command cannot decide
+// that, because the daemon sets these keys by the same command.
+func PermitVolatile(view *state.View, before, next *state.Instance) error {
+	if view.AllowsLowLevel(next.Project) {
+		return nil
+	}
+	for _, key := range slices.Sorted(maps.Keys(next.Config)) {
+		if !isVolatile(key) || isSafeVolatile(key) || next.Config[key] == before.Config[key] {
+			continue
+		}
+		verb := "Changing"
+		if before.Config[key] == "" {
+			verb = "Setting"
+		}
+		return api.Errorf(api.ProjectRestricted, "%s %q on container %q in project %q is forbidden", verb, key, next.Name, next.Project).
+			WithHint("an administrator can allow it with the key restricted.containers.lowlevel of project %q", next.Project)
+	}
+	return nil
+}
+
+// DropUnsafeVolatile removes what PermitVolatile would refuse from a new instance, whose configuration may be a copy.
+// The cluster group is the daemon's own record of the placement.
+func DropUnsafeVolatile(view *state.View, i *state.Instance) {
+	if !view.AllowsLowLevel(i.Project) {
+		maps.DeleteFunc(i.Config, func(key, _ string) bool {
+			return isVolatile(key) && !isSafeVolatile(key) && key != "volatile.cluster.group"
+		})
+	}
+}
