@@ -68,6 +68,7 @@ const (
 	JoinAborted       Reason = "join_aborted"
 	DriverUnavailable Reason = "driver_unavailable"
 	InUse             Reason = "in_use"
+	NotOwner          Reason = "not_owner"
 	VolumeAmbiguous   Reason = "volume_ambiguous"
 	NotPermitted      Reason = "not_permitted"
 	EntityFailed      Reason = "entity_failed"
@@ -137,6 +138,7 @@ var reasons = map[Reason]reasonInfo{
 	VersionTooOld:     {http.StatusBadRequest, "The joining server is older than the cluster", "install the version that is named"},
 	JoinRunning:       {http.StatusConflict, "Another bootstrap or join is running on this server", "wait until it ends: incus operation list"},
 	JoinRefused:       {http.StatusBadRequest, "The cluster refused this server", "mend all problems that are named, then try again with the same token"},
+	NotOwner:          {http.StatusConflict, "The instance belongs to another cluster member", "try again; incus list shows its member"},
 	DriverUnavailable: {http.StatusBadRequest, "The driver isn't available on this machine", "install what the message names, or choose another driver; incus info lists those that work here"},
 	InUse:             {http.StatusBadRequest, "It is in use", "remove what uses it first; used_by of the object lists that"},
 	VolumeAmbiguous:   {http.StatusInternalServerError, "More than one cluster member has a volume of that name", "name the member that it lies on: --target MEMBER, or target= in the API"},

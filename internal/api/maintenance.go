@@ -108,7 +108,7 @@ func (s *Server) awaitInstances(ctx context.Context, id, doing string, limit tim
 		states := s.states(ctx, view, all, false)
 		var waiting []string
 		for _, i := range all {
-			if now, known := states[i.ID]; known && i.Phase == state.InstanceMade && !done(i, now.StatusCode) {
+			if now, known := states[i.ID]; known && i.Phase == state.InstanceCreated && !done(i, now.StatusCode) {
 				waiting = append(waiting, fmt.Sprintf("%q in project %q", i.Name, i.Project))
 			}
 		}

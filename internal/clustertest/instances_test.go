@@ -39,7 +39,7 @@ func ownInstances(c *clustertest.Cluster) error {
 	for _, m := range view.Members() {
 		var has, run, plugged []string
 		for _, i := range view.InstancesOn(m.ID) {
-			if i.Phase != state.InstanceMade {
+			if i.Phase != state.InstanceCreated {
 				return fmt.Errorf("%s is %s", i.Name, i.Phase)
 			}
 			has = append(has, i.Root())

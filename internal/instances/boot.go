@@ -134,7 +134,7 @@ func (s *Service) isDue(view *raftstore.View, i *state.Instance) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.runOf(i.ID)
-	if i.Phase != state.InstanceMade || isEvacuated(view, i) || s.closed || r.seen || r.failed {
+	if i.Phase != state.InstanceCreated || isEvacuated(view, i) || s.closed || r.seen || r.failed {
 		return false
 	}
 	always, _ := autostart(view, i)
@@ -194,7 +194,7 @@ func (s *Service) giveUp(ctx context.Context, i *state.Instance, why error) {
 	s.mu.Lock()
 	s.runOf(i.ID).failed = true
 	s.mu.Unlock()
-	if err := s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Running: i.Running, Failure: why.Error()}, nil); err != nil {
+	if err := s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation, Running: i.Running, Failure: why.Error()}, nil); err != nil {
 		s.cfg.Log.Warn("there is no warning about an instance that could not be started", "instance", i.Name, "project", i.Project, "err", err)
 	}
 }

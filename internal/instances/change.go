@@ -83,7 +83,7 @@ func (s *Service) update(ctx context.Context, id string, change func(api.Instanc
 	setVolatile(next, volatile)
 	if err = s.reach(PointAdapted); err == nil {
 		err = s.propose(ctx, state.KindInstanceUpdate, state.InstanceUpdate{
-			ID: i.ID, Expect: i.Hash(), Description: next.Description, Architecture: next.Architecture, Ephemeral: next.Ephemeral,
+			ID: i.ID, Generation: i.Generation, Expect: i.Hash(), Description: next.Description, Architecture: next.Architecture, Ephemeral: next.Ephemeral,
 			Profiles: next.Profiles, Config: next.Config, Devices: next.Devices,
 		}, by)
 	}

@@ -127,7 +127,7 @@ func (s *Service) makeWith(ctx context.Context, i *state.Instance, by *api.Event
 	}
 	err := fill()
 	if err == nil {
-		err = s.propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: i.ID}, nil)
+		err = s.propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: i.ID, Generation: i.Generation}, nil)
 	}
 	if err == nil {
 		return s.reach(PointSettled)
@@ -165,7 +165,7 @@ func (s *Service) fill(ctx context.Context, i *state.Instance, progress func(str
 func (s *Service) abandon(ctx context.Context, i *state.Instance) error {
 	ctx, cancel := context.WithTimeout(ctx, removeTime)
 	defer cancel()
-	if err := s.propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID}, nil); err != nil && !errors.Is(err, api.NotFound) {
+	if err := s.propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation}, nil); err != nil && !errors.Is(err, api.NotFound) {
 		return err
 	}
 	return s.clear(ctx, i)

@@ -68,7 +68,7 @@ func (s *Service) noteVolatile(ctx context.Context, i *state.Instance, changed m
 		return nil
 	}
 	return s.propose(ctx, state.KindInstanceUpdate, state.InstanceUpdate{
-		ID: i.ID, Expect: i.Hash(), Description: i.Description, Architecture: i.Architecture, Ephemeral: i.Ephemeral,
+		ID: i.ID, Generation: i.Generation, Expect: i.Hash(), Description: i.Description, Architecture: i.Architecture, Ephemeral: i.Ephemeral,
 		Profiles: i.Profiles, Config: next.Config, Devices: i.Devices,
 	}, nil)
 }

@@ -63,7 +63,7 @@ func (s *Service) start(ctx context.Context, id string, by *api.EventRequestor, 
 		reset[state.ReadyKey] = ""
 	}
 	if len(reset) > 0 { // before the start, since the container may report or ask at once
-		if err := s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Running: i.Running, Config: reset}, nil); err != nil {
+		if err := s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation, Running: i.Running, Config: reset}, nil); err != nil {
 			return err
 		}
 		i = i.Clone()
@@ -82,7 +82,7 @@ func (s *Service) start(ctx context.Context, id string, by *api.EventRequestor, 
 	s.started(i.ID)
 	volatile["volatile.idmap.current"] = idmap.Encode(spec.IDs)
 	volatile["volatile.last_state.power"], volatile["volatile.apply_template"] = "RUNNING", ""
-	return s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Running: true, Event: event, Config: volatile}, by)
+	return s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation, Running: true, Event: event, Config: volatile}, by)
 }
 
 // MayRun refuses what would let an instance run on a member that is evacuated.
@@ -207,7 +207,7 @@ func (s *Service) stopped(ctx context.Context, i *state.Instance, event string, 
 func (s *Service) noteStopped(ctx context.Context, i *state.Instance, event string, by *api.EventRequestor) error {
 	volatile := withoutHostNames(i)
 	volatile["volatile.last_state.power"], volatile[state.ReadyKey] = "STOPPED", "false"
-	return s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Event: event, Config: volatile}, by)
+	return s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation, Event: event, Config: volatile}, by)
 }
 
 // Restart stops an instance and starts it again.
@@ -285,7 +285,7 @@ func (s *Service) thaw(ctx context.Context, id, action, event string, do func(co
 	if err := do(ctx, nameOf(i)); err != nil {
 		return err
 	}
-	return s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Running: true, Event: event}, by)
+	return s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation, Running: true, Event: event}, by)
 }
 
 // SetState does what a request asks for.
@@ -325,7 +325,7 @@ func (s *Service) Delete(ctx context.Context, id string, by *api.EventRequestor)
 		return err
 	}
 	if now.Status == api.Stopped && i.Running { // an evacuation has stopped it
-		if err := s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID}, by); err != nil {
+		if err := s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation}, by); err != nil {
 			return err
 		}
 	}
@@ -333,7 +333,7 @@ func (s *Service) Delete(ctx context.Context, id string, by *api.EventRequestor)
 }
 
 func (s *Service) delete(ctx context.Context, i *state.Instance, by *api.EventRequestor) error {
-	if err := s.propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID}, by); err != nil {
+	if err := s.propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation}, by); err != nil {
 		return err
 	}
 	err := s.reach(PointFreed)
@@ -360,7 +360,7 @@ func (s *Service) clear(ctx context.Context, i *state.Instance) error {
 		err = s.reach(PointRemoved)
 	}
 	if err == nil {
-		err = s.propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: i.ID, Gone: true}, nil)
+		err = s.propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: i.ID, Generation: i.Generation, Gone: true}, nil)
 	}
 	return err
 }
@@ -374,8 +374,8 @@ func (s *Service) deleteRoot(ctx context.Context, i *state.Instance) error {
 	if err != nil {
 		return err
 	}
-	if i.SpareRoot != "" {
-		if err := s.cfg.Roots.DeleteRoot(ctx, pool, storage.Root{ID: i.SpareRoot}); err != nil {
+	if i.Operation().Volume != "" {
+		if err := s.cfg.Roots.DeleteRoot(ctx, pool, storage.Root{ID: i.Operation().Volume}); err != nil {
 			return err
 		}
 	}

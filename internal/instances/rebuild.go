@@ -56,8 +56,8 @@ func (s *Service) replaceRoot(ctx context.Context, i *state.Instance, image stri
 		return err
 	}
 	next := i.Clone()
-	next.RootID, next.SpareRoot, next.Image = uuid.NewString(), "", image
-	err := s.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Spare: next.RootID}, by)
+	next.RootID, next.Image = uuid.NewString(), image
+	err := s.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Spare: next.RootID}, by)
 	if err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func (s *Service) replaceRoot(ctx context.Context, i *state.Instance, image stri
 		err = fill(next)
 	}
 	if err == nil {
-		err = s.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Spare: next.RootID, Switch: true, Image: image, Config: config}, nil)
+		err = s.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Spare: next.RootID, Switch: true, Image: image, Config: config}, nil)
 	}
 	if err == nil {
 		err = s.reach(PointRebuilt)
@@ -90,7 +90,7 @@ func (s *Service) tidy(ctx context.Context, id string) error {
 
 // dropSpare removes the root file system that a rebuild has left beside the one in use.
 func (s *Service) dropSpare(ctx context.Context, i *state.Instance) error {
-	if i.SpareRoot == "" {
+	if i.Operation().Volume == "" {
 		return nil
 	}
 	view, err := s.cfg.Store.Read(ctx)
@@ -101,8 +101,8 @@ func (s *Service) dropSpare(ctx context.Context, i *state.Instance) error {
 	if err != nil {
 		return err
 	}
-	if err := s.cfg.Roots.DeleteRoot(ctx, pool, storage.Root{ID: i.SpareRoot}); err != nil {
+	if err := s.cfg.Roots.DeleteRoot(ctx, pool, storage.Root{ID: i.Operation().Volume}); err != nil {
 		return err
 	}
-	return s.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID}, nil)
+	return s.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation}, nil)
 }

@@ -122,7 +122,7 @@ func (s *Service) adaptAll(ctx context.Context, view *raftstore.View) (done bool
 			s.Look()
 		}
 		switch {
-		case !i.Running || i.Phase != state.InstanceMade:
+		case !i.Running || i.Phase != state.InstanceCreated:
 		case last.to != expansionOf(view, i), last.missing != "" && !time.Now().Before(last.again):
 			changed = append(changed, i)
 		case last.missing != "":

@@ -138,13 +138,13 @@ func (s *Service) takeUp(ctx context.Context, view *raftstore.View, i *state.Ins
 	if s.isClosed() {
 		return nil
 	}
-	if i.Phase != state.InstanceMade {
+	if i.Phase != state.InstanceCreated {
 		return s.clearCutOff(ctx, i.ID)
 	}
 	if s.isBusy(i.ID) {
 		return nil // whoever acts on it brings it in order
 	}
-	if i.SpareRoot != "" { // a rebuild was cut off
+	if i.Operation().Volume != "" { // a rebuild was cut off
 		end, err := s.begin(i.ID, "rebuild")
 		if err != nil {
 			return nil
@@ -174,7 +174,7 @@ func (s *Service) takeUp(ctx context.Context, view *raftstore.View, i *state.Ins
 		return s.rest(ctx, view, i)
 	case runs && !i.Running: // the daemon ended between the two steps of a start
 		s.follow(i.ID)
-		return s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Running: true, Event: "started"}, nil)
+		return s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation, Running: true, Event: "started"}, nil)
 	case runs:
 		s.follow(i.ID)
 	case i.Running && !isEvacuated(view, i) && s.hasEnded(i.ID): // and that is not noted yet
@@ -203,7 +203,7 @@ func (s *Service) clearCutOff(ctx context.Context, id string) error {
 	switch {
 	case !ok:
 		return nil
-	case i.Phase == state.InstanceMade:
+	case i.Phase == state.InstanceCreated:
 		s.Look()
 		return nil
 	}
@@ -213,7 +213,7 @@ func (s *Service) clearCutOff(ctx context.Context, id string) error {
 // isCutOff reports whether an instance has something that only the action that made it needs, and no action is under way.
 // The daemon that began it has ended.
 func (s *Service) isCutOff(i *state.Instance) bool {
-	return (i.Phase != state.InstanceMade || i.SpareRoot != "") && !s.isBusy(i.ID)
+	return (i.Phase != state.InstanceCreated || i.Operation().Volume != "") && !s.isBusy(i.ID)
 }
 
 // started notes that a container was started just now.

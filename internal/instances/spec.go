@@ -78,5 +78,5 @@ func (s *Service) settleIDs(ctx context.Context, view *raftstore.View, i *state.
 			changed[key] = value
 		}
 	}
-	return next, s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Running: i.Running, Config: changed}, nil)
+	return next, s.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation, Running: i.Running, Config: changed}, nil)
 }

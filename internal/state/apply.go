@@ -219,6 +219,7 @@ var kinds = map[string][]version{
 	KindInstancePower:     {bodyOf(applyInstancePower).since(2)},
 	KindInstanceDelete:    {bodyOf(applyInstanceDelete).since(2)},
 	KindInstanceRebuild:   {bodyOf(applyInstanceRebuild).since(2)},
+	KindInstanceAssign:    {bodyOf(applyInstanceAssign).since(3)},
 	KindInstanceSettle:    {bodyOf(applyInstanceSettle).since(2)},
 }
 

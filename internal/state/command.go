@@ -130,6 +130,7 @@ const (
 	KindInstancePower     = "instance.power"
 	KindInstanceDelete    = "instance.delete"
 	KindInstanceSettle    = "instance.settle"
+	KindInstanceAssign    = "instance.assign"
 	KindInstanceRebuild   = "instance.rebuild"
 )
 

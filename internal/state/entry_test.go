@@ -157,13 +157,14 @@ func samples() []sample {
 			Keys: []string{"user.a"}, MoreKeys: 2, Result: api.AuditFailure, Reason: "conflict"}}}},
 		{KindWarningDelete, 1, WarningDelete{UUID: "w1"}},
 		{KindInstanceCreate, 1, InstanceCreate{Instance: instance}},
-		{KindInstanceUpdate, 1, InstanceUpdate{ID: "i1", Expect: "hash", Description: "text", Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"},
+		{KindInstanceUpdate, 1, InstanceUpdate{ID: "i1", Generation: 2, Expect: "hash", Description: "text", Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"},
 			Config: options, Devices: map[string]map[string]string{"root": {"type": "disk", "path": "/"}}}},
-		{KindInstanceRename, 1, InstanceRename{ID: "i1", Name: "c2"}},
-		{KindInstancePower, 1, InstancePower{ID: "i1", Running: true, Stay: true, Event: "started", Failure: "reason", Config: options}},
-		{KindInstanceDelete, 1, InstanceDelete{ID: "i1"}},
-		{KindInstanceSettle, 1, InstanceSettle{ID: "i1", Gone: true, Image: "fp", Config: options}},
-		{KindInstanceRebuild, 1, InstanceRebuild{ID: "i1", Spare: "r2", Switch: true, Image: "fp", Config: options}},
+		{KindInstanceRename, 1, InstanceRename{ID: "i1", Generation: 2, Name: "c2"}},
+		{KindInstancePower, 1, InstancePower{ID: "i1", Generation: 2, Running: true, Stay: true, Event: "started", Failure: "reason", Config: options}},
+		{KindInstanceDelete, 1, InstanceDelete{ID: "i1", Generation: 2}},
+		{KindInstanceSettle, 1, InstanceSettle{ID: "i1", Generation: 2, Gone: true, Image: "fp", Config: options}},
+		{KindInstanceRebuild, 1, InstanceRebuild{ID: "i1", Generation: 2, Spare: "r2", Switch: true, Image: "fp", Config: options}},
+		{KindInstanceAssign, 1, InstanceAssign{ID: "i1", Generation: 2, MemberID: "id2"}},
 		{KindTokenGrant, 1, TokenGrant{Token: token, Fingerprint: "fp2", Certificate: "cert", Proved: true}},
 	}
 }
@@ -171,7 +172,9 @@ func samples() []sample {
 // additions names the newest golden file of each kind that got a field without a new version. The earlier files stay.
 var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate: "-by",
 	KindTokenIssue: "-replaces", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-kept",
-	KindMemberMaintenance: "-mode", KindEntityCreate: "-shared", KindEntityUpdate: "-unshown", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused"}
+	KindMemberMaintenance: "-mode", KindEntityCreate: "-shared", KindEntityUpdate: "-unshown", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
+	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-generation", KindInstanceDelete: "-generation",
+	KindInstanceSettle: "-generation", KindInstanceRebuild: "-generation"}
 
 func sampleCommand(t testing.TB, s sample) Command {
 	t.Helper()
@@ -185,7 +188,7 @@ func sampleCommand(t testing.TB, s sample) Command {
 
 // rowOnly has the fields of a member's row that no command has. The body of "cluster.init" has a whole Member, to
 // which these fields were added later.
-var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "SpareRoot", "Failure"}
+var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "SpareRoot", "Pending", "Failure"}
 
 // invited is the field that only certificate add tokens have.
 const invited = "Client"
@@ -197,6 +200,7 @@ func requireFilled(t *testing.T, path string, v reflect.Value) {
 	case slices.Contains(rowOnly, path[strings.LastIndex(path, ".")+1:]):
 	case strings.HasSuffix(path, ".Token."+invited) && !strings.HasPrefix(path, KindTokenInvite):
 	case path == KindImageReplace+".Image.ProjectProfiles": // inherited from the old build
+	case path == KindInstanceCreate+".Instance.Generation": // a new instance has its first owner
 	case v.IsZero():
 		t.Errorf("the sample leaves %s empty", path)
 	case v.Type() == reflect.TypeFor[time.Time]():

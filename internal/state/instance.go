@@ -11,32 +11,42 @@ import (
 	"incusd/api"
 )
 
-// Phases of an instance.
+// Phases of an instance. Commit 919139c deletes an instance in any other phase, so a new phase needs a new command
+// version; prefer a PendingOperation.
 const (
-	// InstanceCreating: its member makes the root file system. If that is cut off, the instance goes.
+	// InstanceCreating: its owner is creating the root volume. If that is interrupted, the instance is deleted.
 	InstanceCreating = "creating"
-	// InstanceMade: it is whole.
-	InstanceMade = "made"
-	// InstanceDeleting: its member removes it. The name is free already.
+	// InstanceCreated: the instance is complete.
+	InstanceCreated = "made"
+	// InstanceDeleting: its owner is removing it. The name is already free.
 	InstanceDeleting = "deleting"
 )
 
-// ReadyKey is the key of an instance that says, as "true", that its container calls itself ready.
-const ReadyKey = "volatile.last_state.ready"
+// Keys in which an instance's owner reports the observed state.
+const (
+	// PowerKey is PowerRunning after a completed start, and PowerStopped after the container has exited.
+	PowerKey     = "volatile.last_state.power"
+	PowerRunning = "RUNNING"
+	PowerStopped = "STOPPED"
+	// ReadyKey is "true" once the guest has declared itself ready.
+	ReadyKey = "volatile.last_state.ready"
+)
 
-// Instance is the row of a container. It says what the cluster wants of it; what changes all the time, such as its
-// addresses, only its member knows.
+// Instance is the row of a container. It holds the desired state, and the little that the owner reports of the observed
+// state: PowerKey, ReadyKey and Failure. The status, addresses and usage are known only to the owner.
 type Instance struct {
-	// ID is a UUID. The instance keeps it for ever.
+	// ID is a UUID. It never changes.
 	ID      string `json:"id"`
 	Project string `json:"project"`
 	Name    string `json:"name"`
-	// MemberID is the member that has the instance.
+	// MemberID is the owner: the only member that may run or change the instance.
 	MemberID string `json:"member_id"`
-	Phase    string `json:"phase"`
-	// Running says that the instance is to run: it is started again after a restart of the machine.
+	// Generation counts the changes of the owner. Command version 3 introduced it.
+	Generation uint64 `json:"generation,omitempty"`
+	Phase      string `json:"phase"`
+	// Running is the desired power state. It is set before the container starts, and cleared after it has stopped.
 	Running bool `json:"running,omitempty"`
-	// Failure is why it could not be started with its member; empty if it could.
+	// Failure is why autostart has failed; empty otherwise.
 	Failure      string                       `json:"failure,omitempty"`
 	Description  string                       `json:"description,omitempty"`
 	Architecture string                       `json:"architecture"`
@@ -44,14 +54,15 @@ type Instance struct {
 	Profiles     []string                     `json:"profiles"`
 	Config       map[string]string            `json:"config,omitempty"`
 	Devices      map[string]map[string]string `json:"devices,omitempty"`
-	// Image is the fingerprint of the image that the instance was made from; empty for none.
+	// Image is the fingerprint of the image that the instance was created from; empty for none.
 	Image string `json:"image,omitempty"`
-	// RootID is the ID of the root file system if that is not the first one; see Root. SpareRoot is one that the
-	// instance does not use, and that its member removes; see InstanceRebuild.
-	RootID     string    `json:"root_id,omitempty"`
-	SpareRoot  string    `json:"spare_root,omitempty"`
-	CreatedAt  time.Time `json:"created_at"`
-	LastUsedAt time.Time `json:"last_used_at,omitzero"`
+	// RootID is the ID of the root volume if that is not the first one; see Root.
+	RootID string `json:"root_id,omitempty"`
+	// Pending is the operation in progress, and SpareRoot its form before command version 3; see Operation.
+	Pending    PendingOperation `json:"pending,omitzero"`
+	SpareRoot  string           `json:"spare_root,omitempty"`
+	CreatedAt  time.Time        `json:"created_at"`
+	LastUsedAt time.Time        `json:"last_used_at,omitzero"`
 }
 
 // instanceTable has all instances. One that is being deleted has given its name up.
@@ -63,7 +74,7 @@ var instanceTable = &table[Instance]{
 		{name: "name", key: func(i *Instance) string { return keyIf(i.Phase != InstanceDeleting, i.nameKey()) }},
 		{name: "member", key: func(i *Instance) string { return i.MemberID }, many: true},
 		{name: "project", key: func(i *Instance) string { return i.Project }, many: true},
-		{name: "failed", key: func(i *Instance) string { return keyIf(i.Failure != "" && i.Phase == InstanceMade, "failed") }, many: true},
+		{name: "failed", key: func(i *Instance) string { return keyIf(i.Failure != "" && i.Phase == InstanceCreated, "failed") }, many: true},
 		{name: "profile", keys: (*Instance).profileKeys},
 		{name: "use", keys: func(i *Instance) []string { return i.local().uses() }}, // by what its own devices name
 	},
@@ -92,7 +103,7 @@ func (i *Instance) local() *Profile {
 	return &Profile{Project: i.Project, Name: i.Name, Config: i.Config, Devices: i.Devices}
 }
 
-// Clone returns a copy that may be changed, but for what is in its devices.
+// Clone returns a copy that may be changed, except for the options of its devices.
 func (i *Instance) Clone() *Instance {
 	c := *i
 	c.Profiles, c.Config, c.Devices = slices.Clone(i.Profiles), maps.Clone(i.Config), maps.Clone(i.Devices)
@@ -124,17 +135,17 @@ func (v *View) Instances(project string) []*Instance {
 	return instanceTable.begins(v.txn, "name", project+separator)
 }
 
-// InstancesOn returns all instances that a member has, with those that are being made or deleted.
+// InstancesOn returns the instances that a member owns, in every phase.
 func (v *View) InstancesOn(member string) []*Instance {
 	return instanceTable.list(v.txn, "member", member)
 }
 
-// HWAddr returns the MAC address of a network interface: that of its device, or the one that was chosen for it.
+// HWAddr returns the MAC address of a NIC: its device's, or the assigned one.
 func (i *Instance) HWAddr(name string, device map[string]string) string {
 	return cmp.Or(device["hwaddr"], i.Config["volatile."+name+".hwaddr"])
 }
 
-// FailedInstances returns those that could not be started with their members.
+// FailedInstances returns the instances whose autostart has failed.
 func (v *View) FailedInstances() []*Instance { return instanceTable.list(v.txn, "failed", "failed") }
 
 // Expand returns the configuration and the devices of an instance with what its profiles add. A later profile takes

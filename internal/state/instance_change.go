@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/hashicorp/go-memdb"
+
 	"incusd/api"
 )
 
@@ -31,14 +33,9 @@ func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 	if err := tx.checkInstanceName(i.Project, i.Name); err != nil {
 		return nil, err
 	}
-	m, ok := activeMember(tx.Txn, i.MemberID)
-	switch {
-	case !ok:
-		return nil, refuse(api.MemberNotFound)
-	case m.Maintenance != "":
-		return nil, api.Errorf(api.NotAuthorized, "Cluster member is evacuated").WithHint("use another member, or end the evacuation: incus cluster restore %s", m.Name)
-	case m.Removal != nil:
-		return nil, api.Errorf(api.Conflict, "Member %q is being removed", m.Name)
+	m, err := tx.acceptingMember(i.MemberID)
+	if err != nil {
+		return nil, err
 	}
 	if err := tx.checkInstance(nil, i); err != nil {
 		return nil, err
@@ -48,7 +45,7 @@ func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 	return i, nil
 }
 
-// checkInstanceName refuses a name that is taken. What a name may look like is checked before, since it cannot change.
+// checkInstanceName refuses an invalid or taken name.
 func (tx *transaction) checkInstanceName(project, name string) error {
 	if err := api.ValidateInstanceName(name); err != nil {
 		return err
@@ -59,8 +56,8 @@ func (tx *transaction) checkInstanceName(project, name string) error {
 	return nil
 }
 
-// checkInstance checks sizes, and whether the instance's profiles, pools and networks exist: requests that delete those
-// meet this one nowhere else.
+// checkInstance checks sizes, and that the instance's profiles, pools and networks exist. Only here is it ordered with
+// their deletion.
 func (tx *transaction) checkInstance(old, i *Instance) error {
 	owner := ownerOf(tx.Txn, i.Project, FeatureProfiles)
 	for n, name := range i.Profiles {
@@ -82,7 +79,8 @@ func (tx *transaction) checkInstance(old, i *Instance) error {
 
 // InstanceUpdate is the body of "instance.update", version 1: the writable part of an instance.
 type InstanceUpdate struct {
-	ID string `json:"id"`
+	ID         string `json:"id"`
+	Generation uint64 `json:"generation,omitempty"`
 	// Expect is Instance.Hash as the proposer saw it. The command is refused with PreconditionFail if that has changed.
 	Expect       string                       `json:"expect"`
 	Description  string                       `json:"description,omitempty"`
@@ -94,7 +92,7 @@ type InstanceUpdate struct {
 }
 
 func applyInstanceUpdate(tx *transaction, b *InstanceUpdate) (any, error) {
-	old, err := tx.wholeInstance(b.ID)
+	old, err := tx.ownedInstance(b.ID, b.Generation)
 	if err != nil {
 		return nil, err
 	}
@@ -112,26 +110,29 @@ func applyInstanceUpdate(tx *transaction, b *InstanceUpdate) (any, error) {
 	return nil, nil
 }
 
-// wholeInstance returns an instance that is neither being made nor being deleted.
-func (tx *transaction) wholeInstance(id string) (*Instance, error) {
+// createdInstance returns an instance in the phase InstanceCreated.
+func (tx *transaction) createdInstance(id string) (*Instance, error) {
 	i, ok := instanceTable.get(tx.Txn, primary, id)
 	switch {
 	case !ok || i.Phase == InstanceDeleting:
 		return nil, api.Errorf(api.NotFound, "Instance not found")
 	case i.Phase == InstanceCreating:
 		return nil, api.Errorf(api.Conflict, "Instance is busy running a %q operation", "create").WithHint("try again when it is made")
+	case i.Phase != InstanceCreated:
+		return nil, errInstanceBusy(i.Phase)
 	}
 	return i, nil
 }
 
 // InstanceRename is the body of "instance.rename", version 1.
 type InstanceRename struct {
-	ID   string `json:"id"`
-	Name string `json:"name"`
+	ID         string `json:"id"`
+	Generation uint64 `json:"generation,omitempty"`
+	Name       string `json:"name"`
 }
 
 func applyInstanceRename(tx *transaction, b *InstanceRename) (any, error) {
-	i, err := tx.wholeInstance(b.ID)
+	i, err := tx.ownedInstance(b.ID, b.Generation)
 	if err != nil {
 		return nil, err
 	}
@@ -152,22 +153,24 @@ func applyInstanceRename(tx *transaction, b *InstanceRename) (any, error) {
 	return nil, nil
 }
 
-// InstancePower is the body of "instance.power", version 1: whether an instance is to run.
+// InstancePower is the body of "instance.power", version 1: the desired power state, and what the owner reports with
+// it.
 type InstancePower struct {
-	ID      string `json:"id"`
-	Running bool   `json:"running"`
-	// Stay leaves Running as it is. Then the command is refused with Conflict if the instance is not to run.
+	ID         string `json:"id"`
+	Generation uint64 `json:"generation,omitempty"`
+	Running    bool   `json:"running"`
+	// Stay leaves Running as it is. Then the command is refused with Conflict if Running is false.
 	Stay bool `json:"stay,omitempty"`
-	// Event is what happens to the instance, such as "started"; empty for nothing that others are told.
+	// Event is the lifecycle event to emit, such as "started"; empty for none.
 	Event string `json:"event,omitempty"`
-	// Failure is why the instance could not be started with its member. It ends with the next such command.
+	// Failure is why autostart has failed. The next such command replaces it.
 	Failure string `json:"failure,omitempty"`
 	// Config has the volatile keys that change with it; an empty value unsets a key.
 	Config map[string]string `json:"config,omitempty"`
 }
 
 func applyInstancePower(tx *transaction, b *InstancePower) (any, error) {
-	i, err := tx.wholeInstance(b.ID)
+	i, err := tx.ownedInstance(b.ID, b.Generation)
 	if err != nil {
 		return nil, err
 	}
@@ -196,10 +199,11 @@ func (i *Instance) setConfig(set map[string]string) {
 	i.Config = withoutEmpty(i.Config)
 }
 
-// InstanceDelete is the body of "instance.delete", version 1. The name is free at once; the row goes with
-// "instance.settle". The command is harmless when repeated. Its result is the Instance.
+// InstanceDelete is the body of "instance.delete", version 1. It frees the name; "instance.settle" drops the row. The
+// command is idempotent. Its result is the Instance.
 type InstanceDelete struct {
-	ID string `json:"id"`
+	ID         string `json:"id"`
+	Generation uint64 `json:"generation,omitempty"`
 }
 
 func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
@@ -207,14 +211,21 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 	if !ok {
 		return nil, api.Errorf(api.NotFound, "Instance not found")
 	}
-	if i.Phase == InstanceDeleting {
+	if err := tx.checkInstanceOwner(i, b.Generation); err != nil {
+		return nil, err
+	}
+	switch i.Phase {
+	case InstanceDeleting:
 		return i, nil
+	case InstanceCreating, InstanceCreated:
+	default:
+		return nil, errInstanceBusy(i.Phase)
 	}
 	if i.Running {
 		return nil, api.Errorf(api.BadRequest, "Instance is running").WithHint("stop it first: incus stop %s", i.Name)
 	}
-	if protected, _ := api.ParseBool(expanded(tx.Txn, i).Config["security.protection.delete"]); protected && i.Phase == InstanceMade {
-		return nil, api.Errorf(api.BadRequest, "Instance has delete protection enabled").WithHint("unset it first: incus config set %s security.protection.delete=false", i.Name)
+	if err := permitDelete(tx.Txn, i); err != nil {
+		return nil, err
 	}
 	i = i.Clone()
 	i.Phase = InstanceDeleting
@@ -223,12 +234,23 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 	return i, nil
 }
 
-// InstanceSettle is the body of "instance.settle", version 1: what its member has done with an instance. With Gone,
-// nothing is left of it, and the row goes; else it is whole. The command is harmless when repeated.
+// PermitDelete refuses the deletion of a protected instance.
+func (v *View) PermitDelete(i *Instance) error { return permitDelete(v.txn, i) }
+
+func permitDelete(txn *memdb.Txn, i *Instance) error {
+	if protected, _ := api.ParseBool(expanded(txn, i).Config["security.protection.delete"]); protected && i.Phase == InstanceCreated {
+		return api.Errorf(api.BadRequest, "Instance has delete protection enabled").WithHint("unset it first: incus config set %s security.protection.delete=false", i.Name)
+	}
+	return nil
+}
+
+// InstanceSettle is the body of "instance.settle", version 1: the owner has finished creating an instance or, with
+// Gone, removing it, which drops the row. The command is idempotent.
 type InstanceSettle struct {
-	ID   string `json:"id"`
-	Gone bool   `json:"gone,omitempty"`
-	// Image is the fingerprint that the instance was made from, and Config has keys that were chosen on the way.
+	ID         string `json:"id"`
+	Generation uint64 `json:"generation,omitempty"`
+	Gone       bool   `json:"gone,omitempty"`
+	// Image is the fingerprint that the instance was created from, and Config has keys that were assigned meanwhile.
 	Image  string            `json:"image,omitempty"`
 	Config map[string]string `json:"config,omitempty"`
 }
@@ -240,6 +262,11 @@ func applyInstanceSettle(tx *transaction, b *InstanceSettle) (any, error) {
 		return nil, nil
 	case !ok:
 		return nil, api.Errorf(api.NotFound, "Instance not found")
+	}
+	if err := tx.checkInstanceOwner(i, b.Generation); err != nil {
+		return nil, err
+	}
+	switch {
 	case b.Gone:
 		instanceTable.drop(tx, i)
 		return nil, nil
@@ -247,7 +274,7 @@ func applyInstanceSettle(tx *transaction, b *InstanceSettle) (any, error) {
 		return nil, api.Errorf(api.Conflict, "The instance is being deleted")
 	}
 	i = i.Clone()
-	i.Phase = InstanceMade
+	i.Phase = InstanceCreated
 	if b.Image != "" {
 		i.Image = b.Image
 	}
@@ -264,20 +291,7 @@ func (tx *transaction) projectOfInstance(id string) string {
 	return ""
 }
 
-// inheritInstances is inheritVolumes for instances, whose files are on the pool of their root disk.
-func (tx *transaction) inheritInstances(former, id string, made map[string]EntityMember) {
-	for _, i := range instanceTable.list(tx.Txn, "member", former) {
-		pool, there := entityTable.get(tx.Txn, "name", place(EntityPool, "", "", rootPool(expanded(tx.Txn, i).Devices)))
-		if !there || made[pool.ID].Mark == "" || i.Phase != InstanceMade {
-			continue
-		}
-		i = i.Clone()
-		i.MemberID = id
-		instanceTable.put(tx, i)
-	}
-}
-
-// rootPool returns the pool that has the files of an instance with these devices; "" if none has.
+// rootPool returns the pool of the root disk among devices; "" if there is none.
 func rootPool(devices map[string]map[string]string) string {
 	_, root := RootDisk(devices)
 	return root["pool"]

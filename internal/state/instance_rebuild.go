@@ -8,12 +8,13 @@ import (
 	"incusd/api"
 )
 
-// InstanceRebuild is the body of "instance.rebuild", version 1. An instance gets another root file system in three
-// steps, each of them one command: the new one is noted as the spare, it takes the place of the old one, which is now
-// the spare, and the spare is gone. So whatever is cut off, the member finds in the row what is to be removed.
+// InstanceRebuild is the body of "instance.rebuild", version 1. Replacing the root volume takes three such commands:
+// the first records the new volume in a PendingOperation, the second swaps it with the old one, and the third, without
+// Spare, ends the operation. After a crash at any point, the row names the volume to delete.
 type InstanceRebuild struct {
-	ID string `json:"id"`
-	// Spare is the ID of the new root file system.
+	ID         string `json:"id"`
+	Generation uint64 `json:"generation,omitempty"`
+	// Spare is the ID of the new root volume.
 	Spare string `json:"spare,omitempty"`
 	// Switch is true for the second step. Image is then the fingerprint that the new files come from, empty for none, and
 	// Config has the keys that change with it; an empty value unsets a key.
@@ -23,27 +24,30 @@ type InstanceRebuild struct {
 }
 
 func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {
-	i, err := tx.wholeInstance(b.ID)
+	i, err := tx.ownedInstance(b.ID, b.Generation)
 	if err != nil {
 		return nil, err
 	}
 	i = i.Clone()
-	switch {
+	switch pending := i.Operation(); {
+	case pending.Kind != "" && pending.Kind != OperationRebuild:
+		return nil, errInstanceBusy(pending.Kind)
 	case b.Spare == "":
-		i.SpareRoot = ""
+		tx.setPending(i, PendingOperation{})
 	case i.Running:
 		return nil, badRequest("Instance must be stopped to be rebuilt")
-	case !b.Switch && i.SpareRoot != "":
+	case !b.Switch && pending.Kind != "":
 		return nil, api.Errorf(api.Conflict, "The files that the instance had before are not removed yet").WithHint("try again in a moment")
 	case !b.Switch:
 		if err := checkKey("root file system ID", b.Spare); err != nil {
 			return nil, err
 		}
-		i.SpareRoot = b.Spare
-	case i.SpareRoot != b.Spare:
+		tx.setPending(i, PendingOperation{Kind: OperationRebuild, Volume: b.Spare})
+	case pending.Volume != b.Spare:
 		return nil, api.Errorf(api.Conflict, "The instance is being rebuilt by another request")
 	default:
-		i.RootID, i.SpareRoot, i.Image = i.SpareRoot, i.Root(), b.Image
+		tx.setPending(i, PendingOperation{Kind: OperationRebuild, Volume: i.Root()})
+		i.RootID, i.Image = b.Spare, b.Image
 		maps.DeleteFunc(i.Config, func(key, _ string) bool { return strings.HasPrefix(key, "image.") })
 		i.setConfig(b.Config)
 		tx.emitInstance(i, "updated", nil)
@@ -52,5 +56,5 @@ func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {
 	return nil, nil
 }
 
-// Root returns the ID of the instance's root file system.
+// Root returns the ID of the instance's root volume.
 func (i *Instance) Root() string { return cmp.Or(i.RootID, i.ID) }

@@ -34,7 +34,7 @@ func TestInstanceIsWholeOrItsNameIsFree(t *testing.T) {
 		w.must(KindInstanceSettle, InstanceSettle{ID: "i2", Image: "fp", Config: map[string]string{"volatile.base_image": "fp"}})
 	}
 	v := w.s.View()
-	if i, ok := v.InstanceNamed("default", "c1"); !ok || i.ID != "i2" || i.Phase != InstanceMade || i.Image != "fp" || len(v.InstancesOn("id1")) != 1 {
+	if i, ok := v.InstanceNamed("default", "c1"); !ok || i.ID != "i2" || i.Phase != InstanceCreated || i.Image != "fp" || len(v.InstancesOn("id1")) != 1 {
 		t.Errorf("the instance is %+v", i)
 	}
 	w.must(KindInstancePower, InstancePower{ID: "i2", Running: true, Event: "started"})

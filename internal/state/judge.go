@@ -52,6 +52,7 @@ var rights = map[string]right{
 	KindInstancePower:    inProject(func(tx *transaction, b *InstancePower) string { return tx.projectOfInstance(b.ID) }),
 	KindInstanceDelete:   inProject(func(tx *transaction, b *InstanceDelete) string { return tx.projectOfInstance(b.ID) }),
 	KindInstanceRebuild:  inProject(func(tx *transaction, b *InstanceRebuild) string { return tx.projectOfInstance(b.ID) }),
+	KindInstanceAssign:   administrator,
 	KindInstanceSettle:   administrator,
 
 	KindCertificateUpdate: ownUpdate,

@@ -252,6 +252,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 	if inherits {
 		m.Number, m.Roles, m.Groups, m.Config = former.Number, former.Roles, former.Groups, former.Config
 		m.FailureDomain, m.Description = former.FailureDomain, former.Description
+		tx.restoreInstances(former.ID, m.ID)
 		tx.inheritEntities(former.ID, m)
 	} else {
 		m.Number = c.NextNumber

@@ -137,7 +137,7 @@ func hostOf(row *state.Entity, i *state.Instance, device map[string]string) netw
 func Reservations(view *state.View, i *state.Instance, bridge *state.Entity) map[string]network.Host {
 	hosts := map[string]network.Host{}
 	for _, other := range view.InstancesOn(i.MemberID) {
-		if other.ID == i.ID || other.Phase != state.InstanceMade {
+		if other.ID == i.ID || other.Phase != state.InstanceCreated {
 			continue
 		}
 		_, devices := view.Expand(other)

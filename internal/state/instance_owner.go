@@ -1,0 +1,134 @@
+package state
+
+import (
+	"github.com/hashicorp/go-memdb"
+
+	"incusd/api"
+)
+
+// An instance has one owner at a time. Every command that the owner proposes for it carries the generation that it has
+// read, so a former owner changes nothing, however late its command arrives and even if the instance has come back.
+
+// InstanceAssign is the body of "instance.assign", version 1: another member becomes the owner. The command moves no
+// data. It is refused with PreconditionFail if the generation has changed, and with Conflict during another operation.
+type InstanceAssign struct {
+	ID         string `json:"id"`
+	Generation uint64 `json:"generation"`
+	MemberID   string `json:"member_id"`
+}
+
+func applyInstanceAssign(tx *transaction, b *InstanceAssign) (any, error) {
+	i, err := tx.createdInstance(b.ID)
+	switch {
+	case err != nil:
+		return nil, err
+	case i.Generation != b.Generation:
+		return nil, refuse(api.PreconditionFail)
+	case i.Operation().Kind != "":
+		return nil, errInstanceBusy(i.Operation().Kind)
+	case i.MemberID == b.MemberID:
+		return nil, nil
+	}
+	if _, err := tx.acceptingMember(b.MemberID); err != nil {
+		return nil, err
+	}
+	next := tx.withOwner(i, b.MemberID)
+	if err := tx.checkVolumes(nil, next); err != nil {
+		return nil, err
+	}
+	next.Failure = ""
+	instanceTable.put(tx, next)
+	return nil, nil
+}
+
+// acceptingMember returns a member that may become the owner of an instance.
+func (tx *transaction) acceptingMember(id string) (*Member, error) {
+	m, ok := activeMember(tx.Txn, id)
+	switch {
+	case !ok:
+		return nil, refuse(api.MemberNotFound)
+	case m.Maintenance != "":
+		return nil, api.Errorf(api.NotAuthorized, "Cluster member is evacuated").WithHint("use another member, or end the evacuation: incus cluster restore %s", m.Name)
+	case m.Removal != nil:
+		return nil, api.Errorf(api.Conflict, "Member %q is being removed", m.Name)
+	}
+	return m, nil
+}
+
+// withOwner returns a copy of an instance with a new owner and the next generation.
+func (tx *transaction) withOwner(i *Instance, member string) *Instance {
+	i = i.Clone()
+	i.MemberID = member
+	if tx.knows(3) {
+		i.Generation++
+	}
+	return i
+}
+
+// checkInstanceOwner refuses a command that does not come from the current owner of an instance.
+func (tx *transaction) checkInstanceOwner(i *Instance, generation uint64) error {
+	if !tx.knows(3) {
+		return nil
+	}
+	if generation != i.Generation || tx.cmd.Origin != "" && ownedByOther(tx.Txn, i, tx.cmd.Origin) {
+		return refuse(api.NotOwner)
+	}
+	return nil
+}
+
+// ownedInstance returns a complete instance for a command of its owner.
+func (tx *transaction) ownedInstance(id string, generation uint64) (*Instance, error) {
+	i, err := tx.createdInstance(id)
+	if err != nil {
+		return nil, err
+	}
+	return i, tx.checkInstanceOwner(i, generation)
+}
+
+// OwnedByOther reports whether another member than the given one owns an instance. After a restore, the instances of the
+// members that have not returned have no owner; any member may then act on them at a user's request.
+func (v *View) OwnedByOther(i *Instance, member string) bool { return ownedByOther(v.txn, i, member) }
+
+func ownedByOther(txn *memdb.Txn, i *Instance, member string) bool {
+	if i.MemberID == member {
+		return false
+	}
+	_, ok := memberTable.get(txn, primary, i.MemberID)
+	return ok
+}
+
+// inheritInstances gives a replacement member the instances of its predecessor whose root pool it has found again.
+func (tx *transaction) inheritInstances(former, id string, made map[string]EntityMember) {
+	for _, i := range instanceTable.list(tx.Txn, "member", former) {
+		pool, ok := entityTable.get(tx.Txn, "name", place(EntityPool, "", "", rootPool(expanded(tx.Txn, i).Devices)))
+		if ok && made[pool.ID].Mark != "" && i.Phase == InstanceCreated {
+			instanceTable.put(tx, tx.withOwner(i, id))
+		}
+	}
+}
+
+// restoreInstances gives the member of a restored cluster the instances that it had. Operations that were in progress
+// during the backup may have completed since, so their cleanup, which deletes volumes, must not run.
+func (tx *transaction) restoreInstances(former, id string) {
+	for _, i := range instanceTable.list(tx.Txn, "member", former) {
+		if i.Phase == InstanceCreated {
+			i = tx.withOwner(i, id)
+			tx.setPending(i, PendingOperation{})
+			instanceTable.put(tx, i)
+		}
+	}
+}
+
+func neededForGeneration(generation uint64) int {
+	if generation > 0 {
+		return 3
+	}
+	return 1
+}
+
+func (b *InstanceUpdate) needs() int  { return neededForGeneration(b.Generation) }
+func (b *InstanceRename) needs() int  { return neededForGeneration(b.Generation) }
+func (b *InstancePower) needs() int   { return neededForGeneration(b.Generation) }
+func (b *InstanceDelete) needs() int  { return neededForGeneration(b.Generation) }
+func (b *InstanceSettle) needs() int  { return neededForGeneration(b.Generation) }
+func (b *InstanceRebuild) needs() int { return neededForGeneration(b.Generation) }

@@ -1,0 +1,35 @@
+package state
+
+import "incusd/api"
+
+// OperationRebuild is the kind of PendingOperation that replaces the root volume; see InstanceRebuild.
+const OperationRebuild = "rebuild"
+
+// A PendingOperation is a multi-step operation on a complete instance. It is recorded before its first step, so that
+// the owner can finish or undo it after a crash. The zero value means that there is none.
+type PendingOperation struct {
+	Kind string `json:"kind"`
+	// Volume is the ID of a root volume that the instance does not use. The owner deletes it to end the operation.
+	Volume string `json:"volume,omitempty"`
+}
+
+// Operation returns the instance's pending operation, in whichever form it is stored.
+func (i *Instance) Operation() PendingOperation {
+	if i.SpareRoot != "" {
+		return PendingOperation{Kind: OperationRebuild, Volume: i.SpareRoot}
+	}
+	return i.Pending
+}
+
+// setPending stores an operation in the form that all members can read. Command version 2 has only rebuilds.
+func (tx *transaction) setPending(i *Instance, op PendingOperation) {
+	if tx.knows(3) {
+		i.Pending, i.SpareRoot = op, ""
+	} else {
+		i.SpareRoot = op.Volume
+	}
+}
+
+func errInstanceBusy(operation string) error {
+	return api.Errorf(api.Conflict, "Instance is busy running a %q operation", operation).WithHint("see incus operation list; try again when it has ended")
+}
