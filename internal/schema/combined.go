@@ -84,6 +84,8 @@ func checkDisk(device map[string]string) error {
 		return errors.New(`The "shift" property cannot be used with custom storage volumes (set "security.shifted=true" on the volume instead)`)
 	case device["size"] != "" && !isRoot && !strings.HasPrefix(source, "tmpfs"):
 		return errors.New("Only root or tmpfs disks can have a size quota")
+	case strings.HasPrefix(source, "tmpfs") && pool == "" && device["limits.max"]+device["limits.read"]+device["limits.write"] != "":
+		return errors.New("A tmpfs disk cannot have I/O limits, because it is not on a block device")
 	case device["size.state"] != "" && !isRoot:
 		return errors.New("Only the root disk may have a migration size quota")
 	case device["required"] != "" && device["optional"] != "":

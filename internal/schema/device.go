@@ -82,6 +82,7 @@ func managed(network string) options {
 	if network != "physical" {
 		known["mtu"] = key{rule: notWithNetwork("mtu")}
 	}
+	known["nictype"] = key{rule: notWithNetwork("nictype")}
 	known["parent"] = key{rule: notWithNetwork("parent")}
 	return known
 }

@@ -72,7 +72,7 @@ var nicTypes = map[string]options{
 var missingNICTypes = []string{"ipvlan", "ovn", "routed", "sriov"}
 
 // allNICOptions has the options of all NICs that can be attached.
-var allNICOptions = with(deviceTypes["nic"], managed("macvlan"), managed("bridge"))
+var allNICOptions = with(managed("macvlan"), managed("bridge"), deviceTypes["nic"])
 
 // nicTypeOf has the nictype of devices on a managed network, by the type of the network.
 var nicTypeOf = map[string]string{"bridge": "bridged", "macvlan": "macvlan", "ovn": "ovn", "physical": "physical", "sriov": "sriov"}
@@ -81,6 +81,13 @@ var (
 	attachable  = working(rules{"type": anything})
 	missingType = blocking("devices of this type are not supported", rules{"type": anything})
 )
+
+// fixedOnRoot declares disk options that the root disk may have only with their default value.
+func fixedOnRoot(isNotDefault func(value string) bool, keys rules) options {
+	return blockingWhen("the root disk supports only the default value", func(s support.Setting) bool {
+		return s.Config["path"] == "/" && isNotDefault(s.Value)
+	}, keys)
+}
 
 var diskOptions = with(
 	attachable,
@@ -93,9 +100,9 @@ var diskOptions = with(
 		"boot.priority": either(number, oneOf("skip")), "io.bus": anything, "io.cache": oneOf("none", "writeback", "unsafe", "metadata"),
 		"size.state": size, "wwn": anything,
 	}),
-	blockingWhen("the root disk does not support it", func(s support.Setting) bool { return s.Config["path"] == "/" }, rules{
-		"attached": boolean, "optional": boolean, "raw.mount.options": anything, "readonly": boolean, "recursive": boolean, "required": boolean, "shift": boolean,
-	}),
+	fixedOnRoot(func(value string) bool { return !isOn(value) }, rules{"attached": boolean, "required": boolean}),
+	fixedOnRoot(isOn, rules{"optional": boolean, "readonly": boolean, "recursive": boolean, "shift": boolean}),
+	fixedOnRoot(func(string) bool { return true }, rules{"raw.mount.options": anything}),
 	blockingWhen("only private and slave propagation are supported, and none for the root disk", func(s support.Setting) bool {
 		return s.Config["path"] == "/" || !support.ValueIn("private", "rprivate", "slave", "rslave")(s)
 	}, rules{"propagation": oneOf("private", "shared", "slave", "unbindable", "rshared", "rslave", "runbindable", "rprivate")}),

@@ -23,7 +23,6 @@ var instanceKeys = with(
 		"cloud-init.vendor-data":     cloudConfig,
 		"environment.":               line,
 
-		"limits.cpu":                 cpus,
 		"limits.cpu.allowance":       allowance,
 		"limits.cpu.nodes":           either(cpuSet, oneOf("balanced")),
 		"limits.cpu.priority":        priority,
@@ -48,9 +47,7 @@ var instanceKeys = with(
 		"raw.seccomp":  anything,
 
 		"security.guestapi":                   boolean,
-		"security.idmap.base":                 id,
 		"security.idmap.isolated":             boolean,
-		"security.idmap.size":                 id,
 		"security.nesting":                    boolean,
 		"security.privileged":                 boolean,
 		"security.protection.delete":          boolean,
@@ -103,6 +100,16 @@ var instanceKeys = with(
 		When:   support.ValueIn("migrate", "live-migrate", "refresh-migrate", "stateful-stop"),
 	}, rules{
 		"cluster.evacuate": oneOf("auto", "migrate", "live-migrate", "refresh-migrate", "stop", "stateful-stop", "force-stop"),
+	}),
+	limited(support.Gap{
+		Reason: "it needs security.idmap.isolated=true on the instance or one of its profiles",
+		When:   func(s support.Setting) bool { return !isOn(s.Config["security.idmap.isolated"]) },
+	}, rules{
+		"security.idmap.base": id,
+		"security.idmap.size": id,
+	}),
+	blockingWhen("a CPU topology, such as sockets=2, applies only to virtual machines", func(s support.Setting) bool { return isTopology(s.Value) }, rules{
+		"limits.cpu": cpus,
 	}),
 	ignored("cgroup v2 has no swap priority", rules{
 		"limits.memory.swap.priority": priority,
@@ -194,12 +201,15 @@ func checkKeys(before, after map[string]string) error {
 // CheckInstance checks what a change does to the configuration of an instance. Unlike a profile, an instance also has
 // keys that the server sets: volatile.* and image.*. CheckInstance fails with api.ConfigInvalid.
 func CheckInstance(before, after map[string]string) error {
-	if cpus := after["limits.cpu"]; cpus != before["limits.cpu"] && strings.Contains(cpus, "=") {
+	if cpus := after["limits.cpu"]; cpus != before["limits.cpu"] && isTopology(cpus) {
 		return api.Errorf(api.ConfigInvalid, "CPU topology syntax for limits.cpu is only supported for virtual machines").
 			WithHint("give a number of processors, such as 2, or a set of them, such as 0-3")
 	}
 	return checkKeys(before, after)
 }
+
+// isTopology reports whether a value of limits.cpu describes sockets, cores and threads.
+func isTopology(value string) bool { return strings.Contains(value, "=") }
 
 // CheckSnapshots checks what a change does to the snapshot keys of a storage volume, which have the same values as
 // those of an instance. A pool has defaults for its volumes under the same keys with a prefix. CheckSnapshots fails

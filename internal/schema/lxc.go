@@ -7,11 +7,16 @@ import (
 	"strings"
 )
 
+// lxcNetKey matches the keys below lxc.net.N.
+const lxcNetKey = `flags|hwaddr|l2proxy|link|mtu|name|type|ipv[46]\.(address|gateway)|ipvlan\.(isolation|mode)|macvlan\.mode|script\.(down|up)|` +
+	`veth\.(ipv[46]\.route|mode|n_[rt]xqueues|pair|vlan(\.tagged)?\.id)|vlan\.id`
+
 // lxcKey matches the configuration keys of LXC 5 and 6. With any other key LXC refuses to start the container.
 var lxcKey = regexp.MustCompile(`^lxc\.(` + strings.Join([]string{
 	`arch|autodev(\.tmpfs\.size)?|environment(\.runtime|\.hooks)?|execute\.cmd|group|idmap|include|keyring\.session|no_new_privs`,
 	`apparmor\.(allow_incomplete|allow_nesting|profile|raw)|cap\.(drop|keep)|console\.(buffer\.size|logfile|path|rotate|size)`,
-	`(cgroup2?|net|prlimit|proc|sysctl)(\.\S+)?|init\.(cmd|cwd|gid|groups|uid)|log\.(level|syslog)|monitor\.(signal\.pdeath|unshare)`,
+	`net(\.\d+(\.(` + lxcNetKey + `))?)?`,
+	`(cgroup2?|prlimit|proc|sysctl)(\.\S+)?|init\.(cmd|cwd|gid|groups|uid)|log\.(level|syslog)|monitor\.(signal\.pdeath|unshare)`,
 	`hook(\.(autodev|clone|destroy|mount|post-stop|pre-mount|pre-start|start|start-host|stop|version))?|mount\.(auto|entry|fstab)`,
 	`namespace\.(clone|keep|share\.\w+)|pty\.max|rootfs\.(managed|mount|options|path)|sched\.core|selinux\.context(\.keyring)?`,
 	`seccomp\.(allow_nesting|notify\.cookie|notify\.proxy|profile)|signal\.(halt|reboot|stop)|start\.(auto|delay|order)`,
