@@ -90,7 +90,7 @@ func (m Mount) ready(ctx context.Context, c *live) (tree int, isFolder bool, err
 		if err != nil {
 			return fmt.Errorf("keep the container from changing how it is mounted: %w", err)
 		}
-		if m.Mapped {
+		if m.isIDMapped() {
 			if err := m.mapOwners(locked, init.pid); err != nil {
 				unix.Close(locked)
 				return err

@@ -113,3 +113,12 @@ func TestFileSystemOfABlockDeviceIsMounted(t *testing.T) {
 	start(t, r, s)
 	expect(t, r, s, map[string]string{"cat /mnt/g": "text\n", "mount -o remount,bind,rw /ro; echo > /ro/h": ""})
 }
+
+func TestTmpfsKeepsItsOwnerWhenShifted(t *testing.T) {
+	r, s := newContainer(t)
+	s.Mounts = []Mount{{Device: "a", Target: "/a", Memory: &MemoryDisk{Mode: 0o755, UID: 5}, Mapped: true}}
+	start(t, r, s)
+	s.Mounts = append(s.Mounts, Mount{Device: "b", Target: "/b", Memory: &MemoryDisk{Mode: 0o755}, Mapped: true})
+	must(t, r.Change(soon(t), s, all, nil, nil))
+	expect(t, r, s, map[string]string{"busybox stat -c %u:%g /a /b": "5:0\n0:0\n"})
+}

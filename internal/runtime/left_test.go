@@ -1,9 +1,12 @@
 package runtime
 
 import (
+	"context"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -52,4 +55,25 @@ func TestNoControlGroupsAreLeft(t *testing.T) {
 		t.Error("it runs without an init")
 	}
 	left("a start that has failed")
+}
+
+func TestWaitRemovesTheStagedMountsOfACrashedDaemon(t *testing.T) {
+	r, s := newContainer(t)
+	s.Mounts = []Mount{{Device: "v", Source: files(t, map[string]string{"f": "text\n"}), Target: "/v", Mapped: true}}
+	start(t, r, s)
+	_, err := r.stage(s, s.Mounts) // as if Start had not returned
+	must(t, err)
+
+	ctx, cancel := context.WithCancel(soon(t))
+	var waiting sync.WaitGroup
+	defer waiting.Wait()
+	defer cancel()
+	waiting.Go(func() { _, _ = New(r.dir, r.log).Wait(ctx, s.Name) })
+	for tick := time.Tick(pollPause); ; <-tick {
+		if _, err := os.Lstat(r.stagingDir(s.Name)); err != nil {
+			break
+		}
+		must(t, ctx.Err())
+	}
+	expect(t, r, s, map[string]string{"cat /v/f": "text\n"})
 }

@@ -15,6 +15,9 @@ func (m Mount) canSkip(err error) bool {
 	return m.Optional && (errors.Is(err, fs.ErrNotExist) || m.Node != nil && errors.Is(err, unix.EPERM))
 }
 
+// isIDMapped reports whether the mount needs the container's ID map. A tmpfs is created with the mapped IDs.
+func (m Mount) isIDMapped() bool { return m.Mapped && m.Memory == nil }
+
 // open returns a detached mount for the container s, and whether it is a directory.
 func (m Mount) open(r *Runtime, s Spec) (tree int, isDir bool, err error) {
 	switch {

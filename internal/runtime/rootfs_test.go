@@ -40,6 +40,21 @@ func TestKernelMountsSuitTheInit(t *testing.T) {
 	}
 }
 
+func TestImageThatNeedsAnotherCgroupVersionIsRefused(t *testing.T) {
+	v1, v2 := hierarchies{v1: map[string]string{"pids": "/p"}}, hierarchies{v2: "/x"}
+	for _, c := range []struct {
+		version string
+		host    hierarchies
+		refused bool
+	}{{"v1", v1, false}, {"v1", v2, true}, {"v2", v1, true}, {"v2", v2, false}, {"", v2, false}} {
+		s := Spec{Root: t.TempDir(), CgroupVersion: c.version, IDs: IDs{{Users: true, Groups: true, Outside: 1_000_000, Size: 65_536}}}
+		_, err := s.config(t.TempDir(), c.host, nil)
+		if (err != nil) != c.refused || c.refused && !strings.Contains(err.Error(), "requires a CGroup"+strings.ToUpper(c.version)) {
+			t.Errorf("%q on %+v: %v", c.version, c.host, err)
+		}
+	}
+}
+
 func FuzzResolvedPathHasNoSymlinks(f *testing.F) {
 	for _, seed := range [][3]string{{"/a/x", "dir/b", "../../../dir"}, {"/a", "/dir/b", "/a"}, {"/none/../a/b", "dir", "."}, {"/a/new", "/etc", "x"}} {
 		f.Add(seed[0], seed[1], seed[2])

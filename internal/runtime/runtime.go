@@ -394,6 +394,7 @@ func (r *Runtime) State(name string) (State, error) {
 // Wait returns when the container has ended, and says how. For one that does not run it says how it ended last. A
 // container that rebooted has ended, too: only a new start gives it its present configuration.
 func (r *Runtime) Wait(ctx context.Context, name string) (End, error) {
+	r.unstageOrphaned(ctx, name)
 	m, err := r.monitor(name)
 	if err != nil {
 		return End{}, err

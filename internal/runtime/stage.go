@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,6 +12,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/api"
 )
 
 // A stagedMount is a mount that waits on the host for LXC to bind it into a starting container.
@@ -56,7 +59,7 @@ func (r *Runtime) stage(s Spec, mounts []Mount) ([]stagedMount, error) {
 		if err := s.IDs.check(); err != nil {
 			return nil, err
 		}
-		if slices.ContainsFunc(mounts, func(m Mount) bool { return m.Mapped }) {
+		if slices.ContainsFunc(mounts, Mount.isIDMapped) {
 			pid, release, err := r.holdNamespaces(s.IDs, unix.CLONE_NEWUSER)
 			if err != nil {
 				return nil, fmt.Errorf("create a user namespace: %w", err)
@@ -85,7 +88,7 @@ func (m *stagedMount) mount(r *Runtime, s Spec, userns int) error {
 		return err
 	}
 	defer unix.Close(tree)
-	if m.Mapped && userns != 0 {
+	if m.isIDMapped() && userns != 0 {
 		if err := m.mapOwners(tree, userns); err != nil {
 			return err
 		}
@@ -117,6 +120,26 @@ func unstage(dir string) error {
 		all = append(all, os.Remove(path)) // never recursively: it might still hold a user's files
 	}
 	return errors.Join(append(all, os.Remove(dir))...)
+}
+
+// unstageOrphaned removes the mounts that a daemon has left by crashing during Start. They would keep volumes busy until
+// the container's next start. It waits for a Start in progress, and leaves the mounts while LXC may still bind them.
+func (r *Runtime) unstageOrphaned(ctx context.Context, name string) {
+	dir := r.stagingDir(name)
+	if _, err := os.Lstat(dir); err != nil {
+		return
+	}
+	unlock, err := r.locks.LockContext(ctx, name)
+	if err != nil {
+		return
+	}
+	defer unlock()
+	if state, err := r.State(name); err != nil || state.Status == api.Starting {
+		return
+	}
+	if err := unstage(dir); err != nil {
+		r.log.Warn("remove the staged mounts of an interrupted start", "container", name, "err", err)
+	}
 }
 
 // lacksIDMapping reports whether the container needs an idmapped mount that its root file system does not support. LXC's
