@@ -1,7 +1,10 @@
 package hostcheck
 
 import (
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -38,4 +41,42 @@ func FuzzSuggestedRangeIsFree(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestLXCIsCheckedAgainUntilItWorksAndAfterItChanges(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	failure, calls := errors.New("lxc-start is not installed"), 0
+	checker := New(func() error {
+		calls++
+		return failure
+	})
+	check := func(wantProblems, wantCalls int) {
+		t.Helper()
+		if got := checker.checkLXC(); len(got) != wantProblems || calls != wantCalls {
+			t.Fatalf("%v after %d calls, want %d problems after %d", got, calls, wantProblems, wantCalls)
+		}
+	}
+	check(1, 1)
+	check(1, 2)
+	failure = nil
+	check(0, 3)
+	check(0, 3)
+	if err := os.WriteFile(filepath.Join(dir, "lxc-start"), nil, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	failure = errors.New("LXC is too old")
+	check(1, 4)
+}
+
+func TestMissingCgroupControllersAreNamedWithARemedy(t *testing.T) {
+	if got := checkCgroups(nil, false); got != nil {
+		t.Errorf("with all controllers: %v", got)
+	}
+	for v1, remedy := range map[bool]string{false: "cgroup_disable=", true: "mount -t cgroup"} {
+		got := checkCgroups([]string{"memory", "pids"}, v1)
+		if len(got) != 1 || !strings.Contains(got[0].Cause, "memory, pids") || !strings.Contains(got[0].Remedy, remedy) {
+			t.Errorf("v1 = %t: %v", v1, got)
+		}
+	}
 }
