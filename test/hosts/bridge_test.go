@@ -96,6 +96,7 @@ func TestBridgeKeysReachContainersAndTheHost(t *testing.T) {
 	h.sh(routes, "^10.7.0.0/24 dev br0.*\nfd43::/64 dev br0")
 	h.sh("incus config set network.hwaddr_pattern=02:aa:bb:xx:xx:xx; incus network set br0 ipv4.routes= ipv6.routes=; "+routes, "^$")
 	h.sh("ip link show br0", "ether 02:aa:bb:")
+	h.sh("incus network set br0 ipv4.nat.order=after", `^Warning: "ipv4.nat.order" has no effect`)
 }
 
 func TestSlowDnsmasqIsNotKilled(t *testing.T) {
