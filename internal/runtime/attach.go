@@ -36,9 +36,16 @@ func (m Mount) device() string { return cmp.Or(m.Device, m.place()) }
 
 func (m Mount) addTo(s *Spec) { s.Mounts = append(s.Mounts, m) }
 
+// notMounted is the mount ID of a Mount that was skipped or has failed. It keeps detach away from other mounts at its place.
+const notMounted = math.MaxUint64
+
 // attach shows a mount in a running container. Missing folders on the way to its target are made, with the rights that the
 // container's root has.
 func (m Mount) attach(ctx context.Context, c *live) error {
+	c.MountIDs[m.place()] = notMounted
+	if err := c.save(); err != nil {
+		return err
+	}
 	tree, isFolder, err := m.ready(ctx, c)
 	if m.canSkip(err) {
 		return nil
@@ -228,10 +235,11 @@ func actAs(id int) error {
 	return unix.Capset(&header, &rights[0])
 }
 
-// detach takes a mount out of a running container. Programs that have files of it open keep those.
+// detach takes a mount out of a running container. Programs that have files of it open keep those. A standard device that
+// the mount has replaced since the start is created.
 func (m Mount) detach(ctx context.Context, c *live) error {
 	init, id, place := c.init, c.MountIDs[m.place()], cmp.Or(c.Places[m.place()], m.place())
-	s := c.Spec
+	s, fromStart := c.Spec, id == 0
 	if err := c.setDeviceAccess(ctx, m, "deny"); err != nil {
 		return err
 	}
@@ -262,9 +270,13 @@ func (m Mount) detach(ctx context.Context, c *live) error {
 		}
 		return fmt.Errorf("the container mounts something at %s again and again", m.place())
 	})
-	if err == nil {
-		delete(c.MountIDs, m.place())
+	if err != nil {
+		return err
 	}
+	if standard, ok := standardDevice(place); ok && fromStart {
+		err = standard.attach(ctx, c)
+	}
+	delete(c.MountIDs, m.place())
 	return err
 }
 

@@ -88,7 +88,7 @@ func steps(has, wanted []part) []step {
 // running is what a container runs with. It lies beside the container's configuration, for the next daemon.
 type running struct {
 	Spec Spec `json:"spec"`
-	// MountIDs are those of the mounts that came while the container ran, by their places.
+	// MountIDs are those of the mounts that came while the container ran, by their places, or notMounted.
 	MountIDs map[string]uint64 `json:"mount_ids,omitempty"`
 	// Places are where the start has put mounts in whose places was a symbolic link.
 	Places map[string]string `json:"places,omitempty"`

@@ -122,3 +122,39 @@ func TestTmpfsKeepsItsOwnerWhenShifted(t *testing.T) {
 	must(t, r.Change(soon(t), s, all, nil, nil))
 	expect(t, r, s, map[string]string{"busybox stat -c %u:%g /a /b": "5:0\n0:0\n"})
 }
+
+func TestMountThatNeverCameLeavesOthersAtItsPlace(t *testing.T) {
+	r, s := newContainer(t)
+	missing := Mount{Device: "d", Source: filepath.Join(t.TempDir(), "missing"), Target: "/mnt", Optional: true}
+	s.Mounts = []Mount{missing}
+	start(t, r, s)
+	expect(t, r, s, map[string]string{"mount -t tmpfs own /mnt && echo kept >/mnt/f; cat /mnt/f": "kept\n"})
+	intact := map[string]string{"cat /mnt/f": "kept\n", "busybox stat -c %t:%T /dev/null": "1:3\n"}
+	for _, s.Mounts = range [][]Mount{nil, {missing}, nil} {
+		must(t, r.Change(soon(t), s, all, nil, nil))
+		expect(t, r, s, intact)
+	}
+	for _, target := range []string{"/mnt", "/dev/null"} {
+		s.Mounts = []Mount{{Device: "d", Target: target, Node: &Node{Major: 1, Minor: 5, UID: 70_000}}}
+		if err := r.Change(soon(t), s, all, nil, nil); err == nil || !strings.Contains(err.Error(), "outside the container's ID map") {
+			t.Errorf("at %s: %v", target, err)
+		}
+		expect(t, r, s, intact)
+	}
+}
+
+func TestStandardDeviceReturnsWhenItsReplacementIsDetached(t *testing.T) {
+	eachMode(t, func(t *testing.T, r *Runtime, s Spec) {
+		replacement := Mount{Device: "r", Target: "/dev/random", Node: &Node{Major: 1, Minor: 9, Mode: 0o644}}
+		s.Mounts = []Mount{replacement}
+		start(t, r, s)
+		for _, s.Mounts = range [][]Mount{{replacement}, nil, {replacement}, nil} {
+			want := "1:8 666\n"
+			if s.Mounts != nil {
+				want = "1:9 644\n"
+			}
+			must(t, r.Change(soon(t), s, all, nil, nil))
+			expect(t, r, s, map[string]string{"head -c1 /dev/random >/dev/null && busybox stat -c '%t:%T %a' /dev/random": want})
+		}
+	})
+}

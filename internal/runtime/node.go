@@ -53,9 +53,19 @@ func withDefaultDevices(mounts []Mount) []Mount {
 	return mounts
 }
 
+// standardDevice returns the device that LXC creates at a path of a starting container, unless a mount has that place.
+func standardDevice(file string) (Mount, bool) {
+	node, ok := map[string]Node{
+		"/dev/null": {Major: 1, Minor: 3}, "/dev/zero": {Major: 1, Minor: 5}, "/dev/full": {Major: 1, Minor: 7},
+		"/dev/random": {Major: 1, Minor: 8}, "/dev/urandom": {Major: 1, Minor: 9}, "/dev/tty": {Major: 5, Minor: 0},
+	}[file]
+	node.Mode = 0o666
+	return Mount{Target: file, Node: &node, Optional: true}, ok
+}
+
 // nodeFile is the host's file for a device of a container. Unprivileged containers cannot create device files.
 func (r *Runtime) nodeFile(name string, m Mount) string {
-	return r.path(name, "devices", fmt.Sprintf("%x", sha256.Sum256([]byte(m.place()))))
+	return r.path(name, "devices", fmt.Sprintf("%x", sha256.Sum256([]byte(m.device()))))
 }
 
 // open creates the device file and returns a detached mount of it.

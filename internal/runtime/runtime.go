@@ -228,8 +228,12 @@ func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string
 	if err != nil {
 		return now, "", err
 	}
-	now.Spec, now.Places = s, map[string]string{}
+	now.Spec, now.Places, now.MountIDs = s, map[string]string{}, map[string]uint64{}
+	for _, m := range s.Mounts {
+		now.MountIDs[m.place()] = notMounted
+	}
 	for _, m := range mounts {
+		delete(now.MountIDs, m.place())
 		if m.point != m.place() {
 			now.Places[m.place()] = m.point
 		}
