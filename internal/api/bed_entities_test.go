@@ -52,15 +52,15 @@ func (fakeDrivers) PoolResources(context.Context, storage.Pool) (*api.ResourcesS
 	return &api.ResourcesStoragePool{Space: api.ResourcesStoragePoolSpace{Used: 1, Total: 2}}, nil
 }
 func (fakeDrivers) CheckVolume(context.Context, storage.Pool, storage.Volume) error { return nil }
-func (f fakeDrivers) CreateVolume(context.Context, storage.Pool, storage.Volume) error {
+func (f fakeDrivers) CreateVolume(context.Context, storage.Pool, storage.Volume, storage.Filler) error {
 	return f.fails()
 }
 func (fakeDrivers) UpdateVolume(context.Context, storage.Pool, storage.Volume, storage.Volume) error {
 	return nil
 }
 func (fakeDrivers) DeleteVolume(context.Context, storage.Pool, storage.Volume) error { return nil }
-func (fakeDrivers) VolumeUsage(context.Context, storage.Pool, storage.Volume) (int64, error) {
-	return 5 << 20, nil
+func (fakeDrivers) VolumeUsage(context.Context, storage.Pool, storage.Volume) (used, total int64, err error) {
+	return 5 << 20, 0, nil
 }
 func (f fakeDrivers) FillIn(_ string, config map[string]string) (map[string]string, error) {
 	if config["ipv4.address"] == "" || config["ipv4.address"] == "auto" {

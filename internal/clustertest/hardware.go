@@ -164,8 +164,8 @@ func (h *Hardware) FindPool(context.Context, storage.Pool) (map[string]string, b
 	return nil, false
 }
 
-// AnewPool changes nothing.
-func (h *Hardware) AnewPool(p storage.Pool) map[string]string { return p.Config }
+// ReplacementConfig changes nothing.
+func (h *Hardware) ReplacementConfig(p storage.Pool) map[string]string { return p.Config }
 
 // ReleasePool has nothing to release.
 func (h *Hardware) ReleasePool(context.Context, storage.Pool) error { return nil }
@@ -180,15 +180,15 @@ func (h *Hardware) PoolResources(context.Context, storage.Pool) (*api.ResourcesS
 	return &api.ResourcesStoragePool{}, nil
 }
 
-func (h *Hardware) VolumeUsage(context.Context, storage.Pool, storage.Volume) (int64, error) {
-	return -1, nil
+func (h *Hardware) VolumeUsage(context.Context, storage.Pool, storage.Volume) (used, total int64, err error) {
+	return -1, 0, nil
 }
 
 func (h *Hardware) CheckVolume(_ context.Context, _ storage.Pool, v storage.Volume) error {
 	return h.check(volume(v))
 }
 
-func (h *Hardware) CreateVolume(_ context.Context, _ storage.Pool, v storage.Volume) error {
+func (h *Hardware) CreateVolume(_ context.Context, _ storage.Pool, v storage.Volume, _ storage.Filler) error {
 	return h.create(volume(v), v.Config)
 }
 

@@ -106,7 +106,7 @@ func (p poolImages) Images(ctx context.Context) (fingerprints []string, problems
 
 func (p poolImages) DeleteImage(ctx context.Context, fingerprint string) (problems error) {
 	for _, pool := range p.daemon.machine.Pools(p.daemon.current.ID()) {
-		problems = errors.Join(problems, p.storage.DeleteImage(ctx, pool, fingerprint))
+		problems = errors.Join(problems, p.storage.DeleteVolume(ctx, pool, storage.ImageVolume(fingerprint)))
 	}
 	return problems
 }

@@ -181,7 +181,7 @@ func (disks) CheckPool(context.Context, storage.Pool) error                   { 
 func (disks) CheckVolume(context.Context, storage.Pool, storage.Volume) error { return nil }
 func (d disks) MountPool(context.Context, storage.Pool) error                 { return nil }
 func (d disks) DeletePool(_ context.Context, p storage.Pool) error            { return d.b.do("delete " + p.Name) }
-func (d disks) CreateVolume(_ context.Context, _ storage.Pool, v storage.Volume) error {
+func (d disks) CreateVolume(_ context.Context, _ storage.Pool, v storage.Volume, _ storage.Filler) error {
 	return d.b.do("create " + v.Name)
 }
 func (d disks) DeleteVolume(_ context.Context, _ storage.Pool, v storage.Volume) error {

@@ -43,15 +43,15 @@ type StorageDrivers interface {
 	MountPool(ctx context.Context, p storage.Pool) error
 	FindPool(ctx context.Context, p storage.Pool) (config map[string]string, ok bool)
 	ReleasePool(ctx context.Context, p storage.Pool) error
-	AnewPool(p storage.Pool) map[string]string
+	ReplacementConfig(p storage.Pool) map[string]string
 	UpdatePool(ctx context.Context, before, next storage.Pool) (map[string]string, error)
 	DeletePool(ctx context.Context, p storage.Pool) error
 	PoolResources(ctx context.Context, p storage.Pool) (*api.ResourcesStoragePool, error)
 	CheckVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
-	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
+	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	UpdateVolume(ctx context.Context, p storage.Pool, before, next storage.Volume) error
 	DeleteVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
-	VolumeUsage(ctx context.Context, p storage.Pool, v storage.Volume) (used int64, err error)
+	VolumeUsage(ctx context.Context, p storage.Pool, v storage.Volume) (used, total int64, err error)
 }
 
 // NetworkDrivers make networks on this machine; see *network.Manager.

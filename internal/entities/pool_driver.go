@@ -81,7 +81,7 @@ func (poolDriver) takeOver(ctx context.Context, m *Machine, n localstore.Made) (
 
 // newInPlace returns the note of a pool that is made because the one of a former member was not found.
 func newInPlace(m *Machine, n localstore.Made) localstore.Made {
-	n.Config = m.cfg.Storage.AnewPool(poolFrom(n))
+	n.Config = m.cfg.Storage.ReplacementConfig(poolFrom(n))
 	n.Mark = ""
 	return n
 }
@@ -92,7 +92,7 @@ func (poolDriver) release(ctx context.Context, m *Machine, n localstore.Made) er
 
 func (poolDriver) isOwnKey(ofType, key string) bool { return storage.MemberSpecific(ofType, key) }
 
-func (poolDriver) ownKeys(ofType string) []string { return storage.OwnKeys(ofType) }
+func (poolDriver) ownKeys(ofType string) []string { return storage.MemberKeys(ofType) }
 
 func (poolDriver) withOwn(g goal, own map[string]string) (goal, map[string]string, error) {
 	own, err := storage.ValidatePool(g.Type, nil, own)

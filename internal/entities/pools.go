@@ -41,7 +41,7 @@ func poolConfig(view *raftstore.View, driver string, before, config map[string]s
 		err = schema.CheckSnapshots("volume.", before, config)
 	}
 	if err == nil && view.CommandVersion() < 2 {
-		return storage.PlainPool(driver, checked), nil
+		return storage.NormalizeBooleans(driver, checked), nil
 	}
 	return checked, err
 }

@@ -64,7 +64,7 @@ func (volumeDriver) create(ctx context.Context, m *Machine, n localstore.Made) (
 	if err != nil {
 		return nil, err
 	}
-	return nil, m.cfg.Storage.CreateVolume(ctx, pool, volumeFrom(n))
+	return nil, m.cfg.Storage.CreateVolume(ctx, pool, volumeFrom(n), nil)
 }
 
 // start has nothing to do: a volume is usable when its pool is.

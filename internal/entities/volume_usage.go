@@ -48,7 +48,7 @@ func (s *Service) volumeState(ctx context.Context, row *state.Entity) (*api.Stor
 	if err != nil {
 		return nil, err
 	}
-	used, err := s.machine.cfg.Storage.VolumeUsage(ctx, pool, volumeFrom(note))
+	used, _, err := s.machine.cfg.Storage.VolumeUsage(ctx, pool, volumeFrom(note))
 	if err != nil || used < 0 {
 		return &api.StorageVolumeState{}, err
 	}

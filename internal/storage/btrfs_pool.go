@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -15,15 +16,12 @@ import (
 	"incusd/internal/durable"
 )
 
-// btrfsDriver makes a pool in a loop file, on a block device, or as a subvolume of an existing btrfs. The pool's mark
-// is in its root. Volumes are subvolumes, with a quota if they have a size.
-type btrfsDriver struct {
-	place
-	run runner
-}
+// btrfsDriver keeps a pool in a loop file, on a block device, or in a subvolume of an existing btrfs. The pool's root has
+// its marker. Volumes are subvolumes, limited by qgroups.
+type btrfsDriver struct{ host }
 
-func (d *btrfsDriver) available(ctx context.Context) (string, error) {
-	if err := errors.Join(asRoot(), tools("btrfs", "mkfs.btrfs", "mount", "umount", "losetup", "wipefs", "blkid")); err != nil {
+func (d *btrfsDriver) Available(ctx context.Context) (string, error) {
+	if err := errors.Join(requireRoot(), requireTools("btrfs", "mkfs.btrfs", "mount", "umount", "losetup", "wipefs", "blkid")); err != nil {
 		return "", err
 	}
 	if err := loadFilesystem(ctx, d.run, "btrfs"); err != nil {
@@ -37,12 +35,14 @@ func (d *btrfsDriver) available(ctx context.Context) (string, error) {
 	return strings.TrimPrefix(line, "btrfs-progs v"), nil
 }
 
+func (d *btrfsDriver) Features(Pool) Features { return Features{CachesImages: true, LimitsSize: true} }
+
 // isSubvolume reports whether the pool is a subvolume of an existing btrfs.
 func (d *btrfsDriver) isSubvolume(p Pool) bool {
 	return !d.isLoop(p) && !isBlockDevice(p.Config["source"]) && !strings.HasPrefix(p.Config["source"], "/dev/")
 }
 
-// root returns the folder that has the pool's volumes.
+// root returns the directory that contains the pool's volumes.
 func (d *btrfsDriver) root(p Pool) string {
 	if d.isSubvolume(p) {
 		return p.Config["source"]
@@ -50,11 +50,10 @@ func (d *btrfsDriver) root(p Pool) string {
 	return d.mountpoint(p)
 }
 
-// label returns the label of the pool's file system. mkfs sets it, so that no other file system is ever taken for the
-// pool's and wiped.
-func label(p Pool) string { return "incus-" + p.key() }
+// btrfsLabel returns the label of the pool's file system. mkfs sets it, so it proves ownership before there is a marker.
+func btrfsLabel(p Pool) string { return "incus-" + p.key() }
 
-func (d *btrfsDriver) check(ctx context.Context, p Pool) error {
+func (d *btrfsDriver) CheckPool(ctx context.Context, p Pool) error {
 	source := p.Config["source"]
 	switch {
 	case d.isLoop(p):
@@ -75,7 +74,7 @@ func (d *btrfsDriver) check(ctx context.Context, p Pool) error {
 	return d.checkSubvolume(p)
 }
 
-// checkMountpoint refuses a mount point that is in use, or that has something in it, which a mount would hide.
+// checkMountpoint refuses a mount point that is in use, or whose files a mount would hide.
 func checkMountpoint(path string) error {
 	source, mounted, err := mountedAt(path)
 	if err != nil {
@@ -93,7 +92,7 @@ func (d *btrfsDriver) checkSubvolume(p Pool) error {
 	if !filepath.IsAbs(source) {
 		return api.Errorf(api.ConfigInvalid, "Source path '%s' isn't absolute", source)
 	}
-	if d.has(source) && !d.isOwn(source, p) {
+	if d.inStateDir(source) && !d.isMountpoint(source, p) {
 		return api.Errorf(api.ConfigInvalid, "Source path '%s' is within the Incus directory", source)
 	}
 	if err := checkUnclaimed(source); err != nil {
@@ -103,8 +102,8 @@ func (d *btrfsDriver) checkSubvolume(p Pool) error {
 	switch _, err := os.Stat(source); {
 	case err == nil:
 		return checkIsBtrfs(source, source, checkEmpty)
-	case d.isOwn(source, p):
-		for !exists(parent) { // this ends, since the state directory exists
+	case d.isMountpoint(source, p):
+		for !exists(parent) { // terminates, because the state directory exists
 			parent = filepath.Dir(parent)
 		}
 	case !exists(parent):
@@ -113,24 +112,19 @@ func (d *btrfsDriver) checkSubvolume(p Pool) error {
 	return checkIsBtrfs(source, parent, func(string) error { return nil })
 }
 
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}
-
-// checkIsBtrfs refuses a source if the folder is not on a btrfs, or if also refuses the folder.
-func checkIsBtrfs(source, folder string, also func(folder string) error) error {
+// checkIsBtrfs refuses a source unless dir is on a btrfs and passes a further check.
+func checkIsBtrfs(source, dir string, more func(dir string) error) error {
 	var s unix.Statfs_t
-	if err := unix.Statfs(folder, &s); err != nil {
+	if err := unix.Statfs(dir, &s); err != nil {
 		return err
 	}
 	if s.Type != unix.BTRFS_SUPER_MAGIC {
 		return api.Errorf(api.ConfigInvalid, "Source path '%s' isn't on a btrfs", source).WithHint("leave source empty for a loop file, or give a block device or a path on a btrfs")
 	}
-	return also(folder)
+	return more(dir)
 }
 
-func (d *btrfsDriver) create(ctx context.Context, p Pool) (map[string]string, error) {
+func (d *btrfsDriver) CreatePool(ctx context.Context, p Pool) (map[string]string, error) {
 	source := p.Config["source"]
 	switch {
 	case d.isSubvolume(p):
@@ -156,42 +150,41 @@ func (d *btrfsDriver) create(ctx context.Context, p Pool) (map[string]string, er
 	return chosen, d.mountNew(ctx, p)
 }
 
-// createSubvolume makes the pool's subvolume under a temporary name, marks it, and only then moves it to the source. So
-// a subvolume without a mark at the source is never the pool's. If the source is an existing empty folder, the pool
-// uses that.
+// createSubvolume creates and marks the pool's subvolume under a temporary name before moving it to the source, so an
+// unmarked subvolume at the source is never the pool's. An existing empty directory is used as it is.
 func (d *btrfsDriver) createSubvolume(ctx context.Context, p Pool) error {
 	source := p.Config["source"]
 	if exists(source) {
-		m := markOf(p)
+		m := markerOf(p)
 		m.Kept = true
 		return claimAs(source, p, m)
 	}
-	if d.isOwn(source, p) {
+	if d.isMountpoint(source, p) {
 		if err := os.MkdirAll(filepath.Dir(source), 0o711); err != nil {
 			return err
 		}
 	}
-	begun := draft(filepath.Dir(source), p)
-	if _, err := d.run(ctx, "btrfs", "subvolume", "create", begun); err != nil {
+	staging := stagingPath(filepath.Dir(source), p)
+	if _, err := d.run(ctx, "btrfs", "subvolume", "create", staging); err != nil {
 		return err
 	}
-	if err := claim(begun, p); err != nil {
+	if err := claim(staging, p); err != nil {
 		return err
 	}
-	if err := unix.Renameat2(unix.AT_FDCWD, begun, unix.AT_FDCWD, source, unix.RENAME_NOREPLACE); err != nil {
+	if err := unix.Renameat2(unix.AT_FDCWD, staging, unix.AT_FDCWD, source, unix.RENAME_NOREPLACE); err != nil {
 		return fmt.Errorf("give the subvolume its place at %s: %w", source, err)
 	}
 	return durable.Sync(filepath.Dir(source))
 }
 
 func (d *btrfsDriver) format(ctx context.Context, p Pool, on string) error {
-	args := []string{"--quiet", "--label", label(p)}
+	args := []string{"--quiet", "--label", btrfsLabel(p)}
 	args = append(args, strings.Fields(p.Config["btrfs.create_options"])...)
 	_, err := d.run(ctx, "mkfs.btrfs", append(args, on)...)
 	return err
 }
 
-// mountNew mounts a new file system, and marks it.
+// mountNew mounts and marks a new file system.
 func (d *btrfsDriver) mountNew(ctx context.Context, p Pool) error {
 	if err := d.attach(ctx, p); err != nil {
 		return err
@@ -199,8 +192,8 @@ func (d *btrfsDriver) mountNew(ctx context.Context, p Pool) error {
 	return claim(d.mountpoint(p), p)
 }
 
-// mount mounts the source. Devices may change their names, so it unmounts the source again if that is not the pool.
-func (d *btrfsDriver) mount(ctx context.Context, p Pool) error {
+// MountPool unmounts the source again if it is not the pool, because device names can change.
+func (d *btrfsDriver) MountPool(ctx context.Context, p Pool) error {
 	if d.isSubvolume(p) {
 		return nil
 	}
@@ -211,24 +204,24 @@ func (d *btrfsDriver) mount(ctx context.Context, p Pool) error {
 	if err := d.attach(ctx, p); err != nil {
 		return err
 	}
-	if why := d.present(ctx, p); why != nil {
+	if cause := d.CheckPresent(ctx, p); cause != nil {
 		_, err := d.run(ctx, "umount", at)
-		return errors.Join(why, err)
+		return errors.Join(cause, err)
 	}
 	return nil
 }
 
-func (d *btrfsDriver) present(_ context.Context, p Pool) error { return checkOwned(d.root(p), p) }
+func (d *btrfsDriver) CheckPresent(_ context.Context, p Pool) error { return checkOwned(d.root(p), p) }
 
-func (d *btrfsDriver) found(ctx context.Context, p Pool) bool {
+func (d *btrfsDriver) FindPool(ctx context.Context, p Pool) bool {
 	if d.isSubvolume(p) {
 		return checkOwned(p.Config["source"], p) == nil
 	}
 	has, err := d.labelOf(ctx, p.Config["source"])
-	return err == nil && has == label(p)
+	return err == nil && has == btrfsLabel(p)
 }
 
-func (d *btrfsDriver) release(ctx context.Context, p Pool) error {
+func (d *btrfsDriver) ReleasePool(ctx context.Context, p Pool) error {
 	if d.isSubvolume(p) {
 		return nil
 	}
@@ -236,7 +229,7 @@ func (d *btrfsDriver) release(ctx context.Context, p Pool) error {
 	return err
 }
 
-// labelOf reads the label of a file system from the device itself, and not from a cache.
+// labelOf reads the label of a file system from the device, bypassing the blkid cache.
 func (d *btrfsDriver) labelOf(ctx context.Context, device string) (string, error) {
 	has, err := d.run(ctx, "blkid", "--probe", "--output", "value", "--match-tag", "LABEL", device)
 	return strings.TrimSpace(has), err
@@ -262,45 +255,37 @@ func (d *btrfsDriver) attach(ctx context.Context, p Pool) error {
 	return err
 }
 
-func (d *btrfsDriver) update(ctx context.Context, before, next Pool) (map[string]string, error) {
+// minResize is the smallest size to which the kernel resizes a btrfs, although mkfs creates smaller ones.
+const minResize = 256 * mebibyte
+
+func (d *btrfsDriver) UpdatePool(ctx context.Context, before, next Pool) (map[string]string, error) {
 	if !d.isSubvolume(next) {
 		const key = "btrfs.mount_options"
 		if err := remount(ctx, d.run, d.mountpoint(next), key, before.Config[key], next.Config[key]); err != nil {
 			return nil, err
 		}
 	}
-	return nil, d.growLoop(ctx, d.run, before, next, func(string) error {
+	return nil, d.growLoop(ctx, before, next, func(string) error {
 		_, err := d.run(ctx, "btrfs", "filesystem", "resize", "max", d.mountpoint(next))
-		if size, _ := ParseSize(next.Config["size"]); err != nil && size < leastGrown {
-			return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: a btrfs file system that grows needs at least %d MiB", "size", leastGrown/mebibyte)
+		if size, _ := ParseSize(next.Config["size"]); err != nil && size < minResize {
+			return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: a btrfs file system that grows needs at least %d MiB", "size", minResize/mebibyte)
 		}
 		return err
 	})
 }
 
-// leastGrown is the size below which the kernel resizes no btrfs file system, though there may be smaller ones.
-const leastGrown = 256 * mebibyte
-
-func (d *btrfsDriver) remove(ctx context.Context, p Pool) (kept string, err error) {
+func (d *btrfsDriver) DeletePool(ctx context.Context, p Pool) (kept string, err error) {
 	if d.isSubvolume(p) {
-		return d.removeSubvolumes(ctx, p)
+		return d.removeSubvolumePool(ctx, p)
 	}
 	if kept, err = d.detach(ctx, p); err != nil {
 		return kept, err
 	}
-	also, err := d.removeSource(ctx, p)
-	return joinKept(kept, also), err
+	more, err := d.removeSource(ctx, p)
+	return joinKept(kept, more), err
 }
 
-// joinKept joins the descriptions of what was kept in two places.
-func joinKept(kept, also string) string {
-	if kept != "" && also != "" {
-		return kept + "; " + also
-	}
-	return kept + also
-}
-
-// detach unmounts the pool. If something else is mounted in its place, that stays.
+// detach unmounts the pool. It leaves any other file system at the mount point mounted.
 func (d *btrfsDriver) detach(ctx context.Context, p Pool) (kept string, err error) {
 	at := d.mountpoint(p)
 	for {
@@ -309,9 +294,9 @@ func (d *btrfsDriver) detach(ctx context.Context, p Pool) (kept string, err erro
 		case err != nil:
 			return "", err
 		case !mounted:
-			return removeFolder(at)
+			return removeEmptyDir(at)
 		}
-		if ours, err := d.isMountOf(p, source); err != nil || !ours {
+		if owned, err := d.isMountOf(p, source); err != nil || !owned {
 			return fmt.Sprintf("'%s', which isn't the pool's, is mounted at '%s'", source, at), err
 		}
 		if _, err := d.run(ctx, "umount", at); err != nil {
@@ -320,11 +305,10 @@ func (d *btrfsDriver) detach(ctx context.Context, p Pool) (kept string, err erro
 	}
 }
 
-// isMountOf reports whether the pool is mounted at its mount point. The mark says so or, if there is no mark yet, the
-// source.
+// isMountOf reports whether the mount at the pool's mount point is the pool, by its marker or else by its source.
 func (d *btrfsDriver) isMountOf(p Pool, source string) (bool, error) {
-	if m, marked, err := readMark(d.mountpoint(p)); err != nil || marked {
-		return m.isOf(p), err
+	if m, marked, err := readMarker(d.mountpoint(p)); err != nil || marked {
+		return m.belongsTo(p), err
 	}
 	if !d.isLoop(p) {
 		return resolve(source) == resolve(p.Config["source"]), nil
@@ -336,43 +320,43 @@ func (d *btrfsDriver) isMountOf(p Pool, source string) (bool, error) {
 	return source == device, err
 }
 
-// removeSource removes the loop file, or the file system on the device.
+// removeSource removes the loop file, or wipes the file system on the device.
 func (d *btrfsDriver) removeSource(ctx context.Context, p Pool) (kept string, err error) {
 	source := p.Config["source"]
 	if d.isLoop(p) {
-		return d.removeLoop(ctx, d.run, p)
+		return d.removeLoop(ctx, p)
 	}
 	if !isBlockDevice(source) {
 		return fmt.Sprintf("the source '%s' isn't there; what is on it stays", source), nil
 	}
 	has, err := d.labelOf(ctx, source)
 	switch {
-	case err == nil && has == label(p):
+	case err == nil && has == btrfsLabel(p):
 		_, err = d.run(ctx, "wipefs", "--all", source)
 		return "", err
-	case err != nil && !saysNotThere(err):
+	case err != nil && !reportsMissing(err):
 		return "", err
 	}
 	return fmt.Sprintf("the device '%s' has no label of the pool's", source), nil
 }
 
-// removeSubvolumes removes the pool's subvolume and the volumes in it.
-func (d *btrfsDriver) removeSubvolumes(ctx context.Context, p Pool) (kept string, err error) {
+// removeSubvolumePool removes a pool in an existing btrfs.
+func (d *btrfsDriver) removeSubvolumePool(ctx context.Context, p Pool) (kept string, err error) {
 	source := p.Config["source"]
-	if err := d.removeTree(ctx, draft(filepath.Dir(source), p)); err != nil {
+	if err := d.removeRoot(ctx, stagingPath(filepath.Dir(source), p)); err != nil {
 		return "", err
 	}
-	m, marked, err := readMark(source)
+	m, marked, err := readMarker(source)
 	switch {
-	case err == nil && marked && m.isOf(p) && m.Kept:
-		return release(source, p, func() error {
+	case err == nil && marked && m.belongsTo(p) && m.Kept:
+		return unclaim(source, p, func() error {
 			if err := d.removeVolumes(ctx, source); err != nil {
 				return err
 			}
-			return removeFolders(source)
+			return removeVolumeDirs(source)
 		})
-	case err == nil && marked && m.isOf(p):
-		return "", d.removeTree(ctx, source)
+	case err == nil && marked && m.belongsTo(p):
+		return "", d.removeRoot(ctx, source)
 	case err == nil && marked:
 		return fmt.Sprintf("'%s' is %s", source, m), nil
 	case err != nil && !errors.Is(err, unix.ENOTDIR):
@@ -384,25 +368,25 @@ func (d *btrfsDriver) removeSubvolumes(ctx context.Context, p Pool) (kept string
 	return kept, nil
 }
 
-// removeTree removes a subvolume and the volumes in it. The mark goes last, with the subvolume itself.
-func (d *btrfsDriver) removeTree(ctx context.Context, path string) error {
+// removeRoot removes a pool's subvolume and its volumes. The marker goes last, with the subvolume.
+func (d *btrfsDriver) removeRoot(ctx context.Context, path string) error {
 	if err := d.removeVolumes(ctx, path); err != nil {
 		return err
 	}
 	return d.removeSubvolume(ctx, path)
 }
 
-// removeVolumes removes the subvolumes of the pool in the folder path.
+// removeVolumes removes the volumes of the pool whose root is path.
 func (d *btrfsDriver) removeVolumes(ctx context.Context, path string) error {
-	for _, folder := range poolFolders {
-		volumes, err := os.ReadDir(filepath.Join(path, folder))
+	for _, dir := range volumeDirs {
+		volumes, err := os.ReadDir(filepath.Join(path, dir))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		for _, v := range volumes {
-			volume := filepath.Join(path, folder, v.Name())
+			volume := filepath.Join(path, dir, v.Name())
 			if !isSubvolumeRoot(volume) {
-				continue // a folder goes with the pool's subvolume
+				continue // plain directories are removed with the pool's subvolume
 			}
 			if err := d.removeSubvolume(ctx, volume); err != nil {
 				return err
@@ -412,158 +396,32 @@ func (d *btrfsDriver) removeVolumes(ctx context.Context, path string) error {
 	return nil
 }
 
-// isSubvolumeRoot reports whether a path on a btrfs is a subvolume.
-func isSubvolumeRoot(path string) bool {
-	const rootInode = 256 // BTRFS_FIRST_FREE_OBJECTID
-	var s unix.Stat_t
-	return unix.Lstat(path, &s) == nil && s.Ino == rootInode
+func (d *btrfsDriver) PoolResources(_ context.Context, p Pool) (*api.ResourcesStoragePool, error) {
+	return filesystemResources(d.root(p))
 }
 
-// removeSubvolume removes a subvolume with everything in it.
-func (d *btrfsDriver) removeSubvolume(ctx context.Context, path string) error {
-	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
-		return nil
+// Sync commits the current transaction. fsync would miss quotas and deleted subvolumes, and syncfs would also wait for
+// the dirty data of every container.
+func (d *btrfsDriver) Sync(_ context.Context, p Pool) error {
+	path := d.root(p)
+	if !exists(path) {
+		path = filepath.Dir(path) // the pool's subvolume was deleted
 	}
-	if err := checkNoMounts(path); err != nil {
-		return err
+	var s unix.Statfs_t
+	if unix.Statfs(path, &s) != nil || s.Type != unix.BTRFS_SUPER_MAGIC {
+		return nil // the pool was unmounted
 	}
-	_, why := d.run(ctx, "btrfs", "subvolume", "delete", path)
-	if why == nil {
-		return nil
-	}
-	// Programs may have made subvolumes in the volume. The kernel only removes a subvolume that has no others in it.
-	nested, err := d.nested(ctx, path)
-	if err != nil || len(nested) == 0 {
-		return errors.Join(why, err)
-	}
-	// Nothing can be removed from a read-only subvolume. If this fails, the removal fails too and says why.
-	_, _ = d.run(ctx, "btrfs", "property", "set", "-f", path, "ro", "false")
-	for _, inner := range nested {
-		if err := d.removeSubvolume(ctx, inner); err != nil {
-			return err
-		}
-	}
-	_, err = d.run(ctx, "btrfs", "subvolume", "delete", path)
-	return err
-}
-
-// nested lists the subvolumes directly in a subvolume. The tool prints their paths from the root of the file system,
-// which need not be mounted.
-func (d *btrfsDriver) nested(ctx context.Context, path string) ([]string, error) {
-	shown, err := d.run(ctx, "btrfs", "subvolume", "show", path)
-	if err != nil {
-		return nil, err
-	}
-	name, _, _ := strings.Cut(shown, "\n")
-	listed, err := d.run(ctx, "btrfs", "subvolume", "list", "-o", path)
-	if err != nil {
-		return nil, err
-	}
-	var found []string
-	for line := range strings.Lines(listed) {
-		_, inner, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " path ")
-		if below, ok := strings.CutPrefix(inner, strings.TrimSpace(name)+"/"); ok {
-			found = append(found, filepath.Join(path, below))
-		}
-	}
-	return found, nil
-}
-
-func (d *btrfsDriver) resources(_ context.Context, p Pool) (*api.ResourcesStoragePool, error) {
-	return measure(d.root(p))
-}
-
-func (d *btrfsDriver) volume(p Pool, v Volume) string {
-	return filepath.Join(d.root(p), volumesFolder, v.directory())
-}
-
-func (d *btrfsDriver) checkVolume(_ context.Context, p Pool, v Volume) error {
-	return checkFolderVolume(d.volume(p, v), v)
-}
-
-func (d *btrfsDriver) createVolume(ctx context.Context, p Pool, v Volume) error {
-	path := d.volume(p, v)
-	err := makeFolderVolume(path, v, func(path string) error {
-		_, err := d.run(ctx, "btrfs", "subvolume", "create", path)
-		return err
-	})
-	if err != nil || v.ContentType == api.VolumeBlock || v.Config["size"] == "" {
-		return err
-	}
-	size, err := ParseSize(v.Config["size"])
-	if err != nil || size == 0 {
-		return err
-	}
-	if err := d.countSpace(ctx, p); err != nil {
-		return err
-	}
-	return d.limit(ctx, path, decimal(size))
-}
-
-// countSpace makes the file system count the space of each subvolume, and waits until it has done so.
-func (d *btrfsDriver) countSpace(ctx context.Context, p Pool) error {
-	if _, err := d.run(ctx, "btrfs", "quota", "enable", d.root(p)); err != nil {
-		return err
-	}
-	_, err := d.run(ctx, "btrfs", "quota", "rescan", "-W", d.root(p))
-	return err
-}
-
-// limit sets the quota of a subvolume: a number of bytes, or "none".
-func (d *btrfsDriver) limit(ctx context.Context, path, bytes string) error {
-	_, err := d.run(ctx, "btrfs", "qgroup", "limit", bytes, path)
-	return err
-}
-
-func (d *btrfsDriver) updateVolume(ctx context.Context, p Pool, before, next Volume) error {
-	from, to := d.volume(p, before), d.volume(p, next)
-	if next.ContentType == api.VolumeBlock {
-		return changeFolderVolume(from, to, before, next)
-	}
-	at, err := whereIs(next, from, to, lookAtFolder)
+	dir, err := os.Open(path)
 	if err != nil {
 		return err
 	}
-	size, resized, err := newSize(before, next)
-	if err != nil {
-		return err
-	}
-	if size > 0 {
-		if err := d.checkRoom(ctx, p, at, fmt.Sprintf("the volume %q", next.Name), size); err != nil {
-			return err
+	defer dir.Close()
+	const startSync, waitSync = 0x80089418, 0x40089416 // BTRFS_IOC_START_SYNC, BTRFS_IOC_WAIT_SYNC
+	var transaction uint64
+	for _, request := range []uintptr{startSync, waitSync} {
+		if err := ioctl(dir, request, unsafe.Pointer(&transaction)); err != nil {
+			return fmt.Errorf("commit the btrfs at %s: %w", path, err)
 		}
-	}
-	if err := renameFolder(at, to); err != nil {
-		return err
-	}
-	switch {
-	case size > 0:
-		return d.limit(ctx, to, decimal(size))
-	case resized, before.Config["size"] != "" && next.Config["size"] == "":
-		if _, _, err := counted(to); errors.Is(err, errNoQuotas) {
-			return nil
-		}
-		return d.limit(ctx, to, "none")
 	}
 	return nil
-}
-
-// checkRoom refuses a quota that is below the space in use. Such a subvolume could not even remove a file. what names
-// the subvolume in the message.
-func (d *btrfsDriver) checkRoom(ctx context.Context, p Pool, path, what string, size uint64) error {
-	if err := d.countSpace(ctx, p); err != nil {
-		return err
-	}
-	if _, err := d.run(ctx, "btrfs", "filesystem", "sync", path); err != nil { // data that are not written yet are not counted
-		return err
-	}
-	used, _, err := counted(path)
-	if err != nil {
-		return err
-	}
-	return checkFits(what, used, size)
-}
-
-func (d *btrfsDriver) removeVolume(ctx context.Context, p Pool, v Volume) (kept string, err error) {
-	return "", d.removeSubvolume(ctx, d.volume(p, v))
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,19 +14,54 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// errNoQuotas says that a btrfs does not count the space of its subvolumes.
+// errNoQuotas reports that a btrfs does not account for the space of its subvolumes.
 var errNoQuotas = errors.New("quotas not enabled")
 
-// counted returns how many bytes a subvolume refers to, and its limit, or 0 if it has none. It fails with errNoQuotas
-// where the file system does not count. It is asked for each container of a list, so it starts no program.
-func counted(path string) (used, limit uint64, err error) {
-	folder, err := os.Open(path)
+// enableQuotas turns on space accounting, and waits for the initial scan.
+func (d *btrfsDriver) enableQuotas(ctx context.Context, p Pool) error {
+	if _, err := d.run(ctx, "btrfs", "quota", "enable", d.root(p)); err != nil {
+		return err
+	}
+	_, err := d.run(ctx, "btrfs", "quota", "rescan", "-W", d.root(p))
+	return err
+}
+
+// setQuota limits a volume to quota bytes, or removes its limit if that is 0.
+func (d *btrfsDriver) setQuota(ctx context.Context, p Pool, v Volume, quota uint64) error {
+	limit := "none"
+	if quota > 0 {
+		limit = decimal(quota)
+	}
+	_, err := d.run(ctx, "btrfs", "qgroup", "limit", limit, v.pathIn(d.root(p)))
+	return err
+}
+
+// checkQuota enables quotas, and refuses one below the space in use: the subvolume could not even delete a file.
+func (d *btrfsDriver) checkQuota(ctx context.Context, p Pool, v Volume, quota uint64) error {
+	if err := d.enableQuotas(ctx, p); err != nil {
+		return err
+	}
+	path := v.pathIn(d.root(p))
+	if _, err := d.run(ctx, "btrfs", "filesystem", "sync", path); err != nil { // dirty data are not accounted for
+		return err
+	}
+	used, _, err := qgroupUsage(path)
+	if err != nil {
+		return err
+	}
+	return checkFits(v, used, quota)
+}
+
+// qgroupUsage returns the bytes that a subvolume references and its limit, or 0 if it has none. It fails with errNoQuotas
+// if quotas are disabled. It runs no tool, because a listing calls it for every container.
+func qgroupUsage(path string) (used, limit uint64, err error) {
+	dir, err := os.Open(path)
 	if err != nil {
 		return 0, 0, err
 	}
-	defer folder.Close()
+	defer dir.Close()
 	// These are struct btrfs_ioctl_fs_info_args and struct btrfs_ioctl_ino_lookup_args of linux/btrfs.h.
-	var about struct {
+	var info struct {
 		_    [2]uint64
 		fsid [16]byte
 		_    [1024 - 32]byte
@@ -33,15 +69,15 @@ func counted(path string) (used, limit uint64, err error) {
 	lookup := struct {
 		tree, object uint64
 		_            [4096 - 16]byte
-	}{object: 256} // the root folder of any subvolume
+	}{object: 256} // the root directory of any subvolume
 	const fsInfo, inoLookup = 0x8400941f, 0xd0009412
-	if err := ioctl(folder, fsInfo, unsafe.Pointer(&about)); err != nil {
+	if err := ioctl(dir, fsInfo, unsafe.Pointer(&info)); err != nil {
 		return 0, 0, fmt.Errorf("ask for the file system of %s: %w", path, err)
 	}
-	if err := ioctl(folder, inoLookup, unsafe.Pointer(&lookup)); err != nil {
+	if err := ioctl(dir, inoLookup, unsafe.Pointer(&lookup)); err != nil {
 		return 0, 0, fmt.Errorf("ask for the subvolume of %s: %w", path, err)
 	}
-	id := about.fsid
+	id := info.fsid
 	groups := fmt.Sprintf("/sys/fs/btrfs/%x-%x-%x-%x-%x/qgroups", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
 	if _, err := os.Stat(groups); errors.Is(err, fs.ErrNotExist) {
 		return 0, 0, errNoQuotas
@@ -67,8 +103,8 @@ func ioctl(file *os.File, request uintptr, argument unsafe.Pointer) error {
 	return nil
 }
 
-func readNumber(folder, name string) (uint64, error) {
-	text, err := os.ReadFile(filepath.Join(folder, name))
+func readNumber(dir, name string) (uint64, error) {
+	text, err := os.ReadFile(filepath.Join(dir, name))
 	if err != nil {
 		return 0, err
 	}

@@ -15,14 +15,14 @@ import (
 
 func TestVolumeIsRemovedWithTheSubvolumesThatProgramsHaveMadeInIt(t *testing.T) {
 	m, dir := newTestManager(t)
-	usable(t, m, "btrfs")
+	requireDriver(t, m, "btrfs")
 	disk := onBtrfs(t)
-	inDisk := small("btrfs")
+	inDisk := smallPool("btrfs")
 	inDisk.Name, inDisk.Config = "below", map[string]string{"source": filepath.Join(disk, "sub")}
-	for _, p := range []Pool{small("btrfs"), inDisk} {
-		p = made(t, m, p)
+	for _, p := range []Pool{smallPool("btrfs"), inDisk} {
+		p = createPool(t, m, p)
 		v := Volume{Project: "default", Name: "v", ContentType: api.VolumeFilesystem}
-		must(t, m.CreateVolume(t.Context(), p, v))
+		must(t, m.CreateVolume(t.Context(), p, v, nil))
 		root := filepath.Join(dir, "storage-pools", p.Name)
 		if p.Name == inDisk.Name {
 			root = p.Config["source"]
@@ -41,36 +41,36 @@ func TestVolumeIsRemovedWithTheSubvolumesThatProgramsHaveMadeInIt(t *testing.T) 
 
 func TestExistingBtrfsCanBeAPoolAndStays(t *testing.T) {
 	m, _ := newTestManager(t)
-	usable(t, m, "btrfs")
+	requireDriver(t, m, "btrfs")
 	disk := onBtrfs(t)
-	p := small("btrfs")
+	p := smallPool("btrfs")
 	p.Config = map[string]string{"source": disk}
-	p = made(t, m, p)
+	p = createPool(t, m, p)
 	volumes(t, m, p)
-	must(t, m.CreateVolume(t.Context(), p, Volume{Project: "default", Name: "v", ContentType: api.VolumeFilesystem}))
+	must(t, m.CreateVolume(t.Context(), p, Volume{Project: "default", Name: "v", ContentType: api.VolumeFilesystem}, nil))
 	must(t, m.DeletePool(t.Context(), p))
 	if left, err := os.ReadDir(disk); err != nil || len(left) > 0 {
 		t.Errorf("left on the disk: %v, %v", left, err)
 	}
 	must(t, os.WriteFile(filepath.Join(disk, "mine"), nil, 0o600))
-	refused(t, m.CheckPool(t.Context(), p), api.ConfigInvalid, "isn't empty")
+	requireError(t, m.CheckPool(t.Context(), p), api.ConfigInvalid, "isn't empty")
 	p.Config = map[string]string{"source": t.TempDir()}
-	refused(t, m.CheckPool(t.Context(), p), api.ConfigInvalid, "isn't on a btrfs")
+	requireError(t, m.CheckPool(t.Context(), p), api.ConfigInvalid, "isn't on a btrfs")
 }
 
 func TestStateDirectoryOnABtrfsHasItsFirstPoolAsASubvolume(t *testing.T) {
 	m, _ := newTestManager(t)
-	usable(t, m, "btrfs")
+	requireDriver(t, m, "btrfs")
 	dir := filepath.Join(onBtrfs(t), "state")
 	must(t, os.Mkdir(dir, 0o711))
 	m = New(Config{Dir: dir})
-	p := small("btrfs")
+	p := smallPool("btrfs")
 	p.Config = map[string]string{"source": filepath.Join(dir, "storage-pools", "pool")}
 	must(t, m.CheckPool(t.Context(), p))
-	if isThere(filepath.Join(dir, "storage-pools")) {
+	if lexists(filepath.Join(dir, "storage-pools")) {
 		t.Error("a check has made a folder")
 	}
-	p = made(t, m, p)
+	p = createPool(t, m, p)
 	if !isSubvolumeRoot(p.Config["source"]) {
 		t.Error("it is no subvolume")
 	}
@@ -79,16 +79,16 @@ func TestStateDirectoryOnABtrfsHasItsFirstPoolAsASubvolume(t *testing.T) {
 
 func TestQuotaBelowWhatIsInTheVolumeIsRefused(t *testing.T) {
 	m, dir := newTestManager(t)
-	usable(t, m, "btrfs")
-	p := made(t, m, small("btrfs"))
+	requireDriver(t, m, "btrfs")
+	p := createPool(t, m, smallPool("btrfs"))
 	v := Volume{Project: "default", Name: "v", ContentType: api.VolumeFilesystem, Config: map[string]string{}}
-	must(t, m.CreateVolume(t.Context(), p, v))
+	must(t, m.CreateVolume(t.Context(), p, v, nil))
 	file := filepath.Join(dir, "storage-pools", "pool", "custom", "default_v", "file")
 	must(t, os.WriteFile(file, make([]byte, 20<<20), 0o600))
 	next := v
 	next.Name, next.Config = "w", map[string]string{"size": "10MiB"}
-	refused(t, m.UpdateVolume(t.Context(), p, v, next), api.ConfigInvalid, "in it")
-	if !isThere(file) {
+	requireError(t, m.UpdateVolume(t.Context(), p, v, next), api.ConfigInvalid, "in it")
+	if !lexists(file) {
 		t.Error("the refused change has renamed the volume")
 	}
 	next.Config["size"] = "40MiB"
@@ -104,9 +104,9 @@ func TestNewVolumeHasTheOwnerAndModeThatWereAskedFor(t *testing.T) {
 		if m.CheckDriver(t.Context(), driver) != nil {
 			continue
 		}
-		p := made(t, m, small(driver))
+		p := createPool(t, m, smallPool(driver))
 		v := Volume{Project: "default", Name: "v", ContentType: api.VolumeFilesystem, Config: map[string]string{"initial.uid": "1000", "initial.gid": "1001", "initial.mode": "2750"}}
-		must(t, m.CreateVolume(t.Context(), p, v))
+		must(t, m.CreateVolume(t.Context(), p, v, nil))
 		requireOwner(t, filepath.Join(dir, "storage-pools", "pool", "custom", "default_v"), 1000, 1001, 0o2750)
 		must(t, m.DeletePool(t.Context(), p))
 	}
@@ -133,7 +133,7 @@ func TestVolumeThatIsADiskHasTheOwnerThatWasAskedFor(t *testing.T) {
 	}
 	must(t, exec.Command("umount", at).Run())
 	v := Volume{Config: map[string]string{"initial.uid": "1000", "initial.mode": "0700"}}
-	must(t, place{dir}.setInitialOn(t.Context(), execute, v, "ext4", image))
+	must(t, host{dir, execute}.setInitialOn(t.Context(), v, "ext4", image))
 	if _, mounted, _ := mountedAt(dir); mounted {
 		t.Error("the mount has stayed")
 	}
@@ -144,8 +144,8 @@ func TestVolumeThatIsADiskHasTheOwnerThatWasAskedFor(t *testing.T) {
 
 func TestMountOptionsThatAreRemovedAreSwitchedOff(t *testing.T) {
 	m, dir := newTestManager(t)
-	usable(t, m, "btrfs")
-	p := made(t, m, small("btrfs"))
+	requireDriver(t, m, "btrfs")
+	p := createPool(t, m, smallPool("btrfs"))
 	options := func() string {
 		t.Helper()
 		text, err := os.ReadFile("/proc/mounts")

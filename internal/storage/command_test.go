@@ -38,7 +38,7 @@ func (r *recorder) run(_ context.Context, name string, args ...string) (string, 
 }
 
 // were fails unless exactly these calls were made, in that order, since it was called last.
-func (r *recorder) were(t *testing.T, want ...string) {
+func (r *recorder) requireCalls(t *testing.T, want ...string) {
 	t.Helper()
 	if !slices.Equal(r.calls, want) {
 		t.Errorf("called:\n\t%s\nwanted:\n\t%s", strings.Join(r.calls, "\n\t"), strings.Join(want, "\n\t"))
@@ -47,7 +47,7 @@ func (r *recorder) were(t *testing.T, want ...string) {
 }
 
 // refused fails unless err has the reason and contains says.
-func refused(t *testing.T, err error, reason api.Reason, what string) {
+func requireError(t *testing.T, err error, reason api.Reason, what string) {
 	t.Helper()
 	if !errors.Is(err, reason) || !strings.Contains(err.Error(), what) {
 		t.Errorf("wanted %s with %q: %v", reason, what, err)
@@ -61,31 +61,31 @@ func TestCommandsOfZFSForAPoolInAFile(t *testing.T) {
 	r := &recorder{fail: map[string]bool{"zpool list": true}, answers: map[string]string{
 		"zfs get -H -s local -o value incus:pool": "m1-id1\n", "zfs get -H -s local -o value incus:made": "m1-id1\n", "zfs get -H -p": "10\n20\n",
 	}}
-	d := &zfsDriver{place{t.TempDir()}, r.run}
+	d := &zfsDriver{host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{"size": "1GiB"}}
-	must(t, d.check(t.Context(), p))
-	r.were(t, "zpool list local")
-	chosen, err := d.create(t.Context(), p)
+	must(t, d.CheckPool(t.Context(), p))
+	r.requireCalls(t, "zpool list local")
+	chosen, err := d.CreatePool(t.Context(), p)
 	if err != nil || chosen["zfs.pool_name"] != "local" || chosen["size"] != "" || chosen["source"] != d.loopFile(p) {
 		t.Fatalf("%v, %v", chosen, err)
 	}
-	r.were(t, "zpool create -m none -o autotrim=on -O compression=on -O incus:pool=m1-id1 -O incus:made=m1-id1 local "+d.loopFile(p),
+	r.requireCalls(t, "zpool create -m none -o autotrim=on -O compression=on -O incus:pool=m1-id1 -O incus:made=m1-id1 local "+d.loopFile(p),
 		"zfs create -p -o mountpoint=none -o acltype=posixacl -o xattr=sa -o incus:made=m1-id1 local/custom")
-	if space, err := d.resources(t.Context(), p); err != nil || space.Space.Used != 10 || space.Space.Total != 30 {
+	if space, err := d.PoolResources(t.Context(), p); err != nil || space.Space.Used != 10 || space.Space.Total != 30 {
 		t.Errorf("%+v, %v", space, err)
 	}
 	r.calls = nil
-	removed(t, d, p, "")
-	r.were(t, "zfs get -H -s local -o value incus:pool local", "zfs get -H -s local -o value incus:made local", "zpool destroy -f local")
+	checkDeletePool(t, d, p, "")
+	r.requireCalls(t, "zfs get -H -s local -o value incus:pool local", "zfs get -H -s local -o value incus:made local", "zpool destroy -f local")
 	if _, err := os.Lstat(d.loopFile(p)); err == nil {
 		t.Error("the loop file is left")
 	}
 }
 
 // removed removes the pool. It fails unless the description of what was left alone contains kept.
-func removed(t *testing.T, d driver, p Pool, kept string) {
+func checkDeletePool(t *testing.T, d driver, p Pool, kept string) {
 	t.Helper()
-	got, err := d.remove(t.Context(), p)
+	got, err := d.DeletePool(t.Context(), p)
 	if err != nil || (got == "") != (kept == "") || !strings.Contains(got, kept) {
 		t.Errorf("wanted that it keeps %q: it keeps %q, %v", kept, got, err)
 	}
@@ -103,11 +103,11 @@ func TestZFSRemovesOnlyTheDatasetsThatItHasMade(t *testing.T) {
 		want    []string
 	}{
 		"made by the pool": {
-			answers: map[string]string{get + usedBy: "m1-id1", get + madeBy: "m1-id1"},
+			answers: map[string]string{get + usedBy: "m1-id1", get + createdBy: "m1-id1"},
 			want:    []string{get + "incus:pool tank/x", get + "incus:made tank/x", "zfs destroy -r tank/x"},
 		},
 		"there before": {
-			answers: map[string]string{get + usedBy: "m1-id1", get + madeBy + " tank/x/custom": "m1-id1", images: "m1-id1"},
+			answers: map[string]string{get + usedBy: "m1-id1", get + createdBy + " tank/x/custom": "m1-id1", images: "m1-id1"},
 			want: append(existing[:4:4], images, "zfs destroy -r tank/x/images", get+"incus:made tank/x/custom",
 				"zfs destroy -r tank/x/custom", "zfs inherit incus:pool tank/x"),
 		},
@@ -116,12 +116,12 @@ func TestZFSRemovesOnlyTheDatasetsThatItHasMade(t *testing.T) {
 			want: append(existing[:4:4], images, "zfs destroy -r tank/x/images", get+"incus:made tank/x/custom", "zfs inherit incus:pool tank/x"),
 		},
 		"of another pool": {
-			answers: map[string]string{get + usedBy: "m1-id10", get + madeBy: "m1-id10"}, kept: "tank/x", want: []string{get + "incus:pool tank/x"},
+			answers: map[string]string{get + usedBy: "m1-id10", get + createdBy: "m1-id10"}, kept: "tank/x", want: []string{get + "incus:pool tank/x"},
 		},
 		"nobody's":  {kept: "tank/x", want: []string{get + "incus:pool tank/x"}},
 		"not there": {fail: get, want: []string{get + "incus:pool tank/x"}},
 		"half of it": {
-			answers: map[string]string{get + usedBy: "m1-id1"}, fail: get + madeBy + " tank/x/",
+			answers: map[string]string{get + usedBy: "m1-id1"}, fail: get + createdBy + " tank/x/",
 			want: append(existing[:4:4], images, get+"incus:made tank/x/custom", "zfs inherit incus:pool tank/x"),
 		},
 	} {
@@ -135,8 +135,8 @@ func TestZFSRemovesOnlyTheDatasetsThatItHasMade(t *testing.T) {
 				r.fail[call] = true
 			}
 			p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{"source": "tank/x"}}
-			removed(t, &zfsDriver{place{t.TempDir()}, r.run}, p, c.kept)
-			r.were(t, c.want...)
+			checkDeletePool(t, &zfsDriver{host{t.TempDir(), r.run}}, p, c.kept)
+			r.requireCalls(t, c.want...)
 		})
 	}
 }
@@ -145,115 +145,115 @@ func TestAnotherZPoolOfThatNameStays(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{"zfs get": "-\n"}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{"size": "1GiB"}}
-	removed(t, &zfsDriver{place{t.TempDir()}, r.run}, p, "local")
-	r.were(t, "zfs get -H -s local -o value incus:pool local")
+	checkDeletePool(t, &zfsDriver{host{t.TempDir(), r.run}}, p, "local")
+	r.requireCalls(t, "zfs get -H -s local -o value incus:pool local")
 }
 
 func TestCommandsOfZFSForADataset(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{"zfs get -H -o value incus:pool": "-\n"}, fail: map[string]bool{"zfs list": true}}
-	d := &zfsDriver{place{t.TempDir()}, r.run}
+	d := &zfsDriver{host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{"source": "tank/x"}}
-	must(t, d.check(t.Context(), p))
-	r.were(t, "zfs list -H -r -o name tank/x", "zfs get -H -o value incus:pool tank")
-	if _, err := d.create(t.Context(), p); err != nil {
+	must(t, d.CheckPool(t.Context(), p))
+	r.requireCalls(t, "zfs list -H -r -o name tank/x", "zfs get -H -o value incus:pool tank")
+	if _, err := d.CreatePool(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
-	r.were(t, "zfs list -H tank/x", "zfs create -o mountpoint=legacy -o incus:pool=m1-id1 -o incus:made=m1-id1 tank/x",
+	r.requireCalls(t, "zfs list -H tank/x", "zfs create -o mountpoint=legacy -o incus:pool=m1-id1 -o incus:made=m1-id1 tank/x",
 		"zfs create -p -o mountpoint=none -o acltype=posixacl -o xattr=sa -o incus:made=m1-id1 tank/x/custom")
 
 	r.fail, r.answers["zfs list -H -r"] = nil, "tank/x\n" // the dataset exists and is empty
-	must(t, d.check(t.Context(), p))
-	r.were(t, "zfs list -H -r -o name tank/x", "zfs get -H -o value incus:pool tank/x")
-	if _, err := d.create(t.Context(), p); err != nil {
+	must(t, d.CheckPool(t.Context(), p))
+	r.requireCalls(t, "zfs list -H -r -o name tank/x", "zfs get -H -o value incus:pool tank/x")
+	if _, err := d.CreatePool(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
-	r.were(t, "zfs list -H tank/x", "zfs set incus:pool=m1-id1 tank/x", "zfs create -p -o mountpoint=none -o acltype=posixacl -o xattr=sa -o incus:made=m1-id1 tank/x/custom")
+	r.requireCalls(t, "zfs list -H tank/x", "zfs set incus:pool=m1-id1 tank/x", "zfs create -p -o mountpoint=none -o acltype=posixacl -o xattr=sa -o incus:made=m1-id1 tank/x/custom")
 
 	r.answers["zfs get -H -o value incus:pool"] = "m1-other\n" // set on the dataset, or on the one above it
-	refused(t, d.check(t.Context(), p), api.Conflict, "m1-other")
+	requireError(t, d.CheckPool(t.Context(), p), api.Conflict, "m1-other")
 	r.answers["zfs list -H -r"] = "tank/x\ntank/x/y\n"
-	refused(t, d.check(t.Context(), p), api.ConfigInvalid, "isn't empty")
+	requireError(t, d.CheckPool(t.Context(), p), api.ConfigInvalid, "isn't empty")
 }
 
 func TestZFSPoolIsPresentOnlyWithItsProperty(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{"zfs get -H -s local -o value incus:pool": "m2-id1\n"}, fail: map[string]bool{"zpool list": true}}
-	d := &zfsDriver{place{t.TempDir()}, r.run}
+	d := &zfsDriver{host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{"source": "tank/x", "zfs.pool_name": "tank/x"}}
-	refused(t, d.mount(t.Context(), p), api.Unavailable, "isn't the storage pool")
-	r.were(t, "zpool list tank", "zpool import tank", "zfs get -H -s local -o value incus:pool tank/x", "zpool export tank")
+	requireError(t, d.MountPool(t.Context(), p), api.Unavailable, "isn't the storage pool")
+	r.requireCalls(t, "zpool list tank", "zpool import tank", "zfs get -H -s local -o value incus:pool tank/x", "zpool export tank")
 	r.fail["zfs get"] = true
-	refused(t, d.present(t.Context(), p), api.Unavailable, "isn't there")
+	requireError(t, d.CheckPresent(t.Context(), p), api.Unavailable, "isn't there")
 	r.fail, r.answers["zfs get -H -s local -o value incus:pool"] = nil, "m1-id1\n"
-	must(t, d.present(t.Context(), p))
+	must(t, d.CheckPresent(t.Context(), p))
 }
 
 func TestZFSVolumeThatThePoolHasNotMadeStays(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{}}
-	d := &zfsDriver{place{t.TempDir()}, r.run}
+	d := &zfsDriver{host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{}}
 	v := Volume{Project: "default", Name: "v", ContentType: api.VolumeBlock, Config: map[string]string{"size": "1MiB"}}
-	refused(t, d.checkVolume(t.Context(), p, v), api.Conflict, "local/custom/default_v")
+	requireError(t, d.CheckVolume(t.Context(), p, v), api.Conflict, "local/custom/default_v")
 	r.calls = nil
-	must(t, d.createVolume(t.Context(), p, v))
-	r.were(t, "zfs create -o incus:made=m1-id1 -s -V 1048576 local/custom/default_v")
+	must(t, d.CreateVolume(t.Context(), p, v, nil))
+	r.requireCalls(t, "zfs create -o incus:made=m1-id1 -s -V 1048576 local/custom/default_v")
 	v.ContentType = api.VolumeFilesystem
-	must(t, d.createVolume(t.Context(), p, v))
-	r.were(t, "zfs create -o incus:made=m1-id1 -o mountpoint=legacy local/custom/default_v",
+	must(t, d.CreateVolume(t.Context(), p, v, nil))
+	r.requireCalls(t, "zfs create -o incus:made=m1-id1 -o mountpoint=legacy local/custom/default_v",
 		"zfs set quota=1048576 refquota=none refreservation=none reservation=none local/custom/default_v")
-	if kept, err := d.removeVolume(t.Context(), p, v); err != nil || !strings.Contains(kept, "default_v") {
+	if kept, err := d.DeleteVolume(t.Context(), p, v); err != nil || !strings.Contains(kept, "default_v") {
 		t.Errorf("kept %q, %v", kept, err)
 	}
-	r.were(t, "zfs get -H -s local -o value incus:made local/custom/default_v")
+	r.requireCalls(t, "zfs get -H -s local -o value incus:made local/custom/default_v")
 	r.answers["zfs get"] = "m1-id1\n"
-	if kept, err := d.removeVolume(t.Context(), p, v); err != nil || kept != "" {
+	if kept, err := d.DeleteVolume(t.Context(), p, v); err != nil || kept != "" {
 		t.Errorf("kept %q, %v", kept, err)
 	}
-	r.were(t, "zfs get -H -s local -o value incus:made local/custom/default_v", "zfs destroy -r local/custom/default_v")
+	r.requireCalls(t, "zfs get -H -s local -o value incus:made local/custom/default_v", "zfs destroy -r local/custom/default_v")
 }
 
 func TestCommandsOfLVMForAnExistingGroup(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{"vgs --noheadings -o lv_count": "  3\n", "lvs --noheadings --nosuffix": "1000 25.0"}, fail: map[string]bool{"lvs --noheadings -o lv_attr": true}}
-	d := &lvmDriver{place{t.TempDir()}, r.run}
+	d := &lvmDriver{host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "lvm", Config: map[string]string{"source": "vg0"}}
-	refused(t, d.check(t.Context(), p), api.ConfigInvalid, "isn't empty")
-	r.were(t, "vgs --noheadings -o vg_tags vg0", "vgs --noheadings -o lv_count vg0")
+	requireError(t, d.CheckPool(t.Context(), p), api.ConfigInvalid, "isn't empty")
+	r.requireCalls(t, "vgs --noheadings -o vg_tags vg0", "vgs --noheadings -o lv_count vg0")
 	r.answers["vgs --noheadings -o lv_count"] = "  0\n"
-	must(t, d.check(t.Context(), p))
+	must(t, d.CheckPool(t.Context(), p))
 	r.calls = nil
-	chosen, err := d.create(t.Context(), p)
+	chosen, err := d.CreatePool(t.Context(), p)
 	if err != nil || chosen["lvm.vg_name"] != "vg0" || chosen["lvm.thinpool_name"] != defaultThinPool {
 		t.Fatalf("%v, %v", chosen, err)
 	}
-	r.were(t, "vgchange --addtag incus-m1-id1 vg0", "lvs --noheadings -o lv_attr vg0/IncusThinPool",
+	r.requireCalls(t, "vgchange --addtag incus-m1-id1 vg0", "lvs --noheadings -o lv_attr vg0/IncusThinPool",
 		"lvcreate --yes --wipesignatures y --addtag incus-m1-id1 --thinpool vg0/IncusThinPool --extents 100%FREE")
-	if space, err := d.resources(t.Context(), p); err != nil || space.Space.Used != 250 || space.Space.Total != 1000 {
+	if space, err := d.PoolResources(t.Context(), p); err != nil || space.Space.Used != 250 || space.Space.Total != 1000 {
 		t.Errorf("%+v, %v", space, err)
 	}
 	r.answers["vgs --noheadings -o vg_tags"] = "  a,incus-m1-id2\n"
 	p.Config["lvm.vg.force_reuse"] = "true"
-	refused(t, d.check(t.Context(), p), api.Conflict, "incus-m1-id2")
+	requireError(t, d.CheckPool(t.Context(), p), api.Conflict, "incus-m1-id2")
 }
 
 func TestExistingThinPoolIsUsedAndStays(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{"vgs --noheadings -o lv_count": "1", "lvs --noheadings -o lv_attr": "  twi-a-tz--\n"}}
-	d := &lvmDriver{place{t.TempDir()}, r.run}
+	d := &lvmDriver{host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "lvm", Config: map[string]string{"source": "vg0", "lvm.vg.force_reuse": "true", "lvm.thinpool_name": "theirs"}}
-	must(t, d.check(t.Context(), p))
+	must(t, d.CheckPool(t.Context(), p))
 	r.calls = nil
-	if _, err := d.create(t.Context(), p); err != nil {
+	if _, err := d.CreatePool(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
-	r.were(t, "vgchange --addtag incus-m1-id1 vg0", "lvs --noheadings -o lv_attr vg0/theirs")
+	r.requireCalls(t, "vgchange --addtag incus-m1-id1 vg0", "lvs --noheadings -o lv_attr vg0/theirs")
 	r.answers["vgs --noheadings -o vg_tags"] = "incus-m1-id1"
-	removed(t, d, p, "vg0/theirs")
-	r.were(t, "vgs --noheadings -o vg_tags vg0", "lvs --noheadings -o lv_name,lv_tags vg0", "lvs --noheadings -o lv_tags vg0/theirs", "vgchange --deltag incus-m1-id1 vg0")
+	checkDeletePool(t, d, p, "vg0/theirs")
+	r.requireCalls(t, "vgs --noheadings -o vg_tags vg0", "lvs --noheadings -o lv_name,lv_tags vg0", "lvs --noheadings -o lv_tags vg0/theirs", "vgchange --deltag incus-m1-id1 vg0")
 	r.answers = map[string]string{"vgs --noheadings -o lv_count": "1", "lvs --noheadings -o lv_attr": "  -wi-a-----\n"}
-	refused(t, d.check(t.Context(), p), api.ConfigInvalid, "no thin pool")
+	requireError(t, d.CheckPool(t.Context(), p), api.ConfigInvalid, "no thin pool")
 }
 
 func TestLVMRemovesOnlyWhatItHasMade(t *testing.T) {
@@ -296,8 +296,8 @@ func TestLVMRemovesOnlyWhatItHasMade(t *testing.T) {
 				r.fail[c.fail] = true
 			}
 			p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "lvm", Config: map[string]string{"source": c.source, "lvm.vg_name": "vg0"}}
-			removed(t, &lvmDriver{place{t.TempDir()}, r.run}, p, c.kept)
-			r.were(t, c.want...)
+			checkDeletePool(t, &lvmDriver{host{t.TempDir(), r.run}}, p, c.kept)
+			r.requireCalls(t, c.want...)
 		})
 	}
 }
@@ -305,39 +305,39 @@ func TestLVMRemovesOnlyWhatItHasMade(t *testing.T) {
 func TestLVMGroupIsMarkedFromItsBeginning(t *testing.T) {
 	t.Parallel()
 	r := &recorder{}
-	d := &lvmDriver{place{t.TempDir()}, r.run}
+	d := &lvmDriver{host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "lvm", Config: map[string]string{"source": "/dev/sdx", "source.wipe": "true", "lvm.use_thinpool": "false"}}
-	if _, err := d.create(t.Context(), p); err != nil {
+	if _, err := d.CreatePool(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
-	r.were(t, "wipefs --all /dev/sdx", "vgcreate --addtag incus-m1-id1 --addtag incus-made-m1-id1 local /dev/sdx")
-	refused(t, d.present(t.Context(), p), api.Unavailable, "lacks the tag")
+	r.requireCalls(t, "wipefs --all /dev/sdx", "vgcreate --addtag incus-m1-id1 --addtag incus-made-m1-id1 local /dev/sdx")
+	requireError(t, d.CheckPresent(t.Context(), p), api.Unavailable, "lacks the tag")
 	r.answers = map[string]string{"vgs": "  incus-m1-id1,incus-made-m1-id1\n"}
-	must(t, d.present(t.Context(), p))
+	must(t, d.CheckPresent(t.Context(), p))
 	r.fail = map[string]bool{"vgs": true}
-	refused(t, d.present(t.Context(), p), api.Unavailable, "isn't there")
+	requireError(t, d.CheckPresent(t.Context(), p), api.Unavailable, "isn't there")
 }
 
 func TestLVMVolumeThatThePoolHasNotMadeStays(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{}}
-	d := &lvmDriver{place{t.TempDir()}, r.run}
+	d := &lvmDriver{host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "lvm", Config: map[string]string{"source": "vg0"}}
 	v := Volume{Project: "default", Name: "a-b", ContentType: api.VolumeFilesystem, Config: map[string]string{"size": "1MiB"}}
-	refused(t, d.checkVolume(t.Context(), p, v), api.Conflict, "vg0/custom_default_a--b")
-	r.were(t, "lvs --noheadings -o lv_tags vg0/custom_default_a--b")
-	must(t, d.createVolume(t.Context(), p, v))
-	r.were(t, "lvcreate --yes --wipesignatures y --addtag incus-m1-id1 --name custom_default_a--b --virtualsize 1048576B --thinpool vg0/IncusThinPool",
+	requireError(t, d.CheckVolume(t.Context(), p, v), api.Conflict, "vg0/custom_default_a--b")
+	r.requireCalls(t, "lvs --noheadings -o lv_tags vg0/custom_default_a--b")
+	must(t, d.CreateVolume(t.Context(), p, v, nil))
+	r.requireCalls(t, "lvcreate --yes --wipesignatures y --addtag incus-m1-id1 --name custom_default_a--b --virtualsize 1048576B --thinpool vg0/IncusThinPool",
 		"mkfs.ext4 -q -E nodiscard /dev/vg0/custom_default_a--b")
-	if kept, err := d.removeVolume(t.Context(), p, v); err != nil || !strings.Contains(kept, "custom_default_a--b") {
+	if kept, err := d.DeleteVolume(t.Context(), p, v); err != nil || !strings.Contains(kept, "custom_default_a--b") {
 		t.Errorf("kept %q, %v", kept, err)
 	}
-	r.were(t, "lvs --noheadings -o lv_tags vg0/custom_default_a--b")
+	r.requireCalls(t, "lvs --noheadings -o lv_tags vg0/custom_default_a--b")
 	r.answers["lvs"] = "incus-m1-id1"
-	if kept, err := d.removeVolume(t.Context(), p, v); err != nil || kept != "" {
+	if kept, err := d.DeleteVolume(t.Context(), p, v); err != nil || kept != "" {
 		t.Errorf("kept %q, %v", kept, err)
 	}
-	r.were(t, "lvs --noheadings -o lv_tags vg0/custom_default_a--b", "lvremove --force vg0/custom_default_a--b")
+	r.requireCalls(t, "lvs --noheadings -o lv_tags vg0/custom_default_a--b", "lvremove --force vg0/custom_default_a--b")
 }
 
 func TestAnInterruptedToolHasNotAnswered(t *testing.T) {
@@ -345,16 +345,16 @@ func TestAnInterruptedToolHasNotAnswered(t *testing.T) {
 	slow := func(context.Context, string, ...string) (string, error) {
 		return "", fmt.Errorf("it took too long: %w", context.DeadlineExceeded)
 	}
-	at := place{t.TempDir()}
+	stateDir := t.TempDir()
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Config: map[string]string{"source": "x"}}
-	for _, d := range []driver{&lvmDriver{at, slow}, &zfsDriver{at, slow}} {
-		if _, err := d.remove(t.Context(), p); !errors.Is(err, context.DeadlineExceeded) {
+	for _, d := range []driver{&lvmDriver{host{stateDir, slow}}, &zfsDriver{host{stateDir, slow}}} {
+		if _, err := d.DeletePool(t.Context(), p); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%T: %v", d, err)
 		}
-		if _, err := d.removeVolume(t.Context(), p, Volume{}); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := d.DeleteVolume(t.Context(), p, Volume{}); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%T, a volume: %v", d, err)
 		}
-		if err := d.updateVolume(t.Context(), p, Volume{Name: "a"}, Volume{Name: "b"}); !errors.Is(err, context.DeadlineExceeded) {
+		if err := updateVolume(t.Context(), d, p, Volume{Name: "a"}, Volume{Name: "b"}); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%T, a volume that gets another name: %v", d, err)
 		}
 	}
@@ -377,62 +377,63 @@ func TestCommandsOfZFSForTheKeysOfVolumes(t *testing.T) {
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{}}
 	v := Volume{Project: "default", Name: "v", ContentType: api.VolumeBlock, Config: map[string]string{"size": "500MB", "zfs.blocksize": "64KiB", "zfs.reserve_space": "on"}}
 	r := &recorder{answers: map[string]string{}}
-	d := &zfsDriver{place{"/state"}, r.run}
-	must(t, d.createVolume(t.Context(), p, v))
-	r.were(t, "zfs create -o incus:made=m1-id1 -o volblocksize=65536 -V 500039680 local/custom/default_v")
+	d := &zfsDriver{host{"/state", r.run}}
+	must(t, d.CreateVolume(t.Context(), p, v, nil))
+	r.requireCalls(t, "zfs create -o incus:made=m1-id1 -o volblocksize=65536 -V 500039680 local/custom/default_v")
 	next := v
 	next.Config = map[string]string{"size": "500MB", "zfs.blocksize": "64KiB"}
-	must(t, d.updateVolume(t.Context(), p, v, next))
-	r.were(t, "zfs set refreservation=none local/custom/default_v")
+	must(t, updateVolume(t.Context(), d, p, v, next))
+	r.requireCalls(t, "zfs set refreservation=none local/custom/default_v")
 
 	v.ContentType, v.Config = api.VolumeFilesystem, map[string]string{
 		"size": "1MiB", "zfs.blocksize": "1MiB", "zfs.reserve_space": "true", "zfs.use_refquota": "true", "initial.mode": "0700",
 	}
-	must(t, d.createVolume(t.Context(), p, v))
-	r.were(t, "zfs create -o incus:made=m1-id1 -o recordsize=1048576 -o mountpoint=legacy local/custom/default_v",
+	must(t, d.CreateVolume(t.Context(), p, v, nil))
+	r.requireCalls(t, "zfs create -o incus:made=m1-id1 -o recordsize=1048576 -o mountpoint=legacy local/custom/default_v",
 		"zfs set quota=none refquota=1048576 refreservation=1048576 reservation=none local/custom/default_v",
 		`unshare --mount sh -c mount -t "$1" "$2" "$0" && shift 2 && chown "$1" "$0" && chmod "$2" "$0" && sync -f "$0" /state zfs local/custom/default_v 0:0 0700`)
 	next = v
 	next.Name, next.Config = "w", map[string]string{}
-	r.fail = map[string]bool{"zfs list -H local/custom/default_w": true}
-	must(t, d.updateVolume(t.Context(), p, v, next))
-	r.were(t, "zfs list -H local/custom/default_w", "zfs rename local/custom/default_v local/custom/default_w", "zfs inherit recordsize local/custom/default_w",
-		"zfs set quota=none refquota=none refreservation=none reservation=none local/custom/default_w")
+	r.fail = map[string]bool{"zfs list -H -o name local/custom/default_w": true}
+	r.answers["zfs get"] = "4096\n0\n"
+	must(t, updateVolume(t.Context(), d, p, v, next))
+	r.requireCalls(t, "zfs list -H -o name local/custom/default_w", "zfs get -H -p -o value used,quota local/custom/default_v", "zfs inherit recordsize local/custom/default_v",
+		"zfs set quota=none refquota=none refreservation=none reservation=none local/custom/default_v", "zfs rename local/custom/default_v local/custom/default_w")
 }
 
 func TestCommandsOfLVMForTheKeysOfVolumes(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{"lvs --noheadings --nosuffix --units b -o lv_size,vg_extent_size": "524288000 4194304"}}
-	d := &lvmDriver{place{"/state"}, r.run}
+	d := &lvmDriver{host{"/state", r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "vg0", Driver: "lvm", Config: map[string]string{"lvm.use_thinpool": "no"}}
 	v := Volume{Project: "default", Name: "v", ContentType: api.VolumeFilesystem, Config: map[string]string{
 		"size": "500000001B", "block.filesystem": "btrfs", "lvm.stripes": "2", "lvm.stripes.size": "64KiB",
 	}}
-	must(t, d.createVolume(t.Context(), p, v))
-	r.were(t, "lvcreate --yes --wipesignatures y --addtag incus-m1-id1 --name custom_default_v --stripes 2 --stripesize 65536B --size 500000256B vg0",
+	must(t, d.CreateVolume(t.Context(), p, v, nil))
+	r.requireCalls(t, "lvcreate --yes --wipesignatures y --addtag incus-m1-id1 --name custom_default_v --stripes 2 --stripesize 65536B --size 500000256B vg0",
 		"mkfs.btrfs --quiet --nodiscard /dev/vg0/custom_default_v")
 	next := v
 	next.Config = map[string]string{"size": "1GB"}
 	r.answers["blkid"] = "btrfs\n"
-	must(t, d.updateVolume(t.Context(), p, v, next))
-	r.were(t, "lvs --noheadings --nosuffix --units b -o lv_size,vg_extent_size vg0/custom_default_v",
+	must(t, updateVolume(t.Context(), d, p, v, next))
+	r.requireCalls(t, "lvs --noheadings --nosuffix --units b -o lv_size,vg_extent_size vg0/custom_default_v",
 		"lvextend --size 1002438656B vg0/custom_default_v", "blkid --probe --output value --match-tag TYPE /dev/vg0/custom_default_v",
 		`unshare --mount sh -c mount -t "$1" "$2" "$0" && shift 2 && btrfs filesystem resize max "$0" && sync -f "$0" /state btrfs /dev/vg0/custom_default_v /dev/vg0/custom_default_v`)
 	r.answers["blkid"] = "ext4\n"
-	must(t, d.updateVolume(t.Context(), p, v, next))
+	must(t, updateVolume(t.Context(), d, p, v, next))
 	if last := r.calls[len(r.calls)-1]; !strings.Contains(last, `resize2fs "$1"`) {
 		t.Error(last)
 	}
 	r.calls = nil
 	p.Config = map[string]string{"volume.lvm.stripes": "2", "lvm.thinpool_metadata_size": "1000001"}
 	must(t, d.createThinPool(t.Context(), p, "vg0", "thin"))
-	r.were(t, "lvcreate --yes --wipesignatures y --addtag incus-m1-id1 --thinpool vg0/thin --extents 100%FREE --poolmetadatasize 1000448B --stripes 2")
+	r.requireCalls(t, "lvcreate --yes --wipesignatures y --addtag incus-m1-id1 --thinpool vg0/thin --extents 100%FREE --poolmetadatasize 1000448B --stripes 2")
 }
 
 func TestBooleansAreWrittenPlainlyForOlderMembers(t *testing.T) {
 	t.Parallel()
 	given := map[string]string{"lvm.use_thinpool": "No", "user.on": "yes", "size": "1GB", "volume.security.shifted": "1", "volume.initial.uid": "1"}
-	if got := fmt.Sprint(PlainPool("lvm", given)); got != "map[lvm.use_thinpool:false size:1GB user.on:yes volume.initial.uid:1 volume.security.shifted:true]" {
+	if got := fmt.Sprint(NormalizeBooleans("lvm", given)); got != "map[lvm.use_thinpool:false size:1GB user.on:yes volume.initial.uid:1 volume.security.shifted:true]" {
 		t.Error(got)
 	}
 }
@@ -449,7 +450,7 @@ func TestOptionsOfOtherDriversAndContentsAreRefused(t *testing.T) {
 	} {
 		key, value, _ := strings.Cut(c.option, "=")
 		_, err := ValidateVolume(c.driver, c.content, nil, map[string]string{key: value})
-		refused(t, err, api.ConfigInvalid, c.want)
+		requireError(t, err, api.ConfigInvalid, c.want)
 		// A value that an earlier version has accepted stays, and can be unset.
 		if got, err := ValidateVolume(c.driver, c.content, map[string]string{key: value}, map[string]string{key: value, "user.a": "b"}); err != nil || got[key] != value {
 			t.Errorf("%s: %v, %v", c.option, got, err)
@@ -460,41 +461,54 @@ func TestOptionsOfOtherDriversAndContentsAreRefused(t *testing.T) {
 	}
 	both := map[string]string{"security.shifted": "true", "security.unmapped": "yes"}
 	_, err := ValidateVolume("dir", api.VolumeFilesystem, nil, both)
-	refused(t, err, api.ConfigInvalid, "mutually exclusive")
+	requireError(t, err, api.ConfigInvalid, "mutually exclusive")
 	_, err = ValidateVolume("lvm", api.VolumeFilesystem, map[string]string{"block.filesystem": "xfs"}, map[string]string{"block.filesystem": "ext4"})
-	refused(t, err, api.ConfigInvalid, "cannot be changed")
+	requireError(t, err, api.ConfigInvalid, "cannot be changed")
 	pool := map[string]string{"volume.size": "1GiB", "volume.initial.uid": "1", "volume.zfs.blocksize": "8KiB", "source": "x"}
 	if got := VolumeDefaults("dir", api.VolumeBlock, pool); len(got) != 1 || got["size"] != "1GiB" {
 		t.Errorf("a pool gives its volumes %v", got)
 	}
 }
 
+func stagedCreate(t *testing.T, d driver, p Pool, v Volume, fill Filler) error {
+	return stage(t.Context(), d, p, v, func(staging Volume) error { return d.CreateVolume(t.Context(), p, staging, fill) })
+}
+
+func stagedClone(t *testing.T, d driver, p Pool, from, to Volume, size uint64) error {
+	return stage(t.Context(), d, p, sized(to, decimal(size)), func(staging Volume) error { return d.CloneVolume(t.Context(), p, from, staging) })
+}
+
+func deleteError(t *testing.T, d driver, p Pool, v Volume) error {
+	_, err := d.DeleteVolume(t.Context(), p, v)
+	return err
+}
+
 func TestCommandsOfZFSForInstances(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{"zfs get -H -s local": "m1-id1\n", "zfs get -H -o value guid": "77\n"}}
-	d := &zfsDriver{place{t.TempDir()}, r.run}
+	d := &zfsDriver{host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{"volume.zfs.use_refquota": "true"}}
-	image, one, two := tree{imagesFolder, "f"}, tree{instancesFolder, "1"}, tree{instancesFolder, "2"}
-	at := image.begun(d.mountpoint(p))
+	image, one, two := ImageVolume("f"), ContainerVolume("1"), ContainerVolume("2")
+	at := image.staging().pathIn(d.mountpoint(p))
 	r.fail = map[string]bool{"zfs list": true}
-	must(t, d.makeTree(t.Context(), p, image, 0, func(_ context.Context, into string) error {
+	must(t, stagedCreate(t, d, p, image, func(_ context.Context, into string) error {
 		if into != at {
 			t.Errorf("it is unpacked in %s", into)
 		}
 		return nil
 	}))
-	r.were(t, "zfs list -H -o name local/images", "zfs create -p -o mountpoint=none -o acltype=posixacl -o xattr=sa -o incus:made=m1-id1 local/images",
+	r.requireCalls(t, "zfs list -H -o name local/images", "zfs create -p -o mountpoint=none -o acltype=posixacl -o xattr=sa -o incus:made=m1-id1 local/images",
 		"zfs create -o incus:made=m1-id1 -o mountpoint=legacy local/images/f.begun", "mount -t zfs local/images/f.begun "+at, "umount "+at,
 		"zfs snapshot local/images/f.begun@unpacked", "zfs rename local/images/f.begun local/images/f")
 	r.fail = nil
 	const get = "zfs get -H -p -o value "
 	r.answers[get+"quota"], r.answers[get+"referenced"] = "0\n0\n", "4096\n"
-	must(t, d.cloneTree(t.Context(), p, image, one, 1<<20))
-	r.were(t, "zfs list -H -o name local/containers", get+"quota,refquota local/images/f", "zpool sync local", get+"referenced local/images/f",
+	must(t, stagedClone(t, d, p, image, one, 1<<20))
+	r.requireCalls(t, "zfs list -H -o name local/containers", get+"quota,refquota local/images/f", "zpool sync local", get+"referenced local/images/f",
 		"zfs clone -o incus:made=m1-id1 -o mountpoint=legacy local/images/f@unpacked local/containers/1.begun",
 		"zfs set quota=none refquota=1048576 refreservation=none reservation=none local/containers/1.begun", "zfs rename local/containers/1.begun local/containers/1")
-	must(t, d.cloneTree(t.Context(), p, one, two, 0))
-	r.were(t, "zfs list -H -o name local/containers", "zfs snapshot local/containers/1@copy-2",
+	must(t, stagedClone(t, d, p, one, two, 0))
+	r.requireCalls(t, "zfs list -H -o name local/containers", "zfs snapshot local/containers/1@copy-2",
 		"zfs clone -o incus:made=m1-id1 -o mountpoint=legacy local/containers/1@copy-2 local/containers/2.begun", "zfs destroy -d local/containers/1@copy-2",
 		"zfs rename local/containers/2.begun local/containers/2")
 	// The deleted trees of an earlier release are swept too.
@@ -503,34 +517,34 @@ func TestCommandsOfZFSForInstances(t *testing.T) {
 	r.answers[clones+"local/deleted/77"] = "local/deleted/77@unpacked\tlocal/containers/2\n"
 	r.answers[clones+"local/deleted/78"] = "local/deleted/78@unpacked\t-\n"
 	r.fail = map[string]bool{"zfs destroy -r local/deleted/78": true}
-	if err := d.dropTree(t.Context(), p, one); err == nil {
+	if err := deleteError(t, d, p, one); err == nil {
 		t.Error("it is not said that a dataset cannot be destroyed")
 	}
-	r.were(t, all, clones+"local/deleted/77", clones+"local/deleted/78", "zfs destroy -r local/deleted/78", "zfs list -H -o name local/deleted/78")
+	r.requireCalls(t, all, clones+"local/deleted/77", clones+"local/deleted/78", "zfs destroy -r local/deleted/78", "zfs list -H -o name local/deleted/78")
 	r.answers[all] = "local/containers/2\n"
 	r.answers["zfs get -H -s local"] = "m2-id1\n"
-	refused(t, d.dropTree(t.Context(), p, two), api.Conflict, "isn't the pool's")
+	requireError(t, deleteError(t, d, p, two), api.Conflict, "isn't the pool's")
 }
 
 func TestCommandsOfLVMForInstances(t *testing.T) {
 	t.Parallel()
 	const measured, kind = "lvs --noheadings --nosuffix --units b -o lv_size,vg_extent_size vg0/", "blkid --probe --output value --match-tag TYPE /dev/vg0/"
 	r := &recorder{answers: map[string]string{"lvs --noheadings --nosuffix": "10737418240 4194304", "blkid": "xfs\n"}}
-	d := &lvmDriver{place{t.TempDir()}, r.run}
+	d := &lvmDriver{host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "lvm", Config: map[string]string{"source": "vg0", "volume.block.filesystem": "xfs", "volume.block.mount_options": "discard"}}
-	image, one := tree{imagesFolder, "f"}, tree{instancesFolder, "1"}
-	at, begun := image.begun(d.mountpoint(p)), one.begun(d.mountpoint(p))
-	must(t, d.makeTree(t.Context(), p, image, 0, func(context.Context, string) error { return nil }))
-	r.were(t, "lvcreate --yes --wipesignatures y --addtag incus-m1-id1 --name images_f.begun --virtualsize 10737418240B --thinpool vg0/IncusThinPool",
+	image, one := ImageVolume("f"), ContainerVolume("1")
+	at, staging := image.staging().pathIn(d.mountpoint(p)), one.staging().pathIn(d.mountpoint(p))
+	must(t, stagedCreate(t, d, p, image, func(context.Context, string) error { return nil }))
+	r.requireCalls(t, "lvcreate --yes --wipesignatures y --addtag incus-m1-id1 --name images_f.begun --virtualsize 10737418240B --thinpool vg0/IncusThinPool",
 		"mkfs.xfs -q -K /dev/vg0/images_f.begun", "mount -t xfs -o discard,nouuid /dev/vg0/images_f.begun "+at, "umount "+at, "lvrename vg0 images_f.begun images_f")
-	must(t, d.cloneTree(t.Context(), p, image, one, 10<<30))
+	must(t, stagedClone(t, d, p, image, one, 10<<30))
 	snapshot := "lvcreate --yes --snapshot --setactivationskip n --addtag incus-m1-id1 --name containers_1.begun vg0/images_f"
-	r.were(t, measured+"images_f", kind+"images_f", snapshot, "lvrename vg0 containers_1.begun containers_1")
-	must(t, d.cloneTree(t.Context(), p, image, one, 20<<30))
-	r.were(t, measured+"images_f", kind+"images_f", snapshot, "lvextend --size 21474836480B vg0/containers_1.begun", "vgs --noheadings -o pv_name vg0",
-		"mount -t xfs -o discard,nouuid /dev/vg0/containers_1.begun "+begun, kind+"containers_1.begun",
+	r.requireCalls(t, measured+"images_f", kind+"images_f", snapshot, "lvrename vg0 containers_1.begun containers_1")
+	must(t, stagedClone(t, d, p, image, one, 20<<30))
+	r.requireCalls(t, measured+"images_f", kind+"images_f", snapshot, "lvextend --size 21474836480B vg0/containers_1.begun", "vgs --noheadings -o pv_name vg0",
+		"mount -t xfs -o discard,nouuid /dev/vg0/containers_1.begun "+staging, kind+"containers_1.begun",
 		`unshare --mount sh -c mount -t "$1" "$2" "$0" && shift 2 && xfs_growfs "$0" && sync -f "$0" `+d.dir+" xfs /dev/vg0/containers_1.begun /dev/vg0/containers_1.begun",
-		"umount "+begun, "lvrename vg0 containers_1.begun containers_1")
+		"umount "+staging, "lvrename vg0 containers_1.begun containers_1")
 
 	// No snapshot is smaller than its origin. Two btrfs with one UUID cannot be mounted, and without a thin pool a snapshot
 	// takes space of its own.
@@ -543,16 +557,16 @@ func TestCommandsOfLVMForInstances(t *testing.T) {
 		"no thin pool":   {10 << 30, "ext4", "false"},
 	} {
 		r.answers["blkid"], p.Config["lvm.use_thinpool"] = c.kind, c.thin
-		must(t, d.cloneTree(t.Context(), p, image, one, c.size))
-		if !slices.Contains(r.calls, "cp --archive "+image.in(d.mountpoint(p))+"/. "+begun) || slices.Contains(r.calls, snapshot) {
+		must(t, stagedClone(t, d, p, image, one, c.size))
+		if !slices.Contains(r.calls, "cp --archive "+image.pathIn(d.mountpoint(p))+"/. "+staging) || slices.Contains(r.calls, snapshot) {
 			t.Errorf("%s: the files are not copied: %q", name, r.calls)
 		}
 		r.calls = nil
 	}
 	p.Config["lvm.use_thinpool"] = "false"
-	if d.clones(p) {
+	if d.Features(p).CachesImages {
 		t.Error("an image takes space for good without a thin pool")
 	}
 	r.answers["lvs --noheadings -o lv_tags"] = "incus-m1-id10"
-	refused(t, d.dropTree(t.Context(), p, one), api.Conflict, "no tag of the pool's")
+	requireError(t, deleteError(t, d, p, one), api.Conflict, "no tag of the pool's")
 }

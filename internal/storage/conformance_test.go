@@ -28,14 +28,14 @@ func variants() []string {
 }
 
 // withRoots calls test with a pool of each variant.
-func withRoots(t *testing.T, test func(t *testing.T, m *Manager, p Pool)) {
+func withAllPools(t *testing.T, test func(t *testing.T, m *Manager, p Pool)) {
 	withPools(t, variants(), test)
 }
 
 // withRealPools calls test with a pool of each variant that is not a fake.
 func withRealPools(t *testing.T, test func(t *testing.T, m *Manager, p Pool)) {
 	if *realDrivers {
-		withRoots(t, test)
+		withAllPools(t, test)
 	} else {
 		withPools(t, []string{"btrfs", "dir"}, test)
 	}
@@ -48,7 +48,7 @@ func withPools(t *testing.T, variants []string, test func(t *testing.T, m *Manag
 	for _, variant := range variants {
 		t.Run(variant, func(t *testing.T) {
 			m, _ := newTestManager(t)
-			p := small(variant)
+			p := smallPool(variant)
 			if source := map[string]string{"lvm": "vg0", "zfs": "tank/x"}[variant]; source != "" && !*realDrivers {
 				useFakes(t, m, t.TempDir())
 				p.Config = map[string]string{"source": source}
@@ -58,12 +58,12 @@ func withPools(t *testing.T, variants []string, test func(t *testing.T, m *Manag
 			if p.Driver == "lvm" {
 				p.Config["volume.size"] = "64MiB"
 			}
-			usable(t, m, p.Driver)
-			p = made(t, m, p)
+			requireDriver(t, m, p.Driver)
+			p = createPool(t, m, p)
 			t.Cleanup(func() { // before the pool's own removal, which refuses while instances exist
-				left, _ := m.drivers[p.Driver].names(context.Background(), p, instancesFolder)
+				left, _ := m.drivers[p.Driver].ListVolumes(context.Background(), p, containersDir)
 				for _, id := range left {
-					_ = m.DeleteRoot(context.Background(), p, Root{ID: id})
+					_ = m.DeleteVolume(context.Background(), p, ContainerVolume(id))
 				}
 			})
 			test(t, m, p)
@@ -88,17 +88,17 @@ func TestConformanceFullInstanceCanBeDeleted(t *testing.T) {
 			disk := t.TempDir()
 			must(t, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=32m"))
 			t.Cleanup(func() { _ = unix.Unmount(disk, unix.MNT_DETACH) })
-			p = made(t, m, Pool{ID: "small", Name: "small", Driver: "dir", Config: map[string]string{"source": disk}})
+			p = createPool(t, m, Pool{ID: "small", Name: "small", Driver: "dir", Config: map[string]string{"source": disk}})
 		}
-		ctx, full, clone := t.Context(), instance("1"), Root{ID: "2"}
-		must(t, m.CreateRoot(ctx, p, Root{ID: "1"}, nil))
-		must(t, m.CopyRoot(ctx, p, full, clone))
-		if err := writeRandom(filepath.Join(files(t, m, p, full), "big"), 300); !errors.Is(err, unix.ENOSPC) {
+		ctx, full, clone := t.Context(), container("1"), ContainerVolume("2")
+		must(t, m.CreateVolume(ctx, p, ContainerVolume("1"), nil))
+		must(t, m.CloneVolume(ctx, p, full, clone))
+		if err := writeRandom(filepath.Join(mountPath(t, m, p, full), "big"), 300); !errors.Is(err, unix.ENOSPC) {
 			t.Fatalf("filling the instance: %v", err)
 		}
-		must(t, m.DeleteRoot(ctx, p, full))
-		must(t, m.DeleteRoot(ctx, p, clone))
-		if left := remains(t, m, p); len(left) > 0 {
+		must(t, m.DeleteVolume(ctx, p, full))
+		must(t, m.DeleteVolume(ctx, p, clone))
+		if left := remainingVolumes(t, m, p); len(left) > 0 {
 			t.Errorf("left behind: %v", left)
 		}
 		must(t, m.DeletePool(ctx, p))
@@ -111,11 +111,11 @@ func TestConformanceVolumesAndRootsHaveACLs(t *testing.T) {
 		"\x10\x00\x04\x00\xff\xff\xff\xff\x20\x00\x00\x00\xff\xff\xff\xff"
 	withRealPools(t, func(t *testing.T, m *Manager, p Pool) {
 		v := Volume{ID: "v1", Project: "default", Name: "v", ContentType: api.VolumeFilesystem, Config: map[string]string{"size": "32MiB"}}
-		must(t, errors.Join(m.CreateVolume(t.Context(), p, v), m.CreateRoot(t.Context(), p, Root{ID: "1"}, nil)))
+		must(t, errors.Join(m.CreateVolume(t.Context(), p, v, nil), m.CreateVolume(t.Context(), p, ContainerVolume("1"), nil)))
 		defer func() { must(t, m.DeleteVolume(t.Context(), p, v)) }()
 		volume, err := m.MountVolume(t.Context(), p, v)
 		must(t, err)
-		for _, dir := range []string{volume, files(t, m, p, Root{ID: "1"})} {
+		for _, dir := range []string{volume, mountPath(t, m, p, ContainerVolume("1"))} {
 			must(t, unix.Setxattr(dir, "system.posix_acl_access", []byte(acl), 0))
 		}
 	})
@@ -127,9 +127,9 @@ func TestSlowProbeDoesNotHideADriver(t *testing.T) {
 	if found := m.probe(); !slices.ContainsFunc(found, func(d api.StorageDriverInfo) bool { return d.Name == "zfs" }) {
 		t.Errorf("drivers: %v", found)
 	}
-	refused(t, m.CheckDriver(t.Context(), "zfs"), api.Unavailable, "did not respond")
+	requireError(t, m.CheckDriver(t.Context(), "zfs"), api.Unavailable, "did not respond")
 }
 
 type timedOut struct{ driver }
 
-func (timedOut) available(context.Context) (string, error) { return "", context.DeadlineExceeded }
+func (timedOut) Available(context.Context) (string, error) { return "", context.DeadlineExceeded }

@@ -20,9 +20,9 @@ import (
 const fingerprint = "0123456789abcdef"
 
 // tiny writes the files of a small image. It counts how often it was called.
-type tiny struct{ unpacked atomic.Int32 }
+type testImage struct{ unpacked atomic.Int32 }
 
-func (i *tiny) unpack(_ context.Context, into string) error {
+func (i *testImage) unpack(_ context.Context, into string) error {
 	i.unpacked.Add(1)
 	bin := filepath.Join(into, "rootfs", "bin")
 	return errors.Join(os.MkdirAll(bin, 0o755), os.WriteFile(filepath.Join(into, "metadata.yaml"), []byte("architecture: x86_64\n"), 0o600),
@@ -30,28 +30,30 @@ func (i *tiny) unpack(_ context.Context, into string) error {
 		os.Symlink("su", filepath.Join(bin, "sh")), unix.Setxattr(filepath.Join(bin, "su"), "user.x", []byte("y"), 0))
 }
 
-func instance(id string) Root { return Root{ID: id, Image: fingerprint} }
+// container returns a container volume that is created from the test image.
+func container(id string) Volume { return Volume{Kind: KindContainer, ID: id, Image: fingerprint} }
+
+func sized(v Volume, size string) Volume {
+	v.Config = map[string]string{"size": size}
+	return v
+}
 
 // cachesImages is false for thick LVM, which unpacks the image for each instance.
-func cachesImages(m *Manager, p Pool) bool { return m.drivers[p.Driver].clones(p) }
+func cachesImages(m *Manager, p Pool) bool { return m.drivers[p.Driver].Features(p).CachesImages }
 
 // remains lists what there is of instances and images in the pool, finished or not.
-func remains(t *testing.T, m *Manager, p Pool) []string {
+func remainingVolumes(t *testing.T, m *Manager, p Pool) []string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(m.cfg.Dir, "storage-pools", p.Name, "*", "*"))
 	must(t, err)
-	d := m.drivers[p.Driver]
-	if fake, ok := d.(working); ok {
-		d = fake.driver
-	}
-	switch d := d.(type) {
+	switch d := m.drivers[p.Driver].(type) {
 	case *lvmDriver:
-		more, err := d.madeTrees(t.Context(), p)
+		more, err := d.ownedLogical(t.Context(), p, volumeDirs...)
 		must(t, err)
 		found = append(found, more...)
 	case *zfsDriver:
-		for _, folder := range []string{instancesFolder, imagesFolder, deletedFolder} {
-			more, err := d.below(t.Context(), d.dataset(p)+"/"+folder)
+		for _, dir := range append([]string{legacyDeletedDir}, volumeDirs...) {
+			more, err := d.children(t.Context(), d.dataset(p)+"/"+dir)
 			must(t, err)
 			found = append(found, more...)
 		}
@@ -60,45 +62,45 @@ func remains(t *testing.T, m *Manager, p Pool) []string {
 }
 
 // listed is names without the folder that some file systems have from their beginning.
-func listed(t *testing.T, folder string) string {
+func listed(t *testing.T, dir string) string {
 	t.Helper()
-	return strings.TrimPrefix(names(t, folder), "lost+found ")
+	return strings.TrimPrefix(names(t, dir), "lost+found ")
 }
 
 // files returns the folder of an instance.
-func files(t *testing.T, m *Manager, p Pool, r Root) string {
+func mountPath(t *testing.T, m *Manager, p Pool, r Volume) string {
 	t.Helper()
-	path, err := m.MountRoot(t.Context(), p, r)
+	path, err := m.MountVolume(t.Context(), p, r)
 	must(t, err)
 	return path
 }
 
 func TestConformanceInstanceHasTheFilesOfItsImageAndChangesOnlyItsOwn(t *testing.T) {
-	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
-		image := &tiny{}
-		one, two := instance("1"), instance("2")
-		_, err := m.MountRoot(t.Context(), p, one)
-		refused(t, err, api.NotFound, "aren't in the storage pool")
-		must(t, m.CreateRoot(t.Context(), p, one, image.unpack))
-		su := filepath.Join(files(t, m, p, one), "rootfs", "bin", "su")
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		image := &testImage{}
+		one, two := container("1"), container("2")
+		_, err := m.MountVolume(t.Context(), p, one)
+		requireError(t, err, api.NotFound, "aren't in the storage pool")
+		must(t, m.CreateVolume(t.Context(), p, one, image.unpack))
+		su := filepath.Join(mountPath(t, m, p, one), "rootfs", "bin", "su")
 		requireOwner(t, su, 7, 8, 0o4755)
 		value := make([]byte, 9)
 		if n, err := unix.Getxattr(su, "user.x", value); err != nil || string(value[:n]) != "y" {
 			t.Errorf("its attribute is %q, %v", value[:max(n, 0)], err)
 		}
-		must(t, os.WriteFile(filepath.Join(files(t, m, p, one), "rootfs", "mine"), nil, 0o600))
-		must(t, m.CreateRoot(t.Context(), p, one, image.unpack)) // once more, since the first answer was lost
-		must(t, m.CreateRoot(t.Context(), p, two, image.unpack))
-		if got := names(t, filepath.Join(files(t, m, p, one), "rootfs")); got != "bin mine" {
+		must(t, os.WriteFile(filepath.Join(mountPath(t, m, p, one), "rootfs", "mine"), nil, 0o600))
+		must(t, m.CreateVolume(t.Context(), p, one, image.unpack)) // once more, since the first answer was lost
+		must(t, m.CreateVolume(t.Context(), p, two, image.unpack))
+		if got := names(t, filepath.Join(mountPath(t, m, p, one), "rootfs")); got != "bin mine" {
 			t.Errorf("the first has %s", got)
 		}
-		if got := listed(t, files(t, m, p, two)) + " " + names(t, filepath.Join(files(t, m, p, two), "rootfs")); got != "metadata.yaml rootfs bin" {
+		if got := listed(t, mountPath(t, m, p, two)) + " " + names(t, filepath.Join(mountPath(t, m, p, two), "rootfs")); got != "metadata.yaml rootfs bin" {
 			t.Errorf("the second has %s", got)
 		}
-		parent := filepath.Dir(files(t, m, p, one))
+		parent := filepath.Dir(mountPath(t, m, p, one))
 		requireOwner(t, parent, 0, 0, 0o700) // others could run the programs in it with root's rights
 
-		refused(t, m.DeletePool(t.Context(), p), api.InUse, "2 instances")
+		requireError(t, m.DeletePool(t.Context(), p), api.InUse, "2 instances")
 		must(t, m.MountPool(t.Context(), p))
 		if !cachesImages(m, p) {
 			return
@@ -109,25 +111,25 @@ func TestConformanceInstanceHasTheFilesOfItsImageAndChangesOnlyItsOwn(t *testing
 		if unpacked, err := m.Images(t.Context(), p); err != nil || fmt.Sprint(unpacked) != "["+fingerprint+"]" {
 			t.Errorf("the pool has the images %v, %v", unpacked, err)
 		}
-		must(t, m.DeleteImage(t.Context(), p, fingerprint))
-		must(t, m.DeleteImage(t.Context(), p, fingerprint))
+		must(t, m.DeleteVolume(t.Context(), p, ImageVolume(fingerprint)))
+		must(t, m.DeleteVolume(t.Context(), p, ImageVolume(fingerprint)))
 		if unpacked, err := m.Images(t.Context(), p); err != nil || len(unpacked) > 0 {
 			t.Errorf("the pool has the images %v, %v", unpacked, err)
 		}
-		if !isThere(filepath.Join(files(t, m, p, two), "rootfs", "bin", "sh")) {
+		if !lexists(filepath.Join(mountPath(t, m, p, two), "rootfs", "bin", "sh")) {
 			t.Error("the instance has lost its files with the image")
 		}
-		must(t, m.CreateRoot(t.Context(), p, instance("3"), image.unpack))
+		must(t, m.CreateVolume(t.Context(), p, container("3"), image.unpack))
 		if n := image.unpacked.Load(); n != 2 {
 			t.Errorf("the image was unpacked %d times after it was deleted", n)
 		}
 		for _, id := range []string{"1", "2", "3", "3"} {
-			must(t, m.DeleteRoot(t.Context(), p, instance(id)))
+			must(t, m.DeleteVolume(t.Context(), p, container(id)))
 		}
-		if isThere(filepath.Dir(filepath.Dir(su))) {
+		if lexists(filepath.Dir(filepath.Dir(su))) {
 			t.Error("a deleted instance has left files")
 		}
-		if left := remains(t, m, p); len(left) != 1 {
+		if left := remainingVolumes(t, m, p); len(left) != 1 {
 			t.Errorf("besides the image there is something left: %v", left)
 		}
 		must(t, m.DeletePool(t.Context(), p)) // with the image
@@ -138,62 +140,62 @@ func TestConformanceInstanceHasTheFilesOfItsImageAndChangesOnlyItsOwn(t *testing
 }
 
 func TestConformanceCopyOfAnInstanceHasItsFilesAndNothingElseInCommon(t *testing.T) {
-	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
-		image := &tiny{}
-		one, two := instance("1"), Root{ID: "2"}
-		refused(t, m.CopyRoot(t.Context(), p, one, two), api.NotFound, "aren't in the storage pool")
-		refused(t, m.CopyRoot(t.Context(), p, one, one), api.NotFound, "aren't in the storage pool")
-		must(t, m.CreateRoot(t.Context(), p, one, image.unpack))
-		write(t, filepath.Join(files(t, m, p, one), "rootfs", "mine"))
-		must(t, m.CopyRoot(t.Context(), p, one, two))
-		must(t, m.DeleteRoot(t.Context(), p, one))
-		must(t, m.CopyRoot(t.Context(), p, one, two)) // once more, since the first answer was lost
-		if got := names(t, filepath.Join(files(t, m, p, two), "rootfs")); got != "bin mine" {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		image := &testImage{}
+		one, two := container("1"), ContainerVolume("2")
+		requireError(t, m.CloneVolume(t.Context(), p, one, two), api.NotFound, "aren't in the storage pool")
+		requireError(t, m.CloneVolume(t.Context(), p, one, one), api.NotFound, "aren't in the storage pool")
+		must(t, m.CreateVolume(t.Context(), p, one, image.unpack))
+		write(t, filepath.Join(mountPath(t, m, p, one), "rootfs", "mine"))
+		must(t, m.CloneVolume(t.Context(), p, one, two))
+		must(t, m.DeleteVolume(t.Context(), p, one))
+		must(t, m.CloneVolume(t.Context(), p, one, two)) // once more, since the first answer was lost
+		if got := names(t, filepath.Join(mountPath(t, m, p, two), "rootfs")); got != "bin mine" {
 			t.Errorf("the copy has %s", got)
 		}
-		requireOwner(t, filepath.Join(files(t, m, p, two), "rootfs", "bin", "su"), 7, 8, 0o4755)
+		requireOwner(t, filepath.Join(mountPath(t, m, p, two), "rootfs", "bin", "su"), 7, 8, 0o4755)
 	})
 }
 
 func TestCopyHasTheSubvolumesThatProgramsHaveMade(t *testing.T) {
-	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		if p.Driver != "btrfs" {
 			return
 		}
-		must(t, m.CreateRoot(t.Context(), p, Root{ID: "1"}, nil))
-		rootfs := filepath.Join(files(t, m, p, Root{ID: "1"}), "rootfs")
+		must(t, m.CreateVolume(t.Context(), p, ContainerVolume("1"), nil))
+		rootfs := filepath.Join(mountPath(t, m, p, ContainerVolume("1")), "rootfs")
 		must(t, os.Mkdir(filepath.Join(rootfs, "var"), 0o755))
 		for _, path := range []string{"var/of docker", "var/of docker/layer", "var/other"} {
 			mustRun(t, "btrfs", "subvolume", "create", filepath.Join(rootfs, path))
 			write(t, filepath.Join(rootfs, path, "x"))
 		}
-		must(t, m.CopyRoot(t.Context(), p, Root{ID: "1"}, Root{ID: "2"}))
-		must(t, m.DeleteRoot(t.Context(), p, Root{ID: "1"}))
-		copied := filepath.Join(files(t, m, p, Root{ID: "2"}), "rootfs", "var")
+		must(t, m.CloneVolume(t.Context(), p, ContainerVolume("1"), ContainerVolume("2")))
+		must(t, m.DeleteVolume(t.Context(), p, ContainerVolume("1")))
+		copied := filepath.Join(mountPath(t, m, p, ContainerVolume("2")), "rootfs", "var")
 		for _, path := range []string{"of docker", "of docker/layer", "other"} {
-			if !isSubvolumeRoot(filepath.Join(copied, path)) || !isThere(filepath.Join(copied, path, "x")) {
+			if !isSubvolumeRoot(filepath.Join(copied, path)) || !lexists(filepath.Join(copied, path, "x")) {
 				t.Errorf("%s is missing in the copy", path)
 			}
 		}
-		must(t, m.DeleteRoot(t.Context(), p, Root{ID: "2"}))
+		must(t, m.DeleteVolume(t.Context(), p, ContainerVolume("2")))
 	})
 }
 
 // A program in the instance moves a folder away and puts a link in its place, while the instance is copied.
 func TestCopyNeverLeavesTheFolderOfTheInstance(t *testing.T) {
-	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		if p.Driver != "btrfs" {
 			return
 		}
 		for _, id := range []string{"1", "other"} {
-			must(t, m.CreateRoot(t.Context(), p, Root{ID: id}, nil))
-			rootfs := filepath.Join(files(t, m, p, Root{ID: id}), "rootfs")
+			must(t, m.CreateVolume(t.Context(), p, ContainerVolume(id), nil))
+			rootfs := filepath.Join(mountPath(t, m, p, ContainerVolume(id)), "rootfs")
 			must(t, os.Mkdir(filepath.Join(rootfs, "var"), 0o755))
 			mustRun(t, "btrfs", "subvolume", "create", filepath.Join(rootfs, "var", "data"))
 			write(t, filepath.Join(rootfs, "var", "data", "of "+id))
 		}
-		others := filepath.Join(files(t, m, p, Root{ID: "other"}), "rootfs", "var")
-		rootfs := filepath.Join(files(t, m, p, Root{ID: "1"}), "rootfs")
+		others := filepath.Join(mountPath(t, m, p, ContainerVolume("other")), "rootfs", "var")
+		rootfs := filepath.Join(mountPath(t, m, p, ContainerVolume("1")), "rootfs")
 		var moved sync.Once
 		sly := newManager(m.cfg, func(ctx context.Context, name string, args ...string) (string, error) {
 			if len(args) > 1 && args[1] == "list" { // it knows where the subvolumes are
@@ -204,11 +206,11 @@ func TestCopyNeverLeavesTheFolderOfTheInstance(t *testing.T) {
 			}
 			return execute(ctx, name, args...)
 		})
-		if err := sly.CopyRoot(t.Context(), p, Root{ID: "1"}, Root{ID: "2"}); err == nil || !strings.Contains(err.Error(), "rootfs/var/data") {
+		if err := sly.CloneVolume(t.Context(), p, ContainerVolume("1"), ContainerVolume("2")); err == nil || !strings.Contains(err.Error(), "rootfs/var/data") {
 			t.Errorf("it does not say what it could not copy: %v", err)
 		}
-		_, err := m.MountRoot(t.Context(), p, Root{ID: "2"})
-		refused(t, err, api.NotFound, "aren't in the storage pool")
+		_, err := m.MountVolume(t.Context(), p, ContainerVolume("2"))
+		requireError(t, err, api.NotFound, "aren't in the storage pool")
 		if got := names(t, filepath.Join(others, "data")); got != "of other" {
 			t.Errorf("the other instance has %s", got)
 		}
@@ -216,21 +218,21 @@ func TestCopyNeverLeavesTheFolderOfTheInstance(t *testing.T) {
 }
 
 func TestConformanceInstanceWithoutAnImageHasAnEmptyRoot(t *testing.T) {
-	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
-		must(t, m.CreateRoot(t.Context(), p, Root{ID: "1"}, nil))
-		if got := listed(t, files(t, m, p, Root{ID: "1"})); got != "rootfs" {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		must(t, m.CreateVolume(t.Context(), p, ContainerVolume("1"), nil))
+		if got := listed(t, mountPath(t, m, p, ContainerVolume("1"))); got != "rootfs" {
 			t.Errorf("it has %s", got)
 		}
 	})
 }
 
 func TestConformanceInstancesThatAreMadeAtOnceUnpackTheirImageOnce(t *testing.T) {
-	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
-		image := &tiny{}
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		image := &testImage{}
 		var wg sync.WaitGroup
 		for i := range 6 {
 			wg.Go(func() {
-				if err := m.CreateRoot(t.Context(), p, instance(fmt.Sprint(i)), image.unpack); err != nil {
+				if err := m.CreateVolume(t.Context(), p, container(fmt.Sprint(i)), image.unpack); err != nil {
 					t.Error(err)
 				}
 			})
@@ -243,14 +245,14 @@ func TestConformanceInstancesThatAreMadeAtOnceUnpackTheirImageOnce(t *testing.T)
 }
 
 func TestConformanceImageThatIsHalfUnpackedIsNeverCloned(t *testing.T) {
-	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
-		image := &tiny{}
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		image := &testImage{}
 		boom := errors.New("the disk of the image is gone")
 		half := func(ctx context.Context, into string) error { return errors.Join(image.unpack(ctx, into), boom) }
-		if err := m.CreateRoot(t.Context(), p, instance("1"), half); !errors.Is(err, boom) {
+		if err := m.CreateVolume(t.Context(), p, container("1"), half); !errors.Is(err, boom) {
 			t.Fatal(err)
 		}
-		if left := remains(t, m, p); len(left) > 0 {
+		if left := remainingVolumes(t, m, p); len(left) > 0 {
 			t.Errorf("a failure has left %v", left)
 		}
 		died := func(ctx context.Context, into string) error {
@@ -259,13 +261,13 @@ func TestConformanceImageThatIsHalfUnpackedIsNeverCloned(t *testing.T) {
 		}
 		func() {
 			defer func() { _ = recover() }()
-			_ = m.CreateRoot(t.Context(), p, instance("1"), died)
+			_ = m.CreateVolume(t.Context(), p, container("1"), died)
 		}()
 		if left, err := m.Images(t.Context(), p); err != nil || cachesImages(m, p) && fmt.Sprint(left) != "["+fingerprint+"]" {
 			t.Errorf("the crash has left %v, %v", left, err)
 		}
 		m = restarted(m, func(run runner) runner { return run })
-		must(t, m.CreateRoot(t.Context(), p, instance("1"), image.unpack))
+		must(t, m.CreateVolume(t.Context(), p, container("1"), image.unpack))
 		if n := image.unpacked.Load(); n != 3 {
 			t.Errorf("it was unpacked %d times", n)
 		}
@@ -274,11 +276,11 @@ func TestConformanceImageThatIsHalfUnpackedIsNeverCloned(t *testing.T) {
 
 // Each tool fails from some call on, so that nothing can be undone either.
 func TestConformanceInstanceThatWasCutOffAtAnyStepIsWholeOrAbsent(t *testing.T) {
-	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
-		image := &tiny{}
-		r := instance("1")
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		image := &testImage{}
+		r := container("1")
 		if p.Driver != "dir" {
-			r.Size = "80MiB"
+			r = sized(r, "80MiB")
 		}
 		changes := regexp.MustCompile("^(cp|btrfs (sub|qu|qg)|(u|)mount|lv[cre]|zfs (create|clone|snapshot|rename|set|destroy))")
 		for n, finished := 1, false; !finished; n++ {
@@ -293,19 +295,19 @@ func TestConformanceInstanceThatWasCutOffAtAnyStepIsWholeOrAbsent(t *testing.T) 
 					return run(ctx, name, args...)
 				}
 			})
-			finished = cut.CreateRoot(t.Context(), p, r, image.unpack) == nil
-			if _, err := m.MountRoot(t.Context(), p, r); (err == nil) != finished {
+			finished = cut.CreateVolume(t.Context(), p, r, image.unpack) == nil
+			if _, err := m.MountVolume(t.Context(), p, r); (err == nil) != finished {
 				t.Fatalf("cut off at step %d: %v", n, err)
 			}
 			if n%2 == 0 {
-				must(t, m.CreateRoot(t.Context(), p, r, image.unpack))
-				if !isThere(filepath.Join(files(t, m, p, r), "rootfs", "bin", "sh")) {
+				must(t, m.CreateVolume(t.Context(), p, r, image.unpack))
+				if !lexists(filepath.Join(mountPath(t, m, p, r), "rootfs", "bin", "sh")) {
 					t.Errorf("cut off at step %d: files are missing", n)
 				}
 			}
-			must(t, m.DeleteRoot(t.Context(), p, r))
-			must(t, m.DeleteImage(t.Context(), p, fingerprint))
-			if left := remains(t, m, p); len(left) > 0 {
+			must(t, m.DeleteVolume(t.Context(), p, r))
+			must(t, m.DeleteVolume(t.Context(), p, ImageVolume(fingerprint)))
+			if left := remainingVolumes(t, m, p); len(left) > 0 {
 				t.Fatalf("cut off at step %d: left behind: %v", n, left)
 			}
 		}
@@ -313,39 +315,39 @@ func TestConformanceInstanceThatWasCutOffAtAnyStepIsWholeOrAbsent(t *testing.T) 
 }
 
 func TestConformanceSizeOfAnInstanceHoldsOrIsRefused(t *testing.T) {
-	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
-		image := &tiny{}
-		r := instance("1")
-		r.Size = "20MiB"
-		fill := func(mib int64) error { return writeRandom(filepath.Join(files(t, m, p, r), "rootfs", "big"), mib) }
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		image := &testImage{}
+		r := container("1")
+		r = sized(r, "20MiB")
+		fill := func(mib int64) error { return writeRandom(filepath.Join(mountPath(t, m, p, r), "rootfs", "big"), mib) }
 		switch p.Driver {
 		case "dir":
 			ignored := r
 			r.EnforceSize = true
-			refused(t, m.CreateRoot(t.Context(), p, r, image.unpack), api.ConfigInvalid, "cannot limit")
-			must(t, m.CreateRoot(t.Context(), p, ignored, image.unpack))
-			must(t, m.ResizeRoot(t.Context(), p, ignored))
-			refused(t, m.ResizeRoot(t.Context(), p, r), api.ConfigInvalid, "cannot limit")
-			usage(t, m, p, instance("1"), -1, -1, 0)
+			requireError(t, m.CreateVolume(t.Context(), p, r, image.unpack), api.ConfigInvalid, "cannot limit")
+			must(t, m.CreateVolume(t.Context(), p, ignored, image.unpack))
+			must(t, m.ResizeVolume(t.Context(), p, ignored))
+			requireError(t, m.ResizeVolume(t.Context(), p, r), api.ConfigInvalid, "cannot limit")
+			usage(t, m, p, container("1"), -1, -1, 0)
 			return
 		case "zfs":
 			if *realDrivers {
 				break
 			}
-			must(t, m.CreateRoot(t.Context(), p, r, image.unpack))
+			must(t, m.CreateVolume(t.Context(), p, r, image.unpack))
 			usage(t, m, p, r, 4096, 4096, 20<<20)
-			r.Size = "30MiB"
-			must(t, m.ResizeRoot(t.Context(), p, r))
-			must(t, m.ResizeRoot(t.Context(), p, instance("1")))
+			r = sized(r, "30MiB")
+			must(t, m.ResizeVolume(t.Context(), p, r))
+			must(t, m.ResizeVolume(t.Context(), p, container("1")))
 			usage(t, m, p, r, 4096, 4096, 30<<20)
 			return // the fake has no quotas
 		case "btrfs":
-			must(t, m.CreateRoot(t.Context(), p, instance("2"), image.unpack)) // without a size
-			must(t, m.ResizeRoot(t.Context(), p, instance("2")))
-			usage(t, m, p, instance("2"), -1, -1, 0) // nothing is counted yet
+			must(t, m.CreateVolume(t.Context(), p, container("2"), image.unpack)) // without a size
+			must(t, m.ResizeVolume(t.Context(), p, container("2")))
+			usage(t, m, p, container("2"), -1, -1, 0) // nothing is counted yet
 		}
-		must(t, m.CreateRoot(t.Context(), p, r, image.unpack))
-		files(t, m, p, r)
+		must(t, m.CreateVolume(t.Context(), p, r, image.unpack))
+		mountPath(t, m, p, r)
 		if p.Driver == "zfs" { // a clone's shared data do not count
 			usage(t, m, p, r, 0, 1<<20, 20<<20)
 		} else {
@@ -354,30 +356,30 @@ func TestConformanceSizeOfAnInstanceHoldsOrIsRefused(t *testing.T) {
 		if err := fill(30); !errors.Is(err, unix.EDQUOT) && !errors.Is(err, unix.ENOSPC) {
 			t.Errorf("30 MiB in 20: %v", err)
 		}
-		must(t, m.ResizeRoot(t.Context(), p, r)) // a full instance can have the size that it has
-		r.Size = "80MiB"
-		must(t, m.ResizeRoot(t.Context(), p, r))
+		must(t, m.ResizeVolume(t.Context(), p, r)) // a full instance can have the size that it has
+		r = sized(r, "80MiB")
+		must(t, m.ResizeVolume(t.Context(), p, r))
 		must(t, fill(30))
-		r.Size = "20MiB"
-		if err := m.ResizeRoot(t.Context(), p, r); !errors.Is(err, api.ConfigInvalid) {
+		r = sized(r, "20MiB")
+		if err := m.ResizeVolume(t.Context(), p, r); !errors.Is(err, api.ConfigInvalid) {
 			t.Errorf("20 MiB for 30: %v", err)
 		}
-		must(t, m.ResizeRoot(t.Context(), p, instance("1")))
+		must(t, m.ResizeVolume(t.Context(), p, container("1")))
 		usage(t, m, p, r, 30<<20, 40<<20, 80<<20)
 		if p.Driver == "btrfs" {
-			r.Size = "0"
-			must(t, m.ResizeRoot(t.Context(), p, r))
+			r = sized(r, "0")
+			must(t, m.ResizeVolume(t.Context(), p, r))
 			usage(t, m, p, r, 30<<20, 40<<20, 0)
-			r.ID, r.Size = "3", "512KiB"
-			refused(t, m.CreateRoot(t.Context(), p, r, image.unpack), api.ConfigInvalid, "in it")
+			r = sized(container("3"), "512KiB")
+			requireError(t, m.CreateVolume(t.Context(), p, r, image.unpack), api.ConfigInvalid, "in it")
 		}
 	})
 }
 
 // usage fails unless the instance takes between least and most bytes, of total.
-func usage(t *testing.T, m *Manager, p Pool, r Root, least, most, total int64) {
+func usage(t *testing.T, m *Manager, p Pool, r Volume, least, most, total int64) {
 	t.Helper()
-	used, of, err := m.RootUsage(t.Context(), p, r)
+	used, of, err := m.VolumeUsage(t.Context(), p, r)
 	if err != nil || used < least || used > most || of != total {
 		t.Errorf("it takes %d of %d, %v", used, of, err)
 	}
@@ -390,21 +392,21 @@ func TestInstancesOfOneImageAreMountedTogetherOnEveryFileSystem(t *testing.T) {
 	}
 	for _, kind := range []string{"ext4", "xfs", "btrfs"} {
 		t.Run(kind, func(t *testing.T) {
-			if tools("mkfs."+kind) != nil || loadFilesystem(t.Context(), execute, kind) != nil {
+			if requireTools("mkfs."+kind) != nil || loadFilesystem(t.Context(), execute, kind) != nil {
 				t.Skip("this machine cannot make it")
 			}
 			m, _ := newTestManager(t)
 			useFakes(t, m, t.TempDir())
 			p := Pool{ID: "id1", Owner: "me", Name: "pool", Driver: "lvm", Config: map[string]string{"source": "vg0", "volume.size": "320MiB", "volume.block.filesystem": kind}}
-			p = made(t, m, p)
-			image := &tiny{}
+			p = createPool(t, m, p)
+			image := &testImage{}
 			for _, id := range []string{"1", "2"} {
-				must(t, m.CreateRoot(t.Context(), p, instance(id), image.unpack))
-				t.Cleanup(func() { _ = m.DeleteRoot(context.Background(), p, instance(id)) })
-				write(t, filepath.Join(files(t, m, p, instance(id)), "rootfs", "mine of "+id))
+				must(t, m.CreateVolume(t.Context(), p, container(id), image.unpack))
+				t.Cleanup(func() { _ = m.DeleteVolume(context.Background(), p, container(id)) })
+				write(t, filepath.Join(mountPath(t, m, p, container(id)), "rootfs", "mine of "+id))
 			}
 			for _, id := range []string{"1", "2"} {
-				if got := names(t, filepath.Join(files(t, m, p, instance(id)), "rootfs")); got != "bin mine of "+id {
+				if got := names(t, filepath.Join(mountPath(t, m, p, container(id)), "rootfs")); got != "bin mine of "+id {
 					t.Errorf("%s has %s", id, got)
 				}
 			}
@@ -418,13 +420,13 @@ func TestInstancesOfOneImageAreMountedTogetherOnEveryFileSystem(t *testing.T) {
 func TestOddIDsAndFingerprintsAreRefused(t *testing.T) {
 	t.Parallel()
 	m, _ := newTestManager(t)
-	p := made(t, m, small("dir"))
+	p := createPool(t, m, smallPool("dir"))
 	for _, name := range []string{"", ".", "..", "../x", "a/b", ".a", "-a", "a b", "a@b"} {
-		refused(t, m.CreateRoot(t.Context(), p, Root{ID: name}, nil), api.NameInvalid, "Invalid ID")
-		refused(t, m.DeleteRoot(t.Context(), p, Root{ID: name}), api.NameInvalid, "Invalid ID")
-		refused(t, m.DeleteImage(t.Context(), p, name), api.NameInvalid, "Invalid ID")
+		requireError(t, m.CreateVolume(t.Context(), p, ContainerVolume(name), nil), api.NameInvalid, "Invalid ID")
+		requireError(t, m.DeleteVolume(t.Context(), p, ContainerVolume(name)), api.NameInvalid, "Invalid ID")
+		requireError(t, m.DeleteVolume(t.Context(), p, ImageVolume(name)), api.NameInvalid, "Invalid ID")
 		if name != "" {
-			refused(t, m.CreateRoot(t.Context(), p, Root{ID: "1", Image: name}, nil), api.NameInvalid, "Invalid ID")
+			requireError(t, m.CreateVolume(t.Context(), p, Volume{Kind: KindContainer, ID: "1", Image: name}, nil), api.NameInvalid, "Invalid ID")
 		}
 	}
 }

@@ -13,126 +13,137 @@ import (
 	"incusd/internal/durable"
 )
 
-// The trees of the drivers dir and btrfs are folders. Only root can look into them: programs in them may run with the
-// rights of their owner, and nobody else on this machine may call these.
+// The volumes of the dir and btrfs drivers are directories below the pool's root. A block volume is a directory with
+// a disk image in it.
 
-// in returns the place of a tree in a pool's folder.
-func (t tree) in(root string) string { return filepath.Join(root, t.folder, t.name) }
+// containerMode keeps other users of the host from running the setuid programs in a container or image volume.
+const containerMode = 0o700
 
-// begun returns the place of a tree that is not finished, or that is being removed.
-func (t tree) begun(root string) string { return filepath.Join(root, t.folder, t.name+unfinished) }
-
-// makeFolderTree calls make for the unfinished place, and then gives the tree its own. When make returns, the files have to
-// be on the disk: else a power cut could leave the name, and files without their data.
-func makeFolderTree(root string, t tree, make func(begun string) error) error {
-	if err := os.MkdirAll(filepath.Join(root, t.folder), 0o700); err != nil {
-		return err
+func findDirectory(root string, v Volume) (path string, found bool, err error) {
+	path = v.pathIn(root)
+	if _, err = os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+		return path, false, nil
 	}
-	if err := make(t.begun(root)); err != nil {
-		return err
-	}
-	return os.Rename(t.begun(root), t.in(root))
+	return path, err == nil, err
 }
 
-// dropFolderTree removes a tree. It first takes its name away, so that no half of it is ever taken for the whole.
-func dropFolderTree(root string, t tree, remove func(path string) error) error {
-	if err := remove(t.begun(root)); err != nil {
-		return err
-	}
-	if err := checkNoMounts(t.in(root)); err != nil {
-		return err
-	}
-	switch err := os.Rename(t.in(root), t.begun(root)); {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
-	case t.folder == instancesFolder && (errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)):
-		return remove(t.in(root)) // unlike an image, a deleted instance is never used again
-	case err != nil:
-		return err
-	}
-	if err := durable.Sync(filepath.Join(root, t.folder)); err != nil {
-		return err
-	}
-	return remove(t.begun(root))
-}
-
-func hasFolderTree(root string, t tree) (bool, error) {
-	_, err := os.Lstat(t.in(root))
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	return err == nil, err
-}
-
-func folderNames(path string) ([]string, error) {
-	entries, err := os.ReadDir(path)
+func listDirectories(root, dir string) ([]string, error) {
+	entries, err := os.ReadDir(filepath.Join(root, dir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	var found []string
+	var names []string
 	for _, e := range entries {
-		found = append(found, e.Name())
+		names = append(names, e.Name())
 	}
-	return found, nil
+	return names, nil
 }
 
-// emptyRoot is the filler of an instance that is made from nothing.
-func emptyRoot(_ context.Context, into string) error {
-	return os.Mkdir(filepath.Join(into, "rootfs"), 0o755)
-}
-
-func (d *dirDriver) clones(Pool) bool { return true }
-
-func (d *dirDriver) instant(Pool) bool { return false }
-
-func (d *dirDriver) rootSize(p Pool, r Root) (uint64, error) {
-	if r.Size != "" && r.EnforceSize {
-		return 0, api.Errorf(api.ConfigInvalid, "The project's limits.disk depends on the root disk's size, but the dir pool %q cannot limit it", p.Name).
-			WithHint("use a btrfs, lvm or zfs pool, or unset the project's limits.disk and limits.disk.pool.%s", p.Name)
+// checkDirectory refuses a new volume whose path is taken.
+func checkDirectory(root string, v Volume) error {
+	path, found, err := findDirectory(root, v)
+	if found {
+		return api.Errorf(api.Conflict, "The storage volume %q cannot be made: '%s' is there already", v.Name, path).
+			WithHint("move it away, or choose another name; nothing in it was touched")
 	}
-	return 0, nil
+	return err
 }
 
-func (d *dirDriver) hasTree(_ context.Context, p Pool, t tree) (bool, error) {
-	return hasFolderTree(d.root(p), t)
+// createParentDir creates the directory that holds the volumes of v's kind.
+func createParentDir(root string, v Volume) error {
+	if v.Kind == KindCustom {
+		return os.MkdirAll(filepath.Join(root, v.dir()), 0o711) // see openDirectory
+	}
+	return os.MkdirAll(filepath.Join(root, v.dir()), containerMode)
 }
 
-func (d *dirDriver) names(_ context.Context, p Pool, folder string) ([]string, error) {
-	return folderNames(filepath.Join(d.root(p), folder))
-}
-
-func (d *dirDriver) makeTree(ctx context.Context, p Pool, t tree, _ uint64, fill filler) error {
-	return makeFolderTree(d.root(p), t, func(begun string) error {
-		if err := os.Mkdir(begun, 0o700); err != nil {
+// createDirectory creates a volume's directory with mkdir, and durably writes its initial content.
+func createDirectory(ctx context.Context, root string, p Pool, v Volume, fill Filler, mkdir func(path string) error) error {
+	path := v.pathIn(root)
+	if err := createParentDir(root, v); err != nil {
+		return err
+	}
+	if err := mkdir(path); err != nil {
+		return err
+	}
+	if v.Kind != KindCustom {
+		if err := os.Chmod(path, containerMode); err != nil {
 			return err
 		}
-		if err := fill(ctx, begun); err != nil {
+	}
+	switch {
+	case fill != nil:
+		return fillAndSync(ctx, path, fill)
+	case !v.isBlock():
+		return errors.Join(setInitial(path, v), durable.Sync(path))
+	}
+	size, err := v.capacity(p)
+	if err != nil {
+		return err
+	}
+	file, err := os.OpenFile(blockFile(root, v), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	return errors.Join(file.Truncate(int64(size)), file.Sync(), file.Close(), durable.Sync(path))
+}
+
+// openDirectory returns the path of a volume. The owner and mode of a custom volume are the user's, so access to it is
+// restricted at its parent.
+func openDirectory(root string, v Volume) (string, error) {
+	if v.Kind != KindCustom {
+		return v.pathIn(root), nil
+	}
+	return v.pathIn(root), os.Chmod(filepath.Join(root, v.dir()), containerMode)
+}
+
+// blockFile returns the disk image of a block volume.
+func blockFile(root string, v Volume) string { return filepath.Join(v.pathIn(root), "root.img") }
+
+// planBlockFile is PlanResize for a disk image. It never returns nil, because an interrupted resize may lack its sync.
+func planBlockFile(root string, p Pool, v Volume) (*Resize, error) {
+	size, err := v.capacity(p)
+	if err != nil {
+		return nil, err
+	}
+	info, err := os.Stat(blockFile(root, v))
+	if err != nil {
+		return nil, err
+	}
+	r := Resize{From: uint64(info.Size()), To: size}
+	return &r, checkGrowth(v, r)
+}
+
+// deleteDirectory deletes a volume with remove. It first moves the volume to its staging name, so that a partly deleted
+// volume is never mistaken for a complete one.
+func deleteDirectory(root string, v Volume, remove func(path string) error) error {
+	path, staging := v.pathIn(root), v.staging().pathIn(root)
+	if err := remove(staging); err != nil || staging == path {
+		return err
+	}
+	if err := checkNoMounts(path); err != nil {
+		return err
+	}
+	switch err := os.Rename(path, staging); {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case v.Kind == KindContainer && (errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)):
+		return remove(path) // unlike an image, a deleted container volume is never used again
+	case err != nil:
+		return err
+	}
+	if err := durable.Sync(filepath.Dir(path)); err != nil {
+		return err
+	}
+	return remove(staging)
+}
+
+// removeVolumeDirs removes all volumes below a pool's root.
+func removeVolumeDirs(root string) error {
+	for _, dir := range volumeDirs {
+		if err := removeAll(filepath.Join(root, dir)); err != nil {
 			return err
 		}
-		return durable.SyncFS(begun)
-	})
-}
-
-// cloneTree copies the files. Where the file system can do it, the copies share their blocks with the originals.
-func (d *dirDriver) cloneTree(ctx context.Context, p Pool, from, to tree, _ uint64) error {
-	return makeFolderTree(d.root(p), to, func(begun string) error {
-		if _, err := d.run(ctx, "cp", "--archive", "--reflink=auto", from.in(d.root(p)), begun); err != nil {
-			return err
-		}
-		return durable.SyncFS(begun)
-	})
-}
-
-func (d *dirDriver) openTree(_ context.Context, p Pool, t tree) (string, error) {
-	return t.in(d.root(p)), nil
-}
-
-func (d *dirDriver) limitTree(context.Context, Pool, tree, uint64) error { return nil }
-
-func (d *dirDriver) treeUsage(context.Context, Pool, tree) (used, total int64, err error) {
-	return -1, 0, nil
-}
-
-func (d *dirDriver) dropTree(_ context.Context, p Pool, t tree) error {
-	return dropFolderTree(d.root(p), t, removeTree)
+	}
+	return nil
 }

@@ -1,33 +1,28 @@
-// Package storage makes storage pools and volumes on this machine.
+// Package storage manages the storage pools and volumes of this host.
 //
-// It has a driver for each kind of pool behind one small interface. A Manager chooses the driver, and does one thing at
-// a time in each pool. A schema says which keys a pool and a volume may have, and which keys each member has for
-// itself.
+// A [Manager] validates, locks, stages and syncs; a driver for each type of pool does the rest, behind the interfaces
+// in driver.go. A [Volume] is a custom volume, a container's root volume or an unpacked image, and every operation takes
+// any of these kinds. A pool unpacks each image once and clones container volumes from it. The schema defines the keys
+// of pools and volumes, and which of them are member-specific.
 //
-// What always holds:
+// These invariants hold:
 //
-//   - Nothing that was there before a pool or volume is removed or overwritten, neither when the pool or volume is made
-//     nor when it is removed.
-//   - A creation that fails has undone what it did.
-//   - Removing is harmless if only half of the pool or volume is there, or nothing.
-//   - If a driver lacks a tool, kernel support or rights on this machine, it says so and does nothing.
+//   - Neither creating nor deleting a pool or volume removes or overwrites data that existed before it.
+//   - A failed creation is rolled back.
+//   - Deletion is idempotent, and also removes the remains of an interrupted creation.
+//   - A change is durable when its method returns.
+//   - A driver that lacks tools, kernel support or privileges reports that and changes nothing.
 //
-// Each pool has a mark with the pool's ID and that of its owner. The driver sets the mark before it writes anything
-// else, and removes it last. The mark is a file in the root of a folder or file system, a tag in LVM, a property in
-// ZFS, or a second name of a loop file. A driver uses, measures and removes only what has the pool's mark. That has
-// three effects:
+// Every pool has a marker with its ID and its owner's: a file in the root of a directory or file system, an LVM tag, a
+// ZFS property, or a hard link to a loop file. The driver writes the marker first and removes it last, and touches only
+// what has the marker. Therefore:
 //
-//   - Two pools never share a place.
-//   - If a disk is not mounted, nothing below its mount point is written or removed.
-//   - What a crash leaves either has the mark, or has a name with the pool's ID and is empty. Removing the pool finds both.
+//   - Two pools never share a location.
+//   - Nothing is written or removed below the mount point of a missing disk.
+//   - The remains of a crash have the marker, or are empty and have the pool's ID in their name. Deletion finds both.
 //
-// An instance has its files in a volume of its own, which is called its root. A pool unpacks each image once, and clones
-// the roots from that. Work on roots and images goes on while the pool's other volumes change; only the removal of the
-// pool waits for it, and is refused while there are roots.
+// The tests run dir and btrfs for real, and LVM and ZFS against fakes of their tools. test/vm runs the conformance suite
+// on all four real drivers.
 //
-// Tests run the drivers dir and btrfs for real. The drivers lvm and zfs call the tools of the system. If the machine
-// that runs the tests lacks these, the command lines are tested, and the work on instances with fakes that keep volumes in
-// files; docs/compatibility.md says so.
-//
-// The package knows nothing of clusters, of other members, or of who asks.
+// The package knows nothing of clusters, other members or authorization.
 package storage

@@ -21,41 +21,31 @@ import (
 // Not every machine that runs the tests has LVM or zfs. The fakes here answer like their tools, and keep the files of the
 // volumes in a folder. So the rest is real: file systems, mounts and copies.
 
-// A working driver does not look for its tools.
-type working struct{ driver }
-
-func (working) available(context.Context) (string, error) { return "1", nil }
-
 // useFakes gives the Manager the volume group vg0 and the zpool tank, which have their volumes in the folder dir.
 func useFakes(t *testing.T, m *Manager, dir string) {
 	t.Helper()
 	must(t, errors.Join(os.Mkdir(filepath.Join(dir, "lvm"), 0o700), os.Mkdir(filepath.Join(dir, "zfs"), 0o700)))
 	lvm := &fakeLVM{dir: filepath.Join(dir, "lvm"), volumes: map[string]string{}}
 	zfs := &fakeZFS{dir: filepath.Join(dir, "zfs"), all: map[string]*dataset{"tank": {}}}
-	at := place{m.cfg.Dir}
-	m.drivers["lvm"], m.drivers["zfs"] = working{&lvmDriver{at, lvm.run}}, working{&zfsDriver{at, zfs.run}}
+	m.drivers["lvm"], m.drivers["zfs"] = &lvmDriver{host{m.cfg.Dir, lvm.run}}, &zfsDriver{host{m.cfg.Dir, zfs.run}}
+	m.available.Store("lvm", true) // the real tools need not be installed
+	m.available.Store("zfs", true)
 }
 
-// restarted returns the Manager of a daemon that was started anew. Its drivers call the same tools as before, by what wrap
-// makes of them.
+// restarted returns the Manager of a restarted daemon. Its drivers call the same tools as those of m, through wrap.
 func restarted(m *Manager, wrap func(runner) runner) *Manager {
 	next := New(m.cfg)
 	for name, d := range m.drivers {
+		next.available.Store(name, true)
 		switch d := d.(type) {
 		case *dirDriver:
-			next.drivers[name] = &dirDriver{d.place, wrap(d.run)}
+			next.drivers[name] = &dirDriver{host{d.dir, wrap(d.run)}}
 		case *btrfsDriver:
-			next.drivers[name] = &btrfsDriver{d.place, wrap(d.run)}
+			next.drivers[name] = &btrfsDriver{host{d.dir, wrap(d.run)}}
 		case *lvmDriver:
-			next.drivers[name] = &lvmDriver{d.place, wrap(d.run)}
+			next.drivers[name] = &lvmDriver{host{d.dir, wrap(d.run)}}
 		case *zfsDriver:
-			next.drivers[name] = &zfsDriver{d.place, wrap(d.run)}
-		case working:
-			if lvm, ok := d.driver.(*lvmDriver); ok {
-				next.drivers[name] = working{&lvmDriver{lvm.place, wrap(lvm.run)}}
-			} else if zfs, ok := d.driver.(*zfsDriver); ok {
-				next.drivers[name] = working{&zfsDriver{zfs.place, wrap(zfs.run)}}
-			}
+			next.drivers[name] = &zfsDriver{host{d.dir, wrap(d.run)}}
 		}
 	}
 	return next
@@ -237,7 +227,7 @@ type fakeZFS struct {
 }
 
 type dataset struct {
-	folder   string
+	dir      string
 	values   map[string]string
 	origin   *dataset
 	deferred bool // the snapshot goes with its last clone
@@ -251,10 +241,13 @@ func (f *fakeZFS) run(ctx context.Context, name string, args ...string) (string,
 		if what == nil {
 			return "", fmt.Errorf("mount: there is no %s", args[2])
 		}
-		return execute(ctx, "mount", "--bind", what.folder, args[3])
+		return execute(ctx, "mount", "--bind", what.dir, args[3])
 	}
 	if name == "zpool" {
 		return "", nil
+	}
+	if slices.Contains(args, sendReceive) { // -c SCRIPT sh SNAPSHOT BASE receive ...
+		return "", f.receive(ctx, args[3], args[6:])
 	}
 	if name != "zfs" {
 		return execute(ctx, name, args...)
@@ -301,6 +294,19 @@ func (f *fakeZFS) run(ctx context.Context, name string, args ...string) (string,
 	return "", fmt.Errorf("the fake does not know zfs %v", args)
 }
 
+// receive creates an independent dataset with a copy of a snapshot.
+func (f *fakeZFS) receive(ctx context.Context, snapshot string, args []string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	given, rest := options(args, "-u")
+	if err := f.add(ctx, "clone", []string{snapshot, rest[0]}, given); err != nil {
+		return err
+	}
+	f.all[rest[0]].origin = nil
+	_, name, _ := strings.Cut(snapshot, "@")
+	return f.add(ctx, "snapshot", []string{rest[0] + "@" + name}, nil)
+}
+
 func (f *fakeZFS) list(target string, given map[string]string) string {
 	out := ""
 	for _, name := range slices.Sorted(maps.Keys(f.all)) {
@@ -333,7 +339,7 @@ func (f *fakeZFS) clones(snapshot *dataset) []string {
 func (f *fakeZFS) add(ctx context.Context, how string, rest []string, given map[string]string) error {
 	f.last++
 	name := rest[len(rest)-1]
-	made := &dataset{folder: filepath.Join(f.dir, fmt.Sprint(f.last)), values: map[string]string{"guid": fmt.Sprint(f.last), "used": "4096", "quota": "0", "refquota": "0", "referenced": "4096"}}
+	made := &dataset{dir: filepath.Join(f.dir, fmt.Sprint(f.last)), values: map[string]string{"guid": fmt.Sprint(f.last), "used": "4096", "quota": "0", "refquota": "0", "referenced": "4096"}}
 	for _, option := range strings.Fields(given["-o"]) {
 		key, value, _ := strings.Cut(option, "=")
 		made.values[key] = value
@@ -346,19 +352,19 @@ func (f *fakeZFS) add(ctx context.Context, how string, rest []string, given map[
 		if made.origin == nil {
 			return fmt.Errorf("zfs: there is no %s", rest[0])
 		}
-		from = made.origin.folder
+		from = made.origin.dir
 	case "snapshot":
 		parent, _, _ = strings.Cut(name, "@")
-		from = f.all[parent].folder
+		from = f.all[parent].dir
 	}
 	if f.all[parent] == nil {
 		return fmt.Errorf("zfs: there is no %s", parent)
 	}
 	f.all[name] = made
 	if from == "" {
-		return os.Mkdir(made.folder, 0o755)
+		return os.Mkdir(made.dir, 0o755)
 	}
-	_, err := execute(ctx, "cp", "--archive", from, made.folder)
+	_, err := execute(ctx, "cp", "--archive", from, made.dir)
 	return err
 }
 

@@ -28,7 +28,8 @@ var (
 // thinLVM stands for the driver of an existing LVM pool with a thin pool.
 const thinLVM = "lvm-thin"
 
-// forSources returns a gap of pools with these kinds of source. It goes by the text, as the source may be another member's.
+// forSources returns a gap of pools with these kinds of source. It does not inspect the source, which may be on
+// another member.
 func forSources(reason string, kinds ...string) support.Gap {
 	return support.Gap{Reason: reason, When: func(s support.Setting) bool {
 		kind := "name"

@@ -1,33 +1,29 @@
 package storage
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode"
 
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
-// lvmDriver makes a pool in a volume group, which is in a loop file, on a block device, or exists already. Volumes are
-// logical volumes. They are thin ones unless lvm.use_thinpool is false. Everything that the driver makes has a tag of
-// the pool from its beginning.
-type lvmDriver struct {
-	place
-	run runner
-}
+// lvmDriver keeps a pool in a volume group, which it creates in a loop file or on a block device unless the source names
+// an existing one. Volumes are logical volumes, thin unless lvm.use_thinpool is false. Everything that the driver creates
+// has the pool's tag from the start.
+type lvmDriver struct{ host }
 
-// defaultThinPool is the name of the thin pool, unless lvm.thinpool_name is set.
+// defaultThinPool is the default of lvm.thinpool_name.
 const defaultThinPool = "IncusThinPool"
 
-func (d *lvmDriver) available(ctx context.Context) (string, error) {
-	if err := errors.Join(asRoot(), tools("lvm", "vgcreate", "lvcreate", "mkfs.ext4", "resize2fs", "losetup", "wipefs", "blkid", "unshare")); err != nil {
+func (d *lvmDriver) Available(ctx context.Context) (string, error) {
+	if err := errors.Join(requireRoot(), requireTools("lvm", "vgcreate", "lvcreate", "mkfs.ext4", "resize2fs", "losetup", "wipefs", "blkid", "unshare")); err != nil {
 		return "", err
 	}
 	if err := loadModule(ctx, d.run, "dm-mod", "/proc/misc", "device-mapper"); err != nil {
@@ -45,6 +41,11 @@ func (d *lvmDriver) available(ctx context.Context) (string, error) {
 	return strings.TrimSpace(out), nil
 }
 
+// Features caches no images without a thin pool, where each would reserve its full size and clones would be copies.
+func (d *lvmDriver) Features(p Pool) Features {
+	return Features{CachesImages: d.thinPool(p) != "", LimitsSize: true}
+}
+
 // group returns the name of the volume group.
 func (d *lvmDriver) group(p Pool) string {
 	switch {
@@ -56,6 +57,7 @@ func (d *lvmDriver) group(p Pool) string {
 	return p.Name
 }
 
+// thinPool returns the name of the thin pool, or "" if the pool uses none.
 func (d *lvmDriver) thinPool(p Pool) string {
 	switch {
 	case isOff(p.Config, "lvm.use_thinpool"):
@@ -66,17 +68,17 @@ func (d *lvmDriver) thinPool(p Pool) string {
 	return defaultThinPool
 }
 
-// tagPrefix is the beginning of the tags of all pools.
+// tagPrefix begins all tags that the driver sets.
 const tagPrefix = "incus-"
 
-// tag returns the tag of the group that the pool uses, and of the thin pool and the volumes that it has made.
+// tag marks the pool's volume group and the logical volumes that the pool has created.
 func (d *lvmDriver) tag(p Pool) string { return tagPrefix + p.key() }
 
-// madeTag returns the second tag of a group that the pool has made itself. Only such a group is removed with the pool.
-func (d *lvmDriver) madeTag(p Pool) string { return tagPrefix + "made-" + p.key() }
+// createdTag marks a volume group that the pool has created. Only such a group is removed with the pool.
+func (d *lvmDriver) createdTag(p Pool) string { return tagPrefix + "made-" + p.key() }
 
-// tags lists the tags of a volume group or, if the name has a "/", of a logical volume. It fails if there is none of
-// that name.
+// tags lists the tags of a volume group or, if the name contains a slash, of a logical volume. It fails if that does not
+// exist.
 func (d *lvmDriver) tags(ctx context.Context, name string) ([]string, error) {
 	tool, column := "vgs", "vg_tags"
 	if strings.Contains(name, "/") {
@@ -86,7 +88,7 @@ func (d *lvmDriver) tags(ctx context.Context, name string) ([]string, error) {
 	return strings.FieldsFunc(out, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }), err
 }
 
-func (d *lvmDriver) check(ctx context.Context, p Pool) error {
+func (d *lvmDriver) CheckPool(ctx context.Context, p Pool) error {
 	group := d.group(p)
 	tags, err := d.tags(ctx, group)
 	if p.isNamed() {
@@ -107,7 +109,7 @@ func (d *lvmDriver) check(ctx context.Context, p Pool) error {
 	return checkDevice(ctx, d.run, p)
 }
 
-// checkGroup refuses an existing group that the pool cannot use.
+// checkGroup refuses an existing volume group that the pool cannot use.
 func (d *lvmDriver) checkGroup(ctx context.Context, p Pool, tags []string) error {
 	group := d.group(p)
 	if at := slices.IndexFunc(tags, func(tag string) bool { return strings.HasPrefix(tag, tagPrefix) }); at >= 0 {
@@ -125,8 +127,7 @@ func (d *lvmDriver) checkGroup(ctx context.Context, p Pool, tags []string) error
 	return err
 }
 
-// hasThinPool reports whether the pool uses a thin pool that existed before it. It fails if the name belongs to
-// something else.
+// hasThinPool reports whether the pool uses an existing thin pool. It fails if another type of volume has that name.
 func (d *lvmDriver) hasThinPool(ctx context.Context, p Pool) (bool, error) {
 	thin := d.thinPool(p)
 	if thin == "" || !p.isNamed() {
@@ -134,7 +135,7 @@ func (d *lvmDriver) hasThinPool(ctx context.Context, p Pool) (bool, error) {
 	}
 	attributes, err := d.run(ctx, "lvs", "--noheadings", "-o", "lv_attr", d.group(p)+"/"+thin)
 	if err != nil {
-		return false, nil // if it is there all the same, lvcreate refuses to make it
+		return false, nil // if it does exist, lvcreate fails
 	}
 	if !strings.HasPrefix(strings.TrimSpace(attributes), "t") {
 		return false, api.Errorf(api.ConfigInvalid, "The logical volume '%s/%s' is no thin pool", d.group(p), thin).WithHint("choose another lvm.thinpool_name")
@@ -142,7 +143,7 @@ func (d *lvmDriver) hasThinPool(ctx context.Context, p Pool) (bool, error) {
 	return true, nil
 }
 
-func (d *lvmDriver) create(ctx context.Context, p Pool) (map[string]string, error) {
+func (d *lvmDriver) CreatePool(ctx context.Context, p Pool) (map[string]string, error) {
 	group := d.group(p)
 	chosen := map[string]string{"lvm.vg_name": group, "source": group}
 	if p.isNamed() {
@@ -157,10 +158,37 @@ func (d *lvmDriver) create(ctx context.Context, p Pool) (map[string]string, erro
 		return chosen, nil
 	}
 	chosen["lvm.thinpool_name"] = thin
-	if there, err := d.hasThinPool(ctx, p); err != nil || there {
+	if found, err := d.hasThinPool(ctx, p); err != nil || found {
 		return chosen, err
 	}
 	return chosen, d.createThinPool(ctx, p, group, thin)
+}
+
+func (d *lvmDriver) createGroup(ctx context.Context, p Pool, chosen map[string]string) error {
+	device := p.Config["source"]
+	if d.isLoop(p) {
+		size, err := d.createLoop(p)
+		if err != nil {
+			return err
+		}
+		if device, err = d.attachLoop(ctx, p); err != nil {
+			return err
+		}
+		maps.Copy(chosen, chosenSize(p, size))
+		chosen["source"] = d.loopFile(p)
+	} else if err := wipe(ctx, d.run, p); err != nil {
+		return err
+	}
+	args := []string{"--addtag", d.tag(p), "--addtag", d.createdTag(p)}
+	if size := p.Config["lvm.metadata_size"]; size != "" {
+		bytes, err := ParseSize(size)
+		if err != nil {
+			return err
+		}
+		args = append(args, "--metadatasize", sectors(bytes))
+	}
+	_, err := d.run(ctx, "vgcreate", append(args, d.group(p), device)...)
+	return err
 }
 
 func (d *lvmDriver) createThinPool(ctx context.Context, p Pool, group, thin string) error {
@@ -180,11 +208,11 @@ func (d *lvmDriver) createThinPool(ctx context.Context, p Pool, group, thin stri
 	return err
 }
 
-// sectors returns a size as LVM accepts it: in bytes, and a multiple of 512.
+// sectors formats a size for LVM: in bytes, rounded up to whole sectors.
 func sectors(bytes uint64) string { return decimal(roundUp(bytes, 512)) + "B" }
 
-// stripes returns the arguments that spread a logical volume over several disks. Thin volumes are spread like their
-// thin pool. For the thin pool the values for new volumes count.
+// stripes returns the striping arguments of lvcreate. Thin volumes have the stripes of their thin pool, which takes them
+// from the pool's volume defaults.
 func stripes(config map[string]string) ([]string, error) {
 	var args []string
 	if count := config["lvm.stripes"]; count != "" {
@@ -200,36 +228,9 @@ func stripes(config map[string]string) ([]string, error) {
 	return args, nil
 }
 
-func (d *lvmDriver) createGroup(ctx context.Context, p Pool, chosen map[string]string) error {
-	device := p.Config["source"]
+func (d *lvmDriver) MountPool(ctx context.Context, p Pool) error {
 	if d.isLoop(p) {
-		size, err := d.createLoop(p)
-		if err != nil {
-			return err
-		}
-		if device, err = d.attachLoop(ctx, d.run, p); err != nil {
-			return err
-		}
-		maps.Copy(chosen, chosenSize(p, size))
-		chosen["source"] = d.loopFile(p)
-	} else if err := wipe(ctx, d.run, p); err != nil {
-		return err
-	}
-	args := []string{"--addtag", d.tag(p), "--addtag", d.madeTag(p)}
-	if size := p.Config["lvm.metadata_size"]; size != "" {
-		bytes, err := ParseSize(size)
-		if err != nil {
-			return err
-		}
-		args = append(args, "--metadatasize", sectors(bytes))
-	}
-	_, err := d.run(ctx, "vgcreate", append(args, d.group(p), device)...)
-	return err
-}
-
-func (d *lvmDriver) mount(ctx context.Context, p Pool) error {
-	if d.isLoop(p) {
-		if _, err := d.attachLoop(ctx, d.run, p); err != nil {
+		if _, err := d.attachLoop(ctx, p); err != nil {
 			return err
 		}
 	}
@@ -237,10 +238,10 @@ func (d *lvmDriver) mount(ctx context.Context, p Pool) error {
 	return err
 }
 
-func (d *lvmDriver) present(ctx context.Context, p Pool) error {
+func (d *lvmDriver) CheckPresent(ctx context.Context, p Pool) error {
 	tags, err := d.tags(ctx, d.group(p))
 	switch {
-	case saysNotThere(err):
+	case reportsMissing(err):
 		return api.Errorf(api.Unavailable, "The volume group '%s' isn't there: %v", d.group(p), err).WithHint("attach its disk; the pool comes back by itself")
 	case err == nil && !slices.Contains(tags, d.tag(p)):
 		return api.Errorf(api.Unavailable, "The volume group '%s' isn't the storage pool %q: it lacks the tag %s", d.group(p), p.Name, d.tag(p)).
@@ -249,18 +250,18 @@ func (d *lvmDriver) present(ctx context.Context, p Pool) error {
 	return err
 }
 
-func (d *lvmDriver) found(ctx context.Context, p Pool) bool { return d.present(ctx, p) == nil }
+func (d *lvmDriver) FindPool(ctx context.Context, p Pool) bool { return d.CheckPresent(ctx, p) == nil }
 
-func (d *lvmDriver) release(ctx context.Context, p Pool) error {
-	if err := d.unmountTrees(ctx, d.run, p); err != nil {
+func (d *lvmDriver) ReleasePool(ctx context.Context, p Pool) error {
+	if err := d.unmountAll(ctx, p); err != nil {
 		return err
 	}
 	_, err := d.run(ctx, "vgchange", "--activate", "n", d.group(p))
 	return err
 }
 
-func (d *lvmDriver) update(ctx context.Context, before, next Pool) (map[string]string, error) {
-	return nil, d.growLoop(ctx, d.run, before, next, func(device string) error {
+func (d *lvmDriver) UpdatePool(ctx context.Context, before, next Pool) (map[string]string, error) {
+	return nil, d.growLoop(ctx, before, next, func(device string) error {
 		if _, err := d.run(ctx, "pvresize", device); err != nil {
 			return err
 		}
@@ -274,16 +275,16 @@ func (d *lvmDriver) update(ctx context.Context, before, next Pool) (map[string]s
 	})
 }
 
-// remove decides by the tags alone. The configuration may have changed, and name another group.
-func (d *lvmDriver) remove(ctx context.Context, p Pool) (kept string, err error) {
+// DeletePool trusts only the tags, because the configuration may name another group by now.
+func (d *lvmDriver) DeletePool(ctx context.Context, p Pool) (kept string, err error) {
 	group := d.group(p)
 	tags, err := d.tags(ctx, group)
 	switch {
-	case err != nil && !saysNotThere(err):
+	case err != nil && !reportsMissing(err):
 		return "", err
-	case err != nil: // the group is not there
-	case slices.Contains(tags, d.madeTag(p)):
-		if err := d.unmountTrees(ctx, d.run, p); err != nil {
+	case err != nil: // the group does not exist
+	case slices.Contains(tags, d.createdTag(p)):
+		if err := d.unmountAll(ctx, p); err != nil {
 			return "", err
 		}
 		if _, err := d.run(ctx, "vgremove", "--force", group); err != nil {
@@ -295,22 +296,22 @@ func (d *lvmDriver) remove(ctx context.Context, p Pool) (kept string, err error)
 		kept = fmt.Sprintf("the volume group '%s' has no tag of the pool's", group)
 	}
 	if d.isLoop(p) {
-		also, err := d.removeLoop(ctx, d.run, p)
-		return joinKept(kept, also), err
+		more, err := d.removeLoop(ctx, p)
+		return joinKept(kept, more), err
 	}
 	return kept, d.freeDevice(ctx, p)
 }
 
-// emptyGroup removes what the pool has made in a group that existed before it.
+// emptyGroup removes the pool from a volume group that existed before it.
 func (d *lvmDriver) emptyGroup(ctx context.Context, p Pool) (kept string, err error) {
-	if err := d.unmountTrees(ctx, d.run, p); err != nil {
+	if err := d.unmountAll(ctx, p); err != nil {
 		return "", err
 	}
-	made, err := d.madeTrees(ctx, p)
+	owned, err := d.ownedLogical(ctx, p, containersDir, imagesDir)
 	if err != nil {
 		return "", err
 	}
-	for _, name := range made {
+	for _, name := range owned {
 		if _, err := d.run(ctx, "lvremove", "--force", d.group(p)+"/"+name); err != nil {
 			return "", err
 		}
@@ -324,12 +325,26 @@ func (d *lvmDriver) emptyGroup(ctx context.Context, p Pool) (kept string, err er
 	return kept, err
 }
 
-// removeLogical removes a thin pool or a volume, if the pool has made it.
+// ownedLogical lists the pool's logical volumes in some of volumeDirs.
+func (d *lvmDriver) ownedLogical(ctx context.Context, p Pool, dirs ...string) ([]string, error) {
+	out, err := d.run(ctx, "lvs", "--noheadings", "-o", "lv_name,lv_tags", d.group(p))
+	var names []string
+	for line := range strings.Lines(out) {
+		name, tags, _ := strings.Cut(strings.TrimSpace(line), " ")
+		dir, _, isVolume := strings.Cut(name, "_")
+		if isVolume && slices.Contains(dirs, dir) && slices.Contains(strings.Split(strings.TrimSpace(tags), ","), d.tag(p)) {
+			names = append(names, name)
+		}
+	}
+	return names, err
+}
+
+// removeLogical removes a thin pool or a volume if the pool has created it.
 func (d *lvmDriver) removeLogical(ctx context.Context, p Pool, name string) (kept string, err error) {
 	tags, err := d.tags(ctx, name)
 	switch {
-	case saysNotThere(err):
-		return "", nil // it is not there
+	case reportsMissing(err):
+		return "", nil
 	case err != nil:
 		return "", err
 	case !slices.Contains(tags, d.tag(p)):
@@ -339,14 +354,14 @@ func (d *lvmDriver) removeLogical(ctx context.Context, p Pool, name string) (kep
 	return "", err
 }
 
-// freeDevice removes the physical volume from the pool's block device, if it belongs to no group and so has no data.
+// freeDevice removes the physical volume from the source device if it belongs to no group, and so holds no data.
 func (d *lvmDriver) freeDevice(ctx context.Context, p Pool) error {
-	device := p.asked()
+	device := p.requestedSource()
 	if !strings.HasPrefix(device, "/") {
 		return nil
 	}
 	group, err := d.run(ctx, "pvs", "--noheadings", "-o", "vg_name", device)
-	if saysNotThere(err) || err == nil && strings.TrimSpace(group) != "" {
+	if reportsMissing(err) || err == nil && strings.TrimSpace(group) != "" {
 		return nil // it is not a physical volume, or it belongs to a group
 	}
 	if err != nil {
@@ -356,7 +371,7 @@ func (d *lvmDriver) freeDevice(ctx context.Context, p Pool) error {
 	return err
 }
 
-func (d *lvmDriver) resources(ctx context.Context, p Pool) (*api.ResourcesStoragePool, error) {
+func (d *lvmDriver) PoolResources(ctx context.Context, p Pool) (*api.ResourcesStoragePool, error) {
 	args := []string{"vgs", "--noheadings", "--nosuffix", "--units", "b", "-o", "vg_size,vg_free", d.group(p)}
 	thin := d.thinPool(p)
 	if thin != "" {
@@ -382,168 +397,18 @@ func (d *lvmDriver) resources(ctx context.Context, p Pool) (*api.ResourcesStorag
 	return &api.ResourcesStoragePool{Space: api.ResourcesStoragePoolSpace{Used: uint64(used), Total: uint64(total)}}, nil
 }
 
-// logical returns the name of a volume in the group. Dashes are doubled, as the tools of LVM do it.
-func (d *lvmDriver) logical(v Volume) string {
-	return volumesFolder + "_" + strings.ReplaceAll(v.directory(), "-", "--")
-}
-
-func (d *lvmDriver) checkVolume(ctx context.Context, p Pool, v Volume) error {
-	if v.ContentType != api.VolumeBlock {
-		if err := tools("mkfs." + filesystem(v.Config)); err != nil {
-			return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: %v", "block.filesystem", err).WithHint("install it on this member, or choose another file system")
-		}
+// Sync flushes the physical volumes. LVM writes its metadata with direct I/O, which can leave it in a disk's write cache
+// or, below a loop device, in the page cache.
+func (d *lvmDriver) Sync(ctx context.Context, p Pool) error {
+	if d.isLoop(p) {
+		return syncExisting(d.loopFile(p))
 	}
-	name := d.group(p) + "/" + d.logical(v)
-	if _, err := d.tags(ctx, name); err == nil {
-		return api.Errorf(api.Conflict, "The storage volume %q cannot be made: the logical volume '%s' is there already", v.Name, name).
-			WithHint("rename it, or choose another name; nothing in it was touched")
+	devices, err := d.run(ctx, "vgs", "--noheadings", "-o", "pv_name", d.group(p))
+	switch {
+	case !reportsMissing(err):
+		return errors.Join(err, syncExisting(strings.Fields(devices)...))
+	case isBlockDevice(p.requestedSource()): // the volume group was deleted
+		return durable.Sync(p.requestedSource())
 	}
 	return nil
-}
-
-// filesystem returns the type of a volume's file system.
-func filesystem(config map[string]string) string { return cmp.Or(config["block.filesystem"], "ext4") }
-
-// mkfs has the commands that make the file systems. Their options keep them from writing to unused space, which would
-// take room in a thin pool.
-var mkfs = map[string][]string{
-	"ext4":  {"mkfs.ext4", "-q", "-E", "nodiscard"},
-	"xfs":   {"mkfs.xfs", "-q", "-K"},
-	"btrfs": {"mkfs.btrfs", "--quiet", "--nodiscard"},
-}
-
-func (d *lvmDriver) createVolume(ctx context.Context, p Pool, v Volume) error {
-	size, err := blockSize(v)
-	if err != nil {
-		return err
-	}
-	if err := d.createLogical(ctx, p, d.logical(v), size, v.Config); err != nil || v.ContentType == api.VolumeBlock {
-		return err
-	}
-	if err := d.format(ctx, d.device(p, v), v.Config); err != nil {
-		return err
-	}
-	return d.setInitialOn(ctx, d.run, v, filesystem(v.Config), d.device(p, v))
-}
-
-// createLogical makes a logical volume with the pool's tag.
-func (d *lvmDriver) createLogical(ctx context.Context, p Pool, name string, size uint64, config map[string]string) error {
-	args := []string{"--yes", "--wipesignatures", "y", "--addtag", d.tag(p), "--name", name}
-	if thin := d.thinPool(p); thin != "" {
-		args = append(args, "--virtualsize", sectors(size), "--thinpool", d.group(p)+"/"+thin)
-	} else {
-		striped, err := stripes(config)
-		if err != nil {
-			return err
-		}
-		args = append(append(args, striped...), "--size", sectors(size), d.group(p))
-	}
-	_, err := d.run(ctx, "lvcreate", args...)
-	return err
-}
-
-// format makes the file system that config names.
-func (d *lvmDriver) format(ctx context.Context, device string, config map[string]string) error {
-	command := append(slices.Clone(mkfs[filesystem(config)]), device)
-	_, err := d.run(ctx, command[0], command[1:]...)
-	return err
-}
-
-func (d *lvmDriver) device(p Pool, v Volume) string { return d.deviceOf(p, d.logical(v)) }
-
-func (d *lvmDriver) deviceOf(p Pool, logical string) string {
-	return filepath.Join("/dev", d.group(p), logical)
-}
-
-func (d *lvmDriver) updateVolume(ctx context.Context, p Pool, before, next Volume) error {
-	to := d.logical(next)
-	from, err := whereIs(next, d.logical(before), to, func(volume string) error {
-		_, err := d.tags(ctx, d.group(p)+"/"+volume)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	size, resized, err := newSize(before, next)
-	if err != nil {
-		return err
-	}
-	extend := false
-	if resized {
-		now, unit, err := d.volumeSize(ctx, d.group(p)+"/"+from)
-		if err != nil {
-			return err
-		}
-		size = roundUp(size, unit)
-		if err := checkGrowth(next, now, size); err != nil {
-			return err
-		}
-		extend = size > now
-	}
-	const key = "block.mount_options"
-	if err := remount(ctx, d.run, d.volumeMount(p, before), key, withDiscard(before.Config[key]), withDiscard(next.Config[key])); err != nil {
-		return err
-	}
-	if from != to {
-		if err := unmount(ctx, d.run, d.volumeMount(p, before)); err != nil {
-			return err
-		}
-		if _, err := d.run(ctx, "lvrename", d.group(p), from, to); err != nil {
-			return err
-		}
-	}
-	if extend {
-		if err := d.extend(ctx, p, to, size); err != nil {
-			return err
-		}
-	}
-	if !resized || next.ContentType == api.VolumeBlock {
-		return nil
-	}
-	return d.growFilesystem(ctx, d.device(p, next)) // an interrupted resize may have extended only the volume
-}
-
-// volumeSize returns the size of a logical volume, and the unit of which the size is a multiple, both in bytes.
-func (d *lvmDriver) volumeSize(ctx context.Context, name string) (size, unit uint64, err error) {
-	return twoNumbers(d.run(ctx, "lvs", "--noheadings", "--nosuffix", "--units", "b", "-o", "lv_size,vg_extent_size", name))
-}
-
-// extend enlarges a logical volume. The new size is durable before a file system can depend on it.
-func (d *lvmDriver) extend(ctx context.Context, p Pool, logical string, size uint64) error {
-	_, err := d.run(ctx, "lvextend", "--size", decimal(size)+"B", d.group(p)+"/"+logical)
-	return syncAfter(ctx, d, p, err)
-}
-
-// growCommands has the scripts that grow a file system, which is mounted at $0, to the size of its device $1.
-var growCommands = map[string]string{
-	"ext4":  `resize2fs "$1"`,
-	"xfs":   `xfs_growfs "$0"`,
-	"btrfs": `btrfs filesystem resize max "$0"`,
-}
-
-// growFilesystem grows a file system, mounted or not, to the size of its device. lvextend --resizefs cannot grow btrfs,
-// prompts for an unmounted xfs, and cannot resume after an interruption.
-func (d *lvmDriver) growFilesystem(ctx context.Context, device string) error {
-	kind, err := d.kindOf(ctx, device)
-	if err != nil {
-		return err
-	}
-	command, ok := growCommands[kind]
-	if !ok {
-		return fmt.Errorf("grow %s: unsupported file system %q", device, kind)
-	}
-	return d.inMount(ctx, d.run, kind, device, command+` && sync -f "$0"`, device)
-}
-
-// kindOf returns the type of the file system on a device.
-func (d *lvmDriver) kindOf(ctx context.Context, device string) (string, error) {
-	kind, err := d.run(ctx, "blkid", "--probe", "--output", "value", "--match-tag", "TYPE", device)
-	return strings.TrimSpace(kind), err
-}
-
-func (d *lvmDriver) removeVolume(ctx context.Context, p Pool, v Volume) (kept string, err error) {
-	if err := unmount(ctx, d.run, d.volumeMount(p, v)); err != nil {
-		return "", err
-	}
-	return d.removeLogical(ctx, p, d.group(p)+"/"+d.logical(v))
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -10,96 +11,147 @@ import (
 	"incusd/api"
 )
 
-// The trees of the driver lvm are logical volumes with a file system. In a thin pool, instances are snapshots of their
-// image, which depend on it no longer. Otherwise each instance gets a volume of its own, and its files are copied or
-// unpacked into that.
-
-func (d *lvmDriver) clones(p Pool) bool { return d.thinPool(p) != "" }
-
-// instant is false, since only a thin pool has snapshots, and not every copy there is one.
-func (d *lvmDriver) instant(Pool) bool { return false }
-
-// rootSize never returns 0, since a logical volume always has a size.
-func (d *lvmDriver) rootSize(p Pool, r Root) (uint64, error) {
-	size, err := limitOf(p, r)
-	if err == nil && size == 0 {
-		size = 10 * gibibyte
+// logicalName returns the name of a volume within its group.
+func logicalName(v Volume) string {
+	if v.Kind == KindCustom {
+		return v.dir() + "_" + strings.ReplaceAll(v.diskName(), "-", "--")
 	}
-	return size, err
+	return v.dir() + "_" + v.diskName()
 }
 
-func (t tree) logical() string { return t.folder + "_" + t.name }
+// logical returns the name of a volume as the tools take it.
+func (d *lvmDriver) logical(p Pool, v Volume) string { return d.group(p) + "/" + logicalName(v) }
 
-func (d *lvmDriver) hasTree(ctx context.Context, p Pool, t tree) (bool, error) {
-	_, err := d.tags(ctx, d.group(p)+"/"+t.logical())
-	if saysNotThere(err) {
-		return false, nil
-	}
-	return err == nil, err
+func (d *lvmDriver) device(p Pool, v Volume) string { return "/dev/" + d.logical(p, v) }
+
+func (d *lvmDriver) FindVolume(ctx context.Context, p Pool, v Volume) (string, bool, error) {
+	_, err := d.tags(ctx, d.logical(p, v))
+	found, err := lookupResult(err)
+	return logicalName(v), found, err
 }
 
-func (d *lvmDriver) names(ctx context.Context, p Pool, folder string) ([]string, error) {
-	made, err := d.madeTrees(ctx, p)
-	var found []string
-	for _, volume := range made {
-		if name, ok := strings.CutPrefix(volume, folder+"_"); ok {
-			found = append(found, name)
+func (d *lvmDriver) ListVolumes(ctx context.Context, p Pool, dir string) ([]string, error) {
+	names, err := d.ownedLogical(ctx, p, dir)
+	for i, name := range names {
+		names[i] = strings.TrimPrefix(name, dir+"_")
+	}
+	return names, err
+}
+
+func (d *lvmDriver) CheckVolume(ctx context.Context, p Pool, v Volume) error {
+	if !v.isBlock() {
+		if err := requireTools("mkfs." + filesystem(v.config(p))); err != nil {
+			return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: %v", "block.filesystem", err).WithHint("install it on this member, or choose another file system")
 		}
 	}
-	return found, err
-}
-
-// madeTrees lists the logical volumes that the pool has made for trees.
-func (d *lvmDriver) madeTrees(ctx context.Context, p Pool) ([]string, error) {
-	out, err := d.run(ctx, "lvs", "--noheadings", "-o", "lv_name,lv_tags", d.group(p))
-	var found []string
-	for line := range strings.Lines(out) {
-		name, tags, _ := strings.Cut(strings.TrimSpace(line), " ")
-		isTree := strings.HasPrefix(name, instancesFolder+"_") || strings.HasPrefix(name, imagesFolder+"_")
-		if isTree && slices.Contains(strings.Split(strings.TrimSpace(tags), ","), d.tag(p)) {
-			found = append(found, name)
-		}
+	_, found, err := d.FindVolume(ctx, p, v)
+	if found {
+		return api.Errorf(api.Conflict, "The storage volume %q cannot be made: the logical volume '%s' is there already", v.Name, d.logical(p, v)).
+			WithHint("rename it, or choose another name; nothing in it was touched")
 	}
-	return found, err
-}
-
-func (d *lvmDriver) makeTree(ctx context.Context, p Pool, t tree, size uint64, fill filler) error {
-	config := VolumeDefaults(p.Driver, api.VolumeFilesystem, p.Config)
-	if size == 0 {
-		var err error
-		if size, err = d.rootSize(p, Root{}); err != nil {
-			return err
-		}
-	}
-	begun := t.logical() + unfinished
-	if err := d.createLogical(ctx, p, begun, size, config); err != nil {
-		return err
-	}
-	device := d.deviceOf(p, begun)
-	if err := d.format(ctx, device, config); err != nil {
-		return err
-	}
-	kind := filesystem(config)
-	if err := d.fillTree(ctx, d.run, p, t, kind, treeOptions(p, kind), device, fill); err != nil {
-		return err
-	}
-	return d.finishTree(ctx, p, t)
-}
-
-// finishTree gives a tree its own name.
-func (d *lvmDriver) finishTree(ctx context.Context, p Pool, t tree) error {
-	_, err := d.run(ctx, "lvrename", d.group(p), t.logical()+unfinished, t.logical())
 	return err
 }
 
-// treeOptions returns the options for mounting a tree. The file system of a clone has the same UUID as that of its
-// image. xfs has to be told that this is right.
-func treeOptions(p Pool, kind string) string {
-	options := withDiscard(p.Config[volumePrefix+"block.mount_options"])
-	if kind == "xfs" {
-		options += ",nouuid"
+// filesystem returns the configured file system type of a volume.
+func filesystem(config map[string]string) string { return cmp.Or(config["block.filesystem"], "ext4") }
+
+// mkfs has the commands that create file systems. They do not discard, which would only cost time on a new volume.
+var mkfs = map[string][]string{
+	"ext4":  {"mkfs.ext4", "-q", "-E", "nodiscard"},
+	"xfs":   {"mkfs.xfs", "-q", "-K"},
+	"btrfs": {"mkfs.btrfs", "--quiet", "--nodiscard"},
+}
+
+func (d *lvmDriver) CreateVolume(ctx context.Context, p Pool, v Volume, fill Filler) error {
+	if err := d.createLogical(ctx, p, v); err != nil || v.isBlock() {
+		return err
 	}
-	return options
+	fsType := filesystem(v.config(p))
+	command := append(slices.Clone(mkfs[fsType]), d.device(p, v))
+	if _, err := d.run(ctx, command[0], command[1:]...); err != nil {
+		return err
+	}
+	if fill == nil {
+		return d.setInitialOn(ctx, v, fsType, d.device(p, v))
+	}
+	return d.fillMounted(ctx, p, v, d.mountSpec(p, v, fsType), fill)
+}
+
+// createLogical creates a logical volume with the pool's tag.
+func (d *lvmDriver) createLogical(ctx context.Context, p Pool, v Volume) error {
+	size, err := v.capacity(p)
+	if err != nil {
+		return err
+	}
+	args := []string{"--yes", "--wipesignatures", "y", "--addtag", d.tag(p), "--name", logicalName(v)}
+	if thin := d.thinPool(p); thin != "" {
+		args = append(args, "--virtualsize", sectors(size), "--thinpool", d.group(p)+"/"+thin)
+	} else {
+		striped, err := stripes(v.config(p))
+		if err != nil {
+			return err
+		}
+		args = append(append(args, striped...), "--size", sectors(size), d.group(p))
+	}
+	_, err = d.run(ctx, "lvcreate", args...)
+	return err
+}
+
+// CloneVolume takes a thin snapshot where it can, and copies the files otherwise; the driver is therefore no Snapshotter.
+// A snapshot cannot be smaller than its origin, and duplicates the UUID of its file system. btrfs does not allow that,
+// and xfs only with a mount option that custom volumes lack.
+func (d *lvmDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
+	r, err := d.compareSize(ctx, p, from, to)
+	if err != nil {
+		return err
+	}
+	fsType, err := d.filesystemOf(ctx, d.device(p, from))
+	if err != nil {
+		return err
+	}
+	if d.thinPool(p) == "" || r.To < r.From || fsType == "btrfs" || from.Kind == KindCustom || to.Kind == KindCustom {
+		return d.copyVolume(ctx, p, from, to)
+	}
+	_, err = d.run(ctx, "lvcreate", "--yes", "--snapshot", "--setactivationskip", "n", "--addtag", d.tag(p), "--name", logicalName(to), d.logical(p, from))
+	if err != nil || r.To == r.From {
+		return err
+	}
+	if err := d.extend(ctx, p, to, r.To); err != nil {
+		return err
+	}
+	return d.fillMounted(ctx, p, to, d.mountSpec(p, to, fsType), func(ctx context.Context, _ string) error {
+		return d.growFilesystem(ctx, d.device(p, to))
+	})
+}
+
+// copyVolume copies the files of a volume into a new one. The source stays mounted, since other copies may be reading it.
+func (d *lvmDriver) copyVolume(ctx context.Context, p Pool, from, to Volume) error {
+	source, err := d.MountVolume(ctx, p, from)
+	if err != nil {
+		return err
+	}
+	return d.CreateVolume(ctx, p, to, func(ctx context.Context, dir string) error {
+		_, err := d.run(ctx, "cp", "--archive", source+"/.", dir)
+		return err
+	})
+}
+
+func (d *lvmDriver) RenameVolume(ctx context.Context, p Pool, from, to Volume) error {
+	if err := d.unmountVolumes(ctx, p, from); err != nil {
+		return err
+	}
+	_, err := d.run(ctx, "lvrename", d.group(p), logicalName(from), logicalName(to))
+	return err
+}
+
+const mountOptionsKey = "block.mount_options"
+
+func (d *lvmDriver) mountSpec(p Pool, v Volume, fsType string) mountSpec {
+	options := withDiscard(v.config(p)[mountOptionsKey])
+	if fsType == "xfs" && v.Kind != KindCustom {
+		options += ",nouuid" // a snapshot has the UUID of its origin
+	}
+	return mountSpec{fsType, options, d.device(p, v)}
 }
 
 // withDiscard adds the mount option that returns the space of deleted files to a thin pool or loop file, unless options
@@ -111,141 +163,66 @@ func withDiscard(options string) string {
 	return strings.TrimSuffix("discard,"+options, ",")
 }
 
-// mountLogical mounts a logical volume. If an earlier release has mounted it, it turns on discard, which xfs only allows
-// at the next mount.
-func (d *lvmDriver) mountLogical(ctx context.Context, p Pool, path, kind, options, device string) error {
-	all, err := mountinfo.GetMounts(nil)
-	if err != nil {
-		return err
-	}
-	point := resolve(path)
-	lacksDiscard := func(m *mountinfo.Info) bool {
-		return m.Mountpoint == point && !strings.Contains(m.VFSOptions, "discard")
-	}
-	if kind != "xfs" && !strings.Contains(options, "nodiscard") && slices.ContainsFunc(all, lacksDiscard) {
-		_, _ = d.run(ctx, "mount", "-o", "remount,discard", path) // the volume is usable without it
-	}
-	return d.mountTree(ctx, d.run, p, path, kind, options, device)
-}
-
-// cloneTree makes a snapshot where that is possible. A snapshot cannot be smaller than its origin, and the kernel would
-// take two btrfs with one UUID for one.
-func (d *lvmDriver) cloneTree(ctx context.Context, p Pool, from, to tree, size uint64) error {
-	now, unit, err := d.volumeSize(ctx, d.group(p)+"/"+from.logical())
-	if err != nil {
-		return err
-	}
-	kind, err := d.kindOf(ctx, d.deviceOf(p, from.logical()))
-	if err != nil {
-		return err
-	}
-	size = roundUp(size, unit)
-	if d.thinPool(p) == "" || kind == "btrfs" || size < now {
-		return d.copyTree(ctx, p, from, to, size)
-	}
-	begun := to.logical() + unfinished
-	if _, err := d.run(ctx, "lvcreate", "--yes", "--snapshot", "--setactivationskip", "n", "--addtag", d.tag(p), "--name", begun, d.group(p)+"/"+from.logical()); err != nil {
-		return err
-	}
-	if size > now {
-		if err := d.extend(ctx, p, begun, size); err != nil {
-			return err
-		}
-		device := d.deviceOf(p, begun)
-		err := d.fillTree(ctx, d.run, p, to, kind, treeOptions(p, kind), device, func(ctx context.Context, _ string) error {
-			return d.growFilesystem(ctx, device)
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return d.finishTree(ctx, p, to)
-}
-
-// copyTree copies the files of a tree into a new logical volume. The source stays mounted, since other copies may be
-// reading it.
-func (d *lvmDriver) copyTree(ctx context.Context, p Pool, from, to tree, size uint64) error {
-	path, err := d.openTree(ctx, p, from)
-	if err != nil {
-		return err
-	}
-	return d.makeTree(ctx, p, to, size, func(ctx context.Context, into string) error {
-		_, err := d.run(ctx, "cp", "--archive", path+"/.", into)
-		return err
-	})
-}
-
-func (d *lvmDriver) openTree(ctx context.Context, p Pool, t tree) (string, error) {
-	path, device := t.in(d.mountpoint(p)), d.deviceOf(p, t.logical())
-	kind, err := d.kindOf(ctx, device)
+// MountVolume also turns on discard for a volume that an earlier release has mounted. xfs only allows that at the next
+// mount.
+func (d *lvmDriver) MountVolume(ctx context.Context, p Pool, v Volume) (string, error) {
+	fsType, err := d.filesystemOf(ctx, d.device(p, v))
 	if err != nil {
 		return "", err
 	}
-	return path, d.mountLogical(ctx, p, path, kind, treeOptions(p, kind), device)
-}
-
-// growingTag marks a tree whose file system may be smaller than its logical volume, so that an interrupted resize resumes.
-const growingTag = tagPrefix + "growing"
-
-func (d *lvmDriver) limitTree(ctx context.Context, p Pool, t tree, size uint64) error {
-	name := d.group(p) + "/" + t.logical()
-	now, unit, err := d.volumeSize(ctx, name)
+	mounts, err := mountinfo.GetMounts(nil)
 	if err != nil {
-		return err
+		return "", err
 	}
-	size = roundUp(size, unit)
-	if err := checkGrowth(Volume{Name: t.name}, now, size); err != nil {
-		return err
+	spec, path := d.mountSpec(p, v, fsType), resolve(v.pathIn(d.mountpoint(p)))
+	lacksDiscard := func(m *mountinfo.Info) bool {
+		return m.Mountpoint == path && !strings.Contains(m.VFSOptions, "discard")
 	}
-	if size > now {
-		if _, err := d.run(ctx, "lvchange", "--addtag", growingTag, name); err != nil {
-			return err
-		}
-		if err := d.extend(ctx, p, t.logical(), size); err != nil {
-			return err
-		}
-	} else if tags, err := d.tags(ctx, name); err != nil || !slices.Contains(tags, growingTag) {
-		return err
+	if fsType != "xfs" && !strings.Contains(spec.options, "nodiscard") && slices.ContainsFunc(mounts, lacksDiscard) {
+		_, _ = d.run(ctx, "mount", "-o", "remount,discard", path) // the volume is usable without it
 	}
-	if _, err := d.openTree(ctx, p, t); err != nil { // the first mount of a clone needs treeOptions
-		return err
-	}
-	if err := d.growFilesystem(ctx, d.deviceOf(p, t.logical())); err != nil {
-		return err
-	}
-	_, err = d.run(ctx, "lvchange", "--deltag", growingTag, name)
-	return err
+	return d.mountVolume(ctx, p, v, spec)
 }
 
-// treeUsage can only tell while the tree is mounted.
-func (d *lvmDriver) treeUsage(ctx context.Context, p Pool, t tree) (used, total int64, err error) {
-	size, _, err := d.volumeSize(ctx, d.group(p)+"/"+t.logical())
+// filesystemOf returns the type of the file system on a device.
+func (d *lvmDriver) filesystemOf(ctx context.Context, device string) (string, error) {
+	fsType, err := d.run(ctx, "blkid", "--probe", "--output", "value", "--match-tag", "TYPE", device)
+	return strings.TrimSpace(fsType), err
+}
+
+func (d *lvmDriver) ConfigureVolume(ctx context.Context, p Pool, v Volume, before map[string]string) error {
+	return remount(ctx, d.run, v.pathIn(d.mountpoint(p)), mountOptionsKey, withDiscard(before[mountOptionsKey]), withDiscard(v.config(p)[mountOptionsKey]))
+}
+
+// VolumeUsage knows the used space only while the volume is mounted.
+func (d *lvmDriver) VolumeUsage(ctx context.Context, p Pool, v Volume) (used, total int64, err error) {
+	size, _, err := d.logicalSize(ctx, p, v)
 	if err != nil {
 		return 0, 0, err
 	}
-	path := t.in(d.mountpoint(p))
+	path := v.pathIn(d.mountpoint(p))
 	if _, mounted, err := mountedAt(path); err != nil || !mounted {
 		return -1, int64(size), err
 	}
-	space, err := measure(path)
+	resources, err := filesystemResources(path)
 	if err != nil {
 		return 0, 0, err
 	}
-	return int64(space.Space.Used), int64(size), nil
+	return int64(resources.Space.Used), int64(size), nil
 }
 
-func (d *lvmDriver) dropTree(ctx context.Context, p Pool, t tree) error {
-	if err := d.unmountTree(ctx, d.run, p, t); err != nil {
-		return err
+// DeleteVolume skips a foreign logical volume with the name of a custom volume, and refuses one with that of another kind.
+func (d *lvmDriver) DeleteVolume(ctx context.Context, p Pool, v Volume) (kept string, err error) {
+	if err := d.unmountVolumes(ctx, p, v.withStaging()...); err != nil {
+		return "", err
 	}
-	for _, name := range []string{t.logical() + unfinished, t.logical()} {
-		kept, err := d.removeLogical(ctx, p, d.group(p)+"/"+name)
-		if err != nil {
-			return err
+	for _, v := range v.withStaging() {
+		if kept, err = d.removeLogical(ctx, p, d.logical(p, v)); err != nil {
+			return "", err
 		}
-		if kept != "" {
-			return api.Errorf(api.Conflict, "The instance or image %s cannot be removed: %s", t.name, kept).WithHint("rename it; nothing in it was touched")
+		if kept != "" && v.Kind != KindCustom {
+			return "", api.Errorf(api.Conflict, "The instance or image %s cannot be removed: %s", v.ID, kept).WithHint("rename it; nothing in it was touched")
 		}
 	}
-	return nil
+	return kept, nil
 }

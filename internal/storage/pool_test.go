@@ -21,9 +21,9 @@ func newTestManager(t *testing.T) (*Manager, string) {
 }
 
 // usable skips the test of a driver that this machine cannot use.
-func usable(t *testing.T, m *Manager, driver string) {
+func requireDriver(t *testing.T, m *Manager, driver string) {
 	t.Helper()
-	if err := m.CheckDriver(t.Context(), driver); *realDrivers {
+	if _, err := m.driver(t.Context(), smallPool(driver)); *realDrivers {
 		must(t, err)
 	} else if err != nil {
 		t.Skip(err)
@@ -31,7 +31,7 @@ func usable(t *testing.T, m *Manager, driver string) {
 }
 
 // small returns a pool of each driver that takes little space.
-func small(driver string) Pool {
+func smallPool(driver string) Pool {
 	p := Pool{ID: "0b1c-" + driver, Owner: "me", Name: "pool", Driver: driver, Config: map[string]string{}}
 	if driver != "dir" {
 		p.Config["size"] = "256MiB"
@@ -73,7 +73,7 @@ func must(t *testing.T, err error) {
 }
 
 // made makes the pool. If the test fails before it has removed the pool, the pool is removed at its end.
-func made(t *testing.T, m *Manager, p Pool) Pool {
+func createPool(t *testing.T, m *Manager, p Pool) Pool {
 	t.Helper()
 	chosen, err := m.CreatePool(t.Context(), p)
 	must(t, err)
@@ -92,14 +92,14 @@ func TestConformancePoolAndVolumeLifecycle(t *testing.T) {
 	for _, driver := range variants() {
 		t.Run(driver, func(t *testing.T) {
 			m, dir := newTestManager(t)
-			ctx, p := t.Context(), small(driver)
-			usable(t, m, p.Driver)
+			ctx, p := t.Context(), smallPool(driver)
+			requireDriver(t, m, p.Driver)
 			must(t, m.DeletePool(ctx, p)) // there is none yet
 			must(t, m.CheckPool(ctx, p))
 			if left := leftovers(t, dir); len(left) > 0 {
 				t.Fatalf("a check has made %v", left)
 			}
-			p = made(t, m, p)
+			p = createPool(t, m, p)
 			if p.Config["source"] == "" {
 				t.Error("nobody is told the source")
 			}
@@ -109,7 +109,7 @@ func TestConformancePoolAndVolumeLifecycle(t *testing.T) {
 			if space.Space.Total == 0 || space.Space.Used > space.Space.Total {
 				t.Errorf("%+v", space)
 			}
-			othersAreRefused(t, m, p)
+			checkOthersAreRefused(t, m, p)
 			volumes(t, m, p)
 			must(t, m.DeletePool(ctx, p))
 			must(t, m.DeletePool(ctx, p))
@@ -121,14 +121,14 @@ func TestConformancePoolAndVolumeLifecycle(t *testing.T) {
 }
 
 // othersAreRefused tries to use an existing pool as another pool, and as the part of another machine.
-func othersAreRefused(t *testing.T, m *Manager, p Pool) {
+func checkOthersAreRefused(t *testing.T, m *Manager, p Pool) {
 	t.Helper()
 	ctx := t.Context()
 	second, elsewhere := p, p
 	second.ID, elsewhere.Owner = "second", "somebody else"
 	for _, other := range []Pool{second, elsewhere} {
 		asked := other
-		asked.Config = small(p.Driver).Config
+		asked.Config = smallPool(p.Driver).Config
 		if _, err := m.CreatePool(ctx, asked); err == nil {
 			t.Error("it was made over another pool")
 		}
@@ -137,7 +137,7 @@ func othersAreRefused(t *testing.T, m *Manager, p Pool) {
 		_, update := m.UpdatePool(ctx, other, other)
 		for what, err := range map[string]error{
 			"mount": m.MountPool(ctx, other), "resources": resources, "update": update, "check volume": m.CheckVolume(ctx, other, v),
-			"create volume": m.CreateVolume(ctx, other, v), "update volume": m.UpdateVolume(ctx, other, v, v), "delete volume": m.DeleteVolume(ctx, other, v),
+			"create volume": m.CreateVolume(ctx, other, v, nil), "update volume": m.UpdateVolume(ctx, other, v, v), "delete volume": m.DeleteVolume(ctx, other, v),
 		} {
 			if !errors.Is(err, api.Unavailable) {
 				t.Errorf("%s of a pool whose place another one has: %v", what, err)
@@ -156,11 +156,11 @@ func volumes(t *testing.T, m *Manager, p Pool) {
 		v := Volume{ID: "v1", Project: "default", Name: "data", ContentType: kind, Config: map[string]string{"size": "32MiB"}}
 		must(t, m.DeleteVolume(ctx, p, v)) // there is none yet
 		must(t, m.CheckVolume(ctx, p, v))
-		must(t, m.CreateVolume(ctx, p, v))
+		must(t, m.CreateVolume(ctx, p, v, nil))
 		if err := m.CheckVolume(ctx, p, v); !errors.Is(err, api.Conflict) {
 			t.Errorf("over a volume that is there: %v", err)
 		}
-		if err := m.CreateVolume(ctx, p, v); !errors.Is(err, api.Conflict) {
+		if err := m.CreateVolume(ctx, p, v, nil); !errors.Is(err, api.Conflict) {
 			t.Errorf("over a volume that is there: %v", err)
 		}
 		next := v
@@ -174,7 +174,7 @@ func volumes(t *testing.T, m *Manager, p Pool) {
 
 func TestPoolThatWasCutOffAtAnyStepCanBeRemovedAndMadeAgain(t *testing.T) {
 	m, dir := newTestManager(t)
-	usable(t, m, "btrfs")
+	requireDriver(t, m, "btrfs")
 	boom := errors.New("cut off")
 	for n := 1; ; n++ {
 		calls := 0
@@ -186,9 +186,9 @@ func TestPoolThatWasCutOffAtAnyStepCanBeRemovedAndMadeAgain(t *testing.T) {
 			}
 			return execute(ctx, name, args...)
 		})
-		_, err := cut.CreatePool(t.Context(), small("btrfs"))
+		_, err := cut.CreatePool(t.Context(), smallPool("btrfs"))
 		finished := err == nil
-		must(t, m.DeletePool(t.Context(), small("btrfs")))
+		must(t, m.DeletePool(t.Context(), smallPool("btrfs")))
 		if left := leftovers(t, dir); len(left) > 0 {
 			t.Fatalf("cut off at step %d: %v", n, left)
 		}
@@ -200,8 +200,8 @@ func TestPoolThatWasCutOffAtAnyStepCanBeRemovedAndMadeAgain(t *testing.T) {
 
 func TestLoopFileGrowsAndDoesNotShrink(t *testing.T) {
 	m, _ := newTestManager(t)
-	usable(t, m, "btrfs")
-	p := made(t, m, small("btrfs"))
+	requireDriver(t, m, "btrfs")
+	p := createPool(t, m, smallPool("btrfs"))
 	next := p
 	next.Config = map[string]string{"source": p.Config["source"], "size": "320MiB"}
 	_, err := m.UpdatePool(t.Context(), p, next)
@@ -216,10 +216,10 @@ func TestLoopFileGrowsAndDoesNotShrink(t *testing.T) {
 
 func TestSmallBtrfsPoolGrowsToASizeThatTheKernelTakes(t *testing.T) {
 	m, _ := newTestManager(t)
-	usable(t, m, "btrfs")
-	tiny := small("btrfs")
+	requireDriver(t, m, "btrfs")
+	tiny := smallPool("btrfs")
 	tiny.Config = map[string]string{"size": "128MiB"}
-	p := made(t, m, tiny)
+	p := createPool(t, m, tiny)
 	next := p
 	next.Config = map[string]string{"source": p.Config["source"], "size": "200MB"}
 	if _, err := m.UpdatePool(t.Context(), p, next); !errors.Is(err, api.ConfigInvalid) || !strings.Contains(err.Error(), "at least 256 MiB") {
@@ -232,8 +232,8 @@ func TestSmallBtrfsPoolGrowsToASizeThatTheKernelTakes(t *testing.T) {
 
 func TestPoolComesBackAfterARestartOfTheMachine(t *testing.T) {
 	m, dir := newTestManager(t)
-	usable(t, m, "btrfs")
-	p := made(t, m, small("btrfs"))
+	requireDriver(t, m, "btrfs")
+	p := createPool(t, m, smallPool("btrfs"))
 	must(t, exec.Command("umount", filepath.Join(dir, "storage-pools", "pool")).Run())
 	must(t, m.MountPool(t.Context(), p))
 	if _, mounted, _ := mountedAt(filepath.Join(dir, "storage-pools", "pool")); !mounted {
@@ -248,7 +248,7 @@ func TestPoolComesBackAfterARestartOfTheMachine(t *testing.T) {
 
 func TestBlockDeviceIsTakenOnlyWhenItIsEmpty(t *testing.T) {
 	m, dir := newTestManager(t)
-	usable(t, m, "btrfs")
+	requireDriver(t, m, "btrfs")
 	disk := filepath.Join(dir, "disk")
 	must(t, os.WriteFile(disk, nil, 0o600))
 	must(t, os.Truncate(disk, 256<<20))
@@ -259,7 +259,7 @@ func TestBlockDeviceIsTakenOnlyWhenItIsEmpty(t *testing.T) {
 	device := strings.TrimSpace(string(out))
 	t.Cleanup(func() { _ = exec.Command("losetup", "--detach", device).Run() })
 	p := Pool{ID: "dev", Name: "pool", Driver: "btrfs", Config: map[string]string{"source": device}}
-	p = made(t, m, p)
+	p = createPool(t, m, p)
 	if p.Config["source"] != device || p.Config["volatile.initial_source"] != device {
 		t.Errorf("%v", p.Config)
 	}
@@ -276,7 +276,7 @@ func TestBlockDeviceIsTakenOnlyWhenItIsEmpty(t *testing.T) {
 		t.Errorf("removing a pool that is not on the device has wiped it: %q", found)
 	}
 	p.Config["source.wipe"] = "true"
-	p = made(t, m, p)
+	p = createPool(t, m, p)
 	must(t, m.DeletePool(t.Context(), p))
 }
 
@@ -285,8 +285,8 @@ func TestFolderOfAUserStaysAsItWas(t *testing.T) {
 	m, dir := newTestManager(t)
 	source := t.TempDir()
 	p := Pool{ID: "1", Name: "pool", Driver: "dir", Config: map[string]string{"source": source}}
-	p = made(t, m, p)
-	must(t, m.CreateVolume(t.Context(), p, Volume{Project: "default", Name: "v", ContentType: api.VolumeFilesystem}))
+	p = createPool(t, m, p)
+	must(t, m.CreateVolume(t.Context(), p, Volume{Project: "default", Name: "v", ContentType: api.VolumeFilesystem}, nil))
 	mine := filepath.Join(source, "mine")
 	must(t, os.WriteFile(mine, []byte("x"), 0o600))
 	must(t, m.DeletePool(t.Context(), p))
@@ -319,7 +319,7 @@ func TestFullDiskIsReportedAndThePoolCanBeMadeLater(t *testing.T) {
 		if m.CheckDriver(t.Context(), driver) != nil {
 			continue
 		}
-		if _, err := m.CreatePool(t.Context(), small(driver)); !errors.Is(err, api.DiskFull) {
+		if _, err := m.CreatePool(t.Context(), smallPool(driver)); !errors.Is(err, api.DiskFull) {
 			t.Errorf("%s on a full disk: %v", driver, err)
 		}
 		if left := leftovers(t, dir); len(left) > 0 {
@@ -327,7 +327,7 @@ func TestFullDiskIsReportedAndThePoolCanBeMadeLater(t *testing.T) {
 		}
 	}
 	must(t, os.Remove(fill))
-	made(t, m, small("dir"))
+	createPool(t, m, smallPool("dir"))
 }
 
 func TestMissingDriverIsReportedWithWhatItLacks(t *testing.T) {

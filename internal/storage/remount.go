@@ -16,31 +16,30 @@ func remount(ctx context.Context, run runner, path, key, before, next string) er
 	if _, err := run(ctx, "mount", "-o", "remount,"+next, path); err != nil {
 		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the file system does not take %q: %v", key, next, err)
 	}
-	for _, off := range dropped(before, next) {
-		// An option that cannot be switched off this way ends with the mount.
+	for _, off := range negateRemoved(before, next) {
+		// An option that cannot be negated lasts until the next unmount.
 		_, _ = run(ctx, "mount", "-o", "remount,"+off, path)
 	}
 	return nil
 }
 
-// opposites has the mount options that switch another one off, where that is not done by "no" before the option.
-var opposites = map[string]string{"ro": "rw", "sync": "async", "noatime": "atime,relatime", "strictatime": "relatime", "commit": "commit=30", "metadata_ratio": "metadata_ratio=0"}
+// negations maps mount options to those that undo them, where the prefix "no" does not.
+var negations = map[string]string{"ro": "rw", "sync": "async", "noatime": "atime,relatime", "strictatime": "relatime", "commit": "commit=30", "metadata_ratio": "metadata_ratio=0"}
 
-// dropped lists the mount options that switch off what is in before and not in next. Leaving an option out when
-// remounting does not switch it off.
-func dropped(before, next string) []string {
+// negateRemoved returns the mount options that undo those in before but not in next. A remount keeps omitted options.
+func negateRemoved(before, next string) []string {
 	var off []string
-	still := strings.Split(next, ",")
+	remaining := strings.Split(next, ",")
 	for _, option := range strings.Split(before, ",") {
 		name, _, _ := strings.Cut(option, "=")
 		same := func(o string) bool { n, _, _ := strings.Cut(o, "="); return n == name }
 		positive, isNo := strings.CutPrefix(name, "no")
 		switch {
-		case name == "" || slices.ContainsFunc(still, same):
+		case name == "" || slices.ContainsFunc(remaining, same):
 		case strings.HasPrefix(name, "compress"):
 			off = append(off, "compress=no")
-		case opposites[name] != "":
-			off = append(off, opposites[name])
+		case negations[name] != "":
+			off = append(off, negations[name])
 		case isNo:
 			off = append(off, positive)
 		default:

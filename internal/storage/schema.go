@@ -9,58 +9,57 @@ import (
 	"incusd/internal/support"
 )
 
-// driverNames has the drivers of this daemon, in the order in which it offers them.
+// driverNames lists the supported drivers, in the order in which they are offered.
 var driverNames = []string{"btrfs", "dir", "lvm", "zfs"}
 
-// remoteDrivers has the drivers of Incus that this daemon does not have.
+// remoteDrivers lists the drivers of Incus that are not supported.
 var remoteDrivers = []string{"ceph", "cephfs", "cephobject", "linstor", "lvmcluster", "truenas"}
 
 // A key is one option of a pool or volume.
 type key struct {
-	name    string
-	rule    rule
-	own     bool   // each member has a value of its own
-	fixed   bool   // cannot be changed once the pool or volume is made
-	driver  string // the driver whose volumes have it; "" for all
-	content string // the content type that has it; "" for both
-	initial bool   // applied only when a volume is created
-	gap     support.Gap
+	name      string
+	rule      rule
+	perMember bool   // member-specific
+	fixed     bool   // immutable after creation
+	driver    string // restricts a volume key to one driver
+	content   string // restricts a volume key to one content type
+	initial   bool   // applied only when a volume is created
+	gap       support.Gap
 }
 
 // poolKeys has the options of all pools under "", and those of each driver's pools.
 var poolKeys = map[string][]key{
 	"": {
-		{name: "source", rule: text, own: true, fixed: true},
-		{name: "source.wipe", rule: boolean, own: true, fixed: true, gap: onlyDisks},
-		{name: "volatile.initial_source", rule: text, own: true},
+		{name: "source", rule: text, perMember: true, fixed: true},
+		{name: "source.wipe", rule: boolean, perMember: true, fixed: true, gap: onlyDisks},
+		{name: "volatile.initial_source", rule: text, perMember: true},
 		{name: "rsync.bwlimit", rule: text, gap: noRsync},
 		{name: "rsync.compression", rule: boolean, gap: noRsync},
 	},
 	"dir": {},
 	"btrfs": {
-		{name: "size", rule: size, own: true, gap: onlyLoop},
+		{name: "size", rule: size, perMember: true, gap: onlyLoop},
 		{name: "btrfs.mount_options", rule: text, gap: ownBtrfs},
 		{name: "btrfs.create_options", rule: text, fixed: true, gap: ownBtrfs},
 	},
 	"lvm": {
-		{name: "size", rule: size, own: true, gap: onlyLoop},
-		{name: "lvm.vg_name", rule: text, own: true, fixed: true},
-		{name: "lvm.thinpool_name", rule: text, own: true, fixed: true, gap: onlyThin},
-		{name: "lvm.vg.force_reuse", rule: boolean, own: true, fixed: true, gap: existingGroup},
+		{name: "size", rule: size, perMember: true, gap: onlyLoop},
+		{name: "lvm.vg_name", rule: text, perMember: true, fixed: true},
+		{name: "lvm.thinpool_name", rule: text, perMember: true, fixed: true, gap: onlyThin},
+		{name: "lvm.vg.force_reuse", rule: boolean, perMember: true, fixed: true, gap: existingGroup},
 		{name: "lvm.use_thinpool", rule: boolean, fixed: true},
 		{name: "lvm.thinpool_metadata_size", rule: size, fixed: true, gap: onlyThin},
 		{name: "lvm.metadata_size", rule: size, fixed: true, gap: newGroup},
 	},
 	"zfs": {
-		{name: "size", rule: size, own: true, gap: onlyLoop},
-		{name: "zfs.pool_name", rule: text, own: true, fixed: true},
+		{name: "size", rule: size, perMember: true, gap: onlyLoop},
+		{name: "zfs.pool_name", rule: text, perMember: true, fixed: true},
 		{name: "zfs.clone_copy", rule: oneOf("true", "false", "rebase")},
 		{name: "zfs.export", rule: boolean, gap: staysImported},
 	},
 }
 
-// volumeKeys has the options of volumes. With the prefix "volume." they are options of pools, which give them to new
-// volumes.
+// volumeKeys has the options of volumes. With volumePrefix they are options of pools, and defaults for new volumes.
 var volumeKeys = []key{
 	{name: "size", rule: size, gap: support.NoQuotas},
 	{name: "snapshots.expiry", rule: text, gap: support.NoSnapshots},
@@ -78,7 +77,7 @@ var volumeKeys = []key{
 	{name: "lvm.stripes", rule: number, driver: "lvm", fixed: true, gap: thinStripes},
 	{name: "lvm.stripes.size", rule: size, driver: "lvm", fixed: true, gap: thinStripes},
 	{name: "zfs.blocksize", rule: blocksize, driver: "zfs"},
-	{name: "zfs.block_mode", rule: notYet, driver: "zfs", content: api.VolumeFilesystem},
+	{name: "zfs.block_mode", rule: onlyFalse, driver: "zfs", content: api.VolumeFilesystem},
 	{name: "zfs.delegate", rule: boolean, driver: "zfs", content: api.VolumeFilesystem, gap: noDelegation},
 	{name: "zfs.remove_snapshots", rule: boolean, driver: "zfs", gap: support.NoSnapshots},
 	{name: "zfs.reserve_space", rule: boolean, driver: "zfs"},
@@ -87,20 +86,20 @@ var volumeKeys = []key{
 
 const volumePrefix = "volume."
 
-// findPoolKey returns the option of that name that a driver's pools have.
+// findPoolKey looks up an option of a driver's pools.
 func findPoolKey(driver, name string) (key, bool) {
 	if strings.HasPrefix(name, "user.") && len(name) > len("user.") {
 		return key{name: name, rule: text}, true
 	}
 	if option, ok := strings.CutPrefix(name, volumePrefix); ok {
 		k, ok := findKey(volumeKeys, option)
-		k.fixed = false // a change has an effect only on new volumes
+		k.fixed = false // a change affects only new volumes
 		return k, ok && (k.driver == "" || k.driver == driver)
 	}
 	return findKey(slices.Concat(poolKeys[""], poolKeys[driver]), name)
 }
 
-// findVolumeKey returns the option of that name that a driver's volumes have.
+// findVolumeKey looks up an option of a driver's volumes.
 func findVolumeKey(driver, contentType, name string) (key, bool) {
 	if strings.HasPrefix(name, "user.") || strings.HasPrefix(name, "volatile.") {
 		return key{name: name, rule: text}, true
@@ -117,7 +116,7 @@ func findKey(keys []key, name string) (key, bool) {
 	return keys[i], true
 }
 
-// same reports whether two values mean the same, even if they are spelled differently.
+// same reports whether two values are equal after normalization.
 func (k key) same(a, b string) bool {
 	if a == b || a == "" || b == "" {
 		return a == b
@@ -127,9 +126,9 @@ func (k key) same(a, b string) bool {
 	return err == nil && err2 == nil && x == y
 }
 
-// ValidatePool checks a pool's configuration against the schema of its driver, without looking at the machine. It
-// returns the values as they were given, without empty ones. before is the present configuration, or nil for a new
-// pool. An unchanged value is not checked. ValidatePool fails with api.ConfigInvalid.
+// ValidatePool checks a pool's configuration against its driver's schema, without inspecting the host, and returns it
+// without empty values. before is the current configuration, or nil for a new pool; unchanged values are not checked.
+// It fails with api.ConfigInvalid.
 func ValidatePool(driver string, before, config map[string]string) (map[string]string, error) {
 	if _, ok := poolKeys[driver]; !ok || driver == "" {
 		return nil, api.Errorf(api.ConfigInvalid, "Invalid storage driver %q; use one of %s", driver, strings.Join(driverNames, ", "))
@@ -137,7 +136,7 @@ func ValidatePool(driver string, before, config map[string]string) (map[string]s
 	return validate(before, config, func(name string) (key, bool) { return findPoolKey(driver, name) })
 }
 
-// ValidateVolume is ValidatePool for a volume. It also refuses to change what is fixed when a volume is made.
+// ValidateVolume is ValidatePool for a volume. It also refuses changes of immutable keys.
 func ValidateVolume(driver, contentType string, before, config map[string]string) (map[string]string, error) {
 	if contentType != api.VolumeFilesystem && contentType != api.VolumeBlock {
 		return nil, api.Errorf(api.ConfigInvalid, "Invalid content type %q; use %s or %s", contentType, api.VolumeFilesystem, api.VolumeBlock)
@@ -158,9 +157,9 @@ func ValidateVolume(driver, contentType string, before, config map[string]string
 	return next, nil
 }
 
-// PlainPool writes the booleans of a pool's configuration as "true" and "false". Members that know only version 1 of
-// the replicated commands understand no other spelling.
-func PlainPool(driver string, config map[string]string) map[string]string {
+// NormalizeBooleans spells the booleans of a pool's configuration as "true" and "false". Members that know only
+// version 1 of the replicated commands accept no other spelling.
+func NormalizeBooleans(driver string, config map[string]string) map[string]string {
 	out := merged(config, nil)
 	for name, value := range out {
 		if _, ok := api.ParseBool(value); !ok {
@@ -175,7 +174,7 @@ func PlainPool(driver string, config map[string]string) map[string]string {
 	return out
 }
 
-// checkFixed refuses to change what is fixed when a volume is made.
+// checkFixed refuses changes of immutable keys.
 func checkFixed(contentType string, before, next map[string]string, find func(string) (key, bool)) error {
 	for _, name := range slices.Sorted(maps.Keys(merged(before, next))) {
 		k, ok := find(name)
@@ -187,7 +186,7 @@ func checkFixed(contentType string, before, next map[string]string, find func(st
 	return nil
 }
 
-// VolumeDefaults returns the values that a pool has for new volumes of a content type.
+// VolumeDefaults returns a pool's defaults for new volumes of a content type.
 func VolumeDefaults(driver, contentType string, pool map[string]string) map[string]string {
 	out := map[string]string{}
 	for name, value := range pool {
@@ -234,15 +233,26 @@ func merged(config, more map[string]string) map[string]string {
 	return out
 }
 
-// MemberSpecific reports whether each member has a value of its own for a key of a pool.
+// MemberSpecific reports whether a key of a pool has a value per member.
 func MemberSpecific(driver, name string) bool {
 	k, ok := findPoolKey(driver, name)
-	return ok && k.own && !strings.HasPrefix(name, volumePrefix)
+	return ok && k.perMember && !strings.HasPrefix(name, volumePrefix)
 }
 
-// Changeable reports whether a key of an existing pool may change from now to next. It may always get another spelling
-// of the same value.
+// Changeable reports whether a key of an existing pool may change from now to next. Another spelling of the same value
+// is always allowed.
 func Changeable(driver, name, now, next string) bool {
 	k, ok := findPoolKey(driver, name)
 	return !ok || !k.fixed || k.same(now, next)
+}
+
+// MemberKeys lists the member-specific keys of a driver's pools that users can set.
+func MemberKeys(driver string) []string {
+	var names []string
+	for _, k := range slices.Concat(poolKeys[""], poolKeys[driver]) {
+		if k.perMember && !strings.HasPrefix(k.name, "volatile.") {
+			names = append(names, k.name)
+		}
+	}
+	return names
 }

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"context"
 	"os"
 	"path/filepath"
 	"strings"
@@ -28,7 +27,7 @@ func TestBlockVolumeNeverShrinks(t *testing.T) {
 		before, next string
 		zfs, lvm     string // the tools' answers: size and unit
 		grown        string // the new size that both are given; "" if nothing is changed
-		refused      bool
+		rejected     bool
 	}{
 		"smaller":                       {"100GiB", "1GiB", "107374182400\n16384\n", " 107374182400 4194304\n", "", true},
 		"no size any more":              {"100GiB", "", "107374182400\n16384\n", " 107374182400 4194304\n", "", false},
@@ -39,15 +38,15 @@ func TestBlockVolumeNeverShrinks(t *testing.T) {
 		"another name, and an odd size": {"500MB", "500MB", "500006912\n16384\n", " 503316480 4194304\n", "", false},
 		"larger by less than a block":   {"500MB", "500000001B", "500039680\n16384\n", " 503316480 4194304\n", "", false},
 	} {
-		for driver, says := range map[string]string{"zfs": c.zfs, "lvm": c.lvm} {
-			t.Run(name+"/"+driver, func(t *testing.T) {
+		for driverName, answer := range map[string]string{"zfs": c.zfs, "lvm": c.lvm} {
+			t.Run(name+"/"+driverName, func(t *testing.T) {
 				t.Parallel()
-				r := &recorder{answers: map[string]string{zfsSize: says, lvmSize: says}}
-				at := place{t.TempDir()}
-				d := map[string]resizer{"zfs": &zfsDriver{at, r.run}, "lvm": &lvmDriver{at, r.run}}[driver]
-				err := d.updateVolume(t.Context(), Pool{ID: "id1", Owner: "m1", Name: "local", Driver: driver, Config: map[string]string{}}, block(c.before), block(c.next))
-				if c.refused {
-					refused(t, err, api.ConfigInvalid, "cannot shrink")
+				r := &recorder{answers: map[string]string{zfsSize: answer, lvmSize: answer}}
+				stateDir := t.TempDir()
+				d := map[string]driver{"zfs": &zfsDriver{host{stateDir, r.run}}, "lvm": &lvmDriver{host{stateDir, r.run}}}[driverName]
+				err := updateVolume(t.Context(), d, Pool{ID: "id1", Owner: "m1", Name: "local", Driver: driverName, Config: map[string]string{}}, block(c.before), block(c.next))
+				if c.rejected {
+					requireError(t, err, api.ConfigInvalid, "cannot shrink")
 				} else {
 					must(t, err)
 				}
@@ -67,19 +66,15 @@ func TestBlockVolumeNeverShrinks(t *testing.T) {
 	}
 }
 
-type resizer interface {
-	updateVolume(ctx context.Context, p Pool, before, next Volume) error
-}
-
 func TestFolderOfABlockVolumeKeepsItsDiskAndItsName(t *testing.T) {
 	t.Parallel()
 	m, dir := newTestManager(t)
-	p := made(t, m, small("dir"))
+	p := createPool(t, m, smallPool("dir"))
 	v := block("20MiB")
-	must(t, m.CreateVolume(t.Context(), p, v))
+	must(t, m.CreateVolume(t.Context(), p, v, nil))
 	next := block("10MiB")
 	next.Name = "other"
-	refused(t, m.UpdateVolume(t.Context(), p, v, next), api.ConfigInvalid, "cannot shrink")
+	requireError(t, m.UpdateVolume(t.Context(), p, v, next), api.ConfigInvalid, "cannot shrink")
 	disk := filepath.Join(dir, "storage-pools", "pool", "custom", "default_v", "root.img")
 	size := func() int64 {
 		t.Helper()

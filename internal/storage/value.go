@@ -9,8 +9,7 @@ import (
 	"incusd/api"
 )
 
-// A rule checks a value. It returns the meaning in one spelling, so that two values can be compared: "1GB" and "1000MB"
-// are the same size. The value itself is stored as it was given.
+// A rule validates a value and returns its normal form, in which "1GB" equals "1000MB". Values are stored as given.
 type rule func(value string) (meaning string, err error)
 
 func text(value string) (string, error) {
@@ -51,7 +50,7 @@ func oneOf(values ...string) rule {
 	}
 }
 
-// blocksize accepts a size that zfs can use for its records and blocks.
+// blocksize accepts a ZFS record or block size.
 func blocksize(value string) (string, error) {
 	bytes, err := ParseSize(value)
 	if err == nil && (bytes < 512 || bytes > 16*mebibyte || bytes&(bytes-1) != 0) {
@@ -60,8 +59,8 @@ func blocksize(value string) (string, error) {
 	return decimal(bytes), err
 }
 
-// notYet accepts a boolean that is false. This daemon does not have the feature, so true is refused.
-func notYet(value string) (string, error) {
+// onlyFalse is the rule of a boolean whose feature is not supported.
+func onlyFalse(value string) (string, error) {
 	meaning, err := boolean(value)
 	if err == nil && meaning != "false" {
 		err = fmt.Errorf("this daemon does not offer it")
@@ -77,8 +76,8 @@ func size(value string) (string, error) {
 	return decimal(bytes), err
 }
 
-// ParseSize reads a size such as "9GiB", and returns bytes. It accepts a blank before the unit, since former versions
-// stored sizes that way. It fails with api.ConfigInvalid.
+// ParseSize converts a size such as "9GiB" to bytes. It accepts a space before the unit, which earlier releases stored.
+// It fails with api.ConfigInvalid.
 func ParseSize(value string) (uint64, error) {
 	unit := strings.LastIndexAny(value, "0123456789") + 1
 	bytes, err := api.ParseSize(strings.TrimSpace(value[:unit]) + strings.TrimSpace(value[unit:]))
@@ -88,7 +87,7 @@ func ParseSize(value string) (uint64, error) {
 	return uint64(bytes), nil
 }
 
-// FormatSize writes a size in the largest binary unit that divides it.
+// FormatSize formats a size in the largest binary unit that divides it.
 func FormatSize(bytes uint64) string {
 	for i, unit := range []string{"EiB", "PiB", "TiB", "GiB", "MiB", "KiB"} {
 		if n := uint64(1) << (60 - 10*i); bytes >= n && bytes%n == 0 {
@@ -113,3 +112,18 @@ func isOff(config map[string]string, key string) bool {
 }
 
 func decimal(n uint64) string { return strconv.FormatUint(n, 10) }
+
+// sizeOf returns the value of a key in bytes, or 0 if it is unset.
+func sizeOf(config map[string]string, key string) (uint64, error) {
+	if config[key] == "" {
+		return 0, nil
+	}
+	return ParseSize(config[key])
+}
+
+// sameSize reports whether two values are both unset, or are spellings of the same size.
+func sameSize(a, b string) bool {
+	x, errA := ParseSize(a)
+	y, errB := ParseSize(b)
+	return a == b || errA == nil && errB == nil && x == y
+}

@@ -1,6 +1,8 @@
 package storage
 
 import (
+	"bytes"
+	"io"
 	"os"
 	"path/filepath"
 	"testing"
@@ -9,12 +11,12 @@ import (
 )
 
 func TestConformanceVolumeOfAContainerKeepsItsFilesAndOnlyRootLooksIntoIt(t *testing.T) {
-	withRoots(t, func(t *testing.T, m *Manager, p Pool) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		v := Volume{ID: "v1", Project: "default", Name: "data", ContentType: api.VolumeFilesystem, Config: map[string]string{"size": "64MiB"}}
 		if p.Driver == "dir" {
 			v.Config = nil
 		}
-		must(t, m.CreateVolume(t.Context(), p, v))
+		must(t, m.CreateVolume(t.Context(), p, v, nil))
 		open := func(v Volume) string {
 			path, err := m.MountVolume(t.Context(), p, v)
 			must(t, err)
@@ -41,4 +43,113 @@ func TestConformanceVolumeOfAContainerKeepsItsFilesAndOnlyRootLooksIntoIt(t *tes
 			t.Error("a volume that was removed can be mounted")
 		}
 	})
+}
+
+// kinds returns a constructor of 64 MiB volumes for each kind that users work with.
+func kinds() map[string]func(name string) Volume {
+	return map[string]func(string) Volume{
+		"container": func(name string) Volume { return sized(ContainerVolume(name), "64MiB") },
+		"custom": func(name string) Volume {
+			return sized(Volume{Project: "default", Name: name, ContentType: api.VolumeFilesystem}, "64MiB")
+		},
+	}
+}
+
+func TestConformanceEveryOperationWorksOnEveryKind(t *testing.T) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		for kind, volume := range kinds() {
+			t.Run(kind, func(t *testing.T) { checkOperations(t, m, p, volume) })
+		}
+	})
+}
+
+func checkOperations(t *testing.T, m *Manager, p Pool, volume func(name string) Volume) {
+	ctx := t.Context()
+	source, clone, received, renamed := volume("source"), volume("a-clone"), volume("received"), volume("renamed")
+	requireFiles := func(v Volume, want string) {
+		t.Helper()
+		rootfs := filepath.Join(mountPath(t, m, p, v), "rootfs")
+		if got := names(t, rootfs); got != want {
+			t.Errorf("%s has %q, want %q", v.path(), got, want)
+		}
+		requireOwner(t, filepath.Join(rootfs, "bin", "su"), 7, 8, 0o4755)
+	}
+	requireSize := func(v Volume, want int64) {
+		t.Helper()
+		if p.Driver == "dir" {
+			usage(t, m, p, v, -1, -1, 0)
+		} else {
+			usage(t, m, p, v, 0, want, want)
+		}
+	}
+
+	requireError(t, m.CloneVolume(ctx, p, source, clone), api.NotFound, "source")
+	must(t, m.CreateVolume(ctx, p, source, (&testImage{}).unpack))
+	write(t, filepath.Join(mountPath(t, m, p, source), "rootfs", "early"))
+	requireSize(source, 64<<20)
+
+	var stream bytes.Buffer
+	released := false
+	must(t, m.CloneVolume(ctx, p, source, clone))
+	must(t, m.SendVolume(ctx, p, source, &stream, func() {
+		released = true
+		write(t, filepath.Join(mountPath(t, m, p, source), "rootfs", "late"))
+	}))
+	if released != m.SupportsSnapshots(p) {
+		t.Errorf("released: %v", released)
+	}
+	must(t, m.DeleteVolume(ctx, p, source))
+	requireFiles(clone, "bin early")
+	requireSize(clone, 64<<20)
+
+	if err := m.ReceiveVolume(ctx, p, received, bytes.NewReader(stream.Bytes()[:stream.Len()-1])); err == nil {
+		t.Error("a truncated stream was accepted")
+	}
+	_, err := m.MountVolume(ctx, p, received)
+	requireError(t, err, api.NotFound, "received")
+	must(t, m.ReceiveVolume(ctx, p, received, &stream))
+	requireFiles(received, "bin early")
+
+	received, renamed = sized(received, "80MiB"), sized(renamed, "96MiB")
+	must(t, m.ResizeVolume(ctx, p, received))
+	requireSize(received, 80<<20)
+	if p.Driver != "dir" && (p.Driver != "zfs" || *realDrivers) { // the fake does not count data
+		requireError(t, m.ResizeVolume(ctx, p, sized(received, "512KiB")), api.ConfigInvalid, `"size"`)
+	}
+	requireError(t, m.UpdateVolume(ctx, p, received, clone), api.Conflict, "is there already")
+	must(t, m.UpdateVolume(ctx, p, received, renamed))
+	requireFiles(renamed, "bin early")
+	requireSize(renamed, 96<<20)
+
+	for _, v := range []Volume{clone, renamed, renamed} {
+		must(t, m.DeleteVolume(ctx, p, v))
+	}
+	if left := remainingVolumes(t, m, p); len(left) > 0 {
+		t.Errorf("left behind: %v", left)
+	}
+}
+
+func TestConformanceCustomVolumeNamesAreNeverTakenForTemporaryOnes(t *testing.T) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		ctx, custom := t.Context(), kinds()["custom"]
+		lookalikes := []Volume{custom("v" + stagingSuffix), custom("v" + deletedSuffix)}
+		for _, v := range append(lookalikes, custom("v")) {
+			must(t, m.CreateVolume(ctx, p, v, nil))
+		}
+		must(t, m.DeleteVolume(ctx, p, custom("v")))
+		must(t, m.DeleteVolume(ctx, p, ContainerVolume("1"))) // sweeps deleted datasets
+		for _, v := range lookalikes {
+			mountPath(t, m, p, v)
+			must(t, m.DeleteVolume(ctx, p, v))
+		}
+	})
+}
+
+func TestBlockVolumeCannotBeCopiedAsFiles(t *testing.T) {
+	t.Parallel()
+	m, _ := newTestManager(t)
+	ctx, p, v := t.Context(), createPool(t, m, smallPool("dir")), block("1MiB")
+	for _, err := range []error{m.CloneVolume(ctx, p, v, data), m.SendVolume(ctx, p, v, io.Discard, nil), m.ReceiveVolume(ctx, p, v, &bytes.Buffer{})} {
+		requireError(t, err, api.ConfigInvalid, "is a block volume")
+	}
 }

@@ -9,13 +9,16 @@ import (
 	"incusd/api"
 )
 
+// foreignHost is part of zpool's message when it refuses an import because of the host ID.
+const foreignHost = "in use from another system"
+
 // zpool returns the name of the zpool that contains the pool's dataset.
 func (d *zfsDriver) zpool(p Pool) string {
 	name, _, _ := strings.Cut(d.dataset(p), "/")
 	return name
 }
 
-func (d *zfsDriver) mount(ctx context.Context, p Pool) error {
+func (d *zfsDriver) MountPool(ctx context.Context, p Pool) error {
 	if _, err := d.importZpool(ctx, p); err != nil {
 		return err
 	}
@@ -29,7 +32,7 @@ func (d *zfsDriver) mount(ctx context.Context, p Pool) error {
 func (d *zfsDriver) importZpool(ctx context.Context, p Pool) (imported bool, err error) {
 	name := d.zpool(p)
 	if _, err := d.run(ctx, "zpool", "list", name); err == nil {
-		return false, d.present(ctx, p)
+		return false, d.CheckPresent(ctx, p)
 	}
 	args := []string{"import"}
 	if d.isLoop(p) {
@@ -37,32 +40,29 @@ func (d *zfsDriver) importZpool(ctx context.Context, p Pool) (imported bool, err
 		args = append(args, "-f", "-d", d.loopFile(p))
 	}
 	switch _, err := d.run(ctx, "zpool", append(args, name)...); {
-	case says(err, foreignHost):
+	case errorContains(err, foreignHost):
 		return false, api.Errorf(api.Unavailable, "The zpool '%s' was last %s, or the host ID has changed", name, foreignHost).
 			WithHint("make sure that no other host uses its disks, then run: zpool import -f %s", name)
-	case saysNotThere(err):
+	case reportsMissing(err):
 		return false, api.Errorf(api.Unavailable, "The zpool '%s' cannot be imported: %v", name, err).WithHint("attach its disk; the pool comes back by itself")
 	case err != nil:
 		return false, err
 	}
-	if err := d.present(ctx, p); err != nil { // another zpool has that name
+	if err := d.CheckPresent(ctx, p); err != nil { // another zpool has that name
 		return false, errors.Join(err, d.export(ctx, p))
 	}
 	return true, nil
 }
 
-// foreignHost is part of zpool's message when it refuses an import because of the host ID.
-const foreignHost = "in use from another system"
-
 // upgrade sets the properties that pools of earlier releases lack. acltype is set last and marks the upgrade as done, so
 // an administrator's later changes are kept.
 func (d *zfsDriver) upgrade(ctx context.Context, p Pool) error {
-	volumes := d.dataset(p) + "/" + volumesFolder
+	volumes := d.dataset(p) + "/" + customDir
 	acl, err := d.run(ctx, "zfs", "get", "-H", "-s", "local", "-o", "value", "acltype", volumes)
 	if err != nil || strings.TrimSpace(acl) != "" {
 		return err
 	}
-	ownsZpool, err := d.has(ctx, p, madeBy, d.zpool(p))
+	ownsZpool, err := d.isMarked(ctx, p, createdBy, d.zpool(p))
 	if ownsZpool {
 		_, err = d.run(ctx, "zpool", "set", "autotrim=on", d.zpool(p))
 	}
@@ -73,19 +73,19 @@ func (d *zfsDriver) upgrade(ctx context.Context, p Pool) error {
 	return err
 }
 
-// found may have to import the zpool briefly to read its properties. A zpool that another host has not exported counts
-// as found: mount then names the remedy, whereas creating a new pool would suggest wiping the disk.
-func (d *zfsDriver) found(ctx context.Context, p Pool) bool {
+// FindPool may have to import the zpool briefly to read its properties. A zpool that another host has not exported counts
+// as found: MountPool then names the remedy, whereas creating a new pool would suggest wiping the disk.
+func (d *zfsDriver) FindPool(ctx context.Context, p Pool) bool {
 	imported, err := d.importZpool(ctx, p)
 	if imported {
 		err = d.export(ctx, p)
 	}
-	return err == nil || says(err, foreignHost)
+	return err == nil || errorContains(err, foreignHost)
 }
 
-// release does not export a zpool of which the pool is only one dataset.
-func (d *zfsDriver) release(ctx context.Context, p Pool) error {
-	if err := d.unmountTrees(ctx, d.run, p); err != nil || d.dataset(p) != d.zpool(p) {
+// ReleasePool does not export a zpool of which the pool is only one dataset.
+func (d *zfsDriver) ReleasePool(ctx context.Context, p Pool) error {
+	if err := d.unmountAll(ctx, p); err != nil || d.dataset(p) != d.zpool(p) {
 		return err
 	}
 	return d.export(ctx, p)

@@ -5,23 +5,24 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
-	"strconv"
 	"strings"
 
 	"incusd/api"
 )
 
-// zfsDriver makes a pool in a zpool, which is in a loop file or on a block device, or in an empty dataset. Volumes are
-// datasets, and block volumes are zvols. Every dataset that the driver makes has properties of the pool from its
-// beginning.
-type zfsDriver struct {
-	place
-	run runner
-}
+// zfsDriver keeps a pool in an empty dataset, or in a zpool that it creates in a loop file or on a block device. Volumes
+// are datasets or zvols. Every dataset that the driver creates has the pool's key in a user property from the start.
+type zfsDriver struct{ host }
 
-func (d *zfsDriver) available(ctx context.Context) (string, error) {
-	if err := errors.Join(asRoot(), tools("zfs", "zpool")); err != nil {
+const (
+	// usedBy is the property that marks a pool's dataset. Its descendants inherit it.
+	usedBy = "incus:pool"
+	// createdBy is the property that marks each dataset that a pool has created. Only those are destroyed with the pool.
+	createdBy = "incus:made"
+)
+
+func (d *zfsDriver) Available(ctx context.Context) (string, error) {
+	if err := errors.Join(requireRoot(), requireTools("zfs", "zpool")); err != nil {
 		return "", err
 	}
 	if err := loadFilesystem(ctx, d.run, "zfs"); err != nil {
@@ -34,17 +35,19 @@ func (d *zfsDriver) available(ctx context.Context) (string, error) {
 	return moduleVersion(out), nil
 }
 
-// moduleVersion returns the version of the kernel module. The tool prints it on a line beside its own version.
-func moduleVersion(printed string) string {
-	for line := range strings.Lines(printed) {
+// moduleVersion extracts the version of the kernel module from the output of zfs version.
+func moduleVersion(output string) string {
+	for line := range strings.Lines(output) {
 		if version, ok := strings.CutPrefix(strings.TrimSpace(line), "zfs-kmod-"); ok {
 			return version
 		}
 	}
-	return strings.TrimSpace(printed)
+	return strings.TrimSpace(output)
 }
 
-// dataset returns the name of the dataset that has all volumes below it.
+func (d *zfsDriver) Features(Pool) Features { return Features{CachesImages: true, LimitsSize: true} }
+
+// dataset returns the name of the pool's dataset, the ancestor of all its volumes.
 func (d *zfsDriver) dataset(p Pool) string {
 	switch {
 	case p.Config["zfs.pool_name"] != "":
@@ -55,27 +58,26 @@ func (d *zfsDriver) dataset(p Pool) string {
 	return p.Name
 }
 
-const (
-	// usedBy is a property of the dataset that a pool uses. The datasets below inherit it.
-	usedBy = "incus:pool"
-	// madeBy is a property of each dataset that a pool has made. Only such datasets are removed with the pool.
-	madeBy = "incus:made"
-)
-
-// has reports whether a dataset has this pool's key in the property, and has not inherited it. It fails if there is no
-// such dataset.
-func (d *zfsDriver) has(ctx context.Context, p Pool, property, name string) (bool, error) {
+// isMarked reports whether a dataset has the pool's key as the local value of a property. It fails if the dataset does
+// not exist.
+func (d *zfsDriver) isMarked(ctx context.Context, p Pool, property, name string) (bool, error) {
 	out, err := d.run(ctx, "zfs", "get", "-H", "-s", "local", "-o", "value", property, name)
 	return strings.TrimSpace(out) == p.key(), err
 }
 
-// property returns a property of a dataset; "-" if it has no value.
+// property returns the values of comma-separated properties of a dataset, with "-" for those that are unset.
 func (d *zfsDriver) property(ctx context.Context, dataset, name string) (string, error) {
 	out, err := d.run(ctx, "zfs", "get", "-H", "-p", "-o", "value", name, dataset)
 	return strings.TrimSpace(out), err
 }
 
-func (d *zfsDriver) check(ctx context.Context, p Pool) error {
+// exists reports whether a dataset or snapshot exists.
+func (d *zfsDriver) exists(ctx context.Context, name string) (bool, error) {
+	_, err := d.run(ctx, "zfs", "list", "-H", "-o", "name", name)
+	return lookupResult(err)
+}
+
+func (d *zfsDriver) CheckPool(ctx context.Context, p Pool) error {
 	name := d.dataset(p)
 	if p.isNamed() {
 		return d.checkDataset(ctx, name)
@@ -92,9 +94,9 @@ func (d *zfsDriver) check(ctx context.Context, p Pool) error {
 	return checkDevice(ctx, d.run, p)
 }
 
-// checkDataset refuses a dataset that the pool cannot use, or cannot make.
+// checkDataset refuses a dataset that the pool can neither use nor create.
 func (d *zfsDriver) checkDataset(ctx context.Context, name string) error {
-	over := name // an existing dataset: this one, or the one in which it is made
+	existing := name // the dataset itself or, if that is missing, its parent
 	out, err := d.run(ctx, "zfs", "list", "-H", "-r", "-o", "name", name)
 	parent, _, below := cutLast(name, "/")
 	switch {
@@ -103,11 +105,11 @@ func (d *zfsDriver) checkDataset(ctx context.Context, name string) error {
 	case err != nil && !below:
 		return api.Errorf(api.ConfigInvalid, "The zpool '%s' doesn't exist: %v", name, err)
 	case err != nil:
-		over = parent
+		existing = parent
 	}
-	owner, err := d.run(ctx, "zfs", "get", "-H", "-o", "value", usedBy, over)
+	owner, err := d.run(ctx, "zfs", "get", "-H", "-o", "value", usedBy, existing)
 	if err != nil {
-		return api.Errorf(api.ConfigInvalid, "The dataset '%s' doesn't exist: %v", over, err).WithHint("make it first; the pool's dataset is made in it")
+		return api.Errorf(api.ConfigInvalid, "The dataset '%s' doesn't exist: %v", existing, err).WithHint("make it first; the pool's dataset is made in it")
 	}
 	if owner = strings.TrimSpace(owner); owner != "" && owner != "-" {
 		return api.Errorf(api.Conflict, "The dataset '%s' is of another storage pool, or lies in one: its property %s is %s", name, usedBy, owner).
@@ -125,30 +127,30 @@ func cutLast(s, separator string) (before, after string, found bool) {
 	return s[:at], s[at+len(separator):], true
 }
 
-func (d *zfsDriver) create(ctx context.Context, p Pool) (map[string]string, error) {
+func (d *zfsDriver) CreatePool(ctx context.Context, p Pool) (map[string]string, error) {
 	name := d.dataset(p)
 	chosen := map[string]string{"zfs.pool_name": name, "source": name}
 	if p.isNamed() {
-		if err := d.takeDataset(ctx, p, name); err != nil {
+		if err := d.claimDataset(ctx, p, name); err != nil {
 			return nil, err
 		}
-	} else if err := d.createPool(ctx, p, chosen); err != nil {
+	} else if err := d.createZpool(ctx, p, chosen); err != nil {
 		return nil, err
 	}
-	return chosen, d.createParent(ctx, p, volumesFolder)
+	return chosen, d.createParent(ctx, p, customDir)
 }
 
-// takeDataset marks an existing dataset, or makes a new one.
-func (d *zfsDriver) takeDataset(ctx context.Context, p Pool, name string) error {
+// claimDataset marks an existing dataset, or creates a marked one.
+func (d *zfsDriver) claimDataset(ctx context.Context, p Pool, name string) error {
 	if _, err := d.run(ctx, "zfs", "list", "-H", name); err == nil {
 		_, err = d.run(ctx, "zfs", "set", usedBy+"="+p.key(), name)
 		return err
 	}
-	_, err := d.run(ctx, "zfs", "create", "-o", "mountpoint=legacy", "-o", usedBy+"="+p.key(), "-o", madeBy+"="+p.key(), name)
+	_, err := d.run(ctx, "zfs", "create", "-o", "mountpoint=legacy", "-o", usedBy+"="+p.key(), "-o", createdBy+"="+p.key(), name)
 	return err
 }
 
-func (d *zfsDriver) createPool(ctx context.Context, p Pool, chosen map[string]string) error {
+func (d *zfsDriver) createZpool(ctx context.Context, p Pool, chosen map[string]string) error {
 	on := p.Config["source"]
 	if d.isLoop(p) {
 		size, err := d.createLoop(p)
@@ -161,24 +163,34 @@ func (d *zfsDriver) createPool(ctx context.Context, p Pool, chosen map[string]st
 	} else if err := wipe(ctx, d.run, p); err != nil {
 		return err
 	}
-	_, err := d.run(ctx, "zpool", "create", "-m", "none", "-o", "autotrim=on", "-O", "compression=on", "-O", usedBy+"="+p.key(), "-O", madeBy+"="+p.key(), d.dataset(p), on)
+	_, err := d.run(ctx, "zpool", "create", "-m", "none", "-o", "autotrim=on", "-O", "compression=on", "-O", usedBy+"="+p.key(), "-O", createdBy+"="+p.key(), d.dataset(p), on)
 	return err
 }
 
-func (d *zfsDriver) present(ctx context.Context, p Pool) error {
-	ours, err := d.has(ctx, p, usedBy, d.dataset(p))
+// createParent creates the dataset for one of volumeDirs, from which its volumes inherit their properties.
+func (d *zfsDriver) createParent(ctx context.Context, p Pool, fsType string) error {
+	name := d.dataset(p) + "/" + fsType
+	_, err := d.run(ctx, "zfs", "create", "-p", "-o", "mountpoint=none", "-o", "acltype=posixacl", "-o", "xattr=sa", "-o", createdBy+"="+p.key(), name)
+	if errorContains(err, "already exists") { // -p does not cover a concurrent creation
+		return nil
+	}
+	return err
+}
+
+func (d *zfsDriver) CheckPresent(ctx context.Context, p Pool) error {
+	owned, err := d.isMarked(ctx, p, usedBy, d.dataset(p))
 	switch {
-	case saysNotThere(err):
+	case reportsMissing(err):
 		return api.Errorf(api.Unavailable, "The dataset '%s' isn't there: %v", d.dataset(p), err).WithHint("attach its disk; the pool comes back by itself")
-	case err == nil && !ours:
+	case err == nil && !owned:
 		return api.Errorf(api.Unavailable, "The dataset '%s' isn't the storage pool %q: its property %s is not %s", d.dataset(p), p.Name, usedBy, p.key()).
 			WithHint("attach the right disk; the pool comes back by itself")
 	}
 	return err
 }
 
-func (d *zfsDriver) update(ctx context.Context, before, next Pool) (map[string]string, error) {
-	err := d.growLoop(ctx, d.run, before, next, func(string) error {
+func (d *zfsDriver) UpdatePool(ctx context.Context, before, next Pool) (map[string]string, error) {
+	err := d.growLoop(ctx, before, next, func(string) error {
 		_, err := d.run(ctx, "zpool", "online", "-e", d.dataset(next), d.loopFile(next))
 		return err
 	})
@@ -188,35 +200,35 @@ func (d *zfsDriver) update(ctx context.Context, before, next Pool) (map[string]s
 	return nil, err
 }
 
-// remove decides by the properties alone. The configuration may have changed, and name another dataset.
-func (d *zfsDriver) remove(ctx context.Context, p Pool) (kept string, err error) {
+// DeletePool trusts only the properties, because the configuration may name another dataset by now.
+func (d *zfsDriver) DeletePool(ctx context.Context, p Pool) (kept string, err error) {
 	kept, err = d.removeDataset(ctx, p)
 	if err != nil || !d.isLoop(p) {
 		return kept, err
 	}
-	also, err := d.removeLoop(ctx, d.run, p)
-	return joinKept(kept, also), err
+	more, err := d.removeLoop(ctx, p)
+	return joinKept(kept, more), err
 }
 
 func (d *zfsDriver) removeDataset(ctx context.Context, p Pool) (kept string, err error) {
 	name := d.dataset(p)
-	used, err := d.has(ctx, p, usedBy, name)
+	used, err := d.isMarked(ctx, p, usedBy, name)
 	switch {
-	case saysNotThere(err):
-		return "", nil // it is not there
+	case reportsMissing(err):
+		return "", nil
 	case err != nil:
 		return "", err
 	case !used:
 		return fmt.Sprintf("the dataset '%s' has no property of the pool's", name), nil
 	}
-	if err := d.unmountTrees(ctx, d.run, p); err != nil {
+	if err := d.unmountAll(ctx, p); err != nil {
 		return "", err
 	}
-	made, err := d.has(ctx, p, madeBy, name)
+	owned, err := d.isMarked(ctx, p, createdBy, name)
 	switch {
 	case err != nil:
 		return "", err
-	case !made:
+	case !owned:
 		return d.emptyDataset(ctx, p)
 	case strings.Contains(name, "/"):
 		return "", d.destroy(ctx, name)
@@ -225,12 +237,12 @@ func (d *zfsDriver) removeDataset(ctx context.Context, p Pool) (kept string, err
 	return "", err
 }
 
-// emptyDataset removes what the pool has made in a dataset that existed before it.
+// emptyDataset removes the pool from a dataset that existed before it.
 func (d *zfsDriver) emptyDataset(ctx context.Context, p Pool) (kept string, err error) {
 	name := d.dataset(p)
-	for _, folder := range []string{instancesFolder, deletedFolder, imagesFolder, volumesFolder} { // clones go before what they are of
-		also, err := d.destroyMade(ctx, p, name+"/"+folder)
-		if kept = joinKept(kept, also); err != nil {
+	for _, dir := range []string{containersDir, legacyDeletedDir, imagesDir, customDir} { // clones before their origins
+		more, err := d.destroyOwned(ctx, p, name+"/"+dir)
+		if kept = joinKept(kept, more); err != nil {
 			return kept, err
 		}
 	}
@@ -238,227 +250,27 @@ func (d *zfsDriver) emptyDataset(ctx context.Context, p Pool) (kept string, err 
 	return kept, err
 }
 
-// destroyMade destroys a dataset, if the pool has made it.
-func (d *zfsDriver) destroyMade(ctx context.Context, p Pool, name string) (kept string, err error) {
-	made, err := d.has(ctx, p, madeBy, name)
+// destroyOwned destroys a dataset if the pool has created it.
+func (d *zfsDriver) destroyOwned(ctx context.Context, p Pool, name string) (kept string, err error) {
+	owned, err := d.isMarked(ctx, p, createdBy, name)
 	switch {
-	case saysNotThere(err):
-		return "", nil // it is not there
+	case reportsMissing(err):
+		return "", nil
 	case err != nil:
 		return "", err
-	case !made:
+	case !owned:
 		return fmt.Sprintf("the dataset '%s' has no property of the pool's", name), nil
 	}
 	return "", d.destroy(ctx, name)
 }
 
-func (d *zfsDriver) resources(ctx context.Context, p Pool) (*api.ResourcesStoragePool, error) {
-	used, left, err := twoNumbers(d.run(ctx, "zfs", "get", "-H", "-p", "-o", "value", "used,available", d.dataset(p)))
+func (d *zfsDriver) PoolResources(ctx context.Context, p Pool) (*api.ResourcesStoragePool, error) {
+	used, available, err := parseTwoNumbers(d.run(ctx, "zfs", "get", "-H", "-p", "-o", "value", "used,available", d.dataset(p)))
 	if err != nil {
 		return nil, err
 	}
-	return &api.ResourcesStoragePool{Space: api.ResourcesStoragePoolSpace{Used: used, Total: used + left}}, nil
+	return &api.ResourcesStoragePool{Space: api.ResourcesStoragePoolSpace{Used: used, Total: used + available}}, nil
 }
 
-func (d *zfsDriver) volume(p Pool, v Volume) string {
-	return d.dataset(p) + "/" + volumesFolder + "/" + v.directory()
-}
-
-func (d *zfsDriver) checkVolume(ctx context.Context, p Pool, v Volume) error {
-	if _, err := d.run(ctx, "zfs", "list", "-H", d.volume(p, v)); err == nil {
-		return api.Errorf(api.Conflict, "The storage volume %q cannot be made: the dataset '%s' is there already", v.Name, d.volume(p, v)).
-			WithHint("rename it, or choose another name; nothing in it was touched")
-	}
-	return nil
-}
-
-func (d *zfsDriver) createVolume(ctx context.Context, p Pool, v Volume) error {
-	args := []string{"create", "-o", madeBy + "=" + p.key()}
-	block, err := sizeOf(v.Config, "zfs.blocksize")
-	if err != nil {
-		return err
-	}
-	if v.ContentType == api.VolumeBlock {
-		return d.createBlocks(ctx, p, v, args, block)
-	}
-	if block > 0 {
-		args = append(args, "-o", "recordsize="+decimal(block))
-	}
-	if _, err := d.run(ctx, "zfs", append(args, "-o", "mountpoint=legacy", d.volume(p, v))...); err != nil {
-		return err
-	}
-	if err := d.limit(ctx, p, v); err != nil {
-		return err
-	}
-	return d.setInitialOn(ctx, d.run, v, "zfs", d.volume(p, v))
-}
-
-func (d *zfsDriver) createBlocks(ctx context.Context, p Pool, v Volume, args []string, block uint64) error {
-	size, err := blockSize(v)
-	if err != nil {
-		return err
-	}
-	if !isOn(v.Config, "zfs.reserve_space") {
-		args = append(args, "-s")
-	}
-	if block > 0 {
-		args = append(args, "-o", "volblocksize="+decimal(block))
-	}
-	_, err = d.run(ctx, "zfs", append(args, "-V", decimal(roundUp(size, max(block, zvolUnit))), d.volume(p, v))...)
-	return err
-}
-
-// zvolUnit is a multiple of every block size that zfs chooses by itself, in bytes. The size of a zvol must be a
-// multiple of its block size.
-const zvolUnit = 128 << 10
-
-// sizeOf returns the value of a key in bytes, or 0 if it is not set.
-func sizeOf(config map[string]string, key string) (uint64, error) {
-	if config[key] == "" {
-		return 0, nil
-	}
-	return ParseSize(config[key])
-}
-
-// limit sets the quota of a file system, and removes the limits that it had by other keys.
-func (d *zfsDriver) limit(ctx context.Context, p Pool, v Volume) error {
-	return d.limitDataset(ctx, d.volume(p, v), v.Config)
-}
-
-func (d *zfsDriver) limitDataset(ctx context.Context, name string, config map[string]string) error {
-	size, err := sizeOf(config, "size")
-	if err != nil {
-		return err
-	}
-	limits := map[string]string{"quota": "none", "refquota": "none", "reservation": "none", "refreservation": "none"}
-	if size > 0 {
-		prefix := ""
-		if isOn(config, "zfs.use_refquota") {
-			prefix = "ref"
-		}
-		limits[prefix+"quota"] = decimal(size)
-		if isOn(config, "zfs.reserve_space") {
-			limits[prefix+"reservation"] = decimal(size)
-		}
-	}
-	args := []string{"set"}
-	for _, limit := range slices.Sorted(maps.Keys(limits)) {
-		args = append(args, limit+"="+limits[limit])
-	}
-	_, err = d.run(ctx, "zfs", append(args, name)...)
-	if says(err, "size is less than current") {
-		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: %v", "size", err).WithHint("choose a larger size")
-	}
-	return err
-}
-
-// checkQuota refuses a new or lower quota that is below the data in a dataset. ZFS itself ignores the data that a clone
-// shares with its origin, and data that are not written yet.
-func (d *zfsDriver) checkQuota(ctx context.Context, p Pool, dataset, subject string, size uint64) error {
-	if size == 0 {
-		return nil
-	}
-	quota, refquota, err := twoNumbers(d.property(ctx, dataset, "quota,refquota"))
-	if current := max(quota, refquota); err != nil || current > 0 && size >= current {
-		return err
-	}
-	if _, err := d.run(ctx, "zpool", "sync", d.zpool(p)); err != nil {
-		return err
-	}
-	referenced, err := d.property(ctx, dataset, "referenced")
-	if err != nil {
-		return err
-	}
-	used, err := strconv.ParseUint(referenced, 10, 64)
-	if err != nil {
-		return err
-	}
-	return checkFits(subject, used, size)
-}
-
-func (d *zfsDriver) updateVolume(ctx context.Context, p Pool, before, next Volume) error {
-	to := d.volume(p, next)
-	from, err := whereIs(next, d.volume(p, before), to, func(dataset string) error {
-		_, err := d.run(ctx, "zfs", "list", "-H", dataset)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	size, err := d.newVolsize(ctx, from, before, next)
-	if err != nil {
-		return err
-	}
-	if quota, resized, _ := newSize(before, next); resized && next.ContentType != api.VolumeBlock {
-		if err := d.checkQuota(ctx, p, from, fmt.Sprintf("the volume %q", next.Name), quota); err != nil {
-			return err
-		}
-	}
-	if from != to {
-		if err := unmount(ctx, d.run, d.volumeMount(p, before)); err != nil {
-			return err
-		}
-		if _, err := d.run(ctx, "zfs", "rename", from, to); err != nil {
-			return err
-		}
-	}
-	if size > 0 {
-		if _, err := d.run(ctx, "zfs", "set", "volsize="+decimal(size), to); err != nil {
-			return err
-		}
-	}
-	return d.updateProperties(ctx, p, before, next)
-}
-
-// newVolsize returns the new size of a zvol, or 0 if the size does not change. It refuses a smaller size, since zfs
-// would cut off the data behind it without a warning.
-func (d *zfsDriver) newVolsize(ctx context.Context, name string, before, next Volume) (uint64, error) {
-	size, resized, err := newSize(before, next)
-	if err != nil || !resized || next.ContentType != api.VolumeBlock {
-		return 0, err
-	}
-	now, block, err := twoNumbers(d.run(ctx, "zfs", "get", "-H", "-p", "-o", "value", "volsize,volblocksize", name))
-	if err != nil {
-		return 0, err
-	}
-	size = roundUp(size, max(block, zvolUnit))
-	if err := checkGrowth(next, now, size); err != nil || size == now {
-		return 0, err
-	}
-	return size, nil
-}
-
-// updateProperties changes what the other keys stand for.
-func (d *zfsDriver) updateProperties(ctx context.Context, p Pool, before, next Volume) error {
-	name := d.volume(p, next)
-	if next.ContentType == api.VolumeBlock {
-		if isOn(before.Config, "zfs.reserve_space") == isOn(next.Config, "zfs.reserve_space") {
-			return nil
-		}
-		reserved := "none"
-		if isOn(next.Config, "zfs.reserve_space") {
-			reserved = "auto"
-		}
-		_, err := d.run(ctx, "zfs", "set", "refreservation="+reserved, name)
-		return err
-	}
-	if text := next.Config["zfs.blocksize"]; text != before.Config["zfs.blocksize"] {
-		args := []string{"inherit", "recordsize", name}
-		if size, err := sizeOf(next.Config, "zfs.blocksize"); err != nil {
-			return err
-		} else if size > 0 {
-			args = []string{"set", "recordsize=" + decimal(size), name}
-		}
-		if _, err := d.run(ctx, "zfs", args...); err != nil {
-			return err
-		}
-	}
-	return d.limit(ctx, p, next)
-}
-
-func (d *zfsDriver) removeVolume(ctx context.Context, p Pool, v Volume) (kept string, err error) {
-	if err := unmount(ctx, d.run, d.volumeMount(p, v)); err != nil {
-		return "", err
-	}
-	return d.destroyMade(ctx, p, d.volume(p, v))
-}
+// Sync has nothing to do: zfs commands return after their transaction group is on the disk.
+func (d *zfsDriver) Sync(context.Context, Pool) error { return nil }

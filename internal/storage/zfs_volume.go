@@ -8,217 +8,157 @@ import (
 	"incusd/api"
 )
 
-// The trees of the driver zfs are datasets. Instances are clones of a snapshot of their image.
+// volume returns the name of a volume's dataset.
+func (d *zfsDriver) volume(p Pool, v Volume) string { return d.dataset(p) + "/" + v.path() }
 
-// unpacked is the snapshot of an image from which instances are cloned.
-const unpacked = "@unpacked"
-
-// copySnapshot returns the snapshot of an instance from which the tree to is copied.
-func copySnapshot(to tree) string { return "@copy-" + to.name }
-
-func (d *zfsDriver) clones(Pool) bool { return true }
-
-func (d *zfsDriver) instant(Pool) bool { return true }
-
-func (d *zfsDriver) rootSize(p Pool, r Root) (uint64, error) { return limitOf(p, r) }
-
-func (d *zfsDriver) tree(p Pool, t tree) string { return d.dataset(p) + "/" + t.String() }
-
-// isThere reports whether there is a dataset or snapshot of that name.
-func (d *zfsDriver) isThere(ctx context.Context, name string) (bool, error) {
-	_, err := d.run(ctx, "zfs", "list", "-H", "-o", "name", name)
-	if saysNotThere(err) {
-		return false, nil
-	}
-	return err == nil, err
+func (d *zfsDriver) FindVolume(ctx context.Context, p Pool, v Volume) (string, bool, error) {
+	found, err := d.exists(ctx, d.volume(p, v))
+	return d.volume(p, v), found, err
 }
 
-func (d *zfsDriver) hasTree(ctx context.Context, p Pool, t tree) (bool, error) {
-	return d.isThere(ctx, d.tree(p, t))
+func (d *zfsDriver) ListVolumes(ctx context.Context, p Pool, dir string) ([]string, error) {
+	parent := d.dataset(p) + "/" + dir
+	names, err := d.children(ctx, parent)
+	return slices.DeleteFunc(names, func(name string) bool { return d.isDeleted(p, parent+"/"+name) }), err
 }
 
-func (d *zfsDriver) names(ctx context.Context, p Pool, folder string) ([]string, error) {
-	all, err := d.below(ctx, d.dataset(p)+"/"+folder)
-	return slices.DeleteFunc(all, func(name string) bool { return strings.HasSuffix(name, deletedSuffix) }), err
-}
-
-// below lists the names of the datasets in a folder, which need not exist.
-func (d *zfsDriver) below(ctx context.Context, folder string) ([]string, error) {
-	if there, err := d.isThere(ctx, folder); err != nil || !there {
+// children lists the relative names of the children of a dataset, which need not exist.
+func (d *zfsDriver) children(ctx context.Context, parent string) ([]string, error) {
+	if found, err := d.exists(ctx, parent); err != nil || !found {
 		return nil, err
 	}
-	out, err := d.run(ctx, "zfs", "list", "-H", "-d", "1", "-o", "name", folder)
-	var found []string
+	out, err := d.run(ctx, "zfs", "list", "-H", "-d", "1", "-o", "name", parent)
+	var names []string
 	for line := range strings.Lines(out) {
-		if name, ok := strings.CutPrefix(strings.TrimSpace(line), folder+"/"); ok {
-			found = append(found, name)
+		if name, ok := strings.CutPrefix(strings.TrimSpace(line), parent+"/"); ok {
+			names = append(names, name)
 		}
 	}
-	return found, err
+	return names, err
 }
 
-// makeFolder makes the dataset that has all trees of a kind below it, unless it is there.
-func (d *zfsDriver) makeFolder(ctx context.Context, p Pool, folder string) error {
-	name := d.dataset(p) + "/" + folder
-	if there, err := d.isThere(ctx, name); err != nil || there {
+func (d *zfsDriver) CheckVolume(ctx context.Context, p Pool, v Volume) error {
+	name, found, err := d.FindVolume(ctx, p, v)
+	if found {
+		return api.Errorf(api.Conflict, "The storage volume %q cannot be made: the dataset '%s' is there already", v.Name, name).
+			WithHint("rename it, or choose another name; nothing in it was touched")
+	}
+	return err
+}
+
+func (d *zfsDriver) CreateVolume(ctx context.Context, p Pool, v Volume, fill Filler) error {
+	if v.isBlock() {
+		return d.createZvol(ctx, p, v)
+	}
+	if err := d.ensureParent(ctx, p, v); err != nil {
 		return err
 	}
-	return d.createParent(ctx, p, folder)
+	name := d.volume(p, v)
+	if _, err := d.run(ctx, "zfs", createArgs(p, v, "create", name)...); err != nil {
+		return err
+	}
+	if fill != nil {
+		if err := d.fillMounted(ctx, p, v, mountSpec{fsType: "zfs", source: name}, fill); err != nil {
+			return err
+		}
+	}
+	if err := d.finish(ctx, p, v); err != nil || fill != nil {
+		return err
+	}
+	return d.setInitialOn(ctx, v, "zfs", name)
 }
 
-// createParent creates the dataset from which the volumes or trees of a kind inherit their properties.
-func (d *zfsDriver) createParent(ctx context.Context, p Pool, kind string) error {
-	name := d.dataset(p) + "/" + kind
-	_, err := d.run(ctx, "zfs", "create", "-p", "-o", "mountpoint=none", "-o", "acltype=posixacl", "-o", "xattr=sa", "-o", madeBy+"="+p.key(), name)
-	if says(err, "already exists") { // -p does not cover a concurrent creation
+// ensureParent creates the parent dataset of a volume if it is missing. That of custom volumes is created with the pool.
+func (d *zfsDriver) ensureParent(ctx context.Context, p Pool, v Volume) error {
+	if v.Kind == KindCustom {
 		return nil
 	}
-	return err
+	if found, err := d.exists(ctx, d.dataset(p)+"/"+v.dir()); err != nil || found {
+		return err
+	}
+	return d.createParent(ctx, p, v.dir())
 }
 
-func (d *zfsDriver) makeTree(ctx context.Context, p Pool, t tree, size uint64, fill filler) error {
-	if err := d.makeFolder(ctx, p, t.folder); err != nil {
-		return err
-	}
-	begun := d.tree(p, t) + unfinished
-	if _, err := d.run(ctx, "zfs", treeArgs(p, "create", begun)...); err != nil {
-		return err
-	}
-	if err := d.fillTree(ctx, d.run, p, t, "zfs", "", begun, fill); err != nil {
-		return err
-	}
-	if t.folder == imagesFolder {
-		if _, err := d.run(ctx, "zfs", "snapshot", begun+unpacked); err != nil {
-			return err
-		}
-	}
-	return d.finishTree(ctx, p, t, size)
-}
-
-// treeArgs returns the arguments of a zfs subcommand that creates a tree.
-func treeArgs(p Pool, subcommand string, operands ...string) []string {
-	args := []string{subcommand, "-o", madeBy + "=" + p.key(), "-o", "mountpoint=legacy"}
-	if size, _ := sizeOf(p.Config, volumePrefix+"zfs.blocksize"); size > 0 { // validated with the pool
+// createArgs returns the arguments of a zfs subcommand that creates the file system of a volume.
+func createArgs(p Pool, v Volume, subcommand string, operands ...string) []string {
+	args := []string{subcommand, "-o", createdBy + "=" + p.key()}
+	if size, _ := sizeOf(v.config(p), "zfs.blocksize"); size > 0 { // the schema has validated it
 		args = append(args, "-o", "recordsize="+decimal(size))
 	}
-	return append(args, operands...)
+	return slices.Concat(args, []string{"-o", "mountpoint=legacy"}, operands)
 }
 
-// finishTree sets the size of a tree, and gives it its own name.
-func (d *zfsDriver) finishTree(ctx context.Context, p Pool, t tree, size uint64) error {
-	begun := d.tree(p, t) + unfinished
-	if size > 0 {
-		if err := d.limitDataset(ctx, begun, d.treeConfig(p, size)); err != nil {
-			return err
-		}
-	}
-	_, err := d.run(ctx, "zfs", "rename", begun, d.tree(p, t))
-	return err
-}
-
-// treeConfig returns the keys that a tree has in common with a volume.
-func (d *zfsDriver) treeConfig(p Pool, size uint64) map[string]string {
-	return merged(VolumeDefaults(p.Driver, api.VolumeFilesystem, p.Config), map[string]string{"size": decimal(size)})
-}
-
-func (d *zfsDriver) cloneTree(ctx context.Context, p Pool, from, to tree, size uint64) error {
-	if err := d.makeFolder(ctx, p, to.folder); err != nil {
+// finish completes a populated volume: an image gets the snapshot from which it is cloned, any other kind its quota.
+func (d *zfsDriver) finish(ctx context.Context, p Pool, v Volume) error {
+	if v.Kind == KindImage {
+		_, err := d.run(ctx, "zfs", "snapshot", d.volume(p, v)+imageSnapshot)
 		return err
 	}
-	if err := d.checkQuota(ctx, p, d.tree(p, from), "the instance", size); err != nil {
+	if quota, err := v.quota(p); err != nil || quota == 0 {
 		return err
 	}
-	var err error
-	if from.folder == imagesFolder {
-		err = d.clone(ctx, p, d.tree(p, from)+unpacked, to)
-	} else {
-		err = d.copyInstance(ctx, p, from, to)
-	}
+	return d.setQuota(ctx, p, v)
+}
+
+func (d *zfsDriver) createZvol(ctx context.Context, p Pool, v Volume) error {
+	size, err := v.capacity(p)
 	if err != nil {
 		return err
 	}
-	return d.finishTree(ctx, p, to, size)
-}
-
-// clone creates an unfinished tree as a clone of a snapshot.
-func (d *zfsDriver) clone(ctx context.Context, p Pool, snapshot string, to tree) error {
-	_, err := d.run(ctx, "zfs", treeArgs(p, "clone", snapshot, d.tree(p, to)+unfinished)...)
+	block, err := sizeOf(v.Config, "zfs.blocksize")
+	if err != nil {
+		return err
+	}
+	args := []string{"create", "-o", createdBy + "=" + p.key()}
+	if !isOn(v.Config, "zfs.reserve_space") {
+		args = append(args, "-s")
+	}
+	if block > 0 {
+		args = append(args, "-o", "volblocksize="+decimal(block))
+	}
+	_, err = d.run(ctx, "zfs", append(args, "-V", decimal(zvolSize(size, block)), d.volume(p, v))...)
 	return err
 }
 
-// copyInstance creates an unfinished tree from an instance, as zfs.clone_copy says. The temporary tree of SendRoot is
-// always a clone.
-func (d *zfsDriver) copyInstance(ctx context.Context, p Pool, from, to tree) error {
-	snapshot := d.tree(p, from) + copySnapshot(to)
-	if _, err := d.run(ctx, "zfs", "snapshot", snapshot); err != nil {
+func (d *zfsDriver) RenameVolume(ctx context.Context, p Pool, from, to Volume) error {
+	if err := d.unmountVolumes(ctx, p, from); err != nil {
 		return err
 	}
-	create := d.clone
-	if to.folder == instancesFolder && (isOff(p.Config, "zfs.clone_copy") || rebases(p)) {
-		create = d.replicate
-	}
-	if err := create(ctx, p, snapshot, to); err != nil {
-		return err
-	}
-	_, err := d.run(ctx, "zfs", "destroy", "-d", snapshot) // deferred while it has a clone
+	_, err := d.run(ctx, "zfs", "rename", d.volume(p, from), d.volume(p, to))
 	return err
 }
 
-func rebases(p Pool) bool { return p.Config["zfs.clone_copy"] == "rebase" }
+func (d *zfsDriver) MountVolume(ctx context.Context, p Pool, v Volume) (string, error) {
+	return d.mountVolume(ctx, p, v, mountSpec{fsType: "zfs", source: d.volume(p, v)})
+}
 
-// sendReceive is a script that sends the snapshot $1, incrementally from $2 unless that is empty, to the zfs command in
-// the remaining arguments. The receiver fails if the sender does.
-const sendReceive = `snapshot=$1 base=$2; shift 2; zfs send -L -c ${base:+-i "$base"} "$snapshot" | zfs "$@"`
-
-// replicate creates an unfinished tree that does not depend on the snapshot. If the pool rebases copies, the tree is a
-// clone of the source's image.
-func (d *zfsDriver) replicate(ctx context.Context, p Pool, snapshot string, to tree) (err error) {
-	base, target := "", d.tree(p, to)+unfinished
-	if rebases(p) {
-		if base, err = d.imageOf(ctx, snapshot); err != nil {
+func (d *zfsDriver) ConfigureVolume(ctx context.Context, p Pool, v Volume, before map[string]string) error {
+	name, config := d.volume(p, v), v.config(p)
+	toggled := func(key string) bool { return isOn(before, key) != isOn(config, key) }
+	if v.isBlock() {
+		if !toggled("zfs.reserve_space") {
+			return nil
+		}
+		reservation := "none"
+		if isOn(config, "zfs.reserve_space") {
+			reservation = "auto"
+		}
+		_, err := d.run(ctx, "zfs", "set", "refreservation="+reservation, name)
+		return err
+	}
+	if config["zfs.blocksize"] != before["zfs.blocksize"] {
+		args := []string{"inherit", "recordsize", name}
+		if size, err := sizeOf(config, "zfs.blocksize"); err != nil {
+			return err
+		} else if size > 0 {
+			args = []string{"set", "recordsize=" + decimal(size), name}
+		}
+		if _, err := d.run(ctx, "zfs", args...); err != nil {
 			return err
 		}
 	}
-	args := append([]string{"-c", sendReceive, "sh", snapshot, base}, treeArgs(p, "receive", "-u", target)...)
-	if _, err := d.run(ctx, "sh", args...); err != nil {
-		return err
+	if toggled("zfs.reserve_space") || toggled("zfs.use_refquota") {
+		return d.setQuota(ctx, p, v)
 	}
-	return d.destroy(ctx, target+copySnapshot(to))
-}
-
-// imageOf returns the image snapshot from which a snapshot descends, or "" if there is none.
-func (d *zfsDriver) imageOf(ctx context.Context, snapshot string) (string, error) {
-	dataset, _, _ := strings.Cut(snapshot, "@")
-	switch origin, err := d.property(ctx, dataset, "origin"); {
-	case err != nil || !strings.Contains(origin, "@"):
-		return "", err
-	case strings.HasSuffix(origin, unpacked):
-		return origin, nil
-	default:
-		return d.imageOf(ctx, origin)
-	}
-}
-
-func (d *zfsDriver) openTree(ctx context.Context, p Pool, t tree) (string, error) {
-	path := t.in(d.mountpoint(p))
-	return path, d.mountTree(ctx, d.run, p, path, "zfs", "", d.tree(p, t))
-}
-
-func (d *zfsDriver) limitTree(ctx context.Context, p Pool, t tree, size uint64) error {
-	if _, total, err := d.treeUsage(ctx, p, t); err != nil || uint64(total) == size {
-		return err
-	}
-	if err := d.checkQuota(ctx, p, d.tree(p, t), "the instance", size); err != nil {
-		return err
-	}
-	return d.limitDataset(ctx, d.tree(p, t), d.treeConfig(p, size))
-}
-
-func (d *zfsDriver) treeUsage(ctx context.Context, p Pool, t tree) (used, total int64, err error) {
-	properties := "used,quota"
-	if isOn(p.Config, volumePrefix+"zfs.use_refquota") {
-		properties = "referenced,refquota"
-	}
-	a, b, err := twoNumbers(d.run(ctx, "zfs", "get", "-H", "-p", "-o", "value", properties, d.tree(p, t)))
-	return int64(a), int64(b), err
+	return nil
 }

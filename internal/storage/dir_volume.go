@@ -1,0 +1,63 @@
+package storage
+
+import (
+	"context"
+	"os"
+
+	"incusd/internal/durable"
+)
+
+func (d *dirDriver) FindVolume(_ context.Context, p Pool, v Volume) (string, bool, error) {
+	return findDirectory(d.root(p), v)
+}
+
+func (d *dirDriver) ListVolumes(_ context.Context, p Pool, dir string) ([]string, error) {
+	return listDirectories(d.root(p), dir)
+}
+
+func (d *dirDriver) CheckVolume(_ context.Context, p Pool, v Volume) error {
+	return checkDirectory(d.root(p), v)
+}
+
+func (d *dirDriver) CreateVolume(ctx context.Context, p Pool, v Volume, fill Filler) error {
+	return createDirectory(ctx, d.root(p), p, v, fill, func(path string) error { return os.Mkdir(path, 0o711) })
+}
+
+// CloneVolume copies the files, with reflinks where the file system has them.
+func (d *dirDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
+	root := d.root(p)
+	if err := createParentDir(root, to); err != nil {
+		return err
+	}
+	if _, err := d.run(ctx, "cp", "--archive", "--reflink=auto", from.pathIn(root), to.pathIn(root)); err != nil {
+		return err
+	}
+	return durable.SyncFS(to.pathIn(root))
+}
+
+func (d *dirDriver) RenameVolume(_ context.Context, p Pool, from, to Volume) error {
+	return os.Rename(from.pathIn(d.root(p)), to.pathIn(d.root(p)))
+}
+
+func (d *dirDriver) MountVolume(_ context.Context, p Pool, v Volume) (string, error) {
+	return openDirectory(d.root(p), v)
+}
+
+func (d *dirDriver) VolumeUsage(context.Context, Pool, Volume) (used, total int64, err error) {
+	return -1, 0, nil
+}
+
+func (d *dirDriver) PlanResize(_ context.Context, p Pool, v Volume) (*Resize, error) {
+	if !v.isBlock() {
+		return nil, nil
+	}
+	return planBlockFile(d.root(p), p, v)
+}
+
+func (d *dirDriver) ResizeVolume(_ context.Context, p Pool, v Volume, r Resize) error {
+	return truncateSynced(blockFile(d.root(p), v), int64(r.To))
+}
+
+func (d *dirDriver) DeleteVolume(_ context.Context, p Pool, v Volume) (kept string, err error) {
+	return "", deleteDirectory(d.root(p), v, removeAll)
+}

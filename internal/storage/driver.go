@@ -1,0 +1,105 @@
+package storage
+
+import (
+	"context"
+
+	"incusd/api"
+)
+
+// A driver implements one type of pool. It may also be a Snapshotter or a Configurer.
+type driver interface {
+	PoolDriver
+	VolumeDriver
+	Resizer
+}
+
+// A PoolDriver manages the pools of one type. The Manager serializes the calls for a pool, except those of Features,
+// CheckPresent, PoolResources and Sync.
+type PoolDriver interface {
+	// Available returns the driver's version, or the reason why this host cannot use it.
+	Available(ctx context.Context) (version string, err error)
+	Features(p Pool) Features
+	// CheckPool reports why CreatePool would fail. It changes nothing.
+	CheckPool(ctx context.Context, p Pool) error
+	// CreatePool and UpdatePool return the member-specific keys whose values the driver has chosen.
+	CreatePool(ctx context.Context, p Pool) (chosen map[string]string, err error)
+	UpdatePool(ctx context.Context, before, next Pool) (chosen map[string]string, err error)
+	MountPool(ctx context.Context, p Pool) error
+	// CheckPresent fails with api.Unavailable unless the pool is mounted and has its marker.
+	CheckPresent(ctx context.Context, p Pool) error
+	// FindPool reports whether the pool exists on its source, mounted or not. It changes nothing.
+	FindPool(ctx context.Context, p Pool) bool
+	// ReleasePool stops using the pool and keeps its data.
+	ReleasePool(ctx context.Context, p Pool) error
+	// DeletePool removes the pool or its remains. kept describes anything skipped because the pool does not own it.
+	DeletePool(ctx context.Context, p Pool) (kept string, err error)
+	PoolResources(ctx context.Context, p Pool) (*api.ResourcesStoragePool, error)
+	// Sync makes the completed changes of the pool and its volumes durable. It is also called after DeletePool.
+	Sync(ctx context.Context, p Pool) error
+}
+
+// Features are the properties of a pool that change what the Manager does.
+type Features struct {
+	// CachesImages is set if cloning an unpacked image is worth the space that it takes.
+	CachesImages bool
+	// LimitsSize is set if a file system volume cannot outgrow its size.
+	LimitsSize bool
+}
+
+// A VolumeDriver manages volumes of every kind in a pool that is present. Calls may be concurrent, but a volume is
+// modified by one call at a time.
+type VolumeDriver interface {
+	// FindVolume reports whether a volume exists. location is its path or its native name, for messages.
+	FindVolume(ctx context.Context, p Pool, v Volume) (location string, found bool, err error)
+	// ListVolumes returns the on-disk names in one of volumeDirs, including those with stagingSuffix.
+	ListVolumes(ctx context.Context, p Pool, dir string) ([]string, error)
+	// CheckVolume reports why CreateVolume would fail. It changes nothing.
+	CheckVolume(ctx context.Context, p Pool, v Volume) error
+	// CreateVolume creates a volume and populates it with fill, unless that is nil. It returns when the files are on
+	// the disk. After an error, DeleteVolume removes the remains.
+	CreateVolume(ctx context.Context, p Pool, v Volume, fill Filler) error
+	// CloneVolume is like CreateVolume, but takes the files of another volume.
+	CloneVolume(ctx context.Context, p Pool, from, to Volume) error
+	// RenameVolume renames a volume within its kind, unmounting it first if necessary.
+	RenameVolume(ctx context.Context, p Pool, from, to Volume) error
+	// MountVolume mounts a volume, unless it is mounted, and returns its directory.
+	MountVolume(ctx context.Context, p Pool, v Volume) (path string, err error)
+	// VolumeUsage returns the bytes in use, or -1 if unknown, and the size limit, or 0 if there is none.
+	VolumeUsage(ctx context.Context, p Pool, v Volume) (used, total int64, err error)
+	// DeleteVolume unmounts and removes a volume and its staged remains, if any. kept is as for DeletePool.
+	DeleteVolume(ctx context.Context, p Pool, v Volume) (kept string, err error)
+}
+
+// A Resizer changes the size of volumes. It has two steps so that an update can be refused before any part of it is
+// applied.
+type Resizer interface {
+	// PlanResize compares the configured size of a volume with its size on disk, and returns nil if there is nothing
+	// to do. It fails with api.ConfigInvalid if the data would not fit.
+	PlanResize(ctx context.Context, p Pool, v Volume) (*Resize, error)
+	ResizeVolume(ctx context.Context, p Pool, v Volume, r Resize) error
+}
+
+// A Resize is a validated change of a volume's size, in bytes. 0 means unlimited.
+type Resize struct{ From, To uint64 }
+
+// A Snapshotter is a driver that can capture a volume atomically while it is in use.
+type Snapshotter interface {
+	// Snapshot creates the volume snapshot with the current files of source, without copying their data. The
+	// VolumeDriver mounts and deletes it.
+	Snapshot(ctx context.Context, p Pool, source, snapshot Volume) error
+}
+
+// A Configurer is a driver whose volumes have changeable options besides their size.
+type Configurer interface {
+	// ConfigureVolume applies the options of v that differ from before.
+	ConfigureVolume(ctx context.Context, p Pool, v Volume, before map[string]string) error
+}
+
+// syncAfter returns the error of a change or, if there is none, makes the change durable. The database records a change
+// as soon as the Manager returns, so it must survive a power failure by then.
+func syncAfter(ctx context.Context, d PoolDriver, p Pool, err error) error {
+	if err != nil {
+		return err
+	}
+	return d.Sync(ctx, p)
+}

@@ -1,0 +1,136 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"incusd/api"
+	"incusd/internal/durable"
+)
+
+// isFileName reports whether name is a single path element.
+func isFileName(name string) bool {
+	return filepath.IsLocal(name) && !strings.ContainsRune(name, filepath.Separator)
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// resolve returns the absolute path with the symbolic links of its existing part resolved.
+func resolve(path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return absolute(resolved)
+	}
+	path = absolute(path)
+	parent := filepath.Dir(path)
+	if parent == path {
+		return path
+	}
+	return filepath.Join(resolve(parent), filepath.Base(path))
+}
+
+func absolute(path string) string {
+	if full, err := filepath.Abs(path); err == nil {
+		return full
+	}
+	return path
+}
+
+// isWithin reports whether path is dir or lies below it.
+func isWithin(dir, path string) bool {
+	inside, err := filepath.Rel(dir, path)
+	return err == nil && filepath.IsLocal(inside)
+}
+
+// checkEmpty refuses a directory that exists and is not empty.
+func checkEmpty(path string) error {
+	entries, err := os.ReadDir(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if len(entries) > 0 {
+		return api.Errorf(api.ConfigInvalid, "Source path '%s' isn't empty", path).WithHint("choose an empty folder; nothing in it was touched")
+	}
+	return nil
+}
+
+// removeFile removes a file if it exists.
+func removeFile(name string) error {
+	if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTDIR) {
+		return err
+	}
+	return nil
+}
+
+// removeEmptyDir removes an empty directory. Anything else is not the pool's: it stays, and kept describes it.
+func removeEmptyDir(path string) (kept string, err error) {
+	switch err := unix.Rmdir(path); {
+	case err == nil, errors.Is(err, fs.ErrNotExist):
+		return "", nil
+	case errors.Is(err, unix.ENOTEMPTY), errors.Is(err, unix.EEXIST):
+		return fmt.Sprintf("'%s' has something in it that is not the pool's", path), nil
+	case errors.Is(err, unix.EBUSY), errors.Is(err, unix.ENOTDIR):
+		return fmt.Sprintf("'%s' is a mount point or a link", path), nil
+	default:
+		return "", fmt.Errorf("remove %s: %w", path, err)
+	}
+}
+
+// removeAll removes a directory recursively. It refuses one with a mount below it, whose data are not the pool's.
+func removeAll(path string) error {
+	if err := checkNoMounts(path); err != nil {
+		return err
+	}
+	return os.RemoveAll(path)
+}
+
+// filesystemResources returns the size and usage of the file system at path.
+func filesystemResources(path string) (*api.ResourcesStoragePool, error) {
+	var s unix.Statfs_t
+	if err := unix.Statfs(path, &s); err != nil {
+		return nil, fmt.Errorf("measure %s: %w", path, err)
+	}
+	unit := uint64(s.Bsize)
+	return &api.ResourcesStoragePool{
+		Space:  api.ResourcesStoragePoolSpace{Used: (s.Blocks - s.Bfree) * unit, Total: s.Blocks * unit},
+		Inodes: api.ResourcesStoragePoolInodes{Used: s.Files - s.Ffree, Total: s.Files},
+	}, nil
+}
+
+// freeSpace returns the bytes available at path.
+func freeSpace(path string) (uint64, error) {
+	var s unix.Statfs_t
+	if err := unix.Statfs(path, &s); err != nil {
+		return 0, fmt.Errorf("measure %s: %w", path, err)
+	}
+	return s.Bavail * uint64(s.Bsize), nil
+}
+
+// syncExisting syncs those of the paths that exist.
+func syncExisting(paths ...string) error {
+	for _, path := range paths {
+		if err := durable.Sync(path); err != nil && exists(path) {
+			return err
+		}
+	}
+	return nil
+}
+
+// truncateSynced durably sets the size of a file.
+func truncateSynced(path string, size int64) error {
+	if err := os.Truncate(path, size); err != nil {
+		return err
+	}
+	return durable.Sync(path)
+}

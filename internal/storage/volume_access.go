@@ -1,0 +1,82 @@
+package storage
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"incusd/api"
+)
+
+// MountVolume mounts a volume, unless it is mounted, and returns its directory. The volume stays mounted until it is
+// renamed or deleted, or the pool is released. It fails with api.NotFound if the volume is missing. Like every operation
+// on volumes, it also fails as MountPool does.
+//
+// Only root can reach the directory, because a container can create setuid programs in it.
+func (m *Manager) MountVolume(ctx context.Context, p Pool, v Volume) (path string, err error) {
+	err = m.withVolume(ctx, p, v, func(d driver) error {
+		path, err = mountExisting(ctx, d, p, v)
+		return err
+	})
+	return path, err
+}
+
+func mountExisting(ctx context.Context, d VolumeDriver, p Pool, v Volume) (string, error) {
+	if err := requireVolume(ctx, d, p, v); err != nil {
+		return "", err
+	}
+	return d.MountVolume(ctx, p, v)
+}
+
+// requireVolume fails with api.NotFound if a volume is missing.
+func requireVolume(ctx context.Context, d VolumeDriver, p Pool, v Volume) error {
+	location, found, err := d.FindVolume(ctx, p, v)
+	switch {
+	case err != nil || found:
+		return err
+	case v.Kind != KindCustom:
+		return api.Errorf(api.NotFound, "The files of the instance aren't in the storage pool %q (its ID is %s)", p.Name, v.ID).
+			WithHint("restore the pool's disk, or delete the instance")
+	}
+	subject := "storage volume"
+	if filepath.IsAbs(location) {
+		subject = "storage volume's directory"
+	}
+	return api.Errorf(api.NotFound, "The %s '%s' is missing", subject, location).WithHint("restore it, or delete the volume and create it again")
+}
+
+// VolumeUsage returns the bytes that a volume uses, or -1 if the driver cannot tell, and its size limit, or 0 if it has
+// none. It waits for no other operation.
+func (m *Manager) VolumeUsage(ctx context.Context, p Pool, v Volume) (used, total int64, err error) {
+	if err := v.validate(); err != nil {
+		return 0, 0, err
+	}
+	err = m.inspect(ctx, p, func(d driver) error {
+		used, total, err = d.VolumeUsage(ctx, p, v)
+		return err
+	})
+	return used, total, err
+}
+
+// Images lists the fingerprints of a pool's image volumes, including incomplete ones.
+func (m *Manager) Images(ctx context.Context, p Pool) (fingerprints []string, err error) {
+	err = m.usePool(ctx, p, func(d driver) error {
+		fingerprints, err = listIDs(ctx, d, p, KindImage)
+		return err
+	})
+	return fingerprints, err
+}
+
+// listIDs returns the sorted IDs of the complete and incomplete volumes of a kind other than KindCustom.
+func listIDs(ctx context.Context, d VolumeDriver, p Pool, kind Kind) ([]string, error) {
+	names, err := d.ListVolumes(ctx, p, Volume{Kind: kind}.dir())
+	var ids []string
+	for _, name := range names {
+		if strings.HasPrefix(name, snapshotPrefix) == (kind == kindSnapshot) {
+			ids = append(ids, strings.TrimSuffix(name, stagingSuffix))
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), err
+}

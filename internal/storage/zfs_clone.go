@@ -1,0 +1,108 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"strings"
+)
+
+// imageSnapshot is the ZFS snapshot of an image volume from which it is cloned.
+const imageSnapshot = "@unpacked"
+
+// copySnapshot returns the ZFS snapshot from which the volume with an ID is copied.
+func copySnapshot(id string) string { return "@copy-" + id }
+
+// CloneVolume creates a ZFS clone, or an independent copy as zfs.clone_copy says. Custom volumes are always independent,
+// because DeleteVolume destroys them at once.
+func (d *zfsDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
+	if err := d.ensureParent(ctx, p, to); err != nil {
+		return err
+	}
+	quota, err := to.quota(p)
+	if err == nil && quota > 0 {
+		err = d.checkQuota(ctx, p, from, quota)
+	}
+	switch {
+	case err != nil:
+	case from.Kind == KindCustom || to.Kind == KindCustom:
+		err = d.fromSnapshot(ctx, p, from, to, d.replicate)
+	case from.Kind == KindImage:
+		err = d.clone(ctx, p, d.volume(p, from)+imageSnapshot, to)
+	case isOff(p.Config, "zfs.clone_copy") || rebases(p, to):
+		err = d.fromSnapshot(ctx, p, from, to, d.replicate)
+	default:
+		err = d.fromSnapshot(ctx, p, from, to, d.clone)
+	}
+	if err != nil {
+		return err
+	}
+	return d.finish(ctx, p, to)
+}
+
+// Snapshot creates a ZFS clone. A custom source cannot be deleted before it.
+func (d *zfsDriver) Snapshot(ctx context.Context, p Pool, source, snapshot Volume) error {
+	if err := d.ensureParent(ctx, p, snapshot); err != nil {
+		return err
+	}
+	return d.fromSnapshot(ctx, p, source, snapshot, d.clone)
+}
+
+// fromSnapshot creates the volume to from a ZFS snapshot of from that lasts only as long as it is needed.
+func (d *zfsDriver) fromSnapshot(ctx context.Context, p Pool, from, to Volume, create func(context.Context, Pool, string, Volume) error) error {
+	id := to.ID // DeleteVolume finds the remains of a crash by it
+	if to.Kind == KindCustom {
+		id = rand.Text()
+	}
+	snapshot := d.volume(p, from) + copySnapshot(id)
+	if _, err := d.run(ctx, "zfs", "snapshot", snapshot); err != nil {
+		return err
+	}
+	err := create(ctx, p, snapshot, to)
+	_, destroyErr := d.run(context.WithoutCancel(ctx), "zfs", "destroy", "-d", snapshot) // deferred while it has a clone
+	return cmp.Or(err, destroyErr)
+}
+
+// clone creates a volume as a clone of a ZFS snapshot.
+func (d *zfsDriver) clone(ctx context.Context, p Pool, snapshot string, to Volume) error {
+	_, err := d.run(ctx, "zfs", createArgs(p, to, "clone", snapshot, d.volume(p, to))...)
+	return err
+}
+
+// rebases reports whether a copy is to depend on the image of its source instead of the source itself.
+func rebases(p Pool, to Volume) bool {
+	return to.Kind == KindContainer && p.Config["zfs.clone_copy"] == "rebase"
+}
+
+// sendReceive is a script that sends the snapshot $1, incrementally from $2 unless that is empty, to the zfs command in
+// the remaining arguments. The receiver fails if the sender does.
+const sendReceive = `snapshot=$1 base=$2; shift 2; zfs send -L -c ${base:+-i "$base"} "$snapshot" | zfs "$@"`
+
+// replicate creates a volume with the content of a ZFS snapshot that does not depend on that snapshot.
+func (d *zfsDriver) replicate(ctx context.Context, p Pool, snapshot string, to Volume) (err error) {
+	base, target := "", d.volume(p, to)
+	if rebases(p, to) {
+		if base, err = d.imageOf(ctx, snapshot); err != nil {
+			return err
+		}
+	}
+	args := append([]string{"-c", sendReceive, "sh", snapshot, base}, createArgs(p, to, "receive", "-u", target)...)
+	if _, err := d.run(ctx, "sh", args...); err != nil {
+		return err
+	}
+	_, name, _ := strings.Cut(snapshot, "@")
+	return d.destroy(ctx, target+"@"+name)
+}
+
+// imageOf returns the image snapshot from which a snapshot descends, or "" if there is none.
+func (d *zfsDriver) imageOf(ctx context.Context, snapshot string) (string, error) {
+	dataset, _, _ := strings.Cut(snapshot, "@")
+	switch origin, err := d.property(ctx, dataset, "origin"); {
+	case err != nil || !strings.Contains(origin, "@"):
+		return "", err
+	case strings.HasSuffix(origin, imageSnapshot):
+		return origin, nil
+	default:
+		return d.imageOf(ctx, origin)
+	}
+}
