@@ -13,7 +13,7 @@ import (
 	"incusd/api"
 )
 
-func TestVolumeIsRemovedWithTheSubvolumesThatProgramsHaveMadeInIt(t *testing.T) {
+func TestVolumeIsDeletedWithItsNestedSubvolumes(t *testing.T) {
 	m, dir := newTestManager(t)
 	requireDriver(t, m, "btrfs")
 	disk := onBtrfs(t)
@@ -68,7 +68,7 @@ func TestStateDirectoryOnABtrfsHasItsFirstPoolAsASubvolume(t *testing.T) {
 	p.Config = map[string]string{"source": filepath.Join(dir, "storage-pools", "pool")}
 	must(t, m.CheckPool(t.Context(), p))
 	if lexists(filepath.Join(dir, "storage-pools")) {
-		t.Error("a check has made a folder")
+		t.Error("a check has created a directory")
 	}
 	p = createPool(t, m, p)
 	if !isSubvolumeRoot(p.Config["source"]) {
@@ -77,7 +77,7 @@ func TestStateDirectoryOnABtrfsHasItsFirstPoolAsASubvolume(t *testing.T) {
 	must(t, m.DeletePool(t.Context(), p))
 }
 
-func TestQuotaBelowWhatIsInTheVolumeIsRefused(t *testing.T) {
+func TestQuotaBelowUsageIsRefused(t *testing.T) {
 	m, dir := newTestManager(t)
 	requireDriver(t, m, "btrfs")
 	p := createPool(t, m, smallPool("btrfs"))
@@ -95,7 +95,7 @@ func TestQuotaBelowWhatIsInTheVolumeIsRefused(t *testing.T) {
 	must(t, m.UpdateVolume(t.Context(), p, v, next))
 }
 
-func TestNewVolumeHasTheOwnerAndModeThatWereAskedFor(t *testing.T) {
+func TestNewVolumeHasTheInitialOwnerAndMode(t *testing.T) {
 	m, dir := newTestManager(t)
 	if os.Geteuid() != 0 {
 		t.Skip("only root gives folders away")
@@ -122,7 +122,7 @@ func requireOwner(t *testing.T, path string, uid, gid, mode uint32) {
 }
 
 // The test uses an ext4 in a file, as lvm and zfs use their block devices.
-func TestVolumeThatIsADiskHasTheOwnerThatWasAskedFor(t *testing.T) {
+func TestVolumeOnABlockDeviceHasTheInitialOwner(t *testing.T) {
 	dir := t.TempDir()
 	image, at := filepath.Join(dir, "image"), filepath.Join(dir, "at")
 	must(t, os.WriteFile(image, nil, 0o600))
@@ -142,7 +142,7 @@ func TestVolumeThatIsADiskHasTheOwnerThatWasAskedFor(t *testing.T) {
 	requireOwner(t, at, 1000, 0, 0o700)
 }
 
-func TestMountOptionsThatAreRemovedAreSwitchedOff(t *testing.T) {
+func TestRemovedMountOptionsAreNegated(t *testing.T) {
 	m, dir := newTestManager(t)
 	requireDriver(t, m, "btrfs")
 	p := createPool(t, m, smallPool("btrfs"))

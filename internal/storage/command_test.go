@@ -12,8 +12,7 @@ import (
 	"incusd/api"
 )
 
-// A recorder answers like a tool that always works, and records the calls. Its answers are found by the longest
-// beginning of the call.
+// A recorder is a runner that records its calls. It answers, or fails, by the longest matching prefix of the call.
 type recorder struct {
 	calls   []string
 	answers map[string]string
@@ -37,7 +36,7 @@ func (r *recorder) run(_ context.Context, name string, args ...string) (string, 
 	return r.answers[best], nil
 }
 
-// were fails unless exactly these calls were made, in that order, since it was called last.
+// requireCalls checks the exact sequence of calls since the previous check.
 func (r *recorder) requireCalls(t *testing.T, want ...string) {
 	t.Helper()
 	if !slices.Equal(r.calls, want) {
@@ -46,7 +45,7 @@ func (r *recorder) requireCalls(t *testing.T, want ...string) {
 	r.calls = nil
 }
 
-// refused fails unless err has the reason and contains says.
+// requireError checks the reason of an error and a part of its message.
 func requireError(t *testing.T, err error, reason api.Reason, what string) {
 	t.Helper()
 	if !errors.Is(err, reason) || !strings.Contains(err.Error(), what) {
@@ -82,7 +81,7 @@ func TestCommandsOfZFSForAPoolInAFile(t *testing.T) {
 	}
 }
 
-// removed removes the pool. It fails unless the description of what was left alone contains kept.
+// checkDeletePool deletes the pool and checks what the driver reports as kept.
 func checkDeletePool(t *testing.T, d driver, p Pool, kept string) {
 	t.Helper()
 	got, err := d.DeletePool(t.Context(), p)
@@ -91,7 +90,7 @@ func checkDeletePool(t *testing.T, d driver, p Pool, kept string) {
 	}
 }
 
-func TestZFSRemovesOnlyTheDatasetsThatItHasMade(t *testing.T) {
+func TestZFSDestroysOnlyItsOwnDatasets(t *testing.T) {
 	t.Parallel()
 	get := "zfs get -H -s local -o value "
 	images, noInstances := get+"incus:made tank/x/images", []string{get + "incus:made tank/x/containers", get + "incus:made tank/x/deleted"}
@@ -102,7 +101,7 @@ func TestZFSRemovesOnlyTheDatasetsThatItHasMade(t *testing.T) {
 		kept    string
 		want    []string
 	}{
-		"made by the pool": {
+		"created by the pool": {
 			answers: map[string]string{get + usedBy: "m1-id1", get + createdBy: "m1-id1"},
 			want:    []string{get + "incus:pool tank/x", get + "incus:made tank/x", "zfs destroy -r tank/x"},
 		},
@@ -189,7 +188,7 @@ func TestZFSPoolIsPresentOnlyWithItsProperty(t *testing.T) {
 	must(t, d.CheckPresent(t.Context(), p))
 }
 
-func TestZFSVolumeThatThePoolHasNotMadeStays(t *testing.T) {
+func TestForeignZFSVolumeIsKept(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{}}
 	d := &zfsDriver{host{t.TempDir(), r.run}}
@@ -256,7 +255,7 @@ func TestExistingThinPoolIsUsedAndStays(t *testing.T) {
 	requireError(t, d.CheckPool(t.Context(), p), api.ConfigInvalid, "no thin pool")
 }
 
-func TestLVMRemovesOnlyWhatItHasMade(t *testing.T) {
+func TestLVMRemovesOnlyItsOwnGroupsAndVolumes(t *testing.T) {
 	t.Parallel()
 	tags, all, thin := "vgs --noheadings -o vg_tags vg0", "lvs --noheadings -o lv_name,lv_tags vg0", "lvs --noheadings -o lv_tags vg0/IncusThinPool"
 	for name, c := range map[string]struct {
@@ -270,7 +269,7 @@ func TestLVMRemovesOnlyWhatItHasMade(t *testing.T) {
 			source: "/dev/sdx", answers: map[string]string{tags: "incus-m1-id1,incus-made-m1-id1"},
 			want: []string{tags, "vgremove --force vg0", "pvs --noheadings -o vg_name /dev/sdx", "pvremove --yes /dev/sdx"},
 		},
-		"a disk that was cut off before the group": {
+		"a disk without its group yet": {
 			source: "/dev/sdx", fail: "vgs", want: []string{tags, "pvs --noheadings -o vg_name /dev/sdx", "pvremove --yes /dev/sdx"},
 		},
 		"a disk that is another group's": {
@@ -302,7 +301,7 @@ func TestLVMRemovesOnlyWhatItHasMade(t *testing.T) {
 	}
 }
 
-func TestLVMGroupIsMarkedFromItsBeginning(t *testing.T) {
+func TestLVMGroupIsTaggedAtCreation(t *testing.T) {
 	t.Parallel()
 	r := &recorder{}
 	d := &lvmDriver{host{t.TempDir(), r.run}}
@@ -318,7 +317,7 @@ func TestLVMGroupIsMarkedFromItsBeginning(t *testing.T) {
 	requireError(t, d.CheckPresent(t.Context(), p), api.Unavailable, "isn't there")
 }
 
-func TestLVMVolumeThatThePoolHasNotMadeStays(t *testing.T) {
+func TestForeignLVMVolumeIsKept(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{}}
 	d := &lvmDriver{host{t.TempDir(), r.run}}
@@ -340,7 +339,7 @@ func TestLVMVolumeThatThePoolHasNotMadeStays(t *testing.T) {
 	r.requireCalls(t, "lvs --noheadings -o lv_tags vg0/custom_default_a--b", "lvremove --force vg0/custom_default_a--b")
 }
 
-func TestAnInterruptedToolHasNotAnswered(t *testing.T) {
+func TestInterruptedLookupIsNotTakenForAbsence(t *testing.T) {
 	t.Parallel()
 	slow := func(context.Context, string, ...string) (string, error) {
 		return "", fmt.Errorf("it took too long: %w", context.DeadlineExceeded)
@@ -360,7 +359,7 @@ func TestAnInterruptedToolHasNotAnswered(t *testing.T) {
 	}
 }
 
-func TestVersionOfTheZFSModuleIsFoundInWhatEachReleasePrints(t *testing.T) {
+func TestZFSModuleVersionIsParsedForEachRelease(t *testing.T) {
 	t.Parallel()
 	for printed, want := range map[string]string{
 		"zfs-2.3.1-1\nzfs-kmod-2.3.1-1\n":           "2.3.1-1",
@@ -430,7 +429,7 @@ func TestCommandsOfLVMForTheKeysOfVolumes(t *testing.T) {
 	r.requireCalls(t, "lvcreate --yes --wipesignatures y --addtag incus-m1-id1 --thinpool vg0/thin --extents 100%FREE --poolmetadatasize 1000448B --stripes 2")
 }
 
-func TestBooleansAreWrittenPlainlyForOlderMembers(t *testing.T) {
+func TestBooleansAreNormalizedForOlderMembers(t *testing.T) {
 	t.Parallel()
 	given := map[string]string{"lvm.use_thinpool": "No", "user.on": "yes", "size": "1GB", "volume.security.shifted": "1", "volume.initial.uid": "1"}
 	if got := fmt.Sprint(NormalizeBooleans("lvm", given)); got != "map[lvm.use_thinpool:false size:1GB user.on:yes volume.initial.uid:1 volume.security.shifted:true]" {
@@ -511,14 +510,14 @@ func TestCommandsOfZFSForInstances(t *testing.T) {
 	r.requireCalls(t, "zfs list -H -o name local/containers", "zfs snapshot local/containers/1@copy-2",
 		"zfs clone -o incus:made=m1-id1 -o mountpoint=legacy local/containers/1@copy-2 local/containers/2.begun", "zfs destroy -d local/containers/1@copy-2",
 		"zfs rename local/containers/2.begun local/containers/2")
-	// The deleted trees of an earlier release are swept too.
+	// The deleted volumes of an earlier release are swept too.
 	const all, clones = "zfs list -H -d 3 -t filesystem,snapshot -o name local", "zfs list -H -r -t snapshot -s createtxg -o name,clones "
 	r.answers[all] = "local/deleted\nlocal/deleted/77\nlocal/deleted/78\n"
 	r.answers[clones+"local/deleted/77"] = "local/deleted/77@unpacked\tlocal/containers/2\n"
 	r.answers[clones+"local/deleted/78"] = "local/deleted/78@unpacked\t-\n"
 	r.fail = map[string]bool{"zfs destroy -r local/deleted/78": true}
 	if err := deleteError(t, d, p, one); err == nil {
-		t.Error("it is not said that a dataset cannot be destroyed")
+		t.Error("the failure to destroy a dataset is not reported")
 	}
 	r.requireCalls(t, all, clones+"local/deleted/77", clones+"local/deleted/78", "zfs destroy -r local/deleted/78", "zfs list -H -o name local/deleted/78")
 	r.answers[all] = "local/containers/2\n"

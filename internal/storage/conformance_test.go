@@ -27,7 +27,7 @@ func variants() []string {
 	return driverNames
 }
 
-// withRoots calls test with a pool of each variant.
+// withAllPools calls test with a pool of each variant.
 func withAllPools(t *testing.T, test func(t *testing.T, m *Manager, p Pool)) {
 	withPools(t, variants(), test)
 }
@@ -105,7 +105,7 @@ func TestConformanceFullInstanceCanBeDeleted(t *testing.T) {
 	})
 }
 
-func TestConformanceVolumesAndRootsHaveACLs(t *testing.T) {
+func TestConformanceVolumesSupportACLs(t *testing.T) {
 	// Version 2, and the entries user::rwx, user:7:r, group::, mask::r, other::.
 	const acl = "\x02\x00\x00\x00\x01\x00\x07\x00\xff\xff\xff\xff\x02\x00\x04\x00\x07\x00\x00\x00\x04\x00\x00\x00\xff\xff\xff\xff" +
 		"\x10\x00\x04\x00\xff\xff\xff\xff\x20\x00\x00\x00\xff\xff\xff\xff"

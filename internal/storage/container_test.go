@@ -19,7 +19,7 @@ import (
 
 const fingerprint = "0123456789abcdef"
 
-// tiny writes the files of a small image. It counts how often it was called.
+// A testImage writes the files of a small image, and counts its calls.
 type testImage struct{ unpacked atomic.Int32 }
 
 func (i *testImage) unpack(_ context.Context, into string) error {
@@ -41,7 +41,7 @@ func sized(v Volume, size string) Volume {
 // cachesImages is false for thick LVM, which unpacks the image for each instance.
 func cachesImages(m *Manager, p Pool) bool { return m.drivers[p.Driver].Features(p).CachesImages }
 
-// remains lists what there is of instances and images in the pool, finished or not.
+// remainingVolumes lists the pool's volumes and mount points, complete or not.
 func remainingVolumes(t *testing.T, m *Manager, p Pool) []string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(m.cfg.Dir, "storage-pools", p.Name, "*", "*"))
@@ -61,13 +61,13 @@ func remainingVolumes(t *testing.T, m *Manager, p Pool) []string {
 	return found
 }
 
-// listed is names without the folder that some file systems have from their beginning.
+// listed is names without lost+found.
 func listed(t *testing.T, dir string) string {
 	t.Helper()
 	return strings.TrimPrefix(names(t, dir), "lost+found ")
 }
 
-// files returns the folder of an instance.
+// mountPath mounts a volume and returns its directory.
 func mountPath(t *testing.T, m *Manager, p Pool, r Volume) string {
 	t.Helper()
 	path, err := m.MountVolume(t.Context(), p, r)
@@ -75,7 +75,7 @@ func mountPath(t *testing.T, m *Manager, p Pool, r Volume) string {
 	return path
 }
 
-func TestConformanceInstanceHasTheFilesOfItsImageAndChangesOnlyItsOwn(t *testing.T) {
+func TestConformanceContainersOfOneImageAreIndependent(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		image := &testImage{}
 		one, two := container("1"), container("2")
@@ -89,7 +89,7 @@ func TestConformanceInstanceHasTheFilesOfItsImageAndChangesOnlyItsOwn(t *testing
 			t.Errorf("its attribute is %q, %v", value[:max(n, 0)], err)
 		}
 		must(t, os.WriteFile(filepath.Join(mountPath(t, m, p, one), "rootfs", "mine"), nil, 0o600))
-		must(t, m.CreateVolume(t.Context(), p, one, image.unpack)) // once more, since the first answer was lost
+		must(t, m.CreateVolume(t.Context(), p, one, image.unpack)) // a retry
 		must(t, m.CreateVolume(t.Context(), p, two, image.unpack))
 		if got := names(t, filepath.Join(mountPath(t, m, p, one), "rootfs")); got != "bin mine" {
 			t.Errorf("the first has %s", got)
@@ -98,7 +98,7 @@ func TestConformanceInstanceHasTheFilesOfItsImageAndChangesOnlyItsOwn(t *testing
 			t.Errorf("the second has %s", got)
 		}
 		parent := filepath.Dir(mountPath(t, m, p, one))
-		requireOwner(t, parent, 0, 0, 0o700) // others could run the programs in it with root's rights
+		requireOwner(t, parent, 0, 0, 0o700) // it contains setuid programs
 
 		requireError(t, m.DeletePool(t.Context(), p), api.InUse, "2 instances")
 		must(t, m.MountPool(t.Context(), p))
@@ -139,7 +139,7 @@ func TestConformanceInstanceHasTheFilesOfItsImageAndChangesOnlyItsOwn(t *testing
 	})
 }
 
-func TestConformanceCopyOfAnInstanceHasItsFilesAndNothingElseInCommon(t *testing.T) {
+func TestConformanceCloneOutlivesItsSource(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		image := &testImage{}
 		one, two := container("1"), ContainerVolume("2")
@@ -149,7 +149,7 @@ func TestConformanceCopyOfAnInstanceHasItsFilesAndNothingElseInCommon(t *testing
 		write(t, filepath.Join(mountPath(t, m, p, one), "rootfs", "mine"))
 		must(t, m.CloneVolume(t.Context(), p, one, two))
 		must(t, m.DeleteVolume(t.Context(), p, one))
-		must(t, m.CloneVolume(t.Context(), p, one, two)) // once more, since the first answer was lost
+		must(t, m.CloneVolume(t.Context(), p, one, two)) // a retry
 		if got := names(t, filepath.Join(mountPath(t, m, p, two), "rootfs")); got != "bin mine" {
 			t.Errorf("the copy has %s", got)
 		}
@@ -157,7 +157,7 @@ func TestConformanceCopyOfAnInstanceHasItsFilesAndNothingElseInCommon(t *testing
 	})
 }
 
-func TestCopyHasTheSubvolumesThatProgramsHaveMade(t *testing.T) {
+func TestCloneIncludesNestedSubvolumes(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		if p.Driver != "btrfs" {
 			return
@@ -181,8 +181,8 @@ func TestCopyHasTheSubvolumesThatProgramsHaveMade(t *testing.T) {
 	})
 }
 
-// A program in the instance moves a folder away and puts a link in its place, while the instance is copied.
-func TestCopyNeverLeavesTheFolderOfTheInstance(t *testing.T) {
+// A process in the container replaces a directory with a symbolic link during the copy.
+func TestCloneCannotBeRedirectedOutOfTheVolume(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		if p.Driver != "btrfs" {
 			return
@@ -198,7 +198,7 @@ func TestCopyNeverLeavesTheFolderOfTheInstance(t *testing.T) {
 		rootfs := filepath.Join(mountPath(t, m, p, ContainerVolume("1")), "rootfs")
 		var moved sync.Once
 		sly := newManager(m.cfg, func(ctx context.Context, name string, args ...string) (string, error) {
-			if len(args) > 1 && args[1] == "list" { // it knows where the subvolumes are
+			if len(args) > 1 && args[1] == "list" { // after the nested subvolumes have been listed
 				defer moved.Do(func() {
 					must(t, os.Rename(filepath.Join(rootfs, "var"), filepath.Join(rootfs, "away")))
 					must(t, os.Symlink(others, filepath.Join(rootfs, "var")))
@@ -226,7 +226,7 @@ func TestConformanceInstanceWithoutAnImageHasAnEmptyRoot(t *testing.T) {
 	})
 }
 
-func TestConformanceInstancesThatAreMadeAtOnceUnpackTheirImageOnce(t *testing.T) {
+func TestConformanceConcurrentCreationsUnpackTheImageOnce(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		image := &testImage{}
 		var wg sync.WaitGroup
@@ -244,7 +244,7 @@ func TestConformanceInstancesThatAreMadeAtOnceUnpackTheirImageOnce(t *testing.T)
 	})
 }
 
-func TestConformanceImageThatIsHalfUnpackedIsNeverCloned(t *testing.T) {
+func TestConformanceIncompleteImageIsNeverCloned(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		image := &testImage{}
 		boom := errors.New("the disk of the image is gone")
@@ -274,8 +274,8 @@ func TestConformanceImageThatIsHalfUnpackedIsNeverCloned(t *testing.T) {
 	})
 }
 
-// Each tool fails from some call on, so that nothing can be undone either.
-func TestConformanceInstanceThatWasCutOffAtAnyStepIsWholeOrAbsent(t *testing.T) {
+// Each tool fails from some call on, so that the rollback fails too.
+func TestConformanceInterruptedCreationIsAtomic(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		image := &testImage{}
 		r := container("1")
@@ -289,7 +289,7 @@ func TestConformanceInstanceThatWasCutOffAtAnyStepIsWholeOrAbsent(t *testing.T) 
 				return func(ctx context.Context, name string, args ...string) (string, error) {
 					if changes.MatchString(name + " " + strings.Join(args, " ")) {
 						if calls++; calls >= n {
-							return "", errors.New("cut off")
+							return "", errors.New("interrupted")
 						}
 					}
 					return run(ctx, name, args...)
@@ -297,24 +297,24 @@ func TestConformanceInstanceThatWasCutOffAtAnyStepIsWholeOrAbsent(t *testing.T) 
 			})
 			finished = cut.CreateVolume(t.Context(), p, r, image.unpack) == nil
 			if _, err := m.MountVolume(t.Context(), p, r); (err == nil) != finished {
-				t.Fatalf("cut off at step %d: %v", n, err)
+				t.Fatalf("interrupted at step %d: %v", n, err)
 			}
 			if n%2 == 0 {
 				must(t, m.CreateVolume(t.Context(), p, r, image.unpack))
 				if !lexists(filepath.Join(mountPath(t, m, p, r), "rootfs", "bin", "sh")) {
-					t.Errorf("cut off at step %d: files are missing", n)
+					t.Errorf("interrupted at step %d: files are missing", n)
 				}
 			}
 			must(t, m.DeleteVolume(t.Context(), p, r))
 			must(t, m.DeleteVolume(t.Context(), p, ImageVolume(fingerprint)))
 			if left := remainingVolumes(t, m, p); len(left) > 0 {
-				t.Fatalf("cut off at step %d: left behind: %v", n, left)
+				t.Fatalf("interrupted at step %d: left behind: %v", n, left)
 			}
 		}
 	})
 }
 
-func TestConformanceSizeOfAnInstanceHoldsOrIsRefused(t *testing.T) {
+func TestConformanceSizeIsEnforcedOrRefused(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		image := &testImage{}
 		r := container("1")
@@ -376,7 +376,7 @@ func TestConformanceSizeOfAnInstanceHoldsOrIsRefused(t *testing.T) {
 	})
 }
 
-// usage fails unless the instance takes between least and most bytes, of total.
+// usage checks that a volume uses between least and most bytes, and has the limit total.
 func usage(t *testing.T, m *Manager, p Pool, r Volume, least, most, total int64) {
 	t.Helper()
 	used, of, err := m.VolumeUsage(t.Context(), p, r)
@@ -385,7 +385,7 @@ func usage(t *testing.T, m *Manager, p Pool, r Volume, least, most, total int64)
 	}
 }
 
-// The file systems of clones have the same UUID, which xfs and btrfs do not take easily.
+// The file systems of clones have the same UUID, which xfs and btrfs reject.
 func TestInstancesOfOneImageAreMountedTogetherOnEveryFileSystem(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root mounts file systems")
@@ -417,7 +417,7 @@ func TestInstancesOfOneImageAreMountedTogetherOnEveryFileSystem(t *testing.T) {
 	}
 }
 
-func TestOddIDsAndFingerprintsAreRefused(t *testing.T) {
+func TestInvalidIDsAndFingerprintsAreRefused(t *testing.T) {
 	t.Parallel()
 	m, _ := newTestManager(t)
 	p := createPool(t, m, smallPool("dir"))

@@ -18,10 +18,10 @@ import (
 	"incusd/internal/durable"
 )
 
-// Not every machine that runs the tests has LVM or zfs. The fakes here answer like their tools, and keep the files of the
-// volumes in a folder. So the rest is real: file systems, mounts and copies.
+// These fakes imitate the tools of LVM and ZFS, which not every test host has. They store volumes in a directory, so the
+// file systems, mounts and copies are real.
 
-// useFakes gives the Manager the volume group vg0 and the zpool tank, which have their volumes in the folder dir.
+// useFakes gives the Manager the volume group vg0 and the zpool tank, which have their volumes in dir.
 func useFakes(t *testing.T, m *Manager, dir string) {
 	t.Helper()
 	must(t, errors.Join(os.Mkdir(filepath.Join(dir, "lvm"), 0o700), os.Mkdir(filepath.Join(dir, "zfs"), 0o700)))
@@ -176,8 +176,7 @@ func mountOf(file string) (string, error) {
 	return "", err
 }
 
-// growFile makes a file and the ext4 in it larger. It unmounts that meanwhile, since some machines that run the tests do
-// not allow a mounted one to grow.
+// growFile grows a file and the ext4 in it. It resizes offline, because some test hosts forbid online resizing.
 func growFile(ctx context.Context, file, size string) error {
 	point, err := mountOf(file)
 	if err != nil {
@@ -218,7 +217,7 @@ func loopGone(ctx context.Context, file string) error {
 	}
 }
 
-// A fakeZFS has the zpool tank. Its datasets and snapshots are folders.
+// A fakeZFS has the zpool tank. Its datasets and snapshots are directories.
 type fakeZFS struct {
 	dir  string
 	mu   sync.Mutex

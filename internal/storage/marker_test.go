@@ -16,12 +16,12 @@ import (
 	"incusd/api"
 )
 
-// folderPool returns a pool of the driver dir in a folder of the user.
+// dirPool returns a dir pool with an existing directory as its source.
 func dirPool(id, source string) Pool {
 	return Pool{ID: id, Owner: "me", Name: "pool-" + id, Driver: "dir", Config: map[string]string{"source": source}}
 }
 
-// logged returns a Manager and its log.
+// newLoggingManager returns a Manager and its log.
 func newLoggingManager(t *testing.T) (*Manager, *bytes.Buffer) {
 	t.Helper()
 	log := &bytes.Buffer{}
@@ -63,7 +63,7 @@ func names(t *testing.T, dir string) string {
 
 var data = Volume{ID: "v", Project: "default", Name: "data", ContentType: api.VolumeFilesystem, Config: map[string]string{}}
 
-func TestTwoPoolsNeverShareAFolder(t *testing.T) {
+func TestTwoPoolsNeverShareADirectory(t *testing.T) {
 	t.Parallel()
 	m, dir := newTestManager(t)
 	source := t.TempDir()
@@ -85,7 +85,7 @@ func TestTwoPoolsNeverShareAFolder(t *testing.T) {
 		must(t, m.DeletePool(t.Context(), dirPool("2", path)))
 	}
 	if err := m.CheckPool(t.Context(), dirPool("2", filepath.Dir(source))); err == nil {
-		t.Error("a pool was made around another one")
+		t.Error("a pool was created around another one")
 	}
 	must(t, m.MountPool(t.Context(), first))
 	if !lexists(inside) {
@@ -97,17 +97,17 @@ func TestTwoPoolsNeverShareAFolder(t *testing.T) {
 	requireError(t, m.CheckPool(t.Context(), dirPool("2", link+"2")), api.ConfigInvalid, "within the Incus directory")
 }
 
-func TestIfTwoPoolsClaimOneFolderOneIsRefused(t *testing.T) {
+func TestIfTwoPoolsClaimOneDirectoryOneIsRefused(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	must(t, claim(dir, dirPool("1", dir)))
 	requireError(t, claim(dir, dirPool("2", dir)), api.Conflict, `"pool-1"`)
 	if got := names(t, dir); got != markerFile {
-		t.Errorf("in the folder: %s", got)
+		t.Errorf("in the directory: %s", got)
 	}
 }
 
-func TestFolderWithoutItsDiskIsNotThePool(t *testing.T) {
+func TestMountPointOfAMissingDiskIsNotThePool(t *testing.T) {
 	m, log := newLoggingManager(t)
 	disk, source := t.TempDir(), t.TempDir()
 	mustRun(t, "mount", "--bind", disk, source)
@@ -145,7 +145,7 @@ func TestFolderWithoutItsDiskIsNotThePool(t *testing.T) {
 	}
 }
 
-func TestOwnFolderWithoutItsMarkStays(t *testing.T) {
+func TestManagedDirectoryWithoutItsMarkerIsKept(t *testing.T) {
 	t.Parallel()
 	m, log := newLoggingManager(t)
 	p := createPool(t, m, smallPool("dir"))
@@ -158,7 +158,7 @@ func TestOwnFolderWithoutItsMarkStays(t *testing.T) {
 	if !lexists(mine) || !strings.Contains(log.String(), root) {
 		t.Errorf("it stays: %v; the log says %q", lexists(mine), log)
 	}
-	must(t, os.WriteFile(filepath.Join(root, markerFile), []byte("{"), 0o600)) // a damaged mark belongs to no pool
+	must(t, os.WriteFile(filepath.Join(root, markerFile), []byte("{"), 0o600)) // a corrupt marker belongs to no pool
 	must(t, m.DeletePool(t.Context(), p))
 	requireError(t, m.MountPool(t.Context(), p), api.Unavailable, "an unknown storage pool")
 	if !lexists(mine) {
@@ -166,15 +166,15 @@ func TestOwnFolderWithoutItsMarkStays(t *testing.T) {
 	}
 }
 
-func TestFolderPoolThatWasCutOffAtAnyStepCanBeRemovedAndMadeAgain(t *testing.T) {
+func TestInterruptedDirPoolCanBeDeletedAndRecreated(t *testing.T) {
 	t.Parallel()
 	for _, own := range []bool{true, false} {
 		for name, cut := range map[string]func(root string, p Pool) error{
-			"before anything":       func(string, Pool) error { return nil },
-			"after the folder":      func(root string, _ Pool) error { return os.MkdirAll(root, 0o711) },
-			"in the proof of space": func(root string, p Pool) error { return os.WriteFile(stagingPath(root, p), make([]byte, 100), 0o600) },
-			"with half a mark":      func(root string, p Pool) error { return os.WriteFile(stagingPath(root, p), []byte(`{"id`), 0o600) },
-			"with the mark and a draft": func(root string, p Pool) error {
+			"before anything":         func(string, Pool) error { return nil },
+			"after the directory":     func(root string, _ Pool) error { return os.MkdirAll(root, 0o711) },
+			"in the write probe":      func(root string, p Pool) error { return os.WriteFile(stagingPath(root, p), make([]byte, 100), 0o600) },
+			"with a truncated marker": func(root string, p Pool) error { return os.WriteFile(stagingPath(root, p), []byte(`{"id`), 0o600) },
+			"with the marker and its staging file": func(root string, p Pool) error {
 				return errors.Join(claim(root, p), os.WriteFile(stagingPath(root, p), nil, 0o600))
 			},
 			"after half of the removal": func(root string, p Pool) error {
@@ -192,7 +192,7 @@ func TestFolderPoolThatWasCutOffAtAnyStepCanBeRemovedAndMadeAgain(t *testing.T) 
 			must(t, cut(d.root(p), p))
 			must(t, m.DeletePool(t.Context(), p))
 			if own == lexists(d.root(p)) || !own && names(t, d.root(p)) != "" {
-				t.Errorf("%s, own: %v: the folder is there: %v", name, own, lexists(d.root(p)))
+				t.Errorf("%s, own: %v: the directory is there: %v", name, own, lexists(d.root(p)))
 			}
 			if log.Len() > 0 {
 				t.Errorf("%s, own: %v: %s", name, own, log)
@@ -202,7 +202,7 @@ func TestFolderPoolThatWasCutOffAtAnyStepCanBeRemovedAndMadeAgain(t *testing.T) 
 	}
 }
 
-func TestVolumeIsNotMadeOverAFolder(t *testing.T) {
+func TestVolumeIsNotCreatedOverADirectory(t *testing.T) {
 	for _, driver := range []string{"dir", "btrfs"} {
 		t.Run(driver, func(t *testing.T) {
 			m, _ := newTestManager(t)
@@ -212,7 +212,7 @@ func TestVolumeIsNotMadeOverAFolder(t *testing.T) {
 			write(t, mine)
 			requireError(t, m.CreateVolume(t.Context(), p, data, nil), api.Conflict, "is there already")
 			if !lexists(mine) {
-				t.Error("the folder is gone")
+				t.Error("the directory is gone")
 			}
 		})
 	}
@@ -278,7 +278,7 @@ func TestDiskMountedInAPoolIsNotRemovedWithIt(t *testing.T) {
 	}
 }
 
-func TestLoopFileThatDoesNotBelongToThePoolStays(t *testing.T) {
+func TestForeignLoopFileIsKept(t *testing.T) {
 	m, log := newLoggingManager(t)
 	requireDriver(t, m, "btrfs")
 	p := smallPool("btrfs")
@@ -304,7 +304,7 @@ func TestLoopFileThatDoesNotBelongToThePoolStays(t *testing.T) {
 	}
 }
 
-func TestLoopFileThatWasCutOffAtAnyStepIsRemoved(t *testing.T) {
+func TestInterruptedLoopFileIsRemoved(t *testing.T) {
 	t.Parallel()
 	at, p := host{t.TempDir(), execute}, smallPool("btrfs")
 	for name, cut := range map[string]func(){
@@ -380,7 +380,7 @@ func TestStateDirectoryMayBeASymlink(t *testing.T) {
 		if !strings.HasPrefix(p.Config["source"], link) {
 			t.Errorf("the source is %s", p.Config["source"])
 		}
-		direct := New(Config{Dir: real}) // the same folder, under another path after a restart
+		direct := New(Config{Dir: real}) // the same directory, under another path after a restart
 		for _, at := range []*Manager{m, direct} {
 			must(t, at.MountPool(t.Context(), p))
 		}
@@ -411,7 +411,7 @@ func TestStateDirectoryMayBeASymlink(t *testing.T) {
 	}
 }
 
-// onBtrfs returns a folder of the user on a btrfs.
+// onBtrfs returns the mount point of a new btrfs.
 func onBtrfs(t *testing.T) string {
 	t.Helper()
 	file, at := filepath.Join(t.TempDir(), "disk"), t.TempDir()
@@ -438,7 +438,7 @@ func TestSubvolumePool(t *testing.T) {
 	must(t, m.MountPool(ctx, p))
 	volumes(t, m, p)
 	must(t, m.CreateVolume(ctx, p, data, nil))
-	write(t, filepath.Join(source, customDir, "mine", "x")) // a plain folder is removed with the pool
+	write(t, filepath.Join(source, customDir, "mine", "x")) // a plain directory is removed with the pool
 	requireError(t, m.CheckPool(ctx, subvolumePool("2", source)), api.Conflict, `"pool-1"`)
 	requireError(t, m.CheckPool(ctx, subvolumePool("2", filepath.Join(source, "in"))), api.Conflict, "lies in")
 	requireError(t, m.CheckPool(ctx, subvolumePool("2", filepath.Join(disk, "a", "b"))), api.ConfigInvalid, "doesn't exist")
@@ -452,7 +452,7 @@ func TestSubvolumePool(t *testing.T) {
 		t.Errorf("left: %s", got)
 	}
 	requireError(t, m.MountPool(ctx, p), api.Unavailable, "doesn't exist")
-	mustRun(t, "btrfs", "subvolume", "create", source) // the user has made another one meanwhile
+	mustRun(t, "btrfs", "subvolume", "create", source) // the user has created another one meanwhile
 	write(t, filepath.Join(source, "mine"))
 	requireError(t, m.MountPool(ctx, p), api.Unavailable, markerFile)
 	must(t, m.DeletePool(ctx, p))
@@ -461,15 +461,15 @@ func TestSubvolumePool(t *testing.T) {
 	}
 }
 
-func TestSubvolumePoolThatWasCutOffAtAnyStepCanBeRemovedAndMadeAgain(t *testing.T) {
+func TestInterruptedSubvolumePoolCanBeDeletedAndRecreated(t *testing.T) {
 	m, log := newLoggingManager(t)
 	requireDriver(t, m, "btrfs")
 	disk := onBtrfs(t)
 	p := subvolumePool("1", filepath.Join(disk, "pool"))
 	for name, cut := range map[string]func(staging string){
-		"before the mark":  func(string) {},
-		"in the mark":      func(staging string) { must(t, os.WriteFile(stagingPath(staging, p), []byte("{"), 0o600)) },
-		"before its place": func(staging string) { must(t, claim(staging, p)) },
+		"before the marker": func(string) {},
+		"in the marker":     func(staging string) { must(t, os.WriteFile(stagingPath(staging, p), []byte("{"), 0o600)) },
+		"before its place":  func(staging string) { must(t, claim(staging, p)) },
 	} {
 		staging := stagingPath(disk, p)
 		mustRun(t, "btrfs", "subvolume", "create", staging)
@@ -479,7 +479,7 @@ func TestSubvolumePoolThatWasCutOffAtAnyStepCanBeRemovedAndMadeAgain(t *testing.
 			t.Errorf("%s: left %s; the log says %q", name, got, log)
 		}
 	}
-	// Something else gets the name after the check and before the pool is made.
+	// Something else gets the name after the check and before the pool is created.
 	busy := newManager(Config{Dir: m.cfg.Dir}, func(ctx context.Context, name string, args ...string) (string, error) {
 		if name == "btrfs" && len(args) > 1 && args[1] == "create" {
 			write(t, filepath.Join(disk, "pool", "mine"))
@@ -487,7 +487,7 @@ func TestSubvolumePoolThatWasCutOffAtAnyStepCanBeRemovedAndMadeAgain(t *testing.
 		return execute(ctx, name, args...)
 	})
 	if _, err := busy.CreatePool(t.Context(), p); err == nil {
-		t.Error("it is made over a folder")
+		t.Error("it was created over a directory")
 	}
 	if got := names(t, disk); got != "pool" || !lexists(filepath.Join(disk, "pool", "mine")) {
 		t.Errorf("left: %s", got)

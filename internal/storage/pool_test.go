@@ -20,7 +20,7 @@ func newTestManager(t *testing.T) (*Manager, string) {
 	return New(Config{Dir: dir, Log: slog.New(slog.DiscardHandler)}), dir
 }
 
-// usable skips the test of a driver that this machine cannot use.
+// requireDriver skips the test if this host cannot use the driver, or fails it with -real.
 func requireDriver(t *testing.T, m *Manager, driver string) {
 	t.Helper()
 	if _, err := m.driver(t.Context(), smallPool(driver)); *realDrivers {
@@ -30,7 +30,7 @@ func requireDriver(t *testing.T, m *Manager, driver string) {
 	}
 }
 
-// small returns a pool of each driver that takes little space.
+// smallPool returns a pool of each driver that takes little space.
 func smallPool(driver string) Pool {
 	p := Pool{ID: "0b1c-" + driver, Owner: "me", Name: "pool", Driver: driver, Config: map[string]string{}}
 	if driver != "dir" {
@@ -72,7 +72,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// made makes the pool. If the test fails before it has removed the pool, the pool is removed at its end.
+// createPool creates a pool, returns it with the chosen keys, and deletes it when the test ends.
 func createPool(t *testing.T, m *Manager, p Pool) Pool {
 	t.Helper()
 	chosen, err := m.CreatePool(t.Context(), p)
@@ -97,11 +97,11 @@ func TestConformancePoolAndVolumeLifecycle(t *testing.T) {
 			must(t, m.DeletePool(ctx, p)) // there is none yet
 			must(t, m.CheckPool(ctx, p))
 			if left := leftovers(t, dir); len(left) > 0 {
-				t.Fatalf("a check has made %v", left)
+				t.Fatalf("a check has created %v", left)
 			}
 			p = createPool(t, m, p)
 			if p.Config["source"] == "" {
-				t.Error("nobody is told the source")
+				t.Error("the source is not returned")
 			}
 			must(t, m.MountPool(ctx, p))
 			space, err := m.PoolResources(ctx, p)
@@ -120,7 +120,7 @@ func TestConformancePoolAndVolumeLifecycle(t *testing.T) {
 	}
 }
 
-// othersAreRefused tries to use an existing pool as another pool, and as the part of another machine.
+// checkOthersAreRefused tries to use a pool's location for another pool, and for another member's part of it.
 func checkOthersAreRefused(t *testing.T, m *Manager, p Pool) {
 	t.Helper()
 	ctx := t.Context()
@@ -130,7 +130,7 @@ func checkOthersAreRefused(t *testing.T, m *Manager, p Pool) {
 		asked := other
 		asked.Config = smallPool(p.Driver).Config
 		if _, err := m.CreatePool(ctx, asked); err == nil {
-			t.Error("it was made over another pool")
+			t.Error("it was created over another pool")
 		}
 		v := Volume{Project: "default", Name: "v", ContentType: api.VolumeFilesystem}
 		_, resources := m.PoolResources(ctx, other)
@@ -172,16 +172,16 @@ func volumes(t *testing.T, m *Manager, p Pool) {
 	}
 }
 
-func TestPoolThatWasCutOffAtAnyStepCanBeRemovedAndMadeAgain(t *testing.T) {
+func TestInterruptedLoopPoolCanBeDeletedAndRecreated(t *testing.T) {
 	m, dir := newTestManager(t)
 	requireDriver(t, m, "btrfs")
-	boom := errors.New("cut off")
+	boom := errors.New("interrupted")
 	for n := 1; ; n++ {
 		calls := 0
 		cut := newManager(Config{Dir: dir}, func(ctx context.Context, name string, args ...string) (string, error) {
 			if name == "mkfs.btrfs" || name == "mount" || name == "umount" || name == "losetup" {
 				if calls++; calls >= n {
-					return "", boom // undoing fails, too
+					return "", boom // the rollback fails too
 				}
 			}
 			return execute(ctx, name, args...)
@@ -190,7 +190,7 @@ func TestPoolThatWasCutOffAtAnyStepCanBeRemovedAndMadeAgain(t *testing.T) {
 		finished := err == nil
 		must(t, m.DeletePool(t.Context(), smallPool("btrfs")))
 		if left := leftovers(t, dir); len(left) > 0 {
-			t.Fatalf("cut off at step %d: %v", n, left)
+			t.Fatalf("interrupted at step %d: %v", n, left)
 		}
 		if finished {
 			return
@@ -214,7 +214,7 @@ func TestLoopFileGrowsAndDoesNotShrink(t *testing.T) {
 	}
 }
 
-func TestSmallBtrfsPoolGrowsToASizeThatTheKernelTakes(t *testing.T) {
+func TestSmallBtrfsPoolGrowsToAtLeastTheKernelMinimum(t *testing.T) {
 	m, _ := newTestManager(t)
 	requireDriver(t, m, "btrfs")
 	tiny := smallPool("btrfs")
@@ -230,7 +230,7 @@ func TestSmallBtrfsPoolGrowsToASizeThatTheKernelTakes(t *testing.T) {
 	must(t, err)
 }
 
-func TestPoolComesBackAfterARestartOfTheMachine(t *testing.T) {
+func TestPoolIsMountedAgainAfterAReboot(t *testing.T) {
 	m, dir := newTestManager(t)
 	requireDriver(t, m, "btrfs")
 	p := createPool(t, m, smallPool("btrfs"))
@@ -280,7 +280,7 @@ func TestBlockDeviceIsTakenOnlyWhenItIsEmpty(t *testing.T) {
 	must(t, m.DeletePool(t.Context(), p))
 }
 
-func TestFolderOfAUserStaysAsItWas(t *testing.T) {
+func TestSourceDirectoryOutlivesThePool(t *testing.T) {
 	t.Parallel()
 	m, dir := newTestManager(t)
 	source := t.TempDir()
@@ -291,7 +291,7 @@ func TestFolderOfAUserStaysAsItWas(t *testing.T) {
 	must(t, os.WriteFile(mine, []byte("x"), 0o600))
 	must(t, m.DeletePool(t.Context(), p))
 	if entries, _ := os.ReadDir(source); len(entries) != 1 || entries[0].Name() != "mine" {
-		t.Errorf("in the folder: %v", entries)
+		t.Errorf("in the directory: %v", entries)
 	}
 	for path, want := range map[string]string{
 		source: "isn't empty", filepath.Join(source, "no"): "doesn't exist", dir: "is within the Incus directory",
@@ -304,7 +304,7 @@ func TestFolderOfAUserStaysAsItWas(t *testing.T) {
 	}
 }
 
-func TestFullDiskIsReportedAndThePoolCanBeMadeLater(t *testing.T) {
+func TestFullDiskIsReportedAndCreationCanBeRetried(t *testing.T) {
 	dir := t.TempDir()
 	if err := exec.Command("mount", "-t", "tmpfs", "-o", "size=1m", "small", dir).Run(); err != nil {
 		t.Skip("no small disk can be mounted")
@@ -330,7 +330,7 @@ func TestFullDiskIsReportedAndThePoolCanBeMadeLater(t *testing.T) {
 	createPool(t, m, smallPool("dir"))
 }
 
-func TestMissingDriverIsReportedWithWhatItLacks(t *testing.T) {
+func TestUnavailableDriverIsReported(t *testing.T) {
 	t.Parallel()
 	m, _ := newTestManager(t)
 	for driver, reason := range map[string]api.Reason{"ceph": api.DriverUnavailable, "lvmcluster": api.DriverUnavailable, "zsf": api.ConfigInvalid, "": api.ConfigInvalid} {

@@ -17,8 +17,8 @@ func block(size string) Volume {
 	return v
 }
 
-// The drivers get recorded answers of the tools of zfs and lvm, since not every machine that runs the tests has both.
-// zfs would cut the volume off without a warning.
+// The drivers get recorded answers of the tools of zfs and lvm, since not every test host has both.
+// zfs would truncate the volume without a warning.
 func TestBlockVolumeNeverShrinks(t *testing.T) {
 	t.Parallel()
 	zfsSize, lvmSize := "zfs get -H -p -o value volsize,volblocksize", "lvs --noheadings --nosuffix --units b -o lv_size,vg_extent_size"
@@ -66,7 +66,7 @@ func TestBlockVolumeNeverShrinks(t *testing.T) {
 	}
 }
 
-func TestFolderOfABlockVolumeKeepsItsDiskAndItsName(t *testing.T) {
+func TestRefusedShrinkKeepsADiskImageAndItsName(t *testing.T) {
 	t.Parallel()
 	m, dir := newTestManager(t)
 	p := createPool(t, m, smallPool("dir"))

@@ -11,7 +11,7 @@ import (
 	"incusd/api"
 )
 
-func TestConformanceFilesOfAnInstanceAreSentAsTheyWereWhenItBecameFree(t *testing.T) {
+func TestConformanceSendExcludesChangesAfterRelease(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		one, two := container("1"), container("2")
 		var sent bytes.Buffer
@@ -30,7 +30,7 @@ func TestConformanceFilesOfAnInstanceAreSentAsTheyWereWhenItBecameFree(t *testin
 			}
 		}))
 		if free != m.SupportsSnapshots(p) {
-			t.Errorf("it becomes free: %v", free)
+			t.Errorf("released: %v", free)
 		}
 		if after := remainingVolumes(t, m, p); len(after) != len(before) {
 			t.Errorf("there were %v, and are %v", before, after)
@@ -43,14 +43,14 @@ func TestConformanceFilesOfAnInstanceAreSentAsTheyWereWhenItBecameFree(t *testin
 		requireOwner(t, filepath.Join(mountPath(t, m, p, two), "rootfs", "bin", "su"), 7, 8, 0o4755)
 
 		if err := m.ReceiveVolume(t.Context(), p, container("3"), bytes.NewReader(whole[:len(whole)-1])); err == nil {
-			t.Error("a stream that was cut off is taken")
+			t.Error("a truncated stream was accepted")
 		}
 		_, err := m.MountVolume(t.Context(), p, container("3"))
 		requireError(t, err, api.NotFound, "aren't in the storage pool")
 	})
 }
 
-func TestFilesThatAreDeletedMeanwhileAreNotTakenForTheWhole(t *testing.T) {
+func TestSendFailsIfTheVolumeIsDeletedMeanwhile(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		if p.Driver != "dir" {
 			return
@@ -64,7 +64,7 @@ func TestFilesThatAreDeletedMeanwhileAreNotTakenForTheWhole(t *testing.T) {
 	})
 }
 
-// deleting is a receiver that does something before it takes the first bytes.
+// deleting is a writer that calls itself before the first write.
 type deleting func()
 
 func (d *deleting) Write(p []byte) (int, error) {

@@ -10,7 +10,7 @@ import (
 	"incusd/api"
 )
 
-func TestConformanceVolumeOfAContainerKeepsItsFilesAndOnlyRootLooksIntoIt(t *testing.T) {
+func TestConformanceCustomVolumeIsPrivateAndSurvivesARename(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		v := Volume{ID: "v1", Project: "default", Name: "data", ContentType: api.VolumeFilesystem, Config: map[string]string{"size": "64MiB"}}
 		if p.Driver == "dir" {
@@ -30,7 +30,7 @@ func TestConformanceVolumeOfAContainerKeepsItsFilesAndOnlyRootLooksIntoIt(t *tes
 		info, err := os.Stat(filepath.Dir(path))
 		must(t, err)
 		if info.Mode().Perm() != 0o700 {
-			t.Errorf("the folder of the volumes has the mode %v", info.Mode())
+			t.Errorf("the directory of the volumes has the mode %v", info.Mode())
 		}
 		renamed := v
 		renamed.Name = "data2"
