@@ -9,7 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/daemon"
+	"incusd/internal/presence"
 	"incusd/internal/raftstore"
 )
 
@@ -105,7 +105,7 @@ func TestMoveIsRefusedAndChangesNothing(t *testing.T) {
 }
 
 func TestMoveGoesOnAfterACrash(t *testing.T) {
-	for _, point := range []string{daemon.PointAddressNoted, daemon.PointAddressTold} {
+	for _, point := range []string{presence.PointAddressSaved, presence.PointAddressAnnounced} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
 			c := clustertest.New(t, 2)

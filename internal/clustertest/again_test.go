@@ -8,8 +8,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/daemon"
 	"incusd/internal/join"
+	"incusd/internal/replica"
 )
 
 // slowly makes a server take its time to remove what it has, as real disks do.
@@ -123,7 +123,7 @@ func TestServerThatDoesNotKnowOfItsRemovalYetJoins(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 1)
 		first := c.Servers()[0]
-		hold := newTrap(daemon.PointLeft)
+		hold := newTrap(replica.PointLeft)
 		joiner := c.AddServer(clustertest.OnReach(hold.reach))
 		joiner.MustJoin(first)
 		removed := make(chan error, 1)

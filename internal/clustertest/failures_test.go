@@ -20,8 +20,9 @@ import (
 	"incusd/api"
 	"incusd/internal/clustertest"
 	"incusd/internal/config"
-	"incusd/internal/daemon"
+	"incusd/internal/presence"
 	"incusd/internal/raftstore"
+	"incusd/internal/replica"
 	"incusd/internal/state"
 )
 
@@ -76,8 +77,8 @@ var procedures = []procedure{
 	{name: "rest", from: 1, points: func(int) []string { return []string{""} }},
 	{name: "removal", about: 'L', from: 2, points: whenRemoved(true), begin: (*trial).remove, finish: (*trial).requireRemoved},
 	{name: "removal", about: 'V', from: 3, points: whenRemoved(false), begin: (*trial).remove, finish: (*trial).requireRemoved},
-	{name: "removal", about: 'S', from: 2, points: proposedThen(daemon.PointLeft), begin: (*trial).remove, finish: (*trial).requireRemoved},
-	{name: "removal", about: '-', from: 6, points: proposedThen(daemon.PointLeft), begin: (*trial).remove, finish: (*trial).requireRemoved},
+	{name: "removal", about: 'S', from: 2, points: proposedThen(replica.PointLeft), begin: (*trial).remove, finish: (*trial).requireRemoved},
+	{name: "removal", about: '-', from: 6, points: proposedThen(replica.PointLeft), begin: (*trial).remove, finish: (*trial).requireRemoved},
 	{name: "handover", about: 'L', from: 2, points: whenStopped(true), begin: (*trial).stop},
 	{name: "handover", about: 'V', from: 3, points: whenStopped(false), begin: (*trial).stop},
 	{name: "promotion", from: 5, points: proposedThen(raftstore.PointPromote, raftstore.PointPromoted), begin: wantVoters("5"), finish: requireVoters("5")},
@@ -86,9 +87,9 @@ var procedures = []procedure{
 	{name: "evacuation", about: 'V', from: 3, points: whenStopped(false), begin: (*trial).evacuate, finish: (*trial).requireEvacuatedAndRestored},
 	{name: "evacuation", about: 'S', from: 2, points: proposedThen(), begin: (*trial).evacuate, finish: (*trial).requireEvacuatedAndRestored},
 	{name: "join", about: joiner, from: 1, points: whenJoined, begin: (*trial).join, finish: (*trial).requireJoined},
-	{name: "move", about: 'L', from: 1, points: proposedThen(daemon.PointAddressNoted, daemon.PointAddressTold), begin: (*trial).move, finish: (*trial).requireMoved},
-	{name: "move", about: 'V', from: 3, points: proposedThen(daemon.PointAddressNoted, daemon.PointAddressTold), begin: (*trial).move, finish: (*trial).requireMoved},
-	{name: "move", about: 'S', from: 2, points: proposedThen(daemon.PointAddressNoted, daemon.PointAddressTold), begin: (*trial).move, finish: (*trial).requireMoved},
+	{name: "move", about: 'L', from: 1, points: proposedThen(presence.PointAddressSaved, presence.PointAddressAnnounced), begin: (*trial).move, finish: (*trial).requireMoved},
+	{name: "move", about: 'V', from: 3, points: proposedThen(presence.PointAddressSaved, presence.PointAddressAnnounced), begin: (*trial).move, finish: (*trial).requireMoved},
+	{name: "move", about: 'S', from: 2, points: proposedThen(presence.PointAddressSaved, presence.PointAddressAnnounced), begin: (*trial).move, finish: (*trial).requireMoved},
 }
 
 var (
@@ -112,7 +113,7 @@ func whenRemoved(leads bool) func(size int) []string {
 		if leads {
 			points = slices.Concat(points, handOn)
 		}
-		return slices.Concat(points, demote, []string{daemon.PointLeft})
+		return slices.Concat(points, demote, []string{replica.PointLeft})
 	}
 }
 

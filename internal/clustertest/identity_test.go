@@ -12,7 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/daemon"
+	"incusd/internal/identity"
 	"incusd/internal/trust"
 )
 
@@ -108,7 +108,7 @@ func TestMembersRenewTheirCertificatesWithOneAway(t *testing.T) {
 
 // The renewing member dies after each of its steps, and goes on at its next start.
 func TestRenewalIsFinishedAfterACrashAtEachStep(t *testing.T) {
-	for _, point := range []string{daemon.PointIdentityNoted, daemon.PointIdentityProposed, daemon.PointIdentityAdopted} {
+	for _, point := range []string{identity.PointSaved, identity.PointProposed, identity.PointInstalled} {
 		t.Run(point, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				c, clock := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}, new(wallClock)

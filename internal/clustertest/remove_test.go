@@ -12,9 +12,9 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
-	"incusd/internal/daemon"
 	"incusd/internal/join"
 	"incusd/internal/raftstore"
+	"incusd/internal/replica"
 )
 
 // remove removes the member called name, as an administrator at by would.
@@ -250,7 +250,7 @@ func killAt(c *clustertest.Cluster, trap *trap, by, victim *clustertest.Server, 
 }
 
 func TestMemberKilledAtEachStepOfItsRemovalIsGone(t *testing.T) {
-	for _, point := range []string{raftstore.PointForward, raftstore.PointForwarded, daemon.PointLeft, daemon.PointEmptied, daemon.PointStartedOver} {
+	for _, point := range []string{raftstore.PointForward, raftstore.PointForwarded, replica.PointLeft, replica.PointEmptyCreated, replica.PointResetCommitted} {
 		t.Run(point, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				c, trap := caughtAt(t, 2, point)

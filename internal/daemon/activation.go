@@ -5,11 +5,12 @@ import (
 	"os"
 
 	"incusd/api"
+	"incusd/internal/listen"
 	"incusd/internal/localstore"
 )
 
-// NeedsStart reports whether this server's daemon, which is stopped, has work to do even if nobody calls it: it must
-// be reachable over the network, is a member of a cluster, or has containers, which may have to start with the machine.
+// NeedsStart reports whether this server's daemon, which is stopped, has work to do even without a client: it must
+// be reachable over the network, is a member of a cluster, or has containers, which may have to start at boot.
 // NeedsStart changes nothing. It returns false while the daemon runs, and if it never ran here. It fails with
 // api.BadRequest in the state directory of another product.
 func (p Paths) NeedsStart() (bool, error) {
@@ -23,7 +24,7 @@ func (p Paths) NeedsStart() (bool, error) {
 	case err != nil:
 		return false, err
 	}
-	if len(listenAddresses(local)) > 0 || len(peers) > 0 {
+	if len(listen.Addresses(local)) > 0 || len(peers) > 0 {
 		return true, nil
 	}
 	containers, err := os.ReadDir(p.containers())

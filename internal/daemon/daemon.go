@@ -23,9 +23,9 @@ import (
 	"incusd/internal/entities"
 	"incusd/internal/events"
 	"incusd/internal/guest"
+	"incusd/internal/identity"
 	"incusd/internal/images"
 	"incusd/internal/instances"
-	"incusd/internal/join"
 	"incusd/internal/listen"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
@@ -33,9 +33,13 @@ import (
 	"incusd/internal/network"
 	"incusd/internal/operations"
 	"incusd/internal/peer"
+	"incusd/internal/presence"
+	"incusd/internal/publish"
 	"incusd/internal/raftstore"
+	"incusd/internal/replica"
 	"incusd/internal/resources"
 	"incusd/internal/settings"
+	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
 )
@@ -45,9 +49,9 @@ type Config struct {
 	Paths Paths
 	// Group, if set, owns the unix socket.
 	Group string
-	// Activated is true if a service manager holds the unix socket, and starts a daemon for whoever connects.
+	// Activated is true if a service manager holds the unix socket, and starts the daemon on demand.
 	Activated bool
-	// UI, if set, is the folder of a web interface, which is served in place of the daemon's own page.
+	// UI, if set, is the directory of a web interface, which is served in place of the daemon's own page.
 	UI string
 	// Timing has the intervals of the replicated store.
 	Timing raftstore.Timing
@@ -55,17 +59,17 @@ type Config struct {
 	Membership membership.Settings
 	Logger     *slog.Logger
 
-	// Listen, ListenUnix and Dial reach the network. By default they use the machine's own.
+	// Listen, ListenUnix and Dial access the network; by default the host's.
 	Listen     listen.Func
 	ListenUnix func() (net.Listener, error)
 	Dial       func(ctx context.Context, network, address string) (net.Conn, error)
-	// Lookup returns the addresses of a name; by default those that the machine's resolver finds.
+	// Lookup returns the addresses of a name; by default from the host's resolver.
 	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
-	// Interfaces returns this machine's addresses. It is nil if Listen is given; then the daemon does not check them.
+	// Interfaces returns the host's addresses. It is nil if Listen is given; then the daemon does not check them.
 	Interfaces func() ([]net.Addr, error)
 	// Now is the wall clock.
 	Now func() time.Time
-	// MachineID returns an ID that this machine has and a copy of it has not; "" if there is no such ID.
+	// MachineID returns an ID that a clone of this host does not share; "" if there is none.
 	MachineID func() string
 
 	// Storage and Network make pools and networks; by default on this machine.
@@ -77,9 +81,7 @@ type Config struct {
 	Roots   instances.Roots
 	NICs    instances.NICs
 
-	// Reach is called at each named step of a write, of a join, and of making an entity. It may return an error
-	// there, or block. See raftstore.Config.Reach, join.Config.Reach and entities.MachineConfig.Reach. It is for
-	// tests.
+	// Reach is called at the failpoints of all services. It may return an error or block. It is for tests.
 	Reach func(point string) error
 	// WrapLog wraps the log of Raft. It is for tests.
 	WrapLog func(raft.LogStore) raft.LogStore
@@ -102,13 +104,15 @@ func (c *Config) setDefaults() {
 		c.Dial = (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 15 * time.Second}).DialContext
 	}
 	if c.Lookup == nil {
-		c.Lookup = lookup
+		c.Lookup = func(ctx context.Context, host string) ([]netip.Addr, error) {
+			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+		}
 	}
 	if c.Now == nil {
 		c.Now = time.Now
 	}
 	if c.MachineID == nil {
-		c.MachineID = machineID
+		c.MachineID = identity.MachineID
 	}
 }
 
@@ -119,71 +123,59 @@ type Daemon struct {
 	ctx    context.Context // ends when the daemon stops
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	// joins waits for the goroutines that settle an interrupted join or handle the removal of this server. They may
-	// replace the replica, so they must end before it is closed.
-	joins sync.WaitGroup
-	// startingOver is held while this server becomes an empty standalone one, and while it asks a recovered cluster
-	// to readmit it: a cluster must not count a member that has just been emptied.
-	startingOver turn
-	// turns has functions that watchRemoval must run; see inTurn.
-	turns chan func()
-	// untold wakes keepAddress after a move that the cluster may not know of.
-	untold chan struct{}
 
-	own        *identity
-	authority  *trust.Authority // nil without server.ca
-	local      *localstore.Store
-	current    *current
-	endpoint   *raftstore.Endpoint
-	network    *networkCertificate
+	keys      *identity.Keys
+	renewer   *identity.Renewer
+	authority *trust.Authority // nil without server.ca
+	local     *localstore.Store
+	current   *replica.Current
+	replica   *replica.Lifecycle
+	endpoint  *raftstore.Endpoint
+	announcer *presence.Announcer
+	clones    presence.CloneDetector
+	peers     *peer.Pool
+
+	audit      *audit.Recorder
 	operations *operations.Registry
 	events     *events.Hub
+	publisher  *publish.Publisher
 	doctor     *doctor.Doctor
 	host       *doctor.HostMonitor // nil with a fake runtime
 	metrics    *metrics.Metrics
-	// logLocation has the last result of location. The log reads it, because it must not take locks.
-	logLocation atomic.Value
-	tokens      *tokens.Service
-	joiner      *join.Joiner
-	admission   *membership.Admissions
-	settings    *settings.Settings
-	machine     *entities.Machine
-	entities    *entities.Service
-	applier     *entities.Applier
-	images      *images.Service
-	instances   *instances.Service
-	guest       *guest.Server // nil where no container can ask
-	lxc         string        // the version of LXC on this machine; "" if it has none
-	building    builder
-	rest        *restapi.Server
-	https       *listen.Listeners
-	metricsPort *listen.Listeners // serves only metrics
-	unix        *listen.Server
-	underWay    requests
-	peers       *peer.Pool
 
-	process  string        // a new ID for each run of the daemon
+	tokens    *tokens.Service
+	admission *membership.Admissions
+	settings  *settings.Settings
+	machine   *entities.Machine
+	entities  *entities.Service
+	applier   *entities.Applier
+	builder   *entities.Builder
+	images    *images.Service
+	instances *instances.Service
+	guest     *guest.Server // nil where no container can ask
+	lxc       string        // the version of LXC on this machine; "" if it has none
+
+	rest      *restapi.Server
+	listeners *listen.Reconciler
+	unix      *listen.Server
+	requests  listen.Requests
+
+	process  string        // a unique ID for this run of the daemon
 	begun    time.Time     // monotonic
 	opened   chan struct{} // closed when start has returned: nothing is opened after that
 	started  chan struct{}
 	ready    chan struct{}
 	stopping atomic.Bool
-	ending   atomic.Bool   // somebody stops the daemon; who comes later waits for done
+	ending   atomic.Bool   // set by the first caller of Stop or Kill; later callers wait for done
 	done     chan struct{} // closed when stopped
-	// failed ends when the store must stop. Its cause is the reason.
+	// failed ends when the store has failed, with the error as its cause.
 	failed context.Context
 	fail   context.CancelCauseFunc
-	// swapped is closed and replaced each time the replica is replaced.
-	swapMu  sync.Mutex
-	swapped chan struct{}
-	// fenced wakes followRecoveries.
-	fenced chan struct{}
 }
 
-// Start opens everything and returns a running daemon. The unix socket answers first, before there is a quorum, and
-// also without one. Start fails with the reason if a store is damaged, comes from a newer version, or is on a full
-// disk. It fails with ShuttingDown if the daemon is stopped before it has started. When it fails, it has closed
-// everything again.
+// Start returns a running daemon. The unix socket answers early, with or without a quorum. Start fails if a store is
+// damaged, was written by a newer version or is on a full disk, and with api.ShuttingDown if the daemon is stopped while
+// it starts. After a failure nothing is left open.
 func Start(cfg Config) (*Daemon, error) {
 	cfg.setDefaults()
 	d := newDaemon(cfg)
@@ -209,37 +201,33 @@ func (d *Daemon) run() error {
 
 func newDaemon(cfg Config) *Daemon {
 	d := &Daemon{
-		cfg:          cfg,
-		current:      &current{},
-		endpoint:     &raftstore.Endpoint{},
-		events:       events.New(),
-		process:      uuid.NewString(),
-		begun:        time.Now(),
-		opened:       make(chan struct{}),
-		started:      make(chan struct{}),
-		ready:        make(chan struct{}),
-		done:         make(chan struct{}),
-		swapped:      make(chan struct{}),
-		turns:        make(chan func()),
-		untold:       make(chan struct{}, 1),
-		startingOver: make(turn, 1),
-		fenced:       make(chan struct{}, 1),
+		cfg:      cfg,
+		endpoint: &raftstore.Endpoint{},
+		events:   events.New(),
+		process:  uuid.NewString(),
+		begun:    time.Now(),
+		opened:   make(chan struct{}),
+		started:  make(chan struct{}),
+		ready:    make(chan struct{}),
+		done:     make(chan struct{}),
 	}
-	d.log = slog.New(&logEvents{Handler: cfg.Logger.Handler(), daemon: d})
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	d.failed, d.fail = context.WithCancelCause(context.Background())
-	d.current.audit = audit.New(d.current, cfg.Now, d.log)
-	d.operations = operations.New(d.location, d.publishOperation, cfg.Now)
-	own := func() *tls.Certificate { return d.own.tls() }
-	d.peers = peer.NewPool(peer.Config{Dial: cfg.Dial, Own: own, Now: cfg.Now, IsMember: d.isMember})
+	d.current = replica.NewCurrent(func(cmd *state.Command) { d.audit.Attach(cmd) })
+	d.publisher = publish.New(d.events, d.current, cfg.Now, cfg.Logger.Handler())
+	d.log = d.publisher.Logger()
+	d.audit = audit.New(d.current, cfg.Now, d.log)
+	d.operations = operations.New(d.publisher.Location, d.operationChanged, cfg.Now)
+	own := func() *tls.Certificate { return d.keys.ServerTLS() } // openLocal loads the keys
+	d.peers = peer.NewPool(peer.Config{Dial: cfg.Dial, Own: own, Now: cfg.Now, IsMember: d.current.IsMember})
 	d.buildObservers()
 	return d
 }
 
-// start opens all parts in order. It can be stopped in between, because the socket answers early and the store may
-// fail.
+// start opens all parts in order, and starts their loops. Stop may interrupt it, because the socket answers early and
+// the store may fail.
 func (d *Daemon) start() error {
-	for _, open := range []func() error{d.openLocal, d.buildServices, d.serveUnix, d.openCurrent, d.renewAtStart, d.listenAtStart} {
+	for _, open := range []func() error{d.openLocal, d.buildServices, d.serveUnix, d.openReplica, d.replaceClonedKey, d.serveHTTPS} {
 		if err := open(); err != nil {
 			return err
 		}
@@ -248,35 +236,33 @@ func (d *Daemon) start() error {
 		}
 	}
 	close(d.started)
-	d.wg.Go(d.follow)
-	d.wg.Go(d.keepAddress)
-	d.wg.Go(d.keepIdentity)
-	d.wg.Go(d.comeBack)
-	d.wg.Go(d.watchTwin)
-	d.wg.Go(d.followNames)
-	d.wg.Go(func() { d.current.audit.Run(d.ctx) })
+	d.wg.Go(func() { d.replica.PersistMembers(d.publisher.RefreshLocation) })
+	d.wg.Go(func() { d.announcer.Run(d.ctx) })
+	d.wg.Go(func() { d.renewer.Run(d.ctx) })
+	d.wg.Go(func() { presence.ClearStopping(d.ctx, d.current, d.stopping.Load, d.cfg.Now, d.log) })
+	d.wg.Go(func() { d.clones.Run(d.ctx) })
+	d.wg.Go(func() { d.listeners.Run(d.ctx) })
+	d.wg.Go(func() { d.audit.Run(d.ctx) })
 	d.wg.Go(func() { d.applier.Run(d.ctx) })
 	d.wg.Go(func() { d.images.Run(d.ctx) })
 	d.serveGuests()
 	d.wg.Go(func() { d.host.Run(d.ctx) })
 	d.wg.Go(func() { d.instances.Run(d.ctx) })
-	d.settleJoin()
-	d.joins.Go(d.watchRemoval)
-	d.joins.Go(d.followRecoveries)
+	d.replica.Start()
 	d.wg.Go(d.becomeReady)
 	return nil
 }
 
-// openLocal opens what belongs to this server alone: its directory, settings and key.
+// openLocal opens the state directory, the local store and the keys.
 func (d *Daemon) openLocal() error {
 	if err := d.cfg.Paths.prepare(); err != nil {
 		return err
 	}
-	if err := d.cfg.Paths.protect(d.log); err != nil {
+	if err := d.cfg.Paths.restrictPermissions(d.log); err != nil {
 		return fmt.Errorf("state directory: %w", err)
 	}
 	var err error
-	if err := d.cfg.Paths.checkTogether(); err != nil {
+	if err := d.cfg.Paths.checkLocalStore(); err != nil {
 		return err
 	}
 	// The local store's lock keeps a second daemon out of this directory.
@@ -287,48 +273,31 @@ func (d *Daemon) openLocal() error {
 		return err
 	}
 	if d.authority != nil {
-		d.log.Info("clients need a certificate that the authority in server.ca has signed")
+		d.log.Info("client certificates must be signed by the CA in server.ca")
 	}
-	own, err := d.loadOwn()
-	if err != nil {
-		return err
-	}
-	d.own = &identity{paths: d.cfg.Paths, local: d.current.Local, id: d.current.ID, now: d.cfg.Now, log: d.log}
-	d.own.own.Store(own)
-	d.network = &networkCertificate{own: d.own, local: d.current.Local, log: d.log, now: d.cfg.Now}
-	return nil
+	hasPeers := len(d.local.Peers()) > 1 // the list includes this server
+	d.keys, err = identity.Load(identity.Config{Dir: d.cfg.Paths.Dir, Store: d.current, Now: d.cfg.Now, Log: d.log}, hasPeers)
+	return err
 }
 
-// buildServices makes the parts that live as long as the daemon. They all reach the replica through d.current.
+// buildServices constructs the services that live as long as the daemon. They access the replica through d.current.
 func (d *Daemon) buildServices() error {
-	d.building.daemon = d
-	d.openMachine()
-	d.tokens = tokens.New(d.current, d.cfg.Now, d.log)
-	d.admission = membership.NewAdmissions(d.current, prober{d.cfg.Dial}, d.tokens, inventory{}, d.cfg.Membership, d.cfg.Now, d.log)
-	d.settings = settings.New(settings.Config{
-		Local: d.local, Cluster: d.current, Listen: d.listenOn, ListenAgain: d.listenAgain,
-		Check: d.checkVolumeKeys, Changed: d.publishLifecycle, Now: d.cfg.Now,
-	})
-	d.joiner = join.New(join.Config{
-		Notes:        d.local,
-		Own:          d.own.pair,
-		NewKey:       d.newKey,
-		Dial:         d.cfg.Dial,
-		Connect:      d.connect,
-		Listen:       d.holdAddress,
-		Open:         d.openJoining,
-		Builder:      &d.building,
-		Discard:      d.discard,
-		Adopt:        d.adopt,
-		Architecture: resources.Architecture(),
-		Now:          d.cfg.Now,
-		Log:          d.log,
-		Reach:        d.cfg.Reach,
-	})
 	facts, err := resources.ReadFacts()
 	if err != nil {
 		return err
 	}
+	d.openMachine()
+	d.tokens = tokens.New(d.current, d.cfg.Now, d.log)
+	d.admission = membership.NewAdmissions(d.current, d.peers, d.tokens, entities.Inventory{}, d.cfg.Membership, d.cfg.Now, d.log)
+	d.listeners = listen.NewReconciler(d.local.Config, d.cfg.Lookup, d.log)
+	d.settings = settings.New(settings.Config{
+		Local: d.local, Cluster: d.current, Listen: d.listeners.Apply, ListenAgain: d.listeners.Reconcile,
+		Changed: d.publisher.Lifecycle, Now: d.cfg.Now,
+		Check: func(view *raftstore.View, local map[string]string) error {
+			return entities.CheckVolumeKeys(view, d.current.ID(), local)
+		},
+	})
+	d.buildCluster()
 	facts.Firewall = network.Firewall()
 	if d.lxc != "" {
 		facts.Driver, facts.DriverVersion = "lxc", d.lxc
@@ -336,19 +305,19 @@ func (d *Daemon) buildServices() error {
 	d.rest = restapi.New(restapi.Config{
 		Store:          d.current,
 		Tokens:         d.tokens,
-		Bootstrap:      d.bootstrap,
-		Join:           d.join,
-		Reset:          d.reset,
+		Bootstrap:      d.replica.Bootstrap,
+		Join:           d.replica.Join,
+		Reset:          d.replica.Reset,
 		Admission:      d.admission,
 		Leadership:     d.current,
 		Members:        members{d.admission, d},
 		Settings:       d.settings,
-		TrustStore:     (*trustStore)(d),
-		Daemon:         (*lifecycle)(d),
-		Recovery:       (*recoverer)(d),
+		TrustStore:     identity.TrustStore{Store: d.current, Now: d.cfg.Now},
+		Daemon:         control{d},
+		Recovery:       d.replica,
 		Doctor:         d.doctor,
 		Metrics:        d.metrics,
-		Audit:          d.current.audit,
+		Audit:          d.audit,
 		Operations:     d.operations,
 		Events:         d.events,
 		Entities:       d.entities,
@@ -357,7 +326,7 @@ func (d *Daemon) buildServices() error {
 		Resources:      resources.Read,
 		StorageDrivers: d.cfg.Storage.Supported,
 		Facts:          facts,
-		Certificate:    d.network.describe,
+		Certificate:    d.keys.PublicCertificate,
 		Peer:           d.peers.To,
 		UI:             d.cfg.UI,
 		Activated:      d.cfg.Activated,
@@ -366,12 +335,12 @@ func (d *Daemon) buildServices() error {
 		Log:            d.log,
 	})
 	https := listen.Config{
-		Listen: d.cfg.Listen, Proxies: d.trustedProxies, Identity: listen.Identity{Network: d.network.tls, Own: d.own.tls}, Members: d.endpoint,
-		Handler: d.underWay.counted(d.rest.Handler(restapi.TLSListener)), ConnContext: restapi.ConnContext, Log: d.log,
+		Listen: d.cfg.Listen, Proxies: d.trustedProxies, Identity: listen.Identity{Network: d.keys.PublicTLS, Own: d.keys.ServerTLS}, Members: d.endpoint,
+		Handler: d.requests.Track(d.rest.Handler(restapi.TLSListener)), ConnContext: restapi.ConnContext, Log: d.log,
 	}
-	d.https = listen.New(https)
-	https.Members, https.Handler = nil, d.underWay.counted(d.rest.MetricsHandler())
-	d.metricsPort = listen.New(https)
+	d.listeners.HTTPS = listen.New(https)
+	https.Members, https.Handler = nil, d.requests.Track(d.rest.MetricsHandler())
+	d.listeners.Metrics = listen.New(https)
 	return nil
 }
 
@@ -380,36 +349,38 @@ func (d *Daemon) serveUnix() error {
 	if err != nil {
 		return err
 	}
-	d.unix = listen.NewServer(d.underWay.counted(d.afterLeaving(d.rest.Handler(restapi.UnixListener))), restapi.ConnContext, d.log)
+	d.unix = listen.NewServer(d.requests.Track(d.awaitStandalone(d.rest.Handler(restapi.UnixListener))), restapi.ConnContext, d.log)
 	d.wg.Go(func() {
 		if err := d.unix.Serve(ln); err != nil && !errors.Is(err, http.ErrServerClosed) {
-			d.log.Error("unix socket ended", "err", err)
+			d.log.Error("unix socket listener failed", "err", err)
 		}
 	})
 	return nil
 }
 
-// becomeReady waits until the replica answers, for ten seconds at most: without a quorum the daemon is as ready as it
-// can be.
+func (d *Daemon) openReplica() error { return d.replica.Open() }
+
+// replaceClonedKey runs before the HTTPS listeners present the key. A failure is not fatal; the next start retries.
+func (d *Daemon) replaceClonedKey() error {
+	if err := d.renewer.ReplaceCloned(d.ctx, d.cfg.MachineID()); err != nil && d.ctx.Err() == nil {
+		d.log.Warn("cannot check whether the server key was cloned from another host", "err", err)
+	}
+	return nil
+}
+
+func (d *Daemon) serveHTTPS() error {
+	d.listeners.Start(d.current.Local().Cluster().Enabled)
+	return nil
+}
+
+// becomeReady reports the daemon ready after the first linearizable read, or after ten seconds without a quorum.
 func (d *Daemon) becomeReady() {
 	ctx, cancel := context.WithTimeout(d.ctx, 10*time.Second)
 	defer cancel()
 	if _, err := d.current.Read(ctx); err != nil {
-		d.log.Warn("started, and takes no part in its cluster yet", "err", err)
+		d.log.Warn("started without a quorum", "err", err)
 	}
 	close(d.ready)
-}
-
-// location returns this server's name for operations and events: its member name, or "none".
-func (d *Daemon) location() string {
-	v := d.current.Local()
-	if v == nil {
-		return "none"
-	}
-	if m, ok := v.Member(d.current.ID()); ok && v.Cluster().Enabled {
-		return m.Name
-	}
-	return "none"
 }
 
 // ID returns the server's Raft ID, which is also its member ID. A join or a reset changes it.
@@ -421,7 +392,7 @@ func (d *Daemon) View() *raftstore.View { return d.current.Local() }
 // Voters returns the IDs of the voters in this server's own log, whether committed or not.
 func (d *Daemon) Voters() []string {
 	var out []string
-	for _, s := range d.current.store.Load().Servers() {
+	for _, s := range d.current.Store().Servers() {
 		if s.Voter {
 			out = append(out, s.ID)
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/listen"
 	"incusd/internal/listen/listentest"
 	"incusd/internal/raftstore"
 )
@@ -35,8 +36,8 @@ func TestStopBeforeTheStartIsDone(t *testing.T) {
 		t.Error("it started")
 	}
 	<-d.Done()
-	if len(d.https.Bound()) != 0 {
-		t.Errorf("still listening on %v", d.https.Bound())
+	if len(d.listeners.HTTPS.Bound()) != 0 {
+		t.Errorf("still listening on %v", d.listeners.HTTPS.Bound())
 	}
 	again, err := Start(Config{Paths: cfg.Paths, Listen: cfg.Listen})
 	if err != nil {
@@ -56,7 +57,7 @@ func TestFailedBootstrapKeepsTheAddresses(t *testing.T) {
 	if err := d.settings.Update(t.Context(), set, false, nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	bootstrap := func(name string) error { return d.bootstrap(t.Context(), name, nil, func(string) {}) }
+	bootstrap := func(name string) error { return d.replica.Bootstrap(t.Context(), name, nil, func(string) {}) }
 
 	if err := bootstrap("no name"); !errors.Is(err, api.NameInvalid) {
 		t.Errorf("got %v", err)
@@ -76,7 +77,7 @@ func TestFailedBootstrapKeepsTheAddresses(t *testing.T) {
 	if got := d.local.Config()[key]; got != address {
 		t.Errorf("%s is %q", key, got)
 	}
-	if got := d.addresses(); !slices.Equal(got, []string{address, address}) {
+	if got := listen.Addresses(d.local.Config()); !slices.Equal(got, []string{address, address}) {
 		t.Errorf("the addresses are %v", got)
 	}
 }

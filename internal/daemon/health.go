@@ -2,17 +2,15 @@ package daemon
 
 import (
 	"context"
-	"crypto/x509"
 
 	"incusd/api"
 	"incusd/internal/doctor"
 	"incusd/internal/hostcheck"
 	"incusd/internal/metrics"
-	"incusd/internal/raftstore"
-	"incusd/internal/trust"
+	"incusd/internal/state"
 )
 
-// buildObservers makes the services that report how this member and the others are.
+// buildObservers constructs the doctor and the metrics.
 func (d *Daemon) buildObservers() {
 	if d.cfg.Runtime == nil {
 		checker := hostcheck.New(func() error { return d.cfg.Runtime.Check() }) // openMachine creates the runtime
@@ -21,44 +19,38 @@ func (d *Daemon) buildObservers() {
 		})
 	}
 	own := &doctor.Reporter{
-		Process: d.process, Begun: d.begun, Dir: d.cfg.Paths.Dir, Store: d.current.store.Load, Certificates: d.certificates,
-		Addresses: d.ownAddresses(), Host: d.host, Now: d.cfg.Now,
+		Process: d.process, Begun: d.begun, Dir: d.cfg.Paths.Dir, Store: d.current.Store,
+		Certificates: func() []api.MemberCertificate { return d.keys.Certificates() }, // openLocal loads the keys
+		Addresses:    d.addressCheck(), Host: d.host, Now: d.cfg.Now,
 	}
-	d.doctor = doctor.New(doctor.Config{ID: d.current.ID, Report: own.Report, Contacts: d.contacts, Peer: d.peers.To, Now: d.cfg.Now})
+	d.doctor = doctor.New(doctor.Config{ID: d.current.ID, Report: own.Report, Contacts: d.current.Contacts, Peer: d.peers.To, Now: d.cfg.Now})
 	d.metrics = metrics.New(metrics.Config{ID: d.current.ID, Report: own.Local, Health: d.doctor.Health, Operations: d.operations.Len})
 }
 
-// certificates returns this server's own certificate and, in a cluster, the one that all members show.
-func (d *Daemon) certificates() []api.MemberCertificate {
-	out := []api.MemberCertificate{certificate(api.ServerCertificate, d.own.pair().Cert)}
-	if pair := d.network.cluster(); pair != nil {
-		out = append(out, certificate(api.ClusterCertificate, pair.Cert))
-	}
-	return out
-}
-
-func certificate(kind string, cert *x509.Certificate) api.MemberCertificate {
-	return api.MemberCertificate{Kind: kind, Fingerprint: trust.Fingerprint(cert), NotBefore: cert.NotBefore, NotAfter: cert.NotAfter}
-}
-
-// contacts returns what the leader knows about its connections to the members.
-func (d *Daemon) contacts(ctx context.Context) (raftstore.Contacts, error) {
-	store, err := d.current.get()
-	if err != nil {
-		return raftstore.Contacts{}, err
-	}
-	return store.Contacts(ctx), nil
-}
-
-// ownAddresses returns the check for which addresses this machine has.
-func (d *Daemon) ownAddresses() doctor.AddressCheck {
+func (d *Daemon) addressCheck() doctor.AddressCheck {
 	return doctor.AddressCheck{Lookup: d.cfg.Lookup, Interfaces: d.cfg.Interfaces}
 }
 
-// Pulse returns at once, unless one of the locks is stuck that requests need. It does not depend on other members: a
-// restart mends no lost quorum.
+// eventApplied publishes and counts an event of an applied log entry.
+func (d *Daemon) eventApplied(e state.Event) {
+	d.publisher.Applied(e)
+	if e.Action == "cluster-member-added" {
+		d.metrics.Joined()
+	}
+}
+
+// operationChanged counts an update of a local operation, and publishes it on all members.
+func (d *Daemon) operationChanged(project string, op api.Operation) {
+	if op.StatusCode.IsFinal() {
+		d.metrics.OperationEnded(op.StatusCode)
+	}
+	d.rest.Relay(d.publisher.Operation(project, op))
+}
+
+// Pulse is the watchdog's liveness check. It returns at once unless a lock that requests need is stuck. It does not
+// depend on other members, since a restart cannot restore a lost quorum.
 func (d *Daemon) Pulse() {
-	d.current.store.Load().Health()
+	d.current.Store().Health()
 	d.operations.Len()
 	d.local.Config()
 }

@@ -60,7 +60,7 @@ func (b *crowdedDaemon) ask() (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(b.t.Context(), 30*time.Second)
 	defer cancel()
 	start := time.Now()
-	c := client.HTTPS(b.address, client.Pin(b.d.own.pair().Cert, &b.admin.TLS), client.Options{})
+	c := client.HTTPS(b.address, client.Pin(b.d.keys.Server().Cert, &b.admin.TLS), client.Options{})
 	defer c.Close()
 	var server api.Server
 	reply, err := c.Query(ctx, "GET", "/1.0", nil, "")
@@ -98,7 +98,7 @@ func TestAdministratorIsAnsweredInACrowd(t *testing.T) {
 // Once a client was answered as an administrator, it keeps its connection, however many others connect.
 func TestAdministratorsConnectionOutlivesACrowd(t *testing.T) {
 	b := newCrowdedDaemon(t)
-	conn, err := tls.Dial("tcp", b.address, client.Pin(b.d.own.pair().Cert, &b.admin.TLS))
+	conn, err := tls.Dial("tcp", b.address, client.Pin(b.d.keys.Server().Cert, &b.admin.TLS))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +136,7 @@ func TestOnlyATrustedProxyTellsTheClientsAddress(t *testing.T) {
 		if _, err := io.WriteString(conn, "PROXY TCP4 192.0.2.77 192.0.2.1 1234 8443\r\n"); err != nil {
 			return "", err
 		}
-		secure := tls.Client(conn, client.Pin(b.d.own.pair().Cert, &b.admin.TLS))
+		secure := tls.Client(conn, client.Pin(b.d.keys.Server().Cert, &b.admin.TLS))
 		if _, err := io.WriteString(secure, "POST /1.0/projects HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 13\r\n\r\n{\"name\":\"p1\"}"); err != nil {
 			return "", err
 		}

@@ -10,6 +10,7 @@ import (
 	"incusd/api"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
+	"incusd/internal/recovery"
 )
 
 // Paths is the layout of a server's files.
@@ -41,31 +42,33 @@ func (p Paths) images() string     { return filepath.Join(p.Dir, "images") }
 func (p Paths) guest() string      { return filepath.Join(p.Dir, "guest") }
 func (p Paths) containers() string { return filepath.Join(p.Dir, "containers") }
 
-func (p Paths) clusterCert() string { return filepath.Join(p.Dir, "cluster.crt") }
-func (p Paths) clusterKey() string  { return filepath.Join(p.Dir, "cluster.key") }
+// Offline returns the locations of a server's stores, for work on them while its daemon is stopped.
+func (p Paths) Offline() recovery.Files {
+	return recovery.Files{Dir: p.Dir, Database: p.database(), LocalStore: p.localStore(), Replicas: p.replicas()}
+}
 
 // CheckOurs fails with api.BadRequest if the state directory belongs to another product. It changes nothing.
 func (p Paths) CheckOurs() error { return localstore.CheckOurs(p.Dir) }
 
-// prepare makes the folders; protect checks those that exist. All users may enter the state directory, because the
-// socket in it has permissions of its own. Only the daemon may read the stores.
+// prepare creates the directories. All users may enter the state directory, because the socket in it has its own
+// permissions. Only the daemon may read the stores.
 func (p Paths) prepare() error {
 	if err := p.CheckOurs(); err != nil {
 		return err
 	}
-	if err := makeFolder(p.Dir, 0o711); err != nil {
+	if err := mkdirAll(p.Dir, 0o711); err != nil {
 		return err
 	}
-	return makeFolder(p.replicas(), 0o700)
+	return mkdirAll(p.replicas(), 0o700)
 }
 
-// makeFolder is os.MkdirAll with errors that say what is wrong with the machine.
-func makeFolder(path string, mode os.FileMode) error {
+// mkdirAll is os.MkdirAll with errors that name the cause and a remedy.
+func mkdirAll(path string, mode os.FileMode) error {
 	err := os.MkdirAll(path, mode)
 	if err == nil {
 		return nil
 	}
-	if link, target := deadLink(path); link != "" {
+	if link, target := danglingLink(path); link != "" {
 		return api.Errorf(api.NotFound, "state directory: %s is a link to %s, which is not there", link, target).
 			WithHint("is the disk mounted? Else make that folder, or remove the link")
 	}
@@ -78,8 +81,8 @@ func makeFolder(path string, mode os.FileMode) error {
 	return fmt.Errorf("state directory: %w", err)
 }
 
-// deadLink returns a symbolic link in path whose target does not exist; "" if there is none.
-func deadLink(path string) (link, target string) {
+// danglingLink returns a symbolic link in path whose target does not exist; "" if there is none.
+func danglingLink(path string) (link, target string) {
 	for ; path != filepath.Dir(path); path = filepath.Dir(path) {
 		to, err := os.Readlink(path)
 		if err != nil {
@@ -92,9 +95,9 @@ func deadLink(path string) (link, target string) {
 	return "", ""
 }
 
-// checkTogether refuses to start if there are replicas, but the local store that says which one is in use is missing.
+// checkLocalStore refuses to start if there are replicas, but the local store that says which one is in use is missing.
 // Otherwise a server that was a member would start as a new one.
-func (p Paths) checkTogether() error {
+func (p Paths) checkLocalStore() error {
 	if _, err := os.Stat(p.localStore()); !errors.Is(err, os.ErrNotExist) {
 		return err
 	}

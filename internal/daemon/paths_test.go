@@ -38,7 +38,7 @@ func TestDirectoryOfAnotherProductIsNotTouched(t *testing.T) {
 	const sqlite = "SQLite format 3\x00\x10\x00\x01\x01"
 	for _, tt := range []struct {
 		name, says string
-		files      map[string]string // an empty text stands for a folder
+		files      map[string]string // an empty text stands for a directory
 	}{
 		{"Incus", "belongs to Incus", map[string]string{
 			"database/local.db": sqlite, "database/global/db.bin": sqlite, "database/global/metadata1": "x", "containers/c1": "", "guestapi": "",
@@ -93,6 +93,6 @@ func TestDeadLinkIsNamed(t *testing.T) {
 		}
 	}
 	if _, err := os.Lstat(gone); err == nil {
-		t.Error("the folder was made where the disk belongs")
+		t.Error("the directory was made where the disk belongs")
 	}
 }

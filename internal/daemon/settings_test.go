@@ -80,7 +80,7 @@ func TestSettingsThatTheClusterRefusesChangeNothingHere(t *testing.T) {
 // When a server starts over or joins, its listeners must follow the configuration, too.
 func TestListenersFollowAChangeWhileTheReplicaIsChanged(t *testing.T) {
 	m := listentest.NewMachine()
-	d := startOn(t, m, func(d *Daemon) error { d.listenAgain(); return nil })
+	d := startOn(t, m, func(d *Daemon) error { d.listeners.Reconcile(); return nil })
 	if err := d.settings.Update(t.Context(), both(), false, nil, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +130,7 @@ func TestMemberTakesItsOwnAddressWithoutThePort(t *testing.T) {
 	if err := set("10.0.0.1"); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.bootstrap(t.Context(), "node1", nil, func(string) {}); err != nil {
+	if err := d.replica.Bootstrap(t.Context(), "node1", nil, func(string) {}); err != nil {
 		t.Fatal(err)
 	}
 	for address, same := range map[string]bool{"10.0.0.1": true, "10.0.0.1:8443": true, "10.0.0.1:9443": false, "10.0.0.2": false, "": false} {

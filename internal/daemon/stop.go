@@ -22,8 +22,8 @@ func (d *Daemon) Err() error {
 	return context.Cause(d.failed)
 }
 
-// Stop ends the daemon. It waits for operations until ctx ends, hands leadership over, and closes everything in
-// reverse order. If the store has failed, Stop waits for nothing, because the other members take this one for healthy
+// Stop stops the daemon. It waits for operations until ctx ends, hands leadership over, and closes everything in
+// reverse order. If the store has failed, Stop waits for nothing, because the other members consider this one healthy
 // until its store is closed.
 //
 // Stop blocks until everything is closed. It may be called more than once, and also before the start is done.
@@ -34,8 +34,14 @@ func (d *Daemon) Stop(ctx context.Context) {
 	<-d.done
 }
 
-// StopContainers stops the containers of this server, because its machine goes down; see instances.Service.Shutdown. From
-// then on the daemon takes no new work. An operation tells clients what is waited for.
+// abort stops the daemon in the background, and makes Err return err.
+func (d *Daemon) abort(err error) {
+	d.fail(err)
+	go d.Stop(context.Background())
+}
+
+// StopContainers stops the containers of this server for a host shutdown; see instances.Service.Shutdown. From
+// then on the daemon accepts no new work. An operation reports the progress to clients.
 func (d *Daemon) StopContainers(ctx context.Context) {
 	d.stopping.Store(true)
 	ctx, cancel := context.WithCancel(ctx)
@@ -49,13 +55,13 @@ func (d *Daemon) StopContainers(ctx context.Context) {
 		return nil
 	})
 	if err != nil {
-		d.log.Warn("containers are not stopped", "err", err)
+		d.log.Warn("cannot stop the containers", "err", err)
 		return
 	}
 	<-op.Done()
 }
 
-// Kill ends the daemon like a crash, as far as that is possible inside one process: it hands nothing over, waits for
+// Kill stops the daemon like a crash, as far as that is possible inside one process: it hands nothing over, waits for
 // no operation, and tells no other member. It is for tests.
 func (d *Daemon) Kill() {
 	if d.ending.CompareAndSwap(false, true) {
@@ -70,16 +76,16 @@ func (d *Daemon) Kill() {
 func (d *Daemon) stop(ctx context.Context) {
 	defer close(d.done)
 	d.quiesce(ctx)
-	d.finishRequests()
-	d.current.audit.Flush()
+	d.drainRequests()
+	d.audit.Flush()
 	d.close()
 }
 
-// requestTime limits how long a stop waits for requests that are being served. Usually they take some milliseconds.
-const requestTime = 2 * time.Second
+// drainTimeout limits how long a stop waits for in-flight requests, which usually take milliseconds.
+const drainTimeout = 2 * time.Second
 
-// finishRequests refuses new requests, and lets the present ones end while the store can still answer them.
-func (d *Daemon) finishRequests() {
+// drainRequests rejects new requests, and waits for the in-flight ones while the store can still answer them.
+func (d *Daemon) drainRequests() {
 	select {
 	case <-d.opened:
 	default:
@@ -89,38 +95,38 @@ func (d *Daemon) finishRequests() {
 		return
 	}
 	d.rest.Close() // ends waiting requests and WebSockets
-	ctx, cancel := context.WithTimeout(d.failed, requestTime)
+	ctx, cancel := context.WithTimeout(d.failed, drainTimeout)
 	defer cancel()
-	if err := d.underWay.wait(ctx); err != nil {
-		d.log.Warn("requests were cut off", "err", err)
+	if err := d.requests.Wait(ctx); err != nil {
+		d.log.Warn("requests were interrupted", "err", err)
 	}
 }
 
-// close ends everything, in the reverse order of start.
+// close closes everything, in the reverse order of start.
 func (d *Daemon) close() {
 	d.cancel()
 	<-d.opened
-	ended, cut := context.WithCancel(context.Background())
-	cut()
-	if err := d.operations.Shutdown(ended); err != nil {
-		d.log.Debug("operations were cut off", "err", err)
+	canceled, cancel := context.WithCancel(context.Background())
+	cancel()
+	if err := d.operations.Shutdown(canceled); err != nil {
+		d.log.Debug("operations were interrupted", "err", err)
 	}
-	d.joins.Wait()
+	if d.replica != nil {
+		d.replica.Wait()
+	}
 	if d.rest != nil {
 		d.rest.Close() // ends waiting requests and WebSockets
 	}
-	// The connections between members count as requests of the HTTPS server. The store ends them when it is closed.
-	if s := d.current.store.Load(); s != nil {
-		d.endpoint.Detach(s)
-		if err := s.Close(); err != nil {
-			d.log.Error("close the replicated store", "err", err)
+	// Raft connections count as requests of the HTTPS server, so the replica must be closed first.
+	if d.replica != nil {
+		if err := d.replica.Close(); err != nil {
+			d.log.Error("cannot close the replicated store", "err", err)
 		}
 	}
 	short, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
-	if d.https != nil {
-		d.https.Close(short)
-		d.metricsPort.Close(short)
+	if d.listeners != nil {
+		d.listeners.Close(short)
 	}
 	if d.unix != nil {
 		d.unix.End(short)
@@ -130,91 +136,51 @@ func (d *Daemon) close() {
 	d.closeMachine()
 	if d.local != nil {
 		if err := d.local.Close(); err != nil {
-			d.log.Error("close the local store", "err", err)
+			d.log.Error("cannot close the local store", "err", err)
 		}
 	}
 }
 
-// quiesce ends the operations that clients asked for, and hands leadership over.
+// quiesce waits for operations until ctx ends, and hands leadership over.
 func (d *Daemon) quiesce(ctx context.Context) {
 	d.stopping.Store(true)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(d.failed, cancel)()
 	if err := d.operations.Shutdown(ctx); err != nil {
-		d.log.Warn("operations were cut off", "err", err)
+		d.log.Warn("operations were interrupted", "err", err)
 	}
-	if s := d.current.store.Load(); s != nil && d.failed.Err() == nil {
+	if s := d.current.Store(); s != nil && d.failed.Err() == nil {
 		d.handOver(s)
 	}
 }
 
-// handoverTime limits how long a stop waits until another member has taken this one's vote and leadership. Usually
+// handoverTimeout limits how long a stop waits until another member has taken this one's vote and leadership. Usually
 // that takes some milliseconds.
-const handoverTime = 3 * time.Second
+const handoverTimeout = 3 * time.Second
 
-// handOver gives vote and leadership to members that can take them. It blocks for handoverTime and one second at
+// handOver gives vote and leadership to members that can take them. It blocks for handoverTimeout and one second at
 // most.
 func (d *Daemon) handOver(s *raftstore.Store) {
-	ctx, cancel := context.WithTimeout(context.Background(), handoverTime)
+	ctx, cancel := context.WithTimeout(context.Background(), handoverTimeout)
 	defer cancel()
 	defer context.AfterFunc(d.failed, cancel)()
 	if err := membership.StepDown(ctx, s, d.cfg.Now); err != nil {
-		d.log.Warn("stopping with a database role that was not handed over", "err", err)
+		d.log.Warn("cannot hand over the database role before stopping", "err", err)
 	}
 	short, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	if err := s.Handover(short); err != nil {
-		d.log.Warn("leadership was not handed over", "err", err)
+		d.log.Warn("cannot transfer leadership before stopping", "err", err)
 	}
 }
 
-// comeBack takes back that this member is stopping, if its row says so while it runs. It said so before it was
-// restarted or killed. A running member that seems to be stopping would never get a vote.
-func (d *Daemon) comeBack() {
-	const pause, patience = time.Second, 5 * time.Second
-	for d.ctx.Err() == nil {
-		swapped := d.swap()
-		store, view := d.current.store.Load(), d.current.Local()
-		m, ok := view.Member(store.ID())
-		if !ok || !m.Stopping || d.stopping.Load() {
-			select {
-			case <-view.WatchMembers():
-			case <-swapped:
-			case <-d.ctx.Done():
-			}
-			continue
-		}
-		ctx, cancel := context.WithTimeout(d.ctx, patience)
-		err := membership.ComeBack(ctx, store, d.cfg.Now)
-		cancel()
-		if err == nil {
-			continue
-		}
-		d.log.Debug("the cluster does not know yet that this member is back", "err", err)
-		select {
-		case <-time.After(pause):
-		case <-d.ctx.Done():
-		}
-	}
-}
-
-// lifecycle is the daemon as the REST API sees it.
-type lifecycle Daemon
-
-func (l *lifecycle) Started() <-chan struct{} { return l.started }
-
-func (l *lifecycle) Ready() <-chan struct{} { return l.ready }
-
-func (l *lifecycle) Stopping() bool { return l.stopping.Load() }
-
-// Shutdown stops the containers, and begins to stop the daemon. The listeners close only after the answer to the request has been sent.
-func (l *lifecycle) Shutdown(ctx context.Context, force bool) error {
-	d := (*Daemon)(l)
+// shutdown stops the containers, and begins to stop the daemon. The listeners close only after the response is sent.
+func (d *Daemon) shutdown(ctx context.Context, force bool) error {
 	if !d.stopping.CompareAndSwap(false, true) {
 		return api.Errorf(api.TooMany, "Shutdown already in progress")
 	}
-	d.StopContainers(context.WithoutCancel(ctx)) // a client that leaves does not make it harder
+	d.StopContainers(context.WithoutCancel(ctx)) // a client that disconnects must not shorten the grace period
 	if force {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithCancel(ctx)

@@ -32,10 +32,10 @@ func TestStopDoesNotWaitForIdleConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := d.https.Set("127.0.0.1:0"); err != nil {
+	if err := d.listeners.HTTPS.Set("127.0.0.1:0"); err != nil {
 		t.Fatal(err)
 	}
-	address := d.https.Bound()["127.0.0.1:0"].String()
+	address := d.listeners.HTTPS.Bound()["127.0.0.1:0"].String()
 	var conns []net.Conn
 	for _, to := range [][2]string{{"unix", cfg.Paths.Socket}, {"tcp", address}} {
 		conn, err := net.Dial(to[0], to[1])

@@ -44,6 +44,19 @@ func (s *Store) Close() error {
 	return errors.Join(s.hint.close(), s.db.Close())
 }
 
+// ReplicaIDs returns the IDs of the replica that a join is filling and of the one in use.
+func (s *Store) ReplicaIDs() []string {
+	var ids []string
+	// The join is read first: when it succeeds, one transaction makes its replica the current one.
+	if rec, ok := s.Join(); ok {
+		ids = append(ids, rec.Replica.ID)
+	}
+	if rep, ok := s.Current(); ok {
+		ids = append(ids, rep.ID)
+	}
+	return ids
+}
+
 // Current returns this member's replica. It is false until the first SetCurrent.
 func (s *Store) Current() (Replica, bool) {
 	s.mu.RLock()

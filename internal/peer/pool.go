@@ -124,3 +124,12 @@ func (w *Way) CloseIdleConnections() {
 	w.calls.CloseIdleConnections()
 	w.upgrades.CloseIdleConnections()
 }
+
+// Probe connects to a server without trusting it, and returns the fingerprint of its certificate.
+func (p *Pool) Probe(ctx context.Context, address string) (fingerprint string, err error) {
+	cert, err := trust.RemoteCertificate(ctx, p.cfg.Dial, address)
+	if err != nil {
+		return "", err
+	}
+	return trust.Fingerprint(cert), nil
+}

@@ -48,7 +48,14 @@ var allowed = map[string][]string{
 		"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api",
 		"internal/storage", "internal/network", "internal/resources", "internal/recovery",
 		"internal/guest", "internal/images", "internal/instances", "internal/runtime", "internal/listen", "internal/settings", "internal/join", "internal/peer", "internal/doctor", "internal/hostcheck",
+		"internal/identity", "internal/presence", "internal/publish", "internal/replica",
 	},
+	"internal/replica": {
+		"internal/join", "internal/membership", "internal/recovery", "internal/tokens", "internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api",
+	},
+	"internal/presence": {"internal/doctor", "internal/membership", "internal/peer", "internal/config", "internal/trust", "internal/raftstore", "internal/state", "api"},
+	"internal/identity": {"internal/trust", "internal/raftstore", "internal/state", "api"},
+	"internal/publish":  {"internal/events", "internal/tokens", "internal/raftstore", "internal/state", "api"},
 	"internal/recovery": {"internal/durable", "internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api"},
 	"internal/api": {
 		"internal/support", "internal/schema", "internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
@@ -200,7 +207,7 @@ var libraries = map[string][]string{
 	"github.com/golang-jwt/jwt/v5":     {"internal/trust"},
 	"github.com/google/renameio/v2":    {"internal/durable"},
 	"github.com/google/go-cmp":         {cli + "clitest"},
-	"github.com/google/uuid":           {"internal/audit", "internal/daemon", "internal/entities", "internal/instances", "internal/join", "internal/membership", "internal/operations", "internal/raftstore", "internal/recovery", "internal/tokens"},
+	"github.com/google/uuid":           {"internal/audit", "internal/daemon", "internal/entities", "internal/instances", "internal/join", "internal/membership", "internal/operations", "internal/raftstore", "internal/recovery", "internal/replica", "internal/tokens"},
 	"github.com/gorilla/mux":           {"internal/api"},
 	"github.com/hashicorp/go-hclog":    {"internal/raftstore"},
 	"github.com/hashicorp/go-memdb":    {"internal/state"},

@@ -1,0 +1,74 @@
+package daemon
+
+import (
+	"context"
+	"crypto/x509"
+	"time"
+
+	"incusd/internal/doctor"
+	"incusd/internal/identity"
+	"incusd/internal/join"
+	"incusd/internal/membership"
+	"incusd/internal/presence"
+	"incusd/internal/raftstore"
+	"incusd/internal/replica"
+	"incusd/internal/resources"
+	"incusd/internal/state"
+	"incusd/internal/trust"
+)
+
+// buildCluster constructs the services that maintain this server's key, replica and member row.
+func (d *Daemon) buildCluster() {
+	clock := identity.ClockCheck{
+		Store: d.current, Started: d.begun, Log: d.log,
+		Offsets: func(ctx context.Context, members []*state.Member) []time.Duration {
+			return doctor.ClockOffsets(ctx, d.peers.To, members, d.cfg.Now)
+		},
+	}
+	d.renewer = identity.NewRenewer(d.keys, identity.RenewerConfig{
+		BlockJoins:  func() (func(), error) { return d.replica.BlockJoins() },
+		ClockAgrees: clock.Agrees,
+		OnInstall:   d.peers.Renew,
+		Failpoint:   d.cfg.Reach,
+	})
+	d.replica = replica.New(d.ctx, replica.Config{
+		Dir:      d.cfg.Paths.replicas(),
+		Current:  d.current,
+		Local:    d.local,
+		Endpoint: d.endpoint,
+		Store: raftstore.Config{
+			Host: d.host.Latest, OnWrite: d.metrics.Wrote, OnCommit: d.metrics.Committed,
+			Timing: d.cfg.Timing, SnapshotEvery: d.cfg.SnapshotEvery, WrapLog: d.cfg.WrapLog,
+		},
+		Membership:     d.cfg.Membership,
+		Architecture:   resources.Architecture(),
+		Keys:           d.keys,
+		RegenerateKey:  d.renewer.Regenerate,
+		Listeners:      d.listeners,
+		Builder:        d.builder,
+		ConfigLock:     d.settings,
+		SetLocalConfig: d.settings.SetLocal,
+		Dial:           d.cfg.Dial,
+		Connect: func(address string, cert *x509.Certificate) join.Cluster {
+			return join.NewRemote(address, d.peers.Pinned("", trust.Fingerprint(cert)))
+		},
+		OnLeader: func(ctx context.Context, store *raftstore.Store) {
+			set := d.cfg.Membership
+			set.ClockAgrees = clock.Agrees
+			set.MemberWarnings = func(ctx context.Context) []state.Sighting { return doctor.MemberWarnings(ctx, store) }
+			membership.NewLeader(store, store, set, d.cfg.Now, d.log).Run(ctx)
+		},
+		OnEvent:   d.eventApplied,
+		OnSwap:    d.instances.Look, // it watches the old replica
+		OnFailure: d.abort,
+		Stopping:  d.stopping.Load,
+		Now:       d.cfg.Now,
+		Log:       d.log,
+		Failpoint: d.cfg.Reach,
+	})
+	d.clones = presence.CloneDetector{Replica: d.current, Peers: d.peers, KeyPair: d.keys.Server, Process: d.process, Dir: d.cfg.Paths.Dir}
+	d.announcer = presence.NewAnnouncer(presence.Config{
+		Replica: d.current, Local: d.local, ConfigLock: d.settings, Listeners: d.listeners, Clones: d.clones,
+		Addresses: d.addressCheck(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Reach,
+	})
+}

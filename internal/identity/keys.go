@@ -1,0 +1,146 @@
+package identity
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+	"incusd/internal/trust"
+)
+
+// Store is the replicated store.
+type Store interface {
+	// ID returns this server's member ID.
+	ID() string
+	// Local returns the local view, which may be stale; nil before the store is open.
+	Local() *raftstore.View
+	Read(ctx context.Context) (*raftstore.View, error)
+	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
+	// Swapped returns a channel that is closed when the replica is next replaced.
+	Swapped() <-chan struct{}
+}
+
+// Config configures Keys.
+type Config struct {
+	// Dir is the state directory.
+	Dir   string
+	Store Store
+	Now   func() time.Time
+	Log   *slog.Logger
+}
+
+// Keys provides the key pairs of this server and its cluster. It reads the local view on every call, so listeners
+// present a new certificate as soon as its log entry is applied.
+type Keys struct {
+	cfg    Config
+	server atomic.Pointer[trust.KeyPair]
+
+	serverChain, clusterChain chainCache
+	exporting                 sync.Mutex // serializes writes of the cluster's files
+}
+
+// Load loads the server's key pair. It generates a missing pair unless the server has peers, which know it only by its
+// existing key; then it fails with api.CertInvalid.
+func Load(cfg Config, hasPeers bool) (*Keys, error) {
+	k := &Keys{cfg: cfg}
+	pair, err := k.load(hasPeers)
+	if err != nil {
+		return nil, err
+	}
+	k.server.Store(pair)
+	return k, nil
+}
+
+func (k *Keys) load(hasPeers bool) (*trust.KeyPair, error) {
+	if !hasPeers {
+		return trust.LoadOrGenerate(k.cfg.Dir, serverPair, k.cfg.Now())
+	}
+	pair, err := trust.Load(k.files(serverPair))
+	if err != nil {
+		return nil, api.Errorf(api.CertInvalid, "This server is a member of a cluster, and cannot show its key: %v", err).
+			WithHint("put both files back as they were, from a backup for example. If they are lost: move INCUS_DIR to another place, since volumes " +
+				"may be in it, start incusd, and let this server take its own place with a token of: incus cluster replace NAME")
+	}
+	return pair, nil
+}
+
+// Server returns the key pair in server.crt and server.key.
+func (k *Keys) Server() *trust.KeyPair { return k.server.Load() }
+
+// ServerTLS returns the certificate that this server presents to other members.
+func (k *Keys) ServerTLS() *tls.Certificate { return &k.endorsed().TLS }
+
+// PublicTLS returns the certificate that this server presents to clients: the cluster's, or its own if it is standalone.
+func (k *Keys) PublicTLS() *tls.Certificate { return &k.public().TLS }
+
+// PublicCertificate returns the certificate of PublicTLS in PEM, and its fingerprint.
+func (k *Keys) PublicCertificate() (pem, fingerprint string) {
+	pair := k.public()
+	return string(pair.CertPEM), pair.Fingerprint()
+}
+
+// Certificates describes the server's certificate and, in a cluster, the cluster's.
+func (k *Keys) Certificates() []api.MemberCertificate {
+	out := []api.MemberCertificate{describe(api.ServerCertificate, k.Server().Cert)}
+	if pair := k.cluster(); pair != nil {
+		out = append(out, describe(api.ClusterCertificate, pair.Cert))
+	}
+	return out
+}
+
+func describe(kind string, cert *x509.Certificate) api.MemberCertificate {
+	return api.MemberCertificate{Kind: kind, Fingerprint: trust.Fingerprint(cert), NotBefore: cert.NotBefore, NotAfter: cert.NotAfter}
+}
+
+func (k *Keys) public() *trust.KeyPair {
+	if pair := k.cluster(); pair != nil {
+		return pair
+	}
+	return k.endorsed()
+}
+
+// endorsed returns the server's key pair, with the endorsements from its member row as the chain.
+func (k *Keys) endorsed() *trust.KeyPair {
+	own := k.Server()
+	view := k.cfg.Store.Local()
+	if view == nil {
+		return own
+	}
+	m, ok := view.Member(k.cfg.Store.ID())
+	if !ok || m.Fingerprint != own.Fingerprint() || len(m.Endorsements) == 0 {
+		return own
+	}
+	pair, err := k.serverChain.get(string(own.CertPEM), chainOf(m.Endorsements, k.cfg.Now()), func() (*trust.KeyPair, error) { return own, nil })
+	if err != nil {
+		k.cfg.Log.Error("cannot parse the endorsements of the server certificate", "err", err)
+		return own
+	}
+	return pair
+}
+
+// cluster returns the cluster's key pair; nil on a standalone server.
+func (k *Keys) cluster() *trust.KeyPair {
+	view := k.cfg.Store.Local()
+	if view == nil {
+		return nil
+	}
+	c := view.Cluster()
+	if !c.Enabled || c.Certificate == "" {
+		return nil
+	}
+	pair, err := k.clusterChain.get(c.Certificate, chainOf(c.Endorsements, k.cfg.Now()), func() (*trust.KeyPair, error) {
+		return trust.NewKeyPair([]byte(c.Certificate), []byte(c.Key))
+	})
+	if err != nil {
+		k.cfg.Log.Error("cannot parse the cluster key pair; using the server certificate", "err", err)
+		return nil
+	}
+	return pair
+}
