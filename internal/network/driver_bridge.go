@@ -21,11 +21,24 @@ var bridgeKeys = map[string]rule{
 	"bgp.ipv4.nexthop": ip(4), "bgp.ipv6.nexthop": ip(6), "raw.dnsmasq": anyText,
 }
 
-var ownTable = support.Gap{Reason: "the NAT rules are in an nftables table of their own"}
+var (
+	ownTable = support.Gap{Reason: "the NAT rules are in an nftables table of their own"}
+	noIPv4   = support.Gap{Reason: "ipv4.address is none", When: func(s support.Setting) bool { return s.Config["ipv4.address"] == "none" }}
+	noIPv6   = support.Gap{Reason: "ipv6.address is none", When: func(s support.Setting) bool { return s.Config["ipv6.address"] == "none" }}
+	noDHCPv4 = support.Gap{Reason: "DHCPv4 is off, by ipv4.dhcp or ipv4.address", When: func(s support.Setting) bool {
+		return s.Config["ipv4.address"] == "none" || s.Config["ipv4.dhcp"] == "false"
+	}}
+	noStatefulDHCPv6 = support.Gap{Reason: "stateful DHCPv6 is off, by ipv6.dhcp.stateful, ipv6.dhcp or ipv6.address", When: func(s support.Setting) bool {
+		return s.Config["ipv6.address"] == "none" || s.Config["ipv6.dhcp"] == "false" || s.Config["ipv6.dhcp.stateful"] != "true"
+	}}
+)
 
 var bridgeGaps = map[string]support.Gap{
 	"ipv4.nat.order": ownTable, "ipv6.nat.order": ownTable, "ipv4.ovn.ranges": support.NoOVN, "ipv6.ovn.ranges": support.NoOVN,
 	"bgp.ipv4.nexthop": noBGP, "bgp.ipv6.nexthop": noBGP,
+	"ipv4.routes": noIPv4, "ipv6.routes": noIPv6,
+	"ipv4.dhcp.expiry": noDHCPv4, "ipv4.dhcp.gateway": noDHCPv4, "ipv4.dhcp.ranges": noDHCPv4, "ipv4.dhcp.routes": noDHCPv4,
+	"ipv6.dhcp.expiry": noStatefulDHCPv6, "ipv6.dhcp.ranges": noStatefulDHCPv6,
 }
 
 // bridgeDriver implements a Linux bridge that is local to each member, with NAT, DHCP and DNS. A type that extends the

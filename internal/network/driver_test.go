@@ -2,6 +2,7 @@ package network
 
 import (
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -37,6 +38,27 @@ func TestEachTypeAgreesWithItsSchema(t *testing.T) {
 			if row.keys[key] == nil {
 				t.Errorf("%s: the unsupported key %q is not in the schema", kind, key)
 			}
+		}
+	}
+}
+
+func TestBridgeWarnsAboutKeysThatOtherKeysDisable(t *testing.T) {
+	for _, tt := range []struct {
+		config map[string]string
+		want   string // the key in the warning; "" for none
+	}{
+		{map[string]string{"ipv4.routes": "10.7.0.0/24"}, ""},
+		{map[string]string{"ipv4.routes": "10.7.0.0/24", "ipv4.address": "none"}, "ipv4.routes"},
+		{map[string]string{"ipv6.routes": "fd43::/64", "ipv4.address": "none"}, ""},
+		{map[string]string{"ipv6.routes": "fd43::/64", "ipv6.address": "none"}, "ipv6.routes"},
+		{map[string]string{"ipv4.dhcp.routes": "10.8.0.0/16,10.9.0.5"}, ""},
+		{map[string]string{"ipv4.dhcp.routes": "10.8.0.0/16,10.9.0.5", "ipv4.dhcp": "No"}, "ipv4.dhcp.routes"},
+		{map[string]string{"ipv6.dhcp.expiry": "2h"}, "ipv6.dhcp.expiry"},
+		{map[string]string{"ipv6.dhcp.expiry": "2h", "ipv6.dhcp.stateful": "Yes"}, ""},
+	} {
+		got := strings.Join(Warnings("bridge", nil, tt.config), "\n")
+		if (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
+			t.Errorf("%v: got %q, want a warning about %q", tt.config, got, tt.want)
 		}
 	}
 }

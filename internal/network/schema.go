@@ -17,7 +17,7 @@ func Gaps(kind string) map[string]support.Gap { return maps.Clone(types[kind].ga
 
 // Warnings returns the warnings about a change of a network.
 func Warnings(kind string, before, after map[string]string) []string {
-	return support.Warnings(before, after, "", func(key string) support.Gap { return types[kind].gaps[key] })
+	return support.Warnings(Normalize(kind, before), Normalize(kind, after), "", func(key string) support.Gap { return types[kind].gaps[key] })
 }
 
 // refused has options for features that this daemon does not have, with the reason.
