@@ -28,17 +28,17 @@ const (
 // App is one run of the command line.
 type App struct {
 	*System
-	// printed is stdout. All commands print to it.
-	printed                           *output
+	// output is stdout. All commands print to it.
+	output                            *trackingWriter
 	Project                           string
 	forceLocal, debug, verbose, Quiet bool
 	// conf has the user's settings for the command line, from the files in dirs. It is nil until they are read.
 	conf *conf.Config
 	Dirs conf.Dirs
 	// Conn is the remote to which the last connection was made.
-	Conn         *Connection
-	staleWarning sync.Once
-	warned       sync.Map // the texts that warnUnsupported has printed
+	Conn      *Connection
+	staleOnce sync.Once
+	warned    sync.Map // the texts that warnUnsupported has printed
 	// OnProgress, if set, hears the progress of operations.
 	OnProgress func(progress string)
 	// OmitHints is true if errors are printed without hints; see exec.
@@ -48,10 +48,10 @@ type App struct {
 }
 
 // New returns the state for one command line. It does not modify w.
-func New(w *System) *App {
-	own := *w
-	a := &App{System: &own, printed: &output{Writer: w.Stdout}, Conn: &Connection{}}
-	own.Stdout = a.printed
+func New(sys *System) *App {
+	copied := *sys
+	a := &App{System: &copied, output: &trackingWriter{Writer: sys.Stdout}, Conn: &Connection{}}
+	copied.Stdout = a.output
 	return a
 }
 
@@ -67,18 +67,18 @@ func (a *App) AddGlobalFlags(root *cobra.Command) {
 
 // Finish ends a command that returned err: it saves the connection state, prints the error and returns the exit code.
 func (a *App) Finish(ctx context.Context, err error) int {
-	a.remember()
-	if a.printed.err != nil && (err == nil || errors.Is(err, a.printed.err)) {
-		err = a.printed.incomplete()
+	a.saveConnection()
+	if a.output.err != nil && (err == nil || errors.Is(err, a.output.err)) {
+		err = a.output.exitError()
 	}
-	var said ExitError
+	var exit ExitError
 	switch {
 	case err == nil:
 		return 0
-	case errors.As(err, &said):
-		return said.Code
+	case errors.As(err, &exit):
+		return exit.Code
 	}
-	a.PrintError(a.explainTrust(ctx, err))
+	a.PrintError(a.explainUntrusted(ctx, err))
 	return 1
 }
 

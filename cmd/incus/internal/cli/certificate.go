@@ -30,8 +30,8 @@ func (a *App) readPEM(what, name, kind string) (string, error) {
 		return "", api.Errorf(api.NotFound, "Could not find %s file path: %s", what, name).WithHint("give the paths of two PEM files: first the certificate, then its key")
 	case err != nil:
 		return "", fmt.Errorf("Could not read %s file: %w", what, err)
-	case len(data) > maxPairFile:
-		return "", api.Errorf(api.TooLarge, "Could not read %s file: %s has more than %d bytes", what, name, maxPairFile)
+	case len(data) > maxPEMSize:
+		return "", api.Errorf(api.TooLarge, "Could not read %s file: %s has more than %d bytes", what, name, maxPEMSize)
 	}
 	text, err := document.PEM(data, kind)
 	if err != nil {
@@ -40,8 +40,8 @@ func (a *App) readPEM(what, name, kind string) (string, error) {
 	return text, nil
 }
 
-// maxPairFile limits the size of a certificate or key file, in bytes.
-const maxPairFile = 64 << 10
+// maxPEMSize limits the size of a certificate or key file, in bytes.
+const maxPEMSize = 64 << 10
 
 func ParseCertificate(text string) (*x509.Certificate, error) {
 	block, _ := pem.Decode([]byte(text))

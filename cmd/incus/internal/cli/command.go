@@ -20,8 +20,8 @@ func NewGroup(use, short string, children ...*cobra.Command) *cobra.Command {
 		}
 		err := api.Errorf(api.BadRequest, "unknown command %q for %q", args[0], cmd.CommandPath())
 		cmd.SuggestionsMinimumDistance = 2
-		if near := cmd.SuggestionsFor(args[0]); len(near) > 0 {
-			return err.WithHint("did you mean %s? See %s --help", strings.Join(near, " or "), cmd.CommandPath())
+		if suggestions := cmd.SuggestionsFor(args[0]); len(suggestions) > 0 {
+			return err.WithHint("did you mean %s? See %s --help", strings.Join(suggestions, " or "), cmd.CommandPath())
 		}
 		return err.WithHint("see %s --help", cmd.CommandPath())
 	}
@@ -29,9 +29,9 @@ func NewGroup(use, short string, children ...*cobra.Command) *cobra.Command {
 }
 
 // ArgsRange refuses any other number of arguments, and shows the command's usage.
-func ArgsRange(least, most int) cobra.PositionalArgs {
+func ArgsRange(minArgs, maxArgs int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
-		if len(args) >= least && (most < 0 || len(args) <= most) {
+		if len(args) >= minArgs && (maxArgs < 0 || len(args) <= maxArgs) {
 			return nil
 		}
 		return api.Errorf(api.BadRequest, "Invalid number of arguments").WithHint("usage: %s", cmd.UseLine())

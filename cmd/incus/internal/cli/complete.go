@@ -12,8 +12,8 @@ import (
 	"incusd/client"
 )
 
-// completionLimit is how long the shell waits for completions.
-const completionLimit = 2 * time.Second
+// completionTimeout is how long the shell waits for completions.
+const completionTimeout = 2 * time.Second
 
 // A Completer returns the words that are possible at some place of a command line.
 type Completer func(context.Context, *client.Client) ([]string, error)
@@ -25,16 +25,16 @@ const AnyPosition = -1
 // them. A word for an argument may begin with a remote; then that remote's words are offered. The value of a flag
 // belongs to the remote of the first argument.
 func (a *App) Complete(position int, list Completer) cobra.CompletionFunc {
-	return func(cmd *cobra.Command, args []string, start string) ([]string, cobra.ShellCompDirective) {
+	return func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
 		switch {
 		case position == AnyPosition && len(args) > 0:
-			return a.Completions(cmd, args[0], start, false, list), NoFiles
+			return a.Completions(cmd, args[0], toComplete, false, list), NoFiles
 		case position == AnyPosition:
-			return a.Completions(cmd, "", start, false, list), NoFiles
+			return a.Completions(cmd, "", toComplete, false, list), NoFiles
 		case len(args) != position:
 			return nil, NoFiles
 		}
-		return a.Completions(cmd, start, start, true, list), NoFiles
+		return a.Completions(cmd, toComplete, toComplete, true, list), NoFiles
 	}
 }
 
@@ -42,10 +42,10 @@ const NoFiles = cobra.ShellCompDirectiveNoFileComp
 
 // Completions asks the remote in the argument of for the words of list, and returns those that begin with start. If prefixed
 // is true and start begins with a remote, all words begin with that remote, too.
-func (a *App) Completions(cmd *cobra.Command, of, start string, prefixed bool, list Completer) []string {
-	ctx, cancel := context.WithTimeout(cmd.Context(), completionLimit)
+func (a *App) Completions(cmd *cobra.Command, remoteArg, toComplete string, prefixed bool, list Completer) []string {
+	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
-	c, _, err := a.Connect(of)
+	c, _, err := a.Connect(remoteArg)
 	if err != nil {
 		return nil
 	}
@@ -57,12 +57,12 @@ func (a *App) Completions(cmd *cobra.Command, of, start string, prefixed bool, l
 		return nil
 	}
 	prefix := ""
-	if remote, _, found := strings.Cut(start, ":"); found && prefixed {
+	if remote, _, found := strings.Cut(toComplete, ":"); found && prefixed {
 		prefix = remote + ":"
 	}
 	found := make([]string, 0, len(words))
 	for _, w := range words {
-		if w = prefix + w; strings.HasPrefix(w, start) {
+		if w = prefix + w; strings.HasPrefix(w, toComplete) {
 			found = append(found, w)
 		}
 	}
@@ -74,34 +74,34 @@ type ArgCompleter func(ctx context.Context, c *client.Client, args []string) ([]
 
 // CompleteArgs offers the words of the first lister for the first argument, those of the second for the second, and
 // so on.
-func (a *App) CompleteArgs(listers ...ArgCompleter) cobra.CompletionFunc {
-	return func(cmd *cobra.Command, args []string, start string) ([]string, cobra.ShellCompDirective) {
+func (a *App) CompleteArgs(completers ...ArgCompleter) cobra.CompletionFunc {
+	return func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
 		at := len(args)
-		if at >= len(listers) || listers[at] == nil {
+		if at >= len(completers) || completers[at] == nil {
 			return nil, NoFiles
 		}
-		of, before := start, slices.Clone(args)
+		remoteArg, before := toComplete, slices.Clone(args)
 		if at > 0 {
-			of = args[0]
-			_, name, err := a.ParseRemote(of)
+			remoteArg = args[0]
+			_, name, err := a.ParseRemote(remoteArg)
 			if err != nil {
 				return nil, NoFiles
 			}
 			before[0] = name
 		}
-		return a.Completions(cmd, of, start, at == 0, func(ctx context.Context, c *client.Client) ([]string, error) {
-			return listers[at](ctx, c, before)
+		return a.Completions(cmd, remoteArg, toComplete, at == 0, func(ctx context.Context, c *client.Client) ([]string, error) {
+			return completers[at](ctx, c, before)
 		}), NoFiles
 	}
 }
 
 // CompleteRemotes offers the names of the remotes for the first argument.
 func (a *App) CompleteRemotes() cobra.CompletionFunc {
-	return func(_ *cobra.Command, args []string, start string) ([]string, cobra.ShellCompDirective) {
+	return func(_ *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, NoFiles
 		}
-		return slices.DeleteFunc(a.Config().Names(), func(name string) bool { return !strings.HasPrefix(name, start) }), NoFiles
+		return slices.DeleteFunc(a.Config().Names(), func(name string) bool { return !strings.HasPrefix(name, toComplete) }), NoFiles
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"incusd/cmd/incus/internal/conf"
 )
 
-func noRemote(c *conf.Config, name string) error {
+func remoteNotFoundError(c *conf.Config, name string) error {
 	return api.Errorf(api.NotFound, "Remote %s doesn't exist", name).
 		WithHint("those that there are: %s", strings.Join(c.Names(), ", "))
 }
@@ -16,7 +16,7 @@ func noRemote(c *conf.Config, name string) error {
 func LookupRemote(c *conf.Config, name string) (conf.Remote, error) {
 	r, ok := c.Remote(name)
 	if !ok {
-		return r, noRemote(c, name)
+		return r, remoteNotFoundError(c, name)
 	}
 	return r, nil
 }
@@ -51,7 +51,7 @@ func (a *App) Config() *conf.Config {
 
 // UpdateConfig changes the user's settings for all later commands.
 func (a *App) UpdateConfig(change func(*conf.Config) error) error {
-	changed, err := conf.Change(a.Dirs, change)
+	changed, err := conf.Update(a.Dirs, change)
 	if err == nil && !a.forceLocal {
 		a.conf = changed
 	}

@@ -15,13 +15,13 @@ func (a *App) Prompter() *prompt.Prompter {
 }
 
 // Confirm asks question, and fails with refusal unless the answer is "yes".
-func (a *App) Confirm(ctx context.Context, question, refusal string) error {
+func (a *App) Confirm(ctx context.Context, question, message string) error {
 	answer, err := a.Prompter().Line(ctx, question)
 	if err != nil {
 		return err
 	}
 	if !strings.EqualFold(answer, "yes") {
-		return errors.New(refusal)
+		return errors.New(message)
 	}
 	return nil
 }

@@ -108,7 +108,7 @@ func (a *App) ConnectRemote(name string) (*client.Client, error) {
 	if !known {
 		return nil, a.UnknownRemoteError(name)
 	}
-	c, err := a.reach(name, r)
+	c, err := a.newClient(name, r)
 	if err != nil {
 		return nil, err
 	}
@@ -119,8 +119,8 @@ func (a *App) ConnectRemote(name string) (*client.Client, error) {
 	return c, nil
 }
 
-// reach returns a client of the remote r, without a project.
-func (a *App) reach(name string, r conf.Remote) (*client.Client, error) {
+// newClient returns a client of the remote r, without a project.
+func (a *App) newClient(name string, r conf.Remote) (*client.Client, error) {
 	switch {
 	case r.Public, r.Protocol != conf.ProtocolIncus:
 		return nil, api.Errorf(api.BadRequest, "The remote isn't a private server").
@@ -162,10 +162,10 @@ func (a *App) ConnectSocket(addr string) *client.Client {
 
 // TLSRemote returns how to reach the servers at a remote's addresses. pinned is nil if authorities have signed their
 // certificates.
-func (a *App) TLSRemote(used *Connection, pinned *x509.Certificate, own *conf.ClientCert) (client.Remote, error) {
-	remote := client.Remote{Name: used.Name, Pinned: pinned, Connected: used.connected, Moved: used.moved, LeftOut: a.leftOut}
-	for _, addr := range used.Remote.Rolling() {
-		address, err := hostOf(addr)
+func (a *App) TLSRemote(conn *Connection, pinned *x509.Certificate, own *conf.ClientCert) (client.Remote, error) {
+	remote := client.Remote{Name: conn.Name, Pinned: pinned, Connected: conn.recordPeer, Moved: conn.recordEndorsed, LeftOut: a.warnSkippedAddress}
+	for _, addr := range conn.Remote.OrderedAddrs() {
+		address, err := hostPort(addr)
 		if err != nil {
 			return remote, err
 		}
@@ -177,9 +177,9 @@ func (a *App) TLSRemote(used *Connection, pinned *x509.Certificate, own *conf.Cl
 	return remote, nil
 }
 
-// leftOut warns that an address of a remote was skipped, and says why.
-func (a *App) leftOut(address string, why error) {
-	a.Warnf("%s was left out: %v", address, why)
+// warnSkippedAddress warns that an address of a remote was skipped, and says why.
+func (a *App) warnSkippedAddress(address string, cause error) {
+	a.Warnf("%s was left out: %v", address, cause)
 }
 
 // ClientCert returns the certificate that this client shows to a remote's servers.
@@ -192,8 +192,8 @@ func (a *App) ClientCert(name string) (*conf.ClientCert, error) {
 	return cert, err
 }
 
-// hostOf returns the host and port in a remote's URL.
-func hostOf(addr string) (string, error) {
+// hostPort returns the host and port in a remote's URL.
+func hostPort(addr string) (string, error) {
 	u, err := url.Parse(addr)
 	if err != nil || u.Scheme != "https" || u.Host == "" {
 		return "", api.Errorf(api.AddressInvalid, "Invalid address %q of a remote", addr).WithHint("use https://HOST:PORT, or unix://PATH")
@@ -203,9 +203,9 @@ func hostOf(addr string) (string, error) {
 
 // Words in the answer to GET /1.0.
 const (
-	AuthTrusted = "trusted"
-	untrusted   = "untrusted"
-	AuthTLS     = "tls"
+	AuthTrusted   = "trusted"
+	authUntrusted = "untrusted"
+	AuthTLS       = "tls"
 )
 
 func UnsupportedAuthError(kind string) error {
@@ -216,7 +216,7 @@ func UnsupportedAuthError(kind string) error {
 // ValidateAddress refuses an address to which no other server could connect.
 func ValidateAddress(text string) error {
 	host, port, err := net.SplitHostPort(client.CanonicalAddress(text))
-	if n, notNumber := strconv.Atoi(port); notNumber == nil && (n < 1 || n > 65535) {
+	if n, atoiErr := strconv.Atoi(port); atoiErr == nil && (n < 1 || n > 65535) {
 		return errors.New("A port is a number from 1 to 65535")
 	}
 	if ip := net.ParseIP(host); err != nil || host == "" || strings.ContainsAny(host, " \t/") || ip != nil && ip.IsUnspecified() {

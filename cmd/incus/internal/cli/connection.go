@@ -26,36 +26,36 @@ type Connection struct {
 	// for a socket.
 	address string
 	cert    *x509.Certificate
-	// next is the certificate that has replaced the saved one; nil if none has. led is true if the server has shown
+	// newCert is the certificate that has replaced the saved one; nil if none has. led is true if the server has shown
 	// it, and false if this command has supplied it.
-	next *x509.Certificate
-	led  bool
+	newCert  *x509.Certificate
+	endorsed bool
 }
 
-func (u *Connection) connected(address string, cert *x509.Certificate) {
+func (u *Connection) recordPeer(address string, cert *x509.Certificate) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.address, u.cert = address, cert
 }
 
-func (u *Connection) moved(next *x509.Certificate) {
+func (u *Connection) recordEndorsed(next *x509.Certificate) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.next, u.led = next, true
+	u.newCert, u.endorsed = next, true
 }
 
-// supplied notes a certificate that this command has given to the servers itself.
-func (u *Connection) supplied(next *x509.Certificate) {
+// recordUploaded notes a certificate that this command has given to the servers itself.
+func (u *Connection) recordUploaded(next *x509.Certificate) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.next, u.led = next, false
+	u.newCert, u.endorsed = next, false
 }
 
-// successor returns the certificate that has replaced the saved one; nil if none has.
-func (u *Connection) successor() *x509.Certificate {
+// newCertificate returns the certificate that has replaced the saved one; nil if none has.
+func (u *Connection) newCertificate() *x509.Certificate {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.next
+	return u.newCert
 }
 
 // Peer returns the address and certificate of the last connection.
@@ -65,40 +65,40 @@ func (u *Connection) Peer() (address string, cert *x509.Certificate) {
 	return u.address, u.cert
 }
 
-// remember saves what the next command should know about the remote: the address that answered, if it has changed,
+// saveConnection saves what the next command should know about the remote: the address that answered, if it has changed,
 // and the certificate that has replaced the saved one. If saving fails, no error is shown, because it only makes
 // later commands faster.
-func (a *App) remember() {
-	used := a.Conn
-	addr, next := used.answered(), used.successor()
+func (a *App) saveConnection() {
+	conn := a.Conn
+	addr, next := conn.fallbackAddress(), conn.newCertificate()
 	if addr == "" && next == nil {
 		return
 	}
 	err := a.UpdateConfig(func(c *conf.Config) error {
-		r, known := c.Remote(used.Name)
+		r, known := c.Remote(conn.Name)
 		if !known || r.Global {
 			return errors.New("it is not ours any longer")
 		}
 		if next != nil {
-			if err := c.SaveServerCert(used.Name, next); err != nil {
+			if err := c.SaveServerCert(conn.Name, next); err != nil {
 				return err
 			}
 		}
 		if addr != "" && slices.Contains(r.Addrs, addr) {
 			r.LastWorking = addr
-			c.Put(used.Name, r)
+			c.Put(conn.Name, r)
 		}
 		return nil
 	})
-	if err == nil && next != nil && used.wasLed() {
-		a.Warnf("the certificate of remote %q was replaced, and its former key endorses the new one, which is kept from now on: %s", used.Name, client.Fingerprint(next))
+	if err == nil && next != nil && conn.isEndorsed() {
+		a.Warnf("the certificate of remote %q was replaced, and its former key endorses the new one, which is kept from now on: %s", conn.Name, client.Fingerprint(next))
 	}
 }
 
-func (u *Connection) wasLed() bool {
+func (u *Connection) isEndorsed() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.led
+	return u.endorsed
 }
 
 // UpdatePinnedCertificate saves the new certificate of the servers of the used remote. They have told it over a connection
@@ -106,34 +106,34 @@ func (u *Connection) wasLed() bool {
 func (a *App) UpdatePinnedCertificate(certificate string) {
 	cert, err := ParseCertificate(certificate)
 	if err == nil && a.Conn.TLS.Pinned != nil {
-		a.Conn.supplied(cert)
+		a.Conn.recordUploaded(cert)
 	}
 }
 
-// answered returns the URL of the address that answered, if it was not the first one that was tried; otherwise "".
-func (u *Connection) answered() string {
+// fallbackAddress returns the URL of the address that answered, if it was not the first one that was tried; otherwise "".
+func (u *Connection) fallbackAddress() string {
 	address, _ := u.Peer()
-	for i, addr := range u.Remote.Rolling() {
-		if host, err := hostOf(addr); err == nil && host == address && i > 0 {
+	for i, addr := range u.Remote.OrderedAddrs() {
+		if host, err := hostPort(addr); err == nil && host == address && i > 0 {
 			return addr
 		}
 	}
 	return ""
 }
 
-// trustLimit limits the question why a server has refused a command, because the refusal itself is known already.
-const trustLimit = 5 * time.Second
+// trustCheckTimeout limits the question why a server has refused a command, because the refusal itself is known already.
+const trustCheckTimeout = 5 * time.Second
 
-// explainTrust adds to a remote's refusal that the server does not trust this client at all, if that is the reason.
-func (a *App) explainTrust(ctx context.Context, err error) error {
+// explainUntrusted adds to a remote's refusal that the server does not trust this client at all, if that is the reason.
+func (a *App) explainUntrusted(ctx context.Context, err error) error {
 	address, _ := a.Conn.Peer()
 	if !errors.Is(err, api.NotAuthorized) || address == "" || a.Conn.Client == nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, trustLimit)
+	ctx, cancel := context.WithTimeout(ctx, trustCheckTimeout)
 	defer cancel()
-	server, _, asked := a.Conn.Client.Server(ctx)
-	if asked != nil || server.Auth == AuthTrusted {
+	server, _, probeErr := a.Conn.Client.Server(ctx)
+	if probeErr != nil || server.Auth == AuthTrusted {
 		return err
 	}
 	fingerprint := "that it shows"

@@ -23,7 +23,7 @@ func EditObject[T any](ctx context.Context, a *App, object T, help string, updat
 		if err != nil {
 			return fmt.Errorf("read stdin: %w", err)
 		}
-		changed, err := changedObject[T](a, data)
+		changed, err := parseEdited[T](a, data)
 		if err != nil {
 			return err
 		}
@@ -41,7 +41,7 @@ func EditObject[T any](ctx context.Context, a *App, object T, help string, updat
 		if content, err = a.RunEditor(ctx, content); err != nil {
 			return err
 		}
-		changed, err := changedObject[T](a, content)
+		changed, err := parseEdited[T](a, content)
 		if err == nil {
 			err = update(changed)
 		}
@@ -55,9 +55,9 @@ func EditObject[T any](ctx context.Context, a *App, object T, help string, updat
 	}
 }
 
-// changedObject reads what an object shall become. It refuses a text without any values, which is what a failed command
+// parseEdited reads what an object shall become. It refuses a text without any values, which is what a failed command
 // leaves in a pipe, because it would remove all that the object has.
-func changedObject[T any](a *App, data []byte) (T, error) {
+func parseEdited[T any](a *App, data []byte) (T, error) {
 	object, doc, err := document.Read[T](data)
 	a.WarnDocument(doc)
 	if err == nil && doc.Empty() {

@@ -15,10 +15,10 @@ func (a *App) PrintError(err error) {
 	if errors.Is(err, context.Canceled) {
 		err = errors.New("interrupted")
 	}
-	fmt.Fprintf(a.Stderr, "Error: %s\n", harmless(err.Error()))
-	var refused interface{ Problems() []api.Error }
-	if errors.As(err, &refused) {
-		for _, p := range refused.Problems() {
+	fmt.Fprintf(a.Stderr, "Error: %s\n", sanitize(err.Error()))
+	var multi interface{ Problems() []api.Error }
+	if errors.As(err, &multi) {
+		for _, p := range multi.Problems() {
 			a.PrintProblem(&p)
 		}
 	}
@@ -53,8 +53,8 @@ func WithDefaultHint(err error) *api.Error {
 	return e.WithHint("%s", e.NextStep())
 }
 
-// harmless replaces what could control the terminal, because a text may have names of files from an instance in it.
-func harmless(text string) string {
+// sanitize replaces what could control the terminal, because a text may have names of files from an instance in it.
+func sanitize(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) && r != '\n' && r != '\t' {
 			return unicode.ReplacementChar

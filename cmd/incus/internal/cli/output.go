@@ -31,32 +31,32 @@ func (a *App) warnUnsupported(text string) {
 
 // warnStale warns, once per command, that the output may be out of date.
 func (a *App) warnStale(s client.Stale) {
-	a.staleWarning.Do(func() {
+	a.staleOnce.Do(func() {
 		a.stale = &s
-		why := "this answer may be out of date"
+		cause := "this answer may be out of date"
 		switch s.Reason {
 		case api.NoQuorum:
-			why = "this cluster has no quorum"
+			cause = "this cluster has no quorum"
 		case api.MemberRemoved:
-			why = "this server was removed from the cluster"
+			cause = "this server was removed from the cluster"
 		case api.MemberFenced:
-			why = "this member was shut out when its cluster was recovered"
+			cause = "this member was shut out when its cluster was recovered"
 		case api.MemberCopied:
-			why = "this server is a copy of a member that runs elsewhere"
+			cause = "this server is a copy of a member that runs elsewhere"
 		}
 		since := ""
 		if !s.Since.IsZero() {
 			since = ", since " + a.FormatTime(s.Since)
 		}
-		a.Warnf("%s (%s); showing what this member last knew (index %d%s)", why, string(s.Reason), s.Index, since)
+		a.Warnf("%s (%s); showing what this member last knew (index %d%s)", cause, string(s.Reason), s.Index, since)
 		if s.Voters > 0 {
-			a.Warnf("%s", missing(s))
+			a.Warnf("%s", quorumAdvice(s))
 		}
 	})
 }
 
-// missing says which members must come back so that the cluster can make changes again, and what to do.
-func missing(s client.Stale) string {
+// quorumAdvice says which members must come back so that the cluster can make changes again, and what to do.
+func quorumAdvice(s client.Stale) string {
 	present := s.Voters - len(s.Missing)
 	const elected = "a leader is being elected, or does not reach this member; if it stays so, see: incus cluster doctor"
 	switch {

@@ -15,8 +15,8 @@ import (
 // WaitBounded blocks until op has ended, for OperationTimeout at most. Meanwhile it shows the operation's progress after
 // title. It returns the operation's last state.
 func (a *App) WaitBounded(ctx context.Context, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
-	tooLong := Errorf(api.OutcomeUnknown, "%s: not ended within %v", title, OperationTimeout)
-	ctx, cancel := context.WithTimeoutCause(ctx, OperationTimeout, tooLong)
+	timeoutErr := Errorf(api.OutcomeUnknown, "%s: not ended within %v", title, OperationTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, OperationTimeout, timeoutErr)
 	defer cancel()
 	return a.Wait(ctx, c, op, title)
 }
@@ -25,7 +25,7 @@ func (a *App) WaitBounded(ctx context.Context, c *client.Client, op *api.Operati
 func (a *App) Wait(ctx context.Context, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
 	line := a.StatusLine()
 	ended, err := c.Wait(ctx, op, func(op *api.Operation) {
-		if text := progressOf(op); text != "" && title != "" {
+		if text := progressText(op); text != "" && title != "" {
 			line(title + ": " + text)
 			if a.OnProgress != nil {
 				a.OnProgress(text)
@@ -45,8 +45,8 @@ func InterruptedError(op *api.Operation) error {
 		WithHint("see how it ends: incus operation show %s", op.ID)
 }
 
-// progressOf returns what a running operation says about its progress, or "".
-func progressOf(op *api.Operation) string {
+// progressText returns what a running operation says about its progress, or "".
+func progressText(op *api.Operation) string {
 	keys := make([]string, 0, len(op.Metadata))
 	for key := range op.Metadata {
 		if key == "progress" || strings.HasSuffix(key, "_progress") {
@@ -69,22 +69,22 @@ func (a *App) StatusLine() func(string) {
 			return
 		}
 		shown = text
-		fmt.Fprintf(a.Stderr, "\r\x1b[K%s", harmless(text))
+		fmt.Fprintf(a.Stderr, "\r\x1b[K%s", sanitize(text))
 	}
 }
 
 // A Transfer shows how many bytes were written to it.
 type Transfer struct {
-	title   string
-	all, n  int64 // all is 0 if it is not known
-	begun   time.Time
-	show    func(string)
-	stepped time.Time
+	title      string
+	total, n   int64 // all is 0 if it is not known
+	start      time.Time
+	show       func(string)
+	lastUpdate time.Time
 }
 
 // NewTransfer starts a progress display for total bytes; 0 means that the size is unknown.
 func (a *App) NewTransfer(title string, total int64) *Transfer {
-	return &Transfer{title: title, all: total, show: a.StatusLine(), begun: time.Now()}
+	return &Transfer{title: title, total: total, show: a.StatusLine(), start: time.Now()}
 }
 
 // Clear removes the progress display from the terminal.
@@ -92,11 +92,11 @@ func (t *Transfer) Clear() { t.show("") }
 
 func (t *Transfer) Write(p []byte) (int, error) {
 	t.n += int64(len(p))
-	if now := time.Now(); now.Sub(t.stepped) > 200*time.Millisecond {
-		t.stepped = now
-		speed := fmt.Sprintf("%.2fMB/s", float64(t.n)/1e6/max(now.Sub(t.begun).Seconds(), 0.001))
-		if t.all > 0 {
-			t.show(fmt.Sprintf("%s: %d%% (%s)", t.title, t.n*100/t.all, speed))
+	if now := time.Now(); now.Sub(t.lastUpdate) > 200*time.Millisecond {
+		t.lastUpdate = now
+		speed := fmt.Sprintf("%.2fMB/s", float64(t.n)/1e6/max(now.Sub(t.start).Seconds(), 0.001))
+		if t.total > 0 {
+			t.show(fmt.Sprintf("%s: %d%% (%s)", t.title, t.n*100/t.total, speed))
 		} else {
 			t.show(fmt.Sprintf("%s: %.2fMB (%s)", t.title, float64(t.n)/1e6, speed))
 		}

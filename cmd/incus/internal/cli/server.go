@@ -12,9 +12,9 @@ import (
 // RetryOnConflict repeats change if somebody else has changed the same object. change must read the object each time, so
 // that the other change is not lost.
 func RetryOnConflict(change func() error) error {
-	const tries = 5
+	const maxAttempts = 5
 	for n := 1; ; n++ {
-		if err := change(); n == tries || !errors.Is(err, api.PreconditionFail) {
+		if err := change(); n == maxAttempts || !errors.Is(err, api.PreconditionFail) {
 			return err
 		}
 	}

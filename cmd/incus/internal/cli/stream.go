@@ -32,11 +32,11 @@ func IsStream(path string, stream any) bool {
 	return err == nil && os.SameFile(opened, named)
 }
 
-// maxFile limits what is read into memory, in bytes, because a device may have no end.
-const maxFile = 64 << 20
+// maxFileSize limits what is read into memory, in bytes, because a device may have no end.
+const maxFileSize = 64 << 20
 
 // ReadFile reads a text file that is an argument of a command, or stdin.
-func (a *App) ReadFile(path string) ([]byte, error) { return a.ReadFileLimit(path, maxFile) }
+func (a *App) ReadFile(path string) ([]byte, error) { return a.ReadFileLimit(path, maxFileSize) }
 
 // ReadFileLimit is ReadFile with another limit, in bytes. It reads no further than the limit.
 func (a *App) ReadFileLimit(path string, limit int) ([]byte, error) {
@@ -64,13 +64,13 @@ func (a *App) RequirePipedStdin(what string) error {
 	return api.Errorf(api.BadRequest, "Stdin is a terminal, and no %s", what).WithHint("name a file, or pipe the %s into the command", what)
 }
 
-// An output is stdout. It remembers write errors: if the output could not be written, the command has failed.
-type output struct {
+// An trackingWriter is stdout. It remembers write errors: if the output could not be written, the command has failed.
+type trackingWriter struct {
 	io.Writer
 	err error
 }
 
-func (o *output) Write(p []byte) (int, error) {
+func (o *trackingWriter) Write(p []byte) (int, error) {
 	n, err := o.Writer.Write(p)
 	if err != nil && o.err == nil {
 		o.err = err
@@ -78,21 +78,21 @@ func (o *output) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// incomplete returns the error for a command that has done its work but could not print all of its output.
-func (o *output) incomplete() error {
-	var number unix.Errno
-	if !errors.As(o.err, &number) {
+// exitError returns the error for a command that has done its work but could not print all of its output.
+func (o *trackingWriter) exitError() error {
+	var errno unix.Errno
+	if !errors.As(o.err, &errno) {
 		return o.err
 	}
 	reason := api.BadRequest
-	if IsDiskFull(number) {
+	if IsDiskFull(errno) {
 		reason = api.DiskFull
 	}
-	return api.Errorf(reason, "The output could not be written: %v", number).
+	return api.Errorf(reason, "The output could not be written: %v", errno).
 		WithHint("the command itself was carried out: look at what it has done before you repeat it")
 }
 
-func IsDiskFull(number unix.Errno) bool { return number == unix.ENOSPC || number == unix.EDQUOT }
+func IsDiskFull(errno unix.Errno) bool { return errno == unix.ENOSPC || errno == unix.EDQUOT }
 
 // IsTerminal reports whether w is a terminal.
 func IsTerminal(w io.Writer) bool {
@@ -102,4 +102,4 @@ func IsTerminal(w io.Writer) bool {
 
 // RawStdout returns the stream behind Stdout, without write error tracking. A child process inherits it, and a caller
 // can test whether it is a terminal or a particular file.
-func (a *App) RawStdout() io.Writer { return a.printed.Writer }
+func (a *App) RawStdout() io.Writer { return a.output.Writer }

@@ -55,42 +55,42 @@ type System struct {
 
 // NewSystem returns the real world of this process.
 func NewSystem() *System {
-	w := &System{
+	sys := &System{
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
 		StdinIsTerminal:  term.IsTerminal(int(os.Stdin.Fd())),
 		StdoutIsTerminal: term.IsTerminal(int(os.Stdout.Fd())),
 		StderrIsTerminal: term.IsTerminal(int(os.Stderr.Fd())),
 		Getenv:           os.Getenv,
-		Home:             home(),
+		Home:             homeDir(),
 		Location:         time.Local,
 		LocalAddress:     localAddress,
 		FindMember: func(ctx context.Context, token *api.ClusterMemberJoinToken) (string, *x509.Certificate, error) {
 			return client.FindMember(ctx, nil, token)
 		},
 	}
-	w.RemoteCertificate = func(ctx context.Context, address string) (*x509.Certificate, error) {
+	sys.RemoteCertificate = func(ctx context.Context, address string) (*x509.Certificate, error) {
 		return client.RemoteCertificate(ctx, nil, address)
 	}
-	w.Preflight = func(ctx context.Context, address string, cert *x509.Certificate, req api.JoinRequest) (*api.JoinReport, error) {
+	sys.Preflight = func(ctx context.Context, address string, cert *x509.Certificate, req api.JoinRequest) (*api.JoinReport, error) {
 		req.Time = time.Now().UTC()
 		return client.Preflight(ctx, nil, address, cert, req)
 	}
-	if w.StdinIsTerminal {
-		w.ReadPassword = hidden
+	if sys.StdinIsTerminal {
+		sys.ReadPassword = readPassword
 	}
-	w.Statfs, w.CheckListen = disk, canListen
-	w.MakeRaw, w.TerminalSize, w.NotifySignals = rawTerminal, terminalSize, commandSignals
-	w.LocalClient = func(opts client.Options) *client.Client {
-		path, project := client.SocketPath("", w.Getenv)
+	sys.Statfs, sys.CheckListen = statfs, checkListen
+	sys.MakeRaw, sys.TerminalSize, sys.NotifySignals = makeRaw, terminalSize, notifySignals
+	sys.LocalClient = func(opts client.Options) *client.Client {
+		path, project := client.SocketPath("", sys.Getenv)
 		return client.Unix(path, opts).WithProject(project)
 	}
-	w.RunEditor = func(ctx context.Context, text []byte) ([]byte, error) { return runEditor(ctx, w.Getenv, text) }
-	return w
+	sys.RunEditor = func(ctx context.Context, text []byte) ([]byte, error) { return runEditor(ctx, sys.Getenv, text) }
+	return sys
 }
 
-// home returns the home directory of the user who runs this process, from /etc/passwd. It reads that file only if
+// homeDir returns the home directory of the user who runs this process, from /etc/passwd. It reads that file only if
 // HOME is not set.
-func home() string {
+func homeDir() string {
 	if os.Getenv("HOME") != "" {
 		return ""
 	}
@@ -101,8 +101,8 @@ func home() string {
 	return u.HomeDir
 }
 
-// disk asks the kernel for the file system at path.
-func disk(path string) (kind string, free uint64) {
+// statfs asks the kernel for the file system at path.
+func statfs(path string) (kind string, free uint64) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(path, &s); err != nil {
 		return "", 0
@@ -113,8 +113,8 @@ func disk(path string) (kind string, free uint64) {
 	return kind, s.Bavail * uint64(s.Bsize)
 }
 
-// canListen tries to listen on the address.
-func canListen(address string) error {
+// checkListen tries to listen on the address.
+func checkListen(address string) error {
 	l, err := net.Listen("tcp", address)
 	if err != nil {
 		return err

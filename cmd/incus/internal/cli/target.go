@@ -29,7 +29,7 @@ func WithTarget(ctx context.Context, c *client.Client, target string) (*client.C
 	if err != nil {
 		return nil, err
 	}
-	if server.Auth == untrusted { // the answer for strangers does not say whether there is a cluster
+	if server.Auth == authUntrusted { // the answer for strangers does not say whether there is a cluster
 		return nil, api.Errorf(api.NotAuthorized, "not authorized")
 	}
 	if !server.Environment.ServerClustered {

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/term"
 )
 
-// rawTerminal switches the terminal on stdin to raw mode.
-func rawTerminal() (restore func(), err error) {
+// makeRaw switches the terminal on stdin to raw mode.
+func makeRaw() (restore func(), err error) {
 	before, err := term.MakeRaw(int(os.Stdin.Fd()))
 	if err != nil {
 		return nil, err
@@ -26,10 +26,10 @@ func terminalSize() (width, height int) {
 	return width, height
 }
 
-// commandSignals returns the signals that are meant for a command in an instance, and those about the size of the
+// notifySignals returns the signals that are meant for a command in an instance, and those about the size of the
 // terminal. SIGTTIN and SIGTTOU are not among them: a process in the background that catches them would get them without
 // end when it uses the terminal, where it has to stop.
-func commandSignals() (signals <-chan os.Signal, stop func()) {
+func notifySignals() (signals <-chan os.Signal, stop func()) {
 	c := make(chan os.Signal, 16)
 	signal.Notify(c, unix.SIGWINCH, unix.SIGTERM, unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGABRT, unix.SIGTSTP,
 		unix.SIGUSR1, unix.SIGUSR2, unix.SIGSEGV, unix.SIGCONT)
@@ -46,9 +46,9 @@ func HasControllingTerminal() bool {
 	return true
 }
 
-// hidden reads a line from the terminal without showing it. It switches the echo off before it asks, so that the
+// readPassword reads a line from the terminal without showing it. It switches the echo off before it asks, so that the
 // answer of a fast typist is not shown either. After Ctrl-C the terminal is as it was before.
-func hidden(ask func()) (string, error) {
+func readPassword(ask func()) (string, error) {
 	fd := int(os.Stdin.Fd())
 	before, err := term.GetState(fd)
 	if err != nil {

@@ -20,10 +20,10 @@ type RemoteServer struct {
 	Address, Fingerprint string
 	Pair                 tls.Certificate
 
-	mu      sync.Mutex
-	secret  string // the secret of the live token
-	Trusts  string // the fingerprint of the client's certificate
-	Refuses *api.Error
+	mu                 sync.Mutex
+	secret             string // the secret of the live token
+	TrustedFingerprint string // the fingerprint of the client's certificate
+	AddError           *api.Error
 }
 
 // NewRemoteServer starts a RemoteServer that accepts a token with that secret.
@@ -35,7 +35,7 @@ func NewRemoteServer(t *testing.T, secret string) *RemoteServer {
 	f.Handle("GET /1.0", func(w http.ResponseWriter, r *http.Request) {
 		server := api.Server{}
 		server.Auth, server.AuthMethods = "untrusted", []string{"tls"}
-		if f.knows(r) {
+		if f.isTrusted(r) {
 			server.Auth, server.APIExtensions, server.Config = "trusted", []string{"projects"}, api.ConfigMap{"user.x": "far"}
 		}
 		clienttest.Sync(w, server)
@@ -47,15 +47,15 @@ func NewRemoteServer(t *testing.T, secret string) *RemoteServer {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		token, err := api.ParseCertificateAddToken(post.TrustToken)
-		if f.Refuses != nil {
-			clienttest.Error(w, f.Refuses.Status(), f.Refuses.Message, api.ErrorMetadata{Reason: f.Refuses.Reason, Hint: f.Refuses.NextStep()})
+		if f.AddError != nil {
+			clienttest.Error(w, f.AddError.Status(), f.AddError.Message, api.ErrorMetadata{Reason: f.AddError.Reason, Hint: f.AddError.NextStep()})
 			return
 		}
 		if err != nil || token.Secret != f.secret || len(r.TLS.PeerCertificates) == 0 {
 			clienttest.Error(w, 403, "No matching certificate add operation found", nil)
 			return
 		}
-		f.secret, f.Trusts = "", client.Fingerprint(r.TLS.PeerCertificates[0])
+		f.secret, f.TrustedFingerprint = "", client.Fingerprint(r.TLS.PeerCertificates[0])
 		clienttest.Sync(w, struct{}{})
 	})
 	f.Handle("GET /1.0/projects", f.TrustedOnly([]api.Project{{Name: "default"}, {Name: "shop"}}))
@@ -65,20 +65,20 @@ func NewRemoteServer(t *testing.T, secret string) *RemoteServer {
 	return f
 }
 
-func (f *RemoteServer) knows(r *http.Request) bool {
+func (f *RemoteServer) isTrusted(r *http.Request) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return r.TLS != nil && len(r.TLS.PeerCertificates) > 0 && client.Fingerprint(r.TLS.PeerCertificates[0]) == f.Trusts
+	return r.TLS != nil && len(r.TLS.PeerCertificates) > 0 && client.Fingerprint(r.TLS.PeerCertificates[0]) == f.TrustedFingerprint
 }
 
 // TrustedOnly returns a handler that answers only the trusted client.
-func (f *RemoteServer) TrustedOnly(answer any) http.HandlerFunc {
+func (f *RemoteServer) TrustedOnly(response any) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if !f.knows(r) {
+		if !f.isTrusted(r) {
 			clienttest.Error(w, 403, "not authorized", nil)
 			return
 		}
-		clienttest.Sync(w, answer)
+		clienttest.Sync(w, response)
 	}
 }
 

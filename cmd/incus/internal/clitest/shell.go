@@ -132,7 +132,7 @@ func (s *Shell) SentPut(t *testing.T) api.ClusterPut {
 // CreateClientCert makes a client certificate for the shell.
 func (s *Shell) CreateClientCert(t *testing.T) {
 	t.Helper()
-	if _, err := conf.MakeClientCert(conf.Dirs{User: s.Env["INCUS_CONF"]}, time.Now()); err != nil {
+	if _, err := conf.CreateClientCert(conf.Dirs{User: s.Env["INCUS_CONF"]}, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// addressWrong is the doctor's code for a member that other servers cannot reach.
-const addressWrong = "address_wrong"
+// findingAddressWrong is the doctor's code for a member that other servers cannot reach.
+const findingAddressWrong = "address_wrong"
 
 // WarnAddresses warns about members that other servers cannot reach. A joining server would find no member at such an
 // address, and its error message could not say why. Checks that take longer are left to incus cluster doctor.
@@ -26,7 +26,7 @@ func WarnAddresses(ctx context.Context, a *cli.App, c *client.Client) {
 		return
 	}
 	for _, f := range diagnosis.Findings {
-		if f.Code == addressWrong {
+		if f.Code == findingAddressWrong {
 			a.Warnf("%s; %s", f.Cause, f.NextStep)
 		}
 	}
@@ -67,8 +67,8 @@ func MemberColumns(f table.Format) []listing.Column[api.ClusterMember] {
 	}
 }
 
-// lookInterval is how often a terminal shows what a removal is waiting for.
-const lookInterval = 500 * time.Millisecond
+// pollInterval is how often a terminal shows what a removal is waiting for.
+const pollInterval = 500 * time.Millisecond
 
 // WithMemberStatus runs work. Meanwhile it shows the member's message from the cluster, if stderr is a terminal.
 func WithMemberStatus(ctx context.Context, a *cli.App, c *client.Client, name string, work func(context.Context) error) error {
@@ -83,10 +83,10 @@ func WithMemberStatus(ctx context.Context, a *cli.App, c *client.Client, name st
 		select {
 		case err := <-done:
 			return err
-		case <-time.After(lookInterval):
+		case <-time.After(pollInterval):
 		}
-		short, cancel := context.WithTimeout(ctx, lookInterval)
-		if m, _, err := c.Member(short, name); err == nil {
+		pollCtx, cancel := context.WithTimeout(ctx, pollInterval)
+		if m, _, err := c.Member(pollCtx, name); err == nil {
 			line(name + ": " + m.Message)
 		}
 		cancel()

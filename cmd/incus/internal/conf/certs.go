@@ -33,11 +33,11 @@ type ClientCert struct {
 }
 
 // perRemote returns the path of a remote's file in one of the folders for remotes; "" if there can be no such file.
-func perRemote(base, folder, name, extension string) string {
+func perRemote(base, subdir, name, extension string) string {
 	if base == "" || name == "" || strings.ContainsRune(name, '/') {
 		return ""
 	}
-	return filepath.Join(base, folder, name+extension)
+	return filepath.Join(base, subdir, name+extension)
 }
 
 // serverCertPath returns the path at which the certificate of a remote's server is saved.
@@ -86,7 +86,7 @@ func (c *Config) SaveServerCert(name string, cert *x509.Certificate) error {
 	if cert == nil {
 		return removeFile(path)
 	}
-	return writeIn(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}), certMode)
+	return writeFileAll(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}), certMode)
 }
 
 // ClientCert returns the pair that the client shows to the servers of a remote: one for that remote alone, if it
@@ -139,10 +139,10 @@ func ParseClientCert(certPEM, keyPEM []byte, certFile, keyFile string) (*ClientC
 // SaveClientCert saves a pair that the client shows to the servers of one remote only. Call it only inside Change.
 func (c *Config) SaveClientCert(name string, certPEM, keyPEM []byte) error {
 	base := perRemote(c.dirs.User, "clientcerts", name, "")
-	if err := writeIn(base+".key", keyPEM, keyMode); err != nil {
+	if err := writeFileAll(base+".key", keyPEM, keyMode); err != nil {
 		return err
 	}
-	return writeIn(base+".crt", certPEM, certMode)
+	return writeFileAll(base+".crt", certPEM, certMode)
 }
 
 func exists(path string) bool {
@@ -155,9 +155,9 @@ func isEncrypted(keyPEM []byte) bool {
 	return block != nil && (block.Type == "ENCRYPTED PRIVATE KEY" || strings.Contains(block.Headers["Proc-Type"], "ENCRYPTED"))
 }
 
-// MakeClientCert makes the pair for all remotes, unless it exists. It reports whether it has made one.
-func MakeClientCert(d Dirs, now time.Time) (made bool, err error) {
-	err = locked(d, func() error {
+// CreateClientCert makes the pair for all remotes, unless it exists. It reports whether it has made one.
+func CreateClientCert(d Dirs, now time.Time) (created bool, err error) {
+	err = withLock(d, func() error {
 		base := filepath.Join(d.User, "client")
 		if exists(base+".crt") && exists(base+".key") {
 			return nil
@@ -170,16 +170,16 @@ func MakeClientCert(d Dirs, now time.Time) (made bool, err error) {
 		if err := replaceFile(base+".key", keyPEM, keyMode); err != nil {
 			return err
 		}
-		made = true
+		created = true
 		return replaceFile(base+".crt", certPEM, certMode)
 	})
-	return made, err
+	return created, err
 }
 
 // A remoteFile is a kind of file that exists for each remote.
 type remoteFile struct {
-	folder, extension string
-	mode              fs.FileMode
+	dir, extension string
+	mode           fs.FileMode
 }
 
 // serverFiles are the files about the servers of a remote. clientFiles are the keys that the user has made for the
@@ -192,9 +192,9 @@ func clientFiles() []remoteFile {
 	return []remoteFile{{"clientcerts", ".crt", certMode}, {"clientcerts", ".key", keyMode}, {"clientcerts", ".ca", certMode}}
 }
 
-// ForgetServer deletes what is saved about the servers of a remote. The keys that the user has made for the remote
+// RemoveServerFiles deletes what is saved about the servers of a remote. The keys that the user has made for the remote
 // stay.
-func (c *Config) ForgetServer(name string) error { return c.removeAll(name, serverFiles()) }
+func (c *Config) RemoveServerFiles(name string) error { return c.removeAll(name, serverFiles()) }
 
 // RemoveFiles deletes all files of a remote.
 func (c *Config) RemoveFiles(name string) error {
@@ -204,7 +204,7 @@ func (c *Config) RemoveFiles(name string) error {
 func (c *Config) removeAll(name string, files []remoteFile) error {
 	var errs []error
 	for _, f := range files {
-		errs = append(errs, removeFile(perRemote(c.dirs.User, f.folder, name, f.extension)))
+		errs = append(errs, removeFile(perRemote(c.dirs.User, f.dir, name, f.extension)))
 	}
 	return errors.Join(errs...)
 }
@@ -216,10 +216,10 @@ func (c *Config) CopyFiles(name, to string) error {
 		base = c.dirs.Global
 	}
 	for _, f := range append(serverFiles(), clientFiles()...) {
-		path := perRemote(c.dirs.User, f.folder, to, f.extension)
-		data, err := readOptional(perRemote(base, f.folder, name, f.extension))
+		path := perRemote(c.dirs.User, f.dir, to, f.extension)
+		data, err := readOptional(perRemote(base, f.dir, name, f.extension))
 		if err == nil && data != nil {
-			err = writeIn(path, data, f.mode)
+			err = writeFileAll(path, data, f.mode)
 		}
 		if err != nil {
 			return err
@@ -228,8 +228,8 @@ func (c *Config) CopyFiles(name, to string) error {
 	return nil
 }
 
-// writeIn is replaceFile, but makes the folder first if necessary.
-func writeIn(path string, data []byte, mode fs.FileMode) error {
+// writeFileAll is replaceFile, but makes the folder first if necessary.
+func writeFileAll(path string, data []byte, mode fs.FileMode) error {
 	if err := os.MkdirAll(filepath.Dir(path), dirMode); err != nil {
 		return err
 	}

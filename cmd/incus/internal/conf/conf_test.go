@@ -77,7 +77,7 @@ func read(t *testing.T, d conf.Dirs) *conf.Config {
 
 func change(t *testing.T, d conf.Dirs, f func(*conf.Config)) {
 	t.Helper()
-	if _, err := conf.Change(d, func(c *conf.Config) error { f(c); return nil }); err != nil {
+	if _, err := conf.Update(d, func(c *conf.Config) error { f(c); return nil }); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -115,7 +115,7 @@ func TestFileOfIncusIsReadAsItMeansIt(t *testing.T) {
 	if diff := cmp.Diff(want, remotes(c)); diff != "" || c.Default() != "prod" {
 		t.Errorf("default %s, -want +got:\n%s", c.Default(), diff)
 	}
-	if got := want["prod"].Rolling(); !slices.Equal(got, []string{"https://192.0.2.102:8443", "https://192.0.2.101:8443"}) {
+	if got := want["prod"].OrderedAddrs(); !slices.Equal(got, []string{"https://192.0.2.102:8443", "https://192.0.2.101:8443"}) {
 		t.Errorf("tried in the order %q", got)
 	}
 }
@@ -192,7 +192,7 @@ func TestBrokenFilesAreNamedWithTheLine(t *testing.T) {
 		if !errors.Is(err, api.ConfigInvalid) || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), path) {
 			t.Errorf("%q: %v", text, err)
 		}
-		if _, err := conf.Change(d, func(c *conf.Config) error { return nil }); err == nil || content(t, path) != text {
+		if _, err := conf.Update(d, func(c *conf.Config) error { return nil }); err == nil || content(t, path) != text {
 			t.Errorf("%q: changed all the same: %v", text, err)
 		}
 	}
@@ -246,7 +246,7 @@ func TestChangesAtOnceAreAllKept(t *testing.T) {
 	var all sync.WaitGroup
 	for i := range 20 {
 		all.Go(func() {
-			_, err := conf.Change(d, func(c *conf.Config) error {
+			_, err := conf.Update(d, func(c *conf.Config) error {
 				c.Put(fmt.Sprintf("r%d", i), conf.Remote{Addrs: []string{"https://a:8443"}, Protocol: "incus"})
 				return nil
 			})
@@ -268,11 +268,11 @@ func TestFailedChangeWritesNothing(t *testing.T) {
 	d := dirs(t)
 	path := write(t, d.User, "config.yml", incusFile)
 	refusal := errors.New("no")
-	_, err := conf.Change(d, func(c *conf.Config) error { c.Remove("prod"); return refusal })
+	_, err := conf.Update(d, func(c *conf.Config) error { c.Remove("prod"); return refusal })
 	if !errors.Is(err, refusal) || content(t, path) != incusFile {
 		t.Errorf("%v, wrote:\n%s", err, content(t, path))
 	}
-	if _, err := conf.Change(conf.Dirs{}, func(*conf.Config) error { return nil }); !errors.Is(err, api.BadRequest) {
+	if _, err := conf.Update(conf.Dirs{}, func(*conf.Config) error { return nil }); !errors.Is(err, api.BadRequest) {
 		t.Errorf("without a place: %v", err)
 	}
 }
@@ -285,11 +285,11 @@ func TestClientCertificateIsThatOfIncus(t *testing.T) {
 	}
 	// A crash has left a key without its certificate.
 	write(t, d.User, "client.key", "half")
-	if made, err := conf.MakeClientCert(d, now); !made || err != nil {
-		t.Fatal(made, err)
+	if created, err := conf.CreateClientCert(d, now); !created || err != nil {
+		t.Fatal(created, err)
 	}
-	if made, err := conf.MakeClientCert(d, now); made || err != nil {
-		t.Fatal(made, err)
+	if created, err := conf.CreateClientCert(d, now); created || err != nil {
+		t.Fatal(created, err)
 	}
 	own, err := read(t, d).ClientCert("prod")
 	if err != nil {
@@ -318,7 +318,7 @@ func TestClientCertificateIsThatOfIncus(t *testing.T) {
 func TestRemoteMayHaveAPairOfItsOwn(t *testing.T) {
 	d, other := dirs(t), dirs(t)
 	for _, at := range []conf.Dirs{d, other} {
-		if _, err := conf.MakeClientCert(at, time.Now()); err != nil {
+		if _, err := conf.CreateClientCert(at, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -338,7 +338,7 @@ func TestRemoteMayHaveAPairOfItsOwn(t *testing.T) {
 func TestUselessKeysAreRefusedWithAHint(t *testing.T) {
 	d, other := dirs(t), dirs(t)
 	for _, at := range []conf.Dirs{d, other} {
-		if _, err := conf.MakeClientCert(at, time.Now()); err != nil {
+		if _, err := conf.CreateClientCert(at, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -372,7 +372,7 @@ func TestFilesOfARemoteGoWithIt(t *testing.T) {
 	if info, err := os.Stat(filepath.Join(d.User, "clientcerts", "b.key")); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("%v %v", info.Mode(), err)
 	}
-	if err := c.ForgetServer("a"); err != nil {
+	if err := c.RemoveServerFiles("a"); err != nil {
 		t.Fatal(err)
 	}
 	if left, _ := filepath.Glob(filepath.Join(d.User, "*", "a*")); len(left) != 2 {

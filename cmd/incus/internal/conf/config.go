@@ -36,7 +36,7 @@ func Read(d Dirs) (*Config, error) {
 	}
 	if !found {
 		c.root = yaml.Node{Kind: yaml.MappingNode}
-		put(&c.root, "default-remote", word(Local))
+		put(&c.root, "default-remote", scalar(Local))
 		remotes := mappingOf(&c.root, "remotes")
 		imagesRemote().write(mappingOf(remotes, "images"))
 		localRemote("").write(mappingOf(remotes, Local))
@@ -69,7 +69,7 @@ func readYAML(dir string, root *yaml.Node) (bool, error) {
 	}
 	var document yaml.Node
 	if err := yaml.Unmarshal(data, &document); err != nil {
-		return false, broken(dir, err.Error())
+		return false, invalidConfigError(dir, err.Error())
 	}
 	*root = document
 	if document.Kind == yaml.DocumentNode {
@@ -81,18 +81,18 @@ func readYAML(dir string, root *yaml.Node) (bool, error) {
 		*root = yaml.Node{Kind: yaml.MappingNode}
 	}
 	if root.Kind != yaml.MappingNode {
-		return false, noMapping(dir, root)
+		return false, notMappingError(dir, root)
 	}
 	return true, nil
 }
 
-func broken(dir, why string) error {
-	return api.Errorf(api.ConfigInvalid, "Unable to decode the configuration %s: %s", filepath.Join(dir, configFile), why).
+func invalidConfigError(dir, reason string) error {
+	return api.Errorf(api.ConfigInvalid, "Unable to decode the configuration %s: %s", filepath.Join(dir, configFile), reason).
 		WithHint("correct the file, or leave it aside with --force-local")
 }
 
-func noMapping(dir string, node *yaml.Node) error {
-	return broken(dir, fmt.Sprintf("line %d: a mapping is expected", node.Line))
+func notMappingError(dir string, node *yaml.Node) error {
+	return invalidConfigError(dir, fmt.Sprintf("line %d: a mapping is expected", node.Line))
 }
 
 // collect adds the remotes of one file to the known ones. The user's file is read last, so its remotes replace others
@@ -103,7 +103,7 @@ func (c *Config) collect(dir string, root *yaml.Node, global bool) error {
 	case isEmpty(remotes):
 		remotes = &yaml.Node{}
 	case remotes.Kind != yaml.MappingNode:
-		return noMapping(dir, remotes)
+		return notMappingError(dir, remotes)
 	}
 	for i := 0; i+1 < len(remotes.Content); i += 2 {
 		name, node := remotes.Content[i].Value, remotes.Content[i+1]
@@ -111,10 +111,10 @@ func (c *Config) collect(dir string, root *yaml.Node, global bool) error {
 		switch {
 		case isEmpty(node):
 		case node.Kind != yaml.MappingNode:
-			return noMapping(dir, node)
+			return notMappingError(dir, node)
 		default:
 			if err := node.Decode(&e); err != nil {
-				return broken(dir, err.Error())
+				return invalidConfigError(dir, err.Error())
 			}
 		}
 		r := e.remote()
@@ -145,7 +145,7 @@ func (c *Config) Default() string {
 }
 
 // SetDefault sets the remote for commands that name none.
-func (c *Config) SetDefault(name string) { put(&c.root, "default-remote", word(name)) }
+func (c *Config) SetDefault(name string) { put(&c.root, "default-remote", scalar(name)) }
 
 // Preferences returns the values of the section "defaults", such as list_format, the format of lists.
 func (c *Config) Preferences() map[string]string {
@@ -161,7 +161,7 @@ func (c *Config) Preferences() map[string]string {
 
 // SetPreference sets a value of the section "defaults"; "" removes it.
 func (c *Config) SetPreference(key, value string) {
-	section, node := mappingOf(&c.root, "defaults"), word(value)
+	section, node := mappingOf(&c.root, "defaults"), scalar(value)
 	if value == "true" || value == "false" {
 		node.Tag = "!!bool"
 	}
@@ -183,7 +183,7 @@ func (c *Config) Aliases() map[string]string {
 
 // SetAlias adds an alias, or replaces it.
 func (c *Config) SetAlias(name, target string) {
-	put(mappingOf(&c.root, "aliases"), name, word(target))
+	put(mappingOf(&c.root, "aliases"), name, scalar(target))
 }
 
 // RemoveAlias removes an alias.
@@ -222,11 +222,11 @@ func (c *Config) Rename(name, to string) {
 	}
 }
 
-// Change reads the configuration again, calls change with it, and writes it. Meanwhile no other process of this
+// Update reads the configuration again, calls change with it, and writes it. Meanwhile no other process of this
 // program can do the same. If change fails, nothing is written.
-func Change(d Dirs, change func(*Config) error) (*Config, error) {
+func Update(d Dirs, change func(*Config) error) (*Config, error) {
 	var c *Config
-	err := locked(d, func() (err error) {
+	err := withLock(d, func() (err error) {
 		if c, err = Read(d); err != nil {
 			return err
 		}

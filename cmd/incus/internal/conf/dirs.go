@@ -44,13 +44,13 @@ func userDir(getenv func(string) string, home string) string {
 		return usual
 	}
 	chosen := filepath.Join(base, "incus")
-	if !isFolder(chosen) && usual != "" && isFolder(usual) {
+	if !isDir(chosen) && usual != "" && isDir(usual) {
 		return usual
 	}
 	return chosen
 }
 
-func isFolder(path string) bool {
+func isDir(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.IsDir()
 }

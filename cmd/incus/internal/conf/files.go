@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// lockLimit is how long this process waits while another one has locked the configuration.
-	lockLimit = 5 * time.Second
-	lockPause = 20 * time.Millisecond
+	// lockTimeout is how long this process waits while another one has locked the configuration.
+	lockTimeout       = 5 * time.Second
+	lockRetryInterval = 20 * time.Millisecond
 )
 
-// locked runs work while no other process of this program changes the files in the user's folder. It makes the folder
+// withLock runs work while no other process of this program changes the files in the user's folder. It makes the folder
 // if necessary. It locks the folder itself, so no lock file is left behind.
-func locked(d Dirs, work func() error) error {
+func withLock(d Dirs, work func() error) error {
 	if d.User == "" {
 		return api.Errorf(api.BadRequest, "There is no place for the configuration file").WithHint("set INCUS_CONF or HOME to a folder")
 	}
@@ -32,7 +32,7 @@ func locked(d Dirs, work func() error) error {
 		return err
 	}
 	defer dir.Close() // releases the lock
-	for end := time.Now().Add(lockLimit); ; time.Sleep(lockPause) {
+	for end := time.Now().Add(lockTimeout); ; time.Sleep(lockRetryInterval) {
 		err := syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 		switch {
 		case err == nil:
@@ -40,7 +40,7 @@ func locked(d Dirs, work func() error) error {
 		case !errors.Is(err, syscall.EWOULDBLOCK) && !errors.Is(err, syscall.EINTR):
 			return &fs.PathError{Op: "lock", Path: d.User, Err: err}
 		case time.Now().After(end):
-			return api.Errorf(api.Timeout, "Another incus command has been changing %s for %s", d.User, lockLimit).
+			return api.Errorf(api.Timeout, "Another incus command has been changing %s for %s", d.User, lockTimeout).
 				WithHint("wait until it ends, and try again")
 		}
 	}

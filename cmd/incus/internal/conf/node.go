@@ -2,7 +2,7 @@ package conf
 
 import "go.yaml.in/yaml/v3"
 
-func word(text string) *yaml.Node {
+func scalar(text string) *yaml.Node {
 	return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: text}
 }
 
@@ -35,7 +35,7 @@ func put(mapping *yaml.Node, key string, value *yaml.Node) {
 	old := valueOf(mapping, key)
 	switch {
 	case old == nil:
-		mapping.Content = append(mapping.Content, word(key), value)
+		mapping.Content = append(mapping.Content, scalar(key), value)
 	case old.Kind == yaml.ScalarNode && value.Kind == yaml.ScalarNode && old.Value == value.Value && !isEmpty(old):
 	default:
 		value.HeadComment, value.LineComment, value.FootComment = old.HeadComment, old.LineComment, old.FootComment

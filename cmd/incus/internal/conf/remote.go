@@ -46,9 +46,9 @@ type Remote struct {
 // Unix reports whether the remote is reached over a socket.
 func (r Remote) Unix() bool { return len(r.Addrs) > 0 && strings.HasPrefix(r.Addrs[0], "unix:") }
 
-// Rolling returns the addresses in the order in which they should be tried. The first is the one that answered last;
+// OrderedAddrs returns the addresses in the order in which they should be tried. The first is the one that answered last;
 // the others follow in a circle.
-func (r Remote) Rolling() []string {
+func (r Remote) OrderedAddrs() []string {
 	for i, addr := range r.Addrs {
 		if addr == r.LastWorking {
 			return append(append([]string{}, r.Addrs[i:]...), r.Addrs[:i]...)
@@ -102,14 +102,14 @@ func (r Remote) write(mapping *yaml.Node) {
 			remove(mapping, v.key)
 			continue
 		}
-		value := word(v.value)
+		value := scalar(v.value)
 		if v.key == "keepalive" {
 			value.Tag = "!!int"
 		}
 		put(mapping, v.key, value)
 	}
 	put(mapping, "public", &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!bool", Value: fmt.Sprint(r.Public)})
-	put(mapping, "addr", word(strings.Join(r.Addrs, ",")))
+	put(mapping, "addr", scalar(strings.Join(r.Addrs, ",")))
 }
 
 // number returns n as text; "" for 0.

@@ -36,12 +36,12 @@ type Party struct {
 
 // New begins an exchange. Both sides must have the same id, which belongs to no other exchange.
 func New(password string, id []byte) (*Party, error) {
-	return begin([]byte(password), nil, id, group.P256.RandomNonZeroScalar(rand.Reader))
+	return newParty([]byte(password), nil, id, group.P256.RandomNonZeroScalar(rand.Reader))
 }
 
-func begin(password, channel, id []byte, secret group.Scalar) (*Party, error) {
-	padding := max(0, blockSize-len(sized(password))-len(sized([]byte(suite)))-1)
-	text := joined([]byte(suite), password, make([]byte, padding), channel, id)
+func newParty(password, channel, id []byte, secret group.Scalar) (*Party, error) {
+	padding := max(0, blockSize-len(prependLen(password))-len(prependLen([]byte(suite)))-1)
+	text := lvCat([]byte(suite), password, make([]byte, padding), channel, id)
 	generator := group.P256.HashToElementNonUniform(text, []byte(suite+"_DST"))
 	share, err := group.P256.NewElement().Mul(generator, secret).MarshalBinary()
 	if err != nil {
@@ -71,11 +71,11 @@ func (p *Party) key(other, ownData, otherData []byte, initiator bool) (Key, erro
 		return nil, errShare
 	}
 	x := common[1 : 1+(len(common)-1)/2]
-	transcript := append(joined(p.share, ownData), joined(other, otherData)...)
+	transcript := append(lvCat(p.share, ownData), lvCat(other, otherData)...)
 	if !initiator {
-		transcript = append(joined(other, otherData), joined(p.share, ownData)...)
+		transcript = append(lvCat(other, otherData), lvCat(p.share, ownData)...)
 	}
-	sum := sha256.Sum256(append(joined([]byte(suite+"_ISK"), p.id, x), transcript...))
+	sum := sha256.Sum256(append(lvCat([]byte(suite+"_ISK"), p.id, x), transcript...))
 	return sum[:], nil
 }
 
@@ -89,18 +89,18 @@ func (k Key) Proof(role string) []byte {
 	return mac.Sum(nil)
 }
 
-// Proves reports whether proof is that of a side in the given role with the same key.
-func (k Key) Proves(proof []byte, role string) bool { return hmac.Equal(proof, k.Proof(role)) }
+// Verify reports whether proof is that of a side in the given role with the same key.
+func (k Key) Verify(proof []byte, role string) bool { return hmac.Equal(proof, k.Proof(role)) }
 
-// sized is data behind its length.
-func sized(data []byte) []byte {
+// prependLen is data behind its length.
+func prependLen(data []byte) []byte {
 	return append(binary.AppendUvarint(nil, uint64(len(data))), data...)
 }
 
-func joined(parts ...[]byte) []byte {
+func lvCat(parts ...[]byte) []byte {
 	var out []byte
 	for _, part := range parts {
-		out = append(out, sized(part)...)
+		out = append(out, prependLen(part)...)
 	}
 	return out
 }

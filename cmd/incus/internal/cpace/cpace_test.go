@@ -24,7 +24,7 @@ func TestKeysAreThoseOfTheSpecification(t *testing.T) {
 		if err := scalar.UnmarshalBinary(decode(t, secret)); err != nil {
 			t.Fatal(err)
 		}
-		p, err := begin([]byte("Password"), decode(t, "b2MLQl9yZXNwb25kZXILQV9pbml0aWF0b3I="), decode(t, "NLNkVMqy54QsOJ99iOy33w=="), scalar)
+		p, err := newParty([]byte("Password"), decode(t, "b2MLQl9yZXNwb25kZXILQV9pbml0aWF0b3I="), decode(t, "NLNkVMqy54QsOJ99iOy33w=="), scalar)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -72,7 +72,7 @@ func TestOnlyTheSamePasswordInTheSameExchangeGivesTheSameKey(t *testing.T) {
 		if errA != nil || errB != nil {
 			t.Fatal(errA, errB)
 		}
-		return two.Proves(one.Proof("a"), "a") && !two.Proves(one.Proof("a"), "b")
+		return two.Verify(one.Proof("a"), "a") && !two.Verify(one.Proof("a"), "b")
 	}
 	same := [2]string{"x", "x"}
 	if !exchange(same, same) || exchange([2]string{"x", "y"}, same) || exchange(same, [2]string{"x", "y"}) {

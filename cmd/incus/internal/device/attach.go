@@ -31,12 +31,12 @@ func (o *Owner) Attach(ctx context.Context, c *client.Client, owner, name string
 }
 
 // Detach removes the device that is on something: the one in named, or otherwise the only one. what names that thing.
-func (o *Owner) Detach(ctx context.Context, c *client.Client, owner, what string, on func(api.ConfigMap) bool, named []string) error {
+func (o *Owner) Detach(ctx context.Context, c *client.Client, owner, target string, matches func(api.ConfigMap) bool, named []string) error {
 	device := ""
-	err := o.change(ctx, c, owner, func(devices *ownedDevices) error {
+	err := o.update(ctx, c, owner, func(devices *deviceSet) error {
 		var err error
-		if device, err = o.attached(devices.own, what, on, named); err == nil {
-			delete(devices.own, device)
+		if device, err = o.findAttached(devices.local, target, matches, named); err == nil {
+			delete(devices.local, device)
 		}
 		return err
 	})
@@ -46,25 +46,25 @@ func (o *Owner) Detach(ctx context.Context, c *client.Client, owner, what string
 	return err
 }
 
-func (o *Owner) attached(devices map[string]api.ConfigMap, what string, on func(api.ConfigMap) bool, named []string) (string, error) {
+func (o *Owner) findAttached(devices map[string]api.ConfigMap, target string, matches func(api.ConfigMap) bool, named []string) (string, error) {
 	if len(named) > 0 {
 		device := named[0]
 		switch _, ok := devices[device]; {
 		case !ok:
-			return "", noSuchDevice(device, o.path)
-		case !on(devices[device]):
-			return "", api.Errorf(api.BadRequest, "Device %q is not on %s", device, what)
+			return "", notFoundError(device, o.path)
+		case !matches(devices[device]):
+			return "", api.Errorf(api.BadRequest, "Device %q is not on %s", device, target)
 		}
 		return device, nil
 	}
-	found := slices.DeleteFunc(slices.Sorted(maps.Keys(devices)), func(device string) bool { return !on(devices[device]) })
+	found := slices.DeleteFunc(slices.Sorted(maps.Keys(devices)), func(device string) bool { return !matches(devices[device]) })
 	switch len(found) {
 	case 0:
-		return "", api.Errorf(api.NotFound, "No device found for %s", what).WithHint("see incus %s show", o.path)
+		return "", api.Errorf(api.NotFound, "No device found for %s", target).WithHint("see incus %s show", o.path)
 	case 1:
 		return found[0], nil
 	}
-	return "", api.Errorf(api.BadRequest, "More than one device is on %s: %s", what, strings.Join(found, ", ")).
+	return "", api.Errorf(api.BadRequest, "More than one device is on %s: %s", target, strings.Join(found, ", ")).
 		WithHint("name one of them as the last argument")
 }
 

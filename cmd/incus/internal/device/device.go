@@ -26,12 +26,12 @@ type Owner struct {
 	ExampleName             string // a name of such an object
 	// Names returns the names of the existing objects, for completion.
 	Names cli.ArgCompleter
-	read  func(ctx context.Context, c *client.Client, name string) (*ownedDevices, error)
+	read  func(ctx context.Context, c *client.Client, name string) (*deviceSet, error)
 }
 
-// ownedDevices are the devices of one object.
-type ownedDevices struct {
-	own map[string]api.ConfigMap
+// deviceSet are the devices of one object.
+type deviceSet struct {
+	local map[string]api.ConfigMap
 	// inherited are those that an instance has from its profiles. They cannot be changed there.
 	inherited map[string]api.ConfigMap
 	// save writes own back, if the object has not changed since.
@@ -42,7 +42,7 @@ type ownedDevices struct {
 func ProfileOwner(a *cli.App) *Owner {
 	return &Owner{
 		app: a, path: "profile device", Noun: "profile", WithArticle: "a profile", ExampleName: "default", Names: cli.ProfileNames,
-		read: func(ctx context.Context, c *client.Client, name string) (*ownedDevices, error) {
+		read: func(ctx context.Context, c *client.Client, name string) (*deviceSet, error) {
 			profile, etag, err := c.Profile(ctx, name)
 			if err != nil {
 				return nil, err
@@ -50,7 +50,7 @@ func ProfileOwner(a *cli.App) *Owner {
 			if profile.Devices == nil {
 				profile.Devices = map[string]api.ConfigMap{}
 			}
-			return &ownedDevices{own: profile.Devices, save: func() error { return c.UpdateProfile(ctx, name, profile.ProfilePut, etag) }}, nil
+			return &deviceSet{local: profile.Devices, save: func() error { return c.UpdateProfile(ctx, name, profile.ProfilePut, etag) }}, nil
 		},
 	}
 }
@@ -60,11 +60,11 @@ func (o *Owner) Command(more ...*cobra.Command) *cobra.Command {
 		o.addCommand(), o.listCommand(), o.showCommand(), o.getCommand(), o.setCommand(), o.unsetCommand(), o.removeCommand())...)
 }
 
-// device returns a command on the devices of an object. The shell completes the names of objects and devices. rest
+// subcommand returns a command on the devices of an object. The shell completes the names of objects and devices. rest
 // comes after the object's name in the usage line.
-func (o *Owner) device(verb, rest, short, example string, least, most int, run cli.Action) *cobra.Command {
+func (o *Owner) subcommand(verb, rest, short, example string, minArgs, maxArgs int, run cli.Action) *cobra.Command {
 	return &cobra.Command{
-		Use: strings.TrimRight(verb+" [<remote>:]<"+o.Noun+"> "+rest, " "), Short: short, Args: cli.ArgsRange(least, most),
+		Use: strings.TrimRight(verb+" [<remote>:]<"+o.Noun+"> "+rest, " "), Short: short, Args: cli.ArgsRange(minArgs, maxArgs),
 		Example:           strings.TrimRight("  incus "+o.path+" "+verb+" "+o.ExampleName+" "+example, " "),
 		ValidArgsFunction: o.app.CompleteArgs(o.Names, o.deviceNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -85,7 +85,7 @@ func (o *Owner) deviceNames(ctx context.Context, c *client.Client, args []string
 	if err != nil {
 		return nil, err
 	}
-	return slices.Sorted(maps.Keys(devices.own)), nil
+	return slices.Sorted(maps.Keys(devices.local)), nil
 }
 
 // deviceKeys returns the keys of the device that args[1] names.
@@ -94,7 +94,7 @@ func (o *Owner) deviceKeys(ctx context.Context, c *client.Client, args []string)
 	if err != nil {
 		return nil, err
 	}
-	return slices.Sorted(maps.Keys(devices.own[args[1]])), nil
+	return slices.Sorted(maps.Keys(devices.local[args[1]])), nil
 }
 
 // Types returns the types of devices in the protocol.
@@ -102,8 +102,8 @@ func Types() []string {
 	return strings.Fields("disk gpu infiniband nic none pci proxy tpm unix-block unix-char unix-hotplug usb")
 }
 
-// change changes the devices of an object. If somebody else changes the object at the same time, it tries again.
-func (o *Owner) change(ctx context.Context, c *client.Client, name string, change func(*ownedDevices) error) error {
+// update changes the devices of an object. If somebody else changes the object at the same time, it tries again.
+func (o *Owner) update(ctx context.Context, c *client.Client, name string, change func(*deviceSet) error) error {
 	return cli.RetryOnConflict(func() error {
 		devices, err := o.read(ctx, c, name)
 		if err != nil {
@@ -118,35 +118,35 @@ func (o *Owner) change(ctx context.Context, c *client.Client, name string, chang
 
 // add adds a device. It refuses a name that another device has.
 func (o *Owner) add(ctx context.Context, c *client.Client, owner, name string, device api.ConfigMap) error {
-	return o.change(ctx, c, owner, func(devices *ownedDevices) error {
-		if _, ok := devices.own[name]; ok {
-			return o.deviceTaken()
+	return o.update(ctx, c, owner, func(devices *deviceSet) error {
+		if _, ok := devices.local[name]; ok {
+			return o.existsError()
 		}
-		devices.own[name] = device
+		devices.local[name] = device
 		return nil
 	})
 }
 
-func (o *Owner) deviceTaken() error {
+func (o *Owner) existsError() error {
 	return api.Errorf(api.Conflict, "The device already exists").WithHint("choose another name, or change it: incus %s set", o.path)
 }
 
-// noDevice returns the error for a device that is not the object's own. inherited is the message if it belongs to a
+// notOwnedError returns the error for a device that is not the object's own. inherited is the message if it belongs to a
 // profile.
-func (o *Owner) noDevice(devices *ownedDevices, name, inherited string) error {
+func (o *Owner) notOwnedError(devices *deviceSet, name, inherited string) error {
 	if _, ok := devices.inherited[name]; ok {
 		return api.Errorf(api.BadRequest, "%s", inherited).WithHint("incus %s override %s %s KEY=VALUE", o.path, strings.ToUpper(o.Noun), name)
 	}
-	return noSuchDevice(name, o.path)
+	return notFoundError(name, o.path)
 }
 
-// noSuchDevice returns the error for a device that does not exist. path comes before the commands on such devices.
-func noSuchDevice(name, path string) error {
+// notFoundError returns the error for a device that does not exist. path comes before the commands on such devices.
+func notFoundError(name, path string) error {
 	return api.Errorf(api.NotFound, "Device doesn't exist: %s", name).WithHint("see incus %s list", path)
 }
 
 func (o *Owner) addCommand() *cobra.Command {
-	cmd := o.device("add", "<device> <type> [<key>=<value>...]", "Add a device to "+o.WithArticle, "eth1 nic network=incusbr0", 3, -1,
+	cmd := o.subcommand("add", "<device> <type> [<key>=<value>...]", "Add a device to "+o.WithArticle, "eth1 nic network=incusbr0", 3, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			device, err := cli.ParseKeyValues(cli.JoinKeyValues(args[2:]))
 			if err != nil {
@@ -166,7 +166,7 @@ func (o *Owner) addCommand() *cobra.Command {
 }
 
 func (o *Owner) listCommand() *cobra.Command {
-	cmd := o.device("list", "", "List the devices of "+o.WithArticle, "", 1, 1,
+	cmd := o.subcommand("list", "", "List the devices of "+o.WithArticle, "", 1, 1,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
 			devices, err := o.deviceNames(ctx, c, []string{name})
 			for _, device := range devices {
@@ -180,31 +180,31 @@ func (o *Owner) listCommand() *cobra.Command {
 }
 
 func (o *Owner) showCommand() *cobra.Command {
-	cmd := o.device("show", "", "Show the devices of "+o.WithArticle+" as YAML", "", 1, 1,
+	cmd := o.subcommand("show", "", "Show the devices of "+o.WithArticle+" as YAML", "", 1, 1,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
 			devices, err := o.read(ctx, c, name)
 			if err != nil {
 				return err
 			}
-			return table.WriteYAML(o.app.Stdout, devices.own)
+			return table.WriteYAML(o.app.Stdout, devices.local)
 		})
 	cmd.ValidArgsFunction = o.app.CompleteArgs(o.Names)
 	return cmd
 }
 
 func (o *Owner) getCommand() *cobra.Command {
-	cmd := o.device("get", "<device> <key>", "Print a key of a device", "eth0 network", 3, 3,
+	cmd := o.subcommand("get", "<device> <key>", "Print a key of a device", "eth0 network", 3, 3,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			devices, err := o.read(ctx, c, name)
 			if err != nil {
 				return err
 			}
-			device, ok := devices.own[args[0]]
+			device, ok := devices.local[args[0]]
 			if !ok {
 				device, ok = devices.inherited[args[0]]
 			}
 			if !ok {
-				return noSuchDevice(args[0], o.path)
+				return notFoundError(args[0], o.path)
 			}
 			fmt.Fprintln(o.app.Stdout, device[args[1]])
 			return nil
@@ -214,22 +214,22 @@ func (o *Owner) getCommand() *cobra.Command {
 }
 
 func (o *Owner) setCommand() *cobra.Command {
-	cmd := o.device("set", "<device> <key>=<value>...", "Set keys of a device", "root size=10GiB", 3, -1,
+	cmd := o.subcommand("set", "<device> <key>=<value>...", "Set keys of a device", "root size=10GiB", 3, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			values, err := o.app.ReadKeyValues(args[1:])
 			if err != nil {
 				return err
 			}
-			return o.change(ctx, c, name, func(devices *ownedDevices) error { return o.setDevice(devices, args[0], values) })
+			return o.update(ctx, c, name, func(devices *deviceSet) error { return o.setDevice(devices, args[0], values) })
 		})
 	cmd.Long = "Set keys of a device.\n\nAn empty value unsets a key; the value - is read from stdin."
 	return cmd
 }
 
 func (o *Owner) unsetCommand() *cobra.Command {
-	cmd := o.device("unset", "<device> <key>", "Unset a key of a device", "root size", 3, 3,
+	cmd := o.subcommand("unset", "<device> <key>", "Unset a key of a device", "root size", 3, 3,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
-			return o.change(ctx, c, name, func(devices *ownedDevices) error {
+			return o.update(ctx, c, name, func(devices *deviceSet) error {
 				return o.setDevice(devices, args[0], map[string]string{args[1]: ""})
 			})
 		})
@@ -238,10 +238,10 @@ func (o *Owner) unsetCommand() *cobra.Command {
 }
 
 // setDevice sets keys of a device. Keys with an empty value are unset.
-func (o *Owner) setDevice(devices *ownedDevices, name string, values map[string]string) error {
-	device, ok := devices.own[name]
+func (o *Owner) setDevice(devices *deviceSet, name string, values map[string]string) error {
+	device, ok := devices.local[name]
 	if !ok {
-		return o.noDevice(devices, name, "Device from profile(s) cannot be modified for individual instance. Override device or modify profile instead")
+		return o.notOwnedError(devices, name, "Device from profile(s) cannot be modified for individual instance. Override device or modify profile instead")
 	}
 	for key, value := range values {
 		if value == "" {
@@ -254,15 +254,15 @@ func (o *Owner) setDevice(devices *ownedDevices, name string, values map[string]
 }
 
 func (o *Owner) removeCommand() *cobra.Command {
-	cmd := o.device("remove", "<device>...", "Remove devices from "+o.WithArticle, "eth0", 2, -1,
+	cmd := o.subcommand("remove", "<device>...", "Remove devices from "+o.WithArticle, "eth0", 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
-			err := o.change(ctx, c, name, func(devices *ownedDevices) error {
+			err := o.update(ctx, c, name, func(devices *deviceSet) error {
 				var errs []error
 				for _, device := range args {
-					if _, ok := devices.own[device]; !ok {
-						errs = append(errs, o.noDevice(devices, device, "Device from profile(s) cannot be removed from individual instance. Override device “"+device+"” or modify profile instead"))
+					if _, ok := devices.local[device]; !ok {
+						errs = append(errs, o.notOwnedError(devices, device, "Device from profile(s) cannot be removed from individual instance. Override device “"+device+"” or modify profile instead"))
 					}
-					delete(devices.own, device)
+					delete(devices.local, device)
 				}
 				return errors.Join(errs...)
 			})
@@ -277,21 +277,21 @@ func (o *Owner) removeCommand() *cobra.Command {
 
 // OverrideCommand copies a device of a profile to an instance, where it can be changed.
 func (o *Owner) OverrideCommand() *cobra.Command {
-	cmd := o.device("override", "<device> [<key>=<value>...]", "Copy a device of a profile, and set keys of the copy", "root size=10GiB", 2, -1,
+	cmd := o.subcommand("override", "<device> [<key>=<value>...]", "Copy a device of a profile, and set keys of the copy", "root size=10GiB", 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			values, err := cli.ParseKeyValues(cli.JoinKeyValues(args[1:]))
 			if err != nil {
 				return err
 			}
-			err = o.change(ctx, c, name, func(devices *ownedDevices) error {
-				if _, ok := devices.own[args[0]]; ok {
-					return o.deviceTaken()
+			err = o.update(ctx, c, name, func(devices *deviceSet) error {
+				if _, ok := devices.local[args[0]]; ok {
+					return o.existsError()
 				}
 				inherited, ok := devices.inherited[args[0]]
 				if !ok {
 					return api.Errorf(api.NotFound, "The profile device doesn't exist").WithHint("see incus config show %s --expanded", name)
 				}
-				devices.own[args[0]] = maps.Clone(inherited)
+				devices.local[args[0]] = maps.Clone(inherited)
 				return o.setDevice(devices, args[0], values)
 			})
 			if err == nil {
@@ -307,7 +307,7 @@ func (o *Owner) OverrideCommand() *cobra.Command {
 func InstanceOwner(a *cli.App) *Owner {
 	return &Owner{
 		app: a, path: "config device", Noun: "instance", WithArticle: "an instance", ExampleName: "web1", Names: cli.InstanceNames,
-		read: func(ctx context.Context, c *client.Client, name string) (*ownedDevices, error) {
+		read: func(ctx context.Context, c *client.Client, name string) (*deviceSet, error) {
 			instance, etag, err := c.Instance(ctx, name)
 			if err != nil {
 				return nil, err
@@ -315,8 +315,8 @@ func InstanceOwner(a *cli.App) *Owner {
 			if instance.Devices == nil {
 				instance.Devices = map[string]api.ConfigMap{}
 			}
-			return &ownedDevices{
-				own: instance.Devices, inherited: instance.ExpandedDevices,
+			return &deviceSet{
+				local: instance.Devices, inherited: instance.ExpandedDevices,
 				save: func() error { return instanceops.Put(ctx, a, c, name, instance.InstancePut, etag) },
 			}, nil
 		},

@@ -17,9 +17,9 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// dialogue asks the questions of "incus admin init", with the texts of the Incus documentation. It changes nothing.
+// Dialogue asks the questions of "incus admin init", with the texts of the Incus documentation. It changes nothing.
 // Its result is a preseed, which is applied after the last answer.
-type dialogue struct {
+type Dialogue struct {
 	*prompt.Prompter
 	app    *cli.App
 	client *client.Client
@@ -27,8 +27,8 @@ type dialogue struct {
 }
 
 // New returns a dialogue about server, which c is connected to.
-func New(a *cli.App, p *prompt.Prompter, c *client.Client, server *api.Server) *dialogue {
-	return &dialogue{Prompter: p, app: a, client: c, server: server}
+func New(a *cli.App, p *prompt.Prompter, c *client.Client, server *api.Server) *Dialogue {
+	return &Dialogue{Prompter: p, app: a, client: c, server: server}
 }
 
 // Run asks all questions of the dialogue.
@@ -40,12 +40,12 @@ func Run(ctx context.Context, a *cli.App, c *client.Client, server *api.Server) 
 	}
 	p := &preseed.Preseed{}
 	if clustering {
-		if p, err = d.cluster(ctx); err != nil {
+		if p, err = d.askCluster(ctx); err != nil {
 			return nil, err
 		}
 	}
 	if !p.Joins() {
-		if err := d.machine(ctx, p, clustering); err != nil {
+		if err := d.askServer(ctx, p, clustering); err != nil {
 			return nil, err
 		}
 	}
@@ -59,8 +59,8 @@ func Run(ctx context.Context, a *cli.App, c *client.Client, server *api.Server) 
 	return p, err
 }
 
-// cluster asks whether to form a cluster or to join one, and then for the necessary values.
-func (d *dialogue) cluster(ctx context.Context) (*preseed.Preseed, error) {
+// askCluster asks whether to form a cluster or to join one, and then for the necessary values.
+func (d *Dialogue) askCluster(ctx context.Context) (*preseed.Preseed, error) {
 	if d.server.Environment.ServerClustered {
 		return nil, cli.Errorf(api.AlreadyClustered, "This server is already clustered, as %q", d.server.Environment.ServerName)
 	}
@@ -73,13 +73,13 @@ func (d *dialogue) cluster(ctx context.Context) (*preseed.Preseed, error) {
 		return nil, err
 	}
 	if joining {
-		return d.join(ctx, address)
+		return d.askJoin(ctx, address)
 	}
-	return d.bootstrap(ctx, address)
+	return d.askBootstrap(ctx, address)
 }
 
 // AskAddress asks for the address of this server and returns it with a port.
-func (d *dialogue) AskAddress(ctx context.Context) (string, error) {
+func (d *Dialogue) AskAddress(ctx context.Context) (string, error) {
 	var current, fallback string
 	if addresses := d.server.Environment.Addresses; len(addresses) > 0 {
 		current = addresses[0]
@@ -104,14 +104,14 @@ func (d *dialogue) AskAddress(ctx context.Context) (string, error) {
 }
 
 // AskMemberName asks for this server's name in the cluster.
-func (d *dialogue) AskMemberName(ctx context.Context) (string, error) {
+func (d *Dialogue) AskMemberName(ctx context.Context) (string, error) {
 	fallback := d.server.Environment.ServerName
 	question := "What member name should be used to identify this server in the cluster? [default=" + fallback + "]: "
 	return d.Text(ctx, question, fallback, api.ValidateMemberName)
 }
 
-// bootstrap asks for the values for the first member of a cluster.
-func (d *dialogue) bootstrap(ctx context.Context, address string) (*preseed.Preseed, error) {
+// askBootstrap asks for the values for the first member of a cluster.
+func (d *Dialogue) askBootstrap(ctx context.Context, address string) (*preseed.Preseed, error) {
 	name, err := d.AskMemberName(ctx)
 	if err != nil {
 		return nil, err
@@ -125,13 +125,13 @@ func (d *dialogue) bootstrap(ctx context.Context, address string) (*preseed.Pres
 	if err != nil || !byPassword {
 		return p, err
 	}
-	password, err := d.newPassword(ctx)
+	password, err := d.askNewPassword(ctx)
 	p.Config["core.trust_password"] = password
 	return p, err
 }
 
-// newPassword asks for a password twice, until both answers are the same.
-func (d *dialogue) newPassword(ctx context.Context) (string, error) {
+// askNewPassword asks for a password twice, until both answers are the same.
+func (d *Dialogue) askNewPassword(ctx context.Context) (string, error) {
 	for {
 		password, err := d.Secret(ctx, "Trust password for new clients: ")
 		if err != nil {
@@ -151,10 +151,10 @@ func (d *dialogue) newPassword(ctx context.Context) (string, error) {
 	}
 }
 
-// join asks for the values that a joining server needs. It asks the cluster for problems before it asks whether the
+// askJoin asks for the values that a joining server needs. It asks the cluster for problems before it asks whether the
 // data may be lost, so that nobody agrees to that in vain. It does not claim the token.
-func (d *dialogue) join(ctx context.Context, address string) (*preseed.Preseed, error) {
-	token, err := d.token(ctx)
+func (d *Dialogue) askJoin(ctx context.Context, address string) (*preseed.Preseed, error) {
+	token, err := d.askToken(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -162,9 +162,9 @@ func (d *dialogue) join(ctx context.Context, address string) (*preseed.Preseed, 
 	p.Cluster.Enabled, p.Cluster.ServerAddress = true, address
 	var report *api.JoinReport
 	if token != nil {
-		report, err = d.byToken(ctx, p)
+		report, err = d.joinByToken(ctx, p)
 	} else {
-		report, err = d.byPassword(ctx, p)
+		report, err = d.joinByPassword(ctx, p)
 	}
 	if err != nil {
 		return nil, err
@@ -173,20 +173,20 @@ func (d *dialogue) join(ctx context.Context, address string) (*preseed.Preseed, 
 }
 
 // ConfirmJoin asks whether this server's data may be lost, and for the member-specific keys.
-func (d *dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *api.JoinReport) error {
-	lose, err := d.YesNo(ctx, "All existing data is lost when joining a cluster, continue? (yes/no) [default=no] ", false)
+func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *api.JoinReport) error {
+	confirmed, err := d.YesNo(ctx, "All existing data is lost when joining a cluster, continue? (yes/no) [default=no] ", false)
 	if err != nil {
 		return err
 	}
-	if !lose {
+	if !confirmed {
 		return errors.New("User aborted configuration")
 	}
-	p.Cluster.MemberConfig, err = d.memberConfig(ctx, report.MemberConfig)
+	p.Cluster.MemberConfig, err = d.askMemberConfig(ctx, report.MemberConfig)
 	return err
 }
 
-// byToken finds the cluster that the token names.
-func (d *dialogue) byToken(ctx context.Context, p *preseed.Preseed) (*api.JoinReport, error) {
+// joinByToken finds the cluster that the token names.
+func (d *Dialogue) joinByToken(ctx context.Context, p *preseed.Preseed) (*api.JoinReport, error) {
 	member, certificate, err := d.app.FindMember(ctx, p.Token)
 	if err != nil {
 		return nil, err
@@ -195,9 +195,9 @@ func (d *dialogue) byToken(ctx context.Context, p *preseed.Preseed) (*api.JoinRe
 	return d.Preflight(ctx, p, member, certificate)
 }
 
-// byPassword asks for the cluster's address, lets the user check the cluster's fingerprint, and asks for the
+// joinByPassword asks for the cluster's address, lets the user check the cluster's fingerprint, and asks for the
 // password.
-func (d *dialogue) byPassword(ctx context.Context, p *preseed.Preseed) (*api.JoinReport, error) {
+func (d *Dialogue) joinByPassword(ctx context.Context, p *preseed.Preseed) (*api.JoinReport, error) {
 	name, err := d.AskMemberName(ctx)
 	if err != nil {
 		return nil, err
@@ -214,33 +214,33 @@ func (d *dialogue) byPassword(ctx context.Context, p *preseed.Preseed) (*api.Joi
 	if err != nil {
 		return nil, err
 	}
-	if err := d.recognize(ctx, client.Fingerprint(certificate)); err != nil {
+	if err := d.confirmFingerprint(ctx, client.Fingerprint(certificate)); err != nil {
 		return nil, err
 	}
-	for try := 1; ; try++ {
+	for attempt := 1; ; attempt++ {
 		password, err := d.Secret(ctx, "Cluster trust password: ")
 		switch {
 		case err != nil:
 			return nil, err
 		case password == "":
 			d.PrintInvalid(errors.New("Without a password or a join token no server joins"))
-			try--
+			attempt--
 			continue
 		}
 		p.Cluster.ClusterPassword = password
 		report, err := d.Preflight(ctx, p, client.CanonicalAddress(member), certificate)
-		if !errors.Is(err, api.PasswordWrong) || try == passwordTries {
+		if !errors.Is(err, api.PasswordWrong) || attempt == maxPasswordAttempts {
 			return report, err
 		}
 		d.PrintInvalid(err)
 	}
 }
 
-// passwordTries is how often the user may enter the password. The cluster has a limit of its own.
-const passwordTries = 3
+// maxPasswordAttempts is how often the user may enter the password. The cluster has a limit of its own.
+const maxPasswordAttempts = 3
 
-// recognize shows the fingerprint and asks whether it is the right one.
-func (d *dialogue) recognize(ctx context.Context, fingerprint string) error {
+// confirmFingerprint shows the fingerprint and asks whether it is the right one.
+func (d *Dialogue) confirmFingerprint(ctx context.Context, fingerprint string) error {
 	fmt.Fprintf(d.Out, "Cluster fingerprint: %s\n", fingerprint)
 	fmt.Fprintln(d.Out, `You can validate this fingerprint by running "incus info" locally on an existing cluster member.`)
 	for {
@@ -260,7 +260,7 @@ func (d *dialogue) recognize(ctx context.Context, fingerprint string) error {
 }
 
 // Preflight asks the member what would keep this server from joining, and which keys it must give.
-func (d *dialogue) Preflight(ctx context.Context, p *preseed.Preseed, member string, certificate *x509.Certificate) (*api.JoinReport, error) {
+func (d *Dialogue) Preflight(ctx context.Context, p *preseed.Preseed, member string, certificate *x509.Certificate) (*api.JoinReport, error) {
 	p.Cluster.ClusterAddress, p.Cluster.ClusterCertificate = member, cli.EncodeCertificate(certificate)
 	report, err := d.app.Preflight(ctx, member, certificate, api.JoinRequest{
 		Token: p.Cluster.ClusterToken, Password: api.Secret(p.Cluster.ClusterPassword), Name: p.Cluster.ServerName,
@@ -281,8 +281,8 @@ func (d *dialogue) Preflight(ctx context.Context, p *preseed.Preseed, member str
 	return nil, cli.Errorf(api.JoinRefused, "The cluster refuses this server for the %d reasons above", len(report.Problems))
 }
 
-// memberConfig asks for the value of each member-specific key.
-func (d *dialogue) memberConfig(ctx context.Context, keys []api.ClusterMemberConfigKey) ([]api.ClusterMemberConfigKey, error) {
+// askMemberConfig asks for the value of each member-specific key.
+func (d *Dialogue) askMemberConfig(ctx context.Context, keys []api.ClusterMemberConfigKey) ([]api.ClusterMemberConfigKey, error) {
 	var given []api.ClusterMemberConfigKey
 	for _, key := range keys {
 		value, err := d.Line(ctx, "Choose "+key.Description+": ")
@@ -295,9 +295,9 @@ func (d *dialogue) memberConfig(ctx context.Context, keys []api.ClusterMemberCon
 	return given, nil
 }
 
-// token asks for a join token; it returns nil if there is none. The user may also enter the token itself as the first
+// askToken asks for a join token; it returns nil if there is none. The user may also enter the token itself as the first
 // answer, as in the dialogue of Incus 7.3.
-func (d *dialogue) token(ctx context.Context) (*api.ClusterMemberJoinToken, error) {
+func (d *Dialogue) askToken(ctx context.Context) (*api.ClusterMemberJoinToken, error) {
 	for {
 		text, err := d.Line(ctx, "Do you have a join token? (yes/no/[token]) [default=no]: ")
 		if err != nil {
@@ -308,7 +308,7 @@ func (d *dialogue) token(ctx context.Context) (*api.ClusterMemberJoinToken, erro
 		case isAnswer && !yes:
 			return nil, nil
 		case isAnswer:
-			return d.tokenText(ctx)
+			return d.readToken(ctx)
 		}
 		token, err := api.ParseJoinToken(text)
 		if err == nil {
@@ -318,8 +318,8 @@ func (d *dialogue) token(ctx context.Context) (*api.ClusterMemberJoinToken, erro
 	}
 }
 
-// tokenText asks until the answer is a token.
-func (d *dialogue) tokenText(ctx context.Context) (*api.ClusterMemberJoinToken, error) {
+// readToken asks until the answer is a token.
+func (d *Dialogue) readToken(ctx context.Context) (*api.ClusterMemberJoinToken, error) {
 	var token *api.ClusterMemberJoinToken
 	_, err := d.Text(ctx, "Please provide join token: ", "", func(text string) (err error) {
 		token, err = api.ParseJoinToken(text)

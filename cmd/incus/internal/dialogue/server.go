@@ -19,9 +19,9 @@ import (
 
 const gibibyte = 1 << 30
 
-// machine asks how to set up a server that does not join a cluster: its storage, its network, and the address at
+// askServer asks how to set up a server that does not join a cluster: its storage, its network, and the address at
 // which it is reached.
-func (d *dialogue) machine(ctx context.Context, p *preseed.Preseed, clustered bool) error {
+func (d *Dialogue) askServer(ctx context.Context, p *preseed.Preseed, clustered bool) error {
 	root, err := d.AskStorage(ctx, p, clustered)
 	if err != nil {
 		return err
@@ -32,7 +32,7 @@ func (d *dialogue) machine(ctx context.Context, p *preseed.Preseed, clustered bo
 	}
 	p.AddDevices(root, nic)
 	if !clustered {
-		if err := d.listen(ctx, p); err != nil {
+		if err := d.askListenAddress(ctx, p); err != nil {
 			return err
 		}
 	}
@@ -45,17 +45,17 @@ func (d *dialogue) machine(ctx context.Context, p *preseed.Preseed, clustered bo
 }
 
 // AskStorage asks for storage pools. It returns the pool for root disks.
-func (d *dialogue) AskStorage(ctx context.Context, p *preseed.Preseed, clustered bool) (root string, err error) {
+func (d *Dialogue) AskStorage(ctx context.Context, p *preseed.Preseed, clustered bool) (root string, err error) {
 	if !clustered {
 		yes, err := d.YesNo(ctx, "Do you want to configure a new storage pool? (yes/no) [default=yes]: ", true)
 		if err != nil || !yes {
 			return "", err
 		}
-		name, err := d.Text(ctx, "Name of the new storage pool [default=default]: ", "default", func(name string) error { return d.isNewPool(ctx, name) })
+		name, err := d.Text(ctx, "Name of the new storage pool [default=default]: ", "default", func(name string) error { return d.validatePoolName(ctx, name) })
 		if err != nil {
 			return "", err
 		}
-		return name, d.pool(ctx, p, name, false)
+		return name, d.askPool(ctx, p, name, false)
 	}
 	for _, kind := range []struct {
 		name, fallback string
@@ -70,10 +70,10 @@ func (d *dialogue) AskStorage(ctx context.Context, p *preseed.Preseed, clustered
 			continue
 		}
 		if len(d.backends(kind.remote)) == 0 {
-			fmt.Fprintf(d.Err, "No storage backends available for a %s storage pool on this machine\n", kind.name)
+			fmt.Fprintf(d.ErrOut, "No storage backends available for a %s storage pool on this machine\n", kind.name)
 			continue
 		}
-		if err := d.pool(ctx, p, kind.name, kind.remote); err != nil {
+		if err := d.askPool(ctx, p, kind.name, kind.remote); err != nil {
 			return "", err
 		}
 		if root == "" {
@@ -83,21 +83,21 @@ func (d *dialogue) AskStorage(ctx context.Context, p *preseed.Preseed, clustered
 	return root, nil
 }
 
-// isNewPool refuses the name of an existing pool.
-func (d *dialogue) isNewPool(ctx context.Context, name string) error {
+// validatePoolName refuses the name of an existing pool.
+func (d *Dialogue) validatePoolName(ctx context.Context, name string) error {
 	if err := api.ValidateName(name); err != nil {
 		return err
 	}
 	_, _, err := d.client.StoragePool(ctx, name)
-	return isNew("storage pool", name, err)
+	return requireAbsent("storage pool", name, err)
 }
 
-// isNew refuses the name of an existing object. err is the result of reading that object. If the daemon does not know
-// whether it exists, isNew returns an error that ends the dialogue.
-func isNew(what, name string, err error) error {
+// requireAbsent refuses the name of an existing object. err is the result of reading that object. If the daemon does not know
+// whether it exists, requireAbsent returns an error that ends the dialogue.
+func requireAbsent(noun, name string, err error) error {
 	switch {
 	case err == nil:
-		return fmt.Errorf("The requested %s %q already exists. Please choose another name.", what, name)
+		return fmt.Errorf("The requested %s %q already exists. Please choose another name.", noun, name)
 	case errors.Is(err, api.NotFound):
 		return nil
 	}
@@ -105,7 +105,7 @@ func isNew(what, name string, err error) error {
 }
 
 // backends returns the drivers that work on the server's machine.
-func (d *dialogue) backends(remote bool) []string {
+func (d *Dialogue) backends(remote bool) []string {
 	var names []string
 	for _, driver := range d.server.Environment.StorageSupportedDrivers {
 		if driver.Remote == remote {
@@ -117,7 +117,7 @@ func (d *dialogue) backends(remote bool) []string {
 }
 
 // stateDir returns the state directory of the server, which is on this machine.
-func (d *dialogue) stateDir() string { return d.app.StateDir() }
+func (d *Dialogue) stateDir() string { return d.app.StateDir() }
 
 // DefaultDriver returns the driver that is suggested first.
 func DefaultDriver(a *cli.App, names []string) string {
@@ -135,8 +135,8 @@ func DefaultDriver(a *cli.App, names []string) string {
 	return names[0]
 }
 
-// pool asks how to make a new pool.
-func (d *dialogue) pool(ctx context.Context, p *preseed.Preseed, name string, remote bool) error {
+// askPool asks how to make a new pool.
+func (d *Dialogue) askPool(ctx context.Context, p *preseed.Preseed, name string, remote bool) error {
 	backends := d.backends(remote)
 	if len(backends) == 0 {
 		return cli.Errorf(api.DriverUnavailable, "No storage backends available")
@@ -156,7 +156,7 @@ func (d *dialogue) pool(ctx context.Context, p *preseed.Preseed, name string, re
 			return err
 		}
 	}
-	config, err := d.poolConfig(ctx, name, driver)
+	config, err := d.askPoolConfig(ctx, name, driver)
 	if err != nil {
 		return err
 	}
@@ -164,12 +164,12 @@ func (d *dialogue) pool(ctx context.Context, p *preseed.Preseed, name string, re
 	return nil
 }
 
-func (d *dialogue) poolConfig(ctx context.Context, name, driver string) (api.ConfigMap, error) {
+func (d *Dialogue) askPoolConfig(ctx context.Context, name, driver string) (api.ConfigMap, error) {
 	config := api.ConfigMap{}
-	place := filepath.Join(d.stateDir(), "storage-pools", name)
+	defaultPath := filepath.Join(d.stateDir(), "storage-pools", name)
 	if driver == "dir" {
-		source, err := d.Line(ctx, "Where should this storage pool store its data? [default="+place+"]: ")
-		if source != "" && source != place {
+		source, err := d.Line(ctx, "Where should this storage pool store its data? [default="+defaultPath+"]: ")
+		if source != "" && source != defaultPath {
 			config["source"] = source
 		}
 		return config, err
@@ -177,22 +177,22 @@ func (d *dialogue) poolConfig(ctx context.Context, name, driver string) (api.Con
 	if kind, _ := d.app.Statfs(d.stateDir()); driver == "btrfs" && kind == "btrfs" {
 		yes, err := d.YesNo(ctx, "Would you like to create a new btrfs subvolume under "+d.stateDir()+"? (yes/no) [default=yes]: ", true)
 		if err != nil || yes {
-			config["source"] = place
+			config["source"] = defaultPath
 			return config, err
 		}
 	}
-	return config, d.poolSource(ctx, config, driver)
+	return config, d.askPoolSource(ctx, config, driver)
 }
 
-// poolSource asks for a device, a file, or an existing pool.
-func (d *dialogue) poolSource(ctx context.Context, config api.ConfigMap, driver string) error {
+// askPoolSource asks for a device, a file, or an existing pool.
+func (d *Dialogue) askPoolSource(ctx context.Context, config api.ConfigMap, driver string) error {
 	upper := strings.ToUpper(driver)
-	fresh, err := d.YesNo(ctx, "Create a new "+upper+" pool? (yes/no) [default=yes]: ", true)
+	create, err := d.YesNo(ctx, "Create a new "+upper+" pool? (yes/no) [default=yes]: ", true)
 	if err != nil {
 		return err
 	}
-	if !fresh {
-		config["source"], err = d.Text(ctx, "Name of the existing "+upper+" pool or dataset: ", "", notEmpty)
+	if !create {
+		config["source"], err = d.Text(ctx, "Name of the existing "+upper+" pool or dataset: ", "", requireAnswer)
 		return err
 	}
 	device, err := d.YesNo(ctx, "Would you like to use an existing empty block device (e.g. a disk or partition)? (yes/no) [default=no]: ", false)
@@ -200,25 +200,25 @@ func (d *dialogue) poolSource(ctx context.Context, config api.ConfigMap, driver 
 		return err
 	}
 	if device {
-		config["source"], err = d.Text(ctx, "Path to the existing block device: ", "", notEmpty)
+		config["source"], err = d.Text(ctx, "Path to the existing block device: ", "", requireAnswer)
 		return err
 	}
 	_, free := d.app.Statfs(d.stateDir())
 	fallback := min(max(free/5/gibibyte, 5), 30)
 	question := fmt.Sprintf("Size in GiB of the new loop device (1GiB minimum) [default=%dGiB]: ", fallback)
-	size, err := d.Text(ctx, question, strconv.FormatUint(fallback, 10), checkGiB)
+	size, err := d.Text(ctx, question, strconv.FormatUint(fallback, 10), validateGiB)
 	config["size"] = strings.TrimSuffix(size, "GiB") + "GiB"
 	return err
 }
 
-func notEmpty(text string) error {
+func requireAnswer(text string) error {
 	if text == "" {
 		return errors.New("An answer is needed")
 	}
 	return nil
 }
 
-func checkGiB(text string) error {
+func validateGiB(text string) error {
 	if n, err := strconv.ParseUint(strings.TrimSuffix(text, "GiB"), 10, 32); err != nil || n < 1 {
 		return errors.New("The minimum size is 1GiB; give a whole number")
 	}
@@ -226,14 +226,14 @@ func checkGiB(text string) error {
 }
 
 // AskNetwork asks for a new bridge or an existing network. It returns the network device for the default profile.
-func (d *dialogue) AskNetwork(ctx context.Context, p *preseed.Preseed, clustered bool) (api.ConfigMap, error) {
+func (d *Dialogue) AskNetwork(ctx context.Context, p *preseed.Preseed, clustered bool) (api.ConfigMap, error) {
 	if !clustered {
 		yes, err := d.YesNo(ctx, "Would you like to create a new local network bridge? (yes/no) [default=yes]: ", true)
 		if err != nil {
 			return nil, err
 		}
 		if yes {
-			return d.bridge(ctx, p)
+			return d.askBridge(ctx, p)
 		}
 	}
 	yes, err := d.YesNo(ctx, "Would you like to configure Incus to use an existing bridge or host interface? (yes/no) [default=no]: ", false)
@@ -242,7 +242,7 @@ func (d *dialogue) AskNetwork(ctx context.Context, p *preseed.Preseed, clustered
 	}
 	var found *api.Network
 	_, err = d.Text(ctx, "Name of the existing bridge or host interface: ", "", func(name string) (err error) {
-		if err := notEmpty(name); err != nil {
+		if err := requireAnswer(name); err != nil {
 			return err
 		}
 		found, _, err = d.client.Network(ctx, name)
@@ -260,21 +260,21 @@ func (d *dialogue) AskNetwork(ctx context.Context, p *preseed.Preseed, clustered
 	return device.FirstNIC(found), nil
 }
 
-// bridge asks for a new bridge.
-func (d *dialogue) bridge(ctx context.Context, p *preseed.Preseed) (api.ConfigMap, error) {
+// askBridge asks for a new bridge.
+func (d *Dialogue) askBridge(ctx context.Context, p *preseed.Preseed) (api.ConfigMap, error) {
 	name, err := d.Text(ctx, "What should the new bridge be called? [default=incusbr0]: ", "incusbr0", func(name string) error {
-		if err := checkBridgeName(name); err != nil {
+		if err := validateBridgeName(name); err != nil {
 			return err
 		}
 		_, _, err := d.client.Network(ctx, name)
-		return isNew("network bridge", name, err)
+		return requireAbsent("network bridge", name, err)
 	})
 	if err != nil {
 		return nil, err
 	}
 	config := api.ConfigMap{}
 	for _, family := range []string{"4", "6"} {
-		if err := d.subnet(ctx, config, family); err != nil {
+		if err := d.askSubnet(ctx, config, family); err != nil {
 			return nil, err
 		}
 	}
@@ -282,16 +282,16 @@ func (d *dialogue) bridge(ctx context.Context, p *preseed.Preseed) (api.ConfigMa
 	return device.FirstNIC(&api.Network{Name: name, Managed: true}), nil
 }
 
-// checkBridgeName refuses a name that the kernel would refuse.
-func checkBridgeName(name string) error {
+// validateBridgeName refuses a name that the kernel would refuse.
+func validateBridgeName(name string) error {
 	if len(name) < 2 || len(name) > 15 {
 		return errors.New("The name of a bridge has 2 to 15 characters")
 	}
 	return api.ValidateName(name)
 }
 
-// subnet asks for a bridge's address in one family.
-func (d *dialogue) subnet(ctx context.Context, config api.ConfigMap, family string) error {
+// askSubnet asks for a bridge's address in one family.
+func (d *Dialogue) askSubnet(ctx context.Context, config api.ConfigMap, family string) error {
 	key := "ipv" + family
 	question := "What IPv" + family + " address should be used? (CIDR subnet notation, “auto” or “none”) [default=auto]: "
 	address, err := d.Text(ctx, question, "auto", func(text string) error {
@@ -316,8 +316,8 @@ func (d *dialogue) subnet(ctx context.Context, config api.ConfigMap, family stri
 	return err
 }
 
-// listen asks whether the server should be reachable over the network.
-func (d *dialogue) listen(ctx context.Context, p *preseed.Preseed) error {
+// askListenAddress asks whether the server should be reachable over the network.
+func (d *Dialogue) askListenAddress(ctx context.Context, p *preseed.Preseed) error {
 	yes, err := d.YesNo(ctx, "Would you like the server to be available over the network? (yes/no) [default=no]: ", false)
 	if err != nil || !yes {
 		return err

@@ -35,7 +35,7 @@ func Read[T any](data []byte) (T, *Document, error) {
 	text = withoutFence(text)
 	object, doc, err := read[T](text)
 	if err != nil {
-		if again := repaired(text); again != text {
+		if again := repair(text); again != text {
 			return read[T](again)
 		}
 	}
@@ -46,7 +46,7 @@ func read[T any](text string) (object T, doc *Document, err error) {
 	if doc, err = parse(text); err != nil || doc.Empty() {
 		return object, doc, err
 	}
-	if doc.Notes, err = fit(doc.root, reflect.TypeFor[T]()); err != nil {
+	if doc.Notes, err = conform(doc.root, reflect.TypeFor[T]()); err != nil {
 		return object, doc, err
 	}
 	if err := doc.root.Decode(&object); err != nil {

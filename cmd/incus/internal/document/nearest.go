@@ -7,14 +7,14 @@ import "strings"
 func Nearest(word string, known []string) string {
 	best, least := "", len([]rune(word))/3+1
 	for _, candidate := range known {
-		if d := distance(plain(word), plain(candidate)); d < least || d == 0 {
+		if d := distance(normalizeKey(word), normalizeKey(candidate)); d < least || d == 0 {
 			best, least = candidate, d
 		}
 	}
 	return best
 }
 
-func plain(word string) string {
+func normalizeKey(word string) string {
 	const fullWidth, ascii = '！', '!' // East Asian keyboards have the letters in two widths
 	return strings.ToLower(strings.Map(func(r rune) rune {
 		switch {

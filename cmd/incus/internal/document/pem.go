@@ -38,7 +38,7 @@ var pemBlock = regexp.MustCompile(`-----BEGIN ([A-Z0-9 ]+)-----([^-]*)-----END (
 // returns these. It takes DER, too, and PEM whose lines are indented, joined, or written as \n.
 func PEM(data []byte, wanted string) (string, error) {
 	if kind := derType(data); kind != "" {
-		return encoded(kind, data), nil
+		return encodePEM(kind, data), nil
 	}
 	text, err := Text(data)
 	if err != nil {
@@ -47,7 +47,7 @@ func PEM(data []byte, wanted string) (string, error) {
 	text = strings.ReplaceAll(text, `\n`, "\n")
 	var found, others strings.Builder
 	for _, block := range pemBlock.FindAllStringSubmatch(text, -1) {
-		lines, err := restored(block)
+		lines, err := restoreBlock(block)
 		if err != nil {
 			return "", err
 		}
@@ -62,7 +62,7 @@ func PEM(data []byte, wanted string) (string, error) {
 	}
 	der, err := fromBase64(text)
 	if kind := derType(der); err == nil && kind != "" {
-		return encoded(kind, der), nil
+		return encodePEM(kind, der), nil
 	}
 	if strings.Contains(text, "-----BEGIN ") {
 		return "", errors.New(`it is not whole: the line "-----END …-----" is missing`)
@@ -70,8 +70,8 @@ func PEM(data []byte, wanted string) (string, error) {
 	return "", errors.New(`it is not PEM, which begins with a line "-----BEGIN …-----"`)
 }
 
-// restored gives a block the lines that it should have.
-func restored(block []string) (string, error) {
+// restoreBlock gives a block the lines that it should have.
+func restoreBlock(block []string) (string, error) {
 	kind, body := block[1], block[2]
 	if strings.Contains(body, ":") { // the headers of a locked key, whose lines count
 		return block[0] + "\n", nil
@@ -80,7 +80,7 @@ func restored(block []string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("the %s in it is damaged (%w): copy it again", strings.ToLower(kind), err)
 	}
-	return encoded(kind, der), nil
+	return encodePEM(kind, der), nil
 }
 
 // derType returns what kind of PEM block data would be, or "" if it is neither a certificate nor a key.
@@ -100,7 +100,7 @@ func derType(data []byte) string {
 	return ""
 }
 
-func encoded(kind string, der []byte) string {
+func encodePEM(kind string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 

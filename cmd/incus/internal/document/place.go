@@ -10,18 +10,18 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// A place is where a value stands: under the key of another object, or in a list there.
-type place struct {
+// A location is where a value stands: under the key of another object, or in a list there.
+type location struct {
 	t      reflect.Type
 	key    string // "" at the top
 	inList bool
-	above  *place
+	parent *location
 }
 
-// under returns the place of a value with that key.
-func (p *place) under(key string) *place { return &place{key: key, above: p} }
+// child returns the place of a value with that key.
+func (p *location) child(key string) *location { return &location{key: key, parent: p} }
 
-func (p *place) name() string {
+func (p *location) name() string {
 	switch {
 	case p.key == "":
 		return "the file"
@@ -32,15 +32,15 @@ func (p *place) name() string {
 }
 
 // isFreeText reports whether a value is for people, so that any letters are meant.
-func (p *place) isFreeText() bool {
+func (p *location) isFreeText() bool {
 	prefix, _, _ := strings.Cut(p.key, ".")
 	return slices.Contains([]string{"description", "user", "environment", "image"}, prefix)
 }
 
-// top returns the place of the whole document.
-func (p *place) top() *place {
-	for p.above != nil {
-		p = p.above
+// root returns the place of the whole document.
+func (p *location) root() *location {
+	for p.parent != nil {
+		p = p.parent
 	}
 	return p
 }
@@ -56,11 +56,11 @@ func isConfigKey(key string) bool {
 }
 
 // misplaced says what may be wrong with a key that this object does not have.
-func (p *place) misplaced(key string, value *yaml.Node) string {
+func (p *location) misplaced(key string, value *yaml.Node) string {
 	fields := fieldsOf(p.t)
 	_, hasConfig := fields["config"]
 	_, hasDevices := fields["devices"]
-	_, topHasConfig := fieldsOf(p.top().t)["config"]
+	_, topHasConfig := fieldsOf(p.root().t)["config"]
 	near := Nearest(key, slices.Sorted(maps.Keys(fields)))
 	home := ""
 	switch {
@@ -84,15 +84,15 @@ func (p *place) misplaced(key string, value *yaml.Node) string {
 }
 
 // home finds the only other object that has the key: one above, or one of those below the top.
-func (p *place) home(key string) string {
-	for up := p.above; up != nil; up = up.above {
+func (p *location) home(key string) string {
+	for up := p.parent; up != nil; up = up.parent {
 		if up.t != nil && fieldsOf(up.t)[key] != nil {
 			return up.where()
 		}
 	}
 	var homes []string
-	for _, section := range slices.Sorted(maps.Keys(fieldsOf(p.top().t))) {
-		t := fieldsOf(p.top().t)[section]
+	for _, section := range slices.Sorted(maps.Keys(fieldsOf(p.root().t))) {
+		t := fieldsOf(p.root().t)[section]
 		for t.Kind() == reflect.Pointer {
 			t = t.Elem()
 		}
@@ -109,7 +109,7 @@ func (p *place) home(key string) string {
 	return homes[0]
 }
 
-func (p *place) where() string {
+func (p *location) where() string {
 	switch {
 	case p.key == "":
 		return "at the top"
@@ -121,11 +121,11 @@ func (p *place) where() string {
 
 // beside says where a key belongs that stands in a configuration, but is one of the objects around it; otherwise it
 // returns "".
-func (p *place) beside(key string, value *yaml.Node) string {
+func (p *location) beside(key string, value *yaml.Node) string {
 	if p.key != "config" || isConfigKey(key) {
 		return ""
 	}
-	if fieldsOf(p.above.t)[key] != nil && p.above.key != "" {
+	if fieldsOf(p.parent.t)[key] != nil && p.parent.key != "" {
 		return `beside "config", and not under it`
 	}
 	if value.Kind != yaml.ScalarNode {

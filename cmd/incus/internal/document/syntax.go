@@ -26,28 +26,28 @@ func explain(text string, err error) error {
 	for last > first && isBlank(lines[last-1]) {
 		last--
 	}
-	line, cause := culprit(lines[:last], first, message)
+	line, cause := findErrorLine(lines[:last], first, message)
 	if cause == "" {
 		return fmt.Errorf("line %d does not fit the lines above it (%s): look at its indentation", last, message)
 	}
 	return fmt.Errorf("line %d %s", line, cause)
 }
 
-// culprit finds the line that explains an error at the end of lines, and says what is wrong with it.
-func culprit(lines []string, first int, message string) (int, string) {
+// findErrorLine finds the line that explains an error at the end of lines, and says what is wrong with it.
+func findErrorLine(lines []string, first int, message string) (int, string) {
 	for i, line := range lines {
-		if cause := foreign(line); cause != "" {
+		if cause := foreignTextHint(line); cause != "" {
 			return i + 1, cause
 		}
 	}
 	for i := len(lines); i >= first; i-- {
-		if cause := causeOf(lines[i-1], message); cause != "" {
+		if cause := diagnose(lines[i-1], message); cause != "" {
 			return i, cause
 		}
 	}
 	// A line without a colon is read together with the next one, where the library finds out.
 	for i := len(lines); i >= max(1, len(lines)-1); i-- {
-		if cause := cutShort(lines[i-1]); cause != "" {
+		if cause := truncationHint(lines[i-1]); cause != "" {
 			return i, cause
 		}
 	}
@@ -122,8 +122,8 @@ var (
 	bullet      = regexp.MustCompile(`^ *([–—−•·*]) *[a-z_]+:`)
 )
 
-// cutShort says why a line is no key with a value, so that it seemed to go on in the next one.
-func cutShort(line string) string {
+// truncationHint says why a line is no key with a value, so that it seemed to go on in the next one.
+func truncationHint(line string) string {
 	text := strings.TrimSpace(strings.TrimLeft(line, " -"))
 	if found := bullet.FindStringSubmatch(line); found != nil {
 		return fmt.Sprintf(`begins with %s, which makes no list: write "- "`, found[1])
@@ -143,8 +143,8 @@ func cutShort(line string) string {
 // hereDocument is a command whose input stands below it.
 var hereDocument = regexp.MustCompile(`<<-?\s*['"]?\w+['"]?\s*$`)
 
-// foreign says why a line is no YAML at all.
-func foreign(line string) string {
+// foreignTextHint says why a line is no YAML at all.
+func foreignTextHint(line string) string {
 	switch {
 	case isBlank(line):
 		return ""
@@ -158,9 +158,9 @@ func foreign(line string) string {
 	return ""
 }
 
-// causeOf says what is wrong with a line, as far as that can be told without the others; otherwise it returns "".
+// diagnose says what is wrong with a line, as far as that can be told without the others; otherwise it returns "".
 // message is that of the YAML library.
-func causeOf(line, message string) string {
+func diagnose(line, message string) string {
 	if strings.Contains(indentOf(line), "\t") && (strings.Contains(message, "tab character") || strings.Contains(message, "cannot start any token")) {
 		return "is indented with a tab: YAML wants spaces"
 	}
@@ -181,7 +181,7 @@ func causeOf(line, message string) string {
 	case first == '[' && !strings.Contains(value, "]"), first == '{' && !strings.Contains(value, "}"):
 		return fmt.Sprintf("has a %c after %q that does not end", first, key+":")
 	case strings.ContainsRune("[{]}@`%*&!|>,?-", rune(first)):
-		return fmt.Sprintf("has %s: put a value that begins with %c into quotes", printable(public(key, value)), first)
+		return fmt.Sprintf("has %s: put a value that begins with %c into quotes", printable(redact(key, value)), first)
 	case strings.Contains(value, ": ") || strings.HasSuffix(value, ":"):
 		return fmt.Sprintf("has a second colon after %q: put the value into quotes", key+":")
 	}

@@ -13,7 +13,7 @@ import (
 // Text returns a file as UTF-8, with lines that end with \n. It knows UTF-16 and UTF-32 by their byte-order mark, and
 // UTF-16 without one by its zeros. It refuses other code pages, because nothing in a file says which one it is.
 func Text(data []byte) (string, error) {
-	text, err := decoded(data)
+	text, err := decodeText(data)
 	if err != nil {
 		return "", err
 	}
@@ -26,7 +26,7 @@ func Text(data []byte) (string, error) {
 	return text, nil
 }
 
-func decoded(data []byte) (string, error) {
+func decodeText(data []byte) (string, error) {
 	const badLength = "the file ends in the middle of a character: it is not whole"
 	switch order := byteOrder(data); {
 	case bytes.HasPrefix(data, []byte{0xFF, 0xFE, 0, 0}), bytes.HasPrefix(data, []byte{0, 0, 0xFE, 0xFF}):
@@ -85,7 +85,7 @@ func notUTF8(data []byte) error {
 		}
 		text := shown.String()
 		if key, value, isPair := strings.Cut(text, ": "); isPair {
-			text = key + ": " + public(key, value)
+			text = key + ": " + redact(key, value)
 		}
 		return fmt.Errorf("line %d is not UTF-8 (%s): save the file again, and choose UTF-8 as its encoding", i+1, printable(text))
 	}
@@ -106,8 +106,8 @@ func printable(line string) string {
 	return line
 }
 
-// public returns a value as errors may show it: without secrets, because errors are kept in logs.
-func public(key, value string) string {
+// redact returns a value as errors may show it: without secrets, because errors are kept in logs.
+func redact(key, value string) string {
 	for _, part := range []string{"pass", "token", "secret"} {
 		if strings.Contains(strings.ToLower(key), part) {
 			return "…"

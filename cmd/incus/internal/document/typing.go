@@ -31,9 +31,9 @@ func withoutFence(text string) string {
 
 func isFence(line string) bool { return strings.HasPrefix(strings.TrimSpace(line), "```") }
 
-// repaired changes what YAML refuses or takes for something else, but what can have only one meaning. It is tried on
+// repair changes what YAML refuses or takes for something else, but what can have only one meaning. It is tried on
 // texts that cannot be read without it.
-func repaired(text string) string { return withPlainSpaces(withoutSurrogates(text)) }
+func repair(text string) string { return withPlainSpaces(withoutSurrogates(text)) }
 
 // surrogates are a character in JSON that needs two escapes there. YAML does not know them.
 var surrogates = regexp.MustCompile(`(?i)\\u(d[89ab][0-9a-f]{2})\\u(d[c-f][0-9a-f]{2})`)
@@ -47,10 +47,10 @@ func withoutSurrogates(text string) string {
 }
 
 // structuralSpace is where YAML needs a space: in front of a key, and between a key and its value.
-var structuralSpace = regexp.MustCompile(`(?m)^[ \-` + oddSpaces + `]*(?:[^:\n]*:[` + oddSpaces + `]+)?`)
+var structuralSpace = regexp.MustCompile(`(?m)^[ \-` + unicodeSpaces + `]*(?:[^:\n]*:[` + unicodeSpaces + `]+)?`)
 
-// oddSpaces are what web pages and word processors have in place of a space, or beside one. YAML takes them for letters.
-const oddSpaces = `\x{A0}\x{2000}-\x{200B}\x{202F}\x{205F}\x{3000}\x{FEFF}`
+// unicodeSpaces are what web pages and word processors have in place of a space, or beside one. YAML takes them for letters.
+const unicodeSpaces = `\x{A0}\x{2000}-\x{200B}\x{202F}\x{205F}\x{3000}\x{FEFF}`
 
 // withPlainSpaces replaces odd spaces where YAML needs one, and removes those without a width.
 func withPlainSpaces(text string) string {
@@ -59,7 +59,7 @@ func withPlainSpaces(text string) string {
 			switch {
 			case r == '\u200B' || r == '\uFEFF':
 				return -1
-			case isOddSpace(r):
+			case isUnicodeSpace(r):
 				return ' '
 			}
 			return r
@@ -67,7 +67,7 @@ func withPlainSpaces(text string) string {
 	})
 }
 
-func isOddSpace(r rune) bool {
+func isUnicodeSpace(r rune) bool {
 	return r != '\u0085' && r > 0x7F && unicode.IsSpace(r) || r == '\u200B' || r == '\uFEFF'
 }
 

@@ -13,26 +13,26 @@ import (
 	"time"
 )
 
-// LinkTime is for how long the link can be used.
-const LinkTime = 10 * time.Minute
+// LinkLifetime is for how long the link can be used.
+const LinkLifetime = 10 * time.Minute
 
 const parameter = "auth_token"
 
 // A Gate passes on the requests of the browser that has used its link.
 type Gate struct {
-	next   http.Handler
-	page   string
-	token  string
-	until  time.Time
-	used   atomic.Bool
-	cookie http.Cookie
+	next    http.Handler
+	page    string
+	token   string
+	expires time.Time
+	used    atomic.Bool
+	cookie  http.Cookie
 }
 
 // New returns a gate before next, whose link leads to the path page.
 func New(next http.Handler, page string) *Gate {
 	// Browsers share cookies between the ports of a host, so each gate needs a name of its own.
 	cookie := http.Cookie{Name: "incus-" + rand.Text()[:8], Value: rand.Text(), Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode}
-	return &Gate{next: next, page: page, token: rand.Text(), until: time.Now().Add(LinkTime), cookie: cookie}
+	return &Gate{next: next, page: page, token: rand.Text(), expires: time.Now().Add(LinkLifetime), cookie: cookie}
 }
 
 // Link returns the path and query of the link.
@@ -41,14 +41,14 @@ func (g *Gate) Link() string { return g.page + "?" + parameter + "=" + g.token }
 // ServeHTTP implements http.Handler.
 func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	cookie, err := r.Cookie(g.cookie.Name)
-	known := err == nil && same(cookie.Value, g.cookie.Value)
+	known := err == nil && constantTimeEqual(cookie.Value, g.cookie.Value)
 	switch token := r.URL.Query().Get(parameter); {
 	case token != "" && (known || g.redeem(token)):
 		http.SetCookie(w, &g.cookie)
 		http.Redirect(w, r, g.page, http.StatusFound)
 	case !known:
 		http.Error(w, "A link works once, in one browser, and for ten minutes. Get a new one: incus webui", http.StatusUnauthorized)
-	case isForeign(r) && (r.Method != http.MethodGet || r.URL.Path != g.page):
+	case isCrossSite(r) && (r.Method != http.MethodGet || r.URL.Path != g.page):
 		http.Error(w, "Pages of other sites may not use this one.", http.StatusForbidden)
 	default:
 		r = r.Clone(r.Context())
@@ -59,13 +59,15 @@ func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (g *Gate) redeem(token string) bool {
-	return same(token, g.token) && time.Now().Before(g.until) && g.used.CompareAndSwap(false, true)
+	return constantTimeEqual(token, g.token) && time.Now().Before(g.expires) && g.used.CompareAndSwap(false, true)
 }
 
-// isForeign reports whether a page from elsewhere has caused a request, be it from another port of this machine.
-func isForeign(r *http.Request) bool {
+// isCrossSite reports whether a page from elsewhere has caused a request, be it from another port of this machine.
+func isCrossSite(r *http.Request) bool {
 	origin, site := r.Header.Get("Origin"), r.Header.Get("Sec-Fetch-Site")
 	return origin != "" && origin != "http://"+r.Host || site == "cross-site" || site == "same-site"
 }
 
-func same(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }
+func constantTimeEqual(a, b string) bool {
+	return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1
+}

@@ -48,7 +48,7 @@ func TestLinkLetsOneBrowserIn(t *testing.T) {
 func TestLinkExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := New(nil, "/ui/")
-		time.Sleep(LinkTime)
+		time.Sleep(LinkLifetime)
 		if code := ask(g, g.Link(), nil).StatusCode; code != 401 {
 			t.Errorf("got %d", code)
 		}

@@ -58,12 +58,12 @@ func SetState(ctx context.Context, a *cli.App, c *client.Client, name string, pu
 		return err
 	}
 	// What is refused at once has its reason in the message. What has run has a log.
-	hasRun := false
-	_, err = c.Wait(ctx, op, func(op *api.Operation) { hasRun = hasRun || !op.StatusCode.IsFinal() })
+	started := false
+	_, err = c.Wait(ctx, op, func(op *api.Operation) { started = started || !op.StatusCode.IsFinal() })
 	switch {
 	case errors.Is(err, context.Canceled):
 		return cli.InterruptedError(op)
-	case err != nil && hasRun && !errors.Is(err, api.BadRequest):
+	case err != nil && started && !errors.Is(err, api.BadRequest):
 		return fmt.Errorf("%w\nTry `incus info --show-log %s` for more info", err, name)
 	}
 	return err

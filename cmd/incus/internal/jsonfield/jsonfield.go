@@ -9,15 +9,15 @@ import (
 // Lookup returns the field of a struct, or of one embedded in it, with this name on the wire.
 func Lookup(v reflect.Value, key string) reflect.Value {
 	for _, field := range reflect.VisibleFields(v.Type()) {
-		if wireName(field) == key {
+		if jsonName(field) == key {
 			return v.FieldByIndex(field.Index)
 		}
 	}
 	return reflect.Value{}
 }
 
-// wireName returns the name of a field on the wire; "" for a struct that is embedded.
-func wireName(field reflect.StructField) string {
+// jsonName returns the name of a field on the wire; "" for a struct that is embedded.
+func jsonName(field reflect.StructField) string {
 	name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 	return name
 }
@@ -26,7 +26,7 @@ func wireName(field reflect.StructField) string {
 func Names(t reflect.Type) []string {
 	var names []string
 	for _, field := range reflect.VisibleFields(t) {
-		if name := wireName(field); name != "" {
+		if name := jsonName(field); name != "" {
 			names = append(names, name)
 		}
 	}

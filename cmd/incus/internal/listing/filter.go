@@ -13,8 +13,8 @@ import (
 type Filter struct {
 	// Expression is that of the API.
 	Expression string
-	// assumed are the keys that are no fields of such objects, and so are taken for keys of their configuration.
-	assumed []string
+	// configKeys are the keys that are no fields of such objects, and so are taken for keys of their configuration.
+	configKeys []string
 }
 
 // ParseFilter reads the filters of a list of T: the start of a name, or key=value. Commas may separate them. Of several
@@ -29,7 +29,7 @@ func ParseFilter[T any](args []string) Filter {
 	for _, arg := range SplitFilters(args) {
 		key, value, isPair := strings.Cut(arg, "=")
 		if !isPair {
-			names = append(names, beginning(arg))
+			names = append(names, prefixPattern(arg))
 			continue
 		}
 		first, _, _ := strings.Cut(key, ".")
@@ -40,13 +40,13 @@ func ParseFilter[T any](args []string) Filter {
 		case key == "state" && slices.Contains(fields, "status"):
 			key = "status"
 		default:
-			s.assumed = append(s.assumed, key)
+			s.configKeys = append(s.configKeys, key)
 			key = "config." + key
 		}
-		clauses = append(clauses, key+" eq "+filterValue(value))
+		clauses = append(clauses, key+" eq "+quoteValue(value))
 	}
 	if len(names) > 0 {
-		clauses = append([]string{name + " eq " + filterValue("("+strings.Join(names, "|")+")")}, clauses...)
+		clauses = append([]string{name + " eq " + quoteValue("("+strings.Join(names, "|")+")")}, clauses...)
 	}
 	s.Expression = strings.Join(clauses, " and ")
 	return s
@@ -70,8 +70,8 @@ func SplitFilters(args []string) []string {
 	return filters
 }
 
-// beginning returns a regular expression for names that begin with a word, or match it if it has ^ or $ itself.
-func beginning(word string) string {
+// prefixPattern returns a regular expression for names that begin with a word, or match it if it has ^ or $ itself.
+func prefixPattern(word string) string {
 	whole := word
 	if !strings.ContainsAny(word, "^$") {
 		whole = "^" + word + "$"
@@ -79,17 +79,17 @@ func beginning(word string) string {
 	return whole + "|^" + word + ".*"
 }
 
-// filterValue returns a value as it stands in an expression.
-func filterValue(value string) string {
+// quoteValue returns a value as it stands in an expression.
+func quoteValue(value string) string {
 	if strings.ContainsAny(value, " \t") || value == "" {
 		return `"` + value + `"`
 	}
 	return value
 }
 
-// misspelt returns the assumed keys without a dot that none of the objects has in its configuration.
-func misspelt[T any](s Filter, all []T) []string {
-	return slices.DeleteFunc(s.assumed, func(key string) bool {
+// unknownKeys returns the assumed keys without a dot that none of the objects has in its configuration.
+func unknownKeys[T any](s Filter, all []T) []string {
+	return slices.DeleteFunc(s.configKeys, func(key string) bool {
 		return strings.Contains(key, ".") || slices.ContainsFunc(all, func(object T) bool {
 			config, _ := jsonfield.Lookup(reflect.ValueOf(object), "config").Interface().(api.ConfigMap)
 			_, isSet := config[key]

@@ -33,18 +33,18 @@ func (l *Flags) Register(cmd *cobra.Command, columns string) {
 	flags.StringVarP(&l.Format, "format", "f", table.Table,
 		"Print as `FORMAT` ("+strings.Join(table.Kinds(), "|")+"), with \",noheader\" or \",header\" after it")
 	flags.StringVarP(&l.Columns, "columns", "c", columns, "Show these `COLUMNS`")
-	flags.Lookup("format").Annotations = map[string][]string{isList: {}}
+	flags.Lookup("format").Annotations = map[string][]string{listAnnotation: {}}
 	cli.MustCompleteFlag(cmd, "format", cobra.FixedCompletions(table.Kinds(), cobra.ShellCompDirectiveNoFileComp))
 	cli.MustCompleteFlag(cmd, "columns", cobra.NoFileCompletions)
 }
 
-// isList marks the flag --format of lists, which config.yml can give another default.
-const isList = "list"
+// listAnnotation marks the flag --format of lists, which config.yml can give another default.
+const listAnnotation = "list"
 
 // ApplyDefaultFormat gives a list the user's default format, if the command line names none.
 func ApplyDefaultFormat(cmd *cobra.Command, format string) error {
 	flag := cmd.Flag("format")
-	if format == "" || flag == nil || flag.Changed || flag.Annotations[isList] == nil {
+	if format == "" || flag == nil || flag.Changed || flag.Annotations[listAnnotation] == nil {
 		return nil
 	}
 	if _, err := table.Parse(format); err != nil {
@@ -85,7 +85,7 @@ func ColumnHelp[T any](columns []Column[T]) string {
 
 // SelectColumns returns the columns with these letters, in the order of the letters. There may be commas between letters.
 func SelectColumns[T any](all []Column[T], letters string) ([]Column[T], error) {
-	var picked []Column[T]
+	var selected []Column[T]
 	for group := range strings.SplitSeq(letters, ",") {
 		if group == "" {
 			return nil, fmt.Errorf("Empty column entry (redundant, leading or trailing comma) in '%s'", letters)
@@ -94,14 +94,14 @@ func SelectColumns[T any](all []Column[T], letters string) ([]Column[T], error) 
 		for _, letter := range group {
 			for _, c := range all {
 				if c.Key == letter {
-					picked = append(picked, c)
+					selected = append(selected, c)
 					continue next
 				}
 			}
 			return nil, fmt.Errorf("Unknown column shorthand char '%c' in '%s'", letter, letters)
 		}
 	}
-	return picked, nil
+	return selected, nil
 }
 
 // A Listing is a list with checked flags. It is made before the server is asked, so that a wrong flag is reported
@@ -122,11 +122,11 @@ func NewFunc[T any](flags Flags, columns func(table.Format) []Column[T]) (*Listi
 	if err != nil {
 		return nil, err
 	}
-	picked, err := SelectColumns(columns(format), flags.Columns)
+	selected, err := SelectColumns(columns(format), flags.Columns)
 	if err != nil {
 		return nil, err
 	}
-	return &Listing[T]{format, picked}, nil
+	return &Listing[T]{format, selected}, nil
 }
 
 // DropLocation removes the location from the default columns if the server is in no cluster.
@@ -213,13 +213,13 @@ func RunFiltered[T any](a *cli.App, flags *Flags, columns []Column[T], fetch Fet
 // FetchFiltered returns the objects that match the filters of a command line. If there are none, it warns about keys that
 // nothing has, because they may be misspelt.
 func FetchFiltered[T any](ctx context.Context, a *cli.App, c *client.Client, filters []string, fetch Fetcher[T]) ([]T, error) {
-	wanted := ParseFilter[T](filters)
-	items, err := fetch(ctx, c.WithFilter(wanted.Expression))
-	if err != nil || len(items) > 0 || len(wanted.assumed) == 0 {
+	filter := ParseFilter[T](filters)
+	items, err := fetch(ctx, c.WithFilter(filter.Expression))
+	if err != nil || len(items) > 0 || len(filter.configKeys) == 0 {
 		return items, err
 	}
 	all, err := fetch(ctx, c)
-	for _, key := range misspelt(wanted, all) {
+	for _, key := range unknownKeys(filter, all) {
 		a.Warnf("nothing that could be listed has the key %q", key)
 	}
 	return items, err

@@ -27,15 +27,15 @@ func Bootstrap(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) er
 	if err != nil {
 		return err
 	}
-	if p.enables() && cluster.Enabled && cluster.ServerName != p.Cluster.ServerName {
+	if p.bootstraps() && cluster.Enabled && cluster.ServerName != p.Cluster.ServerName {
 		return cli.Errorf(api.AlreadyClustered, "This server is already clustered, as %q", cluster.ServerName)
 	}
-	run := &application{app: a, client: c, clustered: cluster.Enabled}
-	if err := run.check(ctx, p); err != nil {
+	ap := &applier{app: a, client: c, clustered: cluster.Enabled}
+	if err := ap.validate(ctx, p); err != nil {
 		return err
 	}
 	if config := p.configFor(cluster.Enabled); len(config) > 0 {
-		err := run.step("config", func() error {
+		err := ap.step("config", func() error {
 			server, _, err := c.Server(ctx)
 			if err != nil {
 				return err
@@ -50,18 +50,18 @@ func Bootstrap(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) er
 			return err
 		}
 	}
-	if err := run.entities(ctx, p); err != nil {
+	if err := ap.applyEntities(ctx, p); err != nil {
 		return err
 	}
-	if err := run.certificates(ctx, p); err != nil {
+	if err := ap.applyCertificates(ctx, p); err != nil {
 		return err
 	}
-	if p.enables() && !cluster.Enabled {
-		if err := run.step("cluster", func() error { return enable(ctx, a, c, p.Cluster.ServerName, etag) }); err != nil {
+	if p.bootstraps() && !cluster.Enabled {
+		if err := ap.step("cluster", func() error { return enable(ctx, a, c, p.Cluster.ServerName, etag) }); err != nil {
 			return err
 		}
 	}
-	return run.groups(ctx, p)
+	return ap.applyGroups(ctx, p)
 }
 
 // enable makes the server the first member of a cluster.
@@ -79,12 +79,12 @@ func enable(ctx context.Context, a *cli.App, c *client.Client, name, etag string
 // Join makes the server a member of the cluster that p names. The daemon does the work. A second attempt continues
 // where the first one stopped.
 func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
-	isMember, err := looksJoined(ctx, c, p.Token)
+	isMember, err := appearsJoined(ctx, c, p.Token)
 	if err != nil {
 		return err
 	}
 	if isMember {
-		return joinAgain(ctx, a, c, p)
+		return rejoin(ctx, a, c, p)
 	}
 	put, err := resolveJoin(ctx, a, p)
 	if err != nil {
@@ -95,8 +95,8 @@ func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	}
 	op, err := c.UpdateCluster(ctx, *put, "")
 	if errors.Is(err, api.AlreadyClustered) { // the daemon may have finished an earlier attempt meanwhile
-		if isMember, lookErr := looksJoined(ctx, c, p.Token); lookErr == nil && isMember {
-			return joinAgain(ctx, a, c, p)
+		if isMember, checkErr := appearsJoined(ctx, c, p.Token); checkErr == nil && isMember {
+			return rejoin(ctx, a, c, p)
 		}
 	}
 	if err != nil {
@@ -106,9 +106,9 @@ func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	return err
 }
 
-// joinAgain is join for a server that has the name and the certificate of the cluster already. The daemon decides
+// rejoin is join for a server that has the name and the certificate of the cluster already. The daemon decides
 // whether the server is a member. If it has just been removed, it joins again.
-func joinAgain(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
+func rejoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	put := p.Cluster.ClusterPut
 	put.ServerAddress = client.CanonicalAddress(put.ServerAddress)
 	put.MemberConfig = withoutDrivers(a, put.MemberConfig)
@@ -127,9 +127,9 @@ func joinAgain(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) er
 	return err
 }
 
-// looksJoined reports whether the server seems to have joined with token already. So a preseed can be applied again
+// appearsJoined reports whether the server seems to have joined with token already. So a preseed can be applied again
 // when the first answer was lost.
-func looksJoined(ctx context.Context, c *client.Client, token *api.ClusterMemberJoinToken) (bool, error) {
+func appearsJoined(ctx context.Context, c *client.Client, token *api.ClusterMemberJoinToken) (bool, error) {
 	if token == nil {
 		return false, nil
 	}

@@ -78,14 +78,14 @@ func autoPool(ctx context.Context, a *cli.App, c *client.Client, f *AutoOptions,
 	driver, config := f.StorageBackend, api.ConfigMap{"source": ""}
 	if driver == "" {
 		driver = "dir"
-		if kind, _ := a.Statfs(a.StateDir()); kind == "btrfs" && supports(server, "btrfs") {
+		if kind, _ := a.Statfs(a.StateDir()); kind == "btrfs" && supportsDriver(server, "btrfs") {
 			driver, config["source"] = "btrfs", a.StateDir()+"/storage-pools/default"
 		}
 	}
 	switch {
 	case !slices.Contains([]string{"dir", "btrfs", "lvm", "zfs"}, driver):
 		return "", api.Errorf(api.BadRequest, "The requested backend '%s' isn't supported by init", driver)
-	case !supports(server, driver):
+	case !supportsDriver(server, driver):
 		return "", api.Errorf(api.DriverUnavailable, "The requested backend '%s' isn't available on your system (missing tools)", driver)
 	case f.StorageDevice != "":
 		config["source"] = f.StorageDevice
@@ -102,7 +102,7 @@ func autoPool(ctx context.Context, a *cli.App, c *client.Client, f *AutoOptions,
 	return name, nil
 }
 
-func supports(server *api.Server, driver string) bool {
+func supportsDriver(server *api.Server, driver string) bool {
 	return slices.Contains(cli.StorageDrivers(server), driver)
 }
 

@@ -11,9 +11,9 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// dumped is the present set-up, in the order in which Incus prints it. Its list of certificates is always empty, as
+// dump is the present set-up, in the order in which Incus prints it. Its list of certificates is always empty, as
 // in Incus: the trusted clients are not part of a set-up that is copied.
-type dumped struct {
+type dump struct {
 	Config         api.ConfigMap   `yaml:"config"`
 	Networks       []dumpedNetwork `yaml:"networks"`
 	StoragePools   []dumpedPool    `yaml:"storage_pools"`
@@ -84,12 +84,12 @@ func Dump(ctx context.Context, a *cli.App, c *client.Client) error {
 	return err
 }
 
-func readDump(ctx context.Context, a *cli.App, c *client.Client) (*dumped, error) {
+func readDump(ctx context.Context, a *cli.App, c *client.Client) (*dump, error) {
 	server, _, err := c.Server(ctx)
 	if err != nil {
 		return nil, err
 	}
-	d := &dumped{Config: server.Config}
+	d := &dump{Config: server.Config}
 	if _, ok := d.Config["core.trust_password"]; ok {
 		delete(d.Config, "core.trust_password")
 		a.Warnf("core.trust_password is left out: only a hash of it is stored; set it anew where this is used")
@@ -113,14 +113,14 @@ func readDump(ctx context.Context, a *cli.App, c *client.Client) (*dumped, error
 		if err != nil {
 			return nil, err
 		}
-		dumped := map[string]bool{}
+		seen := map[string]bool{}
 		for _, v := range volumes {
 			// A preseed does not say on which member a volume is, so each name is listed once.
 			key := v.Project + "/" + v.Name
-			if dumped[key] {
+			if seen[key] {
 				continue
 			}
-			dumped[key] = true
+			seen[key] = true
 			d.StorageVolumes = append(d.StorageVolumes, dumpedVolume{v.Config, v.Description, v.Name, v.Type, v.ContentType, p.Name, cmp.Or(v.Project, api.DefaultProject)})
 		}
 	}

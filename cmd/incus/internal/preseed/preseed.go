@@ -82,8 +82,8 @@ func (p *Preseed) sections() []string {
 	return names
 }
 
-// enables reports whether the server should become the first member of a cluster.
-func (p *Preseed) enables() bool {
+// bootstraps reports whether the server should become the first member of a cluster.
+func (p *Preseed) bootstraps() bool {
 	return p.Cluster != nil && p.Cluster.Enabled && !p.Joins()
 }
 
@@ -93,7 +93,7 @@ func (p *Preseed) enables() bool {
 func (p *Preseed) configFor(clustered bool) api.ConfigMap {
 	config := maps.Clone(p.Config)
 	address, isSet := config["cluster.https_address"]
-	if !p.enables() || clustered || isSet && address != "" {
+	if !p.bootstraps() || clustered || isSet && address != "" {
 		return config
 	}
 	if address = config["core.https_address"]; p.Cluster.ServerAddress != "" {
@@ -142,8 +142,8 @@ func TrimScheme(address string) string {
 	return address
 }
 
-// at returns the place of a value in the file, to begin an error with. Without a file it is empty.
-func (p *Preseed) at(path ...any) string {
+// linePrefix returns the place of a value in the file, to begin an error with. Without a file it is empty.
+func (p *Preseed) linePrefix(path ...any) string {
 	if p.Source == nil {
 		return ""
 	}
@@ -153,12 +153,12 @@ func (p *Preseed) at(path ...any) string {
 // ValidateSections refuses entries without a name, and entries with invalid certificates.
 func (p *Preseed) ValidateSections() error {
 	named := []error{
-		p.checkNames("storage_pools", cli.NamesOf(p.StoragePools, func(e api.StoragePoolsPost) string { return e.Name })),
-		p.checkNames("storage_volumes", cli.NamesOf(p.StorageVolumes, func(e Volume) string { return e.Name })),
-		p.checkNames("networks", cli.NamesOf(p.Networks, func(e Network) string { return e.Name })),
-		p.checkNames("profiles", cli.NamesOf(p.Profiles, func(e Profile) string { return e.Name })),
-		p.checkNames("projects", cli.NamesOf(p.Projects, func(e api.ProjectsPost) string { return e.Name })),
-		p.checkNames("cluster_groups", cli.NamesOf(p.ClusterGroups, func(e api.ClusterGroupsPost) string { return e.Name })),
+		p.validateNames("storage_pools", cli.NamesOf(p.StoragePools, func(e api.StoragePoolsPost) string { return e.Name })),
+		p.validateNames("storage_volumes", cli.NamesOf(p.StorageVolumes, func(e Volume) string { return e.Name })),
+		p.validateNames("networks", cli.NamesOf(p.Networks, func(e Network) string { return e.Name })),
+		p.validateNames("profiles", cli.NamesOf(p.Profiles, func(e Profile) string { return e.Name })),
+		p.validateNames("projects", cli.NamesOf(p.Projects, func(e api.ProjectsPost) string { return e.Name })),
+		p.validateNames("cluster_groups", cli.NamesOf(p.ClusterGroups, func(e api.ClusterGroupsPost) string { return e.Name })),
 	}
 	for _, err := range named {
 		if err != nil {
@@ -167,48 +167,48 @@ func (p *Preseed) ValidateSections() error {
 	}
 	for i, v := range p.StorageVolumes {
 		if v.Pool == "" {
-			return api.Errorf(api.BadRequest, "%sthe storage volume %q has no pool; nothing was changed", p.at("storage_volumes", i, "pool"), v.Name).
+			return api.Errorf(api.BadRequest, "%sthe storage volume %q has no pool; nothing was changed", p.linePrefix("storage_volumes", i, "pool"), v.Name).
 				WithHint(`write the name of its storage pool after "pool:"; in a file that was printed from Incus 7.3 it is missing`)
 		}
 	}
 	for i, c := range p.Certificates {
-		if err := p.checkCertificateEntry(i, c); err != nil {
+		if err := p.validateCertificateEntry(i, c); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// checkNames refuses entries of a section that have no name.
-func (p *Preseed) checkNames(section string, names []string) error {
+// validateNames refuses entries of a section that have no name.
+func (p *Preseed) validateNames(section string, names []string) error {
 	for i, name := range names {
 		if name == "" {
-			return api.Errorf(api.BadRequest, "%san entry of %s has no name; nothing was changed", p.at(section, i, "name"), section).
+			return api.Errorf(api.BadRequest, "%san entry of %s has no name; nothing was changed", p.linePrefix(section, i, "name"), section).
 				WithHint(`add the key "name" to it`)
 		}
 	}
 	return nil
 }
 
-// checkCertificateEntry refuses an entry in the section certificates that does not simply add a client. A preseed
+// validateCertificateEntry refuses an entry in the section certificates that does not simply add a client. A preseed
 // cannot print a new token, and has no connection of the client to redeem one.
-func (p *Preseed) checkCertificateEntry(i int, c api.CertificatesPost) error {
-	refused := func(key, format string, args ...any) *api.Error {
-		return api.Errorf(api.CertInvalid, p.at("certificates", i, key)+"certificates: "+format+"; nothing was changed", args...).
+func (p *Preseed) validateCertificateEntry(i int, c api.CertificatesPost) error {
+	invalid := func(key, format string, args ...any) *api.Error {
+		return api.Errorf(api.CertInvalid, p.linePrefix("certificates", i, key)+"certificates: "+format+"; nothing was changed", args...).
 			WithHint("give name, type (client or metrics) and certificate: what incus remote get-client-certificate prints on the client")
 	}
 	switch {
 	case c.Token || c.TrustToken != "" || c.Password != "":
-		return refused("name", "the entry %q is about a token", c.Name)
+		return invalid("name", "the entry %q is about a token", c.Name)
 	case c.Type != api.CertificateClient && c.Type != api.CertificateMetrics:
-		return refused("type", "the entry %q has type %q", c.Name, c.Type)
+		return invalid("type", "the entry %q has type %q", c.Name, c.Type)
 	case len(c.Projects) > 0 && !c.Restricted:
-		return refused("projects", "the entry %q has projects and is not restricted: the client could do everything", c.Name).
+		return invalid("projects", "the entry %q has projects and is not restricted: the client could do everything", c.Name).
 			WithHint(`add "restricted: true" to it, or leave projects out`)
 	}
 	cert, err := document.Certificate([]byte(c.Certificate))
 	if err != nil {
-		return refused("certificate", "the certificate of %q: %v", c.Name, err)
+		return invalid("certificate", "the certificate of %q: %v", c.Name, err)
 	}
 	p.Certificates[i].Certificate = base64.StdEncoding.EncodeToString(cert.Raw)
 	return nil
@@ -228,7 +228,7 @@ func (p *Preseed) ValidateCluster() error {
 	c := p.Cluster
 	switch {
 	case p.Joins():
-		return p.checkJoin()
+		return p.validateJoin()
 	case !c.Enabled && c.ServerName != "":
 		return api.Errorf(api.BadRequest, "cluster: server_name %q is given, but enabled is not true", c.ServerName)
 	case !c.Enabled:
@@ -242,23 +242,23 @@ func (p *Preseed) ValidateCluster() error {
 		return api.Errorf(api.BadRequest, "ServerName is required when enabling clustering").WithHint("add server_name to the section cluster")
 	}
 	if err := api.ValidateMemberName(c.ServerName); err != nil {
-		return p.wrong("server_name", c.ServerName, err)
+		return p.invalidValueError("server_name", c.ServerName, err)
 	}
 	return nil
 }
 
-// wrong adds to the refusal of a value where it stands in the file, and the value itself if it is no secret.
-func (p *Preseed) wrong(key, value string, err error) error {
-	refusal := cli.WithDefaultHint(err)
+// invalidValueError adds to the refusal of a value where it stands in the file, and the value itself if it is no secret.
+func (p *Preseed) invalidValueError(key, value string, err error) error {
+	apiErr := cli.WithDefaultHint(err)
 	if value != "" {
-		refusal.Message += fmt.Sprintf(": %q", value)
+		apiErr.Message += fmt.Sprintf(": %q", value)
 	}
-	refusal.Message = p.at("cluster", key) + refusal.Message
-	return refusal
+	apiErr.Message = p.linePrefix("cluster", key) + apiErr.Message
+	return apiErr
 }
 
-// checkJoin checks the keys for a join, and reads the certificate file and the token.
-func (p *Preseed) checkJoin() error {
+// validateJoin checks the keys for a join, and reads the certificate file and the token.
+func (p *Preseed) validateJoin() error {
 	c := p.Cluster
 	switch {
 	case !c.Enabled:
@@ -283,17 +283,17 @@ func (p *Preseed) checkJoin() error {
 	if c.ClusterToken != "" {
 		token, err := api.ParseJoinToken(c.ClusterToken)
 		if err != nil {
-			return p.wrong("cluster_token", "", err)
+			return p.invalidValueError("cluster_token", "", err)
 		}
 		p.Token = token
 		c.ClusterToken = strings.Join(strings.Fields(c.ClusterToken), "")
 	}
-	return p.checkCertificate()
+	return p.validateClusterCertificate()
 }
 
-// checkCertificate checks the certificate that the cluster must show. Without a token the preseed must have one. With
+// validateClusterCertificate checks the certificate that the cluster must show. Without a token the preseed must have one. With
 // a token the preseed may have one, which must be the certificate that the token names.
-func (p *Preseed) checkCertificate() error {
+func (p *Preseed) validateClusterCertificate() error {
 	c := p.Cluster
 	if c.ClusterCertificate == "" {
 		if p.Token == nil {
@@ -307,7 +307,7 @@ func (p *Preseed) checkCertificate() error {
 	}
 	certificate, err := document.Certificate([]byte(c.ClusterCertificate))
 	if err != nil {
-		return cli.Errorf(api.CertInvalid, "%scluster_certificate: %v", p.at("cluster", "cluster_certificate"), err)
+		return cli.Errorf(api.CertInvalid, "%scluster_certificate: %v", p.linePrefix("cluster", "cluster_certificate"), err)
 	}
 	c.ClusterCertificate = cli.EncodeCertificate(certificate)
 	if p.Token != nil && !strings.EqualFold(client.Fingerprint(certificate), p.Token.Fingerprint) {

@@ -17,9 +17,9 @@ import (
 	"incusd/cmd/incus/internal/document"
 )
 
-// A preseedCheck finds everything that would keep a preseed from being applied, before anything is changed. It asks
+// A validator finds everything that would keep a preseed from being applied, before anything is changed. It asks
 // the server only about objects that the preseed mentions.
-type preseedCheck struct {
+type validator struct {
 	preseed *Preseed
 	client  *client.Client
 
@@ -29,17 +29,17 @@ type preseedCheck struct {
 	networks map[string]map[string]api.Network
 
 	problems []api.Error
-	// place is where in the file the checked entry is, to begin a problem with.
-	place string
+	// prefix is where in the file the checked entry is, to begin a problem with.
+	prefix string
 }
 
-// check refuses a preseed that cannot be applied, with all reasons.
-func (a *application) check(ctx context.Context, p *Preseed) error {
-	c := &preseedCheck{preseed: p, client: a.client, networks: map[string]map[string]api.Network{}}
-	if err := c.read(ctx); err != nil {
+// validate refuses a preseed that cannot be applied, with all reasons.
+func (a *applier) validate(ctx context.Context, p *Preseed) error {
+	c := &validator{preseed: p, client: a.client, networks: map[string]map[string]api.Network{}}
+	if err := c.load(ctx); err != nil {
 		return err
 	}
-	c.checkTwice()
+	c.checkDuplicates()
 	c.checkPools()
 	c.checkProjects()
 	if err := c.checkNetworks(ctx); err != nil {
@@ -56,7 +56,7 @@ func (a *application) check(ctx context.Context, p *Preseed) error {
 }
 
 // result returns one error for all problems.
-func (c *preseedCheck) result() error {
+func (c *validator) result() error {
 	switch len(c.problems) {
 	case 0:
 		return nil
@@ -72,48 +72,48 @@ func (c *preseedCheck) result() error {
 
 // A problemsError is an error with several problems, each with its own next step.
 type problemsError struct {
-	whole    *api.Error
+	summary  *api.Error
 	problems []api.Error
 }
 
-func (e *problemsError) Error() string { return e.whole.Error() }
+func (e *problemsError) Error() string { return e.summary.Error() }
 
-func (e *problemsError) Unwrap() error { return e.whole }
+func (e *problemsError) Unwrap() error { return e.summary }
 
 func (e *problemsError) Problems() []api.Error { return e.problems }
 
-func (c *preseedCheck) problem(reason api.Reason, hint, format string, args ...any) {
-	c.problems = append(c.problems, *api.Errorf(reason, c.place+format, args...).WithHint("%s", hint))
+func (c *validator) addProblem(reason api.Reason, hint, format string, args ...any) {
+	c.problems = append(c.problems, *api.Errorf(reason, c.prefix+format, args...).WithHint("%s", hint))
 }
 
-// look says which value the next problem is about.
-func (c *preseedCheck) look(path ...any) { c.place = c.preseed.at(path...) }
+// locate says which value the next problem is about.
+func (c *validator) locate(path ...any) { c.prefix = c.preseed.linePrefix(path...) }
 
-// misspelt adds a problem if a value is none of those that there are, but resembles one.
-func (c *preseedCheck) misspelt(what, value string, known ...string) bool {
-	near := document.Nearest(value, known)
-	if value == "" || slices.Contains(known, value) || near == "" {
+// checkSpelling adds a problem if a value is none of those that there are, but resembles one.
+func (c *validator) checkSpelling(what, value string, known ...string) bool {
+	suggestion := document.Nearest(value, known)
+	if value == "" || slices.Contains(known, value) || suggestion == "" {
 		return false
 	}
-	c.problem(api.BadRequest, "did you mean "+near+"?", "%s %q does not exist", what, value)
+	c.addProblem(api.BadRequest, "did you mean "+suggestion+"?", "%s %q does not exist", what, value)
 	return true
 }
 
-// read reads the objects that several checks need.
-func (c *preseedCheck) read(ctx context.Context) (err error) {
+// load reads the objects that several checks need.
+func (c *validator) load(ctx context.Context) (err error) {
 	if len(c.preseed.StoragePools) > 0 {
 		if c.server, _, err = c.client.Server(ctx); err != nil {
 			return err
 		}
 	}
-	if len(c.preseed.StoragePools)+len(c.preseed.StorageVolumes) > 0 || c.mentions("disk", "pool") {
+	if len(c.preseed.StoragePools)+len(c.preseed.StorageVolumes) > 0 || c.hasDeviceKey("disk", "pool") {
 		pools, err := c.client.StoragePools(ctx)
 		if err != nil {
 			return err
 		}
 		c.pools = byName(pools, func(p api.StoragePool) string { return p.Name })
 	}
-	return c.readProjects(ctx)
+	return c.loadProjects(ctx)
 }
 
 func byName[T any](all []T, name func(T) string) map[string]T {
@@ -124,11 +124,11 @@ func byName[T any](all []T, name func(T) string) map[string]T {
 	return out
 }
 
-// mentions reports whether a device of that type in any profile has the key.
-func (c *preseedCheck) mentions(kind, key string) bool {
+// hasDeviceKey reports whether a device of that type in any profile has the key.
+func (c *validator) hasDeviceKey(kind, key string) bool {
 	return slices.ContainsFunc(c.preseed.Profiles, func(p Profile) bool {
 		for _, dev := range p.Devices {
-			if wants(dev, kind, key) != "" {
+			if deviceOption(dev, kind, key) != "" {
 				return true
 			}
 		}
@@ -136,16 +136,16 @@ func (c *preseedCheck) mentions(kind, key string) bool {
 	})
 }
 
-// wants returns the value of key if the device has that type. A device without a type also counts, because it is
+// deviceOption returns the value of key if the device has that type. A device without a type also counts, because it is
 // merged into an existing one.
-func wants(dev api.ConfigMap, kind, key string) string {
+func deviceOption(dev api.ConfigMap, kind, key string) string {
 	if dev["type"] != "" && dev["type"] != kind {
 		return ""
 	}
 	return dev[key]
 }
 
-func (c *preseedCheck) readProjects(ctx context.Context) error {
+func (c *validator) loadProjects(ctx context.Context) error {
 	named := func(project string) bool { return project != "" && project != api.DefaultProject }
 	p := c.preseed
 	if len(p.Projects) == 0 &&
@@ -170,89 +170,89 @@ func (c *preseedCheck) readProjects(ctx context.Context) error {
 	return nil
 }
 
-// checkTwice refuses two entries for the same object, because it is not clear which one should count.
-func (c *preseedCheck) checkTwice() {
+// checkDuplicates refuses two entries for the same object, because it is not clear which one should count.
+func (c *validator) checkDuplicates() {
 	p := c.preseed
-	twice(c, "storage_pools", p.StoragePools, func(e api.StoragePoolsPost) string { return strconv.Quote(e.Name) })
-	twice(c, "networks", p.Networks, func(e Network) string { return inProject(e.Name, e.Project) })
-	twice(c, "projects", p.Projects, func(e api.ProjectsPost) string { return strconv.Quote(e.Name) })
-	twice(c, "profiles", p.Profiles, func(e Profile) string { return inProject(e.Name, e.Project) })
-	twice(c, "cluster_groups", p.ClusterGroups, func(e api.ClusterGroupsPost) string { return strconv.Quote(e.Name) })
-	twice(c, "certificates", p.Certificates, fingerprintOf)
-	twice(c, "storage_volumes", p.StorageVolumes, func(e Volume) string { return inProject(e.Name, e.Project) + " on " + strconv.Quote(e.Pool) })
+	checkSectionDuplicates(c, "storage_pools", p.StoragePools, func(e api.StoragePoolsPost) string { return strconv.Quote(e.Name) })
+	checkSectionDuplicates(c, "networks", p.Networks, func(e Network) string { return qualifiedName(e.Name, e.Project) })
+	checkSectionDuplicates(c, "projects", p.Projects, func(e api.ProjectsPost) string { return strconv.Quote(e.Name) })
+	checkSectionDuplicates(c, "profiles", p.Profiles, func(e Profile) string { return qualifiedName(e.Name, e.Project) })
+	checkSectionDuplicates(c, "cluster_groups", p.ClusterGroups, func(e api.ClusterGroupsPost) string { return strconv.Quote(e.Name) })
+	checkSectionDuplicates(c, "certificates", p.Certificates, fingerprintOf)
+	checkSectionDuplicates(c, "storage_volumes", p.StorageVolumes, func(e Volume) string { return qualifiedName(e.Name, e.Project) + " on " + strconv.Quote(e.Pool) })
 }
 
-func twice[T any](c *preseedCheck, section string, entries []T, what func(T) string) {
+func checkSectionDuplicates[T any](c *validator, section string, entries []T, what func(T) string) {
 	count := map[string]int{}
 	for i, e := range entries {
 		if count[what(e)]++; count[what(e)] == 2 {
-			c.look(section, i)
-			c.problem(api.BadRequest, "make one entry of them", "%s: %s is there more than once", section, what(e))
+			c.locate(section, i)
+			c.addProblem(api.BadRequest, "make one entry of them", "%s: %s is there more than once", section, what(e))
 		}
 	}
 }
 
-func inProject(name, project string) string {
+func qualifiedName(name, project string) string {
 	if project == "" || project == api.DefaultProject {
 		return strconv.Quote(name)
 	}
 	return fmt.Sprintf("%q in project %q", name, project)
 }
 
-func (c *preseedCheck) checkName(section string, i int, name string) {
-	c.look(section, i, "name")
+func (c *validator) checkName(section string, i int, name string) {
+	c.locate(section, i, "name")
 	if err := api.ValidateName(name); err != nil {
-		c.problem(api.NameInvalid, "choose another name", "%s: %q: %v", section, name, err)
+		c.addProblem(api.NameInvalid, "choose another name", "%s: %q: %v", section, name, err)
 	}
 }
 
-func (c *preseedCheck) checkPools() {
+func (c *validator) checkPools() {
 	for i, pool := range c.preseed.StoragePools {
-		now, exists := c.pools[pool.Name]
+		current, exists := c.pools[pool.Name]
 		c.checkName("storage_pools", i, pool.Name)
-		c.look("storage_pools", i, "driver")
+		c.locate("storage_pools", i, "driver")
 		switch {
-		case !supports(c.server, pool.Driver) && c.misspelt("storage_pools: the driver", pool.Driver, cli.StorageDrivers(c.server)...):
-		case exists && pool.Driver != "" && now.Driver != pool.Driver:
-			c.problem(api.Conflict, "choose another name, or leave the driver out", "storage_pools: Storage pool %q is of type %q instead of %q", pool.Name, now.Driver, pool.Driver)
+		case !supportsDriver(c.server, pool.Driver) && c.checkSpelling("storage_pools: the driver", pool.Driver, cli.StorageDrivers(c.server)...):
+		case exists && pool.Driver != "" && current.Driver != pool.Driver:
+			c.addProblem(api.Conflict, "choose another name, or leave the driver out", "storage_pools: Storage pool %q is of type %q instead of %q", pool.Name, current.Driver, pool.Driver)
 		case !exists && pool.Driver == "":
-			c.problem(api.BadRequest, "use one of "+strings.Join(cli.StorageDrivers(c.server), ", "), "storage_pools: %q has no driver", pool.Name)
-		case pool.Driver != "" && !supports(c.server, pool.Driver):
-			c.problem(api.DriverUnavailable, fmt.Sprintf("use one of %s, or install what %s needs", strings.Join(cli.StorageDrivers(c.server), ", "), pool.Driver),
+			c.addProblem(api.BadRequest, "use one of "+strings.Join(cli.StorageDrivers(c.server), ", "), "storage_pools: %q has no driver", pool.Name)
+		case pool.Driver != "" && !supportsDriver(c.server, pool.Driver):
+			c.addProblem(api.DriverUnavailable, fmt.Sprintf("use one of %s, or install what %s needs", strings.Join(cli.StorageDrivers(c.server), ", "), pool.Driver),
 				"storage_pools: the driver %q of %q isn't available on this machine", pool.Driver, pool.Name)
 		}
 	}
 }
 
-func (c *preseedCheck) checkProjects() {
+func (c *validator) checkProjects() {
 	for i, project := range c.preseed.Projects {
 		c.checkName("projects", i, project.Name)
 	}
 }
 
 // hasProject reports whether an entry's project exists or will be made. If neither is so, it adds a problem.
-func (c *preseedCheck) hasProject(section string, i int, name, project string) bool {
+func (c *validator) hasProject(section string, i int, name, project string) bool {
 	if project == "" || project == api.DefaultProject {
 		return true
 	}
 	_, ok := c.projects[project]
 	if !ok {
-		c.look(section, i, "project")
-		c.problem(api.NotFound, "add it to the section projects", "%s: the project %q of %q doesn't exist", section, project, name)
+		c.locate(section, i, "project")
+		c.addProblem(api.NotFound, "add it to the section projects", "%s: the project %q of %q doesn't exist", section, project, name)
 	}
 	return ok
 }
 
-// owner returns the project whose networks a project uses.
-func (c *preseedCheck) owner(project string) string {
+// networkProject returns the project whose networks a project uses.
+func (c *validator) networkProject(project string) string {
 	if own, _ := api.ParseBool(c.projects[project].Config["features.networks"]); own {
 		return project
 	}
 	return api.DefaultProject
 }
 
-// managed returns the managed networks of a project, by name.
-func (c *preseedCheck) managed(ctx context.Context, owner string) (map[string]api.Network, error) {
+// managedNetworks returns the managed networks of a project, by name.
+func (c *validator) managedNetworks(ctx context.Context, owner string) (map[string]api.Network, error) {
 	if found, ok := c.networks[owner]; ok {
 		return found, nil
 	}
@@ -265,38 +265,38 @@ func (c *preseedCheck) managed(ctx context.Context, owner string) (map[string]ap
 	return found, nil
 }
 
-func (c *preseedCheck) checkNetworks(ctx context.Context) error {
+func (c *validator) checkNetworks(ctx context.Context) error {
 	for i, n := range c.preseed.Networks {
 		c.checkName("networks", i, n.Name)
 		if !c.hasProject("networks", i, n.Name, n.Project) {
 			continue
 		}
-		c.look("networks", i, "type")
-		if c.misspelt("networks: the type", n.Type, networkTypes...) {
+		c.locate("networks", i, "type")
+		if c.checkSpelling("networks: the type", n.Type, networkTypes...) {
 			continue
 		}
-		found, err := c.managed(ctx, c.owner(n.Project))
+		found, err := c.managedNetworks(ctx, c.networkProject(n.Project))
 		if err != nil {
 			return err
 		}
-		if now, exists := found[n.Name]; exists && n.Type != "" && now.Type != n.Type {
-			c.problem(api.Conflict, "choose another name, or leave the type out", "networks: Network %q is of type %q instead of %q", n.Name, now.Type, n.Type)
+		if current, exists := found[n.Name]; exists && n.Type != "" && current.Type != n.Type {
+			c.addProblem(api.Conflict, "choose another name, or leave the type out", "networks: Network %q is of type %q instead of %q", n.Name, current.Type, n.Type)
 		}
 	}
 	return nil
 }
 
-func (c *preseedCheck) checkVolumes() {
+func (c *validator) checkVolumes() {
 	for i, v := range c.preseed.StorageVolumes {
 		c.checkName("storage_volumes", i, v.Name)
 		c.hasProject("storage_volumes", i, v.Name, v.Project)
-		c.look("storage_volumes", i, "pool")
+		c.locate("storage_volumes", i, "pool")
 		c.hasPool(fmt.Sprintf("storage_volumes: the storage pool %q of %q", v.Pool, v.Name), v.Pool)
-		c.look("storage_volumes", i, "content_type")
-		c.misspelt("storage_volumes: the content type", v.ContentType, api.VolumeFilesystem, api.VolumeBlock, "iso")
+		c.locate("storage_volumes", i, "content_type")
+		c.checkSpelling("storage_volumes: the content type", v.ContentType, api.VolumeFilesystem, api.VolumeBlock, "iso")
 		if v.Type != "" && v.Type != api.VolumeCustom {
-			c.look("storage_volumes", i, "type")
-			c.problem(api.BadRequest, "use "+api.VolumeCustom, "storage_volumes: %q cannot have the type %q", v.Name, v.Type)
+			c.locate("storage_volumes", i, "type")
+			c.addProblem(api.BadRequest, "use "+api.VolumeCustom, "storage_volumes: %q cannot have the type %q", v.Name, v.Type)
 		}
 	}
 }
@@ -306,36 +306,36 @@ var networkTypes = []string{"bridge", "macvlan", "ovn", "physical", "sriov"}
 
 // hasPool adds a problem if the pool neither exists nor is in the preseed. what describes the object that needs the
 // pool.
-func (c *preseedCheck) hasPool(what, name string) {
+func (c *validator) hasPool(what, name string) {
 	_, exists := c.pools[name]
 	if !exists && !slices.ContainsFunc(c.preseed.StoragePools, func(p api.StoragePoolsPost) bool { return p.Name == name }) {
-		c.problem(api.NotFound, "add it to the section storage_pools", "%s doesn't exist", what)
+		c.addProblem(api.NotFound, "add it to the section storage_pools", "%s doesn't exist", what)
 	}
 }
 
-func (c *preseedCheck) checkProfiles(ctx context.Context) error {
+func (c *validator) checkProfiles(ctx context.Context) error {
 	for i, profile := range c.preseed.Profiles {
 		c.checkName("profiles", i, profile.Name)
 		known := c.hasProject("profiles", i, profile.Name, profile.Project)
 		for _, name := range slices.Sorted(maps.Keys(profile.Devices)) {
 			dev := profile.Devices[name]
-			c.look("profiles", i, "devices", name, "type")
-			c.misspelt("profiles: for device "+strconv.Quote(name)+", the type", dev["type"], device.Types()...)
-			if pool := wants(dev, "disk", "pool"); pool != "" {
-				c.look("profiles", i, "devices", name, "pool")
+			c.locate("profiles", i, "devices", name, "type")
+			c.checkSpelling("profiles: for device "+strconv.Quote(name)+", the type", dev["type"], device.Types()...)
+			if pool := deviceOption(dev, "disk", "pool"); pool != "" {
+				c.locate("profiles", i, "devices", name, "pool")
 				c.hasPool(fmt.Sprintf("profiles: the storage pool %q of device %q of %q", pool, name, profile.Name), pool)
 			}
-			network := wants(dev, "nic", "network")
+			network := deviceOption(dev, "nic", "network")
 			if network == "" || !known {
 				continue
 			}
-			ok, err := c.hasNetwork(ctx, c.owner(profile.Project), network)
+			ok, err := c.hasNetwork(ctx, c.networkProject(profile.Project), network)
 			if err != nil {
 				return err
 			}
 			if !ok {
-				c.look("profiles", i, "devices", name, "network")
-				c.problem(api.NotFound, "add it to the section networks", "profiles: the network %q of device %q of %q doesn't exist", network, name, profile.Name)
+				c.locate("profiles", i, "devices", name, "network")
+				c.addProblem(api.NotFound, "add it to the section networks", "profiles: the network %q of device %q of %q doesn't exist", network, name, profile.Name)
 			}
 		}
 	}
@@ -343,19 +343,19 @@ func (c *preseedCheck) checkProfiles(ctx context.Context) error {
 }
 
 // hasNetwork reports whether the project has a managed network of that name, or will have it.
-func (c *preseedCheck) hasNetwork(ctx context.Context, owner, name string) (bool, error) {
+func (c *validator) hasNetwork(ctx context.Context, owner, name string) (bool, error) {
 	if slices.ContainsFunc(c.preseed.Networks, func(n Network) bool {
-		return n.Name == name && c.owner(cmp.Or(n.Project, api.DefaultProject)) == owner
+		return n.Name == name && c.networkProject(cmp.Or(n.Project, api.DefaultProject)) == owner
 	}) {
 		return true, nil
 	}
-	found, err := c.managed(ctx, owner)
+	found, err := c.managedNetworks(ctx, owner)
 	_, ok := found[name]
 	return ok, err
 }
 
 // checkGroups finds members that do not exist. A server that forms a cluster is its only member.
-func (c *preseedCheck) checkGroups(ctx context.Context, clustered bool) error {
+func (c *validator) checkGroups(ctx context.Context, clustered bool) error {
 	if len(c.preseed.ClusterGroups) == 0 {
 		return nil
 	}
@@ -369,19 +369,19 @@ func (c *preseedCheck) checkGroups(ctx context.Context, clustered bool) error {
 		for _, name := range names {
 			members[name] = true
 		}
-	case c.preseed.enables():
+	case c.preseed.bootstraps():
 		members[c.preseed.Cluster.ServerName] = true
 	default:
-		c.look("cluster_groups")
-		c.problem(api.NotClustered, api.NotClustered.Hint(), "cluster_groups: this server is no member of a cluster")
+		c.locate("cluster_groups")
+		c.addProblem(api.NotClustered, api.NotClustered.Hint(), "cluster_groups: this server is no member of a cluster")
 		return nil
 	}
 	for i, group := range c.preseed.ClusterGroups {
 		c.checkName("cluster_groups", i, group.Name)
-		c.look("cluster_groups", i, "members")
+		c.locate("cluster_groups", i, "members")
 		for _, name := range group.Members {
 			if !members[name] {
-				c.problem(api.MemberNotFound, "leave it out, and put it in when it is there: incus cluster group add "+name+" "+group.Name,
+				c.addProblem(api.MemberNotFound, "leave it out, and put it in when it is there: incus cluster group add "+name+" "+group.Name,
 					"cluster_groups: the cluster has no member %q, which is to be in %q", name, group.Name)
 			}
 		}

@@ -12,17 +12,17 @@ import (
 
 // A Prompter asks the user questions. Each answer is one line.
 type Prompter struct {
-	in       *bufio.Reader
-	Out, Err io.Writer
-	// hidden calls ask, and then reads a line from the terminal without showing it. It is nil if there is no
+	in          *bufio.Reader
+	Out, ErrOut io.Writer
+	// readPassword calls ask, and then reads a line from the terminal without showing it. It is nil if there is no
 	// terminal.
-	hidden func(ask func()) (string, error)
+	readPassword func(ask func()) (string, error)
 }
 
 // New returns a prompter that writes questions to out and validation errors to errOut. readPassword reads a
 // line with echo disabled; if it is nil, secrets are read from in.
 func New(in io.Reader, out, errOut io.Writer, readPassword func(ask func()) (string, error)) *Prompter {
-	return &Prompter{in: bufio.NewReader(in), Out: out, Err: errOut, hidden: readPassword}
+	return &Prompter{in: bufio.NewReader(in), Out: out, ErrOut: errOut, readPassword: readPassword}
 }
 
 // Line asks question and returns the answer without white space around it. If the input ends, it fails, because
@@ -36,11 +36,11 @@ func (p *Prompter) Line(ctx context.Context, question string) (string, error) {
 
 // Secret is line for an answer that must not be shown.
 func (p *Prompter) Secret(ctx context.Context, question string) (string, error) {
-	if p.hidden == nil {
+	if p.readPassword == nil {
 		return p.Line(ctx, question)
 	}
 	text, err := p.read(ctx, "", func() (string, error) {
-		return p.hidden(func() { fmt.Fprint(p.Out, question) })
+		return p.readPassword(func() { fmt.Fprint(p.Out, question) })
 	})
 	fmt.Fprintln(p.Out) // the newline after the answer was not shown either
 	return text, err
@@ -94,12 +94,12 @@ func (p *Prompter) Text(ctx context.Context, question, fallback string, check fu
 			text = fallback
 		}
 		err = check(text)
-		var end AbortError
+		var abort AbortError
 		switch {
 		case err == nil:
 			return text, nil
-		case errors.As(err, &end):
-			return "", end.Err
+		case errors.As(err, &abort):
+			return "", abort.Err
 		}
 		p.PrintInvalid(err)
 	}
@@ -120,11 +120,11 @@ func (p *Prompter) YesNo(ctx context.Context, question string, fallback bool) (b
 }
 
 // PrintInvalid says that the answer cannot be used. why is printed first if it is not nil.
-func (p *Prompter) PrintInvalid(why error) {
-	if why != nil {
-		fmt.Fprintf(p.Err, "%v\n", why)
+func (p *Prompter) PrintInvalid(cause error) {
+	if cause != nil {
+		fmt.Fprintf(p.ErrOut, "%v\n", cause)
 	}
-	fmt.Fprintln(p.Err, "Invalid input, try again.")
+	fmt.Fprintln(p.ErrOut, "Invalid input, try again.")
 }
 
 func ParseYesNo(text string, fallback bool) (yes, ok bool) {

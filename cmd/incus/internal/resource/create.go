@@ -10,36 +10,36 @@ import (
 )
 
 // AddDescriptionFlag adds --description to a command that makes an object.
-func (n *Type[O, P]) AddDescriptionFlag(cmd *cobra.Command, description *string) {
-	cmd.Flags().StringVar(description, "description", "", "Describe the "+n.Noun+" as `TEXT`")
+func (r *Type[O, P]) AddDescriptionFlag(cmd *cobra.Command, description *string) {
+	cmd.Flags().StringVar(description, "description", "", "Describe the "+r.Noun+" as `TEXT`")
 }
 
 // ReadNew reads the writable part of a new object. If stdin is no terminal, it reads YAML from there first. Then the
 // key=value arguments and the description are added, and replace the same values from stdin. The output of "show" for
 // another object is accepted, too; its other fields are ignored.
-func (n *Type[O, P]) ReadNew(pairs []string, description string) (P, error) {
-	object, err := n.read()
+func (r *Type[O, P]) ReadNew(pairs []string, description string) (P, error) {
+	object, err := r.read()
 	if err != nil {
-		return *n.Writable(&object), err
+		return *r.Writable(&object), err
 	}
-	part := n.Writable(&object)
+	writable := r.Writable(&object)
 	values, err := cli.ParseKeyValues(pairs)
 	if err != nil {
-		return *part, err
+		return *writable, err
 	}
-	config := n.Config(part)
+	config := r.Config(writable)
 	if *config == nil {
 		*config = api.ConfigMap{}
 	}
 	maps.Copy(*config, values)
 	if description != "" {
-		err = setProperty(part, n.Noun, "", "description", description)
+		err = setProperty(writable, r.Noun, "", "description", description)
 	}
-	return *part, err
+	return *writable, err
 }
 
 // read reads an object from stdin. If stdin is a terminal, it returns an empty object.
-func (n *Type[O, P]) read() (O, error) { return cli.ReadObject[O](n.App) }
+func (r *Type[O, P]) read() (O, error) { return cli.ReadObject[O](r.App) }
 
 // TwoPhaseHelp is the part of a help text about objects that must be defined for each member first.
 const TwoPhaseHelp = "\n\nIn a cluster of several members this takes two steps: once for each member with --target\n" +
@@ -48,10 +48,10 @@ const TwoPhaseHelp = "\n\nIn a cluster of several members this takes two steps: 
 	"When stdin is no terminal, description and configuration are read from there as YAML."
 
 // PrintCreated confirms one of these two steps.
-func PrintCreated(a *cli.App, what, name, target string) {
+func PrintCreated(a *cli.App, noun, name, target string) {
 	if target != "" {
-		a.Infof("%s %s pending on member %s", what, name, target)
+		a.Infof("%s %s pending on member %s", noun, name, target)
 	} else {
-		a.Infof("%s %s created", what, name)
+		a.Infof("%s %s created", noun, name)
 	}
 }

@@ -13,18 +13,18 @@ import (
 // A property is a field of an object beside its configuration, such as its description. The commands get, set and unset
 // know it by its name on the wire.
 
-// property returns a field of an object as text. Lists are written as in Incus.
-func property(object any, words, name, key string) (string, error) {
+// getProperty returns a field of an object as text. Lists are written as in Incus.
+func getProperty(object any, noun, name, key string) (string, error) {
 	field := jsonfield.Lookup(reflect.ValueOf(object).Elem(), key)
 	if !field.IsValid() {
-		return "", noProperty(object, words, name, key)
+		return "", unknownPropertyError(object, noun, name, key)
 	}
 	return fmt.Sprint(field.Interface()), nil
 }
 
 // setProperty changes a text or a list in the writable part of an object. The items of a list are separated by commas.
-func setProperty(part any, words, name, key, value string) error {
-	switch field := jsonfield.Lookup(reflect.ValueOf(part).Elem(), key); {
+func setProperty(writable any, noun, name, key, value string) error {
+	switch field := jsonfield.Lookup(reflect.ValueOf(writable).Elem(), key); {
 	case !field.IsValid():
 	case field.Kind() == reflect.String:
 		field.SetString(value)
@@ -33,7 +33,7 @@ func setProperty(part any, words, name, key, value string) error {
 		field.Set(reflect.ValueOf(strings.FieldsFunc(value, func(r rune) bool { return r == ',' })))
 		return nil
 	}
-	return noProperty(part, words, name, key)
+	return unknownPropertyError(writable, noun, name, key)
 }
 
 // properties returns the names of a type's properties.
@@ -45,7 +45,7 @@ func propertiesOf(t reflect.Type) []string {
 	return names
 }
 
-func noProperty(object any, words, name, key string) error {
-	return api.Errorf(api.BadRequest, "The property %q does not exist on the %s %q", key, words, name).
+func unknownPropertyError(object any, noun, name, key string) error {
+	return api.Errorf(api.BadRequest, "The property %q does not exist on the %s %q", key, noun, name).
 		WithHint("those that there are: %s", strings.Join(propertiesOf(reflect.TypeOf(object).Elem()), ", "))
 }

@@ -54,27 +54,27 @@ type Type[O, P any] struct {
 }
 
 // Command returns a command whose first argument is the name of an object.
-func (n *Type[O, P]) Command(use, short string, least, most int, run cli.Action) *cobra.Command {
-	return n.build(use, short, least, most, nil, run)
+func (r *Type[O, P]) Command(use, short string, minArgs, maxArgs int, run cli.Action) *cobra.Command {
+	return r.build(use, short, minArgs, maxArgs, nil, run)
 }
 
 // MemberCommand is command with the flag --target, if the object may differ between members.
-func (n *Type[O, P]) MemberCommand(use, short string, least, most int, run cli.Action) *cobra.Command {
-	if !n.MemberSpecific && !n.Located {
-		return n.Command(use, short, least, most, run)
+func (r *Type[O, P]) MemberCommand(use, short string, minArgs, maxArgs int, run cli.Action) *cobra.Command {
+	if !r.MemberSpecific && !r.Located {
+		return r.Command(use, short, minArgs, maxArgs, run)
 	}
 	target := new(string)
-	cmd := n.build(use, short, least, most, target, run)
-	n.App.AddTargetFlag(cmd, target)
+	cmd := r.build(use, short, minArgs, maxArgs, target, run)
+	r.App.AddTargetFlag(cmd, target)
 	return cmd
 }
 
 // build makes a command. target may be nil.
-func (n *Type[O, P]) build(use, short string, least, most int, target *string, run cli.Action) *cobra.Command {
+func (r *Type[O, P]) build(use, short string, minArgs, maxArgs int, target *string, run cli.Action) *cobra.Command {
 	return &cobra.Command{
-		Use: use, Short: short, Args: cli.ArgsRange(least, most), ValidArgsFunction: n.App.CompleteArgs(n.Names),
+		Use: use, Short: short, Args: cli.ArgsRange(minArgs, maxArgs), ValidArgsFunction: r.App.CompleteArgs(r.Names),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, name, err := n.find(cmd, args[0], target)
+			c, name, err := r.connect(cmd, args[0], target)
 			if err != nil {
 				return err
 			}
@@ -83,13 +83,13 @@ func (n *Type[O, P]) build(use, short string, least, most int, target *string, r
 	}
 }
 
-// find splits "[remote:]name", and returns a client of the remote, or of the member that target names, and the name.
-func (n *Type[O, P]) find(cmd *cobra.Command, arg string, target *string) (*client.Client, string, error) {
-	c, name, err := n.App.Connect(arg)
+// connect splits "[remote:]name", and returns a client of the remote, or of the member that target names, and the name.
+func (r *Type[O, P]) connect(cmd *cobra.Command, arg string, target *string) (*client.Client, string, error) {
+	c, name, err := r.App.Connect(arg)
 	switch {
 	case err != nil:
 	case name == "":
-		err = api.Errorf(api.BadRequest, "Missing %s name", n.Noun).WithHint("usage: %s", cmd.UseLine())
+		err = api.Errorf(api.BadRequest, "Missing %s name", r.Noun).WithHint("usage: %s", cmd.UseLine())
 	case target != nil:
 		c, err = cli.WithTarget(cmd.Context(), c, *target)
 	}
@@ -97,162 +97,162 @@ func (n *Type[O, P]) find(cmd *cobra.Command, arg string, target *string) (*clie
 }
 
 // LocatedCommand is command for changes of the whole object. It has the flag --target only if the object is on one member.
-func (n *Type[O, P]) LocatedCommand(use, short string, least, most int, run cli.Action) *cobra.Command {
-	if !n.Located {
-		return n.Command(use, short, least, most, run)
+func (r *Type[O, P]) LocatedCommand(use, short string, minArgs, maxArgs int, run cli.Action) *cobra.Command {
+	if !r.Located {
+		return r.Command(use, short, minArgs, maxArgs, run)
 	}
-	return n.MemberCommand(use, short, least, most, run)
+	return r.MemberCommand(use, short, minArgs, maxArgs, run)
 }
 
 // Usage returns the beginning of a usage line.
-func (n *Type[O, P]) Usage(verb string) string { return verb + " [<remote>:]" + n.Argument }
+func (r *Type[O, P]) Usage(verb string) string { return verb + " [<remote>:]" + r.Argument }
 
 // Example returns an example of a command. rest comes after the name.
-func (n *Type[O, P]) Example(verb, rest string) string {
-	return strings.TrimRight("  incus "+n.Path+" "+verb+" "+n.ExampleName+" "+rest, " ")
+func (r *Type[O, P]) Example(verb, rest string) string {
+	return strings.TrimRight("  incus "+r.Path+" "+verb+" "+r.ExampleName+" "+rest, " ")
 }
 
 // TargetExamples returns an example for a command of MemberCommand. If the command has --target, there is a second example with it.
-func (n *Type[O, P]) TargetExamples(verb, rest string) string {
-	text := n.Example(verb, rest)
-	if n.MemberSpecific || n.Located {
+func (r *Type[O, P]) TargetExamples(verb, rest string) string {
+	text := r.Example(verb, rest)
+	if r.MemberSpecific || r.Located {
 		text += "\n" + text + " --target server1"
 	}
 	return text
 }
 
-// placeLines is lines for the commands of LocatedCommand.
-func (n *Type[O, P]) placeLines(verb, rest string) string {
-	if !n.Located {
-		return n.Example(verb, rest)
+// locatedExamples is lines for the commands of LocatedCommand.
+func (r *Type[O, P]) locatedExamples(verb, rest string) string {
+	if !r.Located {
+		return r.Example(verb, rest)
 	}
-	return n.TargetExamples(verb, rest)
+	return r.TargetExamples(verb, rest)
 }
 
-func (n *Type[O, P]) ShowCommand() *cobra.Command {
-	measured := false
-	cmd := n.MemberCommand(n.Usage("show"), "Show a "+n.Noun+" as YAML", 1, 1,
+func (r *Type[O, P]) ShowCommand() *cobra.Command {
+	showResources := false
+	cmd := r.MemberCommand(r.Usage("show"), "Show a "+r.Noun+" as YAML", 1, 1,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
-			if measured {
-				found, err := n.Resources(c, ctx, name)
+			if showResources {
+				found, err := r.Resources(c, ctx, name)
 				if err != nil {
 					return err
 				}
-				return table.WriteYAML(n.App.Stdout, found)
+				return table.WriteYAML(r.App.Stdout, found)
 			}
-			object, _, err := n.Get(c, ctx, name)
+			object, _, err := r.Get(c, ctx, name)
 			if err != nil {
 				return err
 			}
-			return table.WriteYAML(n.App.Stdout, object)
+			return table.WriteYAML(r.App.Stdout, object)
 		})
-	if n.MemberSpecific {
+	if r.MemberSpecific {
 		cmd.Long = cmd.Short + ".\n\nKeys that are each member's own are shown with --target only."
 	}
-	if n.Resources != nil {
-		cmd.Flags().BoolVar(&measured, "resources", false, "Show what it has room for and uses instead")
+	if r.Resources != nil {
+		cmd.Flags().BoolVar(&showResources, "resources", false, "Show what it has room for and uses instead")
 	}
-	cmd.Example = n.TargetExamples("show", "")
+	cmd.Example = r.TargetExamples("show", "")
 	return cmd
 }
 
-func (n *Type[O, P]) GetCommand() *cobra.Command {
+func (r *Type[O, P]) GetCommand() *cobra.Command {
 	var isProperty bool
-	cmd := n.MemberCommand(n.Usage("get")+" <key>", "Print a configuration key of a "+n.Noun, 2, 2,
+	cmd := r.MemberCommand(r.Usage("get")+" <key>", "Print a configuration key of a "+r.Noun, 2, 2,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
-			object, _, err := n.Get(c, ctx, name)
+			object, _, err := r.Get(c, ctx, name)
 			if err != nil {
 				return err
 			}
-			value, isSet := (*n.Config(n.Writable(object)))[args[0]]
+			value, isSet := (*r.Config(r.Writable(object)))[args[0]]
 			switch {
 			case isProperty:
-				if value, err = property(object, n.Noun, name, args[0]); err != nil {
+				if value, err = getProperty(object, r.Noun, name, args[0]); err != nil {
 					return err
 				}
-			case !isSet && n.MissingKeyFormat != "":
-				return fmt.Errorf(n.MissingKeyFormat, args[0], name)
-			case !isSet && !n.BlankIfUnset:
+			case !isSet && r.MissingKeyFormat != "":
+				return fmt.Errorf(r.MissingKeyFormat, args[0], name)
+			case !isSet && !r.BlankIfUnset:
 				return nil
 			}
-			fmt.Fprintln(n.App.Stdout, value)
+			fmt.Fprintln(r.App.Stdout, value)
 			return nil
 		})
-	cmd.Example = n.TargetExamples("get", n.key()) + "\n" + n.Example("get", "-p description")
-	return n.withProperty(cmd, &isProperty, properties[O]())
+	cmd.Example = r.TargetExamples("get", r.exampleKey()) + "\n" + r.Example("get", "-p description")
+	return r.addPropertyFlag(cmd, &isProperty, properties[O]())
 }
 
-func (n *Type[O, P]) SetCommand() *cobra.Command {
+func (r *Type[O, P]) SetCommand() *cobra.Command {
 	var isProperty bool
-	cmd := n.MemberCommand(n.Usage("set")+" <key>=<value>...", "Set configuration keys of a "+n.Noun, 2, -1,
+	cmd := r.MemberCommand(r.Usage("set")+" <key>=<value>...", "Set configuration keys of a "+r.Noun, 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
-			values, err := n.App.ReadKeyValues(args)
+			values, err := r.App.ReadKeyValues(args)
 			if err != nil {
 				return err
 			}
-			return n.change(ctx, c, name, values, isProperty)
+			return r.updateKeys(ctx, c, name, values, isProperty)
 		})
 	cmd.Long = cmd.Short + ".\n\nAn empty value unsets a key; the value - is read from stdin."
-	if n.MemberSpecific {
+	if r.MemberSpecific {
 		cmd.Long += "\nKeys that are each member's own, and only those, are set with --target."
 	}
-	cmd.Example = n.Example("set", n.ExamplePair) + "\n" + n.Example("set", "-p description=\"The one beside the window\"")
-	n.withProperty(cmd, &isProperty, properties[P]())
+	cmd.Example = r.Example("set", r.ExamplePair) + "\n" + r.Example("set", "-p description=\"The one beside the window\"")
+	r.addPropertyFlag(cmd, &isProperty, properties[P]())
 	// Keys are not completed here: the shell would add a space after the key, but key=value is one argument.
-	cmd.ValidArgsFunction = n.App.CompleteArgs(n.Names)
+	cmd.ValidArgsFunction = r.App.CompleteArgs(r.Names)
 	return cmd
 }
 
-func (n *Type[O, P]) UnsetCommand() *cobra.Command {
+func (r *Type[O, P]) UnsetCommand() *cobra.Command {
 	var isProperty bool
-	cmd := n.MemberCommand(n.Usage("unset")+" <key>...", "Unset configuration keys of a "+n.Noun, 2, -1,
+	cmd := r.MemberCommand(r.Usage("unset")+" <key>...", "Unset configuration keys of a "+r.Noun, 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			values := make(map[string]string, len(args))
 			for _, key := range args {
 				values[key] = ""
 			}
-			return n.change(ctx, c, name, values, isProperty)
+			return r.updateKeys(ctx, c, name, values, isProperty)
 		})
-	cmd.Example = n.Example("unset", n.key())
-	return n.withProperty(cmd, &isProperty, properties[P]())
+	cmd.Example = r.Example("unset", r.exampleKey())
+	return r.addPropertyFlag(cmd, &isProperty, properties[P]())
 }
 
-// withProperty adds --property to a command that reads or writes a key. names are the properties that it can have.
-func (n *Type[O, P]) withProperty(cmd *cobra.Command, isProperty *bool, names []string) *cobra.Command {
+// addPropertyFlag adds --property to a command that reads or writes a key. names are the properties that it can have.
+func (r *Type[O, P]) addPropertyFlag(cmd *cobra.Command, isProperty *bool, names []string) *cobra.Command {
 	cmd.Flags().BoolVarP(isProperty, "property", "p", false, "The key is a property, not a configuration key: "+strings.Join(names, ", "))
-	cmd.ValidArgsFunction = n.App.CompleteArgs(n.Names, func(ctx context.Context, c *client.Client, args []string) ([]string, error) {
+	cmd.ValidArgsFunction = r.App.CompleteArgs(r.Names, func(ctx context.Context, c *client.Client, args []string) ([]string, error) {
 		if *isProperty {
 			return names, nil
 		}
-		object, _, err := n.Get(c, ctx, args[0])
+		object, _, err := r.Get(c, ctx, args[0])
 		if err != nil {
 			return nil, err
 		}
-		return slices.Sorted(maps.Keys(*n.Config(n.Writable(object)))), nil
+		return slices.Sorted(maps.Keys(*r.Config(r.Writable(object)))), nil
 	})
 	return cmd
 }
 
-// key returns the key of the pair in examples.
-func (n *Type[O, P]) key() string {
-	key, _, _ := strings.Cut(n.ExamplePair, "=")
+// exampleKey returns the key of the pair in examples.
+func (r *Type[O, P]) exampleKey() string {
+	key, _, _ := strings.Cut(r.ExamplePair, "=")
 	return key
 }
 
-// change sets keys of an object. Keys with an empty value are unset. Where they are not set, they are sent as they are,
+// updateKeys sets keys of an object. Keys with an empty value are unset. Where they are not set, they are sent as they are,
 // so that the server refuses a key that it does not know. If somebody else changes the object at the same
 // time, change tries again.
-func (n *Type[O, P]) change(ctx context.Context, c *client.Client, name string, values map[string]string, isProperty bool) error {
-	return cli.RetryOnConflict(func() error { return n.changeOnce(ctx, c, name, values, isProperty) })
+func (r *Type[O, P]) updateKeys(ctx context.Context, c *client.Client, name string, values map[string]string, isProperty bool) error {
+	return cli.RetryOnConflict(func() error { return r.tryUpdateKeys(ctx, c, name, values, isProperty) })
 }
 
-func (n *Type[O, P]) changeOnce(ctx context.Context, c *client.Client, name string, values map[string]string, isProperty bool) error {
-	object, etag, err := n.Get(c, ctx, name)
+func (r *Type[O, P]) tryUpdateKeys(ctx context.Context, c *client.Client, name string, values map[string]string, isProperty bool) error {
+	object, etag, err := r.Get(c, ctx, name)
 	if err != nil {
 		return err
 	}
-	part := n.Writable(object)
-	config := maps.Clone(*n.Config(part))
+	writable := r.Writable(object)
+	config := maps.Clone(*r.Config(writable))
 	if config == nil {
 		config = api.ConfigMap{}
 	}
@@ -260,7 +260,7 @@ func (n *Type[O, P]) changeOnce(ctx context.Context, c *client.Client, name stri
 		_, isSet := config[key]
 		switch value := values[key]; {
 		case isProperty:
-			if err := setProperty(part, n.Noun, name, key, value); err != nil {
+			if err := setProperty(writable, r.Noun, name, key, value); err != nil {
 				return err
 			}
 		case value == "" && isSet:
@@ -269,90 +269,90 @@ func (n *Type[O, P]) changeOnce(ctx context.Context, c *client.Client, name stri
 			config[key] = value
 		}
 	}
-	*n.Config(part) = config
-	return n.Put(c, ctx, name, *part, etag)
+	*r.Config(writable) = config
+	return r.Put(c, ctx, name, *writable, etag)
 }
 
-func (n *Type[O, P]) EditCommand() *cobra.Command {
-	cmd := n.MemberCommand(n.Usage("edit"), "Edit a "+n.Noun+" as YAML", 1, 1,
+func (r *Type[O, P]) EditCommand() *cobra.Command {
+	cmd := r.MemberCommand(r.Usage("edit"), "Edit a "+r.Noun+" as YAML", 1, 1,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
-			object, etag, err := n.Get(c, ctx, name)
+			object, etag, err := r.Get(c, ctx, name)
 			if err != nil {
 				return err
 			}
-			if !n.App.StdinIsTerminal {
+			if !r.App.StdinIsTerminal {
 				// The output of "show" is accepted, too. It has more fields, which are ignored. It is sent without an
 				// ETag, because it was not made from the present object.
-				return cli.EditObject(ctx, n.App, *object, "", func(changed O) error { return n.Put(c, ctx, name, *n.Writable(&changed), "") })
+				return cli.EditObject(ctx, r.App, *object, "", func(changed O) error { return r.Put(c, ctx, name, *r.Writable(&changed), "") })
 			}
-			return cli.EditObject(ctx, n.App, *n.Writable(object), n.help(), func(changed P) error { return n.Put(c, ctx, name, changed, etag) })
+			return cli.EditObject(ctx, r.App, *r.Writable(object), r.editHelp(), func(changed P) error { return r.Put(c, ctx, name, changed, etag) })
 		})
 	cmd.Long = cmd.Short + ".\n\nWhen stdin is no terminal, the YAML is read from there."
-	name := n.ExampleName[strings.LastIndexByte(n.ExampleName, ' ')+1:]
-	cmd.Example = n.Example("edit", "") + "\n" + n.Example("edit", "< "+name+".yaml")
+	name := r.ExampleName[strings.LastIndexByte(r.ExampleName, ' ')+1:]
+	cmd.Example = r.Example("edit", "") + "\n" + r.Example("edit", "< "+name+".yaml")
 	return cmd
 }
 
-// help returns the comment above the text in the editor.
-func (n *Type[O, P]) help() string {
-	text := "### This is the writable part of a " + n.Noun + ", as YAML.\n### Lines that begin with # are ignored.\n###\n### A sample:\n"
-	for line := range strings.Lines(n.ExampleYAML) {
+// editHelp returns the comment above the text in the editor.
+func (r *Type[O, P]) editHelp() string {
+	text := "### This is the writable part of a " + r.Noun + ", as YAML.\n### Lines that begin with # are ignored.\n###\n### A sample:\n"
+	for line := range strings.Lines(r.ExampleYAML) {
 		text += "###   " + line
 	}
 	return text
 }
 
 // DeleteCommand deletes objects one after the other. If one stays, it goes on with the others.
-func (n *Type[O, P]) DeleteCommand() *cobra.Command {
+func (r *Type[O, P]) DeleteCommand() *cobra.Command {
 	var target string
 	cmd := &cobra.Command{
-		Use: n.Usage("delete") + "...", Aliases: []string{"rm", "remove"}, Short: "Delete " + n.Noun + "s",
-		Example: n.placeLines("delete", ""), Args: cli.ArgsRange(1, -1),
-		ValidArgsFunction: func(cmd *cobra.Command, _ []string, start string) ([]string, cobra.ShellCompDirective) {
-			return n.App.CompleteArgs(n.Names)(cmd, nil, start)
+		Use: r.Usage("delete") + "...", Aliases: []string{"rm", "remove"}, Short: "Delete " + r.Noun + "s",
+		Example: r.locatedExamples("delete", ""), Args: cli.ArgsRange(1, -1),
+		ValidArgsFunction: func(cmd *cobra.Command, _ []string, toComplete string) ([]string, cobra.ShellCompDirective) {
+			return r.App.CompleteArgs(r.Names)(cmd, nil, toComplete)
 		},
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return n.App.ForEach(args, func(arg string) error {
-			c, name, err := n.find(cmd, arg, &target)
+		return r.App.ForEach(args, func(arg string) error {
+			c, name, err := r.connect(cmd, arg, &target)
 			if err != nil {
 				return err
 			}
-			if err := n.Delete(c, cmd.Context(), name); err != nil {
+			if err := r.Delete(c, cmd.Context(), name); err != nil {
 				if len(args) > 1 {
 					err = fmt.Errorf("%s: %w", arg, err)
 				}
 				return err
 			}
-			n.App.Infof(n.DeletedFormat, name)
+			r.App.Infof(r.DeletedFormat, name)
 			return nil
 		})
 	}
-	if n.Located {
-		n.App.AddTargetFlag(cmd, &target)
+	if r.Located {
+		r.App.AddTargetFlag(cmd, &target)
 	}
 	return cmd
 }
 
-func (n *Type[O, P]) RenameCommand() *cobra.Command {
-	cmd := n.LocatedCommand(n.Usage("rename")+" <new-name>", "Rename a "+n.Noun, 2, 2,
+func (r *Type[O, P]) RenameCommand() *cobra.Command {
+	cmd := r.LocatedCommand(r.Usage("rename")+" <new-name>", "Rename a "+r.Noun, 2, 2,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
-			if err := n.Rename(c, ctx, name, args[0]); err != nil {
+			if err := r.Rename(c, ctx, name, args[0]); err != nil {
 				return err
 			}
-			n.App.Infof(n.RenamedFormat, name, args[0])
+			r.App.Infof(r.RenamedFormat, name, args[0])
 			return nil
 		})
 	cmd.Aliases = []string{"mv"}
-	cmd.Example = n.placeLines("rename", "spare")
+	cmd.Example = r.locatedExamples("rename", "spare")
 	return cmd
 }
 
 // CommonCommands returns the commands that every noun has.
-func (n *Type[O, P]) CommonCommands() []*cobra.Command {
-	cmds := []*cobra.Command{n.ShowCommand(), n.GetCommand(), n.SetCommand(), n.UnsetCommand(), n.EditCommand(), n.DeleteCommand()}
-	if n.Rename != nil {
-		cmds = append(cmds, n.RenameCommand())
+func (r *Type[O, P]) CommonCommands() []*cobra.Command {
+	cmds := []*cobra.Command{r.ShowCommand(), r.GetCommand(), r.SetCommand(), r.UnsetCommand(), r.EditCommand(), r.DeleteCommand()}
+	if r.Rename != nil {
+		cmds = append(cmds, r.RenameCommand())
 	}
 	return cmds
 }

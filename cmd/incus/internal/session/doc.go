@@ -5,6 +5,6 @@
 // join token. The package carries what they say; what a cluster is, it does not know.
 //
 // Nothing listens while no session is open. Whoever does not know the passphrase learns no more than that there is a
-// session. He can test one guess with each connection, of which the host takes a limited number; see attemptPause.
+// session. He can test one guess with each connection, of which the host takes a limited number; see attemptInterval.
 // Recorded connections tell nothing, since both sides agree on a key with CPace (package cpace), inside of TLS.
 package session

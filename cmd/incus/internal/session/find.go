@@ -23,18 +23,18 @@ const (
 	reply    = "incus: session 1 port "
 )
 
-// answer answers those who look for a session on the network of an address, until stop is called. Without multicast
+// startResponder answers those who look for a session on the network of an address, until stop is called. Without multicast
 // there guests need the address.
-func answer(at *net.TCPAddr) (stop func()) {
-	card := cardOf(at.IP)
-	if card == nil {
+func startResponder(at *net.TCPAddr) (stop func()) {
+	iface := interfaceOf(at.IP)
+	if iface == nil {
 		return func() {}
 	}
 	network, group := "udp4", group4
 	if at.IP.To4() == nil {
 		network, group = "udp6", group6
 	}
-	conn, err := net.ListenMulticastUDP(network, card, &net.UDPAddr{IP: group, Port: Port})
+	conn, err := net.ListenMulticastUDP(network, iface, &net.UDPAddr{IP: group, Port: Port})
 	if err != nil {
 		return func() {}
 	}
@@ -47,7 +47,7 @@ func answer(at *net.TCPAddr) (stop func()) {
 				return
 			}
 			if string(buffer[:n]) == question {
-				answerFrom(at, from)
+				respond(at, from)
 			}
 		}
 	})
@@ -57,9 +57,9 @@ func answer(at *net.TCPAddr) (stop func()) {
 	}
 }
 
-// answerFrom answers with the address at which the session is. Nobody misses an answer that does not arrive: the
+// respond answers with the address at which the session is. Nobody misses an answer that does not arrive: the
 // question comes again.
-func answerFrom(at *net.TCPAddr, to *net.UDPAddr) {
+func respond(at *net.TCPAddr, to *net.UDPAddr) {
 	conn, err := net.DialUDP("udp", &net.UDPAddr{IP: at.IP, Zone: at.Zone}, to)
 	if err != nil {
 		return
@@ -68,24 +68,24 @@ func answerFrom(at *net.TCPAddr, to *net.UDPAddr) {
 	fmt.Fprintf(conn, "%s%d", reply, at.Port)
 }
 
-// cardOf is the network card that has an address.
-func cardOf(ip net.IP) *net.Interface {
-	cards, err := net.Interfaces()
+// interfaceOf is the network card that has an address.
+func interfaceOf(ip net.IP) *net.Interface {
+	ifaces, err := net.Interfaces()
 	if err != nil {
 		return nil
 	}
-	for _, card := range cards {
-		for _, own := range addressesOf(card) {
+	for _, iface := range ifaces {
+		for _, own := range addressesOf(iface) {
 			if own.Equal(ip) {
-				return &card
+				return &iface
 			}
 		}
 	}
 	return nil
 }
 
-func addressesOf(card net.Interface) []net.IP {
-	all, err := card.Addrs()
+func addressesOf(iface net.Interface) []net.IP {
+	all, err := iface.Addrs()
 	if err != nil {
 		return nil
 	}
@@ -98,39 +98,39 @@ func addressesOf(card net.Interface) []net.IP {
 	return out
 }
 
-// lookAround asks on the networks of this server, or only on that of from, and tells where sessions are, until ctx ends.
-func lookAround(ctx context.Context, from net.IP, found func(address string)) {
+// queryMulticast asks on the networks of this server, or only on that of from, and tells where sessions are, until ctx ends.
+func queryMulticast(ctx context.Context, from net.IP, found func(address string)) {
 	for ctx.Err() == nil {
-		var asking sync.WaitGroup
-		cards, _ := net.Interfaces() // without them there is nothing to ask
-		for _, card := range cards {
-			if card.Flags&net.FlagUp == 0 {
+		var wg sync.WaitGroup
+		ifaces, _ := net.Interfaces() // without them there is nothing to ask
+		for _, iface := range ifaces {
+			if iface.Flags&net.FlagUp == 0 {
 				continue
 			}
-			for _, own := range addressesOf(card) {
+			for _, own := range addressesOf(iface) {
 				if from == nil || own.Equal(from) {
-					asking.Go(func() { askOn(ctx, card, own, found) })
+					wg.Go(func() { queryInterface(ctx, iface, own, found) })
 				}
 			}
 		}
-		asking.Go(func() {
+		wg.Go(func() {
 			select {
-			case <-time.After(seekPause):
+			case <-time.After(discoveryInterval):
 			case <-ctx.Done():
 			}
 		})
-		asking.Wait()
+		wg.Wait()
 	}
 }
 
-// askOn asks once from one address, and waits a moment for answers.
-func askOn(ctx context.Context, card net.Interface, own net.IP, found func(address string)) {
+// queryInterface asks once from one address, and waits a moment for answers.
+func queryInterface(ctx context.Context, iface net.Interface, own net.IP, found func(address string)) {
 	to := &net.UDPAddr{IP: group4, Port: Port}
 	local := &net.UDPAddr{IP: own}
 	if own.To4() == nil {
-		to = &net.UDPAddr{IP: group6, Port: Port, Zone: card.Name}
+		to = &net.UDPAddr{IP: group6, Port: Port, Zone: iface.Name}
 		if own.IsLinkLocalUnicast() {
-			local.Zone = card.Name
+			local.Zone = iface.Name
 		}
 	}
 	conn, err := net.ListenUDP("udp", local)
@@ -142,7 +142,7 @@ func askOn(ctx context.Context, card net.Interface, own net.IP, found func(addre
 	if _, err := conn.WriteToUDP([]byte(question), to); err != nil {
 		return
 	}
-	if err := conn.SetReadDeadline(time.Now().Add(seekPause)); err != nil {
+	if err := conn.SetReadDeadline(time.Now().Add(discoveryInterval)); err != nil {
 		return
 	}
 	buffer := make([]byte, 100)

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// A Contact is a guest's connection to the host of a session.
-type Contact struct{ link *link }
+// A Conn is a guest's connection to the host of a session.
+type Conn struct{ link *link }
 
 // A Search says where to look for a session.
 type Search struct {
@@ -19,14 +19,14 @@ type Search struct {
 	// server, or on the one network to which From belongs.
 	Address string
 	From    net.IP
-	// Patient is set where the session may be opened later: a session with another passphrase is then not the end.
-	Patient bool
+	// KeepTrying is set where the session may be opened later: a session with another passphrase is then not the end.
+	KeepTrying bool
 }
 
 const (
-	dialTime = 3 * time.Second
-	// seekPause is the time between two looks for a session.
-	seekPause = time.Second
+	dialTimeout = 3 * time.Second
+	// discoveryInterval is the time between two looks for a session.
+	discoveryInterval = time.Second
 	// wrongAfter is how long a guest goes on to look for another session than the one whose passphrase is another.
 	wrongAfter = 4 * time.Second
 )
@@ -36,11 +36,11 @@ var ErrNoSession = errors.New("no session was found")
 
 // Find looks for the session of the passphrase until ctx ends. It fails with ErrPassphrase if there are only others,
 // and with ErrNoSession if there is none.
-func (s Search) Find(ctx context.Context) (*Contact, error) {
+func (s Search) Find(ctx context.Context) (*Conn, error) {
 	found := make(chan string)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	go s.seek(ctx, found)
+	go s.discover(ctx, found)
 	var others []string
 	var wrong <-chan time.Time
 	last := ErrNoSession
@@ -56,7 +56,7 @@ func (s Search) Find(ctx context.Context) (*Contact, error) {
 				return contact, nil
 			case errors.Is(err, ErrPassphrase):
 				others = append(others, address) // one guess is enough for whoever answers there
-				if wrong == nil && !s.Patient {
+				if wrong == nil && !s.KeepTrying {
 					wrong = time.After(wrongAfter)
 				}
 				last = err
@@ -69,8 +69,8 @@ func (s Search) Find(ctx context.Context) (*Contact, error) {
 	}
 }
 
-// seek gives addresses at which a session may be, again and again.
-func (s Search) seek(ctx context.Context, found chan<- string) {
+// discover gives addresses at which a session may be, again and again.
+func (s Search) discover(ctx context.Context, found chan<- string) {
 	give := func(address string) {
 		select {
 		case found <- address:
@@ -78,39 +78,39 @@ func (s Search) seek(ctx context.Context, found chan<- string) {
 		}
 	}
 	if s.Address == "" {
-		lookAround(ctx, s.From, give)
+		queryMulticast(ctx, s.From, give)
 		return
 	}
 	for ctx.Err() == nil {
 		give(withPort(s.Address))
 		select {
-		case <-time.After(seekPause):
+		case <-time.After(discoveryInterval):
 		case <-ctx.Done():
 		}
 	}
 }
 
-func dial(ctx context.Context, address, passphrase string) (*Contact, error) {
-	dialing, cancel := context.WithTimeout(ctx, dialTime)
+func dial(ctx context.Context, address, passphrase string) (*Conn, error) {
+	dialing, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(dialing, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
 	// The host is known by the passphrase, not by its certificate.
-	link, err := newLink(ctx, tls.Client(conn, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true}), Plain(passphrase), guestRole)
+	link, err := newLink(ctx, tls.Client(conn, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true}), Normalize(passphrase), guestRole)
 	if err != nil {
 		conn.Close()
 		return nil, err
 	}
-	return &Contact{link}, nil
+	return &Conn{link}, nil
 }
 
 // Host is the address of the host, without its port, and Local the one of this server that leads there.
-func (c *Contact) Host() string { return hostOf(c.link.conn.RemoteAddr()) }
+func (c *Conn) Host() string { return hostOf(c.link.conn.RemoteAddr()) }
 
 // Local is the address of this server that leads to the host.
-func (c *Contact) Local() string { return hostOf(c.link.conn.LocalAddr()) }
+func (c *Conn) Local() string { return hostOf(c.link.conn.LocalAddr()) }
 
 func hostOf(address net.Addr) string {
 	host, _, err := net.SplitHostPort(address.String())
@@ -121,14 +121,14 @@ func hostOf(address net.Addr) string {
 }
 
 // Send tells the host something.
-func (c *Contact) Send(m Message) error { return c.link.send(m) }
+func (c *Conn) Send(m Message) error { return c.link.send(m) }
 
-// Receive waits for the next message of the host. It fails when the host has gone, which it notices within silenceTime,
+// Receive waits for the next message of the host. It fails when the host has gone, which it notices within idleTimeout,
 // and when ctx ends.
-func (c *Contact) Receive(ctx context.Context) (Message, error) {
+func (c *Conn) Receive(ctx context.Context) (Message, error) {
 	defer context.AfterFunc(ctx, c.Close)()
 	return c.link.receive()
 }
 
 // Close ends the connection.
-func (c *Contact) Close() { c.link.close() }
+func (c *Conn) Close() { c.link.close() }

@@ -18,12 +18,12 @@ import (
 const Port = 8444
 
 const (
-	// attemptPause is the time after which a host lets somebody try a passphrase once more, and attempts how many may try
+	// attemptInterval is the time after which a host lets somebody try a passphrase once more, and attempts how many may try
 	// at the same time. In an hour these are 3,640 tries.
-	attemptPause = time.Second
-	attempts     = 40
-	// maxOpening is how many connections may be open that have not shown the passphrase.
-	maxOpening = 64
+	attemptInterval = time.Second
+	attempts        = 40
+	// maxHandshakes is how many connections may be open that have not shown the passphrase.
+	maxHandshakes = 64
 )
 
 // A Guest is a server that knows the passphrase, as its host sees it.
@@ -40,19 +40,19 @@ type Guest struct {
 
 // A Host is a session that is open on this server.
 type Host struct {
-	passphrase string
-	listener   net.Listener
-	answers    func() // ends the answers to those who look for a session
-	limit      *rate.Limiter
-	opening    chan struct{}
-	ctx        context.Context
-	cancel     context.CancelFunc
-	wrong      func(from string)
+	passphrase        string
+	listener          net.Listener
+	answers           func() // ends the answers to those who look for a session
+	limit             *rate.Limiter
+	handshakes        chan struct{}
+	ctx               context.Context
+	cancel            context.CancelFunc
+	onWrongPassphrase func(from string)
 
 	mu      sync.Mutex
 	guests  []*Guest // as they came
 	changed chan struct{}
-	working sync.WaitGroup
+	wg      sync.WaitGroup
 }
 
 // Open opens a session on the IP address of this server that the others reach. wrong, if not nil, is told where somebody
@@ -69,13 +69,13 @@ func Open(address, passphrase string, wrong func(from string)) (*Host, error) {
 		}
 	}
 	h := &Host{
-		passphrase: Plain(passphrase), limit: rate.NewLimiter(rate.Every(attemptPause), attempts), opening: make(chan struct{}, maxOpening),
-		wrong: wrong, changed: make(chan struct{}, 1),
+		passphrase: Normalize(passphrase), limit: rate.NewLimiter(rate.Every(attemptInterval), attempts), handshakes: make(chan struct{}, maxHandshakes),
+		onWrongPassphrase: wrong, changed: make(chan struct{}, 1),
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.listener = tls.NewListener(listener, &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{certificate}})
-	h.answers = answer(listener.Addr().(*net.TCPAddr))
-	h.working.Go(h.accept)
+	h.answers = startResponder(listener.Addr().(*net.TCPAddr))
+	h.wg.Go(h.accept)
 	return h, nil
 }
 
@@ -93,23 +93,23 @@ func (h *Host) accept() {
 			continue
 		}
 		select {
-		case h.opening <- struct{}{}:
-			h.working.Go(func() { h.welcome(conn.(*tls.Conn)) })
+		case h.handshakes <- struct{}{}:
+			h.wg.Go(func() { h.serve(conn.(*tls.Conn)) })
 		default:
 			conn.Close()
 		}
 	}
 }
 
-// welcome lets a guest in that knows the passphrase, and hears it until it goes.
-func (h *Host) welcome(conn *tls.Conn) {
+// serve lets a guest in that knows the passphrase, and hears it until it goes.
+func (h *Host) serve(conn *tls.Conn) {
 	defer conn.Close()
-	link, err := h.check(conn)
-	<-h.opening
+	link, err := h.handshake(conn)
+	<-h.handshakes
 	if err != nil {
-		if errors.Is(err, ErrPassphrase) && h.wrong != nil {
+		if errors.Is(err, ErrPassphrase) && h.onWrongPassphrase != nil {
 			from, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
-			h.wrong(from)
+			h.onWrongPassphrase(from)
 		}
 		return
 	}
@@ -120,8 +120,8 @@ func (h *Host) welcome(conn *tls.Conn) {
 		return
 	}
 	guest := &Guest{Hello: *first.Hello, link: link}
-	if why := h.enter(guest); why != "" {
-		_ = link.send(Message{End: why}) // it sees the end of the connection, too
+	if reason := h.register(guest); reason != "" {
+		_ = link.send(Message{End: reason}) // it sees the end of the connection, too
 		return
 	}
 	for {
@@ -129,7 +129,7 @@ func (h *Host) welcome(conn *tls.Conn) {
 		if err != nil {
 			break
 		}
-		h.change(func() {
+		h.update(func() {
 			if m.Progress != "" {
 				guest.Progress = append(guest.Progress, m.Progress)
 			}
@@ -138,11 +138,11 @@ func (h *Host) welcome(conn *tls.Conn) {
 			}
 		})
 	}
-	h.leave(guest)
+	h.unregister(guest)
 }
 
-func (h *Host) check(conn *tls.Conn) (*link, error) {
-	ctx, cancel := context.WithTimeout(h.ctx, handshakeTime)
+func (h *Host) handshake(conn *tls.Conn) (*link, error) {
+	ctx, cancel := context.WithTimeout(h.ctx, handshakeTimeout)
 	defer cancel()
 	if err := h.limit.Wait(ctx); err != nil {
 		return nil, err
@@ -150,9 +150,9 @@ func (h *Host) check(conn *tls.Conn) (*link, error) {
 	return newLink(ctx, conn, h.passphrase, hostRole)
 }
 
-// enter puts a guest on the list, or says why it cannot be there. A guest that comes again takes the place that it had.
-func (h *Host) enter(g *Guest) (why string) {
-	h.change(func() {
+// register puts a guest on the list, or says why it cannot be there. A guest that comes again takes the place that it had.
+func (h *Host) register(g *Guest) (reason string) {
+	h.update(func() {
 		at := slices.IndexFunc(h.guests, func(other *Guest) bool { return strings.EqualFold(other.Name, g.Name) })
 		switch {
 		case at < 0:
@@ -161,15 +161,15 @@ func (h *Host) enter(g *Guest) (why string) {
 			go h.guests[at].link.close()
 			h.guests[at] = g
 		default:
-			why = fmt.Sprintf("Another server called %q is waiting already, with the address %s: choose another name with --name", g.Name, h.guests[at].Address)
+			reason = fmt.Sprintf("Another server called %q is waiting already, with the address %s: choose another name with --name", g.Name, h.guests[at].Address)
 		}
 	})
-	return why
+	return reason
 }
 
-// leave takes a guest off the list that has ended the connection, unless the host has let it join already.
-func (h *Host) leave(g *Guest) {
-	h.change(func() {
+// unregister takes a guest off the list that has ended the connection, unless the host has let it join already.
+func (h *Host) unregister(g *Guest) {
+	h.update(func() {
 		g.Gone = true
 		if !g.Admitted {
 			h.guests = slices.DeleteFunc(h.guests, func(other *Guest) bool { return other == g })
@@ -177,7 +177,7 @@ func (h *Host) leave(g *Guest) {
 	})
 }
 
-func (h *Host) change(f func()) {
+func (h *Host) update(f func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f()
@@ -206,7 +206,7 @@ func (h *Host) Admit(g Guest, admission Admission) error {
 	if err := g.link.send(Message{Admission: &admission}); err != nil {
 		return err
 	}
-	h.change(func() {
+	h.update(func() {
 		for _, now := range h.guests {
 			if now.link == g.link {
 				now.Admitted = true
@@ -217,20 +217,20 @@ func (h *Host) Admit(g Guest, admission Admission) error {
 }
 
 // Dismiss ends the wait of a guest, and says why.
-func (h *Host) Dismiss(g Guest, why string) {
-	_ = g.link.send(Message{End: why}) // a guest that does not hear it sees the end of the connection
+func (h *Host) Dismiss(g Guest, reason string) {
+	_ = g.link.send(Message{End: reason}) // a guest that does not hear it sees the end of the connection
 	g.link.close()
 }
 
 // Close ends the session. Guests that still wait are told why; those that were admitted go on.
-func (h *Host) Close(why string) {
+func (h *Host) Close(reason string) {
 	for _, g := range h.Guests() {
 		if !g.Admitted && !g.Gone {
-			h.Dismiss(g, why)
+			h.Dismiss(g, reason)
 		}
 	}
 	h.answers()
 	h.listener.Close()
 	h.cancel()
-	h.working.Wait()
+	h.wg.Wait()
 }

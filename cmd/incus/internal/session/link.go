@@ -18,11 +18,11 @@ import (
 )
 
 const (
-	// handshakeTime bounds the time from a connection to the proof of the passphrase.
-	handshakeTime = 10 * time.Second
-	// lifeTime is how often each side gives a sign of life. A side that is silent for silenceTime is gone.
-	lifeTime    = 2 * time.Second
-	silenceTime = 8 * time.Second
+	// handshakeTimeout bounds the time from a connection to the proof of the passphrase.
+	handshakeTimeout = 10 * time.Second
+	// keepaliveInterval is how often each side gives a sign of life. A side that is silent for idleTimeout is gone.
+	keepaliveInterval = 2 * time.Second
+	idleTimeout       = 8 * time.Second
 	// maxMessage bounds a message, in bytes.
 	maxMessage = 1 << 20
 )
@@ -53,7 +53,7 @@ type exchange struct {
 // newLink checks that the other end of conn knows the passphrase. The two ends of a TLS connection have a secret in
 // common, which is part of the exchange: whoever sits in between has two connections, and so proves nothing.
 func newLink(ctx context.Context, conn *tls.Conn, passphrase, role string) (*link, error) {
-	ctx, cancel := context.WithTimeout(ctx, handshakeTime)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	if err := conn.HandshakeContext(ctx); err != nil {
@@ -68,19 +68,19 @@ func newLink(ctx context.Context, conn *tls.Conn, passphrase, role string) (*lin
 	if err != nil {
 		return nil, err
 	}
-	l := &link{conn: conn, in: json.NewDecoder(&limited{conn, maxMessage})}
-	if err := l.prove(party, role); err != nil {
+	l := &link{conn: conn, in: json.NewDecoder(&limitedReader{conn, maxMessage})}
+	if err := l.authenticate(party, role); err != nil {
 		conn.Close()
 		return nil, err
 	}
 	lives, stop := context.WithCancel(context.Background())
 	l.stop = stop
-	go l.live(lives)
+	go l.keepalive(lives)
 	return l, nil
 }
 
-// prove exchanges shares and proofs. The guest gives its proof first, so that a guess is worth nothing without it.
-func (l *link) prove(party *cpace.Party, role string) error {
+// authenticate exchanges shares and proofs. The guest gives its proof first, so that a guess is worth nothing without it.
+func (l *link) authenticate(party *cpace.Party, role string) error {
 	if err := l.write(exchange{Share: party.Share()}); err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (l *link) prove(party *cpace.Party, role string) error {
 		if err := l.write(exchange{Proof: key.Proof(guestRole)}); err != nil {
 			return err
 		}
-		if err := l.in.Decode(&other); errors.Is(err, io.EOF) || err == nil && !key.Proves(other.Proof, hostRole) {
+		if err := l.in.Decode(&other); errors.Is(err, io.EOF) || err == nil && !key.Verify(other.Proof, hostRole) {
 			return ErrPassphrase
 		} else if err != nil {
 			return err
@@ -110,15 +110,15 @@ func (l *link) prove(party *cpace.Party, role string) error {
 	if err := l.in.Decode(&other); err != nil {
 		return err
 	}
-	if !key.Proves(other.Proof, guestRole) {
+	if !key.Verify(other.Proof, guestRole) {
 		return ErrPassphrase
 	}
 	return l.write(exchange{Proof: key.Proof(hostRole)})
 }
 
-// live gives signs of life until ctx ends.
-func (l *link) live(ctx context.Context) {
-	tick := time.NewTicker(lifeTime)
+// keepalive gives signs of life until ctx ends.
+func (l *link) keepalive(ctx context.Context) {
+	tick := time.NewTicker(keepaliveInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -141,7 +141,7 @@ func (l *link) write(v any) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err := l.conn.SetWriteDeadline(time.Now().Add(silenceTime)); err != nil {
+	if err := l.conn.SetWriteDeadline(time.Now().Add(idleTimeout)); err != nil {
 		return err
 	}
 	_, err = l.conn.Write(append(data, '\n'))
@@ -151,7 +151,7 @@ func (l *link) write(v any) error {
 // receive returns the next message that says something. It fails when the other side has gone.
 func (l *link) receive() (Message, error) {
 	for {
-		if err := l.conn.SetReadDeadline(time.Now().Add(silenceTime)); err != nil {
+		if err := l.conn.SetReadDeadline(time.Now().Add(idleTimeout)); err != nil {
 			return Message{}, err
 		}
 		var m Message
@@ -169,21 +169,21 @@ func (l *link) close() {
 	l.conn.Close()
 }
 
-// limited is a connection on which no message is longer than max bytes: the decoder reads a piece at a time, and asks
+// limitedReader is a connection on which no message is longer than max bytes: the decoder reads a piece at a time, and asks
 // for more while a message is not complete.
-type limited struct {
+type limitedReader struct {
 	net.Conn
-	left int
+	remaining int
 }
 
-func (l *limited) Read(p []byte) (int, error) {
-	if l.left <= 0 {
+func (l *limitedReader) Read(p []byte) (int, error) {
+	if l.remaining <= 0 {
 		return 0, errors.New("the message is too long")
 	}
-	n, err := l.Conn.Read(p[:min(len(p), l.left)])
+	n, err := l.Conn.Read(p[:min(len(p), l.remaining)])
 	for _, b := range p[:n] {
-		if l.left--; b == '\n' {
-			l.left = maxMessage
+		if l.remaining--; b == '\n' {
+			l.remaining = maxMessage
 		}
 	}
 	return n, err

@@ -7,17 +7,17 @@ import (
 	"github.com/sethvargo/go-diceware/diceware"
 )
 
-// words is the length of a passphrase. The list has 7,776 words, so that there are 3.6 * 10^15 passphrases.
-const words = 4
+// passphraseWords is the length of a passphrase. The list has 7,776 words, so that there are 3.6 * 10^15 passphrases.
+const passphraseWords = 4
 
 // NewPassphrase chooses words from the long list of the Electronic Frontier Foundation.
 func NewPassphrase() (string, error) {
-	list, err := diceware.Generate(words)
+	list, err := diceware.Generate(passphraseWords)
 	return strings.Join(list, " "), err
 }
 
-// Plain is a passphrase without what people add or lose when they copy one: capitals, quotes, more or other spaces.
-func Plain(passphrase string) string {
+// Normalize is a passphrase without what people add or lose when they copy one: capitals, quotes, more or other spaces.
+func Normalize(passphrase string) string {
 	quotes := func(r rune) rune {
 		if strings.ContainsRune("\"'“”„‘’«»", r) {
 			return ' '
@@ -27,17 +27,17 @@ func Plain(passphrase string) string {
 	return strings.Join(strings.Fields(strings.ToLower(strings.Map(quotes, passphrase))), " ")
 }
 
-// Misspelt lists the words of a passphrase that are in no passphrase of NewPassphrase.
-func Misspelt(passphrase string) []string {
+// UnknownWords lists the words of a passphrase that are in no passphrase of NewPassphrase.
+func UnknownWords(passphrase string) []string {
 	known := map[string]bool{}
-	for _, word := range listed() {
+	for _, word := range wordList() {
 		known[word] = true
 	}
-	return slices.DeleteFunc(strings.Fields(Plain(passphrase)), func(word string) bool { return known[word] })
+	return slices.DeleteFunc(strings.Fields(Normalize(passphrase)), func(word string) bool { return known[word] })
 }
 
-// listed are all words of the list. Their numbers have five digits from 1 to 6.
-func listed() []string {
+// wordList are all words of the list. Their numbers have five digits from 1 to 6.
+func wordList() []string {
 	var out []string
 	numbers := []int{0}
 	for range 5 {

@@ -26,7 +26,7 @@ func open(t *testing.T) *Host {
 }
 
 // come lets a guest find the session by its address and say who it is.
-func come(t *testing.T, h *Host, name string) *Contact {
+func come(t *testing.T, h *Host, name string) *Conn {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -203,15 +203,15 @@ func TestPassphraseIsTakenAsPeopleCopyIt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := len(strings.Fields(chosen)); n != words || len(Misspelt(chosen)) > 0 || Plain(chosen) != chosen {
-		t.Errorf("%q has %d words; misspelt %q", chosen, n, Misspelt(chosen))
+	if n := len(strings.Fields(chosen)); n != passphraseWords || len(UnknownWords(chosen)) > 0 || Normalize(chosen) != chosen {
+		t.Errorf("%q has %d words; misspelt %q", chosen, n, UnknownWords(chosen))
 	}
 	for _, text := range []string{"Maple  Orbit violin cactus", " “maple orbit violin cactus”\n", `"maple orbit violin cactus"`, "maple\u00a0orbit violin\tcactus"} {
-		if got := Plain(text); got != passphrase {
+		if got := Normalize(text); got != passphrase {
 			t.Errorf("%q became %q", text, got)
 		}
 	}
-	if got := Misspelt("Mapel " + chosen); !slices.Equal(got, []string{"mapel"}) {
+	if got := UnknownWords("Mapel " + chosen); !slices.Equal(got, []string{"mapel"}) {
 		t.Errorf("misspelt are %q", got)
 	}
 }

@@ -82,7 +82,7 @@ func Write(w io.Writer, f Format, header []string, rows [][]string, objects any)
 	case CSV:
 		return writeCSV(w, f, header, rows)
 	default:
-		_, err := io.WriteString(w, draw(f, header, rows))
+		_, err := io.WriteString(w, renderTable(f, header, rows))
 		return err
 	}
 }
@@ -139,8 +139,8 @@ func markdownRule(widths []int) string {
 
 func noRule([]int) string { return "" }
 
-// draw returns the text for the kinds table, compact and Markdown.
-func draw(f Format, header []string, rows [][]string) string {
+// renderTable returns the text for the kinds table, compact and Markdown.
+func renderTable(f Format, header []string, rows [][]string) string {
 	if !f.Header && len(rows) == 0 {
 		return ""
 	}

@@ -33,11 +33,11 @@ func waitreadyCommand(a *cli.App) *cobra.Command {
 			return a.ConnectLocal().WaitReady(cmd.Context(), client.Patience(timeout))
 		},
 	}
-	timeoutFlag(cmd, &timeout)
+	addTimeoutFlag(cmd, &timeout)
 	return cmd
 }
 
-func timeoutFlag(cmd *cobra.Command, timeout *int) {
+func addTimeoutFlag(cmd *cobra.Command, timeout *int) {
 	cmd.Flags().IntVarP(timeout, "timeout", "t", 0, fmt.Sprintf("Give up after `SECONDS`; 0 means %d", client.DefaultPatience))
 }
 
@@ -53,27 +53,27 @@ func shutdownCommand(a *cli.App) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c := a.ConnectLocal()
 			ctx, cancel := context.WithCancel(cmd.Context())
-			var saying sync.WaitGroup
-			saying.Go(func() { sayWhatBlocks(ctx, a, c) })
-			defer saying.Wait()
+			var wg sync.WaitGroup
+			wg.Go(func() { reportPendingOperations(ctx, a, c) })
+			defer wg.Wait()
 			defer cancel()
 			return c.ShutdownWithin(ctx, client.Patience(timeout), force)
 		},
 	}
-	timeoutFlag(cmd, &timeout)
+	addTimeoutFlag(cmd, &timeout)
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "Do not wait for running operations")
 	return cmd
 }
 
-// blockingInterval is how often a user who waits for the end of the daemon is told why it takes time.
-const blockingInterval = 2 * time.Second
+// shutdownPollInterval is how often a user who waits for the end of the daemon is told why it takes time.
+const shutdownPollInterval = 2 * time.Second
 
-// sayWhatBlocks says which operations a daemon that stops waits for, each time that this changes.
-func sayWhatBlocks(ctx context.Context, a *cli.App, c *client.Client) {
-	said := ""
+// reportPendingOperations says which operations a daemon that stops waits for, each time that this changes.
+func reportPendingOperations(ctx context.Context, a *cli.App, c *client.Client) {
+	last := ""
 	for {
 		select {
-		case <-time.After(blockingInterval):
+		case <-time.After(shutdownPollInterval):
 		case <-ctx.Done():
 			return
 		}
@@ -84,17 +84,17 @@ func sayWhatBlocks(ctx context.Context, a *cli.App, c *client.Client) {
 		var running []string
 		for _, op := range all {
 			if !op.StatusCode.IsFinal() {
-				running = append(running, whatBlocks(op))
+				running = append(running, describeOperation(op))
 			}
 		}
-		if text := strings.Join(running, "; "); text != said && text != "" {
-			said = text
+		if text := strings.Join(running, "; "); text != last && text != "" {
+			last = text
 			fmt.Fprintln(a.Stderr, "Waiting for: "+text)
 		}
 	}
 }
 
-func whatBlocks(op api.Operation) string {
+func describeOperation(op api.Operation) string {
 	if text, _ := op.Metadata["shutdown_progress"].(string); text != "" {
 		return text
 	}

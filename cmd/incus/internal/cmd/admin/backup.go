@@ -52,14 +52,14 @@ func writeBackup(ctx context.Context, a *cli.App, path string) (int64, error) {
 	case err != nil || info.Mode().IsRegular():
 		return backupFile(ctx, a, path)
 	case info.IsDir() || info.Mode()&fs.ModeType == fs.ModeDevice: // a device without ModeCharDevice is a disk
-		return 0, notAFile(path)
+		return 0, notAFileError(path)
 	}
-	open, err := os.OpenFile(path, os.O_WRONLY, 0)
+	file, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
-		return 0, notWritten(path, err)
+		return 0, backupWriteError(path, err)
 	}
-	size, err := backupTo(ctx, a, open, path)
-	return size, cmp.Or(err, notWritten(path, open.Close()))
+	size, err := backupTo(ctx, a, file, path)
+	return size, cmp.Or(err, backupWriteError(path, file.Close()))
 }
 
 // backupTo writes a backup directly to w. So if it fails, a part of the backup may have been written already.
@@ -69,51 +69,51 @@ func backupTo(ctx context.Context, a *cli.App, w io.Writer, name string) (int64,
 			WithHint("name a file, or redirect stdout")
 	}
 	size, err := a.ConnectLocal().Backup(ctx, w)
-	return size, notWritten(name, err)
+	return size, backupWriteError(name, err)
 }
 
 // backupFile first writes to a temporary file beside path. So a file at path is always a complete backup. If path is
 // a link, the link stays, and leads to the new backup.
 func backupFile(ctx context.Context, a *cli.App, path string) (int64, error) {
 	target := path
-	if real, err := filepath.EvalSymlinks(path); err == nil {
-		target = real
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		target = resolved
 	}
 	file, err := os.CreateTemp(filepath.Dir(target), "."+filepath.Base(target)+".part") // 0600
 	if err != nil {
-		return 0, notWritten(path, err)
+		return 0, backupWriteError(path, err)
 	}
 	defer os.Remove(file.Name())
 	size, err := a.ConnectLocal().Backup(ctx, file)
 	if err := cmp.Or(err, file.Sync()); err != nil {
-		return 0, errors.Join(notWritten(path, err), file.Close())
+		return 0, errors.Join(backupWriteError(path, err), file.Close())
 	}
 	if err := file.Close(); err != nil {
-		return 0, notWritten(path, err)
+		return 0, backupWriteError(path, err)
 	}
 	if err := os.Rename(file.Name(), target); err != nil {
-		return 0, notWritten(path, err)
+		return 0, backupWriteError(path, err)
 	}
 	return size, nil
 }
 
-// notWritten returns why there is no backup at path. It does not mention the temporary file.
-func notWritten(path string, err error) error {
-	var number syscall.Errno
-	if !errors.As(err, &number) || errors.As(err, new(*api.Error)) {
+// backupWriteError returns why there is no backup at path. It does not mention the temporary file.
+func backupWriteError(path string, err error) error {
+	var errno syscall.Errno
+	if !errors.As(err, &errno) || errors.As(err, new(*api.Error)) {
 		return err // an error of the daemon, or no error
 	}
-	refusal := api.Errorf(api.BadRequest, "No backup was written to %s: %v", path, number)
+	apiErr := api.Errorf(api.BadRequest, "No backup was written to %s: %v", path, errno)
 	switch {
-	case cli.IsDiskFull(number):
-		return api.Errorf(api.DiskFull, "%s", refusal.Message).WithHint("make room there, or name a file elsewhere")
-	case number == syscall.EPIPE:
-		return refusal.WithHint("what was to read it has ended: look why")
+	case cli.IsDiskFull(errno):
+		return api.Errorf(api.DiskFull, "%s", apiErr.Message).WithHint("make room there, or name a file elsewhere")
+	case errno == syscall.EPIPE:
+		return apiErr.WithHint("what was to read it has ended: look why")
 	}
-	return refusal.WithHint("name a file in a folder that is there and that you may write to")
+	return apiErr.WithHint("name a file in a folder that is there and that you may write to")
 }
 
-func notAFile(path string) error {
+func notAFileError(path string) error {
 	return api.Errorf(api.BadRequest, "%s is not a file", path).WithHint("name the file of the backup")
 }
 
@@ -144,12 +144,12 @@ old cluster answer here. If some run that are not reached, there will be two clu
 Do you want to proceed? (yes/no): `
 
 // openBackup opens the file of a backup. If stdin is the backup, it cannot answer a question as well.
-func openBackup(a *cli.App, path string, asksNothing bool) (io.ReadCloser, error) {
+func openBackup(a *cli.App, path string, yes bool) (io.ReadCloser, error) {
 	if cli.IsStream(path, a.Stdin) {
 		if err := a.RequirePipedStdin("backup"); err != nil {
 			return nil, err
 		}
-		if !asksNothing {
+		if !yes {
 			return nil, api.Errorf(api.BadRequest, "The backup comes from stdin, which cannot answer a question as well").
 				WithHint("add --yes if this server may become the only member of a restored cluster")
 		}
@@ -160,7 +160,7 @@ func openBackup(a *cli.App, path string, asksNothing bool) (io.ReadCloser, error
 		return nil, err
 	}
 	if info, err := file.Stat(); err == nil && info.IsDir() {
-		return nil, errors.Join(notAFile(path), file.Close())
+		return nil, errors.Join(notAFileError(path), file.Close())
 	}
 	return file, nil
 }

@@ -56,10 +56,10 @@ func findDaemon() (string, error) {
 	if path, err := exec.LookPath("incusd"); err == nil {
 		return path, nil
 	}
-	if own, err := os.Executable(); err == nil {
-		beside := filepath.Join(filepath.Dir(own), "incusd")
-		if _, err := os.Stat(beside); err == nil {
-			return beside, nil
+	if self, err := os.Executable(); err == nil {
+		sibling := filepath.Join(filepath.Dir(self), "incusd")
+		if _, err := os.Stat(sibling); err == nil {
+			return sibling, nil
 		}
 	}
 	return "", errors.New("incusd is neither in PATH nor beside incus: run this where the daemon is installed")

@@ -36,7 +36,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		Example: "  incus admin init\n  incus admin init --preseed < server1.yaml",
 		Args:    cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := f.check(cmd, args); err != nil {
+			if err := f.validate(cmd, args); err != nil {
 				return err
 			}
 			return run(cmd.Context(), a, f)
@@ -57,8 +57,8 @@ func NewCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// check refuses flags that cannot be combined, before anything is read or changed.
-func (f *initFlags) check(cmd *cobra.Command, args []string) error {
+// validate refuses flags that cannot be combined, before anything is read or changed.
+func (f *initFlags) validate(cmd *cobra.Command, args []string) error {
 	preseed := cmd.Flags().Changed("preseed")
 	if len(args) > 0 {
 		if !preseed || f.preseed != "-" {

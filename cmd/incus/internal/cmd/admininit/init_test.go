@@ -47,13 +47,13 @@ const (
 	askPrint      = `Would you like a YAML "incus admin init" preseed to be printed? (yes/no) [default=no]: `
 )
 
-// aCluster is a cluster that a server can join with token.
-type aCluster struct {
+// fakeCluster is a cluster that a server can join with token.
+type fakeCluster struct {
 	cert  *x509.Certificate
 	token api.ClusterMemberJoinToken
 }
 
-func newCluster(t *testing.T) *aCluster {
+func newFakeCluster(t *testing.T) *fakeCluster {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -68,16 +68,16 @@ func newCluster(t *testing.T) *aCluster {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &aCluster{cert, api.ClusterMemberJoinToken{
+	return &fakeCluster{cert, api.ClusterMemberJoinToken{
 		ServerName: "server2", Fingerprint: client.Fingerprint(cert), Addresses: []string{"10.0.0.1:8443"}, Secret: "s",
 	}}
 }
 
 // pem returns the cluster's certificate as PEM.
-func (c *aCluster) pem() string { return cli.EncodeCertificate(c.cert) }
+func (c *fakeCluster) pem() string { return cli.EncodeCertificate(c.cert) }
 
 // joiner returns a standalone server that can reach the cluster.
-func (c *aCluster) joiner(t *testing.T) *clitest.Shell {
+func (c *fakeCluster) joiner(t *testing.T) *clitest.Shell {
 	t.Helper()
 	s := clitest.Standalone(t, nil)
 	s.System.FindMember = func(_ context.Context, token *api.ClusterMemberJoinToken) (string, *x509.Certificate, error) {
@@ -93,7 +93,7 @@ func (c *aCluster) joiner(t *testing.T) *clitest.Shell {
 }
 
 // put returns the request with which server2 joins. change may alter it.
-func (c *aCluster) put(change func(*api.ClusterPut)) api.ClusterPut {
+func (c *fakeCluster) put(change func(*api.ClusterPut)) api.ClusterPut {
 	put := api.ClusterPut{
 		Cluster:        api.Cluster{ServerName: "server2", Enabled: true},
 		ClusterAddress: "10.0.0.1:8443", ClusterCertificate: c.pem(), ServerAddress: "192.0.2.7:8443", ClusterToken: c.token.String(),
@@ -132,7 +132,7 @@ func TestDialogueOffersTheAddressThatTheServerHas(t *testing.T) {
 }
 
 func TestDialogueJoins(t *testing.T) {
-	c := newCluster(t)
+	c := newFakeCluster(t)
 	for name, tt := range map[string]struct{ answers, questions string }{
 		"with the answers of the documentation": {
 			"yes\n\nyes\nyes\nTOKEN\nyes\n\n",
@@ -162,7 +162,7 @@ func TestDialogueJoins(t *testing.T) {
 }
 
 func TestDialogueAsksAgain(t *testing.T) {
-	c := newCluster(t)
+	c := newFakeCluster(t)
 	s := c.joiner(t)
 	answers := "maybe\nyes\n0.0.0.0\n[::]:8443\na b\n10.0.0.2\nperhaps\nyes\nno-token\nyes\nbm90IGEgdG9rZW4=\n\n" + c.token.String() + "\nok\nyes\nx\nno\n"
 	if !s.Run(answers, "admin", "init") {
@@ -184,7 +184,7 @@ func TestDialogueAsksAgain(t *testing.T) {
 }
 
 func TestDialogueThatEndsEarlyChangesNothing(t *testing.T) {
-	c := newCluster(t)
+	c := newFakeCluster(t)
 	join := "yes\n\nyes\n" + c.token.String() + "\nyes\nno\n"
 	bootstrap := "yes\n\nno\n\nno\n"
 	for _, script := range []string{join, bootstrap} {
@@ -200,7 +200,7 @@ func TestDialogueThatEndsEarlyChangesNothing(t *testing.T) {
 }
 
 func TestDialogueRefuses(t *testing.T) {
-	c := newCluster(t)
+	c := newFakeCluster(t)
 	forged := c.token
 	forged.Fingerprint = "00"
 	for name, tt := range map[string]struct{ answers, stderr string }{
@@ -227,7 +227,7 @@ func TestDialogueWithoutClusteringChangesNothing(t *testing.T) {
 }
 
 func TestPrintedPreseedDoesTheSame(t *testing.T) {
-	c := newCluster(t)
+	c := newFakeCluster(t)
 	for _, script := range []string{"yes\n\nno\n\nyes\nsecret\nsecret\n\ndir\n/srv\nno\nno\nno\nyes\n", "yes\n\nyes\n" + c.token.String() + "\nyes\nyes\n"} {
 		asked := c.joiner(t)
 		_, preseed, found := strings.Cut(asked.MustRun(t, script, "admin", "init"), askPrint)
@@ -257,7 +257,7 @@ func TestInterruptEndsTheDialogue(t *testing.T) {
 }
 
 func TestInterruptDuringAJoinTellsHowToGoOn(t *testing.T) {
-	c := newCluster(t)
+	c := newFakeCluster(t)
 	s := c.joiner(t)
 	ctx, interrupt := interruptible(t)
 	running := clitest.SucceededTask("Joining cluster")
@@ -285,7 +285,7 @@ type writerFunc func([]byte) (int, error)
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 func TestProgressIsShownToPeople(t *testing.T) {
-	c := newCluster(t)
+	c := newFakeCluster(t)
 	s := c.joiner(t)
 	s.System.StderrIsTerminal = true
 	running := clitest.SucceededTask("Joining cluster")
@@ -305,7 +305,7 @@ func TestProgressIsShownToPeople(t *testing.T) {
 }
 
 func TestFailedJoinSaysWhy(t *testing.T) {
-	c := newCluster(t)
+	c := newFakeCluster(t)
 	s := c.joiner(t)
 	failed := clitest.SucceededTask("Joining cluster")
 	failed.StatusCode, failed.Status, failed.Err = api.Failure, "Failure", "Join token has been used"
@@ -354,7 +354,7 @@ func TestPreseedAgainIsHarmless(t *testing.T) {
 		"config: {user.x: 1}\ncluster: {server_name: node2, enabled: true}", "admin", "init", "--preseed")
 	s.WantNoWrites(t)
 
-	token := newCluster(t).token
+	token := newFakeCluster(t).token
 	token.ServerName = "node1"
 	token.Fingerprint = clitest.LoadJSON[api.Server](t, "server.json").Environment.CertificateFingerprint
 	join := "cluster: {enabled: true, server_address: 127.0.0.11, cluster_token: " + token.String() + "}"
@@ -370,7 +370,7 @@ func TestPreseedAgainIsHarmless(t *testing.T) {
 
 // The daemon may finish an interrupted first attempt just after the command has checked for it.
 func TestJoinThatIsDoneMeanwhileSucceeds(t *testing.T) {
-	c := newCluster(t)
+	c := newFakeCluster(t)
 	s := c.joiner(t)
 	s.Handle("PUT /1.0/cluster", func(w http.ResponseWriter, _ *http.Request) {
 		member := clitest.LoadJSON[api.Server](t, "server.json")
@@ -395,7 +395,7 @@ func TestPreseedKeepsAnAddressThatIsGiven(t *testing.T) {
 }
 
 func TestPreseedJoins(t *testing.T) {
-	c := newCluster(t)
+	c := newFakeCluster(t)
 	file := filepath.Join(t.TempDir(), "cluster.crt")
 	if err := os.WriteFile(file, []byte(c.pem()), 0o600); err != nil {
 		t.Fatal(err)
@@ -452,8 +452,8 @@ func TestPreseedJoins(t *testing.T) {
 }
 
 func TestPreseedThatIsWrongChangesNothing(t *testing.T) {
-	c := newCluster(t)
-	other := newCluster(t)
+	c := newFakeCluster(t)
+	other := newFakeCluster(t)
 	for _, tt := range []struct{ preseed, want string }{
 		{"config: {}\nclustr: {}", `Failed to parse the preseed: line 2: unknown key "clustr" (did you mean "cluster"?)`},
 		{"cluster:\n  server_nmae: a\n  enbled: true", `Failed to parse the preseed: line 2: unknown key "server_nmae" (did you mean "server_name"?); line 3: unknown key "enbled" (did you mean "enabled"?)`},
@@ -500,7 +500,7 @@ func TestPreseedThatIsWrongChangesNothing(t *testing.T) {
 }
 
 func TestPreseedThatCannotReachTheClusterChangesNothing(t *testing.T) {
-	c := newCluster(t)
+	c := newFakeCluster(t)
 	s := c.joiner(t)
 	s.System.FindMember = func(context.Context, *api.ClusterMemberJoinToken) (string, *x509.Certificate, error) {
 		return "", nil, errors.New("nobody there")
@@ -630,7 +630,7 @@ func TestDialogueMakesAPoolAndABridge(t *testing.T) {
 }
 
 func TestDialogueJoinsByPassword(t *testing.T) {
-	c := newCluster(t)
+	c := newFakeCluster(t)
 	s := c.joiner(t)
 	s.System.RemoteCertificate = func(_ context.Context, address string) (*x509.Certificate, error) {
 		if address != "10.0.0.1" {

@@ -34,7 +34,7 @@ func addCommand(a *cli.App) *cobra.Command {
 			}
 			return a.UpdateConfig(func(c *conf.Config) error {
 				if _, ok := c.Aliases()[name]; ok {
-					return aliasTaken(name)
+					return existsError(name)
 				}
 				c.SetAlias(name, target)
 				return nil
@@ -43,11 +43,11 @@ func addCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-func aliasTaken(name string) error {
+func existsError(name string) error {
 	return api.Errorf(api.Conflict, "Alias %s already exists", name).WithHint("remove it first: incus alias remove %s", name)
 }
 
-func noAlias(name string) error {
+func notFoundError(name string) error {
 	return api.Errorf(api.NotFound, "Alias %s doesn't exist", name).WithHint("see those that there are: incus alias list")
 }
 
@@ -93,10 +93,10 @@ func renameCommand(a *cli.App) *cobra.Command {
 			return a.UpdateConfig(func(c *conf.Config) error {
 				aliases := c.Aliases()
 				if _, ok := aliases[args[0]]; !ok {
-					return noAlias(args[0])
+					return notFoundError(args[0])
 				}
 				if _, ok := aliases[args[1]]; ok {
-					return aliasTaken(args[1])
+					return existsError(args[1])
 				}
 				c.RenameAlias(args[0], args[1])
 				return nil
@@ -113,7 +113,7 @@ func removeCommand(a *cli.App) *cobra.Command {
 		RunE: func(_ *cobra.Command, args []string) error {
 			return a.UpdateConfig(func(c *conf.Config) error {
 				if _, ok := c.Aliases()[args[0]]; !ok {
-					return noAlias(args[0])
+					return notFoundError(args[0])
 				}
 				c.RemoveAlias(args[0])
 				return nil

@@ -20,79 +20,79 @@ import (
 // Expand replaces an alias at the beginning of a command line. isProgram says that the alias stands for another
 // program. Flags may come before the alias. The result is not expanded again, so an alias may have the same name as
 // the command that it stands for.
-func Expand(a *cli.App, args []string) (expanded []string, isProgram bool, err error) {
+func Expand(a *cli.App, args []string) (expanded []string, external bool, err error) {
 	first := slices.IndexFunc(args, func(arg string) bool { return !strings.HasPrefix(arg, "-") })
-	if first < 0 || slices.Contains(args[:first], "--force-local") || a.Getenv(insideAlias) == "1" {
+	if first < 0 || slices.Contains(args[:first], "--force-local") || a.Getenv(inAliasEnv) == "1" {
 		return args, false, nil
 	}
-	flags, rest, asked := args[:first:first], args[first:], []string(nil)
+	flags, rest, toComplete := args[:first:first], args[first:], []string(nil)
 	if strings.HasPrefix(rest[0], cobra.ShellCompRequestCmd) && len(rest) > 2 { // the shell asks for completions of the last word
 		flags = append(flags, rest[0])
-		rest, asked = rest[1:len(rest)-1], rest[len(rest)-1:]
+		rest, toComplete = rest[1:len(rest)-1], rest[len(rest)-1:]
 	}
 	words, found, err := expandAlias(a.Config().Aliases(), rest)
 	switch {
-	case asked != nil && (err != nil || found && filepath.IsAbs(words[0])):
+	case toComplete != nil && (err != nil || found && filepath.IsAbs(words[0])):
 		return args, false, nil
 	case err != nil:
 		return nil, false, err
 	case found && filepath.IsAbs(words[0]):
 		return words, true, nil
 	}
-	return slices.Concat(flags, words, asked), false, nil
+	return slices.Concat(flags, words, toComplete), false, nil
 }
 
-var argument = regexp.MustCompile(`@ARG([0-9]+)@`)
+var argPlaceholder = regexp.MustCompile(`@ARG([0-9]+)@`)
 
 // expandAlias returns the words that args stand for, if they begin with an alias. @ARG1@ stands for the first
 // argument after the alias, also inside a word. @ARGS@ stands for all arguments that have no such place of their own.
 // If @ARGS@ is missing, these arguments are added at the end.
 func expandAlias(aliases map[string]string, args []string) (words []string, found bool, err error) {
 	var name, target []string // the longest alias that fits
-	for alias, stands := range aliases {
+	for alias, expansion := range aliases {
 		words := strings.Fields(alias)
 		if len(words) > len(name) && len(words) <= len(args) && slices.Equal(words, args[:len(words)]) {
-			name, target = words, strings.Fields(stands)
+			name, target = words, strings.Fields(expansion)
 		}
 	}
 	if len(target) == 0 {
 		return args, false, nil
 	}
-	given, placed := args[len(name):], map[int]bool{}
+	given, consumed := args[len(name):], map[int]bool{}
 	at := slices.Index(target, "@ARGS@")
 	for i, word := range target {
-		target[i] = argument.ReplaceAllStringFunc(word, func(place string) string {
-			n, convErr := strconv.Atoi(argument.FindStringSubmatch(place)[1])
+		target[i] = argPlaceholder.ReplaceAllStringFunc(word, func(placeholder string) string {
+			n, convErr := strconv.Atoi(argPlaceholder.FindStringSubmatch(placeholder)[1])
 			if convErr != nil || n < 1 || n > len(given) {
 				err = api.Errorf(api.BadRequest, "Found alias %q references an argument outside the given number", strings.Join(name, " ")).
 					WithHint("see what it stands for: incus alias list")
-				return place
+				return placeholder
 			}
-			placed[n-1] = true
+			consumed[n-1] = true
 			return given[n-1]
 		})
 	}
-	var others []string
+	var remaining []string
 	for i, arg := range given {
-		if !placed[i] {
-			others = append(others, arg)
+		if !consumed[i] {
+			remaining = append(remaining, arg)
 		}
 	}
 	if at < 0 {
-		return append(target, others...), true, err
+		return append(target, remaining...), true, err
 	}
-	return slices.Concat(target[:at], others, target[at+1:]), true, err
+	return slices.Concat(target[:at], remaining, target[at+1:]), true, err
 }
 
-// insideAlias is the variable by which a program that an alias stands for can run incus: no alias is expanded there, so
+// inAliasEnv is the variable by which a program that an alias stands for can run incus: no alias is expanded there, so
 // that a program called by the alias "list" can use "incus list".
-const insideAlias = "INCUS_ALIASES"
+const inAliasEnv = "INCUS_ALIASES"
 
 // RunExternal runs the program that an alias stands for.
 func RunExternal(ctx context.Context, a *cli.App, args []string) error {
 	run := exec.CommandContext(ctx, args[0], args[1:]...)
 	run.Stdin, run.Stdout, run.Stderr = a.Stdin, a.RawStdout(), a.Stderr
-	run.Env = append(os.Environ(), insideAlias+"=1")
+	run.Env = append(os.Environ(), inAliasEnv+"=1")
 	err := run.Run()
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {

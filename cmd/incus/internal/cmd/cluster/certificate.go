@@ -31,7 +31,7 @@ func updateCertificateCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			c, err := onlyServer(a, remote)
+			c, err := connectRemoteArg(a, remote)
 			if err != nil {
 				return err
 			}
@@ -48,8 +48,8 @@ func updateCertificateCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// onlyServer connects to the server of an argument that consists only of a remote; "" means the local one.
-func onlyServer(a *cli.App, arg string) (*client.Client, error) {
+// connectRemoteArg connects to the server of an argument that consists only of a remote; "" means the local one.
+func connectRemoteArg(a *cli.App, arg string) (*client.Client, error) {
 	if arg != "" && !strings.HasSuffix(arg, ":") {
 		return nil, api.Errorf(api.BadRequest, "%q is not a remote: its name ends with a colon", arg)
 	}
@@ -72,7 +72,7 @@ func rotateKeyCommand(a *cli.App) *cobra.Command {
 			if len(args) > 0 {
 				remote = args[0]
 			}
-			c, err := onlyServer(a, remote)
+			c, err := connectRemoteArg(a, remote)
 			if err != nil {
 				return err
 			}
@@ -87,7 +87,7 @@ func rotateKeyCommand(a *cli.App) *cobra.Command {
 			if err := c.RotateKey(ctx); err != nil {
 				return err
 			}
-			sayRotated(ctx, a, c)
+			reportRotatedKey(ctx, a, c)
 			return nil
 		},
 	}
@@ -95,8 +95,8 @@ func rotateKeyCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// sayRotated prints the new fingerprint, because users must confirm it.
-func sayRotated(ctx context.Context, a *cli.App, c *client.Client) {
+// reportRotatedKey prints the new fingerprint, because users must confirm it.
+func reportRotatedKey(ctx context.Context, a *cli.App, c *client.Client) {
 	server, _, err := c.Server(ctx)
 	if err != nil {
 		a.Infof("The cluster has a new key; incus info shows its fingerprint")

@@ -25,7 +25,7 @@ func memberType(a *cli.App) *resource.Type[api.ClusterMember, api.ClusterMemberP
 		ExampleYAML:      "roles: [event-hub]\nfailure_domain: rack1\ndescription: The one beside the window\nconfig:\n  user.owner: jane\ngroups: [default]\n",
 		RenamedFormat:    "Member %s renamed to %s",
 		MissingKeyFormat: "The key %q does not exist on cluster member %q",
-		Get:              clusteredMember,
+		Get:              getMember,
 		Put:              (*client.Client).UpdateMember,
 		Rename:           (*client.Client).RenameMember,
 		Writable:         func(m *api.ClusterMember) *api.ClusterMemberPut { return &m.ClusterMemberPut },
@@ -46,8 +46,8 @@ func NewCommand(a *cli.App) *cobra.Command {
 		updateCertificateCommand(a), rotateKeyCommand(a))
 }
 
-// clusteredMember reads a member, and fails if the server is in no cluster.
-func clusteredMember(c *client.Client, ctx context.Context, name string) (*api.ClusterMember, string, error) {
+// getMember reads a member, and fails if the server is in no cluster.
+func getMember(c *client.Client, ctx context.Context, name string) (*api.ClusterMember, string, error) {
 	if err := clusterops.RequireClustered(ctx, c); err != nil {
 		return nil, "", err
 	}

@@ -112,8 +112,8 @@ func groupDeleteCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// manyGroups is for how many groups of one member the shell offers completions.
-const manyGroups = 16
+// maxCompletedGroups is for how many groups of one member the shell offers completions.
+const maxCompletedGroups = 16
 
 func groupAssignCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
@@ -124,13 +124,13 @@ func groupAssignCommand(a *cli.App) *cobra.Command {
 		Example: "  incus cluster group assign server1 default gpu",
 		Args:    cli.ArgsRange(2, -1),
 		ValidArgsFunction: a.CompleteArgs(append([]cli.ArgCompleter{cli.MemberNames},
-			slices.Repeat([]cli.ArgCompleter{groupNames}, manyGroups)...)...),
+			slices.Repeat([]cli.ArgCompleter{groupNames}, maxCompletedGroups)...)...),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var groups []string
 			for _, arg := range args[1:] {
 				groups = append(groups, strings.FieldsFunc(arg, func(r rune) bool { return r == ',' })...)
 			}
-			name, err := changeMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, _ string) error {
+			name, err := updateMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, _ string) error {
 				m.Groups = groups
 				return nil
 			})
@@ -151,7 +151,7 @@ func groupAddCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, groupNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			name, err := changeMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, name string) error {
+			name, err := updateMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, name string) error {
 				if slices.Contains(m.Groups, args[1]) {
 					return fmt.Errorf("Cluster member %s is already in group %s", name, args[1])
 				}
@@ -175,7 +175,7 @@ func groupRemoveCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, groupNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			name, err := changeMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, name string) error {
+			name, err := updateMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, name string) error {
 				at := slices.Index(m.Groups, args[1])
 				if at < 0 {
 					return fmt.Errorf("Cluster group %s isn't currently applied to %s", args[1], name)
@@ -192,9 +192,9 @@ func groupRemoveCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// changeMember changes the member "[remote:]member". If somebody else changes it at the same time, changeMember reads
+// updateMember changes the member "[remote:]member". If somebody else changes it at the same time, updateMember reads
 // it again and repeats change. It returns the member's name.
-func changeMember(ctx context.Context, a *cli.App, arg string, change func(m *api.ClusterMemberPut, name string) error) (string, error) {
+func updateMember(ctx context.Context, a *cli.App, arg string, change func(m *api.ClusterMemberPut, name string) error) (string, error) {
 	c, name, err := a.Connect(arg)
 	if err != nil {
 		return "", err

@@ -48,7 +48,7 @@ func (h memberHealth) columns(date func(time.Time) string) []listing.Column[api.
 		}},
 		{Key: 'c', Title: "LAST CONTACT", Cell: func(m api.ClusterMember) string {
 			if ago := h[m.ServerName].LastContactMS; ago != nil {
-				return lengthOf(*ago)
+				return formatMillis(*ago)
 			}
 			return unknown
 		}},
@@ -57,8 +57,8 @@ func (h memberHealth) columns(date func(time.Time) string) []listing.Column[api.
 	}
 }
 
-// lengthOf writes a number of milliseconds as a duration. From one second on it is rounded to seconds.
-func lengthOf(milliseconds int64) string {
+// formatMillis writes a number of milliseconds as a duration. From one second on it is rounded to seconds.
+func formatMillis(milliseconds int64) string {
 	t := time.Duration(milliseconds) * time.Millisecond
 	if t >= time.Second {
 		t = t.Round(time.Second)
@@ -105,7 +105,7 @@ func showRaft(ctx context.Context, a *cli.App, c *client.Client, name string) er
 		LastContact: unknown, OfflineSince: m.OfflineSince,
 	}}
 	if m.LastContactMS != nil {
-		info.Raft.LastContact = lengthOf(*m.LastContactMS)
+		info.Raft.LastContact = formatMillis(*m.LastContactMS)
 	}
 	switch info.ClusterMemberState, err = c.MemberState(ctx, name); {
 	case err == nil:
@@ -168,7 +168,7 @@ func printDiagnosis(a *cli.App, format string, d *api.Diagnosis) error {
 		return table.Write(a.Stdout, table.Format{Kind: format}, nil, nil, d)
 	}
 	for _, f := range d.Findings {
-		fmt.Fprintf(a.Stdout, "%s %s: %s.\n  -> %s.\n", marks[f.Severity], f.Code, f.Cause, f.NextStep)
+		fmt.Fprintf(a.Stdout, "%s %s: %s.\n  -> %s.\n", severityLabels[f.Severity], f.Code, f.Cause, f.NextStep)
 	}
 	if len(d.Findings) > 0 {
 		fmt.Fprintln(a.Stdout)
@@ -180,8 +180,8 @@ func printDiagnosis(a *cli.App, format string, d *api.Diagnosis) error {
 	return nil
 }
 
-// marks begin the lines of findings, so that people and grep find them.
-var marks = map[string]string{api.SeverityError: "[ERROR]", api.SeverityWarning: "[WARNING]", api.SeverityNotice: "[NOTICE]"}
+// severityLabels begin the lines of findings, so that people and grep find them.
+var severityLabels = map[string]string{api.SeverityError: "[ERROR]", api.SeverityWarning: "[WARNING]", api.SeverityNotice: "[NOTICE]"}
 
 // summary says how much was found, and what was checked.
 func summary(d *api.Diagnosis) string {

@@ -31,9 +31,9 @@ func joinCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// aRemote returns a client of the remote in arg, which must not have a name after the colon. It also returns what is
+// connectBareRemote returns a client of the remote in arg, which must not have a name after the colon. It also returns what is
 // known about that remote.
-func aRemote(a *cli.App, arg string) (*client.Client, *cli.Connection, error) {
+func connectBareRemote(a *cli.App, arg string) (*client.Client, *cli.Connection, error) {
 	c, name, err := a.Connect(arg)
 	if err == nil && name != "" {
 		err = api.Errorf(api.BadRequest, "%q is not a remote", arg).WithHint("a remote ends with a colon: %s:", cli.LocalRemote)
@@ -44,11 +44,11 @@ func aRemote(a *cli.App, arg string) (*client.Client, *cli.Connection, error) {
 // runJoin asks the questions, and then lets the server join. Before the last answer nothing is changed, except
 // that the cluster has issued a token. The token is revoked if it is not used.
 func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) error {
-	cluster, clusterUsed, err := aRemote(a, clusterArg)
+	cluster, clusterConn, err := connectBareRemote(a, clusterArg)
 	if err != nil {
 		return err
 	}
-	server, serverUsed, err := aRemote(a, serverArg)
+	server, serverConn, err := connectBareRemote(a, serverArg)
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) erro
 	case joining.Environment.ServerClustered:
 		return cli.Errorf(api.AlreadyClustered, "Target server is already clustered")
 	}
-	address, certificate := clusterUsed.Peer()
+	address, certificate := clusterConn.Peer()
 	if address == "" {
 		return api.Errorf(api.BadRequest, "The cluster is reached over a socket, where no other server could reach it").
 			WithHint("add it as a remote by its address: incus remote add NAME ADDRESS; or issue a token there: incus cluster add NAME")
@@ -94,11 +94,11 @@ func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) erro
 		_ = cluster.CancelOperation(context.WithoutCancel(ctx), token.Operation)
 		return err
 	}
-	if secured := serverUsed.TLS; secured.Name != "" {
+	if tlsRemote := serverConn.TLS; tlsRemote.Name != "" {
 		// As soon as the server is a member, it shows the cluster's certificate. If the connection is lost then, the
 		// new certificate must not look like an attack.
-		secured.Successor = certificate
-		server = secured.Client(a.ClientOptions())
+		tlsRemote.Successor = certificate
+		server = tlsRemote.Client(a.ClientOptions())
 	}
 	return preseed.Join(ctx, a, server, p)
 }

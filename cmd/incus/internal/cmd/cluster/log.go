@@ -24,8 +24,8 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// followPatience is for how long whoever follows the log tries to reach a daemon that has stopped answering.
-const followPatience = time.Minute
+// reconnectTimeout is for how long whoever follows the log tries to reach a daemon that has stopped answering.
+const reconnectTimeout = time.Minute
 
 // logFormats are the formats of the audit log.
 var logFormats = []string{"text", table.JSON, table.YAML}
@@ -107,7 +107,7 @@ func followLog(ctx context.Context, a *cli.App, c *client.Client, flags logFlags
 			if err := printLog(a, flags, log.Entries); err != nil {
 				return err
 			}
-		case errors.Is(err, api.NotAuthorized), time.Since(answered) > followPatience:
+		case errors.Is(err, api.NotAuthorized), time.Since(answered) > reconnectTimeout:
 			return err
 		default:
 			select {
@@ -138,12 +138,12 @@ func parseSince(text string, now time.Time) (time.Time, error) {
 }
 
 // logFilter returns the expression for the filters of a command line.
-func logFilter(args []string, follows bool) (string, error) {
+func logFilter(args []string, follow bool) (string, error) {
 	fields := jsonfield.Names(reflect.TypeFor[api.AuditEntry]())
 	var pairs, words []string
 	for _, arg := range listing.SplitFilters(args) {
 		switch key, _, isPair := strings.Cut(arg, "="); {
-		case follows && slices.Contains(table.Kinds(), arg):
+		case follow && slices.Contains(table.Kinds(), arg):
 			return "", api.Errorf(api.BadRequest, "Here -f means --follow, and takes no format").WithHint("use --format, with one of %s", strings.Join(logFormats, ", "))
 		case !isPair:
 			words = append(words, regexp.QuoteMeta(arg))
@@ -170,7 +170,7 @@ func printLog(a *cli.App, flags logFlags, entries []api.AuditEntry) (err error) 
 		case table.YAML:
 			err = table.WriteYAML(a.Stdout, []api.AuditEntry{e})
 		default:
-			_, err = fmt.Fprintln(a.Stdout, logLine(a, e))
+			_, err = fmt.Fprintln(a.Stdout, formatLogEntry(a, e))
 		}
 		if err != nil {
 			return err
@@ -179,13 +179,13 @@ func printLog(a *cli.App, flags logFlags, entries []api.AuditEntry) (err error) 
 	return nil
 }
 
-// logLine returns an entry as one line for people.
-func logLine(a *cli.App, e api.AuditEntry) string {
-	who := oneWord(cmp.Or(e.User, e.Fingerprint[:min(12, len(e.Fingerprint))], unknown)) + "@" + oneWord(cmp.Or(e.Address, e.Member))
-	line := fmt.Sprintf("%s  %-7s  %s  %s %s", e.Time.In(a.Location).Format("2006/01/02 15:04:05 MST"), e.Result, who, e.Action, oneWord(e.Object))
+// formatLogEntry returns an entry as one line for people.
+func formatLogEntry(a *cli.App, e api.AuditEntry) string {
+	requestor := quoteIfNeeded(cmp.Or(e.User, e.Fingerprint[:min(12, len(e.Fingerprint))], unknown)) + "@" + quoteIfNeeded(cmp.Or(e.Address, e.Member))
+	line := fmt.Sprintf("%s  %-7s  %s  %s %s", e.Time.In(a.Location).Format("2006/01/02 15:04:05 MST"), e.Result, requestor, e.Action, quoteIfNeeded(e.Object))
 	add := func(label, value string) {
 		if value != "" {
-			line += " " + label + oneWord(value)
+			line += " " + label + quoteIfNeeded(value)
 		}
 	}
 	add("", e.Detail)
@@ -201,9 +201,9 @@ func logLine(a *cli.App, e api.AuditEntry) string {
 	return line
 }
 
-// oneWord quotes a text that somebody else has chosen, if it could be taken for more than a word or could control the
+// quoteIfNeeded quotes a text that somebody else has chosen, if it could be taken for more than a word or could control the
 // terminal.
-func oneWord(text string) string {
+func quoteIfNeeded(text string) string {
 	if strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) || strings.ContainsRune(` "=`, r) }) {
 		return strconv.Quote(text)
 	}

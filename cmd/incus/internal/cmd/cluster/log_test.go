@@ -23,7 +23,7 @@ func TestSinceTakesDatesAndDurations(t *testing.T) {
 
 func TestNoNameForgesALineOfTheLog(t *testing.T) {
 	a := &cli.App{System: &cli.System{Location: time.UTC}}
-	got := logLine(a, api.AuditEntry{User: "a b", Address: "192.0.2.1", Action: "create", Object: "profiles/x\nroot", Keys: []string{"\x1b[2J"}, Result: "failure"})
+	got := formatLogEntry(a, api.AuditEntry{User: "a b", Address: "192.0.2.1", Action: "create", Object: "profiles/x\nroot", Keys: []string{"\x1b[2J"}, Result: "failure"})
 	if want := `0001/01/01 00:00:00 UTC  failure  "a b"@192.0.2.1  create "profiles/x\nroot" keys="\x1b[2J"`; got != want {
 		t.Errorf("got %s", got)
 	}

@@ -56,7 +56,7 @@ func removeCommand(a *cli.App) *cobra.Command {
 			}
 			a.Infof("Member %s removed", name)
 			if rotate {
-				sayRotated(ctx, a, c)
+				reportRotatedKey(ctx, a, c)
 			}
 			return nil
 		},

@@ -19,8 +19,8 @@ func roleCommand(a *cli.App) *cobra.Command {
 	return cli.NewGroup("role", "Manage what a member is there for", roleAddCommand(a), roleRemoveCommand(a), roleExplainCommand(a))
 }
 
-// givenRoles returns the roles that an administrator can give. The cluster chooses the others.
-func givenRoles(context.Context, *client.Client, []string) ([]string, error) {
+// assignableRoles returns the roles that an administrator can give. The cluster chooses the others.
+func assignableRoles(context.Context, *client.Client, []string) ([]string, error) {
 	return []string{api.RoleDatabaseClient, api.RoleEventHub, api.RoleOVNChassis}, nil
 }
 
@@ -35,9 +35,9 @@ func roleAddCommand(a *cli.App) *cobra.Command {
 		Long:              "Give a member roles.\n\n" + roleHelp,
 		Example:           "  incus cluster role add server1 event-hub",
 		Args:              cli.ArgsRange(2, 2),
-		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, givenRoles),
+		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, assignableRoles),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			_, err := changeMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, name string) error {
+			_, err := updateMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, name string) error {
 				for role := range strings.SplitSeq(args[1], ",") {
 					if slices.Contains(m.Roles, role) {
 						return fmt.Errorf("Member %q already has role %q", name, role)
@@ -59,9 +59,9 @@ func roleRemoveCommand(a *cli.App) *cobra.Command {
 		Long:              "Take roles from a member.\n\n" + roleHelp,
 		Example:           "  incus cluster role remove server1 event-hub",
 		Args:              cli.ArgsRange(2, 2),
-		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, givenRoles),
+		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, assignableRoles),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			_, err := changeMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, name string) error {
+			_, err := updateMember(cmd.Context(), a, args[0], func(m *api.ClusterMemberPut, name string) error {
 				for role := range strings.SplitSeq(args[1], ",") {
 					at := slices.Index(m.Roles, role)
 					if at < 0 {

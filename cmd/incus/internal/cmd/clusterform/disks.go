@@ -37,7 +37,7 @@ func isEmpty(disk api.ResourcesStorageDisk, path string) bool {
 	if holders, err := os.ReadDir(filepath.Join("/sys/block", disk.ID, "holders")); err != nil || len(holders) > 0 {
 		return false
 	}
-	return !isMounted(path) && isBlank(path)
+	return !isMounted(path) && isZeroed(path)
 }
 
 func isMounted(path string) bool {
@@ -53,8 +53,8 @@ func isMounted(path string) bool {
 	return false
 }
 
-// isBlank reports whether the first MiB of a disk has nothing but zeros. Every file system has its mark there.
-func isBlank(path string) bool {
+// isZeroed reports whether the first MiB of a disk has nothing but zeros. Every file system has its mark there.
+func isZeroed(path string) bool {
 	const size = 1 << 20
 	disk, err := os.Open(path)
 	if err != nil {

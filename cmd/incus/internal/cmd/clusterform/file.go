@@ -67,8 +67,8 @@ type formSystem struct {
 // localPool is the pool that a system's key storage.local is about.
 const localPool = "local"
 
-// own are the member-specific keys of a system, in our words.
-func (s formSystem) own() []api.ClusterMemberConfigKey {
+// memberKeys are the member-specific keys of a system, in our words.
+func (s formSystem) memberKeys() []api.ClusterMemberConfigKey {
 	own := slices.Clone(s.MemberConfig)
 	if s.Storage != nil && s.Storage.Local != nil {
 		own = append(own, api.ClusterMemberConfigKey{Entity: "storage-pool", Name: localPool, Key: "source", Value: s.Storage.Local.Path})
@@ -87,12 +87,12 @@ func parseFormFile(data []byte) (*formFile, error) {
 			WithHint("correct the file; its keys are in docs/form-together.md")
 	}
 	f.source = source
-	f.takeAddresses()
-	return &f, f.check()
+	f.normalizeAddresses()
+	return &f, f.validate()
 }
 
-// takeAddresses takes the addresses out of URLs, as for the file of one server.
-func (f *formFile) takeAddresses() {
+// normalizeAddresses takes the addresses out of URLs, as for the file of one server.
+func (f *formFile) normalizeAddresses() {
 	(&preseed.Preseed{Config: f.Config}).NormalizeAddresses()
 	f.InitiatorAddress = preseed.TrimScheme(f.InitiatorAddress)
 	for i := range f.Systems {
@@ -100,39 +100,39 @@ func (f *formFile) takeAddresses() {
 	}
 }
 
-func (f *formFile) check() error {
-	refused := func(format string, args ...any) error {
+func (f *formFile) validate() error {
+	invalid := func(format string, args ...any) error {
 		return api.Errorf(api.BadRequest, format+"; nothing was changed", args...).WithHint("the keys of the file are in docs/form-together.md")
 	}
 	seen := map[string]bool{}
 	for i, s := range f.Systems {
 		line := f.source.Line("systems", i)
 		if err := api.ValidateMemberName(s.Name); err != nil {
-			return refused("line %d: systems: %q: %v", line, s.Name, err)
+			return invalid("line %d: systems: %q: %v", line, s.Name, err)
 		}
 		if s.Address != "" && cli.ValidateAddress(s.Address) != nil {
-			return refused("line %d: systems: the address %q of %q is none", line, s.Address, s.Name)
+			return invalid("line %d: systems: the address %q of %q is none", line, s.Address, s.Name)
 		}
 		if key := strings.ToLower(s.Name); seen[key] {
-			return refused("line %d: systems: %q is there more than once", line, s.Name)
+			return invalid("line %d: systems: %q is there more than once", line, s.Name)
 		} else {
 			seen[key] = true
 		}
 	}
 	switch {
 	case f.Initiator == "":
-		return refused("initiator is missing: the name of the server that begins")
+		return invalid("initiator is missing: the name of the server that begins")
 	case f.SessionPassphrase == "":
-		return refused("session_passphrase is missing: any text that nobody else knows")
+		return invalid("session_passphrase is missing: any text that nobody else knows")
 	case len(f.Systems) == 0:
-		return refused("systems is missing: the names of the servers")
+		return invalid("systems is missing: the names of the servers")
 	case f.InitiatorAddress != "" && cli.ValidateAddress(f.InitiatorAddress) != nil:
-		return refused("initiator_address %q is no address", f.InitiatorAddress)
+		return invalid("initiator_address %q is no address", f.InitiatorAddress)
 	case f.LookupTimeout < 0 || f.SessionTimeout < 0:
-		return refused("lookup_timeout and session_timeout are seconds")
+		return invalid("lookup_timeout and session_timeout are seconds")
 	}
 	if _, err := f.subnet(); err != nil {
-		return refused("lookup_subnet: %v", err)
+		return invalid("lookup_subnet: %v", err)
 	}
 	return (&preseed.Preseed{
 		Config: f.Config, StoragePools: f.StoragePools, Networks: f.Networks, Profiles: f.Profiles, Projects: f.Projects,
@@ -157,8 +157,8 @@ func (f *formFile) system(name string) (formSystem, bool) {
 	return f.Systems[at], true
 }
 
-// byFile does this server's part of a file.
-func (s *forming) byFile(ctx context.Context, flags formFlags) error {
+// runPreseed does this server's part of a file.
+func (s *participant) runPreseed(ctx context.Context, flags formFlags) error {
 	data, err := s.app.ReadFile(flags.preseed)
 	if err != nil {
 		return err
@@ -176,18 +176,18 @@ func (s *forming) byFile(ctx context.Context, flags formFlags) error {
 	if err != nil {
 		return err
 	}
-	own, isListed := s.findIn(file, flags.name)
+	own, isListed := s.findSelf(file, flags.name)
 	if strings.EqualFold(s.name, file.Initiator) {
-		if s.address, err = s.ownAddress(cmp.Or(flags.address, own.Address, file.InitiatorAddress), subnet); err != nil {
+		if s.address, err = s.chooseAddress(cmp.Or(flags.address, own.Address, file.InitiatorAddress), subnet); err != nil {
 			return err
 		}
-		return s.hostOf(file, own).run(ctx)
+		return s.newInitiator(file, own).run(ctx)
 	}
 	if !isListed {
 		return api.Errorf(api.NotFound, "This server, %q, is not among the systems of the file: %s", s.name, strings.Join(cli.NamesOf(file.Systems, func(s formSystem) string { return s.Name }), ", ")).
 			WithHint("say which of them it is with --name")
 	}
-	search := session.Search{Passphrase: s.passphrase, Address: cmp.Or(flags.initiator, file.InitiatorAddress), From: hostIn(subnet), Patient: true}
+	search := session.Search{Passphrase: s.passphrase, Address: cmp.Or(flags.initiator, file.InitiatorAddress), From: localIPIn(subnet), KeepTrying: true}
 	address := cmp.Or(flags.address, own.Address)
 	if address != "" {
 		address = client.CanonicalAddress(address)
@@ -195,8 +195,8 @@ func (s *forming) byFile(ctx context.Context, flags formFlags) error {
 	return s.join(ctx, search, address, file.Initiator)
 }
 
-// findIn finds this server in the file: by --name, by its name in a cluster, or by its host name, with or without domain.
-func (s *forming) findIn(file *formFile, given string) (formSystem, bool) {
+// findSelf finds this server in the file: by --name, by its name in a cluster, or by its host name, with or without domain.
+func (s *participant) findSelf(file *formFile, given string) (formSystem, bool) {
 	names := []string{given, s.name}
 	if host, err := os.Hostname(); err == nil && given == "" && !s.cluster.Enabled {
 		short, _, _ := strings.Cut(host, ".")
@@ -215,13 +215,13 @@ func (s *forming) findIn(file *formFile, given string) (formSystem, bool) {
 	return formSystem{}, false
 }
 
-// hostOf is the initiator's part of the file.
-func (s *forming) hostOf(file *formFile, own formSystem) *formHost {
-	h := &formHost{forming: s, expect: []string{}, memberConfig: map[string][]api.ClusterMemberConfigKey{}}
+// newInitiator is the initiator's part of the file.
+func (s *participant) newInitiator(file *formFile, own formSystem) *initiator {
+	h := &initiator{participant: s, expect: []string{}, memberConfig: map[string][]api.ClusterMemberConfigKey{}}
 	for _, system := range file.Systems {
 		if !strings.EqualFold(system.Name, s.name) {
 			h.expect = append(h.expect, system.Name)
-			h.memberConfig[system.Name] = system.own()
+			h.memberConfig[system.Name] = system.memberKeys()
 		}
 	}
 	h.plan = &preseed.Preseed{
@@ -232,7 +232,7 @@ func (s *forming) hostOf(file *formFile, own formSystem) *formHost {
 		driver := dialogue.DefaultDriver(s.app, cli.StorageDrivers(s.server))
 		h.plan.StoragePools = append(h.plan.StoragePools, api.StoragePoolsPost{Name: localPool, Driver: driver})
 	}
-	for _, key := range own.own() {
+	for _, key := range own.memberKeys() {
 		h.plan.SetMemberKey(key)
 	}
 	return h

@@ -27,8 +27,8 @@ type formFlags struct {
 	timeout                  time.Duration
 }
 
-// forming is one server's part in the forming of a cluster.
-type forming struct {
+// participant is one server's part in the forming of a cluster.
+type participant struct {
 	app    *cli.App
 	client *client.Client
 	// server and cluster are what this server is now.
@@ -59,7 +59,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 			} else if f.preseed == "-" && len(args) == 1 {
 				f.preseed, args = args[0], nil
 			}
-			if err := f.check(args); err != nil {
+			if err := f.validate(args); err != nil {
 				return err
 			}
 			return run(cmd.Context(), a, f, strings.Join(args, " "))
@@ -76,20 +76,20 @@ func NewCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// check refuses what does not go together, before anything is read or touched.
-func (f *formFlags) check(args []string) error {
-	refused := func(text string) error {
+// validate refuses what does not go together, before anything is read or touched.
+func (f *formFlags) validate(args []string) error {
+	invalid := func(text string) error {
 		return api.Errorf(api.BadRequest, "%s", text).WithHint("see incus cluster form --help")
 	}
 	switch {
 	case f.preseed != "" && (len(args) > 0 || len(f.expect) > 0):
-		return refused("--preseed says who takes part, and has the passphrase: leave the other arguments out")
+		return invalid("--preseed says who takes part, and has the passphrase: leave the other arguments out")
 	case len(args) > 0 && len(f.expect) > 0:
-		return refused("--expect is for the first server, a passphrase for the others")
+		return invalid("--expect is for the first server, a passphrase for the others")
 	case len(args) == 0 && f.initiator != "" && f.preseed == "":
-		return refused("--initiator-address is for the other servers, together with the passphrase")
+		return invalid("--initiator-address is for the other servers, together with the passphrase")
 	case f.timeout <= 0:
-		return refused("--timeout must be longer than nothing, for example 10m")
+		return invalid("--timeout must be longer than nothing, for example 10m")
 	}
 	if f.address != "" {
 		if err := cli.ValidateAddress(f.address); err != nil {
@@ -110,7 +110,7 @@ func (f *formFlags) check(args []string) error {
 // run takes part in the forming of a cluster, as the first server or as another one.
 func run(ctx context.Context, a *cli.App, f formFlags, passphrase string) error {
 	c := a.ConnectLocal().WithProject("")
-	if err := awaitFormerTry(ctx, a, c); err != nil {
+	if err := waitForPreviousAttempt(ctx, a, c); err != nil {
 		return err
 	}
 	server, _, err := c.Server(ctx)
@@ -121,12 +121,12 @@ func run(ctx context.Context, a *cli.App, f formFlags, passphrase string) error 
 	if err != nil {
 		return err
 	}
-	s := &forming{app: a, client: c, server: server, cluster: cluster, name: f.name, passphrase: passphrase, timeout: f.timeout}
+	s := &participant{app: a, client: c, server: server, cluster: cluster, name: f.name, passphrase: passphrase, timeout: f.timeout}
 	if s.name == "" || cluster.Enabled {
 		s.name = server.Environment.ServerName
 	}
 	if f.preseed != "" {
-		return s.byFile(ctx, f)
+		return s.runPreseed(ctx, f)
 	}
 	if passphrase != "" {
 		address := f.address
@@ -135,10 +135,10 @@ func run(ctx context.Context, a *cli.App, f formFlags, passphrase string) error 
 		}
 		return s.join(ctx, f.search(passphrase), address, "")
 	}
-	if s.address, err = s.ownAddress(f.address, nil); err != nil {
+	if s.address, err = s.chooseAddress(f.address, nil); err != nil {
 		return err
 	}
-	host := &formHost{forming: s, expect: f.expect}
+	host := &initiator{participant: s, expect: f.expect}
 	if len(f.expect) > 0 && !cluster.Enabled {
 		if host.plan, err = preseed.Auto(ctx, a, c, &preseed.AutoOptions{}); err != nil {
 			return err
@@ -147,9 +147,9 @@ func run(ctx context.Context, a *cli.App, f formFlags, passphrase string) error 
 	return host.run(ctx)
 }
 
-// awaitFormerTry waits until an earlier try to form or join a cluster has ended. The daemon goes on with it when the
+// waitForPreviousAttempt waits until an earlier try to form or join a cluster has ended. The daemon goes on with it when the
 // command is ended. How it has ended is seen by what the server is then.
-func awaitFormerTry(ctx context.Context, a *cli.App, c *client.Client) error {
+func waitForPreviousAttempt(ctx context.Context, a *cli.App, c *client.Client) error {
 	all, err := c.Operations(ctx, false)
 	if err != nil {
 		return err
@@ -166,9 +166,9 @@ func awaitFormerTry(ctx context.Context, a *cli.App, c *client.Client) error {
 	return nil
 }
 
-// ownAddress is where other servers reach this one: the given address, that of the member, the one that is configured,
+// chooseAddress is where other servers reach this one: the given address, that of the member, the one that is configured,
 // or else one that this machine has in the subnet, which may be nil.
-func (s *forming) ownAddress(given string, subnet *net.IPNet) (string, error) {
+func (s *participant) chooseAddress(given string, subnet *net.IPNet) (string, error) {
 	if s.cluster.Enabled {
 		return s.memberAddress()
 	}
@@ -194,7 +194,7 @@ func (s *forming) ownAddress(given string, subnet *net.IPNet) (string, error) {
 }
 
 // memberAddress is the address of this member.
-func (s *forming) memberAddress() (string, error) {
+func (s *participant) memberAddress() (string, error) {
 	for _, key := range []string{"cluster.https_address", "core.https_address"} {
 		if address := s.server.Config[key]; address != "" {
 			return client.CanonicalAddress(address), nil
@@ -217,7 +217,7 @@ func usableAddresses(subnet *net.IPNet) []string {
 			out = append(out, network.IP.String())
 		}
 	}
-	outward := outwardAddress()
+	outward := defaultRouteAddress()
 	slices.SortStableFunc(out, func(a, b string) int {
 		switch {
 		case a == outward && b != outward:
@@ -230,9 +230,9 @@ func usableAddresses(subnet *net.IPNet) []string {
 	return out
 }
 
-// outwardAddress is the address from which this machine would speak to one elsewhere; "" if there is no way. Nothing is
+// defaultRouteAddress is the address from which this machine would speak to one elsewhere; "" if there is no way. Nothing is
 // sent: the kernel only looks at its routes.
-func outwardAddress() string {
+func defaultRouteAddress() string {
 	for _, documentation := range []string{"192.0.2.1:9", "[2001:db8::1]:9"} {
 		conn, err := net.Dial("udp", documentation)
 		if err != nil {

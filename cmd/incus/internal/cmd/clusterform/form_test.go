@@ -30,10 +30,10 @@ func TestFileForAllServersIsRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &forming{app: &cli.App{System: &cli.System{Statfs: func(string) (string, uint64) { return "", 0 }, Getenv: func(string) string { return "" }}}, name: "micro01"}
+	s := &participant{app: &cli.App{System: &cli.System{Statfs: func(string) (string, uint64) { return "", 0 }, Getenv: func(string) string { return "" }}}, name: "micro01"}
 	s.server = &api.Server{Environment: api.ServerEnvironment{StorageSupportedDrivers: []api.StorageDriverInfo{{Name: "dir"}, {Name: "btrfs"}}}}
 	own, _ := f.system("MICRO01")
-	h := s.hostOf(f, own)
+	h := s.newInitiator(f, own)
 	if !slices.Equal(h.expect, []string{"micro02", "micro03"}) {
 		t.Errorf("it expects %q", h.expect)
 	}
@@ -73,7 +73,7 @@ func TestFileForAllServersIsRefusedByTheKeyThatIsWrong(t *testing.T) {
 
 // The name of a server that asks stands in the terminal of the administrator.
 func TestTextOfOtherServersMovesNoCursor(t *testing.T) {
-	if got := printable("a\x1b[2Jb\nc\u202e"); strings.ContainsAny(got, "\x1b\n\u202e") {
+	if got := sanitize("a\x1b[2Jb\nc\u202e"); strings.ContainsAny(got, "\x1b\n\u202e") {
 		t.Errorf("%q", got)
 	}
 }

@@ -24,10 +24,10 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// formHost is the first server's part: it opens a session, chooses who comes in, forms the cluster if there is none yet,
+// initiator is the first server's part: it opens a session, chooses who comes in, forms the cluster if there is none yet,
 // and lets the others join it.
-type formHost struct {
-	*forming
+type initiator struct {
+	*participant
 	session *session.Host
 	prompt  *prompt.Prompter
 	// expect are the servers that come in without a question; nil lets a person choose.
@@ -38,13 +38,13 @@ type formHost struct {
 	memberConfig map[string][]api.ClusterMemberConfigKey
 }
 
-// A joined is how the join of a server has ended.
-type joined struct {
+// A joinResult is how the join of a server has ended.
+type joinResult struct {
 	name string
 	err  error
 }
 
-func (h *formHost) run(ctx context.Context) error {
+func (h *initiator) run(ctx context.Context) error {
 	missing, err := h.missing(ctx)
 	if err != nil {
 		return err
@@ -56,25 +56,25 @@ func (h *formHost) run(ctx context.Context) error {
 	if err := h.open(ctx); err != nil {
 		return err
 	}
-	why := "The session at " + h.name + " has ended."
-	defer func() { h.session.Close(why) }()
-	h.invite()
+	reason := "The session at " + h.name + " has ended."
+	defer func() { h.session.Close(reason) }()
+	h.printInstructions()
 
-	var results []joined
+	var results []joinResult
 	if h.expect != nil {
 		results, err = h.admitExpected(ctx, missing)
 	} else {
 		results, err = h.admitChosen(ctx)
 	}
 	if err != nil {
-		why = fmt.Sprintf("%s could not form the cluster: %v", h.name, err)
+		reason = fmt.Sprintf("%s could not form the cluster: %v", h.name, err)
 		return err
 	}
-	return h.conclude(ctx, results)
+	return h.report(ctx, results)
 }
 
 // missing are the expected servers that are no members yet.
-func (h *formHost) missing(ctx context.Context) ([]string, error) {
+func (h *initiator) missing(ctx context.Context) ([]string, error) {
 	members := []string{h.name}
 	if h.cluster.Enabled {
 		var err error
@@ -88,7 +88,7 @@ func (h *formHost) missing(ctx context.Context) ([]string, error) {
 }
 
 // open opens the session, on the address at which the others reach this server.
-func (h *formHost) open(ctx context.Context) (err error) {
+func (h *initiator) open(ctx context.Context) (err error) {
 	if h.passphrase == "" {
 		if h.passphrase, err = session.NewPassphrase(); err != nil {
 			return err
@@ -108,8 +108,8 @@ func (h *formHost) open(ctx context.Context) (err error) {
 	return err
 }
 
-// invite says what to do on the other servers. A script reads nothing but the passphrase.
-func (h *formHost) invite() {
+// printInstructions says what to do on the other servers. A script reads nothing but the passphrase.
+func (h *initiator) printInstructions() {
 	if h.app.Quiet {
 		fmt.Fprintln(h.app.Stdout, h.passphrase)
 		return
@@ -119,7 +119,7 @@ func (h *formHost) invite() {
 }
 
 // sessionAddress is how the session's address is given by hand.
-func (h *formHost) sessionAddress() string {
+func (h *initiator) sessionAddress() string {
 	host, port, err := net.SplitHostPort(h.session.Address())
 	if err == nil && port == strconv.Itoa(session.Port) {
 		return host
@@ -129,15 +129,15 @@ func (h *formHost) sessionAddress() string {
 
 // admitExpected forms the cluster at once, and lets each expected server in as soon as it is there. One that fails may try
 // again as long as others are awaited.
-func (h *formHost) admitExpected(ctx context.Context, missing []string) ([]joined, error) {
-	if err := h.form(ctx, h.plan); err != nil {
+func (h *initiator) admitExpected(ctx context.Context, missing []string) ([]joinResult, error) {
+	if err := h.bootstrap(ctx, h.plan); err != nil {
 		return nil, err
 	}
-	late := time.After(h.timeout)
-	ended, joining := make(chan joined, len(missing)), map[string]bool{}
+	deadline := time.After(h.timeout)
+	ended, joining := make(chan joinResult, len(missing)), map[string]bool{}
 	results := map[string]error{}
-	look := time.NewTicker(time.Second)
-	defer look.Stop()
+	poll := time.NewTicker(time.Second)
+	defer poll.Stop()
 	for len(joining) > 0 || len(results) < len(missing) {
 		for _, g := range h.session.Guests() {
 			at := slices.IndexFunc(missing, func(name string) bool { return strings.EqualFold(name, g.Name) })
@@ -149,7 +149,7 @@ func (h *formHost) admitExpected(ctx context.Context, missing []string) ([]joine
 				h.session.Dismiss(g, fmt.Sprintf("%s is not expected in this session.", g.Name))
 			default:
 				joining[missing[at]] = true
-				go func() { ended <- joined{missing[at], h.admit(ctx, g)} }()
+				go func() { ended <- joinResult{missing[at], h.admit(ctx, g)} }()
 			}
 		}
 		select {
@@ -157,11 +157,11 @@ func (h *formHost) admitExpected(ctx context.Context, missing []string) ([]joine
 		case r := <-ended:
 			delete(joining, r.name)
 			results[r.name] = r.err
-		case <-look.C: // an earlier try may go on without a command, and succeed
-			if err := h.settle(ctx, missing, joining, results); err != nil {
+		case <-poll.C: // an earlier try may go on without a command, and succeed
+			if err := h.recordJoined(ctx, missing, joining, results); err != nil {
 				return nil, err
 			}
-		case <-late:
+		case <-deadline:
 			for _, name := range missing {
 				if _, known := results[name]; !known && !joining[name] {
 					results[name] = api.Errorf(api.Timeout, "it has not asked within %v", h.timeout)
@@ -171,15 +171,15 @@ func (h *formHost) admitExpected(ctx context.Context, missing []string) ([]joine
 			return nil, ctx.Err()
 		}
 	}
-	var out []joined
+	var out []joinResult
 	for _, name := range missing {
-		out = append(out, joined{name, results[name]})
+		out = append(out, joinResult{name, results[name]})
 	}
 	return out, nil
 }
 
-// settle notes the success of servers that have become members without having been let in by this command.
-func (h *formHost) settle(ctx context.Context, missing []string, joining map[string]bool, results map[string]error) error {
+// recordJoined notes the success of servers that have become members without having been let in by this command.
+func (h *initiator) recordJoined(ctx context.Context, missing []string, joining map[string]bool, results map[string]error) error {
 	members, err := cli.MemberNames(ctx, h.client, nil)
 	for _, name := range missing {
 		if _, known := results[name]; !known && !joining[name] && slices.Contains(members, name) {
@@ -191,34 +191,34 @@ func (h *formHost) settle(ctx context.Context, missing []string, joining map[str
 }
 
 // admitChosen lets a person choose the servers, asks what the cluster shall have, and lets them in.
-func (h *formHost) admitChosen(ctx context.Context) ([]joined, error) {
+func (h *initiator) admitChosen(ctx context.Context) ([]joinResult, error) {
 	h.prompt = h.app.Prompter()
 	chosen, err := h.choose(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if h.cluster.Enabled {
-		err = h.askOwnKeys(ctx, chosen)
+		err = h.askMemberConfig(ctx, chosen)
 	} else {
-		h.plan, err = h.ask(ctx, chosen)
+		h.plan, err = h.askPreseed(ctx, chosen)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := h.form(ctx, h.plan); err != nil {
+	if err := h.bootstrap(ctx, h.plan); err != nil {
 		return nil, err
 	}
-	results := make([]joined, len(chosen))
+	results := make([]joinResult, len(chosen))
 	var joining sync.WaitGroup
 	for i, g := range chosen {
-		joining.Go(func() { results[i] = joined{g.Name, h.admit(ctx, g)} })
+		joining.Go(func() { results[i] = joinResult{g.Name, h.admit(ctx, g)} })
 	}
 	joining.Wait()
 	return results, nil
 }
 
 // choose shows the servers that ask, until a person goes on with those that are marked.
-func (h *formHost) choose(ctx context.Context) ([]session.Guest, error) {
+func (h *initiator) choose(ctx context.Context) ([]session.Guest, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, h.timeout, api.Errorf(api.Timeout, "Nobody has gone on within %v", h.timeout))
 	defer cancel()
 	out := h.app.Stdout
@@ -264,24 +264,24 @@ func (h *formHost) choose(ctx context.Context) ([]session.Guest, error) {
 }
 
 // showChanges prints a line for each server that has come, and for each that has gone.
-func (h *formHost) showChanges(shown map[string]session.Guest, guests []session.Guest, unmarked map[string]bool) {
-	here := map[string]bool{}
+func (h *initiator) showChanges(shown map[string]session.Guest, guests []session.Guest, unmarked map[string]bool) {
+	present := map[string]bool{}
 	for _, g := range guests {
-		here[g.Name] = true
+		present[g.Name] = true
 		if before, known := shown[g.Name]; !known || before.Address != g.Address {
 			h.show(g, unmarked)
 		}
 		shown[g.Name] = g
 	}
 	for name := range shown {
-		if !here[name] {
+		if !present[name] {
 			fmt.Fprintf(h.app.Stdout, "      %s has gone\n", name)
 			delete(shown, name)
 		}
 	}
 }
 
-func (h *formHost) show(g session.Guest, unmarked map[string]bool) {
+func (h *initiator) show(g session.Guest, unmarked map[string]bool) {
 	mark := "x"
 	if unmarked[g.Name] {
 		mark = " "
@@ -294,10 +294,10 @@ func (h *formHost) show(g session.Guest, unmarked map[string]bool) {
 	if err != nil {
 		host = g.Address
 	}
-	fmt.Fprintf(h.app.Stdout, "  [%s] %-15s %-15s %s\n", mark, printable(g.Name), printable(host), disks)
+	fmt.Fprintf(h.app.Stdout, "  [%s] %-15s %-15s %s\n", mark, sanitize(g.Name), sanitize(host), disks)
 }
 
-func (h *formHost) toggle(name string, guests []session.Guest, unmarked map[string]bool) {
+func (h *initiator) toggle(name string, guests []session.Guest, unmarked map[string]bool) {
 	at := slices.IndexFunc(guests, func(g session.Guest) bool { return strings.EqualFold(g.Name, name) })
 	if at < 0 {
 		fmt.Fprintf(h.app.Stderr, "No server called %q has asked.\n", name)
@@ -307,8 +307,8 @@ func (h *formHost) toggle(name string, guests []session.Guest, unmarked map[stri
 	h.show(guests[at], unmarked)
 }
 
-// ask asks the questions about storage and networks, once for all servers.
-func (h *formHost) ask(ctx context.Context, chosen []session.Guest) (*preseed.Preseed, error) {
+// askPreseed asks the questions about storage and networks, once for all servers.
+func (h *initiator) askPreseed(ctx context.Context, chosen []session.Guest) (*preseed.Preseed, error) {
 	d := dialogue.New(h.app, h.prompt, h.client, h.server)
 	p := &preseed.Preseed{}
 	root, err := d.AskStorage(ctx, p, true)
@@ -324,7 +324,7 @@ func (h *formHost) ask(ctx context.Context, chosen []session.Guest) (*preseed.Pr
 }
 
 // askSources asks what each server makes its part of a new pool of, where that may differ from server to server.
-func (h *formHost) askSources(ctx context.Context, p *preseed.Preseed, chosen []session.Guest) error {
+func (h *initiator) askSources(ctx context.Context, p *preseed.Preseed, chosen []session.Guest) error {
 	for _, pool := range p.StoragePools {
 		source := pool.Config["source"]
 		if source == "" {
@@ -333,7 +333,7 @@ func (h *formHost) askSources(ctx context.Context, p *preseed.Preseed, chosen []
 		for _, g := range chosen {
 			key := api.ClusterMemberConfigKey{Entity: "storage-pool", Name: pool.Name, Key: "source", Value: source}
 			if source == filepath.Join(h.app.StateDir(), "storage-pools", pool.Name) {
-				h.setOwn(g, key) // a folder that every server has
+				h.addMemberKey(g, key) // a folder that every server has
 			} else if err := h.askKey(ctx, g, key); err != nil {
 				return err
 			}
@@ -342,8 +342,8 @@ func (h *formHost) askSources(ctx context.Context, p *preseed.Preseed, chosen []
 	return nil
 }
 
-// askOwnKeys asks for what is each new server's own in the pools and networks that the cluster has.
-func (h *formHost) askOwnKeys(ctx context.Context, chosen []session.Guest) error {
+// askMemberConfig asks for what is each new server's own in the pools and networks that the cluster has.
+func (h *initiator) askMemberConfig(ctx context.Context, chosen []session.Guest) error {
 	for _, g := range chosen {
 		token, err := h.client.CreateJoinToken(ctx, g.Name)
 		if err != nil {
@@ -368,17 +368,17 @@ func (h *formHost) askOwnKeys(ctx context.Context, chosen []session.Guest) error
 }
 
 // askKey asks for a server's value of a key, and offers the server's first empty disk where a disk is wanted.
-func (h *formHost) askKey(ctx context.Context, g session.Guest, key api.ClusterMemberConfigKey) error {
-	question := fmt.Sprintf("%s: %s of the %s %q", printable(g.Name), key.Key, strings.ReplaceAll(key.Entity, "-", " "), key.Name)
+func (h *initiator) askKey(ctx context.Context, g session.Guest, key api.ClusterMemberConfigKey) error {
+	question := fmt.Sprintf("%s: %s of the %s %q", sanitize(g.Name), key.Key, strings.ReplaceAll(key.Entity, "-", " "), key.Name)
 	fallback := key.Value
 	if key.Entity == "storage-pool" && key.Key == "source" && len(g.Disks) > 0 && (fallback == "" || strings.HasPrefix(fallback, "/dev/")) {
 		var known []string
 		for _, disk := range g.Disks {
-			known = append(known, fmt.Sprintf("%s %s", printable(disk.Path), cli.FormatSize(disk.Size)))
+			known = append(known, fmt.Sprintf("%s %s", sanitize(disk.Path), cli.FormatSize(disk.Size)))
 		}
 		question += " (empty: " + strings.Join(known, ", ") + ")"
 		if fallback != "" {
-			fallback = printable(g.Disks[0].Path)
+			fallback = sanitize(g.Disks[0].Path)
 		}
 	}
 	value, err := h.prompt.Text(ctx, question+" [default="+fallback+"]: ", fallback, func(string) error { return nil })
@@ -386,20 +386,20 @@ func (h *formHost) askKey(ctx context.Context, g session.Guest, key api.ClusterM
 		return err
 	}
 	if key.Value = value; value != "" {
-		h.setOwn(g, key)
+		h.addMemberKey(g, key)
 	}
 	return nil
 }
 
-func (h *formHost) setOwn(g session.Guest, key api.ClusterMemberConfigKey) {
+func (h *initiator) addMemberKey(g session.Guest, key api.ClusterMemberConfigKey) {
 	if h.memberConfig == nil {
 		h.memberConfig = map[string][]api.ClusterMemberConfigKey{}
 	}
 	h.memberConfig[g.Name] = append(h.memberConfig[g.Name], key)
 }
 
-// form makes this server the first member of a cluster, unless it is a member.
-func (h *formHost) form(ctx context.Context, plan *preseed.Preseed) error {
+// bootstrap makes this server the first member of a cluster, unless it is a member.
+func (h *initiator) bootstrap(ctx context.Context, plan *preseed.Preseed) error {
 	if h.cluster.Enabled {
 		return nil
 	}
@@ -414,14 +414,14 @@ func (h *formHost) form(ctx context.Context, plan *preseed.Preseed) error {
 }
 
 // admit lets a server join with a token of its own, and waits for the outcome.
-func (h *formHost) admit(ctx context.Context, g session.Guest) error {
+func (h *initiator) admit(ctx context.Context, g session.Guest) error {
 	token, err := h.client.CreateJoinToken(ctx, g.Name)
 	switch {
 	case errors.Is(err, api.NameTaken): // by an earlier try of this server, or by another one
 		if err := h.session.Admit(g, session.Admission{}); err != nil {
 			return err
 		}
-		return h.follow(ctx, g.Name)
+		return h.waitForJoin(ctx, g.Name)
 	case err != nil:
 		h.session.Dismiss(g, fmt.Sprintf("%s gives no join token: %v.", h.name, err))
 		return err
@@ -430,47 +430,47 @@ func (h *formHost) admit(ctx context.Context, g session.Guest) error {
 	if err := h.session.Admit(g, admission); err != nil {
 		return fmt.Errorf("it has gone: %w", errors.Join(err, h.client.CancelOperation(ctx, token.Operation)))
 	}
-	return h.follow(ctx, g.Name)
+	return h.waitForJoin(ctx, g.Name)
 }
 
-// follow tells what a server does, until its join has ended.
-func (h *formHost) follow(ctx context.Context, name string) error {
+// waitForJoin tells what a server does, until its join has ended.
+func (h *initiator) waitForJoin(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, cli.OperationTimeout, cli.Errorf(api.OutcomeUnknown, "its join has not ended within %v", cli.OperationTimeout))
 	defer cancel()
-	told := 0
-	look := time.NewTicker(100 * time.Millisecond)
-	defer look.Stop()
+	printed := 0
+	poll := time.NewTicker(100 * time.Millisecond)
+	defer poll.Stop()
 	for {
 		guests := h.session.Guests()
 		at := slices.IndexFunc(guests, func(g session.Guest) bool { return g.Name == name && g.Admitted })
 		if at < 0 {
-			return h.whatBecameOf(ctx, name) // it has come again, with another connection
+			return h.pollMembership(ctx, name) // it has come again, with another connection
 		}
 		g := guests[at]
-		for _, text := range g.Progress[min(told, len(g.Progress)):] {
-			h.app.Noticef("%s: %s", name, printable(text))
+		for _, text := range g.Progress[min(printed, len(g.Progress)):] {
+			h.app.Noticef("%s: %s", name, sanitize(text))
 		}
-		told = len(g.Progress)
+		printed = len(g.Progress)
 		switch {
 		case g.Result != nil && g.Result.Error == "":
 			h.app.Noticef("%s: is a member", name)
 			return nil
 		case g.Result != nil:
-			return api.Errorf(api.JoinRefused, "%s", printable(g.Result.Error)).WithHint("%s", printable(g.Result.Hint))
+			return api.Errorf(api.JoinRefused, "%s", sanitize(g.Result.Error)).WithHint("%s", sanitize(g.Result.Hint))
 		case g.Gone:
-			return h.whatBecameOf(ctx, name)
+			return h.pollMembership(ctx, name)
 		}
 		select {
-		case <-look.C:
+		case <-poll.C:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
 }
 
-// whatBecameOf asks the cluster about a server whose command has ended without a word. Its daemon goes on by itself.
-func (h *formHost) whatBecameOf(ctx context.Context, name string) error {
-	late := time.After(20 * time.Second)
+// pollMembership asks the cluster about a server whose command has ended without a word. Its daemon goes on by itself.
+func (h *initiator) pollMembership(ctx context.Context, name string) error {
+	deadline := time.After(20 * time.Second)
 	for {
 		if members, err := cli.MemberNames(ctx, h.client, nil); err == nil && slices.Contains(members, name) {
 			h.app.Noticef("%s: is a member", name)
@@ -478,7 +478,7 @@ func (h *formHost) whatBecameOf(ctx context.Context, name string) error {
 		}
 		select {
 		case <-time.After(500 * time.Millisecond):
-		case <-late:
+		case <-deadline:
 			return api.Errorf(api.OutcomeUnknown, "its command was ended before the join was done")
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -486,8 +486,8 @@ func (h *formHost) whatBecameOf(ctx context.Context, name string) error {
 	}
 }
 
-// conclude shows the members, and names each server that is none, with the cause and the way to add it.
-func (h *formHost) conclude(ctx context.Context, results []joined) error {
+// report shows the members, and names each server that is none, with the cause and the way to add it.
+func (h *initiator) report(ctx context.Context, results []joinResult) error {
 	if !h.app.Quiet {
 		if err := h.showMembers(ctx); err != nil {
 			return err
@@ -508,7 +508,7 @@ func (h *formHost) conclude(ctx context.Context, results []joined) error {
 		WithHint("when the cause is mended, add them: incus cluster form --expect %s", names)
 }
 
-func (h *formHost) showMembers(ctx context.Context) error {
+func (h *initiator) showMembers(ctx context.Context) error {
 	members, err := h.client.Members(ctx, "")
 	if err != nil {
 		return err
@@ -520,8 +520,8 @@ func (h *formHost) showMembers(ctx context.Context) error {
 	return list.Print(h.app, members)
 }
 
-// printable is a text of another server without what would move the cursor or change colours.
-func printable(text string) string {
+// sanitize is a text of another server without what would move the cursor or change colours.
+func sanitize(text string) string {
 	return strings.Map(func(r rune) rune {
 		if strconv.IsPrint(r) {
 			return r

@@ -17,8 +17,8 @@ import (
 	"incusd/cmd/incus/internal/session"
 )
 
-// searchTime is how long a session is looked for whose passphrase somebody has typed: it is open already.
-const searchTime = time.Minute
+// searchTimeout is how long a session is looked for whose passphrase somebody has typed: it is open already.
+const searchTimeout = time.Minute
 
 // search says where the session of a passphrase is looked for.
 func (f *formFlags) search(passphrase string) session.Search {
@@ -27,19 +27,19 @@ func (f *formFlags) search(passphrase string) session.Search {
 
 // join finds the session, waits until this server is let in, and joins the cluster. Without an address this server is
 // reached where it reaches the session. initiator is the name of the server with the session, if it is known.
-func (s *forming) join(ctx context.Context, search session.Search, address, initiator string) error {
+func (s *participant) join(ctx context.Context, search session.Search, address, initiatorName string) error {
 	if s.cluster.Enabled {
-		return s.joinedBefore(ctx, initiator)
+		return s.reportAlreadyMember(ctx, initiatorName)
 	}
-	if err := s.mayLoseData(ctx); err != nil {
+	if err := s.confirmDataLoss(ctx); err != nil {
 		return err
 	}
 	// An earlier try may make this server a member meanwhile: its daemon goes on without the command.
-	waiting, stop := s.untilMember(ctx)
+	waitCtx, stop := s.cancelWhenMember(ctx)
 	defer stop()
-	contact, err := s.find(waiting, search)
-	if errors.Is(context.Cause(waiting), errMember) {
-		return s.joinedBefore(ctx, initiator)
+	contact, err := s.findSession(waitCtx, search)
+	if errors.Is(context.Cause(waitCtx), errBecameMember) {
+		return s.reportAlreadyMember(ctx, initiatorName)
 	}
 	if err != nil {
 		return err
@@ -57,29 +57,29 @@ func (s *forming) join(ctx context.Context, search session.Search, address, init
 		return err
 	}
 	s.app.Infof("This server asks %s to let it in as %s. Waiting …", contact.Host(), s.name)
-	message, err := contact.Receive(waiting)
+	message, err := contact.Receive(waitCtx)
 	switch {
-	case errors.Is(context.Cause(waiting), errMember):
-		return s.joinedBefore(ctx, initiator)
+	case errors.Is(context.Cause(waitCtx), errBecameMember):
+		return s.reportAlreadyMember(ctx, initiatorName)
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil:
 		return api.Errorf(api.Unavailable, "The session at %s has ended; this server was not let in, and nothing was changed", contact.Host()).
 			WithHint("open another one there: incus cluster form")
 	case message.Admission == nil:
-		return api.Errorf(api.JoinRefused, "%s This server was not let in, and nothing was changed", printable(message.End)).
+		return api.Errorf(api.JoinRefused, "%s This server was not let in, and nothing was changed", sanitize(message.End)).
 			WithHint("open another session there: incus cluster form")
 	}
 	stop()
-	return s.enter(ctx, contact, address, message.Admission)
+	return s.joinWithToken(ctx, contact, address, message.Admission)
 }
 
-// errMember ends a wait for the reason that this server has become a member.
-var errMember = errors.New("this server is a member")
+// errBecameMember ends a wait for the reason that this server has become a member.
+var errBecameMember = errors.New("this server is a member")
 
-// untilMember returns a context that ends with errMember once this server is a member of a cluster.
-func (s *forming) untilMember(ctx context.Context) (context.Context, func()) {
-	ctx, end := context.WithCancelCause(ctx)
+// cancelWhenMember returns a context that ends with errBecameMember once this server is a member of a cluster.
+func (s *participant) cancelWhenMember(ctx context.Context) (context.Context, func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		for {
 			select {
@@ -89,49 +89,49 @@ func (s *forming) untilMember(ctx context.Context) (context.Context, func()) {
 			}
 			if cluster, _, err := s.client.Cluster(ctx); err == nil && cluster.Enabled {
 				s.cluster, s.name = cluster, cluster.ServerName
-				end(errMember)
+				cancel(errBecameMember)
 			}
 		}
 	}()
-	return ctx, func() { end(nil) }
+	return ctx, func() { cancel(nil) }
 }
 
-// memberAfterAll waits until this server knows that it is a member, as the cluster says.
-func (s *forming) memberAfterAll(ctx context.Context) error {
-	const settles = 20 * time.Second // an interrupted join asks the cluster how it has ended
-	ctx, cancel := context.WithTimeout(ctx, settles)
+// waitUntilMember waits until this server knows that it is a member, as the cluster says.
+func (s *participant) waitUntilMember(ctx context.Context) error {
+	const timeout = 20 * time.Second // an interrupted join asks the cluster how it has ended
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	waiting, stop := s.untilMember(ctx)
+	waitCtx, stop := s.cancelWhenMember(ctx)
 	defer stop()
-	<-waiting.Done()
-	if errors.Is(context.Cause(waiting), errMember) {
+	<-waitCtx.Done()
+	if errors.Is(context.Cause(waitCtx), errBecameMember) {
 		return nil
 	}
 	return api.Errorf(api.NameTaken, "The cluster has another member called %q", s.name).
 		WithHint("choose another name with --name; to take the place of a dead member: incus cluster replace %s", s.name)
 }
 
-// find looks for the session, and says what may be wrong if there is none.
-func (s *forming) find(ctx context.Context, search session.Search) (*session.Contact, error) {
-	limit := min(searchTime, s.timeout)
-	if search.Patient {
+// findSession looks for the session, and says what may be wrong if there is none.
+func (s *participant) findSession(ctx context.Context, search session.Search) (*session.Conn, error) {
+	limit := min(searchTimeout, s.timeout)
+	if search.KeepTrying {
 		limit = s.timeout
 	}
 	s.app.Noticef("Looking for the session …")
-	looking, cancel := context.WithTimeout(ctx, limit)
+	searchCtx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	contact, err := search.Find(looking)
+	contact, err := search.Find(searchCtx)
 	switch {
 	case err == nil:
 		return contact, nil
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	case errors.Is(err, session.ErrPassphrase):
-		refusal := api.Errorf(api.PasswordWrong, "There is a session, and its passphrase is another one")
-		if misspelt := session.Misspelt(search.Passphrase); len(misspelt) > 0 && len(misspelt) < 4 {
-			return nil, refusal.WithHint("no passphrase has the word %s: look at what incus cluster form has printed on the first server", quotedList(misspelt))
+		apiErr := api.Errorf(api.PasswordWrong, "There is a session, and its passphrase is another one")
+		if unknown := session.UnknownWords(search.Passphrase); len(unknown) > 0 && len(unknown) < 4 {
+			return nil, apiErr.WithHint("no passphrase has the word %s: look at what incus cluster form has printed on the first server", quotedList(unknown))
 		}
-		return nil, refusal.WithHint("copy the command that incus cluster form has printed on the first server")
+		return nil, apiErr.WithHint("copy the command that incus cluster form has printed on the first server")
 	case search.Address != "":
 		return nil, api.Errorf(api.Unavailable, "No session was found at %s within %v", search.Address, limit).
 			WithHint("is incus cluster form still running there, and does a firewall let TCP port %d pass?", session.Port)
@@ -148,22 +148,22 @@ func quotedList(words []string) string {
 	return strings.Join(out, " or ")
 }
 
-// enter joins with the token that the session has given, and tells the host how it goes.
-func (s *forming) enter(ctx context.Context, contact *session.Contact, address string, admission *session.Admission) error {
+// joinWithToken joins with the token that the session has given, and tells the host how it goes.
+func (s *participant) joinWithToken(ctx context.Context, contact *session.Conn, address string, admission *session.Admission) error {
 	p := &preseed.Preseed{Cluster: &preseed.Cluster{}}
 	p.Cluster.Enabled, p.Cluster.ServerAddress = true, address
 	p.Cluster.ClusterToken, p.Cluster.MemberConfig = admission.Token, admission.MemberConfig
 	var err error
 	if admission.Token == "" {
-		err = s.memberAfterAll(ctx)
+		err = s.waitUntilMember(ctx)
 	} else if err = p.ValidateCluster(); err == nil {
 		s.app.OnProgress = func(progress string) { _ = contact.Send(session.Message{Progress: progress}) } // the join goes on without the host
 		err = preseed.Join(ctx, s.app, s.client, p)
 	}
 	result := session.Result{}
 	if err != nil {
-		refusal := api.AsError(err)
-		result.Error, result.Hint = err.Error(), refusal.NextStep()
+		apiErr := api.AsError(err)
+		result.Error, result.Hint = err.Error(), apiErr.NextStep()
 	}
 	_ = contact.Send(session.Message{Result: &result}) // the host sees in the cluster what became of it
 	if err == nil {
@@ -172,21 +172,21 @@ func (s *forming) enter(ctx context.Context, contact *session.Contact, address s
 	return err
 }
 
-// joinedBefore ends a command that was given once more on a server that is a member.
-func (s *forming) joinedBefore(ctx context.Context, initiator string) error {
+// reportAlreadyMember ends a command that was given once more on a server that is a member.
+func (s *participant) reportAlreadyMember(ctx context.Context, initiatorName string) error {
 	members, err := cli.MemberNames(ctx, s.client, nil)
 	if err != nil {
 		return err
 	}
-	if initiator == "" || slices.Contains(members, initiator) {
-		s.app.Infof("This server is a member of a cluster already, as %s, with %s.", s.name, strings.Join(others(members, s.name), ", "))
+	if initiatorName == "" || slices.Contains(members, initiatorName) {
+		s.app.Infof("This server is a member of a cluster already, as %s, with %s.", s.name, strings.Join(otherMembers(members, s.name), ", "))
 		return nil
 	}
-	return api.Errorf(api.AlreadyClustered, "This server is a member of another cluster, as %q, without %q", s.name, initiator).
+	return api.Errorf(api.AlreadyClustered, "This server is a member of another cluster, as %q, without %q", s.name, initiatorName).
 		WithHint("remove it there first: incus cluster remove %s", s.name)
 }
 
-func others(members []string, own string) []string {
+func otherMembers(members []string, own string) []string {
 	out := slices.DeleteFunc(slices.Clone(members), func(name string) bool { return name == own })
 	if len(out) == 0 {
 		return []string{"no other member"}
@@ -194,9 +194,9 @@ func others(members []string, own string) []string {
 	return out
 }
 
-// mayLoseData asks before a server that has storage pools joins: they are lost. A file has nobody to ask, as with
+// confirmDataLoss asks before a server that has storage pools joins: they are lost. A file has nobody to ask, as with
 // incus admin init.
-func (s *forming) mayLoseData(ctx context.Context) error {
+func (s *participant) confirmDataLoss(ctx context.Context) error {
 	if s.unattended {
 		return nil
 	}
@@ -216,8 +216,8 @@ func (s *forming) mayLoseData(ctx context.Context) error {
 	return err
 }
 
-// hostIn is the first address of this machine in a subnet.
-func hostIn(subnet *net.IPNet) net.IP {
+// localIPIn is the first address of this machine in a subnet.
+func localIPIn(subnet *net.IPNet) net.IP {
 	if all := usableAddresses(subnet); subnet != nil && len(all) > 0 {
 		return net.ParseIP(all[0])
 	}

@@ -13,12 +13,12 @@ import (
 
 // completeSettings offers the keys that can be set, each followed by an equals sign.
 func completeSettings(a *cli.App) cobra.CompletionFunc {
-	return func(cmd *cobra.Command, args []string, start string) ([]string, cobra.ShellCompDirective) {
-		of := start
+	return func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
+		remoteArg := toComplete
 		if len(args) > 0 {
-			of = args[0]
+			remoteArg = args[0]
 		}
-		return a.Completions(cmd, of, start, len(args) == 0, func(ctx context.Context, c *client.Client) ([]string, error) {
+		return a.Completions(cmd, remoteArg, toComplete, len(args) == 0, func(ctx context.Context, c *client.Client) ([]string, error) {
 			keys, err := c.ConfigurationKeys(ctx)
 			for i := range keys {
 				keys[i] += "="
@@ -30,15 +30,15 @@ func completeSettings(a *cli.App) cobra.CompletionFunc {
 
 // completeConfigKeys offers the keys of the server and the names of instances, and after an instance its keys.
 func completeConfigKeys(a *cli.App) cobra.CompletionFunc {
-	return func(cmd *cobra.Command, args []string, start string) ([]string, cobra.ShellCompDirective) {
+	return func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
 		if len(args) == 0 {
-			return a.Complete(0, keysAndInstances)(cmd, args, start)
+			return a.Complete(0, keysAndInstances)(cmd, args, toComplete)
 		}
 		_, name, err := a.ParseRemote(args[0])
-		if err != nil || !namesInstance(args[0]) {
+		if err != nil || !isInstanceArg(args[0]) {
 			return nil, cli.NoFiles
 		}
-		return a.Completions(cmd, args[0], start, false, func(ctx context.Context, c *client.Client) ([]string, error) {
+		return a.Completions(cmd, args[0], toComplete, false, func(ctx context.Context, c *client.Client) ([]string, error) {
 			instance, _, err := c.Instance(ctx, name)
 			if err != nil {
 				return nil, err

@@ -25,8 +25,8 @@ func NewCommand(a *cli.App) *cobra.Command {
 		devices.Command(devices.OverrideCommand()), metadataCommand(a), templateCommand(a), trustCommand(a), profile)
 }
 
-// configServer connects to the server that a config command is about, and returns the other arguments.
-func configServer(ctx context.Context, a *cli.App, args []string, target string) (*client.Client, []string, error) {
+// connectServer connects to the server that a config command is about, and returns the other arguments.
+func connectServer(ctx context.Context, a *cli.App, args []string, target string) (*client.Client, []string, error) {
 	c, rest, err := a.ConnectLeading(args)
 	if err != nil {
 		return nil, nil, err
@@ -45,12 +45,12 @@ func getCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(1, 2),
 		ValidArgsFunction: completeConfigKeys(a),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 2 && namesInstance(args[0]) {
-				return onInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, args []string) error {
+			if len(args) == 2 && isInstanceArg(args[0]) {
+				return runOnInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, args []string) error {
 					return getInstanceKey(ctx, a, c, name, args[0], expanded, isProperty)
 				})
 			}
-			c, rest, err := configServer(cmd.Context(), a, args, target)
+			c, rest, err := connectServer(cmd.Context(), a, args, target)
 			if err != nil {
 				return err
 			}
@@ -66,8 +66,8 @@ func getCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	a.AddTargetFlag(cmd, &target)
-	expandedFlag(cmd, &expanded)
-	instancePropertyFlag(cmd, &isProperty)
+	addExpandedFlag(cmd, &expanded)
+	addPropertyFlag(cmd, &isProperty)
 	return cmd
 }
 
@@ -81,8 +81,8 @@ func setCommand(a *cli.App) *cobra.Command {
 		Example: "  incus config set core.https_address=192.0.2.101:8443\n  incus config set web1 limits.memory=1GiB",
 		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: completeSettings(a),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 1 && namesInstance(args[0]) {
-				return onInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, args []string) error {
+			if len(args) > 1 && isInstanceArg(args[0]) {
+				return runOnInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, args []string) error {
 					values, err := a.ReadKeyValues(args)
 					if err != nil {
 						return err
@@ -90,7 +90,7 @@ func setCommand(a *cli.App) *cobra.Command {
 					return setInstanceKeys(ctx, a, c, name, values, isProperty)
 				})
 			}
-			c, rest, err := configServer(cmd.Context(), a, args, target)
+			c, rest, err := connectServer(cmd.Context(), a, args, target)
 			if err != nil {
 				return err
 			}
@@ -105,7 +105,7 @@ func setCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	a.AddTargetFlag(cmd, &target)
-	instancePropertyFlag(cmd, &isProperty)
+	addPropertyFlag(cmd, &isProperty)
 	return cmd
 }
 
@@ -119,12 +119,12 @@ func unsetCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(1, -1),
 		ValidArgsFunction: completeConfigKeys(a),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 1 && namesInstance(args[0]) {
-				return onInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, args []string) error {
+			if len(args) > 1 && isInstanceArg(args[0]) {
+				return runOnInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, args []string) error {
 					return unsetInstanceKeys(ctx, a, c, name, args, isProperty)
 				})
 			}
-			c, rest, err := configServer(cmd.Context(), a, args, target)
+			c, rest, err := connectServer(cmd.Context(), a, args, target)
 			if err != nil {
 				return err
 			}
@@ -136,7 +136,7 @@ func unsetCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	a.AddTargetFlag(cmd, &target)
-	instancePropertyFlag(cmd, &isProperty)
+	addPropertyFlag(cmd, &isProperty)
 	return cmd
 }
 
@@ -150,12 +150,12 @@ func showCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(0, 1),
 		ValidArgsFunction: a.CompleteInstances(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 1 && namesInstance(args[0]) {
-				return onInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			if len(args) == 1 && isInstanceArg(args[0]) {
+				return runOnInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, _ []string) error {
 					return showInstanceConfig(ctx, a, c, name, expanded)
 				})
 			}
-			c, rest, err := configServer(cmd.Context(), a, args, target)
+			c, rest, err := connectServer(cmd.Context(), a, args, target)
 			if err != nil {
 				return err
 			}
@@ -170,7 +170,7 @@ func showCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	a.AddTargetFlag(cmd, &target)
-	expandedFlag(cmd, &expanded)
+	addExpandedFlag(cmd, &expanded)
 	return cmd
 }
 
@@ -182,9 +182,9 @@ const configHelp = `### This is the configuration of the server, as YAML.
 ###     core.https_address: 192.0.2.101:8443
 `
 
-// withoutLines unsets the keys beginning with "user." that the user has deleted in the editor. Servers keep such keys
+// unsetDeletedUserKeys unsets the keys beginning with "user." that the user has deleted in the editor. Servers keep such keys
 // if a request does not name them.
-func withoutLines(before, after api.ConfigMap) api.ConfigMap {
+func unsetDeletedUserKeys(before, after api.ConfigMap) api.ConfigMap {
 	out := api.ConfigMap{}
 	for key := range before {
 		if strings.HasPrefix(key, "user.") {
@@ -205,13 +205,13 @@ func editCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(0, 1),
 		ValidArgsFunction: a.CompleteInstances(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 1 && namesInstance(args[0]) {
-				return onInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			if len(args) == 1 && isInstanceArg(args[0]) {
+				return runOnInstance(cmd.Context(), a, args, target, func(ctx context.Context, c *client.Client, name string, _ []string) error {
 					return editInstance(ctx, a, c, name)
 				})
 			}
 			ctx := cmd.Context()
-			c, rest, err := configServer(ctx, a, args, target)
+			c, rest, err := connectServer(ctx, a, args, target)
 			if err != nil {
 				return err
 			}
@@ -227,7 +227,7 @@ func editCommand(a *cli.App) *cobra.Command {
 			}
 			return cli.EditObject(ctx, a, server.ServerPut, configHelp, func(put api.ServerPut) error {
 				if a.StdinIsTerminal {
-					put.Config = withoutLines(server.Config, put.Config)
+					put.Config = unsetDeletedUserKeys(server.Config, put.Config)
 				}
 				return c.UpdateServer(ctx, put, etag)
 			})

@@ -15,9 +15,9 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// namesInstance reports whether the first argument of a config command is an instance, and not a key of the server or
+// isInstanceArg reports whether the first argument of a config command is an instance, and not a key of the server or
 // only a remote. Keys of the server have a dot, which names of instances do not have.
-func namesInstance(arg string) bool {
+func isInstanceArg(arg string) bool {
 	_, name, found := strings.Cut(arg, ":")
 	if !found {
 		name = arg
@@ -25,8 +25,8 @@ func namesInstance(arg string) bool {
 	return name != "" && !strings.ContainsAny(arg, "=") && !strings.Contains(name, ".")
 }
 
-// onInstance runs the part of a config command that is for instances. args begin with the instance.
-func onInstance(ctx context.Context, a *cli.App, args []string, target string, run cli.Action) error {
+// runOnInstance runs the part of a config command that is for instances. args begin with the instance.
+func runOnInstance(ctx context.Context, a *cli.App, args []string, target string, run cli.Action) error {
 	if target != "" {
 		return cli.InstanceTargetError()
 	}
@@ -37,17 +37,17 @@ func onInstance(ctx context.Context, a *cli.App, args []string, target string, r
 	return run(ctx, c, name, args[1:])
 }
 
-func expandedFlag(cmd *cobra.Command, expanded *bool) {
+func addExpandedFlag(cmd *cobra.Command, expanded *bool) {
 	cmd.Flags().BoolVarP(expanded, "expanded", "e", false, "Show also what an instance has from its profiles")
 }
 
-func instancePropertyFlag(cmd *cobra.Command, isProperty *bool) {
+func addPropertyFlag(cmd *cobra.Command, isProperty *bool) {
 	cmd.Flags().BoolVarP(isProperty, "property", "p", false, "The key is a property of an instance: "+strings.Join(instanceProperties(), ", "))
 }
 
 func instanceProperties() []string { return []string{"architecture", "description", "ephemeral"} }
 
-func noInstanceProperty(name, key string) error {
+func unknownPropertyError(name, key string) error {
 	return api.Errorf(api.BadRequest, "The property %q does not exist on the instance %q", key, name).
 		WithHint("those that there are: %s", strings.Join(instanceProperties(), ", "))
 }
@@ -66,7 +66,7 @@ func getInstanceKey(ctx context.Context, a *cli.App, c *client.Client, name, key
 	case isProperty && key == "ephemeral":
 		value = strconv.FormatBool(instance.Ephemeral)
 	case isProperty:
-		return noInstanceProperty(name, key)
+		return unknownPropertyError(name, key)
 	case expanded:
 		value = instance.ExpandedConfig[key]
 	}
@@ -104,7 +104,7 @@ func setInstanceProperty(put *api.InstancePut, name, key, value string) (err err
 			return api.Errorf(api.BadRequest, "Invalid value for a boolean %q", value).WithHint("use true or false")
 		}
 	default:
-		return noInstanceProperty(name, key)
+		return unknownPropertyError(name, key)
 	}
 	return nil
 }

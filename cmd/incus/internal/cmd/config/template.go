@@ -13,12 +13,12 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// ofInstance returns a command about something that belongs to an instance. run gets the other arguments.
-func ofInstance(a *cli.App, use, short string, others int, run cli.Action) *cobra.Command {
+// instanceCommand returns a command about something that belongs to an instance. run gets the other arguments.
+func instanceCommand(a *cli.App, use, short string, extraArgs int, run cli.Action) *cobra.Command {
 	return &cobra.Command{
-		Use: use, Short: short, Args: cli.ArgsRange(1+others, 1+others),
+		Use: use, Short: short, Args: cli.ArgsRange(1+extraArgs, 1+extraArgs),
 		ValidArgsFunction: a.CompleteInstances(0),
-		RunE:              func(cmd *cobra.Command, args []string) error { return onInstance(cmd.Context(), a, args, "", run) },
+		RunE:              func(cmd *cobra.Command, args []string) error { return runOnInstance(cmd.Context(), a, args, "", run) },
 	}
 }
 
@@ -38,23 +38,23 @@ const metadataHelp = `### This is what the instance has from its image, as YAML.
 
 // metadataCommand works with what instances have from their images.
 func metadataCommand(a *cli.App) *cobra.Command {
-	edit := ofInstance(a, "edit [<remote>:]<instance>", "Edit what an instance has from its image, as YAML", 0,
+	edit := instanceCommand(a, "edit [<remote>:]<instance>", "Edit what an instance has from its image, as YAML", 0,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
-			now, etag, err := c.InstanceMetadata(ctx, name)
+			current, etag, err := c.InstanceMetadata(ctx, name)
 			if err != nil {
 				return err
 			}
 			if !a.StdinIsTerminal {
 				etag = "" // the text was not made from the present one
 			}
-			return cli.EditObject(ctx, a, *now, metadataHelp, func(next api.ImageMetadata) error {
+			return cli.EditObject(ctx, a, *current, metadataHelp, func(next api.ImageMetadata) error {
 				return c.UpdateInstanceMetadata(ctx, name, next, etag)
 			})
 		})
 	edit.Long = edit.Short + ".\n\nWhen stdin is no terminal, the YAML is read from there."
 	return cli.NewGroup("metadata", "Show and change what instances have from their images",
 		edit,
-		ofInstance(a, "show [<remote>:]<instance>", "Show what an instance has from its image", 0,
+		instanceCommand(a, "show [<remote>:]<instance>", "Show what an instance has from its image", 0,
 			func(ctx context.Context, c *client.Client, name string, _ []string) error {
 				metadata, _, err := c.InstanceMetadata(ctx, name)
 				if err != nil {
@@ -66,23 +66,23 @@ func metadataCommand(a *cli.App) *cobra.Command {
 
 // templateCommand works with the templates by which files of instances are written.
 func templateCommand(a *cli.App) *cobra.Command {
-	const which = " [<remote>:]<instance> <template>"
-	create := ofInstance(a, "create"+which, "Add a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
+	const usageArgs = " [<remote>:]<instance> <template>"
+	create := instanceCommand(a, "create"+usageArgs, "Add a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
 		return createTemplate(ctx, a, c, name, args[0])
 	})
 	create.Long = create.Short + ".\n\nIts text is read from stdin if that is no terminal. Files are written by it when the metadata name it: incus config metadata edit."
 	create.Example = "  incus config template create web1 motd.tpl < motd.tpl"
-	edit := ofInstance(a, "edit"+which, "Edit a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
+	edit := instanceCommand(a, "edit"+usageArgs, "Edit a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
 		return editTemplate(ctx, a, c, name, args[0])
 	})
 	edit.Long = edit.Short + ".\n\nWhen stdin is no terminal, the text is read from there."
-	remove := ofInstance(a, "delete"+which, "Delete a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
+	remove := instanceCommand(a, "delete"+usageArgs, "Delete a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
 		return c.DeleteInstanceTemplate(ctx, name, args[0])
 	})
 	remove.Aliases = []string{"rm", "remove"}
 	return cli.NewGroup("template", "Manage the templates by which files of an instance are written when it starts",
 		create, edit, remove, templateListCommand(a),
-		ofInstance(a, "show"+which, "Show a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
+		instanceCommand(a, "show"+usageArgs, "Show a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
 			text, err := c.InstanceTemplate(ctx, name, args[0])
 			if err == nil {
 				_, err = a.Stdout.Write(text)
@@ -130,7 +130,7 @@ func templateColumns() []listing.Column[string] {
 
 func templateListCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
-	cmd := ofInstance(a, "list [<remote>:]<instance>", "List the templates of an instance", 0, func(ctx context.Context, c *client.Client, name string, _ []string) error {
+	cmd := instanceCommand(a, "list [<remote>:]<instance>", "List the templates of an instance", 0, func(ctx context.Context, c *client.Client, name string, _ []string) error {
 		list, err := listing.New(flags, templateColumns())
 		if err != nil {
 			return err

@@ -28,25 +28,25 @@ func trustCommand(a *cli.App) *cobra.Command {
 		trustRemoveCommand(a), trustRevokeTokenCommand(a), trustEditCommand(a), trustShowCommand(a))
 }
 
-// rights are what a new client may do.
-type rights struct {
+// restrictionFlags are what a new client may do.
+type restrictionFlags struct {
 	restricted bool
 	projects   string
 }
 
-func (r *rights) add(cmd *cobra.Command) {
+func (r *restrictionFlags) register(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&r.restricted, "restricted", false, "Let the client use some projects only")
 	cmd.Flags().StringVar(&r.projects, "projects", "", "The `PROJECTS` that a restricted client may use, separated by commas")
 	cli.MustCompleteFlag(cmd, "projects", cobra.NoFileCompletions)
 }
 
-// list returns the projects as a request has them.
-func (r *rights) list() []string {
+// projectList returns the projects as a request has them.
+func (r *restrictionFlags) projectList() []string {
 	return strings.FieldsFunc(r.projects, func(c rune) bool { return c == ',' || c == ' ' })
 }
 
-// check refuses flags that would give the client more rights than the user probably means.
-func (r *rights) check() error {
+// validate refuses flags that would give the client more rights than the user probably means.
+func (r *restrictionFlags) validate() error {
 	if r.projects != "" && !r.restricted {
 		return api.Errorf(api.BadRequest, "--projects has no effect without --restricted: the client could do everything").
 			WithHint("add --restricted, or leave --projects out")
@@ -67,19 +67,19 @@ type trustEntry struct {
 	Fingerprint string `yaml:"fingerprint,omitempty"`
 }
 
-func entryOf(c api.CertificatePut) trustEntry {
+func newTrustEntry(c api.CertificatePut) trustEntry {
 	return trustEntry{Name: c.Name, Type: c.Type, Restricted: &c.Restricted, Projects: c.Projects, Certificate: c.Certificate, Description: c.Description}
 }
 
 // put returns the entry for the request. It fails if the line "restricted:" is missing for a client with projects, or
 // for one that was restricted: the client would become an administrator.
-func (e trustEntry) put(was bool) (api.CertificatePut, error) {
-	if e.Restricted == nil && (len(e.Projects) > 0 || was) {
-		and := "there are projects"
+func (e trustEntry) put(wasRestricted bool) (api.CertificatePut, error) {
+	if e.Restricted == nil && (len(e.Projects) > 0 || wasRestricted) {
+		reason := "there are projects"
 		if len(e.Projects) == 0 {
-			and = "the client is restricted"
+			reason = "the client is restricted"
 		}
-		return api.CertificatePut{}, api.Errorf(api.BadRequest, `The line "restricted:" is missing, and %s: without it the client could do everything`, and).
+		return api.CertificatePut{}, api.Errorf(api.BadRequest, `The line "restricted:" is missing, and %s: without it the client could do everything`, reason).
 			WithHint(`add "restricted: true"; if the client is to do everything, "restricted: false"`)
 	}
 	restricted := e.Restricted != nil && *e.Restricted
@@ -89,7 +89,7 @@ func (e trustEntry) put(was bool) (api.CertificatePut, error) {
 }
 
 func trustAddCommand(a *cli.App) *cobra.Command {
-	var may rights
+	var restrictions restrictionFlags
 	cmd := &cobra.Command{
 		Use:   "add [<remote>:]<name>",
 		Short: "Issue a token with which a client lets itself in",
@@ -105,11 +105,11 @@ func trustAddCommand(a *cli.App) *cobra.Command {
 			if name == "" {
 				return api.Errorf(api.NameInvalid, "Missing client name").WithHint("usage: %s", cmd.UseLine())
 			}
-			if err := may.check(); err != nil {
+			if err := restrictions.validate(); err != nil {
 				return err
 			}
 			token, err := c.CreateAddToken(cmd.Context(), api.CertificatesPost{
-				Name: name, Type: api.CertificateClient, Restricted: may.restricted, Projects: may.list(),
+				Name: name, Type: api.CertificateClient, Restricted: restrictions.restricted, Projects: restrictions.projectList(),
 			})
 			if err != nil {
 				return err
@@ -119,12 +119,12 @@ func trustAddCommand(a *cli.App) *cobra.Command {
 			return err
 		},
 	}
-	may.add(cmd)
+	restrictions.register(cmd)
 	return cmd
 }
 
 func trustAddCertificateCommand(a *cli.App) *cobra.Command {
-	var may rights
+	var restrictions restrictionFlags
 	var name, kind, description string
 	cmd := &cobra.Command{
 		Use:     "add-certificate [<remote>:] <file>",
@@ -143,7 +143,7 @@ func trustAddCertificateCommand(a *cli.App) *cobra.Command {
 			if kind != api.CertificateClient && kind != api.CertificateMetrics {
 				return api.Errorf(api.BadRequest, "Unknown certificate type %q", kind).WithHint("use client or metrics")
 			}
-			if err := may.check(); err != nil {
+			if err := restrictions.validate(); err != nil {
 				return err
 			}
 			cert, err := readCertificate(a, rest[0])
@@ -151,12 +151,12 @@ func trustAddCertificateCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			return c.CreateCertificate(cmd.Context(), api.CertificatesPost{
-				Name: cmp.Or(name, certificateName(a, rest[0], cert)), Type: kind, Restricted: may.restricted, Projects: may.list(),
+				Name: cmp.Or(name, certificateName(a, rest[0], cert)), Type: kind, Restricted: restrictions.restricted, Projects: restrictions.projectList(),
 				Description: description, Certificate: base64.StdEncoding.EncodeToString(cert.Raw),
 			})
 		},
 	}
-	may.add(cmd)
+	restrictions.register(cmd)
 	cmd.Flags().StringVar(&name, "name", "", "Call it `NAME`, and not as the file is called")
 	cmd.Flags().StringVarP(&kind, "type", "t", api.CertificateClient, "The `TYPE` of the certificate (client or metrics)")
 	cmd.Flags().StringVar(&description, "description", "", "Describe it as `TEXT`")
@@ -298,13 +298,13 @@ func trustRevokeTokenCommand(a *cli.App) *cobra.Command {
 		Use:     "revoke-token [<remote>:]<name>",
 		Short:   "Revoke the tokens for the client called <name>",
 		Example: "  incus config trust revoke-token laptop",
-		Args:    oneOnRemote,
+		Args:    oneArgWithRemote,
 		ValidArgsFunction: a.Complete(0, func(ctx context.Context, c *client.Client) ([]string, error) {
 			tokens, err := c.AddTokens(ctx)
 			return cli.NamesOf(tokens, func(t client.AddToken) string { return t.ClientName }), err
 		}),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, name, err := a.Connect(withRemote(args))
+			c, name, err := a.Connect(joinRemoteArg(args))
 			if err != nil {
 				return err
 			}
@@ -346,17 +346,17 @@ func completeFingerprints(a *cli.App) cobra.CompletionFunc {
 	})
 }
 
-// withRemote joins a remote that stands alone to the argument after it: some versions of Incus have "remote: name" for
+// joinRemoteArg joins a remote that stands alone to the argument after it: some versions of Incus have "remote: name" for
 // "remote:name".
-func withRemote(args []string) string {
+func joinRemoteArg(args []string) string {
 	if len(args) == 2 && strings.HasSuffix(args[0], ":") {
 		return args[0] + args[1]
 	}
 	return args[0]
 }
 
-// oneOnRemote accepts one argument, or a remote and one.
-func oneOnRemote(cmd *cobra.Command, args []string) error {
+// oneArgWithRemote accepts one argument, or a remote and one.
+func oneArgWithRemote(cmd *cobra.Command, args []string) error {
 	if len(args) == 2 && strings.HasSuffix(args[0], ":") {
 		return nil
 	}
@@ -380,10 +380,10 @@ func trustRemoveCommand(a *cli.App) *cobra.Command {
 		Long: "Trust a client no longer.\n\nEvery member refuses it as soon as it has the change, on open connections, too. The start\n" +
 			"of a fingerprint is enough, if there is only one such.",
 		Example:           "  incus config trust remove 3fe578c8392c",
-		Args:              oneOnRemote,
+		Args:              oneArgWithRemote,
 		ValidArgsFunction: completeFingerprints(a),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, fingerprint, err := connectCertificate(a, cmd, withRemote(args))
+			c, fingerprint, err := connectCertificate(a, cmd, joinRemoteArg(args))
 			if err != nil {
 				return err
 			}
@@ -445,7 +445,7 @@ func trustEditCommand(a *cli.App) *cobra.Command {
 			if !a.StdinIsTerminal {
 				etag = "" // the text in the file was not made from the present entry
 			}
-			return cli.EditObject(ctx, a, entryOf(certificate.Put()), trustHelp, func(changed trustEntry) error {
+			return cli.EditObject(ctx, a, newTrustEntry(certificate.Put()), trustHelp, func(changed trustEntry) error {
 				put, err := changed.put(certificate.Restricted)
 				if err != nil {
 					return err

@@ -16,8 +16,8 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// certified returns a daemon whose trust store has the certificate of a laptop.
-func certified(t *testing.T) (*clitest.Shell, api.Certificate) {
+// withCertificate returns a daemon whose trust store has the certificate of a laptop.
+func withCertificate(t *testing.T) (*clitest.Shell, api.Certificate) {
 	t.Helper()
 	s := clitest.NewShell(t)
 	pair := clienttest.Pair(t, nil)
@@ -44,7 +44,7 @@ func addTokenOperation(id, name, expiry string) api.Operation {
 }
 
 func TestTrustAddPrintsTheTokenThatTheClientNeeds(t *testing.T) {
-	s, _ := certified(t)
+	s, _ := withCertificate(t)
 	s.ReplyAsync("POST /1.0/certificates", addTokenOperation("1", "build", ""))
 	token := &api.CertificateAddToken{ClientName: "build", Fingerprint: "ab", Addresses: []string{"10.0.0.1:8443"}, Secret: "s3cret"}
 	if got := s.MustRun(t, "", "config", "trust", "add", "build"); got != "Client build certificate add token:\n"+token.String()+"\n" {
@@ -69,7 +69,7 @@ func TestTrustAddPrintsTheTokenThatTheClientNeeds(t *testing.T) {
 }
 
 func TestTrustTokensAreListedAndRevoked(t *testing.T) {
-	s, _ := certified(t)
+	s, _ := withCertificate(t)
 	join := clitest.LoadJSON[map[string][]api.Operation](t, "query-operations.out")["running"]
 	operations := append([]api.Operation{addTokenOperation("1", "laptop", ""), addTokenOperation("2", "build", "2026-11-28T06:00:00Z")}, join...)
 	s.Reply("GET /1.0/operations", map[string][]api.Operation{"running": operations})
@@ -88,7 +88,7 @@ func TestTrustTokensAreListedAndRevoked(t *testing.T) {
 }
 
 func TestTrustedCertificatesAreListed(t *testing.T) {
-	s, cert := certified(t)
+	s, cert := withCertificate(t)
 	date := func(at time.Time) string { return at.UTC().Format(cli.DateFormat) }
 	parsed, err := cli.ParseCertificate(cert.Certificate)
 	if err != nil {
@@ -115,7 +115,7 @@ func TestTrustedCertificatesAreListed(t *testing.T) {
 }
 
 func TestTrustedCertificateIsShownEditedAndRemoved(t *testing.T) {
-	s, cert := certified(t)
+	s, cert := withCertificate(t)
 	short := cert.Fingerprint[:12]
 	shown := s.MustRun(t, "", "config", "trust", "show", short)
 	if !strings.HasPrefix(shown, "name: laptop\ntype: client\nrestricted: true\nprojects:\n  - web\n  - shop\ncertificate: |\n  -----BEGIN") ||
@@ -139,7 +139,7 @@ func TestTrustedCertificateIsShownEditedAndRemoved(t *testing.T) {
 }
 
 func TestCertificateIsAddedFromAFile(t *testing.T) {
-	s, cert := certified(t)
+	s, cert := withCertificate(t)
 	path := filepath.Join(t.TempDir(), "laptop.crt")
 	s.MustFail(t, "Error: Provided certificate path doesn't exist: "+path+"\nHint: on the client: incus remote get-client-certificate > "+path+"\n", "", "config", "trust", "add-certificate", path)
 	if err := os.WriteFile(path, []byte(cert.Certificate), 0o600); err != nil {

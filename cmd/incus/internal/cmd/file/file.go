@@ -31,45 +31,45 @@ func NewCommand(a *cli.App) *cobra.Command {
 		createCommand(a), deleteCommand(a), editCommand(a), pullCommand(a), pushCommand(a), mount)
 }
 
-// reached has the files of the instances that one command works with.
-type reached struct {
+// sftpSessions has the files of the instances that one command works with.
+type sftpSessions struct {
 	app  *cli.App
 	open map[string]*sftp.Client // by the instance, as the user has written it
 }
 
-// withFiles calls do, and closes what was opened afterwards.
-func withFiles(ctx context.Context, a *cli.App, do func(*reached) error) error {
-	r := &reached{a, map[string]*sftp.Client{}}
+// withSessions calls do, and closes what was opened afterwards.
+func withSessions(ctx context.Context, a *cli.App, do func(*sftpSessions) error) error {
+	r := &sftpSessions{a, map[string]*sftp.Client{}}
 	defer func() {
 		for _, files := range r.open {
 			files.Close()
 		}
 	}()
 	err := do(r)
-	var broken *net.OpError
+	var netErr *net.OpError
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return ctx.Err()
-	case errors.Is(err, sftp.ErrSSHFxConnectionLost), errors.As(err, &broken) && broken.Op != "dial":
+	case errors.Is(err, sftp.ErrSSHFxConnectionLost), errors.As(err, &netErr) && netErr.Op != "dial":
 		return api.Errorf(api.Unavailable, "The connection to the files has ended before all was done").
 			WithHint("the instance was stopped, started or deleted meanwhile, or its server was; see incus list")
 	}
 	return err
 }
 
-// find returns the files and the path that "[remote:]instance/path" names. The path ends in a slash if the argument
+// resolve returns the files and the path that "[remote:]instance/path" names. The path ends in a slash if the argument
 // can only name a directory.
-func (r *reached) find(ctx context.Context, arg string) (*sftp.Client, string, error) {
+func (r *sftpSessions) resolve(ctx context.Context, arg string) (*sftp.Client, string, error) {
 	instance, rest, hasPath := strings.Cut(arg, "/")
 	if !hasPath || instance == "" {
 		return nil, "", api.Errorf(api.BadRequest, "Invalid path %s", arg).WithHint("name the instance and a path in it: web1/etc/hosts")
 	}
-	where := path.Clean("/" + rest)
-	if (strings.HasSuffix(arg, "/") || meansContents(arg)) && where != "/" {
-		where += "/"
+	remotePath := path.Clean("/" + rest)
+	if (strings.HasSuffix(arg, "/") || meansContents(arg)) && remotePath != "/" {
+		remotePath += "/"
 	}
 	if files := r.open[instance]; files != nil {
-		return files, where, nil
+		return files, remotePath, nil
 	}
 	c, name, err := r.app.ConnectInstance(instance)
 	if err != nil {
@@ -85,39 +85,39 @@ func (r *reached) find(ctx context.Context, arg string) (*sftp.Client, string, e
 		return nil, "", fmt.Errorf("open the files of %s: %w", instance, err)
 	}
 	r.open[instance] = files
-	return files, where, nil
+	return files, remotePath, nil
 }
 
-// owned says to whom a new file belongs and who may use it. What is negative stays as it is.
-type owned struct{ uid, gid, mode int }
+// attrs says to whom a new file belongs and who may use it. What is negative stays as it is.
+type attrs struct{ uid, gid, mode int }
 
-// whoever is what an existing file is given when the user says nothing.
-var whoever = owned{-1, -1, -1}
+// keepAttrs is what an existing file is given when the user says nothing.
+var keepAttrs = attrs{-1, -1, -1}
 
-// or returns what o says, and what other says where o says nothing.
-func (o owned) or(other owned) owned {
-	for mine, theirs := range map[*int]int{&o.uid: other.uid, &o.gid: other.gid, &o.mode: other.mode} {
-		if *mine < 0 {
-			*mine = theirs
+// withDefaults returns what o says, and what other says where o says nothing.
+func (o attrs) withDefaults(other attrs) attrs {
+	for field, fallback := range map[*int]int{&o.uid: other.uid, &o.gid: other.gid, &o.mode: other.mode} {
+		if *field < 0 {
+			*field = fallback
 		}
 	}
 	return o
 }
 
-// ownedFlags are the flags --uid, --gid and --mode.
-type ownedFlags struct {
+// attrFlags are the flags --uid, --gid and --mode.
+type attrFlags struct {
 	uid, gid int
 	mode     string
 }
 
-func (f *ownedFlags) add(cmd *cobra.Command) {
+func (f *attrFlags) register(cmd *cobra.Command) {
 	cmd.Flags().IntVar(&f.uid, "uid", -1, "Give it to the user with this `ID` in the instance")
 	cmd.Flags().IntVar(&f.gid, "gid", -1, "Give it to the group with this `ID` in the instance")
 	cmd.Flags().StringVar(&f.mode, "mode", "", "Set its permissions to `MODE`, such as 0644")
 }
 
-func (f *ownedFlags) owned() (owned, error) {
-	o := owned{f.uid, f.gid, -1}
+func (f *attrFlags) parse() (attrs, error) {
+	o := attrs{f.uid, f.gid, -1}
 	if f.mode == "" {
 		return o, nil
 	}
@@ -129,33 +129,33 @@ func (f *ownedFlags) owned() (owned, error) {
 	return o, nil
 }
 
-// own gives a file of an instance its owner and mode. Something that is left alone needs no right to change it.
-func own(files *sftp.Client, where string, o owned) error {
+// setAttrs gives a file of an instance its owner and mode. Something that is left alone needs no right to change it.
+func setAttrs(files *sftp.Client, remotePath string, o attrs) error {
 	if o.uid >= 0 || o.gid >= 0 {
-		info, err := files.Stat(where)
+		info, err := files.Stat(remotePath)
 		if err != nil {
 			return err
 		}
-		now := whoever
+		current := keepAttrs
 		if stat, ok := info.Sys().(*sftp.FileStat); ok {
-			now = owned{int(stat.UID), int(stat.GID), -1}
+			current = attrs{int(stat.UID), int(stat.GID), -1}
 		}
-		if to := o.or(now); to.uid != now.uid || to.gid != now.gid {
-			if err := files.Chown(where, to.uid, to.gid); err != nil {
-				return fmt.Errorf("change the owner of %s: %w", where, err)
+		if to := o.withDefaults(current); to.uid != current.uid || to.gid != current.gid {
+			if err := files.Chown(remotePath, to.uid, to.gid); err != nil {
+				return fmt.Errorf("change the owner of %s: %w", remotePath, err)
 			}
 		}
 	}
 	if o.mode >= 0 {
-		if err := files.Chmod(where, permissions(o.mode)); err != nil {
-			return fmt.Errorf("change the mode of %s: %w", where, err)
+		if err := files.Chmod(remotePath, fileMode(o.mode)); err != nil {
+			return fmt.Errorf("change the mode of %s: %w", remotePath, err)
 		}
 	}
 	return nil
 }
 
-// permissions turns the digits of a mode into Go's form.
-func permissions(mode int) os.FileMode {
+// fileMode turns the digits of a mode into Go's form.
+func fileMode(mode int) os.FileMode {
 	p := os.FileMode(mode) & os.ModePerm
 	for bit, is := range map[int]os.FileMode{0o4000: os.ModeSetuid, 0o2000: os.ModeSetgid, 0o1000: os.ModeSticky} {
 		if mode&bit != 0 {
@@ -165,68 +165,68 @@ func permissions(mode int) os.FileMode {
 	return p
 }
 
-// makeFolders makes a folder and those above it, where they are missing. New ones belong to the owner in o.
-func makeFolders(files *sftp.Client, where string, o owned) error {
-	info, err := files.Stat(where)
+// mkdirAll makes a folder and those above it, where they are missing. New ones belong to the owner in o.
+func mkdirAll(files *sftp.Client, remotePath string, o attrs) error {
+	info, err := files.Stat(remotePath)
 	switch {
 	case err == nil && info.IsDir():
 		return nil
 	case err == nil:
-		return fmt.Errorf("%s is not a directory", where)
+		return fmt.Errorf("%s is not a directory", remotePath)
 	case !errors.Is(err, os.ErrNotExist):
 		return err
 	}
-	if err := makeFolders(files, path.Dir(where), o); err != nil {
+	if err := mkdirAll(files, path.Dir(remotePath), o); err != nil {
 		return err
 	}
-	if err := files.Mkdir(where); err != nil {
+	if err := files.Mkdir(remotePath); err != nil {
 		return err
 	}
-	return own(files, where, owned{o.uid, o.gid, 0o755})
+	return setAttrs(files, remotePath, attrs{o.uid, o.gid, 0o755})
 }
 
 // statRemote describes a file in an instance, or with follow the target of a symlink.
-func statRemote(files *sftp.Client, where string, follow bool) (os.FileInfo, error) {
+func statRemote(files *sftp.Client, remotePath string, follow bool) (os.FileInfo, error) {
 	stat := files.Lstat
 	if follow {
 		stat = files.Stat
 	}
-	info, err := stat(where)
-	return info, withPath(where, err)
+	info, err := stat(remotePath)
+	return info, withPath(remotePath, err)
 }
 
 // withPath adds the path to the SFTP errors that lack it.
-func withPath(where string, err error) error {
+func withPath(remotePath string, err error) error {
 	if err == os.ErrNotExist || err == os.ErrPermission {
-		return fmt.Errorf("%s: %w", where, err)
+		return fmt.Errorf("%s: %w", remotePath, err)
 	}
 	return err
 }
 
-// isFolder reports whether there is a folder, or a link to one.
-func isFolder(files *sftp.Client, where string) bool {
-	info, err := files.Stat(where)
+// isDir reports whether there is a folder, or a link to one.
+func isDir(files *sftp.Client, remotePath string) bool {
+	info, err := files.Stat(remotePath)
 	return err == nil && info.IsDir()
 }
 
-// makeLink makes a link, in place of another one or of a file.
-func makeLink(files *sftp.Client, target, where string) error {
-	err := files.Symlink(target, where)
+// replaceSymlink makes a link, in place of another one or of a file.
+func replaceSymlink(files *sftp.Client, target, remotePath string) error {
+	err := files.Symlink(target, remotePath)
 	if err == nil {
 		return nil
 	}
-	info, statErr := files.Lstat(where)
+	info, statErr := files.Lstat(remotePath)
 	if statErr != nil || info.IsDir() {
-		return fmt.Errorf("link %s: %w", where, err)
+		return fmt.Errorf("link %s: %w", remotePath, err)
 	}
-	if err := files.Remove(where); err != nil {
+	if err := files.Remove(remotePath); err != nil {
 		return err
 	}
-	return files.Symlink(target, where)
+	return files.Symlink(target, remotePath)
 }
 
 func createCommand(a *cli.App) *cobra.Command {
-	var flags ownedFlags
+	var flags attrFlags
 	var kind string
 	var parents, force bool
 	cmd := &cobra.Command{
@@ -245,40 +245,40 @@ func createCommand(a *cli.App) *cobra.Command {
 			case len(args) == 1 && kind == "symlink":
 				return api.Errorf(api.BadRequest, "Missing target of the link").WithHint("usage: %s", cmd.UseLine())
 			}
-			o, err := flags.owned()
+			o, err := flags.parse()
 			if err != nil {
 				return err
 			}
-			return withFiles(cmd.Context(), a, func(r *reached) error {
-				files, where, err := r.find(cmd.Context(), args[0])
+			return withSessions(cmd.Context(), a, func(r *sftpSessions) error {
+				files, remotePath, err := r.resolve(cmd.Context(), args[0])
 				if err != nil {
 					return err
 				}
-				where = path.Clean(where)
-				if _, err := files.Lstat(where); err == nil && !force {
-					return api.Errorf(api.Conflict, "%s already exists", where).WithHint("--force replaces it")
+				remotePath = path.Clean(remotePath)
+				if _, err := files.Lstat(remotePath); err == nil && !force {
+					return api.Errorf(api.Conflict, "%s already exists", remotePath).WithHint("--force replaces it")
 				}
 				if parents {
-					if err := makeFolders(files, path.Dir(where), owned{max(o.uid, 0), max(o.gid, 0), -1}); err != nil {
+					if err := mkdirAll(files, path.Dir(remotePath), attrs{max(o.uid, 0), max(o.gid, 0), -1}); err != nil {
 						return err
 					}
 				}
 				switch kind {
 				case "symlink":
-					return makeLink(files, args[1], where)
+					return replaceSymlink(files, args[1], remotePath)
 				case "directory":
-					if !isFolder(files, where) {
-						if err := files.Mkdir(where); err != nil {
-							return withPath(where, err)
+					if !isDir(files, remotePath) {
+						if err := files.Mkdir(remotePath); err != nil {
+							return withPath(remotePath, err)
 						}
 					}
-					return own(files, where, o.or(owned{0, 0, 0o755}))
+					return setAttrs(files, remotePath, o.withDefaults(attrs{0, 0, 0o755}))
 				}
-				return writeInto(files, where, strings.NewReader(""), o.or(owned{0, 0, 0o644}))
+				return writeFile(files, remotePath, strings.NewReader(""), o.withDefaults(attrs{0, 0, 0o644}))
 			})
 		},
 	}
-	flags.add(cmd)
+	flags.register(cmd)
 	cmd.Flags().StringVarP(&kind, "type", "t", "file", "Create a `KIND`: file, symlink or directory")
 	cmd.Flags().BoolVarP(&parents, "create-dirs", "p", false, "Create the folders above it, too")
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "Replace what is there")
@@ -293,18 +293,18 @@ func deleteCommand(a *cli.App) *cobra.Command {
 		Example: "  incus file delete web1/srv/old.txt\n  incus file delete -f web1/srv/www",
 		Args:    cli.ArgsRange(1, -1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return withFiles(cmd.Context(), a, func(r *reached) error {
+			return withSessions(cmd.Context(), a, func(r *sftpSessions) error {
 				var errs []error
 				for _, arg := range args {
-					files, where, err := r.find(cmd.Context(), arg)
-					switch where = path.Clean(where); {
+					files, remotePath, err := r.resolve(cmd.Context(), arg)
+					switch remotePath = path.Clean(remotePath); {
 					case err != nil:
 					case force:
-						err = files.RemoveAll(where)
+						err = files.RemoveAll(remotePath)
 					default:
-						err = files.Remove(where)
+						err = files.Remove(remotePath)
 					}
-					errs = append(errs, withPath(where, err))
+					errs = append(errs, withPath(remotePath, err))
 				}
 				return errors.Join(errs...)
 			})
@@ -321,22 +321,22 @@ func editCommand(a *cli.App) *cobra.Command {
 		Example: "  incus file edit web1/etc/hosts\n  incus file edit web1/etc/hosts < hosts",
 		Args:    cli.ArgsRange(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return withFiles(cmd.Context(), a, func(r *reached) error {
-				files, where, err := r.find(cmd.Context(), args[0])
+			return withSessions(cmd.Context(), a, func(r *sftpSessions) error {
+				files, remotePath, err := r.resolve(cmd.Context(), args[0])
 				if err != nil {
 					return err
 				}
-				info, err := statRemote(files, where, true)
+				info, err := statRemote(files, remotePath, true)
 				if err != nil {
 					return err
 				}
 				if !info.Mode().IsRegular() {
-					return fmt.Errorf("'%s' isn't a supported file type", where)
+					return fmt.Errorf("'%s' isn't a supported file type", remotePath)
 				}
 				if !a.StdinIsTerminal {
-					return writeInto(files, where, a.Stdin, whoever)
+					return writeFile(files, remotePath, a.Stdin, keepAttrs)
 				}
-				file, err := files.Open(where)
+				file, err := files.Open(remotePath)
 				if err != nil {
 					return err
 				}
@@ -349,22 +349,22 @@ func editCommand(a *cli.App) *cobra.Command {
 				if err != nil || string(changed) == string(text) {
 					return err
 				}
-				return writeInto(files, where, strings.NewReader(string(changed)), whoever)
+				return writeFile(files, remotePath, strings.NewReader(string(changed)), keepAttrs)
 			})
 		},
 	}
 }
 
-// writeInto writes a file of an instance. Nobody can read it who may not do so afterwards.
-func writeInto(files *sftp.Client, where string, from io.Reader, o owned) error {
-	file, err := files.OpenFile(where, os.O_WRONLY|os.O_CREATE|os.O_TRUNC)
+// writeFile writes a file of an instance. Nobody can read it who may not do so afterwards.
+func writeFile(files *sftp.Client, remotePath string, from io.Reader, o attrs) error {
+	file, err := files.OpenFile(remotePath, os.O_WRONLY|os.O_CREATE|os.O_TRUNC)
 	if err != nil {
-		return fmt.Errorf("write %s: %w", where, err)
+		return fmt.Errorf("write %s: %w", remotePath, err)
 	}
-	err = own(files, where, o)
+	err = setAttrs(files, remotePath, o)
 	if err == nil {
 		if _, err = file.ReadFromWithConcurrency(from, 0); err != nil {
-			err = fmt.Errorf("write %s: %w", where, err)
+			err = fmt.Errorf("write %s: %w", remotePath, err)
 		}
 	}
 	return cmp.Or(err, file.Close())

@@ -17,16 +17,16 @@ import (
 	"incusd/cmd/incus/internal/cmd/root"
 )
 
-// withFolders returns a shell, a folder of this machine, and one that is both on this machine and in the instance c1.
-func withFolders(t *testing.T) (s *clitest.Shell, here, there string) {
+// withDirs returns a shell, a folder of this machine, and one that is both on this machine and in the instance c1.
+func withDirs(t *testing.T) (s *clitest.Shell, localDir, remoteDir string) {
 	t.Helper()
 	s = clitest.NewShell(t)
 	s.ServeFiles("c1")
 	return s, t.TempDir(), t.TempDir()
 }
 
-// has checks all that is in a folder, in the form of put.
-func has(t *testing.T, dir string, want map[string]string) {
+// wantFiles checks all that is in a folder, in the form of put.
+func wantFiles(t *testing.T, dir string, want map[string]string) {
 	t.Helper()
 	got := map[string]string{}
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
@@ -72,14 +72,14 @@ func TestPushPutsFilesWhereTheTargetSays(t *testing.T) {
 		"a folder and its links": {"-r -L @/dir %/new", map[string]string{"old/x": "x", "new/c": "C", "new/link": "C", "new/empty/": ""}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, here, there := withFolders(t)
-			clitest.WriteFiles(t, here, map[string]string{"a": "A", "b": "B", "link": "-> a", "dir/c": "C", "dir/link": "-> c", "dir/empty/": ""})
-			clitest.WriteFiles(t, there, map[string]string{"old/x": "x"})
-			args := strings.Fields("file push " + strings.NewReplacer("@", here, "%", "c1"+there).Replace(c.args))
+			s, localDir, remoteDir := withDirs(t)
+			clitest.WriteFiles(t, localDir, map[string]string{"a": "A", "b": "B", "link": "-> a", "dir/c": "C", "dir/link": "-> c", "dir/empty/": ""})
+			clitest.WriteFiles(t, remoteDir, map[string]string{"old/x": "x"})
+			args := strings.Fields("file push " + strings.NewReplacer("@", localDir, "%", "c1"+remoteDir).Replace(c.args))
 			if out := s.MustRun(t, "from stdin", args...); out != "" {
 				t.Errorf("it said %q", out)
 			}
-			has(t, there, c.want)
+			wantFiles(t, remoteDir, c.want)
 		})
 	}
 }
@@ -100,61 +100,61 @@ func TestPullPutsFilesWhereTheTargetSays(t *testing.T) {
 		"a folder and its links": {"-r -L %/dir @/new", map[string]string{"old/x": "x", "new/c": "C", "new/link": "C", "new/empty/": ""}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, here, there := withFolders(t)
-			clitest.WriteFiles(t, there, map[string]string{"a": "A", "b": "B", "link": "-> a", "dir/c": "C", "dir/link": "-> c", "dir/empty/": ""})
-			clitest.WriteFiles(t, here, map[string]string{"old/x": "x"})
-			args := strings.Fields("file pull " + strings.NewReplacer("@", here, "%", "c1"+there).Replace(c.args))
+			s, localDir, remoteDir := withDirs(t)
+			clitest.WriteFiles(t, remoteDir, map[string]string{"a": "A", "b": "B", "link": "-> a", "dir/c": "C", "dir/link": "-> c", "dir/empty/": ""})
+			clitest.WriteFiles(t, localDir, map[string]string{"old/x": "x"})
+			args := strings.Fields("file pull " + strings.NewReplacer("@", localDir, "%", "c1"+remoteDir).Replace(c.args))
 			if out := s.MustRun(t, "", args...); out != "" {
 				t.Errorf("it said %q", out)
 			}
-			has(t, here, c.want)
+			wantFiles(t, localDir, c.want)
 		})
 	}
-	s, _, there := withFolders(t)
-	clitest.WriteFiles(t, there, map[string]string{"a": "A", "b": "B"})
-	if out := s.MustRun(t, "", "file", "pull", "c1"+there+"/a", "c1"+there+"/b", "-"); out != "AB" {
+	s, _, remoteDir := withDirs(t)
+	clitest.WriteFiles(t, remoteDir, map[string]string{"a": "A", "b": "B"})
+	if out := s.MustRun(t, "", "file", "pull", "c1"+remoteDir+"/a", "c1"+remoteDir+"/b", "-"); out != "AB" {
 		t.Errorf("it said %q", out)
 	}
 }
 
 // An instance may have a link where a folder was a moment ago. What it leads to here is none of its business.
 func TestPullWritesNothingThroughLinksThatItFinds(t *testing.T) {
-	s, here, there := withFolders(t)
+	s, localDir, remoteDir := withDirs(t)
 	outside := t.TempDir()
-	clitest.WriteFiles(t, there, map[string]string{"dir/sub/file": "bad"})
-	clitest.WriteFiles(t, here, map[string]string{"dir/sub": "-> " + outside})
-	if s.Run("", "file", "pull", "-r", "c1"+there+"/dir", here) {
+	clitest.WriteFiles(t, remoteDir, map[string]string{"dir/sub/file": "bad"})
+	clitest.WriteFiles(t, localDir, map[string]string{"dir/sub": "-> " + outside})
+	if s.Run("", "file", "pull", "-r", "c1"+remoteDir+"/dir", localDir) {
 		t.Error("it has succeeded")
 	}
-	has(t, outside, map[string]string{})
+	wantFiles(t, outside, map[string]string{})
 }
 
 func TestCopiesHaveTheModeAndOwnerThatTheUserWants(t *testing.T) {
-	s, here, there := withFolders(t)
-	clitest.WriteFiles(t, here, map[string]string{"a": "A", "dir/b": "B"})
+	s, localDir, remoteDir := withDirs(t)
+	clitest.WriteFiles(t, localDir, map[string]string{"a": "A", "dir/b": "B"})
 	mode := func(path string, want fs.FileMode) {
 		t.Helper()
 		if info, err := os.Stat(path); err != nil || info.Mode().Perm() != want {
 			t.Errorf("%s is %v, %v, expected %v", path, info.Mode(), err, want)
 		}
 	}
-	s.MustRun(t, "", "file", "push", here+"/a", "c1"+there+"/a")
-	mode(there+"/a", 0o640)
-	s.MustRun(t, "", "file", "push", "--mode", "600", here+"/a", "c1"+there+"/a")
-	mode(there+"/a", 0o600)
-	s.MustRun(t, "new", "file", "push", "-", "c1"+there+"/a")
-	mode(there+"/a", 0o600)
-	s.MustRun(t, "", "file", "push", "-r", "--mode", "0700", here+"/dir", "c1"+there)
-	mode(there+"/dir", 0o700)
-	mode(there+"/dir/b", 0o640)
-	s.MustRun(t, "", "file", "pull", "c1"+there+"/a", here+"/copy")
-	mode(here+"/copy", 0o600)
+	s.MustRun(t, "", "file", "push", localDir+"/a", "c1"+remoteDir+"/a")
+	mode(remoteDir+"/a", 0o640)
+	s.MustRun(t, "", "file", "push", "--mode", "600", localDir+"/a", "c1"+remoteDir+"/a")
+	mode(remoteDir+"/a", 0o600)
+	s.MustRun(t, "new", "file", "push", "-", "c1"+remoteDir+"/a")
+	mode(remoteDir+"/a", 0o600)
+	s.MustRun(t, "", "file", "push", "-r", "--mode", "0700", localDir+"/dir", "c1"+remoteDir)
+	mode(remoteDir+"/dir", 0o700)
+	mode(remoteDir+"/dir/b", 0o640)
+	s.MustRun(t, "", "file", "pull", "c1"+remoteDir+"/a", localDir+"/copy")
+	mode(localDir+"/copy", 0o600)
 	if os.Geteuid() != 0 {
 		return
 	}
-	s.MustRun(t, "", "file", "push", "-p", "--uid", "1000", here+"/a", "c1"+there+"/new/a")
-	s.MustRun(t, "", "file", "push", "-r", "--uid", "1000", here+"/dir", "c1"+there)
-	for _, path := range []string{there + "/new", there + "/new/a", there + "/dir", there + "/dir/b"} {
+	s.MustRun(t, "", "file", "push", "-p", "--uid", "1000", localDir+"/a", "c1"+remoteDir+"/new/a")
+	s.MustRun(t, "", "file", "push", "-r", "--uid", "1000", localDir+"/dir", "c1"+remoteDir)
+	for _, path := range []string{remoteDir + "/new", remoteDir + "/new/a", remoteDir + "/dir", remoteDir + "/dir/b"} {
 		info, err := os.Stat(path)
 		if err != nil {
 			t.Fatal(err)
@@ -163,53 +163,53 @@ func TestCopiesHaveTheModeAndOwnerThatTheUserWants(t *testing.T) {
 			t.Errorf("%s belongs to %d:%d", path, stat.Uid, stat.Gid)
 		}
 	}
-	mode(there+"/new", 0o755)
-	mode(there+"/new/a", 0o640)
+	mode(remoteDir+"/new", 0o755)
+	mode(remoteDir+"/new/a", 0o640)
 }
 
 func TestFilesAreCreatedEditedAndDeleted(t *testing.T) {
-	s, _, there := withFolders(t)
-	c1 := "c1" + there
+	s, _, remoteDir := withDirs(t)
+	c1 := "c1" + remoteDir
 	s.MustRun(t, "", "file", "create", c1+"/empty")
 	s.MustRun(t, "", "file", "create", "-p", c1+"/a/b/")
 	s.MustRun(t, "", "file", "create", "-t", "symlink", c1+"/link", "/srv")
-	s.MustFail(t, "Error: "+there+"/link already exists\nHint: --force replaces it\n", "", "file", "create", c1+"/link")
+	s.MustFail(t, "Error: "+remoteDir+"/link already exists\nHint: --force replaces it\n", "", "file", "create", c1+"/link")
 	s.MustRun(t, "", "file", "create", "-f", "-t", "symlink", c1+"/link", "/etc")
-	has(t, there, map[string]string{"empty": "", "a/b/": "", "link": "-> /etc"})
+	wantFiles(t, remoteDir, map[string]string{"empty": "", "a/b/": "", "link": "-> /etc"})
 
 	s.MustRun(t, "text", "file", "edit", c1+"/empty")
 	s.System.StdinIsTerminal = true
 	s.System.RunEditor = func(_ context.Context, text []byte) ([]byte, error) { return append(text, " and more"...), nil }
 	s.MustRun(t, "", "file", "edit", c1+"/empty")
-	has(t, there, map[string]string{"empty": "text and more", "a/b/": "", "link": "-> /etc"})
+	wantFiles(t, remoteDir, map[string]string{"empty": "text and more", "a/b/": "", "link": "-> /etc"})
 
-	s.MustFail(t, "Error: remove "+there+"/a: sftp: \"remove "+there+"/a: directory not empty\" (SSH_FX_FAILURE)\n", "", "file", "delete", c1+"/a", c1+"/empty")
+	s.MustFail(t, "Error: remove "+remoteDir+"/a: sftp: \"remove "+remoteDir+"/a: directory not empty\" (SSH_FX_FAILURE)\n", "", "file", "delete", c1+"/a", c1+"/empty")
 	s.MustRun(t, "", "file", "rm", "-f", c1+"/a", c1+"/link")
-	has(t, there, map[string]string{})
+	wantFiles(t, remoteDir, map[string]string{})
 }
 
 func TestImpossibleCopiesAreRefused(t *testing.T) {
-	s, here, there := withFolders(t)
-	clitest.WriteFiles(t, here, map[string]string{"a": "A", "dir/": "", "loop/back": "-> ."})
-	clitest.WriteFiles(t, there, map[string]string{"a": "A", "dir/": ""})
-	if err := unix.Mkfifo(there+"/pipe", 0o600); err != nil {
+	s, localDir, remoteDir := withDirs(t)
+	clitest.WriteFiles(t, localDir, map[string]string{"a": "A", "dir/": "", "loop/back": "-> ."})
+	clitest.WriteFiles(t, remoteDir, map[string]string{"a": "A", "dir/": ""})
+	if err := unix.Mkfifo(remoteDir+"/pipe", 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c1 := "c1" + there
+	c1 := "c1" + remoteDir
 	for _, c := range []struct{ args, want string }{
-		{"push " + here + "/dir " + c1, "--recursive/-r is required when pushing directories"},
-		{"pull " + c1 + "/dir " + here, "--recursive/-r is required when pulling directories"},
-		{"pull " + c1 + "/nothere .", there + "/nothere: file does not exist"},
-		{"edit " + c1 + "/nothere", there + "/nothere: file does not exist"},
-		{"delete -f " + c1 + "/nothere", there + "/nothere: file does not exist"},
-		{"pull " + c1 + "/a/ -", there + "/a is not a directory"},
+		{"push " + localDir + "/dir " + c1, "--recursive/-r is required when pushing directories"},
+		{"pull " + c1 + "/dir " + localDir, "--recursive/-r is required when pulling directories"},
+		{"pull " + c1 + "/nothere .", remoteDir + "/nothere: file does not exist"},
+		{"edit " + c1 + "/nothere", remoteDir + "/nothere: file does not exist"},
+		{"delete -f " + c1 + "/nothere", remoteDir + "/nothere: file does not exist"},
+		{"pull " + c1 + "/a/ -", remoteDir + "/a is not a directory"},
 		{"pull -P " + c1 + "/a -", "--no-dereference/-P cannot be used together with stdout as a target"},
-		{"push -r " + there + " c1" + here, "'" + there + "/pipe' isn't a supported file type"},
-		{"pull " + c1 + "/a " + c1 + "/dir " + here + "/a", "More than one file to download, but target is not a directory"},
-		{"push " + here + "/a " + here + "/a " + c1 + "/new", "Missing target directory"},
-		{"pull " + c1 + "/a " + here + "/a/", here + "/a/ is not a directory"},
-		{"pull " + c1 + "/pipe " + here, "'" + there + "/pipe' isn't a supported file type"},
-		{"push -r -L " + here + "/loop " + c1, here + "/loop/back leads back to a directory that it is in"},
+		{"push -r " + remoteDir + " c1" + localDir, "'" + remoteDir + "/pipe' isn't a supported file type"},
+		{"pull " + c1 + "/a " + c1 + "/dir " + localDir + "/a", "More than one file to download, but target is not a directory"},
+		{"push " + localDir + "/a " + localDir + "/a " + c1 + "/new", "Missing target directory"},
+		{"pull " + c1 + "/a " + localDir + "/a/", localDir + "/a/ is not a directory"},
+		{"pull " + c1 + "/pipe " + localDir, "'" + remoteDir + "/pipe' isn't a supported file type"},
+		{"push -r -L " + localDir + "/loop " + c1, localDir + "/loop/back leads back to a directory that it is in"},
 		{"pull c1 .", "Invalid path c1\nHint: name the instance and a path in it: web1/etc/hosts"},
 		{"push --mode 9 a " + c1, "Invalid mode \"9\"\nHint: a mode has octal digits, such as 0644"},
 		{"create -t pipe " + c1 + "/x", "Invalid type \"pipe\"\nHint: use file, symlink or directory"},
@@ -223,29 +223,29 @@ func TestImpossibleCopiesAreRefused(t *testing.T) {
 }
 
 func TestNamesOfFilesDoNotControlTheTerminal(t *testing.T) {
-	s, here, there := withFolders(t)
+	s, localDir, remoteDir := withDirs(t)
 	s.System.StderrIsTerminal = true
-	clitest.WriteFiles(t, there, map[string]string{"dir/\x1b]0;bad\a": strings.Repeat("x", 100)})
-	if !s.Run("", "file", "pull", "-r", "c1"+there+"/dir", here) {
+	clitest.WriteFiles(t, remoteDir, map[string]string{"dir/\x1b]0;bad\a": strings.Repeat("x", 100)})
+	if !s.Run("", "file", "pull", "-r", "c1"+remoteDir+"/dir", localDir) {
 		t.Fatal(&s.Stderr)
 	}
 	if said := s.Stderr.String(); !strings.Contains(said, "bad") || strings.Contains(said, "\x1b]") {
 		t.Errorf("it said %q", said)
 	}
-	s.Run("", "file", "pull", "c1"+there+"/dir/\x1b]0;bad\a", here+"/no\x1b]such/")
+	s.Run("", "file", "pull", "c1"+remoteDir+"/dir/\x1b]0;bad\a", localDir+"/no\x1b]such/")
 	if said := s.Stderr.String(); !strings.Contains(said, "is not a directory") || strings.Contains(said, "\x1b]") {
 		t.Errorf("it said %q", said)
 	}
 }
 
 func TestInterruptedCopySaysSo(t *testing.T) {
-	s, _, there := withFolders(t)
+	s, _, remoteDir := withDirs(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	s.System.Stdin = readerFunc(func(b []byte) (int, error) {
 		cancel()
 		return len(b), nil
 	})
-	if code := root.Run(ctx, s.System, []string{"file", "push", "-", "c1" + there + "/endless"}); code != 1 || s.Stderr.String() != "Error: interrupted\n" {
+	if code := root.Run(ctx, s.System, []string{"file", "push", "-", "c1" + remoteDir + "/endless"}); code != 1 || s.Stderr.String() != "Error: interrupted\n" {
 		t.Errorf("exit code %d, stderr %q", code, &s.Stderr)
 	}
 }
@@ -255,12 +255,12 @@ type readerFunc func([]byte) (int, error)
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
 func TestLostConnectionSaysWhatMayHaveHappened(t *testing.T) {
-	s, _, there := withFolders(t)
+	s, _, remoteDir := withDirs(t)
 	s.System.Stdin = readerFunc(func(b []byte) (int, error) {
 		s.DropFiles()
 		return len(b), nil
 	})
-	code := root.Run(t.Context(), s.System, []string{"file", "push", "-", "c1" + there + "/endless"})
+	code := root.Run(t.Context(), s.System, []string{"file", "push", "-", "c1" + remoteDir + "/endless"})
 	if code != 1 || !strings.HasPrefix(s.Stderr.String(), "Error: The connection to the files has ended before all was done\nHint: ") {
 		t.Errorf("exit code %d, stderr %q", code, &s.Stderr)
 	}
@@ -280,14 +280,14 @@ func TestSourcesAreInterpretedAsByCp(t *testing.T) {
 	} {
 		for verb, prefix := range map[string][2]string{"push": {"", "c1"}, "pull": {"c1", ""}} {
 			t.Run(verb+" "+args, func(t *testing.T) {
-				s, from, to := withFolders(t)
+				s, from, to := withDirs(t)
 				clitest.WriteFiles(t, from, map[string]string{"dir/sub/c": "C", "link": "-> dir"})
 				if err := os.Chmod(to, 0o710); err != nil {
 					t.Fatal(err)
 				}
 				sources := strings.ReplaceAll(args, "@", prefix[0]+from)
 				s.MustRun(t, "", strings.Fields("file "+verb+" "+sources+" "+prefix[1]+to)...)
-				has(t, to, want)
+				wantFiles(t, to, want)
 				if info, err := os.Stat(to); err != nil || info.Mode().Perm() != 0o710 {
 					t.Errorf("the target directory changed: %v, %v", info, err)
 				}
@@ -297,23 +297,23 @@ func TestSourcesAreInterpretedAsByCp(t *testing.T) {
 }
 
 func TestPullToStdoutFollowsSymlinks(t *testing.T) {
-	s, _, there := withFolders(t)
-	clitest.WriteFiles(t, there, map[string]string{"a": "A", "link": "-> a"})
-	if out := s.MustRun(t, "", "file", "pull", "-r", "c1"+there+"/link", "-"); out != "A" {
+	s, _, remoteDir := withDirs(t)
+	clitest.WriteFiles(t, remoteDir, map[string]string{"a": "A", "link": "-> a"})
+	if out := s.MustRun(t, "", "file", "pull", "-r", "c1"+remoteDir+"/link", "-"); out != "A" {
 		t.Errorf("stdout = %q", out)
 	}
 }
 
 func TestPushReadsPipesAndDevices(t *testing.T) {
-	s, here, there := withFolders(t)
-	if err := unix.Mkfifo(here+"/pipe", 0o600); err != nil {
+	s, localDir, remoteDir := withDirs(t)
+	if err := unix.Mkfifo(localDir+"/pipe", 0o600); err != nil {
 		t.Fatal(err)
 	}
 	text := strings.Repeat("z", 200_001)
-	go func() { _ = os.WriteFile(here+"/pipe", []byte(text), 0) }() // a failure shows in the copy
-	s.MustRun(t, "", "file", "push", "--uid", strconv.Itoa(os.Getuid()), "--gid", strconv.Itoa(os.Getgid()), here+"/pipe", os.DevNull, "c1"+there)
-	has(t, there, map[string]string{"pipe": text, "null": ""})
-	if info, err := os.Stat(there + "/null"); err != nil || info.Mode() != 0o644 {
+	go func() { _ = os.WriteFile(localDir+"/pipe", []byte(text), 0) }() // a failure shows in the copy
+	s.MustRun(t, "", "file", "push", "--uid", strconv.Itoa(os.Getuid()), "--gid", strconv.Itoa(os.Getgid()), localDir+"/pipe", os.DevNull, "c1"+remoteDir)
+	wantFiles(t, remoteDir, map[string]string{"pipe": text, "null": ""})
+	if info, err := os.Stat(remoteDir + "/null"); err != nil || info.Mode() != 0o644 {
 		t.Errorf("the copy of the device: %v, %v", info, err)
 	}
 }

@@ -20,7 +20,7 @@ func aliasCommand(a *cli.App) *cobra.Command {
 
 func aliasCreateCommand(a *cli.App) *cobra.Command {
 	var description string
-	cmd := onImage(a, "create [<remote>:]<alias> <fingerprint>", "Give an image a name", 2, 2,
+	cmd := imageCommand(a, "create [<remote>:]<alias> <fingerprint>", "Give an image a name", 2, 2,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			return c.CreateImageAlias(ctx, api.ImageAliasesPost{
 				ImageAliasesEntryPut: api.ImageAliasesEntryPut{Description: description, Target: args[0]}, Name: name,
@@ -51,7 +51,7 @@ func aliasListCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			aliases, words, err := aliasesOf(cmd.Context(), a, args)
+			aliases, words, err := fetchAliases(cmd.Context(), a, args)
 			if err != nil {
 				return err
 			}
@@ -66,8 +66,8 @@ func aliasListCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// aliasesOf returns the aliases on the remote that args may begin with, and the other arguments.
-func aliasesOf(ctx context.Context, a *cli.App, args []string) ([]api.ImageAliasesEntry, []string, error) {
+// fetchAliases returns the aliases on the remote that args may begin with, and the other arguments.
+func fetchAliases(ctx context.Context, a *cli.App, args []string) ([]api.ImageAliasesEntry, []string, error) {
 	args, err := a.SplitRemoteFilter(args)
 	if err != nil {
 		return nil, nil, err
@@ -82,7 +82,7 @@ func aliasesOf(ctx context.Context, a *cli.App, args []string) ([]api.ImageAlias
 			return aliases, args[1:], err
 		}
 	}
-	c, words, err := leadingImages(a, args)
+	c, words, err := connectImagesLeading(a, args)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -102,7 +102,7 @@ func aliasesOf(ctx context.Context, a *cli.App, args []string) ([]api.ImageAlias
 }
 
 func aliasRenameCommand(a *cli.App) *cobra.Command {
-	cmd := onImage(a, "rename [<remote>:]<alias> <new-name>", "Rename an alias", 2, 2,
+	cmd := imageCommand(a, "rename [<remote>:]<alias> <new-name>", "Rename an alias", 2, 2,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			return c.RenameImageAlias(ctx, name, args[0])
 		})

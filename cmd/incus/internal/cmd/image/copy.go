@@ -14,8 +14,8 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// imageCopyFlags say what becomes of the copy of an image.
-type imageCopyFlags struct {
+// copyFlags say what becomes of the copy of an image.
+type copyFlags struct {
 	aliases, profiles   []string
 	copyAliases, reuse  bool
 	public, update      bool
@@ -23,7 +23,7 @@ type imageCopyFlags struct {
 }
 
 func copyCommand(a *cli.App) *cobra.Command {
-	var f imageCopyFlags
+	var f copyFlags
 	cmd := &cobra.Command{
 		Use: "copy [<remote>:]<image> [<remote>:]", Aliases: []string{"cp"}, Short: "Copy an image to another server",
 		Long: "Copy an image from an image server, or from one server to another.\n\nWith --mode pull the target gets the image from the source. With relay it goes through this\n" +
@@ -31,7 +31,7 @@ func copyCommand(a *cli.App) *cobra.Command {
 		Example: "  incus image copy images:debian/13 local: --alias debian\n  incus image copy lab:debian shop: --copy-aliases",
 		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := f.check(); err != nil {
+			if err := f.validate(); err != nil {
 				return err
 			}
 			if err := copyImage(cmd.Context(), a, args[0], append(args, "")[1], f); err != nil {
@@ -53,7 +53,7 @@ func copyCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func (f *imageCopyFlags) check() error {
+func (f *copyFlags) validate() error {
 	switch {
 	case f.reuse && !f.copyAliases:
 		return api.Errorf(api.BadRequest, "--reuse requires --copy-aliases")
@@ -67,7 +67,7 @@ func (f *imageCopyFlags) check() error {
 	return nil
 }
 
-func copyImage(ctx context.Context, a *cli.App, source, target string, f imageCopyFlags) error {
+func copyImage(ctx context.Context, a *cli.App, source, target string, f copyFlags) error {
 	to, rest, err := a.Connect(target)
 	if err != nil {
 		return err
@@ -96,7 +96,7 @@ func copyImage(ctx context.Context, a *cli.App, source, target string, f imageCo
 }
 
 // names returns the aliases that the copy gets.
-func (f *imageCopyFlags) names(image *api.Image) []string {
+func (f *copyFlags) names(image *api.Image) []string {
 	names := slices.Clone(f.aliases)
 	if f.copyAliases {
 		names = append(names, aliasNames(*image)...)
@@ -106,7 +106,7 @@ func (f *imageCopyFlags) names(image *api.Image) []string {
 }
 
 // post returns the request for a copy. With --reuse the aliases are moved afterwards.
-func (f *imageCopyFlags) post(source api.ImagesPostSource, names []string) api.ImagesPost {
+func (f *copyFlags) post(source api.ImagesPostSource, names []string) api.ImagesPost {
 	source.Type, source.Mode = "image", "pull"
 	post := api.ImagesPost{Source: source}
 	post.Public, post.AutoUpdate, post.Profiles = f.public, f.update, f.profiles
@@ -119,7 +119,7 @@ func (f *imageCopyFlags) post(source api.ImagesPostSource, names []string) api.I
 }
 
 // copyFromServer copies an image of an image server.
-func copyFromServer(ctx context.Context, a *cli.App, from *imageServer, name string, to *client.Client, f imageCopyFlags) (string, []string, error) {
+func copyFromServer(ctx context.Context, a *cli.App, from *imageServer, name string, to *client.Client, f copyFlags) (string, []string, error) {
 	found := &api.Image{}
 	if f.copyAliases {
 		var err error
@@ -137,7 +137,7 @@ func pullImage(ctx context.Context, a *cli.App, to *client.Client, post api.Imag
 	if err != nil {
 		return "", err
 	}
-	ended, err := awaitImage(ctx, a, to, op, "Copying the image")
+	ended, err := waitOrCancel(ctx, a, to, op, "Copying the image")
 	if err != nil {
 		return "", err
 	}
@@ -146,7 +146,7 @@ func pullImage(ctx context.Context, a *cli.App, to *client.Client, post api.Imag
 }
 
 // copyBetween copies an image from one of our servers to another, or to another project.
-func copyBetween(ctx context.Context, a *cli.App, source, target string, to *client.Client, f imageCopyFlags) (string, []string, error) {
+func copyBetween(ctx context.Context, a *cli.App, source, target string, to *client.Client, f copyFlags) (string, []string, error) {
 	from, name, err := connectImages(a, source)
 	if err != nil {
 		return "", nil, err
@@ -173,33 +173,33 @@ func copyBetween(ctx context.Context, a *cli.App, source, target string, to *cli
 		fingerprint, err := relayImage(ctx, a, from, to, image, names, f)
 		return fingerprint, names, err
 	}
-	ways, err := pullSources(ctx, a, from, sourceRemote, name, image)
+	candidates, err := pullSources(ctx, a, from, sourceRemote, name, image)
 	if err != nil {
 		return "", nil, err
 	}
-	fingerprint, err := pullBetween(ctx, a, to, ways, names, f)
+	fingerprint, err := pullBetween(ctx, a, to, candidates, names, f)
 	return fingerprint, names, err
 }
 
 // pullBetween lets the target get an image from another server, by each of its addresses until one is good.
-func pullBetween(ctx context.Context, a *cli.App, to *client.Client, ways []api.ImagesPostSource, names []string, f imageCopyFlags) (fingerprint string, err error) {
-	for _, way := range ways {
-		fingerprint, err = pullImage(ctx, a, to, f.post(way, names))
+func pullBetween(ctx context.Context, a *cli.App, to *client.Client, candidates []api.ImagesPostSource, names []string, f copyFlags) (fingerprint string, err error) {
+	for _, source := range candidates {
+		fingerprint, err = pullImage(ctx, a, to, f.post(source, names))
 		if err == nil || !errors.Is(err, api.Unavailable) || ctx.Err() != nil {
 			return fingerprint, err
 		}
-		err = api.AsError(err).WithHint("if the target does not reach %s, copy the image through this machine: --mode relay", way.Server)
+		err = api.AsError(err).WithHint("if the target does not reach %s, copy the image through this machine: --mode relay", source.Server)
 	}
 	return "", err
 }
 
 // relayImage gets an image from one server and sends it to another at the same time.
-func relayImage(ctx context.Context, a *cli.App, from, to *client.Client, image *api.Image, names []string, f imageCopyFlags) (string, error) {
+func relayImage(ctx context.Context, a *cli.App, from, to *client.Client, image *api.Image, names []string, f copyFlags) (string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	progress := a.NewTransfer("Copying the image", image.Size)
 	defer progress.Clear()
-	parts := getParts(ctx, from, image.Fingerprint, progress)
+	parts := streamParts(ctx, from, image.Fingerprint, progress)
 	first, err := parts.next()
 	if err != nil {
 		return "", err
@@ -207,7 +207,7 @@ func relayImage(ctx context.Context, a *cli.App, from, to *client.Client, image 
 	file := client.ImageFile{Name: cmp.Or(image.Filename, first.name), Content: first}
 	var rootfs *client.ImageFile
 	if first.kind == "metadata" {
-		rootfs = &client.ImageFile{Name: file.Name, Content: &laterPart{parts: parts}}
+		rootfs = &client.ImageFile{Name: file.Name, Content: &lazyPart{parts: parts}}
 		file.Name = first.name
 	}
 	if f.reuse {
@@ -217,7 +217,7 @@ func relayImage(ctx context.Context, a *cli.App, from, to *client.Client, image 
 	if err != nil {
 		return "", cmp.Or(parts.failure(), err)
 	}
-	ended, err := awaitImage(ctx, a, to, op, "Copying the image")
+	ended, err := waitOrCancel(ctx, a, to, op, "Copying the image")
 	if ended == nil {
 		return "", err
 	}
@@ -239,9 +239,9 @@ func relayImage(ctx context.Context, a *cli.App, from, to *client.Client, image 
 
 // imageParts are the files of an image while they arrive.
 type imageParts struct {
-	arriving chan *imagePart
-	ended    chan struct{}
-	err      error // why they ended; to be read after ended is closed
+	parts chan *imagePart
+	done  chan struct{}
+	err   error // why they ended; to be read after ended is closed
 }
 
 type imagePart struct {
@@ -249,10 +249,10 @@ type imagePart struct {
 	kind, name string
 }
 
-func getParts(ctx context.Context, from *client.Client, fingerprint string, progress io.Writer) *imageParts {
-	p := &imageParts{arriving: make(chan *imagePart), ended: make(chan struct{})}
+func streamParts(ctx context.Context, from *client.Client, fingerprint string, progress io.Writer) *imageParts {
+	p := &imageParts{parts: make(chan *imagePart), done: make(chan struct{})}
 	go func() {
-		defer close(p.ended)
+		defer close(p.done)
 		var last *io.PipeWriter
 		p.err = from.ExportImage(ctx, fingerprint, func(kind, name string) (io.Writer, error) {
 			if last != nil {
@@ -261,7 +261,7 @@ func getParts(ctx context.Context, from *client.Client, fingerprint string, prog
 			r, w := io.Pipe()
 			last = w
 			select {
-			case p.arriving <- &imagePart{io.TeeReader(r, progress), kind, name}:
+			case p.parts <- &imagePart{io.TeeReader(r, progress), kind, name}:
 				return w, nil
 			case <-ctx.Done():
 				return nil, ctx.Err()
@@ -277,9 +277,9 @@ func getParts(ctx context.Context, from *client.Client, fingerprint string, prog
 // next waits for the next file.
 func (p *imageParts) next() (*imagePart, error) {
 	select {
-	case part := <-p.arriving:
+	case part := <-p.parts:
 		return part, nil
-	case <-p.ended:
+	case <-p.done:
 		return nil, cmp.Or(p.err, io.ErrUnexpectedEOF)
 	}
 }
@@ -287,20 +287,20 @@ func (p *imageParts) next() (*imagePart, error) {
 // failure returns why the source has broken off; nil if it has not.
 func (p *imageParts) failure() error {
 	select {
-	case <-p.ended:
+	case <-p.done:
 		return p.err
 	default:
 		return nil
 	}
 }
 
-// laterPart is a file that comes after another one.
-type laterPart struct {
+// lazyPart is a file that comes after another one.
+type lazyPart struct {
 	parts *imageParts
 	part  *imagePart
 }
 
-func (l *laterPart) Read(data []byte) (int, error) {
+func (l *lazyPart) Read(data []byte) (int, error) {
 	if l.part == nil {
 		part, err := l.parts.next()
 		if err != nil {

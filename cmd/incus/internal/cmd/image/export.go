@@ -44,13 +44,13 @@ func imageFiles(ctx context.Context, a *cli.App, arg string) (int64, fileFetcher
 		return 0, nil, err
 	}
 	if server != nil {
-		i, err := server.listed(ctx, name)
+		i, err := server.lookup(ctx, name)
 		if err != nil {
 			return 0, nil, err
 		}
 		return i.Size(), func(create func(part, name string) (io.Writer, error)) error { return server.export(ctx, i, create) }, nil
 	}
-	i, err := imageOf(ctx, a, arg)
+	i, err := getImage(ctx, a, arg)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -63,7 +63,7 @@ func imageFiles(ctx context.Context, a *cli.App, arg string) (int64, fileFetcher
 // exportImage writes the files beside their place, and gives them their names when all are complete.
 func exportImage(a *cli.App, size int64, fetch fileFetcher, target string) (err error) {
 	info, statErr := os.Stat(target)
-	isFolder := statErr == nil && info.IsDir()
+	isDir := statErr == nil && info.IsDir()
 	progress := a.NewTransfer("Exporting the image", size)
 	defer progress.Clear()
 	names := map[string]string{} // by the temporary one
@@ -82,7 +82,7 @@ func exportImage(a *cli.App, size int64, fetch fileFetcher, target string) (err 
 	}()
 	return fetch(func(part, name string) (io.Writer, error) {
 		at := filepath.Join(target, name)
-		if !isFolder {
+		if !isDir {
 			at = target
 			_, extension, _ := strings.Cut(strings.TrimPrefix(name, "meta-"), ".")
 			switch {

@@ -20,17 +20,17 @@ import (
 
 func NewCommand(a *cli.App) *cobra.Command {
 	return cli.NewGroup("image", "Manage images, from which instances are made",
-		listCommand(a), refusingMachines(infoCommand(a)), refusingMachines(showCommand(a)), editCommand(a), deleteCommand(a),
+		listCommand(a), rejectVMFlag(infoCommand(a)), rejectVMFlag(showCommand(a)), editCommand(a), deleteCommand(a),
 		getCommand(a), setCommand(a), unsetCommand(a), importCommand(a), generateMetadataCommand(a),
-		refusingMachines(exportCommand(a)), refusingMachines(copyCommand(a)), refreshCommand(a), aliasCommand(a))
+		rejectVMFlag(exportCommand(a)), rejectVMFlag(copyCommand(a)), refreshCommand(a), aliasCommand(a))
 }
 
-// refusingMachines adds --vm to a command about an image. It means the image of a virtual machine, where a container has
+// rejectVMFlag adds --vm to a command about an image. It means the image of a virtual machine, where a container has
 // one of the same name.
-func refusingMachines(cmd *cobra.Command) *cobra.Command {
-	run, machine := cmd.RunE, cmd.Flags().Bool("vm", false, "Mean the image of a virtual machine, which this version refuses")
+func rejectVMFlag(cmd *cobra.Command) *cobra.Command {
+	run, vm := cmd.RunE, cmd.Flags().Bool("vm", false, "Mean the image of a virtual machine, which this version refuses")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if *machine {
+		if *vm {
 			return api.Errorf(api.NotImplemented, "Images of virtual machines are not supported").WithHint("servers of this version run containers only")
 		}
 		return run(cmd, args)
@@ -38,10 +38,10 @@ func refusingMachines(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// onImage returns a command whose first argument is an image: an alias, or the beginning of a fingerprint.
-func onImage(a *cli.App, use, short string, least, most int, run func(ctx context.Context, c *client.Client, name string, args []string) error) *cobra.Command {
+// imageCommand returns a command whose first argument is an image: an alias, or the beginning of a fingerprint.
+func imageCommand(a *cli.App, use, short string, minArgs, maxArgs int, run func(ctx context.Context, c *client.Client, name string, args []string) error) *cobra.Command {
 	return &cobra.Command{
-		Use: use, Short: short, Args: cli.ArgsRange(least, most), ValidArgsFunction: a.CompleteArgs(imageNames),
+		Use: use, Short: short, Args: cli.ArgsRange(minArgs, maxArgs), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, name, err := a.Connect(args[0])
 			if err != nil {
@@ -124,7 +124,7 @@ func listCommand(a *cli.App) *cobra.Command {
 					return list.Print(a, images)
 				}
 			}
-			c, args, err := leadingImages(a, args)
+			c, args, err := connectImagesLeading(a, args)
 			if err != nil {
 				return err
 			}
@@ -133,7 +133,7 @@ func listCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return list.Print(a, slices.DeleteFunc(images, func(i api.Image) bool { return !hasWords(i, words) }))
+			return list.Print(a, slices.DeleteFunc(images, func(i api.Image) bool { return !matchesWords(i, words) }))
 		},
 	}
 	flags.Register(cmd, "lfpdatsu")
@@ -164,8 +164,8 @@ func imageFilter(args []string) (expression string, words []string) {
 	return strings.Join(clauses, " and "), words
 }
 
-// hasWords reports whether each word is a part of an alias or of the fingerprint.
-func hasWords(i api.Image, words []string) bool {
+// matchesWords reports whether each word is a part of an alias or of the fingerprint.
+func matchesWords(i api.Image, words []string) bool {
 	return !slices.ContainsFunc(words, func(word string) bool {
 		return !strings.Contains(i.Fingerprint, word) &&
 			!slices.ContainsFunc(aliasNames(i), func(name string) bool { return strings.Contains(name, word) })
@@ -177,7 +177,7 @@ func infoCommand(a *cli.App) *cobra.Command {
 		Use: "info [<remote>:]<image>", Short: "Show what an image is", Example: "  incus image info debian/13\n  incus image info images:debian/13",
 		Args: cli.ArgsRange(1, 1), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			i, err := imageOf(cmd.Context(), a, args[0])
+			i, err := getImage(cmd.Context(), a, args[0])
 			if err == nil {
 				fmt.Fprint(a.Stdout, describeImage(a, i))
 			}
@@ -186,8 +186,8 @@ func infoCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// imageOf returns an image of one of our servers, or of an image server.
-func imageOf(ctx context.Context, a *cli.App, arg string) (*api.Image, error) {
+// getImage returns an image of one of our servers, or of an image server.
+func getImage(ctx context.Context, a *cli.App, arg string) (*api.Image, error) {
 	server, name, err := lookupImageServer(a, arg)
 	if err != nil {
 		return nil, err
@@ -256,7 +256,7 @@ func showCommand(a *cli.App) *cobra.Command {
 		Use: "show [<remote>:]<image>", Short: "Show the writable part of an image as YAML",
 		Args: cli.ArgsRange(1, 1), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			i, err := imageOf(cmd.Context(), a, args[0])
+			i, err := getImage(cmd.Context(), a, args[0])
 			if err != nil {
 				return err
 			}
@@ -277,7 +277,7 @@ const imageHelp = `### This is the writable part of an image, as YAML.
 ###     - default`
 
 func editCommand(a *cli.App) *cobra.Command {
-	cmd := onImage(a, "edit [<remote>:]<image>", "Edit an image as YAML", 1, 1, func(ctx context.Context, c *client.Client, name string, _ []string) error {
+	cmd := imageCommand(a, "edit [<remote>:]<image>", "Edit an image as YAML", 1, 1, func(ctx context.Context, c *client.Client, name string, _ []string) error {
 		i, etag, err := c.Image(ctx, name)
 		if err != nil {
 			return err
@@ -330,7 +330,7 @@ func getCommand(a *cli.App) *cobra.Command {
 		Use: "get-property [<remote>:]<image> <key>", Short: "Print a property of an image",
 		Args: cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			i, err := imageOf(cmd.Context(), a, args[0])
+			i, err := getImage(cmd.Context(), a, args[0])
 			if err != nil {
 				return err
 			}
@@ -345,7 +345,7 @@ func getCommand(a *cli.App) *cobra.Command {
 }
 
 func setCommand(a *cli.App) *cobra.Command {
-	cmd := onImage(a, "set-property [<remote>:]<image> <key>=<value>...", "Set properties of an image", 2, -1,
+	cmd := imageCommand(a, "set-property [<remote>:]<image> <key>=<value>...", "Set properties of an image", 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			values, err := a.ReadKeyValues(args)
 			if err != nil {
@@ -359,7 +359,7 @@ func setCommand(a *cli.App) *cobra.Command {
 }
 
 func unsetCommand(a *cli.App) *cobra.Command {
-	return onImage(a, "unset-property [<remote>:]<image> <key>...", "Unset properties of an image", 2, -1,
+	return imageCommand(a, "unset-property [<remote>:]<image> <key>...", "Unset properties of an image", 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			values := make(map[string]string, len(args))
 			for _, key := range args {

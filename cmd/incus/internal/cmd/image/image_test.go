@@ -30,7 +30,7 @@ func tinyImage() api.Image {
 	}
 }
 
-func imageAnswers(t *testing.T) *clitest.Shell {
+func withImage(t *testing.T) *clitest.Shell {
 	s := clitest.NewShell(t)
 	done := api.Operation{ID: "op", StatusCode: api.Success, Metadata: map[string]any{"fingerprint": fingerprint}}
 	alias := api.ImageAliasesEntry{ImageAliasesEntryPut: api.ImageAliasesEntryPut{Target: fingerprint, Description: "d"}, Name: "tiny", Type: "container"}
@@ -54,7 +54,7 @@ func TestImagesAreListedShownAndChanged(t *testing.T) {
 	put := func(properties string) string {
 		return `{"auto_update":false,"properties":{` + properties + `},"public":false,"expires_at":"0001-01-01T00:00:00Z","profiles":["default"]}`
 	}
-	clitest.RunSteps(t, imageAnswers, []clitest.Step{
+	clitest.RunSteps(t, withImage, []clitest.Step{
 		{Args: "image list -f csv", Stdout: "tiny (1 more),371d916aac6d,no,Tinybox unified,x86_64,CONTAINER,0.84MiB,2026/12/17 19:12 UTC\n", Request: "GET /1.0/images?filter=&recursion=1"},
 		{Args: "image list os=Tinybox type=container note=a_b tin -f csv -c l", Stdout: "tiny (1 more)\n",
 			Request: "GET /1.0/images?filter=properties.os+eq+Tinybox+and+type+eq+container+and+properties.note+eq+%22a+b%22&recursion=1"},
@@ -99,14 +99,14 @@ Profiles:
 Locations:
     - node1
 `
-	if diff := cmp.Diff(want, imageAnswers(t).MustRun(t, "", "image", "info", "tiny")); diff != "" {
+	if diff := cmp.Diff(want, withImage(t).MustRun(t, "", "image", "info", "tiny")); diff != "" {
 		t.Error(diff)
 	}
-	imageAnswers(t).MustFail(t, "Error: Property not found\nHint: incus image info tiny lists those that are there\n", "", "image", "get-property", "tiny", "no")
+	withImage(t).MustFail(t, "Error: Property not found\nHint: incus image info tiny lists those that are there\n", "", "image", "get-property", "tiny", "no")
 }
 
 func TestDeletionGoesOnAfterAnError(t *testing.T) {
-	s := imageAnswers(t)
+	s := withImage(t)
 	if s.Run("", "image", "delete", "no", "tiny") || s.ExitCode != 1 || !strings.Contains(s.Stderr.String(), "not found") {
 		t.Errorf("exit code %d: %s", s.ExitCode, &s.Stderr)
 	}
@@ -114,7 +114,7 @@ func TestDeletionGoesOnAfterAnError(t *testing.T) {
 }
 
 func TestImageIsImported(t *testing.T) {
-	s := imageAnswers(t)
+	s := withImage(t)
 	dir := t.TempDir()
 	file, root := filepath.Join(dir, "tiny.tar"), filepath.Join(dir, "root.tar")
 	for _, name := range []string{file, root} {
@@ -170,7 +170,7 @@ func TestImageIsImported(t *testing.T) {
 }
 
 func TestImageThatIsThereAlreadyIsReused(t *testing.T) {
-	s := imageAnswers(t)
+	s := withImage(t)
 	file := filepath.Join(t.TempDir(), "tiny.tar")
 	if err := os.WriteFile(file, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
@@ -188,7 +188,7 @@ func TestImageThatIsThereAlreadyIsReused(t *testing.T) {
 }
 
 func TestImageIsExportedCompleteOrNotAtAll(t *testing.T) {
-	s := imageAnswers(t)
+	s := withImage(t)
 	sum := sha256.Sum256([]byte("metadataroot"))
 	image := tinyImage()
 	image.Fingerprint = hex.EncodeToString(sum[:])

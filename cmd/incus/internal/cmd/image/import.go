@@ -38,20 +38,20 @@ func importCommand(a *cli.App) *cobra.Command {
 			"  incus image import https://example.com/debian local:",
 		Args: cli.ArgsRange(1, -1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			what, err := importArgs(args)
+			src, err := parseImportArgs(args)
 			if err != nil {
 				return err
 			}
-			c, _, err := a.Connect(what.remote)
+			c, _, err := a.Connect(src.remote)
 			if err != nil {
 				return err
 			}
 			if !f.reuse {
-				if err := freeAliases(cmd.Context(), c, f.aliases); err != nil {
+				if err := requireUnusedAliases(cmd.Context(), c, f.aliases); err != nil {
 					return err
 				}
 			}
-			fingerprint, err := importImage(cmd.Context(), a, c, what, f)
+			fingerprint, err := importImage(cmd.Context(), a, c, src, f)
 			if err != nil {
 				return err
 			}
@@ -64,62 +64,62 @@ func importCommand(a *cli.App) *cobra.Command {
 			return nil
 		},
 	}
-	f.add(cmd)
+	f.register(cmd)
 	return cmd
 }
 
-func (f *importFlags) add(cmd *cobra.Command) {
+func (f *importFlags) register(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.aliases, "alias", nil, "Give the image this `NAME`; may be repeated")
 	flags.BoolVar(&f.public, "public", false, "Let everybody who can reach the server use the image")
 	flags.BoolVar(&f.reuse, "reuse", false, "Take aliases away from other images, and delete those that have none left")
 }
 
-// imported says what is to be imported.
-type imported struct {
+// importSource says what is to be imported.
+type importSource struct {
 	url        string // of the image; else it is in files
 	files      []string
 	remote     string // with its colon; empty for the default one
 	properties map[string]string
 }
 
-func importArgs(args []string) (imported, error) {
-	what := imported{properties: map[string]string{}}
+func parseImportArgs(args []string) (importSource, error) {
+	src := importSource{properties: map[string]string{}}
 	for i, arg := range args {
 		key, value, isPair := strings.Cut(arg, "=")
 		switch {
 		case i == 0 && strings.HasPrefix(arg, "http://"):
-			return what, api.Errorf(api.BadRequest, "Only https:// is supported for remote image import")
+			return src, api.Errorf(api.BadRequest, "Only https:// is supported for remote image import")
 		case i == 0 && strings.HasPrefix(arg, "https://"):
-			what.url = arg
+			src.url = arg
 		case isPair && i > 0:
-			what.properties[key] = value
-		case strings.HasSuffix(arg, ":") && what.remote == "":
-			what.remote = arg
-		case what.url != "":
-			return what, api.Errorf(api.BadRequest, "%q is too much: the URL leads to the whole image", arg)
-		case len(what.files) < 2:
-			what.files = append(what.files, arg)
+			src.properties[key] = value
+		case strings.HasSuffix(arg, ":") && src.remote == "":
+			src.remote = arg
+		case src.url != "":
+			return src, api.Errorf(api.BadRequest, "%q is too much: the URL leads to the whole image", arg)
+		case len(src.files) < 2:
+			src.files = append(src.files, arg)
 		default:
-			return what, api.Errorf(api.BadRequest, "%q is too much: an image has two files at most", arg)
+			return src, api.Errorf(api.BadRequest, "%q is too much: an image has two files at most", arg)
 		}
 	}
-	if len(what.files) == 0 && what.url == "" {
-		return what, api.Errorf(api.BadRequest, "No file is named").WithHint("incus image import FILE")
+	if len(src.files) == 0 && src.url == "" {
+		return src, api.Errorf(api.BadRequest, "No file is named").WithHint("incus image import FILE")
 	}
-	return what, nil
+	return src, nil
 }
 
-// freeAliases refuses aliases that are taken, before a large image is sent for nothing.
-func freeAliases(ctx context.Context, c *client.Client, names []string) error {
+// requireUnusedAliases refuses aliases that are taken, before a large image is sent for nothing.
+func requireUnusedAliases(ctx context.Context, c *client.Client, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	there, err := c.ImageAliases(ctx)
+	existing, err := c.ImageAliases(ctx)
 	if err != nil {
 		return err
 	}
-	for _, alias := range there {
+	for _, alias := range existing {
 		if slices.Contains(names, alias.Name) {
 			return api.Errorf(api.Conflict, "Alias %q already exists", alias.Name).WithHint("choose another name, or take it over with --reuse")
 		}
@@ -129,33 +129,33 @@ func freeAliases(ctx context.Context, c *client.Client, names []string) error {
 
 // importImage adds the image, and returns its fingerprint. With --reuse it does not give the image its aliases, which are
 // moved afterwards, and is content with an image that is there already.
-func importImage(ctx context.Context, a *cli.App, c *client.Client, what imported, f importFlags) (string, error) {
+func importImage(ctx context.Context, a *cli.App, c *client.Client, src importSource, f importFlags) (string, error) {
 	if f.reuse {
 		f.aliases = nil
 	}
 	var op *api.Operation
 	var err error
-	if what.url != "" {
-		post := api.ImagesPost{Source: api.ImagesPostSource{Type: "url", Mode: "pull", URL: what.url}}
+	if src.url != "" {
+		post := api.ImagesPost{Source: api.ImagesPostSource{Type: "url", Mode: "pull", URL: src.url}}
 		post.Source.Protocol = "direct"
-		post.Public, post.Properties = f.public, what.properties
+		post.Public, post.Properties = f.public, src.properties
 		for _, name := range f.aliases {
 			post.Aliases = append(post.Aliases, api.ImageAlias{Name: name})
 		}
 		op, err = c.CopyImage(ctx, post)
 	} else {
-		op, err = sendImage(ctx, a, c, what, f)
+		op, err = uploadImage(ctx, a, c, src, f)
 	}
 	if err != nil {
 		return "", err
 	}
-	return madeImage(ctx, a, c, op, "Importing the image", what.properties, f)
+	return waitForImage(ctx, a, c, op, "Importing the image", src.properties, f)
 }
 
-// madeImage waits until the server has an image, and returns its fingerprint. With --reuse it is content with one that is there
+// waitForImage waits until the server has an image, and returns its fingerprint. With --reuse it is content with one that is there
 // already.
-func madeImage(ctx context.Context, a *cli.App, c *client.Client, op *api.Operation, title string, properties map[string]string, f importFlags) (string, error) {
-	ended, err := awaitImage(ctx, a, c, op, title)
+func waitForImage(ctx context.Context, a *cli.App, c *client.Client, op *api.Operation, title string, properties map[string]string, f importFlags) (string, error) {
+	ended, err := waitOrCancel(ctx, a, c, op, title)
 	if ended == nil {
 		return "", err
 	}
@@ -182,9 +182,9 @@ func reuseImage(ctx context.Context, c *client.Client, fingerprint string, prope
 	})
 }
 
-// awaitImage waits until the server has an image, however long that takes. If the command is interrupted, the server does
+// waitOrCancel waits until the server has an image, however long that takes. If the command is interrupted, the server does
 // not go on either.
-func awaitImage(ctx context.Context, a *cli.App, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
+func waitOrCancel(ctx context.Context, a *cli.App, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
 	ended, err := a.Wait(ctx, c, op, title)
 	if ctx.Err() == nil || !op.MayCancel {
 		return ended, err
@@ -197,13 +197,13 @@ func awaitImage(ctx context.Context, a *cli.App, c *client.Client, op *api.Opera
 	return nil, err
 }
 
-// sendImage sends the files.
-func sendImage(ctx context.Context, a *cli.App, c *client.Client, what imported, f importFlags) (*api.Operation, error) {
+// uploadImage sends the files.
+func uploadImage(ctx context.Context, a *cli.App, c *client.Client, src importSource, f importFlags) (*api.Operation, error) {
 	progress := a.NewTransfer("Transferring image", 0)
 	defer progress.Clear()
 	var files []client.ImageFile
-	for _, path := range what.files {
-		file, err := openImage(ctx, a, path, len(what.files) == 1)
+	for _, path := range src.files {
+		file, err := openImage(ctx, a, path, len(src.files) == 1)
 		if err != nil {
 			return nil, err
 		}
@@ -214,7 +214,7 @@ func sendImage(ctx context.Context, a *cli.App, c *client.Client, what imported,
 	if len(files) == 2 {
 		rootfs = &files[1]
 	}
-	return c.ImportImage(ctx, files[0], rootfs, f.public, what.properties, f.aliases)
+	return c.ImportImage(ctx, files[0], rootfs, f.public, src.properties, f.aliases)
 }
 
 // An imageFile is a file to send, with the name that the server is told.
@@ -224,7 +224,7 @@ type imageFile struct {
 }
 
 // openImage opens a file, a pipe, stdin, or a folder if that is allowed.
-func openImage(ctx context.Context, a *cli.App, path string, folder bool) (*imageFile, error) {
+func openImage(ctx context.Context, a *cli.App, path string, allowDir bool) (*imageFile, error) {
 	if path == "-" {
 		return &imageFile{io.NopCloser(a.Stdin), "stdin"}, nil
 	}
@@ -237,14 +237,14 @@ func openImage(ctx context.Context, a *cli.App, path string, folder bool) (*imag
 		return &imageFile{file, filepath.Base(path)}, err
 	}
 	file.Close()
-	if !folder {
+	if !allowDir {
 		return nil, api.Errorf(api.BadRequest, "%s is a folder", path).WithHint("a folder has the whole image: name it alone")
 	}
-	return packFolder(ctx, path)
+	return packDir(ctx, path)
 }
 
-// packFolder returns the image that is in a folder. It is packed while it is read.
-func packFolder(ctx context.Context, path string) (*imageFile, error) {
+// packDir returns the image that is in a folder. It is packed while it is read.
+func packDir(ctx context.Context, path string) (*imageFile, error) {
 	for _, name := range []string{"metadata.yaml", "rootfs"} {
 		if _, err := os.Lstat(filepath.Join(path, name)); err != nil {
 			return nil, api.Errorf(api.BadRequest, "%s is no image: it has no %s", path, name).
@@ -255,16 +255,16 @@ func packFolder(ctx context.Context, path string) (*imageFile, error) {
 		return nil, api.Errorf(api.NotPermitted, "Must run as root to import from directory").
 			WithHint("the files of an image belong to other users than you: use sudo, or fakeroot with tar")
 	}
-	whole, err := filepath.Abs(path)
+	abs, err := filepath.Abs(path)
 	if err != nil {
 		return nil, err
 	}
 	r, w := io.Pipe()
-	go func() { w.CloseWithError(writeFolder(ctx, w, path)) }()
-	return &imageFile{r, filepath.Base(whole) + ".tar.gz"}, nil
+	go func() { w.CloseWithError(writeDir(ctx, w, path)) }()
+	return &imageFile{r, filepath.Base(abs) + ".tar.gz"}, nil
 }
 
-func writeFolder(ctx context.Context, out io.Writer, path string) error {
+func writeDir(ctx context.Context, out io.Writer, path string) error {
 	packed := gzip.NewWriter(out)
 	t := pack.New(ctx, packed)
 	for _, name := range []string{"metadata.yaml", "templates", "rootfs"} {
@@ -277,25 +277,25 @@ func writeFolder(ctx context.Context, out io.Writer, path string) error {
 
 // moveAliases gives aliases to an image, and deletes the images that thereby lose their last one.
 func moveAliases(ctx context.Context, a *cli.App, c *client.Client, aliases []string, fingerprint string) error {
-	there, err := c.ImageAliases(ctx)
+	existing, err := c.ImageAliases(ctx)
 	if err != nil {
 		return err
 	}
-	var former []string
+	var previous []string
 	for _, name := range aliases {
 		put := api.ImageAliasesEntryPut{Target: fingerprint}
-		i := slices.IndexFunc(there, func(alias api.ImageAliasesEntry) bool { return alias.Name == name })
+		i := slices.IndexFunc(existing, func(alias api.ImageAliasesEntry) bool { return alias.Name == name })
 		if i < 0 {
 			err = c.CreateImageAlias(ctx, api.ImageAliasesPost{ImageAliasesEntryPut: put, Name: name})
 		} else {
-			former, put.Description = append(former, there[i].Target), there[i].Description
+			previous, put.Description = append(previous, existing[i].Target), existing[i].Description
 			err = c.UpdateImageAlias(ctx, name, put, "")
 		}
 		if err != nil {
 			return err
 		}
 	}
-	for _, old := range slices.Compact(slices.Sorted(slices.Values(former))) {
+	for _, old := range slices.Compact(slices.Sorted(slices.Values(previous))) {
 		image, _, err := c.Image(ctx, old)
 		if errors.Is(err, api.NotFound) || err == nil && (len(image.Aliases) > 0 || old == fingerprint) {
 			continue

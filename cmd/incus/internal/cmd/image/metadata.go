@@ -71,7 +71,7 @@ func askImageMetadata(ctx context.Context, a *cli.App, now time.Time) (*imageMet
 		if q.fallback != "" {
 			q.question += fmt.Sprintf(" [default=%q]", q.fallback)
 		}
-		answer, err := p.Text(ctx, q.question+": ", q.fallback, func(text string) error { return m.check(q.key, text) })
+		answer, err := p.Text(ctx, q.question+": ", q.fallback, func(text string) error { return m.validate(q.key, text) })
 		if err != nil {
 			return nil, err
 		}
@@ -80,8 +80,8 @@ func askImageMetadata(ctx context.Context, a *cli.App, now time.Time) (*imageMet
 	return m, nil
 }
 
-// check refuses an answer that an image cannot have. It notes the kernel's name of the architecture.
-func (m *imageMetadata) check(key, text string) error {
+// validate refuses an answer that an image cannot have. It notes the kernel's name of the architecture.
+func (m *imageMetadata) validate(key, text string) error {
 	if text == "" {
 		return errors.New("An image needs this")
 	}

@@ -31,14 +31,14 @@ func NewPublishCommand(a *cli.App) *cobra.Command {
 		Example: "  incus publish web1 --alias shop description=\"The shop, ready to run\"\n  incus publish --force web1 --alias shop --reuse",
 		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: a.CompleteInstances(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			post, err := publication(a, args, f)
+			post, err := publishRequest(a, args, f)
 			if err != nil {
 				return err
 			}
 			return runPublish(cmd.Context(), a, args[0], post, f)
 		},
 	}
-	f.add(cmd)
+	f.register(cmd)
 	flags := cmd.Flags()
 	flags.BoolVarP(&f.force, "force", "f", false, "If it runs, kill it first, and start it afterwards")
 	flags.StringVar(&f.compression, "compression", "", "Compress with this `PROGRAM`: gzip, zstd, xz or none")
@@ -47,8 +47,8 @@ func NewPublishCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// publication returns the request for the image. The arguments are the instance, the remote, and properties.
-func publication(a *cli.App, args []string, f publishFlags) (api.ImagesPost, error) {
+// publishRequest returns the request for the image. The arguments are the instance, the remote, and properties.
+func publishRequest(a *cli.App, args []string, f publishFlags) (api.ImagesPost, error) {
 	post := api.ImagesPost{Compression: f.compression, Format: f.format}
 	post.Public, post.Properties, post.Source.Type = f.public, map[string]string{}, "instance"
 	from, name, err := a.ParseRemote(args[0])
@@ -101,13 +101,13 @@ func runPublish(ctx context.Context, a *cli.App, arg string, post api.ImagesPost
 		return err
 	}
 	if !f.reuse {
-		if err := freeAliases(ctx, c, f.aliases); err != nil {
+		if err := requireUnusedAliases(ctx, c, f.aliases); err != nil {
 			return err
 		}
 	}
 	var fingerprint string
 	publish := func() (err error) {
-		fingerprint, err = makeImage(ctx, a, c, post, f.importFlags)
+		fingerprint, err = createImage(ctx, a, c, post, f.importFlags)
 		return err
 	}
 	switch {
@@ -128,21 +128,21 @@ func runPublish(ctx context.Context, a *cli.App, arg string, post api.ImagesPost
 	return nil
 }
 
-// afterTime is how long the server may take for what an interrupted command leaves to do.
-const afterTime = 2 * time.Minute
+// cleanupTimeout is how long the server may take for what an interrupted command leaves to do.
+const cleanupTimeout = 2 * time.Minute
 
-// makeImage lets the server make the image, and returns its fingerprint. If the command is interrupted, makeImage returns when the
+// createImage lets the server make the image, and returns its fingerprint. If the command is interrupted, createImage returns when the
 // server has let go of the instance.
-func makeImage(ctx context.Context, a *cli.App, c *client.Client, post api.ImagesPost, f importFlags) (string, error) {
+func createImage(ctx context.Context, a *cli.App, c *client.Client, post api.ImagesPost, f importFlags) (string, error) {
 	op, err := c.CopyImage(ctx, post)
 	if err != nil {
 		return "", err
 	}
-	fingerprint, err := madeImage(ctx, a, c, op, "Publishing instance", post.Properties, f)
+	fingerprint, err := waitForImage(ctx, a, c, op, "Publishing instance", post.Properties, f)
 	if ctx.Err() == nil || !errors.Is(err, api.BadRequest) {
 		return fingerprint, err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), afterTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	if ended, err := c.Wait(ctx, op, nil); ended == nil {
 		return "", err
@@ -153,13 +153,13 @@ func makeImage(ctx context.Context, a *cli.App, c *client.Client, post api.Image
 // whileStopped kills an instance that runs, and starts it again after do, however that ends. An ephemeral instance would be
 // deleted, so it is none until it runs again.
 func whileStopped(ctx context.Context, a *cli.App, c *client.Client, i *api.Instance, do func() error) error {
-	keep := func(ctx context.Context, ephemeral bool) error {
+	setEphemeral := func(ctx context.Context, ephemeral bool) error {
 		if !i.Ephemeral {
 			return nil
 		}
 		return instanceops.Update(ctx, a, c, i.Name, func(put *api.InstancePut) error { put.Ephemeral = ephemeral; return nil })
 	}
-	if err := keep(ctx, false); err != nil {
+	if err := setEphemeral(ctx, false); err != nil {
 		return err
 	}
 	timeout := -1
@@ -168,12 +168,12 @@ func whileStopped(ctx context.Context, a *cli.App, c *client.Client, i *api.Inst
 	if stopped {
 		err = do()
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), afterTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	if stopped {
-		if again := instanceops.SetState(ctx, a, c, i.Name, api.InstanceStatePut{Action: "start", Timeout: &timeout}); again != nil {
-			return errors.Join(err, fmt.Errorf("the instance is stopped, and does not start again: %w", again))
+		if startErr := instanceops.SetState(ctx, a, c, i.Name, api.InstanceStatePut{Action: "start", Timeout: &timeout}); startErr != nil {
+			return errors.Join(err, fmt.Errorf("the instance is stopped, and does not start again: %w", startErr))
 		}
 	}
-	return errors.Join(err, keep(ctx, true))
+	return errors.Join(err, setEphemeral(ctx, true))
 }

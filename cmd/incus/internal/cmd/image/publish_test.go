@@ -11,8 +11,8 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// publishing returns a fake daemon with the instances of WithInstanceStates, which makes images.
-func publishing(t *testing.T) *clitest.Shell {
+// withPublishableInstance returns a fake daemon with the instances of WithInstanceStates, which makes images.
+func withPublishableInstance(t *testing.T) *clitest.Shell {
 	t.Helper()
 	s := clitest.WithInstanceStates(t)
 	op := clitest.SucceededTask("Publishing instance")
@@ -33,7 +33,7 @@ func TestImageOfAnInstanceIsAskedForAsTheFlagsSay(t *testing.T) {
 		"publish halt --compression none":            {`"compression_algorithm":""`, `"compression_algorithm":"none"`},
 	} {
 		t.Run(args, func(t *testing.T) {
-			s := publishing(t)
+			s := withPublishableInstance(t)
 			if out := s.MustRun(t, "", strings.Fields(args)...); out != "Instance published with fingerprint: abab\n" {
 				t.Errorf("it says %q", out)
 			}
@@ -50,7 +50,7 @@ func TestImageOfAnInstanceIsAskedForAsTheFlagsSay(t *testing.T) {
 func TestInstanceRunsAgainWhetherItsImageWasMadeOrNot(t *testing.T) {
 	for _, name := range []string{"run", "once"} {
 		for _, fails := range []bool{false, true} {
-			s := publishing(t)
+			s := withPublishableInstance(t)
 			if fails {
 				s.Refuse("POST /1.0/images", 507, "No space left for the image on this server", nil)
 			}
@@ -60,11 +60,11 @@ func TestInstanceRunsAgainWhetherItsImageWasMadeOrNot(t *testing.T) {
 			var changes []string
 			for _, r := range s.Requests() {
 				if !strings.HasPrefix(r.Line, "GET ") {
-					what, _, _ := strings.Cut(strings.TrimPrefix(string(r.Body), `{"action":`), ",")
+					src, _, _ := strings.Cut(strings.TrimPrefix(string(r.Body), `{"action":`), ",")
 					if strings.Contains(string(r.Body), `"ephemeral":true`) {
-						what = "ephemeral"
+						src = "ephemeral"
 					}
-					changes = append(changes, strings.TrimSuffix(strings.Fields(r.Line)[1], "/state")+" "+what)
+					changes = append(changes, strings.TrimSuffix(strings.Fields(r.Line)[1], "/state")+" "+src)
 				}
 			}
 			at := "/1.0/instances/" + name
@@ -90,7 +90,7 @@ func TestImageThatCannotBeMadeIsRefusedBeforeAnythingChanges(t *testing.T) {
 		"publish halt --expire someday": `Invalid expiration date "someday"`,
 	} {
 		t.Run(args, func(t *testing.T) {
-			s := publishing(t)
+			s := withPublishableInstance(t)
 			if s.Run("", strings.Fields(args)...) || !strings.HasPrefix(s.Stderr.String(), "Error: "+want+"\n") {
 				t.Errorf("exit code %d, stderr %q", s.ExitCode, &s.Stderr)
 			}

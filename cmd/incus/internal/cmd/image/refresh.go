@@ -36,7 +36,7 @@ func refreshImage(ctx context.Context, a *cli.App, c *client.Client, name string
 	if err != nil {
 		return err
 	}
-	ended, err := awaitImage(ctx, a, c, op, "Refreshing the image")
+	ended, err := waitOrCancel(ctx, a, c, op, "Refreshing the image")
 	if err != nil {
 		return err
 	}

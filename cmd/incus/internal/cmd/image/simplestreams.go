@@ -45,7 +45,7 @@ func lookupImageServer(a *cli.App, arg string) (*imageServer, string, error) {
 		return nil, "", err
 	}
 	s := &imageServer{name: remote}
-	for _, addr := range r.Rolling() {
+	for _, addr := range r.OrderedAddrs() {
 		source := api.ImageSource{Server: addr, Protocol: r.Protocol}
 		if cert != nil {
 			source.Certificate = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}))
@@ -69,19 +69,19 @@ func (s *imageServer) images(ctx context.Context) (images []*simplestreams.Image
 }
 
 func listImages(ctx context.Context, source api.ImageSource) ([]*simplestreams.Image, error) {
-	server, err := reachImages(source)
+	server, err := newStreamsClient(source)
 	if err != nil {
 		return nil, err
 	}
 	return server.Images(ctx)
 }
 
-func reachImages(source api.ImageSource) (*simplestreams.Server, error) {
-	way, err := simplestreams.NewClient(source.Certificate, simplestreams.Guard{})
+func newStreamsClient(source api.ImageSource) (*simplestreams.Server, error) {
+	httpClient, err := simplestreams.NewClient(source.Certificate, simplestreams.Guard{})
 	if err != nil {
 		return nil, err
 	}
-	return simplestreams.New(source.Server, way, client.UserAgent())
+	return simplestreams.New(source.Server, httpClient, client.UserAgent())
 }
 
 // export gets the files of an image from the first address that answers. It writes each of them to what create returns.
@@ -94,7 +94,7 @@ func (s *imageServer) export(ctx context.Context, i *simplestreams.Image, create
 		var err error
 		for _, source := range s.sources {
 			var server *simplestreams.Server
-			if server, err = reachImages(source); err != nil {
+			if server, err = newStreamsClient(source); err != nil {
 				return err
 			}
 			var out io.Writer
@@ -112,14 +112,14 @@ func (s *imageServer) export(ctx context.Context, i *simplestreams.Image, create
 	return nil
 }
 
-// shown returns an image of an image server as one of our servers would show it.
-func shown(i *simplestreams.Image) api.Image {
+// toAPIImage returns an image of an image server as one of our servers would show it.
+func toAPIImage(i *simplestreams.Image) api.Image {
 	out := api.Image{
 		ImagePut: api.ImagePut{Properties: i.Properties, Public: true, ExpiresAt: i.ExpiresAt}, Architecture: i.Architecture, Fingerprint: i.Fingerprint,
 		Size: i.Size(), Type: "container", CreatedAt: i.CreatedAt, UploadedAt: i.CreatedAt,
 	}
 	for _, name := range i.Aliases {
-		if i.Architecture == ownArchitecture() {
+		if i.Architecture == hostArchitecture() {
 			out.Aliases = append(out.Aliases, api.ImageAlias{Name: name})
 		}
 		out.Aliases = append(out.Aliases, api.ImageAlias{Name: name + "/" + i.Listed})
@@ -129,25 +129,25 @@ func shown(i *simplestreams.Image) api.Image {
 
 // find returns one image of the server as one of our servers would show it.
 func (s *imageServer) find(ctx context.Context, name string) (*api.Image, error) {
-	i, err := s.listed(ctx, name)
+	i, err := s.lookup(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	found := shown(i)
+	found := toAPIImage(i)
 	return &found, nil
 }
 
-// listed returns one image of the server. Without an architecture in its name, it is that of this machine.
-func (s *imageServer) listed(ctx context.Context, name string) (*simplestreams.Image, error) {
+// lookup returns one image of the server. Without an architecture in its name, it is that of this machine.
+func (s *imageServer) lookup(ctx context.Context, name string) (*simplestreams.Image, error) {
 	images, err := s.images(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return simplestreams.Find(images, name, api.RunnableArchitectures(ownArchitecture()))
+	return simplestreams.Find(images, name, api.RunnableArchitectures(hostArchitecture()))
 }
 
-// ownArchitecture returns the kernel's name for the architecture of this machine.
-func ownArchitecture() string {
+// hostArchitecture returns the kernel's name for the architecture of this machine.
+func hostArchitecture() string {
 	agent := client.UserAgent()
 	return strings.TrimSuffix(agent[strings.LastIndexByte(agent, ' ')+1:], ")")
 }
@@ -159,35 +159,35 @@ func (s *imageServer) list(ctx context.Context, filters []string) ([]api.Image, 
 		return nil, err
 	}
 	var words []string
-	wanted := map[string]*regexp.Regexp{}
+	patterns := map[string]*regexp.Regexp{}
 	for _, filter := range filters {
 		key, value, isPair := strings.Cut(filter, "=")
 		if !isPair {
 			words = append(words, filter)
 			continue
 		}
-		if wanted[strings.TrimPrefix(key, "properties.")], err = regexp.Compile("(?i)^(?:" + value + ")$"); err != nil {
+		if patterns[strings.TrimPrefix(key, "properties.")], err = regexp.Compile("(?i)^(?:" + value + ")$"); err != nil {
 			return nil, api.Errorf(api.BadRequest, "Invalid filter %q: %v", filter, err)
 		}
 	}
 	images := []api.Image{}
 	for _, one := range listed {
-		i, fits := shown(one), true
-		for key, value := range wanted {
+		i, matches := toAPIImage(one), true
+		for key, value := range patterns {
 			text := i.Properties[key]
 			switch key {
 			case "architecture":
-				fits = fits && (value.MatchString(i.Architecture) || value.MatchString(text))
+				matches = matches && (value.MatchString(i.Architecture) || value.MatchString(text))
 				continue
 			case "type":
 				text = i.Type
 			case "fingerprint":
 				text = i.Fingerprint
 			}
-			fits = fits && value.MatchString(text)
+			matches = matches && value.MatchString(text)
 		}
-		if fits && !slices.ContainsFunc(words, func(word string) bool {
-			return !hasWords(i, []string{word}) && !strings.Contains(i.Properties["architecture"], word)
+		if matches && !slices.ContainsFunc(words, func(word string) bool {
+			return !matchesWords(i, []string{word}) && !strings.Contains(i.Properties["architecture"], word)
 		}) {
 			images = append(images, i)
 		}
@@ -202,18 +202,18 @@ func (s *imageServer) aliases(ctx context.Context) ([]api.ImageAliasesEntry, err
 	if err != nil {
 		return nil, err
 	}
-	means, runnable := map[string]string{}, api.RunnableArchitectures(ownArchitecture())
+	targets, runnable := map[string]string{}, api.RunnableArchitectures(hostArchitecture())
 	for _, i := range listed {
 		for _, name := range i.Aliases {
-			means[name+"/"+i.Listed] = i.Fingerprint
+			targets[name+"/"+i.Listed] = i.Fingerprint
 			if best, err := simplestreams.Find(listed, name, runnable); err == nil {
-				means[name] = best.Fingerprint
+				targets[name] = best.Fingerprint
 			}
 		}
 	}
 	out := []api.ImageAliasesEntry{}
-	for _, name := range slices.Sorted(maps.Keys(means)) {
-		out = append(out, api.ImageAliasesEntry{ImageAliasesEntryPut: api.ImageAliasesEntryPut{Target: means[name]}, Name: name, Type: "container"})
+	for _, name := range slices.Sorted(maps.Keys(targets)) {
+		out = append(out, api.ImageAliasesEntry{ImageAliasesEntryPut: api.ImageAliasesEntryPut{Target: targets[name]}, Name: name, Type: "container"})
 	}
 	return out, nil
 }

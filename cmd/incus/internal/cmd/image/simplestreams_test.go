@@ -36,13 +36,13 @@ func withImageServer(t *testing.T) *clitest.Shell {
 
 // withImageFiles returns a shell that knows a server of these files as the remote tiny.
 func withImageFiles(t *testing.T, files map[string]string) *clitest.Shell {
-	s := imageAnswers(t)
+	s := withImage(t)
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, files[r.URL.Path]) }))
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.StartTLS()
 	t.Cleanup(server.Close)
 	s.Env["INCUS_CONF"] = t.TempDir()
-	_, err := conf.Change(conf.FindDirs(s.System.Getenv, ""), func(c *conf.Config) error {
+	_, err := conf.Update(conf.FindDirs(s.System.Getenv, ""), func(c *conf.Config) error {
 		c.Put("tiny", conf.Remote{Addrs: []string{server.URL}, Protocol: conf.ProtocolSimpleStreams, Public: true})
 		c.Put("registry", conf.Remote{Addrs: []string{server.URL}, Protocol: conf.ProtocolOCI, Public: true})
 		return c.SaveServerCert("tiny", server.Certificate())
@@ -145,7 +145,7 @@ func TestImageIsCopiedFromAnImageServer(t *testing.T) {
 }
 
 func TestImageIsCopiedToAnotherProject(t *testing.T) {
-	s := imageAnswers(t)
+	s := withImage(t)
 	sum := sha256.Sum256([]byte("metadataroot"))
 	image := tinyImage()
 	image.Fingerprint = hex.EncodeToString(sum[:])
@@ -168,7 +168,7 @@ func TestImageIsCopiedToAnotherProject(t *testing.T) {
 }
 
 func TestImagesAreRefreshed(t *testing.T) {
-	s := imageAnswers(t)
+	s := withImage(t)
 	for refreshed, want := range map[bool]string{true: "Image refreshed successfully!\n", false: "Image already up to date.\n"} {
 		s.ReplyAsync("POST /1.0/images/"+fingerprint+"/refresh", api.Operation{ID: "op", StatusCode: api.Success, Metadata: map[string]any{"refreshed": refreshed}})
 		if got := s.MustRun(t, "", "image", "refresh", "tiny"); got != want {

@@ -36,8 +36,8 @@ func connectImages(a *cli.App, arg string) (*client.Client, string, error) {
 	return a.Conn.Client, image, nil
 }
 
-// leadingImages is images for the remote that args may begin with. It returns the other arguments, too.
-func leadingImages(a *cli.App, args []string) (*client.Client, []string, error) {
+// connectImagesLeading is images for the remote that args may begin with. It returns the other arguments, too.
+func connectImagesLeading(a *cli.App, args []string) (*client.Client, []string, error) {
 	remote := ""
 	if len(args) > 0 && strings.HasSuffix(args[0], ":") {
 		remote, args = args[0], args[1:]
@@ -49,43 +49,43 @@ func leadingImages(a *cli.App, args []string) (*client.Client, []string, error) 
 // pullSources returns how another server gets an image from the remote of the client from, by each address of the remote. name is
 // what the user has called the image.
 func pullSources(ctx context.Context, a *cli.App, from *client.Client, remote, name string, image *api.Image) ([]api.ImagesPostSource, error) {
-	way := api.ImagesPostSource{Fingerprint: image.Fingerprint, Project: from.InProject()}
-	way.Protocol = conf.ProtocolIncus
+	source := api.ImagesPostSource{Fingerprint: image.Fingerprint, Project: from.InProject()}
+	source.Protocol = conf.ProtocolIncus
 	r, _ := a.Config().Remote(remote)
-	addresses := r.Rolling()
+	addresses := r.OrderedAddrs()
 	if r.Public {
 		cert, err := a.Config().ServerCert(remote)
 		if err != nil {
 			return nil, err
 		}
 		if cert != nil {
-			way.Certificate = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}))
+			source.Certificate = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}))
 		}
 	} else {
 		server, _, err := from.Server(ctx)
 		if err != nil {
 			return nil, err
 		}
-		addresses, way.Certificate = server.Environment.Addresses, server.Environment.Certificate
+		addresses, source.Certificate = server.Environment.Addresses, server.Environment.Certificate
 	}
 	if len(addresses) == 0 {
 		return nil, api.Errorf(api.NoAddress, "The source server isn't listening on the network").
 			WithHint("copy the image through this machine: incus image copy --mode relay")
 	}
 	if image.Public {
-		way.Fingerprint = name // so that the target finds newer builds
+		source.Fingerprint = name // so that the target finds newer builds
 	} else {
 		var err error
-		if way.Secret, err = from.ImageSecret(ctx, image.Fingerprint); err != nil {
+		if source.Secret, err = from.ImageSecret(ctx, image.Fingerprint); err != nil {
 			return nil, err
 		}
 	}
-	ways := make([]api.ImagesPostSource, len(addresses))
+	candidates := make([]api.ImagesPostSource, len(addresses))
 	for i, address := range addresses {
-		ways[i] = way
-		ways[i].Server = "https://" + strings.TrimPrefix(address, "https://")
+		candidates[i] = source
+		candidates[i].Server = "https://" + strings.TrimPrefix(address, "https://")
 	}
-	return ways, nil
+	return candidates, nil
 }
 
 // InstanceSources returns what an instance of the server c is made from, with one entry for each address at which the server may get
@@ -99,12 +99,12 @@ func InstanceSources(ctx context.Context, a *cli.App, c *client.Client, arg, ima
 		return nil, err
 	}
 	name = cmp.Or(name, "default")
-	here, _, err := a.ParseRemote(arg)
+	targetRemote, _, err := a.ParseRemote(arg)
 	if err != nil {
 		return nil, err
 	}
-	if remote != here {
-		return sourcesElsewhere(ctx, a, remote, name)
+	if remote != targetRemote {
+		return remoteInstanceSources(ctx, a, remote, name)
 	}
 	found, _, err := c.Image(ctx, name)
 	switch {
@@ -118,16 +118,16 @@ func InstanceSources(ctx context.Context, a *cli.App, c *client.Client, arg, ima
 	return []api.InstanceSource{{Type: "image", Fingerprint: found.Fingerprint}}, nil
 }
 
-// sourcesElsewhere is sources for an image of another remote. One that is not public is opened by a secret.
-func sourcesElsewhere(ctx context.Context, a *cli.App, remote, name string) ([]api.InstanceSource, error) {
+// remoteInstanceSources is sources for an image of another remote. One that is not public is opened by a secret.
+func remoteInstanceSources(ctx context.Context, a *cli.App, remote, name string) ([]api.InstanceSource, error) {
 	server, _, err := lookupImageServer(a, remote+":")
 	if err != nil {
 		return nil, err
 	}
-	var ways []api.ImagesPostSource
+	var candidates []api.ImagesPostSource
 	if server != nil {
 		for _, source := range server.sources {
-			ways = append(ways, api.ImagesPostSource{ImageSource: source})
+			candidates = append(candidates, api.ImagesPostSource{ImageSource: source})
 		}
 	} else {
 		from, _, err := connectImages(a, remote+":")
@@ -138,20 +138,20 @@ func sourcesElsewhere(ctx context.Context, a *cli.App, remote, name string) ([]a
 		if err != nil {
 			return nil, err
 		}
-		if ways, err = pullSources(ctx, a, from, remote, name, image); err != nil {
+		if candidates, err = pullSources(ctx, a, from, remote, name, image); err != nil {
 			return nil, err
 		}
 	}
-	sources := make([]api.InstanceSource, len(ways))
-	for i, way := range ways {
-		sources[i] = api.InstanceSource{Type: "image", Mode: "pull", Server: way.Server, Protocol: way.Protocol, Certificate: way.Certificate}
-		if way.Project != api.DefaultProject {
-			sources[i].Project = way.Project
+	sources := make([]api.InstanceSource, len(candidates))
+	for i, source := range candidates {
+		sources[i] = api.InstanceSource{Type: "image", Mode: "pull", Server: source.Server, Protocol: source.Protocol, Certificate: source.Certificate}
+		if source.Project != api.DefaultProject {
+			sources[i].Project = source.Project
 		}
-		if way.Secret == "" {
+		if source.Secret == "" {
 			sources[i].Alias = name
 		} else {
-			sources[i].Fingerprint, sources[i].Secret = way.Fingerprint, way.Secret
+			sources[i].Fingerprint, sources[i].Secret = source.Fingerprint, source.Secret
 		}
 	}
 	return sources, nil

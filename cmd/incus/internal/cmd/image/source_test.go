@@ -49,8 +49,8 @@ func TestInstanceIsMadeFromAnImageOfAnotherServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, _ := json.Marshal(post.Source)
-		if wanted, _ := json.Marshal(want); string(got) != string(wanted) {
-			t.Errorf("%s: the source is %s, want %s", image, got, wanted)
+		if patterns, _ := json.Marshal(want); string(got) != string(patterns) {
+			t.Errorf("%s: the source is %s, want %s", image, got, patterns)
 		}
 	}
 	unreached := clitest.SucceededTask("Creating instance")

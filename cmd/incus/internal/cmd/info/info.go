@@ -90,7 +90,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 
 func newServerInfo(s *api.Server) serverInfo {
 	info := serverInfo{
-		ServerPut:          api.ServerPut{Config: masked(s.Config)},
+		ServerPut:          api.ServerPut{Config: maskSecrets(s.Config)},
 		APIExtensionsCount: len(s.APIExtensions),
 		APIStatus:          s.APIStatus,
 		APIVersion:         s.APIVersion,
@@ -105,14 +105,14 @@ func newServerInfo(s *api.Server) serverInfo {
 	return info
 }
 
-// masked hides the values of keys that look like secrets by the last part of their name, because people copy this
+// maskSecrets hides the values of keys that look like secrets by the last part of their name, because people copy this
 // output into reports.
-func masked(config api.ConfigMap) api.ConfigMap {
+func maskSecrets(config api.ConfigMap) api.ConfigMap {
 	out := make(api.ConfigMap, len(config))
 	for key, value := range config {
 		last := key[strings.LastIndexByte(key, '.')+1:]
-		for _, ending := range []string{"key", "cert", "hmac", "password", "secret", "token"} {
-			if strings.HasSuffix(last, ending) && value != "" {
+		for _, suffix := range []string{"key", "cert", "hmac", "password", "secret", "token"} {
+			if strings.HasSuffix(last, suffix) && value != "" {
 				value = "SENSITIVE"
 			}
 		}

@@ -31,17 +31,17 @@ func (o outline) item(format string, args ...any) {
 	fmt.Fprintf(o.w, "%s- %s\n", strings.Repeat("  ", o.level), fmt.Sprintf(format, args...))
 }
 
-// numbered writes all objects of one kind. A single object is written under the name one. Several are written under
+// writeNumbered writes all objects of one kind. A single object is written under the name one. Several are written under
 // the name several, each with its number after the word each.
-func numbered[T any](o outline, one, several, each string, all []T, body func(outline, T)) {
+func writeNumbered[T any](o outline, one, several, each string, all []T, body func(outline, T)) {
 	switch len(all) {
 	case 0:
 	case 1:
 		o.section(one, func(o outline) { body(o, all[0]) })
 	default:
 		o.section(several, func(o outline) {
-			for i, thing := range all {
-				o.section(fmt.Sprintf("%s %d", each, i), func(o outline) { body(o, thing) })
+			for i, item := range all {
+				o.section(fmt.Sprintf("%s %d", each, i), func(o outline) { body(o, item) })
 			}
 		})
 	}

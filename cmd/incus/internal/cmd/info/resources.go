@@ -30,12 +30,12 @@ func printResources(w io.Writer, r *api.Resources) {
 		count int
 		write func()
 	}{
-		{len(r.GPU.Cards), func() { numbered(o, "GPU", "GPUs", "Card", r.GPU.Cards, writeDevice) }},
-		{len(r.Network.Cards), func() { numbered(o, "NIC", "NICs", "Card", r.Network.Cards, writeCard) }},
-		{len(r.Storage.Disks), func() { numbered(o, "Disk", "Disks", "Disk", r.Storage.Disks, writeDisk) }},
-		{len(r.USB.Devices), func() { numbered(o, "USB device", "USB devices", "Device", r.USB.Devices, writeDevice) }},
-		{len(r.PCI.Devices), func() { numbered(o, "PCI device", "PCI devices", "Device", r.PCI.Devices, writeDevice) }},
-		{len(r.Serial.Devices), func() { numbered(o, "Serial device", "Serial devices", "Device", r.Serial.Devices, writeDevice) }},
+		{len(r.GPU.Cards), func() { writeNumbered(o, "GPU", "GPUs", "Card", r.GPU.Cards, writeDevice) }},
+		{len(r.Network.Cards), func() { writeNumbered(o, "NIC", "NICs", "Card", r.Network.Cards, writeCard) }},
+		{len(r.Storage.Disks), func() { writeNumbered(o, "Disk", "Disks", "Disk", r.Storage.Disks, writeDisk) }},
+		{len(r.USB.Devices), func() { writeNumbered(o, "USB device", "USB devices", "Device", r.USB.Devices, writeDevice) }},
+		{len(r.PCI.Devices), func() { writeNumbered(o, "PCI device", "PCI devices", "Device", r.PCI.Devices, writeDevice) }},
+		{len(r.Serial.Devices), func() { writeNumbered(o, "Serial device", "Serial devices", "Device", r.Serial.Devices, writeDevice) }},
 	} {
 		if part.count > 0 {
 			gap()
@@ -127,33 +127,33 @@ func frequency(s api.ResourcesCPUSocket) string {
 
 func writeMemory(o outline, m api.ResourcesMemory) {
 	if m.HugepagesTotal > 0 {
-		o.section("Hugepages", func(o outline) { writeUse(o, m.HugepagesUsed, m.HugepagesTotal) })
+		o.section("Hugepages", func(o outline) { writeMemoryUsage(o, m.HugepagesUsed, m.HugepagesTotal) })
 	}
 	if len(m.Nodes) > 1 {
 		o.section("NUMA nodes", func(o outline) {
 			for _, n := range m.Nodes {
 				o.section(fmt.Sprintf("Node %d", n.NUMANode), func(o outline) {
 					if n.HugepagesTotal > 0 {
-						o.section("Hugepages", func(o outline) { writeUse(o, n.HugepagesUsed, n.HugepagesTotal) })
+						o.section("Hugepages", func(o outline) { writeMemoryUsage(o, n.HugepagesUsed, n.HugepagesTotal) })
 					}
-					writeUse(o, n.Used, n.Total)
+					writeMemoryUsage(o, n.Used, n.Total)
 				})
 			}
 		})
 	}
-	writeUse(o, m.Used, m.Total)
+	writeMemoryUsage(o, m.Used, m.Total)
 }
 
-// writeUse writes how much memory is used. used may be larger than total for a moment, because the kernel counts them
+// writeMemoryUsage writes how much memory is used. used may be larger than total for a moment, because the kernel counts them
 // at different times.
-func writeUse(o outline, used, total uint64) {
+func writeMemoryUsage(o outline, used, total uint64) {
 	o.line("Free", cli.FormatSize(total-min(used, total)))
 	o.line("Used", cli.FormatSize(used))
 	o.line("Total", cli.FormatSize(total))
 }
 
-// named returns a name with its ID, or only the one that is known.
-func named(name, id string) string {
+// nameWithID returns a name with its ID, or only the one that is known.
+func nameWithID(name, id string) string {
 	switch {
 	case name == "":
 		return id
@@ -165,8 +165,8 @@ func named(name, id string) string {
 
 func writeDevice(o outline, d api.ResourcesDevice) {
 	o.line("NUMA node", fmt.Sprint(d.NUMANode))
-	o.line("Vendor", named(d.Vendor, d.VendorID))
-	o.line("Product", named(d.Product, d.ProductID))
+	o.line("Vendor", nameWithID(d.Vendor, d.VendorID))
+	o.line("Product", nameWithID(d.Product, d.ProductID))
 	o.line("PCI address", d.PCIAddress)
 	o.line("Driver", d.Driver)
 }
@@ -176,7 +176,7 @@ func writeCard(o outline, c api.ResourcesNetworkCard) {
 	o.line("Vendor", c.VendorID)
 	o.line("Product", c.ProductID)
 	o.line("PCI address", c.PCIAddress)
-	o.line("Driver", named(c.Driver, c.DriverVersion))
+	o.line("Driver", nameWithID(c.Driver, c.DriverVersion))
 	if len(c.Ports) > 0 {
 		o.section("Ports", func(o outline) {
 			for _, p := range c.Ports {

@@ -15,8 +15,8 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// detachTime is how long the server may take to end a console that the user leaves.
-const detachTime = 2 * time.Second
+// detachTimeout is how long the server may take to end a console that the user leaves.
+const detachTimeout = 2 * time.Second
 
 // consoleType is the one type of consoles that containers have.
 const consoleType = "console"
@@ -52,8 +52,8 @@ func consoleCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// needsConsole refuses a console without a terminal. The first text is that of the protocol's client.
-func needsConsole(a *cli.App) error {
+// requireTerminal refuses a console without a terminal. The first text is that of the protocol's client.
+func requireTerminal(a *cli.App) error {
 	if a.StdinIsTerminal {
 		return nil
 	}
@@ -63,7 +63,7 @@ func needsConsole(a *cli.App) error {
 // attachConsole connects the terminal with the console of an instance, until the user leaves or the instance stops. With log,
 // it first shows what was on the console.
 func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name string, post api.InstanceConsolePost, log bool) error {
-	if err := needsConsole(a); err != nil {
+	if err := requireTerminal(a); err != nil {
 		return err
 	}
 	post.Width, post.Height = a.TerminalSize()
@@ -91,12 +91,12 @@ func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name strin
 		}
 	}
 	var once sync.Once
-	left := make(chan struct{})
-	leave := func() {
+	detached := make(chan struct{})
+	detach := func() {
 		once.Do(func() {
-			close(left)
+			close(detached)
 			go console.Detach()
-			time.AfterFunc(detachTime, cancel) // the server does not answer
+			time.AfterFunc(detachTimeout, cancel) // the server does not answer
 		})
 	}
 	go func() {
@@ -109,16 +109,16 @@ func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name strin
 					_ = console.Resize(ctx, width, height) // else the console has just ended
 				case unix.SIGTSTP, unix.SIGCONT:
 				default:
-					leave()
+					detach()
 				}
 			case <-ctx.Done():
 				return
 			}
 		}
 	}()
-	err = console.Run(ctx, &keys{from: a.Stdin, leave: leave}, a.Stdout)
+	err = console.Run(ctx, &escapeReader{r: a.Stdin, detach: detach}, a.Stdout)
 	select {
-	case <-left:
+	case <-detached:
 		return nil
 	default:
 	}
@@ -128,30 +128,30 @@ func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name strin
 	return err
 }
 
-// keys is what the user types. Ctrl-a and q leaves the console. Ctrl-a is sent when it is pressed twice.
-type keys struct {
-	from           io.Reader
-	leave          func()
-	commands, left bool // the last key was Ctrl-a; the user has left
+// escapeReader is what the user types. Ctrl-a and q leaves the console. Ctrl-a is sent when it is pressed twice.
+type escapeReader struct {
+	r                 io.Reader
+	detach            func()
+	escaped, detached bool // the last key was Ctrl-a; the user has left
 }
 
-func (k *keys) Read(b []byte) (int, error) {
+func (k *escapeReader) Read(b []byte) (int, error) {
 	for {
-		if k.left { // all keys before are sent
-			k.leave()
+		if k.detached { // all keys before are sent
+			k.detach()
 			return 0, io.EOF
 		}
-		n, err := k.from.Read(b)
+		n, err := k.r.Read(b)
 		typed := b[:0]
 		for _, key := range b[:n] {
-			if !k.commands && key == 1 {
-				k.commands = true
+			if !k.escaped && key == 1 {
+				k.escaped = true
 				continue
 			}
-			if k.left = k.commands && key == 'q'; k.left {
+			if k.detached = k.escaped && key == 'q'; k.detached {
 				break
 			}
-			k.commands = false
+			k.escaped = false
 			typed = append(typed, key)
 		}
 		if len(typed) > 0 || err != nil {

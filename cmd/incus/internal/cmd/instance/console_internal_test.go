@@ -7,9 +7,9 @@ import (
 
 func TestKeysForTheConsoleAreSentBeforeTheUserLeaves(t *testing.T) {
 	sent := ""
-	k := &keys{from: strings.NewReader("root\x01\x01q\x01x\x01qmore")}
-	left := "not left"
-	k.leave = func() { left = sent }
+	k := &escapeReader{r: strings.NewReader("root\x01\x01q\x01x\x01qmore")}
+	detached := "not left"
+	k.detach = func() { detached = sent }
 	buffer := make([]byte, 100)
 	for {
 		n, err := k.Read(buffer)
@@ -18,7 +18,7 @@ func TestKeysForTheConsoleAreSentBeforeTheUserLeaves(t *testing.T) {
 			break
 		}
 	}
-	if want := "root\x01qx"; sent != want || left != want {
-		t.Errorf("sent %q, and %q when the user left", sent, left)
+	if want := "root\x01qx"; sent != want || detached != want {
+		t.Errorf("sent %q, and %q when the user left", sent, detached)
 	}
 }

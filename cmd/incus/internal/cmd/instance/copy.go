@@ -14,8 +14,8 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// instanceCopyFlags say how a copy differs from its source.
-type instanceCopyFlags struct {
+// copyFlags say how a copy differs from its source.
+type copyFlags struct {
 	config, devices, profiles   []string
 	noProfiles, ephemeral       bool
 	target, project, pool, mode string
@@ -25,7 +25,7 @@ type instanceCopyFlags struct {
 }
 
 func copyCommand(a *cli.App) *cobra.Command {
-	var f instanceCopyFlags
+	var f copyFlags
 	cmd := &cobra.Command{
 		Use: "copy [<remote>:]<source> [[<remote>:]<destination>]", Aliases: []string{"cp"}, Short: "Copy an instance",
 		Long: "Copy an instance.\n\nThe copy is stopped. It has the files, the configuration and the devices of its source, and MAC addresses of its own.",
@@ -60,7 +60,7 @@ func copyCommand(a *cli.App) *cobra.Command {
 }
 
 // copyInstance copies the instance that source names. destination may have a remote, a name, both or nothing.
-func copyInstance(ctx context.Context, a *cli.App, source, destination string, f instanceCopyFlags) error {
+func copyInstance(ctx context.Context, a *cli.App, source, destination string, f copyFlags) error {
 	copied, err := copyName(a, source, destination, f)
 	if err != nil {
 		return err
@@ -87,7 +87,7 @@ func copyInstance(ctx context.Context, a *cli.App, source, destination string, f
 		return err
 	}
 	post := api.InstancesPost{InstancePut: instance.InstancePut, Name: copied, Type: instance.Type}
-	if err := changeCopy(ctx, to, &post.InstancePut, f); err != nil {
+	if err := applyCopyFlags(ctx, to, &post.InstancePut, f); err != nil {
 		return err
 	}
 	post.Source = api.InstanceSource{Type: "copy", Source: name, InstanceOnly: f.instanceOnly, AllowInconsistent: f.inconsistent, Refresh: f.refresh}
@@ -101,26 +101,26 @@ func copyInstance(ctx context.Context, a *cli.App, source, destination string, f
 	if _, err = a.Wait(ctx, to, op, "Transferring instance"); err != nil || !f.refresh {
 		return err
 	}
-	return redefine(ctx, a, to, copied, post.InstancePut)
+	return refreshConfig(ctx, a, to, copied, post.InstancePut)
 }
 
-// redefine gives a copy that was there before the present definition of its source. It keeps what is its own: its identity
+// refreshConfig gives a copy that was there before the present definition of its source. It keeps what is its own: its identity
 // and MAC addresses, and the storage pool that it is on.
-func redefine(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstancePut) error {
-	now, etag, err := c.Instance(ctx, name)
+func refreshConfig(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstancePut) error {
+	current, etag, err := c.Instance(ctx, name)
 	if err != nil {
 		return err
 	}
-	for key, value := range now.Config {
+	for key, value := range current.Config {
 		if strings.HasPrefix(key, "volatile.") {
 			put.Config[key] = value
 		}
 	}
-	if own := rootOf(now.ExpandedDevices); own != "" {
-		if root := rootOf(put.Devices); root != "" {
-			put.Devices[root]["pool"] = now.ExpandedDevices[own]["pool"]
-		} else if now.Devices[own] != nil {
-			put.Devices[own] = now.Devices[own]
+	if own := rootDiskName(current.ExpandedDevices); own != "" {
+		if root := rootDiskName(put.Devices); root != "" {
+			put.Devices[root]["pool"] = current.ExpandedDevices[own]["pool"]
+		} else if current.Devices[own] != nil {
+			put.Devices[own] = current.Devices[own]
 		}
 	}
 	op, err := c.UpdateInstance(ctx, name, put, etag)
@@ -130,8 +130,8 @@ func redefine(ctx context.Context, a *cli.App, c *client.Client, name string, pu
 	return err
 }
 
-// rootOf returns the name of the root disk, or "".
-func rootOf(devices map[string]api.ConfigMap) string {
+// rootDiskName returns the name of the root disk, or "".
+func rootDiskName(devices map[string]api.ConfigMap) string {
 	for name, device := range devices {
 		if device["type"] == "disk" && device["path"] == "/" {
 			return name
@@ -141,7 +141,7 @@ func rootOf(devices map[string]api.ConfigMap) string {
 }
 
 // copyName returns the name of the copy. It refuses what cannot be copied before anything is asked of a server.
-func copyName(a *cli.App, source, destination string, f instanceCopyFlags) (string, error) {
+func copyName(a *cli.App, source, destination string, f copyFlags) (string, error) {
 	from, name, err := a.ParseRemote(source)
 	if err != nil {
 		return "", err
@@ -174,8 +174,8 @@ func copyName(a *cli.App, source, destination string, f instanceCopyFlags) (stri
 	return copied, nil
 }
 
-// changeCopy makes the definition of the copy from that of the source. to is a client for the project of the copy.
-func changeCopy(ctx context.Context, to *client.Client, put *api.InstancePut, f instanceCopyFlags) error {
+// applyCopyFlags makes the definition of the copy from that of the source. to is a client for the project of the copy.
+func applyCopyFlags(ctx context.Context, to *client.Client, put *api.InstancePut, f copyFlags) error {
 	if put.Config == nil {
 		put.Config = api.ConfigMap{}
 	}
@@ -201,7 +201,7 @@ func changeCopy(ctx context.Context, to *client.Client, put *api.InstancePut, f 
 		return err
 	}
 	if f.pool != "" {
-		root := cmp.Or(rootOf(put.Devices), "root")
+		root := cmp.Or(rootDiskName(put.Devices), "root")
 		if put.Devices[root] == nil {
 			put.Devices[root] = api.ConfigMap{"type": "disk", "path": "/"}
 		}

@@ -10,8 +10,8 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// copying returns a fake daemon with the instance c1, which can be copied.
-func copying(t *testing.T) *clitest.Shell {
+// withCopySource returns a fake daemon with the instance c1, which can be copied.
+func withCopySource(t *testing.T) *clitest.Shell {
 	t.Helper()
 	s := clitest.WithCreatableInstance(t)
 	c1 := api.Instance{Name: "c1", Type: "container", InstancePut: api.InstancePut{
@@ -24,7 +24,7 @@ func copying(t *testing.T) *clitest.Shell {
 }
 
 func TestCopyIsAskedForAsTheFlagsSay(t *testing.T) {
-	for args, changes := range map[string][]string{
+	for args, wg := range map[string][]string{
 		"copy c1 c2":                     nil,
 		"cp c1 c2 -e":                    {`"ephemeral":false`, `"ephemeral":true`},
 		"copy c1 c2 --stateless -q":      nil,
@@ -39,13 +39,13 @@ func TestCopyIsAskedForAsTheFlagsSay(t *testing.T) {
 			`"source":"c1"`, `"source":"c1","instance_only":true,"allow_inconsistent":true`},
 	} {
 		t.Run(args, func(t *testing.T) {
-			s := copying(t)
+			s := withCopySource(t)
 			if out := s.MustRun(t, "", strings.Fields(args)...); out != "" {
 				t.Errorf("it says %q", out)
 			}
 			want := `{"architecture":"x86_64","config":{"user.a":"1","volatile.base_image":"00ff"},"devices":{},"ephemeral":false,"profiles":["default"],` +
 				`"stateful":false,"description":"","name":"c2","source":{"type":"copy","source":"c1"},"instance_type":"","type":"container","start":false}`
-			if diff := cmp.Diff(strings.NewReplacer(changes...).Replace(want), s.Body(t, "POST /1.0/instances")); diff != "" {
+			if diff := cmp.Diff(strings.NewReplacer(wg...).Replace(want), s.Body(t, "POST /1.0/instances")); diff != "" {
 				t.Errorf("-want +got of the request:\n%s", diff)
 			}
 		})
@@ -53,7 +53,7 @@ func TestCopyIsAskedForAsTheFlagsSay(t *testing.T) {
 }
 
 func TestCopyGoesToTheMemberAndProjectThatAreNamed(t *testing.T) {
-	s := copying(t)
+	s := withCopySource(t)
 	server := api.Server{}
 	server.Environment.ServerClustered = true
 	s.Reply("GET /1.0", server)
@@ -62,14 +62,14 @@ func TestCopyGoesToTheMemberAndProjectThatAreNamed(t *testing.T) {
 	if body := s.Body(t, "POST /1.0/instances?project=p2"); !strings.Contains(body, `"name":"c1","source":{"type":"copy","source":"c1","project":"default"}`) {
 		t.Errorf("it asks for %s", body)
 	}
-	s = copying(t)
+	s = withCopySource(t)
 	s.Reply("GET /1.0", server)
 	s.MustRun(t, "", "copy", "c1", "c2", "--target", "@blue")
 	s.WantRequests(t, "GET /1.0", "GET /1.0/instances/c1", "POST /1.0/instances?target=%40blue", "GET /1.0/operations/9e871762")
 }
 
 func TestCopyIsRefreshedAndKeepsWhatIsItsOwn(t *testing.T) {
-	s := copying(t)
+	s := withCopySource(t)
 	s.Reply("GET /1.0/instances/c2", api.Instance{Name: "c2", InstancePut: api.InstancePut{
 		Config:  api.ConfigMap{"user.b": "1", "volatile.uuid": "c2c2"},
 		Devices: map[string]api.ConfigMap{"root": {"type": "disk", "path": "/", "pool": "fast"}},
@@ -103,7 +103,7 @@ func TestCopyThatCannotBeMadeIsRefusedBeforeAnythingIsAsked(t *testing.T) {
 		"copy c1 c2 -d data,size=1":          "Cannot override config for device \"data\": Device not found in profile devices",
 	} {
 		t.Run(args, func(t *testing.T) {
-			s := copying(t)
+			s := withCopySource(t)
 			if s.Run("", strings.Fields(args)...) || !strings.HasPrefix(s.Stderr.String(), "Error: "+want+"\n") {
 				t.Errorf("exit code %d, stderr %q", s.ExitCode, &s.Stderr)
 			}

@@ -18,16 +18,16 @@ import (
 
 // createFlags describe a new instance.
 type createFlags struct {
-	config, devices, profiles []string
-	environmentFile           string
-	network, pool             string
-	kind, target, description string
-	console                   string
-	empty, ephemeral          bool
-	noProfiles, machine       bool
+	config, devices, profiles         []string
+	environmentFile                   string
+	network, pool                     string
+	instanceType, target, description string
+	console                           string
+	empty, ephemeral                  bool
+	noProfiles, vm                    bool
 }
 
-func (f *createFlags) add(a *cli.App, cmd *cobra.Command) {
+func (f *createFlags) register(a *cli.App, cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringArrayVarP(&f.config, "config", "c", nil, "Set a configuration key, as `KEY=VALUE`; may be repeated")
 	flags.StringArrayVarP(&f.devices, "device", "d", nil, "Set a key of a device, as `DEVICE,KEY=VALUE`; may be repeated")
@@ -36,12 +36,12 @@ func (f *createFlags) add(a *cli.App, cmd *cobra.Command) {
 	flags.StringVar(&f.environmentFile, "environment-file", "", "Read environment variables from `FILE`, one KEY=VALUE in each line")
 	flags.StringVarP(&f.network, "network", "n", "", "Connect it to the `NETWORK`")
 	flags.StringVarP(&f.pool, "storage", "s", "", "Put it on the storage `POOL`")
-	flags.StringVarP(&f.kind, "type", "t", "", "Give it what a `TYPE` of machine has, such as c2-m4 for two processors and 4 GiB of memory")
+	flags.StringVarP(&f.instanceType, "type", "t", "", "Give it what a `TYPE` of machine has, such as c2-m4 for two processors and 4 GiB of memory")
 	flags.StringVar(&f.target, "target", "", "Put it on the cluster `MEMBER`, or on one of @GROUP")
 	flags.StringVar(&f.description, "description", "", "Describe it as `TEXT`")
 	flags.BoolVar(&f.empty, "empty", false, "Give it an empty file system, with which it cannot start")
 	flags.BoolVarP(&f.ephemeral, "ephemeral", "e", false, "Delete it when it stops")
-	flags.BoolVar(&f.machine, "vm", false, "Make a virtual machine, which this server refuses")
+	flags.BoolVar(&f.vm, "vm", false, "Make a virtual machine, which this server refuses")
 	cli.MustCompleteFlag(cmd, "target", a.CompleteMembers(cli.AnyPosition))
 	for flag, collection := range map[string]string{"profile": "profiles", "network": "networks", "storage": "storage-pools"} {
 		cli.MustCompleteFlag(cmd, flag, a.Complete(cli.AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) { return c.Names(ctx, collection) }))
@@ -62,7 +62,7 @@ func launchCommand(a *cli.App) *cobra.Command {
 	return newInstanceCommand(a, "launch", "Create an instance and start it", "Launching", true)
 }
 
-func newInstanceCommand(a *cli.App, verb, short, doing string, start bool) *cobra.Command {
+func newInstanceCommand(a *cli.App, verb, short, progressVerb string, start bool) *cobra.Command {
 	var flags createFlags
 	cmd := &cobra.Command{
 		Use: verb + " ([<remote>:]<image> | --empty) [[<remote>:]<name>]", Short: short, Long: short + "." + createHelp,
@@ -84,24 +84,24 @@ func newInstanceCommand(a *cli.App, verb, short, doing string, start bool) *cobr
 			if err := cli.ArgsRange(0, 1)(cmd, args); err != nil {
 				return err
 			}
-			return newInstance(cmd.Context(), a, imageRef, append(args, "")[0], doing, start, flags)
+			return newInstance(cmd.Context(), a, imageRef, append(args, "")[0], progressVerb, start, flags)
 		},
 	}
-	flags.add(a, cmd)
+	flags.register(a, cmd)
 	if start {
-		consoleFlag(cmd, &flags.console)
+		addConsoleFlag(cmd, &flags.console)
 	}
 	return cmd
 }
 
 // newInstance makes an instance. imageRef is empty for one without files, and arg has the remote and the name, if any.
-func newInstance(ctx context.Context, a *cli.App, imageRef, arg, doing string, start bool, flags createFlags) error {
+func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb string, start bool, flags createFlags) error {
 	c, name, err := a.Connect(arg)
 	if err != nil {
 		return err
 	}
 	if flags.console != "" {
-		if err := needsConsole(a); err != nil {
+		if err := requireTerminal(a); err != nil {
 			return err
 		}
 	}
@@ -110,12 +110,12 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, doing string, s
 		return err
 	}
 	if name == "" {
-		a.Infof("%s the instance", doing)
+		a.Infof("%s the instance", progressVerb)
 	} else {
-		a.Infof("%s %s", doing, name)
+		a.Infof("%s %s", progressVerb, name)
 	}
-	post := api.InstancesPost{InstancePut: put, Name: name, Type: api.InstanceContainer, InstanceType: flags.kind, Start: start}
-	if flags.machine {
+	post := api.InstancesPost{InstancePut: put, Name: name, Type: api.InstanceContainer, InstanceType: flags.instanceType, Start: start}
+	if flags.vm {
 		post.Type = "virtual-machine"
 	}
 	if err := applyCreateFlags(ctx, a, c, &post.InstancePut, flags); err != nil {
@@ -126,7 +126,7 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, doing string, s
 		return err
 	}
 	var op *api.Operation
-	err = fromFirst(sources, func(source api.InstanceSource) (err error) {
+	err = trySources(sources, func(source api.InstanceSource) (err error) {
 		post.Source = source
 		if op, err = c.WithTarget(flags.target).CreateInstance(ctx, post); err == nil {
 			_, err = a.Wait(ctx, c, op, "Retrieving image")
@@ -140,14 +140,14 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, doing string, s
 		name = client.InstanceOf(op)
 		fmt.Fprintf(a.Stdout, "Instance name is: %s\n", name) // also with --quiet, because nobody knows it otherwise
 	}
-	if err := checkNetwork(ctx, a, c, name); err != nil || flags.console == "" {
+	if err := warnIfNoNetwork(ctx, a, c, name); err != nil || flags.console == "" {
 		return err
 	}
 	return attachConsole(ctx, a, c, name, api.InstanceConsolePost{Type: flags.console}, true)
 }
 
-// fromFirst calls use with one source after the other, until the server reaches one.
-func fromFirst(sources []api.InstanceSource, use func(api.InstanceSource) error) (err error) {
+// trySources calls use with one source after the other, until the server reaches one.
+func trySources(sources []api.InstanceSource, use func(api.InstanceSource) error) (err error) {
 	for _, source := range sources {
 		if err = use(source); !errors.Is(err, api.Unavailable) {
 			break
@@ -156,8 +156,8 @@ func fromFirst(sources []api.InstanceSource, use func(api.InstanceSource) error)
 	return err
 }
 
-// checkNetwork says that an instance has no network, because that is rarely wanted.
-func checkNetwork(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+// warnIfNoNetwork says that an instance has no network, because that is rarely wanted.
+func warnIfNoNetwork(ctx context.Context, a *cli.App, c *client.Client, name string) error {
 	instance, _, err := c.Instance(ctx, name)
 	if err != nil {
 		return err
@@ -240,7 +240,7 @@ func overrideDevices(ctx context.Context, c *client.Client, put *api.InstancePut
 		if put.Devices[name] == nil {
 			if inherited == nil {
 				var err error
-				if inherited, err = devicesOf(ctx, c, put.Profiles); err != nil {
+				if inherited, err = profileDevices(ctx, c, put.Profiles); err != nil {
 					return err
 				}
 			}
@@ -254,8 +254,8 @@ func overrideDevices(ctx context.Context, c *client.Client, put *api.InstancePut
 	return nil
 }
 
-// devicesOf returns the devices that an instance has from its profiles. Nil means the default profile.
-func devicesOf(ctx context.Context, c *client.Client, profiles []string) (map[string]api.ConfigMap, error) {
+// profileDevices returns the devices that an instance has from its profiles. Nil means the default profile.
+func profileDevices(ctx context.Context, c *client.Client, profiles []string) (map[string]api.ConfigMap, error) {
 	if profiles == nil {
 		profiles = []string{"default"}
 	}

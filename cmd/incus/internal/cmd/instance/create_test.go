@@ -13,10 +13,10 @@ import (
 )
 
 // newInstance returns the request for a new instance, in which some fields have these values.
-func newInstance(changes ...string) string {
+func newInstance(wg ...string) string {
 	body := `{"architecture":"","config":{},"devices":{},"ephemeral":false,"profiles":null,"stateful":false,"description":"","name":"c1",` +
 		`"source":{"type":"image","fingerprint":"fbc550ddf36b"},"instance_type":"","type":"container","start":false}`
-	return strings.NewReplacer(changes...).Replace(body)
+	return strings.NewReplacer(wg...).Replace(body)
 }
 
 func TestInstanceIsMadeAsTheFlagsSay(t *testing.T) {
@@ -27,7 +27,7 @@ func TestInstanceIsMadeAsTheFlagsSay(t *testing.T) {
 	none := []string{`"config":{}`, `"config":{}`}
 	for _, tt := range []struct {
 		args, stdin, stdout string
-		changes             []string
+		wg                  []string
 	}{
 		{"create bb c1", "", "Creating c1\n", none},
 		{"init bb c1 -q", "", "", none},
@@ -55,7 +55,7 @@ func TestInstanceIsMadeAsTheFlagsSay(t *testing.T) {
 			if diff := cmp.Diff(tt.stdout, s.MustRun(t, tt.stdin, strings.Fields(tt.args)...)); diff != "" {
 				t.Errorf("-want +got of the output:\n%s", diff)
 			}
-			if diff := cmp.Diff(newInstance(tt.changes...), s.Body(t, "POST /1.0/instances")); diff != "" {
+			if diff := cmp.Diff(newInstance(tt.wg...), s.Body(t, "POST /1.0/instances")); diff != "" {
 				t.Errorf("-want +got of the request:\n%s", diff)
 			}
 		})

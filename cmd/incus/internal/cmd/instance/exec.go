@@ -30,7 +30,7 @@ const (
 	modeNonInteractive = "non-interactive"
 )
 
-func (f *execFlags) add(cmd *cobra.Command) {
+func (f *execFlags) register(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.environment, "env", nil, "Set an environment variable, as `KEY=VALUE`; may be repeated")
 	flags.StringVar(&f.mode, "mode", modeAuto, "Give the command a terminal or not: `MODE` is auto, interactive or non-interactive")
@@ -81,7 +81,7 @@ func execCommand(a *cli.App) *cobra.Command {
 			return runExec(cmd.Context(), a, args[0], args[1:], flags)
 		},
 	}
-	flags.add(cmd)
+	flags.register(cmd)
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		return api.Errorf(api.BadRequest, "%v", err).WithHint("flags of the command that is to run come after --: incus exec INSTANCE -- ls -l")
 	})
@@ -101,7 +101,7 @@ func shellCommand(a *cli.App) *cobra.Command {
 			return runExec(cmd.Context(), a, args[0], []string{"su", "-l"}, flags)
 		},
 	}
-	flags.add(cmd)
+	flags.register(cmd)
 	return cmd
 }
 

@@ -1,5 +1,5 @@
 package instance
 
-var StateCondition = stateCondition
+var ParseCondition = parseCondition
 
 var WaitFor = waitFor

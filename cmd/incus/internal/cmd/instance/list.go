@@ -130,16 +130,16 @@ func rootName(devices map[string]api.ConfigMap) string {
 
 func rootDisk(devices map[string]api.ConfigMap) api.ConfigMap { return devices[rootName(devices)] }
 
-// pickInstance returns the columns that the user has chosen, and reports whether one of them needs the state. An entry
+// selectColumns returns the columns that the user has chosen, and reports whether one of them needs the state. An entry
 // with a dot is a configuration key, or a key of a device.
-func pickInstance(all []listing.Column[instance], text string) (picked []listing.Column[instance], needState bool, err error) {
+func selectColumns(all []listing.Column[instance], text string) (selected []listing.Column[instance], needState bool, err error) {
 	for entry := range strings.SplitSeq(text, ",") {
 		if strings.Contains(entry, ".") {
 			c, err := keyColumn(entry)
 			if err != nil {
 				return nil, false, err
 			}
-			picked = append(picked, c)
+			selected = append(selected, c)
 			continue
 		}
 		if entry == "" {
@@ -149,10 +149,10 @@ func pickInstance(all []listing.Column[instance], text string) (picked []listing
 		if err != nil {
 			return nil, false, err
 		}
-		picked = append(picked, columns...)
+		selected = append(selected, columns...)
 		needState = needState || strings.ContainsAny(entry, stateColumns)
 	}
-	return picked, needState, nil
+	return selected, needState, nil
 }
 
 // keyColumn reads a column of the form KEY[:HEADER[:WIDTH]], or devices:DEVICE.KEY[:HEADER[:WIDTH]].
@@ -195,8 +195,8 @@ type instanceFilter struct {
 	addresses map[string]netip.Prefix
 }
 
-// filterInstances reads the filters of a list: the beginning of a name, or a property with its value.
-func filterInstances(args []string) (instanceFilter, error) {
+// parseFilter reads the filters of a list: the beginning of a name, or a property with its value.
+func parseFilter(args []string) (instanceFilter, error) {
 	f := instanceFilter{addresses: map[string]netip.Prefix{}}
 	var clauses []string
 	for _, arg := range args {
@@ -272,8 +272,8 @@ func (f instanceFilter) matches(i instance) bool {
 }
 
 const (
-	usualColumns = "ns46tSL"
-	fastColumns  = "nsacPt"
+	defaultColumns = "ns46tSL"
+	fastColumns    = "nsacPt"
 )
 
 func listCommand(a *cli.App) *cobra.Command {
@@ -287,12 +287,12 @@ func listCommand(a *cli.App) *cobra.Command {
 			"Commas separate it from others. LOCATION is shown only in a cluster. With the format csv,raw sizes are in bytes.",
 		Example: "  incus list\n  incus list web state=running\n  incus list -c n,user.team:TEAM,devices:root.pool",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			isUsual := !cmd.Flags().Changed("columns")
+			isDefault := !cmd.Flags().Changed("columns")
 			if fast {
-				if !isUsual {
+				if !isDefault {
 					return api.Errorf(api.BadRequest, "Can't specify --fast with --columns").WithHint("--fast is short for -c %s", fastColumns)
 				}
-				flags.Columns, isUsual = fastColumns, false
+				flags.Columns, isDefault = fastColumns, false
 			}
 			flags := flags.WithProject(cmd)
 			if allRemotes && !cmd.Flags().Changed("columns") {
@@ -311,14 +311,14 @@ func listCommand(a *cli.App) *cobra.Command {
 			case hasRemote:
 				remotes, args = args[:1], args[1:]
 			}
-			filter, err := filterInstances(args)
+			filter, err := parseFilter(args)
 			if err != nil {
 				return err
 			}
-			return listInstances(cmd.Context(), a, remotes, filter, flags, isUsual)
+			return listInstances(cmd.Context(), a, remotes, filter, flags, isDefault)
 		},
 	}
-	flags.Register(cmd, usualColumns)
+	flags.Register(cmd, defaultColumns)
 	flags.RegisterAllProjects(cmd)
 	cmd.Flags().BoolVar(&fast, "fast", false, "Show only columns that take little time (-c "+fastColumns+")")
 	cmd.Flags().BoolVar(&allRemotes, "all-remotes", false, "List those of all remotes")
@@ -337,12 +337,12 @@ func privateRemotes(a *cli.App) []string {
 }
 
 // listInstances lists the instances of remotes. isUsual says that the user has chosen no columns.
-func listInstances(ctx context.Context, a *cli.App, remotes []string, filter instanceFilter, flags listing.Flags, isUsual bool) error {
+func listInstances(ctx context.Context, a *cli.App, remotes []string, filter instanceFilter, flags listing.Flags, isDefault bool) error {
 	format, err := table.Parse(flags.Format)
 	if err != nil {
 		return err
 	}
-	columns, needState, err := pickInstance(instanceColumns(a, format), flags.Columns)
+	columns, needState, err := selectColumns(instanceColumns(a, format), flags.Columns)
 	if err != nil {
 		return err
 	}
@@ -350,7 +350,7 @@ func listInstances(ctx context.Context, a *cli.App, remotes []string, filter ins
 	all, clustered := []instance{}, false
 	var failed []error
 	for _, remote := range remotes {
-		found, inCluster, err := instancesOf(ctx, a, remote, filter, full, flags)
+		found, inCluster, err := fetchInstances(ctx, a, remote, filter, full, flags)
 		if err != nil && len(remotes) > 1 {
 			failed = append(failed, fmt.Errorf("%s %w", remote, err))
 			continue
@@ -361,7 +361,7 @@ func listInstances(ctx context.Context, a *cli.App, remotes []string, filter ins
 		all, clustered = append(all, found...), clustered || inCluster
 	}
 	if !clustered && slices.ContainsFunc(columns, isLocation) {
-		if !isUsual {
+		if !isDefault {
 			return errors.New("Can't specify column L when not clustered")
 		}
 		columns = slices.DeleteFunc(columns, isLocation)
@@ -376,18 +376,18 @@ func listInstances(ctx context.Context, a *cli.App, remotes []string, filter ins
 
 func isLocation(c listing.Column[instance]) bool { return c.Key == 'L' }
 
-// instancesOf lists the instances of one remote, and reports whether its server is in a cluster.
-func instancesOf(ctx context.Context, a *cli.App, remote string, filter instanceFilter, full bool, flags listing.Flags) ([]instance, bool, error) {
+// fetchInstances lists the instances of one remote, and reports whether its server is in a cluster.
+func fetchInstances(ctx context.Context, a *cli.App, remote string, filter instanceFilter, full bool, flags listing.Flags) ([]instance, bool, error) {
 	c, _, err := a.Connect(remote)
 	if err != nil {
 		return nil, false, err
 	}
 	var clustered bool
 	var clusterErr error
-	var asking sync.WaitGroup // both at once, since each takes a moment while members do not answer
-	asking.Go(func() { clustered, clusterErr = isClustered(ctx, c, flags.Columns) })
+	var wg sync.WaitGroup // both at once, since each takes a moment while members do not answer
+	wg.Go(func() { clustered, clusterErr = isClustered(ctx, c, flags.Columns) })
 	found, err := c.InstanceList(ctx, filter.expression, full, flags.AllProjects)
-	asking.Wait()
+	wg.Wait()
 	if err := cmp.Or(clusterErr, err); err != nil {
 		return nil, false, err
 	}

@@ -40,7 +40,7 @@ var moveFlags = []string{
 	"allow-inconsistent", "config", "device", "instance-only", "mode", "no-profiles", "profile", "stateless", "storage", "target", "target-project",
 }
 
-const notYet = "For moves to another place, which are not possible yet"
+const moveFlagUsage = "For moves to another place, which are not possible yet"
 
 // moveCommand renames. It knows the flags that ask for another place, to say what to do instead.
 func moveCommand(a *cli.App) *cobra.Command {
@@ -76,11 +76,11 @@ func moveCommand(a *cli.App) *cobra.Command {
 	for _, name := range moveFlags {
 		switch name {
 		case "allow-inconsistent", "instance-only", "no-profiles", "stateless":
-			flags.Bool(name, false, notYet)
+			flags.Bool(name, false, moveFlagUsage)
 		case "config", "device", "profile", "storage":
-			flags.StringArrayP(name, name[:1], nil, notYet)
+			flags.StringArrayP(name, name[:1], nil, moveFlagUsage)
 		default:
-			flags.String(name, "", notYet)
+			flags.String(name, "", moveFlagUsage)
 		}
 	}
 	return cmd

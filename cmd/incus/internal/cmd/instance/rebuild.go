@@ -44,8 +44,8 @@ func runRebuild(ctx context.Context, a *cli.App, imageRef, arg string, force boo
 	if err != nil {
 		return err
 	}
-	runs := instanceops.IsActive(instance.StatusCode)
-	if runs && !force {
+	running := instanceops.IsActive(instance.StatusCode)
+	if running && !force {
 		return errors.New("Instance must be stopped to be rebuilt")
 	}
 	sources, err := image.InstanceSources(ctx, a, c, arg, imageRef, instance.Type)
@@ -53,19 +53,19 @@ func runRebuild(ctx context.Context, a *cli.App, imageRef, arg string, force boo
 		return err
 	}
 	timeout := -1
-	if runs {
+	if running {
 		if err := instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "stop", Timeout: &timeout, Force: true}); err != nil {
 			return err
 		}
 	}
-	err = fromFirst(sources, func(source api.InstanceSource) error {
+	err = trySources(sources, func(source api.InstanceSource) error {
 		op, err := c.RebuildInstance(ctx, name, source)
 		if err == nil {
 			_, err = a.Wait(ctx, c, op, "")
 		}
 		return err
 	})
-	if err != nil || !runs {
+	if err != nil || !running {
 		return err
 	}
 	return instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "start", Timeout: &timeout})

@@ -15,8 +15,8 @@ import (
 	"incusd/cmd/incus/internal/instanceops"
 )
 
-// A stateChange is a command that changes whether instances run.
-type stateChange struct {
+// A stateAction is a command that changes whether instances run.
+type stateAction struct {
 	verb, alias string
 	action      string // in the protocol
 	short       string
@@ -26,7 +26,7 @@ type stateChange struct {
 
 func stateCommands(a *cli.App) []*cobra.Command {
 	var commands []*cobra.Command
-	for _, s := range []stateChange{
+	for _, s := range []stateAction{
 		{"start", "", "start", "Start instances", false},
 		{"stop", "", "stop", "Stop instances", true},
 		{"restart", "", "restart", "Restart instances", true},
@@ -38,7 +38,7 @@ func stateCommands(a *cli.App) []*cobra.Command {
 	return commands
 }
 
-func stateCommand(a *cli.App, s stateChange) *cobra.Command {
+func stateCommand(a *cli.App, s stateAction) *cobra.Command {
 	var all, force, stateful, stateless bool
 	var console string
 	timeout := -1
@@ -49,15 +49,15 @@ func stateCommand(a *cli.App, s stateChange) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			put := api.InstanceStatePut{Action: s.action, Timeout: &timeout, Force: force, Stateful: stateful}
 			if console != "" {
-				return changeWithConsole(a, cmd, args, s, put, console, all)
+				return setStateWithConsole(a, cmd, args, s, put, console, all)
 			}
 			if all {
-				return changeAll(cmd.Context(), a, args, put)
+				return setStateAll(cmd.Context(), a, args, put)
 			}
 			if err := cli.ArgsRange(1, -1)(cmd, args); err != nil {
 				return err
 			}
-			return changeEach(cmd.Context(), a, args, s, put)
+			return setStateEach(cmd.Context(), a, args, s, put)
 		},
 	}
 	if s.alias != "" {
@@ -71,7 +71,7 @@ func stateCommand(a *cli.App, s stateChange) *cobra.Command {
 		cmd.Flags().BoolVar(&stateful, "stateful", false, "Keep its state; it is lost, because that is not possible yet")
 	}
 	if s.graceful || s.action == "start" {
-		consoleFlag(cmd, &console)
+		addConsoleFlag(cmd, &console)
 	}
 	if s.graceful {
 		cmd.Long = s.short + ".\n\nAn instance is asked to end, and has ten minutes for it. With --force it is killed at once."
@@ -81,8 +81,8 @@ func stateCommand(a *cli.App, s stateChange) *cobra.Command {
 	return cmd
 }
 
-// changeWithConsole changes one instance, and then shows its console.
-func changeWithConsole(a *cli.App, cmd *cobra.Command, args []string, s stateChange, put api.InstanceStatePut, kind string, all bool) error {
+// setStateWithConsole changes one instance, and then shows its console.
+func setStateWithConsole(a *cli.App, cmd *cobra.Command, args []string, s stateAction, put api.InstanceStatePut, kind string, all bool) error {
 	switch {
 	case all:
 		return api.Errorf(api.BadRequest, "--console can't be used with --all")
@@ -93,13 +93,13 @@ func changeWithConsole(a *cli.App, cmd *cobra.Command, args []string, s stateCha
 	}
 	c, name, err := a.ConnectInstance(args[0])
 	if err == nil {
-		err = needsConsole(a)
+		err = requireTerminal(a)
 	}
 	if err == nil && s.action == "stop" {
 		return stopOnConsole(cmd.Context(), a, c, name, put, kind)
 	}
 	if err == nil {
-		err = changeEach(cmd.Context(), a, args, s, put)
+		err = setStateEach(cmd.Context(), a, args, s, put)
 	}
 	if err != nil {
 		return err
@@ -114,21 +114,21 @@ func stopOnConsole(ctx context.Context, a *cli.App, c *client.Client, name strin
 	if err != nil {
 		return err
 	}
-	shown := attachConsole(ctx, a, c, name, api.InstanceConsolePost{Type: kind}, false)
+	consoleErr := attachConsole(ctx, a, c, name, api.InstanceConsolePost{Type: kind}, false)
 	if _, err := a.Wait(ctx, c, op, ""); err != nil {
-		return errors.Join(err, shown)
+		return errors.Join(err, consoleErr)
 	}
 	return nil
 }
 
-// consoleFlag adds --console to a command.
-func consoleFlag(cmd *cobra.Command, kind *string) {
+// addConsoleFlag adds --console to a command.
+func addConsoleFlag(cmd *cobra.Command, kind *string) {
 	cmd.Flags().StringVar(kind, "console", "", "Use its console then; the `TYPE` can be left out")
 	cmd.Flags().Lookup("console").NoOptDefVal = consoleType
 }
 
-// changeAll changes all instances of remotes.
-func changeAll(ctx context.Context, a *cli.App, remotes []string, put api.InstanceStatePut) error {
+// setStateAll changes all instances of remotes.
+func setStateAll(ctx context.Context, a *cli.App, remotes []string, put api.InstanceStatePut) error {
 	if len(remotes) == 0 {
 		remotes = []string{a.DefaultRemote() + ":"}
 	}
@@ -152,26 +152,26 @@ func changeAll(ctx context.Context, a *cli.App, remotes []string, put api.Instan
 	return errors.Join(errs...)
 }
 
-// changeEach changes the instances that args name, all at the same time.
-func changeEach(ctx context.Context, a *cli.App, args []string, s stateChange, put api.InstanceStatePut) error {
-	type one struct {
+// setStateEach changes the instances that args name, all at the same time.
+func setStateEach(ctx context.Context, a *cli.App, args []string, s stateAction, put api.InstanceStatePut) error {
+	type result struct {
 		client *client.Client
 		name   string
 		err    error
 	}
-	instances := make([]one, len(args))
+	instances := make([]result, len(args))
 	for i, arg := range args {
 		c, name, err := a.ConnectInstance(arg)
 		if err != nil {
 			return err
 		}
-		instances[i] = one{client: c, name: name}
+		instances[i] = result{client: c, name: name}
 	}
-	var changes sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range instances {
-		changes.Go(func() { instances[i].err = instanceops.SetState(ctx, a, instances[i].client, instances[i].name, put) })
+		wg.Go(func() { instances[i].err = instanceops.SetState(ctx, a, instances[i].client, instances[i].name, put) })
 	}
-	changes.Wait()
+	wg.Wait()
 	if len(instances) == 1 {
 		return instances[0].err
 	}
@@ -179,7 +179,7 @@ func changeEach(ctx context.Context, a *cli.App, args []string, s stateChange, p
 	for i, instance := range instances {
 		if instance.err != nil {
 			hasFailed = true
-			reportOne(a, args[i], instance.err)
+			printInstanceError(a, args[i], instance.err)
 		}
 	}
 	if !hasFailed {
@@ -189,8 +189,8 @@ func changeEach(ctx context.Context, a *cli.App, args []string, s stateChange, p
 	return fmt.Errorf("Some instances failed to %s", s.verb)
 }
 
-// reportOne prints why a command has failed for one of several instances.
-func reportOne(a *cli.App, name string, err error) {
+// printInstanceError prints why a command has failed for one of several instances.
+func printInstanceError(a *cli.App, name string, err error) {
 	text := "error: " + err.Error()
 	var e *api.Error
 	if errors.As(err, &e) && e.Hint != "" {

@@ -12,8 +12,8 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// fails lets changes of an instance's state fail. late says that the operation still runs when the client first looks.
-func fails(s *clitest.Shell, name, text string, late bool, reason api.Reason) {
+// failStateChange lets changes of an instance's state fail. late says that the operation still runs when the client first looks.
+func failStateChange(s *clitest.Shell, name, text string, late bool, reason api.Reason) {
 	op := clitest.SucceededTask("")
 	op.Metadata = map[string]any{"reason": reason}
 	op.ID, op.StatusCode, op.Err = "fails-"+name, api.Failure, text
@@ -68,14 +68,14 @@ func TestStateThatCannotBeChangedSaysWhy(t *testing.T) {
 	s := clitest.WithInstanceStates(t)
 	s.MustFail(t, "Error: Instance not found\n", "", "stop", "nope")
 	s.MustFail(t, clitest.Golden(t, "instance-stop-all-and-name.err"), "", "stop", "--all", "web1")
-	fails(s, "run", "The instance is already running", false, "")
+	failStateChange(s, "run", "The instance is already running", false, "")
 	s.MustFail(t, "Error: The instance is already running\n", "", "start", "run")
 	s.MustFail(t, "run: error: The instance is already running\n\nError: Some instances failed to start\n", "", "start", "halt", "run")
-	fails(s, "run", "The container is already running", true, "")
+	failStateChange(s, "run", "The container is already running", true, "")
 	s.MustFail(t, "Error: The container is already running\nTry `incus info --show-log run` for more info\n", "", "resume", "run")
-	fails(s, "run", "The container is already running", true, api.BadRequest) // nothing has happened that a log would tell
+	failStateChange(s, "run", "The container is already running", true, api.BadRequest) // nothing has happened that a log would tell
 	s.MustFail(t, "Error: The container is already running\n", "", "resume", "run")
-	fails(s, "run", "no", true, "")
+	failStateChange(s, "run", "no", true, "")
 	s.MustFail(t, "run: error: no\nrun: Try `incus info --show-log run` for more info\n\nError: Some instances failed to stop\n", "", "stop", "halt", "run")
 	s.Refuse("PUT /1.0/instances", 403, "Cluster member is evacuated", nil)
 	s.MustFail(t, "Error: local: Cluster member is evacuated\n", "", "start", "--all")
@@ -93,13 +93,13 @@ func TestInstancesAreDeleted(t *testing.T) {
 		t.Run(args, func(t *testing.T) {
 			s := clitest.WithInstanceStates(t)
 			s.MustRun(t, "", strings.Fields(args)...)
-			var changes []string
+			var wg []string
 			for _, line := range s.Lines() {
 				if !strings.HasPrefix(line, "GET ") {
-					changes = append(changes, line)
+					wg = append(wg, line)
 				}
 			}
-			if diff := cmp.Diff(want, changes); diff != "" {
+			if diff := cmp.Diff(want, wg); diff != "" {
 				t.Errorf("-want +got of the changes:\n%s", diff)
 			}
 		})

@@ -21,28 +21,28 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// leastRefresh is how often incus top may ask all members.
-const leastRefresh = 10
+// minRefreshSeconds is how often incus top may ask all members.
+const minRefreshSeconds = 10
 
-// An instanceLoad is what a running instance uses. Sizes are in bytes, and disk is -1 if the instance has no size of its own.
-type instanceLoad struct {
+// An instanceUsage is what a running instance uses. Sizes are in bytes, and disk is -1 if the instance has no size of its own.
+type instanceUsage struct {
 	project, name     string
 	cpu, memory, disk float64
-	runs              bool
+	running           bool
 }
 
-// sortings are the orders that a user of incus top can choose, with what comes first having more.
-var sortings = []struct {
+// sortOrders are the orders that a user of incus top can choose, with what comes first having more.
+var sortOrders = []struct {
 	name string
-	of   func(instanceLoad) float64
+	of   func(instanceUsage) float64
 }{
-	{"Alphabetical", func(instanceLoad) float64 { return 0 }},
-	{"CPU Usage", func(l instanceLoad) float64 { return l.cpu }},
-	{"Memory Usage", func(l instanceLoad) float64 { return l.memory }},
-	{"Disk Usage", func(l instanceLoad) float64 { return l.disk }},
+	{"Alphabetical", func(instanceUsage) float64 { return 0 }},
+	{"CPU Usage", func(l instanceUsage) float64 { return l.cpu }},
+	{"Memory Usage", func(l instanceUsage) float64 { return l.memory }},
+	{"Disk Usage", func(l instanceUsage) float64 { return l.disk }},
 }
 
-func loadColumns(format table.Format) []listing.Column[instanceLoad] {
+func usageColumns(format table.Format) []listing.Column[instanceUsage] {
 	size := func(bytes float64) string {
 		switch {
 		case bytes < 0:
@@ -52,29 +52,29 @@ func loadColumns(format table.Format) []listing.Column[instanceLoad] {
 		}
 		return cli.FormatSize(uint64(bytes))
 	}
-	return []listing.Column[instanceLoad]{
-		{Key: 'e', Title: "PROJECT", Cell: func(l instanceLoad) string { return l.project }},
-		{Key: 'n', Title: "INSTANCE NAME", Cell: func(l instanceLoad) string { return l.name }},
-		{Key: 'u', Title: "CPU TIME(s)", Cell: func(l instanceLoad) string { return strconv.FormatFloat(l.cpu, 'f', 2, 64) }},
-		{Key: 'm', Title: "MEMORY", Cell: func(l instanceLoad) string { return size(l.memory) }},
-		{Key: 'D', Title: "DISK", Cell: func(l instanceLoad) string { return size(l.disk) }},
+	return []listing.Column[instanceUsage]{
+		{Key: 'e', Title: "PROJECT", Cell: func(l instanceUsage) string { return l.project }},
+		{Key: 'n', Title: "INSTANCE NAME", Cell: func(l instanceUsage) string { return l.name }},
+		{Key: 'u', Title: "CPU TIME(s)", Cell: func(l instanceUsage) string { return strconv.FormatFloat(l.cpu, 'f', 2, 64) }},
+		{Key: 'm', Title: "MEMORY", Cell: func(l instanceUsage) string { return size(l.memory) }},
+		{Key: 'D', Title: "DISK", Cell: func(l instanceUsage) string { return size(l.disk) }},
 	}
 }
 
 func topCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
-	refresh := leastRefresh
+	refresh := minRefreshSeconds
 	cmd := &cobra.Command{
 		Use:   "top [<remote>:]",
 		Short: "Show what running instances use",
 		Long: "Show what running instances use, again and again until it is interrupted.\n\n" +
-			"If the output is not a terminal, it is shown once.\n\n" + listing.ColumnHelp(loadColumns(table.Format{})),
+			"If the output is not a terminal, it is shown once.\n\n" + listing.ColumnHelp(usageColumns(table.Format{})),
 		Args: cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if refresh < leastRefresh {
-				return api.Errorf(api.BadRequest, "Invalid refresh rate: %d", refresh).WithHint("it is %d seconds or more", leastRefresh)
+			if refresh < minRefreshSeconds {
+				return api.Errorf(api.BadRequest, "Invalid refresh rate: %d", refresh).WithHint("it is %d seconds or more", minRefreshSeconds)
 			}
-			list, err := listing.NewFunc(flags.WithProject(cmd), loadColumns)
+			list, err := listing.NewFunc(flags.WithProject(cmd), usageColumns)
 			if err != nil {
 				return err
 			}
@@ -87,12 +87,12 @@ func topCommand(a *cli.App) *cobra.Command {
 	}
 	flags.Register(cmd, "numD")
 	flags.RegisterAllProjects(cmd)
-	cmd.Flags().IntVar(&refresh, "refresh", leastRefresh, "Ask again after `SECONDS`")
+	cmd.Flags().IntVar(&refresh, "refresh", minRefreshSeconds, "Ask again after `SECONDS`")
 	return cmd
 }
 
 // runTop shows the loads until ctx ends, or once if nobody looks.
-func runTop(ctx context.Context, a *cli.App, c *client.Client, list *listing.Listing[instanceLoad], all bool, delay time.Duration) error {
+func runTop(ctx context.Context, a *cli.App, c *client.Client, list *listing.Listing[instanceUsage], all bool, delay time.Duration) error {
 	typed := make(chan string)
 	if a.StdoutIsTerminal && a.StdinIsTerminal {
 		go func() {
@@ -103,22 +103,22 @@ func runTop(ctx context.Context, a *cli.App, c *client.Client, list *listing.Lis
 	}
 	order := 0
 	for {
-		loads, err := fetchLoads(ctx, a, c, all)
+		usage, err := fetchUsage(ctx, a, c, all)
 		if err != nil {
 			return err
 		}
-		slices.SortFunc(loads, func(x, y instanceLoad) int {
-			by := sortings[order].of
+		slices.SortFunc(usage, func(x, y instanceUsage) int {
+			by := sortOrders[order].of
 			return cmp.Or(cmp.Compare(by(y), by(x)), cmp.Compare(x.project, y.project), cmp.Compare(x.name, y.name))
 		})
 		if a.StdoutIsTerminal {
 			fmt.Fprint(a.Stdout, "\x1b[H\x1b[2J")
 		}
-		if err := list.Print(a, loads); err != nil || !a.StdoutIsTerminal {
+		if err := list.Print(a, usage); err != nil || !a.StdoutIsTerminal {
 			return err
 		}
 		fmt.Fprintf(a.Stdout, "Press 'd' + ENTER to change delay\nPress 's' + ENTER to change sorting method\nPress CTRL-C to exit\n\nDelay: %s\nSorting Method: %s\n",
-			delay, sortings[order].name)
+			delay, sortOrders[order].name)
 		select {
 		case <-time.After(delay):
 		case <-ctx.Done():
@@ -126,12 +126,12 @@ func runTop(ctx context.Context, a *cli.App, c *client.Client, list *listing.Lis
 		case key := <-typed:
 			switch key {
 			case "s":
-				order = (order + 1) % len(sortings)
+				order = (order + 1) % len(sortOrders)
 			case "d":
 				fmt.Fprint(a.Stdout, "Enter new delay in seconds: ")
 				select {
 				case text := <-typed:
-					if n, err := strconv.Atoi(text); err == nil && n >= leastRefresh {
+					if n, err := strconv.Atoi(text); err == nil && n >= minRefreshSeconds {
 						delay = time.Duration(n) * time.Second
 					}
 				case <-ctx.Done():
@@ -142,17 +142,17 @@ func runTop(ctx context.Context, a *cli.App, c *client.Client, list *listing.Lis
 	}
 }
 
-// fetchLoads asks all members. Those that do not answer are named, and the others shown.
-func fetchLoads(ctx context.Context, a *cli.App, c *client.Client, all bool) ([]instanceLoad, error) {
+// fetchUsage asks all members. Those that do not answer are named, and the others shown.
+func fetchUsage(ctx context.Context, a *cli.App, c *client.Client, all bool) ([]instanceUsage, error) {
 	members, err := c.Members(ctx, "")
 	if errors.Is(err, api.NotClustered) || err == nil && len(members) == 0 {
 		text, err := c.Metrics(ctx, all)
-		return parseLoads(string(text)), err
+		return parseUsage(string(text)), err
 	}
 	if err != nil {
 		return nil, err
 	}
-	var loads []instanceLoad
+	var usage []instanceUsage
 	var failed error
 	for _, m := range members {
 		text, err := c.WithTarget(m.ServerName).Metrics(ctx, all)
@@ -161,29 +161,29 @@ func fetchLoads(ctx context.Context, a *cli.App, c *client.Client, all bool) ([]
 			fmt.Fprintf(a.Stderr, "%s does not answer: %v\n", m.ServerName, err)
 			continue
 		}
-		loads = append(loads, parseLoads(string(text))...)
+		usage = append(usage, parseUsage(string(text))...)
 	}
-	if len(loads) > 0 {
-		return loads, nil
+	if len(usage) > 0 {
+		return usage, nil
 	}
 	return nil, failed
 }
 
 var (
-	sample = regexp.MustCompile(`^incus_(\w+)\{(.*)\} (\S+)$`)
-	label  = regexp.MustCompile(`(\w+)=("(?:[^"\\]|\\.)*")`)
+	samplePattern = regexp.MustCompile(`^incus_(\w+)\{(.*)\} (\S+)$`)
+	labelPattern  = regexp.MustCompile(`(\w+)=("(?:[^"\\]|\\.)*")`)
 )
 
-// parseLoads finds the running instances in metrics. Each has its memory there.
-func parseLoads(text string) []instanceLoad {
-	found := map[[2]string]*instanceLoad{}
+// parseUsage finds the running instances in metrics. Each has its memory there.
+func parseUsage(text string) []instanceUsage {
+	found := map[[2]string]*instanceUsage{}
 	for line := range strings.Lines(text) {
-		parts := sample.FindStringSubmatch(strings.TrimSpace(line))
+		parts := samplePattern.FindStringSubmatch(strings.TrimSpace(line))
 		if parts == nil {
 			continue
 		}
 		labels := map[string]string{}
-		for _, l := range label.FindAllStringSubmatch(parts[2], -1) {
+		for _, l := range labelPattern.FindAllStringSubmatch(parts[2], -1) {
 			labels[l[1]], _ = strconv.Unquote(l[2])
 		}
 		value, err := strconv.ParseFloat(parts[3], 64)
@@ -192,7 +192,7 @@ func parseLoads(text string) []instanceLoad {
 		}
 		key := [2]string{labels["project"], labels["name"]}
 		if found[key] == nil {
-			found[key] = &instanceLoad{project: key[0], name: key[1], disk: -1}
+			found[key] = &instanceUsage{project: key[0], name: key[1], disk: -1}
 		}
 		l := found[key]
 		isRoot := labels["mountpoint"] == "/"
@@ -200,7 +200,7 @@ func parseLoads(text string) []instanceLoad {
 		case parts[1] == "cpu_seconds_total" && labels["mode"] != "idle":
 			l.cpu += value
 		case parts[1] == "memory_MemTotal_bytes":
-			l.runs, l.memory = true, l.memory+value
+			l.running, l.memory = true, l.memory+value
 		case parts[1] == "memory_MemAvailable_bytes":
 			l.memory -= value
 		case parts[1] == "filesystem_size_bytes" && isRoot:
@@ -209,11 +209,11 @@ func parseLoads(text string) []instanceLoad {
 			l.disk -= value
 		}
 	}
-	var loads []instanceLoad
+	var usage []instanceUsage
 	for _, l := range found {
-		if l.runs {
-			loads = append(loads, *l)
+		if l.running {
+			usage = append(usage, *l)
 		}
 	}
-	return loads
+	return usage
 }

@@ -7,7 +7,7 @@ import (
 )
 
 func TestLoadsAreReadFromMetrics(t *testing.T) {
-	got := parseLoads(`# HELP incus_x text
+	got := parseUsage(`# HELP incus_x text
 incus_uptime_seconds 5
 incus_cpu_seconds_total{cpu="0",mode="system",name="c1",project="default",type="container"} 3
 incus_cpu_seconds_total{cpu="0",mode="user",name="c1",project="default",type="container"} 5
@@ -21,10 +21,10 @@ incus_memory_MemTotal_bytes{name="c2",project="web",type="container"} 10
 incus_procs_total{name="gone",project="web",type="container"} 10
 # EOF
 `)
-	slices.SortFunc(got, func(a, b instanceLoad) int { return cmp.Compare(a.name, b.name) })
-	want := []instanceLoad{
-		{project: "default", name: "c1", cpu: 8, memory: 1e9, disk: 20, runs: true},
-		{project: "web", name: "c2", memory: 10, disk: -1, runs: true},
+	slices.SortFunc(got, func(a, b instanceUsage) int { return cmp.Compare(a.name, b.name) })
+	want := []instanceUsage{
+		{project: "default", name: "c1", cpu: 8, memory: 1e9, disk: 20, running: true},
+		{project: "web", name: "c2", memory: 10, disk: -1, running: true},
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %+v", got)

@@ -24,7 +24,7 @@ func waitCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteInstances(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			isMet, err := stateCondition(args[1])
+			isMet, err := parseCondition(args[1])
 			switch {
 			case err != nil:
 				return err
@@ -33,9 +33,9 @@ func waitCommand(a *cli.App) *cobra.Command {
 			}
 			ctx := cmd.Context()
 			if timeout > 0 {
-				tooLong := api.Errorf(api.Timeout, "Timeout for instance %s for condition: %s", args[0], args[1]).WithHint("see how it is: incus info %s", args[0])
+				timeoutErr := api.Errorf(api.Timeout, "Timeout for instance %s for condition: %s", args[0], args[1]).WithHint("see how it is: incus info %s", args[0])
 				var cancel context.CancelFunc
-				ctx, cancel = context.WithTimeoutCause(ctx, time.Duration(timeout)*time.Second, tooLong)
+				ctx, cancel = context.WithTimeoutCause(ctx, time.Duration(timeout)*time.Second, timeoutErr)
 				defer cancel()
 			}
 			return waitFor(ctx, a, args[0], time.Duration(interval)*time.Second, isMet)
@@ -73,8 +73,8 @@ func waitFor(ctx context.Context, a *cli.App, arg string, interval time.Duration
 // instanceStatuses are those that an instance can have.
 var instanceStatuses = []api.StatusCode{api.Running, api.Stopped, api.Frozen, api.ErrorStatus, api.Ready, api.Starting, api.Stopping, api.Freezing, api.Thawed}
 
-// stateCondition returns the function that looks whether a state meets the condition in text.
-func stateCondition(text string) (func(*api.InstanceState) bool, error) {
+// parseCondition returns the function that looks whether a state meets the condition in text.
+func parseCondition(text string) (func(*api.InstanceState) bool, error) {
 	if status, ok := strings.CutPrefix(text, "status="); ok {
 		if !slices.ContainsFunc(instanceStatuses, func(s api.StatusCode) bool { return strings.EqualFold(s.String(), status) }) {
 			return nil, api.Errorf(api.BadRequest, "Instances never have the status %q", status).WithHint("use one of %s", strings.Join(cli.NamesOf(instanceStatuses, api.StatusCode.String), ", "))

@@ -12,8 +12,8 @@ import (
 	"incusd/cmd/incus/internal/cmd/instance"
 )
 
-// states lets the daemon tell another state of web1 at each question. The last one stays.
-func states(s *clitest.Shell, all ...*api.InstanceState) {
+// replyStates lets the daemon tell another state of web1 at each question. The last one stays.
+func replyStates(s *clitest.Shell, all ...*api.InstanceState) {
 	s.Handle("GET /1.0/instances/web1", func(w http.ResponseWriter, _ *http.Request) {
 		clienttest.Sync(w, api.InstanceFull{Instance: api.Instance{Name: "web1"}, State: all[0]})
 		all = all[min(1, len(all)-1):]
@@ -33,9 +33,9 @@ func TestWaitEndsWhenTheInstanceIsAsWanted(t *testing.T) {
 	} {
 		t.Run(condition, func(t *testing.T) {
 			s := clitest.NewShell(t)
-			states(s, seen...)
+			replyStates(s, seen...)
 			a := cli.New(s.System)
-			isMet, err := instance.StateCondition(condition)
+			isMet, err := instance.ParseCondition(condition)
 			if err == nil {
 				err = instance.WaitFor(t.Context(), a, "web1", time.Millisecond, isMet)
 			}
@@ -58,6 +58,6 @@ func TestWaitThatCannotEndIsRefused(t *testing.T) {
 	s.WantRequests(t)
 	s.Refuse("GET /1.0/instances/nope", 404, "Instance not found", nil)
 	s.MustFail(t, "Error: Instance not found\n", "", "wait", "nope", "ip")
-	states(s, &api.InstanceState{Status: "Stopped"})
+	replyStates(s, &api.InstanceState{Status: "Stopped"})
 	s.MustFail(t, "Error: Timeout for instance web1 for condition: ip\nHint: see how it is: incus info web1\n", "", "wait", "web1", "ip", "--timeout", "1")
 }

@@ -101,19 +101,19 @@ func eventPrinter(a *cli.App, format, level string) (func(api.Event) error, erro
 			return err
 		}, nil
 	case "pretty":
-		lowest := slices.Index(logLevels, level)
-		if lowest < 0 && level != "" {
+		minLevel := slices.Index(logLevels, level)
+		if minLevel < 0 && level != "" {
 			return nil, fmt.Errorf("not a valid log level: %q; use one of %s", level, strings.Join(logLevels, ", "))
 		}
-		return func(e api.Event) error { return printLine(a, e, lowest) }, nil
+		return func(e api.Event) error { return printPretty(a, e, minLevel) }, nil
 	}
 	return nil, fmt.Errorf("Invalid format: %s", format)
 }
 
-// printLine prints an event as a log line, unless its level is below lowest.
-func printLine(a *cli.App, e api.Event, lowest int) error {
-	line, err := logLine(e)
-	if err != nil || slices.Index(logLevels, line.Level) < lowest {
+// printPretty prints an event as a log line, unless its level is below lowest.
+func printPretty(a *cli.App, e api.Event, minLevel int) error {
+	line, err := toLogEntry(e)
+	if err != nil || slices.Index(logLevels, line.Level) < minLevel {
 		return err
 	}
 	var b strings.Builder
@@ -129,8 +129,8 @@ func printLine(a *cli.App, e api.Event, lowest int) error {
 	return nil
 }
 
-// logLine turns an event of any type into a log line.
-func logLine(e api.Event) (api.EventLogInfo, error) {
+// toLogEntry turns an event of any type into a log line.
+func toLogEntry(e api.Event) (api.EventLogInfo, error) {
 	line := api.EventLogInfo{Level: "info"}
 	switch e.Type {
 	case api.EventOperation:

@@ -23,18 +23,18 @@ func allocationColumns() []listing.Column[api.NetworkAllocation] {
 
 func allocationsCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
-	var everywhere bool
+	var allProjects bool
 	cmd := &cobra.Command{
 		Use: "list-allocations [<remote>:]", Short: "List the addresses of all networks, and those that they have given",
 		Long:    "List the addresses of all networks, and those that they have given.\n\n" + listing.ColumnHelp(allocationColumns()),
 		Example: "  incus network list-allocations\n  incus network list-allocations --all-projects -c ua -f csv",
 		Args:    cli.ArgsRange(0, 1),
 		RunE: listing.RunAll(a, &flags, allocationColumns(), func(ctx context.Context, c *client.Client) ([]api.NetworkAllocation, error) {
-			return c.NetworkAllocations(ctx, everywhere)
+			return c.NetworkAllocations(ctx, allProjects)
 		}),
 	}
 	flags.Register(cmd, "uatnm")
-	cmd.Flags().BoolVar(&everywhere, "all-projects", false, "List those of all projects")
+	cmd.Flags().BoolVar(&allProjects, "all-projects", false, "List those of all projects")
 	cmd.Flags().StringVarP(&a.Project, "project", "p", a.Getenv("INCUS_PROJECT"), "List those of the project called `NAME`")
 	return cmd
 }

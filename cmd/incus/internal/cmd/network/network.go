@@ -139,13 +139,13 @@ func infoCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			trouble := network.Message != "" || network.Managed && network.Status != api.EntityCreated
+			degraded := network.Message != "" || network.Managed && network.Status != api.EntityCreated
 			state, err := c.NetworkState(ctx, name)
-			if err != nil && !trouble {
+			if err != nil && !degraded {
 				return err
 			}
 			fmt.Fprintf(a.Stdout, "Name: %s\n", name)
-			if trouble {
+			if degraded {
 				fmt.Fprintf(a.Stdout, "Status: %s\n", network.Status)
 			}
 			if network.Message != "" {

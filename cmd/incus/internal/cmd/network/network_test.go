@@ -18,13 +18,13 @@ func bridge() api.Network {
 	}
 }
 
-func bridgeAnswers(t *testing.T) *clitest.Shell {
+func withBridge(t *testing.T) *clitest.Shell {
 	return clitest.WithResource(t, "/1.0/networks/br0", bridge())
 }
 
 func TestNetworkIsCreatedChangedAndDeleted(t *testing.T) {
 	const one, all = "/1.0/networks/br0", "/1.0/networks"
-	clitest.RunSteps(t, bridgeAnswers, []clitest.Step{
+	clitest.RunSteps(t, withBridge, []clitest.Step{
 		{Args: "network create br0 ipv4.address=10.1.2.1/24", Stdout: "Network br0 created\n",
 			Request: "POST " + all, Body: `{"config":{"ipv4.address":"10.1.2.1/24"},"description":"","name":"br0","type":""}`},
 		{Args: "network create br0 -t physical parent=eth1 --target node2", Stdout: "Network br0 pending on member node2\n",
@@ -62,7 +62,7 @@ func TestNetworkListTable(t *testing.T) {
 }
 
 func TestNetworkInfo(t *testing.T) {
-	s := bridgeAnswers(t)
+	s := withBridge(t)
 	s.Reply("GET /1.0/networks/br0/state", api.NetworkState{
 		Hwaddr: "10:66:6a:00:00:01", MTU: 1500, State: "up", Type: "broadcast",
 		Addresses: []api.NetworkStateAddress{{Family: "inet", Address: "10.1.2.1", Netmask: "24", Scope: "global"}},
@@ -114,11 +114,11 @@ func TestWhyANetworkFailedIsShownWhereItHasNoInterface(t *testing.T) {
 	if got := s.MustRun(t, "", "network", "info", "br0"); !strings.HasPrefix(got, "Name: br0\nStatus: Errored\nMessage: node2: no such interface: eth9\nMAC address: \n") {
 		t.Errorf("got %q", got)
 	}
-	bridgeAnswers(t).MustFail(t, "Error: not found\n", "", "network", "info", "br0")
+	withBridge(t).MustFail(t, "Error: not found\n", "", "network", "info", "br0")
 }
 
 func TestNetworkLeases(t *testing.T) {
-	s := bridgeAnswers(t)
+	s := withBridge(t)
 	s.Reply("GET /1.0/networks/br0/leases", []api.NetworkLease{
 		{Hostname: "c10", Hwaddr: "10:66:6a:00:00:0a", Address: "10.1.2.10", Type: "dynamic", Location: "node1"},
 		{Hostname: "c2", Hwaddr: "10:66:6a:00:00:02", Address: "10.1.2.2", Type: "static", Location: "node2"},

@@ -48,7 +48,7 @@ func listCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			if !cmd.Flags().Changed("columns") {
-				if flags.Columns, err = operationDefault(cmd.Context(), c, flags.Columns); err != nil {
+				if flags.Columns, err = defaultColumns(cmd.Context(), c, flags.Columns); err != nil {
 					return err
 				}
 			}
@@ -68,8 +68,8 @@ func listCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// operationDefault adds the location to the columns if the server is clustered.
-func operationDefault(ctx context.Context, c *client.Client, columns string) (string, error) {
+// defaultColumns adds the location to the columns if the server is clustered.
+func defaultColumns(ctx context.Context, c *client.Client, columns string) (string, error) {
 	server, _, err := c.Server(ctx)
 	if err != nil {
 		return "", err

@@ -15,8 +15,8 @@ import (
 
 // These commands change which profiles an instance uses.
 
-// profilesOf changes the profiles of the instance "[remote:]instance", and returns its name.
-func profilesOf(ctx context.Context, a *cli.App, arg string, change func(profiles []string, name string) ([]string, error)) (string, error) {
+// updateProfiles changes the profiles of the instance "[remote:]instance", and returns its name.
+func updateProfiles(ctx context.Context, a *cli.App, arg string, change func(profiles []string, name string) ([]string, error)) (string, error) {
 	c, name, err := a.ConnectInstance(arg)
 	if err != nil {
 		return "", err
@@ -33,7 +33,7 @@ func addCommand(a *cli.App) *cobra.Command {
 		Long:    "Add a profile to an instance.\n\nWhere profiles have the same key or device, the last one counts.",
 		Example: "  incus profile add web1 large", Args: cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(cli.InstanceNames, cli.ProfileNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			name, err := profilesOf(cmd.Context(), a, args[0], func(profiles []string, _ string) ([]string, error) { return append(profiles, args[1]), nil })
+			name, err := updateProfiles(cmd.Context(), a, args[0], func(profiles []string, _ string) ([]string, error) { return append(profiles, args[1]), nil })
 			if err == nil {
 				a.Infof("Profile %s added to %s", args[1], name)
 			}
@@ -48,7 +48,7 @@ func removeCommand(a *cli.App) *cobra.Command {
 		Long:    "Remove a profile from an instance.\n\nThe profile itself stays: it is deleted with \"incus profile delete\".",
 		Example: "  incus profile remove web1 large", Args: cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(cli.InstanceNames, cli.ProfileNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			name, err := profilesOf(cmd.Context(), a, args[0], func(profiles []string, name string) ([]string, error) {
+			name, err := updateProfiles(cmd.Context(), a, args[0], func(profiles []string, name string) ([]string, error) {
 				if !slices.Contains(profiles, args[1]) {
 					return nil, fmt.Errorf("Profile %s isn't currently applied to %s", args[1], name)
 				}
@@ -74,7 +74,7 @@ func assignCommand(a *cli.App) *cobra.Command {
 			}
 			// Commas separate profiles, too: default,large
 			profiles := strings.FieldsFunc(strings.Join(args[1:], ","), func(r rune) bool { return r == ',' })
-			name, err := profilesOf(cmd.Context(), a, args[0], func([]string, string) ([]string, error) { return profiles, nil })
+			name, err := updateProfiles(cmd.Context(), a, args[0], func([]string, string) ([]string, error) { return profiles, nil })
 			switch {
 			case err != nil:
 				return err

@@ -10,13 +10,13 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-func profileAnswers(t *testing.T) *clitest.Shell {
+func withProfile(t *testing.T) *clitest.Shell {
 	return clitest.WithResource(t, "/1.0/profiles/web", clitest.WebProfile())
 }
 
 func TestProfileIsCreatedChangedAndDeleted(t *testing.T) {
 	const one, all = "/1.0/profiles/web", "/1.0/profiles"
-	clitest.RunSteps(t, profileAnswers, []clitest.Step{
+	clitest.RunSteps(t, withProfile, []clitest.Step{
 		{Args: "profile create web --description shop", Stdout: "Profile web created\n", Request: "POST " + all, Body: `{"config":{},"description":"shop","devices":null,"name":"web"}`},
 		{Args: "profile create web --project shop", Stdin: "config: {user.n: 5}\ndevices: {eth0: {type: nic}}", Stdout: "Profile web created\n",
 			Request: "POST " + all + "?project=shop", Body: `{"config":{"user.n":"5"},"description":"","devices":{"eth0":{"type":"nic"}},"name":"web"}`},
@@ -56,14 +56,14 @@ name: web
 used_by: []
 project: default
 `
-	if diff := cmp.Diff(want, profileAnswers(t).MustRun(t, "", "profile", "show", "web")); diff != "" {
+	if diff := cmp.Diff(want, withProfile(t).MustRun(t, "", "profile", "show", "web")); diff != "" {
 		t.Error(diff)
 	}
 }
 
 func TestDevicesOfAProfile(t *testing.T) {
 	const one = "/1.0/profiles/web"
-	clitest.RunSteps(t, profileAnswers, []clitest.Step{
+	clitest.RunSteps(t, withProfile, []clitest.Step{
 		{Args: "profile device add web eth1 nic network=br1 name=eth1", Stdout: "Device eth1 added to web\n", Request: "PUT " + one,
 			Body: clitest.DevicesBody(clitest.Eth0Device + `,"eth1":{"name":"eth1","network":"br1","type":"nic"},` + clitest.RootDevice)},
 		{Args: "profile device list web", Stdout: "eth0\nroot\n", Request: "GET " + one},
@@ -75,7 +75,7 @@ func TestDevicesOfAProfile(t *testing.T) {
 		{Args: "profile device remove web eth0", Stdout: "Device eth0 removed from web\n", Request: "PUT " + one, Body: clitest.DevicesBody(clitest.RootDevice)},
 		{Args: "profile device rm web eth0 root", Stdout: "Device eth0, root removed from web\n", Request: "PUT " + one, Body: clitest.DevicesBody("")},
 	})
-	s := profileAnswers(t)
+	s := withProfile(t)
 	s.MustFail(t, "Error: The device already exists\nHint: choose another name, or change it: incus profile device set\n", "",
 		"profile", "device", "add", "web", "eth0", "nic")
 	for _, args := range []string{"get web x y", "set web x y=z", "unset web x y", "remove web eth0 x"} {

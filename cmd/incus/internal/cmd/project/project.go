@@ -39,13 +39,13 @@ func projectType(a *cli.App) *resource.Type[api.Project, api.ProjectPut] {
 
 func NewCommand(a *cli.App) *cobra.Command {
 	cmds := append([]*cobra.Command{createCommand(a), listCommand(a), infoCommand(a),
-		switchCommand(a), currentCommand(a)}, projectCommonCommands(a)...)
+		switchCommand(a), currentCommand(a)}, commonCommands(a)...)
 	return cli.NewGroup("project", "Manage projects", cmds...)
 }
 
-// projectCommonCommands returns the commands that every noun has. Here delete has a flag to delete the project's
+// commonCommands returns the commands that every noun has. Here delete has a flag to delete the project's
 // content, too.
-func projectCommonCommands(a *cli.App) []*cobra.Command {
+func commonCommands(a *cli.App) []*cobra.Command {
 	var force bool
 	projects := projectType(a)
 	projects.Delete = func(c *client.Client, ctx context.Context, name string) error {
@@ -217,14 +217,14 @@ func listCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// projectUse is one line of "incus project info". Limit is -1 if there is no limit.
-type projectUse struct {
+// resourceUsage is one line of "incus project info". Limit is -1 if there is no limit.
+type resourceUsage struct {
 	Resource     string
 	Limit, Usage int64
 }
 
-// amount writes an amount of the resource. Disk space and memory are written as sizes.
-func (u projectUse) amount(n int64) string {
+// format writes an amount of the resource. Disk space and memory are written as sizes.
+func (u resourceUsage) format(n int64) string {
 	kind, _, _ := strings.Cut(u.Resource, ".") // the name of a pool may follow "disk"
 	if n >= 0 && (kind == "disk" || kind == "memory") {
 		return cli.FormatSize(uint64(n))
@@ -232,22 +232,22 @@ func (u projectUse) amount(n int64) string {
 	return strconv.FormatInt(n, 10)
 }
 
-func projectUseColumns() []listing.Column[projectUse] {
-	return []listing.Column[projectUse]{
-		{Key: 'r', Title: "RESOURCE", Cell: func(u projectUse) string {
+func usageColumns() []listing.Column[resourceUsage] {
+	return []listing.Column[resourceUsage]{
+		{Key: 'r', Title: "RESOURCE", Cell: func(u resourceUsage) string {
 			kind, pool, found := strings.Cut(strings.ToUpper(u.Resource), ".")
 			if found {
 				return kind + " (" + pool + ")"
 			}
 			return kind
 		}},
-		{Key: 'l', Title: "LIMIT", Cell: func(u projectUse) string {
+		{Key: 'l', Title: "LIMIT", Cell: func(u resourceUsage) string {
 			if u.Limit < 0 {
 				return "UNLIMITED"
 			}
-			return u.amount(u.Limit)
+			return u.format(u.Limit)
 		}},
-		{Key: 'u', Title: "USAGE", Cell: func(u projectUse) string { return u.amount(u.Usage) }},
+		{Key: 'u', Title: "USAGE", Cell: func(u resourceUsage) string { return u.format(u.Usage) }},
 	}
 }
 
@@ -263,7 +263,7 @@ func infoCommand(a *cli.App) *cobra.Command {
 				}
 				return table.WriteYAML(a.Stdout, clients)
 			}
-			list, err := listing.New(flags, projectUseColumns())
+			list, err := listing.New(flags, usageColumns())
 			if err != nil {
 				return err
 			}
@@ -271,15 +271,15 @@ func infoCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			uses := []projectUse{}
+			rows := []resourceUsage{}
 			for _, resource := range slices.Sorted(maps.Keys(state.Resources)) {
-				uses = append(uses, projectUse{resource, state.Resources[resource].Limit, state.Resources[resource].Usage})
+				rows = append(rows, resourceUsage{resource, state.Resources[resource].Limit, state.Resources[resource].Usage})
 			}
-			return list.PrintAs(a, uses, state)
+			return list.PrintAs(a, rows, state)
 		})
 	flags.Register(cmd, "rlu")
 	cmd.Flags().BoolVar(&access, "show-access", false, "Show only who may use the project")
-	cmd.Long = cmd.Short + ".\n\n" + listing.ColumnHelp(projectUseColumns())
+	cmd.Long = cmd.Short + ".\n\n" + listing.ColumnHelp(usageColumns())
 	cmd.Example = "  incus project info default"
 	return cmd
 }

@@ -21,13 +21,13 @@ func shop() api.Project {
 	}
 }
 
-func projectAnswers(t *testing.T) *clitest.Shell {
+func withProject(t *testing.T) *clitest.Shell {
 	return clitest.WithResource(t, "/1.0/projects/shop", shop())
 }
 
 func TestProjectIsCreatedChangedAndDeleted(t *testing.T) {
 	const one, all = "/1.0/projects/shop", "/1.0/projects"
-	clitest.RunSteps(t, projectAnswers, []clitest.Step{
+	clitest.RunSteps(t, withProject, []clitest.Step{
 		{Args: "project create shop", Stdout: "Project shop created\n", Request: "POST " + all, Body: `{"config":{},"description":"","name":"shop"}`},
 		{Args: "project create shop -c features.networks=true --config user.x=a=b --description new", Stdin: "config: {user.n: 5}", Stdout: "Project shop created\n",
 			Request: "POST " + all, Body: `{"config":{"features.networks":"true","user.n":"5","user.x":"a=b"},"description":"new","name":"shop"}`},
@@ -68,7 +68,7 @@ func TestProjectListMarksTheCurrentOne(t *testing.T) {
 }
 
 func TestProjectInfo(t *testing.T) {
-	s := projectAnswers(t)
+	s := withProject(t)
 	s.Reply("GET /1.0/projects/shop/state", api.ProjectState{Resources: map[string]api.ProjectStateResource{
 		"networks": {Limit: -1, Usage: 2}, "disk": {Limit: 10 << 30, Usage: 1 << 29}, "containers": {Limit: 5},
 	}})
@@ -102,7 +102,7 @@ func TestProjectInfo(t *testing.T) {
 }
 
 func TestSwitchedProjectIsThatOfLaterCommands(t *testing.T) {
-	s := projectAnswers(t)
+	s := withProject(t)
 	s.Reply("GET /1.0/profiles", []api.Profile{})
 	s.Reply("GET /1.0/projects/default", api.Project{Name: "default"})
 	dir := filepath.Join(t.TempDir(), "incus")
@@ -146,7 +146,7 @@ func TestSwitchedProjectIsThatOfLaterCommands(t *testing.T) {
 }
 
 func TestSwitchKeepsTheRestOfTheFile(t *testing.T) {
-	s := projectAnswers(t)
+	s := withProject(t)
 	s.Env["HOME"] = t.TempDir()
 	dir := filepath.Join(s.Env["HOME"], ".config", "incus")
 	if err := os.MkdirAll(dir, 0o750); err != nil {
@@ -193,7 +193,7 @@ func TestSwitchKeepsTheRestOfTheFile(t *testing.T) {
 }
 
 func TestProjectOfTheSocketHoldsUntilAnotherIsNamed(t *testing.T) {
-	s := projectAnswers(t)
+	s := withProject(t)
 	s.Reply("GET /1.0/profiles", []api.Profile{})
 	s.Env["INCUS_CONF"] = t.TempDir()
 	connect := s.System.LocalClient

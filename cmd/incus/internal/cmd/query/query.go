@@ -66,17 +66,17 @@ func (q *query) run(ctx context.Context, a *cli.App, c *client.Client, path stri
 		return err
 	}
 	list := listPrinter{out: a.Stdout}
-	reply, err := q.ask(ctx, c, path, body, &list)
+	reply, err := q.send(ctx, c, path, body, &list)
 	if err != nil {
 		return err
 	}
 	if q.wait && reply.Type == api.AsyncResponse {
-		if err := waitFor(ctx, a, c, reply); err != nil {
+		if err := waitForOperation(ctx, a, c, reply); err != nil {
 			return err
 		}
 	}
 	switch {
-	case list.begun:
+	case list.started:
 		return list.end()
 	case reply.Text != nil:
 		_, err := a.Stdout.Write(reply.Text)
@@ -90,8 +90,8 @@ func (q *query) run(ctx context.Context, a *cli.App, c *client.Client, path stri
 	}
 }
 
-// ask sends the request. A list is printed while it arrives, unless --raw needs the whole answer.
-func (q *query) ask(ctx context.Context, c *client.Client, path string, body any, list *listPrinter) (*client.Reply, error) {
+// send sends the request. A list is printed while it arrives, unless --raw needs the whole answer.
+func (q *query) send(ctx context.Context, c *client.Client, path string, body any, list *listPrinter) (*client.Reply, error) {
 	method := strings.ToUpper(q.method)
 	if q.raw {
 		return c.Query(ctx, method, path, body, "")
@@ -123,8 +123,8 @@ func (q *query) body(a *cli.App) (any, error) {
 	return json.RawMessage(data), nil
 }
 
-// waitFor waits for the operation in reply, and puts the operation's last state into reply.
-func waitFor(ctx context.Context, a *cli.App, c *client.Client, reply *client.Reply) error {
+// waitForOperation waits for the operation in reply, and puts the operation's last state into reply.
+func waitForOperation(ctx context.Context, a *cli.App, c *client.Client, reply *client.Reply) error {
 	op, err := reply.Operation()
 	if err != nil {
 		return err
@@ -145,16 +145,16 @@ func waitFor(ctx context.Context, a *cli.App, c *client.Client, reply *client.Re
 // A listPrinter prints the objects of a list one by one. The output is the same as that of printSorted for the whole
 // list.
 type listPrinter struct {
-	out   io.Writer
-	begun bool
+	out     io.Writer
+	started bool
 }
 
 func (l *listPrinter) add(object json.RawMessage) error {
-	between := "[\n\t"
-	if l.begun {
-		between = ",\n\t"
+	separator := "[\n\t"
+	if l.started {
+		separator = ",\n\t"
 	}
-	l.begun = true
+	l.started = true
 	value, err := decodeAny(object)
 	if err != nil {
 		return err
@@ -163,7 +163,7 @@ func (l *listPrinter) add(object json.RawMessage) error {
 	if err := encodeIndented(&text, "\t", value); err != nil {
 		return err
 	}
-	_, err = fmt.Fprint(l.out, between, strings.TrimSuffix(text.String(), "\n"))
+	_, err = fmt.Fprint(l.out, separator, strings.TrimSuffix(text.String(), "\n"))
 	return err
 }
 

@@ -47,7 +47,7 @@ func addCommand(a *cli.App) *cobra.Command {
 			if len(targets) == 0 {
 				targets = args
 			}
-			add := &addition{app: a, Prompter: a.Prompter(), flags: f, name: name}
+			add := &adder{app: a, Prompter: a.Prompter(), flags: f, name: name}
 			return add.run(cmd.Context(), targets)
 		},
 	}
@@ -68,36 +68,36 @@ func addCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// An addition is one run of "incus remote add". Before the server trusts the client, nothing is written except this
+// An adder is one run of "incus remote add". Before the server trusts the client, nothing is written except this
 // client's own key. So a failed or interrupted addition can be repeated.
-type addition struct {
+type adder struct {
 	app *cli.App
 	*prompt.Prompter
 	flags  addFlags
 	name   string
 	remote conf.Remote
 	// pinned is the server's certificate; nil if an authority has signed it. own is the client's certificate.
-	pinned *x509.Certificate
-	own    *conf.ClientCert
+	pinned     *x509.Certificate
+	clientCert *conf.ClientCert
 	// provided is the server certificate that the user has put in place beforehand, if any.
 	provided *x509.Certificate
-	// ownKey is the key of own, if both are for this remote only.
-	ownKey []byte
+	// clientKey is the key of own, if both are for this remote only.
+	clientKey []byte
 	// fingerprint is that of the certificate which the server must show; "" if it is not known.
 	fingerprint string
 	client      *client.Client
 }
 
-func (d *addition) run(ctx context.Context, targets []string) error {
+func (d *adder) run(ctx context.Context, targets []string) error {
 	var token *api.CertificateAddToken
 	if len(targets) == 1 {
 		var err error
-		if token, err = addToken(targets[0]); err != nil && tokenLike(targets[0]) {
+		if token, err = parseAddToken(targets[0]); err != nil && looksLikeToken(targets[0]) {
 			return err
 		} // a text that is no token is an address
 	}
 	if d.flags.token != "" && !d.flags.public { // whoever gives images to anybody needs no token
-		if _, err := addToken(d.flags.token); err != nil {
+		if _, err := parseAddToken(d.flags.token); err != nil {
 			return err
 		}
 	}
@@ -108,7 +108,7 @@ func (d *addition) run(ctx context.Context, targets []string) error {
 	if token != nil && targets[0] == d.name {
 		return api.Errorf(api.NameInvalid, "A remote that is added by a token needs a name").WithHint("incus remote add NAME TOKEN")
 	}
-	if err := free(d.app.Config(), d.name); err != nil {
+	if err := requireUnusedName(d.app.Config(), d.name); err != nil {
 		return err
 	}
 	if token == nil && d.flags.token == "" { // a token identifies the certificate itself
@@ -124,7 +124,7 @@ func (d *addition) run(ctx context.Context, targets []string) error {
 	switch d.flags.protocol {
 	case conf.ProtocolIncus:
 	case conf.ProtocolOCI, conf.ProtocolSimpleStreams:
-		return d.imageServer(targets)
+		return d.addImageServer(targets)
 	default:
 		return api.Errorf(api.BadRequest, "Invalid protocol: %s", d.flags.protocol).WithHint("use incus, oci or simplestreams")
 	}
@@ -132,39 +132,39 @@ func (d *addition) run(ctx context.Context, targets []string) error {
 		return cli.UnsupportedAuthError(d.flags.authType)
 	}
 	if token != nil {
-		return d.byToken(ctx, token, targets[0])
+		return d.addByToken(ctx, token, targets[0])
 	}
-	addrs, err := normalized(targets)
+	addrs, err := normalizeAddresses(targets)
 	if err != nil {
 		return err
 	}
 	d.remote.Addrs = addrs
 	if d.remote.Unix() {
-		return d.bySocket(ctx)
+		return d.addBySocket(ctx)
 	}
-	return d.byAddress(ctx)
+	return d.addByAddress(ctx)
 }
 
-// addToken reads a token that lets a client in. If a text is no such token, or is one for a server, it is refused
+// parseAddToken reads a token that lets a client in. If a text is no such token, or is one for a server, it is refused
 // here, so that no server sees it.
-func addToken(text string) (*api.CertificateAddToken, error) {
+func parseAddToken(text string) (*api.CertificateAddToken, error) {
 	token, err := api.ParseCertificateAddToken(text)
 	if err == nil {
 		return token, nil
 	}
-	if _, notJoin := api.ParseJoinToken(text); notJoin == nil {
+	if _, joinErr := api.ParseJoinToken(text); joinErr == nil {
 		return nil, api.Errorf(api.TokenMalformed, "A join token lets a server join the cluster, and no client in").
 			WithHint("a client needs the token of: incus config trust add NAME")
 	}
 	return nil, err
 }
 
-// tokenLike reports whether a text cannot be an address, and so is probably a token: the parts of a DNS name have 63
+// looksLikeToken reports whether a text cannot be an address, and so is probably a token: the parts of a DNS name have 63
 // bytes at most.
-func tokenLike(text string) bool { return len(text) > 63 && !strings.ContainsAny(text, ".:/,") }
+func looksLikeToken(text string) bool { return len(text) > 63 && !strings.ContainsAny(text, ".:/,") }
 
-// imageServer adds a server of images. Nobody asks it before it is used.
-func (d *addition) imageServer(targets []string) error {
+// addImageServer adds a server of images. Nobody asks it before it is used.
+func (d *adder) addImageServer(targets []string) error {
 	addrs, err := imageURLs(targets)
 	if err != nil {
 		return err
@@ -173,8 +173,8 @@ func (d *addition) imageServer(targets []string) error {
 	return d.save()
 }
 
-// bySocket adds a daemon behind a socket. A user who may open the socket needs no certificate.
-func (d *addition) bySocket(ctx context.Context) error {
+// addBySocket adds a daemon behind a socket. A user who may open the socket needs no certificate.
+func (d *adder) addBySocket(ctx context.Context) error {
 	d.client = d.app.ConnectSocket(d.remote.Addrs[0])
 	if _, _, err := d.client.Server(ctx); err != nil {
 		return err
@@ -183,12 +183,12 @@ func (d *addition) bySocket(ctx context.Context) error {
 	return d.finish(ctx)
 }
 
-// byAddress adds the servers at these addresses.
-func (d *addition) byAddress(ctx context.Context) error {
-	if err := d.makeOwn(!d.flags.public); err != nil {
+// addByAddress adds the servers at these addresses.
+func (d *adder) addByAddress(ctx context.Context) error {
+	if err := d.loadClientCert(!d.flags.public); err != nil {
 		return err
 	}
-	server, err := d.meet(ctx)
+	server, err := d.verifyServer(ctx)
 	if err != nil {
 		return err
 	}
@@ -204,15 +204,15 @@ func (d *addition) byAddress(ctx context.Context) error {
 			WithHint("it supports: %s", strings.Join(server.AuthMethods, ", "))
 	}
 	if server.Auth != cli.AuthTrusted {
-		if err := d.introduce(ctx); err != nil {
+		if err := d.authenticate(ctx); err != nil {
 			return err
 		}
 	}
 	return d.finish(ctx)
 }
 
-// makeOwn finds the certificate that this client shows to the servers. It makes one if there is none.
-func (d *addition) makeOwn(needed bool) (err error) {
+// loadClientCert finds the certificate that this client shows to the servers. It makes one if there is none.
+func (d *adder) loadClientCert(needed bool) (err error) {
 	if !needed {
 		return nil
 	}
@@ -221,21 +221,21 @@ func (d *addition) makeOwn(needed bool) (err error) {
 		if err != nil {
 			return err
 		}
-		d.ownKey = []byte(key)
-		d.own, err = conf.ParseClientCert([]byte(certificate), d.ownKey, d.flags.tlsCert, d.flags.tlsKey)
+		d.clientKey = []byte(key)
+		d.clientCert, err = conf.ParseClientCert([]byte(certificate), d.clientKey, d.flags.tlsCert, d.flags.tlsKey)
 		return err
 	}
 	if err := ensureClientCert(d.app); err != nil {
 		return err
 	}
-	d.own, err = d.app.ClientCert(d.name)
+	d.clientCert, err = d.app.ClientCert(d.name)
 	return err
 }
 
 // connect makes a client for the remote as far as it is known.
-func (d *addition) connect() (err error) {
+func (d *adder) connect() (err error) {
 	d.app.Conn = &cli.Connection{Name: d.name, Remote: d.remote}
-	remote, err := d.app.TLSRemote(d.app.Conn, d.pinned, d.own)
+	remote, err := d.app.TLSRemote(d.app.Conn, d.pinned, d.clientCert)
 	if err != nil {
 		return err
 	}
@@ -244,21 +244,21 @@ func (d *addition) connect() (err error) {
 	return nil
 }
 
-// meet connects to the server. If no authority has signed the server's certificate, the user must accept it first.
-func (d *addition) meet(ctx context.Context) (*api.Server, error) {
+// verifyServer connects to the server. If no authority has signed the server's certificate, the user must accept it first.
+func (d *adder) verifyServer(ctx context.Context) (*api.Server, error) {
 	if err := d.connect(); err != nil {
 		return nil, err
 	}
 	server, _, err := d.client.Server(ctx)
-	shown := client.Untrusted(err)
-	if len(shown) == 0 {
-		return server, unreached(err)
+	untrusted := client.Untrusted(err)
+	if len(untrusted) == 0 {
+		return server, withUnreachableHint(err)
 	}
-	if err := d.accept(ctx, shown[0].Cert); err != nil {
+	if err := d.confirmCertificate(ctx, untrusted[0].Cert); err != nil {
 		return nil, err
 	}
-	d.pinned = shown[0].Cert
-	for _, other := range shown[1:] {
+	d.pinned = untrusted[0].Cert
+	for _, other := range untrusted[1:] {
 		if !other.Cert.Equal(d.pinned) {
 			d.app.Warnf("%s shows another certificate (%s), and will not be used", other.Address, client.Fingerprint(other.Cert))
 		}
@@ -270,17 +270,17 @@ func (d *addition) meet(ctx context.Context) (*api.Server, error) {
 	return server, err
 }
 
-// unreached adds a hint to the error if no address of a new remote answers.
-func unreached(err error) error {
-	var refusal *api.Error
-	if !errors.As(err, &refusal) || refusal.Reason != api.Unavailable {
+// withUnreachableHint adds a hint to the error if no address of a new remote answers.
+func withUnreachableHint(err error) error {
+	var apiErr *api.Error
+	if !errors.As(err, &apiErr) || apiErr.Reason != api.Unavailable {
 		return err
 	}
-	return refusal.WithHint("check the address, that the server runs, and that this machine reaches it; nothing was added")
+	return apiErr.WithHint("check the address, that the server runs, and that this machine reaches it; nothing was added")
 }
 
-// accept asks the user whether the certificate is the server's.
-func (d *addition) accept(ctx context.Context, cert *x509.Certificate) error {
+// confirmCertificate asks the user whether the certificate is the server's.
+func (d *adder) confirmCertificate(ctx context.Context, cert *x509.Certificate) error {
 	if d.flags.acceptCertificate {
 		return nil
 	}
@@ -301,12 +301,12 @@ func (d *addition) accept(ctx context.Context, cert *x509.Certificate) error {
 			return api.Errorf(api.FingerprintMatch, "The server shows certificate %s, not %s", fingerprint, text).
 				WithHint("it is another server, or somebody sits in between; nothing was added")
 		}
-		fmt.Fprintln(d.Err, "Please type 'y', 'n' or the fingerprint:")
+		fmt.Fprintln(d.ErrOut, "Please type 'y', 'n' or the fingerprint:")
 	}
 }
 
-// introduce redeems a token, so that the server trusts this client.
-func (d *addition) introduce(ctx context.Context) error {
+// authenticate redeems a token, so that the server trusts this client.
+func (d *adder) authenticate(ctx context.Context) error {
 	token := d.flags.token
 	if token == "" {
 		var err error
@@ -317,11 +317,11 @@ func (d *addition) introduce(ctx context.Context) error {
 			return api.Errorf(api.NotAuthorized, "The server does not trust this client, and no token was given").
 				WithHint("an administrator of the server makes one: incus config trust add NAME; nothing was added")
 		}
-		if _, err := addToken(token); err != nil {
+		if _, err := parseAddToken(token); err != nil {
 			return err
 		}
 	}
-	if err := d.redeem(ctx, api.CertificatesPost{Type: api.CertificateClient, TrustToken: compact(token)}); err != nil {
+	if err := d.redeem(ctx, api.CertificatesPost{Type: api.CertificateClient, TrustToken: stripSpace(token)}); err != nil {
 		return err
 	}
 	server, _, err := d.client.Server(ctx)
@@ -336,43 +336,43 @@ func (d *addition) introduce(ctx context.Context) error {
 	return nil
 }
 
-// compact removes white space from a token that was copied in several lines.
-func compact(token string) string { return strings.Join(strings.Fields(token), "") }
+// stripSpace removes white space from a token that was copied in several lines.
+func stripSpace(token string) string { return strings.Join(strings.Fields(token), "") }
 
 // redeem makes the server trust this client. If the server refuses but trusts the client already, an earlier attempt
 // has succeeded and its answer was lost.
-func (d *addition) redeem(ctx context.Context, post api.CertificatesPost) error {
+func (d *adder) redeem(ctx context.Context, post api.CertificatesPost) error {
 	err := d.client.CreateCertificate(ctx, post)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	server, _, asked := d.client.Server(ctx)
-	if asked != nil || server.Auth != cli.AuthTrusted {
+	server, _, probeErr := d.client.Server(ctx)
+	if probeErr != nil || server.Auth != cli.AuthTrusted {
 		return err
 	}
 	d.app.Warnf("the server trusts this client already (%v)", err)
 	return nil
 }
 
-// byToken adds the servers in a token, and redeems the token.
-func (d *addition) byToken(ctx context.Context, token *api.CertificateAddToken, text string) error {
-	if err := d.makeOwn(true); err != nil {
+// addByToken adds the servers in a token, and redeems the token.
+func (d *adder) addByToken(ctx context.Context, token *api.CertificateAddToken, text string) error {
+	if err := d.loadClientCert(true); err != nil {
 		return err
 	}
-	addrs, err := normalized(token.Addresses)
+	addrs, err := normalizeAddresses(token.Addresses)
 	if err != nil {
 		return err
 	}
 	for {
 		d.remote.Addrs = addrs
-		err := d.recognize(ctx, token)
+		err := d.connectByFingerprint(ctx, token)
 		if err == nil {
 			break
 		}
 		if !errors.Is(err, api.Unavailable) {
 			return err
 		}
-		fmt.Fprintf(d.Err, "%v\n", err)
+		fmt.Fprintf(d.ErrOut, "%v\n", err)
 		fmt.Fprintln(d.Out, "All server addresses are unavailable")
 		line, lineErr := d.Line(ctx, "Please provide alternate server addresses separated with commas (empty to abort): ")
 		switch {
@@ -382,21 +382,21 @@ func (d *addition) byToken(ctx context.Context, token *api.CertificateAddToken, 
 		case lineErr != nil:
 			return lineErr
 		}
-		if addrs, err = normalized([]string{line}); err != nil {
+		if addrs, err = normalizeAddresses([]string{line}); err != nil {
 			return err
 		}
 	}
-	if err := d.redeem(ctx, api.CertificatesPost{TrustToken: compact(text)}); err != nil {
+	if err := d.redeem(ctx, api.CertificatesPost{TrustToken: stripSpace(text)}); err != nil {
 		return fmt.Errorf("Failed to create certificate: %w", err)
 	}
 	d.remote.AuthType = cli.AuthTLS
 	return d.finish(ctx)
 }
 
-// recognize connects to the first address at which the server of the token answers. Other servers are not accepted,
+// connectByFingerprint connects to the first address at which the server of the token answers. Other servers are not accepted,
 // even if an authority has signed their certificates. If an authority has signed the right server's certificate, that
 // certificate is not pinned.
-func (d *addition) recognize(ctx context.Context, token *api.CertificateAddToken) error {
+func (d *adder) connectByFingerprint(ctx context.Context, token *api.CertificateAddToken) error {
 	d.pinned, d.fingerprint = nil, ""
 	if err := d.connect(); err != nil {
 		return err
@@ -424,7 +424,7 @@ func (d *addition) recognize(ctx context.Context, token *api.CertificateAddToken
 }
 
 // finish chooses a project and saves the remote.
-func (d *addition) finish(ctx context.Context) error {
+func (d *adder) finish(ctx context.Context) error {
 	project, err := d.chooseProject(ctx)
 	if err != nil {
 		return fmt.Errorf("Failed to find project: %w", err)
@@ -435,7 +435,7 @@ func (d *addition) finish(ctx context.Context) error {
 
 // chooseProject returns the project in which to work: the one in the flags, or the only one, or the default one. If
 // the client may not use the default one, the user is asked.
-func (d *addition) chooseProject(ctx context.Context) (string, error) {
+func (d *adder) chooseProject(ctx context.Context) (string, error) {
 	if d.flags.project != "" {
 		_, _, err := d.client.Project(ctx, d.flags.project)
 		return d.flags.project, err
@@ -465,9 +465,9 @@ func (d *addition) chooseProject(ctx context.Context) (string, error) {
 
 // save writes the remote and its certificates. The certificates are written first, because without the remote they have
 // no effect.
-func (d *addition) save() error {
+func (d *adder) save() error {
 	return d.app.UpdateConfig(func(c *conf.Config) error {
-		if err := free(c, d.name); err != nil {
+		if err := requireUnusedName(c, d.name); err != nil {
 			return err
 		}
 		if d.provided == nil || d.pinned != d.provided {
@@ -475,8 +475,8 @@ func (d *addition) save() error {
 				return err
 			}
 		}
-		if d.ownKey != nil {
-			if err := c.SaveClientCert(d.name, d.own.PEM, d.ownKey); err != nil {
+		if d.clientKey != nil {
+			if err := c.SaveClientCert(d.name, d.clientCert.PEM, d.clientKey); err != nil {
 				return err
 			}
 		}

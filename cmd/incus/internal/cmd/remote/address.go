@@ -12,9 +12,9 @@ import (
 	"incusd/cmd/incus/internal/conf"
 )
 
-// normalized returns addresses, as people type them, in the form of the URLs in config.yml. Either all must be HTTPS
+// normalizeAddresses returns addresses, as people type them, in the form of the URLs in config.yml. Either all must be HTTPS
 // addresses, or all must be sockets.
-func normalized(args []string) ([]string, error) {
+func normalizeAddresses(args []string) ([]string, error) {
 	var addrs []string
 	for _, arg := range args {
 		// One argument may have several addresses, separated by commas, as in config.yml.

@@ -17,7 +17,7 @@ func TestAddressesAreNormalized(t *testing.T) {
 			t.Errorf("%q: got %q, %v", text, got, err)
 		}
 	}
-	if got, err := normalized([]string{"a,b:1", "a"}); err != nil || strings.Join(got, " ") != "https://a:8443 https://b:1" {
+	if got, err := normalizeAddresses([]string{"a,b:1", "a"}); err != nil || strings.Join(got, " ") != "https://a:8443 https://b:1" {
 		t.Errorf("got %q, %v", got, err)
 	}
 }

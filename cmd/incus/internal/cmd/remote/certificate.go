@@ -24,13 +24,13 @@ import (
 
 // ensureClientCert makes this client's certificate if there is none.
 func ensureClientCert(a *cli.App) error {
-	if own, err := a.Config().ClientCert(""); own != nil || err != nil {
+	if clientCert, err := a.Config().ClientCert(""); clientCert != nil || err != nil {
 		return err
 	}
 	if !a.Quiet {
 		fmt.Fprintln(a.Stderr, "Generating a client certificate. This may take a minute...")
 	}
-	_, err := conf.MakeClientCert(a.Dirs, time.Now())
+	_, err := conf.CreateClientCert(a.Dirs, time.Now())
 	return err
 }
 
@@ -43,7 +43,7 @@ func generateCertificateCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(0, 0),
 		ValidArgsFunction: a.CompleteArgs(),
 		RunE: func(*cobra.Command, []string) error {
-			if own, err := a.Config().ClientCert(""); own != nil || err != nil {
+			if clientCert, err := a.Config().ClientCert(""); clientCert != nil || err != nil {
 				if err == nil {
 					err = api.Errorf(api.Conflict, "A client certificate is already present").
 						WithHint("servers know this client by it. To give it up, move client.crt and client.key away from %s", a.Dirs.User)
@@ -76,14 +76,14 @@ func getClientCertificateCommand(a *cli.App) *cobra.Command {
 			if err := ensureClientCert(a); err != nil {
 				return err
 			}
-			own, err := a.ClientCert(a.DefaultRemote())
+			clientCert, err := a.ClientCert(a.DefaultRemote())
 			if err != nil {
 				return err
 			}
 			if len(args) > 0 && !cli.IsStream(args[0], a.RawStdout()) {
-				return os.WriteFile(args[0], own.PEM, 0o644)
+				return os.WriteFile(args[0], clientCert.PEM, 0o644)
 			}
-			_, err = a.Stdout.Write(own.PEM)
+			_, err = a.Stdout.Write(clientCert.PEM)
 			return err
 		},
 	}
@@ -110,11 +110,11 @@ func getClientTokenCommand(a *cli.App) *cobra.Command {
 			if err := ensureClientCert(a); err != nil {
 				return err
 			}
-			own, err := a.ClientCert("")
+			clientCert, err := a.ClientCert("")
 			if err != nil {
 				return err
 			}
-			token, err := clientToken(own, time.Now(), expiry)
+			token, err := clientToken(clientCert, time.Now(), expiry)
 			if err != nil {
 				return err
 			}
@@ -126,10 +126,10 @@ func getClientTokenCommand(a *cli.App) *cobra.Command {
 
 // clientToken returns a JSON web token (RFC 7519) that names this client's certificate and is signed by its key, with
 // ES384 or RS256 as in Incus.
-func clientToken(own *conf.ClientCert, now time.Time, expiry time.Duration) (string, error) {
-	key, isKey := own.TLS.PrivateKey.(crypto.Signer)
+func clientToken(clientCert *conf.ClientCert, now time.Time, expiry time.Duration) (string, error) {
+	key, isKey := clientCert.TLS.PrivateKey.(crypto.Signer)
 	algorithm := ""
-	switch k := own.TLS.PrivateKey.(type) {
+	switch k := clientCert.TLS.PrivateKey.(type) {
 	case *ecdsa.PrivateKey:
 		if k.Curve == elliptic.P384() {
 			algorithm = "ES384"
@@ -141,19 +141,19 @@ func clientToken(own *conf.ClientCert, now time.Time, expiry time.Duration) (str
 		return "", api.Errorf(api.CertInvalid, "Unable to sign JWT with available key algorithms").
 			WithHint("the client's key has to be ECDSA P-384 or RSA; incus remote generate-certificate makes one where there is none")
 	}
-	header, err := part(struct {
+	header, err := encodeSegment(struct {
 		Algorithm string `json:"alg"`
 		Type      string `json:"typ"`
 	}{algorithm, "JWT"})
 	if err != nil {
 		return "", err
 	}
-	claims, err := part(struct {
+	claims, err := encodeSegment(struct {
 		Subject   string `json:"sub"`
 		Expires   int64  `json:"exp"`
 		NotBefore int64  `json:"nbf"`
 		IssuedAt  int64  `json:"iat"`
-	}{client.Fingerprint(own.TLS.Leaf), now.Add(expiry).Unix(), now.Unix(), now.Unix()})
+	}{client.Fingerprint(clientCert.TLS.Leaf), now.Add(expiry).Unix(), now.Unix(), now.Unix()})
 	if err != nil {
 		return "", err
 	}
@@ -165,8 +165,8 @@ func clientToken(own *conf.ClientCert, now time.Time, expiry time.Duration) (str
 	return text + "." + base64.RawURLEncoding.EncodeToString(signature), nil
 }
 
-// part returns one encoded part of a token.
-func part(value any) (string, error) {
+// encodeSegment returns one encoded part of a token.
+func encodeSegment(value any) (string, error) {
 	data, err := json.Marshal(value)
 	return base64.RawURLEncoding.EncodeToString(data), err
 }

@@ -27,21 +27,21 @@ func proxyCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteRemotes(),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := a.ConnectRemote(bareName(args[0]))
+			c, err := a.ConnectRemote(trimColon(args[0]))
 			if err != nil {
 				return err
 			}
 			if _, _, err := c.Server(cmd.Context()); err != nil {
 				return err
 			}
-			socket, err := listenPrivately(args[1])
+			socket, err := listenUnixPrivate(args[1])
 			if err != nil {
 				return err
 			}
 			ctx, stop := context.WithCancel(cmd.Context())
 			defer stop()
 			if timeout > 0 {
-				socket = stopWhenQuiet(socket, time.Duration(timeout)*time.Second, stop)
+				socket = stopWhenIdle(socket, time.Duration(timeout)*time.Second, stop)
 			}
 			return serveUntilDone(ctx, socket, c.Proxy())
 		},
@@ -60,8 +60,8 @@ func serveUntilDone(ctx context.Context, listener net.Listener, handler http.Han
 	return nil
 }
 
-// listenPrivately listens on a socket that only its user can open. It takes the place of one whose program has died.
-func listenPrivately(path string) (net.Listener, error) {
+// listenUnixPrivate listens on a socket that only its user can open. It takes the place of one whose program has died.
+func listenUnixPrivate(path string) (net.Listener, error) {
 	if info, err := os.Lstat(path); err == nil {
 		conn, err := net.Dial("unix", path)
 		switch {
@@ -80,28 +80,28 @@ func listenPrivately(path string) (net.Listener, error) {
 	return net.Listen("unix", path)
 }
 
-// A quietListener calls stop when it has had no connection for a while.
-type quietListener struct {
+// A idleListener calls stop when it has had no connection for a while.
+type idleListener struct {
 	net.Listener
-	patience time.Duration
-	timer    *time.Timer
-	mu       sync.Mutex
-	open     int
+	timeout time.Duration
+	timer   *time.Timer
+	mu      sync.Mutex
+	open    int
 }
 
-func stopWhenQuiet(l net.Listener, patience time.Duration, stop func()) *quietListener {
-	quiet := &quietListener{Listener: l, patience: patience}
-	quiet.timer = time.AfterFunc(patience, func() {
-		quiet.mu.Lock()
-		defer quiet.mu.Unlock()
-		if quiet.open == 0 {
+func stopWhenIdle(l net.Listener, timeout time.Duration, stop func()) *idleListener {
+	idle := &idleListener{Listener: l, timeout: timeout}
+	idle.timer = time.AfterFunc(timeout, func() {
+		idle.mu.Lock()
+		defer idle.mu.Unlock()
+		if idle.open == 0 {
 			stop()
 		}
 	})
-	return quiet
+	return idle
 }
 
-func (l *quietListener) Accept() (net.Conn, error) {
+func (l *idleListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
@@ -110,14 +110,14 @@ func (l *quietListener) Accept() (net.Conn, error) {
 	defer l.mu.Unlock()
 	l.open++
 	l.timer.Stop()
-	return &countedConn{Conn: conn, closed: sync.OnceFunc(l.left)}, nil
+	return &countedConn{Conn: conn, closed: sync.OnceFunc(l.connClosed)}, nil
 }
 
-func (l *quietListener) left() {
+func (l *idleListener) connClosed() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.open--; l.open == 0 {
-		l.timer.Reset(l.patience)
+		l.timer.Reset(l.timeout)
 	}
 }
 

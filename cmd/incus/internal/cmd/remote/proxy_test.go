@@ -80,7 +80,7 @@ func TestProxyEndsWhenNobodyUsesIt(t *testing.T) {
 
 func TestKeepaliveIsNotedForIncus(t *testing.T) {
 	s := clitest.WithConfigDir(t)
-	write(t, s, "config.yml", "remotes:\n  prod: {addr: 'https://a:8443'}\n")
+	writeConfigFile(t, s, "config.yml", "remotes:\n  prod: {addr: 'https://a:8443'}\n")
 	s.MustRun(t, "", "remote", "set-keepalive", "prod", "30")
 	if got := s.ConfigFile("config.yml"); !strings.Contains(got, "keepalive: 30") {
 		t.Errorf("wrote %s", got)

@@ -30,9 +30,9 @@ type listedRemote struct {
 }
 
 func remoteColumns(a *cli.App, f table.Format) []listing.Column[listedRemote] {
-	addresses := func(r listedRemote) string { return strings.Join(r.lines(), "\n") }
+	addresses := func(r listedRemote) string { return strings.Join(r.addressLines(), "\n") }
 	if f.Kind == table.CSV { // one line for each remote, so that cut and while read work; the address to use is the first
-		addresses = func(r listedRemote) string { return strings.Join(r.Rolling(), " ") }
+		addresses = func(r listedRemote) string { return strings.Join(r.OrderedAddrs(), " ") }
 	}
 	return []listing.Column[listedRemote]{
 		{Key: 'n', Title: "NAME", Cell: func(r listedRemote) string {
@@ -50,8 +50,8 @@ func remoteColumns(a *cli.App, f table.Format) []listing.Column[listedRemote] {
 	}
 }
 
-// lines returns the addresses. If there are several, the one that answered last is marked.
-func (r listedRemote) lines() []string {
+// addressLines returns the addresses. If there are several, the one that answered last is marked.
+func (r listedRemote) addressLines() []string {
 	lines := slices.Clone(r.Addrs)
 	for i, addr := range lines {
 		if len(lines) > 1 && addr == r.LastWorking {
@@ -142,8 +142,8 @@ func getDefaultCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// changeable returns the remote of that name. It fails if the remote is static.
-func changeable(c *conf.Config, name string) (conf.Remote, error) {
+// lookupMutable returns the remote of that name. It fails if the remote is static.
+func lookupMutable(c *conf.Config, name string) (conf.Remote, error) {
 	r, err := cli.LookupRemote(c, name)
 	if err == nil && r.Static {
 		err = api.Errorf(api.BadRequest, "Remote %s is static and cannot be modified", name).
@@ -152,8 +152,8 @@ func changeable(c *conf.Config, name string) (conf.Remote, error) {
 	return r, err
 }
 
-// bareName removes the colon that people write after a remote's name out of habit.
-func bareName(arg string) string { return strings.TrimSuffix(arg, ":") }
+// trimColon removes the colon that people write after a remote's name out of habit.
+func trimColon(arg string) string { return strings.TrimSuffix(arg, ":") }
 
 func switchCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
@@ -165,7 +165,7 @@ func switchCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteRemotes(),
 		RunE: func(_ *cobra.Command, args []string) error {
-			name := bareName(args[0])
+			name := trimColon(args[0])
 			return a.UpdateConfig(func(c *conf.Config) error {
 				if _, err := cli.LookupRemote(c, name); err != nil {
 					return err
@@ -188,9 +188,9 @@ func removeCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteRemotes(),
 		RunE: func(_ *cobra.Command, args []string) error {
-			name := bareName(args[0])
+			name := trimColon(args[0])
 			err := a.UpdateConfig(func(c *conf.Config) error {
-				r, err := changeable(c, name)
+				r, err := lookupMutable(c, name)
 				switch {
 				case err != nil:
 					return err
@@ -206,7 +206,7 @@ func removeCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Config().ForgetServer(name)
+			return a.Config().RemoveServerFiles(name)
 		},
 	}
 }
@@ -220,13 +220,13 @@ func renameCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteRemotes(),
 		RunE: func(_ *cobra.Command, args []string) error {
-			name, to, global := bareName(args[0]), args[1], false
+			name, to, global := trimColon(args[0]), args[1], false
 			err := a.UpdateConfig(func(c *conf.Config) error {
-				r, err := changeable(c, name)
+				r, err := lookupMutable(c, name)
 				if err != nil {
 					return err
 				}
-				if err := free(c, to); err != nil {
+				if err := requireUnusedName(c, to); err != nil {
 					return err
 				}
 				// The files exist under both names until the remote has its new name.
@@ -245,8 +245,8 @@ func renameCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// free refuses a name that a new remote cannot have.
-func free(c *conf.Config, name string) error {
+// requireUnusedName refuses a name that a new remote cannot have.
+func requireUnusedName(c *conf.Config, name string) error {
 	if r, taken := c.Remote(name); taken {
 		err := api.Errorf(api.Conflict, "Remote %s already exists", name)
 		if r.Static {
@@ -268,14 +268,14 @@ func setURLCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(2, -1),
 		ValidArgsFunction: a.CompleteRemotes(),
 		RunE: func(_ *cobra.Command, args []string) error {
-			name := bareName(args[0])
+			name := trimColon(args[0])
 			return a.UpdateConfig(func(c *conf.Config) error {
-				r, err := changeable(c, name)
+				r, err := lookupMutable(c, name)
 				if err != nil {
 					return err
 				}
 				if r.Protocol == conf.ProtocolIncus {
-					r.Addrs, err = normalized(args[1:])
+					r.Addrs, err = normalizeAddresses(args[1:])
 				} else {
 					r.Addrs, err = imageURLs(args[1:])
 				}
@@ -303,13 +303,13 @@ func setKeepaliveCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteRemotes(),
 		RunE: func(_ *cobra.Command, args []string) error {
-			name := bareName(args[0])
+			name := trimColon(args[0])
 			seconds, err := strconv.Atoi(args[1])
 			if err != nil || seconds < 0 {
 				return api.Errorf(api.BadRequest, "Invalid keepalive timeout %q", args[1]).WithHint("give a number of seconds; 0 is not at all")
 			}
 			return a.UpdateConfig(func(c *conf.Config) error {
-				r, err := changeable(c, name)
+				r, err := lookupMutable(c, name)
 				if err != nil {
 					return err
 				}

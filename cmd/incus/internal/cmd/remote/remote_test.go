@@ -67,7 +67,7 @@ func TestRemoteIsAddedByAToken(t *testing.T) {
 func TestRefusedTokensAddNothing(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	s.CreateClientCert(t)
-	f.Refuses = api.Errorf(api.TokenExpired, "Token has expired").WithHint("issue another: incus config trust add NAME")
+	f.AddError = api.Errorf(api.TokenExpired, "Token has expired").WithHint("issue another: incus config trust add NAME")
 	s.MustFail(t, "Error: Failed to create certificate: Token has expired\nHint: issue another: incus config trust add NAME\n",
 		"", "remote", "add", "prod", f.Token("s3cret", f.Address))
 	// Another server than that of the token answers at the address. It must not see the token.
@@ -209,7 +209,7 @@ func TestRemoteAddWithFlagsAsksNothing(t *testing.T) {
 func TestRemoteIsShownACertificateOfItsOwn(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	other := t.TempDir()
-	if _, err := conf.MakeClientCert(conf.Dirs{User: other}, time.Now()); err != nil {
+	if _, err := conf.CreateClientCert(conf.Dirs{User: other}, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	crt, key := filepath.Join(other, "client.crt"), filepath.Join(other, "client.key")
@@ -227,8 +227,8 @@ func TestRemoteIsShownACertificateOfItsOwn(t *testing.T) {
 
 func TestProjectOfARemoteIsTheOneThatTheClientMayUse(t *testing.T) {
 	for _, tt := range []struct {
-		projects            []api.Project
-		answer, asked, want string
+		projects               []api.Project
+		answer, probeErr, want string
 	}{
 		{[]api.Project{}, "", "", ""},
 		{[]api.Project{{Name: "a"}}, "", "", "    project: a\n"},
@@ -238,7 +238,7 @@ func TestProjectOfARemoteIsTheOneThatTheClientMayUse(t *testing.T) {
 		s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 		s.CreateClientCert(t)
 		f.Handle("GET /1.0/projects", f.TrustedOnly(tt.projects))
-		if got := s.MustRun(t, tt.answer, "remote", "add", "prod", f.Token("s3cret", f.Address)); got != tt.asked {
+		if got := s.MustRun(t, tt.answer, "remote", "add", "prod", f.Token("s3cret", f.Address)); got != tt.probeErr {
 			t.Errorf("%v: asked %q", tt.projects, got)
 		}
 		if got := s.ConfigFile("config.yml"); strings.Contains(got, "project:") != (tt.want != "") || !strings.Contains(got, tt.want) {
@@ -285,7 +285,7 @@ func TestRemotesAreListedAsIncusDoes(t *testing.T) {
 	if diff := cmp.Diff(clitest.Golden(t, "remote-list.out"), s.MustRun(t, "", "remote", "list")); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
-	write(t, s, "config.yml", "default-remote: prod\nremotes:\n  local: {addr: 'unix://'}\n  prod:\n    addr: https://a:8443,https://b:8443\n    last_working_address: https://b:8443\n")
+	writeConfigFile(t, s, "config.yml", "default-remote: prod\nremotes:\n  local: {addr: 'unix://'}\n  prod:\n    addr: https://a:8443,https://b:8443\n    last_working_address: https://b:8443\n")
 	if got := s.MustRun(t, "", "remote", "list", "-f", "csv"); got !=
 		"local,unix://,incus,file access,NO,YES,NO\nprod (current),https://b:8443 https://a:8443,incus,tls,NO,NO,NO\n" {
 		t.Errorf("got %q", got)
@@ -306,7 +306,7 @@ func TestRemotesAreListedAsIncusDoes(t *testing.T) {
 	}
 }
 
-func write(t *testing.T, s *clitest.Shell, name, text string) {
+func writeConfigFile(t *testing.T, s *clitest.Shell, name, text string) {
 	t.Helper()
 	path := filepath.Join(s.Env["INCUS_CONF"], name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -369,7 +369,7 @@ func TestRemotesAreSwitchedRenamedMovedAndRemoved(t *testing.T) {
 
 func TestAdminCommandsWorkWithABrokenDefaultRemote(t *testing.T) {
 	s := clitest.WithConfigDir(t)
-	write(t, s, "config.yml", "default-remote: gone\n")
+	writeConfigFile(t, s, "config.yml", "default-remote: gone\n")
 	s.Reply("GET /internal/ready", struct{}{})
 	s.MustRun(t, "", "admin", "waitready")
 	s.MustFail(t, "Error: The remote \"gone\" doesn't exist\nHint: those that there are: local; add it: incus remote add gone ADDRESS\n", "", "info")
@@ -380,17 +380,17 @@ func TestRemovedClientIsToldThatItIsNotTrusted(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	s.CreateClientCert(t)
 	s.MustRun(t, "", "remote", "add", "prod", f.Token("s3cret", f.Address))
-	own := f.Trusts
-	f.Trusts = ""
-	s.MustFail(t, "Error: not authorized: the server of remote \"prod\" does not trust this client (certificate "+own+")\nHint: it was removed there, or never added, or has expired. "+
+	clientCert := f.TrustedFingerprint
+	f.TrustedFingerprint = ""
+	s.MustFail(t, "Error: not authorized: the server of remote \"prod\" does not trust this client (certificate "+clientCert+")\nHint: it was removed there, or never added, or has expired. "+
 		"Let an administrator run \"incus config trust add NAME\" and use the token here: incus remote remove prod; incus remote add prod TOKEN\n", "", "cluster", "list", "prod:")
 	// Without a client certificate, no request is sent to the server.
-	asked := len(f.Requests())
+	probeErr := len(f.Requests())
 	if err := os.Remove(filepath.Join(s.Env["INCUS_CONF"], "client.key")); err != nil {
 		t.Fatal(err)
 	}
 	s.MustFail(t, "Error: Missing TLS client certificate and key\nHint: make them: incus remote generate-certificate; the server has to be told of the new certificate\n", "", "cluster", "list", "prod:")
-	if len(f.Requests()) != asked {
+	if len(f.Requests()) != probeErr {
 		t.Error("the server was asked")
 	}
 }
@@ -404,7 +404,7 @@ func TestAddressThatAnsweredLastIsTriedFirst(t *testing.T) {
 		t.Error("the first address needs no note")
 	}
 	dead := clienttest.Refusing(t)
-	write(t, s, "config.yml", strings.Replace(s.ConfigFile("config.yml"), f.Address, dead, 1))
+	writeConfigFile(t, s, "config.yml", strings.Replace(s.ConfigFile("config.yml"), f.Address, dead, 1))
 	s.MustRun(t, "", "cluster", "list", "prod:")
 	if got := s.ConfigFile("config.yml"); !strings.Contains(got, "    last_working_address: https://"+second+"\n") {
 		t.Errorf("wrote %s", got)
@@ -491,9 +491,9 @@ func TestClientCertificateIsPrintedAndMade(t *testing.T) {
 	s.MustFail(t, "Error: A client certificate is already present\nHint: servers know this client by it. To give it up, move client.crt and client.key away from "+
 		s.Env["INCUS_CONF"]+"\n", "", "remote", "generate-certificate")
 	s.MustFail(t, "Error: Invalid certificate format \"der\"\nHint: use pem\n", "", "remote", "get-client-certificate", "-f", "der")
-	quiet := clitest.WithConfigDir(t)
-	quiet.MustRun(t, "", "remote", "generate-certificate", "-q")
-	if quiet.ConfigFile("client.key") == "" {
+	idle := clitest.WithConfigDir(t)
+	idle.MustRun(t, "", "remote", "generate-certificate", "-q")
+	if idle.ConfigFile("client.key") == "" {
 		t.Error("there is no key")
 	}
 }
@@ -501,7 +501,7 @@ func TestClientCertificateIsPrintedAndMade(t *testing.T) {
 func TestClientTokenIsAJWTInTheNameOfTheCertificate(t *testing.T) {
 	s := clitest.WithConfigDir(t)
 	s.CreateClientCert(t)
-	own, err := (func() (*conf.ClientCert, error) {
+	clientCert, err := (func() (*conf.ClientCert, error) {
 		c, err := conf.Read(conf.Dirs{User: s.Env["INCUS_CONF"]})
 		if err != nil {
 			return nil, err
@@ -512,11 +512,11 @@ func TestClientTokenIsAJWTInTheNameOfTheCertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := time.Now().Unix()
-	header, claims, sum, signature := parts(t, strings.TrimSpace(s.MustRun(t, "", "remote", "get-client-token", "30m")))
+	header, claims, sum, signature := splitJWT(t, strings.TrimSpace(s.MustRun(t, "", "remote", "get-client-token", "30m")))
 	if header != `{"alg":"ES384","typ":"JWT"}` {
 		t.Errorf("header %s", header)
 	}
-	key := own.TLS.Leaf.PublicKey.(*ecdsa.PublicKey)
+	key := clientCert.TLS.Leaf.PublicKey.(*ecdsa.PublicKey)
 	digest := sha512.Sum384(sum)
 	if len(signature) != 96 || !ecdsa.Verify(key, digest[:], new(big.Int).SetBytes(signature[:48]), new(big.Int).SetBytes(signature[48:])) {
 		t.Error("the signature is not that of the key")
@@ -525,7 +525,7 @@ func TestClientTokenIsAJWTInTheNameOfTheCertificate(t *testing.T) {
 		Sub           string
 		Iat, Nbf, Exp int64
 	}
-	if err := json.Unmarshal([]byte(claims), &c); err != nil || c.Sub != client.Fingerprint(own.TLS.Leaf) || c.Iat < before || c.Nbf != c.Iat || c.Exp != c.Iat+1800 {
+	if err := json.Unmarshal([]byte(claims), &c); err != nil || c.Sub != client.Fingerprint(clientCert.TLS.Leaf) || c.Iat < before || c.Nbf != c.Iat || c.Exp != c.Iat+1800 {
 		t.Errorf("claims %s: %v", claims, err)
 	}
 	for _, duration := range []string{"x", "0s", "-1m", ""} {
@@ -539,24 +539,24 @@ func TestClientTokenOfAnRSAKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	pair := clienttest.Pair(t, nil)
-	own := &conf.ClientCert{TLS: tls.Certificate{PrivateKey: key, Leaf: pair.Leaf}}
-	token, err := remote.ClientToken(own, time.Now(), time.Minute)
+	clientCert := &conf.ClientCert{TLS: tls.Certificate{PrivateKey: key, Leaf: pair.Leaf}}
+	token, err := remote.ClientToken(clientCert, time.Now(), time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}
-	header, _, sum, signature := parts(t, token)
+	header, _, sum, signature := splitJWT(t, token)
 	digest := sha256.Sum256(sum)
 	if err := rsa.VerifyPKCS1v15(&key.PublicKey, crypto.SHA256, digest[:], signature); err != nil || header != `{"alg":"RS256","typ":"JWT"}` {
 		t.Errorf("header %s: %v", header, err)
 	}
-	own.TLS.PrivateKey = pair.PrivateKey // P-256 is not in the protocol
-	if _, err := remote.ClientToken(own, time.Now(), time.Minute); err == nil || err.Error() != "Unable to sign JWT with available key algorithms" {
+	clientCert.TLS.PrivateKey = pair.PrivateKey // P-256 is not in the protocol
+	if _, err := remote.ClientToken(clientCert, time.Now(), time.Minute); err == nil || err.Error() != "Unable to sign JWT with available key algorithms" {
 		t.Errorf("got %v", err)
 	}
 }
 
-// parts splits a token. sum is the hash that was signed.
-func parts(t *testing.T, token string) (header, claims string, sum, signature []byte) {
+// splitJWT splits a token. sum is the hash that was signed.
+func splitJWT(t *testing.T, token string) (header, claims string, sum, signature []byte) {
 	t.Helper()
 	words := strings.Split(token, ".")
 	if len(words) != 3 {
@@ -584,7 +584,7 @@ func TestServerThatAnAuthorityVouchesForIsNotAskedAbout(t *testing.T) {
 		c.IPAddresses = []net.IP{net.IPv4(127, 0, 0, 1)}
 		return &authority
 	}))
-	write(t, s, "client.ca", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: authority.Leaf.Raw})))
+	writeConfigFile(t, s, "client.ca", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: authority.Leaf.Raw})))
 	got := s.MustRun(t, f.Token("s3cret", f.Address)+"\n", "remote", "add", "prod", vouched)
 	if got != "Trust token for prod: Client certificate now trusted by server: prod\n" || s.ConfigFile("servercerts/prod.crt") != "" {
 		t.Errorf("got %q, saved %q", got, s.ConfigFile("servercerts/prod.crt"))

@@ -39,10 +39,10 @@ func NewWebUICommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return api.Errorf(api.BadRequest, "%v", err).WithHint("choose another --port, or leave it out")
 			}
-			entrance := gate.New(c.Proxy(), uiPath)
-			fmt.Fprintf(a.Stdout, "Web server running at: http://%s%s\n", listener.Addr(), entrance.Link())
-			a.Infof("The link works once, within %.0f minutes. Ctrl-C ends the browser's access.", gate.LinkTime.Minutes())
-			return serveUntilDone(cmd.Context(), listener, entrance)
+			handler := gate.New(c.Proxy(), uiPath)
+			fmt.Fprintf(a.Stdout, "Web server running at: http://%s%s\n", listener.Addr(), handler.Link())
+			a.Infof("The link works once, within %.0f minutes. Ctrl-C ends the browser's access.", gate.LinkLifetime.Minutes())
+			return serveUntilDone(cmd.Context(), listener, handler)
 		},
 	}
 	cmd.Flags().Uint16Var(&port, "port", 0, "Listen on this `PORT` of 127.0.0.1, and not on any free one")

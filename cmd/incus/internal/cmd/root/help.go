@@ -8,12 +8,12 @@ import (
 	"incusd/cmd/internal/help"
 )
 
-// giveHelp adds the flag --sub-commands, with which a help text also lists what is below the commands that it names.
-func giveHelp(root *cobra.Command) {
+// extendHelp adds the flag --sub-commands, with which a help text also lists what is below the commands that it names.
+func extendHelp(root *cobra.Command) {
 	all := root.PersistentFlags().Bool("sub-commands", false, "In a help text, list the commands below each command, too")
-	print := root.HelpFunc()
+	defaultHelp := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
-		print(cmd, args)
+		defaultHelp(cmd, args)
 		if !*all || !cmd.HasAvailableSubCommands() {
 			return
 		}

@@ -32,16 +32,16 @@ import (
 )
 
 // Run executes one command line and returns its exit code.
-func Run(ctx context.Context, w *cli.System, args []string) int {
-	a := cli.New(w)
+func Run(ctx context.Context, sys *cli.System, args []string) int {
+	a := cli.New(sys)
 	root := NewCommand(a)
 	root.SetIn(a.Stdin)
 	root.SetOut(a.Stdout)
 	root.SetErr(a.Stderr)
-	args, isProgram, err := alias.Expand(a, args)
+	args, external, err := alias.Expand(a, args)
 	switch {
 	case err != nil:
-	case isProgram:
+	case external:
 		err = alias.RunExternal(ctx, a, args)
 	default:
 		root.SetArgs(args)
@@ -76,7 +76,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		help.ManualCommand(),
 	)
 	root.AddCommand(instance.NewCommands(a)...)
-	addAbsent(root)
+	addUnsupported(root)
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if explain {
@@ -88,7 +88,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		return listing.ApplyDefaultFormat(cmd, a.Config().Preferences()["list_format"])
 	}
 	help.Version(root, api.Version)
-	giveHelp(root)
+	extendHelp(root)
 
 	flags := root.PersistentFlags()
 	flags.BoolVar(&explain, "explain", false, "")

@@ -9,10 +9,10 @@ import (
 	"incusd/api"
 )
 
-// absentCommands are commands of Incus that this version does not have. People type them out of habit. The commands
+// unsupportedCommands are commands of Incus that this version does not have. People type them out of habit. The commands
 // say that they are missing, and what to do instead, whatever follows them, because "unknown command" would look like a
 // typing error.
-var absentCommands = []struct{ under, names, why, instead string }{
+var unsupportedCommands = []struct{ parent, names, reason, hint string }{
 	{"", "snapshot", "instances have no snapshots yet", "copy the instance, which may run: incus copy INSTANCE NAME"},
 	{"", "export import", "instances have no backups yet", "make an image of the instance, and write it to a file: incus publish, incus image export"},
 	{"", "port-forward", "it forwards no ports", "ssh can do that: ssh -L PORT:ADDRESS:PORT SERVER, with the instance's address from incus list"},
@@ -35,23 +35,23 @@ var absentCommands = []struct{ under, names, why, instead string }{
 	{"storage volume", "bitmap nbd", "it is for virtual machines", "attach the volume to an instance: incus storage volume attach"},
 }
 
-// addAbsent adds them to the tree of commands.
-func addAbsent(root *cobra.Command) {
-	for _, absent := range absentCommands {
-		under := root
-		for name := range strings.FieldsSeq(absent.under) {
-			under = child(under, name)
+// addUnsupported adds them to the tree of commands.
+func addUnsupported(root *cobra.Command) {
+	for _, u := range unsupportedCommands {
+		parent := root
+		for name := range strings.FieldsSeq(u.parent) {
+			parent = findChild(parent, name)
 		}
-		for name := range strings.FieldsSeq(absent.names) {
-			if child(under, name) == nil {
-				under.AddCommand(absentCommand(name, absent.why, absent.instead))
+		for name := range strings.FieldsSeq(u.names) {
+			if findChild(parent, name) == nil {
+				parent.AddCommand(unsupportedCommand(name, u.reason, u.hint))
 			}
 		}
 	}
 }
 
-// child returns the command directly below parent that has the name, also as an alias; nil if there is none.
-func child(parent *cobra.Command, name string) *cobra.Command {
+// findChild returns the command directly below parent that has the name, also as an alias; nil if there is none.
+func findChild(parent *cobra.Command, name string) *cobra.Command {
 	cmds := parent.Commands()
 	i := slices.IndexFunc(cmds, func(c *cobra.Command) bool { return c.Name() == name || c.HasAlias(name) })
 	if i < 0 {
@@ -60,12 +60,12 @@ func child(parent *cobra.Command, name string) *cobra.Command {
 	return cmds[i]
 }
 
-func absentCommand(name, why, instead string) *cobra.Command {
+func unsupportedCommand(name, reason, hint string) *cobra.Command {
 	return &cobra.Command{
 		Use: name, Hidden: true, DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return api.Errorf(api.NotImplemented, "This version does not have the command %q of Incus: %s", cmd.CommandPath(), why).
-				WithHint("%s", instead)
+			return api.Errorf(api.NotImplemented, "This version does not have the command %q of Incus: %s", cmd.CommandPath(), reason).
+				WithHint("%s", hint)
 		},
 	}
 }

@@ -119,13 +119,13 @@ func listCommand(a *cli.App) *cobra.Command {
 
 // poolInfo is a pool as "incus storage info" prints it.
 type poolInfo struct {
-	Info   poolFacts           `yaml:"info"`
+	Info   poolDetails         `yaml:"info"`
 	UsedBy map[string][]string `yaml:"used by"`
 }
 
-// poolFacts has the facts about a pool. Measured values are left out if the pool could not be measured; some file
+// poolDetails has the facts about a pool. Measured values are left out if the pool could not be measured; some file
 // systems do not count inodes.
-type poolFacts struct {
+type poolDetails struct {
 	Description string `yaml:"description"`
 	Driver      string `yaml:"driver"`
 	InodesUsed  string `yaml:"inodes used,omitempty"`
@@ -146,13 +146,13 @@ func infoCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			info := poolInfo{
-				Info:   poolFacts{Description: pool.Description, Driver: pool.Driver, Name: pool.Name, Status: pool.Status, Message: pool.Message},
-				UsedBy: byCollection(pool.UsedBy),
+				Info:   poolDetails{Description: pool.Description, Driver: pool.Driver, Name: pool.Name, Status: pool.Status, Message: pool.Message},
+				UsedBy: groupUsedBy(pool.UsedBy),
 			}
 			space, err := c.StoragePoolResources(ctx, name)
 			switch {
 			case err == nil:
-				info.Info.measured(space, bytes)
+				info.Info.setUsage(space, bytes)
 			case pool.Status == api.EntityCreated && pool.Message == "":
 				return err
 			}
@@ -165,11 +165,11 @@ func infoCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// measured adds how full a pool is. With plain, sizes are written as numbers of bytes.
-func (f *poolFacts) measured(r *api.ResourcesStoragePool, plain bool) {
+// setUsage adds how full a pool is. With plain, sizes are written as numbers of bytes.
+func (f *poolDetails) setUsage(r *api.ResourcesStoragePool, inBytes bool) {
 	count := func(n uint64) string { return strconv.FormatUint(n, 10) }
 	size := cli.FormatSize
-	if plain {
+	if inBytes {
 		size = count
 	}
 	f.SpaceUsed, f.TotalSpace = size(r.Space.Used), size(r.Space.Total)
@@ -178,9 +178,9 @@ func (f *poolFacts) measured(r *api.ResourcesStoragePool, plain bool) {
 	}
 }
 
-// byCollection groups URLs by the kind of object, such as "profiles". If an object is in another project than the
+// groupUsedBy groups URLs by the kind of object, such as "profiles". If an object is in another project than the
 // default one, or belongs to one member, that is added to its name, because several objects may have the same name.
-func byCollection(urls []string) map[string][]string {
+func groupUsedBy(urls []string) map[string][]string {
 	out := map[string][]string{}
 	for _, text := range urls {
 		u, err := url.Parse(text)

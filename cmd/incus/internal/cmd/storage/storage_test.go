@@ -16,13 +16,13 @@ import (
 const noCluster = "Error: To use --target, the destination remote must be a cluster\n" +
 	"Hint: form a cluster first: incus admin init, or incus cluster enable NAME\n"
 
-func poolAnswers(t *testing.T) *clitest.Shell {
+func withPool(t *testing.T) *clitest.Shell {
 	return clitest.WithResource(t, "/1.0/storage-pools/local", clitest.LocalPool())
 }
 
 func TestStoragePoolIsCreatedChangedAndDeleted(t *testing.T) {
 	const one, all = "/1.0/storage-pools/local", "/1.0/storage-pools"
-	clitest.RunSteps(t, poolAnswers, []clitest.Step{
+	clitest.RunSteps(t, withPool, []clitest.Step{
 		{Args: "storage create local btrfs size=20GiB", Stdout: "Storage pool local created\n",
 			Request: "POST " + all, Body: `{"config":{"size":"20GiB"},"description":"","name":"local","driver":"btrfs"}`},
 		{Args: "storage create local dir source=/srv/a --target node2", Stdout: "Storage pool local pending on member node2\n",
@@ -65,7 +65,7 @@ func TestDeleteGoesOnAfterAnObjectThatStays(t *testing.T) {
 }
 
 func TestSpaceOfVolumesIsShown(t *testing.T) {
-	s := volumeAnswers(t)
+	s := withVolume(t)
 	s.Reply("GET "+clitest.VolumePath+"/state", api.StorageVolumeState{Usage: &api.StorageVolumeStateUsage{Used: 3 << 20, Total: 10 << 30}})
 	if got := s.MustRun(t, "", "storage", "volume", "list", "local", "-c", "nU", "-f", "csv"); got != "backups,3.00MiB\n" {
 		t.Errorf("got %q", got)
@@ -76,13 +76,13 @@ func TestSpaceOfVolumesIsShown(t *testing.T) {
 }
 
 func TestVolumeMovesToAnotherName(t *testing.T) {
-	clitest.RunSteps(t, volumeAnswers, []clitest.Step{
+	clitest.RunSteps(t, withVolume, []clitest.Step{
 		{Args: "storage volume move local/backups local/old", Stdout: "Renamed storage volume from \"backups\" to \"old\"\n", Request: "POST " + clitest.VolumePath, Body: `{"name":"old"}`},
 		{Args: "storage volume mv local:local/backups local/old --target node2", Stdout: "Renamed storage volume from \"backups\" to \"old\"\n",
 			Request: "POST " + clitest.VolumePath + "?target=node2", Body: `{"name":"old"}`},
 		{Args: "storage volume mv local backups old", Stdout: "Renamed storage volume from \"backups\" to \"old\"\n", Request: "POST " + clitest.VolumePath, Body: `{"name":"old"}`},
 	})
-	s := volumeAnswers(t)
+	s := withVolume(t)
 	for _, args := range []string{"local/backups fast/backups", "local/backups local/backups --target-project shop", "local/a local/a --destination-target node2"} {
 		s.MustFail(t, "Error: This version does not move volumes to other pools, members or projects\n"+
 			"Hint: make another volume there, attach both to an instance, and copy the files\n", "", strings.Fields("storage volume move "+args)...)
@@ -112,7 +112,7 @@ func TestLocationIsAColumnInClustersOnly(t *testing.T) {
 }
 
 func TestSetSendsTheETagAndTriesAgainWhenSomebodyElseWasFaster(t *testing.T) {
-	s := poolAnswers(t)
+	s := withPool(t)
 	s.Handle("GET /1.0/storage-pools/local", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("ETag", `"abc"`)
 		clienttest.Sync(w, clitest.LocalPool())
@@ -135,7 +135,7 @@ func TestSetSendsTheETagAndTriesAgainWhenSomebodyElseWasFaster(t *testing.T) {
 }
 
 func TestStorageEditTakesWhatStorageShowPrints(t *testing.T) {
-	s := poolAnswers(t)
+	s := withPool(t)
 	shown := s.MustRun(t, "", "storage", "show", "local")
 	want := `config:
   size: 20GiB
@@ -168,9 +168,9 @@ locations:
 }
 
 func TestEditorShowsASample(t *testing.T) {
-	s := poolAnswers(t)
+	s := withPool(t)
 	s.System.StdinIsTerminal = true
-	s.System.RunEditor = opened(t, "### This is the writable part of a storage pool, as YAML.\n### Lines that begin with # are ignored.\n###\n### A sample:\n"+
+	s.System.RunEditor = fakeEditor(t, "### This is the writable part of a storage pool, as YAML.\n### Lines that begin with # are ignored.\n###\n### A sample:\n"+
 		"###   description: The fast disks\n###   config:\n###     size: 30GiB\n\nconfig:\n  size: 20GiB\n  user.x: \"1\"\ndescription: fast\n", "description: slow\n")
 	s.MustRun(t, "", "storage", "edit", "local")
 	if got := s.Body(t, "PUT /1.0/storage-pools/local"); got != `{"config":{},"description":"slow"}` {
@@ -226,7 +226,7 @@ func space() api.ResourcesStoragePool {
 }
 
 func TestStorageInfo(t *testing.T) {
-	s := poolAnswers(t)
+	s := withPool(t)
 	s.Reply("GET /1.0/storage-pools/local/resources", space())
 	used := clitest.LocalPool()
 	used.UsedBy = append(used.UsedBy[:2], clitest.VolumePath+"?target=node1", clitest.VolumePath+"?target=node2")
@@ -277,7 +277,7 @@ func TestWhyAPoolFailedIsShownWhereItCannotBeMeasured(t *testing.T) {
 	if got := s.MustRun(t, "", "storage", "show", "local"); !strings.HasSuffix(got, "\nmessage: 'node2: Source path ''/srv/b'' doesn''t exist'\n") {
 		t.Errorf("got %q", got)
 	}
-	s = poolAnswers(t)
+	s = withPool(t)
 	s.Refuse("GET /1.0/storage-pools/local/resources", 503, "Cluster member \"node2\" is offline", nil)
 	s.MustFail(t, "Error: Cluster member \"node2\" is offline\n", "", "storage", "info", "local")
 	if s.Stdout.Len() > 0 {
@@ -297,13 +297,13 @@ func TestCreateThatFailsOnMembersNamesThemAndTheNextStep(t *testing.T) {
 	}
 }
 
-func volumeAnswers(t *testing.T) *clitest.Shell {
+func withVolume(t *testing.T) *clitest.Shell {
 	return clitest.WithResource(t, clitest.VolumePath, clitest.BackupsVolume())
 }
 
 func TestStorageVolumeIsCreatedChangedAndDeleted(t *testing.T) {
 	const all = "/1.0/storage-pools/local/volumes/custom"
-	clitest.RunSteps(t, volumeAnswers, []clitest.Step{
+	clitest.RunSteps(t, withVolume, []clitest.Step{
 		{Args: "storage volume create local backups size=10GiB", Stdout: "Storage volume backups created\n",
 			Request: "POST " + all, Body: `{"config":{"size":"10GiB"},"description":"","name":"backups","type":"custom","content_type":"filesystem","source":null}`},
 		{Args: "storage volume create local:local custom/backups --type block --target node2 --description old", Stdout: "Storage volume backups created\n",
@@ -330,13 +330,13 @@ func TestStorageVolumeIsCreatedChangedAndDeleted(t *testing.T) {
 		"show local backups": "GET", "get local backups size": "GET", "set local backups size=1GiB": "PUT",
 		"unset local backups size": "PUT", "edit local backups": "PUT", "rename local backups old": "POST", "delete local backups": "DELETE",
 	} {
-		s := volumeAnswers(t)
+		s := withVolume(t)
 		s.MustRun(t, "{}", strings.Fields("storage volume "+command+" --target node2")...)
 		if lines := s.Lines(); lines[len(lines)-1] != request+" "+clitest.VolumePath+"?target=node2" {
 			t.Errorf("%s: %v", command, lines)
 		}
 	}
-	s := volumeAnswers(t)
+	s := withVolume(t)
 	if got := s.MustRun(t, "", "storage", "volume", "show", "local", "backups"); !strings.HasPrefix(got, "config:\n  size: 10GiB\ndescription: nightly\nname: backups\npool: local\ntype: custom\n") {
 		t.Errorf("got %s", got)
 	}
@@ -363,7 +363,7 @@ func TestWrongArgumentsAreRefusedBeforeTheServerIsAsked(t *testing.T) {
 }
 
 func TestPropertiesCanBeReadAndSomeChanged(t *testing.T) {
-	s := poolAnswers(t)
+	s := withPool(t)
 	if got := s.MustRun(t, "", "storage", "get", "-p", "local", "driver"); got != "btrfs\n" {
 		t.Errorf("got %q", got)
 	}
@@ -375,7 +375,7 @@ func TestPropertiesCanBeReadAndSomeChanged(t *testing.T) {
 }
 
 func TestCompletionOffersEntitiesAndTheirKeys(t *testing.T) {
-	s := poolAnswers(t)
+	s := withPool(t)
 	s.Reply("GET /1.0/storage-pools", []string{"/1.0/storage-pools/local"})
 	s.Reply("GET /1.0/storage-pools/local/volumes/custom", []string{clitest.VolumePath + "?target=node1", clitest.VolumePath + "?target=node2"})
 	s.Reply("GET "+clitest.VolumePath, clitest.BackupsVolume())
@@ -418,8 +418,8 @@ func TestCompletionOffersEntitiesAndTheirKeys(t *testing.T) {
 	}
 }
 
-// opened returns an editor that must be given the text want, and in which the user types answer.
-func opened(t *testing.T, want, answer string) func(context.Context, []byte) ([]byte, error) {
+// fakeEditor returns an editor that must be given the text want, and in which the user types answer.
+func fakeEditor(t *testing.T, want, answer string) func(context.Context, []byte) ([]byte, error) {
 	return func(_ context.Context, text []byte) ([]byte, error) {
 		if diff := cmp.Diff(want, string(text)); diff != "" {
 			t.Errorf("-want +got in the editor:\n%s", diff)

@@ -59,15 +59,15 @@ func volumeCommand(a *cli.App) *cobra.Command {
 	profiles, instances := device.ProfileOwner(a), device.InstanceOwner(a)
 	return cli.NewGroup("volume", "Manage custom storage volumes",
 		volumeAttachCommand(a, profiles), volumeDetachCommand(a, profiles), volumeAttachCommand(a, instances), volumeDetachCommand(a, instances),
-		volumeCreateCommand(a), volumeListCommand(a), onVolume(a, volumeInfoCommand),
-		onVolume(a, (*volumeResource).ShowCommand), onVolume(a, (*volumeResource).GetCommand),
-		onVolume(a, (*volumeResource).SetCommand), onVolume(a, (*volumeResource).UnsetCommand),
-		onVolume(a, (*volumeResource).EditCommand), onVolume(a, volumeDeleteCommand),
-		onVolume(a, volumeRenameCommand), volumeMoveCommand(a))
+		volumeCreateCommand(a), volumeListCommand(a), withPoolArg(a, volumeInfoCommand),
+		withPoolArg(a, (*volumeResource).ShowCommand), withPoolArg(a, (*volumeResource).GetCommand),
+		withPoolArg(a, (*volumeResource).SetCommand), withPoolArg(a, (*volumeResource).UnsetCommand),
+		withPoolArg(a, (*volumeResource).EditCommand), withPoolArg(a, volumeDeleteCommand),
+		withPoolArg(a, volumeRenameCommand), volumeMoveCommand(a))
 }
 
-// onVolume changes a command of the noun so that it has the pool as an argument before the volume's name.
-func onVolume(a *cli.App, command func(*volumeResource) *cobra.Command) *cobra.Command {
+// withPoolArg changes a command of the noun so that it has the pool as an argument before the volume's name.
+func withPoolArg(a *cli.App, command func(*volumeResource) *cobra.Command) *cobra.Command {
 	pool := new(string)
 	cmd := command(volumeType(a, pool))
 	check, run, words := cmd.Args, cmd.RunE, cmd.ValidArgsFunction
@@ -96,11 +96,11 @@ func onVolume(a *cli.App, command func(*volumeResource) *cobra.Command) *cobra.C
 		return append([]string{remote + volumeName(args[1])}, args[2:]...)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return run(cmd, shift(args)) }
-	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, start string) ([]string, cobra.ShellCompDirective) {
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
 		if len(args) == 0 {
-			return a.CompleteArgs(poolNames)(cmd, args, start)
+			return a.CompleteArgs(poolNames)(cmd, args, toComplete)
 		}
-		return words(cmd, shift(args), start)
+		return words(cmd, shift(args), toComplete)
 	}
 	return cmd
 }
@@ -171,7 +171,7 @@ func volumeCreateCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func (s volumeSpace) columns() []listing.Column[api.StorageVolume] {
+func (s usageByVolume) columns() []listing.Column[api.StorageVolume] {
 	return []listing.Column[api.StorageVolume]{
 		{Key: 'e', Title: "PROJECT", Cell: func(v api.StorageVolume) string { return v.Project }},
 		{Key: 't', Title: "TYPE", Cell: func(v api.StorageVolume) string { return v.Type }},
@@ -179,7 +179,7 @@ func (s volumeSpace) columns() []listing.Column[api.StorageVolume] {
 		{Key: 'd', Title: "DESCRIPTION", Cell: func(v api.StorageVolume) string { return v.Description }},
 		{Key: 'c', Title: "CONTENT-TYPE", Cell: func(v api.StorageVolume) string { return v.ContentType }},
 		{Key: 'u', Title: "USED BY", Cell: func(v api.StorageVolume) string { return strconv.Itoa(len(v.UsedBy)) }},
-		{Key: 'U', Title: "USAGE", Cell: func(v api.StorageVolume) string { return s[placeOf(v)] }},
+		{Key: 'U', Title: "USAGE", Cell: func(v api.StorageVolume) string { return s[volumeKey(v)] }},
 		{Key: 'L', Title: "LOCATION", Cell: func(v api.StorageVolume) string { return v.Location }},
 	}
 }
@@ -192,13 +192,13 @@ func volumeListCommand(a *cli.App) *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the custom volumes on a storage pool",
 		Long: "List the custom volumes on a storage pool: those of all members, or with --target of one.\n\n" +
-			listing.FilterHelp("content_type=block") + listing.ColumnHelp(volumeSpace{}.columns()),
+			listing.FilterHelp("content_type=block") + listing.ColumnHelp(usageByVolume{}.columns()),
 		Example: "  incus storage volume list local\n  incus storage volume list local backup --all-projects -f csv\n" +
 			"  incus storage volume list local --target server1",
 		Args:              cli.ArgsRange(1, -1),
 		ValidArgsFunction: a.CompleteArgs(poolNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			space := volumeSpace{}
+			space := usageByVolume{}
 			list, err := listing.New(flags.WithProject(cmd), space.columns())
 			if err != nil {
 				return err

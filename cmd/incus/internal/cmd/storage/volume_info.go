@@ -11,21 +11,21 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// volumeSpace has how much space volumes use, by placeOf. It is requested only if the user wants to see it.
-type volumeSpace map[string]string
+// usageByVolume has how much space volumes use, by volumeKey. It is requested only if the user wants to see it.
+type usageByVolume map[string]string
 
-// placeOf tells volumes of one pool apart. Several projects and members may have one of the same name.
-func placeOf(v api.StorageVolume) string { return v.Project + "/" + v.Location + "/" + v.Name }
+// volumeKey tells volumes of one pool apart. Several projects and members may have one of the same name.
+func volumeKey(v api.StorageVolume) string { return v.Project + "/" + v.Location + "/" + v.Name }
 
 // fetch fills s from the server. What is not known stays empty.
-func (s volumeSpace) fetch(ctx context.Context, c *client.Client, pool string, volumes []api.StorageVolume) error {
+func (s usageByVolume) fetch(ctx context.Context, c *client.Client, pool string, volumes []api.StorageVolume) error {
 	for _, v := range volumes {
 		state, err := volumeState(ctx, c, pool, v)
 		if err != nil {
 			return fmt.Errorf("%s: %w", v.Name, err)
 		}
 		if state.Usage != nil {
-			s[placeOf(v)] = cli.FormatSize(state.Usage.Used)
+			s[volumeKey(v)] = cli.FormatSize(state.Usage.Used)
 		}
 	}
 	return nil
@@ -46,15 +46,15 @@ func volumeInfoCommand(n *volumeResource) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			printVolume(n.App, volume, spaceOf(ctx, c, *volume))
+			printVolume(n.App, volume, volumeUsage(ctx, c, *volume))
 			return nil
 		})
 	cmd.Example = n.TargetExamples("info", "")
 	return cmd
 }
 
-// spaceOf returns how full a volume is, as far as that is known. Servers of Incus do not name the volume's pool.
-func spaceOf(ctx context.Context, c *client.Client, v api.StorageVolume) api.StorageVolumeStateUsage {
+// volumeUsage returns how full a volume is, as far as that is known. Servers of Incus do not name the volume's pool.
+func volumeUsage(ctx context.Context, c *client.Client, v api.StorageVolume) api.StorageVolumeStateUsage {
 	if v.Pool != "" {
 		if state, err := volumeState(ctx, c, v.Pool, v); err == nil && state.Usage != nil {
 			return *state.Usage

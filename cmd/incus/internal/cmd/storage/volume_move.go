@@ -11,7 +11,7 @@ import (
 
 // volumeMoveCommand renames a volume: it cannot leave its pool yet. It also takes the arguments of rename.
 func volumeMoveCommand(a *cli.App) *cobra.Command {
-	rename := onVolume(a, volumeRenameCommand)
+	rename := withPoolArg(a, volumeRenameCommand)
 	var member, project string
 	cmd := &cobra.Command{
 		Use: "move [<remote>:]<pool>/<volume> [<remote>:]<pool>/<new-name>", Aliases: []string{"mv"}, Short: "Rename a storage volume",
@@ -22,11 +22,11 @@ func volumeMoveCommand(a *cli.App) *cobra.Command {
 			if len(args) == 3 {
 				return rename.RunE(cmd, args)
 			}
-			from, volume, err := volumeIn(a, args[0])
+			from, volume, err := parseVolumePath(a, args[0])
 			if err != nil {
 				return err
 			}
-			to, name, err := volumeIn(a, args[1])
+			to, name, err := parseVolumePath(a, args[1])
 			if err != nil {
 				return err
 			}
@@ -45,8 +45,8 @@ func volumeMoveCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// volumeIn splits "[remote:]pool/volume" into a pool with its remote, and a volume.
-func volumeIn(a *cli.App, arg string) (pool, volume string, err error) {
+// parseVolumePath splits "[remote:]pool/volume" into a pool with its remote, and a volume.
+func parseVolumePath(a *cli.App, arg string) (pool, volume string, err error) {
 	remote, path, err := a.ParseRemote(arg)
 	if err != nil {
 		return "", "", err

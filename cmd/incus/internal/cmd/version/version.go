@@ -24,15 +24,15 @@ func NewCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			version, itsBuild := "unreachable", "unreachable"
+			version, serverBuild := "unreachable", "unreachable"
 			if server, _, err := c.Server(cmd.Context()); err == nil {
 				version = server.Environment.ServerVersion
-				if itsBuild, err = c.Build(cmd.Context()); err != nil {
-					itsBuild = "unknown"
+				if serverBuild, err = c.Build(cmd.Context()); err != nil {
+					serverBuild = "unknown"
 				}
 			}
 			fmt.Fprintf(a.Stdout, "Client version: %s\nServer version: %s\n", api.Version, version)
-			fmt.Fprintf(a.Stdout, "Client build: %s\nServer build: %s\n", buildinfo.Version(), itsBuild)
+			fmt.Fprintf(a.Stdout, "Client build: %s\nServer build: %s\n", buildinfo.Version(), serverBuild)
 			return nil
 		},
 	}

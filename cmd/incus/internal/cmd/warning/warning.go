@@ -53,7 +53,7 @@ func listCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if flags.Columns, err = warningPlaces(cmd, c, flags.Columns); err != nil {
+			if flags.Columns, err = resolveColumns(cmd, c, flags.Columns); err != nil {
 				return err
 			}
 			list, err := listing.New(flags, warningColumns(a))
@@ -75,8 +75,8 @@ func listCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// warningPlaces removes the location from the default columns if the server is not clustered.
-func warningPlaces(cmd *cobra.Command, c *client.Client, columns string) (string, error) {
+// resolveColumns removes the location from the default columns if the server is not clustered.
+func resolveColumns(cmd *cobra.Command, c *client.Client, columns string) (string, error) {
 	if !strings.Contains(columns, "L") {
 		return columns, nil
 	}

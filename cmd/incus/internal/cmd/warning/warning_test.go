@@ -9,8 +9,8 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// warned returns a shell with a warning of each status. Its daemon is a member of a cluster or a standalone server.
-func warned(t *testing.T, inCluster bool) *clitest.Shell {
+// withWarnings returns a shell with a warning of each status. Its daemon is a member of a cluster or a standalone server.
+func withWarnings(t *testing.T, inCluster bool) *clitest.Shell {
 	t.Helper()
 	s := clitest.NewShell(t)
 	server := api.Server{}
@@ -40,12 +40,12 @@ func TestWarningList(t *testing.T) {
 		{true, "-f csv -c u,L", "w1,node2\n"},
 		{false, "-f csv --columns u --all", "w1\nw2\nw3\n"},
 	} {
-		s := warned(t, test.inCluster)
+		s := withWarnings(t, test.inCluster)
 		if got := s.MustRun(t, "", append([]string{"warning", "list"}, strings.Fields(test.args)...)...); got != test.want {
 			t.Errorf("%s: got\n%s", test.args, got)
 		}
 	}
-	s := warned(t, false)
+	s := withWarnings(t, false)
 	s.MustFail(t, "Error: Can't specify column L when not clustered\n", "", "warning", "list", "-c", "uL")
 	s.MustFail(t, "Error: Unknown column shorthand char 'x' in 'ux'\n", "", "warning", "list", "-c", "ux")
 	s.Reply("GET /1.0/warnings", []api.Warning{})
@@ -67,13 +67,13 @@ last_message: no answer
 severity: low
 entity_url: /1.0/cluster/members/node2
 `
-	if got := warned(t, true).MustRun(t, "", "warning", "show", "w1"); got != want {
+	if got := withWarnings(t, true).MustRun(t, "", "warning", "show", "w1"); got != want {
 		t.Errorf("got\n%s", got)
 	}
 }
 
 func TestWarningAcknowledge(t *testing.T) {
-	s := warned(t, true)
+	s := withWarnings(t, true)
 	s.Reply("PUT /1.0/warnings/w1", struct{}{})
 	if got := s.MustRun(t, "", "warning", "ack", "w1"); got != "" {
 		t.Errorf("said %q", got)
@@ -85,7 +85,7 @@ func TestWarningAcknowledge(t *testing.T) {
 }
 
 func TestWarningDelete(t *testing.T) {
-	s := warned(t, true)
+	s := withWarnings(t, true)
 	for _, uuid := range []string{"w1", "w3"} {
 		s.Reply("DELETE /1.0/warnings/"+uuid, struct{}{})
 	}
