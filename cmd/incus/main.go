@@ -17,7 +17,7 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // after the first Ctrl-C, a second one ends the process at once
+	context.AfterFunc(ctx, stop) // a second Ctrl-C terminates the process immediately
 	code := root.Run(ctx, cli.NewSystem(), os.Args[1:])
 	stop()
 	os.Exit(code)

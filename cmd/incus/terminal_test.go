@@ -17,8 +17,8 @@ import (
 	"incusd/client/clienttest"
 )
 
-// asProgram is an environment variable that makes the program of the tests behave as incus. So tests can give it a
-// terminal and signals of its own.
+// asProgram is the environment variable that makes the test binary run as incus, so that tests can give it a terminal
+// and send it signals.
 const asProgram = "INCUS_TEST_AS_PROGRAM"
 
 func TestMain(m *testing.M) {
@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// program returns incus as a process of its own, for the daemon s.
+// program returns a command that runs incus as a separate process against the daemon s.
 func program(t *testing.T, s *clienttest.Server, args ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], args...)
@@ -60,7 +60,7 @@ func resize(master *os.File, width, height uint16) error {
 	return unix.IoctlSetWinsize(int(master.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Col: width, Row: height})
 }
 
-// expect reads from r until text has come.
+// expect reads from r until text appears.
 func expect(t *testing.T, r io.Reader, text string) {
 	t.Helper()
 	var read []byte
@@ -95,9 +95,9 @@ func TestCommandHasTheTerminalForItself(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	slave.Close() // so that reading ends with the program
+	slave.Close() // so that reads end when the program exits
 	expect(t, master, "size 100x30.")
-	if _, err := master.Write([]byte{3}); err != nil { // Ctrl-C is a key like any other
+	if _, err := master.Write([]byte{3}); err != nil { // in raw mode, Ctrl-C is ordinary input
 		t.Fatal(err)
 	}
 	expect(t, master, "key 3.")
@@ -105,7 +105,7 @@ func TestCommandHasTheTerminalForItself(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect(t, master, "map[height:20 width:90].")
-	_ = cmd.Wait() // the exit code is looked at below
+	_ = cmd.Wait() // the exit code is checked below
 	if code := cmd.ProcessState.ExitCode(); code != 5 {
 		t.Errorf("exit code %d", code)
 	}
@@ -141,7 +141,7 @@ func TestProgramPassesSignalsOnAndGoesOn(t *testing.T) {
 		}
 		expect(t, stdout, fmt.Sprintf("signal %d.", number))
 	}
-	_ = cmd.Wait() // the exit code is looked at below
+	_ = cmd.Wait() // the exit code is checked below
 	if code := cmd.ProcessState.ExitCode(); code != 143 {
 		t.Errorf("exit code %d", code)
 	}

@@ -19,35 +19,35 @@ import (
 )
 
 const (
-	// OperationTimeout limits the wait for a bootstrap or a join. A cluster gives a joining server ten minutes before
-	// it revokes the token.
+	// OperationTimeout bounds the wait for a bootstrap or a join. A cluster revokes a joining server's token after ten
+	// minutes.
 	OperationTimeout = 10 * time.Minute
 	DateFormat       = "2006/01/02 15:04 MST"
 )
 
-// App is one run of the command line.
+// App is the state of one invocation of the client.
 type App struct {
 	*System
-	// output is stdout. All commands print to it.
+	// output wraps stdout. All commands write through it.
 	output                            *trackingWriter
 	Project                           string
 	forceLocal, debug, verbose, Quiet bool
-	// conf has the user's settings for the command line, from the files in dirs. It is nil until they are read.
+	// conf is the client configuration, loaded from Dirs. It is nil until loaded.
 	conf *conf.Config
 	Dirs conf.Dirs
-	// Conn is the remote to which the last connection was made.
+	// Conn describes the most recent connection to a remote.
 	Conn      *Connection
 	staleOnce sync.Once
-	warned    sync.Map // the texts that warnUnsupported has printed
-	// OnProgress, if set, hears the progress of operations.
+	warned    sync.Map // warnings already printed by warnUnsupported
+	// OnProgress, if set, receives the progress text of operations.
 	OnProgress func(progress string)
-	// OmitHints is true if errors are printed without hints; see exec.
+	// OmitHints suppresses the hints below error messages.
 	OmitHints bool
-	// stale is the first answer that was marked as stale; nil if there was none.
+	// stale is the first response marked as stale, or nil.
 	stale *client.Stale
 }
 
-// New returns the state for one command line. It does not modify w.
+// New returns the state for one invocation. It does not modify sys.
 func New(sys *System) *App {
 	copied := *sys
 	a := &App{System: &copied, output: &trackingWriter{Writer: sys.Stdout}, Conn: &Connection{}}
@@ -82,7 +82,7 @@ func (a *App) Finish(ctx context.Context, err error) int {
 	return 1
 }
 
-// logger returns a logger for the client's requests if the flags ask for it, otherwise nil.
+// logger returns a request logger if --debug is set, and nil otherwise.
 func (a *App) logger() *slog.Logger {
 	if !a.debug {
 		return nil

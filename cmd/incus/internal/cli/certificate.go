@@ -10,7 +10,7 @@ import (
 	"incusd/cmd/incus/internal/document"
 )
 
-// ReadKeyPair reads the files of a certificate and its key; one of them may be stdin.
+// ReadKeyPair reads a certificate and its key as PEM. One of the files may be stdin.
 func (a *App) ReadKeyPair(certFile, keyFile string) (certificate, key string, err error) {
 	if certFile == StdStream && keyFile == StdStream {
 		return "", "", api.Errorf(api.BadRequest, "Stdin cannot be both the certificate and its key").WithHint("name a file for one of them")
@@ -22,7 +22,7 @@ func (a *App) ReadKeyPair(certFile, keyFile string) (certificate, key string, er
 	return certificate, key, err
 }
 
-// readPEM reads one file of a pair. what says which one, for errors, and kind what is wanted from it.
+// readPEM reads the PEM blocks of the given kind from the file name. what describes the file in errors.
 func (a *App) readPEM(what, name, kind string) (string, error) {
 	data, err := a.ReadFile(name)
 	switch {
@@ -43,6 +43,7 @@ func (a *App) readPEM(what, name, kind string) (string, error) {
 // maxPEMSize limits the size of a certificate or key file, in bytes.
 const maxPEMSize = 64 << 10
 
+// ParseCertificate parses the first block of a PEM text as a certificate.
 func ParseCertificate(text string) (*x509.Certificate, error) {
 	block, _ := pem.Decode([]byte(text))
 	if block == nil || block.Type != "CERTIFICATE" {
@@ -51,6 +52,7 @@ func ParseCertificate(text string) (*x509.Certificate, error) {
 	return x509.ParseCertificate(block.Bytes)
 }
 
+// EncodeCertificate returns the PEM encoding of a certificate.
 func EncodeCertificate(certificate *x509.Certificate) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Raw}))
 }

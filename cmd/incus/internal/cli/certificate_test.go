@@ -13,7 +13,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// Secrets may be in files or come from another program, so the key of a pair can be read from a pipe.
+// A private key may come from another program, so it can be read from a pipe.
 func TestPairsOfFilesMayBeStdinAndPipes(t *testing.T) {
 	pair := clienttest.Pair(t, nil)
 	der, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)

@@ -10,7 +10,7 @@ import (
 	"incusd/client"
 )
 
-// NewGroup returns a command that only has other commands below it.
+// NewGroup returns a command that only groups subcommands.
 func NewGroup(use, short string, children ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{Use: use, Short: short}
 	cmd.AddCommand(children...)
@@ -28,7 +28,7 @@ func NewGroup(use, short string, children ...*cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// ArgsRange refuses any other number of arguments, and shows the command's usage.
+// ArgsRange validates the number of arguments and adds the usage line to the error. A negative maxArgs means no limit.
 func ArgsRange(minArgs, maxArgs int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) >= minArgs && (maxArgs < 0 || len(args) <= maxArgs) {
@@ -38,8 +38,7 @@ func ArgsRange(minArgs, maxArgs int) cobra.PositionalArgs {
 	}
 }
 
-// ForEach calls change for each argument. If one fails, it goes on with the others. It reports all errors but the last
-// one, which it returns.
+// ForEach calls change for each argument and continues after failures. It returns the last error and prints the others.
 func (a *App) ForEach(args []string, change func(arg string) error) error {
 	var last error
 	for _, arg := range args {
@@ -55,5 +54,5 @@ func (a *App) ForEach(args []string, change func(arg string) error) error {
 	return last
 }
 
-// Action is what a command does with the object called name. args are the arguments after the name.
+// An Action runs a command on the named resource. args are the arguments after the name.
 type Action func(ctx context.Context, c *client.Client, name string, args []string) error

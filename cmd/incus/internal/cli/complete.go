@@ -12,18 +12,18 @@ import (
 	"incusd/client"
 )
 
-// completionTimeout is how long the shell waits for completions.
+// completionTimeout bounds the requests of a shell completion.
 const completionTimeout = 2 * time.Second
 
-// A Completer returns the words that are possible at some place of a command line.
+// A Completer returns completion candidates.
 type Completer func(context.Context, *client.Client) ([]string, error)
 
-// AnyPosition is the position of a word that may come after any number of arguments, such as the value of a flag.
+// AnyPosition is the position of a value that may follow any number of arguments, such as a flag value.
 const AnyPosition = -1
 
-// Complete offers the words of list for the argument at position. It prints no errors, because the shell cannot show
-// them. A word for an argument may begin with a remote; then that remote's words are offered. The value of a flag
-// belongs to the remote of the first argument.
+// Complete completes the argument at position with the candidates from list. Errors are discarded, because the shell
+// cannot display them. An argument with a remote prefix is completed from that remote; a flag value is completed from
+// the remote of the first argument.
 func (a *App) Complete(position int, list Completer) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
 		switch {
@@ -38,10 +38,11 @@ func (a *App) Complete(position int, list Completer) cobra.CompletionFunc {
 	}
 }
 
+// NoFiles is the completion directive that suppresses file names.
 const NoFiles = cobra.ShellCompDirectiveNoFileComp
 
-// Completions asks the remote in the argument of for the words of list, and returns those that begin with start. If prefixed
-// is true and start begins with a remote, all words begin with that remote, too.
+// Completions returns the candidates from list that start with toComplete, querying the remote in remoteArg. If
+// prefixed is true, the candidates carry the remote prefix of toComplete, if any.
 func (a *App) Completions(cmd *cobra.Command, remoteArg, toComplete string, prefixed bool, list Completer) []string {
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
@@ -69,11 +70,10 @@ func (a *App) Completions(cmd *cobra.Command, remoteArg, toComplete string, pref
 	return found
 }
 
-// An ArgCompleter returns the words that may follow args. The remote is removed from the first argument.
+// An ArgCompleter returns the candidates for the argument after args. The remote prefix is stripped from args[0].
 type ArgCompleter func(ctx context.Context, c *client.Client, args []string) ([]string, error)
 
-// CompleteArgs offers the words of the first lister for the first argument, those of the second for the second, and
-// so on.
+// CompleteArgs completes the nth argument with the nth completer.
 func (a *App) CompleteArgs(completers ...ArgCompleter) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
 		at := len(args)
@@ -95,7 +95,7 @@ func (a *App) CompleteArgs(completers ...ArgCompleter) cobra.CompletionFunc {
 	}
 }
 
-// CompleteRemotes offers the names of the remotes for the first argument.
+// CompleteRemotes completes the first argument with remote names.
 func (a *App) CompleteRemotes() cobra.CompletionFunc {
 	return func(_ *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
@@ -105,6 +105,7 @@ func (a *App) CompleteRemotes() cobra.CompletionFunc {
 	}
 }
 
+// CompleteMembers completes the argument at position with member names.
 func (a *App) CompleteMembers(position int) cobra.CompletionFunc {
 	return a.Complete(position, func(ctx context.Context, c *client.Client) ([]string, error) {
 		members, err := c.Members(ctx, "")
@@ -112,28 +113,30 @@ func (a *App) CompleteMembers(position int) cobra.CompletionFunc {
 	})
 }
 
+// MemberNames is an ArgCompleter for cluster members.
 func MemberNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
 	members, err := c.Members(ctx, "")
 	return NamesOf(members, func(m api.ClusterMember) string { return m.ServerName }), err
 }
 
+// InstanceNames is an ArgCompleter for instances.
 func InstanceNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
 	return c.Names(ctx, "instances")
 }
 
-// CompleteInstances offers the names of instances for the argument at position.
+// CompleteInstances completes the argument at position with instance names.
 func (a *App) CompleteInstances(position int) cobra.CompletionFunc {
 	return a.Complete(position, func(ctx context.Context, c *client.Client) ([]string, error) { return InstanceNames(ctx, c, nil) })
 }
 
-// MustCompleteFlag sets the completion of a flag. cmd must have that flag.
+// MustCompleteFlag registers the completion of a flag. It panics if cmd has no such flag.
 func MustCompleteFlag(cmd *cobra.Command, flag string, f cobra.CompletionFunc) {
 	if err := cmd.RegisterFlagCompletionFunc(flag, f); err != nil {
 		panic(err)
 	}
 }
 
-// NamesOf returns the names of objects.
+// NamesOf maps objects to their names.
 func NamesOf[T any](objects []T, name func(T) string) []string {
 	names := make([]string, len(objects))
 	for i, o := range objects {
@@ -142,10 +145,12 @@ func NamesOf[T any](objects []T, name func(T) string) []string {
 	return names
 }
 
+// ProfileNames is an ArgCompleter for profiles.
 func ProfileNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
 	return c.Names(ctx, "profiles")
 }
 
+// ProjectNames is an ArgCompleter for projects.
 func ProjectNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
 	return c.Names(ctx, "projects")
 }

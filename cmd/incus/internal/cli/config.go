@@ -12,7 +12,7 @@ func remoteNotFoundError(c *conf.Config, name string) error {
 		WithHint("those that there are: %s", strings.Join(c.Names(), ", "))
 }
 
-// LookupRemote returns the remote of that name. It fails if there is none.
+// LookupRemote returns the named remote, or an api.NotFound error.
 func LookupRemote(c *conf.Config, name string) (conf.Remote, error) {
 	r, ok := c.Remote(name)
 	if !ok {
@@ -21,7 +21,8 @@ func LookupRemote(c *conf.Config, name string) (conf.Remote, error) {
 	return r, nil
 }
 
-// CopyGlobalFiles copies the files of a remote from the administrator's folder, before the remote becomes the user's own.
+// CopyGlobalFiles copies the certificates of a global remote into the user's directory. Call it before the user's
+// configuration overrides the remote.
 func CopyGlobalFiles(c *conf.Config, name string, r conf.Remote) error {
 	if !r.Global {
 		return nil
@@ -29,7 +30,7 @@ func CopyGlobalFiles(c *conf.Config, name string, r conf.Remote) error {
 	return c.CopyFiles(name, name)
 }
 
-// LoadConfig reads the user's settings for the command line.
+// LoadConfig loads the client configuration, or the defaults with --force-local.
 func (a *App) LoadConfig() (err error) {
 	a.Dirs = conf.FindDirs(a.Getenv, a.Home)
 	if a.forceLocal {
@@ -40,8 +41,8 @@ func (a *App) LoadConfig() (err error) {
 	return err
 }
 
-// Config returns the user's settings. The shell may ask for completions before they are read. If they cannot be
-// read, it returns the defaults; the commands report the error.
+// Config returns the client configuration, loading it if necessary, because alias expansion and completion run before
+// LoadConfig. If loading fails it returns the defaults; the command reports the error later.
 func (a *App) Config() *conf.Config {
 	if a.conf == nil && a.LoadConfig() != nil {
 		a.conf = conf.Defaults()
@@ -49,7 +50,7 @@ func (a *App) Config() *conf.Config {
 	return a.conf
 }
 
-// UpdateConfig changes the user's settings for all later commands.
+// UpdateConfig applies change to the client configuration and saves it.
 func (a *App) UpdateConfig(change func(*conf.Config) error) error {
 	changed, err := conf.Update(a.Dirs, change)
 	if err == nil && !a.forceLocal {
@@ -58,7 +59,7 @@ func (a *App) UpdateConfig(change func(*conf.Config) error) error {
 	return err
 }
 
-// DefaultRemote returns the remote for commands that name none.
+// DefaultRemote returns the remote for arguments without a remote prefix.
 func (a *App) DefaultRemote() string {
 	if remote := a.Getenv("INCUS_REMOTE"); remote != "" && !a.forceLocal {
 		return remote

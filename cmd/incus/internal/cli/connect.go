@@ -14,10 +14,10 @@ import (
 	"incusd/cmd/incus/internal/conf"
 )
 
-// LocalRemote is the daemon behind the unix socket.
+// LocalRemote is the name of the remote for the local Unix socket.
 const LocalRemote = conf.Local
 
-// ParseRemote splits "[remote:]name". If there is a slash or an equals sign before the colon, the argument has no remote.
+// ParseRemote splits "[remote:]name". A prefix that contains a slash or an equals sign is not a remote.
 func (a *App) ParseRemote(arg string) (remote, name string, err error) {
 	before, after, found := strings.Cut(arg, ":")
 	if !found || strings.Contains(before, "=") {
@@ -32,6 +32,7 @@ func (a *App) ParseRemote(arg string) (remote, name string, err error) {
 	return "", "", a.UnknownRemoteError(before)
 }
 
+// UnknownRemoteError returns the error for a remote that is not configured.
 func (a *App) UnknownRemoteError(name string) error {
 	err := api.Errorf(api.NotFound, "The remote %q doesn't exist", name)
 	if a.forceLocal {
@@ -40,7 +41,7 @@ func (a *App) UnknownRemoteError(name string) error {
 	return err.WithHint("those that there are: %s; add it: incus remote add %s ADDRESS", strings.Join(a.Config().Names(), ", "), cmp.Or(name, "NAME"))
 }
 
-// Connect splits "[remote:]name" and returns a client of the remote.
+// Connect parses "[remote:]name" and returns a client for the remote, and the name.
 func (a *App) Connect(arg string) (*client.Client, string, error) {
 	remote, name, err := a.ParseRemote(arg)
 	if err != nil {
@@ -50,7 +51,8 @@ func (a *App) Connect(arg string) (*client.Client, string, error) {
 	return c, name, err
 }
 
-// ConnectLeading removes a first argument of the form "remote:" from args, and returns a client of that remote.
+// ConnectLeading consumes an optional first argument "remote:". It returns a client for that remote and the remaining
+// arguments.
 func (a *App) ConnectLeading(args []string) (*client.Client, []string, error) {
 	remote := ""
 	if len(args) > 0 && strings.HasSuffix(args[0], ":") && !strings.Contains(args[0], "=") {
@@ -60,8 +62,8 @@ func (a *App) ConnectLeading(args []string) (*client.Client, []string, error) {
 	return c, args, err
 }
 
-// SplitRemoteFilter separates the remote from the first filter of a list: "images:debian" means "images: debian". Names have no
-// colon, so what is before one is a remote, unless it is a part of a regular expression.
+// SplitRemoteFilter splits the remote off the first filter of a list: "images:debian" becomes "images:" and "debian".
+// Names contain no colon, so the prefix is a remote unless it is part of a regular expression.
 func (a *App) SplitRemoteFilter(args []string) ([]string, error) {
 	if len(args) == 0 {
 		return args, nil
@@ -76,7 +78,7 @@ func (a *App) SplitRemoteFilter(args []string) ([]string, error) {
 	return append([]string{remote + ":", filter}, args[1:]...), nil
 }
 
-// ConnectFiltered returns a client of the remote that the arguments of a list may begin with, and the filters.
+// ConnectFiltered parses the arguments of a list command. It returns a client for the optional remote, and the filters.
 func (a *App) ConnectFiltered(args []string) (*client.Client, []string, error) {
 	args, err := a.SplitRemoteFilter(args)
 	if err != nil {
@@ -85,7 +87,7 @@ func (a *App) ConnectFiltered(args []string) (*client.Client, []string, error) {
 	return a.ConnectLeading(args)
 }
 
-// ConnectOnly returns a client of the remote in args. args must have no other argument, and may be empty.
+// ConnectOnly is ConnectLeading for commands that take no other argument.
 func (a *App) ConnectOnly(args []string) (*client.Client, error) {
 	c, rest, err := a.ConnectLeading(args)
 	if err == nil && len(rest) > 0 {
@@ -94,15 +96,16 @@ func (a *App) ConnectOnly(args []string) (*client.Client, error) {
 	return c, err
 }
 
-// ConnectLocal returns a client of the daemon of this machine, even if another remote is the default.
+// ConnectLocal returns a client for the local daemon, regardless of the default remote.
 func (a *App) ConnectLocal() *client.Client { return a.LocalClient(a.ClientOptions()) }
 
+// ClientOptions returns the options that route a client's warnings and debug log to stderr.
 func (a *App) ClientOptions() client.Options {
 	return client.Options{OnStale: a.warnStale, OnWarning: a.warnUnsupported, Logger: a.logger()}
 }
 
-// ConnectRemote returns a client of a remote. Its project is the one in this command's flags, or the one to which the
-// remote was switched, or that of the socket.
+// ConnectRemote returns a client for the named remote. The project comes from --project, else from the remote's
+// configuration, else from the socket.
 func (a *App) ConnectRemote(name string) (*client.Client, error) {
 	r, known := a.Config().Remote(name)
 	if !known {
@@ -119,7 +122,7 @@ func (a *App) ConnectRemote(name string) (*client.Client, error) {
 	return c, nil
 }
 
-// newClient returns a client of the remote r, without a project.
+// newClient returns a client for r without selecting a project.
 func (a *App) newClient(name string, r conf.Remote) (*client.Client, error) {
 	switch {
 	case r.Public, r.Protocol != conf.ProtocolIncus:
@@ -151,7 +154,7 @@ func (a *App) newClient(name string, r conf.Remote) (*client.Client, error) {
 	return a.Conn.TLS.Client(a.ClientOptions()), nil
 }
 
-// ConnectSocket returns a client of the daemon behind a socket; unix:// means the usual socket.
+// ConnectSocket returns a client for a Unix socket URL; "unix://" selects the default socket.
 func (a *App) ConnectSocket(addr string) *client.Client {
 	path := strings.TrimPrefix(strings.TrimPrefix(addr, "unix:"), "//")
 	if path == "" {
@@ -160,8 +163,7 @@ func (a *App) ConnectSocket(addr string) *client.Client {
 	return client.Unix(path, a.ClientOptions())
 }
 
-// TLSRemote returns how to reach the servers at a remote's addresses. pinned is nil if authorities have signed their
-// certificates.
+// TLSRemote returns the TLS settings for conn. pinned is nil if the server certificate is signed by a CA.
 func (a *App) TLSRemote(conn *Connection, pinned *x509.Certificate, own *conf.ClientCert) (client.Remote, error) {
 	remote := client.Remote{Name: conn.Name, Pinned: pinned, Connected: conn.recordPeer, Moved: conn.recordEndorsed, LeftOut: a.warnSkippedAddress}
 	for _, addr := range conn.Remote.OrderedAddrs() {
@@ -177,12 +179,12 @@ func (a *App) TLSRemote(conn *Connection, pinned *x509.Certificate, own *conf.Cl
 	return remote, nil
 }
 
-// warnSkippedAddress warns that an address of a remote was skipped, and says why.
+// warnSkippedAddress warns that an address of a remote was skipped.
 func (a *App) warnSkippedAddress(address string, cause error) {
 	a.Warnf("%s was left out: %v", address, cause)
 }
 
-// ClientCert returns the certificate that this client shows to a remote's servers.
+// ClientCert returns the client certificate for the named remote.
 func (a *App) ClientCert(name string) (*conf.ClientCert, error) {
 	cert, err := a.Config().ClientCert(name)
 	if cert == nil && err == nil {
@@ -192,7 +194,7 @@ func (a *App) ClientCert(name string) (*conf.ClientCert, error) {
 	return cert, err
 }
 
-// hostPort returns the host and port in a remote's URL.
+// hostPort returns the host:port of a remote's URL.
 func hostPort(addr string) (string, error) {
 	u, err := url.Parse(addr)
 	if err != nil || u.Scheme != "https" || u.Host == "" {
@@ -201,19 +203,20 @@ func hostPort(addr string) (string, error) {
 	return client.CanonicalAddress(u.Host), nil
 }
 
-// Words in the answer to GET /1.0.
+// Authentication states and methods in the response to GET /1.0.
 const (
 	AuthTrusted   = "trusted"
 	authUntrusted = "untrusted"
 	AuthTLS       = "tls"
 )
 
+// UnsupportedAuthError returns the error for an authentication type other than AuthTLS.
 func UnsupportedAuthError(kind string) error {
 	return api.Errorf(api.NotImplemented, "Authentication type '%s' is not supported by this client", kind).
 		WithHint("use tls, which needs a certificate and a token: incus config trust add NAME on the server")
 }
 
-// ValidateAddress refuses an address to which no other server could connect.
+// ValidateAddress rejects an address that other servers cannot connect to.
 func ValidateAddress(text string) error {
 	host, port, err := net.SplitHostPort(client.CanonicalAddress(text))
 	if n, atoiErr := strconv.Atoi(port); atoiErr == nil && (n < 1 || n > 65535) {
@@ -225,7 +228,7 @@ func ValidateAddress(text string) error {
 	return nil
 }
 
-// ConnectInstance returns a client for the instance that "[remote:]name" names, and its name.
+// ConnectInstance is Connect for an instance: it rejects an empty name.
 func (a *App) ConnectInstance(arg string) (*client.Client, string, error) {
 	c, name, err := a.Connect(arg)
 	if err == nil && name == "" {

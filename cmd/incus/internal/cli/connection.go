@@ -13,21 +13,20 @@ import (
 	"incusd/cmd/incus/internal/conf"
 )
 
-// A Connection is a remote for which a client was made.
+// A Connection records which remote a command uses and what it learns about that remote.
 type Connection struct {
 	Name   string
 	Client *client.Client
 	Remote conf.Remote
-	// TLS says how to reach the remote over TLS. It is zero for a socket.
+	// TLS holds the TLS settings. It is zero for a Unix socket.
 	TLS client.Remote
 
 	mu sync.Mutex
-	// address is the address of the last connection, and cert the certificate that was shown there. Both are empty
-	// for a socket.
+	// address and cert identify the peer of the latest connection. Both are zero for a Unix socket.
 	address string
 	cert    *x509.Certificate
-	// newCert is the certificate that has replaced the saved one; nil if none has. led is true if the server has shown
-	// it, and false if this command has supplied it.
+	// newCert replaces the pinned certificate, or is nil. endorsed is true if the server presented it, and false if
+	// this command uploaded it.
 	newCert  *x509.Certificate
 	endorsed bool
 }
@@ -44,30 +43,29 @@ func (u *Connection) recordEndorsed(next *x509.Certificate) {
 	u.newCert, u.endorsed = next, true
 }
 
-// recordUploaded notes a certificate that this command has given to the servers itself.
+// recordUploaded records a certificate that this command uploaded to the server.
 func (u *Connection) recordUploaded(next *x509.Certificate) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.newCert, u.endorsed = next, false
 }
 
-// newCertificate returns the certificate that has replaced the saved one; nil if none has.
+// newCertificate returns the replacement of the pinned certificate, or nil.
 func (u *Connection) newCertificate() *x509.Certificate {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.newCert
 }
 
-// Peer returns the address and certificate of the last connection.
+// Peer returns the address and certificate of the latest connection.
 func (u *Connection) Peer() (address string, cert *x509.Certificate) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.address, u.cert
 }
 
-// saveConnection saves what the next command should know about the remote: the address that answered, if it has changed,
-// and the certificate that has replaced the saved one. If saving fails, no error is shown, because it only makes
-// later commands faster.
+// saveConnection saves the remote's last working address and its replacement certificate, if either has changed. Errors
+// are ignored, because saving only speeds up later commands.
 func (a *App) saveConnection() {
 	conn := a.Conn
 	addr, next := conn.fallbackAddress(), conn.newCertificate()
@@ -101,8 +99,8 @@ func (u *Connection) isEndorsed() bool {
 	return u.endorsed
 }
 
-// UpdatePinnedCertificate saves the new certificate of the servers of the used remote. They have told it over a connection
-// with a verified certificate. It does nothing if no certificate was saved before.
+// UpdatePinnedCertificate pins a new certificate for the current remote when the command finishes. The certificate must
+// come from, or have been sent over, a verified connection. It does nothing if no certificate is pinned.
 func (a *App) UpdatePinnedCertificate(certificate string) {
 	cert, err := ParseCertificate(certificate)
 	if err == nil && a.Conn.TLS.Pinned != nil {
@@ -110,7 +108,7 @@ func (a *App) UpdatePinnedCertificate(certificate string) {
 	}
 }
 
-// fallbackAddress returns the URL of the address that answered, if it was not the first one that was tried; otherwise "".
+// fallbackAddress returns the URL that responded, or "" if it was the first one tried.
 func (u *Connection) fallbackAddress() string {
 	address, _ := u.Peer()
 	for i, addr := range u.Remote.OrderedAddrs() {
@@ -121,10 +119,10 @@ func (u *Connection) fallbackAddress() string {
 	return ""
 }
 
-// trustCheckTimeout limits the question why a server has refused a command, because the refusal itself is known already.
+// trustCheckTimeout bounds the request in explainUntrusted, which only refines an existing error.
 const trustCheckTimeout = 5 * time.Second
 
-// explainUntrusted adds to a remote's refusal that the server does not trust this client at all, if that is the reason.
+// explainUntrusted extends an authorization error if the server does not trust this client at all.
 func (a *App) explainUntrusted(ctx context.Context, err error) error {
 	address, _ := a.Conn.Peer()
 	if !errors.Is(err, api.NotAuthorized) || address == "" || a.Conn.Client == nil {

@@ -14,9 +14,8 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// EditObject lets the user change object, and calls update with the result. If stdin is no terminal, the changed
-// object is read from there. Otherwise an editor shows the object below the comment help. If the text cannot be read
-// or is refused, the user may edit it again.
+// EditObject lets the user edit object as YAML and passes the result to update. If stdin is not a terminal, the YAML is
+// read from it. Otherwise an editor opens with help as a header, and reopens if parsing or update fails.
 func EditObject[T any](ctx context.Context, a *App, object T, help string, update func(T) error) error {
 	if !a.StdinIsTerminal {
 		data, err := io.ReadAll(a.Stdin)
@@ -55,8 +54,8 @@ func EditObject[T any](ctx context.Context, a *App, object T, help string, updat
 	}
 }
 
-// parseEdited reads what an object shall become. It refuses a text without any values, which is what a failed command
-// leaves in a pipe, because it would remove all that the object has.
+// parseEdited parses an edited object. It rejects an empty document, which a failed command in a pipeline produces and
+// which would erase the object's values.
 func parseEdited[T any](a *App, data []byte) (T, error) {
 	object, doc, err := document.Read[T](data)
 	a.WarnDocument(doc)
@@ -66,7 +65,7 @@ func parseEdited[T any](a *App, data []byte) (T, error) {
 	return object, err
 }
 
-// runEditor opens text in the user's editor and returns what was saved.
+// runEditor opens text in the user's editor and returns the saved content.
 func runEditor(ctx context.Context, getenv func(string) string, text []byte) ([]byte, error) {
 	editor, err := findEditor(getenv)
 	if err != nil {
@@ -81,7 +80,7 @@ func runEditor(ctx context.Context, getenv func(string) string, text []byte) ([]
 	if err := errors.Join(err, file.Close()); err != nil {
 		return nil, err
 	}
-	// The editor's command may have arguments, so a shell splits it.
+	// The editor command may include arguments, so run it through a shell.
 	cmd := exec.CommandContext(ctx, "sh", "-c", editor+` "$1"`, "sh", file.Name())
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	if err := cmd.Run(); err != nil {
@@ -104,7 +103,7 @@ func findEditor(getenv func(string) string) (string, error) {
 	return "", errors.New("No text editor found, please set the EDITOR environment variable")
 }
 
-// ReadObject reads an object as YAML from stdin. If stdin is a terminal, it returns an empty object.
+// ReadObject reads a YAML object from stdin. It returns the zero value if stdin is a terminal.
 func ReadObject[T any](a *App) (T, error) {
 	var object T
 	if a.StdinIsTerminal {
@@ -119,7 +118,7 @@ func ReadObject[T any](a *App) (T, error) {
 	return object, err
 }
 
-// WarnDocument tells the user which values of a document are not stored as they are written.
+// WarnDocument prints a warning for each value of doc that is not stored verbatim. doc may be nil.
 func (a *App) WarnDocument(doc *document.Document) {
 	if doc == nil {
 		return

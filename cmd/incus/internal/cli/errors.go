@@ -10,7 +10,7 @@ import (
 	"incusd/api"
 )
 
-// PrintError prints why the command has failed and, if that is known, what to do next.
+// PrintError prints err to stderr, with its problems and hint, if any.
 func (a *App) PrintError(err error) {
 	if errors.Is(err, context.Canceled) {
 		err = errors.New("interrupted")
@@ -34,6 +34,7 @@ func (a *App) PrintError(err error) {
 	}
 }
 
+// PrintProblem prints one of several problems to stderr, with its hint.
 func (a *App) PrintProblem(p *api.Error) {
 	fmt.Fprintf(a.Stderr, " - %s\n", p.Message)
 	if hint := p.NextStep(); hint != "" {
@@ -41,19 +42,18 @@ func (a *App) PrintProblem(p *api.Error) {
 	}
 }
 
-// Errorf returns an error with the next step of its reason. So a refusal by this process is explained as well as one
-// by a server.
+// Errorf is api.Errorf with the reason's default hint, so that client-side errors read like those of a server.
 func Errorf(reason api.Reason, format string, args ...any) *api.Error {
 	return WithDefaultHint(api.Errorf(reason, format, args...))
 }
 
-// WithDefaultHint adds the next step of its reason to a refusal of our own packages.
+// WithDefaultHint converts err to an API error and gives it the reason's default hint if it has none.
 func WithDefaultHint(err error) *api.Error {
 	e := api.AsError(err)
 	return e.WithHint("%s", e.NextStep())
 }
 
-// sanitize replaces what could control the terminal, because a text may have names of files from an instance in it.
+// sanitize replaces terminal control characters. Messages may contain file names chosen by an instance.
 func sanitize(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) && r != '\n' && r != '\t' {
@@ -63,14 +63,14 @@ func sanitize(text string) string {
 	}, text)
 }
 
-// A ExitError ends the command with an exit code and without a message. Another program, or the output, has given the
-// reason already.
+// An ExitError sets the exit code without printing a message, because the output or a child process has already
+// reported the cause.
 type ExitError struct{ Code int }
 
 func (e ExitError) Error() string { return "the reason was said" }
 
-// NotFoundf returns the error for something that is not in a list. If the list may be out of date, the error says that
-// the member does not know whether it exists.
+// NotFoundf returns the error for an item missing from a list. If the list was stale, the error says that the member
+// cannot tell whether the item exists.
 func (a *App) NotFoundf(format string, args ...any) error {
 	text := fmt.Sprintf(format, args...)
 	if a.stale != nil {

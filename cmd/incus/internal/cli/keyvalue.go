@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// ReadKeyValues reads the arguments of a set command: several key=value, or in the old form several keys, each followed by
-// its value as an argument of its own. The value "-" is read from stdin.
+// ReadKeyValues parses the arguments of a set command: key=value pairs, or the deprecated form with key and value as
+// separate arguments. The value "-" is read from stdin.
 func (a *App) ReadKeyValues(args []string) (map[string]string, error) {
 	pairs := JoinKeyValues(args)
 	if len(pairs) < len(args) {
@@ -29,8 +29,8 @@ func (a *App) ReadKeyValues(args []string) (map[string]string, error) {
 	return values, nil
 }
 
-// JoinKeyValues puts a key and its value together if they are arguments of their own. Among more than two arguments such a
-// value has no equals sign, because then it may be the next pair, after a key whose value was forgotten.
+// JoinKeyValues joins keys and values given as separate arguments into key=value. With more than two arguments, a
+// separate value must not contain "=": it could be the next pair, following a key whose value is missing.
 func JoinKeyValues(args []string) []string {
 	var pairs []string
 	for i := 0; i < len(args); i++ {
@@ -44,7 +44,7 @@ func JoinKeyValues(args []string) []string {
 	return pairs
 }
 
-// ParseKeyValues reads key=value arguments. Here the value "-" does not mean stdin.
+// ParseKeyValues parses key=value arguments. The value "-" has no special meaning.
 func ParseKeyValues(args []string) (map[string]string, error) {
 	values := make(map[string]string, len(args))
 	for _, arg := range args {

@@ -10,26 +10,26 @@ import (
 	"incusd/client"
 )
 
-// Infof tells the user what was done.
+// Infof prints a confirmation to stdout, unless --quiet is set.
 func (a *App) Infof(format string, args ...any) {
 	if !a.Quiet {
 		fmt.Fprintf(a.Stdout, format+"\n", args...)
 	}
 }
 
-// Warnf tells the user about a problem that does not stop the command.
+// Warnf prints a warning to stderr.
 func (a *App) Warnf(format string, args ...any) {
 	fmt.Fprintf(a.Stderr, "Warning: "+format+"\n", args...)
 }
 
-// warnUnsupported prints a warning of the server, once per command.
+// warnUnsupported prints a server warning, at most once per command.
 func (a *App) warnUnsupported(text string) {
 	if _, repeated := a.warned.LoadOrStore(text, true); !repeated {
 		fmt.Fprintln(a.Stderr, "Warning:", text)
 	}
 }
 
-// warnStale warns, once per command, that the output may be out of date.
+// warnStale warns, at most once per command, that the output may be stale.
 func (a *App) warnStale(s client.Stale) {
 	a.staleOnce.Do(func() {
 		a.stale = &s
@@ -55,7 +55,7 @@ func (a *App) warnStale(s client.Stale) {
 	})
 }
 
-// quorumAdvice says which members must come back so that the cluster can make changes again, and what to do.
+// quorumAdvice names the voters needed to regain quorum, and the next step.
 func quorumAdvice(s client.Stale) string {
 	present := s.Voters - len(s.Missing)
 	const elected = "a leader is being elected, or does not reach this member; if it stays so, see: incus cluster doctor"
@@ -76,7 +76,7 @@ func quorumAdvice(s client.Stale) string {
 		present, s.Voters, answer, s.Voters/2+1, needed, strings.Join(s.Missing, ", "))
 }
 
-// FormatTime writes a time for people. The zero time is written as "".
+// FormatTime formats t in the local time zone. The zero time becomes "".
 func (a *App) FormatTime(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -84,14 +84,14 @@ func (a *App) FormatTime(t time.Time) string {
 	return t.In(a.Location).Format(DateFormat)
 }
 
-// Noticef tells a person something that is neither a result nor a warning.
+// Noticef prints a status message to stderr, unless --quiet is set.
 func (a *App) Noticef(format string, args ...any) {
 	if !a.Quiet {
 		fmt.Fprintf(a.Stderr, format+"\n", args...)
 	}
 }
 
-// YesNo returns a boolean as lists show it.
+// YesNo formats a boolean for a table cell.
 func YesNo(b bool) string {
 	if b {
 		return "YES"
@@ -99,7 +99,7 @@ func YesNo(b bool) string {
 	return "NO"
 }
 
-// FormatSize writes a size for people.
+// FormatSize formats a size with binary units.
 func FormatSize(bytes uint64) string {
 	const unit = 1024
 	if bytes < unit {

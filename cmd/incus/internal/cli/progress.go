@@ -12,8 +12,7 @@ import (
 	"incusd/client"
 )
 
-// WaitBounded blocks until op has ended, for OperationTimeout at most. Meanwhile it shows the operation's progress after
-// title. It returns the operation's last state.
+// WaitBounded is Wait, limited to OperationTimeout.
 func (a *App) WaitBounded(ctx context.Context, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
 	timeoutErr := Errorf(api.OutcomeUnknown, "%s: not ended within %v", title, OperationTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, OperationTimeout, timeoutErr)
@@ -21,7 +20,8 @@ func (a *App) WaitBounded(ctx context.Context, c *client.Client, op *api.Operati
 	return a.Wait(ctx, c, op, title)
 }
 
-// Wait is await without a limit of time. Without a title it shows no progress.
+// Wait blocks until op finishes or ctx is done, and returns its final state. It displays the progress after title; an
+// empty title disables the display.
 func (a *App) Wait(ctx context.Context, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
 	line := a.StatusLine()
 	ended, err := c.Wait(ctx, op, func(op *api.Operation) {
@@ -39,13 +39,13 @@ func (a *App) Wait(ctx context.Context, c *client.Client, op *api.Operation, tit
 	return ended, err
 }
 
-// InterruptedError is the error of a command that was interrupted while it waited for op.
+// InterruptedError returns the error for a command interrupted while waiting for op.
 func InterruptedError(op *api.Operation) error {
 	return api.Errorf(api.OutcomeUnknown, "interrupted; the daemon goes on with operation %s", op.ID).
 		WithHint("see how it ends: incus operation show %s", op.ID)
 }
 
-// progressText returns what a running operation says about its progress, or "".
+// progressText returns the progress of a running operation, or "".
 func progressText(op *api.Operation) string {
 	keys := make([]string, 0, len(op.Metadata))
 	for key := range op.Metadata {
@@ -60,8 +60,8 @@ func progressText(op *api.Operation) string {
 	return text
 }
 
-// StatusLine returns a function that replaces the last line of a terminal; "" clears it. The function does nothing if
-// stderr is no terminal or the user has chosen --quiet.
+// StatusLine returns a function that overwrites the terminal's last line; "" clears it. The function does nothing if
+// stderr is not a terminal or --quiet is set.
 func (a *App) StatusLine() func(string) {
 	shown := ""
 	return func(text string) {
@@ -73,10 +73,10 @@ func (a *App) StatusLine() func(string) {
 	}
 }
 
-// A Transfer shows how many bytes were written to it.
+// A Transfer is an io.Writer that displays the number of bytes written to it as progress.
 type Transfer struct {
 	title      string
-	total, n   int64 // all is 0 if it is not known
+	total, n   int64 // total is 0 if unknown
 	start      time.Time
 	show       func(string)
 	lastUpdate time.Time

@@ -9,8 +9,8 @@ import (
 	"incusd/client"
 )
 
-// RetryOnConflict repeats change if somebody else has changed the same object. change must read the object each time, so
-// that the other change is not lost.
+// RetryOnConflict retries change after an ETag mismatch. change must read the object on every attempt, so that the
+// concurrent update is preserved.
 func RetryOnConflict(change func() error) error {
 	const maxAttempts = 5
 	for n := 1; ; n++ {
@@ -20,13 +20,12 @@ func RetryOnConflict(change func() error) error {
 	}
 }
 
-// SetServerConfig sets keys of the server's configuration. A key with an empty value is unset. The request has only these
-// keys, however many others are set.
+// SetServerConfig patches the server configuration. An empty value unsets its key; other keys are not sent.
 func SetServerConfig(ctx context.Context, c *client.Client, values map[string]string) error {
 	return c.PatchServer(ctx, api.ServerPut{Config: values}, "")
 }
 
-// StorageDrivers returns the storage drivers that work on the server's machine, sorted.
+// StorageDrivers returns the sorted names of the storage drivers available on the server.
 func StorageDrivers(server *api.Server) []string {
 	names := NamesOf(server.Environment.StorageSupportedDrivers, func(d api.StorageDriverInfo) string { return d.Name })
 	slices.Sort(names)

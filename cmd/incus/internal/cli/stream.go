@@ -11,11 +11,11 @@ import (
 	"incusd/api"
 )
 
-// StdStream means stdin if a command reads a file, and stdout if it writes one.
+// StdStream is the file name for stdin or stdout.
 const StdStream = "-"
 
-// IsStream reports whether path means stream, which is stdin or stdout. That is so for "-", and for a name that the
-// system has for the same open file, such as /dev/stdout.
+// IsStream reports whether path refers to stream, which is stdin or stdout: either as "-" or by another name of the
+// same open file, such as /dev/stdout.
 func IsStream(path string, stream any) bool {
 	if path == StdStream {
 		return true
@@ -32,13 +32,13 @@ func IsStream(path string, stream any) bool {
 	return err == nil && os.SameFile(opened, named)
 }
 
-// maxFileSize limits what is read into memory, in bytes, because a device may have no end.
+// maxFileSize limits the bytes read into memory, because a device may be endless.
 const maxFileSize = 64 << 20
 
-// ReadFile reads a text file that is an argument of a command, or stdin.
+// ReadFile reads a file named on the command line, or stdin.
 func (a *App) ReadFile(path string) ([]byte, error) { return a.ReadFileLimit(path, maxFileSize) }
 
-// ReadFileLimit is ReadFile with another limit, in bytes. It reads no further than the limit.
+// ReadFileLimit is ReadFile with a limit in bytes. It stops reading at the limit and fails with api.TooLarge.
 func (a *App) ReadFileLimit(path string, limit int) ([]byte, error) {
 	var in = a.Stdin
 	if !IsStream(path, a.Stdin) {
@@ -56,7 +56,7 @@ func (a *App) ReadFileLimit(path string, limit int) ([]byte, error) {
 	return data, err
 }
 
-// RequirePipedStdin refuses to read a file from a terminal, where a user would have to type it.
+// RequirePipedStdin fails if stdin is a terminal. what names the expected input.
 func (a *App) RequirePipedStdin(what string) error {
 	if !a.StdinIsTerminal {
 		return nil
@@ -64,7 +64,7 @@ func (a *App) RequirePipedStdin(what string) error {
 	return api.Errorf(api.BadRequest, "Stdin is a terminal, and no %s", what).WithHint("name a file, or pipe the %s into the command", what)
 }
 
-// An trackingWriter is stdout. It remembers write errors: if the output could not be written, the command has failed.
+// A trackingWriter records the first write error, so that a command whose output was lost fails.
 type trackingWriter struct {
 	io.Writer
 	err error
@@ -78,7 +78,7 @@ func (o *trackingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// exitError returns the error for a command that has done its work but could not print all of its output.
+// exitError returns the error for a command that succeeded but could not write all of its output.
 func (o *trackingWriter) exitError() error {
 	var errno unix.Errno
 	if !errors.As(o.err, &errno) {
@@ -92,6 +92,7 @@ func (o *trackingWriter) exitError() error {
 		WithHint("the command itself was carried out: look at what it has done before you repeat it")
 }
 
+// IsDiskFull reports whether errno means that a disk or quota is full.
 func IsDiskFull(errno unix.Errno) bool { return errno == unix.ENOSPC || errno == unix.EDQUOT }
 
 // IsTerminal reports whether w is a terminal.

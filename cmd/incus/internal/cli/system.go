@@ -17,43 +17,42 @@ import (
 	"incusd/client"
 )
 
-// System has everything that the command line needs from outside its process.
+// System is the process environment that commands depend on. Tests substitute its fields.
 type System struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
-	// Whether a person uses that end of the stream.
+	// Whether each stream is a terminal.
 	StdinIsTerminal, StdoutIsTerminal, StderrIsTerminal bool
 	Getenv                                              func(string) string
-	Home                                                string         // the user's home directory in /etc/passwd; "" if it has none
+	Home                                                string         // from /etc/passwd; "" if unknown
 	Location                                            *time.Location // the time zone for output
-	// LocalClient returns a client of the local daemon.
+	// LocalClient returns a client for the local daemon.
 	LocalClient func(client.Options) *client.Client
-	// FindMember looks for a member at the addresses of a join token.
+	// FindMember locates a reachable member at the addresses in a join token.
 	FindMember func(context.Context, *api.ClusterMemberJoinToken) (string, *x509.Certificate, error)
-	// RemoteCertificate returns the certificate that the server at an address shows, without verifying it.
+	// RemoteCertificate fetches the certificate of the server at address without verifying it.
 	RemoteCertificate func(ctx context.Context, address string) (*x509.Certificate, error)
-	// Preflight asks a member what would keep a server from joining.
+	// Preflight asks a member for the problems that would prevent a join.
 	Preflight func(context.Context, string, *x509.Certificate, api.JoinRequest) (*api.JoinReport, error)
-	// ReadPassword calls ask, and then reads a line from the terminal without showing it. It is nil if there is no
-	// terminal.
+	// ReadPassword calls ask and reads a line with echo disabled. It is nil without a terminal.
 	ReadPassword func(ask func()) (string, error)
-	// Statfs returns the type of the file system at a path, and how many bytes are free on it.
+	// Statfs returns the file system type and the free bytes at path.
 	Statfs func(path string) (kind string, free uint64)
-	// CheckListen fails if the machine cannot listen on the address.
+	// CheckListen fails if this host cannot listen on address.
 	CheckListen func(address string) error
-	// LocalAddress returns an address at which other servers may reach this one, or "".
+	// LocalAddress returns an address of this host that other servers may reach, or "".
 	LocalAddress func() string
-	// MakeRaw passes every key on to the reader of stdin, also Ctrl-C, until restore is called.
+	// MakeRaw puts the terminal into raw mode until restore is called.
 	MakeRaw func() (restore func(), err error)
 	// TerminalSize returns the size of the terminal in characters.
 	TerminalSize func() (width, height int)
-	// NotifySignals returns the signals that this process gets, until stop is called. They have no other effect meanwhile.
+	// NotifySignals delivers signals to a channel, replacing their default action, until stop is called.
 	NotifySignals func() (signals <-chan os.Signal, stop func())
-	// RunEditor lets the user change a text.
+	// RunEditor lets the user edit text.
 	RunEditor func(ctx context.Context, text []byte) ([]byte, error)
 }
 
-// NewSystem returns the real world of this process.
+// NewSystem returns the System of this process.
 func NewSystem() *System {
 	sys := &System{
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
@@ -88,8 +87,7 @@ func NewSystem() *System {
 	return sys
 }
 
-// homeDir returns the home directory of the user who runs this process, from /etc/passwd. It reads that file only if
-// HOME is not set.
+// homeDir returns the current user's home directory from /etc/passwd, or "" if HOME is set.
 func homeDir() string {
 	if os.Getenv("HOME") != "" {
 		return ""
@@ -101,7 +99,7 @@ func homeDir() string {
 	return u.HomeDir
 }
 
-// statfs asks the kernel for the file system at path.
+// statfs implements System.Statfs. The only type it identifies is btrfs.
 func statfs(path string) (kind string, free uint64) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(path, &s); err != nil {
@@ -113,7 +111,7 @@ func statfs(path string) (kind string, free uint64) {
 	return kind, s.Bavail * uint64(s.Bsize)
 }
 
-// checkListen tries to listen on the address.
+// checkListen implements System.CheckListen.
 func checkListen(address string) error {
 	l, err := net.Listen("tcp", address)
 	if err != nil {
@@ -122,7 +120,7 @@ func checkListen(address string) error {
 	return l.Close()
 }
 
-// localAddress returns the first global unicast address of this machine.
+// localAddress returns the first global unicast address of this host.
 func localAddress() string {
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
@@ -136,4 +134,5 @@ func localAddress() string {
 	return ""
 }
 
+// StateDir returns the state directory of the local daemon.
 func (a *App) StateDir() string { return client.StateDir(a.Getenv) }

@@ -9,7 +9,7 @@ import (
 	"incusd/client"
 )
 
-// InstanceTargetError refuses --target for an instance, which is on one member anyway.
+// InstanceTargetError returns the error for --target on an existing instance, whose member is fixed.
 func InstanceTargetError() error {
 	return api.Errorf(api.BadRequest, "--target cannot be used with instances")
 }
@@ -20,7 +20,7 @@ func (a *App) AddTargetFlag(cmd *cobra.Command, target *string) {
 	MustCompleteFlag(cmd, "target", a.CompleteMembers(AnyPosition))
 }
 
-// WithTarget returns a client whose requests are answered by the member called target. If target is empty, it returns c.
+// WithTarget returns a client that directs its requests to the member target. It returns c if target is empty.
 func WithTarget(ctx context.Context, c *client.Client, target string) (*client.Client, error) {
 	if target == "" {
 		return c, nil
@@ -29,7 +29,7 @@ func WithTarget(ctx context.Context, c *client.Client, target string) (*client.C
 	if err != nil {
 		return nil, err
 	}
-	if server.Auth == authUntrusted { // the answer for strangers does not say whether there is a cluster
+	if server.Auth == authUntrusted { // the unauthenticated response does not reveal clustering
 		return nil, api.Errorf(api.NotAuthorized, "not authorized")
 	}
 	if !server.Environment.ServerClustered {

@@ -17,7 +17,7 @@ func makeRaw() (restore func(), err error) {
 	return func() { _ = term.Restore(int(os.Stdin.Fd()), before) }, nil
 }
 
-// terminalSize returns the size of the terminal on stdout; 0, 0 if it is not known.
+// terminalSize returns the size of the terminal on stdout, or 0, 0 if unknown.
 func terminalSize() (width, height int) {
 	width, height, err := term.GetSize(int(os.Stdout.Fd()))
 	if err != nil {
@@ -26,9 +26,9 @@ func terminalSize() (width, height int) {
 	return width, height
 }
 
-// notifySignals returns the signals that are meant for a command in an instance, and those about the size of the
-// terminal. SIGTTIN and SIGTTOU are not among them: a process in the background that catches them would get them without
-// end when it uses the terminal, where it has to stop.
+// notifySignals subscribes to SIGWINCH and to the signals that are forwarded to a command in an instance. SIGTTIN and
+// SIGTTOU are excluded: a background process that catches them receives them endlessly on terminal access instead of
+// stopping.
 func notifySignals() (signals <-chan os.Signal, stop func()) {
 	c := make(chan os.Signal, 16)
 	signal.Notify(c, unix.SIGWINCH, unix.SIGTERM, unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGABRT, unix.SIGTSTP,
@@ -36,7 +36,7 @@ func notifySignals() (signals <-chan os.Signal, stop func()) {
 	return c, func() { signal.Stop(c) }
 }
 
-// HasControllingTerminal reports whether this process still has a terminal.
+// HasControllingTerminal reports whether this process still has a controlling terminal.
 func HasControllingTerminal() bool {
 	tty, err := os.OpenFile("/dev/tty", os.O_RDONLY|unix.O_NOCTTY, 0)
 	if err != nil {
@@ -46,8 +46,8 @@ func HasControllingTerminal() bool {
 	return true
 }
 
-// readPassword reads a line from the terminal without showing it. It switches the echo off before it asks, so that the
-// answer of a fast typist is not shown either. After Ctrl-C the terminal is as it was before.
+// readPassword implements System.ReadPassword. It disables echo before prompting, so that fast typing is not displayed,
+// and restores the terminal on Ctrl-C.
 func readPassword(ask func()) (string, error) {
 	fd := int(os.Stdin.Fd())
 	before, err := term.GetState(fd)

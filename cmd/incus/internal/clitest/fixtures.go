@@ -29,7 +29,7 @@ func Clustered(t *testing.T) *Shell {
 	return s
 }
 
-// Standalone returns a fake daemon of a server that is in no cluster.
+// Standalone returns a fake daemon that is not clustered.
 func Standalone(t *testing.T, config api.ConfigMap) *Shell {
 	t.Helper()
 	s := NewShell(t)
@@ -57,7 +57,7 @@ func Standalone(t *testing.T, config api.ConfigMap) *Shell {
 	return s
 }
 
-// SucceededTask returns an operation that has succeeded.
+// SucceededTask returns a successful task operation.
 func SucceededTask(description string) api.Operation {
 	return api.Operation{
 		ID: "9e871762", Class: api.OperationClassTask, Description: description,
@@ -65,6 +65,7 @@ func SucceededTask(description string) api.Operation {
 	}
 }
 
+// DefaultGroup returns the default group of the Clustered fixture.
 func DefaultGroup() api.ClusterGroup {
 	return api.ClusterGroup{
 		ClusterGroupPut: api.ClusterGroupPut{Description: "Default cluster group", Members: []string{"node1", "node2", "node3"}, Config: api.ConfigMap{}},
@@ -72,6 +73,7 @@ func DefaultGroup() api.ClusterGroup {
 	}
 }
 
+// GPUGroup returns a group that contains node1.
 func GPUGroup() api.ClusterGroup {
 	return api.ClusterGroup{
 		ClusterGroupPut: api.ClusterGroupPut{Description: "fast", Members: []string{"node1"}, Config: api.ConfigMap{"user.x": "1"}},
@@ -100,6 +102,7 @@ func WithGroups(groups ...api.ClusterGroup) func(*testing.T) *Shell {
 	}
 }
 
+// StaleResponse returns a handler that responds like a member without quorum.
 func StaleResponse(metadata any) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("X-Incus-Stale", "no_quorum; index=7; since=2026-11-22T08:57:28Z; voters=3; missing=node2,node3")
@@ -107,7 +110,8 @@ func StaleResponse(metadata any) http.HandlerFunc {
 	}
 }
 
-// WithConfiguredInstance returns a fake daemon with the instance web1. It has a device of its own, and others from a profile.
+// WithConfiguredInstance returns a fake daemon with the instance web1, which has one local device and inherits two from
+// a profile.
 func WithConfiguredInstance(t *testing.T) *Shell {
 	t.Helper()
 	s := NewShell(t)
@@ -127,7 +131,8 @@ func WithConfiguredInstance(t *testing.T) *Shell {
 	return s
 }
 
-// WriteFiles makes files from their paths and contents. A path that ends with a slash is a folder, and "-> x" is a link to x.
+// WriteFiles creates files below dir from a map of paths to contents. A path with a trailing slash is a directory, and
+// the content "-> x" is a symlink to x.
 func WriteFiles(t *testing.T, dir string, files map[string]string) {
 	t.Helper()
 	for name, text := range files {
@@ -146,7 +151,7 @@ func WriteFiles(t *testing.T, dir string, files map[string]string) {
 	}
 }
 
-// WithCreatableInstance returns a fake daemon with the image bb, on which c1 can be made.
+// WithCreatableInstance returns a fake daemon that has the image bb and accepts the creation of c1.
 func WithCreatableInstance(t *testing.T) *Shell {
 	t.Helper()
 	s := Standalone(t, nil)
@@ -166,8 +171,8 @@ func WithCreatableInstance(t *testing.T) *Shell {
 	return s
 }
 
-// WithInstanceStates returns a fake daemon with the instances run, halt and ice, which run, are stopped, and are paused. The
-// instance once is deleted when it stops.
+// WithInstanceStates returns a fake daemon with the instances run (running), halt (stopped), ice (frozen) and once
+// (running and ephemeral).
 func WithInstanceStates(t *testing.T) *Shell {
 	t.Helper()
 	s := NewShell(t)
@@ -200,17 +205,18 @@ func WebProfile() api.Profile {
 	}
 }
 
-// DevicesBody returns the body of a request that gives web other devices.
+// DevicesBody returns the request body that replaces the devices of WebProfile.
 func DevicesBody(json string) string {
 	return `{"config":{"user.owner":"jane"},"description":"shop","devices":{` + json + `}}`
 }
 
+// The devices of WebProfile, for DevicesBody.
 const (
 	RootDevice = `"root":{"path":"/","pool":"local","type":"disk"}`
 	Eth0Device = `"eth0":{"network":"br0","type":"nic"}`
 )
 
-// WithResource returns a fake daemon of a cluster that accepts changes of one object.
+// WithResource returns a clustered fake daemon that serves object at path and accepts changes to it.
 func WithResource(t *testing.T, path string, object any) *Shell {
 	t.Helper()
 	s := Clustered(t)
@@ -224,6 +230,7 @@ func WithResource(t *testing.T, path string, object any) *Shell {
 	return s
 }
 
+// LocalPool returns the storage pool "local".
 func LocalPool() api.StoragePool {
 	return api.StoragePool{
 		StoragePoolPut: api.StoragePoolPut{Config: api.ConfigMap{"size": "20GiB", "user.x": "1"}, Description: "fast"},
@@ -232,6 +239,7 @@ func LocalPool() api.StoragePool {
 	}
 }
 
+// BackupsVolume returns the custom volume "backups" in LocalPool.
 func BackupsVolume() api.StorageVolume {
 	return api.StorageVolume{
 		StorageVolumePut: api.StorageVolumePut{Config: api.ConfigMap{"size": "10GiB"}, Description: "nightly"},
@@ -240,4 +248,5 @@ func BackupsVolume() api.StorageVolume {
 	}
 }
 
+// VolumePath is the API path of BackupsVolume.
 const VolumePath = "/1.0/storage-pools/local/volumes/custom/backups"

@@ -14,15 +14,15 @@ import (
 	"incusd/client/clienttest"
 )
 
-// A RemoteServer is reached by its address. Its trust store has one secret and one certificate.
+// A RemoteServer is a fake daemon on TLS. It accepts one trust token and trusts one client certificate.
 type RemoteServer struct {
 	*clienttest.Server
 	Address, Fingerprint string
 	Pair                 tls.Certificate
 
 	mu                 sync.Mutex
-	secret             string // the secret of the live token
-	TrustedFingerprint string // the fingerprint of the client's certificate
+	secret             string // of the unredeemed token
+	TrustedFingerprint string // of the client certificate
 	AddError           *api.Error
 }
 
@@ -71,7 +71,7 @@ func (f *RemoteServer) isTrusted(r *http.Request) bool {
 	return r.TLS != nil && len(r.TLS.PeerCertificates) > 0 && client.Fingerprint(r.TLS.PeerCertificates[0]) == f.TrustedFingerprint
 }
 
-// TrustedOnly returns a handler that answers only the trusted client.
+// TrustedOnly returns a handler that rejects all but the trusted client.
 func (f *RemoteServer) TrustedOnly(response any) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if !f.isTrusted(r) {
@@ -82,12 +82,12 @@ func (f *RemoteServer) TrustedOnly(response any) http.HandlerFunc {
 	}
 }
 
-// Token returns the text of a token with the server's fingerprint and these addresses.
+// Token returns an encoded trust token with the server's fingerprint and these addresses.
 func (f *RemoteServer) Token(secret string, addresses ...string) string {
 	return (&api.CertificateAddToken{ClientName: "laptop", Fingerprint: f.Fingerprint, Addresses: addresses, Secret: secret}).String()
 }
 
-// WithConfigDir returns a shell that has a folder for its configuration.
+// WithConfigDir returns a standalone fake daemon whose client has a configuration directory.
 func WithConfigDir(t *testing.T) *Shell {
 	t.Helper()
 	s := Standalone(t, nil)

@@ -35,11 +35,12 @@ type Shell struct {
 	ExitCode int
 }
 
+// NewShell returns a shell whose fake daemon has no routes yet.
 func NewShell(t *testing.T) *Shell {
 	t.Helper()
 	s := &Shell{Server: clienttest.New(t), Env: map[string]string{}}
 	s.Env["INCUS_DIR"] = s.Dir
-	s.Env["INCUS_GLOBAL_CONF"] = filepath.Join(s.Dir, "global") // so that the test does not read the files of this machine
+	s.Env["INCUS_GLOBAL_CONF"] = filepath.Join(s.Dir, "global") // isolate the test from the host's configuration
 	s.System = &cli.System{
 		Stdout: &s.Stdout, Stderr: &s.Stderr,
 		Getenv:       func(name string) string { return s.Env[name] },
@@ -68,7 +69,7 @@ func (s *Shell) Run(stdin string, args ...string) bool {
 	return s.ExitCode == 0
 }
 
-// MustRun is run for a command line that must succeed and print nothing to stderr.
+// MustRun runs a command line that must succeed with empty stderr, and returns its stdout.
 func (s *Shell) MustRun(t *testing.T, stdin string, args ...string) string {
 	t.Helper()
 	if !s.Run(stdin, args...) || s.Stderr.Len() > 0 {
@@ -77,7 +78,7 @@ func (s *Shell) MustRun(t *testing.T, stdin string, args ...string) string {
 	return s.Stdout.String()
 }
 
-// MustFail is run for a command line that must fail and print exactly this to stderr.
+// MustFail runs a command line that must exit with code 1 and print exactly stderr.
 func (s *Shell) MustFail(t *testing.T, stderr, stdin string, args ...string) {
 	t.Helper()
 	if s.Run(stdin, args...) || s.ExitCode != 1 {
@@ -96,7 +97,7 @@ func (s *Shell) WantRequests(t *testing.T, want ...string) {
 	}
 }
 
-// WantNoWrites checks that the daemon has received only requests that change nothing.
+// WantNoWrites checks that the daemon has received only GET requests.
 func (s *Shell) WantNoWrites(t *testing.T) {
 	t.Helper()
 	for _, line := range s.Lines() {
@@ -119,7 +120,7 @@ func (s *Shell) Body(t *testing.T, line string) string {
 	return ""
 }
 
-// SentPut returns the request that the daemon has received for /1.0/cluster.
+// SentPut returns the decoded body of the last PUT /1.0/cluster.
 func (s *Shell) SentPut(t *testing.T) api.ClusterPut {
 	t.Helper()
 	var put api.ClusterPut
@@ -129,7 +130,7 @@ func (s *Shell) SentPut(t *testing.T) api.ClusterPut {
 	return put
 }
 
-// CreateClientCert makes a client certificate for the shell.
+// CreateClientCert creates the client certificate.
 func (s *Shell) CreateClientCert(t *testing.T) {
 	t.Helper()
 	if _, err := conf.CreateClientCert(conf.Dirs{User: s.Env["INCUS_CONF"]}, time.Now()); err != nil {
@@ -137,7 +138,7 @@ func (s *Shell) CreateClientCert(t *testing.T) {
 	}
 }
 
-// ConfigFile returns the content of a file in the shell's configuration; "" if there is none.
+// ConfigFile returns the content of a file in the configuration directory, or "".
 func (s *Shell) ConfigFile(name string) string {
 	data, _ := os.ReadFile(filepath.Join(s.Env["INCUS_CONF"], name))
 	return string(data)

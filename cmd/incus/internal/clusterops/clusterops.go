@@ -13,11 +13,11 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// findingAddressWrong is the doctor's code for a member that other servers cannot reach.
+// findingAddressWrong is the doctor's finding code for an unreachable member address.
 const findingAddressWrong = "address_wrong"
 
-// WarnAddresses warns about members that other servers cannot reach. A joining server would find no member at such an
-// address, and its error message could not say why. Checks that take longer are left to incus cluster doctor.
+// WarnAddresses warns about member addresses that other servers cannot reach, because a joining server could not
+// diagnose that itself. Slower checks are left to "incus cluster doctor".
 func WarnAddresses(ctx context.Context, a *cli.App, c *client.Client) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -32,7 +32,7 @@ func WarnAddresses(ctx context.Context, a *cli.App, c *client.Client) {
 	}
 }
 
-// RequireClustered fails unless the server is a member of a cluster.
+// RequireClustered fails with api.NotClustered unless the server is a cluster member.
 func RequireClustered(ctx context.Context, c *client.Client) error {
 	cluster, _, err := c.Cluster(ctx)
 	if err != nil {
@@ -44,8 +44,8 @@ func RequireClustered(ctx context.Context, c *client.Client) error {
 	return nil
 }
 
-// ConnectMember splits "[remote:]member" and connects to the remote. It fails if that server is not clustered. It returns
-// the member's name.
+// ConnectMember parses "[remote:]member" and returns a client and the member name. It fails if the remote is not
+// clustered.
 func ConnectMember(ctx context.Context, a *cli.App, arg string) (*client.Client, string, error) {
 	c, name, err := a.Connect(arg)
 	if err != nil {
@@ -54,6 +54,7 @@ func ConnectMember(ctx context.Context, a *cli.App, arg string) (*client.Client,
 	return c, name, RequireClustered(ctx, c)
 }
 
+// MemberColumns returns the columns of a member list.
 func MemberColumns(f table.Format) []listing.Column[api.ClusterMember] {
 	return []listing.Column[api.ClusterMember]{
 		{Key: 'n', Title: "NAME", Cell: func(m api.ClusterMember) string { return m.ServerName }},
@@ -67,10 +68,10 @@ func MemberColumns(f table.Format) []listing.Column[api.ClusterMember] {
 	}
 }
 
-// pollInterval is how often a terminal shows what a removal is waiting for.
+// pollInterval is the refresh interval of WithMemberStatus.
 const pollInterval = 500 * time.Millisecond
 
-// WithMemberStatus runs work. Meanwhile it shows the member's message from the cluster, if stderr is a terminal.
+// WithMemberStatus runs work and, if stderr is a terminal, displays the named member's status message meanwhile.
 func WithMemberStatus(ctx context.Context, a *cli.App, c *client.Client, name string, work func(context.Context) error) error {
 	if !a.StderrIsTerminal || a.Quiet {
 		return work(ctx)

@@ -15,7 +15,7 @@ import (
 	"incusd/api"
 )
 
-// File modes of everything that is written here.
+// Modes of the files and directories that this package creates.
 const (
 	configMode fs.FileMode = 0o600
 	keyMode    fs.FileMode = 0o600
@@ -23,16 +23,16 @@ const (
 	dirMode    fs.FileMode = 0o750
 )
 
-// A ClientCert is the certificate and key that this client shows to servers.
+// A ClientCert is a TLS client certificate and its key.
 type ClientCert struct {
 	TLS tls.Certificate
 	// PEM is the content of the certificate's file.
 	PEM []byte
-	// Roots are the authorities for the certificates of servers. It is nil if the user has named none.
+	// Roots are the CAs for verifying servers, or nil if the user has configured none.
 	Roots *x509.CertPool
 }
 
-// perRemote returns the path of a remote's file in one of the folders for remotes; "" if there can be no such file.
+// perRemote returns the path of a remote's file in subdir, or "" if no such file can exist.
 func perRemote(base, subdir, name, extension string) string {
 	if base == "" || name == "" || strings.ContainsRune(name, '/') {
 		return ""
@@ -40,7 +40,7 @@ func perRemote(base, subdir, name, extension string) string {
 	return filepath.Join(base, subdir, name+extension)
 }
 
-// serverCertPath returns the path at which the certificate of a remote's server is saved.
+// serverCertPath returns the path of a remote's pinned server certificate.
 func (c *Config) serverCertPath(name string) string {
 	base := c.dirs.User
 	if c.remotes[name].Global {
@@ -61,7 +61,7 @@ func readOptional(path string) ([]byte, error) {
 	return data, err
 }
 
-// ServerCert returns the certificate that was saved for a remote; nil if there is none.
+// ServerCert returns the pinned server certificate of a remote, or nil.
 func (c *Config) ServerCert(name string) (*x509.Certificate, error) {
 	path := c.serverCertPath(name)
 	data, err := readOptional(path)
@@ -79,8 +79,7 @@ func (c *Config) ServerCert(name string) (*x509.Certificate, error) {
 	return cert, nil
 }
 
-// SaveServerCert saves the certificate that the servers of a remote show. If cert is nil, it deletes the saved one.
-// Call it only inside Change.
+// SaveServerCert pins the server certificate of a remote; nil deletes it. Call it only within Update.
 func (c *Config) SaveServerCert(name string, cert *x509.Certificate) error {
 	path := perRemote(c.dirs.User, "servercerts", name, ".crt")
 	if cert == nil {
@@ -89,8 +88,7 @@ func (c *Config) SaveServerCert(name string, cert *x509.Certificate) error {
 	return writeFileAll(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}), certMode)
 }
 
-// ClientCert returns the pair that the client shows to the servers of a remote: one for that remote alone, if it
-// exists, otherwise the one for all remotes. It returns nil if there is neither.
+// ClientCert returns the key pair for a remote: its specific pair if there is one, else the shared pair, else nil.
 func (c *Config) ClientCert(name string) (*ClientCert, error) {
 	base := filepath.Join(c.dirs.User, "client")
 	own := perRemote(c.dirs.User, "clientcerts", name, "")
@@ -122,7 +120,7 @@ func (c *Config) ClientCert(name string) (*ClientCert, error) {
 	return cert, err
 }
 
-// ParseClientCert makes a client's certificate of two PEM files, whose names are for errors.
+// ParseClientCert parses a PEM key pair. The file names are used in errors.
 func ParseClientCert(certPEM, keyPEM []byte, certFile, keyFile string) (*ClientCert, error) {
 	if isEncrypted(keyPEM) {
 		return nil, api.Errorf(api.CertInvalid, "%s is protected by a password, which this client does not ask for", keyFile).
@@ -136,7 +134,7 @@ func ParseClientCert(certPEM, keyPEM []byte, certFile, keyFile string) (*ClientC
 	return &ClientCert{TLS: pair, PEM: certPEM}, nil
 }
 
-// SaveClientCert saves a pair that the client shows to the servers of one remote only. Call it only inside Change.
+// SaveClientCert saves a key pair specific to one remote. Call it only within Update.
 func (c *Config) SaveClientCert(name string, certPEM, keyPEM []byte) error {
 	base := perRemote(c.dirs.User, "clientcerts", name, "")
 	if err := writeFileAll(base+".key", keyPEM, keyMode); err != nil {
@@ -155,7 +153,7 @@ func isEncrypted(keyPEM []byte) bool {
 	return block != nil && (block.Type == "ENCRYPTED PRIVATE KEY" || strings.Contains(block.Headers["Proc-Type"], "ENCRYPTED"))
 }
 
-// CreateClientCert makes the pair for all remotes, unless it exists. It reports whether it has made one.
+// CreateClientCert creates the shared key pair unless it exists, and reports whether it did.
 func CreateClientCert(d Dirs, now time.Time) (created bool, err error) {
 	err = withLock(d, func() error {
 		base := filepath.Join(d.User, "client")
@@ -182,8 +180,7 @@ type remoteFile struct {
 	mode           fs.FileMode
 }
 
-// serverFiles are the files about the servers of a remote. clientFiles are the keys that the user has made for the
-// remote.
+// serverFiles lists the files that describe a remote's server; clientFiles lists its client credentials.
 func serverFiles() []remoteFile {
 	return []remoteFile{{"servercerts", ".crt", certMode}, {"oidctokens", ".json", keyMode}, {"jars", "", keyMode}}
 }
@@ -192,8 +189,7 @@ func clientFiles() []remoteFile {
 	return []remoteFile{{"clientcerts", ".crt", certMode}, {"clientcerts", ".key", keyMode}, {"clientcerts", ".ca", certMode}}
 }
 
-// RemoveServerFiles deletes what is saved about the servers of a remote. The keys that the user has made for the remote
-// stay.
+// RemoveServerFiles deletes the server files of a remote and keeps its client credentials.
 func (c *Config) RemoveServerFiles(name string) error { return c.removeAll(name, serverFiles()) }
 
 // RemoveFiles deletes all files of a remote.
@@ -209,7 +205,7 @@ func (c *Config) removeAll(name string, files []remoteFile) error {
 	return errors.Join(errs...)
 }
 
-// CopyFiles copies the files of the remote called name into the user's folder, as files of a remote called to.
+// CopyFiles copies the files of the remote name into the user's directory, for the remote to.
 func (c *Config) CopyFiles(name, to string) error {
 	base := c.dirs.User
 	if c.remotes[name].Global {
@@ -228,7 +224,7 @@ func (c *Config) CopyFiles(name, to string) error {
 	return nil
 }
 
-// writeFileAll is replaceFile, but makes the folder first if necessary.
+// writeFileAll is replaceFile, but creates the parent directory if necessary.
 func writeFileAll(path string, data []byte, mode fs.FileMode) error {
 	if err := os.MkdirAll(filepath.Dir(path), dirMode); err != nil {
 		return err

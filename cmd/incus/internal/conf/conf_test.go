@@ -231,7 +231,7 @@ func TestRemotesOfTheAdministratorAreReadAndBecomeTheUsersOwn(t *testing.T) {
 func TestFilesThatCannotBeRead(t *testing.T) {
 	d := dirs(t)
 	write(t, d.User, "config.yml", incusFile)
-	d.Global = filepath.Join(d.User, "config.yml") // a file in place of the folder
+	d.Global = filepath.Join(d.User, "config.yml") // a file instead of the directory
 	if names := read(t, d).Names(); len(names) != 3 {
 		t.Errorf("got %q", names)
 	}

@@ -16,15 +16,15 @@ import (
 	"incusd/api"
 )
 
-// A Config has the settings in config.yml.
+// A Config is the content of config.yml.
 type Config struct {
 	dirs Dirs
 	root yaml.Node
-	// remotes are the remotes of both files, and the remote Local, by name.
+	// remotes holds Local and the remotes of the global and user files, by name.
 	remotes map[string]Remote
 }
 
-// Read reads the configuration. If there is no file, it has the remotes that Incus has at first.
+// Read loads the configuration. Without a file it has the default remotes of Incus.
 func Read(d Dirs) (*Config, error) {
 	c := &Config{dirs: d, remotes: map[string]Remote{}}
 	found, err := readYAML(d.User, &c.root)
@@ -42,19 +42,19 @@ func Read(d Dirs) (*Config, error) {
 		localRemote("").write(mappingOf(remotes, Local))
 	}
 	var global yaml.Node
-	// If this user may not read the administrator's file, it counts as missing, as in Incus.
+	// An unreadable global file counts as missing, as in Incus.
 	if _, err := readYAML(d.Global, &global); err != nil && !errors.As(err, new(*fs.PathError)) {
 		return nil, err
 	}
 	return c, cmp.Or(c.collect(d.Global, &global, true), c.collect(d.User, &c.root, false))
 }
 
-// Defaults returns the configuration of a user without any file. It reads no files.
+// Defaults returns the default configuration without reading any file.
 func Defaults() *Config {
 	return &Config{remotes: map[string]Remote{Local: localRemote(""), "images": imagesRemote()}}
 }
 
-// readYAML reads the configuration file in a folder into root. It reports whether the file exists.
+// readYAML parses the configuration file in dir into root. It reports whether the file exists.
 func readYAML(dir string, root *yaml.Node) (bool, error) {
 	if dir == "" {
 		return false, nil
@@ -95,8 +95,7 @@ func notMappingError(dir string, node *yaml.Node) error {
 	return invalidConfigError(dir, fmt.Sprintf("line %d: a mapping is expected", node.Line))
 }
 
-// collect adds the remotes of one file to the known ones. The user's file is read last, so its remotes replace others
-// of the same name.
+// collect adds the remotes of one file. The user's file is read last, so it overrides global remotes of the same name.
 func (c *Config) collect(dir string, root *yaml.Node, global bool) error {
 	remotes := valueOf(root, "remotes")
 	switch {
@@ -136,7 +135,7 @@ func (c *Config) Remote(name string) (Remote, bool) {
 	return r, ok
 }
 
-// Default returns the remote for commands that name none.
+// Default returns the name of the default remote.
 func (c *Config) Default() string {
 	if name := valueOf(&c.root, "default-remote"); !isEmpty(name) && name.Value != "" {
 		return name.Value
@@ -144,10 +143,10 @@ func (c *Config) Default() string {
 	return Local
 }
 
-// SetDefault sets the remote for commands that name none.
+// SetDefault sets the default remote.
 func (c *Config) SetDefault(name string) { put(&c.root, "default-remote", scalar(name)) }
 
-// Preferences returns the values of the section "defaults", such as list_format, the format of lists.
+// Preferences returns the "defaults" section, such as list_format.
 func (c *Config) Preferences() map[string]string {
 	found := map[string]string{}
 	section := valueOf(&c.root, "defaults")
@@ -171,7 +170,7 @@ func (c *Config) SetPreference(key, value string) {
 	}
 }
 
-// Aliases returns the user's own commands, and what each stands for.
+// Aliases returns the command aliases and their expansions.
 func (c *Config) Aliases() map[string]string {
 	aliases := map[string]string{}
 	node := valueOf(&c.root, "aliases")
@@ -189,17 +188,17 @@ func (c *Config) SetAlias(name, target string) {
 // RemoveAlias removes an alias.
 func (c *Config) RemoveAlias(name string) { remove(mappingOf(&c.root, "aliases"), name) }
 
-// RenameAlias gives an alias another name.
+// RenameAlias renames an alias.
 func (c *Config) RenameAlias(name, to string) { rename(mappingOf(&c.root, "aliases"), name, to) }
 
-// Put adds a remote, or replaces it. If the remote comes from the administrator's file, it becomes the user's own.
+// Put adds or replaces a remote. A global remote is copied into the user's file.
 func (c *Config) Put(name string, r Remote) {
 	r.Global = false
 	r.write(mappingOf(mappingOf(&c.root, "remotes"), name))
 	c.remotes[name] = r
 }
 
-// SetProject sets the project for commands that use the remote.
+// SetProject sets the current project of a remote.
 func (c *Config) SetProject(name, project string) {
 	r := c.remotes[name]
 	r.Project = project
@@ -222,8 +221,8 @@ func (c *Config) Rename(name, to string) {
 	}
 }
 
-// Update reads the configuration again, calls change with it, and writes it. Meanwhile no other process of this
-// program can do the same. If change fails, nothing is written.
+// Update reloads the configuration, applies change and writes the result, under a lock that excludes other processes.
+// If change fails, nothing is written.
 func Update(d Dirs, change func(*Config) error) (*Config, error) {
 	var c *Config
 	err := withLock(d, func() (err error) {

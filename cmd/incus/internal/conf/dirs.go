@@ -5,19 +5,19 @@ import (
 	"path/filepath"
 )
 
-// Dirs are the folders with the configuration.
+// Dirs are the configuration directories.
 type Dirs struct {
-	// User is the folder of the user; "" if there is no place for one.
+	// User is the per-user directory, or "" if none can be determined.
 	User string
-	// Global is the administrator's folder for all users of this machine. It is never written.
+	// Global is the system-wide directory. It is never written.
 	Global string
 }
 
-// globalDir is the administrator's folder, unless INCUS_GLOBAL_CONF names another one.
+// globalDir is the system-wide directory, unless INCUS_GLOBAL_CONF overrides it.
 const globalDir = "/etc/incus"
 
-// FindDirs returns the folders that Incus uses. home is the user's home directory in /etc/passwd, because services
-// are started without HOME.
+// FindDirs returns the same directories as Incus. home is the home directory from /etc/passwd, for services that run
+// without HOME.
 func FindDirs(getenv func(string) string, home string) Dirs {
 	d := Dirs{User: getenv("INCUS_CONF"), Global: getenv("INCUS_GLOBAL_CONF")}
 	if d.User == "" {
@@ -29,8 +29,7 @@ func FindDirs(getenv func(string) string, home string) Dirs {
 	return d
 }
 
-// userDir returns the folder below XDG_CONFIG_HOME if that is set. But if only the folder in the usual place exists,
-// it returns that one.
+// userDir prefers the directory below XDG_CONFIG_HOME, unless only the default directory exists.
 func userDir(getenv func(string) string, home string) string {
 	if set := getenv("HOME"); set != "" {
 		home = set

@@ -1,10 +1,7 @@
-// Package conf keeps what the command line must know from one run to the next: the remotes in config.yml, and the
-// certificates in the files beside it.
+// Package conf stores the client configuration: the remotes in config.yml and their certificates.
 //
-// The files are the same as those of Incus, and have the same format. So both clients can share them. Parts of
-// config.yml that this package does not know stay as they are, also comments. Files are always replaced completely,
-// so a crash leaves the old file or the new one. If two processes change a file at the same time, the second waits
-// for the first.
+// The files have the same paths and format as those of Incus, so both clients can share them. Unknown keys and comments
+// in config.yml are preserved. Files are replaced atomically, and a lock serializes concurrent writers.
 //
-// The package knows nothing of servers, nor of how they are reached.
+// The package does not connect to servers.
 package conf

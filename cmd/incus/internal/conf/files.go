@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	// lockTimeout is how long this process waits while another one has locked the configuration.
+	// lockTimeout bounds the wait for the configuration lock.
 	lockTimeout       = 5 * time.Second
 	lockRetryInterval = 20 * time.Millisecond
 )
 
-// withLock runs work while no other process of this program changes the files in the user's folder. It makes the folder
-// if necessary. It locks the folder itself, so no lock file is left behind.
+// withLock runs work under an exclusive lock on the user's directory, which it creates if necessary. Locking the
+// directory itself leaves no lock file behind.
 func withLock(d Dirs, work func() error) error {
 	if d.User == "" {
 		return api.Errorf(api.BadRequest, "There is no place for the configuration file").WithHint("set INCUS_CONF or HOME to a folder")
@@ -54,8 +54,7 @@ func modeOf(path string, fallback fs.FileMode) fs.FileMode {
 	return fallback
 }
 
-// replaceFile writes a file. Other processes see either the old content or the new, never a part. If path is a link,
-// the link stays.
+// replaceFile writes a file atomically. If path is a symlink, its target is replaced.
 func replaceFile(path string, data []byte, mode fs.FileMode) (err error) {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target

@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// validity is how long certificates are valid. Incus uses the same time.
+	// validity is the lifetime of a client certificate, as in Incus.
 	validity     = 10 * 365 * 24 * time.Hour
 	organization = "Linux Containers"
 	unknown      = "UNKNOWN"
 )
 
-// generate makes a client's certificate and key, both as PEM. They look like those that Incus makes.
+// generate creates a PEM client certificate and key with the same parameters as Incus.
 func generate(now time.Time) (certPEM, keyPEM []byte, err error) {
 	key, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	if err != nil {
@@ -53,7 +53,7 @@ func generate(now time.Time) (certPEM, keyPEM []byte, err error) {
 		pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}), nil
 }
 
-// owner returns user@host. Servers show it as the name of the certificate.
+// owner returns user@host, which servers display as the certificate's name.
 func owner() string {
 	name := unknown
 	if u, err := user.Current(); err == nil && u.Username != "" {

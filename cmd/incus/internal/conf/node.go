@@ -6,7 +6,7 @@ func scalar(text string) *yaml.Node {
 	return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: text}
 }
 
-// isEmpty reports whether there is no value at a place in the file.
+// isEmpty reports whether node has no value.
 func isEmpty(node *yaml.Node) bool {
 	return node == nil || node.IsZero() || node.Kind == yaml.ScalarNode && node.Tag == "!!null"
 }
@@ -30,7 +30,7 @@ func mappingOf(parent *yaml.Node, key string) *yaml.Node {
 	return valueOf(parent, key)
 }
 
-// put sets a key in a mapping. A comment beside the old value stays.
+// put sets a key in a mapping, preserving the comment on the old value.
 func put(mapping *yaml.Node, key string, value *yaml.Node) {
 	old := valueOf(mapping, key)
 	switch {
@@ -53,7 +53,7 @@ func remove(mapping *yaml.Node, key string) {
 	}
 }
 
-// rename renames a key in a mapping. The key stays in its place.
+// rename renames a key in a mapping, preserving its position.
 func rename(mapping *yaml.Node, key, to string) {
 	for i := 0; i+1 < len(mapping.Content); i += 2 {
 		if mapping.Content[i].Value == key {

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// Local is the remote that always exists: the daemon behind the unix socket of this machine.
+	// Local is the built-in remote for the local Unix socket.
 	Local = "local"
-	// localAddress is the address of the remote Local. It means that the socket is searched in the usual places.
+	// localAddress is the address of Local. It selects the default socket path.
 	localAddress = "unix://"
 
 	// ProtocolIncus is the protocol of all remotes except image servers.
@@ -24,20 +24,20 @@ const (
 
 // A Remote is a server or a cluster, and how to reach it.
 type Remote struct {
-	// Addrs are URLs, which are tried one after the other. A URL that begins with unix: is a socket.
+	// Addrs are URLs, tried in order. A URL that starts with "unix:" is a socket.
 	Addrs []string
-	// LastWorking is the address that answered last, if there are several; "" if that is not known.
+	// LastWorking is the address that responded last, if there are several, or "" if unknown.
 	LastWorking string
-	// AuthType says how the server identifies the client. It is "tls" or empty, which means the same.
+	// AuthType is the authentication method: "tls", or empty for the same.
 	AuthType string
 	// KeepAlive and CredHelper are for Incus only.
 	KeepAlive  int
 	Project    string
 	Protocol   string
 	CredHelper string
-	// Public is true for a server that serves anybody, without certificates.
+	// Public is true for a server that needs no authentication.
 	Public bool
-	// Global is true for a remote from the administrator's file.
+	// Global is true for a remote from the system-wide file.
 	Global bool
 	// Static is true for the remote that cannot be changed.
 	Static bool
@@ -46,8 +46,7 @@ type Remote struct {
 // Unix reports whether the remote is reached over a socket.
 func (r Remote) Unix() bool { return len(r.Addrs) > 0 && strings.HasPrefix(r.Addrs[0], "unix:") }
 
-// OrderedAddrs returns the addresses in the order in which they should be tried. The first is the one that answered last;
-// the others follow in a circle.
+// OrderedAddrs returns Addrs rotated so that the last working address comes first.
 func (r Remote) OrderedAddrs() []string {
 	for i, addr := range r.Addrs {
 		if addr == r.LastWorking {
@@ -57,8 +56,8 @@ func (r Remote) OrderedAddrs() []string {
 	return r.Addrs
 }
 
-// entry is a remote as it is in the file. Several addresses are in one string, separated by commas, as Incus reads
-// and writes them since version 7.0. A list in addrs is read, too.
+// entry is the YAML form of a remote. Several addresses are joined with commas, as in Incus since version 7.0. A list
+// in addrs is also accepted.
 type entry struct {
 	Addr        string   `yaml:"addr"`
 	Addrs       []string `yaml:"addrs"`
@@ -90,8 +89,7 @@ func (e entry) remote() Remote {
 	return r
 }
 
-// write writes the remote into its mapping in the file. It does not touch values that have not changed. It leaves out
-// empty values, as Incus does.
+// write stores the remote in its mapping. It leaves unchanged values untouched and omits empty ones, as Incus does.
 func (r Remote) write(mapping *yaml.Node) {
 	remove(mapping, "addrs") // all addresses are written to addr
 	for _, v := range []struct{ key, value string }{
@@ -125,12 +123,12 @@ func localRemote(project string) Remote {
 	return Remote{Addrs: []string{localAddress}, Protocol: ProtocolIncus, Project: project, Static: true}
 }
 
-// imagesRemote returns the image server that Incus knows if there is no file.
+// imagesRemote returns the default image server of Incus.
 func imagesRemote() Remote {
 	return Remote{Addrs: []string{"https://images.linuxcontainers.org"}, Protocol: ProtocolSimpleStreams, Public: true}
 }
 
-// CheckName refuses a name that a remote cannot have. The names of its certificate files contain the name.
+// CheckName validates a remote name, which is also used in certificate file names.
 func CheckName(name string) error {
 	switch {
 	case name == "":

@@ -1,12 +1,11 @@
-// Package cpace lets two parties that know the same password agree on a key.
+// Package cpace implements a password-authenticated key exchange.
 //
-// It is CPace as draft-irtf-cfrg-cpace-21 describes it, with the suite CPACE-P256_XMD:SHA-256_SSWU_NU_-SHA256, an
-// initiator and a responder. Whoever takes part, listens or sits in between learns nothing about the password, but for
-// one guess that he can test by each exchange in which he takes part himself. So guesses are limited by limiting
-// exchanges, and recorded ones are of no use.
+// It follows draft-irtf-cfrg-cpace-21 with the suite CPACE-P256_XMD:SHA-256_SSWU_NU_-SHA256, in the initiator-responder
+// setting. A passive attacker learns nothing about the password, and an active one can test one guess per exchange.
+// Limiting exchanges therefore limits guesses, and recorded exchanges are useless.
 //
-// The keys of the two parties are equal only if the passwords are. Neither knows whether they are before it has seen a
-// proof of the other's key; see Key.Proof.
+// The two parties derive equal keys only if their passwords are equal. Neither knows this until key confirmation; see
+// Key.Proof.
 package cpace
 
 import (
@@ -19,7 +18,7 @@ import (
 	"github.com/cloudflare/circl/group"
 )
 
-// What the draft calls G.DSI and H.s_in_bytes of the suite.
+// The suite's G.DSI and H.s_in_bytes, in the terms of the draft.
 const (
 	suite     = "CPaceP256_XMD:SHA-256_SSWU_NU_"
 	blockSize = 64
@@ -34,7 +33,7 @@ type Party struct {
 	id     []byte
 }
 
-// New begins an exchange. Both sides must have the same id, which belongs to no other exchange.
+// New starts an exchange. Both sides must use the same id, which must be unique to this exchange.
 func New(password string, id []byte) (*Party, error) {
 	return newParty([]byte(password), nil, id, group.P256.RandomNonZeroScalar(rand.Reader))
 }
@@ -50,19 +49,19 @@ func newParty(password, channel, id []byte, secret group.Scalar) (*Party, error)
 	return &Party{secret: secret, share: share, id: id}, nil
 }
 
-// Share is what is sent to the other side.
+// Share returns the public share to send to the peer.
 func (p *Party) Share() []byte { return p.share }
 
-// InitiatorKey is the key of the side that sends its share first.
+// InitiatorKey derives the key on the side that sends its share first.
 func (p *Party) InitiatorKey(other []byte) (Key, error) { return p.key(other, nil, nil, true) }
 
-// ResponderKey is the key of the other side.
+// ResponderKey derives the key on the other side.
 func (p *Party) ResponderKey(other []byte) (Key, error) { return p.key(other, nil, nil, false) }
 
-// key derives the key from the other's share; the data are sent along with the shares.
+// key derives the key from the peer's share and the associated data of both sides.
 func (p *Party) key(other, ownData, otherData []byte, initiator bool) (Key, error) {
 	point := group.P256.NewElement()
-	// Anything but an uncompressed point is refused, as the draft wants it.
+	// The draft requires rejecting anything but an uncompressed point.
 	if len(other) != len(p.share) || point.UnmarshalBinary(other) != nil || point.IsIdentity() {
 		return nil, errShare
 	}
@@ -79,20 +78,20 @@ func (p *Party) key(other, ownData, otherData []byte, initiator bool) (Key, erro
 	return sum[:], nil
 }
 
-// A Key is what both sides have in common afterwards.
+// A Key is the shared secret of an exchange.
 type Key []byte
 
-// Proof shows to the other side that this one has the key. Each side uses a role of its own.
+// Proof returns the key confirmation for role. The two sides must use different roles.
 func (k Key) Proof(role string) []byte {
 	mac := hmac.New(sha256.New, k)
 	mac.Write([]byte(role))
 	return mac.Sum(nil)
 }
 
-// Verify reports whether proof is that of a side in the given role with the same key.
+// Verify reports whether proof is the key confirmation for role.
 func (k Key) Verify(proof []byte, role string) bool { return hmac.Equal(proof, k.Proof(role)) }
 
-// prependLen is data behind its length.
+// prependLen prefixes data with its length.
 func prependLen(data []byte) []byte {
 	return append(binary.AppendUvarint(nil, uint64(len(data))), data...)
 }

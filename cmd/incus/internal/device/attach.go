@@ -10,10 +10,10 @@ import (
 	"incusd/client"
 )
 
-// Networks and storage volumes are attached to instances and profiles as devices. The commands for profiles have a name
-// of their own, such as attach-profile.
+// Networks and storage volumes are attached to instances and profiles as devices. The commands for profiles have a
+// suffix, as in attach-profile.
 
-// Verb returns the name of a command that attaches or detaches something.
+// Verb returns the name of the attach or detach command for this owner.
 func (o *Owner) Verb(verb string) string {
 	if o.Noun == "profile" {
 		verb += "-profile"
@@ -21,7 +21,7 @@ func (o *Owner) Verb(verb string) string {
 	return verb
 }
 
-// Attach adds a device, and says so.
+// Attach adds a device and prints a confirmation.
 func (o *Owner) Attach(ctx context.Context, c *client.Client, owner, name string, device api.ConfigMap) error {
 	err := o.add(ctx, c, owner, name, device)
 	if err == nil {
@@ -30,7 +30,8 @@ func (o *Owner) Attach(ctx context.Context, c *client.Client, owner, name string
 	return err
 }
 
-// Detach removes the device that is on something: the one in named, or otherwise the only one. what names that thing.
+// Detach removes a device that satisfies matches: named[0] if given, otherwise the only one. target describes the
+// attached resource in errors.
 func (o *Owner) Detach(ctx context.Context, c *client.Client, owner, target string, matches func(api.ConfigMap) bool, named []string) error {
 	device := ""
 	err := o.update(ctx, c, owner, func(devices *deviceSet) error {
@@ -68,8 +69,7 @@ func (o *Owner) findAttached(devices map[string]api.ConfigMap, target string, ma
 		WithHint("name one of them as the last argument")
 }
 
-// NIC returns the device that connects an instance to a network. For an unmanaged interface the device must name
-// the interface itself.
+// NIC returns a device that connects an instance to a network. An unmanaged interface becomes the device's parent.
 func NIC(n *api.Network) api.ConfigMap {
 	switch {
 	case n.Managed:
@@ -80,7 +80,7 @@ func NIC(n *api.Network) api.ConfigMap {
 	return api.ConfigMap{"type": "nic", "nictype": "macvlan", "parent": n.Name}
 }
 
-// FirstNIC returns the device eth0 for a network.
+// FirstNIC is NIC with the interface name eth0.
 func FirstNIC(n *api.Network) api.ConfigMap {
 	nic := NIC(n)
 	nic["name"] = "eth0"

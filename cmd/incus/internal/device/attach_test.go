@@ -93,7 +93,7 @@ func TestNetworksAndVolumesAreAttachedToInstances(t *testing.T) {
 			t.Errorf("%s: sent %s", args, body)
 		}
 	}
-	// The network of a profile is not the instance's own.
+	// A NIC inherited from a profile is not a local device.
 	s := clitest.WithConfiguredInstance(t)
 	s.MustFail(t, "Error: No device found for network \"incusbr0\"\nHint: see incus config device show\n", "", "network", "detach", "incusbr0", "web1")
 }

@@ -18,27 +18,27 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// A Owner is a kind of object that has devices: profiles, and instances.
+// An Owner is a kind of resource that has devices: an instance or a profile.
 type Owner struct {
 	app *cli.App
-	// path comes before the commands, such as "profile device". word is the word for people, and one has its article.
+	// path is the command path, such as "profile device". Noun and WithArticle name the owner in help texts.
 	path, Noun, WithArticle string
-	ExampleName             string // a name of such an object
-	// Names returns the names of the existing objects, for completion.
+	ExampleName             string // for help texts
+	// Names completes the names of existing owners.
 	Names cli.ArgCompleter
 	read  func(ctx context.Context, c *client.Client, name string) (*deviceSet, error)
 }
 
-// deviceSet are the devices of one object.
+// A deviceSet holds the devices of one owner.
 type deviceSet struct {
 	local map[string]api.ConfigMap
-	// inherited are those that an instance has from its profiles. They cannot be changed there.
+	// inherited holds the devices that an instance has from its profiles. They are read-only.
 	inherited map[string]api.ConfigMap
-	// save writes own back, if the object has not changed since.
+	// save writes local back, unless the owner has changed since it was read.
 	save func() error
 }
 
-// ProfileOwner has the commands on the devices of a profile.
+// ProfileOwner returns the Owner for profiles.
 func ProfileOwner(a *cli.App) *Owner {
 	return &Owner{
 		app: a, path: "profile device", Noun: "profile", WithArticle: "a profile", ExampleName: "default", Names: cli.ProfileNames,
@@ -55,13 +55,13 @@ func ProfileOwner(a *cli.App) *Owner {
 	}
 }
 
+// Command returns the "device" command, with more as additional subcommands.
 func (o *Owner) Command(more ...*cobra.Command) *cobra.Command {
 	return cli.NewGroup("device", "Manage the devices of "+o.WithArticle, append(more,
 		o.addCommand(), o.listCommand(), o.showCommand(), o.getCommand(), o.setCommand(), o.unsetCommand(), o.removeCommand())...)
 }
 
-// subcommand returns a command on the devices of an object. The shell completes the names of objects and devices. rest
-// comes after the object's name in the usage line.
+// subcommand returns a device command that completes owner and device names. rest follows the owner in the usage line.
 func (o *Owner) subcommand(verb, rest, short, example string, minArgs, maxArgs int, run cli.Action) *cobra.Command {
 	return &cobra.Command{
 		Use: strings.TrimRight(verb+" [<remote>:]<"+o.Noun+"> "+rest, " "), Short: short, Args: cli.ArgsRange(minArgs, maxArgs),
@@ -97,12 +97,12 @@ func (o *Owner) deviceKeys(ctx context.Context, c *client.Client, args []string)
 	return slices.Sorted(maps.Keys(devices.local[args[1]])), nil
 }
 
-// Types returns the types of devices in the protocol.
+// Types returns the device types of the API.
 func Types() []string {
 	return strings.Fields("disk gpu infiniband nic none pci proxy tpm unix-block unix-char unix-hotplug usb")
 }
 
-// update changes the devices of an object. If somebody else changes the object at the same time, it tries again.
+// update applies change to the devices of the named owner, retrying on conflict.
 func (o *Owner) update(ctx context.Context, c *client.Client, name string, change func(*deviceSet) error) error {
 	return cli.RetryOnConflict(func() error {
 		devices, err := o.read(ctx, c, name)
@@ -116,7 +116,7 @@ func (o *Owner) update(ctx context.Context, c *client.Client, name string, chang
 	})
 }
 
-// add adds a device. It refuses a name that another device has.
+// add adds a device. It rejects a duplicate name.
 func (o *Owner) add(ctx context.Context, c *client.Client, owner, name string, device api.ConfigMap) error {
 	return o.update(ctx, c, owner, func(devices *deviceSet) error {
 		if _, ok := devices.local[name]; ok {
@@ -131,8 +131,7 @@ func (o *Owner) existsError() error {
 	return api.Errorf(api.Conflict, "The device already exists").WithHint("choose another name, or change it: incus %s set", o.path)
 }
 
-// notOwnedError returns the error for a device that is not the object's own. inherited is the message if it belongs to a
-// profile.
+// notOwnedError returns the error for a device that is not local. inherited is the message for a profile device.
 func (o *Owner) notOwnedError(devices *deviceSet, name, inherited string) error {
 	if _, ok := devices.inherited[name]; ok {
 		return api.Errorf(api.BadRequest, "%s", inherited).WithHint("incus %s override %s %s KEY=VALUE", o.path, strings.ToUpper(o.Noun), name)
@@ -140,7 +139,7 @@ func (o *Owner) notOwnedError(devices *deviceSet, name, inherited string) error 
 	return notFoundError(name, o.path)
 }
 
-// notFoundError returns the error for a device that does not exist. path comes before the commands on such devices.
+// notFoundError returns the error for a missing device. path is the command path for the hint.
 func notFoundError(name, path string) error {
 	return api.Errorf(api.NotFound, "Device doesn't exist: %s", name).WithHint("see incus %s list", path)
 }
@@ -237,7 +236,7 @@ func (o *Owner) unsetCommand() *cobra.Command {
 	return cmd
 }
 
-// setDevice sets keys of a device. Keys with an empty value are unset.
+// setDevice sets keys of a device. An empty value unsets its key.
 func (o *Owner) setDevice(devices *deviceSet, name string, values map[string]string) error {
 	device, ok := devices.local[name]
 	if !ok {
@@ -275,7 +274,7 @@ func (o *Owner) removeCommand() *cobra.Command {
 	return cmd
 }
 
-// OverrideCommand copies a device of a profile to an instance, where it can be changed.
+// OverrideCommand returns the command that copies a profile device to an instance and modifies the copy.
 func (o *Owner) OverrideCommand() *cobra.Command {
 	cmd := o.subcommand("override", "<device> [<key>=<value>...]", "Copy a device of a profile, and set keys of the copy", "root size=10GiB", 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
@@ -303,7 +302,7 @@ func (o *Owner) OverrideCommand() *cobra.Command {
 	return cmd
 }
 
-// InstanceOwner has the commands on the devices of an instance.
+// InstanceOwner returns the Owner for instances.
 func InstanceOwner(a *cli.App) *Owner {
 	return &Owner{
 		app: a, path: "config device", Noun: "instance", WithArticle: "an instance", ExampleName: "web1", Names: cli.InstanceNames,

@@ -17,8 +17,8 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// Dialogue asks the questions of "incus admin init", with the texts of the Incus documentation. It changes nothing.
-// Its result is a preseed, which is applied after the last answer.
+// A Dialogue asks the questions of "incus admin init", worded as in the Incus documentation. The caller applies the
+// resulting preseed after the last answer.
 type Dialogue struct {
 	*prompt.Prompter
 	app    *cli.App
@@ -59,7 +59,7 @@ func Run(ctx context.Context, a *cli.App, c *client.Client, server *api.Server) 
 	return p, err
 }
 
-// askCluster asks whether to form a cluster or to join one, and then for the necessary values.
+// askCluster asks whether to bootstrap or join a cluster, then for the required settings.
 func (d *Dialogue) askCluster(ctx context.Context) (*preseed.Preseed, error) {
 	if d.server.Environment.ServerClustered {
 		return nil, cli.Errorf(api.AlreadyClustered, "This server is already clustered, as %q", d.server.Environment.ServerName)
@@ -96,7 +96,7 @@ func (d *Dialogue) AskAddress(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// If the answer has no port, and the server listens on that address already, its present port is used.
+	// If the server already listens on this host and the answer has no port, keep the current port.
 	if host, _, err := net.SplitHostPort(current); err == nil && address == host {
 		return current, nil
 	}
@@ -110,7 +110,7 @@ func (d *Dialogue) AskMemberName(ctx context.Context) (string, error) {
 	return d.Text(ctx, question, fallback, api.ValidateMemberName)
 }
 
-// askBootstrap asks for the values for the first member of a cluster.
+// askBootstrap asks for the settings of a cluster's first member.
 func (d *Dialogue) askBootstrap(ctx context.Context, address string) (*preseed.Preseed, error) {
 	name, err := d.AskMemberName(ctx)
 	if err != nil {
@@ -151,8 +151,8 @@ func (d *Dialogue) askNewPassword(ctx context.Context) (string, error) {
 	}
 }
 
-// askJoin asks for the values that a joining server needs. It asks the cluster for problems before it asks whether the
-// data may be lost, so that nobody agrees to that in vain. It does not claim the token.
+// askJoin asks for the settings of a joining server. It runs the preflight check first, so that the user does not
+// confirm the data loss for a join that cannot succeed. It does not claim the token.
 func (d *Dialogue) askJoin(ctx context.Context, address string) (*preseed.Preseed, error) {
 	token, err := d.askToken(ctx)
 	if err != nil {
@@ -172,7 +172,7 @@ func (d *Dialogue) askJoin(ctx context.Context, address string) (*preseed.Presee
 	return p, d.ConfirmJoin(ctx, p, report)
 }
 
-// ConfirmJoin asks whether this server's data may be lost, and for the member-specific keys.
+// ConfirmJoin asks the user to confirm the loss of this server's data, then for the member-specific keys.
 func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *api.JoinReport) error {
 	confirmed, err := d.YesNo(ctx, "All existing data is lost when joining a cluster, continue? (yes/no) [default=no] ", false)
 	if err != nil {
@@ -185,7 +185,7 @@ func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *
 	return err
 }
 
-// joinByToken finds the cluster that the token names.
+// joinByToken locates the cluster in the token and runs the preflight check.
 func (d *Dialogue) joinByToken(ctx context.Context, p *preseed.Preseed) (*api.JoinReport, error) {
 	member, certificate, err := d.app.FindMember(ctx, p.Token)
 	if err != nil {
@@ -195,8 +195,7 @@ func (d *Dialogue) joinByToken(ctx context.Context, p *preseed.Preseed) (*api.Jo
 	return d.Preflight(ctx, p, member, certificate)
 }
 
-// joinByPassword asks for the cluster's address, lets the user check the cluster's fingerprint, and asks for the
-// password.
+// joinByPassword asks for the cluster address, a confirmation of its fingerprint, and the trust password.
 func (d *Dialogue) joinByPassword(ctx context.Context, p *preseed.Preseed) (*api.JoinReport, error) {
 	name, err := d.AskMemberName(ctx)
 	if err != nil {
@@ -236,10 +235,10 @@ func (d *Dialogue) joinByPassword(ctx context.Context, p *preseed.Preseed) (*api
 	}
 }
 
-// maxPasswordAttempts is how often the user may enter the password. The cluster has a limit of its own.
+// maxPasswordAttempts limits the password prompts. The cluster enforces its own limit.
 const maxPasswordAttempts = 3
 
-// confirmFingerprint shows the fingerprint and asks whether it is the right one.
+// confirmFingerprint prints the fingerprint and asks the user to confirm it.
 func (d *Dialogue) confirmFingerprint(ctx context.Context, fingerprint string) error {
 	fmt.Fprintf(d.Out, "Cluster fingerprint: %s\n", fingerprint)
 	fmt.Fprintln(d.Out, `You can validate this fingerprint by running "incus info" locally on an existing cluster member.`)
@@ -259,7 +258,7 @@ func (d *Dialogue) confirmFingerprint(ctx context.Context, fingerprint string) e
 	}
 }
 
-// Preflight asks the member what would keep this server from joining, and which keys it must give.
+// Preflight asks member for problems that would prevent the join, and for the required member-specific keys.
 func (d *Dialogue) Preflight(ctx context.Context, p *preseed.Preseed, member string, certificate *x509.Certificate) (*api.JoinReport, error) {
 	p.Cluster.ClusterAddress, p.Cluster.ClusterCertificate = member, cli.EncodeCertificate(certificate)
 	report, err := d.app.Preflight(ctx, member, certificate, api.JoinRequest{
@@ -295,8 +294,8 @@ func (d *Dialogue) askMemberConfig(ctx context.Context, keys []api.ClusterMember
 	return given, nil
 }
 
-// askToken asks for a join token; it returns nil if there is none. The user may also enter the token itself as the first
-// answer, as in the dialogue of Incus 7.3.
+// askToken asks for a join token and returns nil if the user has none. The token itself is accepted as the first
+// answer, as in Incus 7.3.
 func (d *Dialogue) askToken(ctx context.Context) (*api.ClusterMemberJoinToken, error) {
 	for {
 		text, err := d.Line(ctx, "Do you have a join token? (yes/no/[token]) [default=no]: ")
@@ -318,7 +317,7 @@ func (d *Dialogue) askToken(ctx context.Context) (*api.ClusterMemberJoinToken, e
 	}
 }
 
-// readToken asks until the answer is a token.
+// readToken prompts until the answer is a valid token.
 func (d *Dialogue) readToken(ctx context.Context) (*api.ClusterMemberJoinToken, error) {
 	var token *api.ClusterMemberJoinToken
 	_, err := d.Text(ctx, "Please provide join token: ", "", func(text string) (err error) {

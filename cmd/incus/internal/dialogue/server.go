@@ -19,8 +19,7 @@ import (
 
 const gibibyte = 1 << 30
 
-// askServer asks how to set up a server that does not join a cluster: its storage, its network, and the address at
-// which it is reached.
+// askServer asks for the storage, network and listen address of a server that is not joining a cluster.
 func (d *Dialogue) askServer(ctx context.Context, p *preseed.Preseed, clustered bool) error {
 	root, err := d.AskStorage(ctx, p, clustered)
 	if err != nil {
@@ -83,7 +82,7 @@ func (d *Dialogue) AskStorage(ctx context.Context, p *preseed.Preseed, clustered
 	return root, nil
 }
 
-// validatePoolName refuses the name of an existing pool.
+// validatePoolName rejects an invalid or existing pool name.
 func (d *Dialogue) validatePoolName(ctx context.Context, name string) error {
 	if err := api.ValidateName(name); err != nil {
 		return err
@@ -92,8 +91,8 @@ func (d *Dialogue) validatePoolName(ctx context.Context, name string) error {
 	return requireAbsent("storage pool", name, err)
 }
 
-// requireAbsent refuses the name of an existing object. err is the result of reading that object. If the daemon does not know
-// whether it exists, requireAbsent returns an error that ends the dialogue.
+// requireAbsent rejects the name of an existing resource, given the error from fetching it. Any error other than
+// api.NotFound aborts the dialogue.
 func requireAbsent(noun, name string, err error) error {
 	switch {
 	case err == nil:
@@ -104,7 +103,7 @@ func requireAbsent(noun, name string, err error) error {
 	return prompt.AbortError{Err: err}
 }
 
-// backends returns the drivers that work on the server's machine.
+// backends returns the local or remote storage drivers available on the server.
 func (d *Dialogue) backends(remote bool) []string {
 	var names []string
 	for _, driver := range d.server.Environment.StorageSupportedDrivers {
@@ -116,10 +115,10 @@ func (d *Dialogue) backends(remote bool) []string {
 	return names
 }
 
-// stateDir returns the state directory of the server, which is on this machine.
+// stateDir returns the state directory of the server, which runs on this host.
 func (d *Dialogue) stateDir() string { return d.app.StateDir() }
 
-// DefaultDriver returns the driver that is suggested first.
+// DefaultDriver returns the storage driver to suggest among names.
 func DefaultDriver(a *cli.App, names []string) string {
 	if kind, _ := a.Statfs(a.StateDir()); kind == "btrfs" && slices.Contains(names, "btrfs") {
 		return "btrfs"
@@ -135,7 +134,7 @@ func DefaultDriver(a *cli.App, names []string) string {
 	return names[0]
 }
 
-// askPool asks how to make a new pool.
+// askPool asks for the driver and configuration of a new pool.
 func (d *Dialogue) askPool(ctx context.Context, p *preseed.Preseed, name string, remote bool) error {
 	backends := d.backends(remote)
 	if len(backends) == 0 {
@@ -184,7 +183,7 @@ func (d *Dialogue) askPoolConfig(ctx context.Context, name, driver string) (api.
 	return config, d.askPoolSource(ctx, config, driver)
 }
 
-// askPoolSource asks for a device, a file, or an existing pool.
+// askPoolSource asks for a block device, a loop file, or an existing pool.
 func (d *Dialogue) askPoolSource(ctx context.Context, config api.ConfigMap, driver string) error {
 	upper := strings.ToUpper(driver)
 	create, err := d.YesNo(ctx, "Create a new "+upper+" pool? (yes/no) [default=yes]: ", true)
@@ -282,7 +281,7 @@ func (d *Dialogue) askBridge(ctx context.Context, p *preseed.Preseed) (api.Confi
 	return device.FirstNIC(&api.Network{Name: name, Managed: true}), nil
 }
 
-// validateBridgeName refuses a name that the kernel would refuse.
+// validateBridgeName rejects an invalid interface name.
 func validateBridgeName(name string) error {
 	if len(name) < 2 || len(name) > 15 {
 		return errors.New("The name of a bridge has 2 to 15 characters")
@@ -316,7 +315,7 @@ func (d *Dialogue) askSubnet(ctx context.Context, config api.ConfigMap, family s
 	return err
 }
 
-// askListenAddress asks whether the server should be reachable over the network.
+// askListenAddress asks whether and where the server should listen on the network.
 func (d *Dialogue) askListenAddress(ctx context.Context, p *preseed.Preseed) error {
 	yes, err := d.YesNo(ctx, "Would you like the server to be available over the network? (yes/no) [default=no]: ", false)
 	if err != nil || !yes {
@@ -341,7 +340,7 @@ func (d *Dialogue) askListenAddress(ctx context.Context, p *preseed.Preseed) err
 		}
 		address = net.JoinHostPort(host, text)
 		if slices.Contains(d.server.Environment.Addresses, address) || d.server.Config["core.https_address"] == address {
-			return nil // the server itself listens there already
+			return nil // the server already listens there
 		}
 		return d.app.CheckListen(address)
 	})

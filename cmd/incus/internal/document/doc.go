@@ -1,8 +1,7 @@
-// Package document reads the files that people write for this command line: YAML, certificates and keys.
+// Package document parses user-supplied files: YAML, certificates and keys.
 //
-// Such files come from editors of all systems, from web pages and from spreadsheets. What is marked or certain, such
-// as UTF-16 with a byte-order mark, is taken as it is meant. What could mean two things is refused. Each refusal has
-// the line, what is wrong there, and what to write instead.
+// Such files come from all kinds of editors, web pages and spreadsheets. Unambiguous deviations, such as UTF-16 with a
+// byte-order mark, are accepted. Ambiguous input is rejected, and each error gives the line, the problem and the fix.
 //
-// The package knows the types that it is given, and nothing of the commands.
+// The package knows only the types that it is given, and nothing of the commands.
 package document

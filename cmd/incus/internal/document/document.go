@@ -11,21 +11,21 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// A Document is one YAML document, which knows the line of each value.
+// A Document is a parsed YAML document with line information.
 type Document struct {
 	root *yaml.Node
-	// Notes are about values that are not stored as they are written. Users should see them.
+	// Notes are warnings about values that are not stored verbatim. Callers should display them.
 	Notes []string
 }
 
-// Decode reads the one YAML document in a file. A file without any values gives the zero T. It refuses keys that T does
-// not have, and values of another kind.
+// Decode decodes the single YAML document in a file. An empty file yields the zero T. Unknown keys and mismatched types
+// are errors.
 func Decode[T any](data []byte) (T, error) {
 	object, _, err := Read[T](data)
 	return object, err
 }
 
-// Read is Decode, and also returns the document, for errors about values.
+// Read is Decode, and also returns the document for line numbers in later errors.
 func Read[T any](data []byte) (T, *Document, error) {
 	text, err := Text(data)
 	if err != nil {
@@ -55,7 +55,7 @@ func read[T any](text string) (object T, doc *Document, err error) {
 	return object, doc, nil
 }
 
-// parse finds the one document that has values. Others may be there if they are empty, such as that behind a last "---".
+// parse returns the only non-empty document. Empty ones, such as after a trailing "---", are ignored.
 func parse(text string) (*Document, error) {
 	doc := &Document{}
 	d := yaml.NewDecoder(strings.NewReader(text))
@@ -81,8 +81,8 @@ func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!
 // Empty reports whether the document has no values. It may have comments.
 func (d *Document) Empty() bool { return d.root == nil }
 
-// Line returns the line of the value to which path leads: keys of mappings, and indexes of lists. If the value is not
-// there, it is the line of the last one that is.
+// Line returns the line of the value at path, which consists of mapping keys and list indexes. For a missing value it
+// returns the line of the nearest existing ancestor.
 func (d *Document) Line(path ...any) int {
 	n := d.root
 	if n == nil {

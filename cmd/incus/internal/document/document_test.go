@@ -45,7 +45,7 @@ func TestMistakesAreNamedWithTheirLine(t *testing.T) {
 		"config:\n  a: |\n    x: [1] 2\n    \ty\n   b: 1\nlimit: 4\n":       `line 5 does not fit the lines above it (did not find expected key): look at its indentation`,
 		"limit: 1\n---\n# two\nlimit: 2\n":                                  `line 4: a second YAML document begins here: give one file for each, or delete the line "---" above`,
 
-		// Keys in a wrong place.
+		// Misplaced keys.
 		"storage_pools:\n- name: p\n  driver: dir\n  source: /srv\n  size: 1GiB\n": `line 4: "source" belongs under "config"; line 5: "size" belongs under "config"`,
 		"storage_pools:\n- name: p\n  config:\n    driver: dir\n":                  `line 4: "driver" belongs beside "config", and not under it`,
 		"config:\n  a: 1\n  storage_pools:\n  - name: a\n":                         `line 3: "storage_pools" belongs at the top`,
@@ -54,7 +54,7 @@ func TestMistakesAreNamedWithTheirLine(t *testing.T) {
 		"profiles:\n- name: a\n  root: {path: /}\n  nictype: x\n  limits.cpu: 2\n": `line 3: "root" belongs under "devices"; line 4: "nictype" belongs to a device, under "devices"; line 5: "limits.cpu" belongs under "config"`,
 		"clutser: {}\nnonsense: 1\n":                                               `line 1: unknown key "clutser" (did you mean "cluster"?); line 2: unknown key "nonsense"`,
 
-		// Values of another kind.
+		// Mismatched types.
 		"config:\n  a: [x]\n":                                `line 2: "a" takes one value: put a value that begins with [ into quotes`,
 		"config:\n  core:\n    https_address: x\n":           `line 2: "core" has keys below it: write them as one, such as "core.https_address: VALUE"`,
 		"config:\n  a: 1\n  b: 2\n  a: 3\n":                  `line 4: "a" is there twice, first in line 2: delete one of them`,

@@ -12,9 +12,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// conform compares a document with the type that it shall become, and refuses all that the type does not have. It also
-// gives values the form that the type needs, where that is certain: "true" in quotes is a boolean if one is wanted. The
-// notes are about values that are not stored as they are written.
+// conform checks a document against t and rejects whatever t cannot hold. It coerces values where that is unambiguous:
+// a quoted "true" becomes a boolean if t needs one. notes describe the values that are not stored verbatim.
 func conform(root *yaml.Node, t reflect.Type) (notes []string, err error) {
 	f := &checker{seen: map[visit]bool{}}
 	f.value(root, t, &location{t: t})
@@ -24,7 +23,7 @@ func conform(root *yaml.Node, t reflect.Type) (notes []string, err error) {
 	return sortedTexts(f.notes), nil
 }
 
-// sortedTexts returns remarks with their lines, from the top of the file to its end.
+// sortedTexts formats diagnostics with their line numbers, in file order.
 func sortedTexts(diagnostics []diagnostic) []string {
 	slices.SortStableFunc(diagnostics, func(a, b diagnostic) int { return cmp.Compare(a.line, b.line) })
 	lines := make([]string, len(diagnostics))
@@ -39,13 +38,13 @@ type checker struct {
 	seen          map[visit]bool
 }
 
-// A diagnostic is about a line of the file.
+// A diagnostic is a message about one line.
 type diagnostic struct {
 	line int
 	text string
 }
 
-// A visit is a node that was fitted to a type. Aliases may lead to a node many times, or in a circle.
+// A visit is a node already checked against a type. Aliases may reach a node repeatedly, or form a cycle.
 type visit struct {
 	node *yaml.Node
 	t    reflect.Type
@@ -55,7 +54,7 @@ func (f *checker) errorf(n *yaml.Node, format string, args ...any) {
 	f.errors = append(f.errors, diagnostic{n.Line, fmt.Sprintf(format, args...)})
 }
 
-// value fits a node that stands at p.
+// value checks the node at p.
 func (f *checker) value(n *yaml.Node, t reflect.Type, p *location) {
 	for n.Kind == yaml.AliasNode {
 		n = n.Alias
@@ -91,7 +90,7 @@ func (f *checker) value(n *yaml.Node, t reflect.Type, p *location) {
 	}
 }
 
-// hasNames refuses the keys of an object where a name must come first, such as that of a device.
+// hasNames rejects an object's keys where a name is expected first, such as a device name.
 func (f *checker) hasNames(n *yaml.Node, t reflect.Type, p *location) bool {
 	for i, key := range keysOf(n) {
 		if value := n.Content[2*i+1]; t.Elem().Kind() == reflect.Map && value.Kind == yaml.ScalarNode && !isNull(value) {
@@ -102,7 +101,7 @@ func (f *checker) hasNames(n *yaml.Node, t reflect.Type, p *location) bool {
 	return true
 }
 
-// entries walks through a mapping, and refuses keys that it has twice.
+// entries iterates over a mapping and rejects duplicate keys.
 func (f *checker) entries(n *yaml.Node, t reflect.Type, each func(key, value *yaml.Node)) {
 	first := map[string]int{}
 	for i, key := range keysOf(n) {
@@ -121,7 +120,7 @@ func (f *checker) entries(n *yaml.Node, t reflect.Type, each func(key, value *ya
 	}
 }
 
-// merged walks through the mappings that "<<" adds to another one.
+// merged iterates over the mappings included by the merge key "<<".
 func (f *checker) merged(n *yaml.Node, t reflect.Type, each func(key, value *yaml.Node)) {
 	for n.Kind == yaml.AliasNode {
 		n = n.Alias
@@ -166,7 +165,7 @@ func (f *checker) list(n *yaml.Node, t reflect.Type, p *location) {
 	}
 }
 
-// config fits a map of keys and values, such as the configuration of a storage pool.
+// config checks a configuration map, such as that of a storage pool.
 func (f *checker) config(n *yaml.Node, t reflect.Type, p *location) {
 	if !f.isMapping(n, p) {
 		return
@@ -191,8 +190,8 @@ func (f *checker) config(n *yaml.Node, t reflect.Type, p *location) {
 	})
 }
 
-// asText gives a number or a date the text that it has as a value of a configuration. Incus has numbers there, so that
-// 0644 becomes 420, and 1.10 becomes 1.1. A note says so.
+// asText converts a number or date to its configuration string. As in Incus it is parsed as a number first, so 0644
+// becomes 420 and 1.10 becomes 1.1; a note reports this.
 func (f *checker) asText(n *yaml.Node, key string) {
 	text := n.Value
 	var number any
@@ -253,7 +252,7 @@ func bracket(n *yaml.Node) rune {
 	return '{'
 }
 
-// plain fits a boolean or a number, which may stand in quotes.
+// plain checks a boolean or number, which may be quoted.
 func (f *checker) plain(n *yaml.Node, t reflect.Type, p *location) {
 	if !f.isScalar(n, p) {
 		return
@@ -275,7 +274,7 @@ func describeType(t reflect.Type) string {
 
 func isNumber(t reflect.Type) bool { return reflect.Int <= t.Kind() && t.Kind() <= reflect.Float64 }
 
-// tidy removes odd spaces around a plain value, where nobody sees them, and refuses quotation marks that are letters.
+// tidy trims invisible Unicode spaces around a plain scalar, and rejects typographic quotes.
 func (f *checker) tidy(n *yaml.Node, p *location) {
 	if n.Style != 0 {
 		return

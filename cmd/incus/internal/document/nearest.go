@@ -2,8 +2,7 @@ package document
 
 import "strings"
 
-// Nearest returns the word that was probably meant by a misspelt one, or "". Letter case, dots, dashes and underscores
-// do not count.
+// Nearest returns the known word closest to a misspelled one, or "". It ignores case, dots, dashes and underscores.
 func Nearest(word string, known []string) string {
 	best, least := "", len([]rune(word))/3+1
 	for _, candidate := range known {
@@ -15,7 +14,7 @@ func Nearest(word string, known []string) string {
 }
 
 func normalizeKey(word string) string {
-	const fullWidth, ascii = '！', '!' // East Asian keyboards have the letters in two widths
+	const fullWidth, ascii = '！', '!' // East Asian input methods produce full-width letters
 	return strings.ToLower(strings.Map(func(r rune) rune {
 		switch {
 		case strings.ContainsRune(".-_ ", r) || isQuote(r):
@@ -27,7 +26,7 @@ func normalizeKey(word string) string {
 	}, word))
 }
 
-// distance returns how many letters must be added, removed, replaced or swapped with the next one to turn a into b.
+// distance returns the edit distance between a and b, counting insertions, deletions, substitutions and transpositions.
 func distance(a, b string) int {
 	from, to := []rune(a), []rune(b)
 	rows := make([][]int, len(from)+1)

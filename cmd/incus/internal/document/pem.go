@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// What a file of PEM is wanted for. The type of a block ends with it.
+// Kinds of PEM content. Each is a suffix of the block type.
 const (
 	Certificates = "CERTIFICATE"
 	Key          = "PRIVATE KEY"
@@ -31,11 +31,11 @@ func Certificate(data []byte) (*x509.Certificate, error) {
 	return x509.ParseCertificate(block.Bytes)
 }
 
-// pemBlock is a block of PEM, whatever has become of its lines.
+// pemBlock matches a PEM block, even if its line breaks are damaged.
 var pemBlock = regexp.MustCompile(`-----BEGIN ([A-Z0-9 ]+)-----([^-]*)-----END ([A-Z0-9 ]+)-----`)
 
-// PEM returns what is wanted from a file as PEM, without anything around it. If the file has only other things, it
-// returns these. It takes DER, too, and PEM whose lines are indented, joined, or written as \n.
+// PEM returns the blocks of the wanted kind in data, without surrounding text. If there are none, it returns the other
+// blocks. It also accepts DER, and PEM whose lines are indented, joined, or escaped as \n.
 func PEM(data []byte, wanted string) (string, error) {
 	if kind := derType(data); kind != "" {
 		return encodePEM(kind, data), nil
@@ -70,10 +70,10 @@ func PEM(data []byte, wanted string) (string, error) {
 	return "", errors.New(`it is not PEM, which begins with a line "-----BEGIN …-----"`)
 }
 
-// restoreBlock gives a block the lines that it should have.
+// restoreBlock restores the line breaks of a block.
 func restoreBlock(block []string) (string, error) {
 	kind, body := block[1], block[2]
-	if strings.Contains(body, ":") { // the headers of a locked key, whose lines count
+	if strings.Contains(body, ":") { // headers of an encrypted key, where line breaks matter
 		return block[0] + "\n", nil
 	}
 	der, err := fromBase64(body)
@@ -83,7 +83,7 @@ func restoreBlock(block []string) (string, error) {
 	return encodePEM(kind, der), nil
 }
 
-// derType returns what kind of PEM block data would be, or "" if it is neither a certificate nor a key.
+// derType returns the PEM block type for DER data, or "" if it is neither a certificate nor a key.
 func derType(data []byte) string {
 	if _, err := x509.ParseCertificate(data); err == nil {
 		return Certificates

@@ -10,15 +10,15 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// A location is where a value stands: under the key of another object, or in a list there.
+// A location is the position of a value: under a key of its parent, or in a list there.
 type location struct {
 	t      reflect.Type
-	key    string // "" at the top
+	key    string // "" at the root
 	inList bool
 	parent *location
 }
 
-// child returns the place of a value with that key.
+// child returns the location of the value with that key.
 func (p *location) child(key string) *location { return &location{key: key, parent: p} }
 
 func (p *location) name() string {
@@ -31,13 +31,13 @@ func (p *location) name() string {
 	return fmt.Sprintf("%q", p.key)
 }
 
-// isFreeText reports whether a value is for people, so that any letters are meant.
+// isFreeText reports whether the value is free text, in which any character is intentional.
 func (p *location) isFreeText() bool {
 	prefix, _, _ := strings.Cut(p.key, ".")
 	return slices.Contains([]string{"description", "user", "environment", "image"}, prefix)
 }
 
-// root returns the place of the whole document.
+// root returns the location of the whole document.
 func (p *location) root() *location {
 	for p.parent != nil {
 		p = p.parent
@@ -45,7 +45,7 @@ func (p *location) root() *location {
 	return p
 }
 
-// The keys that the maps of configurations and devices have, as far as they cannot be known by a dot.
+// Configuration and device keys that cannot be recognized by a dot.
 var (
 	configKeys = []string{"source", "size", "parent", "mtu", "vlan", "gvrp", "restricted"}
 	deviceKeys = []string{"path", "pool", "nictype", "network", "parent", "hwaddr", "source", "type"}
@@ -55,7 +55,7 @@ func isConfigKey(key string) bool {
 	return strings.Contains(key, ".") || slices.Contains(configKeys, key)
 }
 
-// misplaced says what may be wrong with a key that this object does not have.
+// misplaced returns a hint for a key that this object does not have.
 func (p *location) misplaced(key string, value *yaml.Node) string {
 	fields := fieldsOf(p.t)
 	_, hasConfig := fields["config"]
@@ -83,7 +83,7 @@ func (p *location) misplaced(key string, value *yaml.Node) string {
 	return fmt.Sprintf("%q belongs %s", key, home)
 }
 
-// home finds the only other object that has the key: one above, or one of those below the top.
+// home finds the only other object that has the key: an ancestor, or a top-level section.
 func (p *location) home(key string) string {
 	for up := p.parent; up != nil; up = up.parent {
 		if up.t != nil && fieldsOf(up.t)[key] != nil {
@@ -119,8 +119,7 @@ func (p *location) where() string {
 	return fmt.Sprintf("under %q", p.key)
 }
 
-// beside says where a key belongs that stands in a configuration, but is one of the objects around it; otherwise it
-// returns "".
+// beside returns a hint for a key in a configuration map that belongs to an enclosing object, or "".
 func (p *location) beside(key string, value *yaml.Node) string {
 	if p.key != "config" || isConfigKey(key) {
 		return ""
@@ -134,8 +133,8 @@ func (p *location) beside(key string, value *yaml.Node) string {
 	return ""
 }
 
-// fieldsOf returns the keys that the YAML of a struct has, with their types. It is empty for other types, and for
-// structs that are written as one value, such as a time.
+// fieldsOf returns the YAML keys of a struct with their types. It is empty for other types and for structs encoded as a
+// scalar, such as a time.
 func fieldsOf(t reflect.Type) map[string]reflect.Type {
 	fields := map[string]reflect.Type{}
 	if t == nil || t.Kind() != reflect.Struct {
@@ -157,7 +156,7 @@ func fieldsOf(t reflect.Type) map[string]reflect.Type {
 	return fields
 }
 
-// isConfig reports whether t is a map of configuration keys, whose values are texts.
+// isConfig reports whether t is a configuration map with string values.
 func isConfig(t reflect.Type) bool {
 	return t.Kind() == reflect.Map && t.Elem().Kind() == reflect.String
 }

@@ -10,9 +10,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// explain says in which line of text a syntax error is, and what to write instead. The YAML library names the line where
-// the object around the error begins. The error itself lies between that line and the one up to which the library has
-// read.
+// explain turns a syntax error into one with the exact line and a fix. The YAML library reports the line where the
+// enclosing object starts; the error lies between that line and the last one read.
 func explain(text string, err error) error {
 	message := strings.TrimPrefix(err.Error(), "yaml: ")
 	first := 1
@@ -33,7 +32,7 @@ func explain(text string, err error) error {
 	return fmt.Errorf("line %d %s", line, cause)
 }
 
-// findErrorLine finds the line that explains an error at the end of lines, and says what is wrong with it.
+// findErrorLine finds the line that causes an error at the end of lines, and describes the problem.
 func findErrorLine(lines []string, first int, message string) (int, string) {
 	for i, line := range lines {
 		if cause := foreignTextHint(line); cause != "" {
@@ -45,7 +44,7 @@ func findErrorLine(lines []string, first int, message string) (int, string) {
 			return i, cause
 		}
 	}
-	// A line without a colon is read together with the next one, where the library finds out.
+	// A line without a colon continues on the next one, where the library detects the error.
 	for i := len(lines); i >= max(1, len(lines)-1); i-- {
 		if cause := truncationHint(lines[i-1]); cause != "" {
 			return i, cause
@@ -54,13 +53,13 @@ func findErrorLine(lines []string, first int, message string) (int, string) {
 	return 0, ""
 }
 
-// blockStart is a line whose value is the text below it.
+// blockStart matches a line that starts a block scalar.
 var blockStart = regexp.MustCompile(`[:-]\s+[|>][-+0-9]*\s*(#.*)?$`)
 
-// withoutBlocks empties the lines of texts that stand below their key, because anything may be in them.
+// withoutBlocks blanks the lines of block scalars, which may contain anything.
 func withoutBlocks(lines []string) []string {
 	const none, next = -1, 0
-	block := none // how far the text is indented; next: as far as the next line
+	block := none // indentation of the block; next: that of the next line
 	for i, line := range lines {
 		if block != none && strings.TrimSpace(line) == "" {
 			continue
@@ -88,7 +87,8 @@ func isBlank(line string) bool {
 	return line == "" || line[0] == '#'
 }
 
-// readLines returns up to which line the YAML library reads text before it refuses it. It gets one byte at a time.
+// readLines returns the number of lines that the YAML library consumes before failing, by feeding it one byte at a
+// time.
 func readLines(text string) int {
 	r := &slowReader{text: text}
 	for d := yaml.NewDecoder(r); ; {
@@ -112,17 +112,17 @@ func (r *slowReader) Read(p []byte) (int, error) {
 	return 1, nil
 }
 
-// pair is a line with a key and a value.
+// pair matches a line with a key and a value.
 var pair = regexp.MustCompile(`^[ -]*([^\s:#'"\[{][^:]*):(\s+(.*))?$`)
 
-// These are beginnings of a line that lack a space, or have another dash than YAML.
+// These match line prefixes with a missing space or a typographic dash.
 var (
 	noSpace     = regexp.MustCompile(`^[ -]*([a-z_]+:)[^\s:/]`)
 	joinedEntry = regexp.MustCompile(`^ *-[a-z_]+:`)
 	bullet      = regexp.MustCompile(`^ *([–—−•·*]) *[a-z_]+:`)
 )
 
-// truncationHint says why a line is no key with a value, so that it seemed to go on in the next one.
+// truncationHint explains why a line is not a complete key and value, and so appears to continue on the next line.
 func truncationHint(line string) string {
 	text := strings.TrimSpace(strings.TrimLeft(line, " -"))
 	if found := bullet.FindStringSubmatch(line); found != nil {
@@ -140,10 +140,10 @@ func truncationHint(line string) string {
 	return fmt.Sprintf("has no colon after %q", printable(text))
 }
 
-// hereDocument is a command whose input stands below it.
+// hereDocument matches a shell command that starts a here-document.
 var hereDocument = regexp.MustCompile(`<<-?\s*['"]?\w+['"]?\s*$`)
 
-// foreignTextHint says why a line is no YAML at all.
+// foreignTextHint explains a line that is not YAML at all.
 func foreignTextHint(line string) string {
 	switch {
 	case isBlank(line):
@@ -158,8 +158,8 @@ func foreignTextHint(line string) string {
 	return ""
 }
 
-// diagnose says what is wrong with a line, as far as that can be told without the others; otherwise it returns "".
-// message is that of the YAML library.
+// diagnose describes the problem in a single line, or returns "" if that needs more context. message is the YAML
+// library's error.
 func diagnose(line, message string) string {
 	if strings.Contains(indentOf(line), "\t") && (strings.Contains(message, "tab character") || strings.Contains(message, "cannot start any token")) {
 		return "is indented with a tab: YAML wants spaces"
@@ -171,7 +171,7 @@ func diagnose(line, message string) string {
 	key, value := found[1], strings.TrimSpace(found[3])
 	switch first := value[0]; {
 	case first == '*' && !strings.Contains(message, "unknown anchor"):
-		return "" // it stands for another value
+		return "" // a YAML alias
 	case first == '"' && strings.Contains(value, `\`):
 		return fmt.Sprintf(`has a \ between the quotes of %q: write \\, or use single quotes`, key)
 	case (first == '"' || first == '\'') && strings.Count(value, string(first)) == 1:

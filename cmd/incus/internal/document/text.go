@@ -10,15 +10,15 @@ import (
 	"unicode/utf8"
 )
 
-// Text returns a file as UTF-8, with lines that end with \n. It knows UTF-16 and UTF-32 by their byte-order mark, and
-// UTF-16 without one by its zeros. It refuses other code pages, because nothing in a file says which one it is.
+// Text converts a file to UTF-8 with \n line endings. It detects UTF-16 and UTF-32 by their byte-order mark, and
+// unmarked UTF-16 by its zero bytes. It rejects legacy code pages, which cannot be identified.
 func Text(data []byte) (string, error) {
 	text, err := decodeText(data)
 	if err != nil {
 		return "", err
 	}
 	text = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(strings.TrimPrefix(text, "\uFEFF"))
-	text = strings.TrimRight(text, "\x1a") // DOS programs end a text with it
+	text = strings.TrimRight(text, "\x1a") // DOS end-of-file marker
 	if at := strings.IndexFunc(text, isControl); at >= 0 {
 		r, _ := utf8.DecodeRuneInString(text[at:])
 		return "", fmt.Errorf("line %d has the control character %U: is this a text file?", lineAt(text, at), r)
@@ -53,7 +53,7 @@ func decodeText(data []byte) (string, error) {
 	return string(data), nil
 }
 
-// byteOrder returns the order of bytes in UTF-16 and UTF-32, and nil for other text.
+// byteOrder returns the byte order of UTF-16 or UTF-32 data, and nil otherwise.
 func byteOrder(data []byte) binary.ByteOrder {
 	if len(data) < 2 {
 		return nil
@@ -67,8 +67,8 @@ func byteOrder(data []byte) binary.ByteOrder {
 	return nil
 }
 
-// notUTF8 names the first line that is in another code page. It shows the line as Western Windows would, which is the
-// most common case, so that the user recognizes it.
+// notUTF8 returns an error for the first line that is not UTF-8. It displays the line in the Western Windows code page,
+// the most common case, so that the user recognizes it.
 func notUTF8(data []byte) error {
 	for i, line := range bytes.Split(data, []byte("\n")) {
 		if utf8.Valid(line) {
@@ -92,7 +92,7 @@ func notUTF8(data []byte) error {
 	return errors.New("the file is not UTF-8: save it again, and choose UTF-8 as its encoding")
 }
 
-// printable shortens a line for an error, and leaves out what a terminal cannot show.
+// printable truncates a line for an error message and drops non-printable characters.
 func printable(line string) string {
 	line = strings.Map(func(r rune) rune {
 		if isControl(r) {
@@ -106,7 +106,7 @@ func printable(line string) string {
 	return line
 }
 
-// redact returns a value as errors may show it: without secrets, because errors are kept in logs.
+// redact hides secret values, because errors end up in logs.
 func redact(key, value string) string {
 	for _, part := range []string{"pass", "token", "secret"} {
 		if strings.Contains(strings.ToLower(key), part) {

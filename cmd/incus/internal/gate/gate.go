@@ -1,8 +1,8 @@
-// Package gate lets one browser use a handler on a local port, which all users of the machine and all pages in the
-// browser can reach.
+// Package gate restricts a handler on a local port to one browser. Such a port is otherwise reachable by every user of
+// the host and every page in the browser.
 //
-// The browser comes with a link that works once, and gets a cookie for it. So a link in a terminal or in the browser's
-// history opens nothing. The package does not know what is behind the gate.
+// The browser exchanges a single-use link for a cookie, so a link left in a terminal or in the browser history is
+// useless. The package knows nothing of the handler that it protects.
 package gate
 
 import (
@@ -13,12 +13,12 @@ import (
 	"time"
 )
 
-// LinkLifetime is for how long the link can be used.
+// LinkLifetime is how long the link is valid.
 const LinkLifetime = 10 * time.Minute
 
 const parameter = "auth_token"
 
-// A Gate passes on the requests of the browser that has used its link.
+// A Gate forwards the requests of the browser that redeemed its link.
 type Gate struct {
 	next    http.Handler
 	page    string
@@ -28,9 +28,9 @@ type Gate struct {
 	cookie  http.Cookie
 }
 
-// New returns a gate before next, whose link leads to the path page.
+// New returns a gate in front of next, whose link leads to the path page.
 func New(next http.Handler, page string) *Gate {
-	// Browsers share cookies between the ports of a host, so each gate needs a name of its own.
+	// Browsers share cookies between the ports of a host, so each gate needs a unique cookie name.
 	cookie := http.Cookie{Name: "incus-" + rand.Text()[:8], Value: rand.Text(), Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode}
 	return &Gate{next: next, page: page, token: rand.Text(), expires: time.Now().Add(LinkLifetime), cookie: cookie}
 }
@@ -52,8 +52,8 @@ func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "Pages of other sites may not use this one.", http.StatusForbidden)
 	default:
 		r = r.Clone(r.Context())
-		r.Header.Del("Cookie") // the browser sends those of all local ports
-		r.Header.Del("Origin") // it names the gate, of which the server knows nothing
+		r.Header.Del("Cookie") // the browser sends the cookies of all local ports
+		r.Header.Del("Origin") // it names the gate, which the server does not know
 		g.next.ServeHTTP(w, r)
 	}
 }
@@ -62,7 +62,7 @@ func (g *Gate) redeem(token string) bool {
 	return constantTimeEqual(token, g.token) && time.Now().Before(g.expires) && g.used.CompareAndSwap(false, true)
 }
 
-// isCrossSite reports whether a page from elsewhere has caused a request, be it from another port of this machine.
+// isCrossSite reports whether a request originates from another site, including another port of this host.
 func isCrossSite(r *http.Request) bool {
 	origin, site := r.Header.Get("Origin"), r.Header.Get("Sec-Fetch-Site")
 	return origin != "" && origin != "http://"+r.Host || site == "cross-site" || site == "same-site"

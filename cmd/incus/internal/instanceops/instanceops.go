@@ -11,7 +11,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// Put replaces the writable part of an instance, and waits until that is done.
+// Put replaces the writable fields of an instance and waits for the operation.
 func Put(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstancePut, etag string) error {
 	op, err := c.UpdateInstance(ctx, name, put, etag)
 	if err != nil {
@@ -21,8 +21,7 @@ func Put(ctx context.Context, a *cli.App, c *client.Client, name string, put api
 	return err
 }
 
-// Update changes the writable part of an instance. If somebody else changes it at the same time, it tries
-// again.
+// Update applies change to the writable fields of an instance, retrying on conflict.
 func Update(ctx context.Context, a *cli.App, c *client.Client, name string, change func(*api.InstancePut) error) error {
 	return cli.RetryOnConflict(func() error {
 		instance, etag, err := c.Instance(ctx, name)
@@ -42,7 +41,7 @@ func Update(ctx context.Context, a *cli.App, c *client.Client, name string, chan
 // IsActive reports whether an instance with this status has processes.
 func IsActive(status api.StatusCode) bool { return status != api.Stopped && status != api.ErrorStatus }
 
-// SetState changes the state of one instance. A paused one that is to start goes on.
+// SetState changes the state of an instance and waits for the operation. Starting a frozen instance resumes it.
 func SetState(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstanceStatePut) error {
 	if put.Action == "start" {
 		instance, _, err := c.Instance(ctx, name)
@@ -57,7 +56,7 @@ func SetState(ctx context.Context, a *cli.App, c *client.Client, name string, pu
 	if err != nil {
 		return err
 	}
-	// What is refused at once has its reason in the message. What has run has a log.
+	// Only an operation that has started leaves a log; an immediate failure is explained by its message.
 	started := false
 	_, err = c.Wait(ctx, op, func(op *api.Operation) { started = started || !op.StatusCode.IsFinal() })
 	switch {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Lookup returns the field of a struct, or of one embedded in it, with this name on the wire.
+// Lookup returns the field of the struct v with that JSON name, including promoted fields, or the zero Value.
 func Lookup(v reflect.Value, key string) reflect.Value {
 	for _, field := range reflect.VisibleFields(v.Type()) {
 		if jsonName(field) == key {
@@ -16,13 +16,13 @@ func Lookup(v reflect.Value, key string) reflect.Value {
 	return reflect.Value{}
 }
 
-// jsonName returns the name of a field on the wire; "" for a struct that is embedded.
+// jsonName returns the JSON name of a field, or "" for an embedded struct.
 func jsonName(field reflect.StructField) string {
 	name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 	return name
 }
 
-// Names returns the names of a struct's fields on the wire, also of those embedded in it.
+// Names returns the JSON names of a struct's fields, including promoted fields.
 func Names(t reflect.Type) []string {
 	var names []string
 	for _, field := range reflect.VisibleFields(t) {

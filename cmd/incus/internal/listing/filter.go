@@ -9,20 +9,20 @@ import (
 	"incusd/cmd/incus/internal/jsonfield"
 )
 
-// A Filter says which objects a list shall have, from the filters of its command line.
+// A Filter is the parsed form of a list command's filter arguments.
 type Filter struct {
-	// Expression is that of the API.
+	// Expression is the API filter expression.
 	Expression string
-	// configKeys are the keys that are no fields of such objects, and so are taken for keys of their configuration.
+	// configKeys are the keys that match no field and are therefore treated as configuration keys.
 	configKeys []string
 }
 
-// ParseFilter reads the filters of a list of T: the start of a name, or key=value. Commas may separate them. Of several
-// names, or values of one key, one must match; all keys must match together.
+// ParseFilter parses the filters of a list of T: name prefixes and key=value pairs, optionally separated by commas.
+// Names, and the values of one key, are alternatives; different keys must all match.
 func ParseFilter[T any](args []string) Filter {
 	fields, name := jsonfield.Names(reflect.TypeFor[T]()), "name"
 	if !slices.Contains(fields, name) {
-		name = "server_name" // of members
+		name = "server_name" // cluster members
 	}
 	var s Filter
 	var names, clauses []string
@@ -52,8 +52,8 @@ func ParseFilter[T any](args []string) Filter {
 	return s
 }
 
-// SplitFilters separates filters at commas. What follows a comma and has no equals sign is another value of the key before it,
-// or else another name.
+// SplitFilters splits filters at commas. A part without "=" is another value of the preceding key, or else another
+// name.
 func SplitFilters(args []string) []string {
 	var filters []string
 	for _, arg := range args {
@@ -70,7 +70,7 @@ func SplitFilters(args []string) []string {
 	return filters
 }
 
-// prefixPattern returns a regular expression for names that begin with a word, or match it if it has ^ or $ itself.
+// prefixPattern returns a regular expression that matches word as a prefix, or as a pattern if it contains ^ or $.
 func prefixPattern(word string) string {
 	whole := word
 	if !strings.ContainsAny(word, "^$") {
@@ -79,7 +79,7 @@ func prefixPattern(word string) string {
 	return whole + "|^" + word + ".*"
 }
 
-// quoteValue returns a value as it stands in an expression.
+// quoteValue quotes a value for a filter expression if necessary.
 func quoteValue(value string) string {
 	if strings.ContainsAny(value, " \t") || value == "" {
 		return `"` + value + `"`
@@ -87,7 +87,7 @@ func quoteValue(value string) string {
 	return value
 }
 
-// unknownKeys returns the assumed keys without a dot that none of the objects has in its configuration.
+// unknownKeys returns the undotted configKeys that no object has set.
 func unknownKeys[T any](s Filter, all []T) []string {
 	return slices.DeleteFunc(s.configKeys, func(key string) bool {
 		return strings.Contains(key, ".") || slices.ContainsFunc(all, func(object T) bool {

@@ -22,12 +22,13 @@ type Column[T any] struct {
 	Cell  func(T) string
 }
 
-// Flags are the flags that all lists have.
+// Flags are the flags common to all list commands.
 type Flags struct {
 	Format, Columns string
 	AllProjects     bool
 }
 
+// Register adds --format and --columns to cmd. columns is the default selection.
 func (l *Flags) Register(cmd *cobra.Command, columns string) {
 	flags := cmd.Flags()
 	flags.StringVarP(&l.Format, "format", "f", table.Table,
@@ -38,10 +39,10 @@ func (l *Flags) Register(cmd *cobra.Command, columns string) {
 	cli.MustCompleteFlag(cmd, "columns", cobra.NoFileCompletions)
 }
 
-// listAnnotation marks the flag --format of lists, which config.yml can give another default.
+// listAnnotation marks the --format flag of list commands, whose default config.yml can override.
 const listAnnotation = "list"
 
-// ApplyDefaultFormat gives a list the user's default format, if the command line names none.
+// ApplyDefaultFormat sets the format of a list command to the configured default, unless --format was given.
 func ApplyDefaultFormat(cmd *cobra.Command, format string) error {
 	flag := cmd.Flag("format")
 	if format == "" || flag == nil || flag.Changed || flag.Annotations[listAnnotation] == nil {
@@ -53,13 +54,12 @@ func ApplyDefaultFormat(cmd *cobra.Command, format string) error {
 	return flag.Value.Set(format)
 }
 
-// RegisterAllProjects adds --all-projects to a list that has a column e, the project.
+// RegisterAllProjects adds --all-projects to a list that has the project column 'e'.
 func (l *Flags) RegisterAllProjects(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&l.AllProjects, "all-projects", false, "List those of all projects")
 }
 
-// WithProject adds the project as the first column if the list has objects of all projects, and the user has not
-// chosen the columns.
+// WithProject prepends the project column if --all-projects is set and --columns is not.
 func (l Flags) WithProject(cmd *cobra.Command) Flags {
 	if l.AllProjects && !cmd.Flags().Changed("columns") {
 		l.Columns = "e" + l.Columns
@@ -67,13 +67,13 @@ func (l Flags) WithProject(cmd *cobra.Command) Flags {
 	return l
 }
 
-// FilterHelp is the part of a help text about the filters of a list. The example is a key=value.
+// FilterHelp returns the help text on filters. example is a key=value pair.
 func FilterHelp(example string) string {
 	return "A filter is the start of a name, or key=value, such as " + example + ", with a key of \"show\" or of the configuration.\n" +
 		"A value is a regular expression, or several with commas between them.\n\n"
 }
 
-// ColumnHelp returns the letters of the columns for a help text.
+// ColumnHelp returns the help text that lists the columns.
 func ColumnHelp[T any](columns []Column[T]) string {
 	var b strings.Builder
 	b.WriteString("Columns:\n")
@@ -83,7 +83,7 @@ func ColumnHelp[T any](columns []Column[T]) string {
 	return b.String()
 }
 
-// SelectColumns returns the columns with these letters, in the order of the letters. There may be commas between letters.
+// SelectColumns returns the columns selected by letters, in that order. Commas between letters are allowed.
 func SelectColumns[T any](all []Column[T], letters string) ([]Column[T], error) {
 	var selected []Column[T]
 	for group := range strings.SplitSeq(letters, ",") {
@@ -104,8 +104,8 @@ func SelectColumns[T any](all []Column[T], letters string) ([]Column[T], error) 
 	return selected, nil
 }
 
-// A Listing is a list with checked flags. It is made before the server is asked, so that a wrong flag is reported
-// first.
+// A Listing is a validated format and column selection. Create it before the first request, so that invalid flags are
+// reported first.
 type Listing[T any] struct {
 	Format  table.Format
 	Columns []Column[T]
@@ -129,7 +129,7 @@ func NewFunc[T any](flags Flags, columns func(table.Format) []Column[T]) (*Listi
 	return &Listing[T]{format, selected}, nil
 }
 
-// DropLocation removes the location from the default columns if the server is in no cluster.
+// DropLocation removes the location from the default columns if the server is not clustered.
 func (l *Listing[T]) DropLocation(cmd *cobra.Command, c *client.Client) error {
 	if cmd.Flags().Changed("columns") {
 		return nil
@@ -151,10 +151,10 @@ func (l *Listing[T]) Shows(columns []Column[T]) bool {
 	})
 }
 
-// Print prints items. As JSON and YAML it prints the same items.
+// Print prints items as rows, or encodes them as JSON or YAML.
 func (l *Listing[T]) Print(a *cli.App, items []T) error { return l.PrintAs(a, items, items) }
 
-// PrintAs prints items. As JSON and YAML it prints object, from which the items were taken.
+// PrintAs is Print, but encodes object instead of items as JSON or YAML.
 func (l *Listing[T]) PrintAs(a *cli.App, items []T, object any) error {
 	header := make([]string, len(l.Columns))
 	for i, c := range l.Columns {
@@ -169,10 +169,10 @@ func (l *Listing[T]) PrintAs(a *cli.App, items []T, object any) error {
 	return table.Write(a.Stdout, l.Format, header, rows, object)
 }
 
-// A Fetcher reads the objects of a list. The client may have a filter.
+// A Fetcher fetches the items of a list. The client may carry a filter.
 type Fetcher[T any] func(context.Context, *client.Client) ([]T, error)
 
-// RunAll returns the function of a list command without filters: it prints what fetch returns.
+// RunAll returns the RunE function of a list command without filters.
 func RunAll[T any](a *cli.App, flags *Flags, columns []Column[T], fetch Fetcher[T]) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		list, err := New(flags.WithProject(cmd), columns)
@@ -191,7 +191,7 @@ func RunAll[T any](a *cli.App, flags *Flags, columns []Column[T], fetch Fetcher[
 	}
 }
 
-// RunFiltered returns the function of a list command with filters.
+// RunFiltered returns the RunE function of a list command with filters.
 func RunFiltered[T any](a *cli.App, flags *Flags, columns []Column[T], fetch Fetcher[T]) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		list, err := New(flags.WithProject(cmd), columns)
@@ -210,8 +210,8 @@ func RunFiltered[T any](a *cli.App, flags *Flags, columns []Column[T], fetch Fet
 	}
 }
 
-// FetchFiltered returns the objects that match the filters of a command line. If there are none, it warns about keys that
-// nothing has, because they may be misspelt.
+// FetchFiltered returns the items that match filters. If none do, it warns about keys that no item has, which may be
+// misspelled.
 func FetchFiltered[T any](ctx context.Context, a *cli.App, c *client.Client, filters []string, fetch Fetcher[T]) ([]T, error) {
 	filter := ParseFilter[T](filters)
 	items, err := fetch(ctx, c.WithFilter(filter.Expression))

@@ -1,8 +1,8 @@
-// Package pack writes a folder from which a user wants an image as a tar.
+// Package pack archives a directory as a tarball for an image import.
 //
-// Owners, modes, links, devices and extended attributes stay as they are. Equal folders give equal bytes, so the image of
-// a folder that has not changed has the same fingerprint. Nobody else should write to the folder meanwhile; a file that
-// changes all the same makes the tar fail.
+// It preserves owners, modes, links, devices and extended attributes. The output is deterministic, so an unchanged
+// directory keeps its image fingerprint. The directory must not be modified meanwhile; a file that changes causes an
+// error.
 package pack
 
 import (
@@ -20,24 +20,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Tar is being written.
+// A Tar writes a tar archive.
 type Tar struct {
 	ctx context.Context
 	out *tar.Writer
-	// linked has the first name of each file that has several, by device and inode.
+	// linked holds the first name of each hard-linked file, by device and inode.
 	linked map[[2]uint64]string
 }
 
-// New returns a tar that is written to out, until ctx ends. Close must be called at its end.
+// New returns a Tar that writes to out until ctx is done. The caller must call Close.
 func New(ctx context.Context, out io.Writer) *Tar {
 	return &Tar{ctx: ctx, out: tar.NewWriter(out), linked: map[[2]uint64]string{}}
 }
 
-// Close writes the end of the tar. It does not close the writer below.
+// Close writes the archive's trailer. It does not close the underlying writer.
 func (t *Tar) Close() error { return t.out.Close() }
 
-// Add writes what is at a path, a folder with all that is in it. In the tar it is called name; "" is for a folder whose
-// entries are at the top.
+// Add archives the path at, recursively, under name. An empty name puts a directory's entries at the top level.
 func (t *Tar) Add(at, name string) error {
 	at = filepath.Clean(at)
 	return filepath.WalkDir(at, func(path string, entry fs.DirEntry, err error) error {
@@ -49,7 +48,7 @@ func (t *Tar) Add(at, name string) error {
 		}
 		in := filepath.Join(name, strings.TrimPrefix(path, at))
 		if in = strings.TrimPrefix(in, "/"); in == "" || in == "." {
-			return nil // the folder whose entries are at the top
+			return nil // the top-level directory has no entry
 		}
 		if err := t.entry(path, in); err != nil {
 			return fmt.Errorf("pack %s: %w", path, err)
@@ -64,7 +63,7 @@ func (t *Tar) entry(path, name string) error {
 		return err
 	}
 	if info.Mode()&fs.ModeSocket != 0 {
-		return nil // it belongs to a program that runs
+		return nil // it belongs to a running process
 	}
 	target := ""
 	if info.Mode()&fs.ModeSymlink != 0 {
@@ -77,7 +76,7 @@ func (t *Tar) entry(path, name string) error {
 		return err
 	}
 	head.Name, head.Format, head.Uname, head.Gname = name, tar.FormatPAX, "", ""
-	head.AccessTime, head.ChangeTime = time.Time{}, time.Time{} // reading the folder changes them
+	head.AccessTime, head.ChangeTime = time.Time{}, time.Time{} // reading the directory changes them
 	if info.IsDir() {
 		head.Name += "/"
 	}
@@ -114,7 +113,7 @@ func (t *Tar) entry(path, name string) error {
 	return err
 }
 
-// attributes returns the extended attributes of a file as a tar has them.
+// attributes returns the extended attributes of a file as PAX records.
 func attributes(path string) (map[string]string, error) {
 	size, err := unix.Llistxattr(path, nil)
 	if size == 0 || errors.Is(err, unix.ENOTSUP) {

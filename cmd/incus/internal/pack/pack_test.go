@@ -66,7 +66,7 @@ func TestFolderKeepsWhatItHas(t *testing.T) {
 	if strings.Join(got, "\n") != want {
 		t.Errorf("it has\n%s", strings.Join(got, "\n"))
 	}
-	if err := os.Chtimes(file, time.Now(), time.Time{}); err != nil { // somebody has read it
+	if err := os.Chtimes(file, time.Now(), time.Time{}); err != nil { // simulates a read
 		t.Fatal(err)
 	}
 	if !bytes.Equal(data, packed(t, dir, "rootfs")) {

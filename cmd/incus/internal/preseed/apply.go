@@ -13,7 +13,7 @@ import (
 	"incusd/cmd/incus/internal/clusterops"
 )
 
-// Apply sets the server up as p says. It may be repeated without harm.
+// Apply configures the server according to p. It is idempotent.
 func Apply(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	if p.Joins() {
 		return Join(ctx, a, c, p)
@@ -21,7 +21,7 @@ func Apply(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error 
 	return Bootstrap(ctx, a, c, p)
 }
 
-// Bootstrap writes the configuration. If p says so, it also makes the server the first member of a cluster.
+// Bootstrap applies the configuration and, if p enables clustering, bootstraps the cluster.
 func Bootstrap(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	cluster, etag, err := c.Cluster(ctx)
 	if err != nil {
@@ -42,7 +42,7 @@ func Bootstrap(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) er
 			}
 			maps.DeleteFunc(config, func(key, value string) bool { return server.Config[key] == value })
 			if len(config) == 0 {
-				return nil // the file was applied before
+				return nil // already applied
 			}
 			return cli.SetServerConfig(ctx, c, config)
 		})
@@ -64,7 +64,7 @@ func Bootstrap(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) er
 	return ap.applyGroups(ctx, p)
 }
 
-// enable makes the server the first member of a cluster.
+// enable bootstraps a cluster with this server as its first member.
 func enable(ctx context.Context, a *cli.App, c *client.Client, name, etag string) error {
 	op, err := c.UpdateCluster(ctx, api.ClusterPut{Cluster: api.Cluster{ServerName: name, Enabled: true}}, etag)
 	if err != nil {
@@ -76,8 +76,7 @@ func enable(ctx context.Context, a *cli.App, c *client.Client, name, etag string
 	return err
 }
 
-// Join makes the server a member of the cluster that p names. The daemon does the work. A second attempt continues
-// where the first one stopped.
+// Join asks the daemon to join the cluster in p. A retry resumes an interrupted attempt.
 func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	isMember, err := appearsJoined(ctx, c, p.Token)
 	if err != nil {
@@ -106,8 +105,8 @@ func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	return err
 }
 
-// rejoin is join for a server that has the name and the certificate of the cluster already. The daemon decides
-// whether the server is a member. If it has just been removed, it joins again.
+// rejoin is Join for a server that already has the member name and the cluster certificate. The daemon decides whether
+// it is a member; if it has just been removed, it joins again.
 func rejoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	put := p.Cluster.ClusterPut
 	put.ServerAddress = client.CanonicalAddress(put.ServerAddress)
@@ -127,8 +126,8 @@ func rejoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error
 	return err
 }
 
-// appearsJoined reports whether the server seems to have joined with token already. So a preseed can be applied again
-// when the first answer was lost.
+// appearsJoined reports whether the server appears to have joined with token already. This makes a join idempotent when
+// the first response was lost.
 func appearsJoined(ctx context.Context, c *client.Client, token *api.ClusterMemberJoinToken) (bool, error) {
 	if token == nil {
 		return false, nil
@@ -141,8 +140,8 @@ func appearsJoined(ctx context.Context, c *client.Client, token *api.ClusterMemb
 	return env.ServerClustered && env.ServerName == token.ServerName && env.CertificateFingerprint == token.Fingerprint, nil
 }
 
-// resolveJoin makes the daemon's request from p. If p has only a token, resolveJoin finds the cluster. It removes
-// values that a joining server cannot choose. It changes nothing.
+// resolveJoin builds the join request from p, locating the cluster if p has only a token. It drops values that a
+// joining server cannot choose, and changes nothing.
 func resolveJoin(ctx context.Context, a *cli.App, p *Preseed) (*api.ClusterPut, error) {
 	put := p.Cluster.ClusterPut
 	put.ServerAddress = client.CanonicalAddress(put.ServerAddress)
@@ -164,9 +163,8 @@ func resolveJoin(ctx context.Context, a *cli.App, p *Preseed) (*api.ClusterPut, 
 	return &put, nil
 }
 
-// withoutDrivers removes the drivers of pools from the member-specific keys, and prints a warning. The cluster
-// decides about them, but an example in the Incus documentation sets one. The daemon checks all other keys, because
-// it knows what the cluster has.
+// withoutDrivers drops pool drivers from the member-specific keys, with a warning. Drivers are cluster-wide, but an
+// example in the Incus documentation sets one. The daemon validates all other keys against the cluster's state.
 func withoutDrivers(a *cli.App, keys []api.ClusterMemberConfigKey) []api.ClusterMemberConfigKey {
 	var kept []api.ClusterMemberConfigKey
 	for _, k := range keys {

@@ -15,7 +15,7 @@ import (
 	"incusd/cmd/incus/internal/device"
 )
 
-// Auto returns the preseed for --auto and --minimal. Everything that exists stays as it is.
+// Auto returns the preseed for --auto and --minimal. It leaves existing resources unchanged.
 func Auto(ctx context.Context, a *cli.App, c *client.Client, f *AutoOptions) (*Preseed, error) {
 	p := &Preseed{}
 	if f.NetworkAddress != "" {
@@ -96,7 +96,7 @@ func autoPool(ctx context.Context, a *cli.App, c *client.Client, f *AutoOptions,
 	}
 	name := "default"
 	if f.StoragePool != "" && (f.StorageDevice != "" || f.StorageLoop != 0) {
-		name = f.StoragePool // else it is the source
+		name = f.StoragePool // otherwise it is the source
 	}
 	p.StoragePools = []api.StoragePoolsPost{{Name: name, Driver: driver, StoragePoolPut: api.StoragePoolPut{Config: config}}}
 	return name, nil
@@ -106,8 +106,8 @@ func supportsDriver(server *api.Server, driver string) bool {
 	return slices.Contains(cli.StorageDrivers(server), driver)
 }
 
-// autoBridge returns an existing managed bridge. If there is no managed network at all, it adds a bridge with the first
-// free name. If there are others only, it returns "": the administrator has planned something else.
+// autoBridge returns an existing managed bridge. Without any managed network it adds a bridge with the first free name.
+// With managed networks of other types only, it returns "", assuming that this is deliberate.
 func autoBridge(ctx context.Context, c *client.Client, p *Preseed) (string, error) {
 	networks, err := c.Networks(ctx, false)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// dump is the present set-up, in the order in which Incus prints it. Its list of certificates is always empty, as
-// in Incus: the trusted clients are not part of a set-up that is copied.
+// dump is the current configuration, in the field order of Incus. As in Incus, certificates are always empty: trusted
+// clients are not meant to be copied to another server.
 type dump struct {
 	Config         api.ConfigMap   `yaml:"config"`
 	Networks       []dumpedNetwork `yaml:"networks"`
@@ -63,15 +63,14 @@ type dumpedProject struct {
 	Name        string        `yaml:"name"`
 }
 
-// dumpedGroup has no members. They belong to this cluster, and a preseed with members that do not exist yet could not
-// be applied.
+// dumpedGroup omits the members, because a preseed that names missing members cannot be applied.
 type dumpedGroup struct {
 	Config      api.ConfigMap `yaml:"config"`
 	Description string        `yaml:"description"`
 	Name        string        `yaml:"name"`
 }
 
-// Dump prints the present set-up as a preseed, with which another server can be set up in the same way.
+// Dump prints the current configuration as a preseed.
 func Dump(ctx context.Context, a *cli.App, c *client.Client) error {
 	d, err := readDump(ctx, a, c)
 	if err != nil {
@@ -115,7 +114,7 @@ func readDump(ctx context.Context, a *cli.App, c *client.Client) (*dump, error) 
 		}
 		seen := map[string]bool{}
 		for _, v := range volumes {
-			// A preseed does not say on which member a volume is, so each name is listed once.
+			// A preseed does not assign volumes to members, so list each name once.
 			key := v.Project + "/" + v.Name
 			if seen[key] {
 				continue
@@ -153,7 +152,7 @@ func readDump(ctx context.Context, a *cli.App, c *client.Client) (*dump, error) 
 	return d, nil
 }
 
-// isBuiltIn reports whether a group is the one that every cluster has, without changes.
+// isBuiltIn reports whether g is the unmodified default group.
 func isBuiltIn(g api.ClusterGroup) bool {
 	return g.Name == "default" && g.Description == "Default cluster group" && len(g.Config) == 0
 }

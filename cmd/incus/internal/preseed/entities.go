@@ -16,16 +16,16 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// An applier applies a preseed, section by section, and remembers the finished parts.
+// An applier applies a preseed section by section and tracks the completed steps.
 type applier struct {
 	app    *cli.App
 	client *client.Client
-	// clustered says whether the server is a member already.
+	// clustered is true if the server is already a member.
 	clustered bool
 	done      []string
 }
 
-// step carries out one part. If it fails, the error lists the parts that were finished before.
+// step runs one step. On failure, the error lists the steps completed before it.
 func (a *applier) step(what string, do func() error) error {
 	if err := do(); err != nil {
 		err = fmt.Errorf("%s: %w", what, err)
@@ -38,8 +38,7 @@ func (a *applier) step(what string, do func() error) error {
 	return nil
 }
 
-// applyEntities makes or changes all objects in a preseed. The order makes sure that each object exists before another one
-// needs it.
+// applyEntities creates or updates the resources of a preseed in dependency order.
 func (a *applier) applyEntities(ctx context.Context, p *Preseed) error {
 	for _, pool := range p.StoragePools {
 		if err := a.step("storage pool "+pool.Name, func() error { return a.applyPool(ctx, pool) }); err != nil {
@@ -79,7 +78,7 @@ func (a *applier) applyEntities(ctx context.Context, p *Preseed) error {
 	return nil
 }
 
-// MergeConfig returns now with the keys of more added or replaced.
+// MergeConfig returns a copy of current with overrides applied.
 func MergeConfig(current, overrides api.ConfigMap) api.ConfigMap {
 	out := maps.Clone(current)
 	if out == nil {
@@ -89,22 +88,21 @@ func MergeConfig(current, overrides api.ConfigMap) api.ConfigMap {
 	return out
 }
 
-// patchConfig returns now with the keys of more added, replaced or, if they are empty, removed.
+// patchConfig is MergeConfig, but removes keys with empty values.
 func patchConfig(current, overrides api.ConfigMap) api.ConfigMap {
 	out := MergeConfig(current, overrides)
 	maps.DeleteFunc(out, func(_, value string) bool { return value == "" })
 	return out
 }
 
-// equalJSON reports whether an update would change nothing. Then it is not sent, so that a preseed can be applied at each
-// start of a machine.
+// equalJSON reports whether an update is a no-op. Skipping those lets a preseed be applied at every boot.
 func equalJSON[P any](current, put P) bool {
 	before, err := json.Marshal(current)
 	after, otherErr := json.Marshal(put)
 	return err == nil && otherErr == nil && bytes.Equal(before, after)
 }
 
-// memberSpecificKeys are the keys that each member has for itself, by the kind of entity.
+// memberSpecificKeys lists the member-specific keys, by entity type.
 var memberSpecificKeys = map[string][]string{
 	"storage-pool": {
 		"source", "source.wipe", "volatile.initial_source", "zfs.pool_name", "lvm.thinpool_name", "lvm.vg_name",
@@ -113,8 +111,8 @@ var memberSpecificKeys = map[string][]string{
 	"network": {"parent", "bridge.external_interfaces", "bgp.ipv4.nexthop", "bgp.ipv6.nexthop"},
 }
 
-// withoutMemberKeys removes the member-specific keys if the server is clustered, because they can then only be changed for one
-// member. Such a key without a value has had its default since the object was made.
+// withoutMemberKeys removes the member-specific keys if the server is clustered, where they can only be changed per
+// member. It always removes empty ones, which received their default at creation.
 func (a *applier) withoutMemberKeys(entity string, config api.ConfigMap) api.ConfigMap {
 	out := maps.Clone(config)
 	maps.DeleteFunc(out, func(key, value string) bool {
@@ -123,8 +121,8 @@ func (a *applier) withoutMemberKeys(entity string, config api.ConfigMap) api.Con
 	return out
 }
 
-// withoutResolvedDefaults removes the values that leave a choice to the server, if it has made that choice already. It makes some
-// choices only for new objects, so an empty value would mean another thing afterwards.
+// withoutResolvedDefaults removes "auto" and empty values that the server has already resolved. Some defaults apply
+// only at creation, so an empty value would mean something else in an update.
 func withoutResolvedDefaults(desired, current api.ConfigMap) api.ConfigMap {
 	out := maps.Clone(desired)
 	maps.DeleteFunc(out, func(key, value string) bool {
@@ -203,7 +201,7 @@ func (a *applier) applyVolume(ctx context.Context, v Volume) error {
 	return cli.RetryOnConflict(func() error {
 		current, etag, err := c.StorageVolume(ctx, v.Pool, v.Name)
 		if errors.Is(err, api.VolumeAmbiguous) {
-			// A preseed is about the server to which it is applied.
+			// A preseed refers to the server that it is applied to.
 			if c, err = a.targetSelf(ctx, c); err != nil {
 				return err
 			}
@@ -225,7 +223,7 @@ func (a *applier) applyVolume(ctx context.Context, v Volume) error {
 	})
 }
 
-// targetSelf returns a client whose calls are about the member that answers them.
+// targetSelf returns a client that targets the member it is connected to.
 func (a *applier) targetSelf(ctx context.Context, c *client.Client) (*client.Client, error) {
 	server, _, err := c.Server(ctx)
 	if err != nil {
@@ -270,7 +268,7 @@ func (a *applier) applyCertificates(ctx context.Context, p *Preseed) error {
 	return nil
 }
 
-// applyCertificate adds a client. If the client is trusted already, it gets the rights in the preseed.
+// applyCertificate adds a trusted client, or updates the permissions of an existing one.
 func (a *applier) applyCertificate(ctx context.Context, post api.CertificatesPost) error {
 	return cli.RetryOnConflict(func() error {
 		current, etag, err := a.client.Certificate(ctx, fingerprintOf(post))
@@ -291,7 +289,7 @@ func (a *applier) applyCertificate(ctx context.Context, post api.CertificatesPos
 	})
 }
 
-// applyGroups makes or changes the cluster groups in a preseed.
+// applyGroups creates or updates the cluster groups of a preseed.
 func (a *applier) applyGroups(ctx context.Context, p *Preseed) error {
 	for _, group := range p.ClusterGroups {
 		if err := a.step("cluster group "+group.Name, func() error { return a.applyGroup(ctx, group) }); err != nil {
@@ -301,7 +299,7 @@ func (a *applier) applyGroups(ctx context.Context, p *Preseed) error {
 	return nil
 }
 
-// applyGroup makes or changes a group. If the preseed names no members, the group keeps its members.
+// applyGroup creates or updates a group. If the preseed omits the members, they are unchanged.
 func (a *applier) applyGroup(ctx context.Context, group api.ClusterGroupsPost) error {
 	return cli.RetryOnConflict(func() error {
 		current, etag, err := a.client.ClusterGroup(ctx, group.Name)

@@ -17,7 +17,7 @@ import (
 	"incusd/cmd/incus/internal/document"
 )
 
-// A Preseed says how "incus admin init" should set up the server.
+// A Preseed is the declarative configuration of a server, as read by "incus admin init".
 type Preseed struct {
 	Config         api.ConfigMap           `yaml:"config,omitempty"`
 	StoragePools   []api.StoragePoolsPost  `yaml:"storage_pools,omitempty"`
@@ -29,32 +29,32 @@ type Preseed struct {
 	Certificates   []api.CertificatesPost  `yaml:"certificates,omitempty"`
 	Cluster        *Cluster                `yaml:"cluster,omitempty"`
 
-	// Token is the decoded join token; nil if there is none.
+	// Token is the decoded join token, or nil.
 	Token *api.ClusterMemberJoinToken `yaml:"-"`
-	// Source is the text from which the preseed was read; nil if there is none.
+	// Source is the parsed document, or nil if the preseed was not read from a file.
 	Source *document.Document `yaml:"-"`
 }
 
-// Volume is a volume of the section storage_volumes.
+// Volume is an entry of the storage_volumes section.
 type Volume struct {
 	api.StorageVolumesPost `yaml:",inline"`
 	Pool                   string `yaml:"pool"`
 	Project                string `yaml:"project,omitempty"`
 }
 
-// Network is a network of the section networks.
+// Network is an entry of the networks section.
 type Network struct {
 	api.NetworksPost `yaml:",inline"`
 	Project          string `yaml:"project,omitempty"`
 }
 
-// Profile is a profile of the section profiles.
+// Profile is an entry of the profiles section.
 type Profile struct {
 	api.ProfilesPost `yaml:",inline"`
 	Project          string `yaml:"project,omitempty"`
 }
 
-// Cluster is the section cluster.
+// Cluster is the cluster section.
 type Cluster struct {
 	api.ClusterPut `yaml:",inline"`
 }
@@ -87,9 +87,9 @@ func (p *Preseed) bootstraps() bool {
 	return p.Cluster != nil && p.Cluster.Enabled && !p.Joins()
 }
 
-// configFor returns the configuration to write. clustered says whether the server is a member already; then its
-// address in the cluster stays. For a new first member, the address in the cluster is server_address, which may be in
-// a file for all servers, or otherwise the address on which the server listens.
+// configFor returns the server configuration to apply. An existing member keeps its cluster address. For a new first
+// member, the cluster address defaults to server_address, which a file shared by all servers may set, or else to the
+// listen address.
 func (p *Preseed) configFor(clustered bool) api.ConfigMap {
 	config := maps.Clone(p.Config)
 	address, isSet := config["cluster.https_address"]
@@ -105,7 +105,7 @@ func (p *Preseed) configFor(clustered bool) api.ConfigMap {
 	return config
 }
 
-// Parse reads and checks a preseed. Its errors name what is wrong. It changes nothing.
+// Parse parses and validates a preseed without contacting a server.
 func Parse(data []byte) (*Preseed, error) {
 	p, source, err := document.Read[Preseed](data)
 	if err != nil {
@@ -123,7 +123,7 @@ func Parse(data []byte) (*Preseed, error) {
 	return &p, p.ValidateCluster()
 }
 
-// NormalizeAddresses takes the addresses out of URLs, because "incus cluster list" shows URLs, and people copy them.
+// NormalizeAddresses converts URLs to addresses, because users copy URLs from "incus cluster list".
 func (p *Preseed) NormalizeAddresses() {
 	for _, key := range []string{"core.https_address", "cluster.https_address"} {
 		if value, ok := p.Config[key]; ok {
@@ -135,6 +135,7 @@ func (p *Preseed) NormalizeAddresses() {
 	}
 }
 
+// TrimScheme converts an HTTPS URL to an address, and returns other input unchanged.
 func TrimScheme(address string) string {
 	if rest, isURL := strings.CutPrefix(address, "https://"); isURL {
 		return strings.TrimSuffix(rest, "/")
@@ -142,7 +143,7 @@ func TrimScheme(address string) string {
 	return address
 }
 
-// linePrefix returns the place of a value in the file, to begin an error with. Without a file it is empty.
+// linePrefix returns the "line N: " prefix for an error about the value at path, or "" without a source file.
 func (p *Preseed) linePrefix(path ...any) string {
 	if p.Source == nil {
 		return ""
@@ -150,7 +151,7 @@ func (p *Preseed) linePrefix(path ...any) string {
 	return fmt.Sprintf("line %d: ", p.Source.Line(path...))
 }
 
-// ValidateSections refuses entries without a name, and entries with invalid certificates.
+// ValidateSections rejects unnamed entries, volumes without a pool, and invalid certificates.
 func (p *Preseed) ValidateSections() error {
 	named := []error{
 		p.validateNames("storage_pools", cli.NamesOf(p.StoragePools, func(e api.StoragePoolsPost) string { return e.Name })),
@@ -179,7 +180,7 @@ func (p *Preseed) ValidateSections() error {
 	return nil
 }
 
-// validateNames refuses entries of a section that have no name.
+// validateNames rejects the unnamed entries of a section.
 func (p *Preseed) validateNames(section string, names []string) error {
 	for i, name := range names {
 		if name == "" {
@@ -190,8 +191,8 @@ func (p *Preseed) validateNames(section string, names []string) error {
 	return nil
 }
 
-// validateCertificateEntry refuses an entry in the section certificates that does not simply add a client. A preseed
-// cannot print a new token, and has no connection of the client to redeem one.
+// validateCertificateEntry rejects an entry that does more than add a client certificate. A preseed can neither print a
+// new token nor redeem one, which needs the client's own connection.
 func (p *Preseed) validateCertificateEntry(i int, c api.CertificatesPost) error {
 	invalid := func(key, format string, args ...any) *api.Error {
 		return api.Errorf(api.CertInvalid, p.linePrefix("certificates", i, key)+"certificates: "+format+"; nothing was changed", args...).
@@ -214,7 +215,7 @@ func (p *Preseed) validateCertificateEntry(i int, c api.CertificatesPost) error 
 	return nil
 }
 
-// fingerprintOf returns the fingerprint of a certificate that was checked already.
+// fingerprintOf returns the fingerprint of a validated certificate entry.
 func fingerprintOf(c api.CertificatesPost) string {
 	cert, err := document.Certificate([]byte(c.Certificate))
 	if err != nil {
@@ -223,7 +224,7 @@ func fingerprintOf(c api.CertificatesPost) string {
 	return client.Fingerprint(cert)
 }
 
-// ValidateCluster checks the section cluster, as far as that is possible without a server.
+// ValidateCluster validates the cluster section without contacting a server.
 func (p *Preseed) ValidateCluster() error {
 	c := p.Cluster
 	switch {
@@ -247,7 +248,7 @@ func (p *Preseed) ValidateCluster() error {
 	return nil
 }
 
-// invalidValueError adds to the refusal of a value where it stands in the file, and the value itself if it is no secret.
+// invalidValueError adds the line number and value to err. Pass an empty value for a secret.
 func (p *Preseed) invalidValueError(key, value string, err error) error {
 	apiErr := cli.WithDefaultHint(err)
 	if value != "" {
@@ -257,7 +258,7 @@ func (p *Preseed) invalidValueError(key, value string, err error) error {
 	return apiErr
 }
 
-// validateJoin checks the keys for a join, and reads the certificate file and the token.
+// validateJoin validates the join settings, and loads the certificate file and the token.
 func (p *Preseed) validateJoin() error {
 	c := p.Cluster
 	switch {
@@ -291,8 +292,8 @@ func (p *Preseed) validateJoin() error {
 	return p.validateClusterCertificate()
 }
 
-// validateClusterCertificate checks the certificate that the cluster must show. Without a token the preseed must have one. With
-// a token the preseed may have one, which must be the certificate that the token names.
+// validateClusterCertificate validates the cluster certificate. It is required without a token. With a token it is
+// optional, and must match the token's fingerprint.
 func (p *Preseed) validateClusterCertificate() error {
 	c := p.Cluster
 	if c.ClusterCertificate == "" {
@@ -316,7 +317,7 @@ func (p *Preseed) validateClusterCertificate() error {
 	return nil
 }
 
-// Read reads and checks the preseed in the file called name; "-" is stdin.
+// Read reads and validates the preseed in the named file; "-" is stdin.
 func Read(a *cli.App, name string) (*Preseed, error) {
 	data, err := a.ReadFile(name)
 	if err != nil {
@@ -333,7 +334,7 @@ func Read(a *cli.App, name string) (*Preseed, error) {
 	return p, nil
 }
 
-// Printable returns the preseed without the values that are also in the token.
+// Printable returns the preseed for output, omitting values that the token already contains.
 func (p *Preseed) Printable() any {
 	type cluster struct {
 		ServerName         string                       `yaml:"server_name"`
@@ -364,7 +365,7 @@ func (p *Preseed) Printable() any {
 	return out
 }
 
-// SetMemberKey gives the first member its own value of a key.
+// SetMemberKey sets a member-specific key of a pool or network for the first member.
 func (p *Preseed) SetMemberKey(key api.ClusterMemberConfigKey) {
 	for i, pool := range p.StoragePools {
 		if key.Entity == "storage-pool" && pool.Name == key.Name {
@@ -378,7 +379,7 @@ func (p *Preseed) SetMemberKey(key api.ClusterMemberConfigKey) {
 	}
 }
 
-// SetConfig sets a key of the section config.
+// SetConfig sets a key of the config section.
 func (p *Preseed) SetConfig(key, value string) {
 	if p.Config == nil {
 		p.Config = api.ConfigMap{}
@@ -386,7 +387,7 @@ func (p *Preseed) SetConfig(key, value string) {
 	p.Config[key] = value
 }
 
-// AddDevices adds a root disk on pool and a network device to the default profile. Either may be missing.
+// AddDevices adds a root disk on pool and a NIC to the default profile. Either may be empty.
 func (p *Preseed) AddDevices(pool string, nic api.ConfigMap) {
 	devices := map[string]api.ConfigMap{}
 	if pool != "" {

@@ -17,23 +17,23 @@ import (
 	"incusd/cmd/incus/internal/document"
 )
 
-// A validator finds everything that would keep a preseed from being applied, before anything is changed. It asks
-// the server only about objects that the preseed mentions.
+// A validator collects all problems that would prevent applying a preseed, before anything is changed. It fetches only
+// the resources that the preseed refers to.
 type validator struct {
 	preseed *Preseed
 	client  *client.Client
 
 	server   *api.Server
 	pools    map[string]api.StoragePool
-	projects map[string]api.ProjectPut // existing projects, and those of the preseed as they will be
+	projects map[string]api.ProjectPut // existing projects merged with those of the preseed
 	networks map[string]map[string]api.Network
 
 	problems []api.Error
-	// prefix is where in the file the checked entry is, to begin a problem with.
+	// prefix is the line prefix of the next problem.
 	prefix string
 }
 
-// validate refuses a preseed that cannot be applied, with all reasons.
+// validate checks p against the server and reports all problems in one error.
 func (a *applier) validate(ctx context.Context, p *Preseed) error {
 	c := &validator{preseed: p, client: a.client, networks: map[string]map[string]api.Network{}}
 	if err := c.load(ctx); err != nil {
@@ -70,7 +70,7 @@ func (c *validator) result() error {
 	}
 }
 
-// A problemsError is an error with several problems, each with its own next step.
+// A problemsError combines several problems, each with its own hint.
 type problemsError struct {
 	summary  *api.Error
 	problems []api.Error
@@ -86,10 +86,10 @@ func (c *validator) addProblem(reason api.Reason, hint, format string, args ...a
 	c.problems = append(c.problems, *api.Errorf(reason, c.prefix+format, args...).WithHint("%s", hint))
 }
 
-// locate says which value the next problem is about.
+// locate sets the value that the next problem refers to.
 func (c *validator) locate(path ...any) { c.prefix = c.preseed.linePrefix(path...) }
 
-// checkSpelling adds a problem if a value is none of those that there are, but resembles one.
+// checkSpelling adds a problem if value is unknown but resembles a known value, and reports whether it did.
 func (c *validator) checkSpelling(what, value string, known ...string) bool {
 	suggestion := document.Nearest(value, known)
 	if value == "" || slices.Contains(known, value) || suggestion == "" {
@@ -99,7 +99,7 @@ func (c *validator) checkSpelling(what, value string, known ...string) bool {
 	return true
 }
 
-// load reads the objects that several checks need.
+// load fetches the resources that several checks need.
 func (c *validator) load(ctx context.Context) (err error) {
 	if len(c.preseed.StoragePools) > 0 {
 		if c.server, _, err = c.client.Server(ctx); err != nil {
@@ -136,8 +136,8 @@ func (c *validator) hasDeviceKey(kind, key string) bool {
 	})
 }
 
-// deviceOption returns the value of key if the device has that type. A device without a type also counts, because it is
-// merged into an existing one.
+// deviceOption returns the value of key if the device has the given type. A device without a type also matches, because
+// it is merged into an existing one.
 func deviceOption(dev api.ConfigMap, kind, key string) string {
 	if dev["type"] != "" && dev["type"] != kind {
 		return ""
@@ -170,7 +170,7 @@ func (c *validator) loadProjects(ctx context.Context) error {
 	return nil
 }
 
-// checkDuplicates refuses two entries for the same object, because it is not clear which one should count.
+// checkDuplicates rejects duplicate entries, whose precedence would be ambiguous.
 func (c *validator) checkDuplicates() {
 	p := c.preseed
 	checkSectionDuplicates(c, "storage_pools", p.StoragePools, func(e api.StoragePoolsPost) string { return strconv.Quote(e.Name) })
@@ -230,7 +230,7 @@ func (c *validator) checkProjects() {
 	}
 }
 
-// hasProject reports whether an entry's project exists or will be made. If neither is so, it adds a problem.
+// hasProject reports whether an entry's project exists or will be created, and adds a problem if not.
 func (c *validator) hasProject(section string, i int, name, project string) bool {
 	if project == "" || project == api.DefaultProject {
 		return true
@@ -301,11 +301,10 @@ func (c *validator) checkVolumes() {
 	}
 }
 
-// networkTypes are those that Incus knows. Which of them a server has, it says itself.
+// networkTypes are the network types of Incus. The server reports whether it supports one.
 var networkTypes = []string{"bridge", "macvlan", "ovn", "physical", "sriov"}
 
-// hasPool adds a problem if the pool neither exists nor is in the preseed. what describes the object that needs the
-// pool.
+// hasPool adds a problem if the pool neither exists nor is in the preseed. what describes the reference to it.
 func (c *validator) hasPool(what, name string) {
 	_, exists := c.pools[name]
 	if !exists && !slices.ContainsFunc(c.preseed.StoragePools, func(p api.StoragePoolsPost) bool { return p.Name == name }) {
@@ -354,7 +353,7 @@ func (c *validator) hasNetwork(ctx context.Context, owner, name string) (bool, e
 	return ok, err
 }
 
-// checkGroups finds members that do not exist. A server that forms a cluster is its only member.
+// checkGroups rejects unknown group members. A bootstrapping server is its cluster's only member.
 func (c *validator) checkGroups(ctx context.Context, clustered bool) error {
 	if len(c.preseed.ClusterGroups) == 0 {
 		return nil

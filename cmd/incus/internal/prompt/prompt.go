@@ -14,8 +14,7 @@ import (
 type Prompter struct {
 	in          *bufio.Reader
 	Out, ErrOut io.Writer
-	// readPassword calls ask, and then reads a line from the terminal without showing it. It is nil if there is no
-	// terminal.
+	// readPassword calls ask and reads a line with echo disabled. It is nil without a terminal.
 	readPassword func(ask func()) (string, error)
 }
 
@@ -25,8 +24,7 @@ func New(in io.Reader, out, errOut io.Writer, readPassword func(ask func()) (str
 	return &Prompter{in: bufio.NewReader(in), Out: out, ErrOut: errOut, readPassword: readPassword}
 }
 
-// Line asks question and returns the answer without white space around it. If the input ends, it fails, because
-// nobody can answer.
+// Line asks question and returns the trimmed answer. It fails at the end of the input.
 func (p *Prompter) Line(ctx context.Context, question string) (string, error) {
 	return p.read(ctx, question, func() (string, error) {
 		text, err := p.in.ReadString('\n')
@@ -34,7 +32,7 @@ func (p *Prompter) Line(ctx context.Context, question string) (string, error) {
 	})
 }
 
-// Secret is line for an answer that must not be shown.
+// Secret is Line with echo disabled.
 func (p *Prompter) Secret(ctx context.Context, question string) (string, error) {
 	if p.readPassword == nil {
 		return p.Line(ctx, question)
@@ -42,7 +40,7 @@ func (p *Prompter) Secret(ctx context.Context, question string) (string, error) 
 	text, err := p.read(ctx, "", func() (string, error) {
 		return p.readPassword(func() { fmt.Fprint(p.Out, question) })
 	})
-	fmt.Fprintln(p.Out) // the newline after the answer was not shown either
+	fmt.Fprintln(p.Out) // the user's newline was not echoed
 	return text, err
 }
 
@@ -53,8 +51,8 @@ func (p *Prompter) read(ctx context.Context, question string, get func() (string
 		err  error
 	}
 	answers := make(chan answer, 1)
-	// A read from a terminal cannot be interrupted, and Ctrl-C must not wait for it. The goroutine that remains ends
-	// with the process.
+	// A terminal read cannot be interrupted, and Ctrl-C must not wait for it. The goroutine may remain blocked until
+	// the process exits.
 	go func() {
 		text, err := get()
 		answers <- answer{text, err}
@@ -75,15 +73,15 @@ func (p *Prompter) read(ctx context.Context, question string, get func() (string
 	}
 }
 
-// An AbortError error does not come from the answer, so asking again would not help.
+// An AbortError is a validation failure not caused by the answer, so asking again would not help.
 type AbortError struct{ Err error }
 
 func (u AbortError) Error() string { return u.Err.Error() }
 
 func (u AbortError) Unwrap() error { return u.Err }
 
-// Text asks until check accepts the answer. An empty answer means fallback. If check returns an unanswered error,
-// text fails with it.
+// Text asks until check accepts the answer. An empty answer selects fallback. If check returns an AbortError, Text
+// returns the wrapped error.
 func (p *Prompter) Text(ctx context.Context, question, fallback string, check func(string) error) (string, error) {
 	for {
 		text, err := p.Line(ctx, question)
@@ -105,7 +103,7 @@ func (p *Prompter) Text(ctx context.Context, question, fallback string, check fu
 	}
 }
 
-// YesNo asks until the answer is yes or no. An empty answer means fallback.
+// YesNo asks until the answer is yes or no. An empty answer selects fallback.
 func (p *Prompter) YesNo(ctx context.Context, question string, fallback bool) (bool, error) {
 	for {
 		text, err := p.Line(ctx, question)
@@ -119,7 +117,7 @@ func (p *Prompter) YesNo(ctx context.Context, question string, fallback bool) (b
 	}
 }
 
-// PrintInvalid says that the answer cannot be used. why is printed first if it is not nil.
+// PrintInvalid reports an invalid answer, preceded by cause if it is not nil.
 func (p *Prompter) PrintInvalid(cause error) {
 	if cause != nil {
 		fmt.Fprintf(p.ErrOut, "%v\n", cause)
@@ -127,6 +125,7 @@ func (p *Prompter) PrintInvalid(cause error) {
 	fmt.Fprintln(p.ErrOut, "Invalid input, try again.")
 }
 
+// ParseYesNo parses a yes or no answer. An empty answer selects fallback; ok is false for anything else.
 func ParseYesNo(text string, fallback bool) (yes, ok bool) {
 	switch strings.ToLower(text) {
 	case "":

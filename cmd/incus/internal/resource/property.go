@@ -10,10 +10,10 @@ import (
 	"incusd/cmd/incus/internal/jsonfield"
 )
 
-// A property is a field of an object beside its configuration, such as its description. The commands get, set and unset
-// know it by its name on the wire.
+// A property is a resource field other than its configuration, such as the description. get, set and unset address it
+// by its JSON name.
 
-// getProperty returns a field of an object as text. Lists are written as in Incus.
+// getProperty formats a field of object. Lists are formatted as in Incus.
 func getProperty(object any, noun, name, key string) (string, error) {
 	field := jsonfield.Lookup(reflect.ValueOf(object).Elem(), key)
 	if !field.IsValid() {
@@ -22,7 +22,7 @@ func getProperty(object any, noun, name, key string) (string, error) {
 	return fmt.Sprint(field.Interface()), nil
 }
 
-// setProperty changes a text or a list in the writable part of an object. The items of a list are separated by commas.
+// setProperty sets a writable string or list field. List items are separated by commas.
 func setProperty(writable any, noun, name, key, value string) error {
 	switch field := jsonfield.Lookup(reflect.ValueOf(writable).Elem(), key); {
 	case !field.IsValid():

@@ -17,48 +17,47 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// A Type is a kind of object with a description and a configuration. It has the commands that all such objects share:
-// show, get, set, unset, edit, delete and rename. It can also read a new object. O is the object as the API shows it,
-// and P its writable part.
+// A Type describes a kind of API resource and builds its generic commands. O is the resource as the API returns it, and
+// P holds its writable fields.
 type Type[O, P any] struct {
 	App *cli.App
-	// Path comes before the noun's commands, such as "storage". words are the words for people, such as "storage
-	// pool". argument stands for the object's name in a usage line.
+	// Path is the command path, such as "storage". Noun names the resource in messages, such as "storage pool".
+	// Argument is the placeholder for its name in usage lines.
 	Path, Noun, Argument string
-	// ExampleName is a name, and pair a key with a value, for help texts.
+	// ExampleName and ExamplePair are a resource name and a key=value pair for help texts.
 	ExampleName, ExamplePair string
-	// ExampleYAML is the writable part of an example as YAML, to show to users who edit an object.
+	// ExampleYAML is the sample shown in the editor's header.
 	ExampleYAML string
 
-	// These functions have the client as their first parameter, so that the client's methods can be used directly.
+	// These functions take the client first, so that its method expressions can be used directly.
 	Get      func(*client.Client, context.Context, string) (*O, string, error)
 	Put      func(*client.Client, context.Context, string, P, string) error
 	Delete   func(*client.Client, context.Context, string) error
-	Rename   func(c *client.Client, ctx context.Context, name, to string) error // nil if the object cannot be renamed
+	Rename   func(c *client.Client, ctx context.Context, name, to string) error // nil if unsupported
 	Writable func(*O) *P
 	Config   func(*P) *api.ConfigMap
-	// Resources returns the data for show --resources. It is nil if nothing can be measured.
+	// Resources returns the usage for show --resources. It is nil if the type has none.
 	Resources func(*client.Client, context.Context, string) (*api.ResourcesStoragePool, error)
-	// MemberSpecific is true if each member has keys of its own for the object.
+	// MemberSpecific is true if the resource has member-specific keys.
 	MemberSpecific bool
-	// Located is true if each object is on one member, and other members may have one of the same name.
+	// Located is true if each resource lives on one member, and its name is unique only there.
 	Located bool
-	// Names returns the names of the existing objects, for completion.
+	// Names completes the names of existing resources.
 	Names cli.ArgCompleter
-	// MissingKeyFormat is the message for a key that is not set, with key and name. If it is "", nothing is printed, or with blank
-	// an empty line.
+	// MissingKeyFormat is the error format for an unset key; it takes the key and the resource name. If it is empty,
+	// get prints nothing, or an empty line with BlankIfUnset.
 	MissingKeyFormat string
 	BlankIfUnset     bool
-	// DeletedFormat and renamed are the messages after these changes, with the name.
+	// DeletedFormat and RenamedFormat are the confirmations. They take the name, or the old and new name.
 	DeletedFormat, RenamedFormat string
 }
 
-// Command returns a command whose first argument is the name of an object.
+// Command returns a command whose first argument is a resource name.
 func (r *Type[O, P]) Command(use, short string, minArgs, maxArgs int, run cli.Action) *cobra.Command {
 	return r.build(use, short, minArgs, maxArgs, nil, run)
 }
 
-// MemberCommand is command with the flag --target, if the object may differ between members.
+// MemberCommand is Command with --target, if the type is MemberSpecific or Located.
 func (r *Type[O, P]) MemberCommand(use, short string, minArgs, maxArgs int, run cli.Action) *cobra.Command {
 	if !r.MemberSpecific && !r.Located {
 		return r.Command(use, short, minArgs, maxArgs, run)
@@ -69,7 +68,7 @@ func (r *Type[O, P]) MemberCommand(use, short string, minArgs, maxArgs int, run 
 	return cmd
 }
 
-// build makes a command. target may be nil.
+// build implements Command and MemberCommand. target may be nil.
 func (r *Type[O, P]) build(use, short string, minArgs, maxArgs int, target *string, run cli.Action) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: cli.ArgsRange(minArgs, maxArgs), ValidArgsFunction: r.App.CompleteArgs(r.Names),
@@ -83,7 +82,7 @@ func (r *Type[O, P]) build(use, short string, minArgs, maxArgs int, target *stri
 	}
 }
 
-// connect splits "[remote:]name", and returns a client of the remote, or of the member that target names, and the name.
+// connect parses "[remote:]name" and returns the name and a client for the remote, directed at target if set.
 func (r *Type[O, P]) connect(cmd *cobra.Command, arg string, target *string) (*client.Client, string, error) {
 	c, name, err := r.App.Connect(arg)
 	switch {
@@ -96,7 +95,7 @@ func (r *Type[O, P]) connect(cmd *cobra.Command, arg string, target *string) (*c
 	return c, name, err
 }
 
-// LocatedCommand is command for changes of the whole object. It has the flag --target only if the object is on one member.
+// LocatedCommand is Command for operations on a whole resource. It has --target only if the type is Located.
 func (r *Type[O, P]) LocatedCommand(use, short string, minArgs, maxArgs int, run cli.Action) *cobra.Command {
 	if !r.Located {
 		return r.Command(use, short, minArgs, maxArgs, run)
@@ -107,12 +106,12 @@ func (r *Type[O, P]) LocatedCommand(use, short string, minArgs, maxArgs int, run
 // Usage returns the beginning of a usage line.
 func (r *Type[O, P]) Usage(verb string) string { return verb + " [<remote>:]" + r.Argument }
 
-// Example returns an example of a command. rest comes after the name.
+// Example returns an example line for a command. rest follows the resource name.
 func (r *Type[O, P]) Example(verb, rest string) string {
 	return strings.TrimRight("  incus "+r.Path+" "+verb+" "+r.ExampleName+" "+rest, " ")
 }
 
-// TargetExamples returns an example for a command of MemberCommand. If the command has --target, there is a second example with it.
+// TargetExamples returns the examples for a MemberCommand, including one with --target if it has that flag.
 func (r *Type[O, P]) TargetExamples(verb, rest string) string {
 	text := r.Example(verb, rest)
 	if r.MemberSpecific || r.Located {
@@ -121,7 +120,7 @@ func (r *Type[O, P]) TargetExamples(verb, rest string) string {
 	return text
 }
 
-// locatedExamples is lines for the commands of LocatedCommand.
+// locatedExamples is TargetExamples for a LocatedCommand.
 func (r *Type[O, P]) locatedExamples(verb, rest string) string {
 	if !r.Located {
 		return r.Example(verb, rest)
@@ -129,6 +128,7 @@ func (r *Type[O, P]) locatedExamples(verb, rest string) string {
 	return r.TargetExamples(verb, rest)
 }
 
+// ShowCommand returns the show command.
 func (r *Type[O, P]) ShowCommand() *cobra.Command {
 	showResources := false
 	cmd := r.MemberCommand(r.Usage("show"), "Show a "+r.Noun+" as YAML", 1, 1,
@@ -156,6 +156,7 @@ func (r *Type[O, P]) ShowCommand() *cobra.Command {
 	return cmd
 }
 
+// GetCommand returns the get command.
 func (r *Type[O, P]) GetCommand() *cobra.Command {
 	var isProperty bool
 	cmd := r.MemberCommand(r.Usage("get")+" <key>", "Print a configuration key of a "+r.Noun, 2, 2,
@@ -182,6 +183,7 @@ func (r *Type[O, P]) GetCommand() *cobra.Command {
 	return r.addPropertyFlag(cmd, &isProperty, properties[O]())
 }
 
+// SetCommand returns the set command.
 func (r *Type[O, P]) SetCommand() *cobra.Command {
 	var isProperty bool
 	cmd := r.MemberCommand(r.Usage("set")+" <key>=<value>...", "Set configuration keys of a "+r.Noun, 2, -1,
@@ -203,6 +205,7 @@ func (r *Type[O, P]) SetCommand() *cobra.Command {
 	return cmd
 }
 
+// UnsetCommand returns the unset command.
 func (r *Type[O, P]) UnsetCommand() *cobra.Command {
 	var isProperty bool
 	cmd := r.MemberCommand(r.Usage("unset")+" <key>...", "Unset configuration keys of a "+r.Noun, 2, -1,
@@ -217,7 +220,7 @@ func (r *Type[O, P]) UnsetCommand() *cobra.Command {
 	return r.addPropertyFlag(cmd, &isProperty, properties[P]())
 }
 
-// addPropertyFlag adds --property to a command that reads or writes a key. names are the properties that it can have.
+// addPropertyFlag adds --property to a get, set or unset command. names are the valid properties.
 func (r *Type[O, P]) addPropertyFlag(cmd *cobra.Command, isProperty *bool, names []string) *cobra.Command {
 	cmd.Flags().BoolVarP(isProperty, "property", "p", false, "The key is a property, not a configuration key: "+strings.Join(names, ", "))
 	cmd.ValidArgsFunction = r.App.CompleteArgs(r.Names, func(ctx context.Context, c *client.Client, args []string) ([]string, error) {
@@ -233,15 +236,14 @@ func (r *Type[O, P]) addPropertyFlag(cmd *cobra.Command, isProperty *bool, names
 	return cmd
 }
 
-// exampleKey returns the key of the pair in examples.
+// exampleKey returns the key of ExamplePair.
 func (r *Type[O, P]) exampleKey() string {
 	key, _, _ := strings.Cut(r.ExamplePair, "=")
 	return key
 }
 
-// updateKeys sets keys of an object. Keys with an empty value are unset. Where they are not set, they are sent as they are,
-// so that the server refuses a key that it does not know. If somebody else changes the object at the same
-// time, change tries again.
+// updateKeys sets keys of a resource, retrying on conflict. An empty value unsets its key. If that key is not set, it
+// is sent anyway, so that the server rejects an unknown key.
 func (r *Type[O, P]) updateKeys(ctx context.Context, c *client.Client, name string, values map[string]string, isProperty bool) error {
 	return cli.RetryOnConflict(func() error { return r.tryUpdateKeys(ctx, c, name, values, isProperty) })
 }
@@ -273,6 +275,7 @@ func (r *Type[O, P]) tryUpdateKeys(ctx context.Context, c *client.Client, name s
 	return r.Put(c, ctx, name, *writable, etag)
 }
 
+// EditCommand returns the edit command.
 func (r *Type[O, P]) EditCommand() *cobra.Command {
 	cmd := r.MemberCommand(r.Usage("edit"), "Edit a "+r.Noun+" as YAML", 1, 1,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
@@ -281,8 +284,8 @@ func (r *Type[O, P]) EditCommand() *cobra.Command {
 				return err
 			}
 			if !r.App.StdinIsTerminal {
-				// The output of "show" is accepted, too. It has more fields, which are ignored. It is sent without an
-				// ETag, because it was not made from the present object.
+				// Accept the output of "show" and ignore its read-only fields. Send no ETag, because piped input is not
+				// based on the version just read.
 				return cli.EditObject(ctx, r.App, *object, "", func(changed O) error { return r.Put(c, ctx, name, *r.Writable(&changed), "") })
 			}
 			return cli.EditObject(ctx, r.App, *r.Writable(object), r.editHelp(), func(changed P) error { return r.Put(c, ctx, name, changed, etag) })
@@ -293,7 +296,7 @@ func (r *Type[O, P]) EditCommand() *cobra.Command {
 	return cmd
 }
 
-// editHelp returns the comment above the text in the editor.
+// editHelp returns the header comment for the editor.
 func (r *Type[O, P]) editHelp() string {
 	text := "### This is the writable part of a " + r.Noun + ", as YAML.\n### Lines that begin with # are ignored.\n###\n### A sample:\n"
 	for line := range strings.Lines(r.ExampleYAML) {
@@ -302,7 +305,7 @@ func (r *Type[O, P]) editHelp() string {
 	return text
 }
 
-// DeleteCommand deletes objects one after the other. If one stays, it goes on with the others.
+// DeleteCommand returns the delete command. It deletes its arguments in order and continues after failures.
 func (r *Type[O, P]) DeleteCommand() *cobra.Command {
 	var target string
 	cmd := &cobra.Command{
@@ -334,6 +337,7 @@ func (r *Type[O, P]) DeleteCommand() *cobra.Command {
 	return cmd
 }
 
+// RenameCommand returns the rename command.
 func (r *Type[O, P]) RenameCommand() *cobra.Command {
 	cmd := r.LocatedCommand(r.Usage("rename")+" <new-name>", "Rename a "+r.Noun, 2, 2,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
@@ -348,7 +352,7 @@ func (r *Type[O, P]) RenameCommand() *cobra.Command {
 	return cmd
 }
 
-// CommonCommands returns the commands that every noun has.
+// CommonCommands returns all generic commands that the type supports.
 func (r *Type[O, P]) CommonCommands() []*cobra.Command {
 	cmds := []*cobra.Command{r.ShowCommand(), r.GetCommand(), r.SetCommand(), r.UnsetCommand(), r.EditCommand(), r.DeleteCommand()}
 	if r.Rename != nil {

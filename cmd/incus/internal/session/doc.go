@@ -1,10 +1,10 @@
-// Package session lets servers find each other that shall become one cluster.
+// Package session implements discovery and authentication for servers that form a cluster.
 //
-// One server opens a session, the host; the others, its guests, find it by multicast or by an address, and show that they
-// know the session's passphrase. From then on both ends can trust each other, and the host gives each guest an ordinary
-// join token. The package carries what they say; what a cluster is, it does not know.
+// One server, the host, opens a session. The others, its guests, find it by multicast or by address and prove that they
+// know its passphrase. The connection is then mutually authenticated, and the host sends each guest an ordinary join
+// token. The package transports these messages and knows nothing of clusters.
 //
-// Nothing listens while no session is open. Whoever does not know the passphrase learns no more than that there is a
-// session. He can test one guess with each connection, of which the host takes a limited number; see attemptInterval.
-// Recorded connections tell nothing, since both sides agree on a key with CPace (package cpace), inside of TLS.
+// Nothing listens unless a session is open. An attacker without the passphrase learns only that a session exists, and
+// can test one guess per connection, which the host rate-limits; see attemptInterval. Recorded connections reveal
+// nothing, because both sides run CPace (package cpace) inside TLS.
 package session

@@ -10,21 +10,21 @@ import (
 	"time"
 )
 
-// Where those who look for a session ask, on one network each: an address of the scope that no router passes on.
+// The multicast groups for discovery. Routers do not forward their scope.
 var (
 	group4 = net.IPv4(239, 255, 73, 78)
 	group6 = net.ParseIP("ff02::494e")
 )
 
-// What is asked, and how an answer begins; the port of the session follows. An answer is no longer than the question, so
-// that nobody can be flooded with answers.
+// The discovery query, and the prefix of a reply, which is followed by the session's port. A reply is no longer than
+// the query, to prevent amplification.
 const (
 	question = "incus: is a session open here? 1"
 	reply    = "incus: session 1 port "
 )
 
-// startResponder answers those who look for a session on the network of an address, until stop is called. Without multicast
-// there guests need the address.
+// startResponder answers discovery queries on the network of an address until stop is called. Without multicast, guests
+// need the explicit address.
 func startResponder(at *net.TCPAddr) (stop func()) {
 	iface := interfaceOf(at.IP)
 	if iface == nil {
@@ -57,8 +57,7 @@ func startResponder(at *net.TCPAddr) (stop func()) {
 	}
 }
 
-// respond answers with the address at which the session is. Nobody misses an answer that does not arrive: the
-// question comes again.
+// respond replies with the session's address. A lost reply is harmless, because queries are repeated.
 func respond(at *net.TCPAddr, to *net.UDPAddr) {
 	conn, err := net.DialUDP("udp", &net.UDPAddr{IP: at.IP, Zone: at.Zone}, to)
 	if err != nil {
@@ -68,7 +67,7 @@ func respond(at *net.TCPAddr, to *net.UDPAddr) {
 	fmt.Fprintf(conn, "%s%d", reply, at.Port)
 }
 
-// interfaceOf is the network card that has an address.
+// interfaceOf returns the network interface that has ip.
 func interfaceOf(ip net.IP) *net.Interface {
 	ifaces, err := net.Interfaces()
 	if err != nil {
@@ -98,11 +97,12 @@ func addressesOf(iface net.Interface) []net.IP {
 	return out
 }
 
-// queryMulticast asks on the networks of this server, or only on that of from, and tells where sessions are, until ctx ends.
+// queryMulticast sends discovery queries on all networks of this host, or only on that of from, and reports the
+// sessions found until ctx is done.
 func queryMulticast(ctx context.Context, from net.IP, found func(address string)) {
 	for ctx.Err() == nil {
 		var wg sync.WaitGroup
-		ifaces, _ := net.Interfaces() // without them there is nothing to ask
+		ifaces, _ := net.Interfaces() // on error there is nothing to query
 		for _, iface := range ifaces {
 			if iface.Flags&net.FlagUp == 0 {
 				continue
@@ -123,7 +123,7 @@ func queryMulticast(ctx context.Context, from net.IP, found func(address string)
 	}
 }
 
-// queryInterface asks once from one address, and waits a moment for answers.
+// queryInterface sends one query from one address and briefly waits for replies.
 func queryInterface(ctx context.Context, iface net.Interface, own net.IP, found func(address string)) {
 	to := &net.UDPAddr{IP: group4, Port: Port}
 	local := &net.UDPAddr{IP: own}
@@ -158,7 +158,7 @@ func queryInterface(ctx context.Context, iface net.Interface, own net.IP, found 
 	}
 }
 
-// withPort adds the usual port to an address that has none.
+// withPort adds the default port to an address that has none.
 func withPort(address string) string {
 	if _, _, err := net.SplitHostPort(address); err == nil {
 		return address

@@ -12,30 +12,31 @@ import (
 // A Conn is a guest's connection to the host of a session.
 type Conn struct{ link *link }
 
-// A Search says where to look for a session.
+// A Search holds the discovery settings.
 type Search struct {
 	Passphrase string
-	// Address is that of the host, with or without a port. Without it the host is looked for on the networks of this
-	// server, or on the one network to which From belongs.
+	// Address is the host's address, with an optional port. If it is empty, the host is discovered by multicast on all
+	// networks, or only on the network of From.
 	Address string
 	From    net.IP
-	// KeepTrying is set where the session may be opened later: a session with another passphrase is then not the end.
+	// KeepTrying continues the search after finding a session with another passphrase, for sessions that may open
+	// later.
 	KeepTrying bool
 }
 
 const (
 	dialTimeout = 3 * time.Second
-	// discoveryInterval is the time between two looks for a session.
+	// discoveryInterval is the time between discovery attempts.
 	discoveryInterval = time.Second
-	// wrongAfter is how long a guest goes on to look for another session than the one whose passphrase is another.
+	// wrongAfter is how long a guest keeps searching after it finds a session with another passphrase.
 	wrongAfter = 4 * time.Second
 )
 
-// ErrNoSession tells that no session was found before the time was over.
+// ErrNoSession reports that the search timed out without finding a session.
 var ErrNoSession = errors.New("no session was found")
 
-// Find looks for the session of the passphrase until ctx ends. It fails with ErrPassphrase if there are only others,
-// and with ErrNoSession if there is none.
+// Find searches for the session with the passphrase until ctx is done. It fails with ErrPassphrase if it found only
+// other sessions, and with ErrNoSession if it found none.
 func (s Search) Find(ctx context.Context) (*Conn, error) {
 	found := make(chan string)
 	ctx, cancel := context.WithCancel(ctx)
@@ -55,7 +56,7 @@ func (s Search) Find(ctx context.Context) (*Conn, error) {
 			case err == nil:
 				return contact, nil
 			case errors.Is(err, ErrPassphrase):
-				others = append(others, address) // one guess is enough for whoever answers there
+				others = append(others, address) // give each responder only one guess
 				if wrong == nil && !s.KeepTrying {
 					wrong = time.After(wrongAfter)
 				}
@@ -69,7 +70,7 @@ func (s Search) Find(ctx context.Context) (*Conn, error) {
 	}
 }
 
-// discover gives addresses at which a session may be, again and again.
+// discover repeatedly sends candidate addresses to found.
 func (s Search) discover(ctx context.Context, found chan<- string) {
 	give := func(address string) {
 		select {
@@ -97,7 +98,7 @@ func dial(ctx context.Context, address, passphrase string) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The host is known by the passphrase, not by its certificate.
+	// The passphrase authenticates the host, not its certificate.
 	link, err := newLink(ctx, tls.Client(conn, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true}), Normalize(passphrase), guestRole)
 	if err != nil {
 		conn.Close()
@@ -106,10 +107,10 @@ func dial(ctx context.Context, address, passphrase string) (*Conn, error) {
 	return &Conn{link}, nil
 }
 
-// Host is the address of the host, without its port, and Local the one of this server that leads there.
+// Host returns the address of the host, without the port.
 func (c *Conn) Host() string { return hostOf(c.link.conn.RemoteAddr()) }
 
-// Local is the address of this server that leads to the host.
+// Local returns the local address of the connection, without the port.
 func (c *Conn) Local() string { return hostOf(c.link.conn.LocalAddr()) }
 
 func hostOf(address net.Addr) string {
@@ -120,15 +121,15 @@ func hostOf(address net.Addr) string {
 	return host
 }
 
-// Send tells the host something.
+// Send sends a message to the host.
 func (c *Conn) Send(m Message) error { return c.link.send(m) }
 
-// Receive waits for the next message of the host. It fails when the host has gone, which it notices within idleTimeout,
-// and when ctx ends.
+// Receive waits for the next message from the host. It fails when ctx is done, or within idleTimeout after the host
+// disappears.
 func (c *Conn) Receive(ctx context.Context) (Message, error) {
 	defer context.AfterFunc(ctx, c.Close)()
 	return c.link.receive()
 }
 
-// Close ends the connection.
+// Close closes the connection.
 func (c *Conn) Close() { c.link.close() }

@@ -14,25 +14,25 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Port is the one on which a session listens, by TCP for its guests and by UDP for those who look for it.
+// Port is the default port of a session: TCP for guests and UDP for discovery.
 const Port = 8444
 
 const (
-	// attemptInterval is the time after which a host lets somebody try a passphrase once more, and attempts how many may try
-	// at the same time. In an hour these are 3,640 tries.
+	// attemptInterval and attempts are the refill interval and burst of the passphrase rate limit. They allow 3,640
+	// guesses per hour.
 	attemptInterval = time.Second
 	attempts        = 40
-	// maxHandshakes is how many connections may be open that have not shown the passphrase.
+	// maxHandshakes limits the concurrent unauthenticated connections.
 	maxHandshakes = 64
 )
 
-// A Guest is a server that knows the passphrase, as its host sees it.
+// A Guest is the host's view of an authenticated server.
 type Guest struct {
 	Hello
-	// Progress is what the guest has told of its join, and Result how that has ended; nil before.
+	// Progress holds the guest's progress reports. Result is nil until its join finishes.
 	Progress []string
 	Result   *Result
-	// Admitted is set once the guest has its join token, and Gone if it has ended the connection since.
+	// Admitted is set once the guest has its join token, and Gone if it has disconnected since.
 	Admitted, Gone bool
 
 	link *link
@@ -42,7 +42,7 @@ type Guest struct {
 type Host struct {
 	passphrase        string
 	listener          net.Listener
-	answers           func() // ends the answers to those who look for a session
+	answers           func() // stops the discovery responder
 	limit             *rate.Limiter
 	handshakes        chan struct{}
 	ctx               context.Context
@@ -50,20 +50,20 @@ type Host struct {
 	onWrongPassphrase func(from string)
 
 	mu      sync.Mutex
-	guests  []*Guest // as they came
+	guests  []*Guest // in order of arrival
 	changed chan struct{}
 	wg      sync.WaitGroup
 }
 
-// Open opens a session on the IP address of this server that the others reach. wrong, if not nil, is told where somebody
-// has tried another passphrase.
+// Open opens a session on a local IP address that the other servers can reach. wrong, if not nil, is called with the
+// source address of each wrong passphrase.
 func Open(address, passphrase string, wrong func(from string)) (*Host, error) {
 	certificate, err := newCertificate()
 	if err != nil {
 		return nil, err
 	}
 	listener, err := net.Listen("tcp", net.JoinHostPort(address, fmt.Sprint(Port)))
-	if err != nil { // another session of this server, or another program
+	if err != nil { // the port is used by another session or program
 		if listener, err = net.Listen("tcp", net.JoinHostPort(address, "0")); err != nil {
 			return nil, fmt.Errorf("open a session: %w", err)
 		}
@@ -79,7 +79,7 @@ func Open(address, passphrase string, wrong func(from string)) (*Host, error) {
 	return h, nil
 }
 
-// Address is where guests reach the host: host and port.
+// Address returns the host:port that guests connect to.
 func (h *Host) Address() string { return h.listener.Addr().String() }
 
 func (h *Host) accept() {
@@ -89,7 +89,7 @@ func (h *Host) accept() {
 			return
 		}
 		if err != nil {
-			time.Sleep(10 * time.Millisecond) // too many open files, which passes
+			time.Sleep(10 * time.Millisecond) // out of file descriptors, which is temporary
 			continue
 		}
 		select {
@@ -101,7 +101,7 @@ func (h *Host) accept() {
 	}
 }
 
-// serve lets a guest in that knows the passphrase, and hears it until it goes.
+// serve authenticates a guest and receives its messages until it disconnects.
 func (h *Host) serve(conn *tls.Conn) {
 	defer conn.Close()
 	link, err := h.handshake(conn)
@@ -121,7 +121,7 @@ func (h *Host) serve(conn *tls.Conn) {
 	}
 	guest := &Guest{Hello: *first.Hello, link: link}
 	if reason := h.register(guest); reason != "" {
-		_ = link.send(Message{End: reason}) // it sees the end of the connection, too
+		_ = link.send(Message{End: reason}) // on failure, the guest sees the connection close
 		return
 	}
 	for {
@@ -150,7 +150,7 @@ func (h *Host) handshake(conn *tls.Conn) (*link, error) {
 	return newLink(ctx, conn, h.passphrase, hostRole)
 }
 
-// register puts a guest on the list, or says why it cannot be there. A guest that comes again takes the place that it had.
+// register adds a guest to the list, or returns the reason for rejecting it. A reconnecting guest keeps its position.
 func (h *Host) register(g *Guest) (reason string) {
 	h.update(func() {
 		at := slices.IndexFunc(h.guests, func(other *Guest) bool { return strings.EqualFold(other.Name, g.Name) })
@@ -167,7 +167,7 @@ func (h *Host) register(g *Guest) (reason string) {
 	return reason
 }
 
-// unregister takes a guest off the list that has ended the connection, unless the host has let it join already.
+// unregister removes a disconnected guest from the list, unless it was already admitted.
 func (h *Host) unregister(g *Guest) {
 	h.update(func() {
 		g.Gone = true
@@ -187,10 +187,10 @@ func (h *Host) update(f func()) {
 	}
 }
 
-// Changed has a value when the guests are not what they were.
+// Changed receives a value when the guests have changed.
 func (h *Host) Changed() <-chan struct{} { return h.changed }
 
-// Guests are the servers that wait or join, as they came.
+// Guests returns the waiting and joining servers, in order of arrival.
 func (h *Host) Guests() []Guest {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -201,7 +201,7 @@ func (h *Host) Guests() []Guest {
 	return out
 }
 
-// Admit gives a guest what it needs to join. It fails if the guest has gone.
+// Admit sends a guest its admission. It fails if the guest has disconnected.
 func (h *Host) Admit(g Guest, admission Admission) error {
 	if err := g.link.send(Message{Admission: &admission}); err != nil {
 		return err
@@ -216,13 +216,13 @@ func (h *Host) Admit(g Guest, admission Admission) error {
 	return nil
 }
 
-// Dismiss ends the wait of a guest, and says why.
+// Dismiss rejects a waiting guest with reason.
 func (h *Host) Dismiss(g Guest, reason string) {
-	_ = g.link.send(Message{End: reason}) // a guest that does not hear it sees the end of the connection
+	_ = g.link.send(Message{End: reason}) // on failure, the guest sees the connection close
 	g.link.close()
 }
 
-// Close ends the session. Guests that still wait are told why; those that were admitted go on.
+// Close closes the session. Waiting guests receive reason; admitted guests continue their join.
 func (h *Host) Close(reason string) {
 	for _, g := range h.Guests() {
 		if !g.Admitted && !g.Gone {

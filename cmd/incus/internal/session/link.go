@@ -18,19 +18,20 @@ import (
 )
 
 const (
-	// handshakeTimeout bounds the time from a connection to the proof of the passphrase.
+	// handshakeTimeout bounds the time from connecting to proving the passphrase.
 	handshakeTimeout = 10 * time.Second
-	// keepaliveInterval is how often each side gives a sign of life. A side that is silent for idleTimeout is gone.
+	// keepaliveInterval is how often each side sends a keepalive. A peer that is silent for idleTimeout is considered
+	// dead.
 	keepaliveInterval = 2 * time.Second
 	idleTimeout       = 8 * time.Second
 	// maxMessage bounds a message, in bytes.
 	maxMessage = 1 << 20
 )
 
-// ErrPassphrase tells that the other side has another passphrase.
+// ErrPassphrase reports that the peer has a different passphrase.
 var ErrPassphrase = errors.New("the passphrase is not that of the session")
 
-// A link carries messages between two sides that both know the passphrase.
+// A link is an authenticated connection that carries messages.
 type link struct {
 	conn *tls.Conn
 	in   *json.Decoder
@@ -44,14 +45,14 @@ const (
 	hostRole  = "host"
 )
 
-// exchange is what the sides send to each other before the first message.
+// exchange is a handshake message.
 type exchange struct {
 	Share []byte `json:"share,omitempty"`
 	Proof []byte `json:"proof,omitempty"`
 }
 
-// newLink checks that the other end of conn knows the passphrase. The two ends of a TLS connection have a secret in
-// common, which is part of the exchange: whoever sits in between has two connections, and so proves nothing.
+// newLink verifies that the peer of conn knows the passphrase. The exchange is bound to the TLS channel, so a man in
+// the middle, who has two channels, cannot relay it.
 func newLink(ctx context.Context, conn *tls.Conn, passphrase, role string) (*link, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -79,7 +80,8 @@ func newLink(ctx context.Context, conn *tls.Conn, passphrase, role string) (*lin
 	return l, nil
 }
 
-// authenticate exchanges shares and proofs. The guest gives its proof first, so that a guess is worth nothing without it.
+// authenticate exchanges shares and proofs. The guest sends its proof first, so that it learns nothing without
+// committing to a guess.
 func (l *link) authenticate(party *cpace.Party, role string) error {
 	if err := l.write(exchange{Share: party.Share()}); err != nil {
 		return err
@@ -116,7 +118,7 @@ func (l *link) authenticate(party *cpace.Party, role string) error {
 	return l.write(exchange{Proof: key.Proof(hostRole)})
 }
 
-// keepalive gives signs of life until ctx ends.
+// keepalive sends keepalives until ctx is done.
 func (l *link) keepalive(ctx context.Context) {
 	tick := time.NewTicker(keepaliveInterval)
 	defer tick.Stop()
@@ -148,7 +150,7 @@ func (l *link) write(v any) error {
 	return err
 }
 
-// receive returns the next message that says something. It fails when the other side has gone.
+// receive returns the next message other than a keepalive. It fails if the peer is gone.
 func (l *link) receive() (Message, error) {
 	for {
 		if err := l.conn.SetReadDeadline(time.Now().Add(idleTimeout)); err != nil {
@@ -169,8 +171,7 @@ func (l *link) close() {
 	l.conn.Close()
 }
 
-// limitedReader is a connection on which no message is longer than max bytes: the decoder reads a piece at a time, and asks
-// for more while a message is not complete.
+// A limitedReader bounds the size of one message. The decoder keeps reading until a message is complete.
 type limitedReader struct {
 	net.Conn
 	remaining int
@@ -189,7 +190,7 @@ func (l *limitedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// newCertificate is for one session: nobody has to recognize it, since the passphrase is what counts.
+// newCertificate returns an ephemeral certificate. Peers do not verify it, because the passphrase authenticates them.
 func newCertificate() (tls.Certificate, error) {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {

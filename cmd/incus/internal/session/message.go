@@ -2,29 +2,29 @@ package session
 
 import "incusd/api"
 
-// A Message is what one side tells the other. One of the fields is set; none of them in a sign of life.
+// A Message is the unit of the session protocol. Exactly one field is set, or none in a keepalive.
 type Message struct {
 	// Hello is the first message of a guest.
 	Hello *Hello `json:"hello,omitempty"`
-	// Admission is the host's answer, once somebody has chosen the guest.
+	// Admission is the host's reply once the guest is selected.
 	Admission *Admission `json:"admission,omitempty"`
-	// Progress is what a guest does, in words for people.
+	// Progress is a human-readable status of the guest's join.
 	Progress string `json:"progress,omitempty"`
 	// Result is the last message of a guest that was admitted.
 	Result *Result `json:"result,omitempty"`
-	// End is the last message of the host to a guest that it has not admitted, and says why.
+	// End is the host's last message to a rejected guest, and gives the reason.
 	End string `json:"end,omitempty"`
 }
 
-// Hello says who a guest is.
+// Hello identifies a guest.
 type Hello struct {
-	// Name is the one that the server wants to have in the cluster.
+	// Name is the requested member name.
 	Name string `json:"name"`
-	// Address is where members of the cluster reach the server, with its port.
+	// Address is the server's cluster address, including the port.
 	Address string `json:"address"`
-	// Disks are the server's disks on which nothing is.
+	// Disks are the server's empty disks.
 	Disks []Disk `json:"disks,omitempty"`
-	// Version is the protocol's.
+	// Version is the API version.
 	Version string `json:"version"`
 }
 
@@ -34,15 +34,15 @@ type Disk struct {
 	Size uint64 `json:"size"` // in bytes
 }
 
-// Admission has what a guest needs to join the cluster in the ordinary way.
+// Admission holds what a guest needs for an ordinary join.
 type Admission struct {
-	// Token is empty if the cluster has a member of the guest's name: an earlier try of the guest may have succeeded
-	// without its knowing.
+	// Token is empty if the cluster already has a member with the guest's name: an earlier attempt may have succeeded
+	// without the guest knowing.
 	Token        string                       `json:"token"`
 	MemberConfig []api.ClusterMemberConfigKey `json:"member_config,omitempty"`
 }
 
-// Result says how a join has ended: well, if Error is empty.
+// Result is the outcome of a join. Error is empty on success.
 type Result struct {
 	Error string `json:"error,omitempty"`
 	Hint  string `json:"hint,omitempty"`

@@ -16,7 +16,7 @@ func NewPassphrase() (string, error) {
 	return strings.Join(list, " "), err
 }
 
-// Normalize is a passphrase without what people add or lose when they copy one: capitals, quotes, more or other spaces.
+// Normalize removes the differences that copying introduces into a passphrase: case, quotes and spacing.
 func Normalize(passphrase string) string {
 	quotes := func(r rune) rune {
 		if strings.ContainsRune("\"'“”„‘’«»", r) {
@@ -27,7 +27,7 @@ func Normalize(passphrase string) string {
 	return strings.Join(strings.Fields(strings.ToLower(strings.Map(quotes, passphrase))), " ")
 }
 
-// UnknownWords lists the words of a passphrase that are in no passphrase of NewPassphrase.
+// UnknownWords returns the words of a passphrase that NewPassphrase never generates.
 func UnknownWords(passphrase string) []string {
 	known := map[string]bool{}
 	for _, word := range wordList() {
@@ -36,7 +36,7 @@ func UnknownWords(passphrase string) []string {
 	return slices.DeleteFunc(strings.Fields(Normalize(passphrase)), func(word string) bool { return known[word] })
 }
 
-// wordList are all words of the list. Their numbers have five digits from 1 to 6.
+// wordList returns all words of the list, which is indexed by five dice rolls.
 func wordList() []string {
 	var out []string
 	numbers := []int{0}

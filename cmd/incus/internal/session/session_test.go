@@ -14,7 +14,7 @@ import (
 
 const passphrase = "maple orbit violin cactus"
 
-// open opens a session on this machine.
+// open opens a session on this host.
 func open(t *testing.T) *Host {
 	t.Helper()
 	h, err := Open("127.0.0.1", passphrase, nil)
@@ -25,7 +25,7 @@ func open(t *testing.T) *Host {
 	return h
 }
 
-// come lets a guest find the session by its address and say who it is.
+// come connects a guest to the session by address and sends its Hello.
 func come(t *testing.T, h *Host, name string) *Conn {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -41,7 +41,7 @@ func come(t *testing.T, h *Host, name string) *Conn {
 	return c
 }
 
-// until waits until the guests are as they should be.
+// until waits until the guests satisfy ok.
 func until(t *testing.T, h *Host, what string, ok func([]Guest) bool) []Guest {
 	t.Helper()
 	late := time.After(time.Minute)
@@ -98,7 +98,7 @@ func TestGuestThatEndsLeavesTheList(t *testing.T) {
 	until(t, h, "two guests", called("server2", "server3"))
 	c.Close()
 	until(t, h, "one guest", called("server3"))
-	come(t, h, "server3") // whose first connection is not known to be dead yet
+	come(t, h, "server3") // its first connection has not timed out yet
 	until(t, h, "the same one", called("server3"))
 }
 
@@ -157,7 +157,7 @@ func TestAnotherPassphraseIsNotLetIn(t *testing.T) {
 	}
 }
 
-// Somebody sits between a guest and the host, with a TLS connection to each, and passes everything on.
+// A man in the middle has a TLS connection to each side and relays everything.
 func TestNobodyCanSitInBetween(t *testing.T) {
 	h := open(t)
 	certificate, err := newCertificate()

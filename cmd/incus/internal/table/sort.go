@@ -21,7 +21,7 @@ func compareRows(a, b []string) int {
 	return 0
 }
 
-// Compare compares texts as people sort them: digits as numbers, and everything else by bytes.
+// Compare compares strings in natural order: digit sequences by value, and everything else bytewise.
 func Compare(a, b string) int {
 	fullA, fullB := a, b
 	for a != "" && b != "" {
@@ -44,7 +44,7 @@ func compareChunks(a, b string) int {
 	return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b))
 }
 
-// chunk returns the longest start of s that consists only of digits, or has no digits. s must not be empty.
+// chunk returns the longest prefix of s that has only digits or no digits. s must not be empty.
 func chunk(s string) string {
 	for i := range len(s) {
 		if isDigit(s[i]) != isDigit(s[0]) {

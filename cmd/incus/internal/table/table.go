@@ -32,9 +32,9 @@ func Kinds() []string { return []string{CSV, JSON, Table, YAML, Compact, Markdow
 // A Format is the value of a --format flag.
 type Format struct {
 	Kind string
-	// Header says whether the output has a header.
+	// Header is true if the output has a header.
 	Header bool
-	// Raw says that sizes are numbers of bytes.
+	// Raw prints sizes as plain byte counts.
 	Raw  bool
 	text string
 }
@@ -108,7 +108,7 @@ func writeCSV(w io.Writer, f Format, header []string, rows [][]string) error {
 // A style describes the differences between the drawn kinds.
 type style struct {
 	edge, between string // at the ends of a line, and between its cells
-	center        bool   // centre all cells, and not only the header
+	center        bool   // center all cells, not only the header
 	rule          func(widths []int) string
 	outer, inner  bool // draw lines around the table, and between its rows
 }
@@ -202,8 +202,7 @@ func writeRow(b *strings.Builder, s style, center bool, widths []int, row []stri
 	}
 }
 
-// pad adds spaces to text until it is n columns wide. If the spaces cannot be divided evenly, centred text is further
-// to the left.
+// pad pads text with spaces to n columns. Centered text leans left if the padding is uneven.
 func pad(text string, n int, center bool) string {
 	gap, left := n-width(text), 0
 	if center {

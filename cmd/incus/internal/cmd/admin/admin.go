@@ -16,6 +16,7 @@ import (
 	"incusd/cmd/incus/internal/cmd/admininit"
 )
 
+// NewCommand returns "incus admin".
 func NewCommand(a *cli.App) *cobra.Command {
 	certificate := updateCertificateCommand(a)
 	certificate.Aliases = []string{"update-cert"}
@@ -65,10 +66,10 @@ func shutdownCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// shutdownPollInterval is how often a user who waits for the end of the daemon is told why it takes time.
+// shutdownPollInterval is how often pending operations are polled during a shutdown.
 const shutdownPollInterval = 2 * time.Second
 
-// reportPendingOperations says which operations a daemon that stops waits for, each time that this changes.
+// reportPendingOperations prints the operations that delay a shutdown whenever they change, until ctx is done.
 func reportPendingOperations(ctx context.Context, a *cli.App, c *client.Client) {
 	last := ""
 	for {

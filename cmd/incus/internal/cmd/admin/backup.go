@@ -51,7 +51,7 @@ func writeBackup(ctx context.Context, a *cli.App, path string) (int64, error) {
 	switch {
 	case err != nil || info.Mode().IsRegular():
 		return backupFile(ctx, a, path)
-	case info.IsDir() || info.Mode()&fs.ModeType == fs.ModeDevice: // a device without ModeCharDevice is a disk
+	case info.IsDir() || info.Mode()&fs.ModeType == fs.ModeDevice: // a device without ModeCharDevice is a block device
 		return 0, notAFileError(path)
 	}
 	file, err := os.OpenFile(path, os.O_WRONLY, 0)
@@ -62,7 +62,7 @@ func writeBackup(ctx context.Context, a *cli.App, path string) (int64, error) {
 	return size, cmp.Or(err, backupWriteError(path, file.Close()))
 }
 
-// backupTo writes a backup directly to w. So if it fails, a part of the backup may have been written already.
+// backupTo streams a backup to w. A failure may leave partial output.
 func backupTo(ctx context.Context, a *cli.App, w io.Writer, name string) (int64, error) {
 	if cli.IsTerminal(w) {
 		return 0, api.Errorf(api.BadRequest, "A backup holds the cluster's key, and is not shown on a terminal").
@@ -72,8 +72,8 @@ func backupTo(ctx context.Context, a *cli.App, w io.Writer, name string) (int64,
 	return size, backupWriteError(name, err)
 }
 
-// backupFile first writes to a temporary file beside path. So a file at path is always a complete backup. If path is
-// a link, the link stays, and leads to the new backup.
+// backupFile writes a backup atomically, through a temporary file in the same directory. If path is a symlink, its
+// target is replaced.
 func backupFile(ctx context.Context, a *cli.App, path string) (int64, error) {
 	target := path
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {
@@ -97,11 +97,11 @@ func backupFile(ctx context.Context, a *cli.App, path string) (int64, error) {
 	return size, nil
 }
 
-// backupWriteError returns why there is no backup at path. It does not mention the temporary file.
+// backupWriteError converts a system error into one that names path rather than the temporary file.
 func backupWriteError(path string, err error) error {
 	var errno syscall.Errno
 	if !errors.As(err, &errno) || errors.As(err, new(*api.Error)) {
-		return err // an error of the daemon, or no error
+		return err // nil, or an error from the daemon
 	}
 	apiErr := api.Errorf(api.BadRequest, "No backup was written to %s: %v", path, errno)
 	switch {
@@ -143,7 +143,7 @@ old cluster answer here. If some run that are not reached, there will be two clu
 
 Do you want to proceed? (yes/no): `
 
-// openBackup opens the file of a backup. If stdin is the backup, it cannot answer a question as well.
+// openBackup opens a backup file. Reading it from stdin requires yes, because stdin cannot also answer the prompt.
 func openBackup(a *cli.App, path string, yes bool) (io.ReadCloser, error) {
 	if cli.IsStream(path, a.Stdin) {
 		if err := a.RequirePipedStdin("backup"); err != nil {

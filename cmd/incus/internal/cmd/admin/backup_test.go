@@ -14,7 +14,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// If a backup cannot be written, the error names the file that the user has named, and no other file is left behind.
+// If a backup cannot be written, the error names the requested file and no temporary file is left behind.
 func TestBackupThatCannotBeWritten(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.Handle("GET /internal/cluster/backup", func(w http.ResponseWriter, _ *http.Request) {
@@ -55,7 +55,7 @@ func withBackup(t *testing.T) *clitest.Shell {
 	return s
 }
 
-// A nightly job reads stdout. It must get the backup and nothing else.
+// Scripts read stdout, which must contain only the backup.
 func TestBackupGoesToStdout(t *testing.T) {
 	s := withBackup(t)
 	t.Chdir(t.TempDir())
@@ -76,7 +76,7 @@ func TestBackupGoesToStdout(t *testing.T) {
 	}
 }
 
-// The system has other names for open files. A temporary file beside /dev/stdout must not replace it.
+// /dev/stdout must be written to, not replaced by a temporary file.
 func TestBackupKnowsStdoutByItsOtherNames(t *testing.T) {
 	s := withBackup(t)
 	path := filepath.Join(t.TempDir(), "stdout")
@@ -117,7 +117,7 @@ func TestBackupGoesIntoPipes(t *testing.T) {
 	}
 }
 
-// If the path is a link to the latest backup, the link stays.
+// A symlink to the latest backup is preserved.
 func TestBackupFollowsLinks(t *testing.T) {
 	s := withBackup(t)
 	dir := t.TempDir()

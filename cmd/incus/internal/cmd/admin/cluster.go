@@ -15,8 +15,8 @@ import (
 	"incusd/cmd/incus/internal/clusterops"
 )
 
-// clusterCommand has the commands for the whole cluster. Those that work on the stores of this server, most of
-// them while its daemon is stopped, are commands of incusd.
+// clusterCommand returns "incus admin cluster". Subcommands that work directly on this server's stores, mostly while
+// the daemon is stopped, are delegated to incusd.
 func clusterCommand(a *cli.App) *cobra.Command {
 	return cli.NewGroup("cluster", "Manage the cluster as a whole: leader, recovery, backup",
 		transferLeaderCommand(a), clusterDisableCommand(a), clusterResetCommand(a),
@@ -30,7 +30,7 @@ func clusterCommand(a *cli.App) *cobra.Command {
 	)
 }
 
-// offlineCommand passes a command and all its arguments on to incusd.
+// offlineCommand returns a command that passes all its arguments to incusd.
 func offlineCommand(a *cli.App, name, short string, aliases ...string) *cobra.Command {
 	return &cobra.Command{
 		Use: name, Aliases: aliases, Short: short, DisableFlagParsing: true,
@@ -51,7 +51,7 @@ func offlineCommand(a *cli.App, name, short string, aliases ...string) *cobra.Co
 	}
 }
 
-// findDaemon looks for incusd in PATH, and beside this program.
+// findDaemon looks for incusd in PATH, then in the directory of this executable.
 func findDaemon() (string, error) {
 	if path, err := exec.LookPath("incusd"); err == nil {
 		return path, nil

@@ -21,11 +21,12 @@ type initFlags struct {
 	preseed.AutoOptions
 }
 
-// configFlags are the flags that say what --auto sets up.
+// configFlags are the flags that require --auto.
 var configFlags = []string{
 	"network-address", "network-port", "storage-backend", "storage-create-device", "storage-create-loop", "storage-pool",
 }
 
+// NewCommand returns "incus admin init".
 func NewCommand(a *cli.App) *cobra.Command {
 	var f initFlags
 	cmd := &cobra.Command{
@@ -57,7 +58,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// validate refuses flags that cannot be combined, before anything is read or changed.
+// validate rejects incompatible flags before anything is read or changed.
 func (f *initFlags) validate(cmd *cobra.Command, args []string) error {
 	preseed := cmd.Flags().Changed("preseed")
 	if len(args) > 0 {
@@ -108,7 +109,7 @@ func (f *initFlags) validate(cmd *cobra.Command, args []string) error {
 }
 
 func run(ctx context.Context, a *cli.App, f initFlags) error {
-	c := a.ConnectLocal().WithProject("") // the server is set up outside of the project in which the user works
+	c := a.ConnectLocal().WithProject("") // setup ignores the current project
 	switch {
 	case f.dump:
 		return preseed.Dump(ctx, a, c)

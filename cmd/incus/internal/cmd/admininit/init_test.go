@@ -47,7 +47,7 @@ const (
 	askPrint      = `Would you like a YAML "incus admin init" preseed to be printed? (yes/no) [default=no]: `
 )
 
-// fakeCluster is a cluster that a server can join with token.
+// fakeCluster is a cluster that a server can join with its token.
 type fakeCluster struct {
 	cert  *x509.Certificate
 	token api.ClusterMemberJoinToken
@@ -274,7 +274,7 @@ func TestInterruptDuringAJoinTellsHowToGoOn(t *testing.T) {
 	}
 }
 
-// interruptible returns a context, and a function that ends it as a signal does.
+// interruptible returns a context and a function that cancels it, as a signal would.
 func interruptible(t *testing.T) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	return ctx, func() { cancel(errors.New("interrupt signal received")) }

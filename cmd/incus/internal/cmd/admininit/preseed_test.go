@@ -30,7 +30,7 @@ func TestPreseedWithoutKeysSaysSo(t *testing.T) {
 	s.WantNoWrites(t)
 }
 
-// A failed command in front of a pipe sends nothing, which must not remove what an object has.
+// A failed command in a pipeline produces empty input, which must not erase the object.
 func TestEditOfNothingIsRefused(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.MustFail(t, "Error: The text is empty; nothing was changed\nHint: to remove all values, write {}\n", "\n", "config", "edit")
@@ -70,7 +70,7 @@ cluster_groups: [{name: gpu}]
 	}
 }
 
-// Incus does not say of a volume in which pool it is, nor always to which project things belong.
+// Incus omits a volume's pool, and sometimes the project of a resource.
 func TestDumpNamesPoolsAndProjects(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	s.Reply("GET /1.0/networks", []api.Network{{Name: "br0", Type: "bridge", Managed: true}})

@@ -13,6 +13,7 @@ import (
 	"incusd/cmd/incus/internal/listing"
 )
 
+// NewCommand returns "incus alias".
 func NewCommand(a *cli.App) *cobra.Command {
 	return cli.NewGroup("alias", "Manage commands of your own",
 		addCommand(a), listCommand(a), renameCommand(a), removeCommand(a))

@@ -17,16 +17,15 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// Expand replaces an alias at the beginning of a command line. isProgram says that the alias stands for another
-// program. Flags may come before the alias. The result is not expanded again, so an alias may have the same name as
-// the command that it stands for.
+// Expand replaces a leading alias in a command line; flags may precede it. external reports that the result runs
+// another program. Expansion is not recursive, so an alias may have the name of the command that it expands to.
 func Expand(a *cli.App, args []string) (expanded []string, external bool, err error) {
 	first := slices.IndexFunc(args, func(arg string) bool { return !strings.HasPrefix(arg, "-") })
 	if first < 0 || slices.Contains(args[:first], "--force-local") || a.Getenv(inAliasEnv) == "1" {
 		return args, false, nil
 	}
 	flags, rest, toComplete := args[:first:first], args[first:], []string(nil)
-	if strings.HasPrefix(rest[0], cobra.ShellCompRequestCmd) && len(rest) > 2 { // the shell asks for completions of the last word
+	if strings.HasPrefix(rest[0], cobra.ShellCompRequestCmd) && len(rest) > 2 { // the shell is completing the last word
 		flags = append(flags, rest[0])
 		rest, toComplete = rest[1:len(rest)-1], rest[len(rest)-1:]
 	}
@@ -44,11 +43,10 @@ func Expand(a *cli.App, args []string) (expanded []string, external bool, err er
 
 var argPlaceholder = regexp.MustCompile(`@ARG([0-9]+)@`)
 
-// expandAlias returns the words that args stand for, if they begin with an alias. @ARG1@ stands for the first
-// argument after the alias, also inside a word. @ARGS@ stands for all arguments that have no such place of their own.
-// If @ARGS@ is missing, these arguments are added at the end.
+// expandAlias expands args if they start with an alias. @ARG1@ is replaced by the first argument after the alias, even
+// inside a word, and @ARGS@ by all arguments without such a placeholder. Without @ARGS@, those arguments are appended.
 func expandAlias(aliases map[string]string, args []string) (words []string, found bool, err error) {
-	var name, target []string // the longest alias that fits
+	var name, target []string // the longest matching alias
 	for alias, expansion := range aliases {
 		words := strings.Fields(alias)
 		if len(words) > len(name) && len(words) <= len(args) && slices.Equal(words, args[:len(words)]) {
@@ -84,11 +82,11 @@ func expandAlias(aliases map[string]string, args []string) (words []string, foun
 	return slices.Concat(target[:at], remaining, target[at+1:]), true, err
 }
 
-// inAliasEnv is the variable by which a program that an alias stands for can run incus: no alias is expanded there, so
-// that a program called by the alias "list" can use "incus list".
+// inAliasEnv disables alias expansion in a program started by an alias, so that a program behind the alias "list" can
+// call "incus list".
 const inAliasEnv = "INCUS_ALIASES"
 
-// RunExternal runs the program that an alias stands for.
+// RunExternal runs the program that an alias expanded to.
 func RunExternal(ctx context.Context, a *cli.App, args []string) error {
 	run := exec.CommandContext(ctx, args[0], args[1:]...)
 	run.Stdin, run.Stdout, run.Stderr = a.Stdin, a.RawStdout(), a.Stderr

@@ -48,7 +48,7 @@ func updateCertificateCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// connectRemoteArg connects to the server of an argument that consists only of a remote; "" means the local one.
+// connectRemoteArg connects to the remote in an argument of the form "remote:"; "" selects the default remote.
 func connectRemoteArg(a *cli.App, arg string) (*client.Client, error) {
 	if arg != "" && !strings.HasSuffix(arg, ":") {
 		return nil, api.Errorf(api.BadRequest, "%q is not a remote: its name ends with a colon", arg)
@@ -95,7 +95,7 @@ func rotateKeyCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// reportRotatedKey prints the new fingerprint, because users must confirm it.
+// reportRotatedKey pins the new certificate and prints its fingerprint, which other users must confirm.
 func reportRotatedKey(ctx context.Context, a *cli.App, c *client.Client) {
 	server, _, err := c.Server(ctx)
 	if err != nil {

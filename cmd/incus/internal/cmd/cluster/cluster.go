@@ -34,6 +34,7 @@ func memberType(a *cli.App) *resource.Type[api.ClusterMember, api.ClusterMemberP
 	}
 }
 
+// NewCommand returns "incus cluster".
 func NewCommand(a *cli.App) *cobra.Command {
 	members := memberType(a)
 	return cli.NewGroup("cluster", "Manage the members of the cluster",
@@ -46,7 +47,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		updateCertificateCommand(a), rotateKeyCommand(a))
 }
 
-// getMember reads a member, and fails if the server is in no cluster.
+// getMember fetches a member. It fails if the server is not clustered.
 func getMember(c *client.Client, ctx context.Context, name string) (*api.ClusterMember, string, error) {
 	if err := clusterops.RequireClustered(ctx, c); err != nil {
 		return nil, "", err
@@ -138,7 +139,7 @@ func enableCommand(a *cli.App) *cobra.Command {
 			if len(args) == 2 && !strings.HasSuffix(args[0], ":") {
 				return cli.ArgsRange(1, 1)(cmd, args)
 			}
-			c, name, err := a.Connect(strings.Join(args, "")) // the remote may be an argument of its own
+			c, name, err := a.Connect(strings.Join(args, "")) // the remote may be a separate argument
 			if err != nil {
 				return err
 			}

@@ -63,7 +63,7 @@ func TestClusterSetWritesTheWholeMember(t *testing.T) {
 		})
 		tries := 0
 		s.Handle("PUT /1.0/cluster/members/node1", func(w http.ResponseWriter, _ *http.Request) {
-			if tries++; tries == 1 { // somebody else has changed the member first
+			if tries++; tries == 1 { // a concurrent update wins
 				clienttest.Error(w, 412, "ETag doesn't match", nil)
 				return
 			}

@@ -106,13 +106,13 @@ func groupCreateCommand(a *cli.App) *cobra.Command {
 
 func groupDeleteCommand(a *cli.App) *cobra.Command {
 	cmd := groupType(a).DeleteCommand()
-	cmd.Aliases = []string{"rm"} // "remove" takes a member out of a group
+	cmd.Aliases = []string{"rm"} // "remove" removes a member from a group
 	cmd.Long = cmd.Short + ".\n\nA group with members stays: take them out first with \"incus cluster group remove\". So does one that the\n" +
 		"restricted.cluster.groups of a project names; \"incus cluster group show\" lists those in used_by."
 	return cmd
 }
 
-// maxCompletedGroups is for how many groups of one member the shell offers completions.
+// maxCompletedGroups is the number of group arguments that the shell completes.
 const maxCompletedGroups = 16
 
 func groupAssignCommand(a *cli.App) *cobra.Command {
@@ -192,8 +192,7 @@ func groupRemoveCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// updateMember changes the member "[remote:]member". If somebody else changes it at the same time, updateMember reads
-// it again and repeats change. It returns the member's name.
+// updateMember applies change to "[remote:]member", retrying on conflict. It returns the member name.
 func updateMember(ctx context.Context, a *cli.App, arg string, change func(m *api.ClusterMemberPut, name string) error) (string, error) {
 	c, name, err := a.Connect(arg)
 	if err != nil {

@@ -27,7 +27,7 @@ func TestGroupOutputIsThatOfIncus(t *testing.T) {
 			t.Errorf("%s: -want +got:\n%s", args, diff)
 		}
 	}
-	// Incus prints null for config and used_by here, which is a mistake of its own.
+	// Incus prints null for config and used_by here, which is a bug.
 	want := `[{"description":"Default cluster group","members":["node1","node2","node3"],"config":{},"name":"default","used_by":[]}]` + "\n"
 	if diff := cmp.Diff(want, clitest.WithGroups(clitest.DefaultGroup())(t).MustRun(t, "", "cluster", "group", "list", "-f", "json")); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
@@ -90,7 +90,7 @@ func TestGroupCommandsThatFail(t *testing.T) {
 	s.MustFail(t, clitest.Golden(t, "cluster-rename-missing.err"), "", "cluster", "rename", "nope", "nope2")
 }
 
-// If somebody else changes the member at the same time, it is read again, and the other change is not lost.
+// After a concurrent update the member is read again, so that update is preserved.
 func TestGroupAddBeginsAnewWhenTheMemberWasChanged(t *testing.T) {
 	s := clitest.WithGroups(clitest.GPUGroup())(t)
 	reads := 0

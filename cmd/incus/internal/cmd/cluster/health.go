@@ -18,8 +18,7 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// memberHealth has what the leader knows about each member, by name. It is requested only if the user wants to see
-// it.
+// memberHealth is the leader's view of each member, by name. It is fetched only if a health column is shown.
 type memberHealth map[string]api.MemberHealth
 
 // fetch fills h from the server.
@@ -34,10 +33,10 @@ func (h memberHealth) fetch(ctx context.Context, c *client.Client) error {
 	return nil
 }
 
-// unknown is shown in a cell whose value nobody knows at present.
+// unknown is the placeholder for an unavailable value.
 const unknown = "-"
 
-// columns returns the columns that Incus does not have. They are shown only on request.
+// columns returns the optional health columns, which Incus does not have.
 func (h memberHealth) columns(date func(time.Time) string) []listing.Column[api.ClusterMember] {
 	return []listing.Column[api.ClusterMember]{
 		{Key: 'l', Title: "LAG", Cell: func(m api.ClusterMember) string {
@@ -57,7 +56,7 @@ func (h memberHealth) columns(date func(time.Time) string) []listing.Column[api.
 	}
 }
 
-// formatMillis writes a number of milliseconds as a duration. From one second on it is rounded to seconds.
+// formatMillis formats milliseconds as a duration, rounded to seconds from one second up.
 func formatMillis(milliseconds int64) string {
 	t := time.Duration(milliseconds) * time.Millisecond
 	if t >= time.Second {
@@ -77,7 +76,7 @@ type raftInfo struct {
 
 type raftMember struct {
 	Role string `yaml:"role"`
-	// From is the member whose knowledge this is. Leader is empty if there is no leader.
+	// From is the member that reported this data. Leader is empty if there is no leader.
 	From         string    `yaml:"from"`
 	Leader       string    `yaml:"leader"`
 	Term         uint64    `yaml:"term"`
@@ -88,8 +87,8 @@ type raftMember struct {
 	OfflineSince time.Time `yaml:"offline_since,omitempty"`
 }
 
-// showRaft prints the state of a member's machine, and the member's part in Raft. The first part may be missing,
-// because the second is most interesting for a member that is offline.
+// showRaft prints a member's host state and Raft status. The host state is optional, because the Raft status matters
+// most for an offline member.
 func showRaft(ctx context.Context, a *cli.App, c *client.Client, name string) error {
 	all, err := c.ClusterHealth(ctx)
 	if err != nil {
@@ -138,7 +137,7 @@ func doctorCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			diagnosis, err := c.Diagnosis(cmd.Context())
-			if errors.Is(err, api.NotClustered) { // an error for scripts, but the host can still be checked
+			if errors.Is(err, api.NotClustered) { // still an error, but the host checks can run
 				if host, failed := c.StandaloneDiagnosis(cmd.Context()); failed == nil {
 					return cmp.Or(printDiagnosis(a, format, host), err)
 				}
@@ -160,7 +159,7 @@ func doctorCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// doctorFormats are the formats for a diagnosis. The format "table" prints lines for people.
+// doctorFormats are the output formats of a diagnosis. "table" selects plain text.
 var doctorFormats = []string{table.Table, table.JSON, table.YAML}
 
 func printDiagnosis(a *cli.App, format string, d *api.Diagnosis) error {
@@ -180,10 +179,10 @@ func printDiagnosis(a *cli.App, format string, d *api.Diagnosis) error {
 	return nil
 }
 
-// severityLabels begin the lines of findings, so that people and grep find them.
+// severityLabels prefix the findings, for readers and for grep.
 var severityLabels = map[string]string{api.SeverityError: "[ERROR]", api.SeverityWarning: "[WARNING]", api.SeverityNotice: "[NOTICE]"}
 
-// summary says how much was found, and what was checked.
+// summary returns the number of findings, or the list of checks if there are none.
 func summary(d *api.Diagnosis) string {
 	answered := 0
 	for _, m := range d.Members {

@@ -13,7 +13,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// withHealth adds to the fake daemon what a leader knows about the members.
+// withHealth returns a fake daemon that also serves the leader's health data.
 func withHealth(t *testing.T) *clitest.Shell {
 	t.Helper()
 	s := clitest.Clustered(t)

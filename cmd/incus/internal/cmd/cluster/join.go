@@ -31,8 +31,7 @@ func joinCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// connectBareRemote returns a client of the remote in arg, which must not have a name after the colon. It also returns what is
-// known about that remote.
+// connectBareRemote returns a client and the connection record for arg, which must have the form "remote:".
 func connectBareRemote(a *cli.App, arg string) (*client.Client, *cli.Connection, error) {
 	c, name, err := a.Connect(arg)
 	if err == nil && name != "" {
@@ -41,8 +40,8 @@ func connectBareRemote(a *cli.App, arg string) (*client.Client, *cli.Connection,
 	return c, a.Conn, err
 }
 
-// runJoin asks the questions, and then lets the server join. Before the last answer nothing is changed, except
-// that the cluster has issued a token. The token is revoked if it is not used.
+// runJoin prompts for the join settings and joins the server to the cluster. Until the last answer the only change is a
+// new join token, which is revoked if the join is aborted.
 func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) error {
 	cluster, clusterConn, err := connectBareRemote(a, clusterArg)
 	if err != nil {
@@ -95,8 +94,7 @@ func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) erro
 		return err
 	}
 	if tlsRemote := serverConn.TLS; tlsRemote.Name != "" {
-		// As soon as the server is a member, it shows the cluster's certificate. If the connection is lost then, the
-		// new certificate must not look like an attack.
+		// Once joined, the server presents the cluster certificate. Accept it in case the client has to reconnect.
 		tlsRemote.Successor = certificate
 		server = tlsRemote.Client(a.ClientOptions())
 	}

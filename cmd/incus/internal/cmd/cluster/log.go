@@ -24,7 +24,7 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// reconnectTimeout is for how long whoever follows the log tries to reach a daemon that has stopped answering.
+// reconnectTimeout is how long --follow keeps retrying an unresponsive daemon.
 const reconnectTimeout = time.Minute
 
 // logFormats are the formats of the audit log.
@@ -95,7 +95,7 @@ func showLog(ctx context.Context, a *cli.App, flags logFlags, args []string) err
 	return followLog(ctx, a, c, flags, log.Last)
 }
 
-// followLog prints the entries after a number as they come. It misses none if the daemon is restarted meanwhile.
+// followLog streams the entries that follow sequence number after. It misses none across a daemon restart.
 func followLog(ctx context.Context, a *cli.App, c *client.Client, flags logFlags, after uint64) error {
 	for answered := time.Now(); ; {
 		log, err := c.AuditLog(ctx, after, true)
@@ -118,7 +118,7 @@ func followLog(ctx context.Context, a *cli.App, c *client.Client, flags logFlags
 	}
 }
 
-// parseSince reads a date, or how long before now something was. The empty text is the zero time.
+// parseSince parses a date, or a duration before now. "" yields the zero time.
 func parseSince(text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
@@ -137,7 +137,7 @@ func parseSince(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, api.Errorf(api.BadRequest, "Invalid time %q for --since", text).WithHint(`write it as 30m, 2h, 7d, 2026-12-24 or "2026-12-24 18:00"`)
 }
 
-// logFilter returns the expression for the filters of a command line.
+// logFilter converts command-line filters to an API filter expression.
 func logFilter(args []string, follow bool) (string, error) {
 	fields := jsonfield.Names(reflect.TypeFor[api.AuditEntry]())
 	var pairs, words []string
@@ -179,7 +179,7 @@ func printLog(a *cli.App, flags logFlags, entries []api.AuditEntry) (err error) 
 	return nil
 }
 
-// formatLogEntry returns an entry as one line for people.
+// formatLogEntry formats an entry as one line of text.
 func formatLogEntry(a *cli.App, e api.AuditEntry) string {
 	requestor := quoteIfNeeded(cmp.Or(e.User, e.Fingerprint[:min(12, len(e.Fingerprint))], unknown)) + "@" + quoteIfNeeded(cmp.Or(e.Address, e.Member))
 	line := fmt.Sprintf("%s  %-7s  %s  %s %s", e.Time.In(a.Location).Format("2006/01/02 15:04:05 MST"), e.Result, requestor, e.Action, quoteIfNeeded(e.Object))
@@ -201,8 +201,7 @@ func formatLogEntry(a *cli.App, e api.AuditEntry) string {
 	return line
 }
 
-// quoteIfNeeded quotes a text that somebody else has chosen, if it could be taken for more than a word or could control the
-// terminal.
+// quoteIfNeeded quotes untrusted text that could be read as several fields or could control the terminal.
 func quoteIfNeeded(text string) string {
 	if strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) || strings.ContainsRune(` "=`, r) }) {
 		return strconv.Quote(text)

@@ -26,7 +26,7 @@ func restoreCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// maintenanceCommand returns the command evacuate or restore, without its help texts.
+// maintenanceCommand returns the evacuate or restore command without help texts.
 func maintenanceCommand(a *cli.App, action, title string) *cobra.Command {
 	var mode string
 	var force bool

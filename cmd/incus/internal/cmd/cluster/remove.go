@@ -10,7 +10,7 @@ import (
 	"incusd/cmd/incus/internal/clusterops"
 )
 
-// forceWarning is the warning that Incus shows, followed by what is special in this program.
+// forceWarning is the confirmation prompt of a forced removal, based on that of Incus.
 const forceWarning = `Forcefully removing a server from the cluster should only be done as a last
 resort.
 

@@ -19,7 +19,7 @@ func roleCommand(a *cli.App) *cobra.Command {
 	return cli.NewGroup("role", "Manage what a member is there for", roleAddCommand(a), roleRemoveCommand(a), roleExplainCommand(a))
 }
 
-// assignableRoles returns the roles that an administrator can give. The cluster chooses the others.
+// assignableRoles returns the roles that an administrator can assign. The cluster manages the others.
 func assignableRoles(context.Context, *client.Client, []string) ([]string, error) {
 	return []string{api.RoleDatabaseClient, api.RoleEventHub, api.RoleOVNChassis}, nil
 }

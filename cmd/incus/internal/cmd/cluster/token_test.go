@@ -42,7 +42,7 @@ func TestListTokens(t *testing.T) {
 	if got := s.MustRun(t, "", "cluster", "list-tokens", "-f", "json"); got != "[]\n" {
 		t.Errorf("got %q", got)
 	}
-	// The server in the example lists its operations in no special order.
+	// The fixture lists its operations in arbitrary order.
 	operations := clitest.LoadJSON[map[string][]api.Operation](t, "query-operations.out")["running"]
 	operations[0].CreatedAt, operations[1].CreatedAt = operations[1].CreatedAt, operations[0].CreatedAt
 	s.Reply("GET /1.0/operations", map[string]any{"running": operations})

@@ -13,8 +13,8 @@ import (
 	"incusd/cmd/incus/internal/session"
 )
 
-// emptyDisks are the disks of this machine on which nothing is: no partition, no file system, and nobody uses them. Who
-// may not read the disks finds none.
+// emptyDisks returns the unused disks of this host that have neither partitions nor a file system. Unreadable disks are
+// skipped.
 func emptyDisks(ctx context.Context, c *client.Client) ([]session.Disk, error) {
 	resources, err := c.Resources(ctx)
 	if err != nil {
@@ -53,7 +53,7 @@ func isMounted(path string) bool {
 	return false
 }
 
-// isZeroed reports whether the first MiB of a disk has nothing but zeros. Every file system has its mark there.
+// isZeroed reports whether the first MiB of a disk, where file systems store their signature, is all zeros.
 func isZeroed(path string) bool {
 	const size = 1 << 20
 	disk, err := os.Open(path)

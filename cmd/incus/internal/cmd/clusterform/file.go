@@ -18,27 +18,27 @@ import (
 	"incusd/cmd/incus/internal/session"
 )
 
-// A formFile says for all servers at once what cluster they shall be. Each finds itself in it by its name.
+// A formFile is the preseed shared by all servers of a session. Each server finds its entry by name.
 type formFile struct {
-	// Initiator is the server that opens the session. The others look for it at InitiatorAddress, or else by multicast,
-	// on the network LookupSubnet if that is given.
+	// Initiator is the server that opens the session. The others connect to InitiatorAddress, or else discover it by
+	// multicast, limited to LookupSubnet if set.
 	Initiator         string `yaml:"initiator"`
 	InitiatorAddress  string `yaml:"initiator_address"`
 	LookupSubnet      string `yaml:"lookup_subnet"`
 	SessionPassphrase string `yaml:"session_passphrase"`
-	// LookupTimeout and SessionTimeout are in seconds. The longer one counts: servers may start minutes apart.
+	// LookupTimeout and SessionTimeout are in seconds. The longer one applies, because servers may start minutes apart.
 	LookupTimeout  int          `yaml:"lookup_timeout"`
 	SessionTimeout int          `yaml:"session_timeout"`
 	Systems        []formSystem `yaml:"systems"`
 
-	// The rest is for the whole cluster, as in the file of "incus admin init".
+	// The cluster-wide sections, as in the preseed of "incus admin init".
 	preseedSections `yaml:",inline"`
 
-	// source is the text from which it was read.
+	// source is the parsed document, for line numbers in errors.
 	source *document.Document
 }
 
-// preseedSections are the sections of a preseed that a cluster has in common.
+// preseedSections are the cluster-wide sections of a preseed.
 type preseedSections struct {
 	Config        api.ConfigMap           `yaml:"config"`
 	StoragePools  []api.StoragePoolsPost  `yaml:"storage_pools"`
@@ -49,13 +49,13 @@ type preseedSections struct {
 	Certificates  []api.CertificatesPost  `yaml:"certificates"`
 }
 
-// A formSystem is one server of the file.
+// A formSystem is the entry of one server.
 type formSystem struct {
 	Name    string `yaml:"name"`
 	Address string `yaml:"address"`
-	// MemberConfig has the keys of pools and networks that are this server's own.
+	// MemberConfig holds the member-specific keys of pools and networks.
 	MemberConfig []api.ClusterMemberConfigKey `yaml:"member_config"`
-	// Storage is how MicroCloud names the disk of the pool "local".
+	// Storage selects the disk of the pool "local", in MicroCloud's syntax.
 	Storage *struct {
 		Local *struct {
 			Path string `yaml:"path"`
@@ -64,10 +64,10 @@ type formSystem struct {
 	} `yaml:"storage"`
 }
 
-// localPool is the pool that a system's key storage.local is about.
+// localPool is the pool that storage.local configures.
 const localPool = "local"
 
-// memberKeys are the member-specific keys of a system, in our words.
+// memberKeys returns the member-specific keys of a system, including those implied by Storage.
 func (s formSystem) memberKeys() []api.ClusterMemberConfigKey {
 	own := slices.Clone(s.MemberConfig)
 	if s.Storage != nil && s.Storage.Local != nil {
@@ -79,7 +79,7 @@ func (s formSystem) memberKeys() []api.ClusterMemberConfigKey {
 	return own
 }
 
-// parseFormFile reads and checks a file. Nothing has been touched then.
+// parseFormFile parses and validates a file. It has no side effects.
 func parseFormFile(data []byte) (*formFile, error) {
 	f, source, err := document.Read[formFile](data)
 	if err != nil {
@@ -91,7 +91,7 @@ func parseFormFile(data []byte) (*formFile, error) {
 	return &f, f.validate()
 }
 
-// normalizeAddresses takes the addresses out of URLs, as for the file of one server.
+// normalizeAddresses converts URLs to addresses, as for a single-server preseed.
 func (f *formFile) normalizeAddresses() {
 	(&preseed.Preseed{Config: f.Config}).NormalizeAddresses()
 	f.InitiatorAddress = preseed.TrimScheme(f.InitiatorAddress)
@@ -148,7 +148,7 @@ func (f *formFile) subnet() (*net.IPNet, error) {
 	return subnet, err
 }
 
-// system is the entry of a server.
+// system returns the entry of the named server.
 func (f *formFile) system(name string) (formSystem, bool) {
 	at := slices.IndexFunc(f.Systems, func(s formSystem) bool { return strings.EqualFold(s.Name, name) })
 	if at < 0 {
@@ -157,7 +157,7 @@ func (f *formFile) system(name string) (formSystem, bool) {
 	return f.Systems[at], true
 }
 
-// runPreseed does this server's part of a file.
+// runPreseed performs this server's role in the preseed file.
 func (s *participant) runPreseed(ctx context.Context, flags formFlags) error {
 	data, err := s.app.ReadFile(flags.preseed)
 	if err != nil {
@@ -195,7 +195,7 @@ func (s *participant) runPreseed(ctx context.Context, flags formFlags) error {
 	return s.join(ctx, search, address, file.Initiator)
 }
 
-// findSelf finds this server in the file: by --name, by its name in a cluster, or by its host name, with or without domain.
+// findSelf finds this server's entry by --name, by member name, or by host name with or without its domain.
 func (s *participant) findSelf(file *formFile, given string) (formSystem, bool) {
 	names := []string{given, s.name}
 	if host, err := os.Hostname(); err == nil && given == "" && !s.cluster.Enabled {
@@ -215,7 +215,7 @@ func (s *participant) findSelf(file *formFile, given string) (formSystem, bool) 
 	return formSystem{}, false
 }
 
-// newInitiator is the initiator's part of the file.
+// newInitiator returns an initiator configured from file. own is this server's entry.
 func (s *participant) newInitiator(file *formFile, own formSystem) *initiator {
 	h := &initiator{participant: s, expect: []string{}, memberConfig: map[string][]api.ClusterMemberConfigKey{}}
 	for _, system := range file.Systems {

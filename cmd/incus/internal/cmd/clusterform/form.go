@@ -19,7 +19,7 @@ import (
 	"incusd/cmd/incus/internal/preseed"
 )
 
-// formFlags are those of "incus cluster form".
+// formFlags are the flags of "incus cluster form".
 type formFlags struct {
 	address, name, initiator string
 	expect                   []string
@@ -27,22 +27,23 @@ type formFlags struct {
 	timeout                  time.Duration
 }
 
-// participant is one server's part in the forming of a cluster.
+// A participant is this server in a session, as initiator or joiner.
 type participant struct {
 	app    *cli.App
 	client *client.Client
-	// server and cluster are what this server is now.
+	// server and cluster are the current state of this server.
 	server  *api.Server
 	cluster *api.Cluster
-	// name and address are those of this server in the cluster; the address has a port.
+	// name and address identify this server in the cluster. The address includes a port.
 	name, address string
 	passphrase    string
-	// timeout ends the wait for other servers.
+	// timeout bounds the wait for other servers.
 	timeout time.Duration
-	// unattended is set where a file says all, and nobody is asked.
+	// unattended disables prompts. It is set with --preseed.
 	unattended bool
 }
 
+// NewCommand returns "incus cluster form".
 func NewCommand(a *cli.App) *cobra.Command {
 	f := formFlags{timeout: time.Hour}
 	cmd := &cobra.Command{
@@ -76,7 +77,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// validate refuses what does not go together, before anything is read or touched.
+// validate rejects incompatible flags and arguments before anything is read or changed.
 func (f *formFlags) validate(args []string) error {
 	invalid := func(text string) error {
 		return api.Errorf(api.BadRequest, "%s", text).WithHint("see incus cluster form --help")
@@ -107,7 +108,7 @@ func (f *formFlags) validate(args []string) error {
 	return nil
 }
 
-// run takes part in the forming of a cluster, as the first server or as another one.
+// run runs the command as initiator or joiner.
 func run(ctx context.Context, a *cli.App, f formFlags, passphrase string) error {
 	c := a.ConnectLocal().WithProject("")
 	if err := waitForPreviousAttempt(ctx, a, c); err != nil {
@@ -147,8 +148,8 @@ func run(ctx context.Context, a *cli.App, f formFlags, passphrase string) error 
 	return host.run(ctx)
 }
 
-// waitForPreviousAttempt waits until an earlier try to form or join a cluster has ended. The daemon goes on with it when the
-// command is ended. How it has ended is seen by what the server is then.
+// waitForPreviousAttempt waits for a pending bootstrap or join, which the daemon continues after its command exits. The
+// caller learns the outcome from the server's state.
 func waitForPreviousAttempt(ctx context.Context, a *cli.App, c *client.Client) error {
 	all, err := c.Operations(ctx, false)
 	if err != nil {
@@ -166,8 +167,8 @@ func waitForPreviousAttempt(ctx context.Context, a *cli.App, c *client.Client) e
 	return nil
 }
 
-// chooseAddress is where other servers reach this one: the given address, that of the member, the one that is configured,
-// or else one that this machine has in the subnet, which may be nil.
+// chooseAddress returns this server's cluster address. In order of preference: its member address, the given one, the
+// configured one, or a host address in subnet, which may be nil.
 func (s *participant) chooseAddress(given string, subnet *net.IPNet) (string, error) {
 	if s.cluster.Enabled {
 		return s.memberAddress()
@@ -193,7 +194,7 @@ func (s *participant) chooseAddress(given string, subnet *net.IPNet) (string, er
 	return client.CanonicalAddress(all[0]), nil
 }
 
-// memberAddress is the address of this member.
+// memberAddress returns the configured address of this member.
 func (s *participant) memberAddress() (string, error) {
 	for _, key := range []string{"cluster.https_address", "core.https_address"} {
 		if address := s.server.Config[key]; address != "" {
@@ -203,8 +204,8 @@ func (s *participant) memberAddress() (string, error) {
 	return "", cli.Errorf(api.NoAddress, "This member does not know its address")
 }
 
-// usableAddresses are the addresses of this machine that others may reach, in the subnet if there is one. The one that
-// leads to other networks is the first.
+// usableAddresses returns the global unicast addresses of this host, limited to subnet if it is not nil. The address of
+// the default route comes first.
 func usableAddresses(subnet *net.IPNet) []string {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
@@ -230,8 +231,8 @@ func usableAddresses(subnet *net.IPNet) []string {
 	return out
 }
 
-// defaultRouteAddress is the address from which this machine would speak to one elsewhere; "" if there is no way. Nothing is
-// sent: the kernel only looks at its routes.
+// defaultRouteAddress returns the source address of the default route, or "". It sends no packets: connecting a UDP
+// socket only performs a route lookup.
 func defaultRouteAddress() string {
 	for _, documentation := range []string{"192.0.2.1:9", "[2001:db8::1]:9"} {
 		conn, err := net.Dial("udp", documentation)

@@ -24,7 +24,7 @@ systems:
   member_config: [{entity: network, name: up, key: parent, value: eth1}]
 `
 
-// A file for MicroCloud says the same with other keys.
+// The file may use MicroCloud's keys.
 func TestFileForAllServersIsRead(t *testing.T) {
 	f, err := parseFormFile([]byte(formFileText))
 	if err != nil {
@@ -71,7 +71,7 @@ func TestFileForAllServersIsRefusedByTheKeyThatIsWrong(t *testing.T) {
 	}
 }
 
-// The name of a server that asks stands in the terminal of the administrator.
+// A joiner's name is printed on the administrator's terminal.
 func TestTextOfOtherServersMovesNoCursor(t *testing.T) {
 	if got := sanitize("a\x1b[2Jb\nc\u202e"); strings.ContainsAny(got, "\x1b\n\u202e") {
 		t.Errorf("%q", got)

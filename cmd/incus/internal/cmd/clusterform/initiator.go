@@ -24,21 +24,20 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// initiator is the first server's part: it opens a session, chooses who comes in, forms the cluster if there is none yet,
-// and lets the others join it.
+// An initiator opens the session, selects the joiners, bootstraps the cluster if necessary, and admits them.
 type initiator struct {
 	*participant
 	session *session.Host
 	prompt  *prompt.Prompter
-	// expect are the servers that come in without a question; nil lets a person choose.
+	// expect lists the servers to admit without prompting. If it is nil, the user selects them.
 	expect []string
-	// plan is what the cluster gets; nil asks for it. It has no meaning for a cluster that is there.
+	// plan configures a new cluster. If it is nil, the user is prompted. It is ignored for an existing cluster.
 	plan *preseed.Preseed
-	// memberConfig has what is each server's own, by name.
+	// memberConfig holds the member-specific keys, by server name.
 	memberConfig map[string][]api.ClusterMemberConfigKey
 }
 
-// A joinResult is how the join of a server has ended.
+// A joinResult is the outcome of one server's join.
 type joinResult struct {
 	name string
 	err  error
@@ -73,7 +72,7 @@ func (h *initiator) run(ctx context.Context) error {
 	return h.report(ctx, results)
 }
 
-// missing are the expected servers that are no members yet.
+// missing returns the expected servers that are not members yet.
 func (h *initiator) missing(ctx context.Context) ([]string, error) {
 	members := []string{h.name}
 	if h.cluster.Enabled {
@@ -87,7 +86,7 @@ func (h *initiator) missing(ctx context.Context) ([]string, error) {
 	}), nil
 }
 
-// open opens the session, on the address at which the others reach this server.
+// open opens the session on this server's cluster address.
 func (h *initiator) open(ctx context.Context) (err error) {
 	if h.passphrase == "" {
 		if h.passphrase, err = session.NewPassphrase(); err != nil {
@@ -108,7 +107,7 @@ func (h *initiator) open(ctx context.Context) (err error) {
 	return err
 }
 
-// printInstructions says what to do on the other servers. A script reads nothing but the passphrase.
+// printInstructions prints the command to run on the other servers, or only the passphrase with --quiet.
 func (h *initiator) printInstructions() {
 	if h.app.Quiet {
 		fmt.Fprintln(h.app.Stdout, h.passphrase)
@@ -118,7 +117,7 @@ func (h *initiator) printInstructions() {
 	h.app.Noticef("Where they do not find this server, add:   --initiator-address %s", h.sessionAddress())
 }
 
-// sessionAddress is how the session's address is given by hand.
+// sessionAddress returns the session's address in the form for --initiator-address.
 func (h *initiator) sessionAddress() string {
 	host, port, err := net.SplitHostPort(h.session.Address())
 	if err == nil && port == strconv.Itoa(session.Port) {
@@ -127,8 +126,8 @@ func (h *initiator) sessionAddress() string {
 	return h.session.Address()
 }
 
-// admitExpected forms the cluster at once, and lets each expected server in as soon as it is there. One that fails may try
-// again as long as others are awaited.
+// admitExpected bootstraps the cluster immediately and admits each expected server as it connects. A server that fails
+// may retry while others are still pending.
 func (h *initiator) admitExpected(ctx context.Context, missing []string) ([]joinResult, error) {
 	if err := h.bootstrap(ctx, h.plan); err != nil {
 		return nil, err
@@ -144,7 +143,7 @@ func (h *initiator) admitExpected(ctx context.Context, missing []string) ([]join
 			switch {
 			case g.Admitted || g.Gone || at >= 0 && joining[missing[at]]:
 			case at < 0 && slices.ContainsFunc(h.expect, func(name string) bool { return strings.EqualFold(name, g.Name) }):
-				_ = h.session.Admit(g, session.Admission{}) // it is a member already, and may not know it yet
+				_ = h.session.Admit(g, session.Admission{}) // already a member, possibly without knowing it yet
 			case at < 0:
 				h.session.Dismiss(g, fmt.Sprintf("%s is not expected in this session.", g.Name))
 			default:
@@ -157,7 +156,7 @@ func (h *initiator) admitExpected(ctx context.Context, missing []string) ([]join
 		case r := <-ended:
 			delete(joining, r.name)
 			results[r.name] = r.err
-		case <-poll.C: // an earlier try may go on without a command, and succeed
+		case <-poll.C: // a previous attempt may still complete in the daemon
 			if err := h.recordJoined(ctx, missing, joining, results); err != nil {
 				return nil, err
 			}
@@ -178,7 +177,7 @@ func (h *initiator) admitExpected(ctx context.Context, missing []string) ([]join
 	return out, nil
 }
 
-// recordJoined notes the success of servers that have become members without having been let in by this command.
+// recordJoined records success for servers that became members without being admitted by this command.
 func (h *initiator) recordJoined(ctx context.Context, missing []string, joining map[string]bool, results map[string]error) error {
 	members, err := cli.MemberNames(ctx, h.client, nil)
 	for _, name := range missing {
@@ -190,7 +189,7 @@ func (h *initiator) recordJoined(ctx context.Context, missing []string, joining 
 	return err
 }
 
-// admitChosen lets a person choose the servers, asks what the cluster shall have, and lets them in.
+// admitChosen lets the user select servers, prompts for the configuration, and admits them.
 func (h *initiator) admitChosen(ctx context.Context) ([]joinResult, error) {
 	h.prompt = h.app.Prompter()
 	chosen, err := h.choose(ctx)
@@ -217,7 +216,7 @@ func (h *initiator) admitChosen(ctx context.Context) ([]joinResult, error) {
 	return results, nil
 }
 
-// choose shows the servers that ask, until a person goes on with those that are marked.
+// choose lists connecting servers until the user confirms the selection.
 func (h *initiator) choose(ctx context.Context) ([]session.Guest, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, h.timeout, api.Errorf(api.Timeout, "Nobody has gone on within %v", h.timeout))
 	defer cancel()
@@ -263,7 +262,7 @@ func (h *initiator) choose(ctx context.Context) ([]session.Guest, error) {
 	}
 }
 
-// showChanges prints a line for each server that has come, and for each that has gone.
+// showChanges prints a line for each server that has connected or disconnected.
 func (h *initiator) showChanges(shown map[string]session.Guest, guests []session.Guest, unmarked map[string]bool) {
 	present := map[string]bool{}
 	for _, g := range guests {
@@ -307,7 +306,7 @@ func (h *initiator) toggle(name string, guests []session.Guest, unmarked map[str
 	h.show(guests[at], unmarked)
 }
 
-// askPreseed asks the questions about storage and networks, once for all servers.
+// askPreseed prompts for storage and networks, once for all servers.
 func (h *initiator) askPreseed(ctx context.Context, chosen []session.Guest) (*preseed.Preseed, error) {
 	d := dialogue.New(h.app, h.prompt, h.client, h.server)
 	p := &preseed.Preseed{}
@@ -323,7 +322,7 @@ func (h *initiator) askPreseed(ctx context.Context, chosen []session.Guest) (*pr
 	return p, h.askSources(ctx, p, chosen)
 }
 
-// askSources asks what each server makes its part of a new pool of, where that may differ from server to server.
+// askSources prompts for each server's source of each new pool, where it may differ between servers.
 func (h *initiator) askSources(ctx context.Context, p *preseed.Preseed, chosen []session.Guest) error {
 	for _, pool := range p.StoragePools {
 		source := pool.Config["source"]
@@ -333,7 +332,7 @@ func (h *initiator) askSources(ctx context.Context, p *preseed.Preseed, chosen [
 		for _, g := range chosen {
 			key := api.ClusterMemberConfigKey{Entity: "storage-pool", Name: pool.Name, Key: "source", Value: source}
 			if source == filepath.Join(h.app.StateDir(), "storage-pools", pool.Name) {
-				h.addMemberKey(g, key) // a folder that every server has
+				h.addMemberKey(g, key) // the same directory on every server
 			} else if err := h.askKey(ctx, g, key); err != nil {
 				return err
 			}
@@ -342,7 +341,7 @@ func (h *initiator) askSources(ctx context.Context, p *preseed.Preseed, chosen [
 	return nil
 }
 
-// askMemberConfig asks for what is each new server's own in the pools and networks that the cluster has.
+// askMemberConfig prompts for each new server's member-specific keys of the existing pools and networks.
 func (h *initiator) askMemberConfig(ctx context.Context, chosen []session.Guest) error {
 	for _, g := range chosen {
 		token, err := h.client.CreateJoinToken(ctx, g.Name)
@@ -353,7 +352,7 @@ func (h *initiator) askMemberConfig(ctx context.Context, chosen []session.Guest)
 		if err != nil {
 			return err
 		}
-		// What is in the way of the server is for the server to find out.
+		// Only the keys matter here; the joining server reports its own preflight problems.
 		report, err := h.app.Preflight(ctx, address, certificate, api.JoinRequest{Token: token.String(), Name: g.Name})
 		if err != nil {
 			return err
@@ -367,7 +366,7 @@ func (h *initiator) askMemberConfig(ctx context.Context, chosen []session.Guest)
 	return nil
 }
 
-// askKey asks for a server's value of a key, and offers the server's first empty disk where a disk is wanted.
+// askKey prompts for one server's value of a key. For a disk, the default is the server's first empty disk.
 func (h *initiator) askKey(ctx context.Context, g session.Guest, key api.ClusterMemberConfigKey) error {
 	question := fmt.Sprintf("%s: %s of the %s %q", sanitize(g.Name), key.Key, strings.ReplaceAll(key.Entity, "-", " "), key.Name)
 	fallback := key.Value
@@ -398,7 +397,7 @@ func (h *initiator) addMemberKey(g session.Guest, key api.ClusterMemberConfigKey
 	h.memberConfig[g.Name] = append(h.memberConfig[g.Name], key)
 }
 
-// bootstrap makes this server the first member of a cluster, unless it is a member.
+// bootstrap creates the cluster on this server, unless it is already a member.
 func (h *initiator) bootstrap(ctx context.Context, plan *preseed.Preseed) error {
 	if h.cluster.Enabled {
 		return nil
@@ -413,11 +412,11 @@ func (h *initiator) bootstrap(ctx context.Context, plan *preseed.Preseed) error 
 	return preseed.Bootstrap(ctx, h.app, h.client, &p)
 }
 
-// admit lets a server join with a token of its own, and waits for the outcome.
+// admit issues a join token for a server and waits for the outcome of its join.
 func (h *initiator) admit(ctx context.Context, g session.Guest) error {
 	token, err := h.client.CreateJoinToken(ctx, g.Name)
 	switch {
-	case errors.Is(err, api.NameTaken): // by an earlier try of this server, or by another one
+	case errors.Is(err, api.NameTaken): // by this server's previous attempt, or by another server
 		if err := h.session.Admit(g, session.Admission{}); err != nil {
 			return err
 		}
@@ -433,7 +432,7 @@ func (h *initiator) admit(ctx context.Context, g session.Guest) error {
 	return h.waitForJoin(ctx, g.Name)
 }
 
-// waitForJoin tells what a server does, until its join has ended.
+// waitForJoin prints a server's progress until its join finishes.
 func (h *initiator) waitForJoin(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, cli.OperationTimeout, cli.Errorf(api.OutcomeUnknown, "its join has not ended within %v", cli.OperationTimeout))
 	defer cancel()
@@ -444,7 +443,7 @@ func (h *initiator) waitForJoin(ctx context.Context, name string) error {
 		guests := h.session.Guests()
 		at := slices.IndexFunc(guests, func(g session.Guest) bool { return g.Name == name && g.Admitted })
 		if at < 0 {
-			return h.pollMembership(ctx, name) // it has come again, with another connection
+			return h.pollMembership(ctx, name) // it has reconnected
 		}
 		g := guests[at]
 		for _, text := range g.Progress[min(printed, len(g.Progress)):] {
@@ -468,7 +467,8 @@ func (h *initiator) waitForJoin(ctx context.Context, name string) error {
 	}
 }
 
-// pollMembership asks the cluster about a server whose command has ended without a word. Its daemon goes on by itself.
+// pollMembership waits for a server whose command exited without a result to become a member. Its daemon continues the
+// join.
 func (h *initiator) pollMembership(ctx context.Context, name string) error {
 	deadline := time.After(20 * time.Second)
 	for {
@@ -486,7 +486,7 @@ func (h *initiator) pollMembership(ctx context.Context, name string) error {
 	}
 }
 
-// report shows the members, and names each server that is none, with the cause and the way to add it.
+// report prints the members, then the cause and remedy for each server that failed to join.
 func (h *initiator) report(ctx context.Context, results []joinResult) error {
 	if !h.app.Quiet {
 		if err := h.showMembers(ctx); err != nil {
@@ -520,7 +520,7 @@ func (h *initiator) showMembers(ctx context.Context) error {
 	return list.Print(h.app, members)
 }
 
-// sanitize is a text of another server without what would move the cursor or change colours.
+// sanitize replaces non-printable characters in text received from another server.
 func sanitize(text string) string {
 	return strings.Map(func(r rune) rune {
 		if strconv.IsPrint(r) {

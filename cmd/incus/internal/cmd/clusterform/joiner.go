@@ -17,16 +17,16 @@ import (
 	"incusd/cmd/incus/internal/session"
 )
 
-// searchTimeout is how long a session is looked for whose passphrase somebody has typed: it is open already.
+// searchTimeout bounds the discovery in interactive use, where the session is already open.
 const searchTimeout = time.Minute
 
-// search says where the session of a passphrase is looked for.
+// search returns the discovery settings for passphrase.
 func (f *formFlags) search(passphrase string) session.Search {
 	return session.Search{Passphrase: passphrase, Address: f.initiator}
 }
 
-// join finds the session, waits until this server is let in, and joins the cluster. Without an address this server is
-// reached where it reaches the session. initiator is the name of the server with the session, if it is known.
+// join discovers the session, waits for admission, and joins the cluster. An empty address selects the local address of
+// the session connection. initiatorName may be empty if it is unknown.
 func (s *participant) join(ctx context.Context, search session.Search, address, initiatorName string) error {
 	if s.cluster.Enabled {
 		return s.reportAlreadyMember(ctx, initiatorName)
@@ -34,7 +34,7 @@ func (s *participant) join(ctx context.Context, search session.Search, address, 
 	if err := s.confirmDataLoss(ctx); err != nil {
 		return err
 	}
-	// An earlier try may make this server a member meanwhile: its daemon goes on without the command.
+	// The daemon may complete a previous attempt meanwhile.
 	waitCtx, stop := s.cancelWhenMember(ctx)
 	defer stop()
 	contact, err := s.findSession(waitCtx, search)
@@ -74,10 +74,10 @@ func (s *participant) join(ctx context.Context, search session.Search, address, 
 	return s.joinWithToken(ctx, contact, address, message.Admission)
 }
 
-// errBecameMember ends a wait for the reason that this server has become a member.
+// errBecameMember is the cancellation cause when this server becomes a member.
 var errBecameMember = errors.New("this server is a member")
 
-// cancelWhenMember returns a context that ends with errBecameMember once this server is a member of a cluster.
+// cancelWhenMember returns a context that is canceled with errBecameMember once this server is a cluster member.
 func (s *participant) cancelWhenMember(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
@@ -96,9 +96,9 @@ func (s *participant) cancelWhenMember(ctx context.Context) (context.Context, fu
 	return ctx, func() { cancel(nil) }
 }
 
-// waitUntilMember waits until this server knows that it is a member, as the cluster says.
+// waitUntilMember waits for this server to learn that it is a member, which the initiator has already reported.
 func (s *participant) waitUntilMember(ctx context.Context) error {
-	const timeout = 20 * time.Second // an interrupted join asks the cluster how it has ended
+	const timeout = 20 * time.Second // an interrupted join queries the cluster for its outcome
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	waitCtx, stop := s.cancelWhenMember(ctx)
@@ -111,7 +111,7 @@ func (s *participant) waitUntilMember(ctx context.Context) error {
 		WithHint("choose another name with --name; to take the place of a dead member: incus cluster replace %s", s.name)
 }
 
-// findSession looks for the session, and says what may be wrong if there is none.
+// findSession discovers the session. Its errors suggest likely causes.
 func (s *participant) findSession(ctx context.Context, search session.Search) (*session.Conn, error) {
 	limit := min(searchTimeout, s.timeout)
 	if search.KeepTrying {
@@ -148,7 +148,7 @@ func quotedList(words []string) string {
 	return strings.Join(out, " or ")
 }
 
-// joinWithToken joins with the token that the session has given, and tells the host how it goes.
+// joinWithToken joins with the token from admission, and reports progress and result to the initiator.
 func (s *participant) joinWithToken(ctx context.Context, contact *session.Conn, address string, admission *session.Admission) error {
 	p := &preseed.Preseed{Cluster: &preseed.Cluster{}}
 	p.Cluster.Enabled, p.Cluster.ServerAddress = true, address
@@ -157,7 +157,7 @@ func (s *participant) joinWithToken(ctx context.Context, contact *session.Conn, 
 	if admission.Token == "" {
 		err = s.waitUntilMember(ctx)
 	} else if err = p.ValidateCluster(); err == nil {
-		s.app.OnProgress = func(progress string) { _ = contact.Send(session.Message{Progress: progress}) } // the join goes on without the host
+		s.app.OnProgress = func(progress string) { _ = contact.Send(session.Message{Progress: progress}) } // the join does not depend on the initiator
 		err = preseed.Join(ctx, s.app, s.client, p)
 	}
 	result := session.Result{}
@@ -165,14 +165,14 @@ func (s *participant) joinWithToken(ctx context.Context, contact *session.Conn, 
 		apiErr := api.AsError(err)
 		result.Error, result.Hint = err.Error(), apiErr.NextStep()
 	}
-	_ = contact.Send(session.Message{Result: &result}) // the host sees in the cluster what became of it
+	_ = contact.Send(session.Message{Result: &result}) // on failure, the initiator polls the member list
 	if err == nil {
 		s.app.Infof("This server is a member of the cluster, as %s.", s.name)
 	}
 	return err
 }
 
-// reportAlreadyMember ends a command that was given once more on a server that is a member.
+// reportAlreadyMember handles a repeated command on a server that is already a member.
 func (s *participant) reportAlreadyMember(ctx context.Context, initiatorName string) error {
 	members, err := cli.MemberNames(ctx, s.client, nil)
 	if err != nil {
@@ -194,8 +194,8 @@ func otherMembers(members []string, own string) []string {
 	return out
 }
 
-// confirmDataLoss asks before a server that has storage pools joins: they are lost. A file has nobody to ask, as with
-// incus admin init.
+// confirmDataLoss asks for confirmation if this server has storage pools, which a join destroys. A preseed skips the
+// prompt, as in "incus admin init".
 func (s *participant) confirmDataLoss(ctx context.Context) error {
 	if s.unattended {
 		return nil
@@ -216,7 +216,7 @@ func (s *participant) confirmDataLoss(ctx context.Context) error {
 	return err
 }
 
-// localIPIn is the first address of this machine in a subnet.
+// localIPIn returns the first address of this host in subnet, or nil.
 func localIPIn(subnet *net.IPNet) net.IP {
 	if all := usableAddresses(subnet); subnet != nil && len(all) > 0 {
 		return net.ParseIP(all[0])

@@ -11,7 +11,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// completeSettings offers the keys that can be set, each followed by an equals sign.
+// completeSettings completes the settable keys, each with a trailing "=".
 func completeSettings(a *cli.App) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
 		remoteArg := toComplete
@@ -28,7 +28,7 @@ func completeSettings(a *cli.App) cobra.CompletionFunc {
 	}
 }
 
-// completeConfigKeys offers the keys of the server and the names of instances, and after an instance its keys.
+// completeConfigKeys completes server keys and instance names, and after an instance, its keys.
 func completeConfigKeys(a *cli.App) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
 		if len(args) == 0 {
@@ -54,7 +54,7 @@ func keysAndInstances(ctx context.Context, c *client.Client) ([]string, error) {
 		return nil, err
 	}
 	words := slices.Sorted(maps.Keys(server.Config))
-	if names, err := cli.InstanceNames(ctx, c, nil); err == nil { // the keys are of use without them
+	if names, err := cli.InstanceNames(ctx, c, nil); err == nil { // the keys are useful even if this fails
 		words = append(words, names...)
 	}
 	return words, nil

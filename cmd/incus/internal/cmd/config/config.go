@@ -17,15 +17,16 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
+// NewCommand returns "incus config".
 func NewCommand(a *cli.App) *cobra.Command {
 	devices, profile := device.InstanceOwner(a), profile.NewCommand(a)
-	profile.Hidden = true // the former place of incus profile
+	profile.Hidden = true // legacy alias of "incus profile"
 	return cli.NewGroup("config", "Manage the configuration of instances, and of the server and its cluster",
 		getCommand(a), setCommand(a), unsetCommand(a), showCommand(a), editCommand(a),
 		devices.Command(devices.OverrideCommand()), metadataCommand(a), templateCommand(a), trustCommand(a), profile)
 }
 
-// connectServer connects to the server that a config command is about, and returns the other arguments.
+// connectServer connects to the remote and target of a config command, and returns the remaining arguments.
 func connectServer(ctx context.Context, a *cli.App, args []string, target string) (*client.Client, []string, error) {
 	c, rest, err := a.ConnectLeading(args)
 	if err != nil {
@@ -131,7 +132,7 @@ func unsetCommand(a *cli.App) *cobra.Command {
 			if err := cli.ArgsRange(1, 1)(cmd, rest); err != nil {
 				return err
 			}
-			// The key is sent with an empty value, so that the server refuses a key that it does not know.
+			// Send the key with an empty value, so that the server rejects an unknown key.
 			return cli.SetServerConfig(cmd.Context(), c, map[string]string{rest[0]: ""})
 		},
 	}
@@ -182,8 +183,8 @@ const configHelp = `### This is the configuration of the server, as YAML.
 ###     core.https_address: 192.0.2.101:8443
 `
 
-// unsetDeletedUserKeys unsets the keys beginning with "user." that the user has deleted in the editor. Servers keep such keys
-// if a request does not name them.
+// unsetDeletedUserKeys explicitly unsets the "user." keys deleted in the editor, because servers keep such keys when a
+// request omits them.
 func unsetDeletedUserKeys(before, after api.ConfigMap) api.ConfigMap {
 	out := api.ConfigMap{}
 	for key := range before {
@@ -223,7 +224,7 @@ func editCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			if !a.StdinIsTerminal {
-				etag = "" // the text on stdin was not made from the object that was just read
+				etag = "" // piped input is not based on the version just read
 			}
 			return cli.EditObject(ctx, a, server.ServerPut, configHelp, func(put api.ServerPut) error {
 				if a.StdinIsTerminal {

@@ -15,8 +15,8 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// isInstanceArg reports whether the first argument of a config command is an instance, and not a key of the server or
-// only a remote. Keys of the server have a dot, which names of instances do not have.
+// isInstanceArg reports whether the first argument of a config command is an instance rather than a server key or a
+// bare remote. Server keys contain a dot; instance names do not.
 func isInstanceArg(arg string) bool {
 	_, name, found := strings.Cut(arg, ":")
 	if !found {
@@ -25,7 +25,7 @@ func isInstanceArg(arg string) bool {
 	return name != "" && !strings.ContainsAny(arg, "=") && !strings.Contains(name, ".")
 }
 
-// runOnInstance runs the part of a config command that is for instances. args begin with the instance.
+// runOnInstance calls run for the instance in args[0], with the remaining arguments.
 func runOnInstance(ctx context.Context, a *cli.App, args []string, target string, run cli.Action) error {
 	if target != "" {
 		return cli.InstanceTargetError()
@@ -74,7 +74,7 @@ func getInstanceKey(ctx context.Context, a *cli.App, c *client.Client, name, key
 	return nil
 }
 
-// setInstanceKeys sets configuration keys or properties. A key with an empty value is unset.
+// setInstanceKeys sets configuration keys or properties. An empty value unsets its key.
 func setInstanceKeys(ctx context.Context, a *cli.App, c *client.Client, name string, values map[string]string, isProperty bool) error {
 	return instanceops.Update(ctx, a, c, name, func(put *api.InstancePut) error {
 		for key, value := range values {

@@ -13,7 +13,7 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// instanceCommand returns a command about something that belongs to an instance. run gets the other arguments.
+// instanceCommand returns a command that takes an instance and extraArgs more arguments, which it passes to run.
 func instanceCommand(a *cli.App, use, short string, extraArgs int, run cli.Action) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: cli.ArgsRange(1+extraArgs, 1+extraArgs),
@@ -36,7 +36,7 @@ const metadataHelp = `### This is what the instance has from its image, as YAML.
 ###       template: motd.tpl
 `
 
-// metadataCommand works with what instances have from their images.
+// metadataCommand returns "incus config metadata", for the image metadata of an instance.
 func metadataCommand(a *cli.App) *cobra.Command {
 	edit := instanceCommand(a, "edit [<remote>:]<instance>", "Edit what an instance has from its image, as YAML", 0,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
@@ -45,7 +45,7 @@ func metadataCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			if !a.StdinIsTerminal {
-				etag = "" // the text was not made from the present one
+				etag = "" // piped input is not based on the version just read
 			}
 			return cli.EditObject(ctx, a, *current, metadataHelp, func(next api.ImageMetadata) error {
 				return c.UpdateInstanceMetadata(ctx, name, next, etag)
@@ -64,7 +64,7 @@ func metadataCommand(a *cli.App) *cobra.Command {
 			}))
 }
 
-// templateCommand works with the templates by which files of instances are written.
+// templateCommand returns "incus config template", for the file templates of an instance.
 func templateCommand(a *cli.App) *cobra.Command {
 	const usageArgs = " [<remote>:]<instance> <template>"
 	create := instanceCommand(a, "create"+usageArgs, "Add a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
@@ -109,7 +109,7 @@ func createTemplate(ctx context.Context, a *cli.App, c *client.Client, name, tem
 }
 
 func editTemplate(ctx context.Context, a *cli.App, c *client.Client, name, template string) error {
-	text, err := c.InstanceTemplate(ctx, name, template) // it must be there
+	text, err := c.InstanceTemplate(ctx, name, template) // fails if the template does not exist
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ func trustCommand(a *cli.App) *cobra.Command {
 		trustRemoveCommand(a), trustRevokeTokenCommand(a), trustEditCommand(a), trustShowCommand(a))
 }
 
-// restrictionFlags are what a new client may do.
+// restrictionFlags set the permissions of a new client.
 type restrictionFlags struct {
 	restricted bool
 	projects   string
@@ -40,12 +40,12 @@ func (r *restrictionFlags) register(cmd *cobra.Command) {
 	cli.MustCompleteFlag(cmd, "projects", cobra.NoFileCompletions)
 }
 
-// projectList returns the projects as a request has them.
+// projectList splits --projects.
 func (r *restrictionFlags) projectList() []string {
 	return strings.FieldsFunc(r.projects, func(c rune) bool { return c == ',' || c == ' ' })
 }
 
-// validate refuses flags that would give the client more rights than the user probably means.
+// validate rejects flags that would grant more permissions than intended.
 func (r *restrictionFlags) validate() error {
 	if r.projects != "" && !r.restricted {
 		return api.Errorf(api.BadRequest, "--projects has no effect without --restricted: the client could do everything").
@@ -54,16 +54,16 @@ func (r *restrictionFlags) validate() error {
 	return nil
 }
 
-// A trustEntry is an entry of the trust store as users edit it.
+// A trustEntry is the editable form of a trust store entry.
 type trustEntry struct {
 	Name string `yaml:"name"`
 	Type string `yaml:"type"`
-	// Restricted is nil if its line is missing.
+	// Restricted is nil if the key is missing.
 	Restricted  *bool    `yaml:"restricted"`
 	Projects    []string `yaml:"projects"`
 	Certificate string   `yaml:"certificate"`
 	Description string   `yaml:"description"`
-	// Fingerprint is in the output of "show". It cannot be changed, and is ignored.
+	// Fingerprint is read-only and ignored. It lets the output of "show" be used as input.
 	Fingerprint string `yaml:"fingerprint,omitempty"`
 }
 
@@ -71,8 +71,8 @@ func newTrustEntry(c api.CertificatePut) trustEntry {
 	return trustEntry{Name: c.Name, Type: c.Type, Restricted: &c.Restricted, Projects: c.Projects, Certificate: c.Certificate, Description: c.Description}
 }
 
-// put returns the entry for the request. It fails if the line "restricted:" is missing for a client with projects, or
-// for one that was restricted: the client would become an administrator.
+// put converts the entry to a request. It fails if "restricted" is missing for a client that has projects or was
+// restricted, because the client would become an administrator.
 func (e trustEntry) put(wasRestricted bool) (api.CertificatePut, error) {
 	if e.Restricted == nil && (len(e.Projects) > 0 || wasRestricted) {
 		reason := "there are projects"
@@ -164,8 +164,7 @@ func trustAddCertificateCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// certificateName returns the default name for a certificate: the name of its file or, if it comes from stdin, the
-// name in the certificate.
+// certificateName returns the default name of a certificate: its file name, or its common name if read from stdin.
 func certificateName(a *cli.App, path string, cert *x509.Certificate) string {
 	if cli.IsStream(path, a.Stdin) && cert.Subject.CommonName != "" {
 		return cert.Subject.CommonName
@@ -190,7 +189,7 @@ func readCertificate(a *cli.App, path string) (*x509.Certificate, error) {
 	return cert, nil
 }
 
-// A trustedCertificate is one line of "incus config trust list".
+// A trustedCertificate is a row of "incus config trust list".
 type trustedCertificate struct {
 	api.Certificate
 	x509 *x509.Certificate
@@ -253,7 +252,7 @@ func trustListCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// certificateFilter turns the filters of a command line into a filter expression of the API.
+// certificateFilter converts command-line filters to an API filter expression.
 func certificateFilter(args []string) string {
 	var clauses []string
 	for _, arg := range args {
@@ -312,8 +311,7 @@ func trustRevokeTokenCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			// There may be several tokens for one name. All of them are revoked, so that no client can come in under
-			// that name.
+			// One name may have several tokens. Revoke all of them, so that no client can be added under that name.
 			revoked := 0
 			for _, token := range tokens {
 				if token.ClientName != name {
@@ -338,7 +336,7 @@ func trustRevokeTokenCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// completeFingerprints offers the fingerprints of trusted certificates.
+// completeFingerprints completes the fingerprints of trusted certificates.
 func completeFingerprints(a *cli.App) cobra.CompletionFunc {
 	return a.Complete(0, func(ctx context.Context, c *client.Client) ([]string, error) {
 		found, err := c.Certificates(ctx, "")
@@ -346,8 +344,7 @@ func completeFingerprints(a *cli.App) cobra.CompletionFunc {
 	})
 }
 
-// joinRemoteArg joins a remote that stands alone to the argument after it: some versions of Incus have "remote: name" for
-// "remote:name".
+// joinRemoteArg joins "remote:" and "name" into "remote:name". Some versions of Incus take them as two arguments.
 func joinRemoteArg(args []string) string {
 	if len(args) == 2 && strings.HasSuffix(args[0], ":") {
 		return args[0] + args[1]
@@ -355,7 +352,7 @@ func joinRemoteArg(args []string) string {
 	return args[0]
 }
 
-// oneArgWithRemote accepts one argument, or a remote and one.
+// oneArgWithRemote accepts one argument, optionally preceded by "remote:".
 func oneArgWithRemote(cmd *cobra.Command, args []string) error {
 	if len(args) == 2 && strings.HasSuffix(args[0], ":") {
 		return nil
@@ -363,7 +360,7 @@ func oneArgWithRemote(cmd *cobra.Command, args []string) error {
 	return cli.ArgsRange(1, 1)(cmd, args)
 }
 
-// connectCertificate splits "[remote:]fingerprint", connects to the remote, and returns the fingerprint.
+// connectCertificate parses "[remote:]fingerprint" and returns a client and the fingerprint.
 func connectCertificate(a *cli.App, cmd *cobra.Command, arg string) (*client.Client, string, error) {
 	c, fingerprint, err := a.Connect(arg)
 	if err == nil && fingerprint == "" {
@@ -443,7 +440,7 @@ func trustEditCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			if !a.StdinIsTerminal {
-				etag = "" // the text in the file was not made from the present entry
+				etag = "" // piped input is not based on the version just read
 			}
 			return cli.EditObject(ctx, a, newTrustEntry(certificate.Put()), trustHelp, func(changed trustEntry) error {
 				put, err := changed.put(certificate.Restricted)

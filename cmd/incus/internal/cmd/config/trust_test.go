@@ -83,7 +83,7 @@ func TestTrustTokensAreListedAndRevoked(t *testing.T) {
 	if got := s.MustRun(t, "", "config", "trust", "revoke-token", "build"); got != "Certificate add token for build deleted\n" {
 		t.Errorf("got %q", got)
 	}
-	s.MustRun(t, "", "config", "trust", "revoke-token", "local:", "build") // as some versions of Incus have it
+	s.MustRun(t, "", "config", "trust", "revoke-token", "local:", "build") // the syntax of some Incus versions
 	s.MustFail(t, "Error: No certificate add token for member x on remote: local\n", "", "config", "trust", "revoke-token", "x")
 }
 
@@ -176,7 +176,7 @@ func TestPreseedLetsClientsIn(t *testing.T) {
 	}
 	s.MustFail(t, "Error: line 1: certificates: the entry \"laptop\" has projects and is not restricted: the client could do everything; nothing was changed\n"+
 		"Hint: add \"restricted: true\" to it, or leave projects out\n", strings.Replace(preseed, "restricted: true, ", "", 1), "admin", "init", "--preseed")
-	// The preseed is applied again: a trusted client gets the rights that are in the file.
+	// Applying the preseed again updates the permissions of a trusted client.
 	s.Refuse("POST /1.0/certificates", 409, "Certificate already in trust store", api.ErrorMetadata{Reason: api.CertTaken})
 	s.Reply("PUT /1.0/certificates/"+fingerprint, struct{}{})
 	for restricted, changes := range map[bool]bool{true: false, false: true} {

@@ -14,8 +14,8 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// preferences are the keys that the section "defaults" of config.yml can have, and what refuses a value. This command uses
-// list_format only; the others are for the client of Incus, which reads the same file.
+// preferences maps the keys of the "defaults" section of config.yml to their validators. This client uses only
+// list_format; the others are for the Incus client, which shares the file.
 var preferences = map[string]func(value string) error{
 	"list_format": func(value string) error {
 		_, err := table.Parse(value)
@@ -35,7 +35,7 @@ func oneOf(values ...string) func(string) error {
 	}
 }
 
-// NewCommand is in no help text, as in Incus, because the file can be edited as well.
+// NewCommand returns "incus default". It is hidden, as in Incus, because the file can be edited directly.
 func NewCommand(a *cli.App) *cobra.Command {
 	cmd := cli.NewGroup("default", "Manage what this command does where no flag says otherwise",
 		&cobra.Command{

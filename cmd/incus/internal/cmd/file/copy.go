@@ -19,7 +19,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// copyFlags are those that push and pull have in common.
+// copyFlags are the flags shared by push and pull.
 type copyFlags struct {
 	recursive, parents              bool
 	noFollow, followArgs, followAll bool
@@ -35,7 +35,7 @@ func (f *copyFlags) register(cmd *cobra.Command) {
 	cmd.MarkFlagsMutuallyExclusive("no-dereference", "follow", "dereference")
 }
 
-// follows reports whether to copy what a link leads to. Named links are those on the command line.
+// follows reports whether to dereference a symlink. isArg is true for one named on the command line.
 func (f *copyFlags) follows(isArg bool) bool {
 	return f.followAll || isArg && (f.followArgs || !f.recursive && !f.noFollow)
 }
@@ -47,8 +47,8 @@ func meansContents(source string) bool {
 	return base == "." || base == ".."
 }
 
-// statLocal describes a local source, following a symlink if the flags say so. The kernel follows it anyway if the
-// path ends in a slash.
+// statLocal stats a local source, following a symlink if the flags require it. With a trailing slash the kernel always
+// follows it.
 func (f *copyFlags) statLocal(source string, isArg bool) (os.FileInfo, error) {
 	if f.follows(isArg) {
 		return os.Stat(source)
@@ -93,7 +93,7 @@ func pushCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// checkDirs refuses folders without --recursive before anything is copied.
+// checkDirs rejects directories without --recursive before anything is copied.
 func (f *copyFlags) checkDirs(sources []string) error {
 	for _, source := range sources {
 		if info, err := f.statLocal(source, true); source != "-" && err == nil && info.IsDir() && !f.recursive {
@@ -103,7 +103,7 @@ func (f *copyFlags) checkDirs(sources []string) error {
 	return nil
 }
 
-// pusher copies files of this machine into an instance.
+// A pusher copies local files into an instance.
 type pusher struct {
 	app   *cli.App
 	files *sftp.Client
@@ -136,7 +136,7 @@ func (p pusher) pushAll(sources []string, remotePath string, o attrs) error {
 	return errors.Join(errs...)
 }
 
-// createParents makes the folders above a target, if the user wants that.
+// createParents creates the parent directories of target if --create-dirs is set.
 func (p pusher) createParents(target string, o attrs) error {
 	if !p.flags.parents {
 		return nil
@@ -144,8 +144,8 @@ func (p pusher) createParents(target string, o attrs) error {
 	return mkdirAll(p.files, path.Dir(target), o)
 }
 
-// pushPath copies a file, directory or symlink. above lists its ancestors within the copy; it is nil for a source named on
-// the command line, which may also be a pipe or device.
+// pushPath copies a file, directory or symlink. ancestors lists its parent directories within the copy; it is nil for a
+// source named on the command line, which may also be a pipe or device.
 func (p pusher) pushPath(source, target string, requested attrs, ancestors []os.FileInfo) error {
 	isArg := ancestors == nil
 	info, err := p.flags.statLocal(source, isArg)
@@ -190,7 +190,7 @@ func (p pusher) pushFile(name, target string, from io.Reader, size int64, o attr
 	return writeFile(p.files, target, io.TeeReader(from, progress), o)
 }
 
-// pushDir copies a tree. Its top gets o, and the entries get the requested owner.
+// pushDir copies a directory recursively. The directory gets o, and its entries get the requested owner.
 func (p pusher) pushDir(source, target string, info os.FileInfo, o, requested attrs, ancestors []os.FileInfo) error {
 	for _, other := range ancestors {
 		if os.SameFile(info, other) {
@@ -243,7 +243,7 @@ func pullAll(ctx context.Context, a *cli.App, r *sftpSessions, sources []string,
 		flags.followArgs = true
 	} else {
 		if flags.parents {
-			if err := os.MkdirAll(filepath.Dir(target), 0o755); err != nil { // all of it if it ends with a slash
+			if err := os.MkdirAll(filepath.Dir(target), 0o755); err != nil { // includes target itself if it has a trailing slash
 				return err
 			}
 		}
@@ -269,8 +269,8 @@ func pullAll(ctx context.Context, a *cli.App, r *sftpSessions, sources []string,
 	return errors.Join(errs...)
 }
 
-// puller copies files of an instance to this machine. The instance is not trusted: whatever names and links it has,
-// nothing is written outside of the target.
+// A puller copies files from an instance to this host. The instance is untrusted: no file name or symlink in it can
+// cause a write outside the target.
 type puller struct {
 	app   *cli.App
 	files *sftp.Client
@@ -326,7 +326,7 @@ func (p puller) pullArg(remotePath, target string, intoDir, contents bool) error
 	return p.pullDir(root, remotePath, ".", info, 0)
 }
 
-// overwrite writes a file over what the user has named. That may be a link to anywhere, or /dev/null.
+// overwrite writes to an existing target named by the user, which may be a symlink to anywhere, or /dev/null.
 func (p puller) overwrite(remotePath, target string, info os.FileInfo) error {
 	to, err := os.OpenFile(target, os.O_WRONLY|os.O_TRUNC, 0)
 	if err != nil {
@@ -339,7 +339,7 @@ func (p puller) overwrite(remotePath, target string, info os.FileInfo) error {
 	return errors.Join(err, to.Close())
 }
 
-// pullFile copies a file or a link to a path below root.
+// pullFile copies a file or symlink to a path below root.
 func (p puller) pullFile(root *os.Root, remotePath, target string, info os.FileInfo) error {
 	switch {
 	case info.Mode()&os.ModeSymlink != 0:
@@ -376,7 +376,7 @@ func (p puller) copyContent(remotePath, target string, info os.FileInfo, to io.W
 	return err
 }
 
-// maxDepth is how many folders may be in each other. Links in an instance can lead round in circles.
+// maxDepth limits directory nesting, because symlinks in an instance can form cycles.
 const maxDepth = 200
 
 // pullDir fills target and then sets its mode, which may be read-only.

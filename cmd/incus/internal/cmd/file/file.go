@@ -20,6 +20,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
+// NewCommand returns "incus file".
 func NewCommand(a *cli.App) *cobra.Command {
 	mount := &cobra.Command{
 		Use: "mount", Hidden: true, DisableFlagParsing: true,
@@ -31,13 +32,13 @@ func NewCommand(a *cli.App) *cobra.Command {
 		createCommand(a), deleteCommand(a), editCommand(a), pullCommand(a), pushCommand(a), mount)
 }
 
-// sftpSessions has the files of the instances that one command works with.
+// sftpSessions caches the SFTP sessions of one command.
 type sftpSessions struct {
 	app  *cli.App
-	open map[string]*sftp.Client // by the instance, as the user has written it
+	open map[string]*sftp.Client // by the [remote:]instance argument
 }
 
-// withSessions calls do, and closes what was opened afterwards.
+// withSessions calls do and then closes the sessions that it opened.
 func withSessions(ctx context.Context, a *cli.App, do func(*sftpSessions) error) error {
 	r := &sftpSessions{a, map[string]*sftp.Client{}}
 	defer func() {
@@ -57,8 +58,8 @@ func withSessions(ctx context.Context, a *cli.App, do func(*sftpSessions) error)
 	return err
 }
 
-// resolve returns the files and the path that "[remote:]instance/path" names. The path ends in a slash if the argument
-// can only name a directory.
+// resolve parses "[remote:]instance/path" and returns an SFTP client and the path. The path has a trailing slash if the
+// argument can only name a directory.
 func (r *sftpSessions) resolve(ctx context.Context, arg string) (*sftp.Client, string, error) {
 	instance, rest, hasPath := strings.Cut(arg, "/")
 	if !hasPath || instance == "" {
@@ -88,13 +89,13 @@ func (r *sftpSessions) resolve(ctx context.Context, arg string) (*sftp.Client, s
 	return files, remotePath, nil
 }
 
-// attrs says to whom a new file belongs and who may use it. What is negative stays as it is.
+// attrs are the owner and mode of a file. A negative value leaves that attribute unchanged.
 type attrs struct{ uid, gid, mode int }
 
-// keepAttrs is what an existing file is given when the user says nothing.
+// keepAttrs leaves all attributes unchanged.
 var keepAttrs = attrs{-1, -1, -1}
 
-// withDefaults returns what o says, and what other says where o says nothing.
+// withDefaults fills the negative values of o from other.
 func (o attrs) withDefaults(other attrs) attrs {
 	for field, fallback := range map[*int]int{&o.uid: other.uid, &o.gid: other.gid, &o.mode: other.mode} {
 		if *field < 0 {
@@ -129,7 +130,7 @@ func (f *attrFlags) parse() (attrs, error) {
 	return o, nil
 }
 
-// setAttrs gives a file of an instance its owner and mode. Something that is left alone needs no right to change it.
+// setAttrs sets the owner and mode of a file in an instance. It skips a redundant chown, which would need permission.
 func setAttrs(files *sftp.Client, remotePath string, o attrs) error {
 	if o.uid >= 0 || o.gid >= 0 {
 		info, err := files.Stat(remotePath)
@@ -154,7 +155,7 @@ func setAttrs(files *sftp.Client, remotePath string, o attrs) error {
 	return nil
 }
 
-// fileMode turns the digits of a mode into Go's form.
+// fileMode converts Unix permission bits to an os.FileMode.
 func fileMode(mode int) os.FileMode {
 	p := os.FileMode(mode) & os.ModePerm
 	for bit, is := range map[int]os.FileMode{0o4000: os.ModeSetuid, 0o2000: os.ModeSetgid, 0o1000: os.ModeSticky} {
@@ -165,7 +166,7 @@ func fileMode(mode int) os.FileMode {
 	return p
 }
 
-// mkdirAll makes a folder and those above it, where they are missing. New ones belong to the owner in o.
+// mkdirAll creates a directory and its missing parents, with the owner in o.
 func mkdirAll(files *sftp.Client, remotePath string, o attrs) error {
 	info, err := files.Stat(remotePath)
 	switch {
@@ -185,7 +186,7 @@ func mkdirAll(files *sftp.Client, remotePath string, o attrs) error {
 	return setAttrs(files, remotePath, attrs{o.uid, o.gid, 0o755})
 }
 
-// statRemote describes a file in an instance, or with follow the target of a symlink.
+// statRemote stats a file in an instance, following a symlink if follow is set.
 func statRemote(files *sftp.Client, remotePath string, follow bool) (os.FileInfo, error) {
 	stat := files.Lstat
 	if follow {
@@ -203,13 +204,13 @@ func withPath(remotePath string, err error) error {
 	return err
 }
 
-// isDir reports whether there is a folder, or a link to one.
+// isDir reports whether remotePath is a directory or a symlink to one.
 func isDir(files *sftp.Client, remotePath string) bool {
 	info, err := files.Stat(remotePath)
 	return err == nil && info.IsDir()
 }
 
-// replaceSymlink makes a link, in place of another one or of a file.
+// replaceSymlink creates a symlink, replacing an existing symlink or file.
 func replaceSymlink(files *sftp.Client, target, remotePath string) error {
 	err := files.Symlink(target, remotePath)
 	if err == nil {
@@ -355,7 +356,8 @@ func editCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// writeFile writes a file of an instance. Nobody can read it who may not do so afterwards.
+// writeFile writes a file in an instance. It sets owner and mode before the content, so that the content is never
+// exposed with other permissions.
 func writeFile(files *sftp.Client, remotePath string, from io.Reader, o attrs) error {
 	file, err := files.OpenFile(remotePath, os.O_WRONLY|os.O_CREATE|os.O_TRUNC)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"incusd/cmd/incus/internal/cmd/root"
 )
 
-// withDirs returns a shell, a folder of this machine, and one that is both on this machine and in the instance c1.
+// withDirs returns a shell, a local directory, and a directory that the fake instance c1 also serves.
 func withDirs(t *testing.T) (s *clitest.Shell, localDir, remoteDir string) {
 	t.Helper()
 	s = clitest.NewShell(t)
@@ -25,7 +25,7 @@ func withDirs(t *testing.T) (s *clitest.Shell, localDir, remoteDir string) {
 	return s, t.TempDir(), t.TempDir()
 }
 
-// wantFiles checks all that is in a folder, in the form of put.
+// wantFiles checks the complete content of dir, in the form that clitest.WriteFiles takes.
 func wantFiles(t *testing.T, dir string, want map[string]string) {
 	t.Helper()
 	got := map[string]string{}
@@ -57,7 +57,7 @@ func wantFiles(t *testing.T, dir string, want map[string]string) {
 
 func TestPushPutsFilesWhereTheTargetSays(t *testing.T) {
 	for name, c := range map[string]struct {
-		args string // @ is the folder here, % is the one there
+		args string // @ is the local directory, % the remote one
 		want map[string]string
 	}{
 		"a new name":             {"@/a %/new", map[string]string{"old/x": "x", "new": "A"}},
@@ -117,7 +117,7 @@ func TestPullPutsFilesWhereTheTargetSays(t *testing.T) {
 	}
 }
 
-// An instance may have a link where a folder was a moment ago. What it leads to here is none of its business.
+// An instance may swap a directory for a symlink during the copy. It must not control where the client writes.
 func TestPullWritesNothingThroughLinksThatItFinds(t *testing.T) {
 	s, localDir, remoteDir := withDirs(t)
 	outside := t.TempDir()

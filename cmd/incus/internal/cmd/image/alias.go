@@ -66,7 +66,7 @@ func aliasListCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// fetchAliases returns the aliases on the remote that args may begin with, and the other arguments.
+// fetchAliases returns the aliases of the optional leading remote in args, and the remaining arguments.
 func fetchAliases(ctx context.Context, a *cli.App, args []string) ([]api.ImageAliasesEntry, []string, error) {
 	args, err := a.SplitRemoteFilter(args)
 	if err != nil {
@@ -90,7 +90,7 @@ func fetchAliases(ctx context.Context, a *cli.App, args []string) ([]api.ImageAl
 		aliases, err := c.ImageAliases(ctx)
 		return aliases, words, err
 	}
-	images, err := c.Images(ctx, "", false) // a server tells strangers the names of its images with them only
+	images, err := c.Images(ctx, "", false) // unauthenticated clients see aliases only as part of images
 	aliases := []api.ImageAliasesEntry{}
 	for _, i := range images {
 		for _, alias := range i.Aliases {

@@ -14,7 +14,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// copyFlags say what becomes of the copy of an image.
+// copyFlags are the flags of "incus image copy".
 type copyFlags struct {
 	aliases, profiles   []string
 	copyAliases, reuse  bool
@@ -95,7 +95,7 @@ func copyImage(ctx context.Context, a *cli.App, source, target string, f copyFla
 	return moveAliases(ctx, a, to, names, fingerprint)
 }
 
-// names returns the aliases that the copy gets.
+// names returns the aliases for the copy.
 func (f *copyFlags) names(image *api.Image) []string {
 	names := slices.Clone(f.aliases)
 	if f.copyAliases {
@@ -118,7 +118,7 @@ func (f *copyFlags) post(source api.ImagesPostSource, names []string) api.Images
 	return post
 }
 
-// copyFromServer copies an image of an image server.
+// copyFromServer copies an image from a simplestreams server.
 func copyFromServer(ctx context.Context, a *cli.App, from *imageServer, name string, to *client.Client, f copyFlags) (string, []string, error) {
 	found := &api.Image{}
 	if f.copyAliases {
@@ -145,7 +145,7 @@ func pullImage(ctx context.Context, a *cli.App, to *client.Client, post api.Imag
 	return fingerprint, nil
 }
 
-// copyBetween copies an image from one of our servers to another, or to another project.
+// copyBetween copies an image between Incus remotes, or between projects.
 func copyBetween(ctx context.Context, a *cli.App, source, target string, to *client.Client, f copyFlags) (string, []string, error) {
 	from, name, err := connectImages(a, source)
 	if err != nil {
@@ -181,7 +181,7 @@ func copyBetween(ctx context.Context, a *cli.App, source, target string, to *cli
 	return fingerprint, names, err
 }
 
-// pullBetween lets the target get an image from another server, by each of its addresses until one is good.
+// pullBetween makes the target pull an image, trying each candidate address until one is reachable.
 func pullBetween(ctx context.Context, a *cli.App, to *client.Client, candidates []api.ImagesPostSource, names []string, f copyFlags) (fingerprint string, err error) {
 	for _, source := range candidates {
 		fingerprint, err = pullImage(ctx, a, to, f.post(source, names))
@@ -193,7 +193,7 @@ func pullBetween(ctx context.Context, a *cli.App, to *client.Client, candidates 
 	return "", err
 }
 
-// relayImage gets an image from one server and sends it to another at the same time.
+// relayImage streams an image from one server to another through this client.
 func relayImage(ctx context.Context, a *cli.App, from, to *client.Client, image *api.Image, names []string, f copyFlags) (string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -237,11 +237,11 @@ func relayImage(ctx context.Context, a *cli.App, from, to *client.Client, image 
 	return image.Fingerprint, err
 }
 
-// imageParts are the files of an image while they arrive.
+// imageParts delivers the files of an image as they are downloaded.
 type imageParts struct {
 	parts chan *imagePart
 	done  chan struct{}
-	err   error // why they ended; to be read after ended is closed
+	err   error // valid after done is closed
 }
 
 type imagePart struct {
@@ -268,7 +268,7 @@ func streamParts(ctx context.Context, from *client.Client, fingerprint string, p
 			}
 		})
 		if last != nil {
-			last.CloseWithError(p.err) // nil is the usual end
+			last.CloseWithError(p.err) // nil means EOF
 		}
 	}()
 	return p
@@ -284,7 +284,7 @@ func (p *imageParts) next() (*imagePart, error) {
 	}
 }
 
-// failure returns why the source has broken off; nil if it has not.
+// failure returns the download's error, or nil if it has not failed.
 func (p *imageParts) failure() error {
 	select {
 	case <-p.done:
@@ -294,7 +294,7 @@ func (p *imageParts) failure() error {
 	}
 }
 
-// lazyPart is a file that comes after another one.
+// A lazyPart waits for the next file on its first Read.
 type lazyPart struct {
 	parts *imageParts
 	part  *imagePart

@@ -34,10 +34,10 @@ func exportCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// A fileFetcher gets the files of an image, and writes each of them to what create returns.
+// A fileFetcher downloads the files of an image, each to the writer that create returns.
 type fileFetcher func(create func(part, name string) (io.Writer, error)) error
 
-// imageFiles finds an image on one of our servers, or on an image server. It returns how many bytes its files have.
+// imageFiles looks up an image on an Incus remote or a simplestreams server. It returns the total size and a fetcher.
 func imageFiles(ctx context.Context, a *cli.App, arg string) (int64, fileFetcher, error) {
 	server, name, err := lookupImageServer(a, arg)
 	if err != nil {
@@ -60,13 +60,13 @@ func imageFiles(ctx context.Context, a *cli.App, arg string) (int64, fileFetcher
 	}, err
 }
 
-// exportImage writes the files beside their place, and gives them their names when all are complete.
+// exportImage downloads to temporary files and renames them once all are complete.
 func exportImage(a *cli.App, size int64, fetch fileFetcher, target string) (err error) {
 	info, statErr := os.Stat(target)
 	isDir := statErr == nil && info.IsDir()
 	progress := a.NewTransfer("Exporting the image", size)
 	defer progress.Clear()
-	names := map[string]string{} // by the temporary one
+	names := map[string]string{} // final names by temporary name
 	var open []*os.File
 	defer func() {
 		for _, file := range open {

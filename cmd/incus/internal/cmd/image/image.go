@@ -18,6 +18,7 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
+// NewCommand returns "incus image".
 func NewCommand(a *cli.App) *cobra.Command {
 	return cli.NewGroup("image", "Manage images, from which instances are made",
 		listCommand(a), rejectVMFlag(infoCommand(a)), rejectVMFlag(showCommand(a)), editCommand(a), deleteCommand(a),
@@ -25,8 +26,8 @@ func NewCommand(a *cli.App) *cobra.Command {
 		rejectVMFlag(exportCommand(a)), rejectVMFlag(copyCommand(a)), refreshCommand(a), aliasCommand(a))
 }
 
-// rejectVMFlag adds --vm to a command about an image. It means the image of a virtual machine, where a container has
-// one of the same name.
+// rejectVMFlag adds --vm to an image command and rejects it. In Incus it selects the virtual machine variant of an
+// image.
 func rejectVMFlag(cmd *cobra.Command) *cobra.Command {
 	run, vm := cmd.RunE, cmd.Flags().Bool("vm", false, "Mean the image of a virtual machine, which this version refuses")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -38,7 +39,7 @@ func rejectVMFlag(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// imageCommand returns a command whose first argument is an image: an alias, or the beginning of a fingerprint.
+// imageCommand returns a command whose first argument is an image alias or a fingerprint prefix.
 func imageCommand(a *cli.App, use, short string, minArgs, maxArgs int, run func(ctx context.Context, c *client.Client, name string, args []string) error) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: cli.ArgsRange(minArgs, maxArgs), ValidArgsFunction: a.CompleteArgs(imageNames),
@@ -83,7 +84,7 @@ func aliasNames(i api.Image) []string {
 	return cli.NamesOf(i.Aliases, func(a api.ImageAlias) string { return a.Name })
 }
 
-// shortAlias returns the shortest alias, and how many more there are.
+// shortAlias returns the shortest alias and the number of others.
 func shortAlias(i api.Image) string {
 	names := aliasNames(i)
 	if len(names) == 0 {
@@ -141,10 +142,10 @@ func listCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// imageFields are the fields of an image that a filter can name. Every other key is that of a property.
+// imageFields are the image fields that a filter can name. Any other key is a property.
 var imageFields = []string{"architecture", "auto_update", "cached", "filename", "fingerprint", "profiles", "project", "public", "size", "type"}
 
-// imageFilter returns the expression for the server, and the words that this command looks for itself.
+// imageFilter splits args into a server-side filter expression and words to match locally.
 func imageFilter(args []string) (expression string, words []string) {
 	var clauses []string
 	for _, arg := range args {
@@ -164,7 +165,7 @@ func imageFilter(args []string) (expression string, words []string) {
 	return strings.Join(clauses, " and "), words
 }
 
-// matchesWords reports whether each word is a part of an alias or of the fingerprint.
+// matchesWords reports whether each word is a substring of an alias or of the fingerprint.
 func matchesWords(i api.Image, words []string) bool {
 	return !slices.ContainsFunc(words, func(word string) bool {
 		return !strings.Contains(i.Fingerprint, word) &&
@@ -186,7 +187,7 @@ func infoCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// getImage returns an image of one of our servers, or of an image server.
+// getImage fetches an image from an Incus remote or a simplestreams server.
 func getImage(ctx context.Context, a *cli.App, arg string) (*api.Image, error) {
 	server, name, err := lookupImageServer(a, arg)
 	if err != nil {
@@ -283,7 +284,7 @@ func editCommand(a *cli.App) *cobra.Command {
 			return err
 		}
 		if !a.StdinIsTerminal {
-			etag = "" // the text was not made from the present image
+			etag = "" // piped input is not based on the version just read
 		}
 		return cli.EditObject(ctx, a, i.ImagePut, imageHelp, func(put api.ImagePut) error { return c.UpdateImage(ctx, i.Fingerprint, put, etag) })
 	})

@@ -21,7 +21,7 @@ import (
 	"incusd/cmd/incus/internal/pack"
 )
 
-// importFlags say what becomes of an image that is imported.
+// importFlags are the flags shared by "incus image import" and "incus publish".
 type importFlags struct {
 	aliases       []string
 	public, reuse bool
@@ -75,11 +75,11 @@ func (f *importFlags) register(cmd *cobra.Command) {
 	flags.BoolVar(&f.reuse, "reuse", false, "Take aliases away from other images, and delete those that have none left")
 }
 
-// importSource says what is to be imported.
+// importSource holds the parsed arguments of "incus image import".
 type importSource struct {
-	url        string // of the image; else it is in files
+	url        string // empty when importing files
 	files      []string
-	remote     string // with its colon; empty for the default one
+	remote     string // with its colon; empty for the default remote
 	properties map[string]string
 }
 
@@ -110,7 +110,7 @@ func parseImportArgs(args []string) (importSource, error) {
 	return src, nil
 }
 
-// requireUnusedAliases refuses aliases that are taken, before a large image is sent for nothing.
+// requireUnusedAliases rejects aliases that are in use, before a large image is uploaded.
 func requireUnusedAliases(ctx context.Context, c *client.Client, names []string) error {
 	if len(names) == 0 {
 		return nil
@@ -127,8 +127,8 @@ func requireUnusedAliases(ctx context.Context, c *client.Client, names []string)
 	return nil
 }
 
-// importImage adds the image, and returns its fingerprint. With --reuse it does not give the image its aliases, which are
-// moved afterwards, and is content with an image that is there already.
+// importImage imports an image and returns its fingerprint. With --reuse it accepts an existing image and leaves the
+// aliases to moveAliases.
 func importImage(ctx context.Context, a *cli.App, c *client.Client, src importSource, f importFlags) (string, error) {
 	if f.reuse {
 		f.aliases = nil
@@ -152,8 +152,8 @@ func importImage(ctx context.Context, a *cli.App, c *client.Client, src importSo
 	return waitForImage(ctx, a, c, op, "Importing the image", src.properties, f)
 }
 
-// waitForImage waits until the server has an image, and returns its fingerprint. With --reuse it is content with one that is there
-// already.
+// waitForImage waits for an operation that creates an image, and returns the fingerprint. With --reuse it accepts an
+// existing image.
 func waitForImage(ctx context.Context, a *cli.App, c *client.Client, op *api.Operation, title string, properties map[string]string, f importFlags) (string, error) {
 	ended, err := waitOrCancel(ctx, a, c, op, title)
 	if ended == nil {
@@ -166,7 +166,7 @@ func waitForImage(ctx context.Context, a *cli.App, c *client.Client, op *api.Ope
 	return fingerprint, err
 }
 
-// reuseImage gives an image that the server has already what it would have got by the import.
+// reuseImage applies the properties and visibility of an import to an existing image.
 func reuseImage(ctx context.Context, c *client.Client, fingerprint string, properties map[string]string, public bool) error {
 	return cli.RetryOnConflict(func() error {
 		i, etag, err := c.Image(ctx, fingerprint)
@@ -182,8 +182,7 @@ func reuseImage(ctx context.Context, c *client.Client, fingerprint string, prope
 	})
 }
 
-// waitOrCancel waits until the server has an image, however long that takes. If the command is interrupted, the server does
-// not go on either.
+// waitOrCancel waits for op without a timeout, and cancels it if the command is interrupted.
 func waitOrCancel(ctx context.Context, a *cli.App, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
 	ended, err := a.Wait(ctx, c, op, title)
 	if ctx.Err() == nil || !op.MayCancel {
@@ -197,7 +196,7 @@ func waitOrCancel(ctx context.Context, a *cli.App, c *client.Client, op *api.Ope
 	return nil, err
 }
 
-// uploadImage sends the files.
+// uploadImage uploads the files of src.
 func uploadImage(ctx context.Context, a *cli.App, c *client.Client, src importSource, f importFlags) (*api.Operation, error) {
 	progress := a.NewTransfer("Transferring image", 0)
 	defer progress.Clear()
@@ -217,13 +216,13 @@ func uploadImage(ctx context.Context, a *cli.App, c *client.Client, src importSo
 	return c.ImportImage(ctx, files[0], rootfs, f.public, src.properties, f.aliases)
 }
 
-// An imageFile is a file to send, with the name that the server is told.
+// An imageFile is a file to upload, with the name reported to the server.
 type imageFile struct {
 	io.ReadCloser
 	name string
 }
 
-// openImage opens a file, a pipe, stdin, or a folder if that is allowed.
+// openImage opens a file, a pipe, stdin or, if allowDir is set, a directory.
 func openImage(ctx context.Context, a *cli.App, path string, allowDir bool) (*imageFile, error) {
 	if path == "-" {
 		return &imageFile{io.NopCloser(a.Stdin), "stdin"}, nil
@@ -243,7 +242,7 @@ func openImage(ctx context.Context, a *cli.App, path string, allowDir bool) (*im
 	return packDir(ctx, path)
 }
 
-// packDir returns the image that is in a folder. It is packed while it is read.
+// packDir streams a directory as an image tarball.
 func packDir(ctx context.Context, path string) (*imageFile, error) {
 	for _, name := range []string{"metadata.yaml", "rootfs"} {
 		if _, err := os.Lstat(filepath.Join(path, name)); err != nil {
@@ -275,7 +274,7 @@ func writeDir(ctx context.Context, out io.Writer, path string) error {
 	return errors.Join(t.Close(), packed.Close())
 }
 
-// moveAliases gives aliases to an image, and deletes the images that thereby lose their last one.
+// moveAliases points aliases at an image, and deletes the images that lose their last alias.
 func moveAliases(ctx context.Context, a *cli.App, c *client.Client, aliases []string, fingerprint string) error {
 	existing, err := c.ImageAliases(ctx)
 	if err != nil {

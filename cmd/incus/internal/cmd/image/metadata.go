@@ -17,10 +17,10 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// imageMetadata is what metadata.yaml says of an image.
+// imageMetadata is the content of metadata.yaml.
 type imageMetadata struct {
 	Architecture string            `yaml:"architecture"`
-	CreationDate int64             `yaml:"creation_date"` // seconds since 1970
+	CreationDate int64             `yaml:"creation_date"` // Unix time
 	Properties   map[string]string `yaml:"properties"`
 }
 
@@ -52,7 +52,7 @@ func generateMetadataCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// askImageMetadata asks the questions of Incus.
+// askImageMetadata prompts for the metadata with the same questions as Incus.
 func askImageMetadata(ctx context.Context, a *cli.App, now time.Time) (*imageMetadata, error) {
 	m := &imageMetadata{CreationDate: now.Unix(), Properties: map[string]string{}}
 	p := a.Prompter()
@@ -80,7 +80,7 @@ func askImageMetadata(ctx context.Context, a *cli.App, now time.Time) (*imageMet
 	return m, nil
 }
 
-// validate refuses an answer that an image cannot have. It notes the kernel's name of the architecture.
+// validate checks the answer for key. For the architecture it also records the kernel's name.
 func (m *imageMetadata) validate(key, text string) error {
 	if text == "" {
 		return errors.New("An image needs this")
@@ -95,7 +95,7 @@ func (m *imageMetadata) validate(key, text string) error {
 	return nil
 }
 
-// write writes a compressed tar with the metadata.
+// write writes a gzip-compressed tarball that contains metadata.yaml.
 func (m *imageMetadata) write(out io.Writer) error {
 	text, err := yaml.Marshal(m)
 	if err != nil {

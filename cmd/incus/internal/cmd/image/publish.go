@@ -15,13 +15,14 @@ import (
 	"incusd/cmd/incus/internal/instanceops"
 )
 
-// publishFlags say what becomes of the image of an instance.
+// publishFlags are the flags of "incus publish".
 type publishFlags struct {
 	importFlags
 	force                       bool
 	compression, expire, format string
 }
 
+// NewPublishCommand returns "incus publish".
 func NewPublishCommand(a *cli.App) *cobra.Command {
 	var f publishFlags
 	cmd := &cobra.Command{
@@ -47,7 +48,7 @@ func NewPublishCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// publishRequest returns the request for the image. The arguments are the instance, the remote, and properties.
+// publishRequest builds the request from args: the instance, an optional remote, and properties.
 func publishRequest(a *cli.App, args []string, f publishFlags) (api.ImagesPost, error) {
 	post := api.ImagesPost{Compression: f.compression, Format: f.format}
 	post.Public, post.Properties, post.Source.Type = f.public, map[string]string{}, "instance"
@@ -128,11 +129,11 @@ func runPublish(ctx context.Context, a *cli.App, arg string, post api.ImagesPost
 	return nil
 }
 
-// cleanupTimeout is how long the server may take for what an interrupted command leaves to do.
+// cleanupTimeout bounds the cleanup after an interrupted command.
 const cleanupTimeout = 2 * time.Minute
 
-// createImage lets the server make the image, and returns its fingerprint. If the command is interrupted, createImage returns when the
-// server has let go of the instance.
+// createImage creates the image and returns its fingerprint. If the command is interrupted, it waits until the server
+// has released the instance.
 func createImage(ctx context.Context, a *cli.App, c *client.Client, post api.ImagesPost, f importFlags) (string, error) {
 	op, err := c.CopyImage(ctx, post)
 	if err != nil {
@@ -150,8 +151,8 @@ func createImage(ctx context.Context, a *cli.App, c *client.Client, post api.Ima
 	return "", api.Errorf(api.BadRequest, "interrupted").WithHint("nothing is left of the image")
 }
 
-// whileStopped kills an instance that runs, and starts it again after do, however that ends. An ephemeral instance would be
-// deleted, so it is none until it runs again.
+// whileStopped force-stops a running instance, calls do, and restarts the instance even if do fails. It clears the
+// ephemeral flag meanwhile, because stopping would otherwise delete the instance.
 func whileStopped(ctx context.Context, a *cli.App, c *client.Client, i *api.Instance, do func() error) error {
 	setEphemeral := func(ctx context.Context, ephemeral bool) error {
 		if !i.Ephemeral {

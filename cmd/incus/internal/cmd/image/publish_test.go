@@ -11,7 +11,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// withPublishableInstance returns a fake daemon with the instances of WithInstanceStates, which makes images.
+// withPublishableInstance extends clitest.WithInstanceStates with image creation.
 func withPublishableInstance(t *testing.T) *clitest.Shell {
 	t.Helper()
 	s := clitest.WithInstanceStates(t)

@@ -18,15 +18,15 @@ import (
 	"incusd/simplestreams"
 )
 
-// An imageServer is a remote that has nothing but images, for everybody.
+// An imageServer is a public simplestreams remote.
 type imageServer struct {
 	name string
-	// sources say how to reach it, by one address each.
+	// sources has one entry per address.
 	sources []api.ImageSource
 }
 
-// lookupImageServer returns the image server that an argument of the form "remote:image" names, and the image. It returns nil if
-// the remote is a server of ours.
+// lookupImageServer parses "[remote:]image" and returns the simplestreams server and the image name. The server is nil
+// for an Incus remote.
 func lookupImageServer(a *cli.App, arg string) (*imageServer, string, error) {
 	remote, image, err := a.ParseRemote(arg)
 	if err != nil {
@@ -58,7 +58,7 @@ func lookupImageServer(a *cli.App, arg string) (*imageServer, string, error) {
 	return s, image, nil
 }
 
-// images returns what the server lists, from the first address that answers.
+// images returns the image list from the first reachable address.
 func (s *imageServer) images(ctx context.Context) (images []*simplestreams.Image, err error) {
 	for _, source := range s.sources {
 		if images, err = listImages(ctx, source); err == nil || !errors.Is(err, api.Unavailable) || ctx.Err() != nil {
@@ -84,7 +84,7 @@ func newStreamsClient(source api.ImageSource) (*simplestreams.Server, error) {
 	return simplestreams.New(source.Server, httpClient, client.UserAgent())
 }
 
-// export gets the files of an image from the first address that answers. It writes each of them to what create returns.
+// export downloads the files of an image from the first reachable address, each to the writer that create returns.
 func (s *imageServer) export(ctx context.Context, i *simplestreams.Image, create func(part, name string) (io.Writer, error)) error {
 	parts := []string{"metadata", "rootfs"}
 	if len(i.Files) == 1 {
@@ -112,7 +112,7 @@ func (s *imageServer) export(ctx context.Context, i *simplestreams.Image, create
 	return nil
 }
 
-// toAPIImage returns an image of an image server as one of our servers would show it.
+// toAPIImage converts a simplestreams image to its REST API form.
 func toAPIImage(i *simplestreams.Image) api.Image {
 	out := api.Image{
 		ImagePut: api.ImagePut{Properties: i.Properties, Public: true, ExpiresAt: i.ExpiresAt}, Architecture: i.Architecture, Fingerprint: i.Fingerprint,
@@ -127,7 +127,7 @@ func toAPIImage(i *simplestreams.Image) api.Image {
 	return out
 }
 
-// find returns one image of the server as one of our servers would show it.
+// find is lookup with the result in its REST API form.
 func (s *imageServer) find(ctx context.Context, name string) (*api.Image, error) {
 	i, err := s.lookup(ctx, name)
 	if err != nil {
@@ -137,7 +137,7 @@ func (s *imageServer) find(ctx context.Context, name string) (*api.Image, error)
 	return &found, nil
 }
 
-// lookup returns one image of the server. Without an architecture in its name, it is that of this machine.
+// lookup returns the named image. A name without an architecture selects that of this host.
 func (s *imageServer) lookup(ctx context.Context, name string) (*simplestreams.Image, error) {
 	images, err := s.images(ctx)
 	if err != nil {
@@ -146,13 +146,13 @@ func (s *imageServer) lookup(ctx context.Context, name string) (*simplestreams.I
 	return simplestreams.Find(images, name, api.RunnableArchitectures(hostArchitecture()))
 }
 
-// hostArchitecture returns the kernel's name for the architecture of this machine.
+// hostArchitecture returns the kernel's name for the architecture of this host.
 func hostArchitecture() string {
 	agent := client.UserAgent()
 	return strings.TrimSuffix(agent[strings.LastIndexByte(agent, ' ')+1:], ")")
 }
 
-// list returns the images that fit all filters. As on our servers, a value is a regular expression for the whole text.
+// list returns the images that match all filters. As in the REST API, a value is an anchored regular expression.
 func (s *imageServer) list(ctx context.Context, filters []string) ([]api.Image, error) {
 	listed, err := s.images(ctx)
 	if err != nil {
@@ -195,8 +195,8 @@ func (s *imageServer) list(ctx context.Context, filters []string) ([]api.Image, 
 	return images, nil
 }
 
-// aliases returns the names of the server's images, each once. A name without an architecture means the image for this machine,
-// if there is one.
+// aliases returns the unique aliases of the server. An alias without an architecture points to the image for this host,
+// if any.
 func (s *imageServer) aliases(ctx context.Context) ([]api.ImageAliasesEntry, error) {
 	listed, err := s.images(ctx)
 	if err != nil {

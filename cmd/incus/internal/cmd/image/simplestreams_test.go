@@ -19,7 +19,7 @@ import (
 	"incusd/cmd/incus/internal/conf"
 )
 
-// withImageServer returns a shell that knows an image server on this machine as the remote tiny.
+// withImageServer returns a shell with a local simplestreams server as the remote tiny.
 func withImageServer(t *testing.T) *clitest.Shell {
 	hash := func(digit string) string { return strings.Repeat(digit, 64) }
 	build := func(serial, digit string) string {
@@ -34,7 +34,7 @@ func withImageServer(t *testing.T) *clitest.Shell {
 	return withImageFiles(t, files)
 }
 
-// withImageFiles returns a shell that knows a server of these files as the remote tiny.
+// withImageFiles returns a shell with a server for these files as the remote tiny.
 func withImageFiles(t *testing.T, files map[string]string) *clitest.Shell {
 	s := withImage(t)
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, files[r.URL.Path]) }))

@@ -13,8 +13,7 @@ import (
 	"incusd/cmd/incus/internal/conf"
 )
 
-// connectImages returns a client that reads the images of the remote in "[remote:]image", and the image. The remote may be a server
-// that shows images to anybody, and does not know this client.
+// connectImages is App.Connect for reading images: it also accepts a public remote, which needs no authentication.
 func connectImages(a *cli.App, arg string) (*client.Client, string, error) {
 	remote, image, err := a.ParseRemote(arg)
 	if err != nil {
@@ -36,7 +35,8 @@ func connectImages(a *cli.App, arg string) (*client.Client, string, error) {
 	return a.Conn.Client, image, nil
 }
 
-// connectImagesLeading is images for the remote that args may begin with. It returns the other arguments, too.
+// connectImagesLeading is connectImages for the optional leading remote in args. It also returns the remaining
+// arguments.
 func connectImagesLeading(a *cli.App, args []string) (*client.Client, []string, error) {
 	remote := ""
 	if len(args) > 0 && strings.HasSuffix(args[0], ":") {
@@ -46,8 +46,8 @@ func connectImagesLeading(a *cli.App, args []string) (*client.Client, []string, 
 	return c, args, err
 }
 
-// pullSources returns how another server gets an image from the remote of the client from, by each address of the remote. name is
-// what the user has called the image.
+// pullSources returns, for each address of remote, the source from which another server can pull image. from is a
+// client for remote, and name is the alias or fingerprint that the user gave.
 func pullSources(ctx context.Context, a *cli.App, from *client.Client, remote, name string, image *api.Image) ([]api.ImagesPostSource, error) {
 	source := api.ImagesPostSource{Fingerprint: image.Fingerprint, Project: from.InProject()}
 	source.Protocol = conf.ProtocolIncus
@@ -73,7 +73,7 @@ func pullSources(ctx context.Context, a *cli.App, from *client.Client, remote, n
 			WithHint("copy the image through this machine: incus image copy --mode relay")
 	}
 	if image.Public {
-		source.Fingerprint = name // so that the target finds newer builds
+		source.Fingerprint = name // so that the target can track newer builds
 	} else {
 		var err error
 		if source.Secret, err = from.ImageSecret(ctx, image.Fingerprint); err != nil {
@@ -88,8 +88,8 @@ func pullSources(ctx context.Context, a *cli.App, from *client.Client, remote, n
 	return candidates, nil
 }
 
-// InstanceSources returns what an instance of the server c is made from, with one entry for each address at which the server may get
-// the image. arg names the instance. Without an image the instance is empty.
+// InstanceSources returns the candidate sources of a new instance on the server c, one for each address from which it
+// can pull image. arg is the [remote:]name of the instance. An empty image yields an empty instance.
 func InstanceSources(ctx context.Context, a *cli.App, c *client.Client, arg, image, kind string) ([]api.InstanceSource, error) {
 	if image == "" {
 		return []api.InstanceSource{{Type: "none"}}, nil
@@ -118,7 +118,7 @@ func InstanceSources(ctx context.Context, a *cli.App, c *client.Client, arg, ima
 	return []api.InstanceSource{{Type: "image", Fingerprint: found.Fingerprint}}, nil
 }
 
-// remoteInstanceSources is sources for an image of another remote. One that is not public is opened by a secret.
+// remoteInstanceSources is InstanceSources for an image on another remote. A private image is accessed with a secret.
 func remoteInstanceSources(ctx context.Context, a *cli.App, remote, name string) ([]api.InstanceSource, error) {
 	server, _, err := lookupImageServer(a, remote+":")
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// withOtherServer returns a shell on whose server c1 can be made, and another server with a private and a public image. The
-// client knows the other server as lab, which trusts it, and as pub, where it is a stranger.
+// withOtherServer returns a shell whose daemon can create c1, and a second server with a private and a public image.
+// That server is both the trusted remote lab and the unauthenticated remote pub.
 func withOtherServer(t *testing.T) (*clitest.Shell, *clitest.RemoteServer) {
 	t.Helper()
 	s, f := clitest.WithCreatableInstance(t), clitest.NewRemoteServer(t, "s3cret")

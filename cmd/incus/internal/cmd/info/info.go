@@ -11,8 +11,7 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// serverInfo is a server as "incus info" prints it. It has the number of API extensions and not their names, because
-// there are hundreds.
+// serverInfo is the output of "incus info". It counts the API extensions instead of listing hundreds of them.
 type serverInfo struct {
 	api.ServerPut      `yaml:",inline"`
 	APIExtensionsCount int                   `yaml:"api_extensions_count"`
@@ -26,6 +25,7 @@ type serverInfo struct {
 	Environment        api.ServerEnvironment `yaml:"environment"`
 }
 
+// NewCommand returns "incus info".
 func NewCommand(a *cli.App) *cobra.Command {
 	var target, log string
 	var access, resources, sensitive bool
@@ -105,8 +105,8 @@ func newServerInfo(s *api.Server) serverInfo {
 	return info
 }
 
-// maskSecrets hides the values of keys that look like secrets by the last part of their name, because people copy this
-// output into reports.
+// maskSecrets hides the values of keys whose last component suggests a secret, because users paste this output into bug
+// reports.
 func maskSecrets(config api.ConfigMap) api.ConfigMap {
 	out := make(api.ConfigMap, len(config))
 	for key, value := range config {

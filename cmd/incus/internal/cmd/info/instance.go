@@ -14,7 +14,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// showInstance prints what an instance is and does. log is the name of a log file to print, too; "" for none.
+// showInstance prints the details and state of an instance, followed by the named log file unless log is empty.
 func showInstance(ctx context.Context, a *cli.App, c *client.Client, name, log string) error {
 	instance, err := c.InstanceFull(ctx, name)
 	if err != nil {
@@ -59,7 +59,7 @@ func writeInstance(a *cli.App, i *api.InstanceFull) {
 	}
 }
 
-// writeState writes what an instance uses. What is 0 is not known.
+// writeState writes the resource usage of an instance. Zero values are unknown and omitted.
 func writeState(o outline, s *api.InstanceState) {
 	size := func(o outline, name string, bytes int64) {
 		if bytes > 0 {
@@ -118,7 +118,7 @@ func writeNetwork(o outline, n api.InstanceStateNetwork) {
 	}
 }
 
-// formatTraffic writes how much was sent, with the decimal units that are usual for networks.
+// formatTraffic formats a byte count with decimal units, as is customary for networks.
 func formatTraffic(bytes int64) string {
 	const unit = 1000
 	if bytes < unit {

@@ -6,8 +6,7 @@ import (
 	"strings"
 )
 
-// An outline writes sections with lines "name: value". Each level is indented by two more spaces. Empty values are
-// left out.
+// An outline writes nested sections of "name: value" lines, indented by two spaces per level. Empty values are omitted.
 type outline struct {
 	w     io.Writer
 	level int
@@ -31,8 +30,8 @@ func (o outline) item(format string, args ...any) {
 	fmt.Fprintf(o.w, "%s- %s\n", strings.Repeat("  ", o.level), fmt.Sprintf(format, args...))
 }
 
-// writeNumbered writes all objects of one kind. A single object is written under the name one. Several are written under
-// the name several, each with its number after the word each.
+// writeNumbered writes a single item under the heading one, or several items under the heading several, each labeled
+// with each and its index.
 func writeNumbered[T any](o outline, one, several, each string, all []T, body func(outline, T)) {
 	switch len(all) {
 	case 0:

@@ -9,8 +9,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// printResources describes the hardware of a machine for people. Sections are separated by empty lines. A section
-// without content is left out.
+// printResources prints the hardware of a host, with blank lines between sections. Empty sections are omitted.
 func printResources(w io.Writer, r *api.Resources) {
 	o := outline{w: w}
 	gap := func() { fmt.Fprintln(w) }
@@ -106,7 +105,7 @@ func writeCore(o outline, c api.ResourcesCPUCore) {
 	})
 }
 
-// frequency describes the frequencies of a processor, as far as they are known.
+// frequency formats the known frequencies of a CPU.
 func frequency(s api.ResourcesCPUSocket) string {
 	if s.Frequency == 0 {
 		return ""
@@ -144,15 +143,15 @@ func writeMemory(o outline, m api.ResourcesMemory) {
 	writeMemoryUsage(o, m.Used, m.Total)
 }
 
-// writeMemoryUsage writes how much memory is used. used may be larger than total for a moment, because the kernel counts them
-// at different times.
+// writeMemoryUsage writes free, used and total memory. used may briefly exceed total, because they are sampled
+// separately.
 func writeMemoryUsage(o outline, used, total uint64) {
 	o.line("Free", cli.FormatSize(total-min(used, total)))
 	o.line("Used", cli.FormatSize(used))
 	o.line("Total", cli.FormatSize(total))
 }
 
-// nameWithID returns a name with its ID, or only the one that is known.
+// nameWithID returns "name (id)", or whichever of the two is known.
 func nameWithID(name, id string) string {
 	switch {
 	case name == "":

@@ -10,7 +10,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// laptop returns the description of a small machine, with all values.
+// laptop returns the resources of a small host, with every field set.
 func laptop() api.Resources {
 	return api.Resources{
 		System: api.ResourcesSystem{Vendor: "Acme", Product: "Book 3", Type: "physical"},

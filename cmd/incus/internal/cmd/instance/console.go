@@ -15,10 +15,10 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// detachTimeout is how long the server may take to end a console that the user leaves.
+// detachTimeout is how long the server may take to close a console after the user detaches.
 const detachTimeout = 2 * time.Second
 
-// consoleType is the one type of consoles that containers have.
+// consoleType is the only console type of containers.
 const consoleType = "console"
 
 func consoleCommand(a *cli.App) *cobra.Command {
@@ -52,7 +52,7 @@ func consoleCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// requireTerminal refuses a console without a terminal. The first text is that of the protocol's client.
+// requireTerminal fails if stdin is not a terminal. The message matches that of Incus.
 func requireTerminal(a *cli.App) error {
 	if a.StdinIsTerminal {
 		return nil
@@ -60,8 +60,8 @@ func requireTerminal(a *cli.App) error {
 	return api.Errorf(api.BadRequest, "inappropriate ioctl for device").WithHint("a console needs a terminal; to see what was on it: incus console INSTANCE --show-log")
 }
 
-// attachConsole connects the terminal with the console of an instance, until the user leaves or the instance stops. With log,
-// it first shows what was on the console.
+// attachConsole attaches the terminal to the console of an instance until the user detaches or the instance stops. If
+// log is set, it prints the console log first.
 func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name string, post api.InstanceConsolePost, log bool) error {
 	if err := requireTerminal(a); err != nil {
 		return err
@@ -96,7 +96,7 @@ func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name strin
 		once.Do(func() {
 			close(detached)
 			go console.Detach()
-			time.AfterFunc(detachTimeout, cancel) // the server does not answer
+			time.AfterFunc(detachTimeout, cancel) // in case the server does not respond
 		})
 	}
 	go func() {
@@ -106,7 +106,7 @@ func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name strin
 				switch s {
 				case unix.SIGWINCH:
 					width, height := a.TerminalSize()
-					_ = console.Resize(ctx, width, height) // else the console has just ended
+					_ = console.Resize(ctx, width, height) // fails only if the console has just closed
 				case unix.SIGTSTP, unix.SIGCONT:
 				default:
 					detach()
@@ -123,21 +123,22 @@ func attachConsole(ctx context.Context, a *cli.App, c *client.Client, name strin
 	default:
 	}
 	if err != nil {
-		fmt.Fprint(a.Stdout, "\r\n") // the message begins a line
+		fmt.Fprint(a.Stdout, "\r\n") // start the error message on a new line
 	}
 	return err
 }
 
-// escapeReader is what the user types. Ctrl-a and q leaves the console. Ctrl-a is sent when it is pressed twice.
+// An escapeReader handles the console's escape sequence in keyboard input: Ctrl-a q detaches, and Ctrl-a Ctrl-a sends
+// one Ctrl-a.
 type escapeReader struct {
 	r                 io.Reader
 	detach            func()
-	escaped, detached bool // the last key was Ctrl-a; the user has left
+	escaped, detached bool // the last key was Ctrl-a; the user has detached
 }
 
 func (k *escapeReader) Read(b []byte) (int, error) {
 	for {
-		if k.detached { // all keys before are sent
+		if k.detached { // all preceding input has been sent
 			k.detach()
 			return 0, io.EOF
 		}

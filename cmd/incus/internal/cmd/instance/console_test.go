@@ -16,7 +16,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// withConsole returns a shell on a terminal, and a daemon whose instance c1 shows what was typed until the client leaves.
+// withConsole returns a shell on a terminal. The console of its instance c1 echoes input until the client detaches.
 func withConsole(t *testing.T) (s *clitest.Shell, switched *[]string) {
 	t.Helper()
 	s = clitest.NewShell(t)
@@ -83,7 +83,7 @@ func TestInstanceIsSeenWhileItStops(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 	s.Refuse("POST /1.0/instances/c1/console", 400, "Instance is not running", nil)
-	s.MustRun(t, "", "stop", "c1", "--console") // it was faster than the console
+	s.MustRun(t, "", "stop", "c1", "--console") // the stop completes before the console attaches
 	failed := clitest.SucceededTask("")
 	failed.StatusCode, failed.Err = api.Failure, "it does not stop"
 	s.ReplyAsync("PUT /1.0/instances/c1/state", failed)

@@ -14,7 +14,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// copyFlags say how a copy differs from its source.
+// copyFlags are the flags of "incus copy".
 type copyFlags struct {
 	config, devices, profiles   []string
 	noProfiles, ephemeral       bool
@@ -59,7 +59,7 @@ func copyCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// copyInstance copies the instance that source names. destination may have a remote, a name, both or nothing.
+// copyInstance copies the instance source. In destination, both remote and name are optional.
 func copyInstance(ctx context.Context, a *cli.App, source, destination string, f copyFlags) error {
 	copied, err := copyName(a, source, destination, f)
 	if err != nil {
@@ -104,8 +104,8 @@ func copyInstance(ctx context.Context, a *cli.App, source, destination string, f
 	return refreshConfig(ctx, a, to, copied, post.InstancePut)
 }
 
-// refreshConfig gives a copy that was there before the present definition of its source. It keeps what is its own: its identity
-// and MAC addresses, and the storage pool that it is on.
+// refreshConfig updates an existing copy to the configuration of its source. The copy keeps its volatile keys, such as
+// identity and MAC addresses, and its storage pool.
 func refreshConfig(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstancePut) error {
 	current, etag, err := c.Instance(ctx, name)
 	if err != nil {
@@ -140,7 +140,7 @@ func rootDiskName(devices map[string]api.ConfigMap) string {
 	return ""
 }
 
-// copyName returns the name of the copy. It refuses what cannot be copied before anything is asked of a server.
+// copyName returns the name of the copy. It rejects unsupported copies before any request is sent.
 func copyName(a *cli.App, source, destination string, f copyFlags) (string, error) {
 	from, name, err := a.ParseRemote(source)
 	if err != nil {
@@ -174,7 +174,7 @@ func copyName(a *cli.App, source, destination string, f copyFlags) (string, erro
 	return copied, nil
 }
 
-// applyCopyFlags makes the definition of the copy from that of the source. to is a client for the project of the copy.
+// applyCopyFlags turns the configuration of the source into that of the copy. to is a client for the target project.
 func applyCopyFlags(ctx context.Context, to *client.Client, put *api.InstancePut, f copyFlags) error {
 	if put.Config == nil {
 		put.Config = api.ConfigMap{}

@@ -16,7 +16,7 @@ import (
 	"incusd/cmd/incus/internal/device"
 )
 
-// createFlags describe a new instance.
+// createFlags are the flags of "incus create" and "incus launch".
 type createFlags struct {
 	config, devices, profiles         []string
 	environmentFile                   string
@@ -94,7 +94,7 @@ func newInstanceCommand(a *cli.App, verb, short, progressVerb string, start bool
 	return cmd
 }
 
-// newInstance makes an instance. imageRef is empty for one without files, and arg has the remote and the name, if any.
+// newInstance creates an instance. imageRef is empty for an empty instance, and arg holds the optional remote and name.
 func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb string, start bool, flags createFlags) error {
 	c, name, err := a.Connect(arg)
 	if err != nil {
@@ -138,7 +138,7 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 	}
 	if name == "" {
 		name = client.InstanceOf(op)
-		fmt.Fprintf(a.Stdout, "Instance name is: %s\n", name) // also with --quiet, because nobody knows it otherwise
+		fmt.Fprintf(a.Stdout, "Instance name is: %s\n", name) // even with --quiet: the name is generated
 	}
 	if err := warnIfNoNetwork(ctx, a, c, name); err != nil || flags.console == "" {
 		return err
@@ -146,7 +146,7 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 	return attachConsole(ctx, a, c, name, api.InstanceConsolePost{Type: flags.console}, true)
 }
 
-// trySources calls use with one source after the other, until the server reaches one.
+// trySources calls use for each source until one does not fail with api.Unavailable.
 func trySources(sources []api.InstanceSource, use func(api.InstanceSource) error) (err error) {
 	for _, source := range sources {
 		if err = use(source); !errors.Is(err, api.Unavailable) {
@@ -156,7 +156,7 @@ func trySources(sources []api.InstanceSource, use func(api.InstanceSource) error
 	return err
 }
 
-// warnIfNoNetwork says that an instance has no network, because that is rarely wanted.
+// warnIfNoNetwork warns if an instance has no NIC, which is rarely intended.
 func warnIfNoNetwork(ctx context.Context, a *cli.App, c *client.Client, name string) error {
 	instance, _, err := c.Instance(ctx, name)
 	if err != nil {
@@ -174,7 +174,7 @@ func warnIfNoNetwork(ctx context.Context, a *cli.App, c *client.Client, name str
 	return nil
 }
 
-// applyCreateFlags adds what the flags say to the writable part of a new instance.
+// applyCreateFlags applies the flags to the configuration of a new instance.
 func applyCreateFlags(ctx context.Context, a *cli.App, c *client.Client, put *api.InstancePut, flags createFlags) error {
 	if put.Config == nil {
 		put.Config = api.ConfigMap{}
@@ -227,8 +227,8 @@ func applyCreateFlags(ctx context.Context, a *cli.App, c *client.Client, put *ap
 	return overrideDevices(ctx, c, put, flags.devices)
 }
 
-// overrideDevices sets keys of devices, each given as DEVICE,KEY=VALUE. A device of a profile is copied first, because
-// the instance's own device replaces it as a whole.
+// overrideDevices applies DEVICE,KEY=VALUE overrides. A profile device is copied first, because a local device replaces
+// it entirely.
 func overrideDevices(ctx context.Context, c *client.Client, put *api.InstancePut, pairs []string) error {
 	var inherited map[string]api.ConfigMap
 	for _, pair := range pairs {
@@ -254,7 +254,7 @@ func overrideDevices(ctx context.Context, c *client.Client, put *api.InstancePut
 	return nil
 }
 
-// profileDevices returns the devices that an instance has from its profiles. Nil means the default profile.
+// profileDevices returns the devices inherited from profiles. nil selects the default profile.
 func profileDevices(ctx context.Context, c *client.Client, profiles []string) (map[string]api.ConfigMap, error) {
 	if profiles == nil {
 		profiles = []string{"default"}

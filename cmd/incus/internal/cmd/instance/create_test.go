@@ -12,7 +12,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// newInstance returns the request for a new instance, in which some fields have these values.
+// newInstance returns the request body for a new instance, with the given fields changed.
 func newInstance(wg ...string) string {
 	body := `{"architecture":"","config":{},"devices":{},"ephemeral":false,"profiles":null,"stateful":false,"description":"","name":"c1",` +
 		`"source":{"type":"image","fingerprint":"fbc550ddf36b"},"instance_type":"","type":"container","start":false}`

@@ -61,7 +61,7 @@ func deleteInstance(ctx context.Context, a *cli.App, arg string, force bool) err
 			return fmt.Errorf("Stopping the instance failed: %w", err)
 		}
 		if instance.Ephemeral {
-			return nil // it is deleted when it stops
+			return nil // stopping has deleted it
 		}
 	}
 	op, err := c.DeleteInstance(ctx, name)

@@ -13,7 +13,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// execFlags say how a command runs in an instance.
+// execFlags are the flags of "incus exec" and "incus shell".
 type execFlags struct {
 	environment                 []string
 	mode                        string
@@ -23,7 +23,7 @@ type execFlags struct {
 	dir                         string
 }
 
-// The modes of a command.
+// Values of --mode.
 const (
 	modeAuto           = "auto"
 	modeInteractive    = "interactive"
@@ -43,7 +43,7 @@ func (f *execFlags) register(cmd *cobra.Command) {
 	cli.MustCompleteFlag(cmd, "mode", cobra.FixedCompletions([]string{modeAuto, modeInteractive, modeNonInteractive}, cli.NoFiles))
 }
 
-// wantsTerminal reports whether the command gets a terminal.
+// wantsTerminal reports whether to allocate a pseudo-terminal for the command.
 func (f *execFlags) wantsTerminal(a *cli.App) (bool, error) {
 	mode := f.mode
 	switch {
@@ -105,7 +105,7 @@ func shellCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// runExec runs a command in the instance that arg names, and ends with its exit code.
+// runExec runs a command in the instance arg and returns its exit code as a cli.ExitError.
 func runExec(ctx context.Context, a *cli.App, arg string, command []string, flags execFlags) error {
 	isTerminal, err := flags.wantsTerminal(a)
 	if err != nil {
@@ -130,7 +130,7 @@ func runExec(ctx context.Context, a *cli.App, arg string, command []string, flag
 	}
 	signals, stop := a.NotifySignals()
 	defer stop()
-	// Programs such as Ansible tell by the last words on stderr that the instance does not exist, or does not run.
+	// Ansible and similar tools detect a missing or stopped instance from the end of stderr.
 	a.OmitHints = !a.StderrIsTerminal
 	process, err := c.Exec(ctx, name, post)
 	if err != nil {
@@ -140,7 +140,7 @@ func runExec(ctx context.Context, a *cli.App, arg string, command []string, flag
 	if flags.noStdin {
 		stdin = nil
 	}
-	// From here on signals are for the command, and do not end this process.
+	// From here on, signals are forwarded to the command and do not terminate this process.
 	code, err := streamProcess(context.WithoutCancel(ctx), a, process, stdin, signals, isTerminal)
 	if err != nil {
 		a.PrintError(err)
@@ -151,7 +151,7 @@ func runExec(ctx context.Context, a *cli.App, arg string, command []string, flag
 	return cli.ExitError{Code: code}
 }
 
-// streamProcess runs a command, and passes signals on to it. If they do not reach it any more, they end the call.
+// streamProcess connects the streams of a process and forwards signals to it. It aborts if forwarding fails.
 func streamProcess(ctx context.Context, a *cli.App, process *client.Process, stdin io.Reader, signals <-chan os.Signal, isTerminal bool) (int, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -177,7 +177,7 @@ func streamProcess(ctx context.Context, a *cli.App, process *client.Process, std
 	return process.Run(ctx, stdin, a.Stdout, a.Stderr)
 }
 
-// forwardSignal passes a signal on to a command.
+// forwardSignal forwards a signal to a process, or resizes its terminal on SIGWINCH.
 func forwardSignal(ctx context.Context, a *cli.App, process *client.Process, s os.Signal, isTerminal bool) error {
 	number, _ := s.(unix.Signal)
 	switch {
@@ -187,7 +187,7 @@ func forwardSignal(ctx context.Context, a *cli.App, process *client.Process, s o
 	case number == unix.SIGWINCH:
 		return nil
 	case number == unix.SIGHUP && !cli.HasControllingTerminal():
-		number = unix.SIGTERM // the terminal was closed, and many programs only end with this signal
+		number = unix.SIGTERM // the terminal was closed, and many programs exit only on SIGTERM
 	}
 	return process.Signal(ctx, int(number))
 }

@@ -14,7 +14,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// onTerminal gives a shell a terminal of 100 x 30 characters. It returns how the terminal was switched.
+// onTerminal gives a shell a 100x30 terminal. It returns the log of terminal mode changes.
 func onTerminal(s *clitest.Shell) *[]string {
 	switched := &[]string{}
 	s.System.StdinIsTerminal, s.System.StdoutIsTerminal = true, true

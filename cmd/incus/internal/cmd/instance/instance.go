@@ -26,7 +26,7 @@ func NewCommands(a *cli.App) []*cobra.Command {
 	)
 }
 
-// completeEachInstance offers the names of instances for every argument.
+// completeEachInstance completes every argument with instance names.
 func completeEachInstance(a *cli.App) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, start string) ([]string, cobra.ShellCompDirective) {
 		return a.CompleteInstances(len(args))(cmd, args, start)

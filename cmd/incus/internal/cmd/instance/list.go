@@ -23,13 +23,13 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// An instance is a line of "incus list".
+// An instance is a row of "incus list".
 type instance struct {
 	api.InstanceFull
 	remote string
 }
 
-// instanceColumns returns the columns with a letter. Those in stateColumns need the instance's state.
+// instanceColumns returns the predefined columns. Those in stateColumns need the instance state.
 func instanceColumns(a *cli.App, format table.Format) []listing.Column[instance] {
 	size := func(bytes int64) string {
 		switch {
@@ -40,7 +40,7 @@ func instanceColumns(a *cli.App, format table.Format) []listing.Column[instance]
 		}
 		return cli.FormatSize(uint64(bytes))
 	}
-	// state returns a cell that is empty while the instance does not run.
+	// state wraps a cell that is empty unless the instance is active.
 	state := func(cell func(*api.InstanceState) string) func(instance) string {
 		return func(i instance) string {
 			if i.State == nil || !instanceops.IsActive(i.StatusCode) {
@@ -100,10 +100,10 @@ func instanceColumns(a *cli.App, format table.Format) []listing.Column[instance]
 	}
 }
 
-// stateColumns are the letters of the columns for which the member that has an instance is asked.
+// stateColumns are the columns that require querying the instance's member.
 const stateColumns = "46DmMNpSuU"
 
-// addresses lists the addresses of one family by which others reach an instance, one in each line.
+// addresses returns the externally reachable addresses of one family, one per line.
 func addresses(s *api.InstanceState, family string) string {
 	var found []string
 	for name, network := range s.Network {
@@ -118,7 +118,7 @@ func addresses(s *api.InstanceState, family string) string {
 	return strings.Join(found, "\n")
 }
 
-// rootName returns the name of the device that is the instance's root file system; "" if there is none.
+// rootName returns the name of the root disk device, or "".
 func rootName(devices map[string]api.ConfigMap) string {
 	for name, device := range devices {
 		if device["type"] == "disk" && device["path"] == "/" && device["source"] == "" {
@@ -130,8 +130,8 @@ func rootName(devices map[string]api.ConfigMap) string {
 
 func rootDisk(devices map[string]api.ConfigMap) api.ConfigMap { return devices[rootName(devices)] }
 
-// selectColumns returns the columns that the user has chosen, and reports whether one of them needs the state. An entry
-// with a dot is a configuration key, or a key of a device.
+// selectColumns parses --columns and reports whether any column needs the instance state. An entry with a dot is a
+// configuration or device key.
 func selectColumns(all []listing.Column[instance], text string) (selected []listing.Column[instance], needState bool, err error) {
 	for entry := range strings.SplitSeq(text, ",") {
 		if strings.Contains(entry, ".") {
@@ -143,7 +143,7 @@ func selectColumns(all []listing.Column[instance], text string) (selected []list
 			continue
 		}
 		if entry == "" {
-			entry = text // for the message
+			entry = text // for the error message
 		}
 		columns, err := listing.SelectColumns(all, entry)
 		if err != nil {
@@ -155,7 +155,7 @@ func selectColumns(all []listing.Column[instance], text string) (selected []list
 	return selected, needState, nil
 }
 
-// keyColumn reads a column of the form KEY[:HEADER[:WIDTH]], or devices:DEVICE.KEY[:HEADER[:WIDTH]].
+// keyColumn parses a column of the form KEY[:HEADER[:WIDTH]] or devices:DEVICE.KEY[:HEADER[:WIDTH]].
 func keyColumn(entry string) (listing.Column[instance], error) {
 	text, isDevice := strings.CutPrefix(entry, "devices:")
 	parts := strings.Split(strings.TrimPrefix(text, "config:"), ":")
@@ -188,14 +188,14 @@ func keyColumn(entry string) (listing.Column[instance], error) {
 	}}, nil
 }
 
-// An instanceFilter says which instances are listed.
+// An instanceFilter selects the instances to list.
 type instanceFilter struct {
-	expression string // for the server
-	// addresses has the networks in which an instance must have an address, by the family. The server cannot check that.
+	expression string // evaluated by the server
+	// addresses holds, by family, the subnet in which an instance must have an address. It is evaluated locally.
 	addresses map[string]netip.Prefix
 }
 
-// parseFilter reads the filters of a list: the beginning of a name, or a property with its value.
+// parseFilter parses list filters: name prefixes and property=value pairs.
 func parseFilter(args []string) (instanceFilter, error) {
 	f := instanceFilter{addresses: map[string]netip.Prefix{}}
 	var clauses []string
@@ -223,7 +223,7 @@ func parseFilter(args []string) (instanceFilter, error) {
 	return f, nil
 }
 
-// parseNetwork reads a network, or a single address.
+// parseNetwork parses a CIDR prefix or a single address.
 func parseNetwork(text string) (netip.Prefix, error) {
 	if strings.Contains(text, "/") {
 		network, err := netip.ParsePrefix(text)
@@ -236,8 +236,7 @@ func parseNetwork(text string) (netip.Prefix, error) {
 	return address.Prefix(address.BitLen())
 }
 
-// filterField returns the name that the server has for a property. What is no field of an instance is a configuration
-// key.
+// filterField maps a filter key to its API field. A key that is not an instance field is a configuration key.
 func filterField(key string) string {
 	if key == "state" {
 		return "status"
@@ -251,7 +250,7 @@ func filterField(key string) string {
 	return "expanded_config." + key
 }
 
-// matches reports whether an instance has the addresses that the user wants.
+// matches reports whether an instance satisfies the address filters.
 func (f instanceFilter) matches(i instance) bool {
 	for family, network := range f.addresses {
 		if i.State == nil {
@@ -325,7 +324,7 @@ func listCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// privateRemotes returns the remotes that may have instances, each with its colon.
+// privateRemotes returns the remotes that can host instances, each with a trailing colon.
 func privateRemotes(a *cli.App) []string {
 	var found []string
 	for _, name := range a.Config().Names() {
@@ -336,7 +335,7 @@ func privateRemotes(a *cli.App) []string {
 	return found
 }
 
-// listInstances lists the instances of remotes. isUsual says that the user has chosen no columns.
+// listInstances prints the instances of remotes. isDefault is true if the user did not select columns.
 func listInstances(ctx context.Context, a *cli.App, remotes []string, filter instanceFilter, flags listing.Flags, isDefault bool) error {
 	format, err := table.Parse(flags.Format)
 	if err != nil {
@@ -376,7 +375,7 @@ func listInstances(ctx context.Context, a *cli.App, remotes []string, filter ins
 
 func isLocation(c listing.Column[instance]) bool { return c.Key == 'L' }
 
-// fetchInstances lists the instances of one remote, and reports whether its server is in a cluster.
+// fetchInstances returns the instances of one remote and whether it is clustered.
 func fetchInstances(ctx context.Context, a *cli.App, remote string, filter instanceFilter, full bool, flags listing.Flags) ([]instance, bool, error) {
 	c, _, err := a.Connect(remote)
 	if err != nil {
@@ -384,7 +383,7 @@ func fetchInstances(ctx context.Context, a *cli.App, remote string, filter insta
 	}
 	var clustered bool
 	var clusterErr error
-	var wg sync.WaitGroup // both at once, since each takes a moment while members do not answer
+	var wg sync.WaitGroup // concurrently, because each request is slow while members are offline
 	wg.Go(func() { clustered, clusterErr = isClustered(ctx, c, flags.Columns) })
 	found, err := c.InstanceList(ctx, filter.expression, full, flags.AllProjects)
 	wg.Wait()
@@ -400,7 +399,7 @@ func fetchInstances(ctx context.Context, a *cli.App, remote string, filter insta
 	return all, clustered, nil
 }
 
-// isClustered reports whether a server is in a cluster. It asks only if the location of instances is to be shown.
+// isClustered reports whether the server is clustered. It sends a request only if columns include the location.
 func isClustered(ctx context.Context, c *client.Client, columns string) (bool, error) {
 	if !strings.Contains(columns, "L") {
 		return false, nil

@@ -35,14 +35,14 @@ func renameInstance(ctx context.Context, a *cli.App, c *client.Client, from, to 
 	return err
 }
 
-// moveFlags are the flags of Incus that ask for another place, or for another configuration there.
+// moveFlags are the Incus flags that request a migration, or configure its destination.
 var moveFlags = []string{
 	"allow-inconsistent", "config", "device", "instance-only", "mode", "no-profiles", "profile", "stateless", "storage", "target", "target-project",
 }
 
 const moveFlagUsage = "For moves to another place, which are not possible yet"
 
-// moveCommand renames. It knows the flags that ask for another place, to say what to do instead.
+// moveCommand renames an instance. It accepts moveFlags only to suggest an alternative.
 func moveCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "move [<remote>:]<instance> [<remote>:]<new-name>", Aliases: []string{"mv"}, Short: "Rename an instance that does not run",

@@ -15,12 +15,12 @@ import (
 	"incusd/cmd/incus/internal/instanceops"
 )
 
-// A stateAction is a command that changes whether instances run.
+// A stateAction describes a command that changes the state of instances.
 type stateAction struct {
 	verb, alias string
-	action      string // in the protocol
+	action      string // in the API
 	short       string
-	// graceful is true if the instance is asked first, and can be forced.
+	// graceful is true if the action requests a clean shutdown and supports --force.
 	graceful bool
 }
 
@@ -81,7 +81,7 @@ func stateCommand(a *cli.App, s stateAction) *cobra.Command {
 	return cmd
 }
 
-// setStateWithConsole changes one instance, and then shows its console.
+// setStateWithConsole changes the state of one instance and attaches to its console.
 func setStateWithConsole(a *cli.App, cmd *cobra.Command, args []string, s stateAction, put api.InstanceStatePut, kind string, all bool) error {
 	switch {
 	case all:
@@ -107,8 +107,7 @@ func setStateWithConsole(a *cli.App, cmd *cobra.Command, args []string, s stateA
 	return attachConsole(cmd.Context(), a, c, name, api.InstanceConsolePost{Type: kind}, true)
 }
 
-// stopOnConsole stops an instance while the user sees its console. Whether it has stopped counts, and not how the console
-// has ended.
+// stopOnConsole stops an instance while attached to its console. Console errors are reported only if the stop fails.
 func stopOnConsole(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstanceStatePut, kind string) error {
 	op, err := c.UpdateInstanceState(ctx, name, put)
 	if err != nil {
@@ -127,7 +126,7 @@ func addConsoleFlag(cmd *cobra.Command, kind *string) {
 	cmd.Flags().Lookup("console").NoOptDefVal = consoleType
 }
 
-// setStateAll changes all instances of remotes.
+// setStateAll changes the state of all instances on remotes.
 func setStateAll(ctx context.Context, a *cli.App, remotes []string, put api.InstanceStatePut) error {
 	if len(remotes) == 0 {
 		remotes = []string{a.DefaultRemote() + ":"}
@@ -152,7 +151,7 @@ func setStateAll(ctx context.Context, a *cli.App, remotes []string, put api.Inst
 	return errors.Join(errs...)
 }
 
-// setStateEach changes the instances that args name, all at the same time.
+// setStateEach changes the state of the instances in args concurrently.
 func setStateEach(ctx context.Context, a *cli.App, args []string, s stateAction, put api.InstanceStatePut) error {
 	type result struct {
 		client *client.Client
@@ -189,7 +188,7 @@ func setStateEach(ctx context.Context, a *cli.App, args []string, s stateAction,
 	return fmt.Errorf("Some instances failed to %s", s.verb)
 }
 
-// printInstanceError prints why a command has failed for one of several instances.
+// printInstanceError prints the error of one of several instances, prefixed with its name.
 func printInstanceError(a *cli.App, name string, err error) {
 	text := "error: " + err.Error()
 	var e *api.Error

@@ -12,7 +12,8 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// failStateChange lets changes of an instance's state fail. late says that the operation still runs when the client first looks.
+// failStateChange makes state changes of an instance fail. If late is set, the operation is still running at the first
+// poll.
 func failStateChange(s *clitest.Shell, name, text string, late bool, reason api.Reason) {
 	op := clitest.SucceededTask("")
 	op.Metadata = map[string]any{"reason": reason}
@@ -73,7 +74,7 @@ func TestStateThatCannotBeChangedSaysWhy(t *testing.T) {
 	s.MustFail(t, "run: error: The instance is already running\n\nError: Some instances failed to start\n", "", "start", "halt", "run")
 	failStateChange(s, "run", "The container is already running", true, "")
 	s.MustFail(t, "Error: The container is already running\nTry `incus info --show-log run` for more info\n", "", "resume", "run")
-	failStateChange(s, "run", "The container is already running", true, api.BadRequest) // nothing has happened that a log would tell
+	failStateChange(s, "run", "The container is already running", true, api.BadRequest) // the failure leaves no log
 	s.MustFail(t, "Error: The container is already running\n", "", "resume", "run")
 	failStateChange(s, "run", "no", true, "")
 	s.MustFail(t, "run: error: no\nrun: Try `incus info --show-log run` for more info\n\nError: Some instances failed to stop\n", "", "stop", "halt", "run")

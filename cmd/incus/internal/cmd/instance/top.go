@@ -21,17 +21,18 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// minRefreshSeconds is how often incus top may ask all members.
+// minRefreshSeconds is the minimum interval at which "incus top" polls all members.
 const minRefreshSeconds = 10
 
-// An instanceUsage is what a running instance uses. Sizes are in bytes, and disk is -1 if the instance has no size of its own.
+// An instanceUsage is the resource usage of a running instance. Sizes are in bytes; disk is -1 if no per-instance size
+// is reported.
 type instanceUsage struct {
 	project, name     string
 	cpu, memory, disk float64
 	running           bool
 }
 
-// sortOrders are the orders that a user of incus top can choose, with what comes first having more.
+// sortOrders are the selectable orders of "incus top". Each sorts by descending value.
 var sortOrders = []struct {
 	name string
 	of   func(instanceUsage) float64
@@ -91,7 +92,7 @@ func topCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// runTop shows the loads until ctx ends, or once if nobody looks.
+// runTop refreshes the usage table until ctx is done, or prints it once if stdout is not a terminal.
 func runTop(ctx context.Context, a *cli.App, c *client.Client, list *listing.Listing[instanceUsage], all bool, delay time.Duration) error {
 	typed := make(chan string)
 	if a.StdoutIsTerminal && a.StdinIsTerminal {
@@ -122,7 +123,7 @@ func runTop(ctx context.Context, a *cli.App, c *client.Client, list *listing.Lis
 		select {
 		case <-time.After(delay):
 		case <-ctx.Done():
-			return cli.ExitError{Code: 130} // the exit code after Ctrl-C, which is how this command normally ends
+			return cli.ExitError{Code: 130} // 128+SIGINT; Ctrl-C is the normal way to exit
 		case key := <-typed:
 			switch key {
 			case "s":
@@ -142,7 +143,7 @@ func runTop(ctx context.Context, a *cli.App, c *client.Client, list *listing.Lis
 	}
 }
 
-// fetchUsage asks all members. Those that do not answer are named, and the others shown.
+// fetchUsage queries the metrics of all members. It reports unresponsive members and returns the rest.
 func fetchUsage(ctx context.Context, a *cli.App, c *client.Client, all bool) ([]instanceUsage, error) {
 	members, err := c.Members(ctx, "")
 	if errors.Is(err, api.NotClustered) || err == nil && len(members) == 0 {
@@ -174,7 +175,7 @@ var (
 	labelPattern  = regexp.MustCompile(`(\w+)=("(?:[^"\\]|\\.)*")`)
 )
 
-// parseUsage finds the running instances in metrics. Each has its memory there.
+// parseUsage extracts instance usage from metrics. An instance is running if it reports its total memory.
 func parseUsage(text string) []instanceUsage {
 	found := map[[2]string]*instanceUsage{}
 	for line := range strings.Lines(text) {
@@ -204,7 +205,7 @@ func parseUsage(text string) []instanceUsage {
 		case parts[1] == "memory_MemAvailable_bytes":
 			l.memory -= value
 		case parts[1] == "filesystem_size_bytes" && isRoot:
-			l.disk += value + 1 // it was -1
+			l.disk += value + 1 // offsets the initial -1
 		case parts[1] == "filesystem_free_bytes" && isRoot:
 			l.disk -= value
 		}

@@ -46,7 +46,7 @@ func waitCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// waitFor looks at an instance until its state is as isMet wants it.
+// waitFor polls an instance until its state satisfies isMet.
 func waitFor(ctx context.Context, a *cli.App, arg string, interval time.Duration, isMet func(*api.InstanceState) bool) error {
 	c, name, err := a.ConnectInstance(arg)
 	if err != nil {
@@ -58,7 +58,7 @@ func waitFor(ctx context.Context, a *cli.App, arg string, interval time.Duration
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case err != nil && (isFirst || errors.Is(err, api.NotFound)):
-			return err // later the member may be away for a while
+			return err // other errors after the first poll may be a temporarily offline member
 		case err == nil && instance.State != nil && isMet(instance.State):
 			return nil
 		}
@@ -70,10 +70,10 @@ func waitFor(ctx context.Context, a *cli.App, arg string, interval time.Duration
 	}
 }
 
-// instanceStatuses are those that an instance can have.
+// instanceStatuses are the possible statuses of an instance.
 var instanceStatuses = []api.StatusCode{api.Running, api.Stopped, api.Frozen, api.ErrorStatus, api.Ready, api.Starting, api.Stopping, api.Freezing, api.Thawed}
 
-// parseCondition returns the function that looks whether a state meets the condition in text.
+// parseCondition parses a wait condition into a predicate.
 func parseCondition(text string) (func(*api.InstanceState) bool, error) {
 	if status, ok := strings.CutPrefix(text, "status="); ok {
 		if !slices.ContainsFunc(instanceStatuses, func(s api.StatusCode) bool { return strings.EqualFold(s.String(), status) }) {

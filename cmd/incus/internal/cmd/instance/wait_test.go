@@ -12,7 +12,7 @@ import (
 	"incusd/cmd/incus/internal/cmd/instance"
 )
 
-// replyStates lets the daemon tell another state of web1 at each question. The last one stays.
+// replyStates makes the daemon return the states of web1 in sequence. The last one repeats.
 func replyStates(s *clitest.Shell, all ...*api.InstanceState) {
 	s.Handle("GET /1.0/instances/web1", func(w http.ResponseWriter, _ *http.Request) {
 		clienttest.Sync(w, api.InstanceFull{Instance: api.Instance{Name: "web1"}, State: all[0]})

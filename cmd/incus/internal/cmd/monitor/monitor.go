@@ -16,9 +16,10 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
-// logLevels are the levels of log lines. The first is the most detailed.
+// logLevels are the log levels, from most to least verbose.
 var logLevels = []string{"debug", "info", "warning", "error"}
 
+// NewCommand returns "incus monitor".
 func NewCommand(a *cli.App) *cobra.Command {
 	var types []string
 	var pretty, allProjects bool
@@ -55,7 +56,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 			for {
 				e, err := events.Next(cmd.Context())
 				if cmd.Context().Err() != nil {
-					return cli.ExitError{Code: 130} // the exit code after Ctrl-C, which is how this command normally ends
+					return cli.ExitError{Code: 130} // 128+SIGINT; Ctrl-C is the normal way to exit
 				}
 				if err != nil {
 					return err
@@ -89,7 +90,7 @@ func eventPrinter(a *cli.App, format, level string) (func(api.Event) error, erro
 		}, nil
 	case "yaml":
 		return func(e api.Event) error {
-			var object any // decoded, so that the metadata are printed as keys and not as text
+			var object any // decoded, so that the metadata is printed as a mapping
 			data, err := json.Marshal(e)
 			if err == nil {
 				err = json.Unmarshal(data, &object)
@@ -110,7 +111,7 @@ func eventPrinter(a *cli.App, format, level string) (func(api.Event) error, erro
 	return nil, fmt.Errorf("Invalid format: %s", format)
 }
 
-// printPretty prints an event as a log line, unless its level is below lowest.
+// printPretty prints an event as a log line, unless its level is below minLevel.
 func printPretty(a *cli.App, e api.Event, minLevel int) error {
 	line, err := toLogEntry(e)
 	if err != nil || slices.Index(logLevels, line.Level) < minLevel {
@@ -129,7 +130,7 @@ func printPretty(a *cli.App, e api.Event, minLevel int) error {
 	return nil
 }
 
-// toLogEntry turns an event of any type into a log line.
+// toLogEntry converts an event of any type to a log entry.
 func toLogEntry(e api.Event) (api.EventLogInfo, error) {
 	line := api.EventLogInfo{Level: "info"}
 	switch e.Type {

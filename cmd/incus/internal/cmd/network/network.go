@@ -36,7 +36,7 @@ func networkType(a *cli.App) *resource.Type[api.Network, api.NetworkPut] {
 	}
 }
 
-// updateNetwork says why an interface, which is in the list of networks, too, cannot be changed.
+// updateNetwork updates a network, with a specific error for unmanaged interfaces, which are listed as networks too.
 func updateNetwork(c *client.Client, ctx context.Context, name string, put api.NetworkPut, etag string) error {
 	err := c.UpdateNetwork(ctx, name, put, etag)
 	if errors.Is(err, api.NotFound) {
@@ -47,6 +47,7 @@ func updateNetwork(c *client.Client, ctx context.Context, name string, put api.N
 	return err
 }
 
+// NewCommand returns "incus network".
 func NewCommand(a *cli.App) *cobra.Command {
 	profiles, instances := device.ProfileOwner(a), device.InstanceOwner(a)
 	cmds := append([]*cobra.Command{createCommand(a), listCommand(a), infoCommand(a), leasesCommand(a), allocationsCommand(a),
@@ -151,7 +152,7 @@ func infoCommand(a *cli.App) *cobra.Command {
 			if network.Message != "" {
 				fmt.Fprintf(a.Stdout, "Message: %s\n", network.Message)
 			}
-			if err != nil { // if the network could not be made, it has no state
+			if err != nil { // a network that failed to be created has no state
 				return err
 			}
 			printNetworkState(a, state)

@@ -109,7 +109,7 @@ func TestWhyANetworkFailedIsShownWhereItHasNoInterface(t *testing.T) {
 	if got := s.MustRun(t, "", "network", "show", "br0"); !strings.HasSuffix(got, "message: 'node2: no such interface: eth9'\n") {
 		t.Errorf("got %q", got)
 	}
-	// The status is also shown if the network works on the member that answers.
+	// The status is also shown if the network works on the responding member.
 	s.Reply("GET /1.0/networks/br0/state", api.NetworkState{State: "up"})
 	if got := s.MustRun(t, "", "network", "info", "br0"); !strings.HasPrefix(got, "Name: br0\nStatus: Errored\nMessage: node2: no such interface: eth9\nMAC address: \n") {
 		t.Errorf("got %q", got)

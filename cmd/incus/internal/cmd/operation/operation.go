@@ -14,6 +14,7 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
+// NewCommand returns "incus operation".
 func NewCommand(a *cli.App) *cobra.Command {
 	cmd := cli.NewGroup("operation", "List, show and cancel operations",
 		listCommand(a), showCommand(a), deleteCommand(a))

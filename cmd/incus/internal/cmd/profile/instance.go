@@ -15,7 +15,7 @@ import (
 
 // These commands change which profiles an instance uses.
 
-// updateProfiles changes the profiles of the instance "[remote:]instance", and returns its name.
+// updateProfiles applies change to the profile list of "[remote:]instance" and returns the instance name.
 func updateProfiles(ctx context.Context, a *cli.App, arg string, change func(profiles []string, name string) ([]string, error)) (string, error) {
 	c, name, err := a.ConnectInstance(arg)
 	if err != nil {

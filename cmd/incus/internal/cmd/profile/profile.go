@@ -33,11 +33,12 @@ func profileType(a *cli.App) *resource.Type[api.Profile, api.ProfilePut] {
 	}
 }
 
+// NewCommand returns "incus profile".
 func NewCommand(a *cli.App) *cobra.Command {
 	cmds := profileType(a).CommonCommands()
 	for _, cmd := range cmds {
 		if cmd.Name() == "delete" {
-			cmd.Aliases = []string{"rm"} // "remove" takes a profile from an instance
+			cmd.Aliases = []string{"rm"} // "remove" removes a profile from an instance
 		}
 	}
 	return cli.NewGroup("profile", "Manage profiles", append(cmds,

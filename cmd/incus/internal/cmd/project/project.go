@@ -37,14 +37,14 @@ func projectType(a *cli.App) *resource.Type[api.Project, api.ProjectPut] {
 	}
 }
 
+// NewCommand returns "incus project".
 func NewCommand(a *cli.App) *cobra.Command {
 	cmds := append([]*cobra.Command{createCommand(a), listCommand(a), infoCommand(a),
 		switchCommand(a), currentCommand(a)}, commonCommands(a)...)
 	return cli.NewGroup("project", "Manage projects", cmds...)
 }
 
-// commonCommands returns the commands that every noun has. Here delete has a flag to delete the project's
-// content, too.
+// commonCommands returns the generic resource commands, with --force added to delete.
 func commonCommands(a *cli.App) []*cobra.Command {
 	var force bool
 	projects := projectType(a)
@@ -96,8 +96,8 @@ func createCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// deleteProject deletes a project, with force also its content. If later commands would use this project, they use
-// the default one from then on.
+// deleteProject deletes a project, including its content if force is set. If it was the current project, the client
+// switches to the default project.
 func deleteProject(a *cli.App, c *client.Client, ctx context.Context, name string, force bool) error {
 	remove := c.DeleteProject
 	if force {
@@ -118,7 +118,7 @@ func deleteProject(a *cli.App, c *client.Client, ctx context.Context, name strin
 	return switchProject(a, api.DefaultProject)
 }
 
-// switchProject sets the project for all later commands that use the same remote.
+// switchProject saves the current project of the connected remote.
 func switchProject(a *cli.App, project string) error {
 	return a.UpdateConfig(func(c *conf.Config) error {
 		r, err := cli.LookupRemote(c, a.Conn.Name)
@@ -163,7 +163,7 @@ func currentCommand(a *cli.App) *cobra.Command {
 				return a.UnknownRemoteError(name)
 			}
 			current := r.Project
-			if current == "" && r.Static { // the socket may set a project of its own
+			if current == "" && r.Static { // the socket may imply a project
 				current = a.LocalClient(client.Options{}).InProject()
 			}
 			_, err := fmt.Fprintln(a.Stdout, cmp.Or(current, api.DefaultProject))
@@ -172,7 +172,7 @@ func currentCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// projectColumns also marks the project in which the command works.
+// projectColumns returns the columns of "incus project list". The name column marks the current project.
 func projectColumns(a *cli.App) []listing.Column[api.Project] {
 	current := sync.OnceValue(func() string { return a.Conn.Client.InProject() })
 	feature := func(key string) func(api.Project) string {
@@ -217,15 +217,15 @@ func listCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// resourceUsage is one line of "incus project info". Limit is -1 if there is no limit.
+// resourceUsage is a row of "incus project info". Limit is -1 if unlimited.
 type resourceUsage struct {
 	Resource     string
 	Limit, Usage int64
 }
 
-// format writes an amount of the resource. Disk space and memory are written as sizes.
+// format formats an amount of the resource, as a size for disk and memory.
 func (u resourceUsage) format(n int64) string {
-	kind, _, _ := strings.Cut(u.Resource, ".") // the name of a pool may follow "disk"
+	kind, _, _ := strings.Cut(u.Resource, ".") // "disk" may be followed by a pool name
 	if n >= 0 && (kind == "disk" || kind == "memory") {
 		return cli.FormatSize(uint64(n))
 	}

@@ -18,6 +18,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
+// NewCommand returns "incus query".
 func NewCommand(a *cli.App) *cobra.Command {
 	var q query
 	cmd := &cobra.Command{
@@ -54,7 +55,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// query has the flags of "incus query".
+// query holds the flags of "incus query".
 type query struct {
 	method, data, dataFile string
 	wait, raw              bool
@@ -90,7 +91,7 @@ func (q *query) run(ctx context.Context, a *cli.App, c *client.Client, path stri
 	}
 }
 
-// send sends the request. A list is printed while it arrives, unless --raw needs the whole answer.
+// send sends the request. A list is printed as it streams in, unless --raw needs the whole response.
 func (q *query) send(ctx context.Context, c *client.Client, path string, body any, list *listPrinter) (*client.Reply, error) {
 	method := strings.ToUpper(q.method)
 	if q.raw {
@@ -99,7 +100,7 @@ func (q *query) send(ctx context.Context, c *client.Client, path string, body an
 	return c.QueryEach(ctx, method, path, body, "", list.add)
 }
 
-// body returns what to send: nil, or checked JSON.
+// body returns the validated JSON request body, or nil.
 func (q *query) body(a *cli.App) (any, error) {
 	data, err := []byte(q.data), error(nil)
 	switch {
@@ -123,7 +124,7 @@ func (q *query) body(a *cli.App) (any, error) {
 	return json.RawMessage(data), nil
 }
 
-// waitForOperation waits for the operation in reply, and puts the operation's last state into reply.
+// waitForOperation waits for the operation in reply and replaces reply with its final state.
 func waitForOperation(ctx context.Context, a *cli.App, c *client.Client, reply *client.Reply) error {
 	op, err := reply.Operation()
 	if err != nil {
@@ -142,8 +143,7 @@ func waitForOperation(ctx context.Context, a *cli.App, c *client.Client, reply *
 	return nil
 }
 
-// A listPrinter prints the objects of a list one by one. The output is the same as that of printSorted for the whole
-// list.
+// A listPrinter prints a list incrementally, with the same output as printSorted.
 type listPrinter struct {
 	out     io.Writer
 	started bool
@@ -172,7 +172,7 @@ func (l *listPrinter) end() error {
 	return err
 }
 
-// printSorted prints JSON with sorted keys and an empty line at the end, as "incus query" does in Incus.
+// printSorted prints JSON with sorted keys and a trailing blank line, as Incus does.
 func printSorted(w io.Writer, data json.RawMessage) error {
 	value, err := decodeAny(data)
 	if err != nil {
@@ -183,7 +183,7 @@ func printSorted(w io.Writer, data json.RawMessage) error {
 
 func decodeAny(data json.RawMessage) (value any, err error) {
 	d := json.NewDecoder(bytes.NewReader(data))
-	d.UseNumber() // numbers are printed as they are written
+	d.UseNumber() // print numbers verbatim
 	err = d.Decode(&value)
 	return value, err
 }

@@ -44,7 +44,7 @@ func TestQuery(t *testing.T) {
 	s.MustFail(t, "Error: Query path must start with /\nHint: for example: incus query /1.0\n", "", "query", "1.0")
 }
 
-// A list is printed while it arrives. The output must be the same as for a list that is printed as a whole.
+// Streaming a list must produce the same output as printing it at once.
 func TestQueryPrintsListsLikeAllElse(t *testing.T) {
 	s := clitest.Clustered(t)
 	for _, list := range []string{`[]`, `["a"]`, `[{"b":[{}],"a":{"<":1e400}},[],null,"\n"]`} {

@@ -68,22 +68,22 @@ func addCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// An adder is one run of "incus remote add". Before the server trusts the client, nothing is written except this
-// client's own key. So a failed or interrupted addition can be repeated.
+// An adder is one run of "incus remote add". Until the server trusts the client, it writes nothing but the client's key
+// pair, so a failed or interrupted run can be repeated.
 type adder struct {
 	app *cli.App
 	*prompt.Prompter
 	flags  addFlags
 	name   string
 	remote conf.Remote
-	// pinned is the server's certificate; nil if an authority has signed it. own is the client's certificate.
+	// pinned is the server certificate, or nil if it is signed by a CA.
 	pinned     *x509.Certificate
 	clientCert *conf.ClientCert
-	// provided is the server certificate that the user has put in place beforehand, if any.
+	// provided is the server certificate that the user installed beforehand, if any.
 	provided *x509.Certificate
-	// clientKey is the key of own, if both are for this remote only.
+	// clientKey is the key of clientCert if the pair is specific to this remote.
 	clientKey []byte
-	// fingerprint is that of the certificate which the server must show; "" if it is not known.
+	// fingerprint is the required fingerprint of the server certificate, or "" if unknown.
 	fingerprint string
 	client      *client.Client
 }
@@ -94,9 +94,9 @@ func (d *adder) run(ctx context.Context, targets []string) error {
 		var err error
 		if token, err = parseAddToken(targets[0]); err != nil && looksLikeToken(targets[0]) {
 			return err
-		} // a text that is no token is an address
+		} // anything that is not a token is an address
 	}
-	if d.flags.token != "" && !d.flags.public { // whoever gives images to anybody needs no token
+	if d.flags.token != "" && !d.flags.public { // public remotes need no token
 		if _, err := parseAddToken(d.flags.token); err != nil {
 			return err
 		}
@@ -111,7 +111,7 @@ func (d *adder) run(ctx context.Context, targets []string) error {
 	if err := requireUnusedName(d.app.Config(), d.name); err != nil {
 		return err
 	}
-	if token == nil && d.flags.token == "" { // a token identifies the certificate itself
+	if token == nil && d.flags.token == "" { // a token carries the certificate's fingerprint
 		var err error
 		if d.provided, err = d.app.Config().ServerCert(d.name); err != nil {
 			return api.AsError(err).WithHint("replace or delete that file")
@@ -145,8 +145,7 @@ func (d *adder) run(ctx context.Context, targets []string) error {
 	return d.addByAddress(ctx)
 }
 
-// parseAddToken reads a token that lets a client in. If a text is no such token, or is one for a server, it is refused
-// here, so that no server sees it.
+// parseAddToken parses a trust token. It rejects anything else locally, so that a join token is never sent to a server.
 func parseAddToken(text string) (*api.CertificateAddToken, error) {
 	token, err := api.ParseCertificateAddToken(text)
 	if err == nil {
@@ -159,11 +158,10 @@ func parseAddToken(text string) (*api.CertificateAddToken, error) {
 	return nil, err
 }
 
-// looksLikeToken reports whether a text cannot be an address, and so is probably a token: the parts of a DNS name have 63
-// bytes at most.
+// looksLikeToken reports whether text is too long to be a host name: a DNS label has at most 63 bytes.
 func looksLikeToken(text string) bool { return len(text) > 63 && !strings.ContainsAny(text, ".:/,") }
 
-// addImageServer adds a server of images. Nobody asks it before it is used.
+// addImageServer adds an image server without contacting it.
 func (d *adder) addImageServer(targets []string) error {
 	addrs, err := imageURLs(targets)
 	if err != nil {
@@ -173,17 +171,17 @@ func (d *adder) addImageServer(targets []string) error {
 	return d.save()
 }
 
-// addBySocket adds a daemon behind a socket. A user who may open the socket needs no certificate.
+// addBySocket adds a remote on a Unix socket, which needs no certificate.
 func (d *adder) addBySocket(ctx context.Context) error {
 	d.client = d.app.ConnectSocket(d.remote.Addrs[0])
 	if _, _, err := d.client.Server(ctx); err != nil {
 		return err
 	}
-	d.remote.AuthType = cli.AuthTLS // Incus writes the same
+	d.remote.AuthType = cli.AuthTLS // as Incus does
 	return d.finish(ctx)
 }
 
-// addByAddress adds the servers at these addresses.
+// addByAddress adds a remote by its HTTPS addresses.
 func (d *adder) addByAddress(ctx context.Context) error {
 	if err := d.loadClientCert(!d.flags.public); err != nil {
 		return err
@@ -211,7 +209,7 @@ func (d *adder) addByAddress(ctx context.Context) error {
 	return d.finish(ctx)
 }
 
-// loadClientCert finds the certificate that this client shows to the servers. It makes one if there is none.
+// loadClientCert loads the client certificate for this remote, creating one if necessary.
 func (d *adder) loadClientCert(needed bool) (err error) {
 	if !needed {
 		return nil
@@ -232,7 +230,7 @@ func (d *adder) loadClientCert(needed bool) (err error) {
 	return err
 }
 
-// connect makes a client for the remote as far as it is known.
+// connect creates a client from the settings gathered so far.
 func (d *adder) connect() (err error) {
 	d.app.Conn = &cli.Connection{Name: d.name, Remote: d.remote}
 	remote, err := d.app.TLSRemote(d.app.Conn, d.pinned, d.clientCert)
@@ -244,7 +242,7 @@ func (d *adder) connect() (err error) {
 	return nil
 }
 
-// verifyServer connects to the server. If no authority has signed the server's certificate, the user must accept it first.
+// verifyServer connects to the server. The user must confirm a certificate that is not signed by a CA.
 func (d *adder) verifyServer(ctx context.Context) (*api.Server, error) {
 	if err := d.connect(); err != nil {
 		return nil, err
@@ -270,7 +268,7 @@ func (d *adder) verifyServer(ctx context.Context) (*api.Server, error) {
 	return server, err
 }
 
-// withUnreachableHint adds a hint to the error if no address of a new remote answers.
+// withUnreachableHint adds a hint to err if no address of the new remote responds.
 func withUnreachableHint(err error) error {
 	var apiErr *api.Error
 	if !errors.As(err, &apiErr) || apiErr.Reason != api.Unavailable {
@@ -279,7 +277,7 @@ func withUnreachableHint(err error) error {
 	return apiErr.WithHint("check the address, that the server runs, and that this machine reaches it; nothing was added")
 }
 
-// confirmCertificate asks the user whether the certificate is the server's.
+// confirmCertificate asks the user to confirm the server's fingerprint.
 func (d *adder) confirmCertificate(ctx context.Context, cert *x509.Certificate) error {
 	if d.flags.acceptCertificate {
 		return nil
@@ -305,7 +303,7 @@ func (d *adder) confirmCertificate(ctx context.Context, cert *x509.Certificate) 
 	}
 }
 
-// authenticate redeems a token, so that the server trusts this client.
+// authenticate redeems a trust token, prompting for it if necessary.
 func (d *adder) authenticate(ctx context.Context) error {
 	token := d.flags.token
 	if token == "" {
@@ -336,11 +334,11 @@ func (d *adder) authenticate(ctx context.Context) error {
 	return nil
 }
 
-// stripSpace removes white space from a token that was copied in several lines.
+// stripSpace removes the white space from a token pasted across several lines.
 func stripSpace(token string) string { return strings.Join(strings.Fields(token), "") }
 
-// redeem makes the server trust this client. If the server refuses but trusts the client already, an earlier attempt
-// has succeeded and its answer was lost.
+// redeem adds the client certificate to the server's trust store. If that fails but the client is already trusted, an
+// earlier attempt succeeded and its response was lost.
 func (d *adder) redeem(ctx context.Context, post api.CertificatesPost) error {
 	err := d.client.CreateCertificate(ctx, post)
 	if err == nil || ctx.Err() != nil {
@@ -354,7 +352,7 @@ func (d *adder) redeem(ctx context.Context, post api.CertificatesPost) error {
 	return nil
 }
 
-// addByToken adds the servers in a token, and redeems the token.
+// addByToken adds a remote from the addresses in a trust token, and redeems the token.
 func (d *adder) addByToken(ctx context.Context, token *api.CertificateAddToken, text string) error {
 	if err := d.loadClientCert(true); err != nil {
 		return err
@@ -393,9 +391,8 @@ func (d *adder) addByToken(ctx context.Context, token *api.CertificateAddToken, 
 	return d.finish(ctx)
 }
 
-// connectByFingerprint connects to the first address at which the server of the token answers. Other servers are not accepted,
-// even if an authority has signed their certificates. If an authority has signed the right server's certificate, that
-// certificate is not pinned.
+// connectByFingerprint connects to the first address whose certificate matches the token. Other certificates are
+// rejected even if signed by a CA. A matching certificate is pinned unless it is signed by a CA.
 func (d *adder) connectByFingerprint(ctx context.Context, token *api.CertificateAddToken) error {
 	d.pinned, d.fingerprint = nil, ""
 	if err := d.connect(); err != nil {
@@ -433,8 +430,8 @@ func (d *adder) finish(ctx context.Context) error {
 	return d.save()
 }
 
-// chooseProject returns the project in which to work: the one in the flags, or the only one, or the default one. If
-// the client may not use the default one, the user is asked.
+// chooseProject returns the remote's project: --project, else the only accessible one, else the default project. If the
+// default project is not accessible, it prompts.
 func (d *adder) chooseProject(ctx context.Context) (string, error) {
 	if d.flags.project != "" {
 		_, _, err := d.client.Project(ctx, d.flags.project)
@@ -463,8 +460,7 @@ func (d *adder) chooseProject(ctx context.Context) (string, error) {
 	})
 }
 
-// save writes the remote and its certificates. The certificates are written first, because without the remote they have
-// no effect.
+// save writes the remote and its certificates. Certificates come first, because they have no effect without the remote.
 func (d *adder) save() error {
 	return d.app.UpdateConfig(func(c *conf.Config) error {
 		if err := requireUnusedName(c, d.name); err != nil {

@@ -12,8 +12,7 @@ import (
 	"incusd/cmd/incus/internal/conf"
 )
 
-// normalizeAddresses returns addresses, as people type them, in the form of the URLs in config.yml. Either all must be HTTPS
-// addresses, or all must be sockets.
+// normalizeAddresses converts user input to the URLs stored in config.yml. HTTPS addresses and sockets cannot be mixed.
 func normalizeAddresses(args []string) ([]string, error) {
 	var addrs []string
 	for _, arg := range args {
@@ -35,7 +34,7 @@ func normalizeAddresses(args []string) ([]string, error) {
 	return addrs, nil
 }
 
-// normalizeAddress returns the URL for a host, host:port, HTTPS URL or path of a socket.
+// normalizeAddress converts a host, host:port, HTTPS URL or socket path to a URL.
 func normalizeAddress(text string) (string, error) {
 	scheme, rest, hasScheme := strings.Cut(text, "://")
 	switch {
@@ -61,7 +60,7 @@ func normalizeAddress(text string) (string, error) {
 	return "https://" + address, nil
 }
 
-// socketURL returns the URL of a socket. Without a path it means the usual socket.
+// socketURL returns the URL of a socket. An empty path selects the default socket.
 func socketURL(path string) (string, error) {
 	if path != "" && !filepath.IsAbs(path) {
 		return "", api.Errorf(api.AddressInvalid, "Invalid address unix://%s: the path of a socket begins with a slash", path)
@@ -69,7 +68,7 @@ func socketURL(path string) (string, error) {
 	return "unix://" + path, nil
 }
 
-// imageURLs checks the addresses of an image server. They may contain paths and passwords.
+// imageURLs validates the URLs of an image server. They may contain paths and credentials.
 func imageURLs(args []string) ([]string, error) {
 	for _, arg := range args {
 		if u, err := url.Parse(arg); err != nil || u.Scheme != "https" || u.Host == "" || strings.Contains(arg, ",") {

@@ -22,7 +22,7 @@ import (
 	"incusd/cmd/incus/internal/conf"
 )
 
-// ensureClientCert makes this client's certificate if there is none.
+// ensureClientCert creates the client certificate if it does not exist.
 func ensureClientCert(a *cli.App) error {
 	if clientCert, err := a.Config().ClientCert(""); clientCert != nil || err != nil {
 		return err
@@ -124,7 +124,7 @@ func getClientTokenCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// clientToken returns a JSON web token (RFC 7519) that names this client's certificate and is signed by its key, with
+// clientToken returns a JSON Web Token (RFC 7519) whose subject is the client certificate's fingerprint, signed with
 // ES384 or RS256 as in Incus.
 func clientToken(clientCert *conf.ClientCert, now time.Time, expiry time.Duration) (string, error) {
 	key, isKey := clientCert.TLS.PrivateKey.(crypto.Signer)
@@ -165,14 +165,13 @@ func clientToken(clientCert *conf.ClientCert, now time.Time, expiry time.Duratio
 	return text + "." + base64.RawURLEncoding.EncodeToString(signature), nil
 }
 
-// encodeSegment returns one encoded part of a token.
+// encodeSegment encodes the header or claims of a JWT.
 func encodeSegment(value any) (string, error) {
 	data, err := json.Marshal(value)
 	return base64.RawURLEncoding.EncodeToString(data), err
 }
 
-// sign signs text as RFC 7518 describes it. An ECDSA signature consists of its two numbers, one after the other, each
-// in full length.
+// sign signs text according to RFC 7518. An ECDSA signature is the concatenation of r and s at fixed width.
 func sign(key crypto.Signer, text string) ([]byte, error) {
 	k, isECDSA := key.(*ecdsa.PrivateKey)
 	if !isECDSA {

@@ -50,7 +50,7 @@ func proxyCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// serveUntilDone answers the requests of a listener until ctx ends.
+// serveUntilDone serves HTTP on listener until ctx is done.
 func serveUntilDone(ctx context.Context, listener net.Listener, handler http.Handler) error {
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second}
 	defer context.AfterFunc(ctx, func() { server.Close() })()
@@ -60,7 +60,7 @@ func serveUntilDone(ctx context.Context, listener net.Listener, handler http.Han
 	return nil
 }
 
-// listenUnixPrivate listens on a socket that only its user can open. It takes the place of one whose program has died.
+// listenUnixPrivate listens on a Unix socket with mode 0600, replacing a stale socket.
 func listenUnixPrivate(path string) (net.Listener, error) {
 	if info, err := os.Lstat(path); err == nil {
 		conn, err := net.Dial("unix", path)
@@ -80,7 +80,7 @@ func listenUnixPrivate(path string) (net.Listener, error) {
 	return net.Listen("unix", path)
 }
 
-// A idleListener calls stop when it has had no connection for a while.
+// An idleListener runs a callback after it has had no open connection for timeout.
 type idleListener struct {
 	net.Listener
 	timeout time.Duration
@@ -121,7 +121,7 @@ func (l *idleListener) connClosed() {
 	}
 }
 
-// A countedConn tells when it is closed.
+// A countedConn calls closed when it is closed.
 type countedConn struct {
 	net.Conn
 	closed func()

@@ -27,7 +27,7 @@ func TestProgramsReachARemoteThroughASocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	left.SetUnlinkOnClose(false)
-	left.Close() // the program that had the socket has died
+	left.Close() // leaves a stale socket
 	if err := os.Chmod(path, 0o600); err != nil {
 		t.Fatal(err)
 	}

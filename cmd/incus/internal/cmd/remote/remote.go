@@ -16,6 +16,7 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
+// NewCommand returns "incus remote".
 func NewCommand(a *cli.App) *cobra.Command {
 	return cli.NewGroup("remote", "Manage the servers that this command knows",
 		addCommand(a), listCommand(a), getDefaultCommand(a), switchCommand(a),
@@ -23,7 +24,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		generateCertificateCommand(a), getClientCertificateCommand(a), getClientTokenCommand(a))
 }
 
-// A listedRemote is one line of "incus remote list".
+// A listedRemote is a row of "incus remote list".
 type listedRemote struct {
 	name string
 	conf.Remote
@@ -31,7 +32,7 @@ type listedRemote struct {
 
 func remoteColumns(a *cli.App, f table.Format) []listing.Column[listedRemote] {
 	addresses := func(r listedRemote) string { return strings.Join(r.addressLines(), "\n") }
-	if f.Kind == table.CSV { // one line for each remote, so that cut and while read work; the address to use is the first
+	if f.Kind == table.CSV { // one line per remote, for cut and read; the preferred address comes first
 		addresses = func(r listedRemote) string { return strings.Join(r.OrderedAddrs(), " ") }
 	}
 	return []listing.Column[listedRemote]{
@@ -50,7 +51,7 @@ func remoteColumns(a *cli.App, f table.Format) []listing.Column[listedRemote] {
 	}
 }
 
-// addressLines returns the addresses. If there are several, the one that answered last is marked.
+// addressLines returns the addresses, marking the last working one if there are several.
 func (r listedRemote) addressLines() []string {
 	lines := slices.Clone(r.Addrs)
 	for i, addr := range lines {
@@ -61,7 +62,7 @@ func (r listedRemote) addressLines() []string {
 	return lines
 }
 
-// auth returns how the server identifies the client.
+// auth returns the authentication type.
 func (r listedRemote) auth() string {
 	switch {
 	case r.AuthType != "":
@@ -74,7 +75,7 @@ func (r listedRemote) auth() string {
 	return cli.AuthTLS
 }
 
-// object returns the remote as JSON and YAML show it, with the names of Incus.
+// object returns the remote for JSON and YAML output.
 func (r listedRemote) object() remoteObject {
 	return remoteObject{
 		Addrs: r.Addrs, LastWorkingAddr: r.LastWorking, AuthType: r.AuthType, KeepAlive: r.KeepAlive, Project: r.Project,
@@ -83,7 +84,7 @@ func (r listedRemote) object() remoteObject {
 	}
 }
 
-// remoteObject has the names that Incus prints. They differ between JSON and YAML.
+// remoteObject has the field names that Incus prints, which differ between JSON and YAML.
 type remoteObject struct {
 	Addrs           []string `yaml:"-"`
 	LastWorkingAddr string   `yaml:"last_working_address,omitempty"`
@@ -142,7 +143,7 @@ func getDefaultCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// lookupMutable returns the remote of that name. It fails if the remote is static.
+// lookupMutable returns the named remote, and fails if it is static.
 func lookupMutable(c *conf.Config, name string) (conf.Remote, error) {
 	r, err := cli.LookupRemote(c, name)
 	if err == nil && r.Static {
@@ -152,7 +153,7 @@ func lookupMutable(c *conf.Config, name string) (conf.Remote, error) {
 	return r, err
 }
 
-// trimColon removes the colon that people write after a remote's name out of habit.
+// trimColon removes an optional trailing colon from a remote name.
 func trimColon(arg string) string { return strings.TrimSuffix(arg, ":") }
 
 func switchCommand(a *cli.App) *cobra.Command {
@@ -229,7 +230,7 @@ func renameCommand(a *cli.App) *cobra.Command {
 				if err := requireUnusedName(c, to); err != nil {
 					return err
 				}
-				// The files exist under both names until the remote has its new name.
+				// Keep the files under both names until the rename is saved.
 				if err := c.CopyFiles(name, to); err != nil {
 					return err
 				}
@@ -245,7 +246,7 @@ func renameCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// requireUnusedName refuses a name that a new remote cannot have.
+// requireUnusedName rejects an invalid or existing remote name.
 func requireUnusedName(c *conf.Config, name string) error {
 	if r, taken := c.Remote(name); taken {
 		err := api.Errorf(api.Conflict, "Remote %s already exists", name)

@@ -70,7 +70,7 @@ func TestRefusedTokensAddNothing(t *testing.T) {
 	f.AddError = api.Errorf(api.TokenExpired, "Token has expired").WithHint("issue another: incus config trust add NAME")
 	s.MustFail(t, "Error: Failed to create certificate: Token has expired\nHint: issue another: incus config trust add NAME\n",
 		"", "remote", "add", "prod", f.Token("s3cret", f.Address))
-	// Another server than that of the token answers at the address. It must not see the token.
+	// An impostor responds at the token's address. It must not receive the token.
 	impostor := clitest.NewRemoteServer(t, "s3cret")
 	s.MustFail(t, "Error: Certificate fingerprint mismatch between certificate token and server \"https://"+impostor.Address+"\": it shows "+
 		impostor.Fingerprint+", and the token names "+f.Fingerprint+"\nHint: it is another server, or has a new certificate (then issue another token: "+
@@ -195,9 +195,9 @@ func TestRemoteAddWithFlagsAsksNothing(t *testing.T) {
 	}
 	// The client is trusted already, so it needs no token to add the server under another name.
 	s.MustRun(t, "", "remote", "add", "again", f.Address, "--accept-certificate")
-	// A server of images for anybody needs no token, so one that is no token is left aside.
+	// A public remote needs no token, so an invalid one is ignored.
 	s.MustRun(t, "", "remote", "add", "pub", f.Address, "--accept-certificate", "--public", "--token", "foo")
-	// The client is trusted already, but has a token: the answer to an earlier attempt may have been lost.
+	// The client is already trusted but has a token: the response to an earlier attempt may have been lost.
 	if !s.Run("", "remote", "add", "third", f.Token("s3cret", f.Address)) {
 		t.Fatal(&s.Stderr)
 	}
@@ -340,7 +340,7 @@ func TestRemotesAreSwitchedRenamedMovedAndRemoved(t *testing.T) {
 		"reaches it; give it another address: incus remote set-urls lab ADDRESS...\n", "", "cluster", "list")
 	s.MustRun(t, "", "remote", "set-urls", "lab:", dead, f.Address)
 	s.MustRun(t, "", "cluster", "list")
-	// Another server answers at the same address, with another certificate. It must not get requests.
+	// An impostor responds at the same address with another certificate. It must not receive requests.
 	impostor := clitest.NewRemoteServer(t, "")
 	s.MustRun(t, "", "remote", "set-url", "lab", impostor.Address)
 	s.MustFail(t, "Error: Unable to connect to remote \"lab\": "+impostor.Address+": shows certificate "+impostor.Fingerprint+" instead of "+f.Fingerprint+
@@ -436,8 +436,7 @@ func TestReplacedCertificateOfAServerIsKept(t *testing.T) {
 	if got := s.ConfigFile("servercerts/prod.crt"); got != cli.EncodeCertificate(next.Leaf) {
 		t.Errorf("kept %s", got)
 	}
-	// A year later the old certificate does not lead to the new one any more. That is not necessary either, because
-	// the new one was saved.
+	// A year later the old certificate no longer endorses the new one, which has been pinned by then.
 	s.MustRun(t, "", "remote", "set-url", "prod", f.ServeTLS(t, next))
 	s.MustRun(t, "", "cluster", "list", "prod:")
 }
@@ -572,7 +571,7 @@ func splitJWT(t *testing.T, token string) (header, claims string, sum, signature
 	return string(decoded[0]), string(decoded[1]), []byte(words[0] + "." + words[1]), decoded[2]
 }
 
-// If an authority has signed the server's certificate, the user need not be asked.
+// A certificate signed by a CA needs no confirmation.
 func TestServerThatAnAuthorityVouchesForIsNotAskedAbout(t *testing.T) {
 	authority := clienttest.Pair(t, func(c *x509.Certificate) *tls.Certificate {
 		c.IsCA, c.KeyUsage = true, x509.KeyUsageCertSign

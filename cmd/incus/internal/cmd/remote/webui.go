@@ -15,9 +15,10 @@ import (
 	"incusd/cmd/incus/internal/gate"
 )
 
-// uiPath is where a server has its web interface.
+// uiPath is the URL path of the web interface.
 const uiPath = "/ui/"
 
+// NewWebUICommand returns "incus webui".
 func NewWebUICommand(a *cli.App) *cobra.Command {
 	var port uint16
 	cmd := &cobra.Command{

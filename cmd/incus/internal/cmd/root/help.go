@@ -8,7 +8,7 @@ import (
 	"incusd/cmd/internal/help"
 )
 
-// extendHelp adds the flag --sub-commands, with which a help text also lists what is below the commands that it names.
+// extendHelp adds --sub-commands, which makes help list subcommands recursively.
 func extendHelp(root *cobra.Command) {
 	all := root.PersistentFlags().Bool("sub-commands", false, "In a help text, list the commands below each command, too")
 	defaultHelp := root.HelpFunc()
@@ -24,7 +24,7 @@ func extendHelp(root *cobra.Command) {
 			}
 		})
 	})
-	// Incus leaves some commands out of its help unless --all is given. Here the help has all of them anyway.
+	// Accept --all for compatibility: Incus hides some commands without it, and this client does not.
 	root.InitDefaultHelpCmd()
 	for _, words := range [][]string{{}, {"help"}} {
 		if cmd, _, err := root.Find(words); err == nil {

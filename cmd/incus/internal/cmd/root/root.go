@@ -50,6 +50,7 @@ func Run(ctx context.Context, sys *cli.System, args []string) int {
 	return a.Finish(ctx, err)
 }
 
+// NewCommand returns the root command with all subcommands.
 func NewCommand(a *cli.App) *cobra.Command {
 	explain := false
 	root := cli.NewGroup("incus", "Run containers on servers, and manage clusters of them",

@@ -145,7 +145,7 @@ func TestHelpListsWhatIsBelowCommands(t *testing.T) {
 		"help --all --sub-commands":   "\n  incus config trust list ",
 		"help -a":                     "\n  warning     ",
 		"--all":                       "\n  warning     ",
-		"config list --sub-commands ": "", // a wrong command stays one
+		"config list --sub-commands ": "", // an unknown command is still an error
 	} {
 		if ok := s.Run("", strings.Fields(args)...); ok != (want != "") || !strings.Contains(s.Stdout.String(), want) {
 			t.Errorf("%s: exit code %d\n%s", args, s.ExitCode, &s.Stdout)

@@ -9,9 +9,8 @@ import (
 	"incusd/api"
 )
 
-// unsupportedCommands are commands of Incus that this version does not have. People type them out of habit. The commands
-// say that they are missing, and what to do instead, whatever follows them, because "unknown command" would look like a
-// typing error.
+// unsupportedCommands are the Incus commands that this version lacks. With any arguments, each fails with the reason
+// and an alternative, because "unknown command" would suggest a typo.
 var unsupportedCommands = []struct{ parent, names, reason, hint string }{
 	{"", "snapshot", "instances have no snapshots yet", "copy the instance, which may run: incus copy INSTANCE NAME"},
 	{"", "export import", "instances have no backups yet", "make an image of the instance, and write it to a file: incus publish, incus image export"},
@@ -35,7 +34,7 @@ var unsupportedCommands = []struct{ parent, names, reason, hint string }{
 	{"storage volume", "bitmap nbd", "it is for virtual machines", "attach the volume to an instance: incus storage volume attach"},
 }
 
-// addUnsupported adds them to the tree of commands.
+// addUnsupported adds unsupportedCommands to the command tree.
 func addUnsupported(root *cobra.Command) {
 	for _, u := range unsupportedCommands {
 		parent := root
@@ -50,7 +49,7 @@ func addUnsupported(root *cobra.Command) {
 	}
 }
 
-// findChild returns the command directly below parent that has the name, also as an alias; nil if there is none.
+// findChild returns the subcommand of parent with that name or alias, or nil.
 func findChild(parent *cobra.Command, name string) *cobra.Command {
 	cmds := parent.Commands()
 	i := slices.IndexFunc(cmds, func(c *cobra.Command) bool { return c.Name() == name || c.HasAlias(name) })

@@ -39,6 +39,7 @@ func poolNames(ctx context.Context, c *client.Client, _ []string) ([]string, err
 	return c.Names(ctx, "storage-pools")
 }
 
+// NewCommand returns "incus storage".
 func NewCommand(a *cli.App) *cobra.Command {
 	cmds := append([]*cobra.Command{createCommand(a), listCommand(a), infoCommand(a), volumeCommand(a)}, poolType(a).CommonCommands()...)
 	return cli.NewGroup("storage", "Manage storage pools and volumes", cmds...)
@@ -80,7 +81,7 @@ func createCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// driverNames returns the storage drivers that work on the server.
+// driverNames returns the storage drivers available on the server.
 func driverNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
 	server, _, err := c.Server(ctx)
 	if err != nil {
@@ -117,14 +118,13 @@ func listCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// poolInfo is a pool as "incus storage info" prints it.
+// poolInfo is the output of "incus storage info".
 type poolInfo struct {
 	Info   poolDetails         `yaml:"info"`
 	UsedBy map[string][]string `yaml:"used by"`
 }
 
-// poolDetails has the facts about a pool. Measured values are left out if the pool could not be measured; some file
-// systems do not count inodes.
+// poolDetails describes a pool. Usage is omitted if unavailable; some file systems do not count inodes.
 type poolDetails struct {
 	Description string `yaml:"description"`
 	Driver      string `yaml:"driver"`
@@ -156,7 +156,7 @@ func infoCommand(a *cli.App) *cobra.Command {
 			case pool.Status == api.EntityCreated && pool.Message == "":
 				return err
 			}
-			// A pool that could not be made cannot be measured, but its status and message are still printed.
+			// A pool that failed to be created has no usage, but its status and message are still printed.
 			return errors.Join(table.WriteYAML(a.Stdout, info), err)
 		})
 	cmd.Long = cmd.Short + ".\n\nSpace is that on the member that answers, or on the one that --target names."
@@ -165,7 +165,7 @@ func infoCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// setUsage adds how full a pool is. With plain, sizes are written as numbers of bytes.
+// setUsage fills in the usage fields, with sizes as plain numbers if inBytes is set.
 func (f *poolDetails) setUsage(r *api.ResourcesStoragePool, inBytes bool) {
 	count := func(n uint64) string { return strconv.FormatUint(n, 10) }
 	size := cli.FormatSize
@@ -178,14 +178,14 @@ func (f *poolDetails) setUsage(r *api.ResourcesStoragePool, inBytes bool) {
 	}
 }
 
-// groupUsedBy groups URLs by the kind of object, such as "profiles". If an object is in another project than the
-// default one, or belongs to one member, that is added to its name, because several objects may have the same name.
+// groupUsedBy groups used_by URLs by resource kind, such as "profiles". Names are qualified with their project and
+// member, if any, because they are not unique.
 func groupUsedBy(urls []string) map[string][]string {
 	out := map[string][]string{}
 	for _, text := range urls {
 		u, err := url.Parse(text)
 		if err != nil {
-			continue // servers do not send such a URL
+			continue // servers send only valid URLs
 		}
 		parts := strings.Split(strings.TrimPrefix(u.Path, "/1.0/"), "/")
 		kind, name := parts[0], parts[len(parts)-1]

@@ -418,7 +418,7 @@ func TestCompletionOffersEntitiesAndTheirKeys(t *testing.T) {
 	}
 }
 
-// fakeEditor returns an editor that must be given the text want, and in which the user types answer.
+// fakeEditor returns an editor that expects the text want and saves answer.
 func fakeEditor(t *testing.T, want, answer string) func(context.Context, []byte) ([]byte, error) {
 	return func(_ context.Context, text []byte) ([]byte, error) {
 		if diff := cmp.Diff(want, string(text)); diff != "" {

@@ -16,10 +16,10 @@ import (
 	"incusd/cmd/incus/internal/resource"
 )
 
-// volumeResource is the noun for custom volumes. Their pool is a separate argument.
+// volumeResource is the resource type of custom volumes. The pool is a separate argument.
 type volumeResource = resource.Type[api.StorageVolume, api.StorageVolumePut]
 
-// volumeType returns the noun for the custom volumes on a pool. *pool is set when a command runs.
+// volumeType returns the resource type for the custom volumes of a pool. *pool is set when a command runs.
 func volumeType(a *cli.App, pool *string) *volumeResource {
 	return &volumeResource{
 		App: a, Path: "storage volume", Noun: "storage volume", Argument: "<pool> <volume>", Located: true,
@@ -46,15 +46,15 @@ func volumeType(a *cli.App, pool *string) *volumeResource {
 	}
 }
 
-// volumeNames returns the names of the custom volumes on the pool that is the first argument. Several members may have a
-// volume of the same name.
+// volumeNames returns the unique names of the custom volumes in the pool args[0]. Several members may use the same
+// name.
 func volumeNames(ctx context.Context, c *client.Client, args []string) ([]string, error) {
 	names, err := c.Names(ctx, "storage-pools", args[0], "volumes", api.VolumeCustom)
 	slices.Sort(names)
 	return slices.Compact(names), err
 }
 
-// volumeCommand has the commands on custom volumes.
+// volumeCommand returns "incus storage volume".
 func volumeCommand(a *cli.App) *cobra.Command {
 	profiles, instances := device.ProfileOwner(a), device.InstanceOwner(a)
 	return cli.NewGroup("volume", "Manage custom storage volumes",
@@ -66,7 +66,7 @@ func volumeCommand(a *cli.App) *cobra.Command {
 		withPoolArg(a, volumeRenameCommand), volumeMoveCommand(a))
 }
 
-// withPoolArg changes a command of the noun so that it has the pool as an argument before the volume's name.
+// withPoolArg adapts a generic resource command to take the pool before the volume name.
 func withPoolArg(a *cli.App, command func(*volumeResource) *cobra.Command) *cobra.Command {
 	pool := new(string)
 	cmd := command(volumeType(a, pool))
@@ -81,7 +81,7 @@ func withPoolArg(a *cli.App, command func(*volumeResource) *cobra.Command) *cobr
 		}
 		return check(cmd, args[1:])
 	}
-	// shift removes the pool from args. If the pool had a remote, the next argument gets that remote.
+	// shift removes the pool from args and moves its remote prefix to the next argument.
 	shift := func(args []string) []string {
 		remote, name, found := strings.Cut(args[0], ":")
 		if found {
@@ -105,7 +105,7 @@ func withPoolArg(a *cli.App, command func(*volumeResource) *cobra.Command) *cobr
 	return cmd
 }
 
-// volumeDeleteCommand takes several volumes. The first has the remote of the pool already, and the others get it, too.
+// volumeDeleteCommand deletes several volumes. It copies the remote prefix of the first to the others.
 func volumeDeleteCommand(n *volumeResource) *cobra.Command {
 	cmd := n.DeleteCommand()
 	run := cmd.RunE
@@ -123,13 +123,13 @@ func volumeDeleteCommand(n *volumeResource) *cobra.Command {
 
 func volumeRenameCommand(n *volumeResource) *cobra.Command {
 	cmd := n.RenameCommand()
-	cmd.Aliases = nil // mv is move
+	cmd.Aliases = nil // mv is an alias of move
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return run(cmd, []string{args[0], volumeName(args[1])}) }
 	return cmd
 }
 
-// volumeName removes the type "custom" from the argument, because there is no other type.
+// volumeName strips the optional prefix "custom/", the only supported volume type.
 func volumeName(arg string) string { return strings.TrimPrefix(arg, api.VolumeCustom+"/") }
 
 func volumeCreateCommand(a *cli.App) *cobra.Command {

@@ -44,8 +44,8 @@ func volumeAttachCommand(a *cli.App, o *device.Owner) *cobra.Command {
 	}
 }
 
-// deviceAndPath reads the last arguments of attach: a device and a path. A single one is the path, or for a volume
-// without files the device.
+// deviceAndPath parses the optional device and path arguments of attach. A single argument is the path, or the device
+// for a block volume.
 func deviceAndPath(volume *api.StorageVolume, args []string) (device, path string) {
 	switch {
 	case len(args) == 2:
@@ -58,7 +58,7 @@ func deviceAndPath(volume *api.StorageVolume, args []string) (device, path strin
 	return volume.Name, args[0]
 }
 
-// findVolume returns a custom volume. If several members have one of that name, any will do.
+// findVolume returns the named custom volume from any member that has one.
 func findVolume(ctx context.Context, c *client.Client, pool, name string) (*api.StorageVolume, error) {
 	volumes, err := c.StorageVolumes(ctx, pool, false)
 	if err != nil {

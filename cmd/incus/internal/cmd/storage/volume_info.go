@@ -11,13 +11,13 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// usageByVolume has how much space volumes use, by volumeKey. It is requested only if the user wants to see it.
+// usageByVolume holds the formatted usage of volumes, by volumeKey. It is fetched only if the column is shown.
 type usageByVolume map[string]string
 
-// volumeKey tells volumes of one pool apart. Several projects and members may have one of the same name.
+// volumeKey identifies a volume within a pool. Names are unique only per project and member.
 func volumeKey(v api.StorageVolume) string { return v.Project + "/" + v.Location + "/" + v.Name }
 
-// fetch fills s from the server. What is not known stays empty.
+// fetch fills s from the server. Volumes with unknown usage are omitted.
 func (s usageByVolume) fetch(ctx context.Context, c *client.Client, pool string, volumes []api.StorageVolume) error {
 	for _, v := range volumes {
 		state, err := volumeState(ctx, c, pool, v)
@@ -53,7 +53,7 @@ func volumeInfoCommand(n *volumeResource) *cobra.Command {
 	return cmd
 }
 
-// volumeUsage returns how full a volume is, as far as that is known. Servers of Incus do not name the volume's pool.
+// volumeUsage returns the usage of a volume, or zero if unknown. Incus servers do not report the volume's pool.
 func volumeUsage(ctx context.Context, c *client.Client, v api.StorageVolume) api.StorageVolumeStateUsage {
 	if v.Pool != "" {
 		if state, err := volumeState(ctx, c, v.Pool, v); err == nil && state.Usage != nil {

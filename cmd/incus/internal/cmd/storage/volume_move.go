@@ -9,7 +9,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// volumeMoveCommand renames a volume: it cannot leave its pool yet. It also takes the arguments of rename.
+// volumeMoveCommand renames a volume within its pool. It also accepts the arguments of rename.
 func volumeMoveCommand(a *cli.App) *cobra.Command {
 	rename := withPoolArg(a, volumeRenameCommand)
 	var member, project string
@@ -40,12 +40,12 @@ func volumeMoveCommand(a *cli.App) *cobra.Command {
 	cmd.Flags().AddFlagSet(rename.Flags())
 	for name, value := range map[string]*string{"destination-target": &member, "target-project": &project, "mode": new(string)} {
 		cmd.Flags().StringVar(value, name, "", "")
-		cmd.Flag(name).Hidden = true // they are for moves to other places
+		cmd.Flag(name).Hidden = true // only for migrations, which are unsupported
 	}
 	return cmd
 }
 
-// parseVolumePath splits "[remote:]pool/volume" into a pool with its remote, and a volume.
+// parseVolumePath splits "[remote:]pool/volume" into "remote:pool" and the volume.
 func parseVolumePath(a *cli.App, arg string) (pool, volume string, err error) {
 	remote, path, err := a.ParseRemote(arg)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
+// NewCommand returns "incus version".
 func NewCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version [<remote>:]",

@@ -18,6 +18,7 @@ import (
 	"incusd/cmd/incus/internal/table"
 )
 
+// NewCommand returns "incus warning".
 func NewCommand(a *cli.App) *cobra.Command {
 	return cli.NewGroup("warning", "List, acknowledge and delete warnings",
 		listCommand(a), showCommand(a), acknowledgeCommand(a), deleteCommand(a))
@@ -97,7 +98,7 @@ func warningNames(ctx context.Context, c *client.Client, _ []string) ([]string, 
 	return cli.NamesOf(warnings, func(w api.Warning) string { return w.UUID }), err
 }
 
-// connectWarning splits "[remote:]UUID", and returns a client and the UUID.
+// connectWarning parses "[remote:]UUID" and returns a client and the UUID.
 func connectWarning(a *cli.App, cmd *cobra.Command, arg string) (*client.Client, string, error) {
 	c, uuid, err := a.Connect(arg)
 	if err == nil && uuid == "" {
@@ -144,7 +145,7 @@ func acknowledgeCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// deleteCommand deletes as many warnings as it can, and reports all that it could not delete.
+// deleteCommand deletes warnings, continuing after failures and reporting all of them.
 func deleteCommand(a *cli.App) *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
@@ -192,7 +193,7 @@ func deleteAllWarnings(ctx context.Context, a *cli.App, args []string) error {
 	}
 	var errs []error
 	for _, w := range warnings {
-		if err := c.DeleteWarning(ctx, w.UUID); !errors.Is(err, api.NotFound) { // somebody else has deleted it, or it was swept away
+		if err := c.DeleteWarning(ctx, w.UUID); !errors.Is(err, api.NotFound) { // deleted concurrently, or expired
 			errs = append(errs, err)
 		}
 	}

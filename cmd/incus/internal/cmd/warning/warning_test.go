@@ -9,7 +9,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-// withWarnings returns a shell with a warning of each status. Its daemon is a member of a cluster or a standalone server.
+// withWarnings returns a clustered or standalone fake daemon with one warning of each status.
 func withWarnings(t *testing.T, inCluster bool) *clitest.Shell {
 	t.Helper()
 	s := clitest.NewShell(t)
@@ -90,10 +90,10 @@ func TestWarningDelete(t *testing.T) {
 		s.Reply("DELETE /1.0/warnings/"+uuid, struct{}{})
 	}
 	s.Refuse("DELETE /1.0/warnings/w2", 404, "Warning not found", api.ErrorMetadata{Reason: api.NotFound})
-	// The other warning is deleted all the same.
+	// The other warning is still deleted.
 	s.MustFail(t, "Error: Warning not found\n", "", "warning", "rm", "w2", "w1")
 	s.WantRequests(t, "DELETE /1.0/warnings/w2", "DELETE /1.0/warnings/w1")
-	// If somebody else has deleted a warning meanwhile, --all does not fail.
+	// --all tolerates a warning that was deleted concurrently.
 	s.MustRun(t, "", "warning", "delete", "--all")
 	s.MustFail(t, "Error: --all cannot be used together with other arguments\n", "", "warning", "delete", "--all", "w1")
 	if s.Run("", "warning", "delete") || !strings.Contains(s.Stderr.String(), "Invalid number of arguments") {
