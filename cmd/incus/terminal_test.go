@@ -72,7 +72,7 @@ func expect(t *testing.T, r io.Reader, text string) {
 	}
 }
 
-func TestCommandHasTheTerminalForItself(t *testing.T) {
+func TestExecPutsTheTerminalInRawMode(t *testing.T) {
 	s := clienttest.New(t)
 	s.ServeExec("c1", func(c *clienttest.Command) (int, string) {
 		fmt.Fprintf(c.Stdout, "size %dx%d.", c.Width, c.Height)
@@ -115,7 +115,7 @@ func TestCommandHasTheTerminalForItself(t *testing.T) {
 	}
 }
 
-func TestProgramPassesSignalsOnAndGoesOn(t *testing.T) {
+func TestProcessForwardsSignalsAndKeepsRunning(t *testing.T) {
 	s := clienttest.New(t)
 	s.ServeExec("c1", func(c *clienttest.Command) (int, string) {
 		fmt.Fprint(c.Stdout, "ready.")

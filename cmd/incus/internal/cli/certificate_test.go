@@ -14,7 +14,7 @@ import (
 )
 
 // A private key may come from another program, so it can be read from a pipe.
-func TestPairsOfFilesMayBeStdinAndPipes(t *testing.T) {
+func TestKeyPairMayComeFromStdin(t *testing.T) {
 	pair := clienttest.Pair(t, nil)
 	der, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 	if err != nil {

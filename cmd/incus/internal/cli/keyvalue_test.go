@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestKeysAndValuesMayBeArgumentsOfTheirOwn(t *testing.T) {
+func TestKeysAndValuesMayBeSeparateArguments(t *testing.T) {
 	for args, want := range map[string]map[string]string{
 		"a=1 b=2":     {"a": "1", "b": "2"},
 		"a 1":         {"a": "1"},

@@ -100,7 +100,7 @@ func remotes(c *conf.Config) map[string]conf.Remote {
 	return all
 }
 
-func TestFileOfIncusIsReadAsItMeansIt(t *testing.T) {
+func TestIncusConfigIsParsed(t *testing.T) {
 	d := dirs(t)
 	write(t, d.User, "config.yml", incusFile)
 	c := read(t, d)
@@ -120,7 +120,7 @@ func TestFileOfIncusIsReadAsItMeansIt(t *testing.T) {
 	}
 }
 
-func TestChangeLeavesTheRestOfTheFileAlone(t *testing.T) {
+func TestUpdatePreservesTheRestOfTheFile(t *testing.T) {
 	d := dirs(t)
 	path := write(t, d.User, "config.yml", "# mine\n"+strings.Replace(incusFile, "project: default", "project: default # for now", 1)+"later: {key: [1, 2]}\n")
 	change(t, d, func(c *conf.Config) {
@@ -144,7 +144,7 @@ func TestChangeLeavesTheRestOfTheFileAlone(t *testing.T) {
 	}
 }
 
-func TestWithoutAFileThereAreTheRemotesOfIncus(t *testing.T) {
+func TestDefaultRemotesMatchIncus(t *testing.T) {
 	d := dirs(t)
 	if names := read(t, d).Names(); !slices.Equal(names, []string{"images", "local"}) {
 		t.Errorf("got %q", names)
@@ -162,7 +162,7 @@ func TestWithoutAFileThereAreTheRemotesOfIncus(t *testing.T) {
 }
 
 // Incus refuses to read a remote without addr.
-func TestEveryWrittenRemoteHasItsAddressesInOneString(t *testing.T) {
+func TestAddressesAreWrittenAsOneString(t *testing.T) {
 	d := dirs(t)
 	path := write(t, d.User, "config.yml", "remotes:\n  a:\n    addrs:\n      - https://a1:8443\n      - https://a2:8443\n  local: {project: p}\n")
 	if a, _ := read(t, d).Remote("a"); !slices.Equal(a.Addrs, []string{"https://a1:8443", "https://a2:8443"}) || a.Protocol != "incus" {
@@ -176,7 +176,7 @@ func TestEveryWrittenRemoteHasItsAddressesInOneString(t *testing.T) {
 	}
 }
 
-func TestBrokenFilesAreNamedWithTheLine(t *testing.T) {
+func TestParseErrorsNameFileAndLine(t *testing.T) {
 	for text, want := range map[string]string{
 		"remotes: [local]":                    "line 1: a mapping is expected",
 		"- a":                                 "line 1: a mapping is expected",
@@ -198,7 +198,7 @@ func TestBrokenFilesAreNamedWithTheLine(t *testing.T) {
 	}
 }
 
-func TestRemotesOfTheAdministratorAreReadAndBecomeTheUsersOwn(t *testing.T) {
+func TestGlobalRemotesAreReadAndCopiedOnWrite(t *testing.T) {
 	d := dirs(t)
 	global := write(t, d.Global, "config.yml", "default-remote: site\nremotes:\n  site: {addr: 'https://site:8443'}\n  prod: {addr: 'https://other:8443'}\n  local: {project: x, addr: 'unix:///x'}\n")
 	write(t, d.Global, "servercerts/site.crt", "not really")
@@ -228,7 +228,7 @@ func TestRemotesOfTheAdministratorAreReadAndBecomeTheUsersOwn(t *testing.T) {
 	}
 }
 
-func TestFilesThatCannotBeRead(t *testing.T) {
+func TestUnreadableFiles(t *testing.T) {
 	d := dirs(t)
 	write(t, d.User, "config.yml", incusFile)
 	d.Global = filepath.Join(d.User, "config.yml") // a file instead of the directory
@@ -241,7 +241,7 @@ func TestFilesThatCannotBeRead(t *testing.T) {
 	}
 }
 
-func TestChangesAtOnceAreAllKept(t *testing.T) {
+func TestConcurrentUpdatesArePreserved(t *testing.T) {
 	d := dirs(t)
 	var all sync.WaitGroup
 	for i := range 20 {
@@ -264,7 +264,7 @@ func TestChangesAtOnceAreAllKept(t *testing.T) {
 	}
 }
 
-func TestFailedChangeWritesNothing(t *testing.T) {
+func TestFailedUpdateWritesNothing(t *testing.T) {
 	d := dirs(t)
 	path := write(t, d.User, "config.yml", incusFile)
 	refusal := errors.New("no")
@@ -277,7 +277,7 @@ func TestFailedChangeWritesNothing(t *testing.T) {
 	}
 }
 
-func TestClientCertificateIsThatOfIncus(t *testing.T) {
+func TestClientCertificateMatchesIncus(t *testing.T) {
 	d := dirs(t)
 	now := time.Date(2026, 11, 28, 6, 0, 0, 0, time.UTC)
 	if own, err := read(t, d).ClientCert(""); own != nil || err != nil {
@@ -315,7 +315,7 @@ func TestClientCertificateIsThatOfIncus(t *testing.T) {
 	}
 }
 
-func TestRemoteMayHaveAPairOfItsOwn(t *testing.T) {
+func TestRemoteMayHaveItsOwnKeyPair(t *testing.T) {
 	d, other := dirs(t), dirs(t)
 	for _, at := range []conf.Dirs{d, other} {
 		if _, err := conf.CreateClientCert(at, time.Now()); err != nil {
@@ -335,7 +335,7 @@ func TestRemoteMayHaveAPairOfItsOwn(t *testing.T) {
 	}
 }
 
-func TestUselessKeysAreRefusedWithAHint(t *testing.T) {
+func TestUnusableKeysAreRejectedWithAHint(t *testing.T) {
 	d, other := dirs(t), dirs(t)
 	for _, at := range []conf.Dirs{d, other} {
 		if _, err := conf.CreateClientCert(at, time.Now()); err != nil {
@@ -357,7 +357,7 @@ func TestUselessKeysAreRefusedWithAHint(t *testing.T) {
 	}
 }
 
-func TestFilesOfARemoteGoWithIt(t *testing.T) {
+func TestRemoteFilesAreCopiedAndRemoved(t *testing.T) {
 	d := dirs(t)
 	for _, name := range []string{"servercerts/a.crt", "oidctokens/a.json", "jars/a", "clientcerts/a.crt", "clientcerts/a.key"} {
 		write(t, d.User, name, name)
@@ -386,7 +386,7 @@ func TestFilesOfARemoteGoWithIt(t *testing.T) {
 	}
 }
 
-func TestServerCertificateThatCannotBeReadIsAnError(t *testing.T) {
+func TestUnreadableServerCertificateIsAnError(t *testing.T) {
 	d := dirs(t)
 	write(t, d.User, "servercerts/a.crt", "rubbish")
 	write(t, d.User, "servercerts/b.crt", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
@@ -398,7 +398,7 @@ func TestServerCertificateThatCannotBeReadIsAnError(t *testing.T) {
 	}
 }
 
-func TestNamesThatNoRemoteCanHave(t *testing.T) {
+func TestInvalidRemoteNamesAreRejected(t *testing.T) {
 	for _, name := range []string{"", "a:b", "a/b", "..", ".a", "-f", "a b", "a=b", "a,b", "a\x00", "a\x7f"} {
 		if err := conf.CheckName(name); !errors.Is(err, api.NameInvalid) {
 			t.Errorf("%q: %v", name, err)
@@ -411,7 +411,7 @@ func TestNamesThatNoRemoteCanHave(t *testing.T) {
 	}
 }
 
-func TestDirsAreThoseOfIncus(t *testing.T) {
+func TestDirsMatchIncus(t *testing.T) {
 	old, both, none := t.TempDir(), t.TempDir(), t.TempDir()
 	for _, dir := range []string{old + "/.config/incus", both + "/.config/incus", both + "/xdg/incus"} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -18,7 +18,7 @@ func decode(t *testing.T, text string) []byte {
 }
 
 // The values are the draft's test vectors for the suite.
-func TestKeysAreThoseOfTheSpecification(t *testing.T) {
+func TestKeysMatchTheTestVectors(t *testing.T) {
 	side := func(secret string) *Party {
 		scalar := group.P256.NewScalar()
 		if err := scalar.UnmarshalBinary(decode(t, secret)); err != nil {
@@ -46,7 +46,7 @@ func TestKeysAreThoseOfTheSpecification(t *testing.T) {
 	}
 }
 
-func TestPointsThatAreNoneAreRefused(t *testing.T) {
+func TestInvalidPointsAreRejected(t *testing.T) {
 	p, err := New("password", []byte("1"))
 	if err != nil {
 		t.Fatal(err)
@@ -60,7 +60,7 @@ func TestPointsThatAreNoneAreRefused(t *testing.T) {
 	}
 }
 
-func TestOnlyTheSamePasswordInTheSameExchangeGivesTheSameKey(t *testing.T) {
+func TestKeysMatchOnlyForTheSamePasswordAndID(t *testing.T) {
 	exchange := func(passwords, ids [2]string) bool {
 		a, errA := New(passwords[0], []byte(ids[0]))
 		b, errB := New(passwords[1], []byte(ids[1]))

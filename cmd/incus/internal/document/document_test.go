@@ -19,7 +19,7 @@ type server struct {
 	Limit        int                    `yaml:"limit"`
 }
 
-func TestMistakesAreNamedWithTheirLine(t *testing.T) {
+func TestErrorsIncludeTheLine(t *testing.T) {
 	for text, want := range map[string]string{
 		// Syntax.
 		"config:\n  a: [::]:8443\n":                                         `line 2 has [::]:8443: put a value that begins with [ into quotes`,
@@ -81,7 +81,7 @@ func TestMistakesAreNamedWithTheirLine(t *testing.T) {
 	}
 }
 
-func TestFilesAreTakenAsPeopleSaveThem(t *testing.T) {
+func TestCommonEncodingsAndPasteArtifactsAreAccepted(t *testing.T) {
 	const plain = "config:\n  user.a: Größe 💾\n  user.b: \"1\"\nlimit: 3\n"
 	want := server{Config: api.ConfigMap{"user.a": "Größe 💾", "user.b": "1"}, Limit: 3}
 	utf16 := func(text string, low, high int) string {
@@ -133,7 +133,7 @@ func TestValuesAreStoredAsIncusStoresThem(t *testing.T) {
 	}
 }
 
-func TestNumbersThatChangeTheirTextAreNoted(t *testing.T) {
+func TestNormalizedNumbersProduceANote(t *testing.T) {
 	_, doc, err := Read[server]([]byte("config:\n  a: 0644\n  b: 15\n  c: \"0644\"\n  d: 1.10\n  e: True\n  f: 2026-12-22\n  core.trust_password: 0123\nlimit: 010\n"))
 	want := []string{
 		"line 2: YAML takes 0644 for a number, and 420 is stored: put it into quotes to keep it as it is",
@@ -161,7 +161,7 @@ func TestAliasesAreFollowed(t *testing.T) {
 	}
 }
 
-func TestLinesLeadToValues(t *testing.T) {
+func TestLineLocatesValues(t *testing.T) {
 	_, doc, err := Read[server]([]byte("# a file\nstorage_pools:\n- name: a\n- driver: dir\n  name: b\n"))
 	if err != nil {
 		t.Fatal(err)
@@ -173,7 +173,7 @@ func TestLinesLeadToValues(t *testing.T) {
 	}
 }
 
-func TestEmptyTextsAreEmpty(t *testing.T) {
+func TestEmptyDocumentsAreDetected(t *testing.T) {
 	for text, want := range map[string]bool{"": true, "# nothing\n": true, "---\n": true, "{}": false} {
 		if _, doc, err := Read[server]([]byte(text)); err != nil || doc.Empty() != want {
 			t.Errorf("%q: %v, %v", text, doc, err)
@@ -181,7 +181,7 @@ func TestEmptyTextsAreEmpty(t *testing.T) {
 	}
 }
 
-func TestNearestIsWhatWasMeant(t *testing.T) {
+func TestNearestSuggestsTheClosestWord(t *testing.T) {
 	known := []string{"name", "driver", "server_name", "dir", "btrfs"}
 	for word, want := range map[string]string{
 		"DIR": "dir", "dir.": "dir", "drvier": "driver", "serverName": "server_name", "server-name": "server_name", "size": "", "zfs": "", "btfs": "btrfs", "ｄｉｒ": "dir",

@@ -13,7 +13,7 @@ import (
 
 func encodeUTF16(text string) []uint16 { return utf16.Encode([]rune(text)) }
 
-func TestCertificatesAreTakenAsPeopleSaveThem(t *testing.T) {
+func TestCommonCertificateEncodingsAreAccepted(t *testing.T) {
 	pair, other := clienttest.Pair(t, nil), clienttest.Pair(t, nil)
 	block := func(kind string, der []byte) string {
 		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))

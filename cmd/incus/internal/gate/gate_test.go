@@ -15,7 +15,7 @@ func ask(g *Gate, path string, header http.Header) *http.Response {
 	return w.Result()
 }
 
-func TestLinkLetsOneBrowserIn(t *testing.T) {
+func TestLinkAdmitsOneBrowser(t *testing.T) {
 	g := New(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if len(r.Header) > 0 {
 			t.Errorf("the server gets %v", r.Header)

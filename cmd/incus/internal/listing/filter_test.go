@@ -11,7 +11,7 @@ import (
 	"incusd/cmd/incus/internal/listing"
 )
 
-func TestFiltersOfListsBecomeExpressions(t *testing.T) {
+func TestFiltersBecomeExpressions(t *testing.T) {
 	check := func(args, want string, got listing.Filter) {
 		t.Helper()
 		if got.Expression != want {
@@ -44,7 +44,7 @@ func TestFiltersOfListsBecomeExpressions(t *testing.T) {
 	}
 }
 
-func TestListsTakeFilters(t *testing.T) {
+func TestListsAcceptFilters(t *testing.T) {
 	lists := map[string]string{
 		"storage list": "/1.0/storage-pools", "network list": "/1.0/networks", "profile list": "/1.0/profiles", "project list": "/1.0/projects",
 		"cluster group list": "/1.0/cluster/groups", "storage volume list local": "/1.0/storage-pools/local/volumes/custom",
@@ -61,7 +61,7 @@ func TestListsTakeFilters(t *testing.T) {
 	}
 }
 
-func TestAnEmptyListNamesAKeyThatNothingHas(t *testing.T) {
+func TestEmptyListWarnsOfUnknownKeys(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Handle("GET /1.0/networks", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Has("filter") {

@@ -25,7 +25,7 @@ func packed(t *testing.T, dir, name string) []byte {
 	return out.Bytes()
 }
 
-func TestFolderKeepsWhatItHas(t *testing.T) {
+func TestTarPreservesContentAndMetadata(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "bin", "sh")
 	if err := os.Mkdir(filepath.Dir(file), 0o755); err != nil {

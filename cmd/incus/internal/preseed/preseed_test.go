@@ -9,7 +9,7 @@ import (
 )
 
 // The same file can be used for the first server and for those that join it.
-func TestBootstrapTakesServerAddress(t *testing.T) {
+func TestBootstrapUsesServerAddress(t *testing.T) {
 	for preseed, want := range map[string]api.ConfigMap{
 		"{config: {core.https_address: 10.0.0.2}, cluster: {enabled: true, server_name: a}}": {"core.https_address": "10.0.0.2", "cluster.https_address": "10.0.0.2"},
 		"{config: {core.https_address: ':8443'}, cluster: {enabled: true, server_name: a, server_address: 10.0.0.2}}": {
@@ -41,7 +41,7 @@ func FuzzParsePreseed(f *testing.F) {
 	})
 }
 
-func TestPreseedTakesTheAddressesOfURLs(t *testing.T) {
+func TestPreseedAcceptsURLsAsAddresses(t *testing.T) {
 	p, err := Parse([]byte(`config: {core.https_address: "https://10.0.0.2:8443/"}
 cluster: {enabled: true, server_name: a, server_address: "https://10.0.0.2:8443"}`))
 	if err != nil {

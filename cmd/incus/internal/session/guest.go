@@ -28,8 +28,8 @@ const (
 	dialTimeout = 3 * time.Second
 	// discoveryInterval is the time between discovery attempts.
 	discoveryInterval = time.Second
-	// wrongAfter is how long a guest keeps searching after it finds a session with another passphrase.
-	wrongAfter = 4 * time.Second
+	// wrongPassphraseGrace is how long a guest keeps searching after it finds a session with another passphrase.
+	wrongPassphraseGrace = 4 * time.Second
 )
 
 // ErrNoSession reports that the search timed out without finding a session.
@@ -51,14 +51,14 @@ func (s Search) Find(ctx context.Context) (*Conn, error) {
 			if slices.Contains(others, address) {
 				continue
 			}
-			contact, err := dial(ctx, address, s.Passphrase)
+			conn, err := dial(ctx, address, s.Passphrase)
 			switch {
 			case err == nil:
-				return contact, nil
+				return conn, nil
 			case errors.Is(err, ErrPassphrase):
 				others = append(others, address) // give each responder only one guess
 				if wrong == nil && !s.KeepTrying {
-					wrong = time.After(wrongAfter)
+					wrong = time.After(wrongPassphraseGrace)
 				}
 				last = err
 			}

@@ -42,7 +42,7 @@ type Guest struct {
 type Host struct {
 	passphrase        string
 	listener          net.Listener
-	answers           func() // stops the discovery responder
+	stopResponder     func() // stops the discovery responder
 	limit             *rate.Limiter
 	handshakes        chan struct{}
 	ctx               context.Context
@@ -74,7 +74,7 @@ func Open(address, passphrase string, wrong func(from string)) (*Host, error) {
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.listener = tls.NewListener(listener, &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{certificate}})
-	h.answers = startResponder(listener.Addr().(*net.TCPAddr))
+	h.stopResponder = startResponder(listener.Addr().(*net.TCPAddr))
 	h.wg.Go(h.accept)
 	return h, nil
 }
@@ -229,7 +229,7 @@ func (h *Host) Close(reason string) {
 			h.Dismiss(g, reason)
 		}
 	}
-	h.answers()
+	h.stopResponder()
 	h.listener.Close()
 	h.cancel()
 	h.wg.Wait()

@@ -25,8 +25,8 @@ func open(t *testing.T) *Host {
 	return h
 }
 
-// come connects a guest to the session by address and sends its Hello.
-func come(t *testing.T, h *Host, name string) *Conn {
+// connectGuest connects a guest to the session by address and sends its Hello.
+func connectGuest(t *testing.T, h *Host, name string) *Conn {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -41,8 +41,8 @@ func come(t *testing.T, h *Host, name string) *Conn {
 	return c
 }
 
-// until waits until the guests satisfy ok.
-func until(t *testing.T, h *Host, what string, ok func([]Guest) bool) []Guest {
+// waitForGuests waits until the guests satisfy ok.
+func waitForGuests(t *testing.T, h *Host, what string, ok func([]Guest) bool) []Guest {
 	t.Helper()
 	late := time.After(time.Minute)
 	for {
@@ -58,7 +58,7 @@ func until(t *testing.T, h *Host, what string, ok func([]Guest) bool) []Guest {
 	}
 }
 
-func called(names ...string) func([]Guest) bool {
+func hasGuests(names ...string) func([]Guest) bool {
 	return func(guests []Guest) bool {
 		var got []string
 		for _, g := range guests {
@@ -69,10 +69,10 @@ func called(names ...string) func([]Guest) bool {
 	}
 }
 
-func TestGuestIsAdmittedAndTellsHowItEnds(t *testing.T) {
+func TestGuestIsAdmittedAndReportsItsResult(t *testing.T) {
 	h := open(t)
-	c := come(t, h, "server2")
-	guest := until(t, h, "one guest", called("server2"))[0]
+	c := connectGuest(t, h, "server2")
+	guest := waitForGuests(t, h, "one guest", hasGuests("server2"))[0]
 	if err := h.Admit(guest, Admission{Token: "token"}); err != nil {
 		t.Fatal(err)
 	}
@@ -84,28 +84,28 @@ func TestGuestIsAdmittedAndTellsHowItEnds(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	until(t, h, "a result", func(g []Guest) bool {
+	waitForGuests(t, h, "a result", func(g []Guest) bool {
 		return slices.Equal(g[0].Progress, []string{"Joining"}) && g[0].Result != nil && g[0].Result.Error == "no disk"
 	})
 	c.Close()
-	until(t, h, "it stays on the list", func(g []Guest) bool { return len(g) == 1 && g[0].Gone })
+	waitForGuests(t, h, "it stays on the list", func(g []Guest) bool { return len(g) == 1 && g[0].Gone })
 }
 
-func TestGuestThatEndsLeavesTheList(t *testing.T) {
+func TestDisconnectedGuestIsRemoved(t *testing.T) {
 	h := open(t)
-	c := come(t, h, "server2")
-	come(t, h, "server3")
-	until(t, h, "two guests", called("server2", "server3"))
+	c := connectGuest(t, h, "server2")
+	connectGuest(t, h, "server3")
+	waitForGuests(t, h, "two guests", hasGuests("server2", "server3"))
 	c.Close()
-	until(t, h, "one guest", called("server3"))
-	come(t, h, "server3") // its first connection has not timed out yet
-	until(t, h, "the same one", called("server3"))
+	waitForGuests(t, h, "one guest", hasGuests("server3"))
+	connectGuest(t, h, "server3") // its first connection has not timed out yet
+	waitForGuests(t, h, "the same one", hasGuests("server3"))
 }
 
-func TestGuestsLearnThatTheHostHasEnded(t *testing.T) {
+func TestGuestsDetectThatTheHostIsGone(t *testing.T) {
 	h := open(t)
-	told, cut := come(t, h, "server2"), come(t, h, "server3")
-	guests := until(t, h, "two guests", called("server2", "server3"))
+	told, cut := connectGuest(t, h, "server2"), connectGuest(t, h, "server3")
+	guests := waitForGuests(t, h, "two guests", hasGuests("server2", "server3"))
 	at := slices.IndexFunc(guests, func(g Guest) bool { return g.Name == "server3" })
 	guests[at].link.conn.NetConn().Close() // as when the host's process is killed
 	if _, err := cut.Receive(t.Context()); err == nil {
@@ -117,10 +117,10 @@ func TestGuestsLearnThatTheHostHasEnded(t *testing.T) {
 	}
 }
 
-func TestTwoServersCannotHaveOneName(t *testing.T) {
+func TestDuplicateGuestNamesAreRejected(t *testing.T) {
 	h := open(t)
-	come(t, h, "server2")
-	until(t, h, "one guest", called("server2"))
+	connectGuest(t, h, "server2")
+	waitForGuests(t, h, "one guest", hasGuests("server2"))
 	c, err := Search{Passphrase: passphrase, Address: h.Address()}.Find(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -134,7 +134,7 @@ func TestTwoServersCannotHaveOneName(t *testing.T) {
 	}
 }
 
-func TestAnotherPassphraseIsNotLetIn(t *testing.T) {
+func TestWrongPassphraseIsRejected(t *testing.T) {
 	wrong := make(chan string, 10)
 	h, err := Open("127.0.0.1", passphrase, func(from string) { wrong <- from })
 	if err != nil {
@@ -158,7 +158,7 @@ func TestAnotherPassphraseIsNotLetIn(t *testing.T) {
 }
 
 // A man in the middle has a TLS connection to each side and relays everything.
-func TestNobodyCanSitInBetween(t *testing.T) {
+func TestManInTheMiddleIsRejected(t *testing.T) {
 	h := open(t)
 	certificate, err := newCertificate()
 	if err != nil {
@@ -189,7 +189,7 @@ func TestNobodyCanSitInBetween(t *testing.T) {
 	}
 }
 
-func TestNothingListensAfterwards(t *testing.T) {
+func TestNothingListensAfterClose(t *testing.T) {
 	h := open(t)
 	h.Close("")
 	if conn, err := net.Dial("tcp", h.Address()); err == nil {
@@ -198,7 +198,7 @@ func TestNothingListensAfterwards(t *testing.T) {
 	}
 }
 
-func TestPassphraseIsTakenAsPeopleCopyIt(t *testing.T) {
+func TestPassphraseIsNormalized(t *testing.T) {
 	chosen, err := NewPassphrase()
 	if err != nil {
 		t.Fatal(err)

@@ -61,7 +61,7 @@ func render(t *testing.T, format string, header []string, rows func(Format) [][]
 	return b.String()
 }
 
-func TestMemberListsLookAsScriptsKnowThem(t *testing.T) {
+func TestMemberListsMatchIncus(t *testing.T) {
 	leader, voter := []string{"database-leader", "database"}, []string{"database"}
 	for file, format := range map[string]string{
 		"table": "table", "compact": "compact", "markdown": "markdown", "csv": "csv",
@@ -84,7 +84,7 @@ func TestMemberListsLookAsScriptsKnowThem(t *testing.T) {
 	})
 }
 
-func TestOtherListsLookAsScriptsKnowThem(t *testing.T) {
+func TestOtherListsMatchIncus(t *testing.T) {
 	groups := func(Format) [][]string { return [][]string{{"default", "Default cluster group", "3"}} }
 	none := func(Format) [][]string { return nil }
 	for _, tt := range []struct {
@@ -105,7 +105,7 @@ func TestOtherListsLookAsScriptsKnowThem(t *testing.T) {
 	}
 }
 
-func TestHeaderCanBeLeftOut(t *testing.T) {
+func TestHeaderCanBeOmitted(t *testing.T) {
 	rows := func(Format) [][]string { return [][]string{{"a", "日本"}, {"b", "c"}} }
 	got := render(t, "table,noheader", []string{"LONG NAME", "X"}, rows, nil)
 	want := "+---+------+\n| a | 日本 |\n+---+------+\n| b | c    |\n+---+------+\n"
@@ -117,7 +117,7 @@ func TestHeaderCanBeLeftOut(t *testing.T) {
 	}
 }
 
-func TestUnknownFormatsAreRefused(t *testing.T) {
+func TestUnknownFormatsAreRejected(t *testing.T) {
 	for _, text := range []string{"", "xml", "table,", "csv,headers", "TABLE"} {
 		if _, err := Parse(text); err == nil {
 			t.Errorf("Parse(%q) succeeded", text)

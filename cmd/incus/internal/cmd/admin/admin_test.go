@@ -8,7 +8,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-func TestWaitreadyAsksUntilTheDaemonIsReady(t *testing.T) {
+func TestWaitreadyPollsUntilTheDaemonIsReady(t *testing.T) {
 	s := clitest.NewShell(t)
 	asked := 0
 	s.Handle("GET /internal/ready", func(w http.ResponseWriter, _ *http.Request) {
@@ -22,7 +22,7 @@ func TestWaitreadyAsksUntilTheDaemonIsReady(t *testing.T) {
 	s.WantRequests(t, "GET /internal/ready", "GET /internal/ready")
 }
 
-func TestShutdownHasALimit(t *testing.T) {
+func TestShutdownHasATimeout(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.Reply("PUT /internal/shutdown", struct{}{})
 	s.MustRun(t, "", "admin", "shutdown", "--force")

@@ -15,7 +15,7 @@ import (
 )
 
 // If a backup cannot be written, the error names the requested file and no temporary file is left behind.
-func TestBackupThatCannotBeWritten(t *testing.T) {
+func TestBackupWriteFailureLeavesNoFile(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.Handle("GET /internal/cluster/backup", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/octet-stream")
@@ -56,7 +56,7 @@ func withBackup(t *testing.T) *clitest.Shell {
 }
 
 // Scripts read stdout, which must contain only the backup.
-func TestBackupGoesToStdout(t *testing.T) {
+func TestBackupWritesToStdout(t *testing.T) {
 	s := withBackup(t)
 	t.Chdir(t.TempDir())
 	if !s.Run("", "admin", "cluster", "backup", "-") {
@@ -77,7 +77,7 @@ func TestBackupGoesToStdout(t *testing.T) {
 }
 
 // /dev/stdout must be written to, not replaced by a temporary file.
-func TestBackupKnowsStdoutByItsOtherNames(t *testing.T) {
+func TestBackupRecognizesOtherNamesOfStdout(t *testing.T) {
 	s := withBackup(t)
 	path := filepath.Join(t.TempDir(), "stdout")
 	file, err := os.Create(path)
@@ -97,7 +97,7 @@ func TestBackupKnowsStdoutByItsOtherNames(t *testing.T) {
 	}
 }
 
-func TestBackupGoesIntoPipes(t *testing.T) {
+func TestBackupWritesToPipes(t *testing.T) {
 	s := withBackup(t)
 	pipe := filepath.Join(t.TempDir(), "pipe")
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
@@ -118,7 +118,7 @@ func TestBackupGoesIntoPipes(t *testing.T) {
 }
 
 // A symlink to the latest backup is preserved.
-func TestBackupFollowsLinks(t *testing.T) {
+func TestBackupFollowsSymlinks(t *testing.T) {
 	s := withBackup(t)
 	dir := t.TempDir()
 	link, target := filepath.Join(dir, "latest"), filepath.Join(dir, "monday.backup")
@@ -137,7 +137,7 @@ func TestBackupFollowsLinks(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeWrittenIsAFailure(t *testing.T) {
+func TestOutputWriteErrorFailsTheCommand(t *testing.T) {
 	if _, err := os.Stat("/dev/full"); err != nil {
 		t.Skip(err)
 	}

@@ -8,7 +8,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-func TestTransferLeaderSaysWhoLeads(t *testing.T) {
+func TestTransferLeaderPrintsTheNewLeader(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("POST /internal/cluster/transfer-leader", api.ClusterLeader{Member: "node2"})
 	for _, args := range [][]string{{"node2"}, nil} {
@@ -22,7 +22,7 @@ func TestTransferLeaderSaysWhoLeads(t *testing.T) {
 	}
 }
 
-func TestAdminClusterAsksBeforeItTakesAnythingAway(t *testing.T) {
+func TestDestructiveClusterCommandsRequireConfirmation(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("PUT /1.0/cluster", map[string]any{})
 	s.Reply("POST /internal/cluster/reset", nil)
@@ -37,7 +37,7 @@ func TestAdminClusterAsksBeforeItTakesAnythingAway(t *testing.T) {
 	}
 }
 
-func TestAdminClusterDisableSaysThatOneMemberOfManyLosesAll(t *testing.T) {
+func TestClusterDisableWarnsOfDataLossIfOtherMembersExist(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("PUT /1.0/cluster", map[string]any{})
 	const question = "Are you sure you want to turn clustering off on node1? (yes/no): "

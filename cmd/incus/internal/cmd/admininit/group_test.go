@@ -11,7 +11,7 @@ import (
 	"incusd/cmd/incus/internal/preseed"
 )
 
-func TestPreseedMakesAndChangesGroups(t *testing.T) {
+func TestPreseedCreatesAndUpdatesGroups(t *testing.T) {
 	s := clitest.Standalone(t, api.ConfigMap{"core.https_address": "10.0.0.1:8443"})
 	s.Refuse("GET /1.0/cluster/groups/new", 404, "Cluster_group not found", api.ErrorMetadata{Reason: api.NotFound})
 	s.Reply("POST /1.0/cluster/groups", struct{}{})
@@ -56,7 +56,7 @@ func TestPreseedWithGroupsNeedsACluster(t *testing.T) {
 }
 
 // The output of --dump can be applied to another server, whose members have other names.
-func TestDumpHasTheGroupsThatSomebodyMade(t *testing.T) {
+func TestDumpIncludesUserDefinedGroups(t *testing.T) {
 	changed := clitest.DefaultGroup()
 	changed.Description = "All of them"
 	for want, groups := range map[string][]api.ClusterGroup{

@@ -120,7 +120,7 @@ func TestDialogueBootstraps(t *testing.T) {
 	}
 }
 
-func TestDialogueOffersTheAddressThatTheServerHas(t *testing.T) {
+func TestDialogueDefaultsToTheCurrentAddress(t *testing.T) {
 	s := clitest.Standalone(t, api.ConfigMap{"core.https_address": "10.0.0.9:9443"})
 	got := s.MustRun(t, "yes\n\nno\nm1\nno\nno\nno\nno\n\nno\n", "admin", "init")
 	if !strings.Contains(got, "[default=10.0.0.9]: ") {
@@ -161,7 +161,7 @@ func TestDialogueJoins(t *testing.T) {
 	}
 }
 
-func TestDialogueAsksAgain(t *testing.T) {
+func TestDialogueRepeatsAfterAnInvalidAnswer(t *testing.T) {
 	c := newFakeCluster(t)
 	s := c.joiner(t)
 	answers := "maybe\nyes\n0.0.0.0\n[::]:8443\na b\n10.0.0.2\nperhaps\nyes\nno-token\nyes\nbm90IGEgdG9rZW4=\n\n" + c.token.String() + "\nok\nyes\nx\nno\n"
@@ -183,7 +183,7 @@ func TestDialogueAsksAgain(t *testing.T) {
 	}
 }
 
-func TestDialogueThatEndsEarlyChangesNothing(t *testing.T) {
+func TestAbortedDialogueChangesNothing(t *testing.T) {
 	c := newFakeCluster(t)
 	join := "yes\n\nyes\n" + c.token.String() + "\nyes\nno\n"
 	bootstrap := "yes\n\nno\n\nno\n"
@@ -199,7 +199,7 @@ func TestDialogueThatEndsEarlyChangesNothing(t *testing.T) {
 	}
 }
 
-func TestDialogueRefuses(t *testing.T) {
+func TestDialogueReportsFatalErrors(t *testing.T) {
 	c := newFakeCluster(t)
 	forged := c.token
 	forged.Fingerprint = "00"
@@ -226,7 +226,7 @@ func TestDialogueWithoutClusteringChangesNothing(t *testing.T) {
 	s.WantNoWrites(t)
 }
 
-func TestPrintedPreseedDoesTheSame(t *testing.T) {
+func TestPrintedPreseedReproducesTheDialogue(t *testing.T) {
 	c := newFakeCluster(t)
 	for _, script := range []string{"yes\n\nno\n\nyes\nsecret\nsecret\n\ndir\n/srv\nno\nno\nno\nyes\n", "yes\n\nyes\n" + c.token.String() + "\nyes\nyes\n"} {
 		asked := c.joiner(t)
@@ -242,7 +242,7 @@ func TestPrintedPreseedDoesTheSame(t *testing.T) {
 	}
 }
 
-func TestInterruptEndsTheDialogue(t *testing.T) {
+func TestInterruptAbortsTheDialogue(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	in, out := io.Pipe()
 	t.Cleanup(func() { out.Close() })
@@ -256,7 +256,7 @@ func TestInterruptEndsTheDialogue(t *testing.T) {
 	s.WantNoWrites(t)
 }
 
-func TestInterruptDuringAJoinTellsHowToGoOn(t *testing.T) {
+func TestInterruptedJoinNamesItsOperation(t *testing.T) {
 	c := newFakeCluster(t)
 	s := c.joiner(t)
 	ctx, interrupt := interruptible(t)
@@ -284,7 +284,7 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-func TestProgressIsShownToPeople(t *testing.T) {
+func TestProgressIsShownOnATerminal(t *testing.T) {
 	c := newFakeCluster(t)
 	s := c.joiner(t)
 	s.System.StderrIsTerminal = true
@@ -304,7 +304,7 @@ func TestProgressIsShownToPeople(t *testing.T) {
 	}
 }
 
-func TestFailedJoinSaysWhy(t *testing.T) {
+func TestFailedJoinReportsTheCause(t *testing.T) {
 	c := newFakeCluster(t)
 	s := c.joiner(t)
 	failed := clitest.SucceededTask("Joining cluster")
@@ -346,7 +346,7 @@ cluster:
 	}
 }
 
-func TestPreseedAgainIsHarmless(t *testing.T) {
+func TestPreseedIsIdempotent(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.MustRun(t, "config: {core.https_address: '127.0.0.11:8443'}\ncluster: {server_name: node1, enabled: true}", "admin", "init", "--preseed")
 	s.WantNoWrites(t)
@@ -369,7 +369,7 @@ func TestPreseedAgainIsHarmless(t *testing.T) {
 }
 
 // The daemon may finish an interrupted first attempt just after the command has checked for it.
-func TestJoinThatIsDoneMeanwhileSucceeds(t *testing.T) {
+func TestJoinCompletedConcurrentlySucceeds(t *testing.T) {
 	c := newFakeCluster(t)
 	s := c.joiner(t)
 	s.Handle("PUT /1.0/cluster", func(w http.ResponseWriter, _ *http.Request) {
@@ -385,7 +385,7 @@ func TestJoinThatIsDoneMeanwhileSucceeds(t *testing.T) {
 	}
 }
 
-func TestPreseedKeepsAnAddressThatIsGiven(t *testing.T) {
+func TestPreseedKeepsAnExplicitAddress(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	s.MustRun(t, "config: {core.https_address: ':8443', cluster.https_address: '10.0.0.1:8443'}\ncluster: {server_name: a, enabled: true}",
 		"admin", "init", "--preseed")
@@ -451,7 +451,7 @@ func TestPreseedJoins(t *testing.T) {
 	}
 }
 
-func TestPreseedThatIsWrongChangesNothing(t *testing.T) {
+func TestInvalidPreseedChangesNothing(t *testing.T) {
 	c := newFakeCluster(t)
 	other := newFakeCluster(t)
 	for _, tt := range []struct{ preseed, want string }{
@@ -499,7 +499,7 @@ func TestPreseedThatIsWrongChangesNothing(t *testing.T) {
 	}
 }
 
-func TestPreseedThatCannotReachTheClusterChangesNothing(t *testing.T) {
+func TestPreseedChangesNothingIfTheClusterIsUnreachable(t *testing.T) {
 	c := newFakeCluster(t)
 	s := c.joiner(t)
 	s.System.FindMember = func(context.Context, *api.ClusterMemberJoinToken) (string, *x509.Certificate, error) {
@@ -510,7 +510,7 @@ func TestPreseedThatCannotReachTheClusterChangesNothing(t *testing.T) {
 	s.WantNoWrites(t)
 }
 
-func TestInitFlagsThatDoNotGoTogether(t *testing.T) {
+func TestIncompatibleInitFlagsAreRejected(t *testing.T) {
 	s := clitest.NewShell(t)
 	for args, want := range map[string]string{
 		"--auto --preseed":                                       "Can't use --auto and --preseed together\n",
@@ -547,7 +547,7 @@ func TestAutoSetsTheAddress(t *testing.T) {
 	}
 }
 
-func TestMinimalMakesAPoolABridgeAndTheirDevices(t *testing.T) {
+func TestMinimalCreatesAPoolABridgeAndTheirDevices(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	s.MustRun(t, "", "admin", "init", "--minimal")
 	for request, want := range map[string]string{
@@ -568,7 +568,7 @@ func TestMinimalMakesAPoolABridgeAndTheirDevices(t *testing.T) {
 	}
 }
 
-func TestAutoMakesThePoolThatTheFlagsName(t *testing.T) {
+func TestAutoCreatesThePoolFromTheFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"--storage-create-loop 1 --storage-pool mine":        `{"config":{"size":"1GiB","source":""},"description":"","name":"mine","driver":"btrfs"}`,
 		"--storage-create-device /dev/x --storage-pool mine": `{"config":{"source":"/dev/x"},"description":"","name":"mine","driver":"btrfs"}`,
@@ -586,7 +586,7 @@ func TestAutoMakesThePoolThatTheFlagsName(t *testing.T) {
 	}
 }
 
-func TestAutoMakesNoBridgeBesideAnotherManagedNetwork(t *testing.T) {
+func TestAutoSkipsTheBridgeIfAManagedNetworkExists(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	s.Reply("GET /1.0/networks", []api.Network{{Name: "eth0", Type: "physical"}, {Name: "uplink", Type: "physical", Managed: true}})
 	s.MustRun(t, "", "admin", "init", "--auto")
@@ -600,7 +600,7 @@ func TestAutoMakesNoBridgeBesideAnotherManagedNetwork(t *testing.T) {
 	}
 }
 
-func TestDialogueMakesAPoolAndABridge(t *testing.T) {
+func TestDialogueCreatesAPoolAndABridge(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	if !s.Run("no\n\n\nbtrfs\n\n\n0\nseven\n7GiB\n\n\n10.0.0.1/24\n\nnone\nyes\nall\n0\n9443\nno\nno\n", "admin", "init") {
 		t.Fatal(s.Stderr.String())
@@ -669,7 +669,7 @@ func TestDialogueJoinsByPassword(t *testing.T) {
 	}
 }
 
-func TestPreseedThatFailsHalfWayTellsWhatWasDone(t *testing.T) {
+func TestFailedPreseedListsCompletedSteps(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	s.Refuse("POST /1.0/networks", 403, "not as this user", api.ErrorMetadata{Reason: api.NotPermitted})
 	s.Run("config: {user.x: 1}\nstorage_pools: [{name: a, driver: dir}]\nnetworks: [{name: br0}]\nprofiles: [{name: p}]", "admin", "init", "--preseed")
@@ -679,14 +679,14 @@ func TestPreseedThatFailsHalfWayTellsWhatWasDone(t *testing.T) {
 	}
 }
 
-func TestPreseedAsksForADriverThatIsNotThere(t *testing.T) {
+func TestPreseedRejectsAnUnavailableDriver(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	s.MustFail(t, "Error: line 2: storage_pools: the driver \"zfs\" of \"a\" isn't available on this machine; nothing was changed\n"+
 		"Hint: use one of btrfs, dir, or install what zfs needs\n", "config: {user.x: 1}\nstorage_pools: [{name: a, driver: zfs}]", "admin", "init", "--preseed")
 	s.WantNoWrites(t)
 }
 
-func TestPreseedIsCheckedAsAWholeBeforeTheFirstChange(t *testing.T) {
+func TestPreseedIsValidatedBeforeTheFirstChange(t *testing.T) {
 	const file = `config: {user.x: 1}
 storage_pools: [{name: local, driver: btrfs}, {name: fast, driver: zfs}, {name: new}, {name: new, driver: dir}]
 networks: [{name: br0, type: physical}, {name: br1}, {name: br1, project: nowhere}]
@@ -732,7 +732,7 @@ profiles:
 	}
 }
 
-func TestPreseedMayNameWhatItMakesItself(t *testing.T) {
+func TestPreseedMayReferenceItsOwnResources(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	s.Reply("GET /1.0/projects", []api.Project{{Name: "default"}})
 	s.Reply("POST /1.0/projects", struct{}{})
@@ -743,7 +743,7 @@ projects: [{name: web}]
 profiles: [{name: p, project: web, devices: {root: {type: disk, path: /, pool: local}, eth0: {type: nic, network: br0}}}]`, "admin", "init", "--preseed")
 }
 
-func TestDialogueEndsWhenTheDaemonDoesNotAnswer(t *testing.T) {
+func TestDialogueAbortsIfTheDaemonIsUnavailable(t *testing.T) {
 	for question, tt := range map[string]struct{ route, answers string }{
 		"a new pool's name":   {"GET /1.0/storage-pools/default", "no\nyes\ndefault\n"},
 		"a new bridge's name": {"GET /1.0/networks/incusbr0", "no\nno\nyes\nincusbr0\n"},
@@ -759,7 +759,7 @@ func TestDialogueEndsWhenTheDaemonDoesNotAnswer(t *testing.T) {
 	}
 }
 
-func TestDumpPrintsTheSetUp(t *testing.T) {
+func TestDumpPrintsTheConfiguration(t *testing.T) {
 	s := clitest.WithGroups(clitest.DefaultGroup())(t)
 	s.Reply("GET /1.0/profiles", []api.Profile{{Name: "default", ProfilePut: api.ProfilePut{Description: "Default Incus profile"}, Project: "default"}})
 	s.Reply("GET /1.0/projects", []api.Project{{Name: "default", ProjectPut: api.ProjectPut{Description: "Default Incus project", Config: api.ConfigMap{

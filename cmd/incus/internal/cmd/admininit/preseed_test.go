@@ -8,7 +8,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-func TestPreseedAsksWhatAMisspeltValueMeans(t *testing.T) {
+func TestPreseedSuggestsSpellings(t *testing.T) {
 	for preseed, want := range map[string]string{
 		"storage_pools:\n- name: a\n  driver: DIR":                          `line 3: storage_pools: the driver "DIR" does not exist; nothing was changed` + "\nHint: did you mean dir?",
 		"storage_pools:\n- name: a\n  driver: dir.":                         `line 3: storage_pools: the driver "dir." does not exist; nothing was changed` + "\nHint: did you mean dir?",
@@ -22,7 +22,7 @@ func TestPreseedAsksWhatAMisspeltValueMeans(t *testing.T) {
 	}
 }
 
-func TestPreseedWithoutKeysSaysSo(t *testing.T) {
+func TestEmptyPreseedWarns(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	if !s.Run("# config: {a: 1}\n", "admin", "init", "--preseed") || s.Stderr.String() != "Warning: the preseed has no keys; nothing is changed\n" {
 		t.Errorf("got %s", &s.Stderr)
@@ -30,14 +30,7 @@ func TestPreseedWithoutKeysSaysSo(t *testing.T) {
 	s.WantNoWrites(t)
 }
 
-// A failed command in a pipeline produces empty input, which must not erase the object.
-func TestEditOfNothingIsRefused(t *testing.T) {
-	s := clitest.Clustered(t)
-	s.MustFail(t, "Error: The text is empty; nothing was changed\nHint: to remove all values, write {}\n", "\n", "config", "edit")
-	s.WantNoWrites(t)
-}
-
-func TestPreseedThatWasAppliedSendsNothing(t *testing.T) {
+func TestReappliedPreseedSendsNoUpdates(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("GET /1.0/storage-pools", []api.StoragePool{{Name: "p", Driver: "dir"}})
 	s.Reply("GET /1.0/storage-pools/p", api.StoragePool{Name: "p", Driver: "dir", StoragePoolPut: api.StoragePoolPut{Config: api.ConfigMap{"user.a": "1"}}})

@@ -10,7 +10,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-func TestPreseedMeansTheVolumeOfItsOwnServer(t *testing.T) {
+func TestPreseedTargetsTheLocalVolume(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("GET /1.0/storage-pools", []api.StoragePool{clitest.LocalPool()})
 	s.Handle("GET "+clitest.VolumePath, func(w http.ResponseWriter, r *http.Request) {
@@ -27,7 +27,7 @@ func TestPreseedMeansTheVolumeOfItsOwnServer(t *testing.T) {
 	}
 }
 
-func TestDumpNamesTheVolumesOfSeveralMembersOnce(t *testing.T) {
+func TestDumpDeduplicatesVolumesAcrossMembers(t *testing.T) {
 	s := clitest.Clustered(t)
 	first, second, other := clitest.BackupsVolume(), clitest.BackupsVolume(), clitest.BackupsVolume()
 	first.Location, other.Project = "node1", "shop"

@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestAliasStandsForItsWords(t *testing.T) {
+func TestAliasIsExpanded(t *testing.T) {
 	t.Parallel()
 	aliases := map[string]string{
 		"ll": "cluster list -f compact", "cluster ll": "cluster list -c n", "list": "list -c n", "tenant": "project create @ARG1@ -c user.of=@ARG2@",

@@ -52,7 +52,7 @@ func TestAliasesAreManagedAndUsed(t *testing.T) {
 	}
 }
 
-func TestListsHaveTheFormatOfTheirUser(t *testing.T) {
+func TestListsUseTheConfiguredDefaultFormat(t *testing.T) {
 	s := clitest.WithConfigDir(t)
 	write := func(text string) {
 		t.Helper()

@@ -13,13 +13,13 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-func TestClusterListAsksWithAFilter(t *testing.T) {
+func TestClusterListSendsTheFilter(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.MustRun(t, "", "cluster", "list", "local:", "status=online")
 	s.WantRequests(t, "GET /1.0/cluster", "GET /1.0/cluster/members?filter=status+eq+online&recursion=1")
 }
 
-func TestCommandsForClustersNeedOne(t *testing.T) {
+func TestClusterCommandsRequireACluster(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	for _, args := range []string{
 		"cluster list", "cluster info x", "cluster get x y", "cluster set x y=z", "cluster unset x y", "cluster list-tokens", "cluster revoke-token x",
@@ -79,7 +79,7 @@ func TestClusterSetWritesTheWholeMember(t *testing.T) {
 	}
 }
 
-func TestClusterEditTakesWhatClusterShowPrints(t *testing.T) {
+func TestClusterEditAcceptsTheOutputOfShow(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("PUT /1.0/cluster/members/node1", struct{}{})
 	text := strings.Replace(clitest.Golden(t, "cluster-show.node1.out"), "failure_domain: default", "failure_domain: rack1", 1)
@@ -91,7 +91,7 @@ func TestClusterEditTakesWhatClusterShowPrints(t *testing.T) {
 	s.MustFail(t, "Error: line 1: unknown key \"failure_domian\" (did you mean \"failure_domain\"?)\n", "failure_domian: rack1\n", "cluster", "edit", "node1")
 }
 
-func TestEditorOpensAgainAfterARefusal(t *testing.T) {
+func TestEditorReopensAfterAnError(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.System.StdinIsTerminal = true
 	var seen []string

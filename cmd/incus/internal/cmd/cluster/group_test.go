@@ -12,7 +12,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-func TestGroupOutputIsThatOfIncus(t *testing.T) {
+func TestGroupOutputMatchesIncus(t *testing.T) {
 	for args, file := range map[string]string{
 		"list":                "cluster-group-list.table.out",
 		"ls local: -c n,d,m":  "cluster-group-list.table.out",
@@ -91,7 +91,7 @@ func TestGroupCommandsThatFail(t *testing.T) {
 }
 
 // After a concurrent update the member is read again, so that update is preserved.
-func TestGroupAddBeginsAnewWhenTheMemberWasChanged(t *testing.T) {
+func TestGroupAddRetriesOnConflict(t *testing.T) {
 	s := clitest.WithGroups(clitest.GPUGroup())(t)
 	reads := 0
 	s.Handle("GET /1.0/cluster/members/node1", func(w http.ResponseWriter, _ *http.Request) {

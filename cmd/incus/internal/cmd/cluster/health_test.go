@@ -30,7 +30,7 @@ func withHealth(t *testing.T) *clitest.Shell {
 	return s
 }
 
-func TestClusterListShowsHealthWhenAsked(t *testing.T) {
+func TestClusterListShowsHealthColumns(t *testing.T) {
 	s := withHealth(t)
 	got := s.MustRun(t, "", "cluster", "list", "-f", "csv,header", "-c", "nlco")
 	want := "NAME,LAG,LAST CONTACT,OFFLINE SINCE\nnode1,0,0ms,\nnode2,3,120ms,\nnode3,-,1m5s,2026/11/28 01:02 UTC\n"
@@ -40,7 +40,7 @@ func TestClusterListShowsHealthWhenAsked(t *testing.T) {
 	s.WantRequests(t, "GET /1.0/cluster", "GET /1.0/cluster/members?filter=&recursion=1", "GET /internal/cluster/health")
 }
 
-func TestClusterListAsksForHealthOnlyWhenItIsShown(t *testing.T) {
+func TestClusterListFetchesHealthOnlyIfShown(t *testing.T) {
 	for _, args := range []string{"cluster list", "cluster list -c nurafdsm", "cluster list -f json -c nl", "cluster list -f yaml -c o"} {
 		s := withHealth(t)
 		s.MustRun(t, "", strings.Fields(args)...)
@@ -59,7 +59,7 @@ func TestClusterInfoAddsRaft(t *testing.T) {
 	s.MustFail(t, "Error: Cluster member not found\nHint: see incus cluster list for the names\n", "", "cluster", "info", "nope", "--raft")
 }
 
-func TestClusterInfoShowsRaftOfAMemberThatIsOffline(t *testing.T) {
+func TestClusterInfoShowsRaftOfAnOfflineMember(t *testing.T) {
 	s := withHealth(t)
 	s.Refuse("GET /1.0/cluster/members/node3/state", 503, `Cluster member "node3" is offline`, api.ErrorMetadata{Reason: api.MemberOffline})
 	if !s.Run("", "cluster", "info", "node3", "--raft") {
@@ -87,7 +87,7 @@ func withDiagnosis(t *testing.T, findings ...api.Finding) *clitest.Shell {
 	return s
 }
 
-func TestDoctorPrintsFindingsWithTheirNextSteps(t *testing.T) {
+func TestDoctorPrintsFindingsWithRemedies(t *testing.T) {
 	down := api.Finding{Severity: api.SeverityError, Code: "member_offline", Members: []string{"node2"}, Cause: "node2 is down", NextStep: "start incusd on node2"}
 	slack := api.Finding{Severity: api.SeverityNotice, Code: "no_slack", Members: []string{}, Cause: "One votes", NextStep: "add a third member"}
 	for _, tt := range []struct {

@@ -8,7 +8,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-func TestSinceTakesDatesAndDurations(t *testing.T) {
+func TestSinceAcceptsDatesAndDurations(t *testing.T) {
 	now := time.Date(2026, 12, 24, 18, 0, 0, 0, time.FixedZone("CET", 3600))
 	for text, want := range map[string]string{
 		"90m": "2026-12-24 15:30:00", "-2h": "2026-12-24 15:00:00", "7d": "2026-12-17 17:00:00", "2026-12-01": "2026-11-30 23:00:00",
@@ -21,7 +21,7 @@ func TestSinceTakesDatesAndDurations(t *testing.T) {
 	}
 }
 
-func TestNoNameForgesALineOfTheLog(t *testing.T) {
+func TestLogEscapesUntrustedNames(t *testing.T) {
 	a := &cli.App{System: &cli.System{Location: time.UTC}}
 	got := formatLogEntry(a, api.AuditEntry{User: "a b", Address: "192.0.2.1", Action: "create", Object: "profiles/x\nroot", Keys: []string{"\x1b[2J"}, Result: "failure"})
 	if want := `0001/01/01 00:00:00 UTC  failure  "a b"@192.0.2.1  create "profiles/x\nroot" keys="\x1b[2J"`; got != want {

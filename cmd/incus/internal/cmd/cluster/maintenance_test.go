@@ -8,7 +8,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-func TestEvacuateAsksFirst(t *testing.T) {
+func TestEvacuateRequiresConfirmation(t *testing.T) {
 	s := clitest.Clustered(t)
 	const question = `Are you sure you want to evacuate cluster member "node1"? (yes/no) [default=no]: `
 	for _, answer := range []string{"no\n", "\n"} {

@@ -30,7 +30,7 @@ func TestClusterRemoveSendsOneRequest(t *testing.T) {
 	}
 }
 
-func TestClusterRemoveByForceAsksForALiteralYes(t *testing.T) {
+func TestForcedRemovalRequiresALiteralYes(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.Reply("DELETE /1.0/cluster/members/node2", nil)
 	for _, answer := range []string{"y\n", "no\n", "\n"} {
@@ -46,7 +46,7 @@ func TestClusterRemoveByForceAsksForALiteralYes(t *testing.T) {
 	}
 }
 
-func TestClusterRemoveShowsATerminalWhatItWaitsFor(t *testing.T) {
+func TestClusterRemoveShowsProgressOnATerminal(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.System.StderrIsTerminal = true
 	shown := make(chan struct{})

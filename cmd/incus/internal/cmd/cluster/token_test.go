@@ -63,7 +63,7 @@ func TestRevokeTokenDeletesItsOperation(t *testing.T) {
 	s.MustFail(t, clitest.Golden(t, "cluster-revoke-token.again.err"), "", "cluster", "revoke-token", "goldA")
 }
 
-func TestTokenThatAStaleListLacksMayExist(t *testing.T) {
+func TestTokenMissingFromAStaleListMayExist(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Handle("GET /1.0/operations", clitest.StaleResponse(map[string]any{}))
 	for _, command := range []string{"cluster revoke-token goldA", "config trust revoke-token goldA"} {

@@ -25,7 +25,7 @@ systems:
 `
 
 // The file may use MicroCloud's keys.
-func TestFileForAllServersIsRead(t *testing.T) {
+func TestFormFileIsParsed(t *testing.T) {
 	f, err := parseFormFile([]byte(formFileText))
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func TestFileForAllServersIsRead(t *testing.T) {
 	}
 }
 
-func TestFileForAllServersIsRefusedByTheKeyThatIsWrong(t *testing.T) {
+func TestFormFileErrorsNameTheInvalidKey(t *testing.T) {
 	change := func(old, new string) string { return strings.Replace(formFileText, old, new, 1) }
 	for name, tt := range map[string]struct{ text, want string }{
 		"unknown key":        {change("lookup_timeout", "lookup_time"), `unknown key "lookup_time"`},
@@ -72,7 +72,7 @@ func TestFileForAllServersIsRefusedByTheKeyThatIsWrong(t *testing.T) {
 }
 
 // A joiner's name is printed on the administrator's terminal.
-func TestTextOfOtherServersMovesNoCursor(t *testing.T) {
+func TestTextFromPeersIsSanitized(t *testing.T) {
 	if got := sanitize("a\x1b[2Jb\nc\u202e"); strings.ContainsAny(got, "\x1b\n\u202e") {
 		t.Errorf("%q", got)
 	}

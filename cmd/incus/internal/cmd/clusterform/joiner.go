@@ -37,41 +37,41 @@ func (s *participant) join(ctx context.Context, search session.Search, address, 
 	// The daemon may complete a previous attempt meanwhile.
 	waitCtx, stop := s.cancelWhenMember(ctx)
 	defer stop()
-	contact, err := s.findSession(waitCtx, search)
+	conn, err := s.findSession(waitCtx, search)
 	if errors.Is(context.Cause(waitCtx), errBecameMember) {
 		return s.reportAlreadyMember(ctx, initiatorName)
 	}
 	if err != nil {
 		return err
 	}
-	defer contact.Close()
+	defer conn.Close()
 	if address == "" {
-		address = client.CanonicalAddress(contact.Local())
+		address = client.CanonicalAddress(conn.Local())
 	}
 	disks, err := emptyDisks(ctx, s.client)
 	if err != nil {
 		return err
 	}
 	hello := session.Hello{Name: s.name, Address: address, Disks: disks, Version: api.Version}
-	if err := contact.Send(session.Message{Hello: &hello}); err != nil {
+	if err := conn.Send(session.Message{Hello: &hello}); err != nil {
 		return err
 	}
-	s.app.Infof("This server asks %s to let it in as %s. Waiting …", contact.Host(), s.name)
-	message, err := contact.Receive(waitCtx)
+	s.app.Infof("This server asks %s to let it in as %s. Waiting …", conn.Host(), s.name)
+	message, err := conn.Receive(waitCtx)
 	switch {
 	case errors.Is(context.Cause(waitCtx), errBecameMember):
 		return s.reportAlreadyMember(ctx, initiatorName)
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil:
-		return api.Errorf(api.Unavailable, "The session at %s has ended; this server was not let in, and nothing was changed", contact.Host()).
+		return api.Errorf(api.Unavailable, "The session at %s has ended; this server was not let in, and nothing was changed", conn.Host()).
 			WithHint("open another one there: incus cluster form")
 	case message.Admission == nil:
 		return api.Errorf(api.JoinRefused, "%s This server was not let in, and nothing was changed", sanitize(message.End)).
 			WithHint("open another session there: incus cluster form")
 	}
 	stop()
-	return s.joinWithToken(ctx, contact, address, message.Admission)
+	return s.joinWithToken(ctx, conn, address, message.Admission)
 }
 
 // errBecameMember is the cancellation cause when this server becomes a member.
@@ -120,10 +120,10 @@ func (s *participant) findSession(ctx context.Context, search session.Search) (*
 	s.app.Noticef("Looking for the session …")
 	searchCtx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	contact, err := search.Find(searchCtx)
+	conn, err := search.Find(searchCtx)
 	switch {
 	case err == nil:
-		return contact, nil
+		return conn, nil
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	case errors.Is(err, session.ErrPassphrase):
@@ -149,7 +149,7 @@ func quotedList(words []string) string {
 }
 
 // joinWithToken joins with the token from admission, and reports progress and result to the initiator.
-func (s *participant) joinWithToken(ctx context.Context, contact *session.Conn, address string, admission *session.Admission) error {
+func (s *participant) joinWithToken(ctx context.Context, conn *session.Conn, address string, admission *session.Admission) error {
 	p := &preseed.Preseed{Cluster: &preseed.Cluster{}}
 	p.Cluster.Enabled, p.Cluster.ServerAddress = true, address
 	p.Cluster.ClusterToken, p.Cluster.MemberConfig = admission.Token, admission.MemberConfig
@@ -157,7 +157,7 @@ func (s *participant) joinWithToken(ctx context.Context, contact *session.Conn, 
 	if admission.Token == "" {
 		err = s.waitUntilMember(ctx)
 	} else if err = p.ValidateCluster(); err == nil {
-		s.app.OnProgress = func(progress string) { _ = contact.Send(session.Message{Progress: progress}) } // the join does not depend on the initiator
+		s.app.OnProgress = func(progress string) { _ = conn.Send(session.Message{Progress: progress}) } // the join does not depend on the initiator
 		err = preseed.Join(ctx, s.app, s.client, p)
 	}
 	result := session.Result{}
@@ -165,7 +165,7 @@ func (s *participant) joinWithToken(ctx context.Context, contact *session.Conn, 
 		apiErr := api.AsError(err)
 		result.Error, result.Hint = err.Error(), apiErr.NextStep()
 	}
-	_ = contact.Send(session.Message{Result: &result}) // on failure, the initiator polls the member list
+	_ = conn.Send(session.Message{Result: &result}) // on failure, the initiator polls the member list
 	if err == nil {
 		s.app.Infof("This server is a member of the cluster, as %s.", s.name)
 	}

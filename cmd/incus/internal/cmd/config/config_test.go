@@ -36,3 +36,10 @@ func TestConfigSet(t *testing.T) {
 	s.MustFail(t, clitest.Golden(t, "config-set-badkey.err"), "", "config", "set", "core.nokey", "1")
 	s.MustFail(t, "Error: Invalid key=value configuration: user.a\n", "", "config", "set", "user.a", "b=c", "d=e")
 }
+
+// A failed command in a pipeline produces empty input, which must not erase the object.
+func TestEditRejectsEmptyInput(t *testing.T) {
+	s := clitest.Clustered(t)
+	s.MustFail(t, "Error: The text is empty; nothing was changed\nHint: to remove all values, write {}\n", "\n", "config", "edit")
+	s.WantNoWrites(t)
+}

@@ -79,7 +79,7 @@ description: web
 	}
 }
 
-func TestWrongConfigurationOfAnInstanceSaysWhy(t *testing.T) {
+func TestInvalidInstanceConfigIsExplained(t *testing.T) {
 	const override = "Hint: incus config device override INSTANCE root KEY=VALUE\n"
 	for args, want := range map[string]string{
 		"config show web1 --target node2":     "Error: --target cannot be used with instances\n",
@@ -101,7 +101,7 @@ func TestWrongConfigurationOfAnInstanceSaysWhy(t *testing.T) {
 	}
 }
 
-func TestKeysOfServerAndInstancesAreCompleted(t *testing.T) {
+func TestCompletionOffersServerAndInstanceKeys(t *testing.T) {
 	s := clitest.WithConfiguredInstance(t)
 	s.Reply("GET /1.0", map[string]any{"config": api.ConfigMap{"user.x": "1"}})
 	s.Reply("GET /1.0/instances", []string{"/1.0/instances/web1"})
@@ -113,7 +113,7 @@ func TestKeysOfServerAndInstancesAreCompleted(t *testing.T) {
 	}
 }
 
-func TestInstanceIsEditedAsItWasShown(t *testing.T) {
+func TestInstanceEditRoundTrips(t *testing.T) {
 	s := clitest.WithConfiguredInstance(t)
 	s.System.StdinIsTerminal = true
 	s.System.RunEditor = func(_ context.Context, text []byte) ([]byte, error) {

@@ -45,7 +45,7 @@ func TestTemplatesAreManaged(t *testing.T) {
 	s.MustFail(t, "Error: The template \"a.tpl\" exists already\nHint: incus config template edit c1 a.tpl\n", "x", "config", "template", "create", "c1", "a.tpl")
 }
 
-func TestMetadataOfAnInstanceAreEditedAsTheyWereShown(t *testing.T) {
+func TestInstanceMetadataEditRoundTrips(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.Reply("GET /1.0/instances/c1/metadata", api.ImageMetadata{Architecture: "x86_64", CreationDate: 7, Properties: map[string]string{"os": "a"}})
 	s.Reply("PUT /1.0/instances/c1/metadata", struct{}{})

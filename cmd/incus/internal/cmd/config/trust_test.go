@@ -43,7 +43,7 @@ func addTokenOperation(id, name, expiry string) api.Operation {
 	return op
 }
 
-func TestTrustAddPrintsTheTokenThatTheClientNeeds(t *testing.T) {
+func TestTrustAddPrintsTheToken(t *testing.T) {
 	s, _ := withCertificate(t)
 	s.ReplyAsync("POST /1.0/certificates", addTokenOperation("1", "build", ""))
 	token := &api.CertificateAddToken{ClientName: "build", Fingerprint: "ab", Addresses: []string{"10.0.0.1:8443"}, Secret: "s3cret"}
@@ -164,7 +164,7 @@ func TestCertificateIsAddedFromAFile(t *testing.T) {
 	s.MustFail(t, "Error: -: it is not PEM, which begins with a line \"-----BEGIN …-----\"\nHint: give a PEM certificate, as incus remote get-client-certificate prints it\n", "rubbish", "config", "trust", "add-certificate", "-")
 }
 
-func TestPreseedLetsClientsIn(t *testing.T) {
+func TestPreseedAddsTrustedClients(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	pair := clienttest.Pair(t, nil)
 	material, fingerprint := base64.StdEncoding.EncodeToString(pair.Leaf.Raw), client.Fingerprint(pair.Leaf)

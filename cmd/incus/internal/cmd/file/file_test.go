@@ -55,7 +55,7 @@ func wantFiles(t *testing.T, dir string, want map[string]string) {
 	}
 }
 
-func TestPushPutsFilesWhereTheTargetSays(t *testing.T) {
+func TestPushResolvesTheTargetPath(t *testing.T) {
 	for name, c := range map[string]struct {
 		args string // @ is the local directory, % the remote one
 		want map[string]string
@@ -84,7 +84,7 @@ func TestPushPutsFilesWhereTheTargetSays(t *testing.T) {
 	}
 }
 
-func TestPullPutsFilesWhereTheTargetSays(t *testing.T) {
+func TestPullResolvesTheTargetPath(t *testing.T) {
 	for name, c := range map[string]struct {
 		args string
 		want map[string]string
@@ -118,7 +118,7 @@ func TestPullPutsFilesWhereTheTargetSays(t *testing.T) {
 }
 
 // An instance may swap a directory for a symlink during the copy. It must not control where the client writes.
-func TestPullWritesNothingThroughLinksThatItFinds(t *testing.T) {
+func TestPullDoesNotWriteThroughExistingSymlinks(t *testing.T) {
 	s, localDir, remoteDir := withDirs(t)
 	outside := t.TempDir()
 	clitest.WriteFiles(t, remoteDir, map[string]string{"dir/sub/file": "bad"})
@@ -129,7 +129,7 @@ func TestPullWritesNothingThroughLinksThatItFinds(t *testing.T) {
 	wantFiles(t, outside, map[string]string{})
 }
 
-func TestCopiesHaveTheModeAndOwnerThatTheUserWants(t *testing.T) {
+func TestCopiesHaveTheRequestedModeAndOwner(t *testing.T) {
 	s, localDir, remoteDir := withDirs(t)
 	clitest.WriteFiles(t, localDir, map[string]string{"a": "A", "dir/b": "B"})
 	mode := func(path string, want fs.FileMode) {
@@ -188,7 +188,7 @@ func TestFilesAreCreatedEditedAndDeleted(t *testing.T) {
 	wantFiles(t, remoteDir, map[string]string{})
 }
 
-func TestImpossibleCopiesAreRefused(t *testing.T) {
+func TestInvalidCopiesAreRejected(t *testing.T) {
 	s, localDir, remoteDir := withDirs(t)
 	clitest.WriteFiles(t, localDir, map[string]string{"a": "A", "dir/": "", "loop/back": "-> ."})
 	clitest.WriteFiles(t, remoteDir, map[string]string{"a": "A", "dir/": ""})
@@ -222,7 +222,7 @@ func TestImpossibleCopiesAreRefused(t *testing.T) {
 	s.MustFail(t, "Error: Instance not found\n", "", "file", "pull", "c2/a", ".")
 }
 
-func TestNamesOfFilesDoNotControlTheTerminal(t *testing.T) {
+func TestFileNamesCannotControlTheTerminal(t *testing.T) {
 	s, localDir, remoteDir := withDirs(t)
 	s.System.StderrIsTerminal = true
 	clitest.WriteFiles(t, remoteDir, map[string]string{"dir/\x1b]0;bad\a": strings.Repeat("x", 100)})
@@ -238,7 +238,7 @@ func TestNamesOfFilesDoNotControlTheTerminal(t *testing.T) {
 	}
 }
 
-func TestInterruptedCopySaysSo(t *testing.T) {
+func TestInterruptedCopyIsReported(t *testing.T) {
 	s, _, remoteDir := withDirs(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	s.System.Stdin = readerFunc(func(b []byte) (int, error) {
@@ -254,7 +254,7 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
-func TestLostConnectionSaysWhatMayHaveHappened(t *testing.T) {
+func TestLostConnectionSuggestsCauses(t *testing.T) {
 	s, _, remoteDir := withDirs(t)
 	s.System.Stdin = readerFunc(func(b []byte) (int, error) {
 		s.DropFiles()

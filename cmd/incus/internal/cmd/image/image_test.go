@@ -105,7 +105,7 @@ Locations:
 	withImage(t).MustFail(t, "Error: Property not found\nHint: incus image info tiny lists those that are there\n", "", "image", "get-property", "tiny", "no")
 }
 
-func TestDeletionGoesOnAfterAnError(t *testing.T) {
+func TestImageDeleteContinuesAfterAnError(t *testing.T) {
 	s := withImage(t)
 	if s.Run("", "image", "delete", "no", "tiny") || s.ExitCode != 1 || !strings.Contains(s.Stderr.String(), "not found") {
 		t.Errorf("exit code %d: %s", s.ExitCode, &s.Stderr)
@@ -169,7 +169,7 @@ func TestImageIsImported(t *testing.T) {
 	}
 }
 
-func TestImageThatIsThereAlreadyIsReused(t *testing.T) {
+func TestExistingImageIsReused(t *testing.T) {
 	s := withImage(t)
 	file := filepath.Join(t.TempDir(), "tiny.tar")
 	if err := os.WriteFile(file, []byte("x"), 0o600); err != nil {
@@ -187,7 +187,7 @@ func TestImageThatIsThereAlreadyIsReused(t *testing.T) {
 	s.Body(t, "POST /1.0/images/aliases")
 }
 
-func TestImageIsExportedCompleteOrNotAtAll(t *testing.T) {
+func TestImageExportIsAtomic(t *testing.T) {
 	s := withImage(t)
 	sum := sha256.Sum256([]byte("metadataroot"))
 	image := tinyImage()

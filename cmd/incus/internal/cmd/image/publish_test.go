@@ -23,7 +23,7 @@ func withPublishableInstance(t *testing.T) *clitest.Shell {
 	return s
 }
 
-func TestImageOfAnInstanceIsAskedForAsTheFlagsSay(t *testing.T) {
+func TestPublishRequestReflectsTheFlags(t *testing.T) {
 	for args, changes := range map[string][]string{
 		"publish halt":                               nil,
 		"publish local:halt local: os=x a=b=c":       {`"properties":{}`, `"properties":{"a":"b=c","os":"x"}`},
@@ -47,7 +47,7 @@ func TestImageOfAnInstanceIsAskedForAsTheFlagsSay(t *testing.T) {
 	}
 }
 
-func TestInstanceRunsAgainWhetherItsImageWasMadeOrNot(t *testing.T) {
+func TestPublishRestartsTheInstanceEvenOnFailure(t *testing.T) {
 	for _, name := range []string{"run", "once"} {
 		for _, fails := range []bool{false, true} {
 			s := withPublishableInstance(t)
@@ -60,11 +60,11 @@ func TestInstanceRunsAgainWhetherItsImageWasMadeOrNot(t *testing.T) {
 			var changes []string
 			for _, r := range s.Requests() {
 				if !strings.HasPrefix(r.Line, "GET ") {
-					src, _, _ := strings.Cut(strings.TrimPrefix(string(r.Body), `{"action":`), ",")
+					action, _, _ := strings.Cut(strings.TrimPrefix(string(r.Body), `{"action":`), ",")
 					if strings.Contains(string(r.Body), `"ephemeral":true`) {
-						src = "ephemeral"
+						action = "ephemeral"
 					}
-					changes = append(changes, strings.TrimSuffix(strings.Fields(r.Line)[1], "/state")+" "+src)
+					changes = append(changes, strings.TrimSuffix(strings.Fields(r.Line)[1], "/state")+" "+action)
 				}
 			}
 			at := "/1.0/instances/" + name
@@ -79,7 +79,7 @@ func TestInstanceRunsAgainWhetherItsImageWasMadeOrNot(t *testing.T) {
 	}
 }
 
-func TestImageThatCannotBeMadeIsRefusedBeforeAnythingChanges(t *testing.T) {
+func TestInvalidPublishIsRejectedBeforeAnyChange(t *testing.T) {
 	for args, want := range map[string]string{
 		"publish run":                   "The instance is currently running. Use --force to have it stopped and restarted",
 		"publish -f run --alias taken":  `Alias "taken" already exists`,

@@ -53,7 +53,7 @@ func withImageFiles(t *testing.T, files map[string]string) *clitest.Shell {
 	return s
 }
 
-func TestImagesOfAnImageServerAreListed(t *testing.T) {
+func TestImageServerIsListed(t *testing.T) {
 	s := withImageServer(t)
 	for args, want := range map[string]string{
 		"tiny:":                    "tinybox (3 more),bbbbbbbbbbbb\ntinybox/1/cloud/arm64,cccccccccccc\n,aaaaaaaaaaaa\n",

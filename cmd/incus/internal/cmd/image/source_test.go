@@ -36,7 +36,7 @@ func withOtherServer(t *testing.T) (*clitest.Shell, *clitest.RemoteServer) {
 	return s, f
 }
 
-func TestInstanceIsMadeFromAnImageOfAnotherServer(t *testing.T) {
+func TestInstanceIsCreatedFromARemoteImage(t *testing.T) {
 	s, f := withOtherServer(t)
 	for image, want := range map[string]api.InstanceSource{
 		"lab:priv": {Type: "image", Mode: "pull", Server: "https://10.0.0.1:8443", Protocol: "incus", Certificate: "its certificate", Fingerprint: "aaaa", Secret: "open sesame"},
@@ -49,8 +49,8 @@ func TestInstanceIsMadeFromAnImageOfAnotherServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, _ := json.Marshal(post.Source)
-		if patterns, _ := json.Marshal(want); string(got) != string(patterns) {
-			t.Errorf("%s: the source is %s, want %s", image, got, patterns)
+		if wantJSON, _ := json.Marshal(want); string(got) != string(wantJSON) {
+			t.Errorf("%s: the source is %s, want %s", image, got, wantJSON)
 		}
 	}
 	unreached := clitest.SucceededTask("Creating instance")
@@ -61,7 +61,7 @@ func TestInstanceIsMadeFromAnImageOfAnotherServer(t *testing.T) {
 	}
 }
 
-func TestImagesOfAPublicServerAreReadByStrangers(t *testing.T) {
+func TestPublicImagesNeedNoAuthentication(t *testing.T) {
 	s, _ := withOtherServer(t)
 	for args, want := range map[string]string{
 		"image list pub: -f csv -c lf":         "open,bbbb\n",

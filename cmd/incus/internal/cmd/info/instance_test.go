@@ -12,7 +12,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-func TestInfoOfAnInstanceIsThatOfIncus(t *testing.T) {
+func TestInstanceInfoMatchesIncus(t *testing.T) {
 	at := time.Date(2026, 12, 17, 19, 5, 0, 0, time.UTC)
 	stopped := api.InstanceFull{
 		Instance: api.Instance{
@@ -86,7 +86,7 @@ it began
 	s.MustFail(t, "Error: --target cannot be used with instances\n", "", "info", "web1", "--target", "node2")
 }
 
-func TestWhoMayUseAnInstanceIsShown(t *testing.T) {
+func TestInfoShowsInstanceAccess(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.Reply("GET /1.0/instances/web1/access", []api.AccessEntry{{Identifier: "abc", Role: "operator", Provider: "tls"}})
 	if got := s.MustRun(t, "", "info", "web1", "--show-access"); got != "- identifier: abc\n  role: operator\n  provider: tls\n" {

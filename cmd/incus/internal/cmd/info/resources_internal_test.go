@@ -9,7 +9,7 @@ import (
 	"incusd/api"
 )
 
-func TestSeveralOfAKindAreNumbered(t *testing.T) {
+func TestMultipleDevicesAreNumbered(t *testing.T) {
 	var b bytes.Buffer
 	printResources(&b, &api.Resources{
 		CPU:    api.ResourcesCPU{Total: 2, Sockets: []api.ResourcesCPUSocket{{Name: "A"}, {Name: "B", Socket: 1, Frequency: 5}}},

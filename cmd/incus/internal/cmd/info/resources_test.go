@@ -37,7 +37,7 @@ func laptop() api.Resources {
 	}
 }
 
-func TestInfoTellsWhatTheMachineIsMadeOf(t *testing.T) {
+func TestInfoShowsHostResources(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("GET /1.0/resources", laptop())
 	want := `System:
@@ -119,7 +119,7 @@ Disk:
 	s.WantRequests(t, "GET /1.0", "GET /1.0/resources?target=node2")
 }
 
-func TestResourcesNeedRights(t *testing.T) {
+func TestResourcesRequirePermission(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Refuse("GET /1.0/resources", 403, "not authorized", api.ErrorMetadata{Reason: api.NotAuthorized, Hint: "ask root"})
 	s.MustFail(t, "Error: not authorized\nHint: ask root\n", "", "info", "--resources")

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestKeysForTheConsoleAreSentBeforeTheUserLeaves(t *testing.T) {
+func TestConsoleInputIsSentBeforeDetaching(t *testing.T) {
 	sent := ""
 	k := &escapeReader{r: strings.NewReader("root\x01\x01q\x01x\x01qmore")}
 	detached := "not left"

@@ -34,7 +34,7 @@ func withConsole(t *testing.T) (s *clitest.Shell, switched *[]string) {
 
 const howToDetach = "To detach from the console, press: <ctrl>+a q\r\n"
 
-func TestConsoleIsLeftByCtrlAAndQ(t *testing.T) {
+func TestConsoleDetachesOnCtrlAQ(t *testing.T) {
 	s, switched := withConsole(t)
 	got := s.MustRun(t, "root\x01\x01q\x01x\x01qmore", "console", "c1", "--force")
 	if !strings.HasPrefix(got, howToDetach+"login: ") {
@@ -48,7 +48,7 @@ func TestConsoleIsLeftByCtrlAAndQ(t *testing.T) {
 	}
 }
 
-func TestSignalsEndTheConsoleAndNotTheTerminal(t *testing.T) {
+func TestSignalsDetachTheConsoleAndRestoreTheTerminal(t *testing.T) {
 	s, switched := withConsole(t)
 	signals := make(chan os.Signal, 2)
 	s.System.NotifySignals = func() (<-chan os.Signal, func()) { return signals, func() {} }
@@ -60,7 +60,7 @@ func TestSignalsEndTheConsoleAndNotTheTerminal(t *testing.T) {
 	}
 }
 
-func TestConsoleEndsWhenTheInstanceStops(t *testing.T) {
+func TestConsoleClosesWhenTheInstanceStops(t *testing.T) {
 	s, switched := withConsole(t)
 	s.ServeConsole("c1", func(c *clienttest.Command) { fmt.Fprint(c.Stdout, "halted") })
 	if got := s.MustRun(t, "", "console", "c1"); got != howToDetach+"halted" {
@@ -75,7 +75,7 @@ func TestConsoleEndsWhenTheInstanceStops(t *testing.T) {
 	}
 }
 
-func TestInstanceIsSeenWhileItStops(t *testing.T) {
+func TestStopAttachesTheConsole(t *testing.T) {
 	s, _ := withConsole(t)
 	s.ServeConsole("c1", func(c *clienttest.Command) { fmt.Fprint(c.Stdout, "halted") })
 	s.ReplyAsync("PUT /1.0/instances/c1/state", clitest.SucceededTask(""))
@@ -91,7 +91,7 @@ func TestInstanceIsSeenWhileItStops(t *testing.T) {
 	s.MustFail(t, "Error: --console can't be used while forcing instance shutdown\n", "", "stop", "c1", "--console", "--force")
 }
 
-func TestConsoleNeedsATerminalAndItsLogDoesNot(t *testing.T) {
+func TestConsoleRequiresATerminalExceptForItsLog(t *testing.T) {
 	s, _ := withConsole(t)
 	s.System.StdinIsTerminal = false
 	const none = "Error: inappropriate ioctl for device\nHint: a console needs a terminal; to see what was on it: incus console INSTANCE --show-log\n"

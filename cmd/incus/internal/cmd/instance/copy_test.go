@@ -23,8 +23,8 @@ func withCopySource(t *testing.T) *clitest.Shell {
 	return s
 }
 
-func TestCopyIsAskedForAsTheFlagsSay(t *testing.T) {
-	for args, wg := range map[string][]string{
+func TestCopyRequestReflectsTheFlags(t *testing.T) {
+	for args, changes := range map[string][]string{
 		"copy c1 c2":                     nil,
 		"cp c1 c2 -e":                    {`"ephemeral":false`, `"ephemeral":true`},
 		"copy c1 c2 --stateless -q":      nil,
@@ -45,14 +45,14 @@ func TestCopyIsAskedForAsTheFlagsSay(t *testing.T) {
 			}
 			want := `{"architecture":"x86_64","config":{"user.a":"1","volatile.base_image":"00ff"},"devices":{},"ephemeral":false,"profiles":["default"],` +
 				`"stateful":false,"description":"","name":"c2","source":{"type":"copy","source":"c1"},"instance_type":"","type":"container","start":false}`
-			if diff := cmp.Diff(strings.NewReplacer(wg...).Replace(want), s.Body(t, "POST /1.0/instances")); diff != "" {
+			if diff := cmp.Diff(strings.NewReplacer(changes...).Replace(want), s.Body(t, "POST /1.0/instances")); diff != "" {
 				t.Errorf("-want +got of the request:\n%s", diff)
 			}
 		})
 	}
 }
 
-func TestCopyGoesToTheMemberAndProjectThatAreNamed(t *testing.T) {
+func TestCopyHonorsTargetMemberAndProject(t *testing.T) {
 	s := withCopySource(t)
 	server := api.Server{}
 	server.Environment.ServerClustered = true
@@ -68,7 +68,7 @@ func TestCopyGoesToTheMemberAndProjectThatAreNamed(t *testing.T) {
 	s.WantRequests(t, "GET /1.0", "GET /1.0/instances/c1", "POST /1.0/instances?target=%40blue", "GET /1.0/operations/9e871762")
 }
 
-func TestCopyIsRefreshedAndKeepsWhatIsItsOwn(t *testing.T) {
+func TestCopyRefreshKeepsIdentityAndPool(t *testing.T) {
 	s := withCopySource(t)
 	s.Reply("GET /1.0/instances/c2", api.Instance{Name: "c2", InstancePut: api.InstancePut{
 		Config:  api.ConfigMap{"user.b": "1", "volatile.uuid": "c2c2"},
@@ -86,7 +86,7 @@ func TestCopyIsRefreshedAndKeepsWhatIsItsOwn(t *testing.T) {
 	}
 }
 
-func TestCopyThatCannotBeMadeIsRefusedBeforeAnythingIsAsked(t *testing.T) {
+func TestInvalidCopyIsRejectedBeforeAnyRequest(t *testing.T) {
 	for args, want := range map[string]string{
 		"copy c1":                            "You must specify a destination instance name",
 		"copy c1 --target m2":                "You must specify a destination instance name",

@@ -13,13 +13,13 @@ import (
 )
 
 // newInstance returns the request body for a new instance, with the given fields changed.
-func newInstance(wg ...string) string {
+func newInstance(changes ...string) string {
 	body := `{"architecture":"","config":{},"devices":{},"ephemeral":false,"profiles":null,"stateful":false,"description":"","name":"c1",` +
 		`"source":{"type":"image","fingerprint":"fbc550ddf36b"},"instance_type":"","type":"container","start":false}`
-	return strings.NewReplacer(wg...).Replace(body)
+	return strings.NewReplacer(changes...).Replace(body)
 }
 
-func TestInstanceIsMadeAsTheFlagsSay(t *testing.T) {
+func TestCreateRequestReflectsTheFlags(t *testing.T) {
 	variables := filepath.Join(t.TempDir(), "variables")
 	if err := os.WriteFile(variables, []byte("A=b c\n\nD=\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -27,7 +27,7 @@ func TestInstanceIsMadeAsTheFlagsSay(t *testing.T) {
 	none := []string{`"config":{}`, `"config":{}`}
 	for _, tt := range []struct {
 		args, stdin, stdout string
-		wg                  []string
+		changes             []string
 	}{
 		{"create bb c1", "", "Creating c1\n", none},
 		{"init bb c1 -q", "", "", none},
@@ -55,21 +55,21 @@ func TestInstanceIsMadeAsTheFlagsSay(t *testing.T) {
 			if diff := cmp.Diff(tt.stdout, s.MustRun(t, tt.stdin, strings.Fields(tt.args)...)); diff != "" {
 				t.Errorf("-want +got of the output:\n%s", diff)
 			}
-			if diff := cmp.Diff(newInstance(tt.wg...), s.Body(t, "POST /1.0/instances")); diff != "" {
+			if diff := cmp.Diff(newInstance(tt.changes...), s.Body(t, "POST /1.0/instances")); diff != "" {
 				t.Errorf("-want +got of the request:\n%s", diff)
 			}
 		})
 	}
 }
 
-func TestInstanceIsMadeOnTheMemberThatIsNamed(t *testing.T) {
+func TestCreateHonorsTheTargetMember(t *testing.T) {
 	s := clitest.WithCreatableInstance(t)
 	s.MustRun(t, "", "create", "bb", "c1", "--target", "@blue")
 	s.WantRequests(t, "GET /1.0/images/aliases/bb", "GET /1.0/images/fbc550", "POST /1.0/instances?target=%40blue",
 		"GET /1.0/operations/9e871762", "GET /1.0/instances/c1")
 }
 
-func TestInstanceWithoutANetworkIsPointedOut(t *testing.T) {
+func TestCreateWarnsOfAMissingNetwork(t *testing.T) {
 	s := clitest.WithCreatableInstance(t)
 	s.Reply("GET /1.0/instances/c1", api.Instance{Name: "c1"})
 	if !s.Run("", "launch", "bb", "c1") || !strings.HasPrefix(s.Stderr.String(), "The instance you are starting doesn't have any network attached to it.\n") {
@@ -77,7 +77,7 @@ func TestInstanceWithoutANetworkIsPointedOut(t *testing.T) {
 	}
 }
 
-func TestInstanceThatCannotBeMadeSaysWhy(t *testing.T) {
+func TestFailedCreateReportsTheCause(t *testing.T) {
 	for args, want := range map[string]string{
 		"create nope c1":                    "Error: Image \"nope\" not found\nHint: see incus image list\n",
 		"create bb c1 -n nope":              "Error: Failed loading network \"nope\": Network not found\n",

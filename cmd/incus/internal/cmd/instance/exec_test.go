@@ -26,7 +26,7 @@ func onTerminal(s *clitest.Shell) *[]string {
 	return switched
 }
 
-func TestExecEndsWithTheExitCodeOfTheCommand(t *testing.T) {
+func TestExecReturnsTheExitCodeOfTheCommand(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.Env["TERM"] = "xterm"
 	s.ServeExec("c1", func(c *clienttest.Command) (int, string) {
@@ -46,7 +46,7 @@ func TestExecEndsWithTheExitCodeOfTheCommand(t *testing.T) {
 	}
 }
 
-func TestExecOfAMissingCommandSaysSo(t *testing.T) {
+func TestExecReportsAMissingCommand(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.ServeExec("c1", func(*clienttest.Command) (int, string) { return 127, "Command not found" })
 	s.Run("", "exec", "c1", "nosuchcommand")
@@ -70,7 +70,7 @@ func TestShellRunsOnTheTerminal(t *testing.T) {
 	}
 }
 
-func TestCommandHasATerminalOnlyIfAskedForOrThereIsOne(t *testing.T) {
+func TestExecAllocatesATerminalOnlyIfForcedOrInteractive(t *testing.T) {
 	for args, want := range map[string]bool{
 		"": true, "-T": false, "-n": false, "--mode non-interactive": false, "--mode interactive": true, "-t": true, "-t -n": false,
 	} {
@@ -95,7 +95,7 @@ func TestCommandHasATerminalOnlyIfAskedForOrThereIsOne(t *testing.T) {
 	s.WantRequests(t)
 }
 
-func TestSignalsReachTheCommand(t *testing.T) {
+func TestExecForwardsSignals(t *testing.T) {
 	s := clitest.NewShell(t)
 	onTerminal(s)
 	signals := make(chan os.Signal)
@@ -113,7 +113,7 @@ func TestSignalsReachTheCommand(t *testing.T) {
 	}
 }
 
-func TestExecNeedsAnInstanceThatRuns(t *testing.T) {
+func TestExecRequiresARunningInstance(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.Refuse("POST /1.0/instances/c1/exec", 400, "Instance is not running", nil)
 	s.MustFail(t, "Error: Instance is not running\n", "", "exec", "c1", "--", "true")

@@ -19,7 +19,7 @@ func withInstances(t *testing.T) *clitest.Shell {
 	return s
 }
 
-func TestListOfInstancesIsThatOfIncus(t *testing.T) {
+func TestInstanceListMatchesIncus(t *testing.T) {
 	for _, tt := range []struct{ file, args string }{
 		{"instance-list.out", "list"},
 		{"instance-list.out", "ls local:"},
@@ -42,7 +42,7 @@ func TestListOfInstancesIsThatOfIncus(t *testing.T) {
 	withInstances(t).MustFail(t, clitest.Golden(t, "instance-list.location-alone.err"), "", "list", "-c", "nL")
 }
 
-func TestFilterMayStandBehindItsRemote(t *testing.T) {
+func TestFilterMayFollowTheRemotePrefix(t *testing.T) {
 	for _, args := range []string{"list local:web", "list local: web", "list web"} {
 		s := withInstances(t)
 		s.MustRun(t, "", strings.Fields(args)...)
@@ -53,7 +53,7 @@ func TestFilterMayStandBehindItsRemote(t *testing.T) {
 	withInstances(t).MustRun(t, "", "list", "^(?:a|b)$") // no remote
 }
 
-func TestListAsksOnlyForWhatItShows(t *testing.T) {
+func TestListFetchesOnlyDisplayedData(t *testing.T) {
 	const path = "GET /1.0/instances?"
 	for args, want := range map[string]string{
 		"list -c n":                  path + "filter=&recursion=1",
@@ -85,7 +85,7 @@ func TestListShowsTheLocationInACluster(t *testing.T) {
 	}
 }
 
-func TestListShowsHowMuchInstancesUse(t *testing.T) {
+func TestListShowsResourceUsage(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.Reply("GET /1.0/instances", []api.InstanceFull{{
 		Instance: api.Instance{
@@ -104,7 +104,7 @@ func TestListShowsHowMuchInstancesUse(t *testing.T) {
 	}
 }
 
-func TestWrongFiltersAndColumnsOfListsAreRefusedFirst(t *testing.T) {
+func TestInvalidFiltersAndColumnsAreRejectedBeforeAnyRequest(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.MustFail(t, "Error: Invalid address \"x\" in the filter ipv4\nHint: use an address, or a network such as 192.0.2.0/24\n", "", "list", "ipv4=x")
 	s.MustFail(t, "Error: Invalid config key column format (too many fields): 'user.a:b:1:2'\n", "", "list", "-c", "user.a:b:1:2")
@@ -113,6 +113,6 @@ func TestWrongFiltersAndColumnsOfListsAreRefusedFirst(t *testing.T) {
 	s.WantRequests(t)
 }
 
-func TestFastListTakesNoColumns(t *testing.T) {
+func TestFastListRejectsColumns(t *testing.T) {
 	clitest.NewShell(t).MustFail(t, "Error: Can't specify --fast with --columns\nHint: --fast is short for -c nsacPt\n", "", "list", "--fast", "--columns=nsp")
 }

@@ -34,7 +34,7 @@ func failStateChange(s *clitest.Shell, name, text string, late bool, reason api.
 	})
 }
 
-func TestStatesOfInstancesAreChanged(t *testing.T) {
+func TestInstanceStatesAreChanged(t *testing.T) {
 	put := func(action, timeout, force string) string {
 		return `{"action":"` + action + `","timeout":` + timeout + `,"force":` + force + `,"stateful":false}`
 	}
@@ -65,7 +65,7 @@ func TestStatesOfInstancesAreChanged(t *testing.T) {
 	}
 }
 
-func TestStateThatCannotBeChangedSaysWhy(t *testing.T) {
+func TestFailedStateChangeReportsTheCause(t *testing.T) {
 	s := clitest.WithInstanceStates(t)
 	s.MustFail(t, "Error: Instance not found\n", "", "stop", "nope")
 	s.MustFail(t, clitest.Golden(t, "instance-stop-all-and-name.err"), "", "stop", "--all", "web1")
@@ -94,20 +94,20 @@ func TestInstancesAreDeleted(t *testing.T) {
 		t.Run(args, func(t *testing.T) {
 			s := clitest.WithInstanceStates(t)
 			s.MustRun(t, "", strings.Fields(args)...)
-			var wg []string
+			var changes []string
 			for _, line := range s.Lines() {
 				if !strings.HasPrefix(line, "GET ") {
-					wg = append(wg, line)
+					changes = append(changes, line)
 				}
 			}
-			if diff := cmp.Diff(want, wg); diff != "" {
+			if diff := cmp.Diff(want, changes); diff != "" {
 				t.Errorf("-want +got of the changes:\n%s", diff)
 			}
 		})
 	}
 }
 
-func TestInstanceThatRunsOrIsWantedIsNotDeleted(t *testing.T) {
+func TestRunningOrUnconfirmedInstanceIsNotDeleted(t *testing.T) {
 	s := clitest.WithInstanceStates(t)
 	s.MustFail(t, "Error: The instance run is currently running, stop it first or pass --force\n", "", "delete", "run")
 	s.MustFail(t, "Error: User aborted delete operation\n", "no\n", "delete", "-i", "halt")

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestLoadsAreReadFromMetrics(t *testing.T) {
+func TestUsageIsParsedFromMetrics(t *testing.T) {
 	got := parseUsage(`# HELP incus_x text
 incus_uptime_seconds 5
 incus_cpu_seconds_total{cpu="0",mode="system",name="c1",project="default",type="container"} 3

@@ -20,7 +20,7 @@ func replyStates(s *clitest.Shell, all ...*api.InstanceState) {
 	})
 }
 
-func TestWaitEndsWhenTheInstanceIsAsWanted(t *testing.T) {
+func TestWaitReturnsWhenTheConditionIsMet(t *testing.T) {
 	with := func(family, scope string) *api.InstanceState {
 		return &api.InstanceState{Status: "Running", Network: map[string]api.InstanceStateNetwork{"eth0": {Addresses: []api.InstanceStateAddress{{Family: family, Scope: scope}}}}}
 	}
@@ -49,7 +49,7 @@ func TestWaitEndsWhenTheInstanceIsAsWanted(t *testing.T) {
 	}
 }
 
-func TestWaitThatCannotEndIsRefused(t *testing.T) {
+func TestWaitReportsInvalidConditionsAndTimeouts(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.MustFail(t, "Error: Unknown condition \"ipv5\"\nHint: use ip, ipv4, ipv6 or status=STATUS\n", "", "wait", "web1", "ipv5")
 	s.MustFail(t, "Error: The agent condition is only valid for virtual-machines\n", "", "wait", "web1", "agent")

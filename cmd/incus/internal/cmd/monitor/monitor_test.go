@@ -55,7 +55,7 @@ func TestMonitorShowsEvents(t *testing.T) {
 	}
 }
 
-func TestMonitorSaysWhatIsWrong(t *testing.T) {
+func TestMonitorReportsErrors(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.MustFail(t, "Error: Invalid format: xml\n", "", "monitor", "--format", "xml")
 	s.MustFail(t, "Error: Log level filtering can only be used with pretty formatting\n", "", "monitor", "--loglevel", "info")

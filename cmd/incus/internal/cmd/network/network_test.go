@@ -98,7 +98,7 @@ Bridge:
 	s.WantRequests(t, "GET /1.0", "GET /1.0/networks/br0?target=node2", "GET /1.0/networks/br0/state?target=node2")
 }
 
-func TestWhyANetworkFailedIsShownWhereItHasNoInterface(t *testing.T) {
+func TestNetworkInfoShowsTheFailureWithoutAnInterface(t *testing.T) {
 	failed := bridge()
 	failed.Status, failed.Message = api.EntityErrored, "node2: no such interface: eth9"
 	s := clitest.WithResource(t, "/1.0/networks/br0", failed)
@@ -149,7 +149,7 @@ func TestNetworkAllocations(t *testing.T) {
 	s.WantRequests(t, "GET /1.0/network-allocations?all-projects=true&recursion=1")
 }
 
-func TestInterfacesOfTheServerAreNotChanged(t *testing.T) {
+func TestUnmanagedInterfacesAreReadOnly(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("GET /1.0/networks/eth0", api.Network{Name: "eth0", Type: "physical"})
 	s.Refuse("PUT /1.0/networks/eth0", 404, "Network not found", api.ErrorMetadata{Reason: api.NotFound})

@@ -7,7 +7,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 )
 
-func TestProfilesOfAnInstanceAreChanged(t *testing.T) {
+func TestInstanceProfilesAreChanged(t *testing.T) {
 	for _, tt := range []struct{ args, stdout, profiles string }{
 		{"add web1 large", "Profile large added to web1\n", `["default","large"]`},
 		{"remove local:web1 default", "Profile default removed from web1\n", "[]"},

@@ -61,7 +61,7 @@ project: default
 	}
 }
 
-func TestDevicesOfAProfile(t *testing.T) {
+func TestProfileDevices(t *testing.T) {
 	const one = "/1.0/profiles/web"
 	clitest.RunSteps(t, withProfile, []clitest.Step{
 		{Args: "profile device add web eth1 nic network=br1 name=eth1", Stdout: "Device eth1 added to web\n", Request: "PUT " + one,

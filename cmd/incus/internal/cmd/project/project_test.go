@@ -101,7 +101,7 @@ func TestProjectInfo(t *testing.T) {
 	}
 }
 
-func TestSwitchedProjectIsThatOfLaterCommands(t *testing.T) {
+func TestProjectSwitchPersists(t *testing.T) {
 	s := withProject(t)
 	s.Reply("GET /1.0/profiles", []api.Profile{})
 	s.Reply("GET /1.0/projects/default", api.Project{Name: "default"})
@@ -192,7 +192,7 @@ func TestSwitchKeepsTheRestOfTheFile(t *testing.T) {
 		"Hint: correct the file, or leave it aside with --force-local\n", "", "profile", "list")
 }
 
-func TestProjectOfTheSocketHoldsUntilAnotherIsNamed(t *testing.T) {
+func TestSocketProjectAppliesUnlessOverridden(t *testing.T) {
 	s := withProject(t)
 	s.Reply("GET /1.0/profiles", []api.Profile{})
 	s.Env["INCUS_CONF"] = t.TempDir()

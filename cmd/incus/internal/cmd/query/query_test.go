@@ -45,7 +45,7 @@ func TestQuery(t *testing.T) {
 }
 
 // Streaming a list must produce the same output as printing it at once.
-func TestQueryPrintsListsLikeAllElse(t *testing.T) {
+func TestQueryStreamsListsInTheSameFormat(t *testing.T) {
 	s := clitest.Clustered(t)
 	for _, list := range []string{`[]`, `["a"]`, `[{"b":[{}],"a":{"<":1e400}},[],null,"\n"]`} {
 		s.Reply("GET /1.0/things", json.RawMessage(list))
@@ -59,7 +59,7 @@ func TestQueryPrintsListsLikeAllElse(t *testing.T) {
 	}
 }
 
-func TestQueryReadsNoMoreThanARequestMayHave(t *testing.T) {
+func TestQueryLimitsTheRequestBody(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.MustFail(t, "Error: /dev/zero has more than 16777216 bytes\nHint: no server takes more in one request\n", "", "query", "-X", "PATCH", "--data-file", "/dev/zero", "/1.0")
 	s.WantNoWrites(t)

@@ -15,7 +15,7 @@ import (
 	"incusd/cmd/incus/internal/cmd/root"
 )
 
-func TestProgramsReachARemoteThroughASocket(t *testing.T) {
+func TestProxyServesARemoteOnASocket(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	s.MustRun(t, "", "remote", "add", "prod", f.Token("s3cret", f.Address), "--quiet")
 	f.ServeExec("web1", func(c *clienttest.Command) (int, string) { return 7, "" })
@@ -67,7 +67,7 @@ func TestProgramsReachARemoteThroughASocket(t *testing.T) {
 	}
 }
 
-func TestProxyEndsWhenNobodyUsesIt(t *testing.T) {
+func TestProxyExitsWhenIdle(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	s.MustRun(t, "", "remote", "add", "prod", f.Token("s3cret", f.Address), "--quiet")
 	s.MustRun(t, "", "remote", "proxy", "prod", filepath.Join(t.TempDir(), "socket"), "--timeout", "1")
@@ -78,7 +78,7 @@ func TestProxyEndsWhenNobodyUsesIt(t *testing.T) {
 	s.MustFail(t, "Error: "+file+" is there already, and is no socket\nHint: choose another path\n", "", "remote", "proxy", "prod:", file)
 }
 
-func TestKeepaliveIsNotedForIncus(t *testing.T) {
+func TestKeepaliveIsSavedForIncus(t *testing.T) {
 	s := clitest.WithConfigDir(t)
 	writeConfigFile(t, s, "config.yml", "remotes:\n  prod: {addr: 'https://a:8443'}\n")
 	s.MustRun(t, "", "remote", "set-keepalive", "prod", "30")

@@ -64,7 +64,7 @@ func TestRemoteIsAddedByAToken(t *testing.T) {
 		"", "remote", "add", "prod", token)
 }
 
-func TestRefusedTokensAddNothing(t *testing.T) {
+func TestRejectedTokensAddNoRemote(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	s.CreateClientCert(t)
 	f.AddError = api.Errorf(api.TokenExpired, "Token has expired").WithHint("issue another: incus config trust add NAME")
@@ -85,7 +85,7 @@ func TestRefusedTokensAddNothing(t *testing.T) {
 	}
 }
 
-func TestOtherAddressesAreAskedForWhereThoseOfTheTokenAreDead(t *testing.T) {
+func TestRemoteAddPromptsIfTokenAddressesAreUnreachable(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	s.CreateClientCert(t)
 	dead := clienttest.Refusing(t)
@@ -134,7 +134,7 @@ func TestRemoteIsAddedByItsFingerprint(t *testing.T) {
 	}
 }
 
-func TestCertificateThatIsNotAcceptedAddsNothing(t *testing.T) {
+func TestRejectedCertificateAddsNoRemote(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	s.CreateClientCert(t)
 	other := strings.Repeat("0", 64)
@@ -148,7 +148,7 @@ func TestCertificateThatIsNotAcceptedAddsNothing(t *testing.T) {
 	}
 }
 
-func TestTokensThatLetNoClientInAreNotSent(t *testing.T) {
+func TestInvalidTrustTokensAreNotSent(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	s.CreateClientCert(t)
 	join := (&api.ClusterMemberJoinToken{ServerName: "m2", Fingerprint: f.Fingerprint, Addresses: []string{f.Address}, Secret: "x"}).String()
@@ -176,7 +176,7 @@ func TestTokensThatLetNoClientInAreNotSent(t *testing.T) {
 	}
 }
 
-func TestRemoteThatDoesNotAnswerIsNotAdded(t *testing.T) {
+func TestUnreachableRemoteIsNotAdded(t *testing.T) {
 	s := clitest.WithConfigDir(t)
 	s.CreateClientCert(t)
 	dead := clienttest.Refusing(t)
@@ -184,7 +184,7 @@ func TestRemoteThatDoesNotAnswerIsNotAdded(t *testing.T) {
 		"Hint: check the address, that the server runs, and that this machine reaches it; nothing was added\n", "", "remote", "add", "prod", dead)
 }
 
-func TestRemoteAddWithFlagsAsksNothing(t *testing.T) {
+func TestRemoteAddWithFlagsDoesNotPrompt(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	s.CreateClientCert(t)
 	f.Handle("GET /1.0/projects/shop", f.TrustedOnly(api.Project{Name: "shop"}))
@@ -206,7 +206,7 @@ func TestRemoteAddWithFlagsAsksNothing(t *testing.T) {
 	}
 }
 
-func TestRemoteIsShownACertificateOfItsOwn(t *testing.T) {
+func TestRemoteUsesItsOwnClientCertificate(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	other := t.TempDir()
 	if _, err := conf.CreateClientCert(conf.Dirs{User: other}, time.Now()); err != nil {
@@ -225,10 +225,10 @@ func TestRemoteIsShownACertificateOfItsOwn(t *testing.T) {
 	s.MustRun(t, "", "cluster", "list", "prod:")
 }
 
-func TestProjectOfARemoteIsTheOneThatTheClientMayUse(t *testing.T) {
+func TestRemoteAddSelectsAnAccessibleProject(t *testing.T) {
 	for _, tt := range []struct {
-		projects               []api.Project
-		answer, probeErr, want string
+		projects            []api.Project
+		answer, asked, want string
 	}{
 		{[]api.Project{}, "", "", ""},
 		{[]api.Project{{Name: "a"}}, "", "", "    project: a\n"},
@@ -238,7 +238,7 @@ func TestProjectOfARemoteIsTheOneThatTheClientMayUse(t *testing.T) {
 		s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 		s.CreateClientCert(t)
 		f.Handle("GET /1.0/projects", f.TrustedOnly(tt.projects))
-		if got := s.MustRun(t, tt.answer, "remote", "add", "prod", f.Token("s3cret", f.Address)); got != tt.probeErr {
+		if got := s.MustRun(t, tt.answer, "remote", "add", "prod", f.Token("s3cret", f.Address)); got != tt.asked {
 			t.Errorf("%v: asked %q", tt.projects, got)
 		}
 		if got := s.ConfigFile("config.yml"); strings.Contains(got, "project:") != (tt.want != "") || !strings.Contains(got, tt.want) {
@@ -247,7 +247,7 @@ func TestProjectOfARemoteIsTheOneThatTheClientMayUse(t *testing.T) {
 	}
 }
 
-func TestRemotesOfOtherKindsAreKeptForIncus(t *testing.T) {
+func TestRemotesWithOtherProtocolsAreSavedForIncus(t *testing.T) {
 	s := clitest.WithConfigDir(t)
 	s.Reply("GET /1.0/projects", []api.Project{{Name: "default"}})
 	s.MustRun(t, "", "remote", "add", "oci", "https://user:pass@docker.io/x", "--protocol", "oci", "--credentials-helper", "h")
@@ -260,7 +260,7 @@ func TestRemotesOfOtherKindsAreKeptForIncus(t *testing.T) {
 	s.MustFail(t, "Error: The remote isn't a private server\nHint: images serves images to anybody; this command needs a server that knows you\n", "", "info", "images:")
 }
 
-func TestWrongRemotesAreRefusedBeforeAnythingIsAsked(t *testing.T) {
+func TestInvalidRemotesAreRejectedBeforeAnyRequest(t *testing.T) {
 	s := clitest.WithConfigDir(t)
 	s.CreateClientCert(t)
 	for _, tt := range []struct{ args, want string }{
@@ -280,7 +280,7 @@ func TestWrongRemotesAreRefusedBeforeAnythingIsAsked(t *testing.T) {
 	}
 }
 
-func TestRemotesAreListedAsIncusDoes(t *testing.T) {
+func TestRemoteListMatchesIncus(t *testing.T) {
 	s := clitest.WithConfigDir(t)
 	if diff := cmp.Diff(clitest.Golden(t, "remote-list.out"), s.MustRun(t, "", "remote", "list")); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
@@ -376,26 +376,26 @@ func TestAdminCommandsWorkWithABrokenDefaultRemote(t *testing.T) {
 	s.MustRun(t, "", "info", "local:")
 }
 
-func TestRemovedClientIsToldThatItIsNotTrusted(t *testing.T) {
+func TestErrorExplainsThatTheClientIsUntrusted(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	s.CreateClientCert(t)
 	s.MustRun(t, "", "remote", "add", "prod", f.Token("s3cret", f.Address))
-	clientCert := f.TrustedFingerprint
+	fingerprint := f.TrustedFingerprint
 	f.TrustedFingerprint = ""
-	s.MustFail(t, "Error: not authorized: the server of remote \"prod\" does not trust this client (certificate "+clientCert+")\nHint: it was removed there, or never added, or has expired. "+
+	s.MustFail(t, "Error: not authorized: the server of remote \"prod\" does not trust this client (certificate "+fingerprint+")\nHint: it was removed there, or never added, or has expired. "+
 		"Let an administrator run \"incus config trust add NAME\" and use the token here: incus remote remove prod; incus remote add prod TOKEN\n", "", "cluster", "list", "prod:")
 	// Without a client certificate, no request is sent to the server.
-	probeErr := len(f.Requests())
+	asked := len(f.Requests())
 	if err := os.Remove(filepath.Join(s.Env["INCUS_CONF"], "client.key")); err != nil {
 		t.Fatal(err)
 	}
 	s.MustFail(t, "Error: Missing TLS client certificate and key\nHint: make them: incus remote generate-certificate; the server has to be told of the new certificate\n", "", "cluster", "list", "prod:")
-	if len(f.Requests()) != probeErr {
+	if len(f.Requests()) != asked {
 		t.Error("the server was asked")
 	}
 }
 
-func TestAddressThatAnsweredLastIsTriedFirst(t *testing.T) {
+func TestLastWorkingAddressIsTriedFirst(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	s.CreateClientCert(t)
 	second := f.ServeTLS(t, f.Pair)
@@ -411,7 +411,7 @@ func TestAddressThatAnsweredLastIsTriedFirst(t *testing.T) {
 	}
 }
 
-func TestReplacedCertificateOfAServerIsKept(t *testing.T) {
+func TestEndorsedServerCertificateIsPinned(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	s.CreateClientCert(t)
 	next := clienttest.Pair(t, nil)
@@ -441,7 +441,7 @@ func TestReplacedCertificateOfAServerIsKept(t *testing.T) {
 	s.MustRun(t, "", "cluster", "list", "prod:")
 }
 
-func TestCompletionKnowsRemotes(t *testing.T) {
+func TestCompletionOffersRemotes(t *testing.T) {
 	s, f := clitest.WithConfigDir(t), clitest.NewRemoteServer(t, "s3cret")
 	s.CreateClientCert(t)
 	s.MustRun(t, "", "remote", "add", "prod", f.Token("s3cret", f.Address))
@@ -474,7 +474,7 @@ func TestCompletionKnowsRemotes(t *testing.T) {
 	}
 }
 
-func TestClientCertificateIsPrintedAndMade(t *testing.T) {
+func TestClientCertificateIsCreatedAndPrinted(t *testing.T) {
 	s := clitest.WithConfigDir(t)
 	if !s.Run("", "remote", "get-client-certificate") || s.Stdout.String() != s.ConfigFile("client.crt") ||
 		s.Stderr.String() != "Generating a client certificate. This may take a minute...\n" {
@@ -490,14 +490,14 @@ func TestClientCertificateIsPrintedAndMade(t *testing.T) {
 	s.MustFail(t, "Error: A client certificate is already present\nHint: servers know this client by it. To give it up, move client.crt and client.key away from "+
 		s.Env["INCUS_CONF"]+"\n", "", "remote", "generate-certificate")
 	s.MustFail(t, "Error: Invalid certificate format \"der\"\nHint: use pem\n", "", "remote", "get-client-certificate", "-f", "der")
-	idle := clitest.WithConfigDir(t)
-	idle.MustRun(t, "", "remote", "generate-certificate", "-q")
-	if idle.ConfigFile("client.key") == "" {
+	quiet := clitest.WithConfigDir(t)
+	quiet.MustRun(t, "", "remote", "generate-certificate", "-q")
+	if quiet.ConfigFile("client.key") == "" {
 		t.Error("there is no key")
 	}
 }
 
-func TestClientTokenIsAJWTInTheNameOfTheCertificate(t *testing.T) {
+func TestClientTokenIsAJWTForTheCertificate(t *testing.T) {
 	s := clitest.WithConfigDir(t)
 	s.CreateClientCert(t)
 	clientCert, err := (func() (*conf.ClientCert, error) {
@@ -532,7 +532,7 @@ func TestClientTokenIsAJWTInTheNameOfTheCertificate(t *testing.T) {
 	}
 }
 
-func TestClientTokenOfAnRSAKey(t *testing.T) {
+func TestClientTokenWithAnRSAKey(t *testing.T) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		t.Fatal(err)
@@ -572,7 +572,7 @@ func splitJWT(t *testing.T, token string) (header, claims string, sum, signature
 }
 
 // A certificate signed by a CA needs no confirmation.
-func TestServerThatAnAuthorityVouchesForIsNotAskedAbout(t *testing.T) {
+func TestCASignedServerNeedsNoConfirmation(t *testing.T) {
 	authority := clienttest.Pair(t, func(c *x509.Certificate) *tls.Certificate {
 		c.IsCA, c.KeyUsage = true, x509.KeyUsageCertSign
 		return nil

@@ -16,7 +16,7 @@ import (
 	"incusd/cmd/incus/internal/cmd/root"
 )
 
-func TestOutputIsThatOfIncus(t *testing.T) {
+func TestOutputMatchesIncus(t *testing.T) {
 	for _, tt := range []struct{ file, args string }{
 		{"cluster-list.table.out", "cluster list"},
 		{"cluster-list.table.out", "cluster ls local:"},
@@ -49,7 +49,7 @@ func TestOutputIsThatOfIncus(t *testing.T) {
 	}
 }
 
-func TestErrorsAreThoseOfIncus(t *testing.T) {
+func TestErrorsMatchIncus(t *testing.T) {
 	for _, tt := range []struct{ file, args string }{
 		{"cluster-get.missing.err", "cluster get node1 nokey"},
 		{"cluster-list.bad-column.err", "cluster list -c X"},
@@ -63,7 +63,7 @@ func TestErrorsAreThoseOfIncus(t *testing.T) {
 	}
 }
 
-func TestHintsAndProblemsAreToldBelowTheError(t *testing.T) {
+func TestHintsAndProblemsFollowTheError(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Refuse("GET /1.0/cluster/members/node2", 403, "no", api.ErrorMetadata{Reason: api.TokenUsed, Hint: "issue another"})
 	s.MustFail(t, "Error: no\nHint: issue another\n", "", "cluster", "show", "node2")
@@ -76,7 +76,7 @@ func TestHintsAndProblemsAreToldBelowTheError(t *testing.T) {
 		"", "cluster", "show", "node2")
 }
 
-func TestStaleAnswerIsWarnedOfOnce(t *testing.T) {
+func TestStaleResponseWarnsOnce(t *testing.T) {
 	s := clitest.Clustered(t)
 	for _, route := range []string{"GET /1.0/cluster", "GET /1.0/cluster/members"} {
 		answer := any(api.Cluster{Enabled: true})
@@ -108,7 +108,7 @@ func TestWithoutDaemonTheErrorNamesTheSocket(t *testing.T) {
 		"Hint: look into the daemon's log for what it is waiting for\n", "", "admin", "waitready", "-t", "1")
 }
 
-func TestUnknownRemotesAreRefused(t *testing.T) {
+func TestUnknownRemotesAreRejected(t *testing.T) {
 	const hint = "Hint: those that there are: images, local; add it: incus remote add web ADDRESS\n"
 	s := clitest.Clustered(t)
 	for _, args := range []string{"cluster list web:", "cluster show web:node1", "query web:/1.0", "config get web: user.x"} {
@@ -138,7 +138,7 @@ func TestUnknownCommandsAndWrongArgumentsAreErrors(t *testing.T) {
 	s.WantRequests(t)
 }
 
-func TestHelpListsWhatIsBelowCommands(t *testing.T) {
+func TestHelpListsSubcommands(t *testing.T) {
 	s := clitest.NewShell(t)
 	for args, want := range map[string]string{
 		"config --sub-commands":       "\n  incus config trust list ",
@@ -175,7 +175,7 @@ func TestCompletionOffersMembersTokensAndKeys(t *testing.T) {
 	}
 }
 
-func TestEveryCommandExplainsItself(t *testing.T) {
+func TestResourceCommandsHaveHelpAndExamples(t *testing.T) {
 	a := cli.New(clitest.NewShell(t).System)
 	root := root.NewCommand(a)
 	for _, noun := range []string{"storage", "network", "profile", "project", "remote", "config trust"} {

@@ -8,7 +8,7 @@ import (
 	"incusd/cmd/incus/internal/cmd/root"
 )
 
-func TestCommandsThatOnlyIncusHasSaySo(t *testing.T) {
+func TestUnsupportedCommandsSuggestAlternatives(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.MustFail(t, "Error: This version does not have the command \"incus snapshot\" of Incus: instances have no snapshots yet\n"+
 		"Hint: copy the instance, which may run: incus copy INSTANCE NAME\n", "", "snapshot", "create", "c1", "--stateful")
@@ -17,7 +17,7 @@ func TestCommandsThatOnlyIncusHasSaySo(t *testing.T) {
 	s.WantRequests(t)
 }
 
-func TestAbsentCommandsAreInNoHelp(t *testing.T) {
+func TestUnsupportedCommandsAreHiddenFromHelp(t *testing.T) {
 	s := clitest.NewShell(t)
 	for parent, names := range root.UnsupportedCommands() {
 		help := s.MustRun(t, "", append(strings.Fields(parent), "--help")...)

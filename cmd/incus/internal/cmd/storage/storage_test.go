@@ -48,7 +48,7 @@ func TestStoragePoolIsCreatedChangedAndDeleted(t *testing.T) {
 	})
 }
 
-func TestDeleteGoesOnAfterAnObjectThatStays(t *testing.T) {
+func TestDeleteContinuesAfterAnError(t *testing.T) {
 	for command, path := range map[string]string{
 		"storage delete": "/1.0/storage-pools/", "network delete": "/1.0/networks/", "profile delete": "/1.0/profiles/", "project delete": "/1.0/projects/",
 		"cluster group delete": "/1.0/cluster/groups/", "storage volume delete local": "/1.0/storage-pools/local/volumes/custom/",
@@ -64,7 +64,7 @@ func TestDeleteGoesOnAfterAnObjectThatStays(t *testing.T) {
 	}
 }
 
-func TestSpaceOfVolumesIsShown(t *testing.T) {
+func TestVolumeUsageIsShown(t *testing.T) {
 	s := withVolume(t)
 	s.Reply("GET "+clitest.VolumePath+"/state", api.StorageVolumeState{Usage: &api.StorageVolumeStateUsage{Used: 3 << 20, Total: 10 << 30}})
 	if got := s.MustRun(t, "", "storage", "volume", "list", "local", "-c", "nU", "-f", "csv"); got != "backups,3.00MiB\n" {
@@ -75,7 +75,7 @@ func TestSpaceOfVolumesIsShown(t *testing.T) {
 	}
 }
 
-func TestVolumeMovesToAnotherName(t *testing.T) {
+func TestVolumeMoveRenames(t *testing.T) {
 	clitest.RunSteps(t, withVolume, []clitest.Step{
 		{Args: "storage volume move local/backups local/old", Stdout: "Renamed storage volume from \"backups\" to \"old\"\n", Request: "POST " + clitest.VolumePath, Body: `{"name":"old"}`},
 		{Args: "storage volume mv local:local/backups local/old --target node2", Stdout: "Renamed storage volume from \"backups\" to \"old\"\n",
@@ -91,7 +91,7 @@ func TestVolumeMovesToAnotherName(t *testing.T) {
 	s.WantRequests(t)
 }
 
-func TestVolumesOfInstancesAreRefused(t *testing.T) {
+func TestInstanceVolumesAreRejected(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.MustFail(t, "Error: This version has commands for custom volumes only, and not for container/c1\n"+
 		"Hint: an instance has its root disk in its devices: incus config show c1 --expanded\n", "", "storage", "volume", "show", "local", "container/c1")
@@ -111,7 +111,7 @@ func TestLocationIsAColumnInClustersOnly(t *testing.T) {
 	}
 }
 
-func TestSetSendsTheETagAndTriesAgainWhenSomebodyElseWasFaster(t *testing.T) {
+func TestSetSendsTheETagAndRetriesOnConflict(t *testing.T) {
 	s := withPool(t)
 	s.Handle("GET /1.0/storage-pools/local", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("ETag", `"abc"`)
@@ -134,7 +134,7 @@ func TestSetSendsTheETagAndTriesAgainWhenSomebodyElseWasFaster(t *testing.T) {
 	}
 }
 
-func TestStorageEditTakesWhatStorageShowPrints(t *testing.T) {
+func TestStorageEditAcceptsTheOutputOfShow(t *testing.T) {
 	s := withPool(t)
 	shown := s.MustRun(t, "", "storage", "show", "local")
 	want := `config:
@@ -178,7 +178,7 @@ func TestEditorShowsASample(t *testing.T) {
 	}
 }
 
-func TestTargetsOfEntitiesNeedACluster(t *testing.T) {
+func TestResourceTargetRequiresACluster(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	for _, args := range []string{
 		"storage create p dir --target a", "storage show p --target a", "storage set p size=1 --target a", "storage info p --target a",
@@ -264,7 +264,7 @@ used by:
 	}
 }
 
-func TestWhyAPoolFailedIsShownWhereItCannotBeMeasured(t *testing.T) {
+func TestStorageInfoShowsTheFailureWithoutUsage(t *testing.T) {
 	failed := clitest.LocalPool()
 	failed.Status, failed.Message, failed.UsedBy = api.EntityErrored, "node2: Source path '/srv/b' doesn't exist", nil
 	s := clitest.WithResource(t, "/1.0/storage-pools/local", failed)
@@ -285,7 +285,7 @@ func TestWhyAPoolFailedIsShownWhereItCannotBeMeasured(t *testing.T) {
 	}
 }
 
-func TestCreateThatFailsOnMembersNamesThemAndTheNextStep(t *testing.T) {
+func TestFailedCreateNamesTheMembersAndAHint(t *testing.T) {
 	const why = `The storage pool "local" could not be made on 2 of 3 members: node2: Source path '/srv/b' doesn't exist; node3: no space left`
 	for args, route := range map[string]string{"storage create local dir": "POST /1.0/storage-pools", "network create local": "POST /1.0/networks"} {
 		s := clitest.Clustered(t)
@@ -343,7 +343,7 @@ func TestStorageVolumeIsCreatedChangedAndDeleted(t *testing.T) {
 	s.MustFail(t, "Error: Invalid number of arguments\nHint: usage: incus storage volume show [<remote>:]<pool> <volume> [flags]\n", "", "storage", "volume", "show", "local")
 }
 
-func TestWrongArgumentsAreRefusedBeforeTheServerIsAsked(t *testing.T) {
+func TestInvalidArgumentsAreRejectedBeforeAnyRequest(t *testing.T) {
 	s := clitest.NewShell(t)
 	for args, want := range map[string]string{
 		"storage create local":            "Invalid number of arguments\nHint: usage: incus storage create [<remote>:]<pool> <driver> [<key>=<value>...] [flags]",
