@@ -22,29 +22,33 @@ const (
 	// OperationTimeout bounds the wait for a bootstrap or a join. A cluster revokes a joining server's token after ten
 	// minutes.
 	OperationTimeout = 10 * time.Minute
-	DateFormat       = "2006/01/02 15:04 MST"
+	// DateFormat is the layout of FormatTime.
+	DateFormat = "2006/01/02 15:04 MST"
 )
 
 // App is the state of one invocation of the client.
 type App struct {
 	*System
-	// output wraps stdout. All commands write through it.
-	output                            *trackingWriter
-	Project                           string
-	forceLocal, debug, verbose, Quiet bool
-	// conf is the client configuration, loaded from Dirs. It is nil until loaded.
-	conf *conf.Config
+
+	// Project and Quiet are the values of --project and --quiet.
+	Project string
+	Quiet   bool
+	// Dirs are the configuration directories. They are set when the configuration is loaded.
 	Dirs conf.Dirs
 	// Conn describes the most recent connection to a remote.
-	Conn      *Connection
-	staleOnce sync.Once
-	warned    sync.Map // warnings already printed by warnUnsupported
+	Conn *Connection
 	// OnProgress, if set, receives the progress text of operations.
 	OnProgress func(progress string)
 	// OmitHints suppresses the hints below error messages.
 	OmitHints bool
-	// stale is the first response marked as stale, or nil.
-	stale *client.Stale
+
+	forceLocal, debug, verbose bool
+
+	output    *trackingWriter // wraps stdout; all commands write through it
+	conf      *conf.Config    // nil until loaded
+	stale     *client.Stale   // the first response marked as stale, or nil
+	staleOnce sync.Once
+	warned    sync.Map // warnings already printed by warnUnsupported
 }
 
 // New returns the state for one invocation. It does not modify sys.
