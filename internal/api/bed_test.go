@@ -314,10 +314,10 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	b.server = New(Config{
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(),
-		Instances: instances.NewService(instances.Config{
-			Store: b.store, Runtime: b.machine, Roots: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64", Now: b.now, Log: slog.New(slog.DiscardHandler),
+		Instances: InstancesOf(instances.NewService(instances.Config{
+			Store: b.store, Runtime: b.machine, Volumes: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64", Now: b.now, Log: slog.New(slog.DiscardHandler),
 			Pool: func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil },
-		}),
+		})),
 		Entities: withEntities(t, b), StorageDrivers: fakeDrivers{}.Supported,
 		Resources: func() (*api.Resources, error) { return &api.Resources{CPU: api.ResourcesCPU{Total: 2}}, nil },
 		Bootstrap: func(_ context.Context, name string, _ *api.EventRequestor, progress func(string)) error {

@@ -111,7 +111,7 @@ func TestTenantPublishesInstancesOfItsOwnProject(t *testing.T) {
 		}
 		b.mustPropose(state.KindInstanceCreate, state.InstanceCreate{Instance: i})
 		b.mustPropose(state.KindInstanceSettle, state.InstanceSettle{ID: i.ID})
-		if err := errors.Join(b.machine.CreateRoot(t.Context(), storage.Pool{}, storage.Root{ID: i.ID}, nil), os.MkdirAll(filepath.Join(b.machine.Dir, i.ID, "rootfs"), 0o755)); err != nil {
+		if err := errors.Join(b.machine.CreateVolume(t.Context(), storage.Pool{}, storage.ContainerVolume(i.ID), nil), os.MkdirAll(filepath.Join(b.machine.Dir, i.ID, "rootfs"), 0o755)); err != nil {
 			t.Fatal(err)
 		}
 	}

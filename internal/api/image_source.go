@@ -20,7 +20,7 @@ const maxImageRequest = 1 << 20
 // imageFrom begins to make an image from what the JSON in the body names.
 func (s *Server) imageFrom(c *call, view *raftstore.View, project string, body io.Reader) (reply, error) {
 	data, err := io.ReadAll(io.LimitReader(body, maxImageRequest))
-	c.Body = io.NopCloser(io.MultiReader(bytes.NewReader(data), failing{err}))
+	c.Body = io.NopCloser(io.MultiReader(bytes.NewReader(data), errReader{err}))
 	post, err := decode[api.ImagesPost](c)
 	if err != nil {
 		return reply{}, err

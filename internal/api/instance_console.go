@@ -83,7 +83,7 @@ func (s *Server) consolePost(c *call, _ *raftstore.View, i *state.Instance) (rep
 	default:
 		return reply{}, api.Errorf(api.BadRequest, "Unknown console type %q", post.Type)
 	}
-	console, err := s.cfg.Instances.Console(i)
+	console, err := s.cfg.Instances.Exec.Console(i)
 	if err != nil {
 		return reply{}, err
 	}
@@ -128,7 +128,7 @@ func attend(ctx context.Context, streams map[string]*socket, console runtime.Ter
 		go stream.keepAlive(talking)
 	}
 	user := &consoleUser{Terminal: console, gone: make(chan struct{})}
-	go obey(talking, streams[streamControl], user)
+	go handleControl(talking, streams[streamControl], user)
 	left, said := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(left)
@@ -162,7 +162,7 @@ func (u *consoleUser) Kill()                     { close(u.gone) }
 
 // consoleGet returns what the console of an instance has shown: GET /1.0/instances/NAME/console.
 func (s *Server) consoleGet(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
-	text, err := s.cfg.Instances.ConsoleLog(i)
+	text, err := s.cfg.Instances.Logs.ConsoleLog(i)
 	if err != nil {
 		return reply{}, err
 	}
@@ -172,7 +172,7 @@ func (s *Server) consoleGet(c *call, _ *raftstore.View, i *state.Instance) (repl
 
 // consoleDelete forgets that: DELETE /1.0/instances/NAME/console.
 func (s *Server) consoleDelete(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
-	if err := s.cfg.Instances.ClearConsoleLog(i); err != nil {
+	if err := s.cfg.Instances.Logs.ClearConsoleLog(i); err != nil {
 		return reply{}, err
 	}
 	s.tell(c, i, "console-reset", nil)

@@ -41,24 +41,24 @@ func (s *Server) execPost(c *call, view *raftstore.View, i *state.Instance) (rep
 	case post.RecordOutput && post.Interactive:
 		return reply{}, api.Errorf(api.BadRequest, `Cannot use "interactive" in combination with "record-output"`)
 	}
-	command, err := s.cfg.Instances.Command(view, i, post)
+	command, err := s.cfg.Instances.Exec.Command(view.View, i, post)
 	if err != nil {
 		return reply{}, err
 	}
 	start := func(ctx context.Context) (*runtime.Process, error) {
-		p, err := s.cfg.Instances.Exec(ctx, i, command)
+		p, err := s.cfg.Instances.Exec.Start(ctx, i, command)
 		if err == nil {
 			s.tell(c, i, "exec", map[string]any{"command": command.Args})
 		}
 		return p, err
 	}
 	if !post.WaitForWS {
-		return s.onInstance("Executing command", i, func(ctx context.Context, op *operations.Op) error {
+		return s.runOperation("Executing command", func(ctx context.Context, op *operations.Op) error {
 			if post.RecordOutput {
 				return s.runRecorded(ctx, op, i, start)
 			}
 			return runAlone(ctx, op, start, io.Discard, io.Discard, map[string]any{})
-		})
+		}, i)
 	}
 	names := []string{streamControl, streamStdin}
 	if !post.Interactive {
@@ -70,7 +70,7 @@ func (s *Server) execPost(c *call, view *raftstore.View, i *state.Instance) (rep
 		defer s.sockets.withdraw(offered)
 		ctx, distrust := s.whileTrusted(ctx, &c.caller)
 		defer distrust()
-		return converse(ctx, op, offered, start, metadata)
+		return streamExec(ctx, op, offered, start, metadata)
 	})
 	if err != nil {
 		s.sockets.withdraw(offered)
@@ -118,8 +118,8 @@ func with(metadata map[string]any, key string, value any) map[string]any {
 	return out
 }
 
-// converse runs a command when its streams are connected, and carries what they have to say.
-func converse(ctx context.Context, op *operations.Op, streams map[string]*socket, start func(context.Context) (*runtime.Process, error), metadata map[string]any) error {
+// streamExec runs a command when its streams are connected, and carries what they have to say.
+func streamExec(ctx context.Context, op *operations.Op, streams map[string]*socket, start func(context.Context) (*runtime.Process, error), metadata map[string]any) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	conns, err := connected(ctx, streams)
@@ -136,7 +136,7 @@ func converse(ctx context.Context, op *operations.Op, streams map[string]*socket
 	for _, stream := range streams {
 		go stream.keepAlive(ctx)
 	}
-	go obey(ctx, streams[streamControl], p)
+	go handleControl(ctx, streams[streamControl], p)
 
 	stdin, terminal := conns[streamStdin], p.Stderr == nil
 	left := make(chan struct{}) // the client has closed stdin
@@ -212,8 +212,8 @@ type controlled interface {
 	Kill()
 }
 
-// obey does what the client says about a command. If the client hangs up before the command has ended, it is killed.
-func obey(ctx context.Context, control *socket, p controlled) {
+// handleControl does what the client says about a command. If the client hangs up before the command has ended, it is killed.
+func handleControl(ctx context.Context, control *socket, p controlled) {
 	var conn *websocket.Conn
 	select {
 	case <-control.there:

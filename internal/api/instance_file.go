@@ -38,7 +38,7 @@ func (s *Server) openFile(ctx context.Context, c *call, i *state.Instance) (file
 	if where = c.param("path"); where == "" {
 		return nil, "", nil, api.Errorf(api.BadRequest, "Missing path argument")
 	}
-	conn, err := s.cfg.Instances.Files(ctx, i)
+	conn, err := s.cfg.Instances.Files.Open(ctx, i)
 	if err != nil {
 		return nil, "", nil, err
 	}

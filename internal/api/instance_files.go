@@ -33,7 +33,7 @@ func (s *Server) serveFiles(w http.ResponseWriter, r *http.Request, client *call
 		return err
 	}
 	defer leave()
-	files, err := s.cfg.Instances.Files(r.Context(), i)
+	files, err := s.cfg.Instances.Files.Open(r.Context(), i)
 	if err != nil {
 		return err
 	}

@@ -68,7 +68,7 @@ func (s *Server) logGet(c *call, _ *raftstore.View, i *state.Instance) (reply, e
 	if err := checkLog(c.name("file")); err != nil {
 		return reply{}, err
 	}
-	text, err := s.cfg.Instances.Log(i)
+	text, err := s.cfg.Instances.Logs.Log(i)
 	if err != nil {
 		return reply{}, err
 	}
@@ -86,7 +86,7 @@ func (s *Server) logDelete(c *call, _ *raftstore.View, _ *state.Instance) (reply
 
 // outputsGet lists the recorded output of commands: GET /1.0/instances/NAME/logs/exec-output.
 func (s *Server) outputsGet(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
-	names, err := s.cfg.Instances.Recorded(c.Context(), i)
+	names, err := s.cfg.Instances.Logs.Recorded(c.Context(), i)
 	urls := make([]string, len(names))
 	for n, name := range names {
 		urls[n] = outputURL(i, name)
@@ -98,7 +98,7 @@ func outputURL(i *state.Instance, name string) string { return partOf(i, "logs",
 
 // outputGet returns what a command has said: GET /1.0/instances/NAME/logs/exec-output/FILE.
 func (s *Server) outputGet(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
-	file, err := s.cfg.Instances.OpenRecorded(c.Context(), i, c.name("file"))
+	file, err := s.cfg.Instances.Logs.OpenRecorded(c.Context(), i, c.name("file"))
 	if err != nil {
 		return reply{}, err
 	}
@@ -108,7 +108,7 @@ func (s *Server) outputGet(c *call, _ *raftstore.View, i *state.Instance) (reply
 
 // outputDelete deletes it: DELETE /1.0/instances/NAME/logs/exec-output/FILE.
 func (s *Server) outputDelete(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
-	if err := s.cfg.Instances.DeleteRecorded(c.Context(), i, c.name("file")); err != nil {
+	if err := s.cfg.Instances.Logs.DeleteRecorded(c.Context(), i, c.name("file")); err != nil {
 		return reply{}, err
 	}
 	s.tellOf(c, i, outputURL(i, c.name("file")), "log-deleted", nil)
@@ -120,7 +120,7 @@ func (s *Server) runRecorded(ctx context.Context, op *operations.Op, i *state.In
 	urls, files := map[string]string{}, map[string]io.WriteCloser{}
 	for stream, ending := range map[string]string{streamStdout: "stdout", streamStderr: "stderr"} {
 		name := "exec_" + op.ID() + "." + ending
-		file, err := s.cfg.Instances.Record(ctx, i, name)
+		file, err := s.cfg.Instances.Logs.Record(ctx, i, name)
 		if err != nil {
 			return err
 		}

@@ -46,7 +46,7 @@ func TestRecordedOutputStaysUntilItIsDeleted(t *testing.T) {
 	const all = "/1.0/instances/c1/logs/exec-output"
 	wantRefusal(t, b.do(request{method: "GET", path: all}), http.StatusNotFound, api.NotFound, `No output of commands was recorded for instance "c1"`)
 	i, _ := b.store.Local().InstanceNamed(defaultName, "c1")
-	file, err := b.server.cfg.Instances.Record(t.Context(), i, "exec_1.stdout")
+	file, err := b.server.cfg.Instances.Logs.Record(t.Context(), i, "exec_1.stdout")
 	if err != nil {
 		t.Fatal(err)
 	}

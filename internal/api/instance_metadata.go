@@ -14,7 +14,7 @@ func metadataTag(m api.ImageMetadata) any { return m }
 
 // instanceMetadataGet shows what an instance has from its image: GET /1.0/instances/NAME/metadata.
 func (s *Server) instanceMetadataGet(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
-	m, err := s.cfg.Instances.Metadata(c.Context(), i)
+	m, err := s.cfg.Instances.Files.Metadata(c.Context(), i)
 	if err != nil {
 		return reply{}, err
 	}
@@ -28,7 +28,7 @@ func (s *Server) instanceMetadataPut(c *call, _ *raftstore.View, i *state.Instan
 	if err != nil {
 		return reply{}, err
 	}
-	if err := s.cfg.Instances.UpdateMetadata(c.Context(), i, next); err != nil {
+	if err := s.cfg.Instances.Files.UpdateMetadata(c.Context(), i, next); err != nil {
 		return reply{}, err
 	}
 	s.tellOf(c, i, partOf(i, "metadata"), "metadata-updated", nil)
@@ -44,10 +44,10 @@ func (s *Server) tellOfTemplate(c *call, i *state.Instance, name, what string) {
 func (s *Server) templatesGet(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
 	name := c.param("path")
 	if name == "" {
-		names, err := s.cfg.Instances.Templates(c.Context(), i)
+		names, err := s.cfg.Instances.Files.Templates(c.Context(), i)
 		return ok(view, names), err
 	}
-	text, err := s.cfg.Instances.Template(c.Context(), i, name)
+	text, err := s.cfg.Instances.Files.Template(c.Context(), i, name)
 	if err != nil {
 		return reply{}, err
 	}
@@ -65,7 +65,7 @@ func (s *Server) templatePost(c *call, _ *raftstore.View, i *state.Instance) (re
 	if err != nil {
 		return reply{}, err
 	}
-	if err := s.cfg.Instances.SetTemplate(c.Context(), i, name, text); err != nil {
+	if err := s.cfg.Instances.Files.SetTemplate(c.Context(), i, name, text); err != nil {
 		return reply{}, err
 	}
 	s.tellOfTemplate(c, i, name, "created")
@@ -78,7 +78,7 @@ func (s *Server) templateDelete(c *call, _ *raftstore.View, i *state.Instance) (
 	if err != nil {
 		return reply{}, err
 	}
-	if err := s.cfg.Instances.DeleteTemplate(c.Context(), i, name); err != nil {
+	if err := s.cfg.Instances.Files.DeleteTemplate(c.Context(), i, name); err != nil {
 		return reply{}, err
 	}
 	s.tellOfTemplate(c, i, name, "deleted")

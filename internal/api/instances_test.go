@@ -20,7 +20,7 @@ func (b *bed) instance(name string, runs bool) {
 	}
 	b.mustPropose(state.KindInstanceCreate, state.InstanceCreate{Instance: i})
 	b.mustPropose(state.KindInstanceSettle, state.InstanceSettle{ID: i.ID})
-	if err := b.machine.CreateRoot(b.t.Context(), storage.Pool{}, storage.Root{ID: i.ID}, nil); err != nil {
+	if err := b.machine.CreateVolume(b.t.Context(), storage.Pool{}, storage.ContainerVolume(i.ID), nil); err != nil {
 		b.t.Fatal(err)
 	}
 	if !runs {
@@ -29,7 +29,7 @@ func (b *bed) instance(name string, runs bool) {
 	if err := b.machine.Start(b.t.Context(), runtime.Spec{Name: i.ID}); err != nil {
 		b.t.Fatal(err)
 	}
-	b.mustPropose(state.KindInstancePower, state.InstancePower{ID: i.ID, Running: true})
+	b.mustPropose(state.KindInstancePower, state.InstancePower{ID: i.ID, Running: true, Config: map[string]string{state.PowerKey: state.PowerRunning}})
 }
 
 // through sends a request, waits for its operation, and returns how that has ended.

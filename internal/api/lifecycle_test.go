@@ -12,7 +12,7 @@ func TestWhatCallersReadAndDoBesideTheStateIsAnnounced(t *testing.T) {
 	b := withMetadata(t)
 	fingerprint, _ := b.upload("", tinyImage(t), nil).Metadata["fingerprint"].(string)
 	i, _ := b.store.Local().InstanceNamed(defaultName, "c1")
-	file, err := b.server.cfg.Instances.Record(t.Context(), i, "exec_1.stdout")
+	file, err := b.server.cfg.Instances.Logs.Record(t.Context(), i, "exec_1.stdout")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -71,12 +71,12 @@ func (s *Server) evacuate(mode string) maintenance {
 		if kept != "" {
 			remains = append(remains, kept)
 		}
-		limit := instances.RestTime(before, id)
+		limit := instances.EvacuationTimeout(before.View, id)
 		left := s.awaitInstances(ctx, id, "Stopping", limit, progress, func(_ *state.Instance, now api.StatusCode) bool { return now == api.Stopped })
 		if left != "" {
 			remains = append(remains, "Still running, and tried again: "+left)
 		}
-		if n := instances.Unmoved(before, id, mode); n > 0 {
+		if n := instances.CountMovable(before.View, id, mode); n > 0 {
 			remains = append(remains, fmt.Sprintf("Instances cannot move to other members yet: %d stopped until the member is restored", n))
 		}
 		return remains, nil
@@ -106,16 +106,16 @@ func (s *Server) awaitInstances(ctx context.Context, id, doing string, limit tim
 		view := s.cfg.Store.Local()
 		all := view.InstancesOn(id)
 		states := s.states(ctx, view, all, false)
-		var waiting []string
+		var waiting []*state.Instance
 		for _, i := range all {
 			if now, known := states[i.ID]; known && i.Phase == state.InstanceCreated && !done(i, now.StatusCode) {
-				waiting = append(waiting, fmt.Sprintf("%q in project %q", i.Name, i.Project))
+				waiting = append(waiting, i)
 			}
 		}
 		if ctx.Err() != nil {
 			return left
 		}
-		now := instances.Few(waiting)
+		now := instances.Summarize(waiting)
 		if now == "" {
 			return ""
 		}

@@ -49,7 +49,7 @@ func (s *Server) measureInstances(c *call, view *raftstore.View) (all []metrics.
 		if project != "" && project != i.Project || isLimited && !slices.Contains(c.caller.projects, i.Project) || c.Context().Err() != nil {
 			continue
 		}
-		values, err := s.cfg.Instances.Metrics(c.Context(), view, i)
+		values, err := s.cfg.Instances.Status.Metrics(c.Context(), view.View, i)
 		if err != nil {
 			s.cfg.Log.Debug("an instance is not measured", "instance", i.Name, "project", i.Project, "err", err) // it may just have ended
 		}

@@ -15,38 +15,38 @@ import (
 )
 
 const (
-	// pathAdapt is where a member gives its running containers what a profile says now.
-	pathAdapt = "/internal/instances/adapt"
-	// adaptTime is how long that may take before the client of the profile gets its answer. It goes on then.
-	adaptTime = 40 * time.Second
+	// pathApplyProfile is where a member applies a changed profile to its running containers.
+	pathApplyProfile = "/internal/instances/adapt"
+	// applyProfileTimeout is how long the client waits for that. The work continues afterwards.
+	applyProfileTimeout = 40 * time.Second
 )
 
-// adaptUsers waits until the running containers of all online members have what a profile says now. It fails if some
-// cannot have it. The profile stays as it is then: others have it, and the members try again.
-func (s *Server) adaptUsers(c *call, project, profile string) error {
+// applyProfile waits until all online members have applied a changed profile to their running containers. It fails if
+// some cannot take it; the profile stays changed, and their members retry.
+func (s *Server) applyProfile(c *call, project, profile string) error {
 	view, err := s.cfg.Store.Read(c.Context())
 	if err != nil {
 		return err
 	}
 	owner := view.Owner(project, state.FeatureProfiles)
-	having := map[string]bool{} // members
+	owners := map[string]bool{} // members
 	for _, i := range view.Instances("") {
 		if i.Running && slices.Contains(i.Profiles, profile) && view.Owner(i.Project, state.FeatureProfiles) == owner {
-			having[i.MemberID] = true
+			owners[i.MemberID] = true
 		}
 	}
-	ctx, cancel := context.WithTimeout(c.Context(), adaptTime)
+	ctx, cancel := context.WithTimeout(c.Context(), applyProfileTimeout)
 	defer cancel()
 	failed := map[string]string{}
 	var here sync.WaitGroup
 	here.Go(func() {
-		if having[s.cfg.Store.ID()] {
-			failed, err = s.cfg.Instances.AdaptUsers(ctx, owner, profile)
+		if owners[s.cfg.Store.ID()] {
+			failed, err = s.cfg.Instances.Lifecycle.ApplyProfile(ctx, owner, profile)
 		}
 	})
-	others := slices.DeleteFunc(s.online(view), func(m *state.Member) bool { return !having[m.ID] })
+	others := slices.DeleteFunc(s.online(view), func(m *state.Member) bool { return !owners[m.ID] })
 	query := url.Values{"project": {owner}, "profile": {profile}}
-	answers := askWithin[map[string]string](ctx, s, adaptTime, others, pathAdapt+"?"+query.Encode())
+	answers := askWithin[map[string]string](ctx, s, applyProfileTimeout, others, pathApplyProfile+"?"+query.Encode())
 	here.Wait()
 	if err != nil {
 		return err
@@ -67,8 +67,8 @@ func (s *Server) adaptUsers(c *call, project, profile string) error {
 	return api.Errorf(api.EntityFailed, "%s", text.String()).WithHint("they are tried again; change the profile, or hide the device for them: incus config device add INSTANCE DEVICE none")
 }
 
-// adaptGet gives the running containers of this member what a profile says now: GET /internal/instances/adapt.
-func (s *Server) adaptGet(c *call) (reply, error) {
-	failed, err := s.cfg.Instances.AdaptUsers(c.Context(), c.param("project"), c.param("profile"))
+// applyProfileGet applies a profile to this member's running containers: GET /internal/instances/adapt.
+func (s *Server) applyProfileGet(c *call) (reply, error) {
+	failed, err := s.cfg.Instances.Lifecycle.ApplyProfile(c.Context(), c.param("project"), c.param("profile"))
 	return reply{metadata: failed}, err
 }

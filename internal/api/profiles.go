@@ -73,7 +73,7 @@ func (s *Server) profilePut(c *call) (reply, error) {
 	if err := s.cfg.Entities.UpdateProfile(c.Context(), project, c.name("name"), next, c.caller.requestor()); err != nil {
 		return reply{}, err
 	}
-	return empty, s.adaptUsers(c, project, c.name("name"))
+	return empty, s.applyProfile(c, project, c.name("name"))
 }
 
 // profilePost renames a profile: POST /1.0/profiles/NAME.

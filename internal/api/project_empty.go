@@ -5,18 +5,21 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
-	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"incusd/api"
+	"incusd/internal/instances"
 	"incusd/internal/peer"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
-// removalsAtOnce is how many instances of a project are removed at the same time.
-const removalsAtOnce = 16
+// parallelRemovals is how many instances of a project are removed at the same time.
+const parallelRemovals = 16
 
 // removeInstances removes all instances of a project, on whichever members they are. Those that run are killed. If it
-// fails, what was removed stays removed, and another call goes on with the rest.
+// fails, what was removed stays removed, and another call continues with the rest.
 func (s *Server) removeInstances(c *call, project string) error {
 	view, err := s.cfg.Store.Read(c.Context())
 	if err != nil {
@@ -24,28 +27,17 @@ func (s *Server) removeInstances(c *call, project string) error {
 	}
 	rows := view.Instances(project)
 	now := s.states(c.Context(), view, rows, false)
-	failed := make([]error, len(rows))
-	room := make(chan struct{}, removalsAtOnce)
-	var all sync.WaitGroup
-	for n, i := range rows {
-		room <- struct{}{}
-		all.Go(func() {
-			defer func() { <-room }()
-			m, _ := view.Member(i.MemberID)
-			failed[n] = s.removeInstance(c.Context(), c, m, i, now[i.ID].StatusCode != api.Stopped)
-		})
+	var group errgroup.Group
+	group.SetLimit(parallelRemovals)
+	for _, i := range rows {
+		group.Go(func() error { return s.removeInstance(c.Context(), c, view, i, now[i.ID].StatusCode != api.Stopped) })
 	}
-	all.Wait()
-	for _, err := range failed {
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return group.Wait()
 }
 
-// removeInstance removes an instance, which m has.
-func (s *Server) removeInstance(ctx context.Context, c *call, m *state.Member, i *state.Instance, runs bool) error {
+// removeInstance deletes an instance on its owner, after killing it if it runs.
+func (s *Server) removeInstance(ctx context.Context, c *call, view *raftstore.View, i *state.Instance, runs bool) error {
+	m, _ := view.Member(i.MemberID)
 	kill := api.InstanceStatePut{Action: "stop", Force: true}
 	isHere := m == nil || m.ID == s.cfg.Store.ID()
 	if !isHere && m.Offline {
@@ -55,7 +47,7 @@ func (s *Server) removeInstance(ctx context.Context, c *call, m *state.Member, i
 	switch path := "/1.0/instances/" + url.PathEscape(i.Name); {
 	case !runs:
 	case isHere:
-		err = s.cfg.Instances.SetState(ctx, i.ID, kill, c.caller.requestor())
+		err = s.setState(ctx, view, i, kill, c.caller.requestor())
 	default:
 		err = s.letDo(ctx, c, m, http.MethodPut, api.InProject(path+"/state", i.Project), kill)
 	}
@@ -63,11 +55,14 @@ func (s *Server) removeInstance(ctx context.Context, c *call, m *state.Member, i
 		return err
 	}
 	if isHere {
-		err = s.cfg.Instances.Delete(ctx, i.ID, c.caller.requestor())
+		var task instances.Task
+		if task, err = s.cfg.Instances.Lifecycle.PrepareDelete(i, c.caller.requestor()); err == nil {
+			err = task(ctx, nil)
+		}
 	} else {
 		err = s.letDo(ctx, c, m, http.MethodDelete, i.URL(), nil)
 	}
-	if errors.Is(err, api.NotFound) { // an ephemeral one goes when it stops
+	if errors.Is(err, api.NotFound) { // an ephemeral one is deleted when it stops
 		return nil
 	}
 	return err

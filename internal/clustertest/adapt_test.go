@@ -92,7 +92,7 @@ func TestProfileChangesReachRunningContainersOfAllMembers(t *testing.T) {
 
 func TestContainerGoesBackToItsRowIfItsMemberDiesDuringAChange(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		trap := newTrap(instances.PointAdapted)
+		trap := newTrap(instances.PointConfigured)
 		c := withContainers(t, 1, trapOn("m1", trap))
 		s, given := c.Servers()[0], t.TempDir()
 		if err := s.Run(c.Context(), "POST", "/1.0/instances", emptyInstance("c1")); err != nil {

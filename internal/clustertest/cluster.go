@@ -199,7 +199,7 @@ func (s *Server) Start() error {
 		Storage:       s.Hardware,
 		Network:       s.Hardware,
 		Runtime:       s.Containers,
-		Roots:         s.Containers,
+		Volumes:       s.Containers,
 		NICs:          s.Containers,
 		Reach:         s.reach,
 		WrapLog:       s.wrapLog,
@@ -451,6 +451,15 @@ func (s *Server) View() *raftstore.View {
 		return nil
 	}
 	return s.daemon.View()
+}
+
+// Propose proposes a command as this member. The server must be running.
+func (s *Server) Propose(ctx context.Context, kind string, body any) error {
+	s.mu.Lock()
+	store := s.daemon.Proposer()
+	s.mu.Unlock()
+	_, err := raftstore.Propose(ctx, store, kind, time.Now(), nil, body)
+	return err
 }
 
 // Voters are the IDs of those who vote by the server's own log, committed or not; none while it does

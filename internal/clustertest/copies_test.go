@@ -97,12 +97,12 @@ func TestCopyIsWholeOrGoneWhereverAMemberDies(t *testing.T) {
 		point, dies, target string
 		copies              int
 	}{
-		{instances.PointNoted, "m1", "m1", 0},
-		{instances.PointFilled, "m1", "m1", 0},
-		{instances.PointSettled, "m1", "m1", 1},
-		{instances.PointHeld, "m2", "m1", 0},
-		{instances.PointHeld, "m2", "m2", 0},
-		{instances.PointFilled, "m2", "m2", 0},
+		{instances.PointCreateRecorded, "m1", "m1", 0},
+		{instances.PointVolumeCreated, "m1", "m1", 0},
+		{instances.PointCreated, "m1", "m1", 1},
+		{instances.PointFrozenForCopy, "m2", "m1", 0},
+		{instances.PointFrozenForCopy, "m2", "m2", 0},
+		{instances.PointVolumeCreated, "m2", "m2", 0},
 	} {
 		t.Run(fmt.Sprintf("%s of %s, to %s", step.point, step.dies, step.target), func(t *testing.T) {
 			t.Parallel()
@@ -147,7 +147,7 @@ func TestCopyIsWholeOrGoneWhereverAMemberDies(t *testing.T) {
 
 func TestContainerGoesOnWhenTheLastOfItsCopiesHasEnded(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		trap := newTrap(instances.PointHeld)
+		trap := newTrap(instances.PointFrozenForCopy)
 		c := withContainers(t, 1, trapOn("m1", trap))
 		m1 := c.Servers()[0]
 		if err := m1.Run(c.Context(), "POST", "/1.0/instances", emptyInstance("c1")); err != nil {
@@ -183,10 +183,10 @@ func TestRefreshedCopyHasItsFormerFilesOrTheNewOnesWhereverAMemberDies(t *testin
 		point, dies string
 		refreshed   bool
 	}{
-		{instances.PointSpareNoted, "m1", false},
-		{instances.PointFilled, "m1", false},
+		{instances.PointRebuildRecorded, "m1", false},
+		{instances.PointVolumeCreated, "m1", false},
 		{instances.PointRebuilt, "m1", true},
-		{instances.PointHeld, "m2", false},
+		{instances.PointFrozenForCopy, "m2", false},
 	} {
 		t.Run(step.point+" of "+step.dies, func(t *testing.T) {
 			t.Parallel()

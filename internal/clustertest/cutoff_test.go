@@ -49,7 +49,7 @@ func TestWholeInstanceStaysAlthoughItsMemberStartsWithTablesOfItsMaking(t *testi
 		c := &clustertest.Cluster{T: t}
 		c = withContainers(t, 2, func(string) []func(*clustertest.Server) {
 			return []func(*clustertest.Server){clustertest.OnReach(func(point string) error {
-				if point == instances.PointFilled {
+				if point == instances.PointVolumeCreated {
 					noted = notedLog(c, c.Servers()[1])
 				}
 				return nil
@@ -71,7 +71,7 @@ func TestWholeInstanceStaysAlthoughItsMemberStartsWithTablesOfItsMaking(t *testi
 
 func TestHalfAnInstanceGoesAlthoughItsMemberLearnsOfItAfterItsStart(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		trap := newTrap(instances.PointFilled)
+		trap := newTrap(instances.PointVolumeCreated)
 		c := withContainers(t, 3, trapOn("m3", trap))
 		s := c.Servers()[2]
 		withRoles(c, voters("m1", "m2", "m3"))

@@ -104,12 +104,14 @@ func TestInstancesSpreadOverTheMembersAndAnswerThroughEach(t *testing.T) {
 // TestInstanceIsWholeOrGoneWhereverItsMemberDies ends the daemon at each step of making, starting and deleting.
 func TestInstanceIsWholeOrGoneWhereverItsMemberDies(t *testing.T) {
 	for point, wanted := range map[string]struct{ instances, running int }{
-		instances.PointNoted:   {0, 0},
-		instances.PointFilled:  {0, 0},
-		instances.PointSettled: {1, 0},
-		instances.PointStarted: {1, 1},
-		instances.PointFreed:   {0, 0},
-		instances.PointRemoved: {0, 0},
+		instances.PointCreateRecorded: {0, 0},
+		instances.PointVolumeCreated:  {0, 0},
+		instances.PointCreated:        {1, 0},
+		instances.PointStartRecorded:  {1, 1},
+		instances.PointStopped:        {1, 1},
+		instances.PointStarted:        {1, 1},
+		instances.PointDeleteRecorded: {0, 0},
+		instances.PointVolumeDeleted:  {0, 0},
 	} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
@@ -138,7 +140,7 @@ func TestInstanceIsWholeOrGoneWhereverItsMemberDies(t *testing.T) {
 
 // TestRebuiltInstanceHasItsFormerFilesOrTheNewOnesWhereverItsMemberDies ends the daemon at each step of a rebuild.
 func TestRebuiltInstanceHasItsFormerFilesOrTheNewOnesWhereverItsMemberDies(t *testing.T) {
-	for point, rebuilt := range map[string]bool{instances.PointSpareNoted: false, instances.PointFilled: false, instances.PointRebuilt: true} {
+	for point, rebuilt := range map[string]bool{instances.PointRebuildRecorded: false, instances.PointVolumeCreated: false, instances.PointRebuilt: true} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
 			virtual(t, func(t *testing.T) {

@@ -75,10 +75,10 @@ type Config struct {
 	// Storage and Network make pools and networks; by default on this machine.
 	Storage entities.StorageDrivers
 	Network entities.NetworkDrivers
-	// Runtime runs containers, Roots keeps their files, and NICs makes their network interfaces; by default on this
+	// Runtime runs containers, Volumes keeps their files, and NICs makes their network interfaces; by default on this
 	// machine.
 	Runtime instances.Runtime
-	Roots   instances.Roots
+	Volumes instances.Volumes
 	NICs    instances.NICs
 
 	// Reach is called at the failpoints of all services. It may return an error or block. It is for tests.
@@ -322,7 +322,7 @@ func (d *Daemon) buildServices() error {
 		Events:         d.events,
 		Entities:       d.entities,
 		Images:         d.images,
-		Instances:      d.instances,
+		Instances:      restapi.InstancesOf(d.instances),
 		Resources:      resources.Read,
 		StorageDrivers: d.cfg.Storage.Supported,
 		Facts:          facts,
@@ -388,6 +388,9 @@ func (d *Daemon) ID() string { return d.current.ID() }
 
 // View returns the replicated state as this server's own replica has it. It may be stale.
 func (d *Daemon) View() *raftstore.View { return d.current.Local() }
+
+// Proposer returns the replicated store, for tests of commands that no route proposes.
+func (d *Daemon) Proposer() raftstore.Proposer { return d.current }
 
 // Voters returns the IDs of the voters in this server's own log, whether committed or not.
 func (d *Daemon) Voters() []string {

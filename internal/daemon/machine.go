@@ -22,7 +22,7 @@ func (d *Daemon) openMachine() {
 	var unpacked images.Unpacked
 	if d.cfg.Storage == nil {
 		manager := storage.New(storage.Config{Dir: d.cfg.Paths.Dir, Log: d.log})
-		d.cfg.Storage, d.cfg.Roots, unpacked = manager, manager, poolImages{d, manager}
+		d.cfg.Storage, d.cfg.Volumes, unpacked = manager, manager, poolImages{d, manager}
 	}
 	var guests string
 	if d.cfg.Runtime == nil {
@@ -54,9 +54,9 @@ func (d *Daemon) openMachine() {
 		Architectures: resources.Architectures(), Agent: "Incus " + api.Version + " (Linux; " + resources.Architecture() + ")",
 	})
 	d.instances = instances.NewService(instances.Config{
-		Store: d.current, Runtime: d.cfg.Runtime, Roots: d.cfg.Roots, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
-		Pool:  func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) },
-		Guest: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Reach: d.cfg.Reach,
+		Store: d.current, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
+		Pool:     func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) },
+		GuestDir: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Reach,
 	})
 	d.applier = entities.NewApplier(d.current, d.machine, d.local.ReplicaIDs, d.cfg.Now, d.log)
 	d.builder = entities.NewBuilder(d.applier)

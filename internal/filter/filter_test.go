@@ -297,3 +297,22 @@ func BenchmarkMatch(b *testing.B) {
 		}
 	}
 }
+
+func TestMayMatchRejectsOnlyWhatTheFieldAloneDecides(t *testing.T) {
+	for expression, want := range map[string]bool{
+		"":                               true,
+		"name eq web1":                   true,
+		"name eq (^db$|^db.*)":           false,
+		"not name eq web1":               false,
+		"name eq db and status eq x":     false,
+		"name eq db or status eq x":      true,
+		"status eq x or name eq db":      true,
+		"not status eq x and name ne db": true,
+		"name gt db":                     true, // Match reports the error
+	} {
+		f, err := Parse(expression)
+		if err != nil || f.MayMatch("name", "web1") != want {
+			t.Errorf("%q: want %v (%v)", expression, want, err)
+		}
+	}
+}

@@ -31,6 +31,25 @@ func (f *Filter) Match(obj any) (bool, error) {
 	return match, nil
 }
 
+// MayMatch reports whether an object with this value in a string field can satisfy the filter, whatever its other fields
+// are. It lets a caller skip building objects that Match would reject.
+func (f *Filter) MayMatch(field, value string) bool {
+	match := true
+	for i := range f.clauses {
+		c, this := &f.clauses[i], true
+		if c.field == field {
+			matches, err := c.matchString(value)
+			this = err != nil || matches != c.not
+		}
+		if c.or {
+			match = match || this
+		} else {
+			match = match && this
+		}
+	}
+	return match
+}
+
 func (c *clause) match(v reflect.Value) (bool, error) {
 	switch v.Kind() {
 	case reflect.String:

@@ -3,146 +3,153 @@ package instances
 import (
 	"context"
 	"fmt"
-	"maps"
+	"io"
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/migration"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
-// A CopySource is the instance of which a copy is made.
-type CopySource struct {
-	ID string
-	// Inconsistent lets it change its files while they are copied.
-	Inconsistent bool
-}
-
-// DraftCopy works out the row of an instance on this member that is a copy of another one. What the request does not say
-// comes from that one. It changes nothing.
-func (s *Service) DraftCopy(ctx context.Context, view *raftstore.View, from *state.Instance, project string, post api.InstancesPost) (*state.Instance, error) {
-	config := map[string]string{}
-	maps.Copy(config, from.Config)
-	maps.Copy(config, post.Config)
-	maps.DeleteFunc(config, func(key, _ string) bool { return strings.HasPrefix(key, "volatile.") })
-	all := devices(from.Devices)
-	maps.Copy(all, post.Devices)
-	post.Config, post.Devices, post.Architecture = config, all, from.Architecture
-	if post.Profiles == nil {
-		post.Profiles = from.Profiles
+// PrepareCopy prepares a new instance on this member as a copy of source, which any member may own. It gives the same
+// guarantees as PrepareCreate.
+func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source *state.Instance, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task Task, err error) {
+	if post.Name == "" {
+		post.Name = randomName(view.View, project)
 	}
-	post.Source = api.InstanceSource{Type: "none"}
-	i, err := s.Draft(ctx, view, project, post, nil, func(string) {})
+	i, err := s.draftCopy(ctx, view, source, project, post)
 	if err != nil {
-		return nil, err
+		return "", nil, err
 	}
-	i.Image = from.Image
-	i.Config["volatile.apply_template"] = "copy"
-	if base := from.Config["volatile.base_image"]; base != "" {
-		i.Config["volatile.base_image"] = base
-	}
-	return i, nil
-}
-
-// Copy makes an instance on this member of its draft, with the files of another one, which any member may have. It makes
-// the same promises as Create. progress is told how much of the files has arrived.
-func (s *Service) Copy(ctx context.Context, from CopySource, i *state.Instance, start bool, by *api.EventRequestor, progress func(string)) error {
-	end, err := s.begin(i.ID, "create")
-	if err != nil {
-		return err
-	}
-	err = s.copy(ctx, from, i, by, progress)
-	end()
-	if err != nil || !start {
-		return err
-	}
-	return s.Start(ctx, i.ID, by)
-}
-
-func (s *Service) copy(ctx context.Context, from CopySource, i *state.Instance, by *api.EventRequestor, progress func(string)) error {
-	fill, end, err := s.filesOf(ctx, from, progress)
-	if err != nil {
-		return err
-	}
-	defer end()
-	return s.makeWith(ctx, i, by, func() error {
-		if err := s.reach(PointNoted); err != nil {
+	return i.Name, func(ctx context.Context, progress Progress) error {
+		from, err := s.openSource(ctx, source.ID, post.Source.AllowInconsistent, progress)
+		if err != nil {
 			return err
 		}
-		return fill(i)
-	})
+		defer from.close()
+		return s.create(ctx, i, post.Start, by, func(i *state.Instance) error { return from.copyTo(ctx, i) })
+	}, nil
 }
 
-// Refresh gives a stopped instance of this member the files that another instance has now. When it fails, or is cut off, the
-// instance has the files that it had, or all of the new ones.
-func (s *Service) Refresh(ctx context.Context, from CopySource, id string, by *api.EventRequestor, progress func(string)) error {
-	stop, err := s.begin(id, "refresh")
-	if err != nil {
-		return err
+// PrepareRefresh prepares to replace the root volume of a stopped instance of this member with a copy of source's.
+func (s *Service) PrepareRefresh(source, i *state.Instance, allowInconsistent bool, by *api.EventRequestor) (Task, error) {
+	if source.ID == i.ID {
+		return nil, api.Errorf(api.BadRequest, "An instance cannot be a copy of itself")
 	}
-	defer stop()
-	view, i, err := s.find(ctx, id)
-	if err != nil {
-		return err
+	if err := s.checkStopped(i.ID, errRunning(i)); err != nil {
+		return nil, err
 	}
-	source, ok := view.Instance(from.ID)
-	if !ok {
-		return api.Errorf(api.NotFound, "Instance not found")
-	}
-	config := map[string]string{"volatile.base_image": source.Config["volatile.base_image"], "volatile.apply_template": "copy"}
-	for key, value := range source.Config {
-		if strings.HasPrefix(key, "image.") {
-			config[key] = value
-		}
-	}
-	fill, end, err := s.filesOf(ctx, from, progress)
-	if err != nil {
-		return err
-	}
-	defer end()
-	return s.replaceRoot(ctx, i, source.Image, config, by, fill)
+	return func(ctx context.Context, progress Progress) error {
+		return s.runners.do(ctx, i.ID, opRefresh, func(r *runner) error {
+			from, err := s.openSource(ctx, source.ID, allowInconsistent, progress)
+			if err != nil {
+				return err
+			}
+			defer from.close()
+			config := map[string]string{"volatile.base_image": from.row.Config["volatile.base_image"], "volatile.apply_template": "copy"}
+			for key, value := range from.row.Config {
+				if strings.HasPrefix(key, "image.") {
+					config[key] = value
+				}
+			}
+			return r.replaceRoot(ctx, from.row.Image, config, by, func(next *state.Instance) error { return from.copyTo(ctx, next) })
+		})
+	}, nil
 }
 
-// filesOf returns a function that gives a new root file system the files of an instance, which no other action may change
-// until end is called.
-func (s *Service) filesOf(ctx context.Context, from CopySource, progress func(string)) (fill func(i *state.Instance) error, end func(), err error) {
-	view, source, err := s.find(ctx, from.ID)
+// Send streams the root volume of an instance of this member to the member that copies it.
+func (s *Service) Send(ctx context.Context, id string, allowInconsistent bool, to io.Writer) error {
+	from, err := s.openSource(ctx, id, allowInconsistent, nil)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
-	fetch, end := func(i *state.Instance) error { return s.fetch(ctx, view, source, i, from.Inconsistent, progress) }, func() {}
-	if source.MemberID == s.cfg.Store.ID() {
-		l, err := s.lend(source.ID)
-		if err != nil {
-			return nil, nil, err
-		}
-		fetch, end = func(i *state.Instance) error { return s.copyHere(ctx, view, l, source, i, from.Inconsistent, progress) }, l.end
+	defer from.close()
+	if from.lock == nil {
+		return api.Errorf(api.Unavailable, "This member does not have the instance").WithHint("try again")
 	}
-	return func(i *state.Instance) error {
-		if err := fetch(i); err != nil {
-			return fmt.Errorf("copy the files of %s: %w", source.Name, err)
-		}
-		return s.reach(PointFilled)
-	}, end, nil
+	root, _, err := from.quiesce(ctx)
+	if err != nil {
+		return err
+	}
+	return s.cfg.Volumes.SendVolume(ctx, root.pool, root.volume, migration.TimeoutWriter(to, from.close), from.close)
 }
 
-// copyHere copies the files of another instance of this member, which is free afterwards.
-func (s *Service) copyHere(ctx context.Context, view *raftstore.View, l *loan, source, i *state.Instance, inconsistent bool, progress func(string)) error {
-	defer l.end()
-	_, there, files, err := s.root(view, source)
+// A copySource is an instance that is being copied.
+type copySource struct {
+	*host
+	view *state.View
+	row  *state.Instance
+	// lock is nil if another member owns the instance.
+	lock              *readLock
+	allowInconsistent bool
+	progress          Progress
+}
+
+// openSource returns the source of a copy, and takes its read lock if this member owns it.
+func (s *Service) openSource(ctx context.Context, id string, allowInconsistent bool, progress Progress) (*copySource, error) {
+	c := &copySource{host: s.host, allowInconsistent: allowInconsistent, progress: progress}
+	var err error
+	if c.view, c.row, err = s.find(ctx, id); err != nil || c.row.MemberID != s.cfg.Store.ID() {
+		return c, err
+	}
+	if c.lock, err = s.runners.readLock(ctx, id); err != nil {
+		return nil, err
+	}
+	if c.view, c.row, err = s.findOwned(ctx, id); err != nil { // a rebuild may have ended before the lock was taken
+		c.close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// close releases the source. It may be called more than once.
+func (c *copySource) close() {
+	if c.lock != nil {
+		c.lock.unlock()
+	}
+}
+
+// quiesce returns the root volume of a local source, ready to be read; see readLock.quiesce.
+func (c *copySource) quiesce(ctx context.Context) (root rootVolume, consistent bool, err error) {
+	if root, err = c.rootVolume(c.view, c.row); err == nil {
+		consistent, err = c.lock.quiesce(ctx, root.pool, c.allowInconsistent)
+	}
+	return root, consistent, err
+}
+
+// copyTo creates the root volume of i from that of the source, and releases the source.
+func (c *copySource) copyTo(ctx context.Context, i *state.Instance) error {
+	defer c.close()
+	target, err := c.rootVolume(c.view, i)
+	if err == nil {
+		err = c.transfer(ctx, target)
+	}
+	if err != nil {
+		return fmt.Errorf("copy the files of %s: %w", c.row.Name, err)
+	}
+	return nil
+}
+
+func (c *copySource) transfer(ctx context.Context, target rootVolume) error {
+	receive := func(ctx context.Context, stream io.Reader) error {
+		return c.cfg.Volumes.ReceiveVolume(ctx, target.pool, target.volume, migration.ProgressReader(stream, c.row.Name, c.progress.under(progressCopy)))
+	}
+	if c.lock == nil {
+		owner, ok := c.view.Member(c.row.MemberID)
+		if !ok || owner.Offline {
+			return api.Errorf(api.MemberOffline, "The member that has %s is offline", c.row.Name)
+		}
+		return migration.Pull(ctx, c.cfg.Peer(owner), owner, c.row.ID, c.allowInconsistent, receive)
+	}
+	root, consistent, err := c.quiesce(ctx)
 	if err != nil {
 		return err
 	}
-	_, here, root, err := s.root(view, i)
-	if err != nil {
-		return err
+	if consistent && root.pool.Name == target.pool.Name {
+		return c.cfg.Volumes.CloneVolume(ctx, root.pool, root.volume, target.volume)
 	}
-	still, err := l.settle(ctx, source, there, inconsistent)
-	if err != nil {
-		return err
-	}
-	if still && there.Name == here.Name {
-		return s.cfg.Roots.CopyRoot(ctx, here, files, root)
-	}
-	return s.pass(ctx, there, files, here, root, l.end, arriving(source.Name, progress))
+	return migration.Pipe(ctx, func(ctx context.Context, stream io.Writer) error {
+		return c.cfg.Volumes.SendVolume(ctx, root.pool, root.volume, stream, c.close)
+	}, receive)
 }

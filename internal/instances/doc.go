@@ -1,12 +1,12 @@
-// Package instances makes, runs and removes the containers of this member.
+// Package instances creates, runs and deletes the containers of this member.
 //
-// A row of the replicated store says what is wanted of an instance. The member that has the instance does the work, and
-// notes in the row what it has done. So whatever is cut off, the next start of the daemon finds out from the rows: an
-// instance that was being made goes, one that was being deleted goes, and one that should run is started.
+// An instance's row in the replicated store holds its desired state and names its owner. On the owner, each instance has
+// a runner, whose lock admits one operation at a time: a user's request, or a reconciliation. A request waits for a
+// reconciliation, and is refused during another request.
 //
-// Containers run on while the daemon is restarted. One action at a time is carried out on an instance; others are refused
-// and told which one it is.
+// To reconcile, the runner observes the container, lets the pure function plan choose a step, executes it, and repeats.
+// Requests record their intent in the row before they act, so the same steps finish or undo whatever a crash interrupts.
+// A step that stops a container or deletes data is planned from a linearizable read.
 //
-// What a container is on a machine is for package runtime to know, where its files lie for package storage, and where
-// images come from for package images.
+// Containers keep running while the daemon restarts. The package knows nothing of HTTP, LXC or storage drivers.
 package instances

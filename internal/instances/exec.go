@@ -6,18 +6,20 @@ import (
 
 	"incusd/api"
 	"incusd/internal/instances/spec"
-	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
 	"incusd/internal/state"
 )
 
-// Command works out how a command is to run in an instance of this member. It fails if the instance does not run.
-func (s *Service) Command(view *raftstore.View, i *state.Instance, post api.InstanceExecPost) (runtime.Command, error) {
+// Exec runs commands in the containers of this member, and opens their consoles.
+type Exec struct{ *host }
+
+// Command returns the command that a request asks for. It fails if the instance does not run.
+func (e Exec) Command(view *state.View, i *state.Instance, post api.InstanceExecPost) (runtime.Command, error) {
 	var none runtime.Command
 	if len(post.Command) == 0 || post.Command[0] == "" {
 		return none, api.Errorf(api.BadRequest, "Command is empty")
 	}
-	if err := s.runs(i); err != nil {
+	if err := e.checkRunning(i); err != nil {
 		return none, err
 	}
 	environment := map[string]string{
@@ -37,7 +39,29 @@ func (s *Service) Command(view *raftstore.View, i *state.Instance, post api.Inst
 	}, nil
 }
 
-// Exec starts a command in an instance of this member.
-func (s *Service) Exec(ctx context.Context, i *state.Instance, c runtime.Command) (*runtime.Process, error) {
-	return s.cfg.Runtime.Exec(ctx, nameOf(i), c)
+// Start starts a command in an instance.
+func (e Exec) Start(ctx context.Context, i *state.Instance, c runtime.Command) (*runtime.Process, error) {
+	return e.cfg.Runtime.Exec(ctx, i.ID, c)
+}
+
+// checkRunning refuses an instance that is stopped or frozen.
+func (e Exec) checkRunning(i *state.Instance) error {
+	now, err := e.cfg.Runtime.State(i.ID)
+	switch {
+	case err != nil:
+		return err
+	case now.Status == api.Frozen:
+		return api.Errorf(api.BadRequest, "Instance is frozen").WithHint("incus resume %s", i.Name)
+	case now.Status != api.Running:
+		return api.Errorf(api.BadRequest, "Instance is not running").WithHint("incus start %s", i.Name)
+	}
+	return nil
+}
+
+// Console opens the console of a running instance; see runtime.Console.
+func (e Exec) Console(i *state.Instance) (runtime.Terminal, error) {
+	if err := e.checkRunning(i); err != nil {
+		return nil, err
+	}
+	return e.cfg.Runtime.Console(i.ID)
 }

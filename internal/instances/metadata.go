@@ -11,21 +11,21 @@ import (
 	"incusd/internal/state"
 )
 
-// Metadata returns what an instance of this member has from its image, and decides by which templates files are written
-// at its starts. It is the zero value if the instance was made without an image.
-func (s *Service) Metadata(ctx context.Context, i *state.Instance) (api.ImageMetadata, error) {
-	folder, err := s.ownFolder(ctx, i)
+// Metadata returns an instance's copy of its image's metadata, which names its templates. It is the zero value for an
+// instance without an image.
+func (f Files) Metadata(ctx context.Context, i *state.Instance) (api.ImageMetadata, error) {
+	root, err := f.openRoot(ctx, i.ID)
 	if err != nil {
 		return api.ImageMetadata{}, err
 	}
-	defer folder.Close()
-	return images.ReadOwn(folder)
+	defer root.Close()
+	return images.ReadOwn(root)
 }
 
-// UpdateMetadata replaces the metadata by what change makes of them.
-func (s *Service) UpdateMetadata(ctx context.Context, i *state.Instance, change func(api.ImageMetadata) (api.ImageMetadata, error)) error {
-	return s.changeOwn(ctx, i, func(folder *os.Root) error {
-		now, err := images.ReadOwn(folder)
+// UpdateMetadata replaces the metadata with the result of change.
+func (f Files) UpdateMetadata(ctx context.Context, i *state.Instance, change func(api.ImageMetadata) (api.ImageMetadata, error)) error {
+	return f.changeRoot(ctx, i, func(root *os.Root) error {
+		now, err := images.ReadOwn(root)
 		if err != nil {
 			return err
 		}
@@ -33,33 +33,18 @@ func (s *Service) UpdateMetadata(ctx context.Context, i *state.Instance, change 
 		if err != nil {
 			return err
 		}
-		return images.WriteOwn(folder, next)
+		return images.WriteOwn(root, next)
 	})
 }
 
-// changeOwn lets do change the own folder of an instance while nothing else happens to the instance.
-func (s *Service) changeOwn(ctx context.Context, i *state.Instance, do func(folder *os.Root) error) error {
-	end, err := s.begin(i.ID, "update")
-	if err != nil {
-		return err
-	}
-	defer end()
-	folder, err := s.ownFolder(ctx, i)
-	if err != nil {
-		return err
-	}
-	defer folder.Close()
-	return do(folder)
-}
-
 // Templates lists the templates of an instance of this member.
-func (s *Service) Templates(ctx context.Context, i *state.Instance) ([]string, error) {
-	folder, err := s.ownFolder(ctx, i)
+func (f Files) Templates(ctx context.Context, i *state.Instance) ([]string, error) {
+	root, err := f.openRoot(ctx, i.ID)
 	if err != nil {
 		return nil, err
 	}
-	defer folder.Close()
-	names, err := namesIn(folder, images.TemplatesFolder)
+	defer root.Close()
+	names, err := listFiles(root, images.TemplatesFolder)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
@@ -67,21 +52,33 @@ func (s *Service) Templates(ctx context.Context, i *state.Instance) ([]string, e
 }
 
 // Template returns the text of a template.
-func (s *Service) Template(ctx context.Context, i *state.Instance, name string) ([]byte, error) {
-	folder, err := s.ownFolder(ctx, i)
+func (f Files) Template(ctx context.Context, i *state.Instance, name string) ([]byte, error) {
+	root, err := f.openRoot(ctx, i.ID)
 	if err != nil {
 		return nil, err
 	}
-	defer folder.Close()
-	return images.ReadTemplate(folder, name)
+	defer root.Close()
+	return images.ReadTemplate(root, name)
 }
 
 // SetTemplate writes a template.
-func (s *Service) SetTemplate(ctx context.Context, i *state.Instance, name string, text []byte) error {
-	return s.changeOwn(ctx, i, func(folder *os.Root) error { return images.WriteTemplate(folder, name, text) })
+func (f Files) SetTemplate(ctx context.Context, i *state.Instance, name string, text []byte) error {
+	return f.changeRoot(ctx, i, func(root *os.Root) error { return images.WriteTemplate(root, name, text) })
 }
 
 // DeleteTemplate deletes a template. The metadata may still name it; then the instance does not start.
-func (s *Service) DeleteTemplate(ctx context.Context, i *state.Instance, name string) error {
-	return s.changeOwn(ctx, i, func(folder *os.Root) error { return images.DeleteTemplate(folder, name) })
+func (f Files) DeleteTemplate(ctx context.Context, i *state.Instance, name string) error {
+	return f.changeRoot(ctx, i, func(root *os.Root) error { return images.DeleteTemplate(root, name) })
+}
+
+// changeRoot lets change write to an instance's root volume, under the instance's lock.
+func (f Files) changeRoot(ctx context.Context, i *state.Instance, change func(root *os.Root) error) error {
+	return f.runners.do(ctx, i.ID, opUpdate, func(*runner) error {
+		root, err := f.openRoot(ctx, i.ID)
+		if err != nil {
+			return err
+		}
+		defer root.Close()
+		return change(root)
+	})
 }

@@ -3,12 +3,12 @@ package instances
 import (
 	"math/rand/v2"
 
-	"incusd/internal/raftstore"
+	"incusd/internal/state"
 )
 
-// The words of names for instances that were given none.
+// The words of generated names.
 var (
-	qualities = []string{
+	adjectives = []string{
 		"able", "brave", "bright", "calm", "clever", "cosy", "eager", "fair", "fast", "fine", "fond", "fresh", "gentle", "glad", "golden", "grand",
 		"happy", "kind", "lively", "lucky", "merry", "mild", "neat", "nimble", "noble", "proud", "quick", "quiet", "ready", "royal", "sharp", "shiny",
 		"smart", "steady", "sunny", "swift", "tidy", "warm", "wise", "witty",
@@ -20,10 +20,10 @@ var (
 	}
 )
 
-// NewName returns a name that is free in the project.
-func NewName(view *raftstore.View, project string) string {
+// randomName returns a name that is free in the project.
+func randomName(view *state.View, project string) string {
 	for digits := ""; ; digits += string(rune('0' + rand.IntN(10))) {
-		name := qualities[rand.IntN(len(qualities))] + "-" + animals[rand.IntN(len(animals))] + digits
+		name := adjectives[rand.IntN(len(adjectives))] + "-" + animals[rand.IntN(len(animals))] + digits
 		if _, taken := view.InstanceNamed(project, name); !taken {
 			return name
 		}

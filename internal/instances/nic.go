@@ -5,129 +5,81 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
+	"time"
 
-	"incusd/api"
 	"incusd/internal/instances/spec"
 	"incusd/internal/instances/validate"
-	"incusd/internal/network"
-	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
 	"incusd/internal/state"
 )
 
-// NICs makes what the network interfaces of containers need on this machine; *network.Manager does.
-type NICs interface {
-	Plug(ctx context.Context, n network.NIC) (network.Plugged, error)
-	Unplug(ctx context.Context, container, device string) error
-	Reserve(networkID, network string, hosts map[string]network.Host) error
-	Adjust(ctx context.Context, n network.NIC) (done bool, err error)
-	RefreshCarrier(container, device string) error
-	Retained() []network.Retained
-	ReleaseLeases(r network.Retained) error
-}
-
-// launch starts the container of an instance, with its network interfaces. It returns the volatile keys that say what it
-// has on this machine.
-func (s *Service) launch(ctx context.Context, view *raftstore.View, i *state.Instance, container runtime.Spec) (volatile map[string]string, err error) {
-	i = i.Clone()
-	if volatile, err = spec.AssignNICs(view.View, i); err != nil { // a profile may have got one
-		return nil, err
-	}
-	_, all := view.Expand(i)
-	attached := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return !spec.IsAttachedNIC(all[name]) })
+// plugNICs creates the host side of an instance's NICs. It returns the NICs for the runtime, and the volatile keys with their
+// host-side names. After an error the caller unplugs.
+func (r *runner) plugNICs(ctx context.Context, view *state.View, i *state.Instance) (nics []runtime.NIC, hostNames map[string]string, err error) {
+	_, devices := view.Expand(i)
+	attached := slices.DeleteFunc(slices.Sorted(maps.Keys(devices)), func(name string) bool { return !spec.IsAttachedNIC(devices[name]) })
 	for _, name := range attached {
-		if err := validate.NICAtStart(view.View, i, name, all[name], s.cfg.Log); err != nil {
-			return nil, fmt.Errorf("Failed start validation for device %q: %w", name, err) //nolint // text of the protocol
+		if err := validate.NICAtStart(view, i, name, devices[name], r.cfg.Log); err != nil {
+			return nil, nil, errStartValidation(name, err)
 		}
 	}
+	hostNames = map[string]string{}
 	for _, name := range attached {
-		nic, hostName, err := s.plug(ctx, view, i, name, all[name])
+		nic, hostName, err := r.plug(ctx, view, i, name, devices[name])
 		if err != nil {
-			s.unplugAll(ctx, i.ID)
-			return nil, fmt.Errorf("Failed to start device %q: %w", name, err) //nolint // text of the protocol
+			return nil, nil, fmt.Errorf("Failed to start device %q: %w", name, err) //nolint // text of the protocol
 		}
-		container.NICs = append(container.NICs, nic)
-		volatile["volatile."+name+".host_name"] = hostName
+		nics, hostNames[hostNameKey(name)] = append(nics, nic), hostName
 	}
-	if err := s.cfg.Runtime.Start(ctx, container); err != nil {
-		s.unplugAll(ctx, i.ID)
-		return nil, fmt.Errorf("start instance %q: %w", i.Name, err)
-	}
-	s.refreshCarriers(i, volatile)
-	return volatile, nil
+	return nics, hostNames, nil
 }
 
-// refreshCarriers updates the link state of the NICs that a container has just received. volatile has their host names.
-func (s *Service) refreshCarriers(i *state.Instance, volatile map[string]string) {
-	for key := range volatile {
-		if device, ok := spec.NICOfKey(key); ok && strings.HasSuffix(key, ".host_name") {
-			if err := s.cfg.NICs.RefreshCarrier(nameOf(i), device); err != nil {
-				s.cfg.Log.Warn("cannot refresh the link state of a NIC", "instance", i.Name, "project", i.Project, "device", device, "err", err)
-			}
-		}
-	}
-}
-
-// plug makes everything that a network interface of an instance needs on this machine. The caller then gives the
-// interface to the container. hostName is for the volatile key of that name; it is empty if nothing of the interface
-// stays on this machine.
-func (s *Service) plug(ctx context.Context, view *raftstore.View, i *state.Instance, name string, device map[string]string) (nic runtime.NIC, hostName string, err error) {
-	n, err := spec.NIC(view.View, i, name, device)
+// plug creates the host side of one NIC. hostName is empty if no interface stays on the host.
+func (r *runner) plug(ctx context.Context, view *state.View, i *state.Instance, name string, device map[string]string) (nic runtime.NIC, hostName string, err error) {
+	n, err := spec.NIC(view, i, name, device)
 	if err != nil {
 		return nic, "", err
 	}
 	if bridge := view.BridgeOf(i.Project, device); bridge != nil {
-		if err := s.cfg.NICs.Reserve(bridge.ID, bridge.Name, spec.Reservations(view.View, i, bridge)); err != nil {
+		if err := r.cfg.NICs.Reserve(bridge.ID, bridge.Name, spec.Reservations(view, i, bridge)); err != nil {
 			return nic, "", err
 		}
 	}
 	if nic, err = spec.RuntimeNIC(i, device, n); err != nil {
 		return nic, "", err
 	}
-	plugged, err := s.cfg.NICs.Plug(ctx, n)
+	plugged, err := r.cfg.NICs.Plug(ctx, n)
 	nic.Link = plugged.Link
 	return nic, plugged.HostName, err
 }
 
-// unplug removes what plug has made for an interface. The container has ended, or has given the interface back. It is
-// harmless if nothing is left. DHCP leases end only if the instance or the device has been deleted.
-func (s *Service) unplug(ctx context.Context, id, name string) error {
-	defer s.releaseLeases(ctx, id)
-	return s.cfg.NICs.Unplug(ctx, id, name)
-}
-
-// unplugAll removes what plug has made for a container that has ended. What cannot be removed now is removed before the
-// next start of the container, and when it is deleted.
-func (s *Service) unplugAll(ctx context.Context, id string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTime)
+// unplug removes the host side of a stopped container's NICs. A failure holds up nothing else, and is retried.
+func (r *runner) unplug(ctx context.Context) {
+	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
-	if err := s.unplug(ctx, id, ""); err != nil {
-		s.cfg.Log.Warn("what the network interfaces of a container had on this machine is not removed yet", "id", id, "err", err)
+	err := r.cfg.NICs.Unplug(ctx, r.id, "")
+	if r.unplugged = err == nil; err != nil {
+		r.cfg.Log.Warn("cannot remove the NICs of a stopped container; retrying", "id", r.id, "err", err)
+		r.unplugRetry = time.Now().Add(configRetryInterval)
 	}
 }
 
-// unplugEnded removes what is left of a container that ended while no daemon ran.
-func (s *Service) unplugEnded(ctx context.Context, id string) error {
-	end, err := s.begin(id, "release")
-	if err != nil {
-		return nil // whoever starts or deletes it removes that first
-	}
-	defer end()
-	now, err := s.cfg.Runtime.State(id)
-	if err != nil || now.Status != api.Stopped {
-		return err
-	}
-	return s.unplug(ctx, id, "")
-}
-
-// withoutHostNames returns the volatile keys that end with a run of the instance, without values.
-func withoutHostNames(i *state.Instance) map[string]string {
-	unset := map[string]string{}
-	for key := range i.Config {
-		if _, ok := spec.NICOfKey(key); ok && strings.HasSuffix(key, ".host_name") {
-			unset[key] = ""
+// refreshCarriers updates the link state of the NICs that a container has just received. volatile has their host names.
+func (r *runner) refreshCarriers(i *state.Instance, volatile map[string]string) {
+	for key := range volatile {
+		if device, ok := hostNameKeyDevice(key); ok {
+			if err := r.cfg.NICs.RefreshCarrier(i.ID, device); err != nil {
+				r.cfg.Log.Warn("cannot refresh the link state of a NIC", "instance", i.Name, "project", i.Project, "device", device, "err", err)
+			}
 		}
 	}
-	return unset
+}
+
+// hostNameKey returns the volatile key with the host-side name of a NIC.
+func hostNameKey(device string) string { return "volatile." + device + ".host_name" }
+
+// hostNameKeyDevice is the inverse of hostNameKey.
+func hostNameKeyDevice(key string) (device string, ok bool) {
+	device, ok = spec.NICOfKey(key)
+	return device, ok && key == hostNameKey(device)
 }

@@ -7,40 +7,41 @@ import (
 
 	"incusd/internal/instances/spec"
 	"incusd/internal/network"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
 // releaseLeases ends the DHCP leases of NICs that no longer exist: those of one instance, or of all if id is empty. It
 // logs a failure, and reports whether it succeeded.
-func (s *Service) releaseLeases(ctx context.Context, id string) bool {
-	view := s.cfg.Store.Local()
+func (h *host) releaseLeases(ctx context.Context, id string) bool {
+	view := h.cfg.Store.Local()
 	if view == nil {
 		return false
 	}
-	keep := func(r network.Retained) bool { return id != "" && r.Container != id || hasNIC(view, r) }
-	orphans := slices.DeleteFunc(s.cfg.NICs.Retained(), keep)
+	keep := func(r network.Retained) bool {
+		return id != "" && r.Container != id || hasNIC(view.View, h.cfg.Store.ID(), r)
+	}
+	orphans := slices.DeleteFunc(h.cfg.NICs.Retained(), keep)
 	if len(orphans) == 0 {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, retryTime)
+	ctx, cancel := context.WithTimeout(ctx, retryInterval)
 	defer cancel()
-	view, err := s.cfg.Store.Read(ctx) // the local view may be stale
+	view, err := h.cfg.Store.Read(ctx) // the local view may be stale
 	if err == nil {
 		for _, r := range slices.DeleteFunc(orphans, keep) {
-			err = errors.Join(err, s.cfg.NICs.ReleaseLeases(r))
+			err = errors.Join(err, h.cfg.NICs.ReleaseLeases(r))
 		}
 	}
 	if err != nil {
-		s.cfg.Log.Warn("cannot release the DHCP leases of deleted NICs; retrying", "err", err)
+		h.cfg.Log.Warn("cannot release the DHCP leases of deleted NICs; retrying", "err", err)
 	}
 	return err == nil
 }
 
-// hasNIC reports whether the NIC that obtained a lease is still defined.
-func hasNIC(view *raftstore.View, r network.Retained) bool {
+// hasNIC reports whether the NIC that obtained a lease is still defined on this member.
+func hasNIC(view *state.View, member string, r network.Retained) bool {
 	i, ok := view.Instance(r.Container)
-	if !ok || i.Phase == state.InstanceDeleting {
+	if !ok || i.Phase == state.InstanceDeleting || view.OwnedByOther(i, member) {
 		return false
 	}
 	_, all := view.Expand(i)

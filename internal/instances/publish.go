@@ -1,15 +1,15 @@
 package instances
 
 import (
+	"cmp"
 	"context"
 
 	"incusd/api"
 	"incusd/internal/images"
-	"incusd/internal/state"
 )
 
-// Publish makes an image from a stopped instance of this member, and returns its fingerprint; see images.Service.Publish. One
-// image is made at a time.
+// Publish creates an image from a stopped instance of this member, and returns its fingerprint; see images.Service.Publish.
+// It waits for any other publication.
 func (s *Service) Publish(ctx context.Context, id string, p images.Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error) {
 	select {
 	case s.publishing <- struct{}{}:
@@ -22,45 +22,25 @@ func (s *Service) Publish(ctx context.Context, id string, p images.Publication, 
 		}
 	}
 	defer func() { <-s.publishing }()
-	end, err := s.begin(id, "publish")
-	if err != nil {
-		return "", err
-	}
-	defer end()
-	view, i, err := s.find(ctx, id)
-	if err != nil {
-		return "", err
-	}
-	now, err := s.cfg.Runtime.State(nameOf(i))
-	if err != nil {
-		return "", err
-	}
-	if now.Status != api.Stopped {
-		return "", api.Errorf(api.BadRequest, "Cannot export a running instance as an image").WithHint("stop it first: incus stop %s", i.Name)
-	}
-	m, err := s.metadataFor(ctx, i)
-	if err != nil {
-		return "", err
-	}
-	_, pool, root, err := s.root(view, i)
-	if err != nil {
-		return "", err
-	}
-	folder, err := s.cfg.Roots.MountRoot(ctx, pool, root)
-	if err != nil {
-		return "", err
-	}
-	return s.cfg.Images.Publish(ctx, folder, m, p, by, progress)
-}
-
-// metadataFor returns the metadata of an instance with what an image cannot do without.
-func (s *Service) metadataFor(ctx context.Context, i *state.Instance) (api.ImageMetadata, error) {
-	m, err := s.Metadata(ctx, i)
-	if m.Architecture == "" {
-		m.Architecture = i.Architecture
-	}
-	if m.CreationDate <= 0 {
-		m.CreationDate = i.CreatedAt.Unix()
-	}
-	return m, err
+	err = s.runners.do(ctx, id, opPublish, func(r *runner) error {
+		_, i, rootDir, err := r.mountRootOf(ctx, id)
+		if err != nil {
+			return err
+		}
+		refusal := api.Errorf(api.BadRequest, "Cannot export a running instance as an image").WithHint("stop it first: incus stop %s", i.Name)
+		if err := r.checkStopped(id, refusal); err != nil {
+			return err
+		}
+		metadata, err := s.Files.Metadata(ctx, i)
+		if err != nil {
+			return err
+		}
+		metadata.Architecture = cmp.Or(metadata.Architecture, i.Architecture) // an image needs these two
+		if metadata.CreationDate <= 0 {
+			metadata.CreationDate = i.CreatedAt.Unix()
+		}
+		fingerprint, err = s.cfg.Images.Publish(ctx, rootDir, metadata, p, by, progress)
+		return err
+	})
+	return fingerprint, err
 }

@@ -2,30 +2,29 @@ package instances
 
 import (
 	"context"
-	"errors"
 	"strconv"
 	"time"
 
-	"incusd/api"
 	"incusd/internal/state"
 )
 
-// readyTime is how long SetReady waits until the start of the instance is noted. Its init may be faster.
-const readyTime = 10 * time.Second
+// readyTimeout bounds SetReady.
+const readyTimeout = 10 * time.Second
 
-// SetReady notes whether the container of an instance says that it is ready.
+// SetReady records whether a guest has declared itself ready.
 func (s *Service) SetReady(ctx context.Context, id string, ready bool) error {
-	ctx, cancel := context.WithTimeout(ctx, readyTime)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	change := state.InstancePower{ID: id, Stay: true, Config: map[string]string{state.ReadyKey: strconv.FormatBool(ready)}}
+	if op := s.runners.holder(id); op != nil && op.starting.Load() { // init can be faster than the report of its start
+		_ = op.wait(ctx)
+	}
+	_, i, err := s.findOwned(ctx, id)
+	if err != nil {
+		return err
+	}
+	report := state.InstancePower{ID: id, Generation: i.Generation, Stay: true, Config: map[string]string{state.ReadyKey: strconv.FormatBool(ready)}}
 	if ready {
-		change.Event = "ready"
+		report.Event = "ready"
 	}
-	for {
-		err := s.propose(ctx, state.KindInstancePower, change, nil)
-		if !errors.Is(err, api.Conflict) || ctx.Err() != nil {
-			return err
-		}
-		pause(ctx, readyTime/50)
-	}
+	return s.propose(ctx, state.KindInstancePower, report, nil)
 }

@@ -7,102 +7,101 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/storage"
 )
 
-// Rebuild gives a stopped instance a new root file system, from an image or empty. When it fails, or is cut off, the
-// instance has the files that it had, or all of the new ones.
-func (s *Service) Rebuild(ctx context.Context, id string, source api.InstanceSource, by *api.EventRequestor, progress func(string)) error {
-	end, err := s.begin(id, "rebuild")
-	if err != nil {
-		return err
+// PrepareRebuild prepares to give a stopped instance a new root volume, from an image or empty.
+func (s *Service) PrepareRebuild(view *raftstore.View, i *state.Instance, source api.InstanceSource, by *api.EventRequestor) (Task, error) {
+	if i.Running {
+		return nil, errRebuildRunning(i)
 	}
-	defer end()
-	view, i, err := s.find(ctx, id)
-	if err != nil {
-		return err
-	}
-	config := map[string]string{"volatile.base_image": "", "volatile.apply_template": "create"}
-	image := ""
-	switch source.Type {
-	case "none":
-	case "image":
-		found, err := s.cfg.Images.ResolveWith(ctx, view, i.Project, source, by, progress)
-		if errors.Is(err, api.NotFound) {
-			return api.Errorf(api.NotFound, "Image not provided for instance rebuild").WithHint("see incus image list")
-		}
-		if err != nil {
-			return err
-		}
-		if found.Architecture != i.Architecture {
-			return api.Errorf(api.BadRequest, "The image is for %s, and the instance is %s", found.Architecture, i.Architecture)
-		}
-		image = found.Fingerprint
-		config["volatile.base_image"] = image
-		for key, value := range found.Properties {
-			config["image."+key] = value
-		}
-	default:
-		return api.Errorf(api.BadRequest, "Unknown source type %s", source.Type).WithHint("instances are rebuilt from an image, or empty (none)")
-	}
-	return s.replaceRoot(ctx, i, image, config, by, func(next *state.Instance) error { return s.fill(ctx, next, progress) })
+	return func(ctx context.Context, progress Progress) error {
+		return s.runners.do(ctx, i.ID, opRebuild, func(r *runner) error {
+			image, config, err := r.rebuildSource(ctx, view, i, source, by, progress)
+			if err != nil {
+				return err
+			}
+			return r.replaceRoot(ctx, image, config, by, func(next *state.Instance) error { return r.unpackImage(ctx, next, progress) })
+		})
+	}, nil
 }
 
-// replaceRoot gives a stopped instance other files, which fill makes. image is what they come from, and config has the keys
-// that change with them. When it fails, or is cut off, the instance has the files that it had, or all of the new ones.
-func (s *Service) replaceRoot(ctx context.Context, i *state.Instance, image string, config map[string]string, by *api.EventRequestor, fill func(next *state.Instance) error) error {
-	if err := s.dropSpare(ctx, i); err != nil { // of a rebuild that was cut off
+func errRebuildRunning(i *state.Instance) error {
+	return api.Errorf(api.BadRequest, "Instance must be stopped to be rebuilt").WithHint("incus stop %s", i.Name)
+}
+
+// rebuildSource resolves the image of a rebuild, and returns its fingerprint and the keys that change with it.
+func (h *host) rebuildSource(ctx context.Context, view *raftstore.View, i *state.Instance, source api.InstanceSource, by *api.EventRequestor, progress Progress) (string, map[string]string, error) {
+	config := map[string]string{"volatile.base_image": "", "volatile.apply_template": "create"}
+	switch source.Type {
+	case "none":
+		return "", config, nil
+	case "image":
+	default:
+		return "", nil, api.Errorf(api.BadRequest, "Unknown source type %s", source.Type).WithHint("instances are rebuilt from an image, or empty (none)")
+	}
+	image, err := h.cfg.Images.ResolveWith(ctx, view, i.Project, source, by, progress.under(progressUnpack))
+	switch {
+	case errors.Is(err, api.NotFound):
+		return "", nil, api.Errorf(api.NotFound, "Image not provided for instance rebuild").WithHint("see incus image list")
+	case err != nil:
+		return "", nil, err
+	case image.Architecture != i.Architecture:
+		return "", nil, api.Errorf(api.BadRequest, "The image is for %s, and the instance is %s", image.Architecture, i.Architecture)
+	}
+	config["volatile.base_image"] = image.Fingerprint
+	for key, value := range image.Properties {
+		config["image."+key] = value
+	}
+	return image.Fingerprint, config, nil
+}
+
+// replaceRoot gives a stopped instance the root volume that populate creates. image is its origin, and config has the keys
+// that change with it. After a failure or a crash, the instance has its old volume or the complete new one.
+func (r *runner) replaceRoot(ctx context.Context, image string, config map[string]string, by *api.EventRequestor, populate populateFunc) error {
+	view, i, err := r.findOwned(ctx, r.id)
+	if err != nil {
+		return err
+	}
+	if err := r.checkStopped(r.id, errRebuildRunning(i)); err != nil {
+		return err
+	}
+	if err := r.finishRebuild(ctx, view, i); err != nil { // an interrupted one
 		return err
 	}
 	next := i.Clone()
 	next.RootID, next.Image = uuid.NewString(), image
-	err := s.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Spare: next.RootID}, by)
-	if err != nil {
+	record := state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Spare: next.RootID}
+	if err := r.propose(ctx, state.KindInstanceRebuild, record, by); err != nil {
 		return err
 	}
-	if err = s.reach(PointSpareNoted); err == nil {
-		err = fill(next)
+	if err = r.failpoint(PointRebuildRecorded); err == nil {
+		err = r.populate(next, populate)
 	}
 	if err == nil {
-		err = s.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Spare: next.RootID, Switch: true, Image: image, Config: config}, nil)
+		record.Switch, record.Image, record.Config = true, image, config
+		err = r.propose(ctx, state.KindInstanceRebuild, record, nil)
 	}
 	if err == nil {
-		err = s.reach(PointRebuilt)
+		err = r.failpoint(PointRebuilt)
 	}
-	if left := s.tidy(context.WithoutCancel(ctx), i.ID); left != nil {
-		s.cfg.Log.Warn("files of an instance that are not needed any more are not removed yet; it is tried again", "instance", i.Name, "err", left)
-		s.Look()
+	ctx, cancel := cleanupContext(ctx)
+	defer cancel()
+	if view, i, unknown := r.findOwned(ctx, r.id); unknown == nil { // only the row knows whether the switch has happened
+		_ = r.finishRebuild(ctx, view, i) // the reconciler retries it, and logs the cause
 	}
 	return err
 }
 
-// tidy removes the root file system that an instance does not use, as its row has it now.
-func (s *Service) tidy(ctx context.Context, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, removeTime)
-	defer cancel()
-	_, i, err := s.find(ctx, id)
-	if err != nil {
-		return err
-	}
-	return s.dropSpare(ctx, i)
-}
-
-// dropSpare removes the root file system that a rebuild has left beside the one in use.
-func (s *Service) dropSpare(ctx context.Context, i *state.Instance) error {
-	if i.Operation().Volume == "" {
+// finishRebuild deletes the root volume that a pending rebuild does not use, and ends that operation.
+func (r *runner) finishRebuild(ctx context.Context, view *state.View, i *state.Instance) error {
+	pending := i.Operation()
+	if pending.Kind != state.OperationRebuild {
 		return nil
 	}
-	view, err := s.cfg.Store.Read(ctx)
-	if err != nil {
+	if err := r.deleteVolumes(ctx, view, i, pending.Volume); err != nil {
 		return err
 	}
-	_, pool, _, err := s.root(view, i)
-	if err != nil {
-		return err
-	}
-	if err := s.cfg.Roots.DeleteRoot(ctx, pool, storage.Root{ID: i.Operation().Volume}); err != nil {
-		return err
-	}
-	return s.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation}, nil)
+	return r.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation}, nil)
 }

@@ -1,111 +1,42 @@
 package instances
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
-// haltingTime is how long a container has to halt when its machine goes down or its member is evacuated, unless it says
-// otherwise.
-const haltingTime = 30 * time.Second
+// defaultShutdownTimeout is the default of boot.host_shutdown_timeout.
+const defaultShutdownTimeout = 30 * time.Second
 
-// A leave is how a container is stopped that is to run again later.
-type leave struct {
-	force bool
-	time  time.Duration
+func shutdownTimeout(config map[string]string) time.Duration {
+	return seconds(config["boot.host_shutdown_timeout"], defaultShutdownTimeout)
 }
 
-func leaveOf(config map[string]string, action string) leave {
-	return leave{force: action == "force-stop", time: seconds(config["boot.host_shutdown_timeout"], haltingTime)}
-}
-
-// halt stops a container: by asking it, if there is time for that, and else by force.
-func (s *Service) halt(ctx context.Context, id string, how leave) error {
-	asking, cancel := context.WithTimeout(ctx, how.time)
-	defer cancel()
-	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), how.time+removeTime)
-	defer cancel()
-	if err := s.cfg.Runtime.RunAgain(id, true); err != nil { // it stops all the same
-		s.cfg.Log.Warn("note that a container is to run again", "instance", id, "err", err)
+// halt stops a container that is to run again later. It kills the container after its timeout, or at once if action is
+// "force-stop".
+func (h *host) halt(ctx context.Context, op *operation, id string, config map[string]string, action string) error {
+	if err := h.cfg.Runtime.RunAgain(id, true); err != nil { // it must stop all the same
+		h.cfg.Log.Warn("cannot record that a container is to run again", "id", id, "err", err)
 	}
-	if how.force || s.cfg.Runtime.Stop(asking, id) != nil {
-		if err := s.cfg.Runtime.Kill(after, id); err != nil {
-			return err
-		}
+	if action == "force-stop" || h.shutDown(ctx, op, id, shutdownTimeout(config)) != nil {
+		return h.kill(context.WithoutCancel(ctx), id)
 	}
-	return s.unplug(after, id, "")
+	return nil
 }
 
-// rest stops an instance while its member is evacuated. Its row says on that it is to run, so it is started afterwards.
-func (s *Service) rest(ctx context.Context, view *raftstore.View, i *state.Instance) error {
-	end, err := s.begin(i.ID, "evacuate")
-	if err != nil {
-		s.later()
-		return nil
-	}
-	defer end()
-	s.mu.Lock()
-	r := s.runOf(i.ID)
-	r.seen, r.rests = false, true
-	s.mu.Unlock()
-	config, _ := view.Expand(i)
-	action := config["cluster.evacuate"]
-	if m, ok := view.Member(i.MemberID); ok {
-		action = cmp.Or(m.MaintenanceMode, action)
-	}
-	return s.halt(ctx, nameOf(i), leaveOf(config, action))
-}
-
-// RestTime is how long it may take until the instances of a member have stopped after it is evacuated.
-func RestTime(view *raftstore.View, member string) time.Duration {
-	longest := haltingTime
-	for _, i := range view.InstancesOn(member) {
-		config, _ := view.Expand(i)
-		longest = max(longest, leaveOf(config, "").time)
-	}
-	return longest + 2*retryTime
-}
-
-// Unmoved counts the instances that run on a member, and that an evacuation with that mode would move if it could.
-func Unmoved(view *raftstore.View, member, mode string) (n int) {
-	for _, i := range view.InstancesOn(member) {
-		config, _ := view.Expand(i)
-		action := config["cluster.evacuate"]
-		if mode != "" && mode != "auto" {
-			action = mode
-		}
-		if i.Running && !slices.Contains([]string{"stop", "force-stop", "stateful-stop"}, action) {
-			n++
-		}
-	}
-	return n
-}
-
-func (s *Service) isClosed() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.closed
-}
-
-// Shutdown stops all containers of this member, because its machine goes down: those with the highest boot.stop.priority
-// first. They run again when the daemon starts. Nothing is started any more. If ctx ends, what still runs is killed.
-//
-// waiting is told which instances are waited for, each time that this changes.
-func (s *Service) Shutdown(ctx context.Context, waiting func(text string)) {
-	s.mu.Lock()
-	s.closed = true
-	s.mu.Unlock()
+// Shutdown stops all containers of this member for a shutdown of the host, in descending order of boot.stop.priority. They
+// start again with the next daemon; this one starts nothing more. When ctx ends, the remaining containers are killed.
+// progress is told which instances are still stopping.
+func (s *Service) Shutdown(ctx context.Context, progress func(text string)) {
+	s.shuttingDown.Store(true)
 	view := s.cfg.Store.Local()
 	if view == nil {
 		return
@@ -117,69 +48,60 @@ func (s *Service) Shutdown(ctx context.Context, waiting func(text string)) {
 		groups[priority] = append(groups[priority], i)
 	}
 	for _, priority := range slices.Backward(slices.Sorted(maps.Keys(groups))) {
-		s.shutAll(ctx, view, groups[priority], waiting)
+		s.shutdownGroup(ctx, view.View, groups[priority], progress)
 	}
 }
 
-// Few names some instances in a text that does not grow with their number.
-func Few(names []string) string {
-	const most = 5
-	if len(names) <= most {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d others", strings.Join(names[:most], ", "), len(names)-most)
-}
-
-// shutAll stops the containers of some instances at the same time.
-func (s *Service) shutAll(ctx context.Context, view *raftstore.View, group []*state.Instance, waiting func(text string)) {
-	var mu sync.Mutex
-	var left []string
-	tell := func(change func(name string) []string, i *state.Instance) {
-		mu.Lock()
-		defer mu.Unlock()
-		left = change(fmt.Sprintf("%q in project %q", i.Name, i.Project))
-		if len(left) > 0 {
-			waiting("Stopping " + Few(left))
-		}
-	}
-	var all sync.WaitGroup
+// shutdownGroup stops several containers in parallel.
+func (s *Service) shutdownGroup(ctx context.Context, view *state.View, group []*state.Instance, progress func(text string)) {
+	var stopping []*state.Instance
+	done := make(chan *state.Instance)
 	for _, i := range group {
-		if now, err := s.cfg.Runtime.State(nameOf(i)); err == nil && now.Status == api.Stopped && !s.isBusy(i.ID) {
+		if status, err := s.status(i.ID); err == nil && status == api.Stopped && s.runners.holder(i.ID) == nil {
 			continue
 		}
-		tell(func(name string) []string { return append(left, name) }, i)
-		all.Go(func() {
-			if err := s.shut(ctx, view, i); err != nil {
-				s.cfg.Log.Error("an instance still runs while its machine goes down", "instance", i.Name, "project", i.Project, "err", err)
+		stopping = append(stopping, i)
+		go func() {
+			if err := s.shutdownInstance(ctx, view, i); err != nil {
+				s.cfg.Log.Error("cannot stop an instance for the host's shutdown", "instance", i.Name, "project", i.Project, "err", err)
 			}
-			tell(func(name string) []string { return slices.DeleteFunc(left, func(n string) bool { return n == name }) }, i)
-		})
+			done <- i
+		}()
 	}
-	all.Wait()
+	for len(stopping) > 0 {
+		progress("Stopping " + Summarize(stopping))
+		n := slices.Index(stopping, <-done)
+		stopping = slices.Delete(stopping, n, n+1)
+	}
 }
 
-// shut stops a container, whatever else is being done to its instance. Only a start, or what else may end soon, is waited for.
-func (s *Service) shut(ctx context.Context, view *raftstore.View, i *state.Instance) error {
+// shutdownInstance stops a container, with or without its lock. It waits for an operation such as a start, but no longer
+// than the instance's timeout, and not for one that is already shutting the container down.
+func (s *Service) shutdownInstance(ctx context.Context, view *state.View, i *state.Instance) error {
 	config, _ := view.Expand(i)
-	how := leaveOf(config, config["boot.host_shutdown_action"])
-	limit, cancel := context.WithTimeout(ctx, how.time)
+	waiting, cancel := context.WithTimeout(ctx, shutdownTimeout(config))
 	defer cancel()
-	for limit.Err() == nil {
-		a, mine := s.take(i.ID, "stop")
-		if mine {
-			defer s.finish(i.ID, a, nil)
-			break
-		}
-		if s.isHalting(a) {
-			break
-		}
-		_ = a.wait(limit)
+	op := newOperation(opStop)
+	if r, holder, _ := s.runners.lock(waiting, i.ID, op, func(holder *operation) bool { return !holder.halting.Load() }); holder == op {
+		defer s.runners.release(r, nil)
 	}
-	return s.halt(ctx, nameOf(i), how)
+	if err := s.halt(ctx, op, i.ID, config, config["boot.host_shutdown_action"]); err != nil {
+		return err
+	}
+	ctx, cancel = cleanupContext(ctx)
+	defer cancel()
+	return s.cfg.NICs.Unplug(ctx, i.ID, "")
 }
 
-func (s *Service) isHalting(a *action) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return a.halting
+// Summarize names instances in a text of bounded length.
+func Summarize(all []*state.Instance) string {
+	const most = 5
+	var names []string
+	for _, i := range all[:min(len(all), most)] {
+		names = append(names, fmt.Sprintf("%q in project %q", i.Name, i.Project))
+	}
+	if len(all) <= most {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d others", strings.Join(names, ", "), len(all)-most)
 }

@@ -60,7 +60,7 @@ var allowed = map[string][]string{
 	"internal/api": {
 		"internal/support", "internal/schema", "internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
 		"internal/config", "internal/trust", "internal/raftstore", "internal/state", "api",
-		"internal/images", "internal/instances", "internal/instances/validate", "internal/placement", "internal/runtime", /* the streams of commands */
+		"internal/images", "internal/instances", "internal/instances/idmap", "internal/migration", "internal/placement", "internal/runtime", /* the streams of commands */
 		"internal/doctor", "internal/peer", "internal/resources", "internal/listen", /* where a client comes from */
 	},
 	"internal/doctor": {
@@ -76,7 +76,8 @@ var allowed = map[string][]string{
 	"internal/peer":       {"internal/trust", "internal/state", "api"},
 	"internal/entities":   {"internal/support", "internal/schema", "internal/storage", "internal/network", "internal/keyedmutex", "internal/localstore", "internal/raftstore", "internal/state", "api"},
 	"internal/images":     {"internal/durable", "internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
-	"internal/instances":  {"internal/instances/spec", "internal/instances/idmap", "internal/instances/validate", "internal/archive", "internal/images", "internal/network", "internal/peer", "internal/runtime", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
+	"internal/instances":  {"internal/instances/spec", "internal/instances/idmap", "internal/instances/validate", "internal/images", "internal/migration", "internal/network", "internal/runtime", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
+	"internal/migration":  {"internal/archive", "internal/peer", "internal/state", "api"},
 	"internal/guest":      {"internal/listen", "internal/raftstore", "internal/state", "api"},
 	"internal/listen":     {"internal/config", "internal/trust", "internal/raftstore", "api"},
 	"internal/settings":   {"internal/support", "internal/config", "internal/trust", "internal/raftstore", "internal/state", "api"},
@@ -233,6 +234,7 @@ var libraries = map[string][]string{
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
 	"go.yaml.in/yaml/v3":             {"api", cli + "cmd/image", cli + "conf", cli + "document", cli + "table", "cmd/incusd", "internal/images", "internal/schema"},
 	"golang.org/x/crypto":            {"internal/trust"},
+	"golang.org/x/sync":              {"internal/api", "internal/instances"},
 	"golang.org/x/sys":               {"internal/firewall", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "test/ownnet"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
 	"golang.org/x/time":              {cli + "session", "internal/api"},

@@ -28,7 +28,7 @@ type Machine struct {
 	Dir string
 
 	mu         sync.Mutex
-	roots      map[string]storage.Root
+	roots      map[string]storage.Volume
 	containers map[string]*container
 	nics       map[string]network.NIC // by "container/device"
 	fault      func(action, name string) error
@@ -46,7 +46,7 @@ type container struct {
 
 // New returns a machine without containers.
 func New() *Machine {
-	return &Machine{roots: map[string]storage.Root{}, containers: map[string]*container{}, nics: map[string]network.NIC{}, held: map[string]bool{}}
+	return &Machine{roots: map[string]storage.Volume{}, containers: map[string]*container{}, nics: map[string]network.NIC{}, held: map[string]bool{}}
 }
 
 // Roots lists the IDs of the instances whose files are there.
@@ -60,7 +60,7 @@ func (m *Machine) Roots() []string {
 func (m *Machine) Size(id string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.roots[id].Size
+	return m.roots[id].Config["size"]
 }
 
 // Running lists the containers that run.
@@ -114,27 +114,27 @@ func (m *Machine) finish(name string, end runtime.End) {
 	}
 }
 
-// CreateRoot, and those that follow, are those of storage.Manager. Images are not unpacked.
-func (m *Machine) CreateRoot(_ context.Context, _ storage.Pool, r storage.Root, _ func(context.Context, string) error) error {
+// CreateVolume, and those that follow, are those of storage.Manager. Images are not unpacked.
+func (m *Machine) CreateVolume(_ context.Context, _ storage.Pool, r storage.Volume, _ func(context.Context, string) error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.roots[r.ID] = r
 	return nil
 }
 
-func (m *Machine) CopyRoot(ctx context.Context, p storage.Pool, from, to storage.Root) error {
-	if _, err := m.MountRoot(ctx, p, from); err != nil {
+func (m *Machine) CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error {
+	if _, err := m.MountVolume(ctx, p, from); err != nil {
 		return err
 	}
-	return m.CreateRoot(ctx, p, to, nil)
+	return m.CreateVolume(ctx, p, to, nil)
 }
 
-// Instant is false, so containers are frozen while they are copied.
-func (m *Machine) Instant(storage.Pool) bool { return false }
+// SupportsSnapshots is false, so containers are frozen while they are copied.
+func (m *Machine) SupportsSnapshots(storage.Pool) bool { return false }
 
-// SendRoot sends a few words instead of files, in two parts.
-func (m *Machine) SendRoot(ctx context.Context, p storage.Pool, r storage.Root, to io.Writer, _ func()) error {
-	_, err := m.MountRoot(ctx, p, r)
+// SendVolume sends a few words instead of files, in two parts.
+func (m *Machine) SendVolume(ctx context.Context, p storage.Pool, r storage.Volume, to io.Writer, _ func()) error {
+	_, err := m.MountVolume(ctx, p, r)
 	for _, part := range sentFiles {
 		if err == nil {
 			_, err = io.WriteString(to, part)
@@ -145,7 +145,7 @@ func (m *Machine) SendRoot(ctx context.Context, p storage.Pool, r storage.Root, 
 
 var sentFiles = []string{"half of the files, ", "the other half"}
 
-func (m *Machine) ReceiveRoot(ctx context.Context, p storage.Pool, r storage.Root, from io.Reader) error {
+func (m *Machine) ReceiveVolume(ctx context.Context, p storage.Pool, r storage.Volume, from io.Reader) error {
 	all, err := io.ReadAll(from)
 	if err == nil && string(all) != strings.Join(sentFiles, "") {
 		err = fmt.Errorf("the files were cut off after %q", all)
@@ -153,10 +153,13 @@ func (m *Machine) ReceiveRoot(ctx context.Context, p storage.Pool, r storage.Roo
 	if err != nil {
 		return err
 	}
-	return m.CreateRoot(ctx, p, r, nil)
+	return m.CreateVolume(ctx, p, r, nil)
 }
 
-func (m *Machine) MountRoot(_ context.Context, _ storage.Pool, r storage.Root) (string, error) {
+func (m *Machine) MountVolume(_ context.Context, _ storage.Pool, r storage.Volume) (string, error) {
+	if r.Kind == storage.KindCustom {
+		return "/volumes/" + r.ID, nil
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, ok := m.roots[r.ID]; !ok {
@@ -169,26 +172,22 @@ func (m *Machine) MountRoot(_ context.Context, _ storage.Pool, r storage.Root) (
 	return folder, os.MkdirAll(folder, 0o700)
 }
 
-func (m *Machine) ResizeRoot(ctx context.Context, p storage.Pool, r storage.Root) error {
-	if _, err := m.MountRoot(ctx, p, r); err != nil {
+func (m *Machine) ResizeVolume(ctx context.Context, p storage.Pool, r storage.Volume) error {
+	if _, err := m.MountVolume(ctx, p, r); err != nil {
 		return err
 	}
-	return m.CreateRoot(ctx, p, r, nil)
+	return m.CreateVolume(ctx, p, r, nil)
 }
 
-func (m *Machine) DeleteRoot(_ context.Context, _ storage.Pool, r storage.Root) error {
+func (m *Machine) DeleteVolume(_ context.Context, _ storage.Pool, r storage.Volume) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.roots, r.ID)
 	return nil
 }
 
-func (m *Machine) RootUsage(context.Context, storage.Pool, storage.Root) (used, total int64, err error) {
+func (m *Machine) VolumeUsage(context.Context, storage.Pool, storage.Volume) (used, total int64, err error) {
 	return 4096, 0, nil
-}
-
-func (m *Machine) MountVolume(_ context.Context, _ storage.Pool, v storage.Volume) (string, error) {
-	return "/volumes/" + v.ID, nil
 }
 
 // Check, and those that follow, are those of runtime.Runtime.

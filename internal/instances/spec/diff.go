@@ -1,6 +1,8 @@
 package spec
 
 import (
+	"crypto/sha256"
+	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
@@ -37,4 +39,17 @@ func SameRootDisk(a, b map[string]string) bool {
 		return device
 	}
 	return maps.Equal(static(a), static(b))
+}
+
+// A Digest is a hash of everything that the spec and the NICs of a running container depend on.
+type Digest [sha256.Size]byte
+
+// DigestOf returns the digest of an instance. It inspects the sources of its hot-pluggable devices.
+func DigestOf(view *state.View, i *state.Instance) Digest {
+	config, devices := view.Expand(i)
+	maps.DeleteFunc(config, func(key, _ string) bool { // these keys follow from the container
+		return strings.HasPrefix(key, "volatile.") && !strings.HasSuffix(key, ".hwaddr") && !strings.HasSuffix(key, ".name")
+	})
+	text, _ := json.Marshal([]any{config, devices, OptionalDevices(devices), bridgeConfigs(view, i.Project, devices)}) // cannot fail
+	return sha256.Sum256(text)
 }

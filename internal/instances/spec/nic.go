@@ -36,17 +36,14 @@ func NIC(view *state.View, i *state.Instance, name string, device map[string]str
 		}
 		own := row.Members[i.MemberID].Config
 		mtu = cmp.Or(mtu, own["mtu"], row.Config["mtu"])
-		switch row.Type {
-		case "macvlan", "physical":
-			nic.Kind, nic.Parent = row.Type, own["parent"]
-			if vlan := row.Config["vlan"]; vlan != "" && row.Type == "macvlan" {
-				return nic, unsupportedDevice(i, name, "interfaces on a macvlan network with a VLAN")
-			} else if vlan != "" {
-				nic.Parent += "." + vlan // the network created this interface
-			}
-		default:
-			return nic, unsupportedDevice(i, name, fmt.Sprintf("interfaces on networks of type %q", row.Type))
+		config := map[string]string{}
+		maps.Copy(config, row.Config)
+		maps.Copy(config, own)
+		attachment := network.Network{Name: row.Name, Type: row.Type, Config: config}.Attachment()
+		if attachment.Unsupported != "" {
+			return nic, unsupportedDevice(i, name, attachment.Unsupported)
 		}
+		nic.Kind, nic.Parent = attachment.Kind, attachment.Parent
 	}
 	if !slices.Contains([]string{"bridged", "macvlan", "physical", "p2p"}, nic.Kind) {
 		return nic, unsupportedDevice(i, name, fmt.Sprintf("network interfaces of type %q", nic.Kind))
@@ -94,8 +91,8 @@ func NICsOn(view *state.View, i *state.Instance, bridge *state.Entity) []string 
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return !isOnBridge(view, i, all[name], bridge) })
 }
 
-// BridgeConfigs returns the configuration of the managed bridge of each NIC. DNS entries and filters depend on it.
-func BridgeConfigs(view *state.View, project string, devices map[string]map[string]string) map[string]map[string]string {
+// bridgeConfigs returns the configuration of the managed bridge of each NIC. DNS entries and filters depend on it.
+func bridgeConfigs(view *state.View, project string, devices map[string]map[string]string) map[string]map[string]string {
 	configs := map[string]map[string]string{}
 	for name, device := range devices {
 		if row := view.BridgeOf(project, device); row != nil {

@@ -88,8 +88,8 @@ func NICAtStart(view *state.View, i *state.Instance, name string, device map[str
 	return checkConflict(view, i, name, device, i.LastUsedAt.IsZero())
 }
 
-// NICConflicts refuses new or changed NICs whose DNS name or address another NIC uses.
-func NICConflicts(view *state.View, before, after *state.Instance) error {
+// checkConflicts refuses new or changed NICs whose DNS name or address another NIC uses.
+func checkConflicts(view *state.View, before, after *state.Instance) error {
 	_, had := view.Expand(before)
 	_, all := view.Expand(after)
 	for _, name := range slices.Sorted(maps.Keys(all)) {

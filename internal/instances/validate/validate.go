@@ -3,6 +3,7 @@
 package validate
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -31,8 +32,22 @@ func Config(view *state.View, before, after *state.Instance) error {
 	return checkNICs(view, before, after)
 }
 
-// Sources refuses changed disks whose sources do not exist on this host.
-func Sources(view *state.View, changed func(device string) bool, next *state.Instance) error {
+// Update validates the change of an existing instance, before the host does any of it.
+func Update(view *state.View, before, after *state.Instance) error {
+	if err := cmp.Or(permitVolatile(view, before, after), Config(view, before, after)); err != nil {
+		return err
+	}
+	if err := view.PermitInstance(before, after); err != nil {
+		return err
+	}
+	if err := checkConflicts(view, before, after); err != nil {
+		return err
+	}
+	return checkSources(view, spec.Changed(view, before, after), after)
+}
+
+// checkSources refuses changed disks whose sources do not exist on this host.
+func checkSources(view *state.View, changed func(device string) bool, next *state.Instance) error {
 	_, all := view.Expand(next)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if err := spec.CheckSource(view, next, name, all[name]); err != nil && changed(name) {

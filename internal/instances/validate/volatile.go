@@ -20,10 +20,13 @@ func KeepVolatile(before, next *state.Instance) {
 			return
 		}
 	}
-	for key, value := range before.Config {
-		if _, sent := next.Config[key]; !sent && isVolatile(key) && !strings.HasSuffix(key, ".hwaddr") {
-			next.Config[key] = value
-		}
+	missing := maps.Clone(before.Config)
+	maps.DeleteFunc(missing, func(key, _ string) bool {
+		_, sent := next.Config[key]
+		return sent || !isVolatile(key) || strings.HasSuffix(key, ".hwaddr")
+	})
+	if len(missing) > 1 { // a single one is the last that a user has unset
+		maps.Copy(next.Config, missing)
 	}
 }
 
@@ -33,9 +36,9 @@ func isSafeVolatile(key string) bool {
 		strings.HasSuffix(key, ".hwaddr") || strings.HasSuffix(key, ".apply_quota")
 }
 
-// PermitVolatile refuses a client's change of volatile keys in a restricted project. The replicated command cannot decide
+// permitVolatile refuses a client's change of volatile keys in a restricted project. The replicated command cannot decide
 // that, because the daemon sets these keys by the same command.
-func PermitVolatile(view *state.View, before, next *state.Instance) error {
+func permitVolatile(view *state.View, before, next *state.Instance) error {
 	if view.AllowsLowLevel(next.Project) {
 		return nil
 	}
@@ -53,7 +56,7 @@ func PermitVolatile(view *state.View, before, next *state.Instance) error {
 	return nil
 }
 
-// DropUnsafeVolatile removes what PermitVolatile would refuse from a new instance, whose configuration may be a copy.
+// DropUnsafeVolatile removes what permitVolatile would refuse from a new instance, whose configuration may be a copy.
 // The cluster group is the daemon's own record of the placement.
 func DropUnsafeVolatile(view *state.View, i *state.Instance) {
 	if !view.AllowsLowLevel(i.Project) {

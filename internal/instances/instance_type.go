@@ -7,24 +7,17 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
-// A machineType is what a type of machine has, such as c2-m4-d10. What is 0 is not given.
-type machineType struct {
+// instanceType is a size such as c2-m4-d10. A zero field is not given.
+type instanceType struct {
 	cpus               float64
 	memoryGiB, diskGiB float64
 }
 
-// CheckType refuses a type of machine that is not known. An empty one is none.
-func CheckType(text string) error {
-	_, err := parseType(text)
-	return err
-}
-
-func parseType(text string) (machineType, error) {
-	var t machineType
+func parseInstanceType(text string) (instanceType, error) {
+	var t instanceType
 	if text == "" {
 		return t, nil
 	}
@@ -43,9 +36,9 @@ func parseType(text string) (machineType, error) {
 	return t, nil
 }
 
-// addType gives a new instance the limits of a type of machine, where it has none of its own.
-func addType(view *raftstore.View, i *state.Instance, text string) error {
-	t, err := parseType(text)
+// applyInstanceType gives a new instance the limits of an instance type, unless it has its own.
+func applyInstanceType(view *state.View, i *state.Instance, text string) error {
+	t, err := parseInstanceType(text)
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package instances
+package migration
 
 import (
 	"io"
@@ -7,21 +7,21 @@ import (
 	"time"
 )
 
-func TestReceiverThatStallsLetsTheContainerGoOnAndGetsNoWhole(t *testing.T) {
+func TestStalledReceiverReleasesTheSourceAndFailsTheStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, in := io.Pipe()
 		freed := make(chan time.Time, 1)
-		p := &prompt{in, func() { freed <- time.Now() }}
+		p := TimeoutWriter(in, func() { freed <- time.Now() })
 		begun := time.Now()
 		go func() {
-			time.Sleep(10 * TakeTime)
+			time.Sleep(10 * WriteTimeout)
 			_, _ = io.Copy(io.Discard, out)
 		}()
 		if _, err := p.Write([]byte("x")); err == nil {
-			t.Error("the stream goes on")
+			t.Error("the stream continues")
 		}
-		if after := (<-freed).Sub(begun); after != TakeTime {
-			t.Errorf("the container goes on after %s", after)
+		if after := (<-freed).Sub(begun); after != WriteTimeout {
+			t.Errorf("the source was released after %s", after)
 		}
 		if _, err := p.Write([]byte("x")); err != nil {
 			t.Errorf("a receiver in time: %v", err)

@@ -1,0 +1,71 @@
+package api
+
+import (
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// findInstance returns the instance that the path names.
+func (s *Server) findInstance(c *call) (*raftstore.View, *state.Instance, error) {
+	if strings.Contains(c.name("name"), "/") {
+		return nil, nil, api.Errorf(api.BadRequest, "Invalid instance name")
+	}
+	view, project, err := s.changing(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	i, ok := view.InstanceNamed(project, c.name("name"))
+	if !ok {
+		return nil, nil, unlessStale(view, api.Errorf(api.NotFound, "Failed to fetch instance %q in project %q: Instance not found", c.name("name"), project).
+			WithHint("see incus list --all-projects"))
+	}
+	return view, i, nil
+}
+
+// An instanceHandler answers a call about an instance of this member.
+type instanceHandler func(*Server, *call, *raftstore.View, *state.Instance) (reply, error)
+
+// forwardToOwner runs a handler on the member that owns the instance.
+func forwardToOwner(handle instanceHandler) handler { return onOwner((*Server).forward, handle) }
+
+// streamToOwner is forwardToOwner for a transfer that may take as long as the client wants.
+func streamToOwner(handle instanceHandler) handler {
+	return onOwner((*Server).forwardPatiently, handle)
+}
+
+func onOwner(forward func(*Server, *call, *state.Member) reply, handle instanceHandler) handler {
+	return func(s *Server, c *call) (reply, error) {
+		view, i, err := s.findInstance(c)
+		if err != nil {
+			return reply{}, err
+		}
+		if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
+			return forward(s, c, m), err
+		}
+		return handle(s, c, view, i)
+	}
+}
+
+// remoteOwner returns the owner of an instance, or nil if this member answers for it.
+func (s *Server) remoteOwner(c *call, view *raftstore.View, i *state.Instance) (*state.Member, error) {
+	m, ok := view.Member(i.MemberID)
+	if !ok || m.ID == s.cfg.Store.ID() {
+		return nil, nil
+	}
+	return s.other(c, view, m.Name)
+}
+
+// place returns the member that choose selects for a new instance, or nil if that is this member.
+func (s *Server) place(c *call, view *raftstore.View, choose func(target string) (*state.Member, error)) (*state.Member, error) {
+	if c.caller.forwarded { // another member has chosen this one
+		return nil, nil
+	}
+	m, err := choose(s.on(c, view))
+	if err != nil || m == nil {
+		return nil, err
+	}
+	return s.other(c, view, m.Name)
+}

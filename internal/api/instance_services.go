@@ -1,0 +1,77 @@
+package api
+
+import (
+	"context"
+	"io"
+
+	"incusd/api"
+	"incusd/internal/images"
+	"incusd/internal/instances"
+	"incusd/internal/raftstore"
+	"incusd/internal/runtime"
+	"incusd/internal/state"
+)
+
+// Instances is what the handlers need of this member's containers.
+type Instances struct {
+	Lifecycle InstanceLifecycle
+	Status    InstanceStatus
+	Exec      InstanceExec
+	Files     InstanceFiles
+	Logs      InstanceLogs
+}
+
+// InstancesOf returns the parts of a service.
+func InstancesOf(s *instances.Service) Instances {
+	return Instances{Lifecycle: s, Status: s.Status, Exec: s.Exec, Files: s.Files, Logs: s.Logs}
+}
+
+// InstanceLifecycle creates, changes and deletes instances; see instances.Service.
+type InstanceLifecycle interface {
+	PrepareCreate(ctx context.Context, view *raftstore.View, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task instances.Task, err error)
+	PrepareCopy(ctx context.Context, view *raftstore.View, source *state.Instance, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task instances.Task, err error)
+	PrepareRefresh(source, i *state.Instance, allowInconsistent bool, by *api.EventRequestor) (instances.Task, error)
+	PrepareRebuild(view *raftstore.View, i *state.Instance, source api.InstanceSource, by *api.EventRequestor) (instances.Task, error)
+	PrepareUpdate(view *state.View, i *state.Instance, edit instances.Edit, by *api.EventRequestor) (instances.Task, error)
+	PrepareRename(view *state.View, i *state.Instance, post api.InstancePost, by *api.EventRequestor) (instances.Task, error)
+	PrepareSetState(view *state.View, i *state.Instance, put api.InstanceStatePut, by *api.EventRequestor) (instances.Task, error)
+	PrepareDelete(i *state.Instance, by *api.EventRequestor) (instances.Task, error)
+	ApplyProfile(ctx context.Context, project, profile string) (failures map[string]string, err error)
+	Publish(ctx context.Context, id string, p images.Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error)
+	Send(ctx context.Context, id string, allowInconsistent bool, to io.Writer) error
+}
+
+// InstanceStatus observes containers; see instances.Status.
+type InstanceStatus interface {
+	States(ctx context.Context, ids []string, usage bool) map[string]api.InstanceState
+	Metrics(ctx context.Context, view *state.View, i *state.Instance) ([]runtime.Metric, error)
+}
+
+// InstanceExec runs commands and opens consoles; see instances.Exec.
+type InstanceExec interface {
+	Command(view *state.View, i *state.Instance, post api.InstanceExecPost) (runtime.Command, error)
+	Start(ctx context.Context, i *state.Instance, c runtime.Command) (*runtime.Process, error)
+	Console(i *state.Instance) (runtime.Terminal, error)
+}
+
+// InstanceFiles gives access to files, metadata and templates; see instances.Files.
+type InstanceFiles interface {
+	Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser, error)
+	Metadata(ctx context.Context, i *state.Instance) (api.ImageMetadata, error)
+	UpdateMetadata(ctx context.Context, i *state.Instance, change func(api.ImageMetadata) (api.ImageMetadata, error)) error
+	Templates(ctx context.Context, i *state.Instance) ([]string, error)
+	Template(ctx context.Context, i *state.Instance, name string) ([]byte, error)
+	SetTemplate(ctx context.Context, i *state.Instance, name string, text []byte) error
+	DeleteTemplate(ctx context.Context, i *state.Instance, name string) error
+}
+
+// InstanceLogs has logs and recorded command output; see instances.Logs.
+type InstanceLogs interface {
+	Log(i *state.Instance) ([]byte, error)
+	ConsoleLog(i *state.Instance) ([]byte, error)
+	ClearConsoleLog(i *state.Instance) error
+	Record(ctx context.Context, i *state.Instance, name string) (io.WriteCloser, error)
+	Recorded(ctx context.Context, i *state.Instance) ([]string, error)
+	OpenRecorded(ctx context.Context, i *state.Instance, name string) (io.ReadSeekCloser, error)
+	DeleteRecorded(ctx context.Context, i *state.Instance, name string) error
+}

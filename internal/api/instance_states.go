@@ -1,0 +1,84 @@
+package api
+
+import (
+	"context"
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+const (
+	// pathStates is where a member serves the runtime states of its instances.
+	pathStates = "/internal/instances/states"
+	// stateTimeout is how long a member may take for that, and probeTimeout for any answer: one that hangs must not delay
+	// the list of the others.
+	stateTimeout = 5 * time.Second
+	probeTimeout = 600 * time.Millisecond
+	// maxStateIDs is how many instances a request for states names. For more, it asks for all.
+	maxStateIDs = 200
+)
+
+func stateIn(all map[string]api.InstanceState, i *state.Instance) *api.InstanceState {
+	if now, ok := all[i.ID]; ok {
+		return &now
+	}
+	return nil
+}
+
+// states collects the runtime states of instances from their owners. Members that do not answer in time are left out.
+func (s *Server) states(ctx context.Context, view *raftstore.View, rows []*state.Instance, usage bool) map[string]api.InstanceState {
+	owners := slices.DeleteFunc(s.online(view), func(m *state.Member) bool { return !ownsAny(m.ID, rows) })
+	return s.collectStates(ctx, s.probeMembers(ctx, owners), rows, usage)
+}
+
+func ownsAny(member string, rows []*state.Instance) bool {
+	return slices.ContainsFunc(rows, func(i *state.Instance) bool { return i.MemberID == member })
+}
+
+// probeMembers begins to probe members. The function that it returns waits for the result, and returns those that answer.
+func (s *Server) probeMembers(ctx context.Context, members []*state.Member) func() []*state.Member {
+	responsive := make(chan []*state.Member, 1)
+	go func() {
+		responsive <- slices.Collect(maps.Keys(askWithin[[]string](ctx, s, probeTimeout, members, "/")))
+	}()
+	return func() []*state.Member { return <-responsive }
+}
+
+// collectStates is states for members that are already being probed.
+func (s *Server) collectStates(ctx context.Context, responsive func() []*state.Member, rows []*state.Instance, usage bool) map[string]api.InstanceState {
+	ids := make([]string, len(rows))
+	for n, i := range rows {
+		ids[n] = i.ID
+	}
+	all := map[string]api.InstanceState{}
+	if ownsAny(s.cfg.Store.ID(), rows) {
+		all = s.cfg.Instances.Status.States(ctx, ids, usage)
+	}
+	query := url.Values{"usage": {strconv.FormatBool(usage)}}
+	if len(ids) == 1 {
+		query.Set("id", ids[0])
+	} else if len(ids) <= maxStateIDs { // 919139c ignores this parameter, and sends all
+		query["ids"] = ids
+	}
+	owners := slices.DeleteFunc(responsive(), func(m *state.Member) bool { return !ownsAny(m.ID, rows) })
+	for _, theirs := range askWithin[map[string]api.InstanceState](ctx, s, stateTimeout, owners, pathStates+"?"+query.Encode()) {
+		maps.Copy(all, theirs)
+	}
+	return all
+}
+
+// statesGet serves the runtime states of this member's instances to another member: GET /internal/instances/states.
+func (s *Server) statesGet(c *call) (reply, error) {
+	usage, err := boolean(c, "usage")
+	if err != nil {
+		return reply{}, err
+	}
+	query := c.URL.Query()
+	return reply{metadata: s.cfg.Instances.Status.States(c.Context(), slices.Concat(query["id"], query["ids"]), usage)}, nil
+}

@@ -1,0 +1,101 @@
+package instances
+
+import (
+	"context"
+	"errors"
+
+	"incusd/api"
+	"incusd/internal/state"
+)
+
+// PrepareDelete prepares the deletion of a stopped instance. An autostart that has not completed yet does not count: the
+// deletion supersedes it.
+func (s *Service) PrepareDelete(i *state.Instance, by *api.EventRequestor) (Task, error) {
+	if op := s.runners.holder(i.ID); op == nil || op.name != opAutostart {
+		if err := s.checkStopped(i.ID, errRunning(i)); err != nil {
+			return nil, err
+		}
+	}
+	return func(ctx context.Context, _ Progress) error {
+		return s.runners.do(ctx, i.ID, opDelete, func(r *runner) error { return r.handleDelete(ctx, by) })
+	}, nil
+}
+
+func (r *runner) handleDelete(ctx context.Context, by *api.EventRequestor) error {
+	view, i, err := r.findOwned(ctx, r.id)
+	if errors.Is(err, api.NotFound) { // it existed when the request arrived, and the reconciler has been faster
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if err := view.PermitDelete(i); err != nil {
+		return err
+	}
+	if r.run != nil && !r.run.autostarted.IsZero() {
+		r.run.stopRequested = true
+		err = r.kill(ctx, r.id)
+	} else {
+		err = r.checkStopped(r.id, errRunning(i))
+	}
+	if err == nil && i.Running { // an evacuation has stopped it, or its autostart is due
+		err = r.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation}, by)
+	}
+	if err != nil {
+		return err
+	}
+	r.powerDecided = true
+	return r.delete(ctx, i, by)
+}
+
+// delete frees an instance's name and removes it. If the removal fails, the reconciler finishes it.
+func (r *runner) delete(ctx context.Context, i *state.Instance, by *api.EventRequestor) error {
+	if err := r.propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation}, by); err != nil {
+		return err
+	}
+	if err := r.failpoint(PointDeleteRecorded); err != nil {
+		return err
+	}
+	return r.purge(ctx, i)
+}
+
+// abandon removes an instance whose creation or deletion has failed.
+func (r *runner) abandon(ctx context.Context, i *state.Instance) error {
+	err := r.propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation}, nil)
+	if err != nil && !errors.Is(err, api.NotFound) {
+		return err
+	}
+	return r.purge(ctx, i)
+}
+
+// purge removes the container and the root volumes of an instance in the phase InstanceDeleting, and then its row.
+func (r *runner) purge(ctx context.Context, i *state.Instance) error {
+	if err := r.removeContainer(ctx); err != nil {
+		return err
+	}
+	view, err := r.cfg.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	if err := r.deleteVolumes(ctx, view.View, i, i.Operation().Volume, i.Root()); err != nil {
+		return err
+	}
+	if err := r.failpoint(PointVolumeDeleted); err != nil {
+		return err
+	}
+	return r.propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: i.ID, Generation: i.Generation, Gone: true}, nil)
+}
+
+// removeContainer kills a container and removes its NICs, runtime configuration and logs. It touches no volume.
+func (r *runner) removeContainer(ctx context.Context) error {
+	r.endRun()
+	if err := r.kill(ctx, r.id); err != nil {
+		return err
+	}
+	if err := errors.Join(r.cfg.NICs.Unplug(ctx, r.id, ""), r.cfg.Runtime.Remove(ctx, r.id)); err != nil {
+		return err
+	}
+	r.releaseLeases(ctx, r.id)
+	r.unplugged, r.removed = true, true
+	return nil
+}

@@ -1,0 +1,146 @@
+package instances
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"incusd/api"
+	"incusd/internal/instances/idmap"
+	"incusd/internal/instances/spec"
+	"incusd/internal/instances/validate"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// draft returns the validated row of a new instance on this member. It changes nothing, but may have to download the
+// image, and then reports to progress.
+func (h *host) draft(ctx context.Context, view *raftstore.View, project string, post api.InstancesPost, by *api.EventRequestor, progress func(string)) (*state.Instance, error) {
+	switch post.Type {
+	case "", api.InstanceContainer:
+	case "virtual-machine":
+		return nil, api.Errorf(api.NotImplemented, "Instance type %q is not supported on this server: it runs containers only", post.Type)
+	default:
+		return nil, api.Errorf(api.BadRequest, "Invalid instance type %q", post.Type).WithHint("the type is container, or left out")
+	}
+	i := &state.Instance{
+		ID: uuid.NewString(), Project: project, Name: post.Name, MemberID: h.cfg.Store.ID(), Description: post.Description,
+		Architecture: post.Architecture, Ephemeral: post.Ephemeral, Profiles: post.Profiles, Config: withoutEmpty(post.Config), Devices: storedDevices(post.Devices),
+	}
+	if err := validate.Name(view.View, project, i.Name); err != nil {
+		return nil, err
+	}
+	var image *state.Image
+	switch post.Source.Type {
+	case "none":
+	case "image":
+		var err error
+		if image, err = h.cfg.Images.ResolveWith(ctx, view, project, post.Source, by, progress); err != nil {
+			return nil, err
+		}
+		i.Image = image.Fingerprint
+		for key, value := range image.Properties {
+			i.Config["image."+key] = value
+		}
+	case "migration":
+		return nil, api.Errorf(api.NotImplemented, "Instances cannot come from another server or cluster yet").
+			WithHint("make the instance anew here, and bring its files: incus file push -r")
+	default:
+		return nil, api.Errorf(api.BadRequest, "Unknown source type %s", post.Source.Type).WithHint("instances are made from an image, or empty (none)")
+	}
+	if i.Profiles == nil {
+		i.Profiles = []string{api.DefaultProfile}
+		if image != nil {
+			i.Profiles = view.ImageProfiles(image, project)
+		}
+	}
+	if i.Architecture == "" {
+		i.Architecture = h.cfg.Architecture
+		if image != nil {
+			i.Architecture = image.Architecture
+		}
+	}
+	if name, ok := api.Architecture(i.Architecture); ok {
+		i.Architecture = name
+	}
+	if !slices.Contains(api.RunnableArchitectures(h.cfg.Architecture), i.Architecture) {
+		return nil, api.Errorf(api.BadRequest, "Requested architecture isn't supported by this host").
+			WithHint("this machine is %s, the instance would be %s", h.cfg.Architecture, i.Architecture)
+	}
+	if err := validate.Profiles(view.View, project, i.Profiles); err != nil {
+		return nil, err
+	}
+	if err := applyInstanceType(view.View, i, post.InstanceType); err != nil {
+		return nil, err
+	}
+	validate.DropUnsafeVolatile(view.View, i)
+	err := validate.Config(view.View, &state.Instance{Project: project}, i)
+	if err == nil {
+		_, err = h.rootVolume(view.View, i)
+	}
+	if err == nil {
+		err = view.PermitInstance(nil, i)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol
+	}
+	initVolatile(i)
+	if err := idmap.Assign(view.View, i); err != nil {
+		return nil, fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol
+	}
+	_, err = spec.AssignNICs(view.View, i)
+	return i, err
+}
+
+// draftCopy is draft for a copy, which inherits from its source whatever the request leaves out.
+func (h *host) draftCopy(ctx context.Context, view *raftstore.View, source *state.Instance, project string, post api.InstancesPost) (*state.Instance, error) {
+	config := map[string]string{}
+	maps.Copy(config, source.Config)
+	maps.Copy(config, post.Config)
+	maps.DeleteFunc(config, func(key, _ string) bool { return strings.HasPrefix(key, "volatile.") })
+	devices := apiDevices(source.Devices)
+	maps.Copy(devices, post.Devices)
+	post.Config, post.Devices, post.Architecture = config, devices, source.Architecture
+	if post.Profiles == nil {
+		post.Profiles = source.Profiles
+	}
+	post.Source = api.InstanceSource{Type: "none"}
+	i, err := h.draft(ctx, view, project, post, nil, func(string) {})
+	if err != nil {
+		return nil, err
+	}
+	i.Image = source.Image
+	i.Config["volatile.apply_template"] = "copy"
+	if base := source.Config["volatile.base_image"]; base != "" {
+		i.Config["volatile.base_image"] = base
+	}
+	return i, nil
+}
+
+// missingIdentity returns new values for the identifying keys that a user has unset.
+func missingIdentity(i *state.Instance) map[string]string {
+	missing := map[string]string{}
+	for _, key := range []string{"volatile.uuid", "volatile.uuid.generation", state.CloudInitIDKey} {
+		if i.Config[key] == "" {
+			missing[key] = uuid.NewString()
+		}
+	}
+	return missing
+}
+
+// initVolatile sets the volatile keys of a new instance.
+func initVolatile(i *state.Instance) {
+	id := uuid.NewString()
+	i.Config["volatile.uuid"], i.Config["volatile.uuid.generation"] = id, id
+	i.Config[state.CloudInitIDKey] = uuid.NewString()
+	i.Config["volatile.apply_template"] = "create"
+	maps.DeleteFunc(i.Config, func(key, _ string) bool { return idmap.IsKey(key) }) // a client may have copied them
+	i.Config["volatile.last_state.idmap"] = "[]"                                    // files are not shifted on disk
+	if i.Image != "" {
+		i.Config["volatile.base_image"] = i.Image
+	}
+}

@@ -1,0 +1,137 @@
+package instances
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/keyedmutex"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+const (
+	// operationTimeout bounds a start, a configuration change and each step of a reconciliation.
+	operationTimeout = 2 * time.Minute
+	// cleanupTimeout bounds a kill, and the cleanup after an operation whose context may have ended.
+	cleanupTimeout = time.Minute
+	// retryInterval is the delay before a failed reconciliation is repeated.
+	retryInterval = 5 * time.Second
+	// parallelism is how many instances are reconciled or started at the same time.
+	parallelism = 16
+)
+
+// A host is the access to the store, the runtime and the pools that all parts of the package share.
+type host struct {
+	cfg Config
+	// shuttingDown stops all starts and all reconciliation.
+	shuttingDown atomic.Bool
+	// locks serializes allocations among instances.
+	locks keyedmutex.Mutex
+
+	// ctx ends with Service.Run, which then waits for the goroutines in tasks. mu orders spawn before that wait.
+	ctx    context.Context
+	cancel context.CancelFunc
+	mu     sync.Mutex
+	tasks  sync.WaitGroup
+}
+
+func newHost(cfg Config) *host {
+	h := &host{cfg: cfg}
+	h.ctx, h.cancel = context.WithCancel(context.Background())
+	return h
+}
+
+// spawn runs f in a goroutine, unless the host is closed.
+func (h *host) spawn(f func(ctx context.Context)) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.ctx.Err() == nil {
+		h.tasks.Go(func() { f(h.ctx) })
+	}
+}
+
+// close cancels all goroutines and waits for them.
+func (h *host) close() {
+	h.mu.Lock()
+	h.cancel()
+	h.mu.Unlock()
+	h.tasks.Wait()
+}
+
+func (h *host) failpoint(point string) error {
+	if h.cfg.Failpoint == nil {
+		return nil
+	}
+	return h.cfg.Failpoint(point)
+}
+
+func (h *host) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) error {
+	_, err := raftstore.Propose(ctx, h.cfg.Store, kind, h.cfg.Now(), by, body)
+	return err
+}
+
+// find returns any member's instance from a linearizable read. It fails with api.NotFound.
+func (h *host) find(ctx context.Context, id string) (*state.View, *state.Instance, error) {
+	view, err := h.cfg.Store.Read(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	i, ok := view.Instance(id)
+	if !ok || i.Phase == state.InstanceDeleting {
+		return nil, nil, api.Errorf(api.NotFound, "Instance not found")
+	}
+	return view.View, i, nil
+}
+
+// findOwned is find for an instance that this member is about to act on. It also fails with api.NotOwner.
+func (h *host) findOwned(ctx context.Context, id string) (*state.View, *state.Instance, error) {
+	view, i, err := h.find(ctx, id)
+	if err == nil && view.OwnedByOther(i, h.cfg.Store.ID()) {
+		return nil, nil, api.Errorf(api.NotOwner, "Instance %q belongs to another cluster member", i.Name)
+	}
+	return view, i, err
+}
+
+// status returns the status of a container, whose name in the runtime is the ID of its instance.
+func (h *host) status(id string) (api.StatusCode, error) {
+	now, err := h.cfg.Runtime.State(id)
+	return now.Status, err
+}
+
+// isActive reports whether a container with this status has processes, or is about to.
+func isActive(status api.StatusCode) bool { return status != api.Stopped && status != api.Stopping }
+
+// kill kills a container. It gives up on one that the kernel cannot kill, such as for a hung disk.
+func (h *host) kill(ctx context.Context, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+	defer cancel()
+	return h.cfg.Runtime.Kill(ctx, id)
+}
+
+// cleanupContext returns a context for work that must be done even if ctx has ended.
+func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+}
+
+// sleep waits for d, or until ctx ends.
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
+
+// A signal wakes a loop. Notifications that arrive while the loop is busy coalesce.
+type signal chan struct{}
+
+func newSignal() signal { return make(signal, 1) }
+
+func (s signal) notify() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}

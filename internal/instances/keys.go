@@ -1,0 +1,48 @@
+package instances
+
+import (
+	"maps"
+
+	"incusd/api"
+	"incusd/internal/state"
+)
+
+// withoutEmpty returns a copy of a configuration without the keys whose value is empty; never nil.
+func withoutEmpty(config map[string]string) map[string]string {
+	out := map[string]string{}
+	for key, value := range config {
+		if value != "" {
+			out[key] = value
+		}
+	}
+	return out
+}
+
+// storedDevices converts the devices of a request for a row.
+func storedDevices(devices map[string]api.ConfigMap) map[string]map[string]string {
+	out := map[string]map[string]string{}
+	for name, device := range devices {
+		out[name] = withoutEmpty(device)
+	}
+	return out
+}
+
+// setConfig sets keys of a cloned row; an empty value unsets a key.
+func setConfig(i *state.Instance, changes map[string]string) {
+	config := withoutEmpty(i.Config)
+	maps.Copy(config, changes)
+	i.Config = withoutEmpty(config)
+}
+
+// configChanges returns the changes that turn one configuration into another, in the form that setConfig takes.
+func configChanges(from, to map[string]string) map[string]string {
+	changes := map[string]string{}
+	for _, config := range []map[string]string{from, to} {
+		for key := range config {
+			if from[key] != to[key] {
+				changes[key] = to[key]
+			}
+		}
+	}
+	return changes
+}

@@ -1,0 +1,187 @@
+package instances
+
+import (
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/state"
+)
+
+const (
+	// maxStartFailures is how often autostart tries an instance.
+	maxStartFailures = 3
+	// maxRestarts is how often boot.autorestart restarts an instance within a minute.
+	maxRestarts = 10
+)
+
+// ownership says whose an instance is, from the view of this member.
+type ownership int
+
+const (
+	noRow      ownership = iota // the cluster has no such instance
+	ownedHere                   // by this member
+	ownedThere                  // by another member
+	ownerless                   // by a member that a restore has dropped
+)
+
+// desired is what the replicated state says about an instance.
+type desired struct {
+	owner ownership
+	phase string
+	// pending is the kind of the pending operation, if any.
+	pending string
+	running bool
+	// startReported says that the last recorded power event is a completed start.
+	startReported bool
+	evacuated     bool
+	// alwaysStart and neverStart are boot.autostart=true and false. With neither, an instance returns to its last state.
+	alwaysStart, neverStart bool
+	autorestart             bool
+}
+
+// observed is what this member knows about a container.
+type observed struct {
+	status api.StatusCode
+	// watched says that this daemon has seen the container running and has not stopped it. exited then says that the
+	// container has exited, and rebooted that it did so to reboot.
+	watched, exited, rebooted bool
+	// startReported says that this daemon has reported the start of the watched container.
+	startReported bool
+	stopRequested bool
+	// plugged says that host-side NICs may exist.
+	plugged bool
+	// mayBeFrozen says that an interrupted copy may have left the container frozen.
+	mayBeFrozen bool
+	// removed says that the host has nothing of the container.
+	removed bool
+	// stoppedByEvacuation says that this daemon has stopped the container for an evacuation.
+	stoppedByEvacuation bool
+	// powerDecided says that boot.autostart=true has had its effect, or that a request has overridden it.
+	powerDecided bool
+	// configStale says that the running container lacks part of its configuration.
+	configStale                   bool
+	startFailures, recentRestarts int
+}
+
+// A step is one action that brings the observed state closer to the desired state.
+type step string
+
+const (
+	stepNone step = ""
+
+	// These steps only bring this member's own bookkeeping up to date, and need no quorum.
+	stepWatch     step = "watch"      // wait for the container's exit in the background
+	stepAwaitExit step = "await exit" // wait until the runtime has cleaned up
+	stepThaw      step = "thaw"       // undo the freeze of an interrupted copy
+	stepUnplug    step = "unplug"     // remove the host-side NICs of a stopped container
+
+	stepFence         step = "fence"          // kill a container that another member owns, and keep its data
+	stepRemove        step = "remove"         // kill and remove a container without a row, and keep its volumes
+	stepDelete        step = "delete"         // finish a deletion, or undo a creation
+	stepFinishRebuild step = "finish rebuild" // delete the unused root volume
+	stepEvacuate      step = "evacuate"       // stop the container, and keep the desired state
+	stepReportStart   step = "report start"   // complete an interrupted start
+	stepConfigure     step = "configure"      // apply the configuration to the running container
+	stepStart         step = "start"          // autostart
+	stepRestart       step = "restart"        // after a reboot from inside, or by boot.autorestart
+	stepRecordExit    step = "record exit"    // the guest has powered off, which counts as a request to stop
+	stepStayStopped   step = "stay stopped"   // by boot.autostart=false
+)
+
+// needsQuorum reports whether a step may only be planned from a linearizable read.
+func (s step) needsQuorum() bool {
+	return !slices.Contains([]step{stepNone, stepWatch, stepAwaitExit, stepThaw, stepUnplug}, s)
+}
+
+// plan returns the next step for an instance that no request is working on. It deletes data only for a phase or a pending
+// operation that says so, and leaves alone an instance with one that it does not know.
+func plan(d desired, o observed) step {
+	active := isActive(o.status)
+	switch {
+	case d.owner == noRow && !o.removed:
+		return stepRemove
+	case d.owner == ownedThere && (active || o.watched):
+		return stepFence
+	case d.owner == ownedThere && o.plugged:
+		return stepUnplug
+	case d.owner == noRow, d.owner == ownedThere, d.owner == ownerless && !o.watched:
+		return stepNone
+	case d.phase == state.InstanceCreating, d.phase == state.InstanceDeleting:
+		return stepDelete
+	case d.phase != state.InstanceCreated:
+		return stepNone
+	case d.pending == state.OperationRebuild:
+		return stepFinishRebuild
+	case d.pending != "":
+		return stepNone
+	case o.mayBeFrozen:
+		return stepThaw
+	case active:
+		return planActive(d, o)
+	case o.watched && !o.exited: // the watcher is about to report the exit
+		return stepNone
+	case o.status == api.Stopping:
+		return stepAwaitExit
+	case o.plugged:
+		return stepUnplug
+	}
+	return planStopped(d, o)
+}
+
+// planActive never stops a container because the desired state is stopped. Requests clear that state only after the exit,
+// so the row is then older than the container, as after a restore.
+func planActive(d desired, o observed) step {
+	switch {
+	case !o.watched || o.exited:
+		return stepWatch
+	case d.evacuated:
+		return stepEvacuate
+	case !d.running:
+		return stepNone
+	case !d.startReported && !o.startReported:
+		return stepReportStart
+	case o.configStale:
+		return stepConfigure
+	}
+	return stepNone
+}
+
+func planStopped(d desired, o observed) step {
+	if d.running && o.exited {
+		switch restart := o.rebooted || d.autorestart && !o.stopRequested && o.recentRestarts < maxRestarts; {
+		case !restart:
+			return stepRecordExit
+		case d.evacuated:
+			return stepNone
+		}
+		return stepRestart
+	}
+	switch wanted := d.running || d.alwaysStart && !o.powerDecided; {
+	case !wanted, d.evacuated, o.startFailures >= maxStartFailures:
+		return stepNone
+	case d.neverStart && !o.stoppedByEvacuation:
+		return stepStayStopped
+	}
+	return stepStart
+}
+
+// desiredState reads the desired state of an instance for a member. i is nil if the cluster has no such instance.
+func desiredState(view *state.View, i *state.Instance, member string) desired {
+	if i == nil {
+		return desired{owner: noRow}
+	}
+	config, _ := view.Expand(i)
+	d := desired{
+		owner: ownerless, phase: i.Phase, pending: i.Operation().Kind, running: i.Running,
+		startReported: i.Config[state.PowerKey] == state.PowerRunning, evacuated: isEvacuated(view, i),
+	}
+	if i.MemberID == member {
+		d.owner = ownedHere
+	} else if view.OwnedByOther(i, member) {
+		d.owner = ownedThere
+	}
+	autostart, set := api.ParseBool(config["boot.autostart"])
+	d.alwaysStart, d.neverStart = autostart, set && !autostart
+	d.autorestart, _ = api.ParseBool(config["boot.autorestart"])
+	return d
+}

@@ -1,0 +1,110 @@
+package instances
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	"incusd/api"
+	"incusd/internal/state"
+)
+
+// The instance in both of its steady states.
+var (
+	wantRunning = desired{owner: ownedHere, phase: state.InstanceCreated, running: true, startReported: true}
+	wantStopped = desired{owner: ownedHere, phase: state.InstanceCreated}
+	running     = observed{status: api.Running, watched: true, plugged: true, powerDecided: true}
+	stopped     = observed{status: api.Stopped, powerDecided: true}
+	exited      = observed{status: api.Stopped, watched: true, exited: true, powerDecided: true}
+)
+
+func TestPlan(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		d      desired
+		o      observed
+		change func(d *desired, o *observed)
+		want   step
+	}{
+		{"running as desired", wantRunning, running, func(*desired, *observed) {}, stepNone},
+		{"stopped as desired", wantStopped, stopped, func(*desired, *observed) {}, stepNone},
+
+		{"reassigned", wantRunning, running, func(d *desired, _ *observed) { d.owner = ownedThere }, stepFence},
+		{"reassigned while frozen and unwatched", wantRunning, stopped, func(d *desired, o *observed) { d.owner, o.status = ownedThere, api.Frozen }, stepFence},
+		{"fenced", wantRunning, stopped, func(d *desired, o *observed) { d.owner, o.plugged = ownedThere, true }, stepUnplug},
+		{"deleted by its new owner", wantStopped, stopped, func(d *desired, _ *observed) { d.owner, d.phase = ownedThere, state.InstanceDeleting }, stepNone},
+		{"no row", desired{}, running, func(*desired, *observed) {}, stepRemove},
+		{"no row and removed", desired{}, stopped, func(_ *desired, o *observed) { o.removed = true }, stepNone},
+		{"no owner", wantRunning, stopped, func(d *desired, _ *observed) { d.owner = ownerless }, stepNone},
+		{"no owner, started here and exited", wantRunning, exited, func(d *desired, _ *observed) { d.owner = ownerless }, stepRecordExit},
+
+		{"interrupted creation", wantStopped, stopped, func(d *desired, _ *observed) { d.phase = state.InstanceCreating }, stepDelete},
+		{"interrupted deletion", wantStopped, stopped, func(d *desired, _ *observed) { d.phase = state.InstanceDeleting }, stepDelete},
+		{"unknown phase", wantRunning, stopped, func(d *desired, _ *observed) { d.phase = "moving" }, stepNone},
+		{"interrupted rebuild", wantStopped, stopped, func(d *desired, _ *observed) { d.pending = state.OperationRebuild }, stepFinishRebuild},
+		{"unknown operation", wantRunning, stopped, func(d *desired, _ *observed) { d.pending = "move" }, stepNone},
+		{"interrupted copy", wantRunning, running, func(_ *desired, o *observed) { o.mayBeFrozen = true }, stepThaw},
+		{"interrupted start", wantRunning, running, func(d *desired, _ *observed) { d.startReported = false }, stepReportStart},
+		{"power key changed by a user", wantRunning, running, func(d *desired, o *observed) { d.startReported, o.startReported = false, true }, stepNone},
+
+		{"daemon restarted", wantRunning, running, func(_ *desired, o *observed) { o.watched = false }, stepWatch},
+		{"configuration changed", wantRunning, running, func(_ *desired, o *observed) { o.configStale = true }, stepConfigure},
+		{"row older than the container", wantStopped, running, func(*desired, *observed) {}, stepNone},
+
+		{"exit not delivered yet", wantRunning, exited, func(_ *desired, o *observed) { o.exited = false }, stepNone},
+		{"exited without a daemon", wantRunning, stopped, func(_ *desired, o *observed) { o.status = api.Stopping }, stepAwaitExit},
+		{"exited with NICs", wantRunning, exited, func(_ *desired, o *observed) { o.plugged = true }, stepUnplug},
+		{"powered off", wantRunning, exited, func(*desired, *observed) {}, stepRecordExit},
+		{"rebooted", wantRunning, exited, func(_ *desired, o *observed) { o.rebooted = true }, stepRestart},
+		{"rebooted during an evacuation", wantRunning, exited, func(d *desired, o *observed) { d.evacuated, o.rebooted = true, true }, stepNone},
+		{"autorestart", wantRunning, exited, func(d *desired, o *observed) { d.autorestart, o.recentRestarts = true, maxRestarts-1 }, stepRestart},
+		{"autorestart too often", wantRunning, exited, func(d *desired, o *observed) { d.autorestart, o.recentRestarts = true, maxRestarts }, stepRecordExit},
+		{"autorestart after a stop", wantRunning, exited, func(d *desired, o *observed) { d.autorestart, o.stopRequested = true, true }, stepRecordExit},
+
+		{"host booted", wantRunning, stopped, func(*desired, *observed) {}, stepStart},
+		{"autostart gave up", wantRunning, stopped, func(_ *desired, o *observed) { o.startFailures = maxStartFailures }, stepNone},
+		{"autostart=false", wantRunning, stopped, func(d *desired, _ *observed) { d.neverStart = true }, stepStayStopped},
+		{"autostart=true", wantStopped, stopped, func(d *desired, o *observed) { d.alwaysStart, o.powerDecided = true, false }, stepStart},
+		{"autostart=true, stopped by a user", wantStopped, stopped, func(d *desired, _ *observed) { d.alwaysStart = true }, stepNone},
+
+		{"evacuating", wantRunning, running, func(d *desired, _ *observed) { d.evacuated = true }, stepEvacuate},
+		{"evacuated", wantRunning, stopped, func(d *desired, _ *observed) { d.evacuated = true }, stepNone},
+		{"restored with autostart=false", wantRunning, stopped, func(d *desired, o *observed) { d.neverStart, o.stoppedByEvacuation = true, true }, stepStart},
+	} {
+		c.change(&c.d, &c.o)
+		if got := plan(c.d, c.o); got != c.want {
+			t.Errorf("%s: %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	flip := func() bool { return random.IntN(2) == 0 }
+	phases := []string{state.InstanceCreating, state.InstanceCreated, state.InstanceDeleting, "moving"}
+	statuses := []api.StatusCode{api.Stopped, api.Stopping, api.Starting, api.Running, api.Frozen}
+	for range 100_000 {
+		d := desired{
+			owner: ownership(random.IntN(4)), phase: phases[random.IntN(4)], pending: []string{"", state.OperationRebuild, "move"}[random.IntN(3)],
+			running: flip(), startReported: flip(), evacuated: flip(), alwaysStart: flip(), neverStart: flip(), autorestart: flip(),
+		}
+		o := observed{
+			status: statuses[random.IntN(5)], watched: flip(), exited: flip(), rebooted: flip(), startReported: flip(), stopRequested: flip(),
+			plugged: flip(), mayBeFrozen: flip(), removed: flip(), stoppedByEvacuation: flip(), powerDecided: flip(), configStale: flip(),
+		}
+		mine := d.owner == ownedHere || d.owner == ownerless
+		allowed := true
+		switch got := plan(d, o); {
+		case d.owner == ownedThere && isActive(o.status):
+			allowed = got == stepFence
+		case got == stepDelete:
+			allowed = mine && (d.phase == state.InstanceCreating || d.phase == state.InstanceDeleting)
+		case got == stepFinishRebuild:
+			allowed = mine && d.pending == state.OperationRebuild
+		case got == stepStart, got == stepRestart:
+			allowed = mine && d.phase == state.InstanceCreated && d.pending == "" && !d.evacuated && o.status == api.Stopped
+		}
+		if !allowed {
+			t.Fatalf("%q for %+v and %+v", plan(d, o), d, o)
+		}
+	}
+}

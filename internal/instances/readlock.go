@@ -1,0 +1,109 @@
+package instances
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/storage"
+)
+
+// freezeTimeout bounds the freezing of a container for a copy.
+const freezeTimeout = 30 * time.Second
+
+// copies counts the requests that share an opCopy.
+type copies struct {
+	readers  int // guarded by runnerSet.mu
+	freezers int // those that need the container frozen; guarded by host.locks under the instance's ID
+}
+
+// A readLock lets a copy read an instance's root volume. It excludes every operation but other copies.
+type readLock struct {
+	r      *runner
+	op     *operation
+	frozen bool
+	once   sync.Once
+}
+
+// readLock takes an instance's lock for a copy, after any background operation. It fails with api.Conflict during
+// another kind of request.
+func (s *runnerSet) readLock(ctx context.Context, id string) (*readLock, error) {
+	op := newOperation(opCopy)
+	op.copies.readers = 1
+	r, holder, err := s.lock(ctx, id, op, func(holder *operation) bool {
+		if holder.name == opCopy {
+			holder.copies.readers++
+		}
+		return holder.isBackground()
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case holder.name != opCopy:
+		return nil, errBusy(holder)
+	}
+	return &readLock{r: r, op: holder}, nil
+}
+
+// quiesce freezes a running container if its pool cannot snapshot it, unless the copy may be inconsistent. It reports
+// whether the volume can be read consistently.
+func (l *readLock) quiesce(ctx context.Context, pool storage.Pool, allowInconsistent bool) (consistent bool, err error) {
+	status, err := l.r.status(l.r.id)
+	if err != nil || status == api.Stopped || l.r.cfg.Volumes.SupportsSnapshots(pool) {
+		return true, err
+	}
+	if allowInconsistent && status != api.Frozen {
+		return false, nil
+	}
+	if err := l.freeze(ctx); err != nil || status == api.Frozen {
+		return true, err
+	}
+	return true, l.r.failpoint(PointFrozenForCopy)
+}
+
+// freeze freezes the container until every copy that needs that has ended. One that a user has frozen is left as it is.
+func (l *readLock) freeze(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, freezeTimeout)
+	defer cancel()
+	defer l.r.locks.Lock(l.r.id)()
+	if l.op.copies.freezers == 0 {
+		if status, err := l.r.status(l.r.id); err != nil || status == api.Frozen {
+			return err
+		}
+		if err := l.r.cfg.Runtime.Hold(ctx, l.r.id); err != nil {
+			return err
+		}
+	}
+	l.frozen = true
+	l.op.copies.freezers++
+	return nil
+}
+
+// unlock ends the copy's access. It may be called more than once.
+func (l *readLock) unlock() {
+	l.once.Do(func() {
+		r := l.r
+		if l.frozen {
+			l.thaw()
+		}
+		r.set.mu.Lock()
+		defer r.set.mu.Unlock()
+		if l.op.copies.readers--; l.op.copies.readers == 0 {
+			r.dirty = true
+			r.set.unlock(r, nil)
+		}
+	})
+}
+
+func (l *readLock) thaw() {
+	r := l.r
+	defer r.locks.Lock(r.id)()
+	if l.op.copies.freezers--; l.op.copies.freezers > 0 {
+		return
+	}
+	if err := r.cfg.Runtime.Release(r.id); err != nil {
+		r.cfg.Log.Warn("cannot thaw a container after a copy; retrying", "id", r.id, "err", err)
+		r.thawed = false
+	}
+}

@@ -1,0 +1,132 @@
+package instances
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/state"
+)
+
+// handleStop stops an instance for a user. A timeout of 0 kills it.
+func (r *runner) handleStop(ctx context.Context, timeout time.Duration, by *api.EventRequestor) error {
+	_, i, err := r.findOwned(ctx, r.id)
+	if err != nil {
+		return err
+	}
+	if err := r.cfg.Runtime.RunAgain(r.id, false); err != nil { // an interrupted restart may have set it
+		return err
+	}
+	status, err := r.status(r.id)
+	if err != nil {
+		return err
+	}
+	r.powerDecided = true
+	switch {
+	case status == api.Stopped && i.Running: // it would be started again
+		return r.finishStop(ctx, i, "shutdown", by)
+	case status == api.Stopped:
+		return errAlreadyStopped()
+	}
+	if r.run == nil {
+		r.watch()
+	}
+	r.run.stopRequested = true
+	event, err := r.stop(ctx, status, timeout)
+	if err == nil {
+		err = r.failpoint(PointStopped)
+	}
+	if err != nil {
+		return err
+	}
+	return r.finishStop(ctx, i, event, by)
+}
+
+func errAlreadyStopped() error { return api.Errorf(api.BadRequest, "The instance is already stopped") }
+
+// handleRestart stops an instance for a user and starts it again. A timeout of 0 kills it.
+func (r *runner) handleRestart(ctx context.Context, timeout time.Duration, by *api.EventRequestor) error {
+	_, i, err := r.findOwned(ctx, r.id)
+	if err != nil {
+		return err
+	}
+	status, err := r.status(r.id)
+	switch {
+	case err != nil:
+		return err
+	case status == api.Stopped:
+		return errAlreadyStopped()
+	case status == api.Frozen && timeout != 0:
+		return api.Errorf(api.BadRequest, "Instance is not running").WithHint("resume it first: incus resume %s", i.Name)
+	}
+	if err := r.cfg.Runtime.RunAgain(r.id, true); err != nil { // for the next daemon, if this one exits first
+		return err
+	}
+	if _, err := r.stop(ctx, status, timeout); err != nil {
+		if ctx.Err() == nil { // otherwise this daemon is exiting, and the container may still shut down
+			err = errors.Join(err, r.cfg.Runtime.RunAgain(r.id, false))
+		}
+		return err
+	}
+	r.endRun()
+	if r.op.forced.Err() != nil { // the forced stop records the result next
+		return api.Errorf(api.Conflict, "Instance %q was stopped while it was restarted", i.Name).WithHint("start it when you want it to run: incus start %s", i.Name)
+	}
+	view, i, err := r.findOwned(ctx, r.id) // the shutdown may have taken long
+	if err != nil {
+		return err
+	}
+	return r.startAgain(ctx, view, i, by)
+}
+
+// stop shuts a container down or, with a timeout of 0 or after a forced stop, kills it. It returns the lifecycle event.
+func (r *runner) stop(ctx context.Context, status api.StatusCode, timeout time.Duration) (event string, err error) {
+	event = "shutdown"
+	if timeout != 0 {
+		err = r.shutDown(ctx, r.op, r.id, timeout)
+	}
+	if timeout == 0 || r.op.forced.Err() != nil {
+		event, err = "stopped", r.kill(ctx, r.id)
+	}
+	if err != nil {
+		return "", fmt.Errorf("Failed shutting down instance, status is %q: %w", status, err) //nolint // text of the protocol
+	}
+	r.unplug(ctx)
+	return event, nil
+}
+
+// shutDown signals a container's init, and waits until the container exits or a forced stop supersedes op.
+func (h *host) shutDown(ctx context.Context, op *operation, id string, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	defer context.AfterFunc(op.forced, cancel)()
+	op.halting.Store(true)
+	defer op.halting.Store(false)
+	return h.cfg.Runtime.Stop(ctx, id)
+}
+
+// finishStop records that an instance has stopped, and deletes it if it is ephemeral.
+func (r *runner) finishStop(ctx context.Context, i *state.Instance, event string, by *api.EventRequestor) error {
+	if err := r.recordStop(ctx, i, event, by); err != nil || !i.Ephemeral {
+		return err
+	}
+	return r.delete(ctx, i, by)
+}
+
+// recordStop sets the desired state of an instance whose container has exited to stopped, and emits event unless it is "".
+func (r *runner) recordStop(ctx context.Context, i *state.Instance, event string, by *api.EventRequestor) error {
+	volatile := map[string]string{state.PowerKey: state.PowerStopped, state.ReadyKey: "false"}
+	for key := range i.Config {
+		if _, ok := hostNameKeyDevice(key); ok {
+			volatile[key] = ""
+		}
+	}
+	err := r.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation, Event: event, Config: volatile}, by)
+	if err == nil {
+		r.endRun()
+		r.startFailures = 0
+	}
+	return err
+}

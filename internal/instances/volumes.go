@@ -1,0 +1,98 @@
+package instances
+
+import (
+	"context"
+	"os"
+
+	"incusd/api"
+	"incusd/internal/instances/spec"
+	"incusd/internal/runtime"
+	"incusd/internal/state"
+	"incusd/internal/storage"
+)
+
+// A rootVolume is the volume with an instance's files.
+type rootVolume struct {
+	// device is the name of the root disk.
+	device string
+	pool   storage.Pool
+	volume storage.Volume
+}
+
+func (h *host) rootVolume(view *state.View, i *state.Instance) (rootVolume, error) {
+	_, devices := view.Expand(i)
+	name, disk := state.RootDisk(devices)
+	if disk == nil {
+		return rootVolume{}, api.Errorf(api.BadRequest, "Failed getting root disk: No root device could be found").
+			WithHint("no profile of the instance has a root disk: add one to the profile default, or use --storage POOL")
+	}
+	pool, err := h.cfg.Pool(disk["pool"])
+	volume := storage.ContainerVolume(i.Root())
+	volume.Image, volume.Config, volume.EnforceSize = i.Image, map[string]string{"size": disk["size"]}, view.LimitsDisk(i.Project, disk["pool"])
+	return rootVolume{name, pool, volume}, err
+}
+
+// mountRoot mounts an instance's root volume, and returns the directory that has its rootfs and metadata.
+func (h *host) mountRoot(ctx context.Context, view *state.View, i *state.Instance) (string, error) {
+	root, err := h.rootVolume(view, i)
+	if err != nil {
+		return "", err
+	}
+	return h.cfg.Volumes.MountVolume(ctx, root.pool, root.volume)
+}
+
+// mountRootOf is mountRoot for a request that does not hold the instance's lock.
+func (h *host) mountRootOf(ctx context.Context, id string) (*state.View, *state.Instance, string, error) {
+	view, i, err := h.findOwned(ctx, id)
+	if err != nil {
+		return nil, nil, "", err
+	}
+	if i.Phase == state.InstanceCreating {
+		return nil, nil, "", api.Errorf(api.Conflict, "The files of instance %q are not there yet", i.Name).WithHint("see incus operation list; try again when it is made")
+	}
+	dir, err := h.mountRoot(ctx, view, i)
+	return view, i, dir, err
+}
+
+// openRoot opens an instance's root volume. The container cannot reach the files beside its rootfs.
+func (h *host) openRoot(ctx context.Context, id string) (*os.Root, error) {
+	_, _, dir, err := h.mountRootOf(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	return os.OpenRoot(dir)
+}
+
+// buildSpec mounts the volumes of an instance, and returns the spec of its container without the NICs.
+func (h *host) buildSpec(ctx context.Context, view *state.View, i *state.Instance, reject spec.RejectFunc) (container runtime.Spec, rootDir string, err error) {
+	root, err := h.rootVolume(view, i)
+	if err != nil {
+		return container, "", err
+	}
+	if err := h.cfg.Volumes.ResizeVolume(ctx, root.pool, root.volume); err != nil { // a profile may have changed the size
+		return container, "", err
+	}
+	if rootDir, err = h.cfg.Volumes.MountVolume(ctx, root.pool, root.volume); err != nil {
+		return container, "", err
+	}
+	mountVolume := func(row *state.Entity) (string, error) {
+		pool, err := h.cfg.Pool(row.Pool)
+		if err != nil {
+			return "", err
+		}
+		return h.cfg.Volumes.MountVolume(ctx, pool, storage.Volume{ID: row.ID, Project: row.Project, Name: row.Name, ContentType: row.Type, Config: row.Config})
+	}
+	container, err = spec.Build(view, i, spec.Host{RootDir: rootDir, GuestDir: h.cfg.GuestDir, MountVolume: mountVolume}, reject)
+	return container, rootDir, err
+}
+
+// deleteVolumes deletes root volumes from an instance's pool by their IDs. It skips an empty ID.
+func (h *host) deleteVolumes(ctx context.Context, view *state.View, i *state.Instance, ids ...string) error {
+	root, err := h.rootVolume(view, i)
+	for _, id := range ids {
+		if err == nil && id != "" {
+			err = h.cfg.Volumes.DeleteVolume(ctx, root.pool, storage.ContainerVolume(id))
+		}
+	}
+	return err
+}
