@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"incusd/api"
+	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/instanceops"
 )
@@ -52,19 +53,34 @@ func deleteInstance(ctx context.Context, a *cli.App, arg string, force bool) err
 	if err != nil {
 		return fmt.Errorf("Failed checking instance %s exists: %w", arg, err)
 	}
+	err = stopAndDelete(ctx, a, c, arg, instance, force)
+	if err == nil || !force {
+		return err
+	}
+	// A daemon that has just restarted may have autostarted the instance meanwhile, or removed a half-created one.
+	switch now, _, unknown := c.Instance(ctx, name); {
+	case errors.Is(unknown, api.NotFound) && errors.Is(err, api.NotFound):
+		return nil
+	case unknown == nil && now.CreatedAt.Equal(instance.CreatedAt) && instanceops.IsActive(now.StatusCode) && !instanceops.IsActive(instance.StatusCode):
+		return stopAndDelete(ctx, a, c, arg, now, force)
+	}
+	return err
+}
+
+func stopAndDelete(ctx context.Context, a *cli.App, c *client.Client, arg string, instance *api.Instance, force bool) error {
 	if instanceops.IsActive(instance.StatusCode) {
 		if !force {
 			return fmt.Errorf("The instance %s is currently running, stop it first or pass --force", arg)
 		}
 		timeout := -1
-		if err := instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "stop", Timeout: &timeout, Force: true}); err != nil {
+		if err := instanceops.SetState(ctx, a, c, instance.Name, api.InstanceStatePut{Action: "stop", Timeout: &timeout, Force: true}); err != nil {
 			return fmt.Errorf("Stopping the instance failed: %w", err)
 		}
 		if instance.Ephemeral {
 			return nil // stopping has deleted it
 		}
 	}
-	op, err := c.DeleteInstance(ctx, name)
+	op, err := c.DeleteInstance(ctx, instance.Name)
 	if err == nil {
 		_, err = a.Wait(ctx, c, op, "")
 	}

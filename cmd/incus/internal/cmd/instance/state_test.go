@@ -3,6 +3,7 @@ package instance_test
 import (
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -104,6 +105,26 @@ func TestInstancesAreDeleted(t *testing.T) {
 				t.Errorf("-want +got of the changes:\n%s", diff)
 			}
 		})
+	}
+}
+
+func TestForcedDeleteKillsAnInstanceThatHasStartedMeanwhile(t *testing.T) {
+	s := clitest.WithInstanceStates(t)
+	var refused atomic.Bool
+	s.Handle("GET /1.0/instances/halt", func(w http.ResponseWriter, _ *http.Request) {
+		instance := api.Instance{Name: "halt", StatusCode: api.Stopped}
+		if instance.Ephemeral = true; refused.Load() {
+			instance.StatusCode = api.Running
+		}
+		clienttest.Sync(w, instance)
+	})
+	s.Handle("DELETE /1.0/instances/halt", func(w http.ResponseWriter, _ *http.Request) {
+		refused.Store(true)
+		clienttest.Error(w, http.StatusBadRequest, "Instance is running", nil)
+	})
+	s.MustRun(t, "", "delete", "-f", "halt")
+	if body := s.Body(t, "PUT /1.0/instances/halt/state"); !strings.Contains(body, `"force":true`) {
+		t.Errorf("the stop request is %s", body)
 	}
 }
 
