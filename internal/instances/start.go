@@ -24,7 +24,10 @@ func (r *runner) handleStart(ctx context.Context, by *api.EventRequestor) error 
 	if err != nil {
 		return err
 	}
-	status, err := r.status(r.id)
+	if i.Phase == state.InstanceCreating { // by a daemon that has crashed, since this request holds the lock
+		return cmp.Or[error](r.abandon(ctx, i), api.Errorf(api.NotFound, "Instance not found"))
+	}
+	status, err := r.awaitInit(ctx)
 	if err != nil {
 		return err
 	}
@@ -43,6 +46,19 @@ func (r *runner) handleStart(ctx context.Context, by *api.EventRequestor) error 
 		return nil
 	}
 	return api.Errorf(api.BadRequest, "The instance is already running")
+}
+
+// awaitInit returns the container's status once it is not Starting. The runtime continues a start after its daemon's crash.
+func (r *runner) awaitInit(ctx context.Context) (api.StatusCode, error) {
+	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
+	defer cancel()
+	for {
+		status, err := r.status(r.id)
+		if err = cmp.Or(err, ctx.Err()); err != nil || status != api.Starting {
+			return status, err
+		}
+		sleep(ctx, 10*time.Millisecond)
+	}
 }
 
 // start records that a stopped instance should run, starts its container, and reports that as event. If the container does
