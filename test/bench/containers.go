@@ -59,6 +59,9 @@ func (b *bench) contain(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := b.listByName(ctx, m); err != nil {
+		return err
+	}
 	m.clear()
 	for _, pool := range []string{"btrfs", "dir"} {
 		if err := b.launchOver(ctx, small, pool); err != nil {
@@ -124,6 +127,29 @@ func (b *bench) oneServer(ctx context.Context, m *member, pool string) error {
 		if err := timed(step.figure, step.n, step.args); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// listByName measures listing one instance among more and more stopped ones.
+func (b *bench) listByName(ctx context.Context, m *member) error {
+	created := 0
+	for _, total := range []int{100, 1000} {
+		err := manyTimes(total-created, launchers, func(i int) error {
+			_, err := m.incus(ctx, "", "create", "-q", "--empty", "--no-profiles", "-s", "dir", fmt.Sprintf("n%04d", created+i))
+			return err
+		})
+		if created = total; err != nil {
+			return err
+		}
+		samples, err := oneByOne(listed, func(int) error {
+			_, err := m.incus(ctx, "", "list", "n0000")
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		b.table.durations(fmt.Sprintf("list of one name among %d", total), samples)
 	}
 	return nil
 }

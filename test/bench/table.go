@@ -71,6 +71,8 @@ var targets = []struct {
 	{"exec true, dir", target{"≤ 0.045 s", "0.10–0.14 s"}},
 	{"list of 20 containers, btrfs", target{"≤ 0.05 s", "0.26 s"}},
 	{"list of 20 containers, dir", target{"≤ 0.05 s", "0.19 s"}},
+	{"list of one name among 100", target{"", ""}},
+	{"list of one name among 1000", target{"as among 100", ""}},
 	{"30 launches over three members, six at once, btrfs", target{"≤ 4 s", "10.9 s"}},
 	{"30 launches over three members, six at once, dir", target{"≤ 4 s", "15.3 s"}},
 	{"memory of the daemon with 20 containers, btrfs", target{"≤ 45 MiB", "94 MiB"}},
