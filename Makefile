@@ -17,7 +17,7 @@ FUZZTIME    ?= 10s
 RUN         =
 
 # Packages whose tests start whole members or servers, which takes minutes: `make check` leaves them out.
-SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(alerts|automation|cli|hosts|histories|install|interop|upgrade|web)$$
+SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(alerts|automation|cli|crash|hosts|histories|install|interop|upgrade|web)$$
 
 # Static binaries: no C library, no paths of the machine that built them, no symbols.
 GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X incusd/buildinfo.version=$(VERSION)"

@@ -181,6 +181,7 @@ var allowed = map[string][]string{
 	"test/automation":                  {},
 	"test/binaries":                    {},
 	"test/cli":                         {},
+	"test/crash":                       {},
 	"test/crowd":                       {},
 	"test/docs":                        {},
 	"test/histories":                   {},
