@@ -48,7 +48,10 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 	first.Launch("tiny", "c", "--target", "m1", "-c", "limits.cpu=1", "-c", "limits.memory=64MiB", "-c", "volatile.nonsense=1")
 	incus("storage volume attach local v c /v")
 	first.Incus("exec", "c", "--", "sh", "-c", "echo kept >/v/f")
-	running := servers.Await(t, `^\d+,10\.9\..*`, func() string { return incus("list -c p4 -f csv") })
+	running := servers.Await(t, `^\d+,10\.9\..*`, func() string { return incus("list -c p4 -f csv c") })
+	first.Launch("tiny", "old", "--target", "m2", "--no-profiles", "-s", "local")
+	first.Incus("exec", "old", "--", "sh", "-c", "echo kept >/marker")
+	oldPID := incus("list -c p -f csv old")
 	ownProfiles := `query -X PATCH -d {"profiles":["web"]} /1.0/images/` + incus("image list -c F -f csv") + "?project=t"
 	const cloudInitID = "config get c volatile.cloud-init.instance-id"
 	id := incus(cloudInitID)
@@ -65,6 +68,22 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 	refused(ownProfiles, "upgrade")
 	refused("start shifted --project t", "restricted source path")
 
+	// Instances of both builds are copied, rebuilt and deleted through both. An old member could not read a row with a new
+	// field, and would delete an instance in a new phase.
+	incus("copy old to-new --target m1")
+	members[1].Incus("copy", "to-new", "to-old", "--target", "m3")
+	for _, line := range []string{"copy old to-new --refresh", "copy to-new to-old --refresh", "start to-new to-old"} {
+		incus(line)
+	}
+	members[2].Restart(members[2].Bin) // which reads its snapshot and log again
+	for _, s := range members {
+		if got := s.Incus("list", "-c", "ns", "-f", "csv", "to-") + s.Incus("file", "pull", "to-old/marker", "-"); got != "to-new,RUNNING\nto-old,RUNNINGkept" {
+			t.Errorf("through %s: %q", s.Name, got)
+		}
+	}
+	members[1].Incus("delete", "-f", "to-new")
+	incus("delete -f to-old")
+
 	for _, s := range members[1:] {
 		s.Restart(binaries.Dir)
 	}
@@ -76,8 +95,11 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 	if incus("config set c cloud-init.user-data=b"); incus(cloudInitID) == id {
 		t.Error("the cloud-init ID is not renewed")
 	}
-	if now := incus("list -c p4 -f csv"); now != running {
+	if now := incus("list -c p4 -f csv c"); now != running {
 		t.Errorf("process and address were %s, and are %s", running, now)
+	}
+	if got := incus("list -c p -f csv old") + incus("exec old cat /marker"); got != oldPID+"kept" {
+		t.Errorf("process and marker on the second member: %s, want %skept", got, oldPID)
 	}
 	incus("config device unset shifted d shift --project t")
 	incus("restart -f c")
