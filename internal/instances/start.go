@@ -189,11 +189,11 @@ func (r *runner) reportStart(ctx context.Context, i *state.Instance, event strin
 }
 
 // startAgain is the second half of a restart. If the start fails, the instance is recorded as stopped, and even an
-// ephemeral one is kept.
+// ephemeral one is kept. A start that the daemon's exit interrupts is left to the next daemon.
 func (r *runner) startAgain(ctx context.Context, view *state.View, i *state.Instance, by *api.EventRequestor) error {
 	err := r.start(ctx, view, i, "restarted", by)
-	if err == nil {
-		return nil
+	if err == nil || errors.Is(ctx.Err(), context.Canceled) {
+		return err
 	}
 	if status, unknown := r.status(r.id); unknown != nil || isActive(status) || r.shuttingDown.Load() {
 		return err

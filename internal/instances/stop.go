@@ -70,7 +70,7 @@ func (r *runner) handleRestart(ctx context.Context, timeout time.Duration, by *a
 		}
 		return err
 	}
-	r.endRun()
+	// The run is kept: if the start is not reached, the reconciler sees its exit as a reboot.
 	if r.op.forced.Err() != nil { // the forced stop records the result next
 		return api.Errorf(api.Conflict, "Instance %q was stopped while it was restarted", i.Name).WithHint("start it when you want it to run: incus start %s", i.Name)
 	}
