@@ -129,16 +129,14 @@ func plan(d desired, o observed) step {
 }
 
 // planActive never stops a container because the desired state is stopped. Requests clear that state only after the exit,
-// so the row is then older than the container, as after a restore.
+// so the row is then older than the container, as after a recovery, and is corrected.
 func planActive(d desired, o observed) step {
 	switch {
 	case !o.watched || o.exited:
 		return stepWatch
 	case d.evacuated:
 		return stepEvacuate
-	case !d.running:
-		return stepNone
-	case !d.startReported && !o.startReported:
+	case !d.running, !d.startReported && !o.startReported:
 		return stepReportStart
 	case o.configStale:
 		return stepConfigure

@@ -48,7 +48,7 @@ func TestPlan(t *testing.T) {
 
 		{"daemon restarted", wantRunning, running, func(_ *desired, o *observed) { o.watched = false }, stepWatch},
 		{"configuration changed", wantRunning, running, func(_ *desired, o *observed) { o.configStale = true }, stepConfigure},
-		{"row older than the container", wantStopped, running, func(*desired, *observed) {}, stepNone},
+		{"row older than the container", wantStopped, running, func(*desired, *observed) {}, stepReportStart},
 
 		{"exit not delivered yet", wantRunning, exited, func(_ *desired, o *observed) { o.exited = false }, stepNone},
 		{"exited without a daemon", wantRunning, stopped, func(_ *desired, o *observed) { o.status = api.Stopping }, stepAwaitExit},
