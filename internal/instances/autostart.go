@@ -89,7 +89,7 @@ func seconds(text string, fallback time.Duration) time.Duration {
 // autostart starts an instance if its plan says so, with retries, and reports whether it has.
 func (s *Service) autostart(ctx context.Context, id string) (started bool) {
 	for ctx.Err() == nil {
-		if status, err := s.status(id); err != nil || isActive(status) {
+		if status, err := s.status(id); err == nil && isActive(status) {
 			return false
 		}
 		var retry bool

@@ -46,11 +46,11 @@ func (r *runner) reconcile(ctx context.Context, freeSlot func()) (idle bool) {
 // converge executes steps until there is none, one fails, a start is due, or a request waits. It returns the last decision.
 func (r *runner) converge(ctx context.Context, freeSlot func()) (decision, error) {
 	for ctx.Err() == nil && !r.shuttingDown.Load() && !r.yield() {
+		synced := r.set.synced.Load() // before the view that it vouches for
 		local := r.cfg.Store.Local()
 		if local == nil {
 			break
 		}
-		synced := r.set.synced.Load()
 		next, err := r.decide(local.View)
 		if err == nil && next.step.needsQuorum() {
 			if !synced { // Run triggers all instances when that changes

@@ -56,6 +56,7 @@ func (r *runner) watch() *run {
 	ctx, cancel := context.WithCancel(r.ctx)
 	current := &run{cancel: cancel}
 	r.run, r.unplugged, r.removed, r.evacuated, r.startFailures = current, false, false, false, 0
+	r.powerDecided = true
 	r.spawn(func(context.Context) {
 		defer cancel()
 		for ctx.Err() == nil {
