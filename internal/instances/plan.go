@@ -96,11 +96,10 @@ func (s step) needsQuorum() bool {
 // plan returns the next step for an instance that no request is working on. It deletes data only for a phase or a pending
 // operation that says so, and leaves alone an instance with one that it does not know.
 func plan(d desired, o observed) step {
-	active := isActive(o.status)
 	switch {
 	case d.owner == noRow && !o.removed:
 		return stepRemove
-	case d.owner == ownedThere && (active || o.watched):
+	case d.owner == ownedThere && (isActive(o.status) || o.watched):
 		return stepFence
 	case d.owner == ownedThere && o.plugged:
 		return stepUnplug
@@ -110,13 +109,22 @@ func plan(d desired, o observed) step {
 		return stepDelete
 	case d.phase != state.InstanceCreated:
 		return stepNone
-	case d.pending == state.OperationRebuild:
-		return stepFinishRebuild
-	case d.pending != "":
+	case d.pending != "" && d.pending != state.OperationRebuild:
 		return stepNone
+	}
+	next := planContainer(d, o)
+	if next == stepNone && d.pending == state.OperationRebuild { // last, so that a busy volume holds up nothing else
+		return stepFinishRebuild
+	}
+	return next
+}
+
+// planContainer returns the next step for the container of a complete instance.
+func planContainer(d desired, o observed) step {
+	switch {
 	case o.mayBeFrozen:
 		return stepThaw
-	case active:
+	case isActive(o.status):
 		return planActive(d, o)
 	case o.watched && !o.exited: // the watcher is about to report the exit
 		return stepNone

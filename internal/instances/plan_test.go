@@ -41,6 +41,8 @@ func TestPlan(t *testing.T) {
 		{"interrupted deletion", wantStopped, stopped, func(d *desired, _ *observed) { d.phase = state.InstanceDeleting }, stepDelete},
 		{"unknown phase", wantRunning, stopped, func(d *desired, _ *observed) { d.phase = "moving" }, stepNone},
 		{"interrupted rebuild", wantStopped, stopped, func(d *desired, _ *observed) { d.pending = state.OperationRebuild }, stepFinishRebuild},
+		{"unused volume left, rebooted", wantRunning, exited, func(d *desired, o *observed) { d.pending, o.rebooted = state.OperationRebuild, true }, stepRestart},
+		{"unused volume left, host booted", wantRunning, stopped, func(d *desired, _ *observed) { d.pending = state.OperationRebuild }, stepStart},
 		{"unknown operation", wantRunning, stopped, func(d *desired, _ *observed) { d.pending = "move" }, stepNone},
 		{"interrupted copy", wantRunning, running, func(_ *desired, o *observed) { o.mayBeFrozen = true }, stepThaw},
 		{"interrupted start", wantRunning, running, func(d *desired, _ *observed) { d.startReported = false }, stepReportStart},
@@ -101,7 +103,7 @@ func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
 		case got == stepFinishRebuild:
 			allowed = mine && d.pending == state.OperationRebuild
 		case got == stepStart, got == stepRestart:
-			allowed = mine && d.phase == state.InstanceCreated && d.pending == "" && !d.evacuated && o.status == api.Stopped
+			allowed = mine && d.phase == state.InstanceCreated && d.pending != "move" && !d.evacuated && o.status == api.Stopped
 		}
 		if !allowed {
 			t.Fatalf("%q for %+v and %+v", plan(d, o), d, o)
