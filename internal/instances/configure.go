@@ -64,7 +64,7 @@ func (s *Service) ApplyProfile(ctx context.Context, project, profile string) (ma
 	return failures, nil
 }
 
-// reconfigure applies the current row to a running container, after any request in progress.
+// reconfigure applies the current row to a running container, after any request in progress other than a copy.
 func (s *Service) reconfigure(ctx context.Context, id string) error {
 	waiting, cancel := context.WithTimeout(ctx, profileWait)
 	defer cancel()
@@ -72,11 +72,15 @@ func (s *Service) reconfigure(ctx context.Context, id string) error {
 	op := newOperation(opReconcile)
 	r, holder, err := s.runners.lock(waiting, id, op, func(holder *operation) bool {
 		busy = holder
-		return !holder.halting.Load()
+		return !holder.joinCopy() && !holder.halting.Load()
 	})
 	switch {
 	case err != nil:
 		return errBusy(busy)
+	case holder.name == opCopy:
+		defer (&readLock{r: r, op: holder}).unlock()
+		defer s.locks.Lock(id)() // excludes the others that share the copy
+		return r.configureFromStore(ctx)
 	case holder != op: // it is shutting down, and gets everything at its next start
 		return nil
 	}

@@ -18,7 +18,15 @@ type copies struct {
 	freezers int // those that need the container frozen; guarded by host.locks under the instance's ID
 }
 
-// A readLock lets a copy read an instance's root volume. It excludes every operation but other copies.
+// joinCopy adds a reader to op if it is a copy, and reports whether it is. The caller holds runnerSet.mu.
+func (op *operation) joinCopy() bool {
+	if op.name == opCopy {
+		op.copies.readers++
+	}
+	return op.name == opCopy
+}
+
+// A readLock lets a copy read an instance's root volume. It excludes every operation but other copies and profile changes.
 type readLock struct {
 	r      *runner
 	op     *operation
@@ -31,12 +39,7 @@ type readLock struct {
 func (s *runnerSet) readLock(ctx context.Context, id string) (*readLock, error) {
 	op := newOperation(opCopy)
 	op.copies.readers = 1
-	r, holder, err := s.lock(ctx, id, op, func(holder *operation) bool {
-		if holder.name == opCopy {
-			holder.copies.readers++
-		}
-		return holder.isBackground()
-	})
+	r, holder, err := s.lock(ctx, id, op, func(holder *operation) bool { return !holder.joinCopy() && holder.isBackground() })
 	switch {
 	case err != nil:
 		return nil, err
