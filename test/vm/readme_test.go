@@ -54,15 +54,16 @@ func TestReadmeOnTwoServers(t *testing.T) {
 	first.says("incus cluster list -c ns -f csv", "^server1,ONLINE\nserver2,ONLINE$")
 	first.sh("incus launch images:debian/12 web1")
 	first.sh("incus launch images:debian/13 web2")
-	first.says("incus list -c nL -f csv", "^web1,server1\nweb2,server2$")
+	first.says("incus list -c L -f csv | sort", "^server1\nserver2$") // the first placement is a random choice
 	check := func() {
 		t.Helper()
-		for _, c := range []struct{ name, host, other string }{{"web1", "192.0.2.101", "server2"}, {"web2", "192.0.2.102", "server1"}} {
-			first.await("incus list -c s -f csv "+c.name, "^RUNNING$")
-			address := first.booted(c.name)
-			first.says(fmt.Sprintf("incus exec %[1]s -- getent ahostsv4 %[1]s.incus", c.name), "^"+address+" ")
+		for _, c := range []struct{ member, host, other string }{{"server1", "192.0.2.101", "server2"}, {"server2", "192.0.2.102", "server1"}} {
+			name := first.await("incus list -c nLs -f csv", `(?m)^(web\d),`+c.member+",RUNNING$")
+			address := first.booted(name)
+			// These are repeated, because a TLS handshake between two busy emulated servers can time out.
+			first.await(fmt.Sprintf("incus exec %[1]s -- getent ahostsv4 %[1]s.incus", name), "^"+address+" ")
 			// The other server's name resolves through the bridge, and it sees the address of the container's host.
-			first.says(fmt.Sprintf("incus exec %s -- busybox wget -qO- http://%s.test:8080/client", c.name, c.other), "^"+c.host+"$")
+			first.await(fmt.Sprintf("incus exec %s -- busybox wget -qO- http://%s.test:8080/client", name, c.other), "^"+c.host+"$")
 		}
 	}
 	check()
