@@ -11,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/internal/clustertest"
 	"incusd/internal/instances"
+	"incusd/internal/state"
 )
 
 // has fails unless the diary has an entry since it was last read.
@@ -138,6 +139,40 @@ func TestForcedStopSupersedesAnEvacuationsShutdown(t *testing.T) {
 			t.Errorf("after %s: %v", time.Since(begun), err)
 		}
 		if err := errors.Join(<-evacuated, runs(d.s)); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestSwitchThatArrivesDuringTheCleanupOfARebuildIsRefused(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		trap := newTrap(instances.PointVolumeCreated)
+		trap.armed.Store(false)
+		c := withContainers(t, 1, trapOn("m1", trap))
+		s := c.Servers()[0]
+		keepDiary(s).create(c, "c1", false, nil)
+		trap.armed.Store(true)
+		failed := make(chan error)
+		go func() {
+			failed <- s.Run(c.Context(), "POST", "/1.0/instances/c1/rebuild", api.InstanceRebuildPost{Source: api.InstanceSource{Type: "none"}})
+		}()
+		<-trap.caught
+		i, _ := s.View().InstanceNamed("default", "c1")
+		late := make(chan error, 1)
+		s.Containers.FailOn(func(action, volume string) error {
+			if action == "delete" {
+				late <- s.Propose(c.Context(), state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Spare: volume, Switch: true})
+			}
+			return nil
+		})
+		close(trap.release)
+		if err := <-failed; err == nil {
+			t.Error("the rebuild has succeeded")
+		}
+		if err := <-late; !errors.Is(err, api.Conflict) {
+			t.Errorf("the late switch: %v", err)
+		}
+		if err := ownInstances(c); err != nil {
 			t.Error(err)
 		}
 	})

@@ -75,14 +75,21 @@ func (s *Service) start(ctx context.Context, id string, by *api.EventRequestor) 
 // stop stops an instance. A timeout of 0 forces it: that supersedes any operation which waits for the container to shut
 // down, and waits for short requests instead of failing.
 func (s *Service) stop(ctx context.Context, id string, timeout time.Duration, by *api.EventRequestor) error {
+	stop := func(r *runner) error { return r.handleStop(ctx, timeout, by) }
+	if timeout != 0 {
+		return s.runners.do(ctx, id, opStop, stop)
+	}
+	shared := false
 	waitFor := func(holder *operation) bool {
-		if timeout != 0 {
-			return holder.isBackground()
-		}
 		holder.force()
+		shared = holder.name == opStop
 		return holder.isBackground() || slices.Contains([]string{opStart, opRestart, opFreeze, opUnfreeze, opUpdate}, holder.name)
 	}
-	return s.runners.doAfter(ctx, id, opStop, waitFor, func(r *runner) error { return r.handleStop(ctx, timeout, by) })
+	err := s.runners.doAfter(ctx, id, opStop, waitFor, stop)
+	if shared && errors.Is(err, context.DeadlineExceeded) { // the other stop had just timed out, and has killed nothing
+		err = s.runners.doAfter(ctx, id, opStop, waitFor, stop)
+	}
+	return err
 }
 
 // setFrozen freezes or resumes the processes of an instance.

@@ -100,7 +100,16 @@ func (r *runner) finishRebuild(ctx context.Context, view *state.View, i *state.I
 	if pending.Kind != state.OperationRebuild {
 		return nil
 	}
-	if err := r.deleteVolumes(ctx, view, i, pending.Volume); err != nil {
+	if !pending.Final && view.CommandVersion() >= 3 {
+		err := r.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Abort: true}, nil)
+		if err == nil {
+			view, i, err = r.findOwned(ctx, r.id) // the switch may have come first
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := r.deleteVolumes(ctx, view, i, i.Operation().Volume); err != nil {
 		return err
 	}
 	return r.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation}, nil)

@@ -57,7 +57,8 @@ func (s *Service) shutdownGroup(ctx context.Context, view *state.View, group []*
 	var stopping []*state.Instance
 	done := make(chan *state.Instance)
 	for _, i := range group {
-		if status, err := s.status(i.ID); err == nil && status == api.Stopped && s.runners.holder(i.ID) == nil {
+		idle := s.runners.holder(i.ID) == nil // before the status, or a start could end in between
+		if status, err := s.status(i.ID); idle && err == nil && status == api.Stopped {
 			continue
 		}
 		stopping = append(stopping, i)

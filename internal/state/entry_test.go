@@ -163,7 +163,7 @@ func samples() []sample {
 		{KindInstancePower, 1, InstancePower{ID: "i1", Generation: 2, Running: true, Stay: true, Event: "started", Failure: "reason", Config: options}},
 		{KindInstanceDelete, 1, InstanceDelete{ID: "i1", Generation: 2}},
 		{KindInstanceSettle, 1, InstanceSettle{ID: "i1", Generation: 2, Gone: true, Image: "fp", Config: options}},
-		{KindInstanceRebuild, 1, InstanceRebuild{ID: "i1", Generation: 2, Spare: "r2", Switch: true, Image: "fp", Config: options}},
+		{KindInstanceRebuild, 1, InstanceRebuild{ID: "i1", Generation: 2, Spare: "r2", Switch: true, Abort: true, Image: "fp", Config: options}},
 		{KindInstanceAssign, 1, InstanceAssign{ID: "i1", Generation: 2, MemberID: "id2"}},
 		{KindTokenGrant, 1, TokenGrant{Token: token, Fingerprint: "fp2", Certificate: "cert", Proved: true}},
 	}

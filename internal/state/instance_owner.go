@@ -126,9 +126,8 @@ func neededForGeneration(generation uint64) int {
 	return 1
 }
 
-func (b *InstanceUpdate) needs() int  { return neededForGeneration(b.Generation) }
-func (b *InstanceRename) needs() int  { return neededForGeneration(b.Generation) }
-func (b *InstancePower) needs() int   { return neededForGeneration(b.Generation) }
-func (b *InstanceDelete) needs() int  { return neededForGeneration(b.Generation) }
-func (b *InstanceSettle) needs() int  { return neededForGeneration(b.Generation) }
-func (b *InstanceRebuild) needs() int { return neededForGeneration(b.Generation) }
+func (b *InstanceUpdate) needs() int { return neededForGeneration(b.Generation) }
+func (b *InstanceRename) needs() int { return neededForGeneration(b.Generation) }
+func (b *InstancePower) needs() int  { return neededForGeneration(b.Generation) }
+func (b *InstanceDelete) needs() int { return neededForGeneration(b.Generation) }
+func (b *InstanceSettle) needs() int { return neededForGeneration(b.Generation) }

@@ -100,7 +100,7 @@ func TestRowsStayReadableWhileAMemberRunsCommandVersion2(t *testing.T) {
 	// The rebuild continues in the new form.
 	w.must(KindClusterUpgrade, ClusterUpgrade{Version: 3, Members: []string{"id1"}})
 	w.must(KindInstanceRebuild, InstanceRebuild{ID: "i1", Spare: "r2", Switch: true})
-	if i := w.instance("i1"); i.SpareRoot != "" || i.Pending != (PendingOperation{Kind: OperationRebuild, Volume: "i1"}) || i.Root() != "r2" {
+	if i := w.instance("i1"); i.SpareRoot != "" || i.Pending != (PendingOperation{Kind: OperationRebuild, Volume: "i1", Final: true}) || i.Root() != "r2" {
 		t.Errorf("after the upgrade: %+v", i)
 	}
 }
@@ -120,5 +120,15 @@ func TestRestoredMemberOwnsItsInstancesAndCleansUpNothing(t *testing.T) {
 	}
 	if res := w.proposedBy("idR", KindInstanceDelete, InstanceDelete{ID: "other"}); res.Err != nil {
 		t.Errorf("delete an instance without an owner: %v", res.Err)
+	}
+}
+
+func TestLateSwitchDoesNotFollowAnAbortedRebuild(t *testing.T) {
+	w := withInstance(newCluster(t))
+	w.must(KindInstanceRebuild, InstanceRebuild{ID: "i1", Spare: "r2"})
+	w.must(KindInstanceRebuild, InstanceRebuild{ID: "i1", Abort: true})
+	w.refused(api.Conflict, KindInstanceRebuild, InstanceRebuild{ID: "i1", Spare: "r2", Switch: true})
+	if i := w.instance("i1"); i.Root() != "i1" || i.Operation() != (PendingOperation{Kind: OperationRebuild, Volume: "r2", Final: true}) {
+		t.Errorf("the instance is %+v", i)
 	}
 }

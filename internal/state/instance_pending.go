@@ -11,6 +11,8 @@ type PendingOperation struct {
 	Kind string `json:"kind"`
 	// Volume is the ID of a root volume that the instance does not use. The owner deletes it to end the operation.
 	Volume string `json:"volume,omitempty"`
+	// Final says that Volume can no longer become the root volume, so that deleting it is safe.
+	Final bool `json:"final,omitempty"`
 }
 
 // Operation returns the instance's pending operation, in whichever form it is stored.

@@ -21,6 +21,16 @@ type InstanceRebuild struct {
 	Switch bool              `json:"switch,omitempty"`
 	Image  string            `json:"image,omitempty"`
 	Config map[string]string `json:"config,omitempty"`
+	// Abort makes the operation final without a switch. A switch whose outcome is unknown may still be on its way, and must
+	// be refused before the new volume is deleted. Command version 3 introduced it.
+	Abort bool `json:"abort,omitempty"`
+}
+
+func (b *InstanceRebuild) needs() int {
+	if b.Abort {
+		return 3
+	}
+	return neededForGeneration(b.Generation)
 }
 
 func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {
@@ -32,6 +42,9 @@ func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {
 	switch pending := i.Operation(); {
 	case pending.Kind != "" && pending.Kind != OperationRebuild:
 		return nil, errInstanceBusy(pending.Kind)
+	case b.Abort:
+		pending.Final = pending.Kind != ""
+		tx.setPending(i, pending)
 	case b.Spare == "":
 		tx.setPending(i, PendingOperation{})
 	case i.Running:
@@ -43,10 +56,10 @@ func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {
 			return nil, err
 		}
 		tx.setPending(i, PendingOperation{Kind: OperationRebuild, Volume: b.Spare})
-	case pending.Volume != b.Spare:
+	case pending.Volume != b.Spare, pending.Final:
 		return nil, api.Errorf(api.Conflict, "The instance is being rebuilt by another request")
 	default:
-		tx.setPending(i, PendingOperation{Kind: OperationRebuild, Volume: i.Root()})
+		tx.setPending(i, PendingOperation{Kind: OperationRebuild, Volume: i.Root(), Final: true})
 		i.RootID, i.Image = b.Spare, b.Image
 		maps.DeleteFunc(i.Config, func(key, _ string) bool { return strings.HasPrefix(key, "image.") })
 		i.setConfig(b.Config)

@@ -77,7 +77,8 @@ func (m *Machine) Running() []string {
 	return all
 }
 
-// FailOn makes "start" and "stop" of a container ask f first. One that fails to stop does not react, and may be killed.
+// FailOn calls f before "start" and "stop" of a container and "delete" of a volume. A container whose stop fails ignores
+// the signal, and can be killed.
 func (m *Machine) FailOn(f func(action, name string) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -180,6 +181,9 @@ func (m *Machine) ResizeVolume(ctx context.Context, p storage.Pool, r storage.Vo
 }
 
 func (m *Machine) DeleteVolume(_ context.Context, _ storage.Pool, r storage.Volume) error {
+	if err := m.ask("delete", r.ID); err != nil {
+		return err
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.roots, r.ID)
