@@ -72,6 +72,28 @@ func TestPageFollowsTheClusterWithoutAReload(t *testing.T) {
 	b.sees("body", "A link works once")
 }
 
+// The screenshot of this test is docs/web.png.
+func TestPageListsTheContainersOfAllMembers(t *testing.T) {
+	servers.NeedContainers(t)
+	b, all := newBrowser(t, t.TempDir()), servers.New(t, binaries.Dir, 3)
+	servers.Form(all[:1])
+	first := all[0]
+	first.Incus("storage", "create", "local", "dir")
+	first.Incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
+	for _, s := range all[1:] {
+		s.Start()
+		s.Join(first.Incus("cluster", "add", "-q", s.Name))
+	}
+	for n, name := range []string{"db", "web1", "web2"} {
+		first.Launch("tiny", name, "--storage", "local", "--target", all[n].Name)
+	}
+	b.open(link(first))
+	b.sees("#summary", "3 of 3 members online")
+	b.sees("#containers", `(?s)db.*Running.*web1.*Running.*web2.*Running`)
+	b.screenshot("overview")
+	b.requireNoErrors()
+}
+
 func TestContainersAreListedAndTheirTextsStayTexts(t *testing.T) {
 	servers.NeedContainers(t)
 	b, s := newBrowser(t, t.TempDir()), servers.New(t, binaries.Dir, 1)[0]
