@@ -1,0 +1,116 @@
+package docs
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// A link is a Markdown link or image within the project.
+type link struct {
+	file   string // relative to root
+	anchor string // empty for the whole file
+}
+
+func TestLinksAndAnchorsResolve(t *testing.T) {
+	for _, page := range glob(t, "*.md", "docs/*.md", "docs/*/*.md") {
+		for _, l := range links(page, read(t, page)) {
+			checkLink(t, page, l)
+		}
+	}
+}
+
+func TestIndexListsEveryPage(t *testing.T) {
+	const index = "docs/README.md"
+	listed := links(index, read(t, index))
+	for _, page := range glob(t, "docs/*.md") {
+		if page != index && !slices.ContainsFunc(listed, func(l link) bool { return l.file == page }) {
+			t.Errorf("%s does not link to %s", index, page)
+		}
+	}
+}
+
+// Hints, comments, scripts and the package name pages too.
+func TestPagesNamedInSourcesExist(t *testing.T) {
+	files := glob(t, "Makefile", "scripts/*", "packaging/*/*")
+	err := fs.WalkDir(os.DirFS(root), ".", func(file string, _ fs.DirEntry, err error) error {
+		if strings.HasSuffix(file, ".go") {
+			files = append(files, file)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	name := regexp.MustCompile(`(docs/[\w-]+\.md)(?:#([\w-]+))?`)
+	for _, file := range files {
+		for _, match := range name.FindAllStringSubmatch(read(t, file), -1) {
+			checkLink(t, file, link{match[1], match[2]})
+		}
+	}
+}
+
+func TestAnchorsFollowGitHub(t *testing.T) {
+	page := "# A member's `address`\n\n```sh\n# a comment\n```\n\n## 1. Keys\n\n## 1. Keys\n"
+	if got, want := anchors(page), []string{"a-members-address", "1-keys", "1-keys-1"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func checkLink(t *testing.T, source string, l link) {
+	t.Helper()
+	if _, err := fs.Stat(os.DirFS(root), l.file); err != nil {
+		t.Errorf("%s refers to the missing file %s", source, l.file)
+	} else if l.anchor != "" && !slices.Contains(anchors(read(t, l.file)), l.anchor) {
+		t.Errorf("%s refers to the missing section %s#%s", source, l.file, l.anchor)
+	}
+}
+
+// links returns the links in the text of a page. External links are left out, because tests do not use the network.
+func links(page, text string) []link {
+	var all []link
+	for _, match := range regexp.MustCompile(`\]\(([^)#\s]*)(?:#([^)\s]*))?[^)]*\)`).FindAllStringSubmatch(text, -1) {
+		switch target, anchor := match[1], match[2]; {
+		case target == "":
+			all = append(all, link{page, anchor})
+		case !strings.Contains(target, "://"):
+			all = append(all, link{path.Join(path.Dir(page), target), anchor})
+		}
+	}
+	return all
+}
+
+// anchors returns the anchors that GitHub generates for the headings in text.
+func anchors(text string) []string {
+	text = regexp.MustCompile("(?ms)^```.*?^```").ReplaceAllString(text, "")
+	punctuation := regexp.MustCompile(`[^\p{L}\p{N} _-]`)
+	var all []string
+	for _, heading := range regexp.MustCompile(`(?m)^#+ (.+)$`).FindAllStringSubmatch(text, -1) {
+		base := strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(heading[1]), ""), " ", "-")
+		anchor := base
+		for n := 1; slices.Contains(all, anchor); n++ {
+			anchor = fmt.Sprintf("%s-%d", base, n)
+		}
+		all = append(all, anchor)
+	}
+	return all
+}
+
+// glob returns the matching files, relative to root.
+func glob(t *testing.T, patterns ...string) []string {
+	t.Helper()
+	var all []string
+	for _, pattern := range patterns {
+		found, err := fs.Glob(os.DirFS(root), pattern)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, found...)
+	}
+	return all
+}
