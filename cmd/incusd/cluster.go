@@ -24,7 +24,7 @@ import (
 func clusterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster",
-		Short: "Show, repair and recover the database of a cluster",
+		Short: "Inspect, repair and recover the cluster database",
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -36,7 +36,7 @@ func clusterCommand() *cobra.Command {
 // adminCommand has the same commands under the names that incus admin cluster uses.
 func adminCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "admin", Short: "Work on this server", Args: cobra.NoArgs,
+		Use: "admin", Short: "Administer this server", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(clusterCommand())
@@ -105,7 +105,7 @@ func listDatabaseCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list-database",
 		Aliases: []string{"ls"},
-		Short:   "Print the addresses of the members that vote",
+		Short:   "List the addresses of the voters",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			db, err := readDatabase(cmd.Context())
@@ -128,7 +128,7 @@ func listDatabaseCommand() *cobra.Command {
 func showCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "show",
-		Short: "Show the members of the cluster as this server's database has them",
+		Short: "Show the cluster members recorded in the local database",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			db, err := readDatabase(cmd.Context())
@@ -143,10 +143,12 @@ func showCommand() *cobra.Command {
 func editCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "edit",
-		Short: "Edit the members' addresses while the daemon is stopped",
-		Long: "Edit the members' addresses while the daemon is stopped.\n\n" +
-			"Stop all daemons, give each of them the same list, and start them again: each then\nreaches the others, and the cluster takes the new addresses over. Nothing has to be copied.",
-		Args: cobra.NoArgs,
+		Short: "Edit member addresses while the daemon is stopped",
+		Long: "Edit member addresses while the daemon is stopped.\n\n" +
+			"Stop all daemons, apply the same list on every member, and start them again. The members reconnect\n" +
+			"and the cluster records the new addresses. No files need to be copied.",
+		Example: "  incusd cluster edit\n  incusd cluster edit < members.yaml",
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return explain(withStopped(cmd.Context(), func(s *recovery.Server) error {
 				return edit(cmd, s)
@@ -159,8 +161,12 @@ func recoverCommand() *cobra.Command {
 	var quiet, force bool
 	cmd := &cobra.Command{
 		Use:   "recover-from-quorum-loss",
-		Short: "Make this server the only voter of its cluster, from its own copy of the database",
-		Args:  cobra.NoArgs,
+		Short: "Recover from quorum loss with this member as the only voter",
+		Long: "Recover from quorum loss with this member as the only voter.\n\n" +
+			"Use this command only if a majority of the voters is permanently lost. Stop the daemon first. The\n" +
+			"cluster continues from the local replica, so changes that never reached this member are lost.",
+		Example: "  incusd cluster recover-from-quorum-loss",
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return explain(withStopped(cmd.Context(), func(s *recovery.Server) error {
 				return recoverCluster(cmd, s, quiet, force)
@@ -168,7 +174,7 @@ func recoverCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "Don't require user confirmation")
-	cmd.Flags().BoolVar(&force, "force", false, "Go on although another member holds a fresher copy, or the cluster has removed this server")
+	cmd.Flags().BoolVar(&force, "force", false, "Proceed even if another member has a newer replica, or this server was removed")
 	return cmd
 }
 
@@ -246,9 +252,10 @@ func writeSurvey(w io.Writer, found []recovery.Survivor) error {
 func removeRaftNodeCommand() *cobra.Command {
 	var quiet bool
 	cmd := &cobra.Command{
-		Use:   "remove-raft-node <address>",
-		Short: "Remove a Raft node that is no member of the cluster any more",
-		Args:  argCount(1, 1),
+		Use:     "remove-raft-node <address>",
+		Short:   "Remove a Raft node that is no longer a cluster member",
+		Example: "  incusd cluster remove-raft-node 192.0.2.103:8443",
+		Args:    argCount(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !quiet {
 				const question = "You should run this command only if you ended up in an\n" +

@@ -17,10 +17,11 @@ func setAddressCommand() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "set-address <address>",
-		Short: "Move this member to another address",
-		Long: "Move this member to another address, while the cluster runs.\n\n" +
-			"While the daemon is stopped, the address is noted, and told to the cluster at its next start.",
-		Args: argCount(1, 1),
+		Short: "Change the address of this member",
+		Long: "Change the address of this member while the cluster is running.\n\n" +
+			"If the daemon is stopped, the address is recorded and announced to the cluster at the next start.",
+		Example: "  incusd cluster set-address 192.0.2.111:8443",
+		Args:    argCount(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			said := "This member moved to %s\n"
 			move := func() error { return socket().SetAddress(cmd.Context(), args[0], force) }
@@ -37,14 +38,14 @@ func setAddressCommand() *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "Move although the other members do not reach that address")
+	cmd.Flags().BoolVar(&force, "force", false, "Change the address even if other members cannot reach it")
 	return cmd
 }
 
 func transferLeaderCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer-leader [<member>]",
-		Short: "Let another member lead",
+		Short: "Transfer leadership to the given member, or to any eligible one",
 		Args:  argCount(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name := ""
@@ -65,7 +66,7 @@ func resetCommand() *cobra.Command {
 	var yes, force bool
 	cmd := &cobra.Command{
 		Use:   "reset",
-		Short: "Make this server, which its cluster has removed or lost, a clean standalone one",
+		Short: "Reset a removed member to an empty standalone server",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			const question = "This removes all storage pools, volumes and networks that this server has from its\n" +
@@ -82,8 +83,8 @@ func resetCommand() *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "Do not ask")
-	cmd.Flags().BoolVar(&force, "force", false, "Give the cluster up although it may come back: it has not removed this server, and does not answer")
+	cmd.Flags().BoolVar(&yes, "yes", false, "Do not prompt for confirmation")
+	cmd.Flags().BoolVar(&force, "force", false, "Reset even if the cluster is unreachable and has not removed this server")
 	return cmd
 }
 
@@ -96,7 +97,7 @@ func socket() *client.Client { return client.Unix(daemon.DefaultPaths().Socket, 
 func waitreadyCommand() *cobra.Command {
 	var seconds int
 	cmd := &cobra.Command{
-		Use: "waitready", Short: "Wait until the daemon answers requests", Hidden: true, Args: cobra.NoArgs,
+		Use: "waitready", Short: "Wait until the daemon is ready", Hidden: true, Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return explain(socket().WaitReady(cmd.Context(), client.Patience(seconds)))
 		},
@@ -109,7 +110,7 @@ func shutdownCommand() *cobra.Command {
 	var seconds int
 	var force bool
 	cmd := &cobra.Command{
-		Use: "shutdown", Short: "Stop the daemon", Hidden: true, Args: cobra.NoArgs,
+		Use: "shutdown", Short: "Stop the daemon and its containers", Hidden: true, Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return explain(socket().ShutdownWithin(cmd.Context(), client.Patience(seconds), force))
 		},
@@ -120,7 +121,7 @@ func shutdownCommand() *cobra.Command {
 }
 
 func timeoutFlag(cmd *cobra.Command, seconds *int) {
-	cmd.Flags().IntVarP(seconds, "timeout", "t", 0, fmt.Sprintf("Give up after `SECONDS`; 0 means %d", client.DefaultPatience))
+	cmd.Flags().IntVarP(seconds, "timeout", "t", 0, fmt.Sprintf("Time out after `SECONDS`; 0 means %d", client.DefaultPatience))
 }
 
 // argCount refuses a wrong number of arguments, and shows the command's usage.

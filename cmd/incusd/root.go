@@ -40,27 +40,30 @@ func rootCommand() *cobra.Command {
 	var o options
 	run := func(*cobra.Command, []string) error { return runDaemon(o) }
 	root := &cobra.Command{
-		Use:           "incusd",
-		Short:         "The clustering daemon",
-		Long:          "The clustering daemon.\n\nIt keeps its state below INCUS_DIR (default /var/lib/incus) and answers on the unix\nsocket there, and on core.https_address once that is set. Ask it with the command incus.",
+		Use:   "incusd",
+		Short: "Run the container and cluster daemon",
+		Long: "Run the container and cluster daemon.\n\n" +
+			"The daemon stores its state in INCUS_DIR (default /var/lib/incus). It serves the REST API on the\n" +
+			"unix socket in that directory and, if set, on core.https_address. Manage it with incus.",
+		Example:       "  incusd --group incus-admin\n  INCUS_DIR=/srv/incus incusd --verbose",
 		Args:          noWords,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		RunE:          run,
 	}
 	flags := root.PersistentFlags()
-	flags.StringVar(&o.group, "group", "", "The group of users that may talk to the daemon")
-	flags.StringVar(&o.logfile, "logfile", "", "File to write the log to, instead of standard error")
+	flags.StringVar(&o.group, "group", "", "Allow the members of `GROUP` to access the unix socket")
+	flags.StringVar(&o.logfile, "logfile", "", "Write the log to `FILE` instead of stderr")
 	flags.BoolVar(&o.syslog, "syslog", false, "Log to syslog")
-	flags.StringArrayVar(&o.trace, "trace", nil, "Log tracing targets (any target switches debug messages on)")
+	flags.StringArrayVar(&o.trace, "trace", nil, "Trace `TARGET`; any target enables debug logging (repeatable)")
 	flags.BoolVarP(&o.debug, "debug", "d", false, "Show all debug messages")
 	flags.BoolVarP(&o.verbose, "verbose", "v", false, "Show all information messages")
 	root.AddCommand(
 		&cobra.Command{Use: "daemon", Short: "Run the daemon", Hidden: true, Args: cobra.NoArgs, RunE: run},
-		&cobra.Command{Use: "version", Short: "Show the version of the protocol", Args: cobra.NoArgs, Run: func(cmd *cobra.Command, _ []string) {
+		&cobra.Command{Use: "version", Short: "Print the protocol version", Args: cobra.NoArgs, Run: func(cmd *cobra.Command, _ []string) {
 			fmt.Fprintln(cmd.OutOrStdout(), api.Version)
 		}},
-		&cobra.Command{Use: runtime.InsideCommand, Short: "Become a command in a container", Hidden: true, Args: cobra.NoArgs, Run: func(*cobra.Command, []string) {
+		&cobra.Command{Use: runtime.InsideCommand, Short: "Execute a command inside a container", Hidden: true, Args: cobra.NoArgs, Run: func(*cobra.Command, []string) {
 			os.Exit(runtime.Inside())
 		}},
 		activateCommand(), checkdirCommand(), waitreadyCommand(), shutdownCommand(), clusterCommand(), adminCommand(), help.ManualCommand(),

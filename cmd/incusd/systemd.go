@@ -21,9 +21,10 @@ import (
 func activateCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "activateifneeded",
-		Short: "Let the daemon be started by its socket, if it has work",
-		Long: "Let the daemon be started by its socket, if it has work.\n\n" +
-			"It has if it listens on the network or is a member of a cluster. Then this command connects\nto the unix socket, and waits for an answer; otherwise it does nothing.",
+		Short: "Start the daemon through socket activation if needed",
+		Long: "Start the daemon through socket activation if needed.\n\n" +
+			"The daemon is needed if it listens on the network or is a cluster member. In that case, this command\n" +
+			"connects to the unix socket and waits for a response. Otherwise it does nothing.",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

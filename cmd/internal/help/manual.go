@@ -15,12 +15,12 @@ func ManualCommand() *cobra.Command {
 	var format string
 	var all bool
 	cmd := &cobra.Command{
-		Use: "manpage <folder>", Short: "Write a manual page for each command", Hidden: true,
+		Use: "manpage <directory>", Short: "Generate a manual page for each command", Hidden: true,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error { return writeManual(cmd.Root(), args[0], format) },
 	}
-	cmd.Flags().StringVarP(&format, "format", "f", "man", "Write them as `FORMAT`: man or md")
-	cmd.Flags().BoolVarP(&all, "all", "a", false, "Write those of all commands; it is always so")
+	cmd.Flags().StringVarP(&format, "format", "f", "man", "Output `FORMAT`: man or md")
+	cmd.Flags().BoolVarP(&all, "all", "a", false, "Generate pages for all commands (always the case)")
 	return cmd
 }
 
@@ -70,7 +70,7 @@ func sections(cmd *cobra.Command) []section {
 	}
 	all := []section{
 		{"Synopsis", cmd.UseLine()}, {"Description", description}, {"Aliases", strings.Join(aliases, ", ")}, {"Commands", strings.Join(below, "\n")},
-		{"Options", cmd.NonInheritedFlags().FlagUsages()}, {"Options of every command", cmd.InheritedFlags().FlagUsages()}, {"Examples", cmd.Example},
+		{"Options", cmd.NonInheritedFlags().FlagUsages()}, {"Global options", cmd.InheritedFlags().FlagUsages()}, {"Examples", cmd.Example},
 	}
 	var filled []section
 	for _, s := range all {

@@ -8,7 +8,7 @@ import "github.com/spf13/cobra"
 // commands are there.
 func Version(root *cobra.Command, version string) {
 	root.SetVersionTemplate("{{.Version}}\n")
-	root.PersistentFlags().Bool("version", false, "Print the version, and do nothing else")
+	root.PersistentFlags().Bool("version", false, "Print the version and exit")
 	root.Version = version
 	EachBelow(root, func(cmd *cobra.Command) { cmd.Version = version })
 }

@@ -62,11 +62,11 @@ func New(sys *System) *App {
 // AddGlobalFlags adds the flags that every command accepts to the root command.
 func (a *App) AddGlobalFlags(root *cobra.Command) {
 	flags := root.PersistentFlags()
-	flags.StringVar(&a.Project, "project", a.Getenv("INCUS_PROJECT"), "Use the project called `NAME`")
-	flags.BoolVar(&a.forceLocal, "force-local", false, "Use the local unix socket, and leave config.yml aside")
-	flags.BoolVar(&a.debug, "debug", false, "Print every request to stderr")
-	flags.BoolVarP(&a.verbose, "verbose", "v", false, "Print the reason code of an error, too")
-	flags.BoolVarP(&a.Quiet, "quiet", "q", false, "Print no progress and no confirmations")
+	flags.StringVar(&a.Project, "project", a.Getenv("INCUS_PROJECT"), "Use the project `NAME`")
+	flags.BoolVar(&a.forceLocal, "force-local", false, "Use the local unix socket and ignore config.yml")
+	flags.BoolVar(&a.debug, "debug", false, "Log every API request to stderr")
+	flags.BoolVarP(&a.verbose, "verbose", "v", false, "Include the reason code in error messages")
+	flags.BoolVarP(&a.Quiet, "quiet", "q", false, "Suppress progress and confirmation messages")
 }
 
 // Finish ends a command that returned err: it saves the connection state, prints the error and returns the exit code.

@@ -16,7 +16,7 @@ func InstanceTargetError() error {
 
 // AddTargetFlag adds --target to a command.
 func (a *App) AddTargetFlag(cmd *cobra.Command, target *string) {
-	cmd.Flags().StringVar(target, "target", "", "Ask the cluster member called `MEMBER`")
+	cmd.Flags().StringVar(target, "target", "", "Send the request to the cluster member `MEMBER`")
 	MustCompleteFlag(cmd, "target", a.CompleteMembers(AnyPosition))
 }
 

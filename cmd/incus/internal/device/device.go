@@ -192,7 +192,7 @@ func (o *Owner) showCommand() *cobra.Command {
 }
 
 func (o *Owner) getCommand() *cobra.Command {
-	cmd := o.subcommand("get", "<device> <key>", "Print a key of a device", "eth0 network", 3, 3,
+	cmd := o.subcommand("get", "<device> <key>", "Get a device configuration value", "eth0 network", 3, 3,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			devices, err := o.read(ctx, c, name)
 			if err != nil {
@@ -213,7 +213,7 @@ func (o *Owner) getCommand() *cobra.Command {
 }
 
 func (o *Owner) setCommand() *cobra.Command {
-	cmd := o.subcommand("set", "<device> <key>=<value>...", "Set keys of a device", "root size=10GiB", 3, -1,
+	cmd := o.subcommand("set", "<device> <key>=<value>...", "Set device configuration keys", "root size=10GiB", 3, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			values, err := o.app.ReadKeyValues(args[1:])
 			if err != nil {
@@ -221,12 +221,12 @@ func (o *Owner) setCommand() *cobra.Command {
 			}
 			return o.update(ctx, c, name, func(devices *deviceSet) error { return o.setDevice(devices, args[0], values) })
 		})
-	cmd.Long = "Set keys of a device.\n\nAn empty value unsets a key; the value - is read from stdin."
+	cmd.Long = "Set device configuration keys.\n\nAn empty value unsets the key. The value - is read from stdin."
 	return cmd
 }
 
 func (o *Owner) unsetCommand() *cobra.Command {
-	cmd := o.subcommand("unset", "<device> <key>", "Unset a key of a device", "root size", 3, 3,
+	cmd := o.subcommand("unset", "<device> <key>", "Unset a device configuration key", "root size", 3, 3,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			return o.update(ctx, c, name, func(devices *deviceSet) error {
 				return o.setDevice(devices, args[0], map[string]string{args[1]: ""})
@@ -276,7 +276,7 @@ func (o *Owner) removeCommand() *cobra.Command {
 
 // OverrideCommand returns the command that copies a profile device to an instance and modifies the copy.
 func (o *Owner) OverrideCommand() *cobra.Command {
-	cmd := o.subcommand("override", "<device> [<key>=<value>...]", "Copy a device of a profile, and set keys of the copy", "root size=10GiB", 2, -1,
+	cmd := o.subcommand("override", "<device> [<key>=<value>...]", "Copy a device from a profile and override its keys", "root size=10GiB", 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			values, err := cli.ParseKeyValues(cli.JoinKeyValues(args[1:]))
 			if err != nil {
@@ -298,7 +298,7 @@ func (o *Owner) OverrideCommand() *cobra.Command {
 			}
 			return err
 		})
-	cmd.Long = cmd.Short + ".\n\nLater changes of the device in the profile have no effect on this " + o.Noun + " then."
+	cmd.Long = cmd.Short + ".\n\nLater changes to the device in the profile do not affect this " + o.Noun + "."
 	return cmd
 }
 

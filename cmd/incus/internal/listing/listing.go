@@ -32,8 +32,8 @@ type Flags struct {
 func (l *Flags) Register(cmd *cobra.Command, columns string) {
 	flags := cmd.Flags()
 	flags.StringVarP(&l.Format, "format", "f", table.Table,
-		"Print as `FORMAT` ("+strings.Join(table.Kinds(), "|")+"), with \",noheader\" or \",header\" after it")
-	flags.StringVarP(&l.Columns, "columns", "c", columns, "Show these `COLUMNS`")
+		"Output `FORMAT` ("+strings.Join(table.Kinds(), "|")+"), optionally followed by \",noheader\" or \",header\"")
+	flags.StringVarP(&l.Columns, "columns", "c", columns, "`COLUMNS` to show")
 	flags.Lookup("format").Annotations = map[string][]string{listAnnotation: {}}
 	cli.MustCompleteFlag(cmd, "format", cobra.FixedCompletions(table.Kinds(), cobra.ShellCompDirectiveNoFileComp))
 	cli.MustCompleteFlag(cmd, "columns", cobra.NoFileCompletions)
@@ -56,7 +56,7 @@ func ApplyDefaultFormat(cmd *cobra.Command, format string) error {
 
 // RegisterAllProjects adds --all-projects to a list that has the project column 'e'.
 func (l *Flags) RegisterAllProjects(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&l.AllProjects, "all-projects", false, "List those of all projects")
+	cmd.Flags().BoolVar(&l.AllProjects, "all-projects", false, "List entries from all projects")
 }
 
 // WithProject prepends the project column if --all-projects is set and --columns is not.
@@ -69,8 +69,8 @@ func (l Flags) WithProject(cmd *cobra.Command) Flags {
 
 // FilterHelp returns the help text on filters. example is a key=value pair.
 func FilterHelp(example string) string {
-	return "A filter is the start of a name, or key=value, such as " + example + ", with a key of \"show\" or of the configuration.\n" +
-		"A value is a regular expression, or several with commas between them.\n\n"
+	return "A filter is a name prefix or key=value, such as " + example + ".\nA key is a field of the \"show\" output or a configuration key.\n" +
+		"A value is a comma-separated list of regular expressions.\n\n"
 }
 
 // ColumnHelp returns the help text that lists the columns.

@@ -11,7 +11,7 @@ import (
 
 // AddDescriptionFlag adds --description to a create command.
 func (r *Type[O, P]) AddDescriptionFlag(cmd *cobra.Command, description *string) {
-	cmd.Flags().StringVar(description, "description", "", "Describe the "+r.Noun+" as `TEXT`")
+	cmd.Flags().StringVar(description, "description", "", "Set the description of the "+r.Noun+" to `TEXT`")
 }
 
 // ReadNew builds the writable fields of a new resource. It reads YAML from stdin unless that is a terminal, then
@@ -43,10 +43,10 @@ func (r *Type[O, P]) read() (O, error) { return cli.ReadObject[O](r.App) }
 
 // TwoPhaseHelp is the help text for resources that must first be defined on each member. Its %s takes examples of
 // member-specific keys.
-const TwoPhaseHelp = "\n\nIn a cluster of several members this takes two steps: once for each member with --target\n" +
-	"and the keys that are its own, such as %s, and then once without --target.\n" +
-	"Where a member could not make it, the last command again, without keys, lets it try again.\n\n" +
-	"When stdin is no terminal, description and configuration are read from there as YAML."
+const TwoPhaseHelp = "\n\nIn a cluster with several members, creation has two phases. First run the command for each member\n" +
+	"with --target and the member-specific keys, such as %s. Then run it once without --target.\n" +
+	"If a member fails, repeat the last command without keys to retry.\n\n" +
+	"If stdin is not a terminal, the description and configuration are read from it as YAML."
 
 // PrintCreated confirms either phase of a creation: pending on target, or created.
 func PrintCreated(a *cli.App, noun, name, target string) {

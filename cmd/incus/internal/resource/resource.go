@@ -147,10 +147,10 @@ func (r *Type[O, P]) ShowCommand() *cobra.Command {
 			return table.WriteYAML(r.App.Stdout, object)
 		})
 	if r.MemberSpecific {
-		cmd.Long = cmd.Short + ".\n\nKeys that are each member's own are shown with --target only."
+		cmd.Long = cmd.Short + ".\n\nMember-specific keys are shown only with --target."
 	}
 	if r.Resources != nil {
-		cmd.Flags().BoolVar(&showResources, "resources", false, "Show what it has room for and uses instead")
+		cmd.Flags().BoolVar(&showResources, "resources", false, "Show capacity and usage instead")
 	}
 	cmd.Example = r.TargetExamples("show", "")
 	return cmd
@@ -159,7 +159,7 @@ func (r *Type[O, P]) ShowCommand() *cobra.Command {
 // GetCommand returns the get command.
 func (r *Type[O, P]) GetCommand() *cobra.Command {
 	var isProperty bool
-	cmd := r.MemberCommand(r.Usage("get")+" <key>", "Print a configuration key of a "+r.Noun, 2, 2,
+	cmd := r.MemberCommand(r.Usage("get")+" <key>", "Get a configuration value of a "+r.Noun, 2, 2,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			object, _, err := r.Get(c, ctx, name)
 			if err != nil {
@@ -194,11 +194,11 @@ func (r *Type[O, P]) SetCommand() *cobra.Command {
 			}
 			return r.updateKeys(ctx, c, name, values, isProperty)
 		})
-	cmd.Long = cmd.Short + ".\n\nAn empty value unsets a key; the value - is read from stdin."
+	cmd.Long = cmd.Short + ".\n\nAn empty value unsets the key. The value - is read from stdin."
 	if r.MemberSpecific {
-		cmd.Long += "\nKeys that are each member's own, and only those, are set with --target."
+		cmd.Long += "\nUse --target for member-specific keys, and only for those."
 	}
-	cmd.Example = r.Example("set", r.ExamplePair) + "\n" + r.Example("set", "-p description=\"The one beside the window\"")
+	cmd.Example = r.Example("set", r.ExamplePair) + "\n" + r.Example("set", "-p description=\"Used in production\"")
 	r.addPropertyFlag(cmd, &isProperty, properties[P]())
 	// Keys are not completed here: the shell would add a space after the key, but key=value is one argument.
 	cmd.ValidArgsFunction = r.App.CompleteArgs(r.Names)
@@ -222,7 +222,7 @@ func (r *Type[O, P]) UnsetCommand() *cobra.Command {
 
 // addPropertyFlag adds --property to a get, set or unset command. names are the valid properties.
 func (r *Type[O, P]) addPropertyFlag(cmd *cobra.Command, isProperty *bool, names []string) *cobra.Command {
-	cmd.Flags().BoolVarP(isProperty, "property", "p", false, "The key is a property, not a configuration key: "+strings.Join(names, ", "))
+	cmd.Flags().BoolVarP(isProperty, "property", "p", false, "Treat the key as a property: "+strings.Join(names, ", "))
 	cmd.ValidArgsFunction = r.App.CompleteArgs(r.Names, func(ctx context.Context, c *client.Client, args []string) ([]string, error) {
 		if *isProperty {
 			return names, nil
@@ -290,7 +290,7 @@ func (r *Type[O, P]) EditCommand() *cobra.Command {
 			}
 			return cli.EditObject(ctx, r.App, *r.Writable(object), r.editHelp(), func(changed P) error { return r.Put(c, ctx, name, changed, etag) })
 		})
-	cmd.Long = cmd.Short + ".\n\nWhen stdin is no terminal, the YAML is read from there."
+	cmd.Long = cmd.Short + ".\n\nIf stdin is not a terminal, the YAML is read from it."
 	name := r.ExampleName[strings.LastIndexByte(r.ExampleName, ' ')+1:]
 	cmd.Example = r.Example("edit", "") + "\n" + r.Example("edit", "< "+name+".yaml")
 	return cmd
@@ -298,7 +298,7 @@ func (r *Type[O, P]) EditCommand() *cobra.Command {
 
 // editHelp returns the header comment for the editor.
 func (r *Type[O, P]) editHelp() string {
-	text := "### This is the writable part of a " + r.Noun + ", as YAML.\n### Lines that begin with # are ignored.\n###\n### A sample:\n"
+	text := "### Editable fields of the " + r.Noun + " in YAML.\n### Lines that begin with # are ignored.\n###\n### Example:\n"
 	for line := range strings.Lines(r.ExampleYAML) {
 		text += "###   " + line
 	}

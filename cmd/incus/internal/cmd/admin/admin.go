@@ -20,16 +20,17 @@ import (
 func NewCommand(a *cli.App) *cobra.Command {
 	certificate := updateCertificateCommand(a)
 	certificate.Aliases = []string{"update-cert"}
-	return cli.NewGroup("admin", "Set up, start and stop the daemon of this server",
+	return cli.NewGroup("admin", "Administer the local daemon",
 		admininit.NewCommand(a), waitreadyCommand(a), shutdownCommand(a), certificate, clusterCommand(a))
 }
 
 func waitreadyCommand(a *cli.App) *cobra.Command {
 	var timeout int
 	cmd := &cobra.Command{
-		Use:   "waitready",
-		Short: "Wait until the daemon answers requests",
-		Args:  cli.ArgsRange(0, 0),
+		Use:     "waitready",
+		Short:   "Wait until the daemon is ready",
+		Example: "  incus admin waitready --timeout 60",
+		Args:    cli.ArgsRange(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.ConnectLocal().WaitReady(cmd.Context(), client.Patience(timeout))
 		},
@@ -39,7 +40,7 @@ func waitreadyCommand(a *cli.App) *cobra.Command {
 }
 
 func addTimeoutFlag(cmd *cobra.Command, timeout *int) {
-	cmd.Flags().IntVarP(timeout, "timeout", "t", 0, fmt.Sprintf("Give up after `SECONDS`; 0 means %d", client.DefaultPatience))
+	cmd.Flags().IntVarP(timeout, "timeout", "t", 0, fmt.Sprintf("Time out after `SECONDS`; 0 means %d", client.DefaultPatience))
 }
 
 func shutdownCommand(a *cli.App) *cobra.Command {
@@ -47,9 +48,10 @@ func shutdownCommand(a *cli.App) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "shutdown",
-		Short: "Stop the containers and the daemon of this server",
-		Long: "Stop the containers and the daemon of this server.\n\n" +
-			"The containers that ran run again when the daemon starts. To restart the daemon alone, and leave\nthem running, restart its service, or send it SIGTERM.",
+		Short: "Stop the daemon and its containers",
+		Long: "Stop the daemon and its containers.\n\n" +
+			"Containers that were running start again with the daemon. To restart only the daemon and leave the\n" +
+			"containers running, restart its service or send it SIGTERM.",
 		Args: cli.ArgsRange(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c := a.ConnectLocal()
@@ -105,10 +107,13 @@ func describeOperation(op api.Operation) string {
 func updateCertificateCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "update-certificate <certificate> <key>",
-		Short: "Replace the certificate of this server, which is in no cluster",
-		Long: "Replace the certificate of this server, which is in no cluster.\n\nBoth files are PEM. Remotes that know the present certificate are led to the new one. In a\n" +
-			"cluster there is \"incus cluster update-certificate\"; a member's own certificate is renewed\nby itself.",
-		Args: cli.ArgsRange(2, 2),
+		Short: "Replace the certificate of a standalone server",
+		Long: "Replace the certificate of a standalone server.\n\n" +
+			"Both files are in PEM format. Remotes that pin the current certificate accept the new one\n" +
+			"automatically. In a cluster, use \"incus cluster update-certificate\"; member certificates are renewed\n" +
+			"automatically.",
+		Example: "  incus admin update-certificate server.crt server.key",
+		Args:    cli.ArgsRange(2, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			certificate, key, err := a.ReadKeyPair(args[0], args[1])
 			if err != nil {

@@ -21,10 +21,11 @@ import (
 func backupCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "backup FILE",
-		Short: "Write the cluster's whole state to a file",
-		Long: "Write the cluster's whole state to a file, as of one moment, while the cluster runs.\n\n" +
-			"Any member will do. The file holds the cluster's key and live join tokens: keep it\nlike a private key. What pools and networks hold on the members' disks is not in it.\n" +
-			"- is stdout, for a pipe or a redirection.",
+		Short: "Back up the cluster state to a file",
+		Long: "Write a consistent backup of the cluster state to a file while the cluster is running.\n\n" +
+			"Run this command on any member. The file contains the cluster key and valid join tokens: protect it\n" +
+			"like a private key. It does not include the data that storage pools and networks keep on the\n" +
+			"members' disks. Use - to write to stdout.",
 		Example: "  incus admin cluster backup cluster.backup\n  ssh node1 incus admin cluster backup - > cluster.backup",
 		Args:    cli.ArgsRange(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -122,18 +123,20 @@ func restoreCommand(a *cli.App) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Make a backup the state of this server, as a cluster of one",
-		Long: "Make a backup the state of this server, as a cluster of one.\n\n" +
-			"The server must be standalone and have no pools, networks or volumes. It becomes the\nmember of the backup that has its key or the given name; all other members are forgotten.\n" +
-			"- is stdin; the command asks nothing then, and needs --yes.",
-		Args: cli.ArgsRange(1, 1),
+		Short: "Restore a backup as a single-member cluster",
+		Long: "Restore a backup as a single-member cluster.\n\n" +
+			"The server must be standalone and have no storage pools, networks or volumes. It becomes the member\n" +
+			"in the backup that matches its key or --name; all other members are dropped. Use - to read from\n" +
+			"stdin, which requires --yes.",
+		Example: "  incus admin cluster restore cluster.backup\n  incus admin cluster restore cluster.backup --name server1 --address 192.0.2.101:8443",
+		Args:    cli.ArgsRange(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runRestore(cmd.Context(), a, args[0], name, address, yes)
 		},
 	}
-	cmd.Flags().StringVar(&name, "name", "", "Be the member called `NAME`, of the backup or new")
-	cmd.Flags().StringVar(&address, "address", "", "Be reached by other servers at `ADDRESS`")
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Ask nothing")
+	cmd.Flags().StringVar(&name, "name", "", "Restore as the member `NAME`, either from the backup or new")
+	cmd.Flags().StringVar(&address, "address", "", "Advertise `ADDRESS` to other members")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not prompt for confirmation")
 	return cmd
 }
 

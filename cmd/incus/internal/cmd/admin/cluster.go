@@ -18,15 +18,15 @@ import (
 // clusterCommand returns "incus admin cluster". Subcommands that work directly on this server's stores, mostly while
 // the daemon is stopped, are delegated to incusd.
 func clusterCommand(a *cli.App) *cobra.Command {
-	return cli.NewGroup("cluster", "Manage the cluster as a whole: leader, recovery, backup",
+	return cli.NewGroup("cluster", "Manage cluster leadership, recovery and backups",
 		transferLeaderCommand(a), clusterDisableCommand(a), clusterResetCommand(a),
 		backupCommand(a), restoreCommand(a),
-		offlineCommand(a, "list-database", "Print the addresses of the members that vote", "ls"),
-		offlineCommand(a, "show", "Show the members as this server's database has them"),
-		offlineCommand(a, "edit", "Edit the members' addresses while the daemon is stopped"),
-		offlineCommand(a, "set-address", "Move this member to another address"),
-		offlineCommand(a, "recover-from-quorum-loss", "Make this server the only voter of its cluster"),
-		offlineCommand(a, "remove-raft-node", "Remove a Raft node that is no member any more"),
+		offlineCommand(a, "list-database", "List the addresses of the voters", "ls"),
+		offlineCommand(a, "show", "Show the cluster members recorded in the local database"),
+		offlineCommand(a, "edit", "Edit member addresses while the daemon is stopped"),
+		offlineCommand(a, "set-address", "Change the address of this member"),
+		offlineCommand(a, "recover-from-quorum-loss", "Recover from quorum loss with this member as the only voter"),
+		offlineCommand(a, "remove-raft-node", "Remove a Raft node that is no longer a cluster member"),
 	)
 }
 
@@ -34,6 +34,7 @@ func clusterCommand(a *cli.App) *cobra.Command {
 func offlineCommand(a *cli.App, name, short string, aliases ...string) *cobra.Command {
 	return &cobra.Command{
 		Use: name, Aliases: aliases, Short: short, DisableFlagParsing: true,
+		Long: short + ".\n\nThis command runs \"incusd cluster " + name + "\" with the same arguments.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			program, err := findDaemon()
 			if err != nil {
@@ -67,9 +68,10 @@ func findDaemon() (string, error) {
 
 func transferLeaderCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:   "transfer-leader [[<remote>:]<member>]",
-		Short: "Let another member lead: the one that is named, or any that can",
-		Args:  cli.ArgsRange(0, 1),
+		Use:     "transfer-leader [[<remote>:]<member>]",
+		Short:   "Transfer leadership to the given member, or to any eligible one",
+		Example: "  incus admin cluster transfer-leader\n  incus admin cluster transfer-leader server2",
+		Args:    cli.ArgsRange(0, 1),
 
 		ValidArgsFunction: a.CompleteMembers(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -95,9 +97,10 @@ func clusterDisableCommand(a *cli.App) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "disable",
-		Short: "Turn clustering off on this server",
-		Long: "Turn clustering off on this server.\n\nThe last member of a cluster keeps its storage pools, networks and profiles. Any other\n" +
-			"member is removed from its cluster, and becomes an empty standalone server.",
+		Short: "Disable clustering on this server",
+		Long: "Disable clustering on this server.\n\n" +
+			"The last member of a cluster keeps its storage pools, networks and profiles. Any other member is\n" +
+			"removed from the cluster and becomes an empty standalone server.",
 		Args: cli.ArgsRange(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, c := cmd.Context(), a.ConnectLocal()
@@ -130,7 +133,7 @@ func clusterDisableCommand(a *cli.App) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "Do not ask")
+	cmd.Flags().BoolVar(&yes, "yes", false, "Do not prompt for confirmation")
 	return cmd
 }
 
@@ -138,9 +141,10 @@ func clusterResetCommand(a *cli.App) *cobra.Command {
 	var yes, force bool
 	cmd := &cobra.Command{
 		Use:   "reset",
-		Short: "Make this server, which its cluster has removed, a clean standalone one",
-		Long: "Make this server, which its cluster has removed or lost, a clean standalone one.\n\nWhat the cluster had here goes: storage pools with their volumes, and networks. The\n" +
-			"server's own key and addresses stay. A member of a cluster that works is refused: it\nleaves with \"incus cluster remove\".",
+		Short: "Reset a removed member to an empty standalone server",
+		Long: "Reset a member that was removed from its cluster, or lost it, to an empty standalone server.\n\n" +
+			"This deletes the cluster's storage pools, volumes and networks on this server. The server keeps its\n" +
+			"key and addresses. A member of a working cluster cannot be reset: use \"incus cluster remove\".",
 		Args: cli.ArgsRange(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			const question = "This removes all storage pools, volumes and networks that this server has from its\n" +
@@ -155,7 +159,7 @@ func clusterResetCommand(a *cli.App) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "Do not ask")
-	cmd.Flags().BoolVar(&force, "force", false, "Give the cluster up although it may come back: it has not removed this server, and does not answer")
+	cmd.Flags().BoolVar(&yes, "yes", false, "Do not prompt for confirmation")
+	cmd.Flags().BoolVar(&force, "force", false, "Reset even if the cluster is unreachable and has not removed this server")
 	return cmd
 }

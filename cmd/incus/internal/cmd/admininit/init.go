@@ -31,11 +31,12 @@ func NewCommand(a *cli.App) *cobra.Command {
 	var f initFlags
 	cmd := &cobra.Command{
 		Use:   "init [--preseed [<file>|-]]",
-		Short: "Set up this server: alone, as the first of a cluster, or as one more member",
-		Long: "Set up this server: alone, as the first of a cluster, or as one more member.\n\n" +
-			"Without flags, it asks. Nothing is changed before the last question is answered.",
-		Example: "  incus admin init\n  incus admin init --preseed < server1.yaml",
-		Args:    cli.ArgsRange(0, 1),
+		Short: "Initialize a standalone server, or bootstrap or join a cluster",
+		Long: "Initialize a standalone server, or bootstrap or join a cluster.\n\n" +
+			"Without flags, the command is interactive and changes nothing until the last question is answered.",
+		Example: "  incus admin init\n  incus admin init --auto --storage-backend btrfs --storage-create-loop 20\n" +
+			"  incus admin init --preseed < server1.yaml",
+		Args: cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := f.validate(cmd, args); err != nil {
 				return err
@@ -44,17 +45,17 @@ func NewCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&f.auto, "auto", false, "Set up with the values of the flags, and ask nothing")
-	flags.BoolVar(&f.minimal, "minimal", false, "Set up with as little as possible, and ask nothing")
-	flags.BoolVar(&f.dump, "dump", false, "Print the present set-up as YAML")
-	flags.StringVar(&f.preseed, "preseed", "", "Set up as a YAML `FILE` says; - or nothing is stdin")
+	flags.BoolVar(&f.auto, "auto", false, "Initialize non-interactively from the flags")
+	flags.BoolVar(&f.minimal, "minimal", false, "Initialize non-interactively with a minimal configuration")
+	flags.BoolVar(&f.dump, "dump", false, "Print the current configuration as preseed YAML")
+	flags.StringVar(&f.preseed, "preseed", "", "Initialize from the preseed YAML in `FILE` (default or -: stdin)")
 	flags.Lookup("preseed").NoOptDefVal = "-"
-	flags.StringVar(&f.NetworkAddress, "network-address", "", "The `ADDRESS` to listen on (with --auto)")
-	flags.IntVar(&f.NetworkPort, "network-port", 0, "The `PORT` to listen on (with --auto; default 8443)")
-	flags.StringVar(&f.StorageBackend, "storage-backend", "", "Make the storage pool with this `DRIVER` (with --auto; default dir)")
-	flags.StringVar(&f.StorageDevice, "storage-create-device", "", "Make the storage pool on the block device `PATH` (with --auto)")
-	flags.IntVar(&f.StorageLoop, "storage-create-loop", 0, "Make the storage pool in a file of `GIB` (with --auto)")
-	flags.StringVar(&f.StoragePool, "storage-pool", "", "Use the existing pool or dataset `NAME`; with --storage-create-…, call the new pool so (with --auto)")
+	flags.StringVar(&f.NetworkAddress, "network-address", "", "Listen on `ADDRESS` (with --auto)")
+	flags.IntVar(&f.NetworkPort, "network-port", 0, "Listen on `PORT` (with --auto; default 8443)")
+	flags.StringVar(&f.StorageBackend, "storage-backend", "", "Create the storage pool with `DRIVER` (with --auto; default dir)")
+	flags.StringVar(&f.StorageDevice, "storage-create-device", "", "Create the storage pool on the block device `PATH` (with --auto)")
+	flags.IntVar(&f.StorageLoop, "storage-create-loop", 0, "Create the storage pool on a loop device of `GIB` gibibytes (with --auto)")
+	flags.StringVar(&f.StoragePool, "storage-pool", "", "Use the existing pool or dataset `NAME`, or name the one from --storage-create-* (with --auto)")
 	return cmd
 }
 

@@ -15,7 +15,7 @@ import (
 
 // NewCommand returns "incus alias".
 func NewCommand(a *cli.App) *cobra.Command {
-	return cli.NewGroup("alias", "Manage commands of your own",
+	return cli.NewGroup("alias", "Manage command aliases",
 		addCommand(a), listCommand(a), renameCommand(a), removeCommand(a))
 }
 
@@ -23,8 +23,9 @@ func addCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "add <alias> <target>",
 		Short: "Add an alias",
-		Long: "Add an alias: words that stand for a command line of incus, or of a program whose whole path is given.\n\n" +
-			"@ARG1@ in it is the first argument behind the alias, @ARGS@ are all others; without it they follow at the end.",
+		Long: "Add an alias for an incus command line, or for a program given by its absolute path.\n\n" +
+			"In the target, @ARG1@ expands to the first argument and @ARGS@ to the remaining ones. Without\n" +
+			"@ARGS@, they are appended.",
 		Example:           "  incus alias add ll \"cluster list -f compact\"\n  incus alias add tenant \"project create @ARG1@ -c restricted=true\"",
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteArgs(),
@@ -64,8 +65,8 @@ func aliasColumns() []listing.Column[alias] {
 func listCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
 	cmd := &cobra.Command{
-		Use: "list", Aliases: []string{"ls"}, Short: "List the aliases",
-		Long:              "List the aliases.\n\n" + listing.ColumnHelp(aliasColumns()),
+		Use: "list", Aliases: []string{"ls"}, Short: "List aliases",
+		Long:              "List aliases.\n\n" + listing.ColumnHelp(aliasColumns()),
 		Args:              cli.ArgsRange(0, 0),
 		ValidArgsFunction: a.CompleteArgs(),
 		RunE: func(*cobra.Command, []string) error {
@@ -87,7 +88,7 @@ func listCommand(a *cli.App) *cobra.Command {
 
 func renameCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "rename <alias> <new-alias>", Aliases: []string{"mv"}, Short: "Give an alias another name",
+		Use: "rename <alias> <new-alias>", Aliases: []string{"mv"}, Short: "Rename an alias",
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteArgs(),
 		RunE: func(_ *cobra.Command, args []string) error {

@@ -16,10 +16,11 @@ func updateCertificateCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "update-certificate [<remote>:] <certificate> <key>",
 		Aliases: []string{"update-cert"},
-		Short:   "Replace the certificate that the cluster shows",
-		Long: "Replace the certificate that the cluster shows, on all members at once.\n\nBoth files are PEM; - is stdin, for one of them. Members that are away show it when they are back. Remotes and join\n" +
-			"tokens that know the present certificate stay good with this command line: the present\n" +
-			"key endorses the new certificate. Other clients have to accept the new fingerprint.",
+		Short:   "Replace the cluster certificate",
+		Long: "Replace the cluster certificate on all members.\n\n" +
+			"Both files are in PEM format; use - to read one of them from stdin. Offline members switch when they\n" +
+			"return. The current key endorses the new certificate, so existing remotes and join tokens stay valid\n" +
+			"with this client. Other clients must accept the new fingerprint.",
 		Example: "  incus cluster update-certificate cluster.crt cluster.key",
 		Args:    cli.ArgsRange(2, 3),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -61,10 +62,12 @@ func rotateKeyCommand(a *cli.App) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "rotate-key [<remote>:]",
-		Short: "Give the cluster a key that nobody has who had the present one",
-		Long: "Give the cluster a key that nobody has who had the present one.\n\nEvery member has the cluster's key, so a server that was removed, or stolen, could still\n" +
-			"pass for the cluster. After this it cannot. Nobody is led to the new certificate: remotes\n" +
-			"ask for the new fingerprint, and join tokens that were handed out before are no good; the\nnew ones are shown by \"incus cluster list-tokens\".",
+		Short: "Rotate the cluster key",
+		Long: "Rotate the cluster key.\n\n" +
+			"Every member holds the cluster key, so a removed or stolen server can impersonate the cluster until\n" +
+			"the key is rotated. The old key does not endorse the new certificate: remotes must confirm the new\n" +
+			"fingerprint, and previously issued join tokens become invalid. \"incus cluster list-tokens\" shows\n" +
+			"their replacements.",
 		Example: "  incus cluster rotate-key\n  incus cluster remove node3 --rotate-key",
 		Args:    cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -91,7 +94,7 @@ func rotateKeyCommand(a *cli.App) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "Do not ask")
+	cmd.Flags().BoolVar(&yes, "yes", false, "Do not prompt for confirmation")
 	return cmd
 }
 

@@ -22,7 +22,8 @@ func memberType(a *cli.App) *resource.Type[api.ClusterMember, api.ClusterMemberP
 	return &resource.Type[api.ClusterMember, api.ClusterMemberPut]{
 		App: a, Path: "cluster", Noun: "cluster member", Argument: "<member>",
 		ExampleName: "server1", ExamplePair: "user.owner=jane",
-		ExampleYAML:      "roles: [event-hub]\nfailure_domain: rack1\ndescription: The one beside the window\nconfig:\n  user.owner: jane\ngroups: [default]\n",
+		ExampleYAML: "roles: [event-hub]\nfailure_domain: rack1\ndescription: Rack 1, slot 4\nconfig:\n  user.owner: jane\n" +
+			"groups: [default]\n",
 		RenamedFormat:    "Member %s renamed to %s",
 		MissingKeyFormat: "The key %q does not exist on cluster member %q",
 		Get:              getMember,
@@ -37,7 +38,7 @@ func memberType(a *cli.App) *resource.Type[api.ClusterMember, api.ClusterMemberP
 // NewCommand returns "incus cluster".
 func NewCommand(a *cli.App) *cobra.Command {
 	members := memberType(a)
-	return cli.NewGroup("cluster", "Manage the members of the cluster",
+	return cli.NewGroup("cluster", "Manage cluster members",
 		listCommand(a), members.ShowCommand(), infoCommand(a), doctorCommand(a), logCommand(a),
 		members.GetCommand(), members.SetCommand(), members.UnsetCommand(), members.EditCommand(),
 		renameCommand(a), roleCommand(a), groupCommand(a),
@@ -60,9 +61,10 @@ func listCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list [<remote>:] [<filter>...]",
 		Aliases: []string{"ls"},
-		Short:   "List the members",
-		Long: "List the members.\n\n" + listing.FilterHelp("roles=database-leader") +
+		Short:   "List cluster members",
+		Long: "List cluster members.\n\n" + listing.FilterHelp("roles=database-leader") +
 			listing.ColumnHelp(append(clusterops.MemberColumns(table.Format{}), memberHealth{}.columns(a.FormatTime)...)),
+		Example: "  incus cluster list\n  incus cluster list -c nsv -f csv",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			health := memberHealth{}
 			extra := health.columns(a.FormatTime)
@@ -94,7 +96,7 @@ func listCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags.Register(cmd, "nurafdsm")
-	cmd.Flags().Bool("all-projects", false, "Has no effect: members belong to no project")
+	cmd.Flags().Bool("all-projects", false, "Ignored: members do not belong to projects")
 	return cmd
 }
 
@@ -102,7 +104,8 @@ func infoCommand(a *cli.App) *cobra.Command {
 	var withRaft bool
 	cmd := &cobra.Command{
 		Use:               "info [<remote>:]<member>",
-		Short:             "Show how the machine of a member is doing",
+		Short:             "Show system and storage information for a member",
+		Example:           "  incus cluster info server1 --raft",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteMembers(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -120,21 +123,22 @@ func infoCommand(a *cli.App) *cobra.Command {
 			return table.WriteYAML(a.Stdout, state)
 		},
 	}
-	cmd.Flags().BoolVar(&withRaft, "raft", false, "Show the member's part in the replicated store, too; also of one that is offline")
+	cmd.Flags().BoolVar(&withRaft, "raft", false, "Include the member's Raft state, even if it is offline")
 	return cmd
 }
 
 func renameCommand(a *cli.App) *cobra.Command {
 	cmd := memberType(a).RenameCommand()
-	cmd.Long = cmd.Short + ".\n\nThe member need not be online: it takes its new name from the cluster."
+	cmd.Long = cmd.Short + ".\n\nThe member may be offline: it learns its new name from the cluster."
 	return cmd
 }
 
 func enableCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:   "enable [<remote>:]<name>",
-		Short: "Make this server the first member, called <name>, of a new cluster",
-		Args:  cli.ArgsRange(1, 2),
+		Use:     "enable [<remote>:]<name>",
+		Short:   "Bootstrap a cluster with this server as the member <name>",
+		Example: "  incus config set core.https_address=192.0.2.101:8443\n  incus cluster enable server1",
+		Args:    cli.ArgsRange(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 2 && !strings.HasSuffix(args[0], ":") {
 				return cli.ArgsRange(1, 1)(cmd, args)

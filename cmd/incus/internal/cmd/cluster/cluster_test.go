@@ -115,7 +115,7 @@ func TestEditorReopensAfterAnError(t *testing.T) {
 	if want := "Error: line 1: unknown key \"rolls\" (did you mean \"roles\"?)\nError: no role\n"; s.Stderr.String() != want {
 		t.Errorf("got %q", &s.Stderr)
 	}
-	if len(seen) != 3 || !strings.Contains(seen[0], "### This is the writable part") || !strings.Contains(seen[0], "\nroles:\n  - database-leader\n") || seen[1] != "rolls: []\n" {
+	if len(seen) != 3 || !strings.Contains(seen[0], "### Editable fields of the cluster member") || !strings.Contains(seen[0], "\nroles:\n  - database-leader\n") || seen[1] != "rolls: []\n" {
 		t.Errorf("the editor showed %q", seen)
 	}
 }

@@ -21,7 +21,7 @@ func groupType(a *cli.App) *resource.Type[api.ClusterGroup, api.ClusterGroupPut]
 	return &resource.Type[api.ClusterGroup, api.ClusterGroupPut]{
 		App: a, Path: "cluster group", Noun: "cluster group", Argument: "<group>",
 		ExampleName: "gpu", ExamplePair: "user.owner=jane",
-		ExampleYAML:   "description: Those with a graphics card\nmembers: [server1, server3]\nconfig:\n  user.owner: jane\n",
+		ExampleYAML:   "description: Members with a GPU\nmembers: [server1, server3]\nconfig:\n  user.owner: jane\n",
 		DeletedFormat: "Cluster group %s deleted", RenamedFormat: "Cluster group %s renamed to %s",
 		MissingKeyFormat: "The key %q does not exist on cluster group %q",
 		Get:              (*client.Client).ClusterGroup,
@@ -40,7 +40,7 @@ func groupNames(ctx context.Context, c *client.Client, _ []string) ([]string, er
 
 func groupCommand(a *cli.App) *cobra.Command {
 	n := groupType(a)
-	return cli.NewGroup("group", "Manage groups of members",
+	return cli.NewGroup("group", "Manage cluster groups",
 		groupListCommand(a), groupCreateCommand(a), n.ShowCommand(), n.GetCommand(), n.SetCommand(), n.UnsetCommand(), n.EditCommand(),
 		n.RenameCommand(), groupDeleteCommand(a), groupAssignCommand(a), groupAddCommand(a), groupRemoveCommand(a))
 }
@@ -58,8 +58,8 @@ func groupListCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list [<remote>:] [<filter>...]",
 		Aliases: []string{"ls"},
-		Short:   "List the cluster groups",
-		Long:    "List the cluster groups.\n\n" + listing.FilterHelp("members=server1") + listing.ColumnHelp(groupColumns()),
+		Short:   "List cluster groups",
+		Long:    "List cluster groups.\n\n" + listing.FilterHelp("members=server1") + listing.ColumnHelp(groupColumns()),
 		Example: "  incus cluster group list\n  incus cluster group list members=server1 -c nm -f csv",
 		RunE: listing.RunFiltered(a, &flags, groupColumns(), func(ctx context.Context, c *client.Client) ([]api.ClusterGroup, error) {
 			if err := clusterops.RequireClustered(ctx, c); err != nil {
@@ -79,8 +79,8 @@ func groupCreateCommand(a *cli.App) *cobra.Command {
 		Use:   "create [<remote>:]<group>",
 		Short: "Create a cluster group",
 		Long: "Create a cluster group.\n\n" +
-			"When stdin is no terminal, description, members and configuration are read from there as YAML.",
-		Example: "  incus cluster group create gpu --description \"Those with a graphics card\"\n" +
+			"If stdin is not a terminal, the description, members and configuration are read from it as YAML.",
+		Example: "  incus cluster group create gpu --description \"Members with a GPU\"\n" +
 			"  incus cluster group create gpu < gpu.yaml",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteArgs(),
@@ -107,8 +107,8 @@ func groupCreateCommand(a *cli.App) *cobra.Command {
 func groupDeleteCommand(a *cli.App) *cobra.Command {
 	cmd := groupType(a).DeleteCommand()
 	cmd.Aliases = []string{"rm"} // "remove" removes a member from a group
-	cmd.Long = cmd.Short + ".\n\nA group with members stays: take them out first with \"incus cluster group remove\". So does one that the\n" +
-		"restricted.cluster.groups of a project names; \"incus cluster group show\" lists those in used_by."
+	cmd.Long = cmd.Short + ".\n\nA group must be empty: remove its members first with \"incus cluster group remove\". No project may\n" +
+		"list it in restricted.cluster.groups; \"incus cluster group show\" lists such projects under used_by."
 	return cmd
 }
 
@@ -119,8 +119,8 @@ func groupAssignCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "assign [<remote>:]<member> <group>...",
 		Aliases: []string{"apply"},
-		Short:   "Put a member into these groups, and out of all others",
-		Long:    "Put a member into these groups, and out of all others.\n\nCommas may separate groups, too.",
+		Short:   "Set the cluster groups of a member",
+		Long:    "Set the cluster groups of a member, removing it from all others.\n\nGroups may also be separated by commas.",
 		Example: "  incus cluster group assign server1 default gpu",
 		Args:    cli.ArgsRange(2, -1),
 		ValidArgsFunction: a.CompleteArgs(append([]cli.ArgCompleter{cli.MemberNames},
@@ -146,7 +146,7 @@ func groupAssignCommand(a *cli.App) *cobra.Command {
 func groupAddCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:               "add [<remote>:]<member> <group>",
-		Short:             "Put a member into a group",
+		Short:             "Add a member to a cluster group",
 		Example:           "  incus cluster group add server1 gpu",
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, groupNames),
@@ -170,7 +170,7 @@ func groupAddCommand(a *cli.App) *cobra.Command {
 func groupRemoveCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:               "remove [<remote>:]<member> <group>",
-		Short:             "Take a member out of a group",
+		Short:             "Remove a member from a cluster group",
 		Example:           "  incus cluster group remove server1 gpu",
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, groupNames),

@@ -122,12 +122,13 @@ func doctorCommand(a *cli.App) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "doctor [<remote>:]",
-		Short: "Find out what is wrong with the cluster, and what to do",
-		Long: "Find out what is wrong with the cluster, and what to do.\n\n" +
-			"All members are asked how they are and whom they reach. This takes about two seconds at most,\n" +
-			"and works without a quorum and when members do not answer.\n\n" +
-			"The exit code is 1 if there is an error among the findings (or if the daemon does not answer),\n" +
-			"and 0 if there are only warnings and notices.",
+		Short: "Diagnose cluster problems and suggest fixes",
+		Long: "Diagnose cluster problems and suggest fixes.\n\n" +
+			"The command queries every member for its health and connectivity. It takes at most about two\n" +
+			"seconds, and works without quorum and with unreachable members.\n\n" +
+			"The exit code is 1 if any finding is an error or the daemon is unreachable, and 0 if there are only\n" +
+			"warnings and notices.",
+		Example: "  incus cluster doctor\n  incus cluster doctor prod: --format json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !slices.Contains(doctorFormats, format) {
 				return fmt.Errorf("Invalid format %q: use one of %s", format, strings.Join(doctorFormats, ", "))
@@ -154,7 +155,7 @@ func doctorCommand(a *cli.App) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().StringVarP(&format, "format", "f", table.Table, "Print as `FORMAT` ("+strings.Join(doctorFormats, "|")+")")
+	cmd.Flags().StringVarP(&format, "format", "f", table.Table, "Output `FORMAT` ("+strings.Join(doctorFormats, "|")+")")
 	cli.MustCompleteFlag(cmd, "format", cobra.FixedCompletions(doctorFormats, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }

@@ -15,9 +15,10 @@ import (
 func joinCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "join <cluster>: [<server>:]",
-		Short: "Let a server join a cluster",
-		Long: "Let a server join a cluster, from a machine that may administer both.\n\nThe cluster is a remote, reached over HTTPS; the server is another one, or this machine's.\n" +
-			"It asks for the address and the name of the new member. A token is issued, and used at once.",
+		Short: "Join a server to a cluster",
+		Long: "Join a server to a cluster from a client that can administer both.\n\n" +
+			"<cluster> is an HTTPS remote. <server> is another remote, or the local server. The command prompts\n" +
+			"for the address and name of the new member, then issues and redeems a join token.",
 		Example:           "  incus cluster join prod: newserver:\n  incus cluster join prod: local:",
 		Args:              cli.ArgsRange(1, 2),
 		ValidArgsFunction: a.CompleteArgs(),

@@ -41,11 +41,11 @@ func logCommand(a *cli.App) *cobra.Command {
 	var flags logFlags
 	cmd := &cobra.Command{
 		Use:   "log [<remote>:] [<filter>...]",
-		Short: "Show who has changed what",
-		Long: "Show who has changed what, the oldest first. Every member has the log, also without a quorum.\n\n" +
-			"A filter is a part of the object's name, or key=value with a key such as user, address, member, action,\n" +
-			"object, project, keys or result. A value is a regular expression, or several with commas between them.\n\n" +
-			"JSON is one list, and with --follow one object in each line.",
+		Short: "Show the audit log",
+		Long: "Show the audit log, oldest entry first. Every member can serve the log, even without quorum.\n\n" +
+			"A filter is a substring of the object name, or key=value with a key such as user, address, member,\n" +
+			"action, object, project, keys or result. A value is a comma-separated list of regular expressions.\n\n" +
+			"JSON output is a single array, or one object per line with --follow.",
 		Example: "  incus cluster log --since 2h result=failure\n  incus cluster log web1 action=stop,delete\n  incus cluster log -f -n 0 --format json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("project") {
@@ -54,9 +54,9 @@ func logCommand(a *cli.App) *cobra.Command {
 			return showLog(cmd.Context(), a, flags, args)
 		},
 	}
-	cmd.Flags().BoolVarP(&flags.follow, "follow", "f", false, "Go on with new entries, until interrupted")
-	cmd.Flags().StringVar(&flags.format, "format", logFormats[0], "Print as `FORMAT` ("+strings.Join(logFormats, "|")+")")
-	cmd.Flags().StringVar(&flags.since, "since", "", "Leave out what is older than `TIME`: 30m, 2h, 7d, 2026-12-24 or \"2026-12-24 18:00\"")
+	cmd.Flags().BoolVarP(&flags.follow, "follow", "f", false, "Stream new entries until interrupted")
+	cmd.Flags().StringVar(&flags.format, "format", logFormats[0], "Output `FORMAT` ("+strings.Join(logFormats, "|")+")")
+	cmd.Flags().StringVar(&flags.since, "since", "", "Show only entries since `TIME`: 30m, 2h, 7d, 2026-12-24 or \"2026-12-24 18:00\"")
 	cmd.Flags().IntVarP(&flags.last, "lines", "n", -1, "Show only the last `NUMBER` entries; -1 means all")
 	cli.MustCompleteFlag(cmd, "format", cobra.FixedCompletions(logFormats, cobra.ShellCompDirectiveNoFileComp))
 	return cmd

@@ -13,16 +13,19 @@ import (
 func evacuateCommand(a *cli.App) *cobra.Command {
 	cmd := maintenanceCommand(a, "evacuate", "Evacuating cluster member")
 	cmd.Use, cmd.Aliases = "evacuate [<remote>:]<member>", []string{"evac"}
-	cmd.Short = "Take a member out of service"
-	cmd.Long = "Take a member out of service, so that it can be worked on.\n\n" +
-		"Another member gets its database role, if one can take it. Its instances stop, and start again when\nit is restored. It stays a member, and shows EVACUATED until then."
+	cmd.Short = "Evacuate a member for maintenance"
+	cmd.Long = "Evacuate a member for maintenance.\n\n" +
+		"Its database role moves to another member if one is eligible. Its instances are stopped, and start\n" +
+		"again when it is restored. Until then it remains a member with the status EVACUATED."
+	cmd.Example = "  incus cluster evacuate server2\n  incus cluster evacuate server2 --action force-stop --force"
 	return cmd
 }
 
 func restoreCommand(a *cli.App) *cobra.Command {
 	cmd := maintenanceCommand(a, "restore", "Restoring cluster member")
 	cmd.Use = "restore [<remote>:]<member>"
-	cmd.Short = "Take an evacuated member back into service"
+	cmd.Short = "Return an evacuated member to service"
+	cmd.Example = "  incus cluster restore server2"
 	return cmd
 }
 
@@ -59,7 +62,7 @@ func maintenanceCommand(a *cli.App, action, title string) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&mode, "action", "", "What becomes of its instances: stop or force-stop; they cannot move yet")
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "Do not ask for a confirmation")
+	cmd.Flags().StringVar(&mode, "action", "", "How to evacuate instances: stop or force-stop (migration is not supported)")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Do not prompt for confirmation")
 	return cmd
 }

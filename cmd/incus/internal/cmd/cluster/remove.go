@@ -33,9 +33,10 @@ func removeCommand(a *cli.App) *cobra.Command {
 		Use:     "remove [<remote>:]<member>",
 		Aliases: []string{"rm", "delete"},
 		Short:   "Remove a member from the cluster",
-		Long: "Remove a member from the cluster.\n\nThe member hands over what it does for the cluster, and becomes an empty standalone\n" +
-			"server. If it is dead for good, --force removes it as it is. Should it come back, it says\n" +
-			"that it was removed, and keeps its volumes until \"incus admin cluster reset\" empties it.",
+		Long: "Remove a member from the cluster.\n\n" +
+			"The member hands over its roles and becomes an empty standalone server. Use --force for a member\n" +
+			"that is permanently offline. If such a member returns, it reports that it was removed and keeps its\n" +
+			"volumes until you run \"incus admin cluster reset\" on it.",
 		Example:           "  incus cluster remove node3\n  incus cluster remove node3 --force",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteMembers(0),
@@ -61,18 +62,19 @@ func removeCommand(a *cli.App) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "Remove it although it is offline, or not empty")
-	cmd.Flags().BoolVar(&rotate, "rotate-key", false, "Give the cluster another key afterwards, which the member does not have")
-	cmd.Flags().BoolVar(&yes, "yes", false, "Do not ask")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Remove the member even if it is offline or not empty")
+	cmd.Flags().BoolVar(&rotate, "rotate-key", false, "Rotate the cluster key after the removal")
+	cmd.Flags().BoolVar(&yes, "yes", false, "Do not prompt for confirmation")
 	return cmd
 }
 
 func replaceCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "replace [<remote>:]<member>",
-		Short: "Issue the token with which a new server takes the place of a dead member",
-		Long: "Issue the token with which a new server takes the place of a dead member.\n\nThe new server gets the member's name, and may have its address. The dead member is\n" +
-			"removed in the moment in which the new one becomes a member, and not before.",
+		Short: "Issue a join token that replaces a dead member",
+		Long: "Issue a join token that replaces a dead member.\n\n" +
+			"The new server takes the member's name and may reuse its address. The dead member is removed only\n" +
+			"when the new server joins, in the same step.",
 		Example:           "  incus cluster replace node3",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteMembers(0),

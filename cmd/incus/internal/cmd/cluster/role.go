@@ -16,7 +16,7 @@ import (
 )
 
 func roleCommand(a *cli.App) *cobra.Command {
-	return cli.NewGroup("role", "Manage what a member is there for", roleAddCommand(a), roleRemoveCommand(a), roleExplainCommand(a))
+	return cli.NewGroup("role", "Manage cluster member roles", roleAddCommand(a), roleRemoveCommand(a), roleExplainCommand(a))
 }
 
 // assignableRoles returns the roles that an administrator can assign. The cluster manages the others.
@@ -24,15 +24,15 @@ func assignableRoles(context.Context, *client.Client, []string) ([]string, error
 	return []string{api.RoleDatabaseClient, api.RoleEventHub, api.RoleOVNChassis}, nil
 }
 
-const roleHelp = "Roles are separated by commas: event-hub, ovn-chassis and database-client, which keeps a member from voting.\n" +
-	"The roles database, database-standby and database-leader are the cluster's own choice."
+const roleHelp = "Roles are comma-separated: event-hub, ovn-chassis and database-client (which never votes).\n" +
+	"The cluster assigns the roles database, database-standby and database-leader automatically."
 
 func roleAddCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:               "add [<remote>:]<member> <role>[,<role>...]",
 		Aliases:           []string{"create"},
-		Short:             "Give a member roles",
-		Long:              "Give a member roles.\n\n" + roleHelp,
+		Short:             "Add roles to a member",
+		Long:              "Add roles to a member.\n\n" + roleHelp,
 		Example:           "  incus cluster role add server1 event-hub",
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, assignableRoles),
@@ -55,8 +55,8 @@ func roleRemoveCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:               "remove [<remote>:]<member> <role>[,<role>...]",
 		Aliases:           []string{"rm", "delete"},
-		Short:             "Take roles from a member",
-		Long:              "Take roles from a member.\n\n" + roleHelp,
+		Short:             "Remove roles from a member",
+		Long:              "Remove roles from a member.\n\n" + roleHelp,
 		Example:           "  incus cluster role remove server1 event-hub",
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteArgs(cli.MemberNames, assignableRoles),
@@ -80,8 +80,9 @@ func roleExplainCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
 	cmd := &cobra.Command{
 		Use:               "explain [<remote>:][<member>]",
-		Short:             "Say why members have their database roles",
-		Long:              "Say why members have their database roles, or are about to get others.\n\n" + listing.ColumnHelp(roleColumns()),
+		Short:             "Explain the database roles of members",
+		Long:              "Explain the current database roles of members, and any pending role changes.\n\n" + listing.ColumnHelp(roleColumns()),
+		Example:           "  incus cluster role explain\n  incus cluster role explain server2",
 		Args:              cli.ArgsRange(0, 1),
 		ValidArgsFunction: a.CompleteMembers(0),
 		RunE: func(cmd *cobra.Command, args []string) error {

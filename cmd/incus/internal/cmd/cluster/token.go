@@ -17,9 +17,10 @@ func addCommand(a *cli.App) *cobra.Command {
 	var name string
 	cmd := &cobra.Command{
 		Use:   "add [<remote>:]<name>",
-		Short: "Issue the token with which a server called <name> may join",
-		Long: "Issue the token with which a server called <name> may join.\n\nA token admits one server, once, before it expires. " +
-			"Issuing another for the\nsame name revokes the earlier one.",
+		Short: "Issue a join token for a new member",
+		Long: "Issue a join token for a new member.\n\n" +
+			"A token admits one server, once, before it expires. Issuing another token for the same name revokes\n" +
+			"the previous one.",
 		Example: "  incus cluster add node2",
 		Args:    cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -49,7 +50,7 @@ func addCommand(a *cli.App) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&name, "name", "", "The `NAME` of the new member, in place of the argument")
+	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the new member, as an alternative to the argument")
 	return cmd
 }
 
@@ -65,8 +66,8 @@ func listTokensCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
 	cmd := &cobra.Command{
 		Use:   "list-tokens [<remote>:]",
-		Short: "List the join tokens that can still be used",
-		Long:  "List the join tokens that can still be used.\n\n" + listing.ColumnHelp(tokenColumns(a)),
+		Short: "List valid join tokens",
+		Long:  "List valid join tokens.\n\n" + listing.ColumnHelp(tokenColumns(a)),
 		Args:  cli.ArgsRange(0, 1),
 		RunE: listing.RunAll(a, &flags, tokenColumns(a), func(ctx context.Context, c *client.Client) ([]client.JoinToken, error) {
 			if err := clusterops.RequireClustered(ctx, c); err != nil {
@@ -82,7 +83,8 @@ func listTokensCommand(a *cli.App) *cobra.Command {
 func revokeTokenCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:               "revoke-token [<remote>:]<name>",
-		Short:             "Revoke the join token for the member called <name>",
+		Short:             "Revoke a join token",
+		Example:           "  incus cluster revoke-token server2",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: completeTokens(a),
 		RunE: func(cmd *cobra.Command, args []string) error {

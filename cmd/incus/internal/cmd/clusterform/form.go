@@ -48,11 +48,12 @@ func NewCommand(a *cli.App) *cobra.Command {
 	f := formFlags{timeout: time.Hour}
 	cmd := &cobra.Command{
 		Use:   "form [<passphrase>]",
-		Short: "Form a cluster of several servers at once, or add several to it",
-		Long: "Form a cluster of several servers at once, or add several to it.\n\n" +
-			"Without a passphrase, this server opens a session, and prints the command for the others. They find it by multicast,\n" +
-			"and show that they know the passphrase. You choose who comes in, and answer the questions about storage and networks\n" +
-			"once for all.\n\nWith --preseed, nothing is asked: give the same file to all servers.",
+		Short: "Form or extend a cluster with several servers at once",
+		Long: "Form or extend a cluster with several servers at once.\n\n" +
+			"Without a passphrase, this server opens a session and prints the command to run on the other\n" +
+			"servers. They discover the session by multicast and authenticate with the passphrase. You select the\n" +
+			"servers to admit and answer the storage and network questions once for all of them.\n\n" +
+			"With --preseed, the command is non-interactive: pass the same file to every server.",
 		Example: "  incus cluster form\n  incus cluster form \"maple orbit violin cactus\"\n  incus cluster form --preseed < cluster.yaml\n  incus cluster form --expect server2,server3 --quiet",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !cmd.Flags().Changed("preseed") {
@@ -67,12 +68,12 @@ func NewCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.preseed, "preseed", "", "Do what a YAML `FILE` for all servers says; - or nothing is stdin")
+	flags.StringVar(&f.preseed, "preseed", "", "Read the setup of all servers from the YAML in `FILE` (default or -: stdin)")
 	flags.Lookup("preseed").NoOptDefVal = "-"
-	flags.StringSliceVar(&f.expect, "expect", nil, "Let exactly the servers called `NAMES` in, and ask nothing")
-	flags.StringVar(&f.address, "address", "", "The `ADDRESS` at which the other servers reach this one, where it has several")
-	flags.StringVar(&f.name, "name", "", "The `NAME` of this server in the cluster (default its host name)")
-	flags.StringVar(&f.initiator, "initiator-address", "", "The `ADDRESS` of the server with the session, where no multicast passes")
+	flags.StringSliceVar(&f.expect, "expect", nil, "Admit exactly the servers in `NAMES`, without prompting")
+	flags.StringVar(&f.address, "address", "", "Advertise `ADDRESS` to the other servers, if this one has several")
+	flags.StringVar(&f.name, "name", "", "Member `NAME` of this server (default: its host name)")
+	flags.StringVar(&f.initiator, "initiator-address", "", "`ADDRESS` of the initiator, for networks without multicast")
 	flags.DurationVar(&f.timeout, "timeout", f.timeout, "How long to wait for the other servers")
 	return cmd
 }

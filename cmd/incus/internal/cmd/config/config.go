@@ -21,7 +21,7 @@ import (
 func NewCommand(a *cli.App) *cobra.Command {
 	devices, profile := device.InstanceOwner(a), profile.NewCommand(a)
 	profile.Hidden = true // legacy alias of "incus profile"
-	return cli.NewGroup("config", "Manage the configuration of instances, and of the server and its cluster",
+	return cli.NewGroup("config", "Manage instance, server and cluster configuration",
 		getCommand(a), setCommand(a), unsetCommand(a), showCommand(a), editCommand(a),
 		devices.Command(devices.OverrideCommand()), metadataCommand(a), templateCommand(a), trustCommand(a), profile)
 }
@@ -41,7 +41,7 @@ func getCommand(a *cli.App) *cobra.Command {
 	var expanded, isProperty bool
 	cmd := &cobra.Command{
 		Use:               "get [<remote>:][<instance>] <key>",
-		Short:             "Print a configuration key",
+		Short:             "Get a configuration value",
 		Example:           "  incus config get core.https_address\n  incus config get web1 limits.memory --expanded",
 		Args:              cli.ArgsRange(1, 2),
 		ValidArgsFunction: completeConfigKeys(a),
@@ -78,7 +78,7 @@ func setCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "set [<remote>:][<instance>] <key>=<value>...",
 		Short:   "Set configuration keys",
-		Long:    "Set configuration keys.\n\nAn empty value unsets a key; the value - is read from stdin.",
+		Long:    "Set configuration keys.\n\nAn empty value unsets the key. The value - is read from stdin.",
 		Example: "  incus config set core.https_address=192.0.2.101:8443\n  incus config set web1 limits.memory=1GiB",
 		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: completeSettings(a),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -115,7 +115,7 @@ func unsetCommand(a *cli.App) *cobra.Command {
 	var isProperty bool
 	cmd := &cobra.Command{
 		Use:               "unset [<remote>:][<instance>] <key>...",
-		Short:             "Unset configuration keys; of the server, one",
+		Short:             "Unset instance configuration keys, or one server key",
 		Example:           "  incus config unset core.https_address\n  incus config unset web1 limits.memory limits.cpu",
 		Args:              cli.ArgsRange(1, -1),
 		ValidArgsFunction: completeConfigKeys(a),
@@ -146,7 +146,7 @@ func showCommand(a *cli.App) *cobra.Command {
 	var expanded bool
 	cmd := &cobra.Command{
 		Use:               "show [<remote>:][<instance>]",
-		Short:             "Print the configuration",
+		Short:             "Show the configuration as YAML",
 		Example:           "  incus config show\n  incus config show web1 --expanded",
 		Args:              cli.ArgsRange(0, 1),
 		ValidArgsFunction: a.CompleteInstances(0),
@@ -175,10 +175,10 @@ func showCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-const configHelp = `### This is the configuration of the server, as YAML.
+const configHelp = `### Server configuration in YAML.
 ### Lines that begin with # are ignored.
 ###
-### A sample:
+### Example:
 ###   config:
 ###     core.https_address: 192.0.2.101:8443
 `
@@ -201,7 +201,7 @@ func editCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "edit [<remote>:][<instance>]",
 		Short:             "Edit the configuration as YAML",
-		Long:              "Edit the configuration as YAML.\n\nWhen stdin is no terminal, the YAML is read from there.",
+		Long:              "Edit the configuration as YAML.\n\nIf stdin is not a terminal, the YAML is read from it.",
 		Example:           "  incus config edit < config.yaml\n  incus config edit web1",
 		Args:              cli.ArgsRange(0, 1),
 		ValidArgsFunction: a.CompleteInstances(0),

@@ -38,11 +38,11 @@ func runOnInstance(ctx context.Context, a *cli.App, args []string, target string
 }
 
 func addExpandedFlag(cmd *cobra.Command, expanded *bool) {
-	cmd.Flags().BoolVarP(expanded, "expanded", "e", false, "Show also what an instance has from its profiles")
+	cmd.Flags().BoolVarP(expanded, "expanded", "e", false, "Include the configuration that an instance inherits from its profiles")
 }
 
 func addPropertyFlag(cmd *cobra.Command, isProperty *bool) {
-	cmd.Flags().BoolVarP(isProperty, "property", "p", false, "The key is a property of an instance: "+strings.Join(instanceProperties(), ", "))
+	cmd.Flags().BoolVarP(isProperty, "property", "p", false, "Treat the key as an instance property: "+strings.Join(instanceProperties(), ", "))
 }
 
 func instanceProperties() []string { return []string{"architecture", "description", "ephemeral"} }
@@ -141,10 +141,10 @@ func showInstanceConfig(ctx context.Context, a *cli.App, c *client.Client, name 
 	return table.WriteYAML(a.Stdout, instance.InstancePut)
 }
 
-const instanceHelp = `### This is the writable part of an instance, as YAML.
-### Lines that begin with # are ignored. Leave the keys that begin with volatile. as they are.
+const instanceHelp = `### Editable fields of the instance in YAML.
+### Lines that begin with # are ignored. Do not change the volatile.* keys.
 ###
-### A sample:
+### Example:
 ###   config:
 ###     limits.memory: 1GiB
 ###   devices:

@@ -22,10 +22,10 @@ func instanceCommand(a *cli.App, use, short string, extraArgs int, run cli.Actio
 	}
 }
 
-const metadataHelp = `### This is what the instance has from its image, as YAML.
+const metadataHelp = `### Image metadata of the instance in YAML.
 ### Lines that begin with # are ignored.
 ###
-### A sample:
+### Example:
 ###   architecture: x86_64
 ###   creation_date: 1767312000
 ###   properties:
@@ -38,7 +38,7 @@ const metadataHelp = `### This is what the instance has from its image, as YAML.
 
 // metadataCommand returns "incus config metadata", for the image metadata of an instance.
 func metadataCommand(a *cli.App) *cobra.Command {
-	edit := instanceCommand(a, "edit [<remote>:]<instance>", "Edit what an instance has from its image, as YAML", 0,
+	edit := instanceCommand(a, "edit [<remote>:]<instance>", "Edit the image metadata of an instance as YAML", 0,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
 			current, etag, err := c.InstanceMetadata(ctx, name)
 			if err != nil {
@@ -51,10 +51,10 @@ func metadataCommand(a *cli.App) *cobra.Command {
 				return c.UpdateInstanceMetadata(ctx, name, next, etag)
 			})
 		})
-	edit.Long = edit.Short + ".\n\nWhen stdin is no terminal, the YAML is read from there."
-	return cli.NewGroup("metadata", "Show and change what instances have from their images",
+	edit.Long = edit.Short + ".\n\nIf stdin is not a terminal, the YAML is read from it."
+	return cli.NewGroup("metadata", "Manage the image metadata of instances",
 		edit,
-		instanceCommand(a, "show [<remote>:]<instance>", "Show what an instance has from its image", 0,
+		instanceCommand(a, "show [<remote>:]<instance>", "Show the image metadata of an instance", 0,
 			func(ctx context.Context, c *client.Client, name string, _ []string) error {
 				metadata, _, err := c.InstanceMetadata(ctx, name)
 				if err != nil {
@@ -67,20 +67,21 @@ func metadataCommand(a *cli.App) *cobra.Command {
 // templateCommand returns "incus config template", for the file templates of an instance.
 func templateCommand(a *cli.App) *cobra.Command {
 	const usageArgs = " [<remote>:]<instance> <template>"
-	create := instanceCommand(a, "create"+usageArgs, "Add a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
+	create := instanceCommand(a, "create"+usageArgs, "Create a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
 		return createTemplate(ctx, a, c, name, args[0])
 	})
-	create.Long = create.Short + ".\n\nIts text is read from stdin if that is no terminal. Files are written by it when the metadata name it: incus config metadata edit."
+	create.Long = create.Short + ".\n\nIf stdin is not a terminal, the content is read from it. A template is rendered only if the\n" +
+		"instance's metadata refers to it; see \"incus config metadata edit\"."
 	create.Example = "  incus config template create web1 motd.tpl < motd.tpl"
 	edit := instanceCommand(a, "edit"+usageArgs, "Edit a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
 		return editTemplate(ctx, a, c, name, args[0])
 	})
-	edit.Long = edit.Short + ".\n\nWhen stdin is no terminal, the text is read from there."
+	edit.Long = edit.Short + ".\n\nIf stdin is not a terminal, the content is read from it."
 	remove := instanceCommand(a, "delete"+usageArgs, "Delete a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
 		return c.DeleteInstanceTemplate(ctx, name, args[0])
 	})
 	remove.Aliases = []string{"rm", "remove"}
-	return cli.NewGroup("template", "Manage the templates by which files of an instance are written when it starts",
+	return cli.NewGroup("template", "Manage the file templates of instances",
 		create, edit, remove, templateListCommand(a),
 		instanceCommand(a, "show"+usageArgs, "Show a template", 1, func(ctx context.Context, c *client.Client, name string, args []string) error {
 			text, err := c.InstanceTemplate(ctx, name, args[0])

@@ -23,7 +23,7 @@ import (
 )
 
 func trustCommand(a *cli.App) *cobra.Command {
-	return cli.NewGroup("trust", "Manage the clients that the server trusts",
+	return cli.NewGroup("trust", "Manage trusted clients",
 		trustAddCommand(a), trustAddCertificateCommand(a), trustListCommand(a), trustListTokensCommand(a),
 		trustRemoveCommand(a), trustRevokeTokenCommand(a), trustEditCommand(a), trustShowCommand(a))
 }
@@ -35,8 +35,8 @@ type restrictionFlags struct {
 }
 
 func (r *restrictionFlags) register(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&r.restricted, "restricted", false, "Let the client use some projects only")
-	cmd.Flags().StringVar(&r.projects, "projects", "", "The `PROJECTS` that a restricted client may use, separated by commas")
+	cmd.Flags().BoolVar(&r.restricted, "restricted", false, "Restrict the client to specific projects")
+	cmd.Flags().StringVar(&r.projects, "projects", "", "Comma-separated `PROJECTS` that a restricted client may access")
 	cli.MustCompleteFlag(cmd, "projects", cobra.NoFileCompletions)
 }
 
@@ -92,9 +92,10 @@ func trustAddCommand(a *cli.App) *cobra.Command {
 	var restrictions restrictionFlags
 	cmd := &cobra.Command{
 		Use:   "add [<remote>:]<name>",
-		Short: "Issue a token with which a client lets itself in",
-		Long: "Issue a token with which a client lets itself in.\n\nThere it is given to \"incus remote add\". It works once; after core.remote_token_expiry, if\n" +
-			"that is set, it does not work any longer.",
+		Short: "Issue a trust token for a new client",
+		Long: "Issue a trust token for a new client.\n\n" +
+			"Pass the token to \"incus remote add\" on the client. It can be used once, and expires after\n" +
+			"core.remote_token_expiry if that key is set.",
 		Example: "  incus config trust add laptop\n  incus config trust add build --restricted --projects shop,web",
 		Args:    cli.ArgsRange(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -127,9 +128,11 @@ func trustAddCertificateCommand(a *cli.App) *cobra.Command {
 	var restrictions restrictionFlags
 	var name, kind, description string
 	cmd := &cobra.Command{
-		Use:     "add-certificate [<remote>:] <file>",
-		Short:   "Trust a client's certificate",
-		Long:    "Trust a client's certificate: the file that \"incus remote get-client-certificate\" prints there.\n- is stdin.",
+		Use:   "add-certificate [<remote>:] <file>",
+		Short: "Add a client certificate to the trust store",
+		Long: "Add a client certificate to the trust store.\n\n" +
+			"\"incus remote get-client-certificate\" prints the certificate on the client. Use - to read it from\n" +
+			"stdin.",
 		Example: "  incus config trust add-certificate laptop.crt --name laptop",
 		Args:    cli.ArgsRange(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -157,9 +160,9 @@ func trustAddCertificateCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	restrictions.register(cmd)
-	cmd.Flags().StringVar(&name, "name", "", "Call it `NAME`, and not as the file is called")
-	cmd.Flags().StringVarP(&kind, "type", "t", api.CertificateClient, "The `TYPE` of the certificate (client or metrics)")
-	cmd.Flags().StringVar(&description, "description", "", "Describe it as `TEXT`")
+	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the entry (default: the file name)")
+	cmd.Flags().StringVarP(&kind, "type", "t", api.CertificateClient, "Certificate `TYPE`: client or metrics")
+	cmd.Flags().StringVar(&description, "description", "", "Set the description to `TEXT`")
 	cli.MustCompleteFlag(cmd, "type", cobra.FixedCompletions([]string{api.CertificateClient, api.CertificateMetrics}, cli.NoFiles))
 	return cmd
 }
@@ -220,9 +223,8 @@ func trustListCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list [<remote>:] [<filter>...]",
 		Aliases: []string{"ls"},
-		Short:   "List the trusted certificates",
-		Long: "List the trusted certificates: those of clients, and those of the cluster's members.\n\n" +
-			"A filter is the start of a name, or key=value.\n\n" + listing.ColumnHelp(certificateColumns(a)),
+		Short:   "List trusted certificates",
+		Long:    "List the trusted certificates of clients and cluster members.\n\nA filter is a name prefix or key=value.\n\n" + listing.ColumnHelp(certificateColumns(a)),
 		Example: "  incus config trust list\n  incus config trust list type=client -c nFr",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			list, err := listing.New(flags, certificateColumns(a))
@@ -280,8 +282,8 @@ func trustListTokensCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
 	cmd := &cobra.Command{
 		Use:     "list-tokens [<remote>:]",
-		Short:   "List the tokens that can still be used",
-		Long:    "List the tokens that can still be used to add a client.\n\n" + listing.ColumnHelp(addTokenColumns(a)),
+		Short:   "List valid trust tokens",
+		Long:    "List valid trust tokens.\n\n" + listing.ColumnHelp(addTokenColumns(a)),
 		Example: "  incus config trust list-tokens",
 		Args:    cli.ArgsRange(0, 1),
 		RunE: listing.RunAll(a, &flags, addTokenColumns(a), func(ctx context.Context, c *client.Client) ([]client.AddToken, error) {
@@ -295,7 +297,7 @@ func trustListTokensCommand(a *cli.App) *cobra.Command {
 func trustRevokeTokenCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "revoke-token [<remote>:]<name>",
-		Short:   "Revoke the tokens for the client called <name>",
+		Short:   "Revoke the trust tokens of a client",
 		Example: "  incus config trust revoke-token laptop",
 		Args:    oneArgWithRemote,
 		ValidArgsFunction: a.Complete(0, func(ctx context.Context, c *client.Client) ([]string, error) {
@@ -373,9 +375,10 @@ func trustRemoveCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "remove [<remote>:]<fingerprint>",
 		Aliases: []string{"delete", "rm"},
-		Short:   "Trust a client no longer",
-		Long: "Trust a client no longer.\n\nEvery member refuses it as soon as it has the change, on open connections, too. The start\n" +
-			"of a fingerprint is enough, if there is only one such.",
+		Short:   "Remove a certificate from the trust store",
+		Long: "Remove a certificate from the trust store.\n\n" +
+			"Each member rejects the client as soon as it applies the change, including on open connections. A\n" +
+			"unique prefix of the fingerprint is sufficient.",
 		Example:           "  incus config trust remove 3fe578c8392c",
 		Args:              oneArgWithRemote,
 		ValidArgsFunction: completeFingerprints(a),
@@ -410,10 +413,10 @@ func trustShowCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-const trustHelp = `### This is an entry of the trust store, as YAML.
+const trustHelp = `### Trust store entry in YAML.
 ### Lines that begin with # are ignored.
 ###
-### The type cannot be changed. A sample:
+### The type cannot be changed. Example:
 ###   name: laptop
 ###   type: client
 ###   restricted: true
@@ -425,7 +428,7 @@ func trustEditCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:               "edit [<remote>:]<fingerprint>",
 		Short:             "Edit a trusted certificate as YAML",
-		Long:              "Edit a trusted certificate as YAML.\n\nWhen stdin is no terminal, the YAML is read from there.",
+		Long:              "Edit a trusted certificate as YAML.\n\nIf stdin is not a terminal, the YAML is read from it.",
 		Example:           "  incus config trust edit 3fe578c8392c < laptop.yaml",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: completeFingerprints(a),

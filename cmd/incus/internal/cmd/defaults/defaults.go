@@ -37,7 +37,7 @@ func oneOf(values ...string) func(string) error {
 
 // NewCommand returns "incus default". It is hidden, as in Incus, because the file can be edited directly.
 func NewCommand(a *cli.App) *cobra.Command {
-	cmd := cli.NewGroup("default", "Manage what this command does where no flag says otherwise",
+	cmd := cli.NewGroup("default", "Manage client defaults",
 		&cobra.Command{
 			Use: "set <key>=<value>...", Short: "Set defaults", Args: cli.ArgsRange(1, -1),
 			RunE: func(_ *cobra.Command, args []string) error {

@@ -27,11 +27,11 @@ type copyFlags struct {
 
 func (f *copyFlags) register(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.BoolVarP(&f.recursive, "recursive", "r", false, "Copy folders with all that is in them")
-	flags.BoolVarP(&f.parents, "create-dirs", "p", false, "Create the folders that are missing above the target")
-	flags.BoolVarP(&f.noFollow, "no-dereference", "P", false, "Copy links as links")
-	flags.BoolVarP(&f.followArgs, "follow", "H", false, "Copy what the named links lead to, and links in folders as links")
-	flags.BoolVarP(&f.followAll, "dereference", "L", false, "Copy what links lead to")
+	flags.BoolVarP(&f.recursive, "recursive", "r", false, "Copy directories recursively")
+	flags.BoolVarP(&f.parents, "create-dirs", "p", false, "Create missing parent directories of the target")
+	flags.BoolVarP(&f.noFollow, "no-dereference", "P", false, "Never follow symbolic links in the source")
+	flags.BoolVarP(&f.followArgs, "follow", "H", false, "Follow only the symbolic links given as arguments")
+	flags.BoolVarP(&f.followAll, "dereference", "L", false, "Always follow symbolic links in the source")
 	cmd.MarkFlagsMutuallyExclusive("no-dereference", "follow", "dereference")
 }
 
@@ -65,8 +65,10 @@ func pushCommand(a *cli.App) *cobra.Command {
 	var to attrFlags
 	cmd := &cobra.Command{
 		Use: "push <source>... [<remote>:]<instance>/<path>", Short: "Copy files into an instance",
-		Long: "Copy files into an instance, which may run or not.\n\nThe source - is stdin, and DIRECTORY/. is a directory's contents. Copies have the owner and mode of\n" +
-			"the source. With -r, --uid and --gid apply to the whole tree, and --mode to its top directory.",
+		Long: "Copy files into a running or stopped instance.\n\n" +
+			"The source - is stdin, and DIRECTORY/. is the contents of a directory. Copies keep the owner and\n" +
+			"mode of the source. With -r, --uid and --gid apply to the whole tree, and --mode to its top\n" +
+			"directory.",
 		Example: "  incus file push index.html web1/srv/www/\n  incus file push -r site web1/srv/\n  date | incus file push - web1/tmp/date",
 		Args:    cli.ArgsRange(2, -1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -220,8 +222,10 @@ func (p pusher) pushDir(source, target string, info os.FileInfo, o, requested at
 func pullCommand(a *cli.App) *cobra.Command {
 	var flags copyFlags
 	cmd := &cobra.Command{
-		Use: "pull [<remote>:]<instance>/<path>... <target>", Short: "Copy files out of an instance",
-		Long:    "Copy files out of an instance, which may run or not.\n\nThe target - is stdout, and DIRECTORY/. is a directory's contents. Copies have the mode of the\nsource, and belong to you.",
+		Use: "pull [<remote>:]<instance>/<path>... <target>", Short: "Copy files from an instance",
+		Long: "Copy files from a running or stopped instance.\n\n" +
+			"The target - is stdout, and DIRECTORY/. is the contents of a directory. Copies keep the mode of the\n" +
+			"source and are owned by the current user.",
 		Example: "  incus file pull web1/etc/hosts .\n  incus file pull -r web1/srv/www site\n  incus file pull web1/etc/hosts -",
 		Args:    cli.ArgsRange(2, -1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -28,7 +28,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 			return api.Errorf(api.NotImplemented, "This version cannot mount the files of an instance").WithHint("copy them: incus file pull -r INSTANCE/PATH .")
 		},
 	}
-	return cli.NewGroup("file", "Copy, change and delete files of instances",
+	return cli.NewGroup("file", "Manage files in instances",
 		createCommand(a), deleteCommand(a), editCommand(a), pullCommand(a), pushCommand(a), mount)
 }
 
@@ -112,9 +112,9 @@ type attrFlags struct {
 }
 
 func (f *attrFlags) register(cmd *cobra.Command) {
-	cmd.Flags().IntVar(&f.uid, "uid", -1, "Give it to the user with this `ID` in the instance")
-	cmd.Flags().IntVar(&f.gid, "gid", -1, "Give it to the group with this `ID` in the instance")
-	cmd.Flags().StringVar(&f.mode, "mode", "", "Set its permissions to `MODE`, such as 0644")
+	cmd.Flags().IntVar(&f.uid, "uid", -1, "Set the owner to the user `ID` in the instance")
+	cmd.Flags().IntVar(&f.gid, "gid", -1, "Set the group to the group `ID` in the instance")
+	cmd.Flags().StringVar(&f.mode, "mode", "", "Set the permissions to `MODE`, such as 0644")
 }
 
 func (f *attrFlags) parse() (attrs, error) {
@@ -231,7 +231,7 @@ func createCommand(a *cli.App) *cobra.Command {
 	var kind string
 	var parents, force bool
 	cmd := &cobra.Command{
-		Use: "create [<remote>:]<instance>/<path> [<link target>]", Short: "Create an empty file, a folder or a link in an instance",
+		Use: "create [<remote>:]<instance>/<path> [<link target>]", Short: "Create an empty file, a directory or a symbolic link in an instance",
 		Example: "  incus file create web1/srv/empty\n  incus file create -p web1/srv/www/\n  incus file create --type symlink web1/srv/current /srv/v2",
 		Args:    cli.ArgsRange(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -280,9 +280,9 @@ func createCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags.register(cmd)
-	cmd.Flags().StringVarP(&kind, "type", "t", "file", "Create a `KIND`: file, symlink or directory")
-	cmd.Flags().BoolVarP(&parents, "create-dirs", "p", false, "Create the folders above it, too")
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "Replace what is there")
+	cmd.Flags().StringVarP(&kind, "type", "t", "file", "`TYPE` to create: file, symlink or directory")
+	cmd.Flags().BoolVarP(&parents, "create-dirs", "p", false, "Create missing parent directories")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Replace an existing file")
 	cli.MustCompleteFlag(cmd, "type", cobra.FixedCompletions([]string{"file", "symlink", "directory"}, cli.NoFiles))
 	return cmd
 }
@@ -311,14 +311,15 @@ func deleteCommand(a *cli.App) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "Delete folders with all that is in them")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Delete directories recursively")
 	return cmd
 }
 
 func editCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "edit [<remote>:]<instance>/<path>", Short: "Edit a file of an instance",
-		Long:    "Edit a file of an instance.\n\nIt keeps its owner and mode. If stdin is no terminal, the new content is read from there.",
+		Use: "edit [<remote>:]<instance>/<path>", Short: "Edit a file in an instance",
+		Long: "Edit a file in an instance.\n\n" +
+			"The file keeps its owner and mode. If stdin is not a terminal, the new content is read from it.",
 		Example: "  incus file edit web1/etc/hosts\n  incus file edit web1/etc/hosts < hosts",
 		Args:    cli.ArgsRange(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {

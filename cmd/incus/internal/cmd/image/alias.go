@@ -14,13 +14,13 @@ import (
 )
 
 func aliasCommand(a *cli.App) *cobra.Command {
-	return cli.NewGroup("alias", "Manage the names of images",
+	return cli.NewGroup("alias", "Manage image aliases",
 		aliasCreateCommand(a), aliasListCommand(a), aliasRenameCommand(a), aliasDeleteCommand(a))
 }
 
 func aliasCreateCommand(a *cli.App) *cobra.Command {
 	var description string
-	cmd := imageCommand(a, "create [<remote>:]<alias> <fingerprint>", "Give an image a name", 2, 2,
+	cmd := imageCommand(a, "create [<remote>:]<alias> <fingerprint>", "Create an image alias", 2, 2,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			return c.CreateImageAlias(ctx, api.ImageAliasesPost{
 				ImageAliasesEntryPut: api.ImageAliasesEntryPut{Description: description, Target: args[0]}, Name: name,
@@ -28,7 +28,7 @@ func aliasCreateCommand(a *cli.App) *cobra.Command {
 		})
 	cmd.Aliases = []string{"add"}
 	cmd.Example = "  incus image alias create debian/13 371d916aac6d"
-	cmd.Flags().StringVar(&description, "description", "", "Describe the alias as `TEXT`")
+	cmd.Flags().StringVar(&description, "description", "", "Set the description to `TEXT`")
 	return cmd
 }
 
@@ -44,8 +44,10 @@ func imageAliasColumns() []listing.Column[api.ImageAliasesEntry] {
 func aliasListCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
 	cmd := &cobra.Command{
-		Use: "list [<remote>:] [<filter>...]", Aliases: []string{"ls"}, Short: "List the names of images",
-		Long: "List the names of images.\n\nA filter is a part of a name or fingerprint; one that fits is enough.\n\n" + listing.ColumnHelp(imageAliasColumns()),
+		Use: "list [<remote>:] [<filter>...]", Aliases: []string{"ls"}, Short: "List image aliases",
+		Long: "List image aliases.\n\n" +
+			"A filter is a substring of an alias or fingerprint. Aliases that match any filter are listed.\n\n" + listing.ColumnHelp(imageAliasColumns()),
+		Example: "  incus image alias list\n  incus image alias list debian",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			list, err := listing.New(flags, imageAliasColumns())
 			if err != nil {
@@ -102,7 +104,7 @@ func fetchAliases(ctx context.Context, a *cli.App, args []string) ([]api.ImageAl
 }
 
 func aliasRenameCommand(a *cli.App) *cobra.Command {
-	cmd := imageCommand(a, "rename [<remote>:]<alias> <new-name>", "Rename an alias", 2, 2,
+	cmd := imageCommand(a, "rename [<remote>:]<alias> <new-name>", "Rename an image alias", 2, 2,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			return c.RenameImageAlias(ctx, name, args[0])
 		})
@@ -112,8 +114,8 @@ func aliasRenameCommand(a *cli.App) *cobra.Command {
 
 func aliasDeleteCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "delete [<remote>:]<alias>...", Aliases: []string{"rm", "remove"}, Short: "Delete names of images",
-		Long: "Delete names of images. The images stay.",
+		Use: "delete [<remote>:]<alias>...", Aliases: []string{"rm", "remove"}, Short: "Delete image aliases",
+		Long: "Delete image aliases. The images are kept.",
 		Args: cli.ArgsRange(1, -1), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.ForEach(args, func(arg string) error {

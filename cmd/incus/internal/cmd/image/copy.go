@@ -26,8 +26,9 @@ func copyCommand(a *cli.App) *cobra.Command {
 	var f copyFlags
 	cmd := &cobra.Command{
 		Use: "copy [<remote>:]<image> [<remote>:]", Aliases: []string{"cp"}, Short: "Copy an image to another server",
-		Long: "Copy an image from an image server, or from one server to another.\n\nWith --mode pull the target gets the image from the source. With relay it goes through this\n" +
-			"machine, for servers that do not reach each other.",
+		Long: "Copy an image from an image server, or between servers.\n\n" +
+			"With --mode pull, the target downloads the image from the source. With --mode relay, the image\n" +
+			"passes through this client, for servers that cannot reach each other.",
 		Example: "  incus image copy images:debian/13 local: --alias debian\n  incus image copy lab:debian shop: --copy-aliases",
 		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -42,14 +43,14 @@ func copyCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.aliases, "alias", nil, "Give the image this `NAME`; may be repeated")
-	flags.BoolVar(&f.copyAliases, "copy-aliases", false, "Give it the names that it has on its server")
-	flags.BoolVar(&f.reuse, "reuse", false, "Take these names away from other images, and delete those that have none left")
-	flags.BoolVar(&f.update, "auto-update", false, "Replace the image by newer builds of its server")
-	flags.BoolVar(&f.public, "public", false, "Let everybody who can reach the server use the image")
-	flags.StringArrayVarP(&f.profiles, "profile", "p", nil, "Let instances of the image have the `PROFILE`; may be repeated")
-	flags.StringVar(&f.mode, "mode", "pull", "Which `WAY` it takes: pull or relay")
-	flags.StringVar(&f.targetProject, "target-project", "", "Copy it into this `PROJECT`")
+	flags.StringArrayVar(&f.aliases, "alias", nil, "Add the alias `NAME` to the image (repeatable)")
+	flags.BoolVar(&f.copyAliases, "copy-aliases", false, "Copy the aliases of the source image")
+	flags.BoolVar(&f.reuse, "reuse", false, "Move existing aliases to this image, and delete images left without an alias")
+	flags.BoolVar(&f.update, "auto-update", false, "Keep the image up to date with its source")
+	flags.BoolVar(&f.public, "public", false, "Make the image available to unauthenticated clients")
+	flags.StringArrayVarP(&f.profiles, "profile", "p", nil, "Apply `PROFILE` to instances created from the image (repeatable)")
+	flags.StringVar(&f.mode, "mode", "pull", "Transfer `MODE`: pull or relay")
+	flags.StringVar(&f.targetProject, "target-project", "", "Copy the image to `PROJECT`")
 	return cmd
 }
 

@@ -15,9 +15,10 @@ import (
 
 func exportCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "export [<remote>:]<image> [<target>]", Short: "Write the files of an image",
-		Long: "Write the files of an image.\n\nIn a folder they get the names that the server has for them. Else the target is the name of\n" +
-			"the file; the root file system has .root after it if it is a file of its own.",
+		Use: "export [<remote>:]<image> [<target>]", Short: "Export an image to files",
+		Long: "Export an image to files.\n\n" +
+			"If the target is a directory, the files keep the names they have on the server. Otherwise the target\n" +
+			"is the file name, and the root file system of a split image gets the suffix .root.",
 		Example: "  incus image export debian/13 /srv/images\n  incus image export debian/13 debian",
 		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -20,7 +20,7 @@ import (
 
 // NewCommand returns "incus image".
 func NewCommand(a *cli.App) *cobra.Command {
-	return cli.NewGroup("image", "Manage images, from which instances are made",
+	return cli.NewGroup("image", "Manage images",
 		listCommand(a), rejectVMFlag(infoCommand(a)), rejectVMFlag(showCommand(a)), editCommand(a), deleteCommand(a),
 		getCommand(a), setCommand(a), unsetCommand(a), importCommand(a), generateMetadataCommand(a),
 		rejectVMFlag(exportCommand(a)), rejectVMFlag(copyCommand(a)), refreshCommand(a), aliasCommand(a))
@@ -29,7 +29,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 // rejectVMFlag adds --vm to an image command and rejects it. In Incus it selects the virtual machine variant of an
 // image.
 func rejectVMFlag(cmd *cobra.Command) *cobra.Command {
-	run, vm := cmd.RunE, cmd.Flags().Bool("vm", false, "Mean the image of a virtual machine, which this version refuses")
+	run, vm := cmd.RunE, cmd.Flags().Bool("vm", false, "Select a virtual machine image (not supported)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *vm {
 			return api.Errorf(api.NotImplemented, "Images of virtual machines are not supported").WithHint("servers of this version run containers only")
@@ -100,8 +100,8 @@ func shortAlias(i api.Image) string {
 func listCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
 	cmd := &cobra.Command{
-		Use: "list [<remote>:] [<filter>...]", Aliases: []string{"ls"}, Short: "List the images",
-		Long: "List the images.\n\nA filter is a part of an alias or fingerprint, or the value of a property, such as os=Debian.\n\n" +
+		Use: "list [<remote>:] [<filter>...]", Aliases: []string{"ls"}, Short: "List images",
+		Long: "List images.\n\nA filter is a substring of an alias or fingerprint, or a property such as os=Debian.\n\n" +
 			listing.ColumnHelp(imageColumns(a)),
 		Example: "  incus image list\n  incus image list os=Debian release=13",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -175,7 +175,7 @@ func matchesWords(i api.Image, words []string) bool {
 
 func infoCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "info [<remote>:]<image>", Short: "Show what an image is", Example: "  incus image info debian/13\n  incus image info images:debian/13",
+		Use: "info [<remote>:]<image>", Short: "Show information about an image", Example: "  incus image info debian/13\n  incus image info images:debian/13",
 		Args: cli.ArgsRange(1, 1), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			i, err := getImage(cmd.Context(), a, args[0])
@@ -254,7 +254,7 @@ func describeImage(a *cli.App, i *api.Image) string {
 
 func showCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "show [<remote>:]<image>", Short: "Show the writable part of an image as YAML",
+		Use: "show [<remote>:]<image>", Short: "Show the editable fields of an image as YAML",
 		Args: cli.ArgsRange(1, 1), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			i, err := getImage(cmd.Context(), a, args[0])
@@ -266,10 +266,10 @@ func showCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-const imageHelp = `### This is the writable part of an image, as YAML.
+const imageHelp = `### Editable fields of the image in YAML.
 ### Lines that begin with # are ignored.
 ###
-### A sample:
+### Example:
 ###   public: false
 ###   properties:
 ###     os: Debian
@@ -288,7 +288,7 @@ func editCommand(a *cli.App) *cobra.Command {
 		}
 		return cli.EditObject(ctx, a, i.ImagePut, imageHelp, func(put api.ImagePut) error { return c.UpdateImage(ctx, i.Fingerprint, put, etag) })
 	})
-	cmd.Long = cmd.Short + ".\n\nWhen stdin is no terminal, the YAML is read from there."
+	cmd.Long = cmd.Short + ".\n\nIf stdin is not a terminal, the YAML is read from it."
 	cmd.Example = "  incus image edit debian/13\n  incus image edit debian/13 < image.yaml"
 	return cmd
 }
@@ -296,7 +296,7 @@ func editCommand(a *cli.App) *cobra.Command {
 func deleteCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "delete [<remote>:]<image>...", Aliases: []string{"rm", "remove"}, Short: "Delete images",
-		Long:    "Delete images, with their aliases.\n\nInstances that were made from them stay.",
+		Long:    "Delete images and their aliases.\n\nInstances created from them are not affected.",
 		Example: "  incus image delete debian/13",
 		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error { return a.ForEach(args, deleteImage(cmd.Context(), a)) },
@@ -328,8 +328,9 @@ func removeImage(ctx context.Context, a *cli.App, c *client.Client, fingerprint 
 
 func getCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "get-property [<remote>:]<image> <key>", Short: "Print a property of an image",
-		Args: cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(imageNames),
+		Use: "get-property [<remote>:]<image> <key>", Short: "Get an image property",
+		Example: "  incus image get-property debian/13 release",
+		Args:    cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			i, err := getImage(cmd.Context(), a, args[0])
 			if err != nil {
@@ -346,7 +347,7 @@ func getCommand(a *cli.App) *cobra.Command {
 }
 
 func setCommand(a *cli.App) *cobra.Command {
-	cmd := imageCommand(a, "set-property [<remote>:]<image> <key>=<value>...", "Set properties of an image", 2, -1,
+	cmd := imageCommand(a, "set-property [<remote>:]<image> <key>=<value>...", "Set image properties", 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			values, err := a.ReadKeyValues(args)
 			if err != nil {
@@ -354,13 +355,13 @@ func setCommand(a *cli.App) *cobra.Command {
 			}
 			return setProperties(ctx, c, name, values)
 		})
-	cmd.Long = cmd.Short + ".\n\nAn empty value unsets a property; the value - is read from stdin."
+	cmd.Long = cmd.Short + ".\n\nAn empty value unsets the property. The value - is read from stdin."
 	cmd.Example = "  incus image set-property debian/13 description=\"Debian for the shop\""
 	return cmd
 }
 
 func unsetCommand(a *cli.App) *cobra.Command {
-	return imageCommand(a, "unset-property [<remote>:]<image> <key>...", "Unset properties of an image", 2, -1,
+	return imageCommand(a, "unset-property [<remote>:]<image> <key>...", "Unset image properties", 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			values := make(map[string]string, len(args))
 			for _, key := range args {

@@ -30,10 +30,11 @@ type importFlags struct {
 func importCommand(a *cli.App) *cobra.Command {
 	var f importFlags
 	cmd := &cobra.Command{
-		Use: "import (<file> [<rootfs file>] | <folder> | <URL>) [<remote>:] [<key>=<value>...]", Short: "Add an image from files, a folder or a URL",
-		Long: "Add an image from files, a folder or a URL.\n\nAn image is one tar with metadata.yaml and the folder rootfs; or a tar with metadata.yaml,\n" +
-			"and the root file system as a second file. The file - is stdin. A folder has the same content as\n" +
-			"one tar, and is packed. The server itself gets the image of a URL, which begins with https://.",
+		Use: "import (<file> [<rootfs file>] | <directory> | <URL>) [<remote>:] [<key>=<value>...]", Short: "Import an image from files, a directory or a URL",
+		Long: "Import an image from files, a directory or a URL.\n\n" +
+			"A unified image is one tarball with metadata.yaml and a rootfs directory. A split image is a\n" +
+			"metadata tarball and a separate root file system. Use - to read a file from stdin. A directory must\n" +
+			"have the layout of a unified image. A URL must begin with https:// and is downloaded by the server.",
 		Example: "  incus image import debian.tar.xz --alias debian/13\n  incus image import incus.tar.xz rootfs.squashfs os=Debian\n" +
 			"  incus image import https://example.com/debian local:",
 		Args: cli.ArgsRange(1, -1),
@@ -70,9 +71,9 @@ func importCommand(a *cli.App) *cobra.Command {
 
 func (f *importFlags) register(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.aliases, "alias", nil, "Give the image this `NAME`; may be repeated")
-	flags.BoolVar(&f.public, "public", false, "Let everybody who can reach the server use the image")
-	flags.BoolVar(&f.reuse, "reuse", false, "Take aliases away from other images, and delete those that have none left")
+	flags.StringArrayVar(&f.aliases, "alias", nil, "Add the alias `NAME` to the image (repeatable)")
+	flags.BoolVar(&f.public, "public", false, "Make the image available to unauthenticated clients")
+	flags.BoolVar(&f.reuse, "reuse", false, "Move existing aliases to this image, and delete images left without an alias")
 }
 
 // importSource holds the parsed arguments of "incus image import".

@@ -26,9 +26,10 @@ type imageMetadata struct {
 
 func generateMetadataCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "generate-metadata <file>", Short: "Write the metadata of an image whose root file system exists",
-		Long: "Write the metadata of an image whose root file system exists.\n\nIt asks what the image is, and writes a tar with metadata.yaml.\n" +
-			"Then the image can be imported: incus image import <file> <rootfs file>.",
+		Use: "generate-metadata <file>", Short: "Generate a metadata tarball for an existing root file system",
+		Long: "Generate a metadata tarball for an existing root file system.\n\n" +
+			"The command prompts for the image properties and writes a tarball with metadata.yaml. Import the\n" +
+			"result with \"incus image import <file> <rootfs file>\".",
 		Example: "  incus image generate-metadata incus.tar.gz",
 		Args:    cli.ArgsRange(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -26,9 +26,10 @@ type publishFlags struct {
 func NewPublishCommand(a *cli.App) *cobra.Command {
 	var f publishFlags
 	cmd := &cobra.Command{
-		Use: "publish [<remote>:]<instance> [<remote>:] [<key>=<value>...]", Short: "Make an image from an instance",
-		Long: "Make an image from an instance.\n\nThe image has the files and templates of the instance, and its metadata. Properties such as\n" +
-			"description=\"…\" are added to these.",
+		Use: "publish [<remote>:]<instance> [<remote>:] [<key>=<value>...]", Short: "Create an image from an instance",
+		Long: "Create an image from an instance.\n\n" +
+			"The image contains the files, templates and metadata of the instance. Arguments such as\n" +
+			"description=\"…\" add image properties.",
 		Example: "  incus publish web1 --alias shop description=\"The shop, ready to run\"\n  incus publish --force web1 --alias shop --reuse",
 		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: a.CompleteInstances(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -41,10 +42,10 @@ func NewPublishCommand(a *cli.App) *cobra.Command {
 	}
 	f.register(cmd)
 	flags := cmd.Flags()
-	flags.BoolVarP(&f.force, "force", "f", false, "If it runs, kill it first, and start it afterwards")
-	flags.StringVar(&f.compression, "compression", "", "Compress with this `PROGRAM`: gzip, zstd, xz or none")
-	flags.StringVar(&f.expire, "expire", "", "Note that the image expires at this `TIME`, such as 2030-12-31T00:00:00Z")
-	flags.StringVar(&f.format, "format", "unified", "The `FORMAT` of the image: unified, which is one file, or split, which is two")
+	flags.BoolVarP(&f.force, "force", "f", false, "Force-stop a running instance, and start it again afterwards")
+	flags.StringVar(&f.compression, "compression", "", "Compression `ALGORITHM`: gzip, zstd, xz or none")
+	flags.StringVar(&f.expire, "expire", "", "Record the expiry `TIME` of the image, such as 2030-12-31T00:00:00Z")
+	flags.StringVar(&f.format, "format", "unified", "Image `FORMAT`: unified (one file) or split (two files)")
 	return cmd
 }
 

@@ -11,8 +11,9 @@ import (
 
 func refreshCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "refresh [<remote>:]<image>...", Short: "Replace images by newer builds",
-		Long:    "Replace images by newer builds, if the servers from which they came have any.\n\nAliases, profiles and other settings stay. Instances are not changed.",
+		Use: "refresh [<remote>:]<image>...", Short: "Update images from their sources",
+		Long: "Update images whose source servers have newer builds.\n\n" +
+			"Aliases, profiles and other settings are kept. Existing instances are not affected.",
 		Example: "  incus image refresh debian/13",
 		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -31,10 +31,10 @@ func NewCommand(a *cli.App) *cobra.Command {
 	var access, resources, sensitive bool
 	cmd := &cobra.Command{
 		Use:   "info [<remote>:][<instance>]",
-		Short: "Show what an instance does, or what the server is and runs on",
-		Long: "Show what an instance does. Without one, show what the server is and runs on.\n\n" +
-			"With --resources, show what its machine is made of: processors, memory, disks, network cards.\n" +
-			"For programs, incus query /1.0/resources tells the same as JSON.",
+		Short: "Show information about an instance or the server",
+		Long: "Show the state of an instance or, without an instance, information about the server.\n\n" +
+			"With --resources, show the host's hardware: CPUs, memory, disks and network cards.\n" +
+			"\"incus query /1.0/resources\" returns the same data as JSON.",
 		Example:           "  incus info web1\n  incus info web1 --show-log\n  incus info --resources --target server2",
 		Args:              cli.ArgsRange(0, 1),
 		ValidArgsFunction: a.CompleteInstances(0),
@@ -79,10 +79,10 @@ func NewCommand(a *cli.App) *cobra.Command {
 			return table.WriteYAML(a.Stdout, newServerInfo(server))
 		},
 	}
-	cmd.Flags().BoolVar(&resources, "resources", false, "Show what the machine is made of")
-	cmd.Flags().BoolVar(&access, "show-access", false, "Show only who may use the instance")
-	cmd.Flags().BoolVar(&sensitive, "show-sensitive", false, "Show all of the server's answer: its certificate, secrets and API extensions")
-	cmd.Flags().StringVar(&log, "show-log", "", "Show the last log of the instance, too, or another `FILE`")
+	cmd.Flags().BoolVar(&resources, "resources", false, "Show the hardware resources of the host")
+	cmd.Flags().BoolVar(&access, "show-access", false, "Show only the clients that can access the instance")
+	cmd.Flags().BoolVar(&sensitive, "show-sensitive", false, "Show the full server response, including certificate, secrets and API extensions")
+	cmd.Flags().StringVar(&log, "show-log", "", "Include the instance's latest log, or the log `FILE`")
 	cmd.Flags().Lookup("show-log").NoOptDefVal = "lxc.log"
 	a.AddTargetFlag(cmd, &target)
 	return cmd

@@ -25,9 +25,10 @@ func consoleCommand(a *cli.App) *cobra.Command {
 	var force, log bool
 	var kind string
 	cmd := &cobra.Command{
-		Use: "console [<remote>:]<instance>", Short: "Use the console of an instance, or show what was on it",
-		Long: "Use the console of an instance, or show what was on it.\n\nThe console has what the instance writes while it boots, and mostly a login prompt: press Enter to see it.\n" +
-			"For a shell without a password, use incus shell.",
+		Use: "console [<remote>:]<instance>", Short: "Attach to the console of an instance",
+		Long: "Attach to the console of an instance, or show its log.\n\n" +
+			"The console shows boot messages and usually a login prompt; press Enter to display it. For a shell\n" +
+			"without a password, use \"incus shell\".",
 		Example:           "  incus console web1\n  incus console web1 --show-log",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteInstances(0),
@@ -46,9 +47,9 @@ func consoleCommand(a *cli.App) *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "Take the console over from another user")
-	cmd.Flags().BoolVar(&log, "show-log", false, "Show what was on the console since the instance was started")
-	cmd.Flags().StringVarP(&kind, "type", "t", consoleType, "Use this `TYPE` of console; containers have one")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Take over the console from another session")
+	cmd.Flags().BoolVar(&log, "show-log", false, "Show the console output since the instance started")
+	cmd.Flags().StringVarP(&kind, "type", "t", consoleType, "Console `TYPE`; containers support only console")
 	return cmd
 }
 

@@ -28,7 +28,9 @@ func copyCommand(a *cli.App) *cobra.Command {
 	var f copyFlags
 	cmd := &cobra.Command{
 		Use: "copy [<remote>:]<source> [[<remote>:]<destination>]", Aliases: []string{"cp"}, Short: "Copy an instance",
-		Long: "Copy an instance.\n\nThe copy is stopped. It has the files, the configuration and the devices of its source, and MAC addresses of its own.",
+		Long: "Copy an instance.\n\n" +
+			"The copy is created stopped. It has the files, configuration and devices of the source, and new MAC\n" +
+			"addresses.",
 		Example: "  incus copy web1 web2\n  incus copy web1 web2 --target server2 --storage fast\n" +
 			"  incus copy web1 web2 -c limits.memory=1GiB -d root,size=20GiB",
 		Args:              cli.ArgsRange(1, 2),
@@ -38,20 +40,20 @@ func copyCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringArrayVarP(&f.config, "config", "c", nil, "Set a configuration key, as `KEY=VALUE`; may be repeated")
-	flags.StringArrayVarP(&f.devices, "device", "d", nil, "Set a key of a device, as `DEVICE,KEY=VALUE`; may be repeated")
-	flags.StringArrayVarP(&f.profiles, "profile", "p", nil, "Use the `PROFILE` instead of those of the source; may be repeated")
-	flags.BoolVar(&f.noProfiles, "no-profiles", false, "Use no profile")
+	flags.StringArrayVarP(&f.config, "config", "c", nil, "Set a configuration key as `KEY=VALUE` (repeatable)")
+	flags.StringArrayVarP(&f.devices, "device", "d", nil, "Set a device key as `DEVICE,KEY=VALUE` (repeatable)")
+	flags.StringArrayVarP(&f.profiles, "profile", "p", nil, "Apply `PROFILE` instead of the source's profiles (repeatable)")
+	flags.BoolVar(&f.noProfiles, "no-profiles", false, "Apply no profiles")
 	flags.BoolVarP(&f.ephemeral, "ephemeral", "e", false, "Delete the copy when it stops")
-	flags.StringVarP(&f.pool, "storage", "s", "", "Put it on the storage `POOL`")
-	flags.StringVar(&f.target, "target", "", "Put it on the cluster `MEMBER`, or on one of @GROUP")
-	flags.StringVar(&f.project, "target-project", "", "Put it into the `PROJECT`")
-	flags.BoolVar(&f.instanceOnly, "instance-only", false, "Copy it without its snapshots")
-	flags.BoolVar(&f.stateless, "stateless", false, "Copy the files of an instance that runs, and not its memory; it is always so")
-	flags.BoolVar(&f.inconsistent, "allow-inconsistent", false, "Let an instance that runs change its files while they are copied")
-	flags.BoolVar(&f.refresh, "refresh", false, "Bring a copy up to date that is there already")
-	flags.BoolVar(&f.excludeOlder, "refresh-exclude-older", false, "Leave snapshots out that are older than the newest one of the copy")
-	flags.StringVar(&f.mode, "mode", "pull", "Which `SERVER` connects to the other: pull, push or relay. It counts between clusters only")
+	flags.StringVarP(&f.pool, "storage", "s", "", "Create the instance in the storage `POOL`")
+	flags.StringVar(&f.target, "target", "", "Place the instance on the cluster `MEMBER`, or on a member of @GROUP")
+	flags.StringVar(&f.project, "target-project", "", "Create the copy in `PROJECT`")
+	flags.BoolVar(&f.instanceOnly, "instance-only", false, "Copy the instance without its snapshots")
+	flags.BoolVar(&f.stateless, "stateless", false, "Copy a running instance without its runtime state (always the case)")
+	flags.BoolVar(&f.inconsistent, "allow-inconsistent", false, "Allow a running instance to modify its files during the copy")
+	flags.BoolVar(&f.refresh, "refresh", false, "Update an existing copy")
+	flags.BoolVar(&f.excludeOlder, "refresh-exclude-older", false, "Skip snapshots older than the latest snapshot of the copy")
+	flags.StringVar(&f.mode, "mode", "pull", "Transfer `MODE`: pull, push or relay (applies only between clusters)")
 	cli.MustCompleteFlag(cmd, "target", a.CompleteMembers(cli.AnyPosition))
 	for flag, collection := range map[string]string{"profile": "profiles", "storage": "storage-pools", "target-project": "projects"} {
 		cli.MustCompleteFlag(cmd, flag, a.Complete(cli.AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) { return c.Names(ctx, collection) }))

@@ -29,28 +29,28 @@ type createFlags struct {
 
 func (f *createFlags) register(a *cli.App, cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringArrayVarP(&f.config, "config", "c", nil, "Set a configuration key, as `KEY=VALUE`; may be repeated")
-	flags.StringArrayVarP(&f.devices, "device", "d", nil, "Set a key of a device, as `DEVICE,KEY=VALUE`; may be repeated")
-	flags.StringArrayVarP(&f.profiles, "profile", "p", nil, "Use the `PROFILE`; may be repeated")
-	flags.BoolVar(&f.noProfiles, "no-profiles", false, "Use no profile")
-	flags.StringVar(&f.environmentFile, "environment-file", "", "Read environment variables from `FILE`, one KEY=VALUE in each line")
-	flags.StringVarP(&f.network, "network", "n", "", "Connect it to the `NETWORK`")
-	flags.StringVarP(&f.pool, "storage", "s", "", "Put it on the storage `POOL`")
-	flags.StringVarP(&f.instanceType, "type", "t", "", "Give it what a `TYPE` of machine has, such as c2-m4 for two processors and 4 GiB of memory")
-	flags.StringVar(&f.target, "target", "", "Put it on the cluster `MEMBER`, or on one of @GROUP")
-	flags.StringVar(&f.description, "description", "", "Describe it as `TEXT`")
-	flags.BoolVar(&f.empty, "empty", false, "Give it an empty file system, with which it cannot start")
-	flags.BoolVarP(&f.ephemeral, "ephemeral", "e", false, "Delete it when it stops")
-	flags.BoolVar(&f.vm, "vm", false, "Make a virtual machine, which this server refuses")
+	flags.StringArrayVarP(&f.config, "config", "c", nil, "Set a configuration key as `KEY=VALUE` (repeatable)")
+	flags.StringArrayVarP(&f.devices, "device", "d", nil, "Set a device key as `DEVICE,KEY=VALUE` (repeatable)")
+	flags.StringArrayVarP(&f.profiles, "profile", "p", nil, "Apply `PROFILE` (repeatable)")
+	flags.BoolVar(&f.noProfiles, "no-profiles", false, "Apply no profiles")
+	flags.StringVar(&f.environmentFile, "environment-file", "", "Read environment variables from `FILE`, one KEY=VALUE per line")
+	flags.StringVarP(&f.network, "network", "n", "", "Attach the instance to `NETWORK`")
+	flags.StringVarP(&f.pool, "storage", "s", "", "Create the instance in the storage `POOL`")
+	flags.StringVarP(&f.instanceType, "type", "t", "", "Instance `TYPE`, such as c2-m4 for 2 CPUs and 4 GiB of memory")
+	flags.StringVar(&f.target, "target", "", "Place the instance on the cluster `MEMBER`, or on a member of @GROUP")
+	flags.StringVar(&f.description, "description", "", "Set the description to `TEXT`")
+	flags.BoolVar(&f.empty, "empty", false, "Use an empty root file system, from which the instance cannot start")
+	flags.BoolVarP(&f.ephemeral, "ephemeral", "e", false, "Delete the instance when it stops")
+	flags.BoolVar(&f.vm, "vm", false, "Create a virtual machine (not supported)")
 	cli.MustCompleteFlag(cmd, "target", a.CompleteMembers(cli.AnyPosition))
 	for flag, collection := range map[string]string{"profile": "profiles", "network": "networks", "storage": "storage-pools"} {
 		cli.MustCompleteFlag(cmd, flag, a.Complete(cli.AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) { return c.Names(ctx, collection) }))
 	}
 }
 
-const createHelp = "\n\nThe image is one of the server, by its alias or fingerprint, or of an image server: images:debian/13.\n" +
-	"Without a name for the instance, the server chooses one.\n" +
-	"When stdin is no terminal, configuration, devices and profiles are read from there as YAML."
+const createHelp = "\n\nThe image is an alias or fingerprint on the server, or on an image server, as in images:debian/13.\n" +
+	"If the instance name is omitted, the server generates one.\n" +
+	"If stdin is not a terminal, the configuration, devices and profiles are read from it as YAML."
 
 func createCommand(a *cli.App) *cobra.Command {
 	cmd := newInstanceCommand(a, "create", "Create an instance", "Creating", false)
@@ -59,7 +59,7 @@ func createCommand(a *cli.App) *cobra.Command {
 }
 
 func launchCommand(a *cli.App) *cobra.Command {
-	return newInstanceCommand(a, "launch", "Create an instance and start it", "Launching", true)
+	return newInstanceCommand(a, "launch", "Create and start an instance", "Launching", true)
 }
 
 func newInstanceCommand(a *cli.App, verb, short, progressVerb string, start bool) *cobra.Command {

@@ -39,8 +39,8 @@ func deleteCommand(a *cli.App) *cobra.Command {
 			return errors.Join(errs...)
 		},
 	}
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "Kill them first if they run")
-	cmd.Flags().BoolVarP(&ask, "interactive", "i", false, "Ask before each of them")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Force-stop running instances first")
+	cmd.Flags().BoolVarP(&ask, "interactive", "i", false, "Prompt before deleting each instance")
 	return cmd
 }
 

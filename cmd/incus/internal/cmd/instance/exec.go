@@ -32,14 +32,14 @@ const (
 
 func (f *execFlags) register(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.environment, "env", nil, "Set an environment variable, as `KEY=VALUE`; may be repeated")
-	flags.StringVar(&f.mode, "mode", modeAuto, "Give the command a terminal or not: `MODE` is auto, interactive or non-interactive")
-	flags.BoolVarP(&f.interactive, "force-interactive", "t", false, "Give the command a terminal")
-	flags.BoolVarP(&f.noninteractive, "force-noninteractive", "T", false, "Give the command no terminal")
-	flags.BoolVarP(&f.noStdin, "disable-stdin", "n", false, "Let the command read nothing from stdin")
-	flags.Uint32Var(&f.user, "user", 0, "Run as the user with this `ID`")
-	flags.Uint32Var(&f.group, "group", 0, "Run as the group with this `ID`")
-	flags.StringVar(&f.dir, "cwd", "", "Run in this `FOLDER` of the instance")
+	flags.StringArrayVar(&f.environment, "env", nil, "Set an environment variable as `KEY=VALUE` (repeatable)")
+	flags.StringVar(&f.mode, "mode", modeAuto, "Terminal `MODE`: auto, interactive or non-interactive")
+	flags.BoolVarP(&f.interactive, "force-interactive", "t", false, "Force pseudo-terminal allocation")
+	flags.BoolVarP(&f.noninteractive, "force-noninteractive", "T", false, "Disable pseudo-terminal allocation")
+	flags.BoolVarP(&f.noStdin, "disable-stdin", "n", false, "Do not forward stdin to the command")
+	flags.Uint32Var(&f.user, "user", 0, "Run the command as the user `ID`")
+	flags.Uint32Var(&f.group, "group", 0, "Run the command as the group `ID`")
+	flags.StringVar(&f.dir, "cwd", "", "Run the command in `DIRECTORY`")
 	cli.MustCompleteFlag(cmd, "mode", cobra.FixedCompletions([]string{modeAuto, modeInteractive, modeNonInteractive}, cli.NoFiles))
 }
 
@@ -72,8 +72,9 @@ func execCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "exec [<remote>:]<instance> [flags] [--] <command> [<argument>...]",
 		Short: "Run a command in an instance",
-		Long: "Run a command in an instance.\n\nThe command is run without a shell. For pipes and variables, run one: sh -c \"...\".\n" +
-			"It gets a terminal if stdin and stdout are one. The exit code is that of the command.",
+		Long: "Run a command in an instance.\n\n" +
+			"The command runs without a shell; for pipes and variables, use sh -c \"...\". A pseudo-terminal is\n" +
+			"allocated if both stdin and stdout are terminals. The exit code is that of the command.",
 		Example:           "  incus exec web1 -- ls -l /srv\n  incus exec web1 --env LANG=C -- sh -c \"cd /srv && ls\"\n  incus exec web1 bash",
 		Args:              cli.ArgsRange(2, -1),
 		ValidArgsFunction: a.CompleteInstances(0),
@@ -93,7 +94,7 @@ func shellCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "shell [<remote>:]<instance>",
 		Short:             "Open a shell in an instance",
-		Long:              "Open a shell in an instance, as root logs in: incus exec INSTANCE -- su -l.",
+		Long:              "Open a root login shell in an instance. This is short for \"incus exec INSTANCE -- su -l\".",
 		Example:           "  incus shell web1",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteInstances(0),

@@ -279,11 +279,13 @@ func listCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
 	var fast, allRemotes bool
 	cmd := &cobra.Command{
-		Use: "list [<remote>:] [<filter>...]", Aliases: []string{"ls"}, Short: "List the instances",
-		Long: "List the instances.\n\nA filter is the beginning of a name, or has the form property=value: state=running, user.team=web,\n" +
-			"ipv4=192.0.2.0/24. An instance must match all of them.\n\n" + listing.ColumnHelp(instanceColumns(a, table.Format{})) +
-			"\nA configuration key is a column, too: KEY[:HEADER[:WIDTH]], or devices:DEVICE.KEY for a key of a device.\n" +
-			"Commas separate it from others. LOCATION is shown only in a cluster. With the format csv,raw sizes are in bytes.",
+		Use: "list [<remote>:] [<filter>...]", Aliases: []string{"ls"}, Short: "List instances",
+		Long: "List instances.\n\n" +
+			"A filter is a name prefix or property=value, such as state=running, user.team=web or\n" +
+			"ipv4=192.0.2.0/24. An instance must match all filters.\n\n" + listing.ColumnHelp(instanceColumns(a, table.Format{})) +
+			"\nCustom columns are comma-separated: KEY[:HEADER[:WIDTH]] for a configuration key, and\n" +
+			"devices:DEVICE.KEY for a device key. LOCATION is shown only in a cluster.\n" +
+			"The format csv,raw prints sizes in bytes.",
 		Example: "  incus list\n  incus list web state=running\n  incus list -c n,user.team:TEAM,devices:root.pool",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			isDefault := !cmd.Flags().Changed("columns")
@@ -319,8 +321,8 @@ func listCommand(a *cli.App) *cobra.Command {
 	}
 	flags.Register(cmd, defaultColumns)
 	flags.RegisterAllProjects(cmd)
-	cmd.Flags().BoolVar(&fast, "fast", false, "Show only columns that take little time (-c "+fastColumns+")")
-	cmd.Flags().BoolVar(&allRemotes, "all-remotes", false, "List those of all remotes")
+	cmd.Flags().BoolVar(&fast, "fast", false, "Show only columns that are fast to retrieve (-c "+fastColumns+")")
+	cmd.Flags().BoolVar(&allRemotes, "all-remotes", false, "List instances on all remotes")
 	return cmd
 }
 

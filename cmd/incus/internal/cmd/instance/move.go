@@ -13,7 +13,7 @@ import (
 
 func renameCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "rename [<remote>:]<instance> <new-name>", Short: "Rename an instance that does not run",
+		Use: "rename [<remote>:]<instance> <new-name>", Short: "Rename a stopped instance",
 		Example:           "  incus rename web1 web2",
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteInstances(0),
@@ -40,12 +40,12 @@ var moveFlags = []string{
 	"allow-inconsistent", "config", "device", "instance-only", "mode", "no-profiles", "profile", "stateless", "storage", "target", "target-project",
 }
 
-const moveFlagUsage = "For moves to another place, which are not possible yet"
+const moveFlagUsage = "Not supported: instances can only be renamed"
 
 // moveCommand renames an instance. It accepts moveFlags only to suggest an alternative.
 func moveCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "move [<remote>:]<instance> [<remote>:]<new-name>", Aliases: []string{"mv"}, Short: "Rename an instance that does not run",
+		Use: "move [<remote>:]<instance> [<remote>:]<new-name>", Aliases: []string{"mv"}, Short: "Rename a stopped instance",
 		Example:           "  incus move web1 web2",
 		Args:              cli.ArgsRange(1, 2),
 		ValidArgsFunction: a.CompleteInstances(0),

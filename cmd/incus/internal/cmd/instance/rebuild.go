@@ -15,8 +15,9 @@ import (
 func rebuildCommand(a *cli.App) *cobra.Command {
 	var empty, force bool
 	cmd := &cobra.Command{
-		Use: "rebuild ([<remote>:]<image> | --empty) [<remote>:]<instance>", Short: "Give an instance a new root file system",
-		Long:    "Give an instance a new root file system.\n\nAll files of the instance are lost. Its name, configuration, devices and volumes stay.",
+		Use: "rebuild ([<remote>:]<image> | --empty) [<remote>:]<instance>", Short: "Replace the root file system of an instance",
+		Long: "Replace the root file system of an instance.\n\n" +
+			"All files in the instance are lost. Its name, configuration, devices and volumes are kept.",
 		Example: "  incus rebuild images:debian/13 web1\n  incus rebuild --force debian/13 web1",
 		Args:    cli.ArgsRange(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -30,8 +31,8 @@ func rebuildCommand(a *cli.App) *cobra.Command {
 			return runRebuild(cmd.Context(), a, imageRef, args[0], force)
 		},
 	}
-	cmd.Flags().BoolVar(&empty, "empty", false, "Give it an empty file system, with which it cannot start")
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "If it runs, kill it first, and start it afterwards")
+	cmd.Flags().BoolVar(&empty, "empty", false, "Use an empty root file system, from which the instance cannot start")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Force-stop a running instance, and start it again afterwards")
 	return cmd
 }
 

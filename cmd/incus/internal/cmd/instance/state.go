@@ -30,8 +30,8 @@ func stateCommands(a *cli.App) []*cobra.Command {
 		{"start", "", "start", "Start instances", false},
 		{"stop", "", "stop", "Stop instances", true},
 		{"restart", "", "restart", "Restart instances", true},
-		{"pause", "freeze", "freeze", "Pause instances: their processes stay, and get no processor", false},
-		{"resume", "unfreeze", "unfreeze", "Let paused instances go on", false},
+		{"pause", "freeze", "freeze", "Pause instances by freezing their processes", false},
+		{"resume", "unfreeze", "unfreeze", "Resume paused instances", false},
 	} {
 		commands = append(commands, stateCommand(a, s))
 	}
@@ -63,20 +63,20 @@ func stateCommand(a *cli.App, s stateAction) *cobra.Command {
 	if s.alias != "" {
 		cmd.Aliases = []string{s.alias}
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "Do it with all instances of the project")
+	cmd.Flags().BoolVar(&all, "all", false, "Apply to all instances in the project")
 	switch s.action {
 	case "start":
-		cmd.Flags().BoolVar(&stateless, "stateless", false, "Start it anew; it is always so")
+		cmd.Flags().BoolVar(&stateless, "stateless", false, "Ignore any saved runtime state (always the case)")
 	case "stop":
-		cmd.Flags().BoolVar(&stateful, "stateful", false, "Keep its state; it is lost, because that is not possible yet")
+		cmd.Flags().BoolVar(&stateful, "stateful", false, "Save the runtime state (not supported: the state is lost)")
 	}
 	if s.graceful || s.action == "start" {
 		addConsoleFlag(cmd, &console)
 	}
 	if s.graceful {
-		cmd.Long = s.short + ".\n\nAn instance is asked to end, and has ten minutes for it. With --force it is killed at once."
-		cmd.Flags().BoolVarP(&force, "force", "f", false, "Kill them at once")
-		cmd.Flags().IntVar(&timeout, "timeout", -1, "Give up after this many `SECONDS`")
+		cmd.Long = s.short + ".\n\nEach instance has ten minutes to shut down cleanly. With --force, it is killed immediately."
+		cmd.Flags().BoolVarP(&force, "force", "f", false, "Kill the instances immediately")
+		cmd.Flags().IntVar(&timeout, "timeout", -1, "Time out after `SECONDS`")
 	}
 	return cmd
 }
@@ -122,7 +122,7 @@ func stopOnConsole(ctx context.Context, a *cli.App, c *client.Client, name strin
 
 // addConsoleFlag adds --console to a command.
 func addConsoleFlag(cmd *cobra.Command, kind *string) {
-	cmd.Flags().StringVar(kind, "console", "", "Use its console then; the `TYPE` can be left out")
+	cmd.Flags().StringVar(kind, "console", "", "Attach to the console; `TYPE` is optional")
 	cmd.Flags().Lookup("console").NoOptDefVal = consoleType
 }
 

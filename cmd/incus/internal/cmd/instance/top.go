@@ -67,10 +67,11 @@ func topCommand(a *cli.App) *cobra.Command {
 	refresh := minRefreshSeconds
 	cmd := &cobra.Command{
 		Use:   "top [<remote>:]",
-		Short: "Show what running instances use",
-		Long: "Show what running instances use, again and again until it is interrupted.\n\n" +
-			"If the output is not a terminal, it is shown once.\n\n" + listing.ColumnHelp(usageColumns(table.Format{})),
-		Args: cli.ArgsRange(0, 1),
+		Short: "Show the resource usage of running instances",
+		Long: "Show the resource usage of running instances, refreshing until interrupted.\n\n" +
+			"If stdout is not a terminal, the table is printed once.\n\n" + listing.ColumnHelp(usageColumns(table.Format{})),
+		Example: "  incus top\n  incus top --refresh 30",
+		Args:    cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if refresh < minRefreshSeconds {
 				return api.Errorf(api.BadRequest, "Invalid refresh rate: %d", refresh).WithHint("it is %d seconds or more", minRefreshSeconds)
@@ -88,7 +89,7 @@ func topCommand(a *cli.App) *cobra.Command {
 	}
 	flags.Register(cmd, "numD")
 	flags.RegisterAllProjects(cmd)
-	cmd.Flags().IntVar(&refresh, "refresh", minRefreshSeconds, "Ask again after `SECONDS`")
+	cmd.Flags().IntVar(&refresh, "refresh", minRefreshSeconds, "Refresh every `SECONDS`")
 	return cmd
 }
 

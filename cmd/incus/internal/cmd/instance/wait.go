@@ -16,10 +16,10 @@ import (
 func waitCommand(a *cli.App) *cobra.Command {
 	interval, timeout := 5, -1
 	cmd := &cobra.Command{
-		Use: "wait [<remote>:]<instance> <condition>", Short: "Wait until an instance is as you want it",
-		Long: "Wait until an instance is as you want it.\n\nConditions:\n" +
-			"  ip, ipv4, ipv6 - It has an address at which others can reach it\n" +
-			"  status=STATUS  - Its status is STATUS, such as running or stopped",
+		Use: "wait [<remote>:]<instance> <condition>", Short: "Wait for an instance to meet a condition",
+		Long: "Wait for an instance to meet a condition.\n\nConditions:\n" +
+			"  ip, ipv4, ipv6 - The instance has a global address\n" +
+			"  status=STATUS  - The instance has the given status, such as running or stopped",
 		Example:           "  incus wait web1 ipv4 --timeout 60\n  incus wait web1 status=stopped",
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteInstances(0),
@@ -41,8 +41,8 @@ func waitCommand(a *cli.App) *cobra.Command {
 			return waitFor(ctx, a, args[0], time.Duration(interval)*time.Second, isMet)
 		},
 	}
-	cmd.Flags().IntVar(&interval, "interval", interval, "Look again after `SECONDS`")
-	cmd.Flags().IntVar(&timeout, "timeout", timeout, "Give up after `SECONDS`")
+	cmd.Flags().IntVar(&interval, "interval", interval, "Poll every `SECONDS`")
+	cmd.Flags().IntVar(&timeout, "timeout", timeout, "Time out after `SECONDS`")
 	return cmd
 }
 

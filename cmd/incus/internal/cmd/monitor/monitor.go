@@ -26,12 +26,11 @@ func NewCommand(a *cli.App) *cobra.Command {
 	var format, level string
 	cmd := &cobra.Command{
 		Use:   "monitor [<remote>:]",
-		Short: "Show what happens, as it happens",
-		Long: "Show what happens, as it happens: operations, lifecycle events and, to administrators, the log of the server.\n\n" +
-			"It goes on until it is interrupted.",
-		Example: "  incus monitor --type=lifecycle\n      Who did what\n\n" +
-			"  incus monitor --pretty --type=logging --loglevel=warning\n      What the log warns of",
-		Args: cli.ArgsRange(0, 1),
+		Short: "Stream server events",
+		Long: "Stream server events until interrupted.\n\n" +
+			"Events cover operations, lifecycle changes and, for administrators, the server log.",
+		Example: "  incus monitor --type=lifecycle\n  incus monitor --pretty --type=logging --loglevel=warning",
+		Args:    cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if pretty {
 				format = "pretty"
@@ -68,11 +67,11 @@ func NewCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringArrayVarP(&types, "type", "t", nil, "Show events of `TYPE` only: lifecycle, logging or operation; may be given several times")
-	flags.BoolVar(&pretty, "pretty", false, "A line for each event; short for --format=pretty")
-	flags.StringVarP(&format, "format", "f", "yaml", "`FORMAT`: json, pretty or yaml")
-	flags.StringVar(&level, "loglevel", "", "Of the log, show `LEVEL` and above only: debug, info, warning or error")
-	flags.BoolVar(&allProjects, "all-projects", false, "Show the events of all projects")
+	flags.StringArrayVarP(&types, "type", "t", nil, "Show only events of `TYPE`: lifecycle, logging or operation (repeatable)")
+	flags.BoolVar(&pretty, "pretty", false, "Print one line per event; short for --format=pretty")
+	flags.StringVarP(&format, "format", "f", "yaml", "Output `FORMAT`: json, pretty or yaml")
+	flags.StringVar(&level, "loglevel", "", "Minimum `LEVEL` of log events: debug, info, warning or error")
+	flags.BoolVar(&allProjects, "all-projects", false, "Show events from all projects")
 	return cmd
 }
 

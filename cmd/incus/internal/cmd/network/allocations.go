@@ -25,8 +25,8 @@ func allocationsCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
 	var allProjects bool
 	cmd := &cobra.Command{
-		Use: "list-allocations [<remote>:]", Short: "List the addresses of all networks, and those that they have given",
-		Long:    "List the addresses of all networks, and those that they have given.\n\n" + listing.ColumnHelp(allocationColumns()),
+		Use: "list-allocations [<remote>:]", Short: "List the address allocations of all networks",
+		Long:    "List the subnets of all networks and the addresses allocated from them.\n\n" + listing.ColumnHelp(allocationColumns()),
 		Example: "  incus network list-allocations\n  incus network list-allocations --all-projects -c ua -f csv",
 		Args:    cli.ArgsRange(0, 1),
 		RunE: listing.RunAll(a, &flags, allocationColumns(), func(ctx context.Context, c *client.Client) ([]api.NetworkAllocation, error) {
@@ -34,7 +34,7 @@ func allocationsCommand(a *cli.App) *cobra.Command {
 		}),
 	}
 	flags.Register(cmd, "uatnm")
-	cmd.Flags().BoolVar(&allProjects, "all-projects", false, "List those of all projects")
-	cmd.Flags().StringVarP(&a.Project, "project", "p", a.Getenv("INCUS_PROJECT"), "List those of the project called `NAME`")
+	cmd.Flags().BoolVar(&allProjects, "all-projects", false, "List entries from all projects")
+	cmd.Flags().StringVarP(&a.Project, "project", "p", a.Getenv("INCUS_PROJECT"), "List the allocations of the project `NAME`")
 	return cmd
 }

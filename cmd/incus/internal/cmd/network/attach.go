@@ -27,8 +27,8 @@ func attachCommand(a *cli.App, o *device.Owner) *cobra.Command {
 			}
 			return o.Attach(ctx, c, args[0], device, nic)
 		})
-	cmd.Long = cmd.Short + ", as a device that is called <device>, or like the network.\n\n" +
-		"<interface> is what the interface is called in the instance."
+	cmd.Long = cmd.Short + ".\n\nThe device is named <device>, or after the network by default.\n" +
+		"<interface> is the name of the interface inside the instance."
 	cmd.Example = "  incus network " + o.Verb("attach") + " incusbr0 " + o.ExampleName + " eth0 eth0"
 	cmd.ValidArgsFunction = a.CompleteArgs(networkType(a).Names, o.Names)
 	return cmd

@@ -88,7 +88,7 @@ func createCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	networkType(a).AddDescriptionFlag(cmd, &description)
-	cmd.Flags().StringVarP(&kind, "type", "t", "", "Make a network of this `TYPE`: bridge (if none is given), macvlan, physical or sriov")
+	cmd.Flags().StringVarP(&kind, "type", "t", "", "Network `TYPE`: bridge (default), macvlan, physical or sriov")
 	cli.MustCompleteFlag(cmd, "type", cobra.FixedCompletions([]string{"bridge", "macvlan", "physical", "sriov"}, cobra.ShellCompDirectiveNoFileComp))
 	a.AddTargetFlag(cmd, &target)
 	return cmd
@@ -114,9 +114,9 @@ func listCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list [<remote>:] [<filter>...]",
 		Aliases: []string{"ls"},
-		Short:   "List the networks, and the interfaces of a member",
-		Long: "List the networks, and the interfaces of the member that answers or that --target names.\n\n" +
-			"The state is ERRORED if one of the members could not make the network; \"incus network show\" says why.\n\n" +
+		Short:   "List networks and host interfaces",
+		Long: "List networks, and the host interfaces of the member that handles the request (see --target).\n\n" +
+			"The state is ERRORED if a member failed to create the network; \"incus network show\" gives the cause.\n\n" +
 			listing.FilterHelp("type=bridge") + listing.ColumnHelp(networkColumns()),
 		Example: "  incus network list\n  incus network list type=bridge --all-projects\n  incus network list -c ns -f csv --target server2",
 		RunE: listing.RunFiltered(a, &flags, networkColumns(), func(ctx context.Context, c *client.Client) ([]api.Network, error) {
@@ -134,7 +134,7 @@ func listCommand(a *cli.App) *cobra.Command {
 }
 
 func infoCommand(a *cli.App) *cobra.Command {
-	cmd := networkType(a).MemberCommand("info [<remote>:]<network>", "Show what a network or interface is doing", 1, 1,
+	cmd := networkType(a).MemberCommand("info [<remote>:]<network>", "Show the state of a network or host interface", 1, 1,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
 			network, _, err := c.Network(ctx, name)
 			if err != nil {
@@ -158,7 +158,7 @@ func infoCommand(a *cli.App) *cobra.Command {
 			printNetworkState(a, state)
 			return nil
 		})
-	cmd.Long = cmd.Short + " on the member that answers, or on the one that --target names."
+	cmd.Long = cmd.Short + ".\n\nThe state is that of the member that handles the request (see --target)."
 	cmd.Example = "  incus network info incusbr0\n  incus network info eth0 --target server2"
 	return cmd
 }
@@ -192,7 +192,7 @@ func leaseColumns() []listing.Column[api.NetworkLease] {
 func leasesCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
 	var cmd *cobra.Command
-	cmd = networkType(a).Command("list-leases [<remote>:]<network>", "List the addresses that a network has given", 1, 1,
+	cmd = networkType(a).Command("list-leases [<remote>:]<network>", "List the DHCP leases of a network", 1, 1,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
 			list, err := listing.New(flags, leaseColumns())
 			if err != nil {
@@ -208,7 +208,7 @@ func leasesCommand(a *cli.App) *cobra.Command {
 			return list.Print(a, leases)
 		})
 	flags.Register(cmd, "hmitL")
-	cmd.Long = cmd.Short + ", on all members.\n\n" + listing.ColumnHelp(leaseColumns())
+	cmd.Long = cmd.Short + " on all members.\n\n" + listing.ColumnHelp(leaseColumns())
 	cmd.Example = "  incus network list-leases incusbr0"
 	return cmd
 }

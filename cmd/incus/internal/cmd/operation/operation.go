@@ -16,7 +16,7 @@ import (
 
 // NewCommand returns "incus operation".
 func NewCommand(a *cli.App) *cobra.Command {
-	cmd := cli.NewGroup("operation", "List, show and cancel operations",
+	cmd := cli.NewGroup("operation", "Manage background operations",
 		listCommand(a), showCommand(a), deleteCommand(a))
 	return cmd
 }
@@ -39,10 +39,11 @@ func listCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list [<remote>:]",
 		Aliases: []string{"ls"},
-		Short:   "List the operations",
-		Long: "List the operations.\n\nThose that have ended are listed for 5 seconds.\n\n" +
+		Short:   "List operations",
+		Long: "List operations.\n\nFinished operations remain listed for 5 seconds.\n\n" +
 			listing.ColumnHelp(operationColumns(a)),
-		Args: cli.ArgsRange(0, 1),
+		Example: "  incus operation list --all-projects",
+		Args:    cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.ConnectOnly(args)
 			if err != nil {
@@ -65,7 +66,7 @@ func listCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags.Register(cmd, "itdscC")
-	cmd.Flags().BoolVar(&allProjects, "all-projects", false, "List the operations of all projects")
+	cmd.Flags().BoolVar(&allProjects, "all-projects", false, "List operations from all projects")
 	return cmd
 }
 

@@ -30,7 +30,8 @@ func updateProfiles(ctx context.Context, a *cli.App, arg string, change func(pro
 func addCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use: "add [<remote>:]<instance> <profile>", Short: "Add a profile to an instance",
-		Long:    "Add a profile to an instance.\n\nWhere profiles have the same key or device, the last one counts.",
+		Long: "Add a profile to an instance.\n\n" +
+			"If several profiles define the same key or device, the last one takes precedence.",
 		Example: "  incus profile add web1 large", Args: cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(cli.InstanceNames, cli.ProfileNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name, err := updateProfiles(cmd.Context(), a, args[0], func(profiles []string, _ string) ([]string, error) { return append(profiles, args[1]), nil })
@@ -45,7 +46,7 @@ func addCommand(a *cli.App) *cobra.Command {
 func removeCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use: "remove [<remote>:]<instance> <profile>", Short: "Remove a profile from an instance",
-		Long:    "Remove a profile from an instance.\n\nThe profile itself stays: it is deleted with \"incus profile delete\".",
+		Long:    "Remove a profile from an instance.\n\nThe profile itself is kept; delete it with \"incus profile delete\".",
 		Example: "  incus profile remove web1 large", Args: cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(cli.InstanceNames, cli.ProfileNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name, err := updateProfiles(cmd.Context(), a, args[0], func(profiles []string, name string) ([]string, error) {
@@ -65,7 +66,7 @@ func removeCommand(a *cli.App) *cobra.Command {
 func assignCommand(a *cli.App) *cobra.Command {
 	var none bool
 	cmd := &cobra.Command{
-		Use: "assign [<remote>:]<instance> <profile>...", Aliases: []string{"apply"}, Short: "Let an instance use these profiles, and no others",
+		Use: "assign [<remote>:]<instance> <profile>...", Aliases: []string{"apply"}, Short: "Set the profiles of an instance",
 		Example: "  incus profile assign web1 default large\n  incus profile assign web1 --no-profiles",
 		Args:    cli.ArgsRange(1, -1), ValidArgsFunction: a.CompleteArgs(cli.InstanceNames, cli.ProfileNames),
 		RunE: func(cmd *cobra.Command, args []string) error {

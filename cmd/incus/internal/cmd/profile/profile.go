@@ -51,8 +51,8 @@ func createCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create [<remote>:]<profile>",
 		Short: "Create a profile",
-		Long: "Create a profile.\n\nWhen stdin is no terminal, its description, configuration and devices are read from\n" +
-			"there as YAML.",
+		Long: "Create a profile.\n\n" +
+			"If stdin is not a terminal, the description, configuration and devices are read from it as YAML.",
 		Example:           "  incus profile create web --description \"For the web servers\"\n  incus profile create web < web.yaml",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteArgs(),
@@ -106,8 +106,8 @@ func copyCommand(a *cli.App) *cobra.Command {
 		})
 	cmd.Aliases = []string{"cp"}
 	cmd.Example = "  incus profile copy default web\n  incus profile copy default default --target-project shop --refresh"
-	cmd.Flags().BoolVar(&refresh, "refresh", false, "Overwrite the profile if it is there already")
-	cmd.Flags().StringVar(&project, "target-project", "", "Copy to the project called `NAME`")
+	cmd.Flags().BoolVar(&refresh, "refresh", false, "Overwrite the target profile if it exists")
+	cmd.Flags().StringVar(&project, "target-project", "", "Copy the profile to the project `NAME`")
 	cli.MustCompleteFlag(cmd, "target-project", a.Complete(cli.AnyPosition, func(ctx context.Context, c *client.Client) ([]string, error) { return cli.ProjectNames(ctx, c, nil) }))
 	return cmd
 }
@@ -126,8 +126,8 @@ func listCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list [<remote>:] [<filter>...]",
 		Aliases: []string{"ls"},
-		Short:   "List the profiles",
-		Long:    "List the profiles.\n\n" + listing.FilterHelp("description=.*shop.*") + listing.ColumnHelp(profileColumns()),
+		Short:   "List profiles",
+		Long:    "List profiles.\n\n" + listing.FilterHelp("description=.*shop.*") + listing.ColumnHelp(profileColumns()),
 		Example: "  incus profile list\n  incus profile list web --all-projects -f csv",
 		RunE: listing.RunFiltered(a, &flags, profileColumns(), func(ctx context.Context, c *client.Client) ([]api.Profile, error) {
 			return c.Profiles(ctx, flags.AllProjects)

@@ -54,7 +54,7 @@ func commonCommands(a *cli.App) []*cobra.Command {
 	cmds := projects.CommonCommands()
 	for _, cmd := range cmds {
 		if cmd.Name() == "delete" {
-			cmd.Flags().BoolVarP(&force, "force", "f", false, "Delete it with everything that is in it; a terminal is asked first")
+			cmd.Flags().BoolVarP(&force, "force", "f", false, "Delete the project and all its contents; prompts on a terminal")
 			cmd.Example += "\n" + projects.Example("delete", "--force")
 		}
 	}
@@ -67,9 +67,10 @@ func createCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "create [<remote>:]<project>", Aliases: []string{"add"},
 		Short: "Create a project",
-		Long: "Create a project.\n\nIt has profiles, images and storage volumes of its own, and shares the networks of the default\n" +
-			"project, unless its features.* keys say otherwise.\n\n" +
-			"When stdin is no terminal, description and configuration are read from there as YAML.",
+		Long: "Create a project.\n\n" +
+			"By default, a project has its own profiles, images and storage volumes, and shares the networks of\n" +
+			"the default project. The features.* keys change this.\n\n" +
+			"If stdin is not a terminal, the description and configuration are read from it as YAML.",
 		Example: "  incus project create shop --description \"The web shop\"\n" +
 			"  incus project create shop -c limits.disk=100GiB -c restricted=true\n" +
 			"  incus project create shop < shop.yaml",
@@ -92,7 +93,7 @@ func createCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	projectType(a).AddDescriptionFlag(cmd, &description)
-	cmd.Flags().StringArrayVarP(&config, "config", "c", nil, "Set a `KEY=VALUE`; may be given several times")
+	cmd.Flags().StringArrayVarP(&config, "config", "c", nil, "Set a configuration key as `KEY=VALUE` (repeatable)")
 	return cmd
 }
 
@@ -134,14 +135,15 @@ func switchProject(a *cli.App, project string) error {
 }
 
 func switchCommand(a *cli.App) *cobra.Command {
-	cmd := projectType(a).Command("switch [<remote>:]<project>", "Work in a project from now on", 1, 1,
+	cmd := projectType(a).Command("switch [<remote>:]<project>", "Switch the current project", 1, 1,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
 			if _, _, err := c.WithProject("").Project(ctx, name); err != nil {
 				return err
 			}
 			return switchProject(a, name)
 		})
-	cmd.Long = cmd.Short + ".\n\nIt is kept for the remote in config.yml in INCUS_CONF, or in ~/.config/incus. --project and INCUS_PROJECT name another\none for a single command."
+	cmd.Long = cmd.Short + ".\n\nThe choice is stored per remote in config.yml, in INCUS_CONF or ~/.config/incus.\n" +
+		"--project and INCUS_PROJECT override it for a single command."
 	cmd.Example = "  incus project switch shop\n  incus project switch default"
 	return cmd
 }
@@ -149,7 +151,7 @@ func switchCommand(a *cli.App) *cobra.Command {
 func currentCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:               "get-current [<remote>:]",
-		Short:             "Print the project that was switched to",
+		Short:             "Print the current project",
 		Example:           "  incus project get-current",
 		Args:              cli.ArgsRange(0, 1),
 		ValidArgsFunction: a.CompleteRemotes(),
@@ -204,9 +206,10 @@ func listCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list [<remote>:] [<filter>...]",
 		Aliases: []string{"ls"},
-		Short:   "List the projects",
-		Long: "List the projects.\n\nThe one that --project or INCUS_PROJECT names, or that was switched to, or else the default one, is marked\n" +
-			"as current.\n\n" +
+		Short:   "List projects",
+		Long: "List projects.\n\n" +
+			"The current project is marked. It is set by --project, INCUS_PROJECT or \"incus project switch\",\n" +
+			"and is otherwise the default project.\n\n" +
 			listing.FilterHelp("restricted=true") + listing.ColumnHelp(projectColumns(a)),
 		Example: "  incus project list\n  incus project list restricted=true -c nu -f csv",
 		RunE: listing.RunFiltered(a, &flags, projectColumns(a), func(ctx context.Context, c *client.Client) ([]api.Project, error) {
@@ -254,7 +257,7 @@ func usageColumns() []listing.Column[resourceUsage] {
 func infoCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
 	var access bool
-	cmd := projectType(a).Command("info [<remote>:]<project>", "Show what a project uses", 1, 1,
+	cmd := projectType(a).Command("info [<remote>:]<project>", "Show the resource usage and limits of a project", 1, 1,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
 			if access {
 				clients, err := c.ProjectAccess(ctx, name)
@@ -278,7 +281,7 @@ func infoCommand(a *cli.App) *cobra.Command {
 			return list.PrintAs(a, rows, state)
 		})
 	flags.Register(cmd, "rlu")
-	cmd.Flags().BoolVar(&access, "show-access", false, "Show only who may use the project")
+	cmd.Flags().BoolVar(&access, "show-access", false, "Show only the clients that can access the project")
 	cmd.Long = cmd.Short + ".\n\n" + listing.ColumnHelp(usageColumns())
 	cmd.Example = "  incus project info default"
 	return cmd

@@ -23,7 +23,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	var q query
 	cmd := &cobra.Command{
 		Use:   "query [<remote>:]<path>",
-		Short: "Send a request to the REST API and print the answer",
+		Short: "Send a raw request to the REST API",
 		Example: "  incus query /1.0/cluster/members?recursion=1\n" +
 			"  incus query -X PATCH -d '{\"config\": {\"user.site\": \"Berlin\"}}' /1.0",
 		Args: cli.ArgsRange(1, 1),
@@ -46,11 +46,11 @@ func NewCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVarP(&q.method, "request", "X", http.MethodGet, "The HTTP `METHOD`")
-	flags.StringVarP(&q.data, "data", "d", "", "The `JSON` to send; - reads it from stdin")
-	flags.StringVar(&q.dataFile, "data-file", "", "The `FILE` to send; - is stdin")
-	flags.BoolVar(&q.wait, "wait", false, "Wait for the operation to end")
-	flags.BoolVar(&q.raw, "raw", false, "Print the whole answer, not only its metadata")
+	flags.StringVarP(&q.method, "request", "X", http.MethodGet, "HTTP `METHOD`")
+	flags.StringVarP(&q.data, "data", "d", "", "Send `JSON` as the request body; - reads it from stdin")
+	flags.StringVar(&q.dataFile, "data-file", "", "Send `FILE` as the request body; - is stdin")
+	flags.BoolVar(&q.wait, "wait", false, "Wait for the operation to finish")
+	flags.BoolVar(&q.raw, "raw", false, "Print the full response instead of its metadata")
 	cmd.MarkFlagsMutuallyExclusive("data", "data-file")
 	return cmd
 }

@@ -30,14 +30,13 @@ func addCommand(a *cli.App) *cobra.Command {
 	var f addFlags
 	cmd := &cobra.Command{
 		Use:   "add [<remote>] <address>...|<token>",
-		Short: "Add a server, or a cluster",
-		Long: "Add a server, or a cluster.\n\n" +
-			"With a token (from \"incus config trust add\" on the server) nothing is asked: it names the\n" +
-			"addresses and the certificate of the server, and lets this client in. Without one, the\n" +
-			"fingerprint of the server's certificate is shown and has to be confirmed; \"incus info\" on the\n" +
-			"server shows it, too.\n\n" +
-			"Several addresses are tried in turn, so give those of several members of a cluster. The name\n" +
-			"may be left out if there is one address.",
+		Short: "Add a remote server or cluster",
+		Long: "Add a remote server or cluster.\n\n" +
+			"A trust token, issued by \"incus config trust add\" on the server, identifies the server's addresses\n" +
+			"and certificate and authorizes this client, so the command does not prompt. Without a token, you\n" +
+			"must confirm the fingerprint of the server certificate; \"incus info\" on the server shows it.\n\n" +
+			"Addresses are tried in order, so list several members of a cluster for failover. The name is\n" +
+			"optional if there is only one address.",
 		Example: "  incus remote add prod eyJjbGllbnRfbmFtZSI6…\n  incus remote add prod 192.0.2.101 192.0.2.102\n" +
 			"  incus remote add prod https://192.0.2.101:8443 --token eyJjbGllbnRfbmFtZSI6…",
 		Args:              cli.ArgsRange(1, -1),
@@ -52,16 +51,16 @@ func addCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&f.acceptCertificate, "accept-certificate", false, "Accept the server's certificate without asking")
-	flags.StringVar(&f.token, "token", "", "The trust `TOKEN` that lets this client in")
-	flags.StringVar(&f.protocol, "protocol", conf.ProtocolIncus, "The server's `PROTOCOL` (incus, oci or simplestreams)")
-	flags.StringVar(&f.authType, "auth-type", "", "How the server knows this client: `TYPE` tls")
-	flags.BoolVar(&f.public, "public", false, "The server serves images to anybody")
-	flags.StringVar(&f.project, "project", "", "Work in the project called `NAME` of that server")
-	flags.IntVar(&f.keepAlive, "keepalive", 0, "Kept in config.yml for Incus, which keeps a connection open for so many `SECONDS`")
-	flags.StringVar(&f.credentials, "credentials-helper", "", "Kept in config.yml for Incus: a `PROGRAM` that knows passwords of image servers")
-	flags.StringVar(&f.tlsCert, "tls-cert", "", "Show that server the certificate in this `FILE`, and not that of this client")
-	flags.StringVar(&f.tlsKey, "tls-key", "", "The `FILE` with the key of that certificate")
+	flags.BoolVar(&f.acceptCertificate, "accept-certificate", false, "Accept the server certificate without prompting")
+	flags.StringVar(&f.token, "token", "", "Authenticate with the trust `TOKEN`")
+	flags.StringVar(&f.protocol, "protocol", conf.ProtocolIncus, "Server `PROTOCOL`: incus, oci or simplestreams")
+	flags.StringVar(&f.authType, "auth-type", "", "Authentication `TYPE`; only tls is supported")
+	flags.BoolVar(&f.public, "public", false, "Add a public image server")
+	flags.StringVar(&f.project, "project", "", "Use the project `NAME` on the remote")
+	flags.IntVar(&f.keepAlive, "keepalive", 0, "Keepalive timeout in `SECONDS` (stored in config.yml; used only by Incus)")
+	flags.StringVar(&f.credentials, "credentials-helper", "", "Credentials helper `PROGRAM` for image servers (stored in config.yml; used only by Incus)")
+	flags.StringVar(&f.tlsCert, "tls-cert", "", "Use the client certificate in `FILE` for this remote")
+	flags.StringVar(&f.tlsKey, "tls-key", "", "Use the client key in `FILE` for this remote")
 	cmd.MarkFlagsRequiredTogether("tls-cert", "tls-key")
 	cli.MustCompleteFlag(cmd, "protocol", cobra.FixedCompletions([]string{conf.ProtocolIncus, conf.ProtocolOCI, conf.ProtocolSimpleStreams}, cli.NoFiles))
 	cli.MustCompleteFlag(cmd, "auth-type", cobra.FixedCompletions([]string{cli.AuthTLS}, cli.NoFiles))

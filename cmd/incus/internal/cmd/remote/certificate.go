@@ -37,8 +37,8 @@ func ensureClientCert(a *cli.App) error {
 func generateCertificateCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:               "generate-certificate",
-		Short:             "Make the certificate by which servers know this client",
-		Long:              "Make the certificate by which servers know this client.\n\n\"incus remote add\" does that, too, when it needs one.",
+		Short:             "Generate the client certificate",
+		Long:              "Generate the client certificate.\n\n\"incus remote add\" generates one automatically when needed.",
 		Example:           "  incus remote generate-certificate",
 		Args:              cli.ArgsRange(0, 0),
 		ValidArgsFunction: a.CompleteArgs(),
@@ -59,9 +59,9 @@ func getClientCertificateCommand(a *cli.App) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "get-client-certificate [<file>]",
-		Short: "Print the certificate by which servers know this client",
-		Long: "Print the certificate by which servers know this client, or write it to a file; - is stdout.\n\n" +
-			"It is made if there is none. The key is not printed: it never leaves this machine.",
+		Short: "Print the client certificate",
+		Long: "Print the client certificate, or write it to a file; - is stdout.\n\n" +
+			"A certificate is generated if none exists. The private key is never printed.",
 		Example: "  incus remote get-client-certificate > laptop.crt\n  incus config trust add-certificate prod: laptop.crt",
 		Args:    cli.ArgsRange(0, 1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -87,7 +87,7 @@ func getClientCertificateCommand(a *cli.App) *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().StringVarP(&format, "format", "f", "pem", "Print as `FORMAT` pem")
+	cmd.Flags().StringVarP(&format, "format", "f", "pem", "Output `FORMAT`; only pem is supported")
 	cli.MustCompleteFlag(cmd, "format", cobra.FixedCompletions([]string{"pem"}, cli.NoFiles))
 	return cmd
 }
@@ -95,10 +95,10 @@ func getClientCertificateCommand(a *cli.App) *cobra.Command {
 func getClientTokenCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "get-client-token <duration>",
-		Short: "Print a token that is as good as this client's certificate, for a while",
-		Long: "Print a token that is as good as this client's certificate, for a while.\n\n" +
-			"Programs send it to servers that trust the certificate, in the header\n" +
-			"\"Authorization: Bearer TOKEN\". It cannot be revoked but by removing the certificate.",
+		Short: "Print a temporary bearer token for the client certificate",
+		Long: "Print a temporary bearer token for the client certificate.\n\n" +
+			"Servers that trust the certificate accept the token in the header \"Authorization: Bearer TOKEN\". The\n" +
+			"only way to revoke it is to remove the certificate from the trust store.",
 		Example:           "  incus remote get-client-token 30m",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteArgs(),

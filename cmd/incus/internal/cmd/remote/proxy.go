@@ -20,9 +20,9 @@ func proxyCommand(a *cli.App) *cobra.Command {
 	var timeout int
 	cmd := &cobra.Command{
 		Use:   "proxy <remote>: <socket>",
-		Short: "Let programs reach a remote through a unix socket",
-		Long: "Let programs reach a remote through a unix socket, with the certificate of this client.\n\n" +
-			"It goes on until it is interrupted. Only you can open the socket.",
+		Short: "Expose a remote on a local unix socket",
+		Long: "Expose a remote on a local unix socket, authenticating with the client certificate.\n\n" +
+			"The proxy runs until interrupted. Only the current user can access the socket.",
 		Example:           "  incus remote proxy prod: /tmp/prod.socket\n  INCUS_SOCKET=/tmp/prod.socket terraform plan",
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteRemotes(),
@@ -46,7 +46,7 @@ func proxyCommand(a *cli.App) *cobra.Command {
 			return serveUntilDone(ctx, socket, c.Proxy())
 		},
 	}
-	cmd.Flags().IntVar(&timeout, "timeout", 0, "End when nobody is connected for `SECONDS`; 0 means never")
+	cmd.Flags().IntVar(&timeout, "timeout", 0, "Exit after `SECONDS` without a connection; 0 means never")
 	return cmd
 }
 

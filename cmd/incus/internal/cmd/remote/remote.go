@@ -18,7 +18,7 @@ import (
 
 // NewCommand returns "incus remote".
 func NewCommand(a *cli.App) *cobra.Command {
-	return cli.NewGroup("remote", "Manage the servers that this command knows",
+	return cli.NewGroup("remote", "Manage remote servers",
 		addCommand(a), listCommand(a), getDefaultCommand(a), switchCommand(a),
 		removeCommand(a), renameCommand(a), setURLCommand(a), setKeepaliveCommand(a), proxyCommand(a),
 		generateCertificateCommand(a), getClientCertificateCommand(a), getClientTokenCommand(a))
@@ -105,9 +105,10 @@ func listCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
-		Short:   "List the remotes",
-		Long: "List the remotes.\n\nThe current one is that which commands mean which name none. A global one comes from the\n" +
-			"administrator's file, /etc/incus/config.yml; a static one cannot be changed.\n\n" + listing.ColumnHelp(remoteColumns(a, table.Format{})),
+		Short:   "List remotes",
+		Long: "List remotes.\n\n" +
+			"Commands use the current remote unless they name another. Global remotes are defined in\n" +
+			"/etc/incus/config.yml. Static remotes cannot be modified.\n\n" + listing.ColumnHelp(remoteColumns(a, table.Format{})),
 		Example:           "  incus remote list\n  incus remote list -c nu -f csv",
 		Args:              cli.ArgsRange(0, 0),
 		ValidArgsFunction: a.CompleteArgs(),
@@ -132,7 +133,7 @@ func listCommand(a *cli.App) *cobra.Command {
 func getDefaultCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:               "get-default",
-		Short:             "Print the remote that commands mean which name none",
+		Short:             "Print the default remote",
 		Example:           "  incus remote get-default",
 		Args:              cli.ArgsRange(0, 0),
 		ValidArgsFunction: a.CompleteArgs(),
@@ -160,8 +161,8 @@ func switchCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:               "switch <remote>",
 		Aliases:           []string{"set-default"},
-		Short:             "Let commands mean another remote where they name none",
-		Long:              "Let commands mean another remote where they name none.\n\nINCUS_REMOTE in the environment wins.",
+		Short:             "Switch the default remote",
+		Long:              "Switch the default remote.\n\nThe environment variable INCUS_REMOTE takes precedence.",
 		Example:           "  incus remote switch prod\n  incus remote switch local",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteRemotes(),
@@ -182,9 +183,9 @@ func removeCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "remove <remote>",
 		Aliases: []string{"delete", "rm"},
-		Short:   "Forget a remote",
-		Long: "Forget a remote, and the certificate of its server.\n\nThe server goes on trusting this client until its administrator removes the certificate\n" +
-			"there: incus config trust remove.",
+		Short:   "Remove a remote",
+		Long: "Remove a remote and its stored server certificate.\n\n" +
+			"The server still trusts this client until an administrator runs \"incus config trust remove\" there.",
 		Example:           "  incus remote remove prod",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteRemotes(),
@@ -262,9 +263,10 @@ func setURLCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "set-urls <remote> <address>...",
 		Aliases: []string{"set-url"},
-		Short:   "Change the addresses of a remote",
-		Long: "Change the addresses of a remote.\n\nThey are tried in turn, the one that answered last first. The server must show the same\n" +
-			"certificate there as before.",
+		Short:   "Set the addresses of a remote",
+		Long: "Set the addresses of a remote.\n\n" +
+			"Addresses are tried in order, starting with the last one that responded. The server must present the\n" +
+			"same certificate as before.",
 		Example:           "  incus remote set-urls prod 192.0.2.101\n  incus remote set-urls prod 192.0.2.101 192.0.2.102:8444",
 		Args:              cli.ArgsRange(2, -1),
 		ValidArgsFunction: a.CompleteRemotes(),
@@ -297,9 +299,9 @@ func setURLCommand(a *cli.App) *cobra.Command {
 func setKeepaliveCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "set-keepalive <remote> <seconds>",
-		Short: "Note for Incus how long it keeps a connection to a remote open",
-		Long: "Note for Incus how long it keeps a connection to a remote open; 0 is not at all.\n\n" +
-			"It stands in config.yml, which both clients read. This one needs no connection to be fast.",
+		Short: "Set the keepalive timeout that Incus uses for a remote",
+		Long: "Set the keepalive timeout that Incus uses for a remote; 0 disables it.\n\n" +
+			"The value is stored in config.yml, which both clients read. This client ignores it.",
 		Example:           "  incus remote set-keepalive prod 30",
 		Args:              cli.ArgsRange(2, 2),
 		ValidArgsFunction: a.CompleteRemotes(),

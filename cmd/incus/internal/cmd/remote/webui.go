@@ -24,9 +24,9 @@ func NewWebUICommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "webui [<remote>:]",
 		Short: "Print a link to the web interface",
-		Long: "Print a link to the web interface, which works once.\n\n" +
-			"The browser that opens it has your rights, until this command is interrupted. It must run on this\n" +
-			"machine, or reach it through ssh.",
+		Long: "Print a single-use link to the web interface.\n\n" +
+			"The browser that opens the link has your permissions until this command is interrupted. It must run\n" +
+			"on this host, or connect through an SSH tunnel.",
 		Example: "  incus webui prod:\n  ssh -t -L 8080:127.0.0.1:8080 server1 incus webui --port 8080",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.ConnectOnly(args)
@@ -46,7 +46,7 @@ func NewWebUICommand(a *cli.App) *cobra.Command {
 			return serveUntilDone(cmd.Context(), listener, handler)
 		},
 	}
-	cmd.Flags().Uint16Var(&port, "port", 0, "Listen on this `PORT` of 127.0.0.1, and not on any free one")
+	cmd.Flags().Uint16Var(&port, "port", 0, "Listen on `PORT` of 127.0.0.1 (default: any free port)")
 	return cmd
 }
 

@@ -10,7 +10,7 @@ import (
 
 // extendHelp adds --sub-commands, which makes help list subcommands recursively.
 func extendHelp(root *cobra.Command) {
-	all := root.PersistentFlags().Bool("sub-commands", false, "In a help text, list the commands below each command, too")
+	all := root.PersistentFlags().Bool("sub-commands", false, "List subcommands recursively in the help")
 	defaultHelp := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		defaultHelp(cmd, args)

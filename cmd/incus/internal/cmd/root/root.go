@@ -53,7 +53,7 @@ func Run(ctx context.Context, sys *cli.System, args []string) int {
 // NewCommand returns the root command with all subcommands.
 func NewCommand(a *cli.App) *cobra.Command {
 	explain := false
-	root := cli.NewGroup("incus", "Run containers on servers, and manage clusters of them",
+	root := cli.NewGroup("incus", "Manage containers and clusters",
 		admin.NewCommand(a),
 		alias.NewCommand(a),
 		cluster.NewCommand(a),
@@ -77,6 +77,11 @@ func NewCommand(a *cli.App) *cobra.Command {
 		help.ManualCommand(),
 	)
 	root.AddCommand(instance.NewCommands(a)...)
+	root.Example = `  incus admin init
+  incus launch images:debian/13 web1
+  incus exec web1 -- hostname
+  incus list
+  incus cluster list`
 	addUnsupported(root)
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {

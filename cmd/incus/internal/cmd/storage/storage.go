@@ -106,8 +106,9 @@ func listCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list [<remote>:] [<filter>...]",
 		Aliases: []string{"ls"},
-		Short:   "List the storage pools",
-		Long: "List the storage pools.\n\nThe state is ERRORED if one of the members could not make the pool; \"incus storage show\" says why.\n\n" +
+		Short:   "List storage pools",
+		Long: "List storage pools.\n\n" +
+			"The state is ERRORED if a member failed to create the pool; \"incus storage show\" gives the cause.\n\n" +
 			listing.FilterHelp("driver=btrfs") + listing.ColumnHelp(poolColumns()),
 		Example: "  incus storage list\n  incus storage list driver=btrfs -c nDs -f csv",
 		RunE: listing.RunFiltered(a, &flags, poolColumns(), func(ctx context.Context, c *client.Client) ([]api.StoragePool, error) {
@@ -139,7 +140,7 @@ type poolDetails struct {
 
 func infoCommand(a *cli.App) *cobra.Command {
 	var bytes bool
-	cmd := poolType(a).MemberCommand("info [<remote>:]<pool>", "Show how full a storage pool is, and what uses it", 1, 1,
+	cmd := poolType(a).MemberCommand("info [<remote>:]<pool>", "Show the space usage and users of a storage pool", 1, 1,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
 			pool, _, err := c.StoragePool(ctx, name)
 			if err != nil {
@@ -159,7 +160,7 @@ func infoCommand(a *cli.App) *cobra.Command {
 			// A pool that failed to be created has no usage, but its status and message are still printed.
 			return errors.Join(table.WriteYAML(a.Stdout, info), err)
 		})
-	cmd.Long = cmd.Short + ".\n\nSpace is that on the member that answers, or on the one that --target names."
+	cmd.Long = cmd.Short + ".\n\nSpace is reported for the member that handles the request (see --target)."
 	cmd.Example = "  incus storage info local\n  incus storage info local --target server1 --bytes"
 	cmd.Flags().BoolVar(&bytes, "bytes", false, "Print sizes in bytes")
 	return cmd

@@ -170,7 +170,7 @@ locations:
 func TestEditorShowsASample(t *testing.T) {
 	s := withPool(t)
 	s.System.StdinIsTerminal = true
-	s.System.RunEditor = fakeEditor(t, "### This is the writable part of a storage pool, as YAML.\n### Lines that begin with # are ignored.\n###\n### A sample:\n"+
+	s.System.RunEditor = fakeEditor(t, "### Editable fields of the storage pool in YAML.\n### Lines that begin with # are ignored.\n###\n### Example:\n"+
 		"###   description: The fast disks\n###   config:\n###     size: 30GiB\n\nconfig:\n  size: 20GiB\n  user.x: \"1\"\ndescription: fast\n", "description: slow\n")
 	s.MustRun(t, "", "storage", "edit", "local")
 	if got := s.Body(t, "PUT /1.0/storage-pools/local"); got != `{"config":{},"description":"slow"}` {

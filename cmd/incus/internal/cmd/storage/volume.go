@@ -137,8 +137,9 @@ func volumeCreateCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "create [<remote>:]<pool> <volume> [<key>=<value>...]", Aliases: []string{"add"},
 		Short: "Create a custom storage volume",
-		Long: "Create a custom storage volume.\n\nIt lies on the member that answers, or on the one that --target names.\n\n" +
-			"When stdin is no terminal, description and configuration are read from there as YAML.",
+		Long: "Create a custom storage volume.\n\n" +
+			"The volume is created on the member that handles the request (see --target).\n\n" +
+			"If stdin is not a terminal, the description and configuration are read from it as YAML.",
 		Example: "  incus storage volume create local backups size=10GiB\n" +
 			"  incus storage volume create local disk1 size=10GiB --type block --target server2",
 		Args:              cli.ArgsRange(2, -1),
@@ -190,8 +191,8 @@ func volumeListCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list [<remote>:]<pool> [<filter>...]",
 		Aliases: []string{"ls"},
-		Short:   "List the custom volumes on a storage pool",
-		Long: "List the custom volumes on a storage pool: those of all members, or with --target of one.\n\n" +
+		Short:   "List the custom volumes in a storage pool",
+		Long: "List the custom volumes in a storage pool, on all members or only on --target.\n\n" +
 			listing.FilterHelp("content_type=block") + listing.ColumnHelp(usageByVolume{}.columns()),
 		Example: "  incus storage volume list local\n  incus storage volume list local backup --all-projects -f csv\n" +
 			"  incus storage volume list local --target server1",

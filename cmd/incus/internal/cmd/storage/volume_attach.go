@@ -17,8 +17,8 @@ func volumeAttachCommand(a *cli.App, o *device.Owner) *cobra.Command {
 	return &cobra.Command{
 		Use:   o.Verb("attach") + " [<remote>:]<pool> <volume> <" + o.Noun + "> [<device>] [<path>]",
 		Short: "Attach a storage volume to " + o.WithArticle,
-		Long: "Attach a storage volume to " + o.WithArticle + ", as a device that is called <device>, or like the volume.\n\n" +
-			"Its files are at <path> in the instance. A volume of the type block has no path.",
+		Long: "Attach a storage volume to " + o.WithArticle + ".\n\nThe device is named <device>, or after the volume by default.\n" +
+			"The volume is mounted at <path> in the instance. Block volumes have no path.",
 		Example:           example + " /srv/backups\n" + example + " data /srv/backups",
 		Args:              cli.ArgsRange(3, 5),
 		ValidArgsFunction: a.CompleteArgs(poolNames, volumeNames, o.Names),

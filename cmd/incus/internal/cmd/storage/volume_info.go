@@ -40,7 +40,7 @@ func volumeState(ctx context.Context, c *client.Client, pool string, v api.Stora
 }
 
 func volumeInfoCommand(n *volumeResource) *cobra.Command {
-	cmd := n.LocatedCommand(n.Usage("info"), "Show what a storage volume is and where it lies", 1, 1,
+	cmd := n.LocatedCommand(n.Usage("info"), "Show information about a storage volume", 1, 1,
 		func(ctx context.Context, c *client.Client, name string, _ []string) error {
 			volume, _, err := n.Get(c, ctx, name)
 			if err != nil {

@@ -15,7 +15,7 @@ func volumeMoveCommand(a *cli.App) *cobra.Command {
 	var member, project string
 	cmd := &cobra.Command{
 		Use: "move [<remote>:]<pool>/<volume> [<remote>:]<pool>/<new-name>", Aliases: []string{"mv"}, Short: "Rename a storage volume",
-		Long:    "Rename a storage volume.\n\nVolumes do not move to other pools, members or projects yet.",
+		Long:    "Rename a storage volume.\n\nMoving a volume to another pool, member or project is not supported.",
 		Example: "  incus storage volume move local/backups local/old",
 		Args:    cli.ArgsRange(2, 3),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -15,10 +15,10 @@ import (
 func NewCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version [<remote>:]",
-		Short: "Show the versions of this command and of the daemon",
-		Long: "Show the versions of this command and of the daemon.\n\n" +
-			"The versions are those of the protocol, as Incus counts them. The builds are those of the programs themselves.\n" +
-			"For all members, see: incus cluster list -c nsv",
+		Short: "Show the client and server versions",
+		Long: "Show the client and server versions.\n\n" +
+			"\"Version\" is the Incus release whose protocol the program implements; \"build\" identifies the program\n" +
+			"itself. To see the build of every member, run \"incus cluster list -c nsv\".",
 		Args: cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, _, err := a.ConnectLeading(args)

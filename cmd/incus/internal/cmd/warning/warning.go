@@ -20,7 +20,7 @@ import (
 
 // NewCommand returns "incus warning".
 func NewCommand(a *cli.App) *cobra.Command {
-	return cli.NewGroup("warning", "List, acknowledge and delete warnings",
+	return cli.NewGroup("warning", "Manage warnings",
 		listCommand(a), showCommand(a), acknowledgeCommand(a), deleteCommand(a))
 }
 
@@ -44,8 +44,8 @@ func listCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list [<remote>:]",
 		Aliases: []string{"ls"},
-		Short:   "List the warnings",
-		Long: "List the warnings.\n\nThose that are acknowledged, and those whose cause is gone, are listed with --all.\n\n" +
+		Short:   "List warnings",
+		Long: "List warnings.\n\nAcknowledged and resolved warnings are listed only with --all.\n\n" +
 			listing.ColumnHelp(warningColumns(a)),
 		Example: "  incus warning list\n  incus warning list --all --format json",
 		Args:    cli.ArgsRange(0, 1),
@@ -129,10 +129,12 @@ func showCommand(a *cli.App) *cobra.Command {
 
 func acknowledgeCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:               "acknowledge [<remote>:]<UUID>",
-		Aliases:           []string{"ack"},
-		Short:             "Acknowledge a warning",
-		Long:              "Acknowledge a warning.\n\nIt is listed with --all only, until it gets worse or comes back after its cause was gone.",
+		Use:     "acknowledge [<remote>:]<UUID>",
+		Aliases: []string{"ack"},
+		Short:   "Acknowledge a warning",
+		Long: "Acknowledge a warning.\n\n" +
+			"The warning is then listed only with --all, until its severity increases or it recurs after being\n" +
+			"resolved.",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteArgs(warningNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -152,7 +154,8 @@ func deleteCommand(a *cli.App) *cobra.Command {
 		Use:     "delete [<remote>:]<UUID>... | --all [<remote>:]",
 		Aliases: []string{"rm", "remove"},
 		Short:   "Delete warnings",
-		Long:    "Delete warnings.\n\nOne whose cause lasts comes back: acknowledge it instead.",
+		Long:    "Delete warnings.\n\nA deleted warning reappears if its cause persists; acknowledge it instead.",
+		Example: "  incus warning delete --all",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if all {
 				return cli.ArgsRange(0, 1)(cmd, args)
