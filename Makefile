@@ -100,6 +100,7 @@ demo-stop: ## end the demo's servers and remove their data
 docs: ## regenerate the reference pages in docs/ from the code
 	$(GO) test ./internal/config -run TestConfigurationReferenceIsCurrent -update
 	$(GO) test ./test/docs -run PageIsCurrent -update
+	$(GO) test -p 1 -count=1 ./cmd/incus/internal/cmd/root ./cmd/incusd -run TestCommandReferenceIsCurrent -update
 
 clean: demo-stop ## remove what was built, and the demo
 	rm -rf bin dist

@@ -172,6 +172,7 @@ var allowed = map[string][]string{
 	// For tests only; see TestWhatIsForTestsIsInNoProgram.
 	cli + "clitest":                    append(withClient("cli", "cmd/root", "conf"), "client/clienttest"),
 	"client/clienttest":                {"api"},
+	"cmd/internal/help/helptest":       {},
 	"internal/listen/listentest":       {"internal/config"},
 	"internal/instances/instancestest": {"internal/network", "internal/runtime", "internal/storage", "api"},
 	"internal/clustertest":             {"internal/daemon", "internal/instances/instancestest", "internal/recovery", "internal/localstore", "internal/membership", "internal/network", "internal/raftstore", "internal/storage", "test/memory", "api"},
@@ -229,7 +230,7 @@ var libraries = map[string][]string{
 		"cli", "device", "listing", "resource",
 		"cmd/admin", "cmd/admininit", "cmd/alias", "cmd/cluster", "cmd/clusterform", "cmd/config", "cmd/defaults", "cmd/file", "cmd/image", "cmd/info", "cmd/instance",
 		"cmd/monitor", "cmd/network", "cmd/operation", "cmd/profile", "cmd/project", "cmd/query", "cmd/remote", "cmd/root", "cmd/storage", "cmd/version", "cmd/warning",
-	), "cmd/incusd", "cmd/internal/help"),
+	), "cmd/incusd", "cmd/internal/help", "cmd/internal/help/helptest"),
 	"github.com/vishvananda/netlink": {"internal/firewall", "internal/network", "internal/runtime", "test/ownnet"},
 	"github.com/vishvananda/netns":   {"internal/runtime"},
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},

@@ -1,0 +1,22 @@
+package root_test
+
+import (
+	"flag"
+	"testing"
+
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/clitest"
+	"incusd/cmd/incus/internal/cmd/root"
+	"incusd/cmd/internal/help/helptest"
+)
+
+var update = flag.Bool("update", false, "write the chapter about incus in docs/cli.md")
+
+func TestCommandReferenceIsCurrent(t *testing.T) {
+	cmd := root.NewCommand(cli.New(clitest.NewShell(t).System))
+	helptest.CheckReference(t, "../../../../../docs/cli.md", cmd, *update)
+}
+
+func TestExamplesAreValid(t *testing.T) {
+	helptest.CheckExamples(t, root.NewCommand(cli.New(clitest.NewShell(t).System)))
+}
