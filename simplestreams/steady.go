@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-// A server must send slowest bytes within patience, or what is left of its answer if that is less. So nobody waits for ever
-// for one that has stopped in the middle.
+// A server must send minProgress bytes within stallTimeout, or what is left of its answer if that is less. So nobody
+// waits for ever for one that has stopped in the middle.
 const (
-	patience = 30 * time.Second
-	slowest  = 64 << 10
+	stallTimeout = 30 * time.Second
+	minProgress  = 64 << 10
 )
 
-var errSlow = fmt.Errorf("it sent less than %d KiB in %v", slowest>>10, patience)
+var errSlow = fmt.Errorf("it sent less than %d KiB in %v", minProgress>>10, stallTimeout)
 
 // steady is an answer whose body fails when the server is too slow.
 type steady struct {
@@ -30,7 +30,7 @@ type steady struct {
 // steadily sends a request, and gives up when too little comes.
 func steadily(way http.RoundTripper, r *http.Request) (*http.Response, error) {
 	ctx, end := context.WithCancelCause(r.Context())
-	s := &steady{ctx: ctx, end: end, watch: time.AfterFunc(patience, func() { end(errSlow) })}
+	s := &steady{ctx: ctx, end: end, watch: time.AfterFunc(stallTimeout, func() { end(errSlow) })}
 	answer, err := way.RoundTrip(r.WithContext(ctx))
 	if err != nil {
 		s.stop()
@@ -54,9 +54,9 @@ func (s *steady) stop() {
 
 func (s *steady) Read(p []byte) (int, error) {
 	n, err := s.ReadCloser.Read(p)
-	if s.come += n; s.come >= slowest {
+	if s.come += n; s.come >= minProgress {
 		s.come = 0
-		s.watch.Reset(patience)
+		s.watch.Reset(stallTimeout)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		err = s.why(err)

@@ -77,10 +77,10 @@ func TestOnlyTrustedCallersLearnWhatIsMissing(t *testing.T) {
 	b := newBed(t)
 	b.inEachProject()
 	b.withInstance("shop")
-	strangers := []request{{stranger: true}, {cert: b.trustMetrics()}}
+	untrustedClients := []request{{untrusted: true}, {cert: b.trustMetrics()}}
 	tenant := b.trustClient(true, "web")
 	for _, route := range absentRoutes() {
-		for _, req := range strangers {
+		for _, req := range untrustedClients {
 			req.method, req.path, req.body = route.Method, aPathOf(route), "{}"
 			wantRefusal(t, b.do(req), http.StatusForbidden, api.NotAuthorized, "not authorized")
 		}

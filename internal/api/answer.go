@@ -104,24 +104,24 @@ type cutOff struct{ error }
 
 func (c cutOff) Unwrap() error { return c.error }
 
-// errCrowded says that the allowed number of large answers is on its way already.
-var errCrowded = errors.New("too many large answers at once")
+// errTooManyLarge says that the allowed number of large answers is on its way already.
+var errTooManyLarge = errors.New("too many large answers at once")
 
 // send writes an envelope while it encodes it. If a large answer has to wait for others, it holds nothing in memory
 // meanwhile: send encodes it again when its turn has come. A cutOff error says that part of the answer was sent.
 // After any other error nothing was sent.
 func (s *Server) send(w http.ResponseWriter, r *http.Request, status int, body api.Response, metadata any) error {
 	w.Header().Set("Content-Type", "application/json")
-	turns, source, entered := s.limits.answers, listen.Source(r.RemoteAddr), false
+	concurrencyLimiter, source, entered := s.limits.answers, listen.Source(r.RemoteAddr), false
 	defer func() {
 		if entered {
-			turns.leave(source)
+			concurrencyLimiter.leave(source)
 		}
 	}()
 	for {
 		a := &answer{to: s.steadily(w), status: status, enter: func() error {
-			if entered = entered || turns.enter(source); !entered {
-				return errCrowded
+			if entered = entered || concurrencyLimiter.enter(source); !entered {
+				return errTooManyLarge
 			}
 			return nil
 		}}
@@ -132,13 +132,13 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, status int, body a
 		switch {
 		case a.begun && err != nil:
 			return cutOff{err}
-		case !errors.Is(err, errCrowded):
+		case !errors.Is(err, errTooManyLarge):
 			return err
 		}
 		// No bytes are on their way, so the client's time must not run.
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
 		ctx, cancel := context.WithTimeout(r.Context(), s.readTime)
-		entered = turns.wait(ctx, source)
+		entered = concurrencyLimiter.wait(ctx, source)
 		cancel()
 		if !entered {
 			s.limitAnswer(w)

@@ -138,12 +138,12 @@ func TestSmallAnswerThatFailsIsAnError(t *testing.T) {
 // If a client does not read its answer, others wait. They hold nothing in memory meanwhile, and begin again.
 func TestLargeAnswersTakeTurns(t *testing.T) {
 	b := newCluster(t, "node1")
-	b.server.limits.answers = newTurns(1, 1)
+	b.server.limits.answers = newConcurrencyLimiter(1, 1)
 	crowded := make(chan bool, 1)
 	list := repeated(20, strings.Repeat("x", 1<<20), nil) // more than the buffers of the sockets hold
 	server := b.answering(false, elements(func(yield func(any) error) error {
 		err := list(yield)
-		if errors.Is(err, errCrowded) {
+		if errors.Is(err, errTooManyLarge) {
 			crowded <- true
 		}
 		return err
@@ -180,7 +180,7 @@ func TestLargeAnswersTakeTurns(t *testing.T) {
 
 func TestLargeAnswerWhoseTurnDoesNotComeIsRefused(t *testing.T) {
 	b := newCluster(t, "node1")
-	b.server.limits.answers = newTurns(0, 0)
+	b.server.limits.answers = newConcurrencyLimiter(0, 0)
 	server := b.answering(false, repeated(2, strings.Repeat("x", smallAnswer), nil))
 	b.server.readTime = 50 * time.Millisecond
 	resp, err := server.Client().Get(server.URL + "/1.0/list")
@@ -191,28 +191,28 @@ func TestLargeAnswerWhoseTurnDoesNotComeIsRefused(t *testing.T) {
 }
 
 func TestTurnsAreSharedAmongSourcesAndReturned(t *testing.T) {
-	turns := newTurns(2, 3)
+	concurrencyLimiter := newConcurrencyLimiter(2, 3)
 	for i, from := range []string{"a", "a", "a", "b", "c"} {
-		if got, want := turns.enter(from), i != 2 && i != 4; got != want {
+		if got, want := concurrencyLimiter.enter(from), i != 2 && i != 4; got != want {
 			t.Fatalf("place %d, for %s: %t. Two of one source may take part, and three in all", i+1, from, got)
 		}
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if turns.wait(ended, "c") {
+	if concurrencyLimiter.wait(ended, "c") {
 		t.Error("there is no room")
 	}
 	entered := make(chan bool)
-	go func() { entered <- turns.wait(t.Context(), "a") }()
-	turns.leave("b") // that does not make room for a
-	turns.leave("a")
+	go func() { entered <- concurrencyLimiter.wait(t.Context(), "a") }()
+	concurrencyLimiter.leave("b") // that does not make room for a
+	concurrencyLimiter.leave("a")
 	if !<-entered {
 		t.Error("there is room")
 	}
-	turns.leave("a")
-	turns.leave("a")
-	if turns.all != 0 || len(turns.source) != 0 {
-		t.Errorf("%d take part, by source %v", turns.all, turns.source)
+	concurrencyLimiter.leave("a")
+	concurrencyLimiter.leave("a")
+	if concurrencyLimiter.all != 0 || len(concurrencyLimiter.source) != 0 {
+		t.Errorf("%d take part, by source %v", concurrencyLimiter.all, concurrencyLimiter.source)
 	}
 }
 

@@ -27,7 +27,7 @@ func (s *Server) recorded(route *Route, c *call, answer func() (reply, error)) (
 	rep, err := answer()
 	switch serve := rep.serve; {
 	case err != nil && c.caller.kind&trusted == 0:
-		record.Drop() // strangers must not be able to make the cluster write
+		record.Drop() // untrusted clients must not be able to make the cluster write
 	case err != nil:
 		record.End(reasonOf(err))
 	case serve != nil:

@@ -71,10 +71,10 @@ func TestAuditLogSaysWhatWasAskedAndHasNoValues(t *testing.T) {
 	}
 }
 
-func TestAuditLogHasRefusalsOfClientsAndNoneOfStrangers(t *testing.T) {
+func TestAuditLogHasRefusalsOfClientsAndNoneOfUntrustedClients(t *testing.T) {
 	b := newCluster(t, "node1")
 	for _, route := range Routes() {
-		b.do(request{method: route.Method, path: route.Path, body: "{}", stranger: true})
+		b.do(request{method: route.Method, path: route.Path, body: "{}", untrusted: true})
 	}
 	cert := b.trustClient(true, "default")
 	b.do(request{method: "GET", path: "/1.0/projects", cert: cert})

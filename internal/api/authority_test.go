@@ -70,22 +70,22 @@ func TestAuthorityMustHaveSignedClients(t *testing.T) {
 	before := b.trustClient(false)
 	b.wantKind("without an authority", before, Client)
 	sign := b.authority()
-	client, meter, stranger := sign(x509.ExtKeyUsageClientAuth), sign(x509.ExtKeyUsageClientAuth), sign(x509.ExtKeyUsageClientAuth)
+	client, meter, untrusted := sign(x509.ExtKeyUsageClientAuth), sign(x509.ExtKeyUsageClientAuth), sign(x509.ExtKeyUsageClientAuth)
 	b.trustAs(client, api.CertificateClient, false)
 	b.trustAs(meter, api.CertificateMetrics, false)
-	b.wantKind("not signed", before, Stranger)
+	b.wantKind("not signed", before, Untrusted)
 	b.wantKind("signed", client, Client)
 	b.wantKind("signed", meter, Metrics)
-	b.wantKind("signed and not trusted", stranger, Stranger)
+	b.wantKind("signed and not trusted", untrusted, Untrusted)
 	b.wantKind("a member's own", b.certificate("node2"), Member)
 
 	add := request{method: "POST", path: "/1.0/certificates", body: map[string]any{"type": "client", "certificate": string(newPair(t, trust.Client).CertPEM)}}
 	wantRefusal(t, b.do(add), http.StatusBadRequest, api.CertInvalid, "not signed by the authority")
-	add.body = map[string]any{"type": "client", "certificate": trust.EncodePEM(stranger)}
+	add.body = map[string]any{"type": "client", "certificate": trust.EncodePEM(untrusted)}
 	if w := b.do(add); w.Code != http.StatusCreated {
 		t.Error(w.Body)
 	}
-	b.wantKind("signed and added", stranger, Client)
+	b.wantKind("signed and added", untrusted, Client)
 }
 
 func TestAuthorityVouchesForClientsIfItMay(t *testing.T) {
@@ -100,22 +100,22 @@ func TestAuthorityVouchesForClientsIfItMay(t *testing.T) {
 	create := request{method: "POST", path: "/1.0/profiles", body: map[string]any{"name": "p"}, cert: client}
 	wantRefusal(t, b.do(create), http.StatusForbidden, api.NotAuthorized, "not authorized")
 	onBehalf := map[string]string{headerForwardedProtocol: protocolAuthority, headerForwardedUsername: trust.Fingerprint(client)}
-	b.wantKind("by default", client, Stranger)
+	b.wantKind("by default", client, Untrusted)
 	set("true")
 	b.wantKind("a client's", client, Client)
 	if w := b.do(create); w.Code != http.StatusCreated {
 		t.Errorf("it changes nothing: %s", w.Body)
 	}
-	b.wantKind("a server's", server, Stranger)
+	b.wantKind("a server's", server, Untrusted)
 	b.wantKind("what the trust store says counts", limited, RestrictedClient)
-	b.wantKind("not signed", newPair(t, trust.Client).Cert, Stranger)
+	b.wantKind("not signed", newPair(t, trust.Client).Cert, Untrusted)
 	if got := b.kindOf(b.certificate("node2"), onBehalf); got != Client {
 		t.Errorf("by another member: %s", got)
 	}
 	if got := b.kindOf(client, onBehalf); got != Client {
 		t.Errorf("a client that says so itself: %s", got)
 	}
-	if got := b.kindOf(newPair(t, trust.Client).Cert, onBehalf); got != Stranger {
+	if got := b.kindOf(newPair(t, trust.Client).Cert, onBehalf); got != Untrusted {
 		t.Errorf("a stranger that says so itself: %s", got)
 	}
 	c := caller{kind: Client, certificate: client, fingerprint: trust.Fingerprint(client), authority: b.server.cfg.Authority}
@@ -124,7 +124,7 @@ func TestAuthorityVouchesForClientsIfItMay(t *testing.T) {
 		t.Error("rights are lost")
 	}
 	set("false")
-	b.wantKind("no longer", client, Stranger)
+	b.wantKind("no longer", client, Untrusted)
 	if c.staysAs(b.store.Local(), b.clock) || forwarded.staysAs(b.store.Local(), b.clock) {
 		t.Error("rights are kept")
 	}

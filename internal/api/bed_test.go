@@ -522,12 +522,12 @@ func newPair(t testing.TB, usage trust.Usage) *trust.KeyPair {
 type request struct {
 	method, path string
 	body         any // a string is sent as it is, anything else as JSON
-	// With cert the request comes over TLS with that certificate, and with stranger over TLS without one. Otherwise
+	// With cert the request comes over TLS with that certificate, and with untrusted client over TLS without one. Otherwise
 	// it comes over the unix socket.
-	cert     *x509.Certificate
-	stranger bool
-	header   map[string]string
-	from     string // the remote address
+	cert      *x509.Certificate
+	untrusted bool
+	header    map[string]string
+	from      string // the remote address
 }
 
 // do sends a request and returns the answer.
@@ -553,7 +553,7 @@ func (b *bed) do(req request) *httptest.ResponseRecorder {
 		r.RemoteAddr = req.from
 	}
 	listener := UnixListener
-	if req.cert != nil || req.stranger {
+	if req.cert != nil || req.untrusted {
 		listener = TLSListener
 		r.TLS = &tls.ConnectionState{}
 		if req.cert != nil {

@@ -21,9 +21,9 @@ const (
 	// many of them from one source. While a body is decoded, it takes several times its size in memory.
 	allLargeBodies    = 4
 	sourceLargeBodies = 2
-	// maxStrangersBody is the largest body from callers who are not trusted yet: a token and a certificate take a few
+	// maxUntrustedBody is the largest body from callers who are not trusted yet: a token and a certificate take a few
 	// KiB.
-	maxStrangersBody = 64 << 10
+	maxUntrustedBody = 64 << 10
 )
 
 // limitAnswer limits the time that a client has to read an answer.
@@ -51,7 +51,7 @@ func (s *Server) readBody(w http.ResponseWriter, r *http.Request, who *caller) e
 	}
 	limit := int64(api.MaxBody)
 	if who.kind&trusted == 0 {
-		limit = maxStrangersBody
+		limit = maxUntrustedBody
 	}
 	if r.ContentLength > limit {
 		return tooLargeBody(limit)
@@ -160,9 +160,9 @@ const (
 var errTooManyBodies = errors.New("too many bytes of request bodies at once")
 
 // bodies counts the bytes of request bodies that are arriving. Connections and streams are cheap to open. Without
-// this limit strangers could make the server hold as many bodies as they open streams.
+// this limit untrusted clients could make the server hold as many bodies as they open streams.
 type bodies struct {
-	ofOne, ofAll int
+	perSource, maxTotal int
 
 	mu     sync.Mutex
 	all    int
@@ -170,7 +170,7 @@ type bodies struct {
 }
 
 func newBodies() *bodies {
-	return &bodies{ofOne: sourceBodies, ofAll: allBodies, source: make(map[string]int)}
+	return &bodies{perSource: sourceBodies, maxTotal: allBodies, source: make(map[string]int)}
 }
 
 func (b *bodies) reader(r io.Reader, source string) *countedBody {
@@ -184,7 +184,7 @@ func (b *bodies) add(source string, n int) (ok bool) {
 	if b.source[source] += n; b.source[source] == 0 {
 		delete(b.source, source)
 	}
-	return b.source[source] <= b.ofOne && b.all <= b.ofAll
+	return b.source[source] <= b.perSource && b.all <= b.maxTotal
 }
 
 // A countedBody is a body whose bytes count until release is called.

@@ -18,7 +18,7 @@ import (
 )
 
 // serve answers over the network. With http2 it uses HTTP/2 over TLS. Without a certificate, callers of the TLS
-// listener are strangers.
+// listener are untrusted clients.
 func (b *bed) serve(listener ListenerKind, http2 bool) *httptest.Server {
 	b.t.Helper()
 	handler := b.handlers[listener]
@@ -97,12 +97,12 @@ func TestCallMayTakeLongerThanItsBody(t *testing.T) {
 	}
 }
 
-func TestStrangersSendSmallBodies(t *testing.T) {
+func TestUntrustedClientsSendSmallBodies(t *testing.T) {
 	b := newCluster(t, "node1")
 	cert := b.joiner("node2")
-	large := `{"trust_token":"` + strings.Repeat("x", maxStrangersBody) + `"}`
+	large := `{"trust_token":"` + strings.Repeat("x", maxUntrustedBody) + `"}`
 	for _, req := range []request{
-		{method: "POST", path: "/1.0/certificates", body: large, stranger: true},
+		{method: "POST", path: "/1.0/certificates", body: large, untrusted: true},
 		{method: "POST", path: "/internal/cluster/join/admit", body: large, cert: cert},
 		{method: "GET", path: "/1.0", body: large, cert: cert},
 	} {
@@ -188,7 +188,7 @@ func TestTooLargeBodyIsRefusedBeforeItIsRead(t *testing.T) {
 // Every allowed configuration can be sent as a whole, if the client sends each step of the body in time.
 func TestLargeBodyIsTaken(t *testing.T) {
 	b := newCluster(t, "node1")
-	b.server.limits.largeBodies = newTurns(1, 1)
+	b.server.limits.largeBodies = newConcurrencyLimiter(1, 1)
 	config := api.ConfigMap{}
 	for i := range 60 {
 		config[fmt.Sprintf("user.k%d", i)] = strings.Repeat("x", 60000)
@@ -208,13 +208,13 @@ func TestLargeBodyIsTaken(t *testing.T) {
 	}
 }
 
-func TestStrangersBodiesAreCounted(t *testing.T) {
+func TestUntrustedClientsBodiesAreCounted(t *testing.T) {
 	b := newCluster(t, "node1")
-	b.server.limits.bodies.ofOne = 100
+	b.server.limits.bodies.perSource = 100
 	body := `{"trust_token":"` + strings.Repeat("x", 100) + `"}`
-	request := request{method: "POST", path: "/1.0/certificates", body: body, stranger: true}
+	request := request{method: "POST", path: "/1.0/certificates", body: body, untrusted: true}
 	wantRefusal(t, b.do(request), http.StatusTooManyRequests, api.TooMany, "Too many request bodies at once")
-	b.server.limits.bodies.ofOne = 1000
+	b.server.limits.bodies.perSource = 1000
 	for range 20 { // the counted bytes are given back each time
 		if w := b.do(request); w.Code != http.StatusForbidden { // the request has no token
 			t.Fatalf("%d %s", w.Code, w.Body)

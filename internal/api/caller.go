@@ -38,7 +38,7 @@ const (
 	headerForwardedUntil    = "X-Incus-forwarded-until"
 )
 
-// headerAuthenticated is sent by clients that would rather be refused than get the answer for strangers.
+// headerAuthenticated is sent by clients that would rather be refused than get the answer for untrusted clients.
 const headerAuthenticated = "X-Incus-authenticated"
 
 // agentClient is the User-Agent of a member that acts for itself and wants an answer from this member alone.
@@ -128,14 +128,14 @@ func (c *caller) until() time.Time {
 }
 
 // authenticate finds out who makes a request. It checks, in this order: the unix socket; a connection without TLS,
-// which is refused; members, clients and joining servers, by their certificate; a false claim to be a member, which
-// is refused; and a bearer token. If it fails, the caller is a stranger, and is refused even on routes that are open
-// to strangers.
+// which is refused; members, clients and joining servers, by their certificate; a false claim to be a member, which is
+// refused; and a bearer token. If it fails, the caller is an untrusted client, and is refused even on routes that are
+// open to untrusted clients.
 func (s *Server) authenticate(r *http.Request, listener ListenerKind) (caller, error) {
 	if listener == UnixListener {
 		return caller{kind: UnixSocket, username: unixUser(r.Context()), protocol: protocolUnix}, nil
 	}
-	c := caller{kind: Stranger, address: listen.Host(r.RemoteAddr), authority: s.cfg.Authority}
+	c := caller{kind: Untrusted, address: listen.Host(r.RemoteAddr), authority: s.cfg.Authority}
 	if view := s.cfg.Store.Local(); view != nil {
 		c.since = view.WatchMembers()
 	}
@@ -150,7 +150,7 @@ func (s *Server) authenticate(r *http.Request, listener ListenerKind) (caller, e
 	agent := r.UserAgent()
 	if agent == peer.Agent || agent == agentClient {
 		if c.kind != Member {
-			c.kind = Stranger
+			c.kind = Untrusted
 			return c, api.Errorf(api.NotAuthorized, "Cluster notification isn't using trusted server certificate")
 		}
 		c.notification = agent == peer.Agent
@@ -165,8 +165,8 @@ func (s *Server) authenticate(r *http.Request, listener ListenerKind) (caller, e
 }
 
 // recognize looks for the caller's certificate in this member's copy of the state. If it is not there, another member
-// may have added it a moment ago, so recognize asks the leader. A limit keeps strangers from causing too many such
-// questions; beyond the limit a caller stays a stranger.
+// may have added it a moment ago, so recognize asks the leader. A limit keeps untrusted clients from causing too many
+// such questions; beyond the limit a caller stays an untrusted client.
 func (s *Server) recognize(ctx context.Context, c *caller) {
 	now, view := s.cfg.Now(), s.cfg.Store.Local()
 	if !c.inForce(view, now) {
@@ -197,7 +197,7 @@ func (c *caller) inForce(view *raftstore.View, now time.Time) bool {
 	return trust.CheckValid(c.certificate, now) == nil
 }
 
-// identify sets the caller's kind by what view has about its certificate. It returns false for a stranger.
+// identify sets the caller's kind by what view has about its certificate. It returns false for an untrusted client.
 func (c *caller) identify(view *raftstore.View, now time.Time) bool {
 	if m, ok := view.MemberByFingerprint(c.fingerprint); ok && (same(m.Fingerprint, c.fingerprint) || same(m.Former, c.fingerprint)) {
 		if m.Fenced != 0 {
@@ -285,7 +285,7 @@ func (c *caller) covers(other *caller) bool {
 // rights. So of the answers to changes only refusals are checked, because a refusal tells about the state.
 func (s *Server) stillMayKnow(c *call, failure error) error {
 	reads := c.Method == http.MethodGet || c.Method == http.MethodHead
-	if c.caller.kind == Stranger || !reads && (failure == nil || refusalOf(failure).Status() >= http.StatusInternalServerError) {
+	if c.caller.kind == Untrusted || !reads && (failure == nil || refusalOf(failure).Status() >= http.StatusInternalServerError) {
 		return nil
 	}
 	view := s.cfg.Store.Local()
@@ -345,7 +345,7 @@ func (s *Server) confirm(c *call) error {
 func notAnyMore() error { return api.Errorf(api.NotAuthorized, "not authorized any more") }
 
 // whileTrusted returns a context that ends when the caller loses rights, with api.NotAuthorized as its cause. A
-// stranger has no rights to lose. cancel waits until the goroutine that checks has ended.
+// untrusted client has no rights to lose. cancel waits until the goroutine that checks has ended.
 func (s *Server) whileTrusted(ctx context.Context, c *caller) (_ context.Context, cancel func()) {
 	ctx, end := context.WithCancelCause(ctx)
 	if c.kind&trusted == 0 {
@@ -432,7 +432,7 @@ func (s *Server) onBehalf(r *http.Request, c caller) (caller, error) {
 			return c, nil
 		}
 	}
-	c.kind = Stranger
+	c.kind = Untrusted
 	return c, api.Errorf(api.NotAuthorized, "not authorized")
 }
 
@@ -471,8 +471,8 @@ func (rt *Route) authorize(r *http.Request, c *caller) error {
 		}
 		return api.Errorf(api.NotAuthorized, "not authorized")
 	}
-	// A client that sends this header would rather be refused than get the answer for strangers.
-	if c.kind == Stranger && r.Header.Get(headerAuthenticated) != "" {
+	// A client that sends this header would rather be refused than get the answer for untrusted clients.
+	if c.kind == Untrusted && r.Header.Get(headerAuthenticated) != "" {
 		return api.Errorf(api.NotAuthorized, "not authorized")
 	}
 	return nil

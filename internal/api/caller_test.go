@@ -44,7 +44,7 @@ var mayCall = map[string]Callers{
 	"POST /internal/cluster/reset":                 UnixSocket,
 	"POST /internal/cluster/join/preflight":        anyone,
 	"POST /internal/cluster/join/admit":            Joiner | Member,
-	"POST /internal/cluster/join/abort":            Stranger | Joiner | Member,
+	"POST /internal/cluster/join/abort":            Untrusted | Joiner | Member,
 	"PUT /internal/server-certificate":             UnixSocket,
 	"GET /internal/cluster/database":               UnixSocket,
 	"DELETE /internal/cluster/raft-node/{address}": UnixSocket,
@@ -191,7 +191,7 @@ func (b *bed) callers() map[Callers]request {
 	joiner := newPair(b.t, trust.Server)
 	b.claim("joiner", joiner.Cert)
 	return map[Callers]request{
-		Stranger:         {stranger: true},
+		Untrusted:        {untrusted: true},
 		Joiner:           {cert: joiner.Cert},
 		Metrics:          {cert: b.trustMetrics()},
 		RestrictedClient: {cert: b.trustClient(true, "default")},
@@ -288,13 +288,13 @@ func TestTrustFollowsTheStateAndTheClock(t *testing.T) {
 		b.wantKind("active", b.certificate("node2"), Member)
 		b.wantKind("admitted", cert, Joiner)
 		b.mustPropose(state.KindMemberAbort, state.MemberAbort{ID: joining.ID, Fingerprint: joining.Fingerprint})
-		b.wantKind("aborted", cert, Stranger)
+		b.wantKind("aborted", cert, Untrusted)
 	})
 	t.Run("a member until a recovery goes on without it", func(t *testing.T) {
 		b := newCluster(t, "node1", "node2")
 		cert := b.certificate("node2")
 		b.mustPropose(state.KindClusterRecover, state.ClusterRecover{ID: "r1", MemberID: b.member("node1").ID, Incarnation: 2})
-		b.wantKind("fenced", cert, Stranger)
+		b.wantKind("fenced", cert, Untrusted)
 	})
 	t.Run("a joiner until its claim runs out", func(t *testing.T) {
 		b := newCluster(t, "node1")
@@ -302,7 +302,7 @@ func TestTrustFollowsTheStateAndTheClock(t *testing.T) {
 		b.claim("node2", joiner.Cert)
 		b.wantKind("claimed", joiner.Cert, Joiner)
 		b.clock = b.clock.Add(state.ClaimTime)
-		b.wantKind("after its time", joiner.Cert, Stranger)
+		b.wantKind("after its time", joiner.Cert, Untrusted)
 	})
 	t.Run("a joiner until its token is revoked", func(t *testing.T) {
 		b := newCluster(t, "node1")
@@ -310,21 +310,21 @@ func TestTrustFollowsTheStateAndTheClock(t *testing.T) {
 		b.claim("node2", joiner.Cert)
 		token, _ := b.store.Local().TokenByName("node2")
 		b.mustPropose(state.KindTokenRevoke, state.TokenRevoke{Operation: token.Operation})
-		b.wantKind("revoked", joiner.Cert, Stranger)
+		b.wantKind("revoked", joiner.Cert, Untrusted)
 	})
 	t.Run("a client until its certificate is removed", func(t *testing.T) {
 		b := newCluster(t, "node1")
 		cert := b.trustClient(false)
 		b.wantKind("trusted", cert, Client)
 		b.mustPropose(state.KindCertificateRemove, state.CertificateRemove{Fingerprint: trust.Fingerprint(cert)})
-		b.wantKind("removed", cert, Stranger)
+		b.wantKind("removed", cert, Untrusted)
 	})
 	t.Run("members alone before and after the dates of the certificate", func(t *testing.T) {
 		b := newCluster(t, "node1", "node2")
 		client, member := b.trustClient(false), b.certificate("node2")
 		for _, shift := range []time.Duration{-100 * 365 * 24 * time.Hour, 100 * 365 * 24 * time.Hour} {
 			b.clock = time.Now().Add(shift)
-			b.wantKind("client", client, Stranger)
+			b.wantKind("client", client, Untrusted)
 			b.wantKind("member", member, Member)
 		}
 	})
@@ -352,15 +352,15 @@ func TestClientThatAnotherMemberHasJustTrustedIsRecognized(t *testing.T) {
 	b.wantKind("just trusted", cert, Client)
 
 	b.store.behind, b.store.down = before, true
-	b.wantKind("without a leader to ask", cert, Stranger)
+	b.wantKind("without a leader to ask", cert, Untrusted)
 }
 
-func TestStrangersCannotMakeTheLeaderWorkWithoutLimit(t *testing.T) {
+func TestUntrustedClientsCannotMakeTheLeaderWorkWithoutLimit(t *testing.T) {
 	b := newCluster(t, "node1")
-	stranger := newPair(t, trust.Client).Cert
+	untrusted := newPair(t, trust.Client).Cert
 	b.store.reads = 0
 	for range 1000 {
-		b.kindOf(stranger, nil)
+		b.kindOf(untrusted, nil)
 	}
 	if b.store.reads > 2*keyLookups.burst {
 		t.Errorf("the leader was asked %d times for one key", b.store.reads)
@@ -373,7 +373,7 @@ func TestStrangersCannotMakeTheLeaderWorkWithoutLimit(t *testing.T) {
 	}
 }
 
-func TestStrangerDoesNotDelayTheRecognitionOfNewClients(t *testing.T) {
+func TestUntrustedClientDoesNotDelayTheRecognitionOfNewClients(t *testing.T) {
 	b := newCluster(t, "node1")
 	b.store.behind = b.store.view()
 	cert := b.trustClient(false) // this member has not heard of it yet
@@ -409,11 +409,11 @@ func TestForwardedIdentityIsTakenFromMembersOnly(t *testing.T) {
 		want   Callers
 	}{
 		"member for the socket":            {member, as("unix", "root"), Client},
-		"member for nobody":                {member, as("", ""), Stranger},
+		"member for nobody":                {member, as("", ""), Untrusted},
 		"member for a restricted client":   {member, as("tls", restricted), RestrictedClient},
-		"member for a certificate unknown": {member, as("tls", strings.Repeat("0", 64)), Stranger},
+		"member for a certificate unknown": {member, as("tls", strings.Repeat("0", 64)), Untrusted},
 		"member for another member":        {member, as("cluster", "x"), Member},
-		"member for who knows what":        {member, as("oidc", "x"), Stranger},
+		"member for who knows what":        {member, as("oidc", "x"), Untrusted},
 		"client that claims the socket":    {client, as("unix", "root"), RestrictedClient},
 	}
 	for name, test := range tests {
@@ -444,9 +444,9 @@ func TestWithoutTLSNobodyIsLetIn(t *testing.T) {
 	wantRefusal(t, w, http.StatusForbidden, api.NotAuthorized, "Bad/missing TLS on network query")
 }
 
-func TestStrangerThatDemandsToBeAuthenticatedIsRefused(t *testing.T) {
+func TestUntrustedClientThatDemandsToBeAuthenticatedIsRefused(t *testing.T) {
 	b := newCluster(t, "node1")
-	w := b.do(request{method: "GET", path: "/1.0", stranger: true, header: map[string]string{"X-Incus-authenticated": "true"}})
+	w := b.do(request{method: "GET", path: "/1.0", untrusted: true, header: map[string]string{"X-Incus-authenticated": "true"}})
 	wantRefusal(t, w, http.StatusForbidden, api.NotAuthorized, "not authorized")
 }
 

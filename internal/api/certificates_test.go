@@ -24,7 +24,7 @@ func redemption(token *state.Token, cert *x509.Certificate) api.CertificatesPost
 
 func (b *bed) redeem(post api.CertificatesPost, cert *x509.Certificate) (status int, reason api.Reason, text string) {
 	b.t.Helper()
-	w := b.do(request{method: "POST", path: "/1.0/certificates", body: post, cert: cert, stranger: true})
+	w := b.do(request{method: "POST", path: "/1.0/certificates", body: post, cert: cert, untrusted: true})
 	e := envelope(b.t, w)
 	var details api.ErrorMetadata
 	if w.Code >= 400 {
@@ -45,7 +45,7 @@ func TestTokenIsRedeemedForAServerOnce(t *testing.T) {
 		t.Errorf("the second server: %d %s", status, reason)
 	}
 	b.wantKind("the first", first, Joiner)
-	b.wantKind("the second", second, Stranger)
+	b.wantKind("the second", second, Untrusted)
 }
 
 func TestTokenIsRedeemedForTheCertificateOfTheConnection(t *testing.T) {
@@ -167,7 +167,7 @@ func TestJoinCallsReachTheCluster(t *testing.T) {
 	preflight := map[string]any{
 		"token": tokens.Text(token).String(), "name": "node2", "address": "10.0.0.2", "certificate": string(pair.CertPEM), "command_version": state.CommandVersion,
 	}
-	report := metadata[map[string]any](t, b.do(request{method: "POST", path: "/internal/cluster/join/preflight", body: preflight, stranger: true}), 200)
+	report := metadata[map[string]any](t, b.do(request{method: "POST", path: "/internal/cluster/join/preflight", body: preflight, untrusted: true}), 200)
 	if problems, _ := report["problems"].([]any); report["name"] != "node2" || len(problems) > 0 {
 		t.Errorf("report %v", report)
 	}
@@ -186,7 +186,7 @@ func TestJoinCallsReachTheCluster(t *testing.T) {
 	if result.Active {
 		t.Error("a join that was not finished succeeded")
 	}
-	b.wantKind("after the abort", pair.Cert, Stranger)
+	b.wantKind("after the abort", pair.Cert, Untrusted)
 	if status, _, text := b.redeem(redemption(token, pair.Cert), nil); status != http.StatusCreated {
 		t.Errorf("the token is gone: %s", text)
 	}

@@ -69,7 +69,7 @@ func TestBearerTokenProvesNoKey(t *testing.T) {
 	}})
 	stolen := map[string]string{"Authorization": "Bearer " + bearerText(t, client, b.clock.Add(time.Hour))}
 	path := "/1.0/certificates/" + client.Fingerprint()
-	for _, over := range []request{{stranger: true}, {cert: thief.Cert}} {
+	for _, over := range []request{{untrusted: true}, {cert: thief.Cert}} {
 		over.header, over.path = stolen, path
 		over.method = "GET"
 		cert := metadata[api.Certificate](t, b.do(over), http.StatusOK)
@@ -80,12 +80,12 @@ func TestBearerTokenProvesNoKey(t *testing.T) {
 		over.method, over.body = "DELETE", nil
 		wantRefusal(t, b.do(over), 403, api.NotAuthorized, "Certificate cannot be deleted")
 	}
-	b.wantKind("the thief", thief.Cert, Stranger)
+	b.wantKind("the thief", thief.Cert, Untrusted)
 	b.wantKind("the client", client.Cert, RestrictedClient)
 
 	// A bearer token does not prove the key of the certificate for which a join token is redeemed, either.
 	token := b.issue("node2")
-	w := b.do(request{method: "POST", path: "/1.0/certificates", stranger: true, header: stolen, body: api.CertificatesPost{
+	w := b.do(request{method: "POST", path: "/1.0/certificates", untrusted: true, header: stolen, body: api.CertificatesPost{
 		Name: "node2", Type: "server", TrustToken: tokens.Text(token).String(),
 	}})
 	wantRefusal(t, w, 400, api.BadRequest, "No client certificate provided")

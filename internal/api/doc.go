@@ -13,7 +13,7 @@
 //
 // What always holds:
 //   - Each request identifies its caller anew, from the replicated trust store and the clock.
-//   - A stranger's request costs little, and the stranger learns nothing.
+//   - An untrusted client's request costs little, and the untrusted client learns nothing.
 //   - Only administrators see the secret of a join token.
 //   - A request that was forwarded once is not forwarded again.
 //

@@ -201,8 +201,8 @@ func (s *Server) sendEvents(ctx context.Context, conn *websocket.Conn, subscript
 // goodbye tells a listener why the connection ends. If the listener does not answer in time, hangUp ends the
 // connection.
 func goodbye(conn *websocket.Conn, hangUp func(), code websocket.StatusCode, why string) error {
-	impatience := time.AfterFunc(goodbyeTimeout, hangUp)
-	defer impatience.Stop()
+	deadline := time.AfterFunc(goodbyeTimeout, hangUp)
+	defer deadline.Stop()
 	return conn.Close(code, why)
 }
 

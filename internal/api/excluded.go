@@ -23,7 +23,7 @@ func (s *Server) refuseExcluded(w http.ResponseWriter, route *Route, who *caller
 		return nil
 	}
 	w.Header().Set(api.HeaderOutcast, string(out.Reason))
-	// Strangers must not learn about members and dates.
+	// Untrusted clients must not learn about members and dates.
 	return api.Errorf(out.Reason, "%v", out.Reason).
 		WithHint("ask another member of the cluster; on this server, incus cluster doctor says what to do with it")
 }

@@ -14,8 +14,8 @@ func TestServerThatIsNoMemberAnyMoreSendsClientsToOthers(t *testing.T) {
 	b.store.excluded.Store(api.Errorf(api.MemberFenced, "shut out by the recovery on node2").WithHint("secret"))
 	for _, r := range []request{
 		{method: "GET", path: "/1.0", cert: laptop},
-		{method: "GET", path: "/1.0", stranger: true},
-		{method: "GET", path: "/1.0/cluster", stranger: true},
+		{method: "GET", path: "/1.0", untrusted: true},
+		{method: "GET", path: "/1.0/cluster", untrusted: true},
 		{method: "PATCH", path: "/1.0", cert: laptop, body: api.ServerPut{}},
 	} {
 		w := b.do(r)

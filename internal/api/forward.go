@@ -77,9 +77,9 @@ func (s *Server) forward(c *call, m *state.Member) reply {
 	}}
 }
 
-// forwardPatiently is forward for an answer that may take as long as the caller wants to wait. It ends when this
+// forwardLongRunning is forward for an answer that may take as long as the caller wants to wait. It ends when this
 // server closes or does not trust the caller any more.
-func (s *Server) forwardPatiently(c *call, m *state.Member) reply {
+func (s *Server) forwardLongRunning(c *call, m *state.Member) reply {
 	return s.lasting(c, s.proxy(c, m).ServeHTTP)
 }
 
@@ -115,7 +115,7 @@ func (c *call) behalf() http.Header {
 	h.Set(headerForwardedUsername, c.caller.username)
 	h.Set(headerForwardedProtocol, c.caller.toldProtocol())
 	h.Set(headerForwardedHost, c.Host)
-	// If the other member does not know this one, it must refuse, and not answer as it answers strangers.
+	// If the other member does not know this one, it must refuse, and not answer as it answers untrusted clients.
 	h.Set(headerAuthenticated, "true")
 	h.Set(headerForwardedUntil, c.caller.until().Format(time.RFC3339)) // the zero time means "not known"
 	return h

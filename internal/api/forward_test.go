@@ -15,18 +15,18 @@ import (
 type distrustingMember struct{ clock time.Time }
 
 func (p distrustingMember) RoundTrip(r *http.Request) (*http.Response, error) {
-	const strangers = `{"type":"sync","status_code":200,"metadata":{"auth":"untrusted"}}`
+	const untrustedClients = `{"type":"sync","status_code":200,"metadata":{"auth":"untrusted"}}`
 	const refusal = `{"type":"error","error":"not authorized","error_code":403}`
-	w := &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Date": {p.clock.UTC().Format(http.TimeFormat)}}, Body: io.NopCloser(strings.NewReader(strangers)), Request: r}
+	w := &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Date": {p.clock.UTC().Format(http.TimeFormat)}}, Body: io.NopCloser(strings.NewReader(untrustedClients)), Request: r}
 	if r.Header.Get("X-Incus-authenticated") != "" {
 		w.StatusCode, w.Body = http.StatusForbidden, io.NopCloser(strings.NewReader(refusal))
 	}
 	return w, nil
 }
 
-// A member of an earlier version takes this one for a stranger, because this one's certificate is not valid by date.
-// Its answer for strangers must not be passed on to the caller.
-func TestAnswerForStrangersIsNotPassedOn(t *testing.T) {
+// A member of an earlier version takes this one for an untrusted client, because this one's certificate is not valid by
+// date. Its answer for untrusted clients must not be passed on to the caller.
+func TestAnswerForUntrustedClientsIsNotPassedOn(t *testing.T) {
 	b := newCluster(t, "node1", "node2")
 	get := request{method: "GET", path: "/1.0?target=node2"}
 	b.setPeer("node2", distrustingMember{time.Now().AddDate(20, 0, 0)})

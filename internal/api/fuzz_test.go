@@ -53,9 +53,9 @@ func FuzzRequests(f *testing.F) {
 	})
 }
 
-// FuzzStrangers sends requests of callers without any rights over the network. They must change nothing, give access
-// to nothing, and cause no server errors.
-func FuzzStrangers(f *testing.F) {
+// FuzzUntrustedRequests sends requests of callers without any rights over the network. They must change nothing, give
+// access to nothing, and cause no server errors.
+func FuzzUntrustedRequests(f *testing.F) {
 	b := newCluster(f, "node1")
 	unknown := newPair(f, trust.Client).Cert
 	for _, route := range Routes() {

@@ -68,8 +68,8 @@ func TestAnswersAreThoseOfIncus(t *testing.T) {
 		"http-patch-server.out":           {request{method: "PATCH", path: "/1.0", body: `{"config":{"user.bench":"1"}}`}, 0},
 		"http-post-members.out":           {request{method: "POST", path: "/1.0/cluster/members", body: `{"server_name":"goldC"}`}, 0},
 		"http-post-members-existing.out":  {request{method: "POST", path: "/1.0/cluster/members", body: `{"server_name":"node2"}`}, http.StatusConflict},
-		"https-get-1.0-untrusted.out":     {request{method: "GET", path: "/1.0", stranger: true}, 0},
-		"https-get-members-untrusted.out": {request{method: "GET", path: "/1.0/cluster/members", stranger: true}, 0},
+		"https-get-1.0-untrusted.out":     {request{method: "GET", path: "/1.0", untrusted: true}, 0},
+		"https-get-members-untrusted.out": {request{method: "GET", path: "/1.0/cluster/members", untrusted: true}, 0},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {

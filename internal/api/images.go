@@ -230,7 +230,7 @@ func (s *Server) imageExport(c *call) (reply, error) {
 }
 
 // passImage returns the answer with the files that another member has. This member asks for them in its own name, since
-// it has judged the caller, who may be a stranger to the other one.
+// it has judged the caller, who may be an untrusted client to the other one.
 func (s *Server) passImage(c *call, m *state.Member, fingerprint string) reply {
 	return s.longAnswer(c, func(w http.ResponseWriter, r *http.Request) error {
 		proxy := s.proxy(c, m)

@@ -189,7 +189,7 @@ type roundTrip func(*http.Request) (*http.Response, error)
 
 func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-func TestStrangersSeePublicImagesOnly(t *testing.T) {
+func TestUntrustedClientsSeePublicImagesOnly(t *testing.T) {
 	b := newBed(t)
 	for _, digit := range []string{"a", "b"} {
 		b.mustPropose(state.KindImageCreate, state.ImageCreate{
@@ -200,7 +200,7 @@ func TestStrangersSeePublicImagesOnly(t *testing.T) {
 	public := b.upload("", tinyImage(t), map[string]string{"X-Incus-public": "1"}).Metadata["fingerprint"].(string)
 	reads := b.store.reads
 	see := func(path string) *httptest.ResponseRecorder {
-		return b.do(request{method: "GET", path: path, stranger: true})
+		return b.do(request{method: "GET", path: path, untrusted: true})
 	}
 	if got := metadata[[]string](t, see("/1.0/images"), 200); len(got) != 2 {
 		t.Errorf("they see %q", got)
@@ -233,7 +233,7 @@ func TestOnlyImagesOfServersAreRefreshed(t *testing.T) {
 	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/images/9999/refresh"}), 404, api.NotFound, `Image "9999" not found`)
 }
 
-func TestSecretOpensAnImageToStrangers(t *testing.T) {
+func TestSecretOpensAnImageToUntrustedClients(t *testing.T) {
 	b := newBed(t)
 	one := "/1.0/images/" + b.upload("", tinyImage(t), nil).Metadata["fingerprint"].(string)
 	op := metadata[api.Operation](t, b.do(request{method: "POST", path: one + "/secret"}), 202)
@@ -242,7 +242,7 @@ func TestSecretOpensAnImageToStrangers(t *testing.T) {
 		t.Errorf("the operation is %+v", op)
 	}
 	see := func(path string) *httptest.ResponseRecorder {
-		return b.do(request{method: "GET", path: path, stranger: true})
+		return b.do(request{method: "GET", path: path, untrusted: true})
 	}
 	metadata[api.Image](t, see(one+"?secret="+secret), 200)
 	if w := see(one + "/export?secret=" + secret); w.Body.String() != tinyImage(t) {

@@ -33,7 +33,7 @@ func forwardToOwner(handle instanceHandler) handler { return onOwner((*Server).f
 
 // streamToOwner is forwardToOwner for a transfer that may take as long as the client wants.
 func streamToOwner(handle instanceHandler) handler {
-	return onOwner((*Server).forwardPatiently, handle)
+	return onOwner((*Server).forwardLongRunning, handle)
 }
 
 func onOwner(forward func(*Server, *call, *state.Member) reply, handle instanceHandler) handler {

@@ -72,7 +72,7 @@ func TestInvitationIsRedeemedOnce(t *testing.T) {
 	other := b.secondServer("node2")
 	token, op := b.invitation(`{"name":"laptop","type":"client","restricted":true,"projects":["default"],"token":true}`)
 	client, late := newPair(t, trust.Client).Cert, newPair(t, trust.Client).Cert
-	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/certificates", stranger: true, body: redeemBy(token, nil).body}), 400, api.BadRequest, "No client certificate provided")
+	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/certificates", untrusted: true, body: redeemBy(token, nil).body}), 400, api.BadRequest, "No client certificate provided")
 	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/certificates", body: redeemBy(token, nil).body}), 400, api.BadRequest, "Can't use TLS data on non-TLS link")
 	wantRefusal(t, b.do(redeemBy(token, b.trustClient(false))), 400, api.BadRequest, "Client is already trusted")
 	wantRefusal(t, b.do(redeemBy(token, b.trustClient(true))), 409, api.CertTaken, "already in trust store")
@@ -94,7 +94,7 @@ func TestInvitationIsRedeemedOnce(t *testing.T) {
 	wrong := *token
 	wrong.Secret = strings.Repeat("0", 64)
 	wantRefusal(t, b.do(redeemBy(&wrong, late)), 403, api.TokenUnknown, "No matching certificate add operation found")
-	b.wantKind("who came late", late, Stranger)
+	b.wantKind("who came late", late, Untrusted)
 
 	if ended := get[api.Operation](b, "/1.0/operations/"+op.ID); ended.Status != "Success" || ended.Metadata["secret"] != nil {
 		t.Errorf("operation %+v", ended)
@@ -168,7 +168,7 @@ func TestCertificatesAreChanged(t *testing.T) {
 	if w := b.do(request{method: "PATCH", path: path[:len(path)-50], body: map[string]any{"certificate": string(next.CertPEM)}}); w.Code != http.StatusOK {
 		t.Fatal(w.Body)
 	}
-	b.wantKind("the old certificate", cert, Stranger)
+	b.wantKind("the old certificate", cert, Untrusted)
 	b.wantKind("the new one", next.Cert, Client)
 	ofMember := request{method: "PATCH", path: "/1.0/certificates/" + b.member("node2").Fingerprint, body: `{"name":"x"}`}
 	wantRefusal(t, b.do(ofMember), 409, api.Conflict, `that of cluster member "node2"`)
@@ -207,12 +207,12 @@ func TestRestrictedClientChangesItsOwnCertificateAndNothingElse(t *testing.T) {
 	if w := b.do(put); w.Code != http.StatusOK {
 		t.Fatal(w.Body)
 	}
-	b.wantKind("the old certificate", own, Stranger)
+	b.wantKind("the old certificate", own, Untrusted)
 	b.wantKind("the new one", next.Cert, RestrictedClient)
 	if w := b.do(request{method: "DELETE", path: "/1.0/certificates/" + next.Fingerprint(), cert: next.Cert}); w.Code != http.StatusOK {
 		t.Fatal(w.Body)
 	}
-	b.wantKind("given up", next.Cert, Stranger)
+	b.wantKind("given up", next.Cert, Untrusted)
 }
 
 func TestBearerTokensOpenWhatTheirCertificateDoes(t *testing.T) {
@@ -232,13 +232,13 @@ func TestBearerTokensOpenWhatTheirCertificateDoes(t *testing.T) {
 	}
 	list := func(token string) int {
 		header := map[string]string{"Authorization": "Bearer " + token}
-		return b.do(request{method: "GET", path: "/1.0/cluster/members", stranger: true, header: header}).Code
+		return b.do(request{method: "GET", path: "/1.0/cluster/members", untrusted: true, header: header}).Code
 	}
 	token := bearer(pair)
 	if code := list(token); code != http.StatusOK {
 		t.Errorf("status %d", code)
 	}
-	if w := b.do(request{method: "GET", path: "/1.0/cluster/members?access_token=" + token, stranger: true}); w.Code != http.StatusOK {
+	if w := b.do(request{method: "GET", path: "/1.0/cluster/members?access_token=" + token, untrusted: true}); w.Code != http.StatusOK {
 		t.Errorf("in the query: %s", w.Body)
 	}
 	if code := list(bearer(newPair(t, trust.Client))); code != http.StatusForbidden {
@@ -263,24 +263,24 @@ func TestMetricsNeedPermission(t *testing.T) {
 		!strings.Contains(w.Body.String(), `incus_cluster_members{status="online"} 2`) {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
-	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/metrics", stranger: true}), 403, api.NotAuthorized, "not authorized")
+	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/metrics", untrusted: true}), 403, api.NotAuthorized, "not authorized")
 	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/cluster", cert: metrics}), 403, api.NotAuthorized, "not authorized")
 	if face := metadata[api.Server](t, b.do(request{method: "GET", path: "/1.0", cert: metrics}), 200); face.Auth != "untrusted" {
 		t.Errorf("it is %s", face.Auth)
 	}
 	if reads := b.store.reads; reads > 0 {
 		for range 100 {
-			b.do(request{method: "GET", path: "/1.0/metrics", stranger: true})
+			b.do(request{method: "GET", path: "/1.0/metrics", untrusted: true})
 		}
 		if b.store.reads != reads {
 			t.Errorf("strangers who are refused made the leader answer %d reads", b.store.reads-reads)
 		}
 	}
 	b.settings.values["core.metrics_authentication"] = "false"
-	if w := b.do(request{method: "GET", path: "/1.0/metrics", stranger: true}); w.Code != http.StatusOK {
+	if w := b.do(request{method: "GET", path: "/1.0/metrics", untrusted: true}); w.Code != http.StatusOK {
 		t.Errorf("open to all: %s", w.Body)
 	}
 	b.server.limits = newLimits()
 	b.server.limits.attempts = rate.NewLimiter(0, 0)
-	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/metrics", stranger: true}), 429, api.TooMany, "Too many requests")
+	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/metrics", untrusted: true}), 429, api.TooMany, "Too many requests")
 }

@@ -20,7 +20,7 @@ type allowance struct {
 func (a allowance) limiter() *rate.Limiter { return rate.NewLimiter(a.rate, a.burst) }
 
 // Limits for callers who are not trusted, or not yet. Each has its own share, so that one caller cannot use up the
-// share of another. All strangers together have a limit, too.
+// share of another. All untrusted clients together have a limit, too.
 var (
 	// Lookups of unknown certificates, for which this member asks the leader.
 	allLookups    = allowance{50, 100}
@@ -46,7 +46,7 @@ type limits struct {
 	attemptsOfSource, usesOfTokens *shares
 	forgeries, joinSteps           *shares
 	bodies                         *bodies
-	largeBodies, answers           *turns
+	largeBodies, answers           *concurrencyLimiter
 }
 
 func newLimits() *limits {
@@ -55,22 +55,22 @@ func newLimits() *limits {
 		attempts: allAttempts.limiter(), attemptsOfSource: newShares(sourceAttempts), usesOfTokens: newShares(tokenAttempts),
 		forgeries: newShares(sourceForgeries),
 		joinSteps: newShares(joinSteps), bodies: newBodies(),
-		largeBodies: newTurns(sourceLargeBodies, allLargeBodies), answers: newTurns(sourceAnswers, allAnswers),
+		largeBodies: newConcurrencyLimiter(sourceLargeBodies, allLargeBodies), answers: newConcurrencyLimiter(sourceAnswers, allAnswers),
 	}
 }
 
-// lookup reports whether this member may ask the leader about a stranger's certificate.
+// lookup reports whether this member may ask the leader about an untrusted client's certificate.
 func (l *limits) lookup(c *caller) bool {
 	return l.lookupsOfKey.allow(c.fingerprint) && l.lookupsOfSource.allow(listen.Source(c.address)) && l.lookups.Allow()
 }
 
-// attempt reports whether a stranger may try something that costs more than a plain answer.
+// attempt reports whether an untrusted client may try something that costs more than a plain answer.
 func (l *limits) attempt(c *caller) bool {
 	return l.attemptsOfSource.allow(listen.Source(c.address)) && l.attempts.Allow()
 }
 
 // useOf refuses a caller who tries secrets too often. A caller with the secret of a live token uses that token's own
-// share, so that strangers cannot keep a server from joining.
+// share, so that untrusted clients cannot keep a server from joining.
 func (s *Server) useOf(c *call, secret string) error {
 	hash := tokens.Hash(secret)
 	var allowed bool
@@ -98,11 +98,11 @@ func (s *Server) isLive(hash string) bool {
 	return ok && tokens.Ended(t, s.cfg.Now()) == nil
 }
 
-// stepOf refuses a key that takes steps of a join too often. Strangers share the limit for strangers, because they
-// can make any number of keys.
+// stepOf refuses a key that takes steps of a join too often. Untrusted clients share the limit for untrusted clients,
+// because they can make any number of keys.
 func (s *Server) stepOf(c *call) error {
 	var allowed bool
-	if c.caller.kind == Stranger {
+	if c.caller.kind == Untrusted {
 		allowed = s.limits.attempt(&c.caller)
 	} else {
 		allowed = s.limits.joinSteps.allow(c.caller.fingerprint)

@@ -20,10 +20,10 @@ func (b *bed) guess(name string) api.CertificatesPost {
 	return redemption(&unknown, newPair(b.t, trust.Server).Cert)
 }
 
-func TestAttemptsOfStrangersAreCounted(t *testing.T) {
+func TestAttemptsOfUntrustedClientsAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // no time passes inside
 		b := newCluster(t, "node1")
-		post := request{method: "POST", path: "/1.0/certificates", body: b.guess("node2"), stranger: true, from: "192.0.2.1:1000"}
+		post := request{method: "POST", path: "/1.0/certificates", body: b.guess("node2"), untrusted: true, from: "192.0.2.1:1000"}
 		for range sourceAttempts.burst {
 			wantRefusal(t, b.do(post), 403, api.TokenUnknown, "No matching cluster join operation found")
 		}
@@ -33,30 +33,30 @@ func TestAttemptsOfStrangersAreCounted(t *testing.T) {
 		post.from = "192.0.2.2:1000" // another address has a share of its own
 		wantRefusal(t, b.do(post), 403, api.TokenUnknown, "No matching cluster join operation found")
 
-		// A text that cannot be a token costs nothing, and administrators do not share the limit of strangers.
-		broken := request{method: "POST", path: "/1.0/certificates", body: `{"trust_token":"x"}`, stranger: true, from: "192.0.2.1:1000"}
+		// A text that cannot be a token costs nothing, and administrators do not share the limit of untrusted clients.
+		broken := request{method: "POST", path: "/1.0/certificates", body: `{"trust_token":"x"}`, untrusted: true, from: "192.0.2.1:1000"}
 		wantRefusal(t, b.do(broken), 403, api.NotAuthorized, "not authorized")
 		own := request{method: "POST", path: "/1.0/certificates", body: b.guess("node2")}
 		wantRefusal(t, b.do(own), 403, api.TokenUnknown, "No matching cluster join operation found")
 	})
 }
 
-func TestStrangersDoNotKeepServersFromJoining(t *testing.T) {
+func TestUntrustedClientsDoNotKeepServersFromJoining(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newCluster(t, "node1")
 		guess := b.guess("node3")
 		var last *request
 		for i := range allAttempts.burst + 1 { // each from its own address
-			last = &request{method: "POST", path: "/1.0/certificates", body: guess, stranger: true, from: fmt.Sprintf("192.0.%d.%d:1", i/250, i%250)}
+			last = &request{method: "POST", path: "/1.0/certificates", body: guess, untrusted: true, from: fmt.Sprintf("192.0.%d.%d:1", i/250, i%250)}
 			b.do(*last)
 		}
 		wantRefusal(t, b.do(*last), 429, api.TooMany, "Too many attempts to use a token")
 
 		token, pair := b.issue("node2"), newPair(t, trust.Server)
 		text := tokens.Text(token).String()
-		wait := request{method: "GET", path: operationURL(token.Operation) + "/wait?timeout=0&secret=" + token.Secret, stranger: true, from: last.from}
+		wait := request{method: "GET", path: operationURL(token.Operation) + "/wait?timeout=0&secret=" + token.Secret, untrusted: true, from: last.from}
 		preflight := request{
-			method: "POST", path: "/internal/cluster/join/preflight", body: map[string]any{"token": text}, stranger: true, from: last.from,
+			method: "POST", path: "/internal/cluster/join/preflight", body: map[string]any{"token": text}, untrusted: true, from: last.from,
 		}
 		claim := request{method: "POST", path: "/1.0/certificates", body: redemption(token, nil), cert: pair.Cert, from: last.from}
 		abort := request{method: "POST", path: "/internal/cluster/join/abort", body: `{"id":""}`, cert: pair.Cert, from: last.from}
@@ -78,7 +78,7 @@ func TestUsesOfOneTokenAreCounted(t *testing.T) {
 		b := newCluster(t, "node1")
 		preflight := func(name string) request {
 			body := map[string]any{"token": tokens.Text(b.issue(name)).String()}
-			return request{method: "POST", path: "/internal/cluster/join/preflight", body: body, stranger: true}
+			return request{method: "POST", path: "/internal/cluster/join/preflight", body: body, untrusted: true}
 		}
 		first, second := preflight("node2"), preflight("node3")
 		for range tokenAttempts.burst {
@@ -144,7 +144,7 @@ func TestForgedBearerTokensAreCounted(t *testing.T) {
 		good := bearerText(t, client, b.clock.Add(time.Hour))
 		use := func(token, from string) int {
 			header := map[string]string{"Authorization": "Bearer " + token}
-			return b.do(request{method: "GET", path: "/1.0/cluster", stranger: true, header: header, from: from}).Code
+			return b.do(request{method: "GET", path: "/1.0/cluster", untrusted: true, header: header, from: from}).Code
 		}
 		for range 2 * sourceForgeries.burst { // valid tokens are not counted
 			if code := use(good, "192.0.2.1:1"); code != 200 {

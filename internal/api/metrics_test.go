@@ -79,7 +79,7 @@ func TestRequestsAreCountedByRouteAndNoCallerAddsSeries(t *testing.T) {
 	b := newCluster(t, "node1")
 	for _, name := range []string{"OWN1", "OWN2"} {
 		b.do(request{method: "GET", path: "/1.0/profiles/" + name})
-		b.do(request{method: name, path: "/" + name, stranger: true})
+		b.do(request{method: name, path: "/" + name, untrusted: true})
 	}
 	text := b.do(request{method: "GET", path: "/1.0/metrics"}).Body.String()
 	for _, want := range []string{`{code="404",method="GET",route="/1.0/profiles/{name}"} 2`, `{code="404",method="other",route="other"} 2`} {

@@ -189,7 +189,7 @@ func (s *Server) operationWait(c *call) (reply, error) {
 	case err != nil:
 		return reply{}, err
 	case f.at != nil:
-		return s.forwardPatiently(c, f.at), nil
+		return s.forwardLongRunning(c, f.at), nil
 	case c.param("secret") != "" && !f.hasSecret(c.param("secret")):
 		return reply{}, api.Errorf(api.NotAuthorized, "not authorized")
 	case f.token != nil:

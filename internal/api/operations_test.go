@@ -163,18 +163,18 @@ func TestCloseEndsWaits(t *testing.T) {
 	})
 }
 
-func TestStrangerWaitsWithTheSecretOnly(t *testing.T) {
+func TestUntrustedClientWaitsWithTheSecretOnly(t *testing.T) {
 	b := newCluster(t, "node1")
 	token := b.issue("node2")
 	path := operationURL(token.Operation) + "/wait?timeout=0"
 	for _, query := range []string{"", "&secret=", "&secret=wrong"} {
-		wantRefusal(t, b.do(request{method: "GET", path: path + query, stranger: true}), 403, api.NotAuthorized, "not authorized")
+		wantRefusal(t, b.do(request{method: "GET", path: path + query, untrusted: true}), 403, api.NotAuthorized, "not authorized")
 	}
-	w := b.do(request{method: "GET", path: path + "&secret=" + token.Secret, stranger: true})
+	w := b.do(request{method: "GET", path: path + "&secret=" + token.Secret, untrusted: true})
 	if op := metadata[api.Operation](t, w, 200); op.Status != "Running" || op.Metadata["secret"] != nil {
 		t.Errorf("got %+v", op)
 	}
-	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/operations/nope/wait?secret=x", stranger: true}), 403, api.NotAuthorized, "not authorized")
+	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/operations/nope/wait?secret=x", untrusted: true}), 403, api.NotAuthorized, "not authorized")
 	wantRefusal(t, b.do(request{method: "GET", path: path[:len(path)-1] + "soon"}), 400, api.BadRequest, `Invalid value "soon" for parameter "timeout"`)
 }
 
@@ -240,7 +240,7 @@ func TestTargetLetsTheOtherMemberAnswer(t *testing.T) {
 	})
 	t.Run("not for those it does not know", func(t *testing.T) {
 		for _, cert := range []*x509.Certificate{nil, b.joiner("node4")} {
-			seen := metadata[api.Server](t, b.do(request{method: "GET", path: "/1.0?target=node2", cert: cert, stranger: true}), 200)
+			seen := metadata[api.Server](t, b.do(request{method: "GET", path: "/1.0?target=node2", cert: cert, untrusted: true}), 200)
 			if len(seen.Config) != 0 || seen.Environment.ServerName == "node2" {
 				t.Errorf("got %+v", seen)
 			}

@@ -17,7 +17,7 @@ func TestUncleanPathLeadsToTheCleanOne(t *testing.T) {
 		"/1.0/profiles/a%2Fb/../c%20%2F":         "/1.0/profiles/c%20%2F",
 	} {
 		for _, method := range []string{"GET", "POST"} {
-			w := b.do(request{method: method, path: path, body: "{}", stranger: true})
+			w := b.do(request{method: method, path: path, body: "{}", untrusted: true})
 			if got := w.Header().Get("Location"); w.Code != http.StatusTemporaryRedirect || got != want {
 				t.Errorf("%s %s: got %d to %q, want %q", method, path, w.Code, got, want)
 			}

@@ -15,7 +15,7 @@ const (
 	pathWritable = "/readyz"
 )
 
-// writableFor is for how long one answer of the leader serves all who ask, so that strangers cannot keep it busy.
+// writableFor is for how long one answer of the leader serves all who ask, so that untrusted clients cannot keep it busy.
 const writableFor = 250 * time.Millisecond
 
 // writable is the last verdict on whether this member can make changes.

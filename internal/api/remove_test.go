@@ -23,7 +23,7 @@ func TestRemovedServerIsToldSoWhereverItsKeyIsRefused(t *testing.T) {
 	cert := b.certificate("node3")
 	b.wantKind("a member", cert, Member)
 	b.removed("node3", true)
-	b.wantKind("a removed member", cert, Stranger)
+	b.wantKind("a removed member", cert, Untrusted)
 	for _, req := range []request{
 		{method: "GET", path: "/1.0/cluster/members", cert: cert},
 		{method: "PUT", path: "/1.0", cert: cert, body: map[string]any{"config": map[string]string{"user.x": "1"}}},

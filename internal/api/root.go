@@ -37,12 +37,12 @@ func (s *Server) rootGet(*call) (reply, error) {
 	return reply{metadata: []string{"/" + api.APIVersion}}, nil
 }
 
-// serverGet describes the server: GET /1.0. Strangers and joining servers get shorter answers, without configuration.
-// It is answered from stale data, too.
+// serverGet describes the server: GET /1.0. Untrusted clients and joining servers get shorter answers, without
+// configuration. It is answered from stale data, too.
 func (s *Server) serverGet(c *call) (reply, error) {
 	switch c.caller.kind {
-	case Stranger, Metrics:
-		return reply{metadata: s.serverForStranger()}, nil
+	case Untrusted, Metrics:
+		return reply{metadata: s.serverUntrusted()}, nil
 	case Joiner:
 		return s.serverForJoiner(c)
 	}
@@ -65,8 +65,8 @@ func (s *Server) serverGet(c *call) (reply, error) {
 	return ok(view, server).tag(shown), nil
 }
 
-// serverForStranger returns the answer to GET /1.0 for strangers: just enough to know how to ask for access.
-func (s *Server) serverForStranger() api.ServerUntrusted {
+// serverUntrusted returns the answer to GET /1.0 for untrusted clients: just enough to know how to ask for access.
+func (s *Server) serverUntrusted() api.ServerUntrusted {
 	server := api.ServerUntrusted{
 		APIStatus: "stable", APIVersion: api.APIVersion, Auth: "untrusted", AuthMethods: []string{"tls"},
 	}

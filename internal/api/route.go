@@ -13,8 +13,8 @@ type Callers uint8
 
 // Kinds of callers. Each request has exactly one of them.
 const (
-	// Stranger has shown no certificate that is known here.
-	Stranger Callers = 1 << iota
+	// Untrusted has presented no known certificate.
+	Untrusted Callers = 1 << iota
 	// Joiner has a certificate for which a join token was redeemed; its join is not finished.
 	Joiner
 	// Metrics has a trusted certificate that gives access only to the metrics.
@@ -38,20 +38,20 @@ const (
 	// admitting callers take part in a join: the joining server, and the member that it has become.
 	admitting = Joiner | Member
 	// anyone is every caller who reaches a listener.
-	anyone = trusted | Metrics | Joiner | Stranger
+	anyone = trusted | Metrics | Joiner | Untrusted
 	// local is the administrator of this machine.
 	local = UnixSocket
 )
 
 // Kinds lists the kinds of callers that there are.
 func Kinds() []Callers {
-	return []Callers{Stranger, Joiner, Metrics, RestrictedClient, Client, Member, UnixSocket}
+	return []Callers{Untrusted, Joiner, Metrics, RestrictedClient, Client, Member, UnixSocket}
 }
 
 // String names a single kind.
 func (c Callers) String() string {
 	switch c {
-	case Stranger:
+	case Untrusted:
 		return "stranger"
 	case Joiner:
 		return "joiner"
@@ -89,9 +89,9 @@ const (
 	thisMember
 	// lengthy is like anyMember, but members may have to make something, such as a file system.
 	lengthy
-	// patient is like anyMember, but the call may take as long as the caller is willing to wait.
-	patient
-	// streaming is like patient, and the handler reads a body of any size itself.
+	// longRunning is like anyMember, but the call may take as long as the caller is willing to wait.
+	longRunning
+	// streaming is like longRunning, and the handler reads a body of any size itself.
 	streaming
 )
 
@@ -138,9 +138,9 @@ func Routes() []Route {
 		{"GET", "/1.0/operations", trusted, anyMember, (*Server).operationsGet},
 		{"GET", "/1.0/operations/{id}", trusted, anyMember, (*Server).operationGet},
 		{"DELETE", "/1.0/operations/{id}", administrators, anyMember, confirmed((*Server).operationDelete)},
-		{"GET", "/1.0/operations/{id}/wait", anyone, patient, (*Server).operationWait},
-		{"GET", "/1.0/operations/{id}/websocket", trusted, patient, (*Server).operationWebsocket},
-		{"GET", "/1.0/events", trusted, patient, (*Server).eventsGet},
+		{"GET", "/1.0/operations/{id}/wait", anyone, longRunning, (*Server).operationWait},
+		{"GET", "/1.0/operations/{id}/websocket", trusted, longRunning, (*Server).operationWebsocket},
+		{"GET", "/1.0/events", trusted, longRunning, (*Server).eventsGet},
 
 		{"GET", "/1.0/storage-pools", trusted, anyMember, (*Server).poolsGet},
 		{"POST", "/1.0/storage-pools", administrators, lengthy, (*Server).poolsPost},
@@ -189,7 +189,7 @@ func Routes() []Route {
 		{"GET", "/1.0/projects/{name}/state", trusted, anyMember, (*Server).projectStateGet},
 		{"GET", "/1.0/projects/{name}/access", trusted, anyMember, (*Server).projectAccessGet},
 
-		{"GET", "/1.0/metrics", trusted | Metrics | Joiner | Stranger, thisMember, (*Server).metricsGet},
+		{"GET", "/1.0/metrics", trusted | Metrics | Joiner | Untrusted, thisMember, (*Server).metricsGet},
 		{"GET", "/1.0/metadata/configuration", trusted, anyMember, (*Server).configurationGet},
 		{"GET", "/1.0/resources", trusted, thisMember, (*Server).resourcesGet},
 		{"GET", "/1.0/images", anyone, anyMember, (*Server).imagesGet},
@@ -236,10 +236,10 @@ func Routes() []Route {
 		{"GET", "/1.0/instances/{name}/metadata/templates", trusted, anyMember, forwardToOwner((*Server).templatesGet)},
 		{"POST", "/1.0/instances/{name}/metadata/templates", trusted, anyMember, confirmed(forwardToOwner((*Server).templatePost))},
 		{"DELETE", "/1.0/instances/{name}/metadata/templates", trusted, anyMember, confirmed(forwardToOwner((*Server).templateDelete))},
-		{"GET", "/1.0/instances/{name}/sftp", trusted, patient, confirmed(streamToOwner((*Server).sftpGet))},
-		{"GET", "/1.0/instances/{name}/files", trusted, patient, confirmed(streamToOwner((*Server).fileGet))},
+		{"GET", "/1.0/instances/{name}/sftp", trusted, longRunning, confirmed(streamToOwner((*Server).sftpGet))},
+		{"GET", "/1.0/instances/{name}/files", trusted, longRunning, confirmed(streamToOwner((*Server).fileGet))},
 		{"POST", "/1.0/instances/{name}/files", trusted, streaming, confirmed(streamToOwner((*Server).filePost))},
-		{"DELETE", "/1.0/instances/{name}/files", trusted, patient, confirmed(streamToOwner((*Server).fileDelete))},
+		{"DELETE", "/1.0/instances/{name}/files", trusted, longRunning, confirmed(streamToOwner((*Server).fileDelete))},
 		{"GET", "/1.0/warnings", administrators, anyMember, (*Server).warningsGet},
 		{"GET", "/1.0/warnings/{uuid}", administrators, anyMember, (*Server).warningGet},
 		{"PUT", "/1.0/warnings/{uuid}", administrators, anyMember, (*Server).warningPut},
@@ -248,11 +248,11 @@ func Routes() []Route {
 
 		{"GET", "/internal/build", trusted, thisMember, (*Server).buildGet},
 		{"GET", "/internal/ready", local, anyMember, (*Server).readyGet},
-		{"PUT", "/internal/shutdown", local, patient, (*Server).shutdownPut},
+		{"PUT", "/internal/shutdown", local, longRunning, (*Server).shutdownPut},
 		{"PUT", "/internal/server-certificate", local, anyMember, (*Server).serverCertificatePut},
 		{"GET", "/internal/cluster/database", local, anyMember, (*Server).databaseGet},
 		{"DELETE", "/internal/cluster/raft-node/{address}", local, anyMember, (*Server).raftNodeDelete},
-		{"GET", "/internal/cluster/backup", local, patient, (*Server).backupGet},
+		{"GET", "/internal/cluster/backup", local, longRunning, (*Server).backupGet},
 		{"PUT", "/internal/cluster/restore", local, streaming, (*Server).restorePut},
 		{"GET", pathStates, Member, anyMember, (*Server).statesGet},
 		{"GET", migration.Path + "{id}", Member, anyMember, (*Server).instanceSend},
@@ -263,7 +263,7 @@ func Routes() []Route {
 		{"GET", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageFiles},
 		{"POST", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageReplicate},
 		{"GET", "/internal/cluster/health", trusted, anyMember, (*Server).healthGet},
-		{"GET", "/internal/cluster/log", administrators, patient, (*Server).auditGet},
+		{"GET", "/internal/cluster/log", administrators, longRunning, (*Server).auditGet},
 		{"GET", "/internal/cluster/doctor", administrators, anyMember, (*Server).doctorGet},
 		{"PUT", "/internal/cluster/address", administrators, thisMember, confirmed((*Server).addressPut)},
 		{"GET", "/internal/cluster/roles", trusted, anyMember, (*Server).rolesGet},
@@ -272,7 +272,7 @@ func Routes() []Route {
 		{"POST", "/internal/cluster/reset", local, lengthy, (*Server).resetPost},
 		{"POST", "/internal/cluster/join/preflight", anyone, anyMember, (*Server).joinPreflight},
 		{"POST", "/internal/cluster/join/admit", admitting, anyMember, (*Server).joinAdmit},
-		{"POST", "/internal/cluster/join/abort", Stranger | admitting, anyMember, (*Server).joinAbort},
+		{"POST", "/internal/cluster/join/abort", Untrusted | admitting, anyMember, (*Server).joinAbort},
 	}
 }
 

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// callTimeout limits every call except the patient ones. It leaves time for a change of leader and the retries
+	// callTimeout limits every call except the long-running ones. It leaves time for a change of leader and the retries
 	// after it, and still gives clients an answer and not a hanging connection.
 	callTimeout = 10 * time.Second
 	// lengthyTimeout limits calls that wait until members have made something. It is below the client's own limit of
@@ -40,7 +40,7 @@ type Server struct {
 	limits   *limits
 	bodyTime time.Duration  // how long a body may take
 	readTime time.Duration  // how long a client may take to read an answer
-	refusals rate.Sometimes // limits the log lines about strangers
+	refusals rate.Sometimes // limits the log lines about untrusted clients
 	forming  atomic.Bool    // true while a bootstrap or join runs
 	relay    relay
 	sockets  sockets
@@ -206,7 +206,7 @@ func (e *endpoint) answer(w http.ResponseWriter, r *http.Request) (reply, error)
 	if err := s.refuseExcluded(w, route, &who); err != nil {
 		return reply{}, err
 	}
-	if who.kind != Stranger {
+	if who.kind != Untrusted {
 		recognized(r.Context(), &who)
 	}
 	if err := route.authorize(r, &who); err != nil && !(s.hasMoreRights(r.Context(), &who) && route.authorize(r, &who) == nil) {
@@ -258,7 +258,7 @@ func (s *Server) dispatch(route *Route, c *call) (reply, error) {
 			return s.forward(c, m), err
 		}
 	}
-	if route.Scope != patient && route.Scope != streaming {
+	if route.Scope != longRunning && route.Scope != streaming {
 		limit := callTimeout
 		if route.Scope == lengthy {
 			limit = lengthyTimeout

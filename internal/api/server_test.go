@@ -48,7 +48,7 @@ func TestOptionsAnswersWithWhatOtherOriginsMayDo(t *testing.T) {
 	b.settings.values["core.https_allowed_methods"] = "GET, PUT"
 	b.settings.values["core.https_allowed_credentials"] = "true"
 	origin := map[string]string{"Origin": "https://ui.example.org"}
-	w := b.do(request{method: "OPTIONS", path: "/1.0", stranger: true, header: origin})
+	w := b.do(request{method: "OPTIONS", path: "/1.0", untrusted: true, header: origin})
 	if w.Code != http.StatusOK || w.Body.Len() != 0 {
 		t.Errorf("got %d %s", w.Code, w.Body)
 	}
@@ -63,7 +63,7 @@ func TestOptionsAnswersWithWhatOtherOriginsMayDo(t *testing.T) {
 	t.Run("whatever the path, and for the page that asks for leave", func(t *testing.T) {
 		header := map[string]string{"Origin": "https://ui.example.org", "Sec-Fetch-Site": "cross-site"}
 		for _, path := range []string{"/1.0", "/1.0/nope", "/2.0"} {
-			w := b.do(request{method: "OPTIONS", path: path, stranger: true, header: header})
+			w := b.do(request{method: "OPTIONS", path: path, untrusted: true, header: header})
 			if w.Code != http.StatusOK || w.Header().Get("Access-Control-Allow-Origin") != "https://ui.example.org" {
 				t.Errorf("%s: %d %v", path, w.Code, w.Header())
 			}
@@ -129,17 +129,17 @@ func TestNullCountsAsAMissingValue(t *testing.T) {
 	}
 }
 
-func TestServerTellsStrangersLessThanClients(t *testing.T) {
+func TestServerTellsUntrustedClientsLessThanClients(t *testing.T) {
 	b := newCluster(t, "node1")
 	b.mustPropose(state.KindConfigSet, state.ConfigSet{Set: map[string]string{"user.ui.title": "hello", "user.x": "1"}})
 	joiner := b.joiner("node2")
 
-	stranger := metadata[map[string]any](t, b.do(request{method: "GET", path: "/1.0", stranger: true}), 200)
-	if stranger["auth"] != "untrusted" || stranger["api_extensions"] != nil || stranger["environment"] != nil {
-		t.Errorf("stranger sees %v", stranger)
+	untrusted := metadata[map[string]any](t, b.do(request{method: "GET", path: "/1.0", untrusted: true}), 200)
+	if untrusted["auth"] != "untrusted" || untrusted["api_extensions"] != nil || untrusted["environment"] != nil {
+		t.Errorf("stranger sees %v", untrusted)
 	}
-	if config, _ := stranger["config"].(map[string]any); len(config) != 1 || config["user.ui.title"] != "hello" {
-		t.Errorf("stranger sees the configuration %v", stranger["config"])
+	if config, _ := untrusted["config"].(map[string]any); len(config) != 1 || config["user.ui.title"] != "hello" {
+		t.Errorf("stranger sees the configuration %v", untrusted["config"])
 	}
 
 	w := b.do(request{method: "GET", path: "/1.0", cert: joiner})

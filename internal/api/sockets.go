@@ -140,7 +140,7 @@ func (s *Server) operationWebsocket(c *call) (reply, error) {
 	case err != nil:
 		return reply{}, err
 	case f.at != nil:
-		return s.forwardPatiently(c, f.at), nil
+		return s.forwardLongRunning(c, f.at), nil
 	case f.token != nil:
 		return reply{}, api.Errorf(api.BadRequest, "Only websocket operations can be connected")
 	}

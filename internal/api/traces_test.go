@@ -154,16 +154,16 @@ func TestTraceOfJoinByDialogue(t *testing.T) {
 	token := tokens.Text(cluster.issue("node2")).String()
 	joiner := newBed(t)
 
-	// These requests go to the cluster, first as a stranger, then with the server's key.
-	stranger := request{method: "GET", path: "/", stranger: true}
-	metadata[[]string](t, cluster.do(stranger), 200)
-	stranger.path = "/1.0"
-	if seen := metadata[api.ServerUntrusted](t, cluster.do(stranger), 200); seen.Auth != "untrusted" || !slices.Contains(seen.AuthMethods, "tls") {
+	// These requests go to the cluster, first as an untrusted client, then with the server's key.
+	untrusted := request{method: "GET", path: "/", untrusted: true}
+	metadata[[]string](t, cluster.do(untrusted), 200)
+	untrusted.path = "/1.0"
+	if seen := metadata[api.ServerUntrusted](t, cluster.do(untrusted), 200); seen.Auth != "untrusted" || !slices.Contains(seen.AuthMethods, "tls") {
 		t.Errorf("got %+v", seen)
 	}
 	post := `{"name":"node2","type":"server","restricted":false,"projects":null,"certificate":"` +
 		base64.StdEncoding.EncodeToString(joiner.own.Cert.Raw) + `","description":"","trust_token":"` + token + `","token":false}`
-	if w := cluster.do(request{method: "POST", path: "/1.0/certificates", body: post, stranger: true}); w.Code != 201 {
+	if w := cluster.do(request{method: "POST", path: "/1.0/certificates", body: post, untrusted: true}); w.Code != 201 {
 		t.Fatalf("got %s", w.Body)
 	}
 	own := request{method: "GET", path: "/1.0", cert: joiner.own.Cert}
@@ -190,7 +190,7 @@ func TestTraceOfJoinByDialogue(t *testing.T) {
 
 func TestTraceOfJoinByPreseed(t *testing.T) {
 	cluster := newCluster(t, "node1")
-	metadata[[]string](t, cluster.do(request{method: "GET", path: "/", stranger: true}), 200)
+	metadata[[]string](t, cluster.do(request{method: "GET", path: "/", untrusted: true}), 200)
 	joiner := newBed(t)
 	op := joiner.put(map[string]any{
 		"server_name": "node2", "enabled": true, "member_config": nil, "cluster_address": "10.0.0.1:8443",

@@ -53,7 +53,7 @@ func TestSilentClusterHoldsUpOneCallerAndLosesNoEntryUnseen(t *testing.T) {
 			r.Begin(api.AuditEntry{User: "tenant", Restricted: true}).End(api.NoQuorum)
 		}
 		r.Begin(api.AuditEntry{User: "root"}).End("")
-		if took := time.Since(began); took != patience {
+		if took := time.Since(began); took != writeTimeout {
 			t.Errorf("the callers waited for %s", took)
 		}
 		if n := strings.Count(log.String(), "user=tenant"); n != maxWaiting/2 || strings.Contains(log.String(), "user=root") {

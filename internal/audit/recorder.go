@@ -20,8 +20,8 @@ const (
 	// proposeTime limits one attempt to write, and retryPause is the time until the next.
 	proposeTime = 5 * time.Second
 	retryPause  = time.Second
-	// patience is how long a caller is kept waiting for the audit log. Usually it takes a millisecond or two.
-	patience = 250 * time.Millisecond
+	// writeTimeout bounds how long a caller waits for the audit log. Usually it takes a millisecond or two.
+	writeTimeout = 250 * time.Millisecond
 )
 
 // Store is the replicated store.
@@ -112,7 +112,7 @@ func (r *Recorder) Flush() {
 	}
 	select {
 	case <-all[len(all)-1].written:
-	case <-time.After(patience):
+	case <-time.After(writeTimeout):
 		r.mu.Lock()
 		r.stuck = len(r.waiting) > 0
 		r.mu.Unlock()

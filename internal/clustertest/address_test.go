@@ -110,7 +110,7 @@ func TestMoveGoesOnAfterACrash(t *testing.T) {
 			t.Parallel()
 			c := clustertest.New(t, 2)
 			hold := newTrap(point)
-			mover := c.AddServer(clustertest.OnReach(hold.reach))
+			mover := c.AddServer(clustertest.OnFailpoint(hold.failpoint))
 			mover.MustJoin(c.Servers()[0])
 			go mover.MoveTo(c.Context(), mover.Host+":9443", false)
 			<-hold.caught

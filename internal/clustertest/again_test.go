@@ -80,12 +80,12 @@ func TestJoinWorksAtOnceTwentyTimes(t *testing.T) {
 func killedAt(c *clustertest.Cluster, s *clustertest.Server, point, token string) {
 	hold := newTrap(point)
 	s.Stop()
-	clustertest.OnReach(hold.reach)(s)
+	clustertest.OnFailpoint(hold.failpoint)(s)
 	s.MustStart()
 	go s.Join(c.Context(), token)
 	<-hold.caught
 	killHeld(c, s, hold.release)
-	clustertest.OnReach(nil)(s)
+	clustertest.OnFailpoint(nil)(s)
 	s.MustStart()
 }
 
@@ -98,13 +98,13 @@ func TestSameJoinWaitsUntilTheEarlierOneIsSettled(t *testing.T) {
 				c := clustertest.New(t, 1)
 				first := c.Servers()[0]
 				hold := newTrap(point)
-				joiner := c.AddServer(clustertest.OnReach(hold.reach))
+				joiner := c.AddServer(clustertest.OnFailpoint(hold.failpoint))
 				token := first.MustToken(joiner.Host)
 				go joiner.Join(c.Context(), token)
 				<-hold.caught
 				c.Net.Isolate(joiner.Host, first.Host)
 				killHeld(c, joiner, hold.release)
-				clustertest.OnReach(nil)(joiner)
+				clustertest.OnFailpoint(nil)(joiner)
 				joiner.MustStart()
 				wasMember := joiner.View().Cluster().Enabled
 				time.AfterFunc(5*time.Second, c.Net.Heal)
@@ -124,7 +124,7 @@ func TestServerThatDoesNotKnowOfItsRemovalYetJoins(t *testing.T) {
 		c := clustertest.New(t, 1)
 		first := c.Servers()[0]
 		hold := newTrap(replica.PointLeft)
-		joiner := c.AddServer(clustertest.OnReach(hold.reach))
+		joiner := c.AddServer(clustertest.OnFailpoint(hold.failpoint))
 		joiner.MustJoin(first)
 		removed := make(chan error, 1)
 		go func() { removed <- remove(c.Context(), first, joiner.Host, false) }()
@@ -134,7 +134,7 @@ func TestServerThatDoesNotKnowOfItsRemovalYetJoins(t *testing.T) {
 			t.Fatal(err)
 		}
 		token := first.MustToken(joiner.Host)
-		clustertest.OnReach(nil)(joiner)
+		clustertest.OnFailpoint(nil)(joiner)
 		joiner.MustStart()
 		if err := joiner.Join(c.Context(), token); err != nil {
 			t.Fatal(err)

@@ -35,7 +35,7 @@ func TestChangeIsInTheAuditLogAlthoughItsMemberNeverLearnsOfIt(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 2)
 		var armed atomic.Bool
-		asked := c.AddServer(clustertest.OnReach(func(point string) error {
+		asked := c.AddServer(clustertest.OnFailpoint(func(point string) error {
 			if point != raftstore.PointForwarded || !armed.Load() {
 				return nil
 			}

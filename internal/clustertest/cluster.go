@@ -67,12 +67,12 @@ type Server struct {
 	mu     sync.Mutex
 	daemon *daemon.Daemon
 	http   *http.Client
-	// reach and wrapLog are passed to the daemon at its next start.
-	reach   func(point string) error
-	wrapLog func(raft.LogStore) raft.LogStore
-	now     func() time.Time
-	every   uint64
-	machine string
+	// failpoint and wrapLog are passed to the daemon at its next start.
+	failpoint func(point string) error
+	wrapLog   func(raft.LogStore) raft.LogStore
+	now       func() time.Time
+	every     uint64
+	machine   string
 }
 
 // AddServer starts a standalone server.
@@ -109,8 +109,10 @@ func (c *Cluster) Running() []*Server {
 	return out
 }
 
-// OnReach makes the server call f at each named step, from its next start.
-func OnReach(f func(point string) error) func(*Server) { return func(s *Server) { s.reach = f } }
+// OnFailpoint makes the server call f at each named step, from its next start.
+func OnFailpoint(f func(point string) error) func(*Server) {
+	return func(s *Server) { s.failpoint = f }
+}
 
 // OnDisk puts wrap between the server's Raft and its log, from its next start.
 func OnDisk(wrap func(raft.LogStore) raft.LogStore) func(*Server) {
@@ -201,7 +203,7 @@ func (s *Server) Start() error {
 		Runtime:       s.Containers,
 		Volumes:       s.Containers,
 		NICs:          s.Containers,
-		Reach:         s.reach,
+		Failpoint:     s.failpoint,
 		WrapLog:       s.wrapLog,
 		SnapshotEvery: s.every,
 		Timing:        raftstore.Timing{},

@@ -57,7 +57,7 @@ func trapOn(host string, trap *trap) func(string) []func(*clustertest.Server) {
 		if h != host {
 			return nil
 		}
-		return []func(*clustertest.Server){clustertest.OnReach(trap.reach)}
+		return []func(*clustertest.Server){clustertest.OnFailpoint(trap.failpoint)}
 	}
 }
 
@@ -101,7 +101,7 @@ func TestRestoreCutOffAtEachStep(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				c, backup := backupOfOne(t)
 				trap := newTrap(point)
-				fresh := c.AddServer(clustertest.OnReach(trap.reach))
+				fresh := c.AddServer(clustertest.OnFailpoint(trap.failpoint))
 				if err := set(fresh, "user.own", "1"); err != nil {
 					t.Fatal(err)
 				}
@@ -135,7 +135,7 @@ func TestRestoreThatFailsLeavesTheServerAsItWas(t *testing.T) {
 		c, backup := backupOfOne(t)
 		var full atomic.Bool
 		full.Store(true)
-		fresh := c.AddServer(clustertest.OnReach(func(point string) error {
+		fresh := c.AddServer(clustertest.OnFailpoint(func(point string) error {
 			if point == replica.PointRebuilt && full.Load() {
 				return api.Errorf(api.DiskFull, "no space")
 			}
@@ -168,7 +168,7 @@ func TestRestoreThatFailsLeavesTheServerAsItWas(t *testing.T) {
 func holdAt(point string) (f func(*clustertest.Server), caught <-chan struct{}, release chan<- struct{}) {
 	in, out := make(chan struct{}), make(chan struct{})
 	var once atomic.Bool
-	return clustertest.OnReach(func(at string) error {
+	return clustertest.OnFailpoint(func(at string) error {
 		if at == point && once.CompareAndSwap(false, true) {
 			close(in)
 			<-out
@@ -210,7 +210,7 @@ func TestRestoreThatCountsIsDone(t *testing.T) {
 			c, backup := backupOfOne(t)
 			slow := &slowDisk{}
 			fresh := c.AddServer(clustertest.OnDisk(func(l raft.LogStore) raft.LogStore { return &slowLog{l, slow} }),
-				clustertest.OnReach(func(point string) error {
+				clustertest.OnFailpoint(func(point string) error {
 					if point == replica.PointSwitched {
 						slow.take(15 * time.Second)
 					}

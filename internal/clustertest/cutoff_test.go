@@ -48,7 +48,7 @@ func TestWholeInstanceStaysAlthoughItsMemberStartsWithTablesOfItsMaking(t *testi
 		var noted []byte
 		c := &clustertest.Cluster{T: t}
 		c = withContainers(t, 2, func(string) []func(*clustertest.Server) {
-			return []func(*clustertest.Server){clustertest.OnReach(func(point string) error {
+			return []func(*clustertest.Server){clustertest.OnFailpoint(func(point string) error {
 				if point == instances.PointVolumeCreated {
 					noted = notedLog(c, c.Servers()[1])
 				}

@@ -234,7 +234,7 @@ func TestMemberKilledAtEachStepOfMakingHasNoLeftovers(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				trap := newTrap(point)
 				c := clustertest.New(t, 2)
-				victim := c.AddServer(clustertest.OnReach(trap.reach))
+				victim := c.AddServer(clustertest.OnFailpoint(trap.failpoint))
 				trap.armed.Store(false)
 				victim.MustJoin(c.Servers()[0])
 				first := c.Servers()[0]
@@ -414,7 +414,7 @@ func TestJoinerKilledAtEachStepHasWhatTheClusterSays(t *testing.T) {
 				first := c.Servers()[0]
 				mustCreate(t, first, "local")
 				trap := newTrap(point)
-				joiner := c.AddServer(clustertest.OnReach(trap.reach))
+				joiner := c.AddServer(clustertest.OnFailpoint(trap.failpoint))
 				token := first.MustToken(joiner.Host)
 				done := make(chan error, 1)
 				go func() { done <- joiner.Join(c.Context(), token) }()

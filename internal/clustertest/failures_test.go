@@ -283,7 +283,7 @@ func newTrial(t *testing.T, f failure) *trial {
 }
 
 func (x *trial) prepare(s *clustertest.Server) {
-	clustertest.OnReach(func(point string) error {
+	clustertest.OnFailpoint(func(point string) error {
 		if point != x.point || !x.armed.CompareAndSwap(true, false) {
 			return nil
 		}

@@ -123,13 +123,13 @@ func TestRenewalIsFinishedAfterACrashAtEachStep(t *testing.T) {
 				}
 				m1 := c.AddServer(clustertest.WithClock(clock.now))
 				m1.MustBootstrap()
-				m2 := c.AddServer(clustertest.WithClock(clock.now), clustertest.OnReach(dies))
+				m2 := c.AddServer(clustertest.WithClock(clock.now), clustertest.OnFailpoint(dies))
 				m2.MustJoin(m1)
 				former := formers(t, c)
 				clock.turn(10*365 - 100)
 				<-reached
 				m2.Kill()
-				clustertest.OnReach(nil)(m2)
+				clustertest.OnFailpoint(nil)(m2)
 				requireStatus(t, c, map[string]string{"m1": "Online", "m2": "Online"})
 				m2.MustStart()
 				requireRenewed(t, c, clock, former)
@@ -195,7 +195,7 @@ func findingCodes(t *testing.T, by *clustertest.Server) map[string]bool {
 	return codes
 }
 
-// With another key a member would be a stranger to the others.
+// With another key a member would be an untrusted client to the others.
 func TestMemberMakesItselfNoOtherKeyInPlaceOfALostOne(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 2)

@@ -39,7 +39,7 @@ func newTrap(point string) *trap {
 	return t
 }
 
-func (t *trap) reach(point string) error {
+func (t *trap) failpoint(point string) error {
 	if point != t.point || !t.armed.CompareAndSwap(true, false) {
 		return nil
 	}
@@ -132,7 +132,7 @@ func TestJoinerKilledAtEachStepIsMemberOrNot(t *testing.T) {
 				c := clustertest.New(t, 2)
 				first := c.Servers()[0]
 				trap := newTrap(point)
-				joiner := c.AddServer(clustertest.OnReach(trap.reach))
+				joiner := c.AddServer(clustertest.OnFailpoint(trap.failpoint))
 				token := first.MustToken(joiner.Host)
 				done := make(chan error, 1)
 				go func() { done <- joiner.Join(c.Context(), token) }()
@@ -154,7 +154,7 @@ func TestJoinFailingAtEachStepLeavesTheTokenUsable(t *testing.T) {
 				c := clustertest.New(t, 1)
 				first := c.Servers()[0]
 				var failed atomic.Bool
-				joiner := c.AddServer(clustertest.OnReach(func(p string) error {
+				joiner := c.AddServer(clustertest.OnFailpoint(func(p string) error {
 					if p == point && failed.CompareAndSwap(false, true) {
 						return errCrash
 					}
@@ -179,7 +179,7 @@ func TestLeaderKilledAtEachStepOfAJoin(t *testing.T) {
 					var armed atomic.Bool
 					var count atomic.Int64
 					caught, release := make(chan struct{}), make(chan struct{})
-					reach := func(p string) error {
+					failpoint := func(p string) error {
 						if p == point && armed.Load() && count.Add(1) == int64(nth) {
 							close(caught)
 							<-release
@@ -188,7 +188,7 @@ func TestLeaderKilledAtEachStepOfAJoin(t *testing.T) {
 						return nil
 					}
 					c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
-					leader := c.AddServer(clustertest.OnReach(reach))
+					leader := c.AddServer(clustertest.OnFailpoint(failpoint))
 					leader.MustBootstrap()
 					for range 2 {
 						c.AddServer().MustJoin(leader)
@@ -451,7 +451,7 @@ func TestMemberKilledAtEachStepOfAJoin(t *testing.T) {
 					}
 					victim := map[string]*clustertest.Server{"leader": leader, "issuer": issuer}[who]
 					var once sync.Once
-					joiner := c.AddServer(clustertest.OnReach(func(p string) error {
+					joiner := c.AddServer(clustertest.OnFailpoint(func(p string) error {
 						if p == point {
 							once.Do(victim.Kill)
 						}

@@ -259,7 +259,7 @@ func TestARivalIsEnded(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		var leaving atomic.Bool
 		var net *clustertest.Network
-		c, here, there := twice(t, clustertest.OnReach(func(point string) error {
+		c, here, there := twice(t, clustertest.OnFailpoint(func(point string) error {
 			if point == raftstore.PointForward && leaving.CompareAndSwap(true, false) {
 				net.Delay("m3", "m6", time.Second)
 				time.AfterFunc(2*time.Second, net.Heal)

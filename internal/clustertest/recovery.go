@@ -33,7 +33,7 @@ func (s *Server) Survey(ctx context.Context) ([]recovery.Survivor, error) {
 }
 
 // Recover does what the command does on a stopped server. reach may end it at a step.
-func (s *Server) Recover(ctx context.Context, force bool, reach func(point string) error) error {
+func (s *Server) Recover(ctx context.Context, force bool, failpoint func(point string) error) error {
 	found, err := s.Survey(ctx)
 	if err != nil {
 		return err
@@ -50,7 +50,7 @@ func (s *Server) Recover(ctx context.Context, force bool, reach func(point strin
 		return err
 	}
 	defer r.Close()
-	_, err = r.Recover(time.Now(), reach)
+	_, err = r.Recover(time.Now(), failpoint)
 	return err
 }
 

@@ -210,7 +210,7 @@ func caughtAt(t *testing.T, i int, point string) (*clustertest.Cluster, *trap) {
 	for n := range 3 {
 		var prepare []func(*clustertest.Server)
 		if n == i {
-			prepare = append(prepare, clustertest.OnReach(trap.reach))
+			prepare = append(prepare, clustertest.OnFailpoint(trap.failpoint))
 		}
 		s := c.AddServer(prepare...)
 		if n == 0 {
@@ -355,7 +355,7 @@ func TestMemberThatIsCutOffIsRemovedAndLearnsIt(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 2)
 		var cutOff sync.Once
-		c.AddServer(clustertest.OnReach(func(point string) error {
+		c.AddServer(clustertest.OnFailpoint(func(point string) error {
 			all := c.Servers()
 			if view := all[len(all)-1].View(); view != nil && point == raftstore.PointForward {
 				if m, ok := view.MemberByName("m3"); ok && m.Removal != nil {

@@ -25,7 +25,7 @@ func TestResetDoesNotEmptyAMemberThatIsReadmittedMeanwhile(t *testing.T) {
 		hold := newTrap(raftstore.PointAppend)
 		hold.armed.Store(false)
 		for i := range 5 {
-			s := c.AddServer(clustertest.OnReach(func(point string) error {
+			s := c.AddServer(clustertest.OnFailpoint(func(point string) error {
 				if point != hold.point || !hold.armed.CompareAndSwap(true, false) {
 					return nil
 				}
@@ -91,7 +91,7 @@ func TestServerGoesOnWithTheReplicaThatCounts(t *testing.T) {
 				c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
 				first := c.AddServer()
 				first.MustBootstrap()
-				gone := c.AddServer(clustertest.OnReach(func(at string) error {
+				gone := c.AddServer(clustertest.OnFailpoint(func(at string) error {
 					if at == point {
 						return errors.New("an error of the test")
 					}

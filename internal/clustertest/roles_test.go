@@ -307,7 +307,7 @@ func trapped(t *testing.T, size int, point string) (*clustertest.Cluster, *trap)
 	trap := newTrap(point)
 	trap.armed.Store(false)
 	for i := range size {
-		s := c.AddServer(clustertest.OnReach(trap.reach))
+		s := c.AddServer(clustertest.OnFailpoint(trap.failpoint))
 		if i == 0 {
 			s.MustBootstrap()
 		} else {

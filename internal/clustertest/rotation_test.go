@@ -431,7 +431,7 @@ func TestKeyIsRotatedAlthoughTheLeaderDies(t *testing.T) {
 			}
 		}
 		for i := range 4 {
-			s := c.AddServer(func(s *clustertest.Server) { clustertest.OnReach(leave(s))(s) })
+			s := c.AddServer(func(s *clustertest.Server) { clustertest.OnFailpoint(leave(s))(s) })
 			if i == 0 {
 				s.MustBootstrap()
 			} else {

@@ -30,7 +30,7 @@ func revokeAll(c *clustertest.Cluster, by *clustertest.Server) error {
 // at calls f once, when a join reaches the point.
 func at(point string, f func() error) func(*clustertest.Server) {
 	var reached atomic.Bool
-	return clustertest.OnReach(func(p string) error {
+	return clustertest.OnFailpoint(func(p string) error {
 		if p == point && reached.CompareAndSwap(false, true) {
 			return f()
 		}

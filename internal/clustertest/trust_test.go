@@ -304,7 +304,7 @@ func TestMemberKilledAtEachStepOfARedemption(t *testing.T) {
 				trap := newTrap(tc.point)
 				trap.armed.Store(false)
 				c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
-				hooks := map[string][]func(*clustertest.Server){tc.who: {clustertest.OnReach(trap.reach)}}
+				hooks := map[string][]func(*clustertest.Server){tc.who: {clustertest.OnFailpoint(trap.failpoint)}}
 				leader := c.AddServer(hooks["leader"]...)
 				leader.MustBootstrap()
 				asked := c.AddServer(hooks["asked"]...)

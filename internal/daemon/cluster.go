@@ -29,7 +29,7 @@ func (d *Daemon) buildCluster() {
 		BlockJoins:  func() (func(), error) { return d.replica.BlockJoins() },
 		ClockAgrees: clock.Agrees,
 		OnInstall:   d.peers.Renew,
-		Failpoint:   d.cfg.Reach,
+		Failpoint:   d.cfg.Failpoint,
 	})
 	d.replica = replica.New(d.ctx, replica.Config{
 		Dir:      d.cfg.Paths.replicas(),
@@ -64,11 +64,11 @@ func (d *Daemon) buildCluster() {
 		Stopping:  d.stopping.Load,
 		Now:       d.cfg.Now,
 		Log:       d.log,
-		Failpoint: d.cfg.Reach,
+		Failpoint: d.cfg.Failpoint,
 	})
 	d.clones = presence.CloneDetector{Replica: d.current, Peers: d.peers, KeyPair: d.keys.Server, Process: d.process, Dir: d.cfg.Paths.Dir}
 	d.announcer = presence.NewAnnouncer(presence.Config{
 		Replica: d.current, Local: d.local, ConfigLock: d.settings, Listeners: d.listeners, Clones: d.clones,
-		Addresses: d.addressCheck(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Reach,
+		Addresses: d.addressCheck(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 }

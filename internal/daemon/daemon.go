@@ -81,8 +81,8 @@ type Config struct {
 	Volumes instances.Volumes
 	NICs    instances.NICs
 
-	// Reach is called at the failpoints of all services. It may return an error or block. It is for tests.
-	Reach func(point string) error
+	// Failpoint is called at the failpoints of all services. It may return an error or block. It is for tests.
+	Failpoint func(point string) error
 	// WrapLog wraps the log of Raft. It is for tests.
 	WrapLog func(raft.LogStore) raft.LogStore
 	// SnapshotEvery is after how many entries a snapshot replaces the log; 0 means the default.

@@ -24,7 +24,7 @@ func testConfig(t *testing.T) Config {
 func TestStopBeforeTheStartIsDone(t *testing.T) {
 	cfg := testConfig(t)
 	var d *Daemon
-	cfg.Reach = func(point string) error {
+	cfg.Failpoint = func(point string) error {
 		if point == raftstore.PointAppend { // the first entry of the new store
 			go d.Stop(context.Background())
 			<-d.ctx.Done()

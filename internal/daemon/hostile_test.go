@@ -115,7 +115,7 @@ func TestAdministratorsConnectionOutlivesACrowd(t *testing.T) {
 	get()
 	strangers := crowd.At(b.address)
 	defer strangers.Go()
-	if err := strangers.Come(listen.MaxOfOne+100, crowd.Idle); err != nil {
+	if err := strangers.Come(listen.MaxConnsPerClient+100, crowd.Idle); err != nil {
 		t.Fatal(err)
 	}
 	get()

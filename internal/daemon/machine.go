@@ -45,7 +45,7 @@ func (d *Daemon) openMachine() {
 	// Supported calls other programs. It is started here, so that the first request need not wait for them.
 	d.wg.Go(func() { d.cfg.Storage.Supported() })
 	d.machine = entities.NewMachine(entities.MachineConfig{
-		Notes: d.local, Storage: d.cfg.Storage, Network: d.cfg.Network, Reach: d.cfg.Reach,
+		Notes: d.local, Storage: d.cfg.Storage, Network: d.cfg.Network, Failpoint: d.cfg.Failpoint,
 		Needed: func(pool, volume string) string { return entities.VolumeKey(d.local.Config(), pool, volume) },
 	})
 	d.entities = entities.NewService(d.current, d.machine, d.cfg.Now, d.log)
@@ -56,7 +56,7 @@ func (d *Daemon) openMachine() {
 	d.instances = instances.NewService(instances.Config{
 		Store: d.current, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
 		Pool:     func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) },
-		GuestDir: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Reach,
+		GuestDir: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 	d.applier = entities.NewApplier(d.current, d.machine, d.local.ReplicaIDs, d.cfg.Now, d.log)
 	d.builder = entities.NewBuilder(d.applier)

@@ -19,14 +19,14 @@ const ownKey, ownAddress, sharedKey = config.CoreAddress, "10.0.0.1:8443", "user
 func both() map[string]string { return map[string]string{ownKey: ownAddress, sharedKey: "1"} }
 
 // startOn starts a daemon on m. Its store calls reach when it is about to append an entry.
-func startOn(t *testing.T, m *listentest.Machine, reach func(d *Daemon) error) *Daemon {
+func startOn(t *testing.T, m *listentest.Machine, failpoint func(d *Daemon) error) *Daemon {
 	t.Helper()
 	cfg := testConfig(t)
 	cfg.Listen = m.Listen
 	var started atomic.Pointer[Daemon]
-	cfg.Reach = func(point string) error {
+	cfg.Failpoint = func(point string) error {
 		if d := started.Load(); point == raftstore.PointAppend && d != nil {
-			return reach(d)
+			return failpoint(d)
 		}
 		return nil
 	}

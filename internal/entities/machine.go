@@ -14,7 +14,7 @@ import (
 	"incusd/internal/storage"
 )
 
-// Points at which a Machine calls MachineConfig.Reach. Each names what was just done.
+// Points at which a Machine calls MachineConfig.Failpoint. Each names what was just done.
 const (
 	PointMakeNoted    = "entity.make.noted"
 	PointMade         = "entity.make.made"
@@ -67,15 +67,15 @@ type NetworkDrivers interface {
 	Leases(n network.Network) ([]api.NetworkLease, error)
 }
 
-// MachineConfig is what a Machine works with. All but Needed and Reach are required.
+// MachineConfig is what a Machine works with. All but Needed and Failpoint are required.
 type MachineConfig struct {
 	Notes   Notes
 	Storage StorageDrivers
 	Network NetworkDrivers
 	// Needed, if set, returns the setting of this server that names a custom volume of the default project, or "".
 	Needed func(pool, volume string) (setting string)
-	// Reach, if set, is called after each step, and may return an error to stop there. It is for tests.
-	Reach func(point string) error
+	// Failpoint, if set, is called after each step, and may return an error to stop there. It is for tests.
+	Failpoint func(point string) error
 }
 
 // A Machine makes, changes and removes entities on this server. It notes each step before and after, so that nothing is
@@ -90,11 +90,11 @@ type Machine struct {
 // NewMachine returns a Machine.
 func NewMachine(cfg MachineConfig) *Machine { return &Machine{cfg: cfg} }
 
-func (m *Machine) reach(point string) error {
-	if m.cfg.Reach == nil {
+func (m *Machine) failpoint(point string) error {
+	if m.cfg.Failpoint == nil {
 		return nil
 	}
-	return m.cfg.Reach(point)
+	return m.cfg.Failpoint(point)
 }
 
 // note returns this member's note of an entity.
@@ -135,14 +135,14 @@ func (m *Machine) make(ctx context.Context, g goal) (localstore.Made, error) {
 	if err := m.cfg.Notes.SetMade(n); err != nil {
 		return n, err
 	}
-	if err := m.reach(PointMakeNoted); err != nil {
+	if err := m.failpoint(PointMakeNoted); err != nil {
 		return n, err
 	}
 	chosen, err := d.create(ctx, m, n)
 	if err != nil {
 		return n, m.undo(ctx, n, err)
 	}
-	if err := m.reach(PointMade); err != nil {
+	if err := m.failpoint(PointMade); err != nil {
 		return n, err
 	}
 	n.Config, n.Done = merged(n.Config, chosen), true
@@ -150,7 +150,7 @@ func (m *Machine) make(ctx context.Context, g goal) (localstore.Made, error) {
 		return n, m.undo(ctx, n, err)
 	}
 	m.usable.set(n.ID, true)
-	return n, m.reach(PointMakeFinished)
+	return n, m.failpoint(PointMakeFinished)
 }
 
 // undo removes what is left of an entity that could not be made, and returns why it could not.
@@ -169,7 +169,7 @@ func (m *Machine) clear(ctx context.Context, n localstore.Made) error {
 	if err := driverOf(n.Kind).remove(ctx, m, n); err != nil {
 		return err
 	}
-	if err := m.reach(PointRemoved); err != nil {
+	if err := m.failpoint(PointRemoved); err != nil {
 		return err
 	}
 	m.usable.set(n.ID, false)

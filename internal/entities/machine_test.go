@@ -34,7 +34,7 @@ func (m memory) ClearMade(id string) error       { delete(m, id); return nil }
 func onDisk(t *testing.T) (m *Machine, notes memory, dir string, cut *string) {
 	t.Helper()
 	dir, notes, cut = t.TempDir(), memory{}, new(string)
-	return NewMachine(MachineConfig{Notes: notes, Storage: storage.New(storage.Config{Dir: dir}), Reach: func(point string) error {
+	return NewMachine(MachineConfig{Notes: notes, Storage: storage.New(storage.Config{Dir: dir}), Failpoint: func(point string) error {
 		if point == *cut {
 			return errors.New("cut off")
 		}

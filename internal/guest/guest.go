@@ -2,7 +2,7 @@
 //
 // One socket serves all containers: its folder is mounted into each, so that a new daemon serves those that run already.
 // Which container asks follows from the process that has connected. Only its root gets an answer, and only about the
-// container's own configuration. The callers are strangers: what they may take is limited.
+// container's own configuration. The callers are untrusted clients: what they may take is limited.
 //
 // The package does not know how containers are run, nor how a change is replicated.
 package guest

@@ -67,12 +67,12 @@ func (d *diagnosis) member(name string) (Member, bool) {
 // alive reports whether a member runs at this moment: it has answered, or another member reaches it.
 func (d *diagnosis) alive(m Member) bool { return m.Report != nil || len(d.reachedBy(m)) > 0 }
 
-// shutOut reports whether a member says that it takes no part in this cluster any more. It has met a cluster that was
+// excluded reports whether a member says that it takes no part in this cluster any more. It has met a cluster that was
 // recovered without it, and the recovery is not known here.
-func (m Member) shutOut() bool { return m.Report != nil && m.Report.ShutOut != "" }
+func (m Member) excluded() bool { return m.Report != nil && m.Report.ShutOut != "" }
 
 // copied reports whether a copy of the member's machine answers in place of the member. The copy takes no part.
-func (m Member) copied() bool { return m.shutOut() && m.Report.ShutOutReason == api.MemberCopied }
+func (m Member) copied() bool { return m.excluded() && m.Report.ShutOutReason == api.MemberCopied }
 
 func names(members []Member) []string {
 	out := make([]string, len(members))

@@ -57,7 +57,7 @@ func (d *diagnosis) quorum() {
 		return
 	}
 	voters := d.allVoters()
-	absent := func(m Member) bool { return m.Report == nil || m.shutOut() }
+	absent := func(m Member) bool { return m.Report == nil || m.excluded() }
 	answer := slices.DeleteFunc(slices.Clone(voters), absent)
 	missing := slices.DeleteFunc(slices.Clone(voters), func(m Member) bool { return !absent(m) })
 	need := len(voters)/2 + 1
@@ -73,7 +73,7 @@ func (d *diagnosis) quorum() {
 		}
 	}
 	// A member that a recovery has shut out answers, but never votes here again.
-	startable := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return m.shutOut() && !m.copied() })
+	startable := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return m.excluded() && !m.copied() })
 	start := list(names(startable))
 	if more := need - len(answer); more < len(startable) {
 		start = fmt.Sprintf("%d of %s", more, start)
@@ -86,7 +86,7 @@ func (d *diagnosis) quorum() {
 		next = fmt.Sprintf("mend the address of %s first, see below; if all members have got other addresses: stop all daemons, and give each the new list with incus admin cluster edit, see docs/recover.md", d.By)
 	}
 	if len(answer)+len(startable) < need {
-		out := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return !m.shutOut() })
+		out := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return !m.excluded() })
 		next = fmt.Sprintf("%s will not vote here again: recover the cluster on a member that takes part, see docs/recover.md", list(names(out)))
 	}
 	d.found(api.SeverityError, NoQuorum, names(missing), strings.Join(parts, "; "), next)
@@ -127,7 +127,7 @@ func (d *diagnosis) leaders() {
 		switch {
 		case m.Report.Raft.Leader == leader.Name:
 			follow = append(follow, m.Name)
-		case m.Fenced, m.shutOut(), m.Report.Raft.Leader == "" && noLeaderFor(m) < electionTime:
+		case m.Fenced, m.excluded(), m.Report.Raft.Leader == "" && noLeaderFor(m) < electionTime:
 		default:
 			if rest[m.Report.Raft.Leader] == nil {
 				order = append(order, m.Report.Raft.Leader)

@@ -168,12 +168,12 @@ func (d *diagnosis) links() {
 func (d *diagnosis) brokenLinks() []link {
 	var out []link
 	for _, to := range d.Members {
-		if to.Fenced || to.shutOut() || !d.alive(to) {
+		if to.Fenced || to.excluded() || !d.alive(to) {
 			continue // absent and transitions report it
 		}
 		for _, from := range d.from(to, func(p api.PeerReach) bool { return !p.Reached }) {
 			switch source, _ := d.member(from); {
-			case source.Fenced, source.shutOut():
+			case source.Fenced, source.excluded():
 			case to.Problem == api.ReachRejected && from == d.By: // absent reports it
 			default:
 				out = append(out, link{from, to.Name})

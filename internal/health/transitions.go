@@ -45,7 +45,7 @@ func (d *diagnosis) transitions() {
 			d.found(api.SeverityError, Copied, []string{m.Name},
 				fmt.Sprintf("A copy of %s answers at %s, and takes no part in the cluster: %s", m.Name, m.Address, m.Report.ShutOut),
 				fmt.Sprintf("start %s itself; or, if the copy is to be %s from now on, stop the other machine for good and restart incusd on this one", m.Name, m.Name))
-		} else if !m.Fenced && m.shutOut() {
+		} else if !m.Fenced && m.excluded() {
 			d.found(api.SeverityError, Fenced, []string{m.Name},
 				fmt.Sprintf("%s answers and takes no part in this cluster: %s", m.Name, m.Report.ShutOut),
 				fmt.Sprintf("if this state of the cluster is the one to keep: copy what you need from the storage pools of %s, remove it (incus cluster remove --force %s), make it an empty server (there: incus admin cluster reset), and let it join anew; see docs/recover.md", m.Name, m.Name))

@@ -244,7 +244,7 @@ func (m *member) unpack(fingerprint string) (map[string]string, error) {
 }
 
 // serving makes a member give its images to others, as the REST API does.
-func (m *member) serving() (address string, way http.RoundTripper) {
+func (m *member) serving() (address string, transport http.RoundTripper) {
 	s := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		e, err := m.Open(strings.TrimPrefix(r.URL.Path, PathFiles))
 		if err != nil {

@@ -153,8 +153,8 @@ func (s *Service) fetch(ctx context.Context, fingerprint string, damaged bool, p
 }
 
 // copyFrom gets the files of an image from one member, and compares them with the fingerprint.
-func (s *Service) copyFrom(ctx context.Context, way http.RoundTripper, address, fingerprint string) (*Upload, error) {
-	answer, err := peer.Open(ctx, way, peer.Call{Method: http.MethodGet, Address: address, Path: PathFiles + fingerprint, Agent: peer.Agent})
+func (s *Service) copyFrom(ctx context.Context, transport http.RoundTripper, address, fingerprint string) (*Upload, error) {
+	answer, err := peer.Open(ctx, transport, peer.Call{Method: http.MethodGet, Address: address, Path: PathFiles + fingerprint, Agent: peer.Agent})
 	if err != nil {
 		return nil, err
 	}

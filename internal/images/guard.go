@@ -21,9 +21,8 @@ import (
 // allowedServers is the key of a project with the image servers that it may use.
 const allowedServers = "restricted.images.servers"
 
-// way returns a client for image servers, and which of them may be asked for images of a project. It holds for redirects,
-// too.
-func (s *Service) way(view *raftstore.View, project string, from Source) (*http.Client, error) {
+// httpClient returns a client that reaches only the image servers that the project allows, also after redirects.
+func (s *Service) httpClient(view *raftstore.View, project string, from Source) (*http.Client, error) {
 	guard := simplestreams.Guard{Dial: s.cfg.Dial, URL: func(u *url.URL) error {
 		if view.AllowsImageServer(project, u.Host) {
 			return nil

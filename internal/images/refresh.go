@@ -38,7 +38,7 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 			WithHint("only images that were asked for by a name on an image server have newer builds")
 	}
 	from := Source{ImageSource: *old.Source}
-	client, err := s.way(view, old.Project, from)
+	client, err := s.httpClient(view, old.Project, from)
 	if err != nil {
 		return false, err
 	}

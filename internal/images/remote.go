@@ -78,7 +78,7 @@ func (s *Service) Download(ctx context.Context, from Source, w Wanted, by *api.E
 		return nil, err
 	}
 	from.PublicOnly = view.IsLimited(by)
-	client, err := s.way(view, w.Project, from)
+	client, err := s.httpClient(view, w.Project, from)
 	if err != nil {
 		return nil, err
 	}
@@ -306,7 +306,7 @@ func (s *Service) fromSource(ctx context.Context, view *raftstore.View, fingerpr
 		}
 		from := Source{ImageSource: *i.Source}
 		from.Alias = fingerprint
-		client, err := s.way(view, i.Project, from)
+		client, err := s.httpClient(view, i.Project, from)
 		if err != nil {
 			return nil, err
 		}

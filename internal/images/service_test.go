@@ -187,10 +187,10 @@ func TestMemberReportsWhatIsOnItsDisk(t *testing.T) {
 func TestMembersGetImagesFromEachOther(t *testing.T) {
 	c := newCluster(t)
 	one := c.member("id1")
-	address, way := one.serving()
+	address, transport := one.serving()
 	c.must(state.KindClusterEnable, state.ClusterEnable{MemberID: "id1", Name: "node1", Address: address, Certificate: "cert", Key: "key"})
 	two := c.member("id2") // it joins in no other way than by asking
-	two.cfg.Peer = func(*state.Member) http.RoundTripper { return way }
+	two.cfg.Peer = func(*state.Member) http.RoundTripper { return transport }
 
 	kind, body := form(t, tarOf(t, tiny()...), tarOf(t, entry{name: "motd", body: "hi"}))
 	for name, fingerprint := range map[string]string{"split": one.mustAdd(kind, body), "unified": one.mustAdd("", tarOf(t, tiny(entry{name: "rootfs/motd", body: "hi"})...))} {

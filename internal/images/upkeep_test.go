@@ -85,11 +85,11 @@ func TestEnoughMembersCopyAnImage(t *testing.T) {
 func TestMemberCopiesWhatOthersHave(t *testing.T) {
 	c := newCluster(t)
 	one := c.member("id1")
-	address, way := one.serving()
+	address, transport := one.serving()
 	c.must(state.KindClusterEnable, state.ClusterEnable{MemberID: "id1", Name: "node1", Address: address, Certificate: "cert", Key: "key"})
 	c.join(2)
 	two := c.member("id2")
-	two.cfg.Peer = func(*state.Member) http.RoundTripper { return way }
+	two.cfg.Peer = func(*state.Member) http.RoundTripper { return transport }
 	fingerprint := one.mustAdd("", tarOf(t, tiny()...))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	ended := make(chan struct{})

@@ -38,7 +38,7 @@ const (
 	watchTime   = time.Second // between checks whether the cluster still wants the join
 )
 
-// Steps of a join, for Config.Reach. Each names what has just been done.
+// Steps of a join, for Config.Failpoint. Each names what has just been done.
 const (
 	PointFound     = "join.found"
 	PointPreflight = "join.preflight"
@@ -90,7 +90,7 @@ type Builder interface {
 	Make(ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, values []api.ClusterMemberConfigKey) (map[string]state.EntityMember, error)
 }
 
-// Config is what a Joiner works with. All fields but Reach are required.
+// Config is what a Joiner works with. All fields but Failpoint are required.
 type Config struct {
 	Notes Notes
 	// Own returns this server's key pair. Only NewKey may change it while a join is under way.
@@ -117,8 +117,8 @@ type Config struct {
 	Architecture string
 	Now          func() time.Time
 	Log          *slog.Logger
-	// Reach, if set, is called at each step. It may return an error there, or block. It is for tests.
-	Reach func(point string) error
+	// Failpoint, if set, is called at each step. It may return an error there, or block. It is for tests.
+	Failpoint func(point string) error
 }
 
 // A Joiner brings this server into an existing cluster. The package documentation says what happens when a join is
@@ -132,11 +132,11 @@ type Joiner struct {
 // New returns a Joiner.
 func New(cfg Config) *Joiner { return &Joiner{cfg: cfg} }
 
-func (j *Joiner) reach(point string) error {
-	if j.cfg.Reach == nil {
+func (j *Joiner) failpoint(point string) error {
+	if j.cfg.Failpoint == nil {
 		return nil
 	}
-	return j.cfg.Reach(point)
+	return j.cfg.Failpoint(point)
 }
 
 // attempt is one join under way.
@@ -239,14 +239,14 @@ func (a *attempt) prepare(ctx context.Context) error {
 	if err := a.find(ctx); err != nil {
 		return err
 	}
-	if err := a.reach(PointFound); err != nil {
+	if err := a.failpoint(PointFound); err != nil {
 		return err
 	}
 	a.progress("Checking with the cluster")
 	if err := a.preflight(ctx); err != nil {
 		return err
 	}
-	return a.reach(PointPreflight)
+	return a.failpoint(PointPreflight)
 }
 
 func (a *attempt) readToken() error {
@@ -371,7 +371,7 @@ func (a *attempt) claim(ctx context.Context) error {
 	} else if err != nil {
 		return fmt.Errorf("redeem the join token: %w", err)
 	}
-	return a.reach(PointClaimed)
+	return a.failpoint(PointClaimed)
 }
 
 // admit first saves a note of the join. Whatever happens after that, the next start of this server can settle the
@@ -394,7 +394,7 @@ func (a *attempt) admit(ctx context.Context) error {
 	if err := a.cfg.Notes.SetJoin(a.rec); err != nil {
 		return err
 	}
-	if err := a.reach(PointNoted); err != nil {
+	if err := a.failpoint(PointNoted); err != nil {
 		return err
 	}
 	var adm *membership.Admission
@@ -421,7 +421,7 @@ func (a *attempt) admit(ctx context.Context) error {
 	if err := a.cfg.Notes.SetJoin(a.rec); err != nil {
 		return err
 	}
-	return a.reach(PointAdmitted)
+	return a.failpoint(PointAdmitted)
 }
 
 func peersOf(peers []membership.Peer) []localstore.Peer {
@@ -438,7 +438,7 @@ func (a *attempt) open() error {
 	if a.replica, err = a.cfg.Open(a.rec); err != nil {
 		return fmt.Errorf("open the new replica: %w", err)
 	}
-	return a.reach(PointOpened)
+	return a.failpoint(PointOpened)
 }
 
 // watched runs f, and ends its context when going on is useless: the new replica has failed, or the cluster has ended
@@ -514,7 +514,7 @@ func (a *attempt) build(ctx context.Context, view *raftstore.View) (map[string]s
 	if err != nil {
 		return nil, err
 	}
-	return made, a.reach(PointBuilt)
+	return made, a.failpoint(PointBuilt)
 }
 
 // fill waits until the new replica holds everything that the cluster had acknowledged.
@@ -524,7 +524,7 @@ func (a *attempt) fill(ctx context.Context) (*raftstore.View, error) {
 	if err := a.replica.Ready(ctx); err != nil {
 		return nil, fmt.Errorf("be added to the cluster: %w", err)
 	}
-	if err := a.reach(PointReady); err != nil {
+	if err := a.failpoint(PointReady); err != nil {
 		return nil, err
 	}
 	view, err := a.replica.Read(ctx)
@@ -534,7 +534,7 @@ func (a *attempt) fill(ctx context.Context) (*raftstore.View, error) {
 	if _, ok := view.Member(a.rec.Replica.ID); !ok {
 		return nil, forgotten()
 	}
-	return view, a.reach(PointFilled)
+	return view, a.failpoint(PointFilled)
 }
 
 // activate makes this server a member, by one entry in the log.
@@ -552,7 +552,7 @@ func (a *attempt) activate(ctx context.Context, body state.MemberActivate) error
 	case err != nil:
 		return fmt.Errorf("become a member: %w", err)
 	}
-	return a.reach(PointActivated)
+	return a.failpoint(PointActivated)
 }
 
 func forgotten() error {
@@ -565,5 +565,5 @@ func (a *attempt) takeUp(ctx context.Context) error {
 		return err
 	}
 	membership.Settle(ctx, a.replica)
-	return a.reach(PointAdopted)
+	return a.failpoint(PointAdopted)
 }

@@ -182,7 +182,7 @@ func (l *Listeners) reopen(addresses []string) {
 func (l *Listeners) serve(address string, ln net.Listener) {
 	l.open[address] = ln
 	l.wg.Go(func() {
-		if err := l.server.ServeTLS(behindProxies(newCrowdLimit(ln), l.cfg.Proxies), "", ""); err != nil && !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
+		if err := l.server.ServeTLS(behindProxies(newConnLimiter(ln), l.cfg.Proxies), "", ""); err != nil && !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 			l.cfg.Log.Error("listener ended", "address", address, "err", err)
 		}
 	})

@@ -80,7 +80,7 @@ func (s *Server) End(ctx context.Context) {
 }
 
 // NewServer returns a server for one kind of listener. Errors on connections are logged as debug lines, because
-// strangers can cause them.
+// untrusted clients can cause them.
 func NewServer(handler http.Handler, connContext func(context.Context, net.Conn) context.Context, logger *slog.Logger) *Server {
 	s := &Server{Server: &http.Server{
 		Handler:           handler,

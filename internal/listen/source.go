@@ -6,7 +6,7 @@ import (
 )
 
 // Source returns the part of a remote address that the client cannot choose: the whole IPv4 address, or the /64
-// network of an IPv6 address. Limits for strangers are counted by source. The address may have a port.
+// network of an IPv6 address. Limits for untrusted clients are counted by source. The address may have a port.
 func Source(address string) string {
 	host := Host(address)
 	ip, err := netip.ParseAddr(host)

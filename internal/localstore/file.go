@@ -37,7 +37,7 @@ const (
 	keyJoin      = "join"
 	keyPeers     = "peers"
 	keyRemoval   = "removal"
-	keyShutOut   = "shutout"
+	keyExclusion = "shutout"
 	keyReadmit   = "readmit"
 	keyMoved     = "moved"
 	prefixMade   = "made/"  // the entity's ID follows
@@ -240,7 +240,7 @@ func read(tx *bolt.Tx) (contents, error) {
 		getOptional(tx, keyJoin, &data.join),
 		getOptional(tx, keyPeers, &data.peers),
 		getOptional(tx, keyRemoval, &data.removal),
-		getOptional(tx, keyShutOut, &data.shutOut),
+		getOptional(tx, keyExclusion, &data.exclusion),
 		getOptional(tx, keyReadmit, &data.readmit),
 		getOptional(tx, keyMoved, &data.moved),
 		readConfig(tx, data.config),

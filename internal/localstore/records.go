@@ -19,8 +19,8 @@ type Replica struct {
 	Incarnation int `json:"incarnation,omitempty"`
 }
 
-// A ShutOut says that this member does not take part in its cluster any more, and why.
-type ShutOut struct {
+// An Exclusion records that this member was fenced or removed, and why.
+type Exclusion struct {
 	// Reason is a reason code of the API. Message and Hint are for people.
 	Reason  string    `json:"reason"`
 	Message string    `json:"message"`

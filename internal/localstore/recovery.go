@@ -6,25 +6,25 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// ShutOut returns why this member does not take part in its cluster any more. It is false for a member that takes part.
-func (s *Store) ShutOut() (ShutOut, bool) {
+// Exclusion returns why this member does not take part in its cluster any more. It is false for a member that takes part.
+func (s *Store) Exclusion() (Exclusion, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if s.data.shutOut == nil {
-		return ShutOut{}, false
+	if s.data.exclusion == nil {
+		return Exclusion{}, false
 	}
-	return *s.data.shutOut, true
+	return *s.data.exclusion, true
 }
 
-// SetShutOut records that this member does not take part any more with the replica in the folder dir. It does nothing
+// SetExclusion records that this member does not take part any more with the replica in the folder dir. It does nothing
 // if dir is not the current replica's folder any more.
-func (s *Store) SetShutOut(dir string, out ShutOut) error {
+func (s *Store) SetExclusion(dir string, out Exclusion) error {
 	return s.change(func(tx *bolt.Tx, data *contents) error {
 		if data.current == nil || data.current.Dir != dir {
 			return nil
 		}
-		data.shutOut = &out
-		return put(tx, bucketMember, keyShutOut, out)
+		data.exclusion = &out
+		return put(tx, bucketMember, keyExclusion, out)
 	})
 }
 
@@ -61,11 +61,11 @@ type Switch struct {
 // removed, since that was about the old replica.
 func (s *Store) SwitchReplica(to Switch) error {
 	return s.change(func(tx *bolt.Tx, data *contents) error {
-		data.current, data.shutOut, data.removal, data.readmit = &to.Replica, nil, nil, to.Readmit
+		data.current, data.exclusion, data.removal, data.readmit = &to.Replica, nil, nil, to.Readmit
 		if err := put(tx, bucketMember, keyCurrent, to.Replica); err != nil {
 			return err
 		}
-		for _, key := range []string{keyShutOut, keyRemoval} {
+		for _, key := range []string{keyExclusion, keyRemoval} {
 			if err := remove(tx, bucketMember, key); err != nil {
 				return err
 			}

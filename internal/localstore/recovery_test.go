@@ -11,9 +11,9 @@ func TestSwitchReplicaForgetsWhatWasAboutTheOldReplica(t *testing.T) {
 	must(t, s.SetCurrent(first))
 	must(t, s.SetConfig(map[string]string{"a": "1", "b": "2"}))
 	must(t, s.SetPeers(join.Peers))
-	must(t, s.SetShutOut(first.Dir, ShutOut{Reason: "member_fenced", Message: "why", Since: time.Unix(1, 0).UTC(), Final: true}))
+	must(t, s.SetExclusion(first.Dir, Exclusion{Reason: "member_fenced", Message: "why", Since: time.Unix(1, 0).UTC(), Final: true}))
 	s = reopened(t, s)
-	if out, ok := s.ShutOut(); !ok || out.Message != "why" || !out.Final {
+	if out, ok := s.Exclusion(); !ok || out.Message != "why" || !out.Final {
 		t.Errorf("shut out %+v, %v", out, ok)
 	}
 	must(t, s.SetRemoval(Removal{Replica: "r1", Name: "n1"}))
@@ -23,7 +23,7 @@ func TestSwitchReplicaForgetsWhatWasAboutTheOldReplica(t *testing.T) {
 	if r, _ := s.Current(); r != next {
 		t.Errorf("current %+v", r)
 	}
-	if _, ok := s.ShutOut(); ok {
+	if _, ok := s.Exclusion(); ok {
 		t.Error("still shut out")
 	}
 	if _, ok := s.Removal(); ok {
@@ -39,8 +39,8 @@ func TestSwitchReplicaForgetsWhatWasAboutTheOldReplica(t *testing.T) {
 		t.Error("the peers are gone")
 	}
 	// This comes late, and is about the old replica.
-	must(t, s.SetShutOut(first.Dir, ShutOut{Reason: "member_fenced"}))
-	if _, ok := s.ShutOut(); ok {
+	must(t, s.SetExclusion(first.Dir, Exclusion{Reason: "member_fenced"}))
+	if _, ok := s.Exclusion(); ok {
 		t.Error("shut out for what the former replica was")
 	}
 	must(t, s.ClearReadmission())
@@ -54,12 +54,12 @@ func TestSwitchReplicaForgetsWhatWasAboutTheOldReplica(t *testing.T) {
 func TestJoinForgetsThatTheServerWasExcluded(t *testing.T) {
 	s := mustOpen(t, newPath(t))
 	must(t, s.SetCurrent(first))
-	must(t, s.SetShutOut(first.Dir, ShutOut{Reason: "member_fenced"}))
+	must(t, s.SetExclusion(first.Dir, Exclusion{Reason: "member_fenced"}))
 	must(t, s.SetJoin(&join))
 	if _, err := s.FinishJoin(); err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := reopened(t, s).ShutOut(); ok {
+	if _, ok := reopened(t, s).Exclusion(); ok {
 		t.Error("still shut out")
 	}
 }

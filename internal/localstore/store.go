@@ -23,15 +23,15 @@ type Store struct {
 
 // contents is all that is in the bbolt file.
 type contents struct {
-	current *Replica
-	join    *JoinRecord
-	peers   []Peer
-	removal *Removal
-	shutOut *ShutOut
-	readmit *Readmission
-	moved   map[string]Move
-	config  map[string]string
-	made    made
+	current   *Replica
+	join      *JoinRecord
+	peers     []Peer
+	removal   *Removal
+	exclusion *Exclusion
+	readmit   *Readmission
+	moved     map[string]Move
+	config    map[string]string
+	made      made
 }
 
 // Path returns the name of the file.
@@ -122,8 +122,8 @@ func (s *Store) FinishJoin() (old Replica, err error) {
 			old = *data.current
 		}
 		fresh := data.join.Replica
-		data.current, data.join, data.shutOut, data.readmit = &fresh, nil, nil, nil
-		if err := errors.Join(remove(tx, bucketMember, keyShutOut), remove(tx, bucketMember, keyReadmit)); err != nil {
+		data.current, data.join, data.exclusion, data.readmit = &fresh, nil, nil, nil
+		if err := errors.Join(remove(tx, bucketMember, keyExclusion), remove(tx, bucketMember, keyReadmit)); err != nil {
 			return err
 		}
 		if err := put(tx, bucketMember, keyCurrent, fresh); err != nil {
@@ -168,9 +168,9 @@ func (s *Store) StartOver(fresh Replica) error {
 			old = *data.current
 		}
 		data.current, data.peers, data.removal = &fresh, nil, nil
-		data.shutOut, data.readmit, data.moved = nil, nil, nil
+		data.exclusion, data.readmit, data.moved = nil, nil, nil
 		var gone []error
-		for _, key := range []string{keyPeers, keyRemoval, keyShutOut, keyReadmit, keyMoved} {
+		for _, key := range []string{keyPeers, keyRemoval, keyExclusion, keyReadmit, keyMoved} {
 			gone = append(gone, remove(tx, bucketMember, key))
 		}
 		return errors.Join(put(tx, bucketMember, keyCurrent, fresh), errors.Join(gone...))

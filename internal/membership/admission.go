@@ -23,7 +23,7 @@ func (s *Admissions) Admit(ctx context.Context, fingerprint string, req AdmitReq
 	if err != nil {
 		return nil, err
 	}
-	// Strangers are refused before they cost an entry in the log: anybody with any key may call this.
+	// Untrusted clients are refused before they cost an entry in the log: anybody with any key may call this.
 	if !isKnown(view, fingerprint) {
 		_, err := claim(view, fingerprint)
 		return nil, err

@@ -191,7 +191,7 @@ func TestPreflightDoesNotWaitLongForAnAddress(t *testing.T) {
 	})
 }
 
-func TestPreflightTellsStrangersNothing(t *testing.T) {
+func TestPreflightTellsUntrustedClientsNothing(t *testing.T) {
 	a := newApplicant(t)
 	req := a.request()
 	guess := tokens.Text(a.token)

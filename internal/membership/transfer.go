@@ -44,11 +44,11 @@ func Transfer(ctx context.Context, store LeadingStore, set Settings, to string) 
 
 // awaitNext chooses which member leads next: the one with the ID to, or the best one if to is empty. A new leader has
 // not heard all members yet, and a member may lack the newest entries for a moment. awaitNext waits for that, for
-// patience at most.
+// retryTimeout at most.
 func awaitNext(ctx context.Context, store LeadingStore, set Settings, to string) (next string, err error) {
 	const (
-		patience = 2 * time.Second
-		interval = 10 * time.Millisecond
+		retryTimeout = 2 * time.Second
+		interval     = 10 * time.Millisecond
 	)
 	for start := time.Now(); ; {
 		view := store.Local()
@@ -57,7 +57,7 @@ func awaitNext(ctx context.Context, store LeadingStore, set Settings, to string)
 			return heard && silent <= set.AnswerWithin && store.CaughtUp(id)
 		})
 		next, soon, err := chooseNext(members, to, memberName(view, to))
-		if err == nil || !soon || time.Since(start) >= patience || !sleep(ctx, interval, nil) {
+		if err == nil || !soon || time.Since(start) >= retryTimeout || !sleep(ctx, interval, nil) {
 			return next, err
 		}
 	}

@@ -104,11 +104,11 @@ type Recovered struct {
 //
 // If Recover is cut off anywhere, either the old replica stays in use, and Recover can be run again, or the recovered
 // one is in use. If it fails and the old replica stays in use, it leaves no new files on the disk.
-func (s *Server) Recover(now time.Time, reach func(point string) error) (Recovered, error) {
-	if reach == nil {
-		reach = func(string) error { return nil }
+func (s *Server) Recover(now time.Time, failpoint func(point string) error) (Recovered, error) {
+	if failpoint == nil {
+		failpoint = func(string) error { return nil }
 	}
-	done, err := s.recover(now, reach)
+	done, err := s.recover(now, failpoint)
 	if errors.Is(err, api.DiskFull) || raftstore.IsDiskFull(err) {
 		err = api.Errorf(api.DiskFull, "%v", err).
 			WithHint("make room in %s for the folder %s twice more, and give the same command again", s.files.Dir, filepath.Base(s.files.Database))
@@ -116,7 +116,7 @@ func (s *Server) Recover(now time.Time, reach func(point string) error) (Recover
 	return done, err
 }
 
-func (s *Server) recover(now time.Time, reach func(point string) error) (done Recovered, err error) {
+func (s *Server) recover(now time.Time, failpoint func(point string) error) (done Recovered, err error) {
 	view, err := s.recovered(now)
 	if err != nil {
 		return done, err
@@ -129,19 +129,19 @@ func (s *Server) recover(now time.Time, reach func(point string) error) (done Re
 	if done.Backup, err = s.backUp(now); err != nil {
 		return done, err
 	}
-	if err := reach(PointBackedUp); err != nil {
+	if err := failpoint(PointBackedUp); err != nil {
 		return done, err
 	}
 	if err := raftstore.Build(s.folder(next), view, s.copy.Term); err != nil {
 		return done, errors.Join(err, os.RemoveAll(s.folder(next)), os.RemoveAll(done.Backup))
 	}
-	if err := reach(PointBuilt); err != nil {
+	if err := failpoint(PointBuilt); err != nil {
 		return done, err
 	}
 	if err := s.local.SwitchReplica(localstore.Switch{Replica: next}); err != nil {
 		return done, err // the switch may be on the disk all the same
 	}
-	return done, reach(PointDone)
+	return done, failpoint(PointDone)
 }
 
 // recovered returns the state after the recovery. The recovery is applied as an entry behind the last one of the

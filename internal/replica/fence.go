@@ -32,7 +32,7 @@ const (
 
 // savedExclusion returns the saved reason why this server is excluded from its cluster; nil if there is none.
 func (l *Lifecycle) savedExclusion() *api.Error {
-	saved, ok := l.local.ShutOut()
+	saved, ok := l.local.Exclusion()
 	if !ok {
 		return nil
 	}
@@ -41,10 +41,10 @@ func (l *Lifecycle) savedExclusion() *api.Error {
 
 // saveExclusion saves why the replica in dir is excluded. If final is set, only a reset ends the exclusion.
 func (l *Lifecycle) saveExclusion(dir string, reason *api.Error, final bool) {
-	record := localstore.ShutOut{
+	record := localstore.Exclusion{
 		Reason: string(reason.Reason), Message: reason.Message, Hint: reason.NextStep(), Since: l.cfg.Now().UTC(), Final: final,
 	}
-	if err := l.local.SetShutOut(dir, record); err != nil {
+	if err := l.local.SetExclusion(dir, record); err != nil {
 		l.log.Error("cannot save that this member is fenced", "err", err)
 	}
 }
@@ -81,7 +81,7 @@ func (l *Lifecycle) watchFencing() {
 // is fenced again before its readmission starts over with the later recovery.
 func (l *Lifecycle) rejoinStep() (again bool) {
 	store := l.current.Store()
-	exclusion, excluded := l.local.ShutOut()
+	exclusion, excluded := l.local.Exclusion()
 	readmission, pending := l.local.Readmission()
 	switch {
 	case excluded && (exclusion.Final || api.Reason(exclusion.Reason) != api.MemberFenced):

@@ -133,7 +133,7 @@ func New(ctx context.Context, cfg Config) *Lifecycle {
 		Architecture: cfg.Architecture,
 		Now:          cfg.Now,
 		Log:          cfg.Log,
-		Reach:        cfg.Failpoint,
+		Failpoint:    cfg.Failpoint,
 	})
 	return l
 }

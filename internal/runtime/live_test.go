@@ -122,7 +122,7 @@ func TestStartThatIsCutOffLeavesNothing(t *testing.T) {
 
 func TestStartThatHangsIsEndedWithItsContext(t *testing.T) {
 	r, s := newContainer(t)
-	r.patience = 100 * time.Millisecond
+	r.lxcTimeout = 100 * time.Millisecond
 	must(t, os.WriteFile(filepath.Join(s.Root, "bin/hang"), []byte("#!/bin/sh\nsleep 1000\n"), 0o755))
 	s.Raw = "lxc.hook.start = /bin/hang"
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)

@@ -52,8 +52,8 @@ type Runtime struct {
 	lxcfs      string // see lxcfsPath
 	// serving has the processes that serve the files of stopped containers.
 	serving serving
-	// patience is how long LXC may take to make a container ready or to clean up behind it. Then it is killed.
-	patience time.Duration
+	// lxcTimeout bounds the start and the cleanup of a container. LXC is killed when it expires.
+	lxcTimeout time.Duration
 }
 
 // State is what a container is doing. PID is that of its init on this machine. It and StartedAt are zero unless the
@@ -76,7 +76,7 @@ func New(dir string, log *slog.Logger) *Runtime {
 	if signal.Ignored(unix.SIGHUP) {
 		signal.Notify(make(chan os.Signal, 1), unix.SIGHUP)
 	}
-	return &Runtime{dir: dir, log: log, self: program{path: "/proc/self/exe"}, lxcfs: lxcfsPath, patience: 10 * time.Second}
+	return &Runtime{dir: dir, log: log, self: program{path: "/proc/self/exe"}, lxcfs: lxcfsPath, lxcTimeout: 10 * time.Second}
 }
 
 // Check says why this machine cannot run containers; nil if it can.
@@ -264,7 +264,7 @@ func (r *Runtime) launch(ctx context.Context, name string) error {
 		// It is done in a moment, and then Start kills the container. A container that is killed earlier makes it hang.
 		select {
 		case <-done:
-		case <-time.After(r.patience):
+		case <-time.After(r.lxcTimeout):
 			if err := r.Kill(hard, name); err != nil {
 				return err
 			}
@@ -471,7 +471,7 @@ func (r *Runtime) Kill(ctx context.Context, name string) error {
 	run := r.run(name, false)
 	tick := time.NewTicker(pollPause)
 	defer tick.Stop()
-	for limit := time.Now().Add(r.patience); !m.gone(); {
+	for limit := time.Now().Add(r.lxcTimeout); !m.gone(); {
 		init, err := m.init()
 		switch {
 		case err != nil:
@@ -479,7 +479,7 @@ func (r *Runtime) Kill(ctx context.Context, name string) error {
 			// The older kind of freezer lets the signal through only when it thaws.
 			err = errors.Join(init.signal(unix.SIGKILL), thaw(init))
 			init.close()
-			limit = time.Now().Add(r.patience)
+			limit = time.Now().Add(r.lxcTimeout)
 		case time.Now().After(limit):
 			// LXC cleans up in a moment, but hangs if init was killed before it was ready.
 			err = m.signal(unix.SIGKILL)

@@ -58,7 +58,7 @@ func network(source string) string {
 	return prefix.String()
 }
 
-// compare computes only one hash at a time, because each takes much memory, and strangers can cause it.
+// compare computes only one hash at a time, because each takes much memory, and untrusted clients can cause it.
 func (s *Service) compare(ctx context.Context, hash, password string) error {
 	select {
 	case s.hashing <- struct{}{}:

@@ -72,7 +72,7 @@ func (s *storm) form(t *testing.T, size int) {
 	for n := range size {
 		host := fmt.Sprintf("m%d", n+1)
 		reach := func(point string) error { s.reach(host, point); return nil }
-		server := s.c.AddServer(clustertest.CompactAfter(100), clustertest.OnReach(reach))
+		server := s.c.AddServer(clustertest.CompactAfter(100), clustertest.OnFailpoint(reach))
 		if n == 0 {
 			server.MustBootstrap()
 		} else {

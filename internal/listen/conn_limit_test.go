@@ -9,27 +9,27 @@ import (
 )
 
 // arrive counts a new connection from a source. It returns the connection, and the one that must be closed for it.
-func arrive(l *crowdLimit, from string) (came, gone *guest) {
-	came = &guest{Conn: noConn{}, crowd: l, from: from}
-	return came, l.enter(came)
+func arrive(l *connLimiter, from string) (came, gone *limitedConn) {
+	came = &limitedConn{Conn: noConn{}, limiter: l, source: from}
+	return came, l.admit(came)
 }
 
 type noConn struct{ net.Conn }
 
 func (noConn) Close() error { return nil }
 
-func smallCrowd(strangers, ofOne int) *crowdLimit {
-	l := newCrowdLimit(nil)
-	l.strangers, l.known, l.ofOne = strangers, strangers, ofOne
+func smallLimiter(anonymous, perKey int) *connLimiter {
+	l := newConnLimiter(nil)
+	l.anonymous, l.known, l.perKey = anonymous, anonymous, perKey
 	return l
 }
 
-func TestOldestUnknownConnectionOfACrowdedSourceIsClosed(t *testing.T) {
-	l := smallCrowd(10, 2)
+func TestLimiterEvictsOldestAnonymousConnectionOfBusiestSource(t *testing.T) {
+	l := smallLimiter(10, 2)
 	first, _ := arrive(l, "a")
 	second, _ := arrive(l, "a")
 	if _, gone := arrive(l, "b"); gone != nil {
-		t.Errorf("%s had to go for somebody from elsewhere", gone.from)
+		t.Errorf("%s had to go for somebody from elsewhere", gone.source)
 	}
 	if _, gone := arrive(l, "a"); gone != first {
 		t.Errorf("%v had to go", gone)
@@ -41,9 +41,9 @@ func TestOldestUnknownConnectionOfACrowdedSourceIsClosed(t *testing.T) {
 }
 
 func TestTooManyConnectionsFromOneSourceCloseItsOwnOnes(t *testing.T) {
-	l := smallCrowd(4, 4)
+	l := smallLimiter(4, 4)
 	quiet, _ := arrive(l, "quiet")
-	var loud []*guest
+	var loud []*limitedConn
 	for range 20 {
 		came, gone := arrive(l, "loud")
 		loud = append(loud, came)
@@ -52,21 +52,21 @@ func TestTooManyConnectionsFromOneSourceCloseItsOwnOnes(t *testing.T) {
 		}
 	}
 	late, gone := arrive(l, "late")
-	if gone == nil || gone.from != "loud" || l.strangersNow != 4 {
-		t.Errorf("%v had to go for one from elsewhere; %d are there", gone, l.strangersNow)
+	if gone == nil || gone.source != "loud" || l.numAnonymous != 4 {
+		t.Errorf("%v had to go for one from elsewhere; %d are there", gone, l.numAnonymous)
 	}
-	for _, g := range slices.Concat(loud, []*guest{quiet, late}) {
+	for _, g := range slices.Concat(loud, []*limitedConn{quiet, late}) {
 		g.Close()
 		g.Close() // leaves its place only once
 	}
-	if l.strangersNow != 0 || l.knownNow != 0 || len(l.sources)+len(l.clients) != 0 {
-		t.Errorf("%d and %d are counted, by source %v", l.strangersNow, l.knownNow, l.sources)
+	if l.numAnonymous != 0 || l.numKnown != 0 || len(l.sources)+len(l.clients) != 0 {
+		t.Errorf("%d and %d are counted, by source %v", l.numAnonymous, l.numKnown, l.sources)
 	}
 }
 
-func TestStrangersNeverCloseConnectionsOfKnownClients(t *testing.T) {
-	l := smallCrowd(3, 3)
-	var known []*guest
+func TestAnonymousConnectionsNeverEvictKnownClients(t *testing.T) {
+	l := smallLimiter(3, 3)
+	var known []*limitedConn
 	for i := range 3 {
 		g, _ := arrive(l, fmt.Sprint(i))
 		g.Recognized(fmt.Sprint(i))
@@ -80,31 +80,31 @@ func TestStrangersNeverCloseConnectionsOfKnownClients(t *testing.T) {
 			t.Fatal("a known one had to go")
 		}
 	}
-	if l.knownNow != 3 || l.strangersNow != 3 {
-		t.Errorf("%d known and %d strangers", l.knownNow, l.strangersNow)
+	if l.numKnown != 3 || l.numAnonymous != 3 {
+		t.Errorf("%d known and %d strangers", l.numKnown, l.numAnonymous)
 	}
 	known[0].Close()
-	if l.knownNow != 2 {
-		t.Errorf("%d known ones after one has left", l.knownNow)
+	if l.numKnown != 2 {
+		t.Errorf("%d known ones after one has left", l.numKnown)
 	}
 }
 
 // Two clients share an address, as in an office. The forgotten connections of one cost the other nothing, and neither
 // do those of a third client elsewhere.
 func TestOneClientsConnectionsDoNotCloseThoseOfAnother(t *testing.T) {
-	l := smallCrowd(8, 4)
-	var quiet *guest
-	came := map[string][]*guest{}
-	gone := map[*guest]bool{}
-	connect := func(from, who string) *guest {
+	l := smallLimiter(8, 4)
+	var quiet *limitedConn
+	came := map[string][]*limitedConn{}
+	gone := map[*limitedConn]bool{}
+	connect := func(from, identity string) *limitedConn {
 		g, oldest := arrive(l, from)
 		if oldest != nil {
 			gone[oldest] = true
 		}
-		if oldest := l.recognize(g, who); oldest != nil {
+		if oldest := l.promote(g, identity); oldest != nil {
 			gone[oldest] = true
 		}
-		came[who] = append(came[who], g)
+		came[identity] = append(came[identity], g)
 		return g
 	}
 	for i := range 60 {
@@ -116,11 +116,11 @@ func TestOneClientsConnectionsDoNotCloseThoseOfAnother(t *testing.T) {
 		default:
 			connect("elsewhere", "louder")
 		}
-		if quiet != nil && (gone[quiet] || quiet.who != "quiet") {
+		if quiet != nil && (gone[quiet] || quiet.identity != "quiet") {
 			t.Fatalf("after %d connections of others the quiet one has to go", i-20)
 		}
-		if l.knownNow > 8 || l.strangersNow > 8 {
-			t.Fatalf("%d known and %d strangers", l.knownNow, l.strangersNow)
+		if l.numKnown > 8 || l.numAnonymous > 8 {
+			t.Fatalf("%d known and %d strangers", l.numKnown, l.numAnonymous)
 		}
 	}
 	for _, all := range came {
@@ -128,24 +128,24 @@ func TestOneClientsConnectionsDoNotCloseThoseOfAnother(t *testing.T) {
 			g.Close()
 		}
 	}
-	if l.strangersNow != 0 || l.knownNow != 0 || len(l.sources)+len(l.clients) != 0 {
-		t.Errorf("%d and %d are counted, by source %v and client %v", l.strangersNow, l.knownNow, l.sources, l.clients)
+	if l.numAnonymous != 0 || l.numKnown != 0 || len(l.sources)+len(l.clients) != 0 {
+		t.Errorf("%d and %d are counted, by source %v and client %v", l.numAnonymous, l.numKnown, l.sources, l.clients)
 	}
 }
 
-func TestListenerHangsUpOnTheOldest(t *testing.T) {
+func TestListenerClosesOldestConnection(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	crowd := newCrowdLimit(ln)
-	crowd.ofOne = 1
+	limiter := newConnLimiter(ln)
+	limiter.perKey = 1
 	accepted := make(chan net.Conn)
 	go func() {
 		defer close(accepted)
 		for {
-			conn, err := crowd.Accept()
+			conn, err := limiter.Accept()
 			if err != nil {
 				return
 			}
@@ -179,8 +179,8 @@ func TestClientBehindAProxyIsRecognized(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	crowd := newCrowdLimit(ln)
-	behind := behindProxies(crowd, func() string { return "127.0.0.1" })
+	limiter := newConnLimiter(ln)
+	behind := behindProxies(limiter, func() string { return "127.0.0.1" })
 	defer behind.Close()
 	client, err := net.Dial("tcp", ln.Addr().String())
 	if err != nil {
@@ -195,8 +195,8 @@ func TestClientBehindAProxyIsRecognized(t *testing.T) {
 	if _, ok := conn.(proxiedConn); !ok {
 		t.Fatalf("the proxy's connection is a %T", conn)
 	}
-	conn.(interface{ Recognized(who string) }).Recognized("laptop")
-	if crowd.knownNow != 1 || crowd.strangersNow != 0 {
-		t.Errorf("%d known, %d strangers", crowd.knownNow, crowd.strangersNow)
+	conn.(interface{ Recognized(identity string) }).Recognized("laptop")
+	if limiter.numKnown != 1 || limiter.numAnonymous != 0 {
+		t.Errorf("%d known, %d strangers", limiter.numKnown, limiter.numAnonymous)
 	}
 }
