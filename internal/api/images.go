@@ -125,7 +125,7 @@ func (s *Server) imagesPost(c *call) (reply, error) {
 	if err == nil && bytes.Equal(begin, []byte("{")) || c.Header.Get("Content-Type") == "application/json" {
 		return s.imageFrom(c, view, project, body)
 	}
-	upload, err := s.cfg.Images.Receive(c.Context(), c.Header.Get("Content-Type"), body, view.ImageRoom(wanted.Project))
+	upload, err := s.cfg.Images.Receive(c.Context(), c.Header.Get("Content-Type"), body, view.ImageQuotaLeft(wanted.Project))
 	if err != nil {
 		return reply{}, err
 	}

@@ -15,8 +15,8 @@ import (
 func newWarnings(t *testing.T) *bed {
 	b := newCluster(t, "node1", "node2")
 	b.mustPropose(state.KindWarningReport, state.WarningReport{Raise: []state.WarningRaise{
-		{UUID: "w1", Sighting: state.Sighting{Type: state.WarnOffline, Member: b.member("node2").ID, Severity: api.WarningLow, Message: "no answer"}},
-		{UUID: "w2", Sighting: state.Sighting{Type: state.WarnNetwork, Project: "web", Entity: "e1", Severity: api.WarningHigh}},
+		{UUID: "w1", Problem: state.Problem{Type: state.WarnOffline, Member: b.member("node2").ID, Severity: api.WarningLow, Message: "no answer"}},
+		{UUID: "w2", Problem: state.Problem{Type: state.WarnNetwork, Project: "web", Entity: "e1", Severity: api.WarningHigh}},
 	}})
 	return b
 }

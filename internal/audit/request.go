@@ -19,7 +19,7 @@ type Request struct {
 // Begin opens a request that e describes. Nothing is written yet.
 func (r *Recorder) Begin(e api.AuditEntry) *Request {
 	e.ID, e.Number, e.Result = uuid.NewString(), r.store.Local().LastAudit(), api.AuditSuccess
-	request := &Request{recorder: r, id: e.ID, entry: state.ShortAudit(e)}
+	request := &Request{recorder: r, id: e.ID, entry: state.TruncateAudit(e)}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.open[e.ID] = request
@@ -52,7 +52,7 @@ func (q *Request) Changes(before, after any) {
 	keys := changedKeys(before, after)
 	q.edit(func() {
 		q.entry.Keys, q.entry.MoreKeys = keys, 0
-		q.entry = state.ShortAudit(q.entry)
+		q.entry = state.TruncateAudit(q.entry)
 	})
 }
 

@@ -551,14 +551,14 @@ func requireTrue(t *testing.T, c *clustertest.Cluster) {
 		}
 		want := map[string]string{}
 		for _, row := range by.View().Entities(state.EntityPool) {
-			if row.Trial != nil {
+			if row.PendingChange != nil {
 				return fmt.Errorf("%s is still on trial", row.Name)
 			}
 			if row.Deleting {
 				return fmt.Errorf("%s is still being removed", row.Name)
 			}
 			for id := range row.Members {
-				if m, ok := by.View().Member(id); ok && row.Made {
+				if m, ok := by.View().Member(id); ok && row.Created {
 					want[m.Name] += "storage-pool " + row.Name + " "
 					if has, _ := serverOf(c, m.Name).Hardware.Has("storage-pool " + row.Name); has["rsync.bwlimit"] != row.Config["rsync.bwlimit"] {
 						return fmt.Errorf("%s has %v, the row says %v", m.Name, has, row.Config)

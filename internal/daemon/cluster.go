@@ -55,7 +55,7 @@ func (d *Daemon) buildCluster() {
 		OnLeader: func(ctx context.Context, store *raftstore.Store) {
 			set := d.cfg.Membership
 			set.ClockAgrees = clock.Agrees
-			set.MemberWarnings = func(ctx context.Context) []state.Sighting { return doctor.MemberWarnings(ctx, store) }
+			set.MemberWarnings = func(ctx context.Context) []state.Problem { return doctor.MemberWarnings(ctx, store) }
 			membership.NewLeader(store, store, set, d.cfg.Now, d.log).Run(ctx)
 		},
 		OnEvent:   d.eventApplied,

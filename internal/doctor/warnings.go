@@ -13,7 +13,7 @@ import (
 
 // MemberWarnings returns the warnings about slow members and blocked bridges. It is for the leader, and costs one small call to each
 // online member, on a connection that is open anyway. It blocks for as long as such a call may take.
-func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.Sighting) {
+func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.Problem) {
 	view := store.Local()
 	members := view.Members()
 	evidence := health.Evidence{Members: make([]health.Member, len(members))}
@@ -26,7 +26,7 @@ func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.S
 	}
 	wg.Wait()
 	for _, s := range health.Slow(evidence) {
-		seen = append(seen, state.Sighting{Type: state.WarnSlow, Member: s.Member, Entity: s.Cause, Severity: api.WarningModerate, Message: s.Text})
+		seen = append(seen, state.Problem{Type: state.WarnSlow, Member: s.Member, Entity: s.Cause, Severity: api.WarningModerate, Message: s.Text})
 	}
 	for _, m := range evidence.Members {
 		seen = append(seen, firewallWarnings(view, m)...)
@@ -35,16 +35,16 @@ func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.S
 }
 
 // firewallWarnings returns one warning for each blocked bridge of a member. Without an answer, the open ones stay.
-func firewallWarnings(view *raftstore.View, m health.Member) (seen []state.Sighting) {
+func firewallWarnings(view *raftstore.View, m health.Member) (seen []state.Problem) {
 	if m.Report == nil {
-		return slices.DeleteFunc(view.OpenWarnings(state.WarnFirewall), func(s state.Sighting) bool { return s.Member != m.ID })
+		return slices.DeleteFunc(view.OpenWarnings(state.WarnFirewall), func(s state.Problem) bool { return s.Member != m.ID })
 	}
 	if m.Report.Host == nil {
 		return nil
 	}
 	for _, p := range m.Report.Host.Problems {
-		if p.NetworkID != "" && !slices.ContainsFunc(seen, func(s state.Sighting) bool { return s.Entity == p.NetworkID }) {
-			seen = append(seen, state.Sighting{
+		if p.NetworkID != "" && !slices.ContainsFunc(seen, func(s state.Problem) bool { return s.Entity == p.NetworkID }) {
+			seen = append(seen, state.Problem{
 				Type: state.WarnFirewall, Member: m.ID, Project: api.DefaultProject, Entity: p.NetworkID, Severity: api.WarningHigh, Message: p.Cause + "; " + p.Remedy,
 			})
 		}

@@ -151,7 +151,7 @@ func (a *Applier) thing(view *raftstore.View, id string) thing {
 	note, noted := a.machine.note(id)
 	// The note is read before the owners: a join is noted before anything that is made for it.
 	t := thing{note: note, left: noted && !slices.Contains(a.owners(), note.Owner), usable: a.machine.usable.has(id)}
-	if row, ok := view.Entity(id); ok && row.Made {
+	if row, ok := view.Entity(id); ok && row.Created {
 		if part, mine := row.Members[a.store.ID()]; mine {
 			t.row, t.part = row, part
 		}

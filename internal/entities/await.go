@@ -12,7 +12,7 @@ import (
 
 // settled waits until every online member has reported on the row, or until the row is gone. If the row changes
 // meanwhile, it waits for reports on the new revision.
-func (s *Service) settled(ctx context.Context, row state.EntityAnswer) error {
+func (s *Service) settled(ctx context.Context, row state.EntityResult) error {
 	view, now, err := s.await(ctx, row, func(view *raftstore.View, now *state.Entity) []string {
 		waiting, _ := progress(view, now)
 		return waiting
@@ -26,12 +26,12 @@ func (s *Service) settled(ctx context.Context, row state.EntityAnswer) error {
 
 // carriedOut waits until all members that were online have carried out a change, or until the change was taken back
 // because one of them could not. row is the answer of the command that made the change.
-func (s *Service) carriedOut(ctx context.Context, row state.EntityAnswer) error {
+func (s *Service) carriedOut(ctx context.Context, row state.EntityResult) error {
 	if s.store.Local().CommandVersion() < 2 {
 		return s.settled(ctx, row) // members that know no trials only report
 	}
 	_, now, err := s.await(ctx, row, func(view *raftstore.View, now *state.Entity) []string {
-		if _, refused := now.Refused(row.Revision); refused {
+		if _, refused := now.RolledBack(row.Revision); refused {
 			waiting, _ := progress(view, now) // until all have gone back
 			return waiting
 		}
@@ -40,14 +40,14 @@ func (s *Service) carriedOut(ctx context.Context, row state.EntityAnswer) error 
 	if now == nil {
 		return err
 	}
-	if why, refused := now.Refused(row.Revision); refused {
+	if why, refused := now.RolledBack(row.Revision); refused {
 		return refusal(now, why)
 	}
 	return err
 }
 
 // refusal returns the error of a change that was taken back.
-func refusal(row *state.Entity, why state.Refusal) error {
+func refusal(row *state.Entity, why state.Rollback) error {
 	if why.Member == state.Standalone {
 		return api.Errorf(api.EntityFailed, "%s", why.Reason).WithHint("nothing was changed; mend that, then run the same command again")
 	}
@@ -58,10 +58,10 @@ func refusal(row *state.Entity, why state.Refusal) error {
 // tried names the members that have not carried out a change yet.
 func tried(view *raftstore.View, row *state.Entity, revision uint64) []string {
 	var names []string
-	if row.Trial == nil || row.Trial.Revision != revision {
+	if row.PendingChange == nil || row.PendingChange.Revision != revision {
 		return nil
 	}
-	for _, id := range row.Trial.Members {
+	for _, id := range row.PendingChange.Members {
 		if m, ok := view.Member(id); ok {
 			names = append(names, m.Name)
 		}
@@ -72,8 +72,8 @@ func tried(view *raftstore.View, row *state.Entity, revision uint64) []string {
 // afterTrial waits until the members have carried out the change of another request. It then returns a staleBasis, so
 // that the present change is worked out anew.
 func (s *Service) afterTrial(ctx context.Context, row *state.Entity) error {
-	revision := row.Trial.Revision
-	_, _, err := s.await(ctx, row.Answer(), func(view *raftstore.View, now *state.Entity) []string { return tried(view, now, revision) })
+	revision := row.PendingChange.Revision
+	_, _, err := s.await(ctx, row.Result(), func(view *raftstore.View, now *state.Entity) []string { return tried(view, now, revision) })
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (s *Service) afterTrial(ctx context.Context, row *state.Entity) error {
 
 // await waits until this member has the row, at this revision or a later one, and waiting names no members any more. It
 // returns the row as it is then, or nil if the row is gone. After a time-out it returns the row too.
-func (s *Service) await(ctx context.Context, row state.EntityAnswer, waiting func(*raftstore.View, *state.Entity) []string) (*raftstore.View, *state.Entity, error) {
+func (s *Service) await(ctx context.Context, row state.EntityResult, waiting func(*raftstore.View, *state.Entity) []string) (*raftstore.View, *state.Entity, error) {
 	ctx, cancel := context.WithTimeout(ctx, settleTime)
 	defer cancel()
 	// The leader has applied the row, but this member may be behind. A row that is not here yet must not look like one

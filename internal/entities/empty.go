@@ -53,7 +53,7 @@ func (s *Service) empty(ctx context.Context, view *raftstore.View, project strin
 			return err
 		}
 	}
-	var going []state.EntityAnswer
+	var going []state.EntityResult
 	for _, kind := range slices.Backward(kinds()) {
 		for _, row := range view.EntitiesIn(kind, project) {
 			if row.Deleting && !row.HasFailed() {

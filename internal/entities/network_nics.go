@@ -15,7 +15,7 @@ func checkProfileNICs(view *raftstore.View, project string, before, after map[st
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		var bridge *network.Network
 		if row := view.BridgeOf(project, after[name]); row != nil {
-			if !row.Made {
+			if !row.Created {
 				continue // a pending network has no subnet yet
 			}
 			bridge = &network.Network{Name: row.Name, Type: row.Type, Config: row.Config}

@@ -66,7 +66,7 @@ func OfTheMachine(key string) bool {
 // isNew reports whether a network is not made yet, so that addresses can be chosen for it.
 func isNew(view *raftstore.View, project, name string) bool {
 	row, ok := view.Network(project, name)
-	return !ok || !row.Made || row.Deleting
+	return !ok || !row.Created || row.Deleting
 }
 
 // sharesParent reports whether the parent of a physical network is a bridge of this machine, which several networks can
@@ -104,7 +104,7 @@ func (s *Service) UpdateNetwork(ctx context.Context, project, name, target strin
 		if err != nil {
 			return err
 		}
-		if target == "" && row.Made {
+		if target == "" && row.Created {
 			if config, err = s.refill(row, config); err != nil {
 				return err
 			}

@@ -88,9 +88,9 @@ func decide(t thing) (verb, bool) {
 	case settled && part.Status == state.EntityErrored:
 		// There is no other try until somebody asks for one. Until then the entity works as it was before the change.
 		return doStart, note.Done && !t.usable
-	case settled && part.Status == state.EntityUnavailable && part.Unmade && !note.Done:
+	case settled && part.Status == state.EntityUnavailable && part.NotCreated && !note.Done:
 		return doMake, true // the disk of a former member was not there
-	case settled && part.Unmade && note.Done:
+	case settled && part.NotCreated && note.Done:
 		return doReport, true
 	case settled && part.Status == state.EntityUnavailable && note.Done && note.Revision < row.Revision:
 		return doChange, true // its disk was not there when the change was made

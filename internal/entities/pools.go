@@ -81,7 +81,7 @@ func (s *Service) UpdatePool(ctx context.Context, name, target string, change fu
 // changeable refuses to change keys that are fixed once a pool is made. A member that could not make its part, for
 // example because of a wrong source, may have its own keys corrected.
 func changeable(view *raftstore.View, row *state.Entity, target string, now, next map[string]string) error {
-	if !row.Made {
+	if !row.Created {
 		return nil
 	}
 	member, err := targeted(view, target)
@@ -95,7 +95,7 @@ func changeable(view *raftstore.View, row *state.Entity, target string, now, nex
 		if target != "" && !storage.MemberSpecific(row.Type, key) {
 			continue // it stays as it is, whatever is written for one member
 		}
-		if member != nil && row.Members[member.ID].Unmade && storage.MemberSpecific(row.Type, key) {
+		if member != nil && row.Members[member.ID].NotCreated && storage.MemberSpecific(row.Type, key) {
 			continue
 		}
 		if !storage.Changeable(row.Type, key, now[key], next[key]) {

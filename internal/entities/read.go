@@ -226,7 +226,7 @@ func (s Showing) settings(e *state.Entity, m *state.Member) (string, api.ConfigM
 	switch {
 	case m != nil:
 		id = m.ID
-		for _, name := range e.Unshown[id] {
+		for _, name := range e.Hidden[id] {
 			delete(out, name)
 			if name == state.Description {
 				description = ""
@@ -251,7 +251,7 @@ func (s Showing) status(e *state.Entity, m *state.Member) (status, message strin
 	}
 	var messages []string
 	status = api.EntityCreated
-	if !e.Made {
+	if !e.Created {
 		status = api.EntityPending
 	}
 	for _, member := range s.members {
@@ -351,5 +351,5 @@ func joinable(view *raftstore.View) []*state.Entity {
 	for _, kind := range sharedKinds() {
 		all = append(all, view.Entities(kind)...)
 	}
-	return slices.DeleteFunc(all, func(e *state.Entity) bool { return !e.Made || e.Deleting })
+	return slices.DeleteFunc(all, func(e *state.Entity) bool { return !e.Created || e.Deleting })
 }

@@ -44,7 +44,7 @@ func NewService(store Store, machine *Machine, now func() time.Time, log *slog.L
 }
 
 // propose proposes a command about an entity, and returns its answer.
-func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) (row state.EntityAnswer, err error) {
+func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) (row state.EntityResult, err error) {
 	res, err := s.decide(ctx, kind, body, by)
 	if err != nil {
 		return row, err
@@ -129,7 +129,7 @@ func (s *Service) create(ctx context.Context, view *raftstore.View, row state.En
 func (s *Service) checkHere(ctx context.Context, view *raftstore.View, row state.Entity) error {
 	var part state.EntityMember
 	if found := view.Named(row.Kind, row.Project, "", row.Name); len(found) > 0 && !found[0].Deleting {
-		if found[0].Made {
+		if found[0].Created {
 			return nil // the command refuses it, or tries again what has failed
 		}
 		part = found[0].Members[s.store.ID()]
@@ -141,7 +141,7 @@ func (s *Service) checkHere(ctx context.Context, view *raftstore.View, row state
 
 // takeBack removes an entity that its only member could not make, so that a failed creation leaves nothing. It proposes
 // without a requestor, since whoever asked may have lost the right by now.
-func (s *Service) takeBack(ctx context.Context, row state.EntityAnswer, why error) error {
+func (s *Service) takeBack(ctx context.Context, row state.EntityResult, why error) error {
 	if _, err := s.propose(ctx, state.KindEntityDelete, state.EntityDelete{ID: row.ID}, nil); err != nil {
 		s.log.Warn("what could not be made stays as Errored", "kind", row.Kind, "name", row.Name, "err", err)
 	}
@@ -183,14 +183,14 @@ func (s *Service) update(ctx context.Context, row *state.Entity, view *raftstore
 // change proposes a change of an entity. It waits until the members have carried the change out, or until the change
 // was taken back. If another change is still being carried out, it waits for that first.
 func (s *Service) change(ctx context.Context, row *state.Entity, kind string, body any, by *api.EventRequestor) error {
-	if row.Trial != nil {
+	if row.PendingChange != nil {
 		return s.afterTrial(ctx, row)
 	}
 	next, err := s.propose(ctx, kind, body, by)
 	switch {
 	case err != nil:
 		return markStale(err)
-	case !next.Made:
+	case !next.Created:
 		return nil // the second step of its creation gives the members something to do
 	case next.Revision == row.Revision:
 		return s.again(ctx, row, body, by)
@@ -213,7 +213,7 @@ func (s *Service) again(ctx context.Context, before *state.Entity, body any, by 
 	stuck := false
 	for id, part := range row.Members {
 		_, meant := update.Members[id]
-		stuck = stuck || part.Status == state.EntityErrored && !part.Unmade && (meant || len(update.Members) == 0)
+		stuck = stuck || part.Status == state.EntityErrored && !part.NotCreated && (meant || len(update.Members) == 0)
 	}
 	if !stuck {
 		return nil
@@ -242,7 +242,7 @@ func updateOf(view *raftstore.View, row *state.Entity, target, description strin
 			}
 		}
 		if view.CommandVersion() >= 2 {
-			body.Unshown = unshown(row, member.ID, description, global)
+			body.Hidden = unshown(row, member.ID, description, global)
 		}
 		body.Description = row.Description
 		body.Members = map[string]map[string]string{member.ID: own}
@@ -284,7 +284,7 @@ func (s *Service) remove(ctx context.Context, row *state.Entity, by *api.EventRe
 	}
 	err = s.settled(ctx, next)
 	if now, there := s.store.Local().Entity(row.ID); there {
-		if why, refused := now.Refused(next.Revision); refused {
+		if why, refused := now.RolledBack(next.Revision); refused {
 			return refusal(now, why)
 		}
 	}

@@ -24,7 +24,7 @@ func AllUnfinished(view *raftstore.View) []Unfinished {
 	var out []Unfinished
 	for _, kind := range kinds() {
 		for _, e := range view.Entities(kind) {
-			if e.Made && !e.Deleting {
+			if e.Created && !e.Deleting {
 				out = slices.Concat(out, unfinishedOf(view, e))
 			}
 		}

@@ -169,14 +169,14 @@ func (a *Applier) settle(ctx context.Context, s step, made localstore.Made, err 
 func (a *Applier) failed(s step, why error) outcome {
 	report := state.EntityReport{Status: state.EntityErrored, Reason: reasonOf(why)}
 	waits := s.do == doChange && errors.Is(why, api.Unavailable) || s.do == doMake && s.part.Mark != ""
-	if waits && !s.row.IsTriedBy(s.goal.Member) {
+	if waits && !s.row.AwaitsMember(s.goal.Member) {
 		report.Status = state.EntityUnavailable
 		if s.part.Status == report.Status && s.part.Reason == report.Reason && s.part.Revision == s.row.Revision {
 			return outcome{again: true} // the row says so already
 		}
 	}
 	if _, noted := a.machine.note(s.row.ID); !noted && a.store.Local().CommandVersion() >= 2 {
-		report.Unmade = true
+		report.NotCreated = true
 	}
 	a.log.Warn("could not be made", "kind", s.row.Kind, "name", s.row.Name, "err", why)
 	return outcome{report: &report, again: report.Status != state.EntityErrored}
@@ -241,5 +241,5 @@ func reasonOf(err error) string {
 	if errors.As(err, &e) && e.Hint != "" {
 		text += " (" + e.Hint + ")"
 	}
-	return state.ShortReason(text)
+	return state.TruncateReason(text)
 }

@@ -97,7 +97,7 @@ func (s *Service) pack(ctx context.Context, view *raftstore.View, folder string,
 		in.CloseWithError(err)
 		packed <- err
 	}()
-	upload, err := s.Receive(ctx, kind, out, view.ImageRoom(p.Project))
+	upload, err := s.Receive(ctx, kind, out, view.ImageQuotaLeft(p.Project))
 	out.CloseWithError(errNotTaken)
 	if why := <-packed; why != nil && !errors.Is(why, errNotTaken) {
 		err = why // it says more than that the image was cut off

@@ -65,7 +65,7 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 	if next, ok := view.Image(old.Project, found.fingerprint); ok {
 		return true, replace(next) // somebody has asked for the newer build; Run corrects who has its files
 	}
-	room := view.ImageRoom(old.Project)
+	room := view.ImageQuotaLeft(old.Project)
 	if room <= math.MaxInt64-old.Size { // else there is no limit
 		room += old.Size
 	}

@@ -136,7 +136,7 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 	if w.Cached {
 		w.AutoUpdate = w.source != nil && config.GetBool(setting(view, w.Project, updateCachedKey), updateCachedKey)
 	}
-	u, err := s.filesOf(ctx, view, client, from, found, view.ImageRoom(w.Project))
+	u, err := s.filesOf(ctx, view, client, from, found, view.ImageQuotaLeft(w.Project))
 	if err != nil {
 		return nil, err
 	}

@@ -55,7 +55,7 @@ type Settings struct {
 	// it. Nil means always.
 	ClockAgrees func(ctx context.Context) bool
 	// MemberWarnings returns the warnings for which members must be polled. The daemon provides it. Nil means none.
-	MemberWarnings func(ctx context.Context) []state.Sighting
+	MemberWarnings func(ctx context.Context) []state.Problem
 }
 
 func (s Settings) withDefaults() Settings {
@@ -83,7 +83,7 @@ func (s Settings) withDefaults() Settings {
 		s.ClockAgrees = func(context.Context) bool { return true }
 	}
 	if s.MemberWarnings == nil {
-		s.MemberWarnings = func(context.Context) []state.Sighting { return nil }
+		s.MemberWarnings = func(context.Context) []state.Problem { return nil }
 	}
 	return s
 }

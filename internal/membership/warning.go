@@ -58,7 +58,7 @@ func (t *term) logWarnings(view *raftstore.View, report *state.WarningReport) {
 }
 
 // warningReport returns the changes of warnings to write; nil if there are none.
-func (t *term) warningReport(view *raftstore.View, ends trust.Ends, polled []state.Sighting) *state.WarningReport {
+func (t *term) warningReport(view *raftstore.View, ends trust.Ends, polled []state.Problem) *state.WarningReport {
 	if view.Cluster().Leader != t.store.ID() {
 		return nil
 	}
@@ -68,7 +68,7 @@ func (t *term) warningReport(view *raftstore.View, ends trust.Ends, polled []sta
 
 // compareWarnings finds out which of the things seen are new, and which warnings have no cause any more. When there
 // are more than state.MaxWarnings, it leaves out the last ones.
-func compareWarnings(view *state.View, seen []state.Sighting, now time.Time) *state.WarningReport {
+func compareWarnings(view *state.View, seen []state.Problem, now time.Time) *state.WarningReport {
 	var report state.WarningReport
 	lasting := make(map[string]bool)
 	for _, s := range seen {
@@ -96,7 +96,7 @@ func compareWarnings(view *state.View, seen []state.Sighting, now time.Time) *st
 		case !isOpen:
 			open++
 		}
-		report.Raise = append(report.Raise, state.WarningRaise{UUID: uuid.NewString(), Sighting: s})
+		report.Raise = append(report.Raise, state.WarningRaise{UUID: uuid.NewString(), Problem: s})
 	}
 	if len(report.Raise)+len(report.Resolve) == 0 {
 		return nil
@@ -105,9 +105,9 @@ func compareWarnings(view *state.View, seen []state.Sighting, now time.Time) *st
 }
 
 // sightings returns everything that the state gives cause to warn about, the most important first.
-func sightings(view *state.View, ends trust.Ends, now time.Time) []state.Sighting {
-	var seen []state.Sighting
-	certificate := func(s state.Sighting, what, pem, effect string) {
+func sightings(view *state.View, ends trust.Ends, now time.Time) []state.Problem {
+	var seen []state.Problem
+	certificate := func(s state.Problem, what, pem, effect string) {
 		if end, known := ends.Of(pem); known {
 			if severity, message := expiry(what, end, effect, now); severity != "" {
 				s.Severity, s.Message = severity, message
@@ -116,24 +116,24 @@ func sightings(view *state.View, ends trust.Ends, now time.Time) []state.Sightin
 		}
 	}
 	if c := view.Cluster(); c.Enabled {
-		certificate(state.Sighting{Type: state.WarnClusterCertificate}, "The cluster's certificate", c.Certificate,
+		certificate(state.Problem{Type: state.WarnClusterCertificate}, "The cluster's certificate", c.Certificate,
 			"clients that look at dates refuse the cluster; replace it: incus cluster update-certificate")
 	}
 	for _, m := range view.Members() {
 		if m.Offline && m.Fenced == 0 {
-			seen = append(seen, state.Sighting{Type: state.WarnOffline, Member: m.ID, Severity: api.WarningLow, Message: offlineMessage(m)})
+			seen = append(seen, state.Problem{Type: state.WarnOffline, Member: m.ID, Severity: api.WarningLow, Message: offlineMessage(m)})
 		}
-		certificate(state.Sighting{Type: state.WarnMemberCertificate, Member: m.ID}, "The certificate of "+m.Name, m.Certificate,
+		certificate(state.Problem{Type: state.WarnMemberCertificate, Member: m.ID}, "The certificate of "+m.Name, m.Certificate,
 			"the other members do not take requests that it passes on")
 	}
 	seen = append(seen, unavailable(view, state.EntityPool, state.WarnPool)...)
 	seen = append(seen, unavailable(view, state.EntityNetwork, state.WarnNetwork)...)
 	for _, i := range view.FailedInstances() {
-		seen = append(seen, state.Sighting{Type: state.WarnInstance, Member: i.MemberID, Project: i.Project, Entity: i.ID, Severity: api.WarningLow,
+		seen = append(seen, state.Problem{Type: state.WarnInstance, Member: i.MemberID, Project: i.Project, Entity: i.ID, Severity: api.WarningLow,
 			Message: fmt.Sprintf("%s: %s", i.Name, i.Failure)})
 	}
 	for _, c := range view.Certificates() {
-		certificate(state.Sighting{Type: state.WarnClientCertificate, Entity: c.Fingerprint}, fmt.Sprintf("The trusted certificate %q", c.Name), c.PEM,
+		certificate(state.Problem{Type: state.WarnClientCertificate, Entity: c.Fingerprint}, fmt.Sprintf("The trusted certificate %q", c.Name), c.PEM,
 			"it opens nothing any more")
 	}
 	return seen
@@ -144,16 +144,16 @@ func offlineMessage(m *state.Member) string {
 }
 
 // unavailable returns the members on which a pool or network is not what it should be.
-func unavailable(view *state.View, kind, warning string) []state.Sighting {
-	var seen []state.Sighting
+func unavailable(view *state.View, kind, warning string) []state.Problem {
+	var seen []state.Problem
 	members := view.Members()
 	for _, e := range view.Entities(kind) {
 		for _, m := range members {
 			part, has := e.Members[m.ID]
 			// A pool or network that works except for some part has the status created, and a reason.
 			fails := part.Status == state.EntityErrored || part.Reason != "" && part.Revision == e.Revision
-			if has && fails && e.Made && !e.Deleting {
-				seen = append(seen, state.Sighting{Type: warning, Member: m.ID, Project: e.Project, Entity: e.ID, Severity: api.WarningHigh,
+			if has && fails && e.Created && !e.Deleting {
+				seen = append(seen, state.Problem{Type: warning, Member: m.ID, Project: e.Project, Entity: e.ID, Severity: api.WarningHigh,
 					Message: fmt.Sprintf("%s on %s: %s", e.Name, m.Name, part.Reason)})
 			}
 		}

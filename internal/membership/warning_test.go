@@ -121,9 +121,9 @@ func TestWarningsFollowWhatIsSeen(t *testing.T) {
 
 func TestWarningsBeyondTheLimitAreLeftOut(t *testing.T) {
 	b := newBed(t)
-	var seen []state.Sighting
+	var seen []state.Problem
 	for i := range state.MaxWarnings + 2 {
-		seen = append(seen, state.Sighting{Type: state.WarnClientCertificate, Entity: fmt.Sprint("fp", i), Severity: api.WarningHigh})
+		seen = append(seen, state.Problem{Type: state.WarnClientCertificate, Entity: fmt.Sprint("fp", i), Severity: api.WarningHigh})
 	}
 	b.apply(state.KindWarningReport, compareWarnings(b.tables.View(), seen, time.Now()))
 	if report := compareWarnings(b.tables.View(), seen, time.Now()); report != nil {
@@ -179,7 +179,7 @@ func TestTheLeaderRaisesAndResolvesWarnings(t *testing.T) {
 func TestAResolvedWarningIsSweptADayLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBed(t)
-		b.apply(state.KindWarningReport, state.WarningReport{Raise: []state.WarningRaise{{UUID: "w1", Sighting: state.Sighting{Type: state.WarnOffline, Member: "id-1"}}}})
+		b.apply(state.KindWarningReport, state.WarningReport{Raise: []state.WarningRaise{{UUID: "w1", Problem: state.Problem{Type: state.WarnOffline, Member: "id-1"}}}})
 		inspect := func() (due bool, next time.Time) {
 			sweep, next := (&term{Leader: NewLeader(b, b, Settings{}, nil, nil)}).inspect(b.Local(), make(firstSeen))
 			return sweep != nil, next
@@ -203,7 +203,7 @@ func TestAResolvedWarningIsSweptADayLater(t *testing.T) {
 
 func TestWarningsAreSetByTheirStatus(t *testing.T) {
 	b := newBed(t)
-	b.apply(state.KindWarningReport, state.WarningReport{Raise: []state.WarningRaise{{UUID: "w1", Sighting: state.Sighting{Type: state.WarnOffline, Member: "id-1"}}}})
+	b.apply(state.KindWarningReport, state.WarningReport{Raise: []state.WarningRaise{{UUID: "w1", Problem: state.Problem{Type: state.WarnOffline, Member: "id-1"}}}})
 	s := NewAdmissions(b, nil, nil, nil, Settings{}, nil, nil)
 	for _, test := range []struct {
 		id, status string

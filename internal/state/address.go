@@ -2,8 +2,8 @@ package state
 
 import "incusd/api"
 
-// MemberAddress is the body of "member.address", version 1: the member with that ID is reached at Address from now
-// on. It is refused with MemberNotFound, AddressInvalid or AddressTaken, and is harmless when repeated.
+// MemberAddress is the body of "member.address", version 1: it sets the address of the member with that ID. It is
+// rejected with MemberNotFound, AddressInvalid or AddressTaken, and is idempotent.
 type MemberAddress struct {
 	ID      string `json:"id"`
 	Address string `json:"address"`

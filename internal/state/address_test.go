@@ -55,7 +55,7 @@ func TestMemberAddressTruthTable(t *testing.T) {
 	}
 }
 
-func TestMemberAddressIsToldOnce(t *testing.T) {
+func TestMemberAddressEmitsOneEvent(t *testing.T) {
 	w := newCluster(t)
 	w.must(KindMemberAddress, MemberAddress{"id1", "10.0.0.9:8443"})
 	w.happened("cluster-member-updated /1.0/cluster/members/node1")

@@ -10,8 +10,8 @@ import (
 
 // MemberAdmit is the body of "member.admit", version 1: a server is admitted as a joining member. The server with
 // that Fingerprint must have claimed a live token for Name; its certificate is taken from the claim. A joining row
-// with the same fingerprint is replaced. If the name, address, certificate or version is refused, the claim is
-// released, and a join under it ends. An ID that was used before is refused with Conflict, unless the same join is
+// with the same fingerprint is replaced. If the name, address, certificate or version is rejected, the claim is
+// released, and a join under it ends. An ID that was used before is rejected with Conflict, unless the same join is
 // repeated. The result is the Member.
 type MemberAdmit struct {
 	// ID is the new member's Raft ID.
@@ -23,9 +23,8 @@ type MemberAdmit struct {
 	CommandVersion int    `json:"command_version"`
 }
 
-// applyMemberAdmit writes the joining row. If it refuses something that the joiner cannot put right by itself, it
-// releases the claim, so that the token is free for the next attempt. If the joiner can put it right, with another ID
-// or another claim, the claim stays.
+// applyMemberAdmit writes the joining row. If the joiner cannot fix the cause of a rejection, the claim is released so
+// that the token is free for the next attempt. If it can, with another ID or another claim, the claim stays.
 func applyMemberAdmit(tx *transaction, b *MemberAdmit) (any, error) {
 	c := clusterOf(tx.Txn)
 	if !c.Enabled {
@@ -63,7 +62,7 @@ func applyMemberAdmit(tx *transaction, b *MemberAdmit) (any, error) {
 	return m, nil
 }
 
-// checkAdmission returns why the server cannot become a member in the way that it asks for; nil if it can.
+// checkAdmission validates the server's admission request.
 func (tx *transaction) checkAdmission(b *MemberAdmit, t *Token) error {
 	if err := t.CheckName(b.Name); err != nil {
 		return err
@@ -91,20 +90,19 @@ func nameTaken(name string) error {
 }
 
 // MemberActivate is the body of "member.activate", version 1: the joining member becomes a full member, and its token
-// is used up. It is harmless when repeated, and refused with JoinAborted if the row is gone.
+// is consumed. It is idempotent, and rejected with JoinAborted if the row is gone.
 type MemberActivate struct {
 	ID string `json:"id"`
-	// Entities is what this server has made of the cluster's pools and networks, by entity ID. A pool or network that
-	// is missing here becomes EntityPending on the member, so that the member makes it. One that is being deleted
-	// becomes EntityPending, too, so that the member removes it. Entries for entities that do not exist any more are
-	// ignored.
+	// Entities holds the pools and networks that this server has created, by entity ID. A missing one becomes
+	// EntityPending on the member, which then creates it. One that is being deleted also becomes EntityPending, so that
+	// the member removes it. Entries for deleted entities are ignored.
 	Entities map[string]EntityMember `json:"entities,omitempty"`
-	// By is who has asked this server to join, for the event. It gives no rights.
+	// By is the requestor of the join, for the event. It grants no permissions.
 	By *api.EventRequestor `json:"by,omitempty"`
 }
 
-// needs returns the command version that every member must know for the fields that are set.
-func (b *MemberActivate) needs() int {
+// requiredVersion returns the command version that every member must support for the fields that are set.
+func (b *MemberActivate) requiredVersion() int {
 	if b.By != nil {
 		return 2
 	}
@@ -125,7 +123,7 @@ func applyMemberActivate(tx *transaction, b *MemberActivate) (any, error) {
 		return nil, nil // the same joiner again; the first answer was lost
 	}
 	m = m.Clone()
-	if err := tx.succeed(m, b.Entities); err != nil {
+	if err := tx.replaceMember(m, b.Entities); err != nil {
 		return nil, err
 	}
 	m.State, m.JoinedAt, m.JoinDeadline = MemberActive, tx.now, time.Time{}
@@ -134,7 +132,7 @@ func applyMemberActivate(tx *transaction, b *MemberActivate) (any, error) {
 	if err := tx.joinEntities(m.ID, b.Entities); err != nil {
 		return nil, err
 	}
-	used := tx.useToken(m)
+	used := tx.consumeToken(m)
 	tx.add(Event{Action: "certificate-created", Source: source("/1.0/certificates", m.Fingerprint), Requestor: b.By})
 	if used != nil {
 		tx.add(Event{Action: "operation-cancelled", Source: source("/1.0/operations", used.Operation), Requestor: b.By, Token: used})
@@ -144,11 +142,11 @@ func applyMemberActivate(tx *transaction, b *MemberActivate) (any, error) {
 }
 
 // MemberAbort is the body of "member.abort", version 1: a join ends without a new member. It removes the joining row
-// with that fingerprint and releases the claim on its token. Its result, an AbortResult, decides for good whether the
-// join succeeded. ID is never admitted afterwards, unless it is that of a member.
+// with that fingerprint and releases the claim on its token. Its result, an AbortResult, is the final decision on
+// whether the join succeeded. ID is never admitted afterwards, unless it is that of a member.
 type MemberAbort struct {
-	// ID is that of the attempt to end; a later attempt of the same server goes on. If ID is empty, the present
-	// attempt ends, even if it is only a claim so far.
+	// ID identifies the attempt to abort; a later attempt of the same server continues. If ID is empty, the current
+	// attempt is aborted, even if it is only a claim so far.
 	ID          string `json:"id,omitempty"`
 	Fingerprint string `json:"fingerprint"`
 }
@@ -159,9 +157,9 @@ type AbortResult struct {
 	Active bool `json:"active"`
 }
 
-// applyMemberAbort decides whether the join of the server with that fingerprint succeeded. If the ID is not that of
-// the row, it belongs to an earlier attempt. It is then never admitted, even if its admission is still on the way,
-// and the later attempt goes on.
+// applyMemberAbort decides whether the join of the server with that fingerprint succeeded. If the ID is not that of the
+// row, it belongs to an earlier attempt. It is then never admitted, even if its admission is still in flight, and the
+// later attempt continues.
 func applyMemberAbort(tx *transaction, b *MemberAbort) (any, error) {
 	if err := checkKey("fingerprint", b.Fingerprint); err != nil {
 		return nil, err
@@ -210,8 +208,8 @@ func (tx *transaction) dropMember(m *Member, next string) {
 	}
 }
 
-// checkName returns why the server with that fingerprint may not be called name: another server has the name.
-// replaced, if not empty, is the ID of the member whose place the server takes.
+// checkName rejects a name that belongs to a server with another fingerprint. replaced, if not empty, is the ID of the
+// member that the server replaces.
 func (tx *transaction) checkName(name, fingerprint, replaced string) error {
 	m, ok := memberTable.get(tx.Txn, "name", name)
 	switch {
@@ -234,10 +232,10 @@ func (tx *transaction) checkFreeAddress(address, fingerprint, replaced string) e
 	return nil
 }
 
-// succeed makes m, which is about to be active, the successor of the member that it replaces. That member leaves in
-// the same command. m takes over its roles, groups, configuration, failure domain and description, and the volumes and
-// instances on the disks that m has found again. made is what m has of the cluster's pools.
-func (tx *transaction) succeed(m *Member, made map[string]EntityMember) error {
+// replaceMember installs m, which is about to become active, as the successor of the member that it replaces. That
+// member leaves in the same command. m inherits its roles, groups, configuration, failure domain and description, and
+// the volumes and instances on the disks that m has recovered. created is m's state of the cluster's pools.
+func (tx *transaction) replaceMember(m *Member, created map[string]EntityMember) error {
 	replaced := m.Replacing
 	if replaced == "" {
 		return nil
@@ -263,8 +261,8 @@ func (tx *transaction) succeed(m *Member, made map[string]EntityMember) error {
 	old.Removal = nil // the member did not leave by itself, even if its removal had begun
 	m.Roles, m.Groups, m.Config = old.Roles, old.Groups, old.Config
 	m.FailureDomain, m.Description = old.FailureDomain, old.Description
-	tx.inheritInstances(old.ID, m.ID, made) // first: their profiles may name volumes
-	tx.inheritVolumes(old.ID, m.ID, made)
-	tx.leave(old)
+	tx.inheritInstances(old.ID, m.ID, created) // first: their profiles may name volumes
+	tx.inheritVolumes(old.ID, m.ID, created)
+	tx.removeMember(old)
 	return nil
 }

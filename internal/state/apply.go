@@ -16,7 +16,8 @@ import (
 	"incusd/api"
 )
 
-// A Store has the tables of one member. Only one of Apply, SetServers and Restore runs at a time; readers never wait.
+// A Store holds one member's replica of the tables. Only one of Apply, SetServers and Restore runs at a time; readers
+// never wait.
 type Store struct {
 	mu   sync.Mutex // held while the tables are changed
 	db   *memdb.MemDB
@@ -60,8 +61,8 @@ func (s *Store) Apply(index, term uint64, entry []byte) ([]Result, []Event, erro
 	return results, b.events, nil
 }
 
-// SetServers records Raft's committed configuration, because members show who votes. It is not an entry, and does not
-// change the index.
+// SetServers records Raft's committed configuration, from which the API reports the voters. It is not an entry, and
+// does not change the index.
 func (s *Store) SetServers(servers []Server) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,7 +73,7 @@ func (s *Store) SetServers(servers []Server) {
 	}
 }
 
-// publish makes v the view that readers get, and wakes the readers that wait for topics.
+// publish replaces the current view with v, and wakes the watchers of topics.
 func (s *Store) publish(v *View, topics topic) {
 	old := s.view.Load()
 	v.changed, v.membersChanged, v.entitiesChanged = old.changed, old.membersChanged, old.entitiesChanged
@@ -97,7 +98,7 @@ func (s *Store) publish(v *View, topics topic) {
 	}
 }
 
-// A version is one schema for the body of a kind of command, and what the command does.
+// A version is one body schema of a command kind, with the function that applies it.
 type version struct {
 	accepts func(body any) bool
 	decode  func(data json.RawMessage) (step, error)
@@ -111,15 +112,15 @@ func (v version) since(first int) version {
 	return v
 }
 
-// A newer body has fields that a later command version introduced. needs returns the version that every member must
-// know for the fields that are set.
-type newer interface{ needs() int }
+// A versionedBody has fields that a later command version introduced. requiredVersion returns the version that every
+// member must support for the fields that are set.
+type versionedBody interface{ requiredVersion() int }
 
-// An action checks a command against the tables and carries it out. It returns the
-// command's value, or an error, which is a refusal.
+// An action validates a command against the tables and applies it. It returns the command's value, or an error that
+// rejects the command.
 type action func(tx *transaction) (any, error)
 
-// bodyOf returns the version whose body is B, and which apply carries out.
+// bodyOf returns the version with body type B and the given apply function.
 func bodyOf[B any](apply func(*transaction, *B) (any, error)) version {
 	return version{
 		accepts: func(body any) bool {
@@ -135,17 +136,17 @@ func bodyOf[B any](apply func(*transaction, *B) (any, error)) version {
 				return step{}, err
 			}
 			st := step{body: b, do: func(tx *transaction) (any, error) { return apply(tx, b) }}
-			if n, ok := any(b).(newer); ok {
-				st.needs = n.needs()
+			if n, ok := any(b).(versionedBody); ok {
+				st.requiredVersion = n.requiredVersion()
 			}
 			return st, nil
 		},
 	}
 }
 
-// kinds has the versions of each kind, from 1. Members of several builds apply the same log, so a command must always
-// do the same to the same tables. A new rule, kind or field begins only when all members know it; see
-// transaction.knows.
+// kinds holds the versions of each kind, from 1. Members of different builds apply the same log, so the effect of a
+// command must never change. A new rule, kind or field takes effect only when all members support it; see
+// transaction.supports.
 var kinds = map[string][]version{
 	KindAuditRecord:       {bodyOf(applyAuditRecord).since(2)},
 	KindClusterInit:       {bodyOf(applyClusterInit)},
@@ -228,8 +229,8 @@ type step struct {
 	cmd  *Command
 	body any // a pointer to the command's body
 	do   action
-	// needs is the command version that every member must know; 0 means the first.
-	needs int
+	// requiredVersion is the command version that every member must support; 0 means the first.
+	requiredVersion int
 }
 
 // decodeSteps decodes a whole entry before any part of it is applied.
@@ -260,14 +261,14 @@ func decodeStep(cmd *Command) (step, error) {
 	if err != nil {
 		return step{}, api.Errorf(api.StoreDamaged, "the body of command %q version %d cannot be read: %v", cmd.Kind, cmd.Version, err)
 	}
-	st.cmd, st.needs = cmd, max(st.needs, versions[cmd.Version-1].first)
+	st.cmd, st.requiredVersion = cmd, max(st.requiredVersion, versions[cmd.Version-1].first)
 	return st, nil
 }
 
-// counts has the sizes of the tables that have a limit. They are calculated from the records.
+// counts holds the sizes of the bounded tables. They are derived from the records.
 type counts struct {
 	tokens, tombstones, requests, retired, config, certificates int
-	answers                                                     int // of requests, in bytes
+	resultBytes                                                 int // of requests, in bytes
 	entities, volumes, profiles, projects, attempts             int
 	groups, removed, warnings                                   int
 	images, aliases, instances                                  int
@@ -281,7 +282,7 @@ type batch struct {
 	db     *memdb.MemDB
 	counts counts
 	topics topic
-	// changed has the IDs of the entities that were changed.
+	// changed holds the IDs of the entities that were changed.
 	changed []string
 	events  []Event
 }
@@ -289,11 +290,11 @@ type batch struct {
 // run applies one command in a transaction of its own.
 func (b *batch) run(st step) Result {
 	tx := b.begin(st.cmd)
-	if seen, ok := tx.recall(); ok {
+	if seen, ok := tx.cachedResult(); ok {
 		tx.Abort()
 		return seen
 	}
-	value, err := tx.carryOut(st)
+	value, err := tx.execute(st)
 	if err != nil {
 		tx.Abort()
 		tx = b.begin(st.cmd)
@@ -301,8 +302,8 @@ func (b *batch) run(st step) Result {
 			r.effect(tx)
 		}
 	}
-	res := tx.answer(value, err)
-	tx.remember(res)
+	res := tx.result(value, err)
+	tx.cacheResult(res)
 	b.commit(tx)
 	return res
 }
@@ -343,20 +344,20 @@ type transaction struct {
 	needed int // the command version that every member knows; see knows
 	counts counts
 	topics topic
-	// changed has the IDs of the entities that the command has changed.
+	// changed holds the IDs of the entities that the command has changed.
 	changed []string
 	events  []Event
 }
 
-// lastYear is the latest year that a command's time may have. JSON can write one more. A time in the state plus any
-// limit must stay writable, or no snapshot could be written again.
-const lastYear = 9998
+// maxYear is the latest year that a command's time may have; JSON can encode one more. A stored time plus any limit
+// must remain encodable, or no snapshot could be written again.
+const maxYear = 9998
 
-func (tx *transaction) carryOut(st step) (any, error) {
-	if y := tx.now.Year(); y < 1 || y > lastYear {
+func (tx *transaction) execute(st step) (any, error) {
+	if y := tx.now.Year(); y < 1 || y > maxYear {
 		return nil, badRequest("the leader's clock says year %d; set it, for example with NTP", y)
 	}
-	if err := tx.judge(st.body); err != nil {
+	if err := tx.authorize(st.body); err != nil {
 		return nil, err
 	}
 	value, err := st.do(tx)
@@ -378,8 +379,8 @@ func (tx *transaction) add(e Event) {
 	tx.events = append(tx.events, e)
 }
 
-// A refusal is an error that changes something all the same. The command itself is rolled back. Then effect is
-// applied to the tables as they were before the command.
+// A refusal is a rejection with a side effect. The command itself is rolled back; then effect is applied to the tables
+// as they were before the command.
 type refusal struct {
 	err    *api.Error
 	effect func(tx *transaction)
@@ -388,7 +389,7 @@ type refusal struct {
 func (r *refusal) Error() string { return r.err.Error() }
 func (r *refusal) Unwrap() error { return r.err }
 
-// refuse returns a refusal with the reason's own text.
+// refuse returns an error with the reason's default message.
 func refuse(reason api.Reason) error { return api.Errorf(reason, "%s", reason.Error()) }
 
 func badRequest(format string, args ...any) error {

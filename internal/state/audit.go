@@ -11,13 +11,14 @@ import (
 )
 
 const (
-	// MaxAudit bounds the entries of the audit log, in bytes; the oldest make room. Those of restricted clients have
-	// MaxRestrictedAudit apart from that, so that such a client cannot push out what administrators did.
+	// MaxAudit bounds the audit log, in bytes; the oldest entries are evicted. Entries of restricted clients have a
+	// separate limit, MaxRestrictedAudit, so that such a client cannot evict the entries of administrators.
 	MaxAudit           = 2 << 20
 	MaxRestrictedAudit = 1 << 20
 	// MaxAuditKeys bounds the keys that one entry names.
 	MaxAuditKeys = 32
-	// auditOverhead is what an entry counts for beside its texts, in bytes: about the rest of its line in a snapshot.
+	// auditOverhead is the size of an entry excluding its strings, in bytes: roughly the rest of its line in a
+	// snapshot.
 	auditOverhead = 250
 	// auditPageLength is how many entries one row has. With a row for each, the index would take several times their
 	// memory.
@@ -27,17 +28,17 @@ const (
 // AuditRecord is the body of "audit.record", version 1: entries that no other command has carried. It is harmless when
 // repeated.
 //
-// In a command, the Number of an entry is View.LastAudit as it was when the request began. Whatever the log knows of the
-// request comes after that.
+// In a command, the Number of an entry is View.LastAudit as it was when the request began. Any existing entry for the
+// request has a higher number.
 type AuditRecord struct {
 	Entries []api.AuditEntry `json:"entries"`
 }
 
-// An auditPage has entries that follow each other. None has a number below First.
+// An auditPage holds consecutive entries. None has a number below First.
 type auditPage struct {
 	First   uint64            `json:"first"`
 	Entries []*api.AuditEntry `json:"entries"`
-	// Size is what they count for together, in bytes.
+	// Size is their total accounted size, in bytes.
 	Size int `json:"size"`
 }
 
@@ -77,7 +78,7 @@ func (p auditPart) after(txn *memdb.Txn, number uint64, yield func(*auditPage, *
 	}
 }
 
-// add appends an entry. The oldest pages make room for it.
+// add appends an entry, evicting the oldest pages if necessary.
 func (p auditPart) add(tx *transaction, e *api.AuditEntry) {
 	page := auditPage{First: e.Number}
 	if last, ok := p.edge(tx.Txn, primary, true); ok && len(last.Entries) < auditPageLength {
@@ -91,7 +92,7 @@ func (p auditPart) add(tx *transaction, e *api.AuditEntry) {
 	}
 }
 
-// remove takes an entry out of its page. No page stays empty.
+// remove removes an entry from its page, and deletes the page if it becomes empty.
 func (p auditPart) remove(tx *transaction, page *auditPage, e *api.AuditEntry) {
 	if len(page.Entries) == 1 {
 		p.drop(tx, page)
@@ -108,8 +109,8 @@ func auditPartOf(e *api.AuditEntry) auditPart {
 	return mainAudit
 }
 
-// auditTexts returns all texts of an entry.
-func auditTexts(e *api.AuditEntry) []*string {
+// auditStrings returns all strings of an entry.
+func auditStrings(e *api.AuditEntry) []*string {
 	texts := []*string{&e.ID, &e.User, &e.Protocol, &e.Fingerprint, &e.Address, &e.Member, &e.Target, &e.Action, &e.Object,
 		&e.Project, &e.Detail, &e.Result, &e.Reason}
 	for i := range e.Keys {
@@ -120,29 +121,29 @@ func auditTexts(e *api.AuditEntry) []*string {
 
 func auditSize(e *api.AuditEntry) int {
 	size := auditOverhead
-	for _, text := range auditTexts(e) {
+	for _, text := range auditStrings(e) {
 		size += len(*text)
 	}
 	return size
 }
 
-// ShortAudit returns e as the log keeps it: with a limited number of keys, and texts of a limited length.
-func ShortAudit(e api.AuditEntry) api.AuditEntry {
+// TruncateAudit returns e as the log stores it, with a bounded number of keys and bounded strings.
+func TruncateAudit(e api.AuditEntry) api.AuditEntry {
 	kept := min(len(e.Keys), MaxAuditKeys)
 	e.MoreKeys += len(e.Keys) - kept
 	e.Keys = slices.Clone(e.Keys[:kept])
-	for _, text := range auditTexts(&e) {
-		*text = cutText(strings.ToValidUTF8(*text, "\uFFFD"), maxKeyText)
+	for _, text := range auditStrings(&e) {
+		*text = truncate(strings.ToValidUTF8(*text, "\uFFFD"), maxKeyText)
 	}
 	return e
 }
 
-// auditResults is the order in which the result of a request can change. So news about one request may arrive in any
-// order, and more than once. A request fails as a whole if a later step of it does.
+// auditResults is the order in which the result of a request can change, so that updates for one request may arrive in
+// any order and more than once. A request fails as a whole if a later step of it does.
 var auditResults = []string{api.AuditUnknown, api.AuditStarted, api.AuditSuccess, api.AuditFailure}
 
-// audited returns the entry that the log has for e's request with its page, or nil, and whether e says more than that.
-func audited(txn *memdb.Txn, e *api.AuditEntry) (page *auditPage, old *api.AuditEntry, isNews bool) {
+// audited returns the log's entry for e's request with its page, or nil, and whether e adds information to it.
+func audited(txn *memdb.Txn, e *api.AuditEntry) (page *auditPage, old *api.AuditEntry, isNewer bool) {
 	auditPartOf(e).after(txn, e.Number, func(p *auditPage, other *api.AuditEntry) bool {
 		if other.ID == e.ID {
 			page, old = p, other
@@ -153,9 +154,9 @@ func audited(txn *memdb.Txn, e *api.AuditEntry) (page *auditPage, old *api.Audit
 }
 
 // Audited reports whether the log has an entry for e's request, and whether e would change the log.
-func (v *View) Audited(e *api.AuditEntry) (isThere, isNews bool) {
-	_, old, isNews := audited(v.txn, e)
-	return old != nil, isNews
+func (v *View) Audited(e *api.AuditEntry) (exists, isNewer bool) {
+	_, old, isNewer := audited(v.txn, e)
+	return old != nil, isNewer
 }
 
 // LastAudit returns the number of the newest entry of the audit log; 0 if there is none.
@@ -190,12 +191,12 @@ func applyAuditRecord(tx *transaction, b *AuditRecord) (any, error) {
 	return nil, nil
 }
 
-// audit writes an entry as the newest one, in the place of what was known of its request. An entry without a time gets
-// that of the command.
+// audit appends an entry, replacing any earlier entry for its request. An entry without a time gets that of the
+// command.
 func (tx *transaction) audit(e api.AuditEntry) {
-	e = ShortAudit(e)
-	page, old, isNews := audited(tx.Txn, &e)
-	if !isNews {
+	e = TruncateAudit(e)
+	page, old, isNewer := audited(tx.Txn, &e)
+	if !isNewer {
 		return
 	}
 	part := auditPartOf(&e)

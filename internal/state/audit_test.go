@@ -23,7 +23,7 @@ func TestAuditEntryIsWrittenOnlyWithItsChange(t *testing.T) {
 		}
 		cmd.Audit = &api.AuditEntry{ID: id, Result: api.AuditSuccess}
 		w.entry(cmd, cmd)
-		if Fit(&cmd, clusterThatKnows(t, 1).s.View()); cmd.Audit != nil {
+		if Fit(&cmd, clusterAtVersion(t, 1).s.View()); cmd.Audit != nil {
 			t.Error("a member of the released build would get an entry")
 		}
 	}
@@ -32,7 +32,7 @@ func TestAuditEntryIsWrittenOnlyWithItsChange(t *testing.T) {
 	}
 }
 
-func TestNewsOfOneRequestMayArriveInAnyOrder(t *testing.T) {
+func TestAuditUpdatesMayArriveInAnyOrder(t *testing.T) {
 	for order, want := range map[string]string{
 		"started success": "2 success", "success started": "1 success", "success success": "1 success",
 		"unknown success": "2 success", "success unknown": "1 success", "started success failure": "3 failure",
@@ -47,7 +47,7 @@ func TestNewsOfOneRequestMayArriveInAnyOrder(t *testing.T) {
 	}
 }
 
-func TestAuditLogIsBoundedAndRestrictedClientsPushOutNoOthers(t *testing.T) {
+func TestAuditLogIsBoundedPerClientClass(t *testing.T) {
 	w := newCluster(t)
 	w.audit(api.AuditEntry{ID: "first"})
 	keys := slices.Repeat([]string{strings.Repeat("ü", 150)}, MaxAuditKeys+3)

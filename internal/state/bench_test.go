@@ -65,11 +65,11 @@ func BenchmarkInstanceCreate(b *testing.B) {
 		w := newTenant(b, map[string]string{limitMemory: "1TiB", limitDisk: "1PiB", "limits.instances": "9000", "restricted": "true"})
 		w.must(KindProfileUpdate, w.profiled("shop", "default", map[string]string{limitMemory: "1MiB"}, nil))
 		for i := range n {
-			w.lodged(lodge(fmt.Sprintf("c%d", i), nil))
+			w.withInstances(addInstance(fmt.Sprintf("c%d", i), nil))
 		}
 		b.Run(fmt.Sprintf("creation/%d", n), func(b *testing.B) {
 			for b.Loop() {
-				w.must(KindInstanceCreate, lodge("more", nil))
+				w.must(KindInstanceCreate, addInstance("more", nil))
 				b.StopTimer()
 				w.must(KindInstanceSettle, InstanceSettle{ID: "more", Gone: true})
 				b.StartTimer()

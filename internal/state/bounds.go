@@ -2,25 +2,25 @@ package state
 
 import "time"
 
-// These are the limits that Apply enforces. All members must enforce the same ones, so a changed limit begins only
-// when all members know it; see transaction.knows.
+// These are the limits that Apply enforces. All members must enforce the same ones, so a changed limit takes effect
+// only when all members support it; see transaction.supports.
 const (
 	// ClaimTime is how long a claim on a token is valid if the server is not admitted.
 	ClaimTime = 10 * time.Minute
 	// JoinTime is how long an admitted member may take before the leader may remove it.
 	JoinTime = 2 * time.Minute
-	// TombstoneTime and MaxTombstones bound for how long, and how many, ended tokens are remembered.
+	// TombstoneTime and MaxTombstones bound for how long, and how many, ended tokens are retained.
 	TombstoneTime = 7 * 24 * time.Hour
 	MaxTombstones = 1000
 	// MaxTokens bounds the live tokens.
 	MaxTokens = 10000
-	// MaxRequests bounds how many applied requests are remembered, and MaxAnswers how many bytes their IDs and
-	// answers have together. The oldest are forgotten first.
-	MaxRequests = 8192
-	MaxAnswers  = 4 << 20
-	// MaxAnswerText bounds the message and the hint of a refusal, in bytes; longer ones are cut.
-	MaxAnswerText = 2 << 10
-	// MaxRetired bounds how many IDs are remembered that must not be used again.
+	// MaxRequests bounds the number of applied requests kept for deduplication, and MaxResultBytes the total size of
+	// their IDs and results. The oldest are evicted first.
+	MaxRequests    = 8192
+	MaxResultBytes = 4 << 20
+	// MaxErrorText bounds the message and the hint of a rejection, in bytes; longer ones are truncated.
+	MaxErrorText = 2 << 10
+	// MaxRetired bounds how many IDs are retained that must not be used again.
 	MaxRetired = 10000
 	// MaxCertificates bounds the trusted certificates of clients.
 	MaxCertificates = 10000
@@ -52,7 +52,7 @@ const (
 	// MaxPartConfig bounds the keys that are specific to one member. Both count keys and values, in bytes.
 	MaxEntityConfig = 256 << 10
 	MaxPartConfig   = 16 << 10
-	// MaxReason bounds what a member reports about a failure, in bytes; longer texts are cut.
+	// MaxReason bounds a member's failure message, in bytes; longer ones are truncated.
 	MaxReason = 1000
 	// MaxEntityRow bounds the row of a pool, network or volume with the parts of all members, in bytes of JSON. It
 	// must stay well below maxLine: a snapshot with a longer row could not be read any more.

@@ -25,7 +25,7 @@ var certificateTable = &table[Certificate]{
 	count:   func(c *counts, _ *Certificate, n int) { c.certificates += n },
 }
 
-// CertificateAdd is the body of "certificate.add", version 1. It is refused with CertTaken if the certificate is
+// CertificateAdd is the body of "certificate.add", version 1. It is rejected with CertTaken if the certificate is
 // known already.
 type CertificateAdd struct {
 	Certificate Certificate `json:"certificate"`
@@ -52,7 +52,7 @@ func (tx *transaction) trust(c Certificate) error {
 	return nil
 }
 
-// checkCertificate returns why c cannot be trusted; nil if it can. It removes double names from the projects of c.
+// checkCertificate validates a client certificate, and removes duplicates from its projects.
 func (tx *transaction) checkCertificate(c *Certificate) error {
 	if err := checkKey("fingerprint", c.Fingerprint); err != nil {
 		return err
@@ -75,8 +75,8 @@ func (tx *transaction) checkCertificate(c *Certificate) error {
 	return err
 }
 
-// isKnown reports whether a certificate belongs to a client or a member. A member is trusted by its row, with its
-// present and its former certificate, and for more than a client. So will be a server that is joining.
+// isKnown reports whether a certificate belongs to a client, a member or a joining server. A member is trusted through
+// its row, with its current and its previous certificate, and has more permissions than a client.
 func (tx *transaction) isKnown(fingerprint string) bool {
 	_, member := memberByFingerprint(tx.Txn, fingerprint)
 	_, client := certificateTable.get(tx.Txn, primary, fingerprint)
@@ -109,7 +109,7 @@ func certificateHash(c *Certificate) string {
 }
 
 // CertificateUpdate is the body of "certificate.update", version 1. Certificate takes the place of the certificate
-// with that Fingerprint. It may have another fingerprint, but must have the same type. The command is refused with
+// with that Fingerprint. It may have another fingerprint, but must have the same type. The command is rejected with
 // NotFound if the old certificate is not there, with PreconditionFail if Expect is not empty and differs from the old
 // one's CertificateHash, and with CertTaken if the new fingerprint is known already.
 type CertificateUpdate struct {
@@ -138,7 +138,7 @@ func applyCertificateUpdate(tx *transaction, b *CertificateUpdate) (any, error) 
 	return nil, nil
 }
 
-// CertificateRemove is the body of "certificate.remove", version 1. It is refused with NotFound if the certificate is
+// CertificateRemove is the body of "certificate.remove", version 1. It is rejected with NotFound if the certificate is
 // not there.
 type CertificateRemove struct {
 	Fingerprint string `json:"fingerprint"`

@@ -2,16 +2,16 @@ package state
 
 import "slices"
 
-// maxChanges is how many changes of entities a view remembers at least. A reader that is further behind must look at
-// all entities.
+// maxChanges is the minimum number of entity changes that a view retains. A reader that lags further must scan all
+// entities.
 const maxChanges = 4096
 
-// changes has the IDs of the entities that were changed last, so that a reader need not look at all entities to find
-// them. They are not part of the state: each member collects its own from its start on.
+// changes holds the IDs of recently changed entities, so that a reader need not scan all entities. It is not replicated
+// state: each member collects its own since its start.
 type changes struct {
 	// tables is different for each store and after each restore. Changes of different tables cannot be compared.
 	tables *byte
-	// ids has the latest change at its end. Views share the beginning of this slice, which never changes.
+	// ids ends with the latest change. Views share a prefix of this slice, which is immutable.
 	ids []string
 	// count is how many changes there were in these tables.
 	count uint64
@@ -29,9 +29,9 @@ func (c changes) with(more []string) changes {
 	return c
 }
 
-// ChangedEntities returns the IDs of the entities that were made, changed or dropped after old, an earlier view, in
-// order. An ID may be there more than once. known is false if old is nil, too far back, or a view of other tables:
-// then any entity may have changed. The list is shared and must not be changed.
+// ChangedEntities returns the IDs of the entities that were created, changed or deleted after old, an earlier view, in
+// order. An ID may appear more than once. known is false if old is nil, too old, or a view of other tables: then any
+// entity may have changed. The list is shared and must not be changed.
 func (v *View) ChangedEntities(old *View) (ids []string, known bool) {
 	if old == nil || old.changes.tables != v.changes.tables {
 		return nil, false

@@ -12,7 +12,7 @@ func aPool(id string) EntityCreate {
 	return EntityCreate{ID: id, Kind: EntityPool, Name: id, Type: "dir", MemberID: "id1"}
 }
 
-func TestReadersAreToldWhichEntitiesHaveChanged(t *testing.T) {
+func TestChangedEntities(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
 	w.must(KindEntityCreate, aPool("a"))
@@ -40,7 +40,7 @@ func TestReadersAreToldWhichEntitiesHaveChanged(t *testing.T) {
 	}
 }
 
-func TestReaderThatIsFarBehindOrHasOtherTablesLooksAtAllEntities(t *testing.T) {
+func TestChangedEntitiesIsUnknownAfterLagOrRestore(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
 	w.must(KindEntityCreate, aPool("a"))
@@ -76,7 +76,7 @@ func TestReaderThatIsFarBehindOrHasOtherTablesLooksAtAllEntities(t *testing.T) {
 	}
 }
 
-func TestOneEntityIsWatchedAlone(t *testing.T) {
+func TestWatchEntityIgnoresOtherEntities(t *testing.T) {
 	t.Parallel()
 	ended := func(c <-chan struct{}) bool {
 		select {

@@ -20,18 +20,18 @@ func claimedToken(txn *memdb.Txn, fingerprint string) (*Token, bool) {
 
 // TokenClaim is the body of "token.claim", version 1: a server claims a token, in order to join with it. Its result
 // is the Token without Secret. If Proved is set, a claim of the same server on another token is released, and a join
-// under it ends. Otherwise the other claim stays, and this one is refused with CertTaken.
+// under it ends. Otherwise the other claim stays, and this one is rejected with CertTaken.
 type TokenClaim struct {
 	Hash        string `json:"hash"`
 	Name        string `json:"name"`
 	Fingerprint string `json:"fingerprint"`
 	Certificate string `json:"certificate"`
-	// Proved is true if the claimant has proved to have the certificate's key. Certificates are public: without that
-	// proof, anybody with a token could end the join of any other server.
+	// Proved is true if the claimant has proved possession of the certificate's key. Certificates are public: without
+	// that proof, any token holder could abort the join of another server.
 	Proved bool `json:"proved,omitempty"`
 }
 
-// applyTokenClaim decides between two joiners with the same token. Their requests meet nowhere else.
+// applyTokenClaim arbitrates between joiners with the same token. Only here are their requests serialized.
 func applyTokenClaim(tx *transaction, b *TokenClaim) (any, error) {
 	if err := checkKey("fingerprint", b.Fingerprint); err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func applyTokenClaim(tx *transaction, b *TokenClaim) (any, error) {
 		t.ClaimedBy, t.ClaimedCert, t.ClaimUntil = b.Fingerprint, b.Certificate, tx.now.Add(ClaimTime)
 		tokenTable.put(tx, t)
 	}
-	// The answer is remembered for longer than the secret may be. The claimant has the secret already.
+	// The result is retained for longer than the secret may be. The claimant has the secret already.
 	answer := t.Clone()
 	answer.Secret = ""
 	return answer, nil
@@ -103,7 +103,7 @@ func (tx *transaction) claimToAdmit(fingerprint string) (*Token, error) {
 	return t, nil
 }
 
-// lostClaim returns why the token that the server with that fingerprint claimed last is not valid any more.
+// lostClaim returns why the token that the server with that fingerprint claimed last is no longer valid.
 func (tx *transaction) lostClaim(fingerprint string) api.Reason {
 	var last *Token
 	for _, t := range tokenTable.list(tx.Txn, "claim", fingerprint) {
@@ -117,7 +117,7 @@ func (tx *transaction) lostClaim(fingerprint string) api.Reason {
 	return last.endReason(tx.now)
 }
 
-// holdClaim makes the claim on t valid for as long as the join that was admitted with it.
+// holdClaim extends the claim on t until the end of the join that was admitted with it.
 func (tx *transaction) holdClaim(t *Token) {
 	t = t.Clone()
 	t.ClaimUntil = time.Time{}
@@ -131,7 +131,7 @@ func (tx *transaction) release(t *Token) {
 	tokenTable.put(tx, t)
 }
 
-// abandon ends the join under t, if there is one, and releases t.
+// abandon aborts the join under t, if there is one, and releases t.
 func (tx *transaction) abandon(t *Token) {
 	tx.dropJoining(t)
 	tx.release(t)

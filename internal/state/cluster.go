@@ -9,9 +9,9 @@ import (
 // Standalone is the name of the only member while clustering is not enabled.
 const Standalone = "none"
 
-// Cluster is the one row about the cluster itself.
+// Cluster is the singleton row that describes the cluster.
 type Cluster struct {
-	// ID is a UUID made with the store. Incarnation counts recoveries, from 1.
+	// ID is a UUID generated with the store. Incarnation counts recoveries, from 1.
 	ID          string `json:"id"`
 	Incarnation int    `json:"incarnation"`
 	// Enabled is false for a standalone server, which is a cluster of one without a name.
@@ -19,14 +19,13 @@ type Cluster struct {
 	// Certificate and Key are the PEM of the cluster's key pair; empty while standalone.
 	Certificate string `json:"certificate,omitempty"`
 	Key         string `json:"key,omitempty"`
-	// Supplied is true if an administrator gave the certificate; false if this program made it.
+	// Supplied is true if an administrator supplied the certificate, false if it was generated.
 	Supplied bool `json:"supplied,omitempty"`
 	// Fingerprint is that of Certificate; empty until the certificate is replaced for the first time.
 	Fingerprint string `json:"fingerprint,omitempty"`
-	// Endorsements lead from earlier certificates to the present one, oldest first.
+	// Endorsements lead from earlier certificates to the current one, oldest first.
 	Endorsements []Endorsement `json:"endorsements,omitempty"`
-	// RotateKey is set when a member has left that must not have the cluster's key any more. The leader then makes a
-	// new key.
+	// RotateKey is set when a departed member must lose access to the cluster key. The leader then generates a new one.
 	RotateKey bool `json:"rotate_key,omitempty"`
 	// NextNumber is the wire number of the next member.
 	NextNumber int `json:"next_number"`
@@ -35,7 +34,7 @@ type Cluster struct {
 	Term   uint64 `json:"term"`
 }
 
-// clusterTable has one row, or none before the first command.
+// clusterTable holds one row, or none before the first command.
 var clusterTable = &table[Cluster]{
 	name:    "cluster",
 	topic:   topicMembers,
@@ -51,7 +50,7 @@ func clusterOf(txn *memdb.Txn) Cluster {
 }
 
 // ClusterInit is the body of "cluster.init", version 1: the first entry of every new store. It is harmless when
-// repeated, and refused with Conflict if the store belongs to another cluster. Only the ID, key pair, architecture
+// repeated, and rejected with Conflict if the store belongs to another cluster. Only the ID, key pair, architecture
 // and command version of Member are used.
 type ClusterInit struct {
 	ClusterID string `json:"cluster_id"`
@@ -81,7 +80,7 @@ func applyClusterInit(tx *transaction, b *ClusterInit) (any, error) {
 	return nil, nil
 }
 
-// firstMember returns the row of the member that made the store. It votes, because there is no other member.
+// firstMember returns the row of the member that created the store. It is a voter, because there is no other member.
 func firstMember(tx *transaction, m Member) *Member {
 	return &Member{
 		ID: m.ID, Number: 1, Name: Standalone, Certificate: m.Certificate, Fingerprint: m.Fingerprint,
@@ -91,7 +90,7 @@ func firstMember(tx *transaction, m Member) *Member {
 }
 
 // ClusterEnable is the body of "cluster.enable", version 1: a standalone server becomes the first member of a
-// cluster. It is refused with AlreadyClustered.
+// cluster. It is rejected with AlreadyClustered.
 type ClusterEnable struct {
 	MemberID    string `json:"member_id"`
 	Name        string `json:"name"`
@@ -127,7 +126,7 @@ func applyClusterEnable(tx *transaction, b *ClusterEnable) (any, error) {
 	return nil, nil
 }
 
-// LeaderElected is the body of "leader.elected", version 1: the first command of each leader. It is refused with
+// LeaderElected is the body of "leader.elected", version 1: the first command of each leader. It is rejected with
 // Conflict if a later term has begun. It may come before "cluster.init".
 type LeaderElected struct {
 	ID   string `json:"id"`
@@ -154,9 +153,9 @@ func applyLeaderElected(tx *transaction, b *LeaderElected) (any, error) {
 	return nil, nil
 }
 
-// LeaderSweep is the body of "leader.sweep", version 1. It ends tokens past their expiry, releases claims past their
-// deadline, and forgets old tombstones and warnings that were resolved long ago. It removes the joining members in
-// Lost whose deadline has passed.
+// LeaderSweep is the body of "leader.sweep", version 1. It expires tokens, releases claims past their deadline, and
+// deletes old tombstones and warnings that were resolved long ago. It removes the joining members in Lost whose
+// deadline has passed.
 type LeaderSweep struct {
 	Lost []string `json:"lost,omitempty"`
 }

@@ -111,7 +111,7 @@ func TestLeaderElected(t *testing.T) {
 	}
 }
 
-// On an empty store all other commands are refused, and none of them stops the member.
+// On an empty store all other commands are rejected, and none of them stops the member.
 func TestEmptyStoreRefusesAllOtherCommands(t *testing.T) {
 	for _, c := range samples() {
 		if c.kind == KindClusterInit || c.kind == KindLeaderElected {

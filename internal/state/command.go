@@ -13,26 +13,24 @@ type Command struct {
 	Kind string `json:"kind"`
 	// Version is that of Body's schema, from 1.
 	Version int `json:"version"`
-	// Request is an ID that the proposer chooses. Commands with the same ID take effect once. A command without an ID
-	// takes effect as often as it is in the log.
+	// Request is an idempotency key chosen by the proposer. Commands with the same ID take effect once. A command
+	// without an ID takes effect as often as it is in the log.
 	Request string `json:"request"`
 	// Time is the proposer's clock, and then the leader's, which replaces it; in UTC. It is the only clock that Apply
 	// has.
 	Time time.Time `json:"time"`
-	// Requestor is the user or client that asked for the change; nil for what the cluster does by itself.
+	// Requestor is the user or client that requested the change; nil for internal commands.
 	Requestor *api.EventRequestor `json:"requestor,omitempty"`
-	// Standing says what the requestor's rights rest on. Command version 2 introduced it.
+	// Standing describes the credentials on which the requestor's permissions depend. Command version 2 introduced it.
 	Standing api.Standing `json:"standing,omitzero"`
-	// Audit is written into the audit log if the command takes effect, so that neither is there without the other.
-	// Command version 2 introduced it.
+	// Audit is appended to the audit log atomically with the command's effect. Command version 2 introduced it.
 	Audit *api.AuditEntry `json:"audit,omitempty"`
 	// Origin is the ID of the member that proposed the command. Its events show it.
 	Origin string          `json:"origin,omitempty"`
 	Body   json.RawMessage `json:"body"`
 }
 
-// A Result is what Apply answers to one command: a value, or a refusal which is the
-// same on every member.
+// A Result is the outcome of one command: a value, or a rejection that is the same on every member.
 type Result struct {
 	// Value is the JSON of the command's result; empty if the command has none.
 	Value json.RawMessage `json:"value,omitempty"`
@@ -134,10 +132,10 @@ const (
 	KindInstanceRebuild   = "instance.rebuild"
 )
 
-// CommandVersion is the newest set of commands and rules that this build can apply. Members tell each other theirs
-// when they connect. When all members know a newer one, the leader writes that into their rows; see ClusterUpgrade.
+// CommandVersion is the newest set of commands and rules that this build can apply. Members exchange theirs when they
+// connect. When all members support a newer one, the leader writes that into their rows; see ClusterUpgrade.
 //
-// Version 1 is what commit 450886d knows, and version 2 what 919139c knows.
+// Version 1 is that of commit 450886d, and version 2 that of 919139c.
 const CommandVersion = 3
 
 // A Server is one entry of Raft's committed configuration.

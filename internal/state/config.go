@@ -42,7 +42,7 @@ func configHash(txn *memdb.Txn) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// appendText appends s after its length, so that different texts in a row never give the same bytes.
+// appendText appends s with a length prefix, so that different sequences of strings never encode to the same bytes.
 func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
@@ -53,7 +53,7 @@ type ConfigSet struct {
 	Set map[string]string `json:"set"`
 	// Replace unsets every key that is not in Set.
 	Replace bool `json:"replace,omitempty"`
-	// Expect, if not empty, is View.ConfigHash as the proposer saw it. The command is refused with PreconditionFail
+	// Expect, if not empty, is View.ConfigHash as the proposer saw it. The command is rejected with PreconditionFail
 	// if that has changed.
 	Expect string `json:"expect,omitempty"`
 }
@@ -77,7 +77,7 @@ func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
 	}
 	// Former versions had no such limit. A configuration that is larger already can still be changed, as long as it
 	// does not grow.
-	if size := tx.counts.configSize; size > MaxConfigSize && size > before && tx.knows(2) {
+	if size := tx.counts.configSize; size > MaxConfigSize && size > before && tx.supports(2) {
 		return nil, api.Errorf(api.TooLarge, "The configuration would have %d bytes, the limit is %d", size, MaxConfigSize).
 			WithHint("unset or shorten keys that take much: incus config show")
 	}
@@ -112,7 +112,7 @@ func (tx *transaction) setSetting(key, value string) (changed bool) {
 	return true
 }
 
-// checkConfig refuses keys and values that no schema would allow. Package config has already checked what each key
+// checkConfig rejects keys and values that no schema would allow. Package config has already checked what each key
 // means.
 func checkConfig(set map[string]string) error {
 	if len(set) > MaxConfigKeys {

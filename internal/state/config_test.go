@@ -56,7 +56,7 @@ func TestConfigSetExpects(t *testing.T) {
 	}
 }
 
-func TestConfigHashTellsKeyFromValue(t *testing.T) {
+func TestConfigHashDistinguishesKeyFromValue(t *testing.T) {
 	a, b := newCluster(t), newCluster(t)
 	a.must(KindConfigSet, ConfigSet{Set: map[string]string{"ab": "c"}})
 	b.must(KindConfigSet, ConfigSet{Set: map[string]string{"a": "bc"}})
@@ -97,7 +97,7 @@ func TestConfigIsAFreshCopy(t *testing.T) {
 
 func TestConfigurationFitsIntoOneRequest(t *testing.T) {
 	t.Parallel()
-	w := clusterThatKnows(t, 1)
+	w := clusterAtVersion(t, 1)
 	long := strings.Repeat("x", MaxConfigValue)
 	set := func(first, last int, value string) ConfigSet {
 		keys := map[string]string{}

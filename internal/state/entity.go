@@ -29,96 +29,95 @@ const (
 	EntityUnavailable = "Unavailable"
 )
 
-// An Entity is something that members make on their machines: a storage pool, a network or a storage volume. The row
-// says what is wanted, and each member reports what it has made of it.
+// An Entity is a resource that members create on their hosts: a storage pool, a network or a storage volume. The row
+// holds the desired state, and the observed state that each member reports.
 type Entity struct {
-	// ID is a UUID that the first proposer has chosen. It is never used again.
+	// ID is a UUID chosen by the first proposer. It is never reused.
 	ID   string `json:"id"`
 	Kind string `json:"kind"`
 	// Project is that of a network or volume; empty for pools.
 	Project string `json:"project,omitempty"`
-	// Pool is the name of the pool that a volume lies on; empty for others.
+	// Pool is the name of a volume's pool; empty for other kinds.
 	Pool string `json:"pool,omitempty"`
 	Name string `json:"name"`
 	// Type is the pool's driver, the network's type, or the volume's content type.
 	Type        string `json:"type"`
 	Description string `json:"description,omitempty"`
-	// Config has the cluster-wide keys.
+	// Config holds the cluster-wide keys.
 	Config map[string]string `json:"config,omitempty"`
-	// Revision is the number of the state that members must make true, from 1. It goes up with every change of Name
-	// or of a configuration.
+	// Revision numbers the desired state, from 1. It increases with every change of Name or of a configuration.
 	Revision uint64 `json:"revision"`
-	// Made is false after the first step of a two-step creation: members do nothing until the second step.
-	Made bool `json:"made"`
+	// Created is false after the first step of a two-step creation: members do nothing until the second step.
+	Created bool `json:"made"`
 	// Deleting is true from the deletion until each member has reported that nothing is left on it. The name is free
 	// meanwhile.
 	Deleting  bool      `json:"deleting,omitempty"`
 	CreatedAt time.Time `json:"created_at"`
-	// Members has the part of each member, by member ID. A pool or network that is made has parts of all active
-	// members, a volume has one part.
+	// Members holds each member's part, by member ID. A created pool or network has a part for every active member; a
+	// volume has one part.
 	Members map[string]EntityMember `json:"members"`
-	// Unshown has the cluster-wide settings that clients do not see in a member's part, by member ID, because the part
-	// was last written without them. They hold for the member all the same. Each is a key or Description.
-	Unshown map[string][]string `json:"unshown,omitempty"`
-	// Trial is a change that some members still have to carry out, and that is taken back if one of them cannot.
-	Trial *Trial `json:"trial,omitempty"`
-	// Refusals has the last changes that were taken back, the latest at the end.
-	Refusals []Refusal `json:"refusals,omitempty"`
+	// Hidden lists, by member ID, the cluster-wide settings that clients do not see in a member's part, because the
+	// part was last written without them. They still apply to the member. Each is a key or Description.
+	Hidden map[string][]string `json:"unshown,omitempty"`
+	// PendingChange is a change that some members have yet to apply. It is rolled back if one of them fails.
+	PendingChange *PendingChange `json:"trial,omitempty"`
+	// Rollbacks holds the most recent changes that were rolled back, oldest first.
+	Rollbacks []Rollback `json:"refusals,omitempty"`
 }
 
-// Description stands for an entity's description among the keys of Entity.Unshown.
+// Description stands for an entity's description among the keys of Entity.Hidden.
 const Description = "description"
 
 // EntityMember is an entity on one member.
 type EntityMember struct {
-	// Config has the keys that are specific to the member.
+	// Config holds the keys that are specific to the member.
 	Config map[string]string `json:"config,omitempty"`
 	Status string            `json:"status"`
 	// Reason says why it is EntityErrored or EntityUnavailable.
 	Reason string `json:"reason,omitempty"`
-	// Revision is the one that Status is about. If it is below Entity.Revision, the member has work to do.
+	// Revision is the revision that Status refers to. If it is below Entity.Revision, the member must reconcile.
 	Revision uint64 `json:"revision,omitempty"`
-	// Unmade is true if the member could not make the entity and has nothing of it. Its configuration can be
-	// corrected until the entity is created once more.
-	Unmade bool `json:"unmade,omitempty"`
+	// NotCreated is true if creation failed on the member and left nothing behind. The configuration can be corrected
+	// until creation is retried.
+	NotCreated bool `json:"unmade,omitempty"`
 	// Mark is the ID of a former member that this one has replaced. That member's disks may still be there, with
 	// pools and volumes that are marked with its ID.
 	Mark string `json:"mark,omitempty"`
 }
 
-// An EntityAnswer is the result of a command that makes, changes or deletes an entity. It says which entity that is,
-// and from which revision on the change holds. The tables have everything else.
-type EntityAnswer struct {
+// An EntityResult is the result of a command that creates, changes or deletes an entity. It identifies the entity and
+// the first revision that includes the change. Everything else is in the tables.
+type EntityResult struct {
 	ID       string `json:"id"`
 	Kind     string `json:"kind"`
 	Name     string `json:"name"`
 	Revision uint64 `json:"revision"`
-	Made     bool   `json:"made,omitempty"`
+	Created  bool   `json:"made,omitempty"`
 }
 
-// Answer returns the result of a command after which the entity is as in e.
-func (e *Entity) Answer() EntityAnswer {
-	return EntityAnswer{ID: e.ID, Kind: e.Kind, Name: e.Name, Revision: e.Revision, Made: e.Made}
+// Result returns the result of a command that left the entity as e.
+func (e *Entity) Result() EntityResult {
+	return EntityResult{ID: e.ID, Kind: e.Kind, Name: e.Name, Revision: e.Revision, Created: e.Created}
 }
 
-// entityAnswer returns the result of a command about e. As long as a member knows only command version 1, it is the
+// entityResult returns the result of a command about e. While any member supports only command version 1, it is the
 // whole row, which has the same keys.
-func (tx *transaction) entityAnswer(e *Entity) any {
-	if !tx.knows(2) {
+func (tx *transaction) entityResult(e *Entity) any {
+	if !tx.supports(2) {
 		return e
 	}
-	return e.Answer()
+	return e.Result()
 }
 
-// entityTable has the entities of all kinds. A row that is being deleted does not occupy its name any more.
+// entityTable holds the entities of all kinds. A row that is being deleted does not occupy its name any more.
 var entityTable = &table[Entity]{
-	name:  "entity",
-	topic: topicEntities,
-	noted: true,
+	name:    "entity",
+	topic:   topicEntities,
+	tracked: true,
 	indexes: []index[Entity]{
 		{name: primary, key: func(e *Entity) string { return e.ID }},
 		{name: "name", key: func(e *Entity) string { return keyIf(!e.Deleting, e.nameKey()) }},
-		{name: "place", key: (*Entity).place, many: true},
+		{name: "place", key: (*Entity).sortKey, many: true},
 		{name: "pool", key: func(e *Entity) string { return e.Pool }, many: true}, // volumes, by their pool
 	},
 	count: func(c *counts, e *Entity, n int) {
@@ -128,23 +127,23 @@ var entityTable = &table[Entity]{
 			c.entities += n
 		}
 	},
-	follow: (*transaction).noteUsage,
+	derive: (*transaction).accountVolume,
 }
 
-// separator stands between the parts of a key. No name has a control character.
+// separator separates the parts of a key. No name contains a control character.
 const separator = "\x01"
 
-// place returns a key that orders entities by kind, project, pool and name.
-func (e *Entity) place() string { return place(e.Kind, e.Project, e.Pool, e.Name) }
+// sortKey returns a key that orders entities by kind, project, pool and name.
+func (e *Entity) sortKey() string { return sortKey(e.Kind, e.Project, e.Pool, e.Name) }
 
-func place(kind, project, pool, name string) string {
+func sortKey(kind, project, pool, name string) string {
 	return strings.Join([]string{kind, project, pool, name}, separator)
 }
 
-// Clone returns a copy that may be changed.
+// Clone returns a mutable copy.
 func (e *Entity) Clone() *Entity {
 	c := *e
-	c.Config, c.Unshown = maps.Clone(e.Config), maps.Clone(e.Unshown)
+	c.Config, c.Hidden = maps.Clone(e.Config), maps.Clone(e.Hidden)
 	c.Members = make(map[string]EntityMember, len(e.Members))
 	for _, id := range e.memberIDs() {
 		part := e.Members[id]
@@ -154,10 +153,10 @@ func (e *Entity) Clone() *Entity {
 	return &c
 }
 
-// leave removes what a member has of the entity.
-func (e *Entity) leave(member string) {
+// removeMember removes a member's part of the entity.
+func (e *Entity) removeMember(member string) {
 	delete(e.Members, member)
-	delete(e.Unshown, member)
+	delete(e.Hidden, member)
 }
 
 // Hash is a SHA-256 of what "entity.update" writes, in hex; see EntityUpdate.Expect.
@@ -185,27 +184,27 @@ func (v *View) Entity(id string) (*Entity, bool) { return entityTable.get(v.txn,
 func (v *View) Entities(kind string) []*Entity { return entitiesOf(v.txn, kind) }
 
 func entitiesOf(txn *memdb.Txn, kind string) []*Entity {
-	return entityTable.begins(txn, "place", kind+separator)
+	return entityTable.withPrefix(txn, "place", kind+separator)
 }
 
 // EntitiesIn returns the entities of a kind in exactly that project, in the same way as Entities.
 func (v *View) EntitiesIn(kind, project string) []*Entity { return entitiesIn(v.txn, kind, project) }
 
 func entitiesIn(txn *memdb.Txn, kind, project string) []*Entity {
-	return entityTable.begins(txn, "place", kind+separator+project+separator)
+	return entityTable.withPrefix(txn, "place", kind+separator+project+separator)
 }
 
 // Pool returns the pool of that name. If there is none, it returns a pool that is being deleted and that a member
 // could not remove.
-func (v *View) Pool(name string) (*Entity, bool) { return shownEntity(v.txn, EntityPool, "", name) }
+func (v *View) Pool(name string) (*Entity, bool) { return visibleEntity(v.txn, EntityPool, "", name) }
 
 // Network returns the network of that name in exactly that project. It finds a deleted one in the same way as Pool.
 func (v *View) Network(project, name string) (*Entity, bool) {
-	return shownEntity(v.txn, EntityNetwork, project, name)
+	return visibleEntity(v.txn, EntityNetwork, project, name)
 }
 
-func shownEntity(txn *memdb.Txn, kind, project, name string) (*Entity, bool) {
-	at := place(kind, project, "", name)
+func visibleEntity(txn *memdb.Txn, kind, project, name string) (*Entity, bool) {
+	at := sortKey(kind, project, "", name)
 	if e, ok := entityTable.get(txn, "name", at); ok {
 		return e, true
 	}
@@ -217,7 +216,7 @@ func shownEntity(txn *memdb.Txn, kind, project, name string) (*Entity, bool) {
 	return nil, false
 }
 
-// HasFailed reports whether a member could not make or remove its part.
+// HasFailed reports whether a member failed to create or remove its part.
 func (e *Entity) HasFailed() bool {
 	return slices.ContainsFunc(e.memberIDs(), func(id string) bool { return e.Members[id].Status == EntityErrored })
 }
@@ -225,21 +224,21 @@ func (e *Entity) HasFailed() bool {
 // memberIDs returns the IDs of the members that have a part, in order.
 func (e *Entity) memberIDs() []string { return slices.Sorted(maps.Keys(e.Members)) }
 
-// words returns the entity's kind in words for people; sentence returns it for the beginning of a sentence.
-func (e *Entity) words() string { return strings.ReplaceAll(e.Kind, "-", " ") }
+// kindName returns the entity's kind for messages; kindTitle returns it capitalized.
+func (e *Entity) kindName() string { return strings.ReplaceAll(e.Kind, "-", " ") }
 
-func (e *Entity) sentence() string { return strings.ToUpper(e.Kind[:1]) + e.words()[1:] }
+func (e *Entity) kindTitle() string { return strings.ToUpper(e.Kind[:1]) + e.kindName()[1:] }
 
-// short returns the word for a pool or network in the protocol's texts about missing parts.
-func (e *Entity) short() string {
+// shortKind returns the word for a pool or network in the protocol's messages about missing parts.
+func (e *Entity) shortKind() string {
 	if e.Kind == EntityPool {
 		return "Pool"
 	}
 	return "Network"
 }
 
-// typeWord returns what people call the entity's type.
-func (e *Entity) typeWord() string {
+// typeLabel returns the term for the entity's type in messages.
+func (e *Entity) typeLabel() string {
 	if e.Kind == EntityPool {
 		return "driver"
 	}

@@ -7,29 +7,29 @@ import (
 	"incusd/api"
 )
 
-// EntityUpdate is the body of "entity.update", version 1. Its result is an EntityAnswer.
+// EntityUpdate is the body of "entity.update", version 1. Its result is an EntityResult.
 type EntityUpdate struct {
 	ID string `json:"id"`
-	// Expect is Entity.Hash as the proposer saw it. The command is refused with PreconditionFail if that has changed.
+	// Expect is Entity.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has changed.
 	Expect      string            `json:"expect"`
 	Description string            `json:"description,omitempty"`
 	Config      map[string]string `json:"config,omitempty"`
 	// Members replaces the member-specific keys of the members that it names, by ID.
 	Members map[string]map[string]string `json:"members,omitempty"`
-	// Unshown replaces Entity.Unshown of the same members.
-	Unshown map[string][]string `json:"unshown,omitempty"`
+	// Hidden replaces Entity.Hidden of the same members.
+	Hidden map[string][]string `json:"unshown,omitempty"`
 	// SharedParent has the same meaning as in EntityCreate.
 	SharedParent bool `json:"shared_parent,omitempty"`
 }
 
-func (b *EntityUpdate) needs() int { return neededFor(b.SharedParent || len(b.Unshown) > 0) }
+func (b *EntityUpdate) requiredVersion() int { return requiresV2(b.SharedParent || len(b.Hidden) > 0) }
 
 func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {
 	e, ok := entityTable.get(tx.Txn, primary, b.ID)
 	if !ok || e.Deleting {
 		return nil, api.Errorf(api.NotFound, "The object is gone")
 	}
-	if err := tx.mayChange(e.Project); err != nil {
+	if err := tx.checkProjectAccess(e.Project); err != nil {
 		return nil, err
 	}
 	if b.Expect != e.Hash() {
@@ -39,8 +39,8 @@ func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {
 		return nil, err
 	}
 	global := !maps.Equal(withoutEmpty(b.Config), withoutEmpty(e.Config))
-	if !e.Made && (global || b.Description != e.Description) {
-		return nil, badRequest("Cannot update %s global config when not in created state", e.words())
+	if !e.Created && (global || b.Description != e.Description) {
+		return nil, badRequest("Cannot update %s global config when not in created state", e.kindName())
 	}
 	if err := tx.checkChange(e, global); err != nil {
 		return nil, err
@@ -63,31 +63,31 @@ func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {
 			part.Config, changed = next, true
 			e.Members[id] = part
 		}
-		e.unshow(id, b.Unshown[id])
+		e.setHidden(id, b.Hidden[id])
 	}
 	if err := tx.checkNetwork(old, e, b.SharedParent); err != nil {
 		return nil, err
 	}
-	if changed && e.Made {
-		tx.try(old, e)
+	if changed && e.Created {
+		tx.beginChange(old, e)
 	}
 	if err := tx.putEntity(e); err != nil {
 		return nil, err
 	}
 	tx.emitEntity(e, "updated", tx.updateContext(b, global))
-	return tx.entityAnswer(e), nil
+	return tx.entityResult(e), nil
 }
 
-// unshow notes which cluster-wide keys clients do not see in a member's part.
-func (e *Entity) unshow(member string, keys []string) {
-	delete(e.Unshown, member)
+// setHidden records which cluster-wide keys clients do not see in a member's part.
+func (e *Entity) setHidden(member string, keys []string) {
+	delete(e.Hidden, member)
 	if len(keys) == 0 {
 		return
 	}
-	if e.Unshown == nil {
-		e.Unshown = map[string][]string{}
+	if e.Hidden == nil {
+		e.Hidden = map[string][]string{}
 	}
-	e.Unshown[member] = keys
+	e.Hidden[member] = keys
 }
 
 // updateContext returns the name of the member that a change is about, if it is about only one.
@@ -103,7 +103,7 @@ func (tx *transaction) updateContext(b *EntityUpdate, global bool) map[string]an
 	return nil
 }
 
-// EntityRename is the body of "entity.rename", version 1. Its result is an EntityAnswer.
+// EntityRename is the body of "entity.rename", version 1. Its result is an EntityResult.
 type EntityRename struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
@@ -114,7 +114,7 @@ func applyEntityRename(tx *transaction, b *EntityRename) (any, error) {
 	if !ok || e.Deleting {
 		return nil, api.Errorf(api.NotFound, "The object is gone")
 	}
-	if err := tx.mayChange(e.Project); err != nil {
+	if err := tx.checkProjectAccess(e.Project); err != nil {
 		return nil, err
 	}
 	switch {
@@ -122,16 +122,16 @@ func applyEntityRename(tx *transaction, b *EntityRename) (any, error) {
 		return nil, badRequest("A storage pool cannot be renamed")
 	case e.Kind == EntityNetwork && clusterOf(tx.Txn).Enabled:
 		return nil, badRequest("Renaming clustered network not supported")
-	case len(usersOf(tx.Txn, e)) > 0 && !(e.Kind == EntityVolume && tx.knows(2)):
-		return nil, api.Errorf(api.InUse, "The %s is currently in use", e.words())
+	case len(usersOf(tx.Txn, e)) > 0 && !(e.Kind == EntityVolume && tx.supports(2)):
+		return nil, api.Errorf(api.InUse, "The %s is currently in use", e.kindName())
 	case b.Name == e.Name:
-		return tx.entityAnswer(e), nil
+		return tx.entityResult(e), nil
 	}
 	if err := api.ValidateName(b.Name); err != nil {
-		return nil, api.Errorf(api.NameInvalid, "Invalid %s name: %v", e.words(), err)
+		return nil, api.Errorf(api.NameInvalid, "Invalid %s name: %v", e.kindName(), err)
 	}
 	if _, taken := tx.named(e.Kind, e.Project, e.Pool, b.Name, e.Home()); taken {
-		return nil, api.Errorf(api.Conflict, "%s %q already exists", e.sentence(), b.Name)
+		return nil, api.Errorf(api.Conflict, "%s %q already exists", e.kindTitle(), b.Name)
 	}
 	if err := tx.checkChange(e, true); err != nil {
 		return nil, err
@@ -141,23 +141,23 @@ func applyEntityRename(tx *transaction, b *EntityRename) (any, error) {
 	e.Name = b.Name
 	followed := len(usersOf(tx.Txn, old)) > 0
 	if followed {
-		if err := tx.checkFollowers(old, e); err != nil {
+		if err := tx.checkReferrers(old, e); err != nil {
 			return nil, err
 		}
-		tx.follow(old, b.Name)
+		tx.renameInUsers(old, b.Name)
 	}
-	tx.try(old, e)
-	if e.Trial != nil {
-		e.Trial.Followed = followed
+	tx.beginChange(old, e)
+	if e.PendingChange != nil {
+		e.PendingChange.Followed = followed
 	}
 	entityTable.put(tx, e)
 	tx.emitEntity(e, "renamed", map[string]any{"old_name": old.Name})
-	return tx.entityAnswer(e), nil
+	return tx.entityResult(e), nil
 }
 
-// EntityDelete is the body of "entity.delete", version 1: the members remove the entity. It is refused with InUse if
-// something uses the entity. If it is repeated, the members that could not remove the entity try again. An entity
-// that was only defined is gone at once. The result is an EntityAnswer.
+// EntityDelete is the body of "entity.delete", version 1: the members remove the entity. It is rejected with InUse if
+// something uses the entity. If it is repeated, the members that could not remove the entity retry. An entity that was
+// only defined is deleted immediately. The result is an EntityResult.
 type EntityDelete struct {
 	ID string `json:"id"`
 }
@@ -167,28 +167,28 @@ func applyEntityDelete(tx *transaction, b *EntityDelete) (any, error) {
 	if !ok {
 		return nil, api.Errorf(api.NotFound, "The object is gone")
 	}
-	if err := tx.mayChange(e.Project); err != nil {
+	if err := tx.checkProjectAccess(e.Project); err != nil {
 		return nil, err
 	}
 	e = e.Clone()
 	if e.Deleting {
-		e.tryAgain()
+		e.resetFailed()
 		entityTable.put(tx, e)
-		return tx.entityAnswer(e), nil
+		return tx.entityResult(e), nil
 	}
 	if len(usersOf(tx.Txn, e)) > 0 {
-		return nil, api.Errorf(api.InUse, "The %s is currently in use", e.words())
+		return nil, api.Errorf(api.InUse, "The %s is currently in use", e.kindName())
 	}
 	tx.emitEntity(e, "deleted", nil)
-	if !e.Made {
+	if !e.Created {
 		entityTable.drop(tx, e)
-		return tx.entityAnswer(e), nil
+		return tx.entityResult(e), nil
 	}
-	e.Deleting, e.Trial, e.Refusals = true, nil, nil
+	e.Deleting, e.PendingChange, e.Rollbacks = true, nil, nil
 	e.Revision++
 	for _, id := range e.memberIDs() {
 		e.Members[id] = EntityMember{Config: e.Members[id].Config, Status: EntityPending, Mark: e.Members[id].Mark}
 	}
 	entityTable.put(tx, e)
-	return tx.entityAnswer(e), nil
+	return tx.entityResult(e), nil
 }

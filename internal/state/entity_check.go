@@ -9,7 +9,7 @@ import (
 	"incusd/api"
 )
 
-// checkEntity checks the fields of a new row, and whether there is room for it.
+// checkEntity validates a new row, and enforces the limit on the number of rows.
 func (tx *transaction) checkEntity(e *Entity) error {
 	if err := checkKey("entity ID", e.ID); err != nil {
 		return err
@@ -21,10 +21,10 @@ func (tx *transaction) checkEntity(e *Entity) error {
 		return badRequest("%.80q is no kind of entity", e.Kind)
 	}
 	if err := api.ValidateName(e.Name); err != nil {
-		return api.Errorf(api.NameInvalid, "Invalid %s name: %v", e.words(), err)
+		return api.Errorf(api.NameInvalid, "Invalid %s name: %v", e.kindName(), err)
 	}
 	if e.Type == "" || len(e.Type) > maxKeyText {
-		return badRequest("a %s needs a type of at most %d bytes", e.words(), maxKeyText)
+		return badRequest("a %s needs a type of at most %d bytes", e.kindName(), maxKeyText)
 	}
 	if e.Kind != EntityPool {
 		if err := tx.checkOwner(e); err != nil {
@@ -33,16 +33,16 @@ func (tx *transaction) checkEntity(e *Entity) error {
 	}
 	switch {
 	case e.Kind == EntityVolume && tx.counts.volumes >= MaxVolumes:
-		return tx.advise(api.Errorf(api.TooMany, "There are %d storage volumes, which is the limit", MaxVolumes),
+		return tx.addHint(api.Errorf(api.TooMany, "There are %d storage volumes, which is the limit", MaxVolumes),
 			"delete those that are not needed: incus storage volume delete POOL VOLUME")
 	case e.Kind != EntityVolume && tx.counts.entities >= MaxEntities:
-		return tx.advise(api.Errorf(api.TooMany, "There are %d storage pools and networks, which is the limit", MaxEntities),
+		return tx.addHint(api.Errorf(api.TooMany, "There are %d storage pools and networks, which is the limit", MaxEntities),
 			"delete those that are not needed: incus storage delete POOL, incus network delete NETWORK")
 	}
 	return nil
 }
 
-// checkOwn refuses member-specific keys that no schema would allow, or that are too long together.
+// checkOwn rejects member-specific keys that no schema would allow, or that are too long together.
 func checkOwn(config map[string]string) error {
 	if err := checkConfig(config); err != nil {
 		return err
@@ -53,7 +53,7 @@ func checkOwn(config map[string]string) error {
 	return nil
 }
 
-// checkGlobal refuses a description and cluster-wide keys that are too long together.
+// checkGlobal rejects a description and cluster-wide keys that are too long together.
 func checkGlobal(description string, config map[string]string) error {
 	if err := checkEntityConfig(description, config); err != nil {
 		return err
@@ -77,11 +77,11 @@ func textSize(config map[string]string) int {
 	return n
 }
 
-// ShortReason cuts the text of a failure to the length that a row can take.
-func ShortReason(text string) string { return cutText(text, MaxReason) }
+// TruncateReason truncates a failure message to the length that a row can hold.
+func TruncateReason(text string) string { return truncate(text, MaxReason) }
 
-// cutText cuts a text that has more than limit bytes.
-func cutText(text string, limit int) string {
+// truncate shortens a string that has more than limit bytes.
+func truncate(text string, limit int) string {
 	if len(text) <= limit {
 		return text
 	}
@@ -93,11 +93,11 @@ func cutText(text string, limit int) string {
 	return text[:end] + more
 }
 
-// putEntity stores a row that may have grown. It refuses a row that is too large.
+// putEntity stores a row that may have grown. It rejects a row that is too large.
 func (tx *transaction) putEntity(e *Entity) error {
 	if n := e.size(); n > MaxEntityRow {
 		return api.Errorf(api.ConfigInvalid, "The %s %q would have %d bytes with the keys of all members, the limit is %d",
-			e.words(), e.Name, n, MaxEntityRow).WithHint("shorten what is longest")
+			e.kindName(), e.Name, n, MaxEntityRow).WithHint("shorten what is longest")
 	}
 	entityTable.put(tx, e)
 	return nil
@@ -122,13 +122,13 @@ func checkEntityConfig(description string, configs ...map[string]string) error {
 	return nil
 }
 
-// stepError returns a refusal that the protocol answers with status 500, such as those of the two steps of a
+// stepError returns a rejection that the protocol answers with status 500, such as those of the two steps of a
 // creation.
 func stepError(reason api.Reason, format string, args ...any) *api.Error {
 	return api.Errorf(reason, format, args...).WithCode(500)
 }
 
-// otherType returns the refusal of a step whose driver or type differs from that of the row.
+// otherType returns the rejection of a step whose driver or type differs from that of the row.
 func otherType(e *Entity) error {
-	return stepError(api.Conflict, "%s already exists with a different %s", e.sentence(), e.typeWord())
+	return stepError(api.Conflict, "%s already exists with a different %s", e.kindTitle(), e.typeLabel())
 }

@@ -8,9 +8,9 @@ import (
 	"incusd/api"
 )
 
-// neededFor returns the command version that every member must know for a field that version 2 introduced. set says
-// whether the field is set.
-func neededFor(set bool) int {
+// requiresV2 returns the command version required by a field that version 2 introduced; set reports whether the field
+// is set.
+func requiresV2(set bool) int {
 	if set {
 		return 2
 	}
@@ -18,7 +18,7 @@ func neededFor(set bool) int {
 }
 
 // EntityDefine is the body of "entity.define", version 1: the first step of a two-step
-// creation, for one member. Its result is an EntityAnswer.
+// creation, for one member. Its result is an EntityResult.
 type EntityDefine struct {
 	// ID is that of the new row. It is not used if there is a row of that name.
 	ID       string            `json:"id"`
@@ -31,7 +31,7 @@ type EntityDefine struct {
 }
 
 func applyEntityDefine(tx *transaction, b *EntityDefine) (any, error) {
-	if err := tx.mayChange(b.Project); err != nil {
+	if err := tx.checkProjectAccess(b.Project); err != nil {
 		return nil, err
 	}
 	m, ok := activeMember(tx.Txn, b.MemberID)
@@ -44,7 +44,7 @@ func applyEntityDefine(tx *transaction, b *EntityDefine) (any, error) {
 	if b.Kind == EntityVolume {
 		return nil, badRequest("a storage volume is made in one step")
 	}
-	e, ok := entityTable.get(tx.Txn, "name", place(b.Kind, b.Project, "", b.Name))
+	e, ok := entityTable.get(tx.Txn, "name", sortKey(b.Kind, b.Project, "", b.Name))
 	if !ok {
 		e = &Entity{ID: b.ID, Kind: b.Kind, Project: b.Project, Name: b.Name, Type: b.Type, Revision: 1, CreatedAt: tx.now}
 		if err := tx.checkEntity(e); err != nil {
@@ -60,7 +60,7 @@ func applyEntityDefine(tx *transaction, b *EntityDefine) (any, error) {
 		return nil, err
 	}
 	tx.emitEntity(e, "created", map[string]any{"target": m.Name})
-	return tx.entityAnswer(e), nil
+	return tx.entityResult(e), nil
 }
 
 func checkDefine(e *Entity, b *EntityDefine, m *Member) error {
@@ -68,8 +68,8 @@ func checkDefine(e *Entity, b *EntityDefine, m *Member) error {
 	switch {
 	case b.Type != "" && b.Type != e.Type:
 		return otherType(e)
-	case e.Made:
-		return stepError(api.Conflict, "%s is not in pending state", e.sentence())
+	case e.Created:
+		return stepError(api.Conflict, "%s is not in pending state", e.kindTitle())
 	case again && e.Kind == EntityPool:
 		return badRequest("The storage pool already defined on member %q", m.Name)
 	case again:
@@ -78,10 +78,10 @@ func checkDefine(e *Entity, b *EntityDefine, m *Member) error {
 	return nil
 }
 
-// EntityCreate is the body of "entity.create", version 1. If the cluster has one member, or for a volume, it makes
+// EntityCreate is the body of "entity.create", version 1. If the cluster has one member, or for a volume, it creates
 // the entity in one step on the member MemberID. MemberConfig then adds to the member-specific keys of an earlier
 // "entity.define". Otherwise it is the second step, after one "entity.define" for each member. If it is repeated
-// without Config, the members that are EntityErrored try again. The result is an EntityAnswer.
+// without Config, the members that are EntityErrored retry. The result is an EntityResult.
 type EntityCreate struct {
 	ID          string            `json:"id"`
 	Kind        string            `json:"kind"`
@@ -91,25 +91,25 @@ type EntityCreate struct {
 	Type        string            `json:"type"`
 	Description string            `json:"description,omitempty"`
 	Config      map[string]string `json:"config,omitempty"`
-	// MemberID is the member that a volume lies on, or the only member.
+	// MemberID is the member that holds a volume, or the only member.
 	MemberID     string            `json:"member_id,omitempty"`
 	MemberConfig map[string]string `json:"member_config,omitempty"`
 	// SharedParent says that the parent interface of a network is a bridge, which other networks may use as well.
 	SharedParent bool `json:"shared_parent,omitempty"`
 }
 
-func (b *EntityCreate) needs() int { return neededFor(b.SharedParent) }
+func (b *EntityCreate) requiredVersion() int { return requiresV2(b.SharedParent) }
 
-// applyEntityCreate makes an entity in one step, or carries out the second of two steps, or lets members try again.
+// applyEntityCreate creates an entity in one step, performs the second of two steps, or retries failed members.
 func applyEntityCreate(tx *transaction, b *EntityCreate) (any, error) {
-	if err := tx.mayChange(b.Project); err != nil {
+	if err := tx.checkProjectAccess(b.Project); err != nil {
 		return nil, err
 	}
 	if err := checkGlobal(b.Description, b.Config); err != nil {
 		return nil, err
 	}
 	e, exists := tx.named(b.Kind, b.Project, b.Pool, b.Name, b.MemberID)
-	if exists && e.Made {
+	if exists && e.Created {
 		return tx.retryEntity(e, b)
 	}
 	if !exists {
@@ -125,7 +125,7 @@ func applyEntityCreate(tx *transaction, b *EntityCreate) (any, error) {
 	if exists && b.Type != "" && b.Type != e.Type {
 		return nil, otherType(e)
 	}
-	e.Made, e.Description, e.Config = true, b.Description, withoutEmpty(b.Config)
+	e.Created, e.Description, e.Config = true, b.Description, withoutEmpty(b.Config)
 	if err := tx.permitVolume(nil, e); err != nil {
 		return nil, err
 	}
@@ -136,14 +136,14 @@ func applyEntityCreate(tx *transaction, b *EntityCreate) (any, error) {
 		return nil, err
 	}
 	tx.emitEntity(e, "created", nil)
-	return tx.entityAnswer(e), nil
+	return tx.entityResult(e), nil
 }
 
 // placeEntity gives a new entity the parts of its members.
 func (tx *transaction) placeEntity(e *Entity, b *EntityCreate, defined bool) error {
 	members := membersIn(tx.Txn, MemberActive)
 	if e.Kind == EntityVolume {
-		if pool, ok := entityTable.get(tx.Txn, "name", place(EntityPool, "", "", e.Pool)); !ok || !pool.Made {
+		if pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", e.Pool)); !ok || !pool.Created {
 			return api.Errorf(api.NotFound, "Storage pool not found")
 		}
 	}
@@ -151,7 +151,7 @@ func (tx *transaction) placeEntity(e *Entity, b *EntityCreate, defined bool) err
 		return tx.placeOn(e, b)
 	}
 	if !defined {
-		return stepError(api.BadRequest, "%s not pending on any node (use --target <node> first)", e.short()).
+		return stepError(api.BadRequest, "%s not pending on any node (use --target <node> first)", e.shortKind()).
 			WithHint("say first what is each member's own: the same command with --target MEMBER, once for each member of the cluster")
 	}
 	var missing []string
@@ -162,8 +162,8 @@ func (tx *transaction) placeEntity(e *Entity, b *EntityCreate, defined bool) err
 	}
 	if len(missing) > 0 {
 		slices.Sort(missing)
-		refusal := stepError(api.BadRequest, "%s not defined on nodes: %s", e.short(), strings.Join(missing, ", "))
-		if tx.knows(2) {
+		refusal := stepError(api.BadRequest, "%s not defined on nodes: %s", e.shortKind(), strings.Join(missing, ", "))
+		if tx.supports(2) {
 			refusal = refusal.WithHint("say first what is each one's own: the same command with --target %s, and then without", missing[0])
 		}
 		return refusal
@@ -190,31 +190,31 @@ func (tx *transaction) placeOn(e *Entity, b *EntityCreate) error {
 	return nil
 }
 
-// retryEntity lets the members that have failed try again.
+// retryEntity retries creation on the members that have failed.
 func (tx *transaction) retryEntity(e *Entity, b *EntityCreate) (any, error) {
 	single := len(membersIn(tx.Txn, MemberActive)) == 1
 	same := maps.Equal(withoutEmpty(b.Config), withoutEmpty(e.Config))
 	switch {
 	case !e.HasFailed() && (single || e.Kind == EntityVolume):
-		return nil, api.Errorf(api.Conflict, "%s %q already exists", e.sentence(), e.Name)
+		return nil, api.Errorf(api.Conflict, "%s %q already exists", e.kindTitle(), e.Name)
 	case !e.HasFailed():
-		return nil, stepError(api.Conflict, "The %s is already created", e.words())
+		return nil, stepError(api.Conflict, "The %s is already created", e.kindName())
 	case b.Type != "" && b.Type != e.Type:
 		return nil, otherType(e)
 	case len(b.Config) > 0 && !same:
-		return nil, stepError(api.BadRequest, "%s already partially created. Please do not specify any global config when re-running create", e.sentence())
+		return nil, stepError(api.BadRequest, "%s already partially created. Please do not specify any global config when re-running create", e.kindTitle())
 	}
 	e = e.Clone()
-	e.tryAgain()
+	e.resetFailed()
 	entityTable.put(tx, e)
-	return tx.entityAnswer(e), nil
+	return tx.entityResult(e), nil
 }
 
-// tryAgain makes the parts that have failed pending again.
-func (e *Entity) tryAgain() {
+// resetFailed resets the failed parts to pending.
+func (e *Entity) resetFailed() {
 	for _, id := range e.memberIDs() {
 		if part := e.Members[id]; part.Status == EntityErrored {
-			part.Status, part.Reason, part.Revision, part.Unmade = EntityPending, "", 0, false
+			part.Status, part.Reason, part.Revision, part.NotCreated = EntityPending, "", 0, false
 			e.Members[id] = part
 		}
 	}

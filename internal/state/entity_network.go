@@ -6,22 +6,22 @@ import (
 	"incusd/api"
 )
 
-// checkNetwork refuses a network that needs something for itself that another network has: the address of its bridge,
-// or the interface of a member. old is the network before the change; nil for a new one. What the network had before
-// is not judged again, because two networks may share it from a time without this rule. shared says that the parent
-// interfaces are bridges, which several networks can use.
+// checkNetwork rejects a network that conflicts with another over an exclusive resource: the address of its bridge, or
+// a member's interface. old is the network before the change; nil for a new one. Unchanged values are not checked
+// again, because they may predate this rule. shared reports that the parent interfaces are bridges, which several
+// networks can use.
 func (tx *transaction) checkNetwork(old, e *Entity, shared bool) error {
-	if e.Kind != EntityNetwork || !e.Made || !tx.knows(2) {
+	if e.Kind != EntityNetwork || !e.Created || !tx.supports(2) {
 		return nil
 	}
-	if old == nil || !old.Made {
+	if old == nil || !old.Created {
 		old = &Entity{}
 	}
 	for _, other := range entitiesOf(tx.Txn, EntityNetwork) {
-		if other.ID == e.ID || !other.Made || other.Deleting {
+		if other.ID == e.ID || !other.Created || other.Deleting {
 			continue
 		}
-		for _, o := range other.present() {
+		for _, o := range other.possibleStates() {
 			if err := checkBridgeAddress(old, e, o); err != nil {
 				return err
 			}
@@ -35,13 +35,13 @@ func (tx *transaction) checkNetwork(old, e *Entity, shared bool) error {
 	return nil
 }
 
-// present returns the entity and, while a change of it is on trial, also the entity as it may become again.
-func (e *Entity) present() []*Entity {
-	if e.Trial == nil {
+// possibleStates returns the entity and, while a change is pending, also its state after a rollback.
+func (e *Entity) possibleStates() []*Entity {
+	if e.PendingChange == nil {
 		return []*Entity{e}
 	}
 	back := e.Clone()
-	back.goBack()
+	back.revert()
 	return []*Entity{e, back}
 }
 
@@ -59,7 +59,7 @@ func checkBridgeAddress(old, e, other *Entity) error {
 	return nil
 }
 
-// checkParent refuses a parent interface that another network uses on the same member, unless each has a VLAN of its
+// checkParent rejects a parent interface that another network uses on the same member, unless each has a VLAN of its
 // own there.
 func checkParent(old, e, other *Entity) error {
 	for _, id := range e.memberIDs() {

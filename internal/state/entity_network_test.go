@@ -52,7 +52,7 @@ func TestTwoBridgesDoNotHaveOneAddress(t *testing.T) {
 	w.must(KindEntityCreate, bridgeWith("br7", "ipv6.address", "fd42::1/64"))
 }
 
-func TestPhysicalNetworkHasItsParentAlone(t *testing.T) {
+func TestPhysicalNetworkParentIsExclusive(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
 	w.must(KindEntityCreate, physical("u1", "eth1", ""))
@@ -78,7 +78,7 @@ func TestPhysicalNetworkHasItsParentAlone(t *testing.T) {
 // Old and new members apply the same log, so the released rule stays until all members are upgraded.
 func TestNetworksOfAClusterThatIsNotUpgraded(t *testing.T) {
 	t.Parallel()
-	w := clusterThatKnows(t, 1)
+	w := clusterAtVersion(t, 1)
 	w.must(KindEntityCreate, bridgeWith("br0", "ipv4.address", "10.9.0.1/24"))
 	w.must(KindEntityCreate, bridgeWith("br1", "ipv4.address", "10.9.0.1/24"))
 	w.must(KindEntityCreate, physical("u1", "eth1", ""))

@@ -9,31 +9,30 @@ import (
 	"incusd/api"
 )
 
-// EntityReport is the body of "entity.report", version 1: a member reports what became of an entity on it. It has no
-// effect if the entity or the member's part is gone. A report about an older revision than the row's is noted with
+// EntityReport is the body of "entity.report", version 1: a member reports the observed state of an entity. It has no
+// effect if the entity or the member's part is gone. A report about an older revision than the row's is recorded with
 // its revision, unless the member has reported a newer one or the row is being deleted.
 type EntityReport struct {
 	ID       string `json:"id"`
 	MemberID string `json:"member_id"`
 	Revision uint64 `json:"revision"`
 	Status   string `json:"status"`
-	// Reason is cut to MaxReason bytes.
+	// Reason is truncated to MaxReason bytes.
 	Reason string `json:"reason,omitempty"`
 	// Config, if not nil, has member-specific keys that the member has chosen, and sets them.
 	Config map[string]string `json:"config,omitempty"`
-	// Gone says that nothing of a deleted entity is left on the member. The row goes when the last member has
-	// reported this.
+	// Gone reports that the member has removed a deleted entity. The row is deleted when the last member has reported
+	// this.
 	Gone bool `json:"gone,omitempty"`
-	// Unmade has the same meaning as in EntityMember.
-	Unmade bool `json:"unmade,omitempty"`
-	// Kept says that a volume which the member was to remove is still needed, and unchanged. Its deletion is taken
-	// back.
+	// NotCreated has the same meaning as in EntityMember.
+	NotCreated bool `json:"unmade,omitempty"`
+	// Kept reports that a volume to be removed is still in use, and unchanged. Its deletion is rolled back.
 	Kept bool `json:"kept,omitempty"`
 }
 
-// needs returns the command version that every member must know for the fields that are set.
-func (b *EntityReport) needs() int {
-	if b.Unmade || b.Kept {
+// requiredVersion returns the command version that every member must support for the fields that are set.
+func (b *EntityReport) requiredVersion() int {
+	if b.NotCreated || b.Kept {
 		return 2
 	}
 	return 1
@@ -51,41 +50,41 @@ func applyEntityReport(tx *transaction, b *EntityReport) (any, error) {
 	if e.Deleting && b.Revision < e.Revision {
 		return nil, nil // an earlier failure would look like a failed removal
 	}
-	if _, refused := e.Refused(b.Revision); refused && b.Status == EntityErrored && b.Revision < e.Revision {
+	if _, refused := e.RolledBack(b.Revision); refused && b.Status == EntityErrored && b.Revision < e.Revision {
 		return nil, nil // the change was taken back because of another member, and this one has nothing to undo
 	}
 	if !slices.Contains([]string{EntityPending, EntityCreated, EntityErrored, EntityUnavailable}, b.Status) {
 		return nil, badRequest("%.80q is no status of an entity", b.Status)
 	}
 	if b.Gone && !e.Deleting {
-		return nil, api.Errorf(api.Conflict, "The %s %q is not being deleted", e.words(), e.Name)
+		return nil, api.Errorf(api.Conflict, "The %s %q is not being deleted", e.kindName(), e.Name)
 	}
 	e = e.Clone()
-	tried := e.IsTriedBy(b.MemberID) && b.Revision == e.Trial.Revision
+	tried := e.AwaitsMember(b.MemberID) && b.Revision == e.PendingChange.Revision
 	switch {
 	case b.Gone:
-		e.leave(b.MemberID)
-	case tried && b.Status == EntityErrored && tx.takeBack(e, b.MemberID, b.Reason):
-	case b.Kept && e.Deleting && tx.keep(e, b.MemberID, b.Reason):
+		e.removeMember(b.MemberID)
+	case tried && b.Status == EntityErrored && tx.rollBack(e, b.MemberID, b.Reason):
+	case b.Kept && e.Deleting && tx.undelete(e, b.MemberID, b.Reason):
 	default:
 		e.Members[b.MemberID] = e.reported(part, b)
 		if tried {
 			e.release(b.MemberID)
 		}
 	}
-	tx.keepEntity(e)
+	tx.storeEntity(e)
 	return nil, nil
 }
 
-// reported returns a member's part after its report. A member could not put a refused report right, and would send it
-// again without end. So what does not fit is left out.
+// reported returns a member's part after its report. A member cannot correct a rejected report and would resend it
+// forever, so oversized fields are omitted instead.
 func (e *Entity) reported(part EntityMember, b *EntityReport) EntityMember {
-	next := EntityMember{Status: b.Status, Reason: ShortReason(b.Reason), Revision: b.Revision, Unmade: b.Unmade, Mark: part.Mark}
+	next := EntityMember{Status: b.Status, Reason: TruncateReason(b.Reason), Revision: b.Revision, NotCreated: b.NotCreated, Mark: part.Mark}
 	config := withoutEmpty(part.Config)
 	maps.Copy(config, b.Config)
 	next.Config = withoutEmpty(config)
 	if err := checkOwn(next.Config); err != nil {
-		next.Config, next.Status, next.Reason = part.Config, EntityErrored, ShortReason("its own keys do not fit into the row: "+err.Error())
+		next.Config, next.Status, next.Reason = part.Config, EntityErrored, TruncateReason("its own keys do not fit into the row: "+err.Error())
 	}
 	if e.sizeWith(b.MemberID, next) > MaxEntityRow {
 		next.Config, next.Reason = part.Config, ""
@@ -100,8 +99,8 @@ func (e *Entity) sizeWith(id string, part EntityMember) int {
 	return c.size()
 }
 
-// keepEntity stores e, or drops it if it was deleted and no member has a part of it any more.
-func (tx *transaction) keepEntity(e *Entity) {
+// storeEntity stores e, or drops it if it was deleted and no member has a part of it.
+func (tx *transaction) storeEntity(e *Entity) {
 	if e.Deleting && len(e.Members) == 0 {
 		entityTable.drop(tx, e)
 		return
@@ -109,21 +108,21 @@ func (tx *transaction) keepEntity(e *Entity) {
 	entityTable.put(tx, e)
 }
 
-// joinEntities gives a new member its part of each pool and network. made is what the member has made of them so far.
-// If one of these is being deleted by now, the new member has to remove it, like the others.
-func (tx *transaction) joinEntities(id string, made map[string]EntityMember) error {
+// joinEntities gives a new member its part of each pool and network. created holds those that the member has created so
+// far. If one of them is now being deleted, the new member must remove it, like the others.
+func (tx *transaction) joinEntities(id string, created map[string]EntityMember) error {
 	for _, e := range entityTable.list(tx.Txn, "place") {
-		part, ok := made[e.ID]
-		if e.Kind == EntityVolume || !e.Made || e.Deleting && !ok {
+		part, ok := created[e.ID]
+		if e.Kind == EntityVolume || !e.Created || e.Deleting && !ok {
 			continue
 		}
 		if !ok || part.Revision > e.Revision || e.Deleting {
 			part = EntityMember{Config: part.Config, Status: EntityPending, Mark: part.Mark}
 		}
 		if err := checkOwn(part.Config); err != nil {
-			return fmt.Errorf("%s %q: %w", e.words(), e.Name, err)
+			return fmt.Errorf("%s %q: %w", e.kindName(), e.Name, err)
 		}
-		part.Config, part.Reason = withoutEmpty(part.Config), ShortReason(part.Reason)
+		part.Config, part.Reason = withoutEmpty(part.Config), TruncateReason(part.Reason)
 		e = e.Clone()
 		e.Members[id] = part
 		if err := tx.putEntity(e); err != nil {
@@ -133,25 +132,25 @@ func (tx *transaction) joinEntities(id string, made map[string]EntityMember) err
 	return nil
 }
 
-// inheritVolumes gives the volumes of a former member to the member that takes its place, if that one has found their
-// pool on a disk. made is what the new member has of each pool.
-func (tx *transaction) inheritVolumes(former, id string, made map[string]EntityMember) {
+// inheritVolumes transfers the volumes of a former member to its replacement, if that has found their pool on a disk.
+// created is the new member's state of each pool.
+func (tx *transaction) inheritVolumes(former, id string, created map[string]EntityMember) {
 	for _, e := range entitiesOf(tx.Txn, EntityVolume) {
 		part, ok := e.Members[former]
-		pool, there := entityTable.get(tx.Txn, "name", place(EntityPool, "", "", e.Pool))
-		if !ok || !there || made[pool.ID].Mark == "" || e.Deleting {
+		pool, there := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", e.Pool))
+		if !ok || !there || created[pool.ID].Mark == "" || e.Deleting {
 			continue
 		}
 		e = e.Clone()
-		e.leave(former)
+		e.removeMember(former)
 		e.release(former)
 		e.Members[id] = inherited(part, former)
 		entityTable.put(tx, e)
 	}
 }
 
-// inherited returns the part of a member that takes the place of a former one. Nothing is made on its machine yet,
-// but the former member's disks may be there.
+// inherited returns the part of a replacement member. Nothing is created on its host yet, but the former member's disks
+// may be present.
 func inherited(part EntityMember, former string) EntityMember {
 	return EntityMember{Config: part.Config, Status: EntityPending, Mark: cmp.Or(part.Mark, former)}
 }
@@ -163,12 +162,12 @@ func (tx *transaction) leaveEntities(id string) {
 			continue
 		}
 		e = e.Clone()
-		e.leave(id)
+		e.removeMember(id)
 		e.release(id)
 		if len(e.Members) == 0 && e.Kind == EntityVolume {
 			entityTable.drop(tx, e)
 			continue
 		}
-		tx.keepEntity(e)
+		tx.storeEntity(e)
 	}
 }

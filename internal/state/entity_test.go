@@ -13,12 +13,12 @@ import (
 // entity returns the row that a command's answer is about.
 func (w *world) entity(value json.RawMessage) *Entity {
 	w.t.Helper()
-	var answer EntityAnswer
+	var answer EntityResult
 	if err := json.Unmarshal(value, &answer); err != nil {
 		w.t.Fatal(err)
 	}
 	e, ok := w.s.View().Entity(answer.ID)
-	if !ok || e.Answer() != answer {
+	if !ok || e.Result() != answer {
 		w.t.Fatalf("the answer is %+v, the row %+v", answer, e)
 	}
 	return e
@@ -57,7 +57,7 @@ func (w *world) made(id, member string, revision uint64) {
 	w.must(KindEntityReport, EntityReport{ID: id, MemberID: member, Revision: revision, Status: EntityCreated})
 }
 
-func TestPoolIsMadeInTwoSteps(t *testing.T) {
+func TestPoolIsCreatedInTwoSteps(t *testing.T) {
 	t.Parallel()
 	w := three(t)
 	create := EntityCreate{ID: "x", Kind: EntityPool, Name: "local", Type: "dir", Config: map[string]string{"user.a": "b"}}
@@ -71,7 +71,7 @@ func TestPoolIsMadeInTwoSteps(t *testing.T) {
 	w.must(KindEntityDefine, definition("local", "id3"))
 	w.must(KindEntityDefine, definition("local", "id2"))
 	e := w.entity(w.must(KindEntityCreate, create))
-	if e.ID != "e-local" || !e.Made || e.Config["user.a"] != "b" || len(e.Members) != 3 || e.Members["id2"].Config["source"] != "/id2" {
+	if e.ID != "e-local" || !e.Created || e.Config["user.a"] != "b" || len(e.Members) != 3 || e.Members["id2"].Config["source"] != "/id2" {
 		t.Errorf("%+v", e)
 	}
 	if len(w.events) != 1 || w.events[0].Action != "storage-pool-created" || w.events[0].Source != "/1.0/storage-pools/local" {
@@ -95,7 +95,7 @@ func TestOnlyMemberNeedsOneStep(t *testing.T) {
 	w.says(api.NotFound, "Project not found", KindEntityCreate, create)
 }
 
-func TestFailedMembersTryAgainWithoutTouchingTheOthers(t *testing.T) {
+func TestRetryAffectsOnlyFailedMembers(t *testing.T) {
 	t.Parallel()
 	w := three(t)
 	for _, id := range []string{"id1", "id2", "id3"} {
@@ -120,7 +120,7 @@ func TestFailedMembersTryAgainWithoutTouchingTheOthers(t *testing.T) {
 	}
 }
 
-func TestReportsOfThePastSayNothingAboutThePresent(t *testing.T) {
+func TestStaleReportsDoNotDescribeCurrentRevision(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
 	w.must(KindEntityCreate, EntityCreate{ID: "e1", Kind: EntityPool, Name: "local", Type: "dir", MemberID: "id1"})
@@ -156,7 +156,7 @@ func TestUpdateIsRefusedIfTheEntityHasChangedMeanwhile(t *testing.T) {
 	w.refused(api.MemberNotFound, KindEntityUpdate, EntityUpdate{ID: "e1", Expect: next.Hash(), Members: map[string]map[string]string{"id9": {}}})
 }
 
-func TestDeletedEntityFreesItsNameAndGoesWithTheLastReport(t *testing.T) {
+func TestDeletedEntityFreesItsNameAndIsDroppedAfterLastReport(t *testing.T) {
 	t.Parallel()
 	w := three(t)
 	for _, id := range []string{"id1", "id2", "id3"} {
@@ -248,7 +248,7 @@ func TestNewMemberHasAPartOfEachEntity(t *testing.T) {
 	}
 }
 
-func TestBuiltInObjectsAreThereWithoutRows(t *testing.T) {
+func TestBuiltInObjectsExistWithoutRows(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
 	v := w.s.View()
@@ -304,7 +304,7 @@ func TestProfileNeedsThePoolsAndNetworksOfItsDevices(t *testing.T) {
 	w.says(api.BadRequest, `Device validation failed for "d": The network "no" doesn't exist`, KindProfileCreate, with(map[string]string{"type": "nic", "network": "no"}))
 }
 
-func TestAttemptsAtThePasswordAreCountedInTheWholeCluster(t *testing.T) {
+func TestPasswordAttemptsAreLimitedClusterWide(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
 	try := func(source string) *Result {
@@ -346,7 +346,7 @@ func TestAttemptsAtThePasswordAreCountedInTheWholeCluster(t *testing.T) {
 	}
 }
 
-func TestPasswordGrantsTheTokenThatIsThere(t *testing.T) {
+func TestPasswordGrantReusesExistingToken(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
 	w.must(KindTokenIssue, TokenIssue{Token: Token{Hash: "admin", Secret: "s", Name: "node2", Operation: "o1", Addresses: []string{"a"}}})
@@ -379,13 +379,13 @@ func TestOldFailureDoesNotBringADeletedNameBack(t *testing.T) {
 	}
 }
 
-func TestLoneServerAddsToWhatWasDefinedForIt(t *testing.T) {
+func TestSingleMemberCreateMergesDefinedConfig(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
 	w.must(KindEntityDefine, definition("local", "id1"))
 	create := EntityCreate{ID: "x", Kind: EntityPool, Name: "local", Type: "dir", MemberID: "id1", MemberConfig: map[string]string{"size": "2GiB"}}
 	e := w.entity(w.must(KindEntityCreate, create))
-	if own := e.Members["id1"].Config; e.ID != "e-local" || !e.Made || own["source"] != "/id1" || own["size"] != "2GiB" {
+	if own := e.Members["id1"].Config; e.ID != "e-local" || !e.Created || own["source"] != "/id1" || own["size"] != "2GiB" {
 		t.Errorf("%+v", e)
 	}
 	w.must(KindEntityDefine, definition("other", "id1"))
@@ -427,7 +427,7 @@ func TestEntityStaysSmallEnoughForASnapshot(t *testing.T) {
 func TestRowTakesNoMoreThanItsLimitFromAllMembers(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
-	full := &Entity{ID: "e1", Kind: EntityPool, Name: "local", Type: "dir", Revision: 1, Made: true, Members: map[string]EntityMember{"id1": {}}}
+	full := &Entity{ID: "e1", Kind: EntityPool, Name: "local", Type: "dir", Revision: 1, Created: true, Members: map[string]EntityMember{"id1": {}}}
 	own := map[string]string{"source": strings.Repeat("x", MaxPartConfig-len("source"))}
 	for i := 0; full.size() < MaxEntityRow-2*MaxPartConfig; i++ {
 		full.Members["old"+strings.Repeat("i", i)] = EntityMember{Config: own, Status: EntityCreated, Revision: 1}
@@ -449,7 +449,7 @@ func TestRowTakesNoMoreThanItsLimitFromAllMembers(t *testing.T) {
 	}
 }
 
-func TestJoinerRemovesWhatItHasMadeOfADeletedPool(t *testing.T) {
+func TestJoinerRemovesItsPartOfADeletedPool(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
 	w.must(KindEntityCreate, EntityCreate{ID: "e1", Kind: EntityPool, Name: "local", Type: "dir", MemberID: "id1"})

@@ -9,25 +9,25 @@ import (
 	"incusd/api"
 )
 
-// A profile names what it uses in its devices. The index "use" finds the profiles that name a pool, network or
-// volume, so that looking for the users of one object does not go through all profiles.
+// The devices of a profile refer to pools, networks and volumes by name. The index "use" maps each name to those
+// profiles, so that finding the users of an object does not scan all profiles.
 
 // UsedBy returns the URLs of everything that uses the pool, network or volume, in order.
 func (v *View) UsedBy(e *Entity) []string { return usersOf(v.txn, e) }
 
 func usersOf(txn *memdb.Txn, e *Entity) []string {
 	var users []string
-	for _, p := range mayUse(txn, e) {
+	for _, p := range candidateUsers(txn, e) {
 		if profileUses(txn, p, e) {
 			users = append(users, p.url())
 		}
 	}
 	for _, i := range instancesNaming(txn, e) {
-		if hasVolumeNear(i, e) && profileUses(txn, i.local(), e) {
+		if isLocalTo(i, e) && profileUses(txn, i.local(), e) {
 			users = append(users, i.URL())
 		}
 	}
-	users = append(users, usersThroughOthers(txn, e)...)
+	users = append(users, indirectUsers(txn, e)...)
 	if e.Kind == EntityPool {
 		for _, v := range entityTable.list(txn, "pool", e.Name) {
 			if !v.Deleting {
@@ -39,19 +39,19 @@ func usersOf(txn *memdb.Txn, e *Entity) []string {
 	return slices.Compact(users) // a profile may use a network in two ways
 }
 
-// mayUse returns the profiles whose devices name an object like e. Whether they mean e itself depends on what their
-// projects have of their own. A project can change that without changing its profiles.
-func mayUse(txn *memdb.Txn, e *Entity) []*Profile {
+// candidateUsers returns the profiles whose devices name an object like e. Whether they refer to e itself depends on
+// the features of their projects, which can change without a change of the profiles.
+func candidateUsers(txn *memdb.Txn, e *Entity) []*Profile {
 	use := useKey(e.Kind, e.Pool, e.Name)
 	switch {
 	case e.Deleting:
 		return nil
 	case e.Kind == EntityPool:
-		return profileTable.begins(txn, "use", use)
+		return profileTable.withPrefix(txn, "use", use)
 	case e.Project != api.DefaultProject: // only its own profiles can
 		return profileTable.list(txn, "use", use+e.Project)
 	}
-	return profileTable.begins(txn, "use", use)
+	return profileTable.withPrefix(txn, "use", use)
 }
 
 // instancesNaming returns the instances whose own devices name an object like e.
@@ -59,12 +59,12 @@ func instancesNaming(txn *memdb.Txn, e *Entity) []*Instance {
 	if e.Deleting {
 		return nil
 	}
-	all := instanceTable.begins(txn, "use", useKey(e.Kind, e.Pool, e.Name))
+	all := instanceTable.withPrefix(txn, "use", useKey(e.Kind, e.Pool, e.Name))
 	return slices.DeleteFunc(all, func(i *Instance) bool { return i.Phase == InstanceDeleting })
 }
 
-// useKey returns the beginning of the keys of the profiles that name an entity. The profile's project follows.
-func useKey(kind, pool, name string) string { return place(kind, pool, name, "") }
+// useKey returns the key prefix of the profiles that name an entity. The profile's project follows.
+func useKey(kind, pool, name string) string { return sortKey(kind, pool, name, "") }
 
 // uses returns a key for everything in the devices that may be the name of an entity.
 func (p *Profile) uses() []string {
@@ -92,10 +92,11 @@ func (p *Profile) uses() []string {
 	return slices.Compact(keys)
 }
 
-// namesVolume reports whether the source of a disk is a volume or, as long as all members know such sources, a folder of it.
+// namesVolume reports whether the source of a disk is a volume or, as long as all members support such sources, a
+// directory of it.
 func namesVolume(txn *memdb.Txn, source, name string) bool {
-	volume, folder := SplitVolume(source)
-	return volume == name && (folder == "" && source == name || neededVersion(txn) >= 2)
+	volume, dir := SplitVolume(source)
+	return volume == name && (dir == "" && source == name || neededVersion(txn) >= 2)
 }
 
 // profileUses reports whether a device of the profile needs the entity.

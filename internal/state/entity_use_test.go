@@ -9,7 +9,7 @@ import (
 )
 
 // The indexes find the same as a walk over all rows, whatever was changed before.
-func TestIndexesFindTheSameUsersAsAWalkOverAllRows(t *testing.T) {
+func TestIndexesMatchFullScan(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
 	r := rand.New(rand.NewPCG(1, 2))
@@ -123,7 +123,7 @@ func (w *world) sameAsAWalk() (users int) {
 
 // To look for the users of one object, or to add one, costs the same among a hundred other objects and among a
 // thousand.
-func TestOneObjectCostsTheSameAmongManyOthers(t *testing.T) {
+func TestObjectCostIsIndependentOfTableSize(t *testing.T) {
 	costs := func(others int) (users, volume float64) {
 		w := newTenant(t, map[string]string{limitDisk: "100TiB"})
 		w.must(KindEntityCreate, gibibyte("mine"))

@@ -12,7 +12,7 @@ import (
 	"incusd/api"
 )
 
-// NewCommand makes a command of that kind, in the newest version that this build knows. It fails for an unknown kind,
+// NewCommand returns a command of that kind, in the newest version that this build knows. It fails for an unknown kind,
 // and if body belongs to another kind.
 func NewCommand(kind string, request string, at time.Time, requestor *api.EventRequestor, body any) (Command, error) {
 	versions, ok := kinds[kind]
@@ -33,8 +33,8 @@ func NewCommand(kind string, request string, at time.Time, requestor *api.EventR
 	return cmd, nil
 }
 
-// EncodeEntry makes one entry of the log: a JSON array of commands. Its first byte is
-// '[', so that another form can be told from this one.
+// EncodeEntry encodes one log entry: a JSON array of commands. Its first byte is '[', so that a future encoding can be
+// distinguished.
 func EncodeEntry(cmds []Command) ([]byte, error) {
 	if len(cmds) == 0 {
 		return nil, errors.New("encode entry: it has no command")
@@ -46,7 +46,7 @@ func EncodeEntry(cmds []Command) ([]byte, error) {
 	return data, nil
 }
 
-// DecodeEntry reads what EncodeEntry made. It fails with api.StoreDamaged.
+// DecodeEntry is the inverse of EncodeEntry. It fails with api.StoreDamaged.
 func DecodeEntry(data []byte) ([]Command, error) {
 	var cmds []Command
 	if err := decodeStrict(data, &cmds); err != nil {
@@ -58,8 +58,8 @@ func DecodeEntry(data []byte) ([]Command, error) {
 	return cmds, nil
 }
 
-// decodeStrict reads exactly one JSON value. An unknown field is an error: a newer version has written it, and a
-// member that left it out would differ from the others.
+// decodeStrict reads exactly one JSON value. An unknown field is an error: a newer version has written it, and a member
+// that ignored it would diverge.
 func decodeStrict(data []byte, into any) error {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()
@@ -80,19 +80,19 @@ func Check(c *Command, view *View) error {
 	if err != nil {
 		return err
 	}
-	if old := olderThan(view.txn, st.needs); len(old) > 0 {
+	if old := olderThan(view.txn, st.requiredVersion); len(old) > 0 {
 		return api.Errorf(api.UpgradeUnfinished, "These members run an older incusd, which does not know this change yet: %s", strings.Join(old, ", "))
 	}
 	return nil
 }
 
-// Fit removes from c what a member in view with an older build cannot read. The command works without it.
+// Fit removes the optional fields of c that a member in view with an older build cannot decode.
 func Fit(c *Command, view *View) {
 	if view.CommandVersion() < 2 {
 		c.Standing, c.Audit = api.Standing{}, nil
 	}
 }
 
-// Offline reports whether commands of that kind are only written into the tables of a server that takes no part in a
-// cluster. In the log of a running cluster they would fence or forget its members.
+// Offline reports whether commands of that kind are only written into the tables of a server that is not part of a
+// running cluster. In the log of a running cluster they would fence or forget its members.
 func Offline(kind string) bool { return kind == KindClusterRecover || kind == KindClusterRestore }

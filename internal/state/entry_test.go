@@ -112,10 +112,10 @@ func samples() []sample {
 		{KindEntityCreate, 1, EntityCreate{ID: "e1", Kind: EntityVolume, Project: "web", Pool: "local", Name: "v1", Type: "filesystem", Description: "text",
 			Config: options, MemberID: "id1", MemberConfig: options, SharedParent: true}},
 		{KindEntityUpdate, 1, EntityUpdate{ID: "e1", Expect: "hash", Description: "text", Config: options, Members: map[string]map[string]string{"id1": options},
-			Unshown: map[string][]string{"id1": {Description, "user.c"}}, SharedParent: true}},
+			Hidden: map[string][]string{"id1": {Description, "user.c"}}, SharedParent: true}},
 		{KindEntityRename, 1, EntityRename{ID: "e1", Name: "br1"}},
 		{KindEntityDelete, 1, EntityDelete{ID: "e1"}},
-		{KindEntityReport, 1, EntityReport{ID: "e1", MemberID: "id1", Revision: 3, Status: EntityErrored, Reason: "disk full", Config: options, Gone: true, Unmade: true, Kept: true}},
+		{KindEntityReport, 1, EntityReport{ID: "e1", MemberID: "id1", Revision: 3, Status: EntityErrored, Reason: "disk full", Config: options, Gone: true, NotCreated: true, Kept: true}},
 		{KindProfileCreate, 1, ProfileCreate{Profile: profile}},
 		{KindProfileUpdate, 1, ProfileUpdate{Profile: profile, Expect: "hash"}},
 		{KindProfileRename, 1, ProfileRename{Project: "web", Name: "p1", NewName: "p2"}},
@@ -149,7 +149,7 @@ func samples() []sample {
 		{KindImageAliasUpdate, 1, ImageAliasUpdate{Alias: alias, Expect: "hash"}},
 		{KindImageAliasRename, 1, ImageAliasRename{Project: "web", Name: "tiny/1", NewName: "tiny/2"}},
 		{KindImageAliasDelete, 1, ImageAliasDelete{Project: "web", Name: "tiny/1"}},
-		{KindWarningReport, 1, WarningReport{Raise: []WarningRaise{{UUID: "w1", Sighting: Sighting{Type: WarnNetwork, Member: "id1", Project: "web",
+		{KindWarningReport, 1, WarningReport{Raise: []WarningRaise{{UUID: "w1", Problem: Problem{Type: WarnNetwork, Member: "id1", Project: "web",
 			Entity: "e1", Severity: "high", Message: "text"}}}, Resolve: []string{"w2"}}},
 		{KindWarningStatus, 1, WarningStatus{UUID: "w1", Status: "acknowledged"}},
 		{KindAuditRecord, 1, AuditRecord{Entries: []api.AuditEntry{{ID: "a1", Number: 1, Time: start, User: "laptop", Protocol: "tls", Fingerprint: "fp9",
@@ -237,7 +237,7 @@ func TestCommandsHaveGoldenFiles(t *testing.T) {
 }
 
 // Every golden file that was ever written must still be readable, whatever the samples are today.
-func TestOldCommandsAreUnderstood(t *testing.T) {
+func TestOldCommandsDecode(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join("testdata", "command", "*.json"))
 	if err != nil || len(files) < len(kinds) {
 		t.Fatalf("%d files, %v", len(files), err)

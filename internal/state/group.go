@@ -10,8 +10,8 @@ import (
 	"incusd/api"
 )
 
-// Group is the row of a cluster group, a named set of members. The rows of the members say in which groups they are,
-// and nothing else does. The group "default" exists without a row, as View.Group shows it, until it is changed.
+// Group is the row of a cluster group, a named set of members. Membership is stored only in the members' rows. The
+// group "default" exists without a row, as View.Group shows it, until it is changed.
 type Group struct {
 	Name        string            `json:"name"`
 	Description string            `json:"description,omitempty"`
@@ -21,20 +21,19 @@ type Group struct {
 // GroupCreate is the body of "group.create", version 1.
 type GroupCreate struct {
 	Group Group `json:"group"`
-	// Members has the IDs of the members that are in the group from the start. They stay in their other groups.
+	// Members holds the IDs of the members that are in the group from the start. They stay in their other groups.
 	Members []string `json:"members,omitempty"`
 }
 
 // GroupUpdate is the body of "group.update", version 1: the writable part of a group.
 type GroupUpdate struct {
 	Group Group `json:"group"`
-	// Members has the IDs of all members that are to be in the group.
+	// Members holds the IDs of all members that are to be in the group.
 	Members []string `json:"members,omitempty"`
-	// Expect, if not empty, is View.GroupHash as the proposer saw it. The command is refused with PreconditionFail if
+	// Expect, if not empty, is View.GroupHash as the proposer saw it. The command is rejected with PreconditionFail if
 	// that has changed.
 	Expect string `json:"expect,omitempty"`
-	// If Strict is set, it is refused to take a member out of its only group. Otherwise such a member stays in the
-	// group.
+	// Strict rejects the removal of a member from its only group. Otherwise such a member stays in the group.
 	Strict bool `json:"strict,omitempty"`
 }
 
@@ -44,13 +43,13 @@ type GroupRename struct {
 	NewName string `json:"new_name"`
 }
 
-// GroupDelete is the body of "group.delete", version 1. It is refused with InUse if the group has members, or if a
+// GroupDelete is the body of "group.delete", version 1. It is rejected with InUse if the group has members, or if a
 // project names it.
 type GroupDelete struct {
 	Name string `json:"name"`
 }
 
-// groupTable has the groups that were made or changed.
+// groupTable holds the groups that were created or changed.
 var groupTable = &table[Group]{
 	name:    "group",
 	topic:   topicOther,
@@ -187,8 +186,8 @@ func (tx *transaction) enterGroup(group string, ids []string) error {
 	return nil
 }
 
-// leaveGroup takes the members that are not in b.Members out of the group. No member is ever left without a group.
-// That must be checked here, because requests about several groups meet nowhere else.
+// leaveGroup removes the members that are not in b.Members from the group. No member is ever left without a group. That
+// must be checked here, because only Apply serializes requests about different groups.
 func (tx *transaction) leaveGroup(g *Group, b *GroupUpdate) error {
 	for _, m := range groupMembers(tx.Txn, g.Name) {
 		switch {
@@ -203,7 +202,7 @@ func (tx *transaction) leaveGroup(g *Group, b *GroupUpdate) error {
 	return nil
 }
 
-// setGroups writes the groups of a member: sorted and each once, so that equal sets make equal rows.
+// setGroups writes the groups of a member, sorted and deduplicated, so that equal sets give equal rows.
 func (tx *transaction) setGroups(m *Member, groups []string) {
 	m = m.Clone()
 	m.Groups = sortedGroups(groups)
@@ -217,7 +216,7 @@ func sortedGroups(groups []string) []string {
 }
 
 func applyGroupRename(tx *transaction, b *GroupRename) (any, error) {
-	g, err := tx.ownGroup(b.Name, `The "default" group cannot be renamed`)
+	g, err := tx.customGroup(b.Name, `The "default" group cannot be renamed`)
 	if err != nil {
 		return nil, err
 	}
@@ -246,7 +245,7 @@ func applyGroupRename(tx *transaction, b *GroupRename) (any, error) {
 }
 
 func applyGroupDelete(tx *transaction, b *GroupDelete) (any, error) {
-	g, err := tx.ownGroup(b.Name, "The 'default' cluster group cannot be deleted")
+	g, err := tx.customGroup(b.Name, "The 'default' cluster group cannot be deleted")
 	if err != nil {
 		return nil, err
 	}
@@ -262,8 +261,8 @@ func applyGroupDelete(tx *transaction, b *GroupDelete) (any, error) {
 	return nil, nil
 }
 
-// ownGroup returns a group that somebody has made. builtIn is the text with which the default group is refused.
-func (tx *transaction) ownGroup(name, builtIn string) (*Group, error) {
+// customGroup returns a user-created group. builtIn is the error message for the default group.
+func (tx *transaction) customGroup(name, builtIn string) (*Group, error) {
 	if name == DefaultGroup {
 		return nil, api.Errorf(api.BadRequest, "%s", builtIn).WithCode(403).WithHint("every cluster has it: new members are put in it")
 	}
@@ -278,7 +277,7 @@ func groupNotFound() error {
 	return api.Errorf(api.NotFound, "Cluster_group not found").WithHint("see incus cluster group list for the names")
 }
 
-// checkUnused refuses to rename or delete a group to which a project is restricted.
+// checkUnused rejects to rename or delete a group to which a project is restricted.
 func (tx *transaction) checkUnused(name string) error {
 	users := groupUsers(tx.Txn, name)
 	if len(users) == 0 {
@@ -293,7 +292,7 @@ func (tx *transaction) emitGroup(g *Group, what string, context map[string]any) 
 }
 
 // checkGroup checks the size of a group and its configuration keys. The keys user.* may have any value. All others
-// are about the processors of virtual machines of one architecture: instances.vm.cpu.ARCHITECTURE.baseline and
+// are about the CPUs of virtual machines of one architecture: instances.vm.cpu.ARCHITECTURE.baseline and
 // instances.vm.cpu.ARCHITECTURE.flags. The flags may only be "auto" for x86_64 with the baseline kvm64.
 func checkGroup(g *Group) error {
 	if err := checkEntityConfig(g.Description, g.Config); err != nil {

@@ -33,7 +33,7 @@ func (w *world) memberships() string {
 	return strings.Join(all, " ")
 }
 
-func TestTheDefaultGroupIsThereWithoutARow(t *testing.T) {
+func TestDefaultGroupExistsWithoutARow(t *testing.T) {
 	w := newCluster(t)
 	g, ok := w.s.View().Group("default")
 	if !ok || g.Description != "Default cluster group" || len(w.s.View().Groups()) != 1 || len(w.s.View().GroupMembers("default")) != 1 {
@@ -204,7 +204,7 @@ func TestGroupThatAProjectNamesKeepsItsName(t *testing.T) {
 	w.must(KindGroupDelete, GroupDelete{Name: "old"})
 }
 
-// Two requests about different groups could together leave a member without a group. The second one is then refused,
+// Two requests about different groups could together leave a member without a group. The second one is then rejected,
 // or leaves the member in its group.
 func TestTwoRequestsDoNotLeaveAMemberWithoutAGroup(t *testing.T) {
 	w := newGroups(t)
@@ -260,7 +260,7 @@ func TestGroupsNeedACluster(t *testing.T) {
 	w.refused(api.NotClustered, KindMemberRename, MemberRename{ID: "id1", Expect: "none", Name: "node1"})
 }
 
-func TestMemberUpdateTakesGroupsThatAreThere(t *testing.T) {
+func TestMemberUpdateAcceptsExistingGroups(t *testing.T) {
 	w := newGroups(t)
 	w.must(KindMemberUpdate, updateBody(func(b *MemberUpdate) { b.Groups = []string{"old", "gpu", "old"} }))
 	if got := w.memberships(); got != "node1=gpu+old node2=gpu node3=default" {

@@ -26,7 +26,7 @@ type Image struct {
 	Public       bool              `json:"public,omitempty"`
 	AutoUpdate   bool              `json:"auto_update,omitempty"`
 	Properties   map[string]string `json:"properties,omitempty"`
-	// Profiles are those of instances that are made from the image and name none.
+	// Profiles are the default profiles of instances created from the image.
 	Profiles []string `json:"profiles,omitempty"`
 	// ProjectProfiles has the same for projects that share the image; see View.ImageProfiles.
 	ProjectProfiles map[string][]string `json:"project_profiles,omitempty"`
@@ -46,28 +46,28 @@ type ImageSource struct {
 	Protocol    string `json:"protocol"`
 	Alias       string `json:"alias"`
 	Certificate string `json:"certificate,omitempty"`
-	// PublicOnly is true if the image was asked for by a client with limits, who must not reach private addresses by way of
-	// the servers.
+	// PublicOnly is true if the image was requested by a restricted client, which must not reach private addresses
+	// through the members.
 	PublicOnly bool `json:"public_only,omitempty"`
 }
 
-// Is reports whether both name the same image, whoever has asked for it.
+// Is reports whether both name the same image, regardless of the requestor.
 func (s ImageSource) Is(other ImageSource) bool {
 	s.PublicOnly = other.PublicOnly
 	return s == other
 }
 
-// ImageFile says which members have the files of an image. The row is there as long as any project has the image.
+// ImageFile records which members hold the files of an image. The row exists as long as any project has the image.
 type ImageFile struct {
 	Fingerprint string `json:"fingerprint"`
-	// Members has member IDs, in order. Some may be those of members that were removed.
+	// Members holds member IDs, in order. Some may be those of members that were removed.
 	Members []string `json:"members,omitempty"`
 }
 
 // ImageCreate is the body of "image.create", version 1.
 type ImageCreate struct {
 	Image Image `json:"image"`
-	// Aliases are made together with the image. Their fingerprint is that of the image.
+	// Aliases are created with the image. Their fingerprint is that of the image.
 	Aliases []ImageAlias `json:"aliases,omitempty"`
 	// MemberID is the member that has the files.
 	MemberID string `json:"member_id"`
@@ -84,11 +84,11 @@ type ImageUpdate struct {
 	ExpiresAt   time.Time         `json:"expires_at,omitzero"`
 	// ProjectProfiles replaces the lists of these projects, and leaves the others.
 	ProjectProfiles map[string][]string `json:"project_profiles,omitempty"`
-	// Keep makes an image that was fetched for an instance one that a user wants.
+	// Keep clears Cached, so that the image does not expire as unused.
 	Keep bool `json:"keep,omitempty"`
-	// Source, if not nil, is where newer builds are looked for from now on.
+	// Source, if not nil, replaces the source of automatic updates.
 	Source *ImageSource `json:"source,omitempty"`
-	// Expect is Image.Hash as the proposer saw it. The command is refused with PreconditionFail if that has changed.
+	// Expect is Image.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has changed.
 	Expect string `json:"expect"`
 }
 
@@ -96,21 +96,21 @@ type ImageUpdate struct {
 type ImageDelete struct {
 	Project     string `json:"project"`
 	Fingerprint string `json:"fingerprint"`
-	// UnusedSince, if not zero, is for an image that was fetched for instances. The command is refused with PreconditionFail
-	// if somebody has asked for the image itself, or has used it since.
+	// UnusedSince, if not zero, is for a cached image. The command is rejected with PreconditionFail if the image is no
+	// longer cached, or has been used since.
 	UnusedSince time.Time `json:"unused_since,omitzero"`
 }
 
-// ImageFiles is the body of "image.files", version 1: a member reports of which images it has the files. It ignores
-// images that are deleted.
+// ImageFiles is the body of "image.files", version 1: a member reports the images whose files it holds. Deleted images
+// are ignored.
 type ImageFiles struct {
 	MemberID string `json:"member_id"`
-	// Has and Lacks have the fingerprints of images whose files the member has now, and has no more.
+	// Has and Lacks list the fingerprints of images whose files the member has gained and lost.
 	Has   []string `json:"has,omitempty"`
 	Lacks []string `json:"lacks,omitempty"`
 }
 
-// ImageUse is the body of "image.use", version 1: an instance is made from the image.
+// ImageUse is the body of "image.use", version 1: an instance is created from the image.
 type ImageUse struct {
 	Project     string `json:"project"`
 	Fingerprint string `json:"fingerprint"`
@@ -124,7 +124,7 @@ var imageTable = &table[Image]{
 		{name: "fingerprint", key: func(i *Image) string { return i.Fingerprint }, many: true},
 	},
 	count:  func(c *counts, _ *Image, n int) { c.images += n },
-	follow: (*transaction).noteImage,
+	derive: (*transaction).accountImage,
 }
 
 var imageFileTable = &table[ImageFile]{
@@ -153,7 +153,7 @@ func (v *View) Image(project, fingerprint string) (*Image, bool) {
 
 // ImagesFrom returns the images of exactly that project whose fingerprints begin with prefix, by fingerprint.
 func (v *View) ImagesFrom(project, prefix string) []*Image {
-	return imageTable.begins(v.txn, primary, imageKey(project, prefix))
+	return imageTable.withPrefix(v.txn, primary, imageKey(project, prefix))
 }
 
 // Images returns the images of all projects, by project and fingerprint.
@@ -190,7 +190,7 @@ func (v *View) ImageHolders(fingerprint string) []*Member {
 	return out
 }
 
-// ImagesOn returns the fingerprints of all images of which the member is said to have the files, in order.
+// ImagesOn returns the sorted fingerprints of the images that the member is recorded to hold.
 func (v *View) ImagesOn(memberID string) []string {
 	var out []string
 	for _, f := range imageFileTable.list(v.txn, primary) {
@@ -201,15 +201,15 @@ func (v *View) ImagesOn(memberID string) []string {
 	return out
 }
 
-// OnlyImagesOn returns the fingerprints of the images of which no other member that stays has the files.
+// OnlyImagesOn returns the fingerprints of the images that no other remaining member holds.
 func (v *View) OnlyImagesOn(memberID string) []string {
 	return slices.DeleteFunc(v.ImagesOn(memberID), func(fingerprint string) bool {
-		return slices.ContainsFunc(v.ImageHolders(fingerprint), func(m *Member) bool { return m.ID != memberID && m.Removal == nil && !m.absent() })
+		return slices.ContainsFunc(v.ImageHolders(fingerprint), func(m *Member) bool { return m.ID != memberID && m.Removal == nil && !m.unavailable() })
 	})
 }
 
 func imagesIn(txn *memdb.Txn, project string) []*Image {
-	return imageTable.begins(txn, primary, imageKey(project, ""))
+	return imageTable.withPrefix(txn, primary, imageKey(project, ""))
 }
 
 func applyImageCreate(tx *transaction, b *ImageCreate) (any, error) {
@@ -243,7 +243,7 @@ func applyImageCreate(tx *transaction, b *ImageCreate) (any, error) {
 		return nil, err
 	}
 	imageTable.put(tx, &i)
-	tx.noteHolder(i.Fingerprint, b.MemberID, true)
+	tx.recordHolder(i.Fingerprint, b.MemberID, true)
 	tx.emitImage(&i, "created", map[string]any{"type": "container"})
 	for _, alias := range b.Aliases {
 		alias.Project, alias.Fingerprint = i.Project, i.Fingerprint
@@ -254,12 +254,12 @@ func applyImageCreate(tx *transaction, b *ImageCreate) (any, error) {
 	return nil, nil
 }
 
-// isFingerprint reports whether text is a SHA-256 in lower-case hex. It becomes the name of a folder on the members.
+// isFingerprint reports whether text is a SHA-256 in lower-case hex. It becomes the name of a directory on the members.
 func isFingerprint(text string) bool {
 	return len(text) == 64 && strings.Trim(text, "0123456789abcdef") == ""
 }
 
-// checkImage checks what a user may choose of an image.
+// checkImage validates the user-writable fields of an image.
 func (tx *transaction) checkImage(i *Image) error {
 	if err := checkEntityConfig("", i.Properties); err != nil {
 		return err
@@ -316,7 +316,7 @@ func applyImageDelete(tx *transaction, b *ImageDelete) (any, error) {
 		imageAliasTable.drop(tx, a)
 		tx.emitAlias(a, "deleted", nil)
 	}
-	tx.forgetFiles(i.Fingerprint)
+	tx.dropImageFiles(i.Fingerprint)
 	return nil, nil
 }
 
@@ -333,10 +333,10 @@ func applyImageFiles(tx *transaction, b *ImageFiles) (any, error) {
 		return nil, refuse(api.MemberNotFound)
 	}
 	for _, fingerprint := range b.Has {
-		tx.noteHolder(fingerprint, b.MemberID, true)
+		tx.recordHolder(fingerprint, b.MemberID, true)
 	}
 	for _, fingerprint := range b.Lacks {
-		tx.noteHolder(fingerprint, b.MemberID, false)
+		tx.recordHolder(fingerprint, b.MemberID, false)
 	}
 	return nil, nil
 }
@@ -352,9 +352,9 @@ func applyImageUse(tx *transaction, b *ImageUse) (any, error) {
 	return nil, nil
 }
 
-// noteHolder notes whether a member has the files of an image, if any project has that image. It forgets members that
-// were removed.
-func (tx *transaction) noteHolder(fingerprint, memberID string, has bool) {
+// recordHolder records whether a member holds the files of an image, if any project has that image. It drops removed
+// members.
+func (tx *transaction) recordHolder(fingerprint, memberID string, has bool) {
 	if _, ok := imageTable.get(tx.Txn, "fingerprint", fingerprint); !ok {
 		return
 	}

@@ -25,7 +25,7 @@ type ImageAliasCreate struct {
 // ImageAliasUpdate is the body of "image-alias.update", version 1.
 type ImageAliasUpdate struct {
 	Alias ImageAlias `json:"alias"`
-	// Expect is ImageAlias.Hash as the proposer saw it. The command is refused with PreconditionFail if that has
+	// Expect is ImageAlias.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has
 	// changed.
 	Expect string `json:"expect"`
 }
@@ -65,7 +65,7 @@ func (v *View) ImageAlias(project, name string) (*ImageAlias, bool) {
 
 // ImageAliasesIn returns the aliases of exactly that project, by name.
 func (v *View) ImageAliasesIn(project string) []*ImageAlias {
-	return imageAliasTable.begins(v.txn, primary, aliasKey(project, ""))
+	return imageAliasTable.withPrefix(v.txn, primary, aliasKey(project, ""))
 }
 
 // ImageAliases returns the aliases of all projects, by project and name.

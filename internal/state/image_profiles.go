@@ -29,9 +29,9 @@ func (v *View) ImageProfiles(i *Image, project string) []string {
 	return i.Profiles
 }
 
-func (b *ImageCreate) needs() int { return neededForProjectProfiles(b.Image.ProjectProfiles) }
+func (b *ImageCreate) requiredVersion() int { return neededForProjectProfiles(b.Image.ProjectProfiles) }
 
-func (b *ImageUpdate) needs() int { return neededForProjectProfiles(b.ProjectProfiles) }
+func (b *ImageUpdate) requiredVersion() int { return neededForProjectProfiles(b.ProjectProfiles) }
 
 func neededForProjectProfiles(lists map[string][]string) int {
 	if len(lists) > 0 {
@@ -40,7 +40,7 @@ func neededForProjectProfiles(lists map[string][]string) int {
 	return 0
 }
 
-// checkImageProfiles refuses a list with profiles that the project does not have.
+// checkImageProfiles rejects a list with profiles that the project does not have.
 func (tx *transaction) checkImageProfiles(project string, names []string) error {
 	if n := len(names); n > MaxDevices {
 		return api.Errorf(api.TooLarge, "The image has %d profiles, the limit is %d", n, MaxDevices)

@@ -9,13 +9,13 @@ import (
 	"incusd/api"
 )
 
-// ImageReplace is the body of "image.replace", version 1: a newer build takes the place of an image. It gets everything that
-// users have chosen for the old one, also while it was being downloaded. If the project has the newer build already, that one
-// gets it.
+// ImageReplace is the body of "image.replace", version 1: a newer build replaces an image. It inherits the user
+// settings of the old one, including those changed during the download. If the project already has the newer build,
+// that image inherits them.
 type ImageReplace struct {
 	Project     string `json:"project"`
 	Fingerprint string `json:"fingerprint"` // of the old build
-	// Image is the newer build. What users choose of an image has no effect here.
+	// Image is the newer build. Its user-writable fields are ignored.
 	Image Image `json:"image"`
 	// MemberID is the member that has the files.
 	MemberID string `json:"member_id"`
@@ -59,13 +59,13 @@ func applyImageReplace(tx *transaction, b *ImageReplace) (any, error) {
 		}
 	}
 	imageTable.put(tx, &next)
-	tx.noteHolder(next.Fingerprint, b.MemberID, true)
+	tx.recordHolder(next.Fingerprint, b.MemberID, true)
 	for _, a := range aliasesOf(tx.Txn, old) {
 		moved := *a
 		moved.Fingerprint = next.Fingerprint
 		imageAliasTable.put(tx, &moved)
 	}
-	tx.forgetFiles(old.Fingerprint)
+	tx.dropImageFiles(old.Fingerprint)
 	if !exists {
 		tx.emitImage(&next, "created", map[string]any{"type": "container"})
 	}
@@ -73,8 +73,8 @@ func applyImageReplace(tx *transaction, b *ImageReplace) (any, error) {
 	return nil, nil
 }
 
-// inherit gives an image what users have chosen for an older build. Of its properties, those of the newer build win, and
-// what the old build needs of its host is forgotten.
+// inherit copies the user settings of an older build to an image. The newer build's properties take precedence, and the
+// old build's host requirements are dropped.
 func (i *Image) inherit(old *Image) {
 	i.Public, i.AutoUpdate = i.Public || old.Public, i.AutoUpdate || old.AutoUpdate
 	i.Source, i.Profiles = old.Source, old.Profiles
@@ -91,8 +91,8 @@ func (i *Image) inherit(old *Image) {
 	i.Properties = properties
 }
 
-// forgetFiles notes that the files of an image are not needed, if no project has it any more.
-func (tx *transaction) forgetFiles(fingerprint string) {
+// dropImageFiles drops the file record of an image if no project has the image.
+func (tx *transaction) dropImageFiles(fingerprint string) {
 	if _, used := imageTable.get(tx.Txn, "fingerprint", fingerprint); used {
 		return
 	}
@@ -101,7 +101,7 @@ func (tx *transaction) forgetFiles(fingerprint string) {
 	}
 }
 
-// LastUse is when an instance was last made from the image; if none was, when the image came.
+// LastUse returns when an instance was last created from the image or, if never, when the image was added.
 func (i *Image) LastUse() time.Time {
 	if i.LastUsedAt.IsZero() {
 		return i.UploadedAt

@@ -74,7 +74,7 @@ func TestMembersReportWhichImagesTheyHave(t *testing.T) {
 	w.refused(api.MemberNotFound, KindImageFiles, ImageFiles{MemberID: "id2", Has: []string{printOf("a")}})
 }
 
-func TestImagesThatCannotBeAreRefused(t *testing.T) {
+func TestInvalidImagesAreRejected(t *testing.T) {
 	w := withImages(t)
 	create := func(change func(*ImageCreate)) ImageCreate {
 		b := ImageCreate{Image: imageRow("default", "b"), MemberID: "id1"}
@@ -118,7 +118,7 @@ func TestImageKeepsChangesOfOthers(t *testing.T) {
 	}
 }
 
-func TestImageKnowsWhenItWasUsed(t *testing.T) {
+func TestImageRecordsLastUse(t *testing.T) {
 	w := withImages(t)
 	w.now = w.now.Add(1)
 	w.must(KindImageUse, ImageUse{Project: "web", Fingerprint: printOf("a")})
@@ -197,7 +197,7 @@ func TestRestrictedClientPlantsNoImageInAnotherProject(t *testing.T) {
 	w.refused(api.NotAuthorized, KindImageDelete, ImageDelete{Project: "default", Fingerprint: printOf("b")})
 }
 
-func TestNewerBuildTakesTheWholePlaceOfAnImage(t *testing.T) {
+func TestImageReplaceInheritsUserSettings(t *testing.T) {
 	w := withImages(t)
 	w.must(KindProfileCreate, ProfileCreate{Profile: Profile{Project: "default", Name: "lan"}})
 	old := imageRow("default", "b")
@@ -235,7 +235,7 @@ func TestNewerBuildTakesTheWholePlaceOfAnImage(t *testing.T) {
 	}
 }
 
-func TestImageThatIsNotUnusedAnyMoreStays(t *testing.T) {
+func TestImageUsedMeanwhileDoesNotExpire(t *testing.T) {
 	w := withImages(t)
 	i := imageRow("default", "b")
 	i.Cached = true

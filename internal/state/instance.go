@@ -65,7 +65,7 @@ type Instance struct {
 	LastUsedAt time.Time        `json:"last_used_at,omitzero"`
 }
 
-// instanceTable has all instances. One that is being deleted has given its name up.
+// instanceTable holds all instances. One that is being deleted has given its name up.
 var instanceTable = &table[Instance]{
 	name:  "instance",
 	topic: topicEntities,
@@ -79,7 +79,7 @@ var instanceTable = &table[Instance]{
 		{name: "use", keys: func(i *Instance) []string { return i.local().uses() }}, // by what its own devices name
 	},
 	count:  func(c *counts, _ *Instance, n int) { c.instances += n },
-	follow: (*transaction).noteInstance,
+	derive: (*transaction).accountInstance,
 }
 
 func (i *Instance) nameKey() string { return i.Project + separator + i.Name }
@@ -88,22 +88,22 @@ func (i *Instance) nameKey() string { return i.Project + separator + i.Name }
 func (i *Instance) profileKeys() []string {
 	var keys []string
 	for _, name := range i.Profiles {
-		keys = append(keys, havingKey(name, i.Project))
+		keys = append(keys, profileUserKey(name, i.Project))
 	}
 	slices.Sort(keys)
 	return slices.Compact(keys)
 }
 
-// havingKey is the key of the instances of a project that have a profile of that name or, if the project is empty, the
-// beginning of the keys of all instances that have one.
-func havingKey(profile, project string) string { return profile + separator + project }
+// profileUserKey returns the key of a project's instances that use the named profile or, if the project is empty, the
+// key prefix of all instances that use one.
+func profileUserKey(profile, project string) string { return profile + separator + project }
 
 // local is a profile with the instance's own configuration and devices.
 func (i *Instance) local() *Profile {
 	return &Profile{Project: i.Project, Name: i.Name, Config: i.Config, Devices: i.Devices}
 }
 
-// Clone returns a copy that may be changed, except for the options of its devices.
+// Clone returns a mutable copy, except for the options of its devices.
 func (i *Instance) Clone() *Instance {
 	c := *i
 	c.Profiles, c.Config, c.Devices = slices.Clone(i.Profiles), maps.Clone(i.Config), maps.Clone(i.Devices)
@@ -130,9 +130,9 @@ func (v *View) InstanceNamed(project, name string) (*Instance, bool) {
 // being deleted.
 func (v *View) Instances(project string) []*Instance {
 	if project == "" {
-		return instanceTable.begins(v.txn, "name", "")
+		return instanceTable.withPrefix(v.txn, "name", "")
 	}
-	return instanceTable.begins(v.txn, "name", project+separator)
+	return instanceTable.withPrefix(v.txn, "name", project+separator)
 }
 
 // InstancesOn returns the instances that a member owns, in every phase.
@@ -180,7 +180,7 @@ func (v *View) ProfileUsedBy(p *Profile) []string { return instancesWith(v.txn, 
 // instancesWith returns the URLs of the instances that have a profile.
 func instancesWith(txn *memdb.Txn, p *Profile) []string {
 	urls := []string{}
-	for _, i := range instancesHaving(txn, p) {
+	for _, i := range instancesByProfile(txn, p) {
 		if i.Phase != InstanceDeleting {
 			urls = append(urls, i.URL())
 		}

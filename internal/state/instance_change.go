@@ -10,7 +10,7 @@ import (
 )
 
 // InstanceCreate is the body of "instance.create", version 1: an instance in the phase InstanceCreating. The command is
-// refused with Conflict if the name is taken. Its result is the Instance.
+// rejected with Conflict if the name is taken. Its result is the Instance.
 type InstanceCreate struct {
 	Instance Instance `json:"instance"`
 }
@@ -45,7 +45,7 @@ func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 	return i, nil
 }
 
-// checkInstanceName refuses an invalid or taken name.
+// checkInstanceName rejects an invalid or taken name.
 func (tx *transaction) checkInstanceName(project, name string) error {
 	if err := api.ValidateInstanceName(name); err != nil {
 		return err
@@ -81,7 +81,7 @@ func (tx *transaction) checkInstance(old, i *Instance) error {
 type InstanceUpdate struct {
 	ID         string `json:"id"`
 	Generation uint64 `json:"generation,omitempty"`
-	// Expect is Instance.Hash as the proposer saw it. The command is refused with PreconditionFail if that has changed.
+	// Expect is Instance.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has changed.
 	Expect       string                       `json:"expect"`
 	Description  string                       `json:"description,omitempty"`
 	Architecture string                       `json:"architecture"`
@@ -159,13 +159,13 @@ type InstancePower struct {
 	ID         string `json:"id"`
 	Generation uint64 `json:"generation,omitempty"`
 	Running    bool   `json:"running"`
-	// Stay leaves Running as it is. Then the command is refused with Conflict if Running is false.
+	// Stay leaves Running as it is. Then the command is rejected with Conflict if Running is false.
 	Stay bool `json:"stay,omitempty"`
 	// Event is the lifecycle event to emit, such as "started"; empty for none.
 	Event string `json:"event,omitempty"`
 	// Failure is why autostart has failed. The next such command replaces it.
 	Failure string `json:"failure,omitempty"`
-	// Config has the volatile keys that change with it; an empty value unsets a key.
+	// Config holds the volatile keys that change with it; an empty value unsets a key.
 	Config map[string]string `json:"config,omitempty"`
 }
 
@@ -181,7 +181,7 @@ func applyInstancePower(tx *transaction, b *InstancePower) (any, error) {
 	if i.Running = b.Running || b.Stay; b.Event == "started" || b.Event == "restarted" {
 		i.LastUsedAt = tx.now
 	}
-	i.Failure = ShortReason(b.Failure)
+	i.Failure = TruncateReason(b.Failure)
 	i.setConfig(b.Config)
 	instanceTable.put(tx, i)
 	if b.Event != "" {
@@ -234,7 +234,7 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 	return i, nil
 }
 
-// PermitDelete refuses the deletion of a protected instance.
+// PermitDelete rejects the deletion of a protected instance.
 func (v *View) PermitDelete(i *Instance) error { return permitDelete(v.txn, i) }
 
 func permitDelete(txn *memdb.Txn, i *Instance) error {
@@ -244,8 +244,8 @@ func permitDelete(txn *memdb.Txn, i *Instance) error {
 	return nil
 }
 
-// InstanceSettle is the body of "instance.settle", version 1: the owner has finished creating an instance or, with
-// Gone, removing it, which drops the row. The command is idempotent.
+// InstanceSettle is the body of "instance.settle", version 1. It finalizes an instance: the owner has finished creating
+// it or, with Gone, removing it, which drops the row. The command is idempotent.
 type InstanceSettle struct {
 	ID         string `json:"id"`
 	Generation uint64 `json:"generation,omitempty"`

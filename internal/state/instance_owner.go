@@ -10,7 +10,7 @@ import (
 // read, so a former owner changes nothing, however late its command arrives and even if the instance has come back.
 
 // InstanceAssign is the body of "instance.assign", version 1: another member becomes the owner. The command moves no
-// data. It is refused with PreconditionFail if the generation has changed, and with Conflict during another operation.
+// data. It is rejected with PreconditionFail if the generation has changed, and with Conflict during another operation.
 type InstanceAssign struct {
 	ID         string `json:"id"`
 	Generation uint64 `json:"generation"`
@@ -59,15 +59,15 @@ func (tx *transaction) acceptingMember(id string) (*Member, error) {
 func (tx *transaction) withOwner(i *Instance, member string) *Instance {
 	i = i.Clone()
 	i.MemberID = member
-	if tx.knows(3) {
+	if tx.supports(3) {
 		i.Generation++
 	}
 	return i
 }
 
-// checkInstanceOwner refuses a command that does not come from the current owner of an instance.
+// checkInstanceOwner rejects a command that does not come from the current owner of an instance.
 func (tx *transaction) checkInstanceOwner(i *Instance, generation uint64) error {
-	if !tx.knows(3) {
+	if !tx.supports(3) {
 		return nil
 	}
 	if generation != i.Generation || tx.cmd.Origin != "" && ownedByOther(tx.Txn, i, tx.cmd.Origin) {
@@ -98,10 +98,10 @@ func ownedByOther(txn *memdb.Txn, i *Instance, member string) bool {
 }
 
 // inheritInstances gives a replacement member the instances of its predecessor whose root pool it has found again.
-func (tx *transaction) inheritInstances(former, id string, made map[string]EntityMember) {
+func (tx *transaction) inheritInstances(former, id string, created map[string]EntityMember) {
 	for _, i := range instanceTable.list(tx.Txn, "member", former) {
-		pool, ok := entityTable.get(tx.Txn, "name", place(EntityPool, "", "", rootPool(expanded(tx.Txn, i).Devices)))
-		if ok && made[pool.ID].Mark != "" && i.Phase == InstanceCreated {
+		pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", rootPool(expanded(tx.Txn, i).Devices)))
+		if ok && created[pool.ID].Mark != "" && i.Phase == InstanceCreated {
 			instanceTable.put(tx, tx.withOwner(i, id))
 		}
 	}
@@ -126,8 +126,8 @@ func neededForGeneration(generation uint64) int {
 	return 1
 }
 
-func (b *InstanceUpdate) needs() int { return neededForGeneration(b.Generation) }
-func (b *InstanceRename) needs() int { return neededForGeneration(b.Generation) }
-func (b *InstancePower) needs() int  { return neededForGeneration(b.Generation) }
-func (b *InstanceDelete) needs() int { return neededForGeneration(b.Generation) }
-func (b *InstanceSettle) needs() int { return neededForGeneration(b.Generation) }
+func (b *InstanceUpdate) requiredVersion() int { return neededForGeneration(b.Generation) }
+func (b *InstanceRename) requiredVersion() int { return neededForGeneration(b.Generation) }
+func (b *InstancePower) requiredVersion() int  { return neededForGeneration(b.Generation) }
+func (b *InstanceDelete) requiredVersion() int { return neededForGeneration(b.Generation) }
+func (b *InstanceSettle) requiredVersion() int { return neededForGeneration(b.Generation) }

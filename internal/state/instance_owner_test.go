@@ -84,7 +84,7 @@ func TestAssignRefusals(t *testing.T) {
 }
 
 func TestRowsStayReadableWhileAMemberRunsCommandVersion2(t *testing.T) {
-	w := withInstance(clusterThatKnows(t, 2))
+	w := withInstance(clusterAtVersion(t, 2))
 	assign, err := NewCommand(KindInstanceAssign, "", w.now, nil, InstanceAssign{ID: "i1", MemberID: "id1"})
 	if err == nil {
 		err = Check(&assign, w.s.View())

@@ -22,11 +22,11 @@ type InstanceRebuild struct {
 	Image  string            `json:"image,omitempty"`
 	Config map[string]string `json:"config,omitempty"`
 	// Abort makes the operation final without a switch. A switch whose outcome is unknown may still be on its way, and must
-	// be refused before the new volume is deleted. Command version 3 introduced it.
+	// be rejected before the new volume is deleted. Command version 3 introduced it.
 	Abort bool `json:"abort,omitempty"`
 }
 
-func (b *InstanceRebuild) needs() int {
+func (b *InstanceRebuild) requiredVersion() int {
 	if b.Abort {
 		return 3
 	}

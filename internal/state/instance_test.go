@@ -21,7 +21,7 @@ func host(t *testing.T) *world {
 	return w
 }
 
-func TestInstanceIsWholeOrItsNameIsFree(t *testing.T) {
+func TestInstanceIsCompleteOrItsNameIsFree(t *testing.T) {
 	w := host(t)
 	w.must(KindInstanceCreate, container("i1", "c1"))
 	w.refused(api.Conflict, KindInstanceCreate, container("i2", "c1"))
@@ -45,7 +45,7 @@ func TestInstanceIsWholeOrItsNameIsFree(t *testing.T) {
 	w.refused(api.NameInvalid, KindInstanceRename, InstanceRename{ID: "i2", Name: "7"})
 }
 
-func TestWhatAnInstanceNeedsStays(t *testing.T) {
+func TestInstanceDependenciesCannotBeDeleted(t *testing.T) {
 	w := host(t)
 	w.must(KindProfileCreate, ProfileCreate{Profile: Profile{Project: "default", Name: "web"}})
 	c := container("i1", "c1")

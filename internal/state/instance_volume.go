@@ -11,18 +11,18 @@ import (
 	"incusd/api"
 )
 
-// IsVolumeDevice reports whether a device shows a custom storage volume.
+// IsVolumeDevice reports whether a device mounts a custom storage volume.
 func IsVolumeDevice(device map[string]string) bool {
 	return device["type"] == "disk" && device["path"] != "/" && device["pool"] != ""
 }
 
-// SplitVolume splits the source of a disk device that shows a volume, or a folder of one.
-func SplitVolume(source string) (volume, folder string) {
-	volume, folder, _ = strings.Cut(source, "/")
-	return volume, folder
+// SplitVolume splits the source of a disk device that mounts a volume, or a subdirectory of one.
+func SplitVolume(source string) (volume, dir string) {
+	volume, dir, _ = strings.Cut(source, "/")
+	return volume, dir
 }
 
-// VolumeFor returns the custom volume that a disk device shows in an instance. The volume must lie on the instance's
+// VolumeFor returns the custom volume that a disk device mounts in an instance. The volume must be on the instance's
 // member.
 func (v *View) VolumeFor(i *Instance, device map[string]string) (*Entity, error) {
 	e, err := volumeFor(v.txn, i, device)
@@ -35,7 +35,7 @@ func (v *View) VolumeFor(i *Instance, device map[string]string) (*Entity, error)
 func volumeFor(txn *memdb.Txn, i *Instance, device map[string]string) (*Entity, *api.Error) {
 	pool := device["pool"]
 	name, _ := SplitVolume(device["source"])
-	at := place(EntityVolume, ownerOf(txn, i.Project, FeatureVolumes), pool, name)
+	at := sortKey(EntityVolume, ownerOf(txn, i.Project, FeatureVolumes), pool, name)
 	e, ok := entityTable.get(txn, "name", onMember(at, i.MemberID))
 	switch {
 	case !ok:
@@ -50,8 +50,8 @@ func volumeFor(txn *memdb.Txn, i *Instance, device map[string]string) (*Entity, 
 	return e, nil
 }
 
-// checkVolumes refuses volumes that an instance cannot have. What it had before stays, so that it can be edited if a
-// volume was lost with its disk.
+// checkVolumes rejects volumes that an instance cannot attach. Existing attachments are accepted, so that the instance
+// can be edited after a volume was lost with its disk.
 func (tx *transaction) checkVolumes(old, i *Instance) error {
 	before := map[string]map[string]string{}
 	if old != nil {
@@ -73,22 +73,22 @@ func (tx *transaction) checkVolumes(old, i *Instance) error {
 	return nil
 }
 
-// hasVolumeNear reports whether e is a volume on the instance's member, or no volume: volumes of one name can lie on
-// several members.
-func hasVolumeNear(i *Instance, e *Entity) bool {
+// isLocalTo reports whether e is a volume on the instance's member, or not a volume. Volumes of the same name can exist
+// on several members.
+func isLocalTo(i *Instance, e *Entity) bool {
 	return e.Kind != EntityVolume || e.Home() == i.MemberID
 }
 
-// usersThroughOthers returns the URLs of the instances that have a volume of their project by a profile of the default
-// project. Such a profile does not count as a user itself, because in its own project it means another volume.
-func usersThroughOthers(txn *memdb.Txn, e *Entity) []string {
+// indirectUsers returns the URLs of the instances that attach a volume of their project through a profile of the
+// default project. Such a profile is not a user itself, because in its own project it refers to another volume.
+func indirectUsers(txn *memdb.Txn, e *Entity) []string {
 	if e.Kind != EntityVolume || e.Deleting || e.Project == api.DefaultProject || ownerOf(txn, e.Project, FeatureProfiles) == e.Project {
 		return nil
 	}
 	var users []string
 	for _, p := range profileTable.list(txn, "use", useKey(e.Kind, e.Pool, e.Name)+api.DefaultProject) {
-		for _, i := range instanceTable.list(txn, "profile", havingKey(p.Name, e.Project)) {
-			if i.Phase != InstanceDeleting && hasVolumeNear(i, e) && profileUses(txn, expanded(txn, i), e) {
+		for _, i := range instanceTable.list(txn, "profile", profileUserKey(p.Name, e.Project)) {
+			if i.Phase != InstanceDeleting && isLocalTo(i, e) && profileUses(txn, expanded(txn, i), e) {
 				users = append(users, i.URL())
 			}
 		}

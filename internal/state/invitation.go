@@ -7,7 +7,7 @@ import (
 	"incusd/api"
 )
 
-// ClientGrant says what a client gets when it redeems a certificate add token.
+// ClientGrant describes the trust that a client gains by redeeming a certificate add token.
 type ClientGrant struct {
 	Restricted  bool     `json:"restricted"`
 	Projects    []string `json:"projects"`
@@ -56,16 +56,16 @@ func applyTokenInvite(tx *transaction, b *TokenInvite) (any, error) {
 
 // TokenRedeem is the body of "token.redeem", version 1. In one step, the certificate add token with that Hash ends,
 // and Certificate becomes trusted as the token says. The result is the Certificate. If the same certificate redeems
-// the token again, nothing changes. The command is refused with TokenUnknown, TokenUsed, TokenRevoked or
-// TokenExpired. It is refused with CertTaken if the certificate is known already, and then the token stays valid.
+// the token again, nothing changes. The command is rejected with TokenUnknown, TokenUsed, TokenRevoked or
+// TokenExpired. It is rejected with CertTaken if the certificate is known already, and then the token stays valid.
 type TokenRedeem struct {
 	Hash string `json:"hash"`
-	// Certificate has the Fingerprint and PEM of the client, which has proved to have its key.
+	// Certificate has the Fingerprint and PEM of the client, which has proved possession of its key.
 	Certificate Certificate `json:"certificate"`
 }
 
-// applyTokenRedeem decides between two clients with the same token. Their requests meet nowhere else. The token is
-// used up only if the client becomes trusted in the same step.
+// applyTokenRedeem arbitrates between clients with the same token. Only here are their requests serialized. The token
+// is consumed only if the client becomes trusted in the same command.
 func applyTokenRedeem(tx *transaction, b *TokenRedeem) (any, error) {
 	if err := checkKey("fingerprint", b.Certificate.Fingerprint); err != nil {
 		return nil, err
@@ -94,14 +94,14 @@ func applyTokenRedeem(tx *transaction, b *TokenRedeem) (any, error) {
 	return &c, nil
 }
 
-// NoInvitation returns the refusal of an unknown certificate add token.
+// NoInvitation returns the error for an unknown certificate add token.
 func NoInvitation() *api.Error {
 	return api.Errorf(api.TokenUnknown, "No matching certificate add operation found").
 		WithHint("ask for a new token: incus config trust add NAME")
 }
 
-// Refusal returns why t is not valid any more at the time now; nil if it is valid. For the zero time an expiry counts
-// only if the leader has noted it.
+// Refusal returns why t is no longer valid at the time now; nil if it is valid. For the zero time, an expiry counts
+// only if the leader has recorded it.
 func (t *Token) Refusal(now time.Time) *api.Error {
 	why := t.endReason(now)
 	switch {

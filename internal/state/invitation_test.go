@@ -19,7 +19,7 @@ func redeemBody(hash, fp string) TokenRedeem {
 	return TokenRedeem{Hash: hash, Certificate: Certificate{Fingerprint: fp, PEM: "pem", Name: "mine", Type: api.CertificateServer, Projects: []string{"all"}}}
 }
 
-func TestInvitationGivesWhatItSaysToOneClient(t *testing.T) {
+func TestInvitationGrantsTrustToOneClient(t *testing.T) {
 	w := newCluster(t)
 	w.must(KindTokenInvite, inviteBody("t", "laptop"))
 	w.must(KindTokenRedeem, redeemBody("t", "fp9"))

@@ -10,10 +10,10 @@ import (
 	"incusd/api"
 )
 
-// The configuration of a project promises limits ("limits.*") and restrictions ("restricted.*"). The command that
-// makes a change also checks whether the change keeps them, because two requests meet only there. One rule holds for
-// all limits and restrictions: a change is refused for what it breaks itself, and never for what was broken before.
-// So data from before a rule can still be edited, and a limit that is exceeded can be approached again step by step.
+// A project's configuration sets limits ("limits.*") and restrictions ("restricted.*"). The command that applies a
+// change also enforces them, because only Apply serializes requests. A change is rejected only for violations that it
+// introduces or worsens, never for existing ones. So data that predates a rule can still be edited, and excess usage
+// can be reduced step by step.
 
 const (
 	limitDisk     = "limits.disk"
@@ -21,11 +21,11 @@ const (
 	limitNetworks = "limits.networks"
 )
 
-// A holding is what a project has, as far as a change concerns it.
-type holding struct {
+// An inventory holds the resources of a project that a change affects.
+type inventory struct {
 	volumes []*Entity
-	// others returns the usage of further volumes and instances and of images, which are not judged one by one: on a pool
-	// or, if that is empty, on all pools. It may be nil.
+	// others returns the usage of the remaining volumes and instances and of images, which are not checked
+	// individually: on a pool or, if that is empty, on all pools. It may be nil.
 	others    func(pool string) usage
 	networks  int64
 	profiles  []*Profile
@@ -33,7 +33,7 @@ type holding struct {
 }
 
 // usage returns the usage of everything on a pool or, if that is empty, on all pools.
-func (h holding) usage(pool string) usage {
+func (h inventory) usage(pool string) usage {
 	var u usage
 	if h.others != nil {
 		u = h.others(pool)
@@ -45,42 +45,41 @@ func (h holding) usage(pool string) usage {
 	}
 	for _, i := range h.instances {
 		if pool == "" || i.pool == pool {
-			u = u.withInstance(&i.allotment, +1)
+			u = u.withInstance(&i.allocation, +1)
 		}
 	}
 	return u
 }
 
-// A breach is one way in which a project's rules are broken.
-type breach struct {
-	// what identifies the breach: it names the rule and the object that breaks it.
+// A violation is one breach of a project's rules.
+type violation struct {
+	// what identifies the violation by its rule and the offending object.
 	what string
-	// over says by how much a limit is exceeded; 0 for restrictions.
+	// over is the amount by which a limit is exceeded; 0 for restrictions.
 	over int64
-	// err refuses a change that would break the rule. late refuses a new rule that existing objects break.
-	err, late *api.Error
+	// err rejects a change that would violate the rule. ruleErr rejects a new rule that existing objects violate.
+	err, ruleErr *api.Error
 	// since is the command version that introduced the rule; 0 for the first rules.
 	since int
 }
 
-// permit refuses a change that breaks a rule which was not broken before, or breaks it by more. had is what the
-// project had before the change, and old are its rules then; has and next are those after the change. The change is
-// one of the rules, of what the project has, or of both.
-func (tx *transaction) permit(old *Project, had holding, next *Project, has holding) error {
-	broken := next.breaches(has)
-	if len(broken) == 0 || !tx.knows(2) {
+// permit rejects a change that introduces or worsens a violation. had and old are the project's inventory and rules
+// before the change; has and next are those after it. Either or both may change.
+func (tx *transaction) permit(old *Project, had inventory, next *Project, has inventory) error {
+	broken := next.violations(has)
+	if len(broken) == 0 || !tx.supports(2) {
 		return nil
 	}
 	before := map[string]int64{}
-	for _, b := range old.breaches(had) {
+	for _, b := range old.violations(had) {
 		before[b.what] = b.over
 	}
 	for _, b := range broken {
 		over, known := before[b.what]
 		switch {
-		case known && b.over <= over, !tx.knows(b.since):
+		case known && b.over <= over, !tx.supports(b.since):
 		case old != next:
-			return b.late
+			return b.ruleErr
 		default:
 			return b.err
 		}
@@ -88,13 +87,13 @@ func (tx *transaction) permit(old *Project, had holding, next *Project, has hold
 	return nil
 }
 
-// permitVolume decides about a volume that is made (old is nil) or changed. It allows all other entities.
+// permitVolume checks a new (old is nil) or changed volume against its project's rules. It allows all other entities.
 func (tx *transaction) permitVolume(old, next *Entity) error {
 	p, ok := projectOf(tx.Txn, next.Project)
 	if next.Kind != EntityVolume || !ok || !p.hasRules() {
 		return nil
 	}
-	// The others stay as they are, so what they break was broken before.
+	// The other volumes are unchanged, so their violations are not new.
 	others := func(pool string) usage {
 		all := usageIn(tx.Txn, p.Name, pool)
 		if old == nil || pool != "" && pool != old.Pool {
@@ -102,15 +101,14 @@ func (tx *transaction) permitVolume(old, next *Entity) error {
 		}
 		return all.with(old, -1)
 	}
-	had, has := holding{others: others}, holding{others: others, volumes: []*Entity{next}}
+	had, has := inventory{others: others}, inventory{others: others, volumes: []*Entity{next}}
 	if old != nil {
 		had.volumes = []*Entity{old}
 	}
 	return tx.permit(p, had, p, has)
 }
 
-// checkOwner refuses a new network or volume if the project has none of its own any more, or if a limit does not
-// allow another one.
+// checkOwner rejects a new network or volume if the project lacks the corresponding feature, or if a limit is reached.
 func (tx *transaction) checkOwner(e *Entity) error {
 	p, ok := projectOf(tx.Txn, e.Project)
 	if !ok {
@@ -120,8 +118,8 @@ func (tx *transaction) checkOwner(e *Entity) error {
 	if e.Kind == EntityNetwork {
 		feature = FeatureNetworks
 	}
-	if tx.knows(2) && p.Name != api.DefaultProject && !p.Enabled(feature) {
-		return api.Errorf(api.Conflict, "The project %q has no %ss of its own", p.Name, e.words()).
+	if tx.supports(2) && p.Name != api.DefaultProject && !p.Enabled(feature) {
+		return api.Errorf(api.Conflict, "The project %q has no %ss of its own", p.Name, e.kindName()).
 			WithHint("%s was switched off meanwhile; the same command again makes it in project %q", feature, api.DefaultProject)
 	}
 	if e.Kind == EntityNetwork {
@@ -130,14 +128,14 @@ func (tx *transaction) checkOwner(e *Entity) error {
 	return nil
 }
 
-// permitImage decides about one more image in a project.
+// permitImage checks an additional image against its project's rules.
 func (tx *transaction) permitImage(next *Image) error {
 	p, ok := projectOf(tx.Txn, next.Project)
 	if !ok || !p.hasRules() {
 		return nil
 	}
 	now := func(pool string) usage { return usageIn(tx.Txn, p.Name, pool) }
-	return tx.permit(p, holding{others: now}, p, holding{others: func(pool string) usage {
+	return tx.permit(p, inventory{others: now}, p, inventory{others: func(pool string) usage {
 		if pool != "" {
 			return now(pool)
 		}
@@ -145,8 +143,8 @@ func (tx *transaction) permitImage(next *Image) error {
 	}})
 }
 
-// ImageRoom returns how many more bytes of images a project may have by its limit on disk space.
-func (v *View) ImageRoom(project string) int64 {
+// ImageQuotaLeft returns how many more bytes of images a project's disk limit allows.
+func (v *View) ImageQuotaLeft(project string) int64 {
 	p, ok := v.Project(project)
 	if !ok {
 		return largest
@@ -158,17 +156,17 @@ func (v *View) ImageRoom(project string) int64 {
 	return max(0, limit-usageIn(v.txn, project, "").size.bytes())
 }
 
-// permitNetwork decides about one more network in a project.
+// permitNetwork checks an additional network against its project's rules.
 func (tx *transaction) permitNetwork(project string) error {
 	p, ok := projectOf(tx.Txn, project)
 	if !ok || !p.hasRules() {
 		return nil
 	}
 	n := int64(len(entitiesIn(tx.Txn, EntityNetwork, project)))
-	return tx.permit(p, holding{networks: n}, p, holding{networks: n + 1})
+	return tx.permit(p, inventory{networks: n}, p, inventory{networks: n + 1})
 }
 
-// permitProfile decides about a profile that is made (old is nil) or changed.
+// permitProfile checks a new (old is nil) or changed profile against its project's rules.
 func (tx *transaction) permitProfile(old, next *Profile) error {
 	p, ok := projectOf(tx.Txn, next.Project)
 	if !ok || !p.hasRules() {
@@ -178,15 +176,15 @@ func (tx *transaction) permitProfile(old, next *Profile) error {
 	if old != nil {
 		had = []*Profile{old}
 	}
-	return tx.permit(p, holding{profiles: had}, p, holding{profiles: []*Profile{next}})
+	return tx.permit(p, inventory{profiles: had}, p, inventory{profiles: []*Profile{next}})
 }
 
-// permitRules decides about new rules for what a project has already.
+// permitRules checks a project's existing resources against new rules.
 func (tx *transaction) permitRules(old, next *Project) error {
 	if !next.hasRules() {
 		return nil
 	}
-	has := holding{
+	has := inventory{
 		volumes:   entitiesIn(tx.Txn, EntityVolume, next.Name),
 		networks:  int64(len(entitiesIn(tx.Txn, EntityNetwork, next.Name))),
 		profiles:  profilesIn(tx.Txn, next.Name),
@@ -209,11 +207,11 @@ func (p *Project) hasRules() bool {
 	})
 }
 
-// breaches returns the ways in which a holding breaks the project's rules, always in the same order.
-func (p *Project) breaches(h holding) []breach {
-	out := p.networkBreaches(h.networks)
+// violations returns the violations of the project's rules by an inventory, in a deterministic order.
+func (p *Project) violations(h inventory) []violation {
+	out := p.networkViolations(h.networks)
 	for _, key := range slices.Sorted(maps.Keys(p.Config)) {
-		out = append(append(out, p.countBreaches(key, h)...), p.instanceBreaches(key, h)...)
+		out = append(append(out, p.countViolations(key, h)...), p.instanceViolations(key, h)...)
 		pool, isPool := strings.CutPrefix(key, limitPool)
 		switch {
 		case key == limitDisk:
@@ -222,7 +220,7 @@ func (p *Project) breaches(h holding) []breach {
 			continue
 		}
 		if limit, err := api.ParseSize(p.Config[key]); err == nil {
-			out = append(out, p.diskBreaches(key, limit, h, pool)...)
+			out = append(out, p.diskViolations(key, limit, h, pool)...)
 		}
 	}
 	if !p.restricted() {
@@ -234,45 +232,45 @@ func (p *Project) breaches(h holding) []breach {
 		}
 	}
 	for _, profile := range h.profiles {
-		out = append(out, p.deviceBreaches("profile", profile)...)
+		out = append(out, p.deviceViolations("profile", profile)...)
 	}
 	for _, i := range h.instances {
 		if !i.deleting {
-			out = append(out, p.deviceBreaches("instance", i.Profile)...)
+			out = append(out, p.deviceViolations("instance", i.Profile)...)
 		}
 	}
 	if !p.Enabled(FeatureProfiles) {
 		err := api.Errorf(api.BadRequest, "Projects without their own profiles cannot be restricted").
 			WithHint("the profiles of project %q would not keep to the restrictions: set features.profiles=true", api.DefaultProject)
-		out = append(out, breach{what: FeatureProfiles, err: err, late: err})
+		out = append(out, violation{what: FeatureProfiles, err: err, ruleErr: err})
 	}
 	return out
 }
 
-func (p *Project) networkBreaches(n int64) []breach {
+func (p *Project) networkViolations(n int64) []violation {
 	limit, err := strconv.ParseInt(p.Config[limitNetworks], 10, 64)
 	if err != nil || n <= limit {
 		return nil
 	}
-	return []breach{{
+	return []violation{{
 		what: limitNetworks, over: n - limit,
-		err:  api.Errorf(api.ProjectLimit, "Reached maximum number of networks in project %q", p.Name),
-		late: api.Errorf(api.ProjectLimit, "%q is too low: there currently are %d networks in project %q", limitNetworks, n, p.Name),
+		err:     api.Errorf(api.ProjectLimit, "Reached maximum number of networks in project %q", p.Name),
+		ruleErr: api.Errorf(api.ProjectLimit, "%q is too low: there currently are %d networks in project %q", limitNetworks, n, p.Name),
 	}}
 }
 
-// diskBreaches judges volumes and root disks by a limit on the sum of their sizes. One without a size could grow without
-// bounds, so none may be added.
-func (p *Project) diskBreaches(key string, limit int64, h holding, pool string) []breach {
-	var out []breach
+// diskViolations checks volumes and root disks against a limit on their total size. One without a size could grow
+// without bounds, so none may be added.
+func (p *Project) diskViolations(key string, limit int64, h inventory, pool string) []violation {
+	var out []violation
 	used := h.usage(pool)
 	total := used.size.bytes()
 	if total > limit {
-		out = append(out, breach{
+		out = append(out, violation{
 			what: key, over: total - limit,
 			err: api.Errorf(api.ProjectLimit, "Reached maximum aggregate value %q for %q in project %q", p.Config[key], key, p.Name).
 				WithHint("%s", freeHint(p.Name, used)),
-			late: api.Errorf(api.ProjectLimit, "%q is too low: the %s in project %q have %s together", key, used.words(), p.Name, sizeText(total)).
+			ruleErr: api.Errorf(api.ProjectLimit, "%q is too low: the %s in project %q have %s together", key, used.subject(), p.Name, formatSize(total)).
 				WithHint("%s", freeHint(p.Name, used)),
 		})
 	}
@@ -280,42 +278,41 @@ func (p *Project) diskBreaches(key string, limit int64, h holding, pool string) 
 		if _, ok := v.volumeSize(); !ok && !v.Deleting && (pool == "" || v.Pool == pool) {
 			err := api.Errorf(api.ProjectLimit, "Custom volume %q in project %q has no %q config set", v.Name, p.Name, "size").
 				WithHint("%s limits the sizes of volumes, so each needs one: size=10GiB, for example", key)
-			out = append(out, breach{what: key + " " + v.ID, err: err, late: err})
+			out = append(out, violation{what: key + " " + v.ID, err: err, ruleErr: err})
 		}
 	}
-	return append(out, p.rootBreaches(key, h, pool)...)
+	return append(out, p.rootViolations(key, h, pool)...)
 }
 
 // freeHint says how to get below a limit. A volume that is being deleted counts until its member has removed it.
 func freeHint(project string, used usage) string {
-	if going := used.going.bytes(); going > 0 {
-		return fmt.Sprintf("%s of %s are being deleted, which ends when the members that have them are back", sizeText(going), sizeText(used.size.bytes()))
+	if deletingSize := used.deletingSize.bytes(); deletingSize > 0 {
+		return fmt.Sprintf("%s of %s are being deleted, which ends when the members that have them are back", formatSize(deletingSize), formatSize(used.size.bytes()))
 	}
 	return fmt.Sprintf("incus project info %s shows what is used; remove or shrink something, or let an administrator raise the limit", project)
 }
 
-// volumeSize returns the size that a volume was given, in bytes; false if it has none. While its member still has to
-// change the size, the larger one counts. If space became free too early and the change failed, two volumes would use
-// it.
+// volumeSize returns the configured size of a volume, in bytes; false if it has none. While a resize is pending, the
+// larger size counts: if the space were freed early and the resize failed, two volumes would use it.
 func (e *Entity) volumeSize() (int64, bool) {
 	size, ok := parseSize(e.Config["size"])
-	if e.Trial == nil {
+	if e.PendingChange == nil {
 		return size, ok
 	}
-	former, _ := parseSize(e.Trial.Config["size"])
+	former, _ := parseSize(e.PendingChange.Config["size"])
 	return max(size, former), ok
 }
 
-// parseSize reads the size of a volume. A size of 0 means that the volume has no bounds, as if it had no size. Former
-// versions allowed blanks in it.
+// parseSize reads the size of a volume. A size of 0 means that the volume is unlimited, as if it had no size. Earlier
+// versions allowed spaces in it.
 func parseSize(text string) (int64, bool) {
 	size, err := api.ParseSize(strings.Join(strings.Fields(text), ""))
 	return size, err == nil && size > 0
 }
 
-// sizeText writes a size for people, as "incus project info" does. It calculates with whole numbers only, so that all
-// members write the same text.
-func sizeText(n int64) string {
+// formatSize formats a size as "incus project info" does. It uses integer arithmetic, so that all members produce the
+// same text.
+func formatSize(n int64) string {
 	for i, unit := range []string{"PiB", "TiB", "GiB", "MiB", "KiB"} {
 		if one := int64(1) << (50 - 10*i); n >= one {
 			return fmt.Sprintf("%d.%02d%s", n/one, n%one*100/one, unit)

@@ -102,7 +102,7 @@ func TestVolumeThatIsBeingDeletedCountsUntilItIsGone(t *testing.T) {
 }
 
 // Data from before a rule can be edited, as long as the change breaks the rule no further.
-func TestChangeIsNotRefusedForWhatWasBrokenBefore(t *testing.T) {
+func TestExistingViolationsDoNotBlockChanges(t *testing.T) {
 	t.Parallel()
 	w := newTenant(t, nil)
 	w.must(KindEntityCreate, volume("local", "old", ""))
@@ -329,7 +329,7 @@ func TestProjectThatWaitsForADeletionSaysSo(t *testing.T) {
 	}
 }
 
-func TestVolumeIsNotMadeWhereNobodyCanReachIt(t *testing.T) {
+func TestVolumeIsNotCreatedInProjectWithoutTheFeature(t *testing.T) {
 	t.Parallel()
 	w := newTenant(t, nil)
 	w.must(KindProjectUpdate, w.set(map[string]string{FeatureVolumes: "false"}))
@@ -344,9 +344,9 @@ func TestVolumeIsNotMadeWhereNobodyCanReachIt(t *testing.T) {
 }
 
 // While a member runs the former version, all members follow its rules, because they apply the same log.
-func TestFormerMembersKeepTheFormerRules(t *testing.T) {
+func TestOldCommandVersionKeepsOldRules(t *testing.T) {
 	t.Parallel()
-	w := tenant{clusterThatKnows(t, 1)}
+	w := tenant{clusterAtVersion(t, 1)}
 	w.must(KindEntityCreate, EntityCreate{ID: "local", Kind: EntityPool, Name: "local", Type: "dir", MemberID: "id1"})
 	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "shop", Config: map[string]string{
 		FeatureProfiles: "true", limitDisk: "1MiB", limitPool + "nosuch": "1", "restricted": "true",

@@ -4,18 +4,18 @@ import (
 	"incusd/api"
 )
 
-// States of maintenance.
+// Maintenance states.
 const (
 	MaintenanceEvacuating = "evacuating"
 	MaintenanceEvacuated  = "evacuated"
 	MaintenanceRestoring  = "restoring"
 )
 
-// A move is a change from one state of maintenance to another.
-type move struct{ from, to string }
+// A transition is a change of the maintenance state.
+type transition struct{ from, to string }
 
-// moves has the changes that are allowed, with the lifecycle event of each; some have none.
-var moves = map[move]string{
+// transitions holds the allowed transitions with their lifecycle events, if any.
+var transitions = map[transition]string{
 	{"", MaintenanceEvacuating}:                   "",
 	{MaintenanceEvacuating, MaintenanceEvacuated}: "cluster-member-evacuated",
 	{MaintenanceEvacuating, ""}:                   "", // the evacuation failed
@@ -25,7 +25,7 @@ var moves = map[move]string{
 }
 
 // MemberStopping is the body of "member.stopping", version 1: a member is about to stop, or is back. It is harmless
-// when repeated, and refused with MemberNotFound if there is no such active member.
+// when repeated, and rejected with MemberNotFound if there is no such active member.
 type MemberStopping struct {
 	ID       string `json:"id"`
 	Stopping bool   `json:"stopping"`
@@ -44,23 +44,24 @@ func applyMemberStopping(tx *transaction, b *MemberStopping) (any, error) {
 	return nil, nil
 }
 
-// MemberMaintenance is the body of "member.maintenance", version 1: a member goes From one state of maintenance To
-// the next. It is refused, with the protocol's text, while the opposite is under way. To begin an evacuation or
-// restoration that has begun or ended already changes nothing but the Mode, so that scripts can be run again; members
-// with command version 1 refuse it. To end one that has ended changes nothing either, because two may report the end:
-// the member that does the work, and the leader, which ends what was left undone. The command is refused with
-// MemberNotFound if there is no such member.
+// MemberMaintenance is the body of "member.maintenance", version 1: a member's maintenance state changes from From to
+// To. It is rejected, with the protocol's message, while the opposite operation is in progress. Starting an evacuation
+// or restoration that has already started or finished changes only Mode, so that scripts can be rerun; members with
+// command version 1 reject that. Finishing is idempotent, because both the member that does the work and the leader,
+// which finishes abandoned operations, may report it. The command is rejected with MemberNotFound if there is no such
+// member.
 type MemberMaintenance struct {
 	ID   string `json:"id"`
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
 	// Heal takes a member that is offline directly from no maintenance to evacuated.
 	Heal bool `json:"heal,omitempty"`
-	// Mode is how the evacuation stops the instances of the member: stop or force-stop. Without it they decide.
+	// Mode is how the evacuation stops the instances of the member: stop or force-stop. If it is empty, each instance's
+	// configuration decides.
 	Mode string `json:"mode,omitempty"`
 }
 
-func (b *MemberMaintenance) needs() int {
+func (b *MemberMaintenance) requiredVersion() int {
 	if b.Mode != "" {
 		return 2
 	}
@@ -75,7 +76,7 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 	case m.State != MemberActive:
 		return nil, api.Errorf(api.Conflict, "Cannot evacuate or restore a pending cluster member")
 	}
-	action, legal := moves[move{b.From, b.To}]
+	action, legal := transitions[transition{b.From, b.To}]
 	if b.Heal {
 		action, legal = "cluster-member-healed", b.From == "" && b.To == MaintenanceEvacuated
 	}
@@ -85,7 +86,7 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 		return nil, badRequest("a member does not go from maintenance %q to %q", b.From, b.To)
 	case m.Maintenance == b.To && !begins:
 		return nil, nil
-	case begins && m.Maintenance != b.From && tx.knows(2) && hasBegun(m.Maintenance, b.To):
+	case begins && m.Maintenance != b.From && tx.supports(2) && hasBegun(m.Maintenance, b.To):
 		if b.Mode != "" && b.Mode != m.MaintenanceMode {
 			m = m.Clone()
 			m.MaintenanceMode = b.Mode
@@ -93,7 +94,7 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 		}
 		return nil, nil
 	case m.Maintenance != b.From:
-		return nil, maintenanceRefused(m, b.To)
+		return nil, errMaintenanceState(m, b.To)
 	case b.Heal && !m.Offline:
 		return nil, api.Errorf(api.Conflict, "Cluster member %q is online again", m.Name)
 	}
@@ -109,15 +110,14 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 	return nil, nil
 }
 
-// hasBegun reports whether the evacuation or restoration that begins with the state to is under way or done.
+// hasBegun reports whether the evacuation or restoration that begins with the state to is in progress or done.
 func hasBegun(now, to string) bool {
 	done := map[string]string{MaintenanceEvacuating: MaintenanceEvacuated, MaintenanceRestoring: ""}
 	return now == to || now == done[to]
 }
 
-// maintenanceRefused returns the refusal of a change to another state of maintenance. It names the present state of
-// m.
-func maintenanceRefused(m *Member, to string) error {
+// errMaintenanceState returns the error for an invalid transition. It names the current state of m.
+func errMaintenanceState(m *Member, to string) error {
 	text := "Cluster member is already in requested state"
 	switch {
 	case m.Maintenance == to:

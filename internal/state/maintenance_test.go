@@ -81,7 +81,7 @@ func TestMemberMaintenanceTruthTable(t *testing.T) {
 	}
 }
 
-func TestSecondEvacuationCanBeLessPatient(t *testing.T) {
+func TestSecondEvacuationCanChangeMode(t *testing.T) {
 	w := newCluster(t)
 	w.must(KindMemberMaintenance, MemberMaintenance{ID: "id1", To: MaintenanceEvacuating, Mode: "stop"})
 	for _, step := range []struct{ mode, want string }{{"", "stop"}, {"force-stop", "force-stop"}, {"", "force-stop"}} {
@@ -92,9 +92,9 @@ func TestSecondEvacuationCanBeLessPatient(t *testing.T) {
 	}
 }
 
-// Members with command version 1 refuse the second time, and all must do the same.
+// Members with command version 1 reject the second time, and all must do the same.
 func TestSecondEvacuationIsRefusedWhileAMemberIsOld(t *testing.T) {
-	w := clusterThatKnows(t, 1)
+	w := clusterAtVersion(t, 1)
 	id := w.s.View().Members()[0].ID
 	w.says(api.Conflict, "Cluster member is already restored", KindMemberMaintenance, MemberMaintenance{ID: id, From: MaintenanceEvacuated, To: MaintenanceRestoring})
 	w.maintain(id, MaintenanceEvacuated)
@@ -131,7 +131,7 @@ func TestMemberThatIsBackIsNotHealed(t *testing.T) {
 	}
 }
 
-func TestMemberStoppingIsTakenBack(t *testing.T) {
+func TestMemberStoppingIsCleared(t *testing.T) {
 	w := newCluster(t)
 	for _, stopping := range []bool{false, true, true, false} {
 		before := w.s.View()

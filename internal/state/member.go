@@ -29,7 +29,7 @@ const (
 	MemberJoining = "joining"
 )
 
-// Database roles that the planner gives. Raft's configuration follows them.
+// Database roles that the planner assigns. Raft's configuration follows them.
 const (
 	RoleVoter   = "voter"
 	RoleStandby = "stand-by"
@@ -51,11 +51,11 @@ type Member struct {
 	// the server because of this row.
 	Certificate string `json:"certificate"`
 	Fingerprint string `json:"fingerprint"`
-	// Former is the fingerprint of the certificate that the member had before. It is as good as the present one while
-	// the member may still show it. Afterwards Former is empty.
+	// Former is the fingerprint of the member's previous certificate. It is accepted while the member may still present
+	// it, and cleared afterwards.
 	Former string `json:"former,omitempty"`
-	// Endorsements lead from the member's earlier certificates to the present one, oldest first. Members that have
-	// not applied the present one's entry yet need them.
+	// Endorsements lead from the member's earlier certificates to the current one, oldest first. Members that have
+	// not applied the current one's entry yet need them.
 	Endorsements []Endorsement `json:"endorsements,omitempty"`
 	Architecture string        `json:"architecture"`
 	// CommandVersion is the newest that this member can apply.
@@ -66,17 +66,17 @@ type Member struct {
 	// Replacing is the ID of the member that a joining one replaces. The joining one may then have that member's name
 	// and address.
 	Replacing string `json:"replacing,omitempty"`
-	// JoinDeadline is when a joining member may be removed if it is not heard of.
+	// JoinDeadline is when an unresponsive joining member may be removed.
 	JoinDeadline time.Time `json:"join_deadline,omitzero"`
 	JoinedAt     time.Time `json:"joined_at,omitzero"`
-	// Role is what the planner wants: RoleVoter, RoleStandby or RoleSpare.
+	// Role is the desired database role: RoleVoter, RoleStandby or RoleSpare.
 	Role string `json:"role"`
 	// Offline is true if the leader has found the member to be offline. Since says when that changed, and Reason why;
 	// it is "" while the member is online.
 	Offline bool      `json:"offline"`
 	Since   time.Time `json:"since,omitzero"`
 	Reason  string    `json:"reason,omitempty"`
-	// Roles has the roles that an administrator gave: event-hub, ovn-chassis, database-client.
+	// Roles holds the roles that an administrator assigned: event-hub, ovn-chassis, database-client.
 	Roles         []string          `json:"roles,omitempty"`
 	FailureDomain string            `json:"failure_domain"`
 	Description   string            `json:"description"`
@@ -93,13 +93,13 @@ type Member struct {
 	Stopping bool `json:"stopping,omitempty"`
 	// Removal is set while the member is being removed; nil otherwise.
 	Removal *Removal `json:"removal,omitempty"`
-	// Fenced is the incarnation since which the member is shut out, because a recovery went on without it; 0 if it is
-	// not shut out. Its row stays until somebody removes or replaces the member.
+	// Fenced is the incarnation since which the member is fenced, because a recovery excluded it; otherwise 0. Its row
+	// stays until the member is removed or replaced.
 	Fenced int `json:"fenced,omitempty"`
 }
 
-// memberTable has active and joining members together, so that its indexes keep the names, addresses and fingerprints
-// of all of them apart.
+// memberTable holds both active and joining members, so that its indexes keep names, addresses and fingerprints unique
+// among all of them.
 var memberTable = &table[Member]{
 	name:  "member",
 	topic: topicMembers,
@@ -113,7 +113,7 @@ var memberTable = &table[Member]{
 	},
 }
 
-// Clone returns a copy that may be changed.
+// Clone returns a mutable copy.
 func (m *Member) Clone() *Member {
 	c := *m
 	c.Roles, c.Groups, c.Config = slices.Clone(m.Roles), slices.Clone(m.Groups), maps.Clone(m.Config)
@@ -144,13 +144,13 @@ func membersIn(txn *memdb.Txn, state string) []*Member {
 	return slices.DeleteFunc(memberTable.list(txn, "number"), func(m *Member) bool { return m.State != state })
 }
 
-// memberRoles has the roles that an administrator can give, in the order of the protocol.
+// memberRoles holds the roles that an administrator can assign, in the order of the protocol.
 var memberRoles = []string{api.RoleEventHub, api.RoleOVNChassis, api.RoleDatabaseClient}
 
 // MemberUpdate is the body of "member.update", version 1: the writable part of a member.
 type MemberUpdate struct {
 	ID string `json:"id"`
-	// Expect, if not empty, is Member.WritableHash as the proposer saw it. The command is refused with
+	// Expect, if not empty, is Member.WritableHash as the proposer saw it. The command is rejected with
 	// PreconditionFail if that has changed.
 	Expect        string            `json:"expect,omitempty"`
 	Roles         []string          `json:"roles"`
@@ -180,9 +180,9 @@ func applyMemberUpdate(tx *transaction, b *MemberUpdate) (any, error) {
 	return nil, nil
 }
 
-// checkMemberUpdate refuses roles that nobody can give, the role database-client for the last member without it, an
-// empty failure domain, a member without a group, groups that do not exist, and configuration that no schema would
-// allow. The texts are those of the protocol.
+// checkMemberUpdate rejects unassignable roles, the role database-client for the last member without it, an empty
+// failure domain, a member without a group, groups that do not exist, and configuration that no schema would allow. The
+// messages are those of the protocol.
 func checkMemberUpdate(tx *transaction, b *MemberUpdate) error {
 	for _, r := range b.Roles {
 		if !slices.Contains(memberRoles, r) {
@@ -261,7 +261,7 @@ type LivenessChange struct {
 	Reason  string    `json:"reason"`
 }
 
-// applyMemberLiveness ignores members that are gone: they may have left after the leader looked.
+// applyMemberLiveness ignores unknown members: they may have left after the leader's observation.
 func applyMemberLiveness(tx *transaction, b *MemberLiveness) (any, error) {
 	for _, c := range b.Changes {
 		m, ok := memberTable.get(tx.Txn, primary, c.ID)
@@ -278,7 +278,7 @@ func applyMemberLiveness(tx *transaction, b *MemberLiveness) (any, error) {
 	return nil, nil
 }
 
-// MemberRole is the body of "member.role", version 1: the planner gives members other database roles. It is refused
+// MemberRole is the body of "member.role", version 1: the planner gives members other database roles. It is rejected
 // with MemberNotFound if one of them is not an active member, and with Conflict if there would be no voter.
 type MemberRole struct {
 	Changes []RoleChange `json:"changes"`
@@ -290,7 +290,7 @@ type RoleChange struct {
 	Role string `json:"role"`
 }
 
-// applyMemberRole refuses the whole plan if one part of it cannot be carried out. The planner then looks again.
+// applyMemberRole rejects the whole plan if any part of it is invalid. The planner then replans.
 func applyMemberRole(tx *transaction, b *MemberRole) (any, error) {
 	for _, c := range b.Changes {
 		if c.Role != RoleVoter && c.Role != RoleStandby && c.Role != RoleSpare {
@@ -312,7 +312,7 @@ func applyMemberRole(tx *transaction, b *MemberRole) (any, error) {
 	return nil, nil
 }
 
-// checkAddress refuses a text that cannot be host:port. The proposer has already brought it into its canonical form.
+// checkAddress rejects a string that cannot be host:port. The proposer has already canonicalized it.
 func checkAddress(address string) error {
 	if address == "" {
 		return api.Errorf(api.AddressInvalid, "Member address must not be empty")

@@ -21,7 +21,7 @@ func TestMemberAdmitTruthTable(t *testing.T) {
 		given func(w *world) // fp2 claims the token "t" for node2; node3 is a member with id3
 		admit MemberAdmit
 		want  api.Reason
-		free  bool // the refusal releases the token
+		free  bool // the rejection releases the token
 	}{
 		{name: "claimed", admit: admitBody("id2", "node2", "fp2")},
 		{name: "nothing claimed", admit: admitBody("id2", "node2", "fp9"), want: api.TokenNotClaimed},
@@ -116,7 +116,7 @@ func (w *world) requireJoining(b MemberAdmit, hash string) {
 	}
 }
 
-// The name of a live token is refused for a rename. A server that joins checks the name all the same.
+// The name of a live token is rejected for a rename. A server that joins checks the name all the same.
 func TestNameOfARenamedMemberIsTaken(t *testing.T) {
 	w := newCluster(t)
 	w.join("id3", "node3", "fp3")
@@ -393,7 +393,7 @@ func TestMemberUpdateRefusals(t *testing.T) {
 	}
 }
 
-func TestWritableHashDoesNotTellNilFromEmpty(t *testing.T) {
+func TestWritableHashTreatsNilAsEmpty(t *testing.T) {
 	a := &Member{FailureDomain: "default"}
 	b := &Member{FailureDomain: "default", Roles: []string{}, Groups: []string{}, Config: map[string]string{"x": ""}}
 	if a.WritableHash() != b.WritableHash() {

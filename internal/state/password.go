@@ -11,7 +11,7 @@ import (
 // PasswordAttempt is the body of "password.attempt", version 1: a server tries the cluster's password. Attempts are
 // limited across the whole cluster, whichever member receives them. Each Source, an IP address, gets five attempts,
 // then one more per minute. All sources together get thirty, then one more every ten seconds. If none is left, the
-// command is refused with TooMany. Refund gives an attempt back, because the password was right.
+// command is rejected with TooMany. Refund returns an attempt after a correct password.
 type PasswordAttempt struct {
 	Source string `json:"source"`
 	Refund bool   `json:"refund,omitempty"`
@@ -19,7 +19,7 @@ type PasswordAttempt struct {
 
 // TokenGrant is the body of "token.grant", version 1: a server knew the cluster's password, and gets a token for
 // Token.Name that it has claimed already. If there is a live token of that name that no server has claimed, it claims
-// that token instead. If another server has claimed it, the command is refused with TokenClaimed. The result is the
+// that token instead. If another server has claimed it, the command is rejected with TokenClaimed. The result is the
 // Token without Secret.
 type TokenGrant struct {
 	Token       Token  `json:"token"`
@@ -35,14 +35,14 @@ const (
 	sourceRefill   = time.Minute
 	allAttempts    = 30
 	allRefill      = 10 * time.Second
-	// maxSources bounds how many sources are remembered.
+	// maxSources bounds how many sources are retained.
 	maxSources = 1000
 )
 
-// attempts says how many attempts a source has used up. The empty source stands for all sources together.
+// attempts is the token bucket of one source. The empty source stands for all sources together.
 type attempts struct {
 	Source string `json:"source"`
-	// Used is how many attempts were taken. One of them is given back after each interval, counted from Since.
+	// Used is the number of consumed attempts. One is refilled after each interval, counted from Since.
 	Used  int       `json:"used"`
 	Since time.Time `json:"since"`
 }
@@ -54,8 +54,8 @@ var attemptTable = &table[attempts]{
 	count:   func(c *counts, _ *attempts, n int) { c.attempts += n },
 }
 
-// at returns a as it is at the time now, without the attempts that were given back since. If the clock went back, no
-// attempt is given back, but no source has to wait for longer than the intervals say.
+// at returns a refilled up to the time now. If the clock went backwards, nothing is refilled, but no source waits for
+// longer than the intervals.
 func (a attempts) at(now time.Time, refill time.Duration) attempts {
 	passed := now.Sub(a.Since)
 	if passed < 0 {
@@ -89,12 +89,12 @@ func refillOf(source string) time.Duration {
 // AttemptsLeft reports whether source may try the cluster's password at that time. It is only a hint;
 // "password.attempt" decides.
 func (v *View) AttemptsLeft(source string, now time.Time) bool {
-	return ahead(v.txn, source, now.UTC()) || attemptsLeft(v.txn, source, now.UTC()) == nil
+	return inFuture(v.txn, source, now.UTC()) || attemptsLeft(v.txn, source, now.UTC()) == nil
 }
 
-// ahead reports whether a remembered time lies in the future, because the clock went back. Only a command can put
-// that right.
-func ahead(txn *memdb.Txn, source string, now time.Time) bool {
+// inFuture reports whether a stored time is in the future because the clock went backwards. Only a command can fix
+// that.
+func inFuture(txn *memdb.Txn, source string, now time.Time) bool {
 	for _, s := range []string{source, ""} {
 		if a, ok := attemptTable.get(txn, primary, s); ok && a.Since.After(now) {
 			return true
@@ -103,7 +103,7 @@ func ahead(txn *memdb.Txn, source string, now time.Time) bool {
 	return false
 }
 
-// attemptsLeft returns nil if source may try now. Otherwise it returns a refusal that says when to try again.
+// attemptsLeft returns nil if source may try now. Otherwise it returns a rejection that says when to retry.
 func attemptsLeft(txn *memdb.Txn, source string, now time.Time) error {
 	if a := attemptsOf(txn, source, now); a.Used >= sourceAttempts {
 		return tooManyAttempts(a.Since.Add(sourceRefill).Sub(now), "from this address")
@@ -140,8 +140,8 @@ func applyPasswordAttempt(tx *transaction, b *PasswordAttempt) (any, error) {
 	return nil, nil
 }
 
-// rewind begins the waiting anew where a remembered time lies in the future, because the clock went back. So the
-// waiting ends when the refusal says.
+// rewind restarts the interval of buckets whose stored time is in the future, so that the wait ends when the error
+// says.
 func (tx *transaction) rewind(source string) {
 	for _, s := range []string{source, ""} {
 		if a, ok := attemptTable.get(tx.Txn, primary, s); ok && a.Since.After(tx.now) {
@@ -150,8 +150,8 @@ func (tx *transaction) rewind(source string) {
 	}
 }
 
-// setAttempts stores a, unless a has all attempts left. If there are too many sources, it forgets those that have all
-// their attempts again. If there are still too many, it forgets the one that was heard of longest ago.
+// setAttempts stores a, unless its bucket is full. If there are too many sources, it evicts those with full buckets,
+// then the least recently seen.
 func (tx *transaction) setAttempts(a attempts) {
 	if old, ok := attemptTable.get(tx.Txn, primary, a.Source); ok && a.Used == 0 {
 		attemptTable.drop(tx, old)

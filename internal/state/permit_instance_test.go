@@ -9,16 +9,17 @@ import (
 	"incusd/api"
 )
 
-// lodge returns the command that makes an instance in the project "shop". Its root disk has 10 GiB on the pool "local".
-func lodge(name string, config map[string]string) InstanceCreate {
+// addInstance returns the command that makes an instance in the project "shop". Its root disk has 10 GiB on the pool
+// "local".
+func addInstance(name string, config map[string]string) InstanceCreate {
 	return InstanceCreate{Instance: Instance{
 		ID: name, Project: "shop", Name: name, MemberID: "id1", Architecture: "x86_64", Profiles: []string{"default"}, Config: config,
 		Devices: map[string]map[string]string{"root": {"type": "disk", "path": "/", "pool": "local", "size": "10GiB"}},
 	}}
 }
 
-// lodged makes an instance that is whole.
-func (w tenant) lodged(b InstanceCreate) {
+// withInstances makes an instance that is whole.
+func (w tenant) withInstances(b InstanceCreate) {
 	w.t.Helper()
 	w.must(KindInstanceCreate, b)
 	w.must(KindInstanceSettle, InstanceSettle{ID: b.Instance.ID})
@@ -61,12 +62,12 @@ func TestSumOfInstanceLimitsHoldsForEveryKindOfChange(t *testing.T) {
 				return fmt.Sprintf(`Instance %q in project "shop" has no %q config, either directly or via a profile`, name, tt.key)
 			}
 
-			w.says(api.ProjectLimit, none("a"), KindInstanceCreate, lodge("a", nil))
-			w.refused(api.ProjectLimit, KindInstanceCreate, lodge("a", has("0"))) // it has no limit then, either
-			w.lodged(lodge("a", has(tt.half)))
-			w.says(api.ProjectLimit, full, KindInstanceCreate, lodge("b", has(tt.over)))
+			w.says(api.ProjectLimit, none("a"), KindInstanceCreate, addInstance("a", nil))
+			w.refused(api.ProjectLimit, KindInstanceCreate, addInstance("a", has("0"))) // it has no limit then, either
+			w.withInstances(addInstance("a", has(tt.half)))
+			w.says(api.ProjectLimit, full, KindInstanceCreate, addInstance("b", has(tt.over)))
 			w.must(KindProfileUpdate, w.profiled("shop", "default", has(tt.half), nil))
-			w.lodged(lodge("b", nil))
+			w.withInstances(addInstance("b", nil))
 
 			set := func(value string) func(*Instance) { return func(i *Instance) { i.Config[tt.key] = value } }
 			w.says(api.ProjectLimit, full, KindInstanceUpdate, w.edited("b", set(tt.over)))
@@ -74,13 +75,13 @@ func TestSumOfInstanceLimitsHoldsForEveryKindOfChange(t *testing.T) {
 			w.says(api.ProjectLimit, full, KindProfileUpdate, w.profiled("shop", "default", has(tt.over), nil))
 			w.says(api.ProjectLimit, none("b"), KindProfileUpdate, w.profiled("shop", "default", nil, nil))
 			w.says(api.ProjectLimit, fmt.Sprintf(`%q is too low: current total is %q`, tt.key, tt.total), KindProjectUpdate, w.set(map[string]string{tt.key: "1"}))
-			if got := w.s.View().ProjectUse("shop", strings.TrimPrefix(tt.key, "limits.")); got == 0 || sizeText(got) != tt.total && fmt.Sprint(got) != tt.total {
+			if got := w.s.View().ProjectUse("shop", strings.TrimPrefix(tt.key, "limits.")); got == 0 || formatSize(got) != tt.total && fmt.Sprint(got) != tt.total {
 				t.Errorf("it uses %d", got)
 			}
 
 			w.must(KindInstanceDelete, InstanceDelete{ID: "b"}) // it runs no more, though it may take time to remove it
 			w.must(KindInstanceUpdate, w.edited("a", set(tt.most)))
-			w.says(api.ProjectLimit, full, KindInstanceCreate, lodge("c", has(tt.half)))
+			w.says(api.ProjectLimit, full, KindInstanceCreate, addInstance("c", has(tt.half)))
 		})
 	}
 }
@@ -91,7 +92,7 @@ func TestProjectAddsUpOnlyNumbers(t *testing.T) {
 	for _, config := range []map[string]string{
 		{limitCPU: "0-3", limitMemory: "1MiB"}, {limitCPU: "1,2", limitMemory: "1MiB"}, {limitCPU: "1", limitMemory: "10%"}, {limitCPU: "-1", limitMemory: "1MiB"},
 	} {
-		if err := w.refused(api.ProjectLimit, KindInstanceCreate, lodge("a", config)); !strings.Contains(err.Message, "Failed parsing") {
+		if err := w.refused(api.ProjectLimit, KindInstanceCreate, addInstance("a", config)); !strings.Contains(err.Message, "Failed parsing") {
 			t.Errorf("%v: %v", config, err)
 		}
 	}
@@ -101,18 +102,18 @@ func TestRootDisksCountForTheDiskLimit(t *testing.T) {
 	t.Parallel()
 	w := newTenant(t, map[string]string{limitDisk: "100GiB", limitPool + "gold": "30GiB"})
 	sized := func(name, pool, size string) InstanceCreate {
-		b := lodge(name, nil)
+		b := addInstance(name, nil)
 		b.Instance.Devices["root"] = withoutEmpty(map[string]string{"type": "disk", "path": "/", "pool": pool, "size": size})
 		return b
 	}
 	const full = `Reached maximum aggregate value "100GiB" for "limits.disk" in project "shop"`
 	w.says(api.ProjectLimit, `Instance "a" in project "shop" has no "size" config set on the root device either directly or via a profile`, KindInstanceCreate, sized("a", "local", ""))
 	w.says(api.ProjectLimit, full, KindInstanceCreate, sized("a", "local", "101GiB"))
-	w.lodged(sized("a", "local", "60GiB"))
+	w.withInstances(sized("a", "local", "60GiB"))
 	w.says(api.ProjectLimit, full, KindEntityCreate, volume("local", "v", "41GiB"))
 	w.must(KindEntityCreate, volume("local", "v", "20GiB"))
 	w.says(api.ProjectLimit, full, KindInstanceCreate, sized("b", "gold", "21GiB"))
-	w.lodged(sized("b", "gold", "20GiB"))
+	w.withInstances(sized("b", "gold", "20GiB"))
 	w.says(api.ProjectLimit, full, KindInstanceUpdate, w.edited("a", func(i *Instance) { i.Devices["root"]["size"] = "61GiB" }))
 	w.must(KindInstanceUpdate, w.edited("a", func(i *Instance) { i.Devices["root"]["size"] = "10GiB" }))
 	w.says(api.ProjectLimit, `Reached maximum aggregate value "30GiB" for "limits.disk.pool.gold" in project "shop"`, KindInstanceCreate, sized("c", "gold", "11GiB"))
@@ -121,7 +122,7 @@ func TestRootDisksCountForTheDiskLimit(t *testing.T) {
 	w.must(KindInstanceDelete, InstanceDelete{ID: "b"}) // its disk takes the space until it is gone
 	w.refused(api.ProjectLimit, KindInstanceCreate, sized("c", "gold", "11GiB"))
 	w.must(KindInstanceSettle, InstanceSettle{ID: "b", Gone: true})
-	w.lodged(sized("c", "gold", "30GiB"))
+	w.withInstances(sized("c", "gold", "30GiB"))
 	if all, gold := w.s.View().ProjectUse("shop", "disk"), w.s.View().ProjectUse("shop", "disk.gold"); all != 60<<30 || gold != 30<<30 {
 		t.Errorf("it uses %d, on gold %d", all, gold)
 	}
@@ -135,12 +136,12 @@ func TestInstancesOfAProjectAreCounted(t *testing.T) {
 			`"limits.containers" is too low: there currently are 2 instances of type container in project "shop"`},
 	} {
 		w := newTenant(t, map[string]string{key: "2", "limits.virtual-machines": "0"})
-		w.lodged(lodge("a", nil))
-		w.lodged(lodge("b", nil))
-		w.says(api.ProjectLimit, text[0], KindInstanceCreate, lodge("c", nil))
+		w.withInstances(addInstance("a", nil))
+		w.withInstances(addInstance("b", nil))
+		w.says(api.ProjectLimit, text[0], KindInstanceCreate, addInstance("c", nil))
 		w.says(api.ProjectLimit, text[1], KindProjectUpdate, w.set(map[string]string{key: "1"}))
 		w.must(KindInstanceDelete, InstanceDelete{ID: "a"})
-		w.must(KindInstanceCreate, lodge("c", nil))
+		w.must(KindInstanceCreate, addInstance("c", nil))
 		if got := w.s.View().ProjectUse("shop", strings.TrimPrefix(key, "limits.")); got != 2 {
 			t.Errorf("there are %d", got)
 		}
@@ -155,20 +156,20 @@ func TestProfileIsNotChangedAgainstTheLimitsOfAnotherProject(t *testing.T) {
 		return w.profiled("default", "default", map[string]string{limitMemory: memory}, nil)
 	}
 	w.must(KindProfileUpdate, has("512MiB"))
-	w.lodged(lodge("a", nil))
-	w.lodged(lodge("b", nil))
+	w.withInstances(addInstance("a", nil))
+	w.withInstances(addInstance("b", nil))
 	w.says(api.ProjectLimit, `Reached maximum aggregate value "1GiB" for "limits.memory" in project "shop"`, KindProfileUpdate, has("513MiB"))
 	w.must(KindProfileUpdate, has("1MiB"))
-	w.lodged(lodge("c", map[string]string{limitMemory: "1022MiB"}))
+	w.withInstances(addInstance("c", map[string]string{limitMemory: "1022MiB"}))
 }
 
 func TestInstancesKeepAProfileThatIsRenamed(t *testing.T) {
 	t.Parallel()
 	w := newTenant(t, map[string]string{limitMemory: "1GiB"})
 	w.must(KindProfileCreate, ProfileCreate{Profile: Profile{Project: "shop", Name: "small", Config: map[string]string{limitMemory: "1MiB"}}})
-	b := lodge("a", nil)
+	b := addInstance("a", nil)
 	b.Instance.Profiles = []string{"default", "small"}
-	w.lodged(b)
+	w.withInstances(b)
 	w.must(KindProfileRename, ProfileRename{Project: "shop", Name: "small", NewName: "tiny"})
 	i, _ := w.s.View().Instance("a")
 	if config, _ := w.s.View().Expand(i); config[limitMemory] != "1MiB" || fmt.Sprint(i.Profiles) != "[default tiny]" {
@@ -183,7 +184,7 @@ func TestUsageIsTheSameAfterARestore(t *testing.T) {
 	w := newTenant(t, map[string]string{limitDisk: "1TiB"})
 	w.must(KindProfileUpdate, w.profiled("shop", "default", map[string]string{limitCPU: "3"}, nil))
 	for n := range 5 {
-		w.lodged(lodge(fmt.Sprintf("c%d", n), map[string]string{limitMemory: fmt.Sprint(n, "MiB")}))
+		w.withInstances(addInstance(fmt.Sprintf("c%d", n), map[string]string{limitMemory: fmt.Sprint(n, "MiB")}))
 	}
 	w.must(KindInstanceDelete, InstanceDelete{ID: "c1"})
 	w.must(KindProfileUpdate, w.profiled("shop", "default", map[string]string{limitCPU: "2"}, nil))
@@ -203,9 +204,9 @@ func TestInstancesAreOnlyOnMembersOfTheGroupsThatTheProjectMayUse(t *testing.T) 
 	w := newTenant(t, nil)
 	w.must(KindGroupCreate, GroupCreate{Group: Group{Name: "far"}})
 	w.must(KindProjectUpdate, w.set(map[string]string{"restricted": "true", restrictedGroups: "far"}))
-	w.says(api.NotAuthorized, `Project isn't allowed to use this cluster member: "node1"`, KindInstanceCreate, lodge("a", nil))
+	w.says(api.NotAuthorized, `Project isn't allowed to use this cluster member: "node1"`, KindInstanceCreate, addInstance("a", nil))
 	w.must(KindProjectUpdate, w.set(map[string]string{restrictedGroups: "far, default"}))
-	w.lodged(lodge("a", nil))
+	w.withInstances(addInstance("a", nil))
 	w.must(KindProjectUpdate, w.set(map[string]string{restrictedGroups: "far"}))
 	w.must(KindInstanceUpdate, w.edited("a", func(i *Instance) { i.Config["user.a"] = "b" })) // it was there before
 }
@@ -214,21 +215,21 @@ func TestProjectThatWantsIsolationHasNoInstancesWithoutIt(t *testing.T) {
 	t.Parallel()
 	w := newTenant(t, map[string]string{"restricted": "true", "restricted.containers.privilege": "isolated"})
 	const text = `Invalid value "false" for config "security.idmap.isolated" on instance "a" of project "shop": Non-isolated containers are forbidden`
-	w.says(api.ProjectRestricted, text, KindInstanceCreate, lodge("a", nil))
+	w.says(api.ProjectRestricted, text, KindInstanceCreate, addInstance("a", nil))
 	w.must(KindProfileCreate, ProfileCreate{Profile: Profile{Project: "shop", Name: "p"}}) // others may say it
-	w.lodged(lodge("a", map[string]string{isolated: "true"}))
+	w.withInstances(addInstance("a", map[string]string{isolated: "true"}))
 	w.says(api.ProjectRestricted, text, KindInstanceUpdate, w.edited("a", func(i *Instance) { i.Config[isolated] = "" }))
 }
 
-func TestDiskStaysBelowTheHighestFolderThatItsProjectAllows(t *testing.T) {
+func TestDiskBaseDirIsHighestAllowedPath(t *testing.T) {
 	t.Parallel()
 	w := newTenant(t, map[string]string{"restricted": "true", restrictedDisk: "allow", restrictedDisk + ".paths": "/srv/shop/a, /srv/shop, /opt"})
 	for source, want := range map[string]string{"/srv/shop/a/b": "/srv/shop", "/srv/shop": "/srv/shop", "/srv//shop/../shop/x": "/srv/shop", "/opt/x": "/opt", "/srv": ""} {
-		if got := w.s.View().DiskFolder("shop", source); got != want {
+		if got := w.s.View().DiskBaseDir("shop", source); got != want {
 			t.Errorf("%s must stay in %q, want %q", source, got, want)
 		}
 	}
-	if got := w.s.View().DiskFolder("default", "/srv/shop"); got != "" {
+	if got := w.s.View().DiskBaseDir("default", "/srv/shop"); got != "" {
 		t.Errorf("without restrictions: %q", got)
 	}
 }
@@ -238,9 +239,9 @@ func TestTenantIsNotToldWhichOtherProjectHasItsProfile(t *testing.T) {
 	t.Parallel()
 	w := newTenant(t, map[string]string{FeatureProfiles: "", limitMemory: "1GiB"})
 	w.must(KindProfileCreate, ProfileCreate{Profile: Profile{Project: "default", Name: "p", Config: map[string]string{limitMemory: "1GiB"}}})
-	b := lodge("a", nil)
+	b := addInstance("a", nil)
 	b.Instance.Profiles = []string{"p"}
-	w.lodged(b)
+	w.withInstances(b)
 	w.must(KindCertificateAdd, CertificateAdd{Certificate: Certificate{Fingerprint: "fp9", Type: api.CertificateClient, Restricted: true, Projects: []string{"default"}}})
 	w.by = &api.EventRequestor{Username: "fp9", Protocol: "tls"}
 	for _, err := range []*api.Error{
@@ -260,9 +261,9 @@ func TestProfileLeavesTheFilesOfInstancesWhereTheyAre(t *testing.T) {
 		return w.profiled("shop", "default", nil, map[string]map[string]string{"root": {"type": "disk", "path": "/", "pool": pool, "size": size}})
 	}
 	w.must(KindProfileUpdate, root("local", "50GiB"))
-	b := lodge("a", nil)
+	b := addInstance("a", nil)
 	b.Instance.Devices = nil
-	w.lodged(b)
+	w.withInstances(b)
 	const relies = "At least one instance relies on this profile's root disk device"
 	w.says(api.BadRequest, relies, KindProfileUpdate, root("gold", "50GiB"))
 	w.says(api.BadRequest, relies, KindProfileUpdate, w.profiled("shop", "default", nil, nil))
@@ -273,16 +274,16 @@ func TestProfileLeavesTheFilesOfInstancesWhereTheyAre(t *testing.T) {
 	w.must(KindProfileUpdate, root("gold", "99GiB"))
 }
 
-func TestOneInstanceCostsTheSameAmongManyOthers(t *testing.T) {
+func TestInstanceCostIsIndependentOfTableSize(t *testing.T) {
 	costs := func(others int) float64 {
 		w := newTenant(t, map[string]string{limitDisk: "100TiB", limitMemory: "1TiB", "limits.instances": "5000", "restricted": "true"})
 		for n := range others {
-			w.lodged(lodge(fmt.Sprintf("c%04d", n), map[string]string{limitMemory: "1MiB"}))
+			w.withInstances(addInstance(fmt.Sprintf("c%04d", n), map[string]string{limitMemory: "1MiB"}))
 		}
 		n := 0
 		return testing.AllocsPerRun(10, func() {
 			n++
-			w.must(KindInstanceCreate, lodge(fmt.Sprintf("more%d", n), map[string]string{limitMemory: "1MiB"}))
+			w.must(KindInstanceCreate, addInstance(fmt.Sprintf("more%d", n), map[string]string{limitMemory: "1MiB"}))
 		})
 	}
 	if few, many := costs(100), costs(1000); many > 1.2*few+50 {

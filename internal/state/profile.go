@@ -29,7 +29,7 @@ type ProfileCreate struct {
 // ProfileUpdate is the body of "profile.update", version 1.
 type ProfileUpdate struct {
 	Profile Profile `json:"profile"`
-	// Expect is Profile.Hash as the proposer saw it. The command is refused with PreconditionFail if that has
+	// Expect is Profile.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has
 	// changed.
 	Expect string `json:"expect"`
 }
@@ -47,7 +47,7 @@ type ProfileDelete struct {
 	Name    string `json:"name"`
 }
 
-// profileTable has the profiles that were made or changed.
+// profileTable holds the profiles that were created or changed.
 var profileTable = &table[Profile]{
 	name:  "profile",
 	topic: topicEntities,
@@ -133,9 +133,9 @@ func profilesIn(txn *memdb.Txn, project string) []*Profile {
 	return rows
 }
 
-// profileRowsIn returns the profiles of a project that were made or changed, by name.
+// profileRowsIn returns the profiles of a project that were created or changed, by name.
 func profileRowsIn(txn *memdb.Txn, project string) []*Profile {
-	return profileTable.begins(txn, primary, profileKey(project, ""))
+	return profileTable.withPrefix(txn, primary, profileKey(project, ""))
 }
 
 // dropProfiles deletes the remaining profiles of a project that is deleted, or that has no profiles of its own any
@@ -166,7 +166,7 @@ func (tx *transaction) moveProfiles(project, name string) {
 
 func applyProfileCreate(tx *transaction, b *ProfileCreate) (any, error) {
 	p := b.Profile
-	if err := tx.mayChange(p.Project); err != nil {
+	if err := tx.checkProjectAccess(p.Project); err != nil {
 		return nil, err
 	}
 	if err := api.ValidateName(p.Name); err != nil {
@@ -179,7 +179,7 @@ func applyProfileCreate(tx *transaction, b *ProfileCreate) (any, error) {
 	case !owner.Enabled(FeatureProfiles):
 		return nil, badRequest("The project %q has no profiles of its own", p.Project)
 	case tx.counts.profiles >= MaxProfiles:
-		return nil, tx.advise(api.Errorf(api.TooMany, "There are %d profiles, which is the limit", MaxProfiles), "delete those that are not needed: incus profile delete PROFILE")
+		return nil, tx.addHint(api.Errorf(api.TooMany, "There are %d profiles, which is the limit", MaxProfiles), "delete those that are not needed: incus profile delete PROFILE")
 	}
 	if _, exists := findProfile(tx.Txn, p.Project, p.Name); exists {
 		return nil, stepError(api.Conflict, "Error inserting %q into database: The profile already exists", p.Name)
@@ -197,7 +197,7 @@ func applyProfileCreate(tx *transaction, b *ProfileCreate) (any, error) {
 
 func applyProfileUpdate(tx *transaction, b *ProfileUpdate) (any, error) {
 	p := b.Profile
-	if err := tx.mayChange(p.Project); err != nil {
+	if err := tx.checkProjectAccess(p.Project); err != nil {
 		return nil, err
 	}
 	old, ok := findProfile(tx.Txn, p.Project, p.Name)
@@ -221,7 +221,7 @@ func applyProfileUpdate(tx *transaction, b *ProfileUpdate) (any, error) {
 }
 
 func applyProfileRename(tx *transaction, b *ProfileRename) (any, error) {
-	p, err := tx.ownProfile(b.Project, b.Name, "renamed")
+	p, err := tx.customProfile(b.Project, b.Name, "renamed")
 	if err != nil {
 		return nil, err
 	}
@@ -231,7 +231,7 @@ func applyProfileRename(tx *transaction, b *ProfileRename) (any, error) {
 	if _, taken := findProfile(tx.Txn, b.Project, b.NewName); taken {
 		return nil, api.Errorf(api.Conflict, "Name %q already in use", b.NewName)
 	}
-	users := instancesHaving(tx.Txn, p)
+	users := instancesByProfile(tx.Txn, p)
 	profileTable.drop(tx, p)
 	next := *p
 	next.Name = b.NewName
@@ -247,7 +247,7 @@ func applyProfileRename(tx *transaction, b *ProfileRename) (any, error) {
 	return nil, nil
 }
 
-// renameForImages lets the images that name a profile for their instances name it as it is called from now on.
+// renameForImages renames a profile in the default profile lists of images.
 func (tx *transaction) renameForImages(p *Profile, name string) {
 	for _, i := range imageTable.list(tx.Txn, primary) {
 		n := slices.Index(i.Profiles, p.Name)
@@ -262,13 +262,13 @@ func (tx *transaction) renameForImages(p *Profile, name string) {
 }
 
 func applyProfileDelete(tx *transaction, b *ProfileDelete) (any, error) {
-	p, err := tx.ownProfile(b.Project, b.Name, "deleted")
+	p, err := tx.customProfile(b.Project, b.Name, "deleted")
 	if err != nil {
 		return nil, err
 	}
 	if users := instancesWith(tx.Txn, p); len(users) > 0 {
 		err := api.Errorf(api.InUse, "Profile is currently in use")
-		if !tx.tells("") { // the instances may be in other projects
+		if !tx.mayDisclose("") { // the instances may be in other projects
 			return nil, err.WithHint("incus profile show %s lists the instances that have it, as far as you may see them", b.Name)
 		}
 		return nil, err.WithHint("instances have it: %s", strings.Join(users, ", "))
@@ -279,9 +279,9 @@ func applyProfileDelete(tx *transaction, b *ProfileDelete) (any, error) {
 	return nil, nil
 }
 
-// ownProfile returns a profile that somebody has made. verb says what is to be done with it.
-func (tx *transaction) ownProfile(project, name, verb string) (*Profile, error) {
-	if err := tx.mayChange(project); err != nil {
+// customProfile returns a user-created profile. verb names the operation, for the error message.
+func (tx *transaction) customProfile(project, name, verb string) (*Profile, error) {
+	if err := tx.checkProjectAccess(project); err != nil {
 		return nil, err
 	}
 	if name == api.DefaultProfile {
@@ -298,8 +298,8 @@ func (tx *transaction) emitProfile(p *Profile, what string, context map[string]a
 	tx.add(Event{Action: "profile-" + what, Source: p.url(), Project: p.Project, Context: context})
 }
 
-// checkProfile checks sizes, and whether the pools and networks in the devices exist. That must be checked here,
-// because requests that delete those meet this one nowhere else.
+// checkProfile checks sizes, and that the pools and networks in the devices exist. Only here is it ordered with their
+// deletion.
 func (tx *transaction) checkProfile(p *Profile) error {
 	if err := checkEntityConfig(p.Description, p.Config); err != nil {
 		return err
@@ -316,13 +316,13 @@ func (tx *transaction) checkProfile(p *Profile) error {
 			return err
 		}
 		if pool := device["pool"]; device["type"] == "disk" && pool != "" {
-			if _, ok := entityTable.get(tx.Txn, "name", place(EntityPool, "", "", pool)); !ok {
+			if _, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", pool)); !ok {
 				return badRequest("Device validation failed for %q: The storage pool %q doesn't exist", name, pool)
 			}
 		}
 		if network := device["network"]; device["type"] == "nic" && network != "" {
 			owner := ownerOf(tx.Txn, p.Project, FeatureNetworks)
-			if _, ok := entityTable.get(tx.Txn, "name", place(EntityNetwork, owner, "", network)); !ok {
+			if _, ok := entityTable.get(tx.Txn, "name", sortKey(EntityNetwork, owner, "", network)); !ok {
 				return badRequest("Device validation failed for %q: The network %q doesn't exist", name, network)
 			}
 		}

@@ -19,7 +19,7 @@ func TestImageKeepsAProfileThatIsRenamed(t *testing.T) {
 	}
 }
 
-func TestVolumeIsInUseWhereOnlyAFolderOfItIsShown(t *testing.T) {
+func TestVolumeIsInUseWhenOnlyASubdirectoryIsMounted(t *testing.T) {
 	w := host(t)
 	w.must(KindEntityCreate, EntityCreate{ID: "v1", Kind: EntityVolume, Pool: "local", Project: "default", Name: "data", Type: "filesystem", MemberID: "id1"})
 	c := container("i1", "c1")

@@ -34,7 +34,7 @@ type ProjectCreate struct {
 // ProjectUpdate is the body of "project.update", version 1.
 type ProjectUpdate struct {
 	Project Project `json:"project"`
-	// Expect is Project.Hash as the proposer saw it. The command is refused with PreconditionFail if that has
+	// Expect is Project.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has
 	// changed.
 	Expect string `json:"expect"`
 }
@@ -45,12 +45,12 @@ type ProjectRename struct {
 	NewName string `json:"new_name"`
 }
 
-// ProjectDelete is the body of "project.delete", version 1. It is refused with InUse if the project is not empty.
+// ProjectDelete is the body of "project.delete", version 1. It is rejected with InUse if the project is not empty.
 type ProjectDelete struct {
 	Name string `json:"name"`
 }
 
-// projectTable has the projects that were made or changed.
+// projectTable holds the projects that were created or changed.
 var projectTable = &table[Project]{
 	name:  "project",
 	topic: topicEntities,
@@ -119,9 +119,9 @@ func allProjects(txn *memdb.Txn) []*Project {
 }
 
 // ProjectUsedBy returns the URLs of everything in a project, in order.
-func (v *View) ProjectUsedBy(name string) []string { return inhabitants(v.txn, name) }
+func (v *View) ProjectUsedBy(name string) []string { return projectContents(v.txn, name) }
 
-func inhabitants(txn *memdb.Txn, project string) []string {
+func projectContents(txn *memdb.Txn, project string) []string {
 	var urls []string
 	for _, p := range profilesIn(txn, project) {
 		urls = append(urls, p.url())
@@ -145,43 +145,43 @@ func inhabitants(txn *memdb.Txn, project string) []string {
 	return urls
 }
 
-// checkEmpty returns text, a refusal, if the project is not empty. The project's default profile does not count,
-// because it goes with the project, whatever is in it. Objects that are being deleted do count.
+// checkEmpty returns an error with the given text if the project is not empty. The default profile does not count,
+// whatever it contains, because it is deleted with the project. Objects that are being deleted do count.
 func (tx *transaction) checkEmpty(project string, text *api.Error) error {
 	for _, p := range profileRowsIn(tx.Txn, project) {
-		if p.Name != api.DefaultProfile || !tx.knows(2) {
+		if p.Name != api.DefaultProfile || !tx.supports(2) {
 			return text
 		}
 	}
 	if len(imagesIn(tx.Txn, project))+len(instancesIn(tx.Txn, project)) > 0 {
 		return text
 	}
-	var going *Entity
+	var deletingSize *Entity
 	for _, kind := range []string{EntityNetwork, EntityVolume} {
 		for _, e := range entitiesIn(tx.Txn, kind, project) {
-			if !e.Deleting || !tx.knows(2) {
+			if !e.Deleting || !tx.supports(2) {
 				return text
 			}
-			going = e
+			deletingSize = e
 		}
 	}
-	if going != nil {
-		return text.WithHint("%s", tx.goingHint(going))
+	if deletingSize != nil {
+		return text.WithHint("%s", tx.deletingHint(deletingSize))
 	}
 	return nil
 }
 
-// advise adds a next step to a refusal that was released without one. Refusals are stored with their requests, and
-// all members must store the same text.
-func (tx *transaction) advise(err *api.Error, hint string) *api.Error {
-	if !tx.knows(2) {
+// addHint adds a hint to an error that was released without one. Errors are stored with their requests, and all members
+// must store the same text.
+func (tx *transaction) addHint(err *api.Error, hint string) *api.Error {
+	if !tx.supports(2) {
 		return err
 	}
 	return err.WithHint("%s", hint)
 }
 
-// goingHint says on which members an entity is still being deleted. No list shows that entity any more.
-func (tx *transaction) goingHint(e *Entity) string {
+// deletingHint names the members on which an entity is still being deleted, since no list shows it.
+func (tx *transaction) deletingHint(e *Entity) string {
 	var where []string
 	for _, id := range e.memberIDs() {
 		if m, ok := memberTable.get(tx.Txn, primary, id); ok {
@@ -189,7 +189,7 @@ func (tx *transaction) goingHint(e *Entity) string {
 		}
 	}
 	return fmt.Sprintf("the %s %q is still being deleted on %s; try again when that has ended: a member that is away does it when it is back, or is removed",
-		e.words(), e.Name, strings.Join(where, ", "))
+		e.kindName(), e.Name, strings.Join(where, ", "))
 }
 
 func applyProjectCreate(tx *transaction, b *ProjectCreate) (any, error) {
@@ -201,7 +201,7 @@ func applyProjectCreate(tx *transaction, b *ProjectCreate) (any, error) {
 		return nil, api.Errorf(api.Conflict, "Project %q already exists", p.Name)
 	}
 	if tx.counts.projects >= MaxProjects {
-		return nil, tx.advise(api.Errorf(api.TooMany, "There are %d projects, which is the limit", MaxProjects), "delete those that are not needed: incus project delete PROJECT")
+		return nil, tx.addHint(api.Errorf(api.TooMany, "There are %d projects, which is the limit", MaxProjects), "delete those that are not needed: incus project delete PROJECT")
 	}
 	if err := checkEntityConfig(p.Description, p.Config); err != nil {
 		return nil, err
@@ -240,8 +240,8 @@ func applyProjectUpdate(tx *transaction, b *ProjectUpdate) (any, error) {
 	return nil, nil
 }
 
-// checkFeatures refuses to change which features a project has of its own while something is in the project, because
-// that would become invisible.
+// checkFeatures rejects a change of features while the project is not empty, because its contents would become
+// invisible.
 func (tx *transaction) checkFeatures(old, next *Project) error {
 	all := maps.Clone(old.Config)
 	if all == nil {
@@ -253,9 +253,9 @@ func (tx *transaction) checkFeatures(old, next *Project) error {
 		case !strings.HasPrefix(key, "features.") || old.Enabled(key) == next.Enabled(key):
 		case next.Name == api.DefaultProject:
 			return badRequest("You can't change the features of the default project")
-		case next.Enabled(key) && tx.hides(next.Name, key):
+		case next.Enabled(key) && tx.hidesVolumes(next.Name, key):
 		default:
-			err := tx.advise(api.Errorf(api.BadRequest, "Project feature %q can only be changed on empty projects", key),
+			err := tx.addHint(api.Errorf(api.BadRequest, "Project feature %q can only be changed on empty projects", key),
 				"incus project show "+next.Name+" lists what is in it")
 			if err := tx.checkEmpty(next.Name, err); err != nil {
 				return err
@@ -265,17 +265,16 @@ func (tx *transaction) checkFeatures(old, next *Project) error {
 	return nil
 }
 
-// hides reports whether a project has volumes that its own configuration makes invisible. In former versions that
-// happened if a volume was made while the feature was switched off. When the feature is switched on, they can be
-// reached again.
-func (tx *transaction) hides(project, feature string) bool {
-	return tx.knows(2) && feature == FeatureVolumes && len(entitiesIn(tx.Txn, EntityVolume, project)) > 0
+// hidesVolumes reports whether a project has volumes that its configuration hides. Earlier versions could create a
+// volume while the feature was disabled. Enabling the feature makes such volumes accessible again.
+func (tx *transaction) hidesVolumes(project, feature string) bool {
+	return tx.supports(2) && feature == FeatureVolumes && len(entitiesIn(tx.Txn, EntityVolume, project)) > 0
 }
 
-// checkRules refuses rules that name a pool or group that does not exist, and rules that existing objects of the
+// checkRules rejects rules that name a pool or group that does not exist, and rules that existing objects of the
 // project break.
 func (tx *transaction) checkRules(old, next *Project) error {
-	if !tx.knows(2) {
+	if !tx.supports(2) {
 		return nil
 	}
 	for _, key := range slices.Sorted(maps.Keys(next.Config)) {
@@ -283,7 +282,7 @@ func (tx *transaction) checkRules(old, next *Project) error {
 			continue
 		}
 		if pool, ok := strings.CutPrefix(key, limitPool); ok {
-			if _, ok := entityTable.get(tx.Txn, "name", place(EntityPool, "", "", pool)); !ok {
+			if _, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", pool)); !ok {
 				return api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q", key).
 					WithHint("there is no storage pool %q: incus storage list shows those that are there", pool)
 			}
@@ -323,7 +322,7 @@ func applyProjectRename(tx *transaction, b *ProjectRename) (any, error) {
 	next.Name = b.NewName
 	projectTable.put(tx, &next)
 	tx.moveProfiles(b.Name, b.NewName)
-	tx.moveRights(b.Name, b.NewName)
+	tx.moveGrants(b.Name, b.NewName)
 	tx.emitProject(&next, "renamed", map[string]any{"old_name": b.Name})
 	return nil, nil
 }
@@ -341,7 +340,7 @@ func applyProjectDelete(tx *transaction, b *ProjectDelete) (any, error) {
 	}
 	tx.dropProfiles(b.Name)
 	projectTable.drop(tx, p)
-	tx.moveRights(b.Name, "")
+	tx.moveGrants(b.Name, "")
 	tx.emitProject(p, "deleted", nil)
 	return nil, nil
 }

@@ -186,7 +186,7 @@ func (c *chaos) drawWarning(v *View) (string, any) {
 	case 1:
 		return KindWarningDelete, WarningDelete{UUID: uuid}
 	}
-	b := WarningReport{Raise: []WarningRaise{{UUID: uuid, Sighting: Sighting{
+	b := WarningReport{Raise: []WarningRaise{{UUID: uuid, Problem: Problem{
 		Type: c.one(WarnOffline, WarnPool), Member: c.one("", c.id()), Entity: c.one("", "e1"), Severity: c.one("low", "high"), Message: "text"}}}}
 	for _, w := range v.Warnings() {
 		if c.pick(3) == 0 {
@@ -338,7 +338,7 @@ func recount(v *View) (c counts) {
 	}
 	for _, r := range requestTable.list(v.txn, primary) {
 		c.requests++
-		c.answers += r.size()
+		c.resultBytes += r.size()
 	}
 	c.removed = len(removedTable.list(v.txn, primary))
 	c.entities = len(entitiesOf(v.txn, EntityPool)) + len(entitiesOf(v.txn, EntityNetwork))
@@ -354,7 +354,7 @@ func recount(v *View) (c counts) {
 	return c
 }
 
-// No sequence of commands breaks what the package promises. A refusal changes nothing, except that a refused
+// No sequence of commands breaks what the package promises. A rejection changes nothing, except that a rejected
 // admission may release its token. Records that a reader holds never change.
 func TestNothingBreaksTheInvariants(t *testing.T) {
 	property.Check(t, func(rt *rapid.T) {

@@ -8,24 +8,24 @@ import (
 	"incusd/api"
 )
 
-// A Recovery says that the cluster lost the majority of its voters, and went on from the copy of one member alone.
-// Each recovery begins a new incarnation of the cluster. Members of an earlier one are shut out.
+// A Recovery records that the cluster lost quorum and continued from one member's replica. Each recovery starts a new
+// incarnation of the cluster. Members of earlier incarnations are fenced.
 type Recovery struct {
-	// Incarnation is the one that began. ID is a UUID: two recoveries that know nothing of each other begin the same
-	// incarnation under different IDs.
+	// Incarnation is the new incarnation. ID is a UUID: two independent recoveries start the same incarnation under
+	// different IDs.
 	Incarnation int    `json:"incarnation"`
 	ID          string `json:"id"`
-	// Member and Name are the ID and name of the member from whose copy the cluster went on.
+	// Member and Name identify the member whose replica was used.
 	Member string    `json:"member"`
 	Name   string    `json:"name"`
 	At     time.Time `json:"at"`
-	// Copy says which entries that member's log had.
+	// Copy is the extent of that member's log.
 	Copy LogExtent `json:"copy"`
 	// Voters are the IDs of the former voters.
 	Voters []string `json:"voters"`
 }
 
-// A LogExtent says which entries a log holds.
+// A LogExtent describes the entries that a log holds.
 type LogExtent struct {
 	// Compacted is the index up to which a snapshot has replaced the entries. Those entries are committed.
 	Compacted uint64 `json:"compacted"`
@@ -60,9 +60,9 @@ func (e LogExtent) Holds(index, term uint64) bool {
 	return held == term
 }
 
-// Limits of what is kept of recoveries.
+// Limits of the recovery history.
 const (
-	// MaxRecoveries is how many recoveries are remembered. Members of older incarnations must join anew.
+	// MaxRecoveries is how many recoveries are retained. Members of older incarnations must join anew.
 	MaxRecoveries = 16
 	// MaxTermStarts bounds the terms of a log; a recovery names the latest.
 	MaxTermStarts = 256
@@ -74,15 +74,15 @@ var recoveryTable = &table[Recovery]{
 	indexes: []index[Recovery]{{name: primary, key: func(r *Recovery) string { return ordered(uint64(r.Incarnation)) }}},
 }
 
-// Recoveries returns the recoveries that are remembered, by incarnation.
+// Recoveries returns the recoveries that are retained, by incarnation.
 func (v *View) Recoveries() []*Recovery { return recoveryTable.list(v.txn, primary) }
 
 // Recovery returns the latest recovery; false if the cluster was never recovered.
 func (v *View) Recovery() (*Recovery, bool) { return recoveryTable.edge(v.txn, primary, true) }
 
-// ClusterRecover is the body of "cluster.recover", version 1. It is never proposed, but written into the copy of a
-// stopped member whose cluster has lost its majority. It revokes the live tokens, because the lost end of the log may
-// have used some of them. It is harmless when repeated, and refused with Conflict if another recovery began that
+// ClusterRecover is the body of "cluster.recover", version 1. It is never proposed, but written into the replica of a
+// stopped member whose cluster has lost quorum. It revokes the live tokens, because the lost tail of the log may have
+// used some of them. It is idempotent, and rejected with Conflict if another recovery began that
 // incarnation.
 type ClusterRecover struct {
 	ID          string    `json:"id"`
@@ -112,7 +112,7 @@ func applyClusterRecover(tx *transaction, b *ClusterRecover) (any, error) {
 	}
 	c.Incarnation = b.Incarnation
 	clusterTable.put(tx, &c)
-	tx.rememberRecovery(&Recovery{
+	tx.recordRecovery(&Recovery{
 		Incarnation: b.Incarnation, ID: b.ID, Member: self.ID, Name: self.Name, At: tx.now, Copy: b.Copy, Voters: b.Voters,
 	})
 	tx.revokeAll()
@@ -122,7 +122,7 @@ func applyClusterRecover(tx *transaction, b *ClusterRecover) (any, error) {
 	return nil, nil
 }
 
-func (tx *transaction) rememberRecovery(r *Recovery) {
+func (tx *transaction) recordRecovery(r *Recovery) {
 	recoveryTable.put(tx, r)
 	for len(recoveryTable.list(tx.Txn, primary)) > MaxRecoveries {
 		oldest, _ := recoveryTable.edge(tx.Txn, primary, false)
@@ -141,7 +141,7 @@ func (tx *transaction) revokeAll() {
 	}
 }
 
-// fence shuts m out. If m is self, the member from which the cluster goes on, it becomes the only voter instead.
+// fence fences m. If m is self, the member being recovered, it becomes the only voter instead.
 func (tx *transaction) fence(m, self *Member, incarnation int) {
 	m = m.Clone()
 	if m.ID == self.ID {
@@ -154,9 +154,9 @@ func (tx *transaction) fence(m, self *Member, incarnation int) {
 	memberTable.put(tx, m)
 }
 
-// MemberReadmit is the body of "member.readmit", version 1: a fenced member is part of the cluster again. It must
-// have had no vote, and nothing that the recovered copy lacks, and it has taken over the cluster's present state. The
-// command is harmless when repeated. It is refused with MemberFenced, and the reason, if the member cannot come back.
+// MemberReadmit is the body of "member.readmit", version 1: a fenced member rejoins the cluster. It must have been a
+// non-voter without entries that the recovered replica lacks, and must have installed the cluster's current state. The
+// command is idempotent. It is rejected with MemberFenced, and the cause, if the member cannot be readmitted.
 type MemberReadmit struct {
 	ID string `json:"id"`
 	// Incarnation is the one that the member comes from, and Recovery the ID of the recovery that began it, empty for
@@ -185,8 +185,8 @@ func applyMemberReadmit(tx *transaction, b *MemberReadmit) (any, error) {
 	return nil, nil
 }
 
-// Readmissible returns why the member that asks cannot follow the recovered cluster; nil if it can. "member.readmit"
-// is decided in the same way.
+// Readmissible returns why the member cannot rejoin the recovered cluster; nil if it can. "member.readmit" uses the
+// same check.
 func (v *View) Readmissible(b MemberReadmit) error {
 	m, ok := v.Member(b.ID)
 	if !ok {
@@ -265,7 +265,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 	for _, r := range recoveryTable.list(tx.Txn, primary) {
 		recoveryTable.drop(tx, r)
 	}
-	tx.forgetRequests()
+	tx.clearRequests()
 	memberTable.put(tx, m)
 	c.ID, c.Incarnation, c.Leader, c.Term = b.ClusterID, 1, "", 0
 	clusterTable.put(tx, &c)
@@ -296,8 +296,8 @@ func checkRestore(c Cluster, b *ClusterRestore) error {
 	return checkAddress(b.Address)
 }
 
-// inheritEntities gives a new member the parts that a former member had of pools, networks and volumes. Nothing of
-// these is made on its machine yet.
+// inheritEntities gives a new member a former member's parts of pools, networks and volumes. None of them is created on
+// its host yet.
 func (tx *transaction) inheritEntities(former string, m *Member) {
 	for _, e := range entityTable.list(tx.Txn, "place") {
 		part, ok := e.Members[former]
@@ -305,7 +305,7 @@ func (tx *transaction) inheritEntities(former string, m *Member) {
 			continue
 		}
 		e = e.Clone()
-		e.leave(former)
+		e.removeMember(former)
 		e.release(former)
 		if !e.Deleting {
 			e.Members[m.ID] = EntityMember{Config: part.Config, Status: EntityPending}
@@ -313,6 +313,6 @@ func (tx *transaction) inheritEntities(former string, m *Member) {
 				e.Members[m.ID] = inherited(part, former)
 			}
 		}
-		tx.keepEntity(e)
+		tx.storeEntity(e)
 	}
 }

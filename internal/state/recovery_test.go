@@ -47,7 +47,7 @@ func TestARecoveryFencesAllOtherMembers(t *testing.T) {
 			t.Errorf("%s: %+v", id, m)
 		}
 	}
-	err := checkHeirs(w.member("id2"), []*Member{w.member("id1"), w.member("id3")})
+	err := checkRemainingVoters(w.member("id2"), []*Member{w.member("id1"), w.member("id3")})
 	if hint := api.AsError(err).Hint; !strings.Contains(hint, "incus cluster remove --force node1 node3") {
 		t.Errorf("who is to leave last is told %q", hint)
 	}
@@ -177,7 +177,7 @@ func TestReadmissionAfterTwoRecoveries(t *testing.T) {
 }
 
 // The ID of the recovery decides, not the number of recoveries.
-func TestReadmissionFromARivalIncarnation(t *testing.T) {
+func TestReadmissionFromAConflictingIncarnation(t *testing.T) {
 	w := trio(t)
 	w.must(KindClusterRecover, recoverBody())
 	w.must(KindClusterRecover, ClusterRecover{ID: "r2", MemberID: "id2", Incarnation: 3, Copy: LogExtent{Compacted: 30, Last: 30}})

@@ -10,7 +10,7 @@ import (
 	"incusd/api"
 )
 
-// MaxRemoved bounds how many removed members are remembered. The oldest are forgotten first.
+// MaxRemoved bounds how many removed members are retained. The oldest are evicted first.
 const MaxRemoved = 1000
 
 // Removed is the tombstone of a member. A server that comes back with its ID or key is told that it was removed.
@@ -20,19 +20,18 @@ type Removed struct {
 	ID          string `json:"id"`
 	Name        string `json:"name"`
 	Fingerprint string `json:"fingerprint"`
-	// Former is the fingerprint of the certificate that the server had before, and may still show.
+	// Former is the fingerprint of the server's previous certificate, which it may still present.
 	Former string    `json:"former,omitempty"`
 	At     time.Time `json:"at"`
-	// Graceful is true if the server could empty itself. A forced removal leaves everything on it.
+	// Graceful is true if the server could clean up its data. A forced removal leaves everything on it.
 	Graceful  bool                `json:"graceful"`
 	Requestor *api.EventRequestor `json:"requestor,omitempty"`
 }
 
-// A Removal describes the removal of a member while it is under way.
+// A Removal describes the removal of a member while it is in progress.
 type Removal struct {
 	Since time.Time `json:"since"`
-	// Force is set if the administrator asked for it. Then checks are left out, and a member that does not take part
-	// in the cluster is dropped.
+	// Force skips the checks, and allows an unavailable member to be removed.
 	Force bool `json:"force,omitempty"`
 	// RotateKey asks for a new cluster key afterwards, which the removed member does not have.
 	RotateKey bool `json:"rotate_key,omitempty"`
@@ -75,13 +74,13 @@ func (r *Removed) Refusal() *api.Error {
 }
 
 // MemberRemove is the body of "member.remove", version 1: the removal of a member begins. It is harmless when
-// repeated; with Force the removal goes on as a forced one. It is refused with MemberNotFound, with LastMember, and
-// with QuorumNeeded if no other member could take over the vote. Unless forced, it is also refused with MemberOffline
+// repeated; with Force the removal goes on as a forced one. It is rejected with MemberNotFound, with LastMember, and
+// with QuorumNeeded if no other member could take over the vote. Unless forced, it is also rejected with MemberOffline
 // and InUse.
 type MemberRemove struct {
 	ID    string `json:"id"`
 	Force bool   `json:"force,omitempty"`
-	// Cancel calls off a removal that has not ended.
+	// Cancel cancels a removal in progress.
 	Cancel bool `json:"cancel,omitempty"`
 	// RotateKey asks for a new cluster key when the member has left.
 	RotateKey bool `json:"rotate_key,omitempty"`
@@ -113,8 +112,8 @@ func applyMemberRemove(tx *transaction, b *MemberRemove) (any, error) {
 	return nil, nil
 }
 
-// absent reports whether the member takes no part in the cluster at present.
-func (m *Member) absent() bool { return m.Offline || m.Fenced > 0 }
+// unavailable reports whether the member is not currently participating in the cluster.
+func (m *Member) unavailable() bool { return m.Offline || m.Fenced > 0 }
 
 // checkRemoval returns why the removal of m may not begin; nil if it may.
 func (tx *transaction) checkRemoval(m *Member, force bool) error {
@@ -125,13 +124,13 @@ func (tx *transaction) checkRemoval(m *Member, force bool) error {
 	if len(others) == 0 {
 		return refuse(api.LastMember)
 	}
-	if err := checkHeirs(m, others); err != nil {
+	if err := checkRemainingVoters(m, others); err != nil {
 		return err
 	}
 	if force || m.Removal != nil {
 		return nil
 	}
-	if m.absent() {
+	if m.unavailable() {
 		return api.Errorf(api.MemberOffline, "Member %q is offline: it cannot hand over what it has", m.Name).
 			WithHint("start it, or remove it as it is: incus cluster remove %s --force", m.Name)
 	}
@@ -151,8 +150,8 @@ func (tx *transaction) checkRemoval(m *Member, force bool) error {
 	return nil
 }
 
-// checkHeirs refuses a removal after which no member could vote, even if it is forced.
-func checkHeirs(m *Member, others []*Member) error {
+// checkRemainingVoters rejects a removal after which no member could vote, even if it is forced.
+func checkRemainingVoters(m *Member, others []*Member) error {
 	if CanTakeOver(others) {
 		return nil
 	}
@@ -163,7 +162,7 @@ func checkHeirs(m *Member, others []*Member) error {
 			why = append(why, o.Name+" is being removed")
 		case o.Fenced > 0:
 			why, out = append(why, o.Name+" is shut out"), append(out, o.Name)
-		case !o.absent():
+		case !o.unavailable():
 			why = append(why, o.Name+" has the role "+api.RoleDatabaseClient)
 		default:
 			why = append(why, o.Name+" is offline")
@@ -176,11 +175,11 @@ func checkHeirs(m *Member, others []*Member) error {
 	return refusal
 }
 
-// CanTakeOver reports whether one of the members has a vote or can take one over.
+// CanTakeOver reports whether one of the members is a voter or can be promoted.
 func CanTakeOver(members []*Member) bool {
 	return slices.ContainsFunc(members, func(m *Member) bool {
 		client := slices.Contains(m.Roles, api.RoleDatabaseClient)
-		return m.Removal == nil && !m.absent() && (!client || m.Role == RoleVoter)
+		return m.Removal == nil && !m.unavailable() && (!client || m.Role == RoleVoter)
 	})
 }
 
@@ -196,10 +195,10 @@ func volumesOn(txn *memdb.Txn, id string) []string {
 	return names
 }
 
-// MemberLeave is the body of "member.leave", version 1: the removal of a member ends. The member's row is deleted,
-// with everything that the member had in the tables. The command is harmless when repeated. It is refused with
-// Conflict if the removal has not begun or if the member leads, with LastMember if no other member is left, and with
-// QuorumNeeded if no other voter is. The proposer must know that the member has no vote any more, because Raft's
+// MemberLeave is the body of "member.leave", version 1: the removal of a member ends. The member's row is deleted, with
+// everything that the member had in the tables. The command is idempotent. It is rejected with Conflict if
+// the removal has not begun or if the member is the leader, with LastMember if no other member is left, and with
+// QuorumNeeded if no other voter is. The proposer must know that the member is no longer a voter, because Raft's
 // configuration is not part of the tables. The result is Removed.
 type MemberLeave struct {
 	ID string `json:"id"`
@@ -219,10 +218,10 @@ func applyMemberLeave(tx *transaction, b *MemberLeave) (any, error) {
 	if err := tx.checkLeave(m); err != nil {
 		return nil, err
 	}
-	return tx.leave(m), nil
+	return tx.removeMember(m), nil
 }
 
-// checkLeave returns why the row of m may not go yet; nil if it may.
+// checkLeave returns why the row of m cannot be deleted yet; nil if it can.
 func (tx *transaction) checkLeave(m *Member) error {
 	others := slices.DeleteFunc(membersIn(tx.Txn, MemberActive), func(o *Member) bool { return o.ID == m.ID })
 	switch {
@@ -236,8 +235,8 @@ func (tx *transaction) checkLeave(m *Member) error {
 	return nil
 }
 
-// leave deletes the row of m and everything that m had in the tables, and remembers that it was removed.
-func (tx *transaction) leave(m *Member) *Removed {
+// removeMember deletes the row of m and all its other records, and writes a tombstone.
+func (tx *transaction) removeMember(m *Member) *Removed {
 	tx.dropMember(m, "")
 	for _, i := range instanceTable.list(tx.Txn, "member", m.ID) {
 		instanceTable.drop(tx, i)
@@ -259,29 +258,28 @@ func (tx *transaction) leave(m *Member) *Removed {
 		oldest, _ := removedTable.edge(tx.Txn, primary, false)
 		removedTable.drop(tx, oldest)
 	}
-	tx.endHopelessTokens(m.Address)
+	tx.revokeUnreachableTokens(m.Address)
 	tx.emit("cluster-member-removed", source("/1.0/cluster/members", m.Name), nil)
 	tx.events[len(tx.events)-1].Requestor = r.Requestor
 	return r
 }
 
-// endHopelessTokens revokes the tokens with which no server can find the cluster any more, because there is no member
-// at their addresses. address is that of the member that has just left. A server that is already joining has found
-// the cluster, so its token stays.
-func (tx *transaction) endHopelessTokens(address string) {
+// revokeUnreachableTokens revokes the tokens that no longer list the address of any member. address is that of the
+// member that has just left. A server that is already joining has found the cluster, so its token stays.
+func (tx *transaction) revokeUnreachableTokens(address string) {
 	for _, t := range tokenTable.list(tx.Txn, "name") {
-		hopeless := slices.Contains(t.Addresses, address) && !slices.ContainsFunc(t.Addresses, func(a string) bool {
+		unreachable := slices.Contains(t.Addresses, address) && !slices.ContainsFunc(t.Addresses, func(a string) bool {
 			m, ok := memberTable.get(tx.Txn, "address", a)
 			return ok && m.State == MemberActive
 		})
-		if hopeless && t.ClaimedBy == "" {
+		if unreachable && t.ClaimedBy == "" {
 			tx.revoke(t)
 		}
 	}
 }
 
 // ClusterDisable is the body of "cluster.disable", version 1: the last member becomes a standalone server that keeps
-// its data. It is refused with NotClustered, and with Conflict while there are other members.
+// its data. It is rejected with NotClustered, and with Conflict while there are other members.
 type ClusterDisable struct {
 	MemberID string `json:"member_id"`
 }
@@ -314,9 +312,9 @@ func applyClusterDisable(tx *transaction, b *ClusterDisable) (any, error) {
 // CheckReplaced returns why a new member may not take the place of old, the member that t replaces; nil if it may.
 func (t *Token) CheckReplaced(old *Member) error { return checkReplaced(old) }
 
-// checkReplaced refuses to replace a member that takes part in the cluster.
+// checkReplaced rejects to replace a member that takes part in the cluster.
 func checkReplaced(old *Member) error {
-	if old.absent() {
+	if old.unavailable() {
 		return nil
 	}
 	return api.Errorf(api.MemberOnline, "Member %q is online: only a member that is offline can be replaced", old.Name).

@@ -196,12 +196,12 @@ func TestForceIsAddedToARemovalUnderWay(t *testing.T) {
 	w := newThree(t)
 	w.remove("id3", false)
 	w.offline("id3")
-	w.remove("id3", false) // the same request again is not refused, although the member is offline
+	w.remove("id3", false) // the same request again is not rejected, although the member is offline
 	w.drop("id3")
 	w.requireGone("id3", false)
 }
 
-func TestRemovalIsCalledOff(t *testing.T) {
+func TestRemovalIsCanceled(t *testing.T) {
 	w := newThree(t)
 	w.remove("id3", false)
 	w.must(KindMemberRemove, MemberRemove{ID: "id3", Cancel: true})
@@ -212,14 +212,14 @@ func TestRemovalIsCalledOff(t *testing.T) {
 	w.refused(api.Conflict, KindMemberLeave, MemberLeave{ID: "id3"})
 }
 
-func TestMemoryOfRemovedMembersIsBounded(t *testing.T) {
+func TestMemberTombstonesAreBounded(t *testing.T) {
 	w := newThree(t)
 	tx := (&batch{db: w.s.db, counts: w.s.View().counts}).begin(&Command{Time: w.now})
 	for i := range MaxRemoved + 5 {
 		id := fmt.Sprintf("x%d", i)
 		memberTable.put(tx, &Member{ID: id, Number: 1000 + i, Name: id, Address: id, Fingerprint: "same", State: MemberActive})
 		m, _ := activeMember(tx.Txn, id)
-		tx.leave(m)
+		tx.removeMember(m)
 	}
 	all := removedTable.list(tx.Txn, primary)
 	if len(all) != MaxRemoved || all[0].ID != "x5" {

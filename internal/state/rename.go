@@ -6,7 +6,7 @@ import "incusd/api"
 // its ID, and so stays with it: trust, roles, its part of pools and networks, its tokens. The member may be offline.
 type MemberRename struct {
 	ID string `json:"id"`
-	// Expect is the name as the proposer saw it. The command is refused with MemberNotFound if the member has another
+	// Expect is the name as the proposer saw it. The command is rejected with MemberNotFound if the member has another
 	// name by now.
 	Expect string `json:"expect"`
 	Name   string `json:"name"`
@@ -36,7 +36,7 @@ func applyMemberRename(tx *transaction, b *MemberRename) (any, error) {
 	return nil, nil
 }
 
-// checkNameFree refuses a name that a member has, or that a server is about to join under.
+// checkNameFree rejects a name that a member has, or that a server is about to join under.
 func (tx *transaction) checkNameFree(name string) error {
 	if m, ok := memberTable.get(tx.Txn, "name", name); ok {
 		if m.State == MemberActive {

@@ -2,8 +2,8 @@ package state
 
 import "incusd/api"
 
-// request remembers the answer to a command. If that answer was lost, the command may be proposed again, and still
-// takes effect once.
+// request stores the result of a command for deduplication. If the response is lost, the command may be proposed again
+// and still takes effect once.
 type request struct {
 	// Seq orders requests as they were applied, from 1.
 	Seq    uint64 `json:"seq"`
@@ -11,7 +11,7 @@ type request struct {
 	Result Result `json:"result"`
 }
 
-// size returns how many bytes the request counts for in counts.answers.
+// size returns the request's contribution to counts.resultBytes.
 func (r *request) size() int {
 	n := len(r.ID) + len(r.Result.Value)
 	if err := r.Result.Err; err != nil {
@@ -20,8 +20,8 @@ func (r *request) size() int {
 	return n
 }
 
-// requestTable is bounded by number and by size, never by time, because no clock says for how long a proposer may be
-// cut off.
+// requestTable is bounded by count and size, never by age, because a proposer may be partitioned for any length of
+// time.
 var requestTable = &table[request]{
 	name: "request",
 	indexes: []index[request]{
@@ -30,13 +30,13 @@ var requestTable = &table[request]{
 	},
 	count: func(c *counts, r *request, n int) {
 		c.requests += n
-		c.answers += n * r.size()
+		c.resultBytes += n * r.size()
 	},
 }
 
-// recall returns the answer that the command got before. A refusal is such an answer, too: a second answer could
-// contradict it.
-func (tx *transaction) recall() (Result, bool) {
+// cachedResult returns the earlier result of the command. Rejections are cached, too, so that a retry cannot contradict
+// them.
+func (tx *transaction) cachedResult() (Result, bool) {
 	if tx.cmd.Request == "" {
 		return Result{}, false
 	}
@@ -47,9 +47,9 @@ func (tx *transaction) recall() (Result, bool) {
 	return r.Result, true
 }
 
-// remember stores res for the command's request, if it has one, and forgets the oldest requests if there are too
+// cacheResult stores res for the command's request, if it has one, and evicts the oldest requests if there are too
 // many.
-func (tx *transaction) remember(res Result) {
+func (tx *transaction) cacheResult(res Result) {
 	if tx.cmd.Request == "" {
 		return
 	}
@@ -59,28 +59,27 @@ func (tx *transaction) remember(res Result) {
 	}
 	requestTable.put(tx, &request{Seq: seq, ID: tx.cmd.Request, Result: res})
 	for tx.counts.requests > MaxRequests {
-		tx.forgetOldest()
+		tx.evictOldestRequest()
 	}
-	if tx.knows(2) {
-		tx.boundAnswers()
-	}
-}
-
-// boundAnswers forgets the oldest requests while all answers together are too long. The newest request stays.
-func (tx *transaction) boundAnswers() {
-	if tx.counts.answers > 2*MaxAnswers { // only members with command version 1 let the answers grow so far
-		tx.dropLongAnswers()
-	}
-	for tx.counts.answers > MaxAnswers && tx.counts.requests > 1 {
-		tx.forgetOldest()
+	if tx.supports(2) {
+		tx.trimResults()
 	}
 }
 
-// dropLongAnswers removes long answers, but remembers that their requests took effect. If such a request is repeated,
-// it still has no second effect.
-func (tx *transaction) dropLongAnswers() {
+// trimResults evicts the oldest requests while the results exceed their total size limit. The newest request stays.
+func (tx *transaction) trimResults() {
+	if tx.counts.resultBytes > 2*MaxResultBytes { // only members with command version 1 let the answers grow so far
+		tx.dropLongResults()
+	}
+	for tx.counts.resultBytes > MaxResultBytes && tx.counts.requests > 1 {
+		tx.evictOldestRequest()
+	}
+}
+
+// dropLongResults removes long results but keeps their request IDs, so that a retry still has no second effect.
+func (tx *transaction) dropLongResults() {
 	for _, r := range requestTable.list(tx.Txn, primary) {
-		if r.size() > 2*MaxAnswerText {
+		if r.size() > 2*MaxErrorText {
 			short := *r
 			short.Result = Result{Err: api.Errorf(api.OutcomeUnknown, "The change was decided before the last member was upgraded, and the answer is not known any more")}
 			requestTable.put(tx, &short)
@@ -88,25 +87,24 @@ func (tx *transaction) dropLongAnswers() {
 	}
 }
 
-// forgetRequests forgets all requests, because their proposers belong to another cluster.
-func (tx *transaction) forgetRequests() {
+// clearRequests deletes all requests, because their proposers belong to another cluster.
+func (tx *transaction) clearRequests() {
 	for tx.counts.requests > 0 {
-		tx.forgetOldest()
+		tx.evictOldestRequest()
 	}
 }
 
-func (tx *transaction) forgetOldest() {
+func (tx *transaction) evictOldestRequest() {
 	oldest, _ := requestTable.edge(tx.Txn, primary, false)
 	requestTable.drop(tx, oldest)
 }
 
-// answer returns the Result of a command. If a name or value makes a refusal long, the text is cut, so that many
-// answers can be remembered.
-func (tx *transaction) answer(value any, err error) Result {
+// result returns the Result of a command. Long error messages are truncated, so that many results can be cached.
+func (tx *transaction) result(value any, err error) Result {
 	res := resultOf(value, err)
-	if res.Err != nil && tx.knows(2) {
+	if res.Err != nil && tx.supports(2) {
 		short := *res.Err
-		short.Message, short.Hint = cutText(short.Message, MaxAnswerText), cutText(short.Hint, MaxAnswerText)
+		short.Message, short.Hint = truncate(short.Message, MaxErrorText), truncate(short.Hint, MaxErrorText)
 		res.Err = &short
 	}
 	return res

@@ -48,7 +48,7 @@ func TestRequestTakesEffectOnceInOneEntry(t *testing.T) {
 
 func TestRequestIsRememberedOverASnapshot(t *testing.T) {
 	w := newCluster(t)
-	first := w.ask("same", KindClusterEnable, enableBody()) // refused
+	first := w.ask("same", KindClusterEnable, enableBody()) // rejected
 	w2 := newWorld(t)
 	if err := w2.s.Restore(bytes.NewReader(persist(t, w.s.View()))); err != nil {
 		t.Fatal(err)
@@ -127,37 +127,37 @@ func TestStateDoesNotGrowWithTheNumberOfChanges(t *testing.T) {
 	}
 }
 
-func TestAnswersAreBoundedBySize(t *testing.T) {
+func TestCachedResultsAreBoundedBySize(t *testing.T) {
 	w := newCluster(t)
-	long := strings.Repeat("ä", MaxAnswerText)
+	long := strings.Repeat("ä", MaxErrorText)
 	refuse := func(request string) Result {
 		return w.ask(request, KindProfileUpdate, ProfileUpdate{Profile: Profile{Project: "default", Name: long}})
 	}
 	first := refuse("first")
-	if n := len(first.Err.Message); n > MaxAnswerText || !utf8.ValidString(first.Err.Message) {
+	if n := len(first.Err.Message); n > MaxErrorText || !utf8.ValidString(first.Err.Message) {
 		t.Errorf("a refusal of %d bytes: %.40q", n, first.Err.Message)
 	}
 	if again := refuse("first"); *again.Err != *first.Err {
 		t.Errorf("the second answer is %v", again.Err)
 	}
-	for i := range 2 * MaxAnswers / MaxAnswerText {
+	for i := range 2 * MaxResultBytes / MaxErrorText {
 		refuse(fmt.Sprint(i))
 	}
 	counts := w.s.View().counts
-	if counts.answers > MaxAnswers || counts.answers < MaxAnswers-2*MaxAnswerText {
-		t.Errorf("%d answers have %d bytes, the limit is %d", counts.requests, counts.answers, MaxAnswers)
+	if counts.resultBytes > MaxResultBytes || counts.resultBytes < MaxResultBytes-2*MaxErrorText {
+		t.Errorf("%d answers have %d bytes, the limit is %d", counts.requests, counts.resultBytes, MaxResultBytes)
 	}
 }
 
 // Members with command version 1 remember the whole rows that a command has made. After an upgrade, a member that has
 // followed the log and a member that began with a snapshot must forget the same answers. Neither may carry out a
 // request twice.
-func TestUpgradeForgetsLongAnswers(t *testing.T) {
+func TestUpgradeDropsLongResults(t *testing.T) {
 	w := pair(t, 1)
 	w.must(KindEntityCreate, volumeOn("a", "images", "id1"))
 	w.made("a", "id1", 1)
 	w.large(40)
-	if n := w.s.View().counts.answers; n < 2*MaxAnswers {
+	if n := w.s.View().counts.resultBytes; n < 2*MaxResultBytes {
 		t.Fatalf("only %d bytes of answers", n)
 	}
 	late := newWorld(t)
@@ -168,7 +168,7 @@ func TestUpgradeForgetsLongAnswers(t *testing.T) {
 	change := "r" + fmt.Sprint(w.asked-1) // the request before the member's report
 	for _, w := range []*world{w, late} {
 		w.must(KindClusterUpgrade, ClusterUpgrade{Version: 2, Members: []string{"id1", "id2"}})
-		if n := w.s.View().counts.answers; n > MaxAnswers {
+		if n := w.s.View().counts.resultBytes; n > MaxResultBytes {
 			t.Errorf("%d bytes of answers after the upgrade", n)
 		}
 		before := content(t, w.s.View())

@@ -11,8 +11,7 @@ import (
 	"incusd/api"
 )
 
-// This file says what the restrictions of a project forbid. A profile is judged by the same rules as the instances
-// that use it later.
+// This file enforces project restrictions. A profile is checked by the same rules as the instances that use it.
 
 const (
 	restrictedPools    = "restricted.storage-pools.access"
@@ -52,8 +51,7 @@ func (p *Project) allowsNetwork(name string, isManaged bool) bool {
 	return false
 }
 
-// lists reports whether the value of key, a list of names with commas between them, has name. An empty value allows
-// every name.
+// lists reports whether the value of key, a comma-separated list, contains name. An empty value allows every name.
 func (p *Project) lists(key, name string) bool {
 	return p.Config[key] == "" || slices.Contains(api.ParseList(p.Config[key]), name)
 }
@@ -72,7 +70,7 @@ func (v *View) NamesImageServer(project, host string) bool {
 	return ok && slices.ContainsFunc(api.ParseList(p.Config["restricted.images.servers"]), func(name string) bool { return slices.Contains(names, name) })
 }
 
-// IsLimited reports whether a requestor is a client with limits. It is true if the client is not known any more.
+// IsLimited reports whether a requestor is a restricted client. It is true if the client is no longer known.
 func (v *View) IsLimited(by *api.EventRequestor) bool {
 	if by == nil || by.Protocol != "tls" && by.Protocol != "tls-authority" {
 		return false
@@ -107,12 +105,12 @@ func (v *View) ShowsNetwork(project, name string, isManaged bool) bool {
 	return !ok || p.allowsNetwork(name, isManaged)
 }
 
-// forbids returns the breach of a restriction. rule is the configuration key that could allow it.
-func (p *Project) forbids(rule, what string, err *api.Error) breach {
+// forbids returns the violation of a restriction. rule is the configuration key that could allow it.
+func (p *Project) forbids(rule, what string, err *api.Error) violation {
 	if err.Hint == "" {
 		err = err.WithHint("an administrator can allow it with the key %s of project %q", rule, p.Name)
 	}
-	return breach{what: what, err: err, late: api.Errorf(err.Reason, "Conflict detected when changing the restrictions of project %q: %s",
+	return violation{what: what, err: err, ruleErr: api.Errorf(err.Reason, "Conflict detected when changing the restrictions of project %q: %s",
 		p.Name, err.Message).WithHint("change that first, or allow it with %s", rule)}
 }
 
@@ -124,10 +122,10 @@ func noPool(pool string) *api.Error {
 	return forbidden("Storage pool %q is not accessible from this project", pool)
 }
 
-// deviceBreaches returns everything in the configuration and the devices of a profile, or of an expanded instance, that
+// deviceViolations returns everything in the configuration and the devices of a profile, or of an expanded instance, that
 // the restrictions forbid. kind says which of the two it is.
-func (p *Project) deviceBreaches(kind string, profile *Profile) []breach {
-	var out []breach
+func (p *Project) deviceViolations(kind string, profile *Profile) []violation {
+	var out []violation
 	config := profile.Config
 	if kind == "instance" && config[isolated] == "" && p.Config["restricted.containers.privilege"] == "isolated" {
 		config = map[string]string{isolated: "false"} // an instance shares its IDs unless it says otherwise
@@ -135,7 +133,7 @@ func (p *Project) deviceBreaches(kind string, profile *Profile) []breach {
 	}
 	for _, key := range slices.Sorted(maps.Keys(config)) {
 		value := config[key]
-		rule, why := p.judgeKey(key, value)
+		rule, why := p.keyRestriction(key, value)
 		if kind == "instance" && key == oomPriority && value != "" && p.Config["restricted.containers.lowlevel"] != allow {
 			rule = "restricted.containers.lowlevel"
 		}
@@ -150,13 +148,13 @@ func (p *Project) deviceBreaches(kind string, profile *Profile) []breach {
 	}
 	for _, name := range slices.Sorted(maps.Keys(profile.Devices)) {
 		device := profile.Devices[name]
-		if rule, why := p.judgeDevice(device); rule != "" {
+		if rule, why := p.deviceRestriction(device); rule != "" {
 			err := forbidden("Invalid device %q on %s %q of project %q: %s", name, kind, profile.Name, p.Name, why)
-			out = append(out, p.forbids(rule, strings.Join([]string{"device", profile.Name, name, reach(device)}, "\x01"), err))
+			out = append(out, p.forbids(rule, strings.Join([]string{"device", profile.Name, name, exposedResource(device)}, "\x01"), err))
 		}
 		if p.forbidsShift(device) {
 			err := forbidden("Invalid device %q on %s %q of project %q: %s", name, kind, profile.Name, p.Name, shiftForbidden).WithHint(shiftHint)
-			b := p.forbids(restrictedDisk+".paths", strings.Join([]string{"shift", profile.Name, name, reach(device)}, "\x01"), err)
+			b := p.forbids(restrictedDisk+".paths", strings.Join([]string{"shift", profile.Name, name, exposedResource(device)}, "\x01"), err)
 			b.since = 3
 			out = append(out, b)
 		}
@@ -164,9 +162,9 @@ func (p *Project) deviceBreaches(kind string, profile *Profile) []breach {
 	return out
 }
 
-// reach returns the options of a device that decide which part of the machine it opens. If a device is forbidden by
-// now, its other options can still be changed while these stay the same.
-func reach(device map[string]string) string {
+// exposedResource returns the options of a device that select the host resource it exposes. If a device has become
+// forbidden, its other options can still be changed while these stay the same.
+func exposedResource(device map[string]string) string {
 	out := ""
 	for _, option := range []string{"type", "pool", "source", "path", "network", "nictype", "parent", "listen", "connect", "address",
 		"id", "pci", "vendorid", "productid", "major", "minor", "raw.mount.options", "ipv4.routes", "ipv6.routes"} {
@@ -175,32 +173,31 @@ func reach(device map[string]string) string {
 	return out
 }
 
-// lowLevel has the keys of containers that reach past their isolation. An entry with a dot at its end stands for all
-// keys that begin with it.
+// lowLevel holds the container keys that weaken isolation. An entry with a trailing dot is a prefix.
 var lowLevel = []string{
 	"boot.host_shutdown_timeout", "limits.memory.swap", "linux.kernel_modules", "raw.apparmor", "raw.idmap", "raw.lxc", "raw.seccomp",
 	"security.bpffs.", "security.guestapi.images", "security.idmap.base", "security.idmap.size", "security.selinux.", "security.syscalls.",
 }
 
-// lowLevelVM has the same for virtual machines.
+// lowLevelVM holds the same for virtual machines.
 var lowLevelVM = []string{"limits.memory.hugepages", "raw.qemu", "raw.qemu."}
 
-// oomPriority can make others lose their processes first. Profiles of restricted projects may have it, since they could
-// before it had an effect; their instances may not.
+// oomPriority can make the OOM killer prefer other workloads. Profiles of restricted projects may set it, since they
+// could before it had an effect; their instances may not.
 const oomPriority = "limits.memory.oom_priority"
 
-// isolated gives a container IDs of this machine that no other one has.
+// isolated gives a container a range of host IDs that no other container has.
 const isolated = "security.idmap.isolated"
 
-// interception is the beginning of the keys that make the daemon carry out a container's system calls.
+// interception is the prefix of the keys for system call interception.
 const interception = "security.syscalls.intercept."
 
 // safeInterception are those that do not let a container mount anything.
 var safeInterception = []string{"bpf", "bpf.devices", "mknod", "mount.fuse", "setxattr", "sysinfo"}
 
-// judgeKey returns which restriction forbids a key of an instance; empty if none does. why is empty for keys that are
-// forbidden with every value.
-func (p *Project) judgeKey(key, value string) (rule, why string) {
+// keyRestriction returns the restriction that forbids an instance key; empty if none does. why is empty for keys that
+// are forbidden with every value.
+func (p *Project) keyRestriction(key, value string) (rule, why string) {
 	on, isBool := api.ParseBool(value)
 	switch {
 	case value == "":
@@ -213,13 +210,13 @@ func (p *Project) judgeKey(key, value string) (rule, why string) {
 			return "", ""
 		}
 		return rule, "Container syscall interception is forbidden"
-	case beginsWith(lowLevel, key):
+	case matchesKey(lowLevel, key):
 		rule = "restricted.containers.lowlevel"
 		if p.Config[rule] == allow || key == "raw.idmap" && p.allowsIDs(value) {
 			return "", ""
 		}
 		return rule, ""
-	case beginsWith(lowLevelVM, key):
+	case matchesKey(lowLevelVM, key):
 		rule = "restricted.virtual-machines.lowlevel"
 		if p.Config[rule] == allow {
 			return "", ""
@@ -235,8 +232,8 @@ func (p *Project) judgeKey(key, value string) (rule, why string) {
 	return "", ""
 }
 
-// beginsWith reports whether key is one of keys, or begins with one of them that ends with a dot.
-func beginsWith(keys []string, key string) bool {
+// matchesKey reports whether key is one of keys, or has as its prefix one that ends with a dot.
+func matchesKey(keys []string, key string) bool {
 	return slices.ContainsFunc(keys, func(k string) bool {
 		return key == k || strings.HasSuffix(k, ".") && strings.HasPrefix(key, k)
 	})
@@ -282,28 +279,28 @@ func idRange(text string) (first, last uint64, ok bool) {
 	return first, last, err == nil && first <= last
 }
 
-// blockedDevices has the types of devices that a restricted project may use only if the key for the type says
+// blockedDevices holds the types of devices that a restricted project may use only if the key for the type says
 // "allow".
 var blockedDevices = map[string]string{
 	"gpu": "GPU", "infiniband": "Infiniband", "pci": "PCI", "proxy": "Proxy", "unix-block": "Unix block", "unix-char": "Unix character",
 	"unix-hotplug": "Unix hotplug", "usb": "USB",
 }
 
-// judgeDevice returns which restriction forbids a device, and why; both are empty if none does.
-func (p *Project) judgeDevice(device map[string]string) (rule, why string) {
+// deviceRestriction returns which restriction forbids a device, and why; both are empty if none does.
+func (p *Project) deviceRestriction(device map[string]string) (rule, why string) {
 	kind := device["type"]
 	switch words, blocked := blockedDevices[kind]; {
 	case kind == "disk":
-		return p.judgeDisk(device)
+		return p.diskRestriction(device)
 	case kind == "nic":
-		return p.judgeNIC(device)
+		return p.nicRestriction(device)
 	case blocked && p.Config["restricted.devices."+kind] != allow:
 		return "restricted.devices." + kind, words + " devices are forbidden"
 	}
 	return "", ""
 }
 
-func (p *Project) judgeDisk(device map[string]string) (rule, why string) {
+func (p *Project) diskRestriction(device map[string]string) (rule, why string) {
 	pool, source := device["pool"], device["source"]
 	level := cmp.Or(p.Config[restrictedDisk], managed)
 	isRoot := device["path"] == "/" && pool != ""
@@ -337,7 +334,7 @@ func (p *Project) forbidsShift(device map[string]string) bool {
 	return shift && device["type"] == "disk" && path.IsAbs(device["source"]) && p.restricted() && p.Config[restrictedDisk+".paths"] != ""
 }
 
-// PermitShift refuses to attach such a device, which an earlier version may have stored.
+// PermitShift rejects to attach such a device, which an earlier version may have stored.
 func (v *View) PermitShift(project string, device map[string]string) error {
 	if p, ok := v.Project(project); ok && p.forbidsShift(device) {
 		return forbidden(shiftForbidden).WithHint(shiftHint)
@@ -351,15 +348,15 @@ func (v *View) AllowsLowLevel(project string) bool {
 	return !ok || !p.restricted() || p.Config["restricted.containers.lowlevel"] == allow
 }
 
-// allowsPath reports whether disks may show a path of the host: it must be one of the allowed paths, or lie below
-// one. The member that attaches the disk judges symbolic links in it; see DiskFolder.
+// allowsPath reports whether disks may mount a host path: it must be an allowed path, or below one. The member that
+// attaches the disk checks symbolic links; see DiskBaseDir.
 func (p *Project) allowsPath(source string) bool {
-	return len(api.ParseList(p.Config[restrictedDisk+".paths"])) == 0 || p.allowedAbove(source) != ""
+	return len(api.ParseList(p.Config[restrictedDisk+".paths"])) == 0 || p.allowedAncestor(source) != ""
 }
 
-// allowedAbove returns the allowed path that source lies below, or is: the highest one, since a container may replace
-// what is below it. It is empty if there is none.
-func (p *Project) allowedAbove(source string) string {
+// allowedAncestor returns the highest allowed path that contains or equals source, since a container may replace
+// anything below it. It is empty if there is none.
+func (p *Project) allowedAncestor(source string) string {
 	source = path.Clean(source)
 	highest := ""
 	for _, parent := range api.ParseList(p.Config[restrictedDisk+".paths"]) {
@@ -372,17 +369,17 @@ func (p *Project) allowedAbove(source string) string {
 	return highest
 }
 
-// DiskFolder returns the folder of the host that a disk with this source must not leave through symbolic links, which a
-// container may have put there. It is empty if the project may show every path.
-func (v *View) DiskFolder(project, source string) string {
+// DiskBaseDir returns the host directory that a disk with this source must not escape through symbolic links, which a
+// container may have put there. It is empty if the project may mount every path.
+func (v *View) DiskBaseDir(project, source string) string {
 	p, ok := v.Project(project)
 	if !ok || !p.restricted() {
 		return ""
 	}
-	return p.allowedAbove(source)
+	return p.allowedAncestor(source)
 }
 
-func (p *Project) judgeNIC(device map[string]string) (rule, why string) {
+func (p *Project) nicRestriction(device map[string]string) (rule, why string) {
 	name, isManaged := device["network"], device["network"] != ""
 	if !isManaged {
 		name = device["parent"]

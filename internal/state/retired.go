@@ -1,7 +1,7 @@
 package state
 
-// retired is an ID that must not be used again: its server is not a member any more, or never became one. If a Raft
-// server came back under that ID, its log might look like ours and have different entries.
+// retired is an ID that must not be used again: its server is no longer a member, or never became one. If a Raft server
+// came back under that ID, its log might match ours in index and term but have different entries.
 type retired struct {
 	// Seq orders the IDs as they were retired, from 1.
 	Seq uint64 `json:"seq"`
@@ -17,7 +17,7 @@ var retiredTable = &table[retired]{
 	count: func(c *counts, _ *retired, n int) { c.retired += n },
 }
 
-// retire remembers that id must not be admitted, and forgets the oldest such IDs if there are too many. It ignores an
+// retire remembers that id must not be admitted, and evicts the oldest such IDs if there are too many. It ignores an
 // empty id.
 func (tx *transaction) retire(id string) {
 	if _, ok := retiredTable.get(tx.Txn, "retired", id); ok || id == "" {

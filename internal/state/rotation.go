@@ -14,22 +14,22 @@ import (
 	"incusd/api"
 )
 
-// MaxEndorsements bounds the chain that leads from earlier certificates to the present one. The oldest links are
+// MaxEndorsements bounds the chain that leads from earlier certificates to the current one. The oldest links are
 // forgotten first. The whole chain is sent in each handshake.
 const MaxEndorsements = 4
 
 // An Endorsement leads from an earlier certificate to the one that came after it.
 type Endorsement struct {
-	// Certificate is the PEM of the earlier certificate. Endorsement is the PEM of what the earlier key has signed
-	// about the next certificate; it is valid until Until.
+	// Certificate is the PEM of the earlier certificate. Endorsement is the PEM of the earlier key's signature over the
+	// next certificate; it is valid until Until.
 	Certificate string    `json:"certificate"`
 	Endorsement string    `json:"endorsement"`
 	Until       time.Time `json:"until"`
 }
 
-// ClusterCertificate is the body of "cluster.certificate", version 1: all members show another certificate for the
-// cluster from now on. It is refused with NotClustered. It is refused with Conflict if the certificate has changed
-// since the proposer saw it, or if the live tokens have, which are to be issued anew.
+// ClusterCertificate is the body of "cluster.certificate", version 1: it replaces the cluster certificate on all
+// members. It is rejected with NotClustered. It is rejected with Conflict if the certificate has changed since the
+// proposer saw it, or if the live tokens have, which are to be reissued.
 type ClusterCertificate struct {
 	// Expect is Cluster.CertificateHash as the proposer saw it.
 	Expect      string `json:"expect"`
@@ -37,20 +37,20 @@ type ClusterCertificate struct {
 	Key         string `json:"key"`
 	// Fingerprint is that of Certificate.
 	Fingerprint string `json:"fingerprint"`
-	// Supplied is true if an administrator gave the certificate: the cluster never renews it.
+	// Supplied is true if an administrator supplied the certificate: the cluster never renews it.
 	Supplied bool `json:"supplied,omitempty"`
-	// Endorsement is the PEM of what the present key has signed about Certificate. It leads clients on that know only
-	// the present certificate, or one before it. If it is empty, they do not accept the new one.
+	// Endorsement is the PEM of the current key's signature over Certificate. It lets clients that have pinned the
+	// current or an earlier certificate accept the new one. If it is empty, they do not.
 	Endorsement string    `json:"endorsement,omitempty"`
 	Until       time.Time `json:"until,omitzero"`
-	// Reissue is for a certificate without an endorsement. It has a new secret for each live join token: if the key
-	// is changed because somebody else knows it, the old secrets may be known, too.
+	// Reissue is for a certificate without an endorsement. It has a new secret for each live join token: if the key is
+	// rotated because it was compromised, the old secrets may be, too.
 	Reissue []TokenReissue `json:"reissue,omitempty"`
 }
 
 // TokenReissue gives a live token a new secret, and so a new hash and a new operation.
 type TokenReissue struct {
-	// Hash is the token's present hash.
+	// Hash is the token's current hash.
 	Hash         string `json:"hash"`
 	NewHash      string `json:"new_hash"`
 	NewSecret    string `json:"new_secret"`
@@ -86,7 +86,7 @@ func applyClusterCertificate(tx *transaction, b *ClusterCertificate) (any, error
 		}
 		c.Endorsements, c.RotateKey = nil, false
 	} else {
-		tx.renameInTokens(b.Fingerprint)
+		tx.updateTokenFingerprints(b.Fingerprint)
 		c.Endorsements = tx.endorsed(c.Endorsements, Endorsement{c.Certificate, b.Endorsement, b.Until})
 	}
 	c.Certificate, c.Key, c.Fingerprint, c.Supplied = b.Certificate, b.Key, b.Fingerprint, b.Supplied
@@ -108,9 +108,9 @@ func (tx *transaction) endorsed(links []Endorsement, next Endorsement) []Endorse
 	return links[max(0, len(links)-MaxEndorsements):]
 }
 
-// renameInTokens makes the live tokens name the new certificate, for everybody who lists them. A token's text that
-// was handed out before names the old certificate, from which the endorsement leads to the new one.
-func (tx *transaction) renameInTokens(fingerprint string) {
+// updateTokenFingerprints makes the live tokens name the new certificate when they are listed. A token handed out
+// earlier names the old certificate, from which the endorsement leads to the new one.
+func (tx *transaction) updateTokenFingerprints(fingerprint string) {
 	for _, t := range tokenTable.list(tx.Txn, "name") {
 		t = t.Clone()
 		t.Fingerprint = fingerprint
@@ -119,7 +119,7 @@ func (tx *transaction) renameInTokens(fingerprint string) {
 	}
 }
 
-// reissueTokens ends each live token, and a join under it, and issues another one in its place.
+// reissueTokens revokes each live token, aborts any join under it, and issues a replacement.
 func (tx *transaction) reissueTokens(b *ClusterCertificate) error {
 	live := tokenTable.list(tx.Txn, "name")
 	if len(live) != len(b.Reissue) {
@@ -165,18 +165,18 @@ func (r TokenReissue) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, r.S
 func (r TokenReissue) LogValue() slog.Value { return slog.StringValue(r.String()) }
 
 // MemberCertificate is the body of "member.certificate", version 1: a member gets another certificate of its own. It
-// is refused with MemberNotFound, with CertTaken if the certificate is known already, and with Conflict if the
-// member's certificate has changed since the proposer saw it. It is harmless when repeated.
+// is rejected with MemberNotFound, with CertTaken if the certificate is known already, and with Conflict if the
+// member's certificate has changed since the proposer saw it. It is idempotent.
 type MemberCertificate struct {
 	ID string `json:"id"`
 	// Expect is Member.Fingerprint as the proposer saw it.
 	Expect      string `json:"expect"`
 	Certificate string `json:"certificate"`
 	Fingerprint string `json:"fingerprint"`
-	// Endorsement is the PEM of what the present key has signed about Certificate, until Until.
+	// Endorsement is the PEM of the current key's signature over Certificate, valid until Until.
 	Endorsement string    `json:"endorsement"`
 	Until       time.Time `json:"until"`
-	// Shown says that the member already shows Certificate. The one before it is then not accepted any more.
+	// Shown reports that the member already presents Certificate. The previous one is then no longer accepted.
 	Shown bool `json:"shown,omitempty"`
 }
 
@@ -211,7 +211,7 @@ func applyMemberCertificate(tx *transaction, b *MemberCertificate) (any, error) 
 	return nil, nil
 }
 
-// memberByFingerprint finds a member by its certificate, or by the former one that it may still show.
+// memberByFingerprint finds a member by its current certificate, or by the previous one that it may still present.
 func memberByFingerprint(txn *memdb.Txn, fingerprint string) (*Member, bool) {
 	if m, ok := memberTable.get(txn, "fingerprint", fingerprint); ok {
 		return m, true

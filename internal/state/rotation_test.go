@@ -42,7 +42,7 @@ func TestCertificateIsReplacedAndTheChainLeadsToIt(t *testing.T) {
 	if len(c.Endorsements) != 1 || c.Endorsements[0] != (Endorsement{old, "endorsement-of-cert-a", b.Until}) {
 		t.Errorf("endorsements: %+v", c.Endorsements)
 	}
-	// The token stays the same, and lists of tokens name the present certificate.
+	// The token stays the same, and lists of tokens name the current certificate.
 	if got, ok := w.s.View().Token("t"); !ok || got.Fingerprint != "fp-of-cert-a" || got.Ended != "" {
 		t.Errorf("token: %+v", got)
 	}

@@ -7,8 +7,8 @@ import (
 )
 
 // Some values hold a secret: a token's secret, the cluster's private key, the body of a command. When such a value is
-// printed or logged, in whatever format, it only says what it is about. Only its JSON has the secret, which the log,
-// snapshots and the protocol need.
+// printed or logged, in whatever format, the secret is redacted. Only its JSON has the secret, which the log, snapshots
+// and the protocol need.
 
 func (c Cluster) String() string {
 	return fmt.Sprintf("cluster %s incarnation %d, key [redacted]", c.ID, c.Incarnation)

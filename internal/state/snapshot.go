@@ -15,13 +15,12 @@ import (
 	"incusd/api"
 )
 
-// A snapshot is lines of JSON: a header, the records of each table in the order of
-// their primary keys, and the SHA-256 of all lines before it. Whole lines make it easy
-// to look at and to compare; the same index gives the same bytes on every member.
+// A snapshot is lines of JSON: a header, the records of each table in the order of their primary keys, and the SHA-256
+// of all lines before it. This is easy to inspect and diff; the same index gives the same bytes on every member.
 const (
 	snapshotMagic = "incusd-state"
 	// snapshotFormat is the newest format that this build reads and writes. Every earlier format can be restored,
-	// too. A snapshot is written in the format of the command version that all members know, so that a member which
+	// too. A snapshot is written in the format of the command version that all members support, so that a member which
 	// is not upgraded yet can read it.
 	snapshotFormat = CommandVersion
 	// maxLine bounds the memory that a damaged snapshot can take.
@@ -45,7 +44,7 @@ type snapshotLine struct {
 // serverRecords marks the lines of Raft's configuration, which is not a table.
 const serverRecords = "server"
 
-// Persist writes the view as a snapshot. It holds up no other reader or writer, and needs memory for one record only.
+// Persist writes the view as a snapshot. It blocks no other reader or writer, and needs memory for one record only.
 func (v *View) Persist(w io.Writer) error {
 	out := bufio.NewWriterSize(w, 64<<10)
 	sum := sha256.New()
@@ -63,7 +62,7 @@ func (v *View) Persist(w io.Writer) error {
 	return nil
 }
 
-// A lineWriter gets one line at a time, and refuses a line that Restore could not read: it is better to have no
+// A lineWriter gets one line at a time, and rejects a line that Restore could not read: it is better to have no
 // snapshot or backup than a useless one.
 type lineWriter struct{ io.Writer }
 
@@ -97,8 +96,9 @@ func (v *View) writeRecords(enc *json.Encoder) error {
 }
 
 // Restore replaces all tables by what Persist wrote. It builds new tables beside the old ones and swaps them at the
-// end, so that an error changes nothing. Earlier views stay readable, and all their watches end. It fails with
-// api.StoreDamaged for data that Persist did not write, with api.StoreTooNew for a later format, and with r's errors.
+// end, so that an error changes nothing. Earlier views stay readable, and all their watch channels are closed. It fails
+// with api.StoreDamaged for data that Persist did not write, with api.StoreTooNew for a later format, and with r's
+// errors.
 func (s *Store) Restore(r io.Reader) error {
 	db, v, err := readSnapshot(r)
 	if err != nil {
@@ -152,7 +152,7 @@ func (r *snapshotReader) header() (*View, error) {
 		return nil, err
 	}
 	var h snapshotHeader
-	// A later format may have fields that are not known here: look at the format first.
+	// A later format may have unknown fields, so check the format first.
 	if err := json.Unmarshal(line, &h); err != nil || h.Magic != snapshotMagic || h.Format < 1 {
 		return nil, damaged("it does not begin like one")
 	}

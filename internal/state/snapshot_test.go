@@ -17,11 +17,11 @@ import (
 )
 
 // fullStore returns a store with records in every table.
-func fullStore(t testing.TB) *world { return storeThatKnows(t, CommandVersion) }
+func fullStore(t testing.TB) *world { return storeAtVersion(t, CommandVersion) }
 
-// storeThatKnows is like fullStore, but its members know only commands up to that version.
-func storeThatKnows(t testing.TB, version int) *world {
-	w := clusterThatKnows(t, version)
+// storeAtVersion is like fullStore, but its members know only commands up to that version.
+func storeAtVersion(t testing.TB, version int) *world {
+	w := clusterAtVersion(t, version)
 	w.must(KindLeaderElected, LeaderElected{ID: "id1", Term: 3})
 	w.must(KindConfigSet, ConfigSet{Set: map[string]string{"core.https_address": "<&>", "user.ü": "ö\u2028"}})
 	w.must(KindCertificateAdd, certBody("fp9"))
@@ -39,7 +39,7 @@ func storeThatKnows(t testing.TB, version int) *world {
 
 func TestSnapshotHasAGoldenFile(t *testing.T) {
 	for version := 1; version <= CommandVersion; version++ {
-		golden(t, fmt.Sprintf("snapshot/v%d.jsonl", version), persist(t, storeThatKnows(t, version).s.View()))
+		golden(t, fmt.Sprintf("snapshot/v%d.jsonl", version), persist(t, storeAtVersion(t, version).s.View()))
 	}
 }
 
@@ -307,7 +307,7 @@ func FuzzRestore(f *testing.F) {
 	})
 }
 
-// use applies a few commands to a restored state. They may be refused, but must not panic.
+// use applies a few commands to a restored state. They may be rejected, but must not panic.
 func use(t *testing.T, s *Store) {
 	w := &world{t: t, s: s, now: start, index: s.View().Index()}
 	if w.index > 1<<60 {

@@ -30,10 +30,10 @@ type world struct {
 func newWorld(t testing.TB) *world { return &world{t: t, s: New(), now: start} }
 
 // newCluster returns an enabled cluster with the member node1 at 10.0.0.1:8443.
-func newCluster(t testing.TB) *world { return clusterThatKnows(t, CommandVersion) }
+func newCluster(t testing.TB) *world { return clusterAtVersion(t, CommandVersion) }
 
-// clusterThatKnows is like newCluster, but its member knows only commands up to that version.
-func clusterThatKnows(t testing.TB, version int) *world {
+// clusterAtVersion is like newCluster, but its member knows only commands up to that version.
+func clusterAtVersion(t testing.TB, version int) *world {
 	w := newWorld(t)
 	first := firstBody()
 	first.CommandVersion = version
@@ -90,7 +90,7 @@ func (w *world) must(kind string, body any) json.RawMessage {
 	return res.Value
 }
 
-// refused checks that the command is refused for reason; "" means that it is not.
+// rejected checks that the command is rejected for reason; "" means that it is not.
 func (w *world) refused(reason api.Reason, kind string, body any) *api.Error {
 	w.t.Helper()
 	res := w.do(kind, body)

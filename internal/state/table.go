@@ -21,19 +21,19 @@ const (
 	topicEntities                   // pools, networks, volumes, profiles, projects and images
 )
 
-// A table is one kind of record. Its variable is made once and never changes.
+// A table is one kind of record. Its variable is initialized once and never changes.
 type table[T any] struct {
 	name  string
 	topic topic
-	// indexes has the primary index first. Snapshots have the records in its order.
+	// indexes holds the primary index first. Snapshots have the records in its order.
 	indexes []index[T]
-	// count, if not nil, adds to c n times what rec counts for.
+	// count, if not nil, adds n times the contribution of rec to c.
 	count func(c *counts, rec *T, n int)
-	// noted is true if readers can ask which records were changed.
-	noted bool
-	// follow, if not nil, is called for every record that is added (n is 1) or removed (n is -1). It updates what is
-	// calculated from the records.
-	follow func(tx *transaction, rec *T, n int)
+	// tracked is true if readers can ask which records have changed.
+	tracked bool
+	// derive, if not nil, is called for every record that is added (n is 1) or removed (n is -1). It updates derived
+	// tables.
+	derive func(tx *transaction, rec *T, n int)
 }
 
 // An index finds records by a key. Records with an empty key are not in it, except
@@ -63,7 +63,7 @@ var tables = []anyTable{clusterTable, memberTable, tokenTable, configTable, cert
 
 func newDB() *memdb.MemDB {
 	schema := &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{}}
-	for _, t := range append([]anyTable{usageTable, allotmentTable}, tables...) {
+	for _, t := range append([]anyTable{usageTable, allocationTable}, tables...) {
 		schema.Tables[t.tableName()] = t.schema()
 	}
 	db, err := memdb.NewMemDB(schema)
@@ -86,7 +86,7 @@ func (t *table[T]) schema() *memdb.TableSchema {
 	for _, x := range t.indexes {
 		i := &memdb.IndexSchema{Name: x.name, Unique: !x.many, AllowMissing: x.name != primary, Indexer: indexer[T](x)}
 		if x.keys != nil {
-			i.Unique, i.Indexer = false, severalIndexer[T](x)
+			i.Unique, i.Indexer = false, multiIndexer[T](x)
 		}
 		s.Indexes[x.name] = i
 	}
@@ -113,8 +113,8 @@ func (t *table[T]) edge(txn *memdb.Txn, index string, last bool) (*T, bool) {
 	return rec, ok
 }
 
-// list returns the records with that key in the index, or all in the index's order. The result is a copy, so the
-// table may be changed while the caller goes through it.
+// list returns the records with that key in the index, or all in the index's order. The result is a copy, so the table
+// may be changed while the caller iterates over it.
 func (t *table[T]) list(txn *memdb.Txn, index string, key ...any) []*T {
 	var out []*T
 	rows, err := txn.Get(t.name, index, key...)
@@ -125,9 +125,9 @@ func (t *table[T]) list(txn *memdb.Txn, index string, key ...any) []*T {
 	return out
 }
 
-// begins returns the records with a key in the index that begins with prefix, in the order of these keys. A record
-// with several such keys is in the result once for each.
-func (t *table[T]) begins(txn *memdb.Txn, index, prefix string) []*T {
+// withPrefix returns the records that have a key with that prefix in the index, in key order. A record with several
+// such keys is in the result once for each.
+func (t *table[T]) withPrefix(txn *memdb.Txn, index, prefix string) []*T {
 	return t.list(txn, index+"_prefix", prefix)
 }
 
@@ -135,35 +135,35 @@ func (t *table[T]) begins(txn *memdb.Txn, index, prefix string) []*T {
 // shared with readers.
 func (t *table[T]) put(tx *transaction, rec *T) {
 	if old, ok := t.get(tx.Txn, primary, t.indexes[0].key(rec)); ok {
-		t.changes(tx, old, -1)
+		t.updateDerived(tx, old, -1)
 	}
-	t.changes(tx, rec, +1)
+	t.updateDerived(tx, rec, +1)
 	must(tx.Insert(t.name, rec))
-	t.note(tx, rec)
+	t.markChanged(tx, rec)
 }
 
 // drop deletes rec, which must be in the table.
 func (t *table[T]) drop(tx *transaction, rec *T) {
-	t.changes(tx, rec, -1)
+	t.updateDerived(tx, rec, -1)
 	must(tx.Delete(t.name, rec))
-	t.note(tx, rec)
+	t.markChanged(tx, rec)
 }
 
-// note notes that rec was changed, for readers that wait for that or ask for it.
-func (t *table[T]) note(tx *transaction, rec *T) {
+// markChanged marks rec as changed, for watchers and for ChangedEntities.
+func (t *table[T]) markChanged(tx *transaction, rec *T) {
 	tx.topics |= t.topic
-	if t.noted {
+	if t.tracked {
 		tx.changed = append(tx.changed, t.indexes[0].key(rec))
 	}
 }
 
-// changes updates everything that is calculated from the records when rec is added (n is 1) or removed (n is -1).
-func (t *table[T]) changes(tx *transaction, rec *T, n int) {
+// updateDerived updates all derived state when rec is added (n is 1) or removed (n is -1).
+func (t *table[T]) updateDerived(tx *transaction, rec *T, n int) {
 	if t.count != nil {
 		t.count(&tx.counts, rec, n)
 	}
-	if t.follow != nil {
-		t.follow(tx, rec, n)
+	if t.derive != nil {
+		t.derive(tx, rec, n)
 	}
 }
 
@@ -197,7 +197,7 @@ func (t *table[T]) load(tx *transaction, data json.RawMessage) error {
 	return nil
 }
 
-// indexer makes an index usable for memdb. It never fails.
+// indexer adapts an index to memdb. It never fails.
 type indexer[T any] index[T]
 
 // FromObject implements memdb.SingleIndexer.
@@ -216,38 +216,40 @@ func (x indexer[T]) bytes(key string) []byte {
 	if !x.many {
 		return []byte(key)
 	}
-	return ended(key)
+	return terminated(key)
 }
 
-// ended adds a byte that marks the end of a key. memdb appends the primary key there, and without the mark one key
-// could be the beginning of another.
-func ended(key string) []byte { return append([]byte(key), 0) }
+// terminated appends a terminator to a key. memdb appends the primary key there, and without the terminator one key
+// could be a prefix of another.
+func terminated(key string) []byte { return append([]byte(key), 0) }
 
-// severalIndexer makes an index with several keys for each record usable for memdb. It never fails.
-type severalIndexer[T any] index[T]
+// multiIndexer adapts an index with several keys per record to memdb. It never fails.
+type multiIndexer[T any] index[T]
 
 // FromObject implements memdb.MultiIndexer.
-func (x severalIndexer[T]) FromObject(obj any) (bool, [][]byte, error) {
+func (x multiIndexer[T]) FromObject(obj any) (bool, [][]byte, error) {
 	var out [][]byte
 	for _, key := range x.keys(obj.(*T)) {
-		out = append(out, ended(key))
+		out = append(out, terminated(key))
 	}
 	return len(out) > 0, out, nil
 }
 
 // FromArgs implements memdb.Indexer.
-func (x severalIndexer[T]) FromArgs(args ...any) ([]byte, error) { return ended(args[0].(string)), nil }
+func (x multiIndexer[T]) FromArgs(args ...any) ([]byte, error) {
+	return terminated(args[0].(string)), nil
+}
 
 // PrefixFromArgs implements memdb.PrefixIndexer.
-func (x severalIndexer[T]) PrefixFromArgs(args ...any) ([]byte, error) {
+func (x multiIndexer[T]) PrefixFromArgs(args ...any) ([]byte, error) {
 	return []byte(args[0].(string)), nil
 }
 
 // ordered returns n as a key that sorts like the number.
 func ordered(n uint64) string { return string(binary.BigEndian.AppendUint64(nil, n)) }
 
-// checkKey refuses a text that cannot be a key. IDs, hashes and fingerprints must be visible ASCII. what names the
-// text in the refusal.
+// checkKey rejects a string that cannot be a key. IDs, hashes and fingerprints must be printable ASCII. what names the
+// string in the error.
 func checkKey(what, key string) error {
 	if key == "" {
 		return badRequest("%s must not be empty", what)

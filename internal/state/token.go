@@ -49,7 +49,7 @@ type Token struct {
 	Client *ClientGrant `json:"client,omitempty"`
 }
 
-// tokenTable has live and claimed tokens, and tombstones of ended ones.
+// tokenTable holds live and claimed tokens, and tombstones of ended ones.
 var tokenTable = &table[Token]{
 	name:  "token",
 	topic: topicOther,
@@ -92,22 +92,22 @@ func (t *Token) liveKey() string {
 	return t.Name
 }
 
-// Clone returns a copy that may be changed.
+// Clone returns a mutable copy.
 func (t *Token) Clone() *Token {
 	c := *t
 	c.Addresses = slices.Clone(t.Addresses)
 	return &c
 }
 
-// Admitted reports whether a server joins under t at present. Until that join ends, neither t nor its claim expires.
+// Admitted reports whether a server joins under t currently. Until that join ends, neither t nor its claim expires.
 func (t *Token) Admitted() bool { return t.Ended == "" && t.ClaimedBy != "" && t.ClaimUntil.IsZero() }
 
-// ClaimHolds reports whether a server has a valid claim on t at the time now. Every other server is then refused.
+// ClaimHolds reports whether a server has a valid claim on t at the time now. Every other server is then rejected.
 func (t *Token) ClaimHolds(now time.Time) bool {
 	return t.Ended == "" && t.ClaimedBy != "" && (t.ClaimUntil.IsZero() || now.Before(t.ClaimUntil))
 }
 
-// Expired reports whether t is past its expiry at the time now, whether the leader has noted that or not.
+// Expired reports whether t is past its expiry at the time now, whether the leader has recorded that or not.
 func (t *Token) Expired(now time.Time) bool {
 	if t.Ended != "" || t.Admitted() {
 		return t.Ended == TokenExpired
@@ -115,7 +115,7 @@ func (t *Token) Expired(now time.Time) bool {
 	return !t.ExpiresAt.IsZero() && !now.Before(t.ExpiresAt)
 }
 
-// endReason returns why t is not valid any more; "" while it is valid.
+// endReason returns why t is no longer valid; "" while it is valid.
 func (t *Token) endReason(now time.Time) api.Reason {
 	switch {
 	case t.Ended == TokenUsed:
@@ -128,7 +128,7 @@ func (t *Token) endReason(now time.Time) api.Reason {
 	return ""
 }
 
-// CheckName refuses a server whose name is not the one that the token was issued for.
+// CheckName rejects a server whose name is not the one that the token was issued for.
 func (t *Token) CheckName(name string) error {
 	if name == t.Name {
 		return nil
@@ -137,8 +137,8 @@ func (t *Token) CheckName(name string) error {
 }
 
 // TokenIssue is the body of "token.issue", version 1. In the same command an earlier live token for Name is revoked,
-// and a join under it aborted. It is refused with NameTaken if an active member has the name and is not the one that
-// the token replaces. It is refused with MemberOnline if the member to replace is online.
+// and a join under it aborted. It is rejected with NameTaken if an active member has the name and is not the one that
+// the token replaces. It is rejected with MemberOnline if the member to replace is online.
 type TokenIssue struct {
 	Token Token `json:"token"`
 }
@@ -256,8 +256,8 @@ func (tx *transaction) revoke(t *Token) {
 	tx.emit("operation-cancelled", source("/1.0/operations", t.Operation), t)
 }
 
-// useToken ends the token with which m has become a member.
-func (tx *transaction) useToken(m *Member) *Token {
+// consumeToken ends the token with which m has become a member.
+func (tx *transaction) consumeToken(m *Member) *Token {
 	t, ok := tokenTable.get(tx.Txn, primary, m.Token)
 	if !ok {
 		return nil
@@ -278,7 +278,7 @@ func (tx *transaction) end(t *Token, how, usedBy string) *Token {
 	return t
 }
 
-// sweepTokens ends tokens that have expired, releases claims that ran out, and forgets old tombstones.
+// sweepTokens ends expired tokens, releases expired claims, and deletes old tombstones.
 func (tx *transaction) sweepTokens() {
 	for _, t := range tokenTable.list(tx.Txn, "name") {
 		switch {

@@ -161,7 +161,7 @@ func TestUnprovedTokenClaimLeavesTheServersOtherClaim(t *testing.T) {
 	w.must(KindMemberActivate, MemberActivate{ID: "idA"})
 }
 
-func TestUnprovedTokenClaimTakesTheOneThatRanOut(t *testing.T) {
+func TestUnprovedTokenClaimReplacesExpiredClaim(t *testing.T) {
 	w := newCluster(t)
 	w.issue("t2", "node2")
 	w.issue("t3", "node3")

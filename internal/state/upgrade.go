@@ -8,15 +8,15 @@ import (
 	"incusd/api"
 )
 
-// While a cluster is upgraded, members of several builds apply the same log, and must stay equal. So everything that
-// a later build has introduced begins with one entry of that log: the one that says that all members know it.
+// During a rolling upgrade, members of different builds apply the same log and must not diverge. So every behaviour
+// that a later build introduces is enabled by one log entry, which records that all members support it.
 
-// ClusterUpgrade is the body of "cluster.upgrade", version 1: all members know that command version. It is refused
-// with Conflict if a member that is not known to know it is missing in Members. It is harmless when repeated.
+// ClusterUpgrade is the body of "cluster.upgrade", version 1: all members support that command version. It is rejected
+// with Conflict if Members omits a member whose row has a lower version. It is idempotent.
 type ClusterUpgrade struct {
 	Version int `json:"version"`
-	// Members has the IDs of the members whose build knows that version. A member that was shut out by a recovery may
-	// be missing: if it comes back, it takes over the present state, which only such a build can read.
+	// Members holds the IDs of the members whose build supports that version. A fenced member may be missing: if it
+	// returns, it installs the current state, which only such a build can read.
 	Members []string `json:"members"`
 }
 
@@ -33,14 +33,14 @@ func applyClusterUpgrade(tx *transaction, b *ClusterUpgrade) (any, error) {
 		memberTable.put(tx, m)
 	}
 	if b.Version >= 2 {
-		tx.boundAnswers() // members with command version 1 keep answers of any length
+		tx.trimResults() // members with command version 1 keep answers of any length
 	}
 	return nil, nil
 }
 
-// neededVersion returns the command version that every member must know. It is the lowest of all active members, so
-// that all of them can apply what the leader proposes. It never goes down, because no server below it is admitted,
-// and because an upgrade waits for servers that are joining.
+// neededVersion returns the command version that every member must support. It is the lowest of all active members, so
+// that all of them can apply what the leader proposes. It never decreases, because no server below it is admitted, and
+// because an upgrade waits for servers that are joining.
 func neededVersion(txn *memdb.Txn) int {
 	needed := 0
 	for i, m := range membersIn(txn, MemberActive) {
@@ -51,9 +51,9 @@ func neededVersion(txn *memdb.Txn) int {
 	return needed
 }
 
-// knows reports whether every member knows that command version. A rule that came after the first version is followed
-// only if so. The answer stays the same during a command, even if the command changes who the members are.
-func (tx *transaction) knows(version int) bool { return tx.needed >= version }
+// supports reports whether every member supports that command version. A rule introduced after the first version
+// applies only if so. The result is constant during a command, even if the command changes the membership.
+func (tx *transaction) supports(version int) bool { return tx.needed >= version }
 
 // olderThan returns the names of the active members that do not know a command version.
 func olderThan(txn *memdb.Txn, version int) []string {

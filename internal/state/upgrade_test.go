@@ -13,8 +13,8 @@ import (
 	"incusd/api"
 )
 
-func TestNeededVersionIsWhatAllMembersKnow(t *testing.T) {
-	w := clusterThatKnows(t, 1)
+func TestNeededVersionIsMinimumOfAllMembers(t *testing.T) {
+	w := clusterAtVersion(t, 1)
 	w.issue("t", "node2")
 	w.claim("t", "node2", "fp2")
 	b := admitBody("id2", "node2", "fp2")
@@ -25,8 +25,8 @@ func TestNeededVersionIsWhatAllMembersKnow(t *testing.T) {
 	}
 }
 
-func TestUpgradeNeedsEveryMemberThatTakesPart(t *testing.T) {
-	w := clusterThatKnows(t, 1)
+func TestUpgradeNeedsEveryParticipatingMember(t *testing.T) {
+	w := clusterAtVersion(t, 1)
 	w.join("id2", "node2", "fp2")
 	w.issue("t3", "node3")
 	w.claim("t3", "node3", "fp3")
@@ -45,8 +45,8 @@ func TestUpgradeNeedsEveryMemberThatTakesPart(t *testing.T) {
 	}
 }
 
-func TestUpgradeDoesNotWaitForAMemberThatWasShutOut(t *testing.T) {
-	w := clusterThatKnows(t, 1)
+func TestUpgradeDoesNotWaitForFencedMember(t *testing.T) {
+	w := clusterAtVersion(t, 1)
 	w.join("id2", "node2", "fp2")
 	w.must(KindClusterRecover, ClusterRecover{ID: "r1", MemberID: "id1", Incarnation: 2, Voters: []string{"id1", "id2"}})
 	w.must(KindClusterUpgrade, ClusterUpgrade{Version: 2, Members: []string{"id1"}})
@@ -60,7 +60,7 @@ type needsNext struct {
 	Field string `json:"field,omitempty"`
 }
 
-func (b *needsNext) needs() int {
+func (b *needsNext) requiredVersion() int {
 	if b.Field == "" {
 		return 0
 	}
@@ -70,11 +70,11 @@ func (b *needsNext) needs() int {
 func TestNewFieldIsRefusedWhileAMemberDoesNotKnowIt(t *testing.T) {
 	v := bodyOf(func(*transaction, *needsNext) (any, error) { return nil, nil })
 	for body, want := range map[string]int{`{}`: 0, `{"field":"x"}`: CommandVersion} {
-		if st, err := v.decode([]byte(body)); err != nil || st.needs != want {
-			t.Errorf("%s needs version %d, want %d (%v)", body, st.needs, want, err)
+		if st, err := v.decode([]byte(body)); err != nil || st.requiredVersion != want {
+			t.Errorf("%s needs version %d, want %d (%v)", body, st.requiredVersion, want, err)
 		}
 	}
-	w := clusterThatKnows(t, 1)
+	w := clusterAtVersion(t, 1)
 	if old := olderThan(w.s.View().txn, CommandVersion); strings.Join(old, ",") != "node1" {
 		t.Errorf("older members are %q, want node1", old)
 	}
@@ -86,7 +86,7 @@ func TestNewKindIsRefusedWhileAMemberDoesNotKnowIt(t *testing.T) {
 	defer delete(kinds, kind)
 	for known, want := range map[int]error{CommandVersion - 1: api.UpgradeUnfinished, CommandVersion: nil} {
 		cmd := Command{Kind: kind, Version: 1, Body: []byte("{}")}
-		if err := Check(&cmd, clusterThatKnows(t, known).s.View()); !errors.Is(err, want) {
+		if err := Check(&cmd, clusterAtVersion(t, known).s.View()); !errors.Is(err, want) {
 			t.Errorf("where all know version %d: %v, want %v", known, err, want)
 		}
 	}
@@ -95,7 +95,7 @@ func TestNewKindIsRefusedWhileAMemberDoesNotKnowIt(t *testing.T) {
 // Members of the released build apply the same log as those of this build, so every command must do the same here.
 // testdata/log/v1.txt was recorded with the released build. It has random commands, one entry per line. Each entry
 // follows the beginning of the SHA-256 of the snapshot that was made after it.
-func TestReleasedLogMakesTheSameTables(t *testing.T) {
+func TestReleasedLogProducesTheSameTables(t *testing.T) {
 	data, err := os.ReadFile(filepath.Join("testdata", "log", "v1.txt"))
 	if err != nil {
 		t.Fatal(err)

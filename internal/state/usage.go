@@ -2,8 +2,8 @@ package state
 
 import "github.com/hashicorp/go-memdb"
 
-// The sizes of a project's volumes are added up whenever a volume changes, and so are the limits of its instances. So to
-// check one more of them costs the same, however many there are.
+// A project's volume sizes and instance limits are summed incrementally on every change, so that checking one more of
+// them takes constant time.
 
 // usage sums up volumes, images and instances: how many there are, and how much space they have, in bytes.
 type usage struct {
@@ -12,14 +12,14 @@ type usage struct {
 	volumes, instances int
 	// images is how many images there are. They count for all pools together, since they are on none.
 	images int
-	// size is that of everything together, going that of the volumes and instances that are being deleted, and imageSize
-	// that of the images.
-	size, going, imageSize sum
+	// size is the total; deletingSize is that of the volumes and instances being deleted, and imageSize that of the
+	// images.
+	size, deletingSize, imageSize sum
 	// cpus, memory and processes are what the instances may use together. Those without a limit do not count.
 	cpus, memory, processes sum
 }
 
-// usageTable has the usage of each project, on all pools together and on each pool. It is calculated from the
+// usageTable holds the usage of each project, on all pools together and on each pool. It is derived from the
 // entities, so it is neither in tables nor in snapshots.
 var usageTable = &table[usage]{
 	name:    "usage",
@@ -43,26 +43,26 @@ func (u usage) with(e *Entity, n int) usage {
 	u.volumes += n
 	u.size = u.size.plus(size, n)
 	if e.Deleting {
-		u.going = u.going.plus(size, n)
+		u.deletingSize = u.deletingSize.plus(size, n)
 	}
 	return u
 }
 
-// noteUsage updates the usage when a row is added (n is 1) or removed (n is -1).
-func (tx *transaction) noteUsage(e *Entity, n int) {
+// accountVolume updates the usage when a row is added (n is 1) or removed (n is -1).
+func (tx *transaction) accountVolume(e *Entity, n int) {
 	if e.Kind != EntityVolume {
 		return
 	}
 	for _, pool := range []string{"", e.Pool} {
 		u := usageIn(tx.Txn, e.Project, pool).with(e, n)
-		tx.keepUsage(&u)
+		tx.storeUsage(&u)
 	}
 }
 
-// noteImage updates the usage when the row of an image is added (n is 1) or removed (n is -1).
-func (tx *transaction) noteImage(i *Image, n int) {
+// accountImage updates the usage when the row of an image is added (n is 1) or removed (n is -1).
+func (tx *transaction) accountImage(i *Image, n int) {
 	u := usageIn(tx.Txn, i.Project, "").withImage(i, n)
-	tx.keepUsage(&u)
+	tx.storeUsage(&u)
 }
 
 func (u usage) withImage(i *Image, n int) usage {
@@ -71,8 +71,8 @@ func (u usage) withImage(i *Image, n int) usage {
 	return u
 }
 
-// words says what has the space.
-func (u usage) words() string {
+// subject names the kinds of objects that use the space, for messages.
+func (u usage) subject() string {
 	switch {
 	case u.instances > 0 && u.images > 0:
 		return "instances, volumes and images"
@@ -84,8 +84,8 @@ func (u usage) words() string {
 	return "volumes"
 }
 
-// keepUsage writes a usage, or drops it if there is nothing left that counts.
-func (tx *transaction) keepUsage(u *usage) {
+// storeUsage stores a usage, or drops it if it is empty.
+func (tx *transaction) storeUsage(u *usage) {
 	if *u != (usage{key: u.key}) {
 		usageTable.put(tx, u)
 	} else if _, there := usageTable.get(tx.Txn, primary, u.key); there {
@@ -93,8 +93,8 @@ func (tx *transaction) keepUsage(u *usage) {
 	}
 }
 
-// A sum of sizes may be larger than a 64-bit number, and must be right again when it gets smaller. Its value is high
-// times 4 GiB, plus low.
+// A sum of sizes may overflow 64 bits, and must be exact again when it shrinks. Its value is high times 4 GiB, plus
+// low.
 type sum struct{ high, low int64 }
 
 const (

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/go-memdb"
 )
 
-// A View is the tables after one entry. It never changes, and what it returns is
-// shared: copy before you change. Many goroutines may use one View.
+// A View is an immutable snapshot of the tables after one entry. The records that it returns are shared: copy them
+// before modifying them. It is safe for concurrent use.
 type View struct {
 	txn         *memdb.Txn
 	index, term uint64
@@ -30,8 +30,8 @@ func (v *View) Term() uint64 { return v.term }
 // Cluster returns the row about the cluster itself; zero before "cluster.init".
 func (v *View) Cluster() Cluster { return clusterOf(v.txn) }
 
-// CommandVersion returns the command version that every member must know. A server that knows less is not admitted.
-// It is 0 before "cluster.init".
+// CommandVersion returns the command version that every member must support. A server with a lower version is not
+// admitted. It is 0 before "cluster.init".
 func (v *View) CommandVersion() int { return neededVersion(v.txn) }
 
 // Member returns the member with that ID, whatever its state.
@@ -119,7 +119,7 @@ func (v *View) ConfigOf(keys ...string) map[string]string {
 // ConfigFrom returns the keys that begin with prefix. It does not read the others.
 func (v *View) ConfigFrom(prefix string) map[string]string {
 	out := map[string]string{}
-	for _, s := range configTable.begins(v.txn, primary, prefix) {
+	for _, s := range configTable.withPrefix(v.txn, primary, prefix) {
 		out[s.Key] = s.Value
 	}
 	return out
@@ -138,7 +138,7 @@ func (v *View) Certificates() []*Certificate { return v.CertificatesFrom("") }
 
 // CertificatesFrom returns the trusted client certificates whose fingerprints begin with prefix.
 func (v *View) CertificatesFrom(prefix string) []*Certificate {
-	return certificateTable.begins(v.txn, primary, prefix)
+	return certificateTable.withPrefix(v.txn, primary, prefix)
 }
 
 // Watch returns a channel that is closed when an entry or a restore after v has changed any table. It may already be

@@ -8,9 +8,9 @@ import (
 	"incusd/api"
 )
 
-// A volume's name is unique on the member that the volume lies on: each member of a cluster may have a volume
-// "images" on the pool "local". Members that know only command version 1 find a volume by its name alone. As long as
-// there is such a member, a name can be given only once in the whole cluster.
+// A volume's name is unique on the member that holds it: each member of a cluster may have a volume "images" on the
+// pool "local". Members that support only command version 1 find a volume by its name alone. As long as there is such a
+// member, a name can be given only once in the whole cluster.
 
 // Volumes returns the volumes of that name in exactly that project: at most one for each member, in the order in
 // which the members joined. A volume that is being deleted is among them if its member could not remove it and has no
@@ -20,10 +20,10 @@ func (v *View) Volumes(pool, project, name string) []*Entity {
 }
 
 // Named returns the entities of a kind that have that name in that very project, found as by Volumes, Pool and
-// Network. pool is empty for what does not lie on a pool.
+// Network. pool is empty for what does not reside on a pool.
 func (v *View) Named(kind, project, pool, name string) []*Entity {
 	var found []*Entity
-	for _, e := range entityTable.list(v.txn, "place", place(kind, project, pool, name)) {
+	for _, e := range entityTable.list(v.txn, "place", sortKey(kind, project, pool, name)) {
 		if e.Deleting && !e.HasFailed() {
 			continue
 		}
@@ -39,7 +39,7 @@ func (v *View) Named(kind, project, pool, name string) []*Entity {
 	return found
 }
 
-// memberNumber returns a number that orders members as they joined.
+// memberNumber returns a number that sorts members in join order.
 func memberNumber(txn *memdb.Txn, id string) int {
 	m, ok := memberTable.get(txn, primary, id)
 	if !ok {
@@ -48,7 +48,7 @@ func memberNumber(txn *memdb.Txn, id string) int {
 	return m.Number
 }
 
-// Home returns the ID of the member that a volume lies on. It is empty for pools and networks, which all members
+// Home returns the ID of the member that a volume is on. It is empty for pools and networks, which all members
 // have.
 func (e *Entity) Home() string {
 	if ids := e.memberIDs(); e.Kind == EntityVolume && len(ids) > 0 {
@@ -60,21 +60,21 @@ func (e *Entity) Home() string {
 // nameKey returns a key that is unique among the entities that are not being deleted.
 func (e *Entity) nameKey() string {
 	if e.Kind == EntityVolume {
-		return onMember(e.place(), e.Home())
+		return onMember(e.sortKey(), e.Home())
 	}
-	return e.place()
+	return e.sortKey()
 }
 
 // onMember returns the key of a volume's place on one member.
-func onMember(place, member string) string { return place + separator + member }
+func onMember(sortKey, member string) string { return sortKey + separator + member }
 
-// named returns the entity that has this name already. For a volume, member is the one that it is to lie on.
+// named returns the entity that already has this name. For a volume, member is the member that is to hold it.
 func (tx *transaction) named(kind, project, pool, name, member string) (*Entity, bool) {
-	at := place(kind, project, pool, name)
+	at := sortKey(kind, project, pool, name)
 	switch {
 	case kind != EntityVolume:
 		return entityTable.get(tx.Txn, "name", at)
-	case tx.knows(2):
+	case tx.supports(2):
 		return entityTable.get(tx.Txn, "name", onMember(at, member))
 	}
 	for _, e := range entityTable.list(tx.Txn, "place", at) {
@@ -85,7 +85,7 @@ func (tx *transaction) named(kind, project, pool, name, member string) (*Entity,
 	return nil, false
 }
 
-// fullURL returns the entity's URL for lists of users. In a cluster, that of a volume says on which member it lies.
+// fullURL returns the entity's URL for used-by lists. In a cluster, a volume's URL includes its member.
 func (e *Entity) fullURL(txn *memdb.Txn) string {
 	if e.Kind != EntityVolume || !clusterOf(txn).Enabled {
 		return e.url()
@@ -97,11 +97,10 @@ func (e *Entity) fullURL(txn *memdb.Txn) string {
 	return api.StorageVolumeURL(e.Pool, e.Name, e.Project, m.Name)
 }
 
-// volumeContext adds to an event on which member of a cluster the volume lies, because the volume's URL does not say
-// that.
+// volumeContext adds the volume's member to an event in a cluster, because the event's URL omits it.
 func (tx *transaction) volumeContext(e *Entity, what string, context map[string]any) map[string]any {
 	m, ok := memberTable.get(tx.Txn, primary, e.Home())
-	if !ok || !clusterOf(tx.Txn).Enabled || !tx.knows(2) {
+	if !ok || !clusterOf(tx.Txn).Enabled || !tx.supports(2) {
 		return context
 	}
 	if context == nil {

@@ -12,7 +12,7 @@ import (
 // pair returns a cluster with node1, node2 and the pool "local". Its members know only commands up to that version.
 func pair(t *testing.T, version int) *world {
 	t.Helper()
-	w := clusterThatKnows(t, version)
+	w := clusterAtVersion(t, version)
 	w.must(KindEntityCreate, EntityCreate{ID: "p", Kind: EntityPool, Name: "local", Type: "dir", MemberID: "id1"})
 	w.grow("id2", "node2")
 	return w
@@ -53,7 +53,7 @@ func TestEachMemberHasItsOwnVolumeOfAName(t *testing.T) {
 	}
 }
 
-func TestVolumeThatFailedIsTriedAgainOnItsOwnMemberOnly(t *testing.T) {
+func TestFailedVolumeIsRetriedOnItsOwnMemberOnly(t *testing.T) {
 	t.Parallel()
 	w := pair(t, 2)
 	w.must(KindEntityCreate, volumeOn("a", "images", "id1"))
@@ -158,7 +158,7 @@ func TestProfileUsesTheVolumesOfItsNameOnAllMembers(t *testing.T) {
 	}
 }
 
-func TestRenameThatFailsIsTakenBackWhateverOtherMembersHave(t *testing.T) {
+func TestFailedVolumeRenameIsRolledBackRegardlessOfOtherMembers(t *testing.T) {
 	t.Parallel()
 	w := pair(t, 2)
 	w.must(KindEntityCreate, volumeOn("a", "images", "id1"))

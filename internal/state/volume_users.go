@@ -10,39 +10,39 @@ import (
 	"incusd/api"
 )
 
-// The devices of profiles and instances name a volume. When it gets another name, they get it in the same command, so that
-// nothing ever names a volume that is not there.
+// The devices of profiles and instances refer to a volume by name. A rename updates them in the same command, so that
+// no reference dangles.
 
-// followers returns the profiles and instances whose own devices name the volume.
-func followers(txn *memdb.Txn, e *Entity) (profiles []*Profile, instances []*Instance) {
-	for _, p := range mayUse(txn, e) {
+// volumeReferrers returns the profiles and instances whose own devices name the volume.
+func volumeReferrers(txn *memdb.Txn, e *Entity) (profiles []*Profile, instances []*Instance) {
+	for _, p := range candidateUsers(txn, e) {
 		if profileUses(txn, p, e) {
 			profiles = append(profiles, p)
 		}
 	}
 	for _, i := range instancesNaming(txn, e) {
-		if hasVolumeNear(i, e) && profileUses(txn, i.local(), e) {
+		if isLocalTo(i, e) && profileUses(txn, i.local(), e) {
 			instances = append(instances, i)
 		}
 	}
 	return profiles, instances
 }
 
-// checkFollowers refuses to make the volume e what next says if its users cannot follow: while an instance runs with it, and
-// if a profile also means another volume of its name, of another member or project.
-func (tx *transaction) checkFollowers(e, next *Entity) error {
+// checkReferrers rejects changing the volume e to next if its users cannot be updated: while a running instance has it
+// attached, or if a profile also refers to a volume of the same name on another member or in another project.
+func (tx *transaction) checkReferrers(e, next *Entity) error {
 	txn, inUse := tx.Txn, api.Errorf(api.InUse, "The storage volume is currently in use")
-	profiles, instances := followers(txn, e)
+	profiles, instances := volumeReferrers(txn, e)
 	if users := usersOf(txn, next); len(users) > 0 {
 		return inUse.WithHint("choose another name than %q, which %s names already", next.Name, users[0])
 	}
 	for _, p := range profiles {
-		for _, other := range entityTable.list(txn, "place", e.place()) {
+		for _, other := range entityTable.list(txn, "place", e.sortKey()) {
 			if other.ID != e.ID && !other.Deleting {
 				return inUse.WithHint("another member has a volume %q, too, and the profile %q means both: remove the disk from it first", e.Name, p.Name)
 			}
 		}
-		for _, i := range instancesHaving(txn, p) {
+		for _, i := range instancesByProfile(txn, p) {
 			if ownerOf(txn, i.Project, FeatureVolumes) != e.Project {
 				return inUse.WithHint("the project %q has a volume %q, too, and the profile %q means both: remove the disk from it first", i.Project, e.Name, p.Name)
 			}
@@ -50,19 +50,19 @@ func (tx *transaction) checkFollowers(e, next *Entity) error {
 		}
 	}
 	for _, i := range instances {
-		if (i.Running || i.Phase == InstanceCreating) && hasVolumeNear(i, e) {
+		if (i.Running || i.Phase == InstanceCreating) && isLocalTo(i, e) {
 			return inUse.WithHint("stop the instance %q first", i.Name)
 		}
 	}
-	if len(usersThroughOthers(txn, e)) > 0 {
+	if len(indirectUsers(txn, e)) > 0 {
 		return inUse.WithHint("a profile of the project %q names it, and may mean other volumes, too: remove the disk from it first", api.DefaultProject)
 	}
 	return nil
 }
 
-// follow gives the volume its new name in the devices that name it.
-func (tx *transaction) follow(e *Entity, name string) {
-	profiles, instances := followers(tx.Txn, e)
+// renameInUsers renames the volume in the devices that refer to it.
+func (tx *transaction) renameInUsers(e *Entity, name string) {
+	profiles, instances := volumeReferrers(tx.Txn, e)
 	for _, p := range profiles {
 		next := *p
 		next.Devices = renamedIn(p.Devices, e, name)

@@ -6,11 +6,11 @@ import (
 	"incusd/api"
 )
 
-// diskIn returns a profile that has the volume "data", or a folder of it.
+// diskIn returns a profile that has the volume "data", or a directory of it.
 func diskIn(project, name, source string) ProfileCreate {
 	return ProfileCreate{Profile: Profile{Project: project, Name: name, Devices: map[string]map[string]string{
 		"data": {"type": "disk", "pool": "local", "source": source, "path": "/srv"},
-		"host": {"type": "disk", "source": "data", "path": "/host"}, // a folder of the machine
+		"host": {"type": "disk", "source": "data", "path": "/host"}, // a directory of the machine
 	}}}
 }
 

@@ -29,25 +29,25 @@ const (
 	ResolvedTime = 24 * time.Hour
 )
 
-// A Sighting is a problem that the leader has seen. There is one warning for each combination of Type, Member,
+// A Problem is a condition that the leader has observed. There is one warning for each combination of Type, Member,
 // Project and Entity.
-type Sighting struct {
+type Problem struct {
 	Type string `json:"type"`
 	// Member is the ID of the member that the problem is about; empty for the whole cluster.
 	Member string `json:"member,omitempty"`
 	// Project is that of the entity; empty if the entity is in no project.
 	Project string `json:"project,omitempty"`
-	// Entity is the ID of a pool, network or instance, the fingerprint of a client's certificate, or what makes a
-	// member slow.
+	// Entity is the ID of a pool, network or instance, the fingerprint of a client's certificate, or the cause of a
+	// member's slowness.
 	Entity   string `json:"entity,omitempty"`
 	Severity string `json:"severity"`
 	Message  string `json:"message"`
 }
 
-// A Warning is kept until its cause has been gone for ResolvedTime, or until somebody deletes it.
+// A Warning is kept until its cause has been gone for ResolvedTime, or until it is deleted.
 type Warning struct {
 	UUID string `json:"uuid"`
-	Sighting
+	Problem
 	// Status is api.WarningNew, WarningAcknowledged or WarningResolved. Updated is when that began.
 	Status  string    `json:"status"`
 	Updated time.Time `json:"updated"`
@@ -67,17 +67,17 @@ type WarningReport struct {
 // WarningRaise says that a problem was seen. UUID is for the new warning, if there is none about the problem yet.
 type WarningRaise struct {
 	UUID string `json:"uuid"`
-	Sighting
+	Problem
 }
 
-// WarningStatus is the body of "warning.status", version 1: somebody acknowledges a warning, or makes it new again.
-// It is refused with NotFound if the warning is not there.
+// WarningStatus is the body of "warning.status", version 1: it acknowledges a warning, or resets it to new. It is
+// rejected with NotFound if the warning is not there.
 type WarningStatus struct {
 	UUID   string `json:"uuid"`
 	Status string `json:"status"`
 }
 
-// WarningDelete is the body of "warning.delete", version 1. It is refused with NotFound if the warning is not there.
+// WarningDelete is the body of "warning.delete", version 1. It is rejected with NotFound if the warning is not there.
 type WarningDelete struct {
 	UUID string `json:"uuid"`
 }
@@ -87,13 +87,13 @@ var warningTable = &table[Warning]{
 	topic: topicOther,
 	indexes: []index[Warning]{
 		{name: primary, key: func(w *Warning) string { return w.UUID }},
-		{name: "place", key: func(w *Warning) string { return w.place() }},
+		{name: "place", key: func(w *Warning) string { return w.key() }},
 	},
 	count: func(c *counts, _ *Warning, n int) { c.warnings += n },
 }
 
-// place returns the key by which there is only one warning about a problem.
-func (s *Sighting) place() string {
+// key returns the key that deduplicates warnings about a problem.
+func (s *Problem) key() string {
 	return strings.Join([]string{s.Type, s.Member, s.Project, s.Entity}, "\x01")
 }
 
@@ -101,18 +101,18 @@ func (s *Sighting) place() string {
 func (v *View) Warning(uuid string) (*Warning, bool) { return warningTable.get(v.txn, primary, uuid) }
 
 // WarningOf returns the warning about a problem.
-func (v *View) WarningOf(s Sighting) (*Warning, bool) {
-	return warningTable.get(v.txn, "place", s.place())
+func (v *View) WarningOf(s Problem) (*Warning, bool) {
+	return warningTable.get(v.txn, "place", s.key())
 }
 
 // Warnings returns all warnings, resolved ones too, by UUID.
 func (v *View) Warnings() []*Warning { return warningTable.list(v.txn, primary) }
 
-// OpenWarnings returns what the warnings of one type are about, without those that are resolved.
-func (v *View) OpenWarnings(kind string) (open []Sighting) {
+// OpenWarnings returns the problems of the unresolved warnings of one type.
+func (v *View) OpenWarnings(kind string) (open []Problem) {
 	for _, w := range v.Warnings() {
 		if w.Type == kind && w.Status != api.WarningResolved {
-			open = append(open, w.Sighting)
+			open = append(open, w.Problem)
 		}
 	}
 	return open
@@ -138,14 +138,14 @@ func (tx *transaction) raise(r WarningRaise) error {
 	if err := checkKey("warning UUID", r.UUID); err != nil {
 		return err
 	}
-	if len(r.place()) > 4*maxKeyText {
-		return badRequest("what a warning is about has %d bytes, the limit is %d", len(r.place()), 4*maxKeyText)
+	if len(r.key()) > 4*maxKeyText {
+		return badRequest("what a warning is about has %d bytes, the limit is %d", len(r.key()), 4*maxKeyText)
 	}
 	if _, ok := activeMember(tx.Txn, r.Member); r.Member != "" && !ok {
 		return nil // removed meanwhile
 	}
 	w := &Warning{UUID: r.UUID, Status: api.WarningNew, Updated: tx.now, FirstSeen: tx.now}
-	if old, ok := warningTable.get(tx.Txn, "place", r.place()); ok {
+	if old, ok := warningTable.get(tx.Txn, "place", r.key()); ok {
 		c := *old
 		w = &c
 	} else if _, taken := warningTable.get(tx.Txn, primary, r.UUID); taken {
@@ -156,8 +156,8 @@ func (tx *transaction) raise(r WarningRaise) error {
 	if w.Status == api.WarningResolved || w.Severity != r.Severity {
 		w.Status, w.Updated = api.WarningNew, tx.now
 	}
-	w.Sighting = r.Sighting
-	w.Message = ShortReason(r.Message)
+	w.Problem = r.Problem
+	w.Message = TruncateReason(r.Message)
 	w.Count++
 	w.LastSeen = tx.now
 	warningTable.put(tx, w)
@@ -184,7 +184,7 @@ func (tx *transaction) setWarning(w *Warning, status string) {
 	warningTable.put(tx, &c)
 }
 
-// sweepWarnings forgets warnings that have been resolved for long enough.
+// sweepWarnings evicts warnings that have been resolved for long enough.
 func (tx *transaction) sweepWarnings() {
 	for _, w := range warningTable.list(tx.Txn, primary) {
 		if w.Status == api.WarningResolved && !tx.now.Before(w.Updated.Add(ResolvedTime)) {
@@ -193,7 +193,7 @@ func (tx *transaction) sweepWarnings() {
 	}
 }
 
-// dropWarnings forgets the warnings about a member that is gone.
+// dropWarnings evicts the warnings about a member that is gone.
 func (tx *transaction) dropWarnings(member string) {
 	for _, w := range warningTable.list(tx.Txn, primary) {
 		if w.Member == member {

@@ -9,14 +9,14 @@ import (
 	"incusd/api"
 )
 
-func sighting(kind, member string) Sighting {
-	return Sighting{Type: kind, Member: member, Severity: api.WarningLow, Message: "no answer"}
+func problemFor(kind, member string) Problem {
+	return Problem{Type: kind, Member: member, Severity: api.WarningLow, Message: "no answer"}
 }
 
 // raise raises one warning, as "uuid".
-func (w *world) raise(uuid string, s Sighting) {
+func (w *world) raise(uuid string, s Problem) {
 	w.t.Helper()
-	w.must(KindWarningReport, WarningReport{Raise: []WarningRaise{{UUID: uuid, Sighting: s}}})
+	w.must(KindWarningReport, WarningReport{Raise: []WarningRaise{{UUID: uuid, Problem: s}}})
 	w.happened()
 }
 
@@ -32,26 +32,26 @@ func (w *world) warned(want ...string) {
 	}
 }
 
-func TestAWarningIsRaisedOnceForEachThing(t *testing.T) {
+func TestWarningIsRaisedOncePerProblem(t *testing.T) {
 	w := newCluster(t)
 	w.join("id2", "node2", "fp2")
-	w.raise("w1", sighting(WarnOffline, "id1"))
+	w.raise("w1", problemFor(WarnOffline, "id1"))
 	first := w.now
 	w.now = w.now.Add(time.Hour)
-	w.raise("w2", sighting(WarnOffline, "id1")) // the same again, from another leader
-	w.raise("w3", sighting(WarnOffline, "id2"))
-	w.raise("w4", sighting(WarnMemberCertificate, "id2"))
-	w.raise("w5", Sighting{Type: WarnNetwork, Member: "id2", Project: "web", Entity: "e1", Severity: api.WarningHigh})
-	w.raise("w6", Sighting{Type: WarnNetwork, Member: "id2", Project: "shop", Entity: "e1", Severity: api.WarningHigh})
+	w.raise("w2", problemFor(WarnOffline, "id1")) // the same again, from another leader
+	w.raise("w3", problemFor(WarnOffline, "id2"))
+	w.raise("w4", problemFor(WarnMemberCertificate, "id2"))
+	w.raise("w5", Problem{Type: WarnNetwork, Member: "id2", Project: "web", Entity: "e1", Severity: api.WarningHigh})
+	w.raise("w6", Problem{Type: WarnNetwork, Member: "id2", Project: "shop", Entity: "e1", Severity: api.WarningHigh})
 	w.warned("w1 new 2", "w3 new 1", "w4 new 1", "w5 new 1", "w6 new 1")
-	if x, ok := w.s.View().WarningOf(sighting(WarnOffline, "id1")); !ok || !x.FirstSeen.Equal(first) || !x.LastSeen.Equal(w.now) || x.Message != "no answer" {
+	if x, ok := w.s.View().WarningOf(problemFor(WarnOffline, "id1")); !ok || !x.FirstSeen.Equal(first) || !x.LastSeen.Equal(w.now) || x.Message != "no answer" {
 		t.Errorf("got %+v", x)
 	}
 }
 
 func TestAWarningIsAcknowledgedResolvedAndForgotten(t *testing.T) {
 	w := newCluster(t)
-	s := sighting(WarnOffline, "id1")
+	s := problemFor(WarnOffline, "id1")
 	resolve := WarningReport{Resolve: []string{"w1", "other"}}
 	w.raise("w1", s)
 	w.must(KindWarningStatus, WarningStatus{UUID: "w1", Status: api.WarningAcknowledged})
@@ -80,15 +80,15 @@ func TestAWarningIsAcknowledgedResolvedAndForgotten(t *testing.T) {
 	w.warned()
 }
 
-func TestWarningsThatAreNotThere(t *testing.T) {
+func TestUnknownWarnings(t *testing.T) {
 	w := newCluster(t)
 	w.says(api.NotFound, "Warning not found", KindWarningStatus, WarningStatus{UUID: "w1", Status: api.WarningNew})
 	w.says(api.NotFound, "Warning not found", KindWarningDelete, WarningDelete{UUID: "w1"})
-	w.raise("w1", sighting(WarnOffline, "gone"))
+	w.raise("w1", problemFor(WarnOffline, "gone"))
 	w.warned()
-	w.raise("w1", sighting(WarnOffline, "id1"))
+	w.raise("w1", problemFor(WarnOffline, "id1"))
 	w.refused(api.BadRequest, KindWarningStatus, WarningStatus{UUID: "w1", Status: api.WarningResolved})
-	w.refused(api.BadRequest, KindWarningReport, WarningReport{Raise: []WarningRaise{{UUID: "w1", Sighting: sighting(WarnMemberCertificate, "id1")}}})
+	w.refused(api.BadRequest, KindWarningReport, WarningReport{Raise: []WarningRaise{{UUID: "w1", Problem: problemFor(WarnMemberCertificate, "id1")}}})
 	w.must(KindWarningDelete, WarningDelete{UUID: "w1"})
 	w.happened("warning-deleted /1.0/warnings/w1")
 	w.warned()
@@ -97,8 +97,8 @@ func TestWarningsThatAreNotThere(t *testing.T) {
 func TestWarningsAboutAMemberGoWithIt(t *testing.T) {
 	w := newCluster(t)
 	w.join("id2", "node2", "fp2")
-	w.raise("w1", sighting(WarnOffline, "id1"))
-	w.raise("w2", sighting(WarnOffline, "id2"))
+	w.raise("w1", problemFor(WarnOffline, "id1"))
+	w.raise("w2", problemFor(WarnOffline, "id2"))
 	w.must(KindMemberRemove, MemberRemove{ID: "id2"})
 	w.must(KindMemberLeave, MemberLeave{ID: "id2"})
 	w.warned("w1 new 1")
@@ -108,17 +108,17 @@ func TestWarningsAreBounded(t *testing.T) {
 	w := newCluster(t)
 	report := WarningReport{}
 	for i := range MaxWarnings {
-		report.Raise = append(report.Raise, WarningRaise{UUID: fmt.Sprintf("w%04d", i), Sighting: Sighting{Type: WarnClientCertificate, Entity: fmt.Sprint("fp", i)}})
+		report.Raise = append(report.Raise, WarningRaise{UUID: fmt.Sprintf("w%04d", i), Problem: Problem{Type: WarnClientCertificate, Entity: fmt.Sprint("fp", i)}})
 	}
 	w.must(KindWarningReport, report)
-	w.raise("more", sighting(WarnOffline, "id1"))
+	w.raise("more", problemFor(WarnOffline, "id1"))
 	if n := len(w.s.View().Warnings()); n != MaxWarnings || w.s.View().counts.warnings != n {
 		t.Fatalf("%d warnings, %d counted", n, w.s.View().counts.warnings)
 	}
 	w.must(KindWarningReport, WarningReport{Resolve: []string{"w0007"}})
 	w.now = w.now.Add(time.Second)
 	w.must(KindWarningReport, WarningReport{Resolve: []string{"w0003"}})
-	w.raise("more", sighting(WarnOffline, "id1"))
+	w.raise("more", problemFor(WarnOffline, "id1"))
 	v := w.s.View()
 	_, oldest := v.Warning("w0007")
 	_, younger := v.Warning("w0003")
@@ -129,8 +129,8 @@ func TestWarningsAreBounded(t *testing.T) {
 
 func TestWarningsSurviveASnapshot(t *testing.T) {
 	w := newCluster(t)
-	w.raise("w1", sighting(WarnOffline, "id1"))
-	w.raise("w2", Sighting{Type: WarnPool, Member: "id1", Entity: "e1", Severity: api.WarningHigh, Message: "disk"})
+	w.raise("w1", problemFor(WarnOffline, "id1"))
+	w.raise("w2", Problem{Type: WarnPool, Member: "id1", Entity: "e1", Severity: api.WarningHigh, Message: "disk"})
 	w.must(KindWarningStatus, WarningStatus{UUID: "w2", Status: api.WarningAcknowledged})
 	data := persist(t, w.s.View())
 	s := New()

@@ -40,7 +40,7 @@ func addDevice(view *state.View, spec *runtime.Spec, i *state.Instance, name str
 		if err := view.PermitShift(i.Project, device); err != nil {
 			return err
 		}
-		m.Within = view.DiskFolder(i.Project, m.Source)
+		m.Within = view.DiskBaseDir(i.Project, m.Source)
 		spec.Mounts = append(spec.Mounts, m)
 		return CheckSource(view, i, name, device)
 	}

@@ -21,7 +21,7 @@ func CheckSource(view *state.View, i *state.Instance, name string, device map[st
 	if device["type"] != "disk" || !filepath.IsAbs(device["source"]) || isOptional(device) || isFalse(device["attached"]) {
 		return nil
 	}
-	if isMissing(device["source"], view.DiskFolder(i.Project, device["source"])) {
+	if isMissing(device["source"], view.DiskBaseDir(i.Project, device["source"])) {
 		return api.Errorf(api.BadRequest, "Missing source path %q for disk %q", device["source"], name).
 			WithHint("make it on the member that has the instance, or set required=false")
 	}

@@ -6,11 +6,11 @@ import (
 	"incusd/api"
 )
 
-// Certificates and certificate add tokens give rights in projects, which they name. The functions below make sure
-// that a name never comes to mean a different project from the one that an administrator meant.
+// Certificates and certificate add tokens grant access to projects by name. The functions below ensure that a name
+// never comes to refer to a different project from the one that the administrator meant.
 
-// knownProjects returns names in their order, each once. It refuses a name that no project has: if somebody made a
-// project of that name later, a client would have rights in it without anybody knowing.
+// knownProjects returns names in order, without duplicates. It rejects unknown names: a client would silently gain
+// access to a later project of that name.
 func (tx *transaction) knownProjects(names []string) ([]string, error) {
 	out := []string{}
 	for _, name := range names {
@@ -25,25 +25,25 @@ func (tx *transaction) knownProjects(names []string) ([]string, error) {
 	return out, nil
 }
 
-// mayChange refuses a client that changes something in a project without having a right there. It is the rule of
-// command version 1; since version 2, judge decides instead.
-func (tx *transaction) mayChange(project string) error {
+// checkProjectAccess rejects a change by a client without access to the project. It is the rule of command version 1;
+// since version 2, authorize decides instead.
+func (tx *transaction) checkProjectAccess(project string) error {
 	by := tx.cmd.Requestor
-	if tx.knows(2) || by == nil || by.Protocol != "tls" {
+	if tx.supports(2) || by == nil || by.Protocol != "tls" {
 		return nil
 	}
 	c, ok := certificateTable.get(tx.Txn, primary, by.Username)
 	switch {
 	case !ok:
-		return notAnyMore()
+		return errNotAuthorized()
 	case c.Restricted && !slices.Contains(c.Projects, project):
-		return notInProject(project)
+		return errProjectForbidden(project)
 	}
 	return nil
 }
 
-// moveRights gives the rights in a project to the project's new name. If that is empty, it takes them away.
-func (tx *transaction) moveRights(project, now string) {
+// moveGrants moves the grants for a project to its new name or, if that is empty, revokes them.
+func (tx *transaction) moveGrants(project, now string) {
 	for _, c := range certificateTable.list(tx.Txn, primary) {
 		if slices.Contains(c.Projects, project) {
 			next := *c

@@ -13,21 +13,21 @@ import (
 	"incusd/api"
 )
 
-func TestEveryKindOfCommandHasARight(t *testing.T) {
+func TestEveryCommandKindHasAPolicy(t *testing.T) {
 	for kind := range kinds {
-		if rights[kind] == nil {
+		if policies[kind] == nil {
 			t.Errorf("%s has no row in the table of rights: say there what its requestor must have", kind)
 		}
 	}
-	for kind := range rights {
+	for kind := range policies {
 		if kinds[kind] == nil {
 			t.Errorf("%s is no kind of command", kind)
 		}
 	}
 }
 
-// judged returns a cluster with two members and with clients of each sort.
-func judged(t *testing.T) *world {
+// newAuthorizedCluster returns a cluster with two members and with clients of each sort.
+func newAuthorizedCluster(t *testing.T) *world {
 	w := newCluster(t)
 	w.join("id2", "node2", "fp2")
 	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "web", Config: map[string]string{FeatureProfiles: "true"}}})
@@ -55,8 +55,8 @@ func (w *world) tables() string {
 }
 
 // A requestor that has lost the rights with which the call began changes nothing, by any kind of command.
-func TestRequestorThatHasLostItsRightsChangesNothing(t *testing.T) {
-	w := judged(t)
+func TestRevokedRequestorIsRejected(t *testing.T) {
+	w := newAuthorizedCluster(t)
 	before := w.tables()
 	for who, cmd := range map[string]Command{
 		"a client that was removed":               {Requestor: &api.EventRequestor{Protocol: "tls", Username: "gone"}},
@@ -90,8 +90,8 @@ func TestRequestorThatHasLostItsRightsChangesNothing(t *testing.T) {
 	}
 }
 
-func TestRequestorThatStillHasItsRightsChangesThings(t *testing.T) {
-	w := judged(t)
+func TestAuthorizedRequestorIsAccepted(t *testing.T) {
+	w := newAuthorizedCluster(t)
 	w.must(KindConfigSet, ConfigSet{Set: map[string]string{"core.trust_ca_certificates": "yes"}})
 	later := w.now.Add(time.Second)
 	for who, cmd := range map[string]Command{
@@ -117,7 +117,7 @@ func TestRequestorThatStillHasItsRightsChangesThings(t *testing.T) {
 }
 
 func TestRestrictedClientChangesOnlyItsOwnCertificate(t *testing.T) {
-	w := judged(t)
+	w := newAuthorizedCluster(t)
 	w.by = &api.EventRequestor{Protocol: "tls", Username: "web"}
 	own, _ := w.s.View().Certificate("web")
 	more, next := *own, *own
@@ -134,8 +134,8 @@ func TestRestrictedClientChangesOnlyItsOwnCertificate(t *testing.T) {
 }
 
 // An evacuation can end even if the administrator who began it has lost that right.
-func TestMaintenanceThatBeganWithRightEnds(t *testing.T) {
-	w := judged(t)
+func TestMaintenanceFinishesAfterRevocation(t *testing.T) {
+	w := newAuthorizedCluster(t)
 	admin := &api.EventRequestor{Protocol: "tls", Username: "admin"}
 	w.by = admin
 	w.must(KindMemberMaintenance, MemberMaintenance{ID: "id2", To: MaintenanceEvacuating})
@@ -147,8 +147,8 @@ func TestMaintenanceThatBeganWithRightEnds(t *testing.T) {
 }
 
 // Members of the first build follow the rules of that build, and can read every field that they get.
-func TestCommandsAreJudgedWhenAllMembersDoSo(t *testing.T) {
-	w := clusterThatKnows(t, 1)
+func TestAuthorizationStartsWhenAllMembersSupportIt(t *testing.T) {
+	w := clusterAtVersion(t, 1)
 	w.must(KindCertificateAdd, certBody("ab"))
 	w.must(KindCertificateRemove, CertificateRemove{Fingerprint: "ab"})
 	w.by = &api.EventRequestor{Protocol: "tls", Username: "ab"}

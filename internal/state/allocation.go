@@ -10,39 +10,39 @@ import (
 	"incusd/api"
 )
 
-// An expandedInstance is an instance with what its profiles add, as the rules of its project judge it.
+// An expandedInstance is an instance with its profiles applied, as project rules evaluate it.
 type expandedInstance struct {
 	*Profile
-	allotment
+	allocation
 }
 
-// An allotment is what an instance may use of what projects limit. Each amount is 0 if the instance has no limit of
-// its own, or one that cannot be added up.
-type allotment struct {
+// An allocation is an instance's share of the resources that projects limit. Each amount is 0 if the instance has no
+// limit of its own, or one that cannot be summed.
+type allocation struct {
 	id, project string
-	// pool has the root disk, and disk is its size in bytes.
+	// pool holds the root disk, and disk is its size in bytes.
 	pool                          string
 	disk, cpus, memory, processes int64
-	// deleting is true for an instance that is being deleted. Its disk takes space until then, and it runs no more.
+	// deleting is true for an instance that is being deleted. Its disk still takes space, but it no longer runs.
 	deleting bool
 }
 
-// allotmentTable has the allotment of each instance, as it is part of the usage of its project. It is calculated from
-// the instances and their profiles, so it is neither in tables nor in snapshots.
-var allotmentTable = &table[allotment]{
+// allocationTable holds each instance's contribution to its project's usage. It is derived from the instances and their
+// profiles, so it is neither in tables nor in snapshots.
+var allocationTable = &table[allocation]{
 	name:    "allotment",
-	indexes: []index[allotment]{{name: primary, key: func(a *allotment) string { return a.id }}},
+	indexes: []index[allocation]{{name: primary, key: func(a *allocation) string { return a.id }}},
 }
 
 func expandForRules(txn *memdb.Txn, i *Instance) *expandedInstance {
 	all := expanded(txn, i)
-	a := allotment{id: i.ID, project: i.Project, deleting: i.Phase == InstanceDeleting}
+	a := allocation{id: i.ID, project: i.Project, deleting: i.Phase == InstanceDeleting}
 	if _, root := RootDisk(all.Devices); root != nil {
 		a.pool = root["pool"]
 		a.disk, _ = parseSize(root["size"])
 	}
 	a.cpus, a.memory, a.processes = amount(all.Config, limitCPU), amount(all.Config, limitMemory), amount(all.Config, limitProcesses)
-	return &expandedInstance{Profile: all, allotment: a}
+	return &expandedInstance{Profile: all, allocation: a}
 }
 
 // amount returns a limit of an instance as a number; 0 if the instance has none, or one that cannot be added up, such
@@ -68,10 +68,10 @@ func RootDisk(devices map[string]map[string]string) (name string, device map[str
 }
 
 // withInstance returns u with an instance added (n is 1) or removed (n is -1).
-func (u usage) withInstance(a *allotment, n int) usage {
+func (u usage) withInstance(a *allocation, n int) usage {
 	u.size = u.size.plus(a.disk, n)
 	if a.deleting {
-		u.going = u.going.plus(a.disk, n)
+		u.deletingSize = u.deletingSize.plus(a.disk, n)
 		return u
 	}
 	u.instances += n
@@ -79,22 +79,22 @@ func (u usage) withInstance(a *allotment, n int) usage {
 	return u
 }
 
-// noteInstance updates the usage when the row of an instance is added (n is 1) or removed (n is -1).
-func (tx *transaction) noteInstance(i *Instance, n int) {
+// accountInstance updates the usage when the row of an instance is added (n is 1) or removed (n is -1).
+func (tx *transaction) accountInstance(i *Instance, n int) {
 	if n > 0 {
-		a := &expandForRules(tx.Txn, i).allotment
-		allotmentTable.put(tx, a)
-		tx.countAllotments(n, a)
-	} else if a, ok := allotmentTable.get(tx.Txn, primary, i.ID); ok { // its profiles may say something else by now
-		allotmentTable.drop(tx, a)
-		tx.countAllotments(n, a)
+		a := &expandForRules(tx.Txn, i).allocation
+		allocationTable.put(tx, a)
+		tx.countAllocations(n, a)
+	} else if a, ok := allocationTable.get(tx.Txn, primary, i.ID); ok { // its profiles may say something else by now
+		allocationTable.drop(tx, a)
+		tx.countAllocations(n, a)
 	}
 }
 
-// countAllotments adds (n is 1) or removes (n is -1) what instances of one project may use.
-func (tx *transaction) countAllotments(n int, all ...*allotment) {
+// countAllocations adds (n is 1) or removes (n is -1) the allocations of instances of one project.
+func (tx *transaction) countAllocations(n int, all ...*allocation) {
 	var sums []usage // of all pools, and of each
-	add := func(pool string, a *allotment) {
+	add := func(pool string, a *allocation) {
 		key := usageKey(a.project, pool)
 		at := slices.IndexFunc(sums, func(u usage) bool { return u.key == key })
 		if at < 0 {
@@ -108,17 +108,17 @@ func (tx *transaction) countAllotments(n int, all ...*allotment) {
 		}
 	}
 	for i := range sums {
-		tx.keepUsage(&sums[i])
+		tx.storeUsage(&sums[i])
 	}
 }
 
-// instancesHaving returns the instances that have a profile, by project, with those that are being deleted. Those of other
-// projects are among them if these have no profiles of their own.
-func instancesHaving(txn *memdb.Txn, p *Profile) []*Instance {
+// instancesByProfile returns the instances that use a profile, by project, including those being deleted and those of
+// projects that have no profiles of their own.
+func instancesByProfile(txn *memdb.Txn, p *Profile) []*Instance {
 	if p.Project != api.DefaultProject {
-		return instanceTable.list(txn, "profile", havingKey(p.Name, p.Project))
+		return instanceTable.list(txn, "profile", profileUserKey(p.Name, p.Project))
 	}
-	return slices.DeleteFunc(instanceTable.begins(txn, "profile", havingKey(p.Name, "")), func(i *Instance) bool {
+	return slices.DeleteFunc(instanceTable.withPrefix(txn, "profile", profileUserKey(p.Name, "")), func(i *Instance) bool {
 		return ownerOf(txn, i.Project, FeatureProfiles) != p.Project
 	})
 }

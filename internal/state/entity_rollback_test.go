@@ -38,7 +38,7 @@ func (w *world) failed(member string, revision uint64, reason string) {
 	w.must(KindEntityReport, EntityReport{ID: "e-local", MemberID: member, Revision: revision, Status: EntityErrored, Reason: reason})
 }
 
-func TestChangeThatOneMemberCannotMakeIsTakenBackOnAll(t *testing.T) {
+func TestFailureOnOneMemberRollsChangeBackOnAll(t *testing.T) {
 	t.Parallel()
 	w := poolOfThree(t)
 	before := w.pool("local").Hash()
@@ -47,10 +47,10 @@ func TestChangeThatOneMemberCannotMakeIsTakenBackOnAll(t *testing.T) {
 	w.refused(api.PreconditionFail, KindEntityUpdate, EntityUpdate{ID: "e-local", Expect: w.pool("local").Hash(), Config: map[string]string{"user.b": "c"}})
 	w.failed("id2", changed.Revision, "no such option")
 	e := w.pool("local")
-	if e.Hash() != before || e.Trial != nil || e.Revision != changed.Revision+1 {
+	if e.Hash() != before || e.PendingChange != nil || e.Revision != changed.Revision+1 {
 		t.Errorf("%+v", e)
 	}
-	if why, ok := e.Refused(changed.Revision); !ok || why.Member != "node2" || why.Reason != "no such option" {
+	if why, ok := e.RolledBack(changed.Revision); !ok || why.Member != "node2" || why.Reason != "no such option" {
 		t.Errorf("%+v", why)
 	}
 	for _, id := range []string{"id1", "id2", "id3"} {
@@ -59,24 +59,24 @@ func TestChangeThatOneMemberCannotMakeIsTakenBackOnAll(t *testing.T) {
 		}
 	}
 	w.failed("id3", changed.Revision, "late") // a late report of a change that is already taken back
-	if again := w.pool("local"); again.Hash() != before || len(again.Refusals) != 1 || again.HasFailed() {
+	if again := w.pool("local"); again.Hash() != before || len(again.Rollbacks) != 1 || again.HasFailed() {
 		t.Errorf("%+v", again)
 	}
 	w.set("", map[string]string{"user.a": "newer"})
 }
 
-func TestChangeThatAllCanMakeStays(t *testing.T) {
+func TestChangeAppliedByAllMembersIsFinal(t *testing.T) {
 	t.Parallel()
 	w := poolOfThree(t)
 	changed := w.set("", map[string]string{"user.a": "new"})
 	for _, id := range []string{"id1", "id2"} {
 		w.made("e-local", id, changed.Revision)
 	}
-	if w.pool("local").Trial == nil {
+	if w.pool("local").PendingChange == nil {
 		t.Fatal("nobody waits for the third member")
 	}
 	w.offline("id3")
-	if w.pool("local").Trial != nil {
+	if w.pool("local").PendingChange != nil {
 		t.Fatal("a member that is away is waited for")
 	}
 	w.failed("id3", changed.Revision, "back, and unable")
@@ -90,7 +90,7 @@ func TestChangeOfOneMemberDoesNotConcernTheOthers(t *testing.T) {
 	t.Parallel()
 	w := poolOfThree(t)
 	e := w.set("id2", map[string]string{"size": "2GiB"})
-	if one := e.Members["id1"]; one.Revision != e.Revision || one.Status != EntityCreated || len(e.Trial.Members) != 1 {
+	if one := e.Members["id1"]; one.Revision != e.Revision || one.Status != EntityCreated || len(e.PendingChange.Members) != 1 {
 		t.Errorf("%+v", e)
 	}
 	w.failed("id2", e.Revision, "too large")
@@ -100,27 +100,27 @@ func TestChangeOfOneMemberDoesNotConcernTheOthers(t *testing.T) {
 	}
 }
 
-func TestWhatAPartDoesNotShowGoesBackWithAChange(t *testing.T) {
+func TestRollbackRestoresHiddenKeys(t *testing.T) {
 	t.Parallel()
 	w := poolOfThree(t)
 	write := func(size string, unshown ...string) *Entity {
 		e := w.pool("local")
 		own := map[string]map[string]string{"id2": {"source": "/id2", "size": size}}
-		return w.entity(w.must(KindEntityUpdate, EntityUpdate{ID: e.ID, Expect: e.Hash(), Config: e.Config, Members: own, Unshown: map[string][]string{"id2": unshown}}))
+		return w.entity(w.must(KindEntityUpdate, EntityUpdate{ID: e.ID, Expect: e.Hash(), Config: e.Config, Members: own, Hidden: map[string][]string{"id2": unshown}}))
 	}
 	w.made("e-local", "id2", write("1GiB", "user.a").Revision)
 	w.failed("id2", write("9TiB").Revision, "too large")
-	if e := w.pool("local"); len(e.Unshown["id2"]) != 1 || e.Config["user.a"] != "old" {
+	if e := w.pool("local"); len(e.Hidden["id2"]) != 1 || e.Config["user.a"] != "old" {
 		t.Errorf("%+v", e)
 	}
 	w.made("e-local", "id2", w.pool("local").Revision)
 	w.made("e-local", "id2", write("2GiB").Revision)
-	if e := w.pool("local"); len(e.Unshown) != 0 {
+	if e := w.pool("local"); len(e.Hidden) != 0 {
 		t.Errorf("%+v", e)
 	}
 }
 
-func TestEntityThatCouldNotBeMadeIsCorrectedAndCreatedAgain(t *testing.T) {
+func TestFailedCreationCanBeCorrectedAndRetried(t *testing.T) {
 	t.Parallel()
 	w := three(t)
 	for _, id := range []string{"id1", "id2", "id3"} {
@@ -130,23 +130,23 @@ func TestEntityThatCouldNotBeMadeIsCorrectedAndCreatedAgain(t *testing.T) {
 	w.must(KindEntityCreate, create)
 	w.made("e-local", "id2", 1)
 	w.made("e-local", "id3", 1)
-	w.must(KindEntityReport, EntityReport{ID: "e-local", MemberID: "id1", Revision: 1, Status: EntityErrored, Reason: "no such folder", Unmade: true})
+	w.must(KindEntityReport, EntityReport{ID: "e-local", MemberID: "id1", Revision: 1, Status: EntityErrored, Reason: "no such folder", NotCreated: true})
 	w.says(api.BadRequest, "Cannot update storage pool global config when not in created state: node1 has yet to make it",
 		KindEntityUpdate, EntityUpdate{ID: "e-local", Expect: w.pool("local").Hash(), Config: map[string]string{"user.a": "b"}})
-	if e := w.set("id1", map[string]string{"source": "/right"}); e.Revision != 1 || e.Trial != nil || e.Members["id1"].Status != EntityErrored {
+	if e := w.set("id1", map[string]string{"source": "/right"}); e.Revision != 1 || e.PendingChange != nil || e.Members["id1"].Status != EntityErrored {
 		t.Errorf("it is tried before it is asked for: %+v", e)
 	}
-	if e := w.set("id2", map[string]string{"source": "/id2", "size": "1GiB"}); len(e.Trial.Members) != 1 || e.Members["id1"].Status != EntityErrored {
+	if e := w.set("id2", map[string]string{"source": "/id2", "size": "1GiB"}); len(e.PendingChange.Members) != 1 || e.Members["id1"].Status != EntityErrored {
 		t.Errorf("%+v", e)
 	}
 	w.made("e-local", "id2", 2)
 	e := w.entity(w.must(KindEntityCreate, create))
-	if p := e.Members["id1"]; p.Status != EntityPending || p.Unmade || p.Config["source"] != "/right" {
+	if p := e.Members["id1"]; p.Status != EntityPending || p.NotCreated || p.Config["source"] != "/right" {
 		t.Errorf("%+v", p)
 	}
 }
 
-func TestRenameThatFailsGivesTheNameBackUnlessItIsTaken(t *testing.T) {
+func TestFailedRenameRestoresNameUnlessTaken(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
 	w.must(KindEntityCreate, EntityCreate{ID: "e-local", Kind: EntityPool, Name: "local", Type: "dir", MemberID: "id1"})
@@ -165,7 +165,7 @@ func TestRenameThatFailsGivesTheNameBackUnlessItIsTaken(t *testing.T) {
 		if want := map[bool]string{false: "a", true: "b"}[taken]; e.Name != want {
 			t.Errorf("the name %q, taken by another: %v", e.Name, taken)
 		}
-		if taken && (e.Trial != nil || e.Members["id1"].Status != EntityErrored) {
+		if taken && (e.PendingChange != nil || e.Members["id1"].Status != EntityErrored) {
 			t.Errorf("%+v", e)
 		}
 		w.must(KindEntityDelete, EntityDelete{ID: "v"})
@@ -173,7 +173,7 @@ func TestRenameThatFailsGivesTheNameBackUnlessItIsTaken(t *testing.T) {
 	}
 }
 
-func TestDeletionOfAVolumeThatIsNeededIsTakenBack(t *testing.T) {
+func TestDeletionOfVolumeInUseIsRolledBack(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
 	w.must(KindEntityCreate, EntityCreate{ID: "p", Kind: EntityPool, Name: "local", Type: "dir", MemberID: "id1"})
@@ -188,8 +188,8 @@ func TestDeletionOfAVolumeThatIsNeededIsTakenBack(t *testing.T) {
 	if !ok || e.Deleting || e.Members["id1"].Status != EntityCreated || e.Members["id1"].Revision != e.Revision {
 		t.Fatalf("%+v", e)
 	}
-	if why, ok := e.Refused(2); !ok || why.Reason != "mounted" {
-		t.Errorf("%+v", e.Refusals)
+	if why, ok := e.RolledBack(2); !ok || why.Reason != "mounted" {
+		t.Errorf("%+v", e.Rollbacks)
 	}
 	w.must(KindEntityDelete, EntityDelete{ID: "v"})
 	other := volume
@@ -203,15 +203,15 @@ func TestDeletionOfAVolumeThatIsNeededIsTakenBack(t *testing.T) {
 }
 
 // Old and new members apply the same log, so the released rule stays until all members are upgraded.
-func TestClusterThatIsNotUpgradedTriesNothing(t *testing.T) {
+func TestNoPendingChangesBeforeUpgrade(t *testing.T) {
 	t.Parallel()
-	w := clusterThatKnows(t, 1)
+	w := clusterAtVersion(t, 1)
 	w.must(KindEntityCreate, EntityCreate{ID: "e-local", Kind: EntityPool, Name: "local", Type: "dir", MemberID: "id1"})
 	w.made("e-local", "id1", 1)
 	e := w.set("", map[string]string{"user.a": "b"})
 	w.failed("id1", 2, "unable")
 	now := w.pool("local")
-	if e.Trial != nil || now.Config["user.a"] != "b" || now.Members["id1"].Status != EntityErrored || now.Refusals != nil {
+	if e.PendingChange != nil || now.Config["user.a"] != "b" || now.Members["id1"].Status != EntityErrored || now.Rollbacks != nil {
 		t.Errorf("%+v", now)
 	}
 	if data, err := json.Marshal(now); err != nil || strings.Contains(string(data), "trial") || strings.Contains(string(data), "refusals") {

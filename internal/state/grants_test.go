@@ -8,7 +8,7 @@ import (
 	"incusd/api"
 )
 
-func TestRightsFollowAProject(t *testing.T) {
+func TestGrantsFollowAProject(t *testing.T) {
 	w := newCluster(t)
 	for _, name := range []string{"web", "mail"} {
 		w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: name, Config: map[string]string{"features.profiles": "false"}}})
@@ -76,7 +76,7 @@ func TestNoTokenOrCertificateNamesAProjectThatDoesNotExist(t *testing.T) {
 }
 
 // A change is judged by the client's rights at the moment when it is applied, not by what a member knew before.
-func TestClientChangesWhatIsInItsProjectsByNow(t *testing.T) {
+func TestClientAccessUsesItsCurrentProjects(t *testing.T) {
 	w := newCluster(t)
 	own := map[string]string{FeatureImages: "true", FeatureProfiles: "true", FeatureVolumes: "true"}
 	for _, name := range []string{"web", "shop"} {

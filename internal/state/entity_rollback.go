@@ -1,0 +1,201 @@
+package state
+
+import (
+	"maps"
+	"slices"
+
+	"incusd/api"
+)
+
+// A PendingChange is a change of an entity that some members have yet to apply. If one of them fails, the command that
+// reports the failure also rolls the whole change back, because the requesting client may have disconnected. While a
+// change is pending, the entity accepts no other change.
+type PendingChange struct {
+	// Revision is the revision that the change introduced.
+	Revision uint64 `json:"revision"`
+	// Members holds the sorted IDs of the members whose failure rolls the change back. A member is removed from the
+	// list when it has succeeded, went offline or left the cluster.
+	Members []string `json:"members"`
+	// Name, Description, Config, Own and Hidden are the values that a rollback restores. Own has the member-specific
+	// keys of the members whose keys were changed, by member ID.
+	Name        string                       `json:"name"`
+	Description string                       `json:"description,omitempty"`
+	Config      map[string]string            `json:"config,omitempty"`
+	Own         map[string]map[string]string `json:"own,omitempty"`
+	Hidden      map[string][]string          `json:"unshown,omitempty"`
+	// Followed is true if profiles or instances already refer to a volume by its new name; see renameInUsers.
+	Followed bool `json:"followed,omitempty"`
+}
+
+// A Rollback records a change that was rolled back.
+type Rollback struct {
+	Revision uint64 `json:"revision"`
+	// Member is the name of the member that failed to apply it, and Reason says why.
+	Member string `json:"member"`
+	Reason string `json:"reason"`
+}
+
+// maxRollbacks is how many rollbacks an entity keeps. With two, a client learns the outcome of its change even if
+// another one was rolled back right after it.
+const maxRollbacks = 2
+
+// RolledBack returns why the change with that revision was rolled back, if it was.
+func (e *Entity) RolledBack(revision uint64) (Rollback, bool) {
+	at := slices.IndexFunc(e.Rollbacks, func(r Rollback) bool { return r.Revision == revision })
+	if at < 0 {
+		return Rollback{}, false
+	}
+	return e.Rollbacks[at], true
+}
+
+// differs reports whether a member must reconcile when e replaces old.
+func (e *Entity) differs(old *Entity, member string) bool {
+	return e.Name != old.Name || !maps.Equal(withoutEmpty(e.Config), withoutEmpty(old.Config)) ||
+		!maps.Equal(withoutEmpty(e.Members[member].Config), withoutEmpty(old.Members[member].Config))
+}
+
+// advance gives e, which replaces old, the next revision. It returns the members that must reconcile. For the others,
+// the last report remains valid for the new revision.
+func (e *Entity) advance(old *Entity) (concerned []string) {
+	e.Revision++
+	for _, id := range e.memberIDs() {
+		part := e.Members[id]
+		if e.differs(old, id) {
+			concerned = append(concerned, id)
+		} else if part.Revision == old.Revision {
+			part.Revision = e.Revision
+			e.Members[id] = part
+		}
+	}
+	return concerned
+}
+
+// beginChange starts the change from old to e. Two kinds of member cannot cause a rollback: one that failed to create
+// the entity does nothing until creation is retried, and one that is offline, or whose disk is missing, applies the
+// change when it returns.
+func (tx *transaction) beginChange(old, e *Entity) {
+	if !tx.supports(2) {
+		e.Revision++
+		return
+	}
+	ready := slices.ContainsFunc(e.memberIDs(), func(id string) bool { return !e.Members[id].NotCreated && e.differs(old, id) })
+	if !ready {
+		return
+	}
+	trial := &PendingChange{Name: old.Name, Description: old.Description, Config: old.Config, Hidden: old.Hidden, Own: map[string]map[string]string{}}
+	for _, id := range e.advance(old) {
+		if own := old.Members[id].Config; !maps.Equal(withoutEmpty(own), withoutEmpty(e.Members[id].Config)) {
+			trial.Own[id] = withoutEmpty(own)
+		}
+		m, ok := activeMember(tx.Txn, id)
+		if ok && !m.Offline && e.Members[id].Status != EntityUnavailable {
+			trial.Members = append(trial.Members, id)
+		}
+	}
+	trial.Revision = e.Revision
+	if len(trial.Members) > 0 {
+		e.PendingChange = trial
+	}
+}
+
+// AwaitsMember reports whether a failure of that member rolls the pending change back.
+func (e *Entity) AwaitsMember(member string) bool {
+	return e.PendingChange != nil && slices.Contains(e.PendingChange.Members, member)
+}
+
+// release removes a member from the pending change. When the last one is removed, the change is final.
+func (e *Entity) release(member string) {
+	if e.PendingChange == nil {
+		return
+	}
+	trial := *e.PendingChange
+	trial.Members = slices.DeleteFunc(slices.Clone(trial.Members), func(id string) bool { return id == member })
+	if e.PendingChange = &trial; len(trial.Members) == 0 {
+		e.PendingChange = nil
+	}
+}
+
+// releaseAll removes an offline member from all pending changes, so that nothing waits for it.
+func (tx *transaction) releaseAll(member string) {
+	for _, e := range entityTable.list(tx.Txn, "place") {
+		if e.PendingChange != nil && slices.Contains(e.PendingChange.Members, member) {
+			e = e.Clone()
+			e.release(member)
+			entityTable.put(tx, e)
+		}
+	}
+}
+
+// rollBack reverts a change that a member failed to apply. Members that may have applied it must revert, too. If
+// another entity has taken the former name, rollBack changes nothing and returns false.
+func (tx *transaction) rollBack(e *Entity, member, reason string) bool {
+	t := e.PendingChange
+	if _, taken := tx.named(e.Kind, e.Project, e.Pool, t.Name, e.Home()); taken && t.Name != e.Name {
+		return false
+	}
+	tried := e.Clone()
+	e.revert()
+	e.advance(tried)
+	tx.recordRollback(e, t.Revision, member, reason)
+	if t.Followed {
+		tx.renameInUsers(tried, e.Name)
+	}
+	if e.Name != tried.Name {
+		tx.emitEntity(e, "renamed", map[string]any{"old_name": tried.Name})
+	} else {
+		tx.emitEntity(e, "updated", nil)
+	}
+	return true
+}
+
+// undelete rolls back the deletion of a volume that its member still needs. It returns false if another volume has
+// taken its name.
+func (tx *transaction) undelete(e *Entity, member, reason string) bool {
+	if _, taken := tx.named(e.Kind, e.Project, e.Pool, e.Name, e.Home()); taken || e.Kind != EntityVolume {
+		return false
+	}
+	tx.recordRollback(e, e.Revision, member, reason)
+	e.Deleting = false
+	e.Revision++
+	e.Members[member] = EntityMember{Config: e.Members[member].Config, Status: EntityCreated, Revision: e.Revision, Mark: e.Members[member].Mark}
+	tx.emitEntity(e, "created", nil)
+	return true
+}
+
+// recordRollback records why a change was rolled back, for the requesting client.
+func (tx *transaction) recordRollback(e *Entity, revision uint64, member, reason string) {
+	rollback := Rollback{Revision: revision, Member: member, Reason: TruncateReason(reason)}
+	if m, ok := memberTable.get(tx.Txn, primary, member); ok {
+		rollback.Member = m.Name
+	}
+	e.Rollbacks = append(slices.Clone(e.Rollbacks), rollback)
+	e.Rollbacks = e.Rollbacks[max(0, len(e.Rollbacks)-maxRollbacks):]
+}
+
+// revert restores the name, description and configuration from before the pending change.
+func (e *Entity) revert() {
+	t := e.PendingChange
+	e.Name, e.Description, e.Config, e.Hidden, e.PendingChange = t.Name, t.Description, t.Config, t.Hidden, nil
+	for _, id := range slices.Sorted(maps.Keys(t.Own)) {
+		if part, ok := e.Members[id]; ok {
+			part.Config = t.Own[id]
+			e.Members[id] = part
+		}
+	}
+}
+
+// checkChange rejects a change while another one is pending. A change that affects all members is also rejected while
+// one of them has not created the entity.
+func (tx *transaction) checkChange(e *Entity, all bool) error {
+	if e.PendingChange != nil {
+		return api.Errorf(api.PreconditionFail, "Another change of the %s %q is being carried out", e.kindName(), e.Name).
+			WithHint("try again in a moment")
+	}
+	for _, id := range e.memberIDs() {
+		if m, ok := memberTable.get(tx.Txn, primary, id); ok && all && e.Members[id].NotCreated {
+			return api.Errorf(api.BadRequest, "Cannot update %s global config when not in created state: %s has yet to make it", e.kindName(), m.Name).
+				WithHint("it could not so far: %s; mend that and create it once more", e.Members[id].Reason)
+		}
+	}
+	return nil
+}
