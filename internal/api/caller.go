@@ -281,7 +281,7 @@ func (c *caller) covers(other *caller) bool {
 // belong to somebody else. By the time of this check, this member's own copy is at least as new as everything that
 // the handler has read.
 //
-// The replicated store judges changes itself (see state/judge.go), and a change may have been about the caller's own
+// The replicated store authorizes changes itself (see state/authorize.go), and a change may have been about the caller's own
 // rights. So of the answers to changes only refusals are checked, because a refusal tells about the state.
 func (s *Server) stillMayKnow(c *call, failure error) error {
 	reads := c.Method == http.MethodGet || c.Method == http.MethodHead

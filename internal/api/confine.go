@@ -18,7 +18,7 @@ import (
 
 // The table of routes lets a restricted client in. Its projects decide what it may do there. This is checked here,
 // before any handler runs, and again where the change is applied, because the project may have changed by then
-// (state/judge.go).
+// (state/authorize.go).
 
 // owned has the paths of objects that belong to projects. The value is the feature that decides to which one: with
 // the feature a project has its own objects, without it the project uses those of the default project.
