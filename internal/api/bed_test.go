@@ -345,7 +345,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Now:  b.now, Log: slog.New(slog.DiscardHandler),
 	})
 	b.handlers = map[ListenerKind]http.Handler{
-		TLSListener: b.server.Handler(TLSListener), UnixListener: b.server.Handler(UnixListener),
+		TLSListener: b.validated(b.server.Handler(TLSListener)), UnixListener: b.validated(b.server.Handler(UnixListener)),
 	}
 	t.Cleanup(b.server.Close)
 	return b
