@@ -31,7 +31,7 @@ func publicRoutes() []openapi.Route {
 		switch {
 		case r.Who == Member || strings.HasPrefix(r.Path, "/internal/cluster/join/"):
 			continue
-		case r.Who&Stranger != 0:
+		case r.Who&Untrusted != 0:
 			access = openapi.Anyone
 		case r.Who&RestrictedClient != 0:
 			access = openapi.Trusted
