@@ -100,11 +100,10 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	if t.store.log.stalled(t.store.cfg.Timing.DiskStall) || t.store.failed.Load() != nil {
 		return errSilent
 	}
-	args.LeaderCommitIndex = min(args.LeaderCommitIndex, t.store.ahead.safe())
+	limitRequest(args, t.store.ahead.safe())
 	if isHeartbeat(args) {
 		t.pace(string(id), args.Term)
 	}
-	args.Entries = atOnce(args.Entries)
 	began := time.Now()
 	err := t.NetworkTransport.AppendEntries(id, target, t.withEntryBefore(string(id), args), resp)
 	if err == nil {
@@ -118,6 +117,16 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 		t.awaitAnswer(string(id), args.Term)
 	}
 	return err
+}
+
+// limitRequest bounds the size of a request, and its commit index by durable, the last index on the leader's disk. It
+// also bounds the commit index by the last entry sent: Raft commits up to the end of the follower's log, which may
+// differ from the leader's beyond that entry.
+//
+// The request is modified in place, because Raft reads from it which entries were replicated.
+func limitRequest(req *raft.AppendEntriesRequest, durable uint64) {
+	req.Entries = atOnce(req.Entries)
+	req.LeaderCommitIndex = min(req.LeaderCommitIndex, durable, req.PrevLogEntry+uint64(len(req.Entries)))
 }
 
 // withEntryBefore adds the entry before the new ones to the first message that a peer accepts in this term. Raft
