@@ -158,6 +158,9 @@ const (
 	PointAppend = "append"
 	// PointCommitted: an entry is committed and applied on the leader, and not yet answered.
 	PointCommitted = "committed"
+	// PointPublished: an entry is visible in a member's tables, and its applied index has not advanced yet. This
+	// step can be delayed but cannot fail.
+	PointPublished = "published"
 )
 
 // These are the steps of a change of who votes or leads at which Config.Reach is called, on the leader.

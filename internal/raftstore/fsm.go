@@ -82,6 +82,7 @@ func (f *fsm) apply(l *raft.Log) any {
 		f.store.fail(err)
 		return err
 	}
+	_ = f.store.cfg.reach(PointPublished)
 	if l.Index > f.silentUntil && len(events) > 0 && f.store.cfg.OnEvents != nil {
 		f.store.cfg.OnEvents(events)
 	}

@@ -214,7 +214,11 @@ func (s *Store) confirm(ctx context.Context) (CommitNotice, error) {
 	case "":
 		return CommitNotice{}, errors.New("no leader is known")
 	case s.cfg.ID:
-		return s.leaderReadIndex(ctx)
+		notice, err := s.leaderReadIndex(ctx)
+		if err != nil {
+			return CommitNotice{}, err
+		}
+		return notice, s.fsm.wait(ctx, notice.Index)
 	}
 	callCtx, stop := withDone(ctx, s.leaderChanged())
 	defer stop()
@@ -270,20 +274,24 @@ func (s *Store) snapshotIndex() uint64 {
 	return index
 }
 
-// leaderReadIndex finds the read index on the leader. The leader has applied everything that it has acknowledged, so
-// its applied index is enough, provided that it still led after it was asked. It did if a majority of the voters is
-// still in its term. (Raft's own VerifyLeader would also count non-voters, and answers to earlier questions.)
+// leaderReadIndex returns the read index on the leader: its commit index, provided that it was still the leader after
+// the read began. That is proven when a majority of the voters is still in its term. (Raft's VerifyLeader would also
+// count non-voters, and responses to earlier requests.)
+//
+// The applied index would not do: an entry is visible before that index advances, and followers may apply it first.
 func (s *Store) leaderReadIndex(ctx context.Context) (CommitNotice, error) {
 	term := s.raft.CurrentTerm()
 	if !s.leads(term) {
 		return CommitNotice{}, errNotLeader
 	}
 	if s.fsm.state.View().Term() != term {
-		// Entries of earlier terms may not all be applied yet.
+		// The commit index may not cover all entries of earlier terms yet.
 		return CommitNotice{}, errors.New("the leader is new and not ready yet")
 	}
-	// A command of this term is applied, so whatever came last is of this term too.
-	notice := CommitNotice{Leader: s.cfg.ID, Term: term, Index: s.fsm.applied.Load(), EntryTerm: term, Silent: s.silent()}
+	// A command of this term is applied, so the entry at the index is of this term, and is not Raft's no-op. Entries
+	// that this member's disk is still writing are visible nowhere, and must not be announced; see aheadLog.
+	index := min(s.raft.CommitIndex(), s.ahead.safe())
+	notice := CommitNotice{Leader: s.cfg.ID, Term: term, Index: index, EntryTerm: term, Silent: s.silent()}
 	if err := s.confirmTerm(ctx, term); err != nil {
 		return CommitNotice{}, err
 	}

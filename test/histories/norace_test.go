@@ -7,8 +7,13 @@ package histories
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
+
+	"incusd/internal/clustertest"
+	"incusd/internal/raftstore"
 )
 
 // TestHistoriesOfDaemonsInOneProcess plays some short runs, each under faults that follow
@@ -30,4 +35,36 @@ func TestHistoriesOfDaemonsInOneProcess(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestHistoryWithASlowStateMachine pauses the leader in each entry, after the entry has become visible and before the
+// applied index advances. If the applied index served as the read index, reads on followers would go backwards.
+func TestHistoryWithASlowStateMachine(t *testing.T) {
+	var h *history
+	synctest.Test(t, func(t *testing.T) {
+		var slow atomic.Bool
+		c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
+		leader := c.AddServer(clustertest.OnReach(func(point string) error {
+			if point == raftstore.PointPublished && slow.Load() {
+				<-time.After(60 * time.Millisecond)
+			}
+			return nil
+		}))
+		leader.MustBootstrap()
+		for range 2 {
+			c.AddServer().MustJoin(leader)
+		}
+		w := newWorkload(c.Context(), t, 1, adminOf(leader), targetsOf(c), dialer(c, outside))
+		slow.Store(true)
+		stop := w.start()
+		<-time.After(5 * time.Second)
+		stop()
+		slow.Store(false)
+		c.RequireConverged()
+		for _, s := range c.Servers() {
+			s.Stop()
+		}
+		h = w.h
+	})
+	h.check(t)
 }
