@@ -1,6 +1,7 @@
 package raftstore_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -35,6 +36,7 @@ type node struct {
 	wrap  func(raft.LogStore) raft.LogStore
 	reach func(string) error
 	every uint64
+	log   *slog.Logger // replaces the default logger
 
 	store *raftstore.Store
 	stop  func()
@@ -120,7 +122,7 @@ func (n *node) open(create, bootstrap bool) error {
 			<-ready
 			return store.AddNonvoter(ctx, id)
 		},
-		Logger: logger(n.t).With("host", n.host),
+		Logger: cmp.Or(n.log, logger(n.t)).With("host", n.host),
 	}
 	var err error
 	store, err = raftstore.Open(cfg)

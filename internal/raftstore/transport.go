@@ -18,7 +18,7 @@ import (
 //   - When a peer does not answer, it holds replication to that peer until it does. Raft's own back-off would sleep
 //     for up to ten seconds after the peer's return.
 //   - It sends fewer heartbeats to peers without a vote.
-//   - It answers no heartbeats while the disk hangs.
+//   - It passes heartbeats to Raft's main goroutine, and answers none while the disk hangs; see receiveHeartbeat.
 //   - It finds entries of a second leader in the same term; see checkEntries.
 //   - It tells this member's Raft of a commit without waiting for the next round of replication; see inject.
 type transport struct {
@@ -26,6 +26,8 @@ type transport struct {
 	store   *Store
 	streams *streamLayer
 	consume chan raft.RPC
+	// heartbeats holds a heartbeat that is already acknowledged, until Raft is free to process it.
+	heartbeats chan raft.RPC
 
 	mu    sync.Mutex
 	peers map[string]*peerContact
@@ -47,11 +49,12 @@ type peerContact struct {
 
 func newTransport(s *Store) *transport {
 	t := &transport{
-		store:    s,
-		streams:  &streamLayer{store: s, incoming: make(chan net.Conn), closed: make(chan struct{})},
-		consume:  make(chan raft.RPC),
-		peers:    make(map[string]*peerContact),
-		answered: make(chan struct{}, 1),
+		store:      s,
+		streams:    &streamLayer{store: s, incoming: make(chan net.Conn), closed: make(chan struct{})},
+		consume:    make(chan raft.RPC),
+		heartbeats: make(chan raft.RPC, 1),
+		peers:      make(map[string]*peerContact),
+		answered:   make(chan struct{}, 1),
 	}
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:          t.streams,
@@ -76,14 +79,20 @@ func (t *transport) pump() {
 					continue
 				}
 			}
-			select {
-			case t.consume <- rpc:
-			case <-t.store.closed:
-				return
-			}
+			t.deliver(rpc)
+		case rpc := <-t.heartbeats:
+			t.deliver(rpc)
 		case <-t.store.closed:
 			return
 		}
+	}
+}
+
+// deliver blocks until Raft's main goroutine has received rpc, or the store is closed.
+func (t *transport) deliver(rpc raft.RPC) {
+	select {
+	case t.consume <- rpc:
+	case <-t.store.closed:
 	}
 }
 
@@ -144,21 +153,6 @@ func (t *transport) withEntryBefore(id string, args *raft.AppendEntriesRequest) 
 	more := *args
 	more.Entries = append([]*raft.Log{&before}, args.Entries...)
 	return &more
-}
-
-// SetHeartbeatHandler implements raft.Transport. Raft answers heartbeats independently of its other work. So a member
-// that has not written an entry for hours would still seem to be online. Here it stops answering when its disk hangs,
-// but only after more time than a leader has: if only two of three voters are left, the silence of one ends
-// leadership, although its disk may go on in a moment.
-func (t *transport) SetHeartbeatHandler(answer func(raft.RPC)) {
-	const patience = 3
-	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		if t.store.log.stalled(patience * t.store.cfg.Timing.DiskStall) {
-			rpc.Respond(nil, errSilent)
-			return
-		}
-		answer(rpc)
-	})
 }
 
 // pace holds back a heartbeat to a peer without a vote until one is due. Raft sends some twenty per second to each
@@ -329,11 +323,7 @@ func (t *transport) lastAnswer(id string) (at time.Time, match uint64) {
 func (t *transport) inject(ctx context.Context, n CommitNotice) error {
 	resp := make(chan raft.RPCResponse, 1)
 	rpc := raft.RPC{RespChan: resp, Command: &raft.AppendEntriesRequest{
-		RPCHeader: raft.RPCHeader{
-			ProtocolVersion: raft.ProtocolVersionMax,
-			ID:              []byte(n.Leader),
-			Addr:            []byte(n.Leader),
-		},
+		RPCHeader:         rpcHeader(n.Leader),
 		Term:              n.Term,
 		PrevLogEntry:      n.Index,
 		PrevLogTerm:       n.EntryTerm,

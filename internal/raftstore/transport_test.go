@@ -25,7 +25,7 @@ func TestShortenedRequestDoesNotCommitAFollowersStaleEntries(t *testing.T) {
 	defer follower.Shutdown()
 
 	req := &raft.AppendEntriesRequest{
-		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("leader"), Addr: []byte("leader")},
+		RPCHeader: rpcHeader("leader"),
 		Term:      2, PrevLogEntry: 1, PrevLogTerm: 1, Entries: entries(2, 5, size), LeaderCommitIndex: 5,
 	}
 	req.Entries[2].Term, req.Entries[3].Term = 2, 2

@@ -1,0 +1,115 @@
+package raftstore_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// logHook is a slog.Handler that calls a function with each message, in the goroutine that logs it.
+type logHook func(message string)
+
+func (logHook) Enabled(context.Context, slog.Level) bool        { return true }
+func (h logHook) Handle(_ context.Context, r slog.Record) error { h(r.Message); return nil }
+func (h logHook) WithAttrs([]slog.Attr) slog.Handler            { return h }
+func (h logHook) WithGroup(string) slog.Handler                 { return h }
+
+// Raft's main goroutine is suspended right after it has won an election, and the others elect a successor. If the
+// successor's heartbeats changed the term meanwhile, the suspended leader would append entries in the successor's term.
+func TestSuspendedLeaderDoesNotUseItsSuccessorsTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var armed atomic.Bool
+		suspended, resume := make(chan *node), make(chan struct{})
+		c := newCluster(t, 0)
+		for range 3 {
+			c.addWith(func(n *node) {
+				n.log = slog.New(logHook(func(message string) {
+					if message == "raft: entering leader state" && armed.Swap(false) {
+						suspended <- n
+						<-resume
+					}
+				}))
+			})
+		}
+		first := c.leader()
+		armed.Store(true)
+		first.close()
+		deposed := <-suspended
+		term := deposed.store.Term()
+		must(t, first.open(false, false))
+		for !slices.ContainsFunc(c.nodes, func(n *node) bool { return n != deposed && n.store.IsLeader() }) {
+			awaitMoment(t)
+		}
+		must(t, c.set(first, "user.x", "1"))
+		<-time.After(time.Second) // many heartbeats
+		if now := deposed.store.Term(); now != term {
+			t.Errorf("the term changed from %d to %d outside Raft's main goroutine", term, now)
+		}
+		close(resume)
+		<-time.After(time.Second)
+		for _, n := range c.nodes {
+			select {
+			case err := <-n.store.Failed():
+				t.Fatalf("%s stopped: %v", n.host, err)
+			default:
+			}
+			if got := c.get(n, "user.x"); got != "1" {
+				t.Errorf("%s reads %q", n.host, got)
+			}
+		}
+	})
+}
+
+// slowLog delays each write.
+type slowLog struct {
+	raft.LogStore
+	delay *atomic.Int64
+}
+
+func (l slowLog) StoreLogs(logs []*raft.Log) error {
+	<-time.After(time.Duration(l.delay.Load()))
+	return l.LogStore.StoreLogs(logs)
+}
+
+// Followers must acknowledge heartbeats while they write. Otherwise each write that outlasts the lease would depose
+// the leader, including the first write of its successor.
+func TestSlowDisksCauseNoElectionsAndAllowFailover(t *testing.T) {
+	for _, latency := range []time.Duration{100 * time.Millisecond, 500 * time.Millisecond, 1500 * time.Millisecond} {
+		t.Run(latency.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var delay atomic.Int64
+				c := newCluster(t, 0)
+				for range 3 {
+					c.addWith(func(n *node) { n.wrap = func(l raft.LogStore) raft.LogStore { return slowLog{l, &delay} } })
+				}
+				writeInOneTerm := func(leader *node) {
+					t.Helper()
+					term := leader.store.Term()
+					for i := range 5 {
+						must(t, c.set(leader, "user.x", fmt.Sprint(i)))
+					}
+					if now := leader.store.Term(); now != term || !leader.store.IsLeader() {
+						t.Fatalf("%s lost its leadership of term %d; the term is %d", leader.host, term, now)
+					}
+				}
+				leader := c.leader()
+				delay.Store(int64(latency))
+				writeInOneTerm(leader)
+
+				leader.kill()
+				killed := time.Now()
+				leader = c.leader()
+				t.Logf("failover took %v", time.Since(killed))
+				writeInOneTerm(leader)
+				delay.Store(0)
+			})
+		})
+	}
+}
