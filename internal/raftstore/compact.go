@@ -83,7 +83,7 @@ func (s *Store) tidy() error {
 		err = s.disk.snapshots.dropBefore(first)
 	}
 	shrunk := s.disk.db.shrink(int64(tooLong * s.disk.snapshots.newestExtent().room()))
-	if errors.Is(shrunk, errClosed) {
+	if errors.Is(shrunk, errUnusable) {
 		return shrunk
 	}
 	if err := errors.Join(err, shrunk); err != nil {

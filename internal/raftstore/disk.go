@@ -62,11 +62,9 @@ func openDisk(cfg *Config) (*disk, error) {
 	if err := errors.Join(d.snapshots.sweep(), sweepShrunk(logFile(cfg.Dir))); err != nil {
 		cfg.Logger.Warn("an unfinished file was not removed", "err", err)
 	}
-	if cfg.Create {
-		// The caller will note that this replica is in use, so its folder must survive a power cut.
-		if err := syncDirs(cfg.Dir); err != nil {
-			return nil, errors.Join(err, d.close())
-		}
+	// The directory may be new, or the previous process may have renamed the log or a snapshot without syncing it.
+	if err := syncDirs(cfg.Dir); err != nil {
+		return nil, errors.Join(err, d.close())
 	}
 	return d, nil
 }

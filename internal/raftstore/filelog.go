@@ -2,13 +2,17 @@ package raftstore
 
 import (
 	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
 	"runtime/debug"
 	"sync"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
+
+	"incusd/internal/durable"
 )
 
 // fileLog is the file with Raft's log, term and vote. Unlike the library's own store it can be made smaller while it
@@ -17,6 +21,10 @@ type fileLog struct {
 	mu   sync.RWMutex
 	path string
 	db   *raftboltdb.BoltStore
+	// syncDir is durable.Sync, except in tests.
+	syncDir func(paths ...string) error
+	// unusable, once set, is returned by every write.
+	unusable error
 }
 
 func openFileLog(path string, options *bbolt.Options) (*fileLog, error) {
@@ -24,7 +32,7 @@ func openFileLog(path string, options *bbolt.Options) (*fileLog, error) {
 	if err != nil {
 		return nil, logError(path, err)
 	}
-	return &fileLog{path: path, db: db}, nil
+	return &fileLog{path: path, db: db, syncDir: durable.Sync}, nil
 }
 
 // forWork returns the options for a log that is written to. A commit costs half when bbolt does not keep its list of
@@ -35,7 +43,7 @@ func forWork() *bbolt.Options {
 
 // shrink replaces the file by a smaller copy if it has at least minSize bytes and at least half of it is free. It
 // blocks until that is done, and so do all reads and writes, for as long as it takes to copy what is in use. After
-// errClosed the log cannot be used any more; any other error has changed nothing.
+// errUnusable the log cannot be used any more; any other error has changed nothing.
 func (l *fileLog) shrink(minSize int64) error {
 	info, err := os.Stat(l.path)
 	if err != nil || info.Size() < minSize || int64(l.free()) < info.Size()/2 {
@@ -44,20 +52,27 @@ func (l *fileLog) shrink(minSize int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.db.Close(); err != nil {
-		return errors.Join(errClosed, err)
+		return errors.Join(errUnusable, err)
 	}
 	failed := shrinkLog(l.path)
 	db, err := raftboltdb.New(raftboltdb.Options{Path: l.path, BoltOptions: forWork()})
 	if err != nil {
-		return errors.Join(errClosed, logError(l.path, err))
+		return errors.Join(errUnusable, logError(l.path, err))
 	}
 	l.db = db
 	debug.FreeOSMemory() // the deleted entries need no memory any more, either
-	return failed
+	if failed != nil {
+		return failed
+	}
+	if err := l.syncDir(filepath.Dir(l.path)); err != nil {
+		// A power cut could bring back the old file, without the entries and votes written from now on.
+		l.unusable = fmt.Errorf("%w: %w", errUnusable, diskError("sync the directory of the log", err))
+	}
+	return l.unusable
 }
 
-// errClosed means that the log was closed and could not be opened again.
-var errClosed = errors.New("the log is closed")
+// errUnusable means that the log must not be written any more, so that the member has to stop.
+var errUnusable = errors.New("the log is unusable")
 
 // free returns how many bytes of the file are free for later entries.
 func (l *fileLog) free() int {
@@ -71,6 +86,16 @@ func (l *fileLog) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.db.Close()
+}
+
+// write calls f, which modifies l.db, unless the log is unusable.
+func (l *fileLog) write(f func() error) error {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	if l.unusable != nil {
+		return l.unusable
+	}
+	return f()
 }
 
 // The methods below implement raft.LogStore and raft.StableStore.
@@ -96,15 +121,11 @@ func (l *fileLog) GetLog(index uint64, into *raft.Log) error {
 func (l *fileLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
 func (l *fileLog) StoreLogs(logs []*raft.Log) error {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	return l.db.StoreLogs(logs)
+	return l.write(func() error { return l.db.StoreLogs(logs) })
 }
 
 func (l *fileLog) DeleteRange(from, to uint64) error {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	return l.db.DeleteRange(from, to)
+	return l.write(func() error { return l.db.DeleteRange(from, to) })
 }
 
 func (l *fileLog) Get(key []byte) ([]byte, error) {
@@ -114,9 +135,7 @@ func (l *fileLog) Get(key []byte) ([]byte, error) {
 }
 
 func (l *fileLog) Set(key, value []byte) error {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	return l.db.Set(key, value)
+	return l.write(func() error { return l.db.Set(key, value) })
 }
 
 func (l *fileLog) GetUint64(key []byte) (uint64, error) {
@@ -126,7 +145,5 @@ func (l *fileLog) GetUint64(key []byte) (uint64, error) {
 }
 
 func (l *fileLog) SetUint64(key []byte, value uint64) error {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	return l.db.SetUint64(key, value)
+	return l.write(func() error { return l.db.SetUint64(key, value) })
 }

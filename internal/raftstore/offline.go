@@ -154,5 +154,5 @@ func (idEncoder) EncodePeer(id raft.ServerID, _ raft.ServerAddress) []byte { ret
 
 // syncDirs flushes the entries of dir, of its snapshot directory and of its parent.
 func syncDirs(dir string) error {
-	return diskError("write the new store", durable.Sync(filepath.Join(dir, "snapshots"), dir, filepath.Dir(dir)))
+	return diskError("sync the directories of the store", durable.Sync(filepath.Join(dir, "snapshots"), dir, filepath.Dir(dir)))
 }

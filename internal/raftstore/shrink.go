@@ -3,11 +3,8 @@ package raftstore
 import (
 	"errors"
 	"os"
-	"path/filepath"
 
 	"go.etcd.io/bbolt"
-
-	"incusd/internal/durable"
 )
 
 // A log file never gets smaller by itself, because bbolt keeps the space of deleted entries for later ones. So a log
@@ -22,7 +19,7 @@ const (
 
 // shrinkLog replaces the log file by a copy that has only the entries in use. No process may have the file open. The
 // copy is complete and on the disk before it gets the file's name, so a crash at any moment leaves either the old
-// file or the new one. After an error the log is as it was.
+// file or the new one. After an error the log is as it was. The caller must sync the directory.
 func shrinkLog(path string) error {
 	old, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, Timeout: lockTime})
 	if err != nil {
@@ -36,7 +33,7 @@ func shrinkLog(path string) error {
 	if err := os.Rename(fresh, path); err != nil {
 		return errors.Join(err, os.Remove(fresh))
 	}
-	return diskError("write the new store", durable.Sync(filepath.Dir(path)))
+	return nil
 }
 
 // sweepShrunk removes an unfinished copy that a crash has left.

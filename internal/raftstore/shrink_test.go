@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -164,5 +165,36 @@ func TestLogFileStaysWhereItsCopyFails(t *testing.T) {
 	defer old.Close()
 	if err := copyLog("/dev/full", old); !IsDiskFull(err) {
 		t.Errorf("a copy on a full disk: %v", err)
+	}
+}
+
+// Until its directory is synced, a power cut can bring back the replaced file. A vote in the new file would be lost.
+func TestLogAcceptsNoWritesAfterAFailedDirectorySync(t *testing.T) {
+	d := longAgo(t, true)
+	if err := d.openLog(); err != nil {
+		t.Fatal(err)
+	}
+	defer d.close()
+	if err := d.db.StoreLogs(entries(41, 41, tooLong*minLogBytes)); err != nil { // large enough for tidy
+		t.Fatal(err)
+	}
+	if err := d.db.DeleteRange(41, 41); err != nil {
+		t.Fatal(err)
+	}
+	d.db.syncDir = func(...string) error { return syscall.EIO }
+	s := &Store{disk: d, cfg: Config{Logger: discard}}
+	for name, err := range map[string]error{
+		"tidy, whose error stops the member": s.tidy(),
+		"Set":                                d.db.Set([]byte("LastVoteCand"), []byte("m2")),
+		"SetUint64":                          d.db.SetUint64(keyCurrentTerm, 8),
+		"StoreLogs":                          d.db.StoreLogs(entries(41, 41, 1)),
+		"DeleteRange":                        d.db.DeleteRange(40, 40),
+	} {
+		if !errors.Is(err, syscall.EIO) {
+			t.Errorf("%s: got %v, want the error of the sync", name, err)
+		}
+	}
+	if err := d.db.GetLog(40, new(raft.Log)); err != nil { // Raft panics if it cannot read a committed entry
+		t.Error(err)
 	}
 }
