@@ -192,6 +192,7 @@ var allowed = map[string][]string{
 	"test/memory":                      {},
 	"test/ownnet":                      {},
 	"test/openapi":                     {"api"},
+	"test/powerloss":                   {"test/memory"},
 	"test/property":                    {},
 	"test/servers":                     {"test/loopback"},
 	"test/vm":                          {},
@@ -239,7 +240,7 @@ var libraries = map[string][]string{
 	"go.yaml.in/yaml/v3":             {"api", cli + "cmd/image", cli + "conf", cli + "document", cli + "table", "cmd/incusd", "internal/images", "internal/schema", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust"},
 	"golang.org/x/sync":              {"internal/api", "internal/instances"},
-	"golang.org/x/sys":               {"internal/firewall", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "test/ownnet"},
+	"golang.org/x/sys":               {"internal/firewall", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "test/ownnet", "test/powerloss"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
 	"golang.org/x/time":              {cli + "session", "internal/api"},
 }
