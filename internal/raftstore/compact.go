@@ -78,7 +78,7 @@ func (s *Store) compact() {
 // tidy removes what the files have too much of: older snapshots that the log does not continue any more, and the free
 // space of a log file that was far longer once. It fails if the log cannot be used afterwards.
 func (s *Store) tidy() error {
-	first, err := s.disk.log.FirstIndex()
+	first, err := s.disk.db.FirstIndex()
 	if err == nil {
 		err = s.disk.snapshots.dropBefore(first)
 	}

@@ -9,16 +9,17 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"incusd/api"
 )
 
-// These are the formats of a replica's folder as a whole. raft.db holds the number under keyFormat.
+// The formats of a replica directory. raft.db holds the number under keyFormat.
 const (
-	// formatClosed means that all entries are in raft.db. Every build can read that.
-	formatClosed = 1
-	// formatJournal means that the newest entries are in the journal: the store is in use, or was not closed.
+	// formatBolt means that raft.db has all entries. Every release reads it, and this build writes no other.
+	formatBolt = 1
+	// formatJournal means that the newest entries are in a journal, which an older build leaves when it is killed.
 	formatJournal = 2
 )
 
@@ -31,8 +32,9 @@ const lockTime = 2 * time.Second
 type disk struct {
 	dir       string
 	db        *fileLog
-	log       *journaledLog // in front of db
 	snapshots *snapshots
+	// journal holds the entries that follow those in db, if a formatJournal replica is opened read-only.
+	journal []*raft.Log
 }
 
 func logFile(dir string) string { return filepath.Join(dir, "raft.db") }
@@ -73,35 +75,11 @@ func (d *disk) openLog() (err error) {
 	if d.db, err = openFileLog(logFile(d.dir), forWork()); err != nil {
 		return err
 	}
-	if err := d.takeJournal(); err != nil {
+	if err := d.migrate(); err != nil {
 		d.db.Close()
 		return err
 	}
 	return nil
-}
-
-// takeJournal opens the journal for use. If the disk has no room for it, a replica whose entries are all in raft.db
-// works without one.
-func (d *disk) takeJournal() error {
-	format, err := d.format()
-	if err != nil {
-		return err
-	}
-	j, entries, err := openJournal(d.dir)
-	if err == nil && format != formatJournal {
-		entries = nil // raft.db has everything
-		if err = errors.Join(j.erase(), d.setFormat(formatJournal)); err != nil {
-			j.file.Close()
-		}
-	}
-	switch {
-	case IsDiskFull(err) && format == formatClosed:
-		j = nil
-	case err != nil:
-		return diskError("open the log", err)
-	}
-	d.log, err = newJournaledLog(d.db, j, entries)
-	return err
 }
 
 // format returns the format of the folder; 0 if the folder is new.
@@ -122,17 +100,7 @@ func (d *disk) format() (uint64, error) {
 	return binary.BigEndian.Uint64(v), nil
 }
 
-func (d *disk) setFormat(format uint64) error {
-	return d.db.Set(keyFormat, binary.BigEndian.AppendUint64(nil, format))
-}
-
-// close moves all entries to raft.db, if that can be written.
-func (d *disk) close() error {
-	if d.log != nil && d.log.journal != nil && d.log.close() == nil {
-		d.setFormat(formatClosed) // if this fails, the next start reads the journal, which is empty
-	}
-	return d.db.Close()
-}
+func (d *disk) close() error { return d.db.Close() }
 
 // IsDiskFull reports whether err says that there is no room for what was to be written.
 func IsDiskFull(err error) bool {

@@ -6,8 +6,8 @@
 //   - changes and linearizable reads from any member (Propose, Read), and a view of the cluster without a quorum
 //     (ReadOrStale)
 //   - the end of a member's part in the cluster, by its removal or by a recovery (Excluded)
-//   - a log whose newest entries go to a journal before raft-boltdb gets them, checks of the files at each start, and
-//     the means to read and build a replica while no daemon runs (ReadCopy, Build)
+//   - checks of the log (raft-boltdb) and the snapshots at each start, and the means to read and build a replica while
+//     no daemon runs (ReadCopy, Build)
 //
 // What always holds:
 //   - An acknowledged command is committed. Every Read that begins later sees it, on any member.

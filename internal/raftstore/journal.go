@@ -1,233 +1,175 @@
 package raftstore
 
 import (
-	"bytes"
-	"crypto/rand"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
-	"io"
-	"os"
-	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"golang.org/x/sys/unix"
-
-	"incusd/internal/durable"
 )
 
-// journalSize is the size of the journal in bytes. The file gets its full size when it is made, and later records
-// only overwrite it. So an entry needs no more than one sync.
-const journalSize = 256 << 10
-
-func journalFile(dir string) string { return filepath.Join(dir, "journal") }
-
-// journal is the file that has the newest entries of the log, until raft.db takes many of them at once. It consists
-// of records. A record has the entries that were written together:
+// This file parses the journal of a format 2 replica, which holds the log entries that are not in raft.db yet.
 //
-//	8 bytes   mark: the same in all valid records, and a new one after each reset
-//	4 bytes   length of the entries, as encoded by appendEntry
+// The journal has a fixed size and consists of records, each of which was synced before the next was written:
+//
+//	8 bytes   mark: random, and the same in all records of one generation
+//	4 bytes   length of the entries
 //	4 bytes   CRC-32C of mark, length and entries
+//	entries   each is five 8-byte numbers (index, term, type, time in nanoseconds, data length), then its data
 //
-// The entries follow. Numbers are little-endian. The journal ends before the first record that is cut off or has
-// another mark.
-type journal struct {
-	file *os.File
-	mark [markLen]byte
-	// end is where the next record goes.
-	end int64
-}
+// Numbers are little-endian. After its entries were moved to raft.db, the next generation overwrote the file from the
+// start. Before the end of the log was truncated, the first record header was zeroed. A healthy journal can therefore
+// hold a torn record, and after it valid records of earlier generations, including truncated entries.
 
 const (
-	markLen   = 8
-	headerLen = markLen + 4 + 4
+	journalSize    = 256 << 10
+	markLen        = 8
+	headerLen      = markLen + 4 + 4
+	entryHeaderLen = 5 * 8
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// openJournal opens the journal in dir for work, or makes an empty one, and returns the entries in it.
-func openJournal(dir string) (*journal, []*raft.Log, error) {
-	file, err := os.OpenFile(journalFile(dir), os.O_RDWR, 0)
-	if errors.Is(err, os.ErrNotExist) {
-		file, err = createJournal(journalFile(dir))
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	j := &journal{file: file}
-	entries, err := j.read()
-	if err != nil {
-		return nil, nil, errors.Join(err, file.Close())
-	}
-	if j.end == 0 {
-		j.reset()
-	}
-	return j, entries, nil
+type journalMark [markLen]byte
+
+// A journalRecord is a record with a valid checksum.
+type journalRecord struct {
+	start, end int // offsets in the file
+	mark       journalMark
+	entries    []*raft.Log // at least one
 }
 
-// readJournal returns the entries in the journal of dir, and changes nothing.
-func readJournal(dir string) ([]*raft.Log, error) {
-	file, err := os.Open(journalFile(dir))
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	return (&journal{file: file}).read()
-}
-
-// createJournal atomically creates an empty journal and opens it.
-func createJournal(path string) (*os.File, error) {
-	if err := durable.WriteFile(path, make([]byte, journalSize), 0o600); err != nil {
-		return nil, err
-	}
-	return os.OpenFile(path, os.O_RDWR, 0)
-}
-
-// reset empties the journal. On the disk the old records are valid until the next one is written.
-func (j *journal) reset() {
-	rand.Read(j.mark[:]) // never fails
-	j.end = 0
-}
-
-// erase empties the journal on the disk, too.
-func (j *journal) erase() error {
-	if _, err := j.file.WriteAt(make([]byte, headerLen), 0); err != nil {
-		return err
-	}
-	j.reset()
-	return unix.Fdatasync(int(j.file.Fd()))
-}
-
-// write appends a record and blocks until it is on the disk. fits is false if there was no room, and nothing was
-// written.
-func (j *journal) write(entries []*raft.Log) (fits bool, err error) {
-	record := make([]byte, headerLen, 1024)
-	for _, l := range entries {
-		if len(record)+len(l.Data) > journalSize {
-			return false, nil
-		}
-		record = appendEntry(record, l)
-	}
-	if j.end+int64(len(record)) > journalSize {
-		return false, nil
-	}
-	copy(record, j.mark[:])
-	binary.LittleEndian.PutUint32(record[markLen:], uint32(len(record)-headerLen))
-	binary.LittleEndian.PutUint32(record[markLen+4:], checksum(record))
-	if _, err := j.file.WriteAt(record, j.end); err != nil {
-		return true, err
-	}
-	if err := unix.Fdatasync(int(j.file.Fd())); err != nil {
-		return true, err
-	}
-	j.end += int64(len(record))
-	return true, nil
-}
-
-// checksum returns the checksum of a whole record.
-func checksum(record []byte) uint32 {
-	sum := crc32.Checksum(record[:markLen+4], castagnoli)
-	return crc32.Update(sum, castagnoli, record[headerLen:])
-}
-
-// read returns the entries of all valid records. A damaged record at the end was being written when the power failed,
-// and nothing has relied on it. A damaged record before valid ones makes read fail.
-func (j *journal) read() ([]*raft.Log, error) {
-	data, err := io.ReadAll(io.NewSectionReader(j.file, 0, journalSize))
-	if err != nil {
-		return nil, err
-	}
+// parseJournal returns the journal's entries that follow stored, the last index in raft.db. It fails if the journal is
+// damaged. Damage to the last record alone looks like a torn write, and drops that record.
+func parseJournal(data []byte, stored uint64) ([]*raft.Log, error) {
 	if len(data) < journalSize {
-		return nil, damaged("%s is cut off: %d bytes of %d", j.file.Name(), len(data), journalSize)
+		return nil, fmt.Errorf("it is truncated: %d bytes of %d", len(data), journalSize)
 	}
-	copy(j.mark[:], data)
-	if j.mark == [markLen]byte{} {
-		return nil, nil // erased
+	records := scanRecords(data)
+	if err := checkFirstRecord(data, records); err != nil {
+		return nil, err
 	}
 	var entries []*raft.Log
-	rest := data
-	for {
-		record := firstRecord(rest, j.mark)
-		if record == nil {
-			break
-		}
-		found, err := decodeEntries(record[headerLen:])
-		if err != nil {
-			return nil, damaged("%s: %v", j.file.Name(), err)
-		}
-		entries = append(entries, found...)
-		rest = rest[len(record):]
-		j.end += int64(len(record))
-	}
-	for at := 1; at < len(rest); at++ {
-		next := bytes.Index(rest[at:], j.mark[:])
-		if next < 0 {
-			break
-		}
-		at += next
-		if firstRecord(rest[at:], j.mark) != nil {
-			return nil, damaged("%s: the record at byte %d cannot be read, and others follow it", j.file.Name(), j.end)
+	mark, end := journalMark(data), 0
+	for _, r := range records {
+		switch {
+		case r.mark != mark: // an earlier generation
+		case r.start == end:
+			entries, end = append(entries, r.entries...), r.end
+		case r.entries[len(r.entries)-1].Index > stored:
+			// Otherwise raft.db has this generation, and the hole is a torn write of the next one.
+			return nil, fmt.Errorf("the record at byte %d cannot be read, and others follow it", end)
 		}
 	}
-	return entries, nil
+	return slices.DeleteFunc(entries, func(l *raft.Log) bool { return l.Index <= stored }), nil
 }
 
-// firstRecord returns the record that data begins with; nil if there is no valid one.
-func firstRecord(data []byte, mark [markLen]byte) []byte {
-	if len(data) < headerLen || [markLen]byte(data) != mark {
+// checkFirstRecord detects damage to the first mark, which would make the current generation look like an earlier one.
+// It relies on atomic sector writes: a torn write leaves the headers of the first record and entry either old or new.
+func checkFirstRecord(data []byte, records []journalRecord) error {
+	const headers = headerLen + entryHeaderLen
+	mark := journalMark(data)
+	switch {
+	case len(records) > 0 && records[0].start == 0:
+		return nil
+	case len(records) == 0 && [headers]byte(data) == [headers]byte{}:
+		return nil // never written
+	case !plausibleEntry(data[headerLen:]):
+		return errors.New("its first record is overwritten")
+	case [headerLen]byte(data) == [headerLen]byte{}:
+		return nil // erased
+	case mark == journalMark{} || recordBody(data) == nil:
+		return errors.New("the header of its first record is damaged")
+	}
+	// The record is torn, unless its checksum fits another mark: that of another record, or one that differs in a bit.
+	var marks []journalMark
+	for _, r := range records {
+		marks = append(marks, r.mark)
+	}
+	for bit := range markLen * 8 {
+		flipped := mark
+		flipped[bit/8] ^= 1 << (bit % 8)
+		marks = append(marks, flipped)
+	}
+	if slices.ContainsFunc(slices.Compact(marks), func(m journalMark) bool { return checksumFits(data, m) }) {
+		return errors.New("the mark of its first record is damaged")
+	}
+	return nil
+}
+
+// scanRecords returns the valid records of all generations, in file order.
+func scanRecords(data []byte) (records []journalRecord) {
+	for at := 0; at < len(data); {
+		rest := data[at:]
+		body := recordBody(rest)
+		entries := decodeEntries(body)
+		if entries == nil || !checksumFits(rest, journalMark(rest)) {
+			at++
+			continue
+		}
+		end := at + headerLen + len(body)
+		records = append(records, journalRecord{start: at, end: end, mark: journalMark(rest), entries: entries})
+		at = end
+	}
+	return records
+}
+
+// recordBody returns the encoded entries of the record at the start of data, or nil if its length is impossible.
+func recordBody(data []byte) []byte {
+	if len(data) < headerLen {
 		return nil
 	}
 	length := int64(binary.LittleEndian.Uint32(data[markLen:]))
-	if length == 0 || length > int64(len(data)-headerLen) {
+	if length < entryHeaderLen || length > int64(len(data)-headerLen) {
 		return nil
 	}
-	record := data[:headerLen+length]
-	if binary.LittleEndian.Uint32(record[markLen+4:]) != checksum(record) {
-		return nil
-	}
-	return record
+	return data[headerLen : headerLen+length]
 }
 
-func decodeEntries(body []byte) (entries []*raft.Log, err error) {
+// checksumFits reports whether the record at the start of data is valid with the given mark.
+func checksumFits(data []byte, mark journalMark) bool {
+	sum := crc32.Checksum(append(mark[:], data[markLen:markLen+4]...), castagnoli)
+	return crc32.Update(sum, castagnoli, recordBody(data)) == binary.LittleEndian.Uint32(data[markLen+4:])
+}
+
+// The numbers of an entry header.
+const (
+	fieldIndex = iota
+	fieldTerm
+	fieldType
+	fieldTime
+	fieldLength
+)
+
+func entryField(data []byte, field int) uint64 { return binary.LittleEndian.Uint64(data[field*8:]) }
+
+// plausibleEntry reports whether data starts with an entry header and has room for that entry.
+func plausibleEntry(data []byte) bool {
+	return len(data) >= entryHeaderLen && entryField(data, fieldIndex) > 0 &&
+		entryField(data, fieldType) <= uint64(raft.LogConfiguration) &&
+		entryField(data, fieldLength) <= uint64(len(data)-entryHeaderLen)
+}
+
+// decodeEntries returns the entries of a record body, or nil if it is malformed.
+func decodeEntries(body []byte) (entries []*raft.Log) {
 	for len(body) > 0 {
-		var l *raft.Log
-		if l, body, err = nextEntry(body); err != nil {
-			return nil, err
+		if !plausibleEntry(body) {
+			return nil
 		}
-		entries = append(entries, l)
+		end := entryHeaderLen + entryField(body, fieldLength)
+		l := &raft.Log{
+			Index: entryField(body, fieldIndex),
+			Term:  entryField(body, fieldTerm),
+			Type:  raft.LogType(entryField(body, fieldType)),
+			Data:  body[entryHeaderLen:end:end],
+		}
+		if at := int64(entryField(body, fieldTime)); at != 0 {
+			l.AppendedAt = time.Unix(0, at)
+		}
+		entries, body = append(entries, l), body[end:]
 	}
-	return entries, nil
-}
-
-// appendEntry encodes an entry: five numbers of 8 bytes (index, term, type, time in nanoseconds, length
-// of the data), and the data. Entries have no extensions here.
-func appendEntry(to []byte, l *raft.Log) []byte {
-	var at int64
-	if !l.AppendedAt.IsZero() {
-		at = l.AppendedAt.UnixNano()
-	}
-	for _, n := range []uint64{l.Index, l.Term, uint64(l.Type), uint64(at), uint64(len(l.Data))} {
-		to = binary.LittleEndian.AppendUint64(to, n)
-	}
-	return append(to, l.Data...)
-}
-
-// nextEntry decodes the first entry of data, and returns the rest.
-func nextEntry(data []byte) (*raft.Log, []byte, error) {
-	const fixed = 5 * 8
-	if len(data) < fixed {
-		return nil, nil, errors.New("an entry is cut off")
-	}
-	number := func(i int) uint64 { return binary.LittleEndian.Uint64(data[i*8:]) }
-	l := &raft.Log{Index: number(0), Term: number(1), Type: raft.LogType(number(2))}
-	if at := int64(number(3)); at != 0 {
-		l.AppendedAt = time.Unix(0, at)
-	}
-	length, data := number(4), data[fixed:]
-	if length > uint64(len(data)) {
-		return nil, nil, errors.New("an entry is cut off")
-	}
-	l.Data = data[:length:length]
-	return l, data[length:], nil
+	return entries
 }

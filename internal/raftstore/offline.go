@@ -89,7 +89,7 @@ func (c *Copy) readLog(d *disk) error {
 // take applies one entry.
 func (c *Copy) take(d *disk, index uint64) error {
 	var l raft.Log
-	if err := d.log.GetLog(index, &l); err != nil {
+	if err := d.readEntry(index, &l); err != nil {
 		return damaged("entry %d in %s: %v", index, logFile(d.dir), err)
 	}
 	if n := len(c.Extent.Terms); n == 0 || c.Extent.Terms[n-1].Term != l.Term {

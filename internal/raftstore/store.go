@@ -106,7 +106,7 @@ func newStore(cfg Config, d *disk) *Store {
 	s.removal.known = make(chan struct{})
 	s.moves.noted = maps.Clone(cfg.Moved)
 	s.fsm = newFSM(s)
-	var logs raft.LogStore = d.log
+	var logs raft.LogStore = d.db
 	if cfg.WrapLog != nil {
 		logs = cfg.WrapLog(logs)
 	}
@@ -235,7 +235,7 @@ func (s *Store) replay() error {
 		s.fsm.applied.Store(meta.Index)
 		s.transport.setServers(s.fsm.state.View().Servers())
 	}
-	last, err := s.disk.log.LastIndex()
+	last, err := s.disk.db.LastIndex()
 	if err != nil {
 		return damaged("%s: %v", logFile(s.cfg.Dir), err)
 	}
@@ -249,7 +249,7 @@ func (s *Store) replay() error {
 func (s *Store) replayLog(from, to uint64) error {
 	for i := from; i <= to; i++ {
 		var l raft.Log
-		if err := s.disk.log.GetLog(i, &l); err != nil {
+		if err := s.disk.db.GetLog(i, &l); err != nil {
 			return damaged("entry %d in %s: %v", i, logFile(s.cfg.Dir), err)
 		}
 		if l.Type != raft.LogCommand && l.Type != raft.LogConfiguration {

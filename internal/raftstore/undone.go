@@ -60,7 +60,7 @@ func (u *undone) hint(index uint64) uint64 {
 // mayDelete is called before entries are deleted. Compaction is always allowed. If a leader wants the end of the log
 // deleted, and entries there are already applied, mayDelete writes a note of them and fails with an UndoneError.
 func (s *Store) mayDelete(from, to uint64) error {
-	last, err := s.disk.log.LastIndex()
+	last, err := s.disk.db.LastIndex()
 	if err != nil || to < last {
 		return err // compaction
 	}
@@ -96,7 +96,7 @@ func (s *Store) checkEntries(req *raft.AppendEntriesRequest) error {
 	if entries[0].Index == req.PrevLogEntry {
 		req.Entries = entries[1:] // see withEntryBefore
 	}
-	last, err := s.disk.log.LastIndex()
+	last, err := s.disk.db.LastIndex()
 	if err != nil {
 		return nil // Raft will meet the same error
 	}
@@ -105,7 +105,7 @@ func (s *Store) checkEntries(req *raft.AppendEntriesRequest) error {
 			return nil
 		}
 		var here raft.Log
-		if s.disk.log.GetLog(sent.Index, &here) != nil {
+		if s.disk.db.GetLog(sent.Index, &here) != nil {
 			continue // the entry is only in a snapshot
 		}
 		if here.Term != sent.Term {
@@ -132,7 +132,7 @@ func (s *Store) forgetTerm(req *raft.AppendEntriesRequest, l *raft.Log, last uin
 		return errTwoLeaders
 	}
 	from := l.Index
-	for before := *l; from > 1 && s.disk.log.GetLog(from-1, &before) == nil && before.Term == l.Term; {
+	for before := *l; from > 1 && s.disk.db.GetLog(from-1, &before) == nil && before.Term == l.Term; {
 		from--
 	}
 	err := s.disk.noteUndone(undone{From: from, To: last, Term: l.Term, Cut: true})
@@ -154,7 +154,7 @@ func (s *Store) appliedFromLog(index uint64) bool {
 		return true
 	}
 	var l raft.Log
-	return s.disk.log.GetLog(list[0].Index, &l) == nil && l.Term == list[0].Term
+	return s.disk.db.GetLog(list[0].Index, &l) == nil && l.Term == list[0].Term
 }
 
 // readUndone returns the note; nil if nothing was ever taken back. It removes the snapshots that have entries which
@@ -183,7 +183,7 @@ func (d *disk) readUndone() (*undone, error) {
 		}
 	}
 	if u.Cut {
-		if err := d.log.DeleteRange(u.From, u.To); err != nil {
+		if err := d.db.DeleteRange(u.From, u.To); err != nil {
 			return nil, diskError("remove what was taken back", err)
 		}
 		u.Cut = false

@@ -75,31 +75,13 @@ func openForReading(dir string, logger hclog.Logger) (*disk, error) {
 		return nil, err
 	}
 	d := &disk{dir: dir, db: db}
-	if err := d.lookAtJournal(); err != nil {
+	if d.journal, err = d.readJournal(); err != nil {
 		return nil, errors.Join(err, d.close())
 	}
 	if d.snapshots, err = openSnapshots(dir, logger); err != nil {
 		return nil, errors.Join(err, d.close())
 	}
 	return d, nil
-}
-
-// lookAtJournal adds the journal's entries to what can be read.
-func (d *disk) lookAtJournal() error {
-	format, err := d.format()
-	if err != nil {
-		return err
-	}
-	var entries []*raft.Log
-	if format == formatJournal {
-		if entries, err = readJournal(d.dir); errors.Is(err, os.ErrNotExist) {
-			return damaged("%s is missing, which has the newest entries", journalFile(d.dir))
-		} else if err != nil {
-			return logError(journalFile(d.dir), err)
-		}
-	}
-	d.log, err = newJournaledLog(d.db, nil, entries)
-	return err
 }
 
 // verifyFile checks the log file of a replica that has been in use.
@@ -210,7 +192,7 @@ func (d *disk) verifyContents(meta *raft.SnapshotMeta) error {
 	}
 	newest := raft.Log{}
 	if last > 0 {
-		if err := d.log.GetLog(last, &newest); err != nil {
+		if err := d.readEntry(last, &newest); err != nil {
 			return damaged("entry %d in %s: %v", last, logFile(d.dir), err)
 		}
 	}
@@ -223,15 +205,14 @@ func (d *disk) verifyContents(meta *raft.SnapshotMeta) error {
 // verifyExtent fails if entries are missing between the snapshot, which has everything up to compacted, and the log.
 // It returns the index of the log's last entry, 0 if there is none.
 func (d *disk) verifyExtent(compacted uint64) (last uint64, err error) {
-	first, err1 := d.log.FirstIndex()
-	last, err2 := d.log.LastIndex()
-	if err := errors.Join(err1, err2); err != nil {
+	first, last, err := d.logBounds()
+	if err != nil {
 		return 0, logError(logFile(d.dir), err)
 	}
 	if last > 0 && first > compacted+1 {
 		return 0, damaged("entries %d to %d are missing in %s", compacted+1, first-1, d.dir)
 	}
-	if from, to := d.log.gap(); from <= to && to > compacted {
+	if from, to := d.journalGap(); from <= to && to > compacted {
 		return 0, damaged("entries %d to %d are missing in %s, and %s has later ones: an older copy was put in its place", from, to, logFile(d.dir), journalFile(d.dir))
 	}
 	return last, nil
