@@ -7,6 +7,7 @@ import (
 	"net"
 
 	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"incusd/api"
 )
@@ -44,3 +45,27 @@ func (s *Store) RaftCommit() uint64 { return s.raft.CommitIndex() }
 
 // Term returns the latest term that this member knows of.
 func (s *Store) Term() uint64 { return s.raft.CurrentTerm() }
+
+// DisableSync reopens raft.db so that it is never synced.
+func (s *Store) DisableSync() (err error) {
+	l := s.disk.db
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.db.Close(); err != nil {
+		return err
+	}
+	options := forWork()
+	options.NoGrowSync = true
+	l.db, err = raftboltdb.New(raftboltdb.Options{Path: l.path, BoltOptions: options, NoSync: true})
+	return err
+}
+
+// StoredTerm returns the current term in the raft.db of a stopped replica.
+func StoredTerm(dir string) (uint64, error) {
+	d, err := openForReading(dir, newRaftLog(discard))
+	if err != nil {
+		return 0, err
+	}
+	defer d.close()
+	return d.db.GetUint64(keyCurrentTerm)
+}
