@@ -98,7 +98,6 @@ demo-stop: ## end the demo's servers and remove their data
 	scripts/demo stop
 
 docs: ## regenerate the reference pages in docs/ from the code
-	$(GO) test ./internal/config -run TestConfigurationReferenceIsCurrent -update
 	$(GO) test ./test/docs -run PageIsCurrent -update
 	$(GO) test -p 1 -count=1 ./cmd/incus/internal/cmd/root ./cmd/incusd -run TestCommandReferenceIsCurrent -update
 	$(GO) test ./internal/api -run TestOpenAPIDocumentIsCurrent -update

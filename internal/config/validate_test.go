@@ -53,7 +53,7 @@ func TestValidateNormalizesAndJudges(t *testing.T) {
 		{key: "instances.placement.scriptlet", value: "abc", wantErr: "Value must define the function instance_placement(request, candidate_members)"},
 		{key: "instances.placement.scriptlet", value: "x = 1\ndef instance_placement(request, candidate_members):\n    return\n",
 			want: "x = 1\ndef instance_placement(request, candidate_members):\n    return\n"},
-		{key: "loki.api.url", value: "https://x", wantErr: "it is gone in Incus 7.3; `logging.*.target.address` took its place"},
+		{key: "loki.api.url", value: "https://x", wantErr: "it was removed in Incus 7.3 and replaced by `logging.*.target.address`"},
 		{key: "loki.api.url", value: "", want: ""},
 		{key: "logging.a.types", value: "logging, lifecycle", want: "logging, lifecycle"},
 		{key: "logging.a.types", value: "logging,x", wantErr: "Value must be one of lifecycle, logging, network-acl"},

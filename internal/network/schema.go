@@ -12,8 +12,14 @@ import (
 
 var noBGP = support.Gap{Reason: "BGP is not supported"}
 
-// Gaps returns the keys of a type of network that do not work.
-func Gaps(kind string) map[string]support.Gap { return maps.Clone(types[kind].gaps) }
+// Gaps returns the gap of every key of a network type.
+func Gaps(kind string) map[string]support.Gap {
+	gaps := map[string]support.Gap{}
+	for key := range types[kind].keys {
+		gaps[key] = types[kind].gaps[key]
+	}
+	return gaps
+}
 
 // Warnings returns the warnings about a change of a network.
 func Warnings(kind string, before, after map[string]string) []string {

@@ -117,16 +117,12 @@ func CheckProject(before, after map[string]string) error {
 		judge, ok := find(projectKeys, key)
 		if !ok {
 			return api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q", key).
-				WithHint("docs/projects.md lists the keys; those of your own begin with user.")
+				WithHint("docs/configuration.md lists the keys; those of your own begin with user.")
 		}
 		if err := judge.of(after[key]); err != nil {
 			return api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: %v", key, err).
-				WithHint("docs/projects.md lists the keys and their values")
+				WithHint("docs/configuration.md lists the keys and their values")
 		}
 	}
 	return nil
 }
-
-// ProjectKeys lists the keys that a project may have. A key that ends with a dot stands for all keys that begin with
-// it.
-func ProjectKeys() []string { return slices.Sorted(maps.Keys(projectKeys)) }

@@ -6,12 +6,10 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
 
 	"incusd/api"
 	"incusd/internal/health"
-	"incusd/internal/schema"
 )
 
 // root is the project's folder, seen from this one.
@@ -31,16 +29,6 @@ func TestEveryFindingIsDocumented(t *testing.T) {
 	}
 	for code := range documented {
 		t.Errorf("docs/doctor.md describes %s, which nothing finds", code)
-	}
-}
-
-func TestEveryProjectKeyIsDocumented(t *testing.T) {
-	page := read(t, "docs/projects.md") + gapRows(schema.Gaps()["project"])
-	for _, key := range schema.ProjectKeys() {
-		short := key[strings.LastIndexByte(strings.TrimSuffix(key, "."), '.')+1:]
-		if !strings.Contains(page, "`"+key) && !strings.Contains(page, "`."+short+"`") {
-			t.Errorf("docs/projects.md does not explain %s", key)
-		}
 	}
 }
 

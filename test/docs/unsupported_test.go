@@ -24,7 +24,7 @@ succeeds with a warning: on stderr of ´incus´, in the response header ´X-Incu
 
 A key that promises a protection, a limit or a device also keeps the container from starting. Where a reason names a
 condition, the key works otherwise. A pool's ´volume.KEY´ behaves like ´KEY´ of a volume. The server's keys are in
-[the configuration reference](configuration.md#keys-without-a-function-here).
+[the configuration reference](configuration.md#server-keys-without-effect).
 `
 
 func TestUnsupportedPageIsCurrent(t *testing.T) {
