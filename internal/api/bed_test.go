@@ -259,7 +259,7 @@ func (o *openAddresses) Probe(context.Context, string) (string, error) { return 
 // A bed is one server with everything that it works with.
 type bed struct {
 	audit    *auditStore
-	machine  *instancestest.Machine // has the containers
+	machine  *instancestest.Host // has the containers
 	recovery fakeRecovery
 	t        testing.TB
 	store    *fakeStore

@@ -48,7 +48,7 @@ func threeWithPool(t *testing.T) (*clustertest.Cluster, []*clustertest.Server) {
 	return c, all
 }
 
-func TestChangeThatOneMemberRefusesChangesNothingAnywhere(t *testing.T) {
+func TestChangeThatFailsOnOneMemberIsRolledBackEverywhere(t *testing.T) {
 	t.Parallel()
 	virtual(t, func(t *testing.T) {
 		c, all := threeWithPool(t)
@@ -78,7 +78,7 @@ func TestChangeThatOneMemberRefusesChangesNothingAnywhere(t *testing.T) {
 	})
 }
 
-func TestRefusedChangeGoesBackWhenWhoAskedForItHasDied(t *testing.T) {
+func TestFailedChangeIsRolledBackAfterItsProposerCrashes(t *testing.T) {
 	t.Parallel()
 	virtual(t, func(t *testing.T) {
 		c, all := threeWithPool(t)
@@ -110,7 +110,7 @@ func TestRefusedChangeGoesBackWhenWhoAskedForItHasDied(t *testing.T) {
 	})
 }
 
-func TestMemberThatIsAwayNeitherKeepsAChangeFromBeingMadeNorTakesItBack(t *testing.T) {
+func TestOfflineMemberNeitherBlocksNorRollsBackAChange(t *testing.T) {
 	t.Parallel()
 	virtual(t, func(t *testing.T) {
 		c, all := threeWithPool(t)
@@ -147,7 +147,7 @@ func TestMemberThatIsAwayNeitherKeepsAChangeFromBeingMadeNorTakesItBack(t *testi
 	})
 }
 
-func TestChangesOfOnePoolAtOnceAreAllMade(t *testing.T) {
+func TestConcurrentPoolChangesAreAllApplied(t *testing.T) {
 	t.Parallel()
 	virtual(t, func(t *testing.T) {
 		c, all := threeWithPool(t)

@@ -62,7 +62,7 @@ type Server struct {
 	// Hardware is the server's disks and links, which outlive its daemon.
 	Hardware *Hardware
 	// Containers are those on the server, which outlive its daemon, too.
-	Containers *instancestest.Machine
+	Containers *instancestest.Host
 
 	mu     sync.Mutex
 	daemon *daemon.Daemon

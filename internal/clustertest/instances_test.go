@@ -14,14 +14,14 @@ import (
 	"incusd/internal/state"
 )
 
-// emptyInstance is a request for an instance without an image, which is started.
+// emptyInstance returns a request to create and start an instance without an image.
 func emptyInstance(name string) api.InstancesPost {
 	post := api.InstancesPost{Name: name, Source: api.InstanceSource{Type: "none"}, Start: true}
 	post.Devices = map[string]api.ConfigMap{"root": {"type": "disk", "path": "/", "pool": "local"}, "eth0": {"type": "nic", "nictype": "p2p"}}
 	return post
 }
 
-// withContainers is a cluster whose members can have instances.
+// withContainers returns a cluster whose members can host instances.
 func withContainers(t *testing.T, size int, prepare func(host string) []func(*clustertest.Server)) *clustertest.Cluster {
 	t.Helper()
 	c := grow(t, size, prepare)
@@ -33,8 +33,8 @@ func withContainers(t *testing.T, size int, prepare func(host string) []func(*cl
 
 func unprepared(string) []func(*clustertest.Server) { return nil }
 
-// ownInstances tells which machine has or runs other containers than the rows say.
-func ownInstances(c *clustertest.Cluster) error {
+// checkHostsMatchRows reports a host whose volumes or running containers differ from the rows.
+func checkHostsMatchRows(c *clustertest.Cluster) error {
 	view := c.Servers()[0].View()
 	for _, m := range view.Members() {
 		var has, run, plugged []string
@@ -97,12 +97,12 @@ func TestInstancesSpreadOverTheMembersAndAnswerThroughEach(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		c.Eventually("nothing is left", func() error { return ownInstances(c) })
+		c.Eventually("nothing is left", func() error { return checkHostsMatchRows(c) })
 	})
 }
 
-// TestInstanceIsWholeOrGoneWhereverItsMemberDies ends the daemon at each step of making, starting and deleting.
-func TestInstanceIsWholeOrGoneWhereverItsMemberDies(t *testing.T) {
+// TestInstanceIsCompleteOrAbsentAfterAnyCrash kills the daemon at each failpoint of create, start and delete.
+func TestInstanceIsCompleteOrAbsentAfterAnyCrash(t *testing.T) {
 	for point, wanted := range map[string]struct{ instances, running int }{
 		instances.PointCreateRecorded: {0, 0},
 		instances.PointVolumeCreated:  {0, 0},
@@ -129,7 +129,7 @@ func TestInstanceIsWholeOrGoneWhereverItsMemberDies(t *testing.T) {
 				<-trap.caught
 				killHeld(c, s, trap.release)
 				s.MustStart()
-				c.Eventually("the machine has what the rows say", func() error { return ownInstances(c) })
+				c.Eventually("the machine has what the rows say", func() error { return checkHostsMatchRows(c) })
 				if has, runs := len(s.Containers.Roots()), len(s.Containers.Running()); has != wanted.instances || runs != wanted.running {
 					t.Errorf("%d instances are left, %d of them run", has, runs)
 				}
@@ -138,8 +138,8 @@ func TestInstanceIsWholeOrGoneWhereverItsMemberDies(t *testing.T) {
 	}
 }
 
-// TestRebuiltInstanceHasItsFormerFilesOrTheNewOnesWhereverItsMemberDies ends the daemon at each step of a rebuild.
-func TestRebuiltInstanceHasItsFormerFilesOrTheNewOnesWhereverItsMemberDies(t *testing.T) {
+// TestRebuildIsAtomicAcrossCrashes kills the daemon at each failpoint of a rebuild.
+func TestRebuildIsAtomicAcrossCrashes(t *testing.T) {
 	for point, rebuilt := range map[string]bool{instances.PointRebuildRecorded: false, instances.PointVolumeCreated: false, instances.PointRebuilt: true} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
@@ -161,7 +161,7 @@ func TestRebuiltInstanceHasItsFormerFilesOrTheNewOnesWhereverItsMemberDies(t *te
 				<-trap.caught
 				killHeld(c, s, trap.release)
 				s.MustStart()
-				c.Eventually("the machine has what the rows say", func() error { return ownInstances(c) })
+				c.Eventually("the machine has what the rows say", func() error { return checkHostsMatchRows(c) })
 				if after := s.Containers.Roots(); len(after) != 1 || slices.Equal(after, before) == rebuilt {
 					t.Errorf("the files were %v, and are %v", before, after)
 				}
@@ -173,7 +173,7 @@ func TestRebuiltInstanceHasItsFormerFilesOrTheNewOnesWhereverItsMemberDies(t *te
 	}
 }
 
-func TestInstancesRunAgainAfterAPowerCutAndAnEvacuation(t *testing.T) {
+func TestInstancesRestartAfterAPowerCutAndAnEvacuation(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 2, unprepared)
 		m1, m2 := c.Servers()[0], c.Servers()[1]
@@ -187,7 +187,7 @@ func TestInstancesRunAgainAfterAPowerCutAndAnEvacuation(t *testing.T) {
 				if got := len(m2.Containers.Running()); got != n {
 					return fmt.Errorf("%d run", got)
 				}
-				return ownInstances(c)
+				return checkHostsMatchRows(c)
 			}
 		}
 		m2.Kill()
@@ -255,7 +255,7 @@ func TestServerWithInstancesKeepsThemAndItsToken(t *testing.T) {
 	})
 }
 
-func TestInstancesOfAllMembersChangeAtOnce(t *testing.T) {
+func TestBulkStateChangeReachesAllMembers(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 3, unprepared)
 		all := c.Servers()

@@ -61,7 +61,7 @@ func TestProjectGoesWithItsInstancesWhereverTheyAre(t *testing.T) {
 		c.Eventually("the project can be deleted", func() error {
 			return all[1].Do(c.Context(), "DELETE", "/1.0/projects/shop?force=1", nil, nil)
 		})
-		c.Eventually("nothing else is gone", func() error { return ownInstances(c) })
+		c.Eventually("nothing else is gone", func() error { return checkHostsMatchRows(c) })
 		if left := all[0].View().Instances(""); len(left) != 1 || left[0].Name != "other" {
 			t.Errorf("there are %v", left)
 		}
@@ -94,6 +94,6 @@ func TestLimitOfAProjectHoldsForInstancesThatAreMadeAtOnce(t *testing.T) {
 		if made != 2 {
 			t.Errorf("%d were made", made)
 		}
-		c.Eventually("nothing is left of the others", func() error { return ownInstances(c) })
+		c.Eventually("nothing is left of the others", func() error { return checkHostsMatchRows(c) })
 	})
 }

@@ -11,9 +11,8 @@ import (
 	"incusd/internal/runtime"
 )
 
-// Console returns a terminal that shows what is typed, and the sizes that it gets. "bye" ends it, as the end of the
-// container does.
-func (m *Machine) Console(name string) (runtime.Terminal, error) {
+// Console returns a terminal that echoes its input and size changes. It closes on "bye", or when the container exits.
+func (m *Host) Console(name string) (runtime.Terminal, error) {
 	if state, err := m.State(name); err != nil || state.Status == api.Stopped {
 		return nil, errors.Join(err, fmt.Errorf("%s does not run", name))
 	}
@@ -26,7 +25,7 @@ func (m *Machine) Console(name string) (runtime.Terminal, error) {
 			if err != nil || bytes.Contains(typed[:n], []byte("bye")) {
 				return
 			}
-			m.show(name, typed[:n])
+			m.appendConsole(name, typed[:n])
 			if _, err := theirs.Write(typed[:n]); err != nil {
 				return
 			}
@@ -37,7 +36,7 @@ func (m *Machine) Console(name string) (runtime.Terminal, error) {
 
 type terminal struct{ net.Conn }
 
-// Resize types the size.
+// Resize echoes the size.
 func (t terminal) Resize(width, height int) error {
 	if width <= 0 || height <= 0 {
 		return nil
@@ -46,36 +45,36 @@ func (t terminal) Resize(width, height int) error {
 	return err
 }
 
-func (m *Machine) show(name string, text []byte) {
+func (m *Host) appendConsole(name string, text []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if c, ok := m.containers[name]; ok {
-		c.shown = append(c.shown, text...)
+		c.consoleLog = append(c.consoleLog, text...)
 	}
 }
 
-func (m *Machine) ConsoleLog(name string) ([]byte, error) {
+func (m *Host) ConsoleLog(name string) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if c, ok := m.containers[name]; ok {
-		return bytes.Clone(c.shown), nil
+		return bytes.Clone(c.consoleLog), nil
 	}
 	return nil, nil
 }
 
-func (m *Machine) ClearConsoleLog(name string) error {
+func (m *Host) ClearConsoleLog(name string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c, ok := m.containers[name]
-	if !ok || c.status == api.Stopped && c.shown == nil {
+	if !ok || c.status == api.Stopped && c.consoleLog == nil {
 		return fs.ErrNotExist
 	}
-	c.shown = nil
+	c.consoleLog = nil
 	return nil
 }
 
-// Log tells only whether the container has run.
-func (m *Machine) Log(name string) ([]byte, error) {
+// Log reveals only whether the container has run.
+func (m *Host) Log(name string) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, ok := m.containers[name]; ok {

@@ -8,22 +8,22 @@ import (
 	"incusd/internal/network"
 )
 
-// Plug remembers a network interface.
-func (m *Machine) Plug(_ context.Context, n network.NIC) (network.Plugged, error) {
+// Plug records a NIC.
+func (m *Host) Plug(_ context.Context, n network.NIC) (network.Plugged, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.nics[n.Container+"/"+n.Device] = n
 	return network.Plugged{Link: "p-" + n.Device, HostName: "veth-" + n.Device}, nil
 }
 
-// Adjust remembers what a network interface is now.
-func (m *Machine) Adjust(ctx context.Context, n network.NIC) (done bool, err error) {
+// Adjust records the new settings of a NIC.
+func (m *Host) Adjust(ctx context.Context, n network.NIC) (done bool, err error) {
 	_, err = m.Plug(ctx, n)
 	return err == nil, err
 }
 
-// Unplug forgets a network interface, or all of a container if device is empty.
-func (m *Machine) Unplug(_ context.Context, container, device string) error {
+// Unplug removes a NIC, or all NICs of a container if device is empty.
+func (m *Host) Unplug(_ context.Context, container, device string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	maps.DeleteFunc(m.nics, func(_ string, n network.NIC) bool {
@@ -32,21 +32,21 @@ func (m *Machine) Unplug(_ context.Context, container, device string) error {
 	return nil
 }
 
-// Plugged lists the network interfaces of all containers, by the container's name and the device's.
-func (m *Machine) Plugged() []string {
+// Plugged lists the NICs of all containers, by container name and device name.
+func (m *Host) Plugged() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Sorted(maps.Keys(m.nics))
 }
 
-// Reserve does nothing: no addresses are given here.
-func (m *Machine) Reserve(string, string, map[string]network.Host) error { return nil }
+// Reserve does nothing: the fake assigns no addresses.
+func (m *Host) Reserve(string, string, map[string]network.Host) error { return nil }
 
 // Retained returns nothing: there is no DHCP server.
-func (m *Machine) Retained() []network.Retained { return nil }
+func (m *Host) Retained() []network.Retained { return nil }
 
 // ReleaseLeases does nothing.
-func (m *Machine) ReleaseLeases(network.Retained) error { return nil }
+func (m *Host) ReleaseLeases(network.Retained) error { return nil }
 
 // RefreshCarrier does nothing.
-func (m *Machine) RefreshCarrier(string, string) error { return nil }
+func (m *Host) RefreshCarrier(string, string) error { return nil }

@@ -10,7 +10,7 @@ import (
 	"incusd/internal/instances"
 )
 
-// mountsOf returns what the only container of a server shows of its machine.
+// mountsOf returns the mounts of a server's only container.
 func mountsOf(s *clustertest.Server) string {
 	var all []string
 	for _, name := range s.Containers.Running() {
@@ -57,7 +57,7 @@ func TestProfileChangesReachRunningContainersOfAllMembers(t *testing.T) {
 			}
 		}
 
-		// One that is away finds out when it is back, and so does a daemon that starts.
+		// An offline member reconciles when it returns, and so does a restarted daemon.
 		away := all[2]
 		away.Kill()
 		c.Eventually("it is known to be away", func() error {
@@ -76,7 +76,7 @@ func TestProfileChangesReachRunningContainersOfAllMembers(t *testing.T) {
 		away.MustStart()
 		c.Eventually("the one that was away has the same", wantMounts(away, "b="+other))
 
-		// What a profile lacks is not in the way of other changes.
+		// A profile's missing device does not block other changes.
 		if err := all[0].Do(c.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"limits.memory": "1GiB"}}, nil); err != nil {
 			t.Error(err)
 		}
@@ -90,7 +90,7 @@ func TestProfileChangesReachRunningContainersOfAllMembers(t *testing.T) {
 	})
 }
 
-func TestContainerGoesBackToItsRowIfItsMemberDiesDuringAChange(t *testing.T) {
+func TestInterruptedLiveUpdateIsRolledBack(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		trap := newTrap(instances.PointConfigured)
 		c := withContainers(t, 1, trapOn("m1", trap))

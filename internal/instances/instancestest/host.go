@@ -1,4 +1,4 @@
-// Package instancestest has a machine for tests, on which containers and their files are only remembered.
+// Package instancestest provides an in-memory fake of the container runtime, storage and NICs of one host.
 package instancestest
 
 import (
@@ -22,9 +22,9 @@ import (
 	"incusd/internal/storage"
 )
 
-// A Machine is both the runtime and the storage of instances. What is on it outlives the daemon.
-type Machine struct {
-	// Dir, if set, has a folder for the files of each instance. Without it, they are only remembered.
+// A Host is a fake of the runtime, storage and NICs of instances. Its state outlives the daemon.
+type Host struct {
+	// Dir, if set, gets a directory for the files of each instance. Otherwise root volumes exist only in memory.
 	Dir string
 
 	mu         sync.Mutex
@@ -36,35 +36,35 @@ type Machine struct {
 }
 
 type container struct {
-	spec   runtime.Spec
-	status api.StatusCode
-	end    runtime.End
-	ended  chan struct{}
-	shown  []byte // on the console
-	again  bool   // see RunAgain
+	spec       runtime.Spec
+	status     api.StatusCode
+	end        runtime.End
+	ended      chan struct{}
+	consoleLog []byte // on the console
+	restart    bool   // see RunAgain
 }
 
-// New returns a machine without containers.
-func New() *Machine {
-	return &Machine{roots: map[string]storage.Volume{}, containers: map[string]*container{}, nics: map[string]network.NIC{}, held: map[string]bool{}}
+// New returns a Host without containers.
+func New() *Host {
+	return &Host{roots: map[string]storage.Volume{}, containers: map[string]*container{}, nics: map[string]network.NIC{}, held: map[string]bool{}}
 }
 
-// Roots lists the IDs of the instances whose files are there.
-func (m *Machine) Roots() []string {
+// Roots lists the IDs of the existing root volumes.
+func (m *Host) Roots() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Sorted(maps.Keys(m.roots))
 }
 
-// Size returns the size that the files of an instance may have; "" for any.
-func (m *Machine) Size(id string) string {
+// Size returns the size limit of a root volume; "" for none.
+func (m *Host) Size(id string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.roots[id].Config["size"]
 }
 
-// Running lists the containers that run.
-func (m *Machine) Running() []string {
+// Running lists the running containers.
+func (m *Host) Running() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var all []string
@@ -79,13 +79,13 @@ func (m *Machine) Running() []string {
 
 // FailOn calls f before "start" and "stop" of a container and "delete" of a volume. A container whose stop fails ignores
 // the signal, and can be killed.
-func (m *Machine) FailOn(f func(action, name string) error) {
+func (m *Host) FailOn(f func(action, name string) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.fault = f
 }
 
-func (m *Machine) ask(action, name string) error {
+func (m *Host) runHook(action, name string) error {
 	m.mu.Lock()
 	fault := m.fault
 	m.mu.Unlock()
@@ -95,35 +95,35 @@ func (m *Machine) ask(action, name string) error {
 	return fault(action, name)
 }
 
-// Halt ends a container from inside; with reboot, it wants to be started again.
-func (m *Machine) Halt(name string, reboot bool) { m.finish(name, runtime.End{Reboot: reboot}) }
+// Halt simulates a shutdown or a reboot from inside a container.
+func (m *Host) Halt(name string, reboot bool) { m.exit(name, runtime.End{Reboot: reboot}) }
 
-// PowerCut ends all containers.
-func (m *Machine) PowerCut() {
+// PowerCut stops all containers at once.
+func (m *Host) PowerCut() {
 	for _, name := range m.Running() {
-		m.finish(name, runtime.End{Killed: true})
+		m.exit(name, runtime.End{Killed: true})
 	}
 }
 
-func (m *Machine) finish(name string, end runtime.End) {
+func (m *Host) exit(name string, end runtime.End) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if c, ok := m.containers[name]; ok && c.status != api.Stopped {
-		end.Reboot = end.Reboot || c.again
+		end.Reboot = end.Reboot || c.restart
 		c.status, c.end = api.Stopped, end
 		close(c.ended)
 	}
 }
 
-// CreateVolume, and those that follow, are those of storage.Manager. Images are not unpacked.
-func (m *Machine) CreateVolume(_ context.Context, _ storage.Pool, r storage.Volume, _ func(context.Context, string) error) error {
+// CreateVolume and the following methods fake storage.Manager. Images are not unpacked.
+func (m *Host) CreateVolume(_ context.Context, _ storage.Pool, r storage.Volume, _ func(context.Context, string) error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.roots[r.ID] = r
 	return nil
 }
 
-func (m *Machine) CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error {
+func (m *Host) CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error {
 	if _, err := m.MountVolume(ctx, p, from); err != nil {
 		return err
 	}
@@ -131,10 +131,10 @@ func (m *Machine) CloneVolume(ctx context.Context, p storage.Pool, from, to stor
 }
 
 // SupportsSnapshots is false, so containers are frozen while they are copied.
-func (m *Machine) SupportsSnapshots(storage.Pool) bool { return false }
+func (m *Host) SupportsSnapshots(storage.Pool) bool { return false }
 
-// SendVolume sends a few words instead of files, in two parts.
-func (m *Machine) SendVolume(ctx context.Context, p storage.Pool, r storage.Volume, to io.Writer, _ func()) error {
+// SendVolume sends a short placeholder instead of files, in two writes.
+func (m *Host) SendVolume(ctx context.Context, p storage.Pool, r storage.Volume, to io.Writer, _ func()) error {
 	_, err := m.MountVolume(ctx, p, r)
 	for _, part := range sentFiles {
 		if err == nil {
@@ -146,7 +146,7 @@ func (m *Machine) SendVolume(ctx context.Context, p storage.Pool, r storage.Volu
 
 var sentFiles = []string{"half of the files, ", "the other half"}
 
-func (m *Machine) ReceiveVolume(ctx context.Context, p storage.Pool, r storage.Volume, from io.Reader) error {
+func (m *Host) ReceiveVolume(ctx context.Context, p storage.Pool, r storage.Volume, from io.Reader) error {
 	all, err := io.ReadAll(from)
 	if err == nil && string(all) != strings.Join(sentFiles, "") {
 		err = fmt.Errorf("the files were cut off after %q", all)
@@ -157,7 +157,7 @@ func (m *Machine) ReceiveVolume(ctx context.Context, p storage.Pool, r storage.V
 	return m.CreateVolume(ctx, p, r, nil)
 }
 
-func (m *Machine) MountVolume(_ context.Context, _ storage.Pool, r storage.Volume) (string, error) {
+func (m *Host) MountVolume(_ context.Context, _ storage.Pool, r storage.Volume) (string, error) {
 	if r.Kind == storage.KindCustom {
 		return "/volumes/" + r.ID, nil
 	}
@@ -173,15 +173,15 @@ func (m *Machine) MountVolume(_ context.Context, _ storage.Pool, r storage.Volum
 	return folder, os.MkdirAll(folder, 0o700)
 }
 
-func (m *Machine) ResizeVolume(ctx context.Context, p storage.Pool, r storage.Volume) error {
+func (m *Host) ResizeVolume(ctx context.Context, p storage.Pool, r storage.Volume) error {
 	if _, err := m.MountVolume(ctx, p, r); err != nil {
 		return err
 	}
 	return m.CreateVolume(ctx, p, r, nil)
 }
 
-func (m *Machine) DeleteVolume(_ context.Context, _ storage.Pool, r storage.Volume) error {
-	if err := m.ask("delete", r.ID); err != nil {
+func (m *Host) DeleteVolume(_ context.Context, _ storage.Pool, r storage.Volume) error {
+	if err := m.runHook("delete", r.ID); err != nil {
 		return err
 	}
 	m.mu.Lock()
@@ -190,16 +190,16 @@ func (m *Machine) DeleteVolume(_ context.Context, _ storage.Pool, r storage.Volu
 	return nil
 }
 
-func (m *Machine) VolumeUsage(context.Context, storage.Pool, storage.Volume) (used, total int64, err error) {
+func (m *Host) VolumeUsage(context.Context, storage.Pool, storage.Volume) (used, total int64, err error) {
 	return 4096, 0, nil
 }
 
-// Check, and those that follow, are those of runtime.Runtime.
-func (m *Machine) Check() error { return nil }
+// Check and the following methods fake runtime.Runtime.
+func (m *Host) Check() error { return nil }
 
-// Start remembers a container.
-func (m *Machine) Start(_ context.Context, s runtime.Spec) error {
-	if err := m.ask("start", s.Name); err != nil {
+// Start records a running container.
+func (m *Host) Start(_ context.Context, s runtime.Spec) error {
+	if err := m.runHook("start", s.Name); err != nil {
 		return err
 	}
 	m.mu.Lock()
@@ -211,22 +211,22 @@ func (m *Machine) Start(_ context.Context, s runtime.Spec) error {
 	return nil
 }
 
-func (m *Machine) Stop(ctx context.Context, name string) error {
-	if m.ask("stop", name) != nil {
+func (m *Host) Stop(ctx context.Context, name string) error {
+	if m.runHook("stop", name) != nil {
 		_, err := m.Wait(ctx, name)
 		return err
 	}
-	m.finish(name, runtime.End{})
+	m.exit(name, runtime.End{})
 	return nil
 }
 
-func (m *Machine) Kill(_ context.Context, name string) error {
-	m.finish(name, runtime.End{Killed: true})
+func (m *Host) Kill(_ context.Context, name string) error {
+	m.exit(name, runtime.End{Killed: true})
 	return nil
 }
 
-// Change remembers what a container has now. For what it cannot have, it keeps what it had.
-func (m *Machine) Change(_ context.Context, s runtime.Spec, _ func(string) bool, missing runtime.Missing, _ runtime.Plugs) error {
+// Change records a container's new Spec. Missing devices keep their previous state.
+func (m *Host) Change(_ context.Context, s runtime.Spec, _ func(string) bool, missing runtime.Missing, _ runtime.Plugs) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c, ok := m.containers[s.Name]
@@ -240,26 +240,26 @@ func (m *Machine) Change(_ context.Context, s runtime.Spec, _ func(string) bool,
 	return nil
 }
 
-// Spec returns what a container has now.
-func (m *Machine) Spec(name string) runtime.Spec {
+// Spec returns the current Spec of a container.
+func (m *Host) Spec(name string) runtime.Spec {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.containers[name].spec
 }
 
-func (m *Machine) Freeze(_ context.Context, name string) error { return m.set(name, api.Frozen) }
+func (m *Host) Freeze(_ context.Context, name string) error { return m.set(name, api.Frozen) }
 
-func (m *Machine) Unfreeze(_ context.Context, name string) error { return m.set(name, api.Running) }
+func (m *Host) Unfreeze(_ context.Context, name string) error { return m.set(name, api.Running) }
 
-// Hold, and Release, which the next daemon may call.
-func (m *Machine) Hold(ctx context.Context, name string) error {
+// Hold freezes a container until Release, which the next daemon may call.
+func (m *Host) Hold(ctx context.Context, name string) error {
 	m.mu.Lock()
 	m.held[name] = true
 	m.mu.Unlock()
 	return m.Freeze(ctx, name)
 }
 
-func (m *Machine) Release(name string) error {
+func (m *Host) Release(name string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if c, ok := m.containers[name]; ok && m.held[name] && c.status == api.Frozen {
@@ -269,17 +269,17 @@ func (m *Machine) Release(name string) error {
 	return nil
 }
 
-// RunAgain makes the next end of a container a reboot.
-func (m *Machine) RunAgain(name string, wanted bool) error {
+// RunAgain marks the container's next exit as a reboot.
+func (m *Host) RunAgain(name string, wanted bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if c, ok := m.containers[name]; ok {
-		c.again = wanted
+		c.restart = wanted
 	}
 	return nil
 }
 
-func (m *Machine) set(name string, status api.StatusCode) error {
+func (m *Host) set(name string, status api.StatusCode) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c, ok := m.containers[name]
@@ -290,7 +290,7 @@ func (m *Machine) set(name string, status api.StatusCode) error {
 	return nil
 }
 
-func (m *Machine) State(name string) (runtime.State, error) {
+func (m *Host) State(name string) (runtime.State, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if c, ok := m.containers[name]; ok && c.status != api.Stopped {
@@ -299,7 +299,7 @@ func (m *Machine) State(name string) (runtime.State, error) {
 	return runtime.State{Status: api.Stopped}, nil
 }
 
-func (m *Machine) Usage(name string) (api.InstanceState, error) {
+func (m *Host) Usage(name string) (api.InstanceState, error) {
 	now, err := m.State(name)
 	out := api.InstanceState{StatusCode: now.Status, PID: int64(now.PID), StartedAt: now.StartedAt}
 	if now.PID != 0 {
@@ -308,7 +308,7 @@ func (m *Machine) Usage(name string) (api.InstanceState, error) {
 	return out, err
 }
 
-func (m *Machine) Metrics(name string) ([]runtime.Metric, error) {
+func (m *Host) Metrics(name string) ([]runtime.Metric, error) {
 	if now, err := m.State(name); err != nil || now.PID == 0 {
 		return nil, err
 	}
@@ -318,7 +318,7 @@ func (m *Machine) Metrics(name string) ([]runtime.Metric, error) {
 	}, nil
 }
 
-func (m *Machine) Wait(ctx context.Context, name string) (runtime.End, error) {
+func (m *Host) Wait(ctx context.Context, name string) (runtime.End, error) {
 	m.mu.Lock()
 	c, ok := m.containers[name]
 	m.mu.Unlock()
@@ -335,21 +335,21 @@ func (m *Machine) Wait(ctx context.Context, name string) (runtime.End, error) {
 	}
 }
 
-func (m *Machine) Remove(_ context.Context, name string) error {
+func (m *Host) Remove(_ context.Context, name string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.containers, name)
 	return nil
 }
 
-func (m *Machine) Names() ([]string, error) {
+func (m *Host) Names() ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Sorted(maps.Keys(m.containers)), nil
 }
 
-// Files serves the files of this machine, whatever the container.
-func (m *Machine) Files(context.Context, runtime.Spec) (io.ReadWriteCloser, error) {
+// Files serves the files of the test's host, regardless of the container.
+func (m *Host) Files(context.Context, runtime.Spec) (io.ReadWriteCloser, error) {
 	ours, theirs := net.Pipe()
 	server, err := sftp.NewServer(theirs)
 	if err != nil {
@@ -360,6 +360,6 @@ func (m *Machine) Files(context.Context, runtime.Spec) (io.ReadWriteCloser, erro
 }
 
 // Exec fails: commands need a real container.
-func (m *Machine) Exec(context.Context, string, runtime.Command) (*runtime.Process, error) {
+func (m *Host) Exec(context.Context, string, runtime.Command) (*runtime.Process, error) {
 	return nil, errors.New("nothing can run on this machine")
 }

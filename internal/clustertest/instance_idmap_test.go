@@ -8,8 +8,8 @@ import (
 	"incusd/api"
 )
 
-// Instances that are made at the same time do not see each other's choice yet.
-func TestIsolatedInstancesShareNoUsers(t *testing.T) {
+// Concurrent creations do not see each other's choice of ID range yet.
+func TestIsolatedInstancesGetDisjointIDRanges(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 1, unprepared)
 		s := c.Servers()[0]

@@ -14,16 +14,16 @@ import (
 	"incusd/internal/clustertest"
 )
 
-// A diary notes what happens to the containers of a server, by the names of their instances.
-type diary struct {
-	s    *clustertest.Server
-	mu   sync.Mutex
-	said []string
-	fail map[string]bool // such as "start c1"
+// An actionLog records the starts and stops of a server's containers, by instance name.
+type actionLog struct {
+	s       *clustertest.Server
+	mu      sync.Mutex
+	entries []string
+	fail    map[string]bool // such as "start c1"
 }
 
-func keepDiary(s *clustertest.Server) *diary {
-	d := &diary{s: s, fail: map[string]bool{}}
+func newActionLog(s *clustertest.Server) *actionLog {
+	d := &actionLog{s: s, fail: map[string]bool{}}
 	s.Containers.FailOn(func(action, id string) error {
 		name := id
 		if i, ok := s.View().Instance(id); ok {
@@ -31,7 +31,7 @@ func keepDiary(s *clustertest.Server) *diary {
 		}
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.said = append(d.said, action+" "+name)
+		d.entries = append(d.entries, action+" "+name)
 		if d.fail[action+" "+name] {
 			return errors.New("it does not want to")
 		}
@@ -40,21 +40,21 @@ func keepDiary(s *clustertest.Server) *diary {
 	return d
 }
 
-func (d *diary) refuse(what string, refuse bool) {
+func (d *actionLog) setFailure(what string, fail bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.fail[what] = refuse
+	d.fail[what] = fail
 }
 
-// read returns what has happened since it was called last.
-func (d *diary) read() []string {
+// read returns the actions since its previous call.
+func (d *actionLog) read() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	defer func() { d.said = nil }()
-	return d.said
+	defer func() { d.entries = nil }()
+	return d.entries
 }
 
-// runs tells whether exactly the instances of these names run on a server.
+// runs checks that exactly the named instances run on a server.
 func runs(s *clustertest.Server, names ...string) error {
 	var got []string
 	for _, id := range s.Containers.Running() {
@@ -69,7 +69,7 @@ func runs(s *clustertest.Server, names ...string) error {
 	return nil
 }
 
-func (d *diary) create(c *clustertest.Cluster, name string, start bool, config api.ConfigMap) {
+func (d *actionLog) create(c *clustertest.Cluster, name string, start bool, config api.ConfigMap) {
 	c.T.Helper()
 	post := emptyInstance(name)
 	post.Start, post.Config = start, config
@@ -78,15 +78,15 @@ func (d *diary) create(c *clustertest.Cluster, name string, start bool, config a
 	}
 }
 
-func (d *diary) power(c *clustertest.Cluster, name string, put api.InstanceStatePut) error {
+func (d *actionLog) power(c *clustertest.Cluster, name string, put api.InstanceStatePut) error {
 	return d.s.Run(c.Context(), "PUT", "/1.0/instances/"+name+"/state", put)
 }
 
-func TestInstancesStartWithTheirMachineInOrder(t *testing.T) {
+func TestAutostartOrder(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 1, unprepared)
 		s := c.Servers()[0]
-		d := keepDiary(s)
+		d := newActionLog(s)
 		d.create(c, "a", true, nil)
 		d.create(c, "late", true, api.ConfigMap{"boot.autostart.priority": "1"})
 		d.create(c, "first", true, api.ConfigMap{"boot.autostart.priority": "9", "boot.autostart.delay": "20"})
@@ -102,19 +102,19 @@ func TestInstancesStartWithTheirMachineInOrder(t *testing.T) {
 		if order := d.read(); !slices.Equal(order[2:], []string{"start first", "start late"}) || time.Since(began) < 20*time.Second {
 			t.Errorf("after %s: %v", time.Since(began), order)
 		}
-		c.Eventually("the rows say so", func() error { return ownInstances(c) })
+		c.Eventually("the rows say so", func() error { return checkHostsMatchRows(c) })
 	})
 }
 
-func TestInstanceThatCannotStartWithItsMachineIsWarnedOf(t *testing.T) {
+func TestFailedAutostartRaisesAWarning(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 1, unprepared)
 		s := c.Servers()[0]
-		d := keepDiary(s)
+		d := newActionLog(s)
 		d.create(c, "c1", true, nil)
 		s.Kill()
 		s.Containers.PowerCut()
-		d.refuse("start c1", true)
+		d.setFailure("start c1", true)
 		d.read()
 		s.MustStart()
 		warned := func(status string) func() error {
@@ -135,7 +135,7 @@ func TestInstanceThatCannotStartWithItsMachineIsWarnedOf(t *testing.T) {
 		if tries := d.read(); len(tries) != 3 {
 			t.Errorf("the tries were %v", tries)
 		}
-		d.refuse("start c1", false)
+		d.setFailure("start c1", false)
 		if err := d.power(c, "c1", api.InstanceStatePut{Action: "start"}); err != nil {
 			t.Fatal(err)
 		}
@@ -143,11 +143,11 @@ func TestInstanceThatCannotStartWithItsMachineIsWarnedOf(t *testing.T) {
 	})
 }
 
-func TestInstanceThatEndsByItselfIsStartedAgainIfItSaysSo(t *testing.T) {
+func TestAutorestartRestartsAnExitedInstance(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 1, unprepared)
 		s := c.Servers()[0]
-		d := keepDiary(s)
+		d := newActionLog(s)
 		d.create(c, "c1", true, api.ConfigMap{"boot.autorestart": "true"})
 		id := s.Containers.Running()[0]
 		d.read()
@@ -159,7 +159,7 @@ func TestInstanceThatEndsByItselfIsStartedAgainIfItSaysSo(t *testing.T) {
 			}
 		}
 		s.Containers.Halt(id, false)
-		c.Eventually("it stays stopped", func() error { return ownInstances(c) })
+		c.Eventually("it stays stopped", func() error { return checkHostsMatchRows(c) })
 		if err := runs(s); err != nil {
 			t.Error(err)
 		}
@@ -168,25 +168,25 @@ func TestInstanceThatEndsByItselfIsStartedAgainIfItSaysSo(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		d.refuse("stop c1", true)
+		d.setFailure("stop c1", true)
 		d.read()
 		one := 1
 		if err := d.power(c, "c1", api.InstanceStatePut{Action: "stop", Timeout: &one}); err == nil || !strings.Contains(err.Error(), `Failed shutting down instance, status is "Running": context deadline exceeded`) {
 			t.Errorf("a stop that takes too long: %v", err)
 		}
 		s.Containers.Halt(id, false)
-		c.Eventually("it stays stopped, as a user has asked", func() error { return errors.Join(runs(s), ownInstances(c)) })
+		c.Eventually("it stays stopped, as a user has asked", func() error { return errors.Join(runs(s), checkHostsMatchRows(c)) })
 	})
 }
 
-func TestForcedStopEndsOneThatHangs(t *testing.T) {
+func TestForcedStopSupersedesAHungStop(t *testing.T) {
 	for _, action := range []string{"stop", "restart"} {
 		t.Run(action, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				c := withContainers(t, 1, unprepared)
-				d := keepDiary(c.Servers()[0])
+				d := newActionLog(c.Servers()[0])
 				d.create(c, "c1", true, nil)
-				d.refuse("stop c1", true)
+				d.setFailure("stop c1", true)
 				hangs := make(chan error, 2)
 				for range 2 {
 					go func() { hangs <- d.power(c, "c1", api.InstanceStatePut{Action: action}) }()
@@ -208,7 +208,7 @@ func TestForcedStopEndsOneThatHangs(t *testing.T) {
 						t.Errorf("the one that hung: %v", err)
 					}
 				}
-				if err := errors.Join(runs(d.s), ownInstances(c)); err != nil {
+				if err := errors.Join(runs(d.s), checkHostsMatchRows(c)); err != nil {
 					t.Error(err)
 				}
 			})
@@ -216,11 +216,11 @@ func TestForcedStopEndsOneThatHangs(t *testing.T) {
 	}
 }
 
-func TestContainersStopInOrderWithTheirMachineAndRunOnWithoutTheirDaemon(t *testing.T) {
+func TestContainersStopInOrderAtHostShutdownAndSurviveTheDaemon(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 1, unprepared)
 		s := c.Servers()[0]
-		d := keepDiary(s)
+		d := newActionLog(s)
 		d.create(c, "database", true, api.ConfigMap{"boot.stop.priority": "-1"})
 		d.create(c, "shop", true, nil)
 		d.create(c, "deaf", true, api.ConfigMap{"boot.stop.priority": "5", "boot.host_shutdown_timeout": "7"})
@@ -236,7 +236,7 @@ func TestContainersStopInOrderWithTheirMachineAndRunOnWithoutTheirDaemon(t *test
 			t.Errorf("%d run when the daemon alone has stopped", n)
 		}
 		s.MustStart()
-		d.refuse("stop deaf", true)
+		d.setFailure("stop deaf", true)
 		d.read()
 		began := time.Now()
 		if err := s.Do(c.Context(), "PUT", "/internal/shutdown", nil, nil); err != nil {
@@ -254,15 +254,15 @@ func TestContainersStopInOrderWithTheirMachineAndRunOnWithoutTheirDaemon(t *test
 		}
 		s.Stop()
 		s.MustStart()
-		c.Eventually("all run again", func() error { return errors.Join(runs(s, all...), ownInstances(c)) })
+		c.Eventually("all run again", func() error { return errors.Join(runs(s, all...), checkHostsMatchRows(c)) })
 	})
 }
 
-func TestEvacuationStopsEachInstanceAsItSays(t *testing.T) {
+func TestEvacuationHonorsEachInstancesMode(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 2, unprepared)
 		m1, m2 := c.Servers()[0], c.Servers()[1]
-		d := keepDiary(m2)
+		d := newActionLog(m2)
 		for name, config := range map[string]api.ConfigMap{
 			"deaf": {"boot.host_shutdown_timeout": "20"}, "quick": {"cluster.evacuate": "force-stop"}, "calm": {"cluster.evacuate": "stop"},
 		} {
@@ -272,7 +272,7 @@ func TestEvacuationStopsEachInstanceAsItSays(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		d.refuse("stop deaf", true)
+		d.setFailure("stop deaf", true)
 		events, err := m1.Listen(t.Context(), "operation")
 		if err != nil {
 			t.Fatal(err)
@@ -330,7 +330,7 @@ func TestEvacuationStopsEachInstanceAsItSays(t *testing.T) {
 	})
 }
 
-func TestWhatHappensToAnInstanceIsToldToEveryMember(t *testing.T) {
+func TestInstanceEventsReachEveryMember(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 2, unprepared)
 		m1, m2 := c.Servers()[0], c.Servers()[1]

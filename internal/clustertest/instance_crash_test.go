@@ -14,9 +14,9 @@ import (
 	"incusd/internal/instances"
 )
 
-// notedLog returns the file in which a server notes every second how far its log is committed, once it has noted all. At
-// its next start its tables have that much, until other members tell it the rest.
-func notedLog(c *clustertest.Cluster, s *clustertest.Server) (text []byte) {
+// commitHint waits until a server's commit hint, which it writes every second, is up to date, and returns that file. At
+// the next start the server replays its log up to the hint, until other members report the rest.
+func commitHint(c *clustertest.Cluster, s *clustertest.Server) (text []byte) {
 	c.Eventually("the server notes where its log is", func() (err error) {
 		text, err = os.ReadFile(hintFile(s))
 		if now := fmt.Appendf(nil, ":%d", s.View().Index()); err == nil && !bytes.Contains(text, now) {
@@ -31,7 +31,7 @@ func hintFile(s *clustertest.Server) string {
 	return filepath.Join(s.Dir(), "database", "local.db.hint")
 }
 
-// startBehind starts a server with older tables, which looks at its instances before the other one is there.
+// startBehind starts a server with a stale replica, so that it reconciles its instances before the other server is up.
 func startBehind(t *testing.T, s, other *clustertest.Server, noted []byte) {
 	t.Helper()
 	other.Kill()
@@ -43,14 +43,14 @@ func startBehind(t *testing.T, s, other *clustertest.Server, noted []byte) {
 	other.MustStart()
 }
 
-func TestWholeInstanceStaysAlthoughItsMemberStartsWithTablesOfItsMaking(t *testing.T) {
+func TestStaleReplicaDoesNotDeleteACompleteInstance(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		var noted []byte
 		c := &clustertest.Cluster{T: t}
 		c = withContainers(t, 2, func(string) []func(*clustertest.Server) {
 			return []func(*clustertest.Server){clustertest.OnFailpoint(func(point string) error {
 				if point == instances.PointVolumeCreated {
-					noted = notedLog(c, c.Servers()[1])
+					noted = commitHint(c, c.Servers()[1])
 				}
 				return nil
 			})}
@@ -69,13 +69,13 @@ func TestWholeInstanceStaysAlthoughItsMemberStartsWithTablesOfItsMaking(t *testi
 	})
 }
 
-func TestHalfAnInstanceGoesAlthoughItsMemberLearnsOfItAfterItsStart(t *testing.T) {
+func TestIncompleteInstanceIsDeletedAfterCatchUp(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		trap := newTrap(instances.PointVolumeCreated)
 		c := withContainers(t, 3, trapOn("m3", trap))
 		s := c.Servers()[2]
 		withRoles(c, voters("m1", "m2", "m3"))
-		noted := notedLog(c, s)
+		noted := commitHint(c, s)
 		go func() { _ = s.Run(c.Context(), "POST", "/1.0/instances?target=m3", emptyInstance("c1")) }()
 		<-trap.caught
 		killHeld(c, s, trap.release)
@@ -90,12 +90,12 @@ func TestHalfAnInstanceGoesAlthoughItsMemberLearnsOfItAfterItsStart(t *testing.T
 			if _, there := c.Servers()[0].View().InstanceNamed("default", "c1"); there {
 				return fmt.Errorf("c1 is there")
 			}
-			return ownInstances(c)
+			return checkHostsMatchRows(c)
 		})
 	})
 }
 
-func TestContainerRunsAgainAlthoughItsMemberDiesWhileItHalts(t *testing.T) {
+func TestRestartCompletesAfterACrashDuringShutdown(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 1, unprepared)
 		s := c.Servers()[0]
@@ -123,7 +123,7 @@ func TestContainerRunsAgainAlthoughItsMemberDiesWhileItHalts(t *testing.T) {
 			if len(s.Containers.Running()) == 0 {
 				return errors.New("it does not run")
 			}
-			return ownInstances(c)
+			return checkHostsMatchRows(c)
 		})
 	})
 }

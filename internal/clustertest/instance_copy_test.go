@@ -12,12 +12,12 @@ import (
 	"incusd/internal/instances"
 )
 
-// copyOf is a request for a copy of c1.
+// copyOf returns a request for a copy of c1.
 func copyOf(name string) api.InstancesPost {
 	return api.InstancesPost{Name: name, Source: api.InstanceSource{Type: "copy", Source: "c1"}}
 }
 
-// counts tells how many instances each server has.
+// counts returns the number of instances on each server.
 func counts(c *clustertest.Cluster) (all []int) {
 	for _, s := range c.Servers() {
 		all = append(all, len(s.Containers.Roots()))
@@ -25,8 +25,8 @@ func counts(c *clustertest.Cluster) (all []int) {
 	return all
 }
 
-// standing lists the containers of a server that are frozen.
-func standing(s *clustertest.Server) (frozen []string) {
+// frozenOn lists the frozen containers of a server.
+func frozenOn(s *clustertest.Server) (frozen []string) {
 	for _, id := range s.Containers.Running() {
 		if now, err := s.Containers.State(id); err == nil && now.Status == api.Frozen {
 			frozen = append(frozen, id)
@@ -35,17 +35,17 @@ func standing(s *clustertest.Server) (frozen []string) {
 	return frozen
 }
 
-// inOrder fails unless the machines have what the rows say, and no container stands still.
-func inOrder(c *clustertest.Cluster) error {
+// requireConsistent fails unless the hosts match the rows and no container is frozen.
+func requireConsistent(c *clustertest.Cluster) error {
 	for _, s := range c.Servers() {
-		if frozen := standing(s); len(frozen) > 0 {
+		if frozen := frozenOn(s); len(frozen) > 0 {
 			return fmt.Errorf("%s has containers that stand still: %v", s.Host, frozen)
 		}
 	}
-	return ownInstances(c)
+	return checkHostsMatchRows(c)
 }
 
-func TestCopyGoesWhereItIsWantedAndElseToTheMemberWithTheFewest(t *testing.T) {
+func TestCopyIsPlacedOnTheTargetOrTheLeastLoadedMember(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 3, unprepared)
 		m1 := c.Servers()[0]
@@ -74,7 +74,7 @@ func TestCopyGoesWhereItIsWantedAndElseToTheMemberWithTheFewest(t *testing.T) {
 				t.Errorf("after %q the members have %v instances", do.target, got)
 			}
 		}
-		c.Eventually("the machines have what the rows say", func() error { return inOrder(c) })
+		c.Eventually("the machines have what the rows say", func() error { return requireConsistent(c) })
 		c.Servers()[1].Kill()
 		c.Eventually("m2 is known to be away", func() error {
 			time.Sleep(time.Second) // in virtual time: each attempt creates and deletes an instance
@@ -90,9 +90,8 @@ func TestCopyGoesWhereItIsWantedAndElseToTheMemberWithTheFewest(t *testing.T) {
 	})
 }
 
-// TestCopyIsWholeOrGoneWhereverAMemberDies ends the daemon of either member at each step of a copy of a container that
-// runs.
-func TestCopyIsWholeOrGoneWhereverAMemberDies(t *testing.T) {
+// TestCopyIsCompleteOrAbsentAfterAnyCrash kills either member at each failpoint of a copy of a running container.
+func TestCopyIsCompleteOrAbsentAfterAnyCrash(t *testing.T) {
 	for _, step := range []struct {
 		point, dies, target string
 		copies              int
@@ -122,16 +121,16 @@ func TestCopyIsWholeOrGoneWhereverAMemberDies(t *testing.T) {
 				}()
 				<-trap.caught
 				dying := serverOf(c, step.dies)
-				stood := standing(dying)
+				wasFrozen := frozenOn(dying)
 				killHeld(c, dying, trap.release)
-				for _, id := range stood { // a daemon that is really killed lets nothing go
+				for _, id := range wasFrozen { // a daemon that is really killed lets nothing go
 					if err := dying.Containers.Hold(c.Context(), id); err != nil {
 						t.Fatal(err)
 					}
 				}
 				dying.MustStart()
 				<-ended
-				c.Eventually("all is in order", func() error { return inOrder(c) })
+				c.Eventually("all is in order", func() error { return requireConsistent(c) })
 				want := map[string]int{"m2": 1}
 				want[step.target] += step.copies
 				if got := counts(c); !slices.Equal(got, []int{want["m1"], want["m2"], 0}) {
@@ -145,7 +144,7 @@ func TestCopyIsWholeOrGoneWhereverAMemberDies(t *testing.T) {
 	}
 }
 
-func TestContainerGoesOnWhenTheLastOfItsCopiesHasEnded(t *testing.T) {
+func TestSourceIsUnfrozenAfterItsLastCopy(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		trap := newTrap(instances.PointFrozenForCopy)
 		c := withContainers(t, 1, trapOn("m1", trap))
@@ -159,7 +158,7 @@ func TestContainerGoesOnWhenTheLastOfItsCopiesHasEnded(t *testing.T) {
 		if err := m1.Run(c.Context(), "POST", "/1.0/instances", copyOf("c3")); err != nil {
 			t.Errorf("a second copy at the same time: %v", err)
 		}
-		if len(standing(m1)) != 1 {
+		if len(frozenOn(m1)) != 1 {
 			t.Error("the container goes on, although it is still being copied")
 		}
 		if err := m1.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "unfreeze"}); err == nil {
@@ -169,16 +168,15 @@ func TestContainerGoesOnWhenTheLastOfItsCopiesHasEnded(t *testing.T) {
 		if err := <-failed; err == nil {
 			t.Error("the first copy was made")
 		}
-		c.Eventually("all is in order", func() error { return inOrder(c) })
+		c.Eventually("all is in order", func() error { return requireConsistent(c) })
 		if got := counts(c); !slices.Equal(got, []int{2}) {
 			t.Errorf("there are %v instances", got)
 		}
 	})
 }
 
-// TestRefreshedCopyHasItsFormerFilesOrTheNewOnesWhereverAMemberDies ends the daemon of the copy, or that of its source, at
-// each step.
-func TestRefreshedCopyHasItsFormerFilesOrTheNewOnesWhereverAMemberDies(t *testing.T) {
+// TestRefreshIsAtomicAcrossCrashes kills the member of the copy, or that of its source, at each failpoint.
+func TestRefreshIsAtomicAcrossCrashes(t *testing.T) {
 	for _, step := range []struct {
 		point, dies string
 		refreshed   bool
@@ -214,7 +212,7 @@ func TestRefreshedCopyHasItsFormerFilesOrTheNewOnesWhereverAMemberDies(t *testin
 				killHeld(c, serverOf(c, step.dies), trap.release)
 				serverOf(c, step.dies).MustStart()
 				<-ended
-				c.Eventually("all is in order", func() error { return inOrder(c) })
+				c.Eventually("all is in order", func() error { return requireConsistent(c) })
 				if after := m1.Containers.Roots(); len(after) != 1 || slices.Equal(after, before) == step.refreshed {
 					t.Errorf("the files were %v, and are %v", before, after)
 				}

@@ -54,8 +54,8 @@ func TestFormerOwnerStopsAnInstanceKeepsItsDataAndChangesNothing(t *testing.T) {
 			c.Net.Heal()
 		},
 		"during a slow shutdown": func(t *testing.T, c *clustertest.Cluster, m2 *clustertest.Server, i *state.Instance) {
-			d := keepDiary(m2)
-			d.refuse("stop c1", true)
+			d := newActionLog(m2)
+			d.setFailure("stop c1", true)
 			result, begun := make(chan error), time.Now()
 			go func() { result <- d.power(c, "c1", api.InstanceStatePut{Action: "stop"}) }()
 			c.Eventually("the shutdown has begun", func() error { return d.has("stop c1") })

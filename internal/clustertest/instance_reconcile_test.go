@@ -48,7 +48,7 @@ func TestRestartCompletesAfterTheDaemonHasCancelledIt(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 1, unprepared)
 		s := c.Servers()[0]
-		keepDiary(s).create(c, "c1", true, nil)
+		newActionLog(s).create(c, "c1", true, nil)
 		starting := make(chan struct{})
 		signal := sync.OnceFunc(func() { close(starting) })
 		s.Containers.FailOn(func(action, _ string) error {
@@ -74,7 +74,7 @@ func TestRunningContainerWithAStoppedRowIsAdopted(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 1, unprepared)
 		s := c.Servers()[0]
-		d := keepDiary(s)
+		d := newActionLog(s)
 		d.create(c, "c1", true, nil)
 		id := s.Containers.Running()[0]
 		if err := s.Propose(c.Context(), state.KindInstancePower, state.InstancePower{ID: id}); err != nil {
@@ -82,7 +82,7 @@ func TestRunningContainerWithAStoppedRowIsAdopted(t *testing.T) {
 		}
 		s.Stop()
 		s.MustStart()
-		c.Eventually("the row says that it runs", func() error { return errors.Join(runs(s, "c1"), ownInstances(c)) })
+		c.Eventually("the row says that it runs", func() error { return errors.Join(runs(s, "c1"), checkHostsMatchRows(c)) })
 		s.Containers.Halt(id, true)
 		c.Eventually("it has rebooted", func() error { return runs(s, "c1") })
 	})
@@ -93,13 +93,13 @@ func TestAutostartLeavesAGuestThatPowersOffBeforeThereIsAQuorum(t *testing.T) {
 		c, m2, id := runningOnM2(t, api.ConfigMap{"boot.autostart": "true"})
 		m2.Stop()
 		c.Net.Isolate("m2", "m1", "m3")
-		d := keepDiary(m2)
+		d := newActionLog(m2)
 		m2.MustStart()
 		time.Sleep(time.Second)
 		m2.Containers.Halt(id, false)
 		c.Net.Heal()
 		time.Sleep(time.Minute)
-		if err := errors.Join(runs(m2), ownInstances(c)); err != nil || slices.Contains(d.read(), "start c1") {
+		if err := errors.Join(runs(m2), checkHostsMatchRows(c)); err != nil || slices.Contains(d.read(), "start c1") {
 			t.Errorf("it was started again: %v", err)
 		}
 	})
@@ -110,7 +110,7 @@ func TestProfileChangeReachesAContainerThatIsBeingCopied(t *testing.T) {
 		hold, frozen, release := holdAt(instances.PointFrozenForCopy)
 		c := withContainers(t, 1, func(string) []func(*clustertest.Server) { return []func(*clustertest.Server){hold} })
 		s := c.Servers()[0]
-		keepDiary(s).create(c, "c1", true, nil)
+		newActionLog(s).create(c, "c1", true, nil)
 		copied := make(chan error)
 		go func() { copied <- s.Run(c.Context(), "POST", "/1.0/instances", copyOf("c2")) }()
 		<-frozen
@@ -119,13 +119,13 @@ func TestProfileChangeReachesAContainerThatIsBeingCopied(t *testing.T) {
 		if err := errors.Join(err, wantMounts(s, "a="+source)()); err != nil {
 			t.Error(err)
 		}
-		if len(standing(s)) != 1 {
+		if len(frozenOn(s)) != 1 {
 			t.Error("the container was thawed during the copy")
 		}
 		close(release)
 		if err := <-copied; err != nil {
 			t.Error(err)
 		}
-		c.Eventually("it is thawed", func() error { return inOrder(c) })
+		c.Eventually("it is thawed", func() error { return requireConsistent(c) })
 	})
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // has fails unless the diary has an entry since it was last read.
-func (d *diary) has(entry string) error {
+func (d *actionLog) has(entry string) error {
 	if !slices.Contains(d.read(), entry) {
 		return fmt.Errorf("no %q", entry)
 	}
@@ -72,7 +72,7 @@ func TestFirstRequestAfterACrashSucceeds(t *testing.T) {
 					if survives && err != nil || !survives && !errors.Is(err, api.NotFound) {
 						t.Errorf("%s: %v", request, err)
 					}
-					c.Eventually("the host has what the rows say", func() error { return ownInstances(c) })
+					c.Eventually("the host has what the rows say", func() error { return checkHostsMatchRows(c) })
 					if volumes, running := s.Containers.Roots(), s.Containers.Running(); len(volumes) != want || len(running) != want {
 						t.Errorf("volumes %v, running %v; want %d of each", volumes, running, want)
 					}
@@ -85,15 +85,15 @@ func TestFirstRequestAfterACrashSucceeds(t *testing.T) {
 func TestFailedStartRollsTheDesiredStateBack(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 1, unprepared)
-		d := keepDiary(c.Servers()[0])
+		d := newActionLog(c.Servers()[0])
 		d.create(c, "c1", false, nil)
-		d.refuse("start c1", true)
+		d.setFailure("start c1", true)
 		if err := d.power(c, "c1", api.InstanceStatePut{Action: "start"}); err == nil {
 			t.Fatal("it has started")
 		}
-		d.refuse("start c1", false)
+		d.setFailure("start c1", false)
 		time.Sleep(time.Minute)
-		if err := errors.Join(runs(d.s), ownInstances(c)); err != nil {
+		if err := errors.Join(runs(d.s), checkHostsMatchRows(c)); err != nil {
 			t.Error(err)
 		}
 	})
@@ -103,7 +103,7 @@ func TestDeleteProtectionHoldsDuringAnAutostart(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 1, unprepared)
 		s := c.Servers()[0]
-		keepDiary(s).create(c, "c1", true, api.ConfigMap{"security.protection.delete": "true"})
+		newActionLog(s).create(c, "c1", true, api.ConfigMap{"security.protection.delete": "true"})
 		s.Kill()
 		s.Containers.PowerCut()
 		s.Containers.FailOn(func(string, string) error {
@@ -124,11 +124,11 @@ func TestDeleteProtectionHoldsDuringAnAutostart(t *testing.T) {
 func TestForcedStopSupersedesAnEvacuationsShutdown(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := withContainers(t, 2, unprepared)
-		m1, d := c.Servers()[0], keepDiary(c.Servers()[1])
+		m1, d := c.Servers()[0], newActionLog(c.Servers()[1])
 		if err := m1.Run(c.Context(), "POST", "/1.0/instances?target=m2", emptyInstance("c1")); err != nil {
 			t.Fatal(err)
 		}
-		d.refuse("stop c1", true)
+		d.setFailure("stop c1", true)
 		evacuated := make(chan error)
 		go func() {
 			evacuated <- m1.Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "evacuate"})
@@ -150,7 +150,7 @@ func TestSwitchThatArrivesDuringTheCleanupOfARebuildIsRefused(t *testing.T) {
 		trap.armed.Store(false)
 		c := withContainers(t, 1, trapOn("m1", trap))
 		s := c.Servers()[0]
-		keepDiary(s).create(c, "c1", false, nil)
+		newActionLog(s).create(c, "c1", false, nil)
 		trap.armed.Store(true)
 		failed := make(chan error)
 		go func() {
@@ -172,7 +172,7 @@ func TestSwitchThatArrivesDuringTheCleanupOfARebuildIsRefused(t *testing.T) {
 		if err := <-late; !errors.Is(err, api.Conflict) {
 			t.Errorf("the late switch: %v", err)
 		}
-		if err := ownInstances(c); err != nil {
+		if err := checkHostsMatchRows(c); err != nil {
 			t.Error(err)
 		}
 	})
