@@ -179,7 +179,7 @@ func askWithin[T any](ctx context.Context, s *Server, limit time.Duration, membe
 			var answer T
 			err := peer.Do(ctx, s.cfg.Peer(m), peer.Call{Method: http.MethodGet, Address: m.Address, Path: path, Agent: peer.Agent}, &answer)
 			if err != nil {
-				s.cfg.Log.Debug("member did not answer", slog.String("member", m.Name), slog.Any("err", err))
+				s.cfg.Log.Debug("member did not respond", slog.String("member", m.Name), slog.Any("err", err))
 				return
 			}
 			mu.Lock()

@@ -291,7 +291,7 @@ func (s *Server) longAnswer(c *call, send func(http.ResponseWriter, *http.Reques
 	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
 		s.limitAnswer(w)
 		if err := send(s.steadily(w), r); err != nil {
-			s.cfg.Log.Debug("answer was not sent to its end", "err", err)
+			s.cfg.Log.Debug("response was truncated", "err", err)
 			panic(http.ErrAbortHandler)
 		}
 	})

@@ -17,10 +17,10 @@ import (
 	"incusd/internal/state"
 )
 
-// bulkFailed is the beginning of the protocol's error for several instances. A line for each that has failed follows.
+// bulkFailed is the prefix of the protocol's error for a bulk change. One line per failed instance follows.
 const bulkFailed = "The following instances failed to update state:\n"
 
-// parallelStarts is how many instances of a member are started at the same time.
+// parallelStarts limits the concurrent starts on one member.
 const parallelStarts = 16
 
 // instancesPut changes the state of all instances of a project to which the action applies: PUT /1.0/instances. Each
@@ -118,7 +118,7 @@ func (s *Server) setLocalStates(ctx context.Context, view *raftstore.View, rows 
 	return slices.DeleteFunc(lines, func(line string) bool { return line == "" })
 }
 
-// setRemoteStates passes the request on to another member, and waits for the result.
+// setRemoteStates forwards the request to another member, and waits for the result.
 func (s *Server) setRemoteStates(ctx context.Context, c *call, m *state.Member, rows []*state.Instance, post api.InstancesPut) []string {
 	path := "/1.0/instances?" + url.Values{"project": {rows[0].Project}}.Encode()
 	err := s.letDo(ctx, c, m, http.MethodPut, path, post)

@@ -9,7 +9,7 @@ import (
 	"incusd/api"
 )
 
-func TestAllInstancesChangeForWhichThatMakesSense(t *testing.T) {
+func TestBulkStateChangeSkipsInapplicableInstances(t *testing.T) {
 	b := newBed(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.instance("c1", true)
@@ -45,7 +45,7 @@ func TestAllInstancesChangeForWhichThatMakesSense(t *testing.T) {
 	}
 }
 
-func TestTypeOfMachineGivesLimits(t *testing.T) {
+func TestInstanceTypeSetsLimits(t *testing.T) {
 	b := newBed(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.send("PATCH", "/1.0/profiles/default", `{`+onLocal+`}`, http.StatusOK)

@@ -17,14 +17,14 @@ import (
 	"incusd/internal/state"
 )
 
-// consoles are the operations by which clients use the consoles of instances, by the instance's ID. Each console has one
-// client at a time, since two would type into each other's lines.
+// consoles tracks the console operation of each instance, by instance ID. A console has one client at a time, since the
+// input of two would interleave.
 type consoles struct {
 	mu  sync.Mutex
 	ops map[string]*operations.Op
 }
 
-// begin starts an operation on a console. With force, it takes the place of the one that is there.
+// begin starts a console operation. With force, it replaces the current one.
 func (s *consoles) begin(id string, force bool, start func() (*operations.Op, error)) (*operations.Op, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -54,14 +54,14 @@ func (s *consoles) begin(id string, force bool, start func() (*operations.Op, er
 	return op, nil
 }
 
-// has reports whether op is the one on a console.
+// has reports whether op is the current operation of a console.
 func (s *consoles) has(id string, op *operations.Op) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.ops[id] == op
 }
 
-// takenOver tells a client why its operation was cancelled.
+// takenOver is the cause with which a replaced console operation is cancelled.
 type takenOver struct{ cancelled error }
 
 func (takenOver) Error() string { return "Another client has taken the console over" }
@@ -70,7 +70,7 @@ func (t takenOver) Unwrap() []error {
 	return []error{api.Errorf(api.Conflict, "%s", t.Error()).WithHint("incus console --force takes it back"), t.cancelled}
 }
 
-// consolePost connects a client with the console of an instance: POST /1.0/instances/NAME/console.
+// consolePost attaches a client to the console of an instance: POST /1.0/instances/NAME/console.
 func (s *Server) consolePost(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
 	post, err := decode[api.InstanceConsolePost](c)
 	if err != nil {
@@ -96,7 +96,7 @@ func (s *Server) consolePost(c *call, _ *raftstore.View, i *state.Instance) (rep
 			defer leave()
 			ctx, distrust := s.whileTrusted(ctx, &c.caller)
 			defer distrust()
-			err := attend(ctx, streams, console)
+			err := streamConsole(ctx, streams, console)
 			switch {
 			case !errors.Is(err, context.Canceled):
 			case !s.consoles.has(i.ID, op):
@@ -115,8 +115,8 @@ func (s *Server) consolePost(c *call, _ *raftstore.View, i *state.Instance) (rep
 	return accepted(op.API()), nil
 }
 
-// attend carries what a console and its client have to say, until one of them has gone.
-func attend(ctx context.Context, streams map[string]*socket, console runtime.Terminal) error {
+// streamConsole copies data between a console and its client until either side closes.
+func streamConsole(ctx context.Context, streams map[string]*socket, console runtime.Terminal) error {
 	conns, err := connected(ctx, streams)
 	if err != nil {
 		return cmp.Or(ctx.Err(), err) // somebody else may have taken the console over
@@ -127,16 +127,16 @@ func attend(ctx context.Context, streams map[string]*socket, console runtime.Ter
 	for _, stream := range streams {
 		go stream.keepAlive(talking)
 	}
-	user := &consoleUser{Terminal: console, gone: make(chan struct{})}
+	user := &consoleControl{Terminal: console, gone: make(chan struct{})}
 	go handleControl(talking, streams[streamControl], user)
 	left, said := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(left)
-		feed(talking, conns[streamStdin], console, true)
+		copyInput(talking, conns[streamStdin], console, true)
 	}()
 	go func() {
 		defer close(said)
-		_ = tell(talking, conns[streamStdin], console)
+		_ = sendOutput(talking, conns[streamStdin], console)
 	}()
 	select {
 	case <-said:
@@ -151,26 +151,26 @@ func attend(ctx context.Context, streams map[string]*socket, console runtime.Ter
 	return ctx.Err()
 }
 
-// A consoleUser is the client that controls a console. That it leaves is no signal for what runs there.
-type consoleUser struct {
+// A consoleControl is the control target of a console. A disconnecting client does not signal the processes on it.
+type consoleControl struct {
 	runtime.Terminal
 	gone chan struct{} // closed by Kill, which is called once
 }
 
-func (*consoleUser) Signal(syscall.Signal) error { return nil }
-func (u *consoleUser) Kill()                     { close(u.gone) }
+func (*consoleControl) Signal(syscall.Signal) error { return nil }
+func (u *consoleControl) Kill()                     { close(u.gone) }
 
-// consoleGet returns what the console of an instance has shown: GET /1.0/instances/NAME/console.
+// consoleGet returns the console log of an instance: GET /1.0/instances/NAME/console.
 func (s *Server) consoleGet(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
 	text, err := s.cfg.Instances.Logs.ConsoleLog(i)
 	if err != nil {
 		return reply{}, err
 	}
 	s.tell(c, i, "console-retrieved", nil)
-	return s.textAnswer(c, "console.log", inMemory(text)), nil
+	return s.textAttachment(c, "console.log", inMemory(text)), nil
 }
 
-// consoleDelete forgets that: DELETE /1.0/instances/NAME/console.
+// consoleDelete clears the console log: DELETE /1.0/instances/NAME/console.
 func (s *Server) consoleDelete(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
 	if err := s.cfg.Instances.Logs.ClearConsoleLog(i); err != nil {
 		return reply{}, err

@@ -16,19 +16,20 @@ import (
 	"incusd/internal/state"
 )
 
-// wantsCopy reports whether a request for a new instance is about a copy. The body can be read again afterwards.
-func wantsCopy(c *call) (post api.InstancesPost, wants bool) {
+// isCopyRequest reports whether a request to create an instance has a copy source. The body can be read again
+// afterwards.
+func isCopyRequest(c *call) (post api.InstancesPost, wants bool) {
 	data, err := io.ReadAll(c.Body)
 	c.Body = io.NopCloser(io.MultiReader(bytes.NewReader(data), errReader{err}))
 	return post, err == nil && unmarshal(data, &post) == nil && post.Source.Type == "copy"
 }
 
-// errReader ends a body with the error that reading it has returned, if any.
+// errReader ends a buffered body with its original read error, if any.
 type errReader struct{ err error }
 
 func (f errReader) Read([]byte) (int, error) { return 0, cmp.Or(f.err, io.EOF) }
 
-// instanceCopy copies an instance. The member that placement chooses answers.
+// instanceCopy copies an instance. The member that placement chooses handles the request.
 func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, post api.InstancesPost) (reply, error) {
 	from, err := s.copySource(c, view, project, post)
 	if err != nil {
@@ -51,7 +52,7 @@ func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, pos
 	return s.runTask("Creating instance", task, &state.Instance{Project: project, Name: name}, from)
 }
 
-// instanceRefresh copies an instance over an existing one, whose owner answers.
+// instanceRefresh copies an instance over an existing one, whose owner handles the request.
 func (s *Server) instanceRefresh(c *call, view *raftstore.View, from, i *state.Instance, post api.InstancesPost) (reply, error) {
 	if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
 		return s.forward(c, m), err
@@ -63,7 +64,7 @@ func (s *Server) instanceRefresh(c *call, view *raftstore.View, from, i *state.I
 	return s.runTask("Creating instance", task, i, from)
 }
 
-// copySource returns the instance that a request wants to copy into a project.
+// copySource returns the source instance of a copy into a project.
 func (s *Server) copySource(c *call, view *raftstore.View, project string, post api.InstancesPost) (*state.Instance, error) {
 	source := post.Source
 	project = cmp.Or(source.Project, project)

@@ -45,7 +45,7 @@ func TestCopyHasTheConfigurationOfItsSourceAndFilesOfItsOwn(t *testing.T) {
 	}
 }
 
-func TestCopyThatIsThereGetsTheFilesOfItsSourceAnew(t *testing.T) {
+func TestRefreshReplacesTheFilesOfAnExistingCopy(t *testing.T) {
 	b := newBed(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.instance("c1", true)
@@ -64,7 +64,7 @@ func TestCopyThatIsThereGetsTheFilesOfItsSourceAnew(t *testing.T) {
 	}
 }
 
-func TestCopyIsMadeInAnotherProjectByItsRules(t *testing.T) {
+func TestCopyObeysTheRulesOfItsTargetProject(t *testing.T) {
 	b := newBed(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.instance("c1", false)

@@ -18,7 +18,7 @@ import (
 	"incusd/internal/state"
 )
 
-// The names that the protocol has for the streams of a command.
+// The protocol's names for the streams of a command.
 const (
 	streamControl = "control"
 	streamStdin   = "0" // with a terminal, it has both directions
@@ -26,7 +26,7 @@ const (
 	streamStderr  = "2"
 )
 
-// controlLimit is the largest message about a command, in bytes.
+// controlLimit is the maximum size of a control message, in bytes.
 const controlLimit = 32 << 10
 
 // execPost runs a command in an instance: POST /1.0/instances/NAME/exec.
@@ -57,7 +57,7 @@ func (s *Server) execPost(c *call, view *raftstore.View, i *state.Instance) (rep
 			if post.RecordOutput {
 				return s.runRecorded(ctx, op, i, start)
 			}
-			return runAlone(ctx, op, start, io.Discard, io.Discard, map[string]any{})
+			return runDetached(ctx, op, start, io.Discard, io.Discard, map[string]any{})
 		}, i)
 	}
 	names := []string{streamControl, streamStdin}
@@ -79,8 +79,8 @@ func (s *Server) execPost(c *call, view *raftstore.View, i *state.Instance) (rep
 	return accepted(op.API()), nil
 }
 
-// runAlone runs a command to whose streams nobody is connected. What it says is written to stdout and stderr.
-func runAlone(ctx context.Context, op *operations.Op, start func(context.Context) (*runtime.Process, error), stdout, stderr io.Writer, metadata map[string]any) error {
+// runDetached runs a command without WebSockets, and writes its output to stdout and stderr.
+func runDetached(ctx context.Context, op *operations.Op, start func(context.Context) (*runtime.Process, error), stdout, stderr io.Writer, metadata map[string]any) error {
 	p, err := start(ctx)
 	if err != nil {
 		return err
@@ -90,12 +90,12 @@ func runAlone(ctx context.Context, op *operations.Op, start func(context.Context
 	said := make(chan error, 2)
 	go func() { said <- record(stdout, p.Stdout) }()
 	go func() { said <- record(stderr, p.Stderr) }()
-	err = ended(op, p, metadata)
+	err = waitExit(op, p, metadata)
 	return cmp.Or(err, <-said, <-said)
 }
 
-// ended waits for the end of a command, and notes its exit code.
-func ended(op *operations.Op, p *runtime.Process, metadata map[string]any) error {
+// waitExit waits for a command to exit, and records its exit code.
+func waitExit(op *operations.Op, p *runtime.Process, metadata map[string]any) error {
 	code, err := p.Wait()
 	if err != nil {
 		code = -1
@@ -118,7 +118,7 @@ func with(metadata map[string]any, key string, value any) map[string]any {
 	return out
 }
 
-// streamExec runs a command when its streams are connected, and carries what they have to say.
+// streamExec runs a command once its WebSockets are connected, and copies data between them and the command.
 func streamExec(ctx context.Context, op *operations.Op, streams map[string]*socket, start func(context.Context) (*runtime.Process, error), metadata map[string]any) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -142,7 +142,7 @@ func streamExec(ctx context.Context, op *operations.Op, streams map[string]*sock
 	left := make(chan struct{}) // the client has closed stdin
 	go func() {
 		defer close(left)
-		feed(ctx, stdin, p.Stdin, terminal)
+		copyInput(ctx, stdin, p.Stdin, terminal)
 	}()
 	outputs := map[*websocket.Conn]io.ReadCloser{stdin: p.Stdout}
 	if !terminal {
@@ -155,12 +155,12 @@ func streamExec(ctx context.Context, op *operations.Op, streams map[string]*sock
 		}
 		go func() {
 			defer func() { out.Close(); said <- struct{}{} }()
-			if !tell(ctx, conn, out) {
+			if !sendOutput(ctx, conn, out) {
 				p.Kill() // nobody listens any more
 			}
 		}()
 	}
-	err = ended(op, p, metadata)
+	err = waitExit(op, p, metadata)
 	streams[streamControl].close()
 	for range outputs {
 		<-said
@@ -171,8 +171,8 @@ func streamExec(ctx context.Context, op *operations.Op, streams map[string]*sock
 	return err
 }
 
-// tell sends what a command says, and then an empty text, which is the end. It reports whether that arrived.
-func tell(ctx context.Context, conn *websocket.Conn, out io.Reader) bool {
+// sendOutput sends a command's output, then an empty text message as EOF. It reports whether that succeeded.
+func sendOutput(ctx context.Context, conn *websocket.Conn, out io.Reader) bool {
 	buffer := make([]byte, controlLimit)
 	for {
 		n, err := out.Read(buffer)
@@ -185,8 +185,9 @@ func tell(ctx context.Context, conn *websocket.Conn, out io.Reader) bool {
 	}
 }
 
-// feed gives a command what the client sends. An empty text ends it; but a terminal stays open until the client hangs up.
-func feed(ctx context.Context, conn *websocket.Conn, to io.WriteCloser, terminal bool) {
+// copyInput copies the client's input to a command. An empty text message is EOF, but a terminal stays open until the
+// client disconnects.
+func copyInput(ctx context.Context, conn *websocket.Conn, to io.WriteCloser, terminal bool) {
 	for {
 		kind, data, err := conn.Reader(ctx)
 		if err != nil {
@@ -205,15 +206,16 @@ func feed(ctx context.Context, conn *websocket.Conn, to io.WriteCloser, terminal
 	}
 }
 
-// controlled is what a client controls: a command, or a console.
-type controlled interface {
+// controlTarget is the recipient of control messages: a command or a console.
+type controlTarget interface {
 	Resize(width, height int) error
 	Signal(s syscall.Signal) error
 	Kill()
 }
 
-// handleControl does what the client says about a command. If the client hangs up before the command has ended, it is killed.
-func handleControl(ctx context.Context, control *socket, p controlled) {
+// handleControl applies the client's control messages. If the client disconnects before the command has exited, the
+// command is killed.
+func handleControl(ctx context.Context, control *socket, p controlTarget) {
 	var conn *websocket.Conn
 	select {
 	case <-control.there:

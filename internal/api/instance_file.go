@@ -22,20 +22,20 @@ import (
 	"incusd/internal/state"
 )
 
-// The types of files in the protocol.
+// The protocol's file types.
 const (
 	typeFile      = "file"
 	typeDirectory = "directory"
 	typeSymlink   = "symlink"
 )
 
-// maxLink is the length of the longest target that a link can have, in bytes.
+// maxLink is the maximum length of a symbolic link's target, in bytes.
 const maxLink = 4096
 
-// openFile returns the files of an instance and the path that a call is about. The caller must close what it gets. The
-// files are closed earlier if ctx ends.
-func (s *Server) openFile(ctx context.Context, c *call, i *state.Instance) (files *sftp.Client, where string, done func(), err error) {
-	if where = c.param("path"); where == "" {
+// openFile opens an SFTP session with an instance, and returns it with the requested path. The caller must close it. It
+// is closed earlier if ctx ends.
+func (s *Server) openFile(ctx context.Context, c *call, i *state.Instance) (files *sftp.Client, filePath string, done func(), err error) {
+	if filePath = c.param("path"); filePath == "" {
 		return nil, "", nil, api.Errorf(api.BadRequest, "Missing path argument")
 	}
 	conn, err := s.cfg.Instances.Files.Open(ctx, i)
@@ -48,10 +48,10 @@ func (s *Server) openFile(ctx context.Context, c *call, i *state.Instance) (file
 		done()
 		return nil, "", nil, fmt.Errorf("open the files of %s: %w", i.Name, err)
 	}
-	return files, path.Clean("/" + where), done, nil
+	return files, path.Clean("/" + filePath), done, nil
 }
 
-// notFound turns the error about a missing file into a refusal.
+// notFound converts the error for a missing file into an API error.
 func notFound(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return api.Errorf(api.NotFound, "Not Found").WithHint("there is no such path in the instance")
@@ -72,7 +72,7 @@ func fileType(mode fs.FileMode) string {
 	return ""
 }
 
-// fileHeader says what a file is.
+// fileHeader returns the response headers that describe a file.
 func fileHeader(info fs.FileInfo) http.Header {
 	h := http.Header{}
 	if stat, ok := info.Sys().(*sftp.FileStat); ok {
@@ -85,9 +85,9 @@ func fileHeader(info fs.FileInfo) http.Header {
 	return h
 }
 
-// fileGet sends a file, the names in a folder, or where a link leads to: GET /1.0/instances/NAME/files?path=.
+// fileGet sends a file, a directory listing or a link's target: GET /1.0/instances/NAME/files?path=.
 func (s *Server) fileGet(c *call, _ *raftstore.View, i *state.Instance) (rep reply, err error) {
-	files, where, done, err := s.openFile(c.Context(), c, i)
+	files, filePath, done, err := s.openFile(c.Context(), c, i)
 	if err != nil {
 		return reply{}, err
 	}
@@ -96,7 +96,7 @@ func (s *Server) fileGet(c *call, _ *raftstore.View, i *state.Instance) (rep rep
 			done()
 		}
 	}()
-	info, err := files.Lstat(where)
+	info, err := files.Lstat(filePath)
 	if err != nil {
 		return reply{}, notFound(err)
 	}
@@ -104,7 +104,7 @@ func (s *Server) fileGet(c *call, _ *raftstore.View, i *state.Instance) (rep rep
 	var content io.ReadSeeker
 	switch fileType(info.Mode()) {
 	case typeDirectory:
-		entries, err := files.ReadDir(where)
+		entries, err := files.ReadDir(filePath)
 		names := make([]string, len(entries))
 		for n, entry := range entries {
 			names[n] = entry.Name()
@@ -113,28 +113,28 @@ func (s *Server) fileGet(c *call, _ *raftstore.View, i *state.Instance) (rep rep
 			return reply{}, notFound(err)
 		}
 		slices.Sort(names)
-		s.tell(c, i, "file-retrieved", map[string]any{"path": where})
+		s.tell(c, i, "file-retrieved", map[string]any{"path": filePath})
 		return reply{metadata: names, header: header}, nil
 	case typeSymlink:
-		target, err := files.ReadLink(where)
+		target, err := files.ReadLink(filePath)
 		if err != nil {
 			return reply{}, notFound(err)
 		}
 		if !path.IsAbs(target) {
-			target = path.Join(path.Dir(where), target)
+			target = path.Join(path.Dir(filePath), target)
 		}
 		content = strings.NewReader(target)
 	case typeFile:
-		file, err := files.Open(where)
+		file, err := files.Open(filePath)
 		if err != nil {
 			return reply{}, notFound(err)
 		}
 		content = file
 	default:
-		return reply{}, api.Errorf(api.BadRequest, "%s is neither a file nor a directory nor a link", where)
+		return reply{}, api.Errorf(api.BadRequest, "%s is neither a file nor a directory nor a link", filePath)
 	}
 	header.Set("Content-Type", "application/octet-stream")
-	header.Set("Content-Disposition", mime.FormatMediaType("inline", map[string]string{"filename": path.Base(where)}))
+	header.Set("Content-Disposition", mime.FormatMediaType("inline", map[string]string{"filename": path.Base(filePath)}))
 	return s.longAnswer(c, func(w http.ResponseWriter, r *http.Request) error {
 		defer done()
 		defer context.AfterFunc(r.Context(), done)()
@@ -143,13 +143,13 @@ func (s *Server) fileGet(c *call, _ *raftstore.View, i *state.Instance) (rep rep
 		}
 		http.ServeContent(w, r, "", info.ModTime(), content)
 		if r.Method == http.MethodGet && r.Context().Err() == nil {
-			s.tell(c, i, "file-retrieved", map[string]any{"path": where})
+			s.tell(c, i, "file-retrieved", map[string]any{"path": filePath})
 		}
 		return context.Cause(r.Context())
 	}), nil
 }
 
-// newFile is what the headers of a request say about a file.
+// newFile holds the file attributes from the headers of a request.
 type newFile struct {
 	kind     string
 	append   bool
@@ -181,8 +181,8 @@ func readNewFile(h http.Header) (newFile, error) {
 	return f, nil
 }
 
-// filePost writes a file, or makes a folder or a link: POST /1.0/instances/NAME/files?path=. What is there already keeps
-// its owner and mode.
+// filePost writes a file, or creates a directory or a symbolic link: POST /1.0/instances/NAME/files?path=. An existing
+// file keeps its owner and mode.
 func (s *Server) filePost(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
 	wanted, err := readNewFile(c.Header)
 	if err != nil {
@@ -192,20 +192,20 @@ func (s *Server) filePost(c *call, _ *raftstore.View, i *state.Instance) (reply,
 	defer cancel()
 	ctx, distrust := s.whileTrusted(ctx, &c.caller)
 	defer distrust()
-	files, where, done, err := s.openFile(ctx, c, i)
+	files, filePath, done, err := s.openFile(ctx, c, i)
 	if err != nil {
 		return reply{}, err
 	}
 	defer done()
-	err = wanted.write(files, where, c.Body)
+	err = wanted.write(files, filePath, c.Body)
 	if err = cmp.Or(context.Cause(ctx), err); err == nil {
-		s.tell(c, i, "file-pushed", map[string]any{"path": where})
+		s.tell(c, i, "file-pushed", map[string]any{"path": filePath})
 	}
 	return empty, notFound(err)
 }
 
-func (f newFile) write(files *sftp.Client, where string, body io.Reader) error {
-	there, err := files.Stat(where)
+func (f newFile) write(files *sftp.Client, filePath string, body io.Reader) error {
+	there, err := files.Stat(filePath)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -215,37 +215,37 @@ func (f newFile) write(files *sftp.Client, where string, body io.Reader) error {
 		if err != nil {
 			return err
 		}
-		if now, err := files.ReadLink(where); err == nil && now == string(target) {
+		if now, err := files.ReadLink(filePath); err == nil && now == string(target) {
 			return nil
 		}
-		return files.Symlink(string(target), where)
+		return files.Symlink(string(target), filePath)
 	case f.kind == typeDirectory && there != nil && there.IsDir():
 		return nil
 	case f.kind == typeDirectory:
-		if err := files.Mkdir(where); err != nil {
+		if err := files.Mkdir(filePath); err != nil {
 			return err
 		}
-		return f.own(files, where, 0o755)
+		return f.setAttributes(files, filePath, 0o755)
 	case there != nil && !there.Mode().IsRegular():
-		return api.Errorf(api.BadRequest, "%s is not a file", where)
+		return api.Errorf(api.BadRequest, "%s is not a file", filePath)
 	}
-	return f.fill(files, where, body, there == nil)
+	return f.fill(files, filePath, body, there == nil)
 }
 
-// own gives a new file its owner and its mode, which is usual if the client has named none.
-func (f newFile) own(files *sftp.Client, where string, usual fs.FileMode) error {
+// setAttributes sets the owner and mode of a new file. The mode is defaultMode unless the client has specified one.
+func (f newFile) setAttributes(files *sftp.Client, filePath string, defaultMode fs.FileMode) error {
 	if f.mode >= 0 {
-		usual = fs.FileMode(f.mode) & fs.ModePerm
+		defaultMode = fs.FileMode(f.mode) & fs.ModePerm
 	}
-	return errors.Join(files.Chown(where, f.uid, f.gid), files.Chmod(where, usual))
+	return errors.Join(files.Chown(filePath, f.uid, f.gid), files.Chmod(filePath, defaultMode))
 }
 
-func (f newFile) fill(files *sftp.Client, where string, body io.Reader, isNew bool) error {
+func (f newFile) fill(files *sftp.Client, filePath string, body io.Reader, isNew bool) error {
 	flags := os.O_WRONLY | os.O_CREATE | os.O_TRUNC
 	if f.append {
 		flags = os.O_WRONLY
 	}
-	file, err := files.OpenFile(where, flags)
+	file, err := files.OpenFile(filePath, flags)
 	if err != nil {
 		return err
 	}
@@ -253,7 +253,7 @@ func (f newFile) fill(files *sftp.Client, where string, body io.Reader, isNew bo
 	case f.append:
 		_, err = file.Seek(0, io.SeekEnd)
 	case isNew: // before there is anything that others could read
-		err = f.own(files, where, 0o644)
+		err = f.setAttributes(files, filePath, 0o644)
 	}
 	if err == nil {
 		_, err = file.ReadFromWithConcurrency(body, 0)
@@ -261,10 +261,10 @@ func (f newFile) fill(files *sftp.Client, where string, body io.Reader, isNew bo
 	return errors.Join(err, file.Close())
 }
 
-// fileDelete deletes a file, or a folder, which must be empty unless the client says otherwise: DELETE
+// fileDelete deletes a file, or a directory, which must be empty unless the request is forced: DELETE
 // /1.0/instances/NAME/files?path=.
 func (s *Server) fileDelete(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
-	files, where, done, err := s.openFile(c.Context(), c, i)
+	files, filePath, done, err := s.openFile(c.Context(), c, i)
 	if err != nil {
 		return reply{}, err
 	}
@@ -273,9 +273,9 @@ func (s *Server) fileDelete(c *call, _ *raftstore.View, i *state.Instance) (repl
 	if force, _ := api.ParseBool(c.Header.Get("X-Incus-Force")); force {
 		remove = files.RemoveAll
 	}
-	if err := remove(where); err != nil {
+	if err := remove(filePath); err != nil {
 		return reply{}, notFound(err)
 	}
-	s.tell(c, i, "file-deleted", map[string]any{"path": where})
+	s.tell(c, i, "file-deleted", map[string]any{"path": filePath})
 	return empty, nil
 }

@@ -25,13 +25,13 @@ func (s *Server) findInstance(c *call) (*raftstore.View, *state.Instance, error)
 	return view, i, nil
 }
 
-// An instanceHandler answers a call about an instance of this member.
+// An instanceHandler handles a request for an instance that this member owns.
 type instanceHandler func(*Server, *call, *raftstore.View, *state.Instance) (reply, error)
 
 // forwardToOwner runs a handler on the member that owns the instance.
 func forwardToOwner(handle instanceHandler) handler { return onOwner((*Server).forward, handle) }
 
-// streamToOwner is forwardToOwner for a transfer that may take as long as the client wants.
+// streamToOwner is forwardToOwner for a transfer without a time limit.
 func streamToOwner(handle instanceHandler) handler {
 	return onOwner((*Server).forwardLongRunning, handle)
 }
@@ -49,7 +49,7 @@ func onOwner(forward func(*Server, *call, *state.Member) reply, handle instanceH
 	}
 }
 
-// remoteOwner returns the owner of an instance, or nil if this member answers for it.
+// remoteOwner returns the owner of an instance, or nil if this member handles its requests.
 func (s *Server) remoteOwner(c *call, view *raftstore.View, i *state.Instance) (*state.Member, error) {
 	m, ok := view.Member(i.MemberID)
 	if !ok || m.ID == s.cfg.Store.ID() {

@@ -26,7 +26,7 @@ func (b *bed) idKeys(name string) string {
 	return strings.Trim(string(text), "{}")
 }
 
-func TestInstanceKeepsItsUsers(t *testing.T) {
+func TestInstanceKeepsItsIDMap(t *testing.T) {
 	b := newBed(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	create := func(name, config string) api.ConfigMap {

@@ -18,11 +18,11 @@ import (
 	"incusd/internal/state"
 )
 
-// lxcLog is the one log that containers have. The others of the protocol are about migrations and saved states.
+// lxcLog is the only log that containers have. The protocol's other logs are for migrations and saved states.
 const lxcLog = "lxc.log"
 
-// textAnswer sends a text as a file of that name, and closes it.
-func (s *Server) textAnswer(c *call, name string, text io.ReadSeekCloser) reply {
+// textAttachment sends a text as an attachment with that file name, and closes it.
+func (s *Server) textAttachment(c *call, name string, text io.ReadSeekCloser) reply {
 	return s.longAnswer(c, func(w http.ResponseWriter, r *http.Request) error {
 		defer text.Close()
 		w.Header().Set("Content-Type", "application/octet-stream")
@@ -32,15 +32,15 @@ func (s *Server) textAnswer(c *call, name string, text io.ReadSeekCloser) reply 
 	})
 }
 
-// inMemory is a text that textAnswer can send.
+// inMemory wraps a buffer for textAttachment.
 func inMemory(text []byte) io.ReadSeekCloser { return memory{bytes.NewReader(text)} }
 
 type memory struct{ *bytes.Reader }
 
 func (memory) Close() error { return nil }
 
-// partOf returns the URL of something that belongs to an instance.
-func partOf(i *state.Instance, parts ...string) string {
+// subresourceURL returns the URL of a subresource of an instance.
+func subresourceURL(i *state.Instance, parts ...string) string {
 	for n, part := range parts {
 		parts[n] = url.PathEscape(part)
 	}
@@ -49,10 +49,10 @@ func partOf(i *state.Instance, parts ...string) string {
 
 // logsGet lists the logs of an instance: GET /1.0/instances/NAME/logs.
 func (s *Server) logsGet(_ *call, view *raftstore.View, i *state.Instance) (reply, error) {
-	return ok(view, []string{partOf(i, "logs", lxcLog)}), nil
+	return ok(view, []string{subresourceURL(i, "logs", lxcLog)}), nil
 }
 
-// checkLog refuses files that are no logs, and those that containers do not have.
+// checkLog rejects invalid log names, and logs that containers do not have.
 func checkLog(name string) error {
 	switch {
 	case name == lxcLog:
@@ -72,11 +72,11 @@ func (s *Server) logGet(c *call, _ *raftstore.View, i *state.Instance) (reply, e
 	if err != nil {
 		return reply{}, err
 	}
-	s.tellOf(c, i, partOf(i, "logs", lxcLog), "log-retrieved", nil)
-	return s.textAnswer(c, lxcLog, inMemory(text)), nil
+	s.tellOf(c, i, subresourceURL(i, "logs", lxcLog), "log-retrieved", nil)
+	return s.textAttachment(c, lxcLog, inMemory(text)), nil
 }
 
-// logDelete deletes a log, of which there are none that may be deleted: DELETE /1.0/instances/NAME/logs/FILE.
+// logDelete rejects the request, since no log may be deleted: DELETE /1.0/instances/NAME/logs/FILE.
 func (s *Server) logDelete(c *call, _ *raftstore.View, _ *state.Instance) (reply, error) {
 	if err := checkLog(c.name("file")); err != nil {
 		return reply{}, err
@@ -94,19 +94,21 @@ func (s *Server) outputsGet(c *call, view *raftstore.View, i *state.Instance) (r
 	return ok(view, urls), err
 }
 
-func outputURL(i *state.Instance, name string) string { return partOf(i, "logs", "exec-output", name) }
+func outputURL(i *state.Instance, name string) string {
+	return subresourceURL(i, "logs", "exec-output", name)
+}
 
-// outputGet returns what a command has said: GET /1.0/instances/NAME/logs/exec-output/FILE.
+// outputGet returns the recorded output of a command: GET /1.0/instances/NAME/logs/exec-output/FILE.
 func (s *Server) outputGet(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
 	file, err := s.cfg.Instances.Logs.OpenRecorded(c.Context(), i, c.name("file"))
 	if err != nil {
 		return reply{}, err
 	}
 	s.tellOf(c, i, outputURL(i, c.name("file")), "log-retrieved", nil)
-	return s.textAnswer(c, c.name("file"), file), nil
+	return s.textAttachment(c, c.name("file"), file), nil
 }
 
-// outputDelete deletes it: DELETE /1.0/instances/NAME/logs/exec-output/FILE.
+// outputDelete deletes recorded output: DELETE /1.0/instances/NAME/logs/exec-output/FILE.
 func (s *Server) outputDelete(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
 	if err := s.cfg.Instances.Logs.DeleteRecorded(c.Context(), i, c.name("file")); err != nil {
 		return reply{}, err
@@ -115,7 +117,7 @@ func (s *Server) outputDelete(c *call, _ *raftstore.View, i *state.Instance) (re
 	return empty, nil
 }
 
-// runRecorded runs a command to whose streams nobody is connected, and records what it says.
+// runRecorded runs a command without WebSockets, and records its output.
 func (s *Server) runRecorded(ctx context.Context, op *operations.Op, i *state.Instance, start func(context.Context) (*runtime.Process, error)) error {
 	urls, files := map[string]string{}, map[string]io.WriteCloser{}
 	for stream, ending := range map[string]string{streamStdout: "stdout", streamStderr: "stderr"} {
@@ -127,10 +129,10 @@ func (s *Server) runRecorded(ctx context.Context, op *operations.Op, i *state.In
 		defer file.Close()
 		urls[stream], files[stream] = outputURL(i, name), file
 	}
-	return runAlone(ctx, op, start, files[streamStdout], files[streamStderr], map[string]any{"output": urls})
+	return runDetached(ctx, op, start, files[streamStdout], files[streamStderr], map[string]any{"output": urls})
 }
 
-// record copies what a command says, to its end, even if it cannot be written.
+// record copies a command's output, and drains it even if writing fails.
 func record(to io.Writer, out io.ReadCloser) error {
 	defer out.Close()
 	_, err := io.Copy(to, out)

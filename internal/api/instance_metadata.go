@@ -8,36 +8,36 @@ import (
 	"incusd/internal/state"
 )
 
-func wholeMetadata(m api.ImageMetadata) api.ImageMetadata { return m }
+func completeMetadata(m api.ImageMetadata) api.ImageMetadata { return m }
 
 func metadataTag(m api.ImageMetadata) any { return m }
 
-// instanceMetadataGet shows what an instance has from its image: GET /1.0/instances/NAME/metadata.
+// instanceMetadataGet returns an instance's image metadata: GET /1.0/instances/NAME/metadata.
 func (s *Server) instanceMetadataGet(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
 	m, err := s.cfg.Instances.Files.Metadata(c.Context(), i)
 	if err != nil {
 		return reply{}, err
 	}
-	s.tellOf(c, i, partOf(i, "metadata"), "metadata-retrieved", nil)
+	s.tellOf(c, i, subresourceURL(i, "metadata"), "metadata-retrieved", nil)
 	return ok(view, m).tag(metadataTag(m)), nil
 }
 
-// instanceMetadataPut changes that: PUT and PATCH /1.0/instances/NAME/metadata.
+// instanceMetadataPut updates an instance's image metadata: PUT and PATCH /1.0/instances/NAME/metadata.
 func (s *Server) instanceMetadataPut(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
-	next, err := change(c, wholeMetadata, metadataTag)
+	next, err := change(c, completeMetadata, metadataTag)
 	if err != nil {
 		return reply{}, err
 	}
 	if err := s.cfg.Instances.Files.UpdateMetadata(c.Context(), i, next); err != nil {
 		return reply{}, err
 	}
-	s.tellOf(c, i, partOf(i, "metadata"), "metadata-updated", nil)
+	s.tellOf(c, i, subresourceURL(i, "metadata"), "metadata-updated", nil)
 	return empty, nil
 }
 
-// tellOfTemplate lets everybody know what a client has done with a template of an instance.
-func (s *Server) tellOfTemplate(c *call, i *state.Instance, name, what string) {
-	s.tellOf(c, i, partOf(i, "metadata", "templates"), "metadata-template-"+what, map[string]any{"path": name})
+// emitTemplateEvent emits the lifecycle event for an action on an instance's template.
+func (s *Server) emitTemplateEvent(c *call, i *state.Instance, name, what string) {
+	s.tellOf(c, i, subresourceURL(i, "metadata", "templates"), "metadata-template-"+what, map[string]any{"path": name})
 }
 
 // templatesGet lists the templates of an instance, or returns one: GET /1.0/instances/NAME/metadata/templates.
@@ -51,8 +51,8 @@ func (s *Server) templatesGet(c *call, view *raftstore.View, i *state.Instance) 
 	if err != nil {
 		return reply{}, err
 	}
-	s.tellOfTemplate(c, i, name, "retrieved")
-	return s.textAnswer(c, name, inMemory(text)), nil
+	s.emitTemplateEvent(c, i, name, "retrieved")
+	return s.textAttachment(c, name, inMemory(text)), nil
 }
 
 // templatePost writes a template: POST /1.0/instances/NAME/metadata/templates?path=.
@@ -68,7 +68,7 @@ func (s *Server) templatePost(c *call, _ *raftstore.View, i *state.Instance) (re
 	if err := s.cfg.Instances.Files.SetTemplate(c.Context(), i, name, text); err != nil {
 		return reply{}, err
 	}
-	s.tellOfTemplate(c, i, name, "created")
+	s.emitTemplateEvent(c, i, name, "created")
 	return empty, nil
 }
 
@@ -81,7 +81,7 @@ func (s *Server) templateDelete(c *call, _ *raftstore.View, i *state.Instance) (
 	if err := s.cfg.Instances.Files.DeleteTemplate(c.Context(), i, name); err != nil {
 		return reply{}, err
 	}
-	s.tellOfTemplate(c, i, name, "deleted")
+	s.emitTemplateEvent(c, i, name, "deleted")
 	return empty, nil
 }
 

@@ -12,7 +12,7 @@ import (
 	"incusd/internal/state"
 )
 
-// Instances is what the handlers need of this member's containers.
+// Instances holds the instance services that the handlers use.
 type Instances struct {
 	Lifecycle InstanceLifecycle
 	Status    InstanceStatus

@@ -16,11 +16,11 @@ import (
 const (
 	// pathStates is where a member serves the runtime states of its instances.
 	pathStates = "/internal/instances/states"
-	// stateTimeout is how long a member may take for that, and probeTimeout for any answer: one that hangs must not delay
-	// the list of the others.
+	// stateTimeout bounds a member's response with states, and probeTimeout its response to a probe: a hung member must
+	// not delay the list.
 	stateTimeout = 5 * time.Second
 	probeTimeout = 600 * time.Millisecond
-	// maxStateIDs is how many instances a request for states names. For more, it asks for all.
+	// maxStateIDs is the maximum number of IDs in a request for states. Beyond that, all states are requested.
 	maxStateIDs = 200
 )
 
@@ -41,7 +41,7 @@ func ownsAny(member string, rows []*state.Instance) bool {
 	return slices.ContainsFunc(rows, func(i *state.Instance) bool { return i.MemberID == member })
 }
 
-// probeMembers begins to probe members. The function that it returns waits for the result, and returns those that answer.
+// probeMembers starts probing members. The returned function waits for the probes, and returns the responsive members.
 func (s *Server) probeMembers(ctx context.Context, members []*state.Member) func() []*state.Member {
 	responsive := make(chan []*state.Member, 1)
 	go func() {

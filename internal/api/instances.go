@@ -92,7 +92,7 @@ func (s *Server) instanceStateGet(c *call) (reply, error) {
 	return ok(view, instances.ShowFull(view.View, i, now).State), nil
 }
 
-// instancesPost creates an instance: POST /1.0/instances. The member that placement chooses answers.
+// instancesPost creates an instance: POST /1.0/instances. The member that placement chooses handles the request.
 func (s *Server) instancesPost(c *call) (reply, error) {
 	view, project, err := s.changing(c)
 	if err != nil {
@@ -105,7 +105,7 @@ func (s *Server) instancesPost(c *call) (reply, error) {
 		return reply{}, api.Errorf(api.NotImplemented, "Backups of instances cannot be imported yet").
 			WithHint("an image can: incus image import --help")
 	}
-	if post, ok := wantsCopy(c); ok {
+	if post, ok := isCopyRequest(c); ok {
 		return s.instanceCopy(c, view, project, post)
 	}
 	m, err := s.place(c, view, func(target string) (*state.Member, error) { return placement.Choose(view.View, project, target) })
@@ -207,7 +207,7 @@ func (s *Server) setState(ctx context.Context, view *raftstore.View, i *state.In
 	return task(ctx, nil)
 }
 
-// runTask answers with an operation that runs task. The operation belongs to the project of the first instance.
+// runTask responds with an operation that runs task. The operation belongs to the project of the first instance.
 func (s *Server) runTask(description string, task instances.Task, about ...*state.Instance) (reply, error) {
 	return s.runOperation(description, func(ctx context.Context, op *operations.Op) error {
 		return task(ctx, func(key, text string) { op.SetMetadata(map[string]any{key: text}) })
@@ -222,7 +222,7 @@ func (s *Server) runOperation(description string, do func(ctx context.Context, o
 	return begun(s.cfg.Operations.RunIn(about[0].Project, description, map[string][]string{"instances": urls}, false, do))
 }
 
-// projectOf returns the project that an operation is about; "" if it is about the cluster.
+// projectOf returns the project of an operation; "" for a cluster-wide one.
 func projectOf(op api.Operation) string {
 	for _, text := range op.Resources["instances"] {
 		if u, err := url.Parse(text); err == nil {

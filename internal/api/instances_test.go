@@ -41,7 +41,7 @@ func (b *bed) through(method, path, body string) api.Operation {
 
 const onLocal = `"devices":{"root":{"type":"disk","path":"/","pool":"local"}}`
 
-func TestInstanceIsMadeStartedChangedAndDeleted(t *testing.T) {
+func TestInstanceIsCreatedStartedUpdatedAndDeleted(t *testing.T) {
 	b := newBed(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	for _, step := range []struct{ method, path, body, status string }{
@@ -76,7 +76,7 @@ func TestInstanceIsMadeStartedChangedAndDeleted(t *testing.T) {
 	}
 }
 
-func TestNewLimitsCountAtOnce(t *testing.T) {
+func TestNewLimitsApplyImmediately(t *testing.T) {
 	b := newBed(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	b.instance("c1", true)
@@ -86,7 +86,7 @@ func TestNewLimitsCountAtOnce(t *testing.T) {
 	}
 }
 
-func TestImpossibleInstancesLeaveNothing(t *testing.T) {
+func TestInvalidInstancesLeaveNothingBehind(t *testing.T) {
 	b := newBed(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, 201)
 	b.send("POST", "/1.0/profiles", `{"name":"onlocal",`+onLocal+`}`, 201)

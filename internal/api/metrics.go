@@ -51,7 +51,7 @@ func (s *Server) measureInstances(c *call, view *raftstore.View) (all []metrics.
 		}
 		values, err := s.cfg.Instances.Status.Metrics(c.Context(), view.View, i)
 		if err != nil {
-			s.cfg.Log.Debug("an instance is not measured", "instance", i.Name, "project", i.Project, "err", err) // it may just have ended
+			s.cfg.Log.Debug("cannot collect instance metrics", "instance", i.Name, "project", i.Project, "err", err) // it may just have ended
 		}
 		all = append(all, metrics.Instance{Name: i.Name, Project: i.Project, Values: values})
 	}

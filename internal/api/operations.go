@@ -240,7 +240,7 @@ func (s *Server) waiting(c *call, seconds int, end func(context.Context) api.Ope
 		lost := c.caller.kind&trusted != 0 && !c.caller.staysAs(s.cfg.Store.Local(), s.cfg.Now())
 		data, err := waited(op, lost)
 		if err != nil {
-			s.cfg.Log.Error("answer could not be written", "err", err)
+			s.cfg.Log.Error("cannot write response", "err", err)
 			return
 		}
 		_, _ = w.Write(data) // if the caller is gone, there is nothing to do

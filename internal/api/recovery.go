@@ -48,7 +48,7 @@ func (s *Server) backupGet(c *call) (reply, error) {
 		ctx, cancel := context.WithTimeout(r.Context(), transferTime)
 		defer cancel()
 		if err := s.cfg.Recovery.Backup(ctx, w); err != nil {
-			s.cfg.Log.Error("a backup was cut off", "err", err)
+			s.cfg.Log.Error("backup was interrupted", "err", err)
 			c.caller.record.End(reasonOf(err))
 			panic(http.ErrAbortHandler)
 		}

@@ -12,16 +12,16 @@ import (
 )
 
 const (
-	// pathEvents is where members send events that are not in the replicated log.
+	// pathEvents receives the events that are not in the replicated log.
 	pathEvents = "/internal/cluster/events"
-	// relayTimeout is how long a member that does not answer delays the next events.
+	// relayTimeout bounds how long an unresponsive member delays later events.
 	relayTimeout = 2 * time.Second
 	// relayQueue is how many events may wait. Further events are dropped.
 	relayQueue = 1000
 )
 
-// A relay holds the events that the other members must be told. A client may listen on one member and send requests
-// to another, for example through a load balancer.
+// A relay queues the events to be sent to the other members. A client may listen on one member and send requests to
+// another, for example through a load balancer.
 type relay struct {
 	mu      sync.Mutex
 	waiting []api.Event
@@ -48,7 +48,7 @@ func (s *Server) Relay(e api.Event) {
 	go func() {
 		defer leave()
 		for batch := s.relay.take(); batch != nil; batch = s.relay.take() {
-			s.tellOthers(batch)
+			s.broadcastEvents(batch)
 		}
 	}()
 }
@@ -62,8 +62,8 @@ func (r *relay) take() []api.Event {
 	return batch
 }
 
-// tellOthers sends events to all online members at the same time.
-func (s *Server) tellOthers(batch []api.Event) {
+// broadcastEvents sends events to all online members concurrently.
+func (s *Server) broadcastEvents(batch []api.Event) {
 	view := s.cfg.Store.Local()
 	if view == nil {
 		return
@@ -75,7 +75,7 @@ func (s *Server) tellOthers(batch []api.Event) {
 		wg.Go(func() {
 			call := peer.Call{Method: http.MethodPost, Address: m.Address, Path: pathEvents, Agent: peer.Agent, Body: batch}
 			if err := peer.Do(ctx, s.cfg.Peer(m), call, nil); err != nil {
-				s.cfg.Log.Debug("member was not told of events", slog.String("member", m.Name), slog.Any("err", err))
+				s.cfg.Log.Debug("cannot relay events to member", slog.String("member", m.Name), slog.Any("err", err))
 			}
 		})
 	}

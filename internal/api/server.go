@@ -178,7 +178,7 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = e.server.write(w, r, rep)
 	}
 	if errors.As(err, new(cutOff)) {
-		e.server.cfg.Log.Debug("answer cut off", slog.String("path", r.URL.Path), slog.Any("err", err))
+		e.server.cfg.Log.Debug("response was truncated", slog.String("path", r.URL.Path), slog.Any("err", err))
 		panic(http.ErrAbortHandler) // ends the connection or stream, so that the client notices that the answer is not complete
 	}
 	if err != nil {
@@ -342,7 +342,7 @@ func (s *Server) fail(w http.ResponseWriter, r *http.Request, err error) {
 		line()
 	}
 	if err := writeError(w, err); err != nil {
-		s.cfg.Log.Error("error could not be written", slog.Any("err", err))
+		s.cfg.Log.Error("cannot write error response", slog.Any("err", err))
 	}
 }
 

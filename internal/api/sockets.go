@@ -13,16 +13,17 @@ import (
 	"incusd/api"
 )
 
-// connectTime is how long a client may take to connect the streams of an operation.
-const connectTime = 10 * time.Second
+// connectTimeout is how long a client may take to connect the WebSockets of an operation.
+const connectTimeout = 10 * time.Second
 
-// sockets are the streams of this member's operations, to which clients connect with a secret.
+// sockets holds the WebSockets of this member's operations, to which clients connect with a secret.
 type sockets struct {
 	mu      sync.Mutex
 	offered map[string]*socket // by secret
 }
 
-// A socket is one stream. Only the client that has begun the operation may connect to it, and only once.
+// A socket is one WebSocket of an operation. Only the client that started the operation may connect to it, and only
+// once.
 type socket struct {
 	secret, owner string
 	there         chan struct{} // closed when conn is set
@@ -31,7 +32,7 @@ type socket struct {
 	end           sync.Once
 }
 
-// offer makes streams of these names. It returns them, and their secrets.
+// offer registers sockets with these names. It returns them, and their secrets.
 func (s *sockets) offer(owner string, names ...string) (map[string]*socket, map[string]any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -49,7 +50,7 @@ func (s *sockets) offer(owner string, names ...string) (map[string]*socket, map[
 	return offered, secrets
 }
 
-// take returns the stream with that secret. Nobody gets it a second time.
+// take returns the socket with that secret. A secret can be used only once.
 func (s *sockets) take(secret, owner string) (*socket, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,7 +65,7 @@ func (s *sockets) take(secret, owner string) (*socket, error) {
 	return one, nil
 }
 
-// withdraw ends streams.
+// withdraw unregisters and closes sockets.
 func (s *sockets) withdraw(all map[string]*socket) {
 	s.mu.Lock()
 	for _, one := range all {
@@ -78,7 +79,7 @@ func (s *sockets) withdraw(all map[string]*socket) {
 
 func (s *socket) close() { s.end.Do(func() { close(s.done) }) }
 
-// keepAlive pings a client, so that no device on the way forgets the connection.
+// keepAlive pings a client, so that no proxy or NAT gateway drops the idle connection.
 func (s *socket) keepAlive(ctx context.Context) {
 	ticker := time.NewTicker(pingInterval)
 	defer ticker.Stop()
@@ -100,9 +101,9 @@ func (s *socket) keepAlive(ctx context.Context) {
 	}
 }
 
-// connected waits until all streams are connected that a command needs: those with its data.
+// connected waits until all data sockets of a command are connected.
 func connected(ctx context.Context, streams map[string]*socket) (map[string]*websocket.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, connectTime)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	conns := map[string]*websocket.Conn{}
 	for name, one := range streams {

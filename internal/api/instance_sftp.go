@@ -11,7 +11,7 @@ import (
 	"incusd/internal/state"
 )
 
-// sftpGet lets a client work with the files of an instance by SFTP: GET /1.0/instances/NAME/sftp.
+// sftpGet serves the files of an instance over SFTP: GET /1.0/instances/NAME/sftp.
 func (s *Server) sftpGet(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
 	if c.ProtoMajor != 1 || !hasToken(c.Header, "Connection", "Upgrade") || !hasToken(c.Header, "Upgrade", "sftp") {
 		return reply{}, api.Errorf(api.BadRequest, "Missing or invalid upgrade header")
@@ -25,8 +25,8 @@ func (s *Server) sftpGet(c *call, _ *raftstore.View, i *state.Instance) (reply, 
 	}}, nil
 }
 
-// serveFiles connects a client with the files of an instance, until one of them ends that, the server closes or the
-// client is not trusted any more. It fails only before it has answered.
+// serveFiles proxies SFTP between a client and an instance until either side closes, the server stops or the client's
+// trust is revoked. It returns an error only before it has responded.
 func (s *Server) serveFiles(w http.ResponseWriter, r *http.Request, client *caller, i *state.Instance) error {
 	leave, err := s.stream()
 	if err != nil {
