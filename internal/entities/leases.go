@@ -30,7 +30,7 @@ func ownLeases(view *raftstore.View, on *state.Entity, member string) []api.Netw
 					own = append(own, lease)
 				}
 			}
-			if lease.Address = network.OwnIPv6(on.Config, lease.Hwaddr); i.Running && nic["ipv6.address"] == "" && lease.Address != "" {
+			if lease.Address = network.SLAACAddress(on.Config, lease.Hwaddr); i.Running && nic["ipv6.address"] == "" && lease.Address != "" {
 				lease.Type = "dynamic"
 				own = append(own, lease)
 			}

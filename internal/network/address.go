@@ -8,8 +8,8 @@ import (
 	"incusd/api"
 )
 
-// checkAddress refuses an address that another interface of the machine has. With the same address on both, neither
-// could be reached, and one of them would have no DHCP and DNS.
+// checkAddress rejects an address that another interface of the host has. With a duplicate, neither would be reachable,
+// and one would have no DHCP and DNS.
 func checkAddress(n Network, key string) error {
 	ip, _, err := net.ParseCIDR(address(n, key))
 	if err != nil {
@@ -23,7 +23,7 @@ func checkAddress(n Network, key string) error {
 		if !a.IP.Equal(ip) {
 			continue
 		}
-		holder, err := askKernel(func() (netlink.Link, error) { return netlink.LinkByIndex(a.LinkIndex) })
+		holder, err := retryDump(func() (netlink.Link, error) { return netlink.LinkByIndex(a.LinkIndex) })
 		if err != nil {
 			continue // it has just gone
 		}

@@ -79,8 +79,8 @@ func dhcp4(n Network, cidr string) ([]string, error) {
 	return args, nil
 }
 
-// hosts returns the first and the last address that DHCP can give to hosts. The first address of a subnet is left out,
-// since the bridge usually has it. In a subnet of two addresses, it is the one that the bridge does not have.
+// hosts returns the first and last address that DHCP can assign. The first address of a subnet is excluded, since the
+// bridge usually has it. In a subnet of two addresses, the result is the one that the bridge does not have.
 func hosts(bridge net.IP, subnet *net.IPNet) (first, last net.IP) {
 	base := binary.BigEndian.Uint32(subnet.IP.To4())
 	ones, bits := subnet.Mask.Size()

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// toolTime is the timeout for one call of nft or dnsmasq.
-const toolTime = 20 * time.Second
+// toolTimeout is the timeout for one call of nft or dnsmasq.
+const toolTimeout = 20 * time.Second
 
 // tablePrefix begins the name of every nftables table of this daemon.
 const tablePrefix = "incus"
@@ -81,7 +81,7 @@ func identifier(name string) string {
 
 // nft runs a script. If one line fails, none has an effect.
 func nft(ctx context.Context, script string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, toolTime)
+	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nft", "-f", "-")
 	var out, problems bytes.Buffer

@@ -88,9 +88,9 @@ func (m *Manager) loadFiltersOf(container string) error {
 	defer m.firewall.Unlock()
 	devices, problems := m.plugged(container)
 	for _, device := range devices {
-		note, _, err := m.notedNIC(container, device)
+		record, _, err := m.readNICRecord(container, device)
 		problems = errors.Join(problems, err)
-		if c := filterChain(note.NIC, note.Plugged.HostName); len(c.rules) > 0 {
+		if c := filterChain(record.NIC, record.Plugged.HostName); len(c.rules) > 0 {
 			m.firewall.chains[c.chainID] = c
 		}
 	}
@@ -131,7 +131,7 @@ func (f *firewall) damaged() ([]chain, error) {
 	if len(f.chains) == 0 {
 		return nil, nil
 	}
-	counts, err := askKernel(countRules)
+	counts, err := retryDump(countRules)
 	if err != nil {
 		return nil, fmt.Errorf("list the nftables rules: %w", err)
 	}

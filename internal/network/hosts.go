@@ -12,21 +12,21 @@ import (
 	"incusd/api"
 )
 
-// hostsDir has a file for each network interface of a container that the DHCP and DNS server of a bridge knows. The
-// server reads all of them again when it is told to, without a restart.
+// hostsDir holds one dnsmasq host file per container NIC on a bridge. dnsmasq reloads all of them on SIGHUP, without a
+// restart.
 const hostsDir = "hosts"
 
-// A Host is what the DHCP and DNS server of a managed bridge knows of a network interface. The zero value is none.
+// A Host is a NIC's DHCP and DNS entry on a managed bridge. The zero value means no entry.
 type Host struct {
 	// NetworkID and Network are the ID and the name of the managed bridge.
 	NetworkID, Network string
-	// Name is the host's in the domain of the network. It is empty for the name that the host gives itself.
+	// Name is the host name in the network's domain. If it is empty, the name that the client sends is used.
 	Name string
-	// IPv4 and IPv6 are addresses that only this interface gets. They are empty for any.
+	// IPv4 and IPv6 are static addresses. They are empty for dynamic ones.
 	IPv4, IPv6 string
 }
 
-// line returns the host as dnsmasq reads it.
+// line returns the entry in the format of dnsmasq.
 func (h Host) line(mac string) string {
 	parts := []string{mac}
 	if h.IPv4 != "" {
@@ -45,15 +45,15 @@ func (m *Manager) hosts(network string) string {
 	return filepath.Join(m.dir(Network{Name: network}), hostsDir)
 }
 
-// makeHosts makes the directory for hosts. The server reads it without the rights of root.
-func (m *Manager) makeHosts(network string) error {
+// createHostsDir creates the directory of host files. dnsmasq reads it without root privileges.
+func (m *Manager) createHostsDir(network string) error {
 	if err := os.MkdirAll(m.hosts(network), 0o755); err != nil {
 		return err
 	}
 	return os.Chmod(m.hosts(network), 0o755)
 }
 
-// addHost tells the DHCP and DNS server of a bridge about a network interface.
+// addHost registers a NIC with the bridge's dnsmasq.
 func (m *Manager) addHost(n NIC) error {
 	if n.Settings.Host.Network == "" || n.HWAddr == "" {
 		return nil
@@ -68,23 +68,23 @@ func (m *Manager) addHost(n NIC) error {
 	return ignoreMissing(os.Remove(m.retainedFile(n.retained())))
 }
 
-// reservedFile has the hosts that Reserve keeps addresses for.
+// reservedFile holds the reservations made by Reserve.
 const reservedFile = "reserved"
 
-// Reserve keeps addresses of a bridge for hosts that may come, instead of those that it kept before. The key is the MAC
-// address. Those that are there already have their addresses.
+// Reserve replaces a bridge's address reservations for NICs that may be plugged later. The key is the MAC address. NICs
+// that are already plugged have their own entries.
 func (m *Manager) Reserve(networkID, network string, hosts map[string]Host) error {
 	defer m.networks.Lock(network)()
-	var present map[string]bool
+	var pluggedHosts map[string]bool
 	if len(hosts) > 0 {
 		var err error
-		if present, err = m.present(network); err != nil {
+		if pluggedHosts, err = m.pluggedHosts(network); err != nil {
 			return err
 		}
 	}
 	var text strings.Builder
 	for _, mac := range slices.Sorted(maps.Keys(hosts)) {
-		if !present[mac] {
+		if !pluggedHosts[mac] {
 			text.WriteString(hosts[mac].line(mac))
 		}
 	}
@@ -92,7 +92,7 @@ func (m *Manager) Reserve(networkID, network string, hosts map[string]Host) erro
 	if now, err := os.ReadFile(file); err == nil && string(now) == text.String() || err != nil && text.Len() == 0 {
 		return nil
 	}
-	if err := m.makeHosts(network); err != nil {
+	if err := m.createHostsDir(network); err != nil {
 		return err
 	}
 	if err := errors.Join(os.WriteFile(file, []byte(text.String()), 0o644), os.Chmod(file, 0o644)); err != nil {
@@ -102,8 +102,8 @@ func (m *Manager) Reserve(networkID, network string, hosts map[string]Host) erro
 	return nil
 }
 
-// claim makes the fixed address of an interface free if somebody has it who is no longer there. It refuses the address
-// of a container that is there: that one got it before it was fixed.
+// claim frees a NIC's static address if it is leased to a departed client. It fails if a plugged NIC holds the address,
+// having leased it before it became static.
 func (m *Manager) claim(n NIC) error {
 	h := n.Settings.Host
 	leases, err := os.ReadFile(filepath.Join(m.dir(Network{Name: h.Network}), leaseFile))
@@ -118,21 +118,21 @@ func (m *Manager) claim(n NIC) error {
 		if !ok || lease.Address != h.IPv4 || lease.Hwaddr == n.HWAddr {
 			continue
 		}
-		present, err := m.present(h.Network)
+		pluggedHosts, err := m.pluggedHosts(h.Network)
 		if err != nil {
 			return err
 		}
-		if present[lease.Hwaddr] {
+		if pluggedHosts[lease.Hwaddr] {
 			return api.Errorf(api.BadRequest, "IP address %q is in use by %q, which got it by DHCP", h.IPv4, cmp.Or(lease.Hostname, lease.Hwaddr)).
 				WithHint("restart that instance: it gets another address")
 		}
-		return m.endLeases(Host{NetworkID: h.NetworkID, Network: h.Network}, lease.Hwaddr)
+		return m.releaseLeasesOf(Host{NetworkID: h.NetworkID, Network: h.Network}, lease.Hwaddr)
 	}
 	return nil
 }
 
-// present returns the MAC addresses, static addresses and names of the NICs that are plugged into a bridge.
-func (m *Manager) present(network string) (map[string]bool, error) {
+// pluggedHosts returns the MAC addresses, static addresses and names of the NICs that are plugged into a bridge.
+func (m *Manager) pluggedHosts(network string) (map[string]bool, error) {
 	files, err := os.ReadDir(m.hosts(network))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -173,7 +173,7 @@ func (m *Manager) unreserve(n NIC) error {
 }
 
 func (m *Manager) writeHost(n NIC) error {
-	if err := errors.Join(m.makeHosts(n.Settings.Host.Network), m.unreserve(n)); err != nil {
+	if err := errors.Join(m.createHostsDir(n.Settings.Host.Network), m.unreserve(n)); err != nil {
 		return err
 	}
 	file := filepath.Join(m.hosts(n.Settings.Host.Network), linkName(n, ""))
@@ -195,7 +195,7 @@ func (m *Manager) removeHost(n NIC) error {
 	}
 	m.servers.reload(n.Settings.Host.NetworkID)
 	if m.retain(n) != nil { // for example on a full disk, which must not block the deletion of a container
-		return m.endLeases(n.Settings.Host, n.HWAddr)
+		return m.releaseLeasesOf(n.Settings.Host, n.HWAddr)
 	}
 	return nil
 }

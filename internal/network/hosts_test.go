@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestFixedAddressIsNotGivenToOthers(t *testing.T) {
+func TestStaticAddressIsNotAllocatedToOthers(t *testing.T) {
 	m := newTestManager(t, readable(t), "c1")
 	n := bridge("br0", nil)
 	n.Config["ipv4.dhcp.ranges"] = "10.77.0.10-10.77.0.12"
@@ -18,16 +18,16 @@ func TestFixedAddressIsNotGivenToOthers(t *testing.T) {
 	nic := func(container, ip string) NIC {
 		last := container[len(container)-1:]
 		return NIC{Container: container, Device: "eth0", Kind: "bridged", Parent: "br0", HWAddr: "10:66:6a:00:00:0" + last,
-			Settings: Settings{Host: host(ip), Pick: Given(n.Config)}}
+			Settings: Settings{Host: host(ip), Pick: DHCPRanges(n.Config)}}
 	}
 	must(t, m.Reserve(n.ID, n.Name, map[string]Host{"10:66:6a:00:00:09": host("10.77.0.10")}))
 	kept := map[string]bool{}
 	for _, container := range []string{"c1", "c2"} {
 		_, err := m.Plug(t.Context(), nic(container, ""))
 		must(t, err)
-		note, _, err := m.notedNIC(container, "eth0")
+		record, _, err := m.readNICRecord(container, "eth0")
 		must(t, err)
-		kept[note.NIC.Settings.Host.IPv4] = true
+		kept[record.NIC.Settings.Host.IPv4] = true
 	}
 	if !kept["10.77.0.11"] || !kept["10.77.0.12"] {
 		t.Errorf("the containers got %v", kept)

@@ -16,9 +16,9 @@ import (
 	"incusd/api"
 )
 
-// Interfaces lists this machine's interfaces as networks that are not managed, by name.
+// Interfaces lists the host's interfaces as unmanaged networks, by name.
 func (m *Manager) Interfaces() ([]api.Network, error) {
-	links, err := askKernel(netlink.LinkList)
+	links, err := retryDump(netlink.LinkList)
 	if err != nil {
 		return nil, explain(err)
 	}
@@ -46,7 +46,7 @@ func typeOf(link netlink.Link) string {
 	return "unknown"
 }
 
-// State returns the present state of an interface. It fails with api.NotFound if there is none of that name.
+// State returns the current state of an interface. It fails with api.NotFound if there is none of that name.
 func (m *Manager) State(name string) (*api.NetworkState, error) {
 	link, err := find(name)
 	if err != nil {

@@ -6,19 +6,18 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// askAgain is how often the kernel is asked for a list that changes while it is read.
-const askAgain = 5
+// dumpAttempts limits the attempts at an interrupted netlink dump.
+const dumpAttempts = 5
 
-// askKernel returns a list of the kernel. If interfaces or addresses change while the list is read, the kernel says
-// that it may lack one or have one twice. askKernel then asks again. If the changes do not end, it returns the last
-// list.
-func askKernel[T any](list func() (T, error)) (T, error) {
+// retryDump returns the result of a netlink dump. If interfaces or addresses change during the dump, the kernel marks
+// it as inconsistent, and retryDump repeats it. If no attempt is consistent, it returns the last result.
+func retryDump[T any](list func() (T, error)) (T, error) {
 	for try := 1; ; try++ {
 		all, err := list()
 		if !errors.Is(err, netlink.ErrDumpInterrupted) {
 			return all, err
 		}
-		if try == askAgain {
+		if try == dumpAttempts {
 			return all, nil
 		}
 	}
@@ -26,12 +25,12 @@ func askKernel[T any](list func() (T, error)) (T, error) {
 
 // addressesOf returns the addresses of an interface, or of all interfaces if link is nil.
 func addressesOf(link netlink.Link) ([]netlink.Addr, error) {
-	return askKernel(func() ([]netlink.Addr, error) { return netlink.AddrList(link, netlink.FAMILY_ALL) })
+	return retryDump(func() ([]netlink.Addr, error) { return netlink.AddrList(link, netlink.FAMILY_ALL) })
 }
 
 // linkByName returns the interface of that name. It fails with netlink.LinkNotFoundError if there is none.
 func linkByName(name string) (netlink.Link, error) {
-	return askKernel(func() (netlink.Link, error) { return netlink.LinkByName(name) })
+	return retryDump(func() (netlink.Link, error) { return netlink.LinkByName(name) })
 }
 
 // find returns the interface of that name, or nil if there is none.

@@ -13,10 +13,10 @@ func TestListThatChangesWhileItIsReadIsUsed(t *testing.T) {
 	for name, c := range map[string]struct {
 		interrupted, asked int
 	}{
-		"quiet": {0, 1}, "once": {1, 2}, "for ever": {1000, askAgain},
+		"quiet": {0, 1}, "once": {1, 2}, "for ever": {1000, dumpAttempts},
 	} {
 		asked := 0
-		got, err := askKernel(func() ([]int, error) {
+		got, err := retryDump(func() ([]int, error) {
 			asked++
 			if asked <= c.interrupted {
 				return []int{asked}, netlink.ErrDumpInterrupted
@@ -28,7 +28,7 @@ func TestListThatChangesWhileItIsReadIsUsed(t *testing.T) {
 		}
 	}
 	broken := errors.New("broken")
-	if _, err := askKernel(func() ([]int, error) { return nil, broken }); !errors.Is(err, broken) {
+	if _, err := retryDump(func() ([]int, error) { return nil, broken }); !errors.Is(err, broken) {
 		t.Errorf("another failure: %v", err)
 	}
 }

@@ -21,7 +21,7 @@ func DeriveMAC(pattern, seed string) net.HardwareAddr {
 	if err != nil {
 		return DeriveMAC(defaultMACPattern, seed)
 	}
-	mac[0] &^= 1 // the kernel refuses a multicast address
+	mac[0] &^= 1 // the kernel rejects a multicast address
 	return mac
 }
 

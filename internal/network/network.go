@@ -50,7 +50,7 @@ type Manager struct {
 	links    sync.Mutex
 	firewall firewall
 	servers  servers
-	left     leftovers
+	left     orphans
 	accepted sync.Map // by network ID: the last configuration that dnsmasq has accepted
 	warned   sync.Map // missing tools that have been logged
 }
@@ -63,8 +63,8 @@ func New(cfg Config) *Manager {
 // Close stops the processes of all networks, including those left by an earlier daemon. Interfaces stay, and Start
 // restarts the processes.
 func (m *Manager) Close() error {
-	m.servers.endAll()
-	return m.endLeftovers()
+	m.servers.stopAll()
+	return m.stopOrphans()
 }
 
 // FillIn returns config with the values that are chosen once and then stored, such as the subnets of a bridge.

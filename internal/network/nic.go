@@ -14,37 +14,37 @@ import (
 	"incusd/api"
 )
 
-// A NIC is a network interface of a container, as this machine has it.
+// A NIC describes the host side of a container's network interface.
 type NIC struct {
-	// Container and Device name it. No other container of this machine has that name.
+	// Container and Device identify the NIC. Container names are unique on this host.
 	Container, Device string
 	Kind              string // bridged, p2p, macvlan or physical
-	// Parent is the bridge, or the interface that is shared or given away. It is empty for p2p.
+	// Parent is the bridge, or the interface that is shared or passed through. It is empty for p2p.
 	Parent string
-	// HostName is the name of the end that stays on this machine, for bridged and p2p. If it is empty, one is chosen.
+	// HostName is the name of the host end of the veth pair, for bridged and p2p. If it is empty, one is generated.
 	HostName string
 	HWAddr   string // empty: any
-	// Chosen says that nobody has asked for HWAddr. Then an interface of the machine itself keeps the address that it has.
+	// Chosen is true if HWAddr was generated rather than configured. A physical interface then keeps its own address.
 	Chosen bool
 	MTU    int // 0: that of the parent
-	// Mode is that of a macvlan interface: bridge, vepa, passthru or private. If it is empty, it is bridge.
+	// Mode is the macvlan mode: bridge (the default), vepa, passthru or private.
 	Mode string
-	// TxQueue is how many packets wait at each end of a bridged or p2p interface; 0: the usual number.
+	// TxQueue is the transmit queue length of both ends of a bridged or p2p interface; 0 for the default.
 	TxQueue int
-	// Settings can change while the container has the interface.
+	// Settings can change while the NIC is attached.
 	Settings Settings
 }
 
-// Plugged is an interface that a container can be given.
+// Plugged is an interface that is ready to be moved into a container.
 type Plugged struct {
-	// Link is its name on this machine. Whoever starts the container moves it there.
+	// Link is its name on the host. The runtime moves it into the container.
 	Link string
-	// HostName is the name of the other end, which stays on this machine. It is empty if there is none.
+	// HostName is the name of the peer that stays on the host; empty if there is none.
 	HostName string
 }
 
-// Plug makes everything that a network interface of a container needs on this machine, before the container gets it.
-// What was left of the same interface is removed first. When Plug fails, nothing is left.
+// Plug creates the host resources of a NIC, before the container receives it. Leftovers of the same NIC are removed
+// first. On failure, Plug rolls back.
 func (m *Manager) Plug(ctx context.Context, n NIC) (Plugged, error) {
 	defer m.nics.Lock(n.Container)()
 	if err := m.unplug(ctx, n.Container, n.Device); err != nil {
@@ -57,8 +57,8 @@ func (m *Manager) Plug(ctx context.Context, n NIC) (Plugged, error) {
 	return p, nil
 }
 
-// Unplug removes what Plug has made for an interface, or for all of a container if device is empty. The container must
-// have ended, or given the interface back. Unplug is harmless if nothing is there. DHCP leases are Retained.
+// Unplug removes the resources that Plug created for a NIC, or for all NICs of a container if device is empty. The
+// container must have exited or released the interface. Unplug is idempotent. DHCP leases are Retained.
 func (m *Manager) Unplug(ctx context.Context, container, device string) error {
 	defer m.nics.Lock(container)()
 	devices := []string{device}
@@ -89,46 +89,45 @@ func (m *Manager) plug(ctx context.Context, n NIC) (Plugged, error) {
 	if parent != nil && n.Kind == "physical" && parent.Type() == "bridge" { // many containers share it
 		n.Kind = "bridged"
 	}
-	note := nicNote{NIC: n, Plugged: Plugged{Link: linkName(n, "p"), HostName: n.HostName}, Filtered: len(n.rules()) > 0}
+	record := nicRecord{NIC: n, Plugged: Plugged{Link: linkName(n, "p"), HostName: n.HostName}, Filtered: len(n.rules()) > 0}
 	switch n.Kind {
 	case "bridged", "p2p":
 		if n.HostName == "" {
-			note.Plugged.HostName = linkName(n, "veth")
+			record.Plugged.HostName = linkName(n, "veth")
 		}
 	case "macvlan":
 	case "physical":
-		note.Plugged.Link = n.Parent
+		record.Plugged.Link = n.Parent
 	default:
 		return Plugged{}, fmt.Errorf("%q is no kind of network interface", n.Kind)
 	}
-	if err := checkFree(note); err != nil {
+	if err := checkFree(record); err != nil {
 		return Plugged{}, err
 	}
-	if err := m.noteNIC(note); err != nil {
+	if err := m.writeNICRecord(record); err != nil {
 		return Plugged{}, err
 	}
 	if n.Kind == "physical" {
-		return note.Plugged, m.lend(note, parent)
+		return record.Plugged, m.preparePhysical(record, parent)
 	}
-	if err := makeNIC(note, parent); err != nil {
+	if err := createNIC(record, parent); err != nil {
 		return Plugged{}, err
 	}
-	if err := m.keepAddress(&note); err != nil {
+	if err := m.allocateAddress(&record); err != nil {
 		return Plugged{}, err
 	}
-	return note.Plugged, m.set(ctx, note.NIC, note.Plugged.HostName)
+	return record.Plugged, m.set(ctx, record.NIC, record.Plugged.HostName)
 }
 
-// linkName returns a name for an interface of this machine that follows from the container and the device, so that it
-// is the same after every start.
+// linkName derives a host interface name from the container and the device, so that it is stable across starts.
 func linkName(n NIC, prefix string) string {
 	sum := sha256.Sum256([]byte(n.Container + "\x00" + n.Device))
 	return fmt.Sprintf("%s%x", prefix, sum[:4])
 }
 
-// checkFree refuses names that interfaces of this machine have already.
-func checkFree(note nicNote) error {
-	for _, name := range note.made() {
+// checkFree rejects interface names that already exist on the host.
+func checkFree(record nicRecord) error {
+	for _, name := range record.createdLinks() {
 		link, err := find(name)
 		if err != nil {
 			return err
@@ -140,9 +139,9 @@ func checkFree(note nicNote) error {
 	return nil
 }
 
-func makeNIC(note nicNote, parent netlink.Link) error {
-	n, hostName := note.NIC, note.Plugged.HostName
-	attrs := netlink.LinkAttrs{Name: note.Plugged.Link, MTU: n.MTU, TxQLen: -1}
+func createNIC(record nicRecord, parent netlink.Link) error {
+	n, hostName := record.NIC, record.Plugged.HostName
+	attrs := netlink.LinkAttrs{Name: record.Plugged.Link, MTU: n.MTU, TxQLen: -1}
 	if n.TxQueue > 0 {
 		attrs.TxQLen = n.TxQueue
 	}
@@ -182,7 +181,7 @@ func makeNIC(note nicNote, parent netlink.Link) error {
 	if parent == nil {
 		return nil
 	}
-	if err := quiet(hostName); err != nil {
+	if err := disableIPv6(hostName); err != nil {
 		return err
 	}
 	if err := netlink.LinkSetMaster(outer, parent); err != nil {
@@ -196,24 +195,24 @@ var macvlanModes = map[string]netlink.MacvlanMode{
 	"passthru": netlink.MACVLAN_MODE_PASSTHRU, "private": netlink.MACVLAN_MODE_PRIVATE,
 }
 
-// unplug removes what is noted of an interface, and then the note.
+// unplug removes the recorded resources of a NIC, and then the record.
 func (m *Manager) unplug(ctx context.Context, container, device string) error {
-	note, ok, err := m.notedNIC(container, device)
+	record, ok, err := m.readNICRecord(container, device)
 	if err != nil || !ok {
 		return err
 	}
-	if note.Filtered {
-		if err := m.removeFilter(ctx, note.Plugged.HostName); err != nil {
+	if record.Filtered {
+		if err := m.removeFilter(ctx, record.Plugged.HostName); err != nil {
 			return err
 		}
 	}
-	if err := m.unset(note.NIC, note.Plugged.HostName, Settings{}); err != nil {
+	if err := m.unset(record.NIC, record.Plugged.HostName, Settings{}); err != nil {
 		return err
 	}
-	if err := takeBack(note); err != nil {
+	if err := restorePhysical(record); err != nil {
 		return err
 	}
-	for _, name := range slices.Backward(note.made()) {
+	for _, name := range slices.Backward(record.createdLinks()) {
 		link, err := find(name)
 		if err != nil {
 			return err
@@ -225,5 +224,5 @@ func (m *Manager) unplug(ctx context.Context, container, device string) error {
 			return fmt.Errorf("remove the interface %s: %w", name, err)
 		}
 	}
-	return m.forgetNIC(container, device)
+	return m.removeNICRecord(container, device)
 }

@@ -6,7 +6,7 @@ import (
 	"incusd/api"
 )
 
-// CheckNICAddresses refuses static addresses of a NIC device that its bridge cannot assign. bridge is nil for an
+// CheckNICAddresses rejects static addresses of a NIC device that its bridge cannot assign. bridge is nil for an
 // unmanaged one. before is the device's previous configuration, if any: an unchanged address is accepted, so that the
 // device stays editable. It fails with api.BadRequest.
 func CheckNICAddresses(bridge *Network, before, device map[string]string) error {

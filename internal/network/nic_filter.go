@@ -9,17 +9,17 @@ import (
 	"incusd/api"
 )
 
-// A Filter drops what a container sends in the name of others.
+// A Filter drops a container's spoofed packets.
 type Filter struct {
-	// MAC drops packets from another MAC address than the interface's. IPv4 and IPv6 also do that, and drop those from
-	// other IP addresses than the ones that Host keeps for the interface. Without such an address, they drop everything
-	// of that protocol.
+	// MAC drops packets with another source MAC address than the NIC's. IPv4 and IPv6 imply MAC, and also drop packets
+	// from other IP addresses than the static ones in Host. Without such an address, they drop all packets of that
+	// family.
 	MAC, IPv4, IPv6 bool
 }
 
 func (n NIC) rules() []string { return n.Settings.rules(n.HWAddr) }
 
-// rules returns the rules of nft for packets that come from the container.
+// rules returns the nftables rules for packets from the container.
 func (s Settings) rules(mac string) []string {
 	var rules []string
 	add := func(format string, args ...any) { rules = append(rules, fmt.Sprintf(format, args...)) }
@@ -51,7 +51,7 @@ func (s Settings) rules(mac string) []string {
 	return rules
 }
 
-// routesOf returns the subnets of one protocol.
+// routesOf returns the subnets of one address family.
 func routesOf(subnets []string, v4 bool) []string {
 	var some []string
 	for _, subnet := range subnets {
@@ -62,7 +62,7 @@ func routesOf(subnets []string, v4 bool) []string {
 	return some
 }
 
-// linkLocal returns the IPv6 address that a host gives itself, which follows from its MAC address.
+// linkLocal returns the IPv6 link-local address derived from a MAC address (EUI-64).
 func linkLocal(mac string) net.IP {
 	hw, err := net.ParseMAC(mac)
 	if err != nil || len(hw) != 6 {
@@ -71,8 +71,8 @@ func linkLocal(mac string) net.IP {
 	return net.IP{0xfe, 0x80, 0, 0, 0, 0, 0, 0, hw[0] ^ 2, hw[1], hw[2], 0xff, 0xfe, hw[3], hw[4], hw[5]}
 }
 
-// filterTable names the table of nft for one interface. Its rules are only asked for packets of that interface, so it
-// does not matter how many others there are.
+// filterTable names the nftables table of one interface. Its rules see only that interface's packets, so their cost
+// does not depend on the number of interfaces.
 func filterTable(hostName string) string { return "netdev " + tablePrefix + "." + identifier(hostName) }
 
 // filterChain returns the only chain of that table.
@@ -83,7 +83,7 @@ func filterChain(n NIC, hostName string) chain {
 	}
 }
 
-// filter gives an interface its rules, in place of those that it had.
+// filter installs or replaces the rules of an interface.
 func (m *Manager) filter(ctx context.Context, n NIC, hostName string) error {
 	c := filterChain(n, hostName)
 	if len(c.rules) == 0 {

@@ -8,41 +8,41 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// lend prepares an interface of the machine for the container that gets it, and notes what it was.
-func (m *Manager) lend(note nicNote, link netlink.Link) error {
-	n, was := note.NIC, link.Attrs()
+// preparePhysical configures a host interface for passthrough, and records its original settings.
+func (m *Manager) preparePhysical(record nicRecord, link netlink.Link) error {
+	n, was := record.NIC, link.Attrs()
 	if n.Chosen {
 		n.HWAddr = ""
 	}
 	if n.MTU != 0 && n.MTU != was.MTU {
-		note.MTU = was.MTU
+		record.MTU = was.MTU
 	}
 	if n.HWAddr != "" && !strings.EqualFold(n.HWAddr, was.HardwareAddr.String()) {
-		note.HWAddr = was.HardwareAddr.String()
+		record.HWAddr = was.HardwareAddr.String()
 	}
-	if note.MTU == 0 && note.HWAddr == "" {
+	if record.MTU == 0 && record.HWAddr == "" {
 		return nil
 	}
-	if err := m.noteNIC(note); err != nil {
+	if err := m.writeNICRecord(record); err != nil {
 		return err
 	}
-	return shape(link, n.MTU, n.HWAddr)
+	return configureLink(link, n.MTU, n.HWAddr)
 }
 
-// takeBack gives an interface that the container had what it had before, if it is back.
-func takeBack(note nicNote) error {
-	if note.MTU == 0 && note.HWAddr == "" {
+// restorePhysical restores the original settings of a host interface, if it has returned from the container.
+func restorePhysical(record nicRecord) error {
+	if record.MTU == 0 && record.HWAddr == "" {
 		return nil
 	}
-	link, err := find(note.Plugged.Link)
+	link, err := find(record.Plugged.Link)
 	if err != nil || link == nil {
 		return err
 	}
-	return shape(link, note.MTU, note.HWAddr)
+	return configureLink(link, record.MTU, record.HWAddr)
 }
 
-// shape sets the MTU and the MAC address of an interface, where they are given.
-func shape(link netlink.Link, mtu int, mac string) error {
+// configureLink sets the MTU and the MAC address of an interface, where they are given.
+func configureLink(link netlink.Link, mtu int, mac string) error {
 	if mtu != 0 {
 		if err := netlink.LinkSetMTU(link, mtu); err != nil {
 			return fmt.Errorf("set the MTU of %s to %d: %w", link.Attrs().Name, mtu, err)

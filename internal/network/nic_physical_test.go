@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestInterfaceOfTheMachineIsWhatItWasAfterTheContainerHadIt(t *testing.T) {
+func TestPhysicalInterfaceIsRestoredAfterUnplug(t *testing.T) {
 	dir := t.TempDir()
 	m := newTestManager(t, dir, "c1")
 	pair(t, "given0", "far0")

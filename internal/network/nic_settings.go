@@ -15,63 +15,62 @@ import (
 	"incusd/api"
 )
 
-// Settings are what can change of an interface while the container has it. They concern the end that stays on this
-// machine, so only bridged and p2p interfaces have them.
+// Settings are the properties of a NIC that can change while it is attached. They apply to the host end, so only
+// bridged and p2p interfaces have them.
 type Settings struct {
 	Host Host
-	// Pick has ranges of IPv4 addresses, as Given returns them. If it is set, and the host has no address, one of them is
-	// kept for the interface.
+	// Pick holds IPv4 ranges, as DHCPRanges returns them. If it is set and Host has no address, one is allocated from
+	// them.
 	Pick string
-	// Ingress is the most that the container receives, and Egress the most that it sends, in bytes per second. 0 is no
+	// Ingress and Egress limit the rates at which the container receives and sends, in bytes per second; 0 for no
 	// limit.
 	Ingress, Egress int64
-	// Routes are subnets that this machine finds behind the container.
+	// Routes are subnets that the host routes to the container.
 	Routes []string
 	Filter Filter
 	// Isolated interfaces do not reach other isolated ones on their bridge.
 	Isolated bool
-	// Unplugged interfaces have no carrier, as if the cable were out.
+	// Unplugged interfaces have no carrier.
 	Unplugged bool
 }
 
-// keeps reports whether a container can keep its interface when it is to be other, because only their settings differ.
+// keeps reports whether a NIC can become other without being replaced, because only their Settings differ.
 func (n NIC) keeps(other NIC) bool {
 	n.Settings, other.Settings = Settings{}, Settings{}
 	return reflect.DeepEqual(n, other)
 }
 
-// Adjust gives an interface that a container has other settings. It returns false, and changes nothing, if something else
-// differs, too: then the container must give the interface back and get a new one. If Adjust is cut off, it can be
-// repeated, and Unplug finds everything.
+// Adjust changes the Settings of an attached NIC. If anything else differs, it returns false and changes nothing: the
+// NIC must then be replaced. An interrupted Adjust can be repeated, and Unplug finds all its resources.
 func (m *Manager) Adjust(ctx context.Context, n NIC) (done bool, err error) {
 	defer m.nics.Lock(n.Container)()
-	note, ok, err := m.notedNIC(n.Container, n.Device)
-	if n.Kind == "physical" && note.NIC.Kind == "bridged" { // the parent is a bridge; see plug
+	record, ok, err := m.readNICRecord(n.Container, n.Device)
+	if n.Kind == "physical" && record.NIC.Kind == "bridged" { // the parent is a bridge; see plug
 		n.Kind = "bridged"
 	}
-	if err != nil || !ok || !note.NIC.keeps(n) {
+	if err != nil || !ok || !record.NIC.keeps(n) {
 		return false, explain(err)
 	}
-	if n.Settings.Pick != "" && n.Settings.Pick == note.NIC.Settings.Pick && n.Settings.Host.IPv4 == "" {
-		n.Settings.Host.IPv4 = note.NIC.Settings.Host.IPv4
+	if n.Settings.Pick != "" && n.Settings.Pick == record.NIC.Settings.Pick && n.Settings.Host.IPv4 == "" {
+		n.Settings.Host.IPv4 = record.NIC.Settings.Host.IPv4
 	}
-	if !note.Changing && reflect.DeepEqual(note.NIC, n) {
+	if !record.Changing && reflect.DeepEqual(record.NIC, n) {
 		return true, nil
 	}
-	err = m.adjust(ctx, note, n)
+	err = m.adjust(ctx, record, n)
 	return err == nil, explain(err)
 }
 
-func (m *Manager) adjust(ctx context.Context, note nicNote, n NIC) error {
-	former, hostName := note.NIC, note.Plugged.HostName
-	// Until the former settings are gone, both are noted.
-	note.NIC = n
-	note.NIC.Settings.Routes = slices.Concat(n.Settings.Routes, former.Settings.Routes)
-	note.Filtered, note.Changing = note.Filtered || len(n.rules()) > 0, true
-	if err := m.noteNIC(note); err != nil {
+func (m *Manager) adjust(ctx context.Context, record nicRecord, n NIC) error {
+	former, hostName := record.NIC, record.Plugged.HostName
+	// Both settings are recorded until the old ones are removed.
+	record.NIC = n
+	record.NIC.Settings.Routes = slices.Concat(n.Settings.Routes, former.Settings.Routes)
+	record.Filtered, record.Changing = record.Filtered || len(n.rules()) > 0, true
+	if err := m.writeNICRecord(record); err != nil {
 		return err
 	}
-	if len(n.rules()) == 0 && note.Filtered {
+	if len(n.rules()) == 0 && record.Filtered {
 		if err := m.removeFilter(ctx, hostName); err != nil {
 			return err
 		}
@@ -79,18 +78,18 @@ func (m *Manager) adjust(ctx context.Context, note nicNote, n NIC) error {
 	if err := m.unset(former, hostName, n.Settings); err != nil {
 		return err
 	}
-	if err := m.keepAddress(&note); err != nil {
+	if err := m.allocateAddress(&record); err != nil {
 		return err
 	}
-	n.Settings.Host = note.NIC.Settings.Host
+	n.Settings.Host = record.NIC.Settings.Host
 	if err := m.set(ctx, n, hostName); err != nil {
 		return err
 	}
-	note.NIC, note.Filtered, note.Changing = n, len(n.rules()) > 0, false
-	return m.noteNIC(note)
+	record.NIC, record.Filtered, record.Changing = n, len(n.rules()) > 0, false
+	return m.writeNICRecord(record)
 }
 
-// set makes the settings of an interface count. It is harmless when repeated.
+// set applies the settings of a NIC. It is idempotent.
 func (m *Manager) set(ctx context.Context, n NIC, hostName string) error {
 	if hostName == "" {
 		return nil
@@ -128,18 +127,18 @@ func (m *Manager) set(ctx context.Context, n NIC, hostName string) error {
 // only when the carrier changes, so a disconnected NIC would keep "lowerlayerdown" from the host instead of "down".
 func (m *Manager) RefreshCarrier(container, device string) error {
 	defer m.nics.Lock(container)()
-	note, _, err := m.notedNIC(container, device)
-	if err != nil || !note.NIC.Settings.Unplugged || note.Plugged.HostName == "" {
+	record, _, err := m.readNICRecord(container, device)
+	if err != nil || !record.NIC.Settings.Unplugged || record.Plugged.HostName == "" {
 		return err
 	}
-	outer, err := find(note.Plugged.HostName)
+	outer, err := find(record.Plugged.HostName)
 	if err != nil || outer == nil {
 		return err
 	}
 	return errors.Join(netlink.LinkSetUp(outer), netlink.LinkSetDown(outer))
 }
 
-// unset removes the routes and the host that set has added, apart from those that next has, too.
+// unset removes the routes and the host entry that set has added, except those that next also has.
 func (m *Manager) unset(n NIC, hostName string, next Settings) error {
 	gone := n
 	gone.Settings.Routes = slices.DeleteFunc(slices.Clone(n.Settings.Routes), func(r string) bool { return slices.Contains(next.Routes, r) })
@@ -150,7 +149,7 @@ func (m *Manager) unset(n NIC, hostName string, next Settings) error {
 	return problems
 }
 
-// limitIngress limits what goes through an interface to the container, in bytes per second.
+// limitIngress limits the traffic through an interface to the container, in bytes per second.
 func limitIngress(outer netlink.Link, rate int64) error {
 	attrs := netlink.QdiscAttrs{LinkIndex: outer.Attrs().Index, Handle: netlink.MakeHandle(1, 0), Parent: netlink.HANDLE_ROOT}
 	if rate == 0 {
@@ -167,7 +166,7 @@ func limitIngress(outer netlink.Link, rate int64) error {
 	})
 }
 
-// burstOf returns how many bytes may come at once where so many bytes per second are the limit.
+// burstOf returns the burst size in bytes for a rate in bytes per second.
 func burstOf(rate int64) int64 { return min(max(rate/50, 64<<10), 1<<30) }
 
 // routeOf returns a route to a subnet behind the container: through the bridge or, without one, the interface itself.
@@ -200,7 +199,7 @@ func addRoutes(n NIC, hostName string) error {
 	return nil
 }
 
-// addRoute adds a route that may be there already. It never takes the place of one that leads elsewhere.
+// addRoute adds a route unless it exists. It never replaces a route with another next hop.
 func addRoute(route *netlink.Route) error {
 	err := netlink.RouteAdd(route)
 	if !errors.Is(err, syscall.EEXIST) {
@@ -229,8 +228,8 @@ func removeRoutes(n NIC, hostName string) error {
 	return nil
 }
 
-// quiet switches IPv6 off on the end of a bridged interface that stays here: the machine has its address on the bridge.
-func quiet(hostName string) error {
+// disableIPv6 disables IPv6 on the host end of a bridged interface: the host's address is on the bridge.
+func disableIPv6(hostName string) error {
 	err := sysctl("net/ipv6/conf/"+hostName+"/disable_ipv6", "1")
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

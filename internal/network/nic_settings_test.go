@@ -43,7 +43,7 @@ func traces(t *testing.T, hostName string) string {
 	return strings.Join(found, " ")
 }
 
-func TestSettingsOfAnInterfaceChangeWhileItIsInUseAndGoWithIt(t *testing.T) {
+func TestNICSettingsChangeLiveAndAreRemovedOnUnplug(t *testing.T) {
 	dir := t.TempDir()
 	m := newTestManager(t, dir, "c1")
 	create(t, m, bridge("br0", map[string]string{"ipv6.address": "fd42::1/64"}))
@@ -84,7 +84,7 @@ func TestSettingsOfAnInterfaceChangeWhileItIsInUseAndGoWithIt(t *testing.T) {
 	}
 }
 
-func TestContainerTakesNoRouteOfTheMachine(t *testing.T) {
+func TestNICDoesNotReplaceHostRoutes(t *testing.T) {
 	m := newTestManager(t, t.TempDir(), "c1")
 	lan := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "lan0"}}
 	must(t, netlink.LinkAdd(lan))

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestInterfaceOfAContainerIsThereUntilItIsUnplugged(t *testing.T) {
+func TestNICExistsUntilUnplugged(t *testing.T) {
 	dir := t.TempDir()
 	m := newTestManager(t, dir, "c1")
 	create(t, m, bridge("br0", nil))
@@ -53,7 +53,7 @@ func TestInterfaceOfAContainerIsThereUntilItIsUnplugged(t *testing.T) {
 	}
 }
 
-func TestInterfaceNeedsAParentThatIsThere(t *testing.T) {
+func TestNICNeedsAnExistingParent(t *testing.T) {
 	m := newTestManager(t, t.TempDir(), "c1")
 	for _, kind := range []string{"bridged", "macvlan", "physical"} {
 		_, err := m.Plug(t.Context(), NIC{Container: "c1", Device: "eth0", Kind: kind, Parent: "nope0"})

@@ -15,15 +15,15 @@ import (
 	"incusd/api"
 )
 
-// portsFile has the names of the interfaces that this daemon has made ports of a bridge. So it knows them from those
-// that others have put into the bridge, even after a change that was cut off.
+// portsFile lists the interfaces that this daemon has added to a bridge, to distinguish them from those added by
+// others, even after an interrupted change.
 const portsFile = "ports"
 
-// A port is an interface of the machine that belongs to a bridge.
+// A port is a host interface that belongs to a bridge.
 type port struct {
 	name string
-	// parent and vlan are set if this daemon makes the interface for the bridge, as a VLAN of parent. parent is empty
-	// for an existing interface.
+	// parent and vlan are set if this daemon creates the interface as a VLAN of parent. parent is empty for an existing
+	// interface.
 	parent string
 	vlan   int
 }
@@ -48,7 +48,7 @@ func parsePort(entry string) (port, error) {
 	return p, checkInterfaceName(p.name)
 }
 
-// ports returns the interfaces that the network wants in its bridge.
+// ports returns the configured ports of the network's bridge.
 func ports(n Network) []port {
 	var all []port
 	for _, entry := range api.ParseList(n.Config["bridge.external_interfaces"]) {
@@ -59,8 +59,9 @@ func ports(n Network) []port {
 	return all
 }
 
-// checkPorts refuses interfaces that cannot be ports. An interface that is not there is accepted, since it may still
-// come. So is one that is a port of this bridge under its former name.
+// checkPorts rejects interfaces that cannot be ports. A missing interface is accepted, since it may appear later. An
+// interface that is not there is accepted, since it may still come. So is one that is a port of this bridge under its
+// former name.
 func checkPorts(n Network, former string) error {
 	for _, p := range ports(n) {
 		link, err := find(p.name)
@@ -79,7 +80,7 @@ func checkPorts(n Network, former string) error {
 	return nil
 }
 
-// checkParent refuses a VLAN if its parent interface is not there.
+// checkParent rejects a VLAN whose parent interface is missing.
 func (p port) checkParent() error {
 	if p.parent == "" {
 		return nil
@@ -124,8 +125,8 @@ func isPortOf(link netlink.Link, bridge string) bool {
 	return err == nil && master != nil && link.Attrs().MasterIndex == master.Attrs().Index
 }
 
-// attach gives the bridge the ports that the network wants, and removes those that an earlier configuration had. It
-// returns the names of ports that are not there yet.
+// attach adds the configured ports to the bridge, and removes those of an earlier configuration. It returns the names
+// of the missing ports.
 func (m *Manager) attach(bridge netlink.Link, n Network) (absent []string, err error) {
 	wanted := ports(n)
 	if err := m.detachOthers(n, wanted); err != nil {
@@ -147,9 +148,9 @@ func (m *Manager) attach(bridge netlink.Link, n Network) (absent []string, err e
 	return absent, nil
 }
 
-// detachOthers removes the ports that are not wanted any more from the bridge, and notes the wanted ones.
+// detachOthers removes the ports that are no longer configured, and records the configured ones.
 func (m *Manager) detachOthers(n Network, wanted []port) error {
-	noted, err := os.ReadFile(filepath.Join(m.dir(n), portsFile))
+	recorded, err := os.ReadFile(filepath.Join(m.dir(n), portsFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -157,11 +158,11 @@ func (m *Manager) detachOthers(n Network, wanted []port) error {
 	for _, p := range wanted {
 		names = append(names, p.name)
 	}
-	if string(noted) == strings.Join(names, "\n") {
+	if string(recorded) == strings.Join(names, "\n") {
 		return nil
 	}
-	old := strings.Fields(string(noted))
-	// The old ports stay noted until they are removed.
+	old := strings.Fields(string(recorded))
+	// The old ports stay recorded until they are removed.
 	if err := m.writeFile(n, portsFile, strings.Join(append(slices.Clone(old), names...), "\n")); err != nil {
 		return err
 	}
@@ -175,7 +176,7 @@ func (m *Manager) detachOthers(n Network, wanted []port) error {
 	return m.writeFile(n, portsFile, strings.Join(names, "\n"))
 }
 
-// detachAll removes all ports from the bridge that are noted, or that the network wants.
+// detachAll removes all recorded and configured ports from the bridge.
 func (m *Manager) detachAll(n Network) error {
 	for _, p := range ports(n) {
 		if err := detach(p.name, n); err != nil {
@@ -185,7 +186,7 @@ func (m *Manager) detachAll(n Network) error {
 	return m.detachOthers(n, nil)
 }
 
-// link returns the port's interface, or nil if it is not there. A VLAN for the bridge is made if needed.
+// link returns the port's interface, or nil if it is missing. It creates a VLAN interface if necessary.
 func (p port) link(n Network) (netlink.Link, error) {
 	link, err := find(p.name)
 	if err != nil || link != nil || p.parent == "" {
@@ -198,7 +199,7 @@ func (p port) link(n Network) (netlink.Link, error) {
 	return createVLAN(p.name, parent, p.vlan, n)
 }
 
-// detach undoes what attach did with an interface, if that is still there.
+// detach undoes attach for an interface, if that still exists.
 func detach(name string, n Network) error {
 	link, err := find(name)
 	if err != nil || link == nil {

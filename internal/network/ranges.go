@@ -7,7 +7,7 @@ import (
 	"incusd/api"
 )
 
-// checkRouterRanges refuses addresses for the routers of other networks if the DHCP server would give out the same.
+// checkRouterRanges rejects addresses for the routers of other networks if the DHCP server would give out the same.
 // Unchanged values are not checked.
 func checkRouterRanges(config, stored map[string]string) error {
 	for _, f := range []struct{ family, managed string }{{"ipv4", "ipv4.dhcp"}, {"ipv6", "ipv6.dhcp.stateful"}} {

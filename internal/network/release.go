@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// endLeases ends the DHCPv4 leases of a MAC address. DHCPv6 leases record none, so they are found by the name or the
-// static address of the host. The caller holds the network's lock.
-func (m *Manager) endLeases(h Host, mac string) error {
+// releaseLeasesOf releases the DHCPv4 leases of a MAC address. DHCPv6 leases record none, so they are found by the name
+// or the static address of the host. The caller holds the network's lock.
+func (m *Manager) releaseLeasesOf(h Host, mac string) error {
 	bridge := Network{ID: h.NetworkID, Name: h.Network}
 	text, err := os.ReadFile(filepath.Join(m.dir(bridge), leaseFile))
 	if err != nil {
@@ -64,8 +64,8 @@ func (m *Manager) deleteLeases(bridge Network, matches func(line string) bool) e
 	return m.writeFile(bridge, leaseFile, strings.Join(slices.DeleteFunc(strings.SplitAfter(string(text), "\n"), matches), ""))
 }
 
-// release gives the address of a lease back to the DHCP server of a bridge on this machine, as the host itself would.
-// lease has the parts of a line of dnsmasq's file.
+// release sends a DHCP release for a lease to the bridge's dnsmasq, on behalf of the client. lease holds the fields of
+// a line of the lease file.
 func release(bridge string, lease []string) error {
 	address, mac := net.ParseIP(lease[2]).To4(), lease[1]
 	server, err := ipv4Of(bridge)
@@ -105,7 +105,7 @@ func ipv4Of(name string) (net.IP, error) {
 	return nil, err
 }
 
-// send sends a packet to the DHCP server of a bridge. The server takes only what comes from that bridge.
+// send sends a packet to the DHCP server of a bridge. The server accepts only packets that arrive on that bridge.
 func send(bridge string, server net.IP, packet []byte) error {
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		var bound error

@@ -54,20 +54,20 @@ func (m *Manager) ReleaseLeases(r Retained) error {
 	if err != nil {
 		return ignoreMissing(err)
 	}
-	present, err := m.present(r.Network)
+	pluggedHosts, err := m.pluggedHosts(r.Network)
 	if err != nil {
 		return err
 	}
 	var host Host
 	// If a power cut has truncated the file, the leases are left to expire.
-	if json.Unmarshal(text, &host) == nil && !present[r.HWAddr] {
-		if present[host.Name] {
+	if json.Unmarshal(text, &host) == nil && !pluggedHosts[r.HWAddr] {
+		if pluggedHosts[host.Name] {
 			host.Name = ""
 		}
-		if present["["+host.IPv6+"]"] {
+		if pluggedHosts["["+host.IPv6+"]"] {
 			host.IPv6 = ""
 		}
-		if err := m.endLeases(host, r.HWAddr); err != nil {
+		if err := m.releaseLeasesOf(host, r.HWAddr); err != nil {
 			return err
 		}
 	}

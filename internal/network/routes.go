@@ -29,7 +29,7 @@ func routedSubnets(n Network) []string {
 
 // listRoutes returns the routes of the main table through an interface, or through all if link is nil.
 func listRoutes(link netlink.Link) ([]netlink.Route, error) {
-	return askKernel(func() ([]netlink.Route, error) { return netlink.RouteList(link, netlink.FAMILY_ALL) })
+	return retryDump(func() ([]netlink.Route, error) { return netlink.RouteList(link, netlink.FAMILY_ALL) })
 }
 
 // checkRoutes fails with api.Conflict if the host routes one of the subnets through another interface than the bridge.

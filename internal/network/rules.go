@@ -12,7 +12,7 @@ import (
 	"incusd/api"
 )
 
-// A rule checks a value, and returns it in the one spelling that programs compare; see Plain.
+// A rule validates a value, and returns its canonical form; see Normalize.
 type rule func(value string) (string, error)
 
 func anyText(value string) (string, error) { return value, nil }
@@ -34,7 +34,7 @@ func oneOf(values ...string) rule {
 	}
 }
 
-// listOf accepts a list with commas between the values, and returns it without white space.
+// listOf accepts a comma-separated list, and returns it without white space.
 func listOf(each rule) rule {
 	return func(value string) (string, error) {
 		parts := api.ParseList(value)

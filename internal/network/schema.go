@@ -26,7 +26,7 @@ func Warnings(kind string, before, after map[string]string) []string {
 	return support.Warnings(Normalize(kind, before), Normalize(kind, after), "", func(key string) support.Gap { return types[kind].gaps[key] })
 }
 
-// refused has options for features that this daemon does not have, with the reason.
+// refused maps the options of unsupported features to the reason.
 var refused = map[string]string{
 	"security.acls": "network ACLs are not supported, so the rules would not be enforced",
 	"tunnel.":       "tunnels are not supported",
@@ -50,7 +50,7 @@ func checkInterfaceName(name string) error {
 }
 
 // Validate checks the configuration of the network called name against the schema of its type, without inspecting the
-// host. It returns the values as they were given, without empty ones. stored is the present configuration. Unchanged
+// host. It returns the values as they were given, without empty ones. stored is the current configuration. Unchanged
 // values are not checked, since an earlier version may have accepted them, and the network works with them. Validate
 // fails with api.ConfigInvalid, or with api.DriverUnavailable for a type that Incus has and this daemon has not.
 func Validate(kind, name string, config, stored map[string]string) (map[string]string, error) {

@@ -31,7 +31,7 @@ func (m *Manager) Update(ctx context.Context, before, next Network) error {
 	}
 	if err != nil {
 		// The update may have failed because ctx expired, so the rollback gets its own timeout.
-		back, cancel := context.WithTimeout(context.WithoutCancel(ctx), toolTime)
+		back, cancel := context.WithTimeout(context.WithoutCancel(ctx), toolTimeout)
 		defer cancel()
 		_, _, failed := m.change(back, next, before, false)
 		if failed == nil {

@@ -17,11 +17,11 @@ import (
 	"incusd/api"
 )
 
-// seen returns everything that the machine has of a bridge.
+// seen returns everything that the host has of a bridge.
 func (m *Manager) seen(t *testing.T, n Network) string {
 	t.Helper()
 	var s strings.Builder
-	links, err := askKernel(netlink.LinkList)
+	links, err := retryDump(netlink.LinkList)
 	must(t, err)
 	names := map[int]string{}
 	for _, l := range links {
@@ -171,7 +171,7 @@ func TestServerThatEndsIsStartedAgainOrReported(t *testing.T) {
 		if len(all) != 1 {
 			t.Fatalf("%d servers", len(all))
 		}
-		must(t, endProcess(all[0]))
+		must(t, stopProcess(all[0]))
 	}
 	kill()
 	answers(t, "10.94.0.1")
@@ -210,7 +210,7 @@ func TestOtherKeysOfANetworkWithABrokenServerCanBeChanged(t *testing.T) {
 	m := newTestManager(t, readable(t), "c1")
 	told := 0
 	m.cfg.OnHealthChange = func(string) { told++ }
-	// An earlier version has accepted options that the server refuses.
+	// An earlier version has accepted options that the server rejects.
 	n := bridge("broken0", map[string]string{"ipv4.address": "10.98.0.1/24", "raw.dnsmasq": "no-such-option"})
 	t.Cleanup(func() { _ = m.Delete(context.Background(), n) })
 	if err := m.Start(t.Context(), n); !errors.As(err, new(DegradedError)) || !strings.Contains(err.Error(), `bad option at line 1 of "raw.dnsmasq"`) {
@@ -238,7 +238,7 @@ func TestServerWaitsForPortsThatAnotherOneIsGivingUp(t *testing.T) {
 	must(t, m.Close())
 	holder, err := net.ListenPacket("udp", "10.97.0.1:53")
 	must(t, err)
-	time.AfterFunc(2*portTime, func() { holder.Close() })
+	time.AfterFunc(2*bindInterval, func() { holder.Close() })
 	must(t, newTestManager(t, dir, "c1").Start(t.Context(), n))
 
 	other := bridge("busy1", map[string]string{"ipv4.address": "10.97.1.1/24", "raw.dnsmasq": "listen-address=10.97.0.1"})

@@ -68,10 +68,10 @@ func connect(view *state.View, i *state.Instance, nic *network.NIC, device map[s
 		}
 	}
 	if nic.Settings.Filter.IPv4 && device["ipv4.address"] == "" {
-		nic.Settings.Pick = network.Given(bridge.Config)
+		nic.Settings.Pick = network.DHCPRanges(bridge.Config)
 	}
 	if nic.Settings.Filter.IPv6 && device["ipv6.address"] == "" {
-		nic.Settings.Host.IPv6 = network.OwnIPv6(bridge.Config, nic.HWAddr)
+		nic.Settings.Host.IPv6 = network.SLAACAddress(bridge.Config, nic.HWAddr)
 		if stateful, _ := api.ParseBool(bridge.Config["ipv6.dhcp.stateful"]); stateful {
 			return unsupportedDevice(i, nic.Device, "filter for IPv6 without ipv6.address where ipv6.dhcp.stateful is on")
 		}

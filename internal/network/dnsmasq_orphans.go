@@ -37,29 +37,29 @@ func processesWithText(text string) ([]int, error) {
 	return found, nil
 }
 
-// leftovers has the processes of DHCP and DNS servers that were left when an earlier daemon was killed. The key is the
-// argument that names their network. This daemon ends its own servers, so it looks for leftovers only once.
-type leftovers struct {
+// orphans holds the dnsmasq processes that a killed daemon has left behind, keyed by the argument that identifies their
+// network. This daemon stops its own processes, so it searches for orphans only once.
+type orphans struct {
 	look  sync.Once
 	found map[string][]int
 	err   error
 }
 
-// endLeftover ends the server of this network that an earlier daemon has left, if there is one.
-func (m *Manager) endLeftover(n Network) error {
-	m.left.look.Do(func() { m.left.found, m.left.err = m.findLeftovers() })
+// stopOrphan stops the orphaned dnsmasq of this network, if there is one.
+func (m *Manager) stopOrphan(n Network) error {
+	m.left.look.Do(func() { m.left.found, m.left.err = m.findOrphans() })
 	if m.left.err != nil {
 		return m.left.err
 	}
 	arg := m.leaseArg(n)
-	return endAll(slices.DeleteFunc(slices.Clone(m.left.found[arg]), func(pid int) bool {
+	return stopAll(slices.DeleteFunc(slices.Clone(m.left.found[arg]), func(pid int) bool {
 		args, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 		return err != nil || !bytes.Contains(args, []byte("\x00"+arg+"\x00")) // the process has ended since then
 	}))
 }
 
-// findLeftovers finds the servers of all networks of this daemon.
-func (m *Manager) findLeftovers() (map[string][]int, error) {
+// findOrphans finds the dnsmasq processes of all networks of this daemon.
+func (m *Manager) findOrphans() (map[string][]int, error) {
 	prefix := "--dhcp-leasefile=" + filepath.Join(m.cfg.Dir, "networks") + "/"
 	all, err := processesWithText("\x00" + prefix)
 	found := map[string][]int{}
@@ -74,26 +74,26 @@ func (m *Manager) findLeftovers() (map[string][]int, error) {
 	return found, err
 }
 
-// endLeftovers ends the servers of all networks that an earlier daemon has left.
-func (m *Manager) endLeftovers() error {
-	found, err := m.findLeftovers()
+// stopOrphans stops the orphaned dnsmasq processes of all networks.
+func (m *Manager) stopOrphans() error {
+	found, err := m.findOrphans()
 	for _, left := range found {
-		err = errors.Join(err, endAll(left))
+		err = errors.Join(err, stopAll(left))
 	}
 	return err
 }
 
-func endAll(left []int) error {
+func stopAll(left []int) error {
 	for _, pid := range left {
-		if err := endProcess(pid); err != nil {
+		if err := stopProcess(pid); err != nil {
 			return fmt.Errorf("end the DHCP and DNS server %d that an earlier daemon has left: %w", pid, err)
 		}
 	}
 	return nil
 }
 
-// endProcess ends a process that this one has not started, and waits until it has ended.
-func endProcess(pid int) error {
+// stopProcess stops a process that is not a child of this one, and waits for it to exit.
+func stopProcess(pid int) error {
 	handle, err := unix.PidfdOpen(pid, 0)
 	if errors.Is(err, unix.ESRCH) {
 		return nil
@@ -115,9 +115,9 @@ func endProcess(pid int) error {
 	return err
 }
 
-// waitFor waits until the process has ended, but at most for stopTime.
+// waitFor waits for the process to exit, for at most stopTimeout.
 func waitFor(handle int) (gone bool, err error) {
-	for deadline := time.Now().Add(stopTime); ; {
+	for deadline := time.Now().Add(stopTimeout); ; {
 		left := max(time.Until(deadline), 0)
 		ready, err := unix.Poll([]unix.PollFd{{Fd: int32(handle), Events: unix.POLLIN}}, int(left/time.Millisecond))
 		if !errors.Is(err, unix.EINTR) {

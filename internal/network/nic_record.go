@@ -8,22 +8,22 @@ import (
 	"path/filepath"
 )
 
-// A nicNote says what this machine has for a network interface of a container. It is written before anything is made, so
-// that a daemon which was killed leaves nothing that the next one does not find.
-type nicNote struct {
+// A nicRecord lists the host resources of a NIC. It is written before any of them is created, so that the next daemon
+// finds them all after a crash.
+type nicRecord struct {
 	NIC     NIC     `json:"nic"`
 	Plugged Plugged `json:"plugged"`
-	// Filtered says that there may be rules for the interface.
+	// Filtered is true if the interface may have nftables rules.
 	Filtered bool `json:"filtered,omitempty"`
-	// MTU and HWAddr are those that an interface had before the container got it, if the container wants others.
+	// MTU and HWAddr are the original values of a physical interface, if the NIC overrides them.
 	MTU    int    `json:"mtu,omitempty"`
 	HWAddr string `json:"hwaddr,omitempty"`
-	// Changing says that the interface is being adjusted, so it may not have all settings yet.
+	// Changing is true during Adjust, when the settings may be partially applied.
 	Changing bool `json:"changing,omitempty"`
 }
 
-// made lists the interfaces that were made for the container.
-func (n nicNote) made() []string {
+// createdLinks lists the interfaces that were created for the container.
+func (n nicRecord) createdLinks() []string {
 	switch {
 	case n.Plugged.Link == "", n.NIC.Kind == "physical":
 		return nil
@@ -37,7 +37,7 @@ func (m *Manager) nicDir(container string) string {
 	return filepath.Join(m.cfg.Dir, "nics", container)
 }
 
-// plugged lists the devices of a container that have a note.
+// plugged lists the devices of a container that have a record.
 func (m *Manager) plugged(container string) ([]string, error) {
 	files, err := os.ReadDir(m.nicDir(container))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -50,33 +50,33 @@ func (m *Manager) plugged(container string) ([]string, error) {
 	return devices, nil
 }
 
-func (m *Manager) noteNIC(note nicNote) error {
-	text, err := json.Marshal(note)
+func (m *Manager) writeNICRecord(record nicRecord) error {
+	text, err := json.Marshal(record)
 	if err != nil {
 		return err
 	}
-	dir := m.nicDir(note.NIC.Container)
+	dir := m.nicDir(record.NIC.Container)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(dir, note.NIC.Device), text, 0o600)
+	return os.WriteFile(filepath.Join(dir, record.NIC.Device), text, 0o600)
 }
 
-// notedNIC returns the note of an interface; ok is false if there is none.
-func (m *Manager) notedNIC(container, device string) (note nicNote, ok bool, err error) {
+// readNICRecord returns the record of a NIC; ok is false if there is none.
+func (m *Manager) readNICRecord(container, device string) (record nicRecord, ok bool, err error) {
 	text, err := os.ReadFile(filepath.Join(m.nicDir(container), device))
 	if errors.Is(err, fs.ErrNotExist) {
-		return note, false, nil
+		return record, false, nil
 	}
 	if err != nil {
-		return note, false, err
+		return record, false, err
 	}
-	// A machine that lost its power may have kept half of the note. Then it has none of the interfaces, either.
-	_ = json.Unmarshal(text, &note)
-	return note, true, nil
+	// A power cut may have truncated the record. In that case the interfaces are gone, too.
+	_ = json.Unmarshal(text, &record)
+	return record, true, nil
 }
 
-func (m *Manager) forgetNIC(container, device string) error {
+func (m *Manager) removeNICRecord(container, device string) error {
 	if err := os.Remove(filepath.Join(m.nicDir(container), device)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -47,7 +47,7 @@ func (m *Manager) startServer(n Network) error {
 	if err := m.writeFile(n, rawFile, n.Config["raw.dnsmasq"]); err != nil {
 		return err
 	}
-	if err := m.makeHosts(n.Name); err != nil {
+	if err := m.createHostsDir(n.Name); err != nil {
 		return err
 	}
 	raw := filepath.Join(m.dir(n), rawFile)
@@ -72,11 +72,11 @@ func (m *Manager) startServer(n Network) error {
 
 // stopServer stops the DHCP and DNS server of a network, if it has one.
 func (m *Manager) stopServer(n Network) error {
-	m.servers.end(n.ID)
-	return m.endLeftover(n)
+	m.servers.stop(n.ID)
+	return m.stopOrphan(n)
 }
 
-// serverKey returns everything that a server is started with, so that a change is noticed.
+// serverKey returns the complete configuration of a dnsmasq process, for detecting changes.
 func (m *Manager) serverKey(n Network) (string, error) {
 	args, err := m.serverArgs(n)
 	return strings.Join(args, "\x00") + "\x00" + address(n, "ipv6.address") + "\x00" + n.Config["raw.dnsmasq"], err
@@ -87,7 +87,7 @@ func hasDNSMasq() bool {
 	return err == nil
 }
 
-// checkServer asks dnsmasq itself whether it accepts the configuration that it would get by a change.
+// checkServer has dnsmasq validate the configuration that a change would give it.
 func (m *Manager) checkServer(ctx context.Context, before, n Network) error {
 	if m.sameServer(before, n) {
 		return nil
@@ -100,10 +100,10 @@ func (m *Manager) checkServer(ctx context.Context, before, n Network) error {
 	if last, known := m.accepted.Load(n.ID); err != nil || known && last == key {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, toolTime)
+	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "dnsmasq", append(args, "--test", "--conf-file=-")...)
-	said := new(words)
+	said := new(tailBuffer)
 	cmd.Stdin, cmd.Stderr = strings.NewReader(n.Config["raw.dnsmasq"]+"\n"), said
 	err = cmd.Run()
 	var exit *exec.ExitError
@@ -119,7 +119,7 @@ func (m *Manager) checkServer(ctx context.Context, before, n Network) error {
 		strings.Replace(text, " of stdin", ` of "raw.dnsmasq"`, 1)).WithHint("see dnsmasq(8) for what it takes")
 }
 
-// leaseArg returns the argument by which the server of this network is found among all processes.
+// leaseArg returns the argument that identifies this network's dnsmasq among all processes.
 func (m *Manager) leaseArg(n Network) string {
 	return "--dhcp-leasefile=" + filepath.Join(m.dir(n), leaseFile)
 }

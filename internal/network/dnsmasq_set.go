@@ -2,7 +2,7 @@ package network
 
 import "sync"
 
-// servers has the running DHCP and DNS servers by network ID. The zero value has none.
+// servers holds the running dnsmasq supervisors by network ID. The zero value is empty.
 type servers struct {
 	mu   sync.Mutex
 	byID map[string]*server
@@ -24,8 +24,8 @@ func (s *servers) put(id string, one *server) {
 	s.byID[id] = one
 }
 
-// end removes the server of a network, and waits until it has ended.
-func (s *servers) end(id string) {
+// stop removes the server of a network, and waits for it to exit.
+func (s *servers) stop(id string) {
 	s.mu.Lock()
 	one := s.byID[id]
 	delete(s.byID, id)
@@ -35,8 +35,8 @@ func (s *servers) end(id string) {
 	}
 }
 
-// endAll ends all servers at the same time.
-func (s *servers) endAll() {
+// stopAll stops all servers concurrently.
+func (s *servers) stopAll() {
 	s.mu.Lock()
 	all := s.byID
 	s.byID = nil
@@ -48,7 +48,7 @@ func (s *servers) endAll() {
 	ended.Wait()
 }
 
-// reload makes the server of a network, if it has one, read the hosts again.
+// reload makes the server of a network, if it has one, reread the host files.
 func (s *servers) reload(id string) {
 	if one := s.get(id); one != nil {
 		one.reload()

@@ -13,9 +13,9 @@ import (
 	"incusd/api"
 )
 
-// Given returns the IPv4 addresses that the DHCP server of a bridge gives out, as ranges FIRST-LAST with commas; "" if it
-// gives none.
-func Given(config map[string]string) string {
+// DHCPRanges returns the IPv4 ranges that a bridge's DHCP server assigns, as comma-separated FIRST-LAST; "" if there
+// are none.
+func DHCPRanges(config map[string]string) string {
 	ip, subnet, err := net.ParseCIDR(config["ipv4.address"])
 	on, said := api.ParseBool(config["ipv4.dhcp"])
 	if err != nil || said && !on {
@@ -28,9 +28,9 @@ func Given(config map[string]string) string {
 	return first.String() + "-" + last.String()
 }
 
-// OwnIPv6 returns the IPv6 address that a host on a bridge gives itself, which follows from its MAC address; "" if the
-// bridge has none, or a DHCP server that gives others.
-func OwnIPv6(config map[string]string, mac string) string {
+// SLAACAddress returns the IPv6 address that a host on a bridge derives from its MAC address; "" if the bridge has no
+// IPv6 address or uses stateful DHCPv6.
+func SLAACAddress(config map[string]string, mac string) string {
 	_, subnet, err := net.ParseCIDR(config["ipv6.address"])
 	stateful, _ := api.ParseBool(config["ipv6.dhcp.stateful"])
 	if err != nil || stateful {
@@ -42,25 +42,25 @@ func OwnIPv6(config map[string]string, mac string) string {
 	return append(slices.Clone(subnet.IP[:8]), linkLocal(mac)[8:]...).String()
 }
 
-// keepAddress keeps an IPv4 address for an interface that is to have one and has none yet.
-func (m *Manager) keepAddress(note *nicNote) error {
-	s := &note.NIC.Settings
+// allocateAddress allocates an IPv4 address for a NIC that needs one and has none yet.
+func (m *Manager) allocateAddress(record *nicRecord) error {
+	s := &record.NIC.Settings
 	if s.Pick == "" || s.Host.IPv4 != "" {
 		return nil
 	}
 	defer m.networks.Lock(s.Host.Network)()
-	address, err := m.pick(note.NIC)
+	address, err := m.pick(record.NIC)
 	if err != nil {
 		return err
 	}
 	s.Host.IPv4 = address
-	if err := m.noteNIC(*note); err != nil {
+	if err := m.writeNICRecord(*record); err != nil {
 		return err
 	}
-	return m.writeHost(note.NIC)
+	return m.writeHost(record.NIC)
 }
 
-// pick chooses the address that an interface has already, or one that nobody has. The caller has the turn of the network.
+// pick returns the NIC's current address, or a free one. The caller holds the network's lock.
 func (m *Manager) pick(n NIC) (string, error) {
 	taken, err := m.taken(n)
 	if err != nil {
@@ -95,7 +95,7 @@ func inRanges(ip net.IP, ranges string) bool {
 	})
 }
 
-// taken returns the addresses of a bridge that somebody has or that are kept, with the MAC address that has them.
+// taken returns the leased and reserved addresses of a bridge, with the MAC address of each.
 func (m *Manager) taken(n NIC) (map[string]string, error) {
 	taken := map[string]string{}
 	if own, err := ipv4Of(n.Settings.Host.Network); err == nil {

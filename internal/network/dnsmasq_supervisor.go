@@ -1,0 +1,249 @@
+package network
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	// minBackoff and maxBackoff bound the delay before an exited dnsmasq is restarted.
+	minBackoff = time.Second
+	maxBackoff = 30 * time.Second
+	// readyTimeout is how long a server may take to become ready.
+	readyTimeout = 30 * time.Second
+	// A server that exits crashLimit times in a row, each within stableTime, is reported until it has run that long.
+	crashLimit = 3
+	stableTime = 10 * time.Second
+	// pollInterval is the time between two readiness checks.
+	pollInterval = 2 * time.Millisecond
+	// stopTimeout is how long dnsmasq may take to exit after SIGTERM. Then it is killed.
+	stopTimeout = 5 * time.Second
+	// bindAttempts limits the attempts of a new dnsmasq to bind its ports, bindInterval apart. The dnsmasq of another
+	// member that shares the bridge may just be exiting.
+	bindAttempts = 5
+	bindInterval = 100 * time.Millisecond
+	// maxOutput is how much of the output of dnsmasq is kept, in bytes.
+	maxOutput = 4096
+)
+
+// A server supervises the dnsmasq of one bridge, and restarts it when it exits.
+type server struct {
+	key     string // what it was started with; see serverKey
+	raw     string // the file with the administrator's own lines
+	pidFile string
+	network Network
+	args    []string
+	log     *slog.Logger
+	// shared reports whether another member that shares the bridge runs a server for it. Then this one waits.
+	shared func() bool
+	// onHealthChange is called when a restart fails, and when one succeeds again.
+	onHealthChange func()
+
+	stopped, exited chan struct{}
+	mu              sync.Mutex
+	healthErr       error       // why the process cannot be started again; nil while it runs
+	process         *os.Process // nil while none is ready
+}
+
+// start starts the process. It returns when the process is ready. If that fails, there is no process.
+func (s *server) start() error {
+	s.stopped, s.exited = make(chan struct{}), make(chan struct{})
+	first := make(chan error, 1)
+	go func() {
+		defer close(s.exited)
+		s.run(first)
+	}()
+	return <-first
+}
+
+// run keeps the process running until stop is called. It sends the result of the first start to first. If the first
+// start fails, it does not retry.
+func (s *server) run(first chan<- error) {
+	told := false
+	tell := func(err error) {
+		if !told {
+			told = true
+			first <- err
+		}
+	}
+	tries, crashes := 0, 0
+	for pause := minBackoff; ; pause = min(2*pause, maxBackoff) {
+		tries++
+		served, err := s.runOnce(func() {
+			tell(nil)
+			if crashes < crashLimit {
+				s.setHealth(nil)
+			}
+		}, func() {
+			crashes = 0
+			s.setHealth(nil)
+		})
+		if s.isStopped() {
+			tell(err)
+			return
+		}
+		switch {
+		case served:
+			pause = minBackoff
+			s.log.Warn("dnsmasq exited; restarting it", "err", err)
+			if crashes++; crashes >= crashLimit {
+				s.setHealth(err)
+			}
+		case s.shared():
+			tell(nil)
+			s.setHealth(nil)
+		case !told && tries < bindAttempts && isPortTaken(err):
+			pause = bindInterval
+		case !told:
+			tell(err)
+			return
+		default:
+			s.setHealth(err)
+		}
+		select {
+		case <-time.After(pause):
+		case <-s.stopped:
+			return
+		}
+	}
+}
+
+// isPortTaken reports whether dnsmasq has exited because its ports are in use.
+func isPortTaken(err error) bool {
+	return err != nil && strings.Contains(strings.ToLower(err.Error()), syscall.EADDRINUSE.Error())
+}
+
+// setHealth records why the process cannot be restarted, or nil if it can.
+func (s *server) setHealth(healthErr error) {
+	s.mu.Lock()
+	changed := (s.healthErr == nil) != (healthErr == nil)
+	s.healthErr = healthErr
+	s.mu.Unlock()
+	if changed {
+		s.onHealthChange()
+	}
+}
+
+// health returns why the server does not work, or nil if it does.
+func (s *server) health() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.healthErr
+}
+
+func (s *server) isStopped() bool {
+	select {
+	case <-s.stopped:
+		return true
+	default:
+		return false
+	}
+}
+
+// runOnce runs the process until it exits or stop is called. It calls ready when the process is ready, and stable
+// stableTime later.
+func (s *server) runOnce(ready, stable func()) (served bool, err error) {
+	if err := ignoreMissing(os.Remove(s.pidFile)); err != nil {
+		return false, err
+	}
+	cmd := exec.Command("dnsmasq", s.args...)
+	output := new(tailBuffer)
+	cmd.Stderr, cmd.WaitDelay = output, time.Second
+	if err := cmd.Start(); err != nil {
+		return false, err
+	}
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+	defer s.setProcess(nil)
+	ticker := time.NewTicker(pollInterval)
+	defer ticker.Stop()
+	process, timer := cmd.Process, time.After(readyTimeout)
+	for began := time.Now(); ; {
+		select {
+		case err := <-exited:
+			return served, s.failure(err, output.String())
+		case <-s.stopped:
+			return served, stopChild(process, exited)
+		case <-ticker.C:
+			if p := s.readyProcess(cmd.Process, time.Since(began)); p != nil {
+				process, served, timer = p, true, time.After(stableTime)
+				ticker.Stop()
+				s.setProcess(process)
+				ready()
+			}
+		case <-timer:
+			if !served {
+				return false, errors.Join(fmt.Errorf("dnsmasq did not become ready within %s", readyTimeout), stopChild(process, exited))
+			}
+			stable()
+		}
+	}
+}
+
+// setProcess records the process that reload signals. It may have read the host files just before the last one was
+// added.
+func (s *server) setProcess(process *os.Process) {
+	s.mu.Lock()
+	s.process = process
+	s.mu.Unlock()
+	s.reload()
+}
+
+// reload makes the process reread the host files. It does not wait for that.
+func (s *server) reload() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.process != nil {
+		_ = s.process.Signal(syscall.SIGHUP) // this fails if the process has just ended; the next one reads the hosts
+	}
+}
+
+// stopChild stops a child process. exited receives a value when the process has exited.
+func stopChild(process *os.Process, exited <-chan error) error {
+	_ = process.Signal(syscall.SIGTERM) // this fails if the process has just ended
+	select {
+	case <-exited:
+	case <-time.After(stopTimeout):
+		_ = process.Kill()
+		<-exited
+	}
+	return nil
+}
+
+// stop stops the process and waits for it to exit.
+func (s *server) stop() {
+	close(s.stopped)
+	<-s.exited
+}
+
+// failure returns why dnsmasq has exited, with its own message if there is one.
+func (s *server) failure(err error, output string) error {
+	output = strings.TrimPrefix(strings.Join(strings.Fields(output), " "), "dnsmasq: ")
+	if output == "" && err == nil {
+		return errors.New("the DHCP and DNS server has ended by itself")
+	} else if output == "" {
+		return fmt.Errorf("the DHCP and DNS server has ended: %w", err)
+	}
+	output = strings.Replace(output, s.raw, `"raw.dnsmasq"`, 1)
+	return fmt.Errorf("the DHCP and DNS server has ended: %s", output)
+}
+
+// tailBuffer keeps the end of a program's output.
+type tailBuffer struct{ text []byte }
+
+func (w *tailBuffer) Write(p []byte) (int, error) {
+	w.text = append(w.text, p...)
+	if more := len(w.text) - maxOutput; more > 0 {
+		w.text = append(w.text[:0], w.text[more:]...)
+	}
+	return len(p), nil
+}
+
+func (w *tailBuffer) String() string { return string(w.text) }
