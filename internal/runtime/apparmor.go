@@ -33,7 +33,7 @@ const credentialsRule = "mount options=(ro,remount,bind,nosuid,nodev,noexec,nosy
 
 // canAllowCredentials reports whether the host's parser accepts credentialsRule. That of Debian 12 lacks nosymfollow.
 func canAllowCredentials() bool {
-	ctx, cancel := context.WithTimeout(context.Background(), startTime)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "/sbin/apparmor_parser", "--skip-kernel-load", "--skip-cache")
 	cmd.Stdin = strings.NewReader("profile probe { " + credentialsRule + " }")

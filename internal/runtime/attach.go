@@ -16,37 +16,38 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// byPlace returns mounts in the order of their places, so that none hides another one.
-func byPlace(all []Mount) []Mount {
-	return slices.SortedStableFunc(slices.Values(all), func(a, b Mount) int { return strings.Compare(a.place(), b.place()) })
+// sortByTarget returns mounts sorted by target, so that none hides another.
+func sortByTarget(all []Mount) []Mount {
+	return slices.SortedStableFunc(slices.Values(all), func(a, b Mount) int { return strings.Compare(a.cleanTarget(), b.cleanTarget()) })
 }
 
 // isBelow reports whether p is a mount below another one.
 func isBelow(p, above part) bool {
 	m, ok := p.(Mount)
 	over, isMount := above.(Mount)
-	return ok && isMount && strings.HasPrefix(m.place(), strings.TrimSuffix(over.place(), "/")+"/")
+	return ok && isMount && strings.HasPrefix(m.cleanTarget(), strings.TrimSuffix(over.cleanTarget(), "/")+"/")
 }
 
-// place is the mount's target as a clean path.
-func (m Mount) place() string { return path.Clean("/" + m.Target) }
+// cleanTarget returns the mount's target as a clean path.
+func (m Mount) cleanTarget() string { return path.Clean("/" + m.Target) }
 
-// device is the mount's place for one that every container has, and that no device is for.
-func (m Mount) device() string { return cmp.Or(m.Device, m.place()) }
+// device returns the mount's device name or, for a built-in mount without one, its target.
+func (m Mount) device() string { return cmp.Or(m.Device, m.cleanTarget()) }
 
 func (m Mount) addTo(s *Spec) { s.Mounts = append(s.Mounts, m) }
 
-// notMounted is the mount ID of a Mount that was skipped or has failed. It keeps detach away from other mounts at its place.
+// notMounted is the mount ID of a Mount that was skipped or has failed. It keeps detach away from other mounts at its
+// target.
 const notMounted = math.MaxUint64
 
-// attach shows a mount in a running container. Missing folders on the way to its target are made, with the rights that the
-// container's root has.
+// attach adds a mount to a running container. Missing parent directories of its target are created with the permissions
+// of the container's root.
 func (m Mount) attach(ctx context.Context, c *live) error {
-	c.MountIDs[m.place()] = notMounted
+	c.MountIDs[m.cleanTarget()] = notMounted
 	if err := c.save(); err != nil {
 		return err
 	}
-	tree, isFolder, err := m.ready(ctx, c)
+	tree, isDir, err := m.ready(ctx, c)
 	if m.canSkip(err) {
 		return nil
 	}
@@ -55,7 +56,7 @@ func (m Mount) attach(ctx context.Context, c *live) error {
 	}
 	var found unix.Statx_t
 	if err = unix.Statx(tree, "", unix.AT_EMPTY_PATH, unix.STATX_MNT_ID, &found); err == nil {
-		c.MountIDs[m.place()] = found.Mnt_id
+		c.MountIDs[m.cleanTarget()] = found.Mnt_id
 		err = errors.Join(c.save(), c.setDeviceAccess(ctx, m, "allow"))
 	}
 	if err != nil {
@@ -68,7 +69,7 @@ func (m Mount) attach(ctx context.Context, c *live) error {
 		if err := init.enterFiles(); err != nil {
 			return err
 		}
-		point, err := s.mountPoint(m.place(), isFolder)
+		point, err := s.mountPoint(m.cleanTarget(), isDir)
 		if err != nil {
 			return err
 		}
@@ -77,23 +78,23 @@ func (m Mount) attach(ctx context.Context, c *live) error {
 	})
 }
 
-// ready returns a mount for the container that is nowhere yet, and whether it is a folder.
-func (m Mount) ready(ctx context.Context, c *live) (tree int, isFolder bool, err error) {
+// ready returns a detached mount for the container, and whether it is a directory.
+func (m Mount) ready(ctx context.Context, c *live) (tree int, isDir bool, err error) {
 	type found struct {
-		tree     int
-		isFolder bool
+		tree  int
+		isDir bool
 	}
 	r, s, init := c.runtime, c.Spec, c.init
 	done := make(chan found, 1)
 	err = onOwnThread(ctx, func() error {
 		defer close(done)
-		tree, isFolder, err := m.open(r, s)
+		tree, isDir, err := m.open(r, s)
 		if err != nil || s.Privileged {
-			done <- found{tree, isFolder}
+			done <- found{tree, isDir}
 			return err
 		}
 		defer unix.Close(tree)
-		locked, err := m.lock(r, s, tree, isFolder)
+		locked, err := m.lock(r, s, tree, isDir)
 		if err != nil {
 			return fmt.Errorf("keep the container from changing how it is mounted: %w", err)
 		}
@@ -103,7 +104,7 @@ func (m Mount) ready(ctx context.Context, c *live) (tree int, isFolder bool, err
 				return err
 			}
 		}
-		done <- found{locked, isFolder}
+		done <- found{locked, isDir}
 		return nil
 	})
 	if err != nil {
@@ -115,13 +116,13 @@ func (m Mount) ready(ctx context.Context, c *live) (tree int, isFolder bool, err
 		return -1, false, err
 	}
 	f := <-done
-	return f.tree, f.isFolder, nil
+	return f.tree, f.isDir, nil
 }
 
-// lock returns a copy of a mount whose flags no container can change, such as that it is read-only. The kernel locks the
-// flags of all mounts that another user namespace gets. So the mount is shown to one, and taken from there. The calling
-// thread must be its own.
-func (m Mount) lock(r *Runtime, s Spec, tree int, isFolder bool) (int, error) {
+// lock returns a copy of a mount whose flags, such as read-only, no container can change. The kernel locks the flags of
+// mounts that propagate to another user namespace, so the mount is passed through one. The calling thread must be
+// dedicated; see onOwnThread.
+func (m Mount) lock(r *Runtime, s Spec, tree int, isDir bool) (int, error) {
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 		return -1, err
 	}
@@ -129,7 +130,7 @@ func (m Mount) lock(r *Runtime, s Spec, tree int, isFolder bool) (int, error) {
 		return -1, err
 	}
 	point := r.path(s.Name) // only this thread sees what is mounted there
-	if !isFolder {
+	if !isDir {
 		point = r.path(s.Name, "config")
 	}
 	if err := unix.MoveMount(tree, "", unix.AT_FDCWD, point, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
@@ -143,10 +144,10 @@ func (m Mount) lock(r *Runtime, s Spec, tree int, isFolder bool) (int, error) {
 	if err := enterMounts(pid); err != nil {
 		return -1, err
 	}
-	return unix.OpenTree(unix.AT_FDCWD, point, m.deep()|unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	return unix.OpenTree(unix.AT_FDCWD, point, m.recursiveFlag()|unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 }
 
-// mapOwners lets the files of a mount belong to the IDs in the container that they have on this machine.
+// mapOwners idmaps a mount, so that its files have the same owner IDs in the container as on the host.
 func (m Mount) mapOwners(tree, pid int) error {
 	ids, err := os.Open(fmt.Sprintf("/proc/%d/ns/user", pid))
 	if err != nil {
@@ -154,17 +155,17 @@ func (m Mount) mapOwners(tree, pid int) error {
 	}
 	defer ids.Close()
 	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP, Userns_fd: uint64(ids.Fd())}
-	if err := unix.MountSetattr(tree, "", m.deep()|unix.AT_EMPTY_PATH, &attr); err != nil {
+	if err := unix.MountSetattr(tree, "", m.recursiveFlag()|unix.AT_EMPTY_PATH, &attr); err != nil {
 		return fmt.Errorf("give the files the owners that they have inside: %w", err)
 	}
 	return nil
 }
 
-// mountPoint opens a path of the container whose files the calling thread has, and makes it if it is missing.
-func (s Spec) mountPoint(target string, isFolder bool) (int, error) {
+// mountPoint opens a path in the container that the calling thread has entered, and creates it if it is missing.
+func (s Spec) mountPoint(target string, isDir bool) (int, error) {
 	point, err := openInside(target)
 	if errors.Is(err, unix.ENOENT) {
-		if err := s.makePoint(target, isFolder); err != nil {
+		if err := s.createMountPoint(target, isDir); err != nil {
 			return -1, err
 		}
 		point, err = openInside(target)
@@ -177,9 +178,9 @@ func (s Spec) mountPoint(target string, isFolder bool) (int, error) {
 		unix.Close(point)
 		return -1, err
 	}
-	if isFolder != (there.Mode&unix.S_IFMT == unix.S_IFDIR) {
+	if isDir != (there.Mode&unix.S_IFMT == unix.S_IFDIR) {
 		unix.Close(point)
-		return -1, fmt.Errorf("%s in the container is a %s, and what is to be mounted there is not", target, map[bool]string{true: "file", false: "folder"}[isFolder])
+		return -1, fmt.Errorf("%s in the container is a %s, and what is to be mounted there is not", target, map[bool]string{true: "file", false: "folder"}[isDir])
 	}
 	return point, nil
 }
@@ -188,9 +189,9 @@ func openInside(target string) (int, error) {
 	return unix.Openat2(unix.AT_FDCWD, target, &unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_MAGICLINKS})
 }
 
-// makePoint makes an empty folder or file to mount something on. It belongs to the container's root, which must be allowed
-// to make it: a folder of the machine that the container may only read stays as it is.
-func (s Spec) makePoint(target string, isFolder bool) error {
+// createMountPoint creates an empty directory or file as the container's root, which must have permission to do so: a
+// host directory that the container may only read stays unchanged.
+func (s Spec) createMountPoint(target string, isDir bool) error {
 	parent, err := s.mountPoint(path.Dir(target), true)
 	if err != nil {
 		return err
@@ -204,11 +205,11 @@ func (s Spec) makePoint(target string, isFolder bool) error {
 		if !s.IDs.has(owner.Uid, owner.Gid) {
 			return fmt.Errorf("%s is missing in the container, and root of the container may not make it", target)
 		}
-		if err := actAs(s.IDs.root()); err != nil {
+		if err := setFSIDs(s.IDs.root()); err != nil {
 			return fmt.Errorf("act as root of the container: %w", err)
 		}
 	}
-	if isFolder {
+	if isDir {
 		err = unix.Mkdirat(parent, path.Base(target), 0o755)
 	} else {
 		err = unix.Mknodat(parent, path.Base(target), unix.S_IFREG|0o644, 0)
@@ -219,8 +220,8 @@ func (s Spec) makePoint(target string, isFolder bool) error {
 	return nil
 }
 
-// actAs lets the files that the calling thread makes belong to a user and group. Its other rights stay.
-func actAs(id int) error {
+// setFSIDs sets the file system UID and GID of the calling thread. Its other credentials are unchanged.
+func setFSIDs(id int) error {
 	if err := errors.Join(unix.Setfsgid(id), unix.Setfsuid(id)); err != nil {
 		return err
 	}
@@ -235,10 +236,10 @@ func actAs(id int) error {
 	return unix.Capset(&header, &rights[0])
 }
 
-// detach takes a mount out of a running container. Programs that have files of it open keep those. A standard device that
-// the mount has replaced since the start is created.
+// detach removes a mount from a running container. Open files on it stay valid. Programs that have files of it open
+// keep those. A standard device that the mount has replaced since the start is created.
 func (m Mount) detach(ctx context.Context, c *live) error {
-	init, id, place := c.init, c.MountIDs[m.place()], cmp.Or(c.Places[m.place()], m.place())
+	init, id, place := c.init, c.MountIDs[m.cleanTarget()], cmp.Or(c.Places[m.cleanTarget()], m.cleanTarget())
 	s, fromStart := c.Spec, id == 0
 	if err := c.setDeviceAccess(ctx, m, "deny"); err != nil {
 		return err
@@ -268,7 +269,7 @@ func (m Mount) detach(ctx context.Context, c *live) error {
 				s.removeMountPoint(point)
 			}
 		}
-		return fmt.Errorf("the container mounts something at %s again and again", m.place())
+		return fmt.Errorf("the container mounts something at %s again and again", m.cleanTarget())
 	})
 	if err != nil {
 		return err
@@ -276,7 +277,7 @@ func (m Mount) detach(ctx context.Context, c *live) error {
 	if standard, ok := standardDevice(place); ok && fromStart {
 		err = standard.attach(ctx, c)
 	}
-	delete(c.MountIDs, m.place())
+	delete(c.MountIDs, m.cleanTarget())
 	return err
 }
 

@@ -11,22 +11,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Plugs makes the interfaces that containers get while they run.
+// Plugs creates the interfaces that are hot-plugged into running containers.
 type Plugs interface {
-	// Plug returns the name that a new interface has on this machine. made is that of the NIC.
+	// Plug returns the host name of a new interface. made is the NIC's Made.
 	Plug(ctx context.Context, made string) (link string, err error)
-	// Unplug removes what Plug has made, and is harmless if nothing is left. The container has given the interface back.
+	// Unplug removes what Plug has created, after the container has released the interface. It is idempotent.
 	Unplug(ctx context.Context, made string) error
-	// Keeps reports whether Adjust can turn an interface into another one while a container has it.
+	// Keeps reports whether Adjust can change an attached interface into another one.
 	Keeps(from, to string) bool
 	Adjust(ctx context.Context, to string) error
 }
 
-// A link is a network interface that a container has been given.
+// A link is a network interface that has been moved into a container.
 type link struct {
-	// Name is its name on this machine.
+	// Name is its name on this host.
 	Name string `json:"name"`
-	// Inside is its name in the container, if it is there. The container may rename it, so Index counts if it is not 0.
+	// Inside is its name in the container, if it is there. The container may rename it, so Index takes precedence if it
+	// is not 0.
 	Inside string `json:"inside"`
 	Index  int    `json:"index,omitempty"`
 }
@@ -35,7 +36,7 @@ func (n NIC) device() string { return n.Device }
 
 func (n NIC) addTo(s *Spec) { s.NICs = append(s.NICs, n) }
 
-// attach makes an interface and gives it to a running container.
+// attach creates an interface and moves it into a running container.
 func (n NIC) attach(ctx context.Context, c *live) error {
 	name, err := c.plugs.Plug(ctx, n.Made)
 	if err != nil {
@@ -71,11 +72,11 @@ func (n NIC) attach(ctx context.Context, c *live) error {
 	return inside.LinkSetUp(own)
 }
 
-// detach takes an interface back from a running container.
+// detach removes an interface from a running container.
 func (n NIC) detach(ctx context.Context, c *live) error {
 	given, known := c.Links[n.Device]
 	if known {
-		if err := c.takeBack(given); err != nil {
+		if err := c.moveToHost(given); err != nil {
 			return err
 		}
 	}
@@ -86,8 +87,8 @@ func (n NIC) detach(ctx context.Context, c *live) error {
 	return nil
 }
 
-// takeBack brings an interface from the container to this machine, under the name that it had here.
-func (c *live) takeBack(given link) error {
+// moveToHost moves an interface from the container back to the host, under its original name.
+func (c *live) moveToHost(given link) error {
 	inside, err := c.network()
 	if err != nil {
 		return err
@@ -116,8 +117,7 @@ func (c *live) takeBack(given link) error {
 	return nil
 }
 
-// adjustments are the steps for interfaces that the container keeps, although they become other ones. They are in has
-// afterwards.
+// adjustments returns the steps for interfaces that can be changed in place, and applies them to has.
 func (c *live) adjustments(has, wanted []part) []step {
 	var all []step
 	for i := range has {
@@ -133,7 +133,7 @@ func (c *live) adjustments(has, wanted []part) []step {
 	return all
 }
 
-// adjust takes such a step. It can be repeated, so nothing is in doubt meanwhile.
+// adjust performs such a step. It is idempotent, so Doubt is not set meanwhile.
 func (c *live) adjust(ctx context.Context, s step) error {
 	next, old := s.part.(NIC), s.instead.(NIC)
 	if err := c.plugs.Adjust(ctx, next.Made); err != nil {
@@ -158,20 +158,20 @@ func (c *live) network() (*netlink.Handle, error) {
 	return netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 }
 
-// noteLinks notes the interfaces of a container that has just been started, before it changes them.
-func (r *Runtime) noteLinks(now running) error {
+// recordLinks records the interfaces of a container that has just started, before it can change them.
+func (r *Runtime) recordLinks(now running) error {
 	init, err := r.init(now.Spec.Name)
 	if err != nil || init == nil || len(now.Spec.NICs) == 0 {
 		return err
 	}
 	defer init.close()
-	now.given(init)
+	now.recordInitialLinks(init)
 	return now.save(r)
 }
 
-// given notes the interfaces that a container has been started with. One that the container has renamed already is found
-// by its name only.
-func (now *running) given(init *process) {
+// recordInitialLinks records the interfaces that a container was started with. One that the container has renamed
+// already is found by its name only.
+func (now *running) recordInitialLinks(init *process) {
 	now.Links, now.Spec.NICs = map[string]link{}, slices.Clone(now.Spec.NICs)
 	c := live{init: init}
 	inside, err := c.network()

@@ -23,7 +23,7 @@ func (m Mount) openBlockDevice(source int) (int, error) {
 	if err != nil {
 		return -1, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), startTime)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	output, err := exec.CommandContext(ctx, "blkid", "--probe", "--usages", "filesystem", "--match-tag", "TYPE", "--output", "value", device).Output()
 	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {

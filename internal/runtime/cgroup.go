@@ -15,13 +15,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hierarchies are where the kernel shows control groups on this machine. Version 2 has one tree for all controllers.
-// Version 1 has one for each, and may have an empty version 2 beside them.
+// hierarchies are the host's cgroup mount points. cgroup v2 has one hierarchy for all controllers. v1 has one per
+// controller, and may have an empty v2 hierarchy beside them.
 type hierarchies struct {
 	v1            map[string]string // mount points by controller
 	v2            string            // empty if there is none
 	v2Controllers []string
-	hugePages     []string // the sizes of huge pages that this machine has, out of HugePageSizes
+	hugePages     []string // the sizes of huge pages that this host has, out of HugePageSizes
 }
 
 func readHierarchies() (hierarchies, error) {
@@ -65,9 +65,8 @@ func findHierarchies(mounts []*mountinfo.Info) hierarchies {
 	return h
 }
 
-// sweep removes the empty control groups that remain when the monitor of a container was killed, or a start has failed.
-// While some are there, LXC makes others for the next start, with a number behind the name. sweep reports whether
-// all processes of the container are gone.
+// sweep removes the empty cgroups that a killed monitor or a failed start leaves. While they exist, LXC creates
+// numbered ones for the next start. sweep reports whether all processes of the container have exited.
 func (h hierarchies) sweep(name string) (gone bool) {
 	gone = true
 	roots := []string{h.v2}
@@ -98,7 +97,7 @@ func (h hierarchies) sweep(name string) (gone bool) {
 
 // killOrphans kills the processes that have outlived a container's monitor, and removes their cgroups.
 func (h hierarchies) killOrphans(ctx context.Context, name string) error {
-	tick := time.NewTicker(pollPause)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for !h.sweep(name) {
 		// Without cgroup.kill, init has at least been sent SIGKILL when its monitor died, which needs it thawed.
@@ -132,7 +131,7 @@ func cgroupsOf(pid int) (cgroups, error) {
 	return cgroups{hierarchies: h, paths: parseCgroups(string(b))}, nil
 }
 
-// parseCgroups reads the lines of /proc/PID/cgroup. Init may have gone to a group below the container's.
+// parseCgroups reads the lines of /proc/PID/cgroup. Init may have moved to a cgroup below the container's.
 func parseCgroups(text string) map[string]string {
 	paths := map[string]string{}
 	for line := range strings.Lines(text) {
@@ -152,7 +151,7 @@ func parseCgroups(text string) map[string]string {
 	return paths
 }
 
-// file is the path of a file of the container: that of version 1 if its controller is there, else that of version 2.
+// file returns the path of a cgroup file: that of v1 if its controller is mounted, else that of v2.
 func (g cgroups) file(controller, v1, v2 string) string {
 	if root, ok := g.v1[controller]; ok {
 		return filepath.Join(root, g.paths[controller], v1)
@@ -160,15 +159,15 @@ func (g cgroups) file(controller, v1, v2 string) string {
 	return filepath.Join(g.hierarchies.v2, g.paths[""], v2)
 }
 
-// frozen is also true while the container freezes.
+// frozen is also true while the container is freezing.
 func (g cgroups) frozen() bool {
 	b, err := os.ReadFile(g.file("freezer", "freezer.state", "cgroup.freeze"))
 	state := strings.TrimSpace(string(b))
 	return err == nil && state != "THAWED" && state != "0"
 }
 
-// still tells whether all processes of the container stand still.
-func (g cgroups) still() bool {
+// fullyFrozen reports whether all processes of the container are frozen.
+func (g cgroups) fullyFrozen() bool {
 	b, _ := os.ReadFile(g.file("freezer", "freezer.state", "cgroup.events"))
 	return strings.TrimSpace(string(b)) == "FROZEN" || strings.Contains(string(b), "frozen 1")
 }
@@ -182,19 +181,19 @@ func (g cgroups) setFrozen(frozen bool) error {
 	return os.WriteFile(g.file("freezer", "freezer.state", "cgroup.freeze"), []byte(value), 0)
 }
 
-// Freeze stops all processes of a container until Unfreeze, and returns when they stand still.
+// Freeze freezes a container until Unfreeze, and returns when all its processes are frozen.
 func (r *Runtime) Freeze(ctx context.Context, name string) error {
 	g, err := r.cgroups(name)
 	if err != nil {
 		return err
 	}
-	tick := time.NewTicker(pollPause)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for i := 1; ; i++ {
 		if err := g.setFrozen(true); err != nil {
 			return fmt.Errorf("freeze the container: %w", err)
 		}
-		if g.still() {
+		if g.fullyFrozen() {
 			return nil
 		}
 		select {
@@ -202,7 +201,7 @@ func (r *Runtime) Freeze(ctx context.Context, name string) error {
 			return errors.Join(fmt.Errorf("freeze the container: %w", ctx.Err()), g.setFrozen(false))
 		case <-tick.C:
 		}
-		// Version 1 may miss a process that is just being made, and then waits for it for ever.
+		// cgroup v1 may miss a process that is being forked, and then waits for it forever.
 		if i%10 == 0 {
 			if err := g.setFrozen(false); err != nil {
 				return fmt.Errorf("freeze the container: %w", err)
@@ -211,7 +210,7 @@ func (r *Runtime) Freeze(ctx context.Context, name string) error {
 	}
 }
 
-// Unfreeze lets a container go on. One that is not frozen is no error.
+// Unfreeze resumes a container. It succeeds if the container is not frozen.
 func (r *Runtime) Unfreeze(_ context.Context, name string) error {
 	g, err := r.cgroups(name)
 	if err != nil {
@@ -236,7 +235,7 @@ func (r *Runtime) cgroups(name string) (cgroups, error) {
 	return cgroupsOf(init.pid)
 }
 
-// thaw lets the container of a process that may have ended go on.
+// thaw resumes the container of a process, which may have exited.
 func thaw(init *process) error {
 	g, err := cgroupsOf(init.pid)
 	if err != nil || !g.frozen() {

@@ -74,7 +74,7 @@ func TestLimitsAreWrittenForTheVersionThatHasTheirController(t *testing.T) {
 	}
 }
 
-// files makes a folder with these files and their text.
+// files makes a directory with these files and their text.
 func files(t *testing.T, all map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -96,15 +96,15 @@ func TestUsageAndFreezerOfVersion2(t *testing.T) {
 	if diff := cmp.Diff(api.InstanceStateMemory{Usage: 4096, Total: 8192, SwapUsage: 7}, g.memory()); diff != "" {
 		t.Error(diff)
 	}
-	if diff := cmp.Diff(api.InstanceStateCPU{Usage: 1_500_000, AllocatedTime: 4_000_000_000}, g.processors()); diff != "" {
+	if diff := cmp.Diff(api.InstanceStateCPU{Usage: 1_500_000, AllocatedTime: 4_000_000_000}, g.cpuBalancer()); diff != "" {
 		t.Error(diff)
 	}
-	if g.frozen() || g.still() {
+	if g.frozen() || g.fullyFrozen() {
 		t.Error("it is said to be frozen")
 	}
 	must(t, g.setFrozen(true))
 	must(t, os.WriteFile(filepath.Join(root, "lxc.payload.c1/cgroup.events"), []byte("populated 1\nfrozen 1\n"), 0o600))
-	if !g.frozen() || !g.still() {
+	if !g.frozen() || !g.fullyFrozen() {
 		t.Error("it is not said to be frozen")
 	}
 }

@@ -10,18 +10,18 @@ import (
 	"slices"
 )
 
-// A part of a container can come and go while it runs.
+// A part is a resource that can be attached to and detached from a running container.
 type part interface {
 	// device is the name of the instance's device that the part is for. The limits have none.
 	device() string
 	addTo(s *Spec)
-	// attach gives the part to a running container. What it leaves when it fails, detach removes.
+	// attach adds the part to a running container. If it fails, detach cleans up.
 	attach(ctx context.Context, c *live) error
-	// detach takes the part away. One that is not there is no error.
+	// detach removes the part. It is idempotent.
 	detach(ctx context.Context, c *live) error
 }
 
-// parts are all that can come and go, in the order in which they come.
+// parts returns all hot-pluggable parts, in the order in which they are attached.
 func (s Spec) parts() []part {
 	all := []part{s.Limits}
 	if s.Modules != "" {
@@ -30,7 +30,7 @@ func (s Spec) parts() []part {
 	for _, n := range s.NICs {
 		all = append(all, n)
 	}
-	for _, m := range byPlace(s.Mounts) {
+	for _, m := range sortByTarget(s.Mounts) {
 		all = append(all, m)
 	}
 	return all
@@ -45,22 +45,22 @@ func (s Spec) withParts(all []part) Spec {
 	return s
 }
 
-// A step adds a part to a container, or removes it. It changes the part if there is one instead of which it comes.
+// A step attaches or detaches a part. If it replaces another part, it changes that in place.
 type step struct {
 	part    part
 	adds    bool
 	instead part
 }
 
-// back is the step that takes s back.
-func (s step) back() step {
+// inverse returns the step that undoes s.
+func (s step) inverse() step {
 	if s.instead != nil {
 		return step{part: s.instead, instead: s.part}
 	}
 	return step{part: s.part, adds: !s.adds}
 }
 
-// steps lead from the parts that a container has to those that it should have.
+// steps returns the steps from a container's current parts to the desired ones.
 func steps(has, wanted []part) []step {
 	missing := func(from []part) func(part) bool {
 		return func(p part) bool {
@@ -85,20 +85,20 @@ func steps(has, wanted []part) []step {
 	return all
 }
 
-// running is what a container runs with. It lies beside the container's configuration, for the next daemon.
+// running is the live configuration of a container. It is stored beside the LXC configuration, for the next daemon.
 type running struct {
 	Spec Spec `json:"spec"`
-	// MountIDs are those of the mounts that came while the container ran, by their places, or notMounted.
+	// MountIDs holds the IDs of hot-plugged mounts by target, or notMounted.
 	MountIDs map[string]uint64 `json:"mount_ids,omitempty"`
-	// Places are where the start has put mounts in whose places was a symbolic link.
+	// Places holds the resolved targets of initial mounts whose paths contained a symbolic link.
 	Places map[string]string `json:"places,omitempty"`
 	// Links are the network interfaces, by their devices.
 	Links map[string]link `json:"links,omitempty"`
-	// Doubt is the device that is being added or removed. If the daemon ends meanwhile, it may be there or not.
+	// Doubt is the device that is being attached or detached. After a crash, its state is unknown.
 	Doubt *string `json:"doubt,omitempty"`
 }
 
-// save writes what the container runs with into its folder.
+// save writes the live configuration into the container's directory.
 func (now running) save(r *Runtime) error {
 	b, err := json.Marshal(now)
 	if err != nil {
@@ -126,14 +126,15 @@ type live struct {
 
 func (c *live) save() error { return c.running.save(c.runtime) }
 
-// Change gives a running container the limits, network interfaces and mounts that s has. What else differs counts from the next start.
+// Change applies the limits, network interfaces and mounts of s to a running container. Other differences take effect
+// at the next start.
 //
-// must says which devices have to be as in s, and whether the limits do, whose name is "". If one of those cannot be had,
-// the container stays as it was. The others are in missing then, and what the container had for them stays, as it does for
-// those that are in missing already.
+// must selects the mandatory devices; the name of the limits is "". If one of those fails, the whole change is rolled
+// back. Other failed devices are added to missing and keep their previous state, as do those that are in missing
+// already.
 func (r *Runtime) Change(ctx context.Context, s Spec, must func(device string) bool, missing Missing, plugs Plugs) error {
 	defer r.locks.Lock(s.Name)()
-	ctx, cancel := context.WithTimeout(ctx, startTime)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	init, err := r.init(s.Name)
 	if err != nil {
@@ -152,9 +153,9 @@ func (r *Runtime) Change(ctx context.Context, s Spec, must func(device string) b
 		c.MountIDs = map[string]uint64{}
 	}
 	if c.Links == nil { // a daemon that ended during the start has not noted them
-		c.given(init)
+		c.recordInitialLinks(init)
 	}
-	if err := c.settle(ctx); err != nil {
+	if err := c.recoverChange(ctx); err != nil {
 		return err
 	}
 	s.Mounts = withDefaultDevices(s.Mounts)
@@ -167,27 +168,27 @@ func (r *Runtime) Change(ctx context.Context, s Spec, must func(device string) b
 	}
 }
 
-// Missing says for devices why a container does not have them as it should.
+// Missing maps the devices that could not be applied to the reason.
 type Missing map[string]error
 
-// keep returns the parts that are wanted, but those that the container has for devices that it cannot have as wanted.
+// keep returns the desired parts, except that missing devices keep their current ones.
 func (m Missing) keep(has, wanted []part) []part {
 	isMissing := func(p part) bool { return m[p.device()] != nil }
 	kept := slices.DeleteFunc(has, func(p part) bool { return !isMissing(p) })
 	return Spec{}.withParts(append(slices.DeleteFunc(wanted, isMissing), kept...)).parts()
 }
 
-// settle removes the device that a previous daemon was about to change, or restores the recorded limits.
-func (c *live) settle(ctx context.Context) error {
+// recoverChange detaches the device whose change was interrupted, or restores the recorded limits.
+func (c *live) recoverChange(ctx context.Context) error {
 	for _, p := range c.Spec.parts() {
 		if c.Doubt != nil && p.device() == *c.Doubt {
-			return c.take(ctx, step{part: p})
+			return c.applyStep(ctx, step{part: p})
 		}
 	}
 	return nil
 }
 
-// become gives a container these parts and no others. If that fails with one of them, the container stays as it was.
+// become gives a container exactly these parts. If a step fails, all are rolled back.
 func (c *live) become(ctx context.Context, wanted []part) (failed part, err error) {
 	var done []step
 	has := c.Spec.parts()
@@ -196,7 +197,7 @@ func (c *live) become(ctx context.Context, wanted []part) (failed part, err erro
 		limits = []step{{part: wanted[0], instead: has[0]}}
 	}
 	for _, next := range slices.Concat(limits, c.adjustments(has, wanted), steps(has[1:], wanted[1:])) {
-		if err := c.take(ctx, next); err != nil {
+		if err := c.applyStep(ctx, next); err != nil {
 			return next.part, errors.Join(err, c.undo(ctx, done))
 		}
 		done = append(done, next)
@@ -204,8 +205,8 @@ func (c *live) become(ctx context.Context, wanted []part) (failed part, err erro
 	return nil, nil
 }
 
-// take takes a step, or leaves the container as it was.
-func (c *live) take(ctx context.Context, s step) error {
+// applyStep performs a step, or leaves the container unchanged.
+func (c *live) applyStep(ctx context.Context, s step) error {
 	if limits, ok := s.part.(Limits); ok {
 		return c.replaceLimits(ctx, limits)
 	}
@@ -236,7 +237,7 @@ func (c *live) take(ctx context.Context, s step) error {
 	return errors.Join(s.explain(failed), c.save())
 }
 
-// explain says which step has failed, in the words of the protocol.
+// explain wraps the error of a step in the protocol's message.
 func (s step) explain(err error) error {
 	switch name := s.part.device(); {
 	case err == nil:
@@ -252,13 +253,13 @@ func (s step) explain(err error) error {
 	}
 }
 
-// undo takes steps back, the last one first.
+// undo rolls steps back, in reverse order.
 func (c *live) undo(ctx context.Context, done []step) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout)
 	defer cancel()
 	var all []error
 	for _, s := range slices.Backward(done) {
-		if err := c.take(ctx, s.back()); err != nil {
+		if err := c.applyStep(ctx, s.inverse()); err != nil {
 			all = append(all, fmt.Errorf("take a change back: %w", err))
 		}
 	}

@@ -75,7 +75,7 @@ func TestMountsComeAndGoWhileTheContainerRuns(t *testing.T) {
 	}
 }
 
-// pairs makes pairs of interfaces for containers. The end that stays on the machine is called "veth-" and the device.
+// pairs makes pairs of interfaces for containers. The end that stays on the host is called "veth-" and the device.
 type pairs struct{ refused string }
 
 func (p pairs) Plug(_ context.Context, made string) (string, error) {
@@ -139,7 +139,7 @@ func TestNetworkInterfacesComeAndGoWhileTheContainerRuns(t *testing.T) {
 	if err := change("eth0=veth-a up, eth1=veth-b up", a, b, NIC{Device: "d", Name: "lo", Made: "d"}); err == nil || !strings.Contains(err.Error(), "already") {
 		t.Errorf("a name that is taken: %v", err)
 	}
-	// What only the machine does for an interface changes while the container keeps it.
+	// What only the host does for an interface changes while the container keeps it.
 	run(t, r, s, shell("ip address add 10.1.2.3/24 dev eth1"))
 	must(t, change("eth0=veth-a up, eth1=veth-b up", a, NIC{Device: "b", Name: "eth1", Made: "b+more"}))
 	if err := change("eth0=veth-a up, eth1=veth-b up", a, NIC{Device: "b", Name: "eth1", Made: "b+more+no"}); err == nil || !strings.Contains(err.Error(), "no such address") {
@@ -181,9 +181,9 @@ func TestContainerGetsNoMoreThanTheFolderThatItWasGiven(t *testing.T) {
 			if running {
 				start(t, r, s)
 			}
-			for _, folder := range []string{"out", "a/b/up"} {
-				if err := give(Mount{Device: "d", Source: filepath.Join(volume, folder), Within: volume, Target: "/mnt/d"}); err == nil || !strings.Contains(err.Error(), "leads out") {
-					t.Errorf("%s: %v", folder, err)
+			for _, dir := range []string{"out", "a/b/up"} {
+				if err := give(Mount{Device: "d", Source: filepath.Join(volume, dir), Within: volume, Target: "/mnt/d"}); err == nil || !strings.Contains(err.Error(), "leads out") {
+					t.Errorf("%s: %v", dir, err)
 				}
 			}
 			must(t, give(

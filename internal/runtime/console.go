@@ -15,25 +15,25 @@ import (
 )
 
 const (
-	// consolePause is how long it takes until what a container writes to its console is seen.
-	consolePause = 10 * time.Millisecond
-	// consoleLog is where LXC writes what a console shows. When it has 1 MB it gets another name, and a new one begins.
-	consoleLog, formerConsoleLog = "console.log", "console.log.1"
+	// consolePollInterval is the maximum delay before console output is read.
+	consolePollInterval = 10 * time.Millisecond
+	// consoleLog is the file to which LXC writes the console output. It is rotated at 1 MB.
+	consoleLog, rotatedConsoleLog = "console.log", "console.log.1"
 )
 
-// Terminal is one that somebody uses.
+// Terminal is an interactive terminal.
 type Terminal interface {
 	io.ReadWriteCloser
 	// Resize changes its size, in characters.
 	Resize(width, height int) error
 }
 
-// Console is the terminal of a running container's own processes, such as that of its login prompt. Reads return what it
-// shows from now on, and io.EOF when the container has ended.
+// Console is the system console of a running container, with its login prompt, for example. Reads return the output
+// from now on, and io.EOF when the container has exited.
 //
-// It is no client of LXC's console. LXC's monitor waits for such a client to read, and with it waits every other program
-// of LXC, even if the client was killed meanwhile. So a Console reads the monitor's log of the terminal, which may skip
-// what nobody has read in time, and writes to the terminal itself. Nothing remains of it when this process is killed.
+// It is not an LXC console client. LXC's monitor blocks until such a client reads, even if the client was killed, and
+// that blocks every other LXC command. So a Console reads the monitor's console log, which may skip output that is not
+// read in time, and writes directly to the terminal. It leaves nothing behind if this process is killed.
 type Console struct {
 	terminal *os.File
 	monitor  *process
@@ -73,21 +73,21 @@ func (c *Console) open() (err error) {
 	return err
 }
 
-// console returns the end of the container's console that the monitor p has. It is a terminal of the container's own.
+// console returns the monitor p's end of the container's console, which is a terminal of the container's own.
 func (p *process) console() (*os.File, error) {
 	var machines unix.Stat_t
 	if err := unix.Stat("/dev/pts", &machines); err != nil {
 		return nil, err
 	}
-	folder := fmt.Sprintf("/proc/%d/fd", p.pid)
-	entries, err := os.ReadDir(folder)
+	dir := fmt.Sprintf("/proc/%d/fd", p.pid)
+	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
 	}
 	var found *os.File
 	lowest := 0
 	for _, entry := range entries {
-		target, _ := os.Readlink(filepath.Join(folder, entry.Name()))
+		target, _ := os.Readlink(filepath.Join(dir, entry.Name()))
 		if filepath.Base(target) != "ptmx" {
 			continue
 		}
@@ -101,7 +101,7 @@ func (p *process) console() (*os.File, error) {
 		}
 		var stat unix.Stat_t
 		number, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
-		// Others are of clients of LXC, or further terminals that raw.lxc asks for.
+		// The others belong to LXC clients, or are additional terminals from raw.lxc.
 		if err != nil || unix.Fstat(fd, &stat) != nil || stat.Dev == machines.Dev || found != nil && number > lowest {
 			unix.Close(fd)
 			continue
@@ -117,7 +117,7 @@ func (p *process) console() (*os.File, error) {
 	return found, nil
 }
 
-// copyOf returns a descriptor of this process for a file that p has open.
+// copyOf duplicates a file descriptor of p into this process.
 func (p *process) copyOf(theirs int) (fd int, err error) {
 	conn, err := p.file.SyscallConn()
 	if err != nil {
@@ -128,11 +128,11 @@ func (p *process) copyOf(theirs int) (fd int, err error) {
 	return fd, errors.Join(err, failed)
 }
 
-// Read returns what the console shows.
+// Read returns console output.
 func (c *Console) Read(b []byte) (int, error) {
 	for {
 		hasEnded := c.monitor.gone() // what it wrote before is there
-		if n, err := c.logged(b); n > 0 || err != nil {
+		if n, err := c.readLog(b); n > 0 || err != nil {
 			return n, err
 		}
 		if hasEnded {
@@ -140,13 +140,13 @@ func (c *Console) Read(b []byte) (int, error) {
 		}
 		select {
 		case <-c.closed:
-		case <-time.After(consolePause):
+		case <-time.After(consolePollInterval):
 		}
 	}
 }
 
-// logged reads what is new in the log; 0 bytes if nothing is.
-func (c *Console) logged(b []byte) (int, error) {
+// readLog reads new data from the log; 0 bytes if there is none.
+func (c *Console) readLog(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for {
@@ -167,8 +167,7 @@ func (c *Console) logged(b []byte) (int, error) {
 	}
 }
 
-// nextLog opens the log that has taken the place of the present one; nil if none has. One that was cleared is read from
-// its beginning.
+// nextLog opens the new log after a rotation; nil if there was none. A cleared log is read from its beginning.
 func (c *Console) nextLog() (*os.File, error) {
 	mine, err := c.log.Stat()
 	if err != nil {
@@ -190,13 +189,13 @@ func (c *Console) nextLog() (*os.File, error) {
 	return nil, err
 }
 
-// Write types b. It waits while the container does not read what was typed before, until the container ends.
+// Write sends b as input. It blocks while the input buffer is full, until the container exits.
 func (c *Console) Write(b []byte) (int, error) {
 	for n := range b {
-		if err := c.room(); err != nil {
+		if err := c.waitWritable(); err != nil {
 			return n, err
 		}
-		// Room for more than one byte is not certain, and a write that waits cannot be ended.
+		// Poll guarantees room for one byte only, and a blocked write cannot be interrupted.
 		if _, err := c.terminal.Write(b[n : n+1]); err != nil {
 			return n, err
 		}
@@ -204,8 +203,8 @@ func (c *Console) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// room waits until the terminal takes a byte.
-func (c *Console) room() error {
+// waitWritable waits until the terminal accepts a byte.
+func (c *Console) waitWritable() error {
 	conn, err := c.terminal.SyscallConn()
 	if err != nil {
 		return err
@@ -236,7 +235,7 @@ func (c *Console) room() error {
 // Resize changes the size of the terminal, in characters.
 func (c *Console) Resize(width, height int) error { return resize(c.terminal, width, height) }
 
-// Close leaves the console. What runs there is not told.
+// Close detaches from the console without signaling its processes.
 func (c *Console) Close() error {
 	c.end.Do(func() {
 		close(c.closed)
@@ -249,10 +248,10 @@ func (c *Console) Close() error {
 	return nil
 }
 
-// ConsoleLog returns what a container has shown on its console since it was started last; at most the newest 2 MB.
+// ConsoleLog returns a container's console output since its last start; at most the newest 2 MB.
 func (r *Runtime) ConsoleLog(name string) ([]byte, error) {
 	var all []byte
-	for _, file := range []string{formerConsoleLog, consoleLog} {
+	for _, file := range []string{rotatedConsoleLog, consoleLog} {
 		b, err := os.ReadFile(r.path(name, file))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
@@ -262,9 +261,9 @@ func (r *Runtime) ConsoleLog(name string) ([]byte, error) {
 	return all, nil
 }
 
-// ClearConsoleLog forgets that. It fails with fs.ErrNotExist if there is no log.
+// ClearConsoleLog clears the console log. It fails with fs.ErrNotExist if there is no log.
 func (r *Runtime) ClearConsoleLog(name string) error {
-	if err := os.Remove(r.path(name, formerConsoleLog)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(r.path(name, rotatedConsoleLog)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	m, err := r.monitor(name)

@@ -76,7 +76,7 @@ func await(t *testing.T, text string, read func() string) {
 		select {
 		case <-ctx.Done():
 			t.Fatalf("%q is not there, but %.2000q", text, read())
-		case <-time.After(pollPause):
+		case <-time.After(pollInterval):
 		}
 	}
 }

@@ -19,32 +19,32 @@ import (
 )
 
 const (
-	// enterTime is how long it may take to enter a container. Without load it takes some 20 milliseconds.
-	enterTime = 30 * time.Second
-	// restTime is how long output is awaited from processes that a command has left behind.
-	restTime = time.Second
+	// enterTimeout bounds entering a container. Without load it takes some 20 milliseconds.
+	enterTimeout = 30 * time.Second
+	// outputGrace is how long output is awaited from a command's background processes.
+	outputGrace = time.Second
 )
 
 // Command is a program to run in a container.
 type Command struct {
-	// Args begin with the program, which is looked for in the PATH.
+	// Args begins with the program, which is looked up in PATH.
 	Args []string
 	// Environment is added to that of the container.
 	Environment map[string]string
 	// ExtendPath adds the program directories of Snap and NixOS to PATH, if the container has them.
 	ExtendPath  bool
 	User, Group uint32 // as they are inside
-	// Dir is where it begins; HOME or the root if it is empty or cannot be entered.
+	// Dir is the working directory; HOME or the root if it is empty or inaccessible.
 	Dir string
-	// Terminal gives it a new terminal of Width and Height characters, if they are not 0.
+	// Terminal allocates a pseudo-terminal, of Width and Height characters if they are not 0.
 	Terminal      bool
 	Width, Height int
 	// Files serves files over stdin and stdout instead of running a program; see Runtime.Files.
 	Files bool
 }
 
-// Process is a command that runs in a container. With a terminal, Stdin and Stdout are it, and Stderr is nil. Whoever
-// has started the command closes them.
+// Process is a command that runs in a container. With a terminal, Stdin and Stdout are that terminal, and Stderr is
+// nil. The caller of Exec closes them.
 type Process struct {
 	Stdin          io.WriteCloser
 	Stdout, Stderr io.ReadCloser
@@ -56,7 +56,7 @@ type Process struct {
 	err      error
 }
 
-// Exec starts a command in a running container. The end of ctx ends the start, and not what was started.
+// Exec starts a command in a running container. ctx bounds only the start, not the command.
 func (r *Runtime) Exec(ctx context.Context, name string, c Command) (*Process, error) {
 	if len(c.Args) == 0 || c.Args[0] == "" {
 		return nil, errors.New("there is no command")
@@ -74,7 +74,7 @@ func (r *Runtime) Exec(ctx context.Context, name string, c Command) (*Process, e
 	} else if g.frozen() { // entering it would last until it thaws
 		return nil, errors.New("the container is frozen")
 	}
-	ctx, cancel := context.WithTimeout(ctx, enterTime)
+	ctx, cancel := context.WithTimeout(ctx, enterTimeout)
 	defer cancel()
 	p, err := r.enter(ctx, name, init.users(), c)
 	if err != nil {
@@ -83,7 +83,7 @@ func (r *Runtime) Exec(ctx context.Context, name string, c Command) (*Process, e
 	return p, nil
 }
 
-// users says who the users of the container are on this machine whose init p is.
+// users returns the ID map of the container whose init is p.
 func (p *process) users() IDs {
 	var ids IDs
 	for line := range strings.Lines(string(p.read("uid_map"))) {
@@ -96,7 +96,7 @@ func (p *process) users() IDs {
 }
 
 func (r *Runtime) enter(ctx context.Context, name string, users IDs, c Command) (_ *Process, err error) {
-	// Whoever is served files could open /proc/self/exe, which must be no file of this machine then.
+	// An SFTP client could open /proc/self/exe, so that must not be a file of the host.
 	self, err := r.self.open(users.root() == 0 || c.Files)
 	if err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func (r *Runtime) enter(ctx context.Context, name string, users IDs, c Command) 
 	log.Close()
 	defer os.Remove(log.Name())
 
-	// The context of this command is not ctx: that ends the start only.
+	// The command does not use ctx, which bounds only the start.
 	cmd := r.command(context.Background(), "lxc-attach", name, "--quiet", "--logfile", log.Name(), "--logpriority", "ERROR", "--clear-env", "--", "/proc/self/fd/"+strconv.Itoa(programFD), InsideCommand)
 	cmd.ExtraFiles = []*os.File{self, theirs}
 	p := &Process{ended: make(chan struct{})}
@@ -140,7 +140,7 @@ func (r *Runtime) enter(ctx context.Context, name string, users IDs, c Command) 
 	}
 	theirs.Close() // so that reading ends if nobody is there any more
 	if err := p.begin(ctx, ours, c); err != nil {
-		// Without the socket, what has come inside ends by itself.
+		// When the socket is closed, the helper in the container exits by itself.
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 		if cause := firstError(log.Name()); cause != "" && ctx.Err() == nil {
@@ -152,7 +152,7 @@ func (r *Runtime) enter(ctx context.Context, name string, users IDs, c Command) 
 	return p, nil
 }
 
-// begin sends the command, and gets hold of its process and terminal before it runs.
+// begin sends the command, and obtains its process handle and terminal before it runs.
 func (p *Process) begin(ctx context.Context, socket *net.UnixConn, c Command) error {
 	defer context.AfterFunc(ctx, func() { _ = socket.SetDeadline(time.Unix(1, 0)) })()
 	explain := func(err error) error { return errors.Join(ctx.Err(), err) }
@@ -184,7 +184,7 @@ func (p *Process) begin(ctx context.Context, socket *net.UnixConn, c Command) er
 			}
 		}
 	}
-	var no refusal
+	var no helperError
 	if err := json.Unmarshal(said[:n], &no); err != nil {
 		return err
 	}
@@ -201,7 +201,8 @@ func (p *Process) begin(ctx context.Context, socket *net.UnixConn, c Command) er
 	return explain(err)
 }
 
-// pipes makes the command's three streams and returns its ends. They belong to its user, who may then open /dev/stdout.
+// pipes creates the command's standard streams and returns its ends. They belong to its user, who may then open
+// /dev/stdout.
 func (p *Process) pipes(owner int) (inner []*os.File, err error) {
 	for i := range 3 {
 		read, write, err := os.Pipe()
@@ -259,8 +260,8 @@ func (p *Process) await(cmd *exec.Cmd) {
 	p.command.close()
 }
 
-// Wait returns the exit code when the command has ended: 127 if there is no such program, 126 if it cannot be run, and
-// 128 and the number of the signal if one has ended it. Output may still be there to be read.
+// Wait waits for the command to exit and returns its exit code: 127 if the program does not exist, 126 if it cannot be
+// executed, and 128 plus the signal number if it was killed. Unread output may remain.
 func (p *Process) Wait() (code int, err error) {
 	<-p.ended
 	return p.code, p.err
@@ -283,8 +284,7 @@ func resize(terminal *os.File, width, height int) error {
 	return errors.Join(conn.Control(func(fd uintptr) { failed = setSize(int(fd), width, height) }), failed)
 }
 
-// Signal sends a signal to the command's own process, and not to others that it has started. One that has ended is no
-// error.
+// Signal signals the command's own process, not its children. It succeeds if the process has exited.
 func (p *Process) Signal(s syscall.Signal) error {
 	err := p.command.signal(s)
 	select {
@@ -295,10 +295,10 @@ func (p *Process) Signal(s syscall.Signal) error {
 	}
 }
 
-// Kill ends the command's own process at once. Those that it has started on its terminal end when that is closed.
+// Kill kills the command's own process. Its children on its terminal exit when that is closed.
 func (p *Process) Kill() { _ = p.Signal(unix.SIGKILL) }
 
-// socketPair makes a socket whose first end tells from which process a message comes.
+// socketPair creates a socket pair whose first end receives the sender's credentials.
 func socketPair() (*net.UnixConn, *os.File, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -318,15 +318,15 @@ func socketPair() (*net.UnixConn, *os.File, error) {
 	return conn.(*net.UnixConn), theirs, nil
 }
 
-// program is this program's own file, which runs in containers to become a command there.
+// program is this executable, which runs in containers as the exec helper.
 type program struct {
 	path string
 	mu   sync.Mutex
 	copy *os.File
 }
 
-// open returns the file. Root in a privileged container could write to it while it runs there, so such a container gets
-// a copy in memory that nobody can change. It is made once.
+// open returns the executable. Root in a privileged container could overwrite it while it runs there, so such a
+// container gets a sealed in-memory copy, which is created once.
 func (p *program) open(privileged bool) (*os.File, error) {
 	if !privileged {
 		return os.Open(p.path)

@@ -24,12 +24,11 @@ import (
 // than the usual 32 KiB.
 const filePacket = 128 << 10
 
-// Files opens the files of a container for one client, who speaks SFTP version 3 over what it returns. The end of ctx
-// ends the start only.
+// Files opens an SFTP version 3 session on a container's files. ctx bounds only the start.
 //
-// They are served by a process that works inside the container, so that no path and no link leads out of it. If the
-// container is stopped, the process has the container's root file system as its own, the container's IDs, and no rights
-// on this machine, and it ends when the container starts. Of s, only Name, Root, Privileged and IDs count.
+// The server runs inside the container, so that no path or link can escape it. If the container is stopped, the server
+// has the container's root file system and ID map and no privileges on the host, and it is stopped when the container
+// starts. Only Name, Root, Privileged and IDs of s are used.
 func (r *Runtime) Files(ctx context.Context, s Spec) (io.ReadWriteCloser, error) {
 	c := Command{Args: []string{"sftp"}, Dir: "/", Files: true}
 	init, err := r.init(s.Name)
@@ -59,25 +58,25 @@ func (r *Runtime) Files(ctx context.Context, s Spec) (io.ReadWriteCloser, error)
 			r.log.Warn("serve the files of a container", "container", s.Name, "err", string(said))
 		}
 	}()
-	return &served{p: p}, nil
+	return &sftpSession{p: p}, nil
 }
 
-// served is what a client has of the process that serves files.
-type served struct {
+// sftpSession is a client's connection to an SFTP server process.
+type sftpSession struct {
 	p   *Process
 	end sync.Once
 }
 
-func (s *served) Read(b []byte) (int, error)  { return s.p.Stdout.Read(b) }
-func (s *served) Write(b []byte) (int, error) { return s.p.Stdin.Write(b) }
+func (s *sftpSession) Read(b []byte) (int, error)  { return s.p.Stdout.Read(b) }
+func (s *sftpSession) Write(b []byte) (int, error) { return s.p.Stdin.Write(b) }
 
-// Close lets the process do what it was asked for. If that takes longer than a moment, it is killed.
-func (s *served) Close() error {
+// Close lets the process finish pending requests, and kills it after a short grace period.
+func (s *sftpSession) Close() error {
 	s.end.Do(func() {
 		s.p.Stdin.Close()
 		select {
 		case <-s.p.ended:
-		case <-time.After(restTime):
+		case <-time.After(outputGrace):
 			s.p.Kill()
 			<-s.p.ended
 		}
@@ -86,9 +85,9 @@ func (s *served) Close() error {
 	return nil
 }
 
-// enterStopped starts a command that has the files of a stopped container, and nothing else of this machine.
+// enterStopped starts a command that sees only the files of a stopped container.
 func (r *Runtime) enterStopped(ctx context.Context, s Spec, c Command) (_ *Process, err error) {
-	ctx, cancel := context.WithTimeout(ctx, enterTime)
+	ctx, cancel := context.WithTimeout(ctx, enterTimeout)
 	defer cancel()
 	ids := s.IDs
 	if s.Privileged {
@@ -136,7 +135,7 @@ func (r *Runtime) enterStopped(ctx context.Context, s Spec, c Command) (_ *Proce
 		return nil, err
 	}
 	theirs.Close() // so that reading ends if nobody is there any more
-	if err = s.giveRoot(ours, cmd.Process.Pid); err == nil {
+	if err = s.sendRoot(ours, cmd.Process.Pid); err == nil {
 		err = p.begin(ctx, ours, c)
 	}
 	if err != nil {
@@ -149,7 +148,7 @@ func (r *Runtime) enterStopped(ctx context.Context, s Spec, c Command) (_ *Proce
 	return p, nil
 }
 
-// serving are the processes that serve files of stopped containers, by the container's name. They keep its volume in use.
+// serving holds the SFTP servers of stopped containers, by container name. They keep the root volume busy.
 type serving struct {
 	mu  sync.Mutex
 	all map[string]map[*Process]bool
@@ -174,7 +173,7 @@ func (s *serving) add(name string, p *Process) (remove func()) {
 	}
 }
 
-// end ends the processes of a container, and returns when they have ended.
+// end stops the SFTP servers of a container, and waits for them to exit.
 func (s *serving) end(name string) {
 	s.mu.Lock()
 	all := slices.Collect(maps.Keys(s.all[name]))
@@ -185,10 +184,10 @@ func (s *serving) end(name string) {
 	}
 }
 
-// giveRoot sends the root file system of a stopped container to the process that is to have it. In it, files belong to
-// the IDs of the process's user namespace, and devices are only names.
-func (s Spec) giveRoot(socket *net.UnixConn, pid int) error {
-	// The last part of the path may not be a link. What is mounted below it stays out.
+// sendRoot sends the root file system of a stopped container to the helper. The mount is idmapped to the helper's user
+// namespace, and its device files cannot be opened.
+func (s Spec) sendRoot(socket *net.UnixConn, pid int) error {
+	// The last path component must not be a link. Submounts are excluded.
 	tree, err := unix.OpenTree(unix.AT_FDCWD, s.Root, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_SYMLINK_NOFOLLOW)
 	if err != nil {
 		return fmt.Errorf("open %s: %w", s.Root, err)
@@ -211,8 +210,8 @@ func (s Spec) giveRoot(socket *net.UnixConn, pid int) error {
 	return err
 }
 
-// takeRoot makes a folder that was sent the root of this process's file system. Nothing of the former one stays.
-func takeRoot(tree int) error {
+// pivotRoot makes a received directory the root of this process, and detaches the old root.
+func pivotRoot(tree int) error {
 	defer unix.Close(tree)
 	if err := unix.MoveMount(tree, "", unix.AT_FDCWD, "/", unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
 		return fmt.Errorf("mount the files: %w", err)
@@ -220,7 +219,7 @@ func takeRoot(tree int) error {
 	if err := unix.Fchdir(tree); err != nil {
 		return err
 	}
-	// Both roots are at the same place then, the former one on top.
+	// Both roots are then stacked at the same path, the old one on top.
 	if err := unix.PivotRoot(".", "."); err != nil {
 		return fmt.Errorf("change the root: %w", err)
 	}
@@ -230,7 +229,7 @@ func takeRoot(tree int) error {
 	return os.Chdir("/")
 }
 
-// serveFiles serves all files that this process sees, and returns its exit code when the client has gone.
+// serveFiles serves all files that this process sees, and returns its exit code when the client disconnects.
 func serveFiles() int {
 	unix.Umask(0o022)
 	client := struct {

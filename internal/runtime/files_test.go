@@ -111,7 +111,7 @@ func TestNoPathOrLinkLeadsOutOfAContainer(t *testing.T) {
 		if err := c.Remove("/folder/secret"); err == nil {
 			t.Error("the file can be removed")
 		}
-		// What the server itself has open is no file of the machine either.
+		// What the server itself has open is no file of the host either.
 		open, err := c.ReadDir("/proc/self/fd")
 		if err != nil && !os.IsNotExist(err) {
 			t.Error(err)
@@ -135,7 +135,7 @@ func TestNoPathOrLinkLeadsOutOfAContainer(t *testing.T) {
 	})
 }
 
-// A folder becomes a link, and a folder again, all the time.
+// A directory becomes a link, and a directory again, all the time.
 func TestNoRaceLeadsOutOfAContainer(t *testing.T) {
 	eachKind(t, func(t *testing.T, r *Runtime, s Spec) {
 		outside := t.TempDir()

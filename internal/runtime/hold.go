@@ -8,11 +8,11 @@ import (
 	"os"
 )
 
-// heldFile is in the folder of a container that stands still for a while only.
+// heldFile, in a container's directory, marks it as temporarily frozen.
 const heldFile = "held"
 
-// Hold freezes a container until Release is called. That is noted on the disk, so that the next daemon can do it if this
-// one dies.
+// Hold freezes a container until Release is called. It records that on disk, so that the next daemon can release it
+// after a crash.
 func (r *Runtime) Hold(ctx context.Context, name string) error {
 	if err := checkName(name); err != nil {
 		return err
@@ -26,26 +26,25 @@ func (r *Runtime) Hold(ctx context.Context, name string) error {
 	return nil
 }
 
-// againFile is in the folder of a container that is asked to halt, and is to run again afterwards.
-const againFile = "again"
+// restartFile, in a container's directory, marks a shutdown as part of a restart.
+const restartFile = "again"
 
-// RunAgain notes on the disk whether the end of a container counts as a reboot, whatever its init says. So the next daemon
-// starts it again if this one dies before the container has halted. The note goes when the container is started.
+// RunAgain records on disk whether the container's next exit counts as a reboot, regardless of how init exits. The next
+// daemon thus completes a restart that a crash has interrupted. Start clears the mark.
 func (r *Runtime) RunAgain(name string, wanted bool) error {
 	if err := checkName(name); err != nil {
 		return err
 	}
 	if wanted {
-		return os.WriteFile(r.path(name, againFile), nil, 0o600)
+		return os.WriteFile(r.path(name, restartFile), nil, 0o600)
 	}
-	if err := os.Remove(r.path(name, againFile)); !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(r.path(name, restartFile)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
 }
 
-// Release lets a container go on that Hold has frozen. It is harmless for any other, also for one that somebody else has
-// frozen.
+// Release resumes a container that Hold has frozen. It does nothing for any other, even a frozen one.
 func (r *Runtime) Release(name string) error {
 	if err := checkName(name); err != nil {
 		return err

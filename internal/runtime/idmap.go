@@ -7,16 +7,16 @@ import (
 	"syscall"
 )
 
-// IDs say which users and groups of this machine those of an unprivileged container are. None has an ID in two ranges.
+// IDs is the ID map of an unprivileged container. No two ranges overlap.
 type IDs []IDRange
 
-// IDRange is Size users, groups or both: Inside is the first one's ID in the container, and Outside on this machine.
+// IDRange is Size users, groups or both: Inside is the first one's ID in the container, and Outside on this host.
 type IDRange struct {
 	Users, Groups         bool
 	Inside, Outside, Size uint32
 }
 
-// check refuses IDs without a root, or with the one of this machine.
+// check rejects an ID map that lacks the container's root, or includes the host's.
 func (ids IDs) check() error {
 	for _, r := range ids {
 		if r.Outside == 0 || r.Size == 0 {
@@ -30,7 +30,7 @@ func (ids IDs) check() error {
 	return nil
 }
 
-// outside returns the ID that a user of the container has on this machine.
+// outside returns the host ID of a user of the container.
 func (ids IDs) outside(user uint32) (id uint32, ok bool) {
 	for _, r := range ids {
 		if r.Users && user >= r.Inside && user-r.Inside < r.Size {
@@ -40,20 +40,20 @@ func (ids IDs) outside(user uint32) (id uint32, ok bool) {
 	return 0, false
 }
 
-// root is the ID that root of the container has on this machine.
+// root returns the host ID of the container's root.
 func (ids IDs) root() int {
 	id, _ := ids.outside(0)
 	return int(id)
 }
 
-// has reports whether a file of this machine belongs to somebody in the container.
+// has reports whether the owner of a host file is mapped into the container.
 func (ids IDs) has(user, group uint32) bool {
 	in := func(r IDRange, id uint32) bool { return id >= r.Outside && id-r.Outside < r.Size }
 	return slices.ContainsFunc(ids, func(r IDRange) bool { return r.Users && in(r, user) }) &&
 		slices.ContainsFunc(ids, func(r IDRange) bool { return r.Groups && in(r, group) })
 }
 
-// maps returns the ranges as a new process gets them.
+// maps returns the ranges in the form that a new process takes.
 func (ids IDs) maps() (users, groups []syscall.SysProcIDMap) {
 	for _, r := range ids {
 		one := syscall.SysProcIDMap{ContainerID: int(r.Inside), HostID: int(r.Outside), Size: int(r.Size)}

@@ -17,10 +17,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// InsideCommand is the command of this program that runs in a container and becomes what Exec asks for.
+// InsideCommand is the subcommand of this program that runs in a container and executes the command of Exec.
 const InsideCommand = "inside-container"
 
-// The descriptors that Inside begins with, beside the usual three.
+// The file descriptors that Inside inherits, beside the standard three.
 const (
 	programFD = 3
 	socketFD  = 4
@@ -28,13 +28,13 @@ const (
 
 const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// refusal is what Inside says instead of an empty message when it cannot do what it is asked for.
-type refusal struct {
+// helperError is the message that Inside sends on failure, instead of an empty one.
+type helperError struct {
 	Error string `json:"error"`
 }
 
-// Inside runs in a container. It gets a Command through a socket, since anybody on the machine can read arguments, and
-// becomes that command. It returns the exit code if that is impossible, or when it has served files.
+// Inside runs in a container. It receives a Command through a socket, since arguments are world-readable, and executes
+// it. It returns an exit code only if that fails, or after serving files.
 func Inside() int {
 	if _, err := unix.GetsockoptInt(socketFD, unix.SOL_SOCKET, unix.SO_TYPE); err != nil {
 		fmt.Fprintln(os.Stderr, "Error: this command is for incusd itself: it runs in containers")
@@ -54,14 +54,14 @@ func Inside() int {
 	}
 	said, rights := []byte("{}"), []byte(nil)
 	if err != nil {
-		said, _ = json.Marshal(refusal{err.Error()})
+		said, _ = json.Marshal(helperError{err.Error()})
 	} else if terminal >= 0 {
 		rights = unix.UnixRights(terminal)
 	}
 	if unix.Sendmsg(socketFD, said, rights, nil, 0) != nil || err != nil {
 		return 1
 	}
-	// The daemon takes hold of this process before it can end.
+	// The daemon obtains a handle of this process before it can exit.
 	if n, err := socket.Read(make([]byte, 1)); n != 1 || err != nil {
 		return 1
 	}
@@ -73,7 +73,8 @@ func Inside() int {
 	return c.become()
 }
 
-// receiveRoot returns the first byte from the socket. If a folder comes with it, that becomes the root of this process.
+// receiveRoot returns the first byte from the socket. If a directory comes with it, that becomes the root of this
+// process.
 func receiveRoot() ([]byte, error) {
 	first, rights := make([]byte, 1), make([]byte, unix.CmsgSpace(4))
 	n, m, _, _, err := unix.Recvmsg(socketFD, first, rights, unix.MSG_CMSG_CLOEXEC)
@@ -90,7 +91,7 @@ func receiveRoot() ([]byte, error) {
 			return nil, err
 		}
 		for _, fd := range fds {
-			if err := takeRoot(fd); err != nil {
+			if err := pivotRoot(fd); err != nil {
 				return nil, err
 			}
 		}
@@ -98,7 +99,7 @@ func receiveRoot() ([]byte, error) {
 	return first[:n], nil
 }
 
-// prepare makes this process what the command's should be. It returns the daemon's end of a new terminal, or -1.
+// prepare sets up this process for the command. It returns the daemon's end of a new terminal, or -1.
 func (c Command) prepare() (terminal int, err error) {
 	terminal = -1
 	if c.Terminal {
@@ -123,8 +124,8 @@ func (c Command) prepare() (terminal int, err error) {
 	return terminal, nil
 }
 
-// openTerminal makes a terminal of the container's own and puts it in the place of the three usual descriptors. One that
-// was made outside would have no name inside.
+// openTerminal allocates a terminal in the container and installs it as the standard streams. One allocated on the host
+// would have no name inside.
 func (c Command) openTerminal() (int, error) {
 	outer, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -165,7 +166,7 @@ func setSize(terminal, width, height int) error {
 	return unix.IoctlSetWinsize(terminal, unix.TIOCSWINSZ, &unix.Winsize{Col: uint16(width), Row: uint16(height)})
 }
 
-// become runs the command in place of this process. The codes are those of a shell.
+// become replaces this process with the command. The exit codes are those of a shell.
 func (c Command) become() int {
 	environment := map[string]string{"PATH": defaultPath}
 	for _, pair := range os.Environ() { // what the container was started with
@@ -183,7 +184,7 @@ func (c Command) become() int {
 		list = append(list, key+"="+environment[key])
 	}
 	code := 127
-	for _, path := range c.places(environment["PATH"]) {
+	for _, path := range c.candidatePaths(environment["PATH"]) {
 		err := syscall.Exec(path, c.Args, list)
 		if errors.Is(err, unix.ENOEXEC) { // a script that does not name its interpreter
 			err = syscall.Exec("/bin/sh", append([]string{"sh", path}, c.Args[1:]...), list)
@@ -195,8 +196,8 @@ func (c Command) become() int {
 	return code
 }
 
-// places are where the command's program may be.
-func (c Command) places(path string) []string {
+// candidatePaths returns the paths at which the command's program may be.
+func (c Command) candidatePaths(path string) []string {
 	if strings.Contains(c.Args[0], "/") {
 		return []string{c.Args[0]}
 	}

@@ -9,15 +9,14 @@ import (
 	"strings"
 )
 
-// Kernel is what a container's processes may do, and its own part of the kernel's settings.
+// Kernel holds a container's resource limits and namespaced sysctls.
 type Kernel struct {
 	// Limits hold for each process, by the kernel's name without RLIMIT_ and in lower case, such as nofile. A value is
 	// SOFT:HARD or one for both; each is a number or unlimited.
 	Limits map[string]string
-	// Settings are those below /proc/sys, such as net.ipv4.ip_forward. A container cannot have its own value of all.
+	// Settings are sysctls, such as net.ipv4.ip_forward. Not all of them are namespaced.
 	Settings map[string]string
-	// OOMPriority, from -1000 to 1000, says how soon the container's processes are killed when the machine has no memory
-	// left.
+	// OOMPriority is the oom_score_adj of the container's processes, from -1000 to 1000.
 	OOMPriority int
 }
 

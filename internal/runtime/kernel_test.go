@@ -18,7 +18,7 @@ func TestContainerHasItsOwnSettingsOfTheKernel(t *testing.T) {
 	if want := "100\n200\n500\n1\n12345\n"; stdout != want {
 		t.Errorf("it has %q, expected %q: %s", stdout, want, stderr)
 	}
-	// What is the machine's stays so.
+	// What is the host's stays so.
 	if stdout, _, code := run(t, r, s, shell("cat /proc/sys/vm/overcommit_memory > /proc/sys/vm/overcommit_memory")); code == 0 {
 		t.Errorf("it could write to a setting of the machine: %s", stdout)
 	}

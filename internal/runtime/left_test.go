@@ -27,7 +27,7 @@ func TestNoControlGroupsAreLeft(t *testing.T) {
 	must(t, err)
 	defer init.close()
 	must(t, m.signal(unix.SIGKILL))
-	must(t, r.outlast(soon(t), s.Name, m, init)) // as a Wait that has begun before
+	must(t, r.waitAndCleanUp(soon(t), s.Name, m, init)) // as a Wait that has begun before
 	left("the end of the monitor")
 	start(t, r, s)
 	init, err = r.init(s.Name)
@@ -69,7 +69,7 @@ func TestWaitRemovesTheStagedMountsOfACrashedDaemon(t *testing.T) {
 	defer waiting.Wait()
 	defer cancel()
 	waiting.Go(func() { _, _ = New(r.dir, r.log).Wait(ctx, s.Name) })
-	for tick := time.Tick(pollPause); ; <-tick {
+	for tick := time.Tick(pollInterval); ; <-tick {
 		if _, err := os.Lstat(r.stagingDir(s.Name)); err != nil {
 			break
 		}

@@ -10,42 +10,42 @@ import (
 	"strings"
 )
 
-// Limits are what a container may use; 0 means no limit.
+// Limits are a container's cgroup limits; 0 means no limit.
 type Limits struct {
 	Memory int64 // in bytes
-	// SoftMemory lets the container use more than Memory while the machine has some left.
+	// SoftMemory lets the container use more than Memory while the host has some left.
 	SoftMemory bool
 	// Swap is in bytes, beside Memory; -1 forbids it.
 	Swap int64
 	// HugePages are in bytes, for each of HugePageSizes; -1 forbids them.
 	HugePages [len(HugePageSizes)]int64
 	Processes int64
-	// CPUs are the processors that the container may use, such as 0-3,7. CPUCount is how many of them, or of all; Runtime
-	// chooses these, and spreads containers over the machine. CPUNodes are the NUMA nodes that they are at, such as 0-1, or
-	// "balanced" for the one with the least load.
+	// CPUs is the set of allowed CPUs, such as 0-3,7. CPUCount is how many of them, or of all, the container gets;
+	// Runtime chooses these, and balances containers across the host. CPUNodes restricts them to NUMA nodes, such as
+	// 0-1, or "balanced" for the least loaded node.
 	CPUs     string
 	CPUCount int64
 	CPUNodes string
-	// CPUWeight is the share of processors that are in demand, from 1 to 10000. Without a limit it is 100.
+	// CPUWeight is the relative CPU share under contention, from 1 to 10000. The default is 100.
 	CPUWeight int64
-	// In each CPUPeriod the container may use processors for CPUQuota. Both are in microseconds.
+	// CPUQuota is the CPU time that the container may use per CPUPeriod. Both are in microseconds.
 	CPUQuota, CPUPeriod int64
-	// DiskWeight is the share of disks that are in demand, from 1 to 1000. Without a limit it is 100.
+	// DiskWeight is the relative I/O share under contention, from 1 to 1000. The default is 100.
 	DiskWeight int64
 	// Disks has the rates of disks; see Throttles.
 	Disks string
 }
 
-// HugePageSizes are the sizes that huge pages of memory may have, in the words of control groups.
+// HugePageSizes are the huge page sizes, as cgroups name them.
 var HugePageSizes = [...]string{"64KB", "1MB", "2MB", "1GB"}
 
-// A limit is a value in a file of a control group.
+// A limit is a value in a file of a cgroup.
 type limit struct {
 	v2                      bool
 	controller, file, value string
 }
 
-// key is what LXC's configuration calls the limit.
+// key returns the limit's key in LXC's configuration.
 func (l limit) key() string {
 	if l.v2 {
 		return "cgroup2." + l.file
@@ -53,8 +53,7 @@ func (l limit) key() string {
 	return "cgroup." + l.file
 }
 
-// choice has the files of a limit for both versions of control groups. Their controllers have the same name, but for that
-// of disks.
+// choice holds the files of a limit for both cgroup versions. The controllers have the same name, except for disk I/O.
 type choice struct {
 	controller, what string
 	v1, v2           []limit
@@ -91,14 +90,14 @@ func (l Limits) choices() []choice {
 	return append(all, l.throttles()...)
 }
 
-// limits says which files have the limits on this machine. A limit that it cannot keep is an error.
+// limits returns the cgroup files and values for this host. A limit that the host cannot enforce is an error.
 func (h hierarchies) limits(l Limits) ([]limit, error) {
 	if err := h.canLimit(l); err != nil {
 		return nil, err
 	}
 	for i, size := range HugePageSizes {
 		if !slices.Contains(h.hugePages, size) {
-			l.HugePages[i] = 0 // nobody can use pages that the machine does not have
+			l.HugePages[i] = 0 // nobody can use pages that the host does not have
 		}
 	}
 	var all []limit
@@ -126,7 +125,7 @@ func (h hierarchies) limits(l Limits) ([]limit, error) {
 	return all, nil
 }
 
-// canLimit refuses limits that cannot be had together.
+// canLimit rejects incompatible limits.
 func (h hierarchies) canLimit(l Limits) error {
 	if l.CPUQuota != 0 && l.CPUPeriod == 0 {
 		return errors.New("a quota of processor time needs a period")
@@ -147,7 +146,7 @@ func (h hierarchies) canLimit(l Limits) error {
 	return nil
 }
 
-// hasScheduler reports whether a disk of this machine uses a scheduler.
+// hasScheduler reports whether a disk of this host uses a scheduler.
 func hasScheduler(name string) bool {
 	files, _ := filepath.Glob("/sys/block/*/queue/scheduler")
 	return slices.ContainsFunc(files, func(file string) bool {

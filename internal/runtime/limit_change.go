@@ -34,7 +34,7 @@ func (l Limits) attach(_ context.Context, c *live) error {
 // detach does nothing: limits are only ever replaced, so that a container never runs without them.
 func (l Limits) detach(context.Context, *live) error { return nil }
 
-// replaceLimits is the step that changes the limits. After a crash, settle sets the recorded ones again.
+// replaceLimits is the step that changes the limits. After a crash, recoverChange sets the recorded ones again.
 func (c *live) replaceLimits(ctx context.Context, next Limits) error {
 	c.Doubt = new("")
 	if err := c.save(); err != nil {
@@ -95,7 +95,7 @@ func (g cgroups) swapOrder(writes []limit) []limit {
 	return slices.Concat(others, both)
 }
 
-// set writes a limit, but no memory limit below what the container needs. cgroup v1 refuses that itself, while v2 would
+// set writes a limit, but no memory limit below what the container needs. cgroup v1 rejects that itself, while v2 would
 // kill or stall the container.
 func (g cgroups) set(l limit, force bool) error {
 	size, err := strconv.ParseInt(l.value, 10, 64)

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// End says how a container ended. The zero value is one that halted.
+// End describes how a container exited. The zero value means a normal halt.
 type End struct {
 	Reboot bool
 	Killed bool
@@ -16,7 +16,7 @@ type End struct {
 	Cause string
 }
 
-// Log returns what LXC has noted of the last run of a container; nothing if it never ran.
+// Log returns LXC's log of the last run of a container; nothing if it never ran.
 func (r *Runtime) Log(name string) ([]byte, error) {
 	b, err := os.ReadFile(r.path(name, "lxc.log"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -25,8 +25,8 @@ func (r *Runtime) Log(name string) ([]byte, error) {
 	return b, err
 }
 
-// ends finds how LXC says that init ended.
-var ends = regexp.MustCompile(`Child <\d+> ended on (?:signal ([^\n(]+)\((\d+)\)|error \((\d+)\))`)
+// exitPattern matches LXC's log line for the exit of init.
+var exitPattern = regexp.MustCompile(`Child <\d+> ended on (?:signal ([^\n(]+)\((\d+)\)|error \((\d+)\))`)
 
 // harmlessError is what LXC logs at every start inside a container, where it cannot filter devices and goes on without.
 const harmlessError = "Operation not permitted - Failed to load bpf program"
@@ -46,7 +46,7 @@ func firstError(path string) string {
 	return ""
 }
 
-// lastEnd says how a container that does not run has ended.
+// lastEnd returns how a stopped container exited.
 func (r *Runtime) lastEnd(name string) End {
 	if _, err := os.Stat(r.path(name, "lxc.log")); err != nil {
 		return End{} // it never ran
@@ -55,17 +55,17 @@ func (r *Runtime) lastEnd(name string) End {
 	if !ok {
 		end = End{Killed: true, Cause: "its monitor was killed"}
 	}
-	if _, err := os.Stat(r.path(name, againFile)); err == nil {
+	if _, err := os.Stat(r.path(name, restartFile)); err == nil {
 		end.Reboot = true
 	}
 	return end
 }
 
-// loggedEnd reads from the log of LXC how a container ended, and whether it did. The kernel makes a reboot an end by
-// SIGHUP, and a halt one by SIGINT.
+// loggedEnd reads from LXC's log whether and how a container exited. The kernel reports a reboot as SIGHUP, and a halt
+// as SIGINT.
 func (r *Runtime) loggedEnd(name string) (end End, ended bool) {
 	b, _ := os.ReadFile(r.path(name, "lxc.log"))
-	m := ends.FindStringSubmatch(string(b))
+	m := exitPattern.FindStringSubmatch(string(b))
 	switch {
 	case m == nil: // init exits with 0, or did not end
 		return End{}, strings.Contains(string(b), "Executing script \""+stopHook)

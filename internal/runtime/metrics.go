@@ -38,7 +38,7 @@ func (r *Runtime) Metrics(name string) ([]Metric, error) {
 		{"procs_total", nil, float64(u.Processes)},
 		{"cpu_effective_total", nil, math.Ceil(float64(u.CPU.AllocatedTime) / float64(time.Second))},
 	}
-	all = append(all, g.processorTimes()...)
+	all = append(all, g.cpuTimes()...)
 	all = append(all, g.memoryMetrics(u.Memory)...)
 	all = append(all, g.diskMetrics()...)
 	return append(all, networkMetrics(u.Network)...), nil
@@ -56,7 +56,7 @@ func (g cgroups) numbers(controller, v1, v2 string) map[string]float64 {
 	return all
 }
 
-func (g cgroups) processorTimes() []Metric {
+func (g cgroups) cpuTimes() []Metric {
 	n := g.numbers("cpuacct", "cpuacct.stat", "cpu.stat")
 	user, system := n["user_usec"]/1e6, n["system_usec"]/1e6
 	if _, old := g.v1["cpuacct"]; old {
@@ -98,7 +98,7 @@ func (g cgroups) memoryMetrics(m api.InstanceStateMemory) []Metric {
 	return append(all, Metric{"memory_OOM_kills_total", nil, kills})
 }
 
-// diskMetrics says what the container has read from and written to the machine's disks.
+// diskMetrics says what the container has read from and written to the host's disks.
 func (g cgroups) diskMetrics() (all []Metric) {
 	names := map[string]string{
 		"rbytes": "disk_read_bytes_total", "rios": "disk_reads_completed_total", "wbytes": "disk_written_bytes_total", "wios": "disk_writes_completed_total",

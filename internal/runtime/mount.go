@@ -45,7 +45,7 @@ func (m Mount) open(r *Runtime, s Spec) (tree int, isDir bool, err error) {
 		attr.Propagation = unix.MS_SLAVE
 	}
 	var kind unix.Stat_t
-	if err = unix.MountSetattr(tree, "", m.deep()|unix.AT_EMPTY_PATH, &attr); err == nil {
+	if err = unix.MountSetattr(tree, "", m.recursiveFlag()|unix.AT_EMPTY_PATH, &attr); err == nil {
 		err = unix.Fstat(tree, &kind)
 	}
 	if err != nil {
@@ -55,7 +55,7 @@ func (m Mount) open(r *Runtime, s Spec) (tree int, isDir bool, err error) {
 	return tree, kind.Mode&unix.S_IFMT == unix.S_IFDIR, nil
 }
 
-// clone returns a mount of what the source has.
+// clone returns a detached bind mount of the source.
 func (m Mount) clone() (int, error) {
 	source, err := m.openSource()
 	if err != nil {
@@ -69,10 +69,10 @@ func (m Mount) clone() (int, error) {
 	if stat.Mode&unix.S_IFMT == unix.S_IFBLK {
 		return m.openBlockDevice(source)
 	}
-	return unix.OpenTree(source, "", m.deep()|unix.AT_EMPTY_PATH|unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	return unix.OpenTree(source, "", m.recursiveFlag()|unix.AT_EMPTY_PATH|unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 }
 
-// open returns a new file system in memory, which belongs to a user of the container.
+// open returns a new tmpfs that is owned by a user of the container.
 func (m MemoryDisk) open(s Spec) (int, error) {
 	uid, gid := s.hostIDs(m.UID, m.GID)
 	options := map[string]string{"uid": fmt.Sprint(uid), "gid": fmt.Sprint(gid), "mode": fmt.Sprintf("%o", m.Mode)}
@@ -114,7 +114,7 @@ func (s Spec) hostIDs(uid, gid uint32) (int, int) {
 	return outside(users, int(uid)), outside(groups, int(gid))
 }
 
-// outside returns the ID that one of a container has on this machine. An ID that the container does not have is root's there.
+// outside returns the host ID of a container ID. An unmapped ID is treated as the container's root.
 func outside(all []syscall.SysProcIDMap, id int) int {
 	for _, r := range all {
 		if id >= r.ContainerID && id-r.ContainerID < r.Size {
@@ -127,8 +127,8 @@ func outside(all []syscall.SysProcIDMap, id int) int {
 	return outside(all, 0)
 }
 
-// deep is the flag of system calls that are to reach what is mounted below the source.
-func (m Mount) deep() uint {
+// recursiveFlag returns the system call flag that includes the submounts of the source.
+func (m Mount) recursiveFlag() uint {
 	if m.Recursive {
 		return unix.AT_RECURSIVE
 	}

@@ -7,10 +7,10 @@ type NIC struct {
 	// Device names it, as that of a Mount does.
 	Device string
 	Name   string // inside
-	// Link is the interface of this machine that the container gets. When the container ends, the machine has it again.
-	// It is empty for one that comes while the container runs: Plugs makes it.
+	// Link is the host interface that is moved into the container, and returns when the container exits. It is empty
+	// for a hot-plugged NIC, which Plugs creates.
 	Link string
-	// Made says what the interface is, for Plugs. One that is something else is another one.
+	// Made describes the interface for Plugs. A different value means a different interface.
 	Made string
 }
 

@@ -42,7 +42,7 @@ func withDefaultDevices(mounts []Mount) []Mount {
 	for _, file := range []string{"/dev/fuse", "/dev/net/tun"} {
 		m := Mount{Source: file, Target: file, Optional: true}
 		node, err := StatNode(file)
-		if err != nil || slices.ContainsFunc(mounts, func(other Mount) bool { return other.place() == file || isBelow(m, other) }) {
+		if err != nil || slices.ContainsFunc(mounts, func(other Mount) bool { return other.cleanTarget() == file || isBelow(m, other) }) {
 			continue
 		}
 		if node.Mode != 0o666 { // a host without udev leaves them to its root

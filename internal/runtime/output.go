@@ -13,7 +13,7 @@ import (
 const terminalBuffer = 128 << 10
 
 // output is a command's stdout, stderr or terminal. It ends when the last writer closes it. If the command leaves a
-// background process behind, it ends restTime after the command, once the kernel's buffer has been read: a slow reader
+// background process behind, it ends outputGrace after the command, once the kernel's buffer has been read: a slow reader
 // still gets everything that the command itself wrote.
 type output struct {
 	file     *os.File
@@ -22,7 +22,7 @@ type output struct {
 }
 
 // commandExited starts the grace period for background processes.
-func (o *output) commandExited() { _ = o.file.SetReadDeadline(time.Now().Add(restTime)) }
+func (o *output) commandExited() { _ = o.file.SetReadDeadline(time.Now().Add(outputGrace)) }
 
 func (o *output) Read(b []byte) (int, error) {
 	n, err := o.file.Read(b)

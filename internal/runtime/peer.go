@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Peer finds out which container of this machine the other end of a connection is in, by its process, and whether it is
-// root there. The name is empty if it is in none.
+// Peer identifies the container of a connection's peer process, and whether the process is root in it. The name is
+// empty if it is in no container.
 func (r *Runtime) Peer(conn *net.UnixConn) (name string, root bool, err error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -40,8 +40,8 @@ func (r *Runtime) Peer(conn *net.UnixConn) (name string, root bool, err error) {
 	return name, known && who.Uid == uid, nil
 }
 
-// peerProcess returns the process that has connected; nil if it has ended. Kernels before 6.5 know only its ID, which may be
-// another one's by now.
+// peerProcess returns the peer process; nil if it has exited. Kernels before 6.5 provide only its PID, which may have
+// been reused.
 func peerProcess(socket, pid int) (*process, error) {
 	switch fd, err := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_PEERPIDFD); {
 	case err == nil:

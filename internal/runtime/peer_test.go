@@ -12,12 +12,12 @@ func TestPeerIsTheContainerWhoseProcessHasConnected(t *testing.T) {
 	for _, privileged := range []bool{false, true} {
 		r, s := newContainer(t)
 		s.Privileged = privileged
-		folder := filepath.Join(r.dir, "..", "guest")
-		must(t, os.MkdirAll(folder, 0o755))
-		ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(folder, "sock"), Net: "unix"})
+		dir := filepath.Join(r.dir, "..", "guest")
+		must(t, os.MkdirAll(dir, 0o755))
+		ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(dir, "sock"), Net: "unix"})
 		must(t, err)
 		defer ln.Close()
-		must(t, os.Chmod(filepath.Join(folder, "sock"), 0o666))
+		must(t, os.Chmod(filepath.Join(dir, "sock"), 0o666))
 		go func() {
 			for {
 				conn, err := ln.AcceptUnix()
@@ -29,7 +29,7 @@ func TestPeerIsTheContainerWhoseProcessHasConnected(t *testing.T) {
 				conn.Close()
 			}
 		}()
-		s.Mounts = append(s.Mounts, Mount{Source: folder, Target: "/dev/incus", ReadOnly: true})
+		s.Mounts = append(s.Mounts, Mount{Source: dir, Target: "/dev/incus", ReadOnly: true})
 		program, err := os.ReadFile(inside(t))
 		must(t, err)
 		must(t, os.WriteFile(filepath.Join(s.Root, "bin/dial"), program, 0o755))
@@ -39,7 +39,7 @@ func TestPeerIsTheContainerWhoseProcessHasConnected(t *testing.T) {
 				t.Errorf("privileged %t, user %d: %q %q", privileged, user, stdout, stderr)
 			}
 		}
-		conn, err := net.Dial("unix", filepath.Join(folder, "sock"))
+		conn, err := net.Dial("unix", filepath.Join(dir, "sock"))
 		must(t, err)
 		buffer := make([]byte, 100)
 		n, err := conn.Read(buffer)

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A process cannot be mistaken for a later one with the same ID.
+// A process is a handle that is safe against PID reuse.
 type process struct {
 	pid  int
 	file *os.File // a pidfd, which can be polled
@@ -34,7 +34,7 @@ func openProcess(pid int) (*process, error) {
 
 func (p *process) close() { p.file.Close() }
 
-// read reads a file of the process in /proc. It is empty when the process has ended.
+// read reads a file of the process in /proc. It is empty when the process has exited.
 func (p *process) read(file string) []byte {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.pid, file))
 	if p.gone() {
@@ -53,12 +53,12 @@ func (p *process) signal(s unix.Signal) error {
 		return err
 	}
 	if errors.Is(sent, unix.ESRCH) {
-		return nil // it has ended, and no signal can do more
+		return nil // it has exited, and no signal can do more
 	}
 	return sent
 }
 
-// gone tells whether the process has ended.
+// gone reports whether the process has exited.
 func (p *process) gone() bool {
 	conn, err := p.file.SyscallConn()
 	if err != nil {
@@ -74,7 +74,7 @@ func readable(fd uintptr) bool {
 	return err == nil && n == 1
 }
 
-// ended blocks until the process has ended, or ctx.
+// ended blocks until the process has exited or ctx ends.
 func (p *process) ended(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { _ = p.file.SetReadDeadline(time.Unix(1, 0)) })()
 	conn, err := p.file.SyscallConn()
@@ -92,7 +92,7 @@ func (p *process) ended(ctx context.Context) error {
 
 // startedAt is exact to a second, and always the same for a process.
 func (p *process) startedAt() (time.Time, error) {
-	// The name of a process may have blanks and brackets. The fields behind it begin with the third.
+	// A process name may contain spaces and parentheses. The fields after it begin with the third.
 	stat := string(p.read("stat"))
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
 	boot, err := os.ReadFile("/proc/stat")
@@ -112,7 +112,7 @@ func (p *process) startedAt() (time.Time, error) {
 	return time.Unix(seconds+ticks/100, 0).UTC(), nil // a tick has 10 milliseconds wherever Go runs
 }
 
-// monitor finds the process that LXC has beside a running container; nil if the container does not run.
+// monitor finds LXC's monitor process of a container; nil if the container is not running.
 func (r *Runtime) monitor(name string) (*process, error) {
 	b, err := os.ReadFile(r.path(name, "monitor.pid"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -123,7 +123,7 @@ func (r *Runtime) monitor(name string) (*process, error) {
 	}
 	pid, err := strconv.Atoi(strings.TrimSpace(string(b)))
 	if err != nil {
-		return nil, nil // it is being written, or the machine crashed before it was
+		return nil, nil // it is being written, or the host crashed before it was
 	}
 	p, err := openProcess(pid)
 	if err != nil || p == nil {

@@ -1,11 +1,11 @@
-// Package runtime starts, stops and enters the system containers of this machine.
+// Package runtime starts, stops and enters the system containers of this host.
 //
-// It is the only package that knows LXC, whose programs do the work. Each container has a folder below Runtime's, with
-// its configuration and logs. A container belongs to no process of the daemon: it runs on when the daemon ends, and the
-// next daemon finds it by the monitor that LXC leaves beside it.
+// It is the only package that knows LXC, whose programs do the work. Each container has a directory below Runtime's,
+// with its configuration and logs. Containers are independent of the daemon: they keep running when it exits, and the
+// next daemon finds them by their LXC monitor processes.
 //
-// The package does not know why a container should run, nor where its files come from. Whoever uses it starts a
-// container again that has rebooted.
+// The package does not know why a container should run, nor where its files come from. The caller restarts a container
+// that has rebooted.
 package runtime
 
 import (
@@ -33,53 +33,53 @@ import (
 )
 
 const (
-	// startTime is how long LXC may take until init runs. Without load it takes some 30 milliseconds.
-	startTime = time.Minute
-	// killTime is how long a container may take to end after its init was killed.
-	killTime  = 30 * time.Second
-	pollPause = 5 * time.Millisecond
-	// haltPause is the time between two requests to halt.
-	haltPause = time.Second
+	// startTimeout is how long LXC may take until init runs. Without load it takes some 30 milliseconds.
+	startTimeout = time.Minute
+	// killTimeout is how long a container may take to exit after its init was killed.
+	killTimeout  = 30 * time.Second
+	pollInterval = 5 * time.Millisecond
+	// haltInterval is the time between two halt signals.
+	haltInterval = time.Second
 )
 
-// Runtime is what runs the containers in one folder. Its methods may be called at the same time.
+// Runtime manages the containers in one directory. It is safe for concurrent use.
 type Runtime struct {
-	dir        string
-	log        *slog.Logger
-	locks      keyedmutex.Mutex // of what starts and removes a container, by its name
-	self       program
-	processors processors
-	lxcfs      string // see lxcfsPath
+	dir         string
+	log         *slog.Logger
+	locks       keyedmutex.Mutex // of what starts and removes a container, by its name
+	self        program
+	cpuBalancer cpuBalancer
+	lxcfs       string // see lxcfsPath
 	// serving has the processes that serve the files of stopped containers.
 	serving serving
 	// lxcTimeout bounds the start and the cleanup of a container. LXC is killed when it expires.
 	lxcTimeout time.Duration
 }
 
-// State is what a container is doing. PID is that of its init on this machine. It and StartedAt are zero unless the
-// container runs or is frozen.
+// State is the status of a container. PID is the host PID of its init. PID is that of its init on this host. It and
+// StartedAt are zero unless the container runs or is frozen.
 type State struct {
 	Status    api.StatusCode
 	PID       int
 	StartedAt time.Time
 }
 
-// New makes the runtime of the containers in dir, which Start makes if it is missing.
+// New returns the runtime of the containers in dir, which Start creates if it is missing.
 func New(dir string, log *slog.Logger) *Runtime {
-	// LXC's programs pass on to containers whatever they inherit. So nothing that this process was started with may be
-	// inherited, beside the three usual streams.
+	// LXC's programs pass inherited file descriptors on to containers. So every descriptor that this process was
+	// started with, except the standard streams, must be close-on-exec.
 	if err := unix.CloseRange(3, math.MaxInt32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
-		log.Warn("keep the daemon's open files from containers", "err", err)
+		log.Warn("cannot set close-on-exec on inherited file descriptors", "err", err)
 	}
-	// They also pass on that a signal is ignored, as it is under nohup. One that is caught is not ignored by programs that
-	// this process starts, and does nothing here.
+	// They also pass on ignored signals, such as SIGHUP under nohup. A handled signal is reset to its default in child
+	// processes, and does nothing here.
 	if signal.Ignored(unix.SIGHUP) {
 		signal.Notify(make(chan os.Signal, 1), unix.SIGHUP)
 	}
 	return &Runtime{dir: dir, log: log, self: program{path: "/proc/self/exe"}, lxcfs: lxcfsPath, lxcTimeout: 10 * time.Second}
 }
 
-// Check says why this machine cannot run containers; nil if it can.
+// Check says why this host cannot run containers; nil if it can.
 func (r *Runtime) Check() error {
 	if os.Geteuid() != 0 {
 		return errors.New("containers need a daemon that runs as root")
@@ -89,7 +89,7 @@ func (r *Runtime) Check() error {
 			return fmt.Errorf("containers need LXC, and %s is not installed: install the package lxc", name)
 		}
 	}
-	// The kernel gives the files of a container other owners. It can do so since 5.12, LXC since 5.0.
+	// Idmapped mounts need Linux 5.12 and LXC 5.0.
 	var name unix.Utsname
 	if err := unix.Uname(&name); err != nil {
 		return fmt.Errorf("ask for the kernel's version: %w", err)
@@ -108,7 +108,7 @@ func (r *Runtime) Check() error {
 	return err
 }
 
-// LXCVersion returns the version of LXC on this machine. It fails if LXC is not installed.
+// LXCVersion returns the version of LXC on this host. It fails if LXC is not installed.
 func LXCVersion() (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -116,7 +116,7 @@ func LXCVersion() (string, error) {
 	return strings.TrimSpace(string(version)), err
 }
 
-// atLeast tells whether a version such as 6.1.0-13-amd64 is major.minor or later.
+// atLeast reports whether a version such as 6.1.0-13-amd64 is major.minor or later.
 func atLeast(version string, major, minor int) bool {
 	first, rest, _ := strings.Cut(version, ".")
 	second := rest[:len(rest)-len(strings.TrimLeft(rest, "0123456789"))]
@@ -125,7 +125,7 @@ func atLeast(version string, major, minor int) bool {
 	return errA == nil && errB == nil && (a > major || a == major && b >= minor)
 }
 
-// checkName refuses what cannot be a folder, a cgroup and a part of LXC's configuration alike.
+// checkName rejects a name that is not valid as a directory, as a cgroup and in LXC's configuration.
 func checkName(name string) error {
 	letters := "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
 	if name == "" || len(name) > 200 || strings.Trim(name, letters+"_.-") != "" || strings.Trim(name[:1], letters) != "" {
@@ -139,10 +139,10 @@ func (r *Runtime) path(name string, file ...string) string {
 }
 
 // lxcPath is where LXC would look for containers. Nothing is there, but LXC insists that root of a container could go
-// there, which the folder of the daemon's data may forbid.
+// there, which the directory of the daemon's data may forbid.
 const lxcPath = "/run"
 
-// lxcName is how LXC names a container in control groups and sockets, which all daemons of a machine share.
+// lxcName is how LXC names a container in cgroups and sockets, which all daemons of a host share.
 func (r *Runtime) lxcName(name string) string {
 	hash := fnv.New32a()
 	hash.Write([]byte(r.dir))
@@ -152,14 +152,14 @@ func (r *Runtime) lxcName(name string) string {
 // lxcDir is where LXC writes a container's AppArmor profile.
 func (r *Runtime) lxcDir(name string) string { return filepath.Join(lxcPath, r.lxcName(name)) }
 
-// Start starts a container and returns when its init runs. Whatever else happens, nothing of the container runs
-// afterwards, and the error has the cause. A container that runs already is left alone, and is an error.
+// Start starts a container and returns when its init runs. On failure, no process of the container remains, and the
+// error has the cause. Starting a running container is an error, and does not affect it.
 func (r *Runtime) Start(ctx context.Context, s Spec) error {
 	if err := checkName(s.Name); err != nil {
 		return err
 	}
 	defer r.locks.Lock(s.Name)()
-	ctx, cancel := context.WithTimeout(ctx, startTime)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	if err := r.clear(ctx, s.Name); err != nil {
 		return err
@@ -171,13 +171,13 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 	// Mounts are in the container as soon as its init runs, and are not needed here any longer.
 	defer func() {
 		if err := unstage(r.stagingDir(s.Name)); err != nil {
-			r.log.Warn("unmount what a container has got", "container", s.Name, "err", err)
+			r.log.Warn("cannot unmount staged mounts", "container", s.Name, "err", err)
 		}
 	}()
 	started, run := false, r.run(s.Name, true)
 	defer func() {
 		if !started {
-			r.tidy(s.Name, run)
+			r.cleanUp(s.Name, run)
 		}
 	}()
 	now, cpus, err := r.prepare(ctx, s)
@@ -194,19 +194,19 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 		err = fmt.Errorf("%w; a start may need a system call that security.syscalls.allow does not name", err)
 	}
 	if started = err == nil; started {
-		r.moveOn(s.Name, cpus)
-		if err := r.noteLinks(now); err != nil { // then Change finds them by their names
-			r.log.Warn("note the network interfaces of a container", "container", s.Name, "err", err)
+		r.refreshPinning(s.Name, cpus)
+		if err := r.recordLinks(now); err != nil { // then Change finds them by their names
+			r.log.Warn("cannot record container network interfaces", "container", s.Name, "err", err)
 		}
 		return nil
 	}
-	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTime)
+	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTimeout)
 	defer cancel()
 	return errors.Join(err, r.Kill(after, s.Name))
 }
 
-// prepare mounts what a container is to have, and writes its configuration. It returns what the container will run with, and
-// its processors.
+// prepare stages a container's mounts and writes its configuration. It returns the live configuration and the assigned
+// CPUs.
 func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string, err error) {
 	cgroups, err := readHierarchies()
 	if err != nil {
@@ -215,7 +215,7 @@ func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string
 	if err := s.Modules.load(ctx); err != nil {
 		return now, "", err
 	}
-	s.Mounts = byPlace(withDefaultDevices(s.Mounts))
+	s.Mounts = sortByTarget(withDefaultDevices(s.Mounts))
 	shown, err := r.shown(s)
 	if err != nil {
 		return now, "", err
@@ -230,12 +230,12 @@ func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string
 	}
 	now.Spec, now.Places, now.MountIDs = s, map[string]string{}, map[string]uint64{}
 	for _, m := range s.Mounts {
-		now.MountIDs[m.place()] = notMounted
+		now.MountIDs[m.cleanTarget()] = notMounted
 	}
 	for _, m := range mounts {
-		delete(now.MountIDs, m.place())
-		if m.point != m.place() {
-			now.Places[m.place()] = m.point
+		delete(now.MountIDs, m.cleanTarget())
+		if m.point != m.cleanTarget() {
+			now.Places[m.cleanTarget()] = m.point
 		}
 	}
 	if cpus, err = r.share(s.Name, s.Limits); err != nil {
@@ -249,10 +249,10 @@ func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string
 	return now, cpus, errors.Join(replace(r.path(s.Name, "seccomp"), s.Syscalls.profile()), replace(r.path(s.Name, "config"), text), now.save(r))
 }
 
-// launch has LXC start what is configured, and returns the cause if it does not run then.
+// launch runs lxc-start, and returns the cause if the container is not running afterwards.
 func (r *Runtime) launch(ctx context.Context, name string) error {
-	// The end of ctx does not end LXC's program, since what it has begun would go on without it.
-	hard, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTime+killTime)
+	// ctx does not kill LXC's program, since the start would continue without it.
+	hard, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout+killTimeout)
 	defer cancel()
 	cmd := r.command(hard, "lxc-start", name, "--logfile", r.path(name, "lxc.log"), "--logpriority", "INFO", "--pidfile", r.path(name, "monitor.pid"))
 	done := make(chan error, 1)
@@ -261,7 +261,7 @@ func (r *Runtime) launch(ctx context.Context, name string) error {
 	select {
 	case failed = <-done:
 	case <-ctx.Done():
-		// It is done in a moment, and then Start kills the container. A container that is killed earlier makes it hang.
+		// It finishes quickly, and then Start kills the container. Killing the container earlier makes it hang.
 		select {
 		case <-done:
 		case <-time.After(r.lxcTimeout):
@@ -291,7 +291,7 @@ func (r *Runtime) launch(ctx context.Context, name string) error {
 	return errors.New("its init ended at once") // LXC does not call that a failure
 }
 
-// clear waits until a former run of a container has ended, and removes what it left where it could not clean up.
+// clear waits for the end of a container's previous run, and removes its leftovers.
 func (r *Runtime) clear(ctx context.Context, name string) error {
 	m, err := r.monitor(name)
 	if err != nil {
@@ -314,7 +314,7 @@ func (r *Runtime) clear(ctx context.Context, name string) error {
 	if err := errors.Join(unstage(r.stagingDir(name)), os.RemoveAll(r.path(name, "devices"))); err != nil {
 		return err
 	}
-	for _, file := range []string{"lxc.log", "monitor.pid", consoleLog, formerConsoleLog, againFile} {
+	for _, file := range []string{"lxc.log", "monitor.pid", consoleLog, rotatedConsoleLog, restartFile} {
 		if err := os.Remove(r.path(name, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -326,8 +326,8 @@ func (r *Runtime) clear(ctx context.Context, name string) error {
 	if err := cgroups.killOrphans(ctx, r.lxcName(name)); err != nil {
 		return err
 	}
-	r.processors.mu.Lock() // as tidy, which may remove the same files
-	defer r.processors.mu.Unlock()
+	r.cpuBalancer.mu.Lock() // as tidy, which may remove the same files
+	defer r.cpuBalancer.mu.Unlock()
 	return r.removeLXCFiles(name)
 }
 
@@ -336,15 +336,15 @@ func (r *Runtime) removeLXCFiles(name string) error {
 	return errors.Join(r.unloadProfile(name), unstage(r.lxcDir(name)))
 }
 
-// command is a call of one of LXC's programs. It gets nothing of the daemon's environment. Its PATH has no newuidmap:
-// with that, LXC refuses ranges of IDs that are not in /etc/subuid.
+// command prepares a call of an LXC program, without the daemon's environment. Its PATH has no newuidmap, with which
+// LXC would reject ID ranges that are not in /etc/subuid.
 func (r *Runtime) command(ctx context.Context, program, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, append([]string{"--lxcpath", lxcPath, "--name", r.lxcName(name), "--rcfile", r.path(name, "config")}, args...)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // a Ctrl-C for the daemon is not for containers
 	var path []string
-	for _, folder := range []string{"/usr/sbin", "/sbin"} { // for apparmor_parser
-		if _, err := os.Stat(folder + "/newuidmap"); err != nil {
-			path = append(path, folder)
+	for _, dir := range []string{"/usr/sbin", "/sbin"} { // for apparmor_parser
+		if _, err := os.Stat(dir + "/newuidmap"); err != nil {
+			path = append(path, dir)
 		}
 	}
 	cmd.Env = []string{"PATH=" + strings.Join(path, ":")}
@@ -360,8 +360,8 @@ func replace(path, text string) error {
 	return os.Rename(path+".new", path)
 }
 
-// State looks at a container. One that is not there is Stopped. Starting and Stopping are the few milliseconds in which
-// LXC makes the container ready and cleans up behind it.
+// State returns the status of a container. An unknown container is Stopped. Starting and Stopping last the few
+// milliseconds in which LXC sets up and cleans up the container.
 func (r *Runtime) State(name string) (State, error) {
 	m, err := r.monitor(name)
 	if err != nil || m == nil {
@@ -395,8 +395,8 @@ func (r *Runtime) State(name string) (State, error) {
 	return s, nil
 }
 
-// Wait returns when the container has ended, and says how. For one that does not run it says how it ended last. A
-// container that rebooted has ended, too: only a new start gives it its present configuration.
+// Wait waits for the container to exit, and returns how it did; for a stopped container, how it last exited. A reboot
+// counts as an exit, because only a new start applies the current configuration.
 func (r *Runtime) Wait(ctx context.Context, name string) (End, error) {
 	r.unstageOrphaned(ctx, name)
 	m, err := r.monitor(name)
@@ -412,16 +412,16 @@ func (r *Runtime) Wait(ctx context.Context, name string) (End, error) {
 		if init != nil {
 			defer init.close()
 		}
-		if err := r.outlast(ctx, name, m, init); err != nil {
+		if err := r.waitAndCleanUp(ctx, name, m, init); err != nil {
 			return End{}, err
 		}
 	}
 	return r.lastEnd(name), nil
 }
 
-// outlast waits for the end of a container's processes, and cleans up behind them. Init, if it is not nil, outlives a
-// monitor that was killed by a moment.
-func (r *Runtime) outlast(ctx context.Context, name string, monitor, init *process) error {
+// waitAndCleanUp waits for a container's processes to exit, and cleans up after them. init, if not nil, briefly
+// outlives a killed monitor.
+func (r *Runtime) waitAndCleanUp(ctx context.Context, name string, monitor, init *process) error {
 	run := r.run(name, false)
 	if err := monitor.ended(ctx); err != nil {
 		return err
@@ -431,12 +431,12 @@ func (r *Runtime) outlast(ctx context.Context, name string, monitor, init *proce
 			return err
 		}
 	}
-	r.tidy(name, run)
+	r.cleanUp(name, run)
 	return nil
 }
 
-// Stop asks the container's init to halt, and returns when the container has ended. A frozen one is thawed. Init may not
-// listen yet, so it is asked again each second until ctx ends. A container that does not run is no error.
+// Stop signals the container's init to halt, and waits for the container to exit. A frozen one is thawed. Init may not
+// handle the signal yet, so it is repeated every second until ctx ends. Stop succeeds if the container is not running.
 func (r *Runtime) Stop(ctx context.Context, name string) error {
 	for {
 		init, err := r.init(name)
@@ -447,7 +447,7 @@ func (r *Runtime) Stop(ctx context.Context, name string) error {
 		if err != nil {
 			return fmt.Errorf("ask the container to halt: %w", err)
 		}
-		pause, cancel := context.WithTimeout(ctx, haltPause)
+		pause, cancel := context.WithTimeout(ctx, haltInterval)
 		_, err = r.Wait(pause, name)
 		cancel()
 		switch {
@@ -461,7 +461,7 @@ func (r *Runtime) Stop(ctx context.Context, name string) error {
 	}
 }
 
-// Kill ends a container at once, also a frozen one, and returns when it has ended. One that does not run is no error.
+// Kill kills a container, even a frozen one, and waits for it to exit. It succeeds if the container is not running.
 func (r *Runtime) Kill(ctx context.Context, name string) error {
 	m, err := r.monitor(name)
 	if err != nil || m == nil {
@@ -469,14 +469,14 @@ func (r *Runtime) Kill(ctx context.Context, name string) error {
 	}
 	defer m.close()
 	run := r.run(name, false)
-	tick := time.NewTicker(pollPause)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for limit := time.Now().Add(r.lxcTimeout); !m.gone(); {
 		init, err := m.init()
 		switch {
 		case err != nil:
 		case init != nil:
-			// The older kind of freezer lets the signal through only when it thaws.
+			// The cgroup v1 freezer delivers the signal only after a thaw.
 			err = errors.Join(init.signal(unix.SIGKILL), thaw(init))
 			init.close()
 			limit = time.Now().Add(r.lxcTimeout)
@@ -493,7 +493,7 @@ func (r *Runtime) Kill(ctx context.Context, name string) error {
 		case <-tick.C:
 		}
 	}
-	r.tidy(name, run)
+	r.cleanUp(name, run)
 	return nil
 }
 
@@ -503,7 +503,7 @@ func (r *Runtime) Remove(ctx context.Context, name string) error {
 		return err
 	}
 	defer r.locks.Lock(name)()
-	ctx, cancel := context.WithTimeout(ctx, killTime)
+	ctx, cancel := context.WithTimeout(ctx, killTimeout)
 	defer cancel()
 	if err := r.clear(ctx, name); err != nil {
 		return err

@@ -22,8 +22,8 @@ import (
 	"incusd/test/ownnet"
 )
 
-// folder is for what all tests use.
-var folder string
+// dir is for what all tests use.
+var dir string
 
 // TestMain runs all tests in a network of their own.
 func TestMain(m *testing.M) {
@@ -31,11 +31,11 @@ func TestMain(m *testing.M) {
 		os.Exit(code)
 	}
 	var err error
-	if folder, err = os.MkdirTemp("", "runtime"); err != nil {
+	if dir, err = os.MkdirTemp("", "runtime"); err != nil {
 		panic(err)
 	}
 	code := m.Run()
-	os.RemoveAll(folder)
+	os.RemoveAll(dir)
 	os.Exit(code)
 }
 
@@ -105,7 +105,7 @@ func inside(t *testing.T) string {
 }
 
 var buildInside = sync.OnceValues(func() (string, error) {
-	path := filepath.Join(folder, "inside")
+	path := filepath.Join(dir, "inside")
 	cmd := exec.Command("go", "build", "-trimpath", "-o", path, "./testdata/inside")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if said, err := cmd.CombinedOutput(); err != nil {
@@ -315,7 +315,7 @@ func TestContainerSeesNothingOfTheMachineThatItWasNotGiven(t *testing.T) {
 			s.Privileged = privileged
 			start(t, r, s)
 			for _, c := range []struct{ command, want string }{
-				{"ls /proc/self/fd", "0\n1\n2\n3\n"}, // 3 is the folder itself
+				{"ls /proc/self/fd", "0\n1\n2\n3\n"}, // 3 is the directory itself
 				{"ls /proc/1/fd", "0\n1\n2\n"},
 				{"cat /proc/1/environ", "container=lxc\x00"},
 				{"cat /proc/self/environ", "PATH=" + defaultPath + "\x00container=lxc\x00"},

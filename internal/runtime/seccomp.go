@@ -7,20 +7,19 @@ import (
 	"strings"
 )
 
-// Syscalls say which system calls the processes of a container may use. The zero value forbids the usual ones.
+// Syscalls is a container's seccomp policy. The zero value denies the default list.
 type Syscalls struct {
-	// Allow has all that are allowed; if it is empty, all are that are not forbidden. Deny has those that are forbidden
-	// beside the usual ones. Both have a call in each line, in the form of LXC: such as "mount errno 1", where the call
-	// fails, or "mount", which kills its process.
+	// Allow is an allowlist; if it is empty, all calls that are not denied are allowed. Deny extends the default
+	// denylist. Both have one call per line, in LXC's format: such as "mount errno 1", which makes the call fail, or
+	// "mount", which kills the process.
 	Allow, Deny string
-	// Unusual leaves out the ones that are usually forbidden.
+	// Unusual omits the default denylist.
 	Unusual bool
-	// Profile is a whole one of LXC, which counts instead.
+	// Profile is a complete LXC seccomp profile that overrides the other fields.
 	Profile string
 }
 
-// forbidden are the system calls that no container may use, unless it was told to: those that LXC itself forbids by
-// default, and the one that reads the machine's log.
+// forbidden is the default denylist: LXC's own, and the call that reads the host's kernel log.
 const forbidden = `reject_force_umount
 [all]
 kexec_load errno 1
@@ -45,8 +44,7 @@ func (s Syscalls) profile() string {
 
 var unknownCall = regexp.MustCompile(`The syscall\[([^\]]*)\] is is undefined`)
 
-// check refuses a container in which a call is not forbidden that should be. LXC leaves out the names that it does not
-// know, and says so only in its log.
+// check fails if a denied call is not in effect. LXC skips unknown names, and reports that only in its log.
 func (s Syscalls) check(log string) error {
 	_, policy, _ := strings.Cut(s.profile(), "\n")
 	if s.Deny == "" && s.Profile == "" || strings.HasPrefix(policy, "allow") || strings.HasPrefix(policy, "white") {

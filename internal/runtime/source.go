@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openSource opens the mount's source, only to name it; the caller closes it. Whoever may write below Within could put a link
-// there at any moment. So the kernel is asked not to leave that folder, instead of looking at the path first.
+// openSource opens the mount's source with O_PATH; the caller closes it. Anyone who can write below Within could plant
+// a link at any moment, so the kernel confines the resolution to that directory; checking the path first would be racy.
 func (m Mount) openSource() (int, error) {
 	failed := func(err error) (int, error) { return -1, &fs.PathError{Op: "open", Path: m.Source, Err: err} }
 	top := m.Within

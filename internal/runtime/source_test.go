@@ -17,8 +17,8 @@ import (
 func TestSourceOfAMountDoesNotLeaveItsFolder(t *testing.T) {
 	top := t.TempDir()
 	allowed := filepath.Join(top, "allowed")
-	for _, folder := range []string{"allowed/a/b", "secret"} {
-		if err := os.MkdirAll(filepath.Join(top, folder), 0o700); err != nil {
+	for _, dir := range []string{"allowed/a/b", "secret"} {
+		if err := os.MkdirAll(filepath.Join(top, dir), 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -35,8 +35,8 @@ func TestSourceOfAMountDoesNotLeaveItsFolder(t *testing.T) {
 		"outside": "leads out of", "absolute": "leads out of", "a/up": "leads out of", "outside/x": "leads out of", "nothing": "no such file",
 	} {
 		m := Mount{Source: filepath.Join(allowed, source), Within: allowed}
-		isFolder, err := m.isFolder()
-		got := map[bool]string{true: "folder", false: "file"}[isFolder]
+		isDir, err := m.isDir()
+		got := map[bool]string{true: "folder", false: "file"}[isDir]
 		if err != nil {
 			got = err.Error()
 		}
@@ -44,15 +44,15 @@ func TestSourceOfAMountDoesNotLeaveItsFolder(t *testing.T) {
 			t.Errorf("%s: %s, want %s", source, got, want)
 		}
 		if m.Within = ""; want == "leads out of" && source != "outside/x" {
-			if _, err := m.isFolder(); err != nil {
+			if _, err := m.isDir(); err != nil {
 				t.Errorf("%s, where links may lead everywhere: %v", source, err)
 			}
 		}
 	}
 }
 
-// isFolder reports whether the mount's source is a folder, and not a file.
-func (m Mount) isFolder() (bool, error) {
+// isDir reports whether the mount's source is a directory, and not a file.
+func (m Mount) isDir() (bool, error) {
 	source, err := m.openSource()
 	if err != nil {
 		return false, err

@@ -11,14 +11,14 @@ import (
 	"incusd/api"
 )
 
-// Spec is what a container should be. It counts from its next start.
+// Spec is the desired configuration of a container. It takes effect at the next start.
 type Spec struct {
-	// Name is the container's on this machine, and unique there.
+	// Name identifies the container, and is unique on this host.
 	Name     string
 	Hostname string
-	// Root is the folder that is the container's root file system. Its files belong to whom they belong inside.
+	// Root is the directory of the root file system. Its files are stored with unshifted owners.
 	Root string
-	// Privileged containers share their user IDs with the machine: root inside is root. Others need IDs.
+	// Privileged containers share their user IDs with the host: root inside is root. Others need IDs.
 	Privileged  bool
 	IDs         IDs
 	Environment map[string]string
@@ -30,7 +30,7 @@ type Spec struct {
 	Kernel      Kernel
 	Modules     Modules
 	Syscalls    Syscalls
-	// AppArmor has rules that are added to the container's profile, if the machine has AppArmor.
+	// AppArmor has rules that are added to the container's profile, if the host has AppArmor.
 	AppArmor string
 	// Architecture is the kernel's name for that of the container's programs, such as i686.
 	Architecture string
@@ -40,45 +40,45 @@ type Spec struct {
 	ForceMemory bool `json:"-"`
 	// Nesting lets containers run inside.
 	Nesting bool
-	// Raw has lines of LXC's configuration. They come last, so they win.
+	// Raw has lines of LXC's configuration. They come last, so they take precedence.
 	Raw string
 }
 
-// Mount shows a file or folder of this machine in a container.
+// Mount mounts a host file or directory in a container.
 type Mount struct {
 	// Device names it. No other device of the container has that name.
 	Device         string
 	Source, Target string
-	// Within is a folder above Source that no symbolic link leads out of; empty if links may lead everywhere.
+	// Within is an ancestor of Source that symbolic links must not escape; empty for no restriction.
 	Within   string
 	ReadOnly bool
-	// Flags are more of the kernel's MOUNT_ATTR_*, which take rights away.
+	// Flags are additional restrictive MOUNT_ATTR_* flags.
 	Flags uint64
-	// Follow shows in the container, too, what is mounted below Source later.
+	// Follow propagates later mounts below Source into the container.
 	Follow bool
-	// Memory makes a file system in memory instead of showing a Source.
+	// Memory creates a tmpfs instead of mounting a Source.
 	Memory *MemoryDisk
-	// Node creates a device file instead of showing a Source.
+	// Node creates a device file instead of mounting a Source.
 	Node *Node
-	// Recursive shows what is mounted below Source, too.
+	// Recursive includes the submounts of Source.
 	Recursive bool
 	// Optional mounts are left out if Source is missing.
 	Optional bool
-	// Mapped lets the files belong inside to the IDs that they have outside, as those of Root do. The container's root
-	// may do with them whatever root may. Without it, an unprivileged container sees files of nobody.
+	// Mapped idmaps the mount like Root, so that files have the same owner IDs inside and outside, and the container's
+	// root has full access. Without it, an unprivileged container sees the files as owned by nobody.
 	Mapped bool
 }
 
-// MemoryDisk is an empty file system in memory.
+// MemoryDisk is an empty tmpfs.
 type MemoryDisk struct {
-	Size int64 // in bytes; 0 is half of the machine's memory
+	Size int64 // in bytes; 0 is half of the host's memory
 	// UID and GID own its root, as they are inside. Its mode is Mode.
 	UID, GID uint32
 	Mode     uint32
 }
 
-// config is the container's configuration for LXC. Folder has its list of forbidden system calls, and gets its logs.
-func (s Spec) config(folder string, h hierarchies, mounts []stagedMount) (string, error) {
+// config returns the container's LXC configuration. dir holds its seccomp policy and logs.
+func (s Spec) config(dir string, h hierarchies, mounts []stagedMount) (string, error) {
 	if s.CgroupVersion == "v1" && len(h.v1) == 0 || s.CgroupVersion == "v2" && h.v2 == "" {
 		return "", api.Errorf(api.BadRequest, "The image used by this instance requires a CGroup%s host system", strings.ToUpper(s.CgroupVersion)).
 			WithHint("use another image, or try it anyway after unsetting image.requirements.cgroup")
@@ -93,14 +93,14 @@ func (s Spec) config(folder string, h hierarchies, mounts []stagedMount) (string
 	c.set("pty.max", "1024")
 	c.set("tty.max", "0")
 	if s.Syscalls != (Syscalls{Unusual: true}) {
-		c.set("seccomp.profile", filepath.Join(folder, "seccomp"))
+		c.set("seccomp.profile", filepath.Join(dir, "seccomp"))
 	}
 	if err := c.appArmor(s); err != nil {
 		return "", err
 	}
 	// systemd knows more signals, and Stop chooses.
 	c.set("signal.halt", "SIGPWR")
-	c.set("console.logfile", filepath.Join(folder, "console.log"))
+	c.set("console.logfile", filepath.Join(dir, "console.log"))
 	c.set("console.size", "1MB")
 	c.set("console.rotate", "1")
 	c.set("hook.version", "1")
@@ -114,7 +114,7 @@ func (s Spec) config(folder string, h hierarchies, mounts []stagedMount) (string
 		if err := s.IDs.check(); err != nil {
 			return "", err
 		}
-		// A device among its files, from an image or a former life with privileges, would be one of this machine.
+		// A device file from an image or from an earlier privileged run would give access to a host device.
 		c.set("rootfs.options", "idmap=container,nodev")
 		c.setIDs(s.IDs)
 	}

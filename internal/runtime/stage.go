@@ -70,7 +70,7 @@ func (r *Runtime) stage(s Spec, mounts []Mount) ([]stagedMount, error) {
 	}
 	var staged []stagedMount
 	for i, m := range mounts {
-		one := stagedMount{Mount: m, path: filepath.Join(dir, strconv.Itoa(i)), point: m.place()}
+		one := stagedMount{Mount: m, path: filepath.Join(dir, strconv.Itoa(i)), point: m.cleanTarget()}
 		if err := one.mount(r, s, userns); err == nil {
 			staged = append(staged, one)
 		} else if !m.canSkip(err) {

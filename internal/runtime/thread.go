@@ -13,15 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onOwnThread runs do on a thread that no other code gets afterwards, so do may leave it in any namespace and with any
-// rights. The end of ctx ends the wait only: a file system inside a container may never answer. So do must open and close
-// for itself what it uses.
+// onOwnThread runs do on a dedicated thread that is discarded afterwards, so do may change its namespaces and
+// credentials. ctx bounds only the wait, since a file system inside a container may hang. So do must open and close its
+// own resources.
 func onOwnThread(ctx context.Context, do func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
 		if unix.Gettid() == unix.Getpid() {
-			// /proc/self shows this process as its first thread sees it. While that is held here, another one does the work.
+			// /proc/self reflects the main thread. While that is held here, another thread does the work.
 			defer runtime.UnlockOSThread()
 			done <- onOwnThread(ctx, do)
 			return
@@ -36,8 +36,8 @@ func onOwnThread(ctx context.Context, do func() error) error {
 	}
 }
 
-// enterFiles gives the calling thread, which must be its own, the files of the container whose init p is. Afterwards no
-// path and no link leads out of them.
+// enterFiles moves the calling thread, which must be dedicated, into the file system of the container whose init is p.
+// No path or link can escape it afterwards.
 func (p *process) enterFiles() error {
 	root, err := unix.Open(fmt.Sprintf("/proc/%d/root", p.pid), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -56,7 +56,7 @@ func (p *process) enterFiles() error {
 	return unix.Chroot(".")
 }
 
-// enterMounts gives the calling thread the mounts that a process sees.
+// enterMounts moves the calling thread into the mount namespace of a process.
 func enterMounts(pid int) error {
 	mounts, err := unix.Open(fmt.Sprintf("/proc/%d/ns/mnt", pid), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

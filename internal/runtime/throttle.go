@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Rates are how much a container may read from a disk and write to it in a second; 0 means no limit.
+// Rates are a container's I/O limits on one disk, per second; 0 means no limit.
 type Rates struct{ ReadBytes, WriteBytes, ReadOps, WriteOps int64 }
 
 // ratesFormat is how Limits.Disks has the rates of a disk, in a line of its own.
@@ -58,7 +58,7 @@ func (l limit) isOfDisks() bool {
 	return l.file == "io.max" || strings.HasPrefix(l.file, "blkio.throttle.")
 }
 
-// unthrottled are the values that end all rates that a container has now.
+// unthrottled returns the values that clear all current I/O limits of a container.
 func (g cgroups) unthrottled() []limit {
 	var all []limit
 	end := func(l limit, none string) {

@@ -16,7 +16,7 @@ import (
 	"incusd/api"
 )
 
-// Usage says what a container is doing and what it uses, apart from disks. What it uses is zero unless it runs.
+// Usage returns the status and resource usage of a container, except for disks. The usage is zero unless it is running.
 func (r *Runtime) Usage(name string) (api.InstanceState, error) {
 	state, err := r.State(name)
 	if err != nil {
@@ -36,7 +36,7 @@ func (r *Runtime) Usage(name string) (api.InstanceState, error) {
 		if g, err = cgroupsOf(init.pid); err == nil {
 			u.Network, err = interfaces(init.pid)
 		}
-		u.Memory, u.CPU, u.Processes = g.memory(), g.processors(), g.number("pids", "pids.current", "pids.current")
+		u.Memory, u.CPU, u.Processes = g.memory(), g.cpuBalancer(), g.number("pids", "pids.current", "pids.current")
 	}
 	if init == nil || init.gone() { // what was read may be another process's
 		return api.InstanceState{Status: api.Stopped.String(), StatusCode: api.Stopped}, nil
@@ -47,19 +47,19 @@ func (r *Runtime) Usage(name string) (api.InstanceState, error) {
 	return u, nil
 }
 
-// text reads a file of the container; see file. It is empty where the machine does not have it.
+// text reads a file of the container; see file. It is empty where the host does not have it.
 func (g cgroups) text(controller, v1, v2 string) string {
 	b, _ := os.ReadFile(g.file(controller, v1, v2))
 	return strings.TrimSpace(string(b))
 }
 
-// number reads a file that has a number. It is 0 where the machine does not count, and for max.
+// number reads a file that has a number. It is 0 where the host does not count, and for max.
 func (g cgroups) number(controller, v1, v2 string) int64 {
 	n, _ := strconv.ParseInt(g.text(controller, v1, v2), 10, 64)
 	return n
 }
 
-// Memory is how much this machine has, in bytes.
+// Memory is how much this host has, in bytes.
 func Memory() int64 {
 	var machine unix.Sysinfo_t
 	if err := unix.Sysinfo(&machine); err != nil {
@@ -83,7 +83,7 @@ func (g cgroups) memory() api.InstanceStateMemory {
 	return m
 }
 
-func (g cgroups) processors() api.InstanceStateCPU {
+func (g cgroups) cpuBalancer() api.InstanceStateCPU {
 	var c api.InstanceStateCPU
 	if _, old := g.v1["cpuacct"]; old {
 		c.Usage = g.number("cpuacct", "cpuacct.usage", "")
@@ -100,13 +100,13 @@ func (g cgroups) processors() api.InstanceStateCPU {
 	if n, _ := fmt.Sscan(quota, &used, &period); n == 2 && used > 0 && period > 0 {
 		c.AllocatedTime = int64(math.Round(used / period * float64(time.Second)))
 	} else {
-		cpus, _ := numbers(g.text("cpuset", "cpuset.effective_cpus", "cpuset.cpus.effective")) // none where the machine does not say
+		cpus, _ := numbers(g.text("cpuset", "cpuset.effective_cpus", "cpuset.cpus.effective")) // none where the host does not say
 		c.AllocatedTime = int64(len(cpus)) * int64(time.Second)
 	}
 	return c
 }
 
-// interfaces looks at the network that a process sees.
+// interfaces returns the network interfaces in the namespace of a process.
 func interfaces(pid int) (map[string]api.InstanceStateNetwork, error) {
 	ns, err := netns.GetFromPid(pid)
 	if err != nil {

@@ -13,28 +13,28 @@ import (
 	"sync"
 )
 
-// processors says which container has which processors of the machine.
-type processors struct {
+// cpuBalancer assigns the host's CPUs to containers.
+type cpuBalancer struct {
 	mu sync.Mutex
-	// shares has the containers that run on some processors only, by name. It is nil until it is needed.
+	// shares holds the pinned containers, by name. It is initialized lazily.
 	shares map[string]*share
 	// runs counts the starts of each container, until it is removed.
 	runs map[string]int
 }
 
-// A share is what a container has of the machine's processors.
+// A share is a container's CPU request and assignment.
 type share struct {
 	wants Limits
 	cpus  []int
 }
 
-// anyCPU reports whether the container may run on all processors of the machine.
+// anyCPU reports whether the container may run on all CPUs of the host.
 func (l Limits) anyCPU() bool { return l.CPUs == "" && l.CPUCount == 0 && l.CPUNodes == "" }
 
-// topology is what a machine has of processors.
+// topology describes the host's CPUs and NUMA nodes.
 type topology struct {
 	cpus  []int
-	nodes map[int][]int // the processors of each NUMA node
+	nodes map[int][]int // the CPUs of each NUMA node
 }
 
 func readTopology(h hierarchies) (topology, error) {
@@ -98,8 +98,8 @@ func listOf(cpus []int) string {
 	return strings.Join(all, ",")
 }
 
-// choose picks the processors for a container. Load says how many containers have each already. Whoever wants more than
-// there are gets all. Now are those that the container has, if it runs.
+// choose picks the CPUs for a container. load counts the containers on each CPU. A request for more CPUs than exist
+// gets all. now holds the container's current CPUs, if it is running.
 func (t topology) choose(l Limits, load map[int]int, now []int) ([]int, error) {
 	allowed := t.cpus
 	if l.CPUNodes != "" {
@@ -132,7 +132,7 @@ func (t topology) choose(l Limits, load map[int]int, now []int) ([]int, error) {
 	return free, nil
 }
 
-// near returns the processors of NUMA nodes. With "balanced" that is one node: that of the container or, if it does not
+// near returns the CPUs of NUMA nodes. With "balanced" that is one node: that of the container or, if it does not
 // run, the one with the least load.
 func (t topology) near(nodes string, load map[int]int, now []int) ([]int, error) {
 	if nodes != "balanced" {
@@ -163,9 +163,9 @@ func (t topology) near(nodes string, load map[int]int, now []int) ([]int, error)
 	return t.nodes[best], nil
 }
 
-// spread gives all containers their processors: first those that name them, then those that want a number, the largest
-// first. What cannot be had any more is left out.
-func (t topology) spread(shares map[string]*share) map[string][]int {
+// rebalance assigns CPUs to all containers: first those with explicit sets, then those with a count, largest first.
+// Unsatisfiable requests are skipped.
+func (t topology) rebalance(shares map[string]*share) map[string][]int {
 	load, plan := map[int]int{}, map[string][]int{}
 	order := slices.SortedFunc(maps.Keys(shares), func(a, b string) int {
 		x, y := shares[a].wants.CPUCount, shares[b].wants.CPUCount
@@ -184,19 +184,19 @@ func (t topology) spread(shares map[string]*share) map[string][]int {
 	return plan
 }
 
-// share notes what a container wants of the processors, spreads all containers anew, and returns the list for this one. It
-// is empty if the container may use all.
+// share records a container's CPU request, rebalances all containers, and returns the CPU list for this one. It is
+// empty if the container may use all.
 func (r *Runtime) share(name string, l Limits) (string, error) {
-	r.processors.mu.Lock()
-	defer r.processors.mu.Unlock()
+	r.cpuBalancer.mu.Lock()
+	defer r.cpuBalancer.mu.Unlock()
 	if err := r.findShares(); err != nil {
 		return "", err
 	}
-	return r.spread(name, l)
+	return r.rebalance(name, l)
 }
 
-func (r *Runtime) spread(name string, l Limits) (string, error) {
-	shares := r.processors.shares
+func (r *Runtime) rebalance(name string, l Limits) (string, error) {
+	shares := r.cpuBalancer.shares
 	if _, had := shares[name]; !had && l.anyCPU() {
 		return "", nil
 	}
@@ -215,11 +215,11 @@ func (r *Runtime) spread(name string, l Limits) (string, error) {
 		}
 		shares[name] = &share{wants: l}
 	}
-	plan := machine.spread(shares)
+	plan := machine.rebalance(shares)
 	for other, cpus := range plan {
 		if other != name && !slices.Equal(cpus, shares[other].cpus) {
 			if err := r.move(other, cpus); err != nil {
-				r.log.Warn("give a container other processors", "container", other, "err", err)
+				r.log.Warn("cannot repin container CPUs", "container", other, "err", err)
 				continue
 			}
 		}
@@ -228,24 +228,23 @@ func (r *Runtime) spread(name string, l Limits) (string, error) {
 	return listOf(plan[name]), nil
 }
 
-// moveOn gives a container that has just been started the processors that are its own by now, if it was started with
-// others.
-func (r *Runtime) moveOn(name, from string) {
-	r.processors.mu.Lock()
-	defer r.processors.mu.Unlock()
-	now := r.processors.shares[name]
+// refreshPinning updates a newly started container's CPUs if they were reassigned during its start.
+func (r *Runtime) refreshPinning(name, from string) {
+	r.cpuBalancer.mu.Lock()
+	defer r.cpuBalancer.mu.Unlock()
+	now := r.cpuBalancer.shares[name]
 	if now == nil || listOf(now.cpus) == from {
 		return
 	}
 	if err := r.move(name, now.cpus); err != nil {
-		r.log.Warn("give a container other processors", "container", name, "err", err)
+		r.log.Warn("cannot repin container CPUs", "container", name, "err", err)
 	}
 }
 
-// findShares finds what containers have that run since a former daemon started them, and cleans up behind those that have
-// ended without a daemon. This one has not started any yet.
+// findShares recovers the assignments of containers that an earlier daemon started, and cleans up after those that have
+// exited since. This daemon has not started any yet.
 func (r *Runtime) findShares() error {
-	if r.processors.shares != nil {
+	if r.cpuBalancer.shares != nil {
 		return nil
 	}
 	names, err := r.Names()
@@ -276,11 +275,11 @@ func (r *Runtime) findShares() error {
 			all[name] = &share{wants: now.Spec.Limits, cpus: cpus}
 		}
 	}
-	r.processors.shares = all
+	r.cpuBalancer.shares = all
 	return nil
 }
 
-// move lets a running container use other processors. One that has just ended is no error.
+// move repins a running container. It succeeds if the container has just exited.
 func (r *Runtime) move(name string, cpus []int) error {
 	init, err := r.init(name)
 	if err != nil || init == nil {
@@ -294,44 +293,44 @@ func (r *Runtime) move(name string, cpus []int) error {
 	return os.WriteFile(g.file("cpuset", "cpuset.cpus", "cpuset.cpus"), []byte(listOf(cpus)), 0)
 }
 
-// run returns the number of a container's present run, and begins another one if it starts.
+// run returns the number of a container's current run, incrementing it on a start.
 func (r *Runtime) run(name string, starts bool) int {
-	r.processors.mu.Lock()
-	defer r.processors.mu.Unlock()
+	r.cpuBalancer.mu.Lock()
+	defer r.cpuBalancer.mu.Unlock()
 	if starts {
-		if r.processors.runs == nil {
-			r.processors.runs = map[string]int{}
+		if r.cpuBalancer.runs == nil {
+			r.cpuBalancer.runs = map[string]int{}
 		}
-		r.processors.runs[name]++
+		r.cpuBalancer.runs[name]++
 	}
-	return r.processors.runs[name]
+	return r.cpuBalancer.runs[name]
 }
 
-// tidy is for a container that has ended: others get its processors, and the control groups go that LXC has left. If the
-// container was started again since that run, nothing happens.
-func (r *Runtime) tidy(name string, run int) {
-	r.processors.mu.Lock()
-	defer r.processors.mu.Unlock()
-	if r.processors.runs[name] != run {
+// cleanUp releases the CPUs of an exited container, and removes the cgroups that LXC has left. It does nothing if the
+// container was restarted since that run.
+func (r *Runtime) cleanUp(name string, run int) {
+	r.cpuBalancer.mu.Lock()
+	defer r.cpuBalancer.mu.Unlock()
+	if r.cpuBalancer.runs[name] != run {
 		return
 	}
 	err := r.findShares()
 	if err == nil {
-		_, err = r.spread(name, Limits{})
+		_, err = r.rebalance(name, Limits{})
 	}
 	h, err2 := readHierarchies()
 	if err2 == nil && h.sweep(r.lxcName(name)) {
 		err2 = r.removeLXCFiles(name)
 	}
 	if err := errors.Join(err, err2); err != nil {
-		r.log.Warn("clean up behind a container", "container", name, "err", err)
+		r.log.Warn("cannot clean up after container", "container", name, "err", err)
 	}
 }
 
-// forget is for a container that is removed.
+// forget drops the state of a removed container.
 func (r *Runtime) forget(name string) {
-	r.tidy(name, r.run(name, false))
-	r.processors.mu.Lock()
-	defer r.processors.mu.Unlock()
-	delete(r.processors.runs, name)
+	r.cleanUp(name, r.run(name, false))
+	r.cpuBalancer.mu.Lock()
+	defer r.cpuBalancer.mu.Unlock()
+	delete(r.cpuBalancer.runs, name)
 }

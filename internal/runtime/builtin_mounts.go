@@ -9,10 +9,10 @@ import (
 	"strings"
 )
 
-// What a container is shown beside its own mounts, from its start on. It stays as it is while the container runs.
+// Built-in mounts that a container gets at its start, beside its own. They do not change while it runs.
 
-// lxcfsPath is where lxcfs has its files, if this machine has it. They say what a container has of the machine's memory,
-// processors and time, where the kernel's own in /proc tell of the whole machine.
+// lxcfsPath is the mount point of LXCFS, if the host has it. Its files report the container's memory, CPUs and uptime,
+// whereas those in /proc report the host's.
 const lxcfsPath = "/var/lib/lxcfs"
 
 // credentialsPath is where the services of a container find their credentials.
@@ -28,22 +28,22 @@ func (r *Runtime) shown(s Spec) ([]Mount, error) {
 			all = append(all, Mount{Source: file, Target: "/" + target, Optional: true})
 		}
 	}
-	folder := r.path(s.Name, "credentials")
-	if err := os.RemoveAll(folder); err != nil || len(s.Credentials) == 0 {
+	dir := r.path(s.Name, "credentials")
+	if err := os.RemoveAll(dir); err != nil || len(s.Credentials) == 0 {
 		return all, err
 	}
 	owner := 0
 	if !s.Privileged {
 		owner = s.IDs.root()
 	}
-	if err := os.Mkdir(folder, 0o700); err != nil {
+	if err := os.Mkdir(dir, 0o700); err != nil {
 		return nil, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Credentials)) {
 		if strings.Trim(name, ".") == "" || strings.ContainsAny(name, "/\x00") {
 			return nil, fmt.Errorf("%q cannot be the name of a credential", name)
 		}
-		file := filepath.Join(folder, name)
+		file := filepath.Join(dir, name)
 		if err := os.WriteFile(file, s.Credentials[name], 0o400); err != nil {
 			return nil, err
 		}
@@ -51,5 +51,5 @@ func (r *Runtime) shown(s Spec) ([]Mount, error) {
 			return nil, err
 		}
 	}
-	return append(all, Mount{Source: folder, Target: credentialsPath, ReadOnly: true}), os.Chown(folder, owner, -1)
+	return append(all, Mount{Source: dir, Target: credentialsPath, ReadOnly: true}), os.Chown(dir, owner, -1)
 }

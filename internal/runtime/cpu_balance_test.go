@@ -29,12 +29,12 @@ func TestContainersAreSpreadOverTheProcessors(t *testing.T) {
 		for container, l := range c.wants {
 			shares[container] = &share{wants: l}
 		}
-		if diff := cmp.Diff(c.want, twoNodes.spread(shares)); diff != "" {
+		if diff := cmp.Diff(c.want, twoNodes.rebalance(shares)); diff != "" {
 			t.Errorf("%s: %s", name, diff)
 		}
 	}
 	stays := map[string]*share{"a": {wants: Limits{CPUs: "2,3"}}, "b": {wants: Limits{CPUNodes: "balanced"}, cpus: []int{2, 3}}}
-	if got := twoNodes.spread(stays)["b"]; !cmp.Equal(got, []int{2, 3}) {
+	if got := twoNodes.rebalance(stays)["b"]; !cmp.Equal(got, []int{2, 3}) {
 		t.Errorf("a container that runs leaves its node for %v", got)
 	}
 }
@@ -51,7 +51,7 @@ func TestProcessorsThatAreNotThereAreRefused(t *testing.T) {
 	}
 }
 
-// needsProcessors skips a test on a machine with fewer processors.
+// needsProcessors skips a test on a host with fewer CPUs.
 func needsProcessors(t *testing.T, n int) {
 	t.Helper()
 	if h, err := readHierarchies(); err != nil {
