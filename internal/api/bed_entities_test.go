@@ -89,13 +89,13 @@ func (f fakeDrivers) Leases(network.Network) ([]api.NetworkLease, error) {
 	return []api.NetworkLease{{Address: f.at()}, {Address: "gateway", Type: "gateway"}}, nil
 }
 
-// fakeNotes keeps notes in memory.
-type fakeNotes struct {
+// fakeRecords keeps notes in memory.
+type fakeRecords struct {
 	mu   sync.Mutex
 	made map[string]localstore.Made
 }
 
-func (n *fakeNotes) Made() []localstore.Made {
+func (n *fakeRecords) Made() []localstore.Made {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var all []localstore.Made
@@ -105,25 +105,25 @@ func (n *fakeNotes) Made() []localstore.Made {
 	return all
 }
 
-func (n *fakeNotes) MadeOf(id string) (localstore.Made, bool) {
+func (n *fakeRecords) MadeOf(id string) (localstore.Made, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	m, ok := n.made[id]
 	return m, ok
 }
 
-func (n *fakeNotes) MadeNamed(kind, name string) []localstore.Made {
+func (n *fakeRecords) MadeNamed(kind, name string) []localstore.Made {
 	return slices.DeleteFunc(n.Made(), func(m localstore.Made) bool { return m.Kind != kind || m.Name != name })
 }
 
-func (n *fakeNotes) SetMade(m localstore.Made) error {
+func (n *fakeRecords) SetMade(m localstore.Made) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.made[m.ID] = m
 	return nil
 }
 
-func (n *fakeNotes) ClearMade(id string) error {
+func (n *fakeRecords) ClearMade(id string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.made, id)
@@ -168,7 +168,7 @@ func withEntities(t testing.TB, b *bed) Entities {
 		}
 		return b.volumeFails()
 	}}
-	machine := entities.NewMachine(entities.MachineConfig{Notes: &fakeNotes{made: map[string]localstore.Made{}}, Storage: drivers, Network: drivers})
+	machine := entities.NewMachine(entities.MachineConfig{Records: &fakeRecords{made: map[string]localstore.Made{}}, Storage: drivers, Network: drivers})
 	log := slog.New(slog.DiscardHandler)
 	applier := entities.NewApplier(b.store, machine, func() []string { return []string{b.store.ID()} }, time.Now, log)
 	ctx, cancel := context.WithCancel(context.Background())

@@ -186,7 +186,7 @@ func (c *caller) maySet(before, after api.ConfigMap) error {
 	}
 	maps.Copy(both, after)
 	for _, key := range slices.Sorted(maps.Keys(both)) {
-		if before[key] != after[key] && entities.OfTheMachine(key) {
+		if before[key] != after[key] && entities.AffectsHost(key) {
 			return api.Errorf(api.NotAuthorized, "Certificate is restricted").
 				WithHint("the key %q is about the machine: an administrator can set it", key)
 		}

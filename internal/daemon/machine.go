@@ -45,7 +45,7 @@ func (d *Daemon) openMachine() {
 	// Supported calls other programs. It is started here, so that the first request need not wait for them.
 	d.wg.Go(func() { d.cfg.Storage.Supported() })
 	d.machine = entities.NewMachine(entities.MachineConfig{
-		Notes: d.local, Storage: d.cfg.Storage, Network: d.cfg.Network, Failpoint: d.cfg.Failpoint,
+		Records: d.local, Storage: d.cfg.Storage, Network: d.cfg.Network, Failpoint: d.cfg.Failpoint,
 		Needed: func(pool, volume string) string { return entities.VolumeKey(d.local.Config(), pool, volume) },
 	})
 	d.entities = entities.NewService(d.current, d.machine, d.cfg.Now, d.log)

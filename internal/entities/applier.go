@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	// workers is how many queues are worked on at a time.
+	// workers limits the queues that are processed concurrently.
 	workers = 16
-	// reportsAtOnce is how many reports are under way at a time. The store writes reports that arrive together at once.
-	reportsAtOnce = 256
-	// stepTime bounds one step on this machine, such as making a file system.
-	stepTime = 3 * time.Minute
-	// reportTime bounds one report to the cluster.
-	reportTime = 10 * time.Second
-	// retryTime is how long the applier waits before it tries again what may work later, such as a report without a
-	// quorum or a disk that is not there.
-	retryTime = 5 * time.Second
+	// maxReports limits the reports in flight. The store batches reports that arrive together.
+	maxReports = 256
+	// stepTimeout bounds one step on this host, such as creating a file system.
+	stepTimeout = 3 * time.Minute
+	// reportTimeout bounds one report to the cluster.
+	reportTimeout = 10 * time.Second
+	// retryInterval is the delay before a transient failure is retried, such as a report without a quorum or a missing
+	// disk.
+	retryInterval = 5 * time.Second
 )
 
 // Store is the replicated store, as this package uses it.
@@ -36,16 +36,16 @@ type Store interface {
 	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
 }
 
-// An Applier makes on this server what the cluster wants, and reports the result.
+// An Applier reconciles this host with the cluster's entities, and reports the results.
 //
-// It looks at an entity only after a change of it. So the work for one more entity does not grow with their number.
-// Entities that may need work wait in queues. The goroutine of Run decides what to do, and gives the steps of each
-// queue to a worker.
+// It examines an entity only after that has changed, so the cost of one entity does not depend on their number.
+// Entities that may need work wait in queues. The goroutine of Run plans the steps of each queue, and hands them to a
+// worker.
 type Applier struct {
 	store   Store
 	machine *Machine
-	// owners returns the ID of the replica in use and of the one that a join is filling. What was made for any other
-	// replica is to be removed.
+	// owners returns the IDs of the current replica and of the one that a join is filling. Resources created for any
+	// other replica must be removed.
 	owners func() []string
 	now    func() time.Time
 	log    *slog.Logger
@@ -56,12 +56,11 @@ type Applier struct {
 	failing  idSet       // entities of former replicas that could not be removed: each is logged once
 	done     chan batch
 	working  sync.WaitGroup
-	// places has an element for each worker, and reports one for each report under way.
-	places, reports chan struct{}
+	// workerSlots and reports are semaphores for the workers and for the reports in flight.
+	workerSlots, reports chan struct{}
 
-	// Only Run's goroutine uses the fields below.
-	// seen has the tables at the last look. Work is planned from them: whatever is newer is not in the queues yet, such as
-	// the removal of a volume whose name another one has got.
+	// Only Run's goroutine uses the fields below. seen is the view of the last scan, from which work is planned. Newer
+	// changes are not in the queues yet, such as the removal of a volume whose name has been reused.
 	seen    *raftstore.View
 	queues  queues
 	restart map[string]bool // IDs of entities to start once more when their queue is next
@@ -74,12 +73,12 @@ type Applier struct {
 func NewApplier(store Store, machine *Machine, owners func() []string, now func() time.Time, log *slog.Logger) *Applier {
 	return &Applier{
 		store: store, machine: machine, owners: owners, now: now, log: log,
-		kicks: make(chan struct{}, 1), done: make(chan batch), places: make(chan struct{}, workers), reports: make(chan struct{}, reportsAtOnce),
+		kicks: make(chan struct{}, 1), done: make(chan batch), workerSlots: make(chan struct{}, workers), reports: make(chan struct{}, maxReports),
 		restart: map[string]bool{}, queues: newQueues(),
 	}
 }
 
-// Kick makes the applier look at everything again, since the replica was swapped or a join has ended.
+// Kick triggers a full scan, after the replica was swapped or a join has ended.
 func (a *Applier) Kick() {
 	a.all.Store(true)
 	a.wake()
@@ -92,12 +91,12 @@ func (a *Applier) wake() {
 	}
 }
 
-// Run works until ctx ends and all steps under way have ended.
+// Run works until ctx ends and all steps in progress have ended.
 func (a *Applier) Run(ctx context.Context) {
 	defer a.working.Wait()
 	for ctx.Err() == nil {
 		view := a.store.Local()
-		a.look(view)
+		a.scan(view)
 		a.assign(ctx)
 		select {
 		case <-view.WatchEntities():
@@ -110,15 +109,15 @@ func (a *Applier) Run(ctx context.Context) {
 	}
 }
 
-// look puts entities that may need work into their queues: those that have changed since the last look, or all.
-func (a *Applier) look(view *raftstore.View) {
+// scan enqueues the entities that may need work: those that have changed since the last scan, or all.
+func (a *Applier) scan(view *raftstore.View) {
 	var ids []string
 	known := false
 	if a.seen != nil {
 		ids, known = view.ChangedEntities(a.seen.View)
 	}
 	if a.all.Swap(false) || !known {
-		ids = a.everything(view)
+		ids = a.allIDs(view)
 	}
 	a.seen = view
 	rechecks := a.rechecks.take()
@@ -126,14 +125,14 @@ func (a *Applier) look(view *raftstore.View) {
 		a.restart[id] = true
 	}
 	for _, id := range slices.Concat(ids, rechecks, a.later.due()) {
-		a.enqueue(a.thing(view, id), id)
+		a.enqueue(a.observe(view, id), id)
 	}
 }
 
-// everything lists the IDs of all entities that the cluster has or that this member has noted.
-func (a *Applier) everything(view *raftstore.View) []string {
+// allIDs lists the IDs of all entities in the cluster state or in this member's records.
+func (a *Applier) allIDs(view *raftstore.View) []string {
 	var ids []string
-	for _, n := range a.machine.cfg.Notes.Made() {
+	for _, n := range a.machine.cfg.Records.Made() {
 		if _, ok := view.Entity(n.ID); !ok {
 			ids = append(ids, n.ID)
 		}
@@ -146,11 +145,11 @@ func (a *Applier) everything(view *raftstore.View) []string {
 	return ids
 }
 
-// thing gathers what is known of an entity.
-func (a *Applier) thing(view *raftstore.View, id string) thing {
-	note, noted := a.machine.note(id)
-	// The note is read before the owners: a join is noted before anything that is made for it.
-	t := thing{note: note, left: noted && !slices.Contains(a.owners(), note.Owner), usable: a.machine.usable.has(id)}
+// observe gathers the desired and recorded state of an entity.
+func (a *Applier) observe(view *raftstore.View, id string) entityState {
+	record, recorded := a.machine.record(id)
+	// The record is read before the owners: a join is recorded before anything is created for it.
+	t := entityState{record: record, left: recorded && !slices.Contains(a.owners(), record.Owner), usable: a.machine.usable.has(id)}
 	if row, ok := view.Entity(id); ok && row.Created {
 		if part, mine := row.Members[a.store.ID()]; mine {
 			t.row, t.part = row, part
@@ -159,14 +158,14 @@ func (a *Applier) thing(view *raftstore.View, id string) thing {
 	return t
 }
 
-func (a *Applier) enqueue(t thing, id string) {
+func (a *Applier) enqueue(t entityState, id string) {
 	if t.left {
-		d := driverOf(t.note.Kind)
-		a.queues.add(d.queue(t.note.Pool, t.note.Name), id, true, d.holds(t.note, true))
+		d := driverOf(t.record.Kind)
+		a.queues.add(d.queue(t.record.Pool, t.record.Name), id, true, d.holds(t.record, true))
 	}
 	if t.row != nil {
 		d, leaving := driverOf(t.row.Kind), t.row.Deleting
-		a.queues.add(d.queue(t.row.Pool, t.row.Name), id, leaving, d.holds(goalOf(t.row, t.part, "").note(), leaving))
+		a.queues.add(d.queue(t.row.Pool, t.row.Name), id, leaving, d.holds(goalOf(t.row, t.part, "").record(), leaving))
 	}
 }
 
@@ -175,7 +174,7 @@ func (a *Applier) assign(ctx context.Context) {
 	for again := true; again; { // other queues may have waited for one that had nothing to do
 		again = false
 		for _, name := range a.queues.idle() {
-			for len(a.places) < workers && a.serve(ctx, name) {
+			for len(a.workerSlots) < workers && a.serve(ctx, name) {
 				again = true
 			}
 		}
@@ -201,7 +200,7 @@ func (a *Applier) serve(ctx context.Context, name string) (again bool) {
 		a.queues.done(name)
 		return true
 	}
-	a.places <- struct{}{}
+	a.workerSlots <- struct{}{}
 	a.working.Go(func() {
 		b := a.work(ctx, name, steps)
 		select {
@@ -212,14 +211,14 @@ func (a *Applier) serve(ctx context.Context, name string) (again bool) {
 	return false
 }
 
-// steps returns what to do about the next entities of a queue.
+// steps plans the steps for the next entities of a queue.
 func (a *Applier) steps(ctx context.Context, queue string) []step {
 	todo := a.plan(a.queues.next(queue))
 	if !slices.ContainsFunc(todo, needsCurrent) || a.current == a.store.ID() {
 		return todo
 	}
 	if a.catchUp(ctx) {
-		a.look(a.store.Local())
+		a.scan(a.store.Local())
 		return a.plan(a.queues.next(queue))
 	}
 	for _, s := range todo {
@@ -227,28 +226,28 @@ func (a *Applier) steps(ctx context.Context, queue string) []step {
 			a.later.add(s.id())
 		}
 	}
-	return a.asNoted(todo)
+	return a.asRecorded(todo)
 }
 
 func (a *Applier) plan(ids []string) []step {
-	things := make([]thing, len(ids))
+	states := make([]entityState, len(ids))
 	for i, id := range ids {
 		if a.restart[id] {
 			delete(a.restart, id)
 			a.machine.usable.set(id, false)
 		}
-		things[i] = a.thing(a.seen, id)
+		states[i] = a.observe(a.seen, id)
 	}
-	return plan(things, a.store.ID())
+	return plan(states, a.store.ID())
 }
 
-// finish takes back a queue that a worker has ended its work on.
+// finish releases a queue after its worker has finished.
 func (a *Applier) finish(b batch) {
 	a.queues.done(b.queue)
 	a.later.add(b.again...)
 }
 
-// later has the entities to look at again after retryTime. The zero value is empty.
+// later holds the entities to retry after retryInterval. The zero value is empty.
 type later struct{ waiting []retry }
 
 type retry struct {
@@ -258,7 +257,7 @@ type retry struct {
 
 func (l *later) add(ids ...string) {
 	if len(ids) > 0 {
-		l.waiting = append(l.waiting, retry{time.Now().Add(retryTime), ids})
+		l.waiting = append(l.waiting, retry{time.Now().Add(retryInterval), ids})
 	}
 }
 

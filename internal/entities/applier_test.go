@@ -19,26 +19,26 @@ import (
 	"incusd/internal/storage"
 )
 
-// A bench is a server that is alone, with disks and networks in memory. It counts how often its notes are read.
+// A bench is a server that is alone, with disks and networks in memory. It counts how often its records are read.
 type bench struct {
 	*tables
 	machine *Machine
 	applier *Applier
 
 	mu      sync.Mutex
-	notes   memory
-	reads   int // calls that read one note, or the notes of one name
-	copies  int // calls that copy all notes
+	records memory
+	reads   int // calls that read one note, or the records of one name
+	copies  int // calls that copy all records
 	done    []string
 	held    map[string]chan struct{} // by action: it waits until the channel is closed
 	reports int
-	gather  int // no report gets through before this many are under way
+	gather  int // no report gets through before this many are in progress
 	through chan struct{}
 }
 
 func newBench(t *testing.T) *bench {
-	b := &bench{tables: newTables(t), notes: memory{}, held: map[string]chan struct{}{}, through: make(chan struct{})}
-	b.machine = NewMachine(MachineConfig{Notes: b, Storage: disks{b: b}, Network: links{b: b}})
+	b := &bench{tables: newTables(t), records: memory{}, held: map[string]chan struct{}{}, through: make(chan struct{})}
+	b.machine = NewMachine(MachineConfig{Records: b, Storage: disks{b: b}, Network: links{b: b}})
 	b.applier = NewApplier(b, b.machine, func() []string { return []string{"id1"} }, time.Now, slog.New(slog.DiscardHandler))
 	return b
 }
@@ -89,7 +89,7 @@ func (b *bench) must(kind string, body any) {
 	b.tables.must(kind, body)
 }
 
-func (b *bench) make(kind, name, pool string, config map[string]string) {
+func (b *bench) create(kind, name, pool string, config map[string]string) {
 	b.t.Helper()
 	row := state.EntityCreate{ID: name, Kind: kind, Pool: pool, Name: name, Type: "dir", MemberID: "id1", MemberConfig: config}
 	if kind != state.EntityPool {
@@ -108,33 +108,33 @@ func (b *bench) Made() []localstore.Made {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.copies++
-	return b.notes.Made()
+	return b.records.Made()
 }
 
 func (b *bench) MadeOf(id string) (localstore.Made, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.reads++
-	return b.notes.MadeOf(id)
+	return b.records.MadeOf(id)
 }
 
 func (b *bench) MadeNamed(kind, name string) []localstore.Made {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.reads++
-	return b.notes.MadeNamed(kind, name)
+	return b.records.MadeNamed(kind, name)
 }
 
 func (b *bench) SetMade(n localstore.Made) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.notes.SetMade(n)
+	return b.records.SetMade(n)
 }
 
 func (b *bench) ClearMade(id string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.notes.ClearMade(id)
+	return b.records.ClearMade(id)
 }
 
 // hold keeps an action from being done until release is called.
@@ -209,9 +209,9 @@ func TestWorkForANewVolumeDoesNotGrowWithTheNumberOfVolumes(t *testing.T) {
 	t.Parallel()
 	cost := func(there int) (reads int) {
 		b := newBench(t)
-		b.make(state.EntityPool, "local", "", nil)
+		b.create(state.EntityPool, "local", "", nil)
 		for i := range there {
-			b.make(state.EntityVolume, fmt.Sprintf("v%d", i), "local", nil)
+			b.create(state.EntityVolume, fmt.Sprintf("v%d", i), "local", nil)
 		}
 		pass(t, b.applier)
 		b.reads, b.copies = 0, 0
@@ -220,7 +220,7 @@ func TestWorkForANewVolumeDoesNotGrowWithTheNumberOfVolumes(t *testing.T) {
 		if b.reads > 0 {
 			t.Errorf("%d notes are read for a profile", b.reads)
 		}
-		b.make(state.EntityVolume, "one-more", "local", nil)
+		b.create(state.EntityVolume, "one-more", "local", nil)
 		pass(t, b.applier)
 		if b.status("one-more") != state.EntityCreated || b.copies > 0 {
 			t.Errorf("it is %s; all notes were copied %d times", b.status("one-more"), b.copies)
@@ -237,13 +237,13 @@ func TestASlowPoolHoldsUpNothingButItsVolumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		release := b.hold("create slow")
-		b.make(state.EntityPool, "slow", "", nil)
+		b.create(state.EntityPool, "slow", "", nil)
 		b.run()
 		synctest.Wait()
-		b.make(state.EntityVolume, "on-slow", "slow", nil)
-		b.make(state.EntityPool, "quick", "", nil)
-		b.make(state.EntityVolume, "on-quick", "quick", nil)
-		b.make(state.EntityNetwork, "br0", "", nil)
+		b.create(state.EntityVolume, "on-slow", "slow", nil)
+		b.create(state.EntityPool, "quick", "", nil)
+		b.create(state.EntityVolume, "on-quick", "quick", nil)
+		b.create(state.EntityNetwork, "br0", "", nil)
 		synctest.Wait()
 		for id, want := range map[string]string{
 			"slow": state.EntityPending, "on-slow": state.EntityPending, "quick": state.EntityCreated, "on-quick": state.EntityCreated, "br0": state.EntityCreated,
@@ -260,18 +260,18 @@ func TestASlowPoolHoldsUpNothingButItsVolumes(t *testing.T) {
 	})
 }
 
-// The member was away while one pool was deleted and another one was made on the same disk.
+// The member was away while one pool was deleted and another one was created on the same disk.
 func TestAPoolIsMadeOnADiskThatAnotherOneHasLeft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		disk := map[string]string{"source": "/dev/sdb"}
-		b.make(state.EntityPool, "z-old", "", disk)
+		b.create(state.EntityPool, "z-old", "", disk)
 		pass(t, b.applier)
 		release := b.hold("delete z-old")
 		b.must(state.KindEntityDelete, state.EntityDelete{ID: "z-old"})
-		b.make(state.EntityPool, "a-new", "", disk)
-		b.make(state.EntityPool, "file", "", nil) // which lies in a file of its own
+		b.create(state.EntityPool, "a-new", "", disk)
+		b.create(state.EntityPool, "file", "", nil) // which lies in a file of its own
 		b.run()
 		synctest.Wait()
 		if b.status("a-new") != state.EntityPending || b.status("file") != state.EntityCreated {
@@ -291,7 +291,7 @@ func TestManyReportsAreUnderWayAtOnce(t *testing.T) {
 		b := newBench(t)
 		const networks = 40
 		for i := range networks {
-			b.make(state.EntityNetwork, fmt.Sprintf("br%d", i), "", nil)
+			b.create(state.EntityNetwork, fmt.Sprintf("br%d", i), "", nil)
 		}
 		b.gather = networks // none gets through before all are there
 		b.run()
@@ -308,14 +308,14 @@ func TestEntitiesOfAFormerReplicaAreRemovedFirst(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	former := func(kind, name, pool string) {
-		b.notes["old-"+name] = localstore.Made{ID: "old-" + name, Owner: "id0", Kind: kind, Name: name, Pool: pool, Done: true}
+		b.records["old-"+name] = localstore.Made{ID: "old-" + name, Owner: "id0", Kind: kind, Name: name, Pool: pool, Done: true}
 	}
 	former(state.EntityPool, "local", "")
 	former(state.EntityVolume, "data", "local")
 	former(state.EntityNetwork, "br0", "")
-	b.make(state.EntityPool, "local", "", nil)
-	b.make(state.EntityVolume, "data", "local", nil)
-	b.make(state.EntityNetwork, "br0", "", nil)
+	b.create(state.EntityPool, "local", "", nil)
+	b.create(state.EntityVolume, "data", "local", nil)
+	b.create(state.EntityNetwork, "br0", "", nil)
 	if pass(t, b.applier) {
 		t.Error("something is left to do")
 	}
@@ -335,16 +335,16 @@ func TestEntitiesOfAFormerReplicaAreRemovedFirst(t *testing.T) {
 	}
 }
 
-// While the first pool is slow, the second pool and a network are made. Another network waits for the bridge that it
+// While the first pool is slow, the second pool and a network are created. Another network waits for the bridge that it
 // uses.
 func TestAJoiningServerMakesPoolsSideBySide(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
-		b.make(state.EntityPool, "a-slow", "", nil)
-		b.make(state.EntityPool, "quick", "", nil)
-		b.make(state.EntityNetwork, "above", "", map[string]string{"parent": "br0"})
-		b.make(state.EntityNetwork, "br0", "", nil)
+		b.create(state.EntityPool, "a-slow", "", nil)
+		b.create(state.EntityPool, "quick", "", nil)
+		b.create(state.EntityNetwork, "above", "", map[string]string{"parent": "br0"})
+		b.create(state.EntityNetwork, "br0", "", nil)
 		release := b.hold("create a-slow")
 		var parts map[string]state.EntityMember
 		var err error
@@ -352,7 +352,7 @@ func TestAJoiningServerMakesPoolsSideBySide(t *testing.T) {
 		go func() {
 			defer close(joined)
 			parent := []api.ClusterMemberConfigKey{{Entity: state.EntityNetwork, Name: "above", Key: "parent", Value: "br0"}}
-			parts, err = b.machine.MakeJoining(t.Context(), "id2", b.view(), parent)
+			parts, err = b.machine.CreateForJoin(t.Context(), "id2", b.view(), parent)
 		}()
 		synctest.Wait()
 		done := strings.Split(b.hasDone(), ", ")

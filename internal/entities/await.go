@@ -10,9 +10,9 @@ import (
 	"incusd/internal/state"
 )
 
-// settled waits until every online member has reported on the row, or until the row is gone. If the row changes
+// awaitReports waits until every online member has reported on the row, or until the row is gone. If the row changes
 // meanwhile, it waits for reports on the new revision.
-func (s *Service) settled(ctx context.Context, row state.EntityResult) error {
+func (s *Service) awaitReports(ctx context.Context, row state.EntityResult) error {
 	view, now, err := s.await(ctx, row, func(view *raftstore.View, now *state.Entity) []string {
 		waiting, _ := progress(view, now)
 		return waiting
@@ -24,30 +24,30 @@ func (s *Service) settled(ctx context.Context, row state.EntityResult) error {
 	return failure(now, failed)
 }
 
-// carriedOut waits until all members that were online have carried out a change, or until the change was taken back
-// because one of them could not. row is the answer of the command that made the change.
-func (s *Service) carriedOut(ctx context.Context, row state.EntityResult) error {
+// awaitChange waits until all members that were online have applied a change, or until it was rolled back because one
+// of them failed. row is the result of the command that made the change.
+func (s *Service) awaitChange(ctx context.Context, row state.EntityResult) error {
 	if s.store.Local().CommandVersion() < 2 {
-		return s.settled(ctx, row) // members that know no trials only report
+		return s.awaitReports(ctx, row) // members that know no trials only report
 	}
 	_, now, err := s.await(ctx, row, func(view *raftstore.View, now *state.Entity) []string {
 		if _, refused := now.RolledBack(row.Revision); refused {
 			waiting, _ := progress(view, now) // until all have gone back
 			return waiting
 		}
-		return tried(view, now, row.Revision)
+		return pendingMembers(view, now, row.Revision)
 	})
 	if now == nil {
 		return err
 	}
 	if why, refused := now.RolledBack(row.Revision); refused {
-		return refusal(now, why)
+		return rollbackError(now, why)
 	}
 	return err
 }
 
-// refusal returns the error of a change that was taken back.
-func refusal(row *state.Entity, why state.Rollback) error {
+// rollbackError returns the error of a change that was rolled back.
+func rollbackError(row *state.Entity, why state.Rollback) error {
 	if why.Member == state.Standalone {
 		return api.Errorf(api.EntityFailed, "%s", why.Reason).WithHint("nothing was changed; mend that, then run the same command again")
 	}
@@ -55,8 +55,8 @@ func refusal(row *state.Entity, why state.Rollback) error {
 		WithHint("nothing was changed on any member; mend that, then run the same command again")
 }
 
-// tried names the members that have not carried out a change yet.
-func tried(view *raftstore.View, row *state.Entity, revision uint64) []string {
+// pendingMembers names the members that have not applied a change yet.
+func pendingMembers(view *raftstore.View, row *state.Entity, revision uint64) []string {
 	var names []string
 	if row.PendingChange == nil || row.PendingChange.Revision != revision {
 		return nil
@@ -69,11 +69,11 @@ func tried(view *raftstore.View, row *state.Entity, revision uint64) []string {
 	return names
 }
 
-// afterTrial waits until the members have carried out the change of another request. It then returns a staleBasis, so
-// that the present change is worked out anew.
-func (s *Service) afterTrial(ctx context.Context, row *state.Entity) error {
+// awaitPendingChange waits until the members have applied another request's change. It then returns a staleBasis, so
+// that the current change is recomputed.
+func (s *Service) awaitPendingChange(ctx context.Context, row *state.Entity) error {
 	revision := row.PendingChange.Revision
-	_, _, err := s.await(ctx, row.Result(), func(view *raftstore.View, now *state.Entity) []string { return tried(view, now, revision) })
+	_, _, err := s.await(ctx, row.Result(), func(view *raftstore.View, now *state.Entity) []string { return pendingMembers(view, now, revision) })
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (s *Service) afterTrial(ctx context.Context, row *state.Entity) error {
 // await waits until this member has the row, at this revision or a later one, and waiting names no members any more. It
 // returns the row as it is then, or nil if the row is gone. After a time-out it returns the row too.
 func (s *Service) await(ctx context.Context, row state.EntityResult, waiting func(*raftstore.View, *state.Entity) []string) (*raftstore.View, *state.Entity, error) {
-	ctx, cancel := context.WithTimeout(ctx, settleTime)
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	// The leader has applied the row, but this member may be behind. A row that is not here yet must not look like one
 	// that is gone.
@@ -137,7 +137,7 @@ func progress(view *raftstore.View, row *state.Entity) (waiting, failed []string
 	return waiting, failed
 }
 
-// failure makes one error of the failures of all members. For a server that is alone, it is the server's own message.
+// failure combines the failures of all members into one error. For a single server, it is that server's own message.
 func failure(row *state.Entity, failed []string) error {
 	switch {
 	case len(failed) == 0:

@@ -57,10 +57,10 @@ func (b *Builder) Check(ctx context.Context, report *api.JoinReport, values []ap
 	return b.applier.machine.CheckJoin(ctx, report.Entities, values)
 }
 
-// Make creates the entities in view for the joining replica; see Machine.MakeJoining.
+// Make creates the entities in view for the joining replica; see Machine.CreateForJoin.
 func (b *Builder) Make(ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, values []api.ClusterMemberConfigKey) (map[string]state.EntityMember, error) {
 	b.joining.Store(&rec.Replica.ClusterID)
-	return b.applier.machine.MakeJoining(ctx, rec.Replica.ID, view, values)
+	return b.applier.machine.CreateForJoin(ctx, rec.Replica.ID, view, values)
 }
 
 // Abandon removes the entities that were created for the replica of a failed join. The applier retries after an error.
@@ -98,5 +98,5 @@ func (b *Builder) AwaitCleanup(ctx context.Context, progress func(string)) {
 
 func (b *Builder) hasOrphans() bool {
 	owners := b.applier.owners()
-	return slices.ContainsFunc(b.applier.machine.cfg.Notes.Made(), func(n localstore.Made) bool { return !slices.Contains(owners, n.Owner) })
+	return slices.ContainsFunc(b.applier.machine.cfg.Records.Made(), func(n localstore.Made) bool { return !slices.Contains(owners, n.Owner) })
 }

@@ -1,24 +1,22 @@
-// Package entities is about what a cluster configures: storage pools, networks, storage volumes, profiles and projects.
+// Package entities manages a cluster's resources: storage pools, networks, storage volumes, profiles and projects.
 //
-// It does three things:
+// It has three parts:
 //
-//   - It shows what the cluster wants, as objects of the protocol. These are pure functions of a view, such as Pool.
-//   - It changes what the cluster wants. A Service checks a request, proposes commands, and waits until the members have
-//     reported.
-//   - It makes on each member what the cluster wants. An Applier looks at what has changed, and plans steps by a pure
-//     function of the rows and the member's own notes. A Machine carries the steps out and notes them. What is special
-//     about pools, networks and volumes is in a driver for each.
+//   - Pure functions of a view, such as Pool, render the desired state as API objects.
+//   - A Service changes the desired state. It validates a request, proposes commands, and waits for the members'
+//     reports.
+//   - An Applier reconciles each member's host. It plans steps with a pure function of the changed rows and the
+//     member's local records. A Machine executes and records the steps, with one driver per kind of entity.
 //
-// What always holds:
+// Invariants:
 //
-//   - A member notes what it is about to make before it makes it. So a crash leaves nothing that the next start does
-//     not know of.
-//   - A missing row is no reason to remove anything from a machine. A member removes an entity only because its row says
-//     so, or because the entity was made for a replica that this server has given up.
-//   - A member that cannot make a new pool or network reports that. The others keep theirs.
-//   - If one member cannot carry out a change, the change is taken back on all. The command that reports the failure does
-//     that, so it does not matter whether the client that asked for the change is still there.
+//   - A member records a resource before creating it, so a crash leaves nothing that the next start cannot find.
+//   - A missing row never causes a removal. A member removes an entity only because its row says so, or because the
+//     entity was created for a replica that this server has abandoned.
+//   - A member that fails to create a new pool or network reports that. The others keep theirs.
+//   - If one member fails to apply a change, the change is rolled back on all. The command that reports the failure
+//     does that, so it does not depend on the requesting client.
 //
-// The package knows nothing of HTTP, of Raft, or of who is asking. What a pool or a network is on a machine is for the
-// packages storage and network to know.
+// The package knows nothing of HTTP, Raft or authorization. The packages storage and network implement pools and
+// networks on a host.
 package entities

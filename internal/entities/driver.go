@@ -9,8 +9,8 @@ import (
 	"incusd/internal/state"
 )
 
-// drivers has a row for each kind of entity, in the order in which they are made: a pool comes before the volumes
-// on it. A new kind needs a driver in a file of its own, and a row here.
+// drivers has a row for each kind of entity, in the order in which they are created: a pool comes before the volumes on
+// it. A new kind needs a driver in a file of its own, and a row here.
 var drivers = []struct {
 	kind string
 	driver
@@ -29,7 +29,7 @@ func driverOf(kind string) driver {
 	return unknownDriver{kind}
 }
 
-// kinds lists the kinds of entities in the order in which they are made.
+// kinds lists the kinds of entities in the order in which they are created.
 func kinds() []string {
 	var out []string
 	for _, row := range drivers {
@@ -48,52 +48,51 @@ func orderOf(kind string) int {
 	return -1
 }
 
-// A driver knows what is special about one kind of entity: how a Machine makes, changes and removes it, and what
-// else that has to wait for. It gets the member's note of the entity, which is written before the entity is made.
+// A driver implements one kind of entity: how a Machine creates, changes and removes it, and what that depends on. It
+// receives the member's record of the entity, which is written before the entity is created.
 type driver interface {
 	// queue names the queue that has the work on the entity; see queues.
 	queue(pool, name string) string
 	// holds names what other queues may have to wait for until the work on the entity is done. leaving is true if
 	// the entity is to be removed.
 	holds(n localstore.Made, leaving bool) []string
-	// needs names what the entity has to wait for as long as another queue holds it. changes is true if the entity
-	// is to be made or changed, and false if it is only started.
+	// needs names what the entity has to wait for as long as another queue holds it. changes is true if the entity is
+	// to be created or changed, and false if it is only started.
 	needs(n localstore.Made, changes bool) []string
 
-	// check finds out what would keep create from making the entity. It changes nothing.
+	// check reports why create would fail, without changing anything.
 	check(ctx context.Context, m *Machine, n localstore.Made) error
-	// create makes the entity, and returns the keys whose values were chosen on the way. When it fails, remove
-	// removes what is left.
+	// create creates the entity, and returns the keys whose values it has chosen. After a failure, remove cleans up.
 	create(ctx context.Context, m *Machine, n localstore.Made) (chosen map[string]string, err error)
-	// start makes an entity usable that was made before this process began. It is harmless if the entity is usable.
+	// start activates an entity that was created before this process started. It is idempotent.
 	start(ctx context.Context, m *Machine, n localstore.Made) error
 	// startsFirst reports whether an entity must be usable before it can be changed.
 	startsFirst() bool
-	// update makes the entity what next says, and returns keys as create does. When it fails, the Machine calls it
-	// once more to go back to before, unless the error is untouched or halfChanged.
+	// update changes the entity to next, and returns keys as create does. After a failure, the Machine calls it again
+	// to roll back to before, unless the error is untouched or halfChanged.
 	update(ctx context.Context, m *Machine, before, next localstore.Made) (chosen map[string]string, err error)
-	// remove removes the entity, or what there is of it. It is harmless if there is nothing. An error that is
-	// untouched says that the entity is still there as a whole.
+	// remove removes the entity, even a partly created one. It is idempotent. An untouched error means that the entity
+	// is still intact.
 	remove(ctx context.Context, m *Machine, n localstore.Made) error
 
-	// takeOver looks for the entity on the disks that the former member n.Mark has left, makes it usable and returns
-	// its note. If it is not there, found is false, and next is what to make in its place.
+	// takeOver looks for the entity on the disks of the former member n.Mark, activates it and returns its record. If
+	// it is missing, found is false, and next is the record of its replacement.
 	takeOver(ctx context.Context, m *Machine, n localstore.Made) (next localstore.Made, found bool, err error)
 	// release ends the use of an entity that takeOver has found, and leaves it on its disk.
 	release(ctx context.Context, m *Machine, n localstore.Made) error
 }
 
-// A sharedDriver is the driver of a kind of which every member has a part, with configuration keys of its own. A
-// server that joins a cluster makes its part before it becomes a member.
+// A sharedDriver is the driver of a kind of which every member has a part, with configuration keys of its own. A server
+// that joins a cluster creates its part before it becomes a member.
 type sharedDriver interface {
 	driver
-	// isOwnKey reports whether each member has a value of its own for the key.
+	// isOwnKey reports whether the key is member-specific.
 	isOwnKey(ofType, key string) bool
-	// ownKeys lists the keys that a joining server can give values for, to name them to people.
+	// ownKeys lists the member-specific keys that a joining server can set, for messages.
 	ownKeys(ofType string) []string
 	// withOwn adds the values that a joining server gives for its own keys. It returns them as checked, too.
 	withOwn(g goal, own map[string]string) (goal, map[string]string, error)
-	// checkServer checks what a joining server needs whatever else is on it at present.
+	// checkServer checks the requirements of a joining server that do not depend on its existing resources.
 	checkServer(ctx context.Context, m *Machine, g goal) error
 }
 
@@ -105,7 +104,7 @@ func sharedKinds() []string {
 	})
 }
 
-// isOwnKey reports whether each member has a value of its own for a configuration key.
+// isOwnKey reports whether a configuration key is member-specific.
 func isOwnKey(kind, ofType, key string) bool {
 	d, ok := driverOf(kind).(sharedDriver)
 	return ok && d.isOwnKey(ofType, key)
@@ -116,8 +115,8 @@ type untouched struct{ error }
 
 func (u untouched) Unwrap() error { return u.error }
 
-// halfChanged is the error of a change that could be neither carried out nor undone as a whole. Starting the entity
-// makes it what its note says.
+// halfChanged is the error of a change that could be neither completed nor rolled back. Starting the entity restores
+// its recorded state.
 type halfChanged struct{ error }
 
 func (h halfChanged) Unwrap() error { return h.error }

@@ -9,24 +9,24 @@ import (
 
 func TestKindOfANewerVersionIsAnErrorThatNamesIt(t *testing.T) {
 	t.Parallel()
-	m, notes, dir, _ := onDisk(t)
-	_, err := m.make(t.Context(), aPool)
+	m, records, dir, _ := onDisk(t)
+	_, err := m.create(t.Context(), aPool)
 	must(t, err)
 	newer := aVolume
 	newer.Kind = "bucket"
-	if _, err := m.make(t.Context(), newer); err == nil || !strings.Contains(err.Error(), `"bucket"`) {
+	if _, err := m.create(t.Context(), newer); err == nil || !strings.Contains(err.Error(), `"bucket"`) {
 		t.Errorf("made: %v", err)
 	}
-	if made, _ := os.ReadDir(filepath.Join(dir, "storage-pools", "local", "custom")); len(made) != 0 || len(notes) != 1 {
-		t.Errorf("it was made as a volume: %v, %v", made, notes)
+	if made, _ := os.ReadDir(filepath.Join(dir, "storage-pools", "local", "custom")); len(made) != 0 || len(records) != 1 {
+		t.Errorf("it was made as a volume: %v, %v", made, records)
 	}
 
 	// What a newer version has made is left for a newer version to remove.
-	n := newer.note()
+	n := newer.record()
 	n.Done = true
-	must(t, notes.SetMade(n))
-	if err := m.letGo(t.Context(), n); err == nil || !strings.Contains(err.Error(), `"bucket"`) || len(notes) != 2 {
-		t.Errorf("removed: %v, %v", err, notes)
+	must(t, records.SetMade(n))
+	if err := m.disown(t.Context(), n); err == nil || !strings.Contains(err.Error(), `"bucket"`) || len(records) != 2 {
+		t.Errorf("removed: %v, %v", err, records)
 	}
 	changed := newer
 	changed.Name = "other"

@@ -10,9 +10,8 @@ import (
 	"incusd/internal/state"
 )
 
-// DeleteProjectWithAll removes a project and everything in it. If it fails, what was removed stays removed, and another
-// call goes on with the rest. If a member is away that has something of the project, the project stays until that
-// member is back.
+// DeleteProjectWithAll removes a project and everything in it. After a failure, another call continues with the rest.
+// If an offline member holds a resource of the project, the project stays until that member returns.
 func (s *Service) DeleteProjectWithAll(ctx context.Context, name string, by *api.EventRequestor) error {
 	for try := 1; ; try++ {
 		view, err := s.store.Read(ctx)
@@ -24,8 +23,8 @@ func (s *Service) DeleteProjectWithAll(ctx context.Context, name string, by *api
 				return err
 			}
 		}
-		// This fails with api.InUse if somebody has made something in the project meanwhile.
-		if err := s.DeleteProject(ctx, name, by); !errors.Is(err, api.InUse) || try == tries {
+		// This fails with api.InUse if something was created in the project meanwhile.
+		if err := s.DeleteProject(ctx, name, by); !errors.Is(err, api.InUse) || try == maxAttempts {
 			return err
 		}
 	}
@@ -69,7 +68,7 @@ func (s *Service) empty(ctx context.Context, view *raftstore.View, project strin
 		}
 	}
 	for _, row := range going {
-		if err := s.settled(ctx, row); err != nil {
+		if err := s.awaitReports(ctx, row); err != nil {
 			return err
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"incusd/internal/state"
 )
 
-// A goal is what the cluster wants of one entity on this member. What the member has made of it stands in its notes.
+// A goal is the desired state of one entity on this member. The observed state is in the member's records.
 type goal struct {
 	// ID, Kind, Project, Pool, Name and Type are the entity's.
 	ID, Kind, Project, Pool, Name, Type string
@@ -20,7 +20,7 @@ type goal struct {
 	Mark string
 }
 
-// goalOf returns what the row wants on the member self, which has that part of the entity.
+// goalOf returns the desired state of a row for the member self, given its part.
 func goalOf(row *state.Entity, part state.EntityMember, self string) goal {
 	return goal{
 		ID: row.ID, Kind: row.Kind, Project: row.Project, Pool: row.Pool, Name: row.Name, Type: row.Type,
@@ -28,16 +28,16 @@ func goalOf(row *state.Entity, part state.EntityMember, self string) goal {
 	}
 }
 
-// goalAsNoted returns the goal of leaving an entity as it is.
-func goalAsNoted(n localstore.Made) goal {
+// goalAsRecorded returns the goal that leaves an entity unchanged.
+func goalAsRecorded(n localstore.Made) goal {
 	return goal{
 		ID: n.ID, Kind: n.Kind, Project: n.Project, Pool: n.Pool, Name: n.Name, Type: n.Type,
 		Config: n.Config, Revision: n.Revision, Member: n.Owner, Mark: n.Mark,
 	}
 }
 
-// note returns what is noted before anything is made.
-func (g goal) note() localstore.Made {
+// record returns the record that is written before anything is created.
+func (g goal) record() localstore.Made {
 	return localstore.Made{
 		ID: g.ID, Owner: g.Member, Kind: g.Kind, Project: g.Project, Pool: g.Pool, Name: g.Name, Type: g.Type,
 		Config: g.Config, Revision: g.Revision, Mark: g.Mark,

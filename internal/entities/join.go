@@ -13,10 +13,10 @@ import (
 	"incusd/internal/state"
 )
 
-// CheckJoin returns all that would keep a cluster's pools and networks from being made on this machine, with the
-// values that the server gives for its own keys. It changes nothing.
+// CheckJoin returns every reason why a cluster's pools and networks could not be created on this host, given the
+// server's member-specific values. It changes nothing.
 func (m *Machine) CheckJoin(ctx context.Context, rows []api.JoinEntity, values []api.ClusterMemberConfigKey) []api.Error {
-	problems, existing := misplaced(rows, values), m.cfg.Notes.Made()
+	problems, existing := misplaced(rows, values), m.cfg.Records.Made()
 	var all []joining
 	for _, row := range rows {
 		j, err := newJoining(goal{
@@ -49,19 +49,19 @@ func (m *Machine) CheckJoin(ctx context.Context, rows []api.JoinEntity, values [
 	return problems
 }
 
-// checkJoining is CheckJoin for one entity. existing is what this server has noted, and held what the entities hold
-// that the join makes.
+// checkJoining is CheckJoin for one entity. existing holds this server's records, and held the resources of the
+// entities that the join creates.
 func (m *Machine) checkJoining(ctx context.Context, existing []localstore.Made, held map[string]bool, j joining) error {
 	if err := j.driver.checkServer(ctx, m, j.goal); err != nil {
 		return err
 	}
-	if j.needsAny(held) || isInTheWay(existing, j.goal) {
+	if j.needsAny(held) || conflicts(existing, j.goal) {
 		return nil // the rest can only be checked when those are there, or this one is gone
 	}
 	return m.check(ctx, j.goal)
 }
 
-// A joining is an entity of the cluster of which a joining server is to make its part.
+// A joining is a cluster entity whose part a joining server must create.
 type joining struct {
 	driver sharedDriver
 	goal   goal
@@ -69,7 +69,7 @@ type joining struct {
 	row    *state.Entity     // nil before the server has the cluster's state
 }
 
-// newJoining adds the values that the joining server gives for its own keys to what the cluster wants.
+// newJoining merges the joining server's member-specific values into the desired state.
 func newJoining(g goal, values []api.ClusterMemberConfigKey) (joining, error) {
 	d, ok := driverOf(g.Kind).(sharedDriver)
 	if !ok {
@@ -79,20 +79,20 @@ func newJoining(g goal, values []api.ClusterMemberConfigKey) (joining, error) {
 	return joining{driver: d, goal: g, own: own}, err
 }
 
-func (j joining) note() localstore.Made { return j.goal.note() }
+func (j joining) record() localstore.Made { return j.goal.record() }
 
 func (j joining) queue() string { return j.driver.queue(j.goal.Pool, j.goal.Name) }
 
 // needsAny reports whether the entity needs something that is held, such as the interface of another network.
 func (j joining) needsAny(held map[string]bool) bool {
-	return slices.ContainsFunc(j.driver.needs(j.note(), true), func(need string) bool { return held[need] })
+	return slices.ContainsFunc(j.driver.needs(j.record(), true), func(need string) bool { return held[need] })
 }
 
 // heldBy returns what the entities hold, such as the interfaces that networks make.
 func heldBy(all []joining) map[string]bool {
 	held := map[string]bool{}
 	for _, j := range all {
-		for _, name := range j.driver.holds(j.note(), false) {
+		for _, name := range j.driver.holds(j.record(), false) {
 			held[name] = true
 		}
 	}
@@ -116,28 +116,27 @@ func ownValues(g goal, values []api.ClusterMemberConfigKey) map[string]string {
 	return own
 }
 
-// isInTheWay reports whether this server has something else with the name or the source of the entity. That goes
-// when the join has succeeded, and the entity can only be made after that.
-func isInTheWay(existing []localstore.Made, g goal) bool {
+// conflicts reports whether this server has another resource with the entity's name or source. That is removed when the
+// join has succeeded, and only then can the entity be created.
+func conflicts(existing []localstore.Made, g goal) bool {
 	return slices.ContainsFunc(existing, func(n localstore.Made) bool {
 		sameSource := g.Config["source"] != "" && n.Config["source"] == g.Config["source"]
 		return n.ID != g.ID && n.Owner != g.Member && n.Kind == g.Kind && (n.Name == g.Name || sameSource)
 	})
 }
 
-// MakeJoining makes a cluster's pools and networks on this machine, and returns this server's part of each, by ID.
-// They are noted under the ID owner, which is that of the replica that the join fills. If something else of this server
-// is in the way of an entity, that entity is left out, and the applier makes it after the join. When MakeJoining fails,
-// it has removed what it made.
-func (m *Machine) MakeJoining(ctx context.Context, owner string, view *raftstore.View, values []api.ClusterMemberConfigKey) (map[string]state.EntityMember, error) {
-	parts, err := m.makeAllJoining(ctx, owner, view, values)
+// CreateForJoin creates a cluster's pools and networks on this host, and returns this server's part of each, by ID.
+// They are recorded under owner, the ID of the replica that the join fills. An entity that conflicts with an existing
+// resource is skipped; the applier creates it after the join. On failure, CreateForJoin rolls back.
+func (m *Machine) CreateForJoin(ctx context.Context, owner string, view *raftstore.View, values []api.ClusterMemberConfigKey) (map[string]state.EntityMember, error) {
+	parts, err := m.createAllForJoin(ctx, owner, view, values)
 	if err != nil {
 		return nil, errors.Join(err, m.Abandon(context.WithoutCancel(ctx), owner))
 	}
 	return parts, nil
 }
 
-func (m *Machine) makeAllJoining(ctx context.Context, owner string, view *raftstore.View, values []api.ClusterMemberConfigKey) (map[string]state.EntityMember, error) {
+func (m *Machine) createAllForJoin(ctx context.Context, owner string, view *raftstore.View, values []api.ClusterMemberConfigKey) (map[string]state.EntityMember, error) {
 	replaced := ""
 	if self, ok := view.Member(owner); ok {
 		replaced = self.Replacing
@@ -152,9 +151,9 @@ func (m *Machine) makeAllJoining(ctx context.Context, owner string, view *raftst
 		all = append(all, j)
 	}
 	var mu sync.Mutex
-	existing, parts := m.cfg.Notes.Made(), make(map[string]state.EntityMember, len(all))
+	existing, parts := m.cfg.Records.Made(), make(map[string]state.EntityMember, len(all))
 	do := func(ctx context.Context, j joining) error {
-		part, err := m.makeJoining(ctx, existing, j)
+		part, err := m.createForJoin(ctx, existing, j)
 		if err != nil {
 			return j.named(err)
 		}
@@ -168,29 +167,30 @@ func (m *Machine) makeAllJoining(ctx context.Context, owner string, view *raftst
 	if err := inQueues(ctx, first, joining.queue, do); err != nil {
 		return nil, err
 	}
-	rest := inOrder(slices.DeleteFunc(all, func(j joining) bool { return !j.needsAny(held) }), joining.note)
+	rest := inOrder(slices.DeleteFunc(all, func(j joining) bool { return !j.needsAny(held) }), joining.record)
 	return parts, inQueues(ctx, rest, func(joining) string { return "one after the other" }, do)
 }
 
-func (m *Machine) makeJoining(ctx context.Context, existing []localstore.Made, j joining) (state.EntityMember, error) {
-	if isInTheWay(existing, j.goal) {
+func (m *Machine) createForJoin(ctx context.Context, existing []localstore.Made, j joining) (state.EntityMember, error) {
+	if conflicts(existing, j.goal) {
 		return state.EntityMember{Config: j.own, Status: state.EntityPending}, nil
 	}
-	n, err := m.make(ctx, j.goal)
+	n, err := m.create(ctx, j.goal)
 	return state.EntityMember{Config: ownKeys(j.row, n.Config), Status: state.EntityCreated, Revision: j.row.Revision, Mark: n.Mark}, err
 }
 
-// Abandon removes what was made for the replica owner. What cannot be removed stays noted, and the applier tries again.
+// Abandon removes the resources created for the replica owner. Those that cannot be removed stay recorded, and the
+// applier retries.
 func (m *Machine) Abandon(ctx context.Context, owner string) error {
-	ctx, cancel := context.WithTimeout(ctx, stepTime)
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	all := slices.DeleteFunc(m.cfg.Notes.Made(), func(n localstore.Made) bool { return n.Owner != owner })
+	all := slices.DeleteFunc(m.cfg.Records.Made(), func(n localstore.Made) bool { return n.Owner != owner })
 	all = inOrder(all, func(n localstore.Made) localstore.Made { return n })
 	slices.SortStableFunc(all, func(x, y localstore.Made) int { return byKind(x.Kind, y.Kind) })
 	slices.Reverse(all)
 	var errs []error
 	for _, n := range all {
-		if err := m.letGo(ctx, n); err != nil {
+		if err := m.disown(ctx, n); err != nil {
 			errs = append(errs, fmt.Errorf("remove %s %q: %w", kindText(n.Kind), n.Name, err))
 		}
 	}

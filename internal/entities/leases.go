@@ -10,8 +10,8 @@ import (
 	"incusd/internal/state"
 )
 
-// ownLeases lists the addresses of a network that are kept for instances of a member, whether they run or not, and those
-// that running instances give themselves.
+// ownLeases lists the static addresses of a member's instances on a network, and the SLAAC addresses of the running
+// ones.
 func ownLeases(view *raftstore.View, on *state.Entity, member string) []api.NetworkLease {
 	var own []api.NetworkLease
 	for _, i := range view.InstancesOn(member) {

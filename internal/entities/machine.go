@@ -22,19 +22,19 @@ const (
 	PointRemoved      = "entity.remove.removed"
 )
 
-// Notes are what this server has noted of the entities that it has made. They outlive restarts and changes of the
+// Records stores this server's records of the entities that it has created. They outlive restarts and changes of the
 // replica.
-type Notes interface {
-	// Made returns copies of all notes, by ID.
+type Records interface {
+	// Made returns copies of all records, by ID.
 	Made() []localstore.Made
 	MadeOf(id string) (localstore.Made, bool)
-	// MadeNamed returns the notes of one kind and name, of all replicas.
+	// MadeNamed returns the records of one kind and name, of all replicas.
 	MadeNamed(kind, name string) []localstore.Made
 	SetMade(localstore.Made) error
 	ClearMade(id string) error
 }
 
-// StorageDrivers make pools and volumes on this machine; see *storage.Manager.
+// StorageDrivers create pools and volumes on this host; see *storage.Manager.
 type StorageDrivers interface {
 	Supported() []api.StorageDriverInfo
 	CheckDriver(ctx context.Context, driver string) error
@@ -54,7 +54,7 @@ type StorageDrivers interface {
 	VolumeUsage(ctx context.Context, p storage.Pool, v storage.Volume) (used, total int64, err error)
 }
 
-// NetworkDrivers make networks on this machine; see *network.Manager.
+// NetworkDrivers create networks on this host; see *network.Manager.
 type NetworkDrivers interface {
 	FillIn(kind string, config map[string]string) (map[string]string, error)
 	Check(ctx context.Context, n network.Network) error
@@ -69,7 +69,7 @@ type NetworkDrivers interface {
 
 // MachineConfig is what a Machine works with. All but Needed and Failpoint are required.
 type MachineConfig struct {
-	Notes   Notes
+	Records Records
 	Storage StorageDrivers
 	Network NetworkDrivers
 	// Needed, if set, returns the setting of this server that names a custom volume of the default project, or "".
@@ -78,12 +78,12 @@ type MachineConfig struct {
 	Failpoint func(point string) error
 }
 
-// A Machine makes, changes and removes entities on this server. It notes each step before and after, so that nothing is
-// forgotten in a crash. It does the work of one queue in order, whoever asks for it.
+// A Machine creates, changes and removes entities on this host. It records each step before and after, so that a crash
+// leaks nothing. It serializes the work of each queue across all callers.
 type Machine struct {
 	cfg    MachineConfig
 	queues keyedmutex.Mutex
-	// usable has the IDs of the entities that were made or started since this process began.
+	// usable holds the IDs of the entities that were created or started by this process.
 	usable idSet
 }
 
@@ -97,27 +97,27 @@ func (m *Machine) failpoint(point string) error {
 	return m.cfg.Failpoint(point)
 }
 
-// note returns this member's note of an entity.
-func (m *Machine) note(id string) (localstore.Made, bool) { return m.cfg.Notes.MadeOf(id) }
+// record returns this member's record of an entity.
+func (m *Machine) record(id string) (localstore.Made, bool) { return m.cfg.Records.MadeOf(id) }
 
-// turn blocks until nobody else works on the queue of the entity, and returns what ends the turn.
-func (m *Machine) turn(n localstore.Made) (end func()) {
+// lockQueue locks the entity's queue, and returns the function that unlocks it.
+func (m *Machine) lockQueue(n localstore.Made) (end func()) {
 	return m.queues.Lock(driverOf(n.Kind).queue(n.Pool, n.Name))
 }
 
-// check finds out what would keep the entity from being made. It changes nothing.
+// check reports why creating the entity would fail, without changing anything.
 func (m *Machine) check(ctx context.Context, g goal) error {
-	return driverOf(g.Kind).check(ctx, m, g.note())
+	return driverOf(g.Kind).check(ctx, m, g.record())
 }
 
-// make makes an entity and returns its note. It first removes what an earlier try has left. If the entity turns out
-// to be impossible before anything was made, there is no note of it.
-func (m *Machine) make(ctx context.Context, g goal) (localstore.Made, error) {
-	n := g.note()
-	defer m.turn(n)()
-	if old, ok := m.note(n.ID); ok {
+// create creates an entity and returns its record. It first removes the leftovers of an earlier attempt. If it fails
+// before anything was created, no record remains.
+func (m *Machine) create(ctx context.Context, g goal) (localstore.Made, error) {
+	n := g.record()
+	defer m.lockQueue(n)()
+	if old, ok := m.record(n.ID); ok {
 		if old.Mark != "" {
-			return old, nil // it was found on a disk as a whole, and must not be made anew
+			return old, nil // it was found on a disk as a whole, and must not be created anew
 		}
 		if err := m.clear(ctx, old); err != nil {
 			return n, fmt.Errorf("remove what an earlier try has left: %w", err)
@@ -132,7 +132,7 @@ func (m *Machine) make(ctx context.Context, g goal) (localstore.Made, error) {
 	if err := d.check(ctx, m, n); err != nil {
 		return n, err
 	}
-	if err := m.cfg.Notes.SetMade(n); err != nil {
+	if err := m.cfg.Records.SetMade(n); err != nil {
 		return n, err
 	}
 	if err := m.failpoint(PointMakeNoted); err != nil {
@@ -146,17 +146,17 @@ func (m *Machine) make(ctx context.Context, g goal) (localstore.Made, error) {
 		return n, err
 	}
 	n.Config, n.Done = merged(n.Config, chosen), true
-	if err := m.cfg.Notes.SetMade(n); err != nil {
+	if err := m.cfg.Records.SetMade(n); err != nil {
 		return n, m.undo(ctx, n, err)
 	}
 	m.usable.set(n.ID, true)
 	return n, m.failpoint(PointMakeFinished)
 }
 
-// undo removes what is left of an entity that could not be made, and returns why it could not.
+// undo removes the leftovers of a failed creation, and returns the original error.
 func (m *Machine) undo(ctx context.Context, n localstore.Made, why error) error {
-	// The reason may be that the time is over; removing needs time of its own.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stepTime)
+	// The cause may be a timeout, so the removal gets its own.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stepTimeout)
 	defer cancel()
 	if err := m.clear(ctx, n); err != nil {
 		return fmt.Errorf("%w (and what was begun could not be removed: %w)", why, err)
@@ -164,7 +164,7 @@ func (m *Machine) undo(ctx context.Context, n localstore.Made, why error) error 
 	return why
 }
 
-// clear removes an entity and its note.
+// clear removes an entity and its record.
 func (m *Machine) clear(ctx context.Context, n localstore.Made) error {
 	if err := driverOf(n.Kind).remove(ctx, m, n); err != nil {
 		return err
@@ -173,10 +173,10 @@ func (m *Machine) clear(ctx context.Context, n localstore.Made) error {
 		return err
 	}
 	m.usable.set(n.ID, false)
-	return m.cfg.Notes.ClearMade(n.ID)
+	return m.cfg.Records.ClearMade(n.ID)
 }
 
-// checkUnneeded refuses to remove or rename a volume that a setting of this server names.
+// checkUnneeded rejects to remove or rename a volume that a setting of this server names.
 func (m *Machine) checkUnneeded(n localstore.Made) error {
 	if m.cfg.Needed == nil || n.Kind != state.EntityVolume || n.Project != api.DefaultProject {
 		return nil
@@ -187,44 +187,43 @@ func (m *Machine) checkUnneeded(n localstore.Made) error {
 	return nil
 }
 
-// remove removes an entity. It is harmless if nothing is left of it.
+// remove removes an entity. It is idempotent.
 func (m *Machine) remove(ctx context.Context, n localstore.Made) error {
-	defer m.turn(n)()
+	defer m.lockQueue(n)()
 	return m.clear(ctx, n)
 }
 
-// change makes an entity what the goal says, and returns its note. When it fails, the entity is what it was before,
-// and so is its note.
+// change updates an entity to the goal, and returns its record. On failure, both are rolled back.
 func (m *Machine) change(ctx context.Context, before localstore.Made, g goal) (localstore.Made, error) {
 	if before.Name != g.Name {
 		if err := m.checkUnneeded(before); err != nil {
 			return before, err
 		}
 	}
-	next := g.note()
-	defer m.turn(next)()
+	next := g.record()
+	defer m.lockQueue(next)()
 	next.Mark, next.Used = before.Mark, before.Mark != ""
 	chosen, err := driverOf(next.Kind).update(ctx, m, before, next)
 	if err == nil {
 		changed := next
 		changed.Config, changed.Done = merged(next.Config, chosen), true
-		if err = m.cfg.Notes.SetMade(changed); err == nil {
+		if err = m.cfg.Records.SetMade(changed); err == nil {
 			m.usable.set(next.ID, true)
 			return changed, nil
 		}
 	}
-	if err = m.goBack(ctx, before, next, err); errors.As(err, new(halfChanged)) {
+	if err = m.rollBack(ctx, before, next, err); errors.As(err, new(halfChanged)) {
 		m.usable.set(next.ID, false)
 	}
 	return before, err
 }
 
-// goBack makes an entity again what it was before a change that failed, and returns why the change failed.
-func (m *Machine) goBack(ctx context.Context, before, next localstore.Made, why error) error {
+// rollBack reverts a failed change, and returns the original error.
+func (m *Machine) rollBack(ctx context.Context, before, next localstore.Made, why error) error {
 	if errors.As(why, new(untouched)) || errors.As(why, new(halfChanged)) {
 		return why
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stepTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stepTimeout)
 	defer cancel()
 	if _, err := driverOf(next.Kind).update(ctx, m, next, before); err != nil {
 		return halfChanged{fmt.Errorf("%w (and it could not be made again what it was: %w)", why, err)}
@@ -232,14 +231,14 @@ func (m *Machine) goBack(ctx context.Context, before, next localstore.Made, why 
 	return why
 }
 
-// start makes an entity usable that was made before this process began.
+// start activates an entity that was created before this process started.
 func (m *Machine) start(ctx context.Context, n localstore.Made) error {
-	defer m.turn(n)()
+	defer m.lockQueue(n)()
 	err := driverOf(n.Kind).start(ctx, m, n)
 	m.usable.set(n.ID, err == nil)
 	if err == nil && n.Mark != "" && !n.Used {
 		n.Used = true
-		return m.cfg.Notes.SetMade(n)
+		return m.cfg.Records.SetMade(n)
 	}
 	return err
 }

@@ -30,16 +30,16 @@ func (m memory) MadeNamed(kind, name string) []localstore.Made {
 func (m memory) SetMade(n localstore.Made) error { m[n.ID] = n; return nil }
 func (m memory) ClearMade(id string) error       { delete(m, id); return nil }
 
-// onDisk returns a Machine with real folders below dir. It stops with an error at the point that *cut names.
-func onDisk(t *testing.T) (m *Machine, notes memory, dir string, cut *string) {
+// onDisk returns a Machine with real directories below dir. It stops with an error at the point that *cut names.
+func onDisk(t *testing.T) (m *Machine, records memory, dir string, cut *string) {
 	t.Helper()
-	dir, notes, cut = t.TempDir(), memory{}, new(string)
-	return NewMachine(MachineConfig{Notes: notes, Storage: storage.New(storage.Config{Dir: dir}), Failpoint: func(point string) error {
+	dir, records, cut = t.TempDir(), memory{}, new(string)
+	return NewMachine(MachineConfig{Records: records, Storage: storage.New(storage.Config{Dir: dir}), Failpoint: func(point string) error {
 		if point == *cut {
 			return errors.New("cut off")
 		}
 		return nil
-	}}), notes, dir, cut
+	}}), records, dir, cut
 }
 
 func must(t *testing.T, err error) {
@@ -65,57 +65,57 @@ func mine(t *testing.T, elem ...string) (path string, isThere func() bool) {
 func TestPoolThatWasCutOffIsMadeAgainAndLeavesFilesOfOthersAlone(t *testing.T) {
 	for _, point := range []string{PointMakeNoted, PointMade, PointMakeFinished} {
 		t.Run(point, func(t *testing.T) {
-			m, notes, dir, cut := onDisk(t)
+			m, records, dir, cut := onDisk(t)
 			*cut = point
-			if _, err := m.make(t.Context(), aPool); err == nil || len(notes) != 1 {
-				t.Fatalf("%v, %v", err, notes)
+			if _, err := m.create(t.Context(), aPool); err == nil || len(records) != 1 {
+				t.Fatalf("%v, %v", err, records)
 			}
 			*cut = ""
-			if point == PointMakeNoted { // nothing was made, so what is there belongs to somebody else
+			if point == PointMakeNoted { // nothing was created, so what is there belongs to somebody else
 				path, isThere := mine(t, dir, "storage-pools", "local")
-				if _, err := m.make(t.Context(), aPool); !errors.Is(err, api.ConfigInvalid) {
+				if _, err := m.create(t.Context(), aPool); !errors.Is(err, api.ConfigInvalid) {
 					t.Errorf("over a user's folder: %v", err)
 				}
-				if !isThere() || len(notes) != 0 {
-					t.Errorf("it is there: %v; notes %v", isThere(), notes)
+				if !isThere() || len(records) != 0 {
+					t.Errorf("it is there: %v; notes %v", isThere(), records)
 				}
 				must(t, os.Remove(path))
 			}
-			made, err := m.make(t.Context(), aPool)
+			made, err := m.create(t.Context(), aPool)
 			must(t, err)
 			must(t, m.start(t.Context(), made))
 			must(t, m.remove(t.Context(), made))
-			if entries, _ := os.ReadDir(filepath.Join(dir, "storage-pools")); len(entries) > 0 || len(notes) != 0 {
-				t.Errorf("left: %v, %v", entries, notes)
+			if entries, _ := os.ReadDir(filepath.Join(dir, "storage-pools")); len(entries) > 0 || len(records) != 0 {
+				t.Errorf("left: %v, %v", entries, records)
 			}
 		})
 	}
 }
 
 func TestVolumeThatCannotBeMadeLeavesNoNoteAndTouchesNothing(t *testing.T) {
-	m, notes, dir, _ := onDisk(t)
-	pool, err := m.make(t.Context(), aPool)
+	m, records, dir, _ := onDisk(t)
+	pool, err := m.create(t.Context(), aPool)
 	must(t, err)
 	root := filepath.Join(dir, "storage-pools", "local")
 	path, isThere := mine(t, root, "custom", "default_data")
-	if _, err := m.make(t.Context(), aVolume); !errors.Is(err, api.Conflict) {
+	if _, err := m.create(t.Context(), aVolume); !errors.Is(err, api.Conflict) {
 		t.Errorf("over a folder: %v", err)
 	}
-	if _, noted := notes["v"]; noted || !isThere() {
-		t.Errorf("noted: %v; the folder is there: %v", noted, isThere())
+	if _, recorded := records["v"]; recorded || !isThere() {
+		t.Errorf("noted: %v; the folder is there: %v", recorded, isThere())
 	}
 	must(t, os.RemoveAll(filepath.Dir(path)))
 	must(t, os.Rename(root, root+"-away"))
 	must(t, os.Mkdir(root, 0o755))
-	if _, err := m.make(t.Context(), aVolume); !errors.Is(err, api.Unavailable) {
+	if _, err := m.create(t.Context(), aVolume); !errors.Is(err, api.Unavailable) {
 		t.Errorf("on a pool that is not mounted: %v", err)
 	}
-	if _, noted := notes["v"]; noted {
+	if _, recorded := records["v"]; recorded {
 		t.Error("it is noted, and cannot be taken back")
 	}
 	must(t, os.Remove(root))
 	must(t, os.Rename(root+"-away", root))
-	_, err = m.make(t.Context(), aVolume)
+	_, err = m.create(t.Context(), aVolume)
 	must(t, err)
 	must(t, m.start(t.Context(), pool))
 }

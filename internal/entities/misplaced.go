@@ -62,7 +62,7 @@ func misplacedValue(rows []api.JoinEntity, v api.ClusterMemberConfigKey) *api.Er
 	return notOwn(rows, v)
 }
 
-// notOwn refuses a value for a key that is the same on all members, and says which keys a member has for itself.
+// notOwn rejects a value for a cluster-wide key, and lists the member-specific keys.
 func notOwn(rows []api.JoinEntity, v api.ClusterMemberConfigKey) *api.Error {
 	row := rows[slices.IndexFunc(rows, func(row api.JoinEntity) bool { return row.Kind == v.Entity && row.Name == v.Name })]
 	refusal := api.Errorf(api.ConfigInvalid, "member_config: %q is not among the keys that a member has for itself of the %s %q", v.Key, kindText(v.Entity), v.Name)

@@ -13,7 +13,7 @@ import (
 // networkDriver is the driver of managed networks.
 type networkDriver struct{}
 
-// networkFrom returns the network of a note.
+// networkFrom returns the network of a record.
 func networkFrom(n localstore.Made) network.Network {
 	return network.Network{ID: n.ID, Project: n.Project, Name: n.Name, Type: n.Type, Config: n.Config}
 }

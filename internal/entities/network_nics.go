@@ -10,7 +10,7 @@ import (
 	"incusd/internal/raftstore"
 )
 
-// checkProfileNICs refuses static addresses that a change adds to a profile if their bridge cannot assign them.
+// checkProfileNICs rejects static addresses that a change adds to a profile if their bridge cannot assign them.
 func checkProfileNICs(view *raftstore.View, project string, before, after map[string]api.ConfigMap) error {
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		var bridge *network.Network

@@ -12,7 +12,7 @@ import (
 	"incusd/internal/support"
 )
 
-// CreateNetwork makes a managed network. With target it does the first of two steps: it only defines the network for
+// CreateNetwork creates a managed network. With target it does the first of two steps: it only defines the network for
 // that member.
 func (s *Service) CreateNetwork(ctx context.Context, project string, post api.NetworksPost, target string, by *api.EventRequestor) error {
 	if post.Type == "" {
@@ -46,8 +46,8 @@ func (s *Service) CreateNetwork(ctx context.Context, project string, post api.Ne
 }
 
 // networkConfig checks the configuration of a network and returns it as it was given. stored is the present
-// configuration. Members that know only version 1 of the commands compare values as they are, so that the values are
-// written in one plain spelling until all members know version 2.
+// configuration. Members with command version 1 compare values literally, so values are canonicalized until all members
+// support version 2.
 func networkConfig(view *raftstore.View, kind, name string, config, stored map[string]string) (map[string]string, error) {
 	checked, err := network.Validate(kind, name, config, stored)
 	if err != nil || view.CommandVersion() >= 2 {
@@ -56,20 +56,19 @@ func networkConfig(view *raftstore.View, kind, name string, config, stored map[s
 	return network.Normalize(kind, checked), nil
 }
 
-// OfTheMachine reports whether a key of a network has an effect on the machine outside the network. Such keys are those
-// that each member has for itself, such as interfaces that it gives to the network, and those with options for another
-// program.
-func OfTheMachine(key string) bool {
+// AffectsHost reports whether a network key affects the host beyond the network: member-specific keys, such as external
+// interfaces, and keys with raw options for another program.
+func AffectsHost(key string) bool {
 	return network.MemberSpecific("", key) || strings.HasPrefix(key, "raw.")
 }
 
-// isNew reports whether a network is not made yet, so that addresses can be chosen for it.
+// isNew reports whether a network is not created yet, so that addresses can be chosen for it.
 func isNew(view *raftstore.View, project, name string) bool {
 	row, ok := view.Network(project, name)
 	return !ok || !row.Created || row.Deleting
 }
 
-// sharesParent reports whether the parent of a physical network is a bridge of this machine, which several networks can
+// sharesParent reports whether the parent of a physical network is a bridge of this host, which several networks can
 // use. Each member has a parent of its own; this member's parent stands for all.
 func (s *Service) sharesParent(view *raftstore.View, row *state.Entity) bool {
 	if row.Kind != state.EntityNetwork || !network.TraitsOf(row.Type).ExclusiveParent || view.CommandVersion() < 2 {
@@ -176,7 +175,7 @@ func (s *Service) Interfaces(context.Context) ([]api.Network, error) {
 	return all, nil
 }
 
-// NetworkState returns the present state of an interface on this member. For a network without an interface of its own,
+// NetworkState returns the current state of an interface on this member. For a network without an interface of its own,
 // that is the parent interface.
 func (s *Service) NetworkState(_ context.Context, name string) (*api.NetworkState, error) {
 	row, ok := s.store.Local().Network(api.DefaultProject, name)
@@ -195,11 +194,11 @@ func (s *Service) NetworkLeases(_ context.Context, project, name string) ([]api.
 	if err != nil {
 		return nil, err
 	}
-	note, err := s.noteHere(row)
+	record, err := s.localRecord(row)
 	if err != nil {
 		return nil, err
 	}
-	leases, err := s.machine.cfg.Network.Leases(networkFrom(note))
+	leases, err := s.machine.cfg.Network.Leases(networkFrom(record))
 	if err != nil {
 		return nil, err
 	}

@@ -2,8 +2,8 @@ package entities
 
 import "incusd/internal/localstore"
 
-// inOrder returns the list with each entity behind those that hold what it needs, such as a network behind the one
-// that makes its parent interface. Apart from that the order stays. of returns the note of an element.
+// inOrder sorts the list so that each entity follows those that hold what it needs, such as a network after the one
+// that creates its parent interface. The sort is stable. of returns the record of an element.
 func inOrder[T any](list []T, of func(T) localstore.Made) []T {
 	holder := map[string]int{} // by what it holds
 	for i, one := range list {

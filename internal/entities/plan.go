@@ -12,55 +12,55 @@ import (
 type verb int
 
 const (
-	doClear     verb = iota + 1 // remove what was made for a replica that this server has given up
+	doClear     verb = iota + 1 // remove what was created for a replica that this server has given up
 	doRemove                    // remove what the cluster has deleted, and report
-	doMake                      // make it, and report
+	doCreate                    // make it, and report
 	doChange                    // make it what the row says now, and report
 	doStart                     // make it usable after a start; report if that does not work
-	doUse                       // make it usable as it is noted, whatever the row says now
+	doUse                       // make it usable as it is recorded, whatever the row says now
 	doReport                    // report that the entity is as the row wants it
-	doStepAside                 // give a volume a temporary name, since another volume needs its present name
+	doStepAside                 // give a volume a temporary name, since another volume needs its current name
 )
 
-// A thing is all that decides what to do about one entity on this machine.
-type thing struct {
-	row  *state.Entity      // nil if the cluster wants no such entity on this member
-	part state.EntityMember // this member's part of the row
-	note localstore.Made    // what this member has of it; zero if nothing
-	// left is true if it was made for a replica that this server has given up.
+// An entityState is the input of the plan for one entity on this host.
+type entityState struct {
+	row    *state.Entity      // nil if the cluster wants no such entity on this member
+	part   state.EntityMember // this member's part of the row
+	record localstore.Made    // what this member has of it; zero if nothing
+	// left is true if it was created for a replica that this server has abandoned.
 	left bool
-	// usable is true if it was made or started since this process began.
+	// usable is true if it was created or started by this process.
 	usable bool
 }
 
-// A step is one thing to do.
+// A step is one planned action.
 type step struct {
-	do   verb
-	row  *state.Entity      // nil for doClear
-	part state.EntityMember // this member's part of the row, before the step
-	note localstore.Made    // what this member has of it; zero if nothing
-	goal goal               // what is to be there; zero for doClear
-	// aside is true if an earlier step has given the volume a temporary name, so that note is out of date.
+	do     verb
+	row    *state.Entity      // nil for doClear
+	part   state.EntityMember // this member's part of the row, before the step
+	record localstore.Made    // what this member has of it; zero if nothing
+	goal   goal               // what is to be there; zero for doClear
+	// aside is true if an earlier step has given the volume a temporary name, so that record is out of date.
 	aside bool
 }
 
 // id returns the ID of the entity.
-func (s step) id() string { return cmp.Or(s.goal.ID, s.note.ID) }
+func (s step) id() string { return cmp.Or(s.goal.ID, s.record.ID) }
 
-// plan says what to do about the things of one queue, in order. Removals come first, and remove volumes before their
-// pool. Then pools are made before the volumes on them. plan is a pure function.
-func plan(things []thing, self string) []step {
+// plan returns the ordered steps for the entities of one queue. Removals come first, volumes before their pool. Then
+// pools are created before their volumes. plan is a pure function.
+func plan(states []entityState, self string) []step {
 	var clears, removes, rest []step
-	for _, t := range things {
+	for _, t := range states {
 		if t.left {
-			clears = append(clears, step{do: doClear, note: t.note})
+			clears = append(clears, step{do: doClear, record: t.record})
 			continue
 		}
 		if t.row == nil {
 			continue // a missing row is no reason to remove anything
 		}
 		do, any := decide(t)
-		s := step{do: do, row: t.row, part: t.part, note: t.note, goal: goalOf(t.row, t.part, self)}
+		s := step{do: do, row: t.row, part: t.part, record: t.record, goal: goalOf(t.row, t.part, self)}
 		switch {
 		case !any:
 		case do == doRemove:
@@ -69,37 +69,37 @@ func plan(things []thing, self string) []step {
 			rest = append(rest, s)
 		}
 	}
-	slices.SortStableFunc(clears, func(x, y step) int { return byKind(y.note.Kind, x.note.Kind) })
+	slices.SortStableFunc(clears, func(x, y step) int { return byKind(y.record.Kind, x.record.Kind) })
 	slices.SortStableFunc(removes, func(x, y step) int { return byKind(y.goal.Kind, x.goal.Kind) })
 	slices.SortStableFunc(rest, func(x, y step) int { return byKind(x.goal.Kind, y.goal.Kind) })
 	return slices.Concat(clears, removes, inRenameOrder(rest))
 }
 
-// byKind compares kinds by the order in which they are made.
+// byKind compares kinds by the order in which they are created.
 func byKind(a, b string) int { return cmp.Compare(orderOf(a), orderOf(b)) }
 
-// decide says what to do about one thing that the cluster has. It returns false if there is nothing to do.
-func decide(t thing) (verb, bool) {
-	row, part, note := t.row, t.part, t.note
+// decide returns the step for one entity in the cluster state, or false if there is nothing to do.
+func decide(t entityState) (verb, bool) {
+	row, part, record := t.row, t.part, t.record
 	settled := part.Revision == row.Revision
 	switch {
 	case row.Deleting:
 		return doRemove, !(settled && part.Status == state.EntityErrored)
 	case settled && part.Status == state.EntityErrored:
-		// There is no other try until somebody asks for one. Until then the entity works as it was before the change.
-		return doStart, note.Done && !t.usable
-	case settled && part.Status == state.EntityUnavailable && part.NotCreated && !note.Done:
-		return doMake, true // the disk of a former member was not there
-	case settled && part.NotCreated && note.Done:
+		// There is no retry until one is requested. Until then the entity works as it did before the change.
+		return doStart, record.Done && !t.usable
+	case settled && part.Status == state.EntityUnavailable && part.NotCreated && !record.Done:
+		return doCreate, true // the disk of a former member was not there
+	case settled && part.NotCreated && record.Done:
 		return doReport, true
-	case settled && part.Status == state.EntityUnavailable && note.Done && note.Revision < row.Revision:
-		return doChange, true // its disk was not there when the change was made
+	case settled && part.Status == state.EntityUnavailable && record.Done && record.Revision < row.Revision:
+		return doChange, true // its disk was not there when the change was created
 	case settled && part.Status != state.EntityPending:
-		found := note.Mark != "" && !note.Used // starting it notes that it is in use
+		found := record.Mark != "" && !record.Used // starting it notes that it is in use
 		return doStart, !t.usable || found || part.Status == state.EntityUnavailable || part.Reason != ""
-	case note.ID == "" || !note.Done:
-		return doMake, true
-	case note.Revision == row.Revision:
+	case record.ID == "" || !record.Done:
+		return doCreate, true
+	case record.Revision == row.Revision:
 		return doReport, true
 	}
 	return doChange, true
@@ -116,7 +116,7 @@ func (s step) needs() []string {
 	if s.do == doClear || s.do == doRemove {
 		return nil
 	}
-	return driverOf(s.goal.Kind).needs(s.goal.note(), s.do == doMake || s.do == doChange)
+	return driverOf(s.goal.Kind).needs(s.goal.record(), s.do == doCreate || s.do == doChange)
 }
 
 // interfaces returns the names under which queues hold interfaces.

@@ -56,15 +56,15 @@ func (w *tables) report(id string, revision uint64, status string) {
 	w.must(state.KindEntityReport, state.EntityReport{ID: id, MemberID: "id1", Revision: revision, Status: status})
 }
 
-func note(id, owner string, revision uint64, done bool) localstore.Made {
+func record(id, owner string, revision uint64, done bool) localstore.Made {
 	return localstore.Made{ID: id, Owner: owner, Kind: state.EntityPool, Name: id, Type: "dir", Revision: revision, Done: done}
 }
 
 func steps(list []step) string {
-	names := map[verb]string{doClear: "clear", doRemove: "remove", doMake: "make", doChange: "change", doStart: "start", doReport: "report"}
+	names := map[verb]string{doClear: "clear", doRemove: "remove", doCreate: "make", doChange: "change", doStart: "start", doReport: "report"}
 	var out []string
 	for _, s := range list {
-		name := s.note.Name
+		name := s.record.Name
 		if s.row != nil {
 			name = s.row.Name
 		}
@@ -73,18 +73,18 @@ func steps(list []step) string {
 	return strings.Join(out, ", ")
 }
 
-// planFor returns the plan for all entities that the member has noted or is to have.
-func planFor(view *raftstore.View, owners []string, notes []localstore.Made, usable map[string]bool) []step {
-	noted := memory{}
-	for _, n := range notes {
-		noted[n.ID] = n
+// planFor returns the plan for all entities that the member has recorded or is to have.
+func planFor(view *raftstore.View, owners []string, records []localstore.Made, usable map[string]bool) []step {
+	recorded := memory{}
+	for _, n := range records {
+		recorded[n.ID] = n
 	}
-	a := NewApplier(&lagging{stale: view}, NewMachine(MachineConfig{Notes: noted}), func() []string { return owners }, time.Now, slog.New(slog.DiscardHandler))
+	a := NewApplier(&lagging{stale: view}, NewMachine(MachineConfig{Records: recorded}), func() []string { return owners }, time.Now, slog.New(slog.DiscardHandler))
 	for id, is := range usable {
 		a.machine.usable.set(id, is)
 	}
 	a.seen = view
-	return a.plan(a.everything(view))
+	return a.plan(a.allIDs(view))
 }
 
 func TestPlanFollowsRowsAndNotes(t *testing.T) {
@@ -92,41 +92,41 @@ func TestPlanFollowsRowsAndNotes(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		rows    func(w *tables)
-		notes   []localstore.Made
+		records []localstore.Made
 		started bool
 		want    string
 	}{
 		{"nothing to do", func(*tables) {}, nil, false, ""},
 		{"new", func(w *tables) { w.pool("a") }, nil, false, "make a"},
-		{"cut off while it was made", func(w *tables) { w.pool("a") }, []localstore.Made{note("a", "id1", 1, false)}, false, "make a"},
-		{"made, and the report was lost", func(w *tables) { w.pool("a") }, []localstore.Made{note("a", "id1", 1, true)}, false, "report a"},
-		{"made, after a start", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityCreated) }, []localstore.Made{note("a", "id1", 1, true)}, false, "start a"},
-		{"made and started", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityCreated) }, []localstore.Made{note("a", "id1", 1, true)}, true, ""},
-		{"unavailable", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityUnavailable) }, []localstore.Made{note("a", "id1", 1, true)}, true, "start a"},
+		{"cut off while it was made", func(w *tables) { w.pool("a") }, []localstore.Made{record("a", "id1", 1, false)}, false, "make a"},
+		{"made, and the report was lost", func(w *tables) { w.pool("a") }, []localstore.Made{record("a", "id1", 1, true)}, false, "report a"},
+		{"made, after a start", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityCreated) }, []localstore.Made{record("a", "id1", 1, true)}, false, "start a"},
+		{"made and started", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityCreated) }, []localstore.Made{record("a", "id1", 1, true)}, true, ""},
+		{"unavailable", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityUnavailable) }, []localstore.Made{record("a", "id1", 1, true)}, true, "start a"},
 		{"failed", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityErrored) }, nil, false, ""},
-		{"could not be changed, after a start", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityErrored) }, []localstore.Made{note("a", "id1", 1, true)}, false, "start a"},
+		{"could not be changed, after a start", func(w *tables) { w.pool("a"); w.report("a", 1, api.EntityErrored) }, []localstore.Made{record("a", "id1", 1, true)}, false, "start a"},
 		{"changed", func(w *tables) {
 			w.pool("a")
 			w.report("a", 1, api.EntityCreated)
 			e, _ := w.s.View().Entity("a")
 			w.must(state.KindEntityUpdate, state.EntityUpdate{ID: "a", Expect: e.Hash(), Config: map[string]string{"user.x": "y"}})
-		}, []localstore.Made{note("a", "id1", 1, true)}, true, "change a"},
-		{"deleted", func(w *tables) { w.pool("a"); w.must(state.KindEntityDelete, state.EntityDelete{ID: "a"}) }, []localstore.Made{note("a", "id1", 1, true)}, true, "remove a"},
+		}, []localstore.Made{record("a", "id1", 1, true)}, true, "change a"},
+		{"deleted", func(w *tables) { w.pool("a"); w.must(state.KindEntityDelete, state.EntityDelete{ID: "a"}) }, []localstore.Made{record("a", "id1", 1, true)}, true, "remove a"},
 		{"deleted before it was made", func(w *tables) { w.pool("a"); w.must(state.KindEntityDelete, state.EntityDelete{ID: "a"}) }, nil, false, "remove a"},
 		{"could not be removed", func(w *tables) {
 			w.pool("a")
 			w.must(state.KindEntityDelete, state.EntityDelete{ID: "a"})
 			w.report("a", 2, api.EntityErrored)
-		}, []localstore.Made{note("a", "id1", 1, true)}, true, ""},
-		{"a row that is not there removes nothing", func(*tables) {}, []localstore.Made{note("a", "id1", 1, true)}, true, ""},
-		{"of a replica that was given up", func(w *tables) { w.pool("a") }, []localstore.Made{note("old", "id0", 1, true)}, false, "clear old, make a"},
-		{"of a join under way", func(*tables) {}, []localstore.Made{note("new", "joining", 1, true)}, false, ""},
+		}, []localstore.Made{record("a", "id1", 1, true)}, true, ""},
+		{"a row that is not there removes nothing", func(*tables) {}, []localstore.Made{record("a", "id1", 1, true)}, true, ""},
+		{"of a replica that was given up", func(w *tables) { w.pool("a") }, []localstore.Made{record("old", "id0", 1, true)}, false, "clear old, make a"},
+		{"of a join under way", func(*tables) {}, []localstore.Made{record("new", "joining", 1, true)}, false, ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			w := newTables(t)
 			test.rows(w)
-			if got := steps(planFor(w.view(), []string{"joining", "id1"}, test.notes, map[string]bool{"a": test.started})); got != test.want {
+			if got := steps(planFor(w.view(), []string{"joining", "id1"}, test.records, map[string]bool{"a": test.started})); got != test.want {
 				t.Errorf("%q, want %q", got, test.want)
 			}
 		})
@@ -146,7 +146,7 @@ func TestVolumesAreMadeAfterAndRemovedBeforeTheirPool(t *testing.T) {
 	if got := steps(planFor(w.view(), []string{"id1"}, nil, nil)); got != "remove v, remove p" {
 		t.Error(got)
 	}
-	pool, volume := note("p", "old", 1, true), note("v", "old", 1, true)
+	pool, volume := record("p", "old", 1, true), record("v", "old", 1, true)
 	volume.Kind = state.EntityVolume
 	if got := steps(planFor(newTables(t).view(), []string{"id1"}, []localstore.Made{pool, volume}, nil)); got != "clear v, clear p" {
 		t.Error(got)

@@ -14,7 +14,7 @@ import (
 // poolDriver is the driver of storage pools.
 type poolDriver struct{}
 
-// poolFrom returns the pool of a note.
+// poolFrom returns the pool of a record.
 func poolFrom(n localstore.Made) storage.Pool {
 	return storage.Pool{ID: n.ID, Owner: cmp.Or(n.Mark, n.Owner), Name: n.Name, Driver: n.Type, Config: n.Config}
 }
@@ -79,7 +79,7 @@ func (poolDriver) takeOver(ctx context.Context, m *Machine, n localstore.Made) (
 	return n, true, m.cfg.Storage.MountPool(ctx, poolFrom(n))
 }
 
-// newInPlace returns the note of a pool that is made because the one of a former member was not found.
+// newInPlace returns the record of a pool that is created because the one of a former member was not found.
 func newInPlace(m *Machine, n localstore.Made) localstore.Made {
 	n.Config = m.cfg.Storage.ReplacementConfig(poolFrom(n))
 	n.Mark = ""

@@ -13,7 +13,7 @@ import (
 	"incusd/internal/support"
 )
 
-// CreatePool makes a storage pool. With target it does the first of two steps: it only defines the pool for that
+// CreatePool creates a storage pool. With target it does the first of two steps: it only defines the pool for that
 // member.
 func (s *Service) CreatePool(ctx context.Context, post api.StoragePoolsPost, target string, by *api.EventRequestor) error {
 	if err := s.machine.cfg.Storage.CheckDriver(ctx, post.Driver); err != nil {
@@ -33,8 +33,8 @@ func (s *Service) CreatePool(ctx context.Context, post api.StoragePoolsPost, tar
 	}, target, by)
 }
 
-// poolConfig checks the configuration of a pool and returns it as it was given. For members that know only version 1 of
-// the commands it returns one plain spelling.
+// poolConfig checks the configuration of a pool and returns it as it was given. For members with command version 1 it
+// returns canonical values.
 func poolConfig(view *raftstore.View, driver string, before, config map[string]string) (map[string]string, error) {
 	checked, err := storage.ValidatePool(driver, before, config)
 	if err == nil {
@@ -78,8 +78,8 @@ func (s *Service) UpdatePool(ctx context.Context, name, target string, change fu
 	})
 }
 
-// changeable refuses to change keys that are fixed once a pool is made. A member that could not make its part, for
-// example because of a wrong source, may have its own keys corrected.
+// changeable rejects changes of keys that are immutable after creation. A member that failed to create its part, for
+// example because of a wrong source, may have its member-specific keys corrected.
 func changeable(view *raftstore.View, row *state.Entity, target string, now, next map[string]string) error {
 	if !row.Created {
 		return nil
@@ -137,17 +137,17 @@ func (s *Service) PoolResources(ctx context.Context, name string) (*api.Resource
 	if err != nil {
 		return nil, err
 	}
-	note, err := s.noteHere(row)
+	record, err := s.localRecord(row)
 	if err != nil {
 		return nil, err
 	}
-	return s.machine.cfg.Storage.PoolResources(ctx, poolFrom(note))
+	return s.machine.cfg.Storage.PoolResources(ctx, poolFrom(record))
 }
 
-// noteHere returns this member's note of an entity. If the entity is not there, it fails with the reason.
-func (s *Service) noteHere(row *state.Entity) (localstore.Made, error) {
-	if note, ok := s.machine.note(row.ID); ok && note.Done {
-		return note, nil
+// localRecord returns this member's record of an entity. If the entity is missing, it fails with the reason.
+func (s *Service) localRecord(row *state.Entity) (localstore.Made, error) {
+	if record, ok := s.machine.record(row.ID); ok && record.Done {
+		return record, nil
 	}
 	reason := row.Members[s.store.ID()].Reason
 	if reason == "" {

@@ -11,7 +11,7 @@ import (
 	"incusd/internal/support"
 )
 
-// CreateProfile makes a profile. It belongs to project, or to the default project if project has no profiles of its
+// CreateProfile creates a profile. It belongs to project, or to the default project if project has no profiles of its
 // own.
 func (s *Service) CreateProfile(ctx context.Context, project string, post api.ProfilesPost, by *api.EventRequestor) error {
 	view, err := s.store.Read(ctx)

@@ -16,7 +16,7 @@ import (
 // defaultFeatures are the features that a new project has, unless its configuration says otherwise.
 var defaultFeatures = []string{"features.images", state.FeatureProfiles, "features.storage.buckets", state.FeatureVolumes}
 
-// CreateProject makes a project.
+// CreateProject creates a project.
 func (s *Service) CreateProject(ctx context.Context, post api.ProjectsPost, by *api.EventRequestor) error {
 	if err := checkProjectName(post.Name); err != nil {
 		return err
@@ -83,8 +83,8 @@ func (s *Service) DeleteProject(ctx context.Context, name string, by *api.EventR
 	return err
 }
 
-// checkProjectName refuses an empty name, "*", "." and "..", and names with quotes, with underscores or with other
-// characters that api.ValidateName refuses.
+// checkProjectName rejects an empty name, "*", "." and "..", and names with quotes, with underscores or with other
+// characters that api.ValidateName rejects.
 func checkProjectName(name string) error {
 	invalid := func(format string, args ...any) error {
 		return api.Errorf(api.NameInvalid, format, args...).
@@ -160,8 +160,8 @@ func limitOf(value string) int64 {
 	return -1
 }
 
-// mayBorrow checks a project whose volumes are made in the default project: it refuses a pool that the project may not
-// use. For a project with volumes of its own, the command checks that.
+// mayBorrow checks a project whose volumes are created in the default project: it rejects a pool that the project may
+// not use. For a project with volumes of its own, the command checks that.
 func mayBorrow(view *raftstore.View, project, pool string) error {
 	if view.Owner(project, state.FeatureVolumes) == project || view.ShowsPool(project, pool) {
 		return nil

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Work on a machine waits in queues. There is one queue for each storage pool, with the volumes on it, and one for each
+// Work on a host waits in queues. There is one queue for each storage pool, with the volumes on it, and one for each
 // network. The work of one queue is done in order. Several queues are worked on at the same time, so that a slow disk
 // holds up only its own pool.
 //
@@ -29,7 +29,7 @@ func (w *waiting) add(id string, holds []string) {
 	w.ids, w.holds = append(w.ids, id), append(w.holds, holds...)
 }
 
-// queues has the queues of a machine by name. An empty queue is not in it.
+// queues has the queues of a host by name. An empty queue is not in it.
 type queues struct {
 	byName map[string]*queue
 	// order has the names of all queues. The first one is served first.
@@ -95,11 +95,11 @@ func (q *queues) next(name string) []string {
 }
 
 // mustWait reports whether a queue has to wait for another one, which holds something that it needs. If queues wait for
-// each other in a circle, one of them does not have to wait.
+// each other in a cycle, one of them does not have to wait.
 func (q *queues) mustWait(name string, needs []string) bool {
 	one := q.byName[name]
 	for _, need := range needs {
-		if one.after = need; q.holder(need, name) != "" && !q.isInCircle(name) {
+		if one.after = need; q.holder(need, name) != "" && !q.isInCycle(name) {
 			return true
 		}
 	}
@@ -107,8 +107,8 @@ func (q *queues) mustWait(name string, needs []string) bool {
 	return false
 }
 
-// isInCircle reports whether a queue waits for one that, directly or through others, waits for it.
-func (q *queues) isInCircle(name string) bool {
+// isInCycle reports whether a queue is part of a wait cycle.
+func (q *queues) isInCycle(name string) bool {
 	at := name
 	for range q.order {
 		one := q.byName[at]
@@ -151,9 +151,8 @@ func (q *queues) done(name string) {
 	}
 }
 
-// inQueues calls do for each element of a list. The elements of one queue are done in order, and several queues at the
-// same time. After the first failure it begins nothing more, ends the context of what is under way, and returns that
-// failure.
+// inQueues calls do for each element of a list: in order within a queue, and concurrently across queues. After the
+// first failure it starts nothing more, cancels the calls in progress, and returns that failure.
 func inQueues[T any](ctx context.Context, list []T, queue func(T) string, do func(context.Context, T) error) error {
 	byQueue := map[string][]T{}
 	for _, one := range list {

@@ -39,9 +39,9 @@ func (r *rechecks) take() []string {
 // isDegraded reports whether err is that of a usable network that lacks a feature.
 func isDegraded(err error) bool { return errors.As(err, new(network.DegradedError)) }
 
-// notNow is the error of an entity that was made and cannot be used at present. The applier tries it again by itself.
-type notNow struct{ error }
+// transientError is the error of a created entity that is currently unusable. The applier retries automatically.
+type transientError struct{ error }
 
-func (n notNow) Unwrap() error { return n.error }
+func (n transientError) Unwrap() error { return n.error }
 
-func (notNow) Is(target error) bool { return target == error(api.Unavailable) }
+func (transientError) Is(target error) bool { return target == error(api.Unavailable) }

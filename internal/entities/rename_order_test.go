@@ -17,10 +17,10 @@ import (
 // volumeStep returns the step that renames a volume or, if from is empty, makes a new one.
 func volumeStep(id, from, to string) step {
 	s := step{do: doChange, row: &state.Entity{ID: id, Kind: state.EntityVolume, Name: to}, goal: goal{ID: id, Kind: state.EntityVolume, Pool: "p", Project: "default", Name: to}}
-	if s.note = s.goal.note(); from == "" {
-		s.do, s.note = doMake, localstore.Made{}
+	if s.record = s.goal.record(); from == "" {
+		s.do, s.record = doCreate, localstore.Made{}
 	}
-	s.note.Name = from
+	s.record.Name = from
 	return s
 }
 
@@ -29,7 +29,7 @@ func follow(t testing.TB, disk map[string]string, todo []step) map[string]string
 	t.Helper()
 	disk = maps.Clone(disk)
 	for _, s := range todo {
-		if s.do != doMake {
+		if s.do != doCreate {
 			for name, id := range disk { // an earlier step may have moved it
 				if id == s.row.ID {
 					delete(disk, name)
@@ -47,7 +47,7 @@ func follow(t testing.TB, disk map[string]string, todo []step) map[string]string
 func moves(todo []step) string {
 	var out []string
 	for _, s := range todo {
-		out = append(out, fmt.Sprintf("%s %s>%s", s.row.ID, s.note.Name, s.goal.Name))
+		out = append(out, fmt.Sprintf("%s %s>%s", s.row.ID, s.record.Name, s.goal.Name))
 	}
 	return strings.Join(out, ", ")
 }

@@ -20,17 +20,17 @@ import (
 )
 
 const (
-	// settleTime is how long a change waits for the members' reports. It is shorter than the time limits of servers
-	// and clients.
-	settleTime = 45 * time.Second
-	// tries is how often a change is worked out anew because the object has changed meanwhile. If many requests change
-	// one object at once, one of them succeeds each time.
-	tries = 50
+	// settleTimeout is how long a change waits for the members' reports. It is shorter than the timeouts of servers and
+	// clients.
+	settleTimeout = 45 * time.Second
+	// maxAttempts limits how often a change is recomputed after a concurrent modification. Among concurrent requests
+	// for one object, one succeeds in each round.
+	maxAttempts = 50
 )
 
-// A Service changes what the cluster configures. The replicated command decides whether a change is allowed. If members
-// have to carry the change out, the Service waits for them, at most for settleTime. It then returns nil, or
-// api.EntityFailed with the reason of each member that could not, or api.Timeout.
+// A Service changes the cluster's resources. The replicated command decides whether a change is allowed. If members
+// must apply the change, the Service waits for them, for at most settleTimeout. It then returns nil, api.EntityFailed
+// with the reason of each failed member, or api.Timeout.
 type Service struct {
 	store   Store
 	machine *Machine
@@ -43,7 +43,7 @@ func NewService(store Store, machine *Machine, now func() time.Time, log *slog.L
 	return &Service{store: store, machine: machine, now: now, log: log}
 }
 
-// propose proposes a command about an entity, and returns its answer.
+// propose proposes a command about an entity, and returns its result.
 func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) (row state.EntityResult, err error) {
 	res, err := s.decide(ctx, kind, body, by)
 	if err != nil {
@@ -65,18 +65,18 @@ func repeat(change func() error) error {
 	for try := 1; ; try++ {
 		err := change()
 		var stale staleBasis
-		if try == tries || !errors.As(err, &stale) {
+		if try == maxAttempts || !errors.As(err, &stale) {
 			return err
 		}
 	}
 }
 
-// A staleBasis is the refusal of a command because the object has changed since the command was worked out.
+// A staleBasis is the rejection of a command whose object was modified concurrently.
 type staleBasis struct{ error }
 
 func (s staleBasis) Unwrap() error { return s.error }
 
-// markStale makes a staleBasis of the error that says so.
+// markStale converts such a rejection into a staleBasis.
 func markStale(err error) error {
 	if errors.Is(err, api.PreconditionFail) {
 		return staleBasis{err}
@@ -93,7 +93,7 @@ func alone(view *raftstore.View) (*state.Member, bool) {
 	return members[0], true
 }
 
-// create makes a pool or network. If there are several members, it does one of the two steps.
+// create creates a pool or network. If there are several members, it does one of the two steps.
 func (s *Service) create(ctx context.Context, view *raftstore.View, row state.Entity, target string, by *api.EventRequestor) error {
 	own, global := split(row.Kind, row.Type, row.Config)
 	if target != "" {
@@ -118,19 +118,19 @@ func (s *Service) create(ctx context.Context, view *raftstore.View, row state.En
 	if err != nil {
 		return err
 	}
-	err = s.settled(ctx, made)
+	err = s.awaitReports(ctx, made)
 	if single && made.ID == body.ID && errors.Is(err, api.EntityFailed) {
-		return s.takeBack(ctx, made, err)
+		return s.rollBackCreate(ctx, made, err)
 	}
 	return err
 }
 
-// checkHere finds out whether a server that is alone can make the entity, before anything is committed.
+// checkHere checks that a single server can create the entity, before anything is committed.
 func (s *Service) checkHere(ctx context.Context, view *raftstore.View, row state.Entity) error {
 	var part state.EntityMember
 	if found := view.Named(row.Kind, row.Project, "", row.Name); len(found) > 0 && !found[0].Deleting {
 		if found[0].Created {
-			return nil // the command refuses it, or tries again what has failed
+			return nil // the command rejects it, or tries again what has failed
 		}
 		part = found[0].Members[s.store.ID()]
 	}
@@ -139,11 +139,11 @@ func (s *Service) checkHere(ctx context.Context, view *raftstore.View, row state
 	return s.machine.check(ctx, goalOf(&row, state.EntityMember{}, s.store.ID()))
 }
 
-// takeBack removes an entity that its only member could not make, so that a failed creation leaves nothing. It proposes
-// without a requestor, since whoever asked may have lost the right by now.
-func (s *Service) takeBack(ctx context.Context, row state.EntityResult, why error) error {
+// rollBackCreate removes an entity that its only member failed to create. It proposes without a requestor, whose
+// permissions may have been revoked by now.
+func (s *Service) rollBackCreate(ctx context.Context, row state.EntityResult, why error) error {
 	if _, err := s.propose(ctx, state.KindEntityDelete, state.EntityDelete{ID: row.ID}, nil); err != nil {
-		s.log.Warn("what could not be made stays as Errored", "kind", row.Kind, "name", row.Name, "err", err)
+		s.log.Warn("cannot roll back a failed creation; the entity stays Errored", "kind", row.Kind, "name", row.Name, "err", err)
 	}
 	return why
 }
@@ -168,7 +168,7 @@ func (s *Service) define(ctx context.Context, view *raftstore.View, row state.En
 }
 
 // update gives a row a description and a configuration. With target, the configuration is that of one member. When it
-// fails, the row and the machines are as they were.
+// fails, the row and the hosts are as they were.
 func (s *Service) update(ctx context.Context, row *state.Entity, view *raftstore.View, target, description string, config map[string]string, by *api.EventRequestor) error {
 	body, err := updateOf(view, row, target, description, config)
 	if err != nil {
@@ -180,11 +180,11 @@ func (s *Service) update(ctx context.Context, row *state.Entity, view *raftstore
 	return s.change(ctx, row, state.KindEntityUpdate, body, by)
 }
 
-// change proposes a change of an entity. It waits until the members have carried the change out, or until the change
-// was taken back. If another change is still being carried out, it waits for that first.
+// change proposes a change of an entity, and waits until the members have applied it or it was rolled back. If another
+// change is pending, it waits for that first.
 func (s *Service) change(ctx context.Context, row *state.Entity, kind string, body any, by *api.EventRequestor) error {
 	if row.PendingChange != nil {
-		return s.afterTrial(ctx, row)
+		return s.awaitPendingChange(ctx, row)
 	}
 	next, err := s.propose(ctx, kind, body, by)
 	switch {
@@ -195,11 +195,11 @@ func (s *Service) change(ctx context.Context, row *state.Entity, kind string, bo
 	case next.Revision == row.Revision:
 		return s.again(ctx, row, body, by)
 	}
-	return s.carriedOut(ctx, next)
+	return s.awaitChange(ctx, next)
 }
 
-// again handles a change that changes nothing. Who asks for the same change once more wants members to try again that
-// could not carry it out. A member that never made its part tries again only when the entity is created once more.
+// again handles a no-op change, which asks the members that failed to apply it to retry. A member that never created
+// its part retries only when the entity is created again.
 func (s *Service) again(ctx context.Context, before *state.Entity, body any, by *api.EventRequestor) error {
 	view, err := s.store.Read(ctx)
 	if err != nil {
@@ -224,10 +224,10 @@ func (s *Service) again(ctx context.Context, before *state.Entity, body any, by 
 	if err != nil {
 		return err
 	}
-	return s.settled(ctx, next)
+	return s.awaitReports(ctx, next)
 }
 
-// updateOf works out the command of an update. It separates the cluster's keys from the members' own.
+// updateOf computes the command of an update. It separates cluster-wide from member-specific keys.
 func updateOf(view *raftstore.View, row *state.Entity, target, description string, config map[string]string) (state.EntityUpdate, error) {
 	body := state.EntityUpdate{ID: row.ID, Expect: row.Hash(), Description: description, Config: row.Config}
 	own, global := split(row.Kind, row.Type, config)
@@ -242,7 +242,7 @@ func updateOf(view *raftstore.View, row *state.Entity, target, description strin
 			}
 		}
 		if view.CommandVersion() >= 2 {
-			body.Hidden = unshown(row, member.ID, description, global)
+			body.Hidden = hiddenKeys(row, member.ID, description, global)
 		}
 		body.Description = row.Description
 		body.Members = map[string]map[string]string{member.ID: own}
@@ -257,10 +257,10 @@ func updateOf(view *raftstore.View, row *state.Entity, target, description strin
 	return body, nil
 }
 
-// unshown returns the cluster-wide settings that are missing in what a client writes for one member. They stay as they
-// are, but the client must find what it has written: Terraform's provider would change it again and again. The defaults of
-// volumes are always shown, since clients compare the volumes with them.
-func unshown(row *state.Entity, member, description string, global map[string]string) map[string][]string {
+// hiddenKeys returns the cluster-wide settings that are missing in what a client writes for one member. They stay as
+// they are, but the client must find what it has written: Terraform's provider would change it again and again. The
+// defaults of volumes are always shown, since clients compare the volumes with them.
+func hiddenKeys(row *state.Entity, member, description string, global map[string]string) map[string][]string {
 	var missing []string
 	if description == "" && row.Description != "" {
 		missing = append(missing, state.Description)
@@ -282,16 +282,16 @@ func (s *Service) remove(ctx context.Context, row *state.Entity, by *api.EventRe
 	if err != nil {
 		return err
 	}
-	err = s.settled(ctx, next)
+	err = s.awaitReports(ctx, next)
 	if now, there := s.store.Local().Entity(row.ID); there {
 		if why, refused := now.RolledBack(next.Revision); refused {
-			return refusal(now, why)
+			return rollbackError(now, why)
 		}
 	}
 	return err
 }
 
-// split separates the keys that each member has for itself from the cluster's.
+// split separates member-specific from cluster-wide keys.
 func split(kind, ofType string, config map[string]string) (own, global map[string]string) {
 	own, global = map[string]string{}, map[string]string{}
 	for key, value := range config {
@@ -307,5 +307,5 @@ func split(kind, ofType string, config map[string]string) (own, global map[strin
 // first returns the first key in alphabetical order, so that errors always name the same key.
 func first(config map[string]string) string { return slices.Sorted(maps.Keys(config))[0] }
 
-// kindText returns a kind as people write it.
+// kindText returns the name of a kind for messages.
 func kindText(kind string) string { return strings.ReplaceAll(kind, "-", " ") }

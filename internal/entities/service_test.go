@@ -33,7 +33,7 @@ func TestARowThatIsNotHereYetIsNotGone(t *testing.T) {
 	leader.report("local", 1, state.EntityErrored)
 	row, _ := leader.view().Entity("local")
 	s := NewService(store, nil, time.Now, slog.New(slog.DiscardHandler))
-	if err := s.settled(t.Context(), row.Result()); !errors.Is(err, api.EntityFailed) {
+	if err := s.awaitReports(t.Context(), row.Result()); !errors.Is(err, api.EntityFailed) {
 		t.Errorf("a pool that could not be made: %v", err)
 	}
 }
@@ -48,26 +48,26 @@ func TestChangeOfUnknownOutcomeIsNotCalledDone(t *testing.T) {
 	leader.pool("local")
 	row, _ := leader.view().Entity("local")
 	s := NewService(&deaf{lagging{stale: leader.view()}}, nil, time.Now, slog.New(slog.DiscardHandler))
-	if err := s.settled(t.Context(), row.Result()); !errors.Is(err, api.NoQuorum) {
+	if err := s.awaitReports(t.Context(), row.Result()); !errors.Is(err, api.NoQuorum) {
 		t.Errorf("without a quorum: %v", err)
 	}
 }
 
 func TestPartShowsWhatWasWrittenForItAndTheDefaultsOfVolumes(t *testing.T) {
 	row := &state.Entity{Kind: state.EntityPool, Type: "dir", Description: "Disks", Config: map[string]string{"user.a": "1", "user.b": "2", "volume.size": "1GiB"}}
-	row.Hidden = unshown(row, "id1", "", map[string]string{"user.b": "2"})
+	row.Hidden = hiddenKeys(row, "id1", "", map[string]string{"user.b": "2"})
 	one, two := &state.Member{ID: "id1"}, &state.Member{ID: "id2"}
 	for _, want := range []struct {
 		member      *state.Member
 		description string
 		keys        int
 	}{{one, "", 2}, {two, "Disks", 3}, {nil, "Disks", 3}} {
-		description, config := Showing{members: []*state.Member{one, two}}.settings(row, want.member)
+		description, config := Renderer{members: []*state.Member{one, two}}.settings(row, want.member)
 		if description != want.description || len(config) != want.keys || config["volume.size"] == "" {
 			t.Errorf("%v: %q, %v", want.member, description, config)
 		}
 	}
-	if missing := unshown(row, "id1", "Disks", row.Config); missing != nil {
+	if missing := hiddenKeys(row, "id1", "Disks", row.Config); missing != nil {
 		t.Errorf("nothing is missing, and not shown are %v", missing)
 	}
 }

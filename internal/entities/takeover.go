@@ -12,8 +12,8 @@ import (
 // token of "cluster replace". If the disks of the former member are still there, this server goes on using the pools
 // and volumes on them. They keep their mark, which has the former member's ID.
 
-// takeOver looks for an entity on the disks of a former member. If it is there, takeOver makes it usable and notes it.
-// Otherwise found is false, and next is the note of what to make in its place.
+// takeOver looks for an entity on the disks of a former member and, if it is there, activates and records it. Otherwise
+// found is false, and next is the record of its replacement.
 func (m *Machine) takeOver(ctx context.Context, n localstore.Made) (next localstore.Made, found bool, err error) {
 	if n.Mark == "" {
 		return n, false, nil
@@ -23,14 +23,14 @@ func (m *Machine) takeOver(ctx context.Context, n localstore.Made) (next localst
 		return n, found, err
 	}
 	n.Done = true
-	return n, true, m.cfg.Notes.SetMade(n)
+	return n, true, m.cfg.Records.SetMade(n)
 }
 
-// letGo forgets an entity that this server does not use any more. If a join has found the entity on a disk and then
-// came to nothing, the entity stays there. Otherwise letGo removes it.
-func (m *Machine) letGo(ctx context.Context, n localstore.Made) error {
-	defer m.turn(n)()
-	if now, ok := m.note(n.ID); !ok || now.Owner != n.Owner {
+// disown drops an entity that this server no longer uses. If a failed join found the entity on a disk, the entity stays
+// there. Otherwise disown removes it.
+func (m *Machine) disown(ctx context.Context, n localstore.Made) error {
+	defer m.lockQueue(n)()
+	if now, ok := m.record(n.ID); !ok || now.Owner != n.Owner {
 		return nil // another goroutine was faster, and the next join may have made the entity anew
 	}
 	if !m.stays(n) {
@@ -40,7 +40,7 @@ func (m *Machine) letGo(ctx context.Context, n localstore.Made) error {
 		return err
 	}
 	m.usable.set(n.ID, false)
-	return m.cfg.Notes.ClearMade(n.ID)
+	return m.cfg.Records.ClearMade(n.ID)
 }
 
 // stays reports whether an entity is on a disk that this server has found and never used as a member.
@@ -48,7 +48,7 @@ func (m *Machine) stays(n localstore.Made) bool {
 	if n.Pool == "" {
 		return n.Mark != "" && !n.Used
 	}
-	return slices.ContainsFunc(m.cfg.Notes.MadeNamed(state.EntityPool, n.Pool), func(pool localstore.Made) bool {
+	return slices.ContainsFunc(m.cfg.Records.MadeNamed(state.EntityPool, n.Pool), func(pool localstore.Made) bool {
 		return pool.Owner == n.Owner && m.stays(pool)
 	})
 }

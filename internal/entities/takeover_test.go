@@ -16,8 +16,8 @@ import (
 // anotherServer returns a server with an empty state directory.
 func anotherServer(t *testing.T) (*Machine, memory) {
 	t.Helper()
-	notes := memory{}
-	return NewMachine(MachineConfig{Notes: notes, Storage: storage.New(storage.Config{Dir: t.TempDir()})}), notes
+	records := memory{}
+	return NewMachine(MachineConfig{Records: records, Storage: storage.New(storage.Config{Dir: t.TempDir()})}), records
 }
 
 // heir returns what a row wants of a server that has taken the place of another.
@@ -33,46 +33,46 @@ func TestDiskOfAFormerMemberIsUsedAgainWithItsVolumes(t *testing.T) {
 	disk := t.TempDir()
 	pool := aPool
 	pool.Config = map[string]string{"source": disk, "source.wipe": "true"}
-	made, err := lost.make(t.Context(), pool)
+	made, err := lost.create(t.Context(), pool)
 	must(t, err)
-	pool = goalAsNoted(made)
-	_, err = lost.make(t.Context(), aVolume)
+	pool = goalAsRecorded(made)
+	_, err = lost.create(t.Context(), aVolume)
 	must(t, err)
 	photo, isThere := mine(t, disk, "custom", "default_data")
 
-	m, notes := anotherServer(t)
+	m, records := anotherServer(t)
 	stranger := heir(pool)
 	stranger.Mark = "somebody else"
-	if _, err := m.make(t.Context(), stranger); !errors.Is(err, api.Conflict) {
+	if _, err := m.create(t.Context(), stranger); !errors.Is(err, api.Conflict) {
 		t.Errorf("the disk of another member: %v", err)
 	}
 	must(t, m.check(t.Context(), heir(pool)))
-	found, err := m.make(t.Context(), heir(pool))
+	found, err := m.create(t.Context(), heir(pool))
 	must(t, err)
-	volume, err := m.make(t.Context(), heir(aVolume))
+	volume, err := m.create(t.Context(), heir(aVolume))
 	must(t, err)
 	if !isThere() || found.Mark != "me" || volume.Mark != "me" {
 		t.Fatalf("%s is there: %v; %+v, %+v", photo, isThere(), found, volume)
 	}
 	other := heir(aVolume)
 	other.ID, other.Name = "w", "gone" // the state knows it, the disk does not
-	_, err = m.make(t.Context(), other)
+	_, err = m.create(t.Context(), other)
 	must(t, err)
-	if _, err := m.make(t.Context(), heir(pool)); err != nil || !isThere() { // once more, before the cluster knows
+	if _, err := m.create(t.Context(), heir(pool)); err != nil || !isThere() { // once more, before the cluster knows
 		t.Errorf("%v; it is there: %v", err, isThere())
 	}
 
 	// A join that comes to nothing leaves the disk as it found it. When a member is removed, the disk is cleared, so
 	// that the member may join again with it.
 	must(t, m.Abandon(t.Context(), "heir"))
-	if !isThere() || len(notes) != 0 {
-		t.Fatalf("it is there: %v; notes %v", isThere(), notes)
+	if !isThere() || len(records) != 0 {
+		t.Fatalf("it is there: %v; notes %v", isThere(), records)
 	}
-	found, err = m.make(t.Context(), heir(pool))
+	found, err = m.create(t.Context(), heir(pool))
 	must(t, err)
 	must(t, m.start(t.Context(), found))
-	found, _ = m.note(found.ID)
-	must(t, m.letGo(t.Context(), found))
+	found, _ = m.record(found.ID)
+	must(t, m.disown(t.Context(), found))
 	if left, _ := os.ReadDir(disk); len(left) != 0 {
 		t.Errorf("left: %v", left)
 	}
@@ -82,17 +82,17 @@ func TestDiskOfAFormerMemberIsUsedAgainWithItsVolumes(t *testing.T) {
 func TestPoolInTheStateDirectoryIsUsedAgainAfterTheDatabaseWasLost(t *testing.T) {
 	t.Parallel()
 	lost, _, _, _ := onDisk(t)
-	pool, err := lost.make(t.Context(), aPool)
+	pool, err := lost.create(t.Context(), aPool)
 	must(t, err)
-	_, err = lost.make(t.Context(), aVolume)
+	_, err = lost.create(t.Context(), aVolume)
 	must(t, err)
 	photo, isThere := mine(t, pool.Config["source"], "custom", "default_data")
 
-	m := NewMachine(MachineConfig{Notes: memory{}, Storage: lost.cfg.Storage})
+	m := NewMachine(MachineConfig{Records: memory{}, Storage: lost.cfg.Storage})
 	must(t, m.check(t.Context(), heir(aPool)))
-	found, err := m.make(t.Context(), heir(aPool))
+	found, err := m.create(t.Context(), heir(aPool))
 	must(t, err)
-	volume, err := m.make(t.Context(), heir(aVolume))
+	volume, err := m.create(t.Context(), heir(aVolume))
 	must(t, err)
 	if !isThere() || volume.Mark != "me" || found.Config["source"] != pool.Config["source"] {
 		t.Errorf("%s is there: %v; %+v, %+v", photo, isThere(), found, volume)
@@ -105,20 +105,20 @@ func TestPoolWhoseDiskIsLostIsMadeAnewWithoutWipingAnother(t *testing.T) {
 	pool := aPool
 	disk := t.TempDir()
 	pool.Config = map[string]string{"source": disk, "volatile.initial_source": disk, "source.wipe": "true"}
-	made, err := m.make(t.Context(), heir(pool))
+	made, err := m.create(t.Context(), heir(pool))
 	must(t, err)
 	if made.Mark != "" || made.Config["source.wipe"] != "" || made.Config["source"] != disk {
 		t.Errorf("%+v", made)
 	}
 	own := aPool // in a state directory that had another place
 	own.ID, own.Name, own.Config = "o", "own", map[string]string{"source": "/var/lib/former/storage-pools/own"}
-	if made, err = m.make(t.Context(), heir(own)); err != nil || made.Config["source"] == own.Config["source"] {
+	if made, err = m.create(t.Context(), heir(own)); err != nil || made.Config["source"] == own.Config["source"] {
 		t.Errorf("%+v, %v", made, err)
 	}
 	disk = t.TempDir()
 	pool.ID, pool.Name, pool.Config = "q", "other", map[string]string{"source": disk, "volatile.initial_source": disk, "source.wipe": "true"}
 	must(t, os.WriteFile(filepath.Join(disk, "mine"), nil, 0o600))
-	if _, err := m.make(t.Context(), heir(pool)); !errors.Is(err, api.ConfigInvalid) {
+	if _, err := m.create(t.Context(), heir(pool)); !errors.Is(err, api.ConfigInvalid) {
 		t.Errorf("a disk with something else: %v", err)
 	}
 }

@@ -8,12 +8,12 @@ import (
 	"incusd/internal/state"
 )
 
-// An Unfinished says that a member does not have an entity yet as it should.
+// An Unfinished describes an entity that a member has not reconciled yet.
 type Unfinished struct {
 	// Kind is one of state's Entity kinds.
 	Kind, Name string
 	Member     *state.Member
-	// Errored is true if the member could not make the entity or cannot use it as a whole. Reason says why.
+	// Errored is true if the member failed to create the entity, or it is degraded. Reason says why.
 	Errored bool
 	Reason  string
 }

@@ -12,7 +12,7 @@ import (
 // A VolumeAt says which custom volume a call is about.
 type VolumeAt struct {
 	Pool, Project, Name string
-	// Target is the name of the member that the volume lies on. If it is empty, the volume must be the only one of its
+	// Target is the name of the member that the volume is on. If it is empty, the volume must be the only one of its
 	// name in the cluster; otherwise the call is refused. The member that received the call has no precedence, since a
 	// client does not choose that member.
 	Target string
@@ -45,7 +45,7 @@ func (at VolumeAt) rows(view *raftstore.View) (on, row *state.Entity, err error)
 	return nil, nil, api.Errorf(api.VolumeAmbiguous, "More than one cluster member has a volume named %q. Please target a specific member: %s", at.Name, homes(view, found))
 }
 
-// volumesOn returns the volumes that lie on the member.
+// volumesOn returns the volumes that reside on the member.
 func volumesOn(all []*state.Entity, member *state.Member) []*state.Entity {
 	return slices.DeleteFunc(slices.Clone(all), func(e *state.Entity) bool { return e.Home() != member.ID })
 }
@@ -60,7 +60,7 @@ func withoutDeleted(all []*state.Entity) []*state.Entity {
 	return rest
 }
 
-// homes names the members that the volumes lie on.
+// homes names the members that the volumes reside on.
 func homes(view *raftstore.View, volumes []*state.Entity) string {
 	var names []string
 	for _, e := range volumes {

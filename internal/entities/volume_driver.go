@@ -17,15 +17,15 @@ func volumeFrom(n localstore.Made) storage.Volume {
 	return storage.Volume{ID: n.ID, Project: n.Project, Name: n.Name, ContentType: n.Type, Config: n.Config}
 }
 
-// poolOf returns the pool that a volume lies on.
+// poolOf returns the pool that a volume is on.
 func (m *Machine) poolOf(volume localstore.Made) (storage.Pool, error) {
 	return m.Pool(volume.Owner, volume.Pool)
 }
 
-// Pool returns a pool as this machine has it; owner is the ID of the replica that it was made for. Pool fails with
+// Pool returns a pool as this host has it; owner is the ID of the replica that it was created for. Pool fails with
 // api.Unavailable if the pool is not there.
 func (m *Machine) Pool(owner, name string) (storage.Pool, error) {
-	for _, n := range m.cfg.Notes.MadeNamed(state.EntityPool, name) {
+	for _, n := range m.cfg.Records.MadeNamed(state.EntityPool, name) {
 		if n.Owner == owner && n.Done {
 			return poolFrom(n), nil
 		}
@@ -33,10 +33,10 @@ func (m *Machine) Pool(owner, name string) (storage.Pool, error) {
 	return storage.Pool{}, api.Errorf(api.Unavailable, "Storage pool %q is not there on this member", name)
 }
 
-// Pools lists the pools that this machine has, or should have, for a replica; owner is the replica's ID.
+// Pools lists the pools that this host has, or should have, for a replica; owner is the replica's ID.
 func (m *Machine) Pools(owner string) []storage.Pool {
 	var all []storage.Pool
-	for _, n := range m.cfg.Notes.Made() {
+	for _, n := range m.cfg.Records.Made() {
 		if n.Kind == state.EntityPool && n.Owner == owner && n.Done {
 			all = append(all, poolFrom(n))
 		}
@@ -44,7 +44,7 @@ func (m *Machine) Pools(owner string) []storage.Pool {
 	return all
 }
 
-// queue is that of the pool: a volume is made after its pool, and removed before it.
+// queue is that of the pool: a volume is created after its pool, and removed before it.
 func (volumeDriver) queue(pool, _ string) string { return poolDriver{}.queue("", pool) }
 
 func (volumeDriver) holds(localstore.Made, bool) []string { return nil }

@@ -15,8 +15,8 @@ func VolumeRow(view *raftstore.View, at VolumeAt) (*state.Entity, error) {
 	return row, err
 }
 
-// VolumeStates says how full the custom volumes are that this member has on a pool, by their IDs. It leaves out those that
-// cannot be looked at, and the rest when ctx ends.
+// VolumeStates returns the usage of this member's custom volumes on a pool, by ID. It omits those that cannot be
+// measured, and the rest when ctx ends.
 func (s *Service) VolumeStates(ctx context.Context, pool string) map[string]*api.StorageVolumeState {
 	all := make(map[string]*api.StorageVolumeState)
 	for _, row := range s.store.Local().Entities(state.EntityVolume) {
@@ -30,7 +30,7 @@ func (s *Service) VolumeStates(ctx context.Context, pool string) map[string]*api
 	return all
 }
 
-// VolumeState says how full a custom volume of this member is.
+// VolumeState returns the usage of a custom volume of this member.
 func (s *Service) VolumeState(ctx context.Context, id string) (*api.StorageVolumeState, error) {
 	row, ok := s.store.Local().Entity(id)
 	if !ok {
@@ -40,20 +40,20 @@ func (s *Service) VolumeState(ctx context.Context, id string) (*api.StorageVolum
 }
 
 func (s *Service) volumeState(ctx context.Context, row *state.Entity) (*api.StorageVolumeState, error) {
-	note, err := s.noteHere(row)
+	record, err := s.localRecord(row)
 	if err != nil {
 		return nil, err
 	}
-	pool, err := s.machine.poolOf(note)
+	pool, err := s.machine.poolOf(record)
 	if err != nil {
 		return nil, err
 	}
-	used, _, err := s.machine.cfg.Storage.VolumeUsage(ctx, pool, volumeFrom(note))
+	used, _, err := s.machine.cfg.Storage.VolumeUsage(ctx, pool, volumeFrom(record))
 	if err != nil || used < 0 {
 		return &api.StorageVolumeState{}, err
 	}
 	usage := &api.StorageVolumeStateUsage{Used: uint64(used)}
-	if size := note.Config["size"]; size != "" {
+	if size := record.Config["size"]; size != "" {
 		total, err := storage.ParseSize(size)
 		if err != nil {
 			return nil, err

@@ -15,7 +15,7 @@ import (
 	"incusd/internal/support"
 )
 
-// CreateVolume makes a custom volume, and returns the name of the member that it lies on. That is the member that at
+// CreateVolume creates a custom volume, and returns the name of the member that it is on. That is the member that at
 // names, or this one.
 func (s *Service) CreateVolume(ctx context.Context, at VolumeAt, post api.StorageVolumesPost, by *api.EventRequestor) (location string, err error) {
 	view, err := s.store.Read(ctx)
@@ -33,17 +33,17 @@ func (s *Service) CreateVolume(ctx context.Context, at VolumeAt, post api.Storag
 		return "", err
 	}
 	if member.Offline {
-		return member.Name, nil // it is made when the member is back
+		return member.Name, nil // it is created when the member is back
 	}
-	err = s.settled(ctx, made)
+	err = s.awaitReports(ctx, made)
 	if made.ID == row.ID && errors.Is(err, api.EntityFailed) {
 		// A volume that was there before the call, and was only tried again, may have data. It is not removed.
-		return "", s.takeBack(ctx, made, err)
+		return "", s.rollBackCreate(ctx, made, err)
 	}
 	return member.Name, err
 }
 
-// newVolume works out the command that makes a volume, and the member that the volume will lie on.
+// newVolume computes the command that creates a volume, and the member that will hold it.
 func (s *Service) newVolume(view *raftstore.View, at VolumeAt, post api.StorageVolumesPost) (state.EntityCreate, *state.Member, error) {
 	var body state.EntityCreate
 	on, ok := view.Pool(at.Pool)
@@ -108,7 +108,7 @@ func (s *Service) UpdateVolume(ctx context.Context, at VolumeAt, change func(api
 	})
 }
 
-// RenameVolume gives a custom volume another name, and returns the name of the member that it lies on.
+// RenameVolume gives a custom volume another name, and returns the name of the member that it is on.
 func (s *Service) RenameVolume(ctx context.Context, at VolumeAt, newName string, by *api.EventRequestor) (location string, err error) {
 	view, row, _, err := s.volume(ctx, at)
 	if err != nil {

@@ -12,16 +12,16 @@ import (
 	"incusd/internal/state"
 )
 
-// A Showing makes the protocol's objects from the rows of one view. It makes them one by one, so that a long list need
-// not be in memory as a whole.
-type Showing struct {
+// A Renderer builds API objects from the rows of one view. It builds them one by one, so that a long list can be
+// streamed.
+type Renderer struct {
 	view *raftstore.View
 	// members are the active ones, in the order in which they joined.
 	members []*state.Member
 }
 
-// Show returns a Showing of view.
-func Show(view *raftstore.View) Showing { return Showing{view, view.Members()} }
+// Show returns a Renderer for view.
+func Show(view *raftstore.View) Renderer { return Renderer{view, view.Members()} }
 
 // PoolRows returns the rows of the storage pools, by name.
 func PoolRows(view *raftstore.View) []*state.Entity {
@@ -44,9 +44,9 @@ func Pool(view *raftstore.View, name, target string) (*api.StoragePool, error) {
 }
 
 // Pool returns the protocol's object of a storage pool, as the whole cluster has it.
-func (s Showing) Pool(e *state.Entity) api.StoragePool { return s.pool(e, nil) }
+func (s Renderer) Pool(e *state.Entity) api.StoragePool { return s.pool(e, nil) }
 
-func (s Showing) pool(e *state.Entity, m *state.Member) api.StoragePool {
+func (s Renderer) pool(e *state.Entity, m *state.Member) api.StoragePool {
 	status, message := s.status(e, m)
 	description, config := s.settings(e, m)
 	return api.StoragePool{
@@ -80,9 +80,9 @@ func Network(view *raftstore.View, project, name, target string) (*api.Network, 
 }
 
 // Network returns the protocol's object of a managed network, as the whole cluster has it.
-func (s Showing) Network(e *state.Entity) api.Network { return s.network(e, nil) }
+func (s Renderer) Network(e *state.Entity) api.Network { return s.network(e, nil) }
 
-func (s Showing) network(e *state.Entity, m *state.Member) api.Network {
+func (s Renderer) network(e *state.Entity, m *state.Member) api.Network {
 	status, message := s.status(e, m)
 	description, config := s.settings(e, m)
 	return api.Network{
@@ -93,7 +93,7 @@ func (s Showing) network(e *state.Entity, m *state.Member) api.Network {
 }
 
 // VolumeRows returns the rows of the custom volumes on a pool that a project sees, or of those of all projects. If
-// target is not empty, it returns only volumes that lie on the member of that name.
+// target is not empty, it returns only volumes that reside on the member of that name.
 func VolumeRows(view *raftstore.View, pool, project string, all bool, target string) ([]*state.Entity, error) {
 	if _, err := poolRow(view, pool); err != nil {
 		return nil, err
@@ -114,7 +114,7 @@ func VolumeRows(view *raftstore.View, pool, project string, all bool, target str
 }
 
 // Volume returns the protocol's object of a custom volume.
-func (s Showing) Volume(e *state.Entity) api.StorageVolume {
+func (s Renderer) Volume(e *state.Entity) api.StorageVolume {
 	return api.StorageVolume{
 		StorageVolumePut: api.StorageVolumePut{Config: maps.Clone(e.Config), Description: e.Description},
 		Name:             e.Name, Pool: e.Pool, Type: api.VolumeCustom, ContentType: e.Type,
@@ -122,7 +122,7 @@ func (s Showing) Volume(e *state.Entity) api.StorageVolume {
 	}
 }
 
-// Location names the member that a volume lies on.
+// Location names the member that a volume is on.
 func Location(view *raftstore.View, volume *state.Entity) string {
 	m, ok := view.Member(volume.Home())
 	if !ok || m.State != state.MemberActive {
@@ -172,7 +172,7 @@ func Project(view *raftstore.View, name string) (*api.Project, error) {
 }
 
 // Project returns the protocol's object of a project.
-func (s Showing) Project(p *state.Project) api.Project {
+func (s Renderer) Project(p *state.Project) api.Project {
 	used := s.view.ProjectUsedBy(p.Name)
 	if used == nil {
 		used = []string{}
@@ -219,7 +219,7 @@ func targeted(view *raftstore.View, target string) (*state.Member, error) {
 // settings returns the description and the configuration that clients see. The configuration has the cluster's keys. For
 // one member, and for a server that is alone, it has that member's own keys too. What a client has written for one
 // member is shown as it was written, also if cluster-wide settings were missing there.
-func (s Showing) settings(e *state.Entity, m *state.Member) (string, api.ConfigMap) {
+func (s Renderer) settings(e *state.Entity, m *state.Member) (string, api.ConfigMap) {
 	description, out := e.Description, api.ConfigMap{}
 	maps.Copy(out, e.Config)
 	id := ""
@@ -240,8 +240,8 @@ func (s Showing) settings(e *state.Entity, m *state.Member) (string, api.ConfigM
 }
 
 // status returns the status of an entity on one member or, if m is nil, on all. An entity is not pending just because a
-// member is away: that member makes it when it is back.
-func (s Showing) status(e *state.Entity, m *state.Member) (status, message string) {
+// member is offline: that member creates it when it returns.
+func (s Renderer) status(e *state.Entity, m *state.Member) (status, message string) {
 	if m != nil {
 		part, ok := e.Members[m.ID]
 		if !ok {
@@ -286,7 +286,7 @@ func partStatus(e *state.Entity, part state.EntityMember) string {
 }
 
 // locations names the members that have a part, in the order in which they joined.
-func (s Showing) locations(e *state.Entity) []string {
+func (s Renderer) locations(e *state.Entity) []string {
 	out := []string{}
 	for _, m := range s.members {
 		if _, ok := e.Members[m.ID]; ok {
@@ -296,7 +296,7 @@ func (s Showing) locations(e *state.Entity) []string {
 	return out
 }
 
-func (s Showing) usedBy(e *state.Entity) []string {
+func (s Renderer) usedBy(e *state.Entity) []string {
 	if used := s.view.UsedBy(e); used != nil {
 		return used
 	}
@@ -304,7 +304,7 @@ func (s Showing) usedBy(e *state.Entity) []string {
 }
 
 // MemberConfig lists the keys that a joining server is asked for: those that each member has for itself, of all pools
-// and networks that are made. It takes the keys that the member memberID has set.
+// and networks that are created. It takes the keys that the member memberID has set.
 func MemberConfig(view *raftstore.View, memberID string) []api.ClusterMemberConfigKey {
 	out := []api.ClusterMemberConfigKey{}
 	for _, e := range joinable(view) {
@@ -323,13 +323,13 @@ func MemberConfig(view *raftstore.View, memberID string) []api.ClusterMemberConf
 	return out
 }
 
-// JoinEntities lists the pools and networks that a joining server has to make. It is never nil. replaced is the ID of
+// JoinEntities lists the pools and networks that a joining server must create. It is never nil. replaced is the ID of
 // the member whose place the server takes, or empty.
 func JoinEntities(view *raftstore.View, replaced string) []api.JoinEntity {
 	out := []api.JoinEntity{}
 	for _, e := range joinable(view) {
 		config := maps.Clone(e.Config)
-		maps.DeleteFunc(config, func(key, _ string) bool { return strings.HasPrefix(key, "user.") }) // nothing is made of them
+		maps.DeleteFunc(config, func(key, _ string) bool { return strings.HasPrefix(key, "user.") }) // nothing is created of them
 		out = append(out, api.JoinEntity{
 			ID: e.ID, Kind: e.Kind, Project: e.Project, Name: e.Name, Type: e.Type, Config: config, Mark: markOf(e, replaced),
 		})
@@ -345,7 +345,7 @@ func markOf(e *state.Entity, replaced string) string {
 	return cmp.Or(e.Members[replaced].Mark, replaced)
 }
 
-// joinable returns the entities that a joining server has to make its part of.
+// joinable returns the entities that a joining server must create its part of.
 func joinable(view *raftstore.View) []*state.Entity {
 	var all []*state.Entity
 	for _, kind := range sharedKinds() {

@@ -50,7 +50,7 @@ func (*silent) Read(context.Context) (*raftstore.View, error) { return nil, api.
 func pass(t *testing.T, a *Applier) (again bool) {
 	t.Helper()
 	for {
-		a.look(a.store.Local())
+		a.scan(a.store.Local())
 		a.assign(t.Context())
 		if len(a.queues.order) == 0 {
 			return len(a.later.waiting) > 0
@@ -64,7 +64,7 @@ func (w *tables) bridge(id, address string) {
 		Config: map[string]string{"ipv4.address": address}})
 }
 
-// The daemon was killed. Its tables are older than its notes, which say what it has done since.
+// The daemon was killed. Its tables are older than its records, which say what it has done since.
 func TestTablesThatLagAfterACrashUndoNothing(t *testing.T) {
 	t.Parallel()
 	for name, quorum := range map[string]bool{"with a quorum": true, "without a quorum": false} {
@@ -73,7 +73,7 @@ func TestTablesThatLagAfterACrashUndoNothing(t *testing.T) {
 			leader := newTables(t)
 			leader.bridge("changed", "10.0.1.1/24")
 			leader.bridge("deleted", "10.0.2.1/24")
-			stale := leader.view() // both are to be made
+			stale := leader.view() // both are to be created
 
 			e, _ := leader.s.View().Entity("changed")
 			leader.report("changed", 1, api.EntityCreated)
@@ -81,11 +81,11 @@ func TestTablesThatLagAfterACrashUndoNothing(t *testing.T) {
 			leader.report("changed", 2, api.EntityCreated)
 			leader.must(state.KindEntityDelete, state.EntityDelete{ID: "deleted"})
 			leader.must(state.KindEntityReport, state.EntityReport{ID: "deleted", MemberID: "id1", Revision: 2, Status: api.EntityPending, Gone: true})
-			notes := memory{"changed": localstore.Made{ID: "changed", Owner: "id1", Kind: state.EntityNetwork, Project: "default", Name: "changed", Type: "bridge",
+			records := memory{"changed": localstore.Made{ID: "changed", Owner: "id1", Kind: state.EntityNetwork, Project: "default", Name: "changed", Type: "bridge",
 				Config: map[string]string{"ipv4.address": "10.0.3.1/24"}, Revision: 2, Done: true}}
 
 			up := map[string]string{}
-			machine := NewMachine(MachineConfig{Notes: notes, Network: wires{up: up}})
+			machine := NewMachine(MachineConfig{Records: records, Network: wires{up: up}})
 			behind := accepting{lagging{leader: leader, stale: stale}}
 			var store Store = &behind
 			if !quorum {
@@ -96,8 +96,8 @@ func TestTablesThatLagAfterACrashUndoNothing(t *testing.T) {
 				t.Errorf("it looks again later: %v", again)
 			}
 			pass(t, a)
-			if len(notes) != 1 || notes["changed"].Revision != 2 || notes["changed"].Config["ipv4.address"] != "10.0.3.1/24" {
-				t.Errorf("its notes say %+v", notes)
+			if len(records) != 1 || records["changed"].Revision != 2 || records["changed"].Config["ipv4.address"] != "10.0.3.1/24" {
+				t.Errorf("its notes say %+v", records)
 			}
 			if len(up) != 1 || up["changed"] != "10.0.3.1/24" {
 				t.Errorf("the machine has %v", up)
@@ -106,18 +106,18 @@ func TestTablesThatLagAfterACrashUndoNothing(t *testing.T) {
 	}
 }
 
-// The member restarts while it is cut off from the others. The network that it has goes on, and no new one is made.
+// The member restarts while it is cut off from the others. The network that it has goes on, and no new one is created.
 func TestNetworksStartWithoutAQuorum(t *testing.T) {
 	t.Parallel()
 	leader := newTables(t)
 	leader.bridge("old", "10.0.1.1/24")
 	leader.report("old", 1, api.EntityCreated)
 	leader.bridge("new", "10.0.2.1/24")
-	notes := memory{"old": localstore.Made{ID: "old", Owner: "id1", Kind: state.EntityNetwork, Project: "default", Name: "old", Type: "bridge",
+	records := memory{"old": localstore.Made{ID: "old", Owner: "id1", Kind: state.EntityNetwork, Project: "default", Name: "old", Type: "bridge",
 		Config: map[string]string{"ipv4.address": "10.0.1.1/24"}, Revision: 1, Done: true}}
 	up := map[string]string{}
 	store := &silent{accepting{lagging{leader: leader, stale: leader.view()}}}
-	a := NewApplier(store, NewMachine(MachineConfig{Notes: notes, Network: wires{up: up}}), func() []string { return []string{"id1"} }, time.Now, slog.New(slog.DiscardHandler))
+	a := NewApplier(store, NewMachine(MachineConfig{Records: records, Network: wires{up: up}}), func() []string { return []string{"id1"} }, time.Now, slog.New(slog.DiscardHandler))
 	if again := pass(t, a); !again || len(up) != 1 || up["old"] == "" {
 		t.Errorf("again: %v, up: %v", again, up)
 	}
@@ -128,11 +128,11 @@ func TestNetworkThatWasMadeButNotReportedIsStarted(t *testing.T) {
 	t.Parallel()
 	leader := newTables(t)
 	leader.bridge("br0", "10.0.1.1/24")
-	notes := memory{"br0": localstore.Made{ID: "br0", Owner: "id1", Kind: state.EntityNetwork, Project: "default", Name: "br0", Type: "bridge",
+	records := memory{"br0": localstore.Made{ID: "br0", Owner: "id1", Kind: state.EntityNetwork, Project: "default", Name: "br0", Type: "bridge",
 		Config: map[string]string{"ipv4.address": "10.0.1.1/24"}, Revision: 1, Done: true}}
 	up := map[string]string{}
 	store := &accepting{lagging{leader: leader, stale: leader.view()}}
-	a := NewApplier(store, NewMachine(MachineConfig{Notes: notes, Network: wires{up: up}}), func() []string { return []string{"id1"} }, time.Now, slog.New(slog.DiscardHandler))
+	a := NewApplier(store, NewMachine(MachineConfig{Records: records, Network: wires{up: up}}), func() []string { return []string{"id1"} }, time.Now, slog.New(slog.DiscardHandler))
 	for range 2 { // the report changes the row, which is cause to look again
 		pass(t, a)
 		store.stale = leader.view()
