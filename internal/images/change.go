@@ -10,17 +10,16 @@ import (
 	"incusd/internal/state"
 )
 
-// tries is how often a change is worked out anew because somebody else has changed the same object meanwhile.
-const tries = 50
+// maxAttempts limits how often a change is recomputed after a concurrent modification.
+const maxAttempts = 50
 
-// Update changes the writable part of an image. change gets the image as it is, and may refuse. fingerprint may be the
-// beginning of one.
+// Update changes the writable part of an image. change receives the current image, and may return an error. fingerprint
+// may be a prefix.
 func (s *Service) Update(ctx context.Context, project, fingerprint string, change func(api.Image) (api.ImagePut, error), by *api.EventRequestor) error {
 	return s.update(ctx, project, fingerprint, change, nil, by)
 }
 
-// update is Update. If claim is not nil, somebody wants the image who would have downloaded it otherwise: it is not a
-// cached one any more.
+// update implements Update. If claim is not nil, the image was explicitly requested, and is no longer merely cached.
 func (s *Service) update(ctx context.Context, project, fingerprint string, change func(api.Image) (api.ImagePut, error), claim *Wanted, by *api.EventRequestor) error {
 	return s.repeat(ctx, func(view *raftstore.View) error {
 		row, err := Find(view, project, fingerprint)
@@ -62,7 +61,7 @@ func (s *Service) update(ctx context.Context, project, fingerprint string, chang
 	})
 }
 
-// repeat calls change with the newest state, and again if somebody else was faster.
+// repeat calls change with the latest state, and retries after a concurrent modification.
 func (s *Service) repeat(ctx context.Context, change func(*raftstore.View) error) error {
 	for try := 1; ; try++ {
 		view, err := s.cfg.Store.Read(ctx)
@@ -71,14 +70,14 @@ func (s *Service) repeat(ctx context.Context, change func(*raftstore.View) error
 		}
 		err = change(view)
 		var stale staleBasis
-		if try == tries || !errors.As(err, &stale) {
+		if try == maxAttempts || !errors.As(err, &stale) {
 			return err
 		}
 	}
 }
 
-// A staleBasis is the refusal of a command because the object has changed since the command was worked out. The caller's
-// own condition, which another try does not mend, is refused with the same reason.
+// A staleBasis is the rejection of a command whose object was modified concurrently. The caller's own precondition
+// fails with the same reason, but a retry cannot fix that.
 type staleBasis struct{ error }
 
 func (s staleBasis) Unwrap() error { return s.error }

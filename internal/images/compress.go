@@ -14,9 +14,9 @@ import (
 	"incusd/api"
 )
 
-// A compression is a way to make images smaller.
+// A compression is a compression algorithm.
 type compression struct {
-	// names are those of the programs that do it.
+	// names lists the names of its programs.
 	names []string
 	// best and usual are levels; the lowest one is 1.
 	best, usual int
@@ -74,7 +74,7 @@ func compressXZ(ctx context.Context, to io.Writer, level int) (io.WriteCloser, e
 	return p, nil
 }
 
-// A programWriter is what a program reads.
+// A programWriter writes to the standard input of a program.
 type programWriter struct {
 	*io.PipeWriter
 	ended chan error

@@ -4,14 +4,14 @@
 // these files. What the cluster knows of an image is in the replicated store; this package keeps the files, gets them
 // from other members and servers, replaces images by newer builds, and unpacks them.
 //
-// What always holds:
+// Invariants:
 //
-//   - The files of an image are all there and complete, or there is nothing, whenever the machine crashes.
+//   - The files of an image are all there and complete, or there is nothing, whenever the host crashes.
 //   - Files are compared with the fingerprint each time before they are used.
-//   - Unpacking writes nothing outside the folder that it was given, whatever the image has in it.
+//   - Unpacking writes nothing outside the directory that it was given, whatever the image has in it.
 //   - What a server sends is compared with the hash that it should have. A server that stops or breaks off keeps nobody waiting
 //     for long.
-//   - For clients with limits, no server with a private address is asked, unless an administrator has named it.
+//   - For restricted clients, no server with a private address is asked, unless an administrator has named it.
 //   - Files are deleted only after the cluster has confirmed that no project has the image.
 //
 // The package knows nothing of HTTP requests of clients, of instances, or of storage pools.

@@ -21,15 +21,15 @@ import (
 )
 
 const (
-	// partial is the folder of files that are being downloaded. Each is named by the SHA-256 that it should have. One that
-	// was cut off stays there for a while, and the next download goes on where it ends.
+	// partial is the directory of incomplete downloads. Each file is named by its expected SHA-256. An interrupted
+	// download is kept for a while, and the next attempt resumes it.
 	partial = "partial"
-	// partialTime is how long such a file stays after the last attempt.
-	partialTime = 24 * time.Hour
+	// partialTTL is how long such a file is kept after the last attempt.
+	partialTTL = 24 * time.Hour
 
-	// attempts is how often a server is asked in a row without sending at least enough bytes.
-	attempts = 4
-	enough   = 1 << 20
+	// attempts limits the consecutive requests that yield fewer than minProgress bytes.
+	attempts    = 4
+	minProgress = 1 << 20
 )
 
 // A remoteFile is a file of an image on a web server.
@@ -41,13 +41,13 @@ type remoteFile struct {
 	mayBeForm bool
 }
 
-// errStale says that a server does not have what its list says.
+// errStale reports that a server's index lists a file that it does not have.
 type errStale struct{ error }
 
 func (e errStale) Unwrap() error { return e.error }
 
-// download gets a file into the folder partial, and returns its path. It compares the file with its hash. It asks again
-// when the server fails, and gives up within about two minutes in which little has come.
+// download fetches a file into the directory partial, verifies its hash and returns its path. It retries when the
+// server fails, and gives up after about two minutes without progress.
 func (s *Service) download(ctx context.Context, client *http.Client, file remoteFile, limit int64, progress func(string)) (string, error) {
 	if err := os.MkdirAll(filepath.Join(s.cfg.Dir, partial), 0o700); err != nil {
 		return "", err
@@ -59,11 +59,11 @@ func (s *Service) download(ctx context.Context, client *http.Client, file remote
 	}
 	defer f.Close()
 	for failed := 0; ; {
-		got, err := s.downloadRest(ctx, client, f, file, limit, progress)
+		got, err := s.resumeDownload(ctx, client, f, file, limit, progress)
 		if err == nil {
 			break
 		}
-		if got >= enough {
+		if got >= minProgress {
 			failed = 0
 		}
 		failed++
@@ -74,7 +74,7 @@ func (s *Service) download(ctx context.Context, client *http.Client, file remote
 			}
 			return "", err
 		}
-		s.cfg.Log.Debug("a download was cut off", "url", file.url, "err", err)
+		s.cfg.Log.Debug("download was interrupted", "url", file.url, "err", err)
 		progress(strings.TrimPrefix(file.label+": waiting for the server", ": "))
 		select {
 		case <-time.After(time.Second << failed):
@@ -104,7 +104,7 @@ func check(ctx context.Context, f *os.File, file remoteFile) error {
 	return nil
 }
 
-// A temporaryError is one of a server that may go away if it is asked again.
+// A temporaryError is a server error that a retry may resolve.
 type temporaryError struct{ error }
 
 func (e *temporaryError) Unwrap() error { return e.error }
@@ -122,8 +122,8 @@ func broken(file remoteFile, err error) error {
 		WithHint("the image server may be out of order: the same command goes on where the download ended")}
 }
 
-// downloadRest gets what is missing at the end of a file, and returns how many bytes have come.
-func (s *Service) downloadRest(ctx context.Context, client *http.Client, f *os.File, file remoteFile, limit int64, progress func(string)) (int64, error) {
+// resumeDownload fetches the missing end of a file, and returns the number of bytes received.
+func (s *Service) resumeDownload(ctx context.Context, client *http.Client, f *os.File, file remoteFile, limit int64, progress func(string)) (int64, error) {
 	there, err := f.Seek(0, io.SeekEnd)
 	if err != nil || file.size > 0 && there == file.size {
 		return 0, err
@@ -191,7 +191,7 @@ func (s *Service) downloadRest(ctx context.Context, client *http.Client, f *os.F
 	if file.size > 0 {
 		body = io.LimitReader(body, file.size-there+1) // one that is longer is the wrong one: the rest would only fill the disk
 	}
-	got, err := arrive(filepath.Dir(f.Name()), f, body, limit-there)
+	got, err := copyLimited(filepath.Dir(f.Name()), f, body, limit-there)
 	switch {
 	case err != nil && archive.IsFull(err), errors.Is(err, api.ProjectLimit):
 		return got, err
@@ -203,9 +203,9 @@ func (s *Service) downloadRest(ctx context.Context, client *http.Client, f *os.F
 	return got, nil
 }
 
-// arrive writes what comes to out. It leaves the reserve free on the disk of dir, and fails with api.ProjectLimit beyond
-// limit bytes.
-func arrive(dir string, out io.Writer, body io.Reader, limit int64) (n int64, err error) {
+// copyLimited copies a body to out. It leaves the reserve free on the disk of dir, and fails with api.ProjectLimit
+// beyond limit bytes.
+func copyLimited(dir string, out io.Writer, body io.Reader, limit int64) (n int64, err error) {
 	const step = 16 << 20
 	for {
 		room, err := free(dir)
@@ -228,7 +228,7 @@ func arrive(dir string, out io.Writer, body io.Reader, limit int64) (n int64, er
 	}
 }
 
-// sweepPartial removes downloads that nobody has gone on with for a while.
+// sweepPartial removes incomplete downloads older than partialTTL.
 func (s *Service) sweepPartial() error {
 	entries, err := os.ReadDir(filepath.Join(s.cfg.Dir, partial))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -236,7 +236,7 @@ func (s *Service) sweepPartial() error {
 	}
 	for _, e := range entries {
 		info, statErr := e.Info()
-		if statErr != nil || s.cfg.Now().Sub(info.ModTime()).Abs() < partialTime {
+		if statErr != nil || s.cfg.Now().Sub(info.ModTime()).Abs() < partialTTL {
 			continue // it is gone, or still of use
 		}
 		err = errors.Join(err, os.Remove(filepath.Join(s.cfg.Dir, partial, e.Name())))

@@ -13,10 +13,10 @@ import (
 	"incusd/internal/state"
 )
 
-// clockTime is how far the clocks of members may be apart when images expire.
-const clockTime = time.Hour
+// maxClockSkew is how far the members' clocks may differ when images expire.
+const maxClockSkew = time.Hour
 
-// expired returns the images that were fetched for instances, and that no instance has been made from for a while.
+// expired returns the cached images that have not been used recently.
 func expired(view *raftstore.View, now time.Time) []*state.Image {
 	return slices.DeleteFunc(view.Images(), func(i *state.Image) bool {
 		limit := config.GetDuration(setting(view, i.Project, expiryKey), expiryKey)
@@ -24,8 +24,8 @@ func expired(view *raftstore.View, now time.Time) []*state.Image {
 	})
 }
 
-// expire deletes images that nobody needs any more. With a wrong clock it would delete all, so it asks the other members
-// for the time first.
+// expire deletes expired images. A wrong clock would expire all of them, so it compares its clock with the other
+// members' first.
 func (s *Service) expire(ctx context.Context, view *raftstore.View) {
 	now := s.cfg.Now()
 	all := expired(view, now)
@@ -33,11 +33,11 @@ func (s *Service) expire(ctx context.Context, view *raftstore.View) {
 		return
 	}
 	if !s.othersAgree(ctx, view) {
-		s.cfg.Log.Warn("the clock of this member is not that of the others: no unused images are deleted", "time", now)
+		s.cfg.Log.Warn("clock differs from the other members; skipping image expiry", "time", now)
 		return
 	}
 	for _, i := range all {
-		s.cfg.Log.Info("delete an image that was fetched for instances and is not used any more", "project", i.Project, "fingerprint", i.Fingerprint)
+		s.cfg.Log.Info("deleting expired cached image", "project", i.Project, "fingerprint", i.Fingerprint)
 		err := s.propose(ctx, state.KindImageDelete, state.ImageDelete{Project: i.Project, Fingerprint: i.Fingerprint, UnusedSince: i.LastUse()}, nil)
 		if err != nil && ctx.Err() == nil && !errors.Is(err, api.PreconditionFail) && !errors.Is(err, api.NotFound) {
 			s.cfg.Log.Warn("delete an unused image", "fingerprint", i.Fingerprint, "err", err)
@@ -45,7 +45,7 @@ func (s *Service) expire(ctx context.Context, view *raftstore.View) {
 	}
 }
 
-// othersAgree reports whether at least half of the other members that answer have the time of this one.
+// othersAgree reports whether at least half of the responding members agree with this member's clock.
 func (s *Service) othersAgree(ctx context.Context, view *raftstore.View) bool {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -62,7 +62,7 @@ func (s *Service) othersAgree(ctx context.Context, view *raftstore.View) bool {
 	for range asked {
 		switch offset := <-offsets; {
 		case offset == unknownOffset:
-		case offset.Abs() < clockTime:
+		case offset.Abs() < maxClockSkew:
 			same++
 		default:
 			other++

@@ -14,7 +14,7 @@ import (
 	"incusd/internal/peer"
 )
 
-// An Export has the open files of an image, for whoever wants a copy. The receiver compares them with the fingerprint.
+// An Export holds the open files of an image for download. The receiver verifies them against the fingerprint.
 type Export struct {
 	Parts []Part
 	done  func()
@@ -59,8 +59,8 @@ func (s *Service) Open(fingerprint string) (*Export, error) {
 	return e, nil
 }
 
-// Send answers a request with the files, as the protocol does: a single one as it is, of which the client may ask for a
-// part, and two in a form. It ends with the request's context.
+// Send writes the files as the protocol's response: a single one directly, with support for range requests, and two as
+// a multipart form. It ends with the request's context.
 func (e *Export) Send(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("X-Incus-Type", "incus")
 	if len(e.Parts) == 1 {
@@ -105,7 +105,7 @@ func (s *Service) Has(fingerprint string) bool {
 // PathFiles is the path at which a member gives other members the files of an image; the fingerprint comes after it.
 const PathFiles = "/internal/images/"
 
-// fetch gets the files of an image from another member. Unless they are damaged, it keeps files that are there by now.
+// fetch copies the files of an image from another member. It keeps undamaged files that have arrived meanwhile.
 func (s *Service) fetch(ctx context.Context, fingerprint string, damaged bool, progress func(string)) error {
 	defer s.locks.Lock(fingerprint)()
 	if !damaged && s.Has(fingerprint) {
@@ -137,7 +137,7 @@ func (s *Service) fetch(ctx context.Context, fingerprint string, damaged bool, p
 		progress("Copying image from " + m.Name)
 		u, err := s.copyFrom(ctx, s.cfg.Peer(m), m.Address, fingerprint)
 		if err != nil {
-			s.cfg.Log.Warn("a member did not give an image", "member", m.Name, "fingerprint", fingerprint, "err", err)
+			s.cfg.Log.Warn("cannot fetch image from member", "member", m.Name, "fingerprint", fingerprint, "err", err)
 			if errors.Is(err, api.DiskFull) || ctx.Err() != nil {
 				return err
 			}

@@ -20,13 +20,13 @@ import (
 	"incusd/internal/durable"
 )
 
-// Each image is a folder, named by its fingerprint. It has the file "image", or the files "metadata" and "rootfs". A
-// folder with that name is complete, because it is filled under another name, written to the disk, and renamed.
+// Each image is a directory named by its fingerprint. It contains the file "image", or the files "metadata" and
+// "rootfs". Such a directory is always complete, because it is filled under a temporary name, synced and renamed.
 const (
 	unifiedName  = "image"
 	metadataName = "metadata"
 	rootfsName   = "rootfs"
-	// incoming is the folder in which new images are filled. What is in it when the daemon starts was cut off.
+	// incoming is the staging directory for new images. Its contents at startup are from interrupted uploads.
 	incoming = "incoming"
 )
 
@@ -38,7 +38,7 @@ type files struct {
 	rootfs *os.File
 }
 
-// openFiles opens the files in the folder of an image. It fails with fs.ErrNotExist if there are none.
+// openFiles opens the files in the directory of an image. It fails with fs.ErrNotExist if there are none.
 func openFiles(dir string) (*files, error) {
 	one, err := os.Open(filepath.Join(dir, unifiedName))
 	if err == nil {
@@ -84,7 +84,7 @@ func (f *files) size() int64 {
 	return n
 }
 
-// verify compares the files with a fingerprint, and goes back to their beginning.
+// verify checks the files against a fingerprint, and rewinds them.
 func (f *files) verify(ctx context.Context, fingerprint string) error {
 	sum := sha256.New()
 	for _, one := range f.all() {
@@ -101,7 +101,7 @@ func (f *files) verify(ctx context.Context, fingerprint string) error {
 	return nil
 }
 
-// A damagedError says that the files on the disk are not what they were.
+// A damagedError reports that the files on disk are corrupt.
 type damagedError struct{ want, got string }
 
 func (e *damagedError) Error() string {
@@ -125,7 +125,7 @@ func (c *cancelled) Read(p []byte) (int, error) {
 // same one and must be able to grow.
 const reserve = 256 << 20
 
-// An Upload is an image that has arrived, and that is not kept yet.
+// An Upload is a received image that is not committed yet.
 type Upload struct {
 	dir string
 	// Fingerprint is the SHA-256 of the files.
@@ -135,7 +135,7 @@ type Upload struct {
 	Filename string
 }
 
-// newUpload makes an empty folder for an image that arrives.
+// newUpload creates an empty directory for an image that arrives.
 func (s *Service) newUpload() (*Upload, error) {
 	parent := filepath.Join(s.cfg.Dir, incoming)
 	if err := os.MkdirAll(parent, 0o700); err != nil {
@@ -148,17 +148,17 @@ func (s *Service) newUpload() (*Upload, error) {
 	return &Upload{dir: dir}, nil
 }
 
-// Discard removes what has arrived, unless it was kept.
+// Discard removes the received files, unless they were committed.
 func (u *Upload) Discard() {
 	_ = os.RemoveAll(u.dir) // the next start of the daemon removes what is left
 }
 
-// sweepIncoming removes uploads that were cut off by the end of the daemon.
+// sweepIncoming removes uploads that a daemon exit has interrupted.
 func (s *Service) sweepIncoming() error { return os.RemoveAll(filepath.Join(s.cfg.Dir, incoming)) }
 
 func (s *Service) folder(fingerprint string) string { return filepath.Join(s.cfg.Dir, fingerprint) }
 
-// keep gives an upload the place of its image. The caller must have the image's turn.
+// keep moves an upload into place. The caller must hold the image's lock.
 func (s *Service) keep(u *Upload) error {
 	at := s.folder(u.Fingerprint)
 	if _, err := os.Lstat(at); err == nil {
@@ -171,7 +171,7 @@ func (s *Service) keep(u *Upload) error {
 	return durable.Rename(u.dir, at)
 }
 
-// linkInto gives a file another name in a folder.
+// linkInto hard-links a file into a directory.
 func linkInto(file, dir string) error { return os.Link(file, filepath.Join(dir, filepath.Base(file))) }
 
 // present lists the fingerprints of the images on this member's disk, in order.
@@ -195,7 +195,7 @@ func isFingerprint(text string) bool {
 	return len(text) == 2*sha256.Size && strings.Trim(text, "0123456789abcdef") == ""
 }
 
-// remove deletes the files of an image. The folder is renamed first, so that it is never there in part.
+// remove deletes the files of an image. The directory is renamed first, so that the removal is atomic.
 func (s *Service) remove(fingerprint string) error {
 	gone, err := s.newUpload()
 	if err != nil {
@@ -209,7 +209,7 @@ func (s *Service) remove(fingerprint string) error {
 	return err
 }
 
-// free returns how many bytes are free on the disk of a folder.
+// free returns how many bytes are free on the disk of a directory.
 func free(dir string) (int64, error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {

@@ -17,14 +17,14 @@ import (
 	"incusd/api"
 )
 
-// A format is how a file is packed. It is told by the content of the file, and never by its name.
+// A format is an archive or compression format. It is detected from a file's content, never from its name.
 type format struct {
 	// extension is that of a file name, such as ".tar.gz".
 	extension string
 	// magic is at offset in the file.
 	magic  string
 	offset int
-	// open returns what is packed; nil for squashfs, which is no stream.
+	// open returns the decompressed stream; nil for squashfs, which is not a stream.
 	open func(context.Context, io.Reader) (io.ReadCloser, error)
 	// why says why the format is refused.
 	why string
@@ -32,7 +32,7 @@ type format struct {
 
 const squashfs = ".squashfs"
 
-// headLength is how many bytes of a file tell its format.
+// headLength is how many bytes of a file determine its format.
 const headLength = 262
 
 var formats = []format{
@@ -65,7 +65,7 @@ func formatOf(head []byte) (*format, error) {
 }
 
 func openZstd(_ context.Context, r io.Reader) (io.ReadCloser, error) {
-	// The window is what a file can make the reader hold in memory.
+	// The window size bounds the memory that a file can make the reader allocate.
 	d, err := zstd.NewReader(r, zstd.WithDecoderMaxWindow(128<<20), zstd.WithDecoderConcurrency(1))
 	if err != nil {
 		return nil, err
@@ -105,7 +105,7 @@ func unpacked(ctx context.Context, file io.Reader) (io.ReadCloser, error) {
 	return r, nil
 }
 
-// damaged explains an error of a reader that could not make sense of a file.
+// damaged wraps the error of a reader that could not decode a file.
 func damaged(err error) error {
 	var known *api.Error
 	if errors.As(err, &known) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
@@ -114,7 +114,7 @@ func damaged(err error) error {
 	return api.Errorf(api.BadRequest, "The image cannot be read: %v", err).WithHint("it is damaged or was cut off: get it once more")
 }
 
-// program returns a function that lets a program unpack, which is in a package of Debian.
+// program returns a function that decompresses with an external program from the given Debian package.
 func program(debianPackage, name string, args ...string) func(context.Context, io.Reader) (io.ReadCloser, error) {
 	return func(ctx context.Context, r io.Reader) (io.ReadCloser, error) {
 		if err := installed(name, debianPackage); err != nil {
@@ -147,7 +147,7 @@ func installed(name, debianPackage string) error {
 	return nil
 }
 
-// piped is what a program writes. Read fails at the end if the program has failed.
+// piped is the output of a program. Read fails at the end if the program has failed.
 type piped struct {
 	cmd    *exec.Cmd
 	cancel context.CancelFunc

@@ -14,9 +14,9 @@ import (
 	"incusd/simplestreams"
 )
 
-// Whoever may add an image can name the server from which this daemon gets it. Requests of the daemon reach more than
-// those of the client: services of this machine, and those behind the same firewall. So the daemon asks servers with public
-// addresses only, unless an administrator wants the image or has named the server in allowedServers.
+// Anyone who may add an image can name the server that this daemon fetches it from. The daemon can reach more than the
+// client: services on this host, and those behind the same firewall. To prevent SSRF, it connects only to public
+// addresses, unless an administrator requests the image or has listed the server in allowedServers.
 
 // allowedServers is the key of a project with the image servers that it may use.
 const allowedServers = "restricted.images.servers"
@@ -47,7 +47,7 @@ func (s *Service) httpClient(view *raftstore.View, project string, from Source) 
 	return simplestreams.NewClient(from.Certificate, guard)
 }
 
-// notPublic has the networks that are not reached from everywhere, or that lead to such a one, beyond those that netip
+// notPublic holds the networks that are not globally reachable or that translate to such a one, beyond those that netip
 // knows.
 var notPublic = prefixes("0.0.0.0/8 100.64.0.0/10 192.0.0.0/24 192.0.2.0/24 192.88.99.0/24 198.18.0.0/15 198.51.100.0/24 203.0.113.0/24 240.0.0.0/4 " +
 	"::/96 64:ff9b::/96 64:ff9b:1::/48 100::/64 2001::/23 2001:db8::/32 2002::/16 fec0::/10")
@@ -59,7 +59,7 @@ func prefixes(list string) (out []netip.Prefix) {
 	return out
 }
 
-// isPublic reports whether an address means the same host from everywhere.
+// isPublic reports whether an address is globally reachable.
 func isPublic(address netip.Addr) bool {
 	address = address.Unmap().WithZone("")
 	if !address.IsGlobalUnicast() || address.IsPrivate() {

@@ -17,7 +17,7 @@ import (
 // maxAnswer limits what another server says about an image, in bytes.
 const maxAnswer = 1 << 20
 
-// published finds an image on another server of Incus: a public one, or one that from.Secret opens.
+// published finds an image on another Incus server: a public one, or one that from.Secret grants access to.
 func (s *Service) published(ctx context.Context, client *http.Client, from Source) (*offer, error) {
 	at, err := url.Parse(from.Server)
 	if err != nil || at.Scheme != "https" || at.Host == "" || at.User != nil || at.RawQuery != "" {
@@ -29,7 +29,7 @@ func (s *Service) published(ctx context.Context, client *http.Client, from Sourc
 	}
 	name := from.Alias
 	var alias api.ImageAliasesEntry
-	switch err := s.askIncus(ctx, client, at.JoinPath("1.0/images/aliases", url.PathEscape(name)), query, &alias); {
+	switch err := s.queryIncus(ctx, client, at.JoinPath("1.0/images/aliases", url.PathEscape(name)), query, &alias); {
 	case err == nil:
 		name = alias.Target
 	case !errors.Is(err, api.NotFound):
@@ -39,7 +39,7 @@ func (s *Service) published(ctx context.Context, client *http.Client, from Sourc
 		query.Set("secret", from.Secret)
 	}
 	var image api.Image
-	if err := s.askIncus(ctx, client, at.JoinPath("1.0/images", url.PathEscape(name)), query, &image); err != nil {
+	if err := s.queryIncus(ctx, client, at.JoinPath("1.0/images", url.PathEscape(name)), query, &image); err != nil {
 		if errors.Is(err, api.NotFound) {
 			err = api.Errorf(api.NotFound, "Failed getting remote image info: Image not found").
 				WithHint("check the name %q; images that are not public are copied with: incus image copy", from.Alias)
@@ -63,8 +63,8 @@ func withQuery(at *url.URL, query url.Values) string {
 	return at.String()
 }
 
-// askIncus reads an object of another server.
-func (s *Service) askIncus(ctx context.Context, client *http.Client, at *url.URL, query url.Values, object any) error {
+// queryIncus reads an object of another server.
+func (s *Service) queryIncus(ctx context.Context, client *http.Client, at *url.URL, query url.Values, object any) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	place := remoteFile{url: at.String()} // without the secret, since it is shown in errors
@@ -101,7 +101,7 @@ func (s *Service) askIncus(ctx context.Context, client *http.Client, at *url.URL
 	return nil
 }
 
-// A formError says that an image has two files, which come in the form in the answer.
+// A formError reports that the response is a multipart form with the two files of an image.
 type formError struct{ answer *http.Response }
 
 func (*formError) Error() string { return "the image has two files" }

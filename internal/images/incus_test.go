@@ -121,10 +121,10 @@ func TestSecretOpensOneImageForAWhile(t *testing.T) {
 	if opens(secret, "default", b) || opens(secret, "web", a) || opens("", "default", a) || opens(a, "default", a) || opens("ff"+secret[2:], "default", a) {
 		t.Error("a wrong secret opens an image")
 	}
-	if now = now.Add(secretTime); opens(secret, "default", a) {
+	if now = now.Add(secretTTL); opens(secret, "default", a) {
 		t.Error("the secret has no end")
 	}
-	now = now.Add(-secretTime)
+	now = now.Add(-secretTTL)
 	m.must(state.KindClusterEnable, state.ClusterEnable{MemberID: "id1", Name: "node1", Address: "node1:1", Certificate: "cert", Key: "key"})
 	if secret = m.Secret(m.Local(), "default", a); !m.member("id2").Opens(m.Local(), secret, "default", a) {
 		t.Error("another member does not know the secret")

@@ -61,7 +61,7 @@ func parseMetadata(data []byte) (*Metadata, error) {
 	return m, nil
 }
 
-// inside returns the path of an entry within the tar; false if it leads out of the tar. The top is ".".
+// inside returns the path of an entry within the tar; false if it escapes. The root is ".".
 func inside(name string) (string, bool) {
 	if slices.Contains(strings.Split(name, "/"), "..") || strings.ContainsRune(name, 0) {
 		return "", false

@@ -18,8 +18,8 @@ type Unpacked interface {
 	DeleteImage(ctx context.Context, fingerprint string) error
 }
 
-// inPools remembers what Unpacked has, since to ask the pools may mean to call tools. Nothing is unpacked without the
-// Service. So the pools are asked once, after the start.
+// inPools caches the contents of Unpacked, since listing the pools may run external tools. Only the Service unpacks
+// images, so the pools are listed once, after the start.
 type inPools struct {
 	mu     sync.Mutex
 	asked  bool
@@ -55,8 +55,8 @@ func (i *inPools) setAsked() {
 	i.asked = true
 }
 
-// clearPools deletes the unpacked images that no project has any more. view may be behind: the newest state is asked before
-// anything is deleted.
+// clearPools deletes the unpacked images that no project has. view may be stale: a linearizable read precedes any
+// deletion.
 func (s *Service) clearPools(ctx context.Context, view *raftstore.View) error {
 	if s.cfg.Unpacked == nil || view == nil {
 		return nil

@@ -23,7 +23,7 @@ import (
 // compressionKey says how new images are compressed.
 const compressionKey = "images.compression_algorithm"
 
-// A Publication says what is wanted of an image that is made from the folder of an instance.
+// A Publication holds the options for creating an image from an instance's directory.
 type Publication struct {
 	Wanted
 	// Split puts the root file system into a file of its own.
@@ -35,9 +35,9 @@ type Publication struct {
 	Compression string
 }
 
-// Publish makes an image from the folder of an instance, whose metadata it is given, and returns the fingerprint. It blocks
-// until the cluster knows of the image. If it fails, nothing is left of the image. With api.Conflict the fingerprint is that of
-// the equal image which is there already.
+// Publish creates an image from an instance's directory and the given metadata, and returns the fingerprint. It blocks
+// until the image is committed. On failure, nothing remains of the image. With api.Conflict, the fingerprint is that of
+// the identical existing image.
 func (s *Service) Publish(ctx context.Context, folder string, m api.ImageMetadata, p Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error) {
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
@@ -46,7 +46,7 @@ func (s *Service) Publish(ctx context.Context, folder string, m api.ImageMetadat
 	if p.Compression == "" {
 		p.Compression = config.Get(setting(view, p.Project, compressionKey), compressionKey)
 	}
-	m.Properties = laidOver(m.Properties, p.Properties)
+	m.Properties = mergeProperties(m.Properties, p.Properties)
 	p.Properties = nil
 	if m.ExpiryDate = 0; p.ExpiresAt.Unix() > 0 {
 		m.ExpiryDate = p.ExpiresAt.Unix()
@@ -63,8 +63,8 @@ func (s *Service) Publish(ctx context.Context, folder string, m api.ImageMetadat
 	return upload.Fingerprint, err
 }
 
-// laidOver returns properties with others laid over them. An empty value removes a property.
-func laidOver(below, above map[string]string) map[string]string {
+// mergeProperties returns properties overridden by others. An empty value removes a property.
+func mergeProperties(below, above map[string]string) map[string]string {
 	all := map[string]string{}
 	maps.Copy(all, below)
 	maps.Copy(all, above)
@@ -87,7 +87,7 @@ func (s *Service) pack(ctx context.Context, view *raftstore.View, folder string,
 	}
 	packed := make(chan error, 1)
 	go func() {
-		f := &packing{ctx, folder, text, p.Compression, newMeter(lengthOf(ctx, folder), "Image pack: ", progress)}
+		f := &packing{ctx, folder, text, p.Compression, newMeter(estimateSize(ctx, folder), "Image pack: ", progress)}
 		var err error
 		if p.Split {
 			err = f.split(form)
@@ -105,7 +105,7 @@ func (s *Service) pack(ctx context.Context, view *raftstore.View, folder string,
 	return upload, err
 }
 
-// A packing is the folder of an instance that becomes an image.
+// A packing is the directory of an instance that becomes an image.
 type packing struct {
 	ctx         context.Context
 	folder      string
@@ -140,7 +140,7 @@ func (p *packing) split(form *multipart.Writer) error {
 	return form.Close()
 }
 
-// withMetadata writes the metadata, and then entries of the folder. So the metadata are found quickly.
+// withMetadata writes the metadata, and then entries of the directory. So the metadata are found quickly.
 func (p *packing) withMetadata(to io.Writer, entries ...string) error {
 	t := tar.NewWriter(to)
 	err := t.WriteHeader(&tar.Header{Name: metadataFile, Mode: 0o644, Size: int64(len(p.metadata)), Format: tar.FormatPAX})
@@ -166,8 +166,8 @@ func (p *packing) tar(to io.Writer, fill func(io.Writer) error) error {
 	return errors.Join(err, compressed.Close())
 }
 
-// lengthOf returns about how many bytes the tar of a folder has, for people.
-func lengthOf(ctx context.Context, folder string) (n int64) {
+// estimateSize estimates the size of a directory's tar, for progress messages.
+func estimateSize(ctx context.Context, folder string) (n int64) {
 	root, err := os.OpenRoot(folder) // which no link leads out of
 	if err != nil {
 		return 0

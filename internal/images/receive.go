@@ -55,7 +55,7 @@ func (w *writer) form(parts *multipart.Reader) error {
 		case errors.Is(err, io.EOF):
 			return notSplit()
 		case err != nil:
-			return cutOff(err)
+			return interrupted(err)
 		case part.FormName() == "rootfs.img":
 			return api.Errorf(api.BadRequest, "The image is that of a virtual machine").WithHint("this server runs containers only")
 		case part.FormName() != want:
@@ -76,13 +76,13 @@ func notSplit() error {
 	return api.Errorf(api.BadRequest, "Invalid multipart image").WithHint("the form has two files: metadata, and then rootfs")
 }
 
-// A cutOffError says that the sender has broken off.
-type cutOffError struct{ error }
+// An interruptedError reports that the sender has disconnected.
+type interruptedError struct{ error }
 
-func (c cutOffError) Unwrap() error { return c.error }
+func (c interruptedError) Unwrap() error { return c.error }
 
-func cutOff(err error) error {
-	return cutOffError{api.Errorf(api.BadRequest, "The image was cut off: %v", err)}
+func interrupted(err error) error {
+	return interruptedError{api.Errorf(api.BadRequest, "The image was cut off: %v", err)}
 }
 
 func (w *writer) file(name string, body io.Reader) (err error) {
@@ -91,7 +91,7 @@ func (w *writer) file(name string, body io.Reader) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	n, err := arrive(w.upload.dir, io.MultiWriter(f, w.sum), body, w.limit-w.upload.Size)
+	n, err := copyLimited(w.upload.dir, io.MultiWriter(f, w.sum), body, w.limit-w.upload.Size)
 	w.upload.Size += n
 	switch {
 	case err == nil:
@@ -99,7 +99,7 @@ func (w *writer) file(name string, body io.Reader) (err error) {
 	case archive.IsFull(err), errors.Is(err, api.ProjectLimit):
 		return err
 	}
-	return cutOff(err)
+	return interrupted(err)
 }
 
 func tooLarge(limit int64) error {

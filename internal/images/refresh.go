@@ -13,8 +13,8 @@ import (
 	"incusd/internal/state"
 )
 
-// Refresh looks for a newer build of an image where the image came from, and lets it take the image's place. It reports
-// whether there was one. The old image is in use until the new one is complete.
+// Refresh checks an image's source for a newer build, and replaces the image with it. It reports whether there was one.
+// The old image is in use until the new one is complete.
 func (s *Service) Refresh(ctx context.Context, project, fingerprint string, by *api.EventRequestor, progress func(string)) (bool, error) {
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
@@ -85,11 +85,11 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 	return true, nil
 }
 
-// checked remembers when newer builds of images were looked for.
+// checked records when each image was last checked for updates.
 type checked map[string]time.Time
 
-// due returns the images for which it is time to look. It is measured how long ago the last time was, so a wrong clock does
-// no harm.
+// due returns the images that are due for an update check. It measures elapsed time, so a wrong wall clock does no
+// harm.
 func (c checked) due(view *raftstore.View) []*state.Image {
 	var out []*state.Image
 	there := map[string]bool{}
@@ -110,8 +110,7 @@ func (c checked) due(view *raftstore.View) []*state.Image {
 	return out
 }
 
-// keepUpdated replaces images by newer builds until ctx ends, if they are to be kept up to date. Only the leader does so, one
-// image after the other.
+// keepUpdated refreshes auto-updated images until ctx ends. Only the leader does so, one image at a time.
 func (s *Service) keepUpdated(ctx context.Context) {
 	done := checked{}
 	for ctx.Err() == nil {
@@ -125,7 +124,7 @@ func (s *Service) keepUpdated(ctx context.Context) {
 				s.updateOne(ctx, view, i)
 			}
 		}
-		s.awaitChange(ctx, view, upkeepTime)
+		s.awaitChange(ctx, view, upkeepInterval)
 	}
 }
 
@@ -135,7 +134,7 @@ func (s *Service) updateOne(ctx context.Context, view *raftstore.View, i *state.
 	switch {
 	case ctx.Err() != nil, errors.Is(err, api.NotFound):
 	case err != nil:
-		log.Warn("look for a newer build of an image", "err", err)
+		log.Warn("image update check failed", "err", err)
 	case refreshed:
 		log.Info("an image was replaced by a newer build")
 	}

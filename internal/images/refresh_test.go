@@ -87,7 +87,7 @@ func TestImagesAreKeptUpToDateByTheLeader(t *testing.T) {
 			t.Errorf("an instance gets %+v, %v", row, err)
 		}
 		m.leads.Store(true)
-		time.Sleep(upkeepTime)
+		time.Sleep(upkeepInterval)
 		synctest.Wait()
 		if i := m.only(t); i.Fingerprint != second || !i.Cached || !i.AutoUpdate {
 			t.Fatalf("it is %+v", i)
@@ -115,7 +115,7 @@ func TestImageThatIsReplacedStaysUntilTheInstanceHasIt(t *testing.T) {
 		m := newCluster(t).member("id1")
 		image := m.mustAdd("", tarOf(t, tiny()...))
 		settle := func() {
-			if err := m.settle(t.Context(), m.Local()); err != nil {
+			if err := m.reconcile(t.Context(), m.Local()); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -69,9 +69,9 @@ func ociRefusal() error {
 		WithHint("containers are made from images of systems: incus image list images: lists some")
 }
 
-// Download gets an image from another server for a project, unless it is here already. progress is called with a text for
-// people. w.Project is the project that asks, whose restrictions count; the image may become that of the project whose
-// images it uses.
+// Download fetches an image from another server for a project, unless it is already present. progress receives progress
+// messages. w.Project is the requesting project, whose restrictions apply; the image may be added to the project whose
+// images it shares.
 func (s *Service) Download(ctx context.Context, from Source, w Wanted, by *api.EventRequestor, progress func(string)) (*state.Image, error) {
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
@@ -105,12 +105,12 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 	found, err := s.offerOf(ctx, client, from, fresh)
 	if err != nil {
 		if row := lastOf(s.cfg.Store.Local(), w); row != nil && errors.Is(err, api.Unavailable) && ctx.Err() == nil {
-			s.cfg.Log.Warn("an image server does not answer; its last image is used", "server", from.Server, "err", err)
+			s.cfg.Log.Warn("image server is unreachable; using the cached image", "server", from.Server, "err", err)
 			return row, nil
 		}
 		return nil, err
 	}
-	// Others wait, hear how far the download is, and find the image then.
+	// Concurrent callers wait, receive the progress, and then find the image.
 	defer s.audience.add(found.fingerprint, progress)()
 	unlock, err := s.locks.LockContext(ctx, "download "+found.fingerprint)
 	if err != nil {
@@ -152,7 +152,7 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 	return row, err
 }
 
-// wanted returns what is wanted of an image, together with what its server says about it.
+// wanted merges the request's options with the server's description of the image.
 func (o *offer) wanted(w Wanted) Wanted {
 	own := w.Properties
 	w.Properties = map[string]string{}
@@ -170,7 +170,7 @@ func setting(view *raftstore.View, project, key string) map[string]string {
 	return view.ConfigOf(key)
 }
 
-// claim gives an image that is here already what somebody wants of it, who would have downloaded it otherwise.
+// claim applies a request's options to an image that is already present.
 func (s *Service) claim(ctx context.Context, row *state.Image, w Wanted, by *api.EventRequestor) error {
 	if w.Cached {
 		return nil
@@ -240,7 +240,7 @@ func (s *Service) filesOf(ctx context.Context, view *raftstore.View, client *htt
 			defer unlock()
 			return s.copyOf(f, found.fingerprint)
 		}
-		s.cfg.Log.Warn("the cluster cannot give an image that it has; it is downloaded again", "fingerprint", found.fingerprint, "err", err)
+		s.cfg.Log.Warn("no member can provide the image; downloading it again", "fingerprint", found.fingerprint, "err", err)
 	}
 	return s.downloadFiles(ctx, client, found, limit, tell)
 }
@@ -272,8 +272,8 @@ func (s *Service) downloadFiles(ctx context.Context, client *http.Client, found 
 	return u, nil
 }
 
-// filesOfIncus gets the files from another server of Incus, which sends one as it is, and two in a form. A form is sent from its
-// beginning again if it was cut off.
+// filesOfIncus gets the files from another server of Incus, which sends one as it is, and two in a form. A form is sent
+// from its beginning again if it was interrupted.
 func (s *Service) filesOfIncus(ctx context.Context, client *http.Client, u *Upload, file remoteFile, limit int64, progress func(string)) (*Upload, error) {
 	for try := 1; ; try++ {
 		err := s.downloadInto(ctx, client, u, unifiedName, file, limit, progress)
@@ -290,7 +290,7 @@ func (s *Service) filesOfIncus(ctx context.Context, client *http.Client, u *Uplo
 		body := newMeter(file.size, "", progress).reader(form.answer.Body)
 		split, err := s.Receive(ctx, form.answer.Header.Get("Content-Type"), body, limit)
 		form.answer.Body.Close()
-		var again cutOffError
+		var again interruptedError
 		if err == nil || try == attempts || !errors.As(err, &again) || ctx.Err() != nil {
 			u.Discard()
 			return split, err
@@ -319,8 +319,8 @@ func (s *Service) fromSource(ctx context.Context, view *raftstore.View, fingerpr
 	return nil, api.Errorf(api.NotFound, "Image source not found")
 }
 
-// mayShare reports whether a project may have an image without a download because another project has it. A client with
-// limits could name any fingerprint on a server of its own, and would get the image of others.
+// mayShare reports whether a project may reuse another project's copy of an image instead of downloading it. A
+// restricted client could otherwise list any fingerprint on its own server, and obtain the images of others.
 func mayShare(view *raftstore.View, from Source, fingerprint string) bool {
 	return !from.PublicOnly || slices.ContainsFunc(view.Images(), func(i *state.Image) bool {
 		return i.Fingerprint == fingerprint && (i.Public || i.Source != nil && i.Source.Server == from.Server && i.Source.Certificate == from.Certificate)
@@ -379,14 +379,14 @@ func (s *Service) copyOf(f *files, fingerprint string) (*Upload, error) {
 	return u, nil
 }
 
-// An audience hears how far the download of each image is.
-type audience struct {
+// A progressHub broadcasts the download progress of each image.
+type progressHub struct {
 	mu sync.Mutex
 	of map[string]map[*func(string)]bool // by fingerprint
 }
 
-// add lets progress hear of an image until leave is called.
-func (a *audience) add(fingerprint string, progress func(string)) (leave func()) {
+// add subscribes progress to an image until leave is called.
+func (a *progressHub) add(fingerprint string, progress func(string)) (leave func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.of == nil {
@@ -405,7 +405,7 @@ func (a *audience) add(fingerprint string, progress func(string)) (leave func())
 	}
 }
 
-func (a *audience) tell(fingerprint, text string) {
+func (a *progressHub) tell(fingerprint, text string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for progress := range a.of[fingerprint] {

@@ -62,7 +62,7 @@ func TestImageOfAnImageServerIsDownloadedOnce(t *testing.T) {
 	}
 	// While the server is away, what came from it is used.
 	s.Close()
-	m.cfg.Now = func() time.Time { return time.Now().Add(2 * listTime) }
+	m.cfg.Now = func() time.Time { return time.Now().Add(2 * indexTTL) }
 	m.lists.of = nil
 	if row, err := m.resolve("default", s.source("tiny")); err != nil || row.Fingerprint != second {
 		t.Errorf("without the server: %+v, %v", row, err)

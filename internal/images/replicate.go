@@ -71,7 +71,7 @@ func (s *Service) fetchMissing(ctx context.Context, view *raftstore.View, retrie
 			next[fingerprint] = last
 		} else if err := s.fetch(ctx, fingerprint, false, func(string) {}); err != nil && ctx.Err() == nil {
 			s.cfg.Log.Warn("image replication failed; retrying", "fingerprint", fingerprint, "err", err)
-			delay := min(max(2*last.delay, retryTime), upkeepTime)
+			delay := min(max(2*last.delay, retryInterval), upkeepInterval)
 			next[fingerprint] = retry{time.Now().Add(delay), delay}
 		}
 	}

@@ -12,18 +12,18 @@ import (
 	"incusd/internal/raftstore"
 )
 
-// secretTime is how long a secret opens its image. A download that is cut off may go on with the same secret.
-const secretTime = time.Hour
+// secretTTL is how long a secret grants access to its image. An interrupted download may resume with the same secret.
+const secretTTL = time.Hour
 
-// A secret opens one image to whoever has it. It has its end, and a seal over the image and the end that only members can
-// make. So nothing has to be kept, and every member understands it.
+// A secret is a bearer token for one image. It consists of an expiry time and a MAC of the image and that time, which
+// only members can compute. So it needs no stored state, and every member can verify it.
 
 // Secret returns a secret for an image of a project.
 func (s *Service) Secret(view *raftstore.View, project, fingerprint string) string {
-	return s.seal(view, project, fingerprint, uint32(s.cfg.Now().Add(secretTime).Unix()))
+	return s.seal(view, project, fingerprint, uint32(s.cfg.Now().Add(secretTTL).Unix()))
 }
 
-// Opens reports whether a secret is that of an image, and still good.
+// Opens reports whether a secret is valid for an image and has not expired.
 func (s *Service) Opens(view *raftstore.View, secret, project, fingerprint string) bool {
 	data, err := hex.DecodeString(secret)
 	if err != nil || len(data) != sha256.Size {
@@ -31,7 +31,7 @@ func (s *Service) Opens(view *raftstore.View, secret, project, fingerprint strin
 	}
 	end := binary.BigEndian.Uint32(data)
 	left := time.Unix(int64(end), 0).Sub(s.cfg.Now())
-	return left > 0 && left <= secretTime+time.Minute && hmac.Equal([]byte(secret), []byte(s.seal(view, project, fingerprint, end)))
+	return left > 0 && left <= secretTTL+time.Minute && hmac.Equal([]byte(secret), []byte(s.seal(view, project, fingerprint, end)))
 }
 
 func (s *Service) seal(view *raftstore.View, project, fingerprint string, end uint32) string {
@@ -44,7 +44,7 @@ func (s *Service) seal(view *raftstore.View, project, fingerprint string, end ui
 	return hex.EncodeToString(seal.Sum(binary.BigEndian.AppendUint32(nil, end))[:sha256.Size])
 }
 
-// newKey returns a key that is forgotten when the daemon ends.
+// newKey returns an ephemeral key.
 func newKey() (key [32]byte) {
 	_, _ = rand.Read(key[:]) // it never fails
 	return key

@@ -20,7 +20,7 @@ import (
 type Store interface {
 	// ID returns this server's member ID. It is another one after a join.
 	ID() string
-	// Local returns this member's tables, which may be behind. It returns nil before the store is open.
+	// Local returns this member's tables, which may be stale. It returns nil before the store is open.
 	Local() *raftstore.View
 	Read(ctx context.Context) (*raftstore.View, error)
 	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
@@ -28,35 +28,35 @@ type Store interface {
 
 // Config is what a Service needs.
 type Config struct {
-	// Dir is the folder of the images. It is made when the first one arrives.
+	// Dir is the directory of the images. It is created when the first one arrives.
 	Dir   string
 	Store Store
 	// Peer returns a transport to another member, for URLs of its address.
 	Peer func(m *state.Member) http.RoundTripper
 	// Unpacked has what storage pools keep of the images; nil for nothing.
 	Unpacked Unpacked
-	// Architectures are those of programs that this machine can run, the best one first. Agent is how it names itself to
+	// Architectures are those of programs that this host can run, the best one first. Agent is how it names itself to
 	// image servers.
 	Architectures []string
 	Agent         string
-	// Dial connects to image servers; nil for the network of this machine.
+	// Dial connects to image servers; nil for the network of this host.
 	Dial func(ctx context.Context, network, host string) (net.Conn, error)
 	Now  func() time.Time
 	Log  *slog.Logger
 }
 
-// A Service has the images of this member. Its methods may be called from any goroutine.
+// A Service manages the images of this member. It is safe for concurrent use.
 type Service struct {
 	cfg Config
 	// locks has a lock per fingerprint: shared to read the files, exclusive to add or remove them.
 	locks keyedmutex.Mutex
 	lists lists
-	// audience hears of downloads.
-	audience audience
+	// audience broadcasts download progress.
+	audience progressHub
 	// changed wakes Run after files were added, removed or unpacked here.
 	changed chan struct{}
 	inPools inPools
-	spared  spared
+	pinned  pinned
 	// ownKey seals the secrets of a server without a cluster.
 	ownKey [32]byte
 }
@@ -71,7 +71,7 @@ func (s *Service) propose(ctx context.Context, kind string, body any, by *api.Ev
 	return err
 }
 
-// Wanted is what the sender of an image says about it.
+// Wanted holds the sender's options for an image.
 type Wanted struct {
 	// Project has the image. It must have images of its own.
 	Project  string
@@ -81,7 +81,7 @@ type Wanted struct {
 	Public, AutoUpdate bool
 	// Properties are laid over those in the image. An empty value removes a property.
 	Properties map[string]string
-	// Aliases are made together with the image.
+	// Aliases are created together with the image.
 	Aliases  []string
 	Profiles []string
 	// ProfilesOf is the project that asks, and whose profiles these are. It may share the images of another one.
@@ -91,8 +91,8 @@ type Wanted struct {
 	source *state.ImageSource // where it was downloaded
 }
 
-// Add keeps an upload as an image of a project. It blocks until the cluster knows of the image and the reachable
-// members have their replicas. If it fails, nothing is left of the upload.
+// Add commits an upload as an image of a project. It blocks until the image is committed and the reachable members have
+// their replicas. On failure, the upload is removed.
 func (s *Service) Add(ctx context.Context, u *Upload, w Wanted, by *api.EventRequestor) error {
 	defer u.Discard()
 	if w.Fingerprint != "" && w.Fingerprint != u.Fingerprint {
@@ -116,7 +116,7 @@ func (s *Service) Add(ctx context.Context, u *Upload, w Wanted, by *api.EventReq
 	return err
 }
 
-// rowOf returns the row of an upload: what the files say of themselves, and what is wanted of them.
+// rowOf builds the row of an upload from its metadata and the options.
 func (s *Service) rowOf(ctx context.Context, u *Upload, w Wanted) (*state.Image, error) {
 	meta, err := u.metadata(ctx)
 	if err != nil {
@@ -140,14 +140,14 @@ func (s *Service) rowOf(ctx context.Context, u *Upload, w Wanted) (*state.Image,
 	return row, nil
 }
 
-// publish gives an upload the place of its image, and tells the cluster by tell.
-func (s *Service) publish(u *Upload, tell func() error) error {
+// publish moves an upload into place, and commits it to the cluster with commit.
+func (s *Service) publish(u *Upload, commit func() error) error {
 	// Run must not remove the files before the cluster knows that they are needed.
 	defer s.locks.Lock(u.Fingerprint)()
 	if err := s.keep(u); err != nil {
 		return full(err)
 	}
-	if err := tell(); err != nil {
+	if err := commit(); err != nil {
 		s.wake() // the files may be superfluous
 		return err
 	}
@@ -170,9 +170,9 @@ func (u *Upload) metadata(ctx context.Context) (*Metadata, error) {
 	return readMetadata(ctx, f.metadata, !f.split())
 }
 
-// Unpack unpacks an image into a folder, which gets its rootfs, metadata.yaml and templates. If this member lacks the
-// files, or if they are damaged, it gets them from another member first. progress is called with a text for people. If
-// Unpack fails, the folder has an unusable part of the image.
+// Unpack unpacks an image into a directory, which gets its rootfs, metadata.yaml and templates. If this member lacks the
+// files, or if they are damaged, it gets them from another member first. progress is called with a progress message. If
+// Unpack fails, the directory has an unusable part of the image.
 func (s *Service) Unpack(ctx context.Context, fingerprint, into string, progress func(string)) error {
 	f, unlock, err := s.use(ctx, fingerprint, progress)
 	if err != nil {
@@ -181,7 +181,7 @@ func (s *Service) Unpack(ctx context.Context, fingerprint, into string, progress
 	defer unlock()
 	s.inPools.add(fingerprint)
 	defer s.wake() // the image may have been deleted meanwhile
-	defer s.spared.remove(fingerprint)
+	defer s.pinned.remove(fingerprint)
 	return f.extract(ctx, into, progress)
 }
 
@@ -195,7 +195,7 @@ func (s *Service) use(ctx context.Context, fingerprint string, progress func(str
 			return f, unlock, err
 		}
 		if isDamaged {
-			s.cfg.Log.Error("the files of an image are damaged; they are fetched anew", "fingerprint", fingerprint, "err", err)
+			s.cfg.Log.Error("image files are corrupt; fetching them again", "fingerprint", fingerprint, "err", err)
 		}
 		if err := s.fetch(ctx, fingerprint, isDamaged, progress); err != nil {
 			return nil, nil, err

@@ -141,7 +141,7 @@ func TestFilesGoWhenNoProjectNeedsThem(t *testing.T) {
 	}
 	settle := func() {
 		t.Helper()
-		if err := m.settle(t.Context(), m.Local()); err != nil {
+		if err := m.reconcile(t.Context(), m.Local()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -156,7 +156,7 @@ func TestFilesGoWhenNoProjectNeedsThem(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.down = true
-	if err := m.settle(t.Context(), m.Local()); err == nil || !m.Has(fingerprint) {
+	if err := m.reconcile(t.Context(), m.Local()); err == nil || !m.Has(fingerprint) {
 		t.Fatalf("the files are gone, and nobody has confirmed that: %v", err)
 	}
 	c.down = false
@@ -175,7 +175,7 @@ func TestMemberReportsWhatIsOnItsDisk(t *testing.T) {
 		if err := os.Rename(step.from, step.to); err != nil {
 			t.Fatal(err)
 		}
-		if err := m.settle(t.Context(), m.Local()); err != nil {
+		if err := m.reconcile(t.Context(), m.Local()); err != nil {
 			t.Fatal(err)
 		}
 		if got := m.Local().ImageHolders(fingerprint); len(got) != step.holders {
@@ -294,7 +294,7 @@ func TestPoolsLoseImagesThatNoProjectHas(t *testing.T) {
 		if n, _ := p.change(func() { p.problem = nil }); n != 1 {
 			t.Error("it is gone from a pool that is not there")
 		}
-		time.Sleep(2 * retryTime) // of the test's own clock
+		time.Sleep(2 * retryInterval) // of the test's own clock
 		n, asked := p.change(func() {})
 		if n > 0 {
 			t.Error("an image from before the start is left")

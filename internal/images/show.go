@@ -81,20 +81,20 @@ func ShowAlias(row *state.ImageAlias) api.ImageAliasesEntry {
 	}
 }
 
-// Resolve returns the image from which an instance is to be made. If source names an image server, Resolve may have to
+// Resolve returns the image from which an instance is to be created. If source names an image server, Resolve may have to
 // download the image first; ResolveWith shows how far that is.
 func (s *Service) Resolve(ctx context.Context, view *raftstore.View, project string, source api.InstanceSource) (*state.Image, error) {
 	return s.ResolveWith(ctx, view, project, source, nil, func(string) {})
 }
 
-// ResolveWith is Resolve on behalf of by, which may be nil. It calls progress with a text for people.
+// ResolveWith is Resolve on behalf of by, which may be nil. It calls progress with a progress message.
 func (s *Service) ResolveWith(ctx context.Context, view *raftstore.View, project string, source api.InstanceSource, by *api.EventRequestor, progress func(string)) (*state.Image, error) {
 	row, err := s.choose(ctx, view, project, source, by, progress)
 	if err != nil {
 		return nil, err
 	}
-	s.spared.add(row.Fingerprint)
-	return row, s.noteUse(ctx, row)
+	s.pinned.add(row.Fingerprint)
+	return row, s.recordUse(ctx, row)
 }
 
 func (s *Service) choose(ctx context.Context, view *raftstore.View, project string, source api.InstanceSource, by *api.EventRequestor, progress func(string)) (*state.Image, error) {
@@ -121,7 +121,7 @@ func resolve(view *raftstore.View, project string, source api.InstanceSource) (*
 	return nil, api.Errorf(api.BadRequest, "Must specify one of alias, fingerprint or properties for init from image")
 }
 
-// newest returns the image with these properties that was made last.
+// newest returns the image with these properties that was created last.
 func newest(rows []*state.Image, properties map[string]string) (*state.Image, error) {
 	rows = slices.DeleteFunc(slices.Clone(rows), func(row *state.Image) bool {
 		for key, value := range properties {

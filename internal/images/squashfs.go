@@ -102,7 +102,7 @@ func unsquashAll(ctx context.Context, file, into string) error {
 	return os.Rename(filepath.Join(aside, rootfs), filepath.Join(into, rootfs))
 }
 
-// unsquash unpacks a squashfs into an empty folder. If parts are named, it unpacks these only.
+// unsquash unpacks a squashfs into an empty directory. If parts are named, it unpacks these only.
 func unsquash(ctx context.Context, file, into string, parts ...string) error {
 	if err := installed("unsquashfs", "squashfs-tools"); err != nil {
 		return err

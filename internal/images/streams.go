@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// listTime is how long the list of an image server is used before it is read again.
-	listTime = time.Hour
+	// indexTTL is how long the index of an image server is cached.
+	indexTTL = time.Hour
 	// maxLists is how many lists are kept in memory.
 	maxLists = 8
 )
 
-// lists has what image servers have listed lately.
+// lists caches the indexes of image servers.
 type lists struct {
 	mu sync.Mutex
 	of map[state.ImageSource]list // by server and certificate
@@ -49,7 +49,7 @@ func (l *lists) put(from Source, new list) {
 	l.of[listKey(from)] = new
 }
 
-// forget lets the list be read again, since it was wrong.
+// forget invalidates a cached index.
 func (l *lists) forget(from Source) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -60,7 +60,7 @@ func (l *lists) forget(from Source) {
 // answer.
 func (s *Service) listOf(ctx context.Context, client *http.Client, from Source, fresh bool) ([]*simplestreams.Image, error) {
 	known, ok := s.lists.get(from)
-	if ok && !fresh && s.cfg.Now().Sub(known.at).Abs() < listTime {
+	if ok && !fresh && s.cfg.Now().Sub(known.at).Abs() < indexTTL {
 		return known.images, nil
 	}
 	server, err := simplestreams.New(from.Server, client, s.cfg.Agent)
@@ -70,7 +70,7 @@ func (s *Service) listOf(ctx context.Context, client *http.Client, from Source, 
 	images, err := server.Images(ctx)
 	if err != nil {
 		if ok && !fresh && ctx.Err() == nil {
-			s.cfg.Log.Warn("an image server does not answer; its last list is used", "server", from.Server, "err", err)
+			s.cfg.Log.Warn("image server is unreachable; using the cached index", "server", from.Server, "err", err)
 			return known.images, nil
 		}
 		return nil, err

@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// maxTemplate limits a template, in bytes. Its parser calls itself for each parenthesis, and must not use up the stack.
+	// maxTemplate limits a template, in bytes. Its parser recurses for each parenthesis, and must not overflow the
+	// stack.
 	maxTemplate = 64 << 10
 	// maxRendered limits the file that comes out of a template, in bytes.
 	maxRendered = 4 << 20
@@ -46,16 +47,16 @@ type rule struct {
 	Mode       string            `yaml:"mode"`
 }
 
-// ApplyTemplates writes the files of an instance that its image has templates for: those for the first trigger, then those
-// for the next one. Triggers are "create", "copy", "rename" and "start"; empty ones are left out. dir is the folder of the
-// instance, as Unpack has filled it. The instance must not run.
+// ApplyTemplates writes the files of an instance that its image has templates for: those for the first trigger, then
+// those for the next one. Triggers are "create", "copy", "rename" and "start"; empty ones are left out. dir is the
+// directory of the instance, as Unpack has filled it. The instance must not run.
 //
-// Templates and root file system are untrusted: a template has no access to files and bounded time and memory, and no link
-// leads out of the root file system.
+// Templates and root file system are untrusted: a template has no access to files and bounded time and memory, and no
+// link leads out of the root file system.
 func ApplyTemplates(ctx context.Context, dir string, triggers []string, about TemplateData) error {
 	data, err := os.ReadFile(filepath.Join(dir, metadataFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // the instance was made without an image
+		return nil // the instance was created without an image
 	}
 	if err != nil {
 		return err
@@ -119,7 +120,7 @@ func (r rule) write(root *os.File, target string, content []byte) error {
 	isNew := errors.Is(err, unix.ENOENT)
 	switch {
 	case isNew:
-		if err := makeFolders(root, path.Dir(name)); err != nil {
+		if err := mkdirAll(root, path.Dir(name)); err != nil {
 			return err
 		}
 		if file, err = openIn(root, name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, 0o600); err != nil {
@@ -173,7 +174,7 @@ func (r rule) fill(file *os.File, content []byte, isNew bool) error {
 	return err
 }
 
-// openIn opens a path as a process would that has root as its root folder: links lead to places below it.
+// openIn opens a path as if chrooted to root: links resolve below it.
 func openIn(root *os.File, name string, flags int, mode uint64) (*os.File, error) {
 	fd, err := unix.Openat2(int(root.Fd()), name, &unix.OpenHow{
 		Flags: uint64(flags) | unix.O_CLOEXEC, Mode: mode, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS,
@@ -184,8 +185,8 @@ func openIn(root *os.File, name string, flags int, mode uint64) (*os.File, error
 	return os.NewFile(uintptr(fd), name), nil
 }
 
-// makeFolders makes the folders of a path that are missing.
-func makeFolders(root *os.File, name string) error {
+// mkdirAll creates the missing directories of a path.
+func mkdirAll(root *os.File, name string) error {
 	dir, err := openIn(root, ".", unix.O_DIRECTORY, 0)
 	if err != nil || name == "." {
 		return errors.Join(err, dir.Close())

@@ -15,7 +15,7 @@ import (
 	"incusd/internal/archive"
 )
 
-// extract unpacks the files of an image into a folder: its rootfs, metadata.yaml and templates.
+// extract unpacks the files of an image into a directory: its rootfs, metadata.yaml and templates.
 func (f *files) extract(ctx context.Context, into string, progress func(string)) error {
 	err := f.extractAll(ctx, into, progress)
 	if archive.IsFull(err) {
@@ -81,8 +81,8 @@ func untar(ctx context.Context, file io.Reader, into string, unified bool, watch
 	return errors.Join(err, root.Finish())
 }
 
-// addSmall writes metadata.yaml or a template. The folder of the templates is made here, so nothing in the image can
-// have put a link in its place.
+// addSmall writes metadata.yaml or a template. The directory of the templates is created here, so nothing in the image
+// can have put a link in its place.
 func addSmall(into, name string, content io.Reader) error {
 	data, err := readSmall(content, name)
 	if err != nil {
@@ -111,7 +111,7 @@ func untarRoot(ctx context.Context, file io.Reader, into string, watch *meter) e
 // addToRoot adds an entry to the root file system. within finds the target of a hard link in it.
 func addToRoot(root *archive.Tree, name string, head *tar.Header, content io.Reader, within func(string) (string, bool)) error {
 	if strings.HasPrefix(name, "dev/") {
-		return nil // the server fills this folder when the container starts
+		return nil // the server fills this directory when the container starts
 	}
 	link := ""
 	if head.Typeflag == tar.TypeLink {
@@ -159,7 +159,7 @@ func eachEntry(ctx context.Context, file io.Reader, watch *meter, add func(name 
 	}
 }
 
-// A meter says how much of the files is read.
+// A meter reports how much of the files has been read.
 type meter struct {
 	what      string // comes before the number
 	all, read int64

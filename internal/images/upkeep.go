@@ -20,10 +20,10 @@ const (
 	updateKey       = "images.auto_update_interval"
 	updateCachedKey = "images.auto_update_cached"
 
-	// upkeepTime is how often the images are looked through if nothing changes, and the longest retry delay.
-	upkeepTime = 10 * time.Minute
-	// useTime is how exactly the cluster knows when an image was last used.
-	useTime = time.Hour
+	// upkeepInterval is the time between scans while nothing changes, and the longest retry delay.
+	upkeepInterval = 10 * time.Minute
+	// useResolution is the precision of an image's last-used time.
+	useResolution = time.Hour
 )
 
 // upkeep replicates images to this member until ctx ends. On the leader it also deletes expired images.
@@ -40,7 +40,7 @@ func (s *Service) upkeep(ctx context.Context) {
 				s.expire(ctx, view)
 			}
 		}
-		timeout := upkeepTime
+		timeout := upkeepInterval
 		for _, r := range retries {
 			timeout = min(timeout, time.Until(r.at))
 		}
@@ -72,9 +72,9 @@ func (s *Service) awaitChange(ctx context.Context, view *raftstore.View, timeout
 	}
 }
 
-// noteUse notes that an instance is made from an image.
-func (s *Service) noteUse(ctx context.Context, i *state.Image) error {
-	if s.cfg.Now().Sub(i.LastUsedAt) < useTime {
+// recordUse records that an instance is created from an image.
+func (s *Service) recordUse(ctx context.Context, i *state.Image) error {
+	if s.cfg.Now().Sub(i.LastUsedAt) < useResolution {
 		return nil
 	}
 	return s.propose(ctx, state.KindImageUse, state.ImageUse{Project: i.Project, Fingerprint: i.Fingerprint}, (*api.EventRequestor)(nil))

@@ -176,9 +176,9 @@ func TestReplicationFollowsTheSettingAndBacksOff(t *testing.T) {
 		expect("two replicas wanted", 1)
 		create("b")
 		expect("a second image", 1)
-		time.Sleep(retryTime)
+		time.Sleep(retryInterval)
 		expect("first retry", 2)
-		time.Sleep(retryTime)
+		time.Sleep(retryInterval)
 		expect("within the doubled delay", 0)
 	})
 }

@@ -44,7 +44,7 @@ func (f Files) Templates(ctx context.Context, i *state.Instance) ([]string, erro
 		return nil, err
 	}
 	defer root.Close()
-	names, err := listFiles(root, images.TemplatesFolder)
+	names, err := listFiles(root, images.TemplatesDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}

@@ -13,11 +13,11 @@ import (
 	"incusd/internal/durable"
 )
 
-// TemplatesFolder is where the templates of an instance lie, in its folder.
-const TemplatesFolder = templates
+// TemplatesDir is where the templates of an instance lie, in its directory.
+const TemplatesDir = templates
 
-// ReadOwn returns what metadata.yaml in the folder of an instance says. It is the zero value if there is none, since the
-// instance was made without an image.
+// ReadOwn returns what metadata.yaml in the directory of an instance says. It is the zero value if there is none, since
+// the instance was created without an image.
 func ReadOwn(folder *os.Root) (api.ImageMetadata, error) {
 	var m api.ImageMetadata
 	text, err := folder.ReadFile(metadataFile)
@@ -30,7 +30,7 @@ func ReadOwn(folder *os.Root) (api.ImageMetadata, error) {
 	return m, err
 }
 
-// WriteOwn replaces metadata.yaml in the folder of an instance.
+// WriteOwn replaces metadata.yaml in the directory of an instance.
 func WriteOwn(folder *os.Root, m api.ImageMetadata) error {
 	for target, t := range m.Templates {
 		if t == nil {
@@ -47,7 +47,7 @@ func WriteOwn(folder *os.Root, m api.ImageMetadata) error {
 	return durable.WriteFileIn(folder, metadataFile, text, 0o666)
 }
 
-// checkTemplate refuses what is not the name of a template.
+// checkTemplate rejects what is not the name of a template.
 func checkTemplate(name string) error {
 	if name == "" || strings.HasPrefix(name, ".") || strings.ContainsAny(name, "/\x00") {
 		return api.Errorf(api.BadRequest, "Invalid template filename").WithHint("it is the name of a file, without a folder")
@@ -55,7 +55,7 @@ func checkTemplate(name string) error {
 	return nil
 }
 
-// ReadTemplate returns the text of a template in the folder of an instance.
+// ReadTemplate returns the text of a template in the directory of an instance.
 func ReadTemplate(folder *os.Root, name string) ([]byte, error) {
 	if err := checkTemplate(name); err != nil {
 		return nil, err
@@ -71,7 +71,7 @@ func noTemplate(name string, err error) error {
 	return err
 }
 
-// WriteTemplate writes a template in the folder of an instance.
+// WriteTemplate writes a template in the directory of an instance.
 func WriteTemplate(folder *os.Root, name string, text []byte) error {
 	if err := checkTemplate(name); err != nil {
 		return err
@@ -85,7 +85,7 @@ func WriteTemplate(folder *os.Root, name string, text []byte) error {
 	return durable.WriteFileIn(folder, path.Join(templates, name), text, 0o666)
 }
 
-// DeleteTemplate deletes a template from the folder of an instance.
+// DeleteTemplate deletes a template from the directory of an instance.
 func DeleteTemplate(folder *os.Root, name string) error {
 	if err := checkTemplate(name); err != nil {
 		return err

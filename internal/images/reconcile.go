@@ -10,14 +10,14 @@ import (
 	"incusd/internal/state"
 )
 
-// retryTime is the pause after a round that has failed, such as one without a quorum.
-const retryTime = 10 * time.Second
+// retryInterval is the delay after a failed round, such as one without a quorum.
+const retryInterval = 10 * time.Second
 
-// Run keeps the files of this member and the cluster's state together until ctx ends: it deletes files that no project
-// needs, also from storage pools, and reports which images this member has. It also copies images from other members.
+// Run reconciles this member's files with the cluster state until ctx ends: it deletes files that no project needs,
+// also from storage pools, and reports which images this member has. It also replicates images from other members.
 func (s *Service) Run(ctx context.Context) {
 	if err := s.sweepIncoming(); err != nil {
-		s.cfg.Log.Warn("remove images that were cut off", "err", err)
+		s.cfg.Log.Warn("cannot remove interrupted uploads", "err", err)
 	}
 	var copying sync.WaitGroup
 	copying.Go(func() { s.upkeep(ctx) })
@@ -30,15 +30,15 @@ func (s *Service) Run(ctx context.Context) {
 		if view != nil {
 			changed = view.WatchEntities()
 		}
-		if err := s.settle(ctx, view); err != nil {
-			s.cfg.Log.Debug("bring images in order", "err", err)
+		if err := s.reconcile(ctx, view); err != nil {
+			s.cfg.Log.Debug("image reconciliation failed", "err", err)
 		}
 		left := s.clearPools(ctx, view)
 		if left != nil {
 			s.cfg.Log.Debug("delete unpacked images that are not needed any more", "err", left)
 		}
 		if view == nil || left != nil || !s.settled(view) {
-			retry = time.After(retryTime)
+			retry = time.After(retryInterval)
 		}
 		select {
 		case <-changed:
@@ -52,11 +52,11 @@ func (s *Service) Run(ctx context.Context) {
 
 // A difference is what the cluster's state says of this member's images, compared with its disk.
 type difference struct {
-	// superfluous are on the disk, and no project has them. has and lacks are to be reported.
-	superfluous, has, lacks []string
+	// unreferenced are on disk, but in no project. has and lacks are to be reported.
+	unreferenced, has, lacks []string
 }
 
-func (d difference) isEmpty() bool { return len(d.superfluous)+len(d.has)+len(d.lacks) == 0 }
+func (d difference) isEmpty() bool { return len(d.unreferenced)+len(d.has)+len(d.lacks) == 0 }
 
 // compare is a pure function of the view, the member and what is on its disk.
 func compare(view *raftstore.View, member string, present []string) difference {
@@ -65,7 +65,7 @@ func compare(view *raftstore.View, member string, present []string) difference {
 	for _, fingerprint := range present {
 		switch {
 		case !view.ImageExists(fingerprint):
-			d.superfluous = append(d.superfluous, fingerprint)
+			d.unreferenced = append(d.unreferenced, fingerprint)
 		case !slices.Contains(noted, fingerprint):
 			d.has = append(d.has, fingerprint)
 		}
@@ -83,9 +83,9 @@ func (s *Service) settled(view *raftstore.View) bool {
 	return err == nil && compare(view, s.cfg.Store.ID(), present).isEmpty()
 }
 
-// settle does one round. It begins with this member's own tables, which cost nothing to read. Only if there is something
-// to do it asks for the newest state: files must not be deleted because this member is behind.
-func (s *Service) settle(ctx context.Context, view *raftstore.View) error {
+// reconcile performs one round. It starts from the local replica, which is cheap to read, and does a linearizable read
+// only if there is work: files must not be deleted because the replica is stale.
+func (s *Service) reconcile(ctx context.Context, view *raftstore.View) error {
 	if view == nil || s.settled(view) {
 		return nil
 	}
@@ -98,8 +98,8 @@ func (s *Service) settle(ctx context.Context, view *raftstore.View) error {
 		return err
 	}
 	d := compare(view, s.cfg.Store.ID(), present)
-	for _, fingerprint := range d.superfluous {
-		if err := s.removeSuperfluous(ctx, fingerprint); err != nil {
+	for _, fingerprint := range d.unreferenced {
+		if err := s.removeUnreferenced(ctx, fingerprint); err != nil {
 			return err
 		}
 	}
@@ -109,29 +109,29 @@ func (s *Service) settle(ctx context.Context, view *raftstore.View) error {
 	return s.propose(ctx, state.KindImageFiles, state.ImageFiles{MemberID: s.cfg.Store.ID(), Has: d.has, Lacks: d.lacks}, nil)
 }
 
-// removeSuperfluous deletes the files of an image, unless a project has got the image meanwhile. Nobody can add the image
-// while it has the image's turn.
-func (s *Service) removeSuperfluous(ctx context.Context, fingerprint string) error {
+// removeUnreferenced deletes the files of an image, unless a project has added it meanwhile. It holds the image's lock,
+// which excludes such an addition.
+func (s *Service) removeUnreferenced(ctx context.Context, fingerprint string) error {
 	defer s.locks.Lock(fingerprint)()
 	view, err := s.cfg.Store.Read(ctx)
-	if err != nil || view.ImageExists(fingerprint) || s.spared.has(fingerprint) {
+	if err != nil || view.ImageExists(fingerprint) || s.pinned.has(fingerprint) {
 		return err
 	}
 	s.cfg.Log.Info("delete the files of an image that is not needed any more", "fingerprint", fingerprint)
 	return s.remove(fingerprint)
 }
 
-// spareTime is how long the files of an image stay after it was chosen for an instance, even if it is deleted or replaced by a
-// newer build in the meantime.
-const spareTime = 5 * time.Minute
+// pinDuration is how long the files of an image are kept after it was resolved for an instance, even if it is deleted
+// or replaced meanwhile.
+const pinDuration = 5 * time.Minute
 
-// spared has the images that were chosen for instances a short while ago.
-type spared struct {
+// pinned holds the images that were recently resolved for instances.
+type pinned struct {
 	mu sync.Mutex
 	at map[string]time.Time
 }
 
-func (s *spared) add(fingerprint string) {
+func (s *pinned) add(fingerprint string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.at == nil {
@@ -140,18 +140,18 @@ func (s *spared) add(fingerprint string) {
 	s.at[fingerprint] = time.Now()
 }
 
-// remove is for an image that the instance has got.
-func (s *spared) remove(fingerprint string) {
+// remove unpins an image that the instance has received.
+func (s *pinned) remove(fingerprint string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.at, fingerprint)
 }
 
-func (s *spared) has(fingerprint string) bool {
+func (s *pinned) has(fingerprint string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at, ok := s.at[fingerprint]
-	if ok && time.Since(at) >= spareTime {
+	if ok && time.Since(at) >= pinDuration {
 		delete(s.at, fingerprint)
 		ok = false
 	}
