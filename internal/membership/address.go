@@ -59,12 +59,12 @@ func CheckReached(ctx context.Context, n Neighbours, name func(id string) string
 		WithHint("open the port in the firewalls between the servers, or use --force if the address will be there later")
 }
 
-// announcePause is how long announceTo waits for one member before it tells the next one as well. With a shorter
-// pause more members try the address and propose the change at the same time. With a longer one a member among many
-// dead ones waits longer. At 50 ms, ninety-nine members are told within five seconds.
-const announcePause = 50 * time.Millisecond
+// announceStagger is how long announceTo waits for one member before it also contacts the next. A shorter delay makes
+// more members probe the address and propose the change concurrently; a longer one slows a member down among many dead
+// ones. At 50 ms, 99 members are contacted within five seconds.
+const announceStagger = 50 * time.Millisecond
 
-// A Look says whether other members must try to reach a new address before the cluster uses it.
+// A Look says whether other members must probe a new address before the cluster uses it.
 type Look int
 
 const (
@@ -75,9 +75,9 @@ const (
 
 // Announce tells the cluster that this member is reached at address from now on. No leader has to know this member:
 // any other member passes the change on. Announce fails with the cluster's refusal, with NoQuorum if no member took
-// the change, and with OutcomeUnknown if a member may have taken it. It is harmless to repeat.
+// the change, and with OutcomeUnknown if a member may have taken it. It is idempotent.
 //
-// The member that passes the change on tries the address once more, unless look is LookNone: a member that was away
+// The member that passes the change on tries the address once more, unless look is LookNone: a member that was offline
 // when CheckReached asked all of them was not heard then. The leader makes the change by itself, so LookDone is
 // enough there.
 func Announce(ctx context.Context, n Neighbours, address string, look Look, now time.Time) error {
@@ -93,9 +93,8 @@ func Announce(ctx context.Context, n Neighbours, address string, look Look, now 
 	return announceTo(ctx, n, others, address, look == LookNone)
 }
 
-// announceTo tells the other members one after another, until the first of them has decided. It tells the next member
-// when one has failed, or has been silent for announcePause: most members may be dead, and a dead member is silent
-// for seconds.
+// announceTo contacts the other members in turn until one returns a final result. It moves on when one has failed or
+// has been silent for announceStagger: most members may be dead, and a dead member takes seconds to time out.
 func announceTo(ctx context.Context, n Neighbours, others []string, address string, unseen bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var told sync.WaitGroup
@@ -116,7 +115,7 @@ func announceTo(ctx context.Context, n Neighbours, others []string, address stri
 				answers <- said{answered, err}
 			})
 			next++
-			silent = time.After(announcePause)
+			silent = time.After(announceStagger)
 		}
 		select {
 		case <-silent:
@@ -146,7 +145,7 @@ func isFinal(err error) bool {
 	return false
 }
 
-// A Lookout is a member that another member tells its new address.
+// A Lookout is a member that receives another member's address announcement.
 type Lookout interface {
 	// ReachAt fails unless this member reaches the member with that ID at address.
 	ReachAt(ctx context.Context, id, address string) error

@@ -23,7 +23,7 @@ func (s *Admissions) Admit(ctx context.Context, fingerprint string, req AdmitReq
 	if err != nil {
 		return nil, err
 	}
-	// Untrusted clients are refused before they cost an entry in the log: anybody with any key may call this.
+	// Untrusted clients are rejected before they cost a log entry: anyone with any key may call this.
 	if !isKnown(view, fingerprint) {
 		_, err := claim(view, fingerprint)
 		return nil, err
@@ -65,11 +65,11 @@ func (s *Admissions) release(ctx context.Context, view *raftstore.View, fingerpr
 		id = m.ID
 	}
 	if _, err := s.Abort(ctx, fingerprint, id); err != nil {
-		s.log.Warn("The claim of a refused server was not released; it runs out by itself", "fingerprint", fingerprint, "err", err)
+		s.log.Warn("The claim of a rejected server was not released; it will expire", "fingerprint", fingerprint, "err", err)
 	}
 }
 
-// checkAdmit refuses a bad ID or address before a command is made of it, and makes the address canonical.
+// checkAdmit rejects a bad ID or address before a command is made of it, and makes the address canonical.
 func checkAdmit(req *AdmitRequest) error {
 	if id, err := uuid.Parse(req.ID); err != nil || id.String() != req.ID {
 		return api.Errorf(api.BadRequest, "Invalid member ID %q: expected a UUID in lower case", req.ID)

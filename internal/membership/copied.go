@@ -9,7 +9,7 @@ import (
 	"incusd/internal/tokens"
 )
 
-// checkKey refuses a server that has the key of an active member. Two kinds of servers have one: a copy of that
+// checkKey rejects a server that has the key of an active member. Two kinds of servers have one: a copy of that
 // member's machine, and the member itself after it has lost its store. The member answers only in the first case, so
 // checkKey asks the member before it gives any advice.
 func (s *Admissions) checkKey(ctx context.Context, view *raftstore.View, a *applicant) {
@@ -31,7 +31,7 @@ func (s *Admissions) checkKey(ctx context.Context, view *raftstore.View, a *appl
 	}
 }
 
-// answers reports whether the member runs and takes part in the cluster at this moment. A new server with that
+// answers reports whether the member runs and takes part in the cluster currently. A new server with that
 // member's key is not taken for the member: each connection names the member ID that it is meant for.
 func (s *Admissions) answers(ctx context.Context, m *state.Member) bool {
 	if m.ID == s.store.ID() {

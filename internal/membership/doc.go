@@ -1,12 +1,12 @@
-// Package membership decides who is in the cluster: it admits joining members, judges who is online, gives database
-// roles, and keeps Raft's configuration equal to what the replicated tables say.
+// Package membership decides who is in the cluster: it admits joining members, tracks their liveness, assigns database
+// roles, and reconciles Raft's configuration with the replicated tables.
 //
-// Changes that must happen together are one command; see package state. The leader's loops do what follows from it:
-// each compares what is with what should be, takes one step, and looks again. So a crash at any point needs no repair
-// of its own: the next leader goes on where the last one stopped.
+// Changes that must be atomic are one command; see package state. The leader's loops reconcile the rest: each compares
+// the observed with the desired state, takes one step, and repeats. So a crash at any point needs no repair: the next
+// leader continues where the last one stopped.
 //
-// Decisions are plain functions from a value to a value (Plan, nextStep): they ask no other member and read no clock.
-// The package knows nothing of HTTP: it calls other members through interfaces that it declares.
+// Decisions are pure functions (Plan, nextStep): they contact no other member and read no clock. The package knows
+// nothing of HTTP: it calls other members through interfaces that it declares.
 //
 // DESIGN.md explains the rules.
 package membership

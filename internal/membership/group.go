@@ -10,10 +10,10 @@ import (
 	"incusd/internal/state"
 )
 
-// groupTries limits how often a change of a group is tried again because somebody else changed the group meanwhile.
-const groupTries = 10
+// groupAttempts limits the attempts at a group change after concurrent modifications.
+const groupAttempts = 10
 
-// Groups returns the cluster groups of view as the wire shows them, by name.
+// Groups returns the cluster groups of view in API form, by name.
 func Groups(view *raftstore.View) []api.ClusterGroup {
 	rows := view.Groups()
 	out := make([]api.ClusterGroup, len(rows))
@@ -23,7 +23,7 @@ func Groups(view *raftstore.View) []api.ClusterGroup {
 	return out
 }
 
-// Group returns one cluster group as the wire shows it. It fails with NotFound.
+// Group returns one cluster group in API form. It fails with NotFound.
 func Group(view *raftstore.View, name string) (api.ClusterGroup, error) {
 	g, ok := view.Group(name)
 	if !ok {
@@ -32,7 +32,7 @@ func Group(view *raftstore.View, name string) (api.ClusterGroup, error) {
 	return groupOf(view, g), nil
 }
 
-// groupOf returns g as the wire shows it. No field is null, because clients write into what they get.
+// groupOf returns g in API form. No field is null, because clients write into what they get.
 func groupOf(view *raftstore.View, g *state.Group) api.ClusterGroup {
 	out := api.ClusterGroup{
 		ClusterGroupPut: api.ClusterGroupPut{Description: g.Description, Members: []string{}, Config: api.ConfigMap{}},
@@ -79,7 +79,7 @@ func (s *Admissions) UpdateGroup(ctx context.Context, name string, change func(a
 		if err == nil {
 			s.log.Info("Cluster group updated", "group", name)
 		}
-		if try == groupTries || !errors.Is(err, api.PreconditionFail) {
+		if try == groupAttempts || !errors.Is(err, api.PreconditionFail) {
 			return err
 		}
 	}

@@ -47,7 +47,7 @@ func TestUpdateGroupBeginsAnewWhenTheGroupWasChanged(t *testing.T) {
 		return g.ClusterGroupPut, nil
 	}
 	requireReason(t, a.UpdateGroup(t.Context(), "gpu", rival, false, nil), api.PreconditionFail)
-	if calls != groupTries {
+	if calls != groupAttempts {
 		t.Errorf("%d calls", calls)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"incusd/internal/state"
 )
 
-// A LeaderStore is the replicated store on the member that leads.
+// A LeaderStore is the replicated store on the member that is the leader.
 type LeaderStore interface {
 	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
 	// Local is this member's replica. On a leader it has every change that was acknowledged.
@@ -22,8 +22,8 @@ type LeaderStore interface {
 	ID() string
 }
 
-// Raft tells the leader how the other members are, and changes Raft's configuration. A change blocks until it is
-// committed or ctx ends. When it fails, it may have been made all the same.
+// Raft reports the state of the other members to the leader, and changes Raft's configuration. A change blocks until it
+// is committed or ctx ends. A failed change may still have taken effect.
 type Raft interface {
 	// Servers is Raft's latest configuration.
 	Servers() []state.Server
@@ -46,9 +46,9 @@ type Raft interface {
 	BuildKnows(id string) int
 }
 
-// A Leader does what only the leader may do. It judges who is online, plans roles, and makes Raft's configuration
-// follow the state. It ends tokens, joins and maintenance that ran out of time, renews the cluster's certificate, and
-// keeps the warnings.
+// A Leader runs the leader-only loops. It tracks liveness, plans roles, and reconciles Raft's configuration with the
+// state. It expires tokens, joins and maintenance operations, renews the cluster certificate, and maintains the
+// warnings.
 type Leader struct {
 	store LeaderStore
 	raft  Raft
@@ -74,13 +74,13 @@ func NewLeader(store LeaderStore, raft Raft, set Settings, now func() time.Time,
 func (l *Leader) Run(ctx context.Context) {
 	t := &term{Leader: l, start: time.Now()}
 	var wg sync.WaitGroup
-	wg.Go(func() { t.judge(ctx) })
-	wg.Go(func() { t.keepRoles(ctx) })
+	wg.Go(func() { t.trackLiveness(ctx) })
+	wg.Go(func() { t.reconcileRoles(ctx) })
 	wg.Go(func() { t.sweep(ctx) })
-	wg.Go(func() { t.keepMaintenance(ctx) })
+	wg.Go(func() { t.reconcileMaintenance(ctx) })
 	wg.Go(func() { t.endRemovals(ctx) })
-	wg.Go(func() { t.keepCertificate(ctx) })
-	wg.Go(func() { t.keepWarnings(ctx) })
+	wg.Go(func() { t.maintainCertificate(ctx) })
+	wg.Go(func() { t.reconcileWarnings(ctx) })
 	wg.Go(func() { t.finishUpgrade(ctx) })
 	wg.Wait()
 }
@@ -91,7 +91,7 @@ type term struct {
 	start time.Time // monotonic
 }
 
-// propose makes one change. It also fails when the outcome is unknown: the loops look at the state again anyway.
+// propose proposes one change. It also fails when the outcome is unknown: the loops reread the state anyway.
 func (t *term) propose(ctx context.Context, kind string, body any) error {
 	ctx, cancel := context.WithTimeout(ctx, t.set.ChangeTimeout)
 	defer cancel()
@@ -136,7 +136,7 @@ func (f firstSeen) keepOnly(members []*state.Member) {
 	}
 }
 
-// sleep waits for d, or until wake gives a value if wake is not nil. It reports whether ctx still goes on.
+// sleep waits for d, or for a value from wake if that is not nil. It reports whether ctx is still active.
 func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -148,9 +148,9 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	return ctx.Err() == nil
 }
 
-// keepRoles plans roles and makes Raft's configuration follow them. Each turn decides both from the same look at the
-// members, roles first: so a member that dies on its way to a vote is replaced in the plan before Raft is touched.
-func (t *term) keepRoles(ctx context.Context) {
+// reconcileRoles plans roles and reconciles Raft's configuration with them. Each iteration decides both from the same
+// observation, roles first, so a member that dies before its promotion is replaced in the plan before Raft is changed.
+func (t *term) reconcileRoles(ctx context.Context) {
 	for {
 		// Raft's servers are read before the view. Raft gets a server only after its row was written, so a server
 		// without a row in the later view has lost that row.
@@ -162,8 +162,7 @@ func (t *term) keepRoles(ctx context.Context) {
 	}
 }
 
-// roleStep makes one change, if one is due, and returns how long to wait for news before the next look. 0 means no
-// wait.
+// roleStep makes one change, if one is due, and returns how long to wait before the next iteration. 0 means no wait.
 func (t *term) roleStep(ctx context.Context, view *raftstore.View, servers []state.Server) time.Duration {
 	if len(servers) == 0 || view.Cluster().Leader != t.store.ID() {
 		return t.set.RetryInterval // not leading any more, or closing
@@ -183,7 +182,7 @@ func (t *term) roleStep(ctx context.Context, view *raftstore.View, servers []sta
 	if !ok {
 		return idle
 	}
-	return t.take(ctx, view, step)
+	return t.applyStep(ctx, view, step)
 }
 
 func targets(view *state.View) Targets {
@@ -198,7 +197,7 @@ func targets(view *state.View) Targets {
 func (t *term) assign(ctx context.Context, view *raftstore.View, changes []state.RoleChange) time.Duration {
 	if err := t.propose(ctx, state.KindMemberRole, state.MemberRole{Changes: changes}); err != nil {
 		if ctx.Err() == nil {
-			t.log.Warn("Database roles were not changed; trying again", "err", err)
+			t.log.Warn("Database roles were not changed; retrying", "err", err)
 		}
 		return t.set.RetryInterval
 	}
@@ -208,8 +207,8 @@ func (t *term) assign(ctx context.Context, view *raftstore.View, changes []state
 	return t.set.RetryInterval // woken at once by the change itself
 }
 
-// take makes one change of Raft's configuration.
-func (t *term) take(ctx context.Context, view *raftstore.View, step Step) time.Duration {
+// applyStep makes one change of Raft's configuration.
+func (t *term) applyStep(ctx context.Context, view *raftstore.View, step Step) time.Duration {
 	stepCtx, cancel := context.WithTimeout(ctx, t.set.ChangeTimeout)
 	defer cancel()
 	var err error
@@ -229,7 +228,7 @@ func (t *term) take(ctx context.Context, view *raftstore.View, step Step) time.D
 	case ctx.Err() != nil: // the next leader looks again
 		return t.set.RetryInterval
 	case err != nil:
-		t.log.Warn("Raft's configuration was not changed; trying again", "step", step.Kind, "member", memberName(view, step.ID), "err", err)
+		t.log.Warn("Raft's configuration was not changed; retrying", "step", step.Kind, "member", memberName(view, step.ID), "err", err)
 		return t.set.RetryInterval
 	}
 	t.log.Info("Raft's configuration changed", "step", step.Kind, "member", memberName(view, step.ID))
@@ -284,15 +283,15 @@ func candidates(view *state.View, servers []state.Server, leader string, ready f
 	return out
 }
 
-// settleTime limits how long Settle waits.
-const settleTime = 2 * time.Second
+// settleTimeout limits how long Settle waits.
+const settleTimeout = 2 * time.Second
 
-// Settle waits after a join or a removal until the planner has nothing left to do, for settleTime at most. So a list
+// Settle waits after a join or a removal until the planner has nothing left to do, for settleTimeout at most. So a list
 // that is read next shows the roles as they stay.
 func Settle(ctx context.Context, r interface {
 	Read(ctx context.Context) (*raftstore.View, error)
 }) {
-	ctx, cancel := context.WithTimeout(ctx, settleTime)
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	for {
 		view, err := r.Read(ctx)
@@ -326,7 +325,7 @@ func (t *term) answers(id string) bool {
 }
 
 // seats combines what Raft and the state say about each server, in the order of the members' numbers. Servers that
-// are no members come first.
+// are not members come first.
 func seats(view *state.View, servers []state.Server, members []Candidate) []Seat {
 	inRaft := make(map[string]state.Server, len(servers))
 	var out []Seat

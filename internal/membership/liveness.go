@@ -11,9 +11,8 @@ import (
 	"incusd/internal/state"
 )
 
-// judge writes into the state which members are online, as this leader sees them. It writes nothing while nothing
-// changes.
-func (t *term) judge(ctx context.Context) {
+// trackLiveness records which members are online, as this leader sees them. It writes only changes.
+func (t *term) trackLiveness(ctx context.Context) {
 	known := make(firstSeen)
 	for {
 		wait := t.set.LivenessInterval
@@ -21,7 +20,7 @@ func (t *term) judge(ctx context.Context) {
 		if changes := t.livenessChanges(view, known); len(changes) > 0 {
 			if err := t.propose(ctx, state.KindMemberLiveness, state.MemberLiveness{Changes: changes}); err != nil {
 				if ctx.Err() == nil {
-					t.log.Warn("What members are online was not written; trying again", "err", err)
+					t.log.Warn("Member liveness was not recorded; retrying", "err", err)
 				}
 				wait = t.set.RetryInterval
 			} else {
@@ -45,16 +44,16 @@ func (t *term) livenessChanges(view *raftstore.View, known firstSeen) []state.Li
 		if m.ID == t.store.ID() {
 			silent, heard = 0, true
 		}
-		if c, ok := judgeMember(m, silent, heard, threshold, t.now()); ok {
+		if c, ok := memberLiveness(m, silent, heard, threshold, t.now()); ok {
 			changes = append(changes, c)
 		}
 	}
 	return changes
 }
 
-// judgeMember decides about one member. The member is offline after threshold without an answer, and online again
-// with the first answer that this leader gets.
-func judgeMember(m *state.Member, silent time.Duration, heard bool, threshold time.Duration, now time.Time) (state.LivenessChange, bool) {
+// memberLiveness decides the liveness of one member. The member is offline after threshold without an answer, and
+// online again with the first answer that this leader gets.
+func memberLiveness(m *state.Member, silent time.Duration, heard bool, threshold time.Duration, now time.Time) (state.LivenessChange, bool) {
 	switch {
 	case !m.Offline && silent >= threshold:
 		return state.LivenessChange{

@@ -20,8 +20,8 @@ import (
 // The instances of the member learn by its row that they have to stop. With mode stop or force-stop they do so in this
 // way, and otherwise as each of them says.
 //
-// It blocks until it is done, for MaintenanceTimeout at most. The leader ends an evacuation that is cut off or takes
-// longer.
+// It blocks until it is done, for MaintenanceTimeout at most. The leader ends an evacuation that is interrupted or
+// takes longer.
 func (s *Admissions) Evacuate(ctx context.Context, id, mode string, requestor *api.EventRequestor) (kept string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.set.MaintenanceTimeout)
 	defer cancel()
@@ -93,7 +93,7 @@ func (s *Admissions) awaitHandover(ctx context.Context, id string) string {
 	}
 }
 
-// CheckEvacuation refuses evacuation modes that do not exist, and modes that are impossible in a cluster of that many
+// CheckEvacuation rejects evacuation modes that do not exist, and modes that are impossible in a cluster of that many
 // members.
 func CheckEvacuation(mode string, members int) error {
 	if !slices.Contains([]string{"", "auto", "migrate", "live-migrate", "refresh-migrate", "stop", "stateful-stop", "force-stop"}, mode) {
@@ -106,7 +106,7 @@ func CheckEvacuation(mode string, members int) error {
 	return nil
 }
 
-// CheckRestoration refuses restoration modes that do not exist.
+// CheckRestoration rejects restoration modes that do not exist.
 func CheckRestoration(mode string) error {
 	if mode != "" && mode != "skip" {
 		return api.Errorf(api.BadRequest, "Invalid restore mode %q", mode).WithHint("the only mode is skip")
@@ -129,15 +129,15 @@ type unfinishedState struct {
 	since time.Time
 }
 
-// keepMaintenance ends evacuations and restorations that were cut off, and evacuates members that stay offline for
+// reconcileMaintenance finishes interrupted evacuations and restorations, and evacuates members that stay offline for
 // longer than cluster.healing_threshold.
-func (t *term) keepMaintenance(ctx context.Context) {
+func (t *term) reconcileMaintenance(ctx context.Context) {
 	p := &maintenanceWatch{known: make(firstSeen), away: make(firstSeen), unfinished: make(map[string]unfinishedState)}
 	for {
 		for _, due := range t.maintenanceDue(t.store.Local(), p) {
 			if err := t.propose(ctx, state.KindMemberMaintenance, due); err != nil {
 				if ctx.Err() == nil && !errors.Is(err, api.Conflict) { // on a conflict the member finished it itself, or is back
-					t.log.Warn("A member's maintenance was not ended; trying again", "member", due.ID, "err", err)
+					t.log.Warn("A member's maintenance was not ended; retrying", "member", due.ID, "err", err)
 				}
 			} else {
 				t.log.Warn("Member's state of maintenance set by the leader", "member", due.ID, "state", due.To, "heal", due.Heal)
@@ -149,7 +149,7 @@ func (t *term) keepMaintenance(ctx context.Context) {
 	}
 }
 
-// maintenanceDue lists the changes of maintenance that the leader has to make at this moment.
+// maintenanceDue lists the changes of maintenance that the leader has to make currently.
 func (t *term) maintenanceDue(view *raftstore.View, p *maintenanceWatch) []state.MemberMaintenance {
 	members := view.Members()
 	p.known.keepOnly(members)
@@ -188,8 +188,8 @@ func (p *maintenanceWatch) overdue(m *state.Member, limit time.Duration) (to str
 	return to, time.Since(h.since) >= limit
 }
 
-// hasContact reports whether a majority of the voters has answered just now. Without this check a leader that was cut
-// off, or stopped for a while, would wrongly find every other member silent.
+// hasContact reports whether a majority of the voters has answered just now. Without this check a leader that was
+// partitioned or paused, would wrongly find every other member silent.
 func (t *term) hasContact() bool {
 	voters, answering := 0, 0
 	for _, s := range t.raft.Servers() {

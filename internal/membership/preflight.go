@@ -288,15 +288,15 @@ func MemberAddress(address string) (string, error) {
 		return "", api.Errorf(api.AddressInvalid, "Invalid server address %q: %v", address, err)
 	}
 	canonical := config.CanonicalAddress(address, config.DefaultPort)
-	if err := checkReach(canonical); err != nil {
+	if err := checkRoutable(canonical); err != nil {
 		return "", err
 	}
 	return canonical, nil
 }
 
-// checkReach refuses link-local and multicast addresses: not every member can reach them. The cluster must not be
-// made to dial link-local addresses either, because cloud providers run services for the machine there.
-func checkReach(address string) error {
+// checkRoutable rejects link-local and multicast addresses, which not every member can reach. The cluster must also
+// never dial link-local addresses, because cloud providers serve instance metadata there.
+func checkRoutable(address string) error {
 	at, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return nil // it is a name, not an IP address

@@ -9,13 +9,13 @@ type StepKind int
 const (
 	// StepAdd makes a member a non-voter.
 	StepAdd StepKind = iota + 1
-	// StepPromote and StepDemote give and take a vote.
+	// StepPromote makes a member a voter, and StepDemote a non-voter.
 	StepPromote
 	StepDemote
-	// StepRemove removes a server that is no member.
+	// StepRemove removes a server that is not a member.
 	StepRemove
-	// StepTransfer hands leadership to another voter. The next leader can then take away this one's vote: a leader
-	// never takes away its own.
+	// StepTransfer hands leadership to another voter. The next leader can then demote this one: a leader never demotes
+	// itself.
 	StepTransfer
 )
 
@@ -65,7 +65,7 @@ type Seat struct {
 // tally is what nextStep counts. Each list is in the order of the members' numbers.
 type tally struct {
 	voters, wanted int
-	// ready is how many voters answer at this moment. A voter that has just died still counts as online, but nextStep
+	// ready is how many voters answer currently. A voter that has just died still counts as online, but nextStep
 	// must not rely on it.
 	ready int
 	// promote has the members that should have a vote, have none yet, and are ready for it.
@@ -116,7 +116,7 @@ func (t tally) surplus() int {
 }
 
 // nextStep returns the change that brings Raft's configuration closer to the wanted one; false if there is none to
-// make at this moment. seats are in the order of the members' numbers, and say who is online and ready at this
+// make currently. seats are in the order of the members' numbers, and say who is online and ready at this
 // moment.
 //
 // After each step a majority of the voters answers. The number of voters is even only between two steps, and nextStep
@@ -170,7 +170,7 @@ func nextLeader(seats []Seat) int {
 	return slices.IndexFunc(seats, can)
 }
 
-// replaceGone takes the vote of a dead voter whose successor is ready.
+// replaceGone demotes a dead voter whose successor is ready.
 func (t tally) replaceGone() (Step, bool) {
 	if t.voters%2 == 0 || len(t.gone) == 0 || len(t.promote) == 0 || !majority(t.ready, t.voters-1) {
 		return Step{}, false
@@ -189,8 +189,7 @@ func (t tally) grow() (Step, bool) {
 	return Step{StepPromote, t.promote[0].ID}, true
 }
 
-// shrink takes votes away while there are more than wanted. Voters that do not answer lose theirs first, the leader
-// last.
+// shrink demotes voters while there are too many: unresponsive ones first, the leader last.
 func (t tally) shrink(seats []Seat) (Step, bool) {
 	if t.voters <= t.wanted {
 		return Step{}, false
@@ -216,7 +215,7 @@ func (t tally) shrink(seats []Seat) (Step, bool) {
 	return Step{StepTransfer, seats[to].ID}, true
 }
 
-// drop takes a member's vote away. It removes a server that is no member from the configuration altogether.
+// drop demotes a member. It removes a server that is not a member from the configuration altogether.
 func drop(s Seat) Step {
 	if s.Known {
 		return Step{StepDemote, s.ID}

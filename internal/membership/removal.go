@@ -13,16 +13,16 @@ import (
 )
 
 const (
-	// removeTime is how long a request waits for the removal that it began to end.
-	removeTime = 40 * time.Second
-	// departTime is how long a request waits until the removed server knows that it was removed.
-	departTime = 5 * time.Second
-	// lookTime is the pause between two looks at a removal while nothing changes.
-	lookTime = 100 * time.Millisecond
+	// removeTimeout is how long a request waits for its removal to finish.
+	removeTimeout = 40 * time.Second
+	// departTimeout is how long a request waits until the removed server learns of its removal.
+	departTimeout = 5 * time.Second
+	// removalPollInterval is the time between two checks of a removal while nothing changes.
+	removalPollInterval = 100 * time.Millisecond
 )
 
-// RemoveMember removes the member of that name, and blocks until it is gone, for removeTime at most. After that the
-// removal goes on by itself. RemoveMember is harmless to repeat. It fails with MemberNotFound, LastMember,
+// RemoveMember removes the member of that name, and blocks until it is gone, for removeTimeout at most. After that the
+// removal goes on by itself. RemoveMember is idempotent. It fails with MemberNotFound, LastMember,
 // QuorumNeeded and, unless forced, MemberOffline and InUse; with Timeout when the removal goes on; and with
 // OutcomeUnknown as raftstore.Propose does.
 //
@@ -41,14 +41,14 @@ func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotat
 		return api.Errorf(api.MemberNotFound, "Failed to get member %q: Cluster member not found", name)
 	}
 	if !force && m.Removal == nil && !m.Offline && !s.answers(ctx, m) {
-		// The cluster notices only after a while that a member is away.
-		return lostOrStarted(api.Errorf(api.MemberOffline, "Member %q does not answer: it cannot hand over what it has", m.Name), m)
+		// The cluster detects an offline member only after a delay.
+		return withOfflineHint(api.Errorf(api.MemberOffline, "Member %q does not answer: it cannot hand over what it has", m.Name), m)
 	}
 	if err := s.propose(ctx, state.KindMemberRemove, requestor, state.MemberRemove{ID: m.ID, Force: force, RotateKey: rotate}, nil); err != nil {
-		return advised(err, m)
+		return withRemovalHint(err, m)
 	}
 	s.log.Info("Removal of a member begun", "member", name, "force", force)
-	ctx, cancel := context.WithTimeout(ctx, removeTime)
+	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 	if err := s.awaitRemoval(ctx, m, self); err != nil {
 		return err
@@ -64,11 +64,11 @@ func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotat
 	return nil
 }
 
-// advised adds to err what to do before m can be removed, or when it can be removed by force.
-func advised(err error, m *state.Member) error {
+// withRemovalHint adds a hint to err on what to do before m can be removed, or when to force the removal.
+func withRemovalHint(err error, m *state.Member) error {
 	switch {
 	case errors.Is(err, api.MemberOffline):
-		return lostOrStarted(api.AsError(err), m)
+		return withOfflineHint(api.AsError(err), m)
 	case errors.Is(err, api.InUse) && strings.Contains(err.Error(), "volumes"): // else it has instances, and says so
 		return api.AsError(err).WithHint("copy what you need from them to another place, then delete them: incus storage volume delete POOL VOLUME --target %s", m.Name)
 	case errors.Is(err, api.QuorumNeeded):
@@ -77,13 +77,13 @@ func advised(err error, m *state.Member) error {
 	return err
 }
 
-// lostOrStarted adds a hint about m, which is away: when to start it, and when to remove it by force, which loses the
-// data on it.
-func lostOrStarted(refusal *api.Error, m *state.Member) error {
+// withOfflineHint adds a hint about the offline member m: when to start it, and when to force its removal, which loses
+// its data.
+func withOfflineHint(refusal *api.Error, m *state.Member) error {
 	return refusal.WithHint("start it; incus cluster doctor says what keeps it from answering. If it is lost for ever, with all that is on it: incus cluster remove %s --force", m.Name)
 }
 
-// awaitRemoval waits until m is no member. self is this server, which may be m itself. In that case the server learns
+// awaitRemoval waits until m is not a member. self is this server, which may be m itself. In that case the server learns
 // of the end by a refusal, or finds itself a standalone server.
 func (s *Admissions) awaitRemoval(ctx context.Context, m *state.Member, self string) error {
 	doing := "the cluster has not been heard since"
@@ -103,21 +103,21 @@ func (s *Admissions) awaitRemoval(ctx context.Context, m *state.Member, self str
 			}
 			doing, changed = removalStep(view, row), view.WatchMembers()
 		}
-		if !sleep(ctx, lookTime, changed) {
+		if !sleep(ctx, removalPollInterval, changed) {
 			return api.Errorf(api.Timeout, "Member %q is still being removed: %s", m.Name, doing).
 				WithHint("the removal goes on by itself, and is called off if no other member can take over: see MESSAGE in incus cluster list, or wait for it with the same command again")
 		}
 	}
 }
 
-// awaitDeparture waits, for departTime at most, until the server that was m knows that it is removed. Any member
+// awaitDeparture waits, for departTimeout at most, until the server that was m knows that it is removed. Any member
 // tells it so when it calls next. But if this member is gone by then, because it was removed too or was the last one,
 // no member is left to tell it.
 func (s *Admissions) awaitDeparture(ctx context.Context, m *state.Member) {
-	ctx, cancel := context.WithTimeout(ctx, departTime)
+	ctx, cancel := context.WithTimeout(ctx, departTimeout)
 	defer cancel()
 	for !s.store.Departed(ctx, m) {
-		if !sleep(ctx, lookTime, nil) {
+		if !sleep(ctx, removalPollInterval, nil) {
 			s.log.Warn("A removed member does not know it yet", "member", m.Name)
 			return
 		}
@@ -139,7 +139,7 @@ func removalStep(view *raftstore.View, m *state.Member) string {
 	return "waiting for it to leave"
 }
 
-// AbortJoin ends the join of a server that was admitted under that name and is no member yet. It fails with
+// AbortJoin ends the join of a server that was admitted under that name and is not a member yet. It fails with
 // MemberNotFound if there is no such server. It blocks until the change is committed.
 func (s *Admissions) AbortJoin(ctx context.Context, name string) error {
 	view, err := s.store.Read(ctx)
@@ -191,7 +191,7 @@ func ReadyToLeave(view *state.View, id string) bool {
 		!handsOver(view, m) && len(view.Servers()) > 0 && !view.IsVoter(id) && view.Cluster().Leader != id
 }
 
-// MayReset refuses to make a member of a working cluster a standalone server, because the cluster would go on
+// MayReset rejects to make a member of a working cluster a standalone server, because the cluster would go on
 // counting it. working says whether the cluster has just answered. Without an answer MayReset agrees only with force:
 // the cluster may be back in a moment, and if it is not, this copy may be the one to recover it from.
 func MayReset(view *state.View, id string, removed, working, force bool) error {
@@ -244,23 +244,23 @@ type leaving struct {
 type verdict int
 
 const (
-	leaveAlone verdict = iota
-	dropIt
-	callOff
+	verdictWait verdict = iota
+	verdictDrop
+	verdictCancel
 )
 
 func (l leaving) verdict() verdict {
 	switch {
 	case l.noSuccessor >= noSuccessorTime, l.handsOver && l.known >= handOverTime:
-		return callOff
+		return verdictCancel
 	case l.handsOver:
 	case l.leads, !l.majorityWithout:
 	case l.force && (l.offline || l.silent >= forcedSilence || l.known >= forcedTime):
-		return dropIt
+		return verdictDrop
 	case !l.force && !l.votes && (l.offline || l.silent >= leaveSilence || l.known >= leaveTime):
-		return dropIt
+		return verdictDrop
 	}
-	return leaveAlone
+	return verdictWait
 }
 
 // endRemovals ends the removals of members that do not leave by themselves.
@@ -268,15 +268,15 @@ func (t *term) endRemovals(ctx context.Context) {
 	known, noSuccessor := make(firstSeen), make(firstSeen)
 	for {
 		view := t.store.Local()
-		underWay := t.removalsOf(view, known, noSuccessor)
-		for id, l := range underWay {
-			if v := l.verdict(); v != leaveAlone {
-				t.judgeRemoval(ctx, view, id, v)
+		inProgress := t.removalsOf(view, known, noSuccessor)
+		for id, l := range inProgress {
+			if v := l.verdict(); v != verdictWait {
+				t.decideRemoval(ctx, view, id, v)
 				break // the next member is judged when this one is gone
 			}
 		}
 		pause := t.set.SweepInterval
-		if len(underWay) > 0 {
+		if len(inProgress) > 0 {
 			pause = removalPause
 		}
 		if !sleep(ctx, pause, view.WatchMembers()) {
@@ -315,7 +315,7 @@ func (t *term) removalsOf(view *raftstore.View, known, noSuccessor firstSeen) ma
 }
 
 // votesWithout reports whether id votes in Raft, and whether the other voters that answer are a majority without it.
-// A voter that is no member any more counts as not answering.
+// A voter that is not a member any more counts as not answering.
 func (t *term) votesWithout(view *raftstore.View, id string) (votes, majorityWithout bool) {
 	voters, answering := 0, 0
 	for _, s := range t.raft.Servers() {
@@ -334,21 +334,21 @@ func (t *term) votesWithout(view *raftstore.View, id string) (votes, majorityWit
 	return votes, majority(answering, voters)
 }
 
-func (t *term) judgeRemoval(ctx context.Context, view *raftstore.View, id string, v verdict) {
+func (t *term) decideRemoval(ctx context.Context, view *raftstore.View, id string, v verdict) {
 	var err error
 	name := memberName(view, id)
 	switch v {
-	case dropIt:
+	case verdictDrop:
 		err = t.propose(ctx, state.KindMemberLeave, state.MemberLeave{ID: id})
-	case callOff:
+	case verdictCancel:
 		err = t.propose(ctx, state.KindMemberRemove, state.MemberRemove{ID: id, Cancel: true})
 	}
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:
-		t.log.Warn("The removal of a member was not ended; trying again", "member", name, "err", err)
-	case v == callOff:
-		t.log.Warn("The removal of a member was called off: no other member can take over", "member", name)
+		t.log.Warn("The removal of a member was not ended; retrying", "member", name, "err", err)
+	case v == verdictCancel:
+		t.log.Warn("The removal of a member was cancelled: no other member can take over", "member", name)
 	default:
 		t.log.Info("Member removed; it did not take part", "member", name)
 	}

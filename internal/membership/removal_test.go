@@ -19,22 +19,22 @@ func TestVerdictAboutALeavingMember(t *testing.T) {
 		leaving
 		want verdict
 	}{
-		{"it has just begun", leaving{majorityWithout: true}, leaveAlone},
-		{"it votes and is offline", leaving{majorityWithout: true, votes: true, offline: true, known: time.Hour}, leaveAlone},
-		{"it has no vote any more and is silent for a moment", leaving{majorityWithout: true, silent: leaveSilence - s}, leaveAlone},
-		{"it is silent", leaving{majorityWithout: true, silent: leaveSilence}, dropIt},
-		{"it is offline", leaving{majorityWithout: true, offline: true}, dropIt},
-		{"it answers and does not go", leaving{majorityWithout: true, known: leaveTime}, dropIt},
-		{"others copy its images", leaving{majorityWithout: true, handsOver: true, offline: true, silent: leaveSilence, known: leaveTime}, leaveAlone},
-		{"others cannot copy its images", leaving{majorityWithout: true, handsOver: true, known: handOverTime}, callOff},
-		{"it leads", leaving{majorityWithout: true, leads: true, force: true, known: time.Hour}, leaveAlone},
-		{"forced", leaving{majorityWithout: true, votes: true, force: true}, leaveAlone},
-		{"forced and offline", leaving{majorityWithout: true, votes: true, force: true, offline: true}, dropIt},
-		{"forced and silent", leaving{majorityWithout: true, votes: true, force: true, silent: forcedSilence}, dropIt},
-		{"forced and slow", leaving{majorityWithout: true, votes: true, force: true, known: forcedTime}, dropIt},
-		{"forced, and the others are no majority", leaving{votes: true, force: true, offline: true, known: time.Hour}, leaveAlone},
-		{"nobody can take over", leaving{leads: true, noSuccessor: noSuccessorTime}, callOff},
-		{"nobody could for a moment", leaving{leads: true, noSuccessor: noSuccessorTime - s}, leaveAlone},
+		{"it has just begun", leaving{majorityWithout: true}, verdictWait},
+		{"it votes and is offline", leaving{majorityWithout: true, votes: true, offline: true, known: time.Hour}, verdictWait},
+		{"it has no vote any more and is silent for a moment", leaving{majorityWithout: true, silent: leaveSilence - s}, verdictWait},
+		{"it is silent", leaving{majorityWithout: true, silent: leaveSilence}, verdictDrop},
+		{"it is offline", leaving{majorityWithout: true, offline: true}, verdictDrop},
+		{"it answers and does not go", leaving{majorityWithout: true, known: leaveTime}, verdictDrop},
+		{"others copy its images", leaving{majorityWithout: true, handsOver: true, offline: true, silent: leaveSilence, known: leaveTime}, verdictWait},
+		{"others cannot copy its images", leaving{majorityWithout: true, handsOver: true, known: handOverTime}, verdictCancel},
+		{"it leads", leaving{majorityWithout: true, leads: true, force: true, known: time.Hour}, verdictWait},
+		{"forced", leaving{majorityWithout: true, votes: true, force: true}, verdictWait},
+		{"forced and offline", leaving{majorityWithout: true, votes: true, force: true, offline: true}, verdictDrop},
+		{"forced and silent", leaving{majorityWithout: true, votes: true, force: true, silent: forcedSilence}, verdictDrop},
+		{"forced and slow", leaving{majorityWithout: true, votes: true, force: true, known: forcedTime}, verdictDrop},
+		{"forced, and the others are no majority", leaving{votes: true, force: true, offline: true, known: time.Hour}, verdictWait},
+		{"nobody can take over", leaving{leads: true, noSuccessor: noSuccessorTime}, verdictCancel},
+		{"nobody could for a moment", leaving{leads: true, noSuccessor: noSuccessorTime - s}, verdictWait},
 	}
 	for _, tt := range tests {
 		if got := tt.verdict(); got != tt.want {

@@ -14,13 +14,13 @@ type Candidate struct {
 	Number int
 	// Domain is the failure domain.
 	Domain string
-	// Role is the role that the state has at present: state.RoleVoter, RoleStandby or RoleSpare.
+	// Role is the role that the state has currently: state.RoleVoter, RoleStandby or RoleSpare.
 	Role string
 	// Voter is true while the member has a vote in Raft. Raft's configuration follows Role.
 	Voter  bool
 	Leader bool
 	Online bool
-	// Ready is true for members that answer at this moment and have the log: they may get a role.
+	// Ready is true for members that answer currently and have the log: they may get a role.
 	Ready bool
 	// Client is true for members with the role database-client. They get no database role.
 	Client bool
@@ -30,7 +30,7 @@ type Candidate struct {
 	// Leaving members are being removed. They do not count for the targets, and have a role only while no other
 	// member can take it.
 	Leaving bool
-	// Fenced members were shut out by a recovery. The planner gives them no role.
+	// Fenced members were excluded by a recovery. The planner gives them no role.
 	Fenced bool
 }
 

@@ -173,7 +173,7 @@ func TestStepsToTheWantedConfiguration(t *testing.T) {
 					break
 				}
 				steps = append(steps, step.Kind.String()+" "+step.ID)
-				w.take(t, step)
+				w.applyStep(t, step)
 			}
 			if got := strings.Join(steps, ", "); got != tt.steps {
 				t.Errorf("steps are %q, expected %q", got, tt.steps)
@@ -255,8 +255,8 @@ type fataler interface {
 	Fatalf(format string, args ...any)
 }
 
-// take carries a step out and fails if it was not legal.
-func (w *world) take(t fataler, s Step) {
+// applyStep carries a step out and fails if it was not legal.
+func (w *world) applyStep(t fataler, s Step) {
 	m := w.member(s.ID)
 	before, _ := w.voters()
 	switch s.Kind {
@@ -330,7 +330,7 @@ func (w *world) advance(t *rapid.T) bool {
 	}
 	step, ok := nextStep(w.seats())
 	if ok {
-		w.take(t, step)
+		w.applyStep(t, step)
 	}
 	return ok
 }

@@ -15,16 +15,16 @@ import (
 )
 
 const (
-	// followTime is for how long, at least, a client that knows only the former certificate can find its way to the
-	// next. So a remote that is used twice a year does not lose its cluster.
-	followTime = 365 * 24 * time.Hour
-	// rotateTries is how often a replacement is tried, if another replacement or a new token came in between.
-	rotateTries = 5
+	// endorsementTTL is the minimum time for which a client that has pinned the previous certificate can follow the
+	// endorsement. So a remote that is used twice a year keeps working.
+	endorsementTTL = 365 * 24 * time.Hour
+	// rotateAttempts limits the attempts at a rotation that races with another one or with a new token.
+	rotateAttempts = 5
 )
 
 // UpdateCertificate replaces the certificate that all members show by one that an administrator supplies. The key of
-// the present certificate endorses the new one. A bad pair is refused before anything changes; see trust.CheckPair.
-// UpdateCertificate is harmless to repeat. It fails with NotClustered, and blocks until the change is committed or
+// the current certificate endorses the new one. A bad pair is refused before anything changes; see trust.CheckPair.
+// UpdateCertificate is idempotent. It fails with NotClustered, and blocks until the change is committed or
 // ctx ends.
 func (s *Admissions) UpdateCertificate(ctx context.Context, certPEM, keyPEM string, requestor *api.EventRequestor) error {
 	pair, err := trust.CheckPair(certPEM, keyPEM, s.now())
@@ -47,7 +47,7 @@ func (s *Admissions) UpdateCertificate(ctx context.Context, certPEM, keyPEM stri
 	return err
 }
 
-// RotateKey gives the cluster a new key, and the live join tokens new secrets. The present key does not endorse the
+// RotateKey gives the cluster a new key, and the live join tokens new secrets. The current key does not endorse the
 // new one, so somebody who stole it cannot lead clients to a key of their own. It fails with NotClustered, and blocks
 // until the change is committed or ctx ends.
 func (s *Admissions) RotateKey(ctx context.Context, requestor *api.EventRequestor) error {
@@ -77,13 +77,13 @@ func (s *Admissions) rotate(ctx context.Context, requestor *api.EventRequestor, 
 			return err
 		}
 		err = s.propose(ctx, state.KindClusterCert, requestor, body, nil)
-		if !errors.Is(err, api.Conflict) || try == rotateTries {
+		if !errors.Is(err, api.Conflict) || try == rotateAttempts {
 			return err
 		}
 	}
 }
 
-// endorsed makes the command that replaces the present certificate by next, endorsed by the present key.
+// endorsed makes the command that replaces the current certificate by next, endorsed by the current key.
 func endorsed(view *state.View, next *trust.KeyPair, now time.Time) (*state.ClusterCertificate, error) {
 	c := view.Cluster()
 	present, err := trust.NewKeyPair([]byte(c.Certificate), []byte(c.Key))
@@ -101,7 +101,7 @@ func endorsed(view *state.View, next *trust.KeyPair, now time.Time) (*state.Clus
 	return body, nil
 }
 
-// unendorsed makes the command that replaces the present key pair by a new one, and gives the tokens new secrets.
+// unendorsed makes the command that replaces the current key pair by a new one, and gives the tokens new secrets.
 func unendorsed(view *state.View, now time.Time) (*state.ClusterCertificate, error) {
 	c := view.Cluster()
 	next, err := generateLike(c, now)
@@ -119,8 +119,8 @@ func certificateBody(c state.Cluster, next *trust.KeyPair) *state.ClusterCertifi
 	}
 }
 
-// generateLike makes a key pair whose certificate has the same names as the cluster's present one: a client that pins
-// the present certificate asks for the first of its names.
+// generateLike makes a key pair whose certificate has the same names as the cluster's current one: a client that pins
+// the current certificate asks for the first of its names.
 func generateLike(c state.Cluster, now time.Time) (*trust.KeyPair, error) {
 	hosts := trust.LocalHosts()
 	if cert, err := trust.ParseCertificate(c.Certificate); err == nil && len(cert.DNSNames)+len(cert.IPAddresses) > 0 {
@@ -136,10 +136,10 @@ func generateLike(c state.Cluster, now time.Time) (*trust.KeyPair, error) {
 	return pair, nil
 }
 
-// endorsedUntil returns when the endorsement may end. That is after followTime, and not while a live token names an
+// endorsedUntil returns when the endorsement may end. That is after endorsementTTL, and not while a live token names an
 // earlier certificate. A token without an expiry counts until the next certificate ends.
 func endorsedUntil(view *state.View, now, nextEnds time.Time) time.Time {
-	until := now.Add(followTime)
+	until := now.Add(endorsementTTL)
 	for _, t := range view.Tokens() {
 		if t.Ended != "" {
 			continue
@@ -166,21 +166,21 @@ func (s *Admissions) awaitRotation(ctx context.Context) error {
 			}
 			changed = view.WatchMembers()
 		}
-		if !sleep(ctx, lookTime, changed) {
+		if !sleep(ctx, removalPollInterval, changed) {
 			return api.Errorf(api.Timeout, "The member was removed, and the cluster's key is still the one that it has").
 				WithHint("the leader goes on with it; to be certain, run: incus cluster rotate-key")
 		}
 	}
 }
 
-// keepCertificate renews the cluster's certificate in time, and makes a new key when a member was removed that must
-// not know the cluster's key. A certificate that an administrator supplied is not renewed: the administrator does
-// that, and a warning says when.
-func (t *term) keepCertificate(ctx context.Context) {
+// maintainCertificate renews the cluster certificate in time, and rotates the key after the removal of a member that
+// must lose access to it. It does not renew a certificate that an administrator supplied; a warning says when that is
+// due.
+func (t *term) maintainCertificate(ctx context.Context) {
 	for {
 		view := t.store.Local()
 		if err := t.renew(ctx, view); err != nil && ctx.Err() == nil {
-			t.log.Error("The cluster's certificate was not replaced; trying again", "err", err)
+			t.log.Error("The cluster's certificate was not replaced; retrying", "err", err)
 		}
 		if !sleep(ctx, t.set.SweepInterval, view.WatchMembers()) {
 			return
@@ -195,7 +195,7 @@ func (t *term) renew(ctx context.Context, view *raftstore.View) error {
 	}
 	var body *state.ClusterCertificate
 	switch {
-	case c.RotateKey && lingers(view.View, t.raft.Servers()):
+	case c.RotateKey && hasStaleServer(view.View, t.raft.Servers()):
 		return nil // otherwise the removed server would be sent the new key, too
 	case c.RotateKey:
 		next, err := unendorsed(view.View, now)
@@ -220,13 +220,13 @@ func (t *term) renew(ctx context.Context, view *raftstore.View) error {
 	if err := t.propose(ctx, state.KindClusterCert, body); err != nil {
 		return err
 	}
-	t.log.Info("The cluster's certificate was replaced by itself", "fingerprint", body.Fingerprint, "new key for clients to confirm", body.Endorsement == "")
+	t.log.Info("The cluster's certificate was replaced automatically", "fingerprint", body.Fingerprint, "new key for clients to confirm", body.Endorsement == "")
 	return nil
 }
 
-// lingers reports whether Raft still has a server that is no member any more. Raft may send committed entries to such
-// a server.
-func lingers(view *state.View, servers []state.Server) bool {
+// hasStaleServer reports whether Raft still has a server that is no longer a member. Raft may send committed entries to
+// such a server.
+func hasStaleServer(view *state.View, servers []state.Server) bool {
 	return slices.ContainsFunc(servers, func(s state.Server) bool {
 		_, member := view.Member(s.ID)
 		return !member
@@ -240,10 +240,10 @@ func (s *Admissions) awaitRemovals(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !lingers(view.View, view.Servers()) {
+		if !hasStaleServer(view.View, view.Servers()) {
 			return nil
 		}
-		if !sleep(ctx, lookTime, view.WatchMembers()) {
+		if !sleep(ctx, removalPollInterval, view.WatchMembers()) {
 			return api.Errorf(api.Timeout, "A server that was removed still gets what is committed, and would get the new key").
 				WithHint("try again in a moment: incus cluster rotate-key")
 		}

@@ -63,7 +63,7 @@ func TestKeyIsRotatedWhenTheRemovedServerGetsNothingAnyMore(t *testing.T) {
 		if err := term.renew(t.Context(), view); err != nil || b.tables.View().Cluster().Certificate != before {
 			t.Fatalf("the key was rotated while Raft still has the server: %v", err)
 		}
-		if !lingers(view.View, b.Servers()) {
+		if !hasStaleServer(view.View, b.Servers()) {
 			t.Error("it lingers, and nobody sees it")
 		}
 		b.removeServer("id-3")

@@ -18,7 +18,7 @@ type Store interface {
 	Read(ctx context.Context) (*raftstore.View, error)
 	// ID is the ID of this member.
 	ID() string
-	// Departed reports whether the server that was m knows that it is no member, or is not there.
+	// Departed reports whether the server that was m knows that it is not a member, or is not there.
 	Departed(ctx context.Context, m *state.Member) bool
 	// Probe makes a new connection to the member with that ID. It fails unless that member answers.
 	Probe(ctx context.Context, id string) (time.Duration, error)

@@ -38,7 +38,7 @@ type Settings struct {
 	// HandoverTimeout is how long an evacuation waits for another member to take the database role. Default 5 s. A
 	// longer time helps where members lag; a shorter one ends the evacuation sooner, without the handover.
 	HandoverTimeout time.Duration
-	// MaintenanceInterval is how often the leader looks for maintenance that was cut off, and for members to heal.
+	// MaintenanceInterval is how often the leader looks for maintenance that was interrupted, and for members to heal.
 	// Default 1 s.
 	MaintenanceInterval time.Duration
 	// MaintenanceTimeout is how long an evacuation or restoration may take before the leader ends it. Default 1 minute.

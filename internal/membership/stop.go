@@ -61,7 +61,7 @@ func StepDown(ctx context.Context, store StoppingStore, now func() time.Time) er
 	}
 }
 
-// ComeBack takes back StepDown: this member goes on running.
+// ComeBack cancels StepDown: this member keeps running.
 func ComeBack(ctx context.Context, store StoppingStore, now func() time.Time) error {
 	return sayStopping(ctx, store, false, now)
 }

@@ -9,8 +9,8 @@ import (
 	"incusd/internal/state"
 )
 
-// sweep ends what ran out of time: tokens, claims, ended tokens and resolved warnings that are still remembered, and
-// joining members that were lost. It writes nothing in an idle cluster.
+// sweep removes expired tokens, claims, ended tokens and resolved warnings past their retention, and joining members
+// that have disappeared. It writes nothing in an idle cluster.
 //
 // It does not watch the state: whether a token has expired is decided when it is used, and the sweep only makes that
 // visible.
@@ -21,7 +21,7 @@ func (t *term) sweep(ctx context.Context) {
 		if due != nil {
 			if err := t.propose(ctx, state.KindLeaderSweep, due); err != nil {
 				if ctx.Err() == nil {
-					t.log.Warn("Expired tokens and joins were not removed; trying again", "err", err)
+					t.log.Warn("Expired tokens and joins were not removed; retrying", "err", err)
 				}
 			} else if len(due.Lost) > 0 {
 				t.log.Warn("Joins that were never finished were removed", "members", due.Lost)

@@ -9,7 +9,7 @@ import (
 	"incusd/internal/state"
 )
 
-// A LeadingStore is the replicated store with Raft, on the member that leads.
+// A LeadingStore is the replicated store with Raft, on the member that is the leader.
 type LeadingStore interface {
 	LeaderStore
 	Raft
@@ -64,7 +64,7 @@ func awaitNext(ctx context.Context, store LeadingStore, set Settings, to string)
 }
 
 // chooseNext chooses among members which one leads next: the one with the ID to, called name, or the best one if to
-// is empty. If it refuses, soon says that the refusal may end when a member answers.
+// is empty. If it rejects, soon says that the refusal may end when a member answers.
 func chooseNext(members []Candidate, to, name string) (next string, soon bool, err error) {
 	if to != "" {
 		soon, err = mayLead(members, to, name)
@@ -81,7 +81,7 @@ func chooseNext(members []Candidate, to, name string) (next string, soon bool, e
 		api.Errorf(api.CannotLead, "No other member can lead now: none votes, is online and has the log")
 }
 
-// successor returns the ID of the voter that should lead after the present leader; "" if none can. The voter must be
+// successor returns the ID of the voter that should lead after the current leader; "" if none can. The voter must be
 // ready. One that will keep its vote is preferred.
 func successor(members []Candidate) string {
 	members = inOrder(members)

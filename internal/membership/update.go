@@ -45,7 +45,7 @@ func (s *Admissions) UpdateMember(ctx context.Context, id string, put api.Cluste
 	return nil
 }
 
-// storedRoles removes the database's own roles from a list of roles as the wire has it. Clients send back what they
+// storedRoles removes the database's own roles from a list of roles in API form. Clients send back what they
 // got, so these roles may be in the list. But an administrator cannot choose them: the planner decides who votes.
 func storedRoles(roles []string, voter bool) ([]string, error) {
 	switch listed := slices.Contains(roles, api.RoleDatabase); {

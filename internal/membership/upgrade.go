@@ -28,8 +28,8 @@ func (t *term) finishUpgrade(ctx context.Context) {
 	}
 }
 
-// upgraded lists all members if each of them answers and runs a build that knows the commands of this one; otherwise
-// it returns nil. Members that a recovery has shut out do not count.
+// upgraded lists all members if each of them answers and runs a build that knows the commands of this one; otherwise it
+// returns nil. Members that a recovery has fenced do not count.
 func (t *term) upgraded(view *state.View) []string {
 	var able []string
 	for _, m := range append(view.Members(), view.Joining()...) {

@@ -19,13 +19,14 @@ const (
 	// warnBefore is how long before a certificate ends a warning is raised. The cluster renews its own certificates
 	// earlier than that.
 	warnBefore = 60 * 24 * time.Hour
-	// seenAgain is after how long a warning whose cause lasts counts as seen once more.
-	seenAgain = 24 * time.Hour
+	// recountInterval is the time after which a warning with a persisting cause is counted again.
+	recountInterval = 24 * time.Hour
 )
 
-// keepWarnings keeps the replicated warnings equal to what there is cause for. A change of leader does not change them:
-// most follow from replicated data, and those about slow members stay until the new leader has measured by itself.
-func (t *term) keepWarnings(ctx context.Context) {
+// reconcileWarnings keeps the replicated warnings in line with the observed problems. A change of leader does not
+// change them: most follow from replicated data, and those about slow members stay until the new leader has measured by
+// itself.
+func (t *term) reconcileWarnings(ctx context.Context) {
 	ends := make(trust.Ends)
 	polled, due := append(t.store.Local().OpenWarnings(state.WarnSlow), t.store.Local().OpenWarnings(state.WarnFirewall)...), time.Now().Add(2*t.set.SweepInterval)
 	for {
@@ -39,7 +40,7 @@ func (t *term) keepWarnings(ctx context.Context) {
 			case err == nil:
 				t.logWarnings(view, report)
 			case ctx.Err() == nil:
-				t.log.Warn("Warnings were not written; trying again", "err", err)
+				t.log.Warn("Warnings were not written; retrying", "err", err)
 				wait = t.set.RetryInterval
 			}
 		}
@@ -63,11 +64,11 @@ func (t *term) warningReport(view *raftstore.View, ends trust.Ends, polled []sta
 		return nil
 	}
 	now := t.now()
-	return compareWarnings(view.View, append(sightings(view.View, ends, now), polled...), now)
+	return compareWarnings(view.View, append(problemsIn(view.View, ends, now), polled...), now)
 }
 
-// compareWarnings finds out which of the things seen are new, and which warnings have no cause any more. When there
-// are more than state.MaxWarnings, it leaves out the last ones.
+// compareWarnings determines which observed problems are new, and which warnings are resolved. When there are more than
+// state.MaxWarnings, it leaves out the last ones.
 func compareWarnings(view *state.View, seen []state.Problem, now time.Time) *state.WarningReport {
 	var report state.WarningReport
 	lasting := make(map[string]bool)
@@ -89,7 +90,7 @@ func compareWarnings(view *state.View, seen []state.Problem, now time.Time) *sta
 	for _, s := range seen {
 		w, ok := view.WarningOf(s)
 		switch isOpen := ok && w.Status != api.WarningResolved; {
-		case isOpen && w.Severity == s.Severity && now.Sub(w.LastSeen).Abs() < seenAgain:
+		case isOpen && w.Severity == s.Severity && now.Sub(w.LastSeen).Abs() < recountInterval:
 			continue
 		case !isOpen && open == state.MaxWarnings:
 			continue
@@ -104,8 +105,8 @@ func compareWarnings(view *state.View, seen []state.Problem, now time.Time) *sta
 	return &report
 }
 
-// sightings returns everything that the state gives cause to warn about, the most important first.
-func sightings(view *state.View, ends trust.Ends, now time.Time) []state.Problem {
+// problemsIn returns the problems that the state shows, the most important first.
+func problemsIn(view *state.View, ends trust.Ends, now time.Time) []state.Problem {
 	var seen []state.Problem
 	certificate := func(s state.Problem, what, pem, effect string) {
 		if end, known := ends.Of(pem); known {
@@ -143,7 +144,7 @@ func offlineMessage(m *state.Member) string {
 	return fmt.Sprintf("Member %s is offline since %s: %s", m.Name, stamp(m.Since), m.Reason)
 }
 
-// unavailable returns the members on which a pool or network is not what it should be.
+// unavailable returns the problems of pools and networks that have failed or are degraded on a member.
 func unavailable(view *state.View, kind, warning string) []state.Problem {
 	var seen []state.Problem
 	members := view.Members()
@@ -161,7 +162,7 @@ func unavailable(view *state.View, kind, warning string) []state.Problem {
 	return seen
 }
 
-// expiry judges when a certificate ends. severity is empty if that is not worth a warning.
+// expiry assesses the expiry of a certificate. severity is empty if no warning is due.
 func expiry(what string, end time.Time, effect string, now time.Time) (severity, message string) {
 	switch {
 	case !now.Before(end):
@@ -174,7 +175,7 @@ func expiry(what string, end time.Time, effect string, now time.Time) (severity,
 
 func stamp(t time.Time) string { return t.UTC().Format(time.DateTime + " MST") }
 
-// Warnings returns all warnings as the wire has them, ordered by UUID.
+// Warnings returns all warnings in API form, ordered by UUID.
 func Warnings(view *raftstore.View) []api.Warning {
 	out := []api.Warning{}
 	for _, w := range view.Warnings() {

@@ -18,7 +18,7 @@ import (
 // seen returns what is to be warned about at a time, each as "type location severity".
 func (b *bed) seen(at time.Time) []string {
 	var out []string
-	for _, s := range sightings(b.tables.View(), trust.Ends{}, at) {
+	for _, s := range problemsIn(b.tables.View(), trust.Ends{}, at) {
 		out = append(out, strings.TrimSpace(fmt.Sprintf("%s %s %s", s.Type, s.Member, s.Severity)))
 	}
 	return out
@@ -82,7 +82,7 @@ func TestWarningsFollowWhatIsSeen(t *testing.T) {
 		b.apply(state.KindMemberLiveness, state.MemberLiveness{Changes: []state.LivenessChange{{ID: "id-2", Offline: is, Since: now, Reason: "no answer"}}})
 	}
 	step := func(at time.Time) bool {
-		report := compareWarnings(b.tables.View(), sightings(b.tables.View(), trust.Ends{}, now), at)
+		report := compareWarnings(b.tables.View(), problemsIn(b.tables.View(), trust.Ends{}, now), at)
 		if report != nil {
 			b.apply(state.KindWarningReport, report)
 		}
@@ -93,7 +93,7 @@ func TestWarningsFollowWhatIsSeen(t *testing.T) {
 		t.Fatal("something was written where nothing is wrong")
 	}
 	offline(true)
-	if !step(now) || step(now.Add(seenAgain/2)) {
+	if !step(now) || step(now.Add(recountInterval/2)) {
 		t.Fatal("not raised, or raised twice")
 	}
 	b.requireWarnings(of + "new 1" + at)
@@ -105,7 +105,7 @@ func TestWarningsFollowWhatIsSeen(t *testing.T) {
 	if step(now) {
 		t.Fatal("raised again although it is acknowledged")
 	}
-	if !step(now.Add(seenAgain + time.Minute)) {
+	if !step(now.Add(recountInterval + time.Minute)) {
 		t.Fatal("not counted a day later")
 	}
 	b.requireWarnings(of + "acknowledged 2" + at)
@@ -154,7 +154,7 @@ func TestPoolsAndNetworksThatFailAreWarnedOf(t *testing.T) {
 	}
 	b.apply(state.KindEntityReport, state.EntityReport{ID: "e1", MemberID: "id-1", Revision: 1, Status: state.EntityUnavailable, Reason: "not mounted"})
 	b.apply(state.KindEntityReport, state.EntityReport{ID: "e2", MemberID: "id-1", Revision: 1, Status: state.EntityErrored, Reason: "in use"})
-	b.apply(state.KindWarningReport, compareWarnings(b.tables.View(), sightings(b.tables.View(), trust.Ends{}, time.Now()), time.Now()))
+	b.apply(state.KindWarningReport, compareWarnings(b.tables.View(), problemsIn(b.tables.View(), trust.Ends{}, time.Now()), time.Now()))
 	b.requireWarnings("Network unavailable, node1: new 1 /1.0/networks/br0", "Storage pool unavailable, node1: new 1 /1.0/storage-pools/local")
 	for _, w := range Warnings(b.Local()) {
 		if w.Severity != api.WarningHigh || w.LastMessage != "local on node1: not mounted" && w.LastMessage != "br0 on node1: in use" {

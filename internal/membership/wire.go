@@ -27,7 +27,7 @@ const timeFormat = "2006-01-02 15:04:05 -0700"
 // assignableRoles are the roles that an administrator can give, in the order in which the wire lists them.
 var assignableRoles = []string{api.RoleEventHub, api.RoleOVNChassis, api.RoleDatabaseClient}
 
-// Members returns the active members of view as the wire shows them, in the order in which they joined. now is this
+// Members returns the active members of view in API form, in the order in which they joined. now is this
 // member's wall clock; it is used only for times in messages.
 func Members(view *raftstore.View, now time.Time) []api.ClusterMember {
 	members := view.Members()
@@ -38,7 +38,7 @@ func Members(view *raftstore.View, now time.Time) []api.ClusterMember {
 	return out
 }
 
-// Member returns m, a member of view, as the wire shows it.
+// Member returns m, a member of view, in API form.
 func Member(view *raftstore.View, m *state.Member, now time.Time) api.ClusterMember {
 	status, message := liveness(view, m, now)
 	return api.ClusterMember{
