@@ -104,7 +104,7 @@ func unknown(name, key string) error {
 			return api.Errorf(api.ConfigInvalid, "Invalid option for network %q option %q: %s", name, key, why)
 		}
 	}
-	return api.Errorf(api.ConfigInvalid, "Invalid option for network %q option %q", name, key).WithHint("see docs/networks.md for the options of each type; your own begin with user.")
+	return api.Errorf(api.ConfigInvalid, "Invalid option for network %q option %q", name, key).WithHint("see docs/configuration.md for the options of each type; your own begin with user.")
 }
 
 // MemberSpecific reports whether each member has a value of its own for a key of a network.

@@ -213,7 +213,7 @@ func validate(before, config map[string]string, find func(string) (key, bool)) (
 		}
 		k, ok := find(name)
 		if !ok {
-			return nil, api.Errorf(api.ConfigInvalid, "Invalid option %q", name).WithHint("see docs/storage.md for the options of each driver; your own begin with user.")
+			return nil, api.Errorf(api.ConfigInvalid, "Invalid option %q", name).WithHint("see docs/configuration.md for the options of each driver; your own begin with user.")
 		}
 		if value == "" {
 			continue
