@@ -51,11 +51,11 @@ type CertificatesPost struct {
 	Password string `json:"password,omitempty" yaml:"password,omitempty"`
 }
 
-// AccessEntry is a client that may use something: GET /1.0/instances/NAME/access.
+// AccessEntry is a client with access to an instance or project: GET /1.0/instances/NAME/access.
 type AccessEntry struct {
 	// Identifier is the fingerprint of the client's certificate.
 	Identifier string `json:"identifier" yaml:"identifier"`
-	// Role is admin for a client that may do everything, and operator for one that may use some projects.
+	// Role is admin for an unrestricted client, and operator for a restricted one.
 	Role string `json:"role" yaml:"role"`
 	// Provider is tls.
 	Provider string `json:"provider" yaml:"provider"`

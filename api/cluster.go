@@ -24,7 +24,7 @@ type ClusterPut struct {
 	Cluster `yaml:",inline"`
 	// ClusterAddress is an existing member's address. If it is not empty, the request is for a join.
 	ClusterAddress string `json:"cluster_address" yaml:"cluster_address"`
-	// ClusterCertificate is the PEM of the certificate that the cluster must show.
+	// ClusterCertificate is the certificate that the cluster must present, in PEM.
 	ClusterCertificate string `json:"cluster_certificate" yaml:"cluster_certificate"`
 	// ServerAddress is the address at which other members reach this server.
 	ServerAddress string `json:"server_address" yaml:"server_address"`
@@ -100,19 +100,18 @@ const (
 	RoleOVNChassis      = "ovn-chassis"
 )
 
-// ClusterMemberRole is one member in GET /internal/cluster/roles: it says why the member has its database role. Incus
-// does not have this call.
+// ClusterMemberRole explains a member's database role: GET /internal/cluster/roles. Incus does not have this call.
 type ClusterMemberRole struct {
 	ServerName string `json:"server_name" yaml:"server_name"`
-	// Role is RoleDatabase, RoleDatabaseStandby, or empty.
+	// Role is database, database-standby, or empty.
 	Role    string `json:"role" yaml:"role"`
 	Leader  bool   `json:"leader" yaml:"leader"`
 	Message string `json:"message" yaml:"message"`
 }
 
-// ClusterLeader is the body of POST /internal/cluster/transfer-leader, and the answer to it. In the request, Member
-// is the member that should lead; if it is empty, any member that can. In the answer, Member is the new leader. Incus
-// does not have this call.
+// ClusterLeader is the request and response of POST /internal/cluster/transfer-leader. In the request, Member is the
+// desired leader, or empty for any eligible member. In the response, it is the new leader. Incus does not have this
+// call.
 type ClusterLeader struct {
 	Member string `json:"member" yaml:"member"`
 }
@@ -149,7 +148,7 @@ type ClusterGroupPut struct {
 	Config      ConfigMap `json:"config" yaml:"config"`
 }
 
-// ClusterGroupsPost is POST /1.0/cluster/groups: make a cluster group.
+// ClusterGroupsPost is POST /1.0/cluster/groups: create a cluster group.
 type ClusterGroupsPost struct {
 	ClusterGroupPut `yaml:",inline"`
 	Name            string `json:"name" yaml:"name"`
@@ -195,13 +194,13 @@ type ClusterDatabaseMember struct {
 	Role string `json:"role" yaml:"role"`
 }
 
-// ClusterRestored is the answer to PUT /internal/cluster/restore. Incus does not have this call.
+// ClusterRestored is the response of PUT /internal/cluster/restore. Incus does not have this call.
 type ClusterRestored struct {
 	// ServerName and Address are those of this server in the restored cluster. For a standalone server they are
 	// "none" and "".
 	ServerName string `json:"server_name"`
 	Address    string `json:"address"`
-	// Index is the index of the last change in the backup. CreatedAt is when the backup was made.
+	// Index is the index of the last change in the backup. CreatedAt is when the backup was taken.
 	Index     uint64    `json:"index"`
 	CreatedAt time.Time `json:"created_at"`
 	// Forgotten are the former members that are not part of the restored cluster.

@@ -5,14 +5,14 @@ import (
 	"fmt"
 )
 
-// An Error is a refusal as a user sees it: the reason, a text, and what to do next. It stays the same on the wire and
-// in the replicated log.
+// An Error is a user-facing error: a reason code, a message and a hint. It has the same form on the wire and in the
+// replicated log.
 type Error struct {
 	Reason  Reason `json:"reason"`
 	Message string `json:"message"`
-	// Hint replaces the reason's own next step; "" means the reason's own.
+	// Hint overrides the reason's default hint, unless it is empty.
 	Hint string `json:"hint,omitempty"`
-	// Code replaces the reason's HTTP status; 0 means the reason's own.
+	// Code overrides the reason's HTTP status, unless it is 0.
 	Code int `json:"code,omitempty"`
 }
 

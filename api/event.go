@@ -31,7 +31,7 @@ type EventLifecycleInfo struct {
 	Project   string          `json:"project,omitempty" yaml:"project,omitempty"`
 }
 
-// EventRequestor says who caused an event. Address has no port.
+// EventRequestor identifies the client that caused an event. Address has no port.
 type EventRequestor struct {
 	Username string `json:"username" yaml:"username"`
 	Protocol string `json:"protocol" yaml:"protocol"`

@@ -4,8 +4,8 @@ import "time"
 
 // This file describes how the members see the cluster and each other. Incus does not have these calls.
 
-// A MemberReport says how one member is and whether it reaches the others: GET /internal/cluster/report. Times that
-// are compared between members are durations, because the members' clocks may differ.
+// A MemberReport describes a member's health and its connectivity to the others: GET /internal/cluster/report. Times
+// that are compared between members are durations, because the members' clocks may differ.
 type MemberReport struct {
 	// Name is empty while the server is not a member.
 	Name    string `json:"name" yaml:"name"`
@@ -16,18 +16,18 @@ type MemberReport struct {
 	Build   string `json:"build,omitempty" yaml:"build,omitempty"`
 	// CommandVersion is the highest version of the store's commands that the member can apply.
 	CommandVersion int `json:"command_version" yaml:"command_version"`
-	// Time is the member's wall clock when it answered. TookMS is how long it had worked on the answer by then.
+	// Time is the member's wall clock when it responded. TookMS is how long the report took to prepare.
 	Time          time.Time `json:"time" yaml:"time"`
 	TookMS        float64   `json:"took_ms" yaml:"took_ms"`
 	UptimeSeconds int64     `json:"uptime_seconds" yaml:"uptime_seconds"`
 	// Process is different for each start of a daemon. If two servers answer with the same ID but different
 	// processes, one is a copy of the other.
 	Process string `json:"process,omitempty" yaml:"process,omitempty"`
-	// ShutOut says why the member takes no part in the cluster any more; "" while it takes part.
+	// ShutOut says why the member is fenced or removed; empty while it participates in the cluster.
 	ShutOut string `json:"shut_out,omitempty" yaml:"shut_out,omitempty"`
 	// ShutOutReason is the reason code for ShutOut.
 	ShutOutReason Reason `json:"shut_out_reason,omitempty" yaml:"shut_out_reason,omitempty"`
-	// AddressProblem says why other servers cannot reach the member at its address, as far as its machine can tell.
+	// AddressProblem says why other servers cannot reach the member's address, as far as its host can tell.
 	AddressProblem string `json:"address_problem,omitempty" yaml:"address_problem,omitempty"`
 	// Raft is nil while the replicated store is being opened.
 	Raft         *MemberRaft         `json:"raft" yaml:"raft"`
@@ -61,7 +61,7 @@ type HostProblem struct {
 	NetworkID string `json:"network_id,omitempty" yaml:"network_id,omitempty"`
 }
 
-// MemberRaft describes the member's part in Raft.
+// MemberRaft is the member's Raft state.
 type MemberRaft struct {
 	// State is leader, follower, candidate or shutdown.
 	State         string `json:"state" yaml:"state"`
@@ -83,17 +83,17 @@ type MemberDisk struct {
 	P50MS  float64 `json:"p50_ms" yaml:"p50_ms"`
 	P99MS  float64 `json:"p99_ms" yaml:"p99_ms"`
 	MaxMS  float64 `json:"max_ms" yaml:"max_ms"`
-	// StalledMS is how long the present write has taken so far; 0 if there is none.
+	// StalledMS is the age of the write in progress; 0 if there is none.
 	StalledMS float64 `json:"stalled_ms" yaml:"stalled_ms"`
 	// TotalBytes is 0 if the file system's size could not be read.
 	FreeBytes  uint64 `json:"free_bytes" yaml:"free_bytes"`
 	TotalBytes uint64 `json:"total_bytes" yaml:"total_bytes"`
 }
 
-// MemberPauses says how long the member's daemon had to wait lately when it wanted to run: for a processor, for memory,
-// or because it was stopped.
+// MemberPauses describes recent scheduling delays of the member's daemon: it waited for a CPU or for memory, or was
+// stopped.
 type MemberPauses struct {
-	// Count is how many times that was measured.
+	// Count is the number of samples.
 	Count int     `json:"count" yaml:"count"`
 	P90MS float64 `json:"p90_ms" yaml:"p90_ms"`
 	P99MS float64 `json:"p99_ms" yaml:"p99_ms"`
@@ -105,7 +105,7 @@ const (
 	ClusterCertificate = "cluster"
 )
 
-// MemberCertificate is a certificate that a member shows.
+// MemberCertificate is a certificate that a member presents.
 type MemberCertificate struct {
 	// Kind is ServerCertificate or ClusterCertificate.
 	Kind        string    `json:"kind" yaml:"kind"`
@@ -130,18 +130,18 @@ const (
 	ReachFailed = "failed"
 )
 
-// PeerReach says whether a member reaches another one at this moment.
+// PeerReach says whether a member can currently reach another one.
 type PeerReach struct {
 	Name    string  `json:"name" yaml:"name"`
 	ID      string  `json:"id" yaml:"id"`
 	Address string  `json:"address" yaml:"address"`
 	Reached bool    `json:"reached" yaml:"reached"`
 	TookMS  float64 `json:"took_ms" yaml:"took_ms"`
-	// Heartbeats is how many heartbeats the member has answered lately. It is 0 if the reporting member does not lead.
-	// One heartbeat in ten took HeartbeatP90MS or more.
+	// Heartbeats is the number of recently answered heartbeats; 0 unless the reporting member is the leader.
+	// HeartbeatP90MS is the 90th percentile of their latency.
 	Heartbeats     int     `json:"heartbeats,omitempty" yaml:"heartbeats,omitempty"`
 	HeartbeatP90MS float64 `json:"heartbeat_p90_ms,omitempty" yaml:"heartbeat_p90_ms,omitempty"`
-	// Problem is one of the Reach constants, and Detail the error's text. Both are empty if the member is reached.
+	// Problem classifies the failure, and Detail is its message. Both are empty if the member is reachable.
 	Problem string `json:"problem,omitempty" yaml:"problem,omitempty"`
 	Detail  string `json:"detail,omitempty" yaml:"detail,omitempty"`
 }
@@ -156,14 +156,14 @@ const (
 	SeverityNotice = "notice"
 )
 
-// A Finding is something about a cluster that an administrator should know.
+// A Finding is a problem that the doctor has found in a cluster.
 type Finding struct {
 	Severity string `json:"severity" yaml:"severity"`
 	// Code is stable; docs/doctor.md lists them.
 	Code string `json:"code" yaml:"code"`
 	// Members are the names of the affected members. It is empty if the whole cluster is affected.
 	Members []string `json:"members" yaml:"members"`
-	// Cause is one sentence. NextStep is a command, or something else to do.
+	// Cause is one sentence. NextStep is the recommended command or action.
 	Cause    string `json:"cause" yaml:"cause"`
 	NextStep string `json:"next_step" yaml:"next_step"`
 }
@@ -176,14 +176,14 @@ type DiagnosedMember struct {
 	// Role is voter, stand-by or spare.
 	Role    string `json:"role" yaml:"role"`
 	Offline bool   `json:"offline" yaml:"offline"`
-	// OfflineSince is when the leader last heard the member; absent while it is online.
+	// OfflineSince is the leader's last contact with the member; absent while it is online.
 	OfflineSince time.Time     `json:"offline_since,omitzero" yaml:"offline_since,omitempty"`
 	Report       *MemberReport `json:"report" yaml:"report"`
-	// Problem is one of the Reach constants, and Detail the error's text. Both are empty if there is a report.
+	// Problem classifies the failure, and Detail is its message. Both are empty if there is a report.
 	Problem string `json:"problem,omitempty" yaml:"problem,omitempty"`
 	Detail  string `json:"detail,omitempty" yaml:"detail,omitempty"`
-	// ClockOffsetMS is how far the member's clock is ahead of By's; null if that is not known. It may be wrong by
-	// ClockErrorMS.
+	// ClockOffsetMS is how far the member's clock is ahead of the diagnosing member's; null if unknown. ClockErrorMS is
+	// its margin of error.
 	ClockOffsetMS *float64 `json:"clock_offset_ms" yaml:"clock_offset_ms"`
 	ClockErrorMS  float64  `json:"clock_error_ms" yaml:"clock_error_ms"`
 }
@@ -191,23 +191,23 @@ type DiagnosedMember struct {
 // A Diagnosis is GET /internal/cluster/doctor.
 type Diagnosis struct {
 	CheckedAt time.Time `json:"checked_at" yaml:"checked_at"`
-	// By is the member that made the diagnosis.
+	// By is the member that ran the diagnosis.
 	By string `json:"by" yaml:"by"`
-	// Stale is true if By could not reach a leader, and used its own copy of the state.
+	// Stale is true if that member could not reach a leader, and used its local replica.
 	Stale   bool              `json:"stale" yaml:"stale"`
 	Members []DiagnosedMember `json:"members" yaml:"members"`
-	// Findings has the worst finding first. It is empty if nothing is wrong.
+	// Findings are ordered by descending severity. The list is empty if nothing is wrong.
 	Findings []Finding `json:"findings" yaml:"findings"`
 	// Notes has limitations of hosts that affect no existing instance.
 	Notes []Finding `json:"notes,omitempty" yaml:"notes,omitempty"`
-	// Checked lists what was checked.
+	// Checked lists the checks that were run.
 	Checked []string `json:"checked" yaml:"checked"`
 }
 
-// ClusterHealth is GET /internal/cluster/health: what the leader knows about each member.
+// ClusterHealth is the leader's view of each member: GET /internal/cluster/health.
 type ClusterHealth struct {
-	// From is the member whose knowledge this is. It is the leader. If there is no leader, it is the member that was
-	// asked, and Leader is empty.
+	// From is the member that reports: the leader or, without one, the member that received the request. Leader is then
+	// empty.
 	From   string `json:"from" yaml:"from"`
 	Leader string `json:"leader" yaml:"leader"`
 	Term   uint64 `json:"term" yaml:"term"`
@@ -216,7 +216,7 @@ type ClusterHealth struct {
 	Members   []MemberHealth `json:"members" yaml:"members"`
 }
 
-// MemberHealth is what From knows about a member.
+// MemberHealth is the reporting member's view of another member.
 type MemberHealth struct {
 	Name string `json:"name" yaml:"name"`
 	// Role is leader, voter, stand-by or spare.

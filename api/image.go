@@ -2,14 +2,14 @@ package api
 
 import "time"
 
-// ImagePut is the part of an image that clients write.
+// ImagePut is the writable part of an image.
 type ImagePut struct {
 	AutoUpdate bool              `json:"auto_update" yaml:"auto_update"`
 	Properties map[string]string `json:"properties" yaml:"properties"`
 	Public     bool              `json:"public" yaml:"public"`
-	// ExpiresAt is for information: nothing is deleted because of it.
+	// ExpiresAt is informational: an expired image is not deleted.
 	ExpiresAt time.Time `json:"expires_at" yaml:"expires_at"`
-	// Profiles are those of instances that are made from the image and name none.
+	// Profiles are applied to instances that are created from the image without a list of profiles.
 	Profiles []string `json:"profiles" yaml:"profiles"`
 }
 
@@ -18,7 +18,7 @@ type Image struct {
 	ImagePut     `yaml:",inline"`
 	Aliases      []ImageAlias `json:"aliases" yaml:"aliases"`
 	Architecture string       `json:"architecture" yaml:"architecture"`
-	// Cached is set for images that were fetched for an instance, and not by an administrator.
+	// Cached is true for an image that was downloaded implicitly, to create an instance.
 	Cached   bool   `json:"cached" yaml:"cached"`
 	Filename string `json:"filename" yaml:"filename"`
 	// Fingerprint is the SHA-256 of the files, in hex.
@@ -34,13 +34,13 @@ type Image struct {
 	Locations []string `json:"locations,omitempty" yaml:"locations,omitempty"`
 }
 
-// ImageAlias is a name of an image, as the image shows it.
+// ImageAlias is an alias in an image's list of aliases.
 type ImageAlias struct {
 	Name        string `json:"name" yaml:"name"`
 	Description string `json:"description" yaml:"description"`
 }
 
-// ImageSource is where newer builds of an image are looked for.
+// ImageSource is the source of an image's updates.
 type ImageSource struct {
 	Alias       string `json:"alias" yaml:"alias"`
 	Certificate string `json:"certificate" yaml:"certificate"`
@@ -49,7 +49,7 @@ type ImageSource struct {
 	ImageType   string `json:"image_type" yaml:"image_type"`
 }
 
-// ImageAliasesEntryPut is the part of an alias that clients write.
+// ImageAliasesEntryPut is the writable part of an alias.
 type ImageAliasesEntryPut struct {
 	Description string `json:"description" yaml:"description"`
 	Target      string `json:"target" yaml:"target"`
@@ -70,7 +70,7 @@ type ImageAliasesEntryPost struct {
 	Name string `json:"name" yaml:"name"`
 }
 
-// ImagesPost makes an image from something that the server gets itself: POST /1.0/images.
+// ImagesPost creates an image from a remote image, a URL or an instance: POST /1.0/images.
 type ImagesPost struct {
 	ImagePut `yaml:",inline"`
 	Filename string           `json:"filename" yaml:"filename"`
@@ -81,38 +81,38 @@ type ImagesPost struct {
 	Format      string `json:"format" yaml:"format"`
 }
 
-// ImagesPostSource is what an image is made from.
+// ImagesPostSource is the source of a new image.
 type ImagesPostSource struct {
-	// Type is image for an image of another server, url for one that a web server offers at URL, and instance for one that is
-	// made from the instance called Name.
+	// Type is image for an image on another server, url for a download from URL, and instance to publish the instance
+	// in Name.
 	Type string `json:"type" yaml:"type"`
 	Name string `json:"name" yaml:"name"`
 	Mode string `json:"mode" yaml:"mode"`
 	URL  string `json:"url" yaml:"url"`
-	// Fingerprint and Alias name the image; each may have an alias or the beginning of a fingerprint.
+	// Fingerprint and Alias identify the image; either may hold an alias or a fingerprint prefix.
 	Fingerprint string `json:"fingerprint" yaml:"fingerprint"`
 	ImageSource `yaml:",inline"`
-	// Project has the image on another server of Incus. Secret opens it, if it is not public.
+	// Project is the image's project on a remote Incus server. Secret gives access to a private image.
 	Project string `json:"project" yaml:"project"`
 	Secret  string `json:"secret" yaml:"secret"`
 }
 
-// ImageMetadata is what metadata.yaml of an image says. Each instance has its own: GET /1.0/instances/NAME/metadata.
+// ImageMetadata is the content of an image's metadata.yaml. Each instance has a copy: GET /1.0/instances/NAME/metadata.
 type ImageMetadata struct {
 	Architecture string `json:"architecture" yaml:"architecture"`
 	// CreationDate and ExpiryDate are in seconds since 1970; 0 if there is none.
 	CreationDate int64             `json:"creation_date" yaml:"creation_date"`
 	ExpiryDate   int64             `json:"expiry_date" yaml:"expiry_date"`
 	Properties   map[string]string `json:"properties" yaml:"properties"`
-	// Templates are by the path of the file that is written.
+	// Templates are keyed by the path of the generated file.
 	Templates map[string]*ImageMetadataTemplate `json:"templates" yaml:"templates"`
 }
 
 // ImageMetadataTemplate says when a file of an instance is written, and from which template.
 type ImageMetadataTemplate struct {
-	// When has create, copy, rename and start: the next start after that, or each one.
+	// When lists the triggers: create, copy and rename apply at the next start, and start at every start.
 	When []string `json:"when" yaml:"when"`
-	// CreateOnly leaves a file alone that is there already.
+	// CreateOnly keeps an existing file.
 	CreateOnly bool              `json:"create_only" yaml:"create_only"`
 	Template   string            `json:"template" yaml:"template"`
 	Properties map[string]string `json:"properties" yaml:"properties"`

@@ -5,7 +5,7 @@ import "time"
 // InstanceContainer is the one type of instances that there is.
 const InstanceContainer = "container"
 
-// InstancePut is the part of an instance that clients write.
+// InstancePut is the writable part of an instance.
 type InstancePut struct {
 	Architecture string               `json:"architecture" yaml:"architecture"`
 	Config       ConfigMap            `json:"config" yaml:"config"`
@@ -16,7 +16,7 @@ type InstancePut struct {
 	// Stateful is always false: the state of a running container is not saved.
 	Stateful    bool   `json:"stateful" yaml:"stateful"`
 	Description string `json:"description" yaml:"description"`
-	// Restore is the name of a snapshot to go back to. Servers refuse it: there are no snapshots yet.
+	// Restore names a snapshot to restore. It is rejected, because snapshots are not supported.
 	Restore string `json:"restore,omitempty" yaml:"restore,omitempty"`
 }
 
@@ -24,20 +24,20 @@ type InstancePut struct {
 type Instance struct {
 	InstancePut `yaml:",inline"`
 	CreatedAt   time.Time `json:"created_at" yaml:"created_at"`
-	// ExpandedConfig and ExpandedDevices have what the profiles add, too.
+	// ExpandedConfig and ExpandedDevices include the settings of the profiles.
 	ExpandedConfig  ConfigMap            `json:"expanded_config,omitempty" yaml:"expanded_config,omitempty"`
 	ExpandedDevices map[string]ConfigMap `json:"expanded_devices,omitempty" yaml:"expanded_devices,omitempty"`
 	Name            string               `json:"name" yaml:"name"`
 	Status          string               `json:"status" yaml:"status"`
 	StatusCode      StatusCode           `json:"status_code" yaml:"status_code"`
 	LastUsedAt      time.Time            `json:"last_used_at" yaml:"last_used_at"`
-	// Location is the member that has the instance; "none" on a server that is not clustered.
+	// Location is the member that hosts the instance; "none" on a server that is not clustered.
 	Location string `json:"location" yaml:"location"`
 	Type     string `json:"type" yaml:"type"`
 	Project  string `json:"project" yaml:"project"`
 }
 
-// InstanceFull is an instance with all that belongs to it, as lists with recursion=2 have it.
+// InstanceFull is an instance with its runtime state, as listed with recursion=2.
 type InstanceFull struct {
 	Instance  `yaml:",inline"`
 	Backups   []struct{}     `json:"backups" yaml:"backups"` // there are none yet
@@ -45,19 +45,19 @@ type InstanceFull struct {
 	Snapshots []struct{}     `json:"snapshots" yaml:"snapshots"` // there are none yet
 }
 
-// InstancesPost makes an instance.
+// InstancesPost creates an instance.
 type InstancesPost struct {
 	InstancePut `yaml:",inline"`
-	// Name may be empty: the server chooses one then.
+	// Name is generated if it is empty.
 	Name         string         `json:"name" yaml:"name"`
 	Source       InstanceSource `json:"source" yaml:"source"`
 	InstanceType string         `json:"instance_type" yaml:"instance_type"`
 	Type         string         `json:"type" yaml:"type"`
-	// Start starts the instance when it is made.
+	// Start starts the instance after it is created.
 	Start bool `json:"start" yaml:"start"`
 }
 
-// InstanceSource is what an instance is made from.
+// InstanceSource is the source of a new instance.
 type InstanceSource struct {
 	// Type is image, none or copy.
 	Type string `json:"type" yaml:"type"`
@@ -65,7 +65,7 @@ type InstanceSource struct {
 	Fingerprint string            `json:"fingerprint,omitempty" yaml:"fingerprint,omitempty"`
 	Alias       string            `json:"alias,omitempty" yaml:"alias,omitempty"`
 	Properties  map[string]string `json:"properties,omitempty" yaml:"properties,omitempty"`
-	// Server, if not empty, is the URL of an image server that speaks Protocol and shows Certificate.
+	// Server, if not empty, is the URL of an image server, with its Protocol and Certificate.
 	Server      string `json:"server,omitempty" yaml:"server,omitempty"`
 	Protocol    string `json:"protocol,omitempty" yaml:"protocol,omitempty"`
 	Certificate string `json:"certificate,omitempty" yaml:"certificate,omitempty"`
@@ -75,9 +75,9 @@ type InstanceSource struct {
 	Source       string `json:"source,omitempty" yaml:"source,omitempty"`
 	Project      string `json:"project,omitempty" yaml:"project,omitempty"`
 	InstanceOnly bool   `json:"instance_only,omitempty" yaml:"instance_only,omitempty"`
-	// AllowInconsistent lets a container that runs change its files while they are copied.
+	// AllowInconsistent copies a running container without freezing it.
 	AllowInconsistent bool `json:"allow_inconsistent,omitempty" yaml:"allow_inconsistent,omitempty"`
-	// Refresh brings a copy up to date that is there already.
+	// Refresh updates an existing copy.
 	Refresh bool `json:"refresh,omitempty" yaml:"refresh,omitempty"`
 }
 
@@ -87,7 +87,7 @@ type InstancePost struct {
 	Migration bool   `json:"migration" yaml:"migration"`
 }
 
-// InstanceRebuildPost gives an instance another root file system.
+// InstanceRebuildPost replaces an instance's root file system.
 type InstanceRebuildPost struct {
 	Source InstanceSource `json:"source" yaml:"source"`
 }
@@ -106,11 +106,11 @@ type InstancesPut struct {
 	State *InstanceStatePut `json:"state" yaml:"state"`
 }
 
-// InstanceState is what an instance is doing: GET /1.0/instances/NAME/state.
+// InstanceState is the runtime state of an instance: GET /1.0/instances/NAME/state.
 type InstanceState struct {
 	Status     string     `json:"status" yaml:"status"`
 	StatusCode StatusCode `json:"status_code" yaml:"status_code"`
-	// Disk is by the names of devices, Network by those of interfaces in the container.
+	// Disk is keyed by device name, and Network by interface name in the container.
 	Disk      map[string]InstanceStateDisk    `json:"disk" yaml:"disk"`
 	Memory    InstanceStateMemory             `json:"memory" yaml:"memory"`
 	Network   map[string]InstanceStateNetwork `json:"network" yaml:"network"`
@@ -127,7 +127,7 @@ type InstanceStateDisk struct {
 	Total int64 `json:"total" yaml:"total"`
 }
 
-// InstanceStateCPU is in nanoseconds, of which AllocatedTime are what it may use in a second.
+// InstanceStateCPU is CPU time in nanoseconds. AllocatedTime is the time available per second.
 type InstanceStateCPU struct {
 	Usage         int64 `json:"usage" yaml:"usage"`
 	AllocatedTime int64 `json:"allocated_time" yaml:"allocated_time"`
@@ -147,7 +147,7 @@ type InstanceStateNetwork struct {
 	Addresses []InstanceStateAddress `json:"addresses" yaml:"addresses"`
 	Counters  InstanceStateCounters  `json:"counters" yaml:"counters"`
 	Hwaddr    string                 `json:"hwaddr" yaml:"hwaddr"`
-	// HostName is the end of the interface on the host; empty if it has none.
+	// HostName is the host-side interface; empty if there is none.
 	HostName string `json:"host_name" yaml:"host_name"`
 	MTU      int    `json:"mtu" yaml:"mtu"`
 	State    string `json:"state" yaml:"state"`
@@ -162,7 +162,7 @@ type InstanceStateAddress struct {
 	Scope   string `json:"scope" yaml:"scope"`
 }
 
-// InstanceStateCounters count since the container was started.
+// InstanceStateCounters are the traffic counters since the container started.
 type InstanceStateCounters struct {
 	BytesReceived          int64 `json:"bytes_received" yaml:"bytes_received"`
 	BytesSent              int64 `json:"bytes_sent" yaml:"bytes_sent"`
@@ -177,7 +177,7 @@ type InstanceStateCounters struct {
 // InstanceExecPost runs a command in a container.
 type InstanceExecPost struct {
 	Command []string `json:"command" yaml:"command"`
-	// WaitForWS lets the command begin when the client has opened a websocket for each of its streams.
+	// WaitForWS delays the command until the client has opened a WebSocket for each of its streams.
 	WaitForWS    bool              `json:"wait-for-websocket" yaml:"wait-for-websocket"`
 	Interactive  bool              `json:"interactive" yaml:"interactive"`
 	Environment  map[string]string `json:"environment" yaml:"environment"`
@@ -189,17 +189,17 @@ type InstanceExecPost struct {
 	Cwd          string            `json:"cwd" yaml:"cwd"`
 }
 
-// InstanceConsolePost connects a client with the console of a container.
+// InstanceConsolePost attaches a client to the console of a container.
 type InstanceConsolePost struct {
 	Width  int `json:"width" yaml:"width"`
 	Height int `json:"height" yaml:"height"`
-	// Type is console, which is also meant if it is empty.
+	// Type is console, which is the default.
 	Type string `json:"type" yaml:"type"`
 	// Force takes the console over from another client.
 	Force bool `json:"force" yaml:"force"`
 }
 
-// InstanceExecControl is what a client says on the control socket of a command.
+// InstanceExecControl is a client's message on the control WebSocket of a command.
 type InstanceExecControl struct {
 	// Command is window-resize, with Args width and height, or signal.
 	Command string            `json:"command" yaml:"command"`

@@ -18,7 +18,7 @@ type NetworkPost struct {
 	Name string `json:"name" yaml:"name"`
 }
 
-// Network is a managed network of the cluster, or its state on one member, or an unmanaged interface of a machine.
+// Network is a managed network of the cluster, its state on one member, or an unmanaged host interface.
 type Network struct {
 	NetworkPut `yaml:",inline"`
 	Name       string   `json:"name" yaml:"name"`
@@ -27,7 +27,7 @@ type Network struct {
 	Managed    bool     `json:"managed" yaml:"managed"`
 	// Status is empty for an unmanaged interface.
 	Status string `json:"status" yaml:"status"`
-	// Locations are the members that have the network, whether it is made there yet or not; null for an unmanaged
+	// Locations are the members on which the network is defined, even if still pending; null for an unmanaged
 	// interface.
 	Locations []string `json:"locations" yaml:"locations"`
 	Project   string   `json:"project" yaml:"project"`
@@ -35,7 +35,7 @@ type Network struct {
 	Message string `json:"message,omitempty" yaml:"message,omitempty"`
 }
 
-// NetworkLease is an address that a network has given out, or has reserved.
+// NetworkLease is an address that a network has leased or reserved.
 type NetworkLease struct {
 	Hostname string `json:"hostname" yaml:"hostname"`
 	Hwaddr   string `json:"hwaddr" yaml:"hwaddr"`
@@ -69,7 +69,7 @@ type NetworkStateAddress struct {
 	Scope   string `json:"scope" yaml:"scope"`
 }
 
-// NetworkStateCounters has counters that start when the interface is made.
+// NetworkStateCounters are the traffic counters since the interface was created.
 type NetworkStateCounters struct {
 	BytesReceived          int64 `json:"bytes_received" yaml:"bytes_received"`
 	BytesSent              int64 `json:"bytes_sent" yaml:"bytes_sent"`
@@ -91,7 +91,7 @@ type NetworkStateBridge struct {
 	UpperDevices  []string `json:"upper_devices" yaml:"upper_devices"`
 }
 
-// NetworkAllocation is an address of a network, and who has it.
+// NetworkAllocation is an address in use, with its owner.
 type NetworkAllocation struct {
 	// Address is in CIDR notation.
 	Address string `json:"addresses" yaml:"addresses"`

@@ -9,7 +9,7 @@ const (
 	OperationClassToken     = "token"
 )
 
-// An Operation is work that outlives its request.
+// An Operation is a background task that outlives its request.
 type Operation struct {
 	ID          string     `json:"id" yaml:"id"`
 	Class       string     `json:"class" yaml:"class"`

@@ -40,7 +40,7 @@ type Project struct {
 	UsedBy     []string `json:"used_by" yaml:"used_by"`
 }
 
-// ProjectState says how much a project uses of what it may use.
+// ProjectState is a project's resource usage and limits.
 type ProjectState struct {
 	Resources map[string]ProjectStateResource `json:"resources" yaml:"resources"`
 }

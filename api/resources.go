@@ -1,6 +1,6 @@
 package api
 
-// Resources describes the hardware of a machine: GET /1.0/resources. Lists are never null.
+// Resources describes the hardware of a host: GET /1.0/resources. Lists are never null.
 type Resources struct {
 	CPU     ResourcesCPU     `json:"cpu" yaml:"cpu"`
 	Memory  ResourcesMemory  `json:"memory" yaml:"memory"`
@@ -14,7 +14,7 @@ type Resources struct {
 	Serial  ResourcesDevices `json:"serial" yaml:"serial"`
 }
 
-// ResourcesCPU describes all processors.
+// ResourcesCPU describes all CPUs.
 type ResourcesCPU struct {
 	Architecture string               `json:"architecture" yaml:"architecture"`
 	Sockets      []ResourcesCPUSocket `json:"sockets" yaml:"sockets"`
@@ -22,7 +22,7 @@ type ResourcesCPU struct {
 	Total uint64 `json:"total" yaml:"total"`
 }
 
-// ResourcesCPUSocket is one processor. Frequencies are in MHz, 0 if they are not known.
+// ResourcesCPUSocket is one CPU socket. Frequencies are in MHz, 0 if they are not known.
 type ResourcesCPUSocket struct {
 	Name             string              `json:"name,omitempty" yaml:"name,omitempty"`
 	Vendor           string              `json:"vendor,omitempty" yaml:"vendor,omitempty"`
@@ -34,7 +34,7 @@ type ResourcesCPUSocket struct {
 	FrequencyTurbo   uint64              `json:"frequency_turbo,omitempty" yaml:"frequency_turbo,omitempty"`
 }
 
-// ResourcesCPUCache is a cache of a processor. Its size is in bytes.
+// ResourcesCPUCache is a CPU cache. Its size is in bytes.
 type ResourcesCPUCache struct {
 	Level uint64 `json:"level" yaml:"level"`
 	Type  string `json:"type" yaml:"type"`
@@ -159,7 +159,7 @@ type ResourcesDevice struct {
 	Product    string `json:"product" yaml:"product"`
 }
 
-// ResourcesSystem is what the firmware says about the machine.
+// ResourcesSystem is the firmware's description of the host.
 type ResourcesSystem struct {
 	UUID    string `json:"uuid" yaml:"uuid"`
 	Vendor  string `json:"vendor" yaml:"vendor"`

@@ -5,10 +5,10 @@ type ServerPut struct {
 	Config ConfigMap `json:"config" yaml:"config"`
 }
 
-// ServerUntrusted is the answer to GET /1.0 for a stranger.
+// ServerUntrusted is the response of GET /1.0 for an untrusted client.
 type ServerUntrusted struct {
 	ServerPut `yaml:",inline"`
-	// APIExtensions is null for strangers.
+	// APIExtensions is null for an untrusted client.
 	APIExtensions []string `json:"api_extensions" yaml:"api_extensions"`
 	APIStatus     string   `json:"api_status" yaml:"api_status"`
 	APIVersion    string   `json:"api_version" yaml:"api_version"`
@@ -18,7 +18,7 @@ type ServerUntrusted struct {
 	AuthMethods []string `json:"auth_methods" yaml:"auth_methods"`
 }
 
-// Server is the answer to GET /1.0 for a trusted caller.
+// Server is the response of GET /1.0 for a trusted client.
 type Server struct {
 	ServerUntrusted `yaml:",inline"`
 	AuthUserName    string            `json:"auth_user_name" yaml:"auth_user_name"`
@@ -26,9 +26,9 @@ type Server struct {
 	Environment     ServerEnvironment `json:"environment" yaml:"environment"`
 }
 
-// ServerEnvironment describes the server and its machine.
+// ServerEnvironment describes the server and its host.
 type ServerEnvironment struct {
-	// Addresses are host:port, from core.https_address. A wildcard is replaced by the machine's addresses.
+	// Addresses are host:port, from core.https_address. A wildcard is replaced by the host's addresses.
 	Addresses              []string          `json:"addresses" yaml:"addresses"`
 	Architectures          []string          `json:"architectures" yaml:"architectures"`
 	Certificate            string            `json:"certificate" yaml:"certificate"`
@@ -56,14 +56,14 @@ type ServerEnvironment struct {
 	StorageSupportedDrivers []StorageDriverInfo `json:"storage_supported_drivers" yaml:"storage_supported_drivers"`
 }
 
-// StorageDriverInfo is a storage driver with which this server can make pools.
+// StorageDriverInfo is a storage driver that is available on this server.
 type StorageDriverInfo struct {
 	Name    string `yaml:"name"`
 	Version string `yaml:"version"`
 	Remote  bool   `yaml:"remote"`
 }
 
-// ShutdownResult is the answer to PUT /internal/shutdown.
+// ShutdownResult is the response of PUT /internal/shutdown.
 type ShutdownResult struct {
 	// Activated is true if a service manager holds the unix socket, so that the next connection starts the daemon again.
 	Activated bool `json:"activated,omitempty" yaml:"activated,omitempty"`

@@ -37,13 +37,13 @@ type StoragePool struct {
 	Driver         string   `json:"driver" yaml:"driver"`
 	UsedBy         []string `json:"used_by" yaml:"used_by"`
 	Status         string   `json:"status" yaml:"status"`
-	// Locations are the members that have the pool, whether it is made there yet or not.
+	// Locations are the members on which the pool is defined, even if still pending.
 	Locations []string `json:"locations" yaml:"locations"`
 	// Message explains Status, for each member that has given a reason. Incus does not have this field.
 	Message string `json:"message,omitempty" yaml:"message,omitempty"`
 }
 
-// ResourcesStoragePool says how full a pool is on one member, in bytes and inodes.
+// ResourcesStoragePool is the usage of a pool on one member, in bytes and inodes.
 type ResourcesStoragePool struct {
 	Space  ResourcesStoragePoolSpace  `json:"space" yaml:"space"`
 	Inodes ResourcesStoragePoolInodes `json:"inodes" yaml:"inodes"`
@@ -120,7 +120,7 @@ type StorageVolume struct {
 	CreatedAt        time.Time `json:"created_at" yaml:"created_at"`
 }
 
-// StorageVolumeFull is a storage volume with all that belongs to it. State is nil if its member does not answer.
+// StorageVolumeFull is a storage volume with its state. State is nil if its member does not respond.
 type StorageVolumeFull struct {
 	StorageVolume `yaml:",inline"`
 	Backups       []struct{}          `json:"backups" yaml:"backups"`     // there are none yet
@@ -128,7 +128,7 @@ type StorageVolumeFull struct {
 	State         *StorageVolumeState `json:"state" yaml:"state"`
 }
 
-// StorageVolumeState says how full a storage volume is. Usage is nil if that is not known, as on the driver dir.
+// StorageVolumeState is the usage of a storage volume. Usage is nil if it is unknown, as with the dir driver.
 type StorageVolumeState struct {
 	Usage *StorageVolumeStateUsage `json:"usage" yaml:"usage"`
 }

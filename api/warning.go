@@ -22,7 +22,7 @@ type WarningPut struct {
 	Status string `json:"status" yaml:"status"`
 }
 
-// Warning is a problem, or something that will become one, and that somebody should look at.
+// Warning is a current or impending problem that needs an administrator's attention.
 type Warning struct {
 	WarningPut `yaml:",inline"`
 	UUID       string `json:"uuid" yaml:"uuid"`

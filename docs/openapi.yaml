@@ -5157,18 +5157,18 @@ components:
             $ref: '#/components/schemas/ErrorResponse'
   schemas:
     AccessEntry:
-      description: 'AccessEntry is a client that may use something: GET /1.0/instances/NAME/access.'
+      description: 'AccessEntry is a client with access to an instance or project: GET /1.0/instances/NAME/access.'
       type: object
       required: [identifier, role, provider]
       properties:
         identifier:
-          description: identifier is the fingerprint of the client's certificate.
+          description: '`identifier` is the fingerprint of the client''s certificate.'
           type: string
         provider:
-          description: provider is tls.
+          description: '`provider` is tls.'
           type: string
         role:
-          description: role is admin for a client that may do everything, and operator for one that may use some projects.
+          description: '`role` is admin for an unrestricted client, and operator for a restricted one.'
           type: string
     AsyncResponse:
       description: The envelope of a background operation. operation is its URL.
@@ -5193,31 +5193,31 @@ components:
           type: string
           enum: [async]
     AuditEntry:
-      description: An AuditEntry says who has asked for a change, and what came of it. It has names, and never a value.
+      description: An AuditEntry records who requested a change, and its result. It holds names, never values.
       type: object
       required: [id, number, time, user, protocol, member, action, object, result]
       properties:
         action:
-          description: action is a verb, such as create, update, rename, delete, start or exec.
+          description: '`action` is a verb, such as create, update, rename, delete, start or exec.'
           type: string
         address:
           type: string
         detail:
-          description: detail is the new name, the program that was run, the file that was written, or the name on a certificate.
+          description: '`detail` is the new name, the program that was run, the file that was written, or the name on a certificate.'
           type: string
         fingerprint:
           type: string
         id:
-          description: id identifies the request. Number orders the entries, from 1. When the result of a request changes, its entry gets a new Number and Time.
+          description: '`id` identifies the request. `number` orders the entries, from 1. When the result of a request changes, its entry gets a new `number` and `time`.'
           type: string
         keys:
-          description: keys are the keys of the configuration, the devices (devices.NAME) and the properties that the request changes. MoreKeys counts those for which there was no room.
+          description: '`keys` are the configuration keys, devices (devices.NAME) and properties that the request changes. `more_keys` counts those that were truncated.'
           type: array
           nullable: true
           items:
             type: string
         member:
-          description: member is the server that the caller has asked. Target is the one that the request names, if any.
+          description: '`member` is the server that received the request. `target` is the member that the request names, if any.'
           type: string
         more_keys:
           type: integer
@@ -5226,20 +5226,20 @@ components:
           type: integer
           format: uint64
         object:
-          description: object is the path below /1.0, such as profiles/web, or "server" for the server's configuration.
+          description: '`object` is the path below /1.0, such as profiles/web, or "server" for the server''s configuration.'
           type: string
         project:
           type: string
         protocol:
-          description: protocol is unix, tls or cluster. Fingerprint and Address are empty for unix.
+          description: '`protocol` is unix, tls or cluster. `fingerprint` and `address` are empty for unix.'
           type: string
         reason:
           type: string
         restricted:
-          description: restricted is true for a client that may use some projects only.
+          description: '`restricted` is true for a client that is limited to some projects.'
           type: boolean
         result:
-          description: result is one of the Audit constants. Reason is the reason code of an error, whose text may have values.
+          description: '`result` is the outcome of the request. `reason` is the reason code of an error; its message may contain values, and is not recorded.'
           type: string
         target:
           type: string
@@ -5247,7 +5247,7 @@ components:
           type: string
           format: date-time
         user:
-          description: user is the name of the certificate or member, or the user of the unix socket. It is empty for a caller who had only a token or the password.
+          description: '`user` is the name of the certificate, member or Unix user. It is empty for a caller with only a token or the password.'
           type: string
     AuditLog:
       description: An AuditLog is GET /internal/cluster/log. Incus does not have that call.
@@ -5255,17 +5255,17 @@ components:
       required: [entries, last]
       properties:
         entries:
-          description: entries has the oldest first.
+          description: '`entries` are ordered oldest first.'
           type: array
           nullable: true
           items:
             $ref: '#/components/schemas/AuditEntry'
         last:
-          description: last is the Number after which the next call can go on.
+          description: '`last` is the entry number from which the next request can continue.'
           type: integer
           format: uint64
     Certificate:
-      description: Certificate is an entry of the trust store.
+      description: '`certificate` is an entry of the trust store.'
       type: object
       required: [name, type, restricted, projects, certificate, description, fingerprint]
       properties:
@@ -5274,7 +5274,7 @@ components:
         description:
           type: string
         fingerprint:
-          description: fingerprint is the lower-case hex SHA-256 of the DER certificate.
+          description: '`fingerprint` is the lower-case hex SHA-256 of the DER certificate.'
           type: string
         name:
           type: string
@@ -5292,7 +5292,7 @@ components:
       type: object
       properties:
         certificate:
-          description: certificate is PEM.
+          description: '`certificate` is PEM.'
           type: string
         description:
           type: string
@@ -5312,14 +5312,14 @@ components:
       type: object
       properties:
         certificate:
-          description: certificate is PEM, or base64 of DER.
+          description: '`certificate` is PEM, or base64 of DER.'
           type: string
         description:
           type: string
         name:
           type: string
         password:
-          description: password is the cluster's trust password, if there is no token. Incus does not have this field.
+          description: '`password` is the cluster''s trust password, if there is no token. Incus does not have this field.'
           type: string
         projects:
           type: array
@@ -5331,7 +5331,7 @@ components:
         token:
           type: boolean
         trust_token:
-          description: trust_token is a join token or a certificate add token.
+          description: '`trust_token` is a join token or a certificate add token.'
           type: string
         type:
           type: string
@@ -5343,7 +5343,7 @@ components:
         enabled:
           type: boolean
         member_config:
-          description: member_config lists the member-specific keys that a joining server must give; never null.
+          description: '`member_config` lists the member-specific keys that a joining server must give; never null.'
           type: array
           nullable: true
           items:
@@ -5355,10 +5355,10 @@ components:
       type: object
       properties:
         address:
-          description: address is host:port; the port may be left out.
+          description: '`address` is host:port; the port may be left out.'
           type: string
         force:
-          description: force accepts an address that the other members do not reach yet.
+          description: '`force` accepts an address that the other members do not reach yet.'
           type: boolean
     ClusterCertificatePut:
       description: ClusterCertificatePut is PUT /1.0/cluster/certificate. Both fields are PEM.
@@ -5374,7 +5374,7 @@ components:
       required: [last_index, members]
       properties:
         last_index:
-          description: last_index is the index of the last entry in the copy's log.
+          description: '`last_index` is the index of the last entry in the copy''s log.'
           type: integer
           format: uint64
         members:
@@ -5395,7 +5395,7 @@ components:
         name:
           type: string
         role:
-          description: role is voter, stand-by or spare.
+          description: '`role` is voter, stand-by or spare.'
           type: string
     ClusterGroup:
       description: ClusterGroup is a named set of members.
@@ -5442,7 +5442,7 @@ components:
           items:
             type: string
     ClusterGroupsPost:
-      description: 'ClusterGroupsPost is POST /1.0/cluster/groups: make a cluster group.'
+      description: 'ClusterGroupsPost is POST /1.0/cluster/groups: create a cluster group.'
       type: object
       properties:
         config:
@@ -5459,15 +5459,15 @@ components:
         name:
           type: string
     ClusterHealth:
-      description: 'ClusterHealth is GET /internal/cluster/health: what the leader knows about each member.'
+      description: 'ClusterHealth is the leader''s view of each member: GET /internal/cluster/health.'
       type: object
       required: [from, leader, term, last_index, members]
       properties:
         from:
-          description: from is the member whose knowledge this is. It is the leader. If there is no leader, it is the member that was asked, and Leader is empty.
+          description: '`from` is the member that reports: the leader or, without one, the member that received the request. `leader` is then empty.'
           type: string
         last_index:
-          description: last_index is the index of the newest entry in From's log.
+          description: '`last_index` is the index of the newest entry in `from`''s log.'
           type: integer
           format: uint64
         leader:
@@ -5481,7 +5481,7 @@ components:
           type: integer
           format: uint64
     ClusterLeader:
-      description: ClusterLeader is the body of POST /internal/cluster/transfer-leader, and the answer to it. In the request, Member is the member that should lead; if it is empty, any member that can. In the answer, Member is the new leader. Incus does not have this call.
+      description: ClusterLeader is the request and response of POST /internal/cluster/transfer-leader. In the request, `member` is the desired leader, or empty for any eligible member. In the response, it is the new leader. Incus does not have this call.
       type: object
       properties:
         member:
@@ -5498,7 +5498,7 @@ components:
           additionalProperties:
             type: string
         database:
-          description: database is true for the leader, voters and stand-bys.
+          description: '`database` is true for the leader, voters and stand-bys.'
           type: boolean
         description:
           type: string
@@ -5565,7 +5565,7 @@ components:
           items:
             type: string
     ClusterMemberRole:
-      description: 'ClusterMemberRole is one member in GET /internal/cluster/roles: it says why the member has its database role. Incus does not have this call.'
+      description: 'ClusterMemberRole explains a member''s database role: GET /internal/cluster/roles. Incus does not have this call.'
       type: object
       required: [server_name, role, leader, message]
       properties:
@@ -5574,7 +5574,7 @@ components:
         message:
           type: string
         role:
-          description: role is RoleDatabase, RoleDatabaseStandby, or empty.
+          description: '`role` is database, database-standby, or empty.'
           type: string
         server_name:
           type: string
@@ -5638,7 +5638,7 @@ components:
       type: object
       properties:
         replace:
-          description: replace asks for a token that admits a new server in place of the member of that name, which must be offline. Incus does not have this field.
+          description: '`replace` asks for a token that admits a new server in place of the member of that name, which must be offline. Incus does not have this field.'
           type: boolean
         server_name:
           type: string
@@ -5647,39 +5647,39 @@ components:
       type: object
       properties:
         cluster_address:
-          description: cluster_address is an existing member's address. If it is not empty, the request is for a join.
+          description: '`cluster_address` is an existing member''s address. If it is not empty, the request is for a join.'
           type: string
         cluster_certificate:
-          description: cluster_certificate is the PEM of the certificate that the cluster must show.
+          description: '`cluster_certificate` is the certificate that the cluster must present, in PEM.'
           type: string
         cluster_password:
-          description: cluster_password is the cluster's trust password, if there is no token. Incus does not have this field.
+          description: '`cluster_password` is the cluster''s trust password, if there is no token. Incus does not have this field.'
           type: string
         cluster_token:
-          description: cluster_token is the text of a join token.
+          description: '`cluster_token` is the text of a join token.'
           type: string
         enabled:
           type: boolean
         member_config:
-          description: member_config lists the member-specific keys that a joining server must give; never null.
+          description: '`member_config` lists the member-specific keys that a joining server must give; never null.'
           type: array
           nullable: true
           items:
             $ref: '#/components/schemas/ClusterMemberConfigKey'
         server_address:
-          description: server_address is the address at which other members reach this server.
+          description: '`server_address` is the address at which other members reach this server.'
           type: string
         server_name:
           type: string
     ClusterRestored:
-      description: ClusterRestored is the answer to PUT /internal/cluster/restore. Incus does not have this call.
+      description: ClusterRestored is the response of PUT /internal/cluster/restore. Incus does not have this call.
       type: object
       required: [server_name, address, index, created_at, forgotten, revoked_tokens, certificates]
       properties:
         address:
           type: string
         certificates:
-          description: certificates are trusted again. Some of them may have been removed after the backup.
+          description: '`certificates` are trusted again. Some of them may have been removed after the backup.'
           type: array
           nullable: true
           items:
@@ -5688,29 +5688,29 @@ components:
           type: string
           format: date-time
         forgotten:
-          description: forgotten are the former members that are not part of the restored cluster.
+          description: '`forgotten` are the former members that are not part of the restored cluster.'
           type: array
           nullable: true
           items:
             type: string
         index:
-          description: index is the index of the last change in the backup. CreatedAt is when the backup was made.
+          description: '`index` is the index of the last change in the backup. `created_at` is when the backup was taken.'
           type: integer
           format: uint64
         revoked_client_tokens:
-          description: revoked_client_tokens are the names of the clients for which the backup had a live certificate add token.
+          description: '`revoked_client_tokens` are the names of the clients for which the backup had a live certificate add token.'
           type: array
           nullable: true
           items:
             type: string
         revoked_tokens:
-          description: revoked_tokens are the names for which the backup had a live join token. Such a token may have been used or revoked after the backup.
+          description: '`revoked_tokens` are the names for which the backup had a live join token. Such a token may have been used or revoked after the backup.'
           type: array
           nullable: true
           items:
             type: string
         server_name:
-          description: server_name and Address are those of this server in the restored cluster. For a standalone server they are "none" and "".
+          description: '`server_name` and `address` are those of this server in the restored cluster. For a standalone server they are "none" and "".'
           type: string
     DiagnosedMember:
       description: A DiagnosedMember is a member with its report, or with the reason why there is none.
@@ -5723,7 +5723,7 @@ components:
           type: number
           format: double
         clock_offset_ms:
-          description: clock_offset_ms is how far the member's clock is ahead of By's; null if that is not known. It may be wrong by ClockErrorMS.
+          description: '`clock_offset_ms` is how far the member''s clock is ahead of the diagnosing member''s; null if unknown. `clock_error_ms` is its margin of error.'
           type: number
           format: double
           nullable: true
@@ -5736,11 +5736,11 @@ components:
         offline:
           type: boolean
         offline_since:
-          description: offline_since is when the leader last heard the member; absent while it is online.
+          description: '`offline_since` is the leader''s last contact with the member; absent while it is online.'
           type: string
           format: date-time
         problem:
-          description: problem is one of the Reach constants, and Detail the error's text. Both are empty if there is a report.
+          description: '`problem` classifies the failure, and `detail` is its message. Both are empty if there is a report.'
           type: string
         report:
           type: object
@@ -5748,7 +5748,7 @@ components:
           allOf:
             - $ref: '#/components/schemas/MemberReport'
         role:
-          description: role is voter, stand-by or spare.
+          description: '`role` is voter, stand-by or spare.'
           type: string
     Diagnosis:
       description: A Diagnosis is GET /internal/cluster/doctor.
@@ -5756,10 +5756,10 @@ components:
       required: [checked_at, by, stale, members, findings, checked]
       properties:
         by:
-          description: by is the member that made the diagnosis.
+          description: '`by` is the member that ran the diagnosis.'
           type: string
         checked:
-          description: checked lists what was checked.
+          description: '`checked` lists the checks that were run.'
           type: array
           nullable: true
           items:
@@ -5768,7 +5768,7 @@ components:
           type: string
           format: date-time
         findings:
-          description: findings has the worst finding first. It is empty if nothing is wrong.
+          description: '`findings` are ordered by descending severity. The list is empty if nothing is wrong.'
           type: array
           nullable: true
           items:
@@ -5779,25 +5779,25 @@ components:
           items:
             $ref: '#/components/schemas/DiagnosedMember'
         notes:
-          description: notes has limitations of hosts that affect no existing instance.
+          description: '`notes` has limitations of hosts that affect no existing instance.'
           type: array
           nullable: true
           items:
             $ref: '#/components/schemas/Finding'
         stale:
-          description: stale is true if By could not reach a leader, and used its own copy of the state.
+          description: '`stale` is true if that member could not reach a leader, and used its local replica.'
           type: boolean
     Error:
-      description: 'An Error is a refusal as a user sees it: the reason, a text, and what to do next. It stays the same on the wire and in the replicated log.'
+      description: 'An Error is a user-facing error: a reason code, a message and a hint. It has the same form on the wire and in the replicated log.'
       type: object
       required: [reason, message]
       properties:
         code:
-          description: code replaces the reason's HTTP status; 0 means the reason's own.
+          description: '`code` overrides the reason''s HTTP status, unless it is 0.'
           type: integer
           format: int64
         hint:
-          description: hint replaces the reason's own next step; "" means the reason's own.
+          description: '`hint` overrides the reason''s default hint, unless it is empty.'
           type: string
         message:
           type: string
@@ -5893,7 +5893,7 @@ components:
         message:
           type: string
     EventRequestor:
-      description: EventRequestor says who caused an event. Address has no port.
+      description: EventRequestor identifies the client that caused an event. `address` has no port.
       type: object
       required: [username, protocol, address]
       properties:
@@ -5904,18 +5904,18 @@ components:
         username:
           type: string
     Finding:
-      description: A Finding is something about a cluster that an administrator should know.
+      description: A Finding is a problem that the doctor has found in a cluster.
       type: object
       required: [severity, code, members, cause, next_step]
       properties:
         cause:
-          description: cause is one sentence. NextStep is a command, or something else to do.
+          description: '`cause` is one sentence. `next_step` is the recommended command or action.'
           type: string
         code:
-          description: code is stable; docs/doctor.md lists them.
+          description: '`code` is stable; docs/doctor.md lists them.'
           type: string
         members:
-          description: members are the names of the affected members. It is empty if the whole cluster is affected.
+          description: '`members` are the names of the affected members. It is empty if the whole cluster is affected.'
           type: array
           nullable: true
           items:
@@ -5925,7 +5925,7 @@ components:
         severity:
           type: string
     HostProblem:
-      description: A HostProblem keeps containers on a host from starting, being confined or reaching the network. Severity and Code are as in a Finding.
+      description: A HostProblem keeps containers on a host from starting, being confined or reaching the network. `severity` and `code` are as in a Finding.
       type: object
       required: [severity, code, cause, remedy]
       properties:
@@ -5934,7 +5934,7 @@ components:
         code:
           type: string
         network_id:
-          description: network_id is set if the problem concerns one network.
+          description: '`network_id` is set if the problem concerns one network.'
           type: string
         remedy:
           type: string
@@ -5955,31 +5955,31 @@ components:
         auto_update:
           type: boolean
         cached:
-          description: cached is set for images that were fetched for an instance, and not by an administrator.
+          description: '`cached` is true for an image that was downloaded implicitly, to create an instance.'
           type: boolean
         created_at:
           type: string
           format: date-time
         expires_at:
-          description: 'expires_at is for information: nothing is deleted because of it.'
+          description: '`expires_at` is informational: an expired image is not deleted.'
           type: string
           format: date-time
         filename:
           type: string
         fingerprint:
-          description: fingerprint is the SHA-256 of the files, in hex.
+          description: '`fingerprint` is the SHA-256 of the files, in hex.'
           type: string
         last_used_at:
           type: string
           format: date-time
         locations:
-          description: locations are the members that have the files.
+          description: '`locations` are the members that have the files.'
           type: array
           nullable: true
           items:
             type: string
         profiles:
-          description: profiles are those of instances that are made from the image and name none.
+          description: '`profiles` are applied to instances that are created from the image without a list of profiles.'
           type: array
           nullable: true
           items:
@@ -6007,7 +6007,7 @@ components:
           type: string
           format: date-time
     ImageAlias:
-      description: ImageAlias is a name of an image, as the image shows it.
+      description: ImageAlias is an alias in an image's list of aliases.
       type: object
       properties:
         description:
@@ -6033,7 +6033,7 @@ components:
         name:
           type: string
     ImageAliasesEntryPut:
-      description: ImageAliasesEntryPut is the part of an alias that clients write.
+      description: ImageAliasesEntryPut is the writable part of an alias.
       type: object
       properties:
         description:
@@ -6041,13 +6041,13 @@ components:
         target:
           type: string
     ImageMetadata:
-      description: 'ImageMetadata is what metadata.yaml of an image says. Each instance has its own: GET /1.0/instances/NAME/metadata.'
+      description: 'ImageMetadata is the content of an image''s metadata.yaml. Each instance has a copy: GET /1.0/instances/NAME/metadata.'
       type: object
       properties:
         architecture:
           type: string
         creation_date:
-          description: creation_date and ExpiryDate are in seconds since 1970; 0 if there is none.
+          description: '`creation_date` and `expiry_date` are in seconds since 1970; 0 if there is none.'
           type: integer
           format: int64
         expiry_date:
@@ -6059,7 +6059,7 @@ components:
           additionalProperties:
             type: string
         templates:
-          description: templates are by the path of the file that is written.
+          description: '`templates` are keyed by the path of the generated file.'
           type: object
           nullable: true
           additionalProperties:
@@ -6072,7 +6072,7 @@ components:
       type: object
       properties:
         create_only:
-          description: create_only leaves a file alone that is there already.
+          description: '`create_only` keeps an existing file.'
           type: boolean
         gid:
           type: string
@@ -6086,26 +6086,26 @@ components:
         template:
           type: string
         uid:
-          description: UID, GID and Mode, which is octal, are those of a new file.
+          description: '`uid`, `gid` and `mode`, which is octal, are those of a new file.'
           type: string
         when:
-          description: 'when has create, copy, rename and start: the next start after that, or each one.'
+          description: '`when` lists the triggers: create, copy and rename apply at the next start, and start at every start.'
           type: array
           nullable: true
           items:
             type: string
     ImagePut:
-      description: ImagePut is the part of an image that clients write.
+      description: ImagePut is the writable part of an image.
       type: object
       properties:
         auto_update:
           type: boolean
         expires_at:
-          description: 'expires_at is for information: nothing is deleted because of it.'
+          description: '`expires_at` is informational: an expired image is not deleted.'
           type: string
           format: date-time
         profiles:
-          description: profiles are those of instances that are made from the image and name none.
+          description: '`profiles` are applied to instances that are created from the image without a list of profiles.'
           type: array
           nullable: true
           items:
@@ -6118,7 +6118,7 @@ components:
         public:
           type: boolean
     ImageSource:
-      description: ImageSource is where newer builds of an image are looked for.
+      description: ImageSource is the source of an image's updates.
       type: object
       required: [alias, certificate, protocol, server, image_type]
       properties:
@@ -6133,7 +6133,7 @@ components:
         server:
           type: string
     ImagesPost:
-      description: 'ImagesPost makes an image from something that the server gets itself: POST /1.0/images.'
+      description: 'ImagesPost creates an image from a remote image, a URL or an instance: POST /1.0/images.'
       type: object
       properties:
         aliases:
@@ -6144,10 +6144,10 @@ components:
         auto_update:
           type: boolean
         compression_algorithm:
-          description: compression_algorithm and Format are for the image of an instance. The format is unified, which is one file, or split.
+          description: '`compression_algorithm` and `format` are for the image of an instance. The format is unified, which is one file, or split.'
           type: string
         expires_at:
-          description: 'expires_at is for information: nothing is deleted because of it.'
+          description: '`expires_at` is informational: an expired image is not deleted.'
           type: string
           format: date-time
         filename:
@@ -6155,7 +6155,7 @@ components:
         format:
           type: string
         profiles:
-          description: profiles are those of instances that are made from the image and name none.
+          description: '`profiles` are applied to instances that are created from the image without a list of profiles.'
           type: array
           nullable: true
           items:
@@ -6170,7 +6170,7 @@ components:
         source:
           $ref: '#/components/schemas/ImagesPostSource'
     ImagesPostSource:
-      description: ImagesPostSource is what an image is made from.
+      description: ImagesPostSource is the source of a new image.
       type: object
       properties:
         alias:
@@ -6178,7 +6178,7 @@ components:
         certificate:
           type: string
         fingerprint:
-          description: fingerprint and Alias name the image; each may have an alias or the beginning of a fingerprint.
+          description: '`fingerprint` and `alias` identify the image; either may hold an alias or a fingerprint prefix.'
           type: string
         image_type:
           type: string
@@ -6187,7 +6187,7 @@ components:
         name:
           type: string
         project:
-          description: project has the image on another server of Incus. Secret opens it, if it is not public.
+          description: '`project` is the image''s project on a remote Incus server. `secret` gives access to a private image.'
           type: string
         protocol:
           type: string
@@ -6196,7 +6196,7 @@ components:
         server:
           type: string
         type:
-          description: type is image for an image of another server, url for one that a web server offers at URL, and instance for one that is made from the instance called Name.
+          description: '`type` is image for an image on another server, url for a download from `url`, and instance to publish the instance in `name`.'
           type: string
         url:
           type: string
@@ -6224,10 +6224,10 @@ components:
             additionalProperties:
               type: string
         ephemeral:
-          description: ephemeral instances are deleted when they stop.
+          description: '`ephemeral` instances are deleted when they stop.'
           type: boolean
         expanded_config:
-          description: expanded_config and ExpandedDevices have what the profiles add, too.
+          description: '`expanded_config` and `expanded_devices` include the settings of the profiles.'
           type: object
           additionalProperties:
             type: string
@@ -6242,7 +6242,7 @@ components:
           type: string
           format: date-time
         location:
-          description: location is the member that has the instance; "none" on a server that is not clustered.
+          description: '`location` is the member that hosts the instance; "none" on a server that is not clustered.'
           type: string
         name:
           type: string
@@ -6254,10 +6254,10 @@ components:
         project:
           type: string
         restore:
-          description: 'restore is the name of a snapshot to go back to. Servers refuse it: there are no snapshots yet.'
+          description: '`restore` names a snapshot to restore. It is rejected, because snapshots are not supported.'
           type: string
         stateful:
-          description: 'stateful is always false: the state of a running container is not saved.'
+          description: '`stateful` is always false: the state of a running container is not saved.'
           type: boolean
         status:
           type: string
@@ -6267,23 +6267,23 @@ components:
         type:
           type: string
     InstanceConsolePost:
-      description: InstanceConsolePost connects a client with the console of a container.
+      description: InstanceConsolePost attaches a client to the console of a container.
       type: object
       properties:
         force:
-          description: force takes the console over from another client.
+          description: '`force` takes the console over from another client.'
           type: boolean
         height:
           type: integer
           format: int64
         type:
-          description: type is console, which is also meant if it is empty.
+          description: '`type` is console, which is the default.'
           type: string
         width:
           type: integer
           format: int64
     InstanceExecControl:
-      description: InstanceExecControl is what a client says on the control socket of a command.
+      description: InstanceExecControl is a client's message on the control WebSocket of a command.
       type: object
       properties:
         args:
@@ -6292,7 +6292,7 @@ components:
           additionalProperties:
             type: string
         command:
-          description: command is window-resize, with Args width and height, or signal.
+          description: '`command` is window-resize, with `args` width and height, or signal.'
           type: string
         signal:
           type: integer
@@ -6327,13 +6327,13 @@ components:
           type: integer
           format: int64
         wait-for-websocket:
-          description: wait-for-websocket lets the command begin when the client has opened a websocket for each of its streams.
+          description: '`wait-for-websocket` delays the command until the client has opened a WebSocket for each of its streams.'
           type: boolean
         width:
           type: integer
           format: int64
     InstanceFull:
-      description: InstanceFull is an instance with all that belongs to it, as lists with recursion=2 have it.
+      description: InstanceFull is an instance with its runtime state, as listed with recursion=2.
       type: object
       required: [architecture, config, devices, ephemeral, profiles, stateful, description, created_at, name, status, status_code, last_used_at, location, type, project, backups, state, snapshots]
       properties:
@@ -6361,10 +6361,10 @@ components:
             additionalProperties:
               type: string
         ephemeral:
-          description: ephemeral instances are deleted when they stop.
+          description: '`ephemeral` instances are deleted when they stop.'
           type: boolean
         expanded_config:
-          description: expanded_config and ExpandedDevices have what the profiles add, too.
+          description: '`expanded_config` and `expanded_devices` include the settings of the profiles.'
           type: object
           additionalProperties:
             type: string
@@ -6379,7 +6379,7 @@ components:
           type: string
           format: date-time
         location:
-          description: location is the member that has the instance; "none" on a server that is not clustered.
+          description: '`location` is the member that hosts the instance; "none" on a server that is not clustered.'
           type: string
         name:
           type: string
@@ -6391,7 +6391,7 @@ components:
         project:
           type: string
         restore:
-          description: 'restore is the name of a snapshot to go back to. Servers refuse it: there are no snapshots yet.'
+          description: '`restore` names a snapshot to restore. It is rejected, because snapshots are not supported.'
           type: string
         snapshots:
           type: array
@@ -6404,7 +6404,7 @@ components:
           allOf:
             - $ref: '#/components/schemas/InstanceState'
         stateful:
-          description: 'stateful is always false: the state of a running container is not saved.'
+          description: '`stateful` is always false: the state of a running container is not saved.'
           type: boolean
         status:
           type: string
@@ -6422,7 +6422,7 @@ components:
         name:
           type: string
     InstancePut:
-      description: InstancePut is the part of an instance that clients write.
+      description: InstancePut is the writable part of an instance.
       type: object
       properties:
         architecture:
@@ -6441,7 +6441,7 @@ components:
             additionalProperties:
               type: string
         ephemeral:
-          description: ephemeral instances are deleted when they stop.
+          description: '`ephemeral` instances are deleted when they stop.'
           type: boolean
         profiles:
           type: array
@@ -6449,25 +6449,25 @@ components:
           items:
             type: string
         restore:
-          description: 'restore is the name of a snapshot to go back to. Servers refuse it: there are no snapshots yet.'
+          description: '`restore` names a snapshot to restore. It is rejected, because snapshots are not supported.'
           type: string
         stateful:
-          description: 'stateful is always false: the state of a running container is not saved.'
+          description: '`stateful` is always false: the state of a running container is not saved.'
           type: boolean
     InstanceRebuildPost:
-      description: InstanceRebuildPost gives an instance another root file system.
+      description: InstanceRebuildPost replaces an instance's root file system.
       type: object
       properties:
         source:
           $ref: '#/components/schemas/InstanceSource'
     InstanceSource:
-      description: InstanceSource is what an instance is made from.
+      description: InstanceSource is the source of a new instance.
       type: object
       properties:
         alias:
           type: string
         allow_inconsistent:
-          description: allow_inconsistent lets a container that runs change its files while they are copied.
+          description: '`allow_inconsistent` copies a running container without freezing it.'
           type: boolean
         certificate:
           type: string
@@ -6488,28 +6488,28 @@ components:
         protocol:
           type: string
         refresh:
-          description: refresh brings a copy up to date that is there already.
+          description: '`refresh` updates an existing copy.'
           type: boolean
         secret:
           type: string
         server:
-          description: Server, if not empty, is the URL of an image server that speaks Protocol and shows Certificate.
+          description: '`server`, if not empty, is the URL of an image server, with its `protocol` and `certificate`.'
           type: string
         source:
-          description: source and Project name the instance to copy.
+          description: '`source` and `project` name the instance to copy.'
           type: string
         type:
-          description: type is image, none or copy.
+          description: '`type` is image, none or copy.'
           type: string
     InstanceState:
-      description: 'InstanceState is what an instance is doing: GET /1.0/instances/NAME/state.'
+      description: 'InstanceState is the runtime state of an instance: GET /1.0/instances/NAME/state.'
       type: object
       required: [status, status_code, disk, memory, network, pid, processes, cpu, started_at, os_info]
       properties:
         cpu:
           $ref: '#/components/schemas/InstanceStateCPU'
         disk:
-          description: disk is by the names of devices, Network by those of interfaces in the container.
+          description: '`disk` is keyed by device name, and `network` by interface name in the container.'
           type: object
           nullable: true
           additionalProperties:
@@ -6539,7 +6539,7 @@ components:
           type: integer
           format: int64
     InstanceStateAddress:
-      description: InstanceStateAddress is an address of an interface. Netmask is the length of the prefix.
+      description: InstanceStateAddress is an address of an interface. `netmask` is the length of the prefix.
       type: object
       required: [family, address, netmask, scope]
       properties:
@@ -6552,7 +6552,7 @@ components:
         scope:
           type: string
     InstanceStateCPU:
-      description: InstanceStateCPU is in nanoseconds, of which AllocatedTime are what it may use in a second.
+      description: InstanceStateCPU is CPU time in nanoseconds. `allocated_time` is the time available per second.
       type: object
       required: [usage, allocated_time]
       properties:
@@ -6563,7 +6563,7 @@ components:
           type: integer
           format: int64
     InstanceStateCounters:
-      description: InstanceStateCounters count since the container was started.
+      description: InstanceStateCounters are the traffic counters since the container started.
       type: object
       required: [bytes_received, bytes_sent, packets_received, packets_sent, errors_received, errors_sent, packets_dropped_outbound, packets_dropped_inbound]
       properties:
@@ -6592,7 +6592,7 @@ components:
           type: integer
           format: int64
     InstanceStateDisk:
-      description: InstanceStateDisk is in bytes. Usage is -1 where the storage driver cannot tell; Total is 0 without a limit.
+      description: InstanceStateDisk is in bytes. `usage` is -1 where the storage driver cannot tell; `total` is 0 without a limit.
       type: object
       required: [usage, total]
       properties:
@@ -6635,7 +6635,7 @@ components:
         counters:
           $ref: '#/components/schemas/InstanceStateCounters'
         host_name:
-          description: host_name is the end of the interface on the host; empty if it has none.
+          description: '`host_name` is the host-side interface; empty if there is none.'
           type: string
         hwaddr:
           type: string
@@ -6657,12 +6657,12 @@ components:
         stateful:
           type: boolean
         timeout:
-          description: timeout is in seconds. Without one, or with a negative one, it is 600.
+          description: '`timeout` is in seconds. Without one, or with a negative one, it is 600.'
           type: integer
           format: int64
           nullable: true
     InstancesPost:
-      description: InstancesPost makes an instance.
+      description: InstancesPost creates an instance.
       type: object
       properties:
         architecture:
@@ -6681,12 +6681,12 @@ components:
             additionalProperties:
               type: string
         ephemeral:
-          description: ephemeral instances are deleted when they stop.
+          description: '`ephemeral` instances are deleted when they stop.'
           type: boolean
         instance_type:
           type: string
         name:
-          description: 'name may be empty: the server chooses one then.'
+          description: '`name` is generated if it is empty.'
           type: string
         profiles:
           type: array
@@ -6694,15 +6694,15 @@ components:
           items:
             type: string
         restore:
-          description: 'restore is the name of a snapshot to go back to. Servers refuse it: there are no snapshots yet.'
+          description: '`restore` names a snapshot to restore. It is rejected, because snapshots are not supported.'
           type: string
         source:
           $ref: '#/components/schemas/InstanceSource'
         start:
-          description: start starts the instance when it is made.
+          description: '`start` starts the instance after it is created.'
           type: boolean
         stateful:
-          description: 'stateful is always false: the state of a running container is not saved.'
+          description: '`stateful` is always false: the state of a running container is not saved.'
           type: boolean
         type:
           type: string
@@ -6716,14 +6716,14 @@ components:
           allOf:
             - $ref: '#/components/schemas/InstanceStatePut'
     MemberCertificate:
-      description: MemberCertificate is a certificate that a member shows.
+      description: MemberCertificate is a certificate that a member presents.
       type: object
       required: [kind, fingerprint, not_before, not_after]
       properties:
         fingerprint:
           type: string
         kind:
-          description: kind is ServerCertificate or ClusterCertificate.
+          description: '`kind` is ServerCertificate or ClusterCertificate.'
           type: string
         not_after:
           type: string
@@ -6737,7 +6737,7 @@ components:
       required: [writes, p50_ms, p99_ms, max_ms, stalled_ms, free_bytes, total_bytes]
       properties:
         free_bytes:
-          description: TotalBytes is 0 if the file system's size could not be read.
+          description: '`total_bytes` is 0 if the file system''s size could not be read.'
           type: integer
           format: uint64
         max_ms:
@@ -6750,57 +6750,57 @@ components:
           type: number
           format: double
         stalled_ms:
-          description: stalled_ms is how long the present write has taken so far; 0 if there is none.
+          description: '`stalled_ms` is the age of the write in progress; 0 if there is none.'
           type: number
           format: double
         total_bytes:
           type: integer
           format: uint64
         writes:
-          description: writes is how many recent writes to Raft's log the following numbers are based on.
+          description: '`writes` is how many recent writes to Raft''s log the following numbers are based on.'
           type: integer
           format: int64
     MemberHealth:
-      description: MemberHealth is what From knows about a member.
+      description: MemberHealth is the reporting member's view of another member.
       type: object
       required: [name, role, match_index, lag, last_contact_ms]
       properties:
         build:
-          description: build is the version of the member's daemon when it last answered; empty if that is not known.
+          description: '`build` is the version of the member''s daemon when it last answered; empty if that is not known.'
           type: string
         lag:
           type: integer
           format: uint64
           nullable: true
         last_contact_ms:
-          description: last_contact_ms is how long ago the member last answered; null if it never did.
+          description: '`last_contact_ms` is how long ago the member last answered; null if it never did.'
           type: integer
           format: int64
           nullable: true
         match_index:
-          description: match_index is the newest entry that is known to be in the member's log. Lag is how many entries are missing there. Both are null if that is not known.
+          description: '`match_index` is the newest entry that is known to be in the member''s log. `lag` is how many entries are missing there. Both are null if that is not known.'
           type: integer
           format: uint64
           nullable: true
         name:
           type: string
         offline_since:
-          description: offline_since is absent while the member is online.
+          description: '`offline_since` is absent while the member is online.'
           type: string
           format: date-time
         role:
-          description: role is leader, voter, stand-by or spare.
+          description: '`role` is leader, voter, stand-by or spare.'
           type: string
     MemberHost:
       description: MemberHost is the result of a member's checks of its host.
       type: object
       properties:
         age_ms:
-          description: age_ms is the age of an earlier result, which is used if a new check takes too long; 0 for a new one.
+          description: '`age_ms` is the age of an earlier result, which is used if a new check takes too long; 0 for a new one.'
           type: number
           format: double
         pending:
-          description: pending is true until the first check has finished.
+          description: '`pending` is true until the first check has finished.'
           type: boolean
         problems:
           type: array
@@ -6808,12 +6808,12 @@ components:
           items:
             $ref: '#/components/schemas/HostProblem'
     MemberPauses:
-      description: 'MemberPauses says how long the member''s daemon had to wait lately when it wanted to run: for a processor, for memory, or because it was stopped.'
+      description: 'MemberPauses describes recent scheduling delays of the member''s daemon: it waited for a CPU or for memory, or was stopped.'
       type: object
       required: [count, p90_ms, p99_ms]
       properties:
         count:
-          description: count is how many times that was measured.
+          description: '`count` is the number of samples.'
           type: integer
           format: int64
         p90_ms:
@@ -6823,7 +6823,7 @@ components:
           type: number
           format: double
     MemberRaft:
-      description: MemberRaft describes the member's part in Raft.
+      description: MemberRaft is the member's Raft state.
       type: object
       required: [state, term, last_index, commit_index, applied_index, snapshot_index, leader, no_leader_ms]
       properties:
@@ -6837,7 +6837,7 @@ components:
           type: integer
           format: uint64
         leader:
-          description: leader is the name of the member that this one follows. If it is empty, there has been no leader for NoLeaderMS.
+          description: '`leader` is the name of the member that this one follows. If it is empty, there has been no leader for `no_leader_ms`.'
           type: string
         no_leader_ms:
           type: integer
@@ -6846,20 +6846,20 @@ components:
           type: integer
           format: uint64
         state:
-          description: state is leader, follower, candidate or shutdown.
+          description: '`state` is leader, follower, candidate or shutdown.'
           type: string
         term:
           type: integer
           format: uint64
     MemberReport:
-      description: 'A MemberReport says how one member is and whether it reaches the others: GET /internal/cluster/report. Times that are compared between members are durations, because the members'' clocks may differ.'
+      description: 'A MemberReport describes a member''s health and its connectivity to the others: GET /internal/cluster/report. Times that are compared between members are durations, because the members'' clocks may differ.'
       type: object
       required: [name, id, address, version, command_version, time, took_ms, uptime_seconds, raft, disk, pauses, certificates, peers]
       properties:
         address:
           type: string
         address_problem:
-          description: address_problem says why other servers cannot reach the member at its address, as far as its machine can tell.
+          description: '`address_problem` says why other servers cannot reach the member''s address, as far as its host can tell.'
           type: string
         build:
           type: string
@@ -6869,13 +6869,13 @@ components:
           items:
             $ref: '#/components/schemas/MemberCertificate'
         command_version:
-          description: command_version is the highest version of the store's commands that the member can apply.
+          description: '`command_version` is the highest version of the store''s commands that the member can apply.'
           type: integer
           format: int64
         disk:
           $ref: '#/components/schemas/MemberDisk'
         host:
-          description: host is nil if the member's build does not check its host.
+          description: '`host` is null if the member''s build does not check its host.'
           type: object
           nullable: true
           allOf:
@@ -6883,33 +6883,33 @@ components:
         id:
           type: string
         name:
-          description: name is empty while the server is not a member.
+          description: '`name` is empty while the server is not a member.'
           type: string
         pauses:
           $ref: '#/components/schemas/MemberPauses'
         peers:
-          description: peers are the other members that this one has tried to reach. In a small cluster these are all; in a large one they are the voters, the stand-bys and the member that asked.
+          description: '`peers` are the other members that this one has tried to reach. In a small cluster these are all; in a large one they are the voters, the stand-bys and the member that asked.'
           type: array
           nullable: true
           items:
             $ref: '#/components/schemas/PeerReach'
         process:
-          description: process is different for each start of a daemon. If two servers answer with the same ID but different processes, one is a copy of the other.
+          description: '`process` is different for each start of a daemon. If two servers answer with the same `id` but different processes, one is a copy of the other.'
           type: string
         raft:
-          description: raft is nil while the replicated store is being opened.
+          description: '`raft` is null while the replicated store is being opened.'
           type: object
           nullable: true
           allOf:
             - $ref: '#/components/schemas/MemberRaft'
         shut_out:
-          description: shut_out says why the member takes no part in the cluster any more; "" while it takes part.
+          description: '`shut_out` says why the member is fenced or removed; empty while it participates in the cluster.'
           type: string
         shut_out_reason:
-          description: shut_out_reason is the reason code for ShutOut.
+          description: '`shut_out_reason` is the reason code for `shut_out`.'
           type: string
         time:
-          description: time is the member's wall clock when it answered. TookMS is how long it had worked on the answer by then.
+          description: '`time` is the member''s wall clock when it responded. `took_ms` is how long the report took to prepare.'
           type: string
           format: date-time
         took_ms:
@@ -6919,10 +6919,10 @@ components:
           type: integer
           format: int64
         version:
-          description: version is that of the protocol, and Build that of the daemon itself. The first builds report no Build.
+          description: '`version` is that of the protocol, and `build` that of the daemon itself. The first builds report no `build`.'
           type: string
     Network:
-      description: Network is a managed network of the cluster, or its state on one member, or an unmanaged interface of a machine.
+      description: Network is a managed network of the cluster, its state on one member, or an unmanaged host interface.
       type: object
       required: [config, description, name, type, used_by, managed, status, locations, project]
       properties:
@@ -6933,7 +6933,7 @@ components:
         description:
           type: string
         locations:
-          description: locations are the members that have the network, whether it is made there yet or not; null for an unmanaged interface.
+          description: '`locations` are the members on which the network is defined, even if still pending; null for an unmanaged interface.'
           type: array
           nullable: true
           items:
@@ -6941,14 +6941,14 @@ components:
         managed:
           type: boolean
         message:
-          description: message explains Status, for each member that has given a reason. Incus does not have this field.
+          description: '`message` explains `status`, for each member that has given a reason. Incus does not have this field.'
           type: string
         name:
           type: string
         project:
           type: string
         status:
-          description: status is empty for an unmanaged interface.
+          description: '`status` is empty for an unmanaged interface.'
           type: string
         type:
           type: string
@@ -6958,24 +6958,24 @@ components:
           items:
             type: string
     NetworkAllocation:
-      description: NetworkAllocation is an address of a network, and who has it.
+      description: NetworkAllocation is an address in use, with its owner.
       type: object
       required: [addresses, used_by, type, nat, hwaddr]
       properties:
         addresses:
-          description: addresses is in CIDR notation.
+          description: '`addresses` is in CIDR notation.'
           type: string
         hwaddr:
           type: string
         nat:
           type: boolean
         type:
-          description: type is "network" for the network's own address, or "instance".
+          description: '`type` is "network" for the network''s own address, or "instance".'
           type: string
         used_by:
           type: string
     NetworkLease:
-      description: NetworkLease is an address that a network has given out, or has reserved.
+      description: NetworkLease is an address that a network has leased or reserved.
       type: object
       required: [hostname, hwaddr, address, type, location, project]
       properties:
@@ -6990,7 +6990,7 @@ components:
         project:
           type: string
         type:
-          description: type is "dynamic", "static" or "gateway".
+          description: '`type` is "dynamic", "static" or "gateway".'
           type: string
     NetworkPost:
       description: NetworkPost renames a network.
@@ -7031,10 +7031,10 @@ components:
           type: integer
           format: int64
         state:
-          description: state is "up" or "down".
+          description: '`state` is "up" or "down".'
           type: string
         type:
-          description: type is "broadcast", "loopback", "point-to-point" or "unknown".
+          description: '`type` is "broadcast", "loopback", "point-to-point" or "unknown".'
           type: string
     NetworkStateAddress:
       description: NetworkStateAddress is an address of an interface.
@@ -7044,10 +7044,10 @@ components:
         address:
           type: string
         family:
-          description: family is "inet" or "inet6", Scope "global", "link" or "local".
+          description: '`family` is "inet" or "inet6", `scope` "global", "link" or "local".'
           type: string
         netmask:
-          description: netmask is the length of the prefix.
+          description: '`netmask` is the length of the prefix.'
           type: string
         scope:
           type: string
@@ -7074,7 +7074,7 @@ components:
         vlan_filtering:
           type: boolean
     NetworkStateCounters:
-      description: NetworkStateCounters has counters that start when the interface is made.
+      description: NetworkStateCounters are the traffic counters since the interface was created.
       type: object
       required: [bytes_received, bytes_sent, packets_received, packets_sent, errors_received, errors_sent, packets_dropped_outbound, packets_dropped_inbound]
       properties:
@@ -7117,7 +7117,7 @@ components:
         type:
           type: string
     Operation:
-      description: An Operation is work that outlives its request.
+      description: An Operation is a background task that outlives its request.
       type: object
       required: [id, class, description, created_at, updated_at, status, status_code, resources, metadata, may_cancel, err, location]
       properties:
@@ -7133,7 +7133,7 @@ components:
         id:
           type: string
         location:
-          description: location is the name of the member that runs the operation, or "none".
+          description: '`location` is the name of the member that runs the operation, or "none".'
           type: string
         may_cancel:
           type: boolean
@@ -7143,7 +7143,7 @@ components:
           additionalProperties:
             nullable: true
         resources:
-          description: resources are lists of URLs, by the kind of the objects.
+          description: '`resources` are lists of URLs, by the kind of the objects.'
           type: object
           nullable: true
           additionalProperties:
@@ -7160,7 +7160,7 @@ components:
           type: string
           format: date-time
     PeerReach:
-      description: PeerReach says whether a member reaches another one at this moment.
+      description: PeerReach says whether a member can currently reach another one.
       type: object
       required: [name, id, address, reached, took_ms]
       properties:
@@ -7172,7 +7172,7 @@ components:
           type: number
           format: double
         heartbeats:
-          description: heartbeats is how many heartbeats the member has answered lately. It is 0 if the reporting member does not lead. One heartbeat in ten took HeartbeatP90MS or more.
+          description: '`heartbeats` is the number of recently answered heartbeats; 0 unless the reporting member is the leader. `heartbeat_p90_ms` is the 90th percentile of their latency.'
           type: integer
           format: int64
         id:
@@ -7180,7 +7180,7 @@ components:
         name:
           type: string
         problem:
-          description: problem is one of the Reach constants, and Detail the error's text. Both are empty if the member is reached.
+          description: '`problem` classifies the failure, and `detail` is its message. Both are empty if the member is reachable.'
           type: string
         reached:
           type: boolean
@@ -7291,7 +7291,7 @@ components:
         description:
           type: string
     ProjectState:
-      description: ProjectState says how much a project uses of what it may use.
+      description: ProjectState is a project's resource usage and limits.
       type: object
       required: [resources]
       properties:
@@ -7324,7 +7324,7 @@ components:
         name:
           type: string
     Resources:
-      description: 'Resources describes the hardware of a machine: GET /1.0/resources. Lists are never null.'
+      description: 'Resources describes the hardware of a host: GET /1.0/resources. Lists are never null.'
       type: object
       required: [cpu, memory, gpu, network, storage, usb, pci, system, load, serial]
       properties:
@@ -7349,7 +7349,7 @@ components:
         usb:
           $ref: '#/components/schemas/ResourcesDevices'
     ResourcesCPU:
-      description: ResourcesCPU describes all processors.
+      description: ResourcesCPU describes all CPUs.
       type: object
       required: [architecture, sockets, total]
       properties:
@@ -7361,11 +7361,11 @@ components:
           items:
             $ref: '#/components/schemas/ResourcesCPUSocket'
         total:
-          description: total is the number of threads.
+          description: '`total` is the number of threads.'
           type: integer
           format: uint64
     ResourcesCPUCache:
-      description: ResourcesCPUCache is a cache of a processor. Its size is in bytes.
+      description: ResourcesCPUCache is a CPU cache. Its size is in bytes.
       type: object
       required: [level, type, size]
       properties:
@@ -7397,7 +7397,7 @@ components:
           items:
             $ref: '#/components/schemas/ResourcesCPUThread'
     ResourcesCPUSocket:
-      description: ResourcesCPUSocket is one processor. Frequencies are in MHz, 0 if they are not known.
+      description: ResourcesCPUSocket is one CPU socket. Frequencies are in MHz, 0 if they are not known.
       type: object
       required: [socket, cores]
       properties:
@@ -7590,7 +7590,7 @@ components:
         vendor_id:
           type: string
     ResourcesNetworkPort:
-      description: ResourcesNetworkPort is one port of a card. LinkSpeed is in Mbit/s.
+      description: ResourcesNetworkPort is one port of a card. `link_speed` is in Mbit/s.
       type: object
       required: [id, port, protocol, link_detected]
       properties:
@@ -7677,7 +7677,7 @@ components:
           type: integer
           format: uint64
     ResourcesStoragePool:
-      description: ResourcesStoragePool says how full a pool is on one member, in bytes and inodes.
+      description: ResourcesStoragePool is the usage of a pool on one member, in bytes and inodes.
       type: object
       required: [space, inodes]
       properties:
@@ -7708,7 +7708,7 @@ components:
           type: integer
           format: uint64
     ResourcesSystem:
-      description: ResourcesSystem is what the firmware says about the machine.
+      description: ResourcesSystem is the firmware's description of the host.
       type: object
       required: [uuid, vendor, product, family, version, sku, serial, type]
       properties:
@@ -7721,7 +7721,7 @@ components:
         sku:
           type: string
         type:
-          description: type is "physical" or "virtual-machine".
+          description: '`type` is "physical" or "virtual-machine".'
           type: string
         uuid:
           type: string
@@ -7741,12 +7741,12 @@ components:
         type:
           type: string
     Server:
-      description: Server is the answer to GET /1.0 for a trusted caller.
+      description: Server is the response of GET /1.0 for a trusted client.
       type: object
       required: [config, api_extensions, api_status, api_version, auth, public, auth_methods, auth_user_name, auth_user_method, environment]
       properties:
         api_extensions:
-          description: api_extensions is null for strangers.
+          description: '`api_extensions` is null for an untrusted client.'
           type: array
           nullable: true
           items:
@@ -7756,7 +7756,7 @@ components:
         api_version:
           type: string
         auth:
-          description: auth is "trusted" or "untrusted".
+          description: '`auth` is "trusted" or "untrusted".'
           type: string
         auth_methods:
           type: array
@@ -7781,7 +7781,7 @@ components:
       required: [version]
       properties:
         version:
-          description: version is that of the daemon itself, such as 1.2.0.
+          description: '`version` is that of the daemon itself, such as 1.2.0.'
           type: string
     ServerCertificatePut:
       description: ServerCertificatePut is PUT /internal/server-certificate. Both fields are PEM.
@@ -7792,12 +7792,12 @@ components:
         key:
           type: string
     ServerEnvironment:
-      description: ServerEnvironment describes the server and its machine.
+      description: ServerEnvironment describes the server and its host.
       type: object
       required: [addresses, architectures, certificate, certificate_fingerprint, driver, driver_version, firewall, kernel, kernel_architecture, kernel_features, kernel_version, lxc_features, os_name, os_version, project, server, server_clustered, server_event_mode, server_name, server_pid, server_version, storage, storage_version, storage_supported_drivers]
       properties:
         addresses:
-          description: addresses are host:port, from core.https_address. A wildcard is replaced by the machine's addresses.
+          description: '`addresses` are host:port, from core.https_address. A wildcard is replaced by the host''s addresses.'
           type: array
           nullable: true
           items:
@@ -7855,7 +7855,7 @@ components:
         storage:
           type: string
         storage_supported_drivers:
-          description: storage_supported_drivers has capitalised names in JSON, as the protocol has them.
+          description: '`storage_supported_drivers` has capitalised names in JSON, as the protocol has them.'
           type: array
           nullable: true
           items:
@@ -7871,12 +7871,12 @@ components:
           additionalProperties:
             type: string
     ServerUntrusted:
-      description: ServerUntrusted is the answer to GET /1.0 for a stranger.
+      description: ServerUntrusted is the response of GET /1.0 for an untrusted client.
       type: object
       required: [config, api_extensions, api_status, api_version, auth, public, auth_methods]
       properties:
         api_extensions:
-          description: api_extensions is null for strangers.
+          description: '`api_extensions` is null for an untrusted client.'
           type: array
           nullable: true
           items:
@@ -7886,7 +7886,7 @@ components:
         api_version:
           type: string
         auth:
-          description: auth is "trusted" or "untrusted".
+          description: '`auth` is "trusted" or "untrusted".'
           type: string
         auth_methods:
           type: array
@@ -7900,14 +7900,14 @@ components:
         public:
           type: boolean
     ShutdownResult:
-      description: ShutdownResult is the answer to PUT /internal/shutdown.
+      description: ShutdownResult is the response of PUT /internal/shutdown.
       type: object
       properties:
         activated:
-          description: activated is true if a service manager holds the unix socket, so that the next connection starts the daemon again.
+          description: '`activated` is true if a service manager holds the unix socket, so that the next connection starts the daemon again.'
           type: boolean
     StorageDriverInfo:
-      description: StorageDriverInfo is a storage driver with which this server can make pools.
+      description: StorageDriverInfo is a storage driver that is available on this server.
       type: object
       required: [Name, Version, Remote]
       properties:
@@ -7931,13 +7931,13 @@ components:
         driver:
           type: string
         locations:
-          description: locations are the members that have the pool, whether it is made there yet or not.
+          description: '`locations` are the members on which the pool is defined, even if still pending.'
           type: array
           nullable: true
           items:
             type: string
         message:
-          description: message explains Status, for each member that has given a reason. Incus does not have this field.
+          description: '`message` explains `status`, for each member that has given a reason. Incus does not have this field.'
           type: string
         name:
           type: string
@@ -8004,7 +8004,7 @@ components:
           items:
             type: string
     StorageVolumeFull:
-      description: StorageVolumeFull is a storage volume with all that belongs to it. State is nil if its member does not answer.
+      description: StorageVolumeFull is a storage volume with its state. `state` is null if its member does not respond.
       type: object
       required: [config, description, name, pool, type, used_by, location, content_type, project, created_at, backups, snapshots, state]
       properties:
@@ -8068,7 +8068,7 @@ components:
         description:
           type: string
     StorageVolumeState:
-      description: StorageVolumeState says how full a storage volume is. Usage is nil if that is not known, as on the driver dir.
+      description: StorageVolumeState is the usage of a storage volume. `usage` is null if it is unknown, as with the dir driver.
       type: object
       required: [usage]
       properties:
@@ -8078,7 +8078,7 @@ components:
           allOf:
             - $ref: '#/components/schemas/StorageVolumeStateUsage'
     StorageVolumeStateUsage:
-      description: StorageVolumeStateUsage is the space of a storage volume, in bytes. Total is 0 if its size has no limit.
+      description: StorageVolumeStateUsage is the space of a storage volume, in bytes. `total` is 0 if its size has no limit.
       type: object
       required: [total]
       properties:
@@ -8103,7 +8103,7 @@ components:
         name:
           type: string
         source:
-          description: source describes the volume to copy. This daemon cannot copy volumes, and refuses it unless it is empty.
+          description: '`source` describes the volume to copy. This daemon cannot copy volumes, and refuses it unless it is empty.'
           type: object
           nullable: true
           additionalProperties:
@@ -8133,12 +8133,12 @@ components:
           type: string
           enum: [sync]
     Warning:
-      description: Warning is a problem, or something that will become one, and that somebody should look at.
+      description: Warning is a current or impending problem that needs an administrator's attention.
       type: object
       required: [status, uuid, location, project, type, count, first_seen_at, last_seen_at, last_message, severity, entity_url]
       properties:
         count:
-          description: count is how often the problem was seen.
+          description: '`count` is how often the problem was seen.'
           type: integer
           format: int64
         entity_url:
@@ -8152,7 +8152,7 @@ components:
           type: string
           format: date-time
         location:
-          description: location is the member that the warning is about; "" if it is about the whole cluster.
+          description: '`location` is the member that the warning is about; "" if it is about the whole cluster.'
           type: string
         project:
           type: string

@@ -9,6 +9,7 @@ import (
 	"go/token"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -136,15 +137,13 @@ func extensible(s *schema) *schema {
 }
 
 func (s *schemas) object(t reflect.Type) *schema {
-	object := &schema{Type: "object", Description: s.comments[t.Name()], Properties: map[string]*schema{}}
-	for _, f := range jsonFields(t) {
+	fields := jsonFields(t)
+	object := &schema{Type: "object", Description: inJSONTerms(s.comments[t.Name()], fields), Properties: map[string]*schema{}}
+	for _, f := range fields {
 		property := s.of(f.goType)
 		if comment := s.comments[f.owner+"."+f.goName]; comment != "" {
-			if rest, ok := strings.CutPrefix(comment, f.goName+" "); ok {
-				comment = f.name + " " + rest
-			}
 			property = extensible(property)
-			property.Description = comment
+			property.Description = inJSONTerms(comment, fields)
 		}
 		object.Properties[f.name] = property
 		if !f.optional && !s.inRequest[t] {
@@ -152,6 +151,21 @@ func (s *schemas) object(t reflect.Type) *schema {
 		}
 	}
 	return object
+}
+
+var word = regexp.MustCompile(`\w+`)
+
+// inJSONTerms replaces the Go names of fields in a comment with their JSON names, and nil with null.
+func inJSONTerms(comment string, fields []field) string {
+	return word.ReplaceAllStringFunc(comment, func(w string) string {
+		if i := slices.IndexFunc(fields, func(f field) bool { return f.goName == w }); i >= 0 {
+			return "`" + fields[i].name + "`"
+		}
+		if w == "nil" {
+			return "null"
+		}
+		return w
+	})
 }
 
 // Names of the envelope schemas.
