@@ -44,7 +44,7 @@ func TestHistoryWithASlowStateMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var slow atomic.Bool
 		c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
-		leader := c.AddServer(clustertest.OnReach(func(point string) error {
+		leader := c.AddServer(clustertest.OnFailpoint(func(point string) error {
 			if point == raftstore.PointPublished && slow.Load() {
 				<-time.After(60 * time.Millisecond)
 			}
