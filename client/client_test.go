@@ -143,7 +143,7 @@ func TestServerThatHangsUpIsNamed(t *testing.T) {
 	server, c := connect(t, client.Options{})
 	server.Handle("PUT /1.0", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	err := c.UpdateServer(t.Context(), api.ServerPut{}, "")
-	if !errors.Is(err, api.OutcomeUnknown) || !strings.HasSuffix(err.Error(), " hung up before it answered") {
+	if !errors.Is(err, api.OutcomeUnknown) || !strings.HasSuffix(err.Error(), " closed the connection before responding") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -290,7 +290,7 @@ func TestOperationThatVanishedHasAnUnknownOutcome(t *testing.T) {
 	start := operation(api.Running)
 	start.Description, start.Location, start.Resources = "Creating instance", "m2", map[string][]string{"instances": {"/1.0/instances/web1?project=lab"}}
 	_, err := c.Wait(t.Context(), &start, nil)
-	if !errors.Is(err, api.OutcomeUnknown) || !strings.HasPrefix(err.Error(), `Creating instance (web1): cluster member "m2" does not know any more how that ended`) {
+	if !errors.Is(err, api.OutcomeUnknown) || !strings.HasPrefix(err.Error(), `Creating instance (web1): cluster member "m2" no longer has the result of the operation`) {
 		t.Errorf("got %v", err)
 	}
 }

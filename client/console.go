@@ -26,7 +26,7 @@ func (c *Client) Console(ctx context.Context, name string, post api.InstanceCons
 		return nil, err
 	}
 	if op == nil {
-		return nil, fmt.Errorf("open the console of %s: the server has not said how to connect to it", name)
+		return nil, fmt.Errorf("open the console of %s: the server returned no operation to connect to", name)
 	}
 	process, err := c.connect(ctx, op, true, streamControl, streamStdin)
 	if err != nil {
@@ -63,7 +63,7 @@ func (c *Console) Run(ctx context.Context, stdin io.Reader, stdout io.Writer) er
 	case <-time.After(goodbyeTime):
 	}
 	if err != nil {
-		return withNextStep(api.Errorf(api.Unavailable, "%s hung up; what runs on the console goes on", p.client.peer))
+		return withNextStep(api.Errorf(api.Unavailable, "%s closed the connection; processes on the console keep running", p.client.peer))
 	}
 	return nil
 }

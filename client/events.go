@@ -138,15 +138,15 @@ func (e *Events) whyEnded(ctx context.Context, err error) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case e.broken.Load():
-		return api.Errorf(api.Unavailable, "The stream of events broke: no word of the server for %v", silenceLimit)
+		return api.Errorf(api.Unavailable, "The event stream was interrupted: no data from the server for %v", silenceLimit)
 	case !errors.As(err, &farewell) || farewell.Reason == "":
-		return api.Errorf(api.Unavailable, "The stream of events broke: %v", err)
+		return api.Errorf(api.Unavailable, "The event stream was interrupted: %v", err)
 	case farewell.Code == websocket.StatusGoingAway:
-		return api.Errorf(api.ShuttingDown, "The server has ended the stream of events: %s", farewell.Reason)
+		return api.Errorf(api.ShuttingDown, "The server closed the event stream: %s", farewell.Reason)
 	case strings.HasPrefix(farewell.Reason, "too slow"):
-		return api.Errorf(api.TooMany, "The server has ended the stream of events: %s", farewell.Reason)
+		return api.Errorf(api.TooMany, "The server closed the event stream: %s", farewell.Reason)
 	}
-	return api.Errorf(api.NotAuthorized, "The server has ended the stream of events: %s", farewell.Reason)
+	return api.Errorf(api.NotAuthorized, "The server closed the event stream: %s", farewell.Reason)
 }
 
 // Close ends the stream without waiting for the server.

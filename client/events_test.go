@@ -26,10 +26,10 @@ func TestStreamOfEventsEndsWithTheReasonOfTheServer(t *testing.T) {
 		reason   api.Reason
 		want     string
 	}{
-		{websocket.StatusGoingAway, "Incus is shutting down", api.ShuttingDown, "The server has ended the stream of events: Incus is shutting down"},
-		{websocket.StatusPolicyViolation, "not authorized any more", api.NotAuthorized, "The server has ended the stream of events: not authorized any more"},
-		{websocket.StatusPolicyViolation, "too slow: more than 1000 events were waiting", api.TooMany, "The server has ended the stream of events: too slow"},
-		{websocket.StatusNormalClosure, "", api.Unavailable, "The stream of events broke: "},
+		{websocket.StatusGoingAway, "Incus is shutting down", api.ShuttingDown, "The server closed the event stream: Incus is shutting down"},
+		{websocket.StatusPolicyViolation, "not authorized any more", api.NotAuthorized, "The server closed the event stream: not authorized any more"},
+		{websocket.StatusPolicyViolation, "too slow: more than 1000 events were waiting", api.TooMany, "The server closed the event stream: too slow"},
+		{websocket.StatusNormalClosure, "", api.Unavailable, "The event stream was interrupted: "},
 	} {
 		server.Handle("GET /1.0/events", func(w http.ResponseWriter, r *http.Request) {
 			if conn, err := websocket.Accept(w, r, nil); err == nil {
@@ -88,7 +88,7 @@ func TestSilentServerIsGivenUpAndOneThatPingsIsNot(t *testing.T) {
 		}
 		begin := time.Now()
 		_, err = events.Next(t.Context())
-		if !errors.Is(err, api.Unavailable) || err.Error() != "The stream of events broke: no word of the server for 30s" {
+		if !errors.Is(err, api.Unavailable) || err.Error() != "The event stream was interrupted: no data from the server for 30s" {
 			t.Errorf("got %v", err)
 		}
 		if took := time.Since(begin); took != pings*10*time.Second+30*time.Second {

@@ -45,7 +45,7 @@ func (c *Client) Exec(ctx context.Context, name string, post api.InstanceExecPos
 		return nil, err
 	}
 	if op == nil {
-		return nil, fmt.Errorf("run a command in %s: the server has not said how to connect to it", name)
+		return nil, fmt.Errorf("run a command in %s: the server returned no operation to connect to", name)
 	}
 	wanted := []string{streamControl, streamStdin}
 	if !post.Interactive {
@@ -134,7 +134,7 @@ func (p *Process) Run(ctx context.Context, stdin io.Reader, stdout, stderr io.Wr
 		return code, failed
 	}
 	if err != nil {
-		return code, withNextStep(api.Errorf(api.OutcomeUnknown, "%s hung up before all output of the command had arrived", p.client.peer))
+		return code, withNextStep(api.Errorf(api.OutcomeUnknown, "%s closed the connection before all output of the command had arrived", p.client.peer))
 	}
 	return code, nil
 }

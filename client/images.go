@@ -146,7 +146,7 @@ func (c *Client) ExportImage(ctx context.Context, fingerprint string, create fun
 		}
 		if got := hex.EncodeToString(sum.Sum(nil)); got != fingerprint && resp.Header.Get("X-Incus-Type") != "oci" {
 			return api.Errorf(api.FingerprintMatch, "Image fingerprint doesn't match. Got %s expected %s", got, fingerprint).
-				WithHint("the files are damaged or were cut off: try again")
+				WithHint("the files are corrupt or truncated: try again")
 		}
 		return nil
 	})
@@ -170,7 +170,7 @@ func saveForm(form *multipart.Reader, sum io.Writer, create func(part, name stri
 // save writes one file. The server chooses the name, so it must not lead to another folder.
 func save(part, name string, content io.Reader, sum io.Writer, create func(part, name string) (io.Writer, error)) error {
 	if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\x00") {
-		return api.Errorf(api.BadRequest, "The server calls a file of the image %q, which is no name of a file", name)
+		return api.Errorf(api.BadRequest, "The server sent the invalid image file name %q", name)
 	}
 	out, err := create(part, name)
 	if err != nil {

@@ -74,7 +74,7 @@ func TestAnswerThatBreaksOffIsAnError(t *testing.T) {
 	broken := func() string { panic(http.ErrAbortHandler) }
 	for _, part := range []string{begin + `[{"name":"a"}`, begin + `[{"name":"a"}]`, begin + `[{"na`} {
 		server.Handle("GET /1.0/profiles", writes(text(part), broken))
-		if got, err := c.Profiles(t.Context(), false); !errors.Is(err, api.Unavailable) || !strings.HasSuffix(err.Error(), "hung up in the middle of its answer") {
+		if got, err := c.Profiles(t.Context(), false); !errors.Is(err, api.Unavailable) || !strings.HasSuffix(err.Error(), "closed the connection in the middle of its response") {
 			t.Errorf("%s: got %v (%v)", part, got, err)
 		}
 	}

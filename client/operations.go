@@ -212,7 +212,7 @@ func lost(op *api.Operation, err error) error {
 	if op.Location != "" && op.Location != "none" {
 		by = fmt.Sprintf("cluster member %q", op.Location)
 	}
-	return withNextStep(api.Errorf(api.OutcomeUnknown, "%s: %s does not know any more how that ended; it may have been restarted", what, by))
+	return withNextStep(api.Errorf(api.OutcomeUnknown, "%s: %s no longer has the result of the operation; it may have been restarted", what, by))
 }
 
 // operationError returns the error of an operation that has ended. Servers of this project put reason, hint and

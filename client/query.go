@@ -190,10 +190,10 @@ func (c *Client) noAnswer(ctx context.Context, sent bool, err error) error {
 		err = silent
 	}
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return withNextStep(api.Errorf(reason, "%s hung up in the middle of its answer", c.peer))
+		return withNextStep(api.Errorf(reason, "%s closed the connection in the middle of its response", c.peer))
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
-		return withNextStep(api.Errorf(reason, "%s hung up before it answered", c.peer))
+		return withNextStep(api.Errorf(reason, "%s closed the connection before responding", c.peer))
 	}
 	return withNextStep(api.Errorf(reason, "%s: %v", c.peer, plain(err)))
 }

@@ -75,7 +75,7 @@ func (c *Client) WaitReady(ctx context.Context, limit time.Duration) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case limited.Err() != nil:
-			hint := "look into the daemon's log for what it is waiting for"
+			hint := "check the daemon log to see what it is waiting for"
 			if errors.Is(last, api.NoQuorum) {
 				hint = api.AsError(last).NextStep()
 			}

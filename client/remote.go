@@ -245,7 +245,7 @@ func (e *UntrustedError) Error() string {
 	if e.Wanted != "" {
 		return fmt.Sprintf("shows certificate %s instead of %s", Fingerprint(e.Cert), e.Wanted)
 	}
-	return fmt.Sprintf("shows certificate %s, which nobody vouches for (%v)", Fingerprint(e.Cert), e.Err)
+	return fmt.Sprintf("shows certificate %s, which is not trusted (%v)", Fingerprint(e.Cert), e.Err)
 }
 
 func (e *UntrustedError) Unwrap() error { return e.Err }
@@ -285,11 +285,10 @@ func (e *unreachedError) Unwrap() []error { return e.errs }
 // refusal returns the error as an api.Error for people.
 func (e *unreachedError) refusal() error {
 	refusal := api.Errorf(api.Unavailable, "Unable to connect to remote %q: %v", e.remote, e).
-		WithHint("check that the server runs and that this machine reaches it; give it another address: incus remote set-urls %s ADDRESS...", e.remote)
+		WithHint("check that the server is running and reachable, or set another address: incus remote set-urls %s ADDRESS...", e.remote)
 	if len(Untrusted(e)) > 0 {
 		refusal.Reason = api.FingerprintMatch
-		refusal = refusal.WithHint("compare the fingerprint with that of \"incus info\" on the server; if it has a new certificate, add the remote anew "+
-			"(incus remote remove %s); if not, somebody sits in between", e.remote)
+		refusal = refusal.WithHint("compare the fingerprint with that of \"incus info\" on the server; if it has a new certificate, add the remote again (incus remote remove %s); otherwise the connection may be intercepted", e.remote)
 	}
 	return &remoteError{refusal, e}
 }

@@ -81,9 +81,9 @@ func TestRemoteIsJudgedByItsPinOrAnAuthority(t *testing.T) {
 		{"one that the pinned key signed", successor, client.Remote{Pinned: pinned.Leaf}, ""},
 		{"one that the pinned key signed for another name", stranger, client.Remote{Pinned: pinned.Leaf}, "shows certificate"},
 		{"one that an authority signed", public, client.Remote{Roots: roots}, ""},
-		{"one that an authority signed, which the user does not know", public, client.Remote{}, "which nobody vouches for (x509: certificate signed by unknown authority"},
-		{"one that nobody signed", other, client.Remote{}, "which nobody vouches for"},
-		{"one that an authority signed for another name", successor, client.Remote{Roots: roots}, "which nobody vouches for"},
+		{"one that an authority signed, which the user does not know", public, client.Remote{}, "which is not trusted (x509: certificate signed by unknown authority"},
+		{"one that nobody signed", other, client.Remote{}, "which is not trusted"},
+		{"one that an authority signed for another name", successor, client.Remote{Roots: roots}, "which is not trusted"},
 		{"the one that a token names", other, client.Remote{Fingerprint: strings.ToUpper(client.Fingerprint(other.Leaf))}, ""},
 		{"not the one that a token names, although an authority signed it", public, client.Remote{Fingerprint: client.Fingerprint(other.Leaf), Roots: roots}, "instead of"},
 	} {

@@ -209,7 +209,7 @@ func recoverCluster(cmd *cobra.Command, s *recovery.Server, quiet, force bool) e
 	if refusal != nil {
 		return refusal
 	}
-	fmt.Fprintf(out, "%s\nFormer members are shut out from now on; those that had no vote come back by themselves.\n\n", recovery.Loss(found))
+	fmt.Fprintf(out, "%s\nFormer members will be fenced; non-voters rejoin automatically.\n\n", recovery.Loss(found))
 	if !quiet {
 		if err := confirm(cmd, recoverQuestion, "Recover operation aborted"); err != nil {
 			return err
@@ -219,9 +219,9 @@ func recoverCluster(cmd *cobra.Command, s *recovery.Server, quiet, force bool) e
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "The database as it was is in %s\n", done.Backup)
+	fmt.Fprintf(out, "The previous database is saved in %s\n", done.Backup)
 	fmt.Fprintf(out, "Recovered as incarnation %d. Start the daemon, then remove or replace the members that are lost.\n", done.Incarnation)
-	fmt.Fprintln(out, "All join tokens are revoked, since one that was used or revoked last may be among them.")
+	fmt.Fprintln(out, "All join tokens are revoked, because the recovered state may lack recent uses and revocations.")
 	return nil
 }
 

@@ -56,7 +56,7 @@ func transferLeaderCommand() *cobra.Command {
 			if err != nil {
 				return explain(err)
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "Member %s leads now\n", leader)
+			fmt.Fprintf(cmd.OutOrStdout(), "Member %s is now the leader\n", leader)
 			return nil
 		},
 	}
@@ -69,8 +69,8 @@ func resetCommand() *cobra.Command {
 		Short: "Reset a removed member to an empty standalone server",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			const question = "This removes all storage pools, volumes and networks that this server has from its\n" +
-				"cluster, and its copy of the cluster's state. Are you sure? (yes/no): "
+			const question = "This deletes the cluster's storage pools, volumes and networks on this server, and the local\n" +
+				"replica of the cluster state. Are you sure? (yes/no): "
 			if !yes {
 				if err := confirm(cmd, question, "Reset operation aborted"); err != nil {
 					return err
@@ -79,7 +79,7 @@ func resetCommand() *cobra.Command {
 			if err := socket().ResetCluster(cmd.Context(), force); err != nil {
 				return explain(err)
 			}
-			fmt.Fprintln(cmd.OutOrStdout(), "This server is a standalone server now")
+			fmt.Fprintln(cmd.OutOrStdout(), "This server is now standalone")
 			return nil
 		},
 	}

@@ -72,7 +72,7 @@ func edit(cmd *cobra.Command, s *recovery.Server) error {
 	if err := s.Edit(edited.Members); err != nil {
 		return err
 	}
-	fmt.Fprintln(cmd.OutOrStdout(), "Addresses noted. Give the same list to all other members while they are stopped, then start them.")
+	fmt.Fprintln(cmd.OutOrStdout(), "Addresses recorded. Apply the same list on all other members while they are stopped, then start them.")
 	return nil
 }
 

@@ -205,7 +205,7 @@ func timingFromEnvironment() (raftstore.Timing, error) {
 func uiFromEnvironment(logger *slog.Logger) string {
 	folder := os.Getenv("INCUS_UI")
 	if err := webui.Check(folder); folder != "" && err != nil {
-		logger.Warn("INCUS_UI names no web interface; until it does, the daemon serves its own page", "err", err)
+		logger.Warn("INCUS_UI does not contain a web interface; serving the built-in page", "err", err)
 	}
 	return folder
 }

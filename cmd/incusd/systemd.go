@@ -73,7 +73,7 @@ func machineStops() bool {
 // notify tells systemd about the daemon's state, if systemd is there.
 func notify(logger *slog.Logger, what string) {
 	if _, err := sdaemon.SdNotify(false, what); err != nil {
-		logger.Warn("tell systemd", "err", err)
+		logger.Warn("systemd notification failed", "err", err)
 	}
 }
 
@@ -81,7 +81,7 @@ func notify(logger *slog.Logger, what string) {
 func feedWatchdog(d *daemon.Daemon, logger *slog.Logger) {
 	limit, err := sdaemon.SdWatchdogEnabled(false)
 	if err != nil {
-		logger.Warn("systemd's watchdog", "err", err)
+		logger.Warn("systemd watchdog failed", "err", err)
 	}
 	for limit > 0 {
 		d.Pulse()

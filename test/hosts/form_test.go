@@ -108,7 +108,7 @@ func TestClusterIsFormedByHand(t *testing.T) {
 	}
 	guests[1].expect("nothing was changed") // its mark was taken away
 	if err := guests[1].end(); err == nil {
-		t.Error("server3 was not let in, and its command has succeeded")
+		t.Error("server3 was not admitted, and its command has succeeded")
 	}
 	if got := hosts[1].members(); got != "server1 server2" {
 		t.Errorf("the members are %s", got)
@@ -157,9 +157,9 @@ func TestServersThatWaitLearnThatTheFirstHasEnded(t *testing.T) {
 	if err := syscall.Kill(first.pid, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	guest.expect("has ended; this server was not let in, and nothing was changed")
+	guest.expect("has ended; this server was not admitted, and nothing was changed")
 	if err := guest.end(); err == nil {
-		t.Error("server2 was not let in, and its command has succeeded")
+		t.Error("server2 was not admitted, and its command has succeeded")
 	}
 	if out := one.refused("", "cluster", "list"); !strings.Contains(out, "isn't part of a cluster") {
 		t.Errorf("server1: %s", out)
@@ -265,10 +265,10 @@ func TestRefusalsOfFormingNameTheCause(t *testing.T) {
 	first.expect("On the other servers, run:   incus cluster form \"")
 	words := first.until("\"")
 	wrong := strings.Replace(words, strings.Fields(words)[0], "xyzzy", 1)
-	if out := two.refused("", "cluster", "form", "--initiator-address", "192.0.2.101", wrong); !strings.Contains(out, `no passphrase has the word "xyzzy"`) {
+	if out := two.refused("", "cluster", "form", "--initiator-address", "192.0.2.101", wrong); !strings.Contains(out, `generated passphrases never contain the word "xyzzy"`) {
 		t.Errorf("with a mistyped word: %s", out)
 	}
-	first.expect("a server at 192.0.2.102 has tried another passphrase")
+	first.expect("a server at 192.0.2.102 tried a wrong passphrase")
 	first.interrupt()
 	if err := first.end(); err == nil {
 		t.Error("Ctrl-C was a success")

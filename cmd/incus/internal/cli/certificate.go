@@ -13,7 +13,7 @@ import (
 // ReadKeyPair reads a certificate and its key as PEM. One of the files may be stdin.
 func (a *App) ReadKeyPair(certFile, keyFile string) (certificate, key string, err error) {
 	if certFile == StdStream && keyFile == StdStream {
-		return "", "", api.Errorf(api.BadRequest, "Stdin cannot be both the certificate and its key").WithHint("name a file for one of them")
+		return "", "", api.Errorf(api.BadRequest, "Stdin cannot be both the certificate and its key").WithHint("pass one of them as a file")
 	}
 	if certificate, err = a.readPEM("certificate", certFile, document.Certificates); err != nil {
 		return "", "", err

@@ -30,6 +30,6 @@ func TestKeyPairMayComeFromStdin(t *testing.T) {
 	if err != nil || certificate != wantCertificate || key != wantKey {
 		t.Errorf("read %q and %q, %v", certificate, key, err)
 	}
-	clitest.NewShell(t).MustFail(t, "Error: Stdin cannot be both the certificate and its key\nHint: name a file for one of them\n",
+	clitest.NewShell(t).MustFail(t, "Error: Stdin cannot be both the certificate and its key\nHint: pass one of them as a file\n",
 		"both", "admin", "update-certificate", "-", "-")
 }

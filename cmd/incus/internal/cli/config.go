@@ -9,7 +9,7 @@ import (
 
 func remoteNotFoundError(c *conf.Config, name string) error {
 	return api.Errorf(api.NotFound, "Remote %s doesn't exist", name).
-		WithHint("those that there are: %s", strings.Join(c.Names(), ", "))
+		WithHint("valid values: %s", strings.Join(c.Names(), ", "))
 }
 
 // LookupRemote returns the named remote, or an api.NotFound error.

@@ -36,9 +36,9 @@ func (a *App) ParseRemote(arg string) (remote, name string, err error) {
 func (a *App) UnknownRemoteError(name string) error {
 	err := api.Errorf(api.NotFound, "The remote %q doesn't exist", name)
 	if a.forceLocal {
-		return err.WithHint("--force-local leaves the remotes in config.yml aside")
+		return err.WithHint("--force-local ignores the remotes in config.yml")
 	}
-	return err.WithHint("those that there are: %s; add it: incus remote add %s ADDRESS", strings.Join(a.Config().Names(), ", "), cmp.Or(name, "NAME"))
+	return err.WithHint("known remotes: %s; to add it: incus remote add %s ADDRESS", strings.Join(a.Config().Names(), ", "), cmp.Or(name, "NAME"))
 }
 
 // Connect parses "[remote:]name" and returns a client for the remote, and the name.
@@ -127,11 +127,11 @@ func (a *App) newClient(name string, r conf.Remote) (*client.Client, error) {
 	switch {
 	case r.Public, r.Protocol != conf.ProtocolIncus:
 		return nil, api.Errorf(api.BadRequest, "The remote isn't a private server").
-			WithHint("%s serves images to anybody; this command needs a server that knows you", name)
+			WithHint("%s is a public image server; this command needs a server that trusts this client", name)
 	case r.AuthType != "" && r.AuthType != AuthTLS:
 		return nil, UnsupportedAuthError(r.AuthType)
 	case len(r.Addrs) == 0:
-		return nil, api.Errorf(api.ConfigInvalid, "The remote %q has no address", name).WithHint("give it one: incus remote set-urls %s ADDRESS", name)
+		return nil, api.Errorf(api.ConfigInvalid, "The remote %q has no address", name).WithHint("set one: incus remote set-urls %s ADDRESS", name)
 	}
 	a.Conn = &Connection{Name: name, Remote: r}
 	switch {
@@ -181,7 +181,7 @@ func (a *App) TLSRemote(conn *Connection, pinned *x509.Certificate, own *conf.Cl
 
 // warnSkippedAddress warns that an address of a remote was skipped.
 func (a *App) warnSkippedAddress(address string, cause error) {
-	a.Warnf("%s was left out: %v", address, cause)
+	a.Warnf("%s was skipped: %v", address, cause)
 }
 
 // ClientCert returns the client certificate for the named remote.
@@ -189,7 +189,7 @@ func (a *App) ClientCert(name string) (*conf.ClientCert, error) {
 	cert, err := a.Config().ClientCert(name)
 	if cert == nil && err == nil {
 		err = api.Errorf(api.CertInvalid, "Missing TLS client certificate and key").
-			WithHint("make them: incus remote generate-certificate; the server has to be told of the new certificate")
+			WithHint("generate them: incus remote generate-certificate; then add the new certificate to the server's trust store")
 	}
 	return cert, err
 }

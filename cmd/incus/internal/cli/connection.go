@@ -89,7 +89,7 @@ func (a *App) saveConnection() {
 		return nil
 	})
 	if err == nil && next != nil && conn.isEndorsed() {
-		a.Warnf("the certificate of remote %q was replaced, and its former key endorses the new one, which is kept from now on: %s", conn.Name, client.Fingerprint(next))
+		a.Warnf("the certificate of remote %q was replaced; the previous key endorses the new certificate, which is now pinned: %s", conn.Name, client.Fingerprint(next))
 	}
 }
 
@@ -139,6 +139,5 @@ func (a *App) explainUntrusted(ctx context.Context, err error) error {
 		fingerprint = client.Fingerprint(own.TLS.Leaf)
 	}
 	return api.Errorf(api.NotAuthorized, "%v: the server of remote %q does not trust this client (certificate %s)", err, a.Conn.Name, fingerprint).
-		WithHint("it was removed there, or never added, or has expired. Let an administrator run \"incus config trust add NAME\" and use the token here: "+
-			"incus remote remove %s; incus remote add %s TOKEN", a.Conn.Name, a.Conn.Name)
+		WithHint("the certificate was removed, was never added, or has expired. Ask an administrator to run \"incus config trust add NAME\", then use the token: incus remote remove %s; incus remote add %s TOKEN", a.Conn.Name, a.Conn.Name)
 }

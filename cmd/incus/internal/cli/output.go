@@ -33,16 +33,16 @@ func (a *App) warnUnsupported(text string) {
 func (a *App) warnStale(s client.Stale) {
 	a.staleOnce.Do(func() {
 		a.stale = &s
-		cause := "this answer may be out of date"
+		cause := "this response may be stale"
 		switch s.Reason {
 		case api.NoQuorum:
 			cause = "this cluster has no quorum"
 		case api.MemberRemoved:
 			cause = "this server was removed from the cluster"
 		case api.MemberFenced:
-			cause = "this member was shut out when its cluster was recovered"
+			cause = "this member was fenced by a cluster recovery"
 		case api.MemberCopied:
-			cause = "this server is a copy of a member that runs elsewhere"
+			cause = "this server is a clone of a member that is running elsewhere"
 		}
 		since := ""
 		if !s.Since.IsZero() {
@@ -58,7 +58,7 @@ func (a *App) warnStale(s client.Stale) {
 // quorumAdvice names the voters needed to regain quorum, and the next step.
 func quorumAdvice(s client.Stale) string {
 	present := s.Voters - len(s.Missing)
-	const elected = "a leader is being elected, or does not reach this member; if it stays so, see: incus cluster doctor"
+	const elected = "a leader election is in progress, or the leader cannot reach this member; if this persists, run: incus cluster doctor"
 	switch {
 	case len(s.Missing) == 0:
 		return fmt.Sprintf("all %d voters answer; %s", s.Voters, elected)
@@ -72,7 +72,7 @@ func quorumAdvice(s client.Stale) string {
 	if s.Voters == 1 {
 		needed = "is"
 	}
-	return fmt.Sprintf("%d of %d voters %s, %d %s needed; start those that are missing: %s. What keeps them away: incus cluster doctor",
+	return fmt.Sprintf("%d of %d voters %s, %d %s needed; start the missing voters: %s. To find the cause: incus cluster doctor",
 		present, s.Voters, answer, s.Voters/2+1, needed, strings.Join(s.Missing, ", "))
 }
 

@@ -14,7 +14,7 @@ import (
 
 // WaitBounded is Wait, limited to OperationTimeout.
 func (a *App) WaitBounded(ctx context.Context, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
-	timeoutErr := Errorf(api.OutcomeUnknown, "%s: not ended within %v", title, OperationTimeout)
+	timeoutErr := Errorf(api.OutcomeUnknown, "%s: not finished within %v", title, OperationTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, OperationTimeout, timeoutErr)
 	defer cancel()
 	return a.Wait(ctx, c, op, title)
@@ -41,8 +41,8 @@ func (a *App) Wait(ctx context.Context, c *client.Client, op *api.Operation, tit
 
 // InterruptedError returns the error for a command interrupted while waiting for op.
 func InterruptedError(op *api.Operation) error {
-	return api.Errorf(api.OutcomeUnknown, "interrupted; the daemon goes on with operation %s", op.ID).
-		WithHint("see how it ends: incus operation show %s", op.ID)
+	return api.Errorf(api.OutcomeUnknown, "interrupted; operation %s continues on the server", op.ID).
+		WithHint("check its result: incus operation show %s", op.ID)
 }
 
 // progressText returns the progress of a running operation, or "".

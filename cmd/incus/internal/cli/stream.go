@@ -61,7 +61,7 @@ func (a *App) RequirePipedStdin(what string) error {
 	if !a.StdinIsTerminal {
 		return nil
 	}
-	return api.Errorf(api.BadRequest, "Stdin is a terminal, and no %s", what).WithHint("name a file, or pipe the %s into the command", what)
+	return api.Errorf(api.BadRequest, "Stdin is a terminal, not a %s", what).WithHint("name a file, or pipe the %s into the command", what)
 }
 
 // A trackingWriter records the first write error, so that a command whose output was lost fails.
@@ -89,7 +89,7 @@ func (o *trackingWriter) exitError() error {
 		reason = api.DiskFull
 	}
 	return api.Errorf(reason, "The output could not be written: %v", errno).
-		WithHint("the command itself was carried out: look at what it has done before you repeat it")
+		WithHint("the command itself was executed: check its effect before you repeat it")
 }
 
 // IsDiskFull reports whether errno means that a disk or quota is full.

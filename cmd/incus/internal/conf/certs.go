@@ -70,11 +70,11 @@ func (c *Config) ServerCert(name string) (*x509.Certificate, error) {
 	}
 	block, _ := pem.Decode(data)
 	if block == nil {
-		return nil, api.Errorf(api.CertInvalid, "%s is not a PEM certificate", path).WithHint("add the remote anew: incus remote remove %s", name)
+		return nil, api.Errorf(api.CertInvalid, "%s is not a PEM certificate", path).WithHint("add the remote again after: incus remote remove %s", name)
 	}
 	cert, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
-		return nil, api.Errorf(api.CertInvalid, "%s: %v", path, err).WithHint("add the remote anew: incus remote remove %s", name)
+		return nil, api.Errorf(api.CertInvalid, "%s: %v", path, err).WithHint("add the remote again after: incus remote remove %s", name)
 	}
 	return cert, nil
 }
@@ -123,13 +123,13 @@ func (c *Config) ClientCert(name string) (*ClientCert, error) {
 // ParseClientCert parses a PEM key pair. The file names are used in errors.
 func ParseClientCert(certPEM, keyPEM []byte, certFile, keyFile string) (*ClientCert, error) {
 	if isEncrypted(keyPEM) {
-		return nil, api.Errorf(api.CertInvalid, "%s is protected by a password, which this client does not ask for", keyFile).
-			WithHint("take the password off: openssl pkey -in %s -out %s.new && mv %s.new %s", keyFile, keyFile, keyFile, keyFile)
+		return nil, api.Errorf(api.CertInvalid, "%s is encrypted, which this client does not support", keyFile).
+			WithHint("decrypt it: openssl pkey -in %s -out %s.new && mv %s.new %s", keyFile, keyFile, keyFile, keyFile)
 	}
 	pair, err := tls.X509KeyPair(certPEM, keyPEM)
 	if err != nil {
 		return nil, api.Errorf(api.CertInvalid, "%s and %s: %v", certFile, keyFile, err).
-			WithHint("servers know this client by the pair: if it is lost, move both files away, and incus remote generate-certificate makes another")
+			WithHint("servers identify this client by this key pair; if it is lost, move both files away and run: incus remote generate-certificate")
 	}
 	return &ClientCert{TLS: pair, PEM: certPEM}, nil
 }
@@ -162,7 +162,7 @@ func CreateClientCert(d Dirs, now time.Time) (created bool, err error) {
 		}
 		certPEM, keyPEM, err := generate(now)
 		if err != nil {
-			return fmt.Errorf("make a client certificate: %w", err)
+			return fmt.Errorf("generate a client certificate: %w", err)
 		}
 		// The certificate is written last, because a key without a certificate is ignored.
 		if err := replaceFile(base+".key", keyPEM, keyMode); err != nil {

@@ -343,8 +343,8 @@ func TestUnusableKeysAreRejectedWithAHint(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nAAAA\n-----END EC PRIVATE KEY-----\n": "protected by a password",
-		"-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n":             "protected by a password",
+		"-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nAAAA\n-----END EC PRIVATE KEY-----\n": "is encrypted",
+		"-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n":             "is encrypted",
 		content(t, filepath.Join(other.User, "client.key")):                                              "private key does not match public key",
 		"nothing": "failed to find any PEM data",
 	} {

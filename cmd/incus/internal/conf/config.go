@@ -88,7 +88,7 @@ func readYAML(dir string, root *yaml.Node) (bool, error) {
 
 func invalidConfigError(dir, reason string) error {
 	return api.Errorf(api.ConfigInvalid, "Unable to decode the configuration %s: %s", filepath.Join(dir, configFile), reason).
-		WithHint("correct the file, or leave it aside with --force-local")
+		WithHint("correct the file, or ignore it with --force-local")
 }
 
 func notMappingError(dir string, node *yaml.Node) error {

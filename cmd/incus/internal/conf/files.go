@@ -22,7 +22,7 @@ const (
 // directory itself leaves no lock file behind.
 func withLock(d Dirs, work func() error) error {
 	if d.User == "" {
-		return api.Errorf(api.BadRequest, "There is no place for the configuration file").WithHint("set INCUS_CONF or HOME to a folder")
+		return api.Errorf(api.BadRequest, "Cannot determine the configuration directory").WithHint("set INCUS_CONF or HOME to a directory")
 	}
 	if err := os.MkdirAll(d.User, 0o700); err != nil {
 		return err
@@ -40,8 +40,8 @@ func withLock(d Dirs, work func() error) error {
 		case !errors.Is(err, syscall.EWOULDBLOCK) && !errors.Is(err, syscall.EINTR):
 			return &fs.PathError{Op: "lock", Path: d.User, Err: err}
 		case time.Now().After(end):
-			return api.Errorf(api.Timeout, "Another incus command has been changing %s for %s", d.User, lockTimeout).
-				WithHint("wait until it ends, and try again")
+			return api.Errorf(api.Timeout, "Another incus command has held the lock on %s for %s", d.User, lockTimeout).
+				WithHint("wait for it to finish, and try again")
 		}
 	}
 }

@@ -24,7 +24,7 @@ const (
 	blockSize = 64
 )
 
-var errShare = errors.New("the other side's share is no point of the curve")
+var errShare = errors.New("the peer's share is not a point on the curve")
 
 // A Party is one side of one exchange. It is used once.
 type Party struct {

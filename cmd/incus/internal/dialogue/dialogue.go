@@ -144,7 +144,7 @@ func (d *Dialogue) askNewPassword(ctx context.Context) (string, error) {
 		case password == "":
 			d.PrintInvalid(errors.New("The password must not be empty"))
 		case password != again:
-			d.PrintInvalid(errors.New("The two differ"))
+			d.PrintInvalid(errors.New("The passwords do not match"))
 		default:
 			return password, nil
 		}
@@ -222,7 +222,7 @@ func (d *Dialogue) joinByPassword(ctx context.Context, p *preseed.Preseed) (*api
 		case err != nil:
 			return nil, err
 		case password == "":
-			d.PrintInvalid(errors.New("Without a password or a join token no server joins"))
+			d.PrintInvalid(errors.New("A trust password or a join token is required"))
 			attempt--
 			continue
 		}

@@ -212,7 +212,7 @@ func (d *Dialogue) askPoolSource(ctx context.Context, config api.ConfigMap, driv
 
 func requireAnswer(text string) error {
 	if text == "" {
-		return errors.New("An answer is needed")
+		return errors.New("A value is required")
 	}
 	return nil
 }
@@ -299,7 +299,7 @@ func (d *Dialogue) askSubnet(ctx context.Context, config api.ConfigMap, family s
 		}
 		ip, _, err := net.ParseCIDR(text)
 		if err != nil || (ip.To4() != nil) != (family == "4") {
-			return fmt.Errorf("%q is no IPv%s address with a prefix", text, family)
+			return fmt.Errorf("%q is not an IPv%s address in CIDR notation", text, family)
 		}
 		return nil
 	})
@@ -323,7 +323,7 @@ func (d *Dialogue) askListenAddress(ctx context.Context, p *preseed.Preseed) err
 	}
 	host, err := d.Text(ctx, "Address to bind to (not including port) [default=all]: ", "all", func(text string) error {
 		if text != "all" && net.ParseIP(text) == nil {
-			return fmt.Errorf("%q is no IP address", text)
+			return fmt.Errorf("%q is not an IP address", text)
 		}
 		return nil
 	})
@@ -336,7 +336,7 @@ func (d *Dialogue) askListenAddress(ctx context.Context, p *preseed.Preseed) err
 	var address string
 	_, err = d.Text(ctx, "Port to bind to [default=8443]: ", "8443", func(text string) error {
 		if port, err := strconv.ParseUint(text, 10, 16); err != nil || port == 0 {
-			return fmt.Errorf("%q is no port", text)
+			return fmt.Errorf("%q is not a valid port", text)
 		}
 		address = net.JoinHostPort(host, text)
 		if slices.Contains(d.server.Environment.Addresses, address) || d.server.Config["core.https_address"] == address {

@@ -94,7 +94,7 @@ func (f *checker) value(n *yaml.Node, t reflect.Type, p *location) {
 func (f *checker) hasNames(n *yaml.Node, t reflect.Type, p *location) bool {
 	for i, key := range keysOf(n) {
 		if value := n.Content[2*i+1]; t.Elem().Kind() == reflect.Map && value.Kind == yaml.ScalarNode && !isNull(value) {
-			f.errorf(key, "%q stands directly below %s: first comes a name of your choice, and the keys below it", key.Value, p.name())
+			f.errorf(key, "%q is directly under %s: add a name of your choice, and nest the keys under it", key.Value, p.name())
 			return false
 		}
 	}
@@ -112,7 +112,7 @@ func (f *checker) entries(n *yaml.Node, t reflect.Type, each func(key, value *ya
 		}
 		f.tidy(key, &location{})
 		if line, twice := first[key.Value]; twice {
-			f.errorf(key, "%q is there twice, first in line %d: delete one of them", key.Value, line)
+			f.errorf(key, "%q is duplicated, first in line %d: delete one of them", key.Value, line)
 			continue
 		}
 		first[key.Value] = key.Line
@@ -180,7 +180,7 @@ func (f *checker) config(n *yaml.Node, t reflect.Type, p *location) {
 			return
 		}
 		if value.Kind == yaml.MappingNode && len(value.Content) > 0 {
-			f.errorf(key, "%q has keys below it: write them as one, such as \"%s.%s: VALUE\"", key.Value, key.Value, value.Content[0].Value)
+			f.errorf(key, "%q has nested keys: use a dotted key, such as \"%s.%s: VALUE\"", key.Value, key.Value, value.Content[0].Value)
 			return
 		}
 		if f.isScalar(value, here) {
@@ -212,7 +212,7 @@ func (f *checker) asText(n *yaml.Node, key string) {
 		text = fmt.Sprint(number)
 	}
 	if text != n.Value {
-		f.notes = append(f.notes, diagnostic{n.Line, fmt.Sprintf("YAML takes %s for a number, and %s is stored: put it into quotes to keep it as it is", redact(key, n.Value), redact(key, text))})
+		f.notes = append(f.notes, diagnostic{n.Line, fmt.Sprintf("YAML parses %s as a number, so %s is stored: quote it to keep it unchanged", redact(key, n.Value), redact(key, text))})
 	}
 	n.Tag, n.Value = "!!str", text
 }
@@ -222,13 +222,13 @@ func (f *checker) isMapping(n *yaml.Node, p *location) bool {
 	case n.Kind == yaml.MappingNode:
 		return true
 	case n.Kind == yaml.SequenceNode && n.Style&yaml.FlowStyle != 0:
-		f.errorf(n, "%s has keys, and is no list: write {KEY: VALUE}", p.name())
+		f.errorf(n, "%s is a mapping, not a list: write {KEY: VALUE}", p.name())
 	case n.Kind == yaml.SequenceNode:
-		f.errorf(n, "%s has keys, and is no list: leave out the \"- \" in front of them", p.name())
+		f.errorf(n, "%s is a mapping, not a list: remove the \"- \" before its keys", p.name())
 	case p.key == "":
-		f.errorf(n, "there are no keys, but only the text %q", printable(n.Value))
+		f.errorf(n, "expected a mapping, found the text %q", printable(n.Value))
 	default:
-		f.errorf(n, "%s has lines such as \"KEY: VALUE\" below it, and not %q", p.name(), printable(n.Value))
+		f.errorf(n, "%s must be a mapping of \"KEY: VALUE\" lines, not %q", p.name(), printable(n.Value))
 	}
 	return false
 }
@@ -238,7 +238,7 @@ func (f *checker) isScalar(n *yaml.Node, p *location) bool {
 	case n.Kind == yaml.ScalarNode:
 		return true
 	case n.Style&yaml.FlowStyle != 0:
-		f.errorf(n, "%s takes one value: put a value that begins with %c into quotes", p.name(), bracket(n))
+		f.errorf(n, "%s takes one value: quote a value that begins with %c", p.name(), bracket(n))
 	default:
 		f.errorf(n, "%s takes one value, and has several below it", p.name())
 	}
@@ -284,6 +284,6 @@ func (f *checker) tidy(n *yaml.Node, p *location) {
 		n.Tag = n.ShortTag()
 	}
 	if inQuotes(n.Value) && !p.isFreeText() {
-		f.errorf(n, "%s stands in typographic quotation marks, which would belong to the value: use \" or none", printable(redact(p.key, n.Value)))
+		f.errorf(n, "%s is enclosed in typographic quotes, which would become part of the value: use \" or none", printable(redact(p.key, n.Value)))
 	}
 }

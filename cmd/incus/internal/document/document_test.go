@@ -22,27 +22,27 @@ type server struct {
 func TestErrorsIncludeTheLine(t *testing.T) {
 	for text, want := range map[string]string{
 		// Syntax.
-		"config:\n  a: [::]:8443\n":                                         `line 2 has [::]:8443: put a value that begins with [ into quotes`,
-		"config:\n  a: @x\n  b: 1\n":                                        `line 2 has @x: put a value that begins with @ into quotes`,
-		"config:\n  a: x: y\n  b: 1\n":                                      `line 2 has a second colon after "a:": put the value into quotes`,
-		"config:\n  a: \"x\n  b: 1\nmembers: []\n":                          `line 2 has a quotation mark after "a:" that does not end`,
-		"config:\n  a: 'it's'\n  b: 1\n":                                    `line 2 has more behind the quotation marks of "a": put the whole value into one pair`,
+		"config:\n  a: [::]:8443\n":                                         `line 2 has [::]:8443: quote a value that begins with [`,
+		"config:\n  a: @x\n  b: 1\n":                                        `line 2 has @x: quote a value that begins with @`,
+		"config:\n  a: x: y\n  b: 1\n":                                      `line 2 has a second colon after "a:": quote the value`,
+		"config:\n  a: \"x\n  b: 1\nmembers: []\n":                          `line 2 has an unclosed quote after "a:"`,
+		"config:\n  a: 'it's'\n  b: 1\n":                                    `line 2 has text after the closing quote of "a": quote the whole value`,
 		"config:\n  a: \"C:\\data\"\n  b: 1\n":                              `line 2 has a \ between the quotes of "a": write \\, or use single quotes`,
-		"config:\n  a: {x: 1\nmembers: []\nlimit: 1\n":                      `line 2 has a { after "a:" that does not end`,
-		"config:\n  a: 1\n\tb: 2\n  c: 3\n":                                 `line 3 is indented with a tab: YAML wants spaces`,
-		"config:\n\ta: 1\n":                                                 `line 2 is indented with a tab: YAML wants spaces`,
-		"config:\n  a: 1\n   b: 1\nlimit: 4\n":                              `line 3 does not fit the lines above it (mapping values are not allowed in this context): look at its indentation`,
-		"config: &c\n  a: 1\nprofiles:\n- name: a\n  config: *c\n   b: 1\n": `line 6 does not fit the lines above it (did not find expected key): look at its indentation`,
-		"config:\n  a: *c\n":                                                `line 2 has *c: put a value that begins with * into quotes`,
-		"config:\n  a: 1\n b: 1\nlimit: 4\n":                                `line 3 does not fit the lines above it (did not find expected key): look at its indentation`,
+		"config:\n  a: {x: 1\nmembers: []\nlimit: 1\n":                      `line 2 has an unclosed { after "a:"`,
+		"config:\n  a: 1\n\tb: 2\n  c: 3\n":                                 `line 3 is indented with a tab: YAML requires spaces`,
+		"config:\n\ta: 1\n":                                                 `line 2 is indented with a tab: YAML requires spaces`,
+		"config:\n  a: 1\n   b: 1\nlimit: 4\n":                              `line 3 does not fit the lines above it (mapping values are not allowed in this context): check its indentation`,
+		"config: &c\n  a: 1\nprofiles:\n- name: a\n  config: *c\n   b: 1\n": `line 6 does not fit the lines above it (did not find expected key): check its indentation`,
+		"config:\n  a: *c\n":                                                `line 2 has *c: quote a value that begins with *`,
+		"config:\n  a: 1\n b: 1\nlimit: 4\n":                                `line 3 does not fit the lines above it (did not find expected key): check its indentation`,
 		"config:\n  a: 1\n  b\n  c: 3\n":                                    `line 3 has no colon after "b"`,
 		"config:\n  a:1\n  c: 3\n":                                          `line 2 has no space after "a:"`,
-		"storage_pools:\n– name: a\n  driver: dir\n":                        `line 2 begins with –, which makes no list: write "- "`,
+		"storage_pools:\n– name: a\n  driver: dir\n":                        `line 2 begins with –, which does not start a list item: write "- "`,
 		"storage_pools:\n-name: a\n  driver: dir\n":                         `line 2 has no space after "-"`,
 		"incus admin init <<EOF\nconfig:\n  a: 1\nEOF\n":                    `line 1 is a command, and not a part of the file: delete it, and the line that ends its input`,
 		"// all\n{\n  \"limit\": 1\n}\n":                                    `line 1 begins with //: a comment begins with #`,
 		"config:\n  a: 1\n```\n":                                            `line 3 belongs to the web page from which the text was copied: delete it`,
-		"config:\n  a: |\n    x: [1] 2\n    \ty\n   b: 1\nlimit: 4\n":       `line 5 does not fit the lines above it (did not find expected key): look at its indentation`,
+		"config:\n  a: |\n    x: [1] 2\n    \ty\n   b: 1\nlimit: 4\n":       `line 5 does not fit the lines above it (did not find expected key): check its indentation`,
 		"limit: 1\n---\n# two\nlimit: 2\n":                                  `line 4: a second YAML document begins here: give one file for each, or delete the line "---" above`,
 
 		// Misplaced keys.
@@ -55,25 +55,25 @@ func TestErrorsIncludeTheLine(t *testing.T) {
 		"clutser: {}\nnonsense: 1\n":                                               `line 1: unknown key "clutser" (did you mean "cluster"?); line 2: unknown key "nonsense"`,
 
 		// Mismatched types.
-		"config:\n  a: [x]\n":                                `line 2: "a" takes one value: put a value that begins with [ into quotes`,
-		"config:\n  core:\n    https_address: x\n":           `line 2: "core" has keys below it: write them as one, such as "core.https_address: VALUE"`,
-		"config:\n  a: 1\n  b: 2\n  a: 3\n":                  `line 4: "a" is there twice, first in line 2: delete one of them`,
+		"config:\n  a: [x]\n":                                `line 2: "a" takes one value: quote a value that begins with [`,
+		"config:\n  core:\n    https_address: x\n":           `line 2: "core" has nested keys: use a dotted key, such as "core.https_address: VALUE"`,
+		"config:\n  a: 1\n  b: 2\n  a: 3\n":                  `line 4: "a" is duplicated, first in line 2: delete one of them`,
 		"storage_pools:\n  name: p\n  driver: dir\n":         `line 2: "storage_pools" is a list: begin each entry with "- "`,
 		"members: one\n":                                     `line 1: "members" is a list: write [one]`,
-		"cluster:\n- enabled: true\n":                        `line 2: "cluster" has keys, and is no list: leave out the "- " in front of them`,
+		"cluster:\n- enabled: true\n":                        `line 2: "cluster" is a mapping, not a list: remove the "- " before its keys`,
 		"cluster:\n  enabled: perhaps\nlimit: many\n":        `line 2: "enabled" is true or false, and not "perhaps"; line 3: "limit" is a number, and not "many"`,
-		"config:\n  a: “x”\n":                                `line 2: “x” stands in typographic quotation marks, which would belong to the value: use " or none`,
-		"config:\n  a = 1\n":                                 `line 2: "config" has lines such as "KEY: VALUE" below it, and not "a = 1"`,
-		"profiles:\n- name: a\n  devices:\n    type: disk\n": `line 4: "type" stands directly below "devices": first comes a name of your choice, and the keys below it`,
-		"server1.yaml\n":                                     `line 1: there are no keys, but only the text "server1.yaml"`,
+		"config:\n  a: “x”\n":                                `line 2: “x” is enclosed in typographic quotes, which would become part of the value: use " or none`,
+		"config:\n  a = 1\n":                                 `line 2: "config" must be a mapping of "KEY: VALUE" lines, not "a = 1"`,
+		"profiles:\n- name: a\n  devices:\n    type: disk\n": `line 4: "type" is directly under "devices": add a name of your choice, and nest the keys under it`,
+		"server1.yaml\n":                                     `line 1: expected a mapping, found the text "server1.yaml"`,
 
 		// Text.
 		"config:\n  a: Gr\xf6\xdfe\n":                 `line 2 is not UTF-8 (a: Größe): save the file again, and choose UTF-8 as its encoding`,
 		"cluster:\n  cluster_password: Gr\xf6\xdfe\n": `line 2 is not UTF-8 (cluster_password: …): save the file again, and choose UTF-8 as its encoding`,
-		"cluster:\n  cluster_password: @123\n":        `line 2 has …: put a value that begins with @ into quotes`,
-		"cluster:\n  cluster_password: “123”\n":       `line 2: … stands in typographic quotation marks, which would belong to the value: use " or none`,
+		"cluster:\n  cluster_password: @123\n":        `line 2 has …: quote a value that begins with @`,
+		"cluster:\n  cluster_password: “123”\n":       `line 2: … is enclosed in typographic quotes, which would become part of the value: use " or none`,
 		"config:\n  a: \x1b[1m\n":                     `line 2 has the control character U+001B: is this a text file?`,
-		"\xff\xfea\x00b":                              `the file ends in the middle of a character: it is not whole`,
+		"\xff\xfea\x00b":                              `the file is truncated in the middle of a character`,
 	} {
 		if _, err := Decode[server]([]byte(text)); err == nil || err.Error() != want {
 			t.Errorf("%s\ngot  %v\nwant %s", text, err, want)
@@ -136,9 +136,9 @@ func TestValuesAreStoredAsIncusStoresThem(t *testing.T) {
 func TestNormalizedNumbersProduceANote(t *testing.T) {
 	_, doc, err := Read[server]([]byte("config:\n  a: 0644\n  b: 15\n  c: \"0644\"\n  d: 1.10\n  e: True\n  f: 2026-12-22\n  core.trust_password: 0123\nlimit: 010\n"))
 	want := []string{
-		"line 2: YAML takes 0644 for a number, and 420 is stored: put it into quotes to keep it as it is",
-		"line 5: YAML takes 1.10 for a number, and 1.1 is stored: put it into quotes to keep it as it is",
-		"line 8: YAML takes … for a number, and … is stored: put it into quotes to keep it as it is",
+		"line 2: YAML parses 0644 as a number, so 420 is stored: quote it to keep it unchanged",
+		"line 5: YAML parses 1.10 as a number, so 1.1 is stored: quote it to keep it unchanged",
+		"line 8: YAML parses … as a number, so … is stored: quote it to keep it unchanged",
 	}
 	if diff := cmp.Diff(want, doc.Notes); diff != "" || err != nil {
 		t.Error(diff, err)

@@ -26,7 +26,7 @@ func Certificate(data []byte) (*x509.Certificate, error) {
 	}
 	block, _ := pem.Decode([]byte(text))
 	if block == nil || block.Type != Certificates {
-		return nil, errors.New("there is a key in it, and no certificate")
+		return nil, errors.New("it contains a key, not a certificate")
 	}
 	return x509.ParseCertificate(block.Bytes)
 }
@@ -65,7 +65,7 @@ func PEM(data []byte, wanted string) (string, error) {
 		return encodePEM(kind, der), nil
 	}
 	if strings.Contains(text, "-----BEGIN ") {
-		return "", errors.New(`it is not whole: the line "-----END …-----" is missing`)
+		return "", errors.New(`it is truncated: the line "-----END …-----" is missing`)
 	}
 	return "", errors.New(`it is not PEM, which begins with a line "-----BEGIN …-----"`)
 }

@@ -49,8 +49,8 @@ func TestCommonCertificateEncodingsAreAccepted(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		secret:                  "there is a key in it, and no certificate",
-		plain[:len(plain)/2]:    `it is not whole: the line "-----END …-----" is missing`,
+		secret:                  "it contains a key, not a certificate",
+		plain[:len(plain)/2]:    `it is truncated: the line "-----END …-----" is missing`,
 		"hello":                 `it is not PEM, which begins with a line "-----BEGIN …-----"`,
 		"":                      `it is not PEM, which begins with a line "-----BEGIN …-----"`,
 		plain[:60] + plain[61:]: "the certificate in it is damaged (illegal base64 data at input byte",

@@ -27,7 +27,7 @@ func explain(text string, err error) error {
 	}
 	line, cause := findErrorLine(lines[:last], first, message)
 	if cause == "" {
-		return fmt.Errorf("line %d does not fit the lines above it (%s): look at its indentation", last, message)
+		return fmt.Errorf("line %d does not fit the lines above it (%s): check its indentation", last, message)
 	}
 	return fmt.Errorf("line %d %s", line, cause)
 }
@@ -126,7 +126,7 @@ var (
 func truncationHint(line string) string {
 	text := strings.TrimSpace(strings.TrimLeft(line, " -"))
 	if found := bullet.FindStringSubmatch(line); found != nil {
-		return fmt.Sprintf(`begins with %s, which makes no list: write "- "`, found[1])
+		return fmt.Sprintf(`begins with %s, which does not start a list item: write "- "`, found[1])
 	}
 	if joinedEntry.MatchString(line) {
 		return `has no space after "-"`
@@ -162,7 +162,7 @@ func foreignTextHint(line string) string {
 // library's error.
 func diagnose(line, message string) string {
 	if strings.Contains(indentOf(line), "\t") && (strings.Contains(message, "tab character") || strings.Contains(message, "cannot start any token")) {
-		return "is indented with a tab: YAML wants spaces"
+		return "is indented with a tab: YAML requires spaces"
 	}
 	found := pair.FindStringSubmatch(line)
 	if found == nil || found[3] == "" || parses("a: "+found[3]) {
@@ -175,15 +175,15 @@ func diagnose(line, message string) string {
 	case first == '"' && strings.Contains(value, `\`):
 		return fmt.Sprintf(`has a \ between the quotes of %q: write \\, or use single quotes`, key)
 	case (first == '"' || first == '\'') && strings.Count(value, string(first)) == 1:
-		return fmt.Sprintf("has a quotation mark after %q that does not end", key+":")
+		return fmt.Sprintf("has an unclosed quote after %q", key+":")
 	case first == '"' || first == '\'':
-		return fmt.Sprintf("has more behind the quotation marks of %q: put the whole value into one pair", key)
+		return fmt.Sprintf("has text after the closing quote of %q: quote the whole value", key)
 	case first == '[' && !strings.Contains(value, "]"), first == '{' && !strings.Contains(value, "}"):
-		return fmt.Sprintf("has a %c after %q that does not end", first, key+":")
+		return fmt.Sprintf("has an unclosed %c after %q", first, key+":")
 	case strings.ContainsRune("[{]}@`%*&!|>,?-", rune(first)):
-		return fmt.Sprintf("has %s: put a value that begins with %c into quotes", printable(redact(key, value)), first)
+		return fmt.Sprintf("has %s: quote a value that begins with %c", printable(redact(key, value)), first)
 	case strings.Contains(value, ": ") || strings.HasSuffix(value, ":"):
-		return fmt.Sprintf("has a second colon after %q: put the value into quotes", key+":")
+		return fmt.Sprintf("has a second colon after %q: quote the value", key+":")
 	}
 	return ""
 }

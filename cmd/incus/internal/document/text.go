@@ -27,7 +27,7 @@ func Text(data []byte) (string, error) {
 }
 
 func decodeText(data []byte) (string, error) {
-	const badLength = "the file ends in the middle of a character: it is not whole"
+	const badLength = "the file is truncated in the middle of a character"
 	switch order := byteOrder(data); {
 	case bytes.HasPrefix(data, []byte{0xFF, 0xFE, 0, 0}), bytes.HasPrefix(data, []byte{0, 0, 0xFE, 0xFF}):
 		if len(data)%4 != 0 {

@@ -49,7 +49,7 @@ func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !known:
 		http.Error(w, "A link works once, in one browser, and for ten minutes. Get a new one: incus webui", http.StatusUnauthorized)
 	case isCrossSite(r) && (r.Method != http.MethodGet || r.URL.Path != g.page):
-		http.Error(w, "Pages of other sites may not use this one.", http.StatusForbidden)
+		http.Error(w, "Cross-origin requests are not allowed.", http.StatusForbidden)
 	default:
 		r = r.Clone(r.Context())
 		r.Header.Del("Cookie") // the browser sends the cookies of all local ports

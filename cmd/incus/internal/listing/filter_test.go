@@ -70,7 +70,7 @@ func TestEmptyListWarnsOfUnknownKeys(t *testing.T) {
 		}
 		clienttest.Sync(w, []api.Network{{Name: "lan", NetworkPut: api.NetworkPut{Config: api.ConfigMap{"parent": "eth0"}}}})
 	})
-	if !s.Run("", "network", "list", "tipe=bridge", "-f", "csv") || s.Stderr.String() != "Warning: nothing that could be listed has the key \"tipe\"\n" {
+	if !s.Run("", "network", "list", "tipe=bridge", "-f", "csv") || s.Stderr.String() != "Warning: no listed entry has the key \"tipe\"\n" {
 		t.Errorf("exit code %d, stderr %q", s.ExitCode, &s.Stderr)
 	}
 	s.MustRun(t, "", "network", "list", "parent=eth1", "-f", "csv")

@@ -220,7 +220,7 @@ func FetchFiltered[T any](ctx context.Context, a *cli.App, c *client.Client, fil
 	}
 	all, err := fetch(ctx, c)
 	for _, key := range unknownKeys(filter, all) {
-		a.Warnf("nothing that could be listed has the key %q", key)
+		a.Warnf("no listed entry has the key %q", key)
 	}
 	return items, err
 }

@@ -108,7 +108,7 @@ func (t *Tar) entry(path, name string) error {
 	}
 	n, err := io.Copy(t.out, io.LimitReader(f, head.Size))
 	if err == nil && n < head.Size {
-		err = errors.New("it was cut off meanwhile")
+		err = errors.New("the file was truncated while it was being read")
 	}
 	return err
 }

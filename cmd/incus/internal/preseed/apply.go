@@ -90,7 +90,7 @@ func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 		return err
 	}
 	if ignored := p.sections(); len(ignored) > 0 {
-		a.Warnf("ignored: %s. A server that joins takes what the cluster has", strings.Join(ignored, ", "))
+		a.Warnf("ignored: %s. A joining server adopts the cluster's configuration", strings.Join(ignored, ", "))
 	}
 	op, err := c.UpdateCluster(ctx, *put, "")
 	if errors.Is(err, api.AlreadyClustered) { // the daemon may have finished an earlier attempt meanwhile

@@ -91,7 +91,7 @@ func readDump(ctx context.Context, a *cli.App, c *client.Client) (*dump, error) 
 	d := &dump{Config: server.Config}
 	if _, ok := d.Config["core.trust_password"]; ok {
 		delete(d.Config, "core.trust_password")
-		a.Warnf("core.trust_password is left out: only a hash of it is stored; set it anew where this is used")
+		a.Warnf("core.trust_password is omitted because only its hash is stored; set it again after applying this preseed")
 	}
 	networks, err := c.Networks(ctx, true)
 	if err != nil {

@@ -30,7 +30,7 @@ func (a *applier) step(what string, do func() error) error {
 	if err := do(); err != nil {
 		err = fmt.Errorf("%s: %w", what, err)
 		if len(a.done) > 0 {
-			err = fmt.Errorf("%w (done before: %s; when that is mended, run the same command again to go on)", err, strings.Join(a.done, ", "))
+			err = fmt.Errorf("%w (already applied: %s; fix the cause and repeat the command to continue)", err, strings.Join(a.done, ", "))
 		}
 		return err
 	}

@@ -204,8 +204,8 @@ func (p *Preseed) validateCertificateEntry(i int, c api.CertificatesPost) error 
 	case c.Type != api.CertificateClient && c.Type != api.CertificateMetrics:
 		return invalid("type", "the entry %q has type %q", c.Name, c.Type)
 	case len(c.Projects) > 0 && !c.Restricted:
-		return invalid("projects", "the entry %q has projects and is not restricted: the client could do everything", c.Name).
-			WithHint(`add "restricted: true" to it, or leave projects out`)
+		return invalid("projects", "the entry %q has projects and is not restricted: the client would have full access", c.Name).
+			WithHint(`add "restricted: true" to it, or omit projects`)
 	}
 	cert, err := document.Certificate([]byte(c.Certificate))
 	if err != nil {
@@ -236,9 +236,9 @@ func (p *Preseed) ValidateCluster() error {
 		return nil
 	case c.ClusterCertificate != "" || c.ClusterCertificatePath != "":
 		return api.Errorf(api.BadRequest, "cluster: there is neither cluster_token nor cluster_address, but other keys of a join").
-			WithHint("to join, add the token from incus cluster add NAME; to bootstrap, leave those keys out")
+			WithHint("to join, add the token from incus cluster add NAME; to bootstrap, omit those keys")
 	case c.ClusterPassword != "":
-		return api.Errorf(api.BadRequest, "cluster: cluster_password is given without cluster_address and cluster_certificate, which say of which cluster it is")
+		return api.Errorf(api.BadRequest, "cluster: cluster_password requires cluster_address and cluster_certificate to identify the cluster")
 	case c.ServerName == "":
 		return api.Errorf(api.BadRequest, "ServerName is required when enabling clustering").WithHint("add server_name to the section cluster")
 	}

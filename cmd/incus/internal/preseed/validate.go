@@ -187,7 +187,7 @@ func checkSectionDuplicates[T any](c *validator, section string, entries []T, wh
 	for i, e := range entries {
 		if count[what(e)]++; count[what(e)] == 2 {
 			c.locate(section, i)
-			c.addProblem(api.BadRequest, "make one entry of them", "%s: %s is there more than once", section, what(e))
+			c.addProblem(api.BadRequest, "merge them into one entry", "%s: %s is listed more than once", section, what(e))
 		}
 	}
 }
@@ -214,12 +214,12 @@ func (c *validator) checkPools() {
 		switch {
 		case !supportsDriver(c.server, pool.Driver) && c.checkSpelling("storage_pools: the driver", pool.Driver, cli.StorageDrivers(c.server)...):
 		case exists && pool.Driver != "" && current.Driver != pool.Driver:
-			c.addProblem(api.Conflict, "choose another name, or leave the driver out", "storage_pools: Storage pool %q is of type %q instead of %q", pool.Name, current.Driver, pool.Driver)
+			c.addProblem(api.Conflict, "choose another name, or omit the driver", "storage_pools: Storage pool %q is of type %q instead of %q", pool.Name, current.Driver, pool.Driver)
 		case !exists && pool.Driver == "":
 			c.addProblem(api.BadRequest, "use one of "+strings.Join(cli.StorageDrivers(c.server), ", "), "storage_pools: %q has no driver", pool.Name)
 		case pool.Driver != "" && !supportsDriver(c.server, pool.Driver):
 			c.addProblem(api.DriverUnavailable, fmt.Sprintf("use one of %s, or install what %s needs", strings.Join(cli.StorageDrivers(c.server), ", "), pool.Driver),
-				"storage_pools: the driver %q of %q isn't available on this machine", pool.Driver, pool.Name)
+				"storage_pools: the driver %q of %q isn't available on this host", pool.Driver, pool.Name)
 		}
 	}
 }
@@ -280,7 +280,7 @@ func (c *validator) checkNetworks(ctx context.Context) error {
 			return err
 		}
 		if current, exists := found[n.Name]; exists && n.Type != "" && current.Type != n.Type {
-			c.addProblem(api.Conflict, "choose another name, or leave the type out", "networks: Network %q is of type %q instead of %q", n.Name, current.Type, n.Type)
+			c.addProblem(api.Conflict, "choose another name, or omit the type", "networks: Network %q is of type %q instead of %q", n.Name, current.Type, n.Type)
 		}
 	}
 	return nil
@@ -372,7 +372,7 @@ func (c *validator) checkGroups(ctx context.Context, clustered bool) error {
 		members[c.preseed.Cluster.ServerName] = true
 	default:
 		c.locate("cluster_groups")
-		c.addProblem(api.NotClustered, api.NotClustered.Hint(), "cluster_groups: this server is no member of a cluster")
+		c.addProblem(api.NotClustered, api.NotClustered.Hint(), "cluster_groups: this server is not a cluster member")
 		return nil
 	}
 	for i, group := range c.preseed.ClusterGroups {
@@ -380,7 +380,7 @@ func (c *validator) checkGroups(ctx context.Context, clustered bool) error {
 		c.locate("cluster_groups", i, "members")
 		for _, name := range group.Members {
 			if !members[name] {
-				c.addProblem(api.MemberNotFound, "leave it out, and put it in when it is there: incus cluster group add "+name+" "+group.Name,
+				c.addProblem(api.MemberNotFound, "omit it, and add it after it has joined: incus cluster group add "+name+" "+group.Name,
 					"cluster_groups: the cluster has no member %q, which is to be in %q", name, group.Name)
 			}
 		}

@@ -47,5 +47,5 @@ func propertiesOf(t reflect.Type) []string {
 
 func unknownPropertyError(object any, noun, name, key string) error {
 	return api.Errorf(api.BadRequest, "The property %q does not exist on the %s %q", key, noun, name).
-		WithHint("those that there are: %s", strings.Join(propertiesOf(reflect.TypeOf(object).Elem()), ", "))
+		WithHint("valid values: %s", strings.Join(propertiesOf(reflect.TypeOf(object).Elem()), ", "))
 }

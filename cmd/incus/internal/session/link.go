@@ -29,7 +29,7 @@ const (
 )
 
 // ErrPassphrase reports that the peer has a different passphrase.
-var ErrPassphrase = errors.New("the passphrase is not that of the session")
+var ErrPassphrase = errors.New("the passphrase does not match the session")
 
 // A link is an authenticated connection that carries messages.
 type link struct {

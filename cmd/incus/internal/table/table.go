@@ -56,7 +56,7 @@ func Parse(text string) (Format, error) {
 		case "raw":
 			f.Raw = true
 		default:
-			return Format{}, fmt.Errorf("Invalid format %q: %q is none of header, noheader and raw", text, option)
+			return Format{}, fmt.Errorf("Invalid format %q: %q is not header, noheader or raw", text, option)
 		}
 	}
 	return f, nil

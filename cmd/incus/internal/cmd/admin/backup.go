@@ -29,7 +29,7 @@ func backupCommand(a *cli.App) *cobra.Command {
 		Example: "  incus admin cluster backup cluster.backup\n  ssh node1 incus admin cluster backup - > cluster.backup",
 		Args:    cli.ArgsRange(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			const advice = "It holds secrets: keep it like a private key."
+			const advice = "It contains secrets: protect it like a private key."
 			if cli.IsStream(args[0], a.RawStdout()) {
 				size, err := backupTo(cmd.Context(), a, a.RawStdout(), "stdout")
 				if err == nil && !a.Quiet {
@@ -66,7 +66,7 @@ func writeBackup(ctx context.Context, a *cli.App, path string) (int64, error) {
 // backupTo streams a backup to w. A failure may leave partial output.
 func backupTo(ctx context.Context, a *cli.App, w io.Writer, name string) (int64, error) {
 	if cli.IsTerminal(w) {
-		return 0, api.Errorf(api.BadRequest, "A backup holds the cluster's key, and is not shown on a terminal").
+		return 0, api.Errorf(api.BadRequest, "A backup contains the cluster key and is not written to a terminal").
 			WithHint("name a file, or redirect stdout")
 	}
 	size, err := a.ConnectLocal().Backup(ctx, w)
@@ -107,11 +107,11 @@ func backupWriteError(path string, err error) error {
 	apiErr := api.Errorf(api.BadRequest, "No backup was written to %s: %v", path, errno)
 	switch {
 	case cli.IsDiskFull(errno):
-		return api.Errorf(api.DiskFull, "%s", apiErr.Message).WithHint("make room there, or name a file elsewhere")
+		return api.Errorf(api.DiskFull, "%s", apiErr.Message).WithHint("free disk space, or choose another location")
 	case errno == syscall.EPIPE:
-		return apiErr.WithHint("what was to read it has ended: look why")
+		return apiErr.WithHint("the process reading the backup has exited: check its output")
 	}
-	return apiErr.WithHint("name a file in a folder that is there and that you may write to")
+	return apiErr.WithHint("choose a file in an existing, writable directory")
 }
 
 func notAFileError(path string) error {
@@ -140,9 +140,9 @@ func restoreCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-const restoreQuestion = `This drops the configuration and trusted certificates of this server, and makes it the
-only member of a cluster with the state of the backup. It is refused while members of the
-old cluster answer here. If some run that are not reached, there will be two clusters.
+const restoreQuestion = `This discards the configuration and trusted certificates of this server, and makes it the
+only member of a cluster restored from the backup. The restore is refused if members of the
+old cluster are reachable. If any are running but unreachable, there will be two clusters.
 
 Do you want to proceed? (yes/no): `
 
@@ -153,7 +153,7 @@ func openBackup(a *cli.App, path string, yes bool) (io.ReadCloser, error) {
 			return nil, err
 		}
 		if !yes {
-			return nil, api.Errorf(api.BadRequest, "The backup comes from stdin, which cannot answer a question as well").
+			return nil, api.Errorf(api.BadRequest, "Cannot prompt for confirmation while reading the backup from stdin").
 				WithHint("add --yes if this server may become the only member of a restored cluster")
 		}
 		return io.NopCloser(a.Stdin), nil
@@ -189,7 +189,7 @@ func runRestore(ctx context.Context, a *cli.App, path, name, address string, yes
 	}
 	a.Infof("Restored %q from the backup of %s.", done.ServerName, a.FormatTime(done.CreatedAt))
 	if len(done.Forgotten) > 0 {
-		a.Infof("Forgotten members: %s. Add new ones with: incus cluster add NAME", strings.Join(done.Forgotten, ", "))
+		a.Infof("Dropped members: %s. Add new ones with: incus cluster add NAME", strings.Join(done.Forgotten, ", "))
 	}
 	if len(done.RevokedTokens) > 0 {
 		a.Infof("Revoked join tokens: %s. Issue new ones with: incus cluster add NAME", strings.Join(done.RevokedTokens, ", "))
@@ -198,7 +198,7 @@ func runRestore(ctx context.Context, a *cli.App, path, name, address string, yes
 		a.Infof("Revoked certificate add tokens: %s. Issue new ones with: incus config trust add NAME", strings.Join(done.RevokedClientTokens, ", "))
 	}
 	if len(done.Certificates) > 0 {
-		a.Infof("These certificates are trusted as they were then. If one was removed since, remove it again: incus config trust remove FINGERPRINT")
+		a.Infof("These certificates from the backup are trusted. Remove any that were revoked since: incus config trust remove FINGERPRINT")
 		for _, c := range done.Certificates {
 			a.Infof("  %s  %s  %s", c.Fingerprint, c.Type, c.Name)
 		}

@@ -26,7 +26,7 @@ func TestBackupWriteFailureLeavesNoFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.MustFail(t, "Error: No backup was written to "+missing+": no such file or directory\n"+
-		"Hint: name a file in a folder that is there and that you may write to\n", "", "admin", "cluster", "backup", missing)
+		"Hint: choose a file in an existing, writable directory\n", "", "admin", "cluster", "backup", missing)
 	s.MustFail(t, "Error: "+folder+" is not a file\nHint: name the file of the backup\n", "", "admin", "cluster", "backup", folder)
 	s.MustFail(t, "Error: "+folder+" is not a file\nHint: name the file of the backup\n", "", "admin", "cluster", "restore", folder, "--yes")
 	s.MustRun(t, "", "admin", "cluster", "backup", good)
@@ -65,7 +65,7 @@ func TestBackupWritesToStdout(t *testing.T) {
 	if diff := cmp.Diff("all of it", s.Stdout.String()); diff != "" {
 		t.Errorf("-want +got on stdout:\n%s", diff)
 	}
-	if diff := cmp.Diff("Wrote a backup of 9 bytes. It holds secrets: keep it like a private key.\n", s.Stderr.String()); diff != "" {
+	if diff := cmp.Diff("Wrote a backup of 9 bytes. It contains secrets: protect it like a private key.\n", s.Stderr.String()); diff != "" {
 		t.Errorf("-want +got on stderr:\n%s", diff)
 	}
 	if got := s.MustRun(t, "", "admin", "cluster", "backup", "-", "--quiet"); got != "all of it" {
@@ -142,7 +142,7 @@ func TestOutputWriteErrorFailsTheCommand(t *testing.T) {
 		t.Skip(err)
 	}
 	s := withBackup(t)
-	s.MustFail(t, "Error: No backup was written to /dev/full: no space left on device\nHint: make room there, or name a file elsewhere\n",
+	s.MustFail(t, "Error: No backup was written to /dev/full: no space left on device\nHint: free disk space, or choose another location\n",
 		"", "admin", "cluster", "backup", "/dev/full")
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {
@@ -150,19 +150,19 @@ func TestOutputWriteErrorFailsTheCommand(t *testing.T) {
 	}
 	defer full.Close()
 	s.System.Stdout = full
-	s.MustFail(t, "Error: No backup was written to stdout: no space left on device\nHint: make room there, or name a file elsewhere\n",
+	s.MustFail(t, "Error: No backup was written to stdout: no space left on device\nHint: free disk space, or choose another location\n",
 		"", "admin", "cluster", "backup", "-")
 	// The same holds for all other output, in every format.
 	s.Reply("GET /1.0/certificates", []api.Certificate{})
 	for _, args := range []string{"version", "config trust list -f csv,header", "config trust list -f json", "query /1.0/certificates"} {
 		s.MustFail(t, "Error: The output could not be written: no space left on device\n"+
-			"Hint: the command itself was carried out: look at what it has done before you repeat it\n", "", strings.Fields(args)...)
+			"Hint: the command itself was executed: check its effect before you repeat it\n", "", strings.Fields(args)...)
 	}
 }
 
 func TestRestoreReadsStdin(t *testing.T) {
 	s := withBackup(t)
-	s.MustFail(t, "Error: The backup comes from stdin, which cannot answer a question as well\n"+
+	s.MustFail(t, "Error: Cannot prompt for confirmation while reading the backup from stdin\n"+
 		"Hint: add --yes if this server may become the only member of a restored cluster\n", "all of it", "admin", "cluster", "restore", "-")
 	s.WantRequests(t)
 	s.MustRun(t, "all of it", "admin", "cluster", "restore", "-", "--yes")
@@ -170,6 +170,6 @@ func TestRestoreReadsStdin(t *testing.T) {
 		t.Errorf("the daemon was sent %q", got)
 	}
 	s.System.StdinIsTerminal = true
-	s.MustFail(t, "Error: Stdin is a terminal, and no backup\nHint: name a file, or pipe the backup into the command\n",
+	s.MustFail(t, "Error: Stdin is a terminal, not a backup\nHint: name a file, or pipe the backup into the command\n",
 		"", "admin", "cluster", "restore", "-", "--yes")
 }

@@ -63,7 +63,7 @@ func findDaemon() (string, error) {
 			return sibling, nil
 		}
 	}
-	return "", errors.New("incusd is neither in PATH nor beside incus: run this where the daemon is installed")
+	return "", errors.New("incusd was not found in PATH or next to incus: run this command on a host where the daemon is installed")
 }
 
 func transferLeaderCommand(a *cli.App) *cobra.Command {
@@ -87,7 +87,7 @@ func transferLeaderCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			a.Infof("Member %s leads now", leader)
+			a.Infof("Member %s is now the leader", leader)
 			return nil
 		},
 	}
@@ -115,7 +115,7 @@ func clusterDisableCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			question := fmt.Sprintf("Are you sure you want to turn clustering off on %s? (yes/no): ", cluster.ServerName)
+			question := fmt.Sprintf("Are you sure you want to disable clustering on %s? (yes/no): ", cluster.ServerName)
 			if len(members) > 1 {
 				question = fmt.Sprintf("%s is not the only member: it leaves the cluster and becomes an empty standalone server.\n", cluster.ServerName) + question
 			}
@@ -147,15 +147,15 @@ func clusterResetCommand(a *cli.App) *cobra.Command {
 			"key and addresses. A member of a working cluster cannot be reset: use \"incus cluster remove\".",
 		Args: cli.ArgsRange(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			const question = "This removes all storage pools, volumes and networks that this server has from its\n" +
-				"cluster, and its copy of the cluster's state. Are you sure? (yes/no): "
+			const question = "This deletes the cluster's storage pools, volumes and networks on this server, and the local\n" +
+				"replica of the cluster state. Are you sure? (yes/no): "
 			if err := a.ConfirmUnless(cmd.Context(), yes, question); err != nil {
 				return err
 			}
 			if err := a.ConnectLocal().ResetCluster(cmd.Context(), force); err != nil {
 				return err
 			}
-			a.Infof("This server is a standalone server now")
+			a.Infof("This server is now standalone")
 			return nil
 		},
 	}

@@ -12,7 +12,7 @@ func TestTransferLeaderPrintsTheNewLeader(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("POST /internal/cluster/transfer-leader", api.ClusterLeader{Member: "node2"})
 	for _, args := range [][]string{{"node2"}, nil} {
-		if got := s.MustRun(t, "", append([]string{"admin", "cluster", "transfer-leader"}, args...)...); got != "Member node2 leads now\n" {
+		if got := s.MustRun(t, "", append([]string{"admin", "cluster", "transfer-leader"}, args...)...); got != "Member node2 is now the leader\n" {
 			t.Errorf("got %q", got)
 		}
 	}
@@ -26,7 +26,7 @@ func TestDestructiveClusterCommandsRequireConfirmation(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("PUT /1.0/cluster", map[string]any{})
 	s.Reply("POST /internal/cluster/reset", nil)
-	for command, done := range map[string]string{"disable": "Clustering disabled\n", "reset": "This server is a standalone server now\n"} {
+	for command, done := range map[string]string{"disable": "Clustering disabled\n", "reset": "This server is now standalone\n"} {
 		s.MustFail(t, "Error: User aborted operation\n", "no\n", "admin", "cluster", command)
 		if got := s.MustRun(t, "yes\n", "admin", "cluster", command); !strings.HasSuffix(got, "? (yes/no): "+done) {
 			t.Errorf("%s prints %q", command, got)
@@ -40,7 +40,7 @@ func TestDestructiveClusterCommandsRequireConfirmation(t *testing.T) {
 func TestClusterDisableWarnsOfDataLossIfOtherMembersExist(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("PUT /1.0/cluster", map[string]any{})
-	const question = "Are you sure you want to turn clustering off on node1? (yes/no): "
+	const question = "Are you sure you want to disable clustering on node1? (yes/no): "
 	if got := s.MustRun(t, "yes\n", "admin", "cluster", "disable"); got != "node1 is not the only member: it leaves the cluster and becomes an empty standalone server.\n"+question+"Clustering disabled\n" {
 		t.Errorf("prints %q", got)
 	}

@@ -34,7 +34,7 @@ func TestPreseedCreatesAndUpdatesGroups(t *testing.T) {
 
 func TestPreseedWithGroupsNeedsACluster(t *testing.T) {
 	s := clitest.Standalone(t, nil)
-	s.MustFail(t, "Error: line 2: cluster_groups: this server is no member of a cluster; nothing was changed\nHint: form a cluster first: incus admin init, or incus cluster enable NAME\n",
+	s.MustFail(t, "Error: line 2: cluster_groups: this server is not a cluster member; nothing was changed\nHint: form a cluster first: incus admin init, or incus cluster enable NAME\n",
 		"config: {user.x: 1}\ncluster_groups: [{name: gpu}]", "admin", "init", "--preseed")
 	s.WantNoWrites(t)
 	s = clitest.Clustered(t)

@@ -268,7 +268,7 @@ func TestInterruptedJoinNamesItsOperation(t *testing.T) {
 		interrupt()
 	})
 	s.System.Stdin = strings.NewReader("cluster: {enabled: true, server_address: a, cluster_token: " + c.token.String() + "}")
-	want := "Error: interrupted; the daemon goes on with operation 9e871762\nHint: see how it ends: incus operation show 9e871762\n"
+	want := "Error: interrupted; operation 9e871762 continues on the server\nHint: check its result: incus operation show 9e871762\n"
 	if code := root.Run(ctx, s.System, []string{"admin", "init", "--preseed"}); code != 1 || s.Stderr.String() != want {
 		t.Errorf("exit code %d, %s", code, &s.Stderr)
 	}
@@ -409,7 +409,7 @@ func TestPreseedJoins(t *testing.T) {
 		"with other sections": {
 			preseed: "config: {user.x: 1}\ncluster: {server_name: server9, enabled: true, server_address: 192.0.2.7, cluster_token: TOKEN}",
 			stderr: "Warning: server_name \"server9\" is ignored: the token is for \"server2\"\n" +
-				"Warning: ignored: config. A server that joins takes what the cluster has\n",
+				"Warning: ignored: config. A joining server adopts the cluster's configuration\n",
 		},
 		"with member configuration": {
 			preseed: `cluster:
@@ -457,8 +457,8 @@ func TestInvalidPreseedChangesNothing(t *testing.T) {
 	for _, tt := range []struct{ preseed, want string }{
 		{"config: {}\nclustr: {}", `Failed to parse the preseed: line 2: unknown key "clustr" (did you mean "cluster"?)`},
 		{"cluster:\n  server_nmae: a\n  enbled: true", `Failed to parse the preseed: line 2: unknown key "server_nmae" (did you mean "server_name"?); line 3: unknown key "enbled" (did you mean "enabled"?)`},
-		{"cluster: [", `Failed to parse the preseed: line 1 has a [ after "cluster:" that does not end`},
-		{"config: {a: [1]}", `Failed to parse the preseed: line 1: "a" takes one value: put a value that begins with [ into quotes`},
+		{"cluster: [", `Failed to parse the preseed: line 1 has an unclosed [ after "cluster:"`},
+		{"config: {a: [1]}", `Failed to parse the preseed: line 1: "a" takes one value: quote a value that begins with [`},
 		{"config: {}\n---\nconfig: {}", `Failed to parse the preseed: line 3: a second YAML document begins here: give one file for each, or delete the line "---" above`},
 		{"config: {a: 1}\nstorage_pools: [{name: a, whatever: b}]", `Failed to parse the preseed: line 2: unknown key "whatever"`},
 		{"storage_volumes: [{}]", "line 1: an entry of storage_volumes has no name; nothing was changed"},
@@ -472,7 +472,7 @@ func TestInvalidPreseedChangesNothing(t *testing.T) {
 		{"certificates: [{name: a, type: client, certificate: AAAA}]", `line 1: certificates: the certificate of "a": it is not PEM, which begins with a line "-----BEGIN …-----"; nothing was changed`},
 		{"certificates: [{name: a, type: client, certificate: '?'}]", `line 1: certificates: the certificate of "a": it is not PEM, which begins with a line "-----BEGIN …-----"; nothing was changed`},
 		{"cluster_groups: [{}]", "line 1: an entry of cluster_groups has no name; nothing was changed"},
-		{"cluster: {enabled: true, cluster_password: x}", "cluster: cluster_password is given without cluster_address and cluster_certificate, which say of which cluster it is"},
+		{"cluster: {enabled: true, cluster_password: x}", "cluster: cluster_password requires cluster_address and cluster_certificate to identify the cluster"},
 		{"cluster: {enabled: true}", "ServerName is required when enabling clustering"},
 		{"cluster: {enabled: true, server_name: 'a b'}", `line 1: Invalid cluster member name: Name cannot contain white space: "a b"`},
 		{"cluster: {server_name: a}", `cluster: server_name "a" is given, but enabled is not true`},
@@ -673,7 +673,7 @@ func TestFailedPreseedListsCompletedSteps(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	s.Refuse("POST /1.0/networks", 403, "not as this user", api.ErrorMetadata{Reason: api.NotPermitted})
 	s.Run("config: {user.x: 1}\nstorage_pools: [{name: a, driver: dir}]\nnetworks: [{name: br0}]\nprofiles: [{name: p}]", "admin", "init", "--preseed")
-	want := "Error: network br0: not as this user (done before: config, storage pool a; when that is mended, run the same command again to go on)\n"
+	want := "Error: network br0: not as this user (already applied: config, storage pool a; fix the cause and repeat the command to continue)\n"
 	if got, _, _ := strings.Cut(s.Stderr.String(), "Hint"); got != want {
 		t.Errorf("got %q", got)
 	}
@@ -681,7 +681,7 @@ func TestFailedPreseedListsCompletedSteps(t *testing.T) {
 
 func TestPreseedRejectsAnUnavailableDriver(t *testing.T) {
 	s := clitest.Standalone(t, nil)
-	s.MustFail(t, "Error: line 2: storage_pools: the driver \"zfs\" of \"a\" isn't available on this machine; nothing was changed\n"+
+	s.MustFail(t, "Error: line 2: storage_pools: the driver \"zfs\" of \"a\" isn't available on this host; nothing was changed\n"+
 		"Hint: use one of btrfs, dir, or install what zfs needs\n", "config: {user.x: 1}\nstorage_pools: [{name: a, driver: zfs}]", "admin", "init", "--preseed")
 	s.WantNoWrites(t)
 }
@@ -714,10 +714,10 @@ profiles:
 	}
 	want := []string{
 		"Error: The preseed cannot be applied, for 12 reasons; nothing was changed",
-		` - line 2: storage_pools: "new" is there more than once`,
-		` - line 4: projects: "web" is there more than once`,
+		` - line 2: storage_pools: "new" is listed more than once`,
+		` - line 4: projects: "web" is listed more than once`,
 		` - line 2: storage_pools: Storage pool "local" is of type "dir" instead of "btrfs"`,
-		` - line 2: storage_pools: the driver "zfs" of "fast" isn't available on this machine`,
+		` - line 2: storage_pools: the driver "zfs" of "fast" isn't available on this host`,
 		` - line 2: storage_pools: "new" has no driver`,
 		` - line 3: networks: Network "br0" is of type "bridge" instead of "physical"`,
 		` - line 3: networks: the project "nowhere" of "br1" doesn't exist`,

@@ -32,7 +32,7 @@ func addCommand(a *cli.App) *cobra.Command {
 		RunE: func(_ *cobra.Command, args []string) error {
 			name, target := strings.Join(strings.Fields(args[0]), " "), strings.TrimSpace(args[1])
 			if name == "" || target == "" {
-				return api.Errorf(api.BadRequest, "An alias needs a name, and what it stands for")
+				return api.Errorf(api.BadRequest, "An alias needs a name and a target")
 			}
 			return a.UpdateConfig(func(c *conf.Config) error {
 				if _, ok := c.Aliases()[name]; ok {
@@ -50,7 +50,7 @@ func existsError(name string) error {
 }
 
 func notFoundError(name string) error {
-	return api.Errorf(api.NotFound, "Alias %s doesn't exist", name).WithHint("see those that there are: incus alias list")
+	return api.Errorf(api.NotFound, "Alias %s doesn't exist", name).WithHint("list the aliases: incus alias list")
 }
 
 type alias struct{ name, target string }

@@ -32,7 +32,7 @@ func TestAliasesAreManagedAndUsed(t *testing.T) {
 	s.MustRun(t, "", "alias", "rename", "where", "there")
 	s.MustRun(t, "", "there")
 	s.MustRun(t, "", "alias", "remove", "there")
-	s.MustFail(t, "Error: Alias there doesn't exist\nHint: see those that there are: incus alias list\n", "", "alias", "remove", "there")
+	s.MustFail(t, "Error: Alias there doesn't exist\nHint: list the aliases: incus alias list\n", "", "alias", "remove", "there")
 	s.MustFail(t, "Error: unknown command \"there\" for \"incus\"\n", "", "there")
 
 	s.MustRun(t, "", "alias", "add", "leave", "/bin/sh -c @ARGS@")
@@ -90,7 +90,7 @@ func TestListsUseTheConfiguredDefaultFormat(t *testing.T) {
 	if got := s.ConfigFile("config.yml"); !strings.Contains(got, "no_color: true") {
 		t.Errorf("Incus could not read %s", got)
 	}
-	s.MustFail(t, "Error: Invalid default \"format\"\nHint: those that there are: console_spice_command, console_type, list_format, no_color\n", "", "default", "set", "format=csv")
+	s.MustFail(t, "Error: Invalid default \"format\"\nHint: valid values: console_spice_command, console_type, list_format, no_color\n", "", "default", "set", "format=csv")
 	s.MustFail(t, "Error: Invalid format \"cvs\": use one of csv, json, table, yaml, compact, markdown\n", "", "default", "set", "list_format=cvs")
 	s.MustRun(t, "", "default", "unset", "list_format")
 	if got := s.MustRun(t, "", "remote", "list", "-c", "n"); !strings.Contains(got, "| local (current) |") {

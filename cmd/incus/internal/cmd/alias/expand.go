@@ -63,7 +63,7 @@ func expandAlias(aliases map[string]string, args []string) (words []string, foun
 			n, convErr := strconv.Atoi(argPlaceholder.FindStringSubmatch(placeholder)[1])
 			if convErr != nil || n < 1 || n > len(given) {
 				err = api.Errorf(api.BadRequest, "Found alias %q references an argument outside the given number", strings.Join(name, " ")).
-					WithHint("see what it stands for: incus alias list")
+					WithHint("check its target: incus alias list")
 				return placeholder
 			}
 			consumed[n-1] = true

@@ -83,7 +83,8 @@ func rotateKeyCommand(a *cli.App) *cobra.Command {
 			if err := clusterops.RequireClustered(ctx, c); err != nil {
 				return err
 			}
-			const question = "Remotes will have to confirm the new fingerprint, and join tokens that were handed out are no good any more.\nAre you sure? (yes/no): "
+			const question = "Remotes will have to confirm the new fingerprint, and previously issued join tokens become invalid.\n" +
+				"Are you sure? (yes/no): "
 			if err := a.ConfirmUnless(ctx, yes, question); err != nil {
 				return err
 			}

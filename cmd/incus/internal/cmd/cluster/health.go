@@ -110,7 +110,7 @@ func showRaft(ctx context.Context, a *cli.App, c *client.Client, name string) er
 	case err == nil:
 		return table.WriteYAML(a.Stdout, info)
 	case errors.Is(err, api.MemberOffline), errors.Is(err, api.NoQuorum), errors.Is(err, api.Timeout):
-		a.Warnf("the machine of %s cannot be asked: %v", name, err)
+		a.Warnf("cannot query the host of %s: %v", name, err)
 		return table.WriteYAML(a.Stdout, struct {
 			Raft raftMember `yaml:"raft"`
 		}{info.Raft})

@@ -70,7 +70,7 @@ func TestClusterInfoShowsRaftOfAnOfflineMember(t *testing.T) {
 	if diff := cmp.Diff(want, s.Stdout.String()); diff != "" {
 		t.Error(diff)
 	}
-	if !strings.HasPrefix(s.Stderr.String(), "Warning: the machine of node3 cannot be asked: ") {
+	if !strings.HasPrefix(s.Stderr.String(), "Warning: cannot query the host of node3: ") {
 		t.Errorf("stderr %q", &s.Stderr)
 	}
 }

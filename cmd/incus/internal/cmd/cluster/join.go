@@ -68,7 +68,7 @@ func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) erro
 	}
 	address, certificate := clusterConn.Peer()
 	if address == "" {
-		return api.Errorf(api.BadRequest, "The cluster is reached over a socket, where no other server could reach it").
+		return api.Errorf(api.BadRequest, "The cluster remote is a unix socket, which other servers cannot reach").
 			WithHint("add it as a remote by its address: incus remote add NAME ADDRESS; or issue a token there: incus cluster add NAME")
 	}
 	d := dialogue.New(a, a.Prompter(), server, joining)

@@ -81,7 +81,7 @@ func showLog(ctx context.Context, a *cli.App, flags logFlags, args []string) err
 	c = c.WithFilter(expression)
 	log, err := c.AuditLog(ctx, 0, false)
 	if errors.Is(err, api.NotFound) {
-		return api.Errorf(api.NotImplemented, "This server keeps no log of changes").WithHint("upgrade it; incus version shows what it runs")
+		return api.Errorf(api.NotImplemented, "This server has no audit log").WithHint("upgrade the server; incus version shows its build")
 	} else if err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func logFilter(args []string, follow bool) (string, error) {
 		case !isPair:
 			words = append(words, regexp.QuoteMeta(arg))
 		case !slices.Contains(fields, key):
-			return "", api.Errorf(api.BadRequest, "Entries of the log have no key %q", key).WithHint("they have: %s", strings.Join(fields, ", "))
+			return "", api.Errorf(api.BadRequest, "Audit log entries have no key %q", key).WithHint("valid keys: %s", strings.Join(fields, ", "))
 		default:
 			pairs = append(pairs, arg)
 		}

@@ -87,7 +87,7 @@ func replaceCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			a.Infof("Member %s join token, for a server in its place:", name)
+			a.Infof("Member %s replacement join token:", name)
 			fmt.Fprintln(a.Stdout, token.String())
 			return nil
 		},

@@ -72,7 +72,7 @@ func TestClusterReplacePrintsTheToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := s.MustRun(t, "", "cluster", "replace", "node3")
-	if want := "Member node3 join token, for a server in its place:\n" + token.String() + "\n"; got != want {
+	if want := "Member node3 replacement join token:\n" + token.String() + "\n"; got != want {
 		t.Errorf("prints %q, want %q", got, want)
 	}
 	if body := s.Body(t, "POST /1.0/cluster/members"); body != `{"server_name":"node3","replace":true}` {

@@ -111,25 +111,25 @@ func (f *formFile) validate() error {
 			return invalid("line %d: systems: %q: %v", line, s.Name, err)
 		}
 		if s.Address != "" && cli.ValidateAddress(s.Address) != nil {
-			return invalid("line %d: systems: the address %q of %q is none", line, s.Address, s.Name)
+			return invalid("line %d: systems: the address %q of %q is invalid", line, s.Address, s.Name)
 		}
 		if key := strings.ToLower(s.Name); seen[key] {
-			return invalid("line %d: systems: %q is there more than once", line, s.Name)
+			return invalid("line %d: systems: %q is listed more than once", line, s.Name)
 		} else {
 			seen[key] = true
 		}
 	}
 	switch {
 	case f.Initiator == "":
-		return invalid("initiator is missing: the name of the server that begins")
+		return invalid("initiator is missing: the name of the server that opens the session")
 	case f.SessionPassphrase == "":
-		return invalid("session_passphrase is missing: any text that nobody else knows")
+		return invalid("session_passphrase is missing: a secret shared by the servers")
 	case len(f.Systems) == 0:
 		return invalid("systems is missing: the names of the servers")
 	case f.InitiatorAddress != "" && cli.ValidateAddress(f.InitiatorAddress) != nil:
-		return invalid("initiator_address %q is no address", f.InitiatorAddress)
+		return invalid("initiator_address %q is not a valid address", f.InitiatorAddress)
 	case f.LookupTimeout < 0 || f.SessionTimeout < 0:
-		return invalid("lookup_timeout and session_timeout are seconds")
+		return invalid("lookup_timeout and session_timeout must be numbers of seconds")
 	}
 	if _, err := f.subnet(); err != nil {
 		return invalid("lookup_subnet: %v", err)
@@ -185,7 +185,7 @@ func (s *participant) runPreseed(ctx context.Context, flags formFlags) error {
 	}
 	if !isListed {
 		return api.Errorf(api.NotFound, "This server, %q, is not among the systems of the file: %s", s.name, strings.Join(cli.NamesOf(file.Systems, func(s formSystem) string { return s.Name }), ", ")).
-			WithHint("say which of them it is with --name")
+			WithHint("select this server's entry with --name")
 	}
 	search := session.Search{Passphrase: s.passphrase, Address: cmp.Or(flags.initiator, file.InitiatorAddress), From: localIPIn(subnet), KeepTrying: true}
 	address := cmp.Or(flags.address, own.Address)

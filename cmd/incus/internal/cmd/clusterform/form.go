@@ -85,13 +85,13 @@ func (f *formFlags) validate(args []string) error {
 	}
 	switch {
 	case f.preseed != "" && (len(args) > 0 || len(f.expect) > 0):
-		return invalid("--preseed says who takes part, and has the passphrase: leave the other arguments out")
+		return invalid("--preseed defines the servers and the passphrase: omit the other arguments")
 	case len(args) > 0 && len(f.expect) > 0:
 		return invalid("--expect is for the first server, a passphrase for the others")
 	case len(args) == 0 && f.initiator != "" && f.preseed == "":
 		return invalid("--initiator-address is for the other servers, together with the passphrase")
 	case f.timeout <= 0:
-		return invalid("--timeout must be longer than nothing, for example 10m")
+		return invalid("--timeout must be positive, for example 10m")
 	}
 	if f.address != "" {
 		if err := cli.ValidateAddress(f.address); err != nil {
@@ -160,7 +160,7 @@ func waitForPreviousAttempt(ctx context.Context, a *cli.App, c *client.Client) e
 		_, forms := op.Metadata["bootstrap_progress"]
 		_, joins := op.Metadata["join_progress"]
 		if (forms || joins) && !op.StatusCode.IsFinal() {
-			if _, err := a.WaitBounded(ctx, c, &op, "An earlier try goes on"); err != nil && ctx.Err() != nil {
+			if _, err := a.WaitBounded(ctx, c, &op, "Waiting for an earlier attempt"); err != nil && ctx.Err() != nil {
 				return err
 			}
 		}
@@ -187,9 +187,9 @@ func (s *participant) chooseAddress(given string, subnet *net.IPNet) (string, er
 	case len(all) == 0 && subnet != nil:
 		return "", api.Errorf(api.NoAddress, "This server has no address in %s", subnet).WithHint("correct lookup_subnet, or give this server an address in systems")
 	case len(all) == 0:
-		return "", api.Errorf(api.NoAddress, "This server has no address that another one could reach").WithHint("give it one, or choose with --address")
+		return "", api.Errorf(api.NoAddress, "This server has no address that other servers can reach").WithHint("configure an address, or select one with --address")
 	case len(all) > 1:
-		s.app.Noticef("This server has several addresses: %s. The others reach it at %s, which leads to other networks; --address chooses another.",
+		s.app.Noticef("This server has several addresses: %s. Advertising %s, which routes to other networks; use --address to select another.",
 			strings.Join(all, ", "), all[0])
 	}
 	return client.CanonicalAddress(all[0]), nil

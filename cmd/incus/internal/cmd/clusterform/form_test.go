@@ -59,7 +59,7 @@ func TestFormFileErrorsNameTheInvalidKey(t *testing.T) {
 		"of another product": {formFileText + "ceph: {internal_network: 10.0.0.0/24}\n", `unknown key "ceph"`},
 		"no passphrase":      {change("session_passphrase: correct horse battery staple", ""), "session_passphrase is missing"},
 		"no initiator":       {change("initiator: micro01", ""), "initiator is missing"},
-		"one name twice":     {change("name: micro03", "name: Micro02"), `"Micro02" is there more than once`},
+		"one name twice":     {change("name: micro03", "name: Micro02"), `"Micro02" is listed more than once`},
 		"no name":            {change("name: micro03", "name: no name"), `"no name"`},
 		"no address":         {change("10.0.0.2", "10.0.0.2:99999"), `the address "10.0.0.2:99999"`},
 		"no subnet":          {formFileText + "lookup_subnet: 10.0.0.0\n", "lookup_subnet"},

@@ -102,7 +102,7 @@ func (h *initiator) open(ctx context.Context) (err error) {
 		return api.Errorf(api.AddressInvalid, "The address of this server: %v", err)
 	}
 	h.session, err = session.Open(found[0].String(), h.passphrase, func(from string) {
-		h.app.Warnf("a server at %s has tried another passphrase", from)
+		h.app.Warnf("a server at %s tried a wrong passphrase", from)
 	})
 	return err
 }
@@ -114,7 +114,7 @@ func (h *initiator) printInstructions() {
 		return
 	}
 	fmt.Fprintf(h.app.Stdout, "On the other servers, run:   incus cluster form %q\n", h.passphrase)
-	h.app.Noticef("Where they do not find this server, add:   --initiator-address %s", h.sessionAddress())
+	h.app.Noticef("If they cannot discover this server, add:   --initiator-address %s", h.sessionAddress())
 }
 
 // sessionAddress returns the session's address in the form for --initiator-address.
@@ -163,7 +163,7 @@ func (h *initiator) admitExpected(ctx context.Context, missing []string) ([]join
 		case <-deadline:
 			for _, name := range missing {
 				if _, known := results[name]; !known && !joining[name] {
-					results[name] = api.Errorf(api.Timeout, "it has not asked within %v", h.timeout)
+					results[name] = api.Errorf(api.Timeout, "it did not connect within %v", h.timeout)
 				}
 			}
 		case <-ctx.Done():
@@ -218,10 +218,10 @@ func (h *initiator) admitChosen(ctx context.Context) ([]joinResult, error) {
 
 // choose lists connecting servers until the user confirms the selection.
 func (h *initiator) choose(ctx context.Context) ([]session.Guest, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, h.timeout, api.Errorf(api.Timeout, "Nobody has gone on within %v", h.timeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, h.timeout, api.Errorf(api.Timeout, "No selection was confirmed within %v", h.timeout))
 	defer cancel()
 	out := h.app.Stdout
-	fmt.Fprintln(out, "Waiting for servers …        (Enter: go on with those marked; a name marks a server, or takes its mark away)")
+	fmt.Fprintln(out, "Waiting for servers …        (Enter: continue with the marked servers; type a name to mark or unmark it)")
 	type answer struct {
 		text string
 		err  error
@@ -274,7 +274,7 @@ func (h *initiator) showChanges(shown map[string]session.Guest, guests []session
 	}
 	for name := range shown {
 		if !present[name] {
-			fmt.Fprintf(h.app.Stdout, "      %s has gone\n", name)
+			fmt.Fprintf(h.app.Stdout, "      %s disconnected\n", name)
 			delete(shown, name)
 		}
 	}
@@ -299,7 +299,7 @@ func (h *initiator) show(g session.Guest, unmarked map[string]bool) {
 func (h *initiator) toggle(name string, guests []session.Guest, unmarked map[string]bool) {
 	at := slices.IndexFunc(guests, func(g session.Guest) bool { return strings.EqualFold(g.Name, name) })
 	if at < 0 {
-		fmt.Fprintf(h.app.Stderr, "No server called %q has asked.\n", name)
+		fmt.Fprintf(h.app.Stderr, "No server named %q has connected.\n", name)
 		return
 	}
 	unmarked[guests[at].Name] = !unmarked[guests[at].Name]
@@ -422,19 +422,19 @@ func (h *initiator) admit(ctx context.Context, g session.Guest) error {
 		}
 		return h.waitForJoin(ctx, g.Name)
 	case err != nil:
-		h.session.Dismiss(g, fmt.Sprintf("%s gives no join token: %v.", h.name, err))
+		h.session.Dismiss(g, fmt.Sprintf("%s could not issue a join token: %v.", h.name, err))
 		return err
 	}
 	admission := session.Admission{Token: token.String(), MemberConfig: h.memberConfig[g.Name]}
 	if err := h.session.Admit(g, admission); err != nil {
-		return fmt.Errorf("it has gone: %w", errors.Join(err, h.client.CancelOperation(ctx, token.Operation)))
+		return fmt.Errorf("it disconnected: %w", errors.Join(err, h.client.CancelOperation(ctx, token.Operation)))
 	}
 	return h.waitForJoin(ctx, g.Name)
 }
 
 // waitForJoin prints a server's progress until its join finishes.
 func (h *initiator) waitForJoin(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, cli.OperationTimeout, cli.Errorf(api.OutcomeUnknown, "its join has not ended within %v", cli.OperationTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, cli.OperationTimeout, cli.Errorf(api.OutcomeUnknown, "its join did not finish within %v", cli.OperationTimeout))
 	defer cancel()
 	printed := 0
 	poll := time.NewTicker(100 * time.Millisecond)
@@ -479,7 +479,7 @@ func (h *initiator) pollMembership(ctx context.Context, name string) error {
 		select {
 		case <-time.After(500 * time.Millisecond):
 		case <-deadline:
-			return api.Errorf(api.OutcomeUnknown, "its command was ended before the join was done")
+			return api.Errorf(api.OutcomeUnknown, "its command was interrupted before the join finished")
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -505,7 +505,7 @@ func (h *initiator) report(ctx context.Context, results []joinResult) error {
 	}
 	names := strings.Join(failed, ",")
 	return api.Errorf(api.JoinRefused, "%d of %d servers did not join: %s", len(failed), len(results), names).
-		WithHint("when the cause is mended, add them: incus cluster form --expect %s", names)
+		WithHint("fix the cause, then add them: incus cluster form --expect %s", names)
 }
 
 func (h *initiator) showMembers(ctx context.Context) error {

@@ -56,7 +56,7 @@ func (s *participant) join(ctx context.Context, search session.Search, address, 
 	if err := conn.Send(session.Message{Hello: &hello}); err != nil {
 		return err
 	}
-	s.app.Infof("This server asks %s to let it in as %s. Waiting …", conn.Host(), s.name)
+	s.app.Infof("Asking %s to admit this server as %s. Waiting …", conn.Host(), s.name)
 	message, err := conn.Receive(waitCtx)
 	switch {
 	case errors.Is(context.Cause(waitCtx), errBecameMember):
@@ -64,10 +64,10 @@ func (s *participant) join(ctx context.Context, search session.Search, address, 
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil:
-		return api.Errorf(api.Unavailable, "The session at %s has ended; this server was not let in, and nothing was changed", conn.Host()).
+		return api.Errorf(api.Unavailable, "The session at %s has ended; this server was not admitted, and nothing was changed", conn.Host()).
 			WithHint("open another one there: incus cluster form")
 	case message.Admission == nil:
-		return api.Errorf(api.JoinRefused, "%s This server was not let in, and nothing was changed", sanitize(message.End)).
+		return api.Errorf(api.JoinRefused, "%s This server was not admitted, and nothing was changed", sanitize(message.End)).
 			WithHint("open another session there: incus cluster form")
 	}
 	stop()
@@ -108,7 +108,7 @@ func (s *participant) waitUntilMember(ctx context.Context) error {
 		return nil
 	}
 	return api.Errorf(api.NameTaken, "The cluster has another member called %q", s.name).
-		WithHint("choose another name with --name; to take the place of a dead member: incus cluster replace %s", s.name)
+		WithHint("choose another name with --name; to replace a dead member: incus cluster replace %s", s.name)
 }
 
 // findSession discovers the session. Its errors suggest likely causes.
@@ -127,17 +127,17 @@ func (s *participant) findSession(ctx context.Context, search session.Search) (*
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	case errors.Is(err, session.ErrPassphrase):
-		apiErr := api.Errorf(api.PasswordWrong, "There is a session, and its passphrase is another one")
+		apiErr := api.Errorf(api.PasswordWrong, "A session was found, but the passphrase does not match")
 		if unknown := session.UnknownWords(search.Passphrase); len(unknown) > 0 && len(unknown) < 4 {
-			return nil, apiErr.WithHint("no passphrase has the word %s: look at what incus cluster form has printed on the first server", quotedList(unknown))
+			return nil, apiErr.WithHint("generated passphrases never contain the word %s: check the output of incus cluster form on the first server", quotedList(unknown))
 		}
 		return nil, apiErr.WithHint("copy the command that incus cluster form has printed on the first server")
 	case search.Address != "":
 		return nil, api.Errorf(api.Unavailable, "No session was found at %s within %v", search.Address, limit).
-			WithHint("is incus cluster form still running there, and does a firewall let TCP port %d pass?", session.Port)
+			WithHint("check that incus cluster form is still running there, and that firewalls allow TCP port %d", session.Port)
 	}
 	return nil, api.Errorf(api.Unavailable, "No session was found on the networks of this server within %v", limit).
-		WithHint("is incus cluster form still running on the first server? Where no multicast passes (UDP port %d), add its address: --initiator-address ADDRESS", session.Port)
+		WithHint("check that incus cluster form is still running on the first server. If multicast is blocked (UDP port %d), add its address: --initiator-address ADDRESS", session.Port)
 }
 
 func quotedList(words []string) string {
@@ -207,7 +207,7 @@ func (s *participant) confirmDataLoss(ctx context.Context) error {
 	names := cli.NamesOf(pools, func(p api.StoragePool) string { return p.Name })
 	if !s.app.StdinIsTerminal {
 		return api.Errorf(api.Conflict, "This server has storage pools (%s), which are lost when it joins a cluster", strings.Join(names, ", ")).
-			WithHint("delete them first, or run the command where it can ask")
+			WithHint("delete them first, or run the command interactively")
 	}
 	yes, err := s.app.Prompter().YesNo(ctx, fmt.Sprintf("This server has storage pools (%s). All existing data is lost when joining a cluster, continue? (yes/no) [default=no] ", strings.Join(names, ", ")), false)
 	if err == nil && !yes {

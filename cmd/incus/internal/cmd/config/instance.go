@@ -49,7 +49,7 @@ func instanceProperties() []string { return []string{"architecture", "descriptio
 
 func unknownPropertyError(name, key string) error {
 	return api.Errorf(api.BadRequest, "The property %q does not exist on the instance %q", key, name).
-		WithHint("those that there are: %s", strings.Join(instanceProperties(), ", "))
+		WithHint("valid values: %s", strings.Join(instanceProperties(), ", "))
 }
 
 func getInstanceKey(ctx context.Context, a *cli.App, c *client.Client, name, key string, expanded, isProperty bool) error {

@@ -84,7 +84,7 @@ func TestInvalidInstanceConfigIsExplained(t *testing.T) {
 	for args, want := range map[string]string{
 		"config show web1 --target node2":     "Error: --target cannot be used with instances\n",
 		"config unset web1 user.x":            "Error: Can't unset key 'user.x', it's not currently set\n",
-		"config get web1 name -p":             "Error: The property \"name\" does not exist on the instance \"web1\"\nHint: those that there are: architecture, description, ephemeral\n",
+		"config get web1 name -p":             "Error: The property \"name\" does not exist on the instance \"web1\"\nHint: valid values: architecture, description, ephemeral\n",
 		"config device add web1 data disk":    "Error: The device already exists\nHint: choose another name, or change it: incus config device set\n",
 		"config device override web1 data":    "Error: The device already exists\nHint: choose another name, or change it: incus config device set\n",
 		"config device override web1 eth7":    "Error: The profile device doesn't exist\nHint: see incus config show web1 --expanded\n",

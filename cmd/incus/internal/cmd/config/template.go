@@ -98,7 +98,7 @@ func createTemplate(ctx context.Context, a *cli.App, c *client.Client, name, tem
 		return err
 	}
 	if slices.Contains(names, template) {
-		return api.Errorf(api.Conflict, "The template %q exists already", template).WithHint("incus config template edit %s %s", name, template)
+		return api.Errorf(api.Conflict, "The template %q already exists", template).WithHint("incus config template edit %s %s", name, template)
 	}
 	var text []byte
 	if !a.StdinIsTerminal {

@@ -42,7 +42,7 @@ func TestTemplatesAreManaged(t *testing.T) {
 	if diff := cmp.Diff([]string{"POST " + at + "?path=b.tpl new", "POST " + at + "?path=a.tpl other", "DELETE " + at + "?path=a.tpl "}, got); diff != "" {
 		t.Errorf("-want +got of the changes:\n%s", diff)
 	}
-	s.MustFail(t, "Error: The template \"a.tpl\" exists already\nHint: incus config template edit c1 a.tpl\n", "x", "config", "template", "create", "c1", "a.tpl")
+	s.MustFail(t, "Error: The template \"a.tpl\" already exists\nHint: incus config template edit c1 a.tpl\n", "x", "config", "template", "create", "c1", "a.tpl")
 }
 
 func TestInstanceMetadataEditRoundTrips(t *testing.T) {

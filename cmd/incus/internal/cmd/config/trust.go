@@ -48,8 +48,8 @@ func (r *restrictionFlags) projectList() []string {
 // validate rejects flags that would grant more permissions than intended.
 func (r *restrictionFlags) validate() error {
 	if r.projects != "" && !r.restricted {
-		return api.Errorf(api.BadRequest, "--projects has no effect without --restricted: the client could do everything").
-			WithHint("add --restricted, or leave --projects out")
+		return api.Errorf(api.BadRequest, "--projects has no effect without --restricted: the client would have full access").
+			WithHint("add --restricted, or omit --projects")
 	}
 	return nil
 }
@@ -79,8 +79,8 @@ func (e trustEntry) put(wasRestricted bool) (api.CertificatePut, error) {
 		if len(e.Projects) == 0 {
 			reason = "the client is restricted"
 		}
-		return api.CertificatePut{}, api.Errorf(api.BadRequest, `The line "restricted:" is missing, and %s: without it the client could do everything`, reason).
-			WithHint(`add "restricted: true"; if the client is to do everything, "restricted: false"`)
+		return api.CertificatePut{}, api.Errorf(api.BadRequest, `The line "restricted:" is missing, and %s: without it the client would have full access`, reason).
+			WithHint(`add "restricted: true", or "restricted: false" to grant full access`)
 	}
 	restricted := e.Restricted != nil && *e.Restricted
 	return api.CertificatePut{

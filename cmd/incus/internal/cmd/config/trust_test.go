@@ -64,7 +64,7 @@ func TestTrustAddPrintsTheToken(t *testing.T) {
 	if token.String() != empty {
 		t.Errorf("the token's form has changed: %s", token)
 	}
-	s.MustFail(t, "Error: --projects has no effect without --restricted: the client could do everything\nHint: add --restricted, or leave --projects out\n",
+	s.MustFail(t, "Error: --projects has no effect without --restricted: the client would have full access\nHint: add --restricted, or omit --projects\n",
 		"", "config", "trust", "add", "build", "--projects", "shop")
 }
 
@@ -127,8 +127,8 @@ func TestTrustedCertificateIsShownEditedAndRemoved(t *testing.T) {
 		t.Errorf("sent %s", body)
 	}
 	lost := strings.Replace(shown, "restricted: true\n", "", 1)
-	const refusal = "Error: The line \"restricted:\" is missing, and there are projects: without it the client could do everything\n" +
-		"Hint: add \"restricted: true\"; if the client is to do everything, \"restricted: false\"\n"
+	const refusal = "Error: The line \"restricted:\" is missing, and there are projects: without it the client would have full access\n" +
+		"Hint: add \"restricted: true\", or \"restricted: false\" to grant full access\n"
 	s.MustFail(t, refusal, lost, "config", "trust", "edit", short)
 	lost = strings.Replace(lost, "projects:\n  - web\n  - shop\n", "", 1)
 	s.MustFail(t, strings.Replace(refusal, "there are projects", "the client is restricted", 1), lost, "config", "trust", "edit", short)
@@ -174,8 +174,8 @@ func TestPreseedAddsTrustedClients(t *testing.T) {
 	if body := s.Body(t, "POST /1.0/certificates"); !strings.HasPrefix(body, `{"name":"laptop","type":"client","restricted":true,"projects":["shop"],"certificate":"`+material) {
 		t.Errorf("sent %s", body)
 	}
-	s.MustFail(t, "Error: line 1: certificates: the entry \"laptop\" has projects and is not restricted: the client could do everything; nothing was changed\n"+
-		"Hint: add \"restricted: true\" to it, or leave projects out\n", strings.Replace(preseed, "restricted: true, ", "", 1), "admin", "init", "--preseed")
+	s.MustFail(t, "Error: line 1: certificates: the entry \"laptop\" has projects and is not restricted: the client would have full access; nothing was changed\n"+
+		"Hint: add \"restricted: true\" to it, or omit projects\n", strings.Replace(preseed, "restricted: true, ", "", 1), "admin", "init", "--preseed")
 	// Applying the preseed again updates the permissions of a trusted client.
 	s.Refuse("POST /1.0/certificates", 409, "Certificate already in trust store", api.ErrorMetadata{Reason: api.CertTaken})
 	s.Reply("PUT /1.0/certificates/"+fingerprint, struct{}{})
@@ -192,7 +192,7 @@ func TestPreseedAddsTrustedClients(t *testing.T) {
 	if body := s.Body(t, "PUT /1.0/certificates/"+fingerprint); body != `{"name":"laptop","type":"client","restricted":true,"projects":["shop"],"certificate":"PEM","description":""}` {
 		t.Errorf("sent %s", body)
 	}
-	s.MustFail(t, "Error: line 1: certificates: "+fingerprint+" is there more than once; nothing was changed\nHint: make one entry of them\n",
+	s.MustFail(t, "Error: line 1: certificates: "+fingerprint+" is listed more than once; nothing was changed\nHint: merge them into one entry\n",
 		preseed[:len(preseed)-2]+", {name: b, type: client, certificate: "+material+"}]\n", "admin", "init", "--preseed")
 }
 

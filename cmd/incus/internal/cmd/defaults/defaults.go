@@ -72,7 +72,7 @@ func setPreferences(a *cli.App, values map[string]string) error {
 			value := values[key]
 			check, known := preferences[key]
 			if !known {
-				return api.Errorf(api.BadRequest, "Invalid default %q", key).WithHint("those that there are: %s", strings.Join(slices.Sorted(maps.Keys(preferences)), ", "))
+				return api.Errorf(api.BadRequest, "Invalid default %q", key).WithHint("valid values: %s", strings.Join(slices.Sorted(maps.Keys(preferences)), ", "))
 			}
 			if value != "" {
 				if err := check(value); err != nil {

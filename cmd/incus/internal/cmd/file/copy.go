@@ -128,7 +128,7 @@ func (p pusher) pushAll(sources []string, remotePath string, o attrs) error {
 		}
 		if source == "-" {
 			if intoDir {
-				return api.Errorf(api.BadRequest, "%s is a directory, and stdin has no name", remotePath).WithHint("name the file that it becomes")
+				return api.Errorf(api.BadRequest, "%s is a directory, and stdin has no file name", remotePath).WithHint("include the file name in the target")
 			}
 			errs = append(errs, p.createParents(target, o), p.pushFile("stdin", target, p.app.Stdin, 0, o))
 			continue
@@ -196,7 +196,7 @@ func (p pusher) pushFile(name, target string, from io.Reader, size int64, o attr
 func (p pusher) pushDir(source, target string, info os.FileInfo, o, requested attrs, ancestors []os.FileInfo) error {
 	for _, other := range ancestors {
 		if os.SameFile(info, other) {
-			return fmt.Errorf("%s leads back to a directory that it is in", source)
+			return fmt.Errorf("%s is a symbolic link loop", source)
 		}
 	}
 	if !isDir(p.files, target) {
@@ -394,14 +394,14 @@ func (p puller) pullDir(root *os.Root, remotePath, target string, info os.FileIn
 // pullEntries copies the entries of a directory.
 func (p puller) pullEntries(root *os.Root, remotePath, target string, depth int) error {
 	if depth > maxDepth {
-		return fmt.Errorf("%s has more than %d directories above it", remotePath, maxDepth)
+		return fmt.Errorf("%s is nested more than %d directories deep", remotePath, maxDepth)
 	}
 	entries, err := p.files.ReadDir(remotePath)
 	errs := []error{withPath(remotePath, err)}
 	for _, entry := range entries {
 		name := entry.Name()
 		if name != path.Base(name) || !filepath.IsLocal(name) || name == "." {
-			errs = append(errs, fmt.Errorf("%s has a file with the impossible name %q", remotePath, name))
+			errs = append(errs, fmt.Errorf("%s contains a file with the invalid name %q", remotePath, name))
 			continue
 		}
 		from, to := path.Join(remotePath, name), filepath.Join(target, name)

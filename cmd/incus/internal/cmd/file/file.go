@@ -52,8 +52,8 @@ func withSessions(ctx context.Context, a *cli.App, do func(*sftpSessions) error)
 	case err != nil && ctx.Err() != nil:
 		return ctx.Err()
 	case errors.Is(err, sftp.ErrSSHFxConnectionLost), errors.As(err, &netErr) && netErr.Op != "dial":
-		return api.Errorf(api.Unavailable, "The connection to the files has ended before all was done").
-			WithHint("the instance was stopped, started or deleted meanwhile, or its server was; see incus list")
+		return api.Errorf(api.Unavailable, "The file transfer connection closed unexpectedly").
+			WithHint("the instance was stopped, started or deleted during the transfer, or its server was; see incus list")
 	}
 	return err
 }

@@ -209,7 +209,7 @@ func TestInvalidCopiesAreRejected(t *testing.T) {
 		{"push " + localDir + "/a " + localDir + "/a " + c1 + "/new", "Missing target directory"},
 		{"pull " + c1 + "/a " + localDir + "/a/", localDir + "/a/ is not a directory"},
 		{"pull " + c1 + "/pipe " + localDir, "'" + remoteDir + "/pipe' isn't a supported file type"},
-		{"push -r -L " + localDir + "/loop " + c1, localDir + "/loop/back leads back to a directory that it is in"},
+		{"push -r -L " + localDir + "/loop " + c1, localDir + "/loop/back is a symbolic link loop"},
 		{"pull c1 .", "Invalid path c1\nHint: name the instance and a path in it: web1/etc/hosts"},
 		{"push --mode 9 a " + c1, "Invalid mode \"9\"\nHint: a mode has octal digits, such as 0644"},
 		{"create -t pipe " + c1 + "/x", "Invalid type \"pipe\"\nHint: use file, symlink or directory"},
@@ -261,7 +261,7 @@ func TestLostConnectionSuggestsCauses(t *testing.T) {
 		return len(b), nil
 	})
 	code := root.Run(t.Context(), s.System, []string{"file", "push", "-", "c1" + remoteDir + "/endless"})
-	if code != 1 || !strings.HasPrefix(s.Stderr.String(), "Error: The connection to the files has ended before all was done\nHint: ") {
+	if code != 1 || !strings.HasPrefix(s.Stderr.String(), "Error: The file transfer connection closed unexpectedly\nHint: ") {
 		t.Errorf("exit code %d, stderr %q", code, &s.Stderr)
 	}
 }

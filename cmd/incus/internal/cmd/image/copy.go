@@ -61,9 +61,9 @@ func (f *copyFlags) validate() error {
 	case f.update && f.mode != "pull":
 		return api.Errorf(api.BadRequest, "Auto update is only available in pull mode")
 	case f.mode == "push":
-		return api.Errorf(api.NotImplemented, "Servers do not push images yet").WithHint("leave --mode out, or use --mode relay")
+		return api.Errorf(api.NotImplemented, "Servers do not push images yet").WithHint("omit --mode, or use --mode relay")
 	case f.mode != "pull" && f.mode != "relay":
-		return api.Errorf(api.BadRequest, "Invalid mode %q", f.mode).WithHint("it is pull or relay")
+		return api.Errorf(api.BadRequest, "Invalid mode %q", f.mode).WithHint("use pull or relay")
 	}
 	return nil
 }
@@ -163,7 +163,7 @@ func copyBetween(ctx context.Context, a *cli.App, source, target string, to *cli
 	same := sourceRemote == targetRemote
 	if same && from.InProject() == to.InProject() {
 		return "", nil, api.Errorf(api.BadRequest, "The source and target servers must be different").
-			WithHint("--target-project copies an image to another project; incus image alias create gives it another name")
+			WithHint("--target-project copies an image to another project; incus image alias create adds an alias")
 	}
 	image, _, err := from.Image(ctx, name)
 	if err != nil {
@@ -189,7 +189,7 @@ func pullBetween(ctx context.Context, a *cli.App, to *client.Client, candidates 
 		if err == nil || !errors.Is(err, api.Unavailable) || ctx.Err() != nil {
 			return fingerprint, err
 		}
-		err = api.AsError(err).WithHint("if the target does not reach %s, copy the image through this machine: --mode relay", source.Server)
+		err = api.AsError(err).WithHint("if the target cannot reach %s, relay the image through this client: --mode relay", source.Server)
 	}
 	return "", err
 }

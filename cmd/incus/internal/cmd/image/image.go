@@ -338,7 +338,7 @@ func getCommand(a *cli.App) *cobra.Command {
 			}
 			value, ok := i.Properties[args[1]]
 			if !ok {
-				return api.Errorf(api.NotFound, "Property not found").WithHint("incus image info %s lists those that are there", args[0])
+				return api.Errorf(api.NotFound, "Property not found").WithHint("incus image info %s lists the properties", args[0])
 			}
 			fmt.Fprintln(a.Stdout, value)
 			return nil

@@ -102,7 +102,7 @@ Locations:
 	if diff := cmp.Diff(want, withImage(t).MustRun(t, "", "image", "info", "tiny")); diff != "" {
 		t.Error(diff)
 	}
-	withImage(t).MustFail(t, "Error: Property not found\nHint: incus image info tiny lists those that are there\n", "", "image", "get-property", "tiny", "no")
+	withImage(t).MustFail(t, "Error: Property not found\nHint: incus image info tiny lists the properties\n", "", "image", "get-property", "tiny", "no")
 }
 
 func TestImageDeleteContinuesAfterAnError(t *testing.T) {
@@ -158,9 +158,9 @@ func TestImageIsImported(t *testing.T) {
 	}
 	body = ""
 	for args, want := range map[string]string{
-		"http://example.com/x": "Error: Only https:// is supported for remote image import\n", "https://example.com/x " + file: `Error: "` + file + `" is too much`,
-		dir: "Error: " + dir + " is no image: it has no metadata.yaml\n", file + " " + dir: "Error: " + dir + " is a folder\n",
-		"a b c": "Error: \"c\" is too much: an image has two files at most\n", "local:": "Error: No file is named\n",
+		"http://example.com/x": "Error: Only https:// is supported for remote image import\n", "https://example.com/x " + file: `Error: Unexpected argument "` + file + `"`,
+		dir: "Error: " + dir + " is not an image: it has no metadata.yaml\n", file + " " + dir: "Error: " + dir + " is a directory\n",
+		"a b c": "Error: Unexpected argument \"c\": an image has at most two files\n", "local:": "Error: Missing image file\n",
 		file + " --alias tiny": "Error: Alias \"tiny\" already exists\n",
 	} {
 		if s.Run("", append([]string{"image", "import"}, strings.Fields(args)...)...) || !strings.HasPrefix(s.Stderr.String(), want) || body != "" {
@@ -212,7 +212,7 @@ func TestImageExportIsAtomic(t *testing.T) {
 		t.Errorf("damaged files: %s, in the folder: %s", &s.Stderr, names())
 	}
 	name, content = "..", "root"
-	if s.Run("", "image", "export", "tiny", dir) || !strings.Contains(s.Stderr.String(), "which is no name of a file") || names() != "" {
+	if s.Run("", "image", "export", "tiny", dir) || !strings.Contains(s.Stderr.String(), "invalid image file name") || names() != "" {
 		t.Errorf("a name that leads out: %s, in the folder: %s", &s.Stderr, names())
 	}
 	name = "root.squashfs"

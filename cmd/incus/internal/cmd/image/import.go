@@ -98,15 +98,15 @@ func parseImportArgs(args []string) (importSource, error) {
 		case strings.HasSuffix(arg, ":") && src.remote == "":
 			src.remote = arg
 		case src.url != "":
-			return src, api.Errorf(api.BadRequest, "%q is too much: the URL leads to the whole image", arg)
+			return src, api.Errorf(api.BadRequest, "Unexpected argument %q: a URL specifies the whole image", arg)
 		case len(src.files) < 2:
 			src.files = append(src.files, arg)
 		default:
-			return src, api.Errorf(api.BadRequest, "%q is too much: an image has two files at most", arg)
+			return src, api.Errorf(api.BadRequest, "Unexpected argument %q: an image has at most two files", arg)
 		}
 	}
 	if len(src.files) == 0 && src.url == "" {
-		return src, api.Errorf(api.BadRequest, "No file is named").WithHint("incus image import FILE")
+		return src, api.Errorf(api.BadRequest, "Missing image file").WithHint("incus image import FILE")
 	}
 	return src, nil
 }
@@ -192,7 +192,7 @@ func waitOrCancel(ctx context.Context, a *cli.App, c *client.Client, op *api.Ope
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	if c.CancelOperation(ctx, op.ID) == nil {
-		err = api.Errorf(api.BadRequest, "interrupted").WithHint("the same command goes on where this one ended")
+		err = api.Errorf(api.BadRequest, "interrupted").WithHint("repeat the command to resume")
 	}
 	return nil, err
 }
@@ -238,7 +238,7 @@ func openImage(ctx context.Context, a *cli.App, path string, allowDir bool) (*im
 	}
 	file.Close()
 	if !allowDir {
-		return nil, api.Errorf(api.BadRequest, "%s is a folder", path).WithHint("a folder has the whole image: name it alone")
+		return nil, api.Errorf(api.BadRequest, "%s is a directory", path).WithHint("a directory contains the whole image: pass it as the only source")
 	}
 	return packDir(ctx, path)
 }
@@ -247,13 +247,13 @@ func openImage(ctx context.Context, a *cli.App, path string, allowDir bool) (*im
 func packDir(ctx context.Context, path string) (*imageFile, error) {
 	for _, name := range []string{"metadata.yaml", "rootfs"} {
 		if _, err := os.Lstat(filepath.Join(path, name)); err != nil {
-			return nil, api.Errorf(api.BadRequest, "%s is no image: it has no %s", path, name).
-				WithHint("the folder needs metadata.yaml and the folder rootfs, and may have templates")
+			return nil, api.Errorf(api.BadRequest, "%s is not an image: it has no %s", path, name).
+				WithHint("the directory needs metadata.yaml and rootfs, and may contain templates")
 		}
 	}
 	if os.Geteuid() != 0 {
 		return nil, api.Errorf(api.NotPermitted, "Must run as root to import from directory").
-			WithHint("the files of an image belong to other users than you: use sudo, or fakeroot with tar")
+			WithHint("the files of an image are owned by other users: use sudo, or fakeroot with tar")
 	}
 	abs, err := filepath.Abs(path)
 	if err != nil {

@@ -84,7 +84,7 @@ func askImageMetadata(ctx context.Context, a *cli.App, now time.Time) (*imageMet
 // validate checks the answer for key. For the architecture it also records the kernel's name.
 func (m *imageMetadata) validate(key, text string) error {
 	if text == "" {
-		return errors.New("An image needs this")
+		return errors.New("A value is required")
 	}
 	if key != "architecture" {
 		return nil

@@ -68,8 +68,8 @@ func publishRequest(a *cli.App, args []string, f publishFlags) (api.ImagesPost, 
 			return post, err
 		}
 		if to != from {
-			return post, api.Errorf(api.NotImplemented, "The image is made on the server of the instance, and not on %q", to).
-				WithHint("leave out %s; then copy the image: incus image copy %s:IMAGE %s", rest[0], from, rest[0])
+			return post, api.Errorf(api.NotImplemented, "The image is created on the server of the instance, not on %q", to).
+				WithHint("omit %s; then copy the image: incus image copy %s:IMAGE %s", rest[0], from, rest[0])
 		}
 		rest = rest[1:]
 	}
@@ -149,7 +149,7 @@ func createImage(ctx context.Context, a *cli.App, c *client.Client, post api.Ima
 	if ended, err := c.Wait(ctx, op, nil); ended == nil {
 		return "", err
 	}
-	return "", api.Errorf(api.BadRequest, "interrupted").WithHint("nothing is left of the image")
+	return "", api.Errorf(api.BadRequest, "interrupted").WithHint("the partial image was discarded")
 }
 
 // whileStopped force-stops a running instance, calls do, and restarts the instance even if do fails. It clears the
@@ -174,7 +174,7 @@ func whileStopped(ctx context.Context, a *cli.App, c *client.Client, i *api.Inst
 	defer cancel()
 	if stopped {
 		if startErr := instanceops.SetState(ctx, a, c, i.Name, api.InstanceStatePut{Action: "start", Timeout: &timeout}); startErr != nil {
-			return errors.Join(err, fmt.Errorf("the instance is stopped, and does not start again: %w", startErr))
+			return errors.Join(err, fmt.Errorf("the instance was stopped and failed to restart: %w", startErr))
 		}
 	}
 	return errors.Join(err, setEphemeral(ctx, true))

@@ -86,7 +86,7 @@ func TestInvalidPublishIsRejectedBeforeAnyChange(t *testing.T) {
 		"publish nope":                  "Instance not found",
 		"publish halt/snap0":            "Instances have no snapshots yet that could be published",
 		"publish halt os":               `"os" is neither a remote nor a property`,
-		"publish halt images:":          `The image is made on the server of the instance, and not on "images"`,
+		"publish halt images:":          `The image is created on the server of the instance, not on "images"`,
 		"publish halt --expire someday": `Invalid expiration date "someday"`,
 	} {
 		t.Run(args, func(t *testing.T) {

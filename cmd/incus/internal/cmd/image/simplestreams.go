@@ -37,8 +37,8 @@ func lookupImageServer(a *cli.App, arg string) (*imageServer, string, error) {
 		return nil, image, nil
 	}
 	if r.Protocol != conf.ProtocolSimpleStreams {
-		return nil, "", api.Errorf(api.NotImplemented, "The remote %q speaks %s, which is not supported yet", remote, r.Protocol).
-			WithHint("images can come from servers that speak simplestreams")
+		return nil, "", api.Errorf(api.NotImplemented, "The remote %q uses the protocol %s, which is not supported yet", remote, r.Protocol).
+			WithHint("use a simplestreams image server")
 	}
 	cert, err := a.Config().ServerCert(remote)
 	if err != nil {
@@ -53,7 +53,7 @@ func lookupImageServer(a *cli.App, arg string) (*imageServer, string, error) {
 		s.sources = append(s.sources, source)
 	}
 	if len(s.sources) == 0 {
-		return nil, "", api.Errorf(api.ConfigInvalid, "The remote %q has no address", remote).WithHint("give it one: incus remote set-urls %s ADDRESS", remote)
+		return nil, "", api.Errorf(api.ConfigInvalid, "The remote %q has no address", remote).WithHint("set one: incus remote set-urls %s ADDRESS", remote)
 	}
 	return s, image, nil
 }

@@ -87,7 +87,7 @@ func TestImageServerIsListed(t *testing.T) {
 	if s.Run("", "image", "list", "tyni:cloud") || !strings.HasPrefix(s.Stderr.String(), `Error: The remote "tyni" doesn't exist`) {
 		t.Errorf("a remote that is misspelt: %s", &s.Stderr)
 	}
-	if s.Run("", "image", "list", "registry:") || !strings.HasPrefix(s.Stderr.String(), `Error: The remote "registry" speaks oci, which is not supported yet`) {
+	if s.Run("", "image", "list", "registry:") || !strings.HasPrefix(s.Stderr.String(), `Error: The remote "registry" uses the protocol oci, which is not supported yet`) {
 		t.Errorf("a registry: %s", &s.Stderr)
 	}
 }

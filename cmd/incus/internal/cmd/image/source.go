@@ -70,7 +70,7 @@ func pullSources(ctx context.Context, a *cli.App, from *client.Client, remote, n
 	}
 	if len(addresses) == 0 {
 		return nil, api.Errorf(api.NoAddress, "The source server isn't listening on the network").
-			WithHint("copy the image through this machine: incus image copy --mode relay")
+			WithHint("relay the image through this client: incus image copy --mode relay")
 	}
 	if image.Public {
 		source.Fingerprint = name // so that the target can track newer builds

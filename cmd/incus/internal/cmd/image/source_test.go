@@ -73,5 +73,5 @@ func TestPublicImagesNeedNoAuthentication(t *testing.T) {
 		}
 	}
 	s.MustRun(t, "", "image", "info", "pub:open")
-	s.MustFail(t, "Error: The remote isn't a private server\nHint: pub serves images to anybody; this command needs a server that knows you\n", "", "image", "delete", "pub:open")
+	s.MustFail(t, "Error: The remote isn't a private server\nHint: pub is a public image server; this command needs a server that trusts this client\n", "", "image", "delete", "pub:open")
 }

@@ -56,7 +56,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 			case name != "":
 				return showInstance(cmd.Context(), a, c, name, log)
 			case access, log != "":
-				return api.Errorf(api.BadRequest, "--show-access and --show-log are about an instance").WithHint("usage: %s", cmd.UseLine())
+				return api.Errorf(api.BadRequest, "--show-access and --show-log require an instance").WithHint("usage: %s", cmd.UseLine())
 			}
 			if c, err = cli.WithTarget(cmd.Context(), c, target); err != nil {
 				return err

@@ -92,5 +92,5 @@ func TestInfoShowsInstanceAccess(t *testing.T) {
 	if got := s.MustRun(t, "", "info", "web1", "--show-access"); got != "- identifier: abc\n  role: operator\n  provider: tls\n" {
 		t.Errorf("got %s", got)
 	}
-	s.MustFail(t, "Error: --show-access and --show-log are about an instance\nHint: usage: incus info [<remote>:][<instance>] [flags]\n", "", "info", "--show-log")
+	s.MustFail(t, "Error: --show-access and --show-log require an instance\nHint: usage: incus info [<remote>:][<instance>] [flags]\n", "", "info", "--show-log")
 }

@@ -58,7 +58,7 @@ func requireTerminal(a *cli.App) error {
 	if a.StdinIsTerminal {
 		return nil
 	}
-	return api.Errorf(api.BadRequest, "inappropriate ioctl for device").WithHint("a console needs a terminal; to see what was on it: incus console INSTANCE --show-log")
+	return api.Errorf(api.BadRequest, "inappropriate ioctl for device").WithHint("a console needs a terminal; to show its log: incus console INSTANCE --show-log")
 }
 
 // attachConsole attaches the terminal to the console of an instance until the user detaches or the instance stops. If

@@ -94,7 +94,7 @@ func TestStopAttachesTheConsole(t *testing.T) {
 func TestConsoleRequiresATerminalExceptForItsLog(t *testing.T) {
 	s, _ := withConsole(t)
 	s.System.StdinIsTerminal = false
-	const none = "Error: inappropriate ioctl for device\nHint: a console needs a terminal; to see what was on it: incus console INSTANCE --show-log\n"
+	const none = "Error: inappropriate ioctl for device\nHint: a console needs a terminal; to show its log: incus console INSTANCE --show-log\n"
 	for _, args := range []string{"console c1", "start c1 --console", "restart c1 --console=console", "launch bb c1 --console"} {
 		s.MustFail(t, none, "", strings.Fields(args)...)
 	}

@@ -171,7 +171,7 @@ func copyName(a *cli.App, source, destination string, f copyFlags) (string, erro
 		return "", api.Errorf(api.NotImplemented, "Instances have no snapshots yet that could be copied").WithHint("copy the instance itself: incus copy %s %s", instance, copied)
 	case destination != "" && from != to:
 		return "", api.Errorf(api.NotImplemented, "Instances cannot be copied from one cluster to another yet").
-			WithHint("make an instance on %s from the same image, and bring the files there: incus file pull -r, incus file push -r", to)
+			WithHint("create an instance on %s from the same image, and copy the files: incus file pull -r, incus file push -r", to)
 	}
 	return copied, nil
 }

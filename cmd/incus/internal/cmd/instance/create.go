@@ -75,7 +75,7 @@ func newInstanceCommand(a *cli.App, verb, short, progressVerb string, start bool
 				if len(args) == 0 {
 					err := api.Errorf(api.BadRequest, "Missing image name").WithHint("usage: %s", cmd.UseLine())
 					if cmd.CalledAs() == "init" {
-						err = err.WithHint("to set this server up: incus admin init")
+						err = err.WithHint("to initialize this server: incus admin init")
 					}
 					return err
 				}

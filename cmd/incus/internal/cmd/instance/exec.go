@@ -84,7 +84,7 @@ func execCommand(a *cli.App) *cobra.Command {
 	}
 	flags.register(cmd)
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
-		return api.Errorf(api.BadRequest, "%v", err).WithHint("flags of the command that is to run come after --: incus exec INSTANCE -- ls -l")
+		return api.Errorf(api.BadRequest, "%v", err).WithHint("put the command's own flags after --: incus exec INSTANCE -- ls -l")
 	})
 	return cmd
 }

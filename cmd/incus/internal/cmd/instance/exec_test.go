@@ -89,7 +89,7 @@ func TestExecAllocatesATerminalOnlyIfForcedOrInteractive(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.MustFail(t, "Error: You can't pass -t and -T at the same time\n", "", "exec", "c1", "-t", "-T", "--", "true")
 	s.MustFail(t, "Error: You can't pass -t or -T at the same time as --mode\n", "", "exec", "c1", "-t", "--mode", "interactive", "--", "true")
-	s.MustFail(t, "Error: unknown shorthand flag: 'l' in -l\nHint: flags of the command that is to run come after --: incus exec INSTANCE -- ls -l\n",
+	s.MustFail(t, "Error: unknown shorthand flag: 'l' in -l\nHint: put the command's own flags after --: incus exec INSTANCE -- ls -l\n",
 		"", "exec", "c1", "ls", "-l")
 	s.MustFail(t, "Error: Unknown mode \"x\"\nHint: use auto, interactive or non-interactive\n", "", "exec", "c1", "--mode", "x", "--", "true")
 	s.WantRequests(t)

@@ -74,7 +74,7 @@ func topCommand(a *cli.App) *cobra.Command {
 		Args:    cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if refresh < minRefreshSeconds {
-				return api.Errorf(api.BadRequest, "Invalid refresh rate: %d", refresh).WithHint("it is %d seconds or more", minRefreshSeconds)
+				return api.Errorf(api.BadRequest, "Invalid refresh rate: %d", refresh).WithHint("the minimum is %d seconds", minRefreshSeconds)
 			}
 			list, err := listing.NewFunc(flags.WithProject(cmd), usageColumns)
 			if err != nil {
@@ -160,7 +160,7 @@ func fetchUsage(ctx context.Context, a *cli.App, c *client.Client, all bool) ([]
 		text, err := c.WithTarget(m.ServerName).Metrics(ctx, all)
 		if err != nil {
 			failed = err
-			fmt.Fprintf(a.Stderr, "%s does not answer: %v\n", m.ServerName, err)
+			fmt.Fprintf(a.Stderr, "%s is unreachable: %v\n", m.ServerName, err)
 			continue
 		}
 		usage = append(usage, parseUsage(string(text))...)

@@ -33,7 +33,7 @@ func waitCommand(a *cli.App) *cobra.Command {
 			}
 			ctx := cmd.Context()
 			if timeout > 0 {
-				timeoutErr := api.Errorf(api.Timeout, "Timeout for instance %s for condition: %s", args[0], args[1]).WithHint("see how it is: incus info %s", args[0])
+				timeoutErr := api.Errorf(api.Timeout, "Timeout for instance %s for condition: %s", args[0], args[1]).WithHint("check its state: incus info %s", args[0])
 				var cancel context.CancelFunc
 				ctx, cancel = context.WithTimeoutCause(ctx, time.Duration(timeout)*time.Second, timeoutErr)
 				defer cancel()
@@ -77,7 +77,7 @@ var instanceStatuses = []api.StatusCode{api.Running, api.Stopped, api.Frozen, ap
 func parseCondition(text string) (func(*api.InstanceState) bool, error) {
 	if status, ok := strings.CutPrefix(text, "status="); ok {
 		if !slices.ContainsFunc(instanceStatuses, func(s api.StatusCode) bool { return strings.EqualFold(s.String(), status) }) {
-			return nil, api.Errorf(api.BadRequest, "Instances never have the status %q", status).WithHint("use one of %s", strings.Join(cli.NamesOf(instanceStatuses, api.StatusCode.String), ", "))
+			return nil, api.Errorf(api.BadRequest, "Unknown instance status %q", status).WithHint("use one of %s", strings.Join(cli.NamesOf(instanceStatuses, api.StatusCode.String), ", "))
 		}
 		return func(s *api.InstanceState) bool { return strings.EqualFold(s.Status, status) }, nil
 	}

@@ -53,11 +53,11 @@ func TestWaitReportsInvalidConditionsAndTimeouts(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.MustFail(t, "Error: Unknown condition \"ipv5\"\nHint: use ip, ipv4, ipv6 or status=STATUS\n", "", "wait", "web1", "ipv5")
 	s.MustFail(t, "Error: The agent condition is only valid for virtual-machines\n", "", "wait", "web1", "agent")
-	s.MustFail(t, "Error: Instances never have the status \"runing\"\nHint: use one of Running, Stopped, Frozen, Error, Ready, Starting, Stopping, Freezing, Thawed\n",
+	s.MustFail(t, "Error: Unknown instance status \"runing\"\nHint: use one of Running, Stopped, Frozen, Error, Ready, Starting, Stopping, Freezing, Thawed\n",
 		"", "wait", "web1", "status=runing")
 	s.WantRequests(t)
 	s.Refuse("GET /1.0/instances/nope", 404, "Instance not found", nil)
 	s.MustFail(t, "Error: Instance not found\n", "", "wait", "nope", "ip")
 	replyStates(s, &api.InstanceState{Status: "Stopped"})
-	s.MustFail(t, "Error: Timeout for instance web1 for condition: ip\nHint: see how it is: incus info web1\n", "", "wait", "web1", "ip", "--timeout", "1")
+	s.MustFail(t, "Error: Timeout for instance web1 for condition: ip\nHint: check its state: incus info web1\n", "", "wait", "web1", "ip", "--timeout", "1")
 }

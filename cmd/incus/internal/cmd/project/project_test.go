@@ -189,7 +189,7 @@ func TestSwitchKeepsTheRestOfTheFile(t *testing.T) {
 	}
 	write("remotes: [local]")
 	s.MustFail(t, "Error: Unable to decode the configuration "+path+": line 1: a mapping is expected\n"+
-		"Hint: correct the file, or leave it aside with --force-local\n", "", "profile", "list")
+		"Hint: correct the file, or ignore it with --force-local\n", "", "profile", "list")
 }
 
 func TestSocketProjectAppliesUnlessOverridden(t *testing.T) {

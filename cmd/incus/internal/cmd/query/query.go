@@ -110,7 +110,7 @@ func (q *query) body(a *cli.App) (any, error) {
 		data, err = a.ReadFileLimit(q.dataFile, api.MaxBody)
 	}
 	if errors.Is(err, api.TooLarge) {
-		return nil, api.AsError(err).WithHint("no server takes more in one request")
+		return nil, api.AsError(err).WithHint("this is the maximum size of a request body")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read request body: %w", err)

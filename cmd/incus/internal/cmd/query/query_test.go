@@ -61,7 +61,7 @@ func TestQueryStreamsListsInTheSameFormat(t *testing.T) {
 
 func TestQueryLimitsTheRequestBody(t *testing.T) {
 	s := clitest.Clustered(t)
-	s.MustFail(t, "Error: /dev/zero has more than 16777216 bytes\nHint: no server takes more in one request\n", "", "query", "-X", "PATCH", "--data-file", "/dev/zero", "/1.0")
+	s.MustFail(t, "Error: /dev/zero has more than 16777216 bytes\nHint: this is the maximum size of a request body\n", "", "query", "-X", "PATCH", "--data-file", "/dev/zero", "/1.0")
 	s.WantNoWrites(t)
 }
 

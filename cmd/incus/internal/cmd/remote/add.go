@@ -151,8 +151,8 @@ func parseAddToken(text string) (*api.CertificateAddToken, error) {
 		return token, nil
 	}
 	if _, joinErr := api.ParseJoinToken(text); joinErr == nil {
-		return nil, api.Errorf(api.TokenMalformed, "A join token lets a server join the cluster, and no client in").
-			WithHint("a client needs the token of: incus config trust add NAME")
+		return nil, api.Errorf(api.TokenMalformed, "A join token admits a server to the cluster, not a client").
+			WithHint("issue a trust token instead: incus config trust add NAME")
 	}
 	return nil, err
 }
@@ -257,7 +257,7 @@ func (d *adder) verifyServer(ctx context.Context) (*api.Server, error) {
 	d.pinned = untrusted[0].Cert
 	for _, other := range untrusted[1:] {
 		if !other.Cert.Equal(d.pinned) {
-			d.app.Warnf("%s shows another certificate (%s), and will not be used", other.Address, client.Fingerprint(other.Cert))
+			d.app.Warnf("%s presents a different certificate (%s) and will not be used", other.Address, client.Fingerprint(other.Cert))
 		}
 	}
 	if err := d.connect(); err != nil {
@@ -273,7 +273,7 @@ func withUnreachableHint(err error) error {
 	if !errors.As(err, &apiErr) || apiErr.Reason != api.Unavailable {
 		return err
 	}
-	return apiErr.WithHint("check the address, that the server runs, and that this machine reaches it; nothing was added")
+	return apiErr.WithHint("check the address, and that the server is running and reachable; nothing was added")
 }
 
 // confirmCertificate asks the user to confirm the server's fingerprint.
@@ -295,8 +295,8 @@ func (d *adder) confirmCertificate(ctx context.Context, cert *x509.Certificate) 
 			return api.Errorf(api.FingerprintMatch, "Server certificate NACKed by user").
 				WithHint("\"incus info\" on the server shows its fingerprint; nothing was added")
 		case len(text) == len(fingerprint):
-			return api.Errorf(api.FingerprintMatch, "The server shows certificate %s, not %s", fingerprint, text).
-				WithHint("it is another server, or somebody sits in between; nothing was added")
+			return api.Errorf(api.FingerprintMatch, "The server presents certificate %s, not %s", fingerprint, text).
+				WithHint("this is a different server, or the connection is being intercepted; nothing was added")
 		}
 		fmt.Fprintln(d.ErrOut, "Please type 'y', 'n' or the fingerprint:")
 	}
@@ -312,7 +312,7 @@ func (d *adder) authenticate(ctx context.Context) error {
 		}
 		if token == "" {
 			return api.Errorf(api.NotAuthorized, "The server does not trust this client, and no token was given").
-				WithHint("an administrator of the server makes one: incus config trust add NAME; nothing was added")
+				WithHint("ask an administrator of the server to issue one: incus config trust add NAME; nothing was added")
 		}
 		if _, err := parseAddToken(token); err != nil {
 			return err
@@ -413,7 +413,7 @@ func (d *adder) connectByFingerprint(ctx context.Context, token *api.Certificate
 	if others := client.Untrusted(err); len(others) > 0 {
 		return api.Errorf(api.FingerprintMatch, "Certificate fingerprint mismatch between certificate token and server %q: it shows %s, and the token names %s",
 			"https://"+others[0].Address, client.Fingerprint(others[0].Cert), token.Fingerprint).
-			WithHint("it is another server, or has a new certificate (then issue another token: incus config trust add NAME), or somebody sits in between; the token was not sent")
+			WithHint("this is a different server, its certificate has changed (issue a new token: incus config trust add NAME), or the connection is being intercepted; the token was not sent")
 	}
 	_, d.pinned = d.app.Conn.Peer()
 	return err

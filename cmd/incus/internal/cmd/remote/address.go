@@ -29,7 +29,7 @@ func normalizeAddresses(args []string) ([]string, error) {
 	}
 	unix := func(addr string) bool { return strings.HasPrefix(addr, "unix:") }
 	if slices.ContainsFunc(addrs, unix) && slices.ContainsFunc(addrs, func(addr string) bool { return !unix(addr) }) {
-		return nil, api.Errorf(api.AddressInvalid, "Cannot mix HTTPS and Unix URLs").WithHint("make them two remotes")
+		return nil, api.Errorf(api.AddressInvalid, "Cannot mix HTTPS and Unix URLs").WithHint("add them as separate remotes")
 	}
 	return addrs, nil
 }

@@ -46,7 +46,7 @@ func generateCertificateCommand(a *cli.App) *cobra.Command {
 			if clientCert, err := a.Config().ClientCert(""); clientCert != nil || err != nil {
 				if err == nil {
 					err = api.Errorf(api.Conflict, "A client certificate is already present").
-						WithHint("servers know this client by it. To give it up, move client.crt and client.key away from %s", a.Dirs.User)
+						WithHint("servers identify this client by it. To replace it, move client.crt and client.key out of %s", a.Dirs.User)
 				}
 				return err
 			}
@@ -139,7 +139,7 @@ func clientToken(clientCert *conf.ClientCert, now time.Time, expiry time.Duratio
 	}
 	if !isKey || algorithm == "" {
 		return "", api.Errorf(api.CertInvalid, "Unable to sign JWT with available key algorithms").
-			WithHint("the client's key has to be ECDSA P-384 or RSA; incus remote generate-certificate makes one where there is none")
+			WithHint("the client key must be ECDSA P-384 or RSA; incus remote generate-certificate creates one if there is none")
 	}
 	header, err := encodeSegment(struct {
 		Algorithm string `json:"alg"`

@@ -69,7 +69,7 @@ func listenUnixPrivate(path string) (net.Listener, error) {
 			conn.Close()
 			return nil, api.Errorf(api.Conflict, "Another program listens on %s", path).WithHint("choose another path")
 		case info.Mode()&os.ModeSocket == 0:
-			return nil, api.Errorf(api.Conflict, "%s is there already, and is no socket", path).WithHint("choose another path")
+			return nil, api.Errorf(api.Conflict, "%s already exists and is not a socket", path).WithHint("choose another path")
 		}
 		if err := os.Remove(path); err != nil {
 			return nil, err

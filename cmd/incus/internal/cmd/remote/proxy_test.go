@@ -75,7 +75,7 @@ func TestProxyExitsWhenIdle(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s.MustFail(t, "Error: "+file+" is there already, and is no socket\nHint: choose another path\n", "", "remote", "proxy", "prod:", file)
+	s.MustFail(t, "Error: "+file+" already exists and is not a socket\nHint: choose another path\n", "", "remote", "proxy", "prod:", file)
 }
 
 func TestKeepaliveIsSavedForIncus(t *testing.T) {
@@ -89,5 +89,5 @@ func TestKeepaliveIsSavedForIncus(t *testing.T) {
 	if got := s.ConfigFile("config.yml"); strings.Contains(got, "keepalive") {
 		t.Errorf("wrote %s", got)
 	}
-	s.MustFail(t, "Error: Invalid keepalive timeout \"1m\"\nHint: give a number of seconds; 0 is not at all\n", "", "remote", "set-keepalive", "prod", "1m")
+	s.MustFail(t, "Error: Invalid keepalive timeout \"1m\"\nHint: give a number of seconds; 0 disables it\n", "", "remote", "set-keepalive", "prod", "1m")
 }

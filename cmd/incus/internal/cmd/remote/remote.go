@@ -149,7 +149,7 @@ func lookupMutable(c *conf.Config, name string) (conf.Remote, error) {
 	r, err := cli.LookupRemote(c, name)
 	if err == nil && r.Static {
 		err = api.Errorf(api.BadRequest, "Remote %s is static and cannot be modified", name).
-			WithHint("%s: is always the daemon behind the unix socket of this machine", name)
+			WithHint("%s: always refers to the local unix socket", name)
 	}
 	return r, err
 }
@@ -198,9 +198,9 @@ func removeCommand(a *cli.App) *cobra.Command {
 					return err
 				case r.Global:
 					return api.Errorf(api.BadRequest, "Remote %s is global and cannot be removed", name).
-						WithHint("the administrator of this machine has it in /etc/incus/config.yml")
+						WithHint("it is defined in /etc/incus/config.yml")
 				case c.Default() == name:
-					return api.Errorf(api.BadRequest, "Can't remove the default remote").WithHint("make another one the default first: incus remote switch %s", cli.LocalRemote)
+					return api.Errorf(api.BadRequest, "Can't remove the default remote").WithHint("switch to another remote first: incus remote switch %s", cli.LocalRemote)
 				}
 				c.Remove(name)
 				return nil
@@ -309,7 +309,7 @@ func setKeepaliveCommand(a *cli.App) *cobra.Command {
 			name := trimColon(args[0])
 			seconds, err := strconv.Atoi(args[1])
 			if err != nil || seconds < 0 {
-				return api.Errorf(api.BadRequest, "Invalid keepalive timeout %q", args[1]).WithHint("give a number of seconds; 0 is not at all")
+				return api.Errorf(api.BadRequest, "Invalid keepalive timeout %q", args[1]).WithHint("give a number of seconds; 0 disables it")
 			}
 			return a.UpdateConfig(func(c *conf.Config) error {
 				r, err := lookupMutable(c, name)

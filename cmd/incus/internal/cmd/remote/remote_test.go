@@ -73,8 +73,8 @@ func TestRejectedTokensAddNoRemote(t *testing.T) {
 	// An impostor responds at the token's address. It must not receive the token.
 	impostor := clitest.NewRemoteServer(t, "s3cret")
 	s.MustFail(t, "Error: Certificate fingerprint mismatch between certificate token and server \"https://"+impostor.Address+"\": it shows "+
-		impostor.Fingerprint+", and the token names "+f.Fingerprint+"\nHint: it is another server, or has a new certificate (then issue another token: "+
-		"incus config trust add NAME), or somebody sits in between; the token was not sent\n",
+		impostor.Fingerprint+", and the token names "+f.Fingerprint+"\nHint: this is a different server, its certificate has changed (issue a new token: "+
+		"incus config trust add NAME), or the connection is being intercepted; the token was not sent\n",
 		"", "remote", "add", "prod", f.Token("s3cret", impostor.Address))
 	if len(impostor.Requests()) > 0 {
 		t.Errorf("the impostor was asked %q", impostor.Lines())
@@ -140,8 +140,8 @@ func TestRejectedCertificateAddsNoRemote(t *testing.T) {
 	other := strings.Repeat("0", 64)
 	s.MustFail(t, "Error: Server certificate NACKed by user\nHint: \"incus info\" on the server shows its fingerprint; nothing was added\n", "n\n", "remote", "add", "prod", f.Address)
 	s.MustFail(t, "Error: Server certificate NACKed by user\nHint: \"incus info\" on the server shows its fingerprint; nothing was added\n", "\n", "remote", "add", "prod", f.Address)
-	s.MustFail(t, "Error: The server shows certificate "+f.Fingerprint+", not "+other+
-		"\nHint: it is another server, or somebody sits in between; nothing was added\n", other+"\n", "remote", "add", "prod", f.Address)
+	s.MustFail(t, "Error: The server presents certificate "+f.Fingerprint+", not "+other+
+		"\nHint: this is a different server, or the connection is being intercepted; nothing was added\n", other+"\n", "remote", "add", "prod", f.Address)
 	s.MustFail(t, "Error: the input ended before the answer to \"ok (y/n/[fingerprint])?\"\n", "", "remote", "add", "prod", f.Address)
 	if s.ConfigFile("config.yml") != "" || len(f.Requests()) > 0 {
 		t.Errorf("asked %q, wrote %s", f.Lines(), s.ConfigFile("config.yml"))
@@ -154,10 +154,10 @@ func TestInvalidTrustTokensAreNotSent(t *testing.T) {
 	join := (&api.ClusterMemberJoinToken{ServerName: "m2", Fingerprint: f.Fingerprint, Addresses: []string{f.Address}, Secret: "x"}).String()
 	cut := f.Token("s3cret", f.Address)[:120]
 	const (
-		notForClients = "Error: A join token lets a server join the cluster, and no client in\nHint: a client needs the token of: incus config trust add NAME\n"
+		notForClients = "Error: A join token admits a server to the cluster, not a client\nHint: issue a trust token instead: incus config trust add NAME\n"
 		isCut         = "Error: Invalid certificate add token: not a JSON object of the right form\nHint: copy the whole token, as incus config trust add printed it\n"
 		none          = "Error: The server does not trust this client, and no token was given\n" +
-			"Hint: an administrator of the server makes one: incus config trust add NAME; nothing was added\n"
+			"Hint: ask an administrator of the server to issue one: incus config trust add NAME; nothing was added\n"
 	)
 	for _, tt := range []struct{ want, answers, args string }{
 		{notForClients, "", "prod " + join},
@@ -181,7 +181,7 @@ func TestUnreachableRemoteIsNotAdded(t *testing.T) {
 	s.CreateClientCert(t)
 	dead := clienttest.Refusing(t)
 	s.MustFail(t, "Error: Unable to connect to remote \"prod\": "+dead+": connect: connection refused\n"+
-		"Hint: check the address, that the server runs, and that this machine reaches it; nothing was added\n", "", "remote", "add", "prod", dead)
+		"Hint: check the address, and that the server is running and reachable; nothing was added\n", "", "remote", "add", "prod", dead)
 }
 
 func TestRemoteAddWithFlagsDoesNotPrompt(t *testing.T) {
@@ -257,7 +257,7 @@ func TestRemotesWithOtherProtocolsAreSavedForIncus(t *testing.T) {
 		t.Errorf("wrote %s", got)
 	}
 	s.MustRun(t, "", "storage", "list", "sock:")
-	s.MustFail(t, "Error: The remote isn't a private server\nHint: images serves images to anybody; this command needs a server that knows you\n", "", "info", "images:")
+	s.MustFail(t, "Error: The remote isn't a private server\nHint: images is a public image server; this command needs a server that trusts this client\n", "", "info", "images:")
 }
 
 func TestInvalidRemotesAreRejectedBeforeAnyRequest(t *testing.T) {
@@ -267,7 +267,7 @@ func TestInvalidRemotesAreRejectedBeforeAnyRequest(t *testing.T) {
 		{"https://a:8443", "Remote names may not contain colons; please provide an explicit one\nHint: incus remote add NAME https://a:8443\n"},
 		{"a:b 10.0.0.1", "Remote names may not contain colons\n"},
 		{"local 10.0.0.1", "Remote local already exists\nHint: choose another name\n"},
-		{"a 10.0.0.1 /run/x.socket", "Cannot mix HTTPS and Unix URLs\nHint: make them two remotes\n"},
+		{"a 10.0.0.1 /run/x.socket", "Cannot mix HTTPS and Unix URLs\nHint: add them as separate remotes\n"},
 		{"a http://b", "Invalid URL scheme \"http\" in \"http://b\"\nHint: use https://HOST:PORT, or unix://PATH\n"},
 		{"a b --protocol lxd", "Invalid protocol: lxd\nHint: use incus, oci or simplestreams\n"},
 		{"a http://b --protocol oci", "Only https URLs are supported for oci and simplestreams\n"},
@@ -336,31 +336,31 @@ func TestRemotesAreSwitchedRenamedMovedAndRemoved(t *testing.T) {
 	s.MustRun(t, "", "cluster", "list", "lab:")
 	dead := clienttest.Refusing(t)
 	s.MustRun(t, "", "remote", "set-url", "lab", dead)
-	s.MustFail(t, "Error: Unable to connect to remote \"lab\": "+dead+": connect: connection refused\nHint: check that the server runs and that this machine "+
-		"reaches it; give it another address: incus remote set-urls lab ADDRESS...\n", "", "cluster", "list")
+	s.MustFail(t, "Error: Unable to connect to remote \"lab\": "+dead+": connect: connection refused\nHint: check that the server is running and reachable, "+
+		"or set another address: incus remote set-urls lab ADDRESS...\n", "", "cluster", "list")
 	s.MustRun(t, "", "remote", "set-urls", "lab:", dead, f.Address)
 	s.MustRun(t, "", "cluster", "list")
 	// An impostor responds at the same address with another certificate. It must not receive requests.
 	impostor := clitest.NewRemoteServer(t, "")
 	s.MustRun(t, "", "remote", "set-url", "lab", impostor.Address)
 	s.MustFail(t, "Error: Unable to connect to remote \"lab\": "+impostor.Address+": shows certificate "+impostor.Fingerprint+" instead of "+f.Fingerprint+
-		"\nHint: compare the fingerprint with that of \"incus info\" on the server; if it has a new certificate, add the remote anew (incus remote remove lab); "+
-		"if not, somebody sits in between\n", "", "cluster", "list")
+		"\nHint: compare the fingerprint with that of \"incus info\" on the server; if it has a new certificate, add the remote again (incus remote remove lab); "+
+		"otherwise the connection may be intercepted\n", "", "cluster", "list")
 	if len(impostor.Requests()) > 0 {
 		t.Errorf("the impostor was asked %q", impostor.Lines())
 	}
-	s.MustFail(t, "Error: Can't remove the default remote\nHint: make another one the default first: incus remote switch local\n", "", "remote", "remove", "lab")
+	s.MustFail(t, "Error: Can't remove the default remote\nHint: switch to another remote first: incus remote switch local\n", "", "remote", "remove", "lab")
 	s.MustRun(t, "", "remote", "switch", "local")
 	s.MustRun(t, "", "remote", "rm", "lab")
 	if s.ConfigFile("servercerts/lab.crt") != "" || strings.Contains(s.ConfigFile("config.yml"), "lab") || s.ConfigFile("client.key") == "" {
 		t.Errorf("left %s", s.ConfigFile("config.yml"))
 	}
 	for args, want := range map[string]string{
-		"switch x":         "Remote x doesn't exist\nHint: those that there are: images, local\n",
-		"remove x":         "Remote x doesn't exist\nHint: those that there are: images, local\n",
-		"remove local":     "Remote local is static and cannot be modified\nHint: local: is always the daemon behind the unix socket of this machine\n",
-		"rename local x":   "Remote local is static and cannot be modified\nHint: local: is always the daemon behind the unix socket of this machine\n",
-		"set-url local x":  "Remote local is static and cannot be modified\nHint: local: is always the daemon behind the unix socket of this machine\n",
+		"switch x":         "Remote x doesn't exist\nHint: valid values: images, local\n",
+		"remove x":         "Remote x doesn't exist\nHint: valid values: images, local\n",
+		"remove local":     "Remote local is static and cannot be modified\nHint: local: always refers to the local unix socket\n",
+		"rename local x":   "Remote local is static and cannot be modified\nHint: local: always refers to the local unix socket\n",
+		"set-url local x":  "Remote local is static and cannot be modified\nHint: local: always refers to the local unix socket\n",
 		"rename images a:": "Remote names may not contain colons\n",
 	} {
 		s.MustFail(t, "Error: "+want, "", append([]string{"remote"}, strings.Fields(args)...)...)
@@ -372,7 +372,7 @@ func TestAdminCommandsWorkWithABrokenDefaultRemote(t *testing.T) {
 	writeConfigFile(t, s, "config.yml", "default-remote: gone\n")
 	s.Reply("GET /internal/ready", struct{}{})
 	s.MustRun(t, "", "admin", "waitready")
-	s.MustFail(t, "Error: The remote \"gone\" doesn't exist\nHint: those that there are: local; add it: incus remote add gone ADDRESS\n", "", "info")
+	s.MustFail(t, "Error: The remote \"gone\" doesn't exist\nHint: known remotes: local; to add it: incus remote add gone ADDRESS\n", "", "info")
 	s.MustRun(t, "", "info", "local:")
 }
 
@@ -382,14 +382,14 @@ func TestErrorExplainsThatTheClientIsUntrusted(t *testing.T) {
 	s.MustRun(t, "", "remote", "add", "prod", f.Token("s3cret", f.Address))
 	fingerprint := f.TrustedFingerprint
 	f.TrustedFingerprint = ""
-	s.MustFail(t, "Error: not authorized: the server of remote \"prod\" does not trust this client (certificate "+fingerprint+")\nHint: it was removed there, or never added, or has expired. "+
-		"Let an administrator run \"incus config trust add NAME\" and use the token here: incus remote remove prod; incus remote add prod TOKEN\n", "", "cluster", "list", "prod:")
+	s.MustFail(t, "Error: not authorized: the server of remote \"prod\" does not trust this client (certificate "+fingerprint+")\nHint: the certificate was removed, was never added, or has expired. "+
+		"Ask an administrator to run \"incus config trust add NAME\", then use the token: incus remote remove prod; incus remote add prod TOKEN\n", "", "cluster", "list", "prod:")
 	// Without a client certificate, no request is sent to the server.
 	asked := len(f.Requests())
 	if err := os.Remove(filepath.Join(s.Env["INCUS_CONF"], "client.key")); err != nil {
 		t.Fatal(err)
 	}
-	s.MustFail(t, "Error: Missing TLS client certificate and key\nHint: make them: incus remote generate-certificate; the server has to be told of the new certificate\n", "", "cluster", "list", "prod:")
+	s.MustFail(t, "Error: Missing TLS client certificate and key\nHint: generate them: incus remote generate-certificate; then add the new certificate to the server's trust store\n", "", "cluster", "list", "prod:")
 	if len(f.Requests()) != asked {
 		t.Error("the server was asked")
 	}
@@ -429,8 +429,8 @@ func TestEndorsedServerCertificateIsPinned(t *testing.T) {
 	}
 	s.MustRun(t, "", "remote", "add", "prod", f.Address, "--accept-certificate")
 	s.MustRun(t, "", "remote", "set-url", "prod", replaced)
-	if !s.Run("", "cluster", "list", "prod:") || !strings.Contains(s.Stderr.String(), "Warning: the certificate of remote \"prod\" was replaced, "+
-		"and its former key endorses the new one, which is kept from now on: "+client.Fingerprint(next.Leaf)) {
+	if !s.Run("", "cluster", "list", "prod:") || !strings.Contains(s.Stderr.String(), "Warning: the certificate of remote \"prod\" was replaced; "+
+		"the previous key endorses the new certificate, which is now pinned: "+client.Fingerprint(next.Leaf)) {
 		t.Errorf("stderr: %s", &s.Stderr)
 	}
 	if got := s.ConfigFile("servercerts/prod.crt"); got != cli.EncodeCertificate(next.Leaf) {
@@ -487,7 +487,7 @@ func TestClientCertificateIsCreatedAndPrinted(t *testing.T) {
 	if data, err := os.ReadFile(path); err != nil || string(data) != s.ConfigFile("client.crt") {
 		t.Error(err)
 	}
-	s.MustFail(t, "Error: A client certificate is already present\nHint: servers know this client by it. To give it up, move client.crt and client.key away from "+
+	s.MustFail(t, "Error: A client certificate is already present\nHint: servers identify this client by it. To replace it, move client.crt and client.key out of "+
 		s.Env["INCUS_CONF"]+"\n", "", "remote", "generate-certificate")
 	s.MustFail(t, "Error: Invalid certificate format \"der\"\nHint: use pem\n", "", "remote", "get-client-certificate", "-f", "der")
 	quiet := clitest.WithConfigDir(t)

@@ -38,7 +38,7 @@ func NewWebUICommand(a *cli.App) *cobra.Command {
 			}
 			listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 			if err != nil {
-				return api.Errorf(api.BadRequest, "%v", err).WithHint("choose another --port, or leave it out")
+				return api.Errorf(api.BadRequest, "%v", err).WithHint("choose another --port, or omit it")
 			}
 			handler := gate.New(c.Proxy(), uiPath)
 			fmt.Fprintf(a.Stdout, "Web server running at: http://%s%s\n", listener.Addr(), handler.Link())
@@ -56,7 +56,7 @@ func requireUI(ctx context.Context, c *client.Client) error {
 		return err
 	}
 	if _, err := c.Query(ctx, http.MethodGet, uiPath, nil, ""); errors.Is(err, api.NotFound) {
-		return api.Errorf(api.NotFound, "The server doesn't have a web UI installed").WithHint("upgrade it, or give its daemon one by INCUS_UI")
+		return api.Errorf(api.NotFound, "The server doesn't have a web UI installed").WithHint("upgrade the server, or set INCUS_UI for its daemon")
 	}
 	return nil
 }

@@ -89,7 +89,7 @@ func TestStaleResponseWarnsOnce(t *testing.T) {
 		t.Fatal(&s.Stderr)
 	}
 	want := "Warning: this cluster has no quorum (no_quorum); showing what this member last knew (index 7, since 2026/11/22 08:57 UTC)\n" +
-		"Warning: 1 of 3 voters answers, 2 are needed; start those that are missing: node2, node3. What keeps them away: incus cluster doctor\n"
+		"Warning: 1 of 3 voters answers, 2 are needed; start the missing voters: node2, node3. To find the cause: incus cluster doctor\n"
 	if diff := cmp.Diff(want, s.Stderr.String()); diff != "" {
 		t.Error(diff)
 	}
@@ -105,11 +105,11 @@ func TestWithoutDaemonTheErrorNamesTheSocket(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 	s.MustFail(t, "Error: Daemon still not running after 1s timeout (The incus daemon doesn't appear to be started (socket path: "+path+"))\n"+
-		"Hint: look into the daemon's log for what it is waiting for\n", "", "admin", "waitready", "-t", "1")
+		"Hint: check the daemon log to see what it is waiting for\n", "", "admin", "waitready", "-t", "1")
 }
 
 func TestUnknownRemotesAreRejected(t *testing.T) {
-	const hint = "Hint: those that there are: images, local; add it: incus remote add web ADDRESS\n"
+	const hint = "Hint: known remotes: images, local; to add it: incus remote add web ADDRESS\n"
 	s := clitest.Clustered(t)
 	for _, args := range []string{"cluster list web:", "cluster show web:node1", "query web:/1.0", "config get web: user.x"} {
 		s.MustFail(t, "Error: The remote \"web\" doesn't exist\n"+hint, "", strings.Fields(args)...)
@@ -118,7 +118,7 @@ func TestUnknownRemotesAreRejected(t *testing.T) {
 	s.MustFail(t, "Error: The remote \"web\" doesn't exist\n"+hint, "", "cluster", "list")
 	s.MustRun(t, "", "cluster", "list", "local:")
 	s.MustRun(t, "", "cluster", "list", "--force-local")
-	s.MustFail(t, "Error: The remote \"web\" doesn't exist\nHint: --force-local leaves the remotes in config.yml aside\n",
+	s.MustFail(t, "Error: The remote \"web\" doesn't exist\nHint: --force-local ignores the remotes in config.yml\n",
 		"", "cluster", "list", "web:", "--force-local")
 }
 

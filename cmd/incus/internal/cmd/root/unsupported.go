@@ -12,26 +12,26 @@ import (
 // unsupportedCommands are the Incus commands that this version lacks. With any arguments, each fails with the reason
 // and an alternative, because "unknown command" would suggest a typo.
 var unsupportedCommands = []struct{ parent, names, reason, hint string }{
-	{"", "snapshot", "instances have no snapshots yet", "copy the instance, which may run: incus copy INSTANCE NAME"},
-	{"", "export import", "instances have no backups yet", "make an image of the instance, and write it to a file: incus publish, incus image export"},
-	{"", "port-forward", "it forwards no ports", "ssh can do that: ssh -L PORT:ADDRESS:PORT SERVER, with the instance's address from incus list"},
-	{"", "low-level debug", "it is for virtual machines", "see incus info INSTANCE --show-log"},
+	{"", "snapshot", "instances have no snapshots yet", "copy the instance, even while it is running: incus copy INSTANCE NAME"},
+	{"", "export import", "instances have no backups yet", "publish the instance as an image and export it: incus publish, incus image export"},
+	{"", "port-forward", "port forwarding is not supported", "use an SSH tunnel: ssh -L PORT:ADDRESS:PORT SERVER, with the instance's address from incus list"},
+	{"", "low-level debug", "it applies only to virtual machines", "see incus info INSTANCE --show-log"},
 
-	{"admin", "os", "it is for servers with IncusOS", "use the tools of the server's own system"},
-	{"admin", "recover", "pools are known by a mark on their disk", "a server in the place of a dead member uses its disks on: incus cluster replace"},
-	{"admin", "sql", "there is no SQL database", "the API shows what is stored: incus query /1.0/profiles?recursion=1"},
+	{"admin", "os", "it applies only to IncusOS", "use the tools of the host's operating system"},
+	{"admin", "recover", "storage pools are identified by a marker on disk", "a server that replaces a dead member reuses its disks: incus cluster replace"},
+	{"admin", "sql", "there is no SQL database", "query the API instead: incus query /1.0/profiles?recursion=1"},
 
-	{"network", "acl address-set", "networks have no access lists", "filter with rules of your own on the servers: nft"},
-	{"network", "forward load-balancer", "networks forward no addresses", "use rules of your own on the servers (nft), or a proxy in an instance"},
-	{"network", "integration peer peer-group", "it is for ovn networks", "a network of the type physical leads to other networks"},
-	{"network", "zone", "there are no DNS zones", "a bridge answers for its own instances: see dns.domain and dns.mode in docs/networks.md"},
+	{"network", "acl address-set", "network ACLs are not supported", "add your own nftables rules on the hosts"},
+	{"network", "forward load-balancer", "network forwards and load balancers are not supported", "add your own nftables rules on the hosts, or run a proxy in an instance"},
+	{"network", "integration peer peer-group", "it applies only to OVN networks", "use a network of type physical to connect to other networks"},
+	{"network", "zone", "there are no DNS zones", "a bridge resolves the names of its own instances: see dns.domain and dns.mode in docs/networks.md"},
 
-	{"storage", "bucket", "there is no object storage", "run a server for it in an instance, on a storage volume"},
-	{"storage volume", "copy cp", "volumes cannot be copied yet", "make another volume, attach both to an instance, and copy the files there"},
+	{"storage", "bucket", "there is no object storage", "run an object storage server in an instance, on a storage volume"},
+	{"storage volume", "copy cp", "volumes cannot be copied yet", "create another volume, attach both to an instance, and copy the files"},
 	{"storage volume", "snapshot", "volumes have no snapshots yet", "attach the volume to an instance, and copy its files: incus storage volume attach"},
 	{"storage volume", "export import", "volumes have no backups yet", "attach the volume to an instance, and copy its files: incus file pull -r, incus file push -r"},
-	{"storage volume", "file", "files are reached through instances only", "attach the volume to an instance: incus storage volume attach; then: incus file"},
-	{"storage volume", "bitmap nbd", "it is for virtual machines", "attach the volume to an instance: incus storage volume attach"},
+	{"storage volume", "file", "files are accessible only through instances", "attach the volume to an instance: incus storage volume attach; then: incus file"},
+	{"storage volume", "bitmap nbd", "it applies only to virtual machines", "attach the volume to an instance: incus storage volume attach"},
 }
 
 // addUnsupported adds unsupportedCommands to the command tree.

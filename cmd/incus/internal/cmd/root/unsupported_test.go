@@ -11,9 +11,9 @@ import (
 func TestUnsupportedCommandsSuggestAlternatives(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.MustFail(t, "Error: This version does not have the command \"incus snapshot\" of Incus: instances have no snapshots yet\n"+
-		"Hint: copy the instance, which may run: incus copy INSTANCE NAME\n", "", "snapshot", "create", "c1", "--stateful")
+		"Hint: copy the instance, even while it is running: incus copy INSTANCE NAME\n", "", "snapshot", "create", "c1", "--stateful")
 	s.MustFail(t, "Error: This version does not have the command \"incus storage volume cp\" of Incus: volumes cannot be copied yet\n"+
-		"Hint: make another volume, attach both to an instance, and copy the files there\n", "", "storage", "volume", "cp", "--mode", "push", "a/b", "a/c")
+		"Hint: create another volume, attach both to an instance, and copy the files\n", "", "storage", "volume", "cp", "--mode", "push", "a/b", "a/c")
 	s.WantRequests(t)
 }
 

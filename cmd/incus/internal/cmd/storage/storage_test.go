@@ -85,7 +85,7 @@ func TestVolumeMoveRenames(t *testing.T) {
 	s := withVolume(t)
 	for _, args := range []string{"local/backups fast/backups", "local/backups local/backups --target-project shop", "local/a local/a --destination-target node2"} {
 		s.MustFail(t, "Error: This version does not move volumes to other pools, members or projects\n"+
-			"Hint: make another volume there, attach both to an instance, and copy the files\n", "", strings.Fields("storage volume move "+args)...)
+			"Hint: create a volume at the destination, attach both to an instance, and copy the files\n", "", strings.Fields("storage volume move "+args)...)
 	}
 	s.MustFail(t, "Error: Invalid volume \"backups\"\nHint: name the pool, too: POOL/VOLUME\n", "", "storage", "volume", "move", "backups", "local/old")
 	s.WantRequests(t)
@@ -94,7 +94,7 @@ func TestVolumeMoveRenames(t *testing.T) {
 func TestInstanceVolumesAreRejected(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.MustFail(t, "Error: This version has commands for custom volumes only, and not for container/c1\n"+
-		"Hint: an instance has its root disk in its devices: incus config show c1 --expanded\n", "", "storage", "volume", "show", "local", "container/c1")
+		"Hint: the root disk of an instance is one of its devices: incus config show c1 --expanded\n", "", "storage", "volume", "show", "local", "container/c1")
 	s.WantRequests(t)
 }
 
@@ -351,7 +351,7 @@ func TestInvalidArgumentsAreRejectedBeforeAnyRequest(t *testing.T) {
 		"storage create local dir =1":     "Invalid key=value configuration: =1",
 		"storage set local size=1 x":      "Invalid key=value configuration: x",
 		"storage show local:":             "Missing storage pool name\nHint: usage: incus storage show [<remote>:]<pool> [flags]",
-		"network delete web:br0":          "The remote \"web\" doesn't exist\nHint: those that there are: images, local; add it: incus remote add web ADDRESS",
+		"network delete web:br0":          "The remote \"web\" doesn't exist\nHint: known remotes: images, local; to add it: incus remote add web ADDRESS",
 		"profile device add p d nic a":    "Invalid key=value configuration: a",
 		"project create p --config a":     "Invalid key=value configuration: a",
 		"storage volume list local -f x":  "Invalid format \"x\": use one of csv, json, table, yaml, compact, markdown",
@@ -368,8 +368,8 @@ func TestPropertiesCanBeReadAndSomeChanged(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 	s.MustFail(t, "Error: The property \"size\" does not exist on the storage pool \"local\"\n"+
-		"Hint: those that there are: description, driver, locations, message, name, status, used_by\n", "", "storage", "get", "-p", "local", "size")
-	s.MustFail(t, "Error: The property \"driver\" does not exist on the storage pool \"local\"\nHint: those that there are: description\n",
+		"Hint: valid values: description, driver, locations, message, name, status, used_by\n", "", "storage", "get", "-p", "local", "size")
+	s.MustFail(t, "Error: The property \"driver\" does not exist on the storage pool \"local\"\nHint: valid values: description\n",
 		"", "storage", "set", "-p", "local", "driver=zfs")
 	s.WantNoWrites(t)
 }

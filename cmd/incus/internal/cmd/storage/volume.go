@@ -77,7 +77,7 @@ func withPoolArg(a *cli.App, command func(*volumeResource) *cobra.Command) *cobr
 		}
 		if kind, name, _ := strings.Cut(args[1], "/"); slices.Contains([]string{"container", "virtual-machine", "image"}, kind) {
 			return api.Errorf(api.NotImplemented, "This version has commands for custom volumes only, and not for %s/%s", kind, name).
-				WithHint("an instance has its root disk in its devices: incus config show %s --expanded", name)
+				WithHint("the root disk of an instance is one of its devices: incus config show %s --expanded", name)
 		}
 		return check(cmd, args[1:])
 	}
