@@ -1,14 +1,12 @@
-// Package client is a typed Go client of the REST API, over the daemon's unix socket or over HTTPS with a pinned
-// certificate.
+// Package client is a typed Go client for the REST API, over the daemon's unix socket or over HTTPS with a pinned
+// certificate. See docs/go-client.md for using it from another module.
 //
-// The command line, joining members and tests use it. A refusal by the server is returned as an *api.Error, or as a
-// *RefusedError if it names several problems. So errors.Is(err, api.TokenExpired) also works for errors that came
-// over the wire.
+// A server error is returned as an *api.Error, or as a *RefusedError if it lists several problems. Both carry a reason,
+// so errors.Is(err, api.TokenExpired) works on errors received from the server.
 //
-// Every call has a context and ends: after Options.Timeout the client gives up a silent server. If the call may have
-// changed something, the error then has the reason api.OutcomeUnknown, because it is not known that the call has
-// failed. The client never uses a proxy, because it talks to members of a cluster.
+// Every call takes a context, and a request times out after Options.Timeout. If a timed-out request may have changed
+// state, the error has the reason api.OutcomeUnknown. The client never uses an HTTP proxy, because it talks to cluster
+// members.
 //
-// A Client is safe for concurrent use. The package only knows the protocol; it asks the user nothing and prints
-// nothing.
+// A Client is safe for concurrent use. The package implements only the protocol: it never prompts or prints.
 package client

@@ -49,26 +49,36 @@ type Request struct {
 // New starts a server that ends with the test.
 func New(t testing.TB) *Server {
 	t.Helper()
-	// t.TempDir could be too long: the path of a socket may have only 107 bytes.
-	dir, err := os.MkdirTemp("", "incus")
+	s, stop, err := Start()
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &Server{Dir: dir, handlers: make(map[string]http.HandlerFunc)}
+	t.Cleanup(stop)
+	return s
+}
+
+// Start is New for examples, which have no testing.TB. The caller must call stop.
+func Start() (s *Server, stop func(), err error) {
+	// t.TempDir could be too long: the path of a socket may have only 107 bytes.
+	dir, err := os.MkdirTemp("", "incus")
+	if err != nil {
+		return nil, nil, err
+	}
+	s = &Server{Dir: dir, handlers: make(map[string]http.HandlerFunc)}
 	listener, err := net.Listen("unix", s.Socket())
 	if err != nil {
-		t.Fatal(err)
+		os.RemoveAll(dir)
+		return nil, nil, err
 	}
 	server := httptest.NewUnstartedServer(http.HandlerFunc(s.serve))
 	server.Listener.Close()
 	server.Listener = listener
 	server.Start()
-	t.Cleanup(func() {
+	return s, func() {
 		s.DropEvents()
 		server.Close()
 		os.RemoveAll(dir)
-	})
-	return s
+	}, nil
 }
 
 // ServeTLS also opens the server for HTTPS, with the certificate pair, until the test ends. It returns the address as
