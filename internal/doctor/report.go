@@ -69,7 +69,7 @@ func (r *Reporter) report(reach func(*api.MemberReport, *raftstore.Store)) api.M
 		if m, ok := view.Member(store.ID()); ok && view.Cluster().Enabled {
 			report.Name, report.ID, report.Address = m.Name, m.ID, m.Address
 		}
-		if out := store.ShutOutReason(); out != nil {
+		if out := store.FenceReason(); out != nil {
 			report.ShutOut, report.ShutOutReason = out.Message, out.Reason
 		}
 		reach(&report, store)

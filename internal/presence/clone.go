@@ -66,7 +66,7 @@ func (c CloneDetector) Run(ctx context.Context) {
 // check excludes this server from the cluster and fails with api.MemberCopied if another process answers as this member
 // at an address that the cluster has for it. If the server is already excluded, check fails with that reason.
 func (c CloneDetector) check(ctx context.Context, store *raftstore.Store) error {
-	if reason := store.ShutOutReason(); reason != nil {
+	if reason := store.FenceReason(); reason != nil {
 		return reason
 	}
 	view := store.Local()
@@ -83,7 +83,7 @@ func (c CloneDetector) check(ctx context.Context, store *raftstore.Store) error 
 	for _, address := range slices.Compact(append([]string{m.Address}, c.queryAddresses(ctx, others, m.Name)...)) {
 		if c.runsAt(ctx, store.ID(), address) {
 			reason := errCloned(m.Name, address, c.Dir)
-			store.ShutOut(reason)
+			store.Fence(reason)
 			return reason
 		}
 	}

@@ -46,7 +46,7 @@ func (s *Store) Position() state.MemberReadmit {
 func (s *Store) FetchPresent(ctx context.Context) (*state.View, error) {
 	if s.votes() {
 		why := "This member was shut out by a recovery"
-		if reason := s.shutOut.Load(); reason != nil {
+		if reason := s.fenceReason.Load(); reason != nil {
 			why = reason.Message
 		}
 		return nil, api.Errorf(api.MemberFenced, "%s; it had a vote, so it may hold changes that the recovered cluster lost, and cannot follow it", why)

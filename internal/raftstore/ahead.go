@@ -54,13 +54,13 @@ func (a *aheadLog) StoreLogs(logs []*raft.Log) error {
 	a.mu.Lock()
 	a.pending = w
 	a.mu.Unlock()
-	if !a.spawn(func() { a.carryOut(w) }) {
+	if !a.spawn(func() { a.writePending(w) }) {
 		return errStopped
 	}
 	return nil
 }
 
-func (a *aheadLog) carryOut(w *write) {
+func (a *aheadLog) writePending(w *write) {
 	defer close(w.ended)
 	if w.err = a.LogStore.StoreLogs(w.logs); w.err == nil {
 		a.mu.Lock()

@@ -78,10 +78,10 @@ func (c *logCache) DeleteRange(from, to uint64) error {
 
 func (c *logCache) clear() { c.logs, c.bytes = nil, 0 }
 
-// atOnce returns as many of the entries as are sent in one message: the first one, and those after it that fit into
+// limitEntries returns as many of the entries as are sent in one message: the first one, and those after it that fit into
 // appendBytes together with it. Raft itself counts entries, up to 64 in a message, and one entry may have some
 // megabytes. Raft sends the remaining entries after the answer.
-func atOnce(entries []*raft.Log) []*raft.Log {
+func limitEntries(entries []*raft.Log) []*raft.Log {
 	size := 0
 	for i, l := range entries {
 		if size += len(l.Data); size > appendBytes && i > 0 {

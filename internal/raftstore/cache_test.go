@@ -68,10 +68,10 @@ func TestCacheHasTheNewestEntriesAndBoundedBytes(t *testing.T) {
 	must(cache.StoreLogs(entries(35, 36, 11)))
 	var l raft.Log
 	if must(cache.GetLog(35, &l)); len(l.Data) != 11 {
-		t.Error("an entry that was taken back is still there")
+		t.Error("an entry that was truncated is still there")
 	}
 	if err := cache.GetLog(37, &l); !errors.Is(err, raft.ErrLogNotFound) {
-		t.Errorf("an entry that was taken back: %v", err)
+		t.Errorf("an entry that was truncated: %v", err)
 	}
 	must(cache.StoreLogs(entries(100, 101, 10))) // after a leader's snapshot
 	if !read(100) || !read(101) || read(36) {
@@ -81,11 +81,11 @@ func TestCacheHasTheNewestEntriesAndBoundedBytes(t *testing.T) {
 
 func TestMessageHasBoundedBytes(t *testing.T) {
 	for _, tt := range []struct{ size, want int }{{100, 64}, {appendBytes / 4, 4}, {appendBytes / 2, 2}, {appendBytes + 1, 1}} {
-		if got := len(atOnce(entries(1, 64, tt.size))); got != tt.want {
+		if got := len(limitEntries(entries(1, 64, tt.size))); got != tt.want {
 			t.Errorf("of entries with %d bytes %d are sent at once, want %d", tt.size, got, tt.want)
 		}
 	}
-	if got := atOnce(nil); len(got) != 0 {
+	if got := limitEntries(nil); len(got) != 0 {
 		t.Errorf("a heartbeat has %d entries", len(got))
 	}
 }

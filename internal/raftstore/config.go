@@ -82,7 +82,7 @@ type Config struct {
 	ID string
 	// ClusterID names the cluster; connections between different clusters are refused.
 	ClusterID string
-	// Dir is the replica's own folder. If Create is set, Open makes it. Otherwise it must hold a replica.
+	// Dir is the replica's own directory. If Create is set, Open makes it. Otherwise it must hold a replica.
 	Dir    string
 	Create bool
 	// Bootstrap makes a new replica a cluster of one. Without it a new replica waits
@@ -98,7 +98,7 @@ type Config struct {
 	// CommitHint is the index of an entry that is known to be committed. Open applies the log up to it, so that the
 	// local view works before there is a quorum, and without one.
 	CommitHint uint64
-	// Held, if not 0, is the index of an entry that is known to have been on the disk in this folder. A log that ends
+	// Held, if not 0, is the index of an entry that is known to have been on the disk in this directory. A log that ends
 	// before it is an older copy, and Open refuses it.
 	Held uint64
 	// SaveCommitHint, if set, is called with a newer hint, at most once a second and when the store is closed.
@@ -121,10 +121,10 @@ type Config struct {
 	// Incarnation is the cluster's incarnation that the replica belonged to when it was last open; 0 for a new
 	// replica.
 	Incarnation int
-	// ShutOut, if set, is why this member takes no part in its cluster; see Store.ShutOut.
-	ShutOut *api.Error
+	// FenceReason, if set, is why this member is fenced; see Store.Fence.
+	FenceReason *api.Error
 	// OnFenced, if set, is called after this member has met one of a later incarnation of the cluster. The store is
-	// already shut out by then, and reason says why.
+	// already fenced by then, and reason says why.
 	OnFenced func(reason *api.Error)
 	// OnLeader, if set, runs while this member leads; its context ends with leadership.
 	OnLeader func(ctx context.Context)

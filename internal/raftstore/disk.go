@@ -28,7 +28,7 @@ var keyFormat = []byte("incus.format")
 // lockTime bounds the wait for the lock on the log file.
 const lockTime = 2 * time.Second
 
-// disk is one replica's folder: log, stable store and snapshots.
+// disk is one replica's directory: log, stable store and snapshots.
 type disk struct {
 	dir       string
 	db        *fileLog
@@ -39,7 +39,7 @@ type disk struct {
 
 func logFile(dir string) string { return filepath.Join(dir, "raft.db") }
 
-// openDisk opens the replica's folder. It makes a new replica only if cfg.Create is set. Otherwise it checks the
+// openDisk opens the replica's directory. It makes a new replica only if cfg.Create is set. Otherwise it checks the
 // whole replica before it changes anything: with an empty log in place of a lost one, this member would have
 // forgotten its votes.
 func openDisk(cfg *Config) (*disk, error) {
@@ -72,7 +72,7 @@ func openDisk(cfg *Config) (*disk, error) {
 }
 
 func (d *disk) openLog() (err error) {
-	if d.db, err = openFileLog(logFile(d.dir), forWork()); err != nil {
+	if d.db, err = openFileLog(logFile(d.dir), writeOptions()); err != nil {
 		return err
 	}
 	if err := d.migrate(); err != nil {
@@ -82,7 +82,7 @@ func (d *disk) openLog() (err error) {
 	return nil
 }
 
-// format returns the format of the folder; 0 if the folder is new.
+// format returns the format of the directory; 0 if the directory is new.
 func (d *disk) format() (uint64, error) {
 	v, err := d.db.Get(keyFormat)
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
@@ -94,7 +94,7 @@ func (d *disk) format() (uint64, error) {
 	if err != nil {
 		return 0, diskError("read the log", err)
 	}
-	if err := judgeFormat(logFile(d.dir), v); err != nil {
+	if err := checkFormat(logFile(d.dir), v); err != nil {
 		return 0, err
 	}
 	return binary.BigEndian.Uint64(v), nil

@@ -83,7 +83,7 @@ func (s *Store) excluded() error {
 	if r, removed := s.Removal(); removed {
 		return r.Refusal()
 	}
-	if reason := s.shutOut.Load(); reason != nil {
+	if reason := s.fenceReason.Load(); reason != nil {
 		return reason
 	}
 	return nil
@@ -116,10 +116,10 @@ func (s *Store) refusal(id, fingerprint string) *welcome {
 	return &welcome{Error: api.Errorf(api.NotAuthorized, "the certificate %.12s is not that of a member known here", fingerprint)}
 }
 
-// ShutOut excludes this member from its cluster for good, for a reason other than its removal. Everything that waits
-// for the cluster ends with that reason. Further calls change nothing: the first reason stays.
-func (s *Store) ShutOut(reason *api.Error) {
-	if !s.shutOut.CompareAndSwap(nil, reason) {
+// Fence permanently excludes this member from its cluster, for a reason other than its removal. Calls that wait for
+// the cluster fail with that reason. Further calls have no effect.
+func (s *Store) Fence(reason *api.Error) {
+	if !s.fenceReason.CompareAndSwap(nil, reason) {
 		return
 	}
 	s.cfg.Logger.Error("this member takes no part in its cluster any more", "reason", reason.Reason, "err", reason.Message)
@@ -128,22 +128,22 @@ func (s *Store) ShutOut(reason *api.Error) {
 	s.clients.closeAll()
 }
 
-// RestateShutOut replaces the reason for which this member was shut out, once more is known about it.
-func (s *Store) RestateShutOut(reason *api.Error) { s.shutOut.Store(reason) }
+// SetFenceReason replaces the reason for which this member was fenced, once more is known about it.
+func (s *Store) SetFenceReason(reason *api.Error) { s.fenceReason.Store(reason) }
 
-// ShutOutReason returns why this member was shut out; nil if it was not.
-func (s *Store) ShutOutReason() *api.Error { return s.shutOut.Load() }
+// FenceReason returns why this member was fenced; nil if it was not.
+func (s *Store) FenceReason() *api.Error { return s.fenceReason.Load() }
 
 // learnFenced is called when another member, which has proved its key, is of a later incarnation than this one. It
-// shuts this member out.
+// fences this member.
 func (s *Store) learnFenced(by string, reason *api.Error) {
 	if s.excluded() != nil {
 		return
 	}
-	s.ShutOut(reason)
+	s.Fence(reason)
 	s.spawn(func() {
 		reason := s.explain(by, reason)
-		s.shutOut.Store(reason)
+		s.fenceReason.Store(reason)
 		if s.cfg.OnFenced != nil {
 			s.cfg.OnFenced(reason)
 		}

@@ -30,11 +30,11 @@ func (s *Store) Track(c net.Conn, peer string) net.Conn { return s.track(c, peer
 // does not wait for the outcome. A leader does the same if its voters die right after it has asked them.
 func (s *Store) BeginDemotion(id string) { s.raft.DemoteVoter(raft.ServerID(id), 0, 0) }
 
-// Calm reports whether this member sends the member id only the few heartbeats that a member without a vote gets.
-func (s *Store) Calm(id string) bool {
+// PacesHeartbeats reports whether this member sends the member id heartbeats at the lower rate for non-voters.
+func (s *Store) PacesHeartbeats(id string) bool {
 	s.transport.mu.Lock()
 	defer s.transport.mu.Unlock()
-	return s.transport.contact(id).calm
+	return s.transport.contact(id).nonVoter
 }
 
 // CommitRepeat is how often a leader repeats what is committed.
@@ -54,7 +54,7 @@ func (s *Store) DisableSync() (err error) {
 	if err := l.db.Close(); err != nil {
 		return err
 	}
-	options := forWork()
+	options := writeOptions()
 	options.NoGrowSync = true
 	l.db, err = raftboltdb.New(raftboltdb.Options{Path: l.path, BoltOptions: options, NoSync: true})
 	return err

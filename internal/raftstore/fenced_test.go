@@ -35,9 +35,9 @@ func (c *cluster) recover(n *node) {
 	c.leader()
 }
 
-// A recovery may leave a machine behind. With that machine's key alone nobody can shut out a member, whatever lineage
+// A recovery may leave a machine behind. With that machine's key alone nobody can fence a member, whatever lineage
 // he claims.
-func TestKeyOfAFencedMemberShutsOutNoMember(t *testing.T) {
+func TestKeyOfAFencedMemberFencesNoMember(t *testing.T) {
 	c := newCluster(t, 2)
 	leader := c.leader()
 	fenced := c.follower()
@@ -55,8 +55,8 @@ func TestKeyOfAFencedMemberShutsOutNoMember(t *testing.T) {
 			t.Errorf("%+v was answered with %v", claim, err)
 		}
 		must(t, c.set(leader, "user.x", "1"))
-		if why := leader.store.ShutOutReason(); why != nil {
-			t.Errorf("shut out by %+v: %v", claim, why)
+		if why := leader.store.FenceReason(); why != nil {
+			t.Errorf("fenced by %+v: %v", claim, why)
 		}
 	}
 }

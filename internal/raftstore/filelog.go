@@ -35,9 +35,9 @@ func openFileLog(path string, options *bbolt.Options) (*fileLog, error) {
 	return &fileLog{path: path, db: db, syncDir: durable.Sync}, nil
 }
 
-// forWork returns the options for a log that is written to. A commit costs half when bbolt does not keep its list of
+// writeOptions returns the options for a log that is written to. A commit costs half when bbolt does not keep its list of
 // free pages on the disk.
-func forWork() *bbolt.Options {
+func writeOptions() *bbolt.Options {
 	return &bbolt.Options{NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, Timeout: lockTime}
 }
 
@@ -55,7 +55,7 @@ func (l *fileLog) shrink(minSize int64) error {
 		return errors.Join(errUnusable, err)
 	}
 	failed := shrinkLog(l.path)
-	db, err := raftboltdb.New(raftboltdb.Options{Path: l.path, BoltOptions: forWork()})
+	db, err := raftboltdb.New(raftboltdb.Options{Path: l.path, BoltOptions: writeOptions()})
 	if err != nil {
 		return errors.Join(errUnusable, logError(l.path, err))
 	}

@@ -156,7 +156,7 @@ func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string) (net.Co
 	s.moves.missed(peer.ID, peer.Address)
 	var refused *refusedError
 	if errors.As(err, &refused) {
-		s.rivals.meet(peer.ID, link.Lineage.of(refused.Lineage))
+		s.splitBrain.observe(peer.ID, link.Lineage.of(refused.Lineage))
 		if link.Lineage.heeds(refused.Lineage) {
 			s.learnRemoval(refused.Removed)
 		}
@@ -299,7 +299,7 @@ func (s *Store) admitMember(h hello) *api.Error {
 	m, hasRow := view.Member(h.From)
 	own := s.lineage()
 	refusal, newer := judgeLineage(own, view, h.Lineage)
-	s.rivals.meet(h.From, own.of(h.Lineage))
+	s.splitBrain.observe(h.From, own.of(h.Lineage))
 	switch {
 	case !newer || !hasRow || m.State != state.MemberActive:
 	case m.Fenced == 0:
@@ -313,7 +313,7 @@ func (s *Store) admitMember(h hello) *api.Error {
 	if h.Purpose == purposeAdopt {
 		return nil // a member of an earlier lineage asks how it can follow this one
 	}
-	if reason := s.shutOut.Load(); reason != nil && refusal == nil {
+	if reason := s.fenceReason.Load(); reason != nil && refusal == nil {
 		refusal = reason
 	}
 	return refusal

@@ -10,7 +10,7 @@ import (
 )
 
 // A Lineage says from which recoveries of the cluster a replica comes. Each recovery begins a new incarnation of the
-// cluster. Members of an earlier incarnation are shut out, because their entries may differ from those of the
+// cluster. Members of an earlier incarnation are fenced, because their entries may differ from those of the
 // recovered cluster. Both ends of each connection send their lineage.
 type Lineage struct {
 	// Incarnation is 1 before the first recovery, and one more after each. It is 0 for a replica that is still empty.
@@ -32,8 +32,8 @@ const (
 	kinOlder
 	// kinNewer means that the other lineage comes from this one, by recoveries that are not known here.
 	kinNewer
-	// kinRival means that neither lineage comes from the other, or that this cannot be found out.
-	kinRival
+	// kinDiverged means that neither lineage comes from the other, or that this cannot be found out.
+	kinDiverged
 )
 
 // of returns the relation of other to l. An empty replica is kinSame with every lineage, because it has nothing that
@@ -49,7 +49,7 @@ func (l Lineage) of(other Lineage) kin {
 	case other.Incarnation == l.Incarnation && other.Recovery == l.Recovery:
 		return kinSame
 	}
-	return kinRival
+	return kinDiverged
 }
 
 // descends reports whether l is known to come from other, which is of an earlier incarnation. All lineages of a
@@ -63,7 +63,7 @@ func (l Lineage) descends(other Lineage) bool {
 }
 
 // heeds reports whether a removal announced by a member of other is valid for a replica of l. It is not valid if a
-// recovery may have ended other, or if other is a rival. A replica of the first incarnation accepts it from every
+// recovery may have ended other, or if other has diverged. A replica of the first incarnation accepts it from every
 // lineage, because all of them come from the first.
 func (l Lineage) heeds(other Lineage) bool {
 	if l.Incarnation <= 1 {
@@ -105,8 +105,8 @@ func fencedBy(view *state.View) *api.Error {
 		r.Name, r.At.Format(time.RFC3339), r.Incarnation)
 }
 
-// refuseRival returns the refusal for a member of a rival lineage.
-func refuseRival(own Lineage, view *state.View, other Lineage) *api.Error {
+// refuseSplitBrain returns the refusal for a member of a diverged lineage.
+func refuseSplitBrain(own Lineage, view *state.View, other Lineage) *api.Error {
 	here := own.String()
 	if r, ok := view.Recovery(); ok {
 		here = fmt.Sprintf("%s, from the copy of %q at %s", own, r.Name, r.At.Format(time.RFC3339))
@@ -116,16 +116,16 @@ func refuseRival(own Lineage, view *state.View, other Lineage) *api.Error {
 }
 
 // judgeLineage decides about a connection between this member and another one that it knows. newer is set if the
-// other lineage is newer, so that this member must stop. Two rivals only refuse each other, because people must
-// decide which of them goes on.
+// other lineage is newer, so that this member must stop. In a split brain both sides only refuse each other, because
+// the administrator must decide which of them continues.
 func judgeLineage(own Lineage, view *state.View, other Lineage) (refusal *api.Error, newer bool) {
 	switch own.of(other) {
 	case kinOlder:
 		return fencedBy(view), false
 	case kinNewer:
 		return api.Errorf(api.MemberFenced, "The cluster was recovered, as incarnation %d, without this member, which is of incarnation %d", other.Incarnation, own.Incarnation), true
-	case kinRival:
-		return refuseRival(own, view, other), false
+	case kinDiverged:
+		return refuseSplitBrain(own, view, other), false
 	}
 	return nil, false
 }

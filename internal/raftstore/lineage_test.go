@@ -41,16 +41,16 @@ func TestLineagesAreComparedByTheirRecoveries(t *testing.T) {
 		{"one from before the second recovery", lineage("r", "s"), lineage("r"), kinOlder, false},
 		{"one from after the second", lineage("r"), lineage("r", "s"), kinNewer, true},
 		{"one from after the third", lineage("r"), lineage("r", "s", "t"), kinNewer, true},
-		{"two recoveries of one incarnation", lineage("r"), lineage("q"), kinRival, false},
-		{"a higher number of another descent", lineage("r"), lineage("q", "s"), kinRival, false},
-		{"a lower number of another descent", lineage("q", "s"), lineage("r"), kinRival, false},
-		{"the same recovery is only the last but one", lineage("r"), lineage("q", "r", "s"), kinRival, false},
-		{"only a number", lineage("r"), Lineage{Incarnation: 999}, kinRival, false},
+		{"two recoveries of one incarnation", lineage("r"), lineage("q"), kinDiverged, false},
+		{"a higher number of another descent", lineage("r"), lineage("q", "s"), kinDiverged, false},
+		{"a lower number of another descent", lineage("q", "s"), lineage("r"), kinDiverged, false},
+		{"the same recovery is only the last but one", lineage("r"), lineage("q", "r", "s"), kinDiverged, false},
+		{"only a number", lineage("r"), Lineage{Incarnation: 999}, kinDiverged, false},
 		{"only a number, of one that was never recovered", root, Lineage{Incarnation: 999}, kinNewer, true},
-		{"one that does not say what was before", lineage("r"), Lineage{Incarnation: 3, Recovery: "s"}, kinRival, false},
-		{"only a number, and lower", lineage("r", "s"), Lineage{Incarnation: 2}, kinRival, false},
+		{"one that does not say what was before", lineage("r"), Lineage{Incarnation: 3, Recovery: "s"}, kinDiverged, false},
+		{"only a number, and lower", lineage("r", "s"), Lineage{Incarnation: 2}, kinDiverged, false},
 		{"as far back as is remembered", lineage("a", "b"), many, kinNewer, true},
-		{"further back than is remembered", lineage("a"), many, kinRival, false},
+		{"further back than is remembered", lineage("a"), many, kinDiverged, false},
 		{"the root is before all that is remembered", root, many, kinNewer, true},
 	}
 	for _, tt := range tests {
@@ -58,7 +58,7 @@ func TestLineagesAreComparedByTheirRecoveries(t *testing.T) {
 			if got := tt.own.of(tt.other); got != tt.want {
 				t.Errorf("got %d, want %d", got, tt.want)
 			}
-			back := map[kin]kin{kinSame: kinSame, kinOlder: kinNewer, kinNewer: kinOlder, kinRival: kinRival}
+			back := map[kin]kin{kinSame: kinSame, kinOlder: kinNewer, kinNewer: kinOlder, kinDiverged: kinDiverged}
 			if got := tt.other.of(tt.own); got != back[tt.want] {
 				t.Errorf("the other way round: got %d, want %d", got, back[tt.want])
 			}
@@ -94,7 +94,7 @@ func TestALongLineageFitsIntoAnOpeningMessage(t *testing.T) {
 		t.Fatalf("lineage %+v, before the last recovery %+v", l, before)
 	}
 	h := hello{Cluster: uuid.NewString(), From: uuid.NewString(), To: uuid.NewString(), Purpose: purposeAdopt, Lineage: l}
-	w := welcome{Lineage: l, Error: refuseRival(l, tables.View(), l), Removed: &state.Removed{ID: uuid.NewString(), Name: fmt.Sprintf("%063d", 1), Fingerprint: fmt.Sprintf("%064d", 1), Former: fmt.Sprintf("%064d", 2)}}
+	w := welcome{Lineage: l, Error: refuseSplitBrain(l, tables.View(), l), Removed: &state.Removed{ID: uuid.NewString(), Name: fmt.Sprintf("%063d", 1), Fingerprint: fmt.Sprintf("%064d", 1), Former: fmt.Sprintf("%064d", 2)}}
 	for _, v := range []any{h, w} {
 		data, err := json.Marshal(v)
 		if err != nil || len(data) >= maxHello/2 {

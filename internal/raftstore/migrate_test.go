@@ -106,7 +106,7 @@ func (f *format2Log) truncate(from uint64) {
 func (f *format2Log) create(t testing.TB, parent string) string {
 	dir := filepath.Join(parent, "replica")
 	check(t, os.Mkdir(dir, 0o700))
-	db, err := openFileLog(logFile(dir), forWork())
+	db, err := openFileLog(logFile(dir), writeOptions())
 	check(t, err)
 	logs := make([]*raft.Log, f.last()-uint64(len(f.pending)))
 	for i := range logs {
@@ -250,7 +250,7 @@ func TestInterruptedMigrationIsCompleted(t *testing.T) {
 			f := newFormat2Log()
 			f.append(300, 10)
 			dir := f.create(t, memory.TempDir(t))
-			db, err := openFileLog(logFile(dir), forWork())
+			db, err := openFileLog(logFile(dir), writeOptions())
 			check(t, err)
 			for _, step := range []func() error{
 				func() error { return db.StoreLogs(f.pending) },

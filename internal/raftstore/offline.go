@@ -111,9 +111,9 @@ func (c *Copy) take(d *disk, index uint64) error {
 var keyCurrentTerm = []byte("CurrentTerm")
 
 // Build makes a replica in dir that holds the state in view and nothing else. Index, term and servers are those of
-// view. The replica's current term is the given one, if that is later. A folder that is there is replaced, so nothing
+// view. The replica's current term is the given one, if that is later. A directory that is there is replaced, so nothing
 // may use it. Build blocks until everything is on the disk. If it is cut off, what it leaves does no harm, because no
-// note names that folder yet.
+// note names that directory yet.
 func Build(dir string, view *state.View, term uint64) error {
 	if err := os.RemoveAll(dir); err != nil {
 		return diskError("clear the folder of the new store", err)

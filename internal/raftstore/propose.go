@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// maxFold bounds the number of commands in one entry, and maxFoldBytes their size.
-	maxFold      = 256
-	maxFoldBytes = 1 << 20
+	// maxBatch bounds the number of commands in one entry, and maxBatchBytes their size.
+	maxBatch      = 256
+	maxBatchBytes = 1 << 20
 	// maxCommand bounds one command's body.
 	maxCommand = state.MaxCommand
 	// largeCommand is the size in bytes above which a command goes to the leader on a connection of its own.
@@ -217,9 +217,9 @@ func (s *Store) hold(reason *api.Error) {
 	s.held = reason
 }
 
-// fold gathers proposals into entries. Proposals that arrive while an entry waits for its commit share the next
-// entry.
-func (s *Store) fold() {
+// batchProposals combines proposals into entries. Proposals that arrive while an entry waits for its commit share the
+// next entry.
+func (s *Store) batchProposals() {
 	slots := make(chan struct{}, entriesInFlight)
 	var held *proposal // did not fit into the last entry
 	for {
@@ -251,7 +251,7 @@ func (s *Store) gather(held *proposal) []*proposal {
 		}
 	}
 	size := len(batch[0].cmd.Body)
-	for len(batch) < maxFold && size < maxFoldBytes {
+	for len(batch) < maxBatch && size < maxBatchBytes {
 		select {
 		case p := <-s.proposals:
 			batch = append(batch, p)
@@ -263,11 +263,11 @@ func (s *Store) gather(held *proposal) []*proposal {
 	return batch
 }
 
-// split keeps an entry below twice maxFoldBytes. If the last command is large, split returns it apart, for the next
+// split keeps an entry below twice maxBatchBytes. If the last command is large, split returns it apart, for the next
 // entry.
 func split(batch []*proposal) ([]*proposal, *proposal) {
 	last := len(batch) - 1
-	if last > 0 && len(batch[last].cmd.Body) > maxFoldBytes {
+	if last > 0 && len(batch[last].cmd.Body) > maxBatchBytes {
 		return batch[:last], batch[last]
 	}
 	return batch, nil

@@ -24,15 +24,15 @@ type View struct {
 	// Silent says for how long each silent member has not answered the leader, by member ID. Only Read and
 	// ReadOrStale set it.
 	Silent map[string]time.Duration
-	// Rivals has the IDs of the members that this one has lately met in a rival cluster, which was recovered from the
-	// same cluster independently. Only ReadOrStale sets it.
-	Rivals map[string]bool
+	// SplitBrain has the IDs of the members recently seen in another cluster that was recovered independently from
+	// the same origin. Only ReadOrStale sets it.
+	SplitBrain map[string]bool
 }
 
 // Stale says why a view shows only what this member last knew.
 type Stale struct {
 	Reason api.Reason
-	// Message gives details if this member is shut out: by which recovery, for example.
+	// Message gives details if this member is fenced: by which recovery, for example.
 	Message string
 	// Index is that of the last entry applied here.
 	Index uint64
@@ -85,7 +85,7 @@ func (s *Store) ReadOrStale(ctx context.Context) (*View, error) {
 	defer cancel()
 	v, err := s.Read(short)
 	if err == nil {
-		v.Rivals = s.rivals.list()
+		v.SplitBrain = s.splitBrain.list()
 		return v, nil
 	}
 	if ctx.Err() != nil {
@@ -101,12 +101,12 @@ func (s *Store) staleView(since time.Time) *View {
 		return &View{View: v, Stale: &Stale{Reason: api.MemberRemoved, Index: v.Index(), Since: r.At}}
 	}
 	stale := &Stale{Reason: api.NoQuorum, Index: v.Index(), Since: since, Silent: s.roll.get()}
-	if out := s.shutOut.Load(); out != nil {
+	if out := s.fenceReason.Load(); out != nil {
 		stale.Reason, stale.Message, stale.Silent = out.Reason, out.Message, nil
 	} else if q, ok := s.lostQuorum(); ok {
 		stale.Quorum = &q
 	}
-	return &View{View: v, Stale: stale, Rivals: s.rivals.list()}
+	return &View{View: v, Stale: stale, SplitBrain: s.splitBrain.list()}
 }
 
 // noQuorum returns the error for a call that found no leader. Once the other members were asked, the error names

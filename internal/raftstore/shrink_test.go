@@ -18,7 +18,7 @@ import (
 
 var discard = slog.New(slog.DiscardHandler)
 
-// longAgo returns the folder of a replica whose log once had 20 MB. Only the last entries are left.
+// longAgo returns the directory of a replica whose log once had 20 MB. Only the last entries are left.
 func longAgo(t *testing.T, voted bool) *disk {
 	t.Helper()
 	d, err := openDisk(&Config{Dir: filepath.Join(t.TempDir(), "replica"), Create: true, Logger: discard})

@@ -44,7 +44,7 @@ func (s *snapshots) newestExtent() extent {
 
 func snapshotDir(replica string) string { return filepath.Join(replica, "snapshots") }
 
-// openSnapshots opens the snapshots of the replica in dir. It makes their folder if there is none.
+// openSnapshots opens the snapshots of the replica in dir. It makes their directory if there is none.
 func openSnapshots(dir string, logger hclog.Logger) (*snapshots, error) {
 	store, err := raft.NewFileSnapshotStoreWithLogger(dir, keptSnapshots, logger)
 	if err != nil {
@@ -56,7 +56,7 @@ func openSnapshots(dir string, logger hclog.Logger) (*snapshots, error) {
 	return &snapshots{FileSnapshotStore: store, dir: snapshotDir(dir)}, nil
 }
 
-// tryToWrite finds out why a folder cannot be written. The library's error has only text, not the system's error.
+// tryToWrite finds out why a directory cannot be written. The library's error has only text, not the system's error.
 func tryToWrite(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -86,7 +86,7 @@ func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 	return &tidySink{SnapshotSink: sink, store: s, dir: filepath.Join(s.dir, sink.ID()+tmpSuffix), extent: extent{index: index}}, nil
 }
 
-// tidySink is a snapshot that is being written in the folder dir. The folder is renamed when the snapshot is
+// tidySink is a snapshot that is being written in the directory dir. The directory is renamed when the snapshot is
 // finished.
 type tidySink struct {
 	raft.SnapshotSink
@@ -149,7 +149,7 @@ func (s *snapshots) dropBefore(first uint64) error {
 	return err
 }
 
-// folders returns the names of all finished snapshots, readable or not.
+// directorys returns the names of all finished snapshots, readable or not.
 func (s *snapshots) folders() []string {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {

@@ -43,17 +43,17 @@ type Store struct {
 	caughtUp   atomic.Bool
 	leadership leadership
 
-	hints   peerHints
-	moves   moves
-	roll    roll
-	removal removal
-	rivals  rivals
-	silence silence
-	builds  builds
-	pauses  recentTimes
+	hints      peerHints
+	moves      moves
+	roll       roll
+	removal    removal
+	splitBrain splitBrain
+	silence    silence
+	builds     builds
+	pauses     recentTimes
 
-	// shutOut is why this member takes no part any more; nil while it does.
-	shutOut atomic.Pointer[api.Error]
+	// fenceReason is why this member is fenced; nil if it is not.
+	fenceReason atomic.Pointer[api.Error]
 	// confirming is set while a fenced member is asked whether it is of a later lineage.
 	confirming atomic.Bool
 	// raftOnce makes sure that Raft is stopped once only, and raftDone waits for its end.
@@ -141,18 +141,18 @@ func (s *Store) start() error {
 	if err != nil {
 		return err
 	}
-	if s.cfg.ShutOut != nil {
-		s.ShutOut(s.cfg.ShutOut)
+	if s.cfg.FenceReason != nil {
+		s.Fence(s.cfg.FenceReason)
 	}
 	s.wg.Go(s.watchLeader)
 	s.wg.Go(s.watchPeers)
 	s.wg.Go(s.watchRoll)
 	s.wg.Go(func() { s.watchOwnLeadership(notify) })
-	s.wg.Go(s.fold)
+	s.wg.Go(s.batchProposals)
 	s.wg.Go(s.saveHints)
 	s.wg.Go(s.compact)
 	s.wg.Go(s.watchPauses)
-	if s.cfg.ShutOut != nil {
+	if s.cfg.FenceReason != nil {
 		return nil
 	}
 	if err := s.electAlone(); err != nil {
@@ -215,7 +215,7 @@ func (s *Store) bootstrap(conf *raft.Config, logs raft.LogStore, stable raft.Sta
 // nothing committed until a leader says so. Without replay, a member without a quorum would know neither whom to
 // trust nor what to show.
 func (s *Store) replay() error {
-	undone, err := s.disk.readUndone()
+	rolledBack, err := s.disk.readRollback()
 	if err != nil {
 		return err
 	}
@@ -239,11 +239,11 @@ func (s *Store) replay() error {
 	if err != nil {
 		return damaged("%s: %v", logFile(s.cfg.Dir), err)
 	}
-	if held := undone.hint(s.cfg.Held); max(last, from-1) < held {
+	if held := rolledBack.hint(s.cfg.Held); max(last, from-1) < held {
 		return damaged("%s ends at entry %d, and has had entry %d: an older copy was put in its place", logFile(s.cfg.Dir), max(last, from-1), held)
 	}
 	s.fsm.silentUntil = last
-	return s.replayLog(from, min(last, undone.hint(s.cfg.CommitHint)))
+	return s.replayLog(from, min(last, rolledBack.hint(s.cfg.CommitHint)))
 }
 
 func (s *Store) replayLog(from, to uint64) error {
@@ -282,22 +282,21 @@ func (s *Store) electAlone() error {
 	return s.raft.ReloadConfig(normal)
 }
 
-// calmFactor is how many times longer a member without a vote waits for a message from its leader. It never stands
-// for election, and a new leader contacts it at once. So it needs few heartbeats, which are most of what a large
-// cluster costs when nothing happens.
-const calmFactor = 4
+// nonVoterFactor multiplies the heartbeat timeout of a non-voter. A non-voter never starts an election, and a new
+// leader contacts it at once. So it needs few heartbeats, which are most of the cost of a large idle cluster.
+const nonVoterFactor = 4
 
 // watchVote sets Raft's time-outs: long ones while this member has no vote, short ones while it has one, or does not
 // know yet.
 func (s *Store) watchVote() {
-	calm := false
+	nonVoter := false
 	for {
 		view := s.fsm.state.View()
-		if now := len(view.Servers()) > 0 && !view.IsVoter(s.cfg.ID); now != calm {
-			if err := s.setPatience(now); err != nil {
+		if now := len(view.Servers()) > 0 && !view.IsVoter(s.cfg.ID); now != nonVoter {
+			if err := s.setElectionTimeout(now); err != nil {
 				s.cfg.Logger.Error("Raft's time-outs could not be changed", "err", err)
 			}
-			calm = now
+			nonVoter = now
 		}
 		select {
 		case <-view.WatchMembers():
@@ -307,11 +306,11 @@ func (s *Store) watchVote() {
 	}
 }
 
-func (s *Store) setPatience(calm bool) error {
+func (s *Store) setElectionTimeout(nonVoter bool) error {
 	set := s.raft.ReloadableConfig()
 	set.HeartbeatTimeout = s.cfg.Timing.Election
-	if calm {
-		set.HeartbeatTimeout *= calmFactor
+	if nonVoter {
+		set.HeartbeatTimeout *= nonVoterFactor
 	}
 	set.ElectionTimeout = set.HeartbeatTimeout
 	return s.raft.ReloadConfig(set)
@@ -359,7 +358,7 @@ func (s *Store) NameOf(id string) string {
 // ClusterID is the cluster's ID.
 func (s *Store) ClusterID() string { return s.cfg.ClusterID }
 
-// Dir is the replica's folder.
+// Dir is the replica's directory.
 func (s *Store) Dir() string { return s.cfg.Dir }
 
 // Synced reports whether this replica has caught up with the cluster at least once since it was opened. Before that
@@ -367,7 +366,7 @@ func (s *Store) Dir() string { return s.cfg.Dir }
 func (s *Store) Synced() bool { return s.caughtUp.Load() }
 
 // Failed returns a channel that gives the reason, once, when this member had to stop: the disk cannot be written,
-// this version cannot apply an entry, or the cluster took back entries. The store must then be closed.
+// this version cannot apply an entry, or the cluster rolled back entries. The store must then be closed.
 func (s *Store) Failed() <-chan error { return s.failure }
 
 // fail ends this member's part in the cluster, and sends the reason to the reader of Failed.

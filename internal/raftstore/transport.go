@@ -37,12 +37,12 @@ type transport struct {
 
 // peerContact is what the transport has seen of one peer.
 type peerContact struct {
-	last  time.Time     // of the last answer; zero if there was none
-	match uint64        // the highest index known to be in its log
-	back  chan struct{} // closed at the next answer; nil if nothing waits for it
-	gone  bool          // not in Raft's configuration any more
-	calm  bool          // it has no vote, and so a longer time-out; see watchVote
-	sent  time.Time     // when the last heartbeat was sent, if calm
+	last     time.Time     // of the last answer; zero if there was none
+	match    uint64        // the highest index known to be in its log
+	back     chan struct{} // closed at the next answer; nil if nothing waits for it
+	gone     bool          // not in Raft's configuration any more
+	nonVoter bool          // it has a longer heartbeat timeout; see watchVote
+	sent     time.Time     // when the last heartbeat was sent to a non-voter
 	// answers has the times that the peer took to answer heartbeats in this term; nil before its first answer.
 	answers *recentTimes
 }
@@ -134,7 +134,7 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 //
 // The request is modified in place, because Raft reads from it which entries were replicated.
 func limitRequest(req *raft.AppendEntriesRequest, durable uint64) {
-	req.Entries = atOnce(req.Entries)
+	req.Entries = limitEntries(req.Entries)
 	req.LeaderCommitIndex = min(req.LeaderCommitIndex, durable, req.PrevLogEntry+uint64(len(req.Entries)))
 }
 
@@ -162,9 +162,9 @@ func (t *transport) pace(id string, term uint64) {
 	t.mu.Lock()
 	c := t.contact(id)
 	wait := t.store.cfg.Timing.Election - time.Since(c.sent)
-	calm := c.calm
+	nonVoter := c.nonVoter
 	t.mu.Unlock()
-	if !calm {
+	if !nonVoter {
 		return
 	}
 	if wait > 0 {
@@ -293,7 +293,7 @@ func (t *transport) setServers(servers []state.Server) {
 	defer t.mu.Unlock()
 	for _, s := range servers {
 		present[s.ID] = true
-		t.contact(s.ID).calm = !s.Voter
+		t.contact(s.ID).nonVoter = !s.Voter
 	}
 	for id, c := range t.peers {
 		c.gone = !present[id]

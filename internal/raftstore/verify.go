@@ -105,7 +105,7 @@ func verifyFile(path string) error {
 			}
 		}
 		conf := tx.Bucket(bucketConf)
-		if err := judgeFormat(path, conf.Get(keyFormat)); err != nil {
+		if err := checkFormat(path, conf.Get(keyFormat)); err != nil {
 			return err
 		}
 		if len(conf.Get(keyCurrentTerm)) != 8 {
@@ -161,8 +161,8 @@ func guard(f func() error) (err error) {
 	return f()
 }
 
-// judgeFormat checks the format of a replica's folder, as stored in the log file.
-func judgeFormat(path string, stored []byte) error {
+// checkFormat checks the format of a replica's directory, as stored in the log file.
+func checkFormat(path string, stored []byte) error {
 	if len(stored) != 8 {
 		return damaged("%s has no readable format", path)
 	}

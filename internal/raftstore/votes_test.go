@@ -83,7 +83,7 @@ func TestSnapshotTellsWhoHasNoVote(t *testing.T) {
 		_, err := n.store.Read(c.ctx())
 		must(t, err)
 		for _, other := range c.nodes {
-			if want := other == quiet; n != other && n.store.Calm(other.id) != want {
+			if want := other == quiet; n != other && n.store.PacesHeartbeats(other.id) != want {
 				t.Errorf("%s sends %s few heartbeats: %v, want %v", n.host, other.host, !want, want)
 			}
 		}

@@ -112,7 +112,7 @@ func (l *Lifecycle) rejoinStep() (again bool) {
 func (l *Lifecycle) abandonRejoin(store *raftstore.Store, reason *api.Error) {
 	l.log.Error("this member cannot rejoin the recovered cluster", "err", reason.Message, "hint", reason.NextStep())
 	l.saveExclusion(filepath.Base(store.Dir()), reason, true)
-	store.RestateShutOut(reason)
+	store.SetFenceReason(reason)
 }
 
 // adoptRecovered replaces the fenced replica by one with the recovered cluster's state, and records in the same
@@ -150,7 +150,7 @@ func (l *Lifecycle) requestReadmission(store *raftstore.Store, at localstore.Rea
 	switch {
 	case errors.Is(err, api.MemberFenced), errors.Is(err, api.MemberRemoved):
 		reason := api.AsError(err)
-		store.ShutOut(reason)
+		store.Fence(reason)
 		l.abandonRejoin(store, reason)
 	case err != nil:
 		l.log.Debug("readmission failed; retrying", "err", err)

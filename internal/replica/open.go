@@ -107,7 +107,7 @@ func (l *Lifecycle) storeConfig(rep localstore.Replica) raftstore.Config {
 
 	cfg.Removed = l.savedRemoval(rep.ID)
 	if current, ok := l.local.Current(); ok && current == rep {
-		cfg.ShutOut = l.savedExclusion()
+		cfg.FenceReason = l.savedExclusion()
 	}
 	cfg.Moved = make(map[string]raftstore.Move)
 	for id, m := range l.local.Moved() {
@@ -159,7 +159,7 @@ func (l *Lifecycle) saveCommitHint(replicaID string, index uint64) {
 
 // initCluster proposes the first entry of a standalone replica that lacks it, also after an interrupted first start.
 func (l *Lifecycle) initCluster(store *raftstore.Store, clusterID string) error {
-	if len(store.Servers()) > 1 || store.Local().Cluster().ID != "" || store.ShutOutReason() != nil {
+	if len(store.Servers()) > 1 || store.Local().Cluster().ID != "" || store.FenceReason() != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, initTimeout)

@@ -52,7 +52,7 @@ func (l *Lifecycle) Reset(ctx context.Context, force bool) error {
 
 // checkReset returns why the member with this replica must not be reset, or nil.
 func checkReset(ctx context.Context, store *raftstore.Store, force bool) error {
-	if reason := store.ShutOutReason(); reason != nil && reason.Reason == api.MemberCopied {
+	if reason := store.FenceReason(); reason != nil && reason.Reason == api.MemberCopied {
 		return reason // a clone that shares disks with the member would delete the member's pools
 	}
 	excluded := store.Excluded() != nil

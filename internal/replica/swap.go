@@ -68,7 +68,7 @@ func (l *Lifecycle) watchFailure(store *raftstore.Store) {
 	l.wg.Go(func() {
 		select {
 		case err := <-store.Failed():
-			var rolledBack *raftstore.UndoneError
+			var rolledBack *raftstore.RollbackError
 			if errors.As(err, &rolledBack) && l.reopen(store) {
 				return
 			}

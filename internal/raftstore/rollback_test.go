@@ -47,11 +47,11 @@ func TestMembersAgreeAfterOneGotAnOlderCopyOfItsFiles(t *testing.T) {
 				t.Fatalf("it had not applied what it loses: %q", got)
 			}
 			err := <-one.store.Failed()
-			var undone *raftstore.UndoneError
-			if !errors.As(err, &undone) {
+			var rolledBack *raftstore.RollbackError
+			if !errors.As(err, &rolledBack) {
 				t.Fatalf("it stops for another reason: %v", err)
 			}
-			for range 2 { // the note has the same effect at each start
+			for range 2 { // the rollback record has the same effect at each start
 				one.close()
 				must(t, one.open(false, false))
 				if paid, b := c.get(one, "user.paid"), c.get(one, "user.b"); paid != "" || b != "1" {
@@ -107,8 +107,8 @@ func TestSecondLeaderOfATermLeavesNoTwoTruths(t *testing.T) {
 
 			must(t, one.open(false, false))
 			err := <-one.store.Failed()
-			var undone *raftstore.UndoneError
-			if !errors.As(err, &undone) {
+			var rolledBack *raftstore.RollbackError
+			if !errors.As(err, &rolledBack) {
 				t.Fatalf("it stops for another reason: %v", err)
 			}
 			for range 2 {

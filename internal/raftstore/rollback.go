@@ -14,51 +14,50 @@ import (
 	"incusd/api"
 )
 
-// Raft never takes back what it has committed, provided that no member forgets what it has written. But a member
-// whose files were replaced by an older copy has forgotten something. With its vote the others may elect a leader
-// that lacks acknowledged entries. A member that has applied those entries finds out when that leader overwrites them
-// in its log. Its tables cannot go back. So they are made again from its snapshot and from the entries that are still
-// valid.
+// Raft never rolls back a committed entry, provided that no member forgets what it has written. A member whose files
+// were replaced by an older copy breaks that assumption: with its vote, the others may elect a leader that lacks
+// acknowledged entries. A member that has applied those entries notices when that leader overwrites them in its log.
+// The state machine cannot undo them, so it is rebuilt from the snapshot and the entries that are still valid.
 //
-// The member with the older copy has also forgotten its votes. So the others may elect a second leader in a term that
-// already had one. Raft compares only the index and the term of entries, and takes those of both leaders for the same.
-// checkEntries compares their content, and the time at which their leader made them.
+// The member with the older copy has also forgotten its votes, so the others may elect a second leader in the same
+// term. Raft compares only the index and term of entries, and treats those of both leaders as identical. checkEntries
+// also compares their content and their append time.
 
-// An UndoneError says that the cluster has taken back entries that were acknowledged. The store must
-// be closed; it can be opened again.
-type UndoneError struct{ From, To uint64 }
+// A RollbackError reports that the cluster has rolled back acknowledged entries. The store must be closed, and can
+// then be reopened.
+type RollbackError struct{ From, To uint64 }
 
-func (e *UndoneError) Error() string {
+func (e *RollbackError) Error() string {
 	return fmt.Sprintf("entries %d to %d of the replicated log, which had been acknowledged, were taken back: "+
 		"the files of another member were replaced by an older copy, and its cluster went on from there", e.From, e.To)
 }
 
 // Unwrap gives the error a reason, for the requests that end with it.
-func (e *UndoneError) Unwrap() error { return api.Unavailable }
+func (e *RollbackError) Unwrap() error { return api.Unavailable }
 
-var keyUndone = []byte("incus.undone")
+var keyRollback = []byte("incus.undone")
 
-// undone is a note about the entries that were taken back last. It is read when the replica is opened again.
-type undone struct {
+// A rollback records the entries that were last rolled back. It is read when the replica is reopened.
+type rollback struct {
 	// From and To are the first and the last entry that was applied here and is not valid any more.
 	From uint64 `json:"from"`
 	To   uint64 `json:"to"`
 	// Term is the term of the leader that lacks them. A snapshot of an earlier term may hold them.
 	Term uint64 `json:"term"`
-	// Cut is true until these entries, and the snapshots of Term that may hold them, have been removed here.
-	Cut bool `json:"cut,omitempty"`
+	// Truncate is true until these entries, and the snapshots of Term that may hold them, have been removed here.
+	Truncate bool `json:"cut,omitempty"`
 }
 
 // hint returns how much of an index that was known to be committed is still valid.
-func (u *undone) hint(index uint64) uint64 {
-	if u == nil || index > u.To {
+func (r *rollback) hint(index uint64) uint64 {
+	if r == nil || index > r.To {
 		return index
 	}
-	return min(index, u.From-1)
+	return min(index, r.From-1)
 }
 
 // mayDelete is called before entries are deleted. Compaction is always allowed. If a leader wants the end of the log
-// deleted, and entries there are already applied, mayDelete writes a note of them and fails with an UndoneError.
+// deleted, and entries there are already applied, mayDelete records them and fails with a RollbackError.
 func (s *Store) mayDelete(from, to uint64) error {
 	last, err := s.disk.db.LastIndex()
 	if err != nil || to < last {
@@ -68,18 +67,18 @@ func (s *Store) mayDelete(from, to uint64) error {
 	if from > applied || !s.appliedFromLog(from) {
 		return nil
 	}
-	if err := s.disk.noteUndone(undone{From: from, To: applied, Term: s.raft.CurrentTerm()}); err != nil {
+	if err := s.disk.recordRollback(rollback{From: from, To: applied, Term: s.raft.CurrentTerm()}); err != nil {
 		return err
 	}
-	return &UndoneError{From: from, To: applied}
+	return &RollbackError{From: from, To: applied}
 }
 
-func (d *disk) noteUndone(u undone) error {
-	note, err := json.Marshal(u)
+func (d *disk) recordRollback(r rollback) error {
+	data, err := json.Marshal(r)
 	if err != nil {
 		return err
 	}
-	return diskError("note what was taken back", d.db.Set(keyUndone, note))
+	return diskError("record the rollback", d.db.Set(keyRollback, data))
 }
 
 // errTwoLeaders refuses the entries of a second leader while this member still follows the first.
@@ -87,7 +86,7 @@ var errTwoLeaders = errors.New("this term has another leader: the files of a mem
 
 // checkEntries compares the entries that a leader sends with those that this log already has. If two entries have the
 // same index and term but differ, another leader made all entries of that term here. Then checkEntries makes the store
-// fail with an UndoneError, and the entries are removed when the store is opened again.
+// fail with a RollbackError, and the entries are removed when the store is opened again.
 func (s *Store) checkEntries(req *raft.AppendEntriesRequest) error {
 	if len(req.Entries) == 0 {
 		return nil
@@ -112,7 +111,7 @@ func (s *Store) checkEntries(req *raft.AppendEntriesRequest) error {
 			return nil // Raft sees the difference
 		}
 		if !sameEntry(&here, sent) {
-			return s.forgetTerm(req, &here, last)
+			return s.rollBackTerm(req, &here, last)
 		}
 	}
 	return nil
@@ -123,8 +122,8 @@ func sameEntry(a, b *raft.Log) bool {
 		(a.AppendedAt.IsZero() || b.AppendedAt.IsZero() || a.AppendedAt.Equal(b.AppendedAt))
 }
 
-// forgetTerm makes the store fail, with a note to remove all entries from the first one of l's term on.
-func (s *Store) forgetTerm(req *raft.AppendEntriesRequest, l *raft.Log, last uint64) error {
+// rollBackTerm makes the store fail, and records a rollback from the first entry of l's term on.
+func (s *Store) rollBackTerm(req *raft.AppendEntriesRequest, l *raft.Log, last uint64) error {
 	if term, err := s.disk.db.GetUint64(keyCurrentTerm); err != nil || req.Term < term {
 		return nil // Raft refuses it
 	}
@@ -135,9 +134,9 @@ func (s *Store) forgetTerm(req *raft.AppendEntriesRequest, l *raft.Log, last uin
 	for before := *l; from > 1 && s.disk.db.GetLog(from-1, &before) == nil && before.Term == l.Term; {
 		from--
 	}
-	err := s.disk.noteUndone(undone{From: from, To: last, Term: l.Term, Cut: true})
+	err := s.disk.recordRollback(rollback{From: from, To: last, Term: l.Term, Truncate: true})
 	if err == nil {
-		err = &UndoneError{From: from, To: last}
+		err = &RollbackError{From: from, To: last}
 	}
 	s.fail(err)
 	return err
@@ -157,39 +156,39 @@ func (s *Store) appliedFromLog(index uint64) bool {
 	return s.disk.db.GetLog(list[0].Index, &l) == nil && l.Term == list[0].Term
 }
 
-// readUndone returns the note; nil if nothing was ever taken back. It removes the snapshots that have entries which
-// were taken back.
-func (d *disk) readUndone() (*undone, error) {
-	data, err := d.db.Get(keyUndone)
+// readRollback returns the recorded rollback, or nil if there was none. It removes the snapshots that contain
+// rolled-back entries.
+func (d *disk) readRollback() (*rollback, error) {
+	data, err := d.db.Get(keyRollback)
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return nil, nil
 	}
-	var u undone
+	var r rollback
 	if err == nil {
-		err = json.Unmarshal(data, &u)
+		err = json.Unmarshal(data, &r)
 	}
 	if err != nil {
-		return nil, damaged("%s: read what was taken back: %v", logFile(d.dir), err)
+		return nil, damaged("%s: read the rollback record: %v", logFile(d.dir), err)
 	}
 	list, err := d.snapshots.List()
 	if err != nil {
 		return nil, diskError("list the snapshots", err)
 	}
 	for _, meta := range list {
-		if meta.Index >= u.From && meta.Term < u.Term || u.Cut && meta.Term >= u.Term {
+		if meta.Index >= r.From && meta.Term < r.Term || r.Truncate && meta.Term >= r.Term {
 			if err := os.RemoveAll(filepath.Join(d.snapshots.dir, meta.ID)); err != nil {
-				return nil, diskError("remove a snapshot of what was taken back", err)
+				return nil, diskError("remove a snapshot with rolled-back entries", err)
 			}
 		}
 	}
-	if u.Cut {
-		if err := d.db.DeleteRange(u.From, u.To); err != nil {
-			return nil, diskError("remove what was taken back", err)
+	if r.Truncate {
+		if err := d.db.DeleteRange(r.From, r.To); err != nil {
+			return nil, diskError("remove the rolled-back entries", err)
 		}
-		u.Cut = false
-		if err := d.noteUndone(u); err != nil {
+		r.Truncate = false
+		if err := d.recordRollback(r); err != nil {
 			return nil, err
 		}
 	}
-	return &u, nil
+	return &r, nil
 }
