@@ -9,10 +9,14 @@ import (
 	"time"
 )
 
+// slowMessageSize is large compared with the steps in which TCP reopens its receive window on loopback. The sender sees
+// progress only at those steps, and several must fit into one timeout.
+const slowMessageSize = 2 << 20
+
 // The system accepts a whole message at once, and sends it for as long as the link needs. What matters is that the
 // other end keeps receiving it.
 func TestAnswerIsAwaitedWhileTheOtherEndStillReads(t *testing.T) {
-	const bound, size = 100 * time.Millisecond, 1 << 20
+	const bound, size = 250 * time.Millisecond, slowMessageSize
 	for name, read := range map[string]struct {
 		bytes int // how many the other end reads before it stops
 		want  error
@@ -21,7 +25,7 @@ func TestAnswerIsAwaitedWhileTheOtherEndStillReads(t *testing.T) {
 		"half": {size / 2, os.ErrDeadlineExceeded},
 	} {
 		t.Run(name, func(t *testing.T) {
-			conn := slowReader(t, read.bytes, 5*bound)
+			conn := slowReader(t, read.bytes, 3*bound)
 			c := &patientConn{boundedConn{conn, bound}, bound}
 			if err := c.SetDeadline(time.Now().Add(bound)); err != nil {
 				t.Fatal(err)
@@ -65,7 +69,7 @@ func slowReader(t *testing.T, bytes int, over time.Duration) net.Conn {
 				return
 			}
 		}
-		if bytes == 1<<20 {
+		if bytes == slowMessageSize {
 			conn.Write([]byte{1})
 		}
 	}()
