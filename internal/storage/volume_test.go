@@ -114,6 +114,7 @@ func checkOperations(t *testing.T, m *Manager, p Pool, volume func(name string) 
 	must(t, m.ResizeVolume(ctx, p, received))
 	requireSize(received, 80<<20)
 	if p.Driver != "dir" && (p.Driver != "zfs" || *realDrivers) { // the fake does not count data
+		must(t, writeRandom(filepath.Join(mountPath(t, m, p, received), "random"), 1)) // ZFS compresses the image's zeros
 		requireError(t, m.ResizeVolume(ctx, p, sized(received, "512KiB")), api.ConfigInvalid, `"size"`)
 	}
 	requireError(t, m.UpdateVolume(ctx, p, received, clone), api.Conflict, "is there already")
