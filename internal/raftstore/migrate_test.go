@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"crypto/rand"
 	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -163,7 +165,9 @@ func requireRefused(t *testing.T, dir string) {
 
 // The file holds the first bytes of a journal that the released writer produced.
 func TestReleasedJournalIsMigrated(t *testing.T) {
-	records, err := os.ReadFile("testdata/journal-format2.bin")
+	text, err := os.ReadFile("testdata/journal-format2.hex")
+	check(t, err)
+	records, err := hex.DecodeString(strings.ReplaceAll(string(text), "\n", ""))
 	check(t, err)
 	f := newFormat2Log()
 	f.term = 2
