@@ -67,7 +67,9 @@ func TestStorage(t *testing.T) {
 		g.says(eachPool("incus storage volume attach -q $p last on-$p /l; incus exec on-$p -- sh -c 'cat /marker >/l/f; cat /l/f'")+" | xargs", "^(kept ?){5}$")
 		g.await("incus storage list -f csv", "disk,zfs,.*UNAVAILABLE")
 		g.fails("incus start stranded", "zpool import -f disk")
-		g.sh("zpool import -f disk; incus start stranded")
+		// ZFS reports "no such pool" while one of the daemon's own import attempts has the disk open.
+		g.await("zpool import -f disk && echo imported", "^imported$")
+		g.sh("incus start stranded")
 	})
 	g.run("purge", func(g *guest) {
 		g.sh("dpkg --purge incusd; test ! -e /var/lib/incus")
