@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"incusd/internal/state"
 )
@@ -16,7 +17,9 @@ const (
 )
 
 // To send a member what it has missed may take longer than a call may go without any progress.
-func TestMemberCatchesUpOverASlowLink(t *testing.T) {
+func TestMemberCatchesUpOverASlowLink(t *testing.T) { synctest.Test(t, catchUpOverASlowLink) }
+
+func catchUpOverASlowLink(t *testing.T) {
 	c := newCluster(t, 3)
 	away := c.follower()
 	away.kill()
@@ -66,7 +69,9 @@ func TestLargeChangeGoesOverASlowLink(t *testing.T) {
 }
 
 // A snapshot is larger than any entry, and may take as long as the link needs.
-func TestSnapshotGoesOverASlowLink(t *testing.T) {
+func TestSnapshotGoesOverASlowLink(t *testing.T) { synctest.Test(t, snapshotOverASlowLink) }
+
+func snapshotOverASlowLink(t *testing.T) {
 	c := newCluster(t, 0)
 	first := c.addWith(func(n *node) { n.every = 20 })
 	large := strings.Repeat("x", largeValue)
