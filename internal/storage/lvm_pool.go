@@ -228,6 +228,8 @@ func stripes(config map[string]string) ([]string, error) {
 	return args, nil
 }
 
+const thinAutoRepair = `global/thin_check_options=["-q","--auto-repair"]`
+
 func (d *lvmDriver) MountPool(ctx context.Context, p Pool) error {
 	if d.isLoop(p) {
 		if _, err := d.attachLoop(ctx, p); err != nil {
@@ -235,6 +237,11 @@ func (d *lvmDriver) MountPool(ctx context.Context, p Pool) error {
 		}
 	}
 	_, err := d.run(ctx, "vgchange", "--activate", "y", d.group(p))
+	if err != nil && strings.Contains(err.Error(), "Check of pool") {
+		// A power cut can leak blocks of a thin pool, and thin_check then prevents its activation. --auto-repair frees such
+		// blocks, and still fails for damaged metadata.
+		_, err = d.run(ctx, "vgchange", "--activate", "y", "--config", thinAutoRepair, d.group(p))
+	}
 	return err
 }
 
