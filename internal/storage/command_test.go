@@ -301,6 +301,25 @@ func TestLVMRemovesOnlyItsOwnGroupsAndVolumes(t *testing.T) {
 	}
 }
 
+func TestThinPoolIsRepairedOnlyAfterAFailedCheck(t *testing.T) {
+	t.Parallel()
+	for failure, repaired := range map[string]bool{
+		"Check of pool vg0/IncusThinPool failed (status:64). Manual repair required!": true,
+		`Volume group "vg0" not found`: false,
+	} {
+		d := &lvmDriver{host{t.TempDir(), func(_ context.Context, _ string, args ...string) (string, error) {
+			if strings.Contains(strings.Join(args, " "), "--auto-repair") {
+				return "", nil
+			}
+			return "", errors.New(failure)
+		}}}
+		err := d.MountPool(t.Context(), Pool{Name: "local", Driver: "lvm", Config: map[string]string{"source": "vg0"}})
+		if (err == nil) != repaired {
+			t.Errorf("after %q: %v", failure, err)
+		}
+	}
+}
+
 func TestLVMGroupIsTaggedAtCreation(t *testing.T) {
 	t.Parallel()
 	r := &recorder{}
