@@ -55,11 +55,10 @@ func (s *Service) create(ctx context.Context, i *state.Instance, start bool, by 
 // create records an instance, creates its root volume, and marks it complete. The reconciler deletes what a crash or a
 // failed cleanup leaves.
 func (r *runner) create(ctx context.Context, i *state.Instance, by *api.EventRequestor, populate populateFunc) error {
-	r.removed, r.unplugged, r.thawed, r.powerDecided = true, true, true, true // nothing is left to find out
+	r.unplugged, r.thawed, r.powerDecided = true, true, true // nothing is left to find out
 	if err := r.propose(ctx, state.KindInstanceCreate, state.InstanceCreate{Instance: *i}, by); err != nil {
 		return fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol
 	}
-	r.removed = false
 	err := r.failpoint(PointCreateRecorded)
 	if err == nil {
 		err = r.populate(i, populate)

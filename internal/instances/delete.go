@@ -32,6 +32,9 @@ func (r *runner) handleDelete(ctx context.Context, by *api.EventRequestor) error
 	if err := view.PermitDelete(i); err != nil {
 		return err
 	}
+	if err := r.checkPresent(ctx, view, i); err != nil {
+		return err
+	}
 	if r.run != nil && !r.run.autostarted.IsZero() {
 		r.run.stopRequested = true
 		err = r.kill(ctx, r.id)
@@ -96,6 +99,6 @@ func (r *runner) removeContainer(ctx context.Context) error {
 		return err
 	}
 	r.releaseLeases(ctx, r.id)
-	r.unplugged, r.removed = true, true
+	r.unplugged = true
 	return nil
 }

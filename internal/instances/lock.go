@@ -19,6 +19,7 @@ const (
 	opUpdate   = "update"
 	opRename   = "rename"
 	opDelete   = "delete"
+	opDiscard  = "discard"
 	opRebuild  = "rebuild"
 	opRefresh  = "refresh"
 	opCopy     = "copy"

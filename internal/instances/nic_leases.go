@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 
 	"incusd/internal/instances/spec"
 	"incusd/internal/network"
@@ -17,7 +18,12 @@ func (h *host) releaseLeases(ctx context.Context, id string) bool {
 	if view == nil {
 		return false
 	}
+	containers := sync.OnceValues(h.cfg.Runtime.Names)
 	keep := func(r network.Retained) bool {
+		if _, known := view.Instance(r.Container); !known { // the lease lasts as long as the container
+			ids, err := containers()
+			return err != nil || slices.Contains(ids, r.Container)
+		}
 		return id != "" && r.Container != id || hasNIC(view.View, h.cfg.Store.ID(), r)
 	}
 	orphans := slices.DeleteFunc(h.cfg.NICs.Retained(), keep)

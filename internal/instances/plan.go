@@ -52,8 +52,8 @@ type observed struct {
 	plugged bool
 	// mayBeFrozen says that an interrupted copy may have left the container frozen.
 	mayBeFrozen bool
-	// removed says that the host has nothing of the container.
-	removed bool
+	// hasRun says that the container has been started on this host. It is observed only in the phase InstanceCreating.
+	hasRun bool
 	// stoppedByEvacuation says that this daemon has stopped the container for an evacuation.
 	stoppedByEvacuation bool
 	// powerDecided says that boot.autostart=true has had its effect, or that a request has overridden it.
@@ -76,7 +76,7 @@ const (
 	stepUnplug    step = "unplug"     // remove the host-side NICs of a stopped container
 
 	stepFence         step = "fence"          // kill a container that another member owns, and keep its data
-	stepRemove        step = "remove"         // kill and remove a container without a row, and keep its volumes
+	stepComplete      step = "complete"       // mark an instance as created whose row is older than its container
 	stepDelete        step = "delete"         // finish a deletion, or undo a creation
 	stepFinishRebuild step = "finish rebuild" // delete the unused root volume
 	stepEvacuate      step = "evacuate"       // stop the container, and keep the desired state
@@ -94,17 +94,19 @@ func (s step) needsQuorum() bool {
 }
 
 // plan returns the next step for an instance that no request is working on. It deletes data only for a phase or a pending
-// operation that says so, and leaves alone an instance with one that it does not know.
+// operation that says so, and leaves alone an instance with one that it does not know, or without a row.
 func plan(d desired, o observed) step {
 	switch {
-	case d.owner == noRow && !o.removed:
-		return stepRemove
 	case d.owner == ownedThere && (isActive(o.status) || o.watched):
 		return stepFence
 	case d.owner == ownedThere && o.plugged:
 		return stepUnplug
 	case d.owner == noRow, d.owner == ownedThere, d.owner == ownerless && !o.watched:
 		return stepNone
+	case d.owner == ownerless && d.phase != state.InstanceCreated: // the phase is that of a backup
+		return stepNone
+	case d.phase == state.InstanceCreating && o.hasRun:
+		return stepComplete
 	case d.phase == state.InstanceCreating, d.phase == state.InstanceDeleting:
 		return stepDelete
 	case d.phase != state.InstanceCreated:

@@ -32,8 +32,10 @@ func TestPlan(t *testing.T) {
 		{"reassigned while frozen and unwatched", wantRunning, stopped, func(d *desired, o *observed) { d.owner, o.status = ownedThere, api.Frozen }, stepFence},
 		{"fenced", wantRunning, stopped, func(d *desired, o *observed) { d.owner, o.plugged = ownedThere, true }, stepUnplug},
 		{"deleted by its new owner", wantStopped, stopped, func(d *desired, _ *observed) { d.owner, d.phase = ownedThere, state.InstanceDeleting }, stepNone},
-		{"no row", desired{}, running, func(*desired, *observed) {}, stepRemove},
-		{"no row and removed", desired{}, stopped, func(_ *desired, o *observed) { o.removed = true }, stepNone},
+		{"no row", desired{}, running, func(*desired, *observed) {}, stepNone},
+		{"row has returned", wantRunning, running, func(_ *desired, o *observed) { o.watched = false }, stepWatch},
+		{"restored while deleting", wantRunning, running, func(d *desired, _ *observed) { d.owner, d.phase = ownerless, state.InstanceDeleting }, stepNone},
+		{"creating, but has run", wantStopped, stopped, func(d *desired, o *observed) { d.phase, o.hasRun = state.InstanceCreating, true }, stepComplete},
 		{"no owner", wantRunning, stopped, func(d *desired, _ *observed) { d.owner = ownerless }, stepNone},
 		{"no owner, started here and exited", wantRunning, exited, func(d *desired, _ *observed) { d.owner = ownerless }, stepRecordExit},
 
@@ -91,7 +93,7 @@ func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
 		}
 		o := observed{
 			status: statuses[random.IntN(5)], watched: flip(), exited: flip(), rebooted: flip(), startReported: flip(), stopRequested: flip(),
-			plugged: flip(), mayBeFrozen: flip(), removed: flip(), stoppedByEvacuation: flip(), powerDecided: flip(), configStale: flip(),
+			plugged: flip(), mayBeFrozen: flip(), hasRun: flip(), stoppedByEvacuation: flip(), powerDecided: flip(), configStale: flip(),
 		}
 		mine := d.owner == ownedHere || d.owner == ownerless
 		allowed := true
@@ -99,7 +101,7 @@ func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
 		case d.owner == ownedThere && isActive(o.status):
 			allowed = got == stepFence
 		case got == stepDelete:
-			allowed = mine && (d.phase == state.InstanceCreating || d.phase == state.InstanceDeleting)
+			allowed = d.owner == ownedHere && (d.phase == state.InstanceCreating && !o.hasRun || d.phase == state.InstanceDeleting)
 		case got == stepFinishRebuild:
 			allowed = mine && d.pending == state.OperationRebuild
 		case got == stepStart, got == stepRestart:

@@ -102,13 +102,18 @@ func (r *runner) observe(view *state.View, i *state.Instance) (o observed, err e
 	now := time.Now()
 	r.restarts = slices.DeleteFunc(r.restarts, func(at time.Time) bool { return now.Sub(at) > time.Minute })
 	o = observed{
-		plugged: !r.unplugged && !now.Before(r.unplugRetry), mayBeFrozen: !r.thawed, removed: r.removed, stoppedByEvacuation: r.evacuated,
+		plugged: !r.unplugged && !now.Before(r.unplugRetry), mayBeFrozen: !r.thawed, stoppedByEvacuation: r.evacuated,
 		powerDecided: r.powerDecided, startFailures: r.startFailures, recentRestarts: len(r.restarts),
 	}
 	if r.run != nil { // before the status: an exit in between must not look like a new run
 		exit := r.run.exit.Load()
 		o.watched, o.exited, o.rebooted = true, exit != nil, exit != nil && exit.Reboot
 		o.startReported, o.stopRequested = r.run.reported, r.run.stopRequested
+	}
+	if i != nil && i.Phase == state.InstanceCreating {
+		if o.hasRun, err = r.hasRun(r.id); err != nil {
+			return o, err
+		}
 	}
 	o.status, err = r.status(r.id)
 	o.configStale = i != nil && isActive(o.status) && r.config.isStale(spec.DigestOf(view, i), now)
@@ -147,9 +152,8 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 		r.cfg.Log.Info("stopping an instance that another member owns", "instance", d.row.Name, "project", d.row.Project)
 		r.endRun()
 		return r.kill(ctx, r.id)
-	case stepRemove:
-		r.cfg.Log.Info("removing a container that the cluster does not have", "id", r.id)
-		return r.removeContainer(ctx)
+	case stepComplete:
+		return r.propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: r.id, Generation: d.row.Generation}, nil)
 	case stepDelete:
 		return r.abandon(ctx, d.row)
 	case stepFinishRebuild:

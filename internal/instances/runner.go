@@ -27,7 +27,6 @@ type runner struct {
 	unplugged     bool
 	unplugRetry   time.Time
 	thawed        bool
-	removed       bool
 	evacuated     bool
 	powerDecided  bool
 	startFailures int
@@ -55,7 +54,7 @@ func (r *runner) watch() *run {
 	r.endRun()
 	ctx, cancel := context.WithCancel(r.ctx)
 	current := &run{cancel: cancel}
-	r.run, r.unplugged, r.removed, r.evacuated, r.startFailures = current, false, false, false, 0
+	r.run, r.unplugged, r.evacuated, r.startFailures = current, false, false, 0
 	r.powerDecided = true
 	r.spawn(func(context.Context) {
 		defer cancel()

@@ -111,7 +111,7 @@ func (emptyStore) ID() string                                      { return "m1"
 func (s emptyStore) Local() *raftstore.View                        { return s.view }
 func (s emptyStore) Read(context.Context) (*raftstore.View, error) { return s.view, nil }
 
-func TestNothingIsKeptOfAContainerWithoutARow(t *testing.T) {
+func TestContainerWithoutARowRunsUntilItIsDiscarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		machine := instancestest.New()
 		if err := machine.Start(t.Context(), runtime.Spec{Name: "a"}); err != nil {
@@ -120,6 +120,14 @@ func TestNothingIsKeptOfAContainerWithoutARow(t *testing.T) {
 		store := emptyStore{view: &raftstore.View{View: state.New().View()}}
 		s := NewService(Config{Store: store, Runtime: machine, NICs: machine, Log: slog.New(slog.DiscardHandler)})
 		go s.Run(t.Context())
+		synctest.Wait()
+		unknown, err := s.UnknownContainers(store.view.View)
+		if err != nil || len(unknown) != 1 || len(machine.Running()) != 1 {
+			t.Fatalf("unknown %v, running %v: %v", unknown, machine.Running(), err)
+		}
+		if err := s.Discard(t.Context(), unknown); err != nil {
+			t.Fatal(err)
+		}
 		synctest.Wait()
 		if names, _ := machine.Names(); len(names) > 0 || len(s.runners.byID) > 0 {
 			t.Errorf("containers %v and runners %v are left", names, s.runners.byID)

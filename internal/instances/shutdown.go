@@ -42,7 +42,7 @@ func (s *Service) Shutdown(ctx context.Context, progress func(text string)) {
 		return
 	}
 	groups := map[int][]*state.Instance{}
-	for _, i := range view.InstancesOn(s.cfg.Store.ID()) {
+	for _, i := range s.hosted(view.View) {
 		config, _ := view.Expand(i)
 		priority, _ := strconv.Atoi(config["boot.stop.priority"])
 		groups[priority] = append(groups[priority], i)
@@ -50,6 +50,21 @@ func (s *Service) Shutdown(ctx context.Context, progress func(text string)) {
 	for _, priority := range slices.Backward(slices.Sorted(maps.Keys(groups))) {
 		s.shutdownGroup(ctx, view.View, groups[priority], progress)
 	}
+}
+
+// hosted returns the instances of this member, and a row without configuration for every other container on the host.
+func (s *Service) hosted(view *state.View) []*state.Instance {
+	all := view.InstancesOn(s.cfg.Store.ID())
+	ids, err := s.cfg.Runtime.Names()
+	if err != nil {
+		s.cfg.Log.Warn("cannot list containers", "err", err)
+	}
+	for _, id := range ids {
+		if i, known := view.Instance(id); !known || i.MemberID != s.cfg.Store.ID() {
+			all = append(all, &state.Instance{ID: id, Name: id, Project: "default"})
+		}
+	}
+	return all
 }
 
 // shutdownGroup stops several containers in parallel.

@@ -24,8 +24,11 @@ func (r *runner) handleStart(ctx context.Context, by *api.EventRequestor) error 
 	if err != nil {
 		return err
 	}
+	if err := r.checkPresent(ctx, view, i); err != nil {
+		return err
+	}
 	if i.Phase == state.InstanceCreating { // by a daemon that has crashed, since this request holds the lock
-		return cmp.Or[error](r.abandon(ctx, i), api.Errorf(api.NotFound, "Instance not found"))
+		return api.Errorf(api.NotFound, "Instance not found").WithHint("its creation was interrupted; create it again")
 	}
 	status, err := r.awaitInit(ctx)
 	if err != nil {
@@ -154,7 +157,7 @@ func (r *runner) launch(ctx context.Context, view *state.View, i *state.Instance
 	if err := applyTemplates(ctx, view, i, rootDir); err != nil {
 		return nil, err
 	}
-	r.unplugged, r.removed = false, false
+	r.unplugged = false
 	if container.NICs, hostNames, err = r.plugNICs(ctx, view, i); err == nil {
 		if err = r.cfg.Runtime.Start(ctx, container); err != nil {
 			err = fmt.Errorf("start instance %q: %w", i.Name, err)

@@ -12,8 +12,11 @@ import (
 
 // handleStop stops an instance for a user. A timeout of 0 kills it.
 func (r *runner) handleStop(ctx context.Context, timeout time.Duration, by *api.EventRequestor) error {
-	_, i, err := r.findOwned(ctx, r.id)
+	view, i, err := r.findOwned(ctx, r.id)
 	if err != nil {
+		return err
+	}
+	if err := r.checkPresent(ctx, view, i); err != nil {
 		return err
 	}
 	if err := r.cfg.Runtime.RunAgain(r.id, false); err != nil { // an interrupted restart may have set it
