@@ -24,27 +24,35 @@ func AssignNICs(view *state.View, i *state.Instance) (chosen map[string]string, 
 			chosen[key] = ""
 		}
 	}
-	var names []string
+	names := map[string]bool{}
 	for name, device := range all {
 		if device["type"] == "nic" {
-			names = append(names, cmp.Or(device["name"], i.Config["volatile."+name+".name"]))
+			names[cmp.Or(device["name"], i.Config["volatile."+name+".name"])] = true
 		}
 	}
+	var macs map[string]bool
+	number := 0 // all lower interface names are taken
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		device, prefix := all[name], "volatile."+name
 		if device["type"] != "nic" {
 			continue
 		}
 		if device["name"] == "" && i.Config[prefix+".name"] == "" {
-			inside := freeName(names)
-			names = append(names, inside)
-			choose(prefix+".name", inside)
+			for names[interfaceName(number)] {
+				number++
+			}
+			choose(prefix+".name", interfaceName(number))
+			number++
 		}
 		if device["hwaddr"] == "" && i.Config[prefix+".hwaddr"] == "" {
-			mac, err := freeMAC(view, i)
+			if macs == nil {
+				macs = takenMACs(view, i)
+			}
+			mac, err := freeMAC(view.MACPattern(i.Project), macs)
 			if err != nil {
 				return nil, err
 			}
+			macs[mac] = true
 			choose(prefix+".hwaddr", mac)
 		}
 	}
@@ -66,18 +74,10 @@ func guestName(i *state.Instance, name string, device map[string]string) string 
 	return cmp.Or(device["name"], i.Config["volatile."+name+".name"], name)
 }
 
-// freeName returns the first of eth0, eth1 and so on that is not taken.
-func freeName(taken []string) string {
-	for n := 0; ; n++ {
-		if name := fmt.Sprintf("eth%d", n); !slices.Contains(taken, name) {
-			return name
-		}
-	}
-}
+func interfaceName(number int) string { return fmt.Sprintf("eth%d", number) }
 
-// freeMAC returns a MAC address that no bridge and no other instance has.
-func freeMAC(view *state.View, i *state.Instance) (string, error) {
-	pattern := view.MACPattern(i.Project)
+// takenMACs returns the MAC addresses of all bridges and instances, including i.
+func takenMACs(view *state.View, i *state.Instance) map[string]bool {
 	taken := map[string]bool{}
 	for _, row := range view.Entities(state.EntityNetwork) {
 		taken[network.DeriveMAC(view.MACPattern(row.Project), row.ID).String()] = true
@@ -89,10 +89,15 @@ func freeMAC(view *state.View, i *state.Instance) (string, error) {
 			}
 		}
 	}
+	return taken
+}
+
+// freeMAC returns a MAC address that matches pattern and is not taken.
+func freeMAC(pattern string, taken map[string]bool) (string, error) {
 	for range 1000 {
 		if mac := network.DeriveMAC(pattern, rand.Text()).String(); !taken[mac] {
 			return mac, nil
 		}
 	}
-	return "", fmt.Errorf("no MAC address is left that looks like %s", pattern)
+	return "", fmt.Errorf("no free MAC address matches the pattern %s", pattern)
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -19,7 +18,12 @@ import (
 func checkNICs(view *state.View, before, after *state.Instance) error {
 	_, had := view.Expand(before)
 	_, all := view.Expand(after)
-	names := map[string]bool{}
+	names, onBridge := map[string]bool{}, map[string][]string{}
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if bridge := view.BridgeOf(after.Project, all[name]); bridge != nil {
+			onBridge[bridge.ID] = append(onBridge[bridge.ID], name)
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		device := all[name]
 		if device["type"] != "nic" {
@@ -33,15 +37,16 @@ func checkNICs(view *state.View, before, after *state.Instance) error {
 		if maps.Equal(device, had[name]) {
 			continue
 		}
-		if err := checkNIC(view, after, name, had[name], device); err != nil {
+		if err := checkNIC(view, after, name, had[name], device, onBridge); err != nil {
 			return fmt.Errorf("Invalid devices: Device validation failed for %q: %w", name, err) //nolint // text of the protocol
 		}
 	}
 	return nil
 }
 
-// checkNIC refuses a new or changed NIC that does not fit its network. before is nil for a new one.
-func checkNIC(view *state.View, i *state.Instance, name string, before, device map[string]string) error {
+// checkNIC refuses a new or changed NIC that does not fit its network. before is nil for a new one. onBridge has the
+// instance's NICs by bridge ID.
+func checkNIC(view *state.View, i *state.Instance, name string, before, device map[string]string, onBridge map[string][]string) error {
 	if err := checkAddresses(view, i, name, before, device); err != nil {
 		return err
 	}
@@ -49,7 +54,7 @@ func checkNIC(view *state.View, i *state.Instance, name string, before, device m
 	if !hasDNSRecords(bridge) || segment(view, i, before) == segment(view, i, device) {
 		return nil
 	}
-	for _, other := range spec.NICsOn(view, i, bridge) {
+	for _, other := range onBridge[bridge.ID] {
 		if other != name {
 			return errTaken("Instance DNS name %q conflict between %q and %q because both are connected to same network", strings.ToLower(i.Name), name, other).
 				WithHint("use another network, or turn its DNS records off: incus network set %s dns.mode=none", bridge.Name)
@@ -85,56 +90,7 @@ func NICAtStart(view *state.View, i *state.Instance, name string, device map[str
 	} else if err != nil {
 		log.Warn("the static address of a NIC is not assigned", "instance", i.Name, "project", i.Project, "device", name, "err", err)
 	}
-	return checkConflict(view, i, name, device, i.LastUsedAt.IsZero())
-}
-
-// checkConflicts refuses new or changed NICs whose DNS name or address another NIC uses.
-func checkConflicts(view *state.View, before, after *state.Instance) error {
-	_, had := view.Expand(before)
-	_, all := view.Expand(after)
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if all[name]["type"] != "nic" || maps.Equal(all[name], had[name]) {
-			continue
-		}
-		joins := segment(view, before, had[name]) != segment(view, after, all[name])
-		if err := checkConflict(view, after, name, all[name], joins); err != nil {
-			return fmt.Errorf("Invalid devices: Device validation failed for %q: %w", name, err) //nolint // text of the protocol
-		}
-	}
-	return nil
-}
-
-// checkConflict refuses a NIC whose DNS name or address another NIC uses on the same network of this member. joins says
-// that the NIC is new on the network; otherwise a shared DNS name is tolerated if one of the two uses parent=.
-func checkConflict(view *state.View, i *state.Instance, name string, device map[string]string, joins bool) error {
-	on := segment(view, i, device)
-	if on == "" {
-		return nil
-	}
-	named := hasDNSRecords(view.BridgeOf(i.Project, device))
-	for _, other := range view.InstancesOn(i.MemberID) {
-		if other.Phase == state.InstanceDeleting {
-			continue
-		}
-		if other.ID == i.ID {
-			other = i
-		}
-		_, devices := view.Expand(other)
-		for _, key := range slices.Sorted(maps.Keys(devices)) {
-			if devices[key]["type"] != "nic" || segment(view, other, devices[key]) != on || other.ID == i.ID && key == name {
-				continue
-			}
-			strict := joins || device["network"] != "" && devices[key]["network"] != ""
-			if named && strict && other.ID != i.ID && strings.EqualFold(i.Name, other.Name) {
-				return errTaken("Instance DNS name %q already used on network", strings.ToLower(i.Name)).
-					WithHint("the instance of that name in the project %s has it; rename one of them", other.Project)
-			}
-			if err := conflict(i, name, device, other, key, devices[key]); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	return (&neighbors{view: view, instance: i}).check(name, device, i.LastUsedAt.IsZero())
 }
 
 // segment names the bridge or host interface that a NIC is connected to; "" if no other NIC can share it.
@@ -149,20 +105,6 @@ func segment(view *state.View, i *state.Instance, device map[string]string) stri
 		return ""
 	}
 	return device["parent"]
-}
-
-func conflict(i *state.Instance, name string, device map[string]string, other *state.Instance, otherName string, otherDevice map[string]string) error {
-	mac := spec.MAC(i, name, device)
-	if mac != "" && strings.EqualFold(mac, spec.MAC(other, otherName, otherDevice)) {
-		return errTaken("MAC address %q already defined on another NIC", mac).WithHint("that is %s of %s", otherName, other.Name)
-	}
-	for _, key := range []string{"ipv4.address", "ipv6.address"} {
-		ip := net.ParseIP(device[key])
-		if ip != nil && ip.Equal(net.ParseIP(otherDevice[key])) {
-			return errTaken("IP address %q already defined on another NIC", device[key]).WithHint("that is %s of %s", otherName, other.Name)
-		}
-	}
-	return nil
 }
 
 // errTaken is the error for a name or address in use. Its reason is not api.Conflict, which tells clients to retry.

@@ -16,6 +16,9 @@ import (
 
 // Config validates the keys and devices that differ between before and after.
 func Config(view *state.View, before, after *state.Instance) error {
+	if err := checkCounts(after); err != nil {
+		return err
+	}
 	if err := schema.CheckInstance(before.Config, after.Config); err != nil {
 		if before.ID != "" {
 			err = fmt.Errorf("Invalid config: %w", err) //nolint // text of the protocol
@@ -32,8 +35,22 @@ func Config(view *state.View, before, after *state.Instance) error {
 	return checkNICs(view, before, after)
 }
 
+// checkCounts refuses more devices or keys than the replicated command accepts, before any work is spent on them.
+func checkCounts(i *state.Instance) error {
+	if n := len(i.Devices); n > state.MaxDevices {
+		return api.Errorf(api.TooLarge, "The instance has %d devices, the limit is %d", n, state.MaxDevices)
+	}
+	if n := len(i.Config); n > state.MaxConfigKeys {
+		return api.Errorf(api.TooLarge, "The instance has %d configuration keys, the limit is %d", n, state.MaxConfigKeys)
+	}
+	return nil
+}
+
 // Update validates the change of an existing instance, before the host does any of it.
 func Update(view *state.View, before, after *state.Instance) error {
+	if err := checkCounts(after); err != nil {
+		return err
+	}
 	if err := cmp.Or(permitVolatile(view, before, after), Config(view, before, after)); err != nil {
 		return err
 	}
@@ -57,10 +74,15 @@ func checkSources(view *state.View, changed func(device string) bool, next *stat
 	return nil
 }
 
-// Profiles refuses profiles that do not exist.
+// Profiles refuses profiles that do not exist or are listed twice.
 func Profiles(view *state.View, project string, profiles []string) error {
 	owner := view.Owner(project, state.FeatureProfiles)
+	listed := map[string]bool{}
 	for _, name := range profiles {
+		if listed[name] {
+			return api.Errorf(api.BadRequest, "Duplicate profile found in request")
+		}
+		listed[name] = true
 		if _, ok := view.Profile(owner, name); !ok {
 			return api.Errorf(api.NotFound, "Requested profile %q doesn't exist", name).WithHint("see incus profile list")
 		}
