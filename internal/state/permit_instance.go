@@ -211,6 +211,9 @@ func (p *Project) instanceViolations(key string, h inventory) []violation {
 			ruleErr: api.Errorf(api.ProjectLimit, "%q is too low: current total is %q", key, show(total)),
 		})
 	}
+	if key == limitMemory {
+		out = append(out, p.memoryBypasses(h)...)
+	}
 	for _, i := range h.instances {
 		if i.deleting || amount(i.Config, key) > 0 {
 			continue
@@ -222,6 +225,31 @@ func (p *Project) instanceViolations(key string, h inventory) []violation {
 				WithHint("the project limits the sum, and %s cannot be added up: use a number, such as %s", value, example[key])
 		}
 		out = append(out, violation{what: key + " " + i.id, err: err, ruleErr: err})
+	}
+	return out
+}
+
+// memoryBypasses returns the keys that let an instance use more memory than the project accounts for.
+func (p *Project) memoryBypasses(h inventory) []violation {
+	const enforce, swap = limitMemory + ".enforce", limitMemory + ".swap"
+	var out []violation
+	for _, i := range h.instances {
+		add := func(key string, over int64) {
+			err := api.Errorf(api.ProjectLimit, "Instance %q in project %q cannot have %s=%s, which would exceed the project's %q",
+				i.Name, p.Name, key, i.Config[key], limitMemory).WithHint("unset %s on the instance and its profiles", key)
+			out = append(out, violation{what: key + " " + i.id, over: over, err: err, ruleErr: err, since: 3})
+		}
+		if i.deleting {
+			continue
+		}
+		if i.Config[enforce] == "soft" {
+			add(enforce, 0)
+		}
+		if on, isBool := api.ParseBool(i.Config[swap]); isBool && on {
+			add(swap, largest)
+		} else if size, ok := parseSize(i.Config[swap]); ok {
+			add(swap, size)
+		}
 	}
 	return out
 }

@@ -290,3 +290,21 @@ func TestInstanceCostIsIndependentOfTableSize(t *testing.T) {
 		t.Errorf("allocations to make an instance: %v among 100, %v among 1,000", few, many)
 	}
 }
+
+func TestMemoryLimitCannotBeBypassed(t *testing.T) {
+	t.Parallel()
+	for _, pair := range []string{"enforce=soft", "swap=true", "swap=1GiB"} {
+		key, value, _ := strings.Cut(limitMemory+"."+pair, "=")
+		w := newTenant(t, nil)
+		w.withInstances(addInstance("old", map[string]string{limitMemory: "1MiB", key: value}))
+		w.refused(api.ProjectLimit, KindProjectUpdate, w.set(map[string]string{limitMemory: "1GiB"}))
+		w.before("shop", map[string]string{limitMemory: "1GiB"})
+		w.must(KindInstanceUpdate, w.edited("old", func(i *Instance) { i.Config["user.a"] = "b" }))
+
+		w.refused(api.ProjectLimit, KindInstanceCreate, addInstance("a", map[string]string{limitMemory: "1MiB", key: value}))
+		w.withInstances(addInstance("a", map[string]string{limitMemory: "1MiB"}))
+		w.refused(api.ProjectLimit, KindInstanceUpdate, w.edited("a", func(i *Instance) { i.Config[key] = value }))
+		w.refused(api.ProjectLimit, KindProfileUpdate, w.profiled("shop", "default", map[string]string{key: value}, nil))
+		w.must(KindInstanceUpdate, w.edited("a", func(i *Instance) { i.Config[limitMemory+".swap"] = "false" }))
+	}
+}
