@@ -19,23 +19,30 @@ import (
 // actions has the verbs of those routes whose method does not tell them. The last part of such a path is not a part of
 // the object's name.
 var actions = map[string]string{
-	"POST /1.0/cluster/members/{name}/state": "change-state",
-	"POST /1.0/images/{fingerprint}/secret":  "issue-secret",
-	"POST /1.0/images/{fingerprint}/refresh": "refresh",
-	"PUT /1.0/instances/{name}/state":        "change-state",
-	"POST /1.0/instances/{name}/rebuild":     "rebuild",
-	"POST /1.0/instances/{name}/exec":        "exec",
-	"POST /1.0/instances/{name}/console":     "console",
-	"GET /1.0/instances/{name}/sftp":         "access-files",
-	"POST /1.0/instances/{name}/files":       "write-file",
-	"DELETE /1.0/instances/{name}/files":     "delete-file",
-	"PUT /internal/shutdown":                 "shutdown",
-	"GET /internal/cluster/backup":           "backup",
-	"PUT /internal/cluster/restore":          "restore",
-	"PUT /internal/cluster/address":          "set-address",
-	"POST /internal/cluster/transfer-leader": "transfer-leader",
-	"POST /internal/cluster/rotate-key":      "rotate-key",
-	"POST /internal/cluster/reset":           "reset",
+	"POST /1.0/cluster/members/{name}/state":            "change-state",
+	"POST /1.0/images/{fingerprint}/secret":             "issue-secret",
+	"POST /1.0/images/{fingerprint}/refresh":            "refresh",
+	"PUT /1.0/instances/{name}/state":                   "change-state",
+	"POST /1.0/instances/{name}/rebuild":                "rebuild",
+	"POST /1.0/instances/{name}/exec":                   "exec",
+	"POST /1.0/instances/{name}/console":                "console",
+	"GET /1.0/instances/{name}/sftp":                    "access-files",
+	"POST /1.0/instances/{name}/files":                  "write-file",
+	"DELETE /1.0/instances/{name}/files":                "delete-file",
+	"GET /1.0/instances/{name}/files":                   "read-file",
+	"GET /1.0/instances/{name}/console":                 "read-console",
+	"GET /1.0/instances/{name}/metadata":                "read-metadata",
+	"GET /1.0/instances/{name}/metadata/templates":      "read-template",
+	"GET /1.0/instances/{name}/logs/{file}":             "read-log",
+	"GET /1.0/instances/{name}/logs/exec-output/{file}": "read-log",
+	"GET /1.0/images/{fingerprint}/export":              "export",
+	"PUT /internal/shutdown":                            "shutdown",
+	"GET /internal/cluster/backup":                      "backup",
+	"PUT /internal/cluster/restore":                     "restore",
+	"PUT /internal/cluster/address":                     "set-address",
+	"POST /internal/cluster/transfer-leader":            "transfer-leader",
+	"POST /internal/cluster/rotate-key":                 "rotate-key",
+	"POST /internal/cluster/reset":                      "reset",
 }
 
 // stateVerbs are the verbs that the body of a change of state can have.
@@ -43,7 +50,8 @@ var stateVerbs = []string{"start", "stop", "restart", "freeze", "unfreeze", "eva
 
 func (rt *Route) String() string { return rt.Method + " " + rt.Path }
 
-// audited reports whether calls of the route are recorded: all changes, but not what servers tell each other.
+// audited reports whether calls of the route are recorded: all changes and reads of tenant data, but not
+// requests between members.
 func (rt *Route) audited() bool {
 	if rt.Method == http.MethodGet {
 		return actions[rt.String()] != ""
@@ -155,8 +163,16 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 			program, _, _ := strings.Cut(body.Command[0], " ") // arguments may be secrets
 			e.Detail = strings.Clone(program)                  // and must not stay in memory with it
 		}
-	case "/1.0/instances/{name}/files", "/1.0/instances/{name}/metadata/templates":
+	case "/1.0/instances/{name}/files":
 		e.Detail = c.param("path")
+	case "/1.0/instances/{name}/metadata/templates":
+		if e.Detail = c.param("path"); route.Method == http.MethodGet {
+			e.Object = "instances/" + c.name("name")
+		}
+	case "/1.0/instances/{name}/logs/{file}", "/1.0/instances/{name}/logs/exec-output/{file}":
+		if route.Method == http.MethodGet {
+			e.Object, e.Detail = "instances/"+c.name("name"), c.name("file")
+		}
 	case "/1.0/cluster":
 		e.Action, e.Detail = body.clusterAction(), body.ServerName
 	case "/1.0/cluster/members":

@@ -61,6 +61,11 @@ func TestAuditLogSaysWhatWasAskedAndHasNoValues(t *testing.T) {
 		{"PUT", "/1.0/cluster", `{"enabled":true,"cluster_token":"SECRET"}`, "join cluster [] failure token_malformed"},
 		{"PUT", "/1.0/instances/c1/state", `{"action":"stop"}`, "stop instances/c1 default [] failure not_found"},
 		{"POST", "/1.0/instances/c1/exec?secret=SECRET", `{"command":["login SECRET","SECRET"],"environment":{"A":"SECRET"}}`, "exec instances/c1 default login [] failure not_found"},
+		{"GET", "/1.0/instances/c1/files?path=/etc/shadow", ``, "read-file instances/c1 default /etc/shadow [] failure not_found"},
+		{"GET", "/1.0/instances/c1/console", ``, "read-console instances/c1 default [] failure not_found"},
+		{"GET", "/1.0/instances/c1/logs/exec-output/a.stdout", ``, "read-log instances/c1 default a.stdout [] failure not_found"},
+		{"GET", "/1.0/instances/c1/metadata/templates?path=a.tpl", ``, "read-template instances/c1 default a.tpl [] failure not_found"},
+		{"GET", "/1.0/images/abc/export", ``, "export images/abc default [] failure not_found"},
 	} {
 		if b.do(request{method: tt.method, path: tt.path, body: tt.body}); b.audited(n+1) != tt.want {
 			t.Errorf("%s %s: %q, want %q", tt.method, tt.path, b.audited(n+1), tt.want)
