@@ -46,6 +46,16 @@ func (c *Client) DeleteImage(ctx context.Context, fingerprint string) (*api.Oper
 	return c.begin(ctx, http.MethodDelete, nil, "", "images", fingerprint)
 }
 
+// DiscardImage deletes a member's files of an image that the database does not know. fingerprint must be complete.
+func (c *Client) DiscardImage(ctx context.Context, fingerprint string) error {
+	path := "/internal/unknown-images/" + url.PathEscape(fingerprint)
+	if c.target != "" {
+		path += "?target=" + url.QueryEscape(c.target)
+	}
+	_, err := c.Query(ctx, http.MethodDelete, path, nil, "")
+	return err
+}
+
 // RefreshImage lets the server look for a newer build of an image, and returns the operation that does it. The operation's
 // metadata has "refreshed", true or false.
 func (c *Client) RefreshImage(ctx context.Context, fingerprint string) (*api.Operation, error) {

@@ -5127,6 +5127,35 @@ paths:
                         $ref: '#/components/schemas/ShutdownResult'
         default:
           $ref: '#/components/responses/Error'
+  /internal/unknown-images/{fingerprint}:
+    delete:
+      operationId: internal_unknown_images_fingerprint_delete
+      tags: [internal]
+      summary: Delete the files of an unknown image
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: fingerprint
+          in: path
+          required: true
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
   /readyz:
     get:
       operationId: readyz_get

@@ -258,6 +258,7 @@ func (o *openAddresses) Probe(context.Context, string) (string, error) { return 
 
 // A bed is one server with everything that it works with.
 type bed struct {
+	imageDir string
 	audit    *auditStore
 	machine  *instancestest.Host // has the containers
 	recovery fakeRecovery
@@ -309,7 +310,8 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	tokens := tokens.New(b.store, b.now, slog.New(slog.DiscardHandler))
 	service := membership.NewAdmissions(b.store, b.probed, tokens, fakeInventory{}, membership.Settings{HandoverTimeout: 20 * time.Millisecond}, b.now, slog.New(slog.DiscardHandler))
 	b.machine = instancestest.New()
-	pictures := images.New(images.Config{Dir: t.TempDir(), Store: b.store, Peer: b.peer, Now: b.now, Log: slog.New(slog.DiscardHandler)})
+	b.imageDir = t.TempDir()
+	pictures := images.New(images.Config{Dir: b.imageDir, DatabaseDir: t.TempDir(), Store: b.store, Peer: b.peer, Now: b.now, Log: slog.New(slog.DiscardHandler)})
 	doctor := doctor.New(doctor.Config{ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, Peer: b.peer, Now: b.now})
 	b.server = New(Config{
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,

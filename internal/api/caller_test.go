@@ -178,6 +178,7 @@ var mayCall = map[string]Callers{
 	"POST /1.0/images/{fingerprint}/refresh":                      trusted,
 	"POST /1.0/images/{fingerprint}/secret":                       trusted,
 	"POST /internal/images/{fingerprint}":                         Member,
+	"DELETE /internal/unknown-images/{fingerprint}":               administrators,
 	"GET /internal/images/{fingerprint}":                          Member,
 	"GET /internal/cluster/health":                                trusted,
 	"GET /internal/cluster/doctor":                                administrators,

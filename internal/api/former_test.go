@@ -114,11 +114,14 @@ func uses(t *testing.T) map[string]useOf {
 		"PUT /1.0/warnings/{uuid}":                                 {"/1.0/warnings/w1", `{"status":"acknowledged"}`, true},
 		"PATCH /1.0/warnings/{uuid}":                               {"/1.0/warnings/w1", `{"status":"acknowledged"}`, true},
 		"DELETE /1.0/warnings/{uuid}":                              {"/1.0/warnings/w1", "", true},
+		"DELETE /internal/unknown-images/{fingerprint}":            {path: "/internal/unknown-images/" + unknownImage},
 		"PUT /internal/cluster/address":                            {body: `{"address":"127.0.0.9:8443"}`, cluster: true},
 		"POST /internal/cluster/transfer-leader":                   {body: `{"member":"node2"}`, cluster: true},
 		"POST /internal/cluster/rotate-key":                        {cluster: true},
 	}
 }
+
+var unknownImage = strings.Repeat("0", 64)
 
 // withObjects returns a server or cluster with the objects that the calls change, and the names of these objects in
 // paths.
@@ -136,6 +139,9 @@ func withObjects(t *testing.T, cluster bool) (*bed, *strings.Replacer) {
 		b.instance("c1", false)
 		b.instance("c2", true)
 		b.send("POST", "/1.0/storage-pools", `{"name":"empty","driver":"dir"}`, 201)
+	}
+	if err := os.Mkdir(filepath.Join(b.imageDir, unknownImage), 0o700); err != nil {
+		t.Fatal(err)
 	}
 	b.machine.Dir = t.TempDir()
 	for folder, name := range map[string]string{"exec-output": "exec_1.stdout", "templates": "t.tpl"} {
@@ -166,7 +172,8 @@ func (b *bed) all() string {
 	lines := slices.DeleteFunc(strings.Split(tables.String(), "\n"), func(line string) bool {
 		return !strings.HasPrefix(line, `{"table"`) || strings.HasPrefix(line, `{"table":"request"`)
 	})
-	own, err := json.Marshal([]any{b.settings.values, b.daemon.moves, b.store.leader})
+	imageFiles, _ := filepath.Glob(filepath.Join(b.imageDir, unknownImage)) // the pattern is valid
+	own, err := json.Marshal([]any{b.settings.values, b.daemon.moves, b.store.leader, imageFiles})
 	if err != nil {
 		b.t.Fatal(err)
 	}

@@ -23,6 +23,7 @@ import (
 
 // Images has the images of this member and changes those of the cluster; see *images.Service.
 type Images interface {
+	Discard(ctx context.Context, fingerprint string) error
 	Receive(ctx context.Context, contentType string, body io.Reader, limit int64) (*images.Upload, error)
 	Add(ctx context.Context, u *images.Upload, w images.Wanted, by *api.EventRequestor) error
 	Download(ctx context.Context, from images.Source, w images.Wanted, by *api.EventRequestor, progress func(string)) (*state.Image, error)
@@ -202,6 +203,12 @@ func (s *Server) imageDelete(c *call) (reply, error) {
 		return reply{}, err
 	}
 	return begun(s.cfg.Operations.RunIn(project, "Deleting image", nil, false, func(context.Context, *operations.Op) error { return nil }))
+}
+
+// imageDiscard deletes a member's files of an image that the database does not know:
+// DELETE /internal/unknown-images/FINGERPRINT.
+func (s *Server) imageDiscard(c *call) (reply, error) {
+	return empty, s.cfg.Images.Discard(c.Context(), c.name("fingerprint"))
 }
 
 // imageExport sends the files of an image: GET /1.0/images/FINGERPRINT/export. If this member lacks them, it lets one

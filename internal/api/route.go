@@ -262,6 +262,7 @@ func Routes() []Route {
 		{"GET", doctor.PathReport, Member | UnixSocket, anyMember, (*Server).reportGet},
 		{"GET", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageFiles},
 		{"POST", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageReplicate},
+		{"DELETE", "/internal/unknown-images/{fingerprint}", administrators, thisMember, confirmed((*Server).imageDiscard)},
 		{"GET", "/internal/cluster/health", trusted, anyMember, (*Server).healthGet},
 		{"GET", "/internal/cluster/log", administrators, longRunning, (*Server).auditGet},
 		{"GET", "/internal/cluster/doctor", administrators, anyMember, (*Server).doctorGet},

@@ -108,6 +108,9 @@ func isSparse(head *tar.Header) bool {
 // fill writes the content of a new file. In a sparse entry, blocks of zeros become holes.
 func (t *Tree) fill(file *os.File, head *tar.Header, content io.Reader) error {
 	if !isSparse(head) {
+		if err := t.spend(head.Size); err != nil {
+			return err
+		}
 		_, err := io.Copy(file, content)
 		return err
 	}
@@ -115,6 +118,11 @@ func (t *Tree) fill(file *os.File, head *tar.Header, content io.Reader) error {
 		return tooSparse(file.Name())
 	}
 	t.sparse += head.Size
+	if t.Budget != nil {
+		if err := t.Budget.AllowSparse(t.sparse); err != nil {
+			return err
+		}
+	}
 	buffer := make([]byte, min(pieceLength, head.Size))
 	for at := int64(0); at < head.Size; {
 		data := buffer[:min(pieceLength, head.Size-at)]
@@ -123,6 +131,9 @@ func (t *Tree) fill(file *os.File, head *tar.Header, content io.Reader) error {
 		}
 		for block := range slices.Chunk(data, holeBlock) {
 			if !bytes.Equal(block, zeroBlock[:len(block)]) {
+				if err := t.spend(int64(len(block))); err != nil {
+					return err
+				}
 				if _, err := file.WriteAt(block, at); err != nil {
 					return err
 				}

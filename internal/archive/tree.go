@@ -20,6 +20,9 @@ import (
 // the open folder that it is in, and that folder is reached without following any link. Nobody else writes to the tree
 // meanwhile.
 type Tree struct {
+	// Budget, if set, bounds the space that the entries take.
+	Budget Budget
+
 	root *os.File
 	// parent is the open folder at the path at, in which the last entry was made. Most entries have the same one as the
 	// entry before them.
@@ -29,6 +32,24 @@ type Tree struct {
 	folders []lateFolder
 	// sparse is the total length of the sparse files so far.
 	sparse int64
+}
+
+// A Budget bounds the size of a Tree. An error of its methods fails the entry.
+type Budget interface {
+	// Spend is called before n bytes are written.
+	Spend(n int64) error
+	// AllowSparse is called before a sparse file is written, with the total length of all so far.
+	AllowSparse(total int64) error
+}
+
+// EntryCost is the number of bytes that an inode and its directory entry count as.
+const EntryCost = 512
+
+func (t *Tree) spend(n int64) error {
+	if t.Budget == nil {
+		return nil
+	}
+	return t.Budget.Spend(n)
 }
 
 // A lateFolder has the time of a folder, which each new entry in it changes, and the access list that each new entry would
@@ -77,6 +98,10 @@ func (t *Tree) open(at string) (*os.File, error) {
 	for part := range strings.SplitSeq(at, "/") {
 		next, err := t.child(dir, part)
 		if errors.Is(err, unix.ENOENT) {
+			if err := t.spend(EntryCost); err != nil {
+				dir.Close()
+				return nil, err
+			}
 			if err = unix.Mkdirat(int(dir.Fd()), part, 0o755); err == nil {
 				next, err = t.child(dir, part)
 			}
@@ -104,6 +129,15 @@ func (t *Tree) child(dir *os.File, name string) (*os.File, error) {
 // Add makes one entry. name is its path within the tree, and link, for a hard link, that of the file it is another name
 // of. An entry replaces an earlier one of the same name.
 func (t *Tree) Add(name, link string, head *tar.Header, content io.Reader) error {
+	cost := EntryCost + len(name) + len(head.Linkname)
+	for key, value := range head.PAXRecords {
+		if strings.HasPrefix(key, attribute) {
+			cost += len(key) + len(value)
+		}
+	}
+	if err := t.spend(int64(cost)); err != nil {
+		return err
+	}
 	if name == "." {
 		if head.Typeflag != tar.TypeDir {
 			return api.Errorf(api.BadRequest, "Image rootfs isn't a regular directory")
@@ -119,7 +153,8 @@ func (t *Tree) Add(name, link string, head *tar.Header, content io.Reader) error
 	}
 	err := t.make(path.Base(name), name, link, head, content)
 	var known *os.PathError
-	if err != nil && !errors.As(err, &known) {
+	var refusal *api.Error
+	if err != nil && !errors.As(err, &known) && !errors.As(err, &refusal) {
 		err = &os.PathError{Op: "unpack", Path: name, Err: err}
 	}
 	return err

@@ -50,7 +50,7 @@ func (d *Daemon) openMachine() {
 	})
 	d.entities = entities.NewService(d.current, d.machine, d.cfg.Now, d.log)
 	d.images = images.New(images.Config{
-		Dir: d.cfg.Paths.images(), Store: d.current, Peer: d.peers.To, Unpacked: unpacked, Now: d.cfg.Now, Log: d.log,
+		Dir: d.cfg.Paths.images(), DatabaseDir: d.cfg.Paths.database(), Store: d.current, Peer: d.peers.To, Unpacked: unpacked, Now: d.cfg.Now, Log: d.log,
 		Architectures: resources.Architectures(), Agent: "Incus " + api.Version + " (Linux; " + resources.Architecture() + ")",
 	})
 	d.instances = instances.NewService(instances.Config{

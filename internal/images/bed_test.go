@@ -81,7 +81,7 @@ type member struct {
 
 func (c *cluster) member(id string) *member {
 	m := &member{cluster: c, id: id}
-	m.Service = New(Config{Dir: filepath.Join(c.t.TempDir(), "images"), Store: m, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
+	m.Service = New(Config{Dir: filepath.Join(c.t.TempDir(), "images"), DatabaseDir: c.t.TempDir(), Store: m, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
 	m.cfg.Peer = func(*state.Member) http.RoundTripper { return unreachable{} }
 	return m
 }
@@ -217,7 +217,7 @@ func (m *member) mustAdd(contentType string, body []byte) string {
 // unpack returns what is in an image: each path with its content, or with where a link leads.
 func (m *member) unpack(fingerprint string) (map[string]string, error) {
 	into := m.t.TempDir()
-	if err := m.Unpack(m.t.Context(), fingerprint, into, func(string) {}); err != nil {
+	if err := m.Unpack(m.t.Context(), fingerprint, into, 0, func(string) {}); err != nil {
 		return nil, err
 	}
 	found := map[string]string{}

@@ -12,7 +12,7 @@
 //   - What a server sends is compared with the hash that it should have. A server that stops or breaks off keeps nobody waiting
 //     for long.
 //   - For restricted clients, no server with a private address is asked, unless an administrator has named it.
-//   - Files are deleted only after the cluster has confirmed that no project has the image.
+//   - Files are deleted only on request. An image that the database merely does not know is kept and reported; see ledger.
 //
 // The package knows nothing of HTTP requests of clients, of instances, or of storage pools.
 package images

@@ -28,6 +28,8 @@ const (
 	rootfsName   = "rootfs"
 	// incoming is the staging directory for new images. Its contents at startup are from interrupted uploads.
 	incoming = "incoming"
+	// removedSuffix ends the name of an image's directory during its removal.
+	removedSuffix = ".removed"
 )
 
 // files are the open files of an image.
@@ -153,8 +155,17 @@ func (u *Upload) Discard() {
 	_ = os.RemoveAll(u.dir) // the next start of the daemon removes what is left
 }
 
-// sweepIncoming removes uploads that a daemon exit has interrupted.
-func (s *Service) sweepIncoming() error { return os.RemoveAll(filepath.Join(s.cfg.Dir, incoming)) }
+// sweepIncoming removes uploads, and completes removals, that a daemon exit has interrupted.
+func (s *Service) sweepIncoming() error {
+	err := os.RemoveAll(filepath.Join(s.cfg.Dir, incoming))
+	entries, _ := os.ReadDir(s.cfg.Dir) // the reconciler reports an unreadable directory
+	for _, e := range entries {
+		if fingerprint, ok := strings.CutSuffix(e.Name(), removedSuffix); ok && isFingerprint(fingerprint) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(s.cfg.Dir, e.Name())))
+		}
+	}
+	return err
+}
 
 func (s *Service) folder(fingerprint string) string { return filepath.Join(s.cfg.Dir, fingerprint) }
 
@@ -168,6 +179,7 @@ func (s *Service) keep(u *Upload) error {
 	if err := durable.Sync(u.dir); err != nil {
 		return err
 	}
+	s.updateLedger(s.cfg.Store.Local(), []string{u.Fingerprint}, nil) // so that the files are removed if the commit fails
 	return durable.Rename(u.dir, at)
 }
 
@@ -195,18 +207,17 @@ func isFingerprint(text string) bool {
 	return len(text) == 2*sha256.Size && strings.Trim(text, "0123456789abcdef") == ""
 }
 
-// remove deletes the files of an image. The directory is renamed first, so that the removal is atomic.
+// remove deletes the files of an image. The directory is renamed first, so that the removal is atomic. It needs no free
+// space.
 func (s *Service) remove(fingerprint string) error {
-	gone, err := s.newUpload()
-	if err != nil {
+	removed := s.folder(fingerprint) + removedSuffix
+	if err := os.RemoveAll(removed); err != nil {
 		return err
 	}
-	defer gone.Discard()
-	err = os.Rename(s.folder(fingerprint), filepath.Join(gone.dir, "old"))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+	if err := os.Rename(s.folder(fingerprint), removed); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
-	return err
+	return os.RemoveAll(removed)
 }
 
 // free returns how many bytes are free on the disk of a directory.

@@ -2,12 +2,12 @@ package images
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
 
 	"incusd/internal/raftstore"
+	"incusd/internal/state"
 )
 
 // Unpacked has the images that this member's storage pools keep unpacked, so that instances can be cloned from them.
@@ -19,10 +19,9 @@ type Unpacked interface {
 }
 
 // inPools caches the contents of Unpacked, since listing the pools may run external tools. Only the Service unpacks
-// images, so the pools are listed once, after the start.
+// images, so the pools are listed again only when this member's set of pools changes.
 type inPools struct {
 	mu     sync.Mutex
-	asked  bool
 	images map[string]bool
 }
 
@@ -37,54 +36,52 @@ func (i *inPools) add(fingerprints ...string) {
 	}
 }
 
-func (i *inPools) list() (fingerprints []string, asked bool) {
+func (i *inPools) list() []string {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return slices.Sorted(maps.Keys(i.images)), i.asked
+	return slices.Sorted(maps.Keys(i.images))
 }
 
-func (i *inPools) forget(fingerprint string) {
+func (i *inPools) has(fingerprint string) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	delete(i.images, fingerprint)
+	return i.images[fingerprint]
 }
 
-func (i *inPools) setAsked() {
+func (i *inPools) forget(fingerprints ...string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.asked = true
+	for _, fingerprint := range fingerprints {
+		delete(i.images, fingerprint)
+	}
 }
 
-// clearPools deletes the unpacked images that no project has. view may be stale: a linearizable read precedes any
-// deletion.
-func (s *Service) clearPools(ctx context.Context, view *raftstore.View) error {
-	if s.cfg.Unpacked == nil || view == nil {
+// listPools refreshes inPools if the history or this member's pools have changed since the last complete listing.
+func (s *Service) listPools(ctx context.Context, view *raftstore.View) error {
+	pools := []string{s.historyOf(view)}
+	for _, pool := range view.Entities(state.EntityPool) {
+		pools = append(pools, pool.ID, pool.Members[s.cfg.Store.ID()].Status)
+	}
+	if s.cfg.Unpacked == nil || slices.Equal(pools, s.listed) {
 		return nil
 	}
-	var problems error
-	if _, asked := s.inPools.list(); !asked {
-		found, err := s.cfg.Unpacked.Images(ctx)
-		s.inPools.add(found...)
-		if problems = err; err == nil {
-			s.inPools.setAsked()
-		}
+	// Images of the database stay, since they may be being unpacked.
+	s.inPools.forget(slices.DeleteFunc(s.inPools.list(), view.ImageExists)...)
+	found, err := s.cfg.Unpacked.Images(ctx)
+	s.inPools.add(slices.DeleteFunc(found, func(id string) bool { return !isFingerprint(id) })...)
+	if err == nil {
+		s.listed = pools
 	}
-	all, _ := s.inPools.list()
-	for _, fingerprint := range all {
-		if !view.ImageExists(fingerprint) {
-			problems = errors.Join(problems, s.clearPoolsOf(ctx, fingerprint))
-		}
-	}
-	return problems
+	return err
 }
 
-func (s *Service) clearPoolsOf(ctx context.Context, fingerprint string) error {
-	view, err := s.cfg.Store.Read(ctx)
-	if err != nil || view.ImageExists(fingerprint) {
-		return err
+// deleteUnpacked removes an image from all pools. The caller must not hold the image's lock.
+func (s *Service) deleteUnpacked(ctx context.Context, fingerprint string) error {
+	if !s.inPools.has(fingerprint) {
+		return nil
 	}
 	s.inPools.forget(fingerprint) // first, since it may be unpacked again while it is deleted
-	err = s.cfg.Unpacked.DeleteImage(ctx, fingerprint)
+	err := s.cfg.Unpacked.DeleteImage(ctx, fingerprint)
 	if err != nil {
 		s.inPools.add(fingerprint)
 	}

@@ -91,7 +91,7 @@ func TestEqualInstancesHaveOneImageWhateverCompressesIt(t *testing.T) {
 			t.Errorf("it has the properties %v", row.Properties)
 		}
 		into := t.TempDir()
-		if err := m.Unpack(t.Context(), first, into, func(string) {}); err != nil {
+		if err := m.Unpack(t.Context(), first, into, 0, func(string) {}); err != nil {
 			t.Error(err)
 		}
 		if info, err := os.Stat(filepath.Join(into, rootfs, "file")); err != nil || info.Size() != 1<<20 {

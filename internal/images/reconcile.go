@@ -2,6 +2,7 @@ package images
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -13,8 +14,8 @@ import (
 // retryInterval is the delay after a failed round, such as one without a quorum.
 const retryInterval = 10 * time.Second
 
-// Run reconciles this member's files with the cluster state until ctx ends: it deletes files that no project needs,
-// also from storage pools, and reports which images this member has. It also replicates images from other members.
+// Run reconciles this member's files with the cluster state until ctx ends: it removes deleted images, also from
+// storage pools, and reports which images this member has, known or not. It also replicates images from other members.
 func (s *Service) Run(ctx context.Context) {
 	if err := s.sweepIncoming(); err != nil {
 		s.cfg.Log.Warn("cannot remove interrupted uploads", "err", err)
@@ -30,14 +31,11 @@ func (s *Service) Run(ctx context.Context) {
 		if view != nil {
 			changed = view.WatchEntities()
 		}
-		if err := s.reconcile(ctx, view); err != nil {
+		err := s.reconcile(ctx, view)
+		if err != nil {
 			s.cfg.Log.Debug("image reconciliation failed", "err", err)
 		}
-		left := s.clearPools(ctx, view)
-		if left != nil {
-			s.cfg.Log.Debug("delete unpacked images that are not needed any more", "err", left)
-		}
-		if view == nil || left != nil || !s.settled(view) {
+		if err != nil || len(s.logged) > 0 { // unknown images may be removed by hand, and their warnings deleted
 			retry = time.After(retryInterval)
 		}
 		select {
@@ -50,75 +48,106 @@ func (s *Service) Run(ctx context.Context) {
 	}
 }
 
-// A difference is what the cluster's state says of this member's images, compared with its disk.
-type difference struct {
-	// unreferenced are on disk, but in no project. has and lacks are to be reported.
-	unreferenced, has, lacks []string
-}
-
-func (d difference) isEmpty() bool { return len(d.unreferenced)+len(d.has)+len(d.lacks) == 0 }
-
-// compare is a pure function of the view, the member and what is on its disk.
-func compare(view *raftstore.View, member string, present []string) difference {
-	var d difference
-	noted := view.ImagesOn(member)
-	for _, fingerprint := range present {
-		switch {
-		case !view.ImageExists(fingerprint):
-			d.unreferenced = append(d.unreferenced, fingerprint)
-		case !slices.Contains(noted, fingerprint):
-			d.has = append(d.has, fingerprint)
-		}
-	}
-	for _, fingerprint := range noted {
-		if !slices.Contains(present, fingerprint) {
-			d.lacks = append(d.lacks, fingerprint)
-		}
-	}
-	return d
-}
-
-func (s *Service) settled(view *raftstore.View) bool {
-	present, err := s.present()
-	return err == nil && compare(view, s.cfg.Store.ID(), present).isEmpty()
-}
+var (
+	errNoState = errors.New("the database is not open")
+	errPinned  = errors.New("a deleted image is still needed for a new instance")
+)
 
 // reconcile performs one round. It starts from the local replica, which is cheap to read, and does a linearizable read
 // only if there is work: files must not be deleted because the replica is stale.
 func (s *Service) reconcile(ctx context.Context, view *raftstore.View) error {
-	if view == nil || s.settled(view) {
-		return nil
+	if s.historyOf(view) == "" {
+		return errNoState
 	}
-	view, err := s.cfg.Store.Read(ctx)
+	unlisted := s.listPools(ctx, view)
+	stored, err := s.stored()
 	if err != nil {
 		return err
 	}
-	present, err := s.present()
-	if err != nil {
-		return err
-	}
-	d := compare(view, s.cfg.Store.ID(), present)
-	for _, fingerprint := range d.unreferenced {
-		if err := s.removeUnreferenced(ctx, fingerprint); err != nil {
-			return err
+	s.updateLedger(view, slices.DeleteFunc(slices.Clone(stored), func(fingerprint string) bool { return !view.ImageExists(fingerprint) }), nil)
+	problems := []error{unlisted, s.reportHoldings(ctx, view)}
+	for _, fingerprint := range s.ledger.list(s.historyOf(view)) {
+		if !view.ImageExists(fingerprint) {
+			problems = append(problems, s.removeDeleted(ctx, fingerprint, unlisted == nil))
 		}
 	}
-	if len(d.has)+len(d.lacks) == 0 {
-		return nil
+	if stored, err = s.stored(); err == nil {
+		err = s.reportUnknown(ctx, view, stored)
 	}
-	return s.propose(ctx, state.KindImageFiles, state.ImageFiles{MemberID: s.cfg.Store.ID(), Has: d.has, Lacks: d.lacks}, nil)
+	return errors.Join(append(problems, err)...)
 }
 
-// removeUnreferenced deletes the files of an image, unless a project has added it meanwhile. It holds the image's lock,
-// which excludes such an addition.
-func (s *Service) removeUnreferenced(ctx context.Context, fingerprint string) error {
-	defer s.locks.Lock(fingerprint)()
-	view, err := s.cfg.Store.Read(ctx)
-	if err != nil || view.ImageExists(fingerprint) || s.pinned.has(fingerprint) {
+// stored lists the images of which this member has files or unpacked copies, in order.
+func (s *Service) stored() ([]string, error) {
+	all, err := s.present()
+	all = append(all, s.inPools.list()...)
+	slices.Sort(all)
+	return slices.Compact(all), err
+}
+
+// holdings returns the report that corrects the state's record of this member's files.
+func (s *Service) holdings(view *raftstore.View) (state.ImageFiles, error) {
+	report := state.ImageFiles{MemberID: s.cfg.Store.ID()}
+	present, err := s.present()
+	if err != nil {
+		return report, err
+	}
+	recorded := view.ImagesOn(report.MemberID)
+	for _, fingerprint := range present {
+		if _, ok := slices.BinarySearch(recorded, fingerprint); !ok && view.ImageExists(fingerprint) {
+			report.Has = append(report.Has, fingerprint)
+		}
+	}
+	for _, fingerprint := range recorded {
+		if _, ok := slices.BinarySearch(present, fingerprint); !ok {
+			report.Lacks = append(report.Lacks, fingerprint)
+		}
+	}
+	return report, nil
+}
+
+// reportHoldings tells the cluster which files this member has gained or lost.
+func (s *Service) reportHoldings(ctx context.Context, view *raftstore.View) error {
+	if report, err := s.holdings(view); err != nil || len(report.Has)+len(report.Lacks) == 0 {
 		return err
 	}
-	s.cfg.Log.Info("delete the files of an image that is not needed any more", "fingerprint", fingerprint)
-	return s.remove(fingerprint)
+	view, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	report, err := s.holdings(view)
+	if err != nil || len(report.Has)+len(report.Lacks) == 0 {
+		return err
+	}
+	return s.propose(ctx, state.KindImageFiles, report, nil)
+}
+
+// removeDeleted removes the files and unpacked copies of a deleted image, unless a project has added it meanwhile. It
+// holds the image's lock, which excludes such an addition. The image leaves the ledger only if all pools were listed.
+func (s *Service) removeDeleted(ctx context.Context, fingerprint string, poolsListed bool) error {
+	unlock := s.locks.Lock(fingerprint)
+	view, err := s.cfg.Store.Read(ctx)
+	if err != nil || !s.isDeleted(view, fingerprint) {
+		unlock()
+		return err
+	}
+	if s.pinned.has(fingerprint) {
+		err = errPinned
+	} else if s.Has(fingerprint) {
+		s.cfg.Log.Info("removing the files of a deleted image", "fingerprint", fingerprint)
+		err = s.remove(fingerprint)
+	}
+	unlock()
+	// An unpacking holds the pool's lock while it waits for the image's, so the reverse order could deadlock.
+	if err := errors.Join(err, s.deleteUnpacked(ctx, fingerprint)); err != nil || !poolsListed {
+		return err
+	}
+	defer s.locks.Lock(fingerprint)()
+	if s.Has(fingerprint) || s.inPools.has(fingerprint) {
+		return nil // it was added again
+	}
+	s.updateLedger(view, nil, []string{fingerprint})
+	return nil
 }
 
 // pinDuration is how long the files of an image are kept after it was resolved for an instance, even if it is deleted

@@ -115,7 +115,7 @@ func TestImageThatIsReplacedStaysUntilTheInstanceHasIt(t *testing.T) {
 		m := newCluster(t).member("id1")
 		image := m.mustAdd("", tarOf(t, tiny()...))
 		settle := func() {
-			if err := m.reconcile(t.Context(), m.Local()); err != nil {
+			if err := m.reconcile(t.Context(), m.Local()); err != nil && !errors.Is(err, errPinned) {
 				t.Fatal(err)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -29,8 +30,10 @@ type Store interface {
 // Config is what a Service needs.
 type Config struct {
 	// Dir is the directory of the images. It is created when the first one arrives.
-	Dir   string
-	Store Store
+	Dir string
+	// DatabaseDir is the directory of the database. It also holds the ledger.
+	DatabaseDir string
+	Store       Store
 	// Peer returns a transport to another member, for URLs of its address.
 	Peer func(m *state.Member) http.RoundTripper
 	// Unpacked has what storage pools keep of the images; nil for nothing.
@@ -57,13 +60,17 @@ type Service struct {
 	changed chan struct{}
 	inPools inPools
 	pinned  pinned
+	ledger  ledger
+	// listed identifies the pools of the last complete listing, and logged has the unknown images that were logged.
+	// Only Run uses them.
+	listed, logged []string
 	// ownKey seals the secrets of a server without a cluster.
 	ownKey [32]byte
 }
 
 // New returns a Service. Run must be called for it, too.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, changed: make(chan struct{}, 1), ownKey: newKey()}
+	return &Service{cfg: cfg, changed: make(chan struct{}, 1), ownKey: newKey(), ledger: ledger{path: filepath.Join(cfg.DatabaseDir, "images.json")}}
 }
 
 func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) error {
@@ -151,6 +158,7 @@ func (s *Service) publish(u *Upload, commit func() error) error {
 		s.wake() // the files may be superfluous
 		return err
 	}
+	s.updateLedger(s.cfg.Store.Local(), []string{u.Fingerprint}, nil) // the files may have been those of an unknown image
 	return nil
 }
 
@@ -172,17 +180,20 @@ func (u *Upload) metadata(ctx context.Context) (*Metadata, error) {
 
 // Unpack unpacks an image into a directory, which gets its rootfs, metadata.yaml and templates. If this member lacks the
 // files, or if they are damaged, it gets them from another member first. progress is called with a progress message. If
-// Unpack fails, the directory has an unusable part of the image.
-func (s *Service) Unpack(ctx context.Context, fingerprint, into string, progress func(string)) error {
+// Unpack fails, the directory has an unusable part of the image. It fails with api.ProjectLimit as soon as the image takes
+// more than limit bytes, unless that is 0.
+func (s *Service) Unpack(ctx context.Context, fingerprint, into string, limit int64, progress func(string)) error {
 	f, unlock, err := s.use(ctx, fingerprint, progress)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	s.inPools.add(fingerprint)
+	if s.cfg.Unpacked != nil {
+		s.inPools.add(fingerprint)
+	}
 	defer s.wake() // the image may have been deleted meanwhile
 	defer s.pinned.remove(fingerprint)
-	return f.extract(ctx, into, progress)
+	return f.extract(ctx, into, s.newBudget(into, limit), progress)
 }
 
 // use returns the verified files of an image. They stay there until the caller calls unlock.

@@ -223,7 +223,7 @@ func TestMembersGetImagesFromEachOther(t *testing.T) {
 			t.Errorf("%s: with damage there: %v", name, err)
 		}
 	}
-	if err := two.Unpack(t.Context(), printOf(nil), t.TempDir(), func(string) {}); !errors.Is(err, api.NotFound) {
+	if err := two.Unpack(t.Context(), printOf(nil), t.TempDir(), 0, func(string) {}); !errors.Is(err, api.NotFound) {
 		t.Errorf("an image that is not there: %v", err)
 	}
 }
@@ -284,7 +284,9 @@ func (p *pools) change(how func()) (images, asked int) {
 func TestPoolsLoseImagesThatNoProjectHas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newCluster(t).member("id1")
-		p := &pools{has: map[string]bool{"0123": true}, problem: errors.New("the disk is not there")}
+		earlier := printOf(nil)
+		m.updateLedger(m.Local(), []string{earlier}, nil)
+		p := &pools{has: map[string]bool{earlier: true}, problem: errors.New("the disk is not there")}
 		m.cfg.Unpacked = p
 		fingerprint := m.mustAdd("", tarOf(t, tiny()...))
 		ctx, cancel := context.WithCancel(context.Background())
@@ -299,7 +301,7 @@ func TestPoolsLoseImagesThatNoProjectHas(t *testing.T) {
 		if n > 0 {
 			t.Error("an image from before the start is left")
 		}
-		if err := m.Unpack(ctx, fingerprint, t.TempDir(), func(string) {}); err != nil {
+		if err := m.Unpack(ctx, fingerprint, t.TempDir(), 0, func(string) {}); err != nil {
 			t.Fatal(err)
 		}
 		p.change(func() { p.has[fingerprint] = true })

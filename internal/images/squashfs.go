@@ -11,8 +11,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"incusd/api"
+	"incusd/internal/archive"
 )
 
 // squashedMetadata reads metadata.yaml of an image that is a single squashfs. The disk of the daemon gets nothing of it: a
@@ -58,13 +61,13 @@ func readRegular(dir, name string) ([]byte, error) {
 
 // unsquashAll unpacks an image that is a single squashfs. into has an empty rootfs. Everything is unpacked beside its place first,
 // so that nothing in the image can lead the metadata elsewhere.
-func unsquashAll(ctx context.Context, file, into string) error {
+func unsquashAll(ctx context.Context, file, into string, b *budget) error {
 	aside, err := os.MkdirTemp(into, "image")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(aside)
-	if err := unsquash(ctx, file, aside, metadataFile, templates, rootfs); err != nil {
+	if err := unsquash(ctx, file, aside, b, metadataFile, templates, rootfs); err != nil {
 		return err
 	}
 	data, err := readRegular(aside, metadataFile)
@@ -103,20 +106,30 @@ func unsquashAll(ctx context.Context, file, into string) error {
 }
 
 // unsquash unpacks a squashfs into an empty directory. If parts are named, it unpacks these only.
-func unsquash(ctx context.Context, file, into string, parts ...string) error {
+func unsquash(ctx context.Context, file, into string, b *budget, parts ...string) error {
 	if err := installed("unsquashfs", "squashfs-tools"); err != nil {
 		return err
 	}
-	args := append([]string{"-no-progress", "-force", "-xattrs", "-dest", into, file}, parts...)
+	args := append([]string{"-no-progress", "-info", "-force", "-xattrs", "-dest", into, file}, parts...)
 	cmd := exec.CommandContext(ctx, "unsquashfs", args...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	var said bytes.Buffer
-	cmd.Stdout, cmd.Stderr = io.Discard, &said
-	err := cmd.Run()
+	cmd.Stderr = &said
+	names, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return err
+	}
+	exceeded := supervise(cmd.Process, names, b)
+	err = cmd.Wait()
 	var exit *exec.ExitError
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
+	case exceeded != nil:
+		return exceeded
 	case strings.Contains(said.String(), "No space left on device"), strings.Contains(said.String(), "Disk quota exceeded"):
 		return api.Errorf(api.DiskFull, "Unable to unpack image, run out of disk space").
 			WithHint("free space on the storage pool, or give the volume a larger size")
@@ -126,6 +139,53 @@ func unsquash(ctx context.Context, file, into string, parts ...string) error {
 		return damaged(fmt.Errorf("unsquashfs: %w: %.500s", err, strings.TrimSpace(said.String())))
 	}
 	return removeDevices(into)
+}
+
+// superviseInterval is how often the output of unsquashfs is measured.
+const superviseInterval = 5 * time.Millisecond
+
+// supervise charges the output of unsquashfs to a budget until the process exits, and kills it if the budget is
+// exceeded. names is its standard output, with a line per entry. The sizes in a listing of the image would not do, since
+// they include holes and count each hard link.
+func supervise(process *os.Process, names io.Reader, b *budget) error {
+	var entries atomic.Int64
+	exited := make(chan struct{})
+	go func() {
+		defer close(exited)
+		buffer := make([]byte, 32<<10)
+		for {
+			n, err := names.Read(buffer)
+			entries.Add(int64(bytes.Count(buffer[:n], []byte("\n"))))
+			if err != nil {
+				return
+			}
+		}
+	}()
+	tick := time.NewTicker(superviseInterval)
+	defer tick.Stop()
+	for spent, running := int64(0), true; running; {
+		select {
+		case <-tick.C:
+		case <-exited:
+			running = false
+		}
+		total := max(spent, bytesWritten(process.Pid)+entries.Load()*archive.EntryCost)
+		if err := b.Spend(total - spent); err != nil {
+			_ = process.Kill() // it may have exited
+			<-exited
+			return err
+		}
+		spent = total
+	}
+	return nil
+}
+
+// bytesWritten returns how many bytes a process has written; 0 if the kernel has no I/O accounting.
+func bytesWritten(pid int) (n int64) {
+	data, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
+	_, rest, _ := strings.Cut(string(data), "wchar:")
+	_, _ = fmt.Sscan(rest, &n)
+	return n
 }
 
 // onlyDevices reports whether all complaints of unsquashfs are about device nodes that it could not make.

@@ -16,8 +16,8 @@ import (
 )
 
 // extract unpacks the files of an image into a directory: its rootfs, metadata.yaml and templates.
-func (f *files) extract(ctx context.Context, into string, progress func(string)) error {
-	err := f.extractAll(ctx, into, progress)
+func (f *files) extract(ctx context.Context, into string, b *budget, progress func(string)) error {
+	err := f.extractAll(ctx, into, b, progress)
 	if archive.IsFull(err) {
 		return api.Errorf(api.DiskFull, "Unable to unpack image, run out of disk space").
 			WithHint("free space on the storage pool, or give the volume a larger size")
@@ -25,7 +25,7 @@ func (f *files) extract(ctx context.Context, into string, progress func(string))
 	return err
 }
 
-func (f *files) extractAll(ctx context.Context, into string, progress func(string)) error {
+func (f *files) extractAll(ctx context.Context, into string, b *budget, progress func(string)) error {
 	if err := os.Mkdir(filepath.Join(into, rootfs), 0o755); err != nil {
 		return err
 	}
@@ -33,10 +33,10 @@ func (f *files) extractAll(ctx context.Context, into string, progress func(strin
 		return err
 	} else if squashed && !f.split() {
 		progress("Unpacking image")
-		return unsquashAll(ctx, f.metadata.Name(), into)
+		return unsquashAll(ctx, f.metadata.Name(), into, b)
 	}
 	watch := newMeter(f.size(), "Unpacking image: ", progress)
-	if err := untar(ctx, f.metadata, into, !f.split(), watch); err != nil {
+	if err := untar(ctx, f.metadata, into, !f.split(), b, watch); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(filepath.Join(into, metadataFile)); err != nil {
@@ -51,19 +51,20 @@ func (f *files) extractAll(ctx context.Context, into string, progress func(strin
 	}
 	if squashed {
 		progress("Unpacking image")
-		return unsquash(ctx, f.rootfs.Name(), filepath.Join(into, rootfs))
+		return unsquash(ctx, f.rootfs.Name(), filepath.Join(into, rootfs), b)
 	}
-	return untarRoot(ctx, f.rootfs, filepath.Join(into, rootfs), watch)
+	return untarRoot(ctx, f.rootfs, filepath.Join(into, rootfs), b, watch)
 }
 
 // untar unpacks the first file of an image. Only a unified one has the root file system, too.
-func untar(ctx context.Context, file io.Reader, into string, unified bool, watch *meter) error {
+func untar(ctx context.Context, file io.Reader, into string, unified bool, b *budget, watch *meter) error {
 	root, err := archive.OpenTree(filepath.Join(into, rootfs))
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	err = eachEntry(ctx, file, watch, func(name string, head *tar.Header, content io.Reader) error {
+	root.Budget = b
+	err = eachEntry(ctx, file, b, watch, func(name string, head *tar.Header, content io.Reader) error {
 		below, isRoot := strings.CutPrefix(name+"/", rootfs+"/")
 		switch {
 		case isRoot && unified:
@@ -74,6 +75,9 @@ func untar(ctx context.Context, file io.Reader, into string, unified bool, watch
 		case head.Typeflag != tar.TypeReg:
 			return nil
 		case name == metadataFile, filepath.Dir(name) == templates:
+			if err := b.Spend(archive.EntryCost + min(head.Size, maxMetadata)); err != nil {
+				return err
+			}
 			return addSmall(into, name, content)
 		}
 		return nil
@@ -96,13 +100,14 @@ func addSmall(into, name string, content io.Reader) error {
 }
 
 // untarRoot unpacks a root file system whose top is that of the tar.
-func untarRoot(ctx context.Context, file io.Reader, into string, watch *meter) error {
+func untarRoot(ctx context.Context, file io.Reader, into string, b *budget, watch *meter) error {
 	root, err := archive.OpenTree(into)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	err = eachEntry(ctx, file, watch, func(name string, head *tar.Header, content io.Reader) error {
+	root.Budget = b
+	err = eachEntry(ctx, file, b, watch, func(name string, head *tar.Header, content io.Reader) error {
 		return addToRoot(root, name, head, content, func(link string) (string, bool) { return link, true })
 	})
 	return errors.Join(err, root.Finish())
@@ -132,12 +137,13 @@ func leaves(name string) error {
 }
 
 // eachEntry calls add with each entry of a packed tar.
-func eachEntry(ctx context.Context, file io.Reader, watch *meter, add func(name string, head *tar.Header, content io.Reader) error) error {
-	in, err := unpacked(ctx, watch.reader(file))
+func eachEntry(ctx context.Context, file io.Reader, b *budget, watch *meter, add func(name string, head *tar.Header, content io.Reader) error) error {
+	stream, err := unpacked(ctx, watch.reader(file))
 	if err != nil {
 		return err
 	}
-	defer in.Close()
+	defer stream.Close()
+	in := b.stream(stream)
 	for t := tar.NewReader(in); ; {
 		head, err := t.Next()
 		switch {

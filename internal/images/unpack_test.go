@@ -30,7 +30,7 @@ func TestImageIsUnpackedAsItWasPacked(t *testing.T) {
 		entry{name: "other", body: "x"}, entry{name: "templates/deep/x", body: "x"},
 	)...)))
 	var said []string
-	if err := m.Unpack(t.Context(), fingerprint, into, func(text string) { said = append(said, text) }); err != nil {
+	if err := m.Unpack(t.Context(), fingerprint, into, 0, func(text string) { said = append(said, text) }); err != nil {
 		t.Fatal(err)
 	}
 	found, err := m.unpack(fingerprint)

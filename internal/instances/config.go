@@ -68,7 +68,7 @@ type Volumes interface {
 // Images resolves, unpacks and publishes images; *images.Service implements it.
 type Images interface {
 	ResolveWith(ctx context.Context, view *raftstore.View, project string, source api.InstanceSource, by *api.EventRequestor, progress func(string)) (*state.Image, error)
-	Unpack(ctx context.Context, fingerprint, into string, progress func(string)) error
+	Unpack(ctx context.Context, fingerprint, into string, limit int64, progress func(string)) error
 	Publish(ctx context.Context, dir string, m api.ImageMetadata, p images.Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error)
 }
 

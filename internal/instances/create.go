@@ -96,8 +96,12 @@ func (h *host) unpackImage(ctx context.Context, i *state.Instance, progress Prog
 	}
 	var unpack storage.Filler
 	if i.Image != "" {
+		var limit int64
+		if root.volume.EnforceSize {
+			limit, _ = api.ParseSize(root.volume.Config["size"]) // a root disk that predates the limit may have no size
+		}
 		unpack = func(ctx context.Context, into string) error {
-			return h.cfg.Images.Unpack(ctx, i.Image, into, progress.under(progressUnpack))
+			return h.cfg.Images.Unpack(ctx, i.Image, into, limit, progress.under(progressUnpack))
 		}
 	}
 	return h.cfg.Volumes.CreateVolume(ctx, root.pool, root.volume, unpack)

@@ -137,7 +137,7 @@ func problemsIn(view *state.View, ends trust.Ends, now time.Time) []state.Proble
 		certificate(state.Problem{Type: state.WarnClientCertificate, Entity: c.Fingerprint}, fmt.Sprintf("The trusted certificate %q", c.Name), c.PEM,
 			"it opens nothing any more")
 	}
-	return seen
+	return append(seen, view.OpenWarnings(state.WarnImage)...) // the members raise and resolve these
 }
 
 func offlineMessage(m *state.Member) string {

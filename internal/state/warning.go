@@ -18,6 +18,7 @@ const (
 	WarnMemberCertificate  = "Member certificate expires"
 	WarnClientCertificate  = "Client certificate expires"
 	WarnSlow               = "Slow cluster member"
+	WarnImage              = "Unknown image"
 	WarnFirewall           = "Network blocked by firewall"
 )
 

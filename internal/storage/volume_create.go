@@ -104,7 +104,8 @@ func stage(ctx context.Context, d VolumeDriver, p Pool, v Volume, build func(sta
 	return d.RenameVolume(ctx, p, staging, v)
 }
 
-// cloneImage clones an image volume. If that is missing, one caller unpacks it while the others wait.
+// cloneImage clones an image volume. If that is missing, one caller unpacks it while the others wait. A volume that
+// counts towards a project's disk limit is then filled directly instead, since no limit would cover the image volume.
 func (m *Manager) cloneImage(ctx context.Context, d driver, p Pool, image, to Volume, fill Filler) error {
 	if err := image.validate(); err != nil {
 		return err
@@ -126,6 +127,9 @@ func (m *Manager) cloneImage(ctx context.Context, d driver, p Pool, image, to Vo
 		}
 		if err := ctx.Err(); err != nil {
 			return err
+		}
+		if to.EnforceSize {
+			return d.CreateVolume(ctx, p, to, fill)
 		}
 		if err := unpack(); err != nil {
 			return err

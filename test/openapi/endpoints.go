@@ -337,9 +337,10 @@ func internalEndpoints() map[string]endpoint {
 		"POST /internal/cluster/reset": describe("Reset this member to a standalone server",
 			query("force", "boolean", "Reset even if the cluster does not answer."), done),
 
-		"GET /internal/cluster/database":               describe("Get the Raft configuration", returns[api.ClusterDatabase]()),
-		"DELETE /internal/cluster/raft-node/{address}": describe("Remove a server from the Raft configuration", done),
-		"GET /internal/cluster/backup":                 describe("Download a backup of the cluster database", raw(http.StatusOK, binaryType, "The backup.")),
+		"GET /internal/cluster/database":                describe("Get the Raft configuration", returns[api.ClusterDatabase]()),
+		"DELETE /internal/unknown-images/{fingerprint}": describe("Delete the files of an unknown image", target, done),
+		"DELETE /internal/cluster/raft-node/{address}":  describe("Remove a server from the Raft configuration", done),
+		"GET /internal/cluster/backup":                  describe("Download a backup of the cluster database", raw(http.StatusOK, binaryType, "The backup.")),
 		"PUT /internal/cluster/restore": describe("Restore a backup of the cluster database",
 			query("name", "string", "Member in the backup that this server becomes."),
 			query("address", "string", "Cluster address of this server."), body{mediaType: binaryType}, returns[api.ClusterRestored]()),

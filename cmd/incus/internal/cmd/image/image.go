@@ -21,7 +21,7 @@ import (
 // NewCommand returns "incus image".
 func NewCommand(a *cli.App) *cobra.Command {
 	return cli.NewGroup("image", "Manage images",
-		listCommand(a), rejectVMFlag(infoCommand(a)), rejectVMFlag(showCommand(a)), editCommand(a), deleteCommand(a),
+		listCommand(a), rejectVMFlag(infoCommand(a)), rejectVMFlag(showCommand(a)), editCommand(a), deleteCommand(a), discardCommand(a),
 		getCommand(a), setCommand(a), unsetCommand(a), importCommand(a), generateMetadataCommand(a),
 		rejectVMFlag(exportCommand(a)), rejectVMFlag(copyCommand(a)), refreshCommand(a), aliasCommand(a))
 }

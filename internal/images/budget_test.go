@@ -1,0 +1,68 @@
+package images
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"incusd/api"
+)
+
+func TestUnpackingStopsAtTheLimit(t *testing.T) {
+	const limit = 64 << 10
+	big := strings.Repeat("x", 5*limit)
+	var empty, templates []entry
+	for n := range 200 {
+		empty = append(empty, entry{name: fmt.Sprint("rootfs/", n)})
+		templates = append(templates, entry{name: fmt.Sprint("templates/", n)})
+	}
+	m := newCluster(t).member("id1")
+	unified := func(more ...entry) string { return m.mustAdd("", gzipped(tarOf(t, tiny(more...)...))) }
+	if err := m.Unpack(t.Context(), unified(entry{name: "rootfs/half", body: big[:limit/2]}), t.TempDir(), limit, func(string) {}); err != nil {
+		t.Errorf("an image that fits: %v", err)
+	}
+	for name, fingerprint := range map[string]string{
+		"large file":           unified(entry{name: "rootfs/big", body: big[:limit]}),
+		"many inodes":          unified(empty...),
+		"many templates":       unified(templates...),
+		"implicit directories": unified(entry{name: "rootfs/" + strings.Repeat("d/", 200) + "f"}),
+		"skipped entry":        unified(entry{name: "other", body: big}),
+		"split":                m.mustAdd(form(t, tarOf(t, tiny()...), tarOf(t, entry{name: "big", body: big[:limit]}))),
+	} {
+		if err := m.Unpack(t.Context(), fingerprint, t.TempDir(), limit, func(string) {}); !errors.Is(err, api.ProjectLimit) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestSquashfsIsChargedForItsDataOnly(t *testing.T) {
+	if _, err := exec.LookPath("mksquashfs"); err != nil {
+		t.Skip(err)
+	}
+	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "rootfs")
+	data, hole := filepath.Join(dir, "data"), filepath.Join(dir, "hole")
+	err := errors.Join(os.WriteFile(data, []byte(strings.Repeat("x", 600<<10)), 0o600), os.Link(data, data+"2"),
+		os.WriteFile(hole, nil, 0o600), os.Truncate(hole, 8<<20), exec.Command("mksquashfs", dir, file).Run())
+	rootfs, unread := os.ReadFile(file)
+	if err := errors.Join(err, unread); err != nil {
+		t.Fatal(err)
+	}
+	m := newCluster(t).member("id1")
+	fingerprint := m.mustAdd(form(t, tarOf(t, tiny()...), rootfs))
+	for limit, want := range map[int64]error{1 << 20: nil, 512 << 10: api.ProjectLimit} {
+		if err := m.Unpack(t.Context(), fingerprint, t.TempDir(), limit, func(string) {}); !errors.Is(err, want) {
+			t.Errorf("limit %d: %v, want %v", limit, err, want)
+		}
+	}
+}
+
+func TestUnpackingLeavesSpaceForTheDatabase(t *testing.T) {
+	m := newCluster(t).member("id1")
+	if err := m.newBudget(m.cfg.DatabaseDir, 0).Spend(1 << 60); !errors.Is(err, api.DiskFull) {
+		t.Errorf("an exbibyte: %v", err)
+	}
+}

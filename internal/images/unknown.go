@@ -1,0 +1,125 @@
+package images
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"incusd/api"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// maxWarnings limits the warnings about one member's unknown images. The log names all of them.
+const maxWarnings = 50
+
+// unknown returns the stored images that the database neither has nor has deleted.
+func (s *Service) unknown(view *raftstore.View, stored []string) []string {
+	history := s.historyOf(view)
+	return slices.DeleteFunc(slices.Clone(stored), func(fingerprint string) bool {
+		return view.ImageExists(fingerprint) || s.ledger.has(history, fingerprint)
+	})
+}
+
+// advice describes an unknown image, with the commands that import and discard it.
+func (s *Service) advice(view *raftstore.View, fingerprint string) string {
+	host, discard := "this server", "incus image discard "+fingerprint
+	if m, ok := view.Member(s.cfg.Store.ID()); ok && view.Cluster().Enabled {
+		host, discard = m.Name, discard+" --target "+m.Name
+	}
+	if !s.Has(fingerprint) {
+		return fmt.Sprintf("Image %.12s is not in the database; its unpacked copy in a storage pool of %s is kept. "+
+			"It is used again if the original image is imported. To discard it: %s", fingerprint, host, discard)
+	}
+	dir := s.folder(fingerprint)
+	files := filepath.Join(dir, unifiedName)
+	if _, err := os.Stat(files); err != nil {
+		files = filepath.Join(dir, metadataName) + " " + filepath.Join(dir, rootfsName)
+	}
+	return fmt.Sprintf("Image %.12s is not in the database; its files are kept. To import it, run as root on %s: incus image import %s ; to discard it: %s",
+		fingerprint, host, files, discard)
+}
+
+// reportUnknown logs each unknown image once, and keeps this member's warnings in line with them. A stale view costs a
+// linearizable read only if it shows a change.
+func (s *Service) reportUnknown(ctx context.Context, view *raftstore.View, stored []string) error {
+	unknown := s.unknown(view, stored)
+	if slices.Equal(unknown, s.logged) && s.warningReport(view, unknown) == nil {
+		return nil
+	}
+	view, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	unknown = s.unknown(view, stored)
+	for _, fingerprint := range unknown {
+		if _, logged := slices.BinarySearch(s.logged, fingerprint); !logged {
+			s.cfg.Log.Warn(s.advice(view, fingerprint), "fingerprint", fingerprint)
+		}
+	}
+	s.logged = unknown
+	if report := s.warningReport(view, unknown); report != nil {
+		return s.propose(ctx, state.KindWarningReport, report, nil)
+	}
+	return nil
+}
+
+// warningReport returns the changes to this member's warnings; nil if there are none.
+func (s *Service) warningReport(view *raftstore.View, unknown []string) *state.WarningReport {
+	if view.CommandVersion() < 3 {
+		return nil // an older leader resolves the warnings that it has not raised
+	}
+	var report state.WarningReport
+	id := s.cfg.Store.ID()
+	unknown = unknown[:min(len(unknown), maxWarnings)]
+	for _, w := range view.Warnings() {
+		if w.Type == state.WarnImage && w.Member == id && w.Status != api.WarningResolved && !slices.Contains(unknown, w.Entity) {
+			report.Resolve = append(report.Resolve, w.UUID)
+		}
+	}
+	for _, fingerprint := range unknown {
+		p := state.Problem{Type: state.WarnImage, Member: id, Entity: fingerprint, Severity: api.WarningModerate}
+		p.Message = state.TruncateReason(s.advice(view, fingerprint))
+		if w, ok := view.WarningOf(p); !ok || w.Status == api.WarningResolved || w.Message != p.Message {
+			report.Raise = append(report.Raise, state.WarningRaise{UUID: uuid.NewString(), Problem: p})
+		}
+	}
+	if len(report.Raise)+len(report.Resolve) == 0 {
+		return nil
+	}
+	return &report
+}
+
+// Discard deletes this member's files and unpacked copies of an image that no project has. It fails with api.InUse if a
+// project has it, and with api.NotFound if this member does not.
+func (s *Service) Discard(ctx context.Context, fingerprint string) error {
+	if !isFingerprint(fingerprint) {
+		return api.Errorf(api.BadRequest, "Invalid image fingerprint %.80q", fingerprint).
+			WithHint("specify all 64 digits, as in incus warning list --format yaml")
+	}
+	defer s.wake()
+	if err := s.discardFiles(ctx, fingerprint); err != nil {
+		return err
+	}
+	return s.deleteUnpacked(ctx, fingerprint)
+}
+
+func (s *Service) discardFiles(ctx context.Context, fingerprint string) error {
+	defer s.locks.Lock(fingerprint)()
+	view, err := s.cfg.Store.Read(ctx)
+	switch {
+	case err != nil:
+		return err
+	case view.ImageExists(fingerprint):
+		return api.Errorf(api.InUse, "Image %.12s belongs to a project", fingerprint).WithHint("delete it there: incus image delete %.12s", fingerprint)
+	case !s.Has(fingerprint) && !s.inPools.has(fingerprint):
+		return api.Errorf(api.NotFound, "This server has no files of image %.12s", fingerprint).
+			WithHint("incus warning list shows the member that has them; select it with --target")
+	}
+	s.updateLedger(view, []string{fingerprint}, nil) // the reconciler completes the deletion after a failure
+	return s.remove(fingerprint)
+}
