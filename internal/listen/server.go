@@ -13,9 +13,9 @@ import (
 )
 
 // How long a client may take to send the headers of a request, and how long an idle connection is kept for the next
-// request.
+// request. headerTime also bounds the TLS handshake, and includes the time in which either side waits for a CPU.
 const (
-	headerTime = 3 * time.Second
+	headerTime = 10 * time.Second
 	idleTime   = 30 * time.Second
 )
 
