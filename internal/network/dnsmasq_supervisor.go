@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -96,6 +97,8 @@ func (s *server) run(first chan<- error) {
 			if crashes++; crashes >= crashLimit {
 				s.setHealth(err)
 			}
+		case s.dropPIDFile(err):
+			pause = bindInterval
 		case s.shared():
 			tell(nil)
 			s.setHealth(nil)
@@ -118,6 +121,17 @@ func (s *server) run(first chan<- error) {
 // isPortTaken reports whether dnsmasq has exited because its ports are in use.
 func isPortTaken(err error) bool {
 	return err != nil && strings.Contains(strings.ToLower(err.Error()), syscall.EADDRINUSE.Error())
+}
+
+// dropPIDFile disables the PID file if dnsmasq has exited because the disk has no space for it, and reports whether it did.
+func (s *server) dropPIDFile(err error) bool {
+	i := slices.Index(s.args, "--pid-file="+s.pidFile)
+	if i < 0 || err == nil || !strings.Contains(strings.ToLower(err.Error()), pidFile+": "+syscall.ENOSPC.Error()) {
+		return false
+	}
+	s.args = slices.Clone(s.args)
+	s.args[i] = "--pid-file="
+	return true
 }
 
 // setHealth records why the process cannot be restarted, or nil if it can.

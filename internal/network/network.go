@@ -245,8 +245,11 @@ func (m *Manager) warnOnce(tool, what string) {
 	}
 }
 
-// writeFile writes a small file of a network.
+// writeFile writes a small file of a network. It leaves an unchanged file alone, which could not be rewritten on a full disk.
 func (m *Manager) writeFile(n Network, name, content string) error {
+	if old, err := os.ReadFile(filepath.Join(m.dir(n), name)); err == nil && string(old) == content {
+		return nil
+	}
 	if err := os.MkdirAll(m.dir(n), 0o711); err != nil {
 		return err
 	}

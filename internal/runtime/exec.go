@@ -108,15 +108,18 @@ func (r *Runtime) enter(ctx context.Context, name string, users IDs, c Command) 
 	}
 	defer ours.Close()
 	defer theirs.Close()
-	log, err := os.CreateTemp(r.path(name), "exec-*.log")
-	if err != nil {
+	logPath := os.DevNull // on a full disk the command must still run, if only to free space
+	switch log, err := os.CreateTemp(r.path(name), "exec-*.log"); {
+	case err == nil:
+		logPath = log.Name()
+		log.Close()
+		defer os.Remove(log.Name())
+	case !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT):
 		return nil, err
 	}
-	log.Close()
-	defer os.Remove(log.Name())
 
 	// The command does not use ctx, which bounds only the start.
-	cmd := r.command(context.Background(), "lxc-attach", name, "--quiet", "--logfile", log.Name(), "--logpriority", "ERROR", "--clear-env", "--", "/proc/self/fd/"+strconv.Itoa(programFD), InsideCommand)
+	cmd := r.command(context.Background(), "lxc-attach", name, "--quiet", "--logfile", logPath, "--logpriority", "ERROR", "--clear-env", "--", "/proc/self/fd/"+strconv.Itoa(programFD), InsideCommand)
 	cmd.ExtraFiles = []*os.File{self, theirs}
 	p := &Process{ended: make(chan struct{})}
 	var inner []*os.File
@@ -143,7 +146,7 @@ func (r *Runtime) enter(ctx context.Context, name string, users IDs, c Command) 
 		// When the socket is closed, the helper in the container exits by itself.
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
-		if cause := firstError(log.Name()); cause != "" && ctx.Err() == nil {
+		if cause := firstError(logPath); cause != "" && ctx.Err() == nil {
 			err = errors.New(cause)
 		}
 		return nil, err
