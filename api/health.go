@@ -88,6 +88,8 @@ type MemberDisk struct {
 	// TotalBytes is 0 if the file system's size could not be read.
 	FreeBytes  uint64 `json:"free_bytes" yaml:"free_bytes"`
 	TotalBytes uint64 `json:"total_bytes" yaml:"total_bytes"`
+	// Full is true if the file system has no blocks or no inodes left, so that the database depends on its reserve.
+	Full bool `json:"full,omitempty" yaml:"full,omitempty"`
 }
 
 // MemberPauses describes recent scheduling delays of the member's daemon: it waited for a CPU or for memory, or was

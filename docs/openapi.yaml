@@ -6769,6 +6769,9 @@ components:
           description: '`total_bytes` is 0 if the file system''s size could not be read.'
           type: integer
           format: uint64
+        full:
+          description: '`full` is true if the file system has no blocks or no inodes left, so that the database depends on its reserve.'
+          type: boolean
         max_ms:
           type: number
           format: double

@@ -193,6 +193,7 @@ func (s *Server) Start() error {
 		Paths:         daemon.Paths{Dir: s.dir, Socket: filepath.Join(s.dir, "unix.socket")},
 		Membership:    membership.Settings{SettleTime: 200 * time.Millisecond},
 		Logger:        s.logger(),
+		Reserve:       256 << 10, // hundreds of servers keep their files in memory
 		Listen:        func(_, address string) (net.Listener, error) { return s.C.Net.Listen(address) },
 		ListenUnix:    func() (net.Listener, error) { return s.C.Net.Listen(s.socket()) },
 		Dial:          func(ctx context.Context, _, address string) (net.Conn, error) { return s.dial(ctx, address) },

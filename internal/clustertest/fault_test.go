@@ -25,17 +25,9 @@ func get(s *clustertest.Server, key string) (string, error) {
 	return server.Config[key], err
 }
 
-// requireDiskFull waits until the daemon has ended because its disk is full.
-func requireDiskFull(t *testing.T, s *clustertest.Server) {
-	t.Helper()
-	if reason, err := s.WaitForEnd(s.C.Context()); err != nil || !errors.Is(reason, api.DiskFull) {
-		t.Fatalf("%s ended because of %v; %v", s.Host, reason, err)
-	}
-}
-
-// A member whose disk is full ends, and says why; the others go on without it. With space it comes
-// back as it was. What was written through it while it ended is not acknowledged, or is there.
-func TestMemberWithFullDiskStopsAndTheOthersGoOn(t *testing.T) {
+// A member that cannot write at all, as on a full copy-on-write file system, waits while the others continue. It catches
+// up by itself when there is space.
+func TestMemberThatCannotWriteWaitsAndTheOthersContinue(t *testing.T) {
 	for _, who := range []string{"leader", "follower"} {
 		t.Run(who, func(t *testing.T) {
 			t.Parallel()
@@ -65,21 +57,15 @@ func TestMemberWithFullDiskStopsAndTheOthersGoOn(t *testing.T) {
 				full[victim].Store(true)
 				err := set(victim, "user.through", "1")
 				t.Logf("a write through it: %v", err)
-				if err == nil && who == "leader" {
-					t.Error("a leader acknowledged what its disk did not take")
-				}
 				c.Eventually("a write through another", func() error { return set(other, "user.x", "1") })
-				requireDiskFull(t, victim)
 				if got, getErr := get(other, "user.through"); getErr != nil || err == nil && got != "1" {
 					t.Errorf("the write through it reads %q, %v", got, getErr)
 				}
-				if err := victim.Start(); err == nil { // it may start just before its first write
-					requireDiskFull(t, victim)
-				} else if !errors.Is(err, api.DiskFull) {
-					t.Errorf("a start on the full disk: %v", err)
+				time.Sleep(time.Minute)
+				if !victim.Runs() {
+					t.Fatal("the daemon has exited")
 				}
 				full[victim].Store(false)
-				victim.MustStart()
 				c.RequireConverged()
 				for _, key := range []string{"user.before", "user.x"} {
 					if got, err := get(victim, key); err != nil || got != "1" {

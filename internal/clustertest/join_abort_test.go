@@ -2,7 +2,6 @@ package clustertest_test
 
 import (
 	"errors"
-	"slices"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -134,15 +133,34 @@ func TestDiskFullWhileJoiningEndsTheJoin(t *testing.T) {
 	})
 }
 
+// brokenDisk fails with an I/O error while broken is set.
+type brokenDisk struct {
+	raft.LogStore
+	broken *atomic.Bool
+}
+
+func (d brokenDisk) StoreLogs(logs []*raft.Log) error {
+	if d.broken.Load() {
+		return syscall.EIO
+	}
+	return d.LogStore.StoreLogs(logs)
+}
+
 func TestFailedStoreWaitsForNoOperation(t *testing.T) {
 	t.Parallel()
 	virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 1)
 		first := c.Servers()[0]
-		var full atomic.Bool
+		var broken atomic.Bool
 		cut := make(chan struct{})
+		var opened atomic.Int64
 		var joiner *clustertest.Server
-		joiner = c.AddServer(disks(1, &full), at(join.PointOpened, func() error {
+		joiner = c.AddServer(clustertest.OnDisk(func(log raft.LogStore) raft.LogStore {
+			if opened.Add(1) != 1 {
+				return log
+			}
+			return brokenDisk{log, &broken}
+		}), at(join.PointOpened, func() error {
 			c.Net.Cut(joiner.Host, first.Host)
 			close(cut)
 			return nil
@@ -150,10 +168,12 @@ func TestFailedStoreWaitsForNoOperation(t *testing.T) {
 		token := first.MustToken(joiner.Host)
 		go joiner.Join(c.Context(), token)
 		<-cut
-		full.Store(true)
+		broken.Store(true)
 		go joiner.Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"user.x": "1"}}, nil)
-		requireDiskFull(t, joiner)
-		full.Store(false)
+		if reason, err := joiner.WaitForEnd(c.Context()); err != nil || !errors.Is(reason, syscall.EIO) {
+			t.Fatalf("the daemon ended because of %v; %v", reason, err)
+		}
+		broken.Store(false)
 		c.Net.Heal()
 		joiner.MustStart()
 		// The cluster could not be told that the join ended, but the same server may join again.
@@ -164,7 +184,7 @@ func TestFailedStoreWaitsForNoOperation(t *testing.T) {
 	})
 }
 
-func TestDiskFullDuringTheStartEndsIt(t *testing.T) {
+func TestServerStartsWithoutSpaceAndResumesWithIt(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := &clustertest.Cluster{T: t, Net: clustertest.NewNetwork()}
 		var full atomic.Bool
@@ -174,14 +194,14 @@ func TestDiskFullDuringTheStartEndsIt(t *testing.T) {
 			return fullDisk{log, &full}
 		}))
 		s.Stop()
-		if err := s.Start(); err == nil { // it may start just before its first write
-			requireDiskFull(t, s)
-		} else if !errors.Is(err, api.DiskFull) {
-			t.Fatalf("got %v", err)
-		}
-		if slices.Contains(c.Running(), s) {
-			t.Error("it runs")
-		}
 		s.MustStart()
+		if err := set(s, "user.x", "1"); err == nil {
+			t.Error("a change was acknowledged")
+		}
+		if err := s.Do(c.Context(), "GET", "/1.0/instances?recursion=1", nil, nil); err != nil {
+			t.Errorf("list: %v", err)
+		}
+		full.Store(false)
+		c.Eventually("a write", func() error { return set(s, "user.x", "2") })
 	})
 }

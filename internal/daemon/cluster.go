@@ -39,6 +39,7 @@ func (d *Daemon) buildCluster() {
 		Store: raftstore.Config{
 			Host: d.host.Latest, OnWrite: d.metrics.Wrote, OnCommit: d.metrics.Committed,
 			Timing: d.cfg.Timing, SnapshotEvery: d.cfg.SnapshotEvery, WrapLog: d.cfg.WrapLog,
+			Reserve: d.cfg.Reserve, Ballast: d.ballast(),
 		},
 		Membership:     d.cfg.Membership,
 		Architecture:   resources.Architecture(),

@@ -20,6 +20,7 @@ import (
 	restapi "incusd/internal/api"
 	"incusd/internal/audit"
 	"incusd/internal/doctor"
+	"incusd/internal/durable"
 	"incusd/internal/entities"
 	"incusd/internal/events"
 	"incusd/internal/guest"
@@ -87,6 +88,9 @@ type Config struct {
 	WrapLog func(raft.LogStore) raft.LogStore
 	// SnapshotEvery is after how many entries a snapshot replaces the log; 0 means the default.
 	SnapshotEvery uint64
+	// Reserve is the disk space in bytes that is preallocated for the Raft log; 0 means 4 MiB. The other reserves are
+	// proportional to it.
+	Reserve int64
 }
 
 func (c *Config) setDefaults() {
@@ -107,6 +111,9 @@ func (c *Config) setDefaults() {
 		c.Lookup = func(ctx context.Context, host string) ([]netip.Addr, error) {
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		}
+	}
+	if c.Reserve == 0 {
+		c.Reserve = 4 << 20
 	}
 	if c.Now == nil {
 		c.Now = time.Now
@@ -174,7 +181,7 @@ type Daemon struct {
 }
 
 // Start returns a running daemon. The unix socket answers early, with or without a quorum. Start fails if a store is
-// damaged, was written by a newer version or is on a full disk, and with api.ShuttingDown if the daemon is stopped while
+// damaged, was written by a newer version or has exhausted its disk reserve, and with api.ShuttingDown if the daemon is stopped while
 // it starts. After a failure nothing is left open.
 func Start(cfg Config) (*Daemon, error) {
 	cfg.setDefaults()
@@ -269,6 +276,7 @@ func (d *Daemon) openLocal() error {
 	if d.local, err = localstore.Open(d.cfg.Paths.localStore()); err != nil {
 		return err
 	}
+	d.local.Reserve(d.cfg.Reserve/8, d.ballast())
 	if d.authority, err = trust.LoadAuthority(d.cfg.Paths.Dir); err != nil {
 		return err
 	}
@@ -345,7 +353,7 @@ func (d *Daemon) buildServices() error {
 }
 
 func (d *Daemon) serveUnix() error {
-	ln, err := d.cfg.ListenUnix()
+	ln, err := d.listenWithBallast(d.cfg.ListenUnix)
 	if err != nil {
 		return err
 	}
@@ -358,7 +366,28 @@ func (d *Daemon) serveUnix() error {
 	return nil
 }
 
-func (d *Daemon) openReplica() error { return d.replica.Open() }
+func (d *Daemon) openReplica() error {
+	for {
+		err := d.replica.Open()
+		if !errors.Is(err, api.DiskFull) || d.current.Store() != nil || !d.ballast().Release() {
+			return err
+		}
+	}
+}
+
+// ballast returns the files that are deleted when the daemon needs an inode or a block on a full disk.
+func (d *Daemon) ballast() durable.Ballast {
+	return durable.Ballast{Dir: d.cfg.Paths.reserve(), Size: 4 * d.cfg.Reserve}
+}
+
+// listenWithBallast opens a unix socket, which needs an inode.
+func (d *Daemon) listenWithBallast(open func() (net.Listener, error)) (ln net.Listener, err error) {
+	err = d.ballast().Retry(func() (err error) {
+		ln, err = open()
+		return err
+	})
+	return ln, err
+}
 
 // replaceClonedKey runs before the HTTPS listeners present the key. A failure is not fatal; the next start retries.
 func (d *Daemon) replaceClonedKey() error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"os"
 
 	"incusd/api"
@@ -67,7 +68,7 @@ func (d *Daemon) serveGuests() {
 	if d.guest == nil {
 		return
 	}
-	ln, err := d.guest.Listen(d.cfg.Paths.guest())
+	ln, err := d.listenWithBallast(func() (net.Listener, error) { return d.guest.Listen(d.cfg.Paths.guest()) })
 	if err != nil {
 		d.log.Warn("cannot listen for the guest API", "err", err)
 		return

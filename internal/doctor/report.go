@@ -95,6 +95,7 @@ func describe(report *api.MemberReport, view *raftstore.View, h raftstore.Health
 	}
 	report.Pauses = api.MemberPauses{Count: h.Pauses.Count, P90MS: milliseconds(h.Pauses.P90), P99MS: milliseconds(h.Pauses.P99)}
 	w, disk := h.Writes, &report.Disk
+	disk.Full = h.DiskFull
 	disk.Writes, disk.P50MS, disk.P99MS, disk.MaxMS, disk.StalledMS = w.Count, milliseconds(w.P50), milliseconds(w.P99), milliseconds(w.Max), milliseconds(w.Stalled)
 }
 

@@ -11,7 +11,7 @@ import (
 	"incusd/internal/state"
 )
 
-// MemberWarnings returns the warnings about slow members and blocked bridges. It is for the leader, and costs one small call to each
+// MemberWarnings returns the warnings about slow members, full disks and blocked bridges. It is for the leader, and costs one small call to each
 // online member, on a connection that is open anyway. It blocks for as long as such a call may take.
 func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.Problem) {
 	view := store.Local()
@@ -30,6 +30,7 @@ func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.P
 	}
 	for _, m := range evidence.Members {
 		seen = append(seen, firewallWarnings(view, m)...)
+		seen = append(seen, diskWarnings(view, m)...)
 	}
 	return seen
 }
@@ -50,6 +51,20 @@ func firewallWarnings(view *raftstore.View, m health.Member) (seen []state.Probl
 		}
 	}
 	return seen
+}
+
+// diskWarnings returns a warning if a member's disk is full. Without an answer, an open one stays.
+func diskWarnings(view *raftstore.View, m health.Member) []state.Problem {
+	switch {
+	case m.Report == nil:
+		return slices.DeleteFunc(view.OpenWarnings(state.WarnDiskFull), func(s state.Problem) bool { return s.Member != m.ID })
+	case !m.Report.Disk.Full:
+		return nil
+	}
+	return []state.Problem{{
+		Type: state.WarnDiskFull, Member: m.ID, Severity: api.WarningHigh,
+		Message: "No space left on the disk of the state directory; delete files, instances, volumes or images",
+	}}
 }
 
 // shortReport returns as much of a member's report as MemberWarnings needs; nil if the member does not answer.

@@ -371,7 +371,7 @@ var cases = []struct {
 	{
 		"a full disk", 3,
 		func(e *Evidence) { e.member("m2").Report.Disk.FreeBytes = 100 << 20 },
-		[]string{"error disk_full m2"}, []string{"its daemon stops"},
+		[]string{"error disk_full m2"}, []string{"only stopping and deleting"},
 	},
 	{
 		"a small disk that is empty", 3,

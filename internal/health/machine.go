@@ -128,6 +128,13 @@ func (d *diagnosis) disks() {
 	}
 }
 
+// DiskFindings returns the findings about the members' disks alone. The result is never nil.
+func DiskFindings(e Evidence) []api.Finding {
+	d := newDiagnosis(e)
+	d.disks()
+	return append([]api.Finding{}, d.findings...)
+}
+
 func (d *diagnosis) diskHangs(m Member, disk api.MemberDisk) {
 	if stalled := milliseconds(disk.StalledMS); stalled > hangingWrite {
 		d.found(api.SeverityError, DiskHangs, []string{m.Name},
@@ -144,8 +151,10 @@ func (d *diagnosis) diskSpace(m Member, disk api.MemberDisk) {
 		return disk.FreeBytes < bytes && float64(disk.FreeBytes)*100 < percent*float64(disk.TotalBytes)
 	}
 	left := fmt.Sprintf("%d MiB of %d MiB are free", disk.FreeBytes>>20, disk.TotalBytes>>20)
-	next := fmt.Sprintf("free space on the disk of %s's state directory (du -xh); at the first write that fails its daemon stops", m.Name)
+	next := fmt.Sprintf("free space on the disk of %s's state directory (du -xh, df -i); when it is full, only stopping and deleting are certain to work", m.Name)
 	switch {
+	case disk.Full && !below(fullBytes, fullPercent):
+		d.found(api.SeverityError, DiskFull, []string{m.Name}, fmt.Sprintf("The disk of %s is out of blocks, inodes or quota: %s", m.Name, left), next)
 	case below(fullBytes, fullPercent):
 		d.found(api.SeverityError, DiskFull, []string{m.Name}, fmt.Sprintf("The disk of %s is full but for a rest: %s", m.Name, left), next)
 	case below(lowBytes, lowPercent):

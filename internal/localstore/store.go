@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	bolt "go.etcd.io/bbolt"
+
+	"incusd/internal/durable"
 )
 
 // A Store is an open local store. Several goroutines may use it at once. A method that changes something blocks until
@@ -19,6 +21,9 @@ type Store struct {
 
 	mu   sync.RWMutex
 	data contents
+	// reserve and ballast are set by Reserve.
+	reserve int64
+	ballast durable.Ballast
 }
 
 // contents is all that is in the bbolt file.
@@ -252,13 +257,13 @@ func (s *Store) SetCommitHint(replicaID string, index uint64) error {
 	return nil
 }
 
-// change runs f in one transaction. f changes both the file, through tx, and a copy of the contents. Readers see the
+// change runs f in one transaction, and again after releasing ballast if the disk is full. f changes both the file, through tx, and a copy of the contents. Readers see the
 // change once it is on disk.
 func (s *Store) change(f func(tx *bolt.Tx, data *contents) error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	data := s.data
-	if err := s.write(func(tx *bolt.Tx) error { return f(tx, &data) }); err != nil {
+	var data contents
+	if err := s.write(func(tx *bolt.Tx) error { data = s.data; return f(tx, &data) }); err != nil {
 		return err
 	}
 	s.data = data
@@ -267,9 +272,10 @@ func (s *Store) change(f func(tx *bolt.Tx, data *contents) error) error {
 
 // write runs f in one transaction. The caller has the lock.
 func (s *Store) write(f func(tx *bolt.Tx) error) error {
-	err := guard(s.path, func() error { return s.db.Update(f) })
+	err := s.ballast.Retry(func() error { return guard(s.path, func() error { return s.db.Update(f) }) })
 	if err != nil {
 		return explain(s.path, err)
 	}
+	s.replenish()
 	return nil
 }

@@ -29,6 +29,7 @@ const (
 func (t *term) reconcileWarnings(ctx context.Context) {
 	ends := make(trust.Ends)
 	polled, due := append(t.store.Local().OpenWarnings(state.WarnSlow), t.store.Local().OpenWarnings(state.WarnFirewall)...), time.Now().Add(2*t.set.SweepInterval)
+	polled = append(polled, t.store.Local().OpenWarnings(state.WarnDiskFull)...)
 	for {
 		if !time.Now().Before(due) {
 			polled, due = t.set.MemberWarnings(ctx), time.Now().Add(t.set.SweepInterval)

@@ -25,18 +25,19 @@ import (
 
 // node is one member of a test cluster: a store behind a listener of the test network.
 type node struct {
-	t     testing.TB
-	c     *cluster
-	host  string
-	id    string
-	dir   string
-	pair  *trust.KeyPair
-	hint  uint64
-	peers []raftstore.Peer
-	wrap  func(raft.LogStore) raft.LogStore
-	reach func(string) error
-	every uint64
-	log   *slog.Logger // replaces the default logger
+	t       testing.TB
+	c       *cluster
+	host    string
+	id      string
+	dir     string
+	pair    *trust.KeyPair
+	hint    uint64
+	peers   []raftstore.Peer
+	wrap    func(raft.LogStore) raft.LogStore
+	reach   func(string) error
+	every   uint64
+	reserve int64
+	log     *slog.Logger // replaces the default logger
 
 	store *raftstore.Store
 	stop  func()
@@ -117,6 +118,7 @@ func (n *node) open(create, bootstrap bool) error {
 		Dial:           n.c.net.Dialer(n.host),
 		WrapLog:        n.wrap,
 		Reach:          n.reach,
+		Reserve:        n.reserve,
 		SnapshotEvery:  n.every,
 		OnReady: func(ctx context.Context, id string) error {
 			<-ready

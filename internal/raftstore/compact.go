@@ -33,9 +33,13 @@ type backlog struct {
 // add counts an applied entry.
 func (b *backlog) add(commands, bytes int, maxCommands, maxBytes uint64) {
 	n, size := b.commands.Add(uint64(commands)), b.bytes.Add(uint64(bytes))
-	if n < maxCommands && size < maxBytes {
-		return
+	if n >= maxCommands || size >= maxBytes {
+		b.signal()
 	}
+}
+
+// signal requests a snapshot.
+func (b *backlog) signal() {
 	select {
 	case b.full <- struct{}{}:
 	default:
@@ -82,7 +86,10 @@ func (s *Store) tidy() error {
 	if err == nil {
 		err = s.disk.snapshots.dropBefore(first)
 	}
-	shrunk := s.disk.db.shrink(int64(tooLong * s.disk.snapshots.newestExtent().room()))
+	var shrunk error
+	if !s.reserve.full() { // the copy would need space, and have no reserve
+		shrunk = s.disk.db.shrink(int64(tooLong * s.disk.snapshots.newestExtent().room()))
+	}
 	if errors.Is(shrunk, errUnusable) {
 		return shrunk
 	}
@@ -98,6 +105,8 @@ type trailingLog struct {
 	raft.LogStore
 	entries   uint64 // how many stay at most
 	snapshots *snapshots
+	// short, if not nil, is set while the log is short of space. No entries stay then.
+	short *atomic.Bool
 }
 
 // DeleteRange implements raft.LogStore.
@@ -120,6 +129,9 @@ func (t *trailingLog) trailing(last uint64) uint64 {
 	newest := t.snapshots.newestExtent()
 	if newest.index > last {
 		return 0 // the snapshot came from a leader and is newer than the log, whose end may never have been committed
+	}
+	if t.short != nil && t.short.Load() {
+		return 0
 	}
 	size := uint64(0)
 	for n := range min(t.entries, last) {

@@ -13,6 +13,7 @@ import (
 
 	"incusd/api"
 	"incusd/endorsement"
+	"incusd/internal/durable"
 	"incusd/internal/state"
 )
 
@@ -141,6 +142,11 @@ type Config struct {
 	// A start may have to apply that many commands again, at some 50 µs each. Less makes starts faster and writes
 	// snapshots more often.
 	SnapshotEvery uint64
+	// Reserve is how many bytes are preallocated for the log, and for the growth of each of two snapshots; see reserve.go.
+	// 0 means none. More lets a follower with a full disk keep up for longer.
+	Reserve int64
+	// Ballast is released when a write fails for lack of space, and refilled when there is space.
+	Ballast durable.Ballast
 	// Now is the wall clock that commands are stamped with; default time.Now.
 	Now    func() time.Time
 	Logger *slog.Logger

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
 // The formats of a replica directory. raft.db holds the number under keyFormat.
@@ -103,9 +103,7 @@ func (d *disk) format() (uint64, error) {
 func (d *disk) close() error { return d.db.Close() }
 
 // IsDiskFull reports whether err says that there is no room for what was to be written.
-func IsDiskFull(err error) bool {
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-}
+func IsDiskFull(err error) bool { return durable.IsFull(err) }
 
 // diskError adds to err what was being done. If the disk is full, the result has the reason api.DiskFull.
 func diskError(act string, err error) error {

@@ -90,3 +90,33 @@ func (g *guardedStable) check(err error) error {
 	}
 	return nil
 }
+
+// persistentLog and persistentStable pass each write through Store.persist.
+type (
+	persistentLog struct {
+		raft.LogStore
+		persist func(write func() error) error
+	}
+	persistentStable struct {
+		raft.StableStore
+		persist func(write func() error) error
+	}
+)
+
+func (p persistentLog) StoreLog(l *raft.Log) error { return p.StoreLogs([]*raft.Log{l}) }
+
+func (p persistentLog) StoreLogs(logs []*raft.Log) error {
+	return p.persist(func() error { return p.LogStore.StoreLogs(logs) })
+}
+
+func (p persistentLog) DeleteRange(from, to uint64) error {
+	return p.persist(func() error { return p.LogStore.DeleteRange(from, to) })
+}
+
+func (p persistentStable) Set(key, val []byte) error {
+	return p.persist(func() error { return p.StableStore.Set(key, val) })
+}
+
+func (p persistentStable) SetUint64(key []byte, val uint64) error {
+	return p.persist(func() error { return p.StableStore.SetUint64(key, val) })
+}

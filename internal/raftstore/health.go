@@ -24,6 +24,8 @@ type Health struct {
 	Leader   string
 	NoLeader time.Duration
 	Writes   Writes
+	// DiskFull is true if the replica's disk is full, even if the reserve still lasts.
+	DiskFull bool
 	// Pauses is how much too late this process woke up when it had slept.
 	Pauses Times
 	// Answers is how long each other member took to answer heartbeats, by ID. It is empty if this member does not lead.
@@ -55,6 +57,7 @@ func (s *Store) Health() Health {
 		AppliedIndex:  s.fsm.applied.Load(),
 		SnapshotIndex: s.snapshotIndex(),
 		Leader:        s.Leader(),
+		DiskFull:      s.reserve.full(),
 		Pauses:        s.pauses.summary(time.Now(), timeAge),
 		Writes:        Writes{Times: s.log.recent.summary(time.Now(), timeAge)},
 	}

@@ -110,6 +110,9 @@ func (s *Store) undecided(ctx context.Context, maybe bool, why string) error {
 	case maybe && failed != nil:
 		return api.Errorf(api.OutcomeUnknown, "Outcome unknown: this member stopped before the change was certain (%v)", *failed).
 			WithHint("%s; then look whether the change was made", api.AsError(*failed).NextStep())
+	case maybe && s.reserve.waiting.Load() > 0:
+		return api.Errorf(api.OutcomeUnknown, "Outcome unknown: no space left on the disk that holds %s; the change may take effect when there is space", s.cfg.Dir).
+			WithHint("free space on that disk; then check whether the change was made")
 	case maybe:
 		return api.Errorf(api.OutcomeUnknown, "Outcome unknown: the change was sent, and no answer came (%s)", why)
 	case failed != nil:
@@ -186,6 +189,11 @@ func (s *Store) lead(ctx context.Context, cmd state.Command) ProposeReply {
 	if s.held != nil {
 		return ProposeReply{Result: state.Result{Err: s.held}}
 	}
+	release, refusal := s.admit(&cmd)
+	if refusal != nil {
+		return ProposeReply{Result: state.Result{Err: refusal}}
+	}
+	defer release()
 	p := &proposal{cmd: cmd, done: make(chan ProposeReply, 1)}
 	select {
 	case s.proposals <- p:

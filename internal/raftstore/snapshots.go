@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
@@ -25,6 +26,12 @@ type snapshots struct {
 	*raft.FileSnapshotStore
 	dir  string
 	last atomic.Pointer[extent]
+
+	spares *spares
+	// diskFull, if set, reports whether new snapshots have to be written into the spares.
+	diskFull  func() bool
+	readersMu sync.Mutex
+	readers   int // of open snapshots
 }
 
 // An extent says what a snapshot has: everything up to an index, in that many bytes.
@@ -53,7 +60,7 @@ func openSnapshots(dir string, logger hclog.Logger) (*snapshots, error) {
 		}
 		return nil, diskError("open the snapshots", err)
 	}
-	return &snapshots{FileSnapshotStore: store, dir: snapshotDir(dir)}, nil
+	return &snapshots{FileSnapshotStore: store, dir: snapshotDir(dir), spares: sparesOf(dir)}, nil
 }
 
 // tryToWrite finds out why a directory cannot be written. The library's error has only text, not the system's error.
@@ -79,6 +86,12 @@ func (s *snapshots) sweep() error {
 
 // Create implements raft.SnapshotStore.
 func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, trans raft.Transport) (raft.SnapshotSink, error) {
+	if s.diskFull != nil && s.diskFull() {
+		meta := raft.SnapshotMeta{Version: version, Index: index, Term: term, Configuration: conf, ConfigurationIndex: confIndex}
+		if sink := s.createInSpare(meta); sink != nil {
+			return sink, nil
+		}
+	}
 	sink, err := s.FileSnapshotStore.Create(version, index, term, conf, confIndex, trans)
 	if err != nil {
 		return nil, err
@@ -149,7 +162,7 @@ func (s *snapshots) dropBefore(first uint64) error {
 	return err
 }
 
-// directorys returns the names of all finished snapshots, readable or not.
+// folders returns the names of all finished snapshots, readable or not.
 func (s *snapshots) folders() []string {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {

@@ -25,6 +25,7 @@ type Store struct {
 	closeOnce sync.Once
 	failure   chan error
 	failed    atomic.Pointer[error] // the error that was sent to failure
+	opened    atomic.Bool           // set once Raft runs
 	// spawnMu makes sure that wg does not grow once shutdown waits for it.
 	spawnMu  sync.Mutex
 	stopping bool
@@ -33,6 +34,7 @@ type Store struct {
 	disk      *disk
 	log       *guardedLog
 	ahead     *aheadLog
+	reserve   *reserve
 	fsm       *fsm
 	transport *transport
 	raft      *raft.Raft
@@ -106,11 +108,14 @@ func newStore(cfg Config, d *disk) *Store {
 	s.removal.known = make(chan struct{})
 	s.moves.noted = maps.Clone(cfg.Moved)
 	s.fsm = newFSM(s)
+	s.reserve = newReserve(d.db, cfg.Reserve)
+	s.reserve.replenish(0)
+	d.snapshots.diskFull = s.reserve.full
 	var logs raft.LogStore = d.db
 	if cfg.WrapLog != nil {
 		logs = cfg.WrapLog(logs)
 	}
-	s.log = &guardedLog{LogStore: logs, fail: s.fail, mayDelete: s.mayDelete, epoch: time.Now(), wrote: cfg.OnWrite}
+	s.log = &guardedLog{LogStore: persistentLog{logs, s.persist}, fail: s.fail, mayDelete: s.mayDelete, epoch: time.Now(), wrote: cfg.OnWrite}
 	s.ahead = &aheadLog{LogStore: s.log, leads: s.IsLeader, spawn: s.spawn, closed: s.closed}
 	s.transport = newTransport(s)
 	return s
@@ -124,8 +129,8 @@ func (s *Store) start() error {
 		return err
 	}
 	s.learnRemoval(s.cfg.Removed)
-	logs := &trailingLog{LogStore: &logCache{LogStore: s.ahead}, entries: max(s.cfg.SnapshotEvery/2, 1), snapshots: s.disk.snapshots}
-	stable := &guardedStable{StableStore: s.disk.db, fail: s.fail}
+	logs := &trailingLog{LogStore: &logCache{LogStore: s.ahead}, entries: max(s.cfg.SnapshotEvery/2, 1), snapshots: s.disk.snapshots, short: &s.reserve.short}
+	stable := &guardedStable{StableStore: persistentStable{s.disk.db, s.persist}, fail: s.fail}
 	conf, notify := s.raftConfig()
 	err := s.apart(func() (err error) {
 		if s.cfg.Create && s.cfg.Bootstrap {
@@ -136,6 +141,7 @@ func (s *Store) start() error {
 		if s.raft, err = raft.NewRaft(conf, s.fsm, logs, stable, s.disk.snapshots, s.transport); err != nil {
 			return logError(s.cfg.Dir, err)
 		}
+		s.opened.Store(true)
 		return nil
 	})
 	if err != nil {
@@ -152,6 +158,7 @@ func (s *Store) start() error {
 	s.wg.Go(s.saveHints)
 	s.wg.Go(s.compact)
 	s.wg.Go(s.watchPauses)
+	s.wg.Go(s.watchSpace)
 	if s.cfg.FenceReason != nil {
 		return nil
 	}
@@ -371,6 +378,9 @@ func (s *Store) Failed() <-chan error { return s.failure }
 
 // fail ends this member's part in the cluster, and sends the reason to the reader of Failed.
 func (s *Store) fail(err error) {
+	if s.isClosed() {
+		return // Close has interrupted a write
+	}
 	s.failed.CompareAndSwap(nil, &err)
 	select {
 	case s.failure <- err:

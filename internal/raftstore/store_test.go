@@ -444,7 +444,7 @@ func (d *badDisk) StoreLogs(l []*raft.Log) error {
 	return d.LogStore.StoreLogs(l)
 }
 
-func TestFullDiskStopsTheMemberWithTheReason(t *testing.T) {
+func TestWriteThatFindsNoSpaceWaitsForIt(t *testing.T) {
 	c := newCluster(t, 0)
 	disk := &badDisk{}
 	n := c.addWith(func(n *node) {
@@ -455,10 +455,16 @@ func TestFullDiskStopsTheMemberWithTheReason(t *testing.T) {
 	defer cancel()
 	_, err := n.store.Propose(ctx, command(t, state.KindConfigSet, state.ConfigSet{Set: map[string]string{"user.x": "1"}}))
 	wantReason(t, err, api.OutcomeUnknown)
-	if refusal := api.AsError(err); !strings.Contains(refusal.Message, "no space left on device") || !strings.HasPrefix(refusal.Hint, "free space on the disk") {
+	if refusal := api.AsError(err); !strings.Contains(refusal.Message, "no space left") || !strings.HasPrefix(refusal.Hint, "free space") {
 		t.Errorf("the writer is told %q, %q", refusal.Message, refusal.Hint)
 	}
-	wantReason(t, <-n.store.Failed(), api.DiskFull)
+	wantReason(t, c.set(n, "user.refused", "1"), api.DiskFull)
+	disk.full.Store(false)
+	c.await("the write has succeeded", func() bool { return !n.store.Health().DiskFull })
+	must(t, c.set(n, "user.y", "1"))
+	if x, refused := c.get(n, "user.x"), c.get(n, "user.refused"); x != "1" || refused != "" {
+		t.Errorf("the waiting change reads %q, the refused one %q", x, refused)
+	}
 }
 
 func TestLeaderWithHungDiskIsReplaced(t *testing.T) {

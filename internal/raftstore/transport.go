@@ -78,6 +78,10 @@ func (t *transport) pump() {
 					rpc.Respond(nil, err)
 					continue
 				}
+				if err := t.store.admitEntries(req.Entries); err != nil {
+					rpc.Respond(nil, err)
+					continue
+				}
 			}
 			t.deliver(rpc)
 		case rpc := <-t.heartbeats:

@@ -19,6 +19,7 @@ const (
 	WarnClientCertificate  = "Client certificate expires"
 	WarnSlow               = "Slow cluster member"
 	WarnImage              = "Unknown image"
+	WarnDiskFull           = "Disk full"
 	WarnFirewall           = "Network blocked by firewall"
 )
 

@@ -60,7 +60,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B left for its state directory"
-          description: "Free space there: the daemon stops at the first write that fails."
+          description: "Free space there: on a full disk only stopping and deleting are certain to work."
 
       - alert: IncusCertificateExpires
         expr: min by (job, kind) (incus_certificate_expiry_timestamp_seconds) - time() < 30 * 86400

@@ -131,7 +131,7 @@ func smallDisk(t *testing.T, all cluster) {
 }
 
 func fillDisk(t *testing.T, all cluster) func() {
-	servers.Must(t, all[0].Dir, nil, "fallocate", "--length", "181M", "ballast")
+	servers.Must(t, all[0].Dir, nil, "fallocate", "--length", "168M", "ballast") // the daemon reserves another 15 MiB
 	return func() { must(t, os.Remove(all[0].Dir+"/ballast")) }
 }
 

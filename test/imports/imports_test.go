@@ -44,6 +44,7 @@ var allowed = map[string][]string{
 	// The daemon's side.
 	"cmd/incusd": {"internal/images" /* the process that renders templates */, "internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
+		"internal/durable",
 		"internal/metrics", "internal/audit", "internal/api", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events",
 		"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api",
 		"internal/storage", "internal/network", "internal/resources", "internal/recovery",
