@@ -102,7 +102,7 @@ type Config struct {
 	// Held, if not 0, is the index of an entry that is known to have been on the disk in this directory. A log that ends
 	// before it is an older copy, and Open refuses it.
 	Held uint64
-	// SaveCommitHint, if set, is called with a newer hint, at most once a second and when the store is closed.
+	// SaveCommitHint, if set, is called with a newer hint, within a second and when the store is closed.
 	SaveCommitHint func(index uint64)
 	// Dial opens a plain connection to host:port.
 	Dial func(ctx context.Context, address string) (net.Conn, error)

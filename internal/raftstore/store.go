@@ -327,7 +327,8 @@ func (s *Store) setElectionTimeout(nonVoter bool) error {
 // That entry is committed.
 func (s *Store) Applied() uint64 { return s.fsm.applied.Load() }
 
-// saveHints saves a new commit hint every second, so that little is unknown after a restart without a quorum.
+// saveHints saves a new commit hint every second, and right after a change of an instance or another entity, so that
+// little is unknown after a restart without a quorum.
 func (s *Store) saveHints() {
 	if s.cfg.SaveCommitHint == nil {
 		return
@@ -335,8 +336,14 @@ func (s *Store) saveHints() {
 	var saved uint64
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
+	changed, soon := s.fsm.state.View().WatchEntities(), (<-chan time.Time)(nil)
 	for {
 		select {
+		case <-changed:
+			changed, soon = nil, time.After(5*time.Millisecond)
+			continue
+		case <-soon:
+			changed = s.fsm.state.View().WatchEntities()
 		case <-tick.C:
 		case <-s.closed:
 			s.cfg.SaveCommitHint(s.Applied())
