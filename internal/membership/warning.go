@@ -131,6 +131,11 @@ func problemsIn(view *state.View, ends trust.Ends, now time.Time) []state.Proble
 	seen = append(seen, unavailable(view, state.EntityPool, state.WarnPool)...)
 	seen = append(seen, unavailable(view, state.EntityNetwork, state.WarnNetwork)...)
 	for _, i := range view.FailedInstances() {
+		if i.Phase == state.InstanceDeleting {
+			seen = append(seen, state.Problem{Type: state.WarnInstanceDeletion, Member: i.MemberID, Project: i.Project, Entity: i.ID, Severity: api.WarningLow,
+				Message: fmt.Sprintf("%s: %s; the deletion is retried, unless its record is dropped: incus delete --forget %s", i.Name, i.Failure, i.Name)})
+			continue
+		}
 		seen = append(seen, state.Problem{Type: state.WarnInstance, Member: i.MemberID, Project: i.Project, Entity: i.ID, Severity: api.WarningLow,
 			Message: fmt.Sprintf("%s: %s", i.Name, i.Failure)})
 	}

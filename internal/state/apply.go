@@ -27,7 +27,7 @@ type Store struct {
 // New returns an empty store.
 func New() *Store {
 	s := &Store{db: newDB()}
-	s.view.Store(&View{txn: s.db.Txn(false), changes: noChanges(), changed: make(chan struct{}), membersChanged: make(chan struct{}), entitiesChanged: make(chan struct{})})
+	s.view.Store(&View{db: s.db, txn: s.db.Txn(false), changes: noChanges(), changed: make(chan struct{}), membersChanged: make(chan struct{}), entitiesChanged: make(chan struct{})})
 	return s
 }
 
@@ -76,6 +76,7 @@ func (s *Store) SetServers(servers []Server) {
 // publish replaces the current view with v, and wakes the watchers of topics.
 func (s *Store) publish(v *View, topics topic) {
 	old := s.view.Load()
+	v.db = s.db
 	v.changed, v.membersChanged, v.entitiesChanged = old.changed, old.membersChanged, old.entitiesChanged
 	if topics != topicNone {
 		v.changed = make(chan struct{})

@@ -160,8 +160,8 @@ func samples() []sample {
 		{KindInstanceUpdate, 1, InstanceUpdate{ID: "i1", Generation: 2, Expect: "hash", Description: "text", Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"},
 			Config: options, Devices: map[string]map[string]string{"root": {"type": "disk", "path": "/"}}}},
 		{KindInstanceRename, 1, InstanceRename{ID: "i1", Generation: 2, Name: "c2"}},
-		{KindInstancePower, 1, InstancePower{ID: "i1", Generation: 2, Running: true, Stay: true, Event: "started", Failure: "reason", Config: options}},
-		{KindInstanceDelete, 1, InstanceDelete{ID: "i1", Generation: 2}},
+		{KindInstancePower, 1, InstancePower{ID: "i1", Generation: 2, Running: true, Stay: true, Event: "started", Failure: "reason", Config: options, Supersede: true}},
+		{KindInstanceDelete, 1, InstanceDelete{ID: "i1", Generation: 2, Failure: "reason"}},
 		{KindInstanceSettle, 1, InstanceSettle{ID: "i1", Generation: 2, Gone: true, Image: "fp", Config: options}},
 		{KindInstanceRebuild, 1, InstanceRebuild{ID: "i1", Generation: 2, Spare: "r2", Switch: true, Abort: true, Image: "fp", Config: options}},
 		{KindInstanceAssign, 1, InstanceAssign{ID: "i1", Generation: 2, MemberID: "id2"}},
@@ -173,7 +173,7 @@ func samples() []sample {
 var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate: "-by",
 	KindTokenIssue: "-replaces", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-kept",
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-shared", KindEntityUpdate: "-unshown", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
-	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-generation", KindInstanceDelete: "-generation",
+	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindInstanceSettle: "-generation", KindInstanceRebuild: "-generation"}
 
 func sampleCommand(t testing.TB, s sample) Command {

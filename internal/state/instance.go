@@ -41,12 +41,12 @@ type Instance struct {
 	Name    string `json:"name"`
 	// MemberID is the owner: the only member that may run or change the instance.
 	MemberID string `json:"member_id"`
-	// Generation counts the changes of the owner. Command version 3 introduced it.
+	// Generation advances with every change of the owner, and with InstancePower.Supersede. Command version 3 introduced it.
 	Generation uint64 `json:"generation,omitempty"`
 	Phase      string `json:"phase"`
 	// Running is the desired power state. It is set before the container starts, and cleared after it has stopped.
 	Running bool `json:"running,omitempty"`
-	// Failure is why autostart has failed; empty otherwise.
+	// Failure is why autostart or, in the phase InstanceDeleting, the deletion has failed; empty otherwise.
 	Failure      string                       `json:"failure,omitempty"`
 	Description  string                       `json:"description,omitempty"`
 	Architecture string                       `json:"architecture"`
@@ -74,7 +74,7 @@ var instanceTable = &table[Instance]{
 		{name: "name", key: func(i *Instance) string { return keyIf(i.Phase != InstanceDeleting, i.nameKey()) }},
 		{name: "member", key: func(i *Instance) string { return i.MemberID }, many: true},
 		{name: "project", key: func(i *Instance) string { return i.Project }, many: true},
-		{name: "failed", key: func(i *Instance) string { return keyIf(i.Failure != "" && i.Phase == InstanceCreated, "failed") }, many: true},
+		{name: "failed", key: func(i *Instance) string { return keyIf(i.Failure != "" && i.Phase != InstanceCreating, "failed") }, many: true},
 		{name: "profile", keys: (*Instance).profileKeys},
 		{name: "use", keys: func(i *Instance) []string { return i.local().uses() }}, // by what its own devices name
 	},
@@ -135,6 +135,32 @@ func (v *View) Instances(project string) []*Instance {
 	return instanceTable.withPrefix(v.txn, "name", project+separator)
 }
 
+// PendingDeletion returns an instance that had that name, and whose deletion has not finished.
+func (v *View) PendingDeletion(project, name string) (*Instance, bool) {
+	for _, i := range instancesIn(v.txn, project) {
+		if i.Name == name && i.Phase == InstanceDeleting {
+			return i, true
+		}
+	}
+	return nil, false
+}
+
+// WithInstances returns a private view of the latest tables, in which the instances with these IDs are replaced by the
+// non-nil results of row. Sums, such as a project's usage, are not updated.
+func (v *View) WithInstances(ids []string, row func(latest *View, id string) *Instance) *View {
+	db, next := v.db.Snapshot(), *v
+	next.txn = db.Txn(false)
+	txn := db.Txn(true)
+	for _, id := range ids {
+		if i := row(&next, id); i != nil {
+			must(txn.Insert(instanceTable.name, i))
+		}
+	}
+	txn.Commit()
+	next.txn = db.Txn(false)
+	return &next
+}
+
 // InstancesOn returns the instances that a member owns, in every phase.
 func (v *View) InstancesOn(member string) []*Instance {
 	return instanceTable.list(v.txn, "member", member)
@@ -145,7 +171,7 @@ func (i *Instance) HWAddr(name string, device map[string]string) string {
 	return cmp.Or(device["hwaddr"], i.Config["volatile."+name+".hwaddr"])
 }
 
-// FailedInstances returns the instances whose autostart has failed.
+// FailedInstances returns the instances whose autostart or deletion has failed.
 func (v *View) FailedInstances() []*Instance { return instanceTable.list(v.txn, "failed", "failed") }
 
 // Expand returns the configuration and the devices of an instance with what its profiles add. A later profile takes

@@ -167,6 +167,16 @@ type InstancePower struct {
 	Failure string `json:"failure,omitempty"`
 	// Config holds the volatile keys that change with it; an empty value unsets a key.
 	Config map[string]string `json:"config,omitempty"`
+	// Supersede advances the generation, so that the owner's earlier commands, whose outcome it does not know, are rejected
+	// if they arrive later. Command version 3 introduced it.
+	Supersede bool `json:"supersede,omitempty"`
+}
+
+func (b *InstancePower) requiredVersion() int {
+	if b.Supersede {
+		return 3
+	}
+	return neededForGeneration(b.Generation)
 }
 
 func applyInstancePower(tx *transaction, b *InstancePower) (any, error) {
@@ -180,6 +190,9 @@ func applyInstancePower(tx *transaction, b *InstancePower) (any, error) {
 	}
 	if i.Running = b.Running || b.Stay; b.Event == "started" || b.Event == "restarted" {
 		i.LastUsedAt = tx.now
+	}
+	if b.Supersede {
+		i.Generation++
 	}
 	i.Failure = TruncateReason(b.Failure)
 	i.setConfig(b.Config)
@@ -204,6 +217,15 @@ func (i *Instance) setConfig(set map[string]string) {
 type InstanceDelete struct {
 	ID         string `json:"id"`
 	Generation uint64 `json:"generation,omitempty"`
+	// Failure is why the owner cannot finish the deletion. Command version 3 introduced it.
+	Failure string `json:"failure,omitempty"`
+}
+
+func (b *InstanceDelete) requiredVersion() int {
+	if b.Failure != "" {
+		return 3
+	}
+	return neededForGeneration(b.Generation)
 }
 
 func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
@@ -216,6 +238,11 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 	}
 	switch i.Phase {
 	case InstanceDeleting:
+		if b.Failure != "" {
+			i = i.Clone()
+			i.Failure = TruncateReason(b.Failure)
+			instanceTable.put(tx, i)
+		}
 		return i, nil
 	case InstanceCreating, InstanceCreated:
 	default:
@@ -228,7 +255,9 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 		return nil, err
 	}
 	i = i.Clone()
-	i.Phase = InstanceDeleting
+	if i.Phase = InstanceDeleting; tx.supports(3) {
+		i.Failure = ""
+	}
 	instanceTable.put(tx, i)
 	tx.emitInstance(i, "deleted", nil)
 	return i, nil
@@ -268,6 +297,9 @@ func applyInstanceSettle(tx *transaction, b *InstanceSettle) (any, error) {
 	}
 	switch {
 	case b.Gone:
+		if i.Phase != InstanceDeleting && tx.supports(3) {
+			tx.emitInstance(i, "deleted", nil)
+		}
 		instanceTable.drop(tx, i)
 		return nil, nil
 	case i.Phase == InstanceDeleting:

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"strings"
 
+	"github.com/hashicorp/go-memdb"
+
 	"incusd/api"
 )
 
@@ -38,6 +40,11 @@ func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if b.Spare != "" && tx.supports(3) {
+		if err := permitRebuild(tx.Txn, i); err != nil {
+			return nil, err
+		}
+	}
 	i = i.Clone()
 	switch pending := i.Operation(); {
 	case pending.Kind != "" && pending.Kind != OperationRebuild:
@@ -67,6 +74,17 @@ func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {
 	}
 	instanceTable.put(tx, i)
 	return nil, nil
+}
+
+// PermitRebuild rejects the replacement of a protected instance's root volume.
+func (v *View) PermitRebuild(i *Instance) error { return permitRebuild(v.txn, i) }
+
+func permitRebuild(txn *memdb.Txn, i *Instance) error {
+	if permitDelete(txn, i) != nil {
+		return api.Errorf(api.BadRequest, "Instance has delete protection enabled, so its root disk cannot be replaced").
+			WithHint("unset it first: incus config set %s security.protection.delete=false", i.Name)
+	}
+	return nil
 }
 
 // Root returns the ID of the instance's root volume.

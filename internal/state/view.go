@@ -13,6 +13,7 @@ import (
 // before modifying them. It is safe for concurrent use.
 type View struct {
 	txn         *memdb.Txn
+	db          *memdb.MemDB // the live tables
 	index, term uint64
 	servers     []Server
 	counts      counts

@@ -17,6 +17,7 @@ const (
 	WarnClusterCertificate = "Cluster certificate expires"
 	WarnMemberCertificate  = "Member certificate expires"
 	WarnClientCertificate  = "Client certificate expires"
+	WarnInstanceDeletion   = "Failed to delete instance"
 	WarnSlow               = "Slow cluster member"
 	WarnImage              = "Unknown image"
 	WarnDiskFull           = "Disk full"

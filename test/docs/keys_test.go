@@ -72,7 +72,7 @@ var projectKeys = []keyDoc{
 var instanceKeys = []keyDoc{
 	{"boot.autorestart", boolean, off, "Whether to restart the container when it exits by itself, at most ten times per minute"},
 	{"boot.autostart", "boolean, or ´last-state´", "´last-state´", "Whether to start the container when the host boots; ´last-state´ starts it if it was running"},
-	{"boot.autostart.delay", integer, "´0´", "Seconds to wait after an automatic start before starting the next container"},
+	{"boot.autostart.delay", integer, "´0´", "Seconds to wait after an automatic start before starting the next container of the project"},
 	{"boot.autostart.priority", integer, "´0´", "Start order, highest first; containers with neither priority nor delay start before these, in parallel"},
 	{"boot.host_shutdown_action", "´stop´, ´force-stop´, ´stateful-stop´", "´stop´", "How to stop the container when the host shuts down"},
 	{"boot.host_shutdown_timeout", integer, "´30´", "Seconds to wait for a clean stop at host shutdown or evacuation, before killing the container"},
@@ -109,7 +109,7 @@ var instanceKeys = []keyDoc{
 	{"security.idmap.size", "integer ≥ 1", "´65536´", "Number of IDs in an isolated ID map"},
 	{"security.nesting", boolean, off, "Whether the container may run nested containers"},
 	{"security.privileged", boolean, off, "Whether the container runs without a user namespace, so that its root is root on the host"},
-	{"security.protection.delete", boolean, off, "Prevents the instance from being deleted"},
+	{"security.protection.delete", boolean, off, "Prevents the instance from being deleted, rebuilt or refreshed"},
 	{"security.protection.shift", boolean, off, "Always satisfied: the daemon uses idmapped mounts, and never shifts file ownership on disk"},
 	{"security.protection.start", boolean, off, "Prevents the instance from being started"},
 	{"security.syscalls.allow", "one system call per line", "", "The only system calls that are allowed; cannot be combined with ´security.syscalls.deny´"},
