@@ -317,7 +317,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(),
 		Instances: InstancesOf(instances.NewService(instances.Config{
-			Store: b.store, Runtime: b.machine, Volumes: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64", Now: b.now, Log: slog.New(slog.DiscardHandler),
+			Records: b.machine, Store: b.store, Runtime: b.machine, Volumes: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64", Now: b.now, Log: slog.New(slog.DiscardHandler),
 			Pool: func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil },
 		})),
 		Entities: withEntities(t, b), StorageDrivers: fakeDrivers{}.Supported,

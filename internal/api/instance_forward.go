@@ -1,6 +1,8 @@
 package api
 
 import (
+	"errors"
+	"net/http"
 	"strings"
 
 	"incusd/api"
@@ -17,7 +19,17 @@ func (s *Server) findInstance(c *call) (*raftstore.View, *state.Instance, error)
 	if err != nil {
 		return nil, nil, err
 	}
+	view = s.cfg.Instances.Status.Overlay(view)
 	i, ok := view.InstanceNamed(project, c.name("name"))
+	if forget, _ := boolean(c, "forget"); forget || !ok { // a pending deletion comes before a new instance of its name
+		switch pending, isPending := view.PendingDeletion(project, c.name("name")); {
+		case isPending && forget && c.Method == http.MethodDelete:
+			return view, pending, nil
+		case isPending && !ok && pending.Failure != "":
+			return nil, nil, api.Errorf(api.NotFound, "Instance not found: the deletion of %q is pending: %s", pending.Name, pending.Failure).
+				WithHint("it is retried; if the disk is lost, drop the record: incus delete --forget %s", pending.Name)
+		}
+	}
 	if !ok {
 		return nil, nil, unlessStale(view, api.Errorf(api.NotFound, "Failed to fetch instance %q in project %q: Instance not found", c.name("name"), project).
 			WithHint("see incus list --all-projects"))
@@ -45,8 +57,28 @@ func onOwner(forward func(*Server, *call, *state.Member) reply, handle instanceH
 		if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
 			return forward(s, c, m), err
 		}
+		if err := s.confirmUnlessLocal(c, view); err != nil {
+			return reply{}, err
+		}
 		return handle(s, c, view, i)
 	}
+}
+
+// confirmUnlessLocal refuses access to a container from a stale view, in which the client may have permissions that it has
+// lost. The unix socket needs no confirmation.
+func (s *Server) confirmUnlessLocal(c *call, view *raftstore.View) error {
+	if view.Stale == nil || c.caller.kind == UnixSocket {
+		return nil
+	}
+	current, err := s.read(c.Context())
+	if errors.Is(err, api.NoQuorum) {
+		return api.Errorf(api.NoQuorum, "%s", api.AsError(err).Message).
+			WithHint("without a quorum, an instance can be managed only on its own host, through the unix socket")
+	}
+	if err == nil && !c.caller.staysAs(current, s.cfg.Now()) {
+		err = notAnyMore()
+	}
+	return err
 }
 
 // remoteOwner returns the owner of an instance, or nil if this member handles its requests.

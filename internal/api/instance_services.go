@@ -36,6 +36,7 @@ type InstanceLifecycle interface {
 	PrepareRename(view *state.View, i *state.Instance, post api.InstancePost, by *api.EventRequestor) (instances.Task, error)
 	PrepareSetState(view *state.View, i *state.Instance, put api.InstanceStatePut, by *api.EventRequestor) (instances.Task, error)
 	PrepareDelete(i *state.Instance, by *api.EventRequestor) (instances.Task, error)
+	PrepareForget(i *state.Instance, by *api.EventRequestor) instances.Task
 	ApplyProfile(ctx context.Context, project, profile string) (failures map[string]string, err error)
 	Publish(ctx context.Context, id string, p images.Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error)
 	Send(ctx context.Context, id string, allowInconsistent bool, to io.Writer) error
@@ -43,6 +44,7 @@ type InstanceLifecycle interface {
 
 // InstanceStatus observes containers; see instances.Status.
 type InstanceStatus interface {
+	Overlay(view *raftstore.View) *raftstore.View
 	States(ctx context.Context, ids []string, usage bool) map[string]api.InstanceState
 	Metrics(ctx context.Context, view *state.View, i *state.Instance) ([]runtime.Metric, error)
 }

@@ -34,6 +34,7 @@ func (s *Server) instancesGet(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
+	view = s.cfg.Instances.Status.Overlay(view)
 	rows := inProjects(c, scope, (*state.Instance).URL, func(project string, _ bool) []*state.Instance { return view.Instances(project) })
 	rows = narrowByName(rows, c.param("filter"))
 	var now map[string]api.InstanceState
@@ -171,8 +172,17 @@ func (s *Server) instanceRebuild(c *call, view *raftstore.View, i *state.Instanc
 	return s.runTask("Rebuilding instance", task, i)
 }
 
-// instanceDelete deletes an instance: DELETE /1.0/instances/NAME.
+// instanceDelete deletes an instance: DELETE /1.0/instances/NAME. With forget=true it drops the record and leaves the
+// root volume, which only an administrator may do: the volume no longer counts towards any limit.
 func (s *Server) instanceDelete(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
+	switch forget, err := boolean(c, "forget"); {
+	case err != nil:
+		return reply{}, err
+	case forget && !c.caller.admin():
+		return reply{}, api.Errorf(api.NotAuthorized, "Certificate is restricted").WithHint("ask an administrator to drop the instance's record")
+	case forget:
+		return s.runTask("Deleting instance", s.cfg.Instances.Lifecycle.PrepareForget(i, c.caller.requestor()), i)
+	}
 	task, err := s.cfg.Instances.Lifecycle.PrepareDelete(i, c.caller.requestor())
 	if err != nil {
 		return reply{}, err

@@ -382,3 +382,27 @@ func TestInstanceEventsReachEveryMember(t *testing.T) {
 		}
 	})
 }
+
+func TestBootDelayHoldsOnlyItsProjectAndEndsWithItsInstance(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := withContainers(t, 1, unprepared)
+		s := c.Servers()[0]
+		d := newActionLog(s)
+		d.create(c, "slow", true, api.ConfigMap{"boot.autostart.priority": "100", "boot.autostart.delay": "86400"})
+		d.create(c, "next", true, api.ConfigMap{"boot.autostart.priority": "50"})
+		post := emptyInstance("other")
+		post.Config = api.ConfigMap{"boot.autostart.priority": "10"}
+		err := s.Do(c.Context(), "POST", "/1.0/projects", api.ProjectsPost{Name: "p"}, nil)
+		if err := errors.Join(err, s.Run(c.Context(), "POST", "/1.0/instances?project=p", post)); err != nil {
+			t.Fatal(err)
+		}
+		s.Kill()
+		s.Containers.PowerCut()
+		s.MustStart()
+		time.Sleep(time.Minute)
+		if err := errors.Join(runs(s, "other", "slow"), forceDelete(c, s, "slow")); err != nil {
+			t.Fatal(err)
+		}
+		c.Eventually("the delay ends", func() error { return runs(s, "next", "other") })
+	})
+}

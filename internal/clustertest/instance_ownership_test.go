@@ -100,12 +100,7 @@ func TestFormerOwnerStopsAnInstanceKeepsItsDataAndChangesNothing(t *testing.T) {
 				}
 				m2.Stop()
 				m2.MustStart()
-				c.Eventually("the former owner has removed the container", func() error {
-					if names, _ := m2.Containers.Names(); len(names) > 0 {
-						return fmt.Errorf("it has %v", names)
-					}
-					return nil
-				})
+				time.Sleep(time.Minute) // for a removal that must not happen
 				if kept := m2.Containers.Roots(); len(m1.Containers.Roots()) > 0 || !slices.Equal(kept, []string{i.Root()}) {
 					t.Errorf("m1 has the volumes %v, and m2 %v", m1.Containers.Roots(), kept)
 				}

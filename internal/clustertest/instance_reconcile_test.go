@@ -36,7 +36,7 @@ func TestRestartCompletesAfterALossOfQuorum(t *testing.T) {
 			}
 			return nil
 		})
-		if err := m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "restart"}); !errors.Is(err, api.NoQuorum) {
+		if err := m2.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "restart"}); err != nil {
 			t.Errorf("restart: %v", err)
 		}
 		c.Net.Heal()

@@ -56,7 +56,8 @@ func (d *Daemon) openMachine() {
 	})
 	d.instances = instances.NewService(instances.Config{
 		Store: d.current, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
-		Pool:     func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) },
+		Pool:        func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) },
+		AttachAudit: d.audit.Attach, Records: d.local,
 		GuestDir: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 	d.applier = entities.NewApplier(d.current, d.machine, d.local.ReplicaIDs, d.cfg.Now, d.log)

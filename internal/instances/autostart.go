@@ -3,40 +3,67 @@ package instances
 import (
 	"cmp"
 	"context"
-	"errors"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"incusd/api"
 	"incusd/internal/state"
 )
 
+const (
+	// bootQuorumTimeout is how long a new daemon waits for a quorum before it starts instances offline. The store gives up
+	// earlier if it finds no leader.
+	bootQuorumTimeout = 15 * time.Second
+	// delayPollInterval is how often boot delays are checked for their end or cancellation.
+	delayPollInterval = time.Second
+)
+
 // runAutostart starts the instances whose plan is stepStart: after the host has booted, an evacuation has ended or a start
-// was interrupted. Its first linearizable read also releases the runners' steps that need a quorum.
+// was interrupted. Its first read also releases the runners' steps that need the store.
 func (s *Service) runAutostart(ctx context.Context) {
+	first, cancel := context.WithTimeout(ctx, bootQuorumTimeout)
+	if _, err := s.cfg.Store.Read(first); err != nil && ctx.Err() == nil {
+		s.cfg.Log.Info("no quorum; managing instances from the local replica", "err", err)
+	}
+	cancel()
+	s.runners.synced.Store(true)
+	s.TriggerReconcile()
+	delays := bootDelays{}
 	for ctx.Err() == nil {
-		view, err := s.cfg.Store.Read(ctx)
-		if err != nil {
-			s.cfg.Log.Debug("autostart is waiting for a quorum", "err", err)
-			sleep(ctx, retryInterval)
-			continue
+		if view := s.localView(); view != nil {
+			s.autostartAll(ctx, view.View, delays)
 		}
-		if !s.runners.synced.Swap(true) {
-			s.TriggerReconcile()
+		s.awaitAutostart(ctx, delays)
+	}
+}
+
+// awaitAutostart waits until a start is due or a delay has ended.
+func (s *Service) awaitAutostart(ctx context.Context, delays bootDelays) {
+	for {
+		var poll <-chan time.Time
+		if len(delays) > 0 {
+			poll = time.After(delayPollInterval)
 		}
-		s.autostartAll(ctx, view.View)
 		select {
 		case <-s.runners.startDue:
+			return
 		case <-ctx.Done():
+			return
+		case <-poll:
+		}
+		before := len(delays)
+		if maps.DeleteFunc(delays, func(_ string, d bootDelay) bool { return !s.isDelaying(d) }); len(delays) < before {
+			return
 		}
 	}
 }
 
-// autostartAll starts the instances without priority and delay in parallel, and then the others in order.
-func (s *Service) autostartAll(ctx context.Context, view *state.View) {
+// autostartAll starts the instances without priority and delay in parallel, and then the others in order. It skips those
+// whose project is waiting for a delay.
+func (s *Service) autostartAll(ctx context.Context, view *state.View, delays bootDelays) {
 	var ordered []bootEntry
 	var group errgroup.Group
 	group.SetLimit(parallelism)
@@ -58,23 +85,44 @@ func (s *Service) autostartAll(ctx context.Context, view *state.View) {
 		return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.name, b.name))
 	})
 	for _, entry := range ordered {
-		if s.autostart(ctx, entry.id) {
-			sleep(ctx, entry.delay)
+		// Only awaitAutostart ends a delay: it must not end between two instances that have waited for it.
+		if d, waiting := delays[entry.project]; waiting && d.id != entry.id {
+			continue
+		}
+		if s.autostart(ctx, entry.id) && entry.delay > 0 {
+			delays[entry.project] = bootDelay{id: entry.id, since: time.Now()}
 		}
 	}
 }
 
+// bootDelays has the boot.autostart.delay in progress of each project. A delay never holds up another project.
+type bootDelays map[string]bootDelay
+
+// A bootDelay follows the autostart of an instance.
+type bootDelay struct {
+	id    string
+	since time.Time
+}
+
+// isDelaying reports whether a delay lasts. It ends early when its instance is stopped, deleted or evacuated, or gets a
+// shorter delay.
+func (h *host) isDelaying(d bootDelay) bool {
+	view := h.cfg.Store.Local().View
+	i := h.localRow(view, d.id)
+	return i != nil && i.MemberID == h.cfg.Store.ID() && i.Running && !isEvacuated(view, i) && time.Since(d.since) < bootEntryOf(view, i).delay
+}
+
 // A bootEntry is an instance's place in the start order.
 type bootEntry struct {
-	id, name string
-	priority int
-	delay    time.Duration // before the next instance starts
+	id, project, name string
+	priority          int
+	delay             time.Duration // before the project's next instance starts
 }
 
 func bootEntryOf(view *state.View, i *state.Instance) bootEntry {
 	config, _ := view.Expand(i)
 	priority, _ := strconv.Atoi(config["boot.autostart.priority"])
-	return bootEntry{i.ID, i.Name, priority, seconds(config["boot.autostart.delay"], 0)}
+	return bootEntry{i.ID, i.Project, i.Name, priority, seconds(config["boot.autostart.delay"], 0)}
 }
 
 // seconds parses a number of seconds, or returns fallback.
@@ -111,21 +159,17 @@ func (s *Service) autostart(ctx context.Context, id string) (started bool) {
 func (r *runner) autostart(ctx context.Context) (started, retry bool) {
 	next, err := r.converge(ctx, func() {})
 	if err != nil || next.step != stepStart {
-		return false, errors.Is(err, api.NoQuorum)
+		return false, false // the reconciliation that follows makes the start due again
 	}
 	i := next.row
 	if err = r.start(ctx, next.view, i, "started", nil); err == nil || ctx.Err() != nil {
 		return err == nil, false
 	}
 	r.cfg.Log.Warn("autostart failed", "instance", i.Name, "project", i.Project, "attempt", r.startFailures+1, "err", err)
-	if !errors.Is(err, api.NoQuorum) {
-		r.startFailures++
-	}
-	if r.startFailures < maxStartFailures {
+	if r.startFailures++; r.startFailures < maxStartFailures {
 		return false, true
 	}
-	failure := state.InstancePower{ID: i.ID, Generation: i.Generation, Running: i.Running, Failure: err.Error()}
-	if err := r.propose(ctx, state.KindInstancePower, failure, nil); err != nil {
+	if err := r.recordPower(ctx, i, powerChange{running: i.Running, failure: err.Error()}); err != nil {
 		r.cfg.Log.Warn("cannot record an autostart failure", "instance", i.Name, "project", i.Project, "err", err)
 	}
 	return false, false

@@ -2,6 +2,7 @@ package instances
 
 import (
 	"context"
+	"encoding/json"
 	"io"
 	"log/slog"
 	"net/http"
@@ -23,7 +24,17 @@ type Store interface {
 	// Local returns this member's tables, which may be stale. It returns nil before the store is open.
 	Local() *raftstore.View
 	Read(ctx context.Context) (*raftstore.View, error)
+	ReadOrStale(ctx context.Context) (*raftstore.View, error)
+	// Excluded returns why this server takes no part in its cluster, or nil.
+	Excluded() *api.Error
 	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
+}
+
+// Records stores the power states that the replicated store lacks, by instance ID; *localstore.Store implements it.
+type Records interface {
+	PowerRecords() (map[string]json.RawMessage, error)
+	// SetPowerRecord returns when the record is on disk. nil deletes it.
+	SetPowerRecord(id string, record json.RawMessage) error
 }
 
 // Runtime runs containers; *runtime.Runtime implements it.
@@ -54,6 +65,7 @@ type Runtime interface {
 
 // Volumes manages volumes on this member's pools; *storage.Manager implements it.
 type Volumes interface {
+	CheckAvailable(ctx context.Context, p storage.Pool) error
 	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
 	SupportsSnapshots(p storage.Pool) bool
@@ -83,17 +95,20 @@ type NICs interface {
 	ReleaseLeases(r network.Retained) error
 }
 
-// Config has the dependencies of a Service. All but GuestDir and Failpoint are required.
+// Config has the dependencies of a Service. All but AttachAudit, GuestDir and Failpoint are required.
 type Config struct {
 	Store   Store
 	Runtime Runtime
 	Volumes Volumes
+	Records Records
 	Images  Images
 	NICs    NICs
 	// Peer returns the transport to another member.
 	Peer func(*state.Member) http.RoundTripper
 	// Pool returns a storage pool with this member's configuration.
 	Pool func(name string) (storage.Pool, error)
+	// AttachAudit gives a command the audit entry of its requestor's request.
+	AttachAudit func(*state.Command)
 	// GuestDir has the socket of the guest API.
 	GuestDir string
 	// Architecture is the host's, such as "x86_64".

@@ -92,7 +92,7 @@ func (s *Service) reconfigure(ctx context.Context, id string) error {
 func (r *runner) configureFromStore(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), operationTimeout)
 	defer cancel()
-	view, i, err := r.findOwned(ctx, r.id)
+	view, i, err := r.loadLinearizably(ctx)
 	if errors.Is(err, api.NotFound) {
 		return nil
 	}

@@ -55,7 +55,7 @@ func (s *Service) create(ctx context.Context, i *state.Instance, start bool, by 
 // create records an instance, creates its root volume, and marks it complete. The reconciler deletes what a crash or a
 // failed cleanup leaves.
 func (r *runner) create(ctx context.Context, i *state.Instance, by *api.EventRequestor, populate populateFunc) error {
-	r.unplugged, r.thawed, r.powerDecided = true, true, true // nothing is left to find out
+	r.cleanup, r.powerDecided = cleanup{unplugged: true, thawed: true}, true // nothing is left to find out
 	if err := r.propose(ctx, state.KindInstanceCreate, state.InstanceCreate{Instance: *i}, by); err != nil {
 		return fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol
 	}

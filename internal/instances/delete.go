@@ -1,6 +1,7 @@
 package instances
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -22,7 +23,7 @@ func (s *Service) PrepareDelete(i *state.Instance, by *api.EventRequestor) (Task
 }
 
 func (r *runner) handleDelete(ctx context.Context, by *api.EventRequestor) error {
-	view, i, err := r.findOwned(ctx, r.id)
+	view, i, err := r.loadLinearizably(ctx)
 	if errors.Is(err, api.NotFound) { // it existed when the request arrived, and the reconciler has been faster
 		return nil
 	}
@@ -48,11 +49,15 @@ func (r *runner) handleDelete(ctx context.Context, by *api.EventRequestor) error
 		return err
 	}
 	r.powerDecided = true
-	return r.delete(ctx, i, by)
+	return r.delete(ctx, view, i, by)
 }
 
-// delete frees an instance's name and removes it. If the removal fails, the reconciler finishes it.
-func (r *runner) delete(ctx context.Context, i *state.Instance, by *api.EventRequestor) error {
+// delete frees an instance's name and removes it. It changes nothing if the pool is unavailable. If the removal fails
+// later, the reconciler finishes it.
+func (r *runner) delete(ctx context.Context, view *state.View, i *state.Instance, by *api.EventRequestor) error {
+	if err := r.checkPool(ctx, view, i); err != nil {
+		return err
+	}
 	if err := r.propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation}, by); err != nil {
 		return err
 	}
@@ -64,11 +69,58 @@ func (r *runner) delete(ctx context.Context, i *state.Instance, by *api.EventReq
 
 // abandon removes an instance whose creation or deletion has failed.
 func (r *runner) abandon(ctx context.Context, i *state.Instance) error {
-	err := r.propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation}, nil)
-	if err != nil && !errors.Is(err, api.NotFound) {
+	if i.Phase != state.InstanceDeleting {
+		err := r.propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation}, nil)
+		if err != nil && !errors.Is(err, api.NotFound) {
+			return err
+		}
+	}
+	err := r.purge(ctx, i)
+	if err != nil && ctx.Err() == nil && i.Failure == "" && r.cfg.Store.Local().CommandVersion() >= 3 { // raises a warning
+		_ = r.propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation, Failure: err.Error()}, nil)
+	}
+	return err
+}
+
+// checkPool refuses the deletion of an instance whose root volume cannot be reached.
+func (h *host) checkPool(ctx context.Context, view *state.View, i *state.Instance) error {
+	root, err := h.rootVolume(view, i)
+	if err == nil {
+		err = h.cfg.Volumes.CheckAvailable(ctx, root.pool)
+	}
+	if err != nil {
+		return api.Errorf(api.Conflict, "Instance %q was not deleted, because its storage pool is unavailable: %v", i.Name, err).
+			WithHint("mount the pool's disk and retry; if the disk is lost, drop the record: incus delete --forget %s", i.Name)
+	}
+	return nil
+}
+
+// PrepareForget prepares to drop the row of a stopped instance, or of a pending deletion, without touching its volumes.
+func (s *Service) PrepareForget(i *state.Instance, by *api.EventRequestor) Task {
+	return func(ctx context.Context, _ Progress) error {
+		return s.runners.do(ctx, i.ID, opForget, func(r *runner) error { return r.forget(ctx, by) })
+	}
+}
+
+func (r *runner) forget(ctx context.Context, by *api.EventRequestor) error {
+	view, err := r.cfg.Store.Read(ctx)
+	if err != nil {
 		return err
 	}
-	return r.purge(ctx, i)
+	i, ok := view.Instance(r.id)
+	switch {
+	case !ok:
+		return nil
+	case view.OwnedByOther(i, r.cfg.Store.ID()):
+		return api.NotOwner
+	}
+	if err := cmp.Or(view.PermitDelete(i), r.checkStopped(r.id, errRunning(i))); err != nil {
+		return err
+	}
+	if err := r.removeContainer(ctx); err != nil {
+		return err
+	}
+	return r.propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: i.ID, Generation: i.Generation, Gone: true}, by)
 }
 
 // purge removes the container and the root volumes of an instance in the phase InstanceDeleting, and then its row.
@@ -99,6 +151,6 @@ func (r *runner) removeContainer(ctx context.Context) error {
 		return err
 	}
 	r.releaseLeases(ctx, r.id)
-	r.unplugged = true
-	return nil
+	r.cleanup.unplugged = true
+	return r.journal.drop(r.id)
 }

@@ -29,7 +29,9 @@ type host struct {
 	// shuttingDown stops all starts and all reconciliation.
 	shuttingDown atomic.Bool
 	// locks serializes allocations among instances.
-	locks keyedmutex.Mutex
+	locks   keyedmutex.Mutex
+	journal *journal
+	overlay overlayCache
 
 	// ctx ends with Service.Run, which then waits for the goroutines in tasks. mu orders spawn before that wait.
 	ctx    context.Context
@@ -39,7 +41,7 @@ type host struct {
 }
 
 func newHost(cfg Config) *host {
-	h := &host{cfg: cfg}
+	h := &host{cfg: cfg, journal: openJournal(cfg.Records, cfg.Log)}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	return h
 }
@@ -81,7 +83,7 @@ func (h *host) find(ctx context.Context, id string) (*state.View, *state.Instanc
 	}
 	i, ok := view.Instance(id)
 	if !ok || i.Phase == state.InstanceDeleting {
-		return nil, nil, api.Errorf(api.NotFound, "Instance not found")
+		return nil, nil, errNotFound()
 	}
 	return view.View, i, nil
 }
@@ -89,11 +91,24 @@ func (h *host) find(ctx context.Context, id string) (*state.View, *state.Instanc
 // findOwned is find for an instance that this member is about to act on. It also fails with api.NotOwner.
 func (h *host) findOwned(ctx context.Context, id string) (*state.View, *state.Instance, error) {
 	view, i, err := h.find(ctx, id)
-	if err == nil && view.OwnedByOther(i, h.cfg.Store.ID()) {
-		return nil, nil, api.Errorf(api.NotOwner, "Instance %q belongs to another cluster member", i.Name)
+	if err == nil {
+		err = h.checkOwned(view, i)
 	}
 	return view, i, err
 }
+
+// checkOwned refuses an instance that is nil, is being deleted, or belongs to another member.
+func (h *host) checkOwned(view *state.View, i *state.Instance) error {
+	switch {
+	case i == nil || i.Phase == state.InstanceDeleting:
+		return errNotFound()
+	case view.OwnedByOther(i, h.cfg.Store.ID()):
+		return api.Errorf(api.NotOwner, "Instance %q belongs to another cluster member", i.Name)
+	}
+	return nil
+}
+
+func errNotFound() error { return api.Errorf(api.NotFound, "Instance not found") }
 
 // status returns the status of a container, whose name in the runtime is the ID of its instance.
 func (h *host) status(id string) (api.StatusCode, error) {

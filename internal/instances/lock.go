@@ -20,6 +20,7 @@ const (
 	opRename   = "rename"
 	opDelete   = "delete"
 	opDiscard  = "discard"
+	opForget   = "forget"
 	opRebuild  = "rebuild"
 	opRefresh  = "refresh"
 	opCopy     = "copy"

@@ -58,9 +58,9 @@ func (r *runner) unplug(ctx context.Context) {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	err := r.cfg.NICs.Unplug(ctx, r.id, "")
-	if r.unplugged = err == nil; err != nil {
+	if r.cleanup.unplugged = err == nil; err != nil {
 		r.cfg.Log.Warn("cannot remove the NICs of a stopped container; retrying", "id", r.id, "err", err)
-		r.unplugRetry = time.Now().Add(configRetryInterval)
+		r.cleanup.unplugRetry = time.Now().Add(configRetryInterval)
 	}
 }
 

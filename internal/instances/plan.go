@@ -37,6 +37,11 @@ type desired struct {
 	// alwaysStart and neverStart are boot.autostart=true and false. With neither, an instance returns to its last state.
 	alwaysStart, neverStart bool
 	autorestart             bool
+	// offline says that the row may be stale, or that the store accepts no proposals. The result of mayStartOffline is in
+	// startsOffline.
+	offline, startsOffline bool
+	// unsaved says that the fields above include a local record.
+	unsaved bool
 }
 
 // observed is what this member knows about a container.
@@ -86,16 +91,43 @@ const (
 	stepRestart       step = "restart"        // after a reboot from inside, or by boot.autorestart
 	stepRecordExit    step = "record exit"    // the guest has powered off, which counts as a request to stop
 	stepStayStopped   step = "stay stopped"   // by boot.autostart=false
+	stepWriteBack     step = "write back"     // bring the local record into the store
+	stepAwaitStore    step = "await store"    // the next step is not possible offline
 )
 
-// needsQuorum reports whether a step may only be planned from a linearizable read.
-func (s step) needsQuorum() bool {
+// needsStore reports whether a step may only be planned after an attempt at a linearizable read.
+func (s step) needsStore() bool {
 	return !slices.Contains([]step{stepNone, stepWatch, stepAwaitExit, stepThaw, stepUnplug}, s)
 }
 
 // plan returns the next step for an instance that no request is working on. It deletes data only for a phase or a pending
 // operation that says so, and leaves alone an instance with one that it does not know, or without a row.
 func plan(d desired, o observed) step {
+	next := planRow(d, o)
+	switch {
+	case next != stepNone && !next.needsStore(), d.owner == noRow:
+		return next
+	case d.offline:
+		return restrictOffline(d, next)
+	case d.unsaved && next != stepFence:
+		return stepWriteBack
+	}
+	return next
+}
+
+// restrictOffline admits only changes of the power state. A stale row is no reason to kill a container or delete data.
+func restrictOffline(d desired, next step) step {
+	switch {
+	case next == stepNone && !d.unsaved,
+		next == stepReportStart, next == stepRecordExit, next == stepStayStopped,
+		(next == stepStart || next == stepRestart) && d.startsOffline:
+		return next
+	}
+	return stepAwaitStore
+}
+
+// planRow returns the next step for a row that is current.
+func planRow(d desired, o observed) step {
 	switch {
 	case d.owner == ownedThere && (isActive(o.status) || o.watched):
 		return stepFence
@@ -181,7 +213,7 @@ func desiredState(view *state.View, i *state.Instance, member string) desired {
 	config, _ := view.Expand(i)
 	d := desired{
 		owner: ownerless, phase: i.Phase, pending: i.Operation().Kind, running: i.Running,
-		startReported: i.Config[state.PowerKey] == state.PowerRunning, evacuated: isEvacuated(view, i),
+		startReported: i.Config[state.PowerKey] == state.PowerRunning, evacuated: isEvacuated(view, i), startsOffline: mayStartOffline(i),
 	}
 	if i.MemberID == member {
 		d.owner = ownedHere

@@ -70,6 +70,16 @@ func TestPlan(t *testing.T) {
 		{"autostart=true", wantStopped, stopped, func(d *desired, o *observed) { d.alwaysStart, o.powerDecided = true, false }, stepStart},
 		{"autostart=true, stopped by a user", wantStopped, stopped, func(d *desired, _ *observed) { d.alwaysStart = true }, stepNone},
 
+		{"offline, host booted", wantRunning, stopped, func(d *desired, _ *observed) { d.offline, d.startsOffline = true, true }, stepStart},
+		{"offline, start forbidden", wantRunning, stopped, func(d *desired, _ *observed) { d.offline = true }, stepAwaitStore},
+		{"offline, rebooted", wantRunning, exited, func(d *desired, o *observed) { d.offline, d.startsOffline, o.rebooted = true, true, true }, stepRestart},
+		{"offline, powered off", wantRunning, exited, func(d *desired, _ *observed) { d.offline = true }, stepRecordExit},
+		{"offline, deleting", wantStopped, stopped, func(d *desired, _ *observed) { d.offline, d.phase = true, state.InstanceDeleting }, stepAwaitStore},
+		{"offline, stopped locally", wantStopped, stopped, func(d *desired, _ *observed) { d.offline, d.unsaved = true, true }, stepAwaitStore},
+		{"stopped locally", wantStopped, stopped, func(d *desired, _ *observed) { d.unsaved = true }, stepWriteBack},
+		{"started locally and reassigned", wantRunning, running, func(d *desired, _ *observed) { d.unsaved, d.owner = true, ownedThere }, stepFence},
+		{"started locally, no row", desired{}, running, func(d *desired, _ *observed) { d.unsaved = true }, stepNone},
+
 		{"evacuating", wantRunning, running, func(d *desired, _ *observed) { d.evacuated = true }, stepEvacuate},
 		{"evacuated", wantRunning, stopped, func(d *desired, _ *observed) { d.evacuated = true }, stepNone},
 		{"restored with autostart=false", wantRunning, stopped, func(d *desired, o *observed) { d.neverStart, o.stoppedByEvacuation = true, true }, stepStart},
@@ -90,6 +100,7 @@ func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
 		d := desired{
 			owner: ownership(random.IntN(4)), phase: phases[random.IntN(4)], pending: []string{"", state.OperationRebuild, "move"}[random.IntN(3)],
 			running: flip(), startReported: flip(), evacuated: flip(), alwaysStart: flip(), neverStart: flip(), autorestart: flip(),
+			offline: flip(), startsOffline: flip(), unsaved: flip(),
 		}
 		o := observed{
 			status: statuses[random.IntN(5)], watched: flip(), exited: flip(), rebooted: flip(), startReported: flip(), stopRequested: flip(),
@@ -98,7 +109,10 @@ func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
 		mine := d.owner == ownedHere || d.owner == ownerless
 		allowed := true
 		switch got := plan(d, o); {
-		case d.owner == ownedThere && isActive(o.status):
+		case d.offline && (got == stepFence || got == stepDelete || got == stepFinishRebuild || got == stepEvacuate),
+			d.offline && !d.startsOffline && (got == stepStart || got == stepRestart):
+			allowed = false
+		case !d.offline && d.owner == ownedThere && isActive(o.status):
 			allowed = got == stepFence
 		case got == stepDelete:
 			allowed = d.owner == ownedHere && (d.phase == state.InstanceCreating && !o.hasRun || d.phase == state.InstanceDeleting)

@@ -94,7 +94,7 @@ func (s *Service) stop(ctx context.Context, id string, timeout time.Duration, by
 
 // setFrozen freezes or resumes the processes of an instance.
 func (r *runner) setFrozen(ctx context.Context, frozen bool, by *api.EventRequestor) error {
-	_, i, err := r.findOwned(ctx, r.id)
+	_, i, err := r.load(ctx, by)
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (r *runner) setFrozen(ctx context.Context, frozen bool, by *api.EventReques
 	if err := change(ctx, r.id); err != nil {
 		return err
 	}
-	return r.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation, Running: true, Event: event}, by)
+	return r.recordPower(ctx, i, powerChange{running: true, event: event, by: by})
 }
 
 // checkStopped returns refusal if an instance's container is active.

@@ -107,6 +107,6 @@ func (l *readLock) thaw() {
 	}
 	if err := r.cfg.Runtime.Release(r.id); err != nil {
 		r.cfg.Log.Warn("cannot thaw a container after a copy; retrying", "id", r.id, "err", err)
-		r.thawed = false
+		r.cleanup.thawed = false
 	}
 }

@@ -1,6 +1,7 @@
 package instances
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -13,6 +14,9 @@ import (
 
 // PrepareRebuild prepares to give a stopped instance a new root volume, from an image or empty.
 func (s *Service) PrepareRebuild(view *raftstore.View, i *state.Instance, source api.InstanceSource, by *api.EventRequestor) (Task, error) {
+	if err := view.PermitRebuild(i); err != nil {
+		return nil, err
+	}
 	if i.Running {
 		return nil, errRebuildRunning(i)
 	}
@@ -60,11 +64,11 @@ func (h *host) rebuildSource(ctx context.Context, view *raftstore.View, i *state
 // replaceRoot gives a stopped instance the root volume that populate creates. image is its origin, and config has the keys
 // that change with it. After a failure or a crash, the instance has its old volume or the complete new one.
 func (r *runner) replaceRoot(ctx context.Context, image string, config map[string]string, by *api.EventRequestor, populate populateFunc) error {
-	view, i, err := r.findOwned(ctx, r.id)
+	view, i, err := r.loadLinearizably(ctx)
 	if err != nil {
 		return err
 	}
-	if err := r.checkStopped(r.id, errRebuildRunning(i)); err != nil {
+	if err := cmp.Or(view.PermitRebuild(i), r.checkStopped(r.id, errRebuildRunning(i)), r.checkPresent(ctx, view, i)); err != nil {
 		return err
 	}
 	if err := r.finishRebuild(ctx, view, i); err != nil { // an interrupted one

@@ -16,6 +16,8 @@ type decision struct {
 	// row is nil if the cluster has no such instance.
 	row     *state.Instance
 	desired desired
+	// stale says that there was no quorum for the read.
+	stale bool
 }
 
 // reconcile executes the planned steps of an instance. It leaves a start to the autostart loop, which orders the starts of
@@ -30,6 +32,10 @@ func (r *runner) reconcile(ctx context.Context, freeSlot func()) (idle bool) {
 		}
 		r.lastError = err.Error()
 		r.retryAfter(retryInterval)
+	case next.step == stepAwaitStore && next.stale:
+		r.set.quorumLost.notify()
+	case next.step == stepAwaitStore:
+		r.retryAfter(retryInterval)
 	case next.step == stepStart:
 		r.set.startDue.notify()
 	case next.step == stepNone && next.view != nil:
@@ -43,22 +49,24 @@ func (r *runner) reconcile(ctx context.Context, freeSlot func()) (idle bool) {
 	return false
 }
 
-// converge executes steps until there is none, one fails, a start is due, or a request waits. It returns the last decision.
+// converge executes steps until there is none, one fails, a start is due, the store is needed, or a request waits. It
+// returns the last decision.
 func (r *runner) converge(ctx context.Context, freeSlot func()) (decision, error) {
+	r.offline = false
 	for ctx.Err() == nil && !r.shuttingDown.Load() && !r.yield() {
 		synced := r.set.synced.Load() // before the view that it vouches for
 		local := r.cfg.Store.Local()
 		if local == nil {
 			break
 		}
-		next, err := r.decide(local.View)
-		if err == nil && next.step.needsQuorum() {
+		next, err := r.decide(local.View, false)
+		if err == nil && next.step.needsStore() {
 			if !synced { // Run triggers all instances when that changes
 				break
 			}
-			next, err = r.decideLinearizably(ctx)
+			next, err = r.decideFromStore(ctx)
 		}
-		if err != nil || next.step == stepStart {
+		if err != nil || next.step == stepStart || next.step == stepAwaitStore {
 			return next, err
 		}
 		if next.step == stepNone {
@@ -68,30 +76,37 @@ func (r *runner) converge(ctx context.Context, freeSlot func()) (decision, error
 		if next.step == stepEvacuate {
 			freeSlot()
 		}
-		if err := r.execute(ctx, next); err != nil {
+		if err := r.execute(ctx, next); next.step == stepWriteBack && isStoreFailure(err) {
+			r.offline = true
+		} else if err != nil {
 			return next, err
 		}
 	}
 	return decision{}, nil
 }
 
-func (r *runner) decideLinearizably(ctx context.Context) (decision, error) {
-	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
-	defer cancel()
-	view, err := r.cfg.Store.Read(ctx)
+// decideFromStore plans from a linearizable read or, without a quorum, offline. The runner stays offline for the rest of
+// the reconciliation.
+func (r *runner) decideFromStore(ctx context.Context) (decision, error) {
+	view, err := r.cfg.Store.ReadOrStale(ctx)
 	if err != nil {
 		return decision{}, err
 	}
-	return r.decide(view.View)
+	r.offline = r.offline || view.Stale != nil
+	next, err := r.decide(view.View, r.offline)
+	next.stale = view.Stale != nil
+	return next, err
 }
 
-func (r *runner) decide(view *state.View) (decision, error) {
-	i, _ := view.Instance(r.id)
+func (r *runner) decide(view *state.View, offline bool) (decision, error) {
+	i, record := r.localRow(view, r.id), r.journal.get(r.id)
+	r.powerDecided = r.powerDecided || record != nil && record.Requested
 	o, err := r.observe(view, i)
 	if err != nil {
 		return decision{}, err
 	}
 	d := desiredState(view, i, r.cfg.Store.ID())
+	d.offline, d.unsaved = offline, record != nil
 	if d.evacuated { // the end of the evacuation is a reason to try again
 		r.startFailures = 0
 	}
@@ -102,7 +117,7 @@ func (r *runner) observe(view *state.View, i *state.Instance) (o observed, err e
 	now := time.Now()
 	r.restarts = slices.DeleteFunc(r.restarts, func(at time.Time) bool { return now.Sub(at) > time.Minute })
 	o = observed{
-		plugged: !r.unplugged && !now.Before(r.unplugRetry), mayBeFrozen: !r.thawed, stoppedByEvacuation: r.evacuated,
+		plugged: !r.cleanup.unplugged && !now.Before(r.cleanup.unplugRetry), mayBeFrozen: !r.cleanup.thawed, stoppedByEvacuation: r.evacuated,
 		powerDecided: r.powerDecided, startFailures: r.startFailures, recentRestarts: len(r.restarts),
 	}
 	if r.run != nil { // before the status: an exit in between must not look like a new run
@@ -122,7 +137,7 @@ func (r *runner) observe(view *state.View, i *state.Instance) (o observed, err e
 
 // nextRetry returns the time until a step is due again whose failure has not held up the others.
 func (r *runner) nextRetry() (d time.Duration, ok bool) {
-	for _, at := range []time.Time{r.unplugRetry, r.config.retry} {
+	for _, at := range []time.Time{r.cleanup.unplugRetry, r.config.retry} {
 		if wait := time.Until(at); wait > 0 {
 			return wait, true
 		}
@@ -144,7 +159,7 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 		return err
 	case stepThaw:
 		err := r.cfg.Runtime.Release(r.id)
-		r.thawed = err == nil
+		r.cleanup.thawed = err == nil
 		return err
 	case stepUnplug:
 		r.unplug(ctx)
@@ -152,6 +167,8 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 		r.cfg.Log.Info("stopping an instance that another member owns", "instance", d.row.Name, "project", d.row.Project)
 		r.endRun()
 		return r.kill(ctx, r.id)
+	case stepWriteBack:
+		return r.writeBack(ctx, d.view)
 	case stepComplete:
 		return r.propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: r.id, Generation: d.row.Generation}, nil)
 	case stepDelete:
@@ -172,9 +189,9 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 		if d.desired.autorestart && !r.run.stopRequested {
 			r.cfg.Log.Warn("instance exits repeatedly; not restarting it", "instance", d.row.Name, "project", d.row.Project)
 		}
-		return r.finishStop(ctx, d.row, "shutdown", nil)
+		return r.finishStop(ctx, d.view, d.row, "shutdown", nil)
 	case stepStayStopped:
-		return r.recordStop(ctx, d.row, "", nil)
+		return r.recordStop(ctx, d.row, powerChange{})
 	}
 	return nil
 }

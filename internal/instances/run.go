@@ -8,6 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/instances/spec"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
@@ -16,6 +17,7 @@ func (s *Service) Run(ctx context.Context) {
 	defer s.close()
 	s.runners.enabled.Store(true)
 	s.spawn(s.runAutostart)
+	s.spawn(s.watchQuorum)
 	scanner := scanner{host: s.host, runners: s.runners}
 	for full := true; ctx.Err() == nil; {
 		view := s.cfg.Store.Local()
@@ -25,7 +27,7 @@ func (s *Service) Run(ctx context.Context) {
 		}
 		entitiesChanged, membersChanged := view.WatchEntities(), view.WatchMembers()
 		begun := time.Now()
-		optional := scanner.scan(view.View, full)
+		optional := scanner.scan(scanner.withDroppedRows(view), full)
 		pause := min(9*time.Since(begun), time.Second) // a burst of changes takes a tenth of a CPU
 
 		var retry <-chan time.Time
@@ -68,6 +70,20 @@ type revision struct {
 	row       *state.Instance // rows are immutable
 	evacuated bool
 	config    spec.Digest // only of a running instance
+}
+
+// withDroppedRows returns view and, if this member has been removed by force, the instances that it had then.
+func (s *scanner) withDroppedRows(view *raftstore.View) *state.View {
+	member := s.cfg.Store.ID()
+	if _, ok := view.Member(member); ok {
+		return view.View
+	}
+	for id, last := range s.last {
+		if last.row.MemberID == member && s.localRow(view.View, id) == nil {
+			s.retainRow(last.row)
+		}
+	}
+	return s.Overlay(view).View
 }
 
 // scan triggers the changed instances, or all of them. It returns the hot-pluggable devices of the running ones.

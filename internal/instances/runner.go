@@ -24,9 +24,8 @@ type runner struct {
 	// The remaining fields belong to the holder of the lock. They are what this daemon knows of the container beyond its
 	// row and its status; see observed for their meaning.
 	run           *run // nil unless this daemon has seen the container running, and has not stopped it
-	unplugged     bool
-	unplugRetry   time.Time
-	thawed        bool
+	cleanup       cleanup
+	offline       bool // the current operation cannot use the store
 	evacuated     bool
 	powerDecided  bool
 	startFailures int
@@ -34,6 +33,15 @@ type runner struct {
 	config        appliedConfig
 	lastError     string // of the last reconciliation, so that it is logged once
 	retry         *time.Timer
+}
+
+// cleanup says which leftovers of a container are known to be gone. The zero value, after a daemon restart, knows of none.
+type cleanup struct {
+	// unplugged says that no host-side NICs exist. After a failure, unplugRetry is when to try again.
+	unplugged   bool
+	unplugRetry time.Time
+	// thawed says that no copy has left the container frozen.
+	thawed bool
 }
 
 // A run is one execution of a container, from its start to its exit.
@@ -54,7 +62,7 @@ func (r *runner) watch() *run {
 	r.endRun()
 	ctx, cancel := context.WithCancel(r.ctx)
 	current := &run{cancel: cancel}
-	r.run, r.unplugged, r.evacuated, r.startFailures = current, false, false, 0
+	r.run, r.cleanup.unplugged, r.evacuated, r.startFailures = current, false, false, 0
 	r.powerDecided = true
 	r.spawn(func(context.Context) {
 		defer cancel()
@@ -97,8 +105,10 @@ type runnerSet struct {
 	slots chan struct{}
 	// startDue wakes the autostart loop.
 	startDue signal
-	// enabled is set by Service.Run. synced is set after its first linearizable read: from then on, the local view has
-	// everything that the previous daemon has written.
+	// quorumLost wakes Service.watchQuorum.
+	quorumLost signal
+	// enabled is set by Service.Run. synced is set after its first linearizable read, when the local view has everything
+	// that the previous daemon has written, or after that read has failed.
 	enabled, synced atomic.Bool
 
 	mu   sync.Mutex
@@ -106,7 +116,7 @@ type runnerSet struct {
 }
 
 func newRunnerSet(h *host) *runnerSet {
-	return &runnerSet{host: h, slots: make(chan struct{}, parallelism), startDue: newSignal(), byID: map[string]*runner{}}
+	return &runnerSet{host: h, slots: make(chan struct{}, parallelism), startDue: newSignal(), quorumLost: newSignal(), byID: map[string]*runner{}}
 }
 
 // get returns the runner of an instance, and creates it if necessary. The caller holds s.mu.

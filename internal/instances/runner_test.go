@@ -34,7 +34,7 @@ func (hungRuntime) Release(string) error                        { return nil }
 
 func TestKillOfAHungContainerTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := NewService(Config{Runtime: hungRuntime{}})
+		s := NewService(Config{Records: instancestest.New(), Runtime: hungRuntime{}})
 		err := s.runners.do(t.Context(), "a", opStop, func(r *runner) error {
 			_, err := r.stop(t.Context(), api.Running, 0)
 			return err
@@ -48,7 +48,7 @@ func TestKillOfAHungContainerTimesOut(t *testing.T) {
 func TestSlowFreezeDoesNotBlockCopiesOfOtherInstances(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		frozen := make(chan struct{})
-		s := NewService(Config{Runtime: hungRuntime{hold: func(name string) error {
+		s := NewService(Config{Records: instancestest.New(), Runtime: hungRuntime{hold: func(name string) error {
 			if name == "a" {
 				<-frozen
 			}
@@ -85,7 +85,7 @@ func TestRequestDuringAnotherOperation(t *testing.T) {
 		{opStart, opDelete, api.Conflict},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			runners, finish, second := NewService(Config{}).runners, make(chan struct{}), make(chan error, 1)
+			runners, finish, second := NewService(Config{Records: instancestest.New()}).runners, make(chan struct{}), make(chan error, 1)
 			go runners.do(t.Context(), "a", c.first, func(*runner) error { <-finish; return errFirst })
 			synctest.Wait()
 			go func() { second <- runners.do(t.Context(), "a", c.second, func(*runner) error { return nil }) }()
@@ -107,9 +107,10 @@ type emptyStore struct {
 	view *raftstore.View
 }
 
-func (emptyStore) ID() string                                      { return "m1" }
-func (s emptyStore) Local() *raftstore.View                        { return s.view }
-func (s emptyStore) Read(context.Context) (*raftstore.View, error) { return s.view, nil }
+func (emptyStore) ID() string                                             { return "m1" }
+func (s emptyStore) Local() *raftstore.View                               { return s.view }
+func (s emptyStore) ReadOrStale(context.Context) (*raftstore.View, error) { return s.view, nil }
+func (s emptyStore) Read(context.Context) (*raftstore.View, error)        { return s.view, nil }
 
 func TestContainerWithoutARowRunsUntilItIsDiscarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -118,7 +119,7 @@ func TestContainerWithoutARowRunsUntilItIsDiscarded(t *testing.T) {
 			t.Fatal(err)
 		}
 		store := emptyStore{view: &raftstore.View{View: state.New().View()}}
-		s := NewService(Config{Store: store, Runtime: machine, NICs: machine, Log: slog.New(slog.DiscardHandler)})
+		s := NewService(Config{Store: store, Runtime: machine, NICs: machine, Records: machine, Log: slog.New(slog.DiscardHandler)})
 		go s.Run(t.Context())
 		synctest.Wait()
 		unknown, err := s.UnknownContainers(store.view.View)

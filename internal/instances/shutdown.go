@@ -37,7 +37,7 @@ func (h *host) halt(ctx context.Context, op *operation, id string, config map[st
 // progress is told which instances are still stopping.
 func (s *Service) Shutdown(ctx context.Context, progress func(text string)) {
 	s.shuttingDown.Store(true)
-	view := s.cfg.Store.Local()
+	view := s.localView()
 	if view == nil {
 		return
 	}

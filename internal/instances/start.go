@@ -20,7 +20,7 @@ const retryWindow = 30 * time.Second
 
 // handleStart starts an instance for a user. It returns when its init runs.
 func (r *runner) handleStart(ctx context.Context, by *api.EventRequestor) error {
-	view, i, err := r.findOwned(ctx, r.id)
+	view, i, err := r.load(ctx, by)
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (r *runner) checkMayRun(view *state.View, i *state.Instance) error {
 	if r.shuttingDown.Load() {
 		return api.Errorf(api.ShuttingDown, "Incus is shutting down")
 	}
-	return checkNotEvacuated(view, i)
+	return cmp.Or(checkNotEvacuated(view, i), r.checkMayStart(i))
 }
 
 // recordStart sets the desired state to running, together with the volatile keys that the container will depend on. It
@@ -119,18 +119,17 @@ func (r *runner) recordStart(ctx context.Context, view *state.View, i *state.Ins
 	if next.Config["volatile.idmap.base"] != "0" {
 		// Another isolated instance may have got the same range. The lock is held until this one's is in the store.
 		defer r.locks.Lock("idmap")()
-		latest, err := r.cfg.Store.Read(ctx)
+		latest, err := r.cfg.Store.ReadOrStale(ctx) // this member's own proposals assign the ranges
 		if err == nil {
-			err = idmap.Assign(latest.View, next)
+			err = idmap.Assign(r.Overlay(latest).View, next)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
 	next.Config["volatile.idmap.current"], next.Running = next.Config["volatile.idmap.next"], true
-	if changed := configChanges(i.Config, next.Config); len(changed) > 0 || !i.Running {
-		record := state.InstancePower{ID: i.ID, Generation: i.Generation, Running: true, Failure: i.Failure, Config: changed}
-		if err := r.propose(ctx, state.KindInstancePower, record, by); err != nil {
+	if changed := configChanges(i.Config, next.Config); len(changed) > 0 || !i.Running || r.offline {
+		if err := r.recordPower(ctx, i, powerChange{running: true, failure: i.Failure, config: changed, by: by, intent: true}); err != nil {
 			return nil, err
 		}
 	}
@@ -144,7 +143,7 @@ func (r *runner) rollBackStart(ctx context.Context, before *state.Instance) erro
 	}
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
-	return r.propose(ctx, state.KindInstancePower, state.InstancePower{ID: r.id, Generation: before.Generation, Failure: before.Failure}, nil)
+	return r.recordPower(ctx, before, powerChange{failure: before.Failure})
 }
 
 // launch mounts the volumes, applies the templates, plugs the NICs and starts the container. It returns the volatile keys
@@ -157,7 +156,7 @@ func (r *runner) launch(ctx context.Context, view *state.View, i *state.Instance
 	if err := applyTemplates(ctx, view, i, rootDir); err != nil {
 		return nil, err
 	}
-	r.unplugged = false
+	r.cleanup.unplugged = false
 	if container.NICs, hostNames, err = r.plugNICs(ctx, view, i); err == nil {
 		if err = r.cfg.Runtime.Start(ctx, container); err != nil {
 			err = fmt.Errorf("start instance %q: %w", i.Name, err)
@@ -186,22 +185,22 @@ func applyTemplates(ctx context.Context, view *state.View, i *state.Instance, ro
 // reportStart reports that the watched container has started, and emits event. It adds its keys to volatile.
 func (r *runner) reportStart(ctx context.Context, i *state.Instance, event string, volatile map[string]string, by *api.EventRequestor) error {
 	volatile[state.PowerKey], volatile["volatile.apply_template"] = state.PowerRunning, ""
-	err := r.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation, Running: true, Event: event, Config: volatile}, by)
+	err := r.recordPower(ctx, i, powerChange{running: true, event: event, config: volatile, by: by})
 	r.run.reported = err == nil
 	return err
 }
 
 // startAgain is the second half of a restart. If the start fails, the instance is recorded as stopped, and even an
-// ephemeral one is kept. A start that the daemon's exit interrupts is left to the next daemon.
+// ephemeral one is kept. A start that the daemon's exit or a loss of quorum interrupts is left to the reconciler.
 func (r *runner) startAgain(ctx context.Context, view *state.View, i *state.Instance, by *api.EventRequestor) error {
 	err := r.start(ctx, view, i, "restarted", by)
 	if err == nil || errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
-	if status, unknown := r.status(r.id); unknown != nil || isActive(status) || r.shuttingDown.Load() {
+	if status, unknown := r.status(r.id); unknown != nil || isActive(status) || r.shuttingDown.Load() || errors.Is(err, api.NoQuorum) {
 		return err
 	}
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
-	return errors.Join(err, r.recordStop(ctx, i, "shutdown", by))
+	return errors.Join(err, r.recordStop(ctx, i, powerChange{event: "shutdown", by: by}))
 }

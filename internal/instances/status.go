@@ -21,7 +21,7 @@ const statusParallelism = 4
 // includes their resource usage, which takes longer.
 func (s Status) States(ctx context.Context, ids []string, usage bool) map[string]api.InstanceState {
 	all := map[string]api.InstanceState{}
-	view := s.cfg.Store.Local()
+	view := s.localView()
 	if view == nil {
 		return all
 	}

@@ -12,7 +12,7 @@ import (
 
 // handleStop stops an instance for a user. A timeout of 0 kills it.
 func (r *runner) handleStop(ctx context.Context, timeout time.Duration, by *api.EventRequestor) error {
-	view, i, err := r.findOwned(ctx, r.id)
+	view, i, err := r.load(ctx, by)
 	if err != nil {
 		return err
 	}
@@ -29,7 +29,7 @@ func (r *runner) handleStop(ctx context.Context, timeout time.Duration, by *api.
 	r.powerDecided = true
 	switch {
 	case status == api.Stopped && i.Running: // it would be started again
-		return r.finishStop(ctx, i, "shutdown", by)
+		return r.finishStop(ctx, view, i, "shutdown", by)
 	case status == api.Stopped:
 		return errAlreadyStopped()
 	}
@@ -44,14 +44,14 @@ func (r *runner) handleStop(ctx context.Context, timeout time.Duration, by *api.
 	if err != nil {
 		return err
 	}
-	return r.finishStop(ctx, i, event, by)
+	return r.finishStop(ctx, view, i, event, by)
 }
 
 func errAlreadyStopped() error { return api.Errorf(api.BadRequest, "The instance is already stopped") }
 
 // handleRestart stops an instance for a user and starts it again. A timeout of 0 kills it.
 func (r *runner) handleRestart(ctx context.Context, timeout time.Duration, by *api.EventRequestor) error {
-	_, i, err := r.findOwned(ctx, r.id)
+	_, i, err := r.load(ctx, by)
 	if err != nil {
 		return err
 	}
@@ -64,6 +64,9 @@ func (r *runner) handleRestart(ctx context.Context, timeout time.Duration, by *a
 	case status == api.Frozen && timeout != 0:
 		return api.Errorf(api.BadRequest, "Instance is not running").WithHint("resume it first: incus resume %s", i.Name)
 	}
+	if err := r.checkMayStart(i); err != nil {
+		return err
+	}
 	if err := r.cfg.Runtime.RunAgain(r.id, true); err != nil { // for the next daemon, if this one exits first
 		return err
 	}
@@ -75,9 +78,9 @@ func (r *runner) handleRestart(ctx context.Context, timeout time.Duration, by *a
 	}
 	// The run is kept: if the start is not reached, the reconciler sees its exit as a reboot.
 	if r.op.forced.Err() != nil { // the forced stop records the result next
-		return api.Errorf(api.Conflict, "Instance %q was stopped while it was restarted", i.Name).WithHint("start it when you want it to run: incus start %s", i.Name)
+		return api.Errorf(api.Conflict, "Instance %q was stopped while it was restarted", i.Name).WithHint("to start it: incus start %s", i.Name)
 	}
-	view, i, err := r.findOwned(ctx, r.id) // the shutdown may have taken long
+	view, i, err := r.load(ctx, by) // the shutdown may have taken long
 	if err != nil {
 		return err
 	}
@@ -110,23 +113,23 @@ func (h *host) shutDown(ctx context.Context, op *operation, id string, timeout t
 	return h.cfg.Runtime.Stop(ctx, id)
 }
 
-// finishStop records that an instance has stopped, and deletes it if it is ephemeral.
-func (r *runner) finishStop(ctx context.Context, i *state.Instance, event string, by *api.EventRequestor) error {
-	if err := r.recordStop(ctx, i, event, by); err != nil || !i.Ephemeral {
+// finishStop records that an instance has stopped, and deletes it if it is ephemeral. Offline, the deletion is deferred.
+func (r *runner) finishStop(ctx context.Context, view *state.View, i *state.Instance, event string, by *api.EventRequestor) error {
+	if err := r.recordStop(ctx, i, powerChange{event: event, by: by, thenDelete: i.Ephemeral}); err != nil || !i.Ephemeral || r.offline {
 		return err
 	}
-	return r.delete(ctx, i, by)
+	return r.delete(ctx, view, i, by)
 }
 
-// recordStop sets the desired state of an instance whose container has exited to stopped, and emits event unless it is "".
-func (r *runner) recordStop(ctx context.Context, i *state.Instance, event string, by *api.EventRequestor) error {
-	volatile := map[string]string{state.PowerKey: state.PowerStopped, state.ReadyKey: "false"}
+// recordStop sets the desired state of an instance whose container has exited to stopped.
+func (r *runner) recordStop(ctx context.Context, i *state.Instance, c powerChange) error {
+	c.config = map[string]string{state.PowerKey: state.PowerStopped, state.ReadyKey: "false"}
 	for key := range i.Config {
 		if _, ok := hostNameKeyDevice(key); ok {
-			volatile[key] = ""
+			c.config[key] = ""
 		}
 	}
-	err := r.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation, Event: event, Config: volatile}, by)
+	err := r.recordPower(ctx, i, c)
 	if err == nil {
 		r.endRun()
 		r.startFailures = 0

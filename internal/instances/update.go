@@ -55,7 +55,7 @@ func (s *Service) PrepareUpdate(view *state.View, i *state.Instance, edit Edit, 
 // update changes the container first and the row last, because only the container can tell whether the change is possible.
 // After a crash in between, the reconciler returns the container to its row.
 func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) error {
-	view, i, err := r.findOwned(ctx, r.id)
+	view, i, err := r.loadLinearizably(ctx)
 	if err != nil {
 		return err
 	}
@@ -161,6 +161,10 @@ func (s *Service) PrepareRename(view *state.View, i *state.Instance, post api.In
 	}
 	return func(ctx context.Context, _ Progress) error {
 		return s.runners.do(ctx, i.ID, opRename, func(r *runner) error {
+			_, i, err := r.loadLinearizably(ctx)
+			if err != nil {
+				return err
+			}
 			if err := r.checkStopped(i.ID, api.Errorf(api.BadRequest, "Renaming of running instance not allowed")); err != nil {
 				return err
 			}

@@ -41,14 +41,19 @@ func (h *host) mountRoot(ctx context.Context, view *state.View, i *state.Instanc
 	return h.cfg.Volumes.MountVolume(ctx, root.pool, root.volume)
 }
 
-// mountRootOf is mountRoot for a request that does not hold the instance's lock.
+// mountRootOf is mountRoot for a request that does not hold the instance's lock. It needs no quorum, so the caller must
+// have confirmed the client's permissions.
 func (h *host) mountRootOf(ctx context.Context, id string) (*state.View, *state.Instance, string, error) {
-	view, i, err := h.findOwned(ctx, id)
+	latest, err := h.cfg.Store.ReadOrStale(ctx)
 	if err != nil {
 		return nil, nil, "", err
 	}
+	view, i := latest.View, h.localRow(latest.View, id)
+	if err := h.checkOwned(view, i); err != nil {
+		return nil, nil, "", err
+	}
 	if i.Phase == state.InstanceCreating {
-		return nil, nil, "", api.Errorf(api.Conflict, "The files of instance %q are not there yet", i.Name).WithHint("see incus operation list; try again when it is made")
+		return nil, nil, "", api.Errorf(api.Conflict, "Instance %q is still being created", i.Name).WithHint("see incus operation list; retry when it has finished")
 	}
 	dir, err := h.mountRoot(ctx, view, i)
 	return view, i, dir, err

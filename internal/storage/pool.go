@@ -85,6 +85,11 @@ func (m *Manager) syncPool(ctx context.Context, d driver, p Pool) error {
 	return errors.Join(d.Sync(ctx, p), syncExisting(filepath.Dir(m.host.mountpoint(p)), filepath.Dir(m.host.loopFile(p)), m.host.dir))
 }
 
+// CheckAvailable fails as an operation on one of the pool's volumes would, for example because its disk is not mounted.
+func (m *Manager) CheckAvailable(ctx context.Context, p Pool) error {
+	return m.usePool(ctx, p, func(driver) error { return nil })
+}
+
 // MountPool activates an existing pool, as after a reboot, and deletes the temporary snapshots that a crash has left.
 // It is idempotent. It fails with api.Unavailable if the pool is missing, for example because its disk is not mounted.
 func (m *Manager) MountPool(ctx context.Context, p Pool) error {

@@ -3,6 +3,7 @@ package instancestest
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -28,6 +29,8 @@ type Host struct {
 	Dir string
 
 	mu         sync.Mutex
+	records    map[string]json.RawMessage
+	poolErr    error
 	roots      map[string]storage.Volume
 	containers map[string]*container
 	nics       map[string]network.NIC // by "container/device"
@@ -123,6 +126,20 @@ func (m *Host) CreateVolume(_ context.Context, _ storage.Pool, r storage.Volume,
 	return nil
 }
 
+// CheckAvailable fails while SetPoolError says so.
+func (m *Host) CheckAvailable(context.Context, storage.Pool) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.poolErr
+}
+
+// SetPoolError makes CheckAvailable and DeleteVolume fail with err, as if the disk were missing. nil ends that.
+func (m *Host) SetPoolError(err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.poolErr = err
+}
+
 func (m *Host) CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error {
 	if _, err := m.MountVolume(ctx, p, from); err != nil {
 		return err
@@ -186,8 +203,10 @@ func (m *Host) DeleteVolume(_ context.Context, _ storage.Pool, r storage.Volume)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	delete(m.roots, r.ID)
-	return nil
+	if m.poolErr == nil {
+		delete(m.roots, r.ID)
+	}
+	return m.poolErr
 }
 
 func (m *Host) VolumeUsage(context.Context, storage.Pool, storage.Volume) (used, total int64, err error) {
