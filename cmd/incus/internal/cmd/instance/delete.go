@@ -15,7 +15,7 @@ import (
 )
 
 func deleteCommand(a *cli.App) *cobra.Command {
-	var force, ask bool
+	var force, ask, forget bool
 	cmd := &cobra.Command{
 		Use: "delete [<remote>:]<instance>...", Aliases: []string{"rm"}, Short: "Delete instances",
 		Example:           "  incus delete web1 web2\n  incus delete -f web1",
@@ -34,14 +34,44 @@ func deleteCommand(a *cli.App) *cobra.Command {
 						return errors.New("User aborted delete operation")
 					}
 				}
-				errs = append(errs, deleteInstance(cmd.Context(), a, arg, force))
+				if forget {
+					errs = append(errs, forgetInstance(cmd.Context(), a, arg))
+				} else {
+					errs = append(errs, deleteInstance(cmd.Context(), a, arg, force))
+				}
 			}
 			return errors.Join(errs...)
 		},
 	}
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "Force-stop running instances first")
 	cmd.Flags().BoolVarP(&ask, "interactive", "i", false, "Prompt before deleting each instance")
+	cmd.Flags().BoolVar(&forget, "forget", false, "Drop only the record of a stopped instance whose disk or server is lost")
+	cmd.MarkFlagsMutuallyExclusive("force", "forget")
 	return cmd
+}
+
+func forgetInstance(ctx context.Context, a *cli.App, arg string) error {
+	c, name, err := a.ConnectInstance(arg)
+	if err != nil {
+		return err
+	}
+	op, err := c.ForgetInstance(ctx, name)
+	if err == nil {
+		_, err = a.Wait(ctx, c, op, "")
+	}
+	if err != nil {
+		return fmt.Errorf("Failed deleting instance %s in project %q: %w", arg, c.InProject(), err)
+	}
+	return nil
+}
+
+// checkUnprotected refuses before a forced stop what the server would refuse after it.
+func checkUnprotected(instance *api.Instance) error {
+	if protected, _ := api.ParseBool(instance.ExpandedConfig["security.protection.delete"]); protected {
+		return api.Errorf(api.BadRequest, "Instance has delete protection enabled").
+			WithHint("unset it first: incus config set %s security.protection.delete=false", instance.Name)
+	}
+	return nil
 }
 
 func deleteInstance(ctx context.Context, a *cli.App, arg string, force bool) error {
@@ -71,6 +101,9 @@ func stopAndDelete(ctx context.Context, a *cli.App, c *client.Client, arg string
 	if instanceops.IsActive(instance.StatusCode) {
 		if !force {
 			return fmt.Errorf("The instance %s is currently running, stop it first or pass --force", arg)
+		}
+		if err := checkUnprotected(instance); err != nil {
+			return fmt.Errorf("Failed deleting instance %s in project %q: %w", arg, c.InProject(), err)
 		}
 		timeout := -1
 		if err := instanceops.SetState(ctx, a, c, instance.Name, api.InstanceStatePut{Action: "stop", Timeout: &timeout, Force: true}); err != nil {

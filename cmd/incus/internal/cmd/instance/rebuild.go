@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"incusd/api"
+	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/cmd/image"
 	"incusd/cmd/incus/internal/instanceops"
@@ -49,13 +50,15 @@ func runRebuild(ctx context.Context, a *cli.App, imageRef, arg string, force boo
 	if running && !force {
 		return errors.New("Instance must be stopped to be rebuilt")
 	}
+	if err := checkUnprotected(instance); err != nil {
+		return err
+	}
 	sources, err := image.InstanceSources(ctx, a, c, arg, imageRef, instance.Type)
 	if err != nil {
 		return err
 	}
-	timeout := -1
 	if running {
-		if err := instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "stop", Timeout: &timeout, Force: true}); err != nil {
+		if err := stopAndKeep(ctx, a, c, instance); err != nil {
 			return err
 		}
 	}
@@ -69,5 +72,31 @@ func runRebuild(ctx context.Context, a *cli.App, imageRef, arg string, force boo
 	if err != nil || !running {
 		return err
 	}
+	timeout := -1
 	return instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "start", Timeout: &timeout})
+}
+
+// stopAndKeep kills an instance. An ephemeral one is made persistent meanwhile, so that the stop does not delete it.
+func stopAndKeep(ctx context.Context, a *cli.App, c *client.Client, instance *api.Instance) (err error) {
+	if instance.Ephemeral {
+		if err := setEphemeral(ctx, a, c, instance.Name, false); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, setEphemeral(context.WithoutCancel(ctx), a, c, instance.Name, true)) }()
+	}
+	timeout := -1
+	return instanceops.SetState(ctx, a, c, instance.Name, api.InstanceStatePut{Action: "stop", Timeout: &timeout, Force: true})
+}
+
+func setEphemeral(ctx context.Context, a *cli.App, c *client.Client, name string, ephemeral bool) error {
+	instance, etag, err := c.Instance(ctx, name)
+	if err != nil {
+		return err
+	}
+	instance.Ephemeral = ephemeral
+	op, err := c.UpdateInstance(ctx, name, instance.InstancePut, etag)
+	if err == nil {
+		_, err = a.Wait(ctx, c, op, "")
+	}
+	return err
 }
