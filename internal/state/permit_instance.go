@@ -229,6 +229,12 @@ func (p *Project) instanceViolations(key string, h inventory) []violation {
 	return out
 }
 
+// LimitsMemory reports whether a project limits the total memory of its instances.
+func (v *View) LimitsMemory(project string) bool {
+	p, ok := v.Project(project)
+	return ok && p.Config[limitMemory] != ""
+}
+
 // memoryBypasses returns the keys that let an instance use more memory than the project accounts for.
 func (p *Project) memoryBypasses(h inventory) []violation {
 	const enforce, swap = limitMemory + ".enforce", limitMemory + ".swap"

@@ -54,6 +54,11 @@ func memoryLimits(l *runtime.Limits, config map[string]string) error {
 	return errors.Join(all...)
 }
 
+// swapsByDefault reports whether a container can exceed a hard memory limit by swapping, without having asked for it.
+func swapsByDefault(config map[string]string, l runtime.Limits) bool {
+	return l.Memory > 0 && !l.SoftMemory && config["limits.memory.swap"] == ""
+}
+
 // cpuShares parses the CPU allowance: a weight ("50%", reduced for a lower priority), or a quota per period
 // ("25ms/100ms").
 func cpuShares(l *runtime.Limits, allowance, priority string) error {

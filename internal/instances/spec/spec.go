@@ -49,6 +49,9 @@ func Build(view *state.View, i *state.Instance, host Host, reject RejectFunc) (s
 	if spec.Limits, err = limits(config); err != nil {
 		return spec, err
 	}
+	if view.LimitsMemory(i.Project) && swapsByDefault(config, spec.Limits) && runtime.CanLimitSwap() {
+		spec.Limits.Swap = -1 // the project accounts for none
+	}
 	if spec.Kernel, err = kernel(config); err != nil {
 		return spec, err
 	}
