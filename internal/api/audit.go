@@ -95,7 +95,7 @@ func (s *Server) auditGet(c *call) (reply, error) {
 
 func auditLog(c *call, view *raftstore.View, after uint64) (api.AuditLog, error) {
 	if view.CommandVersion() < 2 {
-		return api.AuditLog{}, api.Errorf(api.UpgradeUnfinished, "The cluster keeps this log only when all members run a version that has it")
+		return api.AuditLog{}, api.Errorf(api.UpgradeUnfinished, "The audit log is available only when all members run a version that supports it")
 	}
 	log := api.AuditLog{Entries: []api.AuditEntry{}, Last: view.LastAudit()}
 	if view.Stale != nil { // the caller may have seen more on another member

@@ -45,9 +45,9 @@ func (s *Server) published(c *call, view *raftstore.View, project string, post a
 	case name == "":
 		return nil, api.Errorf(api.BadRequest, "Must specify a source instance")
 	case post.Source.Type == "snapshot", strings.Contains(name, "/"):
-		return nil, api.Errorf(api.NotImplemented, "Instances have no snapshots yet that could be published").WithHint("publish the instance itself")
+		return nil, api.Errorf(api.NotImplemented, "Publishing instance snapshots is not supported").WithHint("publish the instance itself")
 	case !slices.Contains([]string{"", "unified", formatSplit}, post.Format):
-		return nil, api.Errorf(api.BadRequest, "Invalid image format %q", post.Format).WithHint("it is unified, which is one file, or split")
+		return nil, api.Errorf(api.BadRequest, "Invalid image format %q", post.Format).WithHint("the formats are unified and split")
 	}
 	project = cmp.Or(post.Source.Project, project)
 	if err := c.caller.mayUse(project); err != nil {

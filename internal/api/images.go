@@ -95,7 +95,7 @@ func (s *Server) findImage(c *call) (*raftstore.View, *state.Image, error) {
 		err = api.Errorf(api.NotFound, "not found") // the same for every image, so that nobody can guess fingerprints
 	}
 	if errors.Is(err, api.NotFound) {
-		err = unlessStale(view, api.Errorf(api.NotFound, "Image %q not found", c.name("fingerprint")).WithHint("incus image list shows those that are there"))
+		err = unlessStale(view, api.Errorf(api.NotFound, "Image %q not found", c.name("fingerprint")).WithHint("see incus image list"))
 	}
 	return view, row, err
 }
@@ -232,8 +232,8 @@ func (s *Server) imageExport(c *call) (reply, error) {
 			return s.passImage(c, m, row.Fingerprint), nil
 		}
 	}
-	return reply{}, api.Errorf(api.Unavailable, "No member that is online has the files of image %q", row.Fingerprint).
-		WithHint("start one of the members that incus image info %.12s names", row.Fingerprint)
+	return reply{}, api.Errorf(api.Unavailable, "No online member has the files of image %q", row.Fingerprint).
+		WithHint("start one of the members listed by incus image info %.12s", row.Fingerprint)
 }
 
 // passImage returns the answer with the files that another member has. This member asks for them in its own name, since

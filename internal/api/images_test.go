@@ -149,7 +149,7 @@ func TestUploadsThatAreNoImagesAreRefused(t *testing.T) {
 		wantRefusal(t, b.do(request{method: "POST", path: "/1.0/images", body: "x", header: map[string]string{header: text}}), 400, api.BadRequest, "Invalid value")
 	}
 	b.mustPropose(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "small", Config: map[string]string{"features.images": "true", "limits.disk": "1KiB"}}})
-	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/images?project=small", body: tinyImage(t)}), 403, api.ProjectLimit, "larger than the 1024 bytes")
+	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/images?project=small", body: tinyImage(t)}), 403, api.ProjectLimit, "quota of 1024 bytes")
 }
 
 func TestAliasesMayHaveSlashes(t *testing.T) {

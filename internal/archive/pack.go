@@ -68,7 +68,7 @@ func (p *packer) file(file *os.File, head *tar.Header) error {
 	return err
 }
 
-var errTruncated = errors.New("the file was truncated meanwhile")
+var errTruncated = errors.New("the file was truncated while it was read")
 
 func (p *packer) extent(file *os.File, e extent) error {
 	for at := e.start; at < e.end && p.ctx.Err() == nil; at += pieceLength {

@@ -62,9 +62,9 @@ func Receive(ctx context.Context, from io.Reader, folder string) error {
 }
 
 // ErrCutOff says that a stream has ended before the sender did.
-var ErrCutOff = errors.New("the files were cut off on their way")
+var ErrCutOff = errors.New("the file stream was interrupted")
 
-var errOrder = errors.New("the files come in no order that this version knows")
+var errOrder = errors.New("unexpected entry order in the file stream")
 
 type receiver struct {
 	item

@@ -102,7 +102,7 @@ func (s *sender) all(folder string) error {
 // folder sends what is in an open folder. at is its path within the tree.
 func (s *sender) folder(dir *os.File, at string) error {
 	if s.depth++; s.depth > maxDepth {
-		return fmt.Errorf("the folders in %.100q lie too deep in each other", at)
+		return fmt.Errorf("the directories in %.100q are nested too deeply", at)
 	}
 	defer func() { s.depth-- }()
 	for {

@@ -142,7 +142,7 @@ func TestStreamThatIsCutOffNeverCountsAsWhole(t *testing.T) {
 			t.Errorf("%d of %d bytes were taken for the whole", n, sent.Len())
 		}
 	}
-	if err := Receive(t.Context(), bytes.NewReader(sent.Bytes()[:sent.Len()-1]), t.TempDir()); err == nil || !strings.Contains(err.Error(), "cut off") {
+	if err := Receive(t.Context(), bytes.NewReader(sent.Bytes()[:sent.Len()-1]), t.TempDir()); err == nil || !strings.Contains(err.Error(), "interrupted") {
 		t.Errorf("without the last byte: %v", err)
 	}
 }

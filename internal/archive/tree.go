@@ -108,7 +108,7 @@ func (t *Tree) open(at string) (*os.File, error) {
 		}
 		dir.Close()
 		if errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
-			return nil, fmt.Errorf("%q leads through something that is no folder", at)
+			return nil, fmt.Errorf("%q has a component that is not a directory", at)
 		}
 		if err != nil {
 			return nil, &os.PathError{Op: "open", Path: at, Err: err}

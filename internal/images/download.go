@@ -99,7 +99,7 @@ func check(ctx context.Context, f *os.File, file remoteFile) error {
 	}
 	if got := hex.EncodeToString(sum.Sum(nil)); got != file.sha256 {
 		return errStale{api.Errorf(api.Unavailable, "Hash mismatch for %s: %s != %s", file.url, got, file.sha256).
-			WithHint("the image server gave another file than it lists: try again later")}
+			WithHint("the file does not match the image server's index; try again later")}
 	}
 	return nil
 }
@@ -119,7 +119,7 @@ func broken(file remoteFile, err error) error {
 		err = outer.Err // it repeats the address
 	}
 	return &temporaryError{api.Errorf(api.Unavailable, "Unable to fetch %s: %v", file.url, err).
-		WithHint("the image server may be out of order: the same command goes on where the download ended")}
+		WithHint("the image server may be down; repeat the command to resume the download")}
 }
 
 // resumeDownload fetches the missing end of a file, and returns the number of bytes received.
@@ -154,7 +154,7 @@ func (s *Service) resumeDownload(ctx context.Context, client *http.Client, f *os
 	switch answer.StatusCode {
 	case http.StatusPartialContent:
 		if !strings.HasPrefix(answer.Header.Get("Content-Range"), fmt.Sprintf("bytes %d-", there)) {
-			return 0, errors.Join(f.Truncate(0), failed(errors.New("it sent another part than the one that was asked for")))
+			return 0, errors.Join(f.Truncate(0), failed(errors.New("the server sent a different range than requested")))
 		}
 	case http.StatusOK, http.StatusRequestedRangeNotSatisfiable:
 		if err := f.Truncate(0); err != nil {
@@ -175,8 +175,8 @@ func (s *Service) resumeDownload(ctx context.Context, client *http.Client, f *os
 		return 0, err
 	}
 	if file.size > 0 && answer.ContentLength >= 0 && there+answer.ContentLength != file.size {
-		return 0, errStale{api.Errorf(api.Unavailable, "%s has %d bytes, and not the %d that the image server lists", file.url, there+answer.ContentLength, file.size).
-			WithHint("the image server is being changed, or out of order: try again later")}
+		return 0, errStale{api.Errorf(api.Unavailable, "%s has %d bytes, but the image server's index lists %d", file.url, there+answer.ContentLength, file.size).
+			WithHint("the image server may be updating its files; try again later")}
 	}
 	if _, err := f.Seek(there, io.SeekStart); err != nil {
 		return 0, err
@@ -213,7 +213,7 @@ func copyLimited(dir string, out io.Writer, body io.Reader, limit int64) (n int6
 			return n, err
 		}
 		if room < reserve+step {
-			return n, fmt.Errorf("%d bytes are left free for the daemon: %w", reserve, syscall.ENOSPC)
+			return n, fmt.Errorf("%d bytes are reserved for the database: %w", reserve, syscall.ENOSPC)
 		}
 		part, err := io.CopyN(out, body, step)
 		if n += part; n > limit {

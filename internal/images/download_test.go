@@ -83,7 +83,7 @@ func TestServerInTroubleEndsADownloadSoonAndIsUsedAgainOnceItIsWell(t *testing.T
 		"answers 403 to a file": {onlyRoot(status(403)), "403 Forbidden", time.Second},
 		"has not the file":      {onlyRoot(status(404)), "resource not found", time.Second},
 		"has a shorter file": {onlyRoot(func(w http.ResponseWriter, _ *http.Request, _ []byte) bool { _, _ = w.Write([]byte("x")); return true }),
-			"has 1 bytes, and not the", time.Second},
+			"has 1 bytes, but the image server's index lists", time.Second},
 		"has another file": {onlyRoot(func(w http.ResponseWriter, _ *http.Request, data []byte) bool {
 			_, _ = w.Write([]byte(strings.Repeat("x", len(data))))
 			return true

@@ -119,7 +119,7 @@ func (s *Service) fetch(ctx context.Context, fingerprint string, damaged bool, p
 		return api.Errorf(api.NotFound, "Image not found").WithHint("it was deleted meanwhile")
 	}
 	why := api.Errorf(api.Unavailable, "Failed locating image %q: Image not available on any online member", fingerprint).
-		WithHint("start one of the members that incus image info %.12s names, or import the image again", fingerprint)
+		WithHint("start one of the members listed by incus image info %.12s, or import the image again", fingerprint)
 	take := func(u *Upload) error {
 		defer u.Discard()
 		if damaged {

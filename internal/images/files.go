@@ -234,5 +234,5 @@ func full(err error) error {
 		return err
 	}
 	return api.Errorf(api.DiskFull, "No space left for the image on this server").
-		WithHint("free space on the disk of the state directory; incus image list shows what its images take")
+		WithHint("free space on the disk of the state directory; incus image list shows the image sizes")
 }

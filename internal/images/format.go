@@ -46,7 +46,7 @@ var formats = []format{
 	{extension: squashfs, magic: "hsqs"},
 	{extension: ".tar", magic: "ustar", offset: 257, open: func(_ context.Context, r io.Reader) (io.ReadCloser, error) { return io.NopCloser(r), nil }},
 	{extension: ".tar.lz4", magic: "\x04\x22\x4d\x18", open: program("lz4", "lz4", "-d", "-c")},
-	{extension: ".qcow2", magic: "QFI", why: "it is the disk of a virtual machine, and this server runs containers only"},
+	{extension: ".qcow2", magic: "QFI", why: "this is a virtual machine disk; this server runs containers only"},
 }
 
 func formatOf(head []byte) (*format, error) {
@@ -61,7 +61,7 @@ func formatOf(head []byte) (*format, error) {
 		return f, nil
 	}
 	return nil, api.Errorf(api.BadRequest, "Unsupported compression").
-		WithHint("an image is a tar, which may be packed with gzip, bzip2, zstd, xz, lzma or lz4; its root file system may also be a squashfs")
+		WithHint("an image is a tar archive, optionally compressed with gzip, bzip2, zstd, xz, lzma or lz4; its root file system may also be a squashfs")
 }
 
 func openZstd(_ context.Context, r io.Reader) (io.ReadCloser, error) {
@@ -96,7 +96,7 @@ func unpacked(ctx context.Context, file io.Reader) (io.ReadCloser, error) {
 	}
 	if f.open == nil {
 		return nil, api.Errorf(api.BadRequest, "Unsupported compression").
-			WithHint("a squashfs has a whole image, or its root file system; metadata alone are a tar")
+			WithHint("a squashfs holds a unified image or a root file system; separate metadata must be a tar archive")
 	}
 	r, err := f.open(ctx, in)
 	if err != nil {
@@ -111,7 +111,7 @@ func damaged(err error) error {
 	if errors.As(err, &known) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
-	return api.Errorf(api.BadRequest, "The image cannot be read: %v", err).WithHint("it is damaged or was cut off: get it once more")
+	return api.Errorf(api.BadRequest, "The image cannot be read: %v", err).WithHint("the file is corrupt or truncated; download it again")
 }
 
 // program returns a function that decompresses with an external program from the given Debian package.

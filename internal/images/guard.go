@@ -28,7 +28,7 @@ func (s *Service) httpClient(view *raftstore.View, project string, from Source) 
 			return nil
 		}
 		return api.Errorf(api.ProjectRestricted, "Image server %q isn't allowed in this project", u.Host).
-			WithHint("an administrator can allow it with %s; a server that sends to others needs these in the list, too", allowedServers)
+			WithHint("an administrator can allow it with %s, which must also list the targets of redirects", allowedServers)
 	}}
 	guard.Proxy = func(r *http.Request) (*url.URL, error) {
 		return proxyFor(r.URL, view.ConfigFrom("core.proxy_"), os.Getenv)

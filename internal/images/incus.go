@@ -21,7 +21,7 @@ const maxAnswer = 1 << 20
 func (s *Service) published(ctx context.Context, client *http.Client, from Source) (*offer, error) {
 	at, err := url.Parse(from.Server)
 	if err != nil || at.Scheme != "https" || at.Host == "" || at.User != nil || at.RawQuery != "" {
-		return nil, api.Errorf(api.BadRequest, "Invalid URL of a server: %q", from.Server).WithHint("it begins with https://, such as https://server.example.com:8443")
+		return nil, api.Errorf(api.BadRequest, "Invalid server URL %q", from.Server).WithHint("it must begin with https://, such as https://server.example.com:8443")
 	}
 	query := url.Values{}
 	if from.Project != "" && from.Project != api.DefaultProject {
@@ -48,7 +48,7 @@ func (s *Service) published(ctx context.Context, client *http.Client, from Sourc
 	}
 	switch {
 	case !isFingerprint(image.Fingerprint):
-		return nil, broken(remoteFile{url: from.Server}, errors.New("it names an image without a fingerprint"))
+		return nil, broken(remoteFile{url: from.Server}, errors.New("the response has an image without a fingerprint"))
 	case image.Type == "virtual-machine":
 		return nil, api.Errorf(api.BadRequest, `The requested image couldn't be found for instance type "container", but one was found for instance type "virtual-machine"`)
 	case image.Properties["type"] == protocolOCI:
@@ -94,7 +94,7 @@ func (s *Service) queryIncus(ctx context.Context, client *http.Client, at *url.U
 	}
 	switch {
 	case err != nil:
-		return broken(place, errors.New("it is no server of Incus"))
+		return broken(place, errors.New("not an Incus server"))
 	case answer.StatusCode != http.StatusOK:
 		return broken(place, errors.New(envelope.Error))
 	}

@@ -50,7 +50,7 @@ func WriteOwn(folder *os.Root, m api.ImageMetadata) error {
 // checkTemplate rejects what is not the name of a template.
 func checkTemplate(name string) error {
 	if name == "" || strings.HasPrefix(name, ".") || strings.ContainsAny(name, "/\x00") {
-		return api.Errorf(api.BadRequest, "Invalid template filename").WithHint("it is the name of a file, without a folder")
+		return api.Errorf(api.BadRequest, "Invalid template filename").WithHint("specify a file name without a directory")
 	}
 	return nil
 }
@@ -77,7 +77,7 @@ func WriteTemplate(folder *os.Root, name string, text []byte) error {
 		return err
 	}
 	if len(text) > maxTemplate {
-		return api.Errorf(api.TooLarge, "A template has at most %d bytes", maxTemplate)
+		return api.Errorf(api.TooLarge, "The template exceeds the limit of %d bytes", maxTemplate)
 	}
 	if err := folder.Mkdir(templates, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err

@@ -83,10 +83,10 @@ func readMetadata(ctx context.Context, file io.Reader, unified bool) (*Metadata,
 		switch {
 		case errors.Is(err, io.EOF) && found == nil:
 			return nil, api.Errorf(api.BadRequest, "Metadata tarball is missing metadata.yaml").
-				WithHint("the first file of an image is a tar that has metadata.yaml at its top")
+				WithHint("the first file of an image must be a tar archive with metadata.yaml at its top level")
 		case errors.Is(err, io.EOF):
 			return nil, api.Errorf(api.BadRequest, "The image has no root file system").
-				WithHint("a single file needs the folder rootfs beside metadata.yaml; if the root file system is a file of its own, give both files")
+				WithHint("a unified image needs a rootfs directory beside metadata.yaml; for a split image, specify both files")
 		case err != nil:
 			return nil, damaged(err)
 		case ctx.Err() != nil:

@@ -72,7 +72,7 @@ func mergeProperties(below, above map[string]string) map[string]string {
 	return all
 }
 
-var errNotTaken = errors.New("the image is not written to its end")
+var errNotTaken = errors.New("the image was not written completely")
 
 // pack writes the image to the disk.
 func (s *Service) pack(ctx context.Context, view *raftstore.View, folder string, m api.ImageMetadata, p Publication, progress func(string)) (*Upload, error) {

@@ -57,7 +57,7 @@ func (w *writer) form(parts *multipart.Reader) error {
 		case err != nil:
 			return interrupted(err)
 		case part.FormName() == "rootfs.img":
-			return api.Errorf(api.BadRequest, "The image is that of a virtual machine").WithHint("this server runs containers only")
+			return api.Errorf(api.BadRequest, "The image is a virtual machine image").WithHint("this server runs containers only")
 		case part.FormName() != want:
 			return notSplit()
 		}
@@ -82,7 +82,7 @@ type interruptedError struct{ error }
 func (c interruptedError) Unwrap() error { return c.error }
 
 func interrupted(err error) error {
-	return interruptedError{api.Errorf(api.BadRequest, "The image was cut off: %v", err)}
+	return interruptedError{api.Errorf(api.BadRequest, "The image transfer was interrupted: %v", err)}
 }
 
 func (w *writer) file(name string, body io.Reader) (err error) {
@@ -103,5 +103,5 @@ func (w *writer) file(name string, body io.Reader) (err error) {
 }
 
 func tooLarge(limit int64) error {
-	return api.Errorf(api.ProjectLimit, "The image is larger than the %d bytes that the project may still use", limit)
+	return api.Errorf(api.ProjectLimit, "The image exceeds the project's remaining disk quota of %d bytes", limit)
 }

@@ -35,7 +35,7 @@ func (s *Service) Refresh(ctx context.Context, project, fingerprint string, by *
 func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.Image, fresh bool, by *api.EventRequestor, progress func(string)) (bool, error) {
 	if old.Source == nil {
 		return false, api.Errorf(api.BadRequest, "Image source not found").
-			WithHint("only images that were asked for by a name on an image server have newer builds")
+			WithHint("only images that were downloaded from an image server by alias can be refreshed")
 	}
 	from := Source{ImageSource: *old.Source}
 	client, err := s.httpClient(view, old.Project, from)

@@ -61,12 +61,12 @@ func (s *Service) offerOf(ctx context.Context, client *http.Client, from Source,
 	case protocolOCI:
 		return nil, ociRefusal()
 	}
-	return nil, api.Errorf(api.BadRequest, "Unsupported protocol: %s", from.Protocol).WithHint("images can come from servers that speak simplestreams or incus")
+	return nil, api.Errorf(api.BadRequest, "Unsupported protocol: %s", from.Protocol).WithHint("the supported protocols are simplestreams and incus")
 }
 
 func ociRefusal() error {
 	return api.Errorf(api.NotImplemented, "Images of OCI registries are not supported").
-		WithHint("containers are made from images of systems: incus image list images: lists some")
+		WithHint("use a system container image; see incus image list images:")
 }
 
 // Download fetches an image from another server for a project, unless it is already present. progress receives progress
@@ -358,7 +358,7 @@ func (u *Upload) identify(ctx context.Context, fingerprint string) error {
 	u.Fingerprint = fingerprint
 	var other *damagedError
 	if err = f.verify(ctx, fingerprint); errors.As(err, &other) {
-		return errStale{api.Errorf(api.Unavailable, "%s", other.Error()).WithHint("the image server lists another image than it has: try again later")}
+		return errStale{api.Errorf(api.Unavailable, "%s", other.Error()).WithHint("the image does not match the image server's index; try again later")}
 	}
 	return err
 }

@@ -137,10 +137,10 @@ func (r rendering) execute() (out []byte, err error) {
 	}
 	limited := &limitedBuffer{left: maxRendered}
 	if err := t.ExecuteWriterUnbuffered(r.variables(), limited); err != nil {
-		return nil, api.Errorf(api.BadRequest, "The template cannot be filled in: %v", err)
+		return nil, api.Errorf(api.BadRequest, "The template cannot be rendered: %v", err)
 	}
 	if limited.left < 0 { // the library does not tell of every error of its writer
-		return nil, api.Errorf(api.TooLarge, "The file of the template would have more than %d bytes", maxRendered)
+		return nil, api.Errorf(api.TooLarge, "The rendered template exceeds %d bytes", maxRendered)
 	}
 	return limited.Bytes(), nil
 }

@@ -45,7 +45,7 @@ func TestImagesThatCannotBeUsedAreRefused(t *testing.T) {
 		{"", meta("a: [" + strings.Repeat("x", 9)), "metadata.yaml of the image cannot be read"},
 		{"", meta(strings.Repeat("#", maxMetadata+1)), "metadata.yaml of the image has more than 1048576 bytes"},
 		{"multipart/form-data; boundary=x", []byte("--x--\r\n"), "Invalid multipart image"},
-		{"multipart/form-data; boundary=x", []byte("--x\r\nContent-Disposition: form-data; name=\"rootfs.img\"; filename=\"a\"\r\n\r\n\r\n--x--\r\n"), "The image is that of a virtual machine"},
+		{"multipart/form-data; boundary=x", []byte("--x\r\nContent-Disposition: form-data; name=\"rootfs.img\"; filename=\"a\"\r\n\r\n\r\n--x--\r\n"), "The image is a virtual machine image"},
 	} {
 		if _, err := m.add(tt.kind, tt.body); err == nil || !strings.Contains(err.Error(), tt.want) || api.AsError(err).Status() >= 500 {
 			t.Errorf("%.40q: %v, want %s", tt.body, err, tt.want)

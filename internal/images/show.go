@@ -33,9 +33,9 @@ func Find(view *raftstore.View, project, fingerprint string) (*state.Image, erro
 	found := view.ImagesFrom(owner, fingerprint)
 	switch {
 	case fingerprint == "" || len(found) == 0:
-		return nil, api.Errorf(api.NotFound, "Image not found").WithHint("incus image list shows those that are there")
+		return nil, api.Errorf(api.NotFound, "Image not found").WithHint("see incus image list")
 	case len(found) > 1:
-		return nil, api.Errorf(api.BadRequest, "More than one image matches").WithHint("give more of the fingerprint than %q", fingerprint)
+		return nil, api.Errorf(api.BadRequest, "More than one image matches").WithHint("specify a longer fingerprint prefix than %q", fingerprint)
 	}
 	return found[0], nil
 }

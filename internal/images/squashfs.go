@@ -38,7 +38,7 @@ func squashedMetadata(ctx context.Context, file string) (*Metadata, error) {
 
 func noMetadata() error {
 	return api.Errorf(api.BadRequest, "Metadata tarball is missing metadata.yaml").
-		WithHint("an image that is one squashfs has metadata.yaml and the folder rootfs at its top")
+		WithHint("a unified squashfs image needs metadata.yaml and a rootfs directory at its top level")
 }
 
 // readRegular reads a small file of the metadata, which must not be a link.
@@ -97,7 +97,7 @@ func unsquashAll(ctx context.Context, file, into string, b *budget) error {
 	}
 	info, err := os.Lstat(filepath.Join(aside, rootfs))
 	if err != nil || !info.IsDir() {
-		return api.Errorf(api.BadRequest, "Image is missing a rootfs").WithHint("an image that is one squashfs has metadata.yaml and the folder rootfs at its top")
+		return api.Errorf(api.BadRequest, "Image is missing a rootfs").WithHint("a unified squashfs image needs metadata.yaml and a rootfs directory at its top level")
 	}
 	if err := os.Remove(filepath.Join(into, rootfs)); err != nil {
 		return err

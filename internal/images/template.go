@@ -88,7 +88,7 @@ func ApplyTemplates(ctx context.Context, dir string, triggers []string, about Te
 
 func (r rule) apply(ctx context.Context, dir string, root *os.File, target, trigger string, about TemplateData) error {
 	if r.Template != filepath.Base(r.Template) || r.Template == "." || r.Template == ".." {
-		return api.Errorf(api.BadRequest, "Invalid name of a template: %q", r.Template)
+		return api.Errorf(api.BadRequest, "Invalid template name %q", r.Template)
 	}
 	source := filepath.Join(dir, templates, r.Template)
 	info, err := os.Lstat(source)
@@ -96,7 +96,7 @@ func (r rule) apply(ctx context.Context, dir string, root *os.File, target, trig
 		return err
 	}
 	if !info.Mode().IsRegular() || info.Size() > maxTemplate {
-		return api.Errorf(api.BadRequest, "The template %q is no file of at most %d bytes", r.Template, maxTemplate)
+		return api.Errorf(api.BadRequest, "The template %q is not a regular file of at most %d bytes", r.Template, maxTemplate)
 	}
 	text, err := os.ReadFile(source)
 	if err != nil {
@@ -113,7 +113,7 @@ func (r rule) apply(ctx context.Context, dir string, root *os.File, target, trig
 func (r rule) write(root *os.File, target string, content []byte) error {
 	name, ok := inside(target)
 	if !ok || name == "." {
-		return api.Errorf(api.BadRequest, "Invalid path of a file: %q", target)
+		return api.Errorf(api.BadRequest, "Invalid file path %q", target)
 	}
 	// O_NONBLOCK keeps a pipe from blocking the daemon; it is refused below.
 	file, err := openIn(root, name, unix.O_WRONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
@@ -141,7 +141,7 @@ func (r rule) fill(file *os.File, content []byte, isNew bool) error {
 		return err
 	}
 	if !info.Mode().IsRegular() {
-		return api.Errorf(api.BadRequest, "%q is no regular file", file.Name())
+		return api.Errorf(api.BadRequest, "%q is not a regular file", file.Name())
 	}
 	if isNew {
 		owner := map[string]int{}
@@ -149,7 +149,7 @@ func (r rule) fill(file *os.File, content []byte, isNew bool) error {
 			if id, err := strconv.ParseUint(text, 10, 31); err == nil {
 				owner[what] = int(id)
 			} else if text != "" {
-				return api.Errorf(api.BadRequest, "Invalid %s of a file: %q", what, text)
+				return api.Errorf(api.BadRequest, "Invalid file %s %q", what, text)
 			}
 		}
 		if os.Geteuid() == 0 || r.UID+r.GID != "" {
@@ -160,7 +160,7 @@ func (r rule) fill(file *os.File, content []byte, isNew bool) error {
 		mode := uint64(0o644)
 		if r.Mode != "" {
 			if mode, err = strconv.ParseUint(r.Mode, 8, 32); err != nil || mode > 0o777 {
-				return api.Errorf(api.BadRequest, "Invalid mode of a file: %q", r.Mode)
+				return api.Errorf(api.BadRequest, "Invalid file mode %q", r.Mode)
 			}
 		}
 		if err := file.Chmod(fs.FileMode(mode)); err != nil {
@@ -202,7 +202,7 @@ func mkdirAll(root *os.File, name string) error {
 		}
 		dir.Close()
 		if err != nil {
-			return fmt.Errorf("folder %q: %w", at, err)
+			return fmt.Errorf("directory %q: %w", at, err)
 		}
 		dir = next
 	}

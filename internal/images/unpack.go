@@ -133,7 +133,7 @@ func addToRoot(root *archive.Tree, name string, head *tar.Header, content io.Rea
 }
 
 func leaves(name string) error {
-	return api.Errorf(api.BadRequest, "The image has an entry that leads out of it: %.200q", name).WithHint("do not use this image: it may want to harm the server")
+	return api.Errorf(api.BadRequest, "The image has an entry outside its root: %.200q", name).WithHint("do not use this image: it may be malicious")
 }
 
 // eachEntry calls add with each entry of a packed tar.

@@ -31,7 +31,7 @@ func (s *Service) upkeep(ctx context.Context) {
 	var retries map[string]retry
 	for ctx.Err() == nil {
 		if err := s.sweepPartial(); err != nil {
-			s.cfg.Log.Warn("remove interrupted downloads", "err", err)
+			s.cfg.Log.Warn("cannot remove interrupted downloads", "err", err)
 		}
 		view := s.cfg.Store.Local()
 		if view != nil {

@@ -36,12 +36,12 @@ func (s *Service) linked(ctx context.Context, client *http.Client, from Source) 
 	for _, header := range [][2]string{{"Incus-Image-Hash", hash}, {"Incus-Image-URL", place}} {
 		if header[1] == "" {
 			return nil, api.Errorf(api.BadRequest, "Missing %s header", header[0]).
-				WithHint("the server answers %s: a URL of an image has this header; for a plain file, download it and import that", answer.Status)
+				WithHint("the server answered %s; an image URL must return this header, so download a plain file and import it", answer.Status)
 		}
 	}
 	to, err := answer.Request.URL.Parse(place)
 	if err != nil || to.Scheme != "https" || !isFingerprint(hash) {
-		return nil, api.Errorf(api.BadRequest, "The server offers an image at %.200q with the hash %.80q, which cannot be", place, hash).
+		return nil, api.Errorf(api.BadRequest, "The server returned an invalid image URL %.200q or hash %.80q", place, hash).
 			WithHint("it must be a URL that begins with https://, and a SHA-256 in hex")
 	}
 	file.url, file.sha256 = to.String(), hash

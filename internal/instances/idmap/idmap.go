@@ -87,7 +87,7 @@ func IsKey(key string) bool {
 func Keep(before, next *state.Instance) error {
 	for key := range before.Config {
 		if IsKey(key) && next.Config[key] == "" {
-			return api.Errorf(api.BadRequest, "Volatile idmap keys can't be deleted by the user").WithHint("send back all keys that begin with volatile.idmap, as they were read")
+			return api.Errorf(api.BadRequest, "Volatile idmap keys can't be deleted by the user").WithHint("keep all volatile.idmap keys unchanged")
 		}
 	}
 	maps.DeleteFunc(next.Config, func(key, _ string) bool { return IsKey(key) })
@@ -154,7 +154,7 @@ func isolate(host Range, taken []Range, config map[string]string, previous strin
 	if size := config["security.idmap.size"]; size != "" {
 		n, err := strconv.ParseUint(size, 10, 32)
 		if err != nil || n == 0 {
-			return own, api.Errorf(api.BadRequest, "security.idmap.size=%s: a container needs at least one user", size)
+			return own, api.Errorf(api.BadRequest, "security.idmap.size=%s: a container needs at least one ID", size)
 		}
 		own.Size = n
 	}
@@ -162,7 +162,7 @@ func isolate(host Range, taken []Range, config map[string]string, previous strin
 	if base := config["security.idmap.base"]; base != "" {
 		n, err := strconv.ParseUint(base, 10, 32)
 		if own.Base = n; err != nil || n == 0 || own.end() > 1<<32-1 {
-			return own, api.Errorf(api.BadRequest, "security.idmap.base=%s: there are no %d users from there on that containers can have", base, own.Size)
+			return own, api.Errorf(api.BadRequest, "security.idmap.base=%s: a range of %d IDs from this base is not available to containers", base, own.Size)
 		}
 		return own, nil
 	}
@@ -182,7 +182,7 @@ func isolate(host Range, taken []Range, config map[string]string, previous strin
 		}
 	}
 	return own, api.Errorf(api.BadRequest, "Not enough uid/gid available for the container").
-		WithHint("containers of this machine can have the IDs from %d to %d; see security.idmap.size", first, host.end()-1)
+		WithHint("containers on this host can use the IDs from %d to %d; see security.idmap.size", first, host.end()-1)
 }
 
 // withRawMap maps r to the container IDs from 0, except for those that the lines of raw.idmap map elsewhere.
@@ -198,7 +198,7 @@ func withRawMap(r Range, lines string) (runtime.IDs, error) {
 			return nil, err
 		}
 		if r.overlaps(Range{uint64(given.Outside), uint64(given.Size)}) {
-			return nil, api.Errorf(api.BadRequest, "Invalid ID map line: %s: the container has these IDs of the machine already", strings.TrimSpace(line))
+			return nil, api.Errorf(api.BadRequest, "Invalid ID map line: %s: these host IDs are already mapped into the container", strings.TrimSpace(line))
 		}
 		if fields[0] != "gid" {
 			users = append(users, given)
@@ -258,7 +258,7 @@ func fillGaps(r Range, given runtime.IDs, kind runtime.IDRange) (runtime.IDs, er
 			return Range{uint64(other.Outside), uint64(other.Size)}.overlaps(Range{uint64(g.Outside), uint64(g.Size)})
 		}
 		if i > 0 && inside < next || slices.ContainsFunc(given[:i], collides) {
-			return nil, api.Errorf(api.BadRequest, "Invalid ID map: an ID is in two lines of raw.idmap")
+			return nil, api.Errorf(api.BadRequest, "Invalid ID map: lines of raw.idmap overlap")
 		}
 		if next < r.Size {
 			add(next, r.Base+next, min(inside, r.Size)-next)

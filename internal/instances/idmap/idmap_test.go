@@ -46,7 +46,7 @@ func TestIsolatedRangesDoNotOverlap(t *testing.T) {
 		{map[string]string{"security.idmap.size": "100000"}, "", 0, "Not enough uid/gid available for the container"},
 		{map[string]string{"security.idmap.base": "5000000"}, "1134000", 5_000_000, ""},
 		{map[string]string{"security.idmap.base": "0"}, "", 0, "security.idmap.base=0"},
-		{map[string]string{"security.idmap.size": "0"}, "", 0, "at least one user"},
+		{map[string]string{"security.idmap.size": "0"}, "", 0, "at least one ID"},
 	} {
 		got, err := isolate(host, taken, c.config, c.had)
 		if c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) || c.err == "" && (err != nil || got.Base != c.want) {
@@ -69,8 +69,8 @@ func TestRawMapOverridesTheRange(t *testing.T) {
 		t.Error(diff)
 	}
 	for lines, text := range map[string]string{
-		"both 1000 0\nuid 1001 0":   "in two lines",
-		"both 1000 0\nuid 1000 5":   "in two lines",
+		"both 1000 0\nuid 1001 0":   "overlap",
+		"both 1000 0\nuid 1000 5":   "overlap",
 		"uid 1000000 5":             "already",
 		"uid 1-2 5":                 "Invalid ID map line: uid 1-2 5",
 		"user 1 5":                  "Invalid ID map line: user 1 5",

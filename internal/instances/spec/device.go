@@ -50,7 +50,7 @@ func addDevice(view *state.View, spec *runtime.Spec, i *state.Instance, name str
 
 // unsupportedDevice is the error for a device that the container would otherwise silently lack.
 func unsupportedDevice(i *state.Instance, name, what string) error {
-	return api.Errorf(api.NotImplemented, "This version gives containers no %s yet", what).
+	return api.Errorf(api.NotImplemented, "This version does not support %s in containers", what).
 		WithHint("remove the device, or hide that of a profile: incus config device add %s %s none", i.Name, name)
 }
 

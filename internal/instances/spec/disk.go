@@ -23,7 +23,7 @@ func CheckSource(view *state.View, i *state.Instance, name string, device map[st
 	}
 	if isMissing(device["source"], view.DiskBaseDir(i.Project, device["source"])) {
 		return api.Errorf(api.BadRequest, "Missing source path %q for disk %q", device["source"], name).
-			WithHint("make it on the member that has the instance, or set required=false")
+			WithHint("create it on the instance's member, or set required=false")
 	}
 	return nil
 }
@@ -57,7 +57,7 @@ func diskMount(name string, device map[string]string) (m runtime.Mount, err erro
 	for option := range strings.SplitSeq(device["raw.mount.options"], ",") {
 		flag, known := mountFlags[strings.TrimSpace(option)]
 		if !known {
-			return m, api.Errorf(api.BadRequest, "Unknown mount option %q", option).WithHint("possible are %s", strings.Join(slices.Sorted(maps.Keys(mountFlags))[1:], ", "))
+			return m, api.Errorf(api.BadRequest, "Unknown mount option %q", option).WithHint("supported options: %s", strings.Join(slices.Sorted(maps.Keys(mountFlags))[1:], ", "))
 		}
 		m.Flags |= flag
 	}

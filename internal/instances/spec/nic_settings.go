@@ -81,8 +81,8 @@ func checkFilterAddresses(i *state.Instance, name string, device map[string]stri
 	for _, family := range []string{"ipv4", "ipv6"} {
 		filters, _ := api.ParseBool(device["security."+family+"_filtering"])
 		if filters && device[family+".address"] == "" {
-			return api.Errorf(api.BadRequest, "A filter for %s needs %s.address on a bridge that is not managed", family, family).
-				WithHint("incus config device set %s %s %s.address=ADDRESS, or none to let nothing through", i.Name, name, family)
+			return api.Errorf(api.BadRequest, "Filtering %s on an unmanaged bridge requires %s.address", family, family).
+				WithHint("incus config device set %s %s %s.address=ADDRESS, or none to block all traffic", i.Name, name, family)
 		}
 	}
 	return nil

@@ -18,7 +18,7 @@ func CheckStartable(config map[string]string) error {
 // rejectUnsupported refuses a container that would run without a protection that its configuration promises.
 func rejectUnsupported(config map[string]string) error {
 	if key := schema.BlockingKey(config); key != "" {
-		return api.Errorf(api.NotImplemented, "This version does not keep to %s yet, so it does not start instances that have it", key).
+		return api.Errorf(api.NotImplemented, "This version does not enforce %s, and cannot start instances that set it", key).
 			WithHint("unset it on the instance or its profile")
 	}
 	return nil

@@ -17,7 +17,7 @@ func syscalls(config map[string]string) (runtime.Syscalls, error) {
 	s.Unusual = isSet && !usual
 	switch {
 	case s.Profile != "" && (s.Allow != "" || s.Deny != ""):
-		return s, api.Errorf(api.BadRequest, "raw.seccomp is a whole profile, so security.syscalls.* would have no effect").WithHint("unset one of them")
+		return s, api.Errorf(api.BadRequest, "raw.seccomp replaces the whole profile, so security.syscalls.* would have no effect").WithHint("unset one of them")
 	case s.Allow != "" && s.Deny != "":
 		return s, api.Errorf(api.BadRequest, "security.syscalls.allow forbids all other system calls, so security.syscalls.deny would have no effect").
 			WithHint("unset one of them")

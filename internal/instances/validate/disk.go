@@ -16,7 +16,7 @@ func checkDisks(view *state.View, before, after *state.Instance) error {
 	roots := state.RootDisks(has)
 	if len(roots) > 1 && len(state.RootDisks(had)) < 2 {
 		return api.Errorf(api.BadRequest, "Invalid devices: Failed detecting root disk device: More than one root device found").
-			WithHint("these devices have the path /: %q; to replace the one of a profile, use its name", roots)
+			WithHint("these devices have the path /: %q; to override a profile's root disk, use its name", roots)
 	}
 	for _, name := range slices.Sorted(maps.Keys(has)) {
 		device := has[name]
@@ -25,7 +25,7 @@ func checkDisks(view *state.View, before, after *state.Instance) error {
 		}
 		if device["path"] == "" {
 			return DeviceError(name, api.Errorf(api.BadRequest, "Custom filesystem volumes require a path to be defined").
-				WithHint("say where the container shall have it: path=/mnt/data"))
+				WithHint("specify the mount point in the container: path=/mnt/data"))
 		}
 		if device["pool"] == "" {
 			continue

@@ -98,7 +98,7 @@ func (n *neighbors) check(name string, device map[string]string, joins bool) err
 		for _, other := range n.users[claim{on, "name", strings.ToLower(i.Name)}] {
 			if joins || device["network"] != "" && other.device["network"] != "" {
 				return errTaken("Instance DNS name %q already used on network", strings.ToLower(i.Name)).
-					WithHint("the instance of that name in the project %s has it; rename one of them", other.instance.Project)
+					WithHint("an instance in project %s has the same name; rename one of them", other.instance.Project)
 			}
 		}
 	}
@@ -111,7 +111,7 @@ func (n *neighbors) check(name string, device map[string]string, joins bool) err
 			if c.kind == "hwaddr" {
 				err = errTaken("MAC address %q already defined on another NIC", c.value)
 			}
-			return err.WithHint("that is %s of %s", other.name, other.instance.Name)
+			return err.WithHint("it is used by device %s of instance %s", other.name, other.instance.Name)
 		}
 	}
 	return nil
