@@ -57,6 +57,7 @@ func (b *budget) Spend(n int64) error {
 	if err := unix.Statfs(b.guarded, &disk); err != nil {
 		return err
 	}
+	reserve := reserveOf(&disk)
 	if int64(disk.Bavail)*disk.Bsize-reserve < n || disk.Files > 0 && disk.Ffree < reservedInodes+checkInterval/archive.EntryCost {
 		return api.Errorf(api.DiskFull, "Unable to unpack image, run out of disk space").
 			WithHint("the storage pool shares its disk with the database, for which %d MiB stay free; free some space", reserve>>20)

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"incusd/api"
 )
 
@@ -64,5 +66,13 @@ func TestUnpackingLeavesSpaceForTheDatabase(t *testing.T) {
 	m := newCluster(t).member("id1")
 	if err := m.newBudget(m.cfg.DatabaseDir, 0).Spend(1 << 60); !errors.Is(err, api.DiskFull) {
 		t.Errorf("an exbibyte: %v", err)
+	}
+}
+
+func TestReserveScalesWithTheDisk(t *testing.T) {
+	for size, want := range map[uint64]int64{100 << 20: 5 << 20, 1 << 40: 256 << 20} {
+		if got := reserveOf(&unix.Statfs_t{Blocks: size / 4096, Bsize: 4096}); got != want {
+			t.Errorf("a disk of %d bytes reserves %d, want %d", size, got, want)
+		}
 	}
 }

@@ -206,12 +206,12 @@ func (s *Service) resumeDownload(ctx context.Context, client *http.Client, f *os
 // copyLimited copies a body to out. It leaves the reserve free on the disk of dir, and fails with api.ProjectLimit
 // beyond limit bytes.
 func copyLimited(dir string, out io.Writer, body io.Reader, limit int64) (n int64, err error) {
-	const step = 16 << 20
 	for {
-		room, err := free(dir)
+		room, reserve, err := free(dir)
 		if err != nil {
 			return n, err
 		}
+		step := max(reserve/16, 64<<10)
 		if room < reserve+step {
 			return n, fmt.Errorf("%d bytes are reserved for the database: %w", reserve, syscall.ENOSPC)
 		}

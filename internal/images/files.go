@@ -123,10 +123,6 @@ func (c *cancelled) Read(p []byte) (int, error) {
 	return c.Reader.Read(p)
 }
 
-// reserve is how many bytes an arriving image leaves free on the disk, since the cluster's database is mostly on the
-// same one and must be able to grow.
-const reserve = 256 << 20
-
 // An Upload is a received image that is not committed yet.
 type Upload struct {
 	dir string
@@ -220,13 +216,17 @@ func (s *Service) remove(fingerprint string) error {
 	return os.RemoveAll(removed)
 }
 
-// free returns how many bytes are free on the disk of a directory.
-func free(dir string) (int64, error) {
-	var s unix.Statfs_t
-	if err := unix.Statfs(dir, &s); err != nil {
-		return 0, err
+// reserveOf returns how many bytes images leave free on a disk, since the database is usually on the same one and must be
+// able to grow.
+func reserveOf(disk *unix.Statfs_t) int64 { return min(256<<20, int64(disk.Blocks)*disk.Bsize/20) }
+
+// free returns the free space and the reserve of a directory's disk, in bytes.
+func free(dir string) (room, reserve int64, err error) {
+	var disk unix.Statfs_t
+	if err := unix.Statfs(dir, &disk); err != nil {
+		return 0, 0, err
 	}
-	return int64(s.Bavail) * s.Bsize, nil
+	return int64(disk.Bavail) * disk.Bsize, reserveOf(&disk), nil
 }
 
 func full(err error) error {
