@@ -23,15 +23,15 @@ func TestCertificateAddTokenIsReadAsItWasWritten(t *testing.T) {
 	}
 	join := (&api.ClusterMemberJoinToken{ServerName: "n", Fingerprint: "ab", Addresses: []string{"a"}, Secret: "s"}).String()
 	for text, want := range map[string]string{
-		"":                             "not a JSON object",
+		"":                             "malformed JSON object",
 		"192.0.2.101":                  "not base64",
-		"bm90IGEgdG9rZW4=":             "not a JSON object",
+		"bm90IGEgdG9rZW4=":             "malformed JSON object",
 		join:                           "No client name in certificate add token",
 		encoded(`{"client_name":"a"}`): "No server addresses in certificate add token",
 		encoded(`{"client_name":"a","addresses":["b"]}`):              "No secret in certificate add token",
 		encoded(`{"client_name":"a","addresses":["b"],"secret":"c"}`): "No certificate fingerprint in certificate add token",
 		strings.Repeat("A", api.MaxJoinToken+1):                       "longer than",
-		encoded(`{"client_name":"a","addresses":"b","secret":"c"}`):   "not a JSON object",
+		encoded(`{"client_name":"a","addresses":"b","secret":"c"}`):   "malformed JSON object",
 	} {
 		if _, err := api.ParseCertificateAddToken(text); !errors.Is(err, api.TokenMalformed) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.40q: got %v, want %s", text, err, want)

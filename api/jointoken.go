@@ -42,7 +42,7 @@ func readTokenText(text, words string, token any) *Error {
 		return Errorf(TokenMalformed, "Invalid %s: not base64", words)
 	}
 	if err := json.Unmarshal(data, token); err != nil {
-		return Errorf(TokenMalformed, "Invalid %s: not a JSON object of the right form", words)
+		return Errorf(TokenMalformed, "Invalid %s: malformed JSON object", words)
 	}
 	return nil
 }

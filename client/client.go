@@ -159,7 +159,7 @@ func Pin(cert *x509.Certificate, own *tls.Certificate) *tls.Config {
 // compare.
 func wrongCertificate(chain []*x509.Certificate, want *x509.Certificate) error {
 	if len(chain) == 0 {
-		return errors.New("the server shows no certificate")
+		return errors.New("the server presented no certificate")
 	}
 	return api.Errorf(api.FingerprintMatch, "the server presents an unexpected certificate: %s instead of %s", Fingerprint(chain[0]), Fingerprint(want)).
 		WithHint("if the certificate was replaced with a new key, compare the fingerprint with that of incus info on a member, and accept it again; otherwise the connection may be intercepted")

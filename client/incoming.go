@@ -17,7 +17,7 @@ import (
 // server: earlier versions accepted 10,000 keys of 64 KiB each. The number of objects in a list is not limited.
 const maxObject = 1 << 30
 
-var errTooLong = fmt.Errorf("the answer has an object of more than %d bytes", maxObject)
+var errTooLong = fmt.Errorf("the response contains an object larger than %d bytes", maxObject)
 
 // incoming is the body of an answer while it arrives. It remembers an error of the connection, so that this can be
 // told apart from a mistake in the content.
@@ -134,7 +134,7 @@ func each[T any](in *incoming, d *json.Decoder, add func(T) error) error {
 	case begin == nil:
 		return nil
 	case begin != json.Delim('['):
-		return errors.New("the server answered with something else where a list was expected")
+		return errors.New("the response is not a list")
 	}
 	return rest(in, d, add)
 }

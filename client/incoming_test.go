@@ -101,7 +101,7 @@ func TestLongListIsNotGivenUp(t *testing.T) {
 			t.Errorf("got %v (%v)", got, err)
 		}
 		pause = 2 * time.Minute
-		if _, err := c.Profiles(ctx, false); !errors.Is(err, api.Unavailable) || !strings.Contains(err.Error(), "no answer within 1m30s") {
+		if _, err := c.Profiles(ctx, false); !errors.Is(err, api.Unavailable) || !strings.Contains(err.Error(), "no response within 1m30s") {
 			t.Errorf("a list that stops: %v", err)
 		}
 		stop()

@@ -85,7 +85,7 @@ func FindMember(ctx context.Context, dial DialFunc, token *api.ClusterMemberJoin
 			return r.address, r.chain[0], nil
 		default:
 			mismatch = true
-			problems = append(problems, fmt.Sprintf("%s: shows certificate %s instead of %s", r.address, Fingerprint(r.chain[0]), token.Fingerprint))
+			problems = append(problems, fmt.Sprintf("%s: presented certificate %s, expected %s", r.address, Fingerprint(r.chain[0]), token.Fingerprint))
 		}
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {

@@ -27,7 +27,7 @@ type Reply struct {
 	Text []byte
 }
 
-var errPlainText = errors.New("the server answered with plain text where JSON was expected")
+var errPlainText = errors.New("the server responded with plain text, expected JSON")
 
 // Decode reads the reply's metadata into out.
 func (r *Reply) Decode(out any) error {
@@ -211,7 +211,7 @@ func (c *Client) notReached(op *net.OpError, err error) error {
 		}
 	}
 	return api.Errorf(api.Unavailable, "Unable to connect to %s: %v", c.peer, plain(op)).
-		WithHint("check that the server runs and that its address and port can be reached from here")
+		WithHint("check that the server is running, and that its address and port are reachable")
 }
 
 // plain removes the parts that net/http and net have put around the cause of an error, because they repeat the
@@ -241,4 +241,4 @@ func (e *endedError) Unwrap() []error { return []error{e.cause, e.err} }
 // silentError says that the client has given up a server that did not answer.
 type silentError struct{ limit time.Duration }
 
-func (e *silentError) Error() string { return fmt.Sprintf("no answer within %v", e.limit) }
+func (e *silentError) Error() string { return fmt.Sprintf("no response within %v", e.limit) }

@@ -54,7 +54,7 @@ func (c *Client) WaitReady(ctx context.Context, limit time.Duration) error {
 	defer cancel()
 	tick := time.NewTicker(readyInterval)
 	defer tick.Stop()
-	last := errors.New("no answer")
+	last := errors.New("no response")
 	var out exclusion
 	for {
 		err := c.Ready(limited)

@@ -175,7 +175,7 @@ func (r Remote) serverNames(host string) []string {
 // It also accepts a certificate for one of the names that the pinned certificate or an authority has signed.
 func (r Remote) judge(chain []*x509.Certificate, address, host string) error {
 	if len(chain) == 0 {
-		return errors.New("the server shows no certificate")
+		return errors.New("the server presented no certificate")
 	}
 	refused := &UntrustedError{Address: address, Cert: chain[0], Wanted: r.Fingerprint}
 	switch {
@@ -243,9 +243,9 @@ type UntrustedError struct {
 
 func (e *UntrustedError) Error() string {
 	if e.Wanted != "" {
-		return fmt.Sprintf("shows certificate %s instead of %s", Fingerprint(e.Cert), e.Wanted)
+		return fmt.Sprintf("presented certificate %s, expected %s", Fingerprint(e.Cert), e.Wanted)
 	}
-	return fmt.Sprintf("shows certificate %s, which is not trusted (%v)", Fingerprint(e.Cert), e.Err)
+	return fmt.Sprintf("presented untrusted certificate %s (%v)", Fingerprint(e.Cert), e.Err)
 }
 
 func (e *UntrustedError) Unwrap() error { return e.Err }

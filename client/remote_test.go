@@ -75,15 +75,15 @@ func TestRemoteIsJudgedByItsPinOrAnAuthority(t *testing.T) {
 	}{
 		{"the pinned one", pinned, client.Remote{Pinned: pinned.Leaf}, ""},
 		{"the pinned one, expired", expired, client.Remote{Pinned: expired.Leaf}, ""},
-		{"another one", other, client.Remote{Pinned: pinned.Leaf}, "shows certificate " + client.Fingerprint(other.Leaf) + " instead of " + client.Fingerprint(pinned.Leaf)},
+		{"another one", other, client.Remote{Pinned: pinned.Leaf}, "presented certificate " + client.Fingerprint(other.Leaf) + ", expected " + client.Fingerprint(pinned.Leaf)},
 		{"the one that it will have", other, client.Remote{Pinned: pinned.Leaf, Successor: other.Leaf}, ""},
-		{"not the one that it will have", other, client.Remote{Pinned: pinned.Leaf, Successor: expired.Leaf}, "shows certificate"},
+		{"not the one that it will have", other, client.Remote{Pinned: pinned.Leaf, Successor: expired.Leaf}, "presented certificate"},
 		{"one that the pinned key signed", successor, client.Remote{Pinned: pinned.Leaf}, ""},
-		{"one that the pinned key signed for another name", stranger, client.Remote{Pinned: pinned.Leaf}, "shows certificate"},
+		{"one that the pinned key signed for another name", stranger, client.Remote{Pinned: pinned.Leaf}, "presented certificate"},
 		{"one that an authority signed", public, client.Remote{Roots: roots}, ""},
-		{"one that an authority signed, which the user does not know", public, client.Remote{}, "which is not trusted (x509: certificate signed by unknown authority"},
-		{"one that nobody signed", other, client.Remote{}, "which is not trusted"},
-		{"one that an authority signed for another name", successor, client.Remote{Roots: roots}, "which is not trusted"},
+		{"one that an authority signed, which the user does not know", public, client.Remote{}, " (x509: certificate signed by unknown authority"},
+		{"one that nobody signed", other, client.Remote{}, "presented untrusted certificate"},
+		{"one that an authority signed for another name", successor, client.Remote{Roots: roots}, "presented untrusted certificate"},
 		{"the one that a token names", other, client.Remote{Fingerprint: strings.ToUpper(client.Fingerprint(other.Leaf))}, ""},
 		{"not the one that a token names, although an authority signed it", public, client.Remote{Fingerprint: client.Fingerprint(other.Leaf), Roots: roots}, "instead of"},
 	} {
@@ -245,7 +245,7 @@ func TestAddressThatDoesNotAnswerLeavesTimeForTheNext(t *testing.T) {
 		start := time.Now()
 		c := client.Remote{Name: "prod", Addresses: []string{"dial:1", "handshake:1"}}.Client(client.Options{Dial: mute})
 		_, _, err := c.Server(t.Context())
-		if want := `Unable to connect to remote "prod": dial:1: no answer within 5s; handshake:1: no answer within 5s`; err == nil || err.Error() != want {
+		if want := `Unable to connect to remote "prod": dial:1: no response within 5s; handshake:1: no response within 5s`; err == nil || err.Error() != want {
 			t.Errorf("got %v", err)
 		}
 		if took := time.Since(start); took != 2*connectLimit {

@@ -140,7 +140,7 @@ func (c *Client) issue(ctx context.Context, words string, post any, parts ...str
 	}
 	op, err := reply.Operation()
 	if err == nil && op == nil {
-		err = fmt.Errorf("the server answered without an operation for the %s", words)
+		err = fmt.Errorf("the server returned no operation for the %s", words)
 	}
 	return op, err
 }

@@ -41,7 +41,7 @@ const (
 var mark = url.URL{Scheme: "urn", Opaque: "incus:endorsement:1"}
 
 // ErrNone says that the known certificate has not endorsed the one that is shown.
-var ErrNone = errors.New("the certificate that is shown is another one, and the known one does not endorse it")
+var ErrNone = errors.New("the presented certificate is neither the trusted one nor endorsed by it")
 
 // Sign endorses next with old and its key. The endorsement is valid until the given time. It becomes valid together
 // with old, or a little before now if that is earlier, because the clock may be wrong.
@@ -52,7 +52,7 @@ func Sign(old *x509.Certificate, key crypto.PrivateKey, next *x509.Certificate, 
 	}
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 128))
 	if err != nil {
-		return nil, fmt.Errorf("make a serial number: %w", err)
+		return nil, fmt.Errorf("generate a serial number: %w", err)
 	}
 	template := &x509.Certificate{
 		SerialNumber:          serial,

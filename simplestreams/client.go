@@ -58,7 +58,7 @@ func NewClient(certificate string, guard Guard) (*http.Client, error) {
 	}
 	return &http.Client{Transport: guarded{t, guard}, CheckRedirect: func(r *http.Request, via []*http.Request) error {
 		if r.URL.Scheme != "https" || len(via) > 5 {
-			return errors.New("the server sends to another place that is not allowed")
+			return errors.New("the server redirected to a location that is not allowed")
 		}
 		return nil
 	}}, nil
@@ -120,17 +120,17 @@ func (g Guard) hide(err error) error {
 	return err
 }
 
-var errWrongCertificate = errors.New("the image server shows another certificate than the expected one")
+var errWrongCertificate = errors.New("the image server presented an unexpected certificate")
 
 // pinned returns a configuration that accepts only one certificate, whatever its names and dates are.
 func pinned(certificate string) (*tls.Config, error) {
 	block, _ := pem.Decode([]byte(certificate))
 	if block == nil {
-		return nil, api.Errorf(api.CertInvalid, "The certificate of the image server is not in PEM")
+		return nil, api.Errorf(api.CertInvalid, "The image server's certificate is not PEM-encoded")
 	}
 	want, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
-		return nil, api.Errorf(api.CertInvalid, "The certificate of the image server cannot be read: %v", err)
+		return nil, api.Errorf(api.CertInvalid, "Cannot parse the image server's certificate: %v", err)
 	}
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS12,

@@ -22,8 +22,8 @@ func (s *Server) Fetch(ctx context.Context, f File, out io.Writer) error {
 		return s.failed(err)
 	}
 	if got := hex.EncodeToString(sum.Sum(nil)); !strings.EqualFold(got, f.SHA256) {
-		return api.Errorf(api.Conflict, "%s has the hash %s, and not %s", FileURL(s.url, f.Path), got, f.SHA256).
-			WithHint("the server may be changing its files: try again in a while")
+		return api.Errorf(api.Conflict, "%s has the hash %s, expected %s", FileURL(s.url, f.Path), got, f.SHA256).
+			WithHint("the server may be updating its files; try again later")
 	}
 	return nil
 }

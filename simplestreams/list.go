@@ -57,7 +57,7 @@ type index struct {
 func lists(data []byte) ([]string, error) {
 	var file index
 	if err := json.Unmarshal(data, &file); err != nil {
-		return nil, fmt.Errorf("the index cannot be read: %w", err)
+		return nil, fmt.Errorf("parse the index: %w", err)
 	}
 	var paths []string
 	for _, entry := range file.Index {
@@ -113,7 +113,7 @@ func Parse(files ...[]byte) ([]*Image, error) {
 			Products map[string]product `json:"products"`
 		}
 		if err := json.Unmarshal(data, &file); err != nil {
-			return nil, fmt.Errorf("the list of images cannot be read: %w", err)
+			return nil, fmt.Errorf("parse the image list: %w", err)
 		}
 		for _, key := range slices.Sorted(maps.Keys(file.Products)) {
 			all = append(all, file.Products[key].images()...)
@@ -266,9 +266,9 @@ func Find(images []*Image, name string, architectures []string) (*Image, error) 
 	switch {
 	case len(found) == 0:
 		return nil, api.Errorf(api.NotFound, "Failed getting image: The requested image couldn't be found").
-			WithHint("check the name; incus image list REMOTE: lists what the server has")
+			WithHint("check the name; incus image list REMOTE: lists the available images")
 	case len(found) > 1:
-		return nil, api.Errorf(api.BadRequest, "More than one match for the provided partial fingerprint").WithHint("give more of it")
+		return nil, api.Errorf(api.BadRequest, "More than one match for the provided partial fingerprint").WithHint("use a longer prefix")
 	}
 	return found[0], nil
 }

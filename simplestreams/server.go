@@ -29,7 +29,7 @@ type Server struct {
 func New(server string, client *http.Client, agent string) (*Server, error) {
 	u, err := url.Parse(server)
 	if err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return nil, api.Errorf(api.BadRequest, "Invalid URL of an image server: %q", server).WithHint("it begins with https://, such as https://images.example.com")
+		return nil, api.Errorf(api.BadRequest, "Invalid image server URL: %q", server).WithHint("use an https:// URL, such as https://images.example.com")
 	}
 	return &Server{url: strings.TrimRight(server, "/"), agent: agent, client: client}, nil
 }
@@ -45,7 +45,7 @@ func (s *Server) Images(ctx context.Context) ([]*Image, error) {
 		return nil, s.failed(err)
 	}
 	if len(paths) == 0 {
-		return nil, s.failed(errors.New("its index names no list of images"))
+		return nil, s.failed(errors.New("its index contains no image list"))
 	}
 	var files [][]byte
 	for _, path := range paths {
@@ -87,7 +87,7 @@ func (s *Server) read(ctx context.Context, path string) ([]byte, error) {
 	defer body.Close()
 	data, err := io.ReadAll(io.LimitReader(body, maxList+1))
 	if err == nil && len(data) > maxList {
-		err = fmt.Errorf("%s has more than %d bytes", path, maxList)
+		err = fmt.Errorf("%s is larger than %d bytes", path, maxList)
 	}
 	if err != nil {
 		return nil, s.failed(err)

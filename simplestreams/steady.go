@@ -16,7 +16,7 @@ const (
 	minProgress  = 64 << 10
 )
 
-var errSlow = fmt.Errorf("it sent less than %d KiB in %v", minProgress>>10, stallTimeout)
+var errSlow = fmt.Errorf("the server sent less than %d KiB in %v", minProgress>>10, stallTimeout)
 
 // steady is an answer whose body fails when the server is too slow.
 type steady struct {

@@ -67,7 +67,7 @@ func edit(cmd *cobra.Command, s *recovery.Server) error {
 	dec := yaml.NewDecoder(strings.NewReader(text))
 	dec.KnownFields(true)
 	if err := dec.Decode(&edited); err != nil && !errors.Is(err, io.EOF) {
-		return api.Errorf(api.BadRequest, "the list of members cannot be read: %v", err)
+		return api.Errorf(api.BadRequest, "cannot parse the member list: %v", err)
 	}
 	if err := s.Edit(edited.Members); err != nil {
 		return err

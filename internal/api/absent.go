@@ -25,31 +25,31 @@ type absence struct {
 // absences is every list of Incus 7.3 that is always empty here.
 var absences = []absence{
 	{"/1.0/network-acls", inProject, "Network ACL",
-		"There are no network ACLs yet", "write the rules for nftables on the servers, or filter in the instances"},
+		"Network ACLs are not supported", "write nftables rules on the hosts, or filter inside the instances"},
 	{"/1.0/network-address-sets", inProject, "Network address set",
-		"There are no network address sets yet", "name the addresses in the rules for nftables on the servers"},
+		"Network address sets are not supported", "list the addresses in nftables rules on the hosts"},
 	{"/1.0/network-integrations", inProject, "Network integration",
-		"There are no network integrations yet", "they connect networks of the type ovn, which there are not yet either: use a bridge"},
+		"Network integrations are not supported", "they connect OVN networks, which are not supported either; use a bridge"},
 	{"/1.0/network-zones", inProject, "Network zone",
-		"There are no network zones yet", "a bridge answers for the names of its instances: incus network set NETWORK dns.domain=DOMAIN"},
+		"Network zones are not supported", "a bridge resolves the names of its instances: incus network set NETWORK dns.domain=DOMAIN"},
 	{"/1.0/networks/{name}/forwards", inNetwork, "Network forward",
-		"Networks have no forwards yet", "forward the address with nftables on the server, or give the instance an interface of the type macvlan"},
+		"Network forwards are not supported", "forward the address with nftables on the host, or give the instance a macvlan NIC"},
 	{"/1.0/networks/{name}/load-balancers", inNetwork, "Network load balancer",
-		"Networks have no load balancers yet", "run one in an instance"},
+		"Network load balancers are not supported", "run a load balancer in an instance"},
 	{"/1.0/networks/{name}/peers", inNetwork, "Network peer",
-		"Networks have no peers yet", "bridges of one server reach each other without"},
+		"Network peers are not supported", "bridges on the same host reach each other without peering"},
 	{"/1.0/storage-pools/{name}/buckets", inPool, "Storage bucket",
-		"There are no storage buckets yet", "run a server for them in an instance, with a storage volume for its files"},
+		"Storage buckets are not supported", "run an object storage server in an instance, with a storage volume for its data"},
 	{"/1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots", inVolume, "Storage volume snapshot",
-		"There are no snapshots of storage volumes yet", "copy the files to a second volume: an instance can have both"},
+		"Storage volume snapshots are not supported", "attach a second volume to an instance, and copy the files to it"},
 	{"/1.0/storage-pools/{name}/volumes/{type}/{volume}/backups", inVolume, "Storage volume backup",
-		"Storage volumes cannot be exported yet", "fetch the files through an instance that has the volume: incus file pull -r INSTANCE/PATH ."},
+		"Storage volume backups are not supported", "download the files through an instance that has the volume attached: incus file pull -r INSTANCE/PATH ."},
 	{"/1.0/storage-pools/{name}/volumes/{type}/{volume}/bitmaps", inVolume, "Storage volume bitmap",
-		"Storage volumes have no bitmaps", "they are for backups of the disks of virtual machines"},
+		"Storage volume bitmaps are not supported", "they apply only to virtual machine disks"},
 	{"/1.0/instances/{name}/snapshots", inInstance, "Instance snapshot",
-		"There are no snapshots of instances yet", "make a copy of the stopped instance: incus copy NAME NAME-before"},
+		"Instance snapshots are not supported", "copy the stopped instance: incus copy NAME NAME-before"},
 	{"/1.0/instances/{name}/backups", inInstance, "Instance backup",
-		"Instances cannot be exported yet", "fetch the files that matter: incus file pull -r NAME/PATH ."},
+		"Instance backups are not supported", "download the files that you need: incus file pull -r NAME/PATH ."},
 }
 
 // absentCalls are the single calls of Incus 7.3 that are refused here.
@@ -64,22 +64,22 @@ var absentCalls = []struct {
 	{"GET", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/sftp", inVolume, noVolumeFiles, throughInstance},
 	{"GET", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/nbd", inVolume, noVolumeFiles, throughInstance},
 	{"POST", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/nbd", inVolume, noVolumeFiles, throughInstance},
-	{"POST", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/rebuild", inVolume, "Storage volumes cannot be emptied in one step yet", "delete the volume, and create it anew"},
-	{"POST", "/1.0/instances/{name}/port-forward", inInstance, "Ports of instances cannot be forwarded yet", "connect to the address of the instance from its server: incus list shows it"},
+	{"POST", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/rebuild", inVolume, "Rebuilding a storage volume is not supported", "delete the volume and create it again"},
+	{"POST", "/1.0/instances/{name}/port-forward", inInstance, "Port forwarding to instances is not supported", "connect to the instance's address from its host; incus list shows the address"},
 	{"GET", "/1.0/instances/{name}/nbd", inInstance, forMachines, throughFiles},
 	{"POST", "/1.0/instances/{name}/bitmaps", inInstance, forMachines, throughFiles},
-	{"GET", "/1.0/instances/{name}/nvram", inInstance, "NVRAM operations are only supported for virtual machines", "containers need none"},
-	{"PATCH", "/1.0/instances/{name}/nvram", inInstance, "NVRAM operations are only supported for virtual machines", "containers need none"},
-	{"GET", "/1.0/instances/{name}/debug/memory", inInstance, "Only virtual machines have a memory of their own", "see what a container uses: incus info NAME"},
-	{"POST", "/1.0/instances/{name}/debug/repair", inInstance, "There is nothing to repair in a container", "see what it says: incus console NAME --show-log"},
-	{"POST", "/1.0/images/{fingerprint}/export", inProject, "Images cannot be pushed to another server yet", "let that server fetch it: incus image copy --mode pull"},
+	{"GET", "/1.0/instances/{name}/nvram", inInstance, "NVRAM operations are only supported for virtual machines", "containers have no NVRAM"},
+	{"PATCH", "/1.0/instances/{name}/nvram", inInstance, "NVRAM operations are only supported for virtual machines", "containers have no NVRAM"},
+	{"GET", "/1.0/instances/{name}/debug/memory", inInstance, "Memory dumps are only supported for virtual machines", "to see a container's memory usage: incus info NAME"},
+	{"POST", "/1.0/instances/{name}/debug/repair", inInstance, "Repair operations are not supported for containers", "check the console log: incus console NAME --show-log"},
+	{"POST", "/1.0/images/{fingerprint}/export", inProject, "Pushing images to another server is not supported", "let that server pull the image: incus image copy --mode pull"},
 }
 
 const (
-	forMachines     = "Only virtual machines have disks that can be read as a whole"
-	throughFiles    = "fetch the files of a container: incus file pull -r NAME/PATH ."
-	noVolumeFiles   = "The files of a storage volume can only be reached through an instance"
-	throughInstance = "add it to one: incus config device add INSTANCE data disk pool=POOL source=VOLUME path=/data; then use incus file"
+	forMachines     = "Block-level disk access is only supported for virtual machines"
+	throughFiles    = "download the container's files: incus file pull -r NAME/PATH ."
+	noVolumeFiles   = "The files of a storage volume are only accessible through an instance"
+	throughInstance = "attach the volume, then use incus file: incus config device add INSTANCE data disk pool=POOL source=VOLUME path=/data"
 )
 
 // absentRoutes returns the routes for what is not here yet.

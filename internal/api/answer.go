@@ -105,7 +105,7 @@ type cutOff struct{ error }
 func (c cutOff) Unwrap() error { return c.error }
 
 // errTooManyLarge says that the allowed number of large answers is on its way already.
-var errTooManyLarge = errors.New("too many large answers at once")
+var errTooManyLarge = errors.New("too many concurrent large responses")
 
 // send writes an envelope while it encodes it. If a large answer has to wait for others, it holds nothing in memory
 // meanwhile: send encodes it again when its turn has come. A cutOff error says that part of the answer was sent.
@@ -142,8 +142,8 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, status int, body a
 		cancel()
 		if !entered {
 			s.limitAnswer(w)
-			return api.Errorf(api.TooMany, "Too many large answers at once").
-				WithHint("wait until those under way are read, or ask for less: without recursion=, or with filter=")
+			return api.Errorf(api.TooMany, "Too many concurrent large responses").
+				WithHint("retry when the pending responses have been read, or request less: omit recursion=, or add filter=")
 		}
 	}
 }
@@ -167,7 +167,7 @@ func writeEnvelope(out io.Writer, body api.Response, metadata any) error {
 		err = encoder(out).Encode(metadata)
 	}
 	if err != nil {
-		return fmt.Errorf("encode the answer: %w", err)
+		return fmt.Errorf("encode the response: %w", err)
 	}
 	_, err = io.WriteString(out, "}\n")
 	return err

@@ -132,7 +132,7 @@ func TestSmallAnswerThatFailsIsAnError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantRefusal(t, recorded(t, resp), http.StatusInternalServerError, api.Internal, "encode the answer")
+	wantRefusal(t, recorded(t, resp), http.StatusInternalServerError, api.Internal, "encode the response")
 }
 
 // If a client does not read its answer, others wait. They hold nothing in memory meanwhile, and begin again.
@@ -187,7 +187,7 @@ func TestLargeAnswerWhoseTurnDoesNotComeIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantRefusal(t, recorded(t, resp), http.StatusTooManyRequests, api.TooMany, "Too many large answers at once")
+	wantRefusal(t, recorded(t, resp), http.StatusTooManyRequests, api.TooMany, "Too many concurrent large responses")
 }
 
 func TestTurnsAreSharedAmongSourcesAndReturned(t *testing.T) {

@@ -80,7 +80,7 @@ func TestAuthorityMustHaveSignedClients(t *testing.T) {
 	b.wantKind("a member's own", b.certificate("node2"), Member)
 
 	add := request{method: "POST", path: "/1.0/certificates", body: map[string]any{"type": "client", "certificate": string(newPair(t, trust.Client).CertPEM)}}
-	wantRefusal(t, b.do(add), http.StatusBadRequest, api.CertInvalid, "not signed by the authority")
+	wantRefusal(t, b.do(add), http.StatusBadRequest, api.CertInvalid, "not signed by this server's CA")
 	add.body = map[string]any{"type": "client", "certificate": trust.EncodePEM(untrusted)}
 	if w := b.do(add); w.Code != http.StatusCreated {
 		t.Error(w.Body)

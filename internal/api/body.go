@@ -71,9 +71,9 @@ func (s *Server) readBody(w http.ResponseWriter, r *http.Request, who *caller) e
 	case errors.As(err, &tooLarge):
 		return tooLargeBody(limit)
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return api.Errorf(api.Timeout, "Request body did not come within %s", s.bodyTime).WithCode(http.StatusRequestTimeout)
+		return api.Errorf(api.Timeout, "Request body was not received within %s", s.bodyTime).WithCode(http.StatusRequestTimeout)
 	case errors.Is(err, errTooManyBodies):
-		return api.Errorf(api.TooMany, "Too many request bodies at once")
+		return api.Errorf(api.TooMany, "Too many concurrent request bodies")
 	case err != nil:
 		return api.Errorf(api.BadRequest, "Request body: %v", err)
 	}
@@ -99,7 +99,7 @@ type steadyStream struct {
 
 func tooLargeBody(limit int64) error {
 	return api.Errorf(api.TooLarge, "Request body is larger than %d bytes", limit).
-		WithHint("send less at once, such as some keys by PATCH; docs/limits.md says what an object may have")
+		WithHint("send a smaller request, for example a PATCH with only the changed keys; docs/limits.md lists the limits")
 }
 
 // moreBody returns a function that lets a large body continue. The function waits until it is the body's turn, and
@@ -157,7 +157,7 @@ const (
 	allBodies    = 64 << 20
 )
 
-var errTooManyBodies = errors.New("too many bytes of request bodies at once")
+var errTooManyBodies = errors.New("concurrent request bodies exceed the memory limit")
 
 // bodies counts the bytes of request bodies that are arriving. Connections and streams are cheap to open. Without
 // this limit untrusted clients could make the server hold as many bodies as they open streams.

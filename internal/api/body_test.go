@@ -65,7 +65,7 @@ func TestSlowBodyIsNotWaitedFor(t *testing.T) {
 				}
 				return recorded(t, resp)
 			}
-			wantRefusal(t, slow("/1.0/certificates"), http.StatusRequestTimeout, api.Timeout, "Request body did not come within 50ms")
+			wantRefusal(t, slow("/1.0/certificates"), http.StatusRequestTimeout, api.Timeout, "Request body was not received within 50ms")
 			// No handler reads these bodies, but net/http would wait for them.
 			wantRefusal(t, slow("/1.0/nope"), http.StatusNotFound, api.NotFound, "not found")
 			wantRefusal(t, slow("/1.0/cluster/members"), http.StatusForbidden, api.NotAuthorized, "not authorized")
@@ -213,7 +213,7 @@ func TestUntrustedClientsBodiesAreCounted(t *testing.T) {
 	b.server.limits.bodies.perSource = 100
 	body := `{"trust_token":"` + strings.Repeat("x", 100) + `"}`
 	request := request{method: "POST", path: "/1.0/certificates", body: body, untrusted: true}
-	wantRefusal(t, b.do(request), http.StatusTooManyRequests, api.TooMany, "Too many request bodies at once")
+	wantRefusal(t, b.do(request), http.StatusTooManyRequests, api.TooMany, "Too many concurrent request bodies")
 	b.server.limits.bodies.perSource = 1000
 	for range 20 { // the counted bytes are given back each time
 		if w := b.do(request); w.Code != http.StatusForbidden { // the request has no token

@@ -68,8 +68,8 @@ func (s *Server) updateCertificate(c *call, next func(api.Certificate) (writtenC
 		return err
 	}
 	if cert.Type == api.CertificateServer {
-		return api.Errorf(api.Conflict, "Certificate cannot be changed: it is that of cluster member %q", cert.Name).
-			WithHint("a member's certificate follows from the member")
+		return api.Errorf(api.Conflict, "Certificate cannot be changed: it belongs to cluster member %q", cert.Name).
+			WithHint("member certificates are managed automatically")
 	}
 	if put.Type != cert.Type {
 		return api.Errorf(api.BadRequest, "The certificate type cannot be changed")
@@ -107,8 +107,8 @@ func (s *Server) replacement(c *call, text string) (*x509.Certificate, error) {
 		return cert, err
 	}
 	if _, err := trust.VerifyBearer(bearerOf(c.Request), cert, s.cfg.Now()); err != nil {
-		return nil, api.Errorf(api.NotAuthorized, "The key of the new certificate is not proved").
-			WithHint("send what its key has signed along: Authorization: Bearer $(incus remote get-client-token 5m)")
+		return nil, api.Errorf(api.NotAuthorized, "No proof of possession of the new certificate's key").
+			WithHint("add a token signed with the new key: Authorization: Bearer $(incus remote get-client-token 5m)")
 	}
 	return cert, nil
 }

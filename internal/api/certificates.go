@@ -62,7 +62,7 @@ func findCertificate(c *call, view *raftstore.View) (api.Certificate, error) {
 	case 1:
 		return found[0], nil
 	}
-	return api.Certificate{}, api.Errorf(api.BadRequest, "More than one certificate matches").WithHint("give more of the fingerprint: incus config trust list -c nF shows it all")
+	return api.Certificate{}, api.Errorf(api.BadRequest, "More than one certificate matches").WithHint("use a longer prefix; incus config trust list -c nF shows the full fingerprints")
 }
 
 // ownCertificate is findCertificate for a change. A caller who is not an administrator can only change the
@@ -100,8 +100,8 @@ func (s *Server) certificateDelete(c *call) (reply, error) {
 		return reply{}, err
 	}
 	if cert.Type == api.CertificateServer {
-		return reply{}, api.Errorf(api.Conflict, "Certificate cannot be deleted: it is that of cluster member %q", cert.Name).
-			WithHint("it goes when the member is removed")
+		return reply{}, api.Errorf(api.Conflict, "Certificate cannot be deleted: it belongs to cluster member %q", cert.Name).
+			WithHint("it is deleted when the member is removed")
 	}
 	return empty, s.cfg.TrustStore.RemoveCertificate(c.Context(), cert.Fingerprint, c.caller.requestor())
 }
@@ -120,7 +120,7 @@ func (s *Server) certificatesPost(c *call) (reply, error) {
 	}
 	switch {
 	case req.TrustToken != "" && req.Password != "":
-		return reply{}, api.Errorf(api.BadRequest, "Give a token or the password, not both")
+		return reply{}, api.Errorf(api.BadRequest, "Specify either a token or a password, not both")
 	case req.TrustToken != "" && !req.Token:
 		return s.redeemToken(c, &req)
 	case req.Password != "":
@@ -156,15 +156,15 @@ func (p postedCertificate) post() (api.CertificatesPost, error) {
 // checkRestriction refuses a request without the field "restricted" if it names projects, or if the client was
 // restricted so far. By the protocol the client would become an administrator, which nobody means.
 func checkRestriction(restricted *bool, projects []string, was bool) error {
-	has := "has projects"
+	has := "lists projects"
 	switch {
 	case restricted != nil, len(projects) == 0 && !was:
 		return nil
 	case len(projects) == 0:
-		has = "is about a restricted client"
+		has = "changes a restricted client"
 	}
-	return api.Errorf(api.BadRequest, `The request %s, and "restricted" is missing: the client could do everything`, has).
-		WithHint(`send "restricted": true; if the client is to do everything, "restricted": false`)
+	return api.Errorf(api.BadRequest, `The request %s but omits "restricted", which would give the client full access`, has).
+		WithHint(`send "restricted": true, or "restricted": false to grant full access`)
 }
 
 // redeemToken redeems a join token or a certificate add token.
@@ -190,7 +190,7 @@ func (s *Server) redeem(c *call, req *api.CertificatesPost) (reply, error) {
 	}
 	if req.Type != "" && req.Type != api.CertificateServer {
 		return reply{}, api.Errorf(api.NotAuthorized, "A join token admits a server certificate, not one of type %q", req.Type).
-			WithHint("a client needs the token of: incus config trust add NAME")
+			WithHint("clients need a token from: incus config trust add NAME")
 	}
 	if err := token.CheckName(req.Name); err != nil {
 		return reply{}, err
@@ -213,7 +213,7 @@ func (s *Server) redeem(c *call, req *api.CertificatesPost) (reply, error) {
 // request are found before the password is checked.
 func (s *Server) enterByPassword(c *call, req *api.CertificatesPost) (reply, error) {
 	if req.Type != "" && req.Type != api.CertificateServer {
-		return reply{}, api.Errorf(api.NotAuthorized, "The cluster's password admits a server certificate, not one of type %q", req.Type)
+		return reply{}, api.Errorf(api.NotAuthorized, "The trust password admits a server certificate, not one of type %q", req.Type)
 	}
 	if err := api.ValidateMemberName(req.Name); err != nil {
 		return reply{}, err
@@ -242,7 +242,7 @@ func (s *Server) certificateOf(c *call, req *api.CertificatesPost) (*x509.Certif
 			return nil, err
 		}
 		if cert != nil && !trust.Same(cert, sent) {
-			return nil, api.Errorf(api.CertInvalid, "The certificate in the request is not that of the connection")
+			return nil, api.Errorf(api.CertInvalid, "The certificate in the request does not match the TLS client certificate")
 		}
 		cert = sent
 	}
@@ -280,8 +280,8 @@ func (s *Server) checkClient(cert *x509.Certificate) error {
 		return err
 	}
 	if !s.cfg.Authority.Allows(cert, now) {
-		return api.Errorf(api.CertInvalid, "The certificate is not signed by the authority that this server wants, or was revoked").
-			WithHint("clients need a certificate of the authority in server.ca, in the server's state directory")
+		return api.Errorf(api.CertInvalid, "The certificate is not signed by this server's CA, or has been revoked").
+			WithHint("use a certificate issued by the CA in server.ca, in the server's state directory")
 	}
 	return nil
 }

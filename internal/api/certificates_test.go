@@ -136,7 +136,7 @@ func TestClientCertificates(t *testing.T) {
 	if got := get[api.Certificate](b, "/1.0/certificates/"+b.member("node2").Fingerprint); got.Name != "node2" || got.Type != "server" {
 		t.Errorf("got %+v", got)
 	}
-	wantRefusal(t, b.do(request{method: "DELETE", path: "/1.0/certificates/" + b.member("node2").Fingerprint}), 409, api.Conflict, `that of cluster member "node2"`)
+	wantRefusal(t, b.do(request{method: "DELETE", path: "/1.0/certificates/" + b.member("node2").Fingerprint}), 409, api.Conflict, `belongs to cluster member "node2"`)
 	if w := b.do(request{method: "DELETE", path: path}); w.Code != http.StatusOK {
 		t.Errorf("got %s", w.Body)
 	}

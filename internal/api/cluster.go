@@ -147,7 +147,7 @@ func checkJoin(settings map[string]string, req *api.ClusterPut) error {
 	}
 	if listen := config.Get(settings, config.ClusterAddress); listen != "" && !config.Covers(listen, address) {
 		return api.Errorf(api.AddressInvalid, "Server address %q is not covered by %q from %q", req.ServerAddress, listen, config.ClusterAddress).
-			WithHint("join with an address that it covers, or change it first: incus config set cluster.https_address=%s", address)
+			WithHint("join with a covered address, or change the setting first: incus config set cluster.https_address=%s", address)
 	}
 	return nil
 }
@@ -191,5 +191,5 @@ func unlessStale(view *raftstore.View, missing *api.Error) error {
 	if view.Stale == nil {
 		return missing
 	}
-	return api.Errorf(api.NoQuorum, "No quorum: this member does not know whether it exists (%s)", missing.Message)
+	return api.Errorf(api.NoQuorum, "No quorum: this member cannot confirm that the object exists (%s)", missing.Message)
 }

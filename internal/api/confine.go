@@ -126,9 +126,9 @@ func (s *Server) confine(rt *Route, c *call) error {
 		return nil
 	}
 	words := ownedWords[feature]
-	hint := "an administrator can change them"
+	hint := "ask an administrator to change them"
 	if feature != state.FeatureNetworks { // no other project can have networks of its own
-		hint += fmt.Sprintf(", or give the project its own while it is empty: incus project set %s %s=true", scope.name, feature)
+		hint += fmt.Sprintf(", or to enable the feature while the project is empty: incus project set %s %s=true", scope.name, feature)
 	}
 	return api.Errorf(api.NotAuthorized, "Project %q has no %s of its own: they are those of project %q, which this certificate may not change",
 		scope.name, words, owner).WithHint("%s", hint)
@@ -141,7 +141,7 @@ func (c *call) mayTarget(view *raftstore.View, project string) error {
 		return nil
 	}
 	return api.Errorf(api.NotAuthorized, "This project doesn't allow cluster member targeting").
-		WithHint("leave out the target, or let an administrator allow it: incus project set %s restricted.cluster.target=allow", project)
+		WithHint("omit the target, or ask an administrator to allow it: incus project set %s restricted.cluster.target=allow", project)
 }
 
 // mayUse refuses a project that a restricted client may not use.
@@ -188,7 +188,7 @@ func (c *caller) maySet(before, after api.ConfigMap) error {
 	for _, key := range slices.Sorted(maps.Keys(both)) {
 		if before[key] != after[key] && entities.AffectsHost(key) {
 			return api.Errorf(api.NotAuthorized, "Certificate is restricted").
-				WithHint("the key %q is about the machine: an administrator can set it", key)
+				WithHint("the key %q affects the host; ask an administrator to set it", key)
 		}
 	}
 	return nil
@@ -221,7 +221,7 @@ func (c *caller) maskPlaces(err error) error {
 	if shown.Message == whole.Message {
 		return err
 	}
-	return maskedError{err, shown.WithHint("the log of the server says where; ask an administrator")}
+	return maskedError{err, shown.WithHint("host paths are hidden; an administrator can find them in the daemon log")}
 }
 
 // maskOperation is maskPlaces for the failure of an operation.

@@ -100,7 +100,7 @@ func (s *Server) scoped(c *call) (*raftstore.View, projectScope, error) {
 func (s *Server) changing(c *call) (*raftstore.View, string, error) {
 	view, scope, err := s.scoped(c)
 	if err == nil && scope.all {
-		err = api.Errorf(api.BadRequest, "A change is about one project")
+		err = api.Errorf(api.BadRequest, "A change must target a single project")
 	}
 	return view, scope.name, err
 }

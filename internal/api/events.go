@@ -109,10 +109,10 @@ func (s *Server) checkUpgrade(r *http.Request) error {
 	key, err := base64.StdEncoding.DecodeString(r.Header.Get("Sec-WebSocket-Key"))
 	if r.ProtoMajor != 1 || r.Method != http.MethodGet || !hasToken(r.Header, "Connection", "Upgrade") || !hasToken(r.Header, "Upgrade", "websocket") ||
 		r.Header.Get("Sec-WebSocket-Version") != "13" || err != nil || len(key) != 16 {
-		return api.Errorf(api.BadRequest, "Events are sent over a WebSocket: the request must be an upgrade by HTTP/1.1, version 13")
+		return api.Errorf(api.BadRequest, "Events require a WebSocket upgrade (HTTP/1.1, WebSocket version 13)")
 	}
 	if origin := r.Header.Get("Origin"); origin != "" && !s.allowsListener(origin, r.Host) {
-		return api.Errorf(api.NotAuthorized, "Pages of origin %q may not listen to events", origin).
+		return api.Errorf(api.NotAuthorized, "Origin %q is not allowed to subscribe to events", origin).
 			WithHint("allow it: incus config set core.https_allowed_websocket_origin=ORIGIN")
 	}
 	return nil
@@ -176,7 +176,7 @@ func (s *Server) sendEvents(ctx context.Context, conn *websocket.Conn, subscript
 		select {
 		case e, open := <-subscription.C():
 			if !open {
-				return goodbye(conn, hangUp, websocket.StatusPolicyViolation, "too slow: more than 1000 events were waiting")
+				return goodbye(conn, hangUp, websocket.StatusPolicyViolation, "too slow: more than 1000 events were queued")
 			}
 			if !listener.mayHear(e) {
 				continue

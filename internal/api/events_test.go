@@ -209,7 +209,7 @@ func TestEventsWithoutAnUpgradeAreRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		wantRefusal(t, recorded(t, resp), 400, api.BadRequest, "the request must be an upgrade")
+		wantRefusal(t, recorded(t, resp), 400, api.BadRequest, "require a WebSocket upgrade")
 	}
 	upgrade := map[string]string{
 		"Connection": "keep-alive, upgrade", "Upgrade": "WebSocket", "Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "AAAAAAAAAAAAAAAAAAAAAA==",
@@ -217,11 +217,11 @@ func TestEventsWithoutAnUpgradeAreRefused(t *testing.T) {
 	for header, wrong := range map[string]string{"Connection": "close", "Upgrade": "h2c", "Sec-WebSocket-Version": "8", "Sec-WebSocket-Key": "AAAA"} {
 		broken := maps.Clone(upgrade)
 		broken[header] = wrong
-		wantRefusal(t, b.do(request{method: "GET", path: "/1.0/events", header: broken}), 400, api.BadRequest, "the request must be an upgrade")
+		wantRefusal(t, b.do(request{method: "GET", path: "/1.0/events", header: broken}), 400, api.BadRequest, "require a WebSocket upgrade")
 	}
-	wantRefusal(t, b.do(request{method: "HEAD", path: "/1.0/events", header: upgrade}), 400, api.BadRequest, "the request must be an upgrade")
+	wantRefusal(t, b.do(request{method: "HEAD", path: "/1.0/events", header: upgrade}), 400, api.BadRequest, "require a WebSocket upgrade")
 	upgrade["Origin"] = "https://evil.example.org"
-	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/events", header: upgrade}), 403, api.NotAuthorized, `Pages of origin "https://evil.example.org"`)
+	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/events", header: upgrade}), 403, api.NotAuthorized, `Origin "https://evil.example.org"`)
 }
 
 func TestOriginsThatMayListen(t *testing.T) {

@@ -25,5 +25,5 @@ func (s *Server) refuseExcluded(w http.ResponseWriter, route *Route, who *caller
 	w.Header().Set(api.HeaderOutcast, string(out.Reason))
 	// Untrusted clients must not learn about members and dates.
 	return api.Errorf(out.Reason, "%v", out.Reason).
-		WithHint("ask another member of the cluster; on this server, incus cluster doctor says what to do with it")
+		WithHint("use another cluster member; run incus cluster doctor on this server for the next steps")
 }

@@ -136,14 +136,14 @@ func (s *Server) distrusted(m *state.Member, r *http.Response) error {
 	if err != nil || !there.Before(cert.NotBefore) && !there.After(cert.NotAfter) {
 		return nil
 	}
-	return api.Errorf(api.Unavailable, "Cluster member %q takes nothing that %q passes on: the certificate of %q is valid from %s to %s, and the clock of %q says %s",
+	return api.Errorf(api.Unavailable, "Cluster member %q rejects requests forwarded by %q: the certificate of %q is valid from %s to %s, but the time on %q is %s",
 		m.Name, own.Name, own.Name, cert.NotBefore.Format(time.DateOnly), cert.NotAfter.Format(time.DateOnly), m.Name, there.Format(time.DateOnly)).
-		WithHint("ask %s itself; see incus cluster doctor for clocks and certificates", m.Name)
+		WithHint("connect to %s directly; incus cluster doctor checks clocks and certificates", m.Name)
 }
 
 // unreachable returns the error about a member that did not answer.
 func unreachable(m *state.Member, err error) error {
-	return api.Errorf(api.MemberOffline, "Cluster member %q does not answer: %v", m.Name, err)
+	return api.Errorf(api.MemberOffline, "Cluster member %q is not responding: %v", m.Name, err)
 }
 
 // online lists the other members that are not known to be offline.

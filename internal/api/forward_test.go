@@ -30,7 +30,7 @@ func TestAnswerForUntrustedClientsIsNotPassedOn(t *testing.T) {
 	b := newCluster(t, "node1", "node2")
 	get := request{method: "GET", path: "/1.0?target=node2"}
 	b.setPeer("node2", distrustingMember{time.Now().AddDate(20, 0, 0)})
-	wantRefusal(t, b.do(get), http.StatusServiceUnavailable, api.Unavailable, `takes nothing that "node1" passes on: the certificate of "node1" is valid from`)
+	wantRefusal(t, b.do(get), http.StatusServiceUnavailable, api.Unavailable, `rejects requests forwarded by "node1": the certificate of "node1" is valid from`)
 	b.setPeer("node2", distrustingMember{time.Now()})
 	if w := b.do(get); w.Code != http.StatusForbidden {
 		t.Errorf("a refusal of the caller became %d %s", w.Code, w.Body)

@@ -39,10 +39,10 @@ func (s *Server) imageFrom(c *call, view *raftstore.View, project string, body i
 	case source.Type == "url" && source.URL != "":
 		from = images.FromURL(source.URL, source.Certificate)
 	case source.Type == "image", source.Mode == "push":
-		return reply{}, api.Errorf(api.NotImplemented, "Images can be uploaded, and pulled from image servers; they cannot be pushed from one server to another").
+		return reply{}, api.Errorf(api.NotImplemented, "Pushing images between servers is not supported").
 			WithHint("let this server pull the image: incus image copy --mode pull")
 	default:
-		return reply{}, api.Errorf(api.BadRequest, "Invalid images JSON").WithHint("source.type is image, with a server; url, with a url; or instance, with a name")
+		return reply{}, api.Errorf(api.BadRequest, "Invalid images JSON").WithHint("set source.type to image (with a server), url (with a url) or instance (with a name)")
 	}
 	wanted := images.Wanted{Project: project, ProfilesOf: project, Public: post.Public, AutoUpdate: post.AutoUpdate, Properties: post.Properties, Profiles: post.Profiles}
 	if wanted.Profiles == nil {

@@ -150,7 +150,7 @@ func wantedImage(header http.Header) (images.Wanted, error) {
 	if text := header.Get("X-Incus-public"); text != "" {
 		public, ok := api.ParseBool(text)
 		if !ok {
-			return w, api.Errorf(api.BadRequest, "Invalid value %q for header X-Incus-public: true or false is needed", text)
+			return w, api.Errorf(api.BadRequest, "Invalid value %q for header X-Incus-public: expected true or false", text)
 		}
 		w.Public = public
 	}

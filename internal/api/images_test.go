@@ -137,7 +137,7 @@ func TestUploadsThatAreNoImagesAreRefused(t *testing.T) {
 		t.Errorf("junk: %+v", op)
 	}
 	for _, source := range []string{`{"type":"image"}`, `{"mode":"push","fingerprint":"aaaa"}`} {
-		wantRefusal(t, b.do(request{method: "POST", path: "/1.0/images", body: `{"source":` + source + `}`}), 501, api.NotImplemented, "cannot be pushed from one server to another")
+		wantRefusal(t, b.do(request{method: "POST", path: "/1.0/images", body: `{"source":` + source + `}`}), 501, api.NotImplemented, "Pushing images between servers is not supported")
 	}
 	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/images", body: `{"source":{}}`}), 400, api.BadRequest, "Invalid images JSON")
 	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/images", body: `{"source":`}), 400, api.BadRequest, "Invalid JSON")

@@ -51,7 +51,7 @@ func (s *Server) instancesPut(c *call) (reply, error) {
 	for _, i := range rows {
 		current, known := now[i.ID]
 		if m, ok := view.Member(i.MemberID); !known && ok && !m.Offline { // offline members are skipped
-			silent = append(silent, failedLine(i, api.Errorf(api.MemberOffline, "Cluster member %q does not answer", m.Name)))
+			silent = append(silent, failedLine(i, api.Errorf(api.MemberOffline, "Cluster member %q is not responding", m.Name)))
 		}
 		if known && instances.ActionApplies(post.State.Action, current.StatusCode) {
 			urls = append(urls, i.URL())
@@ -93,7 +93,7 @@ func runAll(ctx context.Context, changes []func(context.Context) []string) error
 		return nil
 	}
 	slices.Sort(failed)
-	return api.Errorf(api.BadRequest, "%s%s\n", bulkFailed, strings.Join(failed, "\n")).WithHint("incus info --show-log INSTANCE may say more")
+	return api.Errorf(api.BadRequest, "%s%s\n", bulkFailed, strings.Join(failed, "\n")).WithHint("check the instance log: incus info --show-log INSTANCE")
 }
 
 func failedLine(i *state.Instance, err error) string {

@@ -64,10 +64,10 @@ func (s *consoles) has(id string, op *operations.Op) bool {
 // takenOver is the cause with which a replaced console operation is cancelled.
 type takenOver struct{ cancelled error }
 
-func (takenOver) Error() string { return "Another client has taken the console over" }
+func (takenOver) Error() string { return "Another client has taken over the console" }
 
 func (t takenOver) Unwrap() []error {
-	return []error{api.Errorf(api.Conflict, "%s", t.Error()).WithHint("incus console --force takes it back"), t.cancelled}
+	return []error{api.Errorf(api.Conflict, "%s", t.Error()).WithHint("to reattach: incus console --force"), t.cancelled}
 }
 
 // consolePost attaches a client to the console of an instance: POST /1.0/instances/NAME/console.

@@ -110,7 +110,7 @@ func TestConsoleIsTakenOverByForce(t *testing.T) {
 			break // the server has hung up
 		}
 	}
-	if first = b.finish(first); first.StatusCode != api.Cancelled || first.Err != "Another client has taken the console over" {
+	if first = b.finish(first); first.StatusCode != api.Cancelled || first.Err != "Another client has taken over the console" {
 		t.Errorf("%+v", first)
 	}
 	if err := stream.Write(t.Context(), websocket.MessageBinary, []byte("mine")); err != nil {

@@ -72,9 +72,9 @@ func (s *Server) copySource(c *call, view *raftstore.View, project string, post 
 	case source.Source == "":
 		return nil, api.Errorf(api.BadRequest, "Must specify a source instance")
 	case strings.Contains(source.Source, "/"):
-		return nil, api.Errorf(api.NotImplemented, "Instances have no snapshots yet that could be copied").WithHint("copy the instance itself")
+		return nil, api.Errorf(api.NotImplemented, "Instance snapshots are not supported").WithHint("copy the instance itself")
 	case source.Refresh && post.Name == "":
-		return nil, api.Errorf(api.BadRequest, "A copy that is to be refreshed needs a name")
+		return nil, api.Errorf(api.BadRequest, "Refreshing a copy requires the name of the target instance")
 	}
 	if err := c.caller.mayUse(project); err != nil {
 		return nil, err
@@ -84,7 +84,7 @@ func (s *Server) copySource(c *call, view *raftstore.View, project string, post 
 		return nil, unlessStale(view, api.Errorf(api.NotFound, "Failed to fetch instance %q in project %q: Instance not found", source.Source, project).WithHint("see incus list"))
 	}
 	if m, ok := view.Member(from.MemberID); ok && m.Offline {
-		return nil, api.Errorf(api.MemberOffline, "Cluster member %q is offline, and has the files of %s", m.Name, from.Name)
+		return nil, api.Errorf(api.MemberOffline, "Cluster member %q is offline and holds the root volume of %s", m.Name, from.Name)
 	}
 	return from, nil
 }
@@ -102,7 +102,7 @@ func (s *Server) instanceSend(c *call) (reply, error) {
 		case err != nil && !body.begun:
 			s.fail(w, r, err)
 		case err != nil: // the receiver sees the error, or a truncated stream
-			s.cfg.Log.Warn("sending the root volume of an instance failed", "instance", c.name("id"), "err", err)
+			s.cfg.Log.Warn("cannot send instance root volume", "instance", c.name("id"), "err", err)
 		}
 	}), nil
 }

@@ -54,7 +54,7 @@ func (s *Server) openFile(ctx context.Context, c *call, i *state.Instance) (file
 // notFound converts the error for a missing file into an API error.
 func notFound(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
-		return api.Errorf(api.NotFound, "Not Found").WithHint("there is no such path in the instance")
+		return api.Errorf(api.NotFound, "Not Found").WithHint("the path does not exist in the instance")
 	}
 	return err
 }
@@ -131,7 +131,7 @@ func (s *Server) fileGet(c *call, _ *raftstore.View, i *state.Instance) (rep rep
 		}
 		content = file
 	default:
-		return reply{}, api.Errorf(api.BadRequest, "%s is neither a file nor a directory nor a link", filePath)
+		return reply{}, api.Errorf(api.BadRequest, "%s is not a regular file, directory or symbolic link", filePath)
 	}
 	header.Set("Content-Type", "application/octet-stream")
 	header.Set("Content-Disposition", mime.FormatMediaType("inline", map[string]string{"filename": path.Base(filePath)}))

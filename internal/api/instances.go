@@ -103,8 +103,8 @@ func (s *Server) instancesPost(c *call) (reply, error) {
 		return reply{}, err
 	}
 	if strings.HasPrefix(c.Header.Get("Content-Type"), "application/octet-stream") {
-		return reply{}, api.Errorf(api.NotImplemented, "Backups of instances cannot be imported yet").
-			WithHint("an image can: incus image import --help")
+		return reply{}, api.Errorf(api.NotImplemented, "Importing instance backups is not supported").
+			WithHint("import an image instead: incus image import --help")
 	}
 	if post, ok := isCopyRequest(c); ok {
 		return s.instanceCopy(c, view, project, post)

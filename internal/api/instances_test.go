@@ -109,8 +109,8 @@ func TestInvalidInstancesLeaveNothingBehind(t *testing.T) {
 		{"PUT", "/1.0/instances/taken", `{"profiles":["nosuch"]}`, `Requested profile \"nosuch\" doesn't exist`},
 		{"PUT", "/1.0/instances/taken", `{"restore":"s1"}`, "Snapshots of instances cannot be restored yet"},
 		{"PATCH", "/1.0/instances/taken", `{"restore":"s1"}`, "Snapshots of instances cannot be restored yet"},
-		{"POST", "/1.0/instances/taken/snapshots", `{"name":"","stateful":false,"expires_at":null}`, "There are no snapshots of instances yet"},
-		{"POST", "/1.0/instances/taken/backups", `{"name":"","expires_at":"2026-12-18T00:00:00Z"}`, "Instances cannot be exported yet"},
+		{"POST", "/1.0/instances/taken/snapshots", `{"name":"","stateful":false,"expires_at":null}`, "Instance snapshots are not supported"},
+		{"POST", "/1.0/instances/taken/backups", `{"name":"","expires_at":"2026-12-18T00:00:00Z"}`, "Instance backups are not supported"},
 		{"POST", "/1.0/instances", `{"name":"c","source":{"type":"migration","mode":"push"}}`, "Instances cannot come from another server"},
 		{"GET", "/1.0/instances/nosuch", "", `Failed to fetch instance \"nosuch\" in project \"default\": Instance not found`},
 		{"DELETE", "/1.0/instances/nosuch", "", "Instance not found"},
@@ -126,7 +126,7 @@ func TestInvalidInstancesLeaveNothingBehind(t *testing.T) {
 		t.Errorf("%+v", op)
 	}
 	backup := request{method: "POST", path: "/1.0/instances", body: "\x1f\x8b", header: map[string]string{"Content-Type": "application/octet-stream"}}
-	wantRefusal(t, b.do(backup), 501, api.NotImplemented, "Backups of instances cannot be imported yet")
+	wantRefusal(t, b.do(backup), 501, api.NotImplemented, "Importing instance backups is not supported")
 	for _, list := range []string{"snapshots", "backups?recursion=1"} {
 		if none := get[[]any](b, "/1.0/instances/taken/"+list); none == nil || len(none) != 0 {
 			t.Errorf("%s: got %v, want an empty list", list, none)

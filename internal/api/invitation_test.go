@@ -171,7 +171,7 @@ func TestCertificatesAreChanged(t *testing.T) {
 	b.wantKind("the old certificate", cert, Untrusted)
 	b.wantKind("the new one", next.Cert, Client)
 	ofMember := request{method: "PATCH", path: "/1.0/certificates/" + b.member("node2").Fingerprint, body: `{"name":"x"}`}
-	wantRefusal(t, b.do(ofMember), 409, api.Conflict, `that of cluster member "node2"`)
+	wantRefusal(t, b.do(ofMember), 409, api.Conflict, `belongs to cluster member "node2"`)
 	wantRefusal(t, b.do(request{method: "PATCH", path: "/1.0/certificates/" + strings.Repeat("0", 64), body: `{}`}), 404, api.NotFound, "Certificate not found")
 }
 
@@ -198,7 +198,7 @@ func TestRestrictedClientChangesItsOwnCertificateAndNothingElse(t *testing.T) {
 	put := request{method: "PATCH", path: path, body: map[string]any{"certificate": string(server.CertPEM)}, cert: own}
 	for _, proof := range []string{"", "x", bearerText(t, next, b.clock.Add(time.Hour)), bearerText(t, server, b.clock.Add(-time.Hour))} {
 		put.header = map[string]string{"Authorization": "Bearer " + proof}
-		wantRefusal(t, b.do(put), 403, api.NotAuthorized, "The key of the new certificate is not proved")
+		wantRefusal(t, b.do(put), 403, api.NotAuthorized, "No proof of possession")
 	}
 	if status, _, text := b.redeem(redemption(b.issue("node2"), server.Cert), nil); status != http.StatusCreated {
 		t.Errorf("the server cannot join: %s", text)

@@ -83,7 +83,7 @@ func (s *Server) useOf(c *call, secret string) error {
 		allowed = s.limits.attempt(&c.caller)
 	}
 	if !allowed {
-		return api.Errorf(api.TooMany, "Too many attempts to use a token")
+		return api.Errorf(api.TooMany, "Too many token attempts")
 	}
 	return nil
 }
@@ -108,7 +108,7 @@ func (s *Server) stepOf(c *call) error {
 		allowed = s.limits.joinSteps.allow(c.caller.fingerprint)
 	}
 	if !allowed {
-		return api.Errorf(api.TooMany, "Too many attempts to join")
+		return api.Errorf(api.TooMany, "Too many join attempts")
 	}
 	return nil
 }

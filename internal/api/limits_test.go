@@ -27,9 +27,9 @@ func TestAttemptsOfUntrustedClientsAreCounted(t *testing.T) {
 		for range sourceAttempts.burst {
 			wantRefusal(t, b.do(post), 403, api.TokenUnknown, "No matching cluster join operation found")
 		}
-		wantRefusal(t, b.do(post), 429, api.TooMany, "Too many attempts to use a token")
+		wantRefusal(t, b.do(post), 429, api.TooMany, "Too many token attempts")
 		post.from = "192.0.2.1:1001"
-		wantRefusal(t, b.do(post), 429, api.TooMany, "Too many attempts to use a token")
+		wantRefusal(t, b.do(post), 429, api.TooMany, "Too many token attempts")
 		post.from = "192.0.2.2:1000" // another address has a share of its own
 		wantRefusal(t, b.do(post), 403, api.TokenUnknown, "No matching cluster join operation found")
 
@@ -50,7 +50,7 @@ func TestUntrustedClientsDoNotKeepServersFromJoining(t *testing.T) {
 			last = &request{method: "POST", path: "/1.0/certificates", body: guess, untrusted: true, from: fmt.Sprintf("192.0.%d.%d:1", i/250, i%250)}
 			b.do(*last)
 		}
-		wantRefusal(t, b.do(*last), 429, api.TooMany, "Too many attempts to use a token")
+		wantRefusal(t, b.do(*last), 429, api.TooMany, "Too many token attempts")
 
 		token, pair := b.issue("node2"), newPair(t, trust.Server)
 		text := tokens.Text(token).String()
@@ -69,7 +69,7 @@ func TestUntrustedClientsDoNotKeepServersFromJoining(t *testing.T) {
 		if err := b.server.cfg.Tokens.Revoke(t.Context(), token.Operation, nil); err != nil {
 			t.Fatal(err)
 		}
-		wantRefusal(t, b.do(preflight), 429, api.TooMany, "Too many attempts to use a token")
+		wantRefusal(t, b.do(preflight), 429, api.TooMany, "Too many token attempts")
 	})
 }
 
@@ -84,7 +84,7 @@ func TestUsesOfOneTokenAreCounted(t *testing.T) {
 		for range tokenAttempts.burst {
 			b.do(first)
 		}
-		wantRefusal(t, b.do(first), 429, api.TooMany, "Too many attempts to use a token")
+		wantRefusal(t, b.do(first), 429, api.TooMany, "Too many token attempts")
 		if w := b.do(second); w.Code != http.StatusOK {
 			t.Errorf("the other token: %s", w.Body)
 		}
@@ -104,7 +104,7 @@ func TestStepsOfOneJoinAreCounted(t *testing.T) {
 				t.Fatalf("got %s", w.Body)
 			}
 		}
-		wantRefusal(t, b.do(admit), 429, api.TooMany, "Too many attempts to join")
+		wantRefusal(t, b.do(admit), 429, api.TooMany, "Too many join attempts")
 		abort := request{method: "POST", path: "/internal/cluster/join/abort", body: `{"id":""}`, cert: second}
 		if w := b.do(abort); w.Code != http.StatusOK {
 			t.Errorf("the other server: %s", w.Body)

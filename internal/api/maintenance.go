@@ -34,7 +34,7 @@ func (s *Server) memberStatePost(c *call) (reply, error) {
 		description, work = "Restoring cluster member", s.restore
 		err = membership.CheckRestoration(req.Mode)
 	default:
-		err = api.Errorf(api.BadRequest, "Unknown action %q", req.Action).WithHint("actions are evacuate and restore")
+		err = api.Errorf(api.BadRequest, "Unknown action %q", req.Action).WithHint("use evacuate or restore")
 	}
 	if err != nil {
 		return reply{}, err
@@ -74,10 +74,10 @@ func (s *Server) evacuate(mode string) maintenance {
 		limit := instances.EvacuationTimeout(before.View, id)
 		left := s.awaitInstances(ctx, id, "Stopping", limit, progress, func(_ *state.Instance, now api.StatusCode) bool { return now == api.Stopped })
 		if left != "" {
-			remains = append(remains, "Still running, and tried again: "+left)
+			remains = append(remains, "Still running (retrying): "+left)
 		}
 		if n := instances.CountMovable(before.View, id, mode); n > 0 {
-			remains = append(remains, fmt.Sprintf("Instances cannot move to other members yet: %d stopped until the member is restored", n))
+			remains = append(remains, fmt.Sprintf("Moving instances to other members is not supported: %d stopped until the member is restored", n))
 		}
 		return remains, nil
 	}

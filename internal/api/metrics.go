@@ -25,7 +25,7 @@ func (s *Server) metricsGet(c *call) (reply, error) {
 			return reply{}, api.Errorf(api.NotAuthorized, "not authorized")
 		}
 		if !s.limits.attempt(&c.caller) { // each request makes the leader answer a read
-			return reply{}, api.Errorf(api.TooMany, "Too many requests for metrics")
+			return reply{}, api.Errorf(api.TooMany, "Too many metrics requests")
 		}
 	}
 	view, err := s.cfg.Store.ReadOrStale(c.Context())
@@ -36,7 +36,7 @@ func (s *Server) metricsGet(c *call) (reply, error) {
 	return reply{serve: func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", metrics.ContentType)
 		if err := s.cfg.Metrics.Write(r.Context(), s.steadily(w), scrape); err != nil {
-			s.cfg.Log.Debug("metrics are not complete", "err", err)
+			s.cfg.Log.Debug("metrics are incomplete", "err", err)
 		}
 	}}, nil
 }

@@ -64,7 +64,7 @@ func (s *Server) applyProfile(c *call, project, profile string) error {
 			fmt.Fprintf(&text, "\n - Project: %s, Instance: %s: %s", i.Project, i.Name, why)
 		}
 	}
-	return api.Errorf(api.EntityFailed, "%s", text.String()).WithHint("they are tried again; change the profile, or hide the device for them: incus config device add INSTANCE DEVICE none")
+	return api.Errorf(api.EntityFailed, "%s", text.String()).WithHint("the update is retried; fix the profile, or mask the device in these instances: incus config device add INSTANCE DEVICE none")
 }
 
 // applyProfileGet applies a profile to this member's running containers: GET /internal/instances/adapt.

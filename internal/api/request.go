@@ -57,7 +57,7 @@ func decode[T any](c *call) (T, error) {
 		return value, api.Errorf(api.BadRequest, "Request body: %v", err)
 	}
 	if len(bytes.TrimSpace(data)) == 0 {
-		return value, api.Errorf(api.BadRequest, "Request body is empty; a JSON object is needed")
+		return value, api.Errorf(api.BadRequest, "Request body is empty; expected a JSON object")
 	}
 	var first json.RawMessage
 	if decoder := json.NewDecoder(bytes.NewReader(data)); decoder.Decode(&first) == nil {
@@ -136,7 +136,7 @@ func (c *call) projects() (projectScope, error) {
 		}
 		if c.caller.kind == RestrictedClient && !c.across {
 			return projectScope{}, api.Errorf(api.NotAuthorized, "Certificate is restricted").
-				WithHint("ask for its projects one by one, by project=")
+				WithHint("request each project separately, with project=")
 		}
 		return projectScope{all: true}, nil
 	}
@@ -158,7 +158,7 @@ func boolean(c *call, key string) (bool, error) {
 	}
 	value, err := strconv.ParseBool(text)
 	if err != nil {
-		return false, api.Errorf(api.BadRequest, "Invalid value %q for parameter %q: true or false is needed", text, key)
+		return false, api.Errorf(api.BadRequest, "Invalid value %q for parameter %q: expected true or false", text, key)
 	}
 	return value, nil
 }
@@ -171,7 +171,7 @@ func integer(c *call, key string, missing int) (int, error) {
 	}
 	value, err := strconv.Atoi(text)
 	if err != nil {
-		return 0, api.Errorf(api.BadRequest, "Invalid value %q for parameter %q: a whole number is needed", text, key)
+		return 0, api.Errorf(api.BadRequest, "Invalid value %q for parameter %q: expected an integer", text, key)
 	}
 	return value, nil
 }

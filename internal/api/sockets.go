@@ -57,7 +57,7 @@ func (s *sockets) take(secret, owner string) (*socket, error) {
 	one, ok := s.offered[secret]
 	switch {
 	case !ok:
-		return nil, api.Errorf(api.NotAuthorized, "No stream of this operation waits for a client with this secret")
+		return nil, api.Errorf(api.NotAuthorized, "The secret does not match any pending WebSocket of this operation")
 	case one.owner != owner:
 		return nil, api.Errorf(api.NotAuthorized, "Requestor mismatch")
 	}

@@ -308,7 +308,7 @@ func TestEvacuationHonorsEachInstancesMode(t *testing.T) {
 			t.Errorf("it took %s", took)
 		}
 		last := progress[len(progress)-1]
-		if !slices.Contains(progress, `Stopping "deaf" in project "default"`) || !strings.Contains(last, "cannot move to other members yet: 1 stopped") {
+		if !slices.Contains(progress, `Stopping "deaf" in project "default"`) || !strings.Contains(last, "to other members is not supported: 1 stopped") {
 			t.Errorf("it says %q", progress)
 		}
 		asked := d.read()

@@ -84,7 +84,7 @@ func TestOlderCopyOfTheReplicaIsRefused(t *testing.T) {
 	if err := errors.Join(os.RemoveAll(global), os.CopyFS(global, os.DirFS(night))); err != nil {
 		t.Fatal(err)
 	}
-	if err := one.Start(); !errors.Is(err, api.StoreDamaged) || !strings.Contains(err.Error(), "an older copy was put in its place") {
+	if err := one.Start(); !errors.Is(err, api.StoreDamaged) || !strings.Contains(err.Error(), "it was replaced by an older copy") {
 		t.Errorf("it started: %v", err)
 	}
 }

@@ -153,7 +153,7 @@ var anyListener = listen(AddressOptions{AllowDNS: true, AllowWildcard: true})
 // passwordRule refuses passwords that are too long or cannot be typed.
 func passwordRule(value string) error {
 	if len(value) > 256 || strings.ContainsFunc(value, unicode.IsControl) {
-		return errors.New("a password has at most 256 bytes and no control characters")
+		return errors.New("a password must not exceed 256 bytes or contain control characters")
 	}
 	return nil
 }

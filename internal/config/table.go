@@ -10,8 +10,8 @@ const (
 )
 
 const (
-	noOIDC          = "OpenID Connect is not supported yet, so nobody could log in with it"
-	noAuthorization = "authorization back-ends are not supported yet, so the rules would not be enforced"
+	noOIDC          = "OpenID Connect is not supported, so logins would fail"
+	noAuthorization = "authorization back-ends are not supported, so the rules would not be enforced"
 
 	day = 24 * time.Hour
 

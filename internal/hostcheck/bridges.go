@@ -23,7 +23,7 @@ func (c *Checker) checkBridges(ctx context.Context, view *state.View, member str
 	blocks, err := c.firewall.Check(ctx, bridges)
 	if err != nil {
 		return problem(api.SeverityNotice, health.HostUnchecked, "the firewall could not be checked: "+err.Error(),
-			"see whether `nft --json list ruleset` and `iptables-legacy-save` work")
+			"check that `nft --json list ruleset` and `iptables-legacy-save` work")
 	}
 	for _, b := range blocks {
 		p := api.HostProblem{Severity: api.SeverityWarning, Code: string(health.FirewallBlocks), NetworkID: ids[b.Bridge], Cause: b.Cause, Remedy: b.Remedy}

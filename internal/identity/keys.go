@@ -64,9 +64,8 @@ func (k *Keys) load(hasPeers bool) (*trust.KeyPair, error) {
 	}
 	pair, err := trust.Load(k.files(serverPair))
 	if err != nil {
-		return nil, api.Errorf(api.CertInvalid, "This server is a member of a cluster, and cannot show its key: %v", err).
-			WithHint("put both files back as they were, from a backup for example. If they are lost: move INCUS_DIR to another place, since volumes " +
-				"may be in it, start incusd, and let this server take its own place with a token of: incus cluster replace NAME")
+		return nil, api.Errorf(api.CertInvalid, "This server is a cluster member, but cannot load its key pair: %v", err).
+			WithHint("restore both files, for example from a backup. If they are lost, move INCUS_DIR aside (keep it: it may contain volumes), start incusd, and rejoin with a token from: incus cluster replace NAME")
 	}
 	return pair, nil
 }

@@ -194,7 +194,7 @@ func (r *Renewer) updateRow(ctx context.Context, body state.MemberCertificate) e
 func (r *Renewer) Replace(ctx context.Context, certPEM, keyPEM string) error {
 	if r.store().Local().Cluster().Enabled {
 		return api.Errorf(api.BadRequest, "Server certificate updates aren't supported in clusters").
-			WithHint("replace what clients see: incus cluster update-certificate CERT KEY; a member's own certificate is renewed by itself")
+			WithHint("replace the cluster certificate: incus cluster update-certificate CERT KEY; member certificates are renewed automatically")
 	}
 	pair, err := trust.CheckPair(certPEM, keyPEM, r.now())
 	if err != nil {

@@ -75,10 +75,10 @@ func TestServerInTroubleEndsADownloadSoonAndIsUsedAgainOnceItIsWell(t *testing.T
 		why     string
 		within  time.Duration
 	}{
-		"does not answer":       {silent, "it sent less than 64 KiB in 30s", time.Minute},
-		"stalls in its list":    {stall, "it sent less than", time.Minute},
+		"does not answer":       {silent, "the server sent less than 64 KiB in 30s", time.Minute},
+		"stalls in its list":    {stall, "the server sent less than", time.Minute},
 		"answers 500":           {status(500), "500 Internal Server Error", time.Minute},
-		"stalls in a file":      {onlyRoot(stall), "it sent less than 64 KiB in 30s", 3 * time.Minute},
+		"stalls in a file":      {onlyRoot(stall), "the server sent less than 64 KiB in 30s", 3 * time.Minute},
 		"answers 503 to a file": {onlyRoot(status(503)), "503 Service Unavailable", time.Minute},
 		"answers 403 to a file": {onlyRoot(status(403)), "403 Forbidden", time.Second},
 		"has not the file":      {onlyRoot(status(404)), "resource not found", time.Second},
@@ -91,7 +91,7 @@ func TestServerInTroubleEndsADownloadSoonAndIsUsedAgainOnceItIsWell(t *testing.T
 		"sends to a place without HTTPS": {func(w http.ResponseWriter, r *http.Request, _ []byte) bool {
 			http.Redirect(w, r, "http://images.example/x", http.StatusFound)
 			return true
-		}, "another place that is not allowed", time.Second},
+		}, "a location that is not allowed", time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -172,7 +172,7 @@ func (l *Listeners) reopen(addresses []string) {
 	for _, a := range addresses {
 		ln, err := l.cfg.Listen(networkOf(a), a)
 		if err != nil {
-			l.cfg.Log.Error("cannot listen again", "address", a, "err", err)
+			l.cfg.Log.Error("cannot restore the previous listener", "address", a, "err", err)
 			continue
 		}
 		l.serve(a, ln)
@@ -183,7 +183,7 @@ func (l *Listeners) serve(address string, ln net.Listener) {
 	l.open[address] = ln
 	l.wg.Go(func() {
 		if err := l.server.ServeTLS(behindProxies(newConnLimiter(ln), l.cfg.Proxies), "", ""); err != nil && !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
-			l.cfg.Log.Error("listener ended", "address", address, "err", err)
+			l.cfg.Log.Error("listener stopped", "address", address, "err", err)
 		}
 	})
 	l.cfg.Log.Info("listening", "address", address)

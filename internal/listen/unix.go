@@ -15,11 +15,11 @@ import (
 func Unix(path, group string) (net.Listener, error) {
 	const maxPath = 107 // sockaddr_un on Linux
 	if len(path) > maxPath {
-		return nil, fmt.Errorf("the socket path %s has %d bytes, the system allows %d: choose a shorter INCUS_DIR, or set INCUS_SOCKET", path, len(path), maxPath)
+		return nil, fmt.Errorf("the socket path %s is %d bytes long, the limit is %d: choose a shorter INCUS_DIR, or set INCUS_SOCKET", path, len(path), maxPath)
 	}
 	if conn, err := net.DialTimeout("unix", path, time.Second); err == nil {
 		conn.Close()
-		return nil, fmt.Errorf("Incus is already running: %s is answered", path) //nolint // text of the protocol
+		return nil, fmt.Errorf("Incus is already running: %s accepts connections", path) //nolint // text of the protocol
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -44,11 +44,11 @@ func setOwner(path, group string) error {
 	}
 	g, err := user.LookupGroup(group)
 	if err != nil {
-		return fmt.Errorf("group of the socket: %w", err)
+		return fmt.Errorf("set the socket's group: %w", err)
 	}
 	gid, err := strconv.Atoi(g.Gid)
 	if err != nil {
-		return fmt.Errorf("group of the socket: %w", err)
+		return fmt.Errorf("set the socket's group: %w", err)
 	}
 	return os.Chown(path, -1, gid)
 }

@@ -13,14 +13,14 @@ import (
 
 // addQuorum adds what every client can see in the list of members, too.
 func (s *samples) addQuorum(view *raftstore.View, own string) {
-	s.gauge("incus_cluster_quorum", "1 if a leader answers, else 0.", one(view.Stale == nil))
-	s.gauge("incus_cluster_leader", "1 if this member leads.", one(view.Leader == own))
+	s.gauge("incus_cluster_quorum", "1 if the cluster has a reachable leader, otherwise 0.", one(view.Stale == nil))
+	s.gauge("incus_cluster_leader", "1 if this member is the leader.", one(view.Leader == own))
 	counts := map[string]float64{"online": 0, "offline": 0}
 	for _, m := range view.Members() {
 		counts[liveness(view, m)]++
 	}
 	for status, n := range counts {
-		s.gauge("incus_cluster_members", "The members of the cluster by status.", n, "status", status)
+		s.gauge("incus_cluster_members", "Number of cluster members by status.", n, "status", status)
 	}
 }
 
@@ -70,7 +70,7 @@ func (s *samples) addRoles(view *raftstore.View) {
 		counts[[2]string{membership.RoleOf(view, m), statusOf(view, m)}]++
 	}
 	for by, n := range counts {
-		s.gauge("incus_cluster_roles", "The members of the cluster by database role and status.", n, "role", by[0], "status", by[1])
+		s.gauge("incus_cluster_roles", "Number of cluster members by database role and status.", n, "role", by[0], "status", by[1])
 	}
 }
 
@@ -84,9 +84,9 @@ func (s *samples) addTokens(view *raftstore.View) {
 		counts[[2]string{kind, cmp.Or(t.Ended, "open")}]++
 	}
 	for by, n := range counts {
-		s.gauge("incus_cluster_tokens", "Tokens that are open, or have ended within a week.", n, "kind", by[0], "status", by[1])
+		s.gauge("incus_cluster_tokens", "Number of tokens that are valid or became invalid within the last week.", n, "kind", by[0], "status", by[1])
 	}
-	s.gauge("incus_cluster_joining", "Servers that are admitted and no members yet.", float64(len(view.Joining())))
+	s.gauge("incus_cluster_joining", "Number of servers that are admitted but have not finished joining.", float64(len(view.Joining())))
 }
 
 func (s *samples) addWarnings(view *raftstore.View) {
@@ -97,14 +97,14 @@ func (s *samples) addWarnings(view *raftstore.View) {
 	}
 	s.counter("incus_warnings_total", "The number of active warnings.", active)
 	for kind, n := range unseen {
-		s.gauge("incus_warnings_new", "Warnings that are neither acknowledged nor resolved.", n, "warning", kind)
+		s.gauge("incus_warnings_new", "Number of warnings that are neither acknowledged nor resolved.", n, "warning", kind)
 	}
 }
 
 func (s *samples) addMembers(view *raftstore.View) {
 	slow := view.OpenWarnings(state.WarnSlow)
 	for _, m := range view.Members() {
-		s.gauge("incus_cluster_member_info", "Always 1; the labels say how a member is.", 1, "member", m.Name, "role", membership.RoleOf(view, m), "status", statusOf(view, m))
+		s.gauge("incus_cluster_member_info", "Always 1; the labels describe the member's state.", 1, "member", m.Name, "role", membership.RoleOf(view, m), "status", statusOf(view, m))
 		causes := map[string]float64{health.CauseDisk: 0, health.CauseProcessor: 0, health.CauseNetwork: 0}
 		for _, w := range slow {
 			if w.Member == m.ID {
@@ -112,7 +112,7 @@ func (s *samples) addMembers(view *raftstore.View) {
 			}
 		}
 		for cause, is := range causes {
-			s.gauge("incus_cluster_member_slow", "1 if a member is slow for that cause.", is, "member", m.Name, "cause", cause)
+			s.gauge("incus_cluster_member_slow", "1 if the member is slow for the given cause.", is, "member", m.Name, "cause", cause)
 		}
 	}
 }
@@ -120,10 +120,10 @@ func (s *samples) addMembers(view *raftstore.View) {
 func (s *samples) addContacts(known api.ClusterHealth) {
 	for _, m := range known.Members {
 		if m.Lag != nil {
-			s.gauge("incus_cluster_member_lag_entries", "The entries of the replicated log that a member lacks.", float64(*m.Lag), "member", m.Name)
+			s.gauge("incus_cluster_member_lag_entries", "Number of Raft log entries by which the member lags.", float64(*m.Lag), "member", m.Name)
 		}
 		if m.LastContactMS != nil {
-			s.gauge("incus_cluster_member_last_contact_seconds", "How long ago a member has answered the leader.", float64(*m.LastContactMS)/1000, "member", m.Name)
+			s.gauge("incus_cluster_member_last_contact_seconds", "Seconds since the member last responded to the leader.", float64(*m.LastContactMS)/1000, "member", m.Name)
 		}
 	}
 }

@@ -22,7 +22,7 @@ func (s *samples) addInstances(all []Instance) {
 				add = s.counter
 			}
 			labels := append([]string{"name", i.Name, "project", i.Project, "type", api.InstanceContainer}, v.Labels...)
-			add("incus_"+v.Name, "Of instances: "+strings.ReplaceAll(v.Name, "_", " ")+".", max(v.Value, 0), labels...)
+			add("incus_"+v.Name, "Instance metric: "+strings.ReplaceAll(v.Name, "_", " ")+".", max(v.Value, 0), labels...)
 		}
 	}
 }

@@ -10,21 +10,21 @@ import (
 // addMember adds this member's daemon, replica and machine. Some gauges have the type counter, as they do in Incus.
 func (m *Metrics) addMember(s *samples, view *raftstore.View) {
 	report := m.cfg.Report()
-	s.gauge("incus_build_info", "Always 1; the labels say which member this is and what it runs.", 1, "member", report.Name, "version", report.Build)
+	s.gauge("incus_build_info", "Always 1; the labels identify this member and its version.", 1, "member", report.Name, "version", report.Build)
 	s.counter("incus_uptime_seconds", "The daemon uptime in seconds.", time.Since(m.begun).Seconds())
 	s.counter("incus_operations_total", "The number of running operations", float64(m.cfg.Operations()))
-	s.gauge("incus_instances", "The instances on this member, whether they run or not.", float64(len(view.InstancesOn(m.cfg.ID()))))
-	s.counter("incus_cluster_applied_index", "The last entry of the replicated log that is applied here.", float64(view.Index()))
+	s.gauge("incus_instances", "Number of instances on this member, running or not.", float64(len(view.InstancesOn(m.cfg.ID()))))
+	s.counter("incus_cluster_applied_index", "Index of the last Raft log entry applied on this member.", float64(view.Index()))
 	if report.Raft != nil {
-		s.gauge("incus_cluster_term", "Raft's term, which grows with each election.", float64(report.Raft.Term))
+		s.gauge("incus_cluster_term", "Current Raft term.", float64(report.Raft.Term))
 	}
-	s.gauge("incus_cluster_pause_seconds", "How long the daemon has waited to run lately, one time in ten.", report.Pauses.P90MS/1000)
+	s.gauge("incus_cluster_pause_seconds", "90th percentile of the daemon's recent scheduling delay.", report.Pauses.P90MS/1000)
 	if report.Disk.TotalBytes > 0 {
-		s.gauge("incus_cluster_disk_size_bytes", "The size of the file system with the state directory.", float64(report.Disk.TotalBytes))
-		s.gauge("incus_cluster_disk_free_bytes", "What is free on the file system with the state directory.", float64(report.Disk.FreeBytes))
+		s.gauge("incus_cluster_disk_size_bytes", "Size of the file system that holds the state directory.", float64(report.Disk.TotalBytes))
+		s.gauge("incus_cluster_disk_free_bytes", "Free space on the file system that holds the state directory.", float64(report.Disk.FreeBytes))
 	}
 	for _, c := range append(report.Certificates, m.firstToEnd(view)...) {
-		s.gauge("incus_certificate_expiry_timestamp_seconds", "When a certificate ends; of those of clients, the first to do so.", float64(c.NotAfter.Unix()), "kind", c.Kind)
+		s.gauge("incus_certificate_expiry_timestamp_seconds", "Certificate expiry time; for client certificates, the earliest.", float64(c.NotAfter.Unix()), "kind", c.Kind)
 	}
 }
 

@@ -47,13 +47,13 @@ func Pull(ctx context.Context, transport http.RoundTripper, owner *state.Member,
 	}
 	defer response.Body.Close()
 	err = receive(ctx, &timeoutReader{response.Body, func() {
-		cancel(api.Errorf(api.Unavailable, "Cluster member %q has sent nothing for %s", owner.Name, readTimeout))
+		cancel(api.Errorf(api.Unavailable, "Cluster member %q sent no data for %s", owner.Name, readTimeout))
 	}})
 	switch cause := context.Cause(ctx); {
 	case err != nil && cause != nil:
 		return cause
 	case errors.Is(err, archive.ErrCutOff):
-		return api.Errorf(api.Unavailable, "Cluster member %q has stopped sending them", owner.Name).WithHint("see incus cluster list; then copy it again")
+		return api.Errorf(api.Unavailable, "Cluster member %q interrupted the transfer", owner.Name).WithHint("check incus cluster list, then repeat the copy")
 	}
 	return err
 }
@@ -67,7 +67,7 @@ func Pipe(ctx context.Context, send SendFunc, receive ReceiveFunc) error {
 		writer.CloseWithError(send(ctx, writer))
 	}()
 	err := receive(ctx, reader)
-	reader.CloseWithError(errors.New("the receiver has ended"))
+	reader.CloseWithError(errors.New("the receiver has stopped"))
 	<-sent
 	return err
 }
@@ -85,7 +85,7 @@ func (w *timeoutWriter) Write(b []byte) (int, error) {
 	timer := time.AfterFunc(WriteTimeout, w.onTimeout)
 	n, err := w.Writer.Write(b)
 	if !timer.Stop() && err == nil {
-		err = fmt.Errorf("the receiver has taken nothing for %s", WriteTimeout)
+		err = fmt.Errorf("the receiver accepted no data for %s", WriteTimeout)
 	}
 	return n, err
 }

@@ -29,7 +29,7 @@ func checkAddress(n Network, key string) error {
 		}
 		if name := holder.Attrs().Name; name != n.Name {
 			return api.Errorf(api.Conflict, "The address %s in %q is in use by the interface %q", ip, key, name).
-				WithHint("choose another, or let one be chosen: %s=auto", key)
+				WithHint("choose another address, or select one automatically: %s=auto", key)
 		}
 	}
 	return nil

@@ -48,7 +48,7 @@ func (m *Manager) checkBridge(n Network, formerName string) error {
 		return err
 	}
 	if link != nil && !m.isOurs(link, n) {
-		return api.Errorf(api.Conflict, "Network interface %q already exists", n.Name).WithHint("choose another name; docs/networks.md says how to end a bridge that a former daemon has left")
+		return api.Errorf(api.Conflict, "Network interface %q already exists", n.Name).WithHint("choose another name; to remove a bridge left by a previous daemon, see docs/networks.md")
 	}
 	return checkPorts(n, formerName)
 }
@@ -97,7 +97,7 @@ func (m *Manager) createBridge(n Network) (netlink.Link, error) {
 	draft := m.draftName(n)
 	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: draft, HardwareAddr: m.hardwareAddress(n)}}
 	if err := netlink.LinkAdd(bridge); err != nil {
-		return nil, fmt.Errorf("make the bridge: %w", err)
+		return nil, fmt.Errorf("create the bridge: %w", err)
 	}
 	link, err := linkByName(draft)
 	if err != nil {
@@ -111,7 +111,7 @@ func (m *Manager) createBridge(n Network) (netlink.Link, error) {
 			return nil, err
 		}
 	} else if err != nil {
-		return nil, fmt.Errorf("name the bridge: %w", err)
+		return nil, fmt.Errorf("rename the bridge: %w", err)
 	}
 	return linkByName(n.Name)
 }
@@ -137,7 +137,7 @@ func (m *Manager) setHardwareAddress(link netlink.Link, n Network) error {
 		return nil
 	}
 	if err := netlink.LinkSetHardwareAddr(link, wanted); err != nil {
-		return fmt.Errorf("give %s the MAC address %s: %w", n.Name, wanted, err)
+		return fmt.Errorf("set the MAC address of %s to %s: %w", n.Name, wanted, err)
 	}
 	return nil
 }
@@ -223,7 +223,7 @@ func setAddresses(link netlink.Link, n Network) error {
 		}
 		a.Flags = 0x02 // IFA_F_NODAD: no other host on this bridge can have the address, so the kernel need not look for one
 		if err := netlink.AddrReplace(link, a); err != nil {
-			return fmt.Errorf("give %s the address %s: %w", n.Name, text, err)
+			return fmt.Errorf("configure %s with the address %s: %w", n.Name, text, err)
 		}
 	}
 	return nil
@@ -236,7 +236,7 @@ func enableForwarding(n Network) error {
 			continue
 		}
 		if err := sysctl(path, "1"); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("let the machine route %s: %w", key, err)
+			return fmt.Errorf("enable forwarding for %s: %w", key, err)
 		}
 	}
 	return nil

@@ -115,8 +115,8 @@ func (m *Manager) checkServer(ctx context.Context, before, n Network) error {
 		return err
 	}
 	text := strings.TrimPrefix(strings.Join(strings.Fields(said.String()), " "), "dnsmasq: ")
-	return api.Errorf(api.ConfigInvalid, "The DHCP and DNS server does not take the configuration of network %q: %s", n.Name,
-		strings.Replace(text, " of stdin", ` of "raw.dnsmasq"`, 1)).WithHint("see dnsmasq(8) for what it takes")
+	return api.Errorf(api.ConfigInvalid, "dnsmasq rejected the configuration of network %q: %s", n.Name,
+		strings.Replace(text, " of stdin", ` of "raw.dnsmasq"`, 1)).WithHint("see dnsmasq(8) for the valid options")
 }
 
 // leaseArg returns the argument that identifies this network's dnsmasq among all processes.

@@ -86,7 +86,7 @@ func (m *Manager) stopOrphans() error {
 func stopAll(left []int) error {
 	for _, pid := range left {
 		if err := stopProcess(pid); err != nil {
-			return fmt.Errorf("end the DHCP and DNS server %d that an earlier daemon has left: %w", pid, err)
+			return fmt.Errorf("stop orphaned dnsmasq process %d: %w", pid, err)
 		}
 	}
 	return nil

@@ -241,12 +241,12 @@ func (s *server) stop() {
 func (s *server) failure(err error, output string) error {
 	output = strings.TrimPrefix(strings.Join(strings.Fields(output), " "), "dnsmasq: ")
 	if output == "" && err == nil {
-		return errors.New("the DHCP and DNS server has ended by itself")
+		return errors.New("dnsmasq exited unexpectedly")
 	} else if output == "" {
-		return fmt.Errorf("the DHCP and DNS server has ended: %w", err)
+		return fmt.Errorf("dnsmasq exited: %w", err)
 	}
 	output = strings.Replace(output, s.raw, `"raw.dnsmasq"`, 1)
-	return fmt.Errorf("the DHCP and DNS server has ended: %s", output)
+	return fmt.Errorf("dnsmasq exited: %s", output)
 }
 
 // tailBuffer keeps the end of a program's output.

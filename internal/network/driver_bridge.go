@@ -22,13 +22,13 @@ var bridgeKeys = map[string]rule{
 }
 
 var (
-	ownTable = support.Gap{Reason: "the NAT rules are in an nftables table of their own"}
+	ownTable = support.Gap{Reason: "the NAT rules are in a separate nftables table"}
 	noIPv4   = support.Gap{Reason: "ipv4.address is none", When: func(s support.Setting) bool { return s.Config["ipv4.address"] == "none" }}
 	noIPv6   = support.Gap{Reason: "ipv6.address is none", When: func(s support.Setting) bool { return s.Config["ipv6.address"] == "none" }}
-	noDHCPv4 = support.Gap{Reason: "DHCPv4 is off, by ipv4.dhcp or ipv4.address", When: func(s support.Setting) bool {
+	noDHCPv4 = support.Gap{Reason: "DHCPv4 is disabled by ipv4.dhcp or ipv4.address", When: func(s support.Setting) bool {
 		return s.Config["ipv4.address"] == "none" || s.Config["ipv4.dhcp"] == "false"
 	}}
-	noStatefulDHCPv6 = support.Gap{Reason: "stateful DHCPv6 is off, by ipv6.dhcp.stateful, ipv6.dhcp or ipv6.address", When: func(s support.Setting) bool {
+	noStatefulDHCPv6 = support.Gap{Reason: "stateful DHCPv6 is disabled by ipv6.dhcp.stateful, ipv6.dhcp or ipv6.address", When: func(s support.Setting) bool {
 		return s.Config["ipv6.address"] == "none" || s.Config["ipv6.dhcp"] == "false" || s.Config["ipv6.dhcp.stateful"] != "true"
 	}}
 )
@@ -53,7 +53,7 @@ func (bridgeDriver) validateName(name string) error {
 	}
 	switch {
 	case name == "all" || name == "default":
-		return api.Errorf(api.NameInvalid, "Invalid network name: the kernel has no interface called %q", name).WithHint("choose another name, such as incusbr0")
+		return api.Errorf(api.NameInvalid, "Invalid network name: the kernel reserves the interface name %q", name).WithHint("choose another name, such as incusbr0")
 	case len(name) < 2:
 		return invalid("Network interface is too short (minimum 2 characters)")
 	case len(name) > 15:

@@ -26,7 +26,7 @@ func (parentDriver) attachment(n Network) Attachment {
 func (parentDriver) checkLinks(_ *Manager, n Network, _ string) error {
 	parent := n.Config["parent"]
 	if parent == "" {
-		return api.Errorf(api.ConfigInvalid, "A network of type %q needs the key %q: an interface of the member", n.Type, "parent")
+		return api.Errorf(api.ConfigInvalid, "A network of type %q requires the key %q, the name of a host interface", n.Type, "parent")
 	}
 	link, err := find(parent)
 	if err == nil && link == nil {

@@ -113,7 +113,7 @@ func createVLAN(name string, parent netlink.Link, id int, n Network) (netlink.Li
 	gvrp := n.Config["gvrp"] == "true"
 	vlan := &netlink.Vlan{LinkAttrs: netlink.LinkAttrs{Name: name, ParentIndex: parent.Attrs().Index}, VlanId: id, Gvrp: &gvrp}
 	if err := netlink.LinkAdd(vlan); err != nil {
-		return nil, fmt.Errorf("make the VLAN interface %s: %w", name, err)
+		return nil, fmt.Errorf("create the VLAN interface %s: %w", name, err)
 	}
 	link, err := linkByName(name)
 	if err != nil {

@@ -32,7 +32,7 @@ func TestStaticAddressIsNotAllocatedToOthers(t *testing.T) {
 	if !kept["10.77.0.11"] || !kept["10.77.0.12"] {
 		t.Errorf("the containers got %v", kept)
 	}
-	if _, err := m.Plug(t.Context(), nic("c3", "")); err == nil || !strings.Contains(err.Error(), "No address is free") {
+	if _, err := m.Plug(t.Context(), nic("c3", "")); err == nil || !strings.Contains(err.Error(), "No free address") {
 		t.Errorf("one too many: %v", err)
 	}
 
@@ -45,7 +45,7 @@ func TestStaticAddressIsNotAllocatedToOthers(t *testing.T) {
 		must(t, m.startServer(n))
 	}
 	lease("10:66:6a:00:00:01", "10.77.0.20")
-	if _, err := m.Plug(t.Context(), nic("c4", "10.77.0.20")); err == nil || err.Error() != `IP address "10.77.0.20" is in use by "web1", which got it by DHCP` {
+	if _, err := m.Plug(t.Context(), nic("c4", "10.77.0.20")); err == nil || err.Error() != `IP address "10.77.0.20" is in use by "web1", which has a DHCP lease for it` {
 		t.Errorf("an address in use: %v", err)
 	}
 	lease("10:66:6a:00:00:08", "10.77.0.20")

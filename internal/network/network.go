@@ -136,7 +136,7 @@ func withCleanup(cause, cleanup error) error {
 	if cleanup == nil {
 		return cause
 	}
-	return fmt.Errorf("%w (and what was begun could not be removed: %w)", cause, cleanup)
+	return fmt.Errorf("%w (cleanup also failed: %w)", cause, cleanup)
 }
 
 // A DegradedError is the error of a network that is usable, but lacks a configured feature.
@@ -163,8 +163,8 @@ func (m *Manager) Start(ctx context.Context, n Network) error {
 		return DegradedError{explain(err)}
 	}
 	if len(missing) > 0 {
-		return DegradedError{api.Errorf(api.Unavailable, "External interface %q is not there yet", strings.Join(missing, ", ")).
-			WithHint("the bridge works without it, and takes it when it comes")}
+		return DegradedError{api.Errorf(api.Unavailable, "External interface %q does not exist yet", strings.Join(missing, ", ")).
+			WithHint("the bridge works without it, and attaches it when it appears")}
 	}
 	if err := d.checkEffective(n); err != nil {
 		return DegradedError{err}
@@ -229,9 +229,9 @@ func explain(err error) error {
 	case err == nil, errors.As(err, &reasoned):
 		return err
 	case errors.Is(err, syscall.EPERM), errors.Is(err, syscall.EACCES), errors.Is(err, fs.ErrPermission):
-		return api.Errorf(api.NotPermitted, "Not permitted: %v", err).WithHint("run incusd as root, or with the capability CAP_NET_ADMIN")
+		return api.Errorf(api.NotPermitted, "Not permitted: %v", err).WithHint("run incusd as root, or with CAP_NET_ADMIN")
 	case errors.Is(err, syscall.EOPNOTSUPP):
-		return api.Errorf(api.DriverUnavailable, "The kernel has no support for it: %v", err)
+		return api.Errorf(api.DriverUnavailable, "Not supported by the kernel: %v", err)
 	case errors.Is(err, syscall.ENOSPC):
 		return api.Errorf(api.DiskFull, "No space left on the disk: %v", err)
 	}

@@ -99,7 +99,7 @@ func (m *Manager) plug(ctx context.Context, n NIC) (Plugged, error) {
 	case "physical":
 		record.Plugged.Link = n.Parent
 	default:
-		return Plugged{}, fmt.Errorf("%q is no kind of network interface", n.Kind)
+		return Plugged{}, fmt.Errorf("Unknown NIC type %q", n.Kind)
 	}
 	if err := checkFree(record); err != nil {
 		return Plugged{}, err
@@ -158,7 +158,7 @@ func createNIC(record nicRecord, parent netlink.Link) error {
 	case "macvlan":
 		attrs.ParentIndex = parent.Attrs().Index
 		if err := netlink.LinkAdd(&netlink.Macvlan{LinkAttrs: attrs, Mode: macvlanModes[n.Mode]}); err != nil {
-			return fmt.Errorf("make an interface on %s: %w", n.Parent, err)
+			return fmt.Errorf("create an interface on %s: %w", n.Parent, err)
 		}
 		return nil
 	}
@@ -167,7 +167,7 @@ func createNIC(record nicRecord, parent netlink.Link) error {
 		hostMTU = parent.Attrs().MTU // a bridge adopts the smallest MTU of its ports
 	}
 	if err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: hostName, PeerMTU: uint32(hostMTU)}); err != nil {
-		return fmt.Errorf("make a pair of interfaces: %w", err)
+		return fmt.Errorf("create a veth pair: %w", err)
 	}
 	outer, err := linkByName(hostName)
 	if err != nil {
@@ -185,7 +185,7 @@ func createNIC(record nicRecord, parent netlink.Link) error {
 		return err
 	}
 	if err := netlink.LinkSetMaster(outer, parent); err != nil {
-		return fmt.Errorf("make %s a port of %s: %w", hostName, n.Parent, err)
+		return fmt.Errorf("attach %s to %s: %w", hostName, n.Parent, err)
 	}
 	return nil
 }

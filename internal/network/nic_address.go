@@ -34,7 +34,7 @@ func checkStatic(n Network, family, static string, filtered bool) error {
 	off := err != nil || n.Config[family+".dhcp"] == "false"
 	switch {
 	case err == nil && !subnet.Contains(ip):
-		return api.Errorf(api.BadRequest, "Device IP address %q not within network %q subnet", static, n.Name).WithHint("it is %s", subnet)
+		return api.Errorf(api.BadRequest, "Device IP address %q not within network %q subnet", static, n.Name).WithHint("the subnet is %s", subnet)
 	case err == nil && own.Equal(ip):
 		return api.Errorf(api.BadRequest, "IP address %q is assigned to parent managed network device %q", static, n.Name)
 	case filtered:

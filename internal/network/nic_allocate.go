@@ -85,7 +85,7 @@ func (m *Manager) pick(n NIC) (string, error) {
 			}
 		}
 	}
-	return "", api.Errorf(api.Conflict, "No address is free on network %q", n.Settings.Host.Network)
+	return "", api.Errorf(api.Conflict, "No free address on network %q", n.Settings.Host.Network)
 }
 
 func inRanges(ip net.IP, ranges string) bool {
@@ -118,7 +118,7 @@ func (m *Manager) taken(n NIC) (map[string]string, error) {
 	for _, file := range files {
 		text, err := os.ReadFile(filepath.Join(dir, file.Name()))
 		if err != nil {
-			return nil, fmt.Errorf("read the hosts of a bridge: %w", err)
+			return nil, fmt.Errorf("read the DHCP reservations of a bridge: %w", err)
 		}
 		for line := range strings.Lines(string(text)) {
 			parts := strings.Split(strings.TrimSpace(line), ",")

@@ -90,8 +90,8 @@ func (m *Manager) filter(ctx context.Context, n NIC, hostName string) error {
 		return nil
 	}
 	if Firewall() == "none" {
-		return api.Errorf(api.DriverUnavailable, "Filters and limits of what an instance sends need nft, which is not installed").
-			WithHint("install the package nftables")
+		return api.Errorf(api.DriverUnavailable, "NIC filtering and egress limits require nft, which is not installed").
+			WithHint("install the nftables package")
 	}
 	return m.firewall.install(ctx, c)
 }

@@ -56,7 +56,7 @@ func configureLink(link netlink.Link, mtu int, mac string) error {
 		err = netlink.LinkSetHardwareAddr(link, address)
 	}
 	if err != nil {
-		return fmt.Errorf("give %s the MAC address %s: %w", link.Attrs().Name, mac, err)
+		return fmt.Errorf("set the MAC address of %s to %s: %w", link.Attrs().Name, mac, err)
 	}
 	return nil
 }

@@ -107,7 +107,7 @@ func (m *Manager) set(ctx context.Context, n NIC, hostName string) error {
 		return err
 	}
 	if err := limitIngress(outer, n.Settings.Ingress); err != nil {
-		return fmt.Errorf("limit what %s receives: %w", n.Device, err)
+		return fmt.Errorf("set the ingress limit of %s: %w", n.Device, err)
 	}
 	if err := m.addHost(n); err != nil {
 		return err
@@ -193,7 +193,7 @@ func addRoutes(n NIC, hostName string) error {
 			return err
 		}
 		if err := addRoute(route); err != nil {
-			return api.Errorf(api.Conflict, "The route to %s cannot be added: %v", subnet, err)
+			return api.Errorf(api.Conflict, "Cannot add the route to %s: %v", subnet, err)
 		}
 	}
 	return nil
@@ -209,7 +209,7 @@ func addRoute(route *netlink.Route) error {
 	if unknown != nil || len(same) > 0 {
 		return unknown
 	}
-	return errors.New("this machine has another one")
+	return errors.New("the host has a conflicting route")
 }
 
 func removeRoutes(n NIC, hostName string) error {

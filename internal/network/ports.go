@@ -36,14 +36,14 @@ func parsePort(entry string) (port, error) {
 		p.parent = strings.TrimSpace(parts[1])
 		id, err := strconv.Atoi(strings.TrimSpace(parts[2]))
 		if err != nil || id < 1 || id > 4094 {
-			return port{}, fmt.Errorf("%q has no VLAN from 1 to 4094 at its end", entry)
+			return port{}, fmt.Errorf("%q does not end in a VLAN ID from 1 to 4094", entry)
 		}
 		p.vlan = id
 		if err := checkInterfaceName(p.parent); err != nil {
 			return port{}, err
 		}
 	} else if len(parts) != 1 {
-		return port{}, fmt.Errorf("%q is neither an interface's name nor NAME/PARENT/VLAN", entry)
+		return port{}, fmt.Errorf("%q is neither an interface name nor NAME/PARENT/VLAN", entry)
 	}
 	return p, checkInterfaceName(p.name)
 }
@@ -99,7 +99,7 @@ func (p port) check(link netlink.Link, bridge, former string) error {
 			return err
 		}
 		if !ok || vlan.VlanId != p.vlan || parent == nil || parent.Attrs().Index != vlan.ParentIndex {
-			return api.Errorf(api.ConfigInvalid, "External interface %q is there already, and is not VLAN %d of %q", p.name, p.vlan, p.parent)
+			return api.Errorf(api.ConfigInvalid, "External interface %q already exists and is not VLAN %d of %q", p.name, p.vlan, p.parent)
 		}
 	}
 	switch {
@@ -142,7 +142,7 @@ func (m *Manager) attach(bridge netlink.Link, n Network) (absent []string, err e
 			continue
 		}
 		if err := errors.Join(netlink.LinkSetMaster(link, bridge), netlink.LinkSetUp(link)); err != nil {
-			return nil, fmt.Errorf("make %s a port of %s: %w", p.name, n.Name, err)
+			return nil, fmt.Errorf("attach %s to %s: %w", p.name, n.Name, err)
 		}
 	}
 	return absent, nil
@@ -212,7 +212,7 @@ func detach(name string, n Network) error {
 		return nil
 	}
 	if err := netlink.LinkSetNoMaster(link); err != nil {
-		return fmt.Errorf("take %s out of %s: %w", name, n.Name, err)
+		return fmt.Errorf("detach %s from %s: %w", name, n.Name, err)
 	}
 	return nil
 }

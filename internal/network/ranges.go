@@ -50,7 +50,7 @@ func checkRouterRangesOf(family, managed string, config map[string]string) error
 		}
 		if given == "" {
 			return api.Errorf(api.ConfigInvalid, "%q must be used in conjunction with non-overlapping %q when DHCP is enabled", family+".ovn.ranges", family+".dhcp.ranges").
-				WithHint("say with %s=FIRST-LAST which addresses DHCP may give", family+".dhcp.ranges")
+				WithHint("set the DHCP range with %s=FIRST-LAST", family+".dhcp.ranges")
 		}
 		for _, g := range api.ParseList(given) {
 			from, to, err := parseRange(g)
@@ -75,7 +75,7 @@ func checkDHCPRanges(n Network) error {
 		}
 		for _, r := range api.ParseList(n.Config[f.family+".dhcp.ranges"]) {
 			if first, last, err := parseRange(r); err == nil && (!subnet.Contains(first) || !subnet.Contains(last)) {
-				return api.Errorf(api.ConfigInvalid, "DHCP cannot give the addresses %s in %q: the bridge is in the network %s", r, f.family+".dhcp.ranges", subnet).
+				return api.Errorf(api.ConfigInvalid, "The DHCP range %s in %q is outside the bridge's subnet %s", r, f.family+".dhcp.ranges", subnet).
 					WithHint("change the range or the address: incus network set %s %s.dhcp.ranges=FIRST-LAST", n.Name, f.family)
 			}
 		}

@@ -39,7 +39,7 @@ func (m *Manager) releaseLeasesOf(h Host, mac string) error {
 	}
 	for _, line := range own {
 		if err := release(bridge.Name, strings.Fields(line)); err != nil {
-			return fmt.Errorf("end the lease of %s: %w", mac, err)
+			return fmt.Errorf("release the lease of %s: %w", mac, err)
 		}
 	}
 	return nil

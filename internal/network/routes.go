@@ -44,7 +44,7 @@ func checkRoutes(bridge string, subnets ...string) error {
 	routes, err := listRoutes(nil)
 	for _, r := range routes {
 		if slices.Contains(subnets, r.Dst.String()) && (link == nil || r.LinkIndex != link.Attrs().Index) {
-			return api.Errorf(api.Conflict, "The host already routes %s through another interface than %q", r.Dst, bridge).
+			return api.Errorf(api.Conflict, "The host already routes %s through an interface other than %q", r.Dst, bridge).
 				WithHint("delete that route, or remove the subnet from the network's ipv4.routes or ipv6.routes")
 		}
 	}

@@ -20,7 +20,7 @@ func anyText(value string) (string, error) { return value, nil }
 func boolean(value string) (string, error) {
 	on, ok := api.ParseBool(value)
 	if !ok {
-		return "", fmt.Errorf("%q is no boolean", value)
+		return "", fmt.Errorf("%q is not a boolean", value)
 	}
 	return strconv.FormatBool(on), nil
 }
@@ -51,7 +51,7 @@ func listOf(each rule) rule {
 
 func between(value string, least, most int) (string, error) {
 	if n, err := strconv.Atoi(value); err != nil || n < least || n > most {
-		return "", fmt.Errorf("%q is no number from %d to %d", value, least, most)
+		return "", fmt.Errorf("%q is not a number from %d to %d", value, least, most)
 	}
 	return value, nil
 }
@@ -64,7 +64,7 @@ func vlan(value string) (string, error) { return between(value, 0, 4094) }
 func mac(value string) (string, error) {
 	parsed, err := net.ParseMAC(value)
 	if err != nil || len(parsed) != 6 {
-		return "", fmt.Errorf("%q is no MAC address", value)
+		return "", fmt.Errorf("%q is not a MAC address", value)
 	}
 	return parsed.String(), nil
 }
@@ -86,7 +86,7 @@ func ip(version int) rule {
 	return func(value string) (string, error) {
 		parsed := net.ParseIP(value)
 		if !isFamily(parsed, version) {
-			return "", fmt.Errorf("%q is no IPv%d address", value, version)
+			return "", fmt.Errorf("%q is not an IPv%d address", value, version)
 		}
 		return parsed.String(), nil
 	}
@@ -95,7 +95,7 @@ func ip(version int) rule {
 func anyIP(value string) (string, error) {
 	parsed := net.ParseIP(value)
 	if parsed == nil {
-		return "", fmt.Errorf("%q is no IP address", value)
+		return "", fmt.Errorf("%q is not an IP address", value)
 	}
 	return parsed.String(), nil
 }
@@ -115,10 +115,10 @@ func hostIn(version int) rule {
 	return func(value string) (string, error) {
 		address, subnet, err := net.ParseCIDR(value)
 		if err != nil || !isFamily(address, version) {
-			return "", fmt.Errorf("%q is no IPv%d address with a prefix, such as %s", value, version, map[int]string{4: "10.0.0.1/24", 6: "fd42::1/64"}[version])
+			return "", fmt.Errorf("%q is not an IPv%d address in CIDR notation, such as %s", value, version, map[int]string{4: "10.0.0.1/24", 6: "fd42::1/64"}[version])
 		}
 		if address.Equal(subnet.IP) {
-			return "", fmt.Errorf("%q is the network's own address; give that of a host in it", value)
+			return "", fmt.Errorf("%q is the network address; use a host address in that subnet", value)
 		}
 		return (&net.IPNet{IP: address, Mask: subnet.Mask}).String(), nil
 	}
@@ -129,7 +129,7 @@ func subnet(version int) rule {
 	return func(value string) (string, error) {
 		address, network, err := net.ParseCIDR(value)
 		if err != nil || !isFamily(address, version) || !address.Equal(network.IP) {
-			return "", fmt.Errorf("%q is no IPv%d network, such as %s", value, version, map[int]string{4: "10.0.0.0/24", 6: "fd42::/64"}[version])
+			return "", fmt.Errorf("%q is not an IPv%d network, such as %s", value, version, map[int]string{4: "10.0.0.0/24", 6: "fd42::/64"}[version])
 		}
 		return network.String(), nil
 	}
@@ -139,7 +139,7 @@ func ipRange(version int) rule {
 	return func(value string) (string, error) {
 		first, last, err := parseRange(value)
 		if err != nil || !isFamily(first, version) || !isFamily(last, version) {
-			return "", fmt.Errorf("%q is no range of IPv%d addresses, such as FIRST-LAST", value, version)
+			return "", fmt.Errorf("%q is not an IPv%d address range (FIRST-LAST)", value, version)
 		}
 		return first.String() + "-" + last.String(), nil
 	}
@@ -150,7 +150,7 @@ func parseRange(value string) (first, last net.IP, err error) {
 	from, to, _ := strings.Cut(value, "-")
 	first, last = net.ParseIP(from), net.ParseIP(to)
 	if first == nil || last == nil || bytes.Compare(first.To16(), last.To16()) > 0 {
-		return nil, nil, fmt.Errorf("%q is no range", value)
+		return nil, nil, fmt.Errorf("%q is not a range", value)
 	}
 	return first, last, nil
 }
@@ -159,7 +159,7 @@ func parseRange(value string) (first, last net.IP, err error) {
 func dhcpRoutes(value string) (string, error) {
 	parts := api.ParseList(value)
 	if len(parts)%2 != 0 {
-		return "", fmt.Errorf("%q is no list of networks, each followed by its gateway, such as 10.1.0.0/16,10.0.0.9", value)
+		return "", fmt.Errorf("%q is not a list of subnet and gateway pairs, such as 10.1.0.0/16,10.0.0.9", value)
 	}
 	for i, part := range parts {
 		check := subnet(4)
@@ -180,7 +180,7 @@ func leaseTime(value string) (string, error) {
 	digits := strings.TrimRight(value, "wdhmsWDHMS")
 	_, err := strconv.ParseUint(digits, 10, 31)
 	if value != "infinite" && (err != nil || len(value)-len(digits) > 1) {
-		return "", fmt.Errorf("%q is no time of a lease, such as 45m, 12h, 7d or infinite", value)
+		return "", fmt.Errorf("%q is not a lease time, such as 45m, 12h, 7d or infinite", value)
 	}
 	return value, nil
 }

@@ -44,7 +44,7 @@ func ValidateName(kind, name string) error {
 
 func checkInterfaceName(name string) error {
 	if name == "" || name == "." || name == ".." || len(name) > 15 || strings.ContainsAny(name, "/: \t\r\n\x00") {
-		return fmt.Errorf("%q cannot be an interface's name", name)
+		return fmt.Errorf("%q is not a valid interface name", name)
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func unknown(name, key string) error {
 			return api.Errorf(api.ConfigInvalid, "Invalid option for network %q option %q: %s", name, key, why)
 		}
 	}
-	return api.Errorf(api.ConfigInvalid, "Invalid option for network %q option %q", name, key).WithHint("see docs/configuration.md for the options of each type; your own begin with user.")
+	return api.Errorf(api.ConfigInvalid, "Invalid option for network %q option %q", name, key).WithHint("docs/configuration.md lists the options of each type; custom keys must start with user.")
 }
 
 // MemberSpecific reports whether each member has a value of its own for a key of a network.

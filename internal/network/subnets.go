@@ -67,7 +67,7 @@ func unused(choose func() string) (string, error) {
 			return candidate, nil
 		}
 	}
-	return "", api.Errorf(api.Conflict, "No subnet is free on this machine").WithHint("give the addresses yourself: ipv4.address=10.0.0.1/24")
+	return "", api.Errorf(api.Conflict, "No free subnet on this host").WithHint("set the subnet explicitly: ipv4.address=10.0.0.1/24")
 }
 
 func overlaps(route, subnet *net.IPNet) bool {

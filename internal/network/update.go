@@ -38,7 +38,7 @@ func (m *Manager) Update(ctx context.Context, before, next Network) error {
 			failed = m.restartServices(before, before)
 		}
 		if failed != nil {
-			return RollbackError{fmt.Errorf("%w (and the network could not be made what it was: %w)", explain(err), failed)}
+			return RollbackError{fmt.Errorf("%w (rollback also failed: %w)", explain(err), failed)}
 		}
 		return explain(err)
 	}

@@ -63,7 +63,7 @@ func Do(ctx context.Context, way http.RoundTripper, call Call, out any) error {
 	defer resp.Body.Close()
 	var envelope api.Response
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxAnswer)).Decode(&envelope); err != nil {
-		return fmt.Errorf("answer of %s to %s: %w", call.Address, call.Path, err)
+		return fmt.Errorf("response of %s to %s: %w", call.Address, call.Path, err)
 	}
 	if envelope.Type == api.ErrorResponse {
 		date, _ := http.ParseTime(resp.Header.Get("Date")) // zero if there is none
@@ -73,7 +73,7 @@ func Do(ctx context.Context, way http.RoundTripper, call Call, out any) error {
 		return nil
 	}
 	if err := json.Unmarshal(envelope.Metadata, out); err != nil {
-		return fmt.Errorf("answer of %s to %s: %w", call.Address, call.Path, err)
+		return fmt.Errorf("response of %s to %s: %w", call.Address, call.Path, err)
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func Open(ctx context.Context, way http.RoundTripper, call Call) (*http.Response
 	defer resp.Body.Close()
 	var envelope api.Response
 	if err := json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&envelope); err != nil {
-		return nil, fmt.Errorf("answer of %s to %s: %s", call.Address, call.Path, resp.Status)
+		return nil, fmt.Errorf("response of %s to %s: %s", call.Address, call.Path, resp.Status)
 	}
 	return nil, &Refusal{Err: refusalOf(envelope)}
 }

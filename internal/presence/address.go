@@ -130,8 +130,8 @@ func (a *Announcer) explainNoQuorum(ctx context.Context, store *raftstore.Store,
 	if problem == "" {
 		return err
 	}
-	return api.Errorf(api.NoQuorum, "No quorum: no other member answers, and this one is not at its own address: %s", problem).
-		WithHint("if the other members have got other addresses, too: stop all daemons, and give each the same new list with incus admin cluster edit; see docs/recover.md")
+	return api.Errorf(api.NoQuorum, "No quorum: no other member responds, and this member is not reachable at its recorded address: %s", problem).
+		WithHint("if the other members' addresses have changed too, stop all daemons and apply the same new list on each with incus admin cluster edit; see docs/recover.md")
 }
 
 // move saves and announces the address. It restores the former address if the cluster rejects the new one. If the
@@ -161,7 +161,7 @@ func (a *Announcer) move(ctx context.Context, store *raftstore.Store, address st
 	}
 	undo := map[string]string{config.ClusterAddress: before[config.ClusterAddress], config.CoreAddress: before[config.CoreAddress]}
 	if undoErr := a.cfg.Local.SetConfig(undo); undoErr != nil {
-		a.cfg.Log.Error("cannot restore the former address", "err", undoErr)
+		a.cfg.Log.Error("cannot restore the previous address", "err", undoErr)
 	}
 	return err
 }

@@ -123,7 +123,6 @@ func (c CloneDetector) queryAddresses(ctx context.Context, members []*state.Memb
 }
 
 func errCloned(name, address, dir string) *api.Error {
-	return api.Errorf(api.MemberCopied, "This server is a copy of member %q, which runs at %s with the same key and store", name, address).
-		WithHint("to make this one a new server: stop incusd here, move %s to another place, and start incusd; it may join under a name of its own then. "+
-			"If this one is to be %s from now on: stop incusd at %s for good, and restart it here", dir, name, address)
+	return api.Errorf(api.MemberCopied, "This server is a copy of member %q, which is running at %s with the same key and store", name, address).
+		WithHint("to use it as a new server, stop incusd here, move %s aside and start incusd; it can then join under a new name. To keep it as %s, permanently stop incusd at %s and restart it here", dir, name, address)
 }

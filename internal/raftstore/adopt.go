@@ -45,11 +45,11 @@ func (s *Store) Position() state.MemberReadmit {
 // follow it and no other member gives the state. After any other error the caller may try again.
 func (s *Store) FetchPresent(ctx context.Context) (*state.View, error) {
 	if s.votes() {
-		why := "This member was shut out by a recovery"
+		why := "This member was fenced by a recovery"
 		if reason := s.fenceReason.Load(); reason != nil {
 			why = reason.Message
 		}
-		return nil, api.Errorf(api.MemberFenced, "%s; it had a vote, so it may hold changes that the recovered cluster lost, and cannot follow it", why)
+		return nil, api.Errorf(api.MemberFenced, "%s; as a voter it may hold changes that the recovered cluster lost, so it cannot rejoin automatically", why)
 	}
 	var final, all error
 	for _, id := range s.peerIDs() {
@@ -65,7 +65,7 @@ func (s *Store) FetchPresent(ctx context.Context) (*state.View, error) {
 	if final != nil {
 		return nil, final
 	}
-	return nil, fmt.Errorf("no member gave the state of the recovered cluster: %w", all)
+	return nil, fmt.Errorf("no member provided the recovered cluster's state: %w", all)
 }
 
 // votes reports whether this member has a vote in the latest configuration in its log.
@@ -105,10 +105,10 @@ func (s *Store) fetchFrom(ctx context.Context, id string) (*state.View, error) {
 	}
 	fresh := state.New()
 	if err := fresh.Restore(r); err != nil {
-		return nil, fmt.Errorf("the state that member %s gave: %w", id, err)
+		return nil, fmt.Errorf("state received from member %s: %w", id, err)
 	}
 	if got := LineageOf(fresh.View()); s.lineage().of(got) != kinNewer {
-		return nil, fmt.Errorf("member %s gave the state of %s", id, got)
+		return nil, fmt.Errorf("member %s sent the state of %s", id, got)
 	}
 	return fresh.View(), nil
 }
@@ -126,7 +126,7 @@ func (s *Store) serveAdoption(conn net.Conn, st *stream, h hello) {
 	view, err := s.presentFor(h, req)
 	if err != nil {
 		if err := writeMessage(conn, adoptReply{Error: api.AsError(err)}); err != nil {
-			s.cfg.Logger.Debug("a refusal was not delivered", "member", h.From, "err", err)
+			s.cfg.Logger.Debug("cannot deliver rejection", "member", h.From, "err", err)
 		}
 		return
 	}
@@ -134,7 +134,7 @@ func (s *Store) serveAdoption(conn net.Conn, st *stream, h hello) {
 		return
 	}
 	if err := view.Persist(conn); err != nil {
-		s.cfg.Logger.Warn("a member that follows the recovered cluster did not get its state", "member", h.From, "err", err)
+		s.cfg.Logger.Warn("cannot send the recovered state to a rejoining member", "member", h.From, "err", err)
 	}
 }
 
@@ -147,7 +147,7 @@ func (s *Store) presentFor(h hello, req adoptRequest) (*state.View, error) {
 	view, err := s.Read(ctx)
 	if s.excluded() != nil {
 		// This member is excluded itself. The reason for that does not apply to the member that asks.
-		return nil, api.Errorf(api.Unavailable, "this member is out of the cluster itself")
+		return nil, api.Errorf(api.Unavailable, "this member is itself removed or fenced")
 	}
 	if err != nil {
 		return nil, err
@@ -168,7 +168,7 @@ func (s *Store) Readmit(ctx context.Context, at state.MemberReadmit) error {
 // Readmit takes back a member that a recovery had fenced.
 func (c *calls) Readmit(args *state.MemberReadmit, reply *ReadyReply) error {
 	if args.ID != c.from {
-		return errors.New("a member can only be readmitted by itself")
+		return errors.New("a member can only request its own readmission")
 	}
 	cmd, err := state.NewCommand(state.KindMemberReadmit, uuid.NewString(), c.store.cfg.Now().UTC(), nil, *args)
 	if err != nil {

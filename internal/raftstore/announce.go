@@ -30,7 +30,7 @@ func (c *calls) Announce(args *AnnounceArgs, reply *AnnounceReply) error {
 		return err
 	}
 	if c.store.cfg.OnAnnounce == nil {
-		reply.Err = api.Errorf(api.Unavailable, "this member takes no addresses")
+		reply.Err = api.Errorf(api.Unavailable, "this member does not accept address announcements")
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(c.store.ctx, c.store.cfg.Timing.Call)
@@ -98,7 +98,7 @@ func (s *Store) AnnounceTo(ctx context.Context, id, address string, unseen bool)
 		if errors.Is(err, errUnreached) {
 			return false, err
 		}
-		return false, api.Errorf(api.OutcomeUnknown, "Outcome unknown: member %s was told the address, and did not answer (%v)", id, err)
+		return false, api.Errorf(api.OutcomeUnknown, "Outcome unknown: the address was sent to member %s, which did not respond (%v)", id, err)
 	}
 	if reply.Err != nil {
 		return true, reply.Err

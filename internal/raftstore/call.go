@@ -143,7 +143,7 @@ func (c *calls) Term(_ *struct{}, reply *TermReply) error {
 // disk here.
 func (c *calls) Commit(notice *CommitNotice, _ *struct{}) error {
 	if notice.Leader != c.from || c.known() != nil {
-		return errors.New("a notice of another member's commit")
+		return errors.New("commit notice names another member as its sender")
 	}
 	c.store.follow(c.store.ctx, *notice)
 	return nil

@@ -188,7 +188,7 @@ func (c *Config) validate() error {
 	case c.ClusterID == "":
 		return errors.New("raftstore: no cluster ID")
 	case c.Dir == "":
-		return errors.New("raftstore: no folder")
+		return errors.New("raftstore: no directory")
 	case c.Dial == nil:
 		return errors.New("raftstore: no dialer")
 	case c.Certificate == nil:

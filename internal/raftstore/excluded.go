@@ -113,7 +113,7 @@ func (s *Store) refusal(id, fingerprint string) *welcome {
 	if r, ok := s.fsm.state.View().Removed(id); ok && r.Fingerprint == fingerprint {
 		return &welcome{Error: r.Refusal(), Removed: r}
 	}
-	return &welcome{Error: api.Errorf(api.NotAuthorized, "the certificate %.12s is not that of a member known here", fingerprint)}
+	return &welcome{Error: api.Errorf(api.NotAuthorized, "the certificate %.12s does not belong to a known member", fingerprint)}
 }
 
 // Fence permanently excludes this member from its cluster, for a reason other than its removal. Calls that wait for
@@ -122,7 +122,7 @@ func (s *Store) Fence(reason *api.Error) {
 	if !s.fenceReason.CompareAndSwap(nil, reason) {
 		return
 	}
-	s.cfg.Logger.Error("this member takes no part in its cluster any more", "reason", reason.Reason, "err", reason.Message)
+	s.cfg.Logger.Error("this member no longer participates in its cluster", "reason", reason.Reason, "err", reason.Message)
 	s.stopRaft() // the files stay open, to show the state
 	s.conns.closeIf(func(string) bool { return true })
 	s.clients.closeAll()

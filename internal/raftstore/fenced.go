@@ -91,7 +91,7 @@ func (s *Store) tell(ctx context.Context, ids []string) {
 			defer func() { <-slots }()
 			conn, err := s.dial(ctx, id, purposeCall)
 			if err != nil {
-				s.cfg.Logger.Debug("a fenced member was told", "member", id, "err", err)
+				s.cfg.Logger.Debug("notified a fenced member", "member", id, "err", err)
 				return
 			}
 			conn.Close() // the member has this incarnation's state, and is about to be readmitted

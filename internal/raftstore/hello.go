@@ -81,10 +81,10 @@ func clientTLS(own tls.Certificate, peer Peer, now func() time.Time) *tls.Config
 		InsecureSkipVerify: true, // the exact certificate is required instead
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if cs.NegotiatedProtocol != ALPN {
-				return api.Errorf(api.FingerprintMatch, "the other side is not a cluster member")
+				return api.Errorf(api.FingerprintMatch, "the peer is not a cluster member")
 			}
 			if !peer.shows(cs.PeerCertificates, now()) {
-				return api.Errorf(api.FingerprintMatch, "the other side shows the certificate %.12s, expected %.12s", fingerprintOf(cs.PeerCertificates), peer.Fingerprint)
+				return api.Errorf(api.FingerprintMatch, "the peer presented the certificate %.12s, expected %.12s", fingerprintOf(cs.PeerCertificates), peer.Fingerprint)
 			}
 			return nil
 		},
@@ -126,7 +126,7 @@ func readMessage(r *bufio.Reader, v any) error {
 		return err
 	}
 	if len(line) > maxHello {
-		return errors.New("opening message is too long")
+		return errors.New("handshake message is too long")
 	}
 	return json.Unmarshal(line, v)
 }

@@ -15,10 +15,10 @@ import (
 )
 
 var (
-	errNotLeader = errors.New("this member does not lead")
+	errNotLeader = errors.New("this member is not the leader")
 	// errStopped is about this server only. The other members may well have a quorum.
-	errStopped error = api.Errorf(api.Unavailable, "The replicated store of this server is being closed").
-			WithHint("ask another member, or try again when this one is back")
+	errStopped error = api.Errorf(api.Unavailable, "The replicated store on this server is shutting down").
+			WithHint("use another member, or try again after this one has restarted")
 )
 
 // leadership is what this member knows about who leads.
@@ -196,7 +196,7 @@ func (s *Store) declareUntilDone(ctx context.Context, term uint64) bool {
 		if err == nil {
 			return true
 		}
-		s.cfg.Logger.Warn("could not begin to lead", "term", term, "err", err)
+		s.cfg.Logger.Warn("cannot assume leadership", "term", term, "err", err)
 		select {
 		case <-time.After(retryPause):
 		case <-ctx.Done():

@@ -99,9 +99,9 @@ func (s *Store) lineage() Lineage {
 func fencedBy(view *state.View) *api.Error {
 	r, ok := view.Recovery()
 	if !ok {
-		return api.Errorf(api.MemberFenced, "This member was shut out by a recovery of its cluster")
+		return api.Errorf(api.MemberFenced, "This member was fenced by a recovery of its cluster")
 	}
-	return api.Errorf(api.MemberFenced, "This member was shut out when the cluster was recovered on member %q at %s, as incarnation %d",
+	return api.Errorf(api.MemberFenced, "This member was fenced when the cluster was recovered on member %q at %s, as incarnation %d",
 		r.Name, r.At.Format(time.RFC3339), r.Incarnation)
 }
 
@@ -109,10 +109,10 @@ func fencedBy(view *state.View) *api.Error {
 func refuseSplitBrain(own Lineage, view *state.View, other Lineage) *api.Error {
 	here := own.String()
 	if r, ok := view.Recovery(); ok {
-		here = fmt.Sprintf("%s, from the copy of %q at %s", own, r.Name, r.At.Format(time.RFC3339))
+		here = fmt.Sprintf("%s, from the replica of %q at %s", own, r.Name, r.At.Format(time.RFC3339))
 	}
-	return api.Errorf(api.MemberFenced, "The cluster was recovered twice, on members that did not know of each other: here as %s; there as %s", here, other).
-		WithHint("both go on and keep all they have; choose one, save what you need of the other, and end that one: see docs/recover.md")
+	return api.Errorf(api.MemberFenced, "The cluster was recovered twice, independently: here as %s; there as %s", here, other).
+		WithHint("both clusters keep running with their data; choose one, copy what you need from the other, and shut that one down: see docs/recover.md")
 }
 
 // judgeLineage decides about a connection between this member and another one that it knows. newer is set if the
@@ -123,7 +123,7 @@ func judgeLineage(own Lineage, view *state.View, other Lineage) (refusal *api.Er
 	case kinOlder:
 		return fencedBy(view), false
 	case kinNewer:
-		return api.Errorf(api.MemberFenced, "The cluster was recovered, as incarnation %d, without this member, which is of incarnation %d", other.Incarnation, own.Incarnation), true
+		return api.Errorf(api.MemberFenced, "The cluster was recovered as incarnation %d without this member, which is at incarnation %d", other.Incarnation, own.Incarnation), true
 	case kinDiverged:
 		return refuseSplitBrain(own, view, other), false
 	}

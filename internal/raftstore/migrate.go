@@ -22,7 +22,7 @@ func (d *disk) readJournal() ([]*raft.Log, error) {
 	path := journalFile(d.dir)
 	data, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, damaged("%s is missing, which has the newest entries", path)
+		return nil, damaged("%s is missing; it holds the newest entries", path)
 	}
 	if err != nil {
 		return nil, logError(path, err)

@@ -116,7 +116,7 @@ var keyCurrentTerm = []byte("CurrentTerm")
 // note names that directory yet.
 func Build(dir string, view *state.View, term uint64) error {
 	if err := os.RemoveAll(dir); err != nil {
-		return diskError("clear the folder of the new store", err)
+		return diskError("clear the directory of the new store", err)
 	}
 	d, err := openDisk(&Config{Dir: dir, Create: true, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {

@@ -27,7 +27,7 @@ func Present(ctx context.Context, link Link, address string, peers []Peer) (id s
 				return nil
 			}
 		}
-		return api.Errorf(api.FingerprintMatch, "%s is no member of that cluster", address)
+		return api.Errorf(api.FingerprintMatch, "%s is not a member of that cluster", address)
 	}
 	conn := tls.Client(raw, config)
 	if err := conn.HandshakeContext(ctx); err != nil {

@@ -341,7 +341,7 @@ func (s *Store) askTerms(ctx context.Context, ids []string, term uint64, need in
 				return nil
 			}
 		case <-ctx.Done():
-			return errors.New("a majority of the voters did not answer the leader in time")
+			return errors.New("a majority of the voters did not respond to the leader in time")
 		}
 	}
 	return errors.New("a majority of the voters does not follow this leader")

@@ -39,7 +39,7 @@ func (s *Store) askUntilAnswered(ctx context.Context, method string, args any) e
 		select {
 		case <-time.After(retryPause):
 		case <-ctx.Done():
-			return fmt.Errorf("no leader took this server in: %w (%v)", ctx.Err(), last)
+			return fmt.Errorf("no leader added this server: %w (%v)", ctx.Err(), last)
 		case <-s.closed:
 			return errStopped
 		}

@@ -28,8 +28,7 @@ import (
 type RollbackError struct{ From, To uint64 }
 
 func (e *RollbackError) Error() string {
-	return fmt.Sprintf("entries %d to %d of the replicated log, which had been acknowledged, were taken back: "+
-		"the files of another member were replaced by an older copy, and its cluster went on from there", e.From, e.To)
+	return fmt.Sprintf("acknowledged entries %d to %d of the replicated log were rolled back: another member's files were replaced by an older copy, and its cluster continued from there", e.From, e.To)
 }
 
 // Unwrap gives the error a reason, for the requests that end with it.

@@ -215,7 +215,7 @@ func (s *Store) bootstrap(conf *raft.Config, logs raft.LogStore, stable raft.Sta
 	if errors.Is(err, raft.ErrCantBootstrap) {
 		return nil
 	}
-	return diskError("make the store", err)
+	return diskError("create the store", err)
 }
 
 // replay fills the tables from the newest snapshot, and from the log up to the commit hint. Raft itself considers
@@ -247,7 +247,7 @@ func (s *Store) replay() error {
 		return damaged("%s: %v", logFile(s.cfg.Dir), err)
 	}
 	if held := rolledBack.hint(s.cfg.Held); max(last, from-1) < held {
-		return damaged("%s ends at entry %d, and has had entry %d: an older copy was put in its place", logFile(s.cfg.Dir), max(last, from-1), held)
+		return damaged("%s ends at entry %d, but previously had entry %d: it was replaced by an older copy", logFile(s.cfg.Dir), max(last, from-1), held)
 	}
 	s.fsm.silentUntil = last
 	return s.replayLog(from, min(last, rolledBack.hint(s.cfg.CommitHint)))
@@ -301,7 +301,7 @@ func (s *Store) watchVote() {
 		view := s.fsm.state.View()
 		if now := len(view.Servers()) > 0 && !view.IsVoter(s.cfg.ID); now != nonVoter {
 			if err := s.setElectionTimeout(now); err != nil {
-				s.cfg.Logger.Error("Raft's time-outs could not be changed", "err", err)
+				s.cfg.Logger.Error("cannot change Raft timeouts", "err", err)
 			}
 			nonVoter = now
 		}

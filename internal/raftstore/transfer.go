@@ -25,7 +25,7 @@ type TransferReply struct {
 // Transfer makes this member, which leads, hand leadership to another one.
 func (c *calls) Transfer(args *TransferArgs, reply *TransferReply) error {
 	if m, ok := c.store.fsm.state.View().Member(c.from); !ok || m.State != state.MemberActive {
-		reply.Err = api.Errorf(api.NotAuthorized, "a server that is not a member may not change who leads")
+		reply.Err = api.Errorf(api.NotAuthorized, "a server that is not a member may not transfer leadership")
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(c.store.ctx, c.store.cfg.Timing.Call)
@@ -79,7 +79,7 @@ func (s *Store) MoveLeadership(ctx context.Context, to string) (leader string, e
 		case <-time.After(retryPause):
 		case <-ctx.Done():
 			return "", api.Errorf(api.OutcomeUnknown, "Outcome unknown: leadership may have been transferred (%s)", reply.Refused).
-				WithHint("see who leads: incus cluster list")
+				WithHint("check the current leader: incus cluster list")
 		case <-s.closed:
 			return "", errStopped
 		}
@@ -111,8 +111,8 @@ func (s *Store) awaitLeader(ctx context.Context, leader string) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return api.Errorf(api.OutcomeUnknown, "Outcome unknown: leadership was transferred, and this member does not see it yet").
-				WithHint("see who leads: incus cluster list")
+			return api.Errorf(api.OutcomeUnknown, "Outcome unknown: leadership was transferred, but this member has not seen the new leader yet").
+				WithHint("check the current leader: incus cluster list")
 		case <-s.closed:
 			return errStopped
 		}
@@ -127,7 +127,7 @@ func (s *Store) TransferLeadership(ctx context.Context, to string) error {
 		voter = voter || srv.ID == to && srv.Voter
 	}
 	if !voter || to == s.cfg.ID {
-		return api.Errorf(api.BadRequest, "leadership can go to another voter only")
+		return api.Errorf(api.BadRequest, "leadership can only be transferred to another voter")
 	}
 	if err := s.cfg.reach(PointTransfer); err != nil {
 		return err
@@ -145,7 +145,7 @@ func (s *Store) TransferLeadership(ctx context.Context, to string) error {
 			return nil
 		case "", s.cfg.ID:
 		default:
-			return fmt.Errorf("member %s leads now instead", leader)
+			return fmt.Errorf("member %s became the leader instead", leader)
 		}
 		select {
 		case <-changed:
@@ -163,7 +163,7 @@ func (s *Store) confirmAnswer(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*s.cfg.Timing.Election)
 	defer cancel()
 	if s.askTerms(ctx, []string{id}, s.raft.CurrentTerm(), 1) != nil {
-		return fmt.Errorf("member %s does not answer", id)
+		return fmt.Errorf("member %s is not responding", id)
 	}
 	return nil
 }

@@ -105,7 +105,7 @@ func (t *transport) Consumer() <-chan raft.RPC { return t.consume }
 
 // errSilent is the error of a member that sends and answers nothing because its disk hangs or has failed. Its silence
 // makes the others elect a leader that can write, and give the vote to a member that can use it.
-var errSilent = errors.New("silent: the disk of this member hangs")
+var errSilent = errors.New("not responding: disk I/O on this member is stalled")
 
 // AppendEntries implements raft.Transport. It never reports success without a real answer, which would renew the
 // leader's lease.

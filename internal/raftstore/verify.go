@@ -39,7 +39,7 @@ func logError(path string, err error) error {
 		return refusal
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return api.Errorf(api.Conflict, "%s is in use by another process", path).
-			WithHint("stop the other incusd that runs with this INCUS_DIR")
+			WithHint("stop the other incusd that uses this INCUS_DIR")
 	case errors.As(err, &errno):
 		return diskError("open the log", err)
 	default:
@@ -89,7 +89,7 @@ func verifyFile(path string) error {
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		return damaged("%s is missing (if it is on a disk of its own: is that disk mounted?)", path)
+		return damaged("%s is missing (if it is on a separate disk, check that the disk is mounted)", path)
 	case err != nil:
 		return diskError("open the log", err)
 	case info.Size() == 0:
@@ -97,7 +97,7 @@ func verifyFile(path string) error {
 	}
 	return verifyLog(path, func(tx *bbolt.Tx) error {
 		if info.Size() < tx.Size() {
-			return fmt.Errorf("it is cut off: %d bytes of %d", info.Size(), tx.Size())
+			return fmt.Errorf("it is truncated: %d bytes of %d", info.Size(), tx.Size())
 		}
 		for _, name := range bucketsOfLog {
 			if tx.Bucket(name) == nil {
@@ -109,7 +109,7 @@ func verifyFile(path string) error {
 			return err
 		}
 		if len(conf.Get(keyCurrentTerm)) != 8 {
-			return errors.New("it has no term: this member's votes are forgotten")
+			return errors.New("it has no term: this member's votes are lost")
 		}
 		return nil
 	})
@@ -197,7 +197,7 @@ func (d *disk) verifyContents(meta *raft.SnapshotMeta) error {
 		}
 	}
 	if seen := max(meta.Term, newest.Term); term < seen {
-		return damaged("%s has forgotten votes of this member: it is in term %d, and what it holds is of term %d", logFile(d.dir), term, seen)
+		return damaged("%s has lost votes of this member: its term is %d, but it holds data of term %d", logFile(d.dir), term, seen)
 	}
 	return nil
 }
@@ -213,7 +213,7 @@ func (d *disk) verifyExtent(compacted uint64) (last uint64, err error) {
 		return 0, damaged("entries %d to %d are missing in %s", compacted+1, first-1, d.dir)
 	}
 	if from, to := d.journalGap(); from <= to && to > compacted {
-		return 0, damaged("entries %d to %d are missing in %s, and %s has later ones: an older copy was put in its place", from, to, logFile(d.dir), journalFile(d.dir))
+		return 0, damaged("entries %d to %d are missing in %s, and %s has later ones: it was replaced by an older copy", from, to, logFile(d.dir), journalFile(d.dir))
 	}
 	return last, nil
 }

@@ -86,7 +86,7 @@ func (s *Store) confirmVotes(ctx context.Context, id string, votes bool) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.Call/2)
 	defer cancel()
 	if err := s.confirmTermBy(ctx, s.raft.CurrentTerm(), voters); err != nil {
-		return fmt.Errorf("change who votes: %w", err)
+		return fmt.Errorf("change the voters: %w", err)
 	}
 	return nil
 }

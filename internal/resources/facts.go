@@ -27,7 +27,7 @@ type Facts struct {
 func ReadFacts() (Facts, error) {
 	var names unix.Utsname
 	if err := unix.Uname(&names); err != nil {
-		return Facts{}, fmt.Errorf("read the kernel's names: %w", err)
+		return Facts{}, fmt.Errorf("read kernel information: %w", err)
 	}
 	facts := Facts{
 		Hostname:           unix.ByteSliceToString(names.Nodename[:]),
@@ -106,7 +106,7 @@ func State() (api.ClusterMemberState, error) {
 func parseLoads(data []byte) ([]float64, error) {
 	fields := strings.Fields(string(data))
 	if len(fields) < 3 {
-		return nil, fmt.Errorf("load averages: 3 numbers are needed in %q", data)
+		return nil, fmt.Errorf("load averages: expected 3 numbers in %q", data)
 	}
 	averages := make([]float64, 3)
 	for i := range averages {

@@ -33,7 +33,7 @@ func (r reader) read() (*api.Resources, error) {
 	out.Memory, err2 = r.memory()
 	out.Load, err3 = r.load()
 	if err := errors.Join(err, err2, err3); err != nil {
-		return nil, fmt.Errorf("read the machine's resources: %w", err)
+		return nil, fmt.Errorf("read host resources: %w", err)
 	}
 	out.Network, out.Storage, out.System = r.network(), r.storage(), r.system()
 	out.PCI, out.GPU = r.pci()

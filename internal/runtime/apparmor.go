@@ -54,7 +54,7 @@ mount_setattr errno 38
 func (c *config) appArmor(s Spec) error {
 	c.set("apparmor.profile", "generated")
 	if s.AppArmor != "" && !hasAppArmor() {
-		return errors.New("this machine has no AppArmor, which raw.apparmor is for")
+		return errors.New("raw.apparmor requires AppArmor, which is not available on this host")
 	}
 	rules := unprivilegedRules
 	if s.Privileged {

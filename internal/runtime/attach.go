@@ -96,7 +96,7 @@ func (m Mount) ready(ctx context.Context, c *live) (tree int, isDir bool, err er
 		defer unix.Close(tree)
 		locked, err := m.lock(r, s, tree, isDir)
 		if err != nil {
-			return fmt.Errorf("keep the container from changing how it is mounted: %w", err)
+			return fmt.Errorf("lock the mount flags: %w", err)
 		}
 		if m.isIDMapped() {
 			if err := m.mapOwners(locked, init.pid); err != nil {
@@ -156,7 +156,7 @@ func (m Mount) mapOwners(tree, pid int) error {
 	defer ids.Close()
 	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP, Userns_fd: uint64(ids.Fd())}
 	if err := unix.MountSetattr(tree, "", m.recursiveFlag()|unix.AT_EMPTY_PATH, &attr); err != nil {
-		return fmt.Errorf("give the files the owners that they have inside: %w", err)
+		return fmt.Errorf("apply the container's ID map to the mount: %w", err)
 	}
 	return nil
 }
@@ -180,7 +180,7 @@ func (s Spec) mountPoint(target string, isDir bool) (int, error) {
 	}
 	if isDir != (there.Mode&unix.S_IFMT == unix.S_IFDIR) {
 		unix.Close(point)
-		return -1, fmt.Errorf("%s in the container is a %s, and what is to be mounted there is not", target, map[bool]string{true: "file", false: "folder"}[isDir])
+		return -1, fmt.Errorf("%s in the container is a %s, but the mount source is not", target, map[bool]string{true: "file", false: "directory"}[isDir])
 	}
 	return point, nil
 }
@@ -203,10 +203,10 @@ func (s Spec) createMountPoint(target string, isDir bool) error {
 	}
 	if !s.Privileged {
 		if !s.IDs.has(owner.Uid, owner.Gid) {
-			return fmt.Errorf("%s is missing in the container, and root of the container may not make it", target)
+			return fmt.Errorf("%s does not exist in the container, and the container's root user may not create it", target)
 		}
 		if err := setFSIDs(s.IDs.root()); err != nil {
-			return fmt.Errorf("act as root of the container: %w", err)
+			return fmt.Errorf("switch to the container's root user: %w", err)
 		}
 	}
 	if isDir {
@@ -215,7 +215,7 @@ func (s Spec) createMountPoint(target string, isDir bool) error {
 		err = unix.Mknodat(parent, path.Base(target), unix.S_IFREG|0o644, 0)
 	}
 	if err != nil && !errors.Is(err, unix.EEXIST) {
-		return fmt.Errorf("make %s in the container: %w", target, err)
+		return fmt.Errorf("create %s in the container: %w", target, err)
 	}
 	return nil
 }
@@ -269,7 +269,7 @@ func (m Mount) detach(ctx context.Context, c *live) error {
 				s.removeMountPoint(point)
 			}
 		}
-		return fmt.Errorf("the container mounts something at %s again and again", m.cleanTarget())
+		return fmt.Errorf("the container keeps creating mounts at %s", m.cleanTarget())
 	})
 	if err != nil {
 		return err

@@ -56,10 +56,10 @@ func (n NIC) attach(ctx context.Context, c *live) error {
 	}
 	defer inside.Close()
 	if _, err := inside.LinkByName(n.Name); err == nil {
-		return fmt.Errorf("the container has an interface %s already", n.Name)
+		return fmt.Errorf("the container already has an interface %s", n.Name)
 	}
 	if err := netlink.LinkSetNsPid(outer, c.init.pid); err != nil {
-		return fmt.Errorf("give the container the interface %s: %w", name, err)
+		return fmt.Errorf("move the interface %s into the container: %w", name, err)
 	}
 	own, err := inside.LinkByName(name)
 	if err != nil {
@@ -67,7 +67,7 @@ func (n NIC) attach(ctx context.Context, c *live) error {
 	}
 	c.Links[n.Device] = link{Name: name, Inside: n.Name, Index: own.Attrs().Index}
 	if err := inside.LinkSetName(own, n.Name); err != nil {
-		return fmt.Errorf("name the interface %s in the container: %w", n.Name, err)
+		return fmt.Errorf("rename the interface to %s in the container: %w", n.Name, err)
 	}
 	return inside.LinkSetUp(own)
 }
@@ -112,7 +112,7 @@ func (c *live) moveToHost(given link) error {
 	}
 	defer here.Close()
 	if err := errors.Join(inside.LinkSetDown(own), inside.LinkSetName(own, given.Name), inside.LinkSetNsFd(own, int(here))); err != nil {
-		return fmt.Errorf("take the interface %s back from the container: %w", own.Attrs().Name, err)
+		return fmt.Errorf("move the interface %s out of the container: %w", own.Attrs().Name, err)
 	}
 	return nil
 }
@@ -153,7 +153,7 @@ func (c *live) network() (*netlink.Handle, error) {
 	}
 	defer ns.Close()
 	if c.init.gone() { // perhaps it was another process's
-		return nil, errors.New("the container has ended meanwhile")
+		return nil, errors.New("the container has exited")
 	}
 	return netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 }

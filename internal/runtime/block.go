@@ -17,7 +17,7 @@ import (
 func (m Mount) openBlockDevice(source int) (int, error) {
 	// A device file in a volume or a shared directory may have been put there by a container.
 	if m.Within != "" && !strings.HasPrefix(m.Within+"/", "/dev/") {
-		return -1, api.Errorf(api.BadRequest, "%s is a block device outside /dev, which is not mounted", m.Source)
+		return -1, api.Errorf(api.BadRequest, "%s is a block device outside /dev and cannot be mounted", m.Source)
 	}
 	device, err := os.Readlink(fmt.Sprint("/proc/self/fd/", source))
 	if err != nil {

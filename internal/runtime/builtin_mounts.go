@@ -41,7 +41,7 @@ func (r *Runtime) shown(s Spec) ([]Mount, error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Credentials)) {
 		if strings.Trim(name, ".") == "" || strings.ContainsAny(name, "/\x00") {
-			return nil, fmt.Errorf("%q cannot be the name of a credential", name)
+			return nil, fmt.Errorf("%q is not a valid credential name", name)
 		}
 		file := filepath.Join(dir, name)
 		if err := os.WriteFile(file, s.Credentials[name], 0o400); err != nil {

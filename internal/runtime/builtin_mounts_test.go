@@ -28,7 +28,7 @@ func TestServicesOfAContainerHaveTheirCredentials(t *testing.T) {
 		}
 		must(t, r.Kill(soon(t), s.Name))
 		s.Credentials = map[string][]byte{"../x": nil}
-		if err := r.Start(soon(t), s); err == nil || !strings.Contains(err.Error(), "name of a credential") {
+		if err := r.Start(soon(t), s); err == nil || !strings.Contains(err.Error(), "valid credential name") {
 			t.Errorf("a path for a name: %v", err)
 		}
 	}

@@ -31,7 +31,7 @@ func readHierarchies() (hierarchies, error) {
 	}
 	h := findHierarchies(mounts)
 	if h.v2 == "" && len(h.v1) == 0 {
-		return h, errors.New("containers need control groups, and none are mounted below /sys/fs/cgroup")
+		return h, errors.New("containers require cgroups, but none are mounted under /sys/fs/cgroup")
 	}
 	if h.v2 != "" {
 		b, err := os.ReadFile(h.v2 + "/cgroup.controllers")

@@ -54,10 +54,10 @@ func TestLimitsAreWrittenForTheVersionThatHasTheirController(t *testing.T) {
 		}},
 		"soft, and disks":       {hierarchies{v2: "/x", v2Controllers: []string{"io", "memory"}}, Limits{Memory: 5, SoftMemory: true, DiskWeight: 500}, []string{"cgroup2.memory.high=5", "cgroup2.io.weight=500"}},
 		"soft, version 1":       {hierarchies{v1: map[string]string{"memory": old}}, Limits{Memory: 5, SoftMemory: true}, []string{"cgroup.memory.soft_limit_in_bytes=5"}},
-		"swap, soft, version 1": {hierarchies{v1: map[string]string{"memory": old}}, Limits{Memory: 5, SoftMemory: true, Swap: 5}, []string{"this machine can limit swap only together with a hard limit of memory"}},
-		"both":                  {hierarchies{v1: map[string]string{"pids": "/p"}, v2: "/x", v2Controllers: []string{"memory"}}, Limits{Memory: 5, Processes: 6}, []string{"this machine cannot limit memory: LXC uses cgroups of version 1 there, which lack the controller memory"}},
-		"no controller":         {hierarchies{v2: "/x", v2Controllers: []string{"cpu"}}, Limits{Memory: 5}, []string{"this machine cannot limit memory: its kernel has no cgroup controller memory"}},
-		"no accounting of swap": {hierarchies{v1: map[string]string{"memory": "/nowhere"}}, Limits{Memory: 5, Swap: 5}, []string{"this machine cannot limit swap: its kernel was started without swapaccount=1"}},
+		"swap, soft, version 1": {hierarchies{v1: map[string]string{"memory": old}}, Limits{Memory: 5, SoftMemory: true, Swap: 5}, []string{"this host can limit swap only together with a hard memory limit"}},
+		"both":                  {hierarchies{v1: map[string]string{"pids": "/p"}, v2: "/x", v2Controllers: []string{"memory"}}, Limits{Memory: 5, Processes: 6}, []string{"this host cannot limit memory: LXC uses cgroup v1, which lacks the controller memory"}},
+		"no controller":         {hierarchies{v2: "/x", v2Controllers: []string{"cpu"}}, Limits{Memory: 5}, []string{"this host cannot limit memory: its kernel has no cgroup controller memory"}},
+		"no accounting of swap": {hierarchies{v1: map[string]string{"memory": "/nowhere"}}, Limits{Memory: 5, Swap: 5}, []string{"this host cannot limit swap: the kernel was booted without swapaccount=1"}},
 		"none":                  {hierarchies{}, Limits{}, nil},
 	} {
 		limits, err := c.has.limits(c.limits)

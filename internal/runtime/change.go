@@ -146,7 +146,7 @@ func (r *Runtime) Change(ctx context.Context, s Spec, must func(device string) b
 	defer init.close()
 	c := &live{runtime: r, init: init, plugs: plugs}
 	if c.running, err = r.readRunning(s.Name); err != nil {
-		return fmt.Errorf("read what the container runs with: %w", err)
+		return fmt.Errorf("read the container's running configuration: %w", err)
 	}
 	c.Spec.ForceMemory = s.ForceMemory
 	if c.MountIDs == nil {
@@ -260,7 +260,7 @@ func (c *live) undo(ctx context.Context, done []step) error {
 	var all []error
 	for _, s := range slices.Backward(done) {
 		if err := c.applyStep(ctx, s.inverse()); err != nil {
-			all = append(all, fmt.Errorf("take a change back: %w", err))
+			all = append(all, fmt.Errorf("roll back a change: %w", err))
 		}
 	}
 	return errors.Join(all...)

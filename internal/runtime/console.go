@@ -112,7 +112,7 @@ func (p *process) console() (*os.File, error) {
 		found, lowest = os.NewFile(uintptr(fd), "console"), number
 	}
 	if found == nil {
-		return nil, errors.New("the container has none")
+		return nil, errors.New("the container has no console")
 	}
 	return found, nil
 }

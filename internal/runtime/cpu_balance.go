@@ -116,13 +116,13 @@ func (t topology) choose(l Limits, load map[int]int, now []int) ([]int, error) {
 		}
 		for _, cpu := range wanted {
 			if !slices.Contains(t.cpus, cpu) {
-				return nil, fmt.Errorf("this machine has no processor %d; it has %s", cpu, listOf(t.cpus))
+				return nil, fmt.Errorf("this host has no CPU %d; available CPUs: %s", cpu, listOf(t.cpus))
 			}
 		}
 		allowed = slices.DeleteFunc(slices.Clone(allowed), func(cpu int) bool { return !slices.Contains(wanted, cpu) })
 	}
 	if len(allowed) == 0 {
-		return nil, errors.New("none of the processors that the container may use is at the NUMA nodes that it may use")
+		return nil, errors.New("none of the container's CPUs belongs to its NUMA nodes")
 	}
 	if l.CPUCount == 0 || l.CPUCount >= int64(len(allowed)) {
 		return allowed, nil
@@ -140,7 +140,7 @@ func (t topology) near(nodes string, load map[int]int, now []int) ([]int, error)
 		var all []int
 		for _, node := range wanted {
 			if _, ok := t.nodes[node]; !ok {
-				return nil, fmt.Errorf("this machine has no processors at a NUMA node %d", node)
+				return nil, fmt.Errorf("this host has no CPUs on NUMA node %d", node)
 			}
 			all = append(all, t.nodes[node]...)
 		}

@@ -59,7 +59,7 @@ type Process struct {
 // Exec starts a command in a running container. ctx bounds only the start, not the command.
 func (r *Runtime) Exec(ctx context.Context, name string, c Command) (*Process, error) {
 	if len(c.Args) == 0 || c.Args[0] == "" {
-		return nil, errors.New("there is no command")
+		return nil, errors.New("no command specified")
 	}
 	init, err := r.init(name)
 	if err != nil {
@@ -168,7 +168,7 @@ func (p *Process) begin(ctx context.Context, socket *net.UnixConn, c Command) er
 		return explain(err)
 	}
 	if n == 0 {
-		return errors.New("the container cannot be entered")
+		return errors.New("cannot attach to the container")
 	}
 	messages, err := unix.ParseSocketControlMessage(rights[:m])
 	if err != nil {
@@ -195,7 +195,7 @@ func (p *Process) begin(ctx context.Context, socket *net.UnixConn, c Command) er
 		return errors.New(no.Error)
 	}
 	if p.command == nil || c.Terminal != (p.terminal != nil) {
-		return errors.New("the container has ended meanwhile")
+		return errors.New("the container has exited")
 	}
 	if c.Terminal {
 		p.Stdin, p.Stdout = p.terminal, &output{file: p.terminal}
@@ -339,7 +339,7 @@ func (p *program) open(privileged bool) (*os.File, error) {
 	if p.copy == nil {
 		made, err := sealedCopy(p.path)
 		if err != nil {
-			return nil, fmt.Errorf("copy this program into memory: %w", err)
+			return nil, fmt.Errorf("copy the daemon's executable into memory: %w", err)
 		}
 		p.copy = made
 	}

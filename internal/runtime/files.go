@@ -204,7 +204,7 @@ func (s Spec) sendRoot(socket *net.UnixConn, pid int) error {
 		attributes.Userns_fd = uint64(namespace.Fd())
 	}
 	if err := unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH, &attributes); err != nil {
-		return fmt.Errorf("give %s the owners that it has inside: %w", s.Root, err)
+		return fmt.Errorf("apply the container's ID map to %s: %w", s.Root, err)
 	}
 	_, _, err = socket.WriteMsgUnix([]byte{' '}, unix.UnixRights(tree), nil) // a blank before the command means nothing
 	return err
@@ -224,7 +224,7 @@ func pivotRoot(tree int) error {
 		return fmt.Errorf("change the root: %w", err)
 	}
 	if err := unix.Unmount(".", unix.MNT_DETACH); err != nil {
-		return fmt.Errorf("leave the former root: %w", err)
+		return fmt.Errorf("unmount the old root: %w", err)
 	}
 	return os.Chdir("/")
 }

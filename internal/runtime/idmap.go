@@ -20,12 +20,12 @@ type IDRange struct {
 func (ids IDs) check() error {
 	for _, r := range ids {
 		if r.Outside == 0 || r.Size == 0 {
-			return errors.New("an unprivileged container cannot have the IDs of this machine's root")
+			return errors.New("an unprivileged container cannot map the host's root IDs")
 		}
 	}
 	_, user := ids.outside(0)
 	if group := slices.ContainsFunc(ids, func(r IDRange) bool { return r.Groups && r.Inside == 0 }); !user || !group {
-		return errors.New("an unprivileged container needs a range of user IDs")
+		return errors.New("an unprivileged container requires a range of user IDs")
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ type helperError struct {
 // it. It returns an exit code only if that fails, or after serving files.
 func Inside() int {
 	if _, err := unix.GetsockoptInt(socketFD, unix.SOL_SOCKET, unix.SO_TYPE); err != nil {
-		fmt.Fprintln(os.Stderr, "Error: this command is for incusd itself: it runs in containers")
+		fmt.Fprintln(os.Stderr, "Error: this command is internal to incusd, which runs it inside containers")
 		return 1
 	}
 	unix.CloseOnExec(programFD)
@@ -108,13 +108,13 @@ func (c Command) prepare() (terminal int, err error) {
 		}
 	}
 	if err := syscall.Setgroups(nil); err != nil {
-		return -1, fmt.Errorf("leave all groups: %w", err)
+		return -1, fmt.Errorf("drop supplementary groups: %w", err)
 	}
 	if err := syscall.Setgid(int(c.Group)); err != nil {
-		return -1, fmt.Errorf("become group %d: %w", c.Group, err)
+		return -1, fmt.Errorf("set GID %d: %w", c.Group, err)
 	}
 	if err := syscall.Setuid(int(c.User)); err != nil {
-		return -1, fmt.Errorf("become user %d: %w", c.User, err)
+		return -1, fmt.Errorf("set UID %d: %w", c.User, err)
 	}
 	for _, dir := range []string{c.Dir, c.Environment["HOME"], "/"} {
 		if dir != "" && os.Chdir(dir) == nil {

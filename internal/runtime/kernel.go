@@ -31,13 +31,13 @@ var (
 func (c *config) kernel(k Kernel) error {
 	for _, name := range slices.Sorted(maps.Keys(k.Limits)) {
 		if !slices.Contains(kernelLimits, name) {
-			return fmt.Errorf("the kernel has no limit %q; it has %s", name, strings.Join(kernelLimits, ", "))
+			return fmt.Errorf("unknown kernel limit %q; expected one of %s", name, strings.Join(kernelLimits, ", "))
 		}
 		c.set("prlimit."+name, k.Limits[name])
 	}
 	for _, name := range slices.Sorted(maps.Keys(k.Settings)) {
 		if !kernelSetting.MatchString(name) {
-			return fmt.Errorf("%q cannot be the name of a setting of the kernel", name)
+			return fmt.Errorf("%q is not a valid sysctl name", name)
 		}
 		c.set("sysctl."+name, k.Settings[name])
 	}

@@ -47,7 +47,7 @@ func TestRulesForAppArmorNeedIt(t *testing.T) {
 		t.Skip("this machine has AppArmor")
 	}
 	s := Spec{Hostname: "c1", Root: "/r", IDs: IDs{{Users: true, Groups: true, Outside: 1, Size: 1}}, AppArmor: "deny /x r,"}
-	if _, err := s.config("/c", hierarchies{}, nil); err == nil || !strings.Contains(err.Error(), "this machine has no AppArmor") {
+	if _, err := s.config("/c", hierarchies{}, nil); err == nil || !strings.Contains(err.Error(), "requires AppArmor") {
 		t.Error(err)
 	}
 }

@@ -80,13 +80,13 @@ func (l Limits) choices() []choice {
 	}
 	add(l.Processes != 0, choice{"pids", "processes", one("pids.max", l.Processes), one("pids.max", l.Processes)})
 	cpus := []limit{{file: "cpuset.cpus", value: l.CPUs}}
-	add(l.CPUs != "", choice{"cpuset", "the processors of a container", cpus, cpus})
-	add(l.CPUWeight != 0, choice{"cpu", "the share of processors", one("cpu.shares", max(l.CPUWeight*1024/100, 2)), one("cpu.weight", l.CPUWeight)})
+	add(l.CPUs != "", choice{"cpuset", "the CPU set", cpus, cpus})
+	add(l.CPUWeight != 0, choice{"cpu", "the CPU weight", one("cpu.shares", max(l.CPUWeight*1024/100, 2)), one("cpu.weight", l.CPUWeight)})
 	add(l.CPUQuota != 0, choice{
-		"cpu", "processor time", append(one("cpu.cfs_period_us", l.CPUPeriod), one("cpu.cfs_quota_us", l.CPUQuota)...),
+		"cpu", "CPU time", append(one("cpu.cfs_period_us", l.CPUPeriod), one("cpu.cfs_quota_us", l.CPUQuota)...),
 		[]limit{{file: "cpu.max", value: fmt.Sprintf("%d %d", l.CPUQuota, l.CPUPeriod)}},
 	})
-	add(l.DiskWeight != 0, choice{"io", "the share of disks", one("blkio.bfq.weight", l.DiskWeight), one("io.weight", l.DiskWeight)})
+	add(l.DiskWeight != 0, choice{"io", "the I/O weight", one("blkio.bfq.weight", l.DiskWeight), one("io.weight", l.DiskWeight)})
 	return append(all, l.throttles()...)
 }
 
@@ -112,9 +112,9 @@ func (h hierarchies) limits(l Limits) ([]limit, error) {
 				all = append(all, one)
 			}
 		} else if !slices.Contains(h.v2Controllers, c.controller) {
-			return nil, fmt.Errorf("this machine cannot limit %s: its kernel has no cgroup controller %s", c.what, c.controller)
+			return nil, fmt.Errorf("this host cannot limit %s: its kernel has no cgroup controller %s", c.what, c.controller)
 		} else if len(h.v1) > 0 {
-			return nil, fmt.Errorf("this machine cannot limit %s: LXC uses cgroups of version 1 there, which lack the controller %s", c.what, c.controller)
+			return nil, fmt.Errorf("this host cannot limit %s: LXC uses cgroup v1, which lacks the controller %s", c.what, c.controller)
 		} else {
 			for _, one := range c.v2 {
 				one.v2 = true
@@ -128,20 +128,20 @@ func (h hierarchies) limits(l Limits) ([]limit, error) {
 // canLimit rejects incompatible limits.
 func (h hierarchies) canLimit(l Limits) error {
 	if l.CPUQuota != 0 && l.CPUPeriod == 0 {
-		return errors.New("a quota of processor time needs a period")
+		return errors.New("a CPU quota requires a period")
 	}
 	if _, old := h.v1["blkio"]; old && l.DiskWeight != 0 && !hasScheduler("bfq") {
-		return errors.New("this machine cannot limit the share of disks: none of its disks has the scheduler bfq")
+		return errors.New("this host cannot limit the I/O weight: no disk uses the bfq scheduler")
 	}
 	path, old := h.v1["memory"]
 	if !old || l.Swap == 0 {
 		return nil
 	}
 	if l.Memory == 0 || l.SoftMemory {
-		return errors.New("this machine can limit swap only together with a hard limit of memory")
+		return errors.New("this host can limit swap only together with a hard memory limit")
 	}
 	if _, err := os.Stat(path + "/memory.memsw.limit_in_bytes"); err != nil {
-		return errors.New("this machine cannot limit swap: its kernel was started without swapaccount=1")
+		return errors.New("this host cannot limit swap: the kernel was booted without swapaccount=1")
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func TestWaitSaysHowAContainerEnded(t *testing.T) {
 		"killed while frozen": {func(t *testing.T, r *Runtime, s Spec) {
 			must(t, r.Freeze(soon(t), s.Name))
 			must(t, r.Kill(soon(t), s.Name))
-		}, End{Killed: true, Cause: "its init ended on signal 9 (Killed)"}},
+		}, End{Killed: true, Cause: "its init was killed by signal 9 (Killed)"}},
 		"its monitor was killed": {func(t *testing.T, r *Runtime, s Spec) {
 			m, err := r.monitor(s.Name)
 			must(t, err)

@@ -74,7 +74,7 @@ func (r *Runtime) loggedEnd(name string) (end End, ended bool) {
 	case m[2] == "2":
 		return End{}, true
 	case m[2] != "":
-		return End{Killed: m[2] == "9", Cause: "its init ended on signal " + m[2] + " (" + m[1] + ")"}, true
+		return End{Killed: m[2] == "9", Cause: "its init was killed by signal " + m[2] + " (" + m[1] + ")"}, true
 	}
-	return End{Cause: "its init ended with code " + m[3]}, true
+	return End{Cause: "its init exited with code " + m[3]}, true
 }

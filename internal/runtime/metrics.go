@@ -30,7 +30,7 @@ func (r *Runtime) Metrics(name string) ([]Metric, error) {
 	}
 	g, err := cgroupsOf(int(u.PID))
 	if err != nil {
-		return nil, fmt.Errorf("measure the container: %w", err)
+		return nil, fmt.Errorf("collect container metrics: %w", err)
 	}
 	all := []Metric{
 		{"boot_time_seconds", nil, float64(u.StartedAt.Unix())},

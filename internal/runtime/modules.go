@@ -26,7 +26,7 @@ func (m Modules) load(ctx context.Context) error {
 		}
 		if output, err := exec.CommandContext(ctx, "modprobe", "--use-blacklist", "--", name).CombinedOutput(); err != nil {
 			return api.Errorf(api.BadRequest, "Failed to load kernel module %q: %s", name, cmp.Or(strings.TrimSpace(string(output)), err.Error())).
-				WithHint("install the module and the package kmod on the host, or remove it from linux.kernel_modules")
+				WithHint("install the module and the kmod package on the host, or remove the module from linux.kernel_modules")
 		}
 	}
 	return nil

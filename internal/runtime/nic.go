@@ -17,7 +17,7 @@ type NIC struct {
 func (c *config) nic(prefix string, n NIC) error {
 	for _, name := range []string{n.Name, n.Link} {
 		if name == "" || len(name) > 15 { // LXC would cut it
-			return fmt.Errorf("%q cannot be the name of a network interface: it needs 1 to 15 characters", name)
+			return fmt.Errorf("%q is not a valid interface name: expected 1 to 15 characters", name)
 		}
 	}
 	c.set(prefix+"type", "phys")

@@ -139,7 +139,7 @@ func (c *config) devices(h hierarchies, mounts []Mount) error {
 	case v1:
 		group = "cgroup"
 	case h.v2 == "":
-		return errors.New("this machine cannot keep a privileged container from its disks: it has no devices cgroup")
+		return errors.New("this host cannot restrict a privileged container's device access: the devices cgroup is missing")
 	}
 	c.set(group+".devices.deny", "a")
 	for _, rule := range deviceRules(mounts) {

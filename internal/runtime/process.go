@@ -103,7 +103,7 @@ func (p *process) startedAt() (time.Time, error) {
 	text, _, _ := strings.Cut(rest, "\n")
 	seconds, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || len(fields) < 20 {
-		return time.Time{}, fmt.Errorf("the start of process %d is not known", p.pid)
+		return time.Time{}, fmt.Errorf("the start time of process %d is unknown", p.pid)
 	}
 	ticks, err := strconv.ParseInt(fields[19], 10, 64)
 	if err != nil {

@@ -58,7 +58,7 @@ func (v fileView) resolve(file string) (resolved string, exists bool, err error)
 		target, err := v.readlink(next)
 		switch exists = !errors.Is(err, fs.ErrNotExist); {
 		case !exists && fromLink && !strings.HasPrefix(next, "/run/"): // init populates /run
-			return "", false, fmt.Errorf("%s in the container has a symbolic link that leads nowhere", file)
+			return "", false, fmt.Errorf("%s in the container contains a dangling symbolic link", file)
 		case exists && err != nil:
 			return "", false, fmt.Errorf("open %s in the container: %w", file, err)
 		case target == "":
@@ -102,7 +102,7 @@ func resolveMountPoints(rootfs string, mounts []stagedMount) error {
 		resolve := func(i int) error {
 			point, _, err := view.resolve(mounts[i].point)
 			if point == "/" {
-				return fmt.Errorf("mount %q at %q: expected a place below the root", mounts[i].Source, mounts[i].Target)
+				return fmt.Errorf("mount %q at %q: expected a path below the root directory", mounts[i].Source, mounts[i].Target)
 			}
 			if err == nil {
 				mounts[i].point, view[point] = point, mounts[i].path

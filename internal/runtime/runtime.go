@@ -82,27 +82,27 @@ func New(dir string, log *slog.Logger) *Runtime {
 // Check says why this host cannot run containers; nil if it can.
 func (r *Runtime) Check() error {
 	if os.Geteuid() != 0 {
-		return errors.New("containers need a daemon that runs as root")
+		return errors.New("containers require incusd to run as root")
 	}
 	for _, name := range []string{"lxc-start", "lxc-attach"} {
 		if _, err := exec.LookPath(name); err != nil {
-			return fmt.Errorf("containers need LXC, and %s is not installed: install the package lxc", name)
+			return fmt.Errorf("containers require LXC, but %s is not installed: install the lxc package", name)
 		}
 	}
 	// Idmapped mounts need Linux 5.12 and LXC 5.0.
 	var name unix.Utsname
 	if err := unix.Uname(&name); err != nil {
-		return fmt.Errorf("ask for the kernel's version: %w", err)
+		return fmt.Errorf("read the kernel version: %w", err)
 	}
 	if release := unix.ByteSliceToString(name.Release[:]); !atLeast(release, 5, 12) {
-		return fmt.Errorf("containers need Linux 5.12 or later, and this is %s", release)
+		return fmt.Errorf("containers require Linux 5.12 or later, found %s", release)
 	}
 	version, err := LXCVersion()
 	if err != nil {
-		return fmt.Errorf("ask for LXC's version: %w", err)
+		return fmt.Errorf("read the LXC version: %w", err)
 	}
 	if !atLeast(version, 5, 0) {
-		return fmt.Errorf("containers need LXC 5.0 or later, and this is %s", version)
+		return fmt.Errorf("containers require LXC 5.0 or later, found %s", version)
 	}
 	_, err = readHierarchies()
 	return err
@@ -129,7 +129,7 @@ func atLeast(version string, major, minor int) bool {
 func checkName(name string) error {
 	letters := "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
 	if name == "" || len(name) > 200 || strings.Trim(name, letters+"_.-") != "" || strings.Trim(name[:1], letters) != "" {
-		return fmt.Errorf("%q cannot be the name of a container on this machine", name)
+		return fmt.Errorf("%q is not a valid container name on this host", name)
 	}
 	return nil
 }
@@ -191,7 +191,7 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 		err = api.Errorf(api.DriverUnavailable, "The file system of the container's storage pool does not support idmapped mounts").
 			WithHint("ZFS needs version 2.2, which Debian 12 has in bookworm-backports; or use a pool on btrfs, LVM, ext4 or XFS")
 	} else if s.Syscalls.Allow != "" {
-		err = fmt.Errorf("%w; a start may need a system call that security.syscalls.allow does not name", err)
+		err = fmt.Errorf("%w; security.syscalls.allow may lack a system call that is required to start", err)
 	}
 	if started = err == nil; started {
 		r.refreshPinning(s.Name, cpus)
@@ -288,7 +288,7 @@ func (r *Runtime) launch(ctx context.Context, name string) error {
 	if failed != nil {
 		return failed
 	}
-	return errors.New("its init ended at once") // LXC does not call that a failure
+	return errors.New("its init exited immediately") // LXC does not call that a failure
 }
 
 // clear waits for the end of a container's previous run, and removes its leftovers.
@@ -308,7 +308,7 @@ func (r *Runtime) clear(ctx context.Context, name string) error {
 			return errors.New("the container is running")
 		}
 		if err := m.ended(ctx); err != nil {
-			return fmt.Errorf("wait until the former run of the container is cleaned up: %w", err)
+			return fmt.Errorf("wait for cleanup of the container's previous run: %w", err)
 		}
 	}
 	if err := errors.Join(unstage(r.stagingDir(name)), os.RemoveAll(r.path(name, "devices"))); err != nil {
@@ -445,7 +445,7 @@ func (r *Runtime) Stop(ctx context.Context, name string) error {
 			init.close()
 		}
 		if err != nil {
-			return fmt.Errorf("ask the container to halt: %w", err)
+			return fmt.Errorf("signal the container to shut down: %w", err)
 		}
 		pause, cancel := context.WithTimeout(ctx, haltInterval)
 		_, err = r.Wait(pause, name)

@@ -279,7 +279,7 @@ func TestOutputEndsAlthoughTheCommandLeavesSomebodyBehind(t *testing.T) {
 
 func TestCommandForContainersSaysSoElsewhere(t *testing.T) {
 	said, err := exec.Command(inside(t)).CombinedOutput()
-	if err == nil || !strings.Contains(string(said), "runs in containers") {
+	if err == nil || !strings.Contains(string(said), "runs it inside containers") {
 		t.Errorf("it says %q, %v", said, err)
 	}
 }

@@ -55,7 +55,7 @@ func (s Syscalls) check(log string) error {
 		return err
 	}
 	if m := unknownCall.FindSubmatch(b); m != nil {
-		return fmt.Errorf("the system call %s cannot be forbidden: this machine does not know it", m[1])
+		return fmt.Errorf("cannot deny the system call %s: it is unknown on this host", m[1])
 	}
 	return nil
 }

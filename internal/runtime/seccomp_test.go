@@ -30,11 +30,11 @@ func TestForbiddenSystemCallsFail(t *testing.T) {
 func TestSystemCallThatCannotBeForbiddenIsRefused(t *testing.T) {
 	r, s := newContainer(t)
 	s.Syscalls.Deny = "mkdri errno 1"
-	if err := r.Start(soon(t), s); err == nil || !strings.Contains(err.Error(), "the system call mkdri cannot be forbidden") {
+	if err := r.Start(soon(t), s); err == nil || !strings.Contains(err.Error(), "cannot deny the system call mkdri") {
 		t.Error(err)
 	}
 	s.Syscalls = Syscalls{Allow: "read"}
-	if err := r.Start(soon(t), s); err == nil || !strings.Contains(err.Error(), "security.syscalls.allow does not name") {
+	if err := r.Start(soon(t), s); err == nil || !strings.Contains(err.Error(), "security.syscalls.allow may lack") {
 		t.Error(err)
 	}
 	s.Syscalls = Syscalls{Profile: "x"}

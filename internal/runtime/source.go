@@ -38,7 +38,7 @@ func (m Mount) openSource() (int, error) {
 		}
 	}
 	if errors.Is(err, unix.EXDEV) {
-		err = api.Errorf(api.ProjectRestricted, "a symbolic link leads out of %s", m.Within)
+		err = api.Errorf(api.ProjectRestricted, "a symbolic link points outside %s", m.Within)
 	}
 	return failed(err)
 }

@@ -81,7 +81,7 @@ type MemoryDisk struct {
 func (s Spec) config(dir string, h hierarchies, mounts []stagedMount) (string, error) {
 	if s.CgroupVersion == "v1" && len(h.v1) == 0 || s.CgroupVersion == "v2" && h.v2 == "" {
 		return "", api.Errorf(api.BadRequest, "The image used by this instance requires a CGroup%s host system", strings.ToUpper(s.CgroupVersion)).
-			WithHint("use another image, or try it anyway after unsetting image.requirements.cgroup")
+			WithHint("use another image, or unset image.requirements.cgroup to skip this check")
 	}
 	var c config
 	c.set("uts.name", s.Hostname)
@@ -144,7 +144,7 @@ func (s Spec) config(dir string, h hierarchies, mounts []stagedMount) (string, e
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.Environment)) {
 		if key == "" || strings.ContainsAny(key, "= \t") {
-			return "", fmt.Errorf("%q cannot be the name of an environment variable", key)
+			return "", fmt.Errorf("%q is not a valid environment variable name", key)
 		}
 		c.set("environment", `"`+key+"="+s.Environment[key]+`"`) // LXC removes one pair of quotes, and blanks outside it
 	}
@@ -166,7 +166,7 @@ type config struct {
 func (c *config) set(key, value string) {
 	if strings.ContainsAny(value, "\n\r\x00") && c.err == nil {
 		name, _, _ := strings.Cut(value, "=") // the value of a variable may be a secret
-		c.err = fmt.Errorf("lxc.%s cannot have a value with a line break: %q", key, name)
+		c.err = fmt.Errorf("the value of lxc.%s must not contain a line break: %q", key, name)
 	}
 	c.text.WriteString("lxc." + key + " = " + value + "\n")
 }

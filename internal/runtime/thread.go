@@ -48,7 +48,7 @@ func (p *process) enterFiles() error {
 		return err
 	}
 	if p.gone() { // perhaps it was another process's
-		return errors.New("the container has ended meanwhile")
+		return errors.New("the container has exited")
 	}
 	if err := unix.Fchdir(root); err != nil {
 		return err
@@ -67,7 +67,7 @@ func enterMounts(pid int) error {
 		return err
 	}
 	if err := unix.Setns(mounts, unix.CLONE_NEWNS); err != nil {
-		return fmt.Errorf("enter the mounts of process %d: %w", pid, err)
+		return fmt.Errorf("enter the mount namespace of process %d: %w", pid, err)
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ func (r *Runtime) Usage(name string) (api.InstanceState, error) {
 		return api.InstanceState{Status: api.Stopped.String(), StatusCode: api.Stopped}, nil
 	}
 	if err != nil {
-		return api.InstanceState{}, fmt.Errorf("ask what the container uses: %w", err)
+		return api.InstanceState{}, fmt.Errorf("read the container's resource usage: %w", err)
 	}
 	return u, nil
 }

@@ -27,7 +27,7 @@ func needsAll(what string, names ...string) func(map[string]string) error {
 	return func(device map[string]string) error {
 		for _, name := range names {
 			if device[name] == "" {
-				return fmt.Errorf("%s needs %q", what, name)
+				return fmt.Errorf("%s requires %q", what, name)
 			}
 		}
 		return nil
@@ -37,7 +37,7 @@ func needsAll(what string, names ...string) func(map[string]string) error {
 func needsOne(what string, names ...string) func(map[string]string) error {
 	return func(device map[string]string) error {
 		if !slices.ContainsFunc(names, func(name string) bool { return device[name] != "" }) {
-			return fmt.Errorf("%s needs one of %s", what, strings.Join(names, ", "))
+			return fmt.Errorf("%s requires one of %s", what, strings.Join(names, ", "))
 		}
 		return nil
 	}
@@ -52,11 +52,11 @@ func checkNIC(device map[string]string) error {
 	case device["network"] != "":
 		return nil
 	case nicType == "":
-		return errors.New(`A nic needs "network", the name of a managed network, or "nictype"`)
+		return errors.New(`A nic requires "network" (the name of a managed network) or "nictype"`)
 	case !known:
-		return fmt.Errorf("Invalid nictype %q; one of %s", nicType, names(nicTypes))
+		return fmt.Errorf("Invalid nictype %q; expected one of %s", nicType, names(nicTypes))
 	case device["parent"] == "" && slices.Contains([]string{"bridged", "macvlan", "physical", "sriov"}, nicType):
-		return fmt.Errorf(`A nic of type %q needs "parent"`, nicType)
+		return fmt.Errorf(`A nic of type %q requires "parent"`, nicType)
 	}
 	return nil
 }
@@ -79,7 +79,7 @@ func checkDisk(device map[string]string) error {
 	case pool != "" && path.IsAbs(source):
 		return errors.New("Storage volumes cannot be specified as absolute paths")
 	case pool == "" && !isMade && !isRemote && !path.IsAbs(source):
-		return errors.New(`Source path must be absolute for local sources; a storage volume needs "pool", too`)
+		return errors.New(`Source path must be absolute for local sources; a storage volume also requires "pool"`)
 	case pool != "" && device["shift"] != "":
 		return errors.New(`The "shift" property cannot be used with custom storage volumes (set "security.shifted=true" on the volume instead)`)
 	case device["size"] != "" && !isRoot && !strings.HasPrefix(source, "tmpfs"):
@@ -113,7 +113,7 @@ func checkProxy(device map[string]string) error {
 	isFile := from == "unix" && !strings.HasPrefix(listen, "unix:@")
 	switch {
 	case listen == "" || connect == "":
-		return fmt.Errorf("A proxy needs %q and %q", "listen", "connect")
+		return fmt.Errorf("A proxy requires %q and %q", "listen", "connect")
 	case portCount(connect) > max(portCount(listen), 1):
 		return errors.New("Mismatch between listen port(s) and connect port(s) count")
 	case isOn(device["proxy_protocol"]) && (to != "tcp" || isOn(device["nat"])):

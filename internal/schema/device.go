@@ -27,12 +27,12 @@ func CheckDevices(before, after map[string]api.ConfigMap, typeOf func(network st
 		case path == "/":
 			roots++
 		case taken && !(maps.Equal(before[name], after[name]) && maps.Equal(before[other], after[other])):
-			return api.Errorf(api.BadRequest, "Device validation failed for %q: More than one disk device uses the same path %q: so does %q", name, path, other)
+			return api.Errorf(api.BadRequest, "Device validation failed for %q: More than one disk device uses the same path %q (also used by %q)", name, path, other)
 		}
 		paths[path] = name
 	}
 	if roots > 1 {
-		return api.Errorf(api.BadRequest, "Device validation failed: a profile can have one root disk, this one would have %d", roots)
+		return api.Errorf(api.BadRequest, "Device validation failed: only one root disk is allowed, found %d", roots)
 	}
 	return nil
 }
@@ -42,9 +42,9 @@ func checkDevice(before, after map[string]string, typeOf func(network string) st
 	_, ok := deviceTypes[kind]
 	switch {
 	case kind == "":
-		return fmt.Errorf("Missing device type; one of %s", names(deviceTypes))
+		return fmt.Errorf("Missing device type; expected one of %s", names(deviceTypes))
 	case !ok:
-		return fmt.Errorf("Invalid device type %q; one of %s", kind, names(deviceTypes))
+		return fmt.Errorf("Unsupported device type %q; expected one of %s", kind, names(deviceTypes))
 	}
 	// An unchanged device is not checked, since an earlier version may have accepted it.
 	if complete := combined[kind]; complete != nil && !maps.Equal(before, after) {

@@ -188,11 +188,11 @@ func checkKeys(before, after map[string]string) error {
 		case strings.HasPrefix(key, "image."):
 			continue
 		case !ok:
-			return api.Errorf(api.ConfigInvalid, "Unknown configuration key: %s", key).WithHint("keys of your own begin with user.")
+			return api.Errorf(api.ConfigInvalid, "Unknown configuration key: %s", key).WithHint("custom keys must start with user.")
 		}
 		if err := check.of(after[key]); err != nil {
 			return api.Errorf(api.ConfigInvalid, "Invalid value for configuration key %q: %v", key, err).
-				WithHint("correct the value; an empty one unsets the key")
+				WithHint("correct the value, or set an empty value to unset the key")
 		}
 	}
 	return nil
@@ -203,7 +203,7 @@ func checkKeys(before, after map[string]string) error {
 func CheckInstance(before, after map[string]string) error {
 	if cpus := after["limits.cpu"]; cpus != before["limits.cpu"] && isTopology(cpus) {
 		return api.Errorf(api.ConfigInvalid, "CPU topology syntax for limits.cpu is only supported for virtual machines").
-			WithHint("give a number of processors, such as 2, or a set of them, such as 0-3")
+			WithHint("specify a CPU count, such as 2, or a CPU set, such as 0-3")
 	}
 	return checkKeys(before, after)
 }
@@ -223,7 +223,7 @@ func CheckSnapshots(prefix string, before, after map[string]string) error {
 		}
 		if err := judge.of(after[key]); err != nil {
 			return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: %v", key, err).
-				WithHint("correct the value; an empty one unsets the key")
+				WithHint("correct the value, or set an empty value to unset the key")
 		}
 	}
 	return nil

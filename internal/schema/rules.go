@@ -51,7 +51,7 @@ func number(value string) error {
 
 func positive(value string) error {
 	if n, err := strconv.ParseInt(value, 10, 64); err != nil || n < 1 {
-		return fmt.Errorf("Invalid value for an integer %q: a whole number from 1 is needed", value)
+		return fmt.Errorf("Invalid value for an integer %q: must be at least 1", value)
 	}
 	return nil
 }
@@ -67,7 +67,7 @@ func id(value string) error {
 // count accepts whole numbers from 0 that fit into 32 bits.
 func count(value string) error {
 	if _, err := strconv.ParseUint(value, 10, 32); err != nil {
-		return fmt.Errorf("Invalid value for an integer %q: a whole number from 0 is needed", value)
+		return fmt.Errorf("Invalid value for an integer %q: must be at least 0", value)
 	}
 	return nil
 }
@@ -115,7 +115,7 @@ func listOf(one rule) rule {
 	return func(value string) error {
 		for part := range strings.SplitSeq(value, ",") {
 			if part = strings.TrimSpace(part); part == "" {
-				return fmt.Errorf("Invalid value %q: one of the parts between commas is empty", value)
+				return fmt.Errorf("Invalid value %q: the list has an empty element", value)
 			}
 			if err := one(part); err != nil {
 				return err
@@ -129,7 +129,7 @@ func name(value string) error { return api.ValidateName(value) }
 
 func absolutePath(value string) error {
 	if !path.IsAbs(value) {
-		return fmt.Errorf("Invalid value %q: an absolute path is needed", value)
+		return fmt.Errorf("Invalid value %q: expected an absolute path", value)
 	}
 	return nil
 }
@@ -147,7 +147,7 @@ func proxied(value string) error {
 	}
 	host, ports, err := net.SplitHostPort(address)
 	if err != nil {
-		return fmt.Errorf("Invalid value %q: the form is %s:ADDRESS:PORT", value, kind)
+		return fmt.Errorf("Invalid value %q: expected %s:ADDRESS:PORT", value, kind)
 	}
 	if _, err := netip.ParseAddr(host); host != "" && err != nil {
 		return fmt.Errorf("Not an IP address %q", host)
@@ -196,7 +196,7 @@ func idRange(value string) error {
 	first, err := strconv.ParseUint(low, 10, 32)
 	last, err2 := strconv.ParseUint(high, 10, 32)
 	if err != nil || err2 != nil || first > last {
-		return fmt.Errorf("Invalid value %q: a number or a range such as 1000-1999 is needed", value)
+		return fmt.Errorf("Invalid value %q: expected a number or a range, such as 1000-1999", value)
 	}
 	return nil
 }
@@ -205,7 +205,7 @@ func idRange(value string) error {
 func uplinkSubnet(value string) error {
 	uplink, subnet, ok := strings.Cut(value, ":")
 	if _, err := netip.ParsePrefix(subnet); !ok || uplink == "" || err != nil {
-		return fmt.Errorf("Invalid value %q: the form is UPLINK:SUBNET, such as lan:10.0.0.0/24", value)
+		return fmt.Errorf("Invalid value %q: expected UPLINK:SUBNET, such as lan:10.0.0.0/24", value)
 	}
 	return nil
 }
@@ -232,14 +232,14 @@ func line(value string) error {
 
 func encoded(value string) error {
 	if _, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(value, "=\r\n")); err != nil {
-		return errors.New("Invalid value: it is not encoded as base64")
+		return errors.New("Invalid value: not valid base64")
 	}
 	return nil
 }
 
 func document(value string) error {
 	if err := yaml.Unmarshal([]byte(value), new(any)); err != nil {
-		return fmt.Errorf("Invalid value: it is no YAML: %w", err)
+		return fmt.Errorf("Invalid value: not valid YAML: %w", err)
 	}
 	return nil
 }
@@ -329,7 +329,7 @@ var rlimit = regexp.MustCompile(`^(unlimited|[0-9]+)(:(unlimited|[0-9]+))?$`)
 
 func kernelLimit(value string) error {
 	if !rlimit.MatchString(value) {
-		return fmt.Errorf("Invalid value %q: the form is SOFT:HARD, each a number or unlimited", value)
+		return fmt.Errorf("Invalid value %q: expected SOFT:HARD, each a number or unlimited", value)
 	}
 	return nil
 }
@@ -431,7 +431,7 @@ func mac(value string) error {
 
 func interfaceName(value string) error {
 	if len(value) < 2 || len(value) > 15 || value == ".." || strings.ContainsAny(value, "/: \t\n") {
-		return fmt.Errorf("Invalid interface name %q: 2 to 15 characters without blanks, colons and slashes are needed", value)
+		return fmt.Errorf("Invalid interface name %q: expected 2 to 15 characters without spaces, colons or slashes", value)
 	}
 	return nil
 }
@@ -452,7 +452,7 @@ func address(v4 bool) rule {
 func subnet(v4 bool) rule {
 	return func(value string) error {
 		if net, err := netip.ParsePrefix(value); err != nil || net.Addr().Is4() != v4 {
-			return fmt.Errorf("Invalid subnet %q: the form is ADDRESS/BITS", value)
+			return fmt.Errorf("Invalid subnet %q: expected ADDRESS/BITS", value)
 		}
 		return nil
 	}
@@ -486,7 +486,7 @@ var pciSlot = regexp.MustCompile(`^([0-9a-fA-F]{4}:)?[0-9a-fA-F]{2}:[0-9a-fA-F]{
 
 func pciAddress(value string) error {
 	if !pciSlot.MatchString(value) {
-		return fmt.Errorf("Invalid PCI address %q: the form is 0000:00:01.0", value)
+		return fmt.Errorf("Invalid PCI address %q: expected the form 0000:00:01.0", value)
 	}
 	return nil
 }
@@ -495,7 +495,7 @@ var octal = regexp.MustCompile(`^[0-7]{3,4}$`)
 
 func fileMode(value string) error {
 	if !octal.MatchString(value) {
-		return fmt.Errorf("Invalid value %q: an octal file mode such as 0660 is needed", value)
+		return fmt.Errorf("Invalid value %q: expected an octal file mode, such as 0660", value)
 	}
 	return nil
 }
@@ -504,7 +504,7 @@ var fourDigits = regexp.MustCompile(`^[0-9a-fA-F]{4}$`)
 
 func deviceID(value string) error {
 	if !fourDigits.MatchString(value) {
-		return fmt.Errorf("Invalid value %q: four hexadecimal digits are needed", value)
+		return fmt.Errorf("Invalid value %q: expected four hexadecimal digits", value)
 	}
 	return nil
 }

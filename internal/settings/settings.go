@@ -114,7 +114,7 @@ func takenBack(err error, local map[string]string, undo func() error) error {
 		return fmt.Errorf("%w; on this server %s has changed", err, keys)
 	}
 	if undoErr := undo(); undoErr != nil {
-		return fmt.Errorf("%w; on this server %s has changed and could not be changed back: %v", err, keys, undoErr)
+		return fmt.Errorf("%w; on this server %s has changed and could not be rolled back: %v", err, keys, undoErr)
 	}
 	return err
 }
@@ -179,7 +179,7 @@ func seal(now, changes map[string]string) error {
 		case value != config.Masked:
 			changes[key] = trust.HashPassword(value)
 		case now[key] == "":
-			return api.Errorf(api.ConfigInvalid, "cannot set '%s': %q stands for a password that is set, and none is", key, value).
+			return api.Errorf(api.ConfigInvalid, "cannot set '%s': %q is the placeholder for an existing password, but no password is set", key, value).
 				WithHint("choose another password")
 		default:
 			delete(changes, key)
@@ -191,7 +191,7 @@ func seal(now, changes map[string]string) error {
 func (s *Settings) checkLocal(view *raftstore.View, local map[string]string) error {
 	if _, ok := local[config.ClusterAddress]; ok && view.Cluster().Enabled {
 		return api.Errorf(api.ConfigInvalid, "Changing cluster.https_address is currently not supported").WithCode(500).
-			WithHint("move a member with this command on it: incus admin cluster set-address ADDRESS")
+			WithHint("run this command on the member: incus admin cluster set-address ADDRESS")
 	}
 	return s.cfg.Check(view, local)
 }

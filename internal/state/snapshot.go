@@ -133,7 +133,7 @@ func (r *snapshotReader) next() ([]byte, error) {
 			r.line = line
 			return line, nil
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-			return nil, damaged("it ends too early")
+			return nil, damaged("it is truncated")
 		case !errors.Is(err, bufio.ErrBufferFull):
 			return nil, err
 		case len(line) > maxLine:
@@ -154,7 +154,7 @@ func (r *snapshotReader) header() (*View, error) {
 	var h snapshotHeader
 	// A later format may have unknown fields, so check the format first.
 	if err := json.Unmarshal(line, &h); err != nil || h.Magic != snapshotMagic || h.Format < 1 {
-		return nil, damaged("it does not begin like one")
+		return nil, damaged("the header is missing")
 	}
 	if h.Format > snapshotFormat {
 		return nil, api.Errorf(api.StoreTooNew, "the snapshot has format %d, this build reads up to %d; "+
@@ -214,17 +214,17 @@ func (r *snapshotReader) record(tx *transaction, v *View, line []byte) (done boo
 			return false, nil
 		}
 	}
-	return false, damaged("there is no table %q", l.Table)
+	return false, damaged("unknown table %q", l.Table)
 }
 
 // trailer checks that nothing before it was changed and that nothing follows it.
 func (r *snapshotReader) trailer(l snapshotLine) error {
 	if want := hex.EncodeToString(r.sum); l.SHA256 != want || l.Table != "" || l.Record != nil {
-		return damaged("its checksum does not fit: it says %.64q, its content has %s", l.SHA256, want)
+		return damaged("checksum mismatch: recorded %.64q, computed %s", l.SHA256, want)
 	}
 	switch _, err := r.in.ReadByte(); {
 	case err == nil:
-		return damaged("something follows its end")
+		return damaged("unexpected data after its end")
 	case !errors.Is(err, io.EOF):
 		return err
 	}

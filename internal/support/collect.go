@@ -40,7 +40,7 @@ func Warn(ctx context.Context, warnings []string) {
 		case len(c.warnings) < maxWarnings:
 			c.warnings = append(c.warnings, warning)
 		case len(c.warnings) == maxWarnings:
-			c.warnings = append(c.warnings, "More settings do not work; see docs/unsupported.md")
+			c.warnings = append(c.warnings, "More settings are unsupported; see docs/unsupported.md")
 		}
 	}
 }

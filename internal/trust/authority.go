@@ -43,7 +43,7 @@ func LoadAuthority(dir string) (*Authority, error) {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	if !ca.IsCA {
-		return nil, fmt.Errorf("%s is not the certificate of an authority: it is not allowed to sign others", file)
+		return nil, fmt.Errorf("%s is not a CA certificate: it may not sign other certificates", file)
 	}
 	a := &Authority{roots: x509.NewCertPool(), revoked: make(map[string]bool)}
 	a.roots.AddCert(ca)

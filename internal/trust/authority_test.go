@@ -121,7 +121,7 @@ func TestDamagedAuthorityIsRefused(t *testing.T) {
 	for name, test := range map[string]struct{ ca, crl, want string }{
 		"no certificate":      {"x", "", "server.ca: Invalid certificate material"},
 		"empty":               {"", "", "server.ca: Invalid certificate material"},
-		"no authority":        {EncodePEM(leaf), "", "not the certificate of an authority"},
+		"no authority":        {EncodePEM(leaf), "", "not a CA certificate"},
 		"too long":            {strings.Repeat("x", maxMaterial+1), "", "the limit is 65536"},
 		"no list":             {EncodePEM(ca.cert), "x", "ca.crl: "},
 		"of another's":        {EncodePEM(ca.cert), string(other.revoke(t, 2)), "ca.crl is not signed by server.ca"},

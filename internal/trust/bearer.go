@@ -40,7 +40,7 @@ func VerifyBearer(text string, cert *x509.Certificate, now time.Time) (until tim
 		return time.Time{}, err
 	}
 	if claims.Issuer != "" {
-		return time.Time{}, errors.New("the bearer token names an issuer")
+		return time.Time{}, errors.New("the bearer token has an issuer claim")
 	}
 	return claims.ExpiresAt.Time, nil
 }

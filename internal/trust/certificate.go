@@ -49,16 +49,16 @@ func certificateDER(text string) ([]byte, error) {
 		block, _ := pem.Decode([]byte(text))
 		switch {
 		case block == nil:
-			return nil, invalid("the PEM block is damaged or cut off")
+			return nil, invalid("the PEM block is corrupt or truncated")
 		case block.Type != blockCertificate:
-			return nil, invalid("a PEM block %q was given, expected %q", block.Type, blockCertificate)
+			return nil, invalid("found a PEM block of type %q, expected %q", block.Type, blockCertificate)
 		}
 		return block.Bytes, nil
 	}
 	// Some tools wrap base64 lines, so white space inside is no error.
 	der, err := base64.StdEncoding.DecodeString(strings.Join(strings.Fields(text), ""))
 	if err != nil {
-		return nil, invalid("it is neither PEM nor base64 of DER")
+		return nil, invalid("it is neither PEM nor base64-encoded DER")
 	}
 	return der, nil
 }
@@ -91,15 +91,15 @@ func CheckValid(cert *x509.Certificate, now time.Time) error {
 		// Certificates have whole seconds, so the hint is rounded up to whole seconds, too.
 		wait := (cert.NotBefore.Sub(now) + time.Second - 1).Truncate(time.Second)
 		return api.Errorf(api.ClockSkew, "The provided certificate isn't valid yet").
-			WithHint("it becomes valid in %s by this server's clock: set the clocks of both servers, for example with NTP; if they are right, it was made by one that was wrong: make another", wait)
+			WithHint("it becomes valid in %s by this server's clock: synchronize both clocks, for example with NTP; if they are correct, generate a new certificate", wait)
 	}
 	if now.After(cert.NotAfter) {
 		return api.Errorf(api.CertInvalid, "The provided certificate is expired").
-			WithHint("it was valid until %s: make a new one, or set this server's clock if it is wrong", cert.NotAfter.UTC().Format(time.RFC3339))
+			WithHint("it expired at %s: generate a new certificate, or correct this server's clock", cert.NotAfter.UTC().Format(time.RFC3339))
 	}
 	if key, ok := cert.PublicKey.(*rsa.PublicKey); ok && key.N.BitLen() < minRSABits {
 		return api.Errorf(api.CertInvalid, "RSA key is too weak (minimum of %dbit)", minRSABits).
-			WithHint("make a new key pair, best with ECDSA P-384")
+			WithHint("generate a new key pair, preferably ECDSA P-384")
 	}
 	return nil
 }

@@ -48,10 +48,10 @@ func TestParseCertificateNamesWhatIsWrong(t *testing.T) {
 	pair := generate(t, Server)
 	for _, test := range []struct{ name, text, want string }{
 		{"empty", " \n", "it is empty"},
-		{"words", "not a certificate!", "it is neither PEM nor base64 of DER"},
+		{"words", "not a certificate!", "it is neither PEM nor base64-encoded DER"},
 		{"base64 of words", base64.StdEncoding.EncodeToString([]byte("hello")), "x509: malformed certificate"},
-		{"cut PEM", string(pair.CertPEM[:200]), "the PEM block is damaged or cut off"},
-		{"a key", string(pair.KeyPEM), `a PEM block "EC PRIVATE KEY" was given, expected "CERTIFICATE"`},
+		{"cut PEM", string(pair.CertPEM[:200]), "the PEM block is corrupt or truncated"},
+		{"a key", string(pair.KeyPEM), `found a PEM block of type "EC PRIVATE KEY", expected "CERTIFICATE"`},
 		{"cut DER", base64.StdEncoding.EncodeToString(pair.Cert.Raw[:100]), "x509: malformed certificate"},
 		{"too long", strings.Repeat("A", maxMaterial+1), "longer than 65536 bytes"},
 	} {
@@ -129,11 +129,11 @@ func TestCheckValidJudgesDatesAndKey(t *testing.T) {
 		},
 		{
 			name: "over", cert: pair.Cert, now: pair.Cert.NotAfter.Add(time.Second),
-			want: "The provided certificate is expired", wantReason: api.CertInvalid, wantHint: "it was valid until 2035-12-28T03:04:05Z",
+			want: "The provided certificate is expired", wantReason: api.CertInvalid, wantHint: "it expired at 2035-12-28T03:04:05Z",
 		},
 		{
 			name: "weak RSA", cert: &weak, now: now,
-			want: "RSA key is too weak (minimum of 2048bit)", wantReason: api.CertInvalid, wantHint: "make a new key pair",
+			want: "RSA key is too weak (minimum of 2048bit)", wantReason: api.CertInvalid, wantHint: "generate a new key pair",
 		},
 	} {
 		err := CheckValid(test.cert, test.now)

@@ -40,7 +40,7 @@ func load(certFile, keyFile string) (*KeyPair, error) {
 	}
 	pair, err := NewKeyPair(certPEM, keyPEM)
 	if err != nil {
-		return nil, fmt.Errorf("%s and %s are not a usable pair: %s", certFile, keyFile, strings.TrimPrefix(err.Error(), "tls: "))
+		return nil, fmt.Errorf("%s and %s are not a valid key pair: %s", certFile, keyFile, strings.TrimPrefix(err.Error(), "tls: "))
 	}
 	return pair, nil
 }
@@ -79,7 +79,7 @@ func LoadOrGenerate(dir, base string, now time.Time) (*KeyPair, error) {
 	case haveCert && haveKey:
 		pair, err := load(certFile, keyFile)
 		if err != nil {
-			return nil, fmt.Errorf("%w; put back the pair that belongs together, or move both files away to have a new one made", err)
+			return nil, fmt.Errorf("%w; restore the matching pair, or move both files aside to generate a new one", err)
 		}
 		return pair, nil
 	case haveCert:
@@ -98,7 +98,7 @@ func LoadOrGenerate(dir, base string, now time.Time) (*KeyPair, error) {
 }
 
 func halfPair(there, missing string) error {
-	return fmt.Errorf("%s exists but %s does not: put the missing file back, or move the other one away to have a new pair made", there, missing)
+	return fmt.Errorf("%s exists but %s does not: restore the missing file, or move the other aside to generate a new pair", there, missing)
 }
 
 // Save writes the pair to two files in one directory, which must exist. After a crash, Load or LoadOrGenerate finds

@@ -87,9 +87,9 @@ func TestLoadRefusesFilesThatAreNoPair(t *testing.T) {
 		cert, key []byte
 		want      string
 	}{
-		{"two pairs", pair.CertPEM, other.KeyPEM, "are not a usable pair: private key does not match public key"},
-		{"no certificate", []byte("x"), pair.KeyPEM, "are not a usable pair: failed to find any PEM data in certificate input"},
-		{"empty key", pair.CertPEM, nil, "are not a usable pair: failed to find any PEM data in key input"},
+		{"two pairs", pair.CertPEM, other.KeyPEM, "are not a valid key pair: private key does not match public key"},
+		{"no certificate", []byte("x"), pair.KeyPEM, "are not a valid key pair: failed to find any PEM data in certificate input"},
+		{"empty key", pair.CertPEM, nil, "are not a valid key pair: failed to find any PEM data in key input"},
 		{"huge", bytes.Repeat([]byte("x"), maxMaterial+1), pair.KeyPEM, "has 65537 bytes"},
 	} {
 		f := newFiles(t)

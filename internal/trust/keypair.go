@@ -90,7 +90,7 @@ func Generate(usage Usage, hosts ...string) (*KeyPair, error) {
 func GenerateAt(now time.Time, usage Usage, hosts ...string) (*KeyPair, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make a private key: %w", err)
+		return nil, fmt.Errorf("generate a private key: %w", err)
 	}
 	template, err := certificateTemplate(now, usage, hosts)
 	if err != nil {
@@ -98,7 +98,7 @@ func GenerateAt(now time.Time, usage Usage, hosts ...string) (*KeyPair, error) {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
-		return nil, fmt.Errorf("make a certificate: %w", err)
+		return nil, fmt.Errorf("create a certificate: %w", err)
 	}
 	keyDER, err := x509.MarshalECPrivateKey(key)
 	if err != nil {
@@ -113,7 +113,7 @@ func GenerateAt(now time.Time, usage Usage, hosts ...string) (*KeyPair, error) {
 func certificateTemplate(now time.Time, usage Usage, hosts []string) (*x509.Certificate, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 128))
 	if err != nil {
-		return nil, fmt.Errorf("make a serial number: %w", err)
+		return nil, fmt.Errorf("generate a serial number: %w", err)
 	}
 	template := &x509.Certificate{
 		SerialNumber:          serial,

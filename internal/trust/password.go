@@ -40,12 +40,12 @@ func CheckPassword(hash, password string) (bool, error) {
 	rest, ok := strings.CutPrefix(hash, passwordPrefix)
 	saltText, keyText, ok2 := strings.Cut(rest, "$")
 	if !ok || !ok2 {
-		return false, errors.New("the stored hash of the password has an unknown form; set the password anew")
+		return false, errors.New("the stored password hash has an unknown format; set the password again")
 	}
 	salt, err := base64.RawStdEncoding.DecodeString(saltText)
 	key, err2 := base64.RawStdEncoding.DecodeString(keyText)
 	if err := errors.Join(err, err2); err != nil {
-		return false, fmt.Errorf("the stored hash of the password: %w", err)
+		return false, fmt.Errorf("parse the stored password hash: %w", err)
 	}
 	return subtle.ConstantTimeCompare(key, passwordHash(password, salt)) == 1, nil
 }

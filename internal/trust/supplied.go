@@ -18,7 +18,7 @@ func CheckPair(certPEM, keyPEM string, now time.Time) (*KeyPair, error) {
 	for _, part := range []struct{ what, text string }{{"certificate", certPEM}, {"private key", keyPEM}} {
 		if len(part.text) > maxMaterial {
 			return nil, api.Errorf(api.TooLarge, "The %s has %d bytes, the limit is %d", part.what, len(part.text), maxMaterial).
-				WithHint("send the certificate, its intermediates and its key, and nothing else")
+				WithHint("send only the certificate, its intermediates and its key")
 		}
 	}
 	if err := checkPEM(certPEM, func(kind string) bool { return kind == blockCertificate }); err != nil {
@@ -36,14 +36,14 @@ func CheckPair(certPEM, keyPEM string, now time.Time) (*KeyPair, error) {
 	}
 	if len(cert.ExtKeyUsage)+len(cert.UnknownExtKeyUsage) > 0 &&
 		!slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageServerAuth) && !slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageAny) {
-		return nil, api.Errorf(api.CertInvalid, "The provided certificate is not for servers").
+		return nil, api.Errorf(api.CertInvalid, "The provided certificate is not valid for server authentication").
 			WithHint("have it issued with the extended key usage serverAuth")
 	}
 	pair, err := NewKeyPair([]byte(certPEM), []byte(keyPEM))
 	if err != nil {
 		// The errors of crypto/tls describe only the form of the key, so this message does not contain the key.
 		return nil, api.Errorf(api.CertInvalid, "The certificate and the private key cannot be used together: %s", strings.TrimPrefix(err.Error(), "tls: ")).
-			WithHint("send the key that the certificate was made for, not encrypted: ECDSA, RSA or Ed25519")
+			WithHint("send the certificate's own key, unencrypted: ECDSA, RSA or Ed25519")
 	}
 	return pair, nil
 }
@@ -53,7 +53,7 @@ func checkPEM(text string, wanted func(kind string) bool) error {
 	block, _ := pem.Decode([]byte(text))
 	switch {
 	case block == nil:
-		return fmt.Errorf("no PEM block was found in it")
+		return fmt.Errorf("no PEM block found")
 	case strings.Contains(block.Type, "ENCRYPTED") || block.Headers["DEK-Info"] != "":
 		return fmt.Errorf("it is encrypted; decrypt it first")
 	// openssl ecparam writes a block with the curve before the key.

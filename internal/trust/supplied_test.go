@@ -34,7 +34,7 @@ func TestCheckPairNamesWhatIsWrong(t *testing.T) {
 		{name: "ECDSA", cert: string(good.CertPEM), key: string(good.KeyPEM)},
 		{name: "RSA", cert: string(rsaCert), key: string(rsaKey)},
 		{name: "with its issuer", cert: string(good.CertPEM) + string(other.CertPEM), key: string(good.KeyPEM)},
-		{"empty", "", "", api.BadRequest, "Certificate must be base64 encoded PEM certificate: no PEM block was found in it"},
+		{"empty", "", "", api.BadRequest, "Certificate must be base64 encoded PEM certificate: no PEM block found"},
 		{"no PEM", "garbage", string(good.KeyPEM), api.BadRequest, "Certificate must be base64 encoded PEM certificate: no PEM block"},
 		{"no key", string(good.CertPEM), "garbage", api.BadRequest, "Private key must be base64 encoded PEM key: no PEM block"},
 		{"swapped", string(good.KeyPEM), string(good.CertPEM), api.BadRequest, `Certificate must be base64 encoded PEM certificate: the first PEM block is "EC PRIVATE KEY"`},
@@ -44,7 +44,7 @@ func TestCheckPairNamesWhatIsWrong(t *testing.T) {
 		{"expired", string(past.CertPEM), string(past.KeyPEM), api.CertInvalid, "The provided certificate is expired"},
 		{"not yet valid", string(future.CertPEM), string(future.KeyPEM), api.ClockSkew, "The provided certificate isn't valid yet"},
 		{"weak", weakCert, weakKey, api.CertInvalid, "RSA key is too weak (minimum of 2048bit)"},
-		{"a client's", string(client.CertPEM), string(client.KeyPEM), api.CertInvalid, "The provided certificate is not for servers"},
+		{"a client's", string(client.CertPEM), string(client.KeyPEM), api.CertInvalid, "The provided certificate is not valid for server authentication"},
 		{"huge", strings.Repeat("x", maxMaterial+1), "", api.TooLarge, "The certificate has 65537 bytes"},
 		{"huge key", string(good.CertPEM), strings.Repeat("x", maxMaterial+1), api.TooLarge, "The private key has 65537 bytes"},
 	} {

@@ -55,15 +55,15 @@ func (p Pin) TLS() *tls.Config {
 
 func (p Pin) verify(chain []*x509.Certificate) error {
 	if len(chain) == 0 {
-		return errors.New("the server shows no certificate")
+		return errors.New("the server presented no certificate")
 	}
 	for _, known := range p.Known {
 		if endorsement.Follow(chain, known, p.Now()) == nil {
 			return nil
 		}
 	}
-	return api.Errorf(api.FingerprintMatch, "The server shows the certificate %s, expected %s", Fingerprint(chain[0]), strings.Join(p.Known, " or ")).
-		WithHint("if the certificate was not changed on purpose, somebody may sit in between")
+	return api.Errorf(api.FingerprintMatch, "The server presented the certificate %s, expected %s", Fingerprint(chain[0]), strings.Join(p.Known, " or ")).
+		WithHint("unless the certificate was changed intentionally, the connection may be intercepted")
 }
 
 // RemoteCertificate returns the certificate that the server at addr (host:port) shows. It works like RemoteChain.
@@ -98,7 +98,7 @@ func RemoteChain(
 	}
 	certs := conn.ConnectionState().PeerCertificates
 	if len(certs) == 0 {
-		return nil, fmt.Errorf("read the certificate of %s: it shows none", addr)
+		return nil, fmt.Errorf("read the certificate of %s: the server presented none", addr)
 	}
 	return certs, nil
 }

@@ -8,15 +8,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The cluster {{ $labels.job }} has no quorum"
-          description: "Containers run on, and nothing can be changed. On any member, run: incus cluster doctor"
+          description: "Containers keep running, but changes are rejected. On any member, run: incus cluster doctor"
 
       - alert: IncusNotScraped
         expr: up{job=~"incus.*"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} gives no metrics"
-          description: "Its daemon is down, or one side does not trust the other's certificate. See the targets of Prometheus."
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: "Its daemon is down, or one side does not trust the other's certificate. Check the Prometheus targets page."
 
       - alert: IncusMemberOffline
         expr: max by (job, member) (incus_cluster_member_info{status="offline"})
@@ -24,7 +24,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.member }} is offline"
-          description: "The leader does not hear it. For the cause, run: incus cluster doctor"
+          description: "It does not respond to the leader's heartbeats. For the cause, run: incus cluster doctor"
 
       - alert: IncusMemberSlow
         expr: max by (job, member, cause) (incus_cluster_member_slow) == 1
@@ -32,7 +32,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} is slow; cause: {{ $labels.cause }}"
-          description: "For the figures and the next step, run: incus cluster doctor"
+          description: "For the measurements and the next step, run: incus cluster doctor"
 
       - alert: IncusMemberLags
         expr: >-
@@ -42,14 +42,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} is {{ $value }} entries behind"
-          description: "Look at its disk, its network and its log."
+          description: "Check its disk, network and log."
 
       - alert: IncusLeaderChangesOften
         expr: max by (job) (changes(incus_cluster_term[15m])) > 5
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The cluster {{ $labels.job }} has many elections"
+          summary: "The cluster {{ $labels.job }} has frequent leader elections"
           description: "Its voters are overloaded, or lose packets between them. Run: incus cluster doctor"
 
       - alert: IncusDiskNearlyFull
@@ -67,7 +67,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "A {{ $labels.kind }} certificate of {{ $labels.job }} ends within 30 days, or has ended"
+          summary: "A {{ $labels.kind }} certificate of {{ $labels.job }} has expired or expires within 30 days"
           description: "To see which one, run: incus warning list --all"
 
       - alert: IncusVersionsDiffer
@@ -76,15 +76,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The members of {{ $labels.job }} run different versions"
-          description: "Finish the upgrade. To see who runs what: incus cluster list -c nsv"
+          description: "Finish the upgrade. To list the versions: incus cluster list -c nsv"
 
       - alert: IncusRequestsFail
         expr: sum by (job, instance) (increase(incus_api_requests_total{code=~"50[0234]", route=~"/1.0.*"}[10m])) > 10
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} fails requests"
-          description: "Its log has the reasons: journalctl -u incus"
+          summary: "{{ $labels.instance }} is failing requests"
+          description: "Check its log: journalctl -u incus"
 
       - alert: IncusPoolOrNetworkUnavailable
         expr: max by (job, warning) (incus_warnings_new{warning=~"(Storage pool|Network) unavailable"}) > 0
@@ -92,4 +92,4 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.warning }} in {{ $labels.job }}"
-          description: "To see which one, where and why, run: incus cluster doctor"
+          description: "For details, run: incus cluster doctor"

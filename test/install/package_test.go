@@ -44,7 +44,7 @@ func leaveIncusAlone(m *machine) {
 	before := m.sh(look)
 	m.says("! dpkg --install /share/incusd_1.0.0_*.deb", "incusd conflicts with incus-base")
 	m.sh("dpkg --remove incus-base")
-	if said := m.install("1.0.0"); !strings.Contains(said, "has the data of Incus") {
+	if said := m.install("1.0.0"); !strings.Contains(said, "contains Incus's data") {
 		m.t.Errorf("the installation says: %s", said)
 	}
 	m.sh("systemd-tmpfiles --create incusd.conf; ! systemctl start incus") // as at a boot

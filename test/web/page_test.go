@@ -37,7 +37,7 @@ func TestPageFollowsTheClusterWithoutAReload(t *testing.T) {
 	b.sees("#refusal", "already has a member")
 	b.issue("mistake")
 	b.click("#tokens button[name=Revoke]")
-	b.sees("#tokens .rows", "No token is open")
+	b.sees("#tokens .rows", "No active tokens")
 	b.issue("m3")
 	token := b.sees("#token", `\S+`)
 	if listed := all[1].Incus("cluster", "list-tokens", "-c", "t", "-f", "csv"); listed != token {
@@ -48,14 +48,14 @@ func TestPageFollowsTheClusterWithoutAReload(t *testing.T) {
 	all[2].Start()
 	all[2].Join(token)
 	b.sees("#members g.good", "m3: voter, Online")
-	b.sees("#tokens .rows", "No token is open")
+	b.sees("#tokens .rows", "No active tokens")
 
 	all[2].Stop(syscall.SIGKILL)
 	b.sees("#members g.bad", "m3: .*Offline")
 	b.sees("#warnings", "Member m3 is offline")
 	b.screenshot("offline")
 	all[1].Stop(syscall.SIGKILL)
-	b.sees("#problem", "m1 reaches no leader")
+	b.sees("#problem", "m1 cannot reach a leader")
 	b.screenshot("no-quorum")
 	all[0].Stop(syscall.SIGKILL)
 	b.sees("#summary", "Not connected")
@@ -100,7 +100,7 @@ func TestContainersAreListedAndTheirTextsStayTexts(t *testing.T) {
 	s.Start()
 	s.Incus("storage", "create", "local", "dir")
 	b.open(link(s))
-	b.sees("#members", "This server is in no cluster")
+	b.sees("#members", "This server is not clustered")
 	for _, name := range []string{"web10", "web2", "db"} {
 		s.Incus("create", "--empty", name, "-s", "local", "--description", "<img src=x onerror=alert(1)>")
 	}
@@ -161,7 +161,7 @@ func TestPictureHasRoomForLargeClusters(t *testing.T) {
 	b, s := newBrowser(t, t.TempDir()), servers.New(t, binaries.Dir, 1)[0]
 	s.Start()
 	b.open(link(s))
-	b.sees("#members", "This server is in no cluster")
+	b.sees("#members", "This server is not clustered")
 	b.eval("window.fetch = () => new Promise(() => {})") // the page stands still
 	for _, size := range []string{"15", "16", "300"} {
 		hidden := b.eval(`import("/ui/members.js").then(({showMembers}) => {

@@ -9,7 +9,7 @@ export async function call(method, path, body) {
     response = await fetch(path, { method, body: body && JSON.stringify(body), signal: AbortSignal.timeout(patience) });
     envelope = await response.json();
   } catch {
-    throw new Error("The server does not answer. If you came by incus webui, see that it still runs.");
+    throw new Error("The server is not responding. If you use incus webui, check that it is still running.");
   }
   if (!response.ok) {
     const hint = envelope.metadata?.hint;

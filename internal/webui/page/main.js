@@ -17,10 +17,10 @@ async function refreshCluster() {
   const restricted = !headers.has("ETag"); // it is that of the configuration, which only administrators get
   find("#warnings").hidden = restricted;
   find("#tokens").hidden = restricted || !clustered;
-  show("#server", `as ${name} sees it`);
+  show("#server", `as seen by ${name}`);
   const members = clustered ? await call("GET", "/1.0/cluster/members?recursion=1") : { value: [] };
   showMembers(members.value);
-  return members.headers?.has("X-Incus-Stale") && `${name} reaches no leader: nothing can be changed, and this may be out of date. Find the cause with: incus cluster doctor`;
+  return members.headers?.has("X-Incus-Stale") && `${name} cannot reach a leader: changes are rejected, and this page may be out of date. Find the cause with: incus cluster doctor`;
 }
 
 async function refreshHead() {
@@ -52,7 +52,7 @@ function showContainers() {
     Project: (c) => c.project,
     Member: (c) => (c.location === "none" ? "" : c.location),
     Description: (c) => c.description || c.config["image.description"] || "",
-  }, containers.length ? "No container matches." : "There are no containers. Make one with: incus launch images:debian/12 web1"));
+  }, containers.length ? "No container matches." : "There are no containers. Create one with: incus launch images:debian/12 web1"));
 }
 
 async function refreshContainers() {

@@ -12,7 +12,7 @@ function role(member) {
 }
 
 // A member that falls silent counts as online for some seconds more. Only its message tells.
-const word = (member) => (member.status === "Online" && member.message.startsWith("No answer") ? "No answer" : member.status);
+const word = (member) => (member.status === "Online" && member.message.startsWith("No response") ? "No response" : member.status);
 
 const tone = (member) => ({ Online: "good", Offline: "bad" })[word(member)] ?? "doubt";
 
@@ -62,5 +62,5 @@ export function showMembers(members) {
     Role: role,
     Address: (member) => member.url.replace("https://", ""),
     Message: (member) => member.message,
-  }, "This server is in no cluster. Form one with: incus admin init"));
+  }, "This server is not clustered. Form one with: incus admin init"));
 }

@@ -23,7 +23,7 @@ function draw() {
     Name: (token) => token.metadata.serverName,
     Expires: ({ metadata }) => (metadata.expiresAt.startsWith("0001") ? "never" : date(metadata.expiresAt)),
     "": (token) => element("span", {}, button("Show", token), button("Revoke", token)),
-  }, "No token is open."));
+  }, "No active tokens."));
 }
 
 export async function refreshTokens() {
@@ -58,7 +58,7 @@ find("#tokens form").addEventListener("submit", (event) => {
   const form = event.target;
   const name = form.member.value.trim();
   const replaces = open.some((token) => token.metadata.serverName === name);
-  if (replaces && !confirm(`${name} has a token already, which a new one ends. Issue a new one?`)) return;
+  if (replaces && !confirm(`${name} already has a token, which a new one revokes. Issue a new token?`)) return;
   act(form.querySelector("button"), async () => {
     choose((await call("POST", "/1.0/cluster/members", { server_name: name })).value.id);
     form.reset();

@@ -172,8 +172,8 @@ func TestDialogueRepeatsAfterAnInvalidAnswer(t *testing.T) {
 	address := "Invalid IP address or DNS name\n" + again
 	want := again + address + address + address + again +
 		"Invalid join token: not base64\n" + again +
-		"Invalid join token: not a JSON object of the right form\n" + again +
-		"Invalid join token: not a JSON object of the right form\n" + again +
+		"Invalid join token: malformed JSON object\n" + again +
+		"Invalid join token: malformed JSON object\n" + again +
 		again + again
 	if diff := cmp.Diff(want, s.Stderr.String()); diff != "" {
 		t.Error(diff)

@@ -70,7 +70,7 @@ func TestTokenMissingFromAStaleListMayExist(t *testing.T) {
 		if s.Run("", strings.Fields(command)...) {
 			t.Fatalf("%s succeeded", command)
 		}
-		if got := s.Stderr.String(); !strings.Contains(got, "Error: No quorum: this member does not know whether it exists (No c") ||
+		if got := s.Stderr.String(); !strings.Contains(got, "Error: No quorum: this member cannot confirm that the object exists (No c") ||
 			!strings.Contains(got, "Hint: "+api.NoQuorum.Hint()) {
 			t.Errorf("%s: %s", command, got)
 		}

@@ -155,7 +155,7 @@ func TestInvalidTrustTokensAreNotSent(t *testing.T) {
 	cut := f.Token("s3cret", f.Address)[:120]
 	const (
 		notForClients = "Error: A join token admits a server to the cluster, not a client\nHint: issue a trust token instead: incus config trust add NAME\n"
-		isCut         = "Error: Invalid certificate add token: not a JSON object of the right form\nHint: copy the whole token, as incus config trust add printed it\n"
+		isCut         = "Error: Invalid certificate add token: malformed JSON object\nHint: copy the whole token, as incus config trust add printed it\n"
 		none          = "Error: The server does not trust this client, and no token was given\n" +
 			"Hint: ask an administrator of the server to issue one: incus config trust add NAME; nothing was added\n"
 	)
@@ -343,7 +343,7 @@ func TestRemotesAreSwitchedRenamedMovedAndRemoved(t *testing.T) {
 	// An impostor responds at the same address with another certificate. It must not receive requests.
 	impostor := clitest.NewRemoteServer(t, "")
 	s.MustRun(t, "", "remote", "set-url", "lab", impostor.Address)
-	s.MustFail(t, "Error: Unable to connect to remote \"lab\": "+impostor.Address+": shows certificate "+impostor.Fingerprint+" instead of "+f.Fingerprint+
+	s.MustFail(t, "Error: Unable to connect to remote \"lab\": "+impostor.Address+": presented certificate "+impostor.Fingerprint+", expected "+f.Fingerprint+
 		"\nHint: compare the fingerprint with that of \"incus info\" on the server; if it has a new certificate, add the remote again (incus remote remove lab); "+
 		"otherwise the connection may be intercepted\n", "", "cluster", "list")
 	if len(impostor.Requests()) > 0 {
