@@ -83,7 +83,8 @@ type reasonInfo struct {
 	text, hint string
 }
 
-// reasons has the status, text and next step of each Reason. They are written nowhere else.
+// reasons has the status, text and next step of each Reason. They are written nowhere else. A text that
+// state.Store.Apply returns is stored in the replicated state, and must not change once it is released.
 var reasons = map[Reason]reasonInfo{
 	BadRequest:        {http.StatusBadRequest, "Bad request", "correct the request; the message names the invalid part"},
 	NotAuthorized:     {http.StatusForbidden, "not authorized", "use the unix socket as root, or an unrestricted trusted client"},

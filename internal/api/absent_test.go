@@ -56,8 +56,8 @@ func TestNothingIsListedBelowWhatIsMissing(t *testing.T) {
 	b := newBed(t)
 	b.inEachProject()
 	for path, text := range map[string]string{
-		"/1.0/storage-pools/local/volumes/custom/nope/snapshots": "Storage volume not found",
-		"/1.0/storage-pools/local/volumes/custom/nope/state":     "Storage volume not found",
+		"/1.0/storage-pools/local/volumes/custom/nope/snapshots": "Storage pool volume not found",
+		"/1.0/storage-pools/local/volumes/custom/nope/state":     "Storage pool volume not found",
 		"/1.0/storage-pools/nope/volumes/custom/v/backups":       "Storage pool not found",
 		"/1.0/storage-pools/nope/buckets":                        "Storage pool not found",
 		"/1.0/networks/nope/forwards":                            "Network not found",

@@ -126,7 +126,7 @@ func (s *Server) certificatesPost(c *call) (reply, error) {
 	case req.Password != "":
 		return s.enterByPassword(c, &req)
 	case c.caller.kind == RestrictedClient:
-		return reply{}, api.Errorf(api.NotAuthorized, "Certificate is restricted")
+		return reply{}, api.Errorf(api.NotAuthorized, "not authorized: Certificate is restricted")
 	case !c.caller.admin():
 		return reply{}, api.Errorf(api.NotAuthorized, "not authorized")
 	case req.Token:

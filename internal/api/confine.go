@@ -130,8 +130,8 @@ func (s *Server) confine(rt *Route, c *call) error {
 	if feature != state.FeatureNetworks { // no other project can have networks of its own
 		hint += fmt.Sprintf(", or to enable the feature while the project is empty: incus project set %s %s=true", scope.name, feature)
 	}
-	return api.Errorf(api.NotAuthorized, "Project %q has no %s of its own: they are those of project %q, which this certificate may not change",
-		scope.name, words, owner).WithHint("%s", hint)
+	return api.Errorf(api.NotAuthorized, "User does not have permission for project %q, which owns the %s of project %q",
+		owner, words, scope.name).WithHint("%s", hint)
 }
 
 // mayTarget refuses a restricted client that wants to choose the member for an instance, if its project does not allow

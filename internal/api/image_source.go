@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"strconv"
 
@@ -75,6 +76,9 @@ func (s *Server) imageRefresh(c *call) (reply, error) {
 		return reply{}, err
 	}
 	_, row, err := s.findImage(c)
+	if errors.Is(err, api.NotFound) {
+		err = api.Errorf(api.NotFound, "Image not found").WithHint("see incus image list") // Incus's text for this request
+	}
 	if err != nil {
 		return reply{}, err
 	}

@@ -273,8 +273,10 @@ func (s *Server) fileDelete(c *call, _ *raftstore.View, i *state.Instance) (repl
 	if force, _ := api.ParseBool(c.Header.Get("X-Incus-Force")); force {
 		remove = files.RemoveAll
 	}
-	if err := remove(filePath); err != nil {
-		return reply{}, notFound(err)
+	if err := remove(filePath); errors.Is(err, fs.ErrNotExist) {
+		return reply{}, api.Errorf(api.NotFound, "remove %s: file does not exist", filePath)
+	} else if err != nil {
+		return reply{}, err
 	}
 	s.tell(c, i, "file-deleted", map[string]any{"path": filePath})
 	return empty, nil

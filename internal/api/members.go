@@ -17,14 +17,19 @@ import (
 
 func memberURL(m api.ClusterMember) string { return resource("cluster/members", m.ServerName) }
 
+// memberError rewords NotClustered as Incus does in requests for existing members.
+func memberError(err error) error {
+	if errors.Is(err, api.NotClustered) {
+		return api.Errorf(api.NotClustered, "Server is not clustered")
+	}
+	return err
+}
+
 // membersGet lists the members: GET /1.0/cluster/members. It is answered from stale data too.
 func (s *Server) membersGet(c *call) (reply, error) {
 	view, err := clustered(s.cfg.Store.ReadOrStale(c.Context()))
-	if errors.Is(err, api.NotClustered) {
-		err = api.Errorf(api.NotClustered, "Server is not clustered") // the protocol has other words for this one call
-	}
 	if err != nil {
-		return reply{}, err
+		return reply{}, memberError(err)
 	}
 	members := membership.Members(view, s.cfg.Now())
 	for i := range members {
@@ -67,7 +72,7 @@ func (s *Server) tokenLocation(t *state.Token) string {
 func (s *Server) findMember(c *call, read func(context.Context) (*raftstore.View, error)) (*raftstore.View, *state.Member, error) {
 	view, err := clustered(read(c.Context()))
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, memberError(err)
 	}
 	m, err := view.FindMember(c.name("name"))
 	if err != nil {
@@ -178,7 +183,7 @@ func (s *Server) memberPost(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	return empty, s.cfg.Members.RenameMember(c.Context(), c.name("name"), post.ServerName, c.caller.requestor())
+	return empty, memberError(s.cfg.Members.RenameMember(c.Context(), c.name("name"), post.ServerName, c.caller.requestor()))
 }
 
 // memberDelete removes a member, and answers when it is gone: DELETE /1.0/cluster/members/NAME. With pending=1 it
@@ -199,7 +204,7 @@ func (s *Server) memberDelete(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	return empty, s.cfg.Members.RemoveMember(c.Context(), c.name("name"), force, rotate, c.caller.requestor())
+	return empty, memberError(s.cfg.Members.RemoveMember(c.Context(), c.name("name"), force, rotate, c.caller.requestor()))
 }
 
 // memberStateGet shows the state of a member's machine: GET /1.0/cluster/members/NAME/state. The member itself

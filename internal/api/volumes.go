@@ -23,7 +23,7 @@ func customOnly(kind string) error {
 	case !known:
 		return api.Errorf(api.BadRequest, "Invalid storage volume type %q", kind)
 	case !custom:
-		return api.Errorf(api.NotFound, "Storage volume not found")
+		return api.Errorf(api.NotFound, "Storage pool volume not found")
 	}
 	return nil
 }
@@ -173,6 +173,10 @@ func (s *Server) volumePost(c *call) (reply, error) {
 
 // volumeDelete removes a volume: DELETE /1.0/storage-pools/NAME/volumes/custom/VOLUME.
 func (s *Server) volumeDelete(c *call) (reply, error) {
+	if c.name("type") == "container" {
+		return reply{}, api.Errorf(api.BadRequest, `Storage volumes of type "container" cannot be deleted with the storage API`).
+			WithHint("delete the instance: incus delete %s", c.name("volume"))
+	}
 	at, err := s.volumeToChange(c)
 	if err != nil {
 		return reply{}, err

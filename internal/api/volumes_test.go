@@ -67,7 +67,7 @@ func TestEachMemberHasVolumesOfItsOwn(t *testing.T) {
 		{"GET", ""}, {"PUT", `{"description":"x"}`}, {"PATCH", `{"description":"x"}`}, {"POST", `{"name":"x"}`}, {"DELETE", ""},
 	} {
 		w := b.do(request{method: call.method, path: one + "?target=node2", body: call.body})
-		wantRefusal(t, w, 404, api.NotFound, "Storage volume not found")
+		wantRefusal(t, w, 404, api.NotFound, "Storage pool volume not found")
 		if !strings.Contains(w.Body.String(), "it is on: node1") {
 			t.Errorf("%s: no word of where it is: %s", call.method, w.Body)
 		}

@@ -34,7 +34,7 @@ func (at VolumeAt) rows(view *raftstore.View) (on, row *state.Entity, err error)
 	}
 	switch len(found) {
 	case 0:
-		err := api.Errorf(api.NotFound, "Storage volume not found")
+		err := api.Errorf(api.NotFound, "Storage pool volume not found")
 		if len(all) > 0 {
 			err = err.WithHint("member %s has no volume %q; it is on: %s", member.Name, at.Name, homes(view, all))
 		}

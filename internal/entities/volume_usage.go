@@ -34,7 +34,7 @@ func (s *Service) VolumeStates(ctx context.Context, pool string) map[string]*api
 func (s *Service) VolumeState(ctx context.Context, id string) (*api.StorageVolumeState, error) {
 	row, ok := s.store.Local().Entity(id)
 	if !ok {
-		return nil, api.Errorf(api.NotFound, "Storage volume not found")
+		return nil, api.Errorf(api.NotFound, "Storage pool volume not found")
 	}
 	return s.volumeState(ctx, row)
 }

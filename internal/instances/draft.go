@@ -2,6 +2,7 @@ package instances
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -40,6 +41,9 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 	case "image":
 		var err error
 		if image, err = h.cfg.Images.ResolveWith(ctx, view, project, post.Source, by, progress); err != nil {
+			if post.Source.Server == "" && errors.Is(err, api.NotFound) {
+				err = fmt.Errorf("Image not provided for instance creation: %w", err) //nolint // text of the protocol
+			}
 			return nil, err
 		}
 		i.Image = image.Fingerprint

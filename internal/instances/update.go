@@ -32,6 +32,7 @@ func (s *Service) PrepareUpdate(view *state.View, i *state.Instance, edit Edit, 
 			WithHint("before a risky change, copy the stopped instance: incus copy %s %s-before", i.Name, i.Name)
 	}
 	if err := validate.Profiles(view, i.Project, put.Profiles); err != nil {
+		err = fmt.Errorf("Profile not found: %w", err) //nolint // text of the protocol
 		return nil, err
 	}
 	return func(ctx context.Context, _ Progress) error {

@@ -29,8 +29,8 @@ func TestContainerHasUsersOfTheMachine(t *testing.T) {
 
 func TestContainerNeverHasTheMachinesRoot(t *testing.T) {
 	for want, ids := range map[string]IDs{
-		"the host's root": {{Users: true, Groups: true, Outside: 1000, Size: 10}, {Users: true, Inside: 10, Size: 1}},
-		"requires a range":       {{Users: true, Groups: true, Inside: 1, Outside: 1000, Size: 10}},
+		"the host's root":  {{Users: true, Groups: true, Outside: 1000, Size: 10}, {Users: true, Inside: 10, Size: 1}},
+		"requires a range": {{Users: true, Groups: true, Inside: 1, Outside: 1000, Size: 10}},
 	} {
 		s := Spec{Hostname: "c1", Root: "/r", IDs: ids}
 		if _, err := s.config("/c", hierarchies{}, nil); err == nil || !strings.Contains(err.Error(), want) {

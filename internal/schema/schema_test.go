@@ -220,9 +220,9 @@ func TestDevices(t *testing.T) {
 	root := api.ConfigMap{"type": "disk", "path": "/", "pool": "p"}
 	data := api.ConfigMap{"type": "disk", "path": "/data", "source": "/srv"}
 	for text, devices := range map[string]map[string]api.ConfigMap{
-		`Invalid device name "a/b"`:        {"a/b": {"type": "none"}},
+		`Invalid device name "a/b"`:     {"a/b": {"type": "none"}},
 		"only one root disk is allowed": {"a": root, "b": root},
-		`uses the same path "/data"`:       {"a": data, "b": data},
+		`uses the same path "/data"`:    {"a": data, "b": data},
 	} {
 		if err := CheckDevices(nil, devices, typeOf); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("%v, want %q", err, text)

@@ -123,7 +123,7 @@ func applyEntityRename(tx *transaction, b *EntityRename) (any, error) {
 	case e.Kind == EntityNetwork && clusterOf(tx.Txn).Enabled:
 		return nil, badRequest("Renaming clustered network not supported")
 	case len(usersOf(tx.Txn, e)) > 0 && !(e.Kind == EntityVolume && tx.supports(2)):
-		return nil, api.Errorf(api.InUse, "The %s is currently in use", e.kindName())
+		return nil, api.Errorf(api.InUse, "%s is currently in use", tx.reworded("The "+e.kindName(), e.kindTitle()))
 	case b.Name == e.Name:
 		return tx.entityResult(e), nil
 	}
@@ -131,7 +131,7 @@ func applyEntityRename(tx *transaction, b *EntityRename) (any, error) {
 		return nil, api.Errorf(api.NameInvalid, "Invalid %s name: %v", e.kindName(), err)
 	}
 	if _, taken := tx.named(e.Kind, e.Project, e.Pool, b.Name, e.Home()); taken {
-		return nil, api.Errorf(api.Conflict, "%s %q already exists", e.kindTitle(), b.Name)
+		return nil, tx.entityExists(e, b.Name)
 	}
 	if err := tx.checkChange(e, true); err != nil {
 		return nil, err
@@ -177,6 +177,9 @@ func applyEntityDelete(tx *transaction, b *EntityDelete) (any, error) {
 		return tx.entityResult(e), nil
 	}
 	if len(usersOf(tx.Txn, e)) > 0 {
+		if e.Kind == EntityVolume {
+			return nil, api.Errorf(api.InUse, "The storage volume is %s in use", tx.reworded("currently", "still"))
+		}
 		return nil, api.Errorf(api.InUse, "The %s is currently in use", e.kindName())
 	}
 	tx.emitEntity(e, "deleted", nil)

@@ -196,7 +196,7 @@ func (tx *transaction) retryEntity(e *Entity, b *EntityCreate) (any, error) {
 	same := maps.Equal(withoutEmpty(b.Config), withoutEmpty(e.Config))
 	switch {
 	case !e.HasFailed() && (single || e.Kind == EntityVolume):
-		return nil, api.Errorf(api.Conflict, "%s %q already exists", e.kindTitle(), e.Name)
+		return nil, tx.entityExists(e, e.Name)
 	case !e.HasFailed():
 		return nil, stepError(api.Conflict, "The %s is already created", e.kindName())
 	case b.Type != "" && b.Type != e.Type:

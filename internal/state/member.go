@@ -204,7 +204,8 @@ func checkMemberUpdate(tx *transaction, b *MemberUpdate) error {
 	}
 	for _, g := range b.Groups {
 		if _, ok := groupOf(tx.Txn, g); !ok {
-			return api.Errorf(api.NotFound, "Update cluster groups: Failed to add member to cluster group: Failed to get cluster group ID: Cluster group not found").
+			return api.Errorf(api.NotFound, "Update cluster groups: Failed to add member to cluster group: Failed to get cluster group ID: %s not found",
+				tx.reworded("Cluster group", "Cluster_group")).
 				WithHint("there is no group %q; see incus cluster group list, or make it: incus cluster group create %s", g, g)
 		}
 	}

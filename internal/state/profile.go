@@ -229,7 +229,7 @@ func applyProfileRename(tx *transaction, b *ProfileRename) (any, error) {
 		return nil, api.Errorf(api.NameInvalid, "Invalid profile name: %v", err)
 	}
 	if _, taken := findProfile(tx.Txn, b.Project, b.NewName); taken {
-		return nil, api.Errorf(api.Conflict, "Name %q already in use", b.NewName)
+		return nil, api.Errorf(api.Conflict, tx.reworded("Name %q already in use", "Profile %q already exists"), b.NewName)
 	}
 	users := instancesByProfile(tx.Txn, p)
 	profileTable.drop(tx, p)
@@ -288,6 +288,9 @@ func (tx *transaction) customProfile(project, name, verb string) (*Profile, erro
 		return nil, api.Errorf(api.BadRequest, `The "default" profile cannot be %s`, verb).WithCode(403)
 	}
 	p, ok := profileTable.get(tx.Txn, primary, profileKey(project, name))
+	if !ok && verb == "renamed" && tx.supports(3) {
+		return nil, api.Errorf(api.NotFound, "Profile %q doesn't exist", name)
+	}
 	if !ok {
 		return nil, api.Errorf(api.NotFound, "Profile not found")
 	}
@@ -323,7 +326,7 @@ func (tx *transaction) checkProfile(p *Profile) error {
 		if network := device["network"]; device["type"] == "nic" && network != "" {
 			owner := ownerOf(tx.Txn, p.Project, FeatureNetworks)
 			if _, ok := entityTable.get(tx.Txn, "name", sortKey(EntityNetwork, owner, "", network)); !ok {
-				return badRequest("Device validation failed for %q: The network %q doesn't exist", name, network)
+				return badRequest("Device validation failed for %q: "+tx.reworded("The network %q doesn't exist", "Network not found: %s"), name, network)
 			}
 		}
 	}

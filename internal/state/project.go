@@ -255,7 +255,11 @@ func (tx *transaction) checkFeatures(old, next *Project) error {
 			return badRequest("You can't change the features of the default project")
 		case next.Enabled(key) && tx.hidesVolumes(next.Name, key):
 		default:
-			err := tx.addHint(api.Errorf(api.BadRequest, "Project feature %q can only be changed on empty projects", key),
+			rule := "cannot be disabled on non-empty projects"
+			if next.Enabled(key) {
+				rule = "cannot be enabled on non-empty projects"
+			}
+			err := tx.addHint(api.Errorf(api.BadRequest, "Project feature %q %s", key, tx.reworded("can only be changed on empty projects", rule)),
 				"incus project show "+next.Name+" lists what is in it")
 			if err := tx.checkEmpty(next.Name, err); err != nil {
 				return err

@@ -51,6 +51,7 @@ func (tx *transaction) checkReferrers(e, next *Entity) error {
 	}
 	for _, i := range instances {
 		if (i.Running || i.Phase == InstanceCreating) && isLocalTo(i, e) {
+			inUse.Message = tx.reworded(inUse.Message, "Volume is still in use by running instances")
 			return inUse.WithHint("stop the instance %q first", i.Name)
 		}
 	}

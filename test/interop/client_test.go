@@ -1,11 +1,10 @@
-// Package interop runs the client of Debian's Incus, which scripts/incus-root installs, against our daemon.
+// Package interop tests against Debian's Incus, which scripts/incus-root installs: it runs that client against our
+// daemon, and compares the errors of the two daemons.
 package interop
 
 import (
 	"context"
-	"fmt"
 	"os"
-	"path/filepath"
 	"syscall"
 	"testing"
 
@@ -21,22 +20,6 @@ func TestMain(m *testing.M) {
 		os.Exit(code)
 	}
 	binaries.Main(m)
-}
-
-// clientDir returns a directory whose "incus" runs Debian's client with the libraries of its own root.
-func clientDir(t *testing.T) string {
-	cache, _ := os.UserCacheDir()
-	root := filepath.Join(cache, "incusd-test", "incus")
-	loaders, _ := filepath.Glob(root + "/usr/lib/*/ld-linux*.so*")
-	if len(loaders) == 0 {
-		t.Skip("Debian's Incus is not installed; run make test-tools as root")
-	}
-	dir := t.TempDir()
-	wrapper := fmt.Sprintf("#!/bin/sh\nexec %q --library-path %q %q \"$@\"\n", loaders[0], filepath.Dir(loaders[0]), root+"/usr/bin/incus")
-	if err := os.WriteFile(dir+"/incus", []byte(wrapper), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	return dir
 }
 
 func TestIncusClient(t *testing.T) {

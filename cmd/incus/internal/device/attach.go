@@ -61,7 +61,7 @@ func (o *Owner) findAttached(devices map[string]api.ConfigMap, target string, ma
 	found := slices.DeleteFunc(slices.Sorted(maps.Keys(devices)), func(device string) bool { return !matches(devices[device]) })
 	switch len(found) {
 	case 0:
-		return "", api.Errorf(api.NotFound, "No device found for %s", target).WithHint("see incus %s show", o.path)
+		return "", api.Errorf(api.NotFound, "No device found for this %s", target).WithHint("see incus %s show", o.path)
 	case 1:
 		return found[0], nil
 	}

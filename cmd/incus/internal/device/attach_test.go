@@ -28,7 +28,7 @@ func TestNetworkIsAttachedToAProfile(t *testing.T) {
 	})
 	s := fake(t)
 	s.MustFail(t, "Error: The device already exists\nHint: choose another name, or change it: incus profile device set\n", "", "network", "attach-profile", "br1", "web", "eth0")
-	s.MustFail(t, "Error: No device found for network \"br1\"\nHint: see incus profile device show\n", "", "network", "detach-profile", "br1", "web")
+	s.MustFail(t, "Error: No device found for this network \"br1\"\nHint: see incus profile device show\n", "", "network", "detach-profile", "br1", "web")
 	s.MustFail(t, "Error: Device doesn't exist: eth7\nHint: see incus profile device list\n", "", "network", "detach-profile", "br0", "web", "eth7")
 	s.MustFail(t, "Error: Device \"root\" is not on network \"br0\"\n", "", "network", "detach-profile", "br0", "web", "root")
 	s.MustFail(t, "Error: not found\n", "", "network", "attach-profile", "br9", "web")
@@ -67,7 +67,7 @@ func TestVolumeIsAttachedToAProfile(t *testing.T) {
 		"Hint: usage: incus storage volume attach-profile [<remote>:]<pool> <volume> <profile> [<device>] [<path>] [flags]\n",
 		"", "storage", "volume", "attach-profile", "local", "backups", "web")
 	s.MustFail(t, "Error: Storage volume not found\nHint: see incus storage volume list local\n", "", "storage", "volume", "attach-profile", "local", "none", "web")
-	s.MustFail(t, "Error: No device found for storage volume \"backups\"\nHint: see incus profile device show\n", "", "storage", "volume", "detach-profile", "local", "backups", "web")
+	s.MustFail(t, "Error: No device found for this storage volume \"backups\"\nHint: see incus profile device show\n", "", "storage", "volume", "detach-profile", "local", "backups", "web")
 	s.WantNoWrites(t)
 	with := clitest.WebProfile()
 	with.Devices["data"] = api.ConfigMap{"type": "disk", "pool": "local", "source": "backups", "path": "/srv"}
@@ -95,5 +95,5 @@ func TestNetworksAndVolumesAreAttachedToInstances(t *testing.T) {
 	}
 	// A NIC inherited from a profile is not a local device.
 	s := clitest.WithConfiguredInstance(t)
-	s.MustFail(t, "Error: No device found for network \"incusbr0\"\nHint: see incus config device show\n", "", "network", "detach", "incusbr0", "web1")
+	s.MustFail(t, "Error: No device found for this network \"incusbr0\"\nHint: see incus config device show\n", "", "network", "detach", "incusbr0", "web1")
 }

@@ -26,7 +26,7 @@ func memberType(a *cli.App) *resource.Type[api.ClusterMember, api.ClusterMemberP
 			"groups: [default]\n",
 		RenamedFormat:    "Member %s renamed to %s",
 		MissingKeyFormat: "The key %q does not exist on cluster member %q",
-		Get:              getMember,
+		Get:              (*client.Client).Member,
 		Put:              (*client.Client).UpdateMember,
 		Rename:           (*client.Client).RenameMember,
 		Writable:         func(m *api.ClusterMember) *api.ClusterMemberPut { return &m.ClusterMemberPut },
@@ -46,14 +46,6 @@ func NewCommand(a *cli.App) *cobra.Command {
 		clusterform.NewCommand(a), enableCommand(a), joinCommand(a), addCommand(a), listTokensCommand(a), revokeTokenCommand(a),
 		removeCommand(a), replaceCommand(a),
 		updateCertificateCommand(a), rotateKeyCommand(a))
-}
-
-// getMember fetches a member. It fails if the server is not clustered.
-func getMember(c *client.Client, ctx context.Context, name string) (*api.ClusterMember, string, error) {
-	if err := clusterops.RequireClustered(ctx, c); err != nil {
-		return nil, "", err
-	}
-	return c.Member(ctx, name)
 }
 
 func listCommand(a *cli.App) *cobra.Command {

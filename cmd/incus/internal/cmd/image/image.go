@@ -3,6 +3,7 @@ package image
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -311,6 +312,9 @@ func deleteImage(ctx context.Context, a *cli.App) func(string) error {
 			return err
 		}
 		i, _, err := c.Image(ctx, name)
+		if errors.Is(err, api.NotFound) {
+			return api.Errorf(api.NotFound, "Image not found: %s", name).WithHint("see incus image list")
+		}
 		if err != nil {
 			return err
 		}
