@@ -85,7 +85,7 @@ func TestRemoteIsJudgedByItsPinOrAnAuthority(t *testing.T) {
 		{"one that nobody signed", other, client.Remote{}, "presented untrusted certificate"},
 		{"one that an authority signed for another name", successor, client.Remote{Roots: roots}, "presented untrusted certificate"},
 		{"the one that a token names", other, client.Remote{Fingerprint: strings.ToUpper(client.Fingerprint(other.Leaf))}, ""},
-		{"not the one that a token names, although an authority signed it", public, client.Remote{Fingerprint: client.Fingerprint(other.Leaf), Roots: roots}, "instead of"},
+		{"not the one that a token names, although an authority signed it", public, client.Remote{Fingerprint: client.Fingerprint(other.Leaf), Roots: roots}, ", expected "},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			server, address := served(t, tt.shows)

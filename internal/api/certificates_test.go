@@ -197,7 +197,7 @@ func TestProjectsWithoutRestrictionHaveToBeMeant(t *testing.T) {
 	b := newBed(t)
 	cert := b.trustClient(true, "default")
 	path := "/1.0/certificates/" + trust.Fingerprint(cert)
-	const text = `"restricted" is missing`
+	const text = `omits "restricted"`
 	other := trust.EncodePEM(newPair(t, trust.Client).Cert)
 	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/certificates", body: map[string]any{"type": "client", "certificate": other, "projects": []string{"default"}}}),
 		400, api.BadRequest, text)

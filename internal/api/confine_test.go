@@ -97,7 +97,7 @@ var confinement = map[string]struct{ list, view, change string }{
 	"project=default":               {notDefault, notDefault, notDefault},
 	"project=shop":                  {`for project "shop"`, `for project "shop"`, `for project "shop"`},
 	"project=nowhere":               {`for project "nowhere"`, `for project "nowhere"`, `for project "nowhere"`},
-	"project=lean":                  {"", "", "which this certificate may not change"},
+	"project=lean":                  {"", "", "which owns the"},
 	"all-projects=true":             {"", restricted, restricted},
 	"all-projects=true&project=web": {"Cannot specify a project", "Cannot specify a project", "Cannot specify a project"},
 	"all-projects=perhaps":          {"Invalid value", "Invalid value", "Invalid value"},
@@ -196,7 +196,7 @@ func TestRestrictedClientChangesWhatIsInItsProjects(t *testing.T) {
 		{"DELETE", volumes + "/custom/x", "", 200},
 	} {
 		for project, text := range map[string]string{
-			"default": notDefault, "shop": `User does not have permission for project "shop"`, "lean": "which this certificate may not change",
+			"default": notDefault, "shop": `User does not have permission for project "shop"`, "lean": "which owns the",
 		} {
 			if project == "lean" && (step.method == "GET" || step.path == "/1.0/profiles" || step.path == volumes) {
 				continue // lean may see what it borrows, and add to it
@@ -273,9 +273,9 @@ func TestRestrictedClientAddsToWhatItsProjectBorrows(t *testing.T) {
 	get[api.Profile](b, "/1.0/profiles/own")
 	get[api.StorageVolume](b, volumes+"/custom/own")
 	w := b.do(request{method: "DELETE", path: volumes + "/custom/own?project=lean", cert: cert})
-	wantRefusal(t, w, 403, api.NotAuthorized, "which this certificate may not change")
+	wantRefusal(t, w, 403, api.NotAuthorized, "which owns the")
 	w = b.do(request{method: "POST", path: "/1.0/networks?project=lean", body: `{"name":"br5"}`, cert: cert})
-	wantRefusal(t, w, 403, api.NotAuthorized, "which this certificate may not change")
+	wantRefusal(t, w, 403, api.NotAuthorized, "which owns the")
 }
 
 func TestRestrictedClientChangesNetworksButNotTheMachine(t *testing.T) {

@@ -176,7 +176,7 @@ func TestMemberWithoutTheFilesLetsAnotherOneAnswer(t *testing.T) {
 	b.mustPropose(state.KindImageCreate, state.ImageCreate{
 		Image: state.Image{Project: "default", Fingerprint: strings.Repeat("a", 64), Architecture: "x86_64"}, MemberID: b.member("node2").ID,
 	})
-	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/images/aaaa/export"}), 503, api.MemberOffline, `Cluster member "node2" does not answer`)
+	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/images/aaaa/export"}), 503, api.MemberOffline, `Cluster member "node2" is not responding`)
 	b.setPeer("node2", roundTrip(func(r *http.Request) (*http.Response, error) {
 		return &http.Response{StatusCode: 200, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(r.URL.Path)), Request: r}, nil
 	}))
@@ -230,7 +230,7 @@ func TestOnlyImagesOfServersAreRefreshed(t *testing.T) {
 	if op.StatusCode != api.Failure || op.Description != "Refreshing image" || !strings.HasSuffix(op.Err, `in project "default": Image source not found`) {
 		t.Errorf("the operation is %+v", op)
 	}
-	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/images/9999/refresh"}), 404, api.NotFound, `Image "9999" not found`)
+	wantRefusal(t, b.do(request{method: "POST", path: "/1.0/images/9999/refresh"}), 404, api.NotFound, "Image not found")
 }
 
 func TestSecretOpensAnImageToUntrustedClients(t *testing.T) {

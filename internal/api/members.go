@@ -183,7 +183,7 @@ func (s *Server) memberPost(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	return empty, memberError(s.cfg.Members.RenameMember(c.Context(), c.name("name"), post.ServerName, c.caller.requestor()))
+	return empty, s.cfg.Members.RenameMember(c.Context(), c.name("name"), post.ServerName, c.caller.requestor())
 }
 
 // memberDelete removes a member, and answers when it is gone: DELETE /1.0/cluster/members/NAME. With pending=1 it

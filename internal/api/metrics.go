@@ -25,7 +25,7 @@ func (s *Server) metricsGet(c *call) (reply, error) {
 			return reply{}, api.Errorf(api.NotAuthorized, "not authorized")
 		}
 		if !s.limits.attempt(&c.caller) { // each request makes the leader answer a read
-			return reply{}, api.Errorf(api.TooMany, "Too many metrics requests")
+			return reply{}, api.Errorf(api.TooMany, "Too many requests for metrics")
 		}
 	}
 	view, err := s.cfg.Store.ReadOrStale(c.Context())

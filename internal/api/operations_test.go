@@ -226,8 +226,8 @@ func TestTargetLetsTheOtherMemberAnswer(t *testing.T) {
 		t.Errorf("its own name: %s", got.Environment.ServerName)
 	}
 	wantRefusal(t, b.do(request{method: "GET", path: "/1.0?target=nope"}), 404, api.MemberNotFound, "Cluster member not found")
-	wantRefusal(t, b.do(request{method: "GET", path: "/1.0?target=node3"}), 503, api.MemberOffline, `Cluster member "node3" does not answer`)
-	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/cluster/members/node3/state"}), 503, api.MemberOffline, `Cluster member "node3" does not answer`)
+	wantRefusal(t, b.do(request{method: "GET", path: "/1.0?target=node3"}), 503, api.MemberOffline, `Cluster member "node3" is not responding`)
+	wantRefusal(t, b.do(request{method: "GET", path: "/1.0/cluster/members/node3/state"}), 503, api.MemberOffline, `Cluster member "node3" is not responding`)
 	b.mustPropose(state.KindMemberLiveness, state.MemberLiveness{Changes: []state.LivenessChange{{ID: b.member("node3").ID, Offline: true, Since: b.clock, Reason: "gone"}}})
 	wantRefusal(t, b.do(request{method: "GET", path: "/1.0?target=node3"}), 503, api.MemberOffline, `Cluster member "node3" is offline`)
 

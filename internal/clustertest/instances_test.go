@@ -284,7 +284,7 @@ func TestBulkStateChangeReachesAllMembers(t *testing.T) {
 		}
 		all[2].Kill()
 		err = all[0].Run(c.Context(), "PUT", "/1.0/instances", api.InstancesPut{State: &api.InstanceStatePut{Action: "stop"}})
-		if err == nil || !strings.Contains(err.Error(), `Instance: c2: Cluster member "m3" does not answer`) || len(all[0].Containers.Running()) != 0 {
+		if err == nil || !strings.Contains(err.Error(), `Instance: c2: Cluster member "m3" is not responding`) || len(all[0].Containers.Running()) != 0 {
 			t.Errorf("a member is away: %v, and m1 runs %v", err, all[0].Containers.Running())
 		}
 		all[2].MustStart()

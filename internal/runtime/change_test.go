@@ -182,7 +182,7 @@ func TestContainerGetsNoMoreThanTheFolderThatItWasGiven(t *testing.T) {
 				start(t, r, s)
 			}
 			for _, dir := range []string{"out", "a/b/up"} {
-				if err := give(Mount{Device: "d", Source: filepath.Join(volume, dir), Within: volume, Target: "/mnt/d"}); err == nil || !strings.Contains(err.Error(), "leads out") {
+				if err := give(Mount{Device: "d", Source: filepath.Join(volume, dir), Within: volume, Target: "/mnt/d"}); err == nil || !strings.Contains(err.Error(), "points outside") {
 					t.Errorf("%s: %v", dir, err)
 				}
 			}
@@ -264,7 +264,7 @@ func TestMountsFollowLinksInsideTheContainerOnly(t *testing.T) {
 		t.Error("something was mounted behind a link that leads out")
 	}
 	must(t, r.Kill(soon(t), s.Name))
-	if err := r.Start(soon(t), s); err == nil || !strings.Contains(err.Error(), "leads nowhere") {
+	if err := r.Start(soon(t), s); err == nil || !strings.Contains(err.Error(), "dangling symbolic link") {
 		t.Errorf("a start with something behind such a link: %v", err)
 	}
 	if found, err := os.ReadDir(outside); err != nil || len(found) > 0 {

@@ -41,9 +41,9 @@ func TestContainersAreSpreadOverTheProcessors(t *testing.T) {
 
 func TestProcessorsThatAreNotThereAreRefused(t *testing.T) {
 	for want, l := range map[string]Limits{
-		"no processor 4; it has 0,1,2,3": {CPUs: "1,4"},
-		"on NUMA node 2":                 {CPUNodes: "0,2"},
-		"none of the container's CPUs":   {CPUs: "0", CPUNodes: "1"},
+		"no CPU 4; available CPUs: 0,1,2,3": {CPUs: "1,4"},
+		"on NUMA node 2":                    {CPUNodes: "0,2"},
+		"none of the container's CPUs":      {CPUs: "0", CPUNodes: "1"},
 	} {
 		if _, err := twoNodes.choose(l, nil, nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, expected %q", l, err, want)

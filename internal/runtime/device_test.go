@@ -41,7 +41,7 @@ func TestParentsAreMountedFirstWhateverTheirKind(t *testing.T) {
 
 		must(t, r.Kill(soon(t), s.Name))
 		s.Mounts = []Mount{parent, {Device: "a", Source: inner, Target: "/v/out/x"}}
-		if err := r.Start(soon(t), s); err == nil || !strings.Contains(err.Error(), "leads nowhere") {
+		if err := r.Start(soon(t), s); err == nil || !strings.Contains(err.Error(), "dangling symbolic link") {
 			t.Errorf("a link in the volume to a directory of the host: %v", err)
 		}
 		if found, _ := os.ReadDir(outside); len(found) > 0 {

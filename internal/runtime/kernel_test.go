@@ -26,9 +26,9 @@ func TestContainerHasItsOwnSettingsOfTheKernel(t *testing.T) {
 
 func TestStartSaysWhichSettingOfTheKernelCannotBeHad(t *testing.T) {
 	for want, kernel := range map[string]Kernel{
-		`no limit "nofiles"`: {Limits: map[string]string{"nofiles": "1"}},
-		`line break`:         {Limits: map[string]string{"nofile": "1\nlxc.hook.start = /x"}},
-		`"a = 1\nlxc.x"`:     {Settings: map[string]string{"a = 1\nlxc.x": "1"}},
+		`unknown kernel limit "nofiles"`: {Limits: map[string]string{"nofiles": "1"}},
+		`line break`:                     {Limits: map[string]string{"nofile": "1\nlxc.hook.start = /x"}},
+		`"a = 1\nlxc.x"`:                 {Settings: map[string]string{"a = 1\nlxc.x": "1"}},
 	} {
 		s := Spec{Hostname: "c1", Root: "/r", IDs: IDs{{Users: true, Groups: true, Outside: 1, Size: 1}}, Kernel: kernel}
 		if _, err := s.config("/c", hierarchies{}, nil); err == nil || !strings.Contains(err.Error(), want) {

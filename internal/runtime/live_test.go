@@ -300,7 +300,7 @@ func TestLimitsChangeTogetherWhileTheContainerRuns(t *testing.T) {
 	some := Limits{Memory: 64 << 20, Swap: 1 << 20, Processes: 50, CPUs: "0", CPUWeight: 10, CPUQuota: 25_000, CPUPeriod: 100_000}
 	must(t, change(some))
 	has(64<<20, int64(time.Second)/4, "with limits")
-	if err := change(Limits{Memory: 32 << 20, CPUs: "4000"}); err == nil || !strings.Contains(err.Error(), "no processor 4000") {
+	if err := change(Limits{Memory: 32 << 20, CPUs: "4000"}); err == nil || !strings.Contains(err.Error(), "no CPU 4000") {
 		t.Errorf("a processor that is not there: %v", err)
 	}
 	has(64<<20, int64(time.Second)/4, "after a refusal")

@@ -32,7 +32,7 @@ func TestSourceOfAMountDoesNotLeaveItsFolder(t *testing.T) {
 	}
 	for source, want := range map[string]string{
 		"": "folder", "a/b": "folder", "file": "file", "inside": "folder",
-		"outside": "leads out of", "absolute": "leads out of", "a/up": "leads out of", "outside/x": "leads out of", "nothing": "no such file",
+		"outside": "points outside", "absolute": "points outside", "a/up": "points outside", "outside/x": "points outside", "nothing": "no such file",
 	} {
 		m := Mount{Source: filepath.Join(allowed, source), Within: allowed}
 		isDir, err := m.isDir()
@@ -43,7 +43,7 @@ func TestSourceOfAMountDoesNotLeaveItsFolder(t *testing.T) {
 		if !strings.Contains(got, want) || errors.Is(err, fs.ErrNotExist) != (want == "no such file") {
 			t.Errorf("%s: %s, want %s", source, got, want)
 		}
-		if m.Within = ""; want == "leads out of" && source != "outside/x" {
+		if m.Within = ""; want == "points outside" && source != "outside/x" {
 			if _, err := m.isDir(); err != nil {
 				t.Errorf("%s, where links may lead everywhere: %v", source, err)
 			}

@@ -286,7 +286,7 @@ func TestOnlyEmptyProjectsAreDeleted(t *testing.T) {
 	w.says(api.InUse, "Only empty projects can be removed.", KindProjectDelete, ProjectDelete{Name: "web"})
 	w.says(api.InUse, "Only empty projects can be renamed", KindProjectRename, ProjectRename{Name: "web", NewName: "net"})
 	row, _ := w.s.View().Project("web")
-	w.says(api.BadRequest, `Project feature "features.profiles" can only be changed on empty projects`, KindProjectUpdate, ProjectUpdate{Project: Project{Name: "web"}, Expect: row.Hash()})
+	w.says(api.BadRequest, `Project feature "features.profiles" cannot be disabled on non-empty projects`, KindProjectUpdate, ProjectUpdate{Project: Project{Name: "web"}, Expect: row.Hash()})
 	w.must(KindProfileDelete, ProfileDelete{Project: "web", Name: "p"})
 	w.must(KindProjectRename, ProjectRename{Name: "web", NewName: "net"})
 	w.must(KindProjectDelete, ProjectDelete{Name: "net"})
@@ -301,7 +301,7 @@ func TestProfileNeedsThePoolsAndNetworksOfItsDevices(t *testing.T) {
 		return ProfileCreate{Profile: Profile{Project: "default", Name: "p", Devices: map[string]map[string]string{"d": device}}}
 	}
 	w.says(api.BadRequest, `Device validation failed for "d": The storage pool "no" doesn't exist`, KindProfileCreate, with(map[string]string{"type": "disk", "pool": "no"}))
-	w.says(api.BadRequest, `Device validation failed for "d": The network "no" doesn't exist`, KindProfileCreate, with(map[string]string{"type": "nic", "network": "no"}))
+	w.says(api.BadRequest, `Device validation failed for "d": Network not found: no`, KindProfileCreate, with(map[string]string{"type": "nic", "network": "no"}))
 }
 
 func TestPasswordAttemptsAreLimitedClusterWide(t *testing.T) {

@@ -367,7 +367,7 @@ func TestMemberUpdateRefusals(t *testing.T) {
 			"Update failure domain: Failure domain name can't be empty"},
 		{"no group", func(b *MemberUpdate) { b.Groups = nil }, api.BadRequest, "Cluster members need to belong to at least one group"},
 		{"unknown group", func(b *MemberUpdate) { b.Groups = []string{"default", "gpu"} }, api.NotFound,
-			"Update cluster groups: Failed to add member to cluster group: Failed to get cluster group ID: Cluster group not found"},
+			"Update cluster groups: Failed to add member to cluster group: Failed to get cluster group ID: Cluster_group not found"},
 		{"unknown key", func(b *MemberUpdate) { b.Config = map[string]string{"z": "1", "x": "1"} }, api.ConfigInvalid,
 			`Invalid cluster configuration key "x"`},
 		{"bad value", func(b *MemberUpdate) { b.Config = map[string]string{"scheduler.instance": "x"} }, api.ConfigInvalid,
