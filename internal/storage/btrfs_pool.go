@@ -50,8 +50,10 @@ func (d *btrfsDriver) root(p Pool) string {
 	return d.mountpoint(p)
 }
 
+const btrfsLabelPrefix = "incus-"
+
 // btrfsLabel returns the label of the pool's file system. mkfs sets it, so it proves ownership before there is a marker.
-func btrfsLabel(p Pool) string { return "incus-" + p.key() }
+func btrfsLabel(p Pool) string { return btrfsLabelPrefix + p.key() }
 
 func (d *btrfsDriver) CheckPool(ctx context.Context, p Pool) error {
 	source := p.Config["source"]
@@ -81,7 +83,7 @@ func checkMountpoint(path string) error {
 		return err
 	}
 	if mounted {
-		return api.Errorf(api.Conflict, "'%s' is mounted at '%s'", source, path).WithHint("unmount it, or choose another name for the pool")
+		return api.Errorf(api.Conflict, "'%s' is mounted at '%s'", source, path).WithHint("unmount it, or choose another name for the pool; " + recoverHint)
 	}
 	return checkEmpty(path)
 }

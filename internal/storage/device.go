@@ -36,7 +36,7 @@ func checkDevice(ctx context.Context, run runner, p Pool) error {
 	}
 	if found != "" {
 		return api.Errorf(api.ConfigInvalid, "Source device '%s' isn't empty: it has %s", device, found).
-			WithHint("choose an empty device, or set source.wipe=true to lose what is on it")
+			WithHint("choose an empty device, or set source.wipe=true to erase this one; " + recoverHint)
 	}
 	return nil
 }

@@ -97,8 +97,10 @@ func openDirectory(root string, v Volume) (string, error) {
 	return v.pathIn(root), os.Chmod(filepath.Join(root, v.dir()), containerMode)
 }
 
+const blockFileName = "root.img"
+
 // blockFile returns the disk image of a block volume.
-func blockFile(root string, v Volume) string { return filepath.Join(v.pathIn(root), "root.img") }
+func blockFile(root string, v Volume) string { return filepath.Join(v.pathIn(root), blockFileName) }
 
 // planBlockFile is PlanResize for a disk image. It never returns nil, because an interrupted resize may lack its sync.
 func planBlockFile(root string, p Pool, v Volume) (*Resize, error) {

@@ -8,6 +8,8 @@
 // These invariants hold:
 //
 //   - Neither creating nor deleting a pool or volume removes or overwrites data that existed before it.
+//   - A pool is not deleted while it has container or custom volumes. Only derived data, which are unpacked images,
+//     temporary snapshots and the records of missing volumes, are ever removed without a request that names them.
 //   - A failed creation is rolled back.
 //   - Deletion is idempotent, and also removes the remains of an interrupted creation.
 //   - A change is durable when its method returns.
@@ -20,6 +22,9 @@
 //   - Two pools never share a location.
 //   - Nothing is written or removed below the mount point of a missing disk.
 //   - The remains of a crash have the marker, or are empty and have the pool's ID in their name. Deletion finds both.
+//
+// A pool also stores a record about itself and each volume; see [Manager.WriteRecords]. [Manager.OpenPool] finds a pool by
+// its marker alone. Together they allow a recovery without the database.
 //
 // The tests run dir and btrfs for real, and LVM and ZFS against fakes of their tools. test/vm runs the conformance suite
 // on all four real drivers.

@@ -11,6 +11,8 @@ type driver interface {
 	PoolDriver
 	VolumeDriver
 	Resizer
+	RecordStore
+	Identifier
 }
 
 // A PoolDriver manages the pools of one type. The Manager serializes the calls for a pool, except those of Features,
@@ -53,6 +55,8 @@ type VolumeDriver interface {
 	FindVolume(ctx context.Context, p Pool, v Volume) (location string, found bool, err error)
 	// ListVolumes returns the on-disk names in one of volumeDirs, including those with stagingSuffix.
 	ListVolumes(ctx context.Context, p Pool, dir string) ([]string, error)
+	// IsBlockVolume reports whether an existing custom volume looks like a block volume.
+	IsBlockVolume(ctx context.Context, p Pool, v Volume) (bool, error)
 	// CheckVolume reports why CreateVolume would fail. It changes nothing.
 	CheckVolume(ctx context.Context, p Pool, v Volume) error
 	// CreateVolume creates a volume and populates it with fill, unless that is nil. It returns when the files are on

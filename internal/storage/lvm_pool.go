@@ -71,11 +71,13 @@ func (d *lvmDriver) thinPool(p Pool) string {
 // tagPrefix begins all tags that the driver sets.
 const tagPrefix = "incus-"
 
+const createdTagPrefix = tagPrefix + "made-"
+
 // tag marks the pool's volume group and the logical volumes that the pool has created.
 func (d *lvmDriver) tag(p Pool) string { return tagPrefix + p.key() }
 
 // createdTag marks a volume group that the pool has created. Only such a group is removed with the pool.
-func (d *lvmDriver) createdTag(p Pool) string { return tagPrefix + "made-" + p.key() }
+func (d *lvmDriver) createdTag(p Pool) string { return createdTagPrefix + p.key() }
 
 // tags lists the tags of a volume group or, if the name contains a slash, of a logical volume. It fails if that does not
 // exist.
@@ -98,7 +100,7 @@ func (d *lvmDriver) CheckPool(ctx context.Context, p Pool) error {
 		return d.checkGroup(ctx, p, tags)
 	}
 	if err == nil {
-		return api.Errorf(api.Conflict, "The volume group '%s' is there already", group).WithHint("choose another lvm.vg_name, or give the group as source")
+		return api.Errorf(api.Conflict, "The volume group '%s' is there already", group).WithHint("choose another lvm.vg_name, or use the group as source; " + recoverHint)
 	}
 	if d.isLoop(p) {
 		return d.checkLoop(p)
@@ -114,7 +116,7 @@ func (d *lvmDriver) checkGroup(ctx context.Context, p Pool, tags []string) error
 	group := d.group(p)
 	if at := slices.IndexFunc(tags, func(tag string) bool { return strings.HasPrefix(tag, tagPrefix) }); at >= 0 {
 		return api.Errorf(api.Conflict, "The volume group '%s' is of another storage pool: it has the tag %s", group, tags[at]).
-			WithHint("choose another group: the volumes of that storage pool are in this one")
+			WithHint("choose another group; " + recoverHint)
 	}
 	count, err := d.run(ctx, "vgs", "--noheadings", "-o", "lv_count", group)
 	if err != nil {

@@ -34,6 +34,9 @@ func (d *lvmDriver) ListVolumes(ctx context.Context, p Pool, dir string) ([]stri
 	names, err := d.ownedLogical(ctx, p, dir)
 	for i, name := range names {
 		names[i] = strings.TrimPrefix(name, dir+"_")
+		if dir == customDir {
+			names[i] = strings.ReplaceAll(names[i], "--", "-") // see logicalName
+		}
 	}
 	return names, err
 }

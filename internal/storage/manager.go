@@ -35,6 +35,7 @@ type Manager struct {
 	sources keyedmutex.Mutex // by Pool.sourceLockKey
 	inUse   keyedmutex.Mutex // by pool name; operations on volumes share it
 	volumes keyedmutex.Mutex // by volumeLockKey, in ascending order
+	records keyedmutex.Mutex // by pool name; never held together with one of volumes
 
 	available   sync.Map // the names of the drivers that have passed CheckDriver
 	snapshots   sync.Map // the IDs of the temporary snapshots in use

@@ -32,7 +32,9 @@ type marker struct {
 
 func markerOf(p Pool) marker { return marker{ID: p.ID, Owner: p.Owner, Name: p.Name} }
 
-func (m marker) belongsTo(p Pool) bool { return m.ID == p.ID && m.Owner == p.Owner }
+func (m marker) key() string { return Pool{ID: m.ID, Owner: m.Owner}.key() }
+
+func (m marker) belongsTo(p Pool) bool { return m.key() == p.key() }
 
 func (m marker) String() string {
 	if m.Name == "" {
@@ -55,9 +57,11 @@ func readMarker(dir string) (m marker, marked bool, err error) {
 	return m, true, nil
 }
 
+const stagingPrefix = ".incus-"
+
 // stagingPath returns the pool's temporary name in a directory. It contains the pool's key, so the remains of a crash
 // can be attributed without a marker.
-func stagingPath(dir string, p Pool) string { return filepath.Join(dir, ".incus-"+p.key()) }
+func stagingPath(dir string, p Pool) string { return filepath.Join(dir, stagingPrefix+p.key()) }
 
 // claim checks that a directory is writable and marks it as the pool's. The marker is created atomically and
 // exclusively, so only one of two competing pools succeeds.
@@ -95,7 +99,7 @@ func checkUnclaimed(path string) error {
 		m, marked, err := readMarker(at)
 		switch {
 		case marked && at == resolved:
-			return api.Errorf(api.Conflict, "'%s' is %s already", path, m).WithHint("choose another folder: the volumes of that storage pool are in this one")
+			return api.Errorf(api.Conflict, "'%s' is %s already", path, m).WithHint("choose another directory; " + recoverHint)
 		case marked:
 			return api.Errorf(api.Conflict, "'%s' lies in %s, at '%s'", path, m, at).WithHint("choose a folder outside of that storage pool")
 		case err != nil && at == resolved && !errors.Is(err, unix.ENOTDIR):

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"incusd/api"
@@ -16,15 +15,28 @@ type Pool struct {
 	// ID is a UUID that is never reused.
 	ID string
 	// Owner is the ID of the member that created this part of the pool. The parts on other members have the same pool
-	// ID and may see the same disk.
+	// ID and may see the same disk. The Owner of a pool from OpenPool stands for the whole marker, so ID may be any.
 	Owner        string
 	Name, Driver string
 	// Config has the cluster-wide and the member-specific keys, as returned by ValidatePool.
 	Config map[string]string
 }
 
-// key uniquely identifies this member's part of the pool.
-func (p Pool) key() string { return p.Owner + "-" + p.ID }
+// adoptedPrefix begins an Owner that is the key of a marker. No member ID has it.
+const adoptedPrefix = "marker:"
+
+func adoptedOwner(key string) string { return adoptedPrefix + key }
+
+// key uniquely identifies this member's part of the pool, and is the content of its markers.
+func (p Pool) key() string {
+	if key, adopted := strings.CutPrefix(p.Owner, adoptedPrefix); adopted {
+		return key
+	}
+	return p.Owner + "-" + p.ID
+}
+
+// SameMarker reports whether two pools are the same data.
+func (p Pool) SameMarker(other Pool) bool { return p.key() == other.key() }
 
 // requestedSource returns the source that the user gave. Some drivers replace the key "source" at creation.
 func (p Pool) requestedSource() string {
@@ -108,8 +120,8 @@ func (m *Manager) MountPool(ctx context.Context, p Pool) error {
 }
 
 // FindPool looks for a former member's pool on the source that its configuration names, and returns the configuration
-// with which this member can adopt it. It changes nothing. In the state directory it only finds dir pools, which
-// survive when a member loses nothing but its database.
+// with which this member can adopt it. It changes nothing. In the state directory it finds dir pools and loop
+// files, which survive when a member loses nothing but its database.
 func (m *Manager) FindPool(ctx context.Context, p Pool) (config map[string]string, ok bool) {
 	config = merged(p.Config, nil)
 	if config["source"] == "" && p.Driver == "dir" {
@@ -117,6 +129,10 @@ func (m *Manager) FindPool(ctx context.Context, p Pool) (config map[string]strin
 	}
 	p.Config = config
 	err := m.withPool(ctx, p, func(d driver) error {
+		if m.host.isLoop(p) && m.host.ownsLoop(p) {
+			config["source"] = m.host.loopFile(p)
+			return nil
+		}
 		source := config["source"]
 		adoptable := p.isNamed() || !m.host.inStateDir(source) || p.Driver == "dir" && m.host.isMountpoint(source, p)
 		if source == "" || !adoptable || !d.FindPool(ctx, p) {
@@ -169,14 +185,14 @@ func (m *Manager) UpdatePool(ctx context.Context, before, next Pool) (chosen map
 
 // DeletePool removes everything that CreatePool has created, even partially. It is idempotent. Anything without the
 // pool's marker, such as the files below the mount point of a missing disk, is logged and left in place. It fails with
-// api.InUse if the pool has container volumes.
+// api.InUse if the pool has container or custom volumes.
 func (m *Manager) DeletePool(ctx context.Context, p Pool) error {
 	return m.withPool(ctx, p, func(d driver) error {
 		if key := p.sourceLockKey(); key != anyDirectory { // the marker keeps other pools out of a directory
 			defer m.sources.Lock(key)()
 		}
 		defer m.inUse.Lock(p.Name)()
-		if err := checkUnused(ctx, d, p); err != nil {
+		if err := m.checkUnused(ctx, d, p); err != nil {
 			return err
 		}
 		if err := m.deletePool(ctx, d, p); err != nil {
@@ -195,20 +211,26 @@ func (m *Manager) deletePool(ctx context.Context, d driver, p Pool) error {
 	return err
 }
 
-// checkUnused refuses a pool that has container volumes.
-func checkUnused(ctx context.Context, d driver, p Pool) error {
-	if err := d.CheckPresent(ctx, p); errors.Is(err, api.Unavailable) {
-		return nil // nothing on its disk will be removed
+// checkUnused refuses a pool that has container or custom volumes. Each of them needs a deletion request of its own.
+func (m *Manager) checkUnused(ctx context.Context, d driver, p Pool) error {
+	err := d.CheckPresent(ctx, p)
+	// A loop file or a btrfs device would be removed without being mounted.
+	if errors.Is(err, api.Unavailable) && (m.host.isLoop(p) && m.host.ownsLoop(p) || p.Driver == "btrfs" && d.FindPool(ctx, p)) {
+		if err = d.MountPool(ctx, p); !interrupted(err) {
+			err = d.CheckPresent(ctx, p)
+		}
+	}
+	if errors.Is(err, api.Unavailable) {
+		return nil // its disk is missing and stays untouched, or it was never completed, or is damaged beyond mounting
 	} else if err != nil {
 		return err
 	}
-	found, err := d.ListVolumes(ctx, p, containersDir)
-	found = slices.DeleteFunc(found, func(name string) bool { return strings.HasSuffix(name, stagingSuffix) })
+	found, err := listVolumes(ctx, d, p)
 	if err != nil || len(found) == 0 {
 		return err
 	}
-	return api.Errorf(api.InUse, "The storage pool %q has the files of %d instances, such as %s", p.Name, len(found), slices.Min(found)).
-		WithHint("delete these instances, or move them to another pool")
+	return api.Errorf(api.InUse, "The storage pool %q still has %d volumes, such as %s", p.Name, len(found), found[0].Key()).
+		WithHint("delete them first; incus admin recover lists those that the database does not know")
 }
 
 // joinKept joins two descriptions of things that a deletion has left in place.

@@ -21,6 +21,8 @@ const (
 	KindImage
 	// kindSnapshot is a temporary snapshot of another volume; see withSnapshot.
 	kindSnapshot
+	// kindRecords is the volume with the pool's records; see recordVolume.
+	kindRecords
 )
 
 // A pool groups its volumes in these directories, parent datasets or logical volume prefixes.
@@ -82,7 +84,7 @@ func (v Volume) validate() error {
 // dir returns the element of volumeDirs that contains the volume.
 func (v Volume) dir() string {
 	switch v.Kind {
-	case KindCustom:
+	case KindCustom, kindRecords:
 		return customDir
 	case KindContainer:
 		return containersDir
@@ -95,6 +97,8 @@ func (v Volume) diskName() string {
 	switch {
 	case v.Kind == KindCustom:
 		return v.Project + "_" + v.Name // unique, because project names have no underscore
+	case v.Kind == kindRecords:
+		return ".records"
 	case v.staged:
 		return v.ID + stagingSuffix
 	}

@@ -37,13 +37,13 @@ func requireVolume(ctx context.Context, d VolumeDriver, p Pool, v Volume) error 
 		return err
 	case v.Kind != KindCustom:
 		return api.Errorf(api.NotFound, "The files of the instance aren't in the storage pool %q (its ID is %s)", p.Name, v.ID).
-			WithHint("restore the pool's disk, or delete the instance")
+			WithHint("if the instance was rebuilt after the database was backed up, run incus admin recover; otherwise restore the pool's disk")
 	}
 	subject := "storage volume"
 	if filepath.IsAbs(location) {
 		subject = "storage volume's directory"
 	}
-	return api.Errorf(api.NotFound, "The %s '%s' is missing", subject, location).WithHint("restore it, or delete the volume and create it again")
+	return api.Errorf(api.NotFound, "The %s '%s' is missing", subject, location).WithHint("restore it, or delete the volume and create it again; incus admin recover finds one that was renamed after a backup")
 }
 
 // VolumeUsage returns the bytes that a volume uses, or -1 if the driver cannot tell, and its size limit, or 0 if it has

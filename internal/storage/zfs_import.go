@@ -30,9 +30,20 @@ func (d *zfsDriver) MountPool(ctx context.Context, p Pool) error {
 
 // importZpool makes the pool present, and reports whether it had to import the zpool.
 func (d *zfsDriver) importZpool(ctx context.Context, p Pool) (imported bool, err error) {
+	if imported, err = d.importByName(ctx, p); err != nil {
+		return false, err
+	}
+	if err = d.CheckPresent(ctx, p); err != nil && imported { // another zpool has that name
+		return false, errors.Join(err, d.export(ctx, p))
+	}
+	return imported, err
+}
+
+// importByName imports the zpool of the pool's name, unless it is imported, and reports whether it did.
+func (d *zfsDriver) importByName(ctx context.Context, p Pool) (imported bool, err error) {
 	name := d.zpool(p)
 	if _, err := d.run(ctx, "zpool", "list", name); err == nil {
-		return false, d.CheckPresent(ctx, p)
+		return false, nil
 	}
 	args := []string{"import"}
 	if d.isLoop(p) {
@@ -47,9 +58,6 @@ func (d *zfsDriver) importZpool(ctx context.Context, p Pool) (imported bool, err
 		return false, api.Errorf(api.Unavailable, "The zpool '%s' cannot be imported: %v", name, err).WithHint("attach its disk; the pool comes back by itself")
 	case err != nil:
 		return false, err
-	}
-	if err := d.CheckPresent(ctx, p); err != nil { // another zpool has that name
-		return false, errors.Join(err, d.export(ctx, p))
 	}
 	return true, nil
 }

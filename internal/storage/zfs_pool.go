@@ -83,7 +83,7 @@ func (d *zfsDriver) CheckPool(ctx context.Context, p Pool) error {
 		return d.checkDataset(ctx, name)
 	}
 	if _, err := d.run(ctx, "zpool", "list", name); err == nil {
-		return api.Errorf(api.Conflict, "The zpool '%s' is there already", name).WithHint("choose another zfs.pool_name, or give the zpool as source")
+		return api.Errorf(api.Conflict, "The zpool '%s' is there already", name).WithHint("choose another zfs.pool_name, or use the zpool as source; " + recoverHint)
 	}
 	if d.isLoop(p) {
 		return d.checkLoop(p)
@@ -101,7 +101,7 @@ func (d *zfsDriver) checkDataset(ctx context.Context, name string) error {
 	parent, _, below := cutLast(name, "/")
 	switch {
 	case err == nil && len(strings.Fields(out)) > 1:
-		return api.Errorf(api.ConfigInvalid, "The dataset '%s' isn't empty", name).WithHint("choose an empty one, or one that does not exist; nothing in it was touched")
+		return api.Errorf(api.ConfigInvalid, "The dataset '%s' isn't empty", name).WithHint("choose an empty or a new dataset; " + recoverHint)
 	case err != nil && !below:
 		return api.Errorf(api.ConfigInvalid, "The zpool '%s' doesn't exist: %v", name, err)
 	case err != nil:
@@ -113,7 +113,7 @@ func (d *zfsDriver) checkDataset(ctx context.Context, name string) error {
 	}
 	if owner = strings.TrimSpace(owner); owner != "" && owner != "-" {
 		return api.Errorf(api.Conflict, "The dataset '%s' is of another storage pool, or lies in one: its property %s is %s", name, usedBy, owner).
-			WithHint("choose another dataset: the volumes of that storage pool are in this one")
+			WithHint("choose another dataset; " + recoverHint)
 	}
 	return nil
 }

@@ -1,0 +1,90 @@
+package storage
+
+import (
+	"context"
+	"os"
+	"slices"
+	"strings"
+
+	"incusd/api"
+)
+
+// Key identifies a volume within its pool: containers/ID or custom/PROJECT_NAME.
+func (v Volume) Key() string { return v.path() }
+
+// ParseKey returns the container or custom volume with a Key.
+func ParseKey(key string) (v Volume, ok bool) {
+	switch dir, name, _ := strings.Cut(key, "/"); dir {
+	case containersDir:
+		v, ok = ContainerVolume(name), true
+	case customDir:
+		v.Project, v.Name, _ = strings.Cut(name, "_")
+		ok = v.Project != "" && v.Name != ""
+	}
+	return v, ok && v.validate() == nil
+}
+
+// Volumes lists the custom volumes and the complete container volumes in a pool, ordered by Key. Only their names are set.
+func (m *Manager) Volumes(ctx context.Context, p Pool) (volumes []Volume, err error) {
+	err = m.usePool(ctx, p, func(d driver) error {
+		volumes, err = listVolumes(ctx, d, p)
+		return err
+	})
+	return volumes, err
+}
+
+func listVolumes(ctx context.Context, d VolumeDriver, p Pool) ([]Volume, error) {
+	var volumes []Volume
+	for _, dir := range []string{containersDir, customDir} {
+		names, err := d.ListVolumes(ctx, p, dir)
+		if err != nil {
+			return nil, err
+		}
+		slices.Sort(names)
+		for _, name := range names {
+			if v, ok := ParseKey(dir + "/" + name); ok {
+				volumes = append(volumes, v)
+			}
+		}
+	}
+	return volumes, nil
+}
+
+// GuessContentType infers the content type of a custom volume from the disk. On LVM, a block volume that contains a file
+// system counts as a file system volume.
+func (m *Manager) GuessContentType(ctx context.Context, p Pool, v Volume) (contentType string, err error) {
+	err = m.withVolume(ctx, p, v, func(d driver) error {
+		block, err := d.IsBlockVolume(ctx, p, v)
+		if contentType = api.VolumeFilesystem; block {
+			contentType = api.VolumeBlock
+		}
+		return err
+	})
+	return contentType, err
+}
+
+func (d *dirDriver) IsBlockVolume(_ context.Context, p Pool, v Volume) (bool, error) {
+	return hasOnlyBlockFile(d.root(p), v)
+}
+
+func (d *btrfsDriver) IsBlockVolume(_ context.Context, p Pool, v Volume) (bool, error) {
+	return hasOnlyBlockFile(d.root(p), v)
+}
+
+func hasOnlyBlockFile(root string, v Volume) (bool, error) {
+	entries, err := os.ReadDir(v.pathIn(root))
+	return len(entries) == 1 && entries[0].Name() == blockFileName && entries[0].Type().IsRegular(), err
+}
+
+func (d *lvmDriver) IsBlockVolume(ctx context.Context, p Pool, v Volume) (bool, error) {
+	fsType, err := d.filesystemOf(ctx, d.device(p, v))
+	if reportsMissing(err) { // blkid has found no signature
+		return true, nil
+	}
+	return mkfs[fsType] == nil, err
+}
+
+func (d *zfsDriver) IsBlockVolume(ctx context.Context, p Pool, v Volume) (bool, error) {
+	kind, err := d.property(ctx, d.volume(p, v), "type")
+	return kind == "volume", err
+}
