@@ -5076,6 +5076,84 @@ paths:
                         type: object
         default:
           $ref: '#/components/responses/Error'
+  /internal/recover/discard:
+    post:
+      operationId: internal_recover_discard_post
+      tags: [internal]
+      summary: Delete an unknown volume or container
+      description: 'Access: Unix socket only.'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RecoverDiscardPost'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+  /internal/recover/import:
+    post:
+      operationId: internal_recover_import_post
+      tags: [internal]
+      summary: Recover unknown pools, volumes and instances
+      description: 'Access: Unix socket only.'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RecoverPost'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/RecoverResult'
+        default:
+          $ref: '#/components/responses/Error'
+  /internal/recover/validate:
+    post:
+      operationId: internal_recover_validate_post
+      tags: [internal]
+      summary: Scan this member's pools for unknown volumes
+      description: 'Access: Unix socket only.'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RecoverPost'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/RecoverResult'
+        default:
+          $ref: '#/components/responses/Error'
   /internal/server-certificate:
     put:
       operationId: internal_server_certificate_put
@@ -7354,6 +7432,94 @@ components:
         description:
           type: string
         name:
+          type: string
+    RecoverDiscardPost:
+      description: RecoverDiscardPost is the body of POST /internal/recover/discard.
+      type: object
+      properties:
+        name:
+          description: '`name` is the RecoverVolume.Reference of the data to delete.'
+          type: string
+    RecoverPool:
+      description: RecoverPool is a pool that a server has on a disk, but not in its database.
+      type: object
+      required: [name, driver]
+      properties:
+        driver:
+          type: string
+        name:
+          type: string
+    RecoverPost:
+      description: RecoverPost is the body of POST /internal/recover/validate and /internal/recover/import.
+      type: object
+      properties:
+        pools:
+          description: '`pools` are the pools to scan; all if it is empty. A pool that the database knows needs only its name.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/StoragePoolsPost'
+        salvage:
+          description: '`salvage` recovers the root volumes that would be skipped as new instances.'
+          type: boolean
+    RecoverResult:
+      description: RecoverResult lists the data on a server's pools that its database does not know.
+      type: object
+      required: [UnknownVolumes, DependencyErrors]
+      properties:
+        DependencyErrors:
+          description: '`DependencyErrors` name the projects, profiles, networks, pools and volumes that must be created first.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        Notes:
+          description: '`Notes` name the pools that could not be scanned.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        Skipped:
+          description: '`Skipped` are the root volumes and containers that an import leaves alone. Their Note says why.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RecoverVolume'
+        UnknownPools:
+          description: '`UnknownPools` are the pools that an import adopts.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RecoverPool'
+        UnknownVolumes:
+          description: '`UnknownVolumes` are the instances and custom volumes that an import recovers.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/RecoverVolume'
+    RecoverVolume:
+      description: RecoverVolume is an instance or a custom volume that the database does not know.
+      type: object
+      required: [name, type, snapshotCount, project, pool, reference]
+      properties:
+        conflict:
+          description: '`conflict` is set if another instance has its name or one of its static addresses, which prevents its recovery.'
+          type: string
+        name:
+          type: string
+        note:
+          type: string
+        pool:
+          type: string
+        project:
+          type: string
+        reference:
+          description: '`reference` identifies it in a RecoverDiscardPost.'
+          type: string
+        snapshotCount:
+          type: integer
+          format: int64
+        type:
           type: string
     Resources:
       description: 'Resources describes the hardware of a host: GET /1.0/resources. Lists are never null.'

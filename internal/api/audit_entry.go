@@ -43,6 +43,9 @@ var actions = map[string]string{
 	"POST /internal/cluster/transfer-leader":            "transfer-leader",
 	"POST /internal/cluster/rotate-key":                 "rotate-key",
 	"POST /internal/cluster/reset":                      "reset",
+	"POST /internal/recover/validate":                   "scan",
+	"POST /internal/recover/import":                     "import",
+	"POST /internal/recover/discard":                    "discard",
 }
 
 // stateVerbs are the verbs that the body of a change of state can have.
@@ -173,6 +176,8 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 		if route.Method == http.MethodGet {
 			e.Object, e.Detail = "instances/"+c.name("name"), c.name("file")
 		}
+	case "/internal/recover/discard":
+		e.Detail = body.Name
 	case "/1.0/cluster":
 		e.Action, e.Detail = body.clusterAction(), body.ServerName
 	case "/1.0/cluster/members":

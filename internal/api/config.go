@@ -47,7 +47,9 @@ type Config struct {
 	Events     *events.Hub
 	Entities   Entities
 	Images     Images
-	Instances  Instances
+	// Catalog is nil if the pools keep no records.
+	Catalog   Catalog
+	Instances Instances
 	// Resources describes this machine. StorageDrivers lists the drivers that can make pools on it.
 	Resources      func() (*api.Resources, error)
 	StorageDrivers func() []api.StorageDriverInfo

@@ -60,7 +60,7 @@ func (d *Daemon) buildCluster() {
 			membership.NewLeader(store, store, set, d.cfg.Now, d.log).Run(ctx)
 		},
 		OnEvent:   d.eventApplied,
-		OnSwap:    d.instances.TriggerReconcile, // it watches the old replica
+		OnSwap:    d.replicaSwapped,
 		OnFailure: d.abort,
 		Stopping:  d.stopping.Load,
 		Now:       d.cfg.Now,

@@ -19,6 +19,7 @@ import (
 	"incusd/api"
 	restapi "incusd/internal/api"
 	"incusd/internal/audit"
+	"incusd/internal/catalog"
 	"incusd/internal/doctor"
 	"incusd/internal/durable"
 	"incusd/internal/entities"
@@ -159,8 +160,9 @@ type Daemon struct {
 	builder   *entities.Builder
 	images    *images.Service
 	instances *instances.Service
-	guest     *guest.Server // nil where no container can ask
-	lxc       string        // the version of LXC on this machine; "" if it has none
+	catalog   *catalog.Service // nil with injected storage drivers
+	guest     *guest.Server    // nil where no container can ask
+	lxc       string           // the version of LXC on this machine; "" if it has none
 
 	rest      *restapi.Server
 	listeners *listen.Reconciler
@@ -252,6 +254,7 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.audit.Run(d.ctx) })
 	d.wg.Go(func() { d.applier.Run(d.ctx) })
 	d.wg.Go(func() { d.images.Run(d.ctx) })
+	d.wg.Go(d.runCatalog)
 	d.serveGuests()
 	d.wg.Go(func() { d.host.Run(d.ctx) })
 	d.wg.Go(func() { d.instances.Run(d.ctx) })
@@ -330,6 +333,7 @@ func (d *Daemon) buildServices() error {
 		Events:         d.events,
 		Entities:       d.entities,
 		Images:         d.images,
+		Catalog:        d.catalogAPI(),
 		Instances:      restapi.InstancesOf(d.instances),
 		Resources:      resources.Read,
 		StorageDrivers: d.cfg.Storage.Supported,

@@ -62,6 +62,7 @@ func (d *Daemon) openMachine() {
 	})
 	d.applier = entities.NewApplier(d.current, d.machine, d.local.ReplicaIDs, d.cfg.Now, d.log)
 	d.builder = entities.NewBuilder(d.applier)
+	d.openCatalog()
 }
 
 // serveGuests serves the guest API until the daemon stops.

@@ -18,6 +18,10 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 		e.Out = view.Stale.Reason
 	}
 	slow := warnedSlow(view)
+	unknown := map[string][]string{}
+	for _, w := range view.OpenWarnings(state.WarnUnknownData) {
+		unknown[w.Member] = append(unknown[w.Member], w.Message)
+	}
 	for _, m := range view.Members() {
 		if m.ID == own {
 			e.By = m.Name
@@ -27,7 +31,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 			Name: m.Name, ID: m.ID, Address: m.Address, Role: membership.RoleOf(view, m), Voter: view.IsVoter(m.ID),
 			Offline: m.Offline, Maintenance: m.Maintenance, MaintenanceSince: m.MaintenanceSince, Stopping: m.Stopping, Fenced: m.Fenced != 0, Rival: view.SplitBrain[m.ID],
 			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Error: x.uncertain, ClockKnown: x.clockKnown,
-			Slow: slow[m.ID],
+			Slow: slow[m.ID], UnknownData: unknown[m.ID],
 		}
 		for _, i := range view.InstancesOn(m.ID) {
 			config, _ := view.Expand(i)

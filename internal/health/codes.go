@@ -38,6 +38,7 @@ const (
 	NoneInService   Code = "none_in_service"
 	EntityErrored   Code = "entity_errored"
 	EntityPending   Code = "entity_pending"
+	UnknownData     Code = "unknown_data"
 
 	LXCUnavailable        Code = "lxc_unavailable"
 	IDRange               Code = "id_range"
@@ -53,7 +54,7 @@ func Codes() []Code {
 	return []Code{
 		NoQuorum, MemberOffline, MemberHangs, MemberSlow, MemberUnheard, MemberRefuses, WrongServer, AddressWrong, OneWay, LinkBroken, Partition, ClockSkew,
 		VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag, CertExpired, CertNotYetValid, CertExpires,
-		TooFewVoters, NoSlack, Fenced, Copied, Rival, Removed, RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending,
+		TooFewVoters, NoSlack, Fenced, Copied, Rival, Removed, RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, UnknownData,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
 	}
 }

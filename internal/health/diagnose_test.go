@@ -549,6 +549,11 @@ var cases = []struct {
 		[]string{"error member_offline m4", "warning entity_pending m2", "notice entity_pending m4"}, []string{"catches up when it is back"},
 	},
 	{
+		"volumes that the database does not know", 3,
+		func(e *Evidence) { e.Members[1].UnknownData = []string{"Storage pool local has volumes"} },
+		[]string{"warning unknown_data m2"}, []string{"On m2, recover them with incus admin recover"},
+	},
+	{
 		"problems of hosts", 3,
 		func(e *Evidence) {
 			m := &e.Members[1]

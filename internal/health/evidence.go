@@ -50,6 +50,8 @@ type Member struct {
 	ClockKnown    bool
 	// Slow has what the leader's warnings say about the member's speed.
 	Slow []Slowness
+	// UnknownData has the member's warnings about volumes and containers that the database does not know.
+	UnknownData []string
 	// HasInstances and HasPrivileged decide which problems of the host matter.
 	HasInstances, HasPrivileged bool
 }

@@ -222,6 +222,8 @@ var kinds = map[string][]version{
 	KindInstanceDelete:    {bodyOf(applyInstanceDelete).since(2)},
 	KindInstanceRebuild:   {bodyOf(applyInstanceRebuild).since(2)},
 	KindInstanceAssign:    {bodyOf(applyInstanceAssign).since(3)},
+	KindInstanceRecover:   {bodyOf(applyInstanceRecover).since(3)},
+	KindEntityRecover:     {bodyOf(applyEntityRecover).since(3)},
 	KindInstanceSettle:    {bodyOf(applyInstanceSettle).since(2)},
 }
 

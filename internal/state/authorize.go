@@ -50,6 +50,7 @@ var policies = map[string]policy{
 	KindInstanceDelete:   requireProject(func(tx *transaction, b *InstanceDelete) string { return tx.projectOfInstance(b.ID) }),
 	KindInstanceRebuild:  requireProject(func(tx *transaction, b *InstanceRebuild) string { return tx.projectOfInstance(b.ID) }),
 	KindInstanceAssign:   requireAdmin,
+	KindInstanceRecover:  requireAdmin,
 	KindInstanceSettle:   requireAdmin,
 
 	KindCertificateUpdate: authorizeCertificateUpdate,
@@ -85,6 +86,7 @@ var policies = map[string]policy{
 	KindTokenRevoke:    requireAdmin,
 	KindCertificateAdd: requireAdmin,
 	KindEntityReport:   requireAdmin,
+	KindEntityRecover:  requireAdmin,
 	KindImageFiles:     requireAdmin,
 	KindImageUse:       requireAdmin,
 	KindProjectCreate:  requireAdmin,

@@ -95,6 +95,7 @@ const (
 	KindEntityRename      = "entity.rename"
 	KindEntityDelete      = "entity.delete"
 	KindEntityReport      = "entity.report"
+	KindEntityRecover     = "entity.recover"
 	KindProfileCreate     = "profile.create"
 	KindProfileUpdate     = "profile.update"
 	KindProfileRename     = "profile.rename"
@@ -130,6 +131,7 @@ const (
 	KindInstanceSettle    = "instance.settle"
 	KindInstanceAssign    = "instance.assign"
 	KindInstanceRebuild   = "instance.rebuild"
+	KindInstanceRecover   = "instance.recover"
 )
 
 // CommandVersion is the newest set of commands and rules that this build can apply. Members exchange theirs when they

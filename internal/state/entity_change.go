@@ -182,6 +182,9 @@ func applyEntityDelete(tx *transaction, b *EntityDelete) (any, error) {
 		}
 		return nil, api.Errorf(api.InUse, "The %s is currently in use", e.kindName())
 	}
+	if err := tx.checkNoUnknownData(e); err != nil {
+		return nil, err
+	}
 	tx.emitEntity(e, "deleted", nil)
 	if !e.Created {
 		entityTable.drop(tx, e)

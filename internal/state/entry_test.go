@@ -165,6 +165,15 @@ func samples() []sample {
 		{KindInstanceSettle, 1, InstanceSettle{ID: "i1", Generation: 2, Gone: true, Image: "fp", Config: options}},
 		{KindInstanceRebuild, 1, InstanceRebuild{ID: "i1", Generation: 2, Spare: "r2", Switch: true, Abort: true, Image: "fp", Config: options}},
 		{KindInstanceAssign, 1, InstanceAssign{ID: "i1", Generation: 2, MemberID: "id2"}},
+		{KindInstanceRecover, 1, InstanceRecover{Instance: Instance{
+			ID: "i1", Project: "p", Name: "c", MemberID: "id2", Generation: 2, Phase: InstanceCreated, Running: true, Description: "d", Architecture: "x86_64", Ephemeral: true,
+			Profiles: []string{"default"}, Config: options, Devices: map[string]map[string]string{"d": options}, Image: "fp", RootID: "r2",
+			CreatedAt: time.Unix(1, 0).UTC(), LastUsedAt: time.Unix(2, 0).UTC(),
+		}, Replaces: "r1"}},
+		{KindEntityRecover, 1, EntityRecover{
+			ID: "e1", Kind: EntityVolume, Project: "p", Pool: "local", Name: "v", Type: "filesystem", Description: "d", Config: options, CreatedAt: time.Unix(1, 0).UTC(),
+			MemberID: "id2", MemberConfig: options, Mark: "id1",
+		}},
 		{KindTokenGrant, 1, TokenGrant{Token: token, Fingerprint: "fp2", Certificate: "cert", Proved: true}},
 	}
 }

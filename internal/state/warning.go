@@ -22,6 +22,8 @@ const (
 	WarnImage              = "Unknown image"
 	WarnDiskFull           = "Disk full"
 	WarnFirewall           = "Network blocked by firewall"
+	// WarnUnknownData is raised and resolved by its member, and the other types by the leader.
+	WarnUnknownData = "Unknown volumes or containers"
 )
 
 const (

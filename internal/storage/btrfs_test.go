@@ -48,7 +48,7 @@ func TestExistingBtrfsCanBeAPoolAndStays(t *testing.T) {
 	p = createPool(t, m, p)
 	volumes(t, m, p)
 	must(t, m.CreateVolume(t.Context(), p, Volume{Project: "default", Name: "v", ContentType: api.VolumeFilesystem}, nil))
-	must(t, m.DeletePool(t.Context(), p))
+	must(t, deleteWithVolumes(m, p))
 	if left, err := os.ReadDir(disk); err != nil || len(left) > 0 {
 		t.Errorf("left on the disk: %v, %v", left, err)
 	}
@@ -108,7 +108,7 @@ func TestNewVolumeHasTheInitialOwnerAndMode(t *testing.T) {
 		v := Volume{Project: "default", Name: "v", ContentType: api.VolumeFilesystem, Config: map[string]string{"initial.uid": "1000", "initial.gid": "1001", "initial.mode": "2750"}}
 		must(t, m.CreateVolume(t.Context(), p, v, nil))
 		requireOwner(t, filepath.Join(dir, "storage-pools", "pool", "custom", "default_v"), 1000, 1001, 0o2750)
-		must(t, m.DeletePool(t.Context(), p))
+		must(t, deleteWithVolumes(m, p))
 	}
 }
 

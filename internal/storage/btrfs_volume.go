@@ -101,5 +101,10 @@ func (d *btrfsDriver) ResizeVolume(ctx context.Context, p Pool, v Volume, r Resi
 }
 
 func (d *btrfsDriver) DeleteVolume(ctx context.Context, p Pool, v Volume) (kept string, err error) {
-	return "", deleteDirectory(d.root(p), v, func(path string) error { return d.removeSubvolume(ctx, path) })
+	return "", deleteDirectory(d.root(p), v, func(path string) error {
+		if exists(path) && !isSubvolumeRoot(path) { // an administrator has copied it into the pool, and recovered it
+			return removeAll(path)
+		}
+		return d.removeSubvolume(ctx, path)
+	})
 }

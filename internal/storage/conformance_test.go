@@ -60,12 +60,6 @@ func withPools(t *testing.T, variants []string, test func(t *testing.T, m *Manag
 			}
 			requireDriver(t, m, p.Driver)
 			p = createPool(t, m, p)
-			t.Cleanup(func() { // before the pool's own removal, which refuses while instances exist
-				left, _ := m.drivers[p.Driver].ListVolumes(context.Background(), p, containersDir)
-				for _, id := range left {
-					_ = m.DeleteVolume(context.Background(), p, ContainerVolume(id))
-				}
-			})
 			test(t, m, p)
 		})
 	}

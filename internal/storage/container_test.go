@@ -100,7 +100,7 @@ func TestConformanceContainersOfOneImageAreIndependent(t *testing.T) {
 		parent := filepath.Dir(mountPath(t, m, p, one))
 		requireOwner(t, parent, 0, 0, 0o700) // it contains setuid programs
 
-		requireError(t, m.DeletePool(t.Context(), p), api.InUse, "2 instances")
+		requireError(t, m.DeletePool(t.Context(), p), api.InUse, "2 volumes")
 		must(t, m.MountPool(t.Context(), p))
 		if !cachesImages(m, p) {
 			return

@@ -139,7 +139,7 @@ func TestMountPointOfAMissingDiskIsNotThePool(t *testing.T) {
 	if !lexists(filepath.Join(source, customDir, data.diskName())) {
 		t.Error("the deletion has reached the disk")
 	}
-	must(t, m.DeletePool(t.Context(), p))
+	must(t, deleteWithVolumes(m, p))
 	if got := names(t, source); got != "" {
 		t.Errorf("left: %s", got)
 	}
@@ -273,7 +273,7 @@ func TestDiskMountedInAPoolIsNotRemovedWithIt(t *testing.T) {
 				t.Error("what is on the disk is gone")
 			}
 			must(t, exec.Command("umount", at).Run())
-			must(t, m.DeletePool(t.Context(), p))
+			must(t, deleteWithVolumes(m, p))
 		})
 	}
 }
@@ -447,7 +447,7 @@ func TestSubvolumePool(t *testing.T) {
 	if !lexists(source) || !strings.Contains(log.String(), "left alone") {
 		t.Errorf("it is there: %v; the log says %q", lexists(source), log)
 	}
-	must(t, m.DeletePool(ctx, p))
+	must(t, deleteWithVolumes(m, p))
 	if got := names(t, disk); got != "" {
 		t.Errorf("left: %s", got)
 	}

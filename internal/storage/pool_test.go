@@ -77,7 +77,7 @@ func createPool(t *testing.T, m *Manager, p Pool) Pool {
 	t.Helper()
 	chosen, err := m.CreatePool(t.Context(), p)
 	must(t, err)
-	t.Cleanup(func() { _ = m.DeletePool(context.Background(), p) })
+	t.Cleanup(func() { _ = deleteWithVolumes(m, p) })
 	config := map[string]string{}
 	for _, source := range []map[string]string{p.Config, chosen} {
 		for key, value := range source {
@@ -86,6 +86,19 @@ func createPool(t *testing.T, m *Manager, p Pool) Pool {
 	}
 	p.Config = config
 	return p
+}
+
+// deleteWithVolumes deletes a pool's volumes, and then the pool.
+func deleteWithVolumes(m *Manager, p Pool) error {
+	ctx := context.Background()
+	_ = m.MountPool(ctx, p)
+	volumes, _ := m.Volumes(ctx, p)
+	for _, v := range volumes {
+		if err := m.DeleteVolume(ctx, p, v); err != nil {
+			return err
+		}
+	}
+	return m.DeletePool(ctx, p)
 }
 
 func TestConformancePoolAndVolumeLifecycle(t *testing.T) {
@@ -289,7 +302,7 @@ func TestSourceDirectoryOutlivesThePool(t *testing.T) {
 	must(t, m.CreateVolume(t.Context(), p, Volume{Project: "default", Name: "v", ContentType: api.VolumeFilesystem}, nil))
 	mine := filepath.Join(source, "mine")
 	must(t, os.WriteFile(mine, []byte("x"), 0o600))
-	must(t, m.DeletePool(t.Context(), p))
+	must(t, deleteWithVolumes(m, p))
 	if entries, _ := os.ReadDir(source); len(entries) != 1 || entries[0].Name() != "mine" {
 		t.Errorf("in the directory: %v", entries)
 	}

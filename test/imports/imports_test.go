@@ -49,7 +49,7 @@ var allowed = map[string][]string{
 		"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api",
 		"internal/storage", "internal/network", "internal/resources", "internal/recovery",
 		"internal/guest", "internal/images", "internal/instances", "internal/runtime", "internal/listen", "internal/settings", "internal/join", "internal/peer", "internal/doctor", "internal/hostcheck",
-		"internal/identity", "internal/presence", "internal/publish", "internal/replica",
+		"internal/identity", "internal/presence", "internal/publish", "internal/replica", "internal/catalog",
 	},
 	"internal/replica": {
 		"internal/join", "internal/membership", "internal/recovery", "internal/tokens", "internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api",
@@ -79,6 +79,7 @@ var allowed = map[string][]string{
 	"internal/images":     {"internal/durable", "internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
 	"internal/instances":  {"internal/instances/spec", "internal/instances/idmap", "internal/instances/validate", "internal/images", "internal/migration", "internal/network", "internal/runtime", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
 	"internal/migration":  {"internal/archive", "internal/peer", "internal/state", "api"},
+	"internal/catalog":    {"internal/storage", "internal/raftstore", "internal/state", "api"},
 	"internal/guest":      {"internal/listen", "internal/raftstore", "internal/state", "api"},
 	"internal/listen":     {"internal/config", "internal/trust", "internal/raftstore", "api"},
 	"internal/settings":   {"internal/support", "internal/config", "internal/trust", "internal/raftstore", "internal/state", "api"},
@@ -125,7 +126,7 @@ var allowed = map[string][]string{
 	), "cmd/internal/help"),
 
 	// Command groups. One imports another only to mount it as a subcommand, except that cmd/instance resolves images with cmd/image.
-	cli + "cmd/admin":       withClient("cli", "clusterops", "cmd/admininit"),
+	cli + "cmd/admin":       withClient("cli", "clusterops", "cmd/admininit", "listing", "prompt"),
 	cli + "cmd/admininit":   withClient("cli", "dialogue", "preseed"),
 	cli + "cmd/alias":       withClient("cli", "conf", "listing"),
 	cli + "cmd/cluster":     withClient("cli", "clusterops", "cmd/clusterform", "dialogue", "jsonfield", "listing", "preseed", "resource", "table"),
@@ -214,7 +215,7 @@ var libraries = map[string][]string{
 	"github.com/golang-jwt/jwt/v5":     {"internal/trust"},
 	"github.com/google/renameio/v2":    {"internal/durable"},
 	"github.com/google/go-cmp":         {cli + "clitest"},
-	"github.com/google/uuid":           {"internal/images", "internal/audit", "internal/daemon", "internal/entities", "internal/instances", "internal/join", "internal/membership", "internal/operations", "internal/raftstore", "internal/recovery", "internal/replica", "internal/tokens"},
+	"github.com/google/uuid":           {"internal/images", "internal/audit", "internal/catalog", "internal/daemon", "internal/entities", "internal/instances", "internal/join", "internal/membership", "internal/operations", "internal/raftstore", "internal/recovery", "internal/replica", "internal/tokens"},
 	"github.com/gorilla/mux":           {"internal/api"},
 	"github.com/hashicorp/go-hclog":    {"internal/raftstore"},
 	"github.com/hashicorp/go-memdb":    {"internal/state"},
@@ -240,7 +241,7 @@ var libraries = map[string][]string{
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
 	"go.yaml.in/yaml/v3":             {"api", cli + "cmd/image", cli + "conf", cli + "document", cli + "table", "cmd/incusd", "internal/images", "internal/schema", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust"},
-	"golang.org/x/sync":              {"internal/api", "internal/instances"},
+	"golang.org/x/sync":              {"internal/api", "internal/catalog", "internal/instances"},
 	"golang.org/x/sys":               {"internal/firewall", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "test/ownnet", "test/powerloss"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
 	"golang.org/x/time":              {cli + "session", "internal/api"},

@@ -337,6 +337,10 @@ func internalEndpoints() map[string]endpoint {
 		"POST /internal/cluster/reset": describe("Reset this member to a standalone server",
 			query("force", "boolean", "Reset even if the cluster does not answer."), done),
 
+		"POST /internal/recover/validate": describe("Scan this member's pools for unknown volumes", accepts[api.RecoverPost](), returns[api.RecoverResult]()),
+		"POST /internal/recover/import":   describe("Recover unknown pools, volumes and instances", accepts[api.RecoverPost](), returns[api.RecoverResult]()),
+		"POST /internal/recover/discard":  describe("Delete an unknown volume or container", accepts[api.RecoverDiscardPost](), done),
+
 		"GET /internal/cluster/database":                describe("Get the Raft configuration", returns[api.ClusterDatabase]()),
 		"DELETE /internal/unknown-images/{fingerprint}": describe("Delete the files of an unknown image", target, done),
 		"DELETE /internal/cluster/raft-node/{address}":  describe("Remove a server from the Raft configuration", done),

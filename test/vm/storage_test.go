@@ -31,6 +31,38 @@ func eachPool(script string) string {
 	return "for p in default thin thick btrfs dir; do " + script + "; done"
 }
 
+func TestRecoveryFromPools(t *testing.T) {
+	g := newServer(t, "zfs")
+	g.sh(createPools)
+	g.sh(eachPool(`incus storage volume create $p my-data size=32MiB user.pool=$p; incus launch tiny on-$p -s $p -c user.pool=$p
+		incus storage volume attach $p my-data on-$p /data; incus exec on-$p -- sh -c 'echo root >/marker; echo data >/data/marker'`))
+	const pools = "--pool default,zfs --pool thin,lvm --pool thick,lvm,source=/dev/vdb --pool btrfs,btrfs --pool dir,dir"
+	const loseDatabase = "systemctl stop incus.socket incus.service; rm -r /var/lib/incus/database; systemctl start incus.socket incus.service; "
+	check := func(g *guest) {
+		g.says(eachPool("incus exec on-$p -- cat /marker /data/marker")+" | xargs", "^(root data ?){5}$")
+		g.says(eachPool("incus config get on-$p user.pool; incus storage volume get $p my-data user.pool")+" | uniq -d | xargs", "^default thin thick btrfs dir$")
+		g.says("incus storage get thick lvm.use_thinpool; incus warning list -f csv -c t", "^false$")
+	}
+	g.run("running containers", func(g *guest) {
+		const pids = "pgrep -x init | xargs"
+		before := g.sh(pids)
+		g.sh(loseDatabase + "incus admin recover --yes " + pools)
+		g.await("incus list -c s -f csv | uniq", "^RUNNING$")
+		g.says(pids, "^"+before+"$")
+		check(g)
+	})
+	g.run("after a reboot", func(g *guest) {
+		g.sh("incus stop --all --force; " + loseDatabase + "sync")
+		g.reboot()
+		g.sh("incus admin recover --yes " + pools + "; incus start --all")
+		check(g)
+	})
+	g.run("deletion", func(g *guest) {
+		g.sh(eachPool("incus delete -f on-$p; incus storage volume delete $p my-data; incus storage delete $p"))
+		g.says("(zpool list -Ho name; vgs --noheadings -o name; losetup --all) | xargs", "^$")
+	})
+}
+
 func TestStorage(t *testing.T) {
 	g := newServer(t, "zfs")
 	g.sh(createPools)

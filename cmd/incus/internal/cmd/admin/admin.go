@@ -21,7 +21,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	certificate := updateCertificateCommand(a)
 	certificate.Aliases = []string{"update-cert"}
 	return cli.NewGroup("admin", "Administer the local daemon",
-		admininit.NewCommand(a), waitreadyCommand(a), shutdownCommand(a), certificate, clusterCommand(a))
+		admininit.NewCommand(a), waitreadyCommand(a), shutdownCommand(a), certificate, recoverCommand(a), clusterCommand(a))
 }
 
 func waitreadyCommand(a *cli.App) *cobra.Command {

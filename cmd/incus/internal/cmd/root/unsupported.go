@@ -18,7 +18,6 @@ var unsupportedCommands = []struct{ parent, names, reason, hint string }{
 	{"", "low-level debug", "it applies only to virtual machines", "see incus info INSTANCE --show-log"},
 
 	{"admin", "os", "it applies only to IncusOS", "use the tools of the host's operating system"},
-	{"admin", "recover", "storage pools are identified by a marker on disk", "a server that replaces a dead member reuses its disks: incus cluster replace"},
 	{"admin", "sql", "there is no SQL database", "query the API instead: incus query /1.0/profiles?recursion=1"},
 
 	{"network", "acl address-set", "network ACLs are not supported", "add your own nftables rules on the hosts"},

@@ -1,0 +1,97 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"incusd/api"
+	"incusd/internal/state"
+)
+
+// maxNamed is the number of volumes or containers that a warning names.
+const maxNamed = 8
+
+// reportUnknown logs the unknown data on this host and updates the warnings about them: one for each pool, and one for
+// containers. It reports whether it has examined everything and found nothing.
+func (s *Service) reportUnknown(ctx context.Context) (clean bool) {
+	s.reporting.Lock()
+	defer s.reporting.Unlock()
+	view, err := s.read(ctx)
+	if err != nil {
+		return false
+	}
+	messages, unreadable := map[string]string{}, map[string]bool{} // by pool ID
+	var all []*unknownVolume
+	for _, pool := range s.localPools(view) {
+		unknown, err := s.findUnknown(ctx, pool)
+		if err != nil {
+			unreadable[pool.ID] = true
+		} else if len(unknown) > 0 {
+			names := make([]string, len(unknown))
+			for n, u := range unknown {
+				names[n] = u.label()
+			}
+			messages[pool.ID] = warningText(fmt.Sprintf("Storage pool %q has volumes", pool.Name), names)
+			all = append(all, unknown...)
+		}
+	}
+	if ids, err := s.unknownContainers(ctx, all); err != nil {
+		unreadable[""] = true
+	} else if len(ids) > 0 {
+		messages[""] = warningText("Containers are running", ids)
+	}
+	for id, message := range messages {
+		if s.logged[id] != message {
+			s.cfg.Log.Warn(message)
+		}
+	}
+	s.logged = messages
+	// A leader without command version 3 would resolve the warnings, whose type it does not know.
+	if report := warningReport(view, s.cfg.Store.ID(), messages, unreadable); len(report.Raise)+len(report.Resolve) > 0 && view.CommandVersion() >= 3 {
+		if err := s.propose(ctx, state.KindWarningReport, report, nil); err != nil {
+			return false
+		}
+	}
+	return len(messages)+len(unreadable) == 0
+}
+
+// label names a volume as its user knows it.
+func (u *unknownVolume) label() string {
+	switch {
+	case !u.isRoot():
+		return "volume " + u.volume.Project + "/" + u.volume.Name
+	case u.record != nil:
+		return "container " + u.record.Project + "/" + u.record.Name
+	}
+	return u.volume.Key()
+}
+
+func warningText(subject string, names []string) string {
+	list := strings.Join(names[:min(len(names), maxNamed)], ", ")
+	if len(names) > maxNamed {
+		list += fmt.Sprintf(" and %d more", len(names)-maxNamed)
+	}
+	return state.TruncateReason(fmt.Sprintf("%s that the database does not know (run incus admin recover on that server): %s", subject, list))
+}
+
+// warningReport compares a member's warnings with its messages. It keeps those about pools that could not be examined.
+func warningReport(view *state.View, member string, messages map[string]string, unreadable map[string]bool) (report state.WarningReport) {
+	current := map[string]string{}
+	for _, w := range view.Warnings() {
+		if w.Type == state.WarnUnknownData && w.Member == member && w.Status != api.WarningResolved {
+			if current[w.Entity] = w.Message; messages[w.Entity] == "" && !unreadable[w.Entity] {
+				report.Resolve = append(report.Resolve, w.UUID)
+			}
+		}
+	}
+	for id, message := range messages {
+		if current[id] != message {
+			problem := state.Problem{Type: state.WarnUnknownData, Member: member, Entity: id, Severity: api.WarningModerate, Message: message}
+			report.Raise = append(report.Raise, state.WarningRaise{UUID: uuid.NewString(), Problem: problem})
+		}
+	}
+	return report
+}
