@@ -34,12 +34,15 @@ type ClusterPut struct {
 	ClusterCertificatePath string `json:"-" yaml:"cluster_certificate_path,omitempty"`
 	// ClusterPassword is the cluster's trust password, if there is no token. Incus does not have this field.
 	ClusterPassword string `json:"cluster_password,omitempty" yaml:"cluster_password,omitempty"`
+	// DiscardMissing lets a server join with a replacement token although it lacks storage pools of its predecessor. The
+	// records of the instances and volumes in those pools are deleted. Incus does not have this field.
+	DiscardMissing bool `json:"discard_missing,omitempty" yaml:"discard_missing,omitempty"`
 }
 
 // ClusterMembersPost is POST /1.0/cluster/members: ask for a join token.
 type ClusterMembersPost struct {
 	ServerName string `json:"server_name" yaml:"server_name"`
-	// Replace asks for a token that admits a new server in place of the member of that name, which must be offline.
+	// Replace asks for a token that admits a server in place of the offline or former member of that name.
 	// Incus does not have this field.
 	Replace bool `json:"replace,omitempty" yaml:"replace,omitempty"`
 }

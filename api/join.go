@@ -74,6 +74,10 @@ type JoinReport struct {
 	// NewKey says that the server can solve the problem CertTaken by making itself a new key, and that nothing is
 	// lost by it.
 	NewKey bool `json:"new_key,omitempty"`
+	// Replacement is true if the token admits the server in place of an offline or former member.
+	Replacement bool `json:"replacement,omitempty"`
+	// Offline is the ID of the member to replace if it is merely offline, and would resume its place by reconnecting.
+	Offline string `json:"offline,omitempty"`
 }
 
 // JoinEntity is a storage pool or network that a joining server has to make on its machine.
@@ -91,4 +95,16 @@ type JoinEntity struct {
 	// Mark is the ID of the member that the server replaces; "" if it replaces none. Disks with the pool are marked
 	// with this ID.
 	Mark string `json:"mark,omitempty"`
+	// Former describes the pool on the members that had the server's name, newest first.
+	Former []FormerPool `json:"former,omitempty"`
+	// Contents names the instances and volumes that the cluster has recorded in the pool for those members.
+	Contents []string `json:"contents,omitempty"`
+}
+
+// FormerPool is a storage pool on the disks of an offline or former member.
+type FormerPool struct {
+	// Mark is the member ID in the pool's on-disk marker.
+	Mark string `json:"mark"`
+	// Config has the member-specific keys.
+	Config ConfigMap `json:"config,omitempty"`
 }

@@ -96,6 +96,16 @@ func (c *Client) ResetCluster(ctx context.Context, force bool) error {
 	return err
 }
 
+// MemberData lists the instances and volumes that the cluster has recorded for a current or former member. With an empty
+// name it lists the resources of the server that answers, including those without a record.
+func (c *Client) MemberData(ctx context.Context, name string) (*api.MemberData, error) {
+	var data api.MemberData
+	if _, err := c.get(ctx, "/internal/cluster/data?member="+url.QueryEscape(name), &data); err != nil {
+		return nil, err
+	}
+	return &data, nil
+}
+
 // MemberState reads the state of a member's machine.
 func (c *Client) MemberState(ctx context.Context, name string) (*api.ClusterMemberState, error) {
 	var state api.ClusterMemberState

@@ -71,6 +71,13 @@ func resetCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			const question = "This deletes the cluster's storage pools, volumes and networks on this server, and the local\n" +
 				"replica of the cluster state. Are you sure? (yes/no): "
+			data, err := socket().MemberData(cmd.Context(), "")
+			if err != nil {
+				return explain(err)
+			}
+			if list := data.Describe(); list != "" {
+				fmt.Fprintf(cmd.ErrOrStderr(), "A reset permanently deletes the following. To keep them, rejoin with \"incus cluster replace\":\n%s", list)
+			}
 			if !yes {
 				if err := confirm(cmd, question, "Reset operation aborted"); err != nil {
 					return err

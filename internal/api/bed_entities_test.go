@@ -47,7 +47,9 @@ func (fakeDrivers) MountPool(context.Context, storage.Pool) error { return nil }
 func (fakeDrivers) UpdatePool(context.Context, storage.Pool, storage.Pool) (map[string]string, error) {
 	return nil, nil
 }
-func (fakeDrivers) DeletePool(context.Context, storage.Pool) error { return nil }
+func (fakeDrivers) DeletePool(context.Context, storage.Pool) error                   { return nil }
+func (fakeDrivers) Volumes(context.Context, storage.Pool) ([]storage.Volume, error) { return nil, nil }
+
 func (fakeDrivers) PoolResources(context.Context, storage.Pool) (*api.ResourcesStoragePool, error) {
 	return &api.ResourcesStoragePool{Space: api.ResourcesStoragePoolSpace{Used: 1, Total: 2}}, nil
 }
@@ -137,8 +139,8 @@ func (fakeInventory) MemberConfig(view *raftstore.View, id string) []api.Cluster
 	return entities.MemberConfig(view, id)
 }
 
-func (fakeInventory) JoinEntities(view *raftstore.View, _ string) []api.JoinEntity {
-	return entities.JoinEntities(view, "")
+func (fakeInventory) JoinEntities(view *raftstore.View, _, _ string) []api.JoinEntity {
+	return entities.JoinEntities(view, "", "")
 }
 
 // lazyEntities starts the applier with the first pool or network. Most tests need none, and change their state

@@ -11,6 +11,7 @@ import (
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/tokens"
 	"incusd/internal/trust"
 )
 
@@ -47,8 +48,8 @@ func (s *Server) clusterPut(c *call) (reply, error) {
 	}
 	if s.isMember() {
 		_, err := s.read(c.Context())
-		if errors.Is(err, api.MemberRemoved) && joins {
-			return s.join(c, req) // the join waits until this server has left its former cluster, or says why it cannot
+		if joins && (errors.Is(err, api.MemberRemoved) || s.mayReturn(req.ClusterToken, err == nil)) {
+			return s.join(c, req) // the join decides whether this server may give up its replica
 		}
 		if errors.Is(err, api.MemberRemoved) {
 			return reply{}, err
@@ -59,6 +60,26 @@ func (s *Server) clusterPut(c *call) (reply, error) {
 		return s.join(c, req)
 	}
 	return s.bootstrap(c, req.ServerName)
+}
+
+// mayReturn reports whether a join with that token may be the return of this member to a recovered or restored cluster.
+// With a quorum, that requires a token that this cluster has not issued, but that names its certificate: a restored
+// cluster has the same one.
+func (s *Server) mayReturn(text string, hasQuorum bool) bool {
+	if s.cfg.Store.Excluded() != nil {
+		return true
+	}
+	token, err := api.ParseJoinToken(text)
+	if err != nil {
+		return false
+	}
+	view, hash := s.cfg.Store.Local(), tokens.Hash(token.Secret)
+	if self, ok := s.self(view); ok && self.Token == hash {
+		return false
+	}
+	_, issued := view.Token(hash)
+	_, fingerprint := s.cfg.Certificate()
+	return !hasQuorum || !issued && token.Fingerprint == fingerprint
 }
 
 // leave makes this server a standalone one. The last member of a cluster keeps what it has; any other is first

@@ -16,6 +16,8 @@ type Recovery interface {
 	// RemoveRaftNode blocks until the Raft server at address, which has no member's row, is gone. It fails with
 	// api.NotFound if there is none.
 	RemoveRaftNode(ctx context.Context, address string) error
+	// Data lists the instances and volumes of a member, or the resources on this host if name is empty.
+	Data(ctx context.Context, name string) (api.MemberData, error)
 	// Backup writes the whole replicated state, as of one index.
 	Backup(ctx context.Context, w io.Writer) error
 	// Restore makes a backup the state of this server, which must be a standalone one without anything of its own.
@@ -60,4 +62,10 @@ func (s *Server) backupGet(c *call) (reply, error) {
 func (s *Server) restorePut(c *call) (reply, error) {
 	restored, err := s.cfg.Recovery.Restore(c.Context(), c.Body, c.param("name"), c.param("address"))
 	return reply{metadata: restored}, err
+}
+
+// dataGet lists the data that a removal or a reset would discard: GET /internal/cluster/data.
+func (s *Server) dataGet(c *call) (reply, error) {
+	data, err := s.cfg.Recovery.Data(c.Context(), c.URL.Query().Get("member"))
+	return reply{metadata: data}, err
 }

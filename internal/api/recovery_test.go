@@ -17,6 +17,10 @@ func (*fakeRecovery) Database() (api.ClusterDatabase, error) {
 	return api.ClusterDatabase{LastIndex: 7, Members: []api.ClusterDatabaseMember{{ID: 1, Name: "node1", Address: "10.0.0.1:8443", Role: "voter"}}}, nil
 }
 
+func (*fakeRecovery) Data(context.Context, string) (api.MemberData, error) {
+	return api.MemberData{Instances: []api.DataItem{{Name: "c1", Pool: "local"}}}, nil
+}
+
 func (*fakeRecovery) RemoveRaftNode(_ context.Context, address string) error {
 	return api.Errorf(api.NotFound, "No raft node with address %q", address)
 }

@@ -273,6 +273,7 @@ func Routes() []Route {
 		{"GET", "/internal/cluster/roles", trusted, anyMember, (*Server).rolesGet},
 		{"POST", "/internal/cluster/transfer-leader", administrators, anyMember, confirmed((*Server).leaderTransfer)},
 		{"POST", "/internal/cluster/rotate-key", administrators, anyMember, (*Server).rotateKeyPost},
+		{"GET", "/internal/cluster/data", administrators, anyMember, (*Server).dataGet},
 		{"POST", "/internal/cluster/reset", local, lengthy, (*Server).resetPost},
 		{"POST", "/internal/cluster/join/preflight", anyone, anyMember, (*Server).joinPreflight},
 		{"POST", "/internal/cluster/join/admit", admitting, anyMember, (*Server).joinAdmit},

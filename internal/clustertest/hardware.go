@@ -180,6 +180,9 @@ func (h *Hardware) PoolResources(context.Context, storage.Pool) (*api.ResourcesS
 	return &api.ResourcesStoragePool{}, nil
 }
 
+// Volumes lists nothing: Hardware does not record the pool of a volume.
+func (h *Hardware) Volumes(context.Context, storage.Pool) ([]storage.Volume, error) { return nil, nil }
+
 func (h *Hardware) VolumeUsage(context.Context, storage.Pool, storage.Volume) (used, total int64, err error) {
 	return -1, 0, nil
 }

@@ -152,12 +152,12 @@ func TestDeadMemberIsRemovedByForceAndLearnsIt(t *testing.T) {
 			if members, err := dead.Members(c.Context()); err != nil || len(members) != 3 {
 				t.Errorf("it shows %v, %v", members, err)
 			}
-			dead.Stop()
-			c.Net.Isolate(dead.Host, by.Host, servers[(gone+2)%3].Host)
-			dead.MustStart()
 			if err := dead.Join(c.Context(), by.MustToken(dead.Host)); !errors.Is(err, api.MemberRemoved) {
 				t.Errorf("a join before the reset: %v", err)
 			}
+			dead.Stop()
+			c.Net.Isolate(dead.Host, by.Host, servers[(gone+2)%3].Host)
+			dead.MustStart()
 			if err := dead.Do(c.Context(), "POST", "/internal/cluster/reset", nil, nil); err != nil {
 				t.Fatal(err)
 			}

@@ -60,3 +60,10 @@ func (h hostContainers) Remove(ctx context.Context, id string) error {
 	}
 	return errors.Join(h.cfg.NICs.Unplug(ctx, id, ""), h.cfg.Runtime.Remove(ctx, id))
 }
+
+func (d *Daemon) recordedInstanceName(ctx context.Context, pool storage.Pool, root storage.Volume) (project, name string, ok bool) {
+	if d.catalog == nil {
+		return "", "", false
+	}
+	return d.catalog.InstanceName(ctx, pool, root)
+}

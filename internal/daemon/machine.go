@@ -47,7 +47,9 @@ func (d *Daemon) openMachine() {
 	d.wg.Go(func() { d.cfg.Storage.Supported() })
 	d.machine = entities.NewMachine(entities.MachineConfig{
 		Records: d.local, Storage: d.cfg.Storage, Network: d.cfg.Network, Failpoint: d.cfg.Failpoint,
-		Needed: func(pool, volume string) string { return entities.VolumeKey(d.local.Config(), pool, volume) },
+		RemoveContainers: d.removeUnknownContainers,
+		InstanceName:     d.recordedInstanceName,
+		Needed:           func(pool, volume string) string { return entities.VolumeKey(d.local.Config(), pool, volume) },
 	})
 	d.entities = entities.NewService(d.current, d.machine, d.cfg.Now, d.log)
 	d.images = images.New(images.Config{
@@ -63,6 +65,15 @@ func (d *Daemon) openMachine() {
 	d.applier = entities.NewApplier(d.current, d.machine, d.local.ReplicaIDs, d.cfg.Now, d.log)
 	d.builder = entities.NewBuilder(d.applier)
 	d.openCatalog()
+}
+
+// removeUnknownContainers kills and removes the containers that have no row, for a reset.
+func (d *Daemon) removeUnknownContainers(ctx context.Context) error {
+	ids, err := d.instances.UnknownContainers(d.current.Local().View)
+	if err != nil {
+		return err
+	}
+	return d.instances.Discard(ctx, ids)
 }
 
 // serveGuests serves the guest API until the daemon stops.

@@ -46,6 +46,10 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 		}
 		e.Members = append(e.Members, row)
 	}
+	for _, r := range view.AwaitedMembers() {
+		data := view.DataOf(r.ID)
+		e.Awaited = append(e.Awaited, health.Awaited{Name: r.Name, Instances: len(data.Instances), Volumes: len(data.Volumes)})
+	}
 	for _, u := range entities.AllUnfinished(view) {
 		e.Entities = append(e.Entities, health.Entity{
 			Kind: entityWords[u.Kind], Name: u.Name, Member: u.Member.Name, Errored: u.Errored, Reason: u.Reason,

@@ -44,8 +44,8 @@ type Store interface {
 type Applier struct {
 	store   Store
 	machine *Machine
-	// owners returns the IDs of the current replica and of the one that a join is filling. Resources created for any
-	// other replica must be removed.
+	// owners returns the IDs of the current replica and of the one that a join is filling. For the resources of any
+	// other replica, see former.go.
 	owners func() []string
 	now    func() time.Time
 	log    *slog.Logger
@@ -53,7 +53,7 @@ type Applier struct {
 	kicks    chan struct{}
 	all      atomic.Bool // the applier is to look at everything
 	rechecks rechecks    // entities to start once more
-	failing  idSet       // entities of former replicas that could not be removed: each is logged once
+	failures sync.Map    // why an entity of a former replica could not be removed, by ID
 	done     chan batch
 	working  sync.WaitGroup
 	// workerSlots and reports are semaphores for the workers and for the reports in flight.
@@ -154,6 +154,9 @@ func (a *Applier) observe(view *raftstore.View, id string) entityState {
 		if part, mine := row.Members[a.store.ID()]; mine {
 			t.row, t.part = row, part
 		}
+	}
+	if t.left && !slices.Contains(a.owners(), a.store.ID()) {
+		return entityState{} // the replica is being replaced; a full scan follows the swap
 	}
 	return t
 }

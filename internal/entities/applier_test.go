@@ -179,6 +179,7 @@ type disks struct {
 func (disks) CheckDriver(context.Context, string) error                       { return nil }
 func (disks) CheckPool(context.Context, storage.Pool) error                   { return nil }
 func (disks) CheckVolume(context.Context, storage.Pool, storage.Volume) error { return nil }
+func (disks) Volumes(context.Context, storage.Pool) ([]storage.Volume, error) { return nil, nil }
 func (d disks) MountPool(context.Context, storage.Pool) error                 { return nil }
 func (d disks) DeletePool(_ context.Context, p storage.Pool) error            { return d.b.do("delete " + p.Name) }
 func (d disks) CreateVolume(_ context.Context, _ storage.Pool, v storage.Volume, _ storage.Filler) error {
@@ -327,7 +328,7 @@ func TestEntitiesOfAFormerReplicaAreRemovedFirst(t *testing.T) {
 			pool = append(pool, what)
 		}
 	}
-	if want := []string{"delete data", "delete local", "create local", "create data"}; !slices.Equal(pool, want) {
+	if want := []string{"delete local", "create local", "create data"}; !slices.Equal(pool, want) { // no request discards the volume
 		t.Errorf("%v, want %v", pool, want)
 	}
 	if want := []string{"delete br0", "create br0"}; !slices.Equal(net, want) {
@@ -352,7 +353,7 @@ func TestAJoiningServerMakesPoolsSideBySide(t *testing.T) {
 		go func() {
 			defer close(joined)
 			parent := []api.ClusterMemberConfigKey{{Entity: state.EntityNetwork, Name: "above", Key: "parent", Value: "br0"}}
-			parts, err = b.machine.CreateForJoin(t.Context(), "id2", b.view(), parent)
+			parts, err = b.machine.CreateForJoin(t.Context(), "id2", b.view(), JoinOptions{Values: parent})
 		}()
 		synctest.Wait()
 		done := strings.Split(b.hasDone(), ", ")

@@ -12,8 +12,7 @@ import (
 	"incusd/internal/state"
 )
 
-// cleanupTimeout limits the wait for the removal of a former cluster's entities. A join reports those that remain and
-// conflict with its own.
+// cleanupTimeout limits the wait for the removal of a former cluster's entities while a removal keeps failing.
 const cleanupTimeout = 15 * time.Second
 
 // Inventory tells a joining server which pools and networks it must create.
@@ -25,8 +24,8 @@ func (Inventory) MemberConfig(view *raftstore.View, memberID string) []api.Clust
 }
 
 // JoinEntities calls the function of that name.
-func (Inventory) JoinEntities(view *raftstore.View, replaced string) []api.JoinEntity {
-	return JoinEntities(view, replaced)
+func (Inventory) JoinEntities(view *raftstore.View, name, replaced string) []api.JoinEntity {
+	return JoinEntities(view, name, replaced)
 }
 
 // A Builder creates the pools and networks of the cluster that this server is joining, and has the applier remove those
@@ -52,15 +51,53 @@ func (b *Builder) ClusterID() string {
 }
 
 // Check returns the problems that Make would have; see Machine.CheckJoin.
-func (b *Builder) Check(ctx context.Context, report *api.JoinReport, values []api.ClusterMemberConfigKey) []api.Error {
+func (b *Builder) Check(ctx context.Context, report *api.JoinReport, req api.ClusterPut) []api.Error {
 	b.joining.Store(&report.ClusterID)
-	return b.applier.machine.CheckJoin(ctx, report.Entities, values)
+	// A member with command version 2 shows a replacement only by the pools' marks.
+	replacement := report.Replacement || slices.ContainsFunc(report.Entities, func(e api.JoinEntity) bool { return e.Mark != "" })
+	return b.applier.machine.CheckJoin(ctx, report.Entities, joinOptions(req, replacement))
 }
 
 // Make creates the entities in view for the joining replica; see Machine.CreateForJoin.
-func (b *Builder) Make(ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, values []api.ClusterMemberConfigKey) (map[string]state.EntityMember, error) {
+func (b *Builder) Make(ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, req api.ClusterPut) (map[string]state.EntityMember, error) {
 	b.joining.Store(&rec.Replica.ClusterID)
-	return b.applier.machine.CreateForJoin(ctx, rec.Replica.ID, view, values)
+	replacement := false
+	if self, ok := view.Member(rec.Replica.ID); ok {
+		token, ok := view.Token(self.Token)
+		replacement = ok && token.IsReplacement()
+	}
+	return b.applier.machine.CreateForJoin(ctx, rec.Replica.ID, view, joinOptions(req, replacement))
+}
+
+func joinOptions(req api.ClusterPut, replacement bool) JoinOptions {
+	return JoinOptions{Values: req.MemberConfig, Replacement: replacement, DiscardMissing: req.DiscardMissing, Name: req.ServerName}
+}
+
+// SetFates records the fate of each entity on this host. It must be called before the replica is replaced.
+func (b *Builder) SetFates(fate func(localstore.Made) localstore.Fate) error {
+	for _, n := range b.applier.machine.cfg.Records.Made() {
+		if _, err := b.applier.machine.setFate(n, fate(n)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Adopt transfers the entities that view has for the member self to that member, so that they stay usable when its
+// replica is put in use. The applier adopts those that a stale view lacks.
+func (b *Builder) Adopt(view *raftstore.View, self string) error {
+	for _, n := range b.applier.machine.cfg.Records.Made() {
+		row, ok := view.Entity(n.ID)
+		if !ok || !isAdoptable(n) {
+			continue
+		}
+		if part, mine := row.Members[self]; mine && !row.Deleting {
+			if err := b.applier.machine.adopt(goalOf(row, part, self)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // Abandon removes the entities that were created for the replica of a failed join. The applier retries after an error.
@@ -77,26 +114,37 @@ func (b *Builder) JoinEnded() {
 // ReplicaSwapped must be called when another replica is in use.
 func (b *Builder) ReplicaSwapped() { b.applier.Kick() }
 
-// AwaitCleanup waits, for cleanupTimeout at most, until the entities of former clusters are removed. The next cluster
-// may use the same names.
-func (b *Builder) AwaitCleanup(ctx context.Context, progress func(string)) {
-	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+// AwaitCleanup waits until the entities of former replicas are removed or kept. It fails with the cause if a removal
+// still fails after cleanupTimeout; the applier keeps retrying.
+func (b *Builder) AwaitCleanup(ctx context.Context, progress func(string)) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	for first := true; b.hasOrphans(); first = false {
+	begun := time.Now()
+	for first := true; ; first = false {
+		left := b.awaitingRemoval()
+		if len(left) == 0 {
+			return nil
+		}
 		if first {
-			progress("Removing what this server had in its former cluster")
+			progress("Removing the storage pools and networks of the former cluster")
 			b.applier.Kick()
+		}
+		for _, n := range left {
+			if cause, failing := b.applier.failures.Load(n.ID); failing && time.Since(begun) > cleanupTimeout {
+				return api.Errorf(api.InUse, "Cannot delete %s %q: %v", kindText(n.Kind), n.Name, cause)
+			}
 		}
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
-			b.applier.log.Warn("pools or networks of the former cluster are not removed yet")
-			return
+			return api.Errorf(api.Timeout, "The deletion of %s %q is still in progress", kindText(left[0].Kind), left[0].Name)
 		}
 	}
 }
 
-func (b *Builder) hasOrphans() bool {
+func (b *Builder) awaitingRemoval() []localstore.Made {
 	owners := b.applier.owners()
-	return slices.ContainsFunc(b.applier.machine.cfg.Records.Made(), func(n localstore.Made) bool { return !slices.Contains(owners, n.Owner) })
+	return slices.DeleteFunc(b.applier.machine.cfg.Records.Made(), func(n localstore.Made) bool {
+		return slices.Contains(owners, n.Owner) || n.Fate == localstore.FateKeep
+	})
 }

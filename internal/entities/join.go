@@ -13,15 +13,25 @@ import (
 	"incusd/internal/state"
 )
 
-// CheckJoin returns every reason why a cluster's pools and networks could not be created on this host, given the
-// server's member-specific values. It changes nothing.
-func (m *Machine) CheckJoin(ctx context.Context, rows []api.JoinEntity, values []api.ClusterMemberConfigKey) []api.Error {
-	problems, existing := misplaced(rows, values), m.cfg.Records.Made()
+// JoinOptions are the inputs of a join that come from the administrator and the token.
+type JoinOptions struct {
+	// Values are the member-specific keys.
+	Values []api.ClusterMemberConfigKey
+	// Replacement is true if the server takes the place of an offline or former member.
+	Replacement bool
+	// DiscardMissing allows a replacement that lacks pools of its predecessor.
+	DiscardMissing bool
+	// Name is the member name, for hints.
+	Name string
+}
+
+// CheckJoin returns every reason why a cluster's pools and networks could not be created or reused on this host. It
+// changes no data.
+func (m *Machine) CheckJoin(ctx context.Context, rows []api.JoinEntity, opt JoinOptions) []api.Error {
+	problems, existing := misplaced(rows, opt.Values), m.cfg.Records.Made()
 	var all []joining
 	for _, row := range rows {
-		j, err := newJoining(goal{
-			ID: row.ID, Kind: row.Kind, Project: row.Project, Name: row.Name, Type: row.Type, Config: row.Config, Mark: row.Mark,
-		}, values)
+		j, err := newJoining(goal{ID: row.ID, Kind: row.Kind, Project: row.Project, Name: row.Name, Type: row.Type, Config: row.Config}, row, opt)
 		if err != nil {
 			problems = append(problems, j.problem(err))
 			continue
@@ -52,6 +62,10 @@ func (m *Machine) CheckJoin(ctx context.Context, rows []api.JoinEntity, values [
 // checkJoining is CheckJoin for one entity. existing holds this server's records, and held the resources of the
 // entities that the join creates.
 func (m *Machine) checkJoining(ctx context.Context, existing []localstore.Made, held map[string]bool, j joining) error {
+	j, err := m.locate(ctx, j)
+	if err != nil || j.reused != nil {
+		return err
+	}
 	if err := j.driver.checkServer(ctx, m, j.goal); err != nil {
 		return err
 	}
@@ -67,16 +81,19 @@ type joining struct {
 	goal   goal
 	own    map[string]string // the values that the server gives for its own keys
 	row    *state.Entity     // nil before the server has the cluster's state
+	entity api.JoinEntity
+	opt    JoinOptions
+	reused *localstore.Made // the entity that this server already has, if any; see locate
 }
 
 // newJoining merges the joining server's member-specific values into the desired state.
-func newJoining(g goal, values []api.ClusterMemberConfigKey) (joining, error) {
+func newJoining(g goal, entity api.JoinEntity, opt JoinOptions) (joining, error) {
 	d, ok := driverOf(g.Kind).(sharedDriver)
 	if !ok {
 		return joining{goal: g}, unknownDriver{g.Kind}.err()
 	}
-	g, own, err := d.withOwn(g, ownValues(g, values))
-	return joining{driver: d, goal: g, own: own}, err
+	g, own, err := d.withOwn(g, ownValues(g, opt.Values))
+	return joining{driver: d, goal: g, own: own, entity: entity, opt: opt}, err
 }
 
 func (j joining) record() localstore.Made { return j.goal.record() }
@@ -128,22 +145,23 @@ func conflicts(existing []localstore.Made, g goal) bool {
 // CreateForJoin creates a cluster's pools and networks on this host, and returns this server's part of each, by ID.
 // They are recorded under owner, the ID of the replica that the join fills. An entity that conflicts with an existing
 // resource is skipped; the applier creates it after the join. On failure, CreateForJoin rolls back.
-func (m *Machine) CreateForJoin(ctx context.Context, owner string, view *raftstore.View, values []api.ClusterMemberConfigKey) (map[string]state.EntityMember, error) {
-	parts, err := m.createAllForJoin(ctx, owner, view, values)
+func (m *Machine) CreateForJoin(ctx context.Context, owner string, view *raftstore.View, opt JoinOptions) (map[string]state.EntityMember, error) {
+	parts, err := m.createAllForJoin(ctx, owner, view, opt)
 	if err != nil {
 		return nil, errors.Join(err, m.Abandon(context.WithoutCancel(ctx), owner))
 	}
 	return parts, nil
 }
 
-func (m *Machine) createAllForJoin(ctx context.Context, owner string, view *raftstore.View, values []api.ClusterMemberConfigKey) (map[string]state.EntityMember, error) {
+func (m *Machine) createAllForJoin(ctx context.Context, owner string, view *raftstore.View, opt JoinOptions) (map[string]state.EntityMember, error) {
 	replaced := ""
 	if self, ok := view.Member(owner); ok {
 		replaced = self.Replacing
 	}
 	var all []joining
-	for _, row := range joinable(view) {
-		j, err := newJoining(goalOf(row, state.EntityMember{Mark: markOf(row, replaced)}, owner), values)
+	for _, entity := range JoinEntities(view, opt.Name, replaced) {
+		row, _ := view.Entity(entity.ID)
+		j, err := newJoining(goalOf(row, state.EntityMember{}, owner), entity, opt)
 		if err != nil {
 			return nil, j.named(err)
 		}
@@ -172,27 +190,18 @@ func (m *Machine) createAllForJoin(ctx context.Context, owner string, view *raft
 }
 
 func (m *Machine) createForJoin(ctx context.Context, existing []localstore.Made, j joining) (state.EntityMember, error) {
-	if conflicts(existing, j.goal) {
-		return state.EntityMember{Config: j.own, Status: state.EntityPending}, nil
+	j, err := m.locate(ctx, j)
+	switch {
+	case err != nil:
+		return state.EntityMember{}, err
+	case j.reused != nil:
+		return m.reuse(j)
+	case conflicts(existing, j.goal):
+		return state.EntityMember{Config: ownKeys(j.row, j.goal.Config), Status: state.EntityPending, Mark: j.goal.Mark}, nil
 	}
 	n, err := m.create(ctx, j.goal)
-	return state.EntityMember{Config: ownKeys(j.row, n.Config), Status: state.EntityCreated, Revision: j.row.Revision, Mark: n.Mark}, err
-}
-
-// Abandon removes the resources created for the replica owner. Those that cannot be removed stay recorded, and the
-// applier retries.
-func (m *Machine) Abandon(ctx context.Context, owner string) error {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
-	all := slices.DeleteFunc(m.cfg.Records.Made(), func(n localstore.Made) bool { return n.Owner != owner })
-	all = inOrder(all, func(n localstore.Made) localstore.Made { return n })
-	slices.SortStableFunc(all, func(x, y localstore.Made) int { return byKind(x.Kind, y.Kind) })
-	slices.Reverse(all)
-	var errs []error
-	for _, n := range all {
-		if err := m.disown(ctx, n); err != nil {
-			errs = append(errs, fmt.Errorf("remove %s %q: %w", kindText(n.Kind), n.Name, err))
-		}
+	if err == nil && n.Mark != j.goal.Mark {
+		err = api.Errorf(api.Unavailable, "its disk has disappeared during the join").WithHint("mount the disk, and join again")
 	}
-	return errors.Join(errs...)
+	return state.EntityMember{Config: ownKeys(j.row, n.Config), Status: state.EntityCreated, Revision: j.row.Revision, Mark: n.Mark}, err
 }

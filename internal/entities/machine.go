@@ -47,6 +47,7 @@ type StorageDrivers interface {
 	UpdatePool(ctx context.Context, before, next storage.Pool) (map[string]string, error)
 	DeletePool(ctx context.Context, p storage.Pool) error
 	PoolResources(ctx context.Context, p storage.Pool) (*api.ResourcesStoragePool, error)
+	Volumes(ctx context.Context, p storage.Pool) ([]storage.Volume, error)
 	CheckVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	UpdateVolume(ctx context.Context, p storage.Pool, before, next storage.Volume) error
@@ -67,13 +68,18 @@ type NetworkDrivers interface {
 	Leases(n network.Network) ([]api.NetworkLease, error)
 }
 
-// MachineConfig is what a Machine works with. All but Needed and Failpoint are required.
+// MachineConfig is what a Machine works with. Records, Storage and Network are required.
 type MachineConfig struct {
 	Records Records
 	Storage StorageDrivers
 	Network NetworkDrivers
 	// Needed, if set, returns the setting of this server that names a custom volume of the default project, or "".
 	Needed func(pool, volume string) (setting string)
+	// RemoveContainers, if set, kills and removes the containers that have no row. It is called before a reset deletes
+	// their volumes.
+	RemoveContainers func(ctx context.Context) error
+	// InstanceName, if set, names the instance of a root volume that has no row.
+	InstanceName func(ctx context.Context, pool storage.Pool, root storage.Volume) (project, name string, ok bool)
 	// Failpoint, if set, is called after each step, and may return an error to stop there. It is for tests.
 	Failpoint func(point string) error
 }
@@ -115,13 +121,17 @@ func (m *Machine) check(ctx context.Context, g goal) error {
 func (m *Machine) create(ctx context.Context, g goal) (localstore.Made, error) {
 	n := g.record()
 	defer m.lockQueue(n)()
-	if old, ok := m.record(n.ID); ok {
+	// A complete entity of another replica is missing on this host, or else it would have been reused.
+	if old, ok := m.record(n.ID); ok && (old.Owner == n.Owner || !old.Done) {
 		if old.Mark != "" {
 			return old, nil // it was found on a disk as a whole, and must not be created anew
 		}
 		if err := m.clear(ctx, old); err != nil {
 			return n, fmt.Errorf("remove what an earlier try has left: %w", err)
 		}
+	}
+	if err := m.supersede(ctx, n); err != nil {
+		return n, err
 	}
 	n, found, err := m.takeOver(ctx, n)
 	if found || err != nil {

@@ -13,6 +13,7 @@ type verb int
 
 const (
 	doClear     verb = iota + 1 // remove what was created for a replica that this server has given up
+	doAdopt                     // transfer an entity of such a replica to the current one, which has a row for it
 	doRemove                    // remove what the cluster has deleted, and report
 	doCreate                    // make it, and report
 	doChange                    // make it what the row says now, and report
@@ -53,7 +54,11 @@ func plan(states []entityState, self string) []step {
 	var clears, removes, rest []step
 	for _, t := range states {
 		if t.left {
-			clears = append(clears, step{do: doClear, record: t.record})
+			if t.row != nil && isAdoptable(t.record) {
+				clears = append(clears, step{do: doAdopt, record: t.record, goal: goalOf(t.row, t.part, self)})
+			} else if t.record.Fate != localstore.FateKeep {
+				clears = append(clears, step{do: doClear, record: t.record})
+			}
 			continue
 		}
 		if t.row == nil {
@@ -113,7 +118,7 @@ const (
 
 // needs names what the step has to wait for as long as another queue holds it.
 func (s step) needs() []string {
-	if s.do == doClear || s.do == doRemove {
+	if s.do == doClear || s.do == doAdopt || s.do == doRemove {
 		return nil
 	}
 	return driverOf(s.goal.Kind).needs(s.goal.record(), s.do == doCreate || s.do == doChange)

@@ -167,7 +167,7 @@ func TestKeysThatAJoiningServerIsAsked(t *testing.T) {
 	if s := fmt.Sprint(got); s != `[{network up parent  "parent" property for network "up"} {storage-pool a source  "source" property for storage pool "a"}]` {
 		t.Error(s)
 	}
-	rows := JoinEntities(w.view(), "")
+	rows := JoinEntities(w.view(), "", "")
 	if len(rows) != 3 {
 		t.Fatalf("%+v", rows)
 	}

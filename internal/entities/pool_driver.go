@@ -100,14 +100,6 @@ func (poolDriver) withOwn(g goal, own map[string]string) (goal, map[string]strin
 		return g, nil, err
 	}
 	g.Config = merged(g.Config, own)
-	if g.Mark == "" {
-		return g, own, nil
-	}
-	if wipe, _ := api.ParseBool(own["source.wipe"]); wipe {
-		g.Mark = "" // a server that wants its disk wiped does not look for a pool on it
-	} else if own["source"] != "" {
-		g.Config["volatile.initial_source"] = own["source"]
-	}
 	return g, own, nil
 }
 

@@ -122,13 +122,9 @@ func (s Renderer) Volume(e *state.Entity) api.StorageVolume {
 	}
 }
 
-// Location names the member that a volume is on.
+// Location names the member that a volume is on. After a restore, that may be a member that has not returned.
 func Location(view *raftstore.View, volume *state.Entity) string {
-	m, ok := view.Member(volume.Home())
-	if !ok || m.State != state.MemberActive {
-		return ""
-	}
-	return m.Name
+	return view.MemberName(volume.Home())
 }
 
 // ProfileRows returns the rows of the profiles that a project sees, or of those of all projects.
@@ -323,16 +319,20 @@ func MemberConfig(view *raftstore.View, memberID string) []api.ClusterMemberConf
 	return out
 }
 
-// JoinEntities lists the pools and networks that a joining server must create. It is never nil. replaced is the ID of
-// the member whose place the server takes, or empty.
-func JoinEntities(view *raftstore.View, replaced string) []api.JoinEntity {
-	out := []api.JoinEntity{}
+// JoinEntities lists the pools and networks that a server must create to join as name. It is never nil. replaced is the
+// ID of the member whose place the server takes, or empty.
+func JoinEntities(view *raftstore.View, name, replaced string) []api.JoinEntity {
+	out, contents := []api.JoinEntity{}, predecessorContents(view, name, replaced)
 	for _, e := range joinable(view) {
 		config := maps.Clone(e.Config)
 		maps.DeleteFunc(config, func(key, _ string) bool { return strings.HasPrefix(key, "user.") }) // nothing is created of them
-		out = append(out, api.JoinEntity{
+		entity := api.JoinEntity{
 			ID: e.ID, Kind: e.Kind, Project: e.Project, Name: e.Name, Type: e.Type, Config: config, Mark: markOf(e, replaced),
-		})
+		}
+		if e.Kind == state.EntityPool {
+			entity.Former, entity.Contents = view.FormerPools(e, name, replaced), contents[e.Name]
+		}
+		out = append(out, entity)
 	}
 	return out
 }

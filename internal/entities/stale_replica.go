@@ -13,7 +13,9 @@ import (
 const catchUpTimeout = 3 * time.Second
 
 // needsCurrent reports whether a step requires an up-to-date replica. Otherwise the member's own records justify it.
-func needsCurrent(s step) bool { return s.do != doClear && (s.do != doStart || s.record.ID == "") }
+func needsCurrent(s step) bool {
+	return s.do != doClear && s.do != doAdopt && (s.do != doStart || s.record.ID == "")
+}
 
 // catchUp waits until this member has applied everything committed before now, and reports whether it has. Success is
 // cached for this replica. After a failure, catchUp retries only after retryInterval.

@@ -2,10 +2,9 @@ package entities
 
 import (
 	"context"
-	"slices"
 
+	"incusd/api"
 	"incusd/internal/localstore"
-	"incusd/internal/state"
 )
 
 // A server may take the place of a former member: its state was restored from a backup, or it has joined with a
@@ -26,29 +25,19 @@ func (m *Machine) takeOver(ctx context.Context, n localstore.Made) (next localst
 	return n, true, m.cfg.Records.SetMade(n)
 }
 
-// disown drops an entity that this server no longer uses. If a failed join found the entity on a disk, the entity stays
-// there. Otherwise disown removes it.
-func (m *Machine) disown(ctx context.Context, n localstore.Made) error {
+// remount looks for a pool that is unavailable under the other markers that its disk may have, and activates it. This
+// recovers a predecessor's disk that was mounted only after an empty pool had been created on its mount point.
+func (m *Machine) remount(ctx context.Context, n localstore.Made, former []api.FormerPool) bool {
 	defer m.lockQueue(n)()
-	if now, ok := m.record(n.ID); !ok || now.Owner != n.Owner {
-		return nil // another goroutine was faster, and the next join may have made the entity anew
+	current := poolFrom(n).Owner
+	for _, f := range former {
+		n.Mark, n.Used = f.Mark, true
+		if f.Mark == current {
+			continue
+		}
+		if _, found := m.cfg.Storage.FindPool(ctx, poolFrom(n)); found {
+			return m.cfg.Records.SetMade(n) == nil
+		}
 	}
-	if !m.stays(n) {
-		return m.clear(ctx, n)
-	}
-	if err := driverOf(n.Kind).release(ctx, m, n); err != nil {
-		return err
-	}
-	m.usable.set(n.ID, false)
-	return m.cfg.Records.ClearMade(n.ID)
-}
-
-// stays reports whether an entity is on a disk that this server has found and never used as a member.
-func (m *Machine) stays(n localstore.Made) bool {
-	if n.Pool == "" {
-		return n.Mark != "" && !n.Used
-	}
-	return slices.ContainsFunc(m.cfg.Records.MadeNamed(state.EntityPool, n.Pool), func(pool localstore.Made) bool {
-		return pool.Owner == n.Owner && m.stays(pool)
-	})
+	return false
 }

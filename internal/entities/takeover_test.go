@@ -62,8 +62,8 @@ func TestDiskOfAFormerMemberIsUsedAgainWithItsVolumes(t *testing.T) {
 		t.Errorf("%v; it is there: %v", err, isThere())
 	}
 
-	// A join that comes to nothing leaves the disk as it found it. When a member is removed, the disk is cleared, so
-	// that the member may join again with it.
+	// A join that comes to nothing leaves the disk as it found it. So does a member that leaves, until a reset
+	// discards the data.
 	must(t, m.Abandon(t.Context(), "heir"))
 	if !isThere() || len(records) != 0 {
 		t.Fatalf("it is there: %v; notes %v", isThere(), records)
@@ -72,6 +72,12 @@ func TestDiskOfAFormerMemberIsUsedAgainWithItsVolumes(t *testing.T) {
 	must(t, err)
 	must(t, m.start(t.Context(), found))
 	found, _ = m.record(found.ID)
+	must(t, m.disown(t.Context(), found))
+	if kept, _ := m.record(found.ID); !isThere() || kept.Fate != localstore.FateKeep {
+		t.Fatalf("it is there: %v; %+v", isThere(), kept)
+	}
+	_, err = m.setFate(found, localstore.FateDiscard)
+	must(t, err)
 	must(t, m.disown(t.Context(), found))
 	if left, _ := os.ReadDir(disk); len(left) != 0 {
 		t.Errorf("left: %v", left)

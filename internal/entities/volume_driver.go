@@ -103,7 +103,7 @@ func (volumeDriver) takeOver(ctx context.Context, m *Machine, n localstore.Made)
 		return n, false, err
 	}
 	// A volume is there if its place is taken, on a pool that was found itself.
-	if pool.Owner == n.Mark && errors.Is(m.cfg.Storage.CheckVolume(ctx, pool, volumeFrom(n)), api.Conflict) {
+	if pool.Owner != n.Owner && errors.Is(m.cfg.Storage.CheckVolume(ctx, pool, volumeFrom(n)), api.Conflict) {
 		return n, true, nil
 	}
 	n.Mark = ""

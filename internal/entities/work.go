@@ -70,6 +70,12 @@ func (a *Applier) execute(ctx context.Context, s step) outcome {
 	switch s.do {
 	case doClear:
 		return outcome{again: a.drop(work, s.record) != nil}
+	case doAdopt:
+		if err := a.machine.adopt(s.goal); err != nil {
+			return outcome{again: true}
+		}
+		a.Recheck(s.id())
+		return outcome{}
 	case doRemove:
 		return a.delete(ctx, work, s)
 	case doCreate:
@@ -113,22 +119,28 @@ func (a *Applier) change(ctx context.Context, s step) (localstore.Made, error) {
 	}
 	if rolledBack {
 		made := s.goal.record()
-		made.Done = true
+		made.Done, made.Mark, made.Used = true, s.record.Mark, s.record.Used
 		return made, a.machine.cfg.Records.SetMade(made)
 	}
 	return a.machine.change(ctx, s.record, s.goal)
 }
 
-// drop removes an entity of an abandoned replica. A failure is only logged, since no cluster has a row for it.
+// drop applies the fate of an entity of an abandoned replica. A failure is logged once, since no cluster has a row for it.
 func (a *Applier) drop(ctx context.Context, record localstore.Made) error {
 	err := a.machine.disown(ctx, record)
-	switch known := a.failing.set(record.ID, err != nil); {
-	case err == nil:
-		a.log.Info("removed an entity of a former replica", "kind", record.Kind, "name", record.Name)
-	case !known:
-		a.log.Warn("cannot remove an entity of a former replica; retrying", "kind", record.Kind, "name", record.Name, "err", err)
+	if err != nil {
+		if _, known := a.failures.Swap(record.ID, err); !known {
+			a.log.Warn("cannot remove an entity of a former replica; retrying", "kind", record.Kind, "name", record.Name, "err", err)
+		}
+		return err
 	}
-	return err
+	a.failures.Delete(record.ID)
+	if now, _ := a.machine.record(record.ID); now.Fate == localstore.FateKeep {
+		a.log.Warn("keeping a storage pool of a former replica because it has data; see incus admin recover", "name", record.Name)
+	} else {
+		a.log.Info("released an entity of a former replica", "kind", record.Kind, "name", record.Name)
+	}
+	return nil
 }
 
 // delete removes an entity that the cluster has deleted.
@@ -192,6 +204,14 @@ func (a *Applier) start(ctx, work context.Context, s step) outcome {
 		}
 	}
 	err := a.machine.start(work, record)
+	if errors.Is(err, api.Unavailable) && record.Kind == state.EntityPool {
+		view, self := a.store.Local(), s.goal.Member
+		if a.machine.remount(work, record, view.FormerPools(s.row, view.MemberName(self), self)) {
+			a.log.Warn("found the storage pool of a predecessor at the pool's source; see incus admin recover", "name", record.Name)
+			record, _ = a.machine.record(record.ID)
+			err = a.machine.start(work, record)
+		}
+	}
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return outcome{}

@@ -33,6 +33,7 @@ const (
 	Copied          Code = "copied"
 	Rival           Code = "rival"
 	Removed         Code = "removed"
+	NotReturned     Code = "not_returned"
 	RemovalStuck    Code = "removal_stuck"
 	MaintenanceLong Code = "maintenance_long"
 	NoneInService   Code = "none_in_service"
@@ -54,7 +55,7 @@ func Codes() []Code {
 	return []Code{
 		NoQuorum, MemberOffline, MemberHangs, MemberSlow, MemberUnheard, MemberRefuses, WrongServer, AddressWrong, OneWay, LinkBroken, Partition, ClockSkew,
 		VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag, CertExpired, CertNotYetValid, CertExpires,
-		TooFewVoters, NoSlack, Fenced, Copied, Rival, Removed, RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, UnknownData,
+		TooFewVoters, NoSlack, Fenced, Copied, Rival, Removed, NotReturned, RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, UnknownData,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
 	}
 }

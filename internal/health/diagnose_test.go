@@ -422,7 +422,7 @@ var cases = []struct {
 	{
 		"a fenced member is told of once", 4,
 		func(e *Evidence) { e.down("m4", api.ReachRejected); e.member("m4").Fenced = true },
-		[]string{"error fenced m4"}, []string{"docs/recover.md"},
+		[]string{"error fenced m4"}, []string{"incus cluster replace m4"},
 	},
 	{
 		"members of a rival are told of together, and not as fenced ones", 5,
@@ -475,12 +475,17 @@ var cases = []struct {
 	{
 		"who looks was shut out by a recovery", 3,
 		func(e *Evidence) { e.leaderless(time.Hour); e.Out = api.MemberFenced },
-		[]string{"error fenced m1"}, []string{"goes on elsewhere", "incus admin cluster reset"},
+		[]string{"error fenced m1"}, []string{"goes on elsewhere", "incus cluster replace m1"},
 	},
 	{
 		"who looks was removed", 3,
 		func(e *Evidence) { e.down("m2", api.ReachRejected); e.leaderless(time.Hour); e.Out = api.MemberRemoved },
-		[]string{"error removed m1"}, []string{"incus admin cluster reset"},
+		[]string{"error removed m1"}, []string{"incus cluster replace m1"},
+	},
+	{
+		"members that have not returned since a restore", 3,
+		func(e *Evidence) { e.Awaited = []Awaited{{Name: "m4"}, {Name: "m5", Instances: 2}} },
+		[]string{"warning not_returned m5", "notice not_returned m4"}, []string{"instances (2)", "incus cluster replace m5", "remove --force m4"},
 	},
 	{
 		"a removal that does not end", 3,

@@ -20,6 +20,13 @@ type Evidence struct {
 	Wanted   int
 	Members  []Member
 	Entities []Entity
+	Awaited  []Awaited
+}
+
+// Awaited is a member that a restore has dropped, with the number of its instances and volumes.
+type Awaited struct {
+	Name               string
+	Instances, Volumes int
 }
 
 // A Member has what the state says about a member, and what the member itself has reported.

@@ -12,12 +12,12 @@ func (d *diagnosis) out() bool {
 	switch d.Out {
 	case api.MemberRemoved:
 		d.found(api.SeverityError, Removed, []string{d.By},
-			fmt.Sprintf("%s was removed from the cluster, and knows no more than what it was then", d.By),
-			"copy what you need from its storage pools; then make it an empty server (incus admin cluster reset), and let it join anew with a new token")
+			fmt.Sprintf("%s was removed from the cluster; its replica is stale", d.By),
+			returnStep(d.By))
 	case api.MemberFenced:
 		d.found(api.SeverityError, Fenced, []string{d.By},
 			fmt.Sprintf("%s is shut out: the cluster was recovered without it, and goes on elsewhere", d.By),
-			"look whether it has something that the recovered cluster lost: see docs/recover.md; copy what you need from its storage pools; then make it an empty server (incus admin cluster reset), and let it join anew")
+			"a non-voter rejoins automatically within a minute; otherwise "+returnStep(d.By))
 	case api.MemberCopied:
 		d.found(api.SeverityError, Copied, []string{d.By},
 			fmt.Sprintf("This server is a copy of %s, which runs elsewhere with the same key and store: it takes no part in the cluster", d.By),
@@ -48,7 +48,7 @@ func (d *diagnosis) transitions() {
 		} else if !m.Fenced && m.excluded() {
 			d.found(api.SeverityError, Fenced, []string{m.Name},
 				fmt.Sprintf("%s answers and takes no part in this cluster: %s", m.Name, m.Report.ShutOut),
-				fmt.Sprintf("if this state of the cluster is the one to keep: copy what you need from the storage pools of %s, remove it (incus cluster remove --force %s), make it an empty server (there: incus admin cluster reset), and let it join anew; see docs/recover.md", m.Name, m.Name))
+				"if this cluster is the one to keep: "+returnStep(m.Name))
 		}
 		if !m.Removing.IsZero() && d.Now.Sub(m.Removing) > workTime {
 			next := fmt.Sprintf("see what it waits for: incus cluster show %s", m.Name)
@@ -67,10 +67,27 @@ func (d *diagnosis) transitions() {
 // itself when it runs, unless it has changes that the cluster has lost.
 func (d *diagnosis) fencedStep(m Member) string {
 	if !d.alive(m) {
-		return fmt.Sprintf("start it: it follows the cluster by itself if it can; if its server is lost for ever: incus cluster remove --force %s; see docs/recover.md", m.Name)
+		return fmt.Sprintf("start it: a non-voter rejoins automatically; otherwise %s. If the server and its disks are lost: incus cluster remove --force %s", returnStep(m.Name), m.Name)
 	}
-	return fmt.Sprintf("look again in a minute: it follows the cluster by itself if it can. If it stays, see docs/recover.md for what it may have that the cluster lost, and copy what you need from its storage pools; "+
-		"then remove it (incus cluster remove --force %s), make it an empty server (there: incus admin cluster reset), and let it join anew", m.Name)
+	return "a non-voter rejoins automatically within a minute; otherwise " + returnStep(m.Name)
+}
+
+// returnStep names the procedure by which a server rejoins with its data.
+func returnStep(name string) string {
+	return fmt.Sprintf(`rejoin it with its instances and volumes: run "incus cluster replace %s" on a member, then "incus admin init" with that token on the server; see docs/rejoin.md`, name)
+}
+
+// awaited reports the members that a restore has dropped.
+func (d *diagnosis) awaited() {
+	for _, m := range d.Awaited {
+		severity, cause := api.SeverityNotice, m.Name+" has not returned since the restore"
+		if m.Instances+m.Volumes > 0 {
+			severity = api.SeverityWarning
+			cause += fmt.Sprintf("; its instances (%d) and volumes (%d) are unavailable", m.Instances, m.Volumes)
+		}
+		d.found(severity, NotReturned, []string{m.Name}, cause,
+			fmt.Sprintf("%s. If the server and its disks are lost: incus cluster remove --force %s", returnStep(m.Name), m.Name))
+	}
 }
 
 // service finds that no member takes new work. It is no finding if the only member of a cluster is evacuated, because

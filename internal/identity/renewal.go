@@ -94,8 +94,8 @@ func (r *Renewer) reconcile(ctx context.Context) error {
 	return r.finish(ctx)
 }
 
-// Regenerate gives a standalone server a new key pair. It refuses to replace one that an administrator supplied. The
-// caller must have blocked joins.
+// Regenerate gives a standalone or returning server a new key pair. It refuses to replace one that an administrator
+// supplied. The caller must have blocked joins.
 func (r *Renewer) Regenerate(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -104,6 +104,9 @@ func (r *Renewer) Regenerate(ctx context.Context) error {
 	}
 	if err := r.runStep(ctx, stepGenerate, nil); err != nil {
 		return err
+	}
+	if next := r.keys.loadNext(); next != nil && r.store().Local().Cluster().Enabled {
+		return r.runStep(ctx, stepInstall, next) // a returning server cannot change the replica that it is leaving
 	}
 	return r.finish(ctx)
 }

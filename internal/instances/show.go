@@ -28,8 +28,8 @@ func Show(view *state.View, i *state.Instance, now *api.InstanceState) api.Insta
 	if i.LastUsedAt.IsZero() {
 		out.LastUsedAt = time.Unix(0, 0).UTC()
 	}
-	if m, ok := view.Member(i.MemberID); ok && view.Cluster().Enabled {
-		out.Location = m.Name
+	if name := view.MemberName(i.MemberID); name != "" && view.Cluster().Enabled {
+		out.Location = name
 	}
 	return out
 }

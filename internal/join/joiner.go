@@ -83,11 +83,11 @@ type Notes interface {
 type Builder interface {
 	// Check returns everything that would keep the pools and networks from being made here with the given values of
 	// member-specific keys. It changes nothing.
-	Check(ctx context.Context, report *api.JoinReport, values []api.ClusterMemberConfigKey) []api.Error
+	Check(ctx context.Context, report *api.JoinReport, req api.ClusterPut) []api.Error
 	// Make makes the pools and networks of view for the joining replica, and returns what this server has of each, by
 	// ID. If one of them conflicts with something that the server had before, it is made after the join. If Make
 	// fails, it has removed everything that it made.
-	Make(ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, values []api.ClusterMemberConfigKey) (map[string]state.EntityMember, error)
+	Make(ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, req api.ClusterPut) (map[string]state.EntityMember, error)
 }
 
 // Config is what a Joiner works with. All fields but Failpoint are required.
@@ -98,6 +98,9 @@ type Config struct {
 	// NewKey gives this server a new key pair. It refuses if an administrator supplied the present one. The Joiner
 	// calls it only before it has claimed a token.
 	NewKey func(ctx context.Context) error
+	// Vet decides whether this server may give up its replica for the cluster of report. If the server rejoins with its
+	// data, formerID is its current member ID.
+	Vet func(report *api.JoinReport) (formerID string, err error)
 	// Dial opens a plain connection to host:port.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Connect returns the member at address, which must show exactly cert.
@@ -150,6 +153,7 @@ type attempt struct {
 	replica  Replica
 	by       *api.EventRequestor // who has asked for the join
 	progress func(string)
+	formerID string // see Config.Vet
 }
 
 // foundMember is a member that a join talks to, with the cluster's certificate that the member has shown.
@@ -294,7 +298,10 @@ func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error)
 	if err != nil {
 		return false, fmt.Errorf("check with the cluster: %w", err)
 	}
-	problems := append(report.Problems, a.cfg.Builder.Check(ctx, report, a.req.MemberConfig)...)
+	if a.formerID, err = a.cfg.Vet(report); err != nil {
+		return false, err
+	}
+	problems := append(report.Problems, a.cfg.Builder.Check(ctx, report, a.req)...)
 	isKey := func(p api.Error) bool { return p.Reason == api.CertTaken }
 	if others := slices.DeleteFunc(slices.Clone(problems), isKey); report.NewKey && a.cfg.Own().Generated() && len(others) > 0 {
 		return false, asOne(others) // the server will make a new key when these problems are solved
@@ -343,6 +350,9 @@ func (a *attempt) enter(ctx context.Context) error {
 		if view.CommandVersion() >= 2 {
 			body.By = a.by
 		}
+		if view.CommandVersion() >= 3 {
+			body.FormerID = a.formerID
+		}
 		return a.activate(ctx, body)
 	})
 	if err != nil {
@@ -385,6 +395,7 @@ func (a *attempt) admit(ctx context.Context) error {
 		ClusterCert: trust.EncodePEM(found.cert),
 		Contact:     found.address,
 		Started:     a.cfg.Now().UTC(),
+		Returning:   a.formerID != "",
 	}
 	if a.token != nil {
 		for _, addr := range a.token.Addresses {
@@ -510,7 +521,7 @@ func claimLost(err error) bool {
 func (a *attempt) build(ctx context.Context, view *raftstore.View) (map[string]state.EntityMember, error) {
 	ctx, cancel := context.WithTimeout(ctx, buildTime)
 	defer cancel()
-	made, err := a.cfg.Builder.Make(ctx, a.rec, view, a.req.MemberConfig)
+	made, err := a.cfg.Builder.Make(ctx, a.rec, view, a.req)
 	if err != nil {
 		return nil, err
 	}

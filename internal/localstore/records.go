@@ -63,6 +63,8 @@ type JoinRecord struct {
 	// Activating is set before this server asks the cluster to count it as a member. From then on only the cluster
 	// knows whether it does.
 	Activating bool `json:"activating"`
+	// Returning is true if this server rejoins with its data, which the join must keep.
+	Returning bool `json:"returning,omitempty"`
 }
 
 func (j *JoinRecord) clone() *JoinRecord {
@@ -101,8 +103,7 @@ type Removal struct {
 type Made struct {
 	// ID is the entity's.
 	ID string `json:"id"`
-	// Owner is the ID of the replica that the entity was made for. What was made for a former replica, or for a join
-	// that failed, is to be removed.
+	// Owner is the ID of the replica that the entity was created for.
 	Owner string `json:"owner"`
 	// Kind, Project, Pool, Name and Type are those that the entity had when it was made.
 	Kind    string `json:"kind"`
@@ -122,7 +123,19 @@ type Made struct {
 	// Used is true once this server has used, as a member, an entity that it has found on a disk. Until then the entity
 	// stays on the disk if the join fails.
 	Used bool `json:"used,omitempty"`
+	// Fate applies once Owner is a former replica. It is recorded before the replica is replaced.
+	Fate Fate `json:"fate,omitempty"`
 }
+
+// A Fate says what happens to an entity of a former replica. With the zero value, it is removed unless it holds data.
+type Fate string
+
+const (
+	// FateKeep leaves the entity as it is.
+	FateKeep Fate = "keep"
+	// FateDiscard removes the entity with its data. It records an administrator's request.
+	FateDiscard Fate = "discard"
+)
 
 func (m Made) clone() Made {
 	m.Config = maps.Clone(m.Config)

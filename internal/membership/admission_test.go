@@ -37,7 +37,9 @@ func (noInventory) MemberConfig(*raftstore.View, string) []api.ClusterMemberConf
 	return []api.ClusterMemberConfigKey{}
 }
 
-func (noInventory) JoinEntities(*raftstore.View, string) []api.JoinEntity { return []api.JoinEntity{} }
+func (noInventory) JoinEntities(*raftstore.View, string, string) []api.JoinEntity {
+	return []api.JoinEntity{}
+}
 
 func newApplicant(t *testing.T) *applicantBed {
 	t.Helper()

@@ -49,9 +49,9 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 	if a.dialBack {
 		s.dialBack(ctx, a)
 	}
-	replaced := ""
-	if a.token != nil {
-		replaced = a.token.Replaces
+	offline := ""
+	if m, ok := view.Member(a.replaces()); ok && m.Fenced == 0 {
+		offline = m.ID
 	}
 	return &JoinReport{
 		Name:         a.name,
@@ -59,9 +59,11 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 		Version:      api.Version,
 		Time:         s.now().UTC(),
 		MemberConfig: s.inventory.MemberConfig(view, s.store.ID()),
-		Entities:     s.inventory.JoinEntities(view, replaced),
+		Entities:     s.inventory.JoinEntities(view, a.name, a.replaces()),
 		Problems:     a.problems,
 		NewKey:       a.newKey,
+		Replacement:  a.token != nil && a.token.IsReplacement(),
+		Offline:      offline,
 	}, nil
 }
 

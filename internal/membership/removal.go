@@ -38,7 +38,7 @@ func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotat
 	}
 	m, ok := view.MemberByName(name)
 	if !ok {
-		return api.Errorf(api.MemberNotFound, "Failed to get member %q: Cluster member not found", name)
+		return s.removeAwaited(ctx, view, name, force, rotate, requestor)
 	}
 	if !force && m.Removal == nil && !m.Offline && !s.answers(ctx, m) {
 		// The cluster detects an offline member only after a delay.
@@ -64,6 +64,20 @@ func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotat
 	return nil
 }
 
+// removeAwaited is RemoveMember for a member that a restore has dropped.
+func (s *Admissions) removeAwaited(ctx context.Context, view *raftstore.View, name string, force, rotate bool, requestor *api.EventRequestor) error {
+	awaited := view.AwaitedMembers()
+	at := slices.IndexFunc(awaited, func(r *state.Removed) bool { return r.Name == name })
+	switch {
+	case at < 0:
+		return api.Errorf(api.MemberNotFound, "Failed to get member %q: Cluster member not found", name)
+	case rotate:
+		return api.Errorf(api.BadRequest, "Member %q was dropped by a restore, so its removal cannot rotate the cluster key", name).
+			WithHint("remove it without --rotate-key, then run: incus cluster rotate-key")
+	}
+	return s.propose(ctx, state.KindMemberRemove, requestor, state.MemberRemove{ID: awaited[at].ID, Force: force}, nil)
+}
+
 // withRemovalHint adds a hint to err on what to do before m can be removed, or when to force the removal.
 func withRemovalHint(err error, m *state.Member) error {
 	switch {
@@ -80,7 +94,7 @@ func withRemovalHint(err error, m *state.Member) error {
 // withOfflineHint adds a hint about the offline member m: when to start it, and when to force its removal, which loses
 // its data.
 func withOfflineHint(refusal *api.Error, m *state.Member) error {
-	return refusal.WithHint("start it; incus cluster doctor says what keeps it from answering. If it is lost for ever, with all that is on it: incus cluster remove %s --force", m.Name)
+	return refusal.WithHint("start it; incus cluster doctor says what keeps it from answering. To replace the server and keep its disks: incus cluster replace %[1]s. If its data is lost, too: incus cluster remove %[1]s --force", m.Name)
 }
 
 // awaitRemoval waits until m is not a member. self is this server, which may be m itself. In that case the server learns

@@ -59,7 +59,7 @@ type Inventory interface {
 	// has set.
 	MemberConfig(view *raftstore.View, memberID string) []api.ClusterMemberConfigKey
 	// JoinEntities lists the cluster's pools and networks.
-	JoinEntities(view *raftstore.View, replaced string) []api.JoinEntity
+	JoinEntities(view *raftstore.View, name, replaced string) []api.JoinEntity
 }
 
 // NewAdmissions returns the admissions to the cluster of store. now is the wall clock, for token expiry and certificate

@@ -93,7 +93,7 @@ func (s *Server) survey(ctx context.Context, dial func(ctx context.Context, netw
 	self, ok := view.Member(s.replica.ID)
 	if !ok {
 		return nil, api.Errorf(api.MemberRemoved, "The cluster has removed this server, and gone on without it").
-			WithHint(emptyIt + ". What may have to be recovered is the copy of a member")
+			WithHint(returnHint + ". What may have to be recovered is the copy of a member")
 	}
 	if self.State != state.MemberActive {
 		return nil, api.Errorf(api.BadRequest, "This server has no database role").
@@ -133,8 +133,8 @@ func (s *Server) survey(ctx context.Context, dial func(ctx context.Context, netw
 	return found, nil
 }
 
-// emptyIt says what to do with a server that the cluster has left behind. Its volumes may exist nowhere else.
-const emptyIt = "copy what you need from this server's storage pools; then make it an empty one: incus admin cluster reset, with its daemon running"
+// returnHint is the next step for a server that the cluster has left behind.
+const returnHint = `to rejoin with this server's instances and volumes, start its daemon, run "incus cluster replace NAME" on a member, then "incus admin init" with that token here`
 
 func notClustered() error {
 	return api.Errorf(api.NotClustered, "This server is not clustered")
@@ -204,11 +204,11 @@ func Judge(found []Survivor) (refusal, warning *api.Error) {
 		}
 		if f.Removed && !f.Self {
 			return api.Errorf(api.MemberRemoved, "The cluster has removed this server, as member %q says, and gone on without it", f.Name).
-				WithHint(emptyIt+". What may have to be recovered is the copy of %s", f.Name), nil
+				WithHint(returnHint+". What may have to be recovered is the copy of %s", f.Name), nil
 		}
 		if f.Newer {
 			return api.Errorf(api.Conflict, "The cluster has been recovered already, and member %q is of it: %s", f.Name, f.Problem).
-				WithHint(emptyIt + ". A second recovery makes two clusters: if this copy is the one to keep, end the other one before"), nil
+				WithHint(returnHint + ". A second recovery makes two clusters: if this copy is the one to keep, end the other one before"), nil
 		}
 		if f.Voter {
 			voters++
@@ -229,7 +229,7 @@ func Judge(found []Survivor) (refusal, warning *api.Error) {
 	for _, f := range found {
 		if f.Self && f.Removed {
 			return nil, api.Errorf(api.MemberRemoved, "The cluster has removed this server, and gone on without it").
-				WithHint(emptyIt + ". Or, if nothing is left of the cluster, go on with --force")
+				WithHint(returnHint + ". Or, if nothing is left of the cluster, go on with --force")
 		}
 	}
 	if best := freshest(found); !best.Self {

@@ -2,7 +2,7 @@
 //
 // A server always has one replica in use: a standalone server is a cluster of one. Current gives all services a stable
 // handle to it. Lifecycle opens it, and replaces it when the server
-//   - joins a cluster (join.go),
+//   - joins a cluster (join.go), or returns to one with its data (return.go),
 //   - leaves one or is reset (removal.go, reset.go),
 //   - was fenced by a recovery and rejoins the recovered cluster (fence.go),
 //   - is restored from a backup (restore.go).

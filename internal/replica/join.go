@@ -3,8 +3,6 @@ package replica
 import (
 	"context"
 	"errors"
-	"slices"
-	"strings"
 	"time"
 
 	"incusd/api"
@@ -22,10 +20,12 @@ import (
 func (l *Lifecycle) Join(ctx context.Context, req api.ClusterPut, requestor *api.EventRequestor, progress func(string)) error {
 	l.awaitReset(ctx)
 	if store := l.current.Store(); store.Local().Cluster().Enabled {
-		if r, removed := store.Removal(); removed {
-			return r.Refusal()
+		if reason := store.FenceReason(); reason != nil && reason.Reason == api.MemberCopied {
+			return reason
 		}
-		return api.AlreadyClustered
+		if req.ClusterToken == "" {
+			return l.errNeedsReplacement()
+		}
 	}
 	req.ServerAddress = config.CanonicalAddress(req.ServerAddress, config.DefaultPort)
 	if req.ClusterAddress != "" {
@@ -45,42 +45,31 @@ func (l *Lifecycle) join(ctx context.Context, req api.ClusterPut, requestor *api
 	}
 	defer unblock()
 	view := l.current.Local()
-	if view.Cluster().Enabled {
-		return checkJoinedWith(view, l.current.ID(), req.ClusterToken)
+	clustered := view.Cluster().Enabled
+	if clustered && l.current.Excluded() == nil && joinedWith(view, l.current.ID(), req.ClusterToken) {
+		return nil
 	}
-	if all := view.InstancesOn(l.current.ID()); len(all) > 0 { // the join would drop their records
-		return api.Errorf(api.InUse, "This server has instances, and cannot take them into a cluster: %s", instanceNames(all)).
-			WithHint("delete them first, or make this server the first of a cluster: incus cluster enable NAME")
+	if err := l.cfg.Builder.AwaitCleanup(ctx, progress); err != nil {
+		l.log.Warn("joining despite resources of a former cluster", "err", err) // the preflight reports those that conflict
 	}
-	l.cfg.Builder.AwaitCleanup(ctx, progress)
-	if pair := l.cfg.Keys.Server(); pair.Generated() && trust.RenewalDue(pair.Cert, l.cfg.Now()) {
+	if pair := l.cfg.Keys.Server(); !clustered && pair.Generated() && trust.RenewalDue(pair.Cert, l.cfg.Now()) {
 		if err := l.cfg.RegenerateKey(ctx); err != nil { // the cluster rejects the certificate if it must
 			l.log.Warn("cannot renew the server certificate before the join", "err", err)
 		}
 	}
 	defer l.cfg.Builder.JoinEnded()
-	return l.joiner.Join(ctx, req, requestor, progress)
-}
-
-func instanceNames(all []*state.Instance) string {
-	var names []string
-	for _, i := range all {
-		names = append(names, i.Name)
+	err = l.joiner.Join(ctx, req, requestor, progress)
+	if clustered && (errors.Is(err, api.TokenUsed) || errors.Is(err, api.TokenUnknown) || errors.Is(err, api.TokenExpired) || errors.Is(err, api.TokenRevoked)) {
+		return api.AsError(err).WithHint("%s", state.ReturnHint(l.memberName()))
 	}
-	slices.Sort(names)
-	return strings.Join(names, ", ")
+	return err
 }
 
-// checkJoinedWith fails with api.AlreadyClustered unless the member with that ID has joined with token.
-func checkJoinedWith(view *raftstore.View, id, token string) error {
+// joinedWith reports whether the member with that ID has joined with token.
+func joinedWith(view *raftstore.View, id, token string) bool {
 	parsed, err := api.ParseJoinToken(token)
-	if err != nil {
-		return api.AlreadyClustered
-	}
-	if self, ok := view.Member(id); !ok || self.Token != tokens.Hash(parsed.Secret) {
-		return api.AlreadyClustered
-	}
-	return nil
+	self, ok := view.Member(id)
+	return err == nil && ok && self.Token == tokens.Hash(parsed.Secret)
 }
 
 // resumeJoin resolves an interrupted join, if there is one, in the background.
@@ -139,7 +128,7 @@ func (l *Lifecycle) commitJoin(rec *localstore.JoinRecord, r join.Replica) error
 	if !ok {
 		return errors.New("not a replica of this daemon")
 	}
-	if l.current.Local().Cluster().Enabled {
+	if l.current.Local().Cluster().Enabled && !rec.Returning {
 		return api.Errorf(api.AlreadyClustered, "This server has become a member of another cluster, whose data a join would drop")
 	}
 	if err := l.local.SetConfig(l.addressKeys(rec.Address)); err != nil {
@@ -149,6 +138,12 @@ func (l *Lifecycle) commitJoin(rec *localstore.JoinRecord, r join.Replica) error
 		return err
 	}
 	l.flushCommitHint(next.Store)
+	if err := l.cfg.Builder.SetFates(fateAtJoin(l.current.ID(), rec.Returning)); err != nil {
+		return err
+	}
+	if err := l.cfg.Builder.Adopt(next.Local(), next.ID()); err != nil {
+		return err
+	}
 	if _, err := l.local.FinishJoin(); err != nil {
 		return err
 	}

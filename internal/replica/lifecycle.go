@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"incusd/api"
 	"incusd/internal/join"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
@@ -40,7 +41,13 @@ type Builder interface {
 	// Abandon removes those of a failed join.
 	Abandon(ctx context.Context, replicaID string) error
 	// AwaitCleanup waits for a limited time until those of former replicas are removed.
-	AwaitCleanup(ctx context.Context, progress func(string))
+	AwaitCleanup(ctx context.Context, progress func(string)) error
+	// SetFates records what happens to each of them once its replica has been replaced.
+	SetFates(fate func(localstore.Made) localstore.Fate) error
+	// Adopt transfers those that view has for the member self to that member.
+	Adopt(view *raftstore.View, self string) error
+	// LocalData lists them, with the instances and volumes on this host.
+	LocalData(ctx context.Context) (api.MemberData, error)
 	JoinEnded()
 	ReplicaSwapped()
 }
@@ -61,7 +68,7 @@ type Config struct {
 	Architecture string
 
 	Keys Keys
-	// RegenerateKey gives a standalone server a new key pair. It is called with joins blocked.
+	// RegenerateKey gives a standalone or returning server a new key pair. It is called with joins blocked.
 	RegenerateKey func(ctx context.Context) error
 	Listeners     Listeners
 	Builder       Builder
@@ -123,6 +130,7 @@ func New(ctx context.Context, cfg Config) *Lifecycle {
 		Notes:        cfg.Local,
 		Own:          cfg.Keys.Server,
 		NewKey:       cfg.RegenerateKey,
+		Vet:          l.vetJoin,
 		Dial:         cfg.Dial,
 		Connect:      cfg.Connect,
 		Listen:       l.holdAddress,

@@ -103,7 +103,7 @@ func (l *Lifecycle) handleRemoval(store *raftstore.Store, r *state.Removed) (don
 		return false
 	}
 	if r.Graceful {
-		if err := l.reset(store, func() error { return nil }); err != nil {
+		if err := l.reset(store, func() error { return l.recordLeaveFates(store) }); err != nil {
 			l.log.Warn("cannot reset this server after its removal; retrying", "err", err)
 			return false
 		}
@@ -113,13 +113,31 @@ func (l *Lifecycle) handleRemoval(store *raftstore.Store, r *state.Removed) (don
 	if saved, ok := l.local.Removal(); ok && saved.Replica == r.ID {
 		return true
 	}
-	l.log.Error("this server was forcibly removed from its cluster and keeps its data; "+
-		"copy what you need from its storage pools, then empty it with incus admin cluster reset", "name", r.Name, "at", r.At)
+	l.log.Error("this server was forcibly removed from its cluster and keeps its data", "name", r.Name, "at", r.At, "hint", state.ReturnHint(r.Name))
 	err := l.local.SetRemoval(localstore.Removal{Replica: r.ID, Name: r.Name, At: r.At, Graceful: r.Graceful})
 	if err != nil {
 		l.log.Error("cannot save the removal", "err", err)
 	}
 	return err == nil
+}
+
+// recordLeaveFates records the fates for a graceful removal. The cluster allows one only for a member without instances
+// and volumes, so any that remain have no rows. Then the pools and networks stay.
+func (l *Lifecycle) recordLeaveFates(store *raftstore.Store) error {
+	data, err := l.cfg.Builder.LocalData(l.ctx)
+	keep := err != nil || len(data.Instances)+len(data.Volumes) > 0
+	if keep {
+		l.log.Warn("keeping storage pools and networks that may have data without database records; see incus admin recover", "err", err)
+	}
+	return l.cfg.Builder.SetFates(func(n localstore.Made) localstore.Fate {
+		switch {
+		case n.Owner != store.ID():
+			return n.Fate
+		case keep && n.Done && n.Kind != state.EntityVolume:
+			return localstore.FateKeep
+		}
+		return ""
+	})
 }
 
 // savedRemoval returns the saved removal of a replica's member; nil if there is none.

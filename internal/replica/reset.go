@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"incusd/api"
@@ -25,8 +26,9 @@ const (
 	PointResetCommitted = "leave.startedOver"
 )
 
-// Reset makes this server an empty standalone one. It refuses on a member of a working cluster and, without force, on a
-// member whose cluster does not answer.
+// Reset makes this server an empty standalone one, and deletes its containers and volumes. It refuses on a member of a
+// working cluster and, without force, on a member whose cluster does not answer. On a standalone server it deletes the
+// remaining resources of former clusters, if there are any.
 //
 // Reset applies only to the replica that is in use when it is called. It checks twice, at once and right before the
 // commit: a fenced or partitioned member may have rejoined a working cluster by then.
@@ -37,17 +39,52 @@ func (l *Lifecycle) Reset(ctx context.Context, force bool) error {
 		return errStarting()
 	}
 	store := l.current.Store()
+	former := func(n localstore.Made) bool { return !slices.Contains(l.local.ReplicaIDs(), n.Owner) }
+	if !store.Local().Cluster().Enabled && slices.ContainsFunc(l.local.Made(), former) {
+		return l.discardFormer(ctx, former)
+	}
 	if err := checkReset(ctx, store, force); err != nil {
 		return err
 	}
 	l.log.Warn("resetting this server to standalone at an administrator's request")
 	err := l.runTask(ctx, "reset", func() error {
-		return l.reset(store, func() error { return checkReset(l.ctx, store, force) })
+		return l.reset(store, func() error {
+			if err := checkReset(l.ctx, store, force); err != nil {
+				return err
+			}
+			return l.cfg.Builder.SetFates(func(localstore.Made) localstore.Fate { return localstore.FateDiscard })
+		})
 	})
-	if err == nil {
-		l.cfg.Builder.AwaitCleanup(ctx, func(string) {})
+	if err != nil {
+		return err
 	}
-	return err
+	return l.awaitDiscard(ctx)
+}
+
+// discardFormer deletes the resources for which former returns true.
+func (l *Lifecycle) discardFormer(ctx context.Context, former func(localstore.Made) bool) error {
+	unblock, err := l.BlockJoins()
+	if err != nil {
+		return err
+	}
+	defer unblock()
+	err = l.cfg.Builder.SetFates(func(n localstore.Made) localstore.Fate {
+		if former(n) {
+			return localstore.FateDiscard
+		}
+		return n.Fate
+	})
+	if err != nil {
+		return err
+	}
+	return l.awaitDiscard(ctx)
+}
+
+func (l *Lifecycle) awaitDiscard(ctx context.Context) error {
+	if err := l.cfg.Builder.AwaitCleanup(ctx, func(string) {}); err != nil {
+		return api.AsError(err).WithHint("this server is standalone and keeps retrying; fix the cause, then run incus admin cluster reset again")
+	}
+	return nil
 }
 
 // checkReset returns why the member with this replica must not be reset, or nil.
@@ -69,8 +106,8 @@ func checkReset(ctx context.Context, store *raftstore.Store, force bool) error {
 }
 
 // reset replaces old by an empty standalone replica. It fails if old is no longer in use, or if check fails right before
-// the commit. The server keeps its key and its local configuration; the old replica's pools and networks are removed in
-// the background.
+// the commit. The server keeps its key and its local configuration. The old replica's pools and networks follow the fates
+// that check has recorded, in the background.
 func (l *Lifecycle) reset(old *raftstore.Store, check func() error) error {
 	if err := l.resetting.acquire(l.ctx); err != nil {
 		return api.ShuttingDown

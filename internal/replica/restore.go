@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -149,8 +150,8 @@ func (l *Lifecycle) checkEmpty(view *state.View) error {
 	for _, i := range view.Instances("") {
 		has = append(has, "instance "+i.Name)
 	}
-	if len(has) == 0 && len(l.local.Made()) > 0 {
-		has = append(has, "what is being removed")
+	if len(has) == 0 && slices.ContainsFunc(l.local.Made(), func(n localstore.Made) bool { return n.Fate != localstore.FateKeep }) {
+		has = append(has, "resources that are being removed")
 	}
 	if len(has) > 0 {
 		return api.Errorf(api.InUse, "This server is not empty: it has %s", strings.Join(has, ", ")).

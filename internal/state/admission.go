@@ -99,10 +99,16 @@ type MemberActivate struct {
 	Entities map[string]EntityMember `json:"entities,omitempty"`
 	// By is the requestor of the join, for the event. It grants no permissions.
 	By *api.EventRequestor `json:"by,omitempty"`
+	// FormerID is the member ID that a returning server had. A restore by command version 2 left the instances of such
+	// members without a tombstone.
+	FormerID string `json:"former_id,omitempty"`
 }
 
 // requiredVersion returns the command version that every member must support for the fields that are set.
 func (b *MemberActivate) requiredVersion() int {
+	if b.FormerID != "" {
+		return 3
+	}
 	if b.By != nil {
 		return 2
 	}
@@ -126,6 +132,7 @@ func applyMemberActivate(tx *transaction, b *MemberActivate) (any, error) {
 	if err := tx.replaceMember(m, b.Entities); err != nil {
 		return nil, err
 	}
+	tx.succeedAwaited(m, b)
 	m.State, m.JoinedAt, m.JoinDeadline = MemberActive, tx.now, time.Time{}
 	m.Offline, m.Since, m.Reason = false, tx.now, ""
 	memberTable.put(tx, m)

@@ -27,6 +27,8 @@ type Cluster struct {
 	Endorsements []Endorsement `json:"endorsements,omitempty"`
 	// RotateKey is set when a departed member must lose access to the cluster key. The leader then generates a new one.
 	RotateKey bool `json:"rotate_key,omitempty"`
+	// Restored is true if the cluster was restored from a backup. Command version 3 introduced it.
+	Restored bool `json:"restored,omitempty"`
 	// NextNumber is the wire number of the next member.
 	NextNumber int `json:"next_number"`
 	// Leader and Term are those of the last "leader.elected".

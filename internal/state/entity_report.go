@@ -145,6 +145,9 @@ func (tx *transaction) inheritVolumes(former, id string, created map[string]Enti
 		e.removeMember(former)
 		e.release(former)
 		e.Members[id] = inherited(part, former)
+		if _, taken := entityTable.get(tx.Txn, "name", e.nameKey()); taken && tx.supports(3) {
+			continue // another predecessor had a volume of that name
+		}
 		entityTable.put(tx, e)
 	}
 }

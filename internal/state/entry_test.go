@@ -68,6 +68,8 @@ func samples() []sample {
 		Ephemeral: true, Profiles: []string{"default"}, Config: options, Devices: profile.Devices, Image: "fp", CreatedAt: start, LastUsedAt: day}
 	invitation := token
 	invitation.Client = &ClientGrant{Restricted: true, Projects: []string{"default"}, Description: "text"}
+	returning := token
+	returning.Returns = true
 	return []sample{
 		{KindClusterInit, 1, ClusterInit{ClusterID: "c1", Member: member}},
 		{KindClusterEnable, 1, ClusterEnable{MemberID: "id1", Name: "node1", Address: "10.0.0.1:8443", Certificate: "cert", Key: "key"}},
@@ -82,7 +84,7 @@ func samples() []sample {
 		{KindMemberStopping, 1, MemberStopping{ID: "id1", Stopping: true}},
 		{KindMemberMaintenance, 1, MemberMaintenance{ID: "id1", From: MaintenanceEvacuating, To: MaintenanceEvacuated, Heal: true, Mode: "stop"}},
 		{KindMemberAdmit, 1, MemberAdmit{ID: "id2", Fingerprint: "fp2", Name: "node2", Address: "10.0.0.2:8443", Architecture: "x86_64", CommandVersion: 1}},
-		{KindMemberActivate, 1, MemberActivate{ID: "id2", By: &api.EventRequestor{Username: "carol", Protocol: "unix", Address: "@"}, Entities: map[string]EntityMember{
+		{KindMemberActivate, 1, MemberActivate{ID: "id2", FormerID: "id1", By: &api.EventRequestor{Username: "carol", Protocol: "unix", Address: "@"}, Entities: map[string]EntityMember{
 			"e1": {Config: options, Status: EntityCreated, Reason: "text", Revision: 2, Mark: "id1"}}}},
 		{KindMemberAbort, 1, MemberAbort{ID: "id2", Fingerprint: "fp2"}},
 		{KindMemberRemove, 1, MemberRemove{ID: "id2", Force: true, Cancel: true, RotateKey: true}},
@@ -95,7 +97,7 @@ func samples() []sample {
 		{KindClusterRestore, 1, ClusterRestore{ClusterID: "c2", Member: member, Name: "node1", Address: "10.0.0.1:8443"}},
 		{KindClusterUpgrade, 1, ClusterUpgrade{Version: 2, Members: []string{"id1", "id2"}}},
 		{KindMemberReadmit, 1, MemberReadmit{ID: "id2", Incarnation: 2, Recovery: "r1", Index: 8, Term: 2}},
-		{KindTokenIssue, 1, TokenIssue{Token: token}},
+		{KindTokenIssue, 1, TokenIssue{Token: returning}},
 		{KindTokenClaim, 1, TokenClaim{Hash: "t", Name: "node2", Fingerprint: "fp2", Certificate: "cert", Proved: true}},
 		{KindTokenRevoke, 1, TokenRevoke{Operation: "op"}},
 		{KindLeaderElected, 1, LeaderElected{ID: "id1", Term: 7}},
@@ -179,8 +181,8 @@ func samples() []sample {
 }
 
 // additions names the newest golden file of each kind that got a field without a new version. The earlier files stay.
-var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate: "-by",
-	KindTokenIssue: "-replaces", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-kept",
+var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate: "-former",
+	KindTokenIssue: "-returns", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-kept",
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-shared", KindEntityUpdate: "-unshown", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindInstanceSettle: "-generation", KindInstanceRebuild: "-generation"}
@@ -208,6 +210,7 @@ func requireFilled(t *testing.T, path string, v reflect.Value) {
 	switch {
 	case slices.Contains(rowOnly, path[strings.LastIndex(path, ".")+1:]):
 	case strings.HasSuffix(path, ".Token."+invited) && !strings.HasPrefix(path, KindTokenInvite):
+	case strings.HasSuffix(path, ".Token.Returns") && !strings.HasPrefix(path, KindTokenIssue):
 	case path == KindImageReplace+".Image.ProjectProfiles": // inherited from the old build
 	case path == KindInstanceCreate+".Instance.Generation": // a new instance has its first owner
 	case v.IsZero():

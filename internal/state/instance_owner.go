@@ -97,12 +97,17 @@ func ownedByOther(txn *memdb.Txn, i *Instance, member string) bool {
 	return ok
 }
 
-// inheritInstances gives a replacement member the instances of its predecessor whose root pool it has found again.
+// inheritInstances gives a replacement member the instances of its predecessor whose root pool it has found again. The
+// rows may be older than the disks, so pending operations end as in restoreInstances.
 func (tx *transaction) inheritInstances(former, id string, created map[string]EntityMember) {
 	for _, i := range instanceTable.list(tx.Txn, "member", former) {
 		pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", rootPool(expanded(tx.Txn, i).Devices)))
 		if ok && created[pool.ID].Mark != "" && i.Phase == InstanceCreated {
-			instanceTable.put(tx, tx.withOwner(i, id))
+			i = tx.withOwner(i, id)
+			if tx.supports(3) {
+				tx.setPending(i, PendingOperation{})
+			}
+			instanceTable.put(tx, i)
 		}
 	}
 }

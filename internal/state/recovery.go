@@ -229,7 +229,8 @@ func (b *MemberReadmit) comesFrom(recoveries []*Recovery) bool {
 // ClusterRestore is the body of "cluster.restore", version 1. It is never proposed, but written into the state that
 // was read from a backup. It makes this the state of a new cluster whose only member is Member, or of a new
 // standalone server if the backup is of one. Only the ID, key pair, architecture and command version of Member are
-// used. Everything else comes from the former member called Name, if there is one. Live tokens are revoked.
+// used. Everything else comes from the former member called Name, if there is one. Live tokens are revoked. The
+// other members are awaited; see Removed.Awaited.
 type ClusterRestore struct {
 	ClusterID string `json:"cluster_id"`
 	Member    Member `json:"member"`
@@ -260,8 +261,13 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 		tx.joinEntities(m.ID, nil)
 	}
 	for _, gone := range membersIn(tx.Txn, MemberActive) {
-		tx.dropMember(gone, "")
+		if m.CommandVersion >= 3 && gone.Name != m.Name {
+			tx.awaitMember(gone)
+		} else {
+			tx.dropMember(gone, "")
+		}
 	}
+	c.Restored = m.CommandVersion >= 3
 	for _, r := range recoveryTable.list(tx.Txn, primary) {
 		recoveryTable.drop(tx, r)
 	}

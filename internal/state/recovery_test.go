@@ -247,8 +247,8 @@ func TestARestoreIsAClusterOfOne(t *testing.T) {
 	if len(v.Volumes("local", "default", "v1")) != 1 {
 		t.Error("the volume of the member is gone")
 	}
-	if len(v.Volumes("local", "default", "v2")) != 0 {
-		t.Error("the volume of another member is still there")
+	if len(v.Volumes("local", "default", "v2")) != 1 || len(v.AwaitedMembers()) != 2 {
+		t.Error("the other members are not awaited with their volumes")
 	}
 	if v.Config()["user.a"] != "1" {
 		t.Error("the configuration is gone")
@@ -271,8 +271,8 @@ func TestARestoreUnderANewName(t *testing.T) {
 	if len(pool.Members) != 1 || pool.Members["idR"].Status != EntityPending {
 		t.Errorf("pool %+v", pool)
 	}
-	if len(v.Entities(EntityVolume)) != 0 {
-		t.Error("volumes of former members are still there")
+	if len(v.Entities(EntityVolume)) != 2 || len(v.AwaitedMembers()) != 3 {
+		t.Error("the former members are not awaited with their volumes")
 	}
 }
 

@@ -26,6 +26,12 @@ type Removed struct {
 	// Graceful is true if the server could clean up its data. A forced removal leaves everything on it.
 	Graceful  bool                `json:"graceful"`
 	Requestor *api.EventRequestor `json:"requestor,omitempty"`
+	// Pools locates the member's storage pools, by entity ID, so that a successor can find them. Command version 3
+	// introduced it, and Awaited.
+	Pools map[string]api.FormerPool `json:"pools,omitempty"`
+	// Awaited is set if a restore dropped the member, until it returns or is removed. Its instances and volumes keep
+	// their rows meanwhile.
+	Awaited *MemberSettings `json:"awaited,omitempty"`
 }
 
 // A Removal describes the removal of a member while it is in progress.
@@ -70,13 +76,13 @@ func (r *Removed) Refusal() *api.Error {
 	if r.Graceful {
 		return e
 	}
-	return e.WithHint("its data are kept: copy what you need from its storage pools; then incus admin cluster reset, run there, makes it an empty server")
+	return e.WithHint("its data is kept; %s. To delete the data instead: incus admin cluster reset", ReturnHint(r.Name))
 }
 
 // MemberRemove is the body of "member.remove", version 1: the removal of a member begins. It is harmless when
 // repeated; with Force the removal goes on as a forced one. It is rejected with MemberNotFound, with LastMember, and
 // with QuorumNeeded if no other member could take over the vote. Unless forced, it is also rejected with MemberOffline
-// and InUse.
+// and InUse. For a member that a restore has dropped, it deletes the remaining rows at once.
 type MemberRemove struct {
 	ID    string `json:"id"`
 	Force bool   `json:"force,omitempty"`
@@ -89,8 +95,8 @@ type MemberRemove struct {
 func applyMemberRemove(tx *transaction, b *MemberRemove) (any, error) {
 	m, ok := activeMember(tx.Txn, b.ID)
 	if !ok {
-		if _, gone := removedTable.get(tx.Txn, "removed", b.ID); gone {
-			return nil, nil // the same removal again; it has ended
+		if r, gone := removedTable.get(tx.Txn, "removed", b.ID); gone {
+			return nil, tx.removeAwaited(r, b.Force && !b.Cancel)
 		}
 		return nil, refuse(api.MemberNotFound)
 	}
@@ -237,11 +243,12 @@ func (tx *transaction) checkLeave(m *Member) error {
 
 // removeMember deletes the row of m and all its other records, and writes a tombstone.
 func (tx *transaction) removeMember(m *Member) *Removed {
-	tx.dropMember(m, "")
-	for _, i := range instanceTable.list(tx.Txn, "member", m.ID) {
-		instanceTable.drop(tx, i)
+	r := &Removed{ID: m.ID, Name: m.Name, Fingerprint: m.Fingerprint, Former: m.Former, At: tx.now, Requestor: tx.cmd.Requestor}
+	if tx.supports(3) {
+		r.Pools = poolsOf(tx.Txn, m.ID)
 	}
-	r := &Removed{Seq: 1, ID: m.ID, Name: m.Name, Fingerprint: m.Fingerprint, Former: m.Former, At: tx.now, Requestor: tx.cmd.Requestor}
+	tx.dropMember(m, "")
+	tx.dropInstances(m.ID)
 	if m.Removal != nil && m.Removal.RotateKey {
 		c := clusterOf(tx.Txn)
 		c.RotateKey = true
@@ -250,18 +257,33 @@ func (tx *transaction) removeMember(m *Member) *Removed {
 	if m.Removal != nil {
 		r.Graceful, r.Requestor = !m.Removal.Force, m.Removal.Requestor
 	}
-	if last, ok := removedTable.edge(tx.Txn, primary, true); ok {
-		r.Seq = last.Seq + 1
-	}
-	removedTable.put(tx, r)
-	for tx.counts.removed > MaxRemoved {
-		oldest, _ := removedTable.edge(tx.Txn, primary, false)
-		removedTable.drop(tx, oldest)
-	}
+	tx.addTombstone(r)
 	tx.revokeUnreachableTokens(m.Address)
 	tx.emit("cluster-member-removed", source("/1.0/cluster/members", m.Name), nil)
 	tx.events[len(tx.events)-1].Requestor = r.Requestor
 	return r
+}
+
+func (tx *transaction) dropInstances(member string) {
+	for _, i := range instanceTable.list(tx.Txn, "member", member) {
+		instanceTable.drop(tx, i)
+	}
+}
+
+// addTombstone numbers and stores r. Beyond MaxRemoved it evicts the oldest tombstone of a member that is not awaited.
+func (tx *transaction) addTombstone(r *Removed) {
+	r.Seq = 1
+	if last, ok := removedTable.edge(tx.Txn, primary, true); ok {
+		r.Seq = last.Seq + 1
+	}
+	removedTable.put(tx, r)
+	if tx.counts.removed <= MaxRemoved {
+		return
+	}
+	all := removedTable.list(tx.Txn, primary)
+	if at := slices.IndexFunc(all, func(r *Removed) bool { return r.Awaited == nil }); at >= 0 {
+		removedTable.drop(tx, all[at])
+	}
 }
 
 // revokeUnreachableTokens revokes the tokens that no longer list the address of any member. address is that of the

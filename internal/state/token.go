@@ -33,6 +33,8 @@ type Token struct {
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 	// Replaces is the ID of the member whose place the new one takes; empty if there is none.
 	Replaces string `json:"replaces,omitempty"`
+	// Returns is true if the token admits a server in place of a former member. Command version 3 introduced it.
+	Returns bool `json:"returns,omitempty"`
 	// ClaimedBy is the fingerprint of the server that has claimed the token, until ClaimUntil. ClaimUntil is zero
 	// while that server has a joining row: the claim then lasts as long as the join. An ended token keeps ClaimedBy,
 	// so that this server can be told why it ended.
@@ -99,6 +101,9 @@ func (t *Token) Clone() *Token {
 	return &c
 }
 
+// IsReplacement reports whether t admits a server in place of an offline or former member.
+func (t *Token) IsReplacement() bool { return t.Replaces != "" || t.Returns }
+
 // Admitted reports whether a server joins under t currently. Until that join ends, neither t nor its claim expires.
 func (t *Token) Admitted() bool { return t.Ended == "" && t.ClaimedBy != "" && t.ClaimUntil.IsZero() }
 
@@ -143,6 +148,13 @@ type TokenIssue struct {
 	Token Token `json:"token"`
 }
 
+func (b *TokenIssue) requiredVersion() int {
+	if b.Token.Returns {
+		return 3
+	}
+	return 1
+}
+
 func applyTokenIssue(tx *transaction, b *TokenIssue) (any, error) {
 	if !clusterOf(tx.Txn).Enabled {
 		return nil, refuse(api.NotClustered)
@@ -165,7 +177,7 @@ func applyTokenIssue(tx *transaction, b *TokenIssue) (any, error) {
 	t := &Token{
 		Hash: b.Token.Hash, Secret: b.Token.Secret, Name: b.Token.Name, Operation: b.Token.Operation, Issuer: b.Token.Issuer,
 		Fingerprint: b.Token.Fingerprint, Addresses: b.Token.Addresses, CreatedAt: b.Token.CreatedAt, ExpiresAt: b.Token.ExpiresAt,
-		Replaces: b.Token.Replaces,
+		Replaces: b.Token.Replaces, Returns: b.Token.Returns,
 	}
 	return tx.putToken(t)
 }

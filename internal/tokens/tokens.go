@@ -77,31 +77,35 @@ func (s *Service) Issue(ctx context.Context, name string, requestor *api.EventRe
 	return s.issue(ctx, name, newMember, requestor)
 }
 
-// IssueReplacement is Issue for a server that takes the place of the member called name. That member is removed at
-// the moment when the new server becomes a member. IssueReplacement fails with MemberNotFound, and with MemberOnline
-// while the member takes part in the cluster.
+// IssueReplacement is Issue for a server that takes the place of the offline or former member called name. An offline
+// member is removed at the moment when the server becomes a member. IssueReplacement fails with MemberNotFound for a name
+// that no member can have had, with MemberOnline while the member takes part in the cluster, and with UpgradeUnfinished
+// for a former member while a member runs an older version.
 func (s *Service) IssueReplacement(ctx context.Context, name string, requestor *api.EventRequestor) (*state.Token, error) {
 	return s.issue(ctx, name, successor, requestor)
 }
 
-// A place finds out which member a token's server replaces. It returns the member's ID, "" for a new member, or why
-// that place is not free.
-type place func(view *raftstore.View, name string) (replaces string, err error)
+// A place records in a token which member its server replaces, or returns why the token's name is not available.
+type place func(view *raftstore.View, t *state.Token) error
 
-func newMember(view *raftstore.View, name string) (string, error) {
-	if _, taken := view.MemberByName(name); taken {
-		return "", api.Errorf(api.NameTaken, "The cluster already has a member with name: %s", name)
+func newMember(view *raftstore.View, t *state.Token) error {
+	if _, taken := view.MemberByName(t.Name); taken {
+		return api.Errorf(api.NameTaken, "The cluster already has a member with name: %s", t.Name)
 	}
-	return "", nil
+	return nil
 }
 
 // successor does not check that the member is offline: the command does that.
-func successor(view *raftstore.View, name string) (string, error) {
-	m, ok := view.MemberByName(name)
-	if !ok {
-		return "", api.Errorf(api.MemberNotFound, "Failed to get member %q: Cluster member not found", name)
+func successor(view *raftstore.View, t *state.Token) error {
+	switch m, ok := view.MemberByName(t.Name); {
+	case ok:
+		t.Replaces = m.ID
+	case len(view.FormerMembers(t.Name)) > 0, view.MayHaveLostMembers():
+		t.Returns = true
+	default:
+		return api.Errorf(api.MemberNotFound, "Failed to get member %q: Cluster member not found", t.Name)
 	}
-	return m.ID, nil
+	return nil
 }
 
 func (s *Service) issue(ctx context.Context, name string, at place, requestor *api.EventRequestor) (*state.Token, error) {
@@ -135,10 +139,6 @@ func (s *Service) draft(view *raftstore.View, name string, at place) (*state.Tok
 	if !cluster.Enabled {
 		return nil, api.NotClustered
 	}
-	replaces, err := at(view, name)
-	if err != nil {
-		return nil, err
-	}
 	fingerprint, err := fingerprintOf(cluster)
 	if err != nil {
 		return nil, err
@@ -158,7 +158,9 @@ func (s *Service) draft(view *raftstore.View, name string, at place) (*state.Tok
 		Fingerprint: fingerprint,
 		CreatedAt:   now,
 		ExpiresAt:   expires,
-		Replaces:    replaces,
+	}
+	if err := at(view, token); err != nil {
+		return nil, err
 	}
 	if token.Addresses = addresses(view, Text(token)); len(token.Addresses) == 0 {
 		return nil, api.Errorf(api.NoAddress, "No member of the cluster has an address to put into a join token")

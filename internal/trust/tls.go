@@ -66,11 +66,12 @@ func (p Pin) verify(chain []*x509.Certificate) error {
 		WithHint("unless the certificate was changed intentionally, the connection may be intercepted")
 }
 
-// RemoteCertificate returns the certificate that the server at addr (host:port) shows. It works like RemoteChain.
+// RemoteCertificate returns the server's own certificate at addr (host:port), even if the server presents that of a
+// cluster to clients. It works like RemoteChain.
 func RemoteCertificate(
 	ctx context.Context, dial func(ctx context.Context, network, addr string) (net.Conn, error), addr string,
 ) (*x509.Certificate, error) {
-	chain, err := RemoteChain(ctx, dial, addr)
+	chain, err := remoteChain(ctx, dial, addr, MemberServerName)
 	if err != nil {
 		return nil, err
 	}
@@ -83,6 +84,12 @@ func RemoteCertificate(
 func RemoteChain(
 	ctx context.Context, dial func(ctx context.Context, network, addr string) (net.Conn, error), addr string,
 ) ([]*x509.Certificate, error) {
+	return remoteChain(ctx, dial, addr, "")
+}
+
+func remoteChain(
+	ctx context.Context, dial func(ctx context.Context, network, addr string) (net.Conn, error), addr, serverName string,
+) ([]*x509.Certificate, error) {
 	if dial == nil {
 		dial = new(net.Dialer).DialContext
 	}
@@ -92,7 +99,7 @@ func RemoteChain(
 	}
 	// The connection is closed without TLS's goodbye, which would wait for a server that has stopped reading.
 	defer raw.Close()
-	conn := tls.Client(raw, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true})
+	conn := tls.Client(raw, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true, ServerName: serverName})
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return nil, fmt.Errorf("read the certificate of %s: %w", addr, err)
 	}

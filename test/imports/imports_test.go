@@ -149,7 +149,7 @@ var allowed = map[string][]string{
 	cli + "cmd/warning":     withClient("cli", "listing", "table"),
 
 	// What the command groups share.
-	cli + "dialogue":    withClient("cli", "device", "preseed", "prompt", "table"),
+	cli + "dialogue":    withClient("cli", "clusterops", "device", "preseed", "prompt", "table"),
 	cli + "preseed":     withClient("cli", "clusterops", "device", "document", "table"),
 	cli + "device":      withClient("cli", "instanceops", "table"),
 	cli + "resource":    withClient("cli", "jsonfield", "table"),

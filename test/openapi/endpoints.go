@@ -334,6 +334,8 @@ func internalEndpoints() map[string]endpoint {
 		"PUT /internal/cluster/address":          describe("Change a member's cluster address", target, accepts[api.ClusterAddressPut](), done),
 		"POST /internal/cluster/transfer-leader": describe("Transfer the leadership", accepts[api.ClusterLeader](), returns[api.ClusterLeader]()),
 		"POST /internal/cluster/rotate-key":      describe("Generate a new cluster key and certificate", done),
+		"GET /internal/cluster/data": describe("List the instances and volumes of a member",
+			query("member", "string", "A current or awaited member. Default: this server's disks, including data without records."), returns[api.MemberData]()),
 		"POST /internal/cluster/reset": describe("Reset this member to a standalone server",
 			query("force", "boolean", "Reset even if the cluster does not answer."), done),
 

@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/clusterops"
 	"incusd/cmd/incus/internal/preseed"
 	"incusd/cmd/incus/internal/prompt"
 	"incusd/cmd/incus/internal/table"
@@ -61,8 +63,8 @@ func Run(ctx context.Context, a *cli.App, c *client.Client, server *api.Server) 
 
 // askCluster asks whether to bootstrap or join a cluster, then for the required settings.
 func (d *Dialogue) askCluster(ctx context.Context) (*preseed.Preseed, error) {
-	if d.server.Environment.ServerClustered {
-		return nil, cli.Errorf(api.AlreadyClustered, "This server is already clustered, as %q", d.server.Environment.ServerName)
+	if d.server.Environment.ServerClustered && !d.mayReturn(ctx) {
+		return nil, d.errClustered()
 	}
 	address, err := d.AskAddress(ctx)
 	if err != nil {
@@ -75,7 +77,21 @@ func (d *Dialogue) askCluster(ctx context.Context) (*preseed.Preseed, error) {
 	if joining {
 		return d.askJoin(ctx, address)
 	}
+	if d.server.Environment.ServerClustered {
+		return nil, d.errClustered()
+	}
 	return d.askBootstrap(ctx, address)
+}
+
+// mayReturn reports whether this member may need to rejoin with a replacement token: its cluster lacks a quorum, or a
+// member that could have been restored elsewhere.
+func (d *Dialogue) mayReturn(ctx context.Context) bool {
+	diagnosis, err := d.client.Diagnosis(ctx)
+	return err == nil && (diagnosis.Stale || slices.ContainsFunc(diagnosis.Members, func(m api.DiagnosedMember) bool { return m.Report == nil }))
+}
+
+func (d *Dialogue) errClustered() error {
+	return cli.Errorf(api.AlreadyClustered, "This server is already clustered, as %q", d.server.Environment.ServerName)
 }
 
 // AskAddress asks for the address of this server and returns it with a port.
@@ -172,16 +188,39 @@ func (d *Dialogue) askJoin(ctx context.Context, address string) (*preseed.Presee
 	return p, d.ConfirmJoin(ctx, p, report)
 }
 
-// ConfirmJoin asks the user to confirm the loss of this server's data, then for the member-specific keys.
+// ConfirmJoin asks the user to confirm the join, then for the member-specific keys of the pools and networks that this
+// server does not have yet.
 func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *api.JoinReport) error {
-	confirmed, err := d.YesNo(ctx, "All existing data is lost when joining a cluster, continue? (yes/no) [default=no] ", false)
+	local, err := clusterops.DataOf(ctx, d.client, "")
+	if err != nil {
+		return err
+	}
+	question := "All existing data is lost when joining a cluster, continue? (yes/no) [default=no] "
+	switch {
+	case preseed.Returns(d.server, local, report):
+		question = "This server keeps its instances and volumes, and adopts the cluster's configuration, continue? (yes/no) [default=no] "
+	case d.server.Environment.ServerClustered:
+		return api.Errorf(api.AlreadyClustered, "This server still has the data of member %q, and can only join with a replacement token", d.server.Environment.ServerName).
+			WithHint("to rejoin with its instances and volumes, use a token from: incus cluster replace %s", d.server.Environment.ServerName)
+	case report.Replacement:
+		fmt.Fprintf(d.Out, "The storage pools of %s are reused with their data. An empty source selects the one that it had.\n", report.Name)
+		fallthrough
+	default:
+		if len(local.Instances) == 0 { // otherwise the join is refused
+			clusterops.PrintData(d.app, "Joining a cluster permanently deletes", local)
+		}
+	}
+	confirmed, err := d.YesNo(ctx, question, false)
 	if err != nil {
 		return err
 	}
 	if !confirmed {
 		return errors.New("User aborted configuration")
 	}
-	p.Cluster.MemberConfig, err = d.askMemberConfig(ctx, report.MemberConfig)
+	keys := slices.DeleteFunc(slices.Clone(report.MemberConfig), func(k api.ClusterMemberConfigKey) bool {
+		return slices.ContainsFunc(report.Entities, func(e api.JoinEntity) bool { return e.Kind == k.Entity && e.Name == k.Name && preseed.Has(local, e) })
+	})
+	p.Cluster.MemberConfig, err = d.askMemberConfig(ctx, keys)
 	return err
 }
 
@@ -267,6 +306,9 @@ func (d *Dialogue) Preflight(ctx context.Context, p *preseed.Preseed, member str
 	})
 	if err != nil {
 		return nil, err
+	}
+	if report.NewKey { // the daemon generates a new key, or explains why it cannot
+		report.Problems = slices.DeleteFunc(report.Problems, func(p api.Error) bool { return p.Reason == api.CertTaken })
 	}
 	switch len(report.Problems) {
 	case 0:

@@ -92,6 +92,9 @@ func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	if ignored := p.sections(); len(ignored) > 0 {
 		a.Warnf("ignored: %s. A joining server adopts the cluster's configuration", strings.Join(ignored, ", "))
 	}
+	if err := announceLosses(ctx, a, c, put); err != nil {
+		return err
+	}
 	op, err := c.UpdateCluster(ctx, *put, "")
 	if errors.Is(err, api.AlreadyClustered) { // the daemon may have finished an earlier attempt meanwhile
 		if isMember, checkErr := appearsJoined(ctx, c, p.Token); checkErr == nil && isMember {
@@ -101,8 +104,7 @@ func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	if err != nil {
 		return err
 	}
-	_, err = a.WaitBounded(ctx, c, op, "Joining cluster")
-	return err
+	return awaitJoin(ctx, a, c, op)
 }
 
 // rejoin is Join for a server that already has the member name and the cluster certificate. The daemon decides whether
@@ -112,6 +114,15 @@ func rejoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error
 	put.ServerAddress = client.CanonicalAddress(put.ServerAddress)
 	put.MemberConfig = withoutDrivers(a, put.MemberConfig)
 	put.ServerName = p.Token.ServerName
+	if put.DiscardMissing {
+		resolved, err := resolveJoin(ctx, a, p)
+		if err == nil {
+			err = announceLosses(ctx, a, c, resolved)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	op, err := c.UpdateCluster(ctx, put, "")
 	if errors.Is(err, api.AlreadyClustered) {
 		if !a.Quiet {
@@ -122,8 +133,7 @@ func rejoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error
 	if err != nil {
 		return err
 	}
-	_, err = a.WaitBounded(ctx, c, op, "Joining cluster")
-	return err
+	return awaitJoin(ctx, a, c, op)
 }
 
 // appearsJoined reports whether the server appears to have joined with token already. This makes a join idempotent when

@@ -126,8 +126,8 @@ func restoreCommand(a *cli.App) *cobra.Command {
 		Short: "Restore a backup as a single-member cluster",
 		Long: "Restore a backup as a single-member cluster.\n\n" +
 			"The server must be standalone and have no storage pools, networks or volumes. It becomes the member\n" +
-			"in the backup that matches its key or --name; all other members are dropped. Use - to read from\n" +
-			"stdin, which requires --yes.",
+			"in the backup that matches its key or --name; the other members return with \"incus cluster replace\".\n" +
+			"Use - to read from stdin, which requires --yes.",
 		Example: "  incus admin cluster restore cluster.backup\n  incus admin cluster restore cluster.backup --name server1 --address 192.0.2.101:8443",
 		Args:    cli.ArgsRange(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -189,7 +189,7 @@ func runRestore(ctx context.Context, a *cli.App, path, name, address string, yes
 	}
 	a.Infof("Restored %q from the backup of %s.", done.ServerName, a.FormatTime(done.CreatedAt))
 	if len(done.Forgotten) > 0 {
-		a.Infof("Dropped members: %s. Add new ones with: incus cluster add NAME", strings.Join(done.Forgotten, ", "))
+		a.Infof("Dropped members: %s. Let each return with its instances and volumes: incus cluster replace NAME", strings.Join(done.Forgotten, ", "))
 	}
 	if len(done.RevokedTokens) > 0 {
 		a.Infof("Revoked join tokens: %s. Issue new ones with: incus cluster add NAME", strings.Join(done.RevokedTokens, ", "))

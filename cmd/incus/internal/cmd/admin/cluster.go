@@ -143,12 +143,18 @@ func clusterResetCommand(a *cli.App) *cobra.Command {
 		Use:   "reset",
 		Short: "Reset a removed member to an empty standalone server",
 		Long: "Reset a member that was removed from its cluster, or lost it, to an empty standalone server.\n\n" +
-			"This deletes the cluster's storage pools, volumes and networks on this server. The server keeps its\n" +
-			"key and addresses. A member of a working cluster cannot be reset: use \"incus cluster remove\".",
+			"This lists and deletes the containers and volumes on this server, and its storage pools and networks.\n" +
+			"To rejoin with them instead, see \"incus cluster replace\". The server keeps its key and addresses.\n" +
+			"A member of a working cluster cannot be reset: use \"incus cluster remove\".",
 		Args: cli.ArgsRange(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			const question = "This deletes the cluster's storage pools, volumes and networks on this server, and the local\n" +
 				"replica of the cluster state. Are you sure? (yes/no): "
+			data, err := clusterops.DataOf(cmd.Context(), a.ConnectLocal(), "")
+			if err != nil {
+				return err
+			}
+			clusterops.PrintData(a, `A reset permanently deletes the following. To keep them, rejoin with "incus cluster replace"`, data)
 			if err := a.ConfirmUnless(cmd.Context(), yes, question); err != nil {
 				return err
 			}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"incusd/api"
+	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/dialogue"
 	"incusd/cmd/incus/internal/preseed"
@@ -17,6 +18,7 @@ import (
 // initFlags are the flags of "incus admin init".
 type initFlags struct {
 	auto, minimal, dump bool
+	discardMissing      bool
 	preseed             string // empty: not given; "-": stdin
 	preseed.AutoOptions
 }
@@ -48,6 +50,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	flags.BoolVar(&f.auto, "auto", false, "Initialize non-interactively from the flags")
 	flags.BoolVar(&f.minimal, "minimal", false, "Initialize non-interactively with a minimal configuration")
 	flags.BoolVar(&f.dump, "dump", false, "Print the current configuration as preseed YAML")
+	flags.BoolVar(&f.discardMissing, "discard-missing", false, "When replacing a member, give up the instances and volumes in pools that this server lacks")
 	flags.StringVar(&f.preseed, "preseed", "", "Initialize from the preseed YAML in `FILE` (default or -: stdin)")
 	flags.Lookup("preseed").NoOptDefVal = "-"
 	flags.StringVar(&f.NetworkAddress, "network-address", "", "Listen on `ADDRESS` (with --auto)")
@@ -86,6 +89,8 @@ func (f *initFlags) validate(cmd *cobra.Command, args []string) error {
 		return errors.New("Can't use --minimal and --auto together")
 	case !f.auto && isConfigured != "":
 		return errors.New("Configuration flags require --auto")
+	case f.discardMissing && (f.auto || f.minimal || f.dump):
+		return errDiscardWithoutJoin()
 	case f.dump && (f.auto || f.minimal || preseed):
 		return errors.New("Can't use --dump with other flags")
 	case f.NetworkPort != 0 && f.NetworkAddress == "":
@@ -119,7 +124,7 @@ func run(ctx context.Context, a *cli.App, f initFlags) error {
 		if err != nil {
 			return err
 		}
-		return preseed.Apply(ctx, a, c, p)
+		return apply(ctx, a, c, p, f.discardMissing)
 	case f.auto || f.minimal:
 		p, err := preseed.Auto(ctx, a, c, &f.AutoOptions)
 		if err != nil {
@@ -135,5 +140,18 @@ func run(ctx context.Context, a *cli.App, f initFlags) error {
 	if err != nil {
 		return err
 	}
+	return apply(ctx, a, c, p, f.discardMissing)
+}
+
+func apply(ctx context.Context, a *cli.App, c *client.Client, p *preseed.Preseed, discardMissing bool) error {
+	if p.Joins() {
+		p.Cluster.DiscardMissing = p.Cluster.DiscardMissing || discardMissing
+	} else if discardMissing || p.Cluster != nil && p.Cluster.DiscardMissing {
+		return errDiscardWithoutJoin()
+	}
 	return preseed.Apply(ctx, a, c, p)
+}
+
+func errDiscardWithoutJoin() error {
+	return api.Errorf(api.BadRequest, "--discard-missing and discard_missing only apply to a join").WithHint("omit it, or join with a token from: incus cluster replace NAME")
 }

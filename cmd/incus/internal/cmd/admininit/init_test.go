@@ -153,7 +153,8 @@ func TestDialogueJoins(t *testing.T) {
 			if diff := cmp.Diff(tt.questions, got); diff != "" {
 				t.Error(diff)
 			}
-			s.WantRequests(t, "GET /1.0", "GET /1.0", "PUT /1.0/cluster", "GET /1.0/operations/9e871762")
+			const data = "GET /internal/cluster/data?member="
+			s.WantRequests(t, "GET /1.0", data, "GET /1.0", data, "PUT /1.0/cluster", "GET /1.0/operations/9e871762", data)
 			if diff := cmp.Diff(c.put(nil), s.SentPut(t)); diff != "" {
 				t.Error(diff)
 			}

@@ -64,7 +64,8 @@ func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) erro
 	case err != nil:
 		return err
 	case joining.Environment.ServerClustered:
-		return cli.Errorf(api.AlreadyClustered, "Target server is already clustered")
+		return api.Errorf(api.AlreadyClustered, "Target server is already clustered").
+			WithHint(`if it has lost its membership, run "incus cluster replace %s" on a member, then "incus admin init" with that token on the server`, joining.Environment.ServerName)
 	}
 	address, certificate := clusterConn.Peer()
 	if address == "" {

@@ -14,9 +14,9 @@ import (
 const forceWarning = `Forcefully removing a server from the cluster should only be done as a last
 resort.
 
-The removed server will not be functional after this action and will require a
-full reset, losing any remaining instance, image or storage volume that
-the server may have held.
+The removed server will not be functional after this action, and the cluster
+deletes its records of the server's instances and storage volumes. If the
+server or its disks will return, use "incus cluster replace" instead.
 
 When possible, a graceful removal should be preferred, this will require you to
 move any affected instance, image or storage volume to another server prior to
@@ -35,8 +35,9 @@ func removeCommand(a *cli.App) *cobra.Command {
 		Short:   "Remove a member from the cluster",
 		Long: "Remove a member from the cluster.\n\n" +
 			"The member hands over its roles and becomes an empty standalone server. Use --force for a member\n" +
-			"that is permanently offline. If such a member returns, it reports that it was removed and keeps its\n" +
-			"volumes until you run \"incus admin cluster reset\" on it.",
+			"that is permanently lost: it lists the member's instances and volumes, and deletes their records.\n" +
+			"Their data stays on the server's disks. The command also gives up a member that has not returned\n" +
+			"since a restore.",
 		Example:           "  incus cluster remove node3\n  incus cluster remove node3 --force",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteMembers(0),
@@ -46,6 +47,13 @@ func removeCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			ctx := cmd.Context()
+			if force {
+				data, err := clusterops.DataOf(ctx, c, name)
+				if err != nil {
+					return err
+				}
+				clusterops.PrintData(a, "Removing "+name+" deletes the records of", data)
+			}
 			if force && !yes {
 				if err := a.Confirm(ctx, fmt.Sprintf(forceWarning, name), "User aborted delete operation"); err != nil {
 					return err
@@ -71,10 +79,12 @@ func removeCommand(a *cli.App) *cobra.Command {
 func replaceCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "replace [<remote>:]<member>",
-		Short: "Issue a join token that replaces a dead member",
-		Long: "Issue a join token that replaces a dead member.\n\n" +
-			"The new server takes the member's name and may reuse its address. The dead member is removed only\n" +
-			"when the new server joins, in the same step.",
+		Short: "Issue a join token that replaces a member, or lets it return",
+		Long: "Issue a join token that replaces a member, or lets it return.\n\n" +
+			"The member may be offline, fenced by a recovery, removed, or dropped by a restore. Use the token with\n" +
+			"\"incus admin init\" on the same server, or on a new one that has its disks. The server takes the\n" +
+			"member's name, instances and volumes, and running containers keep running. An offline member is\n" +
+			"removed only when the server joins, in the same step.",
 		Example:           "  incus cluster replace node3",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteMembers(0),

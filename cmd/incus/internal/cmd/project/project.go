@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,15 +47,16 @@ func NewCommand(a *cli.App) *cobra.Command {
 
 // commonCommands returns the generic resource commands, with --force added to delete.
 func commonCommands(a *cli.App) []*cobra.Command {
-	var force bool
+	var force, yes bool
 	projects := projectType(a)
 	projects.Delete = func(c *client.Client, ctx context.Context, name string) error {
-		return deleteProject(a, c, ctx, name, force)
+		return deleteProject(a, c, ctx, name, force, yes)
 	}
 	cmds := projects.CommonCommands()
 	for _, cmd := range cmds {
 		if cmd.Name() == "delete" {
 			cmd.Flags().BoolVarP(&force, "force", "f", false, "Delete the project and all its contents; prompts on a terminal")
+			cmd.Flags().BoolVar(&yes, "yes", false, "Do not prompt for confirmation")
 			cmd.Example += "\n" + projects.Example("delete", "--force")
 		}
 	}
@@ -99,11 +101,14 @@ func createCommand(a *cli.App) *cobra.Command {
 
 // deleteProject deletes a project, including its content if force is set. If it was the current project, the client
 // switches to the default project.
-func deleteProject(a *cli.App, c *client.Client, ctx context.Context, name string, force bool) error {
+func deleteProject(a *cli.App, c *client.Client, ctx context.Context, name string, force, yes bool) error {
 	remove := c.DeleteProject
 	if force {
 		remove = c.DeleteProjectWithAll
-		if a.StdinIsTerminal {
+		if err := printContents(ctx, a, c, name); err != nil {
+			return err
+		}
+		if a.StdinIsTerminal && !yes {
 			question := fmt.Sprintf("Remove %s and everything it contains (instances, images, profiles, volumes)? (yes/no): ", name)
 			if err := a.Confirm(ctx, question, "Nothing was deleted"); err != nil {
 				return err
@@ -117,6 +122,31 @@ func deleteProject(a *cli.App, c *client.Client, ctx context.Context, name strin
 		return nil
 	}
 	return switchProject(a, api.DefaultProject)
+}
+
+// printContents names the instances and volumes of a project on stderr.
+func printContents(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+	project, _, err := c.Project(ctx, name)
+	if err != nil || name == api.DefaultProject { // the deletion of the default project is refused
+		return err
+	}
+	var list strings.Builder
+	for _, used := range project.UsedBy {
+		u, err := url.Parse(used)
+		if err != nil {
+			continue
+		}
+		switch parts := strings.Split(u.Path, "/"); {
+		case len(parts) == 4 && parts[2] == "instances":
+			fmt.Fprintf(&list, "  instance %s\n", parts[3])
+		case len(parts) == 7 && parts[2] == "storage-pools" && parts[5] == "custom":
+			fmt.Fprintf(&list, "  volume %s (pool %s)\n", parts[6], parts[3])
+		}
+	}
+	if list.Len() > 0 {
+		fmt.Fprintf(a.Stderr, "Deleting project %s permanently deletes:\n%s", name, list.String())
+	}
+	return nil
 }
 
 // switchProject saves the current project of the connected remote.

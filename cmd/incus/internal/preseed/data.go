@@ -1,0 +1,67 @@
+package preseed
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/clusterops"
+)
+
+// announceLosses names the volumes and records that a join may delete. It leaves refusals to the daemon.
+func announceLosses(ctx context.Context, a *cli.App, c *client.Client, put *api.ClusterPut) error {
+	local, err := clusterops.DataOf(ctx, c, "")
+	if err != nil {
+		return err
+	}
+	local.Volumes = slices.DeleteFunc(local.Volumes, func(v api.DataItem) bool { return v.Unknown })
+	if len(local.Volumes) == 0 && !put.DiscardMissing {
+		return nil
+	}
+	server, _, err := c.Server(ctx)
+	if err != nil {
+		return err
+	}
+	certificate, err := cli.ParseCertificate(put.ClusterCertificate)
+	if err != nil {
+		return err
+	}
+	report, err := a.Preflight(ctx, put.ClusterAddress, certificate, api.JoinRequest{
+		Token: put.ClusterToken, Password: api.Secret(put.ClusterPassword), Name: put.ServerName, Certificate: server.Environment.Certificate,
+	})
+	if err != nil {
+		return nil
+	}
+	if !Returns(server, local, report) && !server.Environment.ServerClustered && len(local.Instances) == 0 {
+		clusterops.PrintData(a, "Joining a cluster permanently deletes", local)
+	}
+	for _, e := range report.Entities {
+		if put.DiscardMissing && len(e.Contents) > 0 {
+			fmt.Fprintf(a.Stderr, "If this server lacks storage pool %q, the join deletes the records of: %s\n", e.Name, strings.Join(e.Contents, ", "))
+		}
+	}
+	return nil
+}
+
+// Returns reports whether a server with the resources local keeps its data when it joins the cluster of report.
+func Returns(server *api.Server, local *api.MemberData, report *api.JoinReport) bool {
+	return report.Replacement && (server.Environment.ServerClustered || slices.ContainsFunc(report.Entities, func(e api.JoinEntity) bool { return Has(local, e) }))
+}
+
+// Has reports whether a cluster's pool or network is among the resources local.
+func Has(local *api.MemberData, e api.JoinEntity) bool {
+	return slices.ContainsFunc(slices.Concat(local.Pools, local.Networks), func(d api.DataItem) bool { return d.ID == e.ID })
+}
+
+// awaitJoin waits for a join, and names the data on the server that the cluster has no records of.
+func awaitJoin(ctx context.Context, a *cli.App, c *client.Client, op *api.Operation) error {
+	if _, err := a.WaitBounded(ctx, c, op, "Joining cluster"); err != nil {
+		return err
+	}
+	clusterops.ReportUnknown(ctx, a, c)
+	return nil
+}

@@ -1,0 +1,258 @@
+package clustertest_test
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"incusd/api"
+	"incusd/internal/clustertest"
+	"incusd/internal/join"
+)
+
+func launchOn(s *clustertest.Server, name string) {
+	s.C.T.Helper()
+	if err := s.Run(s.C.Context(), "POST", "/1.0/instances?target="+s.Host, emptyInstance(name)); err != nil {
+		s.C.T.Fatal(err)
+	}
+}
+
+// returnToken waits until by can issue a replacement token for name.
+func returnToken(by *clustertest.Server, name string) (text string) {
+	by.C.T.Helper()
+	by.C.Eventually("a replacement token is issued", func() error {
+		var op api.Operation
+		if err := by.Do(by.C.Context(), "POST", "/1.0/cluster/members", api.ClusterMembersPost{ServerName: name, Replace: true}, &op); err != nil {
+			return err
+		}
+		for _, t := range by.View().Tokens() {
+			if t.Name == name && t.Ended == "" {
+				text = (&api.ClusterMemberJoinToken{ServerName: name, Fingerprint: t.Fingerprint, Addresses: t.Addresses, Secret: t.Secret}).String()
+			}
+		}
+		return nil
+	})
+	return text
+}
+
+// A disaster leaves m2 running outside its cluster, and returns a member of the cluster that it must return to.
+var disasters = map[string]func(c *clustertest.Cluster, m1, m2, m3 *clustertest.Server) *clustertest.Server{
+	"recovery": func(c *clustertest.Cluster, m1, m2, m3 *clustertest.Server) *clustertest.Server {
+		c.RequireConverged()
+		m2.Kill()
+		m3.Kill()
+		recoverOn(c, m1)
+		m2.MustStart()
+		c.Eventually("m2 is fenced", func() error { return wantReason(set(m2, "user.y", "1"), api.MemberFenced) })
+		return m1
+	},
+	"restore": func(c *clustertest.Cluster, m1, m2, m3 *clustertest.Server) *clustertest.Server {
+		restored := restoreWithout(c, m1, m2, m3)
+		m2.MustStart()
+		return restored
+	},
+	"restore beside the old quorum": func(c *clustertest.Cluster, m1, m2, m3 *clustertest.Server) *clustertest.Server {
+		restored := restoreWithout(c, m1, m2, m3)
+		m2.MustStart()
+		m3.MustStart()
+		c.Eventually("the old cluster works", func() error { return set(m2, "user.y", "1") })
+		return restored
+	},
+}
+
+// restoreWithout kills the servers, and restores a backup as m1 on a new one.
+func restoreWithout(c *clustertest.Cluster, servers ...*clustertest.Server) *clustertest.Server {
+	c.T.Helper()
+	backup, err := servers[0].Backup(c.Context())
+	if err != nil {
+		c.T.Fatal(err)
+	}
+	for _, s := range servers {
+		s.Kill()
+	}
+	fresh := c.AddServer()
+	if err := fresh.Restore(c.Context(), backup, "m1", fresh.Address()); err != nil {
+		c.T.Fatal(err)
+	}
+	return fresh
+}
+
+// withInstanceOnM2 returns three voters, of which m2 runs c1 and has a volume and a network.
+func withInstanceOnM2(t *testing.T, prepare func(string) []func(*clustertest.Server)) (c *clustertest.Cluster, m1, m2, m3 *clustertest.Server) {
+	t.Helper()
+	c = withContainers(t, 3, prepare)
+	withRoles(c, voters("m1", "m2", "m3"))
+	all := c.Servers()
+	launchOn(all[1], "c1")
+	if err := all[1].Do(c.Context(), "POST", "/1.0/storage-pools/local/volumes/custom?target=m2", api.StorageVolumesPost{Name: "v1"}, nil); err != nil {
+		t.Fatal(err)
+	}
+	return c, all[0], all[1], all[2]
+}
+
+// forbidLosses fails the test if the server deletes or recreates anything, or stops a container.
+func forbidLosses(s *clustertest.Server) {
+	s.Hardware.FailOn(func(action, thing string) error {
+		if action == "delete" || action == "create" {
+			s.C.T.Errorf("%s %s on %s", action, thing, s.Host)
+		}
+		return nil
+	})
+	s.Containers.FailOn(func(action, thing string) error {
+		if action == "kill" || action == "stop" || action == "start" {
+			s.C.T.Errorf("%s %s on %s", action, thing, s.Host)
+		}
+		return nil
+	})
+}
+
+func requireReturned(c *clustertest.Cluster, member, m2 *clustertest.Server) {
+	c.T.Helper()
+	c.Eventually("m2 has its instance and volume", func() error {
+		var data api.MemberData
+		var i api.Instance
+		err := errors.Join(
+			member.Do(c.Context(), "GET", "/internal/cluster/data?member=m2", nil, &data),
+			member.Do(c.Context(), "GET", "/1.0/instances/c1", nil, &i),
+			member.Do(c.Context(), "PATCH", "/1.0/storage-pools/local/volumes/custom/v1", map[string]any{"config": map[string]string{"user.x": "1"}}, nil),
+		)
+		if err == nil && (len(data.Instances) != 1 || len(data.Volumes) != 1 || i.Status != "Running" || i.Location != "m2") {
+			err = errors.New(data.Describe() + i.Status + " on " + i.Location)
+		}
+		return errors.Join(err, runs(m2, "c1"))
+	})
+}
+
+func TestServerReturnsWithItsRunningInstance(t *testing.T) {
+	for name, disaster := range disasters {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			virtual(t, func(t *testing.T) {
+				c, m1, m2, m3 := withInstanceOnM2(t, unprepared)
+				forbidLosses(m2)
+				member := disaster(c, m1, m2, m3)
+
+				err := m2.Join(c.Context(), member.MustToken("other"))
+				if err == nil || !strings.Contains(err.Error(), "only join with a replacement token") {
+					t.Errorf("join with an ordinary token: %v", err)
+				}
+				if err := m2.Join(c.Context(), returnToken(member, "m3")); !errors.Is(err, api.TokenWrongName) {
+					t.Errorf("join with the token of another member: %v", err)
+				}
+				if err := m2.Join(c.Context(), returnToken(member, "m2")); err != nil {
+					t.Fatal(err)
+				}
+				requireReturned(c, member, m2)
+				if i, _ := member.View().InstanceNamed("default", "c1"); i.Generation != 1 {
+					t.Errorf("generation %d", i.Generation)
+				}
+			})
+		})
+	}
+}
+
+func TestReturnSurvivesACrashAtEachStep(t *testing.T) {
+	for _, point := range []string{join.PointAdmitted, join.PointBuilt, join.PointActivated, join.PointFinished} {
+		t.Run(point, func(t *testing.T) {
+			t.Parallel()
+			virtual(t, func(t *testing.T) {
+				trap := newTrap(point)
+				trap.armed.Store(false)
+				c, m1, m2, m3 := withInstanceOnM2(t, trapOn("m2", trap))
+				forbidLosses(m2)
+				member := disasters["recovery"](c, m1, m2, m3)
+				token, done := returnToken(member, "m2"), make(chan error)
+				trap.armed.Store(true)
+				go func() { done <- m2.Join(c.Context(), token) }()
+				<-trap.caught
+				killHeld(c, m2, trap.release)
+				<-done
+				m2.MustStart()
+				if err := m2.Join(c.Context(), token); err != nil && !errors.Is(err, api.AlreadyClustered) {
+					t.Fatal(err)
+				}
+				requireReturned(c, member, m2)
+			})
+		})
+	}
+}
+
+func TestForciblyRemovedServerReturnsAndKeepsWhatTheClusterLacks(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c, m1, m2, _ := withInstanceOnM2(t, unprepared)
+		forbidLosses(m2)
+		m2.Kill()
+		c.Eventually("m2 is removed", func() error { return m1.Do(c.Context(), "DELETE", "/1.0/cluster/members/m2?force=1", nil, nil) })
+		if err := m1.Do(c.Context(), "DELETE", "/1.0/storage-pools/local", nil, nil); err != nil {
+			t.Fatal(err)
+		}
+		m2.MustStart()
+		if err := m2.Join(c.Context(), returnToken(m1, "m2")); err != nil {
+			t.Fatal(err)
+		}
+		m2.Stop()
+		m2.MustStart()
+		var data api.MemberData
+		if err := m2.Do(c.Context(), "GET", "/internal/cluster/data", nil, &data); err != nil || len(data.Pools) != 1 || !data.Pools[0].Unknown {
+			t.Errorf("m2 has %+v (%v)", data, err)
+		}
+		if len(m2.Containers.Running()) != 1 || !slices.Contains(m2.Hardware.Things(), "storage-volume v1") {
+			t.Errorf("m2 runs %v and has %v", m2.Containers.Running(), m2.Hardware.Things())
+		}
+	})
+}
+
+func TestReplacementWithoutThePoolNeedsConfirmation(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c, m1, m2, _ := withInstanceOnM2(t, unprepared)
+		m2.Kill()
+		fresh := c.AddServer()
+		put := api.ClusterPut{Cluster: api.Cluster{Enabled: true}, ServerAddress: fresh.Address(), ClusterToken: returnToken(m1, "m2")}
+		err := fresh.Run(c.Context(), "PUT", "/1.0/cluster", put)
+		if !errors.Is(err, api.InUse) || !strings.Contains(err.Error(), "instance c1, volume v1") || len(fresh.Hardware.Things()) > 0 {
+			t.Fatalf("the join ended with %v, and created %v", err, fresh.Hardware.Things())
+		}
+		put.DiscardMissing = true
+		if err := fresh.Run(c.Context(), "PUT", "/1.0/cluster", put); err != nil {
+			t.Fatal(err)
+		}
+		if left := fresh.View().Instances(""); len(left) > 0 {
+			t.Errorf("%s is left", left[0].Name)
+		}
+	})
+}
+
+func TestMemberThatARestoreDroppedIsReportedUntilItIsRemoved(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c, m1, m2, m3 := withInstanceOnM2(t, unprepared)
+		s := restoreWithout(c, m1, m2, m3)
+		awaited := func() (names []string) {
+			var d api.Diagnosis
+			if err := s.Do(c.Context(), "GET", "/internal/cluster/doctor", nil, &d); err != nil {
+				t.Fatal(err)
+			}
+			for _, f := range d.Findings {
+				if f.Code == "not_returned" {
+					names = append(names, f.Members...)
+				}
+			}
+			return names
+		}
+		var i api.Instance
+		if err := s.Do(c.Context(), "GET", "/1.0/instances/c1", nil, &i); err != nil || i.Location != "m2" || !slices.Equal(awaited(), []string{"m2", "m3"}) {
+			t.Errorf("c1 is on %q (%v); the doctor awaits %v", i.Location, err, awaited())
+		}
+		if err := s.Do(c.Context(), "DELETE", "/1.0/cluster/members/m2", nil, nil); !errors.Is(err, api.InUse) {
+			t.Errorf("removal without force: %v", err)
+		}
+		for _, path := range []string{"m2?force=1", "m3"} {
+			if err := s.Do(c.Context(), "DELETE", "/1.0/cluster/members/"+path, nil, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if view := s.View(); len(awaited())+len(view.Instances(""))+len(view.Entities("storage-volume")) > 0 {
+			t.Errorf("rows are left; the doctor awaits %v", awaited())
+		}
+	})
+}
