@@ -90,7 +90,6 @@ func TestFullDiskLeavesListExecStopAndDeleteWorking(t *testing.T) {
 			l.must(os.Chmod(l.dir, 0o711))
 			h := hostOnOwnDisk(t, l, kind, "server1", "192.0.2.101")
 			h.incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
-			h.shrinkDisk(kind) // after the import, which insists on much free space
 			h.incus("storage", "create", "local", "dir")
 			h.incus("storage", "volume", "create", "local", "v")
 			h.incus("profile", "device", "add", "default", "root", "disk", "path=/", "pool=local")
@@ -106,6 +105,7 @@ func TestFullDiskLeavesListExecStopAndDeleteWorking(t *testing.T) {
 			})
 			h.incus("launch", "tiny", "a", "-n", "br0")
 			h.incus("launch", "tiny", "b", "-n", "br0")
+			h.shrinkDisk(kind) // only now: importing and unpacking an image leave a margin free
 			l.must(os.Mkdir(filepath.Join(h.state, "filler"), 0o700))
 			l.must(os.WriteFile(filepath.Join(h.state, "filler", "blocks"), nil, 0o600))
 
