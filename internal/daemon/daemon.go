@@ -241,7 +241,7 @@ func (d *Daemon) start() error {
 			return err
 		}
 		if d.ctx.Err() != nil {
-			return api.Errorf(api.ShuttingDown, "Stopped before everything was started")
+			return api.Errorf(api.ShuttingDown, "The daemon was stopped during startup")
 		}
 	}
 	close(d.started)

@@ -70,12 +70,12 @@ func mkdirAll(path string, mode os.FileMode) error {
 		return nil
 	}
 	if link, target := danglingLink(path); link != "" {
-		return api.Errorf(api.NotFound, "state directory: %s is a link to %s, which is not there", link, target).
-			WithHint("is the disk mounted? Else make that folder, or remove the link")
+		return api.Errorf(api.NotFound, "state directory: %s is a symbolic link to %s, which does not exist", link, target).
+			WithHint("check that the disk is mounted; otherwise create that directory, or remove the link")
 	}
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return api.Errorf(api.NotPermitted, "state directory: %v", err).WithHint("run incusd as root, or give it an INCUS_DIR in which this user may write")
+		return api.Errorf(api.NotPermitted, "state directory: %v", err).WithHint("run incusd as root, or set INCUS_DIR to a directory that this user can write")
 	case raftstore.IsDiskFull(err):
 		return api.Errorf(api.DiskFull, "state directory: %v", err)
 	}

@@ -88,7 +88,7 @@ func TestDeadLinkIsNamed(t *testing.T) {
 	}
 	for path, link := range map[string]string{state: state, filepath.Join(state, "one"): state, stores: filepath.Join(stores, "database")} {
 		err := Paths{Dir: path}.prepare()
-		if !errors.Is(err, api.NotFound) || !strings.Contains(err.Error(), link+" is a link to "+gone+", which is not there") {
+		if !errors.Is(err, api.NotFound) || !strings.Contains(err.Error(), link+" is a symbolic link to "+gone+", which does not exist") {
 			t.Errorf("%s: %v", path, err)
 		}
 	}

@@ -198,7 +198,7 @@ func (e damageError) Error() string { return e.what }
 
 func damaged(path string, what any) error {
 	return api.Errorf(api.StoreDamaged, "The local store %s is damaged: %v", path, what).
-		WithHint("stop incusd, and move its INCUS_DIR to another place, since volumes may be in it. If other members are left, start it and let it join anew with a token of: incus cluster replace NAME. An older copy of the file is for a server that is alone: a member's has forgotten votes that count")
+		WithHint("stop incusd, and move its INCUS_DIR to another place, since volumes may be in it. If other members remain, start it and rejoin with a token from: incus cluster replace NAME. Restore an older copy of the file only on a standalone server: a member would lose its votes")
 }
 
 // explain gives an error of bbolt or of the operating system its reason code.
@@ -233,7 +233,7 @@ func read(tx *bolt.Tx) (contents, error) {
 			tx.DB().Path(), format, buildinfo.Version(), Format)
 	}
 	if size, err := os.Stat(tx.DB().Path()); err == nil && size.Size() < tx.Size() {
-		return data, damageError{fmt.Sprintf("it is cut off: %d bytes of %d", size.Size(), tx.Size())}
+		return data, damageError{fmt.Sprintf("it is truncated: %d bytes of %d", size.Size(), tx.Size())}
 	}
 	return data, errors.Join(
 		getOptional(tx, keyCurrent, &data.current),
@@ -323,7 +323,7 @@ func remove(tx *bolt.Tx, bucket, key string) error {
 func decode(bucket, key string, data []byte, into any) error {
 	var r record
 	if err := json.Unmarshal(data, &r); err != nil {
-		return damageError{fmt.Sprintf("%s/%s is no record: %v", bucket, key, err)}
+		return damageError{fmt.Sprintf("%s/%s is not a valid record: %v", bucket, key, err)}
 	}
 	if sum := crc32.Checksum(r.Data, castagnoli); sum != r.Sum {
 		return damageError{fmt.Sprintf("%s/%s has the checksum %08x, expected %08x", bucket, key, sum, r.Sum)}

@@ -94,7 +94,7 @@ func (s *Store) tidy() error {
 		return shrunk
 	}
 	if err := errors.Join(err, shrunk); err != nil {
-		s.cfg.Logger.Warn("the replicated store keeps files that are larger than they need to be", "err", err)
+		s.cfg.Logger.Warn("cannot compact the files of the replicated store", "err", err)
 	}
 	return nil
 }

@@ -46,7 +46,7 @@ func openDisk(cfg *Config) (*disk, error) {
 	d := &disk{dir: cfg.Dir}
 	if cfg.Create {
 		if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-			return nil, diskError("make the folder of the store", err)
+			return nil, diskError("create the directory of the store", err)
 		}
 		if err := verifyBegun(logFile(cfg.Dir)); err != nil {
 			return nil, err
@@ -62,7 +62,7 @@ func openDisk(cfg *Config) (*disk, error) {
 		return nil, errors.Join(err, d.close())
 	}
 	if err := errors.Join(d.snapshots.sweep(), sweepShrunk(logFile(cfg.Dir))); err != nil {
-		cfg.Logger.Warn("an unfinished file was not removed", "err", err)
+		cfg.Logger.Warn("cannot remove an incomplete file", "err", err)
 	}
 	// The directory may be new, or the previous process may have renamed the log or a snapshot without syncing it.
 	if err := syncDirs(cfg.Dir); err != nil {
