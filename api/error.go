@@ -3,6 +3,7 @@ package api
 import (
 	"errors"
 	"fmt"
+	"syscall"
 )
 
 // An Error is a user-facing error: a reason code, a message and a hint. It has the same form on the wire and in the
@@ -57,7 +58,7 @@ func (e *Error) NextStep() string {
 }
 
 // AsError returns the refusal in err. If err has none, AsError returns one with the reason Internal and the text of
-// err, so that every failure has a reason code.
+// err, so that every failure has a reason code. The reason is DiskFull if the system reported a lack of space.
 func AsError(err error) *Error {
 	var e *Error
 	if errors.As(err, &e) {
@@ -71,6 +72,9 @@ func AsError(err error) *Error {
 	var r Reason
 	if errors.As(err, &r) {
 		return &Error{Reason: r, Message: err.Error()}
+	}
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		return &Error{Reason: DiskFull, Message: err.Error(), Hint: "free space on that disk, then try again"}
 	}
 	return &Error{Reason: Internal, Message: err.Error()}
 }

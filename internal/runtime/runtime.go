@@ -29,6 +29,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/durable"
 	"incusd/internal/keyedmutex"
 )
 
@@ -152,6 +153,9 @@ func (r *Runtime) lxcName(name string) string {
 // lxcDir is where LXC writes a container's AppArmor profile.
 func (r *Runtime) lxcDir(name string) string { return filepath.Join(lxcPath, r.lxcName(name)) }
 
+// minFree is the free space in bytes below which a failed start is attributed to the disk. LXC cannot log that cause.
+const minFree = 1 << 20
+
 // Start starts a container and returns when its init runs. On failure, no process of the container remains, and the
 // error has the cause. Starting a running container is an error, and does not affect it.
 func (r *Runtime) Start(ctx context.Context, s Spec) error {
@@ -187,6 +191,8 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 	err = r.launch(ctx, s.Name)
 	if err == nil {
 		err = s.Syscalls.check(r.path(s.Name, "lxc.log"))
+	} else if space, statErr := durable.SpaceOf(r.path(s.Name)); statErr == nil && (space.Free < minFree || space.NoInodes) {
+		err = api.Errorf(api.DiskFull, "No space left on the disk that holds %s (%v)", r.path(s.Name), err)
 	} else if r.lacksIDMapping(s) {
 		err = api.Errorf(api.DriverUnavailable, "The file system of the container's storage pool does not support idmapped mounts").
 			WithHint("ZFS needs version 2.2, which Debian 12 has in bookworm-backports; or use a pool on btrfs, LVM, ext4 or XFS")

@@ -18,7 +18,7 @@ func hostOnOwnDisk(t *testing.T, l *lab, kind, name, address string) *host {
 	t.Helper()
 	state, image := filepath.Join(l.dir, name), filepath.Join(l.dir, name+".img")
 	l.must(os.Mkdir(state, 0o711))
-	steps := [][]string{{"mount", "-t", "tmpfs", "-o", "size=2g,nr_inodes=3000,mode=711", "tmpfs", state}}
+	steps := [][]string{{"mount", "-t", "tmpfs", "-o", "size=2g,nr_inodes=8000,mode=711", "tmpfs", state}}
 	switch kind {
 	case "ext4":
 		steps = [][]string{{"mkfs.ext4", "-q", "-b", "4096", "-m", "0", image, "2G"}, {"mount", "-o", "loop", image, state}}
@@ -152,6 +152,10 @@ func TestFullDiskLeavesListExecStopAndDeleteWorking(t *testing.T) {
 			}
 			full("exec", "a", "--", "true")
 			full("stop", "b")
+			h.takeSpace(kind == "tmpfs")
+			if _, said, err := h.exec("", "incus", "start", "b"); err != nil && !strings.Contains(said, "Hint: free ") {
+				t.Errorf("a failed start does not name the remedy: %s", said)
+			}
 			full("stop", "--force", "a")
 			full("storage", "volume", "delete", "local", "v")
 			full("image", "delete", "tiny")

@@ -106,7 +106,7 @@ var allowed = map[string][]string{
 	"internal/network":    {"internal/support", "internal/keyedmutex", "api"},
 	"internal/operations": {"api"},
 	"internal/resources":  {"api"},
-	"internal/runtime":    {"internal/keyedmutex", "api"},
+	"internal/runtime":    {"internal/durable", "internal/keyedmutex", "api"},
 	"simplestreams":       {"api"},
 	"internal/storage":    {"internal/durable", "internal/support", "internal/archive", "internal/keyedmutex", "api"},
 	"internal/trust":      {"internal/durable", "endorsement", "api"},
