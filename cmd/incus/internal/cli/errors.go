@@ -74,7 +74,7 @@ func (e ExitError) Error() string { return "the reason was said" }
 func (a *App) NotFoundf(format string, args ...any) error {
 	text := fmt.Sprintf(format, args...)
 	if a.stale != nil {
-		return Errorf(a.stale.Reason, "%v: this member does not know whether it exists (%s)", a.stale.Reason, text)
+		return Errorf(a.stale.Reason, "%v: this member cannot confirm that the object exists (%s)", a.stale.Reason, text)
 	}
 	return errors.New(text)
 }

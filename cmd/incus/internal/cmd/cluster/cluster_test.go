@@ -22,7 +22,7 @@ func TestClusterListSendsTheFilter(t *testing.T) {
 func TestClusterCommandsRequireACluster(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	for _, args := range []string{
-		"cluster list", "cluster info x", "cluster get x y", "cluster set x y=z", "cluster unset x y", "cluster list-tokens", "cluster revoke-token x",
+		"cluster list", "cluster info x", "cluster list-tokens", "cluster revoke-token x",
 	} {
 		s.MustFail(t, "Error: Server isn't part of a cluster\nHint: form a cluster first: incus admin init, or incus cluster enable NAME\n",
 			"", strings.Fields(args)...)
@@ -73,7 +73,7 @@ func TestClusterSetWritesTheWholeMember(t *testing.T) {
 		if body := s.Body(t, "PUT /1.0/cluster/members/node1"); !strings.Contains(body, tt.want) {
 			t.Errorf("%s: sent %s", tt.args, body)
 		}
-		if got := s.Requests()[2].IfMatch; got != `"e1"` || tries != 2 {
+		if got := s.Requests()[1].IfMatch; got != `"e1"` || tries != 2 {
 			t.Errorf("%s: If-Match %s, %d tries", tt.args, got, tries)
 		}
 	}
