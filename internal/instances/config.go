@@ -68,7 +68,7 @@ type Volumes interface {
 	CheckAvailable(ctx context.Context, p storage.Pool) error
 	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
-	SupportsSnapshots(p storage.Pool) bool
+	AtomicSnapshots(p storage.Pool) bool
 	SendVolume(ctx context.Context, p storage.Pool, v storage.Volume, to io.Writer, release func()) error
 	ReceiveVolume(ctx context.Context, p storage.Pool, v storage.Volume, from io.Reader) error
 	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)

@@ -53,7 +53,7 @@ func (s *runnerSet) readLock(ctx context.Context, id string) (*readLock, error) 
 // whether the volume can be read consistently.
 func (l *readLock) quiesce(ctx context.Context, pool storage.Pool, allowInconsistent bool) (consistent bool, err error) {
 	status, err := l.r.status(l.r.id)
-	if err != nil || status == api.Stopped || l.r.cfg.Volumes.SupportsSnapshots(pool) {
+	if err != nil || status == api.Stopped || l.r.cfg.Volumes.AtomicSnapshots(pool) {
 		return true, err
 	}
 	if allowInconsistent && status != api.Frozen {

@@ -38,7 +38,7 @@ type Manager struct {
 	records keyedmutex.Mutex // by pool name; never held together with one of volumes
 
 	available   sync.Map // the names of the drivers that have passed CheckDriver
-	snapshots   sync.Map // the IDs of the temporary snapshots in use
+	temporary   sync.Map // the IDs of the temporary snapshots in use
 	mountErrors sync.Map // the error of the last MountPool, by Pool.key
 
 	probing    sync.Mutex // guards the fields below

@@ -114,7 +114,7 @@ func (m *Manager) MountPool(ctx context.Context, p Pool) error {
 		if err := d.CheckPresent(ctx, p); err != nil {
 			return err
 		}
-		m.sweepSnapshots(ctx, d, p)
+		m.sweepTemporary(ctx, d, p)
 		return nil
 	})
 }

@@ -11,7 +11,7 @@ import (
 
 // SendVolume writes the files of a volume as a stream for ReceiveVolume, which may use another pool, driver or host.
 //
-// If the pool SupportsSnapshots, it sends a temporary snapshot and calls release as soon as changes to the volume no
+// If the pool has AtomicSnapshots, it sends a temporary snapshot and calls release as soon as changes to the volume no
 // longer affect the stream. Otherwise it never calls release. A running container can then make the stream inconsistent,
 // but cannot make it include files from outside the volume.
 func (m *Manager) SendVolume(ctx context.Context, p Pool, v Volume, w io.Writer, release func()) error {
@@ -19,8 +19,8 @@ func (m *Manager) SendVolume(ctx context.Context, p Pool, v Volume, w io.Writer,
 		return err
 	}
 	return m.usePool(ctx, p, func(d driver) error {
-		if m.SupportsSnapshots(p) {
-			return m.withSnapshot(ctx, d, p, v, func(dir string) error {
+		if m.AtomicSnapshots(p) {
+			return m.withTemporarySnapshot(ctx, d, p, v, func(dir string) error {
 				release()
 				return archive.Send(ctx, dir, w)
 			})

@@ -29,7 +29,7 @@ func TestConformanceSendExcludesChangesAfterRelease(t *testing.T) {
 				t.Errorf("while it is sent, the pool has the images %v, %v", images, err)
 			}
 		}))
-		if free != m.SupportsSnapshots(p) {
+		if free != m.AtomicSnapshots(p) {
 			t.Errorf("released: %v", free)
 		}
 		if after := remainingVolumes(t, m, p); len(after) != len(before) {
@@ -82,7 +82,7 @@ func TestConformanceMountingAPoolDeletesOnlyAbandonedSnapshots(t *testing.T) {
 		mountPath(t, m, p, v)
 		before := remainingVolumes(t, m, p)
 		// Every release has used these names.
-		for _, abandoned := range []Volume{{Kind: kindSnapshot, ID: "copy-WHOLE"}, {Kind: kindSnapshot, ID: "copy-HALF", staged: true}} {
+		for _, abandoned := range []Volume{{Kind: kindTemporary, ID: "copy-WHOLE"}, {Kind: kindTemporary, ID: "copy-HALF", staged: true}} {
 			must(t, d.(Snapshotter).Snapshot(ctx, p, v, abandoned))
 			_, err := d.MountVolume(ctx, p, abandoned)
 			must(t, err)

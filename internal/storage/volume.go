@@ -19,8 +19,8 @@ const (
 	KindContainer
 	// KindImage is an unpacked image, from which container volumes are cloned.
 	KindImage
-	// kindSnapshot is a temporary snapshot of another volume; see withSnapshot.
-	kindSnapshot
+	// kindTemporary is a temporary snapshot of another volume; see withTemporarySnapshot.
+	kindTemporary
 	// kindRecords is the volume with the pool's records; see recordVolume.
 	kindRecords
 )
@@ -150,7 +150,7 @@ func (v Volume) config(p Pool) map[string]string {
 
 // quota returns the limit in bytes of a volume that shares its pool's file system, or 0 if it has none.
 func (v Volume) quota(p Pool) (uint64, error) {
-	if v.isBlock() || v.Kind == KindImage || v.Kind == kindSnapshot {
+	if v.isBlock() || v.Kind == KindImage || v.Kind == kindTemporary {
 		return 0, nil
 	}
 	return sizeOf(v.config(p), "size")

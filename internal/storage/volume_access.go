@@ -73,7 +73,7 @@ func listIDs(ctx context.Context, d VolumeDriver, p Pool, kind Kind) ([]string, 
 	names, err := d.ListVolumes(ctx, p, Volume{Kind: kind}.dir())
 	var ids []string
 	for _, name := range names {
-		if strings.HasPrefix(name, snapshotPrefix) == (kind == kindSnapshot) {
+		if strings.HasPrefix(name, temporaryPrefix) == (kind == kindTemporary) {
 			ids = append(ids, strings.TrimSuffix(name, stagingSuffix))
 		}
 	}

@@ -59,7 +59,7 @@ func requireFilesystem(volumes ...Volume) error {
 // CloneVolume is like CreateVolume, but copies the files of another volume in the same pool. It fails with api.NotFound
 // if that is missing.
 //
-// Unless the pool SupportsSnapshots, containers that use the source must be stopped or frozen: the files are copied one
+// Unless the pool has AtomicSnapshots, containers that use the source must be stopped or frozen: the files are copied one
 // by one, and a running process could redirect the copy out of the volume.
 func (m *Manager) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
 	if err := requireFilesystem(from, to); err != nil {

@@ -95,7 +95,7 @@ func checkOperations(t *testing.T, m *Manager, p Pool, volume func(name string) 
 		released = true
 		write(t, filepath.Join(mountPath(t, m, p, source), "rootfs", "late"))
 	}))
-	if released != m.SupportsSnapshots(p) {
+	if released != m.AtomicSnapshots(p) {
 		t.Errorf("released: %v", released)
 	}
 	must(t, m.DeleteVolume(ctx, p, source))

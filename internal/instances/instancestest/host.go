@@ -147,8 +147,8 @@ func (m *Host) CloneVolume(ctx context.Context, p storage.Pool, from, to storage
 	return m.CreateVolume(ctx, p, to, nil)
 }
 
-// SupportsSnapshots is false, so containers are frozen while they are copied.
-func (m *Host) SupportsSnapshots(storage.Pool) bool { return false }
+// AtomicSnapshots is false, so containers are frozen while they are copied.
+func (m *Host) AtomicSnapshots(storage.Pool) bool { return false }
 
 // SendVolume sends a short placeholder instead of files, in two writes.
 func (m *Host) SendVolume(ctx context.Context, p storage.Pool, r storage.Volume, to io.Writer, _ func()) error {
