@@ -85,6 +85,9 @@ func (s *sender) all(folder string) error {
 		return err
 	}
 	defer root.Close()
+	if err := s.top(root); err != nil {
+		return err
+	}
 	if err := s.folder(root, ""); err != nil {
 		return err
 	}
@@ -97,6 +100,22 @@ func (s *sender) all(folder string) error {
 		return errors.New("the files were deleted while they were sent")
 	}
 	return nil
+}
+
+// top sends the owner, mode and extended attributes of the top directory.
+func (s *sender) top(root *os.File) error {
+	var info unix.Stat_t
+	if err := unix.Fstat(int(root.Fd()), &info); err != nil {
+		return err
+	}
+	records, err := attributes(int(root.Fd()))
+	if err != nil {
+		return err
+	}
+	return s.send(item{Kind: entry, Head: &tar.Header{
+		Name: ".", Typeflag: tar.TypeDir, Mode: int64(info.Mode & 0o7777), Uid: int(info.Uid), Gid: int(info.Gid),
+		ModTime: time.Unix(info.Mtim.Unix()), PAXRecords: records,
+	}})
 }
 
 // folder sends what is in an open folder. at is its path within the tree.

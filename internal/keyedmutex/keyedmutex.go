@@ -42,6 +42,21 @@ func (m *Mutex) LockContext(ctx context.Context, key string) (unlock func(), err
 	}
 }
 
+// TryLock is like Lock, but fails instead of blocking.
+func (m *Mutex) TryLock(key string) (unlock func(), ok bool) {
+	e := m.ref(key)
+	select {
+	case e.held <- struct{}{}:
+		return func() {
+			<-e.held
+			m.unref(key, e)
+		}, true
+	default:
+		m.unref(key, e)
+		return nil, false
+	}
+}
+
 // RLock blocks until it holds the key together with any other readers. Lock waits for all of them.
 func (m *Mutex) RLock(key string) (unlock func()) {
 	e := m.ref(key)

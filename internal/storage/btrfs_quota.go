@@ -10,8 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"unsafe"
-
-	"golang.org/x/sys/unix"
 )
 
 // errNoQuotas reports that a btrfs does not account for the space of its subvolumes.
@@ -45,16 +43,16 @@ func (d *btrfsDriver) checkQuota(ctx context.Context, p Pool, v Volume, quota ui
 	if _, err := d.run(ctx, "btrfs", "filesystem", "sync", path); err != nil { // dirty data are not accounted for
 		return err
 	}
-	used, _, err := qgroupUsage(path)
+	used, _, err := qgroupUsage(path, "referenced")
 	if err != nil {
 		return err
 	}
 	return checkFits(v, used, quota)
 }
 
-// qgroupUsage returns the bytes that a subvolume references and its limit, or 0 if it has none. It fails with errNoQuotas
-// if quotas are disabled. It runs no tool, because a listing calls it for every container.
-func qgroupUsage(path string) (used, limit uint64, err error) {
+// qgroupUsage returns the "referenced" or "exclusive" bytes of a subvolume, and its limit, or 0 if it has none. It fails
+// with errNoQuotas if quotas are disabled. It runs no tool, because a listing calls it for every container.
+func qgroupUsage(path, measure string) (used, limit uint64, err error) {
 	dir, err := os.Open(path)
 	if err != nil {
 		return 0, 0, err
@@ -83,7 +81,7 @@ func qgroupUsage(path string) (used, limit uint64, err error) {
 		return 0, 0, errNoQuotas
 	}
 	group := filepath.Join(groups, fmt.Sprintf("0_%d", lookup.tree))
-	used, err = readNumber(group, "referenced")
+	used, err = readNumber(group, measure)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -94,13 +92,6 @@ func qgroupUsage(path string) (used, limit uint64, err error) {
 	}
 	limit, err = readNumber(group, "max_referenced")
 	return used, limit, err
-}
-
-func ioctl(file *os.File, request uintptr, argument unsafe.Pointer) error {
-	if _, _, code := unix.Syscall(unix.SYS_IOCTL, file.Fd(), request, uintptr(argument)); code != 0 {
-		return code
-	}
-	return nil
 }
 
 func readNumber(dir, name string) (uint64, error) {

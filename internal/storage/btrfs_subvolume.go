@@ -7,10 +7,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
-	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/api"
 )
 
 // Programs in a container, such as Docker, create subvolumes in its volumes. btrfs neither includes those in a snapshot
@@ -23,26 +23,13 @@ func isSubvolumeRoot(path string) bool {
 	return unix.Lstat(path, &s) == nil && s.Ino == rootInode
 }
 
-// nested lists the subvolumes directly within a subvolume. The tool prints their paths relative to the top-level
-// subvolume, which need not be mounted.
-func (d *btrfsDriver) nested(ctx context.Context, path string) ([]string, error) {
-	shown, err := d.run(ctx, "btrfs", "subvolume", "show", path)
+func setReadOnly(path string) error {
+	subvolume, err := openDir(path)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	name, _, _ := strings.Cut(shown, "\n")
-	listed, err := d.run(ctx, "btrfs", "subvolume", "list", "-o", path)
-	if err != nil {
-		return nil, err
-	}
-	var found []string
-	for line := range strings.Lines(listed) {
-		_, inner, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " path ")
-		if below, ok := strings.CutPrefix(inner, strings.TrimSpace(name)+"/"); ok {
-			found = append(found, filepath.Join(path, below))
-		}
-	}
-	return found, nil
+	defer subvolume.Close()
+	return setFlags(subvolume, btrfsReadOnly)
 }
 
 // removeSubvolume removes a subvolume, if it exists, with its nested subvolumes.
@@ -53,89 +40,134 @@ func (d *btrfsDriver) removeSubvolume(ctx context.Context, path string) error {
 	if err := checkNoMounts(path); err != nil {
 		return err
 	}
-	_, cause := d.run(ctx, "btrfs", "subvolume", "delete", path)
-	if cause == nil {
-		return nil
-	}
-	// The kernel refuses to delete a subvolume that contains others.
-	nested, err := d.nested(ctx, path)
-	if err != nil || len(nested) == 0 {
-		return errors.Join(cause, err)
-	}
-	// A read-only subvolume keeps its children. If this call fails, the deletion reports the cause.
-	_, _ = d.run(ctx, "btrfs", "property", "set", "-f", path, "ro", "false")
-	for _, inner := range nested {
-		if err := d.removeSubvolume(ctx, inner); err != nil {
+	if isSubvolumeRoot(path) {
+		if err := d.removeNested(ctx, path); err != nil {
 			return err
 		}
 	}
-	_, err = d.run(ctx, "btrfs", "subvolume", "delete", path)
+	_, err := d.run(ctx, "btrfs", "subvolume", "delete", path)
 	return err
 }
 
-// snapshotNested replaces the placeholders of nested subvolumes in the snapshot to with snapshots of them.
-//
-// A running container can rearrange its directories meanwhile. Every path is therefore opened beneath the volume, and the
-// tool receives file descriptors.
-func (d *btrfsDriver) snapshotNested(ctx context.Context, from, to string) error {
-	nested, err := d.nested(ctx, from)
+func (d *btrfsDriver) removeNested(ctx context.Context, path string) error {
+	subvolume, err := openDir(path)
+	if err != nil {
+		return err
+	}
+	defer subvolume.Close()
+	nested, err := listNested(subvolume)
 	if err != nil || len(nested) == 0 {
 		return err
 	}
-	source, err := os.OpenRoot(from)
-	if err != nil {
+	if err := setFlags(subvolume, 0); err != nil { // a read-only subvolume keeps its children
 		return err
 	}
-	defer source.Close()
-	target, err := os.OpenRoot(to)
-	if err != nil {
-		return err
-	}
-	defer target.Close()
-	for len(nested) > 0 {
-		path, err := filepath.Rel(from, nested[0])
-		if err != nil {
+	for _, inner := range nested {
+		if err := d.removeSubvolume(ctx, filepath.Join(path, inner)); err != nil {
 			return err
 		}
-		inner, err := d.nested(ctx, nested[0])
-		if err != nil {
-			return err
-		}
-		if err := d.snapshotOne(ctx, source, target, path); err != nil {
-			return fmt.Errorf("copy the subvolume %s: %w", path, err)
-		}
-		nested = append(nested[1:], inner...)
 	}
 	return nil
 }
 
-// snapshotOne snapshots one nested subvolume. It skips one that was created after the snapshot of its parent.
-func (d *btrfsDriver) snapshotOne(ctx context.Context, source, target *os.Root, path string) error {
-	const emptyInode = 2 // BTRFS_EMPTY_SUBVOL_DIR_OBJECTID
-	info, err := target.Lstat(path)
+// snapshotTree snapshots a subvolume with its nested subvolumes, which keep their own read-only flags.
+func snapshotTree(from, to string, readOnly bool) error {
+	if !isSubvolumeRoot(from) {
+		return api.Errorf(api.Conflict, "'%s' is a plain directory, which btrfs cannot snapshot", from).
+			WithHint("copy it to another pool, or move its files into a subvolume of that name")
+	}
+	source, err := openDir(from)
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	parent, err := os.Open(filepath.Dir(to))
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	return snapshotInto(source, parent, filepath.Base(to), readOnly)
+}
+
+func snapshotInto(source, parent *os.File, name string, readOnly bool) error {
+	nested, err := listNested(source)
+	if err != nil {
+		return err
+	}
+	sourceReadOnly, err := isReadOnly(source)
+	if err != nil {
+		return err
+	}
+	// A snapshot that is read-only from the start saves a commit. That of a received subvolume would inherit its identity,
+	// however, and be confused with it by btrfs send.
+	if len(nested) == 0 && !(readOnly && sourceReadOnly) {
+		return createSnapshot(source, parent, name, readOnly)
+	}
+	if err := createSnapshot(source, parent, name, false); err != nil {
+		return err
+	}
+	target, err := openBeneath(parent, name)
+	if err != nil {
+		return err
+	}
+	defer target.Close()
+	for _, path := range nested {
+		if err := snapshotNested(source, target, path); err != nil {
+			return fmt.Errorf("copy the subvolume %s: %w", path, err)
+		}
+	}
+	if !readOnly {
+		return nil
+	}
+	return setFlags(target, btrfsReadOnly)
+}
+
+// snapshotNested replaces the placeholder of a nested subvolume in target, a snapshot of source, with a snapshot of it. It
+// skips a subvolume that has been moved or deleted since it was listed. A running container can rearrange the source
+// meanwhile, so the path is opened beneath it.
+func snapshotNested(source, target *os.File, path string) error {
+	placeholder, err := openBeneath(target, path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if s, ok := info.Sys().(*syscall.Stat_t); !ok || s.Ino != emptyInode {
-		return nil
+	defer placeholder.Close()
+	const emptyInode = 2 // BTRFS_EMPTY_SUBVOL_DIR_OBJECTID
+	var s unix.Stat_t
+	if err := unix.Fstat(int(placeholder.Fd()), &s); err != nil || s.Ino != emptyInode {
+		return err
 	}
-	subvolume, err := source.Open(path)
+	subvolume, err := openBeneath(source, path)
 	if err != nil {
 		return err
 	}
 	defer subvolume.Close()
-	parent, err := target.Open(filepath.Dir(path))
+	readOnly, err := isReadOnly(subvolume)
+	if err != nil {
+		return err
+	}
+	return graft(subvolume, target, path, readOnly)
+}
+
+// graft snapshots a subvolume to a path beneath target, where there may be an empty directory.
+func graft(subvolume, target *os.File, path string, readOnly bool) error {
+	parent, err := openBeneath(target, filepath.Dir(path))
 	if err != nil {
 		return err
 	}
 	defer parent.Close()
-	if err := target.Remove(path); err != nil {
+	fd := int(parent.Fd())
+	var before unix.Stat_t
+	if err := unix.Fstat(fd, &before); err != nil {
 		return err
 	}
-	fdPath := func(dir *os.File) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), dir.Fd()) }
-	_, err = d.run(ctx, "btrfs", "subvolume", "snapshot", fdPath(subvolume), filepath.Join(fdPath(parent), filepath.Base(path)))
-	return err
+	if err := unix.Unlinkat(fd, filepath.Base(path), unix.AT_REMOVEDIR); err != nil && !errors.Is(err, unix.ENOENT) {
+		return err
+	}
+	if err := snapshotInto(subvolume, parent, filepath.Base(path), readOnly); err != nil {
+		return err
+	}
+	return unix.UtimesNanoAt(fd, ".", []unix.Timespec{before.Atim, before.Mtim}, 0)
 }

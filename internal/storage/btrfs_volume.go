@@ -23,10 +23,13 @@ func (d *btrfsDriver) CreateVolume(ctx context.Context, p Pool, v Volume, fill F
 		_, err := d.run(ctx, "btrfs", "subvolume", "create", path)
 		return err
 	})
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
+	case v.Kind == KindSnapshot:
+		return setReadOnly(v.pathIn(d.root(p)))
 	}
-	return d.limitNew(ctx, p, v, fill == nil)
+	return d.limitNew(ctx, p, v, fill != nil)
 }
 
 func (d *btrfsDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
@@ -36,32 +39,28 @@ func (d *btrfsDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) 
 	return d.limitNew(ctx, p, to, false)
 }
 
-// Snapshot needs no syncfs, which would wait for the writes of other containers: the kernel has committed the snapshot
-// when the tool returns.
-func (d *btrfsDriver) Snapshot(ctx context.Context, p Pool, source, snapshot Volume) error {
+// Snapshot needs no syncfs, which would wait for the writes of other containers: the kernel flushes the source and commits
+// the snapshot.
+func (d *btrfsDriver) Snapshot(_ context.Context, p Pool, source, snapshot Volume) error {
 	root := d.root(p)
 	if err := createParentDir(root, snapshot); err != nil {
 		return err
 	}
-	if _, err := d.run(ctx, "btrfs", "subvolume", "snapshot", source.pathIn(root), snapshot.pathIn(root)); err != nil {
-		return err
-	}
-	if source.Kind == KindImage {
-		return nil // images have no nested subvolumes
-	}
-	return d.snapshotNested(ctx, source.pathIn(root), snapshot.pathIn(root))
+	return snapshotTree(source.pathIn(root), snapshot.pathIn(root), snapshot.Kind == KindSnapshot)
 }
 
-// limitNew sets the quota of a new volume, if it has one. An empty volume skips the costly check that its data fit.
-func (d *btrfsDriver) limitNew(ctx context.Context, p Pool, v Volume, empty bool) error {
+// limitNew sets the quota of a new volume, if it has one. uncommitted is set if it may have data that the kernel has not
+// accounted for, which takes a costly sync.
+func (d *btrfsDriver) limitNew(ctx context.Context, p Pool, v Volume, uncommitted bool) error {
 	quota, err := v.quota(p)
 	if err != nil || quota == 0 {
 		return err
 	}
-	if empty {
-		err = d.enableQuotas(ctx, p)
-	} else {
+	used, _, err := qgroupUsage(v.pathIn(d.root(p)), "referenced")
+	if uncommitted || errors.Is(err, errNoQuotas) {
 		err = d.checkQuota(ctx, p, v, quota)
+	} else if err == nil {
+		err = checkFits(v, used, quota)
 	}
 	if err != nil {
 		return err
@@ -77,13 +76,23 @@ func (d *btrfsDriver) MountVolume(_ context.Context, p Pool, v Volume) (string, 
 	return openDirectory(d.root(p), v)
 }
 
+func (d *btrfsDriver) UnmountVolume(context.Context, Pool, Volume) error { return nil }
+
+func (d *btrfsDriver) BlockPath(_ context.Context, p Pool, v Volume) (string, error) {
+	return findBlockFile(d.root(p), v)
+}
+
 // VolumeUsage is unknown until the first volume with a size enables quotas.
 func (d *btrfsDriver) VolumeUsage(_ context.Context, p Pool, v Volume) (used, total int64, err error) {
-	referenced, limit, err := qgroupUsage(v.pathIn(d.root(p)))
+	measure := "referenced"
+	if v.Kind == KindSnapshot {
+		measure = "exclusive"
+	}
+	bytes, limit, err := qgroupUsage(v.pathIn(d.root(p)), measure)
 	if errors.Is(err, errNoQuotas) {
 		return -1, 0, nil
 	}
-	return int64(referenced), int64(limit), err
+	return int64(bytes), int64(limit), err
 }
 
 func (d *btrfsDriver) PlanResize(ctx context.Context, p Pool, v Volume) (*Resize, error) {

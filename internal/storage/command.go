@@ -28,36 +28,45 @@ type runner func(ctx context.Context, name string, args ...string) (string, erro
 // execute is the runner for real tools. It uses no shell, and the C locale.
 func execute(ctx context.Context, name string, args ...string) (string, error) {
 	limit := commandTimeout
-	if name == "cp" || slices.Contains(args, sendReceive) {
+	if name == "cp" || name == "blkdiscard" || slices.Contains(args, sendReceive) {
 		limit = copyTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	cmd := command(ctx, name, args...)
+	var out, stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &stderr
+	if err := cmd.Run(); err != nil {
+		return "", toolError(ctx, name, stderr.String()+" "+out.String(), err)
+	}
+	return out.String(), nil
+}
+
+func command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	cmd.WaitDelay = time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // cancellation must also kill the tool's children
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	var out, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &stderr
-	err := cmd.Run()
-	switch {
-	case err == nil:
-		return out.String(), nil
-	case ctx.Err() != nil:
-		return "", fmt.Errorf("%s took too long: %w", name, ctx.Err())
+	return cmd
+}
+
+// toolError returns the error of a tool that has failed with this output.
+func toolError(ctx context.Context, name, output string, err error) error {
+	if ctx.Err() != nil {
+		return fmt.Errorf("%s took too long: %w", name, ctx.Err())
 	}
-	message := strings.Join(strings.Fields(stderr.String()+" "+out.String()), " ")
+	message := strings.Join(strings.Fields(output), " ")
 	if strings.Contains(message, "No space left on device") {
-		return "", fmt.Errorf("%s: %w", name, syscall.ENOSPC)
+		return fmt.Errorf("%s: %w", name, syscall.ENOSPC)
 	}
 	if outOfSpace.MatchString(message) {
-		return "", fmt.Errorf("%s: %s: %w", name, message, syscall.ENOSPC)
+		return fmt.Errorf("%s: %s: %w", name, message, syscall.ENOSPC)
 	}
 	if message == "" {
 		message = err.Error()
 	}
-	return "", fmt.Errorf("%s: %s", name, message)
+	return fmt.Errorf("%s: %s", name, message)
 }
 
 // outOfSpace matches the messages of ZFS and LVM about a full pool.

@@ -93,7 +93,7 @@ func checkDeletePool(t *testing.T, d driver, p Pool, kept string) {
 func TestZFSDestroysOnlyItsOwnDatasets(t *testing.T) {
 	t.Parallel()
 	get := "zfs get -H -s local -o value "
-	images, noInstances := get+"incus:made tank/x/images", []string{get + "incus:made tank/x/containers", get + "incus:made tank/x/deleted"}
+	images, noInstances := get+"incus:made tank/x/images", []string{get + "incus:made tank/x/containers", get + "incus:made tank/x/deleted", get + "incus:made tank/x/snapshots"}
 	existing := append([]string{get + "incus:pool tank/x", get + "incus:made tank/x"}, noInstances...)
 	for name, c := range map[string]struct {
 		answers map[string]string // the values of the properties
@@ -107,12 +107,12 @@ func TestZFSDestroysOnlyItsOwnDatasets(t *testing.T) {
 		},
 		"there before": {
 			answers: map[string]string{get + usedBy: "m1-id1", get + createdBy + " tank/x/custom": "m1-id1", images: "m1-id1"},
-			want: append(existing[:4:4], images, "zfs destroy -r tank/x/images", get+"incus:made tank/x/custom",
+			want: append(existing[:5:5], images, "zfs destroy -r tank/x/images", get+"incus:made tank/x/custom",
 				"zfs destroy -r tank/x/custom", "zfs inherit incus:pool tank/x"),
 		},
 		"there before, with a dataset of somebody else's": {
 			answers: map[string]string{get + usedBy: "m1-id1", images: "m1-id1"}, kept: "tank/x/custom",
-			want: append(existing[:4:4], images, "zfs destroy -r tank/x/images", get+"incus:made tank/x/custom", "zfs inherit incus:pool tank/x"),
+			want: append(existing[:5:5], images, "zfs destroy -r tank/x/images", get+"incus:made tank/x/custom", "zfs inherit incus:pool tank/x"),
 		},
 		"of another pool": {
 			answers: map[string]string{get + usedBy: "m1-id10", get + createdBy: "m1-id10"}, kept: "tank/x", want: []string{get + "incus:pool tank/x"},
@@ -121,7 +121,7 @@ func TestZFSDestroysOnlyItsOwnDatasets(t *testing.T) {
 		"not there": {fail: get, want: []string{get + "incus:pool tank/x"}},
 		"half of it": {
 			answers: map[string]string{get + usedBy: "m1-id1"}, fail: get + createdBy + " tank/x/",
-			want: append(existing[:4:4], images, get+"incus:made tank/x/custom", "zfs inherit incus:pool tank/x"),
+			want: append(existing[:5:5], images, get+"incus:made tank/x/custom", "zfs inherit incus:pool tank/x"),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -202,15 +202,12 @@ func TestForeignZFSVolumeIsKept(t *testing.T) {
 	must(t, d.CreateVolume(t.Context(), p, v, nil))
 	r.requireCalls(t, "zfs create -o incus:made=m1-id1 -o mountpoint=legacy local/custom/default_v",
 		"zfs set quota=1048576 refquota=none refreservation=none reservation=none local/custom/default_v")
+	const all = "zfs list -H -d 3 -t filesystem,volume,snapshot -o name local"
+	r.answers[all] = "local/custom/default_v\n"
 	if kept, err := d.DeleteVolume(t.Context(), p, v); err != nil || !strings.Contains(kept, "default_v") {
 		t.Errorf("kept %q, %v", kept, err)
 	}
-	r.requireCalls(t, "zfs get -H -s local -o value incus:made local/custom/default_v")
-	r.answers["zfs get"] = "m1-id1\n"
-	if kept, err := d.DeleteVolume(t.Context(), p, v); err != nil || kept != "" {
-		t.Errorf("kept %q, %v", kept, err)
-	}
-	r.requireCalls(t, "zfs get -H -s local -o value incus:made local/custom/default_v", "zfs destroy -r local/custom/default_v")
+	r.requireCalls(t, all, "zfs get -H -s local -o value incus:made local/custom/default_v")
 }
 
 func TestCommandsOfLVMForAnExistingGroup(t *testing.T) {
@@ -350,12 +347,13 @@ func TestForeignLVMVolumeIsKept(t *testing.T) {
 	if kept, err := d.DeleteVolume(t.Context(), p, v); err != nil || !strings.Contains(kept, "custom_default_a--b") {
 		t.Errorf("kept %q, %v", kept, err)
 	}
-	r.requireCalls(t, "lvs --noheadings -o lv_tags vg0/custom_default_a--b")
+	r.requireCalls(t, "lvs --noheadings -o lv_tags vg0/custom__default_a--b.begun", "lvs --noheadings -o lv_tags vg0/custom_default_a--b")
 	r.answers["lvs"] = "incus-m1-id1"
 	if kept, err := d.DeleteVolume(t.Context(), p, v); err != nil || kept != "" {
 		t.Errorf("kept %q, %v", kept, err)
 	}
-	r.requireCalls(t, "lvs --noheadings -o lv_tags vg0/custom_default_a--b", "lvremove --force vg0/custom_default_a--b")
+	r.requireCalls(t, "lvs --noheadings -o lv_tags vg0/custom__default_a--b.begun", "lvremove --force vg0/custom__default_a--b.begun",
+		"lvs --noheadings -o lv_tags vg0/custom_default_a--b", "lvremove --force vg0/custom_default_a--b")
 }
 
 func TestInterruptedLookupIsNotTakenForAbsence(t *testing.T) {
@@ -530,7 +528,7 @@ func TestCommandsOfZFSForInstances(t *testing.T) {
 		"zfs clone -o incus:made=m1-id1 -o mountpoint=legacy local/containers/1@copy-2 local/containers/2.begun", "zfs destroy -d local/containers/1@copy-2",
 		"zfs rename local/containers/2.begun local/containers/2")
 	// The deleted volumes of an earlier release are swept too.
-	const all, clones = "zfs list -H -d 3 -t filesystem,snapshot -o name local", "zfs list -H -r -t snapshot -s createtxg -o name,clones "
+	const all, clones = "zfs list -H -d 3 -t filesystem,volume,snapshot -o name local", "zfs list -H -r -t snapshot -s createtxg -o name,clones "
 	r.answers[all] = "local/deleted\nlocal/deleted/77\nlocal/deleted/78\n"
 	r.answers[clones+"local/deleted/77"] = "local/deleted/77@unpacked\tlocal/containers/2\n"
 	r.answers[clones+"local/deleted/78"] = "local/deleted/78@unpacked\t-\n"

@@ -65,6 +65,19 @@ func withPools(t *testing.T, variants []string, test func(t *testing.T, m *Manag
 	}
 }
 
+// deleteAll deletes the volumes and snapshots of a pool, if it is present.
+func deleteAll(m *Manager, p Pool) {
+	ctx := context.Background()
+	volumes, _ := m.Volumes(ctx, p)
+	snapshots, _ := m.Snapshots(ctx, p)
+	for _, id := range snapshots {
+		volumes = append(volumes, SnapshotVolume(id))
+	}
+	for _, v := range volumes {
+		_ = m.DeleteVolume(ctx, p, v)
+	}
+}
+
 // writeRandom writes and syncs a file that cannot be compressed.
 func writeRandom(path string, mib int64) error {
 	block := make([]byte, 1<<20)
@@ -100,9 +113,6 @@ func TestConformanceFullInstanceCanBeDeleted(t *testing.T) {
 }
 
 func TestConformanceVolumesSupportACLs(t *testing.T) {
-	// Version 2, and the entries user::rwx, user:7:r, group::, mask::r, other::.
-	const acl = "\x02\x00\x00\x00\x01\x00\x07\x00\xff\xff\xff\xff\x02\x00\x04\x00\x07\x00\x00\x00\x04\x00\x00\x00\xff\xff\xff\xff" +
-		"\x10\x00\x04\x00\xff\xff\xff\xff\x20\x00\x00\x00\xff\xff\xff\xff"
 	withRealPools(t, func(t *testing.T, m *Manager, p Pool) {
 		v := Volume{ID: "v1", Project: "default", Name: "v", ContentType: api.VolumeFilesystem, Config: map[string]string{"size": "32MiB"}}
 		must(t, errors.Join(m.CreateVolume(t.Context(), p, v, nil), m.CreateVolume(t.Context(), p, ContainerVolume("1"), nil)))
@@ -110,7 +120,7 @@ func TestConformanceVolumesSupportACLs(t *testing.T) {
 		volume, err := m.MountVolume(t.Context(), p, v)
 		must(t, err)
 		for _, dir := range []string{volume, mountPath(t, m, p, ContainerVolume("1"))} {
-			must(t, unix.Setxattr(dir, "system.posix_acl_access", []byte(acl), 0))
+			must(t, unix.Setxattr(dir, "system.posix_acl_access", []byte(testACL), 0))
 		}
 	})
 }

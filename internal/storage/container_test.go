@@ -181,38 +181,25 @@ func TestCloneIncludesNestedSubvolumes(t *testing.T) {
 	})
 }
 
-// A process in the container replaces a directory with a symbolic link during the copy.
+// A process in the container replaces a directory with a symbolic link after the nested subvolumes have been listed.
 func TestCloneCannotBeRedirectedOutOfTheVolume(t *testing.T) {
-	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
-		if p.Driver != "btrfs" {
-			return
+	withPools(t, []string{"btrfs"}, func(t *testing.T, m *Manager, p Pool) {
+		open := func(id string) *os.File {
+			dir, err := openDir(mountPath(t, m, p, ContainerVolume(id)))
+			must(t, err)
+			t.Cleanup(func() { dir.Close() })
+			return dir
 		}
 		for _, id := range []string{"1", "other"} {
 			must(t, m.CreateVolume(t.Context(), p, ContainerVolume(id), nil))
-			rootfs := filepath.Join(mountPath(t, m, p, ContainerVolume(id)), "rootfs")
-			must(t, os.Mkdir(filepath.Join(rootfs, "var"), 0o755))
-			mustRun(t, "btrfs", "subvolume", "create", filepath.Join(rootfs, "var", "data"))
-			write(t, filepath.Join(rootfs, "var", "data", "of "+id))
+			mustRun(t, "btrfs", "subvolume", "create", filepath.Join(open(id).Name(), "rootfs", "data"))
 		}
-		others := filepath.Join(mountPath(t, m, p, ContainerVolume("other")), "rootfs", "var")
-		rootfs := filepath.Join(mountPath(t, m, p, ContainerVolume("1")), "rootfs")
-		var moved sync.Once
-		sly := newManager(m.cfg, func(ctx context.Context, name string, args ...string) (string, error) {
-			if len(args) > 1 && args[1] == "list" { // after the nested subvolumes have been listed
-				defer moved.Do(func() {
-					must(t, os.Rename(filepath.Join(rootfs, "var"), filepath.Join(rootfs, "away")))
-					must(t, os.Symlink(others, filepath.Join(rootfs, "var")))
-				})
-			}
-			return execute(ctx, name, args...)
-		})
-		if err := sly.CloneVolume(t.Context(), p, ContainerVolume("1"), ContainerVolume("2")); err == nil || !strings.Contains(err.Error(), "rootfs/var/data") {
-			t.Errorf("it does not say what it could not copy: %v", err)
-		}
-		_, err := m.MountVolume(t.Context(), p, ContainerVolume("2"))
-		requireError(t, err, api.NotFound, "aren't in the storage pool")
-		if got := names(t, filepath.Join(others, "data")); got != "of other" {
-			t.Errorf("the other instance has %s", got)
+		source := open("1")
+		mustRun(t, "btrfs", "subvolume", "snapshot", source.Name(), filepath.Join(filepath.Dir(source.Name()), "2"))
+		must(t, os.Rename(filepath.Join(source.Name(), "rootfs"), filepath.Join(source.Name(), "moved")))
+		must(t, os.Symlink("../other/rootfs", filepath.Join(source.Name(), "rootfs")))
+		if err := snapshotNested(source, open("2"), "rootfs/data"); !errors.Is(err, unix.ELOOP) {
+			t.Errorf("the link was followed: %v", err)
 		}
 	})
 }

@@ -43,6 +43,12 @@ func (d *dirDriver) MountVolume(_ context.Context, p Pool, v Volume) (string, er
 	return openDirectory(d.root(p), v)
 }
 
+func (d *dirDriver) UnmountVolume(context.Context, Pool, Volume) error { return nil }
+
+func (d *dirDriver) BlockPath(_ context.Context, p Pool, v Volume) (string, error) {
+	return findBlockFile(d.root(p), v)
+}
+
 func (d *dirDriver) VolumeUsage(context.Context, Pool, Volume) (used, total int64, err error) {
 	return -1, 0, nil
 }

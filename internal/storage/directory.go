@@ -72,11 +72,15 @@ func createDirectory(ctx context.Context, root string, p Pool, v Volume, fill Fi
 		}
 	}
 	switch {
+	case v.isBlock():
+		return createBlockFile(ctx, root, p, v, fill)
 	case fill != nil:
 		return fillAndSync(ctx, path, fill)
-	case !v.isBlock():
-		return errors.Join(setInitial(path, v), durable.Sync(path))
 	}
+	return errors.Join(setInitial(path, v), durable.Sync(path))
+}
+
+func createBlockFile(ctx context.Context, root string, p Pool, v Volume, fill Filler) error {
 	size, err := v.capacity(p)
 	if err != nil {
 		return err
@@ -85,7 +89,11 @@ func createDirectory(ctx context.Context, root string, p Pool, v Volume, fill Fi
 	if err != nil {
 		return err
 	}
-	return errors.Join(file.Truncate(int64(size)), file.Sync(), file.Close(), durable.Sync(path))
+	err = errors.Join(file.Truncate(int64(size)), file.Sync(), file.Close(), durable.Sync(v.pathIn(root)))
+	if err != nil || fill == nil {
+		return err
+	}
+	return fill(ctx, file.Name())
 }
 
 // openDirectory returns the path of a volume. The owner and mode of a custom volume are the user's, so access to it is
@@ -101,6 +109,15 @@ const blockFileName = "root.img"
 
 // blockFile returns the disk image of a block volume.
 func blockFile(root string, v Volume) string { return filepath.Join(v.pathIn(root), blockFileName) }
+
+// findBlockFile is BlockPath for a disk image. An imported volume could have a symbolic link in its place.
+func findBlockFile(root string, v Volume) (string, error) {
+	path := blockFile(root, v)
+	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
+		return "", api.Errorf(api.BadRequest, "The block volume has no disk image: %s is missing or not a regular file", blockFileName)
+	}
+	return path, nil
+}
 
 // planBlockFile is PlanResize for a disk image. It never returns nil, because an interrupted resize may lack its sync.
 func planBlockFile(root string, p Pool, v Volume) (*Resize, error) {
@@ -129,8 +146,8 @@ func deleteDirectory(root string, v Volume, remove func(path string) error) erro
 	switch err := os.Rename(path, staging); {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
-	case v.Kind == KindContainer && (errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)):
-		return remove(path) // unlike an image, a deleted container volume is never used again
+	case v.Kind != KindImage && (errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)):
+		return remove(path) // unlike an image, a deleted volume is never used again
 	case err != nil:
 		return err
 	}

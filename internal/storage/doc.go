@@ -1,15 +1,25 @@
 // Package storage manages the storage pools and volumes of this host.
 //
 // A [Manager] validates, locks, stages and syncs; a driver for each type of pool does the rest, behind the interfaces
-// in driver.go. A [Volume] is a custom volume, a container's root volume or an unpacked image, and every operation takes
-// any of these kinds. A pool unpacks each image once and clones container volumes from it. The schema defines the keys
-// of pools and volumes, and which of them are member-specific.
+// in driver.go. A [Volume] is a custom volume, a container's root volume, an unpacked image or a snapshot, and most
+// operations take any of these kinds. A pool unpacks each image once and clones container volumes from it. The schema
+// defines the keys of pools and volumes, and which of them are member-specific.
+//
+// A snapshot is a read-only volume that is named by an ID and does not depend on its source. Renaming, restoring or
+// deleting a volume therefore never affects a snapshot; the caller records which volume each belongs to.
+//
+//   - [Manager.CreateSnapshot] takes one, [Manager.DeleteVolume] deletes it, and [Manager.Snapshots] lists them.
+//   - [Manager.ReadVolume] and [Manager.SendVolume] read one.
+//   - [Manager.CloneVolume] and [Manager.CopyVolume] turn one into a new volume, which is how a container is restored.
+//     [Manager.RestoreVolume] restores a custom volume in place.
+//   - [Manager.CreateVolume], [Manager.CreateBlockVolume] and [Manager.ReceiveVolume] import one.
 //
 // These invariants hold:
 //
 //   - Neither creating nor deleting a pool or volume removes or overwrites data that existed before it.
-//   - A pool is not deleted while it has container or custom volumes. Only derived data, which are unpacked images,
-//     temporary snapshots and the records of missing volumes, are ever removed without a request that names them.
+//   - A pool is not deleted while it has container volumes, custom volumes or snapshots. Only derived data, which are
+//     unpacked images, temporary volumes and the records of missing volumes, are ever removed without a request that
+//     names them.
 //   - A failed creation is rolled back.
 //   - Deletion is idempotent, and also removes the remains of an interrupted creation.
 //   - A change is durable when its method returns.

@@ -6,7 +6,7 @@ import (
 	"incusd/api"
 )
 
-// A driver implements one type of pool. It may also be a Snapshotter or a Configurer.
+// A driver implements one type of pool. It may also be a Snapshotter, a NativeStreamer or a Configurer.
 type driver interface {
 	PoolDriver
 	VolumeDriver
@@ -60,14 +60,19 @@ type VolumeDriver interface {
 	// CheckVolume reports why CreateVolume would fail. It changes nothing.
 	CheckVolume(ctx context.Context, p Pool, v Volume) error
 	// CreateVolume creates a volume and populates it with fill, unless that is nil. It returns when the files are on
-	// the disk. After an error, DeleteVolume removes the remains.
+	// the disk. For a block volume, fill gets the BlockPath, which reads as zeros. After an error, DeleteVolume removes the
+	// remains.
 	CreateVolume(ctx context.Context, p Pool, v Volume, fill Filler) error
-	// CloneVolume is like CreateVolume, but takes the files of another volume.
+	// CloneVolume is like CreateVolume, but takes the content of another volume. A block volume may keep the size of from.
 	CloneVolume(ctx context.Context, p Pool, from, to Volume) error
 	// RenameVolume renames a volume within its kind, unmounting it first if necessary.
 	RenameVolume(ctx context.Context, p Pool, from, to Volume) error
 	// MountVolume mounts a volume, unless it is mounted, and returns its directory.
 	MountVolume(ctx context.Context, p Pool, v Volume) (path string, err error)
+	// UnmountVolume undoes MountVolume.
+	UnmountVolume(ctx context.Context, p Pool, v Volume) error
+	// BlockPath returns the device or image file of a block volume.
+	BlockPath(ctx context.Context, p Pool, v Volume) (string, error)
 	// VolumeUsage returns the bytes in use, or -1 if unknown, and the size limit, or 0 if there is none.
 	VolumeUsage(ctx context.Context, p Pool, v Volume) (used, total int64, err error)
 	// DeleteVolume unmounts and removes a volume and its staged remains, if any. kept is as for DeletePool.

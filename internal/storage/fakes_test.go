@@ -85,6 +85,11 @@ func (f *fakeLVM) run(ctx context.Context, name string, args ...string) (string,
 	switch {
 	case name == "unshare" && strings.Contains(args[3], "resize2fs"): // lvextend has done that
 		return "", nil
+	case name == "mount" && slices.Contains(args, "ro"): // the device must stay writable
+		if _, err := execute(ctx, name, "-o", "loop", args[4], args[5]); err != nil {
+			return "", err
+		}
+		return execute(ctx, name, "-o", "remount,ro", args[5])
 	case name == "mount":
 		return execute(ctx, name, append([]string{"-o", "loop"}, args...)...)
 	case !strings.HasPrefix(name, "lv") && !strings.HasPrefix(name, "vg"):
@@ -285,6 +290,8 @@ func (f *fakeZFS) run(ctx context.Context, name string, args ...string) (string,
 			return "", fmt.Errorf("zfs: %s is there already", target)
 		}
 		return "", f.add(ctx, args[0], rest, given)
+	case "promote":
+		return "", f.promote(target)
 	case "rename":
 		return "", f.rename(rest[0], target)
 	case "destroy":
@@ -313,7 +320,7 @@ func (f *fakeZFS) list(target string, given map[string]string) string {
 		isSnapshot := strings.Contains(below, "@")
 		switch {
 		case !ok || below != "" && below[0] != '/' && below[0] != '@':
-		case given["-t"] == " filesystem,snapshot":
+		case given["-t"] == " filesystem,volume,snapshot":
 			out += name + "\n"
 		case given["-t"] == " snapshot" && isSnapshot:
 			out += name + "\t" + strings.Join(f.clones(f.all[name]), ",") + "\n"
@@ -379,6 +386,21 @@ func (f *fakeZFS) rename(from, to string) error {
 		}
 	}
 	return nil
+}
+
+// promote swaps a clone with its origin's dataset, which has only that snapshot.
+func (f *fakeZFS) promote(name string) error {
+	clone := f.all[name]
+	for origin, d := range f.all {
+		if d == clone.origin {
+			parent, snapshot, _ := strings.Cut(origin, "@")
+			delete(f.all, origin)
+			f.all[name+"@"+snapshot] = d
+			clone.origin, f.all[parent].origin = f.all[parent].origin, d
+			return nil
+		}
+	}
+	return fmt.Errorf("zfs: %s is not a clone", name)
 }
 
 func (f *fakeZFS) destroy(target string, given map[string]string) error {

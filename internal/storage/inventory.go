@@ -40,20 +40,23 @@ func listVolumes(ctx context.Context, d VolumeDriver, p Pool) ([]Volume, error) 
 		if err != nil {
 			return nil, err
 		}
-		slices.Sort(names)
 		for _, name := range names {
-			if v, ok := ParseKey(dir + "/" + name); ok {
-				volumes = append(volumes, v)
+			if v, ok := parseDiskName(dir, name); ok && v.suffix != stagingSuffix {
+				volumes = append(volumes, v.withSuffix("")) // an interrupted restore is rolled back on first use
 			}
 		}
 	}
-	return volumes, nil
+	slices.SortFunc(volumes, func(a, b Volume) int { return strings.Compare(a.Key(), b.Key()) })
+	return slices.CompactFunc(volumes, func(a, b Volume) bool { return a.Key() == b.Key() }), nil
 }
 
 // GuessContentType infers the content type of a custom volume from the disk. On LVM, a block volume that contains a file
 // system counts as a file system volume.
 func (m *Manager) GuessContentType(ctx context.Context, p Pool, v Volume) (contentType string, err error) {
 	err = m.withVolume(ctx, p, v, func(d driver) error {
+		if err := requireVolume(ctx, d, p, v); err != nil {
+			return err
+		}
 		block, err := d.IsBlockVolume(ctx, p, v)
 		if contentType = api.VolumeFilesystem; block {
 			contentType = api.VolumeBlock

@@ -316,7 +316,7 @@ func (d *lvmDriver) emptyGroup(ctx context.Context, p Pool) (kept string, err er
 	if err := d.unmountAll(ctx, p); err != nil {
 		return "", err
 	}
-	owned, err := d.ownedLogical(ctx, p, containersDir, imagesDir)
+	owned, err := d.ownedLogical(ctx, p, containersDir, imagesDir, snapshotsDir)
 	if err != nil {
 		return "", err
 	}

@@ -66,8 +66,11 @@ var mkfs = map[string][]string{
 }
 
 func (d *lvmDriver) CreateVolume(ctx context.Context, p Pool, v Volume, fill Filler) error {
-	if err := d.createLogical(ctx, p, v); err != nil || v.isBlock() {
+	if err := d.createLogical(ctx, p, v); err != nil {
 		return err
+	}
+	if v.isBlock() {
+		return d.fillBlocks(ctx, p, v, fill)
 	}
 	fsType := filesystem(v.config(p))
 	command := append(slices.Clone(mkfs[fsType]), d.device(p, v))
@@ -78,6 +81,19 @@ func (d *lvmDriver) CreateVolume(ctx context.Context, p Pool, v Volume, fill Fil
 		return d.setInitialOn(ctx, v, fsType, d.device(p, v))
 	}
 	return d.fillMounted(ctx, p, v, d.mountSpec(p, v, fsType), fill)
+}
+
+// fillBlocks populates a new block volume. A thick one first loses the data of the volumes that had its extents before.
+func (d *lvmDriver) fillBlocks(ctx context.Context, p Pool, v Volume, fill Filler) error {
+	if fill == nil {
+		return nil
+	}
+	if d.thinPool(p) == "" {
+		if _, err := d.run(ctx, "blkdiscard", "--force", "--zeroout", d.device(p, v)); err != nil {
+			return err
+		}
+	}
+	return fill(ctx, d.device(p, v))
 }
 
 // createLogical creates a logical volume with the pool's tag.
@@ -100,45 +116,6 @@ func (d *lvmDriver) createLogical(ctx context.Context, p Pool, v Volume) error {
 	return err
 }
 
-// CloneVolume takes a thin snapshot where it can, and copies the files otherwise; the driver is therefore no Snapshotter.
-// A snapshot cannot be smaller than its origin, and duplicates the UUID of its file system. btrfs does not allow that,
-// and xfs only with a mount option that custom volumes lack.
-func (d *lvmDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
-	r, err := d.compareSize(ctx, p, from, to)
-	if err != nil {
-		return err
-	}
-	fsType, err := d.filesystemOf(ctx, d.device(p, from))
-	if err != nil {
-		return err
-	}
-	if d.thinPool(p) == "" || r.To < r.From || fsType == "btrfs" || from.Kind == KindCustom || to.Kind == KindCustom {
-		return d.copyVolume(ctx, p, from, to)
-	}
-	_, err = d.run(ctx, "lvcreate", "--yes", "--snapshot", "--setactivationskip", "n", "--addtag", d.tag(p), "--name", logicalName(to), d.logical(p, from))
-	if err != nil || r.To == r.From {
-		return err
-	}
-	if err := d.extend(ctx, p, to, r.To); err != nil {
-		return err
-	}
-	return d.fillMounted(ctx, p, to, d.mountSpec(p, to, fsType), func(ctx context.Context, _ string) error {
-		return d.growFilesystem(ctx, d.device(p, to))
-	})
-}
-
-// copyVolume copies the files of a volume into a new one. The source stays mounted, since other copies may be reading it.
-func (d *lvmDriver) copyVolume(ctx context.Context, p Pool, from, to Volume) error {
-	source, err := d.MountVolume(ctx, p, from)
-	if err != nil {
-		return err
-	}
-	return d.CreateVolume(ctx, p, to, func(ctx context.Context, dir string) error {
-		_, err := d.run(ctx, "cp", "--archive", source+"/.", dir)
-		return err
-	})
-}
-
 func (d *lvmDriver) RenameVolume(ctx context.Context, p Pool, from, to Volume) error {
 	if err := d.unmountVolumes(ctx, p, from); err != nil {
 		return err
@@ -151,7 +128,10 @@ const mountOptionsKey = "block.mount_options"
 
 func (d *lvmDriver) mountSpec(p Pool, v Volume, fsType string) mountSpec {
 	options := withDiscard(v.config(p)[mountOptionsKey])
-	if fsType == "xfs" && v.Kind != KindCustom {
+	if v.isReadOnly() {
+		options = "ro" // the device is writable, so that the kernel can replay the journal
+	}
+	if fsType == "xfs" {
 		options += ",nouuid" // a snapshot has the UUID of its origin
 	}
 	return mountSpec{fsType, options, d.device(p, v)}
@@ -181,10 +161,18 @@ func (d *lvmDriver) MountVolume(ctx context.Context, p Pool, v Volume) (string, 
 	lacksDiscard := func(m *mountinfo.Info) bool {
 		return m.Mountpoint == path && !strings.Contains(m.VFSOptions, "discard")
 	}
-	if fsType != "xfs" && !strings.Contains(spec.options, "nodiscard") && slices.ContainsFunc(mounts, lacksDiscard) {
+	if fsType != "xfs" && !v.isReadOnly() && !strings.Contains(spec.options, "nodiscard") && slices.ContainsFunc(mounts, lacksDiscard) {
 		_, _ = d.run(ctx, "mount", "-o", "remount,discard", path) // the volume is usable without it
 	}
 	return d.mountVolume(ctx, p, v, spec)
+}
+
+func (d *lvmDriver) UnmountVolume(ctx context.Context, p Pool, v Volume) error {
+	return d.unmountVolumes(ctx, p, v)
+}
+
+func (d *lvmDriver) BlockPath(_ context.Context, p Pool, v Volume) (string, error) {
+	return d.device(p, v), nil
 }
 
 // filesystemOf returns the type of the file system on a device.
@@ -197,8 +185,11 @@ func (d *lvmDriver) ConfigureVolume(ctx context.Context, p Pool, v Volume, befor
 	return remount(ctx, d.run, v.pathIn(d.mountpoint(p)), mountOptionsKey, withDiscard(before[mountOptionsKey]), withDiscard(v.config(p)[mountOptionsKey]))
 }
 
-// VolumeUsage knows the used space only while the volume is mounted.
+// VolumeUsage knows the used space only while the volume is mounted, and never that of a snapshot.
 func (d *lvmDriver) VolumeUsage(ctx context.Context, p Pool, v Volume) (used, total int64, err error) {
+	if v.Kind == KindSnapshot {
+		return -1, 0, nil
+	}
 	size, _, err := d.logicalSize(ctx, p, v)
 	if err != nil {
 		return 0, 0, err
@@ -224,7 +215,7 @@ func (d *lvmDriver) DeleteVolume(ctx context.Context, p Pool, v Volume) (kept st
 			return "", err
 		}
 		if kept != "" && v.Kind != KindCustom {
-			return "", api.Errorf(api.Conflict, "The instance or image %s cannot be removed: %s", v.ID, kept).WithHint("rename it; nothing in it was touched")
+			return "", api.Errorf(api.Conflict, "The volume %s cannot be removed: %s", v.ID, kept).WithHint("rename it; nothing in it was touched")
 		}
 	}
 	return kept, nil

@@ -102,7 +102,7 @@ func (m *Manager) CheckAvailable(ctx context.Context, p Pool) error {
 	return m.usePool(ctx, p, func(driver) error { return nil })
 }
 
-// MountPool activates an existing pool, as after a reboot, and deletes the temporary snapshots that a crash has left.
+// MountPool activates an existing pool, as after a reboot, and cleans up after interrupted operations on its volumes.
 // It is idempotent. It fails with api.Unavailable if the pool is missing, for example because its disk is not mounted.
 func (m *Manager) MountPool(ctx context.Context, p Pool) error {
 	return m.withPool(ctx, p, func(d driver) error {
@@ -115,6 +115,7 @@ func (m *Manager) MountPool(ctx context.Context, p Pool) error {
 			return err
 		}
 		m.sweepTemporary(ctx, d, p)
+		m.sweepInterrupted(ctx, d, p)
 		return nil
 	})
 }
@@ -185,7 +186,7 @@ func (m *Manager) UpdatePool(ctx context.Context, before, next Pool) (chosen map
 
 // DeletePool removes everything that CreatePool has created, even partially. It is idempotent. Anything without the
 // pool's marker, such as the files below the mount point of a missing disk, is logged and left in place. It fails with
-// api.InUse if the pool has container or custom volumes.
+// api.InUse if the pool has container volumes, custom volumes or snapshots.
 func (m *Manager) DeletePool(ctx context.Context, p Pool) error {
 	return m.withPool(ctx, p, func(d driver) error {
 		if key := p.sourceLockKey(); key != anyDirectory { // the marker keeps other pools out of a directory
@@ -211,7 +212,7 @@ func (m *Manager) deletePool(ctx context.Context, d driver, p Pool) error {
 	return err
 }
 
-// checkUnused refuses a pool that has container or custom volumes. Each of them needs a deletion request of its own.
+// checkUnused refuses a pool that has container volumes, custom volumes or snapshots. Each needs its own deletion request.
 func (m *Manager) checkUnused(ctx context.Context, d driver, p Pool) error {
 	err := d.CheckPresent(ctx, p)
 	// A loop file or a btrfs device would be removed without being mounted.
@@ -226,11 +227,20 @@ func (m *Manager) checkUnused(ctx context.Context, d driver, p Pool) error {
 		return err
 	}
 	found, err := listVolumes(ctx, d, p)
-	if err != nil || len(found) == 0 {
+	if err != nil {
 		return err
 	}
-	return api.Errorf(api.InUse, "The storage pool %q still has %d volumes, such as %s", p.Name, len(found), found[0].Key()).
-		WithHint("delete them first; incus admin recover lists those that the database does not know")
+	if len(found) > 0 {
+		return api.Errorf(api.InUse, "The storage pool %q still has %d volumes, such as %s", p.Name, len(found), found[0].Key()).
+			WithHint("delete them first; incus admin recover lists those that the database does not know")
+	}
+	m.sweepInterrupted(ctx, d, p)
+	snapshots, err := listSnapshots(ctx, d, p)
+	if err != nil || len(snapshots) == 0 {
+		return err
+	}
+	return api.Errorf(api.InUse, "The storage pool %q still has %d snapshots, such as %s", p.Name, len(snapshots), SnapshotVolume(snapshots[0]).Key()).
+		WithHint("retry when the deletion of their instances and volumes has finished, or remove them from the pool's source")
 }
 
 // joinKept joins two descriptions of things that a deletion has left in place.

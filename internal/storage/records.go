@@ -169,7 +169,7 @@ func (d *zfsDriver) RecordDir(ctx context.Context, p Pool, create bool) (string,
 // records remove only container and image volumes from a volume group that they keep, and refuse to remove complete ones.
 func lvmRecordVolume(id string) Volume {
 	config := map[string]string{"size": "64MiB", "block.filesystem": "ext4", mountOptionsKey: "nodev,nosuid,noexec"}
-	return Volume{Kind: KindContainer, ID: id, Config: config, staged: true}
+	return Volume{Kind: KindContainer, ID: id, Config: config, suffix: stagingSuffix}
 }
 
 // RecordDir uses a logical volume, which gets its name when it has a file system.

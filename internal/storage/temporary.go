@@ -5,39 +5,35 @@ import (
 	"crypto/rand"
 )
 
-// temporaryPrefix begins the ID of a temporary snapshot. On disk these share imagesDir, where every release removes the
+// temporaryPrefix begins the ID of a temporary volume. On disk these share imagesDir, where every release removes the
 // ones that a crash has left. Fingerprints are hexadecimal, so no image has the prefix.
 const temporaryPrefix = "copy-"
 
-// AtomicSnapshots reports whether the pool's volumes are cloned and sent atomically, so that their containers can keep
-// running.
-func (m *Manager) AtomicSnapshots(p Pool) bool {
-	_, ok := m.drivers[p.Driver].(Snapshotter)
-	return ok
+// withTemporary calls use with an unused name for a volume like v, and then deletes whatever has that name.
+func (m *Manager) withTemporary(ctx context.Context, d driver, p Pool, v Volume, use func(temporary Volume) error) error {
+	temporary := Volume{Kind: kindTemporary, ID: temporaryPrefix + rand.Text(), ContentType: v.ContentType, Config: v.Config}
+	m.temporary.Store(temporary.ID, nil)
+	defer m.temporary.Delete(temporary.ID)
+	defer m.deleteTemporary(context.WithoutCancel(ctx), d, p, temporary.ID)
+	return use(temporary)
 }
 
-// withTemporarySnapshot calls use with the directory of a temporary snapshot of a volume. d must be a Snapshotter. The volume is
-// locked only while the snapshot is taken.
-func (m *Manager) withTemporarySnapshot(ctx context.Context, d driver, p Pool, v Volume, use func(dir string) error) error {
-	snapshot := Volume{Kind: kindTemporary, ID: temporaryPrefix + rand.Text()}
-	m.temporary.Store(snapshot.ID, nil)
-	defer m.temporary.Delete(snapshot.ID)
-	defer m.deleteTemporary(context.WithoutCancel(ctx), d, p, snapshot.ID)
-	err := stage(ctx, d, p, snapshot, func(staging Volume) error {
-		defer m.volumes.RLock(volumeLockKey(p, v))()
-		if err := requireVolume(ctx, d, p, v); err != nil {
+// withTemporarySnapshot calls use with a temporary snapshot of a volume, which take creates. The volume is locked only
+// during take.
+func (m *Manager) withTemporarySnapshot(ctx context.Context, d driver, p Pool, v Volume, take, use func(snapshot Volume) error) error {
+	return m.withTemporary(ctx, d, p, v, func(snapshot Volume) error {
+		err := stage(ctx, d, p, snapshot, func(staging Volume) error {
+			defer m.volumes.Lock(volumeLockKey(p, v))()
+			if err := requireVolume(ctx, d, p, v); err != nil {
+				return err
+			}
+			return take(staging)
+		})
+		if err != nil {
 			return err
 		}
-		return d.(Snapshotter).Snapshot(ctx, p, v, staging)
+		return use(snapshot)
 	})
-	if err != nil {
-		return err
-	}
-	dir, err := d.MountVolume(ctx, p, snapshot)
-	if err != nil {
-		return err
-	}
-	return use(dir)
 }
 
 // sweepTemporary deletes the temporary snapshots that are not in use. Failures are logged: they only waste space.

@@ -82,7 +82,7 @@ func TestConformanceMountingAPoolDeletesOnlyAbandonedSnapshots(t *testing.T) {
 		mountPath(t, m, p, v)
 		before := remainingVolumes(t, m, p)
 		// Every release has used these names.
-		for _, abandoned := range []Volume{{Kind: kindTemporary, ID: "copy-WHOLE"}, {Kind: kindTemporary, ID: "copy-HALF", staged: true}} {
+		for _, abandoned := range []Volume{{Kind: kindTemporary, ID: "copy-WHOLE"}, {Kind: kindTemporary, ID: "copy-HALF", suffix: stagingSuffix}} {
 			must(t, d.(Snapshotter).Snapshot(ctx, p, v, abandoned))
 			_, err := d.MountVolume(ctx, p, abandoned)
 			must(t, err)

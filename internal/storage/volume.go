@@ -19,7 +19,9 @@ const (
 	KindContainer
 	// KindImage is an unpacked image, from which container volumes are cloned.
 	KindImage
-	// kindTemporary is a temporary snapshot of another volume; see withTemporarySnapshot.
+	// KindSnapshot is a read-only copy of a container or custom volume, which it can outlive; see Manager.CreateSnapshot.
+	KindSnapshot
+	// kindTemporary is a volume that exists during one operation; see withTemporary.
 	kindTemporary
 	// kindRecords is the volume with the pool's records; see recordVolume.
 	kindRecords
@@ -30,12 +32,19 @@ const (
 	customDir     = "custom"
 	containersDir = "containers"
 	imagesDir     = "images"
+	snapshotsDir  = "snapshots"
 )
 
-var volumeDirs = []string{customDir, containersDir, imagesDir}
+var volumeDirs = []string{customDir, containersDir, imagesDir, snapshotsDir}
 
-// stagingSuffix ends the name of a volume while it is being created or deleted. No ID contains a dot.
-const stagingSuffix = ".begun"
+const (
+	// stagingSuffix ends the name of a volume while it is being created or deleted. No ID contains a dot.
+	stagingSuffix = ".begun"
+	// replacedSuffix ends the name of a custom volume while a restore replaces it.
+	replacedSuffix = ".replaced"
+	// reservedPrefix begins those names of a custom volume. A user's volume can have any suffix, but no empty project.
+	reservedPrefix = "_"
+)
 
 // defaultCapacity is the size of a block device that has none configured.
 const defaultCapacity = 10 * gibibyte
@@ -43,11 +52,12 @@ const defaultCapacity = 10 * gibibyte
 // A Volume is the desired state of a volume in a pool.
 type Volume struct {
 	Kind Kind
-	// ID names a container volume or, as its fingerprint, an image volume. A container volume's ID is never reused.
+	// ID names a container volume, a snapshot or, as its fingerprint, an image volume. Only a fingerprint is ever reused.
 	ID string
 	// Project and Name name a custom volume.
 	Project, Name string
-	// ContentType is api.VolumeBlock or, also if empty, api.VolumeFilesystem. Only custom volumes can be block volumes.
+	// ContentType is api.VolumeBlock or, also if empty, api.VolumeFilesystem. Only custom volumes and their snapshots can
+	// be block volumes.
 	ContentType string
 	// Config has the keys of ValidateVolume; "size" is "0" for no limit. A custom volume got the pool's defaults when
 	// it was defined. The other kinds use the pool's current defaults for every key that is unset.
@@ -58,7 +68,7 @@ type Volume struct {
 	// it would otherwise ignore.
 	EnforceSize bool
 
-	staged bool // the name has stagingSuffix
+	suffix string // of the name: stagingSuffix, replacedSuffix or none
 }
 
 // ContainerVolume returns the container volume with an ID.
@@ -66,6 +76,14 @@ func ContainerVolume(id string) Volume { return Volume{Kind: KindContainer, ID: 
 
 // ImageVolume returns the volume of an unpacked image.
 func ImageVolume(fingerprint string) Volume { return Volume{Kind: KindImage, ID: fingerprint} }
+
+// SnapshotVolume returns the snapshot with an ID, as a file system volume without configuration.
+func SnapshotVolume(id string) Volume { return Volume{Kind: KindSnapshot, ID: id} }
+
+// Snapshot returns the snapshot with an ID, with the content type and configuration of v.
+func (v Volume) Snapshot(id string) Volume {
+	return Volume{Kind: KindSnapshot, ID: id, ContentType: v.ContentType, Config: v.Config}
+}
 
 // validate refuses a name that is special to the file system or to a tool.
 func (v Volume) validate() error {
@@ -88,6 +106,8 @@ func (v Volume) dir() string {
 		return customDir
 	case KindContainer:
 		return containersDir
+	case KindSnapshot:
+		return snapshotsDir
 	}
 	return imagesDir
 }
@@ -95,14 +115,14 @@ func (v Volume) dir() string {
 // diskName returns the volume's name within its dir.
 func (v Volume) diskName() string {
 	switch {
+	case v.Kind == KindCustom && v.suffix != "":
+		return reservedPrefix + v.Project + "_" + v.Name + v.suffix
 	case v.Kind == KindCustom:
 		return v.Project + "_" + v.Name // unique, because project names have no underscore
 	case v.Kind == kindRecords:
 		return ".records"
-	case v.staged:
-		return v.ID + stagingSuffix
 	}
-	return v.ID
+	return v.ID + v.suffix
 }
 
 // path returns the volume's location relative to its pool.
@@ -112,26 +132,57 @@ func (v Volume) path() string { return v.dir() + "/" + v.diskName() }
 func (v Volume) pathIn(root string) string { return filepath.Join(root, v.path()) }
 
 // staging returns the volume under the name that it has while it is incomplete, so that a volume under its final name is
-// complete after any crash. A custom volume is its own staging volume, because any other name could be a user's.
-func (v Volume) staging() Volume {
-	v.staged = v.Kind != KindCustom
+// complete after any crash.
+func (v Volume) staging() Volume { return v.withSuffix(stagingSuffix) }
+
+func (v Volume) withSuffix(suffix string) Volume {
+	v.suffix = suffix
 	return v
 }
 
-// withStaging returns the distinct names that a volume can have, the staging name first.
-func (v Volume) withStaging() []Volume {
-	if staging := v.staging(); staging.staged {
-		return []Volume{staging, v}
+// parseDiskName is the inverse of diskName for container and custom volumes and snapshots.
+func parseDiskName(dir, name string) (v Volume, ok bool) {
+	suffix := ""
+	if dir != customDir || strings.HasPrefix(name, reservedPrefix) {
+		suffix = filepath.Ext(name)
 	}
-	return []Volume{v}
+	base := strings.TrimSuffix(name, suffix)
+	if dir == snapshotsDir {
+		v = SnapshotVolume(base)
+		ok = v.validate() == nil
+	} else {
+		v, ok = ParseKey(dir + "/" + strings.TrimPrefix(base, reservedPrefix))
+	}
+	v.suffix = suffix
+	return v, ok && v.diskName() == name && (suffix == "" || suffix == stagingSuffix || suffix == replacedSuffix && dir == customDir)
+}
+
+// withStaging returns the staging volume, followed by v unless that is the same.
+func (v Volume) withStaging() []Volume {
+	if v.suffix == stagingSuffix {
+		return []Volume{v}
+	}
+	return []Volume{v.staging(), v}
+}
+
+// isReadOnly reports whether the volume is a complete snapshot.
+func (v Volume) isReadOnly() bool { return v.Kind == KindSnapshot && v.suffix == "" }
+
+// withSize returns the volume with another configured size.
+func (v Volume) withSize(size uint64) Volume {
+	v.Config = merged(v.Config, map[string]string{"size": decimal(size)})
+	return v
 }
 
 func (v Volume) isBlock() bool { return v.ContentType == api.VolumeBlock }
 
 // subject names the volume in messages.
 func (v Volume) subject() string {
-	if v.Kind == KindCustom {
+	switch v.Kind {
+	case KindCustom:
 		return fmt.Sprintf("the volume %q", v.Name)
+	case KindSnapshot:
+		return "the snapshot"
 	}
 	return "the instance"
 }
@@ -150,7 +201,7 @@ func (v Volume) config(p Pool) map[string]string {
 
 // quota returns the limit in bytes of a volume that shares its pool's file system, or 0 if it has none.
 func (v Volume) quota(p Pool) (uint64, error) {
-	if v.isBlock() || v.Kind == KindImage || v.Kind == kindTemporary {
+	if v.isBlock() || v.Kind != KindCustom && v.Kind != KindContainer {
 		return 0, nil
 	}
 	return sizeOf(v.config(p), "size")

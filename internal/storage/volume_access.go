@@ -13,8 +13,12 @@ import (
 // renamed or deleted, or the pool is released. It fails with api.NotFound if the volume is missing. Like every operation
 // on volumes, it also fails as MountPool does.
 //
-// Only root can reach the directory, because a container can create setuid programs in it.
+// Only root can reach the directory, because a container can create setuid programs in it. Snapshots are accessed with
+// ReadVolume instead.
 func (m *Manager) MountVolume(ctx context.Context, p Pool, v Volume) (path string, err error) {
+	if v.Kind == KindSnapshot {
+		return "", api.Errorf(api.BadRequest, "A snapshot cannot be mounted for writing")
+	}
 	err = m.withVolume(ctx, p, v, func(d driver) error {
 		path, err = mountExisting(ctx, d, p, v)
 		return err
@@ -29,12 +33,18 @@ func mountExisting(ctx context.Context, d VolumeDriver, p Pool, v Volume) (strin
 	return d.MountVolume(ctx, p, v)
 }
 
-// requireVolume fails with api.NotFound if a volume is missing.
+// requireVolume fails with api.NotFound if a volume is missing. The caller holds the volume's lock.
 func requireVolume(ctx context.Context, d VolumeDriver, p Pool, v Volume) error {
 	location, found, err := d.FindVolume(ctx, p, v)
+	if err == nil && !found && v.Kind == KindCustom {
+		found, err = rollBackRestore(ctx, d, p, v)
+	}
 	switch {
 	case err != nil || found:
 		return err
+	case v.Kind == KindSnapshot:
+		return api.Errorf(api.NotFound, "The snapshot's data are missing from the storage pool %q (its ID is %s)", p.Name, v.ID).
+			WithHint("restore the pool's disk, or delete the snapshot")
 	case v.Kind != KindCustom:
 		return api.Errorf(api.NotFound, "The files of the instance aren't in the storage pool %q (its ID is %s)", p.Name, v.ID).
 			WithHint("if the instance was rebuilt after the database was backed up, run incus admin recover; otherwise restore the pool's disk")
@@ -47,7 +57,7 @@ func requireVolume(ctx context.Context, d VolumeDriver, p Pool, v Volume) error 
 }
 
 // VolumeUsage returns the bytes that a volume uses, or -1 if the driver cannot tell, and its size limit, or 0 if it has
-// none. It waits for no other operation.
+// none. A snapshot uses the bytes that it shares with nothing else. VolumeUsage waits for no other operation.
 func (m *Manager) VolumeUsage(ctx context.Context, p Pool, v Volume) (used, total int64, err error) {
 	if err := v.validate(); err != nil {
 		return 0, 0, err

@@ -1,10 +1,10 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"incusd/api"
 )
@@ -21,10 +21,12 @@ func (m *Manager) CheckVolume(ctx context.Context, p Pool, v Volume) error {
 // a custom volume is empty. If v.Image is set and the pool caches images, fill populates the image's volume, once, and
 // v is a clone of that. A size that the pool cannot honor is refused with api.ConfigInvalid.
 //
-// A failed creation is rolled back. The kinds differ in their handling of crashes and retries:
+// v may be a snapshot, as in an import. It then shares no data with other volumes. A pool may apply a size limit only after
+// fill has returned, and applies none to a snapshot, so fill must bound what it writes.
 //
-//   - A container or image volume is complete or absent after a crash, and creating it again is harmless.
-//   - An existing custom volume is refused with api.Conflict. After a crash, the caller must delete the remains.
+// A failed creation is rolled back. After a crash, the volume is complete or absent, except that the caller must delete the
+// remains of an empty custom volume. Creating an existing custom volume fails with api.Conflict; for the other kinds it
+// does nothing.
 func (m *Manager) CreateVolume(ctx context.Context, p Pool, v Volume, fill Filler) error {
 	if fill == nil && v.Kind != KindCustom {
 		fill = emptyRootfs
@@ -35,6 +37,9 @@ func (m *Manager) CreateVolume(ctx context.Context, p Pool, v Volume, fill Fille
 		}
 	}
 	return m.withVolume(ctx, p, v, func(d driver) error {
+		if fill == nil {
+			return m.createEmpty(ctx, d, p, v)
+		}
 		return m.create(ctx, d, p, v, func(staging Volume) error {
 			if v.Kind != KindContainer || v.Image == "" || !d.Features(p).CachesImages {
 				return d.CreateVolume(ctx, p, staging, fill)
@@ -48,31 +53,83 @@ func emptyRootfs(_ context.Context, dir string) error {
 	return os.Mkdir(filepath.Join(dir, "rootfs"), 0o755)
 }
 
-// requireFilesystem refuses block volumes, which have no files to read or write.
-func requireFilesystem(volumes ...Volume) error {
-	if i := slices.IndexFunc(volumes, Volume.isBlock); i >= 0 {
-		return api.Errorf(api.ConfigInvalid, "The storage volume %q is a block volume and has no files", volumes[i].Name)
+// requireFilesystem refuses a block volume, which has no files to read or write.
+func requireFilesystem(v Volume) error {
+	if v.isBlock() {
+		return api.Errorf(api.ConfigInvalid, "The storage volume %q is a block volume and has no files", cmp.Or(v.Name, v.ID))
 	}
 	return nil
 }
 
-// CloneVolume is like CreateVolume, but copies the files of another volume in the same pool. It fails with api.NotFound
-// if that is missing.
+// requireSameContent refuses a copy between a block volume and a file system volume.
+func requireSameContent(from, to Volume) error {
+	if from.isBlock() == to.isBlock() {
+		return nil
+	}
+	return cmp.Or(requireFilesystem(from), requireFilesystem(to))
+}
+
+// CloneVolume is like CreateVolume, but copies another volume or a snapshot in the same pool, sharing its data where the
+// driver can. The copy has the size and options of to. CloneVolume fails with api.NotFound if the source is missing.
 //
 // Unless the pool has AtomicSnapshots, containers that use the source must be stopped or frozen: the files are copied one
 // by one, and a running process could redirect the copy out of the volume.
 func (m *Manager) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
-	if err := requireFilesystem(from, to); err != nil {
+	if err := requireSameContent(from, to); err != nil {
 		return err
 	}
-	return m.withVolumes(ctx, p, from, to, m.volumes.RLock, func(d driver) error {
-		return m.create(ctx, d, p, to, func(staging Volume) error {
-			if err := requireVolume(ctx, d, p, from); err != nil {
-				return err
-			}
-			return d.CloneVolume(ctx, p, from, staging)
-		})
+	return m.withSource(ctx, p, from, to, func(d driver) error {
+		return m.create(ctx, d, p, to, func(staging Volume) error { return cloneVolume(ctx, d, p, from, staging) })
 	})
+}
+
+// withSource calls op with the volume to locked for writing, and from for reading.
+func (m *Manager) withSource(ctx context.Context, p Pool, from, to Volume, op func(driver) error) error {
+	var used driver
+	err := m.withVolumes(ctx, p, from, to, m.volumes.RLock, func(d driver) error {
+		used = d
+		return op(d)
+	})
+	if used != nil {
+		m.unmountIdle(ctx, used, p, from)
+	}
+	return err
+}
+
+func cloneVolume(ctx context.Context, d driver, p Pool, from, to Volume) error {
+	if err := requireVolume(ctx, d, p, from); err != nil {
+		return err
+	}
+	if !to.isBlock() {
+		return d.CloneVolume(ctx, p, from, to)
+	}
+	to, err := sizedLike(ctx, d, p, from, to)
+	if err != nil {
+		return err
+	}
+	if err := d.CloneVolume(ctx, p, from, to); err != nil {
+		return err
+	}
+	return growBlockVolume(ctx, d, p, to)
+}
+
+// createEmpty creates an empty custom volume. It has no staging name, which could exceed LVM's limit on names.
+func (m *Manager) createEmpty(ctx context.Context, d driver, p Pool, v Volume) error {
+	if err := checkEnforceable(d, p, v); err != nil {
+		return err
+	}
+	if err := d.CheckVolume(ctx, p, v); err != nil {
+		return err
+	}
+	return m.commit(ctx, d, p, v, d.CreateVolume(ctx, p, v, nil))
+}
+
+// commit makes a creation durable or, if it has failed, rolls it back.
+func (m *Manager) commit(ctx context.Context, d driver, p Pool, v Volume, err error) error {
+	if err = syncAfter(ctx, d, p, err); err != nil {
+		return withCleanupError(err, m.deleteVolume(context.WithoutCancel(ctx), d, p, v))
+	}
+	return nil
 }
 
 // create gives build the guarantees of CreateVolume. The caller holds the volume's lock.
@@ -86,19 +143,17 @@ func (m *Manager) create(ctx context.Context, d driver, p Pool, v Volume, build 
 		}
 	} else if _, found, err := d.FindVolume(ctx, p, v); err != nil || found {
 		return syncAfter(ctx, d, p, err) // the daemon may have crashed before the sync
-	} else if err := m.deleteVolume(ctx, d, p, v); err != nil {
+	}
+	if err := m.deleteVolume(ctx, d, p, v.staging()); err != nil {
 		return err
 	}
-	if err := syncAfter(ctx, d, p, stage(ctx, d, p, v, build)); err != nil {
-		return withCleanupError(err, m.deleteVolume(context.WithoutCancel(ctx), d, p, v))
-	}
-	return nil
+	return m.commit(ctx, d, p, v, stage(ctx, d, p, v, build))
 }
 
 // stage builds a volume under its staging name, and then gives it its final name.
 func stage(ctx context.Context, d VolumeDriver, p Pool, v Volume, build func(staging Volume) error) error {
 	staging := v.staging()
-	if err := build(staging); err != nil || !staging.staged {
+	if err := build(staging); err != nil {
 		return err
 	}
 	return d.RenameVolume(ctx, p, staging, v)
@@ -137,10 +192,20 @@ func (m *Manager) cloneImage(ctx context.Context, d driver, p Pool, image, to Vo
 	}
 }
 
-// DeleteVolume removes a volume that no running container uses, or its remains. Its clones are unaffected. It is
-// idempotent.
+// DeleteVolume removes a snapshot, a volume that no running container uses, or the remains of either. Clones and
+// snapshots of it are unaffected. It is idempotent, and fails with api.InUse while a snapshot is being read.
 func (m *Manager) DeleteVolume(ctx context.Context, p Pool, v Volume) error {
-	return m.withVolume(ctx, p, v, func(d driver) error { return syncAfter(ctx, d, p, m.deleteVolume(ctx, d, p, v)) })
+	return m.withVolume(ctx, p, v, func(d driver) error {
+		if m.readers.has(volumeLockKey(p, v)) {
+			return api.Errorf(api.InUse, "The snapshot is being exported, published or copied").WithHint("retry when that has finished")
+		}
+		if v.Kind == KindCustom {
+			if err := m.deleteVolume(ctx, d, p, v.withSuffix(replacedSuffix)); err != nil {
+				return err
+			}
+		}
+		return syncAfter(ctx, d, p, m.deleteVolume(ctx, d, p, v))
+	})
 }
 
 func (m *Manager) deleteVolume(ctx context.Context, d VolumeDriver, p Pool, v Volume) error {

@@ -2,7 +2,6 @@ package storage
 
 import (
 	"bytes"
-	"io"
 	"os"
 	"path/filepath"
 	"testing"
@@ -150,7 +149,8 @@ func TestBlockVolumeCannotBeCopiedAsFiles(t *testing.T) {
 	t.Parallel()
 	m, _ := newTestManager(t)
 	ctx, p, v := t.Context(), createPool(t, m, smallPool("dir")), block("1MiB")
-	for _, err := range []error{m.CloneVolume(ctx, p, v, data), m.SendVolume(ctx, p, v, io.Discard, nil), m.ReceiveVolume(ctx, p, v, &bytes.Buffer{})} {
+	for _, err := range []error{m.CloneVolume(ctx, p, v, data), m.CloneVolume(ctx, p, data, v), m.CreateVolume(ctx, p, v, emptyRootfs)} {
 		requireError(t, err, api.ConfigInvalid, "is a block volume")
 	}
+	requireError(t, m.ReceiveVolume(ctx, p, v, bytes.NewReader(make([]byte, 99))), api.BadRequest, "not that of a block volume")
 }

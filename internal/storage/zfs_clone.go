@@ -13,8 +13,10 @@ const imageSnapshot = "@unpacked"
 // copySnapshot returns the ZFS snapshot from which the volume with an ID is copied.
 func copySnapshot(id string) string { return "@copy-" + id }
 
-// CloneVolume creates a ZFS clone, or an independent copy as zfs.clone_copy says. Custom volumes are always independent,
-// because DeleteVolume destroys them at once.
+// CloneVolume creates a ZFS clone, or an independent copy as zfs.clone_copy says.
+//
+// A snapshot is a read-only clone too, whose origin is destroyed with it. Unlike a ZFS snapshot, it keeps its name when its
+// source is renamed, replaced or deleted.
 func (d *zfsDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
 	if err := d.ensureParent(ctx, p, to); err != nil {
 		return err
@@ -25,11 +27,9 @@ func (d *zfsDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 	}
 	switch {
 	case err != nil:
-	case from.Kind == KindCustom || to.Kind == KindCustom:
-		err = d.fromSnapshot(ctx, p, from, to, d.replicate)
 	case from.Kind == KindImage:
 		err = d.clone(ctx, p, d.volume(p, from)+imageSnapshot, to)
-	case isOff(p.Config, "zfs.clone_copy") || rebases(p, to):
+	case to.Kind != KindSnapshot && isOff(p.Config, "zfs.clone_copy") || rebases(p, to):
 		err = d.fromSnapshot(ctx, p, from, to, d.replicate)
 	default:
 		err = d.fromSnapshot(ctx, p, from, to, d.clone)
@@ -37,10 +37,18 @@ func (d *zfsDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 	if err != nil {
 		return err
 	}
-	return d.finish(ctx, p, to)
+	return d.finishCopy(ctx, p, to)
 }
 
-// Snapshot creates a ZFS clone. A custom source cannot be deleted before it.
+// finishCopy is finish for a clone or a received dataset, neither of which has the reservation of its source.
+func (d *zfsDriver) finishCopy(ctx context.Context, p Pool, v Volume) error {
+	if v.isBlock() && v.Kind == KindCustom {
+		return d.ConfigureVolume(ctx, p, v, nil)
+	}
+	return d.finish(ctx, p, v)
+}
+
+// Snapshot creates a ZFS clone.
 func (d *zfsDriver) Snapshot(ctx context.Context, p Pool, source, snapshot Volume) error {
 	if err := d.ensureParent(ctx, p, snapshot); err != nil {
 		return err

@@ -240,7 +240,7 @@ func (d *zfsDriver) removeDataset(ctx context.Context, p Pool) (kept string, err
 // emptyDataset removes the pool from a dataset that existed before it.
 func (d *zfsDriver) emptyDataset(ctx context.Context, p Pool) (kept string, err error) {
 	name := d.dataset(p)
-	for _, dir := range []string{containersDir, legacyDeletedDir, imagesDir, customDir} { // clones before their origins
+	for _, dir := range []string{containersDir, legacyDeletedDir, snapshotsDir, imagesDir, customDir} { // clones before their origins
 		more, err := d.destroyOwned(ctx, p, name+"/"+dir)
 		if kept = joinKept(kept, more); err != nil {
 			return kept, err

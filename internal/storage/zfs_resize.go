@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"incusd/api"
 )
@@ -16,6 +17,10 @@ func zvolSize(size, block uint64) uint64 {
 }
 
 func (d *zfsDriver) VolumeUsage(ctx context.Context, p Pool, v Volume) (used, total int64, err error) {
+	if v.Kind == KindSnapshot {
+		used, err := d.snapshotUsage(ctx, p, v)
+		return int64(used), 0, err
+	}
 	properties := "used,quota"
 	switch {
 	case v.isBlock():
@@ -25,6 +30,23 @@ func (d *zfsDriver) VolumeUsage(ctx context.Context, p Pool, v Volume) (used, to
 	}
 	a, b, err := parseTwoNumbers(d.property(ctx, d.volume(p, v), properties))
 	return int64(a), int64(b), err
+}
+
+// snapshotUsage returns the bytes that only a snapshot holds. Those of a clone are accounted to its origin.
+func (d *zfsDriver) snapshotUsage(ctx context.Context, p Pool, v Volume) (uint64, error) {
+	dataset := d.volume(p, v)
+	origin, err := d.property(ctx, dataset, "origin")
+	if err != nil {
+		return 0, err
+	}
+	if strings.Contains(origin, "@") {
+		dataset = origin
+	}
+	used, err := d.property(ctx, dataset, "used")
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseUint(used, 10, 64)
 }
 
 // PlanResize refuses to shrink a zvol, which ZFS would truncate without a warning.

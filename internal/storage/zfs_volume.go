@@ -47,11 +47,11 @@ func (d *zfsDriver) CheckVolume(ctx context.Context, p Pool, v Volume) error {
 }
 
 func (d *zfsDriver) CreateVolume(ctx context.Context, p Pool, v Volume, fill Filler) error {
-	if v.isBlock() {
-		return d.createZvol(ctx, p, v)
-	}
 	if err := d.ensureParent(ctx, p, v); err != nil {
 		return err
+	}
+	if v.isBlock() {
+		return d.createZvol(ctx, p, v, fill)
 	}
 	name := d.volume(p, v)
 	if _, err := d.run(ctx, "zfs", createArgs(p, v, "create", name)...); err != nil {
@@ -79,45 +79,33 @@ func (d *zfsDriver) ensureParent(ctx context.Context, p Pool, v Volume) error {
 	return d.createParent(ctx, p, v.dir())
 }
 
-// createArgs returns the arguments of a zfs subcommand that creates the file system of a volume.
+// createArgs returns the arguments of a zfs subcommand that creates the dataset of a volume.
 func createArgs(p Pool, v Volume, subcommand string, operands ...string) []string {
 	args := []string{subcommand, "-o", createdBy + "=" + p.key()}
+	if v.isBlock() {
+		return append(args, operands...)
+	}
 	if size, _ := sizeOf(v.config(p), "zfs.blocksize"); size > 0 { // the schema has validated it
 		args = append(args, "-o", "recordsize="+decimal(size))
 	}
 	return slices.Concat(args, []string{"-o", "mountpoint=legacy"}, operands)
 }
 
-// finish completes a populated volume: an image gets the snapshot from which it is cloned, any other kind its quota.
+// finish completes a populated volume: an image gets the ZFS snapshot from which it is cloned, a snapshot becomes
+// read-only, and any other kind gets its quota.
 func (d *zfsDriver) finish(ctx context.Context, p Pool, v Volume) error {
-	if v.Kind == KindImage {
+	switch v.Kind {
+	case KindImage:
 		_, err := d.run(ctx, "zfs", "snapshot", d.volume(p, v)+imageSnapshot)
+		return err
+	case KindSnapshot:
+		_, err := d.run(ctx, "zfs", "set", "readonly=on", d.volume(p, v))
 		return err
 	}
 	if quota, err := v.quota(p); err != nil || quota == 0 {
 		return err
 	}
 	return d.setQuota(ctx, p, v)
-}
-
-func (d *zfsDriver) createZvol(ctx context.Context, p Pool, v Volume) error {
-	size, err := v.capacity(p)
-	if err != nil {
-		return err
-	}
-	block, err := sizeOf(v.Config, "zfs.blocksize")
-	if err != nil {
-		return err
-	}
-	args := []string{"create", "-o", createdBy + "=" + p.key()}
-	if !isOn(v.Config, "zfs.reserve_space") {
-		args = append(args, "-s")
-	}
-	if block > 0 {
-		args = append(args, "-o", "volblocksize="+decimal(block))
-	}
-	_, err = d.run(ctx, "zfs", append(args, "-V", decimal(zvolSize(size, block)), d.volume(p, v))...)
-	return err
 }
 
 func (d *zfsDriver) RenameVolume(ctx context.Context, p Pool, from, to Volume) error {
@@ -130,6 +118,10 @@ func (d *zfsDriver) RenameVolume(ctx context.Context, p Pool, from, to Volume) e
 
 func (d *zfsDriver) MountVolume(ctx context.Context, p Pool, v Volume) (string, error) {
 	return d.mountVolume(ctx, p, v, mountSpec{fsType: "zfs", source: d.volume(p, v)})
+}
+
+func (d *zfsDriver) UnmountVolume(ctx context.Context, p Pool, v Volume) error {
+	return d.unmountVolumes(ctx, p, v)
 }
 
 func (d *zfsDriver) ConfigureVolume(ctx context.Context, p Pool, v Volume, before map[string]string) error {

@@ -239,7 +239,7 @@ var libraries = map[string][]string{
 	"github.com/vishvananda/netlink": {"internal/firewall", "internal/network", "internal/runtime", "test/ownnet"},
 	"github.com/vishvananda/netns":   {"internal/runtime"},
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
-	"go.yaml.in/yaml/v3":             {"api", cli + "cmd/image", cli + "conf", cli + "document", cli + "table", "cmd/incusd", "internal/images", "internal/schema", "test/openapi"},
+	"go.yaml.in/yaml/v3":             {"api", cli + "cmd/image", cli + "conf", cli + "document", cli + "table", "cmd/incusd", "internal/images", "internal/schema", "internal/storage", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust"},
 	"golang.org/x/sync":              {"internal/api", "internal/catalog", "internal/instances"},
 	"golang.org/x/sys":               {"internal/firewall", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "test/ownnet", "test/powerloss"},

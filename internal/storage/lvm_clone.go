@@ -1,0 +1,94 @@
+package storage
+
+import (
+	"context"
+	"io"
+
+	"incusd/internal/durable"
+)
+
+// CloneVolume takes a thin snapshot where it can, and copies otherwise; the driver is therefore no Snapshotter. A thin
+// snapshot cannot be smaller than its origin, and duplicates the UUID of its file system, which btrfs does not allow. The
+// snapshots of thick volumes are not used, because they become invalid when they overflow.
+func (d *lvmDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
+	r, err := d.compareSize(ctx, p, from, to)
+	if err != nil {
+		return err
+	}
+	fsType := ""
+	if !from.isBlock() {
+		if fsType, err = d.filesystemOf(ctx, d.device(p, from)); err != nil {
+			return err
+		}
+	}
+	if to.Kind == KindSnapshot {
+		r.To, to = r.From, to.withSize(r.From)
+		to.Config["block.filesystem"] = fsType
+	}
+	converts := to.Kind == KindCustom && !to.isBlock() && fsType != filesystem(to.Config)
+	switch copies := d.thinPool(p) == "" || r.To < r.From || fsType == "btrfs" || converts; {
+	case copies && from.isBlock():
+		return d.copyBlocks(ctx, p, from, to)
+	case copies:
+		return d.copyFiles(ctx, p, from, to)
+	}
+	_, err = d.run(ctx, "lvcreate", "--yes", "--snapshot", "--setactivationskip", "n", "--addtag", d.tag(p), "--name", logicalName(to), d.logical(p, from))
+	if err != nil || r.To == r.From {
+		return err
+	}
+	if err := d.extend(ctx, p, to, r.To); err != nil || to.isBlock() {
+		return err
+	}
+	return d.fillMounted(ctx, p, to, d.mountSpec(p, to, fsType), func(ctx context.Context, _ string) error {
+		return d.growFilesystem(ctx, d.device(p, to))
+	})
+}
+
+func (d *lvmDriver) copyBlocks(ctx context.Context, p Pool, from, to Volume) error {
+	source, size, err := openImage(d.device(p, from))
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	return d.CreateVolume(ctx, p, to, func(ctx context.Context, path string) error {
+		return writeImage(ctx, path, size, io.NewSectionReader(source, 0, size))
+	})
+}
+
+// copyFiles copies the files of a volume into a new one. The source stays mounted, since other copies may be reading it.
+func (d *lvmDriver) copyFiles(ctx context.Context, p Pool, from, to Volume) error {
+	source, err := d.MountVolume(ctx, p, from)
+	if err != nil {
+		return err
+	}
+	if to.Kind == KindSnapshot && d.thinPool(p) == "" {
+		if to, err = shrinkToFit(p, source, to); err != nil {
+			return err
+		}
+	}
+	return d.CreateVolume(ctx, p, to, func(ctx context.Context, dir string) error {
+		_, err := d.run(ctx, "cp", "--archive", source+"/.", dir)
+		return err
+	})
+}
+
+// shrinkToFit sizes a thick snapshot for the files at source, so that it does not reserve the source's free space too.
+// btrfs is exempt, because its files can be compressed or share extents.
+func shrinkToFit(p Pool, source string, snapshot Volume) (Volume, error) {
+	const (
+		bytesPerInode = 20 << 10       // mkfs.ext4 creates an inode for every 16 KiB
+		overhead      = 320 * mebibyte // the smallest xfs has 300 MiB
+	)
+	size, err := snapshot.capacity(p)
+	if err != nil || filesystem(snapshot.Config) == "btrfs" {
+		return snapshot, err
+	}
+	if err := durable.SyncFS(source); err != nil { // delayed allocations are only estimated
+		return snapshot, err
+	}
+	usage, err := filesystemResources(source)
+	if err != nil {
+		return snapshot, err
+	}
+	return snapshot.withSize(min(size, max(usage.Space.Used/4*5, usage.Inodes.Used*bytesPerInode)+overhead)), nil
+}

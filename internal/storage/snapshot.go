@@ -1,0 +1,41 @@
+package storage
+
+import (
+	"context"
+	"slices"
+)
+
+// AtomicSnapshots reports whether the pool snapshots, clones and sends a volume atomically, so that its containers can
+// keep running. Otherwise the caller must freeze them; see CloneVolume. Subvolumes that a container has nested in a btrfs
+// volume are captured one after the other.
+func (m *Manager) AtomicSnapshots(p Pool) bool {
+	_, ok := m.drivers[p.Driver].(Snapshotter)
+	return ok
+}
+
+// CreateSnapshot captures a container or custom volume as source.Snapshot(id). The ID must never have named another
+// snapshot. The call is idempotent, and after a crash the snapshot is complete or absent.
+//
+// The snapshot is independent of its source, and lasts until DeleteVolume deletes it. It is a copy on dir pools, with
+// reflinks where the file system has them, and on thick LVM. On the others it shares its data with the source.
+func (m *Manager) CreateSnapshot(ctx context.Context, p Pool, source Volume, id string) error {
+	return m.CloneVolume(ctx, p, source, source.Snapshot(id))
+}
+
+// Snapshots returns the sorted IDs of the complete snapshots in a pool.
+func (m *Manager) Snapshots(ctx context.Context, p Pool) (ids []string, err error) {
+	err = m.usePool(ctx, p, func(d driver) error {
+		ids, err = listSnapshots(ctx, d, p)
+		return err
+	})
+	return ids, err
+}
+
+func listSnapshots(ctx context.Context, d VolumeDriver, p Pool) ([]string, error) {
+	names, err := d.ListVolumes(ctx, p, snapshotsDir)
+	slices.Sort(names)
+	return slices.DeleteFunc(names, func(name string) bool {
+		v, ok := parseDiskName(snapshotsDir, name)
+		return !ok || v.suffix != ""
+	}), err
+}
