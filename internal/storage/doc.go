@@ -13,6 +13,7 @@
 //   - [Manager.CloneVolume] and [Manager.CopyVolume] turn one into a new volume, which is how a container is restored.
 //     [Manager.RestoreVolume] restores a custom volume in place.
 //   - [Manager.CreateVolume], [Manager.CreateBlockVolume] and [Manager.ReceiveVolume] import one.
+//   - [Manager.SendNative] and [Manager.ReceiveNative] handle a volume with its snapshots in an optimized archive.
 //
 // These invariants hold:
 //

@@ -18,13 +18,7 @@ func copySnapshot(id string) string { return "@copy-" + id }
 // A snapshot is a read-only clone too, whose origin is destroyed with it. Unlike a ZFS snapshot, it keeps its name when its
 // source is renamed, replaced or deleted.
 func (d *zfsDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
-	if err := d.ensureParent(ctx, p, to); err != nil {
-		return err
-	}
-	quota, err := to.quota(p)
-	if err == nil && quota > 0 {
-		err = d.checkQuota(ctx, p, from, quota)
-	}
+	err := d.prepareCopy(ctx, p, from, to)
 	switch {
 	case err != nil:
 	case from.Kind == KindImage:
@@ -38,6 +32,18 @@ func (d *zfsDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 		return err
 	}
 	return d.finishCopy(ctx, p, to)
+}
+
+// prepareCopy refuses a copy that would exceed its quota, and creates its parent.
+func (d *zfsDriver) prepareCopy(ctx context.Context, p Pool, from, to Volume) error {
+	if err := d.ensureParent(ctx, p, to); err != nil {
+		return err
+	}
+	quota, err := to.quota(p)
+	if err != nil || quota == 0 {
+		return err
+	}
+	return d.checkQuota(ctx, p, from, quota)
 }
 
 // finishCopy is finish for a clone or a received dataset, neither of which has the reservation of its source.

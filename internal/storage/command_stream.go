@@ -1,0 +1,72 @@
+package storage
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"syscall"
+	"time"
+)
+
+// stallTimeout limits the time for which a tool may refuse to take more of its input, or to exit after the end of it.
+const stallTimeout = 10 * time.Minute
+
+// streamFrom copies the output of a tool to w.
+func streamFrom(ctx context.Context, w io.Writer, name string, args ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+	defer cancel()
+	cmd := command(ctx, name, args...)
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.StdoutPipe() // with cmd.Stdout, WaitDelay would cut a slow writer off
+	if err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	if _, err := io.Copy(w, out); err != nil {
+		cancel()
+		_ = cmd.Wait() // it was killed
+		return err
+	}
+	if err := cmd.Wait(); err != nil {
+		return toolError(ctx, name, stderr.String(), err)
+	}
+	return nil
+}
+
+// streamInto runs a tool with the input that write produces.
+func streamInto(ctx context.Context, write func(io.Writer) error, name string, args ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+	defer cancel()
+	cmd := command(ctx, name, args...)
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	writeErr := write(watchedWriter{in, cancel})
+	in.Close()
+	defer time.AfterFunc(stallTimeout, cancel).Stop()
+	if err := cmd.Wait(); err != nil && (writeErr == nil || errors.Is(writeErr, syscall.EPIPE)) {
+		return toolError(ctx, name, stderr.String(), err)
+	}
+	return writeErr
+}
+
+// A watchedWriter calls stalled if a write takes longer than stallTimeout.
+type watchedWriter struct {
+	w       io.Writer
+	stalled func()
+}
+
+func (w watchedWriter) Write(p []byte) (int, error) {
+	defer time.AfterFunc(stallTimeout, w.stalled).Stop()
+	return w.w.Write(p)
+}
