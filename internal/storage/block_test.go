@@ -72,7 +72,7 @@ func TestConformanceBlockVolumesAreSnapshottedAndCopied(t *testing.T) {
 		must(t, m.DeleteVolume(ctx, p, v))
 		requireImage(t, m, p, v.Snapshot("one"), one, 4<<20)
 		requireImage(t, m, p, v.Snapshot("imported"), one, 8<<20)
-		deleteAll(m, p)
+		must(t, deleteAll(m, p))
 		requireEmptyPool(t, m, p)
 	})
 }

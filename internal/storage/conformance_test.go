@@ -66,7 +66,7 @@ func withPools(t *testing.T, variants []string, test func(t *testing.T, m *Manag
 }
 
 // deleteAll deletes the volumes and snapshots of a pool, if it is present.
-func deleteAll(m *Manager, p Pool) {
+func deleteAll(m *Manager, p Pool) (err error) {
 	ctx := context.Background()
 	volumes, _ := m.Volumes(ctx, p)
 	snapshots, _ := m.Snapshots(ctx, p)
@@ -74,8 +74,9 @@ func deleteAll(m *Manager, p Pool) {
 		volumes = append(volumes, SnapshotVolume(id))
 	}
 	for _, v := range volumes {
-		_ = m.DeleteVolume(ctx, p, v)
+		err = errors.Join(err, m.DeleteVolume(ctx, p, v))
 	}
+	return err
 }
 
 // writeRandom writes and syncs a file that cannot be compressed.

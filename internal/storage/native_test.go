@@ -97,7 +97,7 @@ func TestConformanceNativeArchiveSurvivesABranchedHistory(t *testing.T) {
 		snapshot("three")
 		roundTrip("branched", "one", "two", "three")
 		_, _ = exportNative(t, m, p, ContainerVolume("branched"), named("branched", "one", "two", "three"), nil)
-		deleteAll(m, p)
+		must(t, deleteAll(m, p))
 		requireEmptyPool(t, m, p)
 	})
 }
@@ -120,7 +120,7 @@ func TestConformanceNativeArchiveOfABlockVolume(t *testing.T) {
 		if ids, err := m.Snapshots(ctx, p); err != nil || !slices.Equal(ids, []string{"newone", "one"}) {
 			t.Errorf("snapshots: %v, %v", ids, err)
 		}
-		deleteAll(m, p)
+		must(t, deleteAll(m, p))
 		requireEmptyPool(t, m, p)
 	})
 }
@@ -134,7 +134,6 @@ func TestNativeArchiveIncludesNestedSubvolumesAndReflinks(t *testing.T) {
 	must(t, unix.Mount(filepath.Join(disk, "@"), mounted, "", unix.MS_BIND, ""))
 	t.Cleanup(func() { _ = unix.Unmount(mounted, 0) })
 	p := createPool(t, m, Pool{ID: "1", Name: "pool", Driver: "btrfs", Config: map[string]string{"source": filepath.Join(mounted, "pool")}})
-	t.Cleanup(func() { deleteAll(m, p) })
 	ctx, v, imported := t.Context(), ContainerVolume("1"), ContainerVolume("2")
 	must(t, m.CreateVolume(ctx, p, v, richTree))
 	dir := mountPath(t, m, p, v)

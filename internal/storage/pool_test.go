@@ -92,11 +92,8 @@ func createPool(t *testing.T, m *Manager, p Pool) Pool {
 func deleteWithVolumes(m *Manager, p Pool) error {
 	ctx := context.Background()
 	_ = m.MountPool(ctx, p)
-	volumes, _ := m.Volumes(ctx, p)
-	for _, v := range volumes {
-		if err := m.DeleteVolume(ctx, p, v); err != nil {
-			return err
-		}
+	if err := deleteAll(m, p); err != nil {
+		return err
 	}
 	return m.DeletePool(ctx, p)
 }

@@ -37,7 +37,7 @@ func TestConformanceRestoreKeepsNewerSnapshotsAndTheSize(t *testing.T) {
 		requireContent(t, m, p, renamed, second)
 		must(t, m.DeleteVolume(ctx, p, renamed))
 		requireContent(t, m, p, SnapshotVolume("one"), first)
-		deleteAll(m, p)
+		must(t, deleteAll(m, p))
 		requireEmptyPool(t, m, p)
 	})
 }
@@ -113,7 +113,7 @@ func TestConformanceInterruptedRestoreLeavesTheOldOrTheNewContent(t *testing.T) 
 			requireContent(t, m, p, v, c.want)
 		}
 		_ = dyingAfter(m, p, 2).RestoreVolume(ctx, p, v, "one")
-		deleteAll(m, p)
+		must(t, deleteAll(m, p))
 		requireEmptyPool(t, m, p)
 	})
 }
@@ -144,7 +144,7 @@ func TestConformanceRestoreOnAFullPoolLeavesTheOldOrTheNewContent(t *testing.T) 
 		must(t, m.DeleteVolume(ctx, p, ballast))
 		must(t, m.RestoreVolume(ctx, p, v, "one"))
 		requireContent(t, m, p, v, restored)
-		deleteAll(m, p)
+		must(t, deleteAll(m, p))
 		requireEmptyPool(t, m, p)
 	})
 }

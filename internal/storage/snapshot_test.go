@@ -16,9 +16,7 @@ import (
 
 // otherPool returns a dir pool beside the pool under test.
 func otherPool(t *testing.T, m *Manager) Pool {
-	p := createPool(t, m, Pool{ID: "other", Name: "other", Driver: "dir"})
-	t.Cleanup(func() { deleteAll(m, p) })
-	return p
+	return createPool(t, m, Pool{ID: "other", Name: "other", Driver: "dir"})
 }
 
 func TestConformanceSnapshotsOutliveTheirSource(t *testing.T) {
@@ -90,7 +88,7 @@ func TestConformanceCopyBetweenPoolsPreservesMetadata(t *testing.T) {
 		requireContent(t, m, other, clone, want)
 		requireContent(t, m, other, SnapshotVolume("back"), want)
 		requireError(t, m.CopyVolume(ctx, p, clone, other, source, nil), api.Conflict, "there already")
-		deleteAll(m, p)
+		must(t, deleteAll(m, p))
 		requireEmptyPool(t, m, p)
 	})
 }
@@ -184,7 +182,7 @@ func BenchmarkSnapshot(b *testing.B) {
 			}
 			_, err := m.CreatePool(ctx, p)
 			check(err)
-			defer func() { deleteAll(m, p); check(m.DeletePool(ctx, p)) }()
+			defer func() { check(deleteWithVolumes(m, p)) }()
 			v := sized(ContainerVolume("1"), size)
 			check(m.CreateVolume(ctx, p, v, richTree))
 			rootfs := filepath.Join(v.pathIn(m.host.mountpoint(p)), "rootfs")
