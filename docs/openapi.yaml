@@ -1660,6 +1660,10 @@ paths:
           in: query
           description: Project name. The default is `default`.
           schema: {type: string}
+        - name: forget
+          in: query
+          description: Drop only the record, and leave the root volume. For administrators.
+          schema: {type: boolean}
       responses:
         "202":
           description: A background operation was started.

@@ -117,9 +117,12 @@ func (r *runner) recordStart(ctx context.Context, view *state.View, i *state.Ins
 		return nil, err
 	}
 	if next.Config["volatile.idmap.base"] != "0" {
-		// Another isolated instance may have got the same range. The lock is held until this one's is in the store.
+		// Another isolated instance may have got the same range. The lock is held until this one's is recorded.
 		defer r.locks.Lock("idmap")()
-		latest, err := r.cfg.Store.ReadOrStale(ctx) // this member's own proposals assign the ranges
+		latest, err := r.cfg.Store.Local(), error(nil)
+		if !r.offline {
+			latest, err = r.cfg.Store.Read(ctx)
+		}
 		if err == nil {
 			err = idmap.Assign(r.Overlay(latest).View, next)
 		}

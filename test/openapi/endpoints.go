@@ -278,7 +278,7 @@ func instanceEndpoints() map[string]endpoint {
 		"PUT " + one:               describe("Replace an instance's settings", project, ifMatch, accepts[api.InstancePut](), async),
 		"PATCH " + one:             describe("Update an instance", project, edits[api.InstancePut]()),
 		"POST " + one:              describe("Rename an instance", project, accepts[api.InstancePost](), async),
-		"DELETE " + one:            describe("Delete an instance", project, async),
+		"DELETE " + one:            describe("Delete an instance", project, query("forget", "boolean", "Drop only the record, and leave the root volume. For administrators."), async),
 		"POST " + one + "/rebuild": describe("Replace an instance's root file system", project, accepts[api.InstanceRebuildPost](), async),
 		"GET " + one + "/access":   describe("List the clients with access to an instance", project, returns[[]api.AccessEntry]()),
 		"GET " + one + "/state":    describe("Get an instance's runtime state", project, returns[*api.InstanceState]()),
