@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/clustertest"
@@ -125,5 +126,32 @@ func TestRestartCompletesAfterACrashDuringShutdown(t *testing.T) {
 			}
 			return checkHostsMatchRows(c)
 		})
+	})
+}
+
+func TestContainerSurvivesAStartWithoutTheDatabase(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := withContainers(t, 1, unprepared)
+		s := c.Servers()[0]
+		d := newActionLog(s)
+		d.create(c, "c1", true, nil)
+		id, database, aside := row(s, "c1").ID, filepath.Join(s.Dir(), "database"), filepath.Join(s.Dir(), "aside")
+		d.read()
+		for _, move := range []func() error{
+			func() error { return os.Rename(database, aside) },
+			func() error { return errors.Join(os.RemoveAll(database), os.Rename(aside, database)) },
+		} {
+			s.Stop()
+			if err := move(); err != nil {
+				t.Fatal(err)
+			}
+			s.MustStart()
+			time.Sleep(time.Minute)
+			if actions := d.read(); len(actions) > 0 || len(s.Containers.Running()) != 1 || len(s.Containers.Plugged()) != 1 {
+				t.Fatalf("actions %v, running %v, NICs %v", actions, s.Containers.Running(), s.Containers.Plugged())
+			}
+		}
+		s.Containers.Halt(id, true)
+		c.Eventually("the adopted container reboots", func() error { return runs(s, "c1") })
 	})
 }
