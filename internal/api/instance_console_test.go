@@ -130,7 +130,7 @@ func TestConsoleNeedsAnInstanceThatRuns(t *testing.T) {
 		{"POST", "c2", `{}`, "Instance is not running", http.StatusBadRequest, api.BadRequest},
 		{"POST", "c1", `{"type":"vga"}`, "VGA console is only supported by virtual machines", http.StatusBadRequest, api.BadRequest},
 		{"POST", "c1", `{"type":"x"}`, `Unknown console type "x"`, http.StatusBadRequest, api.BadRequest},
-		{"DELETE", "c2", "", "The console of the instance has shown nothing", http.StatusNotFound, api.NotFound},
+		{"DELETE", "c2", "", "The instance has no console log", http.StatusNotFound, api.NotFound},
 	} {
 		wantRefusal(t, b.do(request{method: refused.method, path: "/1.0/instances/" + refused.path + "/console", body: refused.body}), refused.code, refused.reason, refused.text)
 	}

@@ -44,7 +44,7 @@ func TestRecordedOutputStaysUntilItIsDeleted(t *testing.T) {
 	b := withRunning(t)
 	b.machine.Dir = t.TempDir()
 	const all = "/1.0/instances/c1/logs/exec-output"
-	wantRefusal(t, b.do(request{method: "GET", path: all}), http.StatusNotFound, api.NotFound, `No output of commands was recorded for instance "c1"`)
+	wantRefusal(t, b.do(request{method: "GET", path: all}), http.StatusNotFound, api.NotFound, `Instance "c1" has no recorded command output`)
 	i, _ := b.store.Local().InstanceNamed(defaultName, "c1")
 	file, err := b.server.cfg.Instances.Logs.Record(t.Context(), i, "exec_1.stdout")
 	if err != nil {

@@ -111,7 +111,7 @@ func TestInvalidInstancesLeaveNothingBehind(t *testing.T) {
 		{"PATCH", "/1.0/instances/taken", `{"restore":"s1"}`, "Snapshots of instances cannot be restored yet"},
 		{"POST", "/1.0/instances/taken/snapshots", `{"name":"","stateful":false,"expires_at":null}`, "Instance snapshots are not supported"},
 		{"POST", "/1.0/instances/taken/backups", `{"name":"","expires_at":"2026-12-18T00:00:00Z"}`, "Instance backups are not supported"},
-		{"POST", "/1.0/instances", `{"name":"c","source":{"type":"migration","mode":"push"}}`, "Instances cannot come from another server"},
+		{"POST", "/1.0/instances", `{"name":"c","source":{"type":"migration","mode":"push"}}`, "Copying instances from another server"},
 		{"GET", "/1.0/instances/nosuch", "", `Failed to fetch instance \"nosuch\" in project \"default\": Instance not found`},
 		{"DELETE", "/1.0/instances/nosuch", "", "Instance not found"},
 		{"PUT", "/1.0/instances/taken/state", `{"action":"begin"}`, "Unknown action: 'begin'"},

@@ -261,7 +261,7 @@ func (s *Server) patch(w http.ResponseWriter, r *http.Request, i asker) {
 			return
 		}
 		if err := s.cfg.SetReady(r.Context(), i.row.ID, ready); err != nil {
-			s.cfg.Log.Warn("what a container says about itself is not noted", "instance", i.row.Name, "project", i.row.Project, "err", err)
+			s.cfg.Log.Warn("cannot record a guest's ready state", "instance", i.row.Name, "project", i.row.Project, "err", err)
 			http.Error(w, "try again", http.StatusServiceUnavailable)
 			return
 		}

@@ -138,7 +138,7 @@ func (c *copySource) transfer(ctx context.Context, target rootVolume) error {
 	if c.lock == nil {
 		owner, ok := c.view.Member(c.row.MemberID)
 		if !ok || owner.Offline {
-			return api.Errorf(api.MemberOffline, "The member that has %s is offline", c.row.Name)
+			return api.Errorf(api.MemberOffline, "The cluster member that owns %s is offline", c.row.Name)
 		}
 		return migration.Pull(ctx, c.cfg.Peer(owner), owner, c.row.ID, c.allowInconsistent, receive)
 	}

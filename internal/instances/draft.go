@@ -26,7 +26,7 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 	case "virtual-machine":
 		return nil, api.Errorf(api.NotImplemented, "Instance type %q is not supported on this server: it runs containers only", post.Type)
 	default:
-		return nil, api.Errorf(api.BadRequest, "Invalid instance type %q", post.Type).WithHint("the type is container, or left out")
+		return nil, api.Errorf(api.BadRequest, "Invalid instance type %q", post.Type).WithHint("use the type container, or omit it")
 	}
 	i := &state.Instance{
 		ID: uuid.NewString(), Project: project, Name: post.Name, MemberID: h.cfg.Store.ID(), Description: post.Description,
@@ -51,10 +51,10 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 			i.Config["image."+key] = value
 		}
 	case "migration":
-		return nil, api.Errorf(api.NotImplemented, "Instances cannot come from another server or cluster yet").
-			WithHint("make the instance anew here, and bring its files: incus file push -r")
+		return nil, api.Errorf(api.NotImplemented, "Copying instances from another server or cluster is not supported yet").
+			WithHint("create a new instance here, and transfer its files: incus file push -r")
 	default:
-		return nil, api.Errorf(api.BadRequest, "Unknown source type %s", post.Source.Type).WithHint("instances are made from an image, or empty (none)")
+		return nil, api.Errorf(api.BadRequest, "Unknown source type %s", post.Source.Type).WithHint("instances are created from an image, or empty (none)")
 	}
 	if i.Profiles == nil {
 		i.Profiles = []string{api.DefaultProfile}
@@ -73,7 +73,7 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 	}
 	if !slices.Contains(api.RunnableArchitectures(h.cfg.Architecture), i.Architecture) {
 		return nil, api.Errorf(api.BadRequest, "Requested architecture isn't supported by this host").
-			WithHint("this machine is %s, the instance would be %s", h.cfg.Architecture, i.Architecture)
+			WithHint("the host is %s, and the instance is %s", h.cfg.Architecture, i.Architecture)
 	}
 	if err := validate.Profiles(view.View, project, i.Profiles); err != nil {
 		return nil, err

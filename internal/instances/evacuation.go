@@ -18,7 +18,7 @@ func isEvacuated(view *state.View, i *state.Instance) bool {
 
 func checkNotEvacuated(view *state.View, i *state.Instance) error {
 	if isEvacuated(view, i) {
-		return api.Errorf(api.NotAuthorized, "Cluster member is evacuated").WithHint("what ran there starts again after: incus cluster restore MEMBER")
+		return api.Errorf(api.NotAuthorized, "Cluster member is evacuated").WithHint("its instances start again after: incus cluster restore MEMBER")
 	}
 	return nil
 }

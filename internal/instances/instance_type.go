@@ -25,11 +25,11 @@ func parseInstanceType(text string) (instanceType, error) {
 		number := map[string]*float64{"c": &t.cpus, "m": &t.memoryGiB, "d": &t.diskGiB}[part[:min(1, len(part))]]
 		if number == nil || len(part) < 2 {
 			return t, api.Errorf(api.BadRequest, "Provided instance type doesn't exist: %s", text).
-				WithHint("say what it has: c2-m4-d10 is a machine with 2 processors, 4 GiB of memory and a disk of 10 GiB")
+				WithHint("specify the resources: c2-m4-d10 means 2 CPUs, 4 GiB of memory and a 10 GiB disk")
 		}
 		value, err := strconv.ParseFloat(part[1:], 64)
 		if err != nil || !(value > 0) || value > 1<<20 {
-			return t, api.Errorf(api.BadRequest, "Bad custom instance type: %s", text).WithHint("%q has no number above 0", part)
+			return t, api.Errorf(api.BadRequest, "Bad custom instance type: %s", text).WithHint("%q needs a positive number", part)
 		}
 		*number = value
 	}

@@ -45,7 +45,7 @@ func (l Logs) Recorded(ctx context.Context, i *state.Instance) ([]string, error)
 	defer root.Close()
 	names, err := listFiles(root, outputDir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, api.Errorf(api.NotFound, "No output of commands was recorded for instance %q", i.Name)
+		return nil, api.Errorf(api.NotFound, "Instance %q has no recorded command output", i.Name)
 	}
 	return names, err
 }
@@ -103,7 +103,7 @@ func (l Logs) ConsoleLog(i *state.Instance) ([]byte, error) {
 func (l Logs) ClearConsoleLog(i *state.Instance) error {
 	err := l.cfg.Runtime.ClearConsoleLog(i.ID)
 	if errors.Is(err, fs.ErrNotExist) {
-		return api.Errorf(api.NotFound, "The console of the instance has shown nothing")
+		return api.Errorf(api.NotFound, "The instance has no console log")
 	}
 	return err
 }

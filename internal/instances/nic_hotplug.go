@@ -53,7 +53,7 @@ func (h hotplug) Adjust(ctx context.Context, to string) error {
 	}
 	done, err := h.nics.Adjust(ctx, n)
 	if err == nil && !done {
-		return errors.New("the container must give the interface back first: restart it")
+		return errors.New("the interface cannot be changed while the container holds it: restart the container")
 	}
 	return err
 }
