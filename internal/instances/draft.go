@@ -30,7 +30,7 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 	}
 	i := &state.Instance{
 		ID: uuid.NewString(), Project: project, Name: post.Name, MemberID: h.cfg.Store.ID(), Description: post.Description,
-		Architecture: post.Architecture, Ephemeral: post.Ephemeral, Profiles: post.Profiles, Config: withoutEmpty(post.Config), Devices: storedDevices(post.Devices),
+		Architecture: post.Architecture, Ephemeral: post.Ephemeral, Profiles: post.Profiles, Config: state.WithoutEmpty(post.Config), Devices: storedDevices(post.Devices),
 	}
 	if err := validate.Name(view.View, project, i.Name); err != nil {
 		return nil, err
@@ -106,7 +106,7 @@ func (h *host) draftCopy(ctx context.Context, view *raftstore.View, source *stat
 	maps.Copy(config, source.Config)
 	maps.Copy(config, post.Config)
 	maps.DeleteFunc(config, func(key, _ string) bool { return strings.HasPrefix(key, "volatile.") })
-	devices := apiDevices(source.Devices)
+	devices := state.APIDevices(source.Devices)
 	maps.Copy(devices, post.Devices)
 	post.Config, post.Devices, post.Architecture = config, devices, source.Architecture
 	if post.Profiles == nil {

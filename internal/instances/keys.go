@@ -7,31 +7,20 @@ import (
 	"incusd/internal/state"
 )
 
-// withoutEmpty returns a copy of a configuration without the keys whose value is empty; never nil.
-func withoutEmpty(config map[string]string) map[string]string {
-	out := map[string]string{}
-	for key, value := range config {
-		if value != "" {
-			out[key] = value
-		}
-	}
-	return out
-}
-
 // storedDevices converts the devices of a request for a row.
 func storedDevices(devices map[string]api.ConfigMap) map[string]map[string]string {
 	out := map[string]map[string]string{}
 	for name, device := range devices {
-		out[name] = withoutEmpty(device)
+		out[name] = state.WithoutEmpty(device)
 	}
 	return out
 }
 
 // setConfig sets keys of a cloned row; an empty value unsets a key.
 func setConfig(i *state.Instance, changes map[string]string) {
-	config := withoutEmpty(i.Config)
+	config := state.WithoutEmpty(i.Config)
 	maps.Copy(config, changes)
-	i.Config = withoutEmpty(config)
+	i.Config = state.WithoutEmpty(config)
 }
 
 // configChanges returns the changes that turn one configuration into another, in the form that setConfig takes.

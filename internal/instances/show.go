@@ -1,7 +1,6 @@
 package instances
 
 import (
-	"maps"
 	"time"
 
 	"incusd/api"
@@ -19,10 +18,10 @@ func Show(view *state.View, i *state.Instance, now *api.InstanceState) api.Insta
 	config, all := view.Expand(i)
 	out := api.Instance{
 		InstancePut: api.InstancePut{
-			Architecture: i.Architecture, Config: withoutEmpty(i.Config), Devices: apiDevices(i.Devices), Ephemeral: i.Ephemeral,
+			Architecture: i.Architecture, Config: state.WithoutEmpty(i.Config), Devices: state.APIDevices(i.Devices), Ephemeral: i.Ephemeral,
 			Profiles: append([]string{}, i.Profiles...), Description: i.Description,
 		},
-		CreatedAt: i.CreatedAt, LastUsedAt: i.LastUsedAt, ExpandedConfig: config, ExpandedDevices: apiDevices(all),
+		CreatedAt: i.CreatedAt, LastUsedAt: i.LastUsedAt, ExpandedConfig: config, ExpandedDevices: state.APIDevices(all),
 		Name: i.Name, Status: now.Status, StatusCode: now.StatusCode, Location: "none", Type: api.InstanceContainer, Project: i.Project,
 	}
 	if i.LastUsedAt.IsZero() {
@@ -40,12 +39,4 @@ func ShowFull(view *state.View, i *state.Instance, now *api.InstanceState) api.I
 		now = &unknownState
 	}
 	return api.InstanceFull{Instance: Show(view, i, now), State: now}
-}
-
-func apiDevices(devices map[string]map[string]string) map[string]api.ConfigMap {
-	out := map[string]api.ConfigMap{}
-	for name, device := range devices {
-		out[name] = maps.Clone(device)
-	}
-	return out
 }

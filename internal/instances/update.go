@@ -91,7 +91,7 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 func draftUpdate(view *state.View, i *state.Instance, put api.InstancePut) (*state.Instance, error) {
 	next := i.Clone()
 	next.Description, next.Ephemeral, next.Profiles = put.Description, put.Ephemeral, put.Profiles
-	next.Config, next.Devices = withoutEmpty(put.Config), storedDevices(put.Devices)
+	next.Config, next.Devices = state.WithoutEmpty(put.Config), storedDevices(put.Devices)
 	if err := idmap.Keep(i, next); err != nil {
 		return nil, err
 	}

@@ -111,7 +111,7 @@ func applyEntityRecover(tx *transaction, b *EntityRecover) (any, error) {
 		return nil, err
 	}
 	e := &Entity{
-		ID: b.ID, Kind: b.Kind, Project: b.Project, Pool: b.Pool, Name: b.Name, Type: b.Type, Description: b.Description, Config: withoutEmpty(b.Config),
+		ID: b.ID, Kind: b.Kind, Project: b.Project, Pool: b.Pool, Name: b.Name, Type: b.Type, Description: b.Description, Config: WithoutEmpty(b.Config),
 		Revision: 1, CreatedAt: b.CreatedAt, Members: map[string]EntityMember{},
 	}
 	if e.CreatedAt.IsZero() {
@@ -157,7 +157,7 @@ func (tx *transaction) recoveredPool(e *Entity, b *EntityRecover) (*Entity, erro
 		return nil, err
 	}
 	e.Created = true
-	e.Members[b.MemberID] = EntityMember{Config: withoutEmpty(b.MemberConfig), Status: EntityCreated, Revision: e.Revision, Mark: b.Mark}
+	e.Members[b.MemberID] = EntityMember{Config: WithoutEmpty(b.MemberConfig), Status: EntityCreated, Revision: e.Revision, Mark: b.Mark}
 	return e, nil
 }
 

@@ -163,9 +163,9 @@ func (e *Entity) removeMember(member string) {
 func (e *Entity) Hash() string {
 	own := map[string]map[string]string{}
 	for _, id := range e.memberIDs() {
-		own[id] = withoutEmpty(e.Members[id].Config)
+		own[id] = WithoutEmpty(e.Members[id].Config)
 	}
-	return hashOf(e.ID, e.Description, withoutEmpty(e.Config), own)
+	return hashOf(e.ID, e.Description, WithoutEmpty(e.Config), own)
 }
 
 // hashOf returns a SHA-256 of values, in hex. Maps are written in the order of their keys.

@@ -38,7 +38,7 @@ func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {
 	if err := checkGlobal(b.Description, b.Config); err != nil {
 		return nil, err
 	}
-	global := !maps.Equal(withoutEmpty(b.Config), withoutEmpty(e.Config))
+	global := !maps.Equal(WithoutEmpty(b.Config), WithoutEmpty(e.Config))
 	if !e.Created && (global || b.Description != e.Description) {
 		return nil, badRequest("Cannot update %s global config when not in created state", e.kindName())
 	}
@@ -47,7 +47,7 @@ func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {
 	}
 	changed, old := global, e
 	e = e.Clone()
-	e.Description, e.Config = b.Description, withoutEmpty(b.Config)
+	e.Description, e.Config = b.Description, WithoutEmpty(b.Config)
 	if err := tx.permitVolume(old, e); err != nil {
 		return nil, err
 	}
@@ -59,7 +59,7 @@ func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {
 		if err := checkOwn(b.Members[id]); err != nil {
 			return nil, err
 		}
-		if next := withoutEmpty(b.Members[id]); !maps.Equal(next, withoutEmpty(part.Config)) {
+		if next := WithoutEmpty(b.Members[id]); !maps.Equal(next, WithoutEmpty(part.Config)) {
 			part.Config, changed = next, true
 			e.Members[id] = part
 		}

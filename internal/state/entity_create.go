@@ -55,7 +55,7 @@ func applyEntityDefine(tx *transaction, b *EntityDefine) (any, error) {
 		return nil, err
 	}
 	e = e.Clone()
-	e.Members[m.ID] = EntityMember{Config: withoutEmpty(b.Config), Status: EntityPending}
+	e.Members[m.ID] = EntityMember{Config: WithoutEmpty(b.Config), Status: EntityPending}
 	if err := tx.putEntity(e); err != nil {
 		return nil, err
 	}
@@ -125,7 +125,7 @@ func applyEntityCreate(tx *transaction, b *EntityCreate) (any, error) {
 	if exists && b.Type != "" && b.Type != e.Type {
 		return nil, otherType(e)
 	}
-	e.Created, e.Description, e.Config = true, b.Description, withoutEmpty(b.Config)
+	e.Created, e.Description, e.Config = true, b.Description, WithoutEmpty(b.Config)
 	if err := tx.permitVolume(nil, e); err != nil {
 		return nil, err
 	}
@@ -181,19 +181,19 @@ func (tx *transaction) placeOn(e *Entity, b *EntityCreate) error {
 	if m.Removal != nil {
 		return api.Errorf(api.Conflict, "Member %q is being removed", m.Name).WithHint("choose another member with --target")
 	}
-	own := withoutEmpty(e.Members[m.ID].Config)
+	own := WithoutEmpty(e.Members[m.ID].Config)
 	maps.Copy(own, b.MemberConfig)
 	if err := checkOwn(own); err != nil {
 		return err
 	}
-	e.Members = map[string]EntityMember{m.ID: {Config: withoutEmpty(own), Status: EntityPending}}
+	e.Members = map[string]EntityMember{m.ID: {Config: WithoutEmpty(own), Status: EntityPending}}
 	return nil
 }
 
 // retryEntity retries creation on the members that have failed.
 func (tx *transaction) retryEntity(e *Entity, b *EntityCreate) (any, error) {
 	single := len(membersIn(tx.Txn, MemberActive)) == 1
-	same := maps.Equal(withoutEmpty(b.Config), withoutEmpty(e.Config))
+	same := maps.Equal(WithoutEmpty(b.Config), WithoutEmpty(e.Config))
 	switch {
 	case !e.HasFailed() && (single || e.Kind == EntityVolume):
 		return nil, tx.entityExists(e, e.Name)

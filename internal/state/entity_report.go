@@ -80,9 +80,9 @@ func applyEntityReport(tx *transaction, b *EntityReport) (any, error) {
 // forever, so oversized fields are omitted instead.
 func (e *Entity) reported(part EntityMember, b *EntityReport) EntityMember {
 	next := EntityMember{Status: b.Status, Reason: TruncateReason(b.Reason), Revision: b.Revision, NotCreated: b.NotCreated, Mark: part.Mark}
-	config := withoutEmpty(part.Config)
+	config := WithoutEmpty(part.Config)
 	maps.Copy(config, b.Config)
-	next.Config = withoutEmpty(config)
+	next.Config = WithoutEmpty(config)
 	if err := checkOwn(next.Config); err != nil {
 		next.Config, next.Status, next.Reason = part.Config, EntityErrored, TruncateReason("its own keys do not fit into the row: "+err.Error())
 	}
@@ -122,7 +122,7 @@ func (tx *transaction) joinEntities(id string, created map[string]EntityMember) 
 		if err := checkOwn(part.Config); err != nil {
 			return fmt.Errorf("%s %q: %w", e.kindName(), e.Name, err)
 		}
-		part.Config, part.Reason = withoutEmpty(part.Config), TruncateReason(part.Reason)
+		part.Config, part.Reason = WithoutEmpty(part.Config), TruncateReason(part.Reason)
 		e = e.Clone()
 		e.Members[id] = part
 		if err := tx.putEntity(e); err != nil {

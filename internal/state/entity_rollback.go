@@ -50,8 +50,8 @@ func (e *Entity) RolledBack(revision uint64) (Rollback, bool) {
 
 // differs reports whether a member must reconcile when e replaces old.
 func (e *Entity) differs(old *Entity, member string) bool {
-	return e.Name != old.Name || !maps.Equal(withoutEmpty(e.Config), withoutEmpty(old.Config)) ||
-		!maps.Equal(withoutEmpty(e.Members[member].Config), withoutEmpty(old.Members[member].Config))
+	return e.Name != old.Name || !maps.Equal(WithoutEmpty(e.Config), WithoutEmpty(old.Config)) ||
+		!maps.Equal(WithoutEmpty(e.Members[member].Config), WithoutEmpty(old.Members[member].Config))
 }
 
 // advance gives e, which replaces old, the next revision. It returns the members that must reconcile. For the others,
@@ -84,8 +84,8 @@ func (tx *transaction) beginChange(old, e *Entity) {
 	}
 	trial := &PendingChange{Name: old.Name, Description: old.Description, Config: old.Config, Hidden: old.Hidden, Own: map[string]map[string]string{}}
 	for _, id := range e.advance(old) {
-		if own := old.Members[id].Config; !maps.Equal(withoutEmpty(own), withoutEmpty(e.Members[id].Config)) {
-			trial.Own[id] = withoutEmpty(own)
+		if own := old.Members[id].Config; !maps.Equal(WithoutEmpty(own), WithoutEmpty(e.Members[id].Config)) {
+			trial.Own[id] = WithoutEmpty(own)
 		}
 		m, ok := activeMember(tx.Txn, id)
 		if ok && !m.Offline && e.Members[id].Status != EntityUnavailable {

@@ -108,7 +108,7 @@ func groupHash(txn *memdb.Txn, name string) string {
 	for _, m := range groupMembers(txn, name) {
 		names = append(names, m.Name)
 	}
-	return hashOf(g.Description, withoutEmpty(g.Config), names)
+	return hashOf(g.Description, WithoutEmpty(g.Config), names)
 }
 
 // restrictedGroups is the key by which a project names the groups that it may use.

@@ -137,7 +137,7 @@ func imageKey(project, fingerprint string) string { return project + separator +
 
 // Hash is a SHA-256 of what "image.update" writes, in hex.
 func (i *Image) Hash() string {
-	hash := hashOf(i.Public, i.AutoUpdate, withoutEmpty(i.Properties), i.Profiles, i.ExpiresAt)
+	hash := hashOf(i.Public, i.AutoUpdate, WithoutEmpty(i.Properties), i.Profiles, i.ExpiresAt)
 	if len(i.ProjectProfiles) > 0 {
 		return hashOf(hash, i.ProjectProfiles)
 	}

@@ -112,7 +112,7 @@ func (i *Instance) Clone() *Instance {
 
 // Hash is a SHA-256 of what "instance.update" writes, in hex.
 func (i *Instance) Hash() string {
-	return hashOf(i.Description, i.Architecture, i.Ephemeral, append([]string{}, i.Profiles...), withoutEmpty(i.Config), i.Devices)
+	return hashOf(i.Description, i.Architecture, i.Ephemeral, append([]string{}, i.Profiles...), WithoutEmpty(i.Config), i.Devices)
 }
 
 // URL returns the instance's URL in the API.
@@ -190,7 +190,7 @@ func expanded(txn *memdb.Txn, i *Instance) *Profile {
 			maps.Copy(all.Devices, p.Devices)
 		}
 	}
-	maps.Copy(all.Config, withoutEmpty(i.Config))
+	maps.Copy(all.Config, WithoutEmpty(i.Config))
 	maps.Copy(all.Devices, i.Devices)
 	return all
 }
@@ -217,6 +217,15 @@ func instancesWith(txn *memdb.Txn, p *Profile) []string {
 
 func (tx *transaction) emitInstance(i *Instance, what string, context map[string]any) {
 	tx.add(Event{Action: "instance-" + what, Source: i.URL(), Project: i.Project, Name: i.Name, Context: context})
+}
+
+// APIDevices returns a copy of devices in the API's type; never nil.
+func APIDevices(devices map[string]map[string]string) map[string]api.ConfigMap {
+	out := make(map[string]api.ConfigMap, len(devices))
+	for name, device := range devices {
+		out[name] = maps.Clone(device)
+	}
+	return out
 }
 
 // RootDisks returns the names of the devices that are root disks.

@@ -2,7 +2,6 @@ package state
 
 import (
 	"maps"
-	"slices"
 
 	"github.com/hashicorp/go-memdb"
 
@@ -60,13 +59,15 @@ func (tx *transaction) checkInstanceName(project, name string) error {
 // their deletion.
 func (tx *transaction) checkInstance(old, i *Instance) error {
 	owner := ownerOf(tx.Txn, i.Project, FeatureProfiles)
-	for n, name := range i.Profiles {
+	seen := map[string]bool{}
+	for _, name := range i.Profiles {
 		if _, ok := findProfile(tx.Txn, owner, name); !ok {
 			return api.Errorf(api.NotFound, "Requested profile %q doesn't exist", name).WithHint("see incus profile list")
 		}
-		if slices.Contains(i.Profiles[:n], name) {
+		if seen[name] {
 			return badRequest("Duplicate profile found in request")
 		}
+		seen[name] = true
 	}
 	if err := tx.checkProfile(i.local()); err != nil {
 		return err
@@ -209,7 +210,7 @@ func (i *Instance) setConfig(set map[string]string) {
 		i.Config = map[string]string{}
 	}
 	maps.Copy(i.Config, set)
-	i.Config = withoutEmpty(i.Config)
+	i.Config = WithoutEmpty(i.Config)
 }
 
 // InstanceDelete is the body of "instance.delete", version 1. It frees the name; "instance.settle" drops the row. The

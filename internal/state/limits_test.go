@@ -40,13 +40,13 @@ func (w tenant) set(rules map[string]string) ProjectUpdate {
 	next := *row
 	next.Config = maps.Clone(row.Config)
 	maps.Copy(next.Config, rules)
-	next.Config = withoutEmpty(next.Config)
+	next.Config = WithoutEmpty(next.Config)
 	return ProjectUpdate{Project: next, Expect: row.Hash()}
 }
 
 func (w tenant) resize(id, size string) EntityUpdate {
 	e, _ := w.s.View().Entity(id)
-	return EntityUpdate{ID: id, Expect: e.Hash(), Config: withoutEmpty(map[string]string{"size": size})}
+	return EntityUpdate{ID: id, Expect: e.Hash(), Config: WithoutEmpty(map[string]string{"size": size})}
 }
 
 // done reports that the members have made what the volumes are to be.

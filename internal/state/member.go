@@ -127,7 +127,7 @@ func (m *Member) Clone() *Member {
 // WritableHash is a SHA-256 of what "member.update" writes, in hex; see MemberUpdate.Expect.
 func (m *Member) WritableHash() string {
 	data, err := json.Marshal([]any{
-		append([]string{}, m.Roles...), m.FailureDomain, m.Description, withoutEmpty(m.Config), append([]string{}, m.Groups...),
+		append([]string{}, m.Roles...), m.FailureDomain, m.Description, WithoutEmpty(m.Config), append([]string{}, m.Groups...),
 	})
 	must(err)
 	sum := sha256.Sum256(data)
@@ -173,7 +173,7 @@ func applyMemberUpdate(tx *transaction, b *MemberUpdate) (any, error) {
 	}
 	m = m.Clone()
 	m.Roles = slices.DeleteFunc(slices.Clone(memberRoles), func(r string) bool { return !slices.Contains(b.Roles, r) })
-	m.FailureDomain, m.Description, m.Config = b.FailureDomain, b.Description, withoutEmpty(b.Config)
+	m.FailureDomain, m.Description, m.Config = b.FailureDomain, b.Description, WithoutEmpty(b.Config)
 	m.Groups = sortedGroups(b.Groups)
 	memberTable.put(tx, m)
 	tx.emit("cluster-member-updated", source("/1.0/cluster/members", m.Name), nil)
@@ -239,8 +239,8 @@ func checkMemberConfig(config map[string]string) error {
 	return nil
 }
 
-// withoutEmpty returns a copy of config without the keys that are unset; never nil.
-func withoutEmpty(config map[string]string) map[string]string {
+// WithoutEmpty returns a copy of config without the keys that are unset; never nil.
+func WithoutEmpty(config map[string]string) map[string]string {
 	out := maps.Clone(config)
 	if out == nil {
 		out = map[string]string{}

@@ -37,7 +37,7 @@ func (w tenant) edited(name string, edit func(i *Instance)) InstanceUpdate {
 		i.Config = map[string]string{}
 	}
 	edit(i)
-	return InstanceUpdate{ID: i.ID, Expect: row.Hash(), Architecture: i.Architecture, Profiles: i.Profiles, Config: withoutEmpty(i.Config), Devices: i.Devices}
+	return InstanceUpdate{ID: i.ID, Expect: row.Hash(), Architecture: i.Architecture, Profiles: i.Profiles, Config: WithoutEmpty(i.Config), Devices: i.Devices}
 }
 
 // profiled returns a change of a profile of the project "shop".
@@ -56,7 +56,7 @@ func TestSumOfInstanceLimitsHoldsForEveryKindOfChange(t *testing.T) {
 		t.Run(tt.key, func(t *testing.T) {
 			t.Parallel()
 			w := newTenant(t, map[string]string{tt.key: tt.limit})
-			has := func(value string) map[string]string { return withoutEmpty(map[string]string{tt.key: value}) }
+			has := func(value string) map[string]string { return WithoutEmpty(map[string]string{tt.key: value}) }
 			full := fmt.Sprintf(`Reached maximum aggregate value %q for %q in project "shop"`, tt.limit, tt.key)
 			none := func(name string) string {
 				return fmt.Sprintf(`Instance %q in project "shop" has no %q config, either directly or via a profile`, name, tt.key)
@@ -103,7 +103,7 @@ func TestRootDisksCountForTheDiskLimit(t *testing.T) {
 	w := newTenant(t, map[string]string{limitDisk: "100GiB", limitPool + "gold": "30GiB"})
 	sized := func(name, pool, size string) InstanceCreate {
 		b := addInstance(name, nil)
-		b.Instance.Devices["root"] = withoutEmpty(map[string]string{"type": "disk", "path": "/", "pool": pool, "size": size})
+		b.Instance.Devices["root"] = WithoutEmpty(map[string]string{"type": "disk", "path": "/", "pool": pool, "size": size})
 		return b
 	}
 	const full = `Reached maximum aggregate value "100GiB" for "limits.disk" in project "shop"`

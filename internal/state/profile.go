@@ -64,9 +64,9 @@ func profileKey(project, name string) string { return project + separator + name
 func (p *Profile) Hash() string {
 	devices := map[string]map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(p.Devices)) {
-		devices[name] = withoutEmpty(p.Devices[name])
+		devices[name] = WithoutEmpty(p.Devices[name])
 	}
-	return hashOf(p.Description, withoutEmpty(p.Config), devices)
+	return hashOf(p.Description, WithoutEmpty(p.Config), devices)
 }
 
 // url returns the profile's URL in the API.

@@ -69,7 +69,7 @@ func (p *Project) groups() []string {
 }
 
 // Hash is a SHA-256 of what "project.update" writes, in hex.
-func (p *Project) Hash() string { return hashOf(p.Description, withoutEmpty(p.Config)) }
+func (p *Project) Hash() string { return hashOf(p.Description, WithoutEmpty(p.Config)) }
 
 // Enabled reports whether the project has a feature of its own, such as "features.networks".
 func (p *Project) Enabled(feature string) bool {

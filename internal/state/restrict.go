@@ -129,7 +129,7 @@ func (p *Project) deviceViolations(kind string, profile *Profile) []violation {
 	config := profile.Config
 	if kind == "instance" && config[isolated] == "" && p.Config["restricted.containers.privilege"] == "isolated" {
 		config = map[string]string{isolated: "false"} // an instance shares its IDs unless it says otherwise
-		maps.Copy(config, withoutEmpty(profile.Config))
+		maps.Copy(config, WithoutEmpty(profile.Config))
 	}
 	for _, key := range slices.Sorted(maps.Keys(config)) {
 		value := config[key]

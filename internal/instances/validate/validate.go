@@ -25,7 +25,7 @@ func Config(view *state.View, before, after *state.Instance) error {
 		}
 		return err
 	}
-	err := schema.CheckDevices(apiDevices(before.Devices), apiDevices(after.Devices), view.NetworkTypes(after.Project))
+	err := schema.CheckDevices(state.APIDevices(before.Devices), state.APIDevices(after.Devices), view.NetworkTypes(after.Project))
 	if err != nil {
 		return fmt.Errorf("Invalid devices: %w", err) //nolint // text of the protocol
 	}
@@ -104,12 +104,4 @@ func Name(view *state.View, project, name string) error {
 // DeviceError wraps the reason why a device cannot be added.
 func DeviceError(device string, err error) error {
 	return fmt.Errorf("Failed add validation for device %q: %w", device, err) //nolint // text of the protocol
-}
-
-func apiDevices(devices map[string]map[string]string) map[string]api.ConfigMap {
-	out := make(map[string]api.ConfigMap, len(devices))
-	for name, device := range devices {
-		out[name] = device
-	}
-	return out
 }
