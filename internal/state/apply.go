@@ -22,11 +22,13 @@ type Store struct {
 	mu   sync.Mutex // held while the tables are changed
 	db   *memdb.MemDB
 	view atomic.Pointer[View]
+	// requestSeqs maps the ID of each request in the current view to its Seq. Only Apply reads it.
+	requestSeqs map[string]uint64
 }
 
 // New returns an empty store.
 func New() *Store {
-	s := &Store{db: newDB()}
+	s := &Store{db: newDB(), requestSeqs: map[string]uint64{}}
 	s.view.Store(&View{db: s.db, txn: s.db.Txn(false), changes: noChanges(), changed: make(chan struct{}), membersChanged: make(chan struct{}), entitiesChanged: make(chan struct{})})
 	return s
 }
@@ -51,12 +53,12 @@ func (s *Store) Apply(index, term uint64, entry []byte) ([]Result, []Event, erro
 	if index <= v.index {
 		return nil, nil, fmt.Errorf("apply entry %d: entry %d was applied before it", index, v.index)
 	}
-	b := &batch{db: s.db, counts: v.counts}
+	b := s.newBatch()
 	results := make([]Result, len(steps))
 	for i, st := range steps {
 		results[i] = b.run(st)
 	}
-	next := &View{txn: s.db.Txn(false), index: index, term: term, servers: v.servers, counts: b.counts, changes: v.changes.with(b.changed)}
+	next := &View{txn: s.db.Txn(false), index: index, term: term, servers: v.servers, counts: b.counts, logs: b.logs, changes: v.changes.with(b.changed)}
 	s.publish(next, b.topics)
 	return results, b.events, nil
 }
@@ -282,12 +284,19 @@ type counts struct {
 
 // A batch is an entry while it is being applied.
 type batch struct {
-	db     *memdb.MemDB
-	counts counts
-	topics topic
+	db          *memdb.MemDB
+	requestSeqs map[string]uint64
+	counts      counts
+	logs        logs
+	topics      topic
 	// changed holds the IDs of the entities that were changed.
 	changed []string
 	events  []Event
+}
+
+func (s *Store) newBatch() *batch {
+	v := s.view.Load()
+	return &batch{db: s.db, requestSeqs: s.requestSeqs, counts: v.counts, logs: v.logs}
 }
 
 // run applies one command in a transaction of its own.
@@ -313,12 +322,15 @@ func (b *batch) run(st step) Result {
 
 func (b *batch) begin(cmd *Command) *transaction {
 	txn := b.db.Txn(true)
-	return &transaction{Txn: txn, cmd: cmd, now: cmd.Time.UTC(), needed: neededVersion(txn), counts: b.counts}
+	return &transaction{Txn: txn, cmd: cmd, now: cmd.Time.UTC(), needed: neededVersion(txn), counts: b.counts, logs: b.logs, requestSeqs: b.requestSeqs}
 }
 
 func (b *batch) commit(tx *transaction) {
 	tx.Commit()
-	b.counts = tx.counts
+	b.counts, b.logs = tx.counts, tx.logs
+	for _, id := range tx.evicted {
+		delete(b.requestSeqs, id)
+	}
 	b.topics |= tx.topics
 	b.changed = append(b.changed, tx.changed...)
 	b.events = append(b.events, tx.events...)
@@ -344,9 +356,13 @@ type transaction struct {
 	cmd *Command
 	// now is the command's time. Apply has no other clock.
 	now    time.Time
-	needed int // the command version that every member knows; see knows
+	needed int // the command version that every member knows; see supports
 	counts counts
-	topics topic
+	logs   logs
+	// requestSeqs is the store's. The IDs in evicted are deleted from it at the commit.
+	requestSeqs map[string]uint64
+	evicted     []string
+	topics      topic
 	// changed holds the IDs of the entities that the command has changed.
 	changed []string
 	events  []Event

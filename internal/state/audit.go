@@ -2,10 +2,9 @@ package state
 
 import (
 	"cmp"
+	"encoding/json"
 	"slices"
 	"strings"
-
-	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
 )
@@ -20,8 +19,7 @@ const (
 	// auditOverhead is the size of an entry excluding its strings, in bytes: roughly the rest of its line in a
 	// snapshot.
 	auditOverhead = 250
-	// auditPageLength is how many entries one row has. With a row for each, the index would take several times their
-	// memory.
+	// auditPageLength is the number of entries in one record of a snapshot, and the unit of eviction.
 	auditPageLength = 32
 )
 
@@ -44,34 +42,56 @@ type auditPage struct {
 
 // An auditPart is a table of the audit log with its limit. The parts share one sequence of numbers.
 type auditPart struct {
-	*table[auditPage]
+	name  string
+	index int // in logs.audit
 	limit int
 	size  func(*counts) *int
 }
 
 var (
-	mainAudit       = newAuditPart("audit", MaxAudit, func(c *counts) *int { return &c.audit })
-	restrictedAudit = newAuditPart("restricted-audit", MaxRestrictedAudit, func(c *counts) *int { return &c.restrictedAudit })
-	auditParts      = []auditPart{mainAudit, restrictedAudit}
+	mainAudit       = &auditPart{"audit", 0, MaxAudit, func(c *counts) *int { return &c.audit }}
+	restrictedAudit = &auditPart{"restricted-audit", 1, MaxRestrictedAudit, func(c *counts) *int { return &c.restrictedAudit }}
+	auditParts      = []*auditPart{mainAudit, restrictedAudit}
 )
 
-func newAuditPart(name string, limit int, size func(*counts) *int) auditPart {
-	return auditPart{limit: limit, size: size, table: &table[auditPage]{
-		name:    name,
-		topic:   topicOther,
-		indexes: []index[auditPage]{{name: primary, key: func(p *auditPage) string { return ordered(p.First) }}},
-		count:   func(c *counts, p *auditPage, n int) { *size(c) += n * p.Size },
-	}}
+func (p *auditPart) tableName() string { return p.name }
+
+func (p *auditPart) each(v *View, yield func(rec any) error) error {
+	return yieldAll(v.logs.audit[p.index], yield)
 }
 
-// after calls yield for the entries with a higher number, the newest first, until it returns false.
-func (p auditPart) after(txn *memdb.Txn, number uint64, yield func(*auditPage, *api.AuditEntry) bool) {
-	pages, err := txn.GetReverse(p.name, primary)
-	must(err)
-	for row := pages.Next(); row != nil; row = pages.Next() {
-		page := row.(*auditPage)
+func (p *auditPart) load(tx *transaction, data json.RawMessage) error {
+	page := new(auditPage)
+	if err := decodeStrict(data, page); err != nil {
+		return err
+	}
+	pages := tx.logs.audit[p.index]
+	if len(pages) > 0 && page.First <= pages[len(pages)-1].First {
+		return errOutOfOrder
+	}
+	tx.logs.audit[p.index] = append(pages, page) // no view shares the slice yet
+	*p.size(&tx.counts) += page.Size
+	return nil
+}
+
+// replace replaces the pages from i up to j in a copy of the slice.
+func (p *auditPart) replace(tx *transaction, i, j int, with ...*auditPage) {
+	pages, size := tx.logs.audit[p.index], p.size(&tx.counts)
+	for _, page := range pages[i:j] {
+		*size -= page.Size
+	}
+	for _, page := range with {
+		*size += page.Size
+	}
+	tx.logs.audit[p.index] = slices.Concat(pages[:i], with, pages[j:])
+	tx.topics |= topicOther
+}
+
+// after calls yield for the entries with a higher number, the newest first, until it returns false. page is an index.
+func (p *auditPart) after(l *logs, number uint64, yield func(page int, e *api.AuditEntry) bool) {
+	for i, page := range slices.Backward(l.audit[p.index]) {
 		for _, e := range slices.Backward(page.Entries) {
-			if e.Number <= number || !yield(page, e) {
+			if e.Number <= number || !yield(i, e) {
 				return
 			}
 		}
@@ -79,30 +99,32 @@ func (p auditPart) after(txn *memdb.Txn, number uint64, yield func(*auditPage, *
 }
 
 // add appends an entry, evicting the oldest pages if necessary.
-func (p auditPart) add(tx *transaction, e *api.AuditEntry) {
-	page := auditPage{First: e.Number}
-	if last, ok := p.edge(tx.Txn, primary, true); ok && len(last.Entries) < auditPageLength {
-		page = *last
+func (p *auditPart) add(tx *transaction, e *api.AuditEntry) {
+	pages := tx.logs.audit[p.index]
+	page, at := auditPage{First: e.Number}, len(pages)
+	if at > 0 && len(pages[at-1].Entries) < auditPageLength {
+		at--
+		page = *pages[at]
 	}
-	page.Entries, page.Size = append(slices.Clip(page.Entries), e), page.Size+auditSize(e)
-	p.put(tx, &page)
+	page.Entries, page.Size = slices.Concat(page.Entries, []*api.AuditEntry{e}), page.Size+auditSize(e)
+	p.replace(tx, at, len(pages), &page)
 	for *p.size(&tx.counts) > p.limit {
-		oldest, _ := p.edge(tx.Txn, primary, false)
-		p.drop(tx, oldest)
+		p.replace(tx, 0, 1)
 	}
 }
 
-// remove removes an entry from its page, and deletes the page if it becomes empty.
-func (p auditPart) remove(tx *transaction, page *auditPage, e *api.AuditEntry) {
+// remove removes an entry from the page with index i, and deletes the page if it becomes empty.
+func (p *auditPart) remove(tx *transaction, i int, e *api.AuditEntry) {
+	page := tx.logs.audit[p.index][i]
 	if len(page.Entries) == 1 {
-		p.drop(tx, page)
+		p.replace(tx, i, i+1)
 		return
 	}
 	rest := slices.DeleteFunc(slices.Clone(page.Entries), func(other *api.AuditEntry) bool { return other == e })
-	p.put(tx, &auditPage{First: page.First, Entries: rest, Size: page.Size - auditSize(e)})
+	p.replace(tx, i, i+1, &auditPage{First: page.First, Entries: rest, Size: page.Size - auditSize(e)})
 }
 
-func auditPartOf(e *api.AuditEntry) auditPart {
+func auditPartOf(e *api.AuditEntry) *auditPart {
 	if e.Restricted {
 		return restrictedAudit
 	}
@@ -142,9 +164,9 @@ func TruncateAudit(e api.AuditEntry) api.AuditEntry {
 // any order and more than once. A request fails as a whole if a later step of it does.
 var auditResults = []string{api.AuditUnknown, api.AuditStarted, api.AuditSuccess, api.AuditFailure}
 
-// audited returns the log's entry for e's request with its page, or nil, and whether e adds information to it.
-func audited(txn *memdb.Txn, e *api.AuditEntry) (page *auditPage, old *api.AuditEntry, isNewer bool) {
-	auditPartOf(e).after(txn, e.Number, func(p *auditPage, other *api.AuditEntry) bool {
+// audited returns the log's entry for e's request with the index of its page, or nil, and whether e adds information to it.
+func audited(l *logs, e *api.AuditEntry) (page int, old *api.AuditEntry, isNewer bool) {
+	auditPartOf(e).after(l, e.Number, func(p int, other *api.AuditEntry) bool {
 		if other.ID == e.ID {
 			page, old = p, other
 		}
@@ -155,18 +177,19 @@ func audited(txn *memdb.Txn, e *api.AuditEntry) (page *auditPage, old *api.Audit
 
 // Audited reports whether the log has an entry for e's request, and whether e would change the log.
 func (v *View) Audited(e *api.AuditEntry) (exists, isNewer bool) {
-	_, old, isNewer := audited(v.txn, e)
+	_, old, isNewer := audited(&v.logs, e)
 	return old != nil, isNewer
 }
 
 // LastAudit returns the number of the newest entry of the audit log; 0 if there is none.
-func (v *View) LastAudit() uint64 { return lastAudit(v.txn) }
+func (v *View) LastAudit() uint64 { return v.logs.lastAudit() }
 
-func lastAudit(txn *memdb.Txn) (last uint64) {
+func (l *logs) lastAudit() (last uint64) {
 	for _, part := range auditParts {
-		if page, ok := part.edge(txn, primary, true); ok && len(page.Entries) > 0 {
-			last = max(last, page.Entries[len(page.Entries)-1].Number)
-		}
+		part.after(l, last, func(_ int, e *api.AuditEntry) bool {
+			last = e.Number
+			return false
+		})
 	}
 	return last
 }
@@ -175,7 +198,7 @@ func lastAudit(txn *memdb.Txn) (last uint64) {
 func (v *View) AuditAfter(number uint64) []*api.AuditEntry {
 	var all []*api.AuditEntry
 	for _, part := range auditParts {
-		part.after(v.txn, number, func(_ *auditPage, e *api.AuditEntry) bool {
+		part.after(&v.logs, number, func(_ int, e *api.AuditEntry) bool {
 			all = append(all, e)
 			return true
 		})
@@ -195,12 +218,12 @@ func applyAuditRecord(tx *transaction, b *AuditRecord) (any, error) {
 // command.
 func (tx *transaction) audit(e api.AuditEntry) {
 	e = TruncateAudit(e)
-	page, old, isNewer := audited(tx.Txn, &e)
+	page, old, isNewer := audited(&tx.logs, &e)
 	if !isNewer {
 		return
 	}
 	part := auditPartOf(&e)
-	e.Number = lastAudit(tx.Txn) + 1
+	e.Number = tx.logs.lastAudit() + 1
 	if e.Time.IsZero() {
 		e.Time = tx.now
 	}

@@ -122,7 +122,7 @@ func TestNameOfARenamedMemberIsTaken(t *testing.T) {
 	w.join("id3", "node3", "fp3")
 	w.issue("t", "node2")
 	w.claim("t", "node2", "fp2")
-	b := &batch{db: w.s.db, counts: w.s.View().counts}
+	b := w.s.newBatch()
 	tx := b.begin(&Command{Time: w.now})
 	m := w.member("id3").Clone()
 	m.Name = "node2"

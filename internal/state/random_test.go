@@ -336,7 +336,7 @@ func recount(v *View) (c counts) {
 			c.tombstones++
 		}
 	}
-	for _, r := range requestTable.list(v.txn, primary) {
+	for _, r := range v.logs.requests.all {
 		c.requests++
 		c.resultBytes += r.size()
 	}

@@ -214,7 +214,7 @@ func TestRemovalIsCanceled(t *testing.T) {
 
 func TestMemberTombstonesAreBounded(t *testing.T) {
 	w := newThree(t)
-	tx := (&batch{db: w.s.db, counts: w.s.View().counts}).begin(&Command{Time: w.now})
+	tx := w.s.newBatch().begin(&Command{Time: w.now})
 	for i := range MaxRemoved + 5 {
 		id := fmt.Sprintf("x%d", i)
 		memberTable.put(tx, &Member{ID: id, Number: 1000 + i, Name: id, Address: id, Fingerprint: "same", State: MemberActive})

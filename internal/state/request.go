@@ -1,6 +1,13 @@
 package state
 
-import "incusd/api"
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"slices"
+
+	"incusd/api"
+)
 
 // request stores the result of a command for deduplication. If the response is lost, the command may be proposed again
 // and still takes effect once.
@@ -20,18 +27,53 @@ func (r *request) size() int {
 	return n
 }
 
-// requestTable is bounded by count and size, never by age, because a proposer may be partitioned for any length of
-// time.
-var requestTable = &table[request]{
-	name: "request",
-	indexes: []index[request]{
-		{name: primary, key: func(r *request) string { return ordered(r.Seq) }},
-		{name: "request", key: func(r *request) string { return r.ID }},
-	},
-	count: func(c *counts, r *request, n int) {
-		c.requests += n
-		c.resultBytes += n * r.size()
-	},
+// requestLog holds the retained requests, ordered by Seq. It is bounded by count and size, never by age, because a
+// proposer may be partitioned for any length of time.
+//
+// Views share the slice. It is appended to only by a transaction that is certain to commit, and its elements are never
+// overwritten.
+type requestLog struct {
+	all []*request
+	// evicted is the total size of the evicted requests that the slice's array may still reference, in bytes.
+	evicted int
+}
+
+// maxEvicted is the size of evicted requests at which the slice is copied to release them, in bytes.
+const maxEvicted = 256 << 10
+
+// requestTable is the request log's part of a snapshot.
+type requestTable struct{}
+
+func (requestTable) tableName() string { return "request" }
+
+func (requestTable) each(v *View, yield func(rec any) error) error {
+	return yieldAll(v.logs.requests.all, yield)
+}
+
+func (requestTable) load(tx *transaction, data json.RawMessage) error {
+	r := new(request)
+	if err := decodeStrict(data, r); err != nil {
+		return err
+	}
+	if all := tx.logs.requests.all; len(all) > 0 && r.Seq <= all[len(all)-1].Seq {
+		return errOutOfOrder
+	}
+	if _, ok := tx.requestSeqs[r.ID]; ok {
+		return errors.New("two records have the same request")
+	}
+	tx.appendRequest(r)
+	return nil
+}
+
+func (tx *transaction) appendRequest(r *request) {
+	tx.logs.requests.all = append(tx.logs.requests.all, r)
+	tx.requestSeqs[r.ID] = r.Seq
+	tx.countRequest(r, +1)
+}
+
+func (tx *transaction) countRequest(r *request, n int) {
+	tx.counts.requests += n
+	tx.counts.resultBytes += n * r.size()
 }
 
 // cachedResult returns the earlier result of the command. Rejections are cached, too, so that a retry cannot contradict
@@ -40,24 +82,26 @@ func (tx *transaction) cachedResult() (Result, bool) {
 	if tx.cmd.Request == "" {
 		return Result{}, false
 	}
-	r, ok := requestTable.get(tx.Txn, "request", tx.cmd.Request)
+	seq, ok := tx.requestSeqs[tx.cmd.Request]
 	if !ok {
 		return Result{}, false
 	}
-	return r.Result, true
+	all := tx.logs.requests.all
+	i, _ := slices.BinarySearchFunc(all, seq, func(r *request, seq uint64) int { return cmp.Compare(r.Seq, seq) })
+	return all[i].Result, true
 }
 
 // cacheResult stores res for the command's request, if it has one, and evicts the oldest requests if there are too
-// many.
+// many. The transaction must be committed afterwards.
 func (tx *transaction) cacheResult(res Result) {
 	if tx.cmd.Request == "" {
 		return
 	}
 	seq := uint64(1)
-	if last, ok := requestTable.edge(tx.Txn, primary, true); ok {
-		seq = last.Seq + 1
+	if all := tx.logs.requests.all; len(all) > 0 {
+		seq = all[len(all)-1].Seq + 1
 	}
-	requestTable.put(tx, &request{Seq: seq, ID: tx.cmd.Request, Result: res})
+	tx.appendRequest(&request{Seq: seq, ID: tx.cmd.Request, Result: res})
 	for tx.counts.requests > MaxRequests {
 		tx.evictOldestRequest()
 	}
@@ -78,13 +122,17 @@ func (tx *transaction) trimResults() {
 
 // dropLongResults removes long results but keeps their request IDs, so that a retry still has no second effect.
 func (tx *transaction) dropLongResults() {
-	for _, r := range requestTable.list(tx.Txn, primary) {
+	all := slices.Clone(tx.logs.requests.all)
+	for i, r := range all {
 		if r.size() > 2*MaxErrorText {
 			short := *r
 			short.Result = Result{Err: api.Errorf(api.OutcomeUnknown, "The change was decided before the last member was upgraded, and the answer is not known any more")}
-			requestTable.put(tx, &short)
+			all[i] = &short
+			tx.countRequest(r, -1)
+			tx.countRequest(&short, +1)
 		}
 	}
+	tx.logs.requests = requestLog{all: all}
 }
 
 // clearRequests deletes all requests, because their proposers belong to another cluster.
@@ -95,8 +143,14 @@ func (tx *transaction) clearRequests() {
 }
 
 func (tx *transaction) evictOldestRequest() {
-	oldest, _ := requestTable.edge(tx.Txn, primary, false)
-	requestTable.drop(tx, oldest)
+	log := &tx.logs.requests
+	oldest := log.all[0]
+	log.all, log.evicted = log.all[1:], log.evicted+oldest.size()
+	if log.evicted > maxEvicted {
+		*log = requestLog{all: slices.Clone(log.all)}
+	}
+	tx.countRequest(oldest, -1)
+	tx.evicted = append(tx.evicted, oldest.ID)
 }
 
 // result returns the Result of a command. Long error messages are truncated, so that many results can be cached.

@@ -78,8 +78,8 @@ func TestRequestsAreBoundedByNumber(t *testing.T) {
 	if got := w.s.View().Config()["a"]; got != "4" {
 		t.Errorf("a=%s: more than %d requests are remembered", got, MaxRequests)
 	}
-	if n := w.s.View().counts.requests; n != MaxRequests {
-		t.Errorf("%d requests", n)
+	if n := w.s.View().counts.requests; n != MaxRequests || len(w.s.requestSeqs) != n {
+		t.Errorf("%d requests, %d in the index", n, len(w.s.requestSeqs))
 	}
 }
 

@@ -87,7 +87,7 @@ func (v *View) writeRecords(enc *json.Encoder) error {
 		}
 	}
 	for _, t := range tables {
-		err := t.each(v.txn, func(rec any) error { return enc.Encode(line{t.tableName(), rec}) })
+		err := t.each(v, func(rec any) error { return enc.Encode(line{t.tableName(), rec}) })
 		if err != nil {
 			return err
 		}
@@ -100,13 +100,14 @@ func (v *View) writeRecords(enc *json.Encoder) error {
 // with api.StoreDamaged for data that Persist did not write, with api.StoreTooNew for a later format, and with r's
 // errors.
 func (s *Store) Restore(r io.Reader) error {
-	db, v, err := readSnapshot(r)
+	requestSeqs := map[string]uint64{}
+	db, v, err := readSnapshot(r, requestSeqs)
 	if err != nil {
 		return fmt.Errorf("restore snapshot: %w", err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.db = db
+	s.db, s.requestSeqs = db, requestSeqs
 	s.publish(v, topicMembers|topicOther)
 	return nil
 }
@@ -163,14 +164,15 @@ func (r *snapshotReader) header() (*View, error) {
 	return &View{index: h.Index, term: h.Term}, nil
 }
 
-func readSnapshot(in io.Reader) (*memdb.MemDB, *View, error) {
+// readSnapshot builds new tables, and fills requestSeqs.
+func readSnapshot(in io.Reader, requestSeqs map[string]uint64) (*memdb.MemDB, *View, error) {
 	r := &snapshotReader{in: bufio.NewReaderSize(in, 64<<10), hash: sha256.New()}
 	v, err := r.header()
 	if err != nil {
 		return nil, nil, err
 	}
 	db := newDB()
-	tx := &transaction{Txn: db.Txn(true)}
+	tx := &transaction{Txn: db.Txn(true), requestSeqs: requestSeqs}
 	for {
 		line, err := r.next()
 		if err != nil {
@@ -185,6 +187,7 @@ func readSnapshot(in io.Reader) (*memdb.MemDB, *View, error) {
 		}
 	}
 	tx.Commit()
+	v.logs = tx.logs
 	v.txn, v.counts, v.servers, v.changes = db.Txn(false), tx.counts, sortedServers(v.servers), noChanges()
 	return db, v, nil
 }

@@ -51,20 +51,21 @@ type index[T any] struct {
 // anyTable is a table with records of any type.
 type anyTable interface {
 	tableName() string
-	schema() *memdb.TableSchema
-	each(txn *memdb.Txn, yield func(rec any) error) error
+	each(v *View, yield func(rec any) error) error
 	load(tx *transaction, data json.RawMessage) error
 }
 
 // tables are all tables, in the order of the snapshot.
 var tables = []anyTable{clusterTable, memberTable, tokenTable, configTable, certificateTable,
-	groupTable, projectTable, entityTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable,
+	groupTable, projectTable, entityTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable{},
 	imageTable, imageFileTable, imageAliasTable, instanceTable, mainAudit, restrictedAudit}
 
 func newDB() *memdb.MemDB {
 	schema := &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{}}
 	for _, t := range append([]anyTable{usageTable, allocationTable}, tables...) {
-		schema.Tables[t.tableName()] = t.schema()
+		if indexed, ok := t.(interface{ schema() *memdb.TableSchema }); ok { // all but the logs
+			schema.Tables[t.tableName()] = indexed.schema()
+		}
 	}
 	db, err := memdb.NewMemDB(schema)
 	must(err)
@@ -167,8 +168,8 @@ func (t *table[T]) updateDerived(tx *transaction, rec *T, n int) {
 	}
 }
 
-func (t *table[T]) each(txn *memdb.Txn, yield func(rec any) error) error {
-	rows, err := txn.Get(t.name, primary)
+func (t *table[T]) each(v *View, yield func(rec any) error) error {
+	rows, err := v.txn.Get(t.name, primary)
 	must(err)
 	for obj := rows.Next(); obj != nil; obj = rows.Next() {
 		if err := yield(obj); err != nil {

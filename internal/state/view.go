@@ -17,6 +17,7 @@ type View struct {
 	index, term uint64
 	servers     []Server
 	counts      counts
+	logs        logs
 	changes     changes
 	// changed, membersChanged and entitiesChanged are closed when a later view differs.
 	changed, membersChanged, entitiesChanged chan struct{}
