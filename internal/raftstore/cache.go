@@ -8,7 +8,7 @@ import (
 
 const (
 	// cacheBytes is how much of the log is kept in memory.
-	cacheBytes = 4 << 20
+	cacheBytes = 512 << 10
 	// appendBytes is how much of the log is sent to a member in one message.
 	appendBytes = 4 << 20
 )

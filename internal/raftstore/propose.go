@@ -323,7 +323,9 @@ func (s *Store) answer(batch []*proposal, future raft.ApplyFuture) {
 	}
 	// The entry's own term, not the current one: this member may have stopped leading.
 	notice := CommitNotice{Leader: s.cfg.ID, Term: done.term, Index: future.Index(), EntryTerm: done.term, Silent: s.silent()}
-	s.notifyPeers()
+	if len(s.proposals) == 0 { // otherwise the next entry follows at once, and carries the commit index
+		s.notifyPeers()
+	}
 	if err := s.cfg.reach(PointCommitted); err != nil {
 		answerAll(batch, ProposeReply{Refused: err.Error(), Maybe: true})
 		return
