@@ -71,6 +71,9 @@ func (p *Publisher) Applied(e state.Event) {
 
 // Lifecycle publishes a lifecycle event.
 func (p *Publisher) Lifecycle(e state.Event) {
+	if !p.hub.Wanted(api.EventLifecycle) {
+		return
+	}
 	at := e.Time
 	if at.IsZero() {
 		at = p.now()
@@ -97,6 +100,9 @@ func (p *Publisher) origin(e state.Event) string {
 
 // token publishes an update of a token's operation. Like the token, the operation is in the default project.
 func (p *Publisher) token(t *state.Token) {
+	if !p.hub.Wanted(api.EventOperation) {
+		return
+	}
 	issuer := state.Standalone
 	if v := p.store.Local(); v != nil {
 		issuer = tokens.Location(v, t)

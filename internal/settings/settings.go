@@ -127,7 +127,9 @@ func (s *Settings) plan(ctx context.Context, set map[string]string, replace bool
 		if err != nil {
 			return nil, nil, err
 		}
-		changes, err := changesOf(s.Effective(view), set, false)
+		now := s.cfg.Local.Config()
+		maps.Copy(now, view.ConfigOf(slices.Collect(maps.Keys(set))...)) // the cost must not grow with the other keys
+		changes, err := changesOf(now, set, false)
 		if err != nil || len(changes) == len(set) {
 			return view, changes, err
 		}
