@@ -4,112 +4,118 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"path/filepath"
-	"slices"
+	"strconv"
+	"syscall"
 	"time"
-
-	"incusd/api"
-	"incusd/test/loopback"
 )
 
-// waitStatus waits until m's member list says status for the member called name.
-func (m *member) waitStatus(ctx context.Context, name, status string) error {
-	err := poll(ctx, 2*time.Millisecond, func() (bool, error) {
-		list, err := m.api.members(ctx)
-		return err == nil && slices.ContainsFunc(list, func(c api.ClusterMember) bool {
-			return c.ServerName == name && c.Status == status
-		}), nil
-	})
-	if err != nil {
-		return fmt.Errorf("wait until %s is %s: %w", name, status, err)
-	}
-	return nil
-}
-
-// leader returns the running member that leads, and the others.
-func (b *bench) leader(ctx context.Context) (*member, []*member, error) {
-	list, err := b.running[0].api.members(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	var leader *member
-	var others []*member
-	for _, m := range b.running {
-		leads := slices.ContainsFunc(list, func(c api.ClusterMember) bool {
-			return c.ServerName == m.name && slices.Contains(c.Roles, api.RoleDatabaseLeader)
-		})
-		if leads {
-			leader = m
-		} else {
-			others = append(others, m)
-		}
-	}
-	if leader == nil {
-		return nil, nil, errors.New("no member leads")
-	}
-	return leader, others, nil
-}
-
-// settle waits until every member takes a write and sees all members online and voting.
-func (b *bench) settle(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	for _, m := range b.running {
-		err := poll(ctx, 20*time.Millisecond, func() (bool, error) {
-			return m.settled(ctx, len(b.running)), nil
-		})
+// formation forms new clusters and measures each step of that.
+func (b *bench) formation(ctx context.Context) error {
+	b.ours.results.note("The last member to join was number %d.", b.members)
+	return alternate(b.systems, b.rounds, func(s *system, round int) error {
+		defer s.stopAll()
+		f, err := s.form(ctx, fmt.Sprintf("round%d", round), b.members)
 		if err != nil {
-			return fmt.Errorf("wait until %s sees %d voters online: %w", m.name, len(b.running), err)
+			return err
 		}
+		s.results.durations("start to first response", f.starts...)
+		s.results.durations("bootstrap (incus admin init)", f.bootstrap)
+		s.results.durations("incus cluster add", f.adds...)
+		s.results.durations("join, member 2 (incus admin init)", f.joins[0])
+		s.results.durations("join, member 3", f.joins[1])
+		s.results.durations("join, last member", f.joins[len(f.joins)-1])
+		return nil
+	})
+}
+
+// threeMembers forms the clusters that the following steps use.
+func (b *bench) threeMembers(ctx context.Context) error {
+	return b.each(func(s *system) error {
+		if _, err := s.form(ctx, "three", 3); err != nil {
+			return err
+		}
+		if err := s.settle(ctx); err != nil {
+			return err
+		}
+		return s.results.memory("resident memory, idle", s.pids()...)
+	})
+}
+
+func (b *bench) memoryAfterLoad(context.Context) error {
+	return b.each(func(s *system) error { return s.results.memory("resident memory, after all load", s.pids()...) })
+}
+
+// failover measures how long a writer on a follower waits after the loss of the leader: first by SIGKILL, which closes
+// the leader's connections, then by SIGSTOP, which leaves them open like a partition.
+func (b *bench) failover(ctx context.Context) error {
+	kill := func(m *member) error { m.kill(); return nil }
+	start := func(m *member) error { _, err := m.start(ctx); return err }
+	freeze := func(m *member) error { return m.signal(syscall.SIGSTOP) }
+	thaw := func(m *member) error { return m.signal(syscall.SIGCONT) }
+	return alternate(b.systems, b.failovers, func(s *system, round int) error {
+		if err := s.failover(ctx, "failover: leader killed, to the next write", round, kill, start); err != nil || s.isIncus() {
+			return err
+		}
+		return s.failover(ctx, "failover: leader frozen, to the next write", round, freeze, thaw)
+	})
+}
+
+func (s *system) failover(ctx context.Context, row string, round int, fail, restore func(*member) error) error {
+	leader, followers, err := s.leader(ctx)
+	if err != nil {
+		return err
+	}
+	started := time.Now()
+	if err := fail(leader); err != nil {
+		return err
+	}
+	if err := followers[round%len(followers)].nextWrite(ctx); err != nil {
+		return err
+	}
+	s.results.durations(row, time.Since(started))
+	if err := restore(leader); err != nil {
+		return err
+	}
+	return s.settle(ctx)
+}
+
+// nextWrite writes through m until a write is acknowledged, for two minutes at most.
+func (m *member) nextWrite(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	var last error
+	err := poll(ctx, 5*time.Millisecond, func() (bool, error) {
+		// The value is new each time, because a write that changes nothing needs no quorum.
+		last = m.api.trySetConfig(ctx, 20*time.Second, "user.failover", strconv.FormatInt(time.Now().UnixNano(), 10))
+		return last == nil, nil
+	})
+	return errors.Join(err, last)
+}
+
+// restart kills a follower, waits until it is reported offline, and measures from its start until it is reported online.
+func (s *system) restart(ctx context.Context, row string) error {
+	leader, followers, err := s.leader(ctx)
+	if err != nil {
+		return err
+	}
+	// The lowest valid threshold, because that wait is not measured.
+	if err := leader.api.setConfig(ctx, "cluster.offline_threshold", "11"); err != nil {
+		return err
+	}
+	for i := range s.restarts {
+		m := followers[i%len(followers)]
+		m.kill()
+		if err := leader.waitStatus(ctx, m.name, "Offline"); err != nil {
+			return err
+		}
+		started := time.Now()
+		if _, err := m.start(ctx); err != nil {
+			return err
+		}
+		if err := leader.waitStatus(ctx, m.name, "Online"); err != nil {
+			return err
+		}
+		s.results.durations(row, time.Since(started))
 	}
 	return nil
-}
-
-// settled says whether m takes a write and sees n voters online.
-func (m *member) settled(ctx context.Context, n int) bool {
-	if m.api.trySetConfig(ctx, 5*time.Second, "user.settled", m.name) != nil {
-		return false
-	}
-	list, err := m.api.members(ctx)
-	if err != nil {
-		return false
-	}
-	voters := 0
-	for _, c := range list {
-		if c.Status == "Online" && slices.Contains(c.Roles, api.RoleDatabase) {
-			voters++
-		}
-	}
-	return voters == n
-}
-
-// newMember prepares a member below folder and remembers to end it.
-func (b *bench) newMember(folder, name string) (*member, error) {
-	address, err := loopback.Take()
-	if err != nil {
-		return nil, err
-	}
-	m, err := newMember(b.bin, filepath.Join(b.dir, folder), name, address)
-	if err != nil {
-		return nil, err
-	}
-	b.running = append(b.running, m)
-	return m, nil
-}
-
-// stopAll kills every member. Their logs stay until the bench ends.
-func (b *bench) stopAll() {
-	for _, m := range b.running {
-		m.kill()
-	}
-	b.running = nil
-}
-
-// showLogs copies the ends of all logs to w.
-func (b *bench) showLogs(w io.Writer) {
-	logs, _ := filepath.Glob(filepath.Join(b.dir, "*", "*", "incusd.log")) // the pattern is valid
-	for _, log := range logs {
-		showLog(w, log)
-	}
 }

@@ -1,17 +1,13 @@
 package main
 
 import (
-	"archive/tar"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
-	"strconv"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,60 +15,58 @@ import (
 )
 
 const (
-	// listed is how many containers there are when lists and memory are measured.
+	// listed is the number of running containers when lists and memory are measured.
 	listed = 20
-	// launches is how many containers three members get, launchers at a time.
+	// launches is the number of containers launched on a cluster of three, by that many launchers at once.
 	launches, launchers = 30, 6
+	// bigLaunches is the number of launches of the large image.
+	bigLaunches = 5
+	// emptyPrefix starts the names of the instances without an image. No other name has it.
+	emptyPrefix = "n"
 )
 
-// contain measures containers: on a server alone, and launched over three members. Drivers are the storage pools' names, too.
-func (b *bench) contain(ctx context.Context) error {
-	if lacks := lacking(); lacks != nil {
-		b.table.note("Containers were not measured: %s.", lacks)
+// drivers are the storage drivers to measure. Each pool is named after its driver.
+var drivers = []string{"btrfs", "dir"}
+
+// containers measures containers on a standalone server of each system, and then on clusters of three.
+func (b *bench) containers(ctx context.Context) error {
+	if err := containerSupport(); err != nil {
+		b.ours.results.note("Containers were not measured: %s.", err)
 		return nil
 	}
 	b.stopAll()
+	defer b.cleanUp()
 	small, big := filepath.Join(b.dir, "small.tar"), filepath.Join(b.dir, "big.tar")
-	if err := errors.Join(makeImage(small, 0), makeImage(big, 8000)); err != nil {
+	if err := errors.Join(writeImage(small, 0), writeImage(big, 8000)); err != nil {
 		return err
 	}
-	m, err := b.newMember("alone", "alone")
-	if err != nil {
-		return err
+	for i, s := range b.systems {
+		if !s.supports("btrfs") {
+			s.results.note("btrfs was not measured, because %s lacks btrfs-progs; delete it and run make test-tools.", s.incusRoot)
+		}
+		if err := s.standalone(ctx, i, small, big); err != nil {
+			return fmt.Errorf("%s: %w", s, err)
+		}
 	}
-	if _, err := m.start(ctx); err != nil {
-		return err
-	}
-	defer m.clear()
-	for _, args := range [][]string{
-		{"storage", "create", "btrfs", "btrfs", "size=8GiB"}, {"storage", "create", "dir", "dir"},
-		{"network", "create", "bench0", "ipv6.address=none"},
-		{"profile", "device", "add", "default", "eth0", "nic", "network=bench0"},
-		{"image", "import", small, "--alias", "small"}, {"image", "import", big, "--alias", "big"},
-	} {
-		if _, err := m.incus(ctx, "", args...); err != nil {
+	for _, pool := range drivers {
+		if err := lifecycle(ctx, b.supporting(pool), pool); err != nil {
 			return err
 		}
 	}
-	for _, pool := range []string{"btrfs", "dir"} {
-		if err := b.oneServer(ctx, m, pool); err != nil {
-			return err
-		}
-	}
-	if err := b.listByName(ctx, m); err != nil {
+	if err := b.listByName(ctx); err != nil {
 		return err
 	}
-	m.clear()
-	for _, pool := range []string{"btrfs", "dir"} {
-		if err := b.launchOver(ctx, small, pool); err != nil {
+	b.cleanUp()
+	for _, pool := range drivers {
+		if err := alternate(b.supporting(pool), 1, func(s *system, _ int) error { return s.launchOnCluster(ctx, small, pool) }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// lacking says what this machine lacks for containers; nil if it can run them.
-func lacking() error {
+// containerSupport returns the reason why this host cannot run containers, or nil.
+func containerSupport() error {
 	if !ownnet.Inside() {
 		return errors.New("they need root")
 	}
@@ -84,201 +78,177 @@ func lacking() error {
 	return nil
 }
 
-// oneServer measures containers of a server alone whose files are on a pool.
-func (b *bench) oneServer(ctx context.Context, m *member, pool string) error {
-	timed := func(figure string, n int, args func(i int) []string) error {
-		samples, err := oneByOne(n, func(i int) error {
-			_, err := m.incus(ctx, "", args(i)...)
-			return err
-		})
-		if err == nil {
-			b.table.durations(figure+", "+pool, samples)
-		}
+// supports reports whether the system has the tools for a storage driver.
+func (s *system) supports(driver string) bool {
+	if !s.isIncus() || driver != "btrfs" {
+		return true
+	}
+	_, err := os.Stat(filepath.Join(s.incusRoot, "usr/sbin/mkfs.btrfs"))
+	return err == nil
+}
+
+func (b *bench) supporting(driver string) []*system {
+	return slices.DeleteFunc(slices.Clone(b.systems), func(s *system) bool { return !s.supports(driver) })
+}
+
+// standalone starts a server with pools, both images, and a bridge that is numbered n.
+func (s *system) standalone(ctx context.Context, n int, small, big string) error {
+	m, err := s.newMember("alone", "alone")
+	if err != nil {
 		return err
 	}
-	name := func(i int) string { return fmt.Sprintf("%s%d", pool, i) }
-	for _, step := range []struct {
-		figure string
-		n      int
-		args   func(i int) []string
-	}{
-		{"launch", listed, func(i int) []string { return []string{"launch", "-q", "small", name(i), "-s", pool} }},
-		{"exec true", listed, func(i int) []string { return []string{"exec", name(i), "--", "true"} }},
-		{"list of 20 containers", listed, func(int) []string { return []string{"list"} }},
-	} {
-		if err := timed(step.figure, step.n, step.args); err != nil {
-			return err
-		}
-	}
-	if err := b.containerMemory(m, pool); err != nil {
+	if _, err := m.start(ctx); err != nil {
 		return err
 	}
-	for _, step := range []struct {
-		figure string
-		n      int
-		args   func(i int) []string
-	}{
-		{"stop --force", listed, func(i int) []string { return []string{"stop", "--force", name(i)} }},
-		{"start", listed, func(i int) []string { return []string{"start", name(i)} }},
-		{"delete --force", listed, func(i int) []string { return []string{"delete", "--force", name(i)} }},
-		{"launch of 256 MB in 8,000 files", 6, func(i int) []string { return []string{"launch", "-q", "big", name(i), "-s", pool} }},
-		{"", 6, func(i int) []string { return []string{"delete", "--force", name(i)} }},
-	} {
-		if err := timed(step.figure, step.n, step.args); err != nil {
+	bridge := fmt.Sprintf("bench%d", n)
+	commands := [][]string{
+		{"storage", "create", "dir", "dir"},
+		{"network", "create", bridge, fmt.Sprintf("ipv4.address=10.201.%d.1/24", n), "ipv4.nat=true", "ipv6.address=none"},
+		{"profile", "device", "add", "default", "eth0", "nic", "network=" + bridge},
+		{"image", "import", small, "--alias", "small"},
+		{"image", "import", big, "--alias", "big"},
+	}
+	if s.supports("btrfs") {
+		commands = append(commands, []string{"storage", "create", "btrfs", "btrfs", "size=8GiB"})
+	}
+	return m.runAll(ctx, commands)
+}
+
+// runAll runs client commands until one fails.
+func (m *member) runAll(ctx context.Context, commands [][]string) error {
+	for _, args := range commands {
+		if _, err := m.incus(ctx, "", args...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// listByName measures listing one instance among more and more stopped ones.
-func (b *bench) listByName(ctx context.Context, m *member) error {
-	created := 0
-	for _, total := range []int{100, 1000} {
-		err := manyTimes(total-created, launchers, func(i int) error {
-			_, err := m.incus(ctx, "", "create", "-q", "--empty", "--no-profiles", "-s", "dir", fmt.Sprintf("n%04d", created+i))
-			return err
-		})
-		if created = total; err != nil {
-			return err
+// timeCommand runs a client command n times on each system's first member, alternately, and records the durations in
+// row unless that is empty. NAME in the command stands for an instance name that is different in each of the n runs.
+func timeCommand(ctx context.Context, systems []*system, row string, n int, command string) error {
+	return alternate(systems, n, func(s *system, i int) error {
+		args := strings.Fields(strings.ReplaceAll(command, "NAME", fmt.Sprintf("c%d", i)))
+		started := time.Now()
+		_, err := s.running[0].incus(ctx, "", args...)
+		if err == nil && row != "" {
+			s.results.durations(row, time.Since(started))
 		}
-		samples, err := oneByOne(listed, func(int) error {
-			_, err := m.incus(ctx, "", "list", "n0000")
-			return err
+		return err
+	})
+}
+
+// lifecycle measures the operations on containers whose root volumes are on pool.
+func lifecycle(ctx context.Context, systems []*system, pool string) error {
+	var err error
+	run := func(row string, n int, command string) {
+		if row != "" {
+			row += ", " + pool
+		}
+		if err == nil {
+			err = timeCommand(ctx, systems, row, n, command)
+		}
+	}
+	run("launch", listed, "launch -q small NAME -s "+pool)
+	run("exec true", listed, "exec NAME -- true")
+	run("list of 20 containers", listed, "list")
+	if err != nil {
+		return err
+	}
+	err = alternate(systems, 1, func(s *system, _ int) error {
+		s.results.bytes("memory of a container's monitor, "+pool, monitorMemory(s.dir)/listed)
+		return s.results.memory("memory of the daemon with 20 containers, "+pool, s.pids()...)
+	})
+	run("stop --force", listed, "stop --force NAME")
+	run("start", listed, "start NAME")
+	run("delete --force", listed, "delete --force NAME")
+	run("launch of 256 MB in 8,000 files", bigLaunches, "launch -q big NAME -s "+pool)
+	run("", bigLaunches, "delete --force NAME")
+	return err
+}
+
+// listByName measures listing one instance among 100 and 1,000 stopped ones. Incus gets only 100, to keep the run short.
+func (b *bench) listByName(ctx context.Context) error {
+	systems, created := b.systems, 0
+	for _, total := range []int{100, 1000} {
+		err := alternate(systems, 1, func(s *system, _ int) error {
+			return manyTimes(total-created, launchers, func(i int) error {
+				_, err := s.running[0].incus(ctx, "", "create", "-q", "--empty", "--no-profiles", "-s", "dir", fmt.Sprintf("%s%04d", emptyPrefix, created+i))
+				return err
+			})
 		})
 		if err != nil {
 			return err
 		}
-		b.table.durations(fmt.Sprintf("list of one name among %d", total), samples)
+		if err := timeCommand(ctx, systems, fmt.Sprintf("list of one name among %d", total), listed, "list "+emptyPrefix+"0000"); err != nil {
+			return err
+		}
+		systems, created = slices.DeleteFunc(slices.Clone(systems), (*system).isIncus), total
 	}
 	return nil
 }
 
-// containerMemory records what the daemon needs with its containers, and the processes that LXC keeps for each of them.
-func (b *bench) containerMemory(m *member, pool string) error {
-	daemon, err := m.resident()
-	if err != nil {
+// launchOnCluster measures concurrent launches on a new cluster of three.
+func (s *system) launchOnCluster(ctx context.Context, image, pool string) error {
+	defer s.cleanUp()
+	if _, err := s.form(ctx, "over-"+pool, 3); err != nil {
 		return err
 	}
-	b.table.bytes("memory of the daemon with 20 containers, "+pool, daemon)
-	monitors, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
-	var sum int64
-	for _, file := range monitors {
-		line, _ := os.ReadFile(file) // it may just have ended
-		if bytes.HasPrefix(line, []byte("[lxc monitor]")) {
-			sum += proportional(filepath.Dir(file))
-		}
-	}
-	b.table.bytes("memory of the processes beside a container, "+pool, sum/listed)
-	return nil
-}
-
-// proportional is a process's memory in bytes, with its part of what it shares with others; 0 if it has ended.
-func proportional(process string) int64 {
-	text, _ := os.ReadFile(filepath.Join(process, "smaps_rollup"))
-	_, pss, _ := strings.Cut(string(text), "Pss:")
-	fields := strings.Fields(pss)
-	if len(fields) == 0 {
-		return 0
-	}
-	kib, _ := strconv.ParseInt(fields[0], 10, 64)
-	return kib << 10
-}
-
-// launchOver measures many launches over three members.
-func (b *bench) launchOver(ctx context.Context, image, pool string) error {
-	b.stopAll()
-	if _, err := b.form(ctx, "over-"+pool, 3); err != nil {
-		return err
-	}
-	members := b.running
-	defer func() {
-		for _, m := range members {
-			m.clear()
-		}
-	}()
-	create := []string{"storage", "create", "local", pool}
-	for _, m := range members {
-		args := append(create, "--target", m.name)
+	var commands [][]string
+	for _, m := range s.running {
+		args := []string{"storage", "create", pool, pool, "--target", m.name}
 		if pool == "btrfs" {
 			args = append(args, "size=4GiB")
 		}
-		if _, err := members[0].incus(ctx, "", args...); err != nil {
-			return err
-		}
+		commands = append(commands, args)
 	}
-	for _, args := range [][]string{create, {"image", "import", image, "--alias", "small"}} {
-		if _, err := members[0].incus(ctx, "", args...); err != nil {
-			return err
-		}
+	commands = append(commands, []string{"storage", "create", pool, pool}, []string{"image", "import", image, "--alias", "small"})
+	if err := s.running[0].runAll(ctx, commands); err != nil {
+		return err
 	}
 	started := time.Now()
 	err := manyTimes(launches, launchers, func(i int) error {
-		_, err := members[i%3].incus(ctx, "", "launch", "-q", "small", fmt.Sprintf("c%d", i), "-s", "local")
+		_, err := s.running[i%3].incus(ctx, "", "launch", "-q", "small", fmt.Sprintf("c%d", i), "-s", pool)
 		return err
 	})
 	if err == nil {
-		b.table.set("30 launches over three members, six at once, "+pool, "%s", short(time.Since(started)))
+		s.results.durations("30 launches over three members, six at once, "+pool, time.Since(started))
 	}
 	return err
 }
 
-// clear deletes a member's containers, pools and networks, which would outlive it.
-func (m *member) clear() {
-	if m.cmd == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	names, err := m.incus(ctx, "", "list", "-f", "csv", "-c", "n")
-	if err == nil && names != "" {
-		_, err = m.incus(ctx, "", append([]string{"delete", "--force"}, strings.Fields(names)...)...)
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "bench: containers are left:", err)
-	}
-	for _, args := range [][]string{{"image", "delete", "small", "big"}, {"profile", "device", "remove", "default", "eth0"}, {"storage", "delete", "btrfs"}, {"storage", "delete", "local"}} {
-		m.incus(ctx, "", args...) // only some have them
+func (b *bench) cleanUp() {
+	for _, s := range b.systems {
+		s.cleanUp()
 	}
 }
 
-// makeImage writes the image of a system that is busybox and a number of files of 32 KiB.
-func makeImage(path string, files int) error {
-	busybox, err := exec.LookPath("busybox")
-	if err != nil {
-		return err
+// cleanUp deletes the containers, networks and pools, whose processes, mounts and loop devices would outlive the daemons,
+// and then stops the daemons. The empty instances and their dir pool are only files, and are left to the end of the run.
+func (s *system) cleanUp() {
+	defer s.stopAll()
+	if len(s.running) == 0 || s.running[0].cmd == nil {
+		return
 	}
-	program, err := os.ReadFile(busybox)
-	if err != nil {
-		return err
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	defer cancel()
+	m := s.running[0]
+	m.incus(ctx, "", "profile", "device", "remove", "default", "eth0") // fails on clusters, which have no network
+	for _, kind := range []struct{ list, remove string }{
+		{"list -c n", "delete --force"},
+		{"image list -c f", "image delete"},
+		{"network list -c nm", "network delete"},
+		{"storage list -c n", "storage delete"},
+	} {
+		names, err := m.incus(ctx, "", strings.Fields(kind.list+" -f csv")...)
+		for name := range strings.FieldsSeq(names) {
+			if name, managed, _ := strings.Cut(name, ","); managed != "NO" && name != "dir" && !strings.HasPrefix(name, emptyPrefix) {
+				_, failed := m.incus(ctx, "", strings.Fields(kind.remove+" "+name)...)
+				err = errors.Join(err, failed)
+			}
+		}
+		if err != nil {
+			fmt.Fprintf(os.Stderr, "bench: %s: cleanup failed: %v\n", s, err)
+		}
 	}
-	out, err := os.Create(path)
-	if err != nil {
-		return err
-	}
-	defer out.Close()
-	architecture := map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH]
-	t := tar.NewWriter(out)
-	add := func(h tar.Header, data []byte) {
-		h.Size = int64(len(data))
-		err = errors.Join(err, t.WriteHeader(&h))
-		_, failed := t.Write(data)
-		err = errors.Join(err, failed)
-	}
-	add(tar.Header{Name: "metadata.yaml", Mode: 0o644}, fmt.Appendf(nil, "architecture: %s\ncreation_date: 1767312000\n", architecture))
-	for _, folder := range []string{"", "bin", "sbin", "dev", "proc", "sys", "root", "etc", "srv"} {
-		add(tar.Header{Name: "rootfs/" + folder + "/", Typeflag: tar.TypeDir, Mode: 0o755}, nil)
-	}
-	add(tar.Header{Name: "rootfs/bin/busybox", Mode: 0o755}, program)
-	for _, link := range []string{"bin/true", "bin/sh", "bin/sleep", "sbin/init"} {
-		add(tar.Header{Name: "rootfs/" + link, Typeflag: tar.TypeSymlink, Linkname: "/bin/busybox", Mode: 0o777}, nil)
-	}
-	add(tar.Header{Name: "rootfs/etc/inittab", Mode: 0o644}, []byte("::respawn:/bin/sleep 1000\n"))
-	data := make([]byte, 32<<10)
-	chance := rand.NewChaCha8([32]byte{})
-	for i := range files {
-		chance.Read(data)
-		add(tar.Header{Name: fmt.Sprintf("rootfs/srv/%d", i), Mode: 0o644}, data)
-	}
-	return errors.Join(err, t.Close(), out.Close())
 }

@@ -11,10 +11,10 @@ import (
 	"incusd/test/crowd"
 )
 
-// crowded measures what an administrator waits for, on a new connection for each request,
-// while strangers from the same address keep the leader busy.
-func (b *bench) crowded(ctx context.Context) error {
-	leader, _, err := b.leader(ctx)
+// crowded measures an administrator's latency, with a new connection for each request, while unauthenticated clients
+// from the same address load the leader.
+func (s *system) crowded(ctx context.Context) error {
+	leader, _, err := s.leader(ctx)
 	if err != nil {
 		return err
 	}
@@ -32,17 +32,17 @@ func (b *bench) crowded(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	strangers := crowd.At(leader.address)
-	defer strangers.Go()
-	if err := strangers.ComeMixed(); err != nil {
+	load := crowd.At(leader.address)
+	defer load.Go()
+	if err := load.ComeMixed(); err != nil {
 		return err
 	}
-	samples, err := oneByOne(min(b.calls, 100), func(int) error {
+	samples, err := oneByOne(min(s.calls, 100), func(int) error {
 		c := client.HTTPS(leader.address, client.Pin(shown, &admin.TLS), client.Options{Timeout: time.Minute})
 		defer c.Close()
 		_, err := c.Query(ctx, "GET", membersPath, nil, "")
 		return err
 	})
-	b.table.durations("administrator's request, in a crowd of 1,200", samples)
+	s.results.durations("request beside 1,200 unauthenticated clients", samples...)
 	return err
 }

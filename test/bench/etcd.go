@@ -18,70 +18,29 @@ import (
 	"incusd/test/loopback"
 )
 
-// An etcdMember is one process of etcd, which writes beside this project are compared with.
+// An etcdMember is one etcd process. peer and client are its URLs.
 type etcdMember struct {
 	name, peer, client string
 	cmd                *exec.Cmd
 }
 
-// besideEtcd measures writes on the leader of the cluster of three, in turns with writes on the leader
-// of three members of etcd: what else the machine does meets both.
-func (b *bench) besideEtcd(ctx context.Context) error {
-	if _, err := exec.LookPath("etcd"); err != nil {
-		b.table.note("No writes beside etcd: there is no etcd here (Debian package etcd-server).")
-		return nil
-	}
-	leader, _, err := b.leader(ctx)
+// etcdWrites returns the endpoints for writes on the leader and on a follower.
+func etcdWrites(ctx context.Context, peers []*etcdMember, results *column) (onLeader, onFollower endpoint, err error) {
+	leader, err := etcdLeader(ctx, peers)
 	if err != nil {
-		return err
+		return endpoint{}, endpoint{}, err
 	}
-	peers, err := b.startEtcd(ctx)
-	defer stopEtcd(peers)
-	if err != nil {
-		return err
+	var pids []int
+	for _, m := range peers {
+		pids = append(pids, m.cmd.Process.Pid)
 	}
-	other, err := etcdLeader(ctx, peers)
-	if err != nil {
-		return err
+	at := func(m *etcdMember) endpoint {
+		return endpoint{results, pids, func(client, i int) error { return m.put(ctx, writeKey(client), strconv.Itoa(i)) }}
 	}
-	sides := []*struct {
-		name  string
-		write func(client, i int) error
-		alone []time.Duration
-		crowd loadResult
-	}{
-		{name: "write in turns with etcd: this project", write: func(client, i int) error {
-			return leader.api.setConfig(ctx, fmt.Sprintf("user.turns.%d", client), strconv.Itoa(i))
-		}},
-		{name: "write in turns with etcd: etcd", write: func(client, i int) error {
-			return other.put(ctx, fmt.Sprintf("user.turns.%d", client), strconv.Itoa(i))
-		}},
-	}
-	const turns = 6
-	for range turns {
-		for _, side := range sides {
-			alone, err := oneByOne(max(b.calls/turns, 1), func(i int) error { return side.write(0, i) })
-			if err != nil {
-				return fmt.Errorf("%s: %w", side.name, err)
-			}
-			crowd, err := underLoad(ctx, b.clients, b.load/turns, side.write)
-			if err != nil {
-				return fmt.Errorf("%s: %w", side.name, err)
-			}
-			side.alone = append(side.alone, alone...)
-			side.crowd.clients = crowd.clients
-			side.crowd.took += crowd.took
-			side.crowd.latencies = append(side.crowd.latencies, crowd.latencies...)
-		}
-	}
-	for _, side := range sides {
-		b.table.durations(side.name, side.alone)
-		b.table.rate(side.name+", many clients", side.crowd)
-	}
-	return nil
+	return at(peers[leader]), at(peers[(leader+1)%len(peers)]), nil
 }
 
-// startEtcd starts a cluster of three. Members speak to each other without encryption.
+// startEtcd starts a cluster of three, without TLS.
 func (b *bench) startEtcd(ctx context.Context) ([]*etcdMember, error) {
 	var peers []*etcdMember
 	var cluster []string
@@ -125,14 +84,14 @@ func stopEtcd(peers []*etcdMember) {
 	for _, m := range peers {
 		if m.cmd != nil && m.cmd.Process != nil {
 			m.cmd.Process.Kill()
-			m.cmd.Wait() // how it ended is of no interest
+			m.cmd.Wait() // it was killed
 		}
 	}
 }
 
-// etcdLeader finds the member that leads.
-func etcdLeader(ctx context.Context, peers []*etcdMember) (*etcdMember, error) {
-	for _, m := range peers {
+// etcdLeader returns the index of the leader.
+func etcdLeader(ctx context.Context, peers []*etcdMember) (int, error) {
+	for i, m := range peers {
 		var status struct {
 			Leader string
 			Header struct {
@@ -140,13 +99,13 @@ func etcdLeader(ctx context.Context, peers []*etcdMember) (*etcdMember, error) {
 			}
 		}
 		if err := m.post(ctx, "/v3/maintenance/status", struct{}{}, &status); err != nil {
-			return nil, err
+			return 0, err
 		}
 		if status.Leader == status.Header.MemberID {
-			return m, nil
+			return i, nil
 		}
 	}
-	return nil, errors.New("no member of etcd leads")
+	return 0, errors.New("etcd has no leader")
 }
 
 func (m *etcdMember) put(ctx context.Context, key, value string) error {

@@ -14,12 +14,12 @@ type formed struct {
 	joins     []time.Duration
 }
 
-// form starts n new members below folder and forms a cluster of them with the command line.
-func (b *bench) form(ctx context.Context, folder string, n int) (formed, error) {
+// form starts n new members below dir and forms a cluster of them with the command line.
+func (s *system) form(ctx context.Context, dir string, n int) (formed, error) {
 	var f formed
 	var first *member
 	for i := range n {
-		m, err := b.newMember(folder, fmt.Sprintf("m%d", i+1))
+		m, err := s.newMember(dir, fmt.Sprintf("m%d", i+1))
 		if err != nil {
 			return f, err
 		}

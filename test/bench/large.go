@@ -9,25 +9,25 @@ import (
 	"incusd/api"
 )
 
-// How much a large configuration has; ten times what a busy cluster has today.
+// The size of a large configuration.
 const (
 	largeProjects = 500
 	largeProfiles = 1000
 	largeVolumes  = 2000
 )
 
-// large measures a server alone with a large configuration: that its cost follows what is configured, and
-// not the square of it, nor how often it was changed.
-func (b *bench) large(ctx context.Context) error {
-	b.stopAll()
-	m, err := b.newMember("large", "large")
+// large measures a standalone server with a large configuration. Its cost should be linear in the size, and independent
+// of the number of changes.
+func (s *system) large(ctx context.Context) error {
+	s.stopAll()
+	m, err := s.newMember("large", "large")
 	if err != nil {
 		return err
 	}
 	if _, err := m.start(ctx); err != nil {
 		return err
 	}
-	if err := m.configure(ctx, b.clients); err != nil {
+	if err := m.configure(ctx, s.clients); err != nil {
 		return err
 	}
 	volumes := "/1.0/storage-pools/local/volumes/custom"
@@ -35,21 +35,21 @@ func (b *bench) large(ctx context.Context) error {
 		{"large configuration: list of projects", "/1.0/projects?recursion=1"},
 		{"large configuration: list of volumes", volumes + "?recursion=1"},
 	} {
-		samples, err := oneByOne(min(b.calls, 50), func(int) error { return m.api.get(ctx, list.path, nil) })
+		samples, err := oneByOne(min(s.calls, 50), func(int) error { return m.api.get(ctx, list.path, nil) })
 		if err != nil {
 			return err
 		}
-		b.table.durations(list.figure, samples)
+		s.results.durations(list.figure, samples...)
 	}
-	samples, err := oneByOne(min(b.calls, 50), func(i int) error {
+	samples, err := oneByOne(min(s.calls, 50), func(i int) error {
 		return m.api.do(ctx, http.MethodPost, volumes, api.StorageVolumesPost{Name: fmt.Sprintf("more%d", i)}, nil)
 	})
 	if err != nil {
 		return err
 	}
-	b.table.durations("large configuration: one more volume", samples)
+	s.results.durations("large configuration: one more volume", samples...)
 
-	// An object that is written again and again, as by a machine.
+	// An object that is updated repeatedly, as by automation.
 	big := api.StorageVolumePut{Config: api.ConfigMap{"user.a": strings.Repeat("x", 60000), "user.b": strings.Repeat("x", 60000)}}
 	for i := range 1000 {
 		big.Description = fmt.Sprint(i)
@@ -57,21 +57,21 @@ func (b *bench) large(ctx context.Context) error {
 			return err
 		}
 	}
-	size, err := m.resident()
+	size, err := resident(m.cmd.Process.Pid)
 	if err != nil {
 		return err
 	}
-	b.table.bytes("large configuration: memory, after 1,000 large changes", size)
+	s.results.bytes("large configuration: memory, after 1,000 large changes", size)
 	m.kill()
 	took, err := m.start(ctx)
 	if err != nil {
 		return err
 	}
-	b.table.set("large configuration: start to first answer", "%s", short(took))
+	s.results.durations("large configuration: start to first response", took)
 	return nil
 }
 
-// configure makes the projects, profiles and volumes, many at a time.
+// configure creates the projects, profiles and volumes, many at a time.
 func (m *member) configure(ctx context.Context, clients int) error {
 	if err := m.api.do(ctx, http.MethodPost, "/1.0/storage-pools", api.StoragePoolsPost{Name: "local", Driver: "dir"}, nil); err != nil {
 		return err

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// oneByOne calls f n times, one after the other, and returns how long each call took.
+// oneByOne calls f n times in sequence, and returns how long each call took.
 func oneByOne(n int, f func(i int) error) ([]time.Duration, error) {
 	samples := make([]time.Duration, 0, n)
 	for i := range n {
@@ -41,9 +41,8 @@ func manyTimes(n, clients int, f func(i int) error) error {
 	return <-failed
 }
 
-// loadResult is what many clients did.
+// loadResult is the outcome of concurrent calls.
 type loadResult struct {
-	clients   int
 	took      time.Duration
 	latencies []time.Duration
 }
@@ -58,7 +57,7 @@ func underLoad(ctx context.Context, clients int, duration time.Duration, f func(
 		mu      sync.Mutex
 		first   error
 		started = time.Now()
-		result  = loadResult{clients: clients}
+		result  loadResult
 	)
 	for client := range clients {
 		wg.Go(func() {

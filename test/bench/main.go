@@ -1,14 +1,14 @@
-// Command bench measures a cluster of this project on this machine, with every member
-// a process of its own, and prints a table of the figures that the project holds itself
-// to beside what was wanted and what the peer needs.
+// Command bench measures this project's daemons and client on this host, and prints each result beside its target and
+// beside the peers that are available: Debian's Incus, etcd, and another build of this project. The systems are measured
+// alternately, so that other load on the host affects all of them alike.
 //
-// It starts its own daemons on loopback addresses, in a temporary folder, and removes
-// both at the end. It judges nothing: a slow machine makes slow figures, so the table
-// is for reading, and the exit code says only whether measuring worked.
+// It starts its own daemons on loopback addresses in a temporary directory, and removes both at the end. The exit code
+// reports only whether the measurements succeeded, not whether the targets were met.
 package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -20,45 +20,33 @@ import (
 	"incusd/test/ownnet"
 )
 
-// settings are what the flags choose.
+// settings holds the flags; main describes them.
 type settings struct {
-	// bin is the folder of the binaries incusd and incus.
-	bin string
-	// rounds is how often start, bootstrap and joins are measured, each time on new servers.
-	rounds int
-	// members is the size of those clusters, at least 3.
-	members int
-	// calls is the number of calls, one after the other, of a latency figure.
-	calls int
-	// load is how long the callers of a rate figure call, and clients how many they are.
-	load    time.Duration
-	clients int
-	// failovers is how often the leader is killed, and how often it is stopped.
-	failovers int
-	// restarts is how often a member is restarted after it was seen offline.
-	restarts int
-	// size, if not 0, is that of one large cluster, whose idle cost is measured and nothing else.
-	size int
-	// only, if not empty, is the one thing to measure: "writes" beside etcd, a "large" configuration, servers that form a
-	// cluster "together", or "containers".
-	only string
-	// logs shows the daemons' logs when measuring fails.
-	logs bool
+	bin, baseline, incusRoot string
+	rounds, members, size    int
+	calls, clients           int
+	load                     time.Duration
+	failovers, restarts      int
+	only                     string
+	logs                     bool
 }
 
 func main() {
 	var s settings
-	flag.StringVar(&s.bin, "bin", "bin", "folder of the binaries incusd and incus")
-	flag.IntVar(&s.rounds, "rounds", 5, "new clusters to form")
-	flag.IntVar(&s.members, "members", 7, "members of each, at least 3")
-	flag.IntVar(&s.calls, "calls", 300, "calls, one after the other, of a latency figure")
-	flag.DurationVar(&s.load, "load", 3*time.Second, "duration of a rate figure")
-	flag.IntVar(&s.clients, "clients", 16, "clients of a rate figure")
-	flag.IntVar(&s.failovers, "failovers", 5, "times to kill, and to stop, the leader")
-	flag.IntVar(&s.restarts, "restarts", 3, "times to restart a member that was offline")
-	flag.IntVar(&s.size, "size", 0, "measure only what a cluster of this size costs when nothing happens")
-	flag.StringVar(&s.only, "only", "", "measure only \"writes\" beside etcd, a \"large\" configuration, servers that form a cluster \"together\", or \"containers\"")
-	flag.BoolVar(&s.logs, "logs", false, "show the daemons' logs when measuring fails")
+	cache, _ := os.UserCacheDir() // without one, Incus is reported as not installed
+	flag.StringVar(&s.bin, "bin", "bin", "directory with the incusd and incus to measure")
+	flag.StringVar(&s.baseline, "baseline", "", "directory with another build of incusd and incus, to compare with")
+	flag.StringVar(&s.incusRoot, "incus", filepath.Join(cache, "incusd-test", "incus"), "root directory of Debian's Incus (scripts/incus-root); empty skips it")
+	flag.IntVar(&s.rounds, "rounds", 3, "number of clusters to form")
+	flag.IntVar(&s.members, "members", 7, "members of each of those clusters, at least 3")
+	flag.IntVar(&s.calls, "calls", 300, "sequential calls per latency benchmark")
+	flag.DurationVar(&s.load, "load", 3*time.Second, "duration of each throughput benchmark")
+	flag.IntVar(&s.clients, "clients", 16, "concurrent clients per throughput benchmark")
+	flag.IntVar(&s.failovers, "failovers", 3, "number of times to kill, and to freeze, the leader")
+	flag.IntVar(&s.restarts, "restarts", 2, "number of times to restart an offline member")
+	flag.IntVar(&s.size, "size", 0, "measure only the idle cost of a cluster of this size")
+	flag.StringVar(&s.only, "only", "", "run one group: "+groupNames)
+	flag.BoolVar(&s.logs, "logs", false, "print the daemons' logs after a failure")
 	flag.Parse()
 	if code, ran := ownnet.Again(); ran {
 		os.Exit(code)
@@ -72,41 +60,37 @@ func main() {
 	}
 }
 
-// run measures everything and prints the table, also of what was measured before an error.
+// run measures and prints the table. After an error it prints the results so far.
 func run(ctx context.Context, s settings) error {
 	if s.members < 3 || s.size != 0 && s.size < 3 {
-		return fmt.Errorf("-members is %d, -size is %d: a cluster that survives the loss of one has at least 3", s.members, s.size)
+		return errors.New("-members and -size must be at least 3")
 	}
-	bin, err := filepath.Abs(s.bin)
-	if err != nil {
-		return err
+	if s.calls < 1 || s.clients < 1 || s.load <= 0 {
+		return errors.New("-calls, -clients and -load must be positive")
 	}
-	s.bin = bin
-	ctx, cancel := context.WithTimeout(ctx, 8*time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Minute)
 	defer cancel()
 
-	dir, err := os.MkdirTemp("", "incus-bench") // short: the path of a unix socket may have 107 bytes
+	dir, err := os.MkdirTemp("", "incus-bench") // short: the path of a Unix socket is limited to 107 bytes
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-
-	b := &bench{settings: s, dir: dir, table: newTable()}
-	started, where := time.Now(), machine()
-	switch {
-	case s.size > 0:
-		err = b.measureSize(ctx)
-	case s.only != "":
-		err = b.measureOnly(ctx)
-		b.table.print(os.Stdout, false)
-	default:
-		err = b.measure(ctx)
-		b.table.print(os.Stdout, true)
+	b, err := newBench(s, dir)
+	if err != nil {
+		return err
 	}
-	b.table.printNotes(os.Stdout)
-	fmt.Printf("\nTook %s. %s.\n", time.Since(started).Round(time.Second), where)
+	defer b.close()
+
+	started, host := time.Now(), machine()
+	err = b.measure(ctx)
+	printTable(os.Stdout, b.ours.results, b.peers)
+	fmt.Printf("\nTook %s. %d concurrent clients. %s.\n", time.Since(started).Round(time.Second), s.clients, host)
 	if err != nil && s.logs {
-		b.showLogs(os.Stderr)
+		logs, _ := filepath.Glob(filepath.Join(dir, "*", "*", "*", "incusd.log")) // the pattern is valid
+		for _, log := range logs {
+			showLog(os.Stderr, log)
+		}
 	}
 	return err
 }

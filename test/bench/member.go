@@ -3,36 +3,27 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
 )
 
-// A member is one daemon of its own process, with its own state directory.
+// A member is one daemon process, with its own state directory.
 type member struct {
 	name string
 	dir  string
 	// address is host:port on the loopback network.
 	address string
-	bin     string
+	system  *system
 	cmd     *exec.Cmd
-	// ended is closed when the process has ended.
-	ended chan struct{}
-	api   *restClient
-}
-
-// newMember prepares a member with an address of its own; it starts nothing.
-func newMember(bin, dir, name, address string) (*member, error) {
-	m := &member{name: name, dir: filepath.Join(dir, name), address: address, bin: bin}
-	m.api = newRESTClient(filepath.Join(m.dir, "unix.socket"))
-	return m, os.MkdirAll(m.dir, 0o711)
+	// exited is closed when the process has exited.
+	exited chan struct{}
+	api    *restClient
 }
 
 // start runs the daemon and returns how long it took until it answered GET /1.0.
@@ -42,20 +33,20 @@ func (m *member) start(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	defer log.Close()
-	cmd := exec.Command(filepath.Join(m.bin, "incusd"))
+	cmd := exec.Command(m.system.daemon)
 	cmd.Env = m.env()
 	cmd.Stdout, cmd.Stderr = log, log
-	// The daemons must not outlive a bench that is killed.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	// A daemon must not outlive a killed benchmark, but must survive Ctrl-C, so that its containers can be deleted.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 
 	started := time.Now()
-	if err := cmd.Start(); err != nil {
+	if err := m.system.start(cmd); err != nil {
 		return 0, err
 	}
-	m.cmd, m.ended = cmd, make(chan struct{})
+	m.cmd, m.exited = cmd, make(chan struct{})
 	go func() {
-		defer close(m.ended)
-		cmd.Wait() // how it ended is of no interest: most are killed
+		defer close(m.exited)
+		cmd.Wait() // most are killed, so the exit status is irrelevant
 	}()
 	err = m.firstAnswer(ctx)
 	return time.Since(started), err
@@ -65,62 +56,51 @@ func (m *member) start(ctx context.Context) (time.Duration, error) {
 func (m *member) firstAnswer(ctx context.Context) error {
 	return poll(ctx, 500*time.Microsecond, func() (bool, error) {
 		select {
-		case <-m.ended:
-			return false, fmt.Errorf("%s ended while it was starting; its log is %s", m.name, m.logFile())
+		case <-m.exited:
+			return false, fmt.Errorf("%s exited during startup; its log is %s", m.name, m.logFile())
 		default:
 		}
 		return m.api.get(ctx, "/1.0", nil) == nil, nil
 	})
 }
 
-// incus runs the command line on this member and returns what it printed.
+// incus runs the system's client against this member and returns its output.
 func (m *member) incus(ctx context.Context, stdin string, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, filepath.Join(m.bin, "incus"), args...)
+	cmd := exec.CommandContext(ctx, m.system.client, args...)
 	cmd.Env = m.env()
 	cmd.Stdin = strings.NewReader(stdin)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	if err := cmd.Run(); err != nil {
+	err := m.system.start(cmd)
+	if err == nil {
+		err = cmd.Wait()
+	}
+	if err != nil {
 		return "", fmt.Errorf("%s: incus %s: %w: %s", m.name, strings.Join(args, " "), err, stderr.String())
 	}
 	return strings.TrimSpace(stdout.String()), nil
 }
 
-// env is the environment of the daemon and of the command line.
+// env is the environment of the daemon and of the client.
 func (m *member) env() []string {
 	return append(os.Environ(), "INCUS_DIR="+m.dir, "INCUS_CONF="+filepath.Join(m.dir, "client"), "INCUS_SOCKET=")
 }
 
 func (m *member) logFile() string { return filepath.Join(m.dir, "incusd.log") }
 
-// kill ends the process at once, as a power cut would.
+// kill sends SIGKILL and waits for the process to exit.
 func (m *member) kill() {
 	if m.cmd == nil {
 		return
 	}
 	m.cmd.Process.Kill()
-	<-m.ended
+	<-m.exited
 	m.api.forget()
 	m.cmd = nil
 }
 
-// signal sends sig to the process; SIGSTOP makes all its packets vanish.
+// signal sends sig to the process; after SIGSTOP its connections stay open and silent.
 func (m *member) signal(sig syscall.Signal) error { return m.cmd.Process.Signal(sig) }
-
-// resident is the process's resident memory in bytes.
-func (m *member) resident() (int64, error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.cmd.Process.Pid))
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(status)) {
-		if value, ok := strings.CutPrefix(line, "VmRSS:"); ok {
-			kib, err := strconv.ParseInt(strings.TrimSuffix(strings.TrimSpace(value), " kB"), 10, 64)
-			return kib << 10, err
-		}
-	}
-	return 0, errors.New("no VmRSS in the process's status")
-}
 
 // showLog copies the end of a daemon's log to w.
 func showLog(w io.Writer, file string) {
@@ -133,7 +113,7 @@ func showLog(w io.Writer, file string) {
 	fmt.Fprintf(w, "--- %s\n%s\n", file, log[max(0, len(log)-end):])
 }
 
-// poll calls done every interval until it says true, fails, or ctx ends.
+// poll calls done every interval until it returns true, fails, or ctx ends.
 func poll(ctx context.Context, interval time.Duration, done func() (bool, error)) error {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()

@@ -16,8 +16,7 @@ import (
 // membersPath is the member list, as incus cluster list reads it.
 const membersPath = "/1.0/cluster/members?recursion=1"
 
-// A restClient speaks to one daemon over its unix socket, with nothing between the
-// figure and the wire but net/http.
+// A restClient calls one daemon over its Unix socket with plain net/http, so that all systems get the same client.
 type restClient struct{ http *http.Client }
 
 func newRESTClient(socket string) *restClient {

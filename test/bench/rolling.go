@@ -11,43 +11,42 @@ import (
 	"incusd/api"
 )
 
-// rolling restarts every member of a cluster of five, one after the other, while writers go
-// on through whichever member answers. Its figures are the longest time without an
-// acknowledged write during each restart.
-func (b *bench) rolling(ctx context.Context) error {
-	b.stopAll()
-	if _, err := b.form(ctx, "five", 5); err != nil {
+// rolling restarts every member of a cluster of five, in turn, while writers continue through any member that
+// responds. It records the longest interval without an acknowledged write during each restart.
+func (s *system) rolling(ctx context.Context) error {
+	s.stopAll()
+	if _, err := s.form(ctx, "five", 5); err != nil {
 		return err
 	}
-	if err := b.allOnline(ctx); err != nil {
+	if err := s.allOnline(ctx); err != nil {
 		return err
 	}
-	w := &writers{members: b.running, acknowledged: make(map[string]int)}
+	w := &writers{members: s.running, acknowledged: make(map[string]int)}
 	stop := w.start(ctx, 4)
 	defer stop()
 	var gaps []time.Duration
-	for _, m := range b.running {
+	for _, m := range s.running {
 		w.restartGap()
 		if err := m.restart(ctx); err != nil {
 			return err
 		}
-		if err := b.allOnline(ctx); err != nil {
+		if err := s.allOnline(ctx); err != nil {
 			return err
 		}
 		gaps = append(gaps, w.longestGap())
 	}
 	stop()
-	b.table.durations("rolling restart of 5, longest gap in writes", gaps)
+	s.results.durations("rolling restart of 5, longest gap in writes", gaps...)
 	return w.check(ctx)
 }
 
-// restart ends the member as systemd does, and starts it again.
+// restart stops the member as systemd does, and starts it again.
 func (m *member) restart(ctx context.Context) error {
 	if err := m.signal(syscall.SIGTERM); err != nil {
 		return err
 	}
 	select {
-	case <-m.ended:
+	case <-m.exited:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -56,11 +55,11 @@ func (m *member) restart(ctx context.Context) error {
 	return err
 }
 
-// allOnline waits until every member takes a write and sees all members online.
-func (b *bench) allOnline(ctx context.Context) error {
+// allOnline waits until every member accepts a write and sees all members online.
+func (s *system) allOnline(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for _, m := range b.running {
+	for _, m := range s.running {
 		err := poll(ctx, 20*time.Millisecond, func() (bool, error) {
 			if m.api.trySetConfig(ctx, 5*time.Second, "user.settled", m.name) != nil {
 				return false, nil
@@ -72,7 +71,7 @@ func (b *bench) allOnline(ctx context.Context) error {
 					online++
 				}
 			}
-			return err == nil && online == len(b.running), nil
+			return err == nil && online == len(s.running), nil
 		})
 		if err != nil {
 			return fmt.Errorf("wait until %s sees all members online: %w", m.name, err)
@@ -103,7 +102,7 @@ func (w *writers) start(ctx context.Context, n int) (stop func()) {
 	return func() { cancel(); wg.Wait() }
 }
 
-// write goes on to the next member when one does not take a write at once.
+// write moves to the next member after each failure.
 func (w *writers) write(ctx context.Context, key string, at int) {
 	for value := 1; ctx.Err() == nil; {
 		m := w.members[at%len(w.members)]
@@ -141,7 +140,7 @@ func (w *writers) longestGap() time.Duration {
 	return max(w.longest, time.Since(w.last))
 }
 
-// check reads back what was acknowledged: a figure of writes that were lost is worth nothing.
+// check verifies that no acknowledged write was lost.
 func (w *writers) check(ctx context.Context) error {
 	for _, m := range w.members {
 		var server api.Server

@@ -12,140 +12,190 @@ import (
 	"time"
 )
 
-// A target is what a figure is compared with: both are words, for reading.
-type target struct{ wanted, peer string }
+// A row is one benchmark, with the project's target for it, if there is one.
+type row struct{ name, target string }
 
-// targets are the figures in the order of the table. What is wanted, and what the peer
-// needs on such a machine, is as the project's issue about forming a cluster says it.
-var targets = []struct {
-	figure string
-	target
-}{
-	{"disk: 4 KiB append + fsync", target{"", "0.2–0.4 ms"}},
-	{"start to first answer", target{"≤ 60 ms", "318 ms"}},
-	{"bootstrap (incus admin init)", target{"≤ 70 ms", "263 ms"}},
-	{"incus cluster add", target{"≤ 20 ms", "66 ms"}},
-	{"join, member 2 (incus admin init)", target{"≤ 150 ms", "535 ms"}},
-	{"join, member 3", target{"≤ 150 ms", ""}},
-	{"join, last member", target{"≤ 150 ms", "1,058 ms"}},
-	{"ten servers at once (incus cluster form)", target{"", ""}},
-	{"ten servers, one token after the other", target{"", ""}},
-	{"token, on the leader", target{"≤ 5 ms", "15 ms"}},
-	{"token, elsewhere", target{"≤ 5 ms", "81 ms"}},
-	{"token, on the leader, many clients", target{"≥ 1,500/s", "63/s"}},
-	{"token, elsewhere, many clients", target{"≥ 1,500/s", "13/s"}},
-	{"member list, on the leader", target{"≤ 0.5 ms", "5 ms"}},
-	{"member list, elsewhere", target{"≤ 0.5 ms", "7 ms"}},
-	{"member list, on the leader, many clients", target{"≥ 5,000/s", "200/s"}},
-	{"member list, elsewhere, many clients", target{"≥ 5,000/s", "180/s"}},
-	{"configuration write, on the leader", target{"≤ 5 ms", "37 ms"}},
-	{"configuration write, elsewhere", target{"≤ 5 ms", "37 ms"}},
-	{"configuration write, on the leader, many clients", target{"≥ 1,500/s", "32/s"}},
-	{"configuration write, elsewhere, many clients", target{"≥ 1,500/s", "32/s"}},
-	{"write in turns with etcd: this project", target{"as etcd", ""}},
-	{"write in turns with etcd: etcd", target{"", ""}},
-	{"write in turns with etcd: this project, many clients", target{"as etcd", ""}},
-	{"write in turns with etcd: etcd, many clients", target{"", ""}},
-	{"administrator's request, in a crowd of 1,200", target{"≤ 1 s", ""}},
-	{"fail-over: leader killed, to the next write", target{"≤ 1 s", "5.7–6.7 s"}},
-	{"fail-over: leader's packets vanish, to the next write", target{"≤ 1 s", ""}},
-	{"rolling restart of 5, longest gap in writes", target{"≤ 1 s", ""}},
-	{"restarted member, start to Online", target{"≤ 0.5 s", "5.3 s"}},
-	{"restarted member, after load", target{"-", "-"}},
-	{"large configuration: list of projects", target{"", ""}},
-	{"large configuration: list of volumes", target{"", ""}},
-	{"large configuration: one more volume", target{"", ""}},
-	{"large configuration: memory, after 1,000 large changes", target{"≤ 100 MiB", ""}},
-	{"large configuration: start to first answer", target{"≤ 2 s", ""}},
-	{"launch, btrfs", target{"≤ 0.15 s", "0.50 s"}},
-	{"launch, dir", target{"≤ 0.20 s", "0.56 s"}},
-	{"launch of 256 MB in 8,000 files, btrfs", target{"≤ 0.15 s", "0.48 s"}},
-	{"launch of 256 MB in 8,000 files, dir", target{"≤ 1.0 s", "3.1 s"}},
-	{"start, btrfs", target{"≤ 0.12 s", "0.41 s"}},
-	{"start, dir", target{"≤ 0.12 s", "0.41 s"}},
-	{"stop --force, btrfs", target{"≤ 0.10 s", "0.85 s"}},
-	{"stop --force, dir", target{"≤ 0.10 s", "0.85 s"}},
-	{"delete --force, btrfs", target{"", ""}},
-	{"delete --force, dir", target{"", ""}},
-	{"exec true, btrfs", target{"≤ 0.045 s", "0.10–0.14 s"}},
-	{"exec true, dir", target{"≤ 0.045 s", "0.10–0.14 s"}},
-	{"list of 20 containers, btrfs", target{"≤ 0.05 s", "0.26 s"}},
-	{"list of 20 containers, dir", target{"≤ 0.05 s", "0.19 s"}},
-	{"list of one name among 100", target{"", ""}},
-	{"list of one name among 1000", target{"as among 100", ""}},
-	{"30 launches over three members, six at once, btrfs", target{"≤ 4 s", "10.9 s"}},
-	{"30 launches over three members, six at once, dir", target{"≤ 4 s", "15.3 s"}},
-	{"memory of the daemon with 20 containers, btrfs", target{"≤ 45 MiB", "94 MiB"}},
-	{"memory of the daemon with 20 containers, dir", target{"≤ 45 MiB", "94 MiB"}},
-	{"memory of the processes beside a container, btrfs", target{"≤ 4 MiB", "16 MiB"}},
-	{"memory of the processes beside a container, dir", target{"≤ 4 MiB", "16 MiB"}},
-	{"resident memory, idle", target{"≤ 35 MiB", "100 MiB"}},
-	{"resident memory, after load", target{"", "136 MiB"}},
-	{"size of incusd", target{"≤ 25 MiB", "86 MiB"}},
-	{"size of incus", target{"≤ 15 MiB", "34 MiB"}},
+// rows lists all benchmarks in the order of the table.
+var rows = []row{
+	{"disk: 4 KiB append + fsync", ""},
+	{"start to first response", "≤ 60 ms"},
+	{"bootstrap (incus admin init)", "≤ 70 ms"},
+	{"incus cluster add", "≤ 20 ms"},
+	{"join, member 2 (incus admin init)", "≤ 150 ms"},
+	{"join, member 3", "≤ 150 ms"},
+	{"join, last member", "≤ 150 ms"},
+	{"ten servers at once (incus cluster form)", ""},
+	{"ten servers, one token at a time", ""},
+	{"configuration write, leader", "≤ 5 ms"},
+	{"configuration write, leader, concurrent", "≥ 1,500/s"},
+	{"configuration write, leader, concurrent: CPU per call", ""},
+	{"configuration write, follower", "≤ 5 ms"},
+	{"configuration write, follower, concurrent", "≥ 1,500/s"},
+	{"configuration write, follower, concurrent: CPU per call", ""},
+	{"token, leader", "≤ 5 ms"},
+	{"token, leader, concurrent", "≥ 1,500/s"},
+	{"token, leader, concurrent: CPU per call", ""},
+	{"token, follower", "≤ 5 ms"},
+	{"token, follower, concurrent", "≥ 1,500/s"},
+	{"token, follower, concurrent: CPU per call", ""},
+	{"member list, leader", "≤ 0.5 ms"},
+	{"member list, leader, concurrent", "≥ 5,000/s"},
+	{"member list, leader, concurrent: CPU per call", ""},
+	{"member list, follower", "≤ 0.5 ms"},
+	{"member list, follower, concurrent", "≥ 5,000/s"},
+	{"member list, follower, concurrent: CPU per call", ""},
+	{"request beside 1,200 unauthenticated clients", "≤ 1 s"},
+	{"failover: leader killed, to the next write", "≤ 1 s"},
+	{"failover: leader frozen, to the next write", "≤ 1 s"},
+	{"rolling restart of 5, longest gap in writes", "≤ 1 s"},
+	{"restarted member, start to Online", "≤ 0.5 s"},
+	{"restarted member, after load", ""},
+	{"large configuration: list of projects", ""},
+	{"large configuration: list of volumes", ""},
+	{"large configuration: one more volume", ""},
+	{"large configuration: memory, after 1,000 large changes", "≤ 100 MiB"},
+	{"large configuration: start to first response", "≤ 2 s"},
+	{"launch, btrfs", "≤ 150 ms"},
+	{"launch, dir", "≤ 200 ms"},
+	{"launch of 256 MB in 8,000 files, btrfs", "≤ 150 ms"},
+	{"launch of 256 MB in 8,000 files, dir", "≤ 1 s"},
+	{"start, btrfs", "≤ 120 ms"},
+	{"start, dir", "≤ 120 ms"},
+	{"stop --force, btrfs", "≤ 100 ms"},
+	{"stop --force, dir", "≤ 100 ms"},
+	{"delete --force, btrfs", ""},
+	{"delete --force, dir", ""},
+	{"exec true, btrfs", "≤ 45 ms"},
+	{"exec true, dir", "≤ 45 ms"},
+	{"list of 20 containers, btrfs", "≤ 50 ms"},
+	{"list of 20 containers, dir", "≤ 50 ms"},
+	{"30 launches over three members, six at once, btrfs", "≤ 4 s"},
+	{"30 launches over three members, six at once, dir", "≤ 4 s"},
+	{"memory of the daemon with 20 containers, btrfs", "≤ 45 MiB"},
+	{"memory of the daemon with 20 containers, dir", "≤ 45 MiB"},
+	{"memory of a container's monitor, btrfs", "≤ 4 MiB"},
+	{"memory of a container's monitor, dir", "≤ 4 MiB"},
+	{"list of one name among 100", ""},
+	{"list of one name among 1000", "as among 100"},
+	{"resident memory, idle", "≤ 35 MiB"},
+	{"resident memory, after writes", "≤ 60 MiB"},
+	{"resident memory, after all load", ""},
+	{"size of incusd", "≤ 25 MiB"},
+	{"size of incus", "≤ 15 MiB"},
 }
 
-// A table holds what was measured, as text, by figure.
-type table struct {
-	measured map[string]string
-	notes    []string
+// A column holds the results of one system, by row name. Samples for the same row accumulate.
+type column struct {
+	name  string
+	cells map[string]*cell
+	notes []string
 }
 
-func newTable() *table { return &table{measured: map[string]string{}} }
+func newColumn(name string) *column { return &column{name: name, cells: map[string]*cell{}} }
 
-// durations records the samples of a latency figure.
-func (t *table) durations(figure string, samples []time.Duration) {
-	if len(samples) == 0 {
-		return
+// A cell holds the samples of one row: sizes, latencies, or latencies under load.
+type cell struct {
+	sizes     []int64
+	latencies []time.Duration
+	// loaded is the total duration of the load; 0 unless the result is a rate.
+	loaded time.Duration
+}
+
+// cell returns the cell of a row. It panics for a row that the table would not show.
+func (c *column) cell(name string) *cell {
+	if !slices.ContainsFunc(rows, func(r row) bool { return r.name == name }) {
+		panic("the table has no row " + name)
 	}
-	slices.Sort(samples)
-	t.set(figure, "p50 %s, p99 %s, max %s (n=%d)", short(percentile(samples, 50)),
-		short(percentile(samples, 99)), short(samples[len(samples)-1]), len(samples))
-}
-
-// rate records calls done in a time by some clients.
-func (t *table) rate(figure string, r loadResult) {
-	slices.Sort(r.latencies)
-	t.set(figure, "%.0f/s, p50 %s, p99 %s (%d clients, n=%d)", float64(len(r.latencies))/r.took.Seconds(),
-		short(percentile(r.latencies, 50)), short(percentile(r.latencies, 99)), r.clients, len(r.latencies))
-}
-
-// bytes records sizes, of which the largest is the figure.
-func (t *table) bytes(figure string, sizes ...int64) {
-	slices.Sort(sizes)
-	words := make([]string, len(sizes))
-	for i, s := range sizes {
-		words[i] = fmt.Sprintf("%.1f", float64(s)/(1<<20))
+	if c.cells[name] == nil {
+		c.cells[name] = &cell{}
 	}
-	t.set(figure, "%s MiB", strings.Join(words, ", "))
+	return c.cells[name]
 }
 
-func (t *table) set(figure, format string, args ...any) {
-	t.measured[figure] = fmt.Sprintf(format, args...)
+// durations adds latency samples. The result is their median.
+func (c *column) durations(name string, samples ...time.Duration) {
+	cell := c.cell(name)
+	cell.latencies = append(cell.latencies, samples...)
 }
 
-// note records a line to print under the table.
-func (t *table) note(format string, args ...any) {
-	t.notes = append(t.notes, fmt.Sprintf(format, args...))
+// rate adds a period of load. The result is the calls per second over all periods.
+func (c *column) rate(name string, r loadResult) {
+	c.durations(name, r.latencies...)
+	c.cell(name).loaded += r.took
 }
 
-// print writes the table: every figure, measured or not, or only those that were.
-func (t *table) print(w io.Writer, all bool) {
+// bytes adds sizes. The result is the largest.
+func (c *column) bytes(name string, sizes ...int64) {
+	cell := c.cell(name)
+	cell.sizes = append(cell.sizes, sizes...)
+}
+
+// note adds a line below the table.
+func (c *column) note(format string, args ...any) {
+	c.notes = append(c.notes, fmt.Sprintf(format, args...))
+}
+
+// result returns the cell's value for ratios, its text, and details of the distribution. Without samples the value is 0.
+func (c *cell) result() (value float64, text, details string) {
+	if c == nil || len(c.sizes)+len(c.latencies) == 0 {
+		return 0, "-", ""
+	}
+	if len(c.sizes) > 0 {
+		if len(c.sizes) > 1 {
+			details = "min " + mebibytes(slices.Min(c.sizes))
+		}
+		return float64(slices.Max(c.sizes)), mebibytes(slices.Max(c.sizes)), details
+	}
+	slices.Sort(c.latencies)
+	median := percentile(c.latencies, 50)
+	details = fmt.Sprintf("p99 %s, n=%d", short(percentile(c.latencies, 99)), len(c.latencies))
+	if c.loaded == 0 {
+		return float64(median), short(median), details
+	}
+	rate := float64(len(c.latencies)) / c.loaded.Seconds()
+	return rate, fmt.Sprintf("%.0f/s", rate), fmt.Sprintf("p50 %s, %s", short(median), details)
+}
+
+func mebibytes(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
+
+// printTable writes the rows that ours has, beside each peer that has any result, and then the notes.
+func printTable(w io.Writer, ours *column, peers []*column) {
+	measured := slices.DeleteFunc(slices.Clone(peers), func(c *column) bool { return len(c.cells) == 0 })
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(tw, "FIGURE\tMEASURED\tWANTED\tPEER")
-	for _, row := range targets {
-		if !all && t.measured[row.figure] == "" {
+	if len(ours.cells) > 0 {
+		fmt.Fprint(tw, "BENCHMARK\tTARGET\tOURS")
+		for _, peer := range measured {
+			fmt.Fprintf(tw, "\t%s\tRATIO", strings.ToUpper(peer.name))
+		}
+		fmt.Fprintln(tw, "\tDETAILS OF OURS")
+	}
+	for _, r := range rows {
+		if ours.cells[r.name] == nil {
 			continue
 		}
-		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\n", row.figure, cmp.Or(t.measured[row.figure], "not measured"),
-			cmp.Or(row.wanted, "-"), cmp.Or(row.peer, "-"))
+		value, text, details := ours.cells[r.name].result()
+		fmt.Fprintf(tw, "%s\t%s\t%s", r.name, cmp.Or(r.target, "-"), text)
+		for _, peer := range measured {
+			other, text, _ := peer.cells[r.name].result()
+			ratio := "-"
+			if other > 0 {
+				ratio = fmt.Sprintf("%.3g", value/other)
+			}
+			fmt.Fprintf(tw, "\t%s\t%s", text, ratio)
+		}
+		fmt.Fprintf(tw, "\t%s\n", details)
 	}
 	tw.Flush()
-}
-
-func (t *table) printNotes(w io.Writer) {
-	for _, n := range t.notes {
-		fmt.Fprintln(w, n)
+	if len(measured) > 0 {
+		fmt.Fprintln(w, "\nTimes are medians, and memory is that of the largest member. A ratio is ours divided by the peer's.")
+	}
+	for _, note := range ours.notes {
+		fmt.Fprintln(w, note)
+	}
+	for _, peer := range peers {
+		for _, note := range peer.notes {
+			fmt.Fprintf(w, "%s: %s\n", peer.name, note)
+		}
 	}
 }
 
@@ -157,7 +207,7 @@ func percentile(sorted []time.Duration, p int) time.Duration {
 	return sorted[(len(sorted)*p+99)/100-1]
 }
 
-// short rounds d to three digits that mean something.
+// short formats d with two or three significant digits.
 func short(d time.Duration) string {
 	switch {
 	case d >= time.Second:
@@ -169,7 +219,7 @@ func short(d time.Duration) string {
 	}
 }
 
-// machine says on what the figures are measured, and how busy that is before.
+// machine describes the host and its current load.
 func machine() string {
 	load, _, _ := strings.Cut(readLine("/proc/loadavg"), " ")
 	return fmt.Sprintf("%d cores, load %s before, %s/%s, %s", runtime.NumCPU(), cmp.Or(load, "unknown"),

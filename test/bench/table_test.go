@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -25,6 +26,28 @@ func TestPercentileIsTheNearestRank(t *testing.T) {
 	} {
 		if got := percentile(c.samples, c.p); got != c.want {
 			t.Errorf("percentile(%d samples, %d) = %d, want %d", len(c.samples), c.p, got, c.want)
+		}
+	}
+}
+
+func TestTableShowsRatiosOfAccumulatedSamples(t *testing.T) {
+	const ms, rate = time.Millisecond, "token, leader, concurrent"
+	ours, incus, absent := newColumn("ours"), newColumn("Incus"), newColumn("etcd")
+	ours.durations("start, dir", 90*ms)
+	ours.durations("start, dir", 10*ms, 20*ms)
+	incus.durations("start, dir", 80*ms)
+	ours.rate(rate, loadResult{took: time.Second, latencies: []time.Duration{ms}})
+	ours.rate(rate, loadResult{took: time.Second, latencies: []time.Duration{ms, ms, ms}})
+	incus.rate(rate, loadResult{took: time.Second, latencies: []time.Duration{ms}})
+	ours.bytes("resident memory, idle", 2<<20, 1<<20)
+	absent.note("not installed")
+
+	var out strings.Builder
+	printTable(&out, ours, []*column{incus, absent})
+	got := strings.Join(strings.Fields(out.String()), " ")
+	for _, want := range []string{"OURS INCUS RATIO DETAILS", "20 ms 80 ms 0.25 ", "2/s 1/s 2 ", "2.0 MiB - - min 1.0 MiB", "etcd: not installed"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("%q is missing in:\n%s", want, &out)
 		}
 	}
 }

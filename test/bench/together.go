@@ -15,37 +15,37 @@ const together = 10
 
 // formTogether measures how long servers that run already need to become one cluster: with one file for all of them, and
 // with a join token for each, one after the other.
-func (b *bench) formTogether(ctx context.Context) error {
+func (s *system) formTogether(ctx context.Context) error {
 	var atOnce, inTurn []time.Duration
-	for round := range min(b.rounds, 3) {
-		took, err := b.formAtOnce(ctx, fmt.Sprintf("atonce%d", round))
+	for round := range min(s.rounds, 3) {
+		took, err := s.formAtOnce(ctx, fmt.Sprintf("atonce%d", round))
 		if err != nil {
 			return err
 		}
-		b.stopAll()
+		s.stopAll()
 		atOnce = append(atOnce, took)
-		f, err := b.form(ctx, fmt.Sprintf("inturn%d", round), together)
+		f, err := s.form(ctx, fmt.Sprintf("inturn%d", round), together)
 		if err != nil {
 			return err
 		}
-		b.stopAll()
+		s.stopAll()
 		sum := f.bootstrap
 		for _, step := range append(f.adds, f.joins...) {
 			sum += step
 		}
 		inTurn = append(inTurn, sum)
 	}
-	b.table.durations("ten servers at once (incus cluster form)", atOnce)
-	b.table.durations("ten servers, one token after the other", inTurn)
+	s.results.durations("ten servers at once (incus cluster form)", atOnce...)
+	s.results.durations("ten servers, one token at a time", inTurn...)
 	return nil
 }
 
 // formAtOnce starts servers, gives all of them the same file at the same time, and waits until they are one cluster.
-func (b *bench) formAtOnce(ctx context.Context, folder string) (time.Duration, error) {
+func (s *system) formAtOnce(ctx context.Context, dir string) (time.Duration, error) {
 	var all []*member
 	var systems strings.Builder
 	for i := range together {
-		m, err := b.newMember(folder, fmt.Sprintf("m%d", i+1))
+		m, err := s.newMember(dir, fmt.Sprintf("m%d", i+1))
 		if err != nil {
 			return 0, err
 		}
