@@ -97,7 +97,7 @@ func (r *Recorder) enqueue(e api.AuditEntry) bool {
 }
 
 func (r *Recorder) giveUp(e api.AuditEntry) {
-	r.log.Warn("a request is missing in the audit log, since the cluster did not take its entry", "at", e.Time, "user", e.User,
+	r.log.Warn("a request is missing in the audit log: its entry could not be committed", "at", e.Time, "user", e.User,
 		"address", e.Address, "action", e.Action, "object", e.Object, "project", e.Project, "keys", e.Keys, "result", e.Result)
 }
 
@@ -165,7 +165,7 @@ func (r *Recorder) propose(ctx context.Context, batch []api.AuditEntry) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.stuck = err != nil; r.stuck {
-		r.log.Debug("entries of the audit log wait", "entries", len(r.waiting), "err", err)
+		r.log.Debug("audit entries are pending", "entries", len(r.waiting), "err", err)
 		return false
 	}
 	for _, w := range r.waiting[:len(batch)] {

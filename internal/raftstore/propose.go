@@ -108,8 +108,8 @@ func (s *Store) follow(ctx context.Context, n CommitNotice) {
 func (s *Store) undecided(ctx context.Context, maybe bool, why string) error {
 	switch failed := s.failed.Load(); {
 	case maybe && failed != nil:
-		return api.Errorf(api.OutcomeUnknown, "Outcome unknown: this member stopped before the change was certain (%v)", *failed).
-			WithHint("%s; then look whether the change was made", api.AsError(*failed).NextStep())
+		return api.Errorf(api.OutcomeUnknown, "Outcome unknown: this member stopped before the change was confirmed (%v)", *failed).
+			WithHint("%s; then check whether the change was made", api.AsError(*failed).NextStep())
 	case maybe && s.reserve.waiting.Load() > 0:
 		return api.Errorf(api.OutcomeUnknown, "Outcome unknown: no space left on the disk that holds %s; the change may take effect when there is space", s.cfg.Dir).
 			WithHint("free space on that disk; then check whether the change was made")
@@ -177,7 +177,7 @@ func (s *Store) lead(ctx context.Context, cmd state.Command) ProposeReply {
 		return ProposeReply{Refused: errNotLeader.Error()}
 	}
 	if state.Offline(cmd.Kind) { // for local proposals and those of other members alike
-		return ProposeReply{Result: state.Result{Err: api.Errorf(api.NotAuthorized, "%q is not for a cluster that runs", cmd.Kind).
+		return ProposeReply{Result: state.Result{Err: api.Errorf(api.NotAuthorized, "%q is not allowed in a running cluster", cmd.Kind).
 			WithHint("stop the servers; see incusd cluster --help, and incus admin cluster restore --help")}}
 	}
 	// An entry that this build cannot apply would stop every member, at every start.

@@ -51,7 +51,7 @@ func (s *Store) Apply(index, term uint64, entry []byte) ([]Result, []Event, erro
 	defer s.mu.Unlock()
 	v := s.view.Load()
 	if index <= v.index {
-		return nil, nil, fmt.Errorf("apply entry %d: entry %d was applied before it", index, v.index)
+		return nil, nil, fmt.Errorf("apply entry %d: the applied index is already %d", index, v.index)
 	}
 	b := s.newBatch()
 	results := make([]Result, len(steps))
@@ -260,7 +260,7 @@ func decodeStep(cmd *Command) (step, error) {
 			"install the version of incusd that the other members run", cmd.Kind, cmd.Version, len(versions))
 	}
 	if cmd.Version < 1 {
-		return step{}, api.Errorf(api.StoreDamaged, "command %q has version %d, versions count from 1", cmd.Kind, cmd.Version)
+		return step{}, api.Errorf(api.StoreDamaged, "command %q has version %d, but versions start at 1", cmd.Kind, cmd.Version)
 	}
 	st, err := versions[cmd.Version-1].decode(cmd.Body)
 	if err != nil {

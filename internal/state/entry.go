@@ -17,14 +17,14 @@ import (
 func NewCommand(kind string, request string, at time.Time, requestor *api.EventRequestor, body any) (Command, error) {
 	versions, ok := kinds[kind]
 	if !ok {
-		return Command{}, fmt.Errorf("make command %q: there is no such kind", kind)
+		return Command{}, fmt.Errorf("create command %q: unknown kind", kind)
 	}
 	if !versions[len(versions)-1].accepts(body) {
-		return Command{}, fmt.Errorf("make command %q: %T is not its body", kind, body)
+		return Command{}, fmt.Errorf("create command %q: wrong body type %T", kind, body)
 	}
 	data, err := json.Marshal(body)
 	if err != nil {
-		return Command{}, fmt.Errorf("make command %q: %w", kind, err)
+		return Command{}, fmt.Errorf("create command %q: %w", kind, err)
 	}
 	cmd := Command{Kind: kind, Version: len(versions), Request: request, Time: at.UTC(), Requestor: requestor, Body: data}
 	if requestor != nil {
@@ -67,7 +67,7 @@ func decodeStrict(data []byte, into any) error {
 		return err
 	}
 	if _, err := dec.Token(); err != io.EOF {
-		return errors.New("something follows the value")
+		return errors.New("unexpected data after the JSON value")
 	}
 	return nil
 }
@@ -81,7 +81,7 @@ func Check(c *Command, view *View) error {
 		return err
 	}
 	if old := olderThan(view.txn, st.requiredVersion); len(old) > 0 {
-		return api.Errorf(api.UpgradeUnfinished, "These members run an older incusd, which does not know this change yet: %s", strings.Join(old, ", "))
+		return api.Errorf(api.UpgradeUnfinished, "These members run an older incusd, which does not support this change: %s", strings.Join(old, ", "))
 	}
 	return nil
 }
