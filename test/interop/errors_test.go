@@ -23,14 +23,14 @@ import (
 	"incusd/test/servers"
 )
 
-// Scripts search Incus's errors for their last clause. Both daemons run testdata/errors.txt, so the clauses in it are
+// Scripts search Incus's errors for their last clause. Both daemons run testdata/errors.steps, so the clauses in it are
 // Incus's, and ours contain them.
 func TestErrorsContainTheClausesOfIncus(t *testing.T) {
 	servers.NeedContainers(t)
 	if servers.Need(t, "dnsmasq", "nft", "pivot_root"); !ownnet.Inside() {
 		t.Skip("the test has no network of its own")
 	}
-	script, err := os.ReadFile("testdata/errors.txt")
+	script, err := os.ReadFile("testdata/errors.steps")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ type daemon struct {
 	conf         string // the client's configuration directory
 }
 
-// run executes a script in the format that testdata/errors.txt describes.
+// run executes a script in the format that testdata/errors.steps describes.
 func (d *daemon) run(script, image string) {
 	d.conf = d.t.TempDir()
 	d.must("incus admin waitready --timeout 90")
