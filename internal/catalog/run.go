@@ -39,7 +39,7 @@ func (s *Service) Run(ctx context.Context) {
 			pause = min(9*time.Since(begun), time.Second) // a burst of changes takes a tenth of a CPU
 			due := newPool || !time.Now().Before(surveyDue)
 			ok = w.flush(ctx, due)
-			if due {
+			if due || ok && backoff > 0 { // a pool may have come back
 				surveyDue = time.Now().Add(surveyInterval)
 				if clean := s.reportUnknown(ctx); !clean {
 					surveyDue = time.Now().Add(retryInterval)
