@@ -69,7 +69,7 @@ func (d *btrfsDriver) CheckPool(ctx context.Context, p Pool) error {
 		}
 		return checkMountpoint(d.mountpoint(p))
 	case strings.HasPrefix(source, "/dev/"):
-		return api.Errorf(api.ConfigInvalid, "Source device '%s' doesn't exist on this member, or is no block device", source)
+		return api.Errorf(api.ConfigInvalid, "Source device '%s' doesn't exist on this member, or is not a block device", source)
 	case p.Config["size"] != "":
 		return api.Errorf(api.ConfigInvalid, "Invalid option %q: a pool in %s has no size of its own", "size", source)
 	}
@@ -109,7 +109,7 @@ func (d *btrfsDriver) checkSubvolume(p Pool) error {
 			parent = filepath.Dir(parent)
 		}
 	case !exists(parent):
-		return api.Errorf(api.ConfigInvalid, "Source path '%s' doesn't exist", parent).WithHint("make that folder on this member first; the subvolume is made in it")
+		return api.Errorf(api.ConfigInvalid, "Source path '%s' doesn't exist", parent).WithHint("create that directory on this member first; the subvolume is created in it")
 	}
 	return checkIsBtrfs(source, parent, func(string) error { return nil })
 }
@@ -248,7 +248,7 @@ func (d *btrfsDriver) attach(ctx context.Context, p Pool) error {
 		options += "," + more
 	}
 	if _, err := os.Stat(source); errors.Is(err, fs.ErrNotExist) {
-		return api.Errorf(api.Unavailable, "The source '%s' doesn't exist", source).WithHint("restore it; the pool comes back by itself")
+		return api.Errorf(api.Unavailable, "The source '%s' doesn't exist", source).WithHint("restore it; the pool recovers automatically")
 	}
 	if err := os.MkdirAll(at, 0o711); err != nil {
 		return err
@@ -339,7 +339,7 @@ func (d *btrfsDriver) removeSource(ctx context.Context, p Pool) (kept string, er
 	case err != nil && !reportsMissing(err):
 		return "", err
 	}
-	return fmt.Sprintf("the device '%s' has no label of the pool's", source), nil
+	return fmt.Sprintf("the device '%s' lacks the pool's label", source), nil
 }
 
 // removeSubvolumePool removes a pool in an existing btrfs.
@@ -365,7 +365,7 @@ func (d *btrfsDriver) removeSubvolumePool(ctx context.Context, p Pool) (kept str
 		return "", err
 	}
 	if _, err := os.Lstat(source); err == nil {
-		kept = fmt.Sprintf("'%s' has no mark of the pool", source)
+		kept = fmt.Sprintf("'%s' lacks the pool's marker", source)
 	}
 	return kept, nil
 }

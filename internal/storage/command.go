@@ -103,7 +103,7 @@ func parseTwoNumbers(out string, err error) (a, b uint64, _ error) {
 	}
 	fields := strings.Fields(out)
 	if len(fields) != 2 {
-		return 0, 0, fmt.Errorf("two numbers are needed in %q", out)
+		return 0, 0, fmt.Errorf("expected two numbers in %q", out)
 	}
 	a, err = strconv.ParseUint(fields[0], 10, 64)
 	b, err2 := strconv.ParseUint(fields[1], 10, 64)

@@ -249,7 +249,7 @@ func TestExistingThinPoolIsUsedAndStays(t *testing.T) {
 	checkDeletePool(t, d, p, "vg0/theirs")
 	r.requireCalls(t, "vgs --noheadings -o vg_tags vg0", "lvs --noheadings -o lv_name,lv_tags vg0", "lvs --noheadings -o lv_tags vg0/theirs", "vgchange --deltag incus-m1-id1 vg0")
 	r.answers = map[string]string{"vgs --noheadings -o lv_count": "1", "lvs --noheadings -o lv_attr": "  -wi-a-----\n"}
-	requireError(t, d.CheckPool(t.Context(), p), api.ConfigInvalid, "no thin pool")
+	requireError(t, d.CheckPool(t.Context(), p), api.ConfigInvalid, "not a thin pool")
 }
 
 func TestLVMRemovesOnlyItsOwnGroupsAndVolumes(t *testing.T) {
@@ -584,5 +584,5 @@ func TestCommandsOfLVMForInstances(t *testing.T) {
 		t.Error("an image takes space for good without a thin pool")
 	}
 	r.answers["lvs --noheadings -o lv_tags"] = "incus-m1-id10"
-	requireError(t, deleteError(t, d, p, one), api.Conflict, "no tag of the pool's")
+	requireError(t, deleteError(t, d, p, one), api.Conflict, "lacks the pool's tag")
 }

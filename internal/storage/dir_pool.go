@@ -52,11 +52,11 @@ func checkSourceDir(h host, path string) error {
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return api.Errorf(api.ConfigInvalid, "Source path '%s' doesn't exist", path).WithHint("make the folder on this member first")
+		return api.Errorf(api.ConfigInvalid, "Source path '%s' doesn't exist", path).WithHint("create the directory on this member first")
 	case err != nil:
 		return err
 	case !info.IsDir():
-		return api.Errorf(api.ConfigInvalid, "Source path '%s' isn't a folder", path)
+		return api.Errorf(api.ConfigInvalid, "Source path '%s' isn't a directory", path)
 	}
 	return nil
 }

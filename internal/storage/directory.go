@@ -43,8 +43,8 @@ func listDirectories(root, dir string) ([]string, error) {
 func checkDirectory(root string, v Volume) error {
 	path, found, err := findDirectory(root, v)
 	if found {
-		return api.Errorf(api.Conflict, "The storage volume %q cannot be made: '%s' is there already", v.Name, path).
-			WithHint("move it away, or choose another name; nothing in it was touched")
+		return api.Errorf(api.Conflict, "The storage volume %q cannot be created: '%s' already exists", v.Name, path).
+			WithHint("move it away, or choose another name; its contents are unchanged")
 	}
 	return err
 }

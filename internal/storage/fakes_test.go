@@ -128,7 +128,7 @@ func (f *fakeLVM) run(ctx context.Context, name string, args ...string) (string,
 			f.volumes[strings.TrimPrefix(strings.TrimSpace(given["--thinpool"]), "vg0/")] = tag
 			return "", nil
 		case f.volumes[created] != "":
-			return "", fmt.Errorf("lvcreate: %s is there already", created)
+			return "", fmt.Errorf("lvcreate: %s already exists", created)
 		case given["--snapshot"] != "" && !there:
 			return "", missing
 		}
@@ -287,7 +287,7 @@ func (f *fakeZFS) run(ctx context.Context, name string, args ...string) (string,
 		return "", nil
 	case "create", "clone", "snapshot":
 		if there {
-			return "", fmt.Errorf("zfs: %s is there already", target)
+			return "", fmt.Errorf("zfs: %s already exists", target)
 		}
 		return "", f.add(ctx, args[0], rest, given)
 	case "promote":

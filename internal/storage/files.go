@@ -60,7 +60,7 @@ func checkEmpty(path string) error {
 		return err
 	}
 	if len(entries) > 0 {
-		return api.Errorf(api.ConfigInvalid, "Source path '%s' isn't empty", path).WithHint("choose an empty folder; nothing in it was touched")
+		return api.Errorf(api.ConfigInvalid, "Source path '%s' isn't empty", path).WithHint("choose an empty directory; its contents are unchanged")
 	}
 	return nil
 }

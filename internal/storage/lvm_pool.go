@@ -100,7 +100,7 @@ func (d *lvmDriver) CheckPool(ctx context.Context, p Pool) error {
 		return d.checkGroup(ctx, p, tags)
 	}
 	if err == nil {
-		return api.Errorf(api.Conflict, "The volume group '%s' is there already", group).WithHint("choose another lvm.vg_name, or use the group as source; " + recoverHint)
+		return api.Errorf(api.Conflict, "The volume group '%s' already exists", group).WithHint("choose another lvm.vg_name, or use the group as source; " + recoverHint)
 	}
 	if d.isLoop(p) {
 		return d.checkLoop(p)
@@ -115,7 +115,7 @@ func (d *lvmDriver) CheckPool(ctx context.Context, p Pool) error {
 func (d *lvmDriver) checkGroup(ctx context.Context, p Pool, tags []string) error {
 	group := d.group(p)
 	if at := slices.IndexFunc(tags, func(tag string) bool { return strings.HasPrefix(tag, tagPrefix) }); at >= 0 {
-		return api.Errorf(api.Conflict, "The volume group '%s' is of another storage pool: it has the tag %s", group, tags[at]).
+		return api.Errorf(api.Conflict, "The volume group '%s' belongs to another storage pool: it has the tag %s", group, tags[at]).
 			WithHint("choose another group; " + recoverHint)
 	}
 	count, err := d.run(ctx, "vgs", "--noheadings", "-o", "lv_count", group)
@@ -140,7 +140,7 @@ func (d *lvmDriver) hasThinPool(ctx context.Context, p Pool) (bool, error) {
 		return false, nil // if it does exist, lvcreate fails
 	}
 	if !strings.HasPrefix(strings.TrimSpace(attributes), "t") {
-		return false, api.Errorf(api.ConfigInvalid, "The logical volume '%s/%s' is no thin pool", d.group(p), thin).WithHint("choose another lvm.thinpool_name")
+		return false, api.Errorf(api.ConfigInvalid, "The logical volume '%s/%s' is not a thin pool", d.group(p), thin).WithHint("choose another lvm.thinpool_name")
 	}
 	return true, nil
 }
@@ -251,10 +251,10 @@ func (d *lvmDriver) CheckPresent(ctx context.Context, p Pool) error {
 	tags, err := d.tags(ctx, d.group(p))
 	switch {
 	case reportsMissing(err):
-		return api.Errorf(api.Unavailable, "The volume group '%s' isn't there: %v", d.group(p), err).WithHint("attach its disk; the pool comes back by itself")
+		return api.Errorf(api.Unavailable, "The volume group '%s' isn't there: %v", d.group(p), err).WithHint("attach its disk; the pool recovers automatically")
 	case err == nil && !slices.Contains(tags, d.tag(p)):
 		return api.Errorf(api.Unavailable, "The volume group '%s' isn't the storage pool %q: it lacks the tag %s", d.group(p), p.Name, d.tag(p)).
-			WithHint("attach the right disk; the pool comes back by itself")
+			WithHint("attach the right disk; the pool recovers automatically")
 	}
 	return err
 }
@@ -302,7 +302,7 @@ func (d *lvmDriver) DeletePool(ctx context.Context, p Pool) (kept string, err er
 	case slices.Contains(tags, d.tag(p)):
 		return d.emptyGroup(ctx, p)
 	default:
-		kept = fmt.Sprintf("the volume group '%s' has no tag of the pool's", group)
+		kept = fmt.Sprintf("the volume group '%s' lacks the pool's tag", group)
 	}
 	if d.isLoop(p) {
 		more, err := d.removeLoop(ctx, p)
@@ -357,7 +357,7 @@ func (d *lvmDriver) removeLogical(ctx context.Context, p Pool, name string) (kep
 	case err != nil:
 		return "", err
 	case !slices.Contains(tags, d.tag(p)):
-		return fmt.Sprintf("the logical volume '%s' has no tag of the pool's", name), nil
+		return fmt.Sprintf("the logical volume '%s' lacks the pool's tag", name), nil
 	}
 	_, err = d.run(ctx, "lvremove", "--force", name)
 	return "", err
@@ -392,7 +392,7 @@ func (d *lvmDriver) PoolResources(ctx context.Context, p Pool) (*api.ResourcesSt
 	}
 	fields := strings.Fields(out)
 	if len(fields) != 2 {
-		return nil, fmt.Errorf("%s: two numbers are needed in %q", args[0], out)
+		return nil, fmt.Errorf("%s: expected two numbers in %q", args[0], out)
 	}
 	total, err := strconv.ParseFloat(fields[0], 64)
 	other, err2 := strconv.ParseFloat(fields[1], 64)

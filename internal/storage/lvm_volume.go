@@ -49,8 +49,8 @@ func (d *lvmDriver) CheckVolume(ctx context.Context, p Pool, v Volume) error {
 	}
 	_, found, err := d.FindVolume(ctx, p, v)
 	if found {
-		return api.Errorf(api.Conflict, "The storage volume %q cannot be made: the logical volume '%s' is there already", v.Name, d.logical(p, v)).
-			WithHint("rename it, or choose another name; nothing in it was touched")
+		return api.Errorf(api.Conflict, "The storage volume %q cannot be created: the logical volume '%s' already exists", v.Name, d.logical(p, v)).
+			WithHint("rename it, or choose another name; its contents are unchanged")
 	}
 	return err
 }
@@ -215,7 +215,7 @@ func (d *lvmDriver) DeleteVolume(ctx context.Context, p Pool, v Volume) (kept st
 			return "", err
 		}
 		if kept != "" && v.Kind != KindCustom {
-			return "", api.Errorf(api.Conflict, "The volume %s cannot be removed: %s", v.ID, kept).WithHint("rename it; nothing in it was touched")
+			return "", api.Errorf(api.Conflict, "The volume %s cannot be removed: %s", v.ID, kept).WithHint("rename it; its contents are unchanged")
 		}
 	}
 	return kept, nil

@@ -72,7 +72,7 @@ func (m *Manager) driver(ctx context.Context, p Pool) (driver, error) {
 		}
 	}
 	if !isFileName(p.Name) {
-		return nil, api.Errorf(api.NameInvalid, "Invalid storage pool name: %q cannot be a folder", p.Name)
+		return nil, api.Errorf(api.NameInvalid, "Invalid storage pool name: %q is not a valid directory name", p.Name)
 	}
 	return m.drivers[p.Driver], nil
 }
@@ -148,7 +148,7 @@ func (m *Manager) checkPresent(ctx context.Context, d driver, p Pool) error {
 	case errors.Is(cause, api.Unavailable):
 		return cause
 	default:
-		return api.Errorf(api.Unavailable, "The storage pool %q cannot be mounted: %v", p.Name, cause).WithHint("fix that; the pool comes back by itself")
+		return api.Errorf(api.Unavailable, "The storage pool %q cannot be mounted: %v", p.Name, cause).WithHint("fix the cause; the pool recovers automatically")
 	}
 }
 
@@ -157,7 +157,7 @@ func withCleanupError(err, cleanup error) error {
 	if cleanup == nil {
 		return err
 	}
-	return fmt.Errorf("%w (and what was begun could not be removed: %w)", err, cleanup)
+	return fmt.Errorf("%w (and the cleanup failed: %w)", err, cleanup)
 }
 
 // withReason gives an operating system error its reason code.
@@ -172,7 +172,7 @@ func withReason(err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		return api.Errorf(api.NotPermitted, "Not permitted: %v", err)
 	case errors.Is(err, syscall.EROFS):
-		return api.Errorf(api.ConfigInvalid, "The disk can only be read: %v", err).WithHint("choose another source, or mount it for writing")
+		return api.Errorf(api.ConfigInvalid, "The disk is read-only: %v", err).WithHint("choose another source, or mount it for writing")
 	}
 	return err
 }

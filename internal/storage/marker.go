@@ -84,7 +84,7 @@ func claimAs(dir string, p Pool, m marker) (err error) {
 	case errors.Is(err, fs.ErrExist):
 		return checkUnclaimed(dir)
 	case errors.Is(err, unix.EPERM), errors.Is(err, unix.EOPNOTSUPP):
-		return api.Errorf(api.ConfigInvalid, "'%s' is on a file system without hard links", dir).WithHint("choose a folder on another file system")
+		return api.Errorf(api.ConfigInvalid, "'%s' is on a file system without hard links", dir).WithHint("choose a directory on another file system")
 	case err != nil:
 		return err
 	}
@@ -101,7 +101,7 @@ func checkUnclaimed(path string) error {
 		case marked && at == resolved:
 			return api.Errorf(api.Conflict, "'%s' is %s already", path, m).WithHint("choose another directory; " + recoverHint)
 		case marked:
-			return api.Errorf(api.Conflict, "'%s' lies in %s, at '%s'", path, m, at).WithHint("choose a folder outside of that storage pool")
+			return api.Errorf(api.Conflict, "'%s' lies in %s, at '%s'", path, m, at).WithHint("choose a directory outside of that storage pool")
 		case err != nil && at == resolved && !errors.Is(err, unix.ENOTDIR):
 			return err
 		case at == filepath.Dir(at):
@@ -115,16 +115,16 @@ func checkOwned(dir string, p Pool) error {
 	m, marked, err := readMarker(dir)
 	switch _, missing := os.Stat(dir); {
 	case errors.Is(missing, fs.ErrNotExist):
-		return api.Errorf(api.Unavailable, "Source path '%s' doesn't exist", dir).WithHint("mount or restore it; the pool comes back by itself")
+		return api.Errorf(api.Unavailable, "Source path '%s' doesn't exist", dir).WithHint("mount or restore it; the pool recovers automatically")
 	case errors.Is(err, unix.ENOTDIR):
-		return api.Errorf(api.Unavailable, "Source path '%s' isn't a folder", dir)
+		return api.Errorf(api.Unavailable, "Source path '%s' isn't a directory", dir)
 	case err != nil:
 		return err
 	case !marked:
 		return api.Errorf(api.Unavailable, "The storage pool %q isn't at '%s': the file %s is missing there. Is the disk not mounted?", p.Name, dir, markerFile).
-			WithHint("mount the disk; the pool comes back by itself")
+			WithHint("mount the disk; the pool recovers automatically")
 	case !m.belongsTo(p):
-		return api.Errorf(api.Unavailable, "'%s' is %s, not this one (%s)", dir, m, p.ID).WithHint("mount the right disk; the pool comes back by itself")
+		return api.Errorf(api.Unavailable, "'%s' is %s, not this one (%s)", dir, m, p.ID).WithHint("mount the right disk; the pool recovers automatically")
 	}
 	return nil
 }
@@ -138,14 +138,14 @@ func unclaim(dir string, p Pool, empty func() error) (kept string, err error) {
 	m, marked, err := readMarker(dir)
 	switch {
 	case errors.Is(err, unix.ENOTDIR):
-		return fmt.Sprintf("'%s' isn't a folder", dir), nil
+		return fmt.Sprintf("'%s' isn't a directory", dir), nil
 	case err != nil:
 		return "", err
 	case marked && !m.belongsTo(p):
 		return fmt.Sprintf("'%s' is %s", dir, m), nil
 	case !marked:
 		if entries, err := os.ReadDir(dir); err == nil && len(entries) > 0 {
-			return fmt.Sprintf("'%s' has no mark of the pool", dir), nil
+			return fmt.Sprintf("'%s' lacks the pool's marker", dir), nil
 		}
 		return "", nil
 	}

@@ -210,7 +210,7 @@ func TestVolumeIsNotCreatedOverADirectory(t *testing.T) {
 			p := createPool(t, m, smallPool(driver))
 			mine := filepath.Join(m.cfg.Dir, "storage-pools", "pool", customDir, data.diskName(), "mine")
 			write(t, mine)
-			requireError(t, m.CreateVolume(t.Context(), p, data, nil), api.Conflict, "is there already")
+			requireError(t, m.CreateVolume(t.Context(), p, data, nil), api.Conflict, "already exists")
 			if !lexists(mine) {
 				t.Error("the directory is gone")
 			}
@@ -234,7 +234,7 @@ func TestVolumeIsNotRenamedOverAnotherOne(t *testing.T) {
 				dir := filepath.Join(m.cfg.Dir, "storage-pools", "pool", customDir)
 				mine := filepath.Join(dir, next.diskName(), "mine")
 				write(t, mine)
-				requireError(t, m.UpdateVolume(t.Context(), p, before, next), api.Conflict, "is there already")
+				requireError(t, m.UpdateVolume(t.Context(), p, before, next), api.Conflict, "already exists")
 				if !lexists(mine) || !lexists(filepath.Join(dir, before.diskName())) {
 					t.Error("one of the two is gone")
 				}
@@ -244,9 +244,9 @@ func TestVolumeIsNotRenamedOverAnotherOne(t *testing.T) {
 	// The tools of the next two are not run. The recorded answer says that the new name is taken.
 	r := &recorder{}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Config: map[string]string{}}
-	requireError(t, updateVolume(t.Context(), (&zfsDriver{host{"/state", r.run}}), p, data, renamed), api.Conflict, "is there already")
+	requireError(t, updateVolume(t.Context(), (&zfsDriver{host{"/state", r.run}}), p, data, renamed), api.Conflict, "already exists")
 	r.requireCalls(t, "zfs list -H -o name local/custom/"+renamed.diskName(), "zfs list -H -o name local/custom/"+data.diskName())
-	requireError(t, updateVolume(t.Context(), (&lvmDriver{host{"/state", r.run}}), p, data, renamed), api.Conflict, "is there already")
+	requireError(t, updateVolume(t.Context(), (&lvmDriver{host{"/state", r.run}}), p, data, renamed), api.Conflict, "already exists")
 	if len(r.calls) != 2 {
 		t.Errorf("more than looked at: %q", r.calls)
 	}
@@ -284,7 +284,7 @@ func TestForeignLoopFileIsKept(t *testing.T) {
 	p := smallPool("btrfs")
 	file := filepath.Join(m.cfg.Dir, "disks", "pool.img")
 	write(t, file) // a file that was there before the pool
-	requireError(t, m.CheckPool(t.Context(), p), api.Conflict, "is there already")
+	requireError(t, m.CheckPool(t.Context(), p), api.Conflict, "already exists")
 	if _, err := m.host.createLoop(p); !errors.Is(err, api.Conflict) {
 		t.Errorf("put there after the check: %v", err)
 	}

@@ -305,7 +305,7 @@ func TestSourceDirectoryOutlivesThePool(t *testing.T) {
 	}
 	for path, want := range map[string]string{
 		source: "isn't empty", filepath.Join(source, "no"): "doesn't exist", dir: "is within the Incus directory",
-		filepath.Join(dir, "x"): "is within the Incus directory", "relative": "isn't absolute", mine: "isn't a folder",
+		filepath.Join(dir, "x"): "is within the Incus directory", "relative": "isn't absolute", mine: "isn't a directory",
 	} {
 		p.Config = map[string]string{"source": path}
 		if err := m.CheckPool(t.Context(), p); !errors.Is(err, api.ConfigInvalid) || !strings.Contains(err.Error(), want) {

@@ -14,7 +14,7 @@ func remount(ctx context.Context, run runner, path, key, before, next string) er
 		return err
 	}
 	if _, err := run(ctx, "mount", "-o", "remount,"+next, path); err != nil {
-		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the file system does not take %q: %v", key, next, err)
+		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the file system rejects %q: %v", key, next, err)
 	}
 	for _, off := range negateRemoved(before, next) {
 		// An option that cannot be negated lasts until the next unmount.

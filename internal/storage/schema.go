@@ -180,7 +180,7 @@ func checkFixed(contentType string, before, next map[string]string, find func(st
 		k, ok := find(name)
 		fixed := k.fixed || name == "zfs.blocksize" && contentType == api.VolumeBlock
 		if ok && fixed && !k.same(before[name], next[name]) {
-			return api.Errorf(api.ConfigInvalid, "Option %q of a volume cannot be changed", name).WithHint("it is fixed when the volume is made; make a new one")
+			return api.Errorf(api.ConfigInvalid, "Option %q of a volume cannot be changed", name).WithHint("it is set at creation; create a new volume")
 		}
 	}
 	return nil

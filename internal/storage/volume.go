@@ -92,7 +92,7 @@ func (v Volume) validate() error {
 	}
 	switch {
 	case v.Kind == KindCustom && !isFileName(v.diskName()):
-		return api.Errorf(api.NameInvalid, "Invalid storage volume name: %q cannot be a folder", v.Name)
+		return api.Errorf(api.NameInvalid, "Invalid storage volume name: %q is not a valid directory name", v.Name)
 	case v.Kind != KindCustom && (v.ID == "" || v.ID[0] == '-' || strings.ContainsFunc(v.ID, special)):
 		return api.Errorf(api.NameInvalid, "Invalid ID or fingerprint %q", v.ID)
 	}

@@ -116,7 +116,7 @@ func checkOperations(t *testing.T, m *Manager, p Pool, volume func(name string) 
 		must(t, writeRandom(filepath.Join(mountPath(t, m, p, received), "random"), 1)) // ZFS compresses the image's zeros
 		requireError(t, m.ResizeVolume(ctx, p, sized(received, "512KiB")), api.ConfigInvalid, `"size"`)
 	}
-	requireError(t, m.UpdateVolume(ctx, p, received, clone), api.Conflict, "is there already")
+	requireError(t, m.UpdateVolume(ctx, p, received, clone), api.Conflict, "already exists")
 	must(t, m.UpdateVolume(ctx, p, received, renamed))
 	requireFiles(renamed, "bin early")
 	requireSize(renamed, 96<<20)

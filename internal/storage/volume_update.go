@@ -56,8 +56,8 @@ func locate(ctx context.Context, d VolumeDriver, p Pool, before, next Volume) (V
 	if _, found, err := d.FindVolume(ctx, p, before); err != nil || !found {
 		return next, err
 	}
-	return before, api.Errorf(api.Conflict, "The storage volume cannot be called %q: '%s' is there already", next.Name, location).
-		WithHint("move it away, or choose another name; nothing in it was touched")
+	return before, api.Errorf(api.Conflict, "The storage volume cannot be renamed to %q: '%s' already exists", next.Name, location).
+		WithHint("move it away, or choose another name; its contents are unchanged")
 }
 
 // ResizeVolume gives a volume its configured size, also while it is in use. Unlike UpdateVolume it compares with the
@@ -96,7 +96,7 @@ func checkEnforceable(d PoolDriver, p Pool, v Volume) error {
 func checkFits(v Volume, used, quota uint64) error {
 	if used > quota {
 		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: %s has %d bytes in it", "size", v.subject(), used).
-			WithHint("remove what is not needed first, or choose a larger size")
+			WithHint("free space in it first, or choose a larger size")
 	}
 	return nil
 }
@@ -105,7 +105,7 @@ func checkFits(v Volume, used, quota uint64) error {
 func checkGrowth(v Volume, r Resize) error {
 	if r.To < r.From {
 		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the volume %q has %s and cannot shrink", "size", cmp.Or(v.Name, v.ID), FormatSize(r.From)).
-			WithHint("make a smaller volume and copy what is needed")
+			WithHint("create a smaller volume and copy the data")
 	}
 	return nil
 }

@@ -74,7 +74,7 @@ func (d *zfsDriver) discard(ctx context.Context, p Pool, name, renamed string) e
 	if owned, err := d.isMarked(ctx, p, createdBy, name); err != nil {
 		return err
 	} else if !owned {
-		return api.Errorf(api.Conflict, "The dataset '%s' isn't the pool's", name).WithHint("rename it; nothing in it was touched")
+		return api.Errorf(api.Conflict, "The dataset '%s' isn't the pool's", name).WithHint("rename it; its contents are unchanged")
 	}
 	_, err := d.run(ctx, "zfs", "rename", name, renamed)
 	if errors.Is(err, syscall.ENOSPC) {

@@ -83,7 +83,7 @@ func (d *zfsDriver) CheckPool(ctx context.Context, p Pool) error {
 		return d.checkDataset(ctx, name)
 	}
 	if _, err := d.run(ctx, "zpool", "list", name); err == nil {
-		return api.Errorf(api.Conflict, "The zpool '%s' is there already", name).WithHint("choose another zfs.pool_name, or use the zpool as source; " + recoverHint)
+		return api.Errorf(api.Conflict, "The zpool '%s' already exists", name).WithHint("choose another zfs.pool_name, or use the zpool as source; " + recoverHint)
 	}
 	if d.isLoop(p) {
 		return d.checkLoop(p)
@@ -109,10 +109,10 @@ func (d *zfsDriver) checkDataset(ctx context.Context, name string) error {
 	}
 	owner, err := d.run(ctx, "zfs", "get", "-H", "-o", "value", usedBy, existing)
 	if err != nil {
-		return api.Errorf(api.ConfigInvalid, "The dataset '%s' doesn't exist: %v", existing, err).WithHint("make it first; the pool's dataset is made in it")
+		return api.Errorf(api.ConfigInvalid, "The dataset '%s' doesn't exist: %v", existing, err).WithHint("create it first; the pool's dataset is created in it")
 	}
 	if owner = strings.TrimSpace(owner); owner != "" && owner != "-" {
-		return api.Errorf(api.Conflict, "The dataset '%s' is of another storage pool, or lies in one: its property %s is %s", name, usedBy, owner).
+		return api.Errorf(api.Conflict, "The dataset '%s' belongs to another storage pool, or lies in one: its property %s is %s", name, usedBy, owner).
 			WithHint("choose another dataset; " + recoverHint)
 	}
 	return nil
@@ -181,10 +181,10 @@ func (d *zfsDriver) CheckPresent(ctx context.Context, p Pool) error {
 	owned, err := d.isMarked(ctx, p, usedBy, d.dataset(p))
 	switch {
 	case reportsMissing(err):
-		return api.Errorf(api.Unavailable, "The dataset '%s' isn't there: %v", d.dataset(p), err).WithHint("attach its disk; the pool comes back by itself")
+		return api.Errorf(api.Unavailable, "The dataset '%s' isn't there: %v", d.dataset(p), err).WithHint("attach its disk; the pool recovers automatically")
 	case err == nil && !owned:
 		return api.Errorf(api.Unavailable, "The dataset '%s' isn't the storage pool %q: its property %s is not %s", d.dataset(p), p.Name, usedBy, p.key()).
-			WithHint("attach the right disk; the pool comes back by itself")
+			WithHint("attach the right disk; the pool recovers automatically")
 	}
 	return err
 }
@@ -219,7 +219,7 @@ func (d *zfsDriver) removeDataset(ctx context.Context, p Pool) (kept string, err
 	case err != nil:
 		return "", err
 	case !used:
-		return fmt.Sprintf("the dataset '%s' has no property of the pool's", name), nil
+		return fmt.Sprintf("the dataset '%s' lacks the pool's property", name), nil
 	}
 	if err := d.unmountAll(ctx, p); err != nil {
 		return "", err
@@ -259,7 +259,7 @@ func (d *zfsDriver) destroyOwned(ctx context.Context, p Pool, name string) (kept
 	case err != nil:
 		return "", err
 	case !owned:
-		return fmt.Sprintf("the dataset '%s' has no property of the pool's", name), nil
+		return fmt.Sprintf("the dataset '%s' lacks the pool's property", name), nil
 	}
 	return "", d.destroy(ctx, name)
 }

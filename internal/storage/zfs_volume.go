@@ -40,8 +40,8 @@ func (d *zfsDriver) children(ctx context.Context, parent string) ([]string, erro
 func (d *zfsDriver) CheckVolume(ctx context.Context, p Pool, v Volume) error {
 	name, found, err := d.FindVolume(ctx, p, v)
 	if found {
-		return api.Errorf(api.Conflict, "The storage volume %q cannot be made: the dataset '%s' is there already", v.Name, name).
-			WithHint("rename it, or choose another name; nothing in it was touched")
+		return api.Errorf(api.Conflict, "The storage volume %q cannot be created: the dataset '%s' already exists", v.Name, name).
+			WithHint("rename it, or choose another name; its contents are unchanged")
 	}
 	return err
 }
