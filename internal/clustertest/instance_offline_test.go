@@ -5,8 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"incusd/api"
 	"incusd/internal/clustertest"
@@ -194,4 +198,41 @@ func TestForceRemovedServerManagesItsContainers(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A noSpaceLog refuses all entries while full is set.
+type noSpaceLog struct {
+	raft.LogStore
+	full *atomic.Bool
+}
+
+func (l noSpaceLog) StoreLogs(entries []*raft.Log) error {
+	if l.full.Load() {
+		return syscall.ENOSPC
+	}
+	return l.LogStore.StoreLogs(entries)
+}
+
+func TestPowerStateChangesWhileTheLogCannotBeWritten(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		var full atomic.Bool
+		c := withContainers(t, 1, func(string) []func(*clustertest.Server) {
+			return []func(*clustertest.Server){clustertest.OnDisk(func(log raft.LogStore) raft.LogStore { return noSpaceLog{log, &full} })}
+		})
+		d := newActionLog(c.Servers()[0])
+		d.create(c, "c1", true, nil)
+		d.create(c, "c2", false, nil)
+		full.Store(true)
+		if err := d.power(c, "c1", api.InstanceStatePut{Action: "stop"}); err != nil { // it may wait for a proposal's timeout
+			t.Fatal(err)
+		}
+		d.mustPower(c, "start c2")
+		time.Sleep(20 * time.Second)
+		d.read()
+		full.Store(false)
+		c.Eventually("the rows agree", func() error { return errors.Join(runs(d.s, "c2"), checkHostsMatchRows(c)) })
+		if actions := d.read(); len(actions) > 0 {
+			t.Errorf("actions after the disk has room again: %v", actions)
+		}
+	})
 }
