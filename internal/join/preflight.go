@@ -1,0 +1,98 @@
+package join
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/state"
+)
+
+// prepare finds the cluster and asks it for all problems. It changes nothing anywhere.
+func (a *attempt) prepare(ctx context.Context) error {
+	if err := a.readToken(); err != nil {
+		return err
+	}
+	a.progress("Looking for the cluster")
+	if err := a.find(ctx); err != nil {
+		return err
+	}
+	if err := a.failpoint(PointFound); err != nil {
+		return err
+	}
+	a.progress("Checking with the cluster")
+	if err := a.preflight(ctx); err != nil {
+		return err
+	}
+	return a.failpoint(PointPreflight)
+}
+
+func (a *attempt) readToken() error {
+	if a.req.ClusterToken == "" {
+		return nil
+	}
+	t, err := api.ParseJoinToken(a.req.ClusterToken)
+	if err != nil {
+		return err
+	}
+	if err := t.CheckName(a.req.ServerName); err != nil {
+		return err
+	}
+	a.token, a.req.ServerName = t, t.ServerName
+	return nil
+}
+
+// preflight reports all problems in one error. This server may have the key of a member, because it is a copy of that
+// member's machine. If nothing else is wrong, it makes itself a new key and asks again.
+func (a *attempt) preflight(ctx context.Context) error {
+	newKey, err := a.checkWithCluster(ctx)
+	if !newKey {
+		return err
+	}
+	if keyErr := a.cfg.NewKey(ctx); keyErr != nil {
+		a.cfg.Log.Warn("This server has the key of a member, and gets no other one", "err", keyErr)
+		return err
+	}
+	a.cfg.Log.Info("This server has made itself another key: a member of the cluster has the former one")
+	// The cluster must be found again, because the open connections show the former key.
+	if err := a.find(ctx); err != nil {
+		return err
+	}
+	_, err = a.checkWithCluster(ctx)
+	return err
+}
+
+// checkWithCluster reports all problems in one error. newKey says that a new key would solve the problem.
+func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error) {
+	var report *api.JoinReport
+	err = a.ask(ctx, stepTime, func(ctx context.Context, cluster Cluster) (err error) {
+		report, err = cluster.Preflight(ctx, a.joinRequest())
+		return err
+	})
+	if err != nil {
+		return false, fmt.Errorf("check with the cluster: %w", err)
+	}
+	if a.formerID, err = a.cfg.Vet(report); err != nil {
+		return false, err
+	}
+	problems := append(report.Problems, a.cfg.Builder.Check(ctx, report, a.req)...)
+	isKey := func(p api.Error) bool { return p.Reason == api.CertTaken }
+	if others := slices.DeleteFunc(slices.Clone(problems), isKey); report.NewKey && a.cfg.Own().Generated() && len(others) > 0 {
+		return false, asOne(others) // the server will make a new key when these problems are solved
+	}
+	return report.NewKey, asOne(problems)
+}
+
+func (a *attempt) joinRequest() api.JoinRequest {
+	return api.JoinRequest{
+		Token:          a.req.ClusterToken,
+		Password:       api.Secret(a.req.ClusterPassword),
+		Name:           a.req.ServerName,
+		Address:        a.req.ServerAddress,
+		Certificate:    string(a.cfg.Own().CertPEM),
+		Architecture:   a.cfg.Architecture,
+		CommandVersion: state.CommandVersion,
+		Time:           a.cfg.Now().UTC(),
+	}
+}
