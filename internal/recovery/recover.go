@@ -44,13 +44,17 @@ func (s *Server) backUp(now time.Time) (to string, err error) {
 			return "", err
 		}
 	}
-	to = filepath.Join(s.files.Dir, copyPrefix+now.UTC().Format("20060102T150405Z"))
+	first := filepath.Join(s.files.Dir, copyPrefix+now.UTC().Format("20060102T150405Z"))
+	to = first
+	for n := 2; ; n++ {
+		if _, err := os.Lstat(to); err != nil {
+			break
+		}
+		to = fmt.Sprintf("%s-%d", first, n)
+	}
 	part := to + copyPart
 	if err := copyTree(s.files.Database, part); err != nil {
 		return "", errors.Join(fmt.Errorf("back the database folder up: %w", err), os.RemoveAll(part))
-	}
-	if err := os.RemoveAll(to); err != nil {
-		return "", err
 	}
 	if err := durable.Rename(part, to); err != nil {
 		return "", err
