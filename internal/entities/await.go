@@ -49,10 +49,10 @@ func (s *Service) awaitChange(ctx context.Context, row state.EntityResult) error
 // rollbackError returns the error of a change that was rolled back.
 func rollbackError(row *state.Entity, why state.Rollback) error {
 	if why.Member == state.Standalone {
-		return api.Errorf(api.EntityFailed, "%s", why.Reason).WithHint("nothing was changed; mend that, then run the same command again")
+		return api.Errorf(api.EntityFailed, "%s", why.Reason).WithHint("nothing was changed; fix the cause, then run the same command again")
 	}
 	return api.Errorf(api.EntityFailed, "The %s %q could not be changed on %s: %s", kindText(row.Kind), row.Name, why.Member, why.Reason).
-		WithHint("nothing was changed on any member; mend that, then run the same command again")
+		WithHint("nothing was changed on any member; fix the cause, then run the same command again")
 }
 
 // pendingMembers names the members that have not applied a change yet.
@@ -89,7 +89,7 @@ func (s *Service) await(ctx context.Context, row state.EntityResult, waiting fun
 	// that is gone.
 	view, err := s.store.Read(ctx)
 	if err != nil {
-		return nil, nil, fmt.Errorf("The %s %q was written, but what became of it is not known: %w", kindText(row.Kind), row.Name, err)
+		return nil, nil, fmt.Errorf("The %s %q was recorded, but the outcome is unknown: %w", kindText(row.Kind), row.Name, err)
 	}
 	for ; ; view = s.store.Local() {
 		now, there := view.Entity(row.ID)
@@ -143,7 +143,7 @@ func failure(row *state.Entity, failed []string) error {
 	case len(failed) == 0:
 		return nil
 	case len(failed) == 1 && strings.HasPrefix(failed[0], state.Standalone+": "):
-		return api.Errorf(api.EntityFailed, "%s", strings.TrimPrefix(failed[0], state.Standalone+": ")).WithHint("mend that, then run the same command again")
+		return api.Errorf(api.EntityFailed, "%s", strings.TrimPrefix(failed[0], state.Standalone+": ")).WithHint("fix the cause, then run the same command again")
 	}
 	doing := "made"
 	if row.Deleting {

@@ -127,7 +127,7 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Made, error) {
 			return old, nil // it was found on a disk as a whole, and must not be created anew
 		}
 		if err := m.clear(ctx, old); err != nil {
-			return n, fmt.Errorf("remove what an earlier try has left: %w", err)
+			return n, fmt.Errorf("clean up after an earlier attempt: %w", err)
 		}
 	}
 	if err := m.supersede(ctx, n); err != nil {
@@ -169,7 +169,7 @@ func (m *Machine) undo(ctx context.Context, n localstore.Made, why error) error 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stepTimeout)
 	defer cancel()
 	if err := m.clear(ctx, n); err != nil {
-		return fmt.Errorf("%w (and what was begun could not be removed: %w)", why, err)
+		return fmt.Errorf("%w (the cleanup also failed: %w)", why, err)
 	}
 	return why
 }
@@ -236,7 +236,7 @@ func (m *Machine) rollBack(ctx context.Context, before, next localstore.Made, wh
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stepTimeout)
 	defer cancel()
 	if _, err := driverOf(next.Kind).update(ctx, m, next, before); err != nil {
-		return halfChanged{fmt.Errorf("%w (and it could not be made again what it was: %w)", why, err)}
+		return halfChanged{fmt.Errorf("%w (the rollback also failed: %w)", why, err)}
 	}
 	return why
 }

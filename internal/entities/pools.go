@@ -100,7 +100,7 @@ func changeable(view *raftstore.View, row *state.Entity, target string, now, nex
 		}
 		if !storage.Changeable(row.Type, key, now[key], next[key]) {
 			return api.Errorf(api.ConfigInvalid, "Config key %q of storage pool %q cannot be changed", key, row.Name).
-				WithHint("it is fixed when the pool is made")
+				WithHint("it can only be set when the pool is created")
 		}
 	}
 	return nil

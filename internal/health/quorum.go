@@ -80,10 +80,10 @@ func (d *diagnosis) quorum() {
 	}
 	next := fmt.Sprintf("start incusd on %s", start)
 	if slices.ContainsFunc(startable, d.mayBeLost) {
-		next += "; if their disks are lost for ever, see docs/recover.md"
+		next += "; if their disks are permanently lost, see docs/recover.md; if the cluster was restored elsewhere, see docs/rejoin.md"
 	}
 	if by, ok := d.member(d.By); ok && by.Report != nil && by.Report.AddressProblem != "" {
-		next = fmt.Sprintf("mend the address of %s first, see below; if all members have got other addresses: stop all daemons, and give each the new list with incus admin cluster edit, see docs/recover.md", d.By)
+		next = fmt.Sprintf("fix the address of %s first, see below; if all members have got other addresses: stop all daemons, and give each the new list with incus admin cluster edit, see docs/recover.md", d.By)
 	}
 	if len(answer)+len(startable) < need {
 		out := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return !m.excluded() })
@@ -110,7 +110,7 @@ func (d *diagnosis) lostSince() string {
 
 // noLeader adds the finding that enough voters answer, but none of them leads.
 func (d *diagnosis) noLeader(voters []Member) {
-	next := "look again in some seconds, an election may be under way; if it stays so, mend the links that are named as broken, and look into the logs of the voters"
+	next := "look again in some seconds, an election may be under way; if it stays so, fix the links that are named as broken, and look into the logs of the voters"
 	d.found(api.SeverityError, NoQuorum, names(voters),
 		fmt.Sprintf("Nobody leads the cluster%s, though enough voters answer (%s): nothing can be changed", d.lostSince(), list(names(voters))), next)
 }
@@ -144,7 +144,7 @@ func (d *diagnosis) leaders() {
 		d.found(api.SeverityError, Partition, apart,
 			fmt.Sprintf("%s %s %s, while %s %s %s: what %s %s may be out of date", list(apart), verb(apart, "follows", "follow"), whom,
 				list(follow), verb(follow, "follows", "follow"), leader.Name, list(apart), verb(apart, "shows", "show")),
-			fmt.Sprintf("mend the network between %s and %s; the links that are named as broken say where", list(apart), leader.Name))
+			fmt.Sprintf("fix the network between %s and %s; the links that are named as broken say where", list(apart), leader.Name))
 	}
 }
 

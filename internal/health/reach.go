@@ -236,7 +236,7 @@ func (d *diagnosis) linkFinding(g linkGroup) {
 	case g.both:
 		d.found(d.linkSeverity(g), LinkBroken, all,
 			fmt.Sprintf("%s and %s do not reach each other (%s), though they run", g.to, list(g.from), inWords[g.problem]),
-			fmt.Sprintf("mend the network or the firewalls between %s and %s", g.to, list(g.from)))
+			fmt.Sprintf("fix the network or the firewalls between %s and %s", g.to, list(g.from)))
 	default:
 		d.found(d.linkSeverity(g), OneWay, all,
 			fmt.Sprintf("%s %s not reach %s at %s (%s), though %s runs%s", list(g.from), verb(g.from, "does", "do"), g.to, to.Address,

@@ -16,7 +16,7 @@ func (d *diagnosis) out() bool {
 			returnStep(d.By))
 	case api.MemberFenced:
 		d.found(api.SeverityError, Fenced, []string{d.By},
-			fmt.Sprintf("%s is shut out: the cluster was recovered without it, and goes on elsewhere", d.By),
+			fmt.Sprintf("%s is fenced: the cluster was recovered without it, and continues elsewhere", d.By),
 			"a non-voter rejoins automatically within a minute; otherwise "+returnStep(d.By))
 	case api.MemberCopied:
 		d.found(api.SeverityError, Copied, []string{d.By},
@@ -38,7 +38,7 @@ func (d *diagnosis) transitions() {
 	for _, m := range d.Members {
 		if m.Fenced && !m.Rival {
 			d.found(api.SeverityError, Fenced, []string{m.Name},
-				fmt.Sprintf("%s is shut out: the cluster was recovered without it", m.Name),
+				fmt.Sprintf("%s is fenced: the cluster was recovered without it", m.Name),
 				d.fencedStep(m))
 		}
 		if m.copied() {
@@ -53,7 +53,7 @@ func (d *diagnosis) transitions() {
 		if !m.Removing.IsZero() && d.Now.Sub(m.Removing) > workTime {
 			next := fmt.Sprintf("see what it waits for: incus cluster show %s", m.Name)
 			if !d.alive(m) {
-				next += fmt.Sprintf("; nobody reaches that server: if it is lost for ever, incus cluster remove --force %s", m.Name)
+				next += fmt.Sprintf("; that server is unreachable: if it is permanently lost, incus cluster remove --force %s", m.Name)
 			}
 			d.found(api.SeverityWarning, RemovalStuck, []string{m.Name},
 				fmt.Sprintf("The removal of %s has not ended %s", m.Name, d.since(m.Removing)), next)
@@ -132,7 +132,7 @@ func (d *diagnosis) entities() {
 			}
 			d.found(api.SeverityError, EntityErrored, []string{e.Member},
 				fmt.Sprintf("%s could not make the %s %s true: %s", e.Member, e.Kind, e.Name, reason),
-				fmt.Sprintf("mend that on %s, then run the command that made, changed or deleted %s again", e.Member, e.Name))
+				fmt.Sprintf("fix the cause on %s, then run the command that created, changed or deleted %s again", e.Member, e.Name))
 		case ok && !d.alive(m):
 			d.found(api.SeverityNotice, EntityPending, []string{e.Member},
 				fmt.Sprintf("%s, which does not answer, has not made the %s %s yet", e.Member, e.Kind, e.Name),

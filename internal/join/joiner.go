@@ -223,7 +223,7 @@ func (j *Joiner) Join(ctx context.Context, req api.ClusterPut, by *api.EventRequ
 	case active:
 		return nil // the answer was lost, and the server is a member
 	case unsettled:
-		return fmt.Errorf("%w (the join is not settled: this server goes on asking the cluster whether it is a member)", err)
+		return fmt.Errorf("%w (the join is not settled: this server keeps asking the cluster whether it is a member)", err)
 	case !undone:
 		return fmt.Errorf("%w (the cluster could not be told; it forgets this server within some minutes)", err)
 	}

@@ -51,10 +51,10 @@ func (a *attempt) preflight(ctx context.Context) error {
 		return err
 	}
 	if keyErr := a.cfg.NewKey(ctx); keyErr != nil {
-		a.cfg.Log.Warn("This server has the key of a member, and gets no other one", "err", keyErr)
+		a.cfg.Log.Warn("cannot replace the server key, which a member has", "err", keyErr)
 		return err
 	}
-	a.cfg.Log.Info("This server has made itself another key: a member of the cluster has the former one")
+	a.cfg.Log.Info("generated a new server key because a member has the previous one")
 	// The cluster must be found again, because the open connections show the former key.
 	if err := a.find(ctx); err != nil {
 		return err

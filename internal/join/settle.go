@@ -24,7 +24,7 @@ func (a *attempt) undo(ctx context.Context) (active, undone bool) {
 		replica := a.replica
 		a.replica = nil
 		if err := a.become(a.rec, replica); err != nil {
-			a.cfg.Log.Error("this server is a member, and cannot take up its replica", "err", err)
+			a.cfg.Log.Error("this server is a member, but cannot switch to its replica", "err", err)
 			return false, false
 		}
 		return true, true
@@ -164,6 +164,6 @@ func (j *Joiner) resumeOnce(ctx context.Context, rec *localstore.JoinRecord) err
 	case active:
 		return j.become(rec, nil)
 	}
-	j.cfg.Log.Info("an interrupted join has come to nothing", "name", rec.Name)
+	j.cfg.Log.Info("an interrupted join was aborted", "name", rec.Name)
 	return j.forget(rec)
 }

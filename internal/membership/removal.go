@@ -217,7 +217,7 @@ func MayReset(view *state.View, id string, removed, working, force bool) error {
 		return nil
 	case !working:
 		return api.Errorf(api.NoQuorum, "This server was not removed from its cluster, which does not answer at present").
-			WithHint("start the other members: incus cluster doctor says what keeps them away. Only if they are lost for ever, see docs/recover.md: this copy may be the one to go on from, and --force deletes it")
+			WithHint("start the other members: incus cluster doctor shows why they are offline. If they are permanently lost, see docs/recover.md; if the cluster was restored elsewhere, see docs/rejoin.md. --force deletes this replica, which a recovery may need")
 	case len(view.Members()) == 1:
 		return api.Errorf(api.Conflict, "This server is the only member of its cluster").
 			WithHint("to end the cluster and keep what is here: incus admin cluster disable")

@@ -54,7 +54,7 @@ func (s *Server) backUp(now time.Time) (to string, err error) {
 	}
 	part := to + copyPart
 	if err := copyTree(s.files.Database, part); err != nil {
-		return "", errors.Join(fmt.Errorf("back the database folder up: %w", err), os.RemoveAll(part))
+		return "", errors.Join(fmt.Errorf("back up the database directory: %w", err), os.RemoveAll(part))
 	}
 	if err := durable.Rename(part, to); err != nil {
 		return "", err
@@ -115,7 +115,7 @@ func (s *Server) Recover(now time.Time, failpoint func(point string) error) (Rec
 	done, err := s.recover(now, failpoint)
 	if errors.Is(err, api.DiskFull) || raftstore.IsDiskFull(err) {
 		err = api.Errorf(api.DiskFull, "%v", err).
-			WithHint("make room in %s for the folder %s twice more, and give the same command again", s.files.Dir, filepath.Base(s.files.Database))
+			WithHint("free space in %s for two more copies of the directory %s, and run the command again", s.files.Dir, filepath.Base(s.files.Database))
 	}
 	return done, err
 }

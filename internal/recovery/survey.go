@@ -93,7 +93,7 @@ func (s *Server) survey(ctx context.Context, dial func(ctx context.Context, netw
 	self, ok := view.Member(s.replica.ID)
 	if !ok {
 		return nil, api.Errorf(api.MemberRemoved, "The cluster has removed this server, and gone on without it").
-			WithHint(returnHint + ". What may have to be recovered is the copy of a member")
+			WithHint(returnHint + ". If the cluster needs a recovery, run it on a member")
 	}
 	if self.State != state.MemberActive {
 		return nil, api.Errorf(api.BadRequest, "This server has no database role").
@@ -204,11 +204,11 @@ func Judge(found []Survivor) (refusal, warning *api.Error) {
 		}
 		if f.Removed && !f.Self {
 			return api.Errorf(api.MemberRemoved, "The cluster has removed this server, as member %q says, and gone on without it", f.Name).
-				WithHint(returnHint+". What may have to be recovered is the copy of %s", f.Name), nil
+				WithHint(returnHint+". If the cluster needs a recovery, run it on %s", f.Name), nil
 		}
 		if f.Newer {
 			return api.Errorf(api.Conflict, "The cluster has been recovered already, and member %q is of it: %s", f.Name, f.Problem).
-				WithHint(returnHint + ". A second recovery makes two clusters: if this copy is the one to keep, end the other one before"), nil
+				WithHint(returnHint + ". A second recovery makes two clusters: to keep this replica, dismantle the other cluster first"), nil
 		}
 		if f.Voter {
 			voters++
@@ -237,7 +237,7 @@ func Judge(found []Survivor) (refusal, warning *api.Error) {
 		if best.Last.Compare(found[i].Last) > 0 {
 			return nil, api.Errorf(api.Conflict, "Member %q holds a fresher copy (entry %d of term %d) than this server (entry %d of term %d)",
 				best.Name, best.Last.Index, best.Last.Term, found[i].Last.Index, found[i].Last.Term).
-				WithHint("run this command on %s; or, if what it has more may be lost, go on here with --force", best.Name)
+				WithHint("run this command on %s; or discard its newer changes with --force", best.Name)
 		}
 	}
 	return nil, nil

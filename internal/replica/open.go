@@ -167,7 +167,7 @@ func (l *Lifecycle) initCluster(store *raftstore.Store, clusterID string) error 
 	self := l.memberRow(store.ID())
 	self.Name = state.Standalone
 	if _, err := raftstore.Propose(ctx, store, state.KindClusterInit, l.cfg.Now(), nil, state.ClusterInit{ClusterID: clusterID, Member: self}); err != nil {
-		return fmt.Errorf("begin the store: %w", err)
+		return fmt.Errorf("initialize the store: %w", err)
 	}
 	return nil
 }

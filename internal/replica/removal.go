@@ -68,7 +68,7 @@ func (l *Lifecycle) runTask(ctx context.Context, name string, task func() error)
 	case err := <-result:
 		return err
 	case <-ctx.Done():
-		return api.Errorf(api.OutcomeUnknown, "Outcome unknown: the %s goes on", name)
+		return api.Errorf(api.OutcomeUnknown, "Outcome unknown: the %s continues in the background", name)
 	}
 }
 

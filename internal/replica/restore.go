@@ -138,7 +138,7 @@ func trustedClients(view *state.View) []api.RestoredCertificate {
 func (l *Lifecycle) checkEmpty(view *state.View) error {
 	if view.Cluster().Enabled {
 		return api.Errorf(api.AlreadyClustered, "This server is a member of a cluster").
-			WithHint("if a restore was cut off here, it is done: look through incus cluster list and incus config trust list; " +
+			WithHint("if a restore was interrupted here, it has completed: review incus cluster list and incus config trust list; " +
 				"if not, restore on a new server, or make this one a standalone one first")
 	}
 	var has []string
@@ -155,7 +155,7 @@ func (l *Lifecycle) checkEmpty(view *state.View) error {
 	}
 	if len(has) > 0 {
 		return api.Errorf(api.InUse, "This server is not empty: it has %s", strings.Join(has, ", ")).
-			WithHint("restore on a new server, or start incusd with another INCUS_DIR; what is here would have to be deleted first")
+			WithHint("restore on a new server, or start incusd with another INCUS_DIR; a restore never deletes existing resources")
 	}
 	return nil
 }
