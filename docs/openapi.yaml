@@ -4787,6 +4787,31 @@ paths:
                 format: binary
         default:
           $ref: '#/components/responses/Error'
+  /internal/cluster/data:
+    get:
+      operationId: internal_cluster_data_get
+      tags: [internal]
+      summary: List the instances and volumes of a member
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: member
+          in: query
+          description: 'A current or awaited member. Default: this server''s disks, including data without records.'
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/MemberData'
+        default:
+          $ref: '#/components/responses/Error'
   /internal/cluster/database:
     get:
       operationId: internal_cluster_database_get
@@ -5749,7 +5774,7 @@ components:
       type: object
       properties:
         replace:
-          description: '`replace` asks for a token that admits a new server in place of the member of that name, which must be offline. Incus does not have this field.'
+          description: '`replace` asks for a token that admits a server in place of the offline or former member of that name. Incus does not have this field.'
           type: boolean
         server_name:
           type: string
@@ -5769,6 +5794,9 @@ components:
         cluster_token:
           description: '`cluster_token` is the text of a join token.'
           type: string
+        discard_missing:
+          description: '`discard_missing` lets a server join with a replacement token although it lacks storage pools of its predecessor. The records of the instances and volumes in those pools are deleted. Incus does not have this field.'
+          type: boolean
         enabled:
           type: boolean
         member_config:
@@ -5823,6 +5851,27 @@ components:
         server_name:
           description: '`server_name` and `address` are those of this server in the restored cluster. For a standalone server they are "none" and "".'
           type: string
+    DataItem:
+      description: DataItem is a storage pool, network, instance or custom volume in MemberData.
+      type: object
+      required: [name]
+      properties:
+        id:
+          description: '`id` is that of a pool or network.'
+          type: string
+        name:
+          description: '`name` is the `id` of the root volume for an instance whose name is unknown.'
+          type: string
+        pool:
+          description: '`pool` is the pool of an instance or volume. `source` is the source of a pool.'
+          type: string
+        project:
+          type: string
+        source:
+          type: string
+        unknown:
+          description: '`unknown` is true if the server has the resource, but the database has no record of it.'
+          type: boolean
     DiagnosedMember:
       description: A DiagnosedMember is a member with its report, or with the reason why there is none.
       type: object
@@ -6842,6 +6891,30 @@ components:
         not_before:
           type: string
           format: date-time
+    MemberData:
+      description: 'MemberData is GET /internal/cluster/data: the resources of one server. Incus does not have this call.'
+      type: object
+      properties:
+        instances:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/DataItem'
+        networks:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/DataItem'
+        pools:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/DataItem'
+        volumes:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/DataItem'
     MemberDisk:
       description: MemberDisk is the disk of a member's state directory.
       type: object
