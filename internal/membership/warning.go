@@ -82,7 +82,7 @@ func compareWarnings(view *state.View, seen []state.Problem, now time.Time) *sta
 	for _, w := range view.Warnings() {
 		switch {
 		case w.Status == api.WarningResolved:
-		case lasting[w.UUID], w.Type == state.WarnUnknownData:
+		case lasting[w.UUID], w.Type == state.WarnUnknownData, w.Type == state.WarnSchedule:
 			open++
 		default:
 			report.Resolve = append(report.Resolve, w.UUID)

@@ -227,6 +227,13 @@ var kinds = map[string][]version{
 	KindInstanceRecover:   {bodyOf(applyInstanceRecover).since(3)},
 	KindEntityRecover:     {bodyOf(applyEntityRecover).since(3)},
 	KindInstanceSettle:    {bodyOf(applyInstanceSettle).since(2)},
+	KindInstanceRestore:   {bodyOf(applyInstanceRestore).since(3)},
+	KindSnapshotCreate:    {bodyOf(applySnapshotCreate).since(3)},
+	KindSnapshotAdd:       {bodyOf(applySnapshotAdd).since(3)},
+	KindSnapshotSettle:    {bodyOf(applySnapshotSettle).since(3)},
+	KindSnapshotDelete:    {bodyOf(applySnapshotDelete).since(3)},
+	KindSnapshotRename:    {bodyOf(applySnapshotRename).since(3)},
+	KindSnapshotUpdate:    {bodyOf(applySnapshotUpdate).since(3)},
 }
 
 // A step is a decoded command, ready to be applied.
@@ -276,6 +283,7 @@ type counts struct {
 	resultBytes                                                 int // of requests, in bytes
 	entities, volumes, profiles, projects, attempts             int
 	groups, removed, warnings                                   int
+	snapshots, snapshotBytes                                    int
 	images, aliases, instances                                  int
 	audit, restrictedAudit                                      int // in bytes
 	// configSize is the size of all keys and values of the configuration, in bytes.
@@ -366,6 +374,8 @@ type transaction struct {
 	// changed holds the IDs of the entities that the command has changed.
 	changed []string
 	events  []Event
+	// parents holds the IDs of the instances and entities whose snapshots may be affected; see followParents.
+	parents []string
 }
 
 // maxYear is the latest year that a command's time may have; JSON can encode one more. A stored time plus any limit
@@ -380,6 +390,9 @@ func (tx *transaction) execute(st step) (any, error) {
 		return nil, err
 	}
 	value, err := st.do(tx)
+	if err == nil {
+		tx.followParents()
+	}
 	if err == nil && st.cmd.Audit != nil {
 		tx.audit(*st.cmd.Audit)
 	}

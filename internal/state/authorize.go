@@ -52,6 +52,14 @@ var policies = map[string]policy{
 	KindInstanceAssign:   requireAdmin,
 	KindInstanceRecover:  requireAdmin,
 	KindInstanceSettle:   requireAdmin,
+	KindInstanceRestore:  requireProject(func(tx *transaction, b *InstanceRestore) string { return tx.projectOfInstance(b.ID) }),
+
+	KindSnapshotCreate: requireProject(func(tx *transaction, b *SnapshotCreate) string { return tx.projectOfParent(b.Parent) }),
+	KindSnapshotDelete: requireProject(func(tx *transaction, b *SnapshotDelete) string { return tx.projectOfSnapshot(b.ID) }),
+	KindSnapshotRename: requireProject(func(tx *transaction, b *SnapshotRename) string { return tx.projectOfSnapshot(b.ID) }),
+	KindSnapshotUpdate: requireProject(func(tx *transaction, b *SnapshotUpdate) string { return tx.projectOfSnapshot(b.ID) }),
+	KindSnapshotAdd:    authorizeSnapshotAdd,
+	KindSnapshotSettle: requireAdmin,
 
 	KindCertificateUpdate: authorizeCertificateUpdate,
 	KindCertificateRemove: authorizeCertificateRemove,

@@ -132,6 +132,13 @@ const (
 	KindInstanceAssign    = "instance.assign"
 	KindInstanceRebuild   = "instance.rebuild"
 	KindInstanceRecover   = "instance.recover"
+	KindInstanceRestore   = "instance.restore"
+	KindSnapshotCreate    = "snapshot.create"
+	KindSnapshotAdd       = "snapshot.add"
+	KindSnapshotSettle    = "snapshot.settle"
+	KindSnapshotDelete    = "snapshot.delete"
+	KindSnapshotRename    = "snapshot.rename"
+	KindSnapshotUpdate    = "snapshot.update"
 )
 
 // CommandVersion is the newest set of commands and rules that this build can apply. Members exchange theirs when they

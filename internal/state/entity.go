@@ -114,6 +114,7 @@ var entityTable = &table[Entity]{
 	name:    "entity",
 	topic:   topicEntities,
 	tracked: true,
+	parent:  true,
 	indexes: []index[Entity]{
 		{name: primary, key: func(e *Entity) string { return e.ID }},
 		{name: "name", key: func(e *Entity) string { return keyIf(!e.Deleting, e.nameKey()) }},

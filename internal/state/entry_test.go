@@ -166,6 +166,21 @@ func samples() []sample {
 		{KindInstanceDelete, 1, InstanceDelete{ID: "i1", Generation: 2, Failure: "reason"}},
 		{KindInstanceSettle, 1, InstanceSettle{ID: "i1", Generation: 2, Gone: true, Image: "fp", Config: options}},
 		{KindInstanceRebuild, 1, InstanceRebuild{ID: "i1", Generation: 2, Spare: "r2", Switch: true, Abort: true, Image: "fp", Config: options}},
+		{KindInstanceRestore, 1, InstanceRestore{ID: "i1", Generation: 2, Spare: "r2", Snapshot: "snap0", Image: "fp", Switch: true, Update: InstanceUpdate{
+			ID: "i1", Generation: 2, Expect: "hash", Description: "d", Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"}, Config: options,
+			Devices: map[string]map[string]string{"d": options},
+		}}},
+		{KindSnapshotCreate, 1, SnapshotCreate{ID: "s1", Parent: "i1", Generation: 2, Name: "n", Pattern: "snap%d", ExpiresAt: day, Run: day, LastRun: start}},
+		{KindSnapshotAdd, 1, SnapshotAdd{Parent: "i1", Generation: 2, Recovered: true, Snapshots: []Snapshot{{
+			ID: "s1", Parent: "i1", Project: "p", Pool: "local", Name: "n", Phase: SnapshotCreated, Description: "d", Config: options,
+			CreatedAt: start, ExpiresAt: day, Size: 1, Run: start, CopiedFrom: "i0", Instance: &InstanceSnapshot{
+				Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"}, Devices: map[string]map[string]string{"d": options}, Image: "fp", LastUsedAt: start,
+			},
+		}}}},
+		{KindSnapshotSettle, 1, SnapshotSettle{ID: "s1", Generation: 2, Gone: true, By: &api.EventRequestor{Username: "root", Protocol: "unix", Address: "@"}}},
+		{KindSnapshotDelete, 1, SnapshotDelete{ID: "s1", Generation: 2, Expired: true}},
+		{KindSnapshotRename, 1, SnapshotRename{ID: "s1", Name: "n"}},
+		{KindSnapshotUpdate, 1, SnapshotUpdate{ID: "s1", Expect: "hash", Description: "d", ExpiresAt: day}},
 		{KindInstanceAssign, 1, InstanceAssign{ID: "i1", Generation: 2, MemberID: "id2"}},
 		{KindInstanceRecover, 1, InstanceRecover{Instance: Instance{
 			ID: "i1", Project: "p", Name: "c", MemberID: "id2", Generation: 2, Phase: InstanceCreated, Running: true, Description: "d", Architecture: "x86_64", Ephemeral: true,

@@ -67,8 +67,9 @@ type Instance struct {
 
 // instanceTable holds all instances. One that is being deleted has given its name up.
 var instanceTable = &table[Instance]{
-	name:  "instance",
-	topic: topicEntities,
+	name:   "instance",
+	topic:  topicEntities,
+	parent: true,
 	indexes: []index[Instance]{
 		{name: primary, key: func(i *Instance) string { return i.ID }},
 		{name: "name", key: func(i *Instance) string { return keyIf(i.Phase != InstanceDeleting, i.nameKey()) }},
@@ -222,8 +223,8 @@ func (tx *transaction) emitInstance(i *Instance, what string, context map[string
 // APIDevices returns a copy of devices in the API's type; never nil.
 func APIDevices(devices map[string]map[string]string) map[string]api.ConfigMap {
 	out := make(map[string]api.ConfigMap, len(devices))
-	for name, device := range devices {
-		out[name] = maps.Clone(device)
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		out[name] = maps.Clone(devices[name])
 	}
 	return out
 }

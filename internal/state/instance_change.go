@@ -97,18 +97,24 @@ func applyInstanceUpdate(tx *transaction, b *InstanceUpdate) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	next, err := tx.updatedInstance(old, b)
+	if err != nil {
+		return nil, err
+	}
+	instanceTable.put(tx, tx.withCloudInitID(next, tx.cloudInitInput(old)))
+	tx.emitInstance(next, "updated", nil)
+	return nil, nil
+}
+
+// updatedInstance returns the checked row that an update asks for.
+func (tx *transaction) updatedInstance(old *Instance, b *InstanceUpdate) (*Instance, error) {
 	if b.Expect != old.Hash() {
 		return nil, refuse(api.PreconditionFail)
 	}
 	next := old.Clone()
 	next.Description, next.Architecture, next.Ephemeral, next.Profiles = b.Description, b.Architecture, b.Ephemeral, b.Profiles
 	next.Config, next.Devices = b.Config, b.Devices
-	if err := tx.checkInstance(old, next); err != nil {
-		return nil, err
-	}
-	instanceTable.put(tx, tx.withCloudInitID(next, tx.cloudInitInput(old)))
-	tx.emitInstance(next, "updated", nil)
-	return nil, nil
+	return next, tx.checkInstance(old, next)
 }
 
 // createdInstance returns an instance in the phase InstanceCreated.

@@ -190,11 +190,8 @@ func (tx *transaction) permitRules(old, next *Project) error {
 		profiles:  profilesIn(tx.Txn, next.Name),
 		instances: tx.instancesForRules(next.Name),
 		others: func(pool string) usage {
-			if pool != "" {
-				return usage{}
-			}
-			all := usageIn(tx.Txn, next.Name, "")
-			return usage{images: all.images, size: all.imageSize, imageSize: all.imageSize}
+			all := usageIn(tx.Txn, next.Name, pool) // images are on no pool
+			return usage{images: all.images, size: all.snapshotSize.plus(all.imageSize.bytes(), 1), imageSize: all.imageSize, snapshotSize: all.snapshotSize}
 		},
 	}
 	return tx.permit(old, has, next, has)

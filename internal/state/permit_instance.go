@@ -98,6 +98,7 @@ func (tx *transaction) putProfile(next *Profile) error {
 	before, inputs := make([]*expandedInstance, len(users)), map[string]string{}
 	for n, i := range users {
 		before[n], inputs[i.ID] = expandForRules(tx.Txn, i), tx.cloudInitInput(i)
+		tx.parents = append(tx.parents, i.ID) // a profile may hold their schedule
 	}
 	profileTable.put(tx, next)
 	for len(users) > 0 {

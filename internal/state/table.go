@@ -31,6 +31,8 @@ type table[T any] struct {
 	count func(c *counts, rec *T, n int)
 	// tracked is true if readers can ask which records have changed.
 	tracked bool
+	// parent is true if a record may have snapshots; see followParents.
+	parent bool
 	// derive, if not nil, is called for every record that is added (n is 1) or removed (n is -1). It updates derived
 	// tables.
 	derive func(tx *transaction, rec *T, n int)
@@ -58,11 +60,11 @@ type anyTable interface {
 // tables are all tables, in the order of the snapshot.
 var tables = []anyTable{clusterTable, memberTable, tokenTable, configTable, certificateTable,
 	groupTable, projectTable, entityTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable{},
-	imageTable, imageFileTable, imageAliasTable, instanceTable, mainAudit, restrictedAudit}
+	imageTable, imageFileTable, imageAliasTable, instanceTable, snapshotTable, scheduleTable, mainAudit, restrictedAudit}
 
 func newDB() *memdb.MemDB {
 	schema := &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{}}
-	for _, t := range append([]anyTable{usageTable, allocationTable}, tables...) {
+	for _, t := range append([]anyTable{usageTable, allocationTable, snapshotTotalTable}, tables...) {
 		if indexed, ok := t.(interface{ schema() *memdb.TableSchema }); ok { // all but the logs
 			schema.Tables[t.tableName()] = indexed.schema()
 		}
@@ -155,6 +157,9 @@ func (t *table[T]) markChanged(tx *transaction, rec *T) {
 	tx.topics |= t.topic
 	if t.tracked {
 		tx.changed = append(tx.changed, t.indexes[0].key(rec))
+	}
+	if t.parent {
+		tx.parents = append(tx.parents, t.indexes[0].key(rec))
 	}
 }
 

@@ -18,6 +18,7 @@ const (
 	WarnMemberCertificate  = "Member certificate expires"
 	WarnClientCertificate  = "Client certificate expires"
 	WarnInstanceDeletion   = "Failed to delete instance"
+	WarnSchedule           = "Failed to create scheduled snapshot"
 	WarnSlow               = "Slow cluster member"
 	WarnImage              = "Unknown image"
 	WarnDiskFull           = "Disk full"

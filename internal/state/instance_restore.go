@@ -1,0 +1,49 @@
+package state
+
+import "incusd/api"
+
+// InstanceRestore is the body of "instance.restore", version 1. A restore is a rebuild whose new root volume is a clone of a
+// snapshot: the first command records that volume, the second swaps it in together with the settings, and
+// "instance.rebuild" ends or aborts the operation. The desired power state stays, so an interrupted restore leaves a running
+// instance running. The owner must have stopped the container before the second command.
+type InstanceRestore struct {
+	ID         string `json:"id"`
+	Generation uint64 `json:"generation,omitempty"`
+	// Spare is the ID of the new root volume.
+	Spare string `json:"spare"`
+	// Snapshot is the name of the snapshot, for the event, and Image the fingerprint that its files come from.
+	Snapshot string `json:"snapshot"`
+	Image    string `json:"image,omitempty"`
+	// Update has the new settings. Its ID and Generation are not used. The first command only checks it.
+	Update InstanceUpdate `json:"update"`
+	Switch bool           `json:"switch,omitempty"`
+}
+
+func applyInstanceRestore(tx *transaction, b *InstanceRestore) (any, error) {
+	old, err := tx.ownedInstance(b.ID, b.Generation)
+	if err != nil {
+		return nil, err
+	}
+	next, err := tx.updatedInstance(old, &b.Update)
+	if err != nil {
+		return nil, err
+	}
+	switch pending := old.Operation(); {
+	case !b.Switch && pending.Kind != "":
+		return nil, errInstanceBusy(pending.Kind)
+	case !b.Switch:
+		if err := checkKey("root file system ID", b.Spare); err != nil {
+			return nil, err
+		}
+		next = old.Clone()
+		tx.setPending(next, PendingOperation{Kind: OperationRebuild, Volume: b.Spare})
+	case pending != PendingOperation{Kind: OperationRebuild, Volume: b.Spare}:
+		return nil, api.Errorf(api.Conflict, "The restore was aborted").WithHint("repeat it")
+	default:
+		tx.setPending(next, PendingOperation{Kind: OperationRebuild, Volume: old.Root(), Final: true})
+		next.RootID, next.Image = b.Spare, b.Image
+		tx.emitInstance(next, "restored", map[string]any{"snapshot": b.Snapshot})
+	}
+	instanceTable.put(tx, next)
+	return nil, nil
+}

@@ -1,0 +1,341 @@
+package state
+
+import (
+	"cmp"
+	"time"
+
+	"incusd/api"
+)
+
+// SnapshotCreate is the body of "snapshot.create", version 1: a snapshot in the phase SnapshotCreating, with the parent's
+// current settings. Its result is the name.
+type SnapshotCreate struct {
+	ID         string `json:"id"`
+	Parent     string `json:"parent"`
+	Generation uint64 `json:"generation,omitempty"`
+	// Pattern is used if Name is empty; see View.NextSnapshotName.
+	Name      string    `json:"name,omitempty"`
+	Pattern   string    `json:"pattern,omitempty"`
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// Run is the time of a scheduled run, and LastRun the SnapshotSchedule.LastRun that it follows. The command is rejected
+	// with PreconditionFail if that has changed, or if another run is unsettled.
+	Run     time.Time `json:"run,omitzero"`
+	LastRun time.Time `json:"last_run,omitzero"`
+}
+
+func applySnapshotCreate(tx *transaction, b *SnapshotCreate) (any, error) {
+	p, err := tx.ownedParent(b.Parent, b.Generation)
+	if err != nil {
+		return nil, err
+	}
+	if !p.Ready {
+		return nil, errParentNotReady(p)
+	}
+	if !b.Run.IsZero() && !tx.isNextRun(p.ID, b.LastRun) {
+		return nil, refuse(api.PreconditionFail)
+	}
+	s := Snapshot{ID: b.ID, Name: b.Name, Phase: SnapshotCreating, CreatedAt: tx.now, ExpiresAt: b.ExpiresAt, Run: b.Run, Size: p.Size}
+	if s.Name == "" {
+		s.Name = nextSnapshotName(tx.Txn, p.ID, b.Pattern)
+	}
+	if i := p.Instance; i != nil {
+		s.Description, s.Config = i.Description, i.Config
+		s.Instance = &InstanceSnapshot{Architecture: i.Architecture, Ephemeral: i.Ephemeral, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image, LastUsedAt: i.LastUsedAt}
+	} else {
+		s.Description, s.Config = p.Volume.Description, p.Volume.Config
+	}
+	if err := tx.permitSnapshots(p.Project, p.Pool, p.Size, 1); err != nil {
+		return nil, err
+	}
+	// Another leader's clock may be slightly behind.
+	return s.Name, tx.insertSnapshot(p, s, time.Second)
+}
+
+// SnapshotAdd is the body of "snapshot.add", version 1: snapshots that were taken elsewhere, oldest first. Each has the phase
+// SnapshotCreating or, if the parent is still being created and takes them along when that fails, SnapshotCreated.
+type SnapshotAdd struct {
+	Parent     string     `json:"parent"`
+	Generation uint64     `json:"generation,omitempty"`
+	Snapshots  []Snapshot `json:"snapshots"`
+	// Recovered says that an administrator has found the data in the parent's pool, so the project's rules do not apply.
+	Recovered bool `json:"recovered,omitempty"`
+}
+
+func applySnapshotAdd(tx *transaction, b *SnapshotAdd) (any, error) {
+	p, err := tx.ownedParent(b.Parent, b.Generation)
+	if err != nil {
+		return nil, err
+	}
+	if p.Instance != nil && p.Instance.Phase == InstanceDeleting || p.Volume != nil && p.Volume.Deleting {
+		return nil, errParentNotReady(p)
+	}
+	if !b.Recovered {
+		if err := tx.permitSnapshots(p.Project, p.Pool, p.Size, len(b.Snapshots)); err != nil {
+			return nil, err
+		}
+	}
+	for _, s := range b.Snapshots {
+		if s.Phase != SnapshotCreating && s.Phase != SnapshotCreated || (s.Instance == nil) != (p.Instance == nil) {
+			return nil, badRequest("Snapshot %.80q does not fit %s", s.Name, p)
+		}
+		if s.Run, s.Size = (time.Time{}), p.Size; s.CreatedAt.IsZero() {
+			s.CreatedAt = tx.now
+		}
+		if err := tx.insertSnapshot(p, s, MaxSnapshots*time.Nanosecond); err != nil {
+			return nil, err
+		}
+		if b.Recovered {
+			tx.emitSnapshot(p, &s, "created", map[string]any{"recovered": true}, nil)
+		}
+	}
+	return nil, nil
+}
+
+func authorizeSnapshotAdd(tx *transaction, p *principal, body any) error {
+	if body.(*SnapshotAdd).Recovered {
+		return requireAdmin(tx, p, body)
+	}
+	// A client may create a volume, with its snapshots, in a project that it only inherits from.
+	return requireCreate(func(b *SnapshotAdd) (project, feature string) {
+		parent, _ := snapshotParent(tx.Txn, b.Parent)
+		return parent.Project, keyIf(parent.Volume != nil, FeatureVolumes)
+	})(tx, p, body)
+}
+
+// insertSnapshot validates and stores a new row. If its time is less than tolerance before that of the newest one, it is
+// moved right behind that, so that snapshots with the same time keep their order.
+func (tx *transaction) insertSnapshot(p SnapshotParent, s Snapshot, tolerance time.Duration) error {
+	s.Parent, s.Project, s.Pool, s.CreatedAt, s.ExpiresAt = p.ID, p.Project, p.Pool, s.CreatedAt.UTC(), s.ExpiresAt.UTC()
+	if err := checkKey("snapshot ID", s.ID); err != nil {
+		return err
+	}
+	if _, ok := snapshotTable.get(tx.Txn, primary, s.ID); ok {
+		return api.Errorf(api.Conflict, "There is a snapshot with the ID %s", s.ID)
+	}
+	if err := tx.checkSnapshotName(p, s.Name); err != nil {
+		return err
+	}
+	if err := checkTimes(s.CreatedAt, s.ExpiresAt); err != nil {
+		return err
+	}
+	if err := tx.checkSnapshotBounds(p, 1, s.rowBytes()); err != nil {
+		return err
+	}
+	newest, err := tx.Last(snapshotTable.name, "age_prefix", p.ID+separator)
+	must(err)
+	if last, ok := newest.(*Snapshot); ok && !s.CreatedAt.After(last.CreatedAt) && last.CreatedAt.Sub(s.CreatedAt) < tolerance {
+		s.CreatedAt = last.CreatedAt.Add(time.Nanosecond)
+	}
+	snapshotTable.put(tx, &s)
+	return nil
+}
+
+func (tx *transaction) checkSnapshotName(p SnapshotParent, name string) error {
+	if err := api.ValidateSnapshotName(name); err != nil {
+		return err
+	}
+	if _, taken := snapshotNamed(tx.Txn, p.ID, name); !taken {
+		return nil
+	}
+	err := api.Errorf(api.Conflict, "Name '%s/%s' already in use", p.Name, name)
+	if p.Volume != nil {
+		err = api.Errorf(api.Conflict, "Snapshot %q already in use", name)
+	}
+	return err.WithHint("choose another name, or delete that snapshot first")
+}
+
+// checkTimes rejects a time that JSON cannot encode in every zone.
+func checkTimes(times ...time.Time) error {
+	for _, t := range times {
+		if year := t.UTC().Year(); year < 1 || year > maxYear {
+			return api.Errorf(api.BadRequest, "The year %d is out of range", year).WithHint("use a date up to the year %d, or none", maxYear)
+		}
+	}
+	return nil
+}
+
+// SnapshotSettle is the body of "snapshot.settle", version 1: the parent's member has written a snapshot's data or, with
+// Gone, has none of it. The command is idempotent.
+type SnapshotSettle struct {
+	ID         string `json:"id"`
+	Generation uint64 `json:"generation,omitempty"`
+	// Gone drops the row. It is rejected with Conflict for a complete snapshot.
+	Gone bool `json:"gone,omitempty"`
+	// By is the requestor of the creation, for its event.
+	By *api.EventRequestor `json:"by,omitempty"`
+}
+
+func applySnapshotSettle(tx *transaction, b *SnapshotSettle) (any, error) {
+	s, ok := snapshotTable.get(tx.Txn, primary, b.ID)
+	switch {
+	case !ok && b.Gone:
+		return nil, nil
+	case !ok:
+		return nil, errSnapshotNotFound()
+	}
+	p, err := tx.ownedParent(s.Parent, b.Generation)
+	switch {
+	case err != nil:
+		return nil, err
+	case b.Gone && s.Phase == SnapshotCreated:
+		return nil, api.Errorf(api.Conflict, "Snapshot %q is not being deleted", s.Name)
+	case b.Gone:
+		snapshotTable.drop(tx, s)
+	case s.Phase == SnapshotDeleting:
+		return nil, api.Errorf(api.Conflict, "Snapshot %q is being deleted", s.Name)
+	case s.Phase == SnapshotCreating:
+		next := *s
+		next.Phase = SnapshotCreated
+		snapshotTable.put(tx, &next)
+		tx.recordRun(s)
+		tx.emitSnapshot(p, s, "created", nil, b.By)
+	}
+	return nil, nil
+}
+
+// SnapshotDelete is the body of "snapshot.delete", version 1. It frees the name; "snapshot.settle" drops the row. The command
+// is idempotent.
+type SnapshotDelete struct {
+	ID         string `json:"id"`
+	Generation uint64 `json:"generation,omitempty"`
+	// Expired makes the command fail with PreconditionFail unless the snapshot has expired by the leader's clock, too.
+	Expired bool `json:"expired,omitempty"`
+}
+
+func applySnapshotDelete(tx *transaction, b *SnapshotDelete) (any, error) {
+	s, ok := snapshotTable.get(tx.Txn, primary, b.ID)
+	if !ok {
+		return nil, errSnapshotNotFound()
+	}
+	p, err := tx.ownedParent(s.Parent, b.Generation)
+	switch {
+	case err != nil:
+		return nil, err
+	case b.Expired && (s.ExpiresAt.IsZero() || s.ExpiresAt.After(tx.now)):
+		return nil, refuse(api.PreconditionFail)
+	case s.Phase == SnapshotCreated:
+		tx.emitSnapshot(p, s, "deleted", nil, nil)
+	}
+	next := *s
+	next.Phase = SnapshotDeleting
+	snapshotTable.put(tx, &next)
+	return nil, nil
+}
+
+// SnapshotRename is the body of "snapshot.rename", version 1. It touches no data, so any member may propose it.
+type SnapshotRename struct {
+	ID   string `json:"id"`
+	Name string `json:"name"`
+}
+
+func applySnapshotRename(tx *transaction, b *SnapshotRename) (any, error) {
+	p, s, err := tx.editableSnapshot(b.ID)
+	if err != nil {
+		return nil, err
+	}
+	if err := tx.checkSnapshotName(p, b.Name); err != nil {
+		return nil, err
+	}
+	former := s.Name
+	s.Name = b.Name
+	snapshotTable.put(tx, s)
+	tx.emitSnapshot(p, s, "renamed", map[string]any{"old_name": former}, nil)
+	return nil, nil
+}
+
+// SnapshotUpdate is the body of "snapshot.update", version 1. It touches no data, so any member may propose it.
+type SnapshotUpdate struct {
+	ID string `json:"id"`
+	// Expect is Snapshot.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has changed.
+	Expect      string    `json:"expect"`
+	Description string    `json:"description,omitempty"`
+	ExpiresAt   time.Time `json:"expires_at,omitzero"`
+}
+
+// Hash is a SHA-256 of what "snapshot.update" writes, in hex.
+func (s *Snapshot) Hash() string { return hashOf(s.Description, s.ExpiresAt) }
+
+func applySnapshotUpdate(tx *transaction, b *SnapshotUpdate) (any, error) {
+	p, s, err := tx.editableSnapshot(b.ID)
+	if err != nil {
+		return nil, err
+	}
+	if b.Expect != s.Hash() {
+		return nil, refuse(api.PreconditionFail)
+	}
+	if err := checkTimes(b.ExpiresAt); err != nil {
+		return nil, err
+	}
+	if growth := len(b.Description) - len(s.Description); growth > 0 {
+		if err := cmp.Or(checkGlobal(b.Description, nil), tx.checkSnapshotBounds(p, 0, growth)); err != nil {
+			return nil, err
+		}
+	}
+	s.Description, s.ExpiresAt = b.Description, b.ExpiresAt.UTC()
+	snapshotTable.put(tx, s)
+	tx.emitSnapshot(p, s, "updated", nil, nil)
+	return nil, nil
+}
+
+// editableSnapshot returns a shallow copy of a complete snapshot of a complete parent.
+func (tx *transaction) editableSnapshot(id string) (SnapshotParent, *Snapshot, error) {
+	s, ok := snapshotTable.get(tx.Txn, primary, id)
+	if !ok || s.Phase != SnapshotCreated {
+		return SnapshotParent{}, nil, errSnapshotNotFound()
+	}
+	p, _ := snapshotParent(tx.Txn, s.Parent)
+	if !p.Ready {
+		return p, nil, errParentNotReady(p)
+	}
+	next := *s
+	return p, &next, nil
+}
+
+// ownedParent returns a parent, in any phase, for a command of the member that has its data.
+func (tx *transaction) ownedParent(id string, generation uint64) (SnapshotParent, error) {
+	p, ok := snapshotParent(tx.Txn, id)
+	switch {
+	case !ok:
+		return p, api.Errorf(api.NotFound, "The instance or volume no longer exists")
+	case p.Instance != nil:
+		return p, tx.checkInstanceOwner(p.Instance, generation)
+	case tx.cmd.Origin != "" && tx.cmd.Origin != p.MemberID:
+		return p, api.Errorf(api.NotOwner, "Volume %q belongs to another cluster member", p.Name)
+	}
+	return p, nil
+}
+
+func errSnapshotNotFound() error { return api.Errorf(api.NotFound, "Snapshot not found") }
+
+func errParentNotReady(p SnapshotParent) error {
+	return api.Errorf(api.Conflict, "The %s is being created or deleted", p).WithHint("see incus operation list; try again when that has ended")
+}
+
+// projectOfParent returns the project of an instance or a volume; "" if there is none with that ID.
+func (tx *transaction) projectOfParent(id string) string {
+	return cmp.Or(tx.projectOfInstance(id), tx.projectOfEntity(id))
+}
+
+// projectOfSnapshot returns the project of a snapshot; "" if there is no such snapshot.
+func (tx *transaction) projectOfSnapshot(id string) string {
+	if s, ok := snapshotTable.get(tx.Txn, primary, id); ok {
+		return s.Project
+	}
+	return ""
+}
+
+// SnapshotBatches distributes complete snapshots over copies of body that each fit into a command.
+func SnapshotBatches(body SnapshotAdd, snapshots []Snapshot) (batches []SnapshotAdd) {
+	const rowOverhead, escaped = 1024, 6 // bytes of JSON for the fixed fields, and at most for one byte of text
+	room := 0
+	for _, s := range snapshots {
+		size := rowOverhead + escaped*s.rowBytes()
+		if room -= size; room < 0 {
+			batches, room = append(batches, body), MaxCommand/2-size
+		}
+		s.Phase = SnapshotCreated
+		last := &batches[len(batches)-1]
+		last.Snapshots = append(last.Snapshots, s)
+	}
+	return batches
+}
