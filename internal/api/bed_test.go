@@ -33,6 +33,7 @@ import (
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
 	"incusd/internal/resources"
+	"incusd/internal/snapshots"
 	"incusd/internal/state"
 	"incusd/internal/storage"
 	"incusd/internal/tokens"
@@ -313,12 +314,14 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	b.imageDir = t.TempDir()
 	pictures := images.New(images.Config{Dir: b.imageDir, DatabaseDir: t.TempDir(), Store: b.store, Peer: b.peer, Now: b.now, Log: slog.New(slog.DiscardHandler)})
 	doctor := doctor.New(doctor.Config{ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, Peer: b.peer, Now: b.now})
+	pool := func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil }
+	snaps := snapshots.New(snapshots.Config{Store: b.store, Volumes: b.machine, Pool: pool, Now: b.now, Log: slog.New(slog.DiscardHandler)})
 	b.server = New(Config{
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(),
 		Instances: InstancesOf(instances.NewService(instances.Config{
 			Records: b.machine, Store: b.store, Runtime: b.machine, Volumes: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64", Now: b.now, Log: slog.New(slog.DiscardHandler),
-			Pool: func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil },
+			Pool: pool, Snapshots: snaps,
 		})),
 		Entities: withEntities(t, b), StorageDrivers: fakeDrivers{}.Supported,
 		Resources: func() (*api.Resources, error) { return &api.Resources{CPU: api.ResourcesCPU{Total: 2}}, nil },

@@ -38,6 +38,7 @@ func (d *Daemon) catalogAPI() restapi.Catalog {
 // replicaSwapped wakes the loops that watch the old replica.
 func (d *Daemon) replicaSwapped() {
 	d.instances.TriggerReconcile()
+	d.snapshots.Trigger()
 	if d.catalog != nil {
 		d.catalog.Trigger()
 	}

@@ -41,6 +41,7 @@ import (
 	"incusd/internal/replica"
 	"incusd/internal/resources"
 	"incusd/internal/settings"
+	"incusd/internal/snapshots"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
@@ -160,6 +161,7 @@ type Daemon struct {
 	builder   *entities.Builder
 	images    *images.Service
 	instances *instances.Service
+	snapshots *snapshots.Service
 	catalog   *catalog.Service // nil with injected storage drivers
 	guest     *guest.Server    // nil where no container can ask
 	lxc       string           // the version of LXC on this machine; "" if it has none
@@ -258,6 +260,7 @@ func (d *Daemon) start() error {
 	d.serveGuests()
 	d.wg.Go(func() { d.host.Run(d.ctx) })
 	d.wg.Go(func() { d.instances.Run(d.ctx) })
+	d.wg.Go(func() { d.snapshots.Run(d.ctx, snapshots.Takers{}) })
 	d.replica.Start()
 	d.wg.Go(d.becomeReady)
 	return nil

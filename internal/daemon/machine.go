@@ -15,6 +15,7 @@ import (
 	"incusd/internal/network"
 	"incusd/internal/resources"
 	"incusd/internal/runtime"
+	"incusd/internal/snapshots"
 	"incusd/internal/storage"
 )
 
@@ -56,10 +57,11 @@ func (d *Daemon) openMachine() {
 		Dir: d.cfg.Paths.images(), DatabaseDir: d.cfg.Paths.database(), Store: d.current, Peer: d.peers.To, Unpacked: unpacked, Now: d.cfg.Now, Log: d.log,
 		Architectures: resources.Architectures(), Agent: "Incus " + api.Version + " (Linux; " + resources.Architecture() + ")",
 	})
+	pool := func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) }
+	d.snapshots = snapshots.New(snapshots.Config{Store: d.current, Volumes: d.cfg.Volumes, Pool: pool, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint})
 	d.instances = instances.NewService(instances.Config{
 		Store: d.current, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
-		Pool:        func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) },
-		AttachAudit: d.audit.Attach, Records: d.local,
+		Pool: pool, Snapshots: d.snapshots, AttachAudit: d.audit.Attach, Records: d.local,
 		GuestDir: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 	d.applier = entities.NewApplier(d.current, d.machine, d.local.ReplicaIDs, d.cfg.Now, d.log)

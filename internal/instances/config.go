@@ -13,6 +13,7 @@ import (
 	"incusd/internal/network"
 	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
+	"incusd/internal/snapshots"
 	"incusd/internal/state"
 	"incusd/internal/storage"
 )
@@ -65,6 +66,7 @@ type Runtime interface {
 
 // Volumes manages volumes on this member's pools; *storage.Manager implements it.
 type Volumes interface {
+	snapshots.Volumes
 	CheckAvailable(ctx context.Context, p storage.Pool) error
 	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
@@ -73,7 +75,6 @@ type Volumes interface {
 	ReceiveVolume(ctx context.Context, p storage.Pool, v storage.Volume, from io.Reader) error
 	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)
 	ResizeVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
-	DeleteVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 	VolumeUsage(ctx context.Context, p storage.Pool, v storage.Volume) (used, total int64, err error)
 }
 
@@ -97,12 +98,13 @@ type NICs interface {
 
 // Config has the dependencies of a Service. All but AttachAudit, GuestDir and Failpoint are required.
 type Config struct {
-	Store   Store
-	Runtime Runtime
-	Volumes Volumes
-	Records Records
-	Images  Images
-	NICs    NICs
+	Store     Store
+	Runtime   Runtime
+	Volumes   Volumes
+	Snapshots *snapshots.Service
+	Records   Records
+	Images    Images
+	NICs      NICs
 	// Peer returns the transport to another member.
 	Peer func(*state.Member) http.RoundTripper
 	// Pool returns a storage pool with this member's configuration.

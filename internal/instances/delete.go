@@ -132,6 +132,9 @@ func (r *runner) purge(ctx context.Context, i *state.Instance) error {
 	if err != nil {
 		return err
 	}
+	if err := r.cfg.Snapshots.Purge(ctx, i.ID); err != nil {
+		return err
+	}
 	if err := r.deleteVolumes(ctx, view.View, i, i.Operation().Volume, i.Root()); err != nil {
 		return err
 	}

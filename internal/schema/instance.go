@@ -1,9 +1,11 @@
 package schema
 
 import (
+	"errors"
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/snapshots/policy"
 	"incusd/internal/support"
 )
 
@@ -88,7 +90,7 @@ var instanceKeys = with(
 	limited(support.NoSnapshots, rules{
 		"snapshots.expiry":           expiry,
 		"snapshots.expiry.manual":    expiry,
-		"snapshots.pattern":          anything,
+		"snapshots.pattern":          policy.CheckPattern,
 		"snapshots.schedule":         schedule,
 		"snapshots.schedule.stopped": boolean,
 	}),
@@ -221,7 +223,11 @@ func CheckSnapshots(prefix string, before, after map[string]string) error {
 		if !ok || !known || !strings.HasPrefix(option, "snapshots.") {
 			continue
 		}
-		if err := judge.of(after[key]); err != nil {
+		err := judge.of(after[key])
+		if parsed, _ := policy.ParseSchedule(after[key], ""); option == "snapshots.schedule" && parsed.Startup {
+			err = errors.New("@startup applies only to instances")
+		}
+		if err != nil {
 			return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: %v", key, err).
 				WithHint("correct the value, or set an empty value to unset the key")
 		}

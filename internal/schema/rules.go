@@ -17,6 +17,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config"
+	"incusd/internal/snapshots/policy"
 )
 
 // A rule checks a value that is not empty. Its error says why the value is refused, in the words of the protocol if it
@@ -362,62 +363,9 @@ func width(ids string) uint64 {
 	return last - first
 }
 
-// cronField is the form of one of the five parts of a time table: numbers, names, ranges, steps and lists of these.
-var cronField = regexp.MustCompile(`^(\*|[0-9A-Za-z]+(-[0-9A-Za-z]+)?)(/[1-9][0-9]*)?(,(\*|[0-9A-Za-z]+(-[0-9A-Za-z]+)?)(/[1-9][0-9]*)?)*$`)
-
-var cronWords = []string{"@hourly", "@daily", "@midnight", "@weekly", "@monthly", "@annually", "@yearly", "@startup", "@never"}
-
-// cronFields has the five parts in order: minute, hour, day, month, day of the week.
-var cronFields = [5]struct {
-	low, high int
-	words     string // names that stand for numbers
-	marks     string // that may stand behind a number or alone: L for the last, W for a working day
-}{
-	{0, 59, "", ""},
-	{0, 23, "", ""},
-	{1, 31, "", "LW"},
-	{1, 12, "JAN FEB MAR APR MAY JUN JUL AUG SEP OCT NOV DEC", ""},
-	{0, 7, "SUN MON TUE WED THU FRI SAT", "L"},
-}
-
-// inCronField reports whether the numbers and names of a field are valid in part i of a time table.
-func inCronField(i int, field string) bool {
-	if !cronField.MatchString(field) {
-		return false
-	}
-	known := cronFields[i]
-	for part := range strings.SplitSeq(strings.ToUpper(field), ",") {
-		times, _, _ := strings.Cut(part, "/")
-		for time := range strings.SplitSeq(times, "-") {
-			digits := strings.TrimRight(time, known.marks)
-			if time == "*" || digits == "" || slices.Contains(strings.Fields(known.words), time) {
-				continue
-			}
-			if n, err := strconv.Atoi(digits); err != nil || n < known.low || n > known.high {
-				return false
-			}
-		}
-	}
-	return true
-}
-
-// schedule accepts time tables as cron has them. Several have a comma and a blank between them.
 func schedule(value string) error {
-	for part := range strings.SplitSeq(value, ", ") {
-		part = strings.TrimSpace(part)
-		if slices.Contains(cronWords, strings.ToLower(part)) {
-			continue
-		}
-		fields := strings.Fields(part)
-		ok := len(fields) == len(cronFields)
-		for i := 0; ok && i < len(fields); i++ {
-			ok = inCronField(i, fields[i])
-		}
-		if !ok {
-			return fmt.Errorf("Error parsing cron expr: %s", part)
-		}
-	}
-	return nil
+	_, err := policy.ParseSchedule(value, "")
+	return err
 }
 
 var macAddress = regexp.MustCompile(`^[0-9a-fA-F]{2}(:[0-9a-fA-F]{2}){5}$`)

@@ -1,0 +1,114 @@
+package snapshots
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/state"
+)
+
+// retryInterval is the delay before a pass is repeated that found no store or no quorum.
+const retryInterval = 5 * time.Second
+
+// A Taker takes a snapshot of the instance or volume with an ID, and passes req to Create.
+type Taker func(ctx context.Context, parent string, req Request) error
+
+// Takers take the scheduled snapshots. Schedules of a kind without one are ignored.
+type Takers struct{ Instance, Volume Taker }
+
+// Run takes scheduled snapshots, deletes expired ones, and finishes interrupted creations and deletions until ctx ends. It
+// looks at the start of each minute.
+func (s *Service) Run(ctx context.Context, takers Takers) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	sched := scheduler{Service: s, takers: takers, tasks: &tasks, slots: make(chan struct{}, parallelism)}
+	logged := map[string]string{}
+	for ctx.Err() == nil {
+		now := s.now()
+		next := time.Now().Add(now.Truncate(time.Minute).Add(time.Minute).Sub(now))
+		if view, ok := s.viewForPass(ctx); !ok {
+			next = time.Now().Add(retryInterval)
+		} else if view != nil {
+			logged = s.sweep(ctx, view, logged)
+			sched.pass(ctx, s.cfg.Store.Local().View)
+		}
+		select {
+		case <-time.After(time.Until(next)):
+		case <-s.wake:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// viewForPass returns a linearizable view, or nil if this member's replica shows nothing to do.
+func (s *Service) viewForPass(ctx context.Context) (view *state.View, ok bool) {
+	local := s.cfg.Store.Local()
+	if local == nil {
+		return nil, false
+	}
+	if len(local.SnapshotSchedules())+len(local.UnsettledSnapshots(""))+len(local.ExpiredSnapshots(s.now()))+len(local.OpenWarnings(state.WarnSchedule)) == 0 && s.isIdle() {
+		return nil, true
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*retryInterval)
+	defer cancel()
+	read, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return nil, false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.synced = true
+	return read.View, true
+}
+
+// isIdle reports whether the replica has caught up since the start, and no run is in progress or has failed.
+func (s *Service) isIdle() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.synced && len(s.runs) == 0
+}
+
+// sweep settles and expires this member's snapshots. It returns the failures by snapshot ID, and logs those that differ
+// from logged.
+func (s *Service) sweep(ctx context.Context, view *state.View, logged map[string]string) map[string]string {
+	failures := map[string]string{}
+	for _, snap := range append(view.UnsettledSnapshots(""), view.ExpiredSnapshots(s.now())...) {
+		parent, _ := view.SnapshotParent(snap.Parent)
+		if parent.MemberID != s.cfg.Store.ID() || !parent.Ready || ctx.Err() != nil {
+			continue
+		}
+		err := s.settle(ctx, parent, snap)
+		if err == nil || ctx.Err() != nil || errors.Is(err, api.PreconditionFail) || errors.Is(err, api.NotFound) {
+			continue
+		}
+		if failures[snap.ID] = err.Error(); logged[snap.ID] != err.Error() {
+			s.cfg.Log.Warn("snapshot cleanup failed; retrying", "parent", parent.Name, "project", parent.Project, "snapshot", snap.Name, "err", err)
+		}
+	}
+	return failures
+}
+
+// settle deletes an expired snapshot, or finishes the creation or deletion of one that no request is working on.
+func (s *Service) settle(ctx context.Context, parent state.SnapshotParent, snap *state.Snapshot) error {
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+	defer cancel()
+	switch {
+	case snap.Phase == state.SnapshotCreated:
+		return s.delete(ctx, parent, state.SnapshotDelete{ID: snap.ID, Generation: parent.Generation, Expired: true}, nil)
+	case s.Pinned(parent.ID):
+		return nil
+	case snap.Phase == state.SnapshotDeleting:
+		return s.remove(ctx, parent, snap.ID)
+	}
+	complete, err := s.hasData(ctx, snap)
+	switch {
+	case err != nil:
+		return err
+	case complete:
+		return s.propose(ctx, state.KindSnapshotSettle, state.SnapshotSettle{ID: snap.ID, Generation: parent.Generation}, nil)
+	}
+	return s.remove(ctx, parent, snap.ID)
+}
