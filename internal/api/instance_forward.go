@@ -57,6 +57,13 @@ func onOwner(forward func(*Server, *call, *state.Member) reply, handle instanceH
 		if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
 			return forward(s, c, m), err
 		}
+		return handle(s, c, view, i)
+	}
+}
+
+// quorumOrLocal wraps a handler that opens an instance's root volume.
+func quorumOrLocal(handle instanceHandler) instanceHandler {
+	return func(s *Server, c *call, view *raftstore.View, i *state.Instance) (reply, error) {
 		if err := s.confirmUnlessLocal(c, view); err != nil {
 			return reply{}, err
 		}
@@ -64,8 +71,8 @@ func onOwner(forward func(*Server, *call, *state.Member) reply, handle instanceH
 	}
 }
 
-// confirmUnlessLocal refuses access to a container from a stale view, in which the client may have permissions that it has
-// lost. The unix socket needs no confirmation.
+// confirmUnlessLocal refuses a request from a stale view, in which the client may have permissions that it has lost. The
+// unix socket needs no confirmation.
 func (s *Server) confirmUnlessLocal(c *call, view *raftstore.View) error {
 	if view.Stale == nil || c.caller.kind == UnixSocket {
 		return nil
@@ -73,7 +80,7 @@ func (s *Server) confirmUnlessLocal(c *call, view *raftstore.View) error {
 	current, err := s.read(c.Context())
 	if errors.Is(err, api.NoQuorum) {
 		return api.Errorf(api.NoQuorum, "%s", api.AsError(err).Message).
-			WithHint("without a quorum, an instance can be managed only on its own host, through the unix socket")
+			WithHint("without a quorum, an instance's files are available only on its own host, through the unix socket")
 	}
 	if err == nil && !c.caller.staysAs(current, s.cfg.Now()) {
 		err = notAnyMore()
