@@ -1,6 +1,7 @@
 package clustertest_test
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,10 +9,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/clustertest"
+	"incusd/internal/raftstore"
 )
 
 // An actionLog records the starts and stops of a server's containers, by instance name.
@@ -20,17 +23,19 @@ type actionLog struct {
 	mu      sync.Mutex
 	entries []string
 	fail    map[string]bool // such as "start c1"
+	// created is the view after the last create. A starting daemon can act before the server has a view.
+	created *raftstore.View
 }
 
 func newActionLog(s *clustertest.Server) *actionLog {
-	d := &actionLog{s: s, fail: map[string]bool{}}
+	d := &actionLog{s: s, fail: map[string]bool{}, created: s.View()}
 	s.Containers.FailOn(func(action, id string) error {
-		name := id
-		if i, ok := s.View().Instance(id); ok {
-			name = i.Name
-		}
+		name, view := id, s.View()
 		d.mu.Lock()
 		defer d.mu.Unlock()
+		if i, ok := cmp.Or(view, d.created).Instance(id); ok {
+			name = i.Name
+		}
 		d.entries = append(d.entries, action+" "+name)
 		if d.fail[action+" "+name] {
 			return errors.New("it does not want to")
@@ -76,6 +81,10 @@ func (d *actionLog) create(c *clustertest.Cluster, name string, start bool, conf
 	if err := d.s.Run(c.Context(), "POST", "/1.0/instances", post); err != nil {
 		c.T.Fatal(err)
 	}
+	view := d.s.View()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.created = view
 }
 
 func (d *actionLog) power(c *clustertest.Cluster, name string, put api.InstanceStatePut) error {
@@ -404,5 +413,39 @@ func TestBootDelayHoldsOnlyItsProjectAndEndsWithItsInstance(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Eventually("the delay ends", func() error { return runs(s, "next", "other") })
+	})
+}
+
+func TestLaunchWhoseStartFailsLeavesAStoppedInstance(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := withContainers(t, 1, unprepared)
+		s := c.Servers()[0]
+		s.Containers.FailOn(func(action, _ string) error {
+			if action == "start" {
+				return errors.New("no init")
+			}
+			return nil
+		})
+		if err := s.Run(c.Context(), "POST", "/1.0/instances", emptyInstance("c1")); err == nil {
+			t.Fatal("the launch succeeded")
+		}
+		if i, ok := s.View().InstanceNamed("default", "c1"); !ok || i.Running {
+			t.Fatalf("want a stopped instance, got %+v", i)
+		}
+	})
+}
+
+func TestLaunchTakesThreeLogEntries(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := withContainers(t, 1, unprepared)
+		s := c.Servers()[0]
+		synctest.Wait()
+		before := s.View().Index()
+		if err := s.Run(c.Context(), "POST", "/1.0/instances", emptyInstance("c1")); err != nil {
+			t.Fatal(err)
+		}
+		if entries := s.View().Index() - before; entries != 3 {
+			t.Errorf("the launch took %d entries", entries)
+		}
 	})
 }

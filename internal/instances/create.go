@@ -45,16 +45,26 @@ type populateFunc func(i *state.Instance) error
 
 // create creates an instance from its draft, and starts it if asked to.
 func (s *Service) create(ctx context.Context, i *state.Instance, start bool, by *api.EventRequestor, populate populateFunc) error {
-	err := s.runners.do(ctx, i.ID, opCreate, func(r *runner) error { return r.create(ctx, i, by, populate) })
-	if err != nil || !start {
-		return err
+	settle := state.InstanceSettle{ID: i.ID}
+	if view := s.cfg.Store.Local(); start && view != nil && view.CommandVersion() >= 3 { // what recordStart would propose
+		settle.Start, settle.Config = true, map[string]string{"volatile.idmap.current": i.Config["volatile.idmap.next"]}
 	}
-	return s.start(ctx, i.ID, by)
+	return s.runners.do(ctx, i.ID, opCreate, func(r *runner) error {
+		if err := r.create(ctx, i, settle, by, populate); err != nil || !start {
+			return err
+		}
+		r.continueAs(opStart)
+		err := r.handleStart(ctx, by)
+		if err != nil && settle.Start {
+			return errors.Join(err, r.rollBackStart(ctx, i))
+		}
+		return err
+	})
 }
 
 // create records an instance, creates its root volume, and marks it complete. The reconciler deletes what a crash or a
 // failed cleanup leaves.
-func (r *runner) create(ctx context.Context, i *state.Instance, by *api.EventRequestor, populate populateFunc) error {
+func (r *runner) create(ctx context.Context, i *state.Instance, settle state.InstanceSettle, by *api.EventRequestor, populate populateFunc) error {
 	r.cleanup, r.powerDecided = cleanup{unplugged: true, thawed: true}, true // nothing is left to find out
 	if err := r.propose(ctx, state.KindInstanceCreate, state.InstanceCreate{Instance: *i}, by); err != nil {
 		return fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol
@@ -64,7 +74,7 @@ func (r *runner) create(ctx context.Context, i *state.Instance, by *api.EventReq
 		err = r.populate(i, populate)
 	}
 	if err == nil {
-		err = r.propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: i.ID}, nil)
+		err = r.propose(ctx, state.KindInstanceSettle, settle, nil)
 	}
 	if err == nil {
 		return r.failpoint(PointCreated)

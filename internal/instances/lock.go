@@ -112,6 +112,14 @@ func (s *runnerSet) release(r *runner, result error) {
 	s.unlock(r, result)
 }
 
+// continueAs ends the operation that holds the lock, and passes the lock to a new one before anything else can take it.
+func (r *runner) continueAs(name string) {
+	r.set.mu.Lock()
+	defer r.set.mu.Unlock()
+	close(r.op.done)
+	r.op = newOperation(name)
+}
+
 // do runs f as a user's request, after any background operation. During another request it fails with api.Conflict,
 // except that a second start, stop, restart or delete shares the result of the first.
 func (s *runnerSet) do(ctx context.Context, id, name string, f func(r *runner) error) error {

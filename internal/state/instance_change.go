@@ -289,6 +289,15 @@ type InstanceSettle struct {
 	// Image is the fingerprint that the instance was created from, and Config has keys that were assigned meanwhile.
 	Image  string            `json:"image,omitempty"`
 	Config map[string]string `json:"config,omitempty"`
+	// Start also sets the desired state to running, which saves a launch one log entry. Command version 3 introduced it.
+	Start bool `json:"start,omitempty"`
+}
+
+func (b *InstanceSettle) requiredVersion() int {
+	if b.Start {
+		return 3
+	}
+	return neededForGeneration(b.Generation)
 }
 
 func applyInstanceSettle(tx *transaction, b *InstanceSettle) (any, error) {
@@ -313,7 +322,7 @@ func applyInstanceSettle(tx *transaction, b *InstanceSettle) (any, error) {
 		return nil, api.Errorf(api.Conflict, "The instance is being deleted")
 	}
 	i = i.Clone()
-	i.Phase = InstanceCreated
+	i.Phase, i.Running = InstanceCreated, i.Running || b.Start
 	if b.Image != "" {
 		i.Image = b.Image
 	}

@@ -133,4 +133,3 @@ func neededForGeneration(generation uint64) int {
 
 func (b *InstanceUpdate) requiredVersion() int { return neededForGeneration(b.Generation) }
 func (b *InstanceRename) requiredVersion() int { return neededForGeneration(b.Generation) }
-func (b *InstanceSettle) requiredVersion() int { return neededForGeneration(b.Generation) }
