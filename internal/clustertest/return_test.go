@@ -178,7 +178,7 @@ func TestReturnSurvivesACrashAtEachStep(t *testing.T) {
 	}
 }
 
-func TestForciblyRemovedServerReturnsAndKeepsWhatTheClusterLacks(t *testing.T) {
+func TestForciblyRemovedServerReturnsAndKeepsUnknownResources(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c, m1, m2, _ := withInstanceOnM2(t, unprepared)
 		forbidLosses(m2)
@@ -242,6 +242,9 @@ func TestMemberThatARestoreDroppedIsReportedUntilItIsRemoved(t *testing.T) {
 		var i api.Instance
 		if err := s.Do(c.Context(), "GET", "/1.0/instances/c1", nil, &i); err != nil || i.Location != "m2" || !slices.Equal(awaited(), []string{"m2", "m3"}) {
 			t.Errorf("c1 is on %q (%v); the doctor awaits %v", i.Location, err, awaited())
+		}
+		if err := s.Do(c.Context(), "DELETE", "/1.0/storage-pools/local/volumes/custom/v1", nil, nil); err != nil {
+			t.Errorf("deletion of an awaited member's volume: %v", err)
 		}
 		if err := s.Do(c.Context(), "DELETE", "/1.0/cluster/members/m2", nil, nil); !errors.Is(err, api.InUse) {
 			t.Errorf("removal without force: %v", err)

@@ -261,10 +261,14 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 		tx.joinEntities(m.ID, nil)
 	}
 	for _, gone := range membersIn(tx.Txn, MemberActive) {
-		if m.CommandVersion >= 3 && gone.Name != m.Name {
-			tx.awaitMember(gone)
-		} else {
+		switch {
+		case m.CommandVersion < 3:
 			tx.dropMember(gone, "")
+		case gone.Name != m.Name:
+			tx.awaitMember(gone)
+		default:
+			tx.dropMember(gone, "")
+			tx.dropInstances(gone.ID) // those that were being created or deleted; see awaitMember
 		}
 	}
 	c.Restored = m.CommandVersion >= 3
