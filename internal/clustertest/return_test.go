@@ -47,6 +47,16 @@ var disasters = map[string]func(c *clustertest.Cluster, m1, m2, m3 *clustertest.
 		c.Eventually("m2 is fenced", func() error { return wantReason(set(m2, "user.y", "1"), api.MemberFenced) })
 		return m1
 	},
+	"split brain": func(c *clustertest.Cluster, m1, m2, m3 *clustertest.Server) *clustertest.Server {
+		c.RequireConverged()
+		m1.Kill()
+		m3.Kill()
+		c.Net.Isolate("m2", "m1")
+		recoverOn(c, m2)
+		recoverOn(c, m1)
+		c.Net.Heal()
+		return m1
+	},
 	"restore": func(c *clustertest.Cluster, m1, m2, m3 *clustertest.Server) *clustertest.Server {
 		restored := restoreWithout(c, m1, m2, m3)
 		m2.MustStart()
