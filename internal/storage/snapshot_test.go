@@ -1,9 +1,7 @@
 package storage
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -166,50 +164,5 @@ func requireNested(t *testing.T, dir string) {
 			t.Errorf("%s: read-only %v, %v", path, readOnly, err)
 		}
 		subvolume.Close()
-	}
-}
-
-// BenchmarkSnapshot reports the mean time of ten snapshots, after 5 and after 995 others, and that of a restore.
-func BenchmarkSnapshot(b *testing.B) {
-	for name, size := range map[string]string{"plain": "", "quota": "1GiB"} {
-		b.Run(name, func(b *testing.B) {
-			ctx, m := context.Background(), New(Config{Dir: b.TempDir()})
-			p := Pool{ID: "1", Name: "pool", Driver: "btrfs", Config: map[string]string{"size": "4GiB"}}
-			check := func(err error) {
-				if err != nil {
-					b.Fatal(err)
-				}
-			}
-			_, err := m.CreatePool(ctx, p)
-			check(err)
-			defer func() { check(deleteWithVolumes(m, p)) }()
-			v := sized(ContainerVolume("1"), size)
-			check(m.CreateVolume(ctx, p, v, richTree))
-			rootfs := filepath.Join(v.pathIn(m.host.mountpoint(p)), "rootfs")
-			for n := range 5000 {
-				check(os.WriteFile(filepath.Join(rootfs, fmt.Sprint(n)), make([]byte, 4096), 0o644))
-			}
-			taken := 0
-			snapshot := func(int) {
-				taken++
-				check(os.WriteFile(filepath.Join(rootfs, fmt.Sprint(taken)), []byte("changed"), 0o644))
-				check(m.CreateSnapshot(ctx, p, v, fmt.Sprint(taken)))
-			}
-			restore := func(n int) {
-				check(m.CloneVolume(ctx, p, SnapshotVolume(fmt.Sprint(taken)), sized(ContainerVolume(fmt.Sprint(taken, "-", n)), size)))
-			}
-			for _, nth := range []int{10, 1000} {
-				for taken < nth-5 {
-					snapshot(0)
-				}
-				for unit, step := range map[string]func(int){"snapshot": snapshot, "restore": restore} {
-					begun := b.Elapsed()
-					for n := range 10 {
-						step(n)
-					}
-					b.ReportMetric((b.Elapsed()-begun).Seconds()*100, fmt.Sprintf("ms/%s-%d", unit, nth))
-				}
-			}
-		})
 	}
 }
