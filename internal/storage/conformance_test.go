@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"flag"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -54,6 +57,7 @@ func withPools(t *testing.T, variants []string, test func(t *testing.T, m *Manag
 				p.Config = map[string]string{"source": source}
 			} else if p.Driver == "lvm" {
 				p.Config["size"] = "2GiB"
+				m.drivers["lvm"] = &lvmDriver{host{m.cfg.Dir, memoizeLVM(m.host.run)}}
 			}
 			if p.Driver == "lvm" {
 				p.Config["volume.size"] = "64MiB"
@@ -62,6 +66,43 @@ func withPools(t *testing.T, variants []string, test func(t *testing.T, m *Manag
 			p = createPool(t, m, p)
 			test(t, m, p)
 		})
+	}
+}
+
+// memoizeLVM repeats LVM's answers about tags and names until a command may have changed them. Under emulation, starting
+// the tools for these queries takes most of the suite's time.
+func memoizeLVM(run runner) runner {
+	type answer struct {
+		out string
+		err error
+	}
+	var mu sync.Mutex
+	answers := map[string]answer{}
+	return func(ctx context.Context, name string, args ...string) (string, error) {
+		if !strings.HasPrefix(name, "lv") && !strings.HasPrefix(name, "vg") && name != "losetup" {
+			return run(ctx, name, args...)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		call := strings.Join(args, " ")
+		if known, ok := answers[call]; ok {
+			return known.out, known.err
+		}
+		out, err := run(ctx, name, args...)
+		switch {
+		case name == "lvs" || name == "vgs":
+			if strings.Contains(call, "_tags") && !interrupted(err) {
+				answers[call] = answer{out, err}
+			}
+		case strings.HasPrefix(name, "lv"):
+			maps.DeleteFunc(answers, func(query string, _ answer) bool {
+				_, volume, _ := strings.Cut(query, "/") // empty for a listing
+				return strings.Contains(query, "lv_tags") && strings.Contains(call, volume)
+			})
+		default:
+			clear(answers)
+		}
+		return out, err
 	}
 }
 

@@ -11,7 +11,8 @@ import (
 )
 
 // BenchmarkBtrfsSnapshot reports the median times of a snapshot and a restore, in a pool with few snapshots and in one with
-// many. The two take turns, so that the host's load affects both alike. Run it with -benchtime 1x.
+// many, and the time of the kernel's snapshot call alone. They take turns, so that the host's load affects all alike. Run
+// it with -benchtime 1x.
 func BenchmarkBtrfsSnapshot(b *testing.B) {
 	b.Run("plain", func(b *testing.B) { compareSnapshots(b, "", 1000) })
 	b.Run("quota", func(b *testing.B) { compareSnapshots(b, "1GiB", 100) })
@@ -21,11 +22,12 @@ func compareSnapshots(b *testing.B, size string, many int) {
 	const samples = 11
 	steps, times := map[string]func(){}, map[string][]time.Duration{}
 	for _, nth := range []int{10, many} {
-		snapshot, restore := benchmarkVolume(b, size)
+		snapshot, restore, kernel := benchmarkVolume(b, size)
 		for range nth - samples/2 {
 			snapshot()
 		}
 		steps[fmt.Sprint("ms/snapshot-", nth)], steps[fmt.Sprint("ms/restore-", nth)] = snapshot, restore
+		steps[fmt.Sprint("ms/ioctl-", nth)] = kernel
 	}
 	for range samples {
 		for unit, step := range steps {
@@ -41,7 +43,7 @@ func compareSnapshots(b *testing.B, size string, many int) {
 }
 
 // benchmarkVolume creates a pool and a volume with 5,000 files. snapshot changes one of them first.
-func benchmarkVolume(b *testing.B, size string) (snapshot, restore func()) {
+func benchmarkVolume(b *testing.B, size string) (snapshot, restore, kernel func()) {
 	check := func(err error) {
 		if err != nil {
 			b.Fatal(err)
@@ -68,5 +70,10 @@ func benchmarkVolume(b *testing.B, size string) (snapshot, restore func()) {
 		clones++
 		check(m.CloneVolume(ctx, p, SnapshotVolume(fmt.Sprint(snapshots)), sized(ContainerVolume(fmt.Sprint(clones)), size)))
 	}
-	return snapshot, restore
+	kernel = func() {
+		clones++
+		root := m.host.mountpoint(p)
+		check(snapshotTree(v.pathIn(root), SnapshotVolume(fmt.Sprint("bare", clones)).pathIn(root), true))
+	}
+	return snapshot, restore, kernel
 }

@@ -9,12 +9,22 @@ import (
 	"incusd/test/servers"
 )
 
+// withoutUdev makes LVM create its device nodes itself for the rest of a script, which is much faster under emulation.
+// TestStorage runs LVM with udev.
+const withoutUdev = `systemctl stop systemd-udevd{-control.socket,-kernel.socket,}; export DM_DISABLE_UDEV=1
+	trap 'systemctl start systemd-udevd{-control.socket,-kernel.socket,}' EXIT; `
+
 func TestStorageConformance(t *testing.T) {
 	g := newGuest(t, "server1")
 	servers.Must(t, sources, []string{"CGO_ENABLED=0"}, "go", "test", "-c", "-trimpath", "-o", shared("storage.test"), "./internal/storage")
-	for name := range strings.FieldsSeq(g.sh("cp /share/storage.test .; ./storage.test -test.list ^TestConformance")) {
-		g.run(strings.TrimPrefix(name, "TestConformance"), func(g *guest) {
-			if output := g.sh("TMPDIR=/srv ./storage.test -real -test.v -test.run ^" + name + "$"); strings.Contains(output, "--- SKIP") {
+	g.sh("cp /share/storage.test .")
+	for _, variant := range []string{"dir", "btrfs", "zfs", "lvm", "lvm-thick"} {
+		g.run(variant, func(g *guest) {
+			script := "TMPDIR=/srv ./storage.test -real -test.v -test.run '^TestConformance/^" + variant + "$'"
+			if strings.HasPrefix(variant, "lvm") {
+				script = withoutUdev + script
+			}
+			if output := g.sh(script); strings.Contains(output, "--- SKIP") {
 				g.t.Error(output)
 			}
 		})
