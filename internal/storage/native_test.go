@@ -114,7 +114,7 @@ func TestConformanceNativeArchiveOfABlockVolume(t *testing.T) {
 			t.Errorf("entries: %s", entries)
 		}
 		must(t, importNative(t, m, p, imported, named("new", "one"), archive))
-		requireError(t, importNative(t, m, p, imported, named("again", "one"), archive), api.Conflict, "there already")
+		requireError(t, importNative(t, m, p, imported, named("again", "one"), archive), api.Conflict, "already exists")
 		requireImage(t, m, p, imported, diskImage("two"), 8<<20)
 		requireImage(t, m, p, v.Snapshot("newone"), diskImage("one"), 4<<20)
 		if ids, err := m.Snapshots(ctx, p); err != nil || !slices.Equal(ids, []string{"newone", "one"}) {

@@ -85,7 +85,7 @@ func TestConformanceCopyBetweenPoolsPreservesMetadata(t *testing.T) {
 		must(t, m.CopyVolume(ctx, p, SnapshotVolume("imported"), other, SnapshotVolume("back"), nil))
 		requireContent(t, m, other, clone, want)
 		requireContent(t, m, other, SnapshotVolume("back"), want)
-		requireError(t, m.CopyVolume(ctx, p, clone, other, source, nil), api.Conflict, "there already")
+		requireError(t, m.CopyVolume(ctx, p, clone, other, source, nil), api.Conflict, "already exists")
 		must(t, deleteAll(m, p))
 		requireEmptyPool(t, m, p)
 	})
