@@ -174,7 +174,7 @@ func (d *btrfsDriver) createSubvolume(ctx context.Context, p Pool) error {
 		return err
 	}
 	if err := unix.Renameat2(unix.AT_FDCWD, staging, unix.AT_FDCWD, source, unix.RENAME_NOREPLACE); err != nil {
-		return fmt.Errorf("give the subvolume its place at %s: %w", source, err)
+		return fmt.Errorf("move the subvolume to %s: %w", source, err)
 	}
 	return durable.Sync(filepath.Dir(source))
 }
@@ -299,7 +299,7 @@ func (d *btrfsDriver) detach(ctx context.Context, p Pool) (kept string, err erro
 			return removeEmptyDir(at)
 		}
 		if owned, err := d.isMountOf(p, source); err != nil || !owned {
-			return fmt.Sprintf("'%s', which isn't the pool's, is mounted at '%s'", source, at), err
+			return fmt.Sprintf("'%s', which does not belong to the pool, is mounted at '%s'", source, at), err
 		}
 		if _, err := d.run(ctx, "umount", at); err != nil {
 			return "", err
@@ -329,7 +329,7 @@ func (d *btrfsDriver) removeSource(ctx context.Context, p Pool) (kept string, er
 		return d.removeLoop(ctx, p)
 	}
 	if !isBlockDevice(source) {
-		return fmt.Sprintf("the source '%s' isn't there; what is on it stays", source), nil
+		return fmt.Sprintf("the source '%s' is missing, so its data remain", source), nil
 	}
 	has, err := d.labelOf(ctx, source)
 	switch {

@@ -70,10 +70,10 @@ func qgroupUsage(path, measure string) (used, limit uint64, err error) {
 	}{object: 256} // the root directory of any subvolume
 	const fsInfo, inoLookup = 0x8400941f, 0xd0009412
 	if err := ioctl(dir, fsInfo, unsafe.Pointer(&info)); err != nil {
-		return 0, 0, fmt.Errorf("ask for the file system of %s: %w", path, err)
+		return 0, 0, fmt.Errorf("get the file system ID of %s: %w", path, err)
 	}
 	if err := ioctl(dir, inoLookup, unsafe.Pointer(&lookup)); err != nil {
-		return 0, 0, fmt.Errorf("ask for the subvolume of %s: %w", path, err)
+		return 0, 0, fmt.Errorf("get the subvolume ID of %s: %w", path, err)
 	}
 	id := info.fsid
 	groups := fmt.Sprintf("/sys/fs/btrfs/%x-%x-%x-%x-%x/qgroups", id[:4], id[4:6], id[6:8], id[8:10], id[10:])

@@ -54,7 +54,7 @@ func command(ctx context.Context, name string, args ...string) *exec.Cmd {
 // toolError returns the error of a tool that has failed with this output.
 func toolError(ctx context.Context, name, output string, err error) error {
 	if ctx.Err() != nil {
-		return fmt.Errorf("%s took too long: %w", name, ctx.Err())
+		return fmt.Errorf("%s was interrupted: %w", name, ctx.Err())
 	}
 	message := strings.Join(strings.Fields(output), " ")
 	if strings.Contains(message, "No space left on device") {

@@ -183,7 +183,7 @@ func TestZFSPoolIsPresentOnlyWithItsProperty(t *testing.T) {
 	requireError(t, d.MountPool(t.Context(), p), api.Unavailable, "isn't the storage pool")
 	r.requireCalls(t, "zpool list tank", "zpool import tank", "zfs get -H -s local -o value incus:pool tank/x", "zpool export tank")
 	r.fail["zfs get"] = true
-	requireError(t, d.CheckPresent(t.Context(), p), api.Unavailable, "isn't there")
+	requireError(t, d.CheckPresent(t.Context(), p), api.Unavailable, "was not found")
 	r.fail, r.answers["zfs get -H -s local -o value incus:pool"] = nil, "m1-id1\n"
 	must(t, d.CheckPresent(t.Context(), p))
 }
@@ -330,7 +330,7 @@ func TestLVMGroupIsTaggedAtCreation(t *testing.T) {
 	r.answers = map[string]string{"vgs": "  incus-m1-id1,incus-made-m1-id1\n"}
 	must(t, d.CheckPresent(t.Context(), p))
 	r.fail = map[string]bool{"vgs": true}
-	requireError(t, d.CheckPresent(t.Context(), p), api.Unavailable, "isn't there")
+	requireError(t, d.CheckPresent(t.Context(), p), api.Unavailable, "was not found")
 }
 
 func TestForeignLVMVolumeIsKept(t *testing.T) {
@@ -460,9 +460,9 @@ func TestOptionsOfOtherDriversAndContentsAreRefused(t *testing.T) {
 		{"dir", api.VolumeFilesystem, "zfs.blocksize=8KiB", `Invalid option "zfs.blocksize"`},
 		{"btrfs", api.VolumeFilesystem, "block.filesystem=xfs", `Invalid option "block.filesystem"`},
 		{"lvm", api.VolumeBlock, "initial.uid=1", `Invalid option "initial.uid"`},
-		{"zfs", api.VolumeFilesystem, "zfs.blocksize=10KiB", "no power of two"},
-		{"zfs", api.VolumeFilesystem, "zfs.block_mode=true", "does not offer it"},
-		{"dir", api.VolumeFilesystem, "size=10 MiB", "has a blank"},
+		{"zfs", api.VolumeFilesystem, "zfs.blocksize=10KiB", "not a power of two"},
+		{"zfs", api.VolumeFilesystem, "zfs.block_mode=true", "not supported"},
+		{"dir", api.VolumeFilesystem, "size=10 MiB", "contains a space"},
 	} {
 		key, value, _ := strings.Cut(c.option, "=")
 		_, err := ValidateVolume(c.driver, c.content, nil, map[string]string{key: value})
@@ -539,7 +539,7 @@ func TestCommandsOfZFSForInstances(t *testing.T) {
 	r.requireCalls(t, all, clones+"local/deleted/77", clones+"local/deleted/78", "zfs destroy -r local/deleted/78", "zfs list -H -o name local/deleted/78")
 	r.answers[all] = "local/containers/2\n"
 	r.answers["zfs get -H -s local"] = "m2-id1\n"
-	requireError(t, deleteError(t, d, p, two), api.Conflict, "isn't the pool's")
+	requireError(t, deleteError(t, d, p, two), api.Conflict, "does not belong to the pool")
 }
 
 func TestCommandsOfLVMForInstances(t *testing.T) {

@@ -79,7 +79,7 @@ func removeEmptyDir(path string) (kept string, err error) {
 	case err == nil, errors.Is(err, fs.ErrNotExist):
 		return "", nil
 	case errors.Is(err, unix.ENOTEMPTY), errors.Is(err, unix.EEXIST):
-		return fmt.Sprintf("'%s' has something in it that is not the pool's", path), nil
+		return fmt.Sprintf("'%s' contains files that do not belong to the pool", path), nil
 	case errors.Is(err, unix.EBUSY), errors.Is(err, unix.ENOTDIR):
 		return fmt.Sprintf("'%s' is a mount point or a link", path), nil
 	default:
@@ -99,7 +99,7 @@ func removeAll(path string) error {
 func filesystemResources(path string) (*api.ResourcesStoragePool, error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(path, &s); err != nil {
-		return nil, fmt.Errorf("measure %s: %w", path, err)
+		return nil, fmt.Errorf("statfs %s: %w", path, err)
 	}
 	unit := uint64(s.Bsize)
 	return &api.ResourcesStoragePool{
@@ -112,7 +112,7 @@ func filesystemResources(path string) (*api.ResourcesStoragePool, error) {
 func freeSpace(path string) (uint64, error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(path, &s); err != nil {
-		return 0, fmt.Errorf("measure %s: %w", path, err)
+		return 0, fmt.Errorf("statfs %s: %w", path, err)
 	}
 	return s.Bavail * uint64(s.Bsize), nil
 }

@@ -109,7 +109,7 @@ func (h host) removeLoop(ctx context.Context, p Pool) (kept string, err error) {
 			return "", err
 		}
 	} else if _, err := os.Lstat(h.loopFile(p)); err == nil {
-		kept = fmt.Sprintf("the loop file '%s' isn't the pool's: it was there before, or was put there later", h.loopFile(p))
+		kept = fmt.Sprintf("the loop file '%s' does not belong to the pool", h.loopFile(p))
 	}
 	return kept, removeFile(h.loopMarker(p))
 }

@@ -251,7 +251,7 @@ func (d *lvmDriver) CheckPresent(ctx context.Context, p Pool) error {
 	tags, err := d.tags(ctx, d.group(p))
 	switch {
 	case reportsMissing(err):
-		return api.Errorf(api.Unavailable, "The volume group '%s' isn't there: %v", d.group(p), err).WithHint("attach its disk; the pool recovers automatically")
+		return api.Errorf(api.Unavailable, "The volume group '%s' was not found: %v", d.group(p), err).WithHint("attach its disk; the pool recovers automatically")
 	case err == nil && !slices.Contains(tags, d.tag(p)):
 		return api.Errorf(api.Unavailable, "The volume group '%s' isn't the storage pool %q: it lacks the tag %s", d.group(p), p.Name, d.tag(p)).
 			WithHint("attach the right disk; the pool recovers automatically")

@@ -99,9 +99,9 @@ func checkUnclaimed(path string) error {
 		m, marked, err := readMarker(at)
 		switch {
 		case marked && at == resolved:
-			return api.Errorf(api.Conflict, "'%s' is %s already", path, m).WithHint("choose another directory; " + recoverHint)
+			return api.Errorf(api.Conflict, "'%s' is already in use as %s", path, m).WithHint("choose another directory; " + recoverHint)
 		case marked:
-			return api.Errorf(api.Conflict, "'%s' lies in %s, at '%s'", path, m, at).WithHint("choose a directory outside of that storage pool")
+			return api.Errorf(api.Conflict, "'%s' is inside %s, at '%s'", path, m, at).WithHint("choose a directory outside of that storage pool")
 		case err != nil && at == resolved && !errors.Is(err, unix.ENOTDIR):
 			return err
 		case at == filepath.Dir(at):

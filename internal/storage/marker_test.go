@@ -74,7 +74,7 @@ func TestTwoPoolsNeverShareADirectory(t *testing.T) {
 	link := filepath.Join(t.TempDir(), "link")
 	must(t, os.Symlink(source, link))
 	for path, want := range map[string]string{
-		source: "is the storage pool", link: "is the storage pool", inside: "lies in the storage pool", filepath.Join(link, customDir): "lies in the storage pool",
+		source: "in use as the storage pool", link: "in use as the storage pool", inside: "is inside the storage pool", filepath.Join(link, customDir): "is inside the storage pool",
 	} {
 		err := m.CheckPool(t.Context(), dirPool("2", path))
 		requireError(t, err, api.Conflict, want)
@@ -440,7 +440,7 @@ func TestSubvolumePool(t *testing.T) {
 	must(t, m.CreateVolume(ctx, p, data, nil))
 	write(t, filepath.Join(source, customDir, "mine", "x")) // a plain directory is removed with the pool
 	requireError(t, m.CheckPool(ctx, subvolumePool("2", source)), api.Conflict, `"pool-1"`)
-	requireError(t, m.CheckPool(ctx, subvolumePool("2", filepath.Join(source, "in"))), api.Conflict, "lies in")
+	requireError(t, m.CheckPool(ctx, subvolumePool("2", filepath.Join(source, "in"))), api.Conflict, "is inside")
 	requireError(t, m.CheckPool(ctx, subvolumePool("2", filepath.Join(disk, "a", "b"))), api.ConfigInvalid, "doesn't exist")
 	requireError(t, m.CheckPool(ctx, subvolumePool("2", filepath.Join(m.cfg.Dir, "x"))), api.ConfigInvalid, "within the Incus directory")
 	must(t, m.DeletePool(ctx, subvolumePool("2", source)))

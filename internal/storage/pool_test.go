@@ -369,7 +369,7 @@ func TestSchema(t *testing.T) {
 	if err != nil || fmt.Sprint(got) != "map[size:5GiB source.wipe:yes user.a:b volume.size:1GiB]" {
 		t.Errorf("%v, %v", got, err)
 	}
-	for text, want := range map[string]string{"size=5 apples": `Invalid value for option "size"`, "zfs.pool_name=x": `Invalid option "zfs.pool_name"`, "source.wipe=perhaps": "no boolean", "volume.nope=1": `Invalid option "volume.nope"`} {
+	for text, want := range map[string]string{"size=5 apples": `Invalid value for option "size"`, "zfs.pool_name=x": `Invalid option "zfs.pool_name"`, "source.wipe=perhaps": "not a boolean", "volume.nope=1": `Invalid option "volume.nope"`} {
 		key, value, _ := strings.Cut(text, "=")
 		if _, err := ValidatePool("btrfs", nil, map[string]string{key: value}); !errors.Is(err, api.ConfigInvalid) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", text, err)

@@ -68,14 +68,14 @@ func (m *Manager) CheckDriver(ctx context.Context, name string) error {
 	switch {
 	case ok:
 	case slices.Contains(remoteDrivers, name):
-		return api.Errorf(api.DriverUnavailable, "The storage driver %q isn't offered by this daemon", name).WithHint("choose another one; incus info lists those that work here")
+		return api.Errorf(api.DriverUnavailable, "The storage driver %q is not supported", name).WithHint("choose another one; incus info lists those that work here")
 	default:
 		return api.Errorf(api.ConfigInvalid, "Invalid storage driver %q; use one of %s", name, strings.Join(driverNames, ", "))
 	}
 	if _, err := d.Available(ctx); interrupted(err) {
 		return api.Errorf(api.Unavailable, "The storage driver %q did not respond: %v", name, err)
 	} else if err != nil {
-		return api.Errorf(api.DriverUnavailable, "The storage driver %q isn't available on this machine: %v", name, err)
+		return api.Errorf(api.DriverUnavailable, "The storage driver %q isn't available on this host: %v", name, err)
 	}
 	m.available.Store(name, true)
 	return nil

@@ -22,21 +22,21 @@ func text(value string) (string, error) {
 func boolean(value string) (string, error) {
 	on, ok := api.ParseBool(value)
 	if !ok {
-		return "", fmt.Errorf("%q is no boolean", value)
+		return "", fmt.Errorf("%q is not a boolean", value)
 	}
 	return strconv.FormatBool(on), nil
 }
 
 func number(value string) (string, error) {
 	if _, err := strconv.ParseUint(value, 10, 32); err != nil {
-		return "", fmt.Errorf("%q is no whole number", value)
+		return "", fmt.Errorf("%q is not a whole number", value)
 	}
 	return value, nil
 }
 
 func mode(value string) (string, error) {
 	if _, err := strconv.ParseUint(value, 8, 12); err != nil {
-		return "", fmt.Errorf("%q is no octal file mode", value)
+		return "", fmt.Errorf("%q is not an octal file mode", value)
 	}
 	return value, nil
 }
@@ -44,7 +44,7 @@ func mode(value string) (string, error) {
 func oneOf(values ...string) rule {
 	return func(value string) (string, error) {
 		if !slices.Contains(values, value) {
-			return "", fmt.Errorf("%q is none of %s", value, strings.Join(values, ", "))
+			return "", fmt.Errorf("%q is not one of %s", value, strings.Join(values, ", "))
 		}
 		return value, nil
 	}
@@ -54,7 +54,7 @@ func oneOf(values ...string) rule {
 func blocksize(value string) (string, error) {
 	bytes, err := ParseSize(value)
 	if err == nil && (bytes < 512 || bytes > 16*mebibyte || bytes&(bytes-1) != 0) {
-		err = fmt.Errorf("%q is no power of two between 512B and 16MiB", value)
+		err = fmt.Errorf("%q is not a power of two between 512B and 16MiB", value)
 	}
 	return decimal(bytes), err
 }
@@ -63,7 +63,7 @@ func blocksize(value string) (string, error) {
 func onlyFalse(value string) (string, error) {
 	meaning, err := boolean(value)
 	if err == nil && meaning != "false" {
-		err = fmt.Errorf("this daemon does not offer it")
+		err = fmt.Errorf("it is not supported")
 	}
 	return meaning, err
 }
@@ -71,7 +71,7 @@ func onlyFalse(value string) (string, error) {
 func size(value string) (string, error) {
 	bytes, err := ParseSize(value)
 	if err == nil && strings.ContainsRune(value, ' ') {
-		err = api.Errorf(api.ConfigInvalid, "%q has a blank; write it without", value)
+		err = api.Errorf(api.ConfigInvalid, "%q contains a space; remove it", value)
 	}
 	return decimal(bytes), err
 }
@@ -82,7 +82,7 @@ func ParseSize(value string) (uint64, error) {
 	unit := strings.LastIndexAny(value, "0123456789") + 1
 	bytes, err := api.ParseSize(strings.TrimSpace(value[:unit]) + strings.TrimSpace(value[unit:]))
 	if err != nil {
-		return 0, api.Errorf(api.ConfigInvalid, "%q is no size, such as 9GiB or 500MB", value)
+		return 0, api.Errorf(api.ConfigInvalid, "%q is not a size, such as 9GiB or 500MB", value)
 	}
 	return uint64(bytes), nil
 }

@@ -43,7 +43,7 @@ func (d *zfsDriver) DeleteVolume(ctx context.Context, p Pool, v Volume) (kept st
 			deleted, changed = append(deleted, renamed), true
 			err = d.discard(ctx, p, name, renamed)
 			if v.Kind == KindCustom && errors.Is(err, api.Conflict) {
-				deleted, kept, err = deleted[:len(deleted)-1], fmt.Sprintf("the dataset '%s' has no property of the pool's", name), nil
+				deleted, kept, err = deleted[:len(deleted)-1], fmt.Sprintf("the dataset '%s' lacks the pool's property", name), nil
 			}
 		case v.Kind != KindCustom && strings.HasSuffix(name, copySnapshot(v.ID)): // an interrupted copy leaves it on the source
 			_, err = d.run(ctx, "zfs", "destroy", "-d", name)
@@ -74,7 +74,7 @@ func (d *zfsDriver) discard(ctx context.Context, p Pool, name, renamed string) e
 	if owned, err := d.isMarked(ctx, p, createdBy, name); err != nil {
 		return err
 	} else if !owned {
-		return api.Errorf(api.Conflict, "The dataset '%s' isn't the pool's", name).WithHint("rename it; its contents are unchanged")
+		return api.Errorf(api.Conflict, "The dataset '%s' does not belong to the pool", name).WithHint("rename it; its contents are unchanged")
 	}
 	_, err := d.run(ctx, "zfs", "rename", name, renamed)
 	if errors.Is(err, syscall.ENOSPC) {

@@ -112,7 +112,7 @@ func (d *zfsDriver) checkDataset(ctx context.Context, name string) error {
 		return api.Errorf(api.ConfigInvalid, "The dataset '%s' doesn't exist: %v", existing, err).WithHint("create it first; the pool's dataset is created in it")
 	}
 	if owner = strings.TrimSpace(owner); owner != "" && owner != "-" {
-		return api.Errorf(api.Conflict, "The dataset '%s' belongs to another storage pool, or lies in one: its property %s is %s", name, usedBy, owner).
+		return api.Errorf(api.Conflict, "The dataset '%s' belongs to another storage pool, or is inside one: its property %s is %s", name, usedBy, owner).
 			WithHint("choose another dataset; " + recoverHint)
 	}
 	return nil
@@ -181,7 +181,7 @@ func (d *zfsDriver) CheckPresent(ctx context.Context, p Pool) error {
 	owned, err := d.isMarked(ctx, p, usedBy, d.dataset(p))
 	switch {
 	case reportsMissing(err):
-		return api.Errorf(api.Unavailable, "The dataset '%s' isn't there: %v", d.dataset(p), err).WithHint("attach its disk; the pool recovers automatically")
+		return api.Errorf(api.Unavailable, "The dataset '%s' was not found: %v", d.dataset(p), err).WithHint("attach its disk; the pool recovers automatically")
 	case err == nil && !owned:
 		return api.Errorf(api.Unavailable, "The dataset '%s' isn't the storage pool %q: its property %s is not %s", d.dataset(p), p.Name, usedBy, p.key()).
 			WithHint("attach the right disk; the pool recovers automatically")
