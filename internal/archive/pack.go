@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"path"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -21,8 +22,7 @@ func Pack(ctx context.Context, dir string, entries []string, to io.Writer) error
 		return err
 	}
 	defer root.Close()
-	p := &packer{ctx: ctx, to: to, buffer: make([]byte, pieceLength)}
-	s := &sender{ctx: ctx, put: func(i item) error { return p.header(i.Head) }, file: p.file, links: map[inode]string{}}
+	s := (&packer{ctx: ctx, to: to}).sender()
 	for _, name := range entries {
 		if err := s.entry(root, name, name); err != nil {
 			return err
@@ -31,15 +31,57 @@ func Pack(ctx context.Context, dir string, entries []string, to io.Writer) error
 	return tar.NewWriter(to).Close()
 }
 
+// PackAs writes a directory as tar entries below name, without the end of the tar. It skips the top-level entries in omit.
+// A container may change the files meanwhile: a file that shrinks is padded with zeros.
+func PackAs(ctx context.Context, dir, name string, omit []string, to io.Writer) error {
+	s := (&packer{ctx: ctx, to: to, prefix: name, live: true}).sender()
+	s.omit = omit
+	return s.all(dir)
+}
+
+// PackImage writes a disk image or block device as one tar entry.
+func PackImage(ctx context.Context, image, name string, to io.Writer) error {
+	file, err := os.Open(image)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	head := &tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o600, ModTime: info.ModTime()}
+	if head.Size, err = file.Seek(0, io.SeekEnd); err != nil {
+		return err
+	}
+	p := &packer{ctx: ctx, to: to, buffer: make([]byte, pieceLength)}
+	if info.Mode().IsRegular() && head.Size <= maxSparse {
+		return p.file(file, head)
+	}
+	if err := p.header(head); err != nil {
+		return err
+	}
+	return p.content(file, []extent{{0, head.Size}}, head.Size)
+}
+
 // A packer writes tar entries. It uses archive/tar for headers only, because that package cannot write sparse files.
 type packer struct {
 	ctx    context.Context
 	to     io.Writer
 	buffer []byte
-	sparse int64 // total length of the sparse files so far
+	sparse int64  // total length of the sparse files so far
+	prefix string // of all names
+	live   bool   // tolerate files that shrink
 }
 
-func (p *packer) header(head *tar.Header) error { return tar.NewWriter(p.to).WriteHeader(inTar(head)) }
+func (p *packer) sender() *sender {
+	p.buffer = make([]byte, pieceLength)
+	return &sender{ctx: p.ctx, put: func(i item) error { return p.header(i.Head) }, file: p.file, links: map[inode]string{}}
+}
+
+func (p *packer) header(head *tar.Header) error {
+	return tar.NewWriter(p.to).WriteHeader(p.inTar(head))
+}
 
 func (p *packer) file(file *os.File, head *tar.Header) error {
 	extents, stored, err := extentsOf(file, head.Size)
@@ -51,20 +93,28 @@ func (p *packer) file(file *os.File, head *tar.Header) error {
 		err = tooSparse(head.Name)
 	default:
 		p.sparse += head.Size
-		err = writeSparseHeader(p.to, *inTar(head), extents, stored)
+		err = writeSparseHeader(p.to, *p.inTar(head), extents, stored)
 	}
-	if err != nil {
+	if err == nil {
+		err = p.content(file, extents, stored)
+	}
+	if err != nil || p.live {
 		return err
 	}
+	if info, err := file.Stat(); err != nil || info.Size() < head.Size {
+		return cmp.Or(err, errTruncated)
+	}
+	return nil
+}
+
+// content writes the data of an entry, which are stored bytes long.
+func (p *packer) content(file *os.File, extents []extent, stored int64) error {
 	for _, e := range extents {
 		if err := p.extent(file, e); err != nil {
 			return err
 		}
 	}
-	if info, err := file.Stat(); err != nil || info.Size() < head.Size {
-		return cmp.Or(err, errTruncated)
-	}
-	_, err = p.to.Write(padding(stored))
+	_, err := p.to.Write(padding(stored))
 	return err
 }
 
@@ -73,9 +123,12 @@ var errTruncated = errors.New("the file was truncated while it was read")
 func (p *packer) extent(file *os.File, e extent) error {
 	for at := e.start; at < e.end && p.ctx.Err() == nil; at += pieceLength {
 		data := p.buffer[:min(pieceLength, e.end-at)]
-		if _, err := file.ReadAt(data, at); errors.Is(err, io.EOF) {
+		switch n, err := file.ReadAt(data, at); {
+		case errors.Is(err, io.EOF) && p.live:
+			clear(data[n:])
+		case errors.Is(err, io.EOF):
 			return errTruncated
-		} else if err != nil {
+		case err != nil:
 			return err
 		}
 		if _, err := p.to.Write(data); err != nil {
@@ -86,9 +139,12 @@ func (p *packer) extent(file *os.File, e extent) error {
 }
 
 // inTar returns the header of an entry as a tar has it. Attributes whose names have "=" do not fit into one.
-func inTar(head *tar.Header) *tar.Header {
+func (p *packer) inTar(head *tar.Header) *tar.Header {
 	own := *head
-	own.Format = tar.FormatPAX
+	own.Format, own.Name = tar.FormatPAX, path.Join(p.prefix, own.Name)
+	if own.Typeflag == tar.TypeLink {
+		own.Linkname = path.Join(p.prefix, own.Linkname)
+	}
 	if own.Typeflag == tar.TypeDir {
 		own.Name += "/"
 	}

@@ -55,6 +55,8 @@ type sender struct {
 	buffer []byte
 	// links has the first name of each file that has several.
 	links map[inode]string
+	// omit has the top-level entries that are skipped.
+	omit  []string
 	depth int
 }
 
@@ -128,8 +130,8 @@ func (s *sender) folder(dir *os.File, at string) error {
 		names, err := dir.Readdirnames(maxNames)
 		slices.Sort(names)
 		for _, name := range names {
-			if at == "" && name == "lost+found" {
-				continue // it belongs to the file system of the storage pool
+			if at == "" && (name == "lost+found" || slices.Contains(s.omit, name)) {
+				continue // lost+found belongs to the file system of the storage pool
 			}
 			if err := s.entry(dir, name, path.Join(at, name)); err != nil {
 				return err

@@ -105,46 +105,71 @@ func isSparse(head *tar.Header) bool {
 	return head.Typeflag == tar.TypeGNUSparse || head.PAXRecords["GNU.sparse.major"] != "" || head.PAXRecords["GNU.sparse.map"] != ""
 }
 
-// fill writes the content of a new file. In a sparse entry, blocks of zeros become holes.
+// fill writes the content of a new file. In a sparse entry, or with Holes, blocks of zeros become holes.
 func (t *Tree) fill(file *os.File, head *tar.Header, content io.Reader) error {
-	if !isSparse(head) {
+	if isSparse(head) {
+		if err := t.allowSparse(file.Name(), head.Size); err != nil {
+			return err
+		}
+	} else if !t.Holes {
 		if err := t.spend(head.Size); err != nil {
 			return err
 		}
 		_, err := io.Copy(file, content)
 		return err
 	}
-	if head.Size > maxSparse-t.sparse {
-		return tooSparse(file.Name())
+	if t.buffer == nil {
+		t.buffer = make([]byte, pieceLength)
 	}
-	t.sparse += head.Size
-	if t.Budget != nil {
-		if err := t.Budget.AllowSparse(t.sparse); err != nil {
-			return err
-		}
-	}
-	buffer := make([]byte, min(pieceLength, head.Size))
+	var written int64 // the end of the last data
 	for at := int64(0); at < head.Size; {
-		data := buffer[:min(pieceLength, head.Size-at)]
+		data := t.buffer[:min(pieceLength, head.Size-at)]
 		if _, err := io.ReadFull(content, data); err != nil {
 			return err
 		}
-		for block := range slices.Chunk(data, holeBlock) {
-			if !bytes.Equal(block, zeroBlock[:len(block)]) {
-				if err := t.spend(int64(len(block))); err != nil {
+		for len(data) > 0 {
+			n, isHole := nextRun(data)
+			if !isHole {
+				if err := t.spend(int64(n)); err != nil {
 					return err
 				}
-				if _, err := file.WriteAt(block, at); err != nil {
+				if _, err := file.WriteAt(data[:n], at); err != nil {
 					return err
 				}
+				written = at + int64(n)
 			}
-			at += int64(len(block))
+			data, at = data[n:], at+int64(n)
 		}
+	}
+	if written == head.Size {
+		return nil
 	}
 	return file.Truncate(head.Size)
 }
 
+// nextRun returns the length of the first blocks of data that are all holes, or all not.
+func nextRun(data []byte) (n int, isHole bool) {
+	for block := range slices.Chunk(data, holeBlock) {
+		isZero := bytes.Equal(block, zeroBlock[:len(block)])
+		if n > 0 && isZero != isHole {
+			break
+		}
+		n, isHole = n+len(block), isZero
+	}
+	return n, isHole
+}
+
+func (t *Tree) allowSparse(name string, size int64) error {
+	if size > maxSparse-t.sparse {
+		return tooSparse(name)
+	}
+	if t.sparse += size; t.Budget == nil {
+		return nil
+	}
+	return t.Budget.AllowSparse(t.sparse)
+}
+
 func tooSparse(name string) error {
-	return api.Errorf(api.TooLarge, "The sparse files of the image are longer than %d TiB in total", maxSparse>>40).
-		WithHint("truncate or delete %q, and build the image again", name)
+	return api.Errorf(api.TooLarge, "The sparse files of the archive are longer than %d TiB in total", maxSparse>>40).
+		WithHint("truncate or delete %q, and create the archive again", name)
 }

@@ -22,16 +22,20 @@ import (
 type Tree struct {
 	// Budget, if set, bounds the space that the entries take.
 	Budget Budget
+	// Holes turns blocks of zeros into holes in all files, for tars whose writer did not record them.
+	Holes bool
 
 	root *os.File
 	// parent is the open folder at the path at, in which the last entry was made. Most entries have the same one as the
 	// entry before them.
 	parent *os.File
 	at     string
-	// folders have what is set at the end.
-	folders []lateFolder
+	// folders have what is set at the end, by path. They take about pending bytes.
+	folders map[string]lateFolder
+	pending int
 	// sparse is the total length of the sparse files so far.
 	sparse int64
+	buffer []byte
 }
 
 // A Budget bounds the size of a Tree. An error of its methods fails the entry.
@@ -55,10 +59,13 @@ func (t *Tree) spend(n int64) error {
 // A lateFolder has the time of a folder, which each new entry in it changes, and the access list that each new entry would
 // inherit.
 type lateFolder struct {
-	path string
 	time time.Time
 	acl  string
 }
+
+// maxPending bounds the memory for lateFolders. A tar normally has a directory's entries together, so the directories
+// before the current one are complete.
+const maxPending = 8 << 20
 
 // Keys of a tar header for extended attributes, and the name of the one that new entries of a folder inherit.
 const (
@@ -72,7 +79,7 @@ func OpenTree(dir string) (*Tree, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Tree{root: root, parent: root, at: "."}, nil
+	return &Tree{root: root, parent: root, at: ".", folders: map[string]lateFolder{}}, nil
 }
 
 // Close gives the open folders back.
@@ -246,7 +253,14 @@ func (t *Tree) file(base, name string, head *tar.Header, content io.Reader) (err
 }
 
 func (t *Tree) folder(dir *os.File, name string, head *tar.Header) error {
-	t.folders = append(t.folders, lateFolder{name, head.ModTime, head.PAXRecords[attribute+inheritACL]})
+	late := lateFolder{head.ModTime, strings.Clone(head.PAXRecords[attribute+inheritACL])} // or it would retain the whole header
+	t.folders[strings.Clone(name)] = late
+	if t.pending += EntryCost/4 + len(name) + len(late.acl); t.pending > maxPending {
+		t.pending = 0
+		if err := t.finish(func(at string) bool { return at == "." || strings.HasPrefix(name+"/", at+"/") }); err != nil {
+			return err
+		}
+	}
 	return own(dir, head)
 }
 
@@ -291,9 +305,15 @@ func times(t time.Time) []unix.Timespec {
 }
 
 // Finish sets the times of the folders, and what new entries inherit from them. It is called after the last entry.
-func (t *Tree) Finish() error {
-	for _, f := range t.folders {
-		dir, err := t.open(f.path)
+func (t *Tree) Finish() error { return t.finish(func(string) bool { return false }) }
+
+func (t *Tree) finish(isOpen func(at string) bool) error {
+	for at, f := range t.folders {
+		if isOpen(at) {
+			continue
+		}
+		delete(t.folders, at)
+		dir, err := t.open(at)
 		if err != nil {
 			return err
 		}
