@@ -57,8 +57,8 @@ func TestImagesThatCannotBeMadeFromAnInstanceAreRefused(t *testing.T) {
 	b.send("POST", "/1.0/projects", `{"name":"web"}`, http.StatusCreated)
 	for change, want := range map[string]string{
 		`"name":"c2" "name":"c1"`:                  "Cannot export a running instance as an image",
-		`algorithm":"" algorithm":"lz4"`:           `Images cannot be compressed with "lz4"`,
-		`algorithm":"" algorithm":"gzip\t-x"`:      `Images cannot be compressed with "gzip\t-x"`,
+		`algorithm":"" algorithm":"rar"`:           `Unsupported compression algorithm "rar"`,
+		`algorithm":"" algorithm":"gzip\t-x"`:      `Unsupported compression algorithm "gzip\t-x"`,
 		`algorithm":"" algorithm":"zstd\u0020-99"`: `The compression "zstd" has no option "-99"`,
 	} {
 		from, to, _ := strings.Cut(change, " ")

@@ -17,7 +17,7 @@ const (
 
 	expiryForm  = "expiry expression, such as `3H` or `1d 12H`"
 	addressForm = "address or DNS name, optional port"
-	compressor  = "`bzip2`, `gzip`, `lz4`, `lzma`, `xz`, `zstd`, `none`, optionally followed by arguments"
+	compressor  = "`bzip2`, `gzip`, `lz4`, `lzma`, `xz`, `zstd`, `none`, optionally followed by a level such as `-9`"
 	eventTypes  = "comma-separated list of `lifecycle`, `logging`, `network-acl`"
 )
 
@@ -103,7 +103,7 @@ var table = []Key{
 	{Name: "backups.compression_algorithm", Scope: Cluster, Default: "gzip", Doc: "Compression algorithm for backups", Values: compressor, Validate: compressorRule, Stored: true},
 	{Name: "images.auto_update_cached", Scope: Cluster, Type: Bool, Default: "true", Doc: "Whether cached images are updated automatically"},
 	{Name: "images.auto_update_interval", Scope: Cluster, Type: Int, Default: "6", Unit: time.Hour, Doc: "Hours between checks for image updates; 0 disables them", Values: "0 or more", Validate: atMost(time.Hour)},
-	{Name: "images.compression_algorithm", Scope: Cluster, Default: "gzip", Doc: "Compression algorithm for published images; publishing fails with `bzip2`, `lz4` and `lzma`", Values: compressor, Validate: compressorRule},
+	{Name: "images.compression_algorithm", Scope: Cluster, Default: "gzip", Doc: "Compression algorithm for published images", Values: compressor, Validate: compressorRule},
 	{Name: "images.default_architecture", Scope: Cluster, Doc: "Default architecture in a mixed-architecture cluster", Values: "such as `x86_64` or `aarch64`", Validate: oneOf(architectures...), Stored: true},
 	{Name: "images.remote_cache_expiry", Scope: Cluster, Type: Int, Default: "10", Unit: day, Doc: "Days after which an unused cached image is deleted; 0 disables expiry", Values: "0 or more", Validate: atMost(day)},
 	{Name: "instances.lxcfs.per_instance", Scope: Cluster, Type: Bool, Default: "false", Doc: "Whether to run one LXCFS per instance", Stored: true},

@@ -11,6 +11,7 @@ import (
 	"os"
 
 	"incusd/api"
+	"incusd/internal/compression"
 	"incusd/internal/peer"
 )
 
@@ -40,16 +41,13 @@ func (s *Service) Open(fingerprint string) (*Export, error) {
 	}
 	e := &Export{done: func() { f.close(); unlock() }}
 	for i, file := range f.all() {
-		head := make([]byte, headLength)
+		head := make([]byte, compression.HeadLength)
 		n, err := file.ReadAt(head, 0)
 		if err != nil && !errors.Is(err, io.EOF) {
 			e.Close()
 			return nil, err
 		}
-		name := fingerprint
-		if kind, err := formatOf(head[:n]); err == nil {
-			name += kind.extension
-		}
+		name := fingerprint + extensionOf(head[:n])
 		part := Part{Name: rootfsName, Filename: name, File: file}
 		if f.split() && i == 0 {
 			part.Name, part.Filename = metadataName, "meta-"+name

@@ -16,6 +16,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/archive"
+	"incusd/internal/compression"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
 )
@@ -158,7 +159,11 @@ func (p *packing) withMetadata(to io.Writer, entries ...string) error {
 
 // tar writes a compressed tar that fill fills.
 func (p *packing) tar(to io.Writer, fill func(io.Writer) error) error {
-	compressed, err := compress(p.ctx, p.compression, to)
+	algorithm, err := compression.Parse(p.compression)
+	if err != nil {
+		return err
+	}
+	compressed, err := algorithm.NewWriter(p.ctx, to)
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 // squashedMetadata reads metadata.yaml of an image that is a single squashfs. The disk of the daemon gets nothing of it: a
 // small image can have a file that would fill the disk.
 func squashedMetadata(ctx context.Context, file string) (*Metadata, error) {
-	in, err := program("squashfs-tools", "unsquashfs", "-cat", file, metadataFile)(ctx, nil)
+	in, err := unsquashfs.Output(ctx, nil, "-cat", file, metadataFile)
 	if err != nil {
 		return nil, err
 	}
@@ -107,7 +107,7 @@ func unsquashAll(ctx context.Context, file, into string, b *budget) error {
 
 // unsquash unpacks a squashfs into an empty directory. If parts are named, it unpacks these only.
 func unsquash(ctx context.Context, file, into string, b *budget, parts ...string) error {
-	if err := installed("unsquashfs", "squashfs-tools"); err != nil {
+	if err := unsquashfs.Check(); err != nil {
 		return err
 	}
 	args := append([]string{"-no-progress", "-info", "-force", "-xattrs", "-dest", into, file}, parts...)

@@ -43,7 +43,7 @@ func NewPublishCommand(a *cli.App) *cobra.Command {
 	f.register(cmd)
 	flags := cmd.Flags()
 	flags.BoolVarP(&f.force, "force", "f", false, "Force-stop a running instance, and start it again afterwards")
-	flags.StringVar(&f.compression, "compression", "", "Compression `ALGORITHM`: gzip, zstd, xz or none")
+	flags.StringVar(&f.compression, "compression", "", "Compression `ALGORITHM`: gzip, zstd, xz, lzma, bzip2, lz4 or none")
 	flags.StringVar(&f.expire, "expire", "", "Record the expiry `TIME` of the image, such as 2030-12-31T00:00:00Z")
 	flags.StringVar(&f.format, "format", "unified", "Image `FORMAT`: unified (one file) or split (two files)")
 	return cmd
