@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"incusd/api"
 )
 
 // These rules have the error texts of the protocol, where it has one.
@@ -79,7 +81,7 @@ func listOf(rule func(string) error) func(string) error {
 }
 
 func expiryRule(value string) error {
-	_, err := Expiry(value, time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))
+	_, err := api.Expiry(value, time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))
 	return err
 }
 

@@ -220,7 +220,7 @@ func server(key string) rule {
 }
 
 func expiry(value string) error {
-	_, err := config.Expiry(value, time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))
+	_, err := api.Expiry(value, time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))
 	return err
 }
 

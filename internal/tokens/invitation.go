@@ -36,7 +36,7 @@ func (s *Service) Invite(ctx context.Context, inv Invitation, requestor *api.Eve
 		return nil, err
 	}
 	now := s.now().UTC()
-	expires, err := config.Expiry(config.Get(view.Config(), "core.remote_token_expiry"), now)
+	expires, err := api.Expiry(config.Get(view.Config(), "core.remote_token_expiry"), now)
 	if err != nil {
 		return nil, api.Errorf(api.ConfigInvalid, "core.remote_token_expiry: %v", err)
 	}

@@ -144,7 +144,7 @@ func (s *Service) draft(view *raftstore.View, name string, at place) (*state.Tok
 		return nil, err
 	}
 	now := s.now().UTC()
-	expires, err := config.Expiry(config.Get(view.Config(), "cluster.join_token_expiry"), now)
+	expires, err := api.Expiry(config.Get(view.Config(), "cluster.join_token_expiry"), now)
 	if err != nil {
 		return nil, api.Errorf(api.ConfigInvalid, "cluster.join_token_expiry: %v", err)
 	}

@@ -89,7 +89,7 @@ var allowed = map[string][]string{
 	"internal/schema":     {"internal/snapshots/policy", "internal/support", "internal/config", "api"},
 
 	"internal/snapshots":        {"internal/snapshots/policy", "internal/storage", "internal/raftstore", "internal/state", "api"},
-	"internal/snapshots/policy": {"internal/config", "api"},
+	"internal/snapshots/policy": {"api"},
 
 	// The decisions about instances that need nothing but the state.
 	"internal/instances/validate": {"internal/instances/spec", "internal/instances/idmap", "internal/network", "internal/schema", "internal/state", "api"},

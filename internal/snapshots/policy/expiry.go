@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"incusd/internal/config"
+	"incusd/api"
 )
 
 // Expiry returns when a snapshot that is created now expires by its parent's keys; zero for never.
@@ -13,7 +13,7 @@ func Expiry(keys map[string]string, manual bool, now time.Time) (time.Time, erro
 	if manual && keys[key+".manual"] != "" {
 		key += ".manual"
 	}
-	at, err := config.Expiry(keys[key], now)
+	at, err := api.Expiry(keys[key], now)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("%s: %w", key, err)
 	}
