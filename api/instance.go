@@ -16,8 +16,10 @@ type InstancePut struct {
 	// Stateful is always false: the state of a running container is not saved.
 	Stateful    bool   `json:"stateful" yaml:"stateful"`
 	Description string `json:"description" yaml:"description"`
-	// Restore names a snapshot to restore. It is rejected, because snapshots are not supported.
+	// Restore names a snapshot to restore, as SNAPSHOT or INSTANCE/SNAPSHOT. The fields above are then not used.
 	Restore string `json:"restore,omitempty" yaml:"restore,omitempty"`
+	// DiskOnly restores the root disk, and keeps the configuration.
+	DiskOnly bool `json:"disk_only,omitempty" yaml:"disk_only,omitempty"`
 }
 
 // Instance is a container: GET /1.0/instances/NAME.
@@ -40,9 +42,11 @@ type Instance struct {
 // InstanceFull is an instance with its runtime state, as listed with recursion=2.
 type InstanceFull struct {
 	Instance  `yaml:",inline"`
-	Backups   []struct{}     `json:"backups" yaml:"backups"` // there are none yet
-	State     *InstanceState `json:"state" yaml:"state"`
-	Snapshots []struct{}     `json:"snapshots" yaml:"snapshots"` // there are none yet
+	Backups   []struct{}         `json:"backups" yaml:"backups"` // there are none yet
+	State     *InstanceState     `json:"state" yaml:"state"`
+	Snapshots []InstanceSnapshot `json:"snapshots" yaml:"snapshots"`
+	// SnapshotCount replaces Snapshots in a list that is requested with snapshots=count. Incus does not have it.
+	SnapshotCount int `json:"snapshot_count,omitempty" yaml:"snapshot_count,omitempty"`
 }
 
 // InstancesPost creates an instance.
@@ -71,7 +75,7 @@ type InstanceSource struct {
 	Certificate string `json:"certificate,omitempty" yaml:"certificate,omitempty"`
 	Secret      string `json:"secret,omitempty" yaml:"secret,omitempty"`
 	Mode        string `json:"mode,omitempty" yaml:"mode,omitempty"`
-	// Source and Project name the instance to copy.
+	// Source and Project name the instance, or INSTANCE/SNAPSHOT, to copy.
 	Source       string `json:"source,omitempty" yaml:"source,omitempty"`
 	Project      string `json:"project,omitempty" yaml:"project,omitempty"`
 	InstanceOnly bool   `json:"instance_only,omitempty" yaml:"instance_only,omitempty"`
@@ -79,6 +83,8 @@ type InstanceSource struct {
 	AllowInconsistent bool `json:"allow_inconsistent,omitempty" yaml:"allow_inconsistent,omitempty"`
 	// Refresh updates an existing copy.
 	Refresh bool `json:"refresh,omitempty" yaml:"refresh,omitempty"`
+	// RefreshExcludeOlder skips the snapshots that are older than the copy's newest.
+	RefreshExcludeOlder bool `json:"refresh_exclude_older,omitempty" yaml:"refresh_exclude_older,omitempty"`
 }
 
 // InstancePost renames an instance.

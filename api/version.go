@@ -73,6 +73,10 @@ var extensions = [][]string{
 		"instance_bulk_state_change", "instance_access", "console", "console_force", "console_vga_type", "container_edit_metadata",
 		"container_last_used_at", "container_cpu_time", "instance_state_cpu_time", "instance_state_started_at", "instances_state_total", "instance_ready_state",
 	},
+	{ // Instance snapshots.
+		"snapshot_scheduling", "snapshot_schedule_aliases", "instance_snapshot_never", "snapshot_expiry", "snapshot_expiry_creation", "snapshot_manual_expiry",
+		"snapshot_disk_usage", "instance_snapshot_disk_only_restore", "custom_volume_refresh_exclude_older_snapshots",
+	},
 	{ // Instances: their keys and devices.
 		"container_host_shutdown_timeout", "container_stop_priority", "instance_auto_restart", "container_protection_delete", "instance_protection_start",
 		"container_image_properties", "cloud_init", "instance_systemd_credentials", "restrict_dev_incus", "dev_incus_events", "instance_generation_id",

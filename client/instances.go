@@ -22,6 +22,15 @@ func (c *Client) InstanceList(ctx context.Context, filter string, full, all bool
 	return list[api.InstanceFull](ctx, c, query, "instances")
 }
 
+// InstanceSummaries is InstanceList with full, but asks for SnapshotCount in place of Snapshots. Incus sends those all the same.
+func (c *Client) InstanceSummaries(ctx context.Context, filter string, all bool) ([]api.InstanceFull, error) {
+	query := url.Values{"filter": {filter}, "recursion": {"2"}, "snapshots": {"count"}}
+	if all {
+		query.Set("all-projects", "true")
+	}
+	return list[api.InstanceFull](ctx, c, query, "instances")
+}
+
 // Instance reads an instance, and the ETag for UpdateInstance.
 func (c *Client) Instance(ctx context.Context, name string) (*api.Instance, string, error) {
 	return one[api.Instance](ctx, c, "instances", name)

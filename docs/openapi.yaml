@@ -1547,6 +1547,10 @@ paths:
           in: query
           description: Include all projects. Cannot be combined with `project`.
           schema: {type: boolean}
+        - name: snapshots
+          in: query
+          description: With `count`, `recursion=2` returns `snapshot_count` instead of the snapshots.
+          schema: {type: string}
         - name: recursion
           in: query
           description: With 1, return objects instead of URLs. With 2, include their runtime state.
@@ -1791,7 +1795,7 @@ paths:
     put:
       operationId: instances_name_put
       tags: [instances]
-      summary: Replace an instance's settings
+      summary: Replace an instance's settings, or restore a snapshot
       description: 'Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
@@ -2627,6 +2631,276 @@ paths:
       responses:
         "101":
           description: The connection speaks SFTP.
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/instances/{name}/snapshots:
+    get:
+      operationId: instances_name_snapshots_get
+      tags: [instances]
+      summary: List an instance's snapshots
+      description: 'The oldest comes first. `size` is -1 in lists. Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: recursion
+          in: query
+          description: With 1, return objects instead of URLs.
+          schema: {type: integer}
+        - name: filter
+          in: query
+          description: Filter expression, such as `name eq web1`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        anyOf:
+                          - type: array
+                            nullable: true
+                            items:
+                              type: string
+                          - type: array
+                            nullable: true
+                            items:
+                              $ref: '#/components/schemas/InstanceSnapshot'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: instances_name_snapshots_post
+      tags: [instances]
+      summary: Create a snapshot of an instance
+      description: 'The finished operation has the snapshot''s URL in the resource `instances_snapshots`. Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/InstanceSnapshotsPost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/instances/{name}/snapshots/{snapshot}:
+    delete:
+      operationId: instances_name_snapshots_snapshot_delete
+      tags: [instances]
+      summary: Delete an instance snapshot
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: snapshot
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+    get:
+      operationId: instances_name_snapshots_snapshot_get
+      tags: [instances]
+      summary: Get an instance snapshot
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: snapshot
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          headers:
+            ETag:
+              description: Version of the object, for If-Match.
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/InstanceSnapshot'
+        default:
+          $ref: '#/components/responses/Error'
+    patch:
+      operationId: instances_name_snapshots_snapshot_patch
+      tags: [instances]
+      summary: Update an instance snapshot's expiry
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: snapshot
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: If-Match
+          in: header
+          description: ETag from a GET. The request fails with 412 if the object has changed since.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/InstanceSnapshotPut'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: instances_name_snapshots_snapshot_post
+      tags: [instances]
+      summary: Rename an instance snapshot
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: snapshot
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/InstanceSnapshotPost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+    put:
+      operationId: instances_name_snapshots_snapshot_put
+      tags: [instances]
+      summary: Replace an instance snapshot's expiry
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: snapshot
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: If-Match
+          in: header
+          description: ETag from a GET. The request fails with 412 if the object has changed since.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/InstanceSnapshotPut'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
         default:
           $ref: '#/components/responses/Error'
   /1.0/instances/{name}/state:
@@ -4552,6 +4826,92 @@ paths:
                         $ref: '#/components/schemas/StorageVolumeState'
         default:
           $ref: '#/components/responses/Error'
+  /1.0/storage-pools/{name}/volumes/container/{volume}/snapshots:
+    get:
+      operationId: storage_pools_name_volumes_container_volume_snapshots_get
+      tags: [storage-pools]
+      summary: List an instance's snapshots as those of its root volume
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: recursion
+          in: query
+          description: With 1, return objects instead of URLs.
+          schema: {type: integer}
+        - name: filter
+          in: query
+          description: Filter expression, such as `name eq web1`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        anyOf:
+                          - type: array
+                            nullable: true
+                            items:
+                              type: string
+                          - type: array
+                            nullable: true
+                            items:
+                              $ref: '#/components/schemas/StorageVolumeSnapshot'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/storage-pools/{name}/volumes/container/{volume}/snapshots/{snapshot}:
+    get:
+      operationId: storage_pools_name_volumes_container_volume_snapshots_snapshot_get
+      tags: [storage-pools]
+      summary: Get an instance snapshot as one of its root volume
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: snapshot
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/StorageVolumeSnapshot'
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/warnings:
     get:
       operationId: warnings_get
@@ -6383,6 +6743,9 @@ components:
             type: object
             additionalProperties:
               type: string
+        disk_only:
+          description: '`disk_only` restores the root disk, and keeps the configuration.'
+          type: boolean
         ephemeral:
           description: '`ephemeral` instances are deleted when they stop.'
           type: boolean
@@ -6414,7 +6777,7 @@ components:
         project:
           type: string
         restore:
-          description: '`restore` names a snapshot to restore. It is rejected, because snapshots are not supported.'
+          description: '`restore` names a snapshot to restore, as SNAPSHOT or INSTANCE/SNAPSHOT. The fields above are then not used.'
           type: string
         stateful:
           description: '`stateful` is always false: the state of a running container is not saved.'
@@ -6520,6 +6883,9 @@ components:
             type: object
             additionalProperties:
               type: string
+        disk_only:
+          description: '`disk_only` restores the root disk, and keeps the configuration.'
+          type: boolean
         ephemeral:
           description: '`ephemeral` instances are deleted when they stop.'
           type: boolean
@@ -6551,13 +6917,17 @@ components:
         project:
           type: string
         restore:
-          description: '`restore` names a snapshot to restore. It is rejected, because snapshots are not supported.'
+          description: '`restore` names a snapshot to restore, as SNAPSHOT or INSTANCE/SNAPSHOT. The fields above are then not used.'
           type: string
+        snapshot_count:
+          description: '`snapshot_count` replaces `snapshots` in a list that is requested with snapshots=count. Incus does not have it.'
+          type: integer
+          format: int64
         snapshots:
           type: array
           nullable: true
           items:
-            type: object
+            $ref: '#/components/schemas/InstanceSnapshot'
         state:
           type: object
           nullable: true
@@ -6600,6 +6970,9 @@ components:
             type: object
             additionalProperties:
               type: string
+        disk_only:
+          description: '`disk_only` restores the root disk, and keeps the configuration.'
+          type: boolean
         ephemeral:
           description: '`ephemeral` instances are deleted when they stop.'
           type: boolean
@@ -6609,7 +6982,7 @@ components:
           items:
             type: string
         restore:
-          description: '`restore` names a snapshot to restore. It is rejected, because snapshots are not supported.'
+          description: '`restore` names a snapshot to restore, as SNAPSHOT or INSTANCE/SNAPSHOT. The fields above are then not used.'
           type: string
         stateful:
           description: '`stateful` is always false: the state of a running container is not saved.'
@@ -6620,6 +6993,96 @@ components:
       properties:
         source:
           $ref: '#/components/schemas/InstanceSource'
+    InstanceSnapshot:
+      description: 'InstanceSnapshot is an instance''s root disk and configuration at one moment: GET /1.0/instances/NAME/snapshots/SNAPSHOT.'
+      type: object
+      required: [expires_at, architecture, config, created_at, description, devices, ephemeral, last_used_at, name, profiles, stateful, size]
+      properties:
+        architecture:
+          type: string
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        created_at:
+          type: string
+          format: date-time
+        description:
+          type: string
+        devices:
+          type: object
+          nullable: true
+          additionalProperties:
+            type: object
+            additionalProperties:
+              type: string
+        ephemeral:
+          type: boolean
+        expanded_config:
+          description: '`expanded_config` and `expanded_devices` include the current settings of the profiles.'
+          type: object
+          additionalProperties:
+            type: string
+        expanded_devices:
+          type: object
+          nullable: true
+          additionalProperties:
+            type: object
+            additionalProperties:
+              type: string
+        expires_at:
+          description: '`expires_at` is the zero time for never.'
+          type: string
+          format: date-time
+        last_used_at:
+          type: string
+          format: date-time
+        name:
+          type: string
+        profiles:
+          type: array
+          nullable: true
+          items:
+            type: string
+        size:
+          description: '`size` is the number of bytes that only this snapshot holds; -1 if that is unknown.'
+          type: integer
+          format: int64
+        stateful:
+          description: '`stateful` is always false.'
+          type: boolean
+    InstanceSnapshotPost:
+      description: InstanceSnapshotPost renames a snapshot of an instance.
+      type: object
+      properties:
+        migration:
+          description: '`migration` is refused.'
+          type: boolean
+        name:
+          type: string
+    InstanceSnapshotPut:
+      description: InstanceSnapshotPut is the writable part of an instance's snapshot.
+      type: object
+      properties:
+        expires_at:
+          description: '`expires_at` is the zero time for never.'
+          type: string
+          format: date-time
+    InstanceSnapshotsPost:
+      description: InstanceSnapshotsPost creates a snapshot of an instance.
+      type: object
+      properties:
+        expires_at:
+          description: '`expires_at` is the zero time for never. If it is null, snapshots.expiry.manual or snapshots.expiry applies.'
+          type: string
+          format: date-time
+          nullable: true
+        name:
+          description: '`name` is generated from snapshots.pattern if it is empty.'
+          type: string
+        stateful:
+          description: '`stateful` is refused: the state of a running container is not saved.'
+          type: boolean
     InstanceSource:
       description: InstanceSource is the source of a new instance.
       type: object
@@ -6650,13 +7113,16 @@ components:
         refresh:
           description: '`refresh` updates an existing copy.'
           type: boolean
+        refresh_exclude_older:
+          description: '`refresh_exclude_older` skips the snapshots that are older than the copy''s newest.'
+          type: boolean
         secret:
           type: string
         server:
           description: '`server`, if not empty, is the URL of an image server, with its `protocol` and `certificate`.'
           type: string
         source:
-          description: '`source` and `project` name the instance to copy.'
+          description: '`source` and `project` name the instance, or INSTANCE/SNAPSHOT, to copy.'
           type: string
         type:
           description: '`type` is image, none or copy.'
@@ -6840,6 +7306,9 @@ components:
             type: object
             additionalProperties:
               type: string
+        disk_only:
+          description: '`disk_only` restores the root disk, and keeps the configuration.'
+          type: boolean
         ephemeral:
           description: '`ephemeral` instances are deleted when they stop.'
           type: boolean
@@ -6854,7 +7323,7 @@ components:
           items:
             type: string
         restore:
-          description: '`restore` names a snapshot to restore. It is rejected, because snapshots are not supported.'
+          description: '`restore` names a snapshot to restore, as SNAPSHOT or INSTANCE/SNAPSHOT. The fields above are then not used.'
           type: string
         source:
           $ref: '#/components/schemas/InstanceSource'
@@ -8341,6 +8810,30 @@ components:
           additionalProperties:
             type: string
         description:
+          type: string
+    StorageVolumeSnapshot:
+      description: StorageVolumeSnapshot is the content of a volume at one moment.
+      type: object
+      required: [description, expires_at, name, config, content_type, created_at]
+      properties:
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        content_type:
+          type: string
+        created_at:
+          type: string
+          format: date-time
+        description:
+          type: string
+        expires_at:
+          description: '`expires_at` is null or the zero time for never.'
+          type: string
+          format: date-time
+          nullable: true
+        name:
+          description: '`name` is VOLUME/SNAPSHOT in lists.'
           type: string
     StorageVolumeState:
       description: StorageVolumeState is the usage of a storage volume. `usage` is null if it is unknown, as with the dir driver.

@@ -46,8 +46,6 @@ var absences = []absence{
 		"Storage volume backups are not supported", "download the files through an instance that has the volume attached: incus file pull -r INSTANCE/PATH ."},
 	{"/1.0/storage-pools/{name}/volumes/{type}/{volume}/bitmaps", inVolume, "Storage volume bitmap",
 		"Storage volume bitmaps are not supported", "they apply only to virtual machine disks"},
-	{"/1.0/instances/{name}/snapshots", inInstance, "Instance snapshot",
-		"Instance snapshots are not supported", "copy the stopped instance: incus copy NAME NAME-before"},
 	{"/1.0/instances/{name}/backups", inInstance, "Instance backup",
 		"Instance backups are not supported", "download the files that you need: incus file pull -r NAME/PATH ."},
 }

@@ -66,6 +66,7 @@ func (rt *Route) audited() bool {
 type outline struct {
 	Name       string            `json:"name"`
 	ServerName string            `json:"server_name"`
+	Restore    string            `json:"restore"`
 	Action     string            `json:"action"`
 	Command    []string          `json:"command"`
 	Config     map[string]unread `json:"config"`
@@ -160,6 +161,10 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 	case "/1.0/instances", "/1.0/instances/{name}/state", "/1.0/cluster/members/{name}/state":
 		if action := cmp.Or(body.Action, body.State.Action); e.Action != "create" && slices.Contains(stateVerbs, action) {
 			e.Action = action
+		}
+	case "/1.0/instances/{name}":
+		if route.Method == http.MethodPut && body.Restore != "" {
+			e.Action, e.Detail = "restore", body.Restore
 		}
 	case "/1.0/instances/{name}/exec":
 		if len(body.Command) > 0 {

@@ -47,7 +47,7 @@ func (fakeDrivers) MountPool(context.Context, storage.Pool) error { return nil }
 func (fakeDrivers) UpdatePool(context.Context, storage.Pool, storage.Pool) (map[string]string, error) {
 	return nil, nil
 }
-func (fakeDrivers) DeletePool(context.Context, storage.Pool) error                   { return nil }
+func (fakeDrivers) DeletePool(context.Context, storage.Pool) error                  { return nil }
 func (fakeDrivers) Volumes(context.Context, storage.Pool) ([]storage.Volume, error) { return nil, nil }
 
 func (fakeDrivers) PoolResources(context.Context, storage.Pool) (*api.ResourcesStoragePool, error) {

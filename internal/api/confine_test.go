@@ -69,6 +69,16 @@ var ofProjects = map[string]string{
 	"POST /1.0/profiles/{name}":            "change",
 	"DELETE /1.0/profiles/{name}":          "change",
 
+	"GET /1.0/instances/{name}/snapshots":                                           "view",
+	"POST /1.0/instances/{name}/snapshots":                                          "own",
+	"GET /1.0/instances/{name}/snapshots/{snapshot}":                                "view",
+	"PUT /1.0/instances/{name}/snapshots/{snapshot}":                                "own",
+	"PATCH /1.0/instances/{name}/snapshots/{snapshot}":                              "own",
+	"POST /1.0/instances/{name}/snapshots/{snapshot}":                               "own",
+	"DELETE /1.0/instances/{name}/snapshots/{snapshot}":                             "own",
+	"GET /1.0/storage-pools/{name}/volumes/container/{volume}/snapshots":            "view",
+	"GET /1.0/storage-pools/{name}/volumes/container/{volume}/snapshots/{snapshot}": "view",
+
 	"GET /1.0/instances/{name}/logs":                       "view",
 	"GET /1.0/instances/{name}/logs/exec-output":           "view",
 	"GET /1.0/instances/{name}/logs/exec-output/{file}":    "view",

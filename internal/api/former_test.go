@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/state"
 	"incusd/internal/trust"
 )
 
@@ -101,6 +102,11 @@ func uses(t *testing.T) map[string]useOf {
 		"DELETE /1.0/instances/{name}/metadata/templates":          {"/1.0/instances/c2/metadata/templates?path=t.tpl", "", false},
 		"POST /1.0/instances/{name}/files":                         {"/1.0/instances/c2/files?path=FILE", "text", false},
 		"DELETE /1.0/instances/{name}/files":                       {"/1.0/instances/c2/files?path=FILE", "", false},
+		"POST /1.0/instances/{name}/snapshots":                     {"/1.0/instances/c2/snapshots", `{}`, false},
+		"PUT /1.0/instances/{name}/snapshots/{snapshot}":           {"/1.0/instances/c2/snapshots/s", `{}`, false},
+		"PATCH /1.0/instances/{name}/snapshots/{snapshot}":         {"/1.0/instances/c2/snapshots/s", `{}`, false},
+		"POST /1.0/instances/{name}/snapshots/{snapshot}":          {"/1.0/instances/c2/snapshots/s", `{"name":"t"}`, false},
+		"DELETE /1.0/instances/{name}/snapshots/{snapshot}":        {"/1.0/instances/c2/snapshots/s", "", false},
 		"POST /1.0/profiles":                                       {body: `{"name":"new"}`},
 		"PUT /1.0/profiles/{name}":                                 {"/1.0/profiles/p", `{"description":"d"}`, false},
 		"PATCH /1.0/profiles/{name}":                               {"/1.0/profiles/p", `{"description":"d"}`, false},
@@ -138,6 +144,8 @@ func withObjects(t *testing.T, cluster bool) (*bed, *strings.Replacer) {
 		b.inEachProject()
 		b.instance("c1", false)
 		b.instance("c2", true)
+		b.mustPropose(state.KindSnapshotCreate, state.SnapshotCreate{ID: "s", Parent: "id-c2", Name: "s"})
+		b.mustPropose(state.KindSnapshotSettle, state.SnapshotSettle{ID: "s"})
 		b.send("POST", "/1.0/storage-pools", `{"name":"empty","driver":"dir"}`, 201)
 	}
 	if err := os.Mkdir(filepath.Join(b.imageDir, unknownImage), 0o700); err != nil {

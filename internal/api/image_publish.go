@@ -22,6 +22,12 @@ func (s *Server) imagePublish(c *call, view *raftstore.View, project string, pos
 	if err != nil {
 		return reply{}, err
 	}
+	var snap *state.Snapshot
+	if _, name, isSnapshot := strings.Cut(post.Source.Name, "/"); isSnapshot {
+		if snap, err = findSnapshot(view, i, name); err != nil {
+			return reply{}, err
+		}
+	}
 	if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
 		return s.forward(c, m), err
 	}
@@ -30,7 +36,7 @@ func (s *Server) imagePublish(c *call, view *raftstore.View, project string, pos
 	about := map[string][]string{"instances": {i.URL()}}
 	return begun(s.cfg.Operations.RunIn(project, "Publishing instance", about, true, func(ctx context.Context, op *operations.Op) error {
 		show := func(text string) { op.SetMetadata(map[string]any{"create_image_from_container_pack_progress": text}) }
-		fingerprint, err := s.cfg.Instances.Lifecycle.Publish(ctx, i.ID, p, c.caller.requestor(), show)
+		fingerprint, err := s.cfg.Instances.Lifecycle.Publish(ctx, i.ID, snap, p, c.caller.requestor(), show)
 		if fingerprint != "" {
 			op.SetMetadata(map[string]any{"fingerprint": fingerprint})
 		}
@@ -40,12 +46,12 @@ func (s *Server) imagePublish(c *call, view *raftstore.View, project string, pos
 
 // published returns the instance from which an image is wanted.
 func (s *Server) published(c *call, view *raftstore.View, project string, post api.ImagesPost) (*state.Instance, error) {
-	name := post.Source.Name
+	name, _, isSnapshot := strings.Cut(post.Source.Name, "/")
 	switch {
 	case name == "":
 		return nil, api.Errorf(api.BadRequest, "Must specify a source instance")
-	case post.Source.Type == "snapshot", strings.Contains(name, "/"):
-		return nil, api.Errorf(api.NotImplemented, "Publishing instance snapshots is not supported").WithHint("publish the instance itself")
+	case post.Source.Type == "snapshot" && !isSnapshot:
+		return nil, api.Errorf(api.BadRequest, "Not a snapshot").WithHint("name it as INSTANCE/SNAPSHOT")
 	case !slices.Contains([]string{"", "unified", formatSplit}, post.Format):
 		return nil, api.Errorf(api.BadRequest, "Invalid image format %q", post.Format).WithHint("the formats are unified and split")
 	}

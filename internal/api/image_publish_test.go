@@ -69,8 +69,8 @@ func TestImagesThatCannotBeMadeFromAnInstanceAreRefused(t *testing.T) {
 	for change, want := range map[string]int{
 		`"name":"c2" "name":""`:               http.StatusBadRequest,
 		`"name":"c2" "name":"c9"`:             http.StatusNotFound,
-		`"name":"c2" "name":"c2/snap0"`:       http.StatusNotImplemented,
-		`"type":"instance" "type":"snapshot"`: http.StatusNotImplemented,
+		`"name":"c2" "name":"c2/snap0"`:       http.StatusNotFound,
+		`"type":"instance" "type":"snapshot"`: http.StatusBadRequest,
 		`unified other`:                       http.StatusBadRequest,
 	} {
 		from, to, _ := strings.Cut(change, " ")

@@ -16,12 +16,11 @@ import (
 	"incusd/internal/state"
 )
 
-// isCopyRequest reports whether a request to create an instance has a copy source. The body can be read again
-// afterwards.
-func isCopyRequest(c *call) (post api.InstancesPost, wants bool) {
+// peek decodes the body of a request, and reports whether that has succeeded. The body can be read again afterwards.
+func peek[T any](c *call) (body T, ok bool) {
 	data, err := io.ReadAll(c.Body)
 	c.Body = io.NopCloser(io.MultiReader(bytes.NewReader(data), errReader{err}))
-	return post, err == nil && unmarshal(data, &post) == nil && post.Source.Type == "copy"
+	return body, err == nil && unmarshal(data, &body) == nil
 }
 
 // errReader ends a buffered body with its original read error, if any.
@@ -31,7 +30,7 @@ func (f errReader) Read([]byte) (int, error) { return 0, cmp.Or(f.err, io.EOF) }
 
 // instanceCopy copies an instance. The member that placement chooses handles the request.
 func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, post api.InstancesPost) (reply, error) {
-	from, err := s.copySource(c, view, project, post)
+	from, snap, err := s.copySource(c, view, project, post)
 	if err != nil {
 		return reply{}, err
 	}
@@ -45,7 +44,7 @@ func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, pos
 		return s.forward(c, m), err
 	}
 	warnAboutInstance(c, view, project, instances.Show(view.View, from, nil).InstancePut, post.InstancePut)
-	name, task, err := s.cfg.Instances.Lifecycle.PrepareCopy(c.Context(), view, from, project, post, c.caller.requestor())
+	name, task, err := s.cfg.Instances.Lifecycle.PrepareCopy(c.Context(), view, from, snap, project, post, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}
@@ -57,36 +56,44 @@ func (s *Server) instanceRefresh(c *call, view *raftstore.View, from, i *state.I
 	if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
 		return s.forward(c, m), err
 	}
-	task, err := s.cfg.Instances.Lifecycle.PrepareRefresh(from, i, post.Source.AllowInconsistent, c.caller.requestor())
+	task, err := s.cfg.Instances.Lifecycle.PrepareRefresh(from, i, post.Source, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}
 	return s.runTask("Creating instance", task, i, from)
 }
 
-// copySource returns the source instance of a copy into a project.
-func (s *Server) copySource(c *call, view *raftstore.View, project string, post api.InstancesPost) (*state.Instance, error) {
+// copySource returns the source instance of a copy into a project. For a snapshot, the instance has that one's settings.
+func (s *Server) copySource(c *call, view *raftstore.View, project string, post api.InstancesPost) (*state.Instance, *state.Snapshot, error) {
 	source := post.Source
 	project = cmp.Or(source.Project, project)
+	name, snapshot, isSnapshot := strings.Cut(source.Source, "/")
 	switch {
 	case source.Source == "":
-		return nil, api.Errorf(api.BadRequest, "Must specify a source instance")
-	case strings.Contains(source.Source, "/"):
-		return nil, api.Errorf(api.NotImplemented, "Instance snapshots are not supported").WithHint("copy the instance itself")
+		return nil, nil, api.Errorf(api.BadRequest, "Must specify a source instance")
+	case source.Refresh && isSnapshot:
+		return nil, nil, api.Errorf(api.BadRequest, "A copy can be refreshed only from an instance, not from a snapshot")
 	case source.Refresh && post.Name == "":
-		return nil, api.Errorf(api.BadRequest, "Refreshing a copy requires the name of the target instance")
+		return nil, nil, api.Errorf(api.BadRequest, "Refreshing a copy requires the name of the target instance")
 	}
 	if err := c.caller.mayUse(project); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	from, there := view.InstanceNamed(project, source.Source)
+	from, there := view.InstanceNamed(project, name)
 	if !there {
-		return nil, unlessStale(view, api.Errorf(api.NotFound, "Failed to fetch instance %q in project %q: Instance not found", source.Source, project).WithHint("see incus list"))
+		return nil, nil, unlessStale(view, api.Errorf(api.NotFound, "Failed to fetch instance %q in project %q: Instance not found", name, project).WithHint("see incus list"))
 	}
 	if m, ok := view.Member(from.MemberID); ok && m.Offline {
-		return nil, api.Errorf(api.MemberOffline, "Cluster member %q is offline and holds the root volume of %s", m.Name, from.Name)
+		return nil, nil, api.Errorf(api.MemberOffline, "Cluster member %q is offline and holds the root volume of %s", m.Name, from.Name)
 	}
-	return from, nil
+	if !isSnapshot {
+		return from, nil, nil
+	}
+	snap, err := findSnapshot(view, from, snapshot)
+	if err != nil {
+		return nil, nil, err
+	}
+	return snap.Of(from), snap, nil
 }
 
 // instanceSend streams the root volume of an instance to the member that copies it: GET /internal/instances/files/ID.
@@ -97,7 +104,12 @@ func (s *Server) instanceSend(c *call) (reply, error) {
 	}
 	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
 		body := &deadlineWriter{ResponseWriter: w}
-		err := s.cfg.Instances.Lifecycle.Send(r.Context(), c.name("id"), inconsistent, body)
+		var err error
+		if snapshot := c.param(migration.SnapshotParam); snapshot != "" {
+			err = s.cfg.Instances.Snapshots.Send(r.Context(), c.name("id"), snapshot, body)
+		} else {
+			err = s.cfg.Instances.Lifecycle.Send(r.Context(), c.name("id"), inconsistent, body)
+		}
 		switch {
 		case err != nil && !body.begun:
 			s.fail(w, r, err)

@@ -32,7 +32,7 @@ func TestCopyHasTheConfigurationOfItsSourceAndFilesOfItsOwn(t *testing.T) {
 	for body, want := range map[string]int{
 		`{"name":"c5","source":{"type":"copy"}}`:                                 http.StatusBadRequest,
 		`{"name":"c5","source":{"type":"copy","source":"none"}}`:                 http.StatusNotFound,
-		`{"name":"c5","source":{"type":"copy","source":"c1/snap0"}}`:             http.StatusNotImplemented,
+		`{"name":"c5","source":{"type":"copy","source":"c1/snap0"}}`:             http.StatusNotFound,
 		`{"source":{"type":"copy","source":"c1","refresh":true}}`:                http.StatusBadRequest,
 		`{"name":"c1","source":{"type":"copy","source":"c1","refresh":true}}`:    http.StatusBadRequest,
 		`{"name":"c2","source":{"type":"copy","source":"c1","refresh":true}}`:    http.StatusBadRequest, // it runs

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"io"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/images"
@@ -19,18 +20,19 @@ type Instances struct {
 	Exec      InstanceExec
 	Files     InstanceFiles
 	Logs      InstanceLogs
+	Snapshots InstanceSnapshots
 }
 
 // InstancesOf returns the parts of a service.
 func InstancesOf(s *instances.Service) Instances {
-	return Instances{Lifecycle: s, Status: s.Status, Exec: s.Exec, Files: s.Files, Logs: s.Logs}
+	return Instances{Lifecycle: s, Status: s.Status, Exec: s.Exec, Files: s.Files, Logs: s.Logs, Snapshots: s.Snapshots}
 }
 
 // InstanceLifecycle creates, changes and deletes instances; see instances.Service.
 type InstanceLifecycle interface {
 	PrepareCreate(ctx context.Context, view *raftstore.View, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task instances.Task, err error)
-	PrepareCopy(ctx context.Context, view *raftstore.View, source *state.Instance, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task instances.Task, err error)
-	PrepareRefresh(source, i *state.Instance, allowInconsistent bool, by *api.EventRequestor) (instances.Task, error)
+	PrepareCopy(ctx context.Context, view *raftstore.View, source *state.Instance, snap *state.Snapshot, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task instances.Task, err error)
+	PrepareRefresh(source, i *state.Instance, options api.InstanceSource, by *api.EventRequestor) (instances.Task, error)
 	PrepareRebuild(view *raftstore.View, i *state.Instance, source api.InstanceSource, by *api.EventRequestor) (instances.Task, error)
 	PrepareUpdate(view *state.View, i *state.Instance, edit instances.Edit, by *api.EventRequestor) (instances.Task, error)
 	PrepareRename(view *state.View, i *state.Instance, post api.InstancePost, by *api.EventRequestor) (instances.Task, error)
@@ -38,8 +40,19 @@ type InstanceLifecycle interface {
 	PrepareDelete(i *state.Instance, by *api.EventRequestor) (instances.Task, error)
 	PrepareForget(i *state.Instance, by *api.EventRequestor) instances.Task
 	ApplyProfile(ctx context.Context, project, profile string) (failures map[string]string, err error)
-	Publish(ctx context.Context, id string, p images.Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error)
+	Publish(ctx context.Context, id string, snap *state.Snapshot, p images.Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error)
 	Send(ctx context.Context, id string, allowInconsistent bool, to io.Writer) error
+}
+
+// InstanceSnapshots manages the snapshots of instances; see instances.Snapshots.
+type InstanceSnapshots interface {
+	PrepareCreate(view *state.View, i *state.Instance, post api.InstanceSnapshotsPost, by *api.EventRequestor) (name string, task instances.SnapshotTask, err error)
+	PrepareRestore(view *state.View, i *state.Instance, put api.InstancePut, by *api.EventRequestor) (instances.Task, error)
+	Delete(ctx context.Context, view *state.View, snap *state.Snapshot, by *api.EventRequestor) error
+	Rename(ctx context.Context, snap *state.Snapshot, name string, by *api.EventRequestor) error
+	SetExpiry(ctx context.Context, snap *state.Snapshot, at time.Time, by *api.EventRequestor) error
+	Size(ctx context.Context, snap *state.Snapshot) int64
+	Send(ctx context.Context, instance, id string, to io.Writer) error
 }
 
 // InstanceStatus observes containers; see instances.Status.

@@ -44,7 +44,9 @@ func (s *Server) instancesGet(c *call) (reply, error) {
 	}
 	var list any
 	if full {
-		list, err = listed(c, rows, (*state.Instance).URL, func(i *state.Instance) api.InstanceFull { return instances.ShowFull(view.View, i, stateIn(now, i)) })
+		list, err = listed(c, rows, (*state.Instance).URL, func(i *state.Instance) api.InstanceFull {
+			return withSnapshots(c, view.View, i, instances.ShowFull(view.View, i, stateIn(now, i)))
+		})
 	} else {
 		list, err = listed(c, rows, (*state.Instance).URL, func(i *state.Instance) api.Instance { return instances.Show(view.View, i, stateIn(now, i)) })
 	}
@@ -78,7 +80,7 @@ func (s *Server) instanceGet(c *call) (reply, error) {
 	now := stateIn(s.states(c.Context(), view, []*state.Instance{i}, c.recursive()), i)
 	shown := instances.ShowFull(view.View, i, now)
 	if c.recursive() {
-		return ok(view, shown).tag(instanceTag(shown.Instance)), nil
+		return ok(view, withSnapshots(c, view.View, i, shown)).tag(instanceTag(shown.Instance)), nil
 	}
 	return ok(view, shown.Instance).tag(instanceTag(shown.Instance)), nil
 }
@@ -106,7 +108,7 @@ func (s *Server) instancesPost(c *call) (reply, error) {
 		return reply{}, api.Errorf(api.NotImplemented, "Importing instance backups is not supported").
 			WithHint("import an image instead: incus image import --help")
 	}
-	if post, ok := isCopyRequest(c); ok {
+	if post, ok := peek[api.InstancesPost](c); ok && post.Source.Type == "copy" {
 		return s.instanceCopy(c, view, project, post)
 	}
 	m, err := s.place(c, view, func(target string) (*state.Member, error) { return placement.Choose(view.View, project, target) })
@@ -128,6 +130,9 @@ func (s *Server) instancesPost(c *call) (reply, error) {
 
 // instancePut changes an instance: PUT and PATCH /1.0/instances/NAME. A PATCH is synchronous.
 func (s *Server) instancePut(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
+	if put, ok := peek[api.InstancePut](c); ok && put.Restore != "" && c.Method == http.MethodPut {
+		return s.instanceRestore(c, view, i, put)
+	}
 	edit, err := change(c, instancePart, instanceTag)
 	if err != nil {
 		return reply{}, err

@@ -43,6 +43,11 @@ func checkHostsMatchRows(c *clustertest.Cluster) error {
 				return fmt.Errorf("%s is %s", i.Name, i.Phase)
 			}
 			has = append(has, i.Root())
+			for _, snap := range view.AllSnapshots(i.ID) {
+				if has = append(has, snap.ID); snap.Phase != state.SnapshotCreated {
+					return fmt.Errorf("%s/%s is %s", i.Name, snap.Name, snap.Phase)
+				}
+			}
 			if i.Running && m.Maintenance == "" {
 				run = append(run, i.ID)
 				plugged = append(plugged, i.ID+"/eth0")

@@ -70,6 +70,8 @@ type Volumes interface {
 	CheckAvailable(ctx context.Context, p storage.Pool) error
 	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
+	CreateSnapshot(ctx context.Context, p storage.Pool, source storage.Volume, id string) error
+	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
 	AtomicSnapshots(p storage.Pool) bool
 	SendVolume(ctx context.Context, p storage.Pool, v storage.Volume, to io.Writer, release func()) error
 	ReceiveVolume(ctx context.Context, p storage.Pool, v storage.Volume, from io.Reader) error
@@ -134,7 +136,7 @@ const (
 	PointDeleteRecorded = "instance.delete-recorded" // the name is free
 	PointVolumeDeleted  = "instance.volume-deleted"  // only the row is left
 
-	PointRebuildRecorded = "instance.rebuild-recorded" // the row names the new root volume
+	PointRebuildRecorded = "instance.rebuild-recorded" // the row names the new root volume, also of a restore
 	PointRebuilt         = "instance.rebuilt"          // the new volume is in use, and the old one still exists
 
 	PointFrozenForCopy = "instance.frozen-for-copy" // the source of a copy is frozen

@@ -1,6 +1,7 @@
 package instances
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -9,31 +10,46 @@ import (
 	"incusd/api"
 	"incusd/internal/migration"
 	"incusd/internal/raftstore"
+	"incusd/internal/snapshots"
 	"incusd/internal/state"
+	"incusd/internal/storage"
 )
 
-// PrepareCopy prepares a new instance on this member as a copy of source, which any member may own. It gives the same
-// guarantees as PrepareCreate.
-func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source *state.Instance, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task Task, err error) {
+// PrepareCopy prepares a new instance on this member as a copy of source, which any member may own. If snap is not nil, source
+// is snap.Of its parent, and that snapshot is copied. PrepareCopy gives the same guarantees as PrepareCreate.
+func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source *state.Instance, snap *state.Snapshot, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task Task, err error) {
 	if post.Name == "" {
 		post.Name = randomName(view.View, project)
 	}
 	i, err := s.draftCopy(ctx, view, source, project, post)
+	withSnapshots := snap == nil && !post.Source.InstanceOnly && view.SnapshotCount(source.ID) > 0
+	if err == nil && withSnapshots {
+		err = s.permitCopiedSnapshots(view.View, i, view.SnapshotCount(source.ID))
+	}
 	if err != nil {
 		return "", nil, err
 	}
 	return i.Name, func(ctx context.Context, progress Progress) error {
+		if withSnapshots || snap != nil {
+			defer s.cfg.Snapshots.Pin(source.ID)()
+		}
 		from, err := s.openSource(ctx, source.ID, post.Source.AllowInconsistent, progress)
 		if err != nil {
 			return err
 		}
 		defer from.close()
-		return s.create(ctx, i, post.Start, by, func(i *state.Instance) error { return from.copyTo(ctx, i) })
+		return s.create(ctx, i, post.Start, by, func(i *state.Instance) error {
+			if withSnapshots {
+				return from.copyWithSnapshots(ctx, i)
+			}
+			return from.copyTo(ctx, snap, i)
+		})
 	}, nil
 }
 
-// PrepareRefresh prepares to replace the root volume of a stopped instance of this member with a copy of source's.
-func (s *Service) PrepareRefresh(source, i *state.Instance, allowInconsistent bool, by *api.EventRequestor) (Task, error) {
+// PrepareRefresh prepares to replace the root volume of a stopped instance of this member with a copy of source's, and then to
+// update its snapshots; see snapshots.PlanRefresh.
+func (s *Service) PrepareRefresh(source, i *state.Instance, options api.InstanceSource, by *api.EventRequestor) (Task, error) {
 	if source.ID == i.ID {
 		return nil, api.Errorf(api.BadRequest, "An instance cannot be a copy of itself")
 	}
@@ -42,18 +58,34 @@ func (s *Service) PrepareRefresh(source, i *state.Instance, allowInconsistent bo
 	}
 	return func(ctx context.Context, progress Progress) error {
 		return s.runners.do(ctx, i.ID, opRefresh, func(r *runner) error {
-			from, err := s.openSource(ctx, source.ID, allowInconsistent, progress)
+			unpin := s.cfg.Snapshots.Pin(source.ID)
+			defer unpin()
+			from, err := s.openSource(ctx, source.ID, options.AllowInconsistent, progress)
 			if err != nil {
 				return err
 			}
 			defer from.close()
+			var missing, outdated []*state.Snapshot
+			if !options.InstanceOnly {
+				missing, outdated, err = snapshots.PlanRefresh(from.view, source.ID, i.ID, options.RefreshExcludeOlder)
+			}
+			if err := cmp.Or(err, s.permitCopiedSnapshots(from.view, i, len(missing)-len(outdated))); err != nil {
+				return err
+			}
+			if len(missing) == 0 {
+				unpin()
+			}
 			config := map[string]string{"volatile.base_image": from.row.Config["volatile.base_image"], "volatile.apply_template": "copy"}
 			for key, value := range from.row.Config {
 				if strings.HasPrefix(key, "image.") {
 					config[key] = value
 				}
 			}
-			return r.replaceRoot(ctx, from.row.Image, config, by, func(next *state.Instance) error { return from.copyTo(ctx, next) })
+			err = r.replaceRoot(ctx, from.row.Image, config, by, func(next *state.Instance) error { return from.copyTo(ctx, nil, next) })
+			if err != nil || len(missing)+len(outdated) == 0 {
+				return err
+			}
+			return from.refreshSnapshots(ctx, i.ID, missing, outdated, by)
 		})
 	}, nil
 }
@@ -118,36 +150,51 @@ func (c *copySource) quiesce(ctx context.Context) (root rootVolume, consistent b
 	return root, consistent, err
 }
 
-// copyTo creates the root volume of i from that of the source, and releases the source.
-func (c *copySource) copyTo(ctx context.Context, i *state.Instance) error {
+// copyTo creates the root volume of i from that of the source or, if it is not nil, from snap. It releases the source.
+func (c *copySource) copyTo(ctx context.Context, snap *state.Snapshot, i *state.Instance) error {
 	defer c.close()
 	target, err := c.rootVolume(c.view, i)
-	if err == nil {
-		err = c.transfer(ctx, target)
+	switch {
+	case err != nil:
+		return err
+	case snap != nil:
+		c.close()
+		return c.transferSnapshot(ctx, snap, target.pool, target.volume)
 	}
-	if err != nil {
+	if err := c.transfer(ctx, nil, target.pool, target.volume); err != nil {
 		return fmt.Errorf("copy the files of %s: %w", c.row.Name, err)
 	}
 	return nil
 }
 
-func (c *copySource) transfer(ctx context.Context, target rootVolume) error {
+// transfer creates target from the root volume of the source or, if it is not nil, from snap.
+func (c *copySource) transfer(ctx context.Context, snap *state.Snapshot, pool storage.Pool, target storage.Volume) error {
+	name, request := c.row.Name, migration.Request{Instance: c.row.ID, AllowInconsistent: c.allowInconsistent}
+	if snap != nil {
+		name, request.Snapshot = name+"/"+snap.Name, snap.ID
+	}
 	receive := func(ctx context.Context, stream io.Reader) error {
-		return c.cfg.Volumes.ReceiveVolume(ctx, target.pool, target.volume, migration.ProgressReader(stream, c.row.Name, c.progress.under(progressCopy)))
+		return c.cfg.Volumes.ReceiveVolume(ctx, pool, target, migration.ProgressReader(stream, name, c.progress.under(progressCopy)))
 	}
 	if c.lock == nil {
 		owner, ok := c.view.Member(c.row.MemberID)
 		if !ok || owner.Offline {
 			return api.Errorf(api.MemberOffline, "The cluster member that owns %s is offline", c.row.Name)
 		}
-		return migration.Pull(ctx, c.cfg.Peer(owner), owner, c.row.ID, c.allowInconsistent, receive)
+		return migration.Pull(ctx, c.cfg.Peer(owner), owner, request, receive)
 	}
-	root, consistent, err := c.quiesce(ctx)
+	root, err := c.rootVolume(c.view, c.row)
+	consistent := true
+	if snap != nil {
+		root.volume = storage.SnapshotVolume(snap.ID)
+	} else {
+		root, consistent, err = c.quiesce(ctx)
+	}
 	if err != nil {
 		return err
 	}
-	if consistent && root.pool.Name == target.pool.Name {
-		return c.cfg.Volumes.CloneVolume(ctx, root.pool, root.volume, target.volume)
+	if consistent && root.pool.Name == pool.Name {
+		return c.cfg.Volumes.CloneVolume(ctx, pool, root.volume, target)
 	}
 	return migration.Pipe(ctx, func(ctx context.Context, stream io.Writer) error {
 		return c.cfg.Volumes.SendVolume(ctx, root.pool, root.volume, stream, c.close)

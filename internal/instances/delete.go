@@ -36,6 +36,9 @@ func (r *runner) handleDelete(ctx context.Context, by *api.EventRequestor) error
 	if err := r.checkPresent(ctx, view, i); err != nil {
 		return err
 	}
+	if r.cfg.Snapshots.Pinned(i.ID) {
+		return errBusy(newOperation(opCopy))
+	}
 	if r.run != nil && !r.run.autostarted.IsZero() {
 		r.run.stopRequested = true
 		err = r.kill(ctx, r.id)

@@ -25,6 +25,8 @@ const (
 	opRefresh  = "refresh"
 	opCopy     = "copy"
 	opPublish  = "publish"
+	opSnapshot = "snapshot"
+	opRestore  = "restore"
 
 	// The daemon's own operations.
 	opReconcile = "reconcile"
@@ -53,8 +55,10 @@ func newOperation(name string) *operation {
 	return op
 }
 
-// isBackground reports whether no user has asked for the operation.
-func (op *operation) isBackground() bool { return op.name == opReconcile || op.name == opAutostart }
+// isBackground reports whether the daemon may begin the operation by itself. Requests wait for those instead of failing.
+func (op *operation) isBackground() bool {
+	return op.name == opReconcile || op.name == opAutostart || op.name == opSnapshot
+}
 
 // wait returns the operation's result when it has ended.
 func (op *operation) wait(ctx context.Context) error {

@@ -87,9 +87,7 @@ func (l *readLock) freeze(ctx context.Context) error {
 func (l *readLock) unlock() {
 	l.once.Do(func() {
 		r := l.r
-		if l.frozen {
-			l.thaw()
-		}
+		l.thaw()
 		r.set.mu.Lock()
 		defer r.set.mu.Unlock()
 		if l.op.copies.readers--; l.op.copies.readers == 0 {
@@ -99,7 +97,11 @@ func (l *readLock) unlock() {
 	})
 }
 
+// thaw undoes freeze, if that has had an effect.
 func (l *readLock) thaw() {
+	if !l.frozen {
+		return
+	}
 	r := l.r
 	defer r.locks.Lock(r.id)()
 	if l.op.copies.freezers--; l.op.copies.freezers > 0 {

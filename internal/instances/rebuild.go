@@ -20,6 +20,9 @@ func (s *Service) PrepareRebuild(view *raftstore.View, i *state.Instance, source
 	if i.Running {
 		return nil, errRebuildRunning(i)
 	}
+	if view.SnapshotCount(i.ID) > 0 { // as in Incus; snapshots do not depend on the root volume
+		return nil, api.Errorf(api.BadRequest, "Cannot remove an instance volume that has snapshots").WithHint("delete them first; see incus snapshot list %s", i.Name)
+	}
 	return func(ctx context.Context, progress Progress) error {
 		return s.runners.do(ctx, i.ID, opRebuild, func(r *runner) error {
 			image, config, err := r.rebuildSource(ctx, view, i, source, by, progress)
@@ -64,14 +67,11 @@ func (h *host) rebuildSource(ctx context.Context, view *raftstore.View, i *state
 // replaceRoot gives a stopped instance the root volume that populate creates. image is its origin, and config has the keys
 // that change with it. After a failure or a crash, the instance has its old volume or the complete new one.
 func (r *runner) replaceRoot(ctx context.Context, image string, config map[string]string, by *api.EventRequestor, populate populateFunc) error {
-	view, i, err := r.loadLinearizably(ctx)
+	view, i, err := r.loadForReplacement(ctx)
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(view.PermitRebuild(i), r.checkStopped(r.id, errRebuildRunning(i)), r.checkPresent(ctx, view, i)); err != nil {
-		return err
-	}
-	if err := r.finishRebuild(ctx, view, i); err != nil { // an interrupted one
+	if err := cmp.Or(view.PermitRebuild(i), r.checkStopped(r.id, errRebuildRunning(i))); err != nil {
 		return err
 	}
 	next := i.Clone()
@@ -90,31 +90,53 @@ func (r *runner) replaceRoot(ctx context.Context, image string, config map[strin
 	if err == nil {
 		err = r.failpoint(PointRebuilt)
 	}
+	r.cleanUpRebuild(ctx)
+	return err
+}
+
+// loadForReplacement returns the instance whose root volume is about to be replaced, after finishing an earlier replacement.
+func (r *runner) loadForReplacement(ctx context.Context) (*state.View, *state.Instance, error) {
+	view, i, err := r.loadLinearizably(ctx)
+	if err == nil {
+		err = r.checkPresent(ctx, view, i)
+	}
+	if err == nil {
+		err = r.finishRebuild(ctx, view, i)
+	}
+	return view, i, err
+}
+
+// cleanUpRebuild ends the pending rebuild, even if ctx has ended. The reconciler retries a failure, and logs the cause.
+func (r *runner) cleanUpRebuild(ctx context.Context) {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
-	if view, i, unknown := r.findOwned(ctx, r.id); unknown == nil { // only the row knows whether the switch has happened
-		_ = r.finishRebuild(ctx, view, i) // the reconciler retries it, and logs the cause
+	if view, i, err := r.findOwned(ctx, r.id); err == nil { // only the row knows whether the switch has happened
+		_ = r.finishRebuild(ctx, view, i)
 	}
-	return err
 }
 
 // finishRebuild deletes the root volume that a pending rebuild does not use, and ends that operation.
 func (r *runner) finishRebuild(ctx context.Context, view *state.View, i *state.Instance) error {
-	pending := i.Operation()
-	if pending.Kind != state.OperationRebuild {
+	if i.Operation().Kind != state.OperationRebuild {
 		return nil
 	}
-	if !pending.Final && view.CommandVersion() >= 3 {
-		err := r.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Abort: true}, nil)
-		if err == nil {
-			view, i, err = r.findOwned(ctx, r.id) // the switch may have come first
-		}
-		if err != nil {
-			return err
-		}
+	view, i, err := r.fixRoot(ctx, view, i)
+	if err != nil {
+		return err
 	}
 	if err := r.deleteVolumes(ctx, view, i, i.Operation().Volume); err != nil {
 		return err
 	}
 	return r.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation}, nil)
+}
+
+// fixRoot returns the instance after ruling out that a switch of unknown outcome still replaces its root volume.
+func (r *runner) fixRoot(ctx context.Context, view *state.View, i *state.Instance) (*state.View, *state.Instance, error) {
+	if pending := i.Operation(); pending.Kind != state.OperationRebuild || pending.Final || view.CommandVersion() < 3 {
+		return view, i, nil
+	}
+	if err := r.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Abort: true}, nil); err != nil {
+		return nil, nil, err
+	}
+	return r.findOwned(ctx, r.id) // the switch may have come first
 }

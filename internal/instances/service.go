@@ -6,10 +6,11 @@ import "context"
 // method, which refuses at once what it can and returns the rest as a Task.
 type Service struct {
 	*host
-	Status Status
-	Exec   Exec
-	Files  Files
-	Logs   Logs
+	Status    Status
+	Exec      Exec
+	Files     Files
+	Logs      Logs
+	Snapshots Snapshots
 
 	runners *runnerSet
 	// rescan makes Run compare all containers with the rows.
@@ -37,7 +38,7 @@ func NewService(cfg Config) *Service {
 	h := newHost(cfg)
 	runners := newRunnerSet(h)
 	return &Service{
-		host: h, Status: Status{h}, Exec: Exec{h}, Files: Files{h, runners}, Logs: Logs{h},
+		host: h, Status: Status{h}, Exec: Exec{h}, Files: Files{h, runners}, Logs: Logs{h}, Snapshots: Snapshots{h, runners},
 		runners: runners, rescan: newSignal(), publishing: make(chan struct{}, 1),
 	}
 }

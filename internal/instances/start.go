@@ -67,13 +67,13 @@ func (r *runner) awaitInit(ctx context.Context) (api.StatusCode, error) {
 // start records that a stopped instance should run, starts its container, and reports that as event. If the container does
 // not start, the desired state is rolled back.
 func (r *runner) start(ctx context.Context, view *state.View, i *state.Instance, event string, by *api.EventRequestor) error {
-	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
-	defer cancel()
 	r.op.starting.Store(true)
-	config, _ := view.Expand(i)
-	if err := cmp.Or(r.checkMayRun(view, i), spec.CheckStartable(config)); err != nil {
+	view, i, err := r.prepareStart(ctx, view, i)
+	if err != nil {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
+	defer cancel()
 	next, err := r.recordStart(ctx, view, i, by)
 	if err != nil {
 		return err
@@ -93,6 +93,24 @@ func (r *runner) start(ctx context.Context, view *state.View, i *state.Instance,
 		return err
 	}
 	return r.reportStart(ctx, next, event, hostNames, by)
+}
+
+// prepareStart refuses an instance that must not start. Otherwise it returns the row to start from, which an interrupted
+// restore may have changed, and takes the snapshot that is due before a start.
+func (r *runner) prepareStart(ctx context.Context, view *state.View, i *state.Instance) (*state.View, *state.Instance, error) {
+	if err := r.checkMayRun(view, i); err != nil {
+		return nil, nil, err
+	}
+	view, i, err := r.fixRoot(ctx, view, i)
+	if err != nil {
+		return nil, nil, err
+	}
+	config, _ := view.Expand(i)
+	if err := spec.CheckStartable(config); err != nil {
+		return nil, nil, err
+	}
+	r.snapshotBeforeStart(ctx, view, i)
+	return view, i, nil
 }
 
 func (r *runner) checkMayRun(view *state.View, i *state.Instance) error {

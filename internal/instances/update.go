@@ -28,8 +28,7 @@ func (s *Service) PrepareUpdate(view *state.View, i *state.Instance, edit Edit, 
 	case err != nil:
 		return nil, err
 	case put.Restore != "": // must not count as a request to empty the configuration
-		return nil, api.Errorf(api.NotImplemented, "Snapshots of instances cannot be restored yet").
-			WithHint("before a risky change, copy the stopped instance: incus copy %s %s-before", i.Name, i.Name)
+		return nil, api.Errorf(api.BadRequest, "Can't call PATCH in restore mode").WithHint("restore a snapshot with PUT")
 	}
 	if err := validate.Profiles(view, i.Project, put.Profiles); err != nil {
 		err = fmt.Errorf("Profile not found: %w", err) //nolint // text of the protocol
@@ -107,10 +106,14 @@ func draftUpdate(view *state.View, i *state.Instance, put api.InstancePut) (*sta
 }
 
 func (r *runner) recordUpdate(ctx context.Context, i, next *state.Instance, by *api.EventRequestor) error {
-	return r.propose(ctx, state.KindInstanceUpdate, state.InstanceUpdate{
+	return r.propose(ctx, state.KindInstanceUpdate, updateOf(i, next), by)
+}
+
+func updateOf(i, next *state.Instance) state.InstanceUpdate {
+	return state.InstanceUpdate{
 		ID: i.ID, Generation: i.Generation, Expect: i.Hash(), Description: next.Description, Architecture: next.Architecture,
 		Ephemeral: next.Ephemeral, Profiles: next.Profiles, Config: next.Config, Devices: next.Devices,
-	}, by)
+	}
 }
 
 // resize gives the root volume its new size, and returns a function that undoes that. It refuses another pool, and other

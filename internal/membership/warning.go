@@ -218,6 +218,8 @@ func entityURL(view *raftstore.View, w *state.Warning, member string) string {
 	}
 	path := ""
 	switch e, isEntity := view.Entity(w.Entity); {
+	case isEntity && e.Kind == state.EntityVolume:
+		return api.StorageVolumeURL(e.Pool, e.Name, e.Project, member)
 	case isEntity && e.Kind == state.EntityPool:
 		path = "storage-pools/" + url.PathEscape(e.Name)
 	case isEntity && e.Project != api.DefaultProject:

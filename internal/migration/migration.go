@@ -24,6 +24,8 @@ const (
 	// InconsistentParam is the query parameter that lets the container run while its volume is read.
 	InconsistentParam = "allow_inconsistent"
 
+	// SnapshotParam is the query parameter with the ID of a snapshot to send instead.
+	SnapshotParam = "snapshot"
 	// WriteTimeout is how long a receiver may accept nothing. The source container may be frozen until then.
 	WriteTimeout = time.Minute
 	// readTimeout is how long a sender may send nothing. A dead connection is detected much earlier.
@@ -36,11 +38,17 @@ type SendFunc func(ctx context.Context, stream io.Writer) error
 // A ReceiveFunc creates a volume from its stream.
 type ReceiveFunc func(ctx context.Context, stream io.Reader) error
 
-// Pull requests the root volume of an instance from its owner, and passes the stream to receive.
-func Pull(ctx context.Context, transport http.RoundTripper, owner *state.Member, instance string, allowInconsistent bool, receive ReceiveFunc) error {
+// A Request names the root volume of an instance or, if Snapshot is set, one of its snapshots, by ID.
+type Request struct {
+	Instance, Snapshot string
+	AllowInconsistent  bool
+}
+
+// Pull requests a volume from the owner of its instance, and passes the stream to receive.
+func Pull(ctx context.Context, transport http.RoundTripper, owner *state.Member, r Request, receive ReceiveFunc) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	path := Path + instance + "?" + url.Values{InconsistentParam: {strconv.FormatBool(allowInconsistent)}}.Encode()
+	path := Path + r.Instance + "?" + url.Values{InconsistentParam: {strconv.FormatBool(r.AllowInconsistent)}, SnapshotParam: {r.Snapshot}}.Encode()
 	response, err := peer.Open(ctx, transport, peer.Call{Method: http.MethodGet, Address: owner.Address, Path: path, Agent: peer.Agent})
 	if err != nil {
 		return err

@@ -230,6 +230,16 @@ func (o *Op) SetMetadata(metadata map[string]any) {
 	o.changed()
 }
 
+// SetResource replaces the URLs of one kind of resource.
+func (o *Op) SetResource(kind string, urls ...string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !o.status.IsFinal() && !slices.Equal(o.resources[kind], urls) {
+		o.resources[kind] = urls
+		o.changed()
+	}
+}
+
 // Cancel asks the operation to stop; it does not wait for that. It fails for an operation that has ended or cannot be
 // cancelled.
 func (o *Op) Cancel() error {

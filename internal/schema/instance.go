@@ -48,6 +48,12 @@ var instanceKeys = with(
 		"raw.lxc":      lxcLines,
 		"raw.seccomp":  anything,
 
+		"snapshots.expiry":           expiry,
+		"snapshots.expiry.manual":    expiry,
+		"snapshots.pattern":          policy.CheckPattern,
+		"snapshots.schedule":         schedule,
+		"snapshots.schedule.stopped": boolean,
+
 		"security.guestapi":                   boolean,
 		"security.idmap.isolated":             boolean,
 		"security.nesting":                    boolean,
@@ -86,13 +92,6 @@ var instanceKeys = with(
 		"security.sev.session.data": anything,
 		"security.sev.session.dh":   anything,
 		"smbios11.":                 anything,
-	}),
-	limited(support.NoSnapshots, rules{
-		"snapshots.expiry":           expiry,
-		"snapshots.expiry.manual":    expiry,
-		"snapshots.pattern":          policy.CheckPattern,
-		"snapshots.schedule":         schedule,
-		"snapshots.schedule.stopped": boolean,
 	}),
 	limited(support.Gap{Reason: "stateful-stop acts as stop", When: support.ValueIn("stateful-stop")}, rules{
 		"boot.host_shutdown_action": oneOf("stop", "force-stop", "stateful-stop"),

@@ -50,6 +50,7 @@ var projectKeys = with(
 		"restricted.idmap.uid":                 listOf(idRange),
 		"restricted.images.servers":            listOf(anything),
 		"restricted.networks.access":           listOf(anything),
+		"restricted.snapshots":                 allowOrBlock,
 		"restricted.storage-pools.access":      listOf(anything),
 		"restricted.virtual-machines.lowlevel": allowOrBlock,
 
@@ -63,9 +64,6 @@ var projectKeys = with(
 	limited(support.NoVMs, rules{
 		"limits.virtual-machines":             count,
 		"restricted.virtual-machines.nesting": allowOrBlock,
-	}),
-	limited(support.NoSnapshots, rules{
-		"restricted.snapshots": allowOrBlock,
 	}),
 	limited(support.NoOVN, rules{
 		"restricted.networks.integrations": listOf(anything),

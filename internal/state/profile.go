@@ -241,6 +241,7 @@ func applyProfileRename(tx *transaction, b *ProfileRename) (any, error) {
 		i.Profiles[slices.Index(i.Profiles, b.Name)] = b.NewName
 		instanceTable.put(tx, i)
 	}
+	tx.renameForSnapshots(p, b.NewName)
 	tx.renameForImages(p, b.NewName)
 	tx.replaceInProjectProfiles(p, b.NewName)
 	tx.emitProfile(&next, "renamed", map[string]any{"old_name": b.Name})

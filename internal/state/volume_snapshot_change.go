@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"incusd/api"
@@ -338,4 +339,18 @@ func SnapshotBatches(body SnapshotAdd, snapshots []Snapshot) (batches []Snapshot
 		last.Snapshots = append(last.Snapshots, s)
 	}
 	return batches
+}
+
+// renameForSnapshots renames a profile in the snapshots of instances, so that they can still be restored.
+func (tx *transaction) renameForSnapshots(p *Profile, name string) {
+	for _, s := range snapshotTable.list(tx.Txn, primary) {
+		if s.Instance == nil || !slices.Contains(s.Instance.Profiles, p.Name) || ownerOf(tx.Txn, s.Project, FeatureProfiles) != p.Project {
+			continue
+		}
+		next, settings := *s, *s.Instance
+		settings.Profiles = slices.Clone(settings.Profiles)
+		settings.Profiles[slices.Index(settings.Profiles, p.Name)] = name
+		next.Instance = &settings
+		snapshotTable.put(tx, &next)
+	}
 }

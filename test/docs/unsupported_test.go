@@ -19,8 +19,8 @@ const unsupportedIntro = `# Unsupported settings
 These keys are validated and stored, so that configurations written for Incus load, but they do not work here. Setting one
 succeeds with a warning: on stderr of ´incus´, in the response header ´X-Incus-Warning´ and in the daemon's log.
 
-    $ incus config set web1 snapshots.schedule=@daily
-    Warning: "snapshots.schedule" has no effect: snapshots are not supported
+    $ incus config set web1 security.secureboot=false
+    Warning: "security.secureboot" has no effect: it applies to virtual machines, which are not supported
 
 A key that promises a protection, a limit or a device also keeps the container from starting. Where a reason names a
 condition, the key works otherwise. A pool's ´volume.KEY´ behaves like ´KEY´ of a volume. The server's keys are in

@@ -140,7 +140,7 @@ var allowed = map[string][]string{
 	cli + "cmd/file":        withClient("cli"),
 	cli + "cmd/image":       append(withClient("cli", "conf", "instanceops", "listing", "pack", "table"), "simplestreams" /* an image server is the same for both sides */),
 	cli + "cmd/info":        withClient("cli", "table"),
-	cli + "cmd/instance":    withClient("cli", "cmd/image", "conf", "device", "instanceops", "listing", "table"),
+	cli + "cmd/instance":    withClient("cli", "cmd/image", "conf", "device", "instanceops", "listing", "prompt", "table"),
 	cli + "cmd/monitor":     withClient("cli", "table"),
 	cli + "cmd/network":     withClient("cli", "device", "listing", "resource"),
 	cli + "cmd/operation":   withClient("cli", "listing", "table"),

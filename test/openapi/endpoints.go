@@ -258,6 +258,7 @@ func imageEndpoints() map[string]endpoint {
 
 func instanceEndpoints() map[string]endpoint {
 	const one = "/1.0/instances/{name}"
+	const snapshot, rootSnapshots = one + "/snapshots/{snapshot}", "/1.0/storage-pools/{name}/volumes/container/{volume}/snapshots"
 	attributes := []parameter{
 		header("X-Incus-type", "string", "`file`, `directory` or `symlink`."),
 		header("X-Incus-uid", "integer", "Owner."),
@@ -269,13 +270,14 @@ func instanceEndpoints() map[string]endpoint {
 		upload = append(upload, attribute)
 	}
 	return map[string]endpoint{
-		"GET /1.0/instances": describe("List instances", project, allProjects, listWithState[api.Instance, api.InstanceFull]()),
+		"GET /1.0/instances": describe("List instances", project, allProjects,
+			query("snapshots", "string", "With `count`, `recursion=2` returns `snapshot_count` instead of the snapshots."), listWithState[api.Instance, api.InstanceFull]()),
 		"POST /1.0/instances": describe("Create or copy an instance", project,
 			query("target", "string", "Cluster member, or `@GROUP`, on which to place the instance."), accepts[api.InstancesPost](), async),
 		"PUT /1.0/instances": describe("Change the state of all instances in a project", project, accepts[api.InstancesPut](), async),
 
 		"GET " + one:               describe("Get an instance", project, withState, object[api.Instance]().or(returns[api.InstanceFull]())),
-		"PUT " + one:               describe("Replace an instance's settings", project, ifMatch, accepts[api.InstancePut](), async),
+		"PUT " + one:               describe("Replace an instance's settings, or restore a snapshot", project, ifMatch, accepts[api.InstancePut](), async),
 		"PATCH " + one:             describe("Update an instance", project, edits[api.InstancePut]()),
 		"POST " + one:              describe("Rename an instance", project, accepts[api.InstancePost](), async),
 		"DELETE " + one:            describe("Delete an instance", project, query("forget", "boolean", "Drop only the record, and leave the root volume. For administrators."), async),
@@ -283,6 +285,17 @@ func instanceEndpoints() map[string]endpoint {
 		"GET " + one + "/access":   describe("List the clients with access to an instance", project, returns[[]api.AccessEntry]()),
 		"GET " + one + "/state":    describe("Get an instance's runtime state", project, returns[*api.InstanceState]()),
 		"PUT " + one + "/state":    describe("Start, stop, restart, freeze or unfreeze an instance", project, accepts[api.InstanceStatePut](), async),
+
+		"GET " + one + "/snapshots": describe("List an instance's snapshots", note("The oldest comes first. `size` is -1 in lists."), project, list[api.InstanceSnapshot]()),
+		"POST " + one + "/snapshots": describe("Create a snapshot of an instance",
+			note("The finished operation has the snapshot's URL in the resource `instances_snapshots`."), project, accepts[api.InstanceSnapshotsPost](), async),
+		"GET " + snapshot:                      describe("Get an instance snapshot", project, object[api.InstanceSnapshot]()),
+		"PUT " + snapshot:                      describe("Replace an instance snapshot's expiry", project, ifMatch, accepts[api.InstanceSnapshotPut](), async),
+		"PATCH " + snapshot:                    describe("Update an instance snapshot's expiry", project, ifMatch, accepts[api.InstanceSnapshotPut](), async),
+		"POST " + snapshot:                     describe("Rename an instance snapshot", project, accepts[api.InstanceSnapshotPost](), async),
+		"DELETE " + snapshot:                   describe("Delete an instance snapshot", project, async),
+		"GET " + rootSnapshots:                 describe("List an instance's snapshots as those of its root volume", project, list[api.StorageVolumeSnapshot]()),
+		"GET " + rootSnapshots + "/{snapshot}": describe("Get an instance snapshot as one of its root volume", project, returns[api.StorageVolumeSnapshot]()),
 
 		"POST " + one + "/exec": describe("Run a command in an instance",
 			note("The operation's metadata holds the WebSocket secrets as `fds`, the URLs of recorded output as `output`, and the exit status as `return`."),

@@ -32,6 +32,7 @@ type Host struct {
 	records    map[string]json.RawMessage
 	poolErr    error
 	roots      map[string]storage.Volume
+	contents   map[string]string
 	containers map[string]*container
 	nics       map[string]network.NIC // by "container/device"
 	fault      func(action, name string) error
@@ -49,7 +50,7 @@ type container struct {
 
 // New returns a Host without containers.
 func New() *Host {
-	return &Host{roots: map[string]storage.Volume{}, containers: map[string]*container{}, nics: map[string]network.NIC{}, held: map[string]bool{}}
+	return &Host{roots: map[string]storage.Volume{}, contents: map[string]string{}, containers: map[string]*container{}, nics: map[string]network.NIC{}, held: map[string]bool{}}
 }
 
 // Roots lists the IDs of the existing root volumes.
@@ -80,7 +81,7 @@ func (m *Host) Running() []string {
 	return all
 }
 
-// FailOn calls f before "start" and "stop" of a container and "delete" of a volume. A container whose stop fails ignores
+// FailOn calls f before "start" and "stop" of a container and "clone" and "delete" of a volume. A container whose stop fails ignores
 // the signal, and can be killed.
 func (m *Host) FailOn(f func(action, name string) error) {
 	m.mu.Lock()
@@ -144,6 +145,10 @@ func (m *Host) CloneVolume(ctx context.Context, p storage.Pool, from, to storage
 	if _, err := m.MountVolume(ctx, p, from); err != nil {
 		return err
 	}
+	if err := m.runHook("clone", to.ID); err != nil {
+		return err
+	}
+	m.SetContent(to.ID, m.Content(from.ID))
 	return m.CreateVolume(ctx, p, to, nil)
 }
 

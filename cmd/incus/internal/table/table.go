@@ -35,8 +35,10 @@ type Format struct {
 	// Header is true if the output has a header.
 	Header bool
 	// Raw prints sizes as plain byte counts.
-	Raw  bool
-	text string
+	Raw bool
+	// Unsorted keeps the order of the rows.
+	Unsorted bool
+	text     string
 }
 
 // Parse reads a kind, optionally followed by ",header" or ",noheader", and by ",raw". Only CSV has no header by default.
@@ -73,7 +75,9 @@ func (f Format) Separator() string {
 
 // Write prints rows under header. For JSON and YAML it prints objects. It sorts rows in place.
 func Write(w io.Writer, f Format, header []string, rows [][]string, objects any) error {
-	slices.SortStableFunc(rows, compareRows)
+	if !f.Unsorted {
+		slices.SortStableFunc(rows, compareRows)
+	}
 	switch f.Kind {
 	case JSON:
 		return json.NewEncoder(w).Encode(objects)

@@ -22,6 +22,7 @@ func isInstanceArg(arg string) bool {
 	if !found {
 		name = arg
 	}
+	name, _, _ = strings.Cut(name, "/") // the name of a snapshot may have one
 	return name != "" && !strings.ContainsAny(arg, "=") && !strings.Contains(name, ".")
 }
 
@@ -53,6 +54,9 @@ func unknownPropertyError(name, key string) error {
 }
 
 func getInstanceKey(ctx context.Context, a *cli.App, c *client.Client, name, key string, expanded, isProperty bool) error {
+	if isSnapshot(name) {
+		return getSnapshotKey(ctx, a, c, name, key, expanded, isProperty)
+	}
 	instance, _, err := c.Instance(ctx, name)
 	if err != nil {
 		return err
@@ -76,6 +80,9 @@ func getInstanceKey(ctx context.Context, a *cli.App, c *client.Client, name, key
 
 // setInstanceKeys sets configuration keys or properties. An empty value unsets its key.
 func setInstanceKeys(ctx context.Context, a *cli.App, c *client.Client, name string, values map[string]string, isProperty bool) error {
+	if isSnapshot(name) {
+		return setSnapshotKeys(ctx, a, c, name, values, isProperty)
+	}
 	return instanceops.Update(ctx, a, c, name, func(put *api.InstancePut) error {
 		for key, value := range values {
 			switch {
@@ -110,6 +117,9 @@ func setInstanceProperty(put *api.InstancePut, name, key, value string) (err err
 }
 
 func unsetInstanceKeys(ctx context.Context, a *cli.App, c *client.Client, name string, keys []string, isProperty bool) error {
+	if isSnapshot(name) {
+		return unsetSnapshotKeys(ctx, a, c, name, keys, isProperty)
+	}
 	return instanceops.Update(ctx, a, c, name, func(put *api.InstancePut) error {
 		for _, key := range keys {
 			_, isSet := put.Config[key]
@@ -131,6 +141,9 @@ func unsetInstanceKeys(ctx context.Context, a *cli.App, c *client.Client, name s
 }
 
 func showInstanceConfig(ctx context.Context, a *cli.App, c *client.Client, name string, expanded bool) error {
+	if isSnapshot(name) {
+		return showSnapshot(ctx, a, c, name, expanded)
+	}
 	instance, _, err := c.Instance(ctx, name)
 	if err != nil {
 		return err
@@ -156,6 +169,9 @@ const instanceHelp = `### Editable fields of the instance in YAML.
 `
 
 func editInstance(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+	if isSnapshot(name) {
+		return editSnapshot(ctx, a, c, name)
+	}
 	if !a.StdinIsTerminal {
 		return cli.EditObject(ctx, a, api.InstancePut{}, "", func(put api.InstancePut) error { return instanceops.Put(ctx, a, c, name, put, "") })
 	}

@@ -26,8 +26,8 @@ type publishFlags struct {
 func NewPublishCommand(a *cli.App) *cobra.Command {
 	var f publishFlags
 	cmd := &cobra.Command{
-		Use: "publish [<remote>:]<instance> [<remote>:] [<key>=<value>...]", Short: "Create an image from an instance",
-		Long: "Create an image from an instance.\n\n" +
+		Use: "publish [<remote>:]<instance>[/<snapshot>] [<remote>:] [<key>=<value>...]", Short: "Create an image from an instance",
+		Long: "Create an image from an instance or one of its snapshots.\n\n" +
 			"The image contains the files, templates and metadata of the instance. Arguments such as\n" +
 			"description=\"…\" add image properties.",
 		Example: "  incus publish web1 --alias shop description=\"The shop, ready to run\"\n  incus publish --force web1 --alias shop --reuse",
@@ -58,7 +58,7 @@ func publishRequest(a *cli.App, args []string, f publishFlags) (api.ImagesPost, 
 		return post, err
 	}
 	if strings.Contains(name, "/") {
-		return post, api.Errorf(api.NotImplemented, "Instances have no snapshots yet that could be published").WithHint("publish the instance itself")
+		post.Source.Type = "snapshot"
 	}
 	post.Source.Name = name
 	rest := args[1:]
@@ -98,6 +98,7 @@ func runPublish(ctx context.Context, a *cli.App, arg string, post api.ImagesPost
 	if err != nil {
 		return err
 	}
+	name, _, isSnapshot := strings.Cut(name, "/")
 	instance, _, err := c.Instance(ctx, name)
 	if err != nil {
 		return err
@@ -113,7 +114,7 @@ func runPublish(ctx context.Context, a *cli.App, arg string, post api.ImagesPost
 		return err
 	}
 	switch {
-	case !instanceops.IsActive(instance.StatusCode):
+	case isSnapshot, !instanceops.IsActive(instance.StatusCode):
 		err = publish()
 	case !f.force:
 		return api.Errorf(api.BadRequest, "The instance is currently running. Use --force to have it stopped and restarted")

@@ -84,7 +84,6 @@ func TestInvalidPublishIsRejectedBeforeAnyChange(t *testing.T) {
 		"publish run":                   "The instance is currently running. Use --force to have it stopped and restarted",
 		"publish -f run --alias taken":  `Alias "taken" already exists`,
 		"publish nope":                  "Instance not found",
-		"publish halt/snap0":            "Instances have no snapshots yet that could be published",
 		"publish halt os":               `"os" is neither a remote nor a property`,
 		"publish halt images:":          `The image is created on the server of the instance, not on "images"`,
 		"publish halt --expire someday": `Invalid expiration date "someday"`,

@@ -12,6 +12,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/table"
 )
 
 // showInstance prints the details and state of an instance, followed by the named log file unless log is empty.
@@ -21,8 +22,8 @@ func showInstance(ctx context.Context, a *cli.App, c *client.Client, name, log s
 		return err
 	}
 	writeInstance(a, instance)
-	if log == "" {
-		return nil
+	if err := writeSnapshots(a, instance.Snapshots); err != nil || log == "" {
+		return err
 	}
 	text, err := c.InstanceLog(ctx, name, log)
 	if err != nil {
@@ -57,6 +58,18 @@ func writeInstance(a *cli.App, i *api.InstanceFull) {
 		fmt.Fprintln(a.Stdout)
 		o.section("Resources", func(o outline) { writeState(o, i.State) })
 	}
+}
+
+func writeSnapshots(a *cli.App, snapshots []api.InstanceSnapshot) error {
+	if len(snapshots) == 0 {
+		return nil
+	}
+	var rows [][]string
+	for _, s := range snapshots {
+		rows = append(rows, []string{s.Name, a.FormatTime(s.CreatedAt), a.FormatTime(s.ExpiresAt), cli.YesNo(s.Stateful)})
+	}
+	fmt.Fprint(a.Stdout, "\nSnapshots:\n")
+	return table.Write(a.Stdout, table.Format{Kind: table.Table, Header: true, Unsorted: true}, []string{"NAME", "TAKEN AT", "EXPIRES AT", "STATEFUL"}, rows, nil)
 }
 
 // writeState writes the resource usage of an instance. Zero values are unknown and omitted.

@@ -27,11 +27,11 @@ type copyFlags struct {
 func copyCommand(a *cli.App) *cobra.Command {
 	var f copyFlags
 	cmd := &cobra.Command{
-		Use: "copy [<remote>:]<source> [[<remote>:]<destination>]", Aliases: []string{"cp"}, Short: "Copy an instance",
+		Use: "copy [<remote>:]<source>[/<snapshot>] [[<remote>:]<destination>]", Aliases: []string{"cp"}, Short: "Copy an instance",
 		Long: "Copy an instance.\n\n" +
-			"The copy is created stopped. It has the files, configuration and devices of the source, and new MAC\n" +
-			"addresses.",
-		Example: "  incus copy web1 web2\n  incus copy web1 web2 --target server2 --storage fast\n" +
+			"The copy is created stopped. It has the files, configuration, devices and snapshots of the source, and\n" +
+			"new MAC addresses.",
+		Example: "  incus copy web1 web2\n  incus copy web1/snap0 web2\n  incus copy web1 web2 --target server2 --storage fast\n" +
 			"  incus copy web1 web2 -c limits.memory=1GiB -d root,size=20GiB",
 		Args:              cli.ArgsRange(1, 2),
 		ValidArgsFunction: a.CompleteInstances(0),
@@ -84,15 +84,15 @@ func copyInstance(ctx context.Context, a *cli.App, source, destination string, f
 			return api.Errorf(api.BadRequest, "To use --target, the destination remote must be a cluster")
 		}
 	}
-	instance, _, err := c.Instance(ctx, name)
+	post, err := copyRequest(ctx, c, name)
 	if err != nil {
 		return err
 	}
-	post := api.InstancesPost{InstancePut: instance.InstancePut, Name: copied, Type: instance.Type}
+	post.Name = copied
 	if err := applyCopyFlags(ctx, to, &post.InstancePut, f); err != nil {
 		return err
 	}
-	post.Source = api.InstanceSource{Type: "copy", Source: name, InstanceOnly: f.instanceOnly, AllowInconsistent: f.inconsistent, Refresh: f.refresh}
+	post.Source = api.InstanceSource{Type: "copy", Source: name, InstanceOnly: f.instanceOnly, AllowInconsistent: f.inconsistent, Refresh: f.refresh, RefreshExcludeOlder: f.excludeOlder}
 	if to.InProject() != c.InProject() {
 		post.Source.Project = c.InProject()
 	}
@@ -104,6 +104,23 @@ func copyInstance(ctx context.Context, a *cli.App, source, destination string, f
 		return err
 	}
 	return refreshConfig(ctx, a, to, copied, post.InstancePut)
+}
+
+// copyRequest returns a request with the settings of an instance, or of INSTANCE/SNAPSHOT.
+func copyRequest(ctx context.Context, c *client.Client, source string) (api.InstancesPost, error) {
+	name, snapshot, isSnapshot := strings.Cut(source, "/")
+	if !isSnapshot {
+		instance, _, err := c.Instance(ctx, name)
+		if err != nil {
+			return api.InstancesPost{}, err
+		}
+		return api.InstancesPost{InstancePut: instance.InstancePut, Type: instance.Type}, nil
+	}
+	s, _, err := c.InstanceSnapshot(ctx, name, snapshot)
+	if err != nil {
+		return api.InstancesPost{}, err
+	}
+	return api.InstancesPost{InstancePut: api.InstancePut{Architecture: s.Architecture, Config: s.Config, Devices: s.Devices, Profiles: s.Profiles, Description: s.Description}}, nil
 }
 
 // refreshConfig updates an existing copy to the configuration of its source. The copy keeps its volatile keys, such as
@@ -167,8 +184,6 @@ func copyName(a *cli.App, source, destination string, f copyFlags) (string, erro
 		return "", errors.New("--instance-only can't be passed when the source is a snapshot")
 	case isSnapshot && f.refresh:
 		return "", errors.New("--refresh can only be used with instances")
-	case isSnapshot:
-		return "", api.Errorf(api.NotImplemented, "Instances have no snapshots yet that could be copied").WithHint("copy the instance itself: incus copy %s %s", instance, copied)
 	case destination != "" && from != to:
 		return "", api.Errorf(api.NotImplemented, "Instances cannot be copied from one cluster to another yet").
 			WithHint("create an instance on %s from the same image, and copy the files: incus file pull -r, incus file push -r", to)

@@ -12,6 +12,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/instanceops"
+	"incusd/cmd/incus/internal/prompt"
 )
 
 func deleteCommand(a *cli.App) *cobra.Command {
@@ -26,12 +27,8 @@ func deleteCommand(a *cli.App) *cobra.Command {
 			var errs []error
 			for _, arg := range args {
 				if ask {
-					answer, err := p.Line(cmd.Context(), fmt.Sprintf("Remove %s (yes/no): ", arg))
-					if err != nil {
+					if err := confirmDeletion(cmd.Context(), p, arg); err != nil {
 						return err
-					}
-					if !strings.EqualFold(answer, "yes") && !strings.EqualFold(answer, "y") {
-						return errors.New("User aborted delete operation")
 					}
 				}
 				if forget {
@@ -48,6 +45,14 @@ func deleteCommand(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&forget, "forget", false, "Drop only the record of a stopped instance whose disk or server is lost")
 	cmd.MarkFlagsMutuallyExclusive("force", "forget")
 	return cmd
+}
+
+func confirmDeletion(ctx context.Context, p *prompt.Prompter, what string) error {
+	answer, err := p.Line(ctx, fmt.Sprintf("Remove %s (yes/no): ", what))
+	if err == nil && !strings.EqualFold(answer, "yes") && !strings.EqualFold(answer, "y") {
+		err = errors.New("User aborted delete operation")
+	}
+	return err
 }
 
 func forgetInstance(ctx context.Context, a *cli.App, arg string) error {

@@ -21,6 +21,7 @@ func NewCommands(a *cli.App) []*cobra.Command {
 		rebuildCommand(a),
 		renameCommand(a),
 		shellCommand(a),
+		snapshotCommand(a),
 		topCommand(a),
 		waitCommand(a),
 	)

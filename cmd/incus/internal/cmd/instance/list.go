@@ -83,7 +83,7 @@ func instanceColumns(a *cli.App, format table.Format) []listing.Column[instance]
 		{Key: 'P', Title: "PROFILES", Cell: func(i instance) string { return strings.Join(i.Profiles, "\n") }},
 		{Key: 'R', Title: "REMOTE", Cell: func(i instance) string { return i.remote }},
 		{Key: 's', Title: "STATE", Cell: func(i instance) string { return strings.ToUpper(i.Status) }},
-		{Key: 'S', Title: "SNAPSHOTS", Cell: func(i instance) string { return strconv.Itoa(len(i.Snapshots)) }},
+		{Key: 'S', Title: "SNAPSHOTS", Cell: func(i instance) string { return strconv.Itoa(len(i.Snapshots) + i.SnapshotCount) }},
 		{Key: 't', Title: "TYPE", Cell: func(i instance) string {
 			if i.Ephemeral {
 				return strings.ToUpper(i.Type) + " (EPHEMERAL)"
@@ -347,11 +347,17 @@ func listInstances(ctx context.Context, a *cli.App, remotes []string, filter ins
 	if err != nil {
 		return err
 	}
-	full := needState || format.Kind == table.JSON || format.Kind == table.YAML || len(filter.addresses) > 0
+	isObjects, needState := format.Kind == table.JSON || format.Kind == table.YAML, needState || len(filter.addresses) > 0
+	fetch := func(c *client.Client) ([]api.InstanceFull, error) {
+		if needState && !isObjects {
+			return c.InstanceSummaries(ctx, filter.expression, flags.AllProjects)
+		}
+		return c.InstanceList(ctx, filter.expression, isObjects, flags.AllProjects)
+	}
 	all, clustered := []instance{}, false
 	var failed []error
 	for _, remote := range remotes {
-		found, inCluster, err := fetchInstances(ctx, a, remote, filter, full, flags)
+		found, inCluster, err := fetchInstances(ctx, a, remote, filter, flags, fetch)
 		if err != nil && len(remotes) > 1 {
 			failed = append(failed, fmt.Errorf("%s %w", remote, err))
 			continue
@@ -378,7 +384,7 @@ func listInstances(ctx context.Context, a *cli.App, remotes []string, filter ins
 func isLocation(c listing.Column[instance]) bool { return c.Key == 'L' }
 
 // fetchInstances returns the instances of one remote and whether it is clustered.
-func fetchInstances(ctx context.Context, a *cli.App, remote string, filter instanceFilter, full bool, flags listing.Flags) ([]instance, bool, error) {
+func fetchInstances(ctx context.Context, a *cli.App, remote string, filter instanceFilter, flags listing.Flags, fetch func(*client.Client) ([]api.InstanceFull, error)) ([]instance, bool, error) {
 	c, _, err := a.Connect(remote)
 	if err != nil {
 		return nil, false, err
@@ -387,7 +393,7 @@ func fetchInstances(ctx context.Context, a *cli.App, remote string, filter insta
 	var clusterErr error
 	var wg sync.WaitGroup // concurrently, because each request is slow while members are offline
 	wg.Go(func() { clustered, clusterErr = isClustered(ctx, c, flags.Columns) })
-	found, err := c.InstanceList(ctx, filter.expression, full, flags.AllProjects)
+	found, err := fetch(c)
 	wg.Wait()
 	if err := cmp.Or(clusterErr, err); err != nil {
 		return nil, false, err

@@ -58,10 +58,10 @@ func TestListFetchesOnlyDisplayedData(t *testing.T) {
 	for args, want := range map[string]string{
 		"list -c n":                  path + "filter=&recursion=1",
 		"list -c n,user.team":        path + "filter=&recursion=1",
-		"list -c n4":                 path + "filter=&recursion=2",
+		"list -c n4":                 path + "filter=&recursion=2&snapshots=count",
 		"list -c n -f json":          path + "filter=&recursion=2",
 		"list -c n --all-projects":   path + "all-projects=true&filter=&recursion=1",
-		"list -c n ipv6=fe80::/10":   path + "filter=&recursion=2",
+		"list -c n ipv6=fe80::/10":   path + "filter=&recursion=2&snapshots=count",
 		"list -c n web":              path + "filter=name+eq+%28%5Eweb%24%7C%5Eweb.%2A%29&recursion=1",
 		"list -c n state=stopped":    path + "filter=status+eq+stopped&recursion=1",
 		"list -c n user.team=b c":    path + "filter=expanded_config.user.team+eq+b+and+name+eq+%28%5Ec%24%7C%5Ec.%2A%29&recursion=1",

@@ -53,6 +53,11 @@ func runRebuild(ctx context.Context, a *cli.App, imageRef, arg string, force boo
 	if err := checkUnprotected(instance); err != nil {
 		return err
 	}
+	if running { // the server would refuse only after the stop
+		if snapshots, _ := c.InstanceSnapshots(ctx, name); len(snapshots) > 0 {
+			return api.Errorf(api.BadRequest, "Cannot remove an instance volume that has snapshots").WithHint("delete them first; see incus snapshot list %s", arg)
+		}
+	}
 	sources, err := image.InstanceSources(ctx, a, c, arg, imageRef, instance.Type)
 	if err != nil {
 		return err

@@ -12,7 +12,6 @@ import (
 // unsupportedCommands are the Incus commands that this version lacks. With any arguments, each fails with the reason
 // and an alternative, because "unknown command" would suggest a typo.
 var unsupportedCommands = []struct{ parent, names, reason, hint string }{
-	{"", "snapshot", "instances have no snapshots yet", "copy the instance, even while it is running: incus copy INSTANCE NAME"},
 	{"", "export import", "instances have no backups yet", "publish the instance as an image and export it: incus publish, incus image export"},
 	{"", "port-forward", "port forwarding is not supported", "use an SSH tunnel: ssh -L PORT:ADDRESS:PORT SERVER, with the instance's address from incus list"},
 	{"", "low-level debug", "it applies only to virtual machines", "see incus info INSTANCE --show-log"},

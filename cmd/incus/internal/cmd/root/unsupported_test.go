@@ -10,8 +10,8 @@ import (
 
 func TestUnsupportedCommandsSuggestAlternatives(t *testing.T) {
 	s := clitest.NewShell(t)
-	s.MustFail(t, "Error: This version does not have the command \"incus snapshot\" of Incus: instances have no snapshots yet\n"+
-		"Hint: copy the instance, even while it is running: incus copy INSTANCE NAME\n", "", "snapshot", "create", "c1", "--stateful")
+	s.MustFail(t, "Error: This version does not have the command \"incus admin os\" of Incus: it applies only to IncusOS\n"+
+		"Hint: use the tools of the host's operating system\n", "", "admin", "os", "show", "--target", "a")
 	s.MustFail(t, "Error: This version does not have the command \"incus storage volume cp\" of Incus: volumes cannot be copied yet\n"+
 		"Hint: create another volume, attach both to an instance, and copy the files\n", "", "storage", "volume", "cp", "--mode", "push", "a/b", "a/c")
 	s.WantRequests(t)

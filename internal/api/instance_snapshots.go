@@ -1,0 +1,213 @@
+package api
+
+import (
+	"context"
+	"net/url"
+
+	"incusd/api"
+	"incusd/internal/instances"
+	"incusd/internal/operations"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// snapshotResource is the kind of an operation's resources that has the URL of an instance snapshot.
+const snapshotResource = "instances_snapshots"
+
+func instanceSnapshotTag(snap api.InstanceSnapshot) any { return []any{snap.ExpiresAt} }
+
+// withSnapshots adds an instance's snapshots to its full object or, if the request asks for that, only their number.
+func withSnapshots(c *call, view *state.View, i *state.Instance, full api.InstanceFull) api.InstanceFull {
+	if c.param("snapshots") == "count" {
+		full.SnapshotCount = view.SnapshotCount(i.ID)
+	} else {
+		full.Snapshots = instances.ShowSnapshots(view, i)
+	}
+	return full
+}
+
+func findSnapshot(view *raftstore.View, i *state.Instance, name string) (*state.Snapshot, error) {
+	snap, ok := view.SnapshotNamed(i.ID, name)
+	if !ok {
+		return nil, unlessStale(view, api.Errorf(api.NotFound, "Instance snapshot not found").WithHint("see incus snapshot list %s", i.Name))
+	}
+	return snap, nil
+}
+
+// findInstanceSnapshot returns the snapshot that the path names.
+func (s *Server) findInstanceSnapshot(c *call) (*raftstore.View, *state.Instance, *state.Snapshot, error) {
+	view, i, err := s.findInstance(c)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	snap, err := findSnapshot(view, i, c.name("snapshot"))
+	return view, i, snap, err
+}
+
+// instanceSnapshotsGet lists the snapshots of an instance, oldest first: GET /1.0/instances/NAME/snapshots.
+func (s *Server) instanceSnapshotsGet(c *call) (reply, error) {
+	view, i, err := s.findInstance(c)
+	if err != nil {
+		return reply{}, err
+	}
+	parent, _ := view.SnapshotParent(i.ID)
+	list, err := listed(c, view.Snapshots(i.ID), func(snap *state.Snapshot) string { return parent.SnapshotURL(snap.Name) },
+		func(snap *state.Snapshot) api.InstanceSnapshot { return instances.ShowSnapshot(view.View, i, snap) })
+	return ok(view, list), err
+}
+
+// instanceSnapshotGet shows a snapshot: GET /1.0/instances/NAME/snapshots/SNAPSHOT. Only the owner knows its size; while that
+// is offline, any member answers without it.
+func (s *Server) instanceSnapshotGet(c *call) (reply, error) {
+	view, i, snap, err := s.findInstanceSnapshot(c)
+	if err != nil {
+		return reply{}, err
+	}
+	shown := instances.ShowSnapshot(view.View, i, snap)
+	if i.MemberID == s.cfg.Store.ID() {
+		shown.Size = s.cfg.Instances.Snapshots.Size(c.Context(), snap)
+	} else if m, err := s.remoteOwner(c, view, i); err == nil && m != nil && !m.Offline && view.Stale == nil {
+		return s.forward(c, m), nil
+	}
+	return ok(view, shown).tag(instanceSnapshotTag(shown)), nil
+}
+
+// instanceSnapshotsPost takes a snapshot: POST /1.0/instances/NAME/snapshots.
+func (s *Server) instanceSnapshotsPost(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
+	post, err := decode[api.InstanceSnapshotsPost](c)
+	if err != nil {
+		return reply{}, err
+	}
+	name, task, err := s.cfg.Instances.Snapshots.PrepareCreate(view.View, i, post, c.caller.requestor())
+	if err != nil {
+		return reply{}, err
+	}
+	parent, _ := view.SnapshotParent(i.ID)
+	return s.runSnapshotOperation("Snapshotting instance", i, parent.SnapshotURL(name), func(ctx context.Context, op *operations.Op) error {
+		name, err := task(ctx)
+		if err == nil {
+			op.SetResource(snapshotResource, parent.SnapshotURL(name))
+		}
+		return err
+	})
+}
+
+// instanceSnapshotPut changes the expiry of a snapshot: PUT and PATCH /1.0/instances/NAME/snapshots/SNAPSHOT.
+func (s *Server) instanceSnapshotPut(c *call) (reply, error) {
+	view, i, snap, err := s.findInstanceSnapshot(c)
+	if err != nil {
+		return reply{}, err
+	}
+	edit, err := change(c, func(shown api.InstanceSnapshot) api.InstanceSnapshotPut { return shown.InstanceSnapshotPut }, instanceSnapshotTag)
+	if err != nil {
+		return reply{}, err
+	}
+	put, err := edit(instances.ShowSnapshot(view.View, i, snap))
+	if err != nil {
+		return reply{}, err
+	}
+	by := c.caller.requestor()
+	return s.runSnapshotOperation("Updating snapshot", i, view.SnapshotURL(snap), func(ctx context.Context, _ *operations.Op) error {
+		return s.cfg.Instances.Snapshots.SetExpiry(ctx, snap, put.ExpiresAt, by)
+	})
+}
+
+// instanceSnapshotPost renames a snapshot: POST /1.0/instances/NAME/snapshots/SNAPSHOT.
+func (s *Server) instanceSnapshotPost(c *call) (reply, error) {
+	view, i, snap, err := s.findInstanceSnapshot(c)
+	if err != nil {
+		return reply{}, err
+	}
+	post, err := decode[api.InstanceSnapshotPost](c)
+	if err != nil {
+		return reply{}, err
+	}
+	if post.Migration {
+		return reply{}, api.Errorf(api.NotImplemented, "Copying snapshots to another server or cluster is not supported").WithHint("publish the snapshot, and copy the image")
+	}
+	if err := api.ValidateSnapshotName(post.Name); err != nil {
+		return reply{}, err
+	}
+	if _, taken := view.SnapshotNamed(i.ID, post.Name); taken {
+		return reply{}, api.Errorf(api.Conflict, "Name '%s/%s' already in use", i.Name, post.Name).WithHint("choose another name, or delete that snapshot first")
+	}
+	by := c.caller.requestor()
+	return s.runSnapshotOperation("Renaming snapshot", i, view.SnapshotURL(snap), func(ctx context.Context, _ *operations.Op) error {
+		return s.cfg.Instances.Snapshots.Rename(ctx, snap, post.Name, by)
+	})
+}
+
+// instanceSnapshotDelete deletes a snapshot: DELETE /1.0/instances/NAME/snapshots/SNAPSHOT.
+func (s *Server) instanceSnapshotDelete(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
+	snap, err := findSnapshot(view, i, c.name("snapshot"))
+	if err != nil {
+		return reply{}, err
+	}
+	by := c.caller.requestor()
+	return s.runSnapshotOperation("Deleting snapshot", i, view.SnapshotURL(snap), func(ctx context.Context, _ *operations.Op) error {
+		return s.cfg.Instances.Snapshots.Delete(ctx, view.View, snap, by)
+	})
+}
+
+// instanceRestore restores a snapshot: PUT /1.0/instances/NAME with the field restore.
+func (s *Server) instanceRestore(c *call, view *raftstore.View, i *state.Instance, put api.InstancePut) (reply, error) {
+	if err := c.ifMatch(instanceTag(instances.Show(view.View, i, nil))); err != nil {
+		return reply{}, err
+	}
+	task, err := s.cfg.Instances.Snapshots.PrepareRestore(view.View, i, put, c.caller.requestor())
+	if err != nil {
+		return reply{}, err
+	}
+	return s.runTask("Restoring snapshot", task, i)
+}
+
+func (s *Server) runSnapshotOperation(description string, i *state.Instance, snapshotURL string, run func(context.Context, *operations.Op) error) (reply, error) {
+	return begun(s.cfg.Operations.RunIn(i.Project, description, map[string][]string{"instances": {i.URL()}, snapshotResource: {snapshotURL}}, false, run))
+}
+
+// findByRootVolume returns the instance whose root volume the path names.
+func (s *Server) findByRootVolume(c *call) (*raftstore.View, *state.Instance, error) {
+	view, project, err := s.changing(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	if i, ok := view.InstanceNamed(project, c.name("volume")); ok && c.caller.mayUse(project) == nil {
+		if parent, _ := view.SnapshotParent(i.ID); parent.Pool == c.name("name") {
+			return view, i, nil
+		}
+	}
+	return nil, nil, unlessStale(view, api.Errorf(api.NotFound, "Storage pool volume not found"))
+}
+
+func showRootSnapshot(name string, snap *state.Snapshot) api.StorageVolumeSnapshot {
+	return api.StorageVolumeSnapshot{
+		StorageVolumeSnapshotPut: api.StorageVolumeSnapshotPut{ExpiresAt: &snap.ExpiresAt}, Name: name, Config: api.ConfigMap{}, ContentType: api.VolumeFilesystem, CreatedAt: snap.CreatedAt,
+	}
+}
+
+// rootSnapshotsGet lists an instance's snapshots as those of its root volume: GET /1.0/storage-pools/POOL/volumes/container/NAME/snapshots.
+func (s *Server) rootSnapshotsGet(c *call) (reply, error) {
+	view, i, err := s.findByRootVolume(c)
+	if err != nil {
+		return reply{}, err
+	}
+	list, err := listed(c, view.Snapshots(i.ID), func(snap *state.Snapshot) string {
+		return api.InProject(c.URL.EscapedPath()+"/"+url.PathEscape(snap.Name), i.Project)
+	}, func(snap *state.Snapshot) api.StorageVolumeSnapshot {
+		return showRootSnapshot(i.Name+"/"+snap.Name, snap)
+	})
+	return ok(view, list), err
+}
+
+// rootSnapshotGet shows one item of that list.
+func (s *Server) rootSnapshotGet(c *call) (reply, error) {
+	view, i, err := s.findByRootVolume(c)
+	if err != nil {
+		return reply{}, err
+	}
+	snap, err := findSnapshot(view, i, c.name("snapshot"))
+	if err != nil {
+		return reply{}, err
+	}
+	return ok(view, showRootSnapshot(snap.Name, snap)), nil
+}
