@@ -24,14 +24,14 @@ const (
 
 func priorityOf(kind string) priority {
 	switch kind {
-	case state.KindInstancePower, state.KindInstanceSettle, state.KindImageFiles, state.KindClusterInit, state.KindLeaderSweep,
+	case state.KindInstancePower, state.KindImageFiles, state.KindClusterInit, state.KindLeaderSweep,
 		state.KindMemberLiveness, state.KindMemberRole, state.KindMemberStopping, state.KindMemberAddress, state.KindMemberAbort:
 		return essential
 	case state.KindAuditRecord, state.KindInstanceUpdate, state.KindWarningStatus, state.KindMemberCert, state.KindMemberLeave:
 		return useful
 	}
 	switch _, verb, _ := strings.Cut(kind, "."); verb {
-	case "delete", "remove", "revoke", "report":
+	case "delete", "remove", "revoke", "report", "settle":
 		return essential
 	}
 	return ordinary

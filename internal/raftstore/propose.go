@@ -65,6 +65,10 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 			}
 			s.follow(ctx, reply.Commit)
 			if reply.Result.Err != nil {
+				// A full disk refuses a command before the log, so it says nothing about an earlier attempt.
+				if maybe && reply.Result.Err.Reason == api.DiskFull {
+					return state.Result{}, s.undecided(ctx, true, "the leader's disk is full")
+				}
 				// An older leader takes a command that it cannot decode for damage.
 				if reason := reply.Result.Err.Reason; reason == api.StoreDamaged || reason == api.StoreTooNew {
 					if err := state.Check(&cmd, s.fsm.state.View()); err != nil {

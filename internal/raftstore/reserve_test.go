@@ -6,8 +6,10 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"incusd/api"
@@ -98,6 +100,10 @@ func TestFullDiskRefusesOrdinaryChangesAndAdmitsDeletionsIndefinitely(t *testing
 		}
 		acknowledged = value
 	}
+	settle := command(t, state.KindSnapshotSettle, state.SnapshotSettle{ID: strings.Repeat("x", 3000)})
+	if _, err := n.store.Propose(c.ctx(), settle); errors.Is(err, api.DiskFull) {
+		t.Errorf("the last step of a snapshot's deletion: %v", err)
+	}
 	churn(t, c, n, disk)
 	n.close()
 	disk.fill()
@@ -139,4 +145,32 @@ func TestFollowerWithFullDiskKeepsUpAndThenLags(t *testing.T) {
 		t.Errorf("the follower has failed: %v", err)
 	default:
 	}
+}
+
+// The first attempt commits, but its reply is lost. The leader then refuses the retry before it reaches the log.
+func TestFullDiskDoesNotDenyAChangeWhoseReplyWasLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var leader atomic.Pointer[node]
+		c := newCluster(t, 0)
+		for range 2 {
+			c.addWith(func(n *node) {
+				n.reach = func(point string) error {
+					if point != raftstore.PointForwarded {
+						return nil
+					}
+					if full := leader.Swap(nil); full != nil {
+						full.store.Hold(api.Errorf(api.DiskFull, "nothing was changed"))
+						return errors.New("the reply is lost")
+					}
+					return nil
+				}
+			})
+		}
+		follower := c.follower()
+		leader.Store(c.leader())
+		wantReason(t, c.set(follower, "user.x", "1"), api.OutcomeUnknown)
+		if got := c.get(follower, "user.x"); got != "1" {
+			t.Errorf("user.x is %q", got)
+		}
+	})
 }
