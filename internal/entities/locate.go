@@ -73,9 +73,10 @@ func (j joining) wipes() bool {
 	return wipe
 }
 
-// findFormer looks for a predecessor's pool, and returns the goal that takes it over.
+// findFormer looks for a predecessor's pool, and returns the goal that takes it over. A replacement does so despite
+// source.wipe, which may be left from the preseed of the first join.
 func (m *Machine) findFormer(ctx context.Context, j joining) (goal, bool) {
-	if j.wipes() {
+	if j.wipes() && !j.opt.Replacement {
 		return goal{}, false
 	}
 	former := j.entity.Former
@@ -87,6 +88,7 @@ func (m *Machine) findFormer(ctx context.Context, j joining) (goal, bool) {
 			g := j.goal
 			g.Mark, g.Config = f.Mark, config
 			if config, ok := m.cfg.Storage.FindPool(ctx, poolFrom(g.record())); ok {
+				delete(config, "source.wipe")
 				g.Config = config
 				return g, true
 			}
@@ -101,9 +103,7 @@ func (j joining) locations(f api.FormerPool) []map[string]string {
 	var all []map[string]string
 	given, initial := j.own["source"], f.Config["volatile.initial_source"]
 	if j.opt.Replacement && initial != "" && (given == "" || given == initial) {
-		config := merged(merged(f.Config, j.goal.Config), map[string]string{"source": f.Config["source"]})
-		delete(config, "source.wipe")
-		all = append(all, config)
+		all = append(all, merged(merged(f.Config, j.goal.Config), map[string]string{"source": f.Config["source"]}))
 	}
 	if given == "" {
 		return append(all, j.goal.Config)

@@ -137,3 +137,30 @@ func TestNetworkOfAFormerMemberIsMadeLikeAnyOther(t *testing.T) {
 		t.Errorf("%v, %v", ok, err)
 	}
 }
+
+// A reinstalled server is often given the preseed of its first join, which had to wipe the disk.
+func TestReplacementKeepsThePredecessorsPoolDespiteSourceWipe(t *testing.T) {
+	t.Parallel()
+	lost, _, _, _ := onDisk(t)
+	pool, disk := aPool, t.TempDir()
+	pool.Config = map[string]string{"source": disk, "source.wipe": "true"}
+	made, err := lost.create(t.Context(), pool)
+	must(t, err)
+
+	m, _ := anotherServer(t)
+	entity := api.JoinEntity{Former: []api.FormerPool{{Mark: pool.Member, Config: made.Config}}}
+	var values []api.ClusterMemberConfigKey
+	for key, value := range pool.Config {
+		values = append(values, api.ClusterMemberConfigKey{Entity: pool.Kind, Name: pool.Name, Key: key, Value: value})
+	}
+	for _, opt := range []JoinOptions{{Replacement: true}, {Replacement: true, DiscardMissing: true}, {}} {
+		opt.Values = values
+		j, err := newJoining(goal{ID: pool.ID, Kind: pool.Kind, Name: pool.Name, Type: pool.Type, Member: "heir"}, entity, opt)
+		must(t, err)
+		j, err = m.locate(t.Context(), j)
+		must(t, err)
+		if kept, wipes := j.goal.Mark == pool.Member, j.goal.Config["source.wipe"] != ""; kept != opt.Replacement || wipes == kept {
+			t.Errorf("%+v: %+v", opt, j.goal)
+		}
+	}
+}
