@@ -9,6 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/clustertest"
 	"incusd/internal/join"
+	"incusd/internal/replica"
 )
 
 func launchOn(s *clustertest.Server, name string) {
@@ -186,6 +187,23 @@ func TestReturnSurvivesACrashAtEachStep(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestServerReturnsAfterAResetThatDidNotCommit(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		trap := newTrap(replica.PointResetPrepared)
+		close(trap.release)
+		c, m1, m2, m3 := withInstanceOnM2(t, trapOn("m2", trap))
+		forbidLosses(m2)
+		member := disasters["recovery"](c, m1, m2, m3)
+		if err := reset(m2); err == nil {
+			t.Fatal("the reset has succeeded")
+		}
+		if err := m2.Join(c.Context(), returnToken(member, "m2")); err != nil {
+			t.Fatal(err)
+		}
+		requireReturned(c, member, m2)
+	})
 }
 
 func TestForciblyRemovedServerReturnsAndKeepsUnknownResources(t *testing.T) {

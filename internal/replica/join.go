@@ -49,6 +49,9 @@ func (l *Lifecycle) join(ctx context.Context, req api.ClusterPut, requestor *api
 	if clustered && l.current.Excluded() == nil && joinedWith(view, l.current.ID(), req.ClusterToken) {
 		return nil
 	}
+	if err := l.revokeUncommittedReset(); err != nil {
+		return err
+	}
 	if err := l.cfg.Builder.AwaitCleanup(ctx, progress); err != nil {
 		l.log.Warn("joining despite resources of a former cluster", "err", err) // the preflight reports those that conflict
 	}

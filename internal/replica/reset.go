@@ -22,6 +22,8 @@ const (
 const (
 	// PointEmptyCreated: an empty replica exists beside the one in use.
 	PointEmptyCreated = "leave.emptied"
+	// PointResetPrepared: the fates of the resources are recorded, and the local store still names the old replica.
+	PointResetPrepared = "leave.prepared"
 	// PointResetCommitted: the local store names the empty replica, which is not in use yet.
 	PointResetCommitted = "leave.startedOver"
 )
@@ -59,6 +61,18 @@ func (l *Lifecycle) Reset(ctx context.Context, force bool) error {
 		return err
 	}
 	return l.awaitDiscard(ctx)
+}
+
+// revokeUncommittedReset clears the fates left by a reset that failed or crashed before its commit. The caller has
+// blocked joins, so no reset is running.
+func (l *Lifecycle) revokeUncommittedReset() error {
+	current := l.current.ID()
+	return l.cfg.Builder.SetFates(func(n localstore.Made) localstore.Fate {
+		if n.Owner == current && n.Fate == localstore.FateDiscard {
+			return ""
+		}
+		return n.Fate
+	})
 }
 
 // discardFormer deletes the resources for which former returns true.
@@ -155,7 +169,10 @@ func (l *Lifecycle) prepareEmpty(next *raftstore.Store, rep localstore.Replica, 
 	if err := l.failpoint(PointEmptyCreated); err != nil {
 		return err
 	}
-	return check()
+	if err := check(); err != nil {
+		return err
+	}
+	return l.failpoint(PointResetPrepared)
 }
 
 // awaitReset waits, for resetWaitTimeout at most, until no reset is running or pending after a graceful removal.
