@@ -106,11 +106,7 @@ func (c *Client) DeleteInstance(ctx context.Context, name string) (*api.Operatio
 // ForgetInstance drops the record of a stopped instance, or of a pending deletion, and leaves its root volume untouched.
 // It is for an instance whose disk or server is lost.
 func (c *Client) ForgetInstance(ctx context.Context, name string) (*api.Operation, error) {
-	reply, err := c.Query(ctx, http.MethodDelete, c.path(url.Values{"forget": {"true"}}, "instances", name), nil, "")
-	if err != nil {
-		return nil, err
-	}
-	return reply.Operation()
+	return c.begin(ctx, http.MethodDelete, nil, "", "instances", name, "record")
 }
 
 // UpdateInstanceState starts, stops, restarts, freezes or unfreezes an instance, and returns the operation that does it.

@@ -1664,10 +1664,6 @@ paths:
           in: query
           description: Project name. The default is `default`.
           schema: {type: string}
-        - name: forget
-          in: query
-          description: Drop only the record, and leave the root volume. For administrators.
-          schema: {type: boolean}
       responses:
         "202":
           description: A background operation was started.
@@ -2599,6 +2595,35 @@ paths:
           application/json:
             schema:
               $ref: '#/components/schemas/InstanceRebuildPost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/instances/{name}/record:
+    delete:
+      operationId: instances_name_record_delete
+      tags: [instances]
+      summary: Drop an instance's record, and leave its root volume
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
       responses:
         "202":
           description: A background operation was started.

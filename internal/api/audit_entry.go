@@ -24,6 +24,7 @@ var actions = map[string]string{
 	"POST /1.0/images/{fingerprint}/refresh":            "refresh",
 	"PUT /1.0/instances/{name}/state":                   "change-state",
 	"POST /1.0/instances/{name}/rebuild":                "rebuild",
+	"DELETE /1.0/instances/{name}/record":               "forget",
 	"POST /1.0/instances/{name}/exec":                   "exec",
 	"POST /1.0/instances/{name}/console":                "console",
 	"GET /1.0/instances/{name}/sftp":                    "access-files",

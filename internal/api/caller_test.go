@@ -141,6 +141,7 @@ var mayCall = map[string]Callers{
 	"PUT /1.0/instances/{name}/state":                                               trusted,
 	"POST /1.0/instances/{name}/exec":                                               trusted,
 	"GET /1.0/instances/{name}/access":                                              trusted,
+	"DELETE /1.0/instances/{name}/record":                                           administrators,
 	"GET /1.0/instances/{name}/logs":                                                trusted,
 	"GET /1.0/instances/{name}/logs/exec-output":                                    trusted,
 	"GET /1.0/instances/{name}/logs/exec-output/{file}":                             trusted,

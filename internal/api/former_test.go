@@ -90,6 +90,7 @@ func uses(t *testing.T) map[string]useOf {
 		"PATCH /1.0/instances/{name}":                              {"/1.0/instances/c1", `{"description":"d"}`, false},
 		"POST /1.0/instances/{name}":                               {"/1.0/instances/c1", `{"name":"c9"}`, false},
 		"DELETE /1.0/instances/{name}":                             {"/1.0/instances/c1", "", false},
+		"DELETE /1.0/instances/{name}/record":                      {"/1.0/instances/c1/record", "", false},
 		"POST /1.0/instances/{name}/rebuild":                       {"/1.0/instances/c1/rebuild", `{"source":{"type":"none"}}`, false},
 		"PUT /1.0/instances/{name}/state":                          {"/1.0/instances/c1/state", `{"action":"start"}`, false},
 		"POST /1.0/instances/{name}/exec":                          {"/1.0/instances/c2/exec", `{"command":["ls"]}`, false},

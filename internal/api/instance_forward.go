@@ -21,9 +21,10 @@ func (s *Server) findInstance(c *call) (*raftstore.View, *state.Instance, error)
 	}
 	view = s.cfg.Instances.Status.Overlay(view)
 	i, ok := view.InstanceNamed(project, c.name("name"))
-	if forget, _ := boolean(c, "forget"); forget || !ok { // a pending deletion comes before a new instance of its name
+	forget := c.Method == http.MethodDelete && strings.HasSuffix(c.URL.Path, "/instances/"+c.name("name")+"/record")
+	if forget || !ok { // a pending deletion comes before a new instance of its name
 		switch pending, isPending := view.PendingDeletion(project, c.name("name")); {
-		case isPending && forget && c.Method == http.MethodDelete:
+		case isPending && forget:
 			return view, pending, nil
 		case isPending && !ok && pending.Failure != "":
 			return nil, nil, api.Errorf(api.NotFound, "Instance not found: the deletion of %q is pending: %s", pending.Name, pending.Failure).

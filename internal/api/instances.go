@@ -177,17 +177,15 @@ func (s *Server) instanceRebuild(c *call, view *raftstore.View, i *state.Instanc
 	return s.runTask("Rebuilding instance", task, i)
 }
 
-// instanceDelete deletes an instance: DELETE /1.0/instances/NAME. With forget=true it drops the record and leaves the
-// root volume, which only an administrator may do: the volume no longer counts towards any limit.
+// instanceForget drops an instance's record and leaves its root volume: DELETE /1.0/instances/NAME/record. Only an
+// administrator may, because the volume no longer counts towards any limit. It is not a parameter of instanceDelete,
+// since an older server would ignore that and delete the volume.
+func (s *Server) instanceForget(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
+	return s.runTask("Deleting instance", s.cfg.Instances.Lifecycle.PrepareForget(i, c.caller.requestor()), i)
+}
+
+// instanceDelete deletes an instance: DELETE /1.0/instances/NAME.
 func (s *Server) instanceDelete(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
-	switch forget, err := boolean(c, "forget"); {
-	case err != nil:
-		return reply{}, err
-	case forget && !c.caller.admin():
-		return reply{}, api.Errorf(api.NotAuthorized, "Certificate is restricted").WithHint("ask an administrator to drop the instance's record")
-	case forget:
-		return s.runTask("Deleting instance", s.cfg.Instances.Lifecycle.PrepareForget(i, c.caller.requestor()), i)
-	}
 	task, err := s.cfg.Instances.Lifecycle.PrepareDelete(i, c.caller.requestor())
 	if err != nil {
 		return reply{}, err

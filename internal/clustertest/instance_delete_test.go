@@ -35,7 +35,7 @@ func TestDeletionNeedsThePoolUnlessTheRecordIsDropped(t *testing.T) {
 			return nil
 		})
 		for _, name := range []string{"kept", "pending"} {
-			if err := s.Run(c.Context(), "DELETE", "/1.0/instances/"+name+"?forget=true", nil); err != nil {
+			if err := s.Run(c.Context(), "DELETE", "/1.0/instances/"+name+"/record", nil); err != nil {
 				t.Error(err)
 			}
 		}
@@ -60,7 +60,7 @@ func TestDeleteProtectionCoversRebuildAndRefresh(t *testing.T) {
 		for name, err := range map[string]error{
 			"rebuild": s.Run(c.Context(), "POST", "/1.0/instances/c2/rebuild", api.InstanceRebuildPost{Source: api.InstanceSource{Type: "none"}}),
 			"refresh": s.Run(c.Context(), "POST", "/1.0/instances", refresh),
-			"forget":  s.Run(c.Context(), "DELETE", "/1.0/instances/c2?forget=true", nil),
+			"forget":  s.Run(c.Context(), "DELETE", "/1.0/instances/c2/record", nil),
 			"command": s.Propose(c.Context(), state.KindInstanceRebuild, state.InstanceRebuild{ID: row(s, "c2").ID, Spare: "new"}),
 		} {
 			if err == nil || !strings.Contains(err.Error(), "delete protection") {
@@ -93,7 +93,7 @@ func TestOwnerlessInstanceIsNotStoppedOrDeletedElsewhere(t *testing.T) {
 		if !errors.Is(stop, api.NotOwner) || !errors.Is(remove, api.NotOwner) || !row(s, "c1").Running {
 			t.Errorf("stop: %v; delete: %v", stop, remove)
 		}
-		if err := s.Run(c.Context(), "DELETE", "/1.0/instances/c1?forget=true", nil); err != nil || row(s, "c1") != nil {
+		if err := s.Run(c.Context(), "DELETE", "/1.0/instances/c1/record", nil); err != nil || row(s, "c1") != nil {
 			t.Errorf("forget: %v", err)
 		}
 	})
