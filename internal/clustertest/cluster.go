@@ -327,7 +327,7 @@ func (s *Server) do(ctx context.Context, method, path string, in, out any) (*api
 		if json.Unmarshal(env.Metadata, &meta) != nil || meta.Reason == "" {
 			meta.Reason = api.Internal
 		}
-		return &env, &api.Error{Reason: meta.Reason, Message: env.Error, Code: env.Code}
+		return &env, &api.Error{Reason: meta.Reason, Message: env.Error, Hint: meta.Hint, Code: env.Code}
 	}
 	if out != nil {
 		return &env, json.Unmarshal(env.Metadata, out)

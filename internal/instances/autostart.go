@@ -19,6 +19,9 @@ const (
 	bootQuorumTimeout = 15 * time.Second
 	// delayPollInterval is how often boot delays are checked for their end or cancellation.
 	delayPollInterval = time.Second
+	// pendingTimeout is how long an autostart waits for this member to create the instance's pools and networks.
+	pendingTimeout      = time.Minute
+	pendingPollInterval = 100 * time.Millisecond
 )
 
 // runAutostart starts the instances whose plan is stepStart: after the host has booted, an evacuation has ended or a start
@@ -140,6 +143,7 @@ func (s *Service) autostart(ctx context.Context, id string) (started bool) {
 		if status, err := s.status(id); err == nil && isActive(status) {
 			return false
 		}
+		s.awaitPending(ctx, id)
 		var retry bool
 		// This fails only during a request, whose end triggers a reconciliation.
 		_ = s.runners.do(ctx, id, opAutostart, func(r *runner) error {
@@ -152,6 +156,41 @@ func (s *Service) autostart(ctx context.Context, id string) (started bool) {
 		sleep(ctx, retryInterval)
 	}
 	return started
+}
+
+// awaitPending waits while this member has yet to create a pool or network of the instance, as after a restore. It does not
+// wait without quorum, because the member could not report their creation.
+func (h *host) awaitPending(ctx context.Context, id string) {
+	ctx, cancel := context.WithTimeout(ctx, pendingTimeout)
+	defer cancel()
+	for ctx.Err() == nil {
+		view := h.cfg.Store.Local()
+		if i, ok := view.Instance(id); !ok || !usesPending(view.View, i) {
+			return
+		}
+		if _, err := h.cfg.Store.Read(ctx); err != nil {
+			return
+		}
+		sleep(ctx, pendingPollInterval)
+	}
+}
+
+// usesPending reports whether a device of an instance names a pool or network that its member has not reconciled yet.
+func usesPending(view *state.View, i *state.Instance) bool {
+	_, devices := view.Expand(i)
+	for kind, key := range map[string]string{state.EntityPool: "pool", state.EntityNetwork: "network"} {
+		for _, e := range view.Entities(kind) {
+			if part, ok := e.Members[i.MemberID]; !ok || !e.Created || part.Status == state.EntityErrored || part.Revision >= e.Revision {
+				continue
+			}
+			for _, device := range devices {
+				if device[key] == e.Name {
+					return true
+				}
+			}
+		}
+	}
+	return false
 }
 
 // autostart makes one attempt. After the last one it records the failure, which raises a warning; the instance then waits

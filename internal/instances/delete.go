@@ -93,7 +93,7 @@ func (h *host) checkPool(ctx context.Context, view *state.View, i *state.Instanc
 	}
 	if err != nil {
 		return api.Errorf(api.Conflict, "Instance %q was not deleted, because its storage pool is unavailable: %v", i.Name, err).
-			WithHint("mount the pool's disk and retry; if the disk is lost, drop the record: incus delete --forget %s", i.Name)
+			WithHint("mount the pool's disk and retry; if the disk is lost, drop the record: incus delete --forget %s", commandTarget(i))
 	}
 	return nil
 }

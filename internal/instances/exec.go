@@ -51,9 +51,9 @@ func (e Exec) checkRunning(i *state.Instance) error {
 	case err != nil:
 		return err
 	case now.Status == api.Frozen:
-		return api.Errorf(api.BadRequest, "Instance is frozen").WithHint("incus resume %s", i.Name)
+		return api.Errorf(api.BadRequest, "Instance is frozen").WithHint("incus resume %s", commandTarget(i))
 	case now.Status != api.Running:
-		return api.Errorf(api.BadRequest, "Instance is not running").WithHint("incus start %s", i.Name)
+		return api.Errorf(api.BadRequest, "Instance is not running").WithHint("incus start %s", commandTarget(i))
 	}
 	return nil
 }

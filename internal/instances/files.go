@@ -25,7 +25,7 @@ func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser,
 	case err != nil:
 		return nil, err
 	case status == api.Frozen:
-		return nil, api.Errorf(api.BadRequest, "Instance is frozen").WithHint("incus resume %s", i.Name)
+		return nil, api.Errorf(api.BadRequest, "Instance is frozen").WithHint("incus resume %s", commandTarget(i))
 	}
 	config, _ := view.Expand(i)
 	return f.cfg.Runtime.Files(ctx, spec.Base(config, i, rootDir))

@@ -3,6 +3,7 @@ package instances
 import (
 	"math/rand/v2"
 
+	"incusd/api"
 	"incusd/internal/state"
 )
 
@@ -28,4 +29,13 @@ func randomName(view *state.View, project string) string {
 			return name
 		}
 	}
+}
+
+// commandTarget returns the arguments by which a command in a hint names an instance. Without the project, the command
+// could act on a namesake.
+func commandTarget(i *state.Instance) string {
+	if i.Project == api.DefaultProject {
+		return i.Name
+	}
+	return i.Name + " --project " + i.Project
 }

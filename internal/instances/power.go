@@ -131,5 +131,5 @@ func (h *host) checkStopped(id string, refusal error) error {
 }
 
 func errRunning(i *state.Instance) error {
-	return api.Errorf(api.BadRequest, "Instance is running").WithHint("stop it first: incus stop %s", i.Name)
+	return api.Errorf(api.BadRequest, "Instance is running").WithHint("stop it first: incus stop %s", commandTarget(i))
 }

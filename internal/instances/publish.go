@@ -53,7 +53,7 @@ func (s *Service) Publish(ctx context.Context, id string, snap *state.Snapshot, 
 		if err != nil {
 			return err
 		}
-		refusal := api.Errorf(api.BadRequest, "Cannot export a running instance as an image").WithHint("stop it first: incus stop %s", i.Name)
+		refusal := api.Errorf(api.BadRequest, "Cannot export a running instance as an image").WithHint("stop it first: incus stop %s", commandTarget(i))
 		if err := r.checkStopped(id, refusal); err != nil {
 			return err
 		}

@@ -35,7 +35,7 @@ func (s *Service) PrepareRebuild(view *raftstore.View, i *state.Instance, source
 }
 
 func errRebuildRunning(i *state.Instance) error {
-	return api.Errorf(api.BadRequest, "Instance must be stopped to be rebuilt").WithHint("incus stop %s", i.Name)
+	return api.Errorf(api.BadRequest, "Instance must be stopped to be rebuilt").WithHint("incus stop %s", commandTarget(i))
 }
 
 // rebuildSource resolves the image of a rebuild, and returns its fingerprint and the keys that change with it.

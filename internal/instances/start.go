@@ -48,7 +48,7 @@ func (r *runner) handleStart(ctx context.Context, by *api.EventRequestor) error 
 		r.run.autostarted = time.Time{}
 		return nil
 	}
-	return api.Errorf(api.BadRequest, "The instance is already running")
+	return api.Errorf(api.BadRequest, "The instance is already running").WithHint("to restart it: incus restart %s", commandTarget(i))
 }
 
 // awaitInit returns the container's status once it is not Starting. The runtime continues a start after its daemon's crash.

@@ -62,7 +62,7 @@ func (r *runner) handleRestart(ctx context.Context, timeout time.Duration, by *a
 	case status == api.Stopped:
 		return errAlreadyStopped()
 	case status == api.Frozen && timeout != 0:
-		return api.Errorf(api.BadRequest, "Instance is not running").WithHint("resume it first: incus resume %s", i.Name)
+		return api.Errorf(api.BadRequest, "Instance is not running").WithHint("resume it first: incus resume %s", commandTarget(i))
 	}
 	if err := r.checkMayStart(i); err != nil {
 		return err
@@ -78,7 +78,7 @@ func (r *runner) handleRestart(ctx context.Context, timeout time.Duration, by *a
 	}
 	// The run is kept: if the start is not reached, the reconciler sees its exit as a reboot.
 	if r.op.forced.Err() != nil { // the forced stop records the result next
-		return api.Errorf(api.Conflict, "Instance %q was stopped while it was restarted", i.Name).WithHint("to start it: incus start %s", i.Name)
+		return api.Errorf(api.Conflict, "Instance %q was stopped while it was restarted", i.Name).WithHint("to start it: incus start %s", commandTarget(i))
 	}
 	view, i, err := r.load(ctx, by) // the shutdown may have taken long
 	if err != nil {

@@ -54,8 +54,16 @@ func (h *host) checkPresent(ctx context.Context, view *state.View, i *state.Inst
 		return err
 	}
 	if _, err := h.mountRoot(ctx, view, i); err != nil {
-		return api.Errorf(api.NotOwner, "Instance %q is on a server that is not a cluster member, and may still be running there", i.Name).
-			WithHint("return that server to the cluster, or drop only the record: incus delete --forget %s", i.Name)
+		return errOwnerAbsent(view, i)
 	}
 	return nil
+}
+
+func errOwnerAbsent(view *state.View, i *state.Instance) error {
+	rejoin := "return that server to the cluster"
+	if name := view.MemberName(i.MemberID); name != "" {
+		rejoin = state.ReturnHint(name)
+	}
+	return api.Errorf(api.NotOwner, "Instance %q is on a server that is not a cluster member, and may still be running there", i.Name).
+		WithHint("%s. If its disk is lost, drop only the record: incus delete --forget %s", rejoin, commandTarget(i))
 }

@@ -135,7 +135,7 @@ func (r *runner) resize(ctx context.Context, view *state.View, before, next *sta
 	_, newDevices := view.Expand(next)
 	if !spec.SameRootDisk(oldDevices[from.device], newDevices[to.device]) {
 		refusal := api.Errorf(api.BadRequest, "Cannot apply changes to root disk device %q while the instance is running", to.device)
-		if err := r.checkStopped(r.id, refusal.WithHint("stop it first: incus stop %s", next.Name)); err != nil {
+		if err := r.checkStopped(r.id, refusal.WithHint("stop it first: incus stop %s", commandTarget(next))); err != nil {
 			return undo, err
 		}
 	}

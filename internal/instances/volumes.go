@@ -56,6 +56,9 @@ func (h *host) mountRootOf(ctx context.Context, id string) (*state.View, *state.
 		return nil, nil, "", api.Errorf(api.Conflict, "Instance %q is still being created", i.Name).WithHint("see incus operation list; retry when it has finished")
 	}
 	dir, err := h.mountRoot(ctx, view, i)
+	if err != nil && i.MemberID != h.cfg.Store.ID() {
+		err = errOwnerAbsent(view, i)
+	}
 	return view, i, dir, err
 }
 
