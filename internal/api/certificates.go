@@ -267,6 +267,9 @@ func (s *Server) refuseTrusted(ctx context.Context, token *api.ClusterMemberJoin
 	}
 	m, member := view.MemberByFingerprint(fingerprint)
 	_, client := view.Certificate(fingerprint)
+	if member && m.Fenced != 0 {
+		return tokens.KeyOfFencedMember(m.Name)
+	}
 	if client || member && m.State == state.MemberActive {
 		return api.Errorf(api.CertTaken, "Certificate already in trust store")
 	}

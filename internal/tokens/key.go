@@ -12,3 +12,11 @@ func KeyOfMember(name string) *api.Error {
 		WithHint("if this server is %s and has lost its store, let it take its own place with a token of: incus cluster replace %s. "+
 			"If it is a copy of %s's machine, %s", name, name, name, RenewKey)
 }
+
+// KeyOfFencedMember refuses the claim that the dialogue of Incus's client makes with a fenced member's key, before the
+// daemon could replace it. That client ignores CertTaken's status and prints no hints, so the message has the next step.
+func KeyOfFencedMember(name string) *api.Error {
+	return api.Errorf(api.MemberFenced, `The certificate belongs to the fenced member %q. `+
+		`To rejoin, give the token of "incus cluster replace %s" to "incus admin init --preseed"`, name, name).
+		WithHint("see docs/rejoin.md for the preseed")
+}
