@@ -371,7 +371,15 @@ var cases = []struct {
 	{
 		"a full disk", 3,
 		func(e *Evidence) { e.member("m2").Report.Disk.FreeBytes = 100 << 20 },
-		[]string{"error disk_full m2"}, []string{"only stopping and deleting"},
+		[]string{"error disk_full m2"}, []string{"stop and delete an instance"},
+	},
+	{
+		"a write that waits for space", 3,
+		func(e *Evidence) {
+			disk := &e.member("m2").Report.Disk
+			disk.FreeBytes, disk.Full, disk.StalledMS = 0, true, 60000
+		},
+		[]string{"error disk_full m2"}, []string{"incus file delete"},
 	},
 	{
 		"a small disk that is empty", 3,

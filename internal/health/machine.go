@@ -128,15 +128,16 @@ func (d *diagnosis) disks() {
 	}
 }
 
-// DiskFindings returns the findings about the members' disks alone. The result is never nil.
-func DiskFindings(e Evidence) []api.Finding {
+// StorageFindings returns the findings about the members' disks and the unknown data on them. The result is never nil.
+func StorageFindings(e Evidence) []api.Finding {
 	d := newDiagnosis(e)
 	d.disks()
+	d.unknownData()
 	return append([]api.Finding{}, d.findings...)
 }
 
 func (d *diagnosis) diskHangs(m Member, disk api.MemberDisk) {
-	if stalled := milliseconds(disk.StalledMS); stalled > hangingWrite {
+	if stalled := milliseconds(disk.StalledMS); stalled > hangingWrite && !disk.Full { // a write waits for space on a full disk
 		d.found(api.SeverityError, DiskHangs, []string{m.Name},
 			fmt.Sprintf("A write to the disk of %s has been under way for %s", m.Name, length(stalled)),
 			fmt.Sprintf("on %s, look for what hangs the disk (dmesg, iostat -x 1)", m.Name))
@@ -151,12 +152,12 @@ func (d *diagnosis) diskSpace(m Member, disk api.MemberDisk) {
 		return disk.FreeBytes < bytes && float64(disk.FreeBytes)*100 < percent*float64(disk.TotalBytes)
 	}
 	left := fmt.Sprintf("%d MiB of %d MiB are free", disk.FreeBytes>>20, disk.TotalBytes>>20)
-	next := fmt.Sprintf("free space on the disk of %s's state directory (du -xh, df -i); when it is full, only stopping and deleting are certain to work", m.Name)
+	next := fmt.Sprintf("free space on the disk of %s's state directory (du -xh, df -i): stop and delete an instance, or delete its files with incus file delete on that host", m.Name)
 	switch {
 	case disk.Full && !below(fullBytes, fullPercent):
 		d.found(api.SeverityError, DiskFull, []string{m.Name}, fmt.Sprintf("The disk of %s is out of blocks, inodes or quota: %s", m.Name, left), next)
 	case below(fullBytes, fullPercent):
-		d.found(api.SeverityError, DiskFull, []string{m.Name}, fmt.Sprintf("The disk of %s is full but for a rest: %s", m.Name, left), next)
+		d.found(api.SeverityError, DiskFull, []string{m.Name}, fmt.Sprintf("The disk of %s is full: %s", m.Name, left), next)
 	case below(lowBytes, lowPercent):
 		d.found(api.SeverityWarning, DiskLow, []string{m.Name}, fmt.Sprintf("The disk of %s is nearly full: %s", m.Name, left), next)
 	}
