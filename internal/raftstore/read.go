@@ -51,7 +51,8 @@ func (s *Store) Local() *View {
 
 // Read returns a linearizable view: it has every command that was acknowledged on any member before Read was called.
 // It blocks for about one exchange of messages, which all reads waiting at that moment share. Without a leader it
-// fails with api.NoQuorum when ctx ends, and within a second if there has been no leader for Timing.GiveUp.
+// fails with api.NoQuorum when ctx ends, and within a second if there has been no leader for Timing.GiveUp. A follower
+// that lags because its disk is full fails with api.DiskFull after Timing.Call.
 func (s *Store) Read(ctx context.Context) (*View, error) {
 	notice, err := s.readIndex(ctx)
 	if err != nil {
@@ -148,6 +149,9 @@ func (s *Store) readIndex(ctx context.Context) (CommitNotice, error) {
 		if ctx.Err() == nil {
 			why = err
 		}
+		if errors.Is(err, errBehind) && errors.Is(err, context.DeadlineExceeded) && s.reserve.full() {
+			return CommitNotice{}, s.behindOnFullDisk()
+		}
 		if s.givenUp(start) {
 			return CommitNotice{}, s.noQuorum(why.Error())
 		}
@@ -205,6 +209,9 @@ func (s *Store) runRounds() {
 	}
 }
 
+// errBehind marks the failure of a follower that has the read index, but has not applied it.
+var errBehind = errors.New("catch up with the leader")
+
 // confirm finds the read index and waits until this replica has applied it.
 func (s *Store) confirm(ctx context.Context) (CommitNotice, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.Call)
@@ -230,7 +237,7 @@ func (s *Store) confirm(ctx context.Context) (CommitNotice, error) {
 		return CommitNotice{}, errors.New(reply.Refused)
 	}
 	if err := s.catchUp(ctx, reply.Commit); err != nil {
-		return CommitNotice{}, fmt.Errorf("catch up with the leader: %w", err)
+		return CommitNotice{}, fmt.Errorf("%w: %w", errBehind, err)
 	}
 	s.caughtUp.Store(true)
 	return reply.Commit, nil
@@ -367,4 +374,11 @@ func (s *Store) learn(ctx context.Context, n CommitNotice) error {
 		}
 	}
 	return nil
+}
+
+// behindOnFullDisk is the error of a read on a follower that cannot store the leader's entries. It cannot record a deletion
+// either, so the hint names a command that needs no replica.
+func (s *Store) behindOnFullDisk() *api.Error {
+	return s.diskFull().WithHint("this member cannot replicate until it has free space; on its host, delete files of an instance with " +
+		"incus file delete INSTANCE/PATH, then try again")
 }

@@ -1,6 +1,7 @@
 package raftstore_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -137,6 +138,11 @@ func TestFollowerWithFullDiskKeepsUpAndThenLags(t *testing.T) {
 	}
 	if caughtUp() {
 		t.Error("the follower has stored more than its reserves")
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if _, err := n.store.Read(ctx); !errors.Is(err, api.DiskFull) {
+		t.Errorf("read on the lagging follower: %v", err)
 	}
 	disk.free()
 	c.await("the follower has caught up with free space", caughtUp)
