@@ -69,7 +69,7 @@ func writeSnapshots(a *cli.App, snapshots []api.InstanceSnapshot) error {
 		rows = append(rows, []string{s.Name, a.FormatTime(s.CreatedAt), a.FormatTime(s.ExpiresAt), cli.YesNo(s.Stateful)})
 	}
 	fmt.Fprint(a.Stdout, "\nSnapshots:\n")
-	return table.Write(a.Stdout, table.Format{Kind: table.Table, Header: true, Unsorted: true}, []string{"NAME", "TAKEN AT", "EXPIRES AT", "STATEFUL"}, rows, nil)
+	return table.Write(a.Stdout, table.Format{Kind: table.Table, Header: true, Unsorted: true}, []string{"Name", "Taken at", "Expires at", "Stateful"}, rows, nil)
 }
 
 // writeState writes the resource usage of an instance. Zero values are unknown and omitted.
