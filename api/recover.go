@@ -3,6 +3,9 @@ package api
 // RecoverCustom is the RecoverVolume.Type of a custom volume. That of an instance is InstanceContainer.
 const RecoverCustom = "volume"
 
+// RecoverSnapshot is the RecoverVolume.Type of a snapshot that is not recovered together with its instance or volume.
+const RecoverSnapshot = "snapshot"
+
 // RecoverPost is the body of POST /internal/recover/validate and /internal/recover/import.
 type RecoverPost struct {
 	// Pools are the pools to scan; all if it is empty. A pool that the database knows needs only its name.

@@ -12,8 +12,8 @@ import (
 // containerPrefix begins the reference of a container. Unlike that of a volume, it has only one slash.
 const containerPrefix = "container/"
 
-// Discard deletes one unknown volume and kills its container, or kills one unknown container. reference is as Scan reports
-// it. Discard fails with api.NotFound for anything that a row of this member refers to.
+// Discard deletes one unknown volume with its snapshots and kills its container, or kills one unknown container. reference is
+// as Scan reports it. Discard fails with api.NotFound for anything that a row of this member refers to.
 func (s *Service) Discard(ctx context.Context, reference string) error {
 	s.admin.Lock()
 	defer s.admin.Unlock()
@@ -68,14 +68,21 @@ func (s *Service) discardVolume(ctx context.Context, reference string) error {
 	if err := s.stopUsers(ctx, unknown[at], unknown); err != nil {
 		return err
 	}
-	if err := s.cfg.Storage.DeleteVolume(ctx, pool, unknown[at].volume); err != nil {
-		return err
+	var keys []string
+	for _, u := range append(snapshotsDiscardedWith(s.cfg.Store.Local().View, unknown[at], unknown), unknown[at]) {
+		if err := s.cfg.Storage.DeleteVolume(ctx, pool, u.volume); err != nil {
+			return err
+		}
+		keys = append(keys, u.volume.Key())
 	}
-	return s.cfg.Storage.PruneRecords(ctx, pool, []string{key})
+	return s.cfg.Storage.PruneRecords(ctx, pool, keys)
 }
 
 // stopUsers removes the container of a root volume. It refuses a volume that another running container may use.
 func (s *Service) stopUsers(ctx context.Context, u *unknownVolume, unknown []*unknownVolume) error {
+	if u.isSnapshot() {
+		return nil
+	}
 	running, err := s.unknownContainers(ctx, nil)
 	if err != nil {
 		return err

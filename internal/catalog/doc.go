@@ -1,6 +1,6 @@
 // Package catalog makes a member's storage pools describe themselves, and recovers instances and custom volumes from them.
 //
-// [Service.Run] copies the rows of this member's instances, volumes and pools into records in the pools, and reports data
+// [Service.Run] copies the rows of this member's instances, volumes, snapshots and pools into records in the pools, and reports data
 // that the database does not know. [Service.Scan], [Service.Import] and [Service.Discard] act on that data at an
 // administrator's request.
 //

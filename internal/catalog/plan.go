@@ -14,11 +14,14 @@ import (
 	"incusd/internal/state"
 )
 
-// An item is an unknown volume, and the command that recovers it.
+// An item is an unknown volume, and the commands that recover it.
 type item struct {
 	api.RecoverVolume
 	volume   *state.EntityRecover
 	instance *state.InstanceRecover
+	// snapshots are added to the instance or volume with the ID parent, which their records call recordedID.
+	snapshots          []state.Snapshot
+	parent, recordedID string
 }
 
 // A planner decides what to do with each unknown volume. It reads nothing but its fields.
@@ -54,6 +57,8 @@ func (p *planner) plan(unknown []*unknownVolume) {
 			p.ownerless[i.Root()] = i
 		}
 	}
+	snapshots := slices.DeleteFunc(slices.Clone(unknown), func(u *unknownVolume) bool { return !u.isSnapshot() })
+	unknown = slices.DeleteFunc(slices.Clone(unknown), (*unknownVolume).isSnapshot)
 	current := map[string]*unknownVolume{} // by instance ID
 	for _, u := range unknown {
 		if !u.isRoot() {
@@ -78,6 +83,7 @@ func (p *planner) plan(unknown []*unknownVolume) {
 			p.planInstance(u)
 		}
 	}
+	p.planSnapshots(snapshots)
 }
 
 func (p *planner) planVolume(u *unknownVolume) {
@@ -94,6 +100,7 @@ func (p *planner) planVolume(u *unknownVolume) {
 		it.volume.ID = uuid.NewString() // for example, it was renamed after the backup
 	}
 	p.recorded[it.volume.ID], p.volumes[it.Reference] = true, true
+	it.parent, it.recordedID = it.volume.ID, r.ID
 	p.requireProject(v.Project)
 	p.items = append(p.items, it)
 }
@@ -156,7 +163,7 @@ func (p *planner) attachRoot(i *state.Instance, u *unknownVolume, name string, d
 
 func (p *planner) addInstance(u *unknownVolume, i *state.Instance, body *state.InstanceRecover, note string) {
 	body.Instance = *i
-	it := item{instance: body, RecoverVolume: api.RecoverVolume{
+	it := item{instance: body, parent: i.ID, recordedID: i.ID, RecoverVolume: api.RecoverVolume{
 		Name: i.Name, Type: api.InstanceContainer, Project: i.Project, Pool: u.pool.Name, Reference: u.reference(), Note: note, Conflict: p.conflict(i),
 	}}
 	if it.Conflict == "" {

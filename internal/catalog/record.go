@@ -11,11 +11,11 @@ import (
 	"incusd/internal/storage"
 )
 
-// recordVersion changes only if an older reader would misread a record. Readers ignore unknown fields, so a new one, such
-// as a list of snapshots, needs no new version.
+// recordVersion changes only if an older reader would misread a record. Readers ignore unknown fields, so a new one
+// needs no new version.
 const recordVersion = 1
 
-// A record describes a pool, an instance or a custom volume. It is a stored format, independent of that of the rows.
+// A record describes a pool, an instance, a custom volume or a snapshot. It is a stored format, independent of that of the rows.
 type record struct {
 	Version int `json:"version"`
 	// WrittenAt tells the current root volume of an instance from the one that an interrupted rebuild has left.
@@ -32,6 +32,7 @@ type record struct {
 	// Type is the driver of a pool, or the content type of a custom volume.
 	Type     string          `json:"type,omitempty"`
 	Instance *instanceRecord `json:"instance,omitempty"`
+	Snapshot *snapshotRecord `json:"snapshot,omitempty"`
 }
 
 type instanceRecord struct {
@@ -91,11 +92,13 @@ func decodeRecord(key string, data []byte) (*record, error) {
 	err := json.Unmarshal(data, &r)
 	v, isVolume := storage.ParseKey(key)
 	isRoot := isVolume && v.Kind == storage.KindContainer
+	isSnapshot := isVolume && v.Kind == storage.KindSnapshot
 	_, validID := storage.ParseKey(rootKey(r.ID)) // the ID of an instance names files
 	switch {
 	case r.Version > recordVersion:
 		return nil, fmt.Errorf("its record has version %d, and needs a newer daemon", r.Version)
-	case err != nil, r.Version != recordVersion, r.Key != key, !validID, r.Name == "", isRoot != (r.Instance != nil), isRoot && r.Project == "", !isRoot && r.Type == "":
+	case err != nil, r.Version != recordVersion, r.Key != key, !validID, r.Name == "", isRoot != (r.Instance != nil), isRoot && r.Project == "",
+		isSnapshot != (r.Snapshot != nil), !isRoot && !isSnapshot && r.Type == "":
 		return nil, errors.New("its record is damaged")
 	}
 	return &r, nil

@@ -65,7 +65,7 @@ func (s *Service) scan(ctx context.Context, req api.RecoverPost) (*api.RecoverRe
 	return result, pools, p.items, nil
 }
 
-// Import recovers the pools, custom volumes and instances that Scan reports. If a dependency is missing, it fails and changes
+// Import recovers the pools, volumes, instances and snapshots that Scan reports. If a dependency is missing, it fails and changes
 // nothing. Otherwise it recovers all that it can, and then fails if a volume could not be recovered. An instance is
 // recovered as stopped; the instance service then adopts its container if that still runs.
 func (s *Service) Import(ctx context.Context, req api.RecoverPost, by *api.EventRequestor) (*api.RecoverResult, error) {
@@ -87,7 +87,7 @@ func (s *Service) Import(ctx context.Context, req api.RecoverPost, by *api.Event
 		}
 	}
 	failures := make([]error, len(items))
-	for _, kind := range []string{api.RecoverCustom, api.InstanceContainer} {
+	for _, kind := range []string{api.RecoverCustom, api.InstanceContainer, api.RecoverSnapshot} {
 		var group errgroup.Group
 		group.SetLimit(parallelism)
 		for n, it := range items {
@@ -107,8 +107,11 @@ func (s *Service) importItem(ctx context.Context, it item, by *api.EventRequesto
 		return errors.New(it.Conflict)
 	case it.volume != nil:
 		err = s.propose(ctx, state.KindEntityRecover, it.volume, by)
-	default:
+	case it.instance != nil:
 		err = s.propose(ctx, state.KindInstanceRecover, it.instance, by)
+	}
+	if err == nil {
+		err = s.importSnapshots(ctx, it, by)
 	}
 	if err == nil {
 		s.cfg.Log.Info("recovered from a storage pool", "kind", it.Type, "name", it.Name, "project", it.Project, "pool", it.Pool)

@@ -94,7 +94,9 @@ func withoutKnown(view *state.View, member, pool string, volumes []storage.Volum
 			changing = changing || part.Revision != e.Revision
 		}
 	}
-	return slices.DeleteFunc(volumes, func(v storage.Volume) bool { return known[v.Key()] || changing && v.Kind == storage.KindCustom })
+	return slices.DeleteFunc(volumes, func(v storage.Volume) bool {
+		return known[v.Key()] || changing && v.Kind == storage.KindCustom || v.Kind == storage.KindSnapshot && hasSnapshotRow(view, member, v.ID)
+	})
 }
 
 func rootPool(devices map[string]map[string]string) string {

@@ -61,6 +61,9 @@ func (s *Service) reportUnknown(ctx context.Context) (clean bool) {
 // label names a volume as its user knows it.
 func (u *unknownVolume) label() string {
 	switch {
+	case u.isSnapshot() && u.record != nil:
+		return "snapshot " + u.record.Name
+	case u.isSnapshot():
 	case !u.isRoot():
 		return "volume " + u.volume.Project + "/" + u.volume.Name
 	case u.record != nil:

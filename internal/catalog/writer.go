@@ -77,10 +77,16 @@ func (w *writer) plan(view *state.View) (newPool bool) {
 		pools[pool.Name] = p
 		add(row.ID, []any{row}, func() *record { return recordOfPool(row, w.member) })
 	}
+	addSnapshots := func(parent string) {
+		for _, row := range view.AllSnapshots(parent) {
+			add(row.ID, []any{row}, func() *record { return recordOfSnapshot(row) })
+		}
+	}
 	for _, row := range view.Entities(state.EntityVolume) {
 		part, here := row.Members[w.member]
 		if p := pools[row.Pool]; here && p != nil {
 			p.known[customKey(row)] = true
+			addSnapshots(row.ID)
 		}
 		// Before the member has applied the row, its name may be that of an unknown volume.
 		if here && !row.Deleting && part.Status == state.EntityCreated && part.Revision == row.Revision {
@@ -100,6 +106,7 @@ func (w *writer) plan(view *state.View) (newPool bool) {
 				sources = append(sources, profiles[key])
 			}
 			add(i.ID, sources, func() *record { return recordOfInstance(view, i) })
+			addSnapshots(i.ID)
 		}
 	}
 	w.pools, w.entries = pools, entries

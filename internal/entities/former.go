@@ -140,7 +140,7 @@ func (m *Machine) discardPool(ctx context.Context, n localstore.Made) error {
 	return m.clear(ctx, n)
 }
 
-// contents lists the container volumes and custom volumes of a pool, which it mounts if necessary.
+// contents lists the container volumes, custom volumes and snapshots of a pool, which it mounts if necessary.
 func (m *Machine) contents(ctx context.Context, pool localstore.Made) ([]storage.Volume, error) {
 	contents, err := m.cfg.Storage.Volumes(ctx, poolFrom(pool))
 	if errors.Is(err, api.Unavailable) && m.cfg.Storage.MountPool(ctx, poolFrom(pool)) == nil {

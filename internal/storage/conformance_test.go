@@ -110,10 +110,6 @@ func memoizeLVM(run runner) runner {
 func deleteAll(m *Manager, p Pool) (err error) {
 	ctx := context.Background()
 	volumes, _ := m.Volumes(ctx, p)
-	snapshots, _ := m.Snapshots(ctx, p)
-	for _, id := range snapshots {
-		volumes = append(volumes, SnapshotVolume(id))
-	}
 	for _, v := range volumes {
 		err = errors.Join(err, m.DeleteVolume(ctx, p, v))
 	}

@@ -9,14 +9,16 @@ import (
 	"incusd/api"
 )
 
-// Key identifies a volume within its pool: containers/ID or custom/PROJECT_NAME.
+// Key identifies a volume within its pool: containers/ID, custom/PROJECT_NAME or snapshots/ID.
 func (v Volume) Key() string { return v.path() }
 
-// ParseKey returns the container or custom volume with a Key.
+// ParseKey returns the container volume, custom volume or snapshot with a Key.
 func ParseKey(key string) (v Volume, ok bool) {
 	switch dir, name, _ := strings.Cut(key, "/"); dir {
 	case containersDir:
 		v, ok = ContainerVolume(name), true
+	case snapshotsDir:
+		v, ok = SnapshotVolume(name), true
 	case customDir:
 		v.Project, v.Name, _ = strings.Cut(name, "_")
 		ok = v.Project != "" && v.Name != ""
@@ -24,10 +26,17 @@ func ParseKey(key string) (v Volume, ok bool) {
 	return v, ok && v.validate() == nil
 }
 
-// Volumes lists the custom volumes and the complete container volumes in a pool, ordered by Key. Only their names are set.
+// Volumes lists the custom volumes, and the complete container volumes and snapshots, in a pool, ordered by Key. Only their
+// names are set.
 func (m *Manager) Volumes(ctx context.Context, p Pool) (volumes []Volume, err error) {
 	err = m.usePool(ctx, p, func(d driver) error {
-		volumes, err = listVolumes(ctx, d, p)
+		if volumes, err = listVolumes(ctx, d, p); err != nil {
+			return err
+		}
+		ids, err := listSnapshots(ctx, d, p)
+		for _, id := range ids {
+			volumes = append(volumes, SnapshotVolume(id))
+		}
 		return err
 	})
 	return volumes, err

@@ -240,7 +240,7 @@ func (m *Manager) checkUnused(ctx context.Context, d driver, p Pool) error {
 		return err
 	}
 	return api.Errorf(api.InUse, "The storage pool %q still has %d snapshots, such as %s", p.Name, len(snapshots), SnapshotVolume(snapshots[0]).Key()).
-		WithHint("retry when the deletion of their instances and volumes has finished, or remove them from the pool's source")
+		WithHint("retry when the deletion of their instances and volumes has finished; incus admin recover list shows unknown ones")
 }
 
 // joinKept joins two descriptions of things that a deletion has left in place.

@@ -101,7 +101,7 @@ func TestConformanceInterruptedRestoreLeavesTheOldOrTheNewContent(t *testing.T) 
 			if err := dyingAfter(m, p, c.steps).RestoreVolume(ctx, p, v, "one"); (err == nil) != (c.want == restored) {
 				t.Fatalf("after %d steps: %v", c.steps, err)
 			}
-			if volumes, err := m.Volumes(ctx, p); err != nil || len(volumes) != 1 || volumes[0].Key() != v.Key() {
+			if volumes, err := m.Volumes(ctx, p); err != nil || len(volumes) != 2 || volumes[0].Key() != v.Key() || volumes[1].ID != "one" {
 				t.Errorf("after %d steps, recovery finds %v, %v", c.steps, volumes, err)
 			}
 			if c.restart {

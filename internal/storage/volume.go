@@ -147,12 +147,7 @@ func parseDiskName(dir, name string) (v Volume, ok bool) {
 		suffix = filepath.Ext(name)
 	}
 	base := strings.TrimSuffix(name, suffix)
-	if dir == snapshotsDir {
-		v = SnapshotVolume(base)
-		ok = v.validate() == nil
-	} else {
-		v, ok = ParseKey(dir + "/" + strings.TrimPrefix(base, reservedPrefix))
-	}
+	v, ok = ParseKey(dir + "/" + strings.TrimPrefix(base, reservedPrefix))
 	v.suffix = suffix
 	return v, ok && v.diskName() == name && (suffix == "" || suffix == stagingSuffix || suffix == replacedSuffix && dir == customDir)
 }

@@ -224,7 +224,11 @@ func (r *recovery) printResult(result *api.RecoverResult) {
 		if v.Type == api.RecoverCustom {
 			kind = "Volume"
 		}
-		r.printf(" - %s %q on pool %q in project %q (includes %d snapshots)", kind, v.Name, v.Pool, v.Project, v.SnapshotCount)
+		if v.Type == api.RecoverSnapshot {
+			r.printf(" - Snapshot %q on pool %q in project %q", v.Name, v.Pool, v.Project)
+		} else {
+			r.printf(" - %s %q on pool %q in project %q (includes %d snapshots)", kind, v.Name, v.Pool, v.Project, v.SnapshotCount)
+		}
 		if remark := remarkOn(v); remark != "" {
 			r.printf("   %s", remark)
 		}

@@ -77,6 +77,9 @@ func recoverDiscardCommand(a *cli.App) *cobra.Command {
 			for _, reference := range references {
 				at := slices.IndexFunc(unknown, func(v api.RecoverVolume) bool { return v.Reference == reference })
 				switch {
+				case at >= 0 && unknown[at].SnapshotCount > 0:
+					v := unknown[at]
+					names += fmt.Sprintf(" - %s: %s %q in project %q, with %d snapshots\n", reference, v.Type, v.Name, v.Project, v.SnapshotCount)
 				case at >= 0 && unknown[at].Name != "":
 					names += fmt.Sprintf(" - %s: %s %q in project %q\n", reference, unknown[at].Type, unknown[at].Name, unknown[at].Project)
 				case at >= 0, strings.Count(reference, "/") == 1: // a container with a volume is listed as that
