@@ -80,8 +80,25 @@ type StorageVolumesPost struct {
 	Name             string `json:"name" yaml:"name"`
 	Type             string `json:"type" yaml:"type"`
 	ContentType      string `json:"content_type" yaml:"content_type"`
-	// Source describes the volume to copy. This daemon cannot copy volumes, and refuses it unless it is empty.
+	// Source is empty, or has the fields of a StorageVolumeSource.
 	Source map[string]any `json:"source" yaml:"source,omitempty"`
+}
+
+// StorageVolumeSource is the source of a copy within a cluster.
+type StorageVolumeSource struct {
+	// Type is "copy".
+	Type string `json:"type" yaml:"type"`
+	// Name is VOLUME or VOLUME/SNAPSHOT.
+	Name string `json:"name" yaml:"name"`
+	// Pool and Project default to those of the copy. Location is the member that has the source.
+	Pool     string `json:"pool" yaml:"pool"`
+	Project  string `json:"project,omitempty" yaml:"project,omitempty"`
+	Location string `json:"location" yaml:"location"`
+	// VolumeOnly omits the snapshots.
+	VolumeOnly bool `json:"volume_only" yaml:"volume_only"`
+	// Refresh updates an existing copy. RefreshExcludeOlder skips the snapshots that are older than its newest.
+	Refresh             bool `json:"refresh" yaml:"refresh"`
+	RefreshExcludeOlder bool `json:"refresh_exclude_older" yaml:"refresh_exclude_older"`
 }
 
 // StorageVolumePost renames a storage volume.
@@ -123,9 +140,9 @@ type StorageVolume struct {
 // StorageVolumeFull is a storage volume with its state. State is nil if its member does not respond.
 type StorageVolumeFull struct {
 	StorageVolume `yaml:",inline"`
-	Backups       []struct{}          `json:"backups" yaml:"backups"`     // there are none yet
-	Snapshots     []struct{}          `json:"snapshots" yaml:"snapshots"` // there are none yet
-	State         *StorageVolumeState `json:"state" yaml:"state"`
+	Backups       []struct{}              `json:"backups" yaml:"backups"` // there are none yet
+	Snapshots     []StorageVolumeSnapshot `json:"snapshots" yaml:"snapshots"`
+	State         *StorageVolumeState     `json:"state" yaml:"state"`
 }
 
 // StorageVolumeState is the usage of a storage volume. Usage is nil if it is unknown, as with the dir driver.

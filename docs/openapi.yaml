@@ -2005,7 +2005,7 @@ paths:
           schema: {type: string}
         - name: path
           in: query
-          description: Absolute path in the instance.
+          description: Absolute path in the instance or volume.
           required: true
           schema: {type: string}
         - name: X-Incus-force
@@ -2042,7 +2042,7 @@ paths:
           schema: {type: string}
         - name: path
           in: query
-          description: Absolute path in the instance.
+          description: Absolute path in the instance or volume.
           required: true
           schema: {type: string}
       responses:
@@ -2103,7 +2103,7 @@ paths:
           schema: {type: string}
         - name: path
           in: query
-          description: Absolute path in the instance.
+          description: Absolute path in the instance or volume.
           required: true
           schema: {type: string}
         - name: X-Incus-write
@@ -4426,7 +4426,7 @@ paths:
       operationId: storage_pools_name_volumes_post
       tags: [storage-pools]
       summary: Create a storage volume
-      description: 'Access: trusted clients; a restricted client only within its projects.'
+      description: 'A `source` of the type `copy` starts an operation. Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
           in: path
@@ -4463,6 +4463,17 @@ paths:
                     properties:
                       metadata:
                         type: object
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
         default:
           $ref: '#/components/responses/Error'
   /1.0/storage-pools/{name}/volumes/{type}:
@@ -4571,6 +4582,17 @@ paths:
                     properties:
                       metadata:
                         type: object
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
         default:
           $ref: '#/components/responses/Error'
   /1.0/storage-pools/{name}/volumes/{type}/{volume}:
@@ -4764,7 +4786,7 @@ paths:
       operationId: storage_pools_name_volumes_type_volume_put
       tags: [storage-pools]
       summary: Replace a storage volume's settings
-      description: 'Access: trusted clients; a restricted client only within its projects.'
+      description: 'With `restore`, the content is restored from the snapshot of that name. Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
           in: path
@@ -4796,6 +4818,587 @@ paths:
           application/json:
             schema:
               $ref: '#/components/schemas/StorageVolumePut'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/storage-pools/{name}/volumes/{type}/{volume}/files:
+    delete:
+      operationId: storage_pools_name_volumes_type_volume_files_delete
+      tags: [storage-pools]
+      summary: Delete a file or a directory
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+        - name: path
+          in: query
+          description: Absolute path in the instance or volume.
+          required: true
+          schema: {type: string}
+        - name: X-Incus-force
+          in: header
+          description: Delete a directory recursively.
+          schema: {type: boolean}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+    get:
+      operationId: storage_pools_name_volumes_type_volume_files_get
+      tags: [storage-pools]
+      summary: Read a file, a symbolic link or a directory
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+        - name: path
+          in: query
+          description: Absolute path in the instance or volume.
+          required: true
+          schema: {type: string}
+      responses:
+        "200":
+          description: The content of the file. For a symbolic link, its target. For a directory, the names of its entries.
+          headers:
+            X-Incus-gid:
+              description: Group.
+              schema: {type: integer}
+            X-Incus-mode:
+              description: Permissions in octal, such as `0644`.
+              schema: {type: string}
+            X-Incus-type:
+              description: '`file`, `directory` or `symlink`.'
+              schema: {type: string}
+            X-Incus-uid:
+              description: Owner.
+              schema: {type: integer}
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: array
+                        nullable: true
+                        items:
+                          type: string
+            application/octet-stream:
+              schema:
+                type: string
+                format: binary
+        "206":
+          description: The requested range.
+          content:
+            '*/*': {}
+        "416":
+          description: The range is outside of the file.
+          content:
+            text/plain: {}
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: storage_pools_name_volumes_type_volume_files_post
+      tags: [storage-pools]
+      summary: Write a file, or create a directory or a symbolic link
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+        - name: path
+          in: query
+          description: Absolute path in the instance or volume.
+          required: true
+          schema: {type: string}
+        - name: X-Incus-write
+          in: header
+          description: '`overwrite`, the default, or `append`.'
+          schema: {type: string}
+        - name: X-Incus-type
+          in: header
+          description: '`file`, `directory` or `symlink`.'
+          schema: {type: string}
+        - name: X-Incus-uid
+          in: header
+          description: Owner.
+          schema: {type: integer}
+        - name: X-Incus-gid
+          in: header
+          description: Group.
+          schema: {type: integer}
+        - name: X-Incus-mode
+          in: header
+          description: Permissions in octal, such as `0644`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/octet-stream:
+            schema:
+              type: string
+              format: binary
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/storage-pools/{name}/volumes/{type}/{volume}/sftp:
+    get:
+      operationId: storage_pools_name_volumes_type_volume_sftp_get
+      tags: [storage-pools]
+      summary: Open an SFTP session
+      description: 'The request must be an HTTP/1.1 upgrade to `sftp`. Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      responses:
+        "101":
+          description: The connection speaks SFTP.
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots:
+    get:
+      operationId: storage_pools_name_volumes_type_volume_snapshots_get
+      tags: [storage-pools]
+      summary: List a storage volume's snapshots
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+        - name: recursion
+          in: query
+          description: With 1, return objects instead of URLs.
+          schema: {type: integer}
+        - name: filter
+          in: query
+          description: Filter expression, such as `name eq web1`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        anyOf:
+                          - type: array
+                            nullable: true
+                            items:
+                              type: string
+                          - type: array
+                            nullable: true
+                            items:
+                              $ref: '#/components/schemas/StorageVolumeSnapshot'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: storage_pools_name_volumes_type_volume_snapshots_post
+      tags: [storage-pools]
+      summary: Create a storage volume snapshot
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/StorageVolumeSnapshotsPost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots/{snapshot}:
+    delete:
+      operationId: storage_pools_name_volumes_type_volume_snapshots_snapshot_delete
+      tags: [storage-pools]
+      summary: Delete a storage volume snapshot
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: snapshot
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+    get:
+      operationId: storage_pools_name_volumes_type_volume_snapshots_snapshot_get
+      tags: [storage-pools]
+      summary: Get a storage volume snapshot
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: snapshot
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          headers:
+            ETag:
+              description: Version of the object, for If-Match.
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/StorageVolumeSnapshot'
+        default:
+          $ref: '#/components/responses/Error'
+    patch:
+      operationId: storage_pools_name_volumes_type_volume_snapshots_snapshot_patch
+      tags: [storage-pools]
+      summary: Update a storage volume snapshot
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: snapshot
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+        - name: If-Match
+          in: header
+          description: ETag from a GET. The request fails with 412 if the object has changed since.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/StorageVolumeSnapshotPut'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: storage_pools_name_volumes_type_volume_snapshots_snapshot_post
+      tags: [storage-pools]
+      summary: Rename a storage volume snapshot
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: snapshot
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/StorageVolumeSnapshotPost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+    put:
+      operationId: storage_pools_name_volumes_type_volume_snapshots_snapshot_put
+      tags: [storage-pools]
+      summary: Replace a storage volume snapshot's settings
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: snapshot
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+        - name: If-Match
+          in: header
+          description: ETag from a GET. The request fails with 412 if the object has changed since.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/StorageVolumeSnapshotPut'
       responses:
         "200":
           description: Success.
@@ -8805,7 +9408,7 @@ components:
           type: array
           nullable: true
           items:
-            type: object
+            $ref: '#/components/schemas/StorageVolumeSnapshot'
         state:
           type: object
           nullable: true
@@ -8860,6 +9463,36 @@ components:
         name:
           description: '`name` is VOLUME/SNAPSHOT in lists.'
           type: string
+    StorageVolumeSnapshotPost:
+      description: StorageVolumeSnapshotPost renames a snapshot of a custom volume.
+      type: object
+      properties:
+        migration:
+          description: '`migration` is refused.'
+          type: boolean
+        name:
+          type: string
+    StorageVolumeSnapshotPut:
+      description: StorageVolumeSnapshotPut is the writable part of a volume's snapshot.
+      type: object
+      properties:
+        description:
+          type: string
+        expires_at:
+          description: '`expires_at` is null or the zero time for never.'
+          type: string
+          format: date-time
+          nullable: true
+    StorageVolumeSnapshotsPost:
+      description: StorageVolumeSnapshotsPost creates a snapshot of a custom volume. The fields are those of InstanceSnapshotsPost.
+      type: object
+      properties:
+        expires_at:
+          type: string
+          format: date-time
+          nullable: true
+        name:
+          type: string
     StorageVolumeState:
       description: StorageVolumeState is the usage of a storage volume. `usage` is null if it is unknown, as with the dir driver.
       type: object
@@ -8896,7 +9529,7 @@ components:
         name:
           type: string
         source:
-          description: '`source` describes the volume to copy. This daemon cannot copy volumes, and refuses it unless it is empty.'
+          description: '`source` is empty, or has the fields of a StorageVolumeSource.'
           type: object
           nullable: true
           additionalProperties:

@@ -6,8 +6,8 @@ import (
 	"incusd/internal/raftstore"
 )
 
-// Incus has objects that this daemon does not have yet. Clients ask for them all the same: whoever shows a volume asks for
-// its snapshots. "not found" would look as if the volume was not there, so the list of such objects is empty, none of them
+// Incus has objects that this daemon does not have yet. Clients ask for them all the same: whoever shows a network asks for
+// its forwards. "not found" would look as if the network was not there, so the list of such objects is empty, none of them
 // is found, and what would make one is refused with another way to get there.
 
 // An absence is one kind of these objects.
@@ -40,8 +40,6 @@ var absences = []absence{
 		"Network peers are not supported", "bridges on the same host reach each other without peering"},
 	{"/1.0/storage-pools/{name}/buckets", inPool, "Storage bucket",
 		"Storage buckets are not supported", "run an object storage server in an instance, with a storage volume for its data"},
-	{"/1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots", inVolume, "Storage volume snapshot",
-		"Storage volume snapshots are not supported", "attach a second volume to an instance, and copy the files to it"},
 	{"/1.0/storage-pools/{name}/volumes/{type}/{volume}/backups", inVolume, "Storage volume backup",
 		"Storage volume backups are not supported", "download the files through an instance that has the volume attached: incus file pull -r INSTANCE/PATH ."},
 	{"/1.0/storage-pools/{name}/volumes/{type}/{volume}/bitmaps", inVolume, "Storage volume bitmap",
@@ -56,12 +54,8 @@ var absentCalls = []struct {
 	in            func(*Server, *call) (*raftstore.View, error)
 	refusal, hint string
 }{
-	{"GET", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/files", inVolume, noVolumeFiles, throughInstance},
-	{"POST", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/files", inVolume, noVolumeFiles, throughInstance},
-	{"DELETE", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/files", inVolume, noVolumeFiles, throughInstance},
-	{"GET", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/sftp", inVolume, noVolumeFiles, throughInstance},
-	{"GET", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/nbd", inVolume, noVolumeFiles, throughInstance},
-	{"POST", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/nbd", inVolume, noVolumeFiles, throughInstance},
+	{"GET", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/nbd", inVolume, forMachines, throughVolumeFiles},
+	{"POST", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/nbd", inVolume, forMachines, throughVolumeFiles},
 	{"POST", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/rebuild", inVolume, "Rebuilding a storage volume is not supported", "delete the volume and create it again"},
 	{"POST", "/1.0/instances/{name}/port-forward", inInstance, "Port forwarding to instances is not supported", "connect to the instance's address from its host; incus list shows the address"},
 	{"GET", "/1.0/instances/{name}/nbd", inInstance, forMachines, throughFiles},
@@ -74,10 +68,9 @@ var absentCalls = []struct {
 }
 
 const (
-	forMachines     = "Block-level disk access is only supported for virtual machines"
-	throughFiles    = "download the container's files: incus file pull -r NAME/PATH ."
-	noVolumeFiles   = "The files of a storage volume are only accessible through an instance"
-	throughInstance = "attach the volume, then use incus file: incus config device add INSTANCE data disk pool=POOL source=VOLUME path=/data"
+	forMachines        = "Block-level disk access is only supported for virtual machines"
+	throughFiles       = "download the container's files: incus file pull -r NAME/PATH ."
+	throughVolumeFiles = "download the volume's files: incus storage volume file pull -r POOL VOLUME/ ."
 )
 
 // absentRoutes returns the routes for what is not here yet.

@@ -109,9 +109,9 @@ func TestVolumeSaysHowFullItIs(t *testing.T) {
 func TestListOfVolumesHasTheStateOfThoseOnOtherMembers(t *testing.T) {
 	b := withTwoHomes(t)
 	for _, member := range []string{"node1", "node2"} {
-		b.send("POST", volumes+"?target="+member, `{"name":"images","type":"custom"}`, 200)
+		b.send("POST", volumesPath+"?target="+member, `{"name":"images","type":"custom"}`, 200)
 	}
-	for _, v := range get[[]api.StorageVolumeFull](b, volumes+"?recursion=2") {
+	for _, v := range get[[]api.StorageVolumeFull](b, volumesPath+"?recursion=2") {
 		if v.State == nil || v.State.Usage.Used != 5<<20 {
 			t.Errorf("%s on %s: %+v", v.Name, v.Location, v.State)
 		}

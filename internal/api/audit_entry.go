@@ -37,6 +37,10 @@ var actions = map[string]string{
 	"GET /1.0/instances/{name}/logs/{file}":             "read-log",
 	"GET /1.0/instances/{name}/logs/exec-output/{file}": "read-log",
 	"GET /1.0/images/{fingerprint}/export":              "export",
+	"GET " + pathVolume + "/sftp":                       "access-files",
+	"GET " + pathVolume + "/files":                      "read-file",
+	"POST " + pathVolume + "/files":                     "write-file",
+	"DELETE " + pathVolume + "/files":                   "delete-file",
 	"PUT /internal/shutdown":                            "shutdown",
 	"GET /internal/cluster/backup":                      "backup",
 	"PUT /internal/cluster/restore":                     "restore",
@@ -48,6 +52,9 @@ var actions = map[string]string{
 	"POST /internal/recover/import":                     "import",
 	"POST /internal/recover/discard":                    "discard",
 }
+
+// pathVolume is the route of a storage volume.
+const pathVolume = "/1.0/storage-pools/{name}/volumes/{type}/{volume}"
 
 // stateVerbs are the verbs that the body of a change of state can have.
 var stateVerbs = []string{"start", "stop", "restart", "freeze", "unfreeze", "evacuate", "restore"}
@@ -172,8 +179,16 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 			program, _, _ := strings.Cut(body.Command[0], " ") // arguments may be secrets
 			e.Detail = strings.Clone(program)                  // and must not stay in memory with it
 		}
-	case "/1.0/instances/{name}/files":
+	case "/1.0/instances/{name}/files", pathVolume + "/files":
 		e.Detail = c.param("path")
+	case pathVolume:
+		if snapshot := peekBody[volumePutBody](c).Restore; snapshot != "" && e.Action == "update" {
+			e.Action, e.Detail = "restore", snapshot
+		}
+	case "/1.0/storage-pools/{name}/volumes", "/1.0/storage-pools/{name}/volumes/{type}":
+		if from := peekBody[volumeCopyBody](c).Source; from.Type == "copy" {
+			e.Action, e.Detail = "copy", api.InProject(cmp.Or(from.Pool, c.name("name"))+"/"+from.Name, from.Project)
+		}
 	case "/1.0/instances/{name}/metadata/templates":
 		if e.Detail = c.param("path"); route.Method == http.MethodGet {
 			e.Object = "instances/" + c.name("name")

@@ -38,6 +38,8 @@ import (
 	"incusd/internal/storage"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
+	"incusd/internal/volumelock"
+	"incusd/internal/volumes"
 )
 
 // A fakeStore is one member's replica of a replicated store that is in this process. It applies each command at once.
@@ -316,14 +318,19 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	doctor := doctor.New(doctor.Config{ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, Peer: b.peer, Now: b.now})
 	pool := func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil }
 	snaps := snapshots.New(snapshots.Config{Store: b.store, Volumes: b.machine, Pool: pool, Now: b.now, Log: slog.New(slog.DiscardHandler)})
+	containers := instances.NewService(instances.Config{
+		Records: b.machine, Store: b.store, Runtime: b.machine, Volumes: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64", Now: b.now, Log: slog.New(slog.DiscardHandler),
+		Pool: pool, Snapshots: snaps,
+	})
+	configured := withEntities(t, b)
 	b.server = New(Config{
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(),
-		Instances: InstancesOf(instances.NewService(instances.Config{
-			Records: b.machine, Store: b.store, Runtime: b.machine, Volumes: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64", Now: b.now, Log: slog.New(slog.DiscardHandler),
-			Pool: pool, Snapshots: snaps,
-		})),
-		Entities: withEntities(t, b), StorageDrivers: fakeDrivers{}.Supported,
+		Instances: InstancesOf(containers), VolumeSnapshots: snaps,
+		Volumes: volumes.New(volumes.Config{
+			Store: b.store, Storage: b.machine, Locks: new(volumelock.Table), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
+		}),
+		Entities: configured, StorageDrivers: fakeDrivers{}.Supported,
 		Resources: func() (*api.Resources, error) { return &api.Resources{CPU: api.ResourcesCPU{Total: 2}}, nil },
 		Bootstrap: func(_ context.Context, name string, _ *api.EventRequestor, progress func(string)) error {
 			progress("Creating the cluster's certificate")

@@ -32,21 +32,23 @@ type Config struct {
 	Join      func(ctx context.Context, req api.ClusterPut, requestor *api.EventRequestor, progress func(string)) error
 	// Reset makes this server an empty standalone one. It refuses on a member of a working cluster and, without
 	// force, on a member of a cluster that does not answer.
-	Reset      func(ctx context.Context, force bool) error
-	Admission  Admission
-	Members    Members
-	Leadership Leadership
-	Settings   Settings
-	TrustStore TrustStore
-	Daemon     Daemon
-	Recovery   Recovery
-	Doctor     Doctor
-	Audit      *audit.Recorder
-	Metrics    *metrics.Metrics
-	Operations *operations.Registry
-	Events     *events.Hub
-	Entities   Entities
-	Images     Images
+	Reset           func(ctx context.Context, force bool) error
+	Admission       Admission
+	Members         Members
+	Leadership      Leadership
+	Settings        Settings
+	TrustStore      TrustStore
+	Daemon          Daemon
+	Recovery        Recovery
+	Doctor          Doctor
+	Audit           *audit.Recorder
+	Metrics         *metrics.Metrics
+	Operations      *operations.Registry
+	Events          *events.Hub
+	Entities        Entities
+	Volumes         Volumes
+	VolumeSnapshots VolumeSnapshots
+	Images          Images
 	// Catalog is nil if the pools keep no records.
 	Catalog   Catalog
 	Instances Instances

@@ -202,18 +202,18 @@ func TestProjectsKeepTheirProfilesApart(t *testing.T) {
 func TestVolumesLieOnTheMemberThatWasAsked(t *testing.T) {
 	b := newBed(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir","config":{"volume.security.shifted":"true"}}`, 201)
-	b.send("POST", volumes+"/custom", `{"name":"v1","config":{"user.a":"b"}}`, 200)
-	v := get[api.StorageVolume](b, volumes+"/custom/v1")
+	b.send("POST", volumesPath+"/custom", `{"name":"v1","config":{"user.a":"b"}}`, 200)
+	v := get[api.StorageVolume](b, volumesPath+"/custom/v1")
 	if v.Location != "none" || v.ContentType != "filesystem" || v.Type != "custom" || v.Config["security.shifted"] != "true" || v.Config["user.a"] != "b" {
 		t.Errorf("%+v", v)
 	}
-	wantRefusal(t, b.do(request{method: "POST", path: volumes, body: `{"name":"c","type":"container"}`}), 400, api.BadRequest, "not allowed")
+	wantRefusal(t, b.do(request{method: "POST", path: volumesPath, body: `{"name":"c","type":"container"}`}), 400, api.BadRequest, "not allowed")
 	wantRefusal(t, b.do(request{method: "DELETE", path: "/1.0/storage-pools/local"}), 400, api.InUse, "in use")
-	b.send("POST", volumes+"/custom/v1", `{"name":"v2"}`, 201)
-	if list := get[[]string](b, volumes); len(list) != 1 || list[0] != volumes+"/custom/v2" {
+	b.send("POST", volumesPath+"/custom/v1", `{"name":"v2"}`, 201)
+	if list := get[[]string](b, volumesPath); len(list) != 1 || list[0] != volumesPath+"/custom/v2" {
 		t.Errorf("%v", list)
 	}
-	b.send("DELETE", volumes+"/custom/v2", "", 200)
+	b.send("DELETE", volumesPath+"/custom/v2", "", 200)
 }
 
 func TestTargetMemberAnswersForItsOwnInterfaces(t *testing.T) {

@@ -63,6 +63,8 @@ var guarded = map[string][]string{
 	"storage_volume_state":              {"GET /1.0/storage-pools/{}/volumes/{}/{}/state"},
 	"storage_volume_full":               {"GET /1.0/storage-pools/{}/volumes/{}/{}", "GET /internal/volumes/states"},
 	"storage_volume_state_total":        {"GET /1.0/storage-pools/{}/volumes/{}/{}/state"},
+	"custom_volume_sftp":                {"GET /1.0/storage-pools/{}/volumes/{}/{}/sftp"},
+	"file_storage_volume":               {"POST /1.0/storage-pools/{}/volumes/{}/{}/files"},
 	"network_allocations":               {"GET /1.0/network-allocations"},
 	"network_acl":                       {"POST /1.0/network-acls"},
 	"network_forward":                   {"POST /1.0/networks/{}/forwards"},

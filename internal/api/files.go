@@ -32,13 +32,46 @@ const (
 // maxLink is the maximum length of a symbolic link's target, in bytes.
 const maxLink = 4096
 
-// openFile opens an SFTP session with an instance, and returns it with the requested path. The caller must close it. It
+// A fileTree is the file system of an instance or a custom volume.
+type fileTree struct {
+	name string
+	open func(ctx context.Context) (io.ReadWriteCloser, error)
+	// tell emits a lifecycle event, such as "file-pushed".
+	tell func(what string, context map[string]any)
+}
+
+// A fileHandler handles a request for the files of an instance or a custom volume of this member.
+type fileHandler func(*Server, *call, fileTree) (reply, error)
+
+// instanceFiles runs a handler on the member that owns the instance.
+func instanceFiles(handle fileHandler) handler {
+	return confirmed(streamToOwner(quorumOrLocal(func(s *Server, c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
+		return handle(s, c, fileTree{
+			name: i.Name,
+			open: func(ctx context.Context) (io.ReadWriteCloser, error) { return s.cfg.Instances.Files.Open(ctx, i) },
+			tell: func(what string, context map[string]any) { s.tell(c, i, what, context) },
+		})
+	})))
+}
+
+// volumeFiles runs a handler on the member that holds the custom volume.
+func volumeFiles(handle fileHandler) handler {
+	return confirmed(streamToHome(func(s *Server, c *call, _ *raftstore.View, row *state.Entity) (reply, error) {
+		return handle(s, c, fileTree{
+			name: row.Name,
+			open: func(ctx context.Context) (io.ReadWriteCloser, error) { return s.cfg.Volumes.Files(ctx, row.ID) },
+			tell: func(what string, context map[string]any) { s.tellVolume(c, row, what, context) },
+		})
+	}))
+}
+
+// openFile opens an SFTP session, and returns it with the requested path. The caller must close it. It
 // is closed earlier if ctx ends.
-func (s *Server) openFile(ctx context.Context, c *call, i *state.Instance) (files *sftp.Client, filePath string, done func(), err error) {
+func (s *Server) openFile(ctx context.Context, c *call, tree fileTree) (files *sftp.Client, filePath string, done func(), err error) {
 	if filePath = c.param("path"); filePath == "" {
 		return nil, "", nil, api.Errorf(api.BadRequest, "Missing path argument")
 	}
-	conn, err := s.cfg.Instances.Files.Open(ctx, i)
+	conn, err := tree.open(ctx)
 	if err != nil {
 		return nil, "", nil, err
 	}
@@ -46,7 +79,7 @@ func (s *Server) openFile(ctx context.Context, c *call, i *state.Instance) (file
 	done = func() { stop(); conn.Close() }
 	if files, err = sftp.NewClientPipe(conn, conn); err != nil {
 		done()
-		return nil, "", nil, fmt.Errorf("open the files of %s: %w", i.Name, err)
+		return nil, "", nil, fmt.Errorf("open the files of %s: %w", tree.name, err)
 	}
 	return files, path.Clean("/" + filePath), done, nil
 }
@@ -54,7 +87,7 @@ func (s *Server) openFile(ctx context.Context, c *call, i *state.Instance) (file
 // notFound converts the error for a missing file into an API error.
 func notFound(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
-		return api.Errorf(api.NotFound, "Not Found").WithHint("the path does not exist in the instance")
+		return api.Errorf(api.NotFound, "Not Found").WithHint("the path does not exist")
 	}
 	return err
 }
@@ -85,9 +118,9 @@ func fileHeader(info fs.FileInfo) http.Header {
 	return h
 }
 
-// fileGet sends a file, a directory listing or a link's target: GET /1.0/instances/NAME/files?path=.
-func (s *Server) fileGet(c *call, _ *raftstore.View, i *state.Instance) (rep reply, err error) {
-	files, filePath, done, err := s.openFile(c.Context(), c, i)
+// fileGet sends a file, a directory listing or a link's target: GET …/files?path=.
+func (s *Server) fileGet(c *call, tree fileTree) (rep reply, err error) {
+	files, filePath, done, err := s.openFile(c.Context(), c, tree)
 	if err != nil {
 		return reply{}, err
 	}
@@ -113,7 +146,7 @@ func (s *Server) fileGet(c *call, _ *raftstore.View, i *state.Instance) (rep rep
 			return reply{}, notFound(err)
 		}
 		slices.Sort(names)
-		s.tell(c, i, "file-retrieved", map[string]any{"path": filePath})
+		tree.tell("file-retrieved", map[string]any{"path": filePath})
 		return reply{metadata: names, header: header}, nil
 	case typeSymlink:
 		target, err := files.ReadLink(filePath)
@@ -143,7 +176,7 @@ func (s *Server) fileGet(c *call, _ *raftstore.View, i *state.Instance) (rep rep
 		}
 		http.ServeContent(w, r, "", info.ModTime(), content)
 		if r.Method == http.MethodGet && r.Context().Err() == nil {
-			s.tell(c, i, "file-retrieved", map[string]any{"path": filePath})
+			tree.tell("file-retrieved", map[string]any{"path": filePath})
 		}
 		return context.Cause(r.Context())
 	}), nil
@@ -181,9 +214,9 @@ func readNewFile(h http.Header) (newFile, error) {
 	return f, nil
 }
 
-// filePost writes a file, or creates a directory or a symbolic link: POST /1.0/instances/NAME/files?path=. An existing
+// filePost writes a file, or creates a directory or a symbolic link: POST …/files?path=. An existing
 // file keeps its owner and mode.
-func (s *Server) filePost(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
+func (s *Server) filePost(c *call, tree fileTree) (reply, error) {
 	wanted, err := readNewFile(c.Header)
 	if err != nil {
 		return reply{}, err
@@ -192,14 +225,14 @@ func (s *Server) filePost(c *call, _ *raftstore.View, i *state.Instance) (reply,
 	defer cancel()
 	ctx, distrust := s.whileTrusted(ctx, &c.caller)
 	defer distrust()
-	files, filePath, done, err := s.openFile(ctx, c, i)
+	files, filePath, done, err := s.openFile(ctx, c, tree)
 	if err != nil {
 		return reply{}, err
 	}
 	defer done()
 	err = wanted.write(files, filePath, c.Body)
 	if err = cmp.Or(context.Cause(ctx), err); err == nil {
-		s.tell(c, i, "file-pushed", map[string]any{"path": filePath})
+		tree.tell("file-pushed", map[string]any{"path": filePath})
 	}
 	return empty, notFound(err)
 }
@@ -262,9 +295,9 @@ func (f newFile) fill(files *sftp.Client, filePath string, body io.Reader, isNew
 }
 
 // fileDelete deletes a file, or a directory, which must be empty unless the request is forced: DELETE
-// /1.0/instances/NAME/files?path=.
-func (s *Server) fileDelete(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
-	files, filePath, done, err := s.openFile(c.Context(), c, i)
+// …/files?path=.
+func (s *Server) fileDelete(c *call, tree fileTree) (reply, error) {
+	files, filePath, done, err := s.openFile(c.Context(), c, tree)
 	if err != nil {
 		return reply{}, err
 	}
@@ -278,6 +311,6 @@ func (s *Server) fileDelete(c *call, _ *raftstore.View, i *state.Instance) (repl
 	} else if err != nil {
 		return reply{}, err
 	}
-	s.tell(c, i, "file-deleted", map[string]any{"path": filePath})
+	tree.tell("file-deleted", map[string]any{"path": filePath})
 	return empty, nil
 }

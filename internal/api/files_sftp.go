@@ -7,33 +7,31 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/raftstore"
-	"incusd/internal/state"
 )
 
-// sftpGet serves the files of an instance over SFTP: GET /1.0/instances/NAME/sftp.
-func (s *Server) sftpGet(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
+// sftpGet serves the files of an instance or volume over SFTP: GET …/sftp.
+func (s *Server) sftpGet(c *call, tree fileTree) (reply, error) {
 	if c.ProtoMajor != 1 || !hasToken(c.Header, "Connection", "Upgrade") || !hasToken(c.Header, "Upgrade", "sftp") {
 		return reply{}, api.Errorf(api.BadRequest, "Missing or invalid upgrade header")
 	}
 	c.caller.record.Started()
 	return reply{serve: func(w http.ResponseWriter, r *http.Request) {
-		if err := s.serveFiles(w, r, &c.caller, i); err != nil {
+		if err := s.serveFiles(w, r, &c.caller, tree); err != nil {
 			c.caller.record.End(reasonOf(err))
 			s.fail(w, r, err)
 		}
 	}}, nil
 }
 
-// serveFiles proxies SFTP between a client and an instance until either side closes, the server stops or the client's
+// serveFiles proxies SFTP between a client and a file tree until either side closes, the server stops or the client's
 // trust is revoked. It returns an error only before it has responded.
-func (s *Server) serveFiles(w http.ResponseWriter, r *http.Request, client *caller, i *state.Instance) error {
+func (s *Server) serveFiles(w http.ResponseWriter, r *http.Request, client *caller, tree fileTree) error {
 	leave, err := s.stream()
 	if err != nil {
 		return err
 	}
 	defer leave()
-	files, err := s.cfg.Instances.Files.Open(r.Context(), i)
+	files, err := tree.open(r.Context())
 	if err != nil {
 		return err
 	}

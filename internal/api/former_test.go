@@ -125,6 +125,14 @@ func uses(t *testing.T) map[string]useOf {
 		"PUT /internal/cluster/address":                            {body: `{"address":"127.0.0.9:8443"}`, cluster: true},
 		"POST /internal/cluster/transfer-leader":                   {body: `{"member":"node2"}`, cluster: true},
 		"POST /internal/cluster/rotate-key":                        {cluster: true},
+
+		"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                  {volume + "/files?path=FILE", `text`, false},
+		"DELETE /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                {volume + "/files?path=FILE", ``, false},
+		"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots":              {volume + "/snapshots", `{}`, false},
+		"PUT /1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots/{snapshot}":    {volume + "/snapshots/s", `{"description":"d"}`, false},
+		"PATCH /1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots/{snapshot}":  {volume + "/snapshots/s", `{"description":"d"}`, false},
+		"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots/{snapshot}":   {volume + "/snapshots/s", `{"name":"t"}`, false},
+		"DELETE /1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots/{snapshot}": {volume + "/snapshots/s", ``, false},
 	}
 }
 
@@ -147,6 +155,8 @@ func withObjects(t *testing.T, cluster bool) (*bed, *strings.Replacer) {
 		b.instance("c2", true)
 		b.mustPropose(state.KindSnapshotCreate, state.SnapshotCreate{ID: "s", Parent: "id-c2", Name: "s"})
 		b.mustPropose(state.KindSnapshotSettle, state.SnapshotSettle{ID: "s"})
+		b.mustPropose(state.KindSnapshotCreate, state.SnapshotCreate{ID: "vs", Parent: b.store.view().Volumes("local", defaultName, "v")[0].ID, Name: "s"})
+		b.mustPropose(state.KindSnapshotSettle, state.SnapshotSettle{ID: "vs"})
 		b.send("POST", "/1.0/storage-pools", `{"name":"empty","driver":"dir"}`, 201)
 	}
 	if err := os.Mkdir(filepath.Join(b.imageDir, unknownImage), 0o700); err != nil {

@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"io"
 	"net/http"
 	"strings"
@@ -102,21 +103,26 @@ func (s *Server) instanceSend(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
+	return s.sendVolume(c, func(ctx context.Context, to io.Writer) error {
+		if snapshot := c.param(migration.SnapshotParam); snapshot != "" {
+			return s.cfg.Instances.Snapshots.Send(ctx, c.name("id"), snapshot, to)
+		}
+		return s.cfg.Instances.Lifecycle.Send(ctx, c.name("id"), inconsistent, to)
+	}), nil
+}
+
+// sendVolume answers with the stream of a volume.
+func (s *Server) sendVolume(c *call, send migration.SendFunc) reply {
 	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
 		body := &deadlineWriter{ResponseWriter: w}
-		var err error
-		if snapshot := c.param(migration.SnapshotParam); snapshot != "" {
-			err = s.cfg.Instances.Snapshots.Send(r.Context(), c.name("id"), snapshot, body)
-		} else {
-			err = s.cfg.Instances.Lifecycle.Send(r.Context(), c.name("id"), inconsistent, body)
-		}
+		err := send(r.Context(), body)
 		switch {
 		case err != nil && !body.begun:
 			s.fail(w, r, err)
 		case err != nil: // the receiver sees the error, or a truncated stream
-			s.cfg.Log.Warn("cannot send instance root volume", "instance", c.name("id"), "err", err)
+			s.cfg.Log.Warn("cannot send volume", "path", r.URL.Path, "err", err)
 		}
-	}), nil
+	})
 }
 
 // deadlineWriter limits how long the receiver may take for each write, but not the time between writes.

@@ -81,7 +81,7 @@ func (s *Server) confirmUnlessLocal(c *call, view *raftstore.View) error {
 	current, err := s.read(c.Context())
 	if errors.Is(err, api.NoQuorum) {
 		return api.Errorf(api.NoQuorum, "%s", api.AsError(err).Message).
-			WithHint("without a quorum, an instance's files are available only on its own host, through the unix socket")
+			WithHint("without a quorum, the files of an instance or volume are available only on its own host, through the unix socket")
 	}
 	if err == nil && !c.caller.staysAs(current, s.cfg.Now()) {
 		err = notAnyMore()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"incusd/api"
@@ -237,7 +238,7 @@ func (s *Server) runOperation(description string, do func(ctx context.Context, o
 
 // projectOf returns the project of an operation; "" for a cluster-wide one.
 func projectOf(op api.Operation) string {
-	for _, text := range op.Resources["instances"] {
+	for _, text := range slices.Concat(op.Resources["instances"], op.Resources["storage_volumes"]) {
 		if u, err := url.Parse(text); err == nil {
 			return cmp.Or(u.Query().Get("project"), defaultName)
 		}

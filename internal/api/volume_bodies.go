@@ -6,7 +6,7 @@ import (
 	"incusd/internal/state"
 )
 
-// The protocol can copy, move and restore volumes, and this daemon cannot. The types below read the fields that ask
+// The protocol can move and migrate volumes, and this daemon cannot. The types below read the fields that ask
 // for that, so that the daemon refuses them. If it ignored them, a client could believe that a volume was moved, and
 // delete the only copy.
 
@@ -26,23 +26,24 @@ type volumePostBody struct {
 	Source    map[string]any `json:"source"`
 }
 
-// withoutRestore wraps change, and refuses a body that asks for a restore.
+// withoutRestore reduces a change to the volume's settings.
 func withoutRestore(change func(api.StorageVolume) (volumePutBody, error)) func(api.StorageVolume) (api.StorageVolumePut, error) {
 	return func(now api.StorageVolume) (api.StorageVolumePut, error) {
 		next, err := change(now)
-		if err == nil && next.Restore != "" {
-			err = api.Errorf(api.NotImplemented, "Restoring a storage volume from a snapshot is not implemented yet")
-		}
 		return next.StorageVolumePut, err
 	}
 }
 
-// isEmpty refuses a new volume that should be a copy of something else.
-func isEmpty(post api.StorageVolumesPost) error {
-	if isSaid(post.Source) {
-		return api.Errorf(api.NotImplemented, "Copying a storage volume is not implemented yet")
+// checkSourceType refuses every source of a new volume but a copy within the cluster.
+func checkSourceType(post api.StorageVolumesPost) error {
+	switch kind := post.Source["type"]; {
+	case kind == "copy" || !isSaid(post.Source):
+		return nil
+	case kind == "migration":
+		return api.Errorf(api.NotImplemented, "Copying a storage volume from another server is not supported").
+			WithHint("export it there, and import the archive here")
 	}
-	return nil
+	return api.Errorf(api.BadRequest, "Unknown source type").WithHint(`to copy a volume, set source.type to "copy"`)
 }
 
 // staysInPlace refuses every move of a volume; only the name may change. If the client may not use the target
@@ -70,7 +71,8 @@ func (s *Server) staysInPlace(c *call, at entities.VolumeAt, post volumePostBody
 }
 
 func notMoved(to string) error {
-	return api.Errorf(api.NotImplemented, "Moving a storage volume to another %s is not implemented yet", to)
+	return api.Errorf(api.NotImplemented, "Moving a storage volume to another %s is not supported", to).
+		WithHint("copy it with incus storage volume copy, and delete the original")
 }
 
 // isSaid reports whether a description of a source or target contains anything. Clients send all its fields, also

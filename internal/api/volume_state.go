@@ -10,6 +10,7 @@ import (
 	"incusd/internal/entities"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/volumes"
 )
 
 // pathVolumeStates is where a member says how full its volumes on a pool are, or one of them.
@@ -73,6 +74,10 @@ func (s *Server) volumeStatesGet(c *call) (reply, error) {
 	return reply{metadata: s.ownVolumeStates(c.Context(), c.param("pool"), c.param("id"))}, nil
 }
 
-func fullVolume(v api.StorageVolume, now *api.StorageVolumeState) api.StorageVolumeFull {
-	return api.StorageVolumeFull{StorageVolume: v, Backups: []struct{}{}, Snapshots: []struct{}{}, State: now}
+func fullVolume(view *raftstore.View, row *state.Entity, v api.StorageVolume, now *api.StorageVolumeState) api.StorageVolumeFull {
+	full := api.StorageVolumeFull{StorageVolume: v, Backups: []struct{}{}, Snapshots: []api.StorageVolumeSnapshot{}, State: now}
+	for _, snap := range view.Snapshots(row.ID) {
+		full.Snapshots = append(full.Snapshots, volumes.ShowSnapshot(row, snap))
+	}
+	return full
 }

@@ -58,7 +58,7 @@ func (s *Server) volumesGet(c *call) (reply, error) {
 	}
 	if c.param("recursion") == "2" {
 		now := s.volumeStates(c.Context(), view, rows, c.name("name"), "")
-		list, err := listed(c, rows, url, func(e *state.Entity) api.StorageVolumeFull { return fullVolume(object(e), now[e.ID]) })
+		list, err := listed(c, rows, url, func(e *state.Entity) api.StorageVolumeFull { return fullVolume(view, e, object(e), now[e.ID]) })
 		return ok(view, list), err
 	}
 	list, err := listed(c, rows, url, object)
@@ -84,7 +84,7 @@ func (s *Server) volumeGet(c *call) (reply, error) {
 		return ok(view, v).tag(volumeTag(v)), nil
 	}
 	now := s.volumeStates(c.Context(), view, []*state.Entity{row}, row.Pool, row.ID)
-	return ok(view, fullVolume(v, now[row.ID])).tag(volumeTag(v)), nil
+	return ok(view, fullVolume(view, row, v, now[row.ID])).tag(volumeTag(v)), nil
 }
 
 // volumesPost makes a volume: POST /1.0/storage-pools/NAME/volumes[/TYPE].
@@ -99,7 +99,7 @@ func (s *Server) volumesPost(c *call) (reply, error) {
 	if post.Type != api.VolumeCustom {
 		return reply{}, api.Errorf(api.BadRequest, "Currently not allowed to create storage volumes of type %q", post.Type)
 	}
-	if err := isEmpty(post); err != nil {
+	if err := checkSourceType(post); err != nil {
 		return reply{}, err
 	}
 	if err := checkNew("storage volume", post.Name); err != nil {
@@ -111,6 +111,9 @@ func (s *Server) volumesPost(c *call) (reply, error) {
 	}
 	at := s.volumeAt(c, view, project)
 	at.Name = post.Name
+	if isSaid(post.Source) {
+		return s.volumeCopy(c, view, at, post)
+	}
 	location, err := s.cfg.Entities.CreateVolume(c.Context(), at, post, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
@@ -137,6 +140,9 @@ func (s *Server) volumeToChange(c *call) (entities.VolumeAt, error) {
 
 // volumePut changes a volume: PUT and PATCH /1.0/storage-pools/NAME/volumes/custom/VOLUME.
 func (s *Server) volumePut(c *call) (reply, error) {
+	if peekBody[volumePutBody](c).Restore != "" {
+		return confirmed(streamToHome((*Server).volumeRestore))(s, c)
+	}
 	at, err := s.volumeToChange(c)
 	if err != nil {
 		return reply{}, err

@@ -9,7 +9,7 @@ import (
 	"incusd/api"
 )
 
-const volumes = "/1.0/storage-pools/local/volumes"
+const volumesPath = "/1.0/storage-pools/local/volumes"
 
 // withTwoHomes returns a cluster of node1 and node2, which make pools and volumes, with the pool "local" and the
 // project web.
@@ -26,9 +26,9 @@ func withTwoHomes(t *testing.T) *bed {
 
 func TestEachMemberHasVolumesOfItsOwn(t *testing.T) {
 	b := withTwoHomes(t)
-	const one = volumes + "/custom/images"
-	b.send("POST", volumes, `{"name":"images","type":"custom","description":"first"}`, 200)
-	w := b.do(request{method: "POST", path: volumes + "?target=node2", body: `{"name":"images","type":"custom"}`})
+	const one = volumesPath + "/custom/images"
+	b.send("POST", volumesPath, `{"name":"images","type":"custom","description":"first"}`, 200)
+	w := b.do(request{method: "POST", path: volumesPath + "?target=node2", body: `{"name":"images","type":"custom"}`})
 	if got := w.Header().Get("Location"); w.Code != http.StatusOK || got != one+"?target=node2" {
 		t.Fatalf("%d %q %s", w.Code, got, w.Body)
 	}
@@ -36,7 +36,7 @@ func TestEachMemberHasVolumesOfItsOwn(t *testing.T) {
 		"":              {one + "?target=node1", one + "?target=node2"},
 		"?target=node2": {one + "?target=node2"},
 	} {
-		for _, list := range []string{volumes, volumes + "/custom"} {
+		for _, list := range []string{volumesPath, volumesPath + "/custom"} {
 			got := get[[]string](b, list+query)
 			slices.Sort(got)
 			if !slices.Equal(got, want) {
@@ -74,34 +74,34 @@ func TestEachMemberHasVolumesOfItsOwn(t *testing.T) {
 	}
 
 	// If only one member has the volume, the call need not name it.
-	b.send("DELETE", volumes+"/custom/logs", "", 200)
+	b.send("DELETE", volumesPath+"/custom/logs", "", 200)
 	b.send("DELETE", one, "", 200)
-	if left := get[[]string](b, volumes); len(left) != 0 {
+	if left := get[[]string](b, volumesPath); len(left) != 0 {
 		t.Errorf("left: %v", left)
 	}
 }
 
 func TestListsOfVolumesRefuseAnUnknownMember(t *testing.T) {
 	b := withTwoHomes(t)
-	for _, path := range []string{volumes, volumes + "/custom"} {
+	for _, path := range []string{volumesPath, volumesPath + "/custom"} {
 		wantRefusal(t, b.do(request{method: "GET", path: path + "?target=node9"}), 404, api.MemberNotFound, "Cluster member not found")
 	}
-	wantRefusal(t, b.do(request{method: "POST", path: volumes + "?target=node9", body: `{"name":"v","type":"custom"}`}), 404, api.MemberNotFound, "Cluster member not found")
+	wantRefusal(t, b.do(request{method: "POST", path: volumesPath + "?target=node9", body: `{"name":"v","type":"custom"}`}), 404, api.MemberNotFound, "Cluster member not found")
 }
 
 func TestRestrictedClientNamesTheMemberOfItsVolumes(t *testing.T) {
 	b := withTwoHomes(t)
 	web := b.trustClient(true, "web")
-	const one = volumes + "/custom/v"
-	b.send("POST", volumes+"?target=node1", `{"name":"v","type":"custom"}`, 200) // that of the project default
+	const one = volumesPath + "/custom/v"
+	b.send("POST", volumesPath+"?target=node1", `{"name":"v","type":"custom"}`, 200) // that of the project default
 	for _, call := range []struct {
 		method, path, body string
 		status             int
 	}{
-		{"POST", volumes, `{"name":"v","type":"custom"}`, 200},
+		{"POST", volumesPath, `{"name":"v","type":"custom"}`, 200},
 		{"PATCH", one, `{"description":"d"}`, 200},
 		{"POST", one, `{"name":"w"}`, 201},
-		{"DELETE", volumes + "/custom/w", "", 200},
+		{"DELETE", volumesPath + "/custom/w", "", 200},
 	} {
 		w := b.do(request{method: call.method, path: call.path + "?target=node1", body: call.body, cert: web})
 		wantRefusal(t, w, 403, api.NotAuthorized, notDefault)
@@ -114,21 +114,18 @@ func TestRestrictedClientNamesTheMemberOfItsVolumes(t *testing.T) {
 	}
 }
 
-func TestWhatAVolumeCannotDoYetIsRefused(t *testing.T) {
+func TestVolumeMovesAndMigrationsAreRefused(t *testing.T) {
 	b := withTwoHomes(t)
 	b.send("POST", "/1.0/projects", `{"name":"shop"}`, 201)
-	b.send("POST", volumes+"?project=web", `{"name":"v","type":"custom"}`, 200)
-	const one = volumes + "/custom/v?project=web"
+	b.send("POST", volumesPath+"?project=web", `{"name":"v","type":"custom"}`, 200)
+	const one = volumesPath + "/custom/v?project=web"
 	for _, call := range []struct{ method, path, body, text string }{
 		{"POST", one, `{"name":"v","project":"shop"}`, "Moving a storage volume to another project"},
 		{"POST", one, `{"name":"v","pool":"fast"}`, "Moving a storage volume to another pool"},
 		{"POST", one, `{"name":"v","migration":true}`, "Moving a storage volume to another server"},
 		{"POST", one, `{"name":"v","target":{"certificate":"c","operation":"https://x"}}`, "Moving a storage volume to another server"},
 		{"POST", one, `{"name":"v","source":{"location":"node1"}}`, "Moving a storage volume to another member"},
-		{"PUT", one, `{"restore":"snap0"}`, "Restoring a storage volume"},
-		{"PATCH", one, `{"restore":"snap0"}`, "Restoring a storage volume"},
-		{"POST", volumes, `{"name":"w","type":"custom","source":{"name":"v","pool":"local"}}`, "Copying a storage volume"},
-		{"POST", volumes, `{"name":"w","type":"custom","source":{"type":"migration","mode":"pull"}}`, "Copying a storage volume"},
+		{"POST", volumesPath, `{"name":"w","type":"custom","source":{"type":"migration","mode":"pull"}}`, "Copying a storage volume"},
 	} {
 		wantRefusal(t, b.do(request{method: call.method, path: call.path, body: call.body}), 501, api.NotImplemented, call.text)
 	}
@@ -139,5 +136,5 @@ func TestWhatAVolumeCannotDoYetIsRefused(t *testing.T) {
 	// A client that sends all fields of the protocol, all of them empty, asks only for a new name.
 	source := `{"name":"","type":"","pool":"","certificate":"","mode":"","operation":"","secrets":null,"volume_only":false,"refresh":false,"project":"","location":""}`
 	b.send("POST", one, `{"name":"w","pool":"","migration":false,"target":null,"volume_only":false,"project":"web","source":`+source+`}`, 201)
-	b.send("POST", volumes, `{"name":"v","type":"custom","restore":"","source":`+source+`}`, 200)
+	b.send("POST", volumesPath, `{"name":"v","type":"custom","restore":"","source":`+source+`}`, 200)
 }

@@ -73,6 +73,7 @@ type Server struct {
 	now       func() time.Time
 	every     uint64
 	machine   string
+	realPools bool
 }
 
 // AddServer starts a standalone server.
@@ -127,6 +128,9 @@ func CompactAfter(n uint64) func(*Server) { return func(s *Server) { s.every = n
 
 // OnMachine gives the server's machine a name, from its next start.
 func OnMachine(id string) func(*Server) { return func(s *Server) { s.machine = id } }
+
+// WithRealPools gives the server storage pools on the test's disk, from its next start. Its containers stay fake.
+func WithRealPools(s *Server) { s.realPools = true }
 
 // CopyOf puts the state directory of another server, which must not run, into this one's place, or, with
 // a pattern, those of its files alone.
@@ -189,7 +193,7 @@ func (s *Server) socket() string { return s.Host + ":1" }
 
 // Start starts the server's daemon on its state directory.
 func (s *Server) Start() error {
-	d, err := daemon.Start(daemon.Config{
+	cfg := daemon.Config{
 		Paths:         daemon.Paths{Dir: s.dir, Socket: filepath.Join(s.dir, "unix.socket")},
 		Membership:    membership.Settings{SettleTime: 200 * time.Millisecond},
 		Logger:        s.logger(),
@@ -208,7 +212,11 @@ func (s *Server) Start() error {
 		WrapLog:       s.wrapLog,
 		SnapshotEvery: s.every,
 		Timing:        raftstore.Timing{},
-	})
+	}
+	if s.realPools {
+		cfg.Storage, cfg.Volumes = nil, nil
+	}
+	d, err := daemon.Start(cfg)
 	if err != nil {
 		return err
 	}

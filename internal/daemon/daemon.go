@@ -45,6 +45,7 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
+	"incusd/internal/volumes"
 )
 
 // Config is what a daemon needs to start. Only Paths is required.
@@ -81,7 +82,7 @@ type Config struct {
 	// Runtime runs containers, Volumes keeps their files, and NICs makes their network interfaces; by default on this
 	// machine.
 	Runtime instances.Runtime
-	Volumes instances.Volumes
+	Volumes Volumes
 	NICs    instances.NICs
 
 	// Failpoint is called at the failpoints of all services. It may return an error or block. It is for tests.
@@ -162,6 +163,7 @@ type Daemon struct {
 	images    *images.Service
 	instances *instances.Service
 	snapshots *snapshots.Service
+	volumes   *volumes.Service
 	catalog   *catalog.Service // nil with injected storage drivers
 	guest     *guest.Server    // nil where no container can ask
 	lxc       string           // the version of LXC on this machine; "" if it has none
@@ -260,7 +262,7 @@ func (d *Daemon) start() error {
 	d.serveGuests()
 	d.wg.Go(func() { d.host.Run(d.ctx) })
 	d.wg.Go(func() { d.instances.Run(d.ctx) })
-	d.wg.Go(func() { d.snapshots.Run(d.ctx, snapshots.Takers{Instance: d.instances.Snapshots.TakeScheduled}) })
+	d.wg.Go(func() { d.snapshots.Run(d.ctx, snapshots.Takers{Instance: d.instances.Snapshots.TakeScheduled, Volume: d.snapshotVolume}) })
 	d.replica.Start()
 	d.wg.Go(d.becomeReady)
 	return nil
@@ -317,37 +319,39 @@ func (d *Daemon) buildServices() error {
 		facts.Driver, facts.DriverVersion = "lxc", d.lxc
 	}
 	d.rest = restapi.New(restapi.Config{
-		Store:          d.current,
-		Tokens:         d.tokens,
-		Bootstrap:      d.replica.Bootstrap,
-		Join:           d.replica.Join,
-		Reset:          d.replica.Reset,
-		Admission:      d.admission,
-		Leadership:     d.current,
-		Members:        members{d.admission, d},
-		Settings:       d.settings,
-		TrustStore:     identity.TrustStore{Store: d.current, Now: d.cfg.Now},
-		Daemon:         control{d},
-		Recovery:       d.replica,
-		Doctor:         d.doctor,
-		Metrics:        d.metrics,
-		Audit:          d.audit,
-		Operations:     d.operations,
-		Events:         d.events,
-		Entities:       d.entities,
-		Images:         d.images,
-		Catalog:        d.catalogAPI(),
-		Instances:      restapi.InstancesOf(d.instances),
-		Resources:      resources.Read,
-		StorageDrivers: d.cfg.Storage.Supported,
-		Facts:          facts,
-		Certificate:    d.keys.PublicCertificate,
-		Peer:           d.peers.To,
-		UI:             d.cfg.UI,
-		Activated:      d.cfg.Activated,
-		Authority:      d.authority,
-		Now:            d.cfg.Now,
-		Log:            d.log,
+		Store:           d.current,
+		Tokens:          d.tokens,
+		Bootstrap:       d.replica.Bootstrap,
+		Join:            d.replica.Join,
+		Reset:           d.replica.Reset,
+		Admission:       d.admission,
+		Leadership:      d.current,
+		Members:         members{d.admission, d},
+		Settings:        d.settings,
+		TrustStore:      identity.TrustStore{Store: d.current, Now: d.cfg.Now},
+		Daemon:          control{d},
+		Recovery:        d.replica,
+		Doctor:          d.doctor,
+		Metrics:         d.metrics,
+		Audit:           d.audit,
+		Operations:      d.operations,
+		Events:          d.events,
+		Entities:        d.entities,
+		Volumes:         d.volumes,
+		VolumeSnapshots: d.snapshots,
+		Images:          d.images,
+		Catalog:         d.catalogAPI(),
+		Instances:       restapi.InstancesOf(d.instances),
+		Resources:       resources.Read,
+		StorageDrivers:  d.cfg.Storage.Supported,
+		Facts:           facts,
+		Certificate:     d.keys.PublicCertificate,
+		Peer:            d.peers.To,
+		UI:              d.cfg.UI,
+		Activated:       d.cfg.Activated,
+		Authority:       d.authority,
+		Now:             d.cfg.Now,
+		Log:             d.log,
 	})
 	https := listen.Config{
 		Listen: d.cfg.Listen, Proxies: d.trustedProxies, Identity: listen.Identity{Network: d.keys.PublicTLS, Own: d.keys.ServerTLS}, Members: d.endpoint,

@@ -17,7 +17,15 @@ import (
 	"incusd/internal/runtime"
 	"incusd/internal/snapshots"
 	"incusd/internal/storage"
+	"incusd/internal/volumelock"
+	"incusd/internal/volumes"
 )
+
+// Volumes manages the content of this host's root and custom volumes.
+type Volumes interface {
+	instances.Volumes
+	volumes.Storage
+}
 
 // openMachine constructs the services that manage this host's pools, networks, images and instances.
 func (d *Daemon) openMachine() {
@@ -46,8 +54,11 @@ func (d *Daemon) openMachine() {
 	}
 	// Supported calls other programs. It is started here, so that the first request need not wait for them.
 	d.wg.Go(func() { d.cfg.Storage.Supported() })
+	locks := new(volumelock.Table)
 	d.machine = entities.NewMachine(entities.MachineConfig{
 		Records: d.local, Storage: d.cfg.Storage, Network: d.cfg.Network, Failpoint: d.cfg.Failpoint,
+		Locks:            locks,
+		PurgeSnapshots:   func(ctx context.Context, id string) error { return d.snapshots.Purge(ctx, id) },
 		RemoveContainers: d.removeUnknownContainers,
 		InstanceName:     d.recordedInstanceName,
 		Needed:           func(pool, volume string) string { return entities.VolumeKey(d.local.Config(), pool, volume) },
@@ -61,12 +72,22 @@ func (d *Daemon) openMachine() {
 	d.snapshots = snapshots.New(snapshots.Config{Store: d.current, Volumes: d.cfg.Volumes, Pool: pool, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint})
 	d.instances = instances.NewService(instances.Config{
 		Store: d.current, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
-		Pool: pool, Snapshots: d.snapshots, AttachAudit: d.audit.Attach, Records: d.local,
+		Pool: pool, Snapshots: d.snapshots, VolumeLocks: locks, AttachAudit: d.audit.Attach, Records: d.local,
 		GuestDir: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+	})
+	d.volumes = volumes.New(volumes.Config{
+		Store: d.current, Storage: d.cfg.Volumes, Locks: locks, Entities: d.entities, Snapshots: d.snapshots, Instances: d.instances,
+		ServeFiles: d.cfg.Runtime.Files, Peer: d.peers.To,
 	})
 	d.applier = entities.NewApplier(d.current, d.machine, d.local.ReplicaIDs, d.cfg.Now, d.log)
 	d.builder = entities.NewBuilder(d.applier)
 	d.openCatalog()
+}
+
+// snapshotVolume takes a scheduled snapshot of a custom volume.
+func (d *Daemon) snapshotVolume(ctx context.Context, id string, req snapshots.Request) error {
+	_, err := d.volumes.CreateSnapshot(ctx, id, req)
+	return err
 }
 
 // removeUnknownContainers kills and removes the containers that have no row, for a reset.

@@ -71,11 +71,13 @@ type Applier struct {
 
 // NewApplier returns an Applier. It works while Run runs.
 func NewApplier(store Store, machine *Machine, owners func() []string, now func() time.Time, log *slog.Logger) *Applier {
-	return &Applier{
+	a := &Applier{
 		store: store, machine: machine, owners: owners, now: now, log: log,
 		kicks: make(chan struct{}, 1), done: make(chan batch), workerSlots: make(chan struct{}, workers), reports: make(chan struct{}, maxReports),
 		restart: map[string]bool{}, queues: newQueues(),
 	}
+	machine.recheck = a.Recheck
+	return a
 }
 
 // Kick triggers a full scan, after the replica was swapped or a join has ended.
@@ -147,9 +149,10 @@ func (a *Applier) allIDs(view *raftstore.View) []string {
 
 // observe gathers the desired and recorded state of an entity.
 func (a *Applier) observe(view *raftstore.View, id string) entityState {
+	filling := a.machine.filling.has(id) // before the record, which is complete before a successful request ends
 	record, recorded := a.machine.record(id)
 	// The record is read before the owners: a join is recorded before anything is created for it.
-	t := entityState{record: record, left: recorded && !slices.Contains(a.owners(), record.Owner), usable: a.machine.usable.has(id)}
+	t := entityState{record: record, left: recorded && !slices.Contains(a.owners(), record.Owner), usable: a.machine.usable.has(id), filling: filling}
 	if row, ok := view.Entity(id); ok && row.Created {
 		if part, mine := row.Members[a.store.ID()]; mine {
 			t.row, t.part = row, part

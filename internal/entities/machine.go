@@ -12,6 +12,7 @@ import (
 	"incusd/internal/network"
 	"incusd/internal/state"
 	"incusd/internal/storage"
+	"incusd/internal/volumelock"
 )
 
 // Points at which a Machine calls MachineConfig.Failpoint. Each names what was just done.
@@ -80,6 +81,10 @@ type MachineConfig struct {
 	RemoveContainers func(ctx context.Context) error
 	// InstanceName, if set, names the instance of a root volume that has no row.
 	InstanceName func(ctx context.Context, pool storage.Pool, root storage.Volume) (project, name string, ok bool)
+	// Locks, if set, coordinates the Machine with the other users of custom volumes.
+	Locks *volumelock.Table
+	// PurgeSnapshots, if set, deletes the snapshots of a deleted volume.
+	PurgeSnapshots func(ctx context.Context, id string) error
 	// Failpoint, if set, is called after each step, and may return an error to stop there. It is for tests.
 	Failpoint func(point string) error
 }
@@ -91,10 +96,18 @@ type Machine struct {
 	queues keyedmutex.Mutex
 	// usable holds the IDs of the entities that were created or started by this process.
 	usable idSet
+	// filling holds the IDs of the volumes that a request is creating. recheck is Applier.Recheck.
+	filling idSet
+	recheck func(id string)
 }
 
 // NewMachine returns a Machine.
-func NewMachine(cfg MachineConfig) *Machine { return &Machine{cfg: cfg} }
+func NewMachine(cfg MachineConfig) *Machine {
+	if cfg.Locks == nil {
+		cfg.Locks = new(volumelock.Table)
+	}
+	return &Machine{cfg: cfg}
+}
 
 func (m *Machine) failpoint(point string) error {
 	if m.cfg.Failpoint == nil {
@@ -199,17 +212,29 @@ func (m *Machine) checkUnneeded(n localstore.Made) error {
 
 // remove removes an entity. It is idempotent.
 func (m *Machine) remove(ctx context.Context, n localstore.Made) error {
+	unlock, err := m.lockVolume(ctx, n, volumelock.Exclusive, "delete")
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	defer m.lockQueue(n)()
 	return m.clear(ctx, n)
 }
 
 // change updates an entity to the goal, and returns its record. On failure, both are rolled back.
 func (m *Machine) change(ctx context.Context, before localstore.Made, g goal) (localstore.Made, error) {
+	mode := volumelock.Shared
 	if before.Name != g.Name {
 		if err := m.checkUnneeded(before); err != nil {
 			return before, err
 		}
+		mode = volumelock.Exclusive
 	}
+	unlock, err := m.lockVolume(ctx, before, mode, "update")
+	if err != nil {
+		return before, err
+	}
+	defer unlock()
 	next := g.record()
 	defer m.lockQueue(next)()
 	next.Mark, next.Used = before.Mark, before.Mark != ""

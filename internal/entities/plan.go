@@ -21,6 +21,8 @@ const (
 	doUse                       // make it usable as it is recorded, whatever the row says now
 	doReport                    // report that the entity is as the row wants it
 	doStepAside                 // give a volume a temporary name, since another volume needs its current name
+	doReserve                   // record a volume that a request is about to write, and report
+	doAbandon                   // delete a volume that its request has not completed
 )
 
 // An entityState is the input of the plan for one entity on this host.
@@ -32,6 +34,8 @@ type entityState struct {
 	left bool
 	// usable is true if it was created or started by this process.
 	usable bool
+	// filling is true while a request of this process creates it; see Service.PrepareFill.
+	filling bool
 }
 
 // A step is one planned action.
@@ -90,6 +94,10 @@ func decide(t entityState) (verb, bool) {
 	switch {
 	case row.Deleting:
 		return doRemove, !(settled && part.Status == state.EntityErrored)
+	case row.Filling && !record.Done && t.filling:
+		return doReserve, !settled
+	case row.Filling && !record.Done:
+		return doAbandon, true
 	case settled && part.Status == state.EntityErrored:
 		// There is no retry until one is requested. Until then the entity works as it did before the change.
 		return doStart, record.Done && !t.usable

@@ -19,12 +19,12 @@ type Unfinished struct {
 }
 
 // AllUnfinished lists all of them by kind and name, each with its members in the order in which they joined. It leaves
-// out what is only defined and what is being removed.
+// out entities that are only defined, are being removed, or are being written by a request.
 func AllUnfinished(view *raftstore.View) []Unfinished {
 	var out []Unfinished
 	for _, kind := range kinds() {
 		for _, e := range view.Entities(kind) {
-			if e.Created && !e.Deleting {
+			if e.Created && !e.Deleting && !e.Filling {
 				out = slices.Concat(out, unfinishedOf(view, e))
 			}
 		}

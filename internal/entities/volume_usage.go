@@ -40,20 +40,16 @@ func (s *Service) VolumeState(ctx context.Context, id string) (*api.StorageVolum
 }
 
 func (s *Service) volumeState(ctx context.Context, row *state.Entity) (*api.StorageVolumeState, error) {
-	record, err := s.localRecord(row)
+	pool, volume, err := s.LocalVolume(row)
 	if err != nil {
 		return nil, err
 	}
-	pool, err := s.machine.poolOf(record)
-	if err != nil {
-		return nil, err
-	}
-	used, _, err := s.machine.cfg.Storage.VolumeUsage(ctx, pool, volumeFrom(record))
+	used, _, err := s.machine.cfg.Storage.VolumeUsage(ctx, pool, volume)
 	if err != nil || used < 0 {
 		return &api.StorageVolumeState{}, err
 	}
 	usage := &api.StorageVolumeStateUsage{Used: uint64(used)}
-	if size := record.Config["size"]; size != "" {
+	if size := volume.Config["size"]; size != "" {
 		total, err := storage.ParseSize(size)
 		if err != nil {
 			return nil, err

@@ -81,6 +81,10 @@ func (a *Applier) execute(ctx context.Context, s step) outcome {
 	case doCreate:
 		made, err := a.machine.create(work, s.goal)
 		return a.settle(ctx, s, made, err)
+	case doReserve:
+		return a.reserve(ctx, work, s)
+	case doAbandon:
+		return a.abandon(ctx, s)
 	case doChange:
 		made, err := a.change(work, s)
 		return a.settle(ctx, s, made, err)
@@ -146,7 +150,7 @@ func (a *Applier) drop(ctx context.Context, record localstore.Made) error {
 // delete removes an entity that the cluster has deleted.
 func (a *Applier) delete(ctx, work context.Context, s step) outcome {
 	if s.record.ID == "" {
-		return outcome{report: &state.EntityReport{Status: state.EntityPending, Gone: true}}
+		return a.finishDelete(work, s)
 	}
 	err := a.machine.checkUnneeded(s.record)
 	if err == nil {
@@ -154,13 +158,25 @@ func (a *Applier) delete(ctx, work context.Context, s step) outcome {
 	}
 	switch {
 	case err == nil:
-		return outcome{report: &state.EntityReport{Status: state.EntityPending, Gone: true}}
+		return a.finishDelete(work, s)
 	case ctx.Err() != nil:
 		return outcome{}
+	case s.row.Filling && errors.As(err, new(untouched)): // an incomplete volume must not be kept
+		return outcome{again: true}
 	}
 	a.log.Warn("cannot remove entity", "kind", s.row.Kind, "name", s.row.Name, "err", err)
 	kept := errors.As(err, new(untouched)) && a.store.Local().CommandVersion() >= 2
 	return outcome{report: &state.EntityReport{Status: state.EntityErrored, Reason: reasonOf(err), Kept: kept}}
+}
+
+// finishDelete deletes the snapshots of an entity that has been removed. Its record is gone by then, so a retry cannot
+// remove a new volume of the same name.
+func (a *Applier) finishDelete(ctx context.Context, s step) outcome {
+	if err := a.machine.purgeSnapshots(ctx, s.goal); err != nil {
+		a.log.Warn("cannot delete the snapshots of a volume; retrying", "name", s.row.Name, "err", err)
+		return outcome{again: true}
+	}
+	return outcome{report: &state.EntityReport{Status: state.EntityPending, Gone: true}}
 }
 
 // settle returns the outcome of a step that creates or changes an entity.

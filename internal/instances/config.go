@@ -16,6 +16,7 @@ import (
 	"incusd/internal/snapshots"
 	"incusd/internal/state"
 	"incusd/internal/storage"
+	"incusd/internal/volumelock"
 )
 
 // Store is the replicated store.
@@ -98,7 +99,7 @@ type NICs interface {
 	ReleaseLeases(r network.Retained) error
 }
 
-// Config has the dependencies of a Service. All but AttachAudit, GuestDir and Failpoint are required.
+// Config has the dependencies of a Service. All but VolumeLocks, AttachAudit, GuestDir and Failpoint are required.
 type Config struct {
 	Store     Store
 	Runtime   Runtime
@@ -107,6 +108,8 @@ type Config struct {
 	Records   Records
 	Images    Images
 	NICs      NICs
+	// VolumeLocks coordinates the users of custom volumes.
+	VolumeLocks *volumelock.Table
 	// Peer returns the transport to another member.
 	Peer func(*state.Member) http.RoundTripper
 	// Pool returns a storage pool with this member's configuration.

@@ -142,7 +142,9 @@ func (r *runner) change(ctx context.Context, view *state.View, i *state.Instance
 		missing[name] = err
 		return nil
 	}
-	container, _, err := r.buildSpec(ctx, view, i, reject)
+	attach, applied := &attachment{host: r.host, instance: r.id}, false
+	defer func() { attach.end(applied && len(missing) == 0) }()
+	container, _, err := r.buildSpec(ctx, view, i, attach, reject)
 	if err != nil {
 		return err
 	}
@@ -159,6 +161,7 @@ func (r *runner) change(ctx context.Context, view *state.View, i *state.Instance
 		}
 		return err
 	}
+	applied = true
 	r.refreshCarriers(i, volatile)
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"incusd/internal/keyedmutex"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/volumelock"
 )
 
 const (
@@ -32,6 +33,7 @@ type host struct {
 	locks   keyedmutex.Mutex
 	journal *journal
 	overlay overlayCache
+	mounted mountedVolumes
 
 	// ctx ends with Service.Run, which then waits for the goroutines in tasks. mu orders spawn before that wait.
 	ctx    context.Context
@@ -41,6 +43,9 @@ type host struct {
 }
 
 func newHost(cfg Config) *host {
+	if cfg.VolumeLocks == nil {
+		cfg.VolumeLocks = new(volumelock.Table)
+	}
 	h := &host{cfg: cfg, journal: openJournal(cfg.Records, cfg.Log)}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	return h

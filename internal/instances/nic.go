@@ -57,6 +57,7 @@ func (r *runner) plug(ctx context.Context, view *state.View, i *state.Instance, 
 func (r *runner) unplug(ctx context.Context) {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
+	r.mounted.set(r.id, nil)
 	err := r.cfg.NICs.Unplug(ctx, r.id, "")
 	if r.cleanup.unplugged = err == nil; err != nil {
 		r.cfg.Log.Warn("cannot remove the NICs of a stopped container; retrying", "id", r.id, "err", err)

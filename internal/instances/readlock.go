@@ -37,9 +37,14 @@ type readLock struct {
 // readLock takes an instance's lock for a copy, after any background operation. It fails with api.Conflict during
 // another kind of request.
 func (s *runnerSet) readLock(ctx context.Context, id string) (*readLock, error) {
+	return s.readLockAfter(ctx, id, (*operation).isBackground)
+}
+
+// readLockAfter is readLock with another choice of the holders to wait for.
+func (s *runnerSet) readLockAfter(ctx context.Context, id string, waitFor func(holder *operation) bool) (*readLock, error) {
 	op := newOperation(opCopy)
 	op.copies.readers = 1
-	r, holder, err := s.lock(ctx, id, op, func(holder *operation) bool { return !holder.joinCopy() && holder.isBackground() })
+	r, holder, err := s.lock(ctx, id, op, func(holder *operation) bool { return !holder.joinCopy() && waitFor(holder) })
 	switch {
 	case err != nil:
 		return nil, err

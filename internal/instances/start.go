@@ -170,7 +170,9 @@ func (r *runner) rollBackStart(ctx context.Context, before *state.Instance) erro
 // launch mounts the volumes, applies the templates, plugs the NICs and starts the container. It returns the volatile keys
 // with the host-side interface names.
 func (r *runner) launch(ctx context.Context, view *state.View, i *state.Instance) (hostNames map[string]string, err error) {
-	container, rootDir, err := r.buildSpec(ctx, view, i, errStartValidation)
+	attach := &attachment{host: r.host, instance: r.id}
+	defer func() { attach.end(err == nil) }()
+	container, rootDir, err := r.buildSpec(ctx, view, i, attach, errStartValidation)
 	if err != nil {
 		return nil, err
 	}

@@ -72,7 +72,7 @@ func (h *host) openRoot(ctx context.Context, id string) (*os.Root, error) {
 }
 
 // buildSpec mounts the volumes of an instance, and returns the spec of its container without the NICs.
-func (h *host) buildSpec(ctx context.Context, view *state.View, i *state.Instance, reject spec.RejectFunc) (container runtime.Spec, rootDir string, err error) {
+func (h *host) buildSpec(ctx context.Context, view *state.View, i *state.Instance, attach *attachment, reject spec.RejectFunc) (container runtime.Spec, rootDir string, err error) {
 	root, err := h.rootVolume(view, i)
 	if err != nil {
 		return container, "", err
@@ -85,6 +85,9 @@ func (h *host) buildSpec(ctx context.Context, view *state.View, i *state.Instanc
 	}
 	mountVolume := func(row *state.Entity) (string, error) {
 		pool, err := h.cfg.Pool(row.Pool)
+		if err == nil {
+			err = attach.lock(ctx, row)
+		}
 		if err != nil {
 			return "", err
 		}

@@ -26,6 +26,10 @@ const (
 
 	// SnapshotParam is the query parameter with the ID of a snapshot to send instead.
 	SnapshotParam = "snapshot"
+
+	// VolumePath is where a member serves a custom volume, whose ID follows.
+	VolumePath = "/internal/volumes/content/"
+
 	// WriteTimeout is how long a receiver may accept nothing. The source container may be frozen until then.
 	WriteTimeout = time.Minute
 	// readTimeout is how long a sender may send nothing. A dead connection is detected much earlier.
@@ -46,9 +50,18 @@ type Request struct {
 
 // Pull requests a volume from the owner of its instance, and passes the stream to receive.
 func Pull(ctx context.Context, transport http.RoundTripper, owner *state.Member, r Request, receive ReceiveFunc) error {
+	path := Path + r.Instance + "?" + url.Values{InconsistentParam: {strconv.FormatBool(r.AllowInconsistent)}, SnapshotParam: {r.Snapshot}}.Encode()
+	return pull(ctx, transport, owner, path, receive)
+}
+
+// PullVolume is Pull for a custom volume or, unless snapshot is empty, its snapshot with that ID.
+func PullVolume(ctx context.Context, transport http.RoundTripper, home *state.Member, volume, snapshot string, receive ReceiveFunc) error {
+	return pull(ctx, transport, home, VolumePath+volume+"?"+url.Values{SnapshotParam: {snapshot}}.Encode(), receive)
+}
+
+func pull(ctx context.Context, transport http.RoundTripper, owner *state.Member, path string, receive ReceiveFunc) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	path := Path + r.Instance + "?" + url.Values{InconsistentParam: {strconv.FormatBool(r.AllowInconsistent)}, SnapshotParam: {r.Snapshot}}.Encode()
 	response, err := peer.Open(ctx, transport, peer.Call{Method: http.MethodGet, Address: owner.Address, Path: path, Agent: peer.Agent})
 	if err != nil {
 		return err

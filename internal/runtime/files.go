@@ -50,7 +50,7 @@ func (r *Runtime) Files(ctx context.Context, s Spec) (io.ReadWriteCloser, error)
 		p, err = r.enterStopped(ctx, s, c)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open the files of the container: %w", err)
+		return nil, fmt.Errorf("start the SFTP server: %w", err)
 	}
 	go func() {
 		defer p.Stderr.Close()

@@ -49,6 +49,8 @@ type Entity struct {
 	Revision uint64 `json:"revision"`
 	// Created is false after the first step of a two-step creation: members do nothing until the second step.
 	Created bool `json:"made"`
+	// Filling is true while a copy or an import writes a new volume. Its member's report of EntityCreated clears it.
+	Filling bool `json:"filling,omitempty"`
 	// Deleting is true from the deletion until each member has reported that nothing is left on it. The name is free
 	// meanwhile.
 	Deleting  bool      `json:"deleting,omitempty"`

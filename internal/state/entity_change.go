@@ -176,7 +176,7 @@ func applyEntityDelete(tx *transaction, b *EntityDelete) (any, error) {
 		entityTable.put(tx, e)
 		return tx.entityResult(e), nil
 	}
-	if len(usersOf(tx.Txn, e)) > 0 {
+	if len(usersOf(tx.Txn, e)) > 0 && !e.Filling { // no container has had an incomplete volume
 		if e.Kind == EntityVolume {
 			return nil, api.Errorf(api.InUse, "The storage volume is %s in use", tx.reworded("currently", "still"))
 		}

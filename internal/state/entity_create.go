@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"incusd/api"
 )
@@ -96,9 +97,17 @@ type EntityCreate struct {
 	MemberConfig map[string]string `json:"member_config,omitempty"`
 	// SharedParent says that the parent interface of a network is a bridge, which other networks may use as well.
 	SharedParent bool `json:"shared_parent,omitempty"`
+	// Filling sets Entity.Filling of a volume, and CreatedAt, unless it is zero, its creation time.
+	Filling   bool      `json:"filling,omitempty"`
+	CreatedAt time.Time `json:"created_at,omitzero"`
 }
 
-func (b *EntityCreate) requiredVersion() int { return requiresV2(b.SharedParent) }
+func (b *EntityCreate) requiredVersion() int {
+	if b.Filling || !b.CreatedAt.IsZero() {
+		return 3
+	}
+	return requiresV2(b.SharedParent)
+}
 
 // applyEntityCreate creates an entity in one step, performs the second of two steps, or retries failed members.
 func applyEntityCreate(tx *transaction, b *EntityCreate) (any, error) {
@@ -109,11 +118,20 @@ func applyEntityCreate(tx *transaction, b *EntityCreate) (any, error) {
 		return nil, err
 	}
 	e, exists := tx.named(b.Kind, b.Project, b.Pool, b.Name, b.MemberID)
+	if exists && (b.Filling || e.Filling) {
+		return nil, tx.entityExists(e, e.Name)
+	}
 	if exists && e.Created {
 		return tx.retryEntity(e, b)
 	}
 	if !exists {
 		e = &Entity{ID: b.ID, Kind: b.Kind, Project: b.Project, Pool: b.Pool, Name: b.Name, Type: b.Type, Revision: 1, CreatedAt: tx.now}
+		if e.Filling = b.Filling && b.Kind == EntityVolume; !b.CreatedAt.IsZero() {
+			if err := checkTimes(b.CreatedAt); err != nil {
+				return nil, err
+			}
+			e.CreatedAt = b.CreatedAt.UTC()
+		}
 		if err := tx.checkEntity(e); err != nil {
 			return nil, err
 		}

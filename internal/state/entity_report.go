@@ -68,6 +68,7 @@ func applyEntityReport(tx *transaction, b *EntityReport) (any, error) {
 	case b.Kept && e.Deleting && tx.undelete(e, b.MemberID, b.Reason):
 	default:
 		e.Members[b.MemberID] = e.reported(part, b)
+		e.Filling = e.Filling && b.Status != EntityCreated
 		if tried {
 			e.release(b.MemberID)
 		}
@@ -138,7 +139,7 @@ func (tx *transaction) inheritVolumes(former, id string, created map[string]Enti
 	for _, e := range entitiesOf(tx.Txn, EntityVolume) {
 		part, ok := e.Members[former]
 		pool, there := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", e.Pool))
-		if !ok || !there || created[pool.ID].Mark == "" || e.Deleting {
+		if !ok || !there || created[pool.ID].Mark == "" || e.Deleting || e.Filling {
 			continue
 		}
 		e = e.Clone()

@@ -187,6 +187,9 @@ func (e *Entity) revert() {
 // checkChange rejects a change while another one is pending. A change that affects all members is also rejected while
 // one of them has not created the entity.
 func (tx *transaction) checkChange(e *Entity, all bool) error {
+	if err := e.CheckFilled(); err != nil {
+		return err
+	}
 	if e.PendingChange != nil {
 		return api.Errorf(api.PreconditionFail, "Another change of the %s %q is being carried out", e.kindName(), e.Name).
 			WithHint("try again in a moment")

@@ -95,3 +95,15 @@ func indirectUsers(txn *memdb.Txn, e *Entity) []string {
 	}
 	return users
 }
+
+// Mounts reports whether a disk device of an instance, or of its profiles, refers to a custom volume.
+func (v *View) Mounts(i *Instance, volume *Entity) bool {
+	_, devices := v.Expand(i)
+	return slices.ContainsFunc(slices.Sorted(maps.Keys(devices)), func(name string) bool {
+		if !IsVolumeDevice(devices[name]) {
+			return false
+		}
+		e, err := volumeFor(v.txn, i, devices[name])
+		return err == nil && e.ID == volume.ID
+	})
+}

@@ -125,7 +125,7 @@ func (tx *transaction) awaitMember(m *Member) {
 		ID: m.ID, Name: m.Name, At: tx.now, Pools: poolsOf(tx.Txn, m.ID),
 		Awaited: &MemberSettings{Roles: m.Roles, Groups: m.Groups, Config: m.Config, FailureDomain: m.FailureDomain, Description: m.Description},
 	})
-	volumes := slices.DeleteFunc(entitiesOf(tx.Txn, EntityVolume), func(e *Entity) bool { return e.Deleting || e.Home() != m.ID })
+	volumes := slices.DeleteFunc(entitiesOf(tx.Txn, EntityVolume), func(e *Entity) bool { return e.Deleting || e.Filling || e.Home() != m.ID })
 	tx.dropMember(m, "")
 	for _, e := range volumes {
 		e = e.Clone()

@@ -317,6 +317,10 @@ func (tx *transaction) inheritEntities(former string, m *Member) {
 		e = e.Clone()
 		e.removeMember(former)
 		e.release(former)
+		if e.Filling { // it may have been completed since the backup, so its data is left alone
+			entityTable.drop(tx, e)
+			continue
+		}
 		if !e.Deleting {
 			e.Members[m.ID] = EntityMember{Config: part.Config, Status: EntityPending}
 			if m.CommandVersion >= 2 { // no other member is left that would have to know

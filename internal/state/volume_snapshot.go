@@ -269,7 +269,7 @@ func snapshotParent(txn *memdb.Txn, id string) (SnapshotParent, bool) {
 	size, _ := e.volumeSize()
 	return SnapshotParent{
 		ID: id, Project: e.Project, Pool: e.Pool, Name: e.Name, MemberID: e.Home(), Volume: e,
-		Config: e.Config, Size: size, Ready: !e.Deleting && !e.Members[e.Home()].NotCreated,
+		Config: e.Config, Size: size, Ready: !e.Deleting && !e.Filling && !e.Members[e.Home()].NotCreated,
 	}, true
 }
 

@@ -12,11 +12,12 @@ import (
 
 // The gaps that the schema names.
 var (
-	noRsync       = support.Gap{Reason: "files are not copied with rsync"}
-	noDelegation  = support.Gap{Reason: "ZFS delegation is not supported"}
-	staysImported = support.Gap{Reason: "with true, zpools still stay imported when the daemon stops", When: func(s support.Setting) bool { return !isOff(s.Config, "zfs.export") }}
-	onlyThin      = support.Gap{Reason: "it needs lvm.use_thinpool", When: func(s support.Setting) bool { return isOff(s.Config, "lvm.use_thinpool") }}
-	thinStripes   = support.Gap{Reason: "a thin volume has the stripes that its pool was created with", When: func(s support.Setting) bool { return s.Driver == thinLVM }}
+	noRsync        = support.Gap{Reason: "files are not copied with rsync"}
+	keepsSnapshots = support.Gap{Reason: "a restore keeps newer snapshots"}
+	noDelegation   = support.Gap{Reason: "ZFS delegation is not supported"}
+	staysImported  = support.Gap{Reason: "with true, zpools still stay imported when the daemon stops", When: func(s support.Setting) bool { return !isOff(s.Config, "zfs.export") }}
+	onlyThin       = support.Gap{Reason: "it needs lvm.use_thinpool", When: func(s support.Setting) bool { return isOff(s.Config, "lvm.use_thinpool") }}
+	thinStripes    = support.Gap{Reason: "a thin volume has the stripes that its pool was created with", When: func(s support.Setting) bool { return s.Driver == thinLVM }}
 
 	onlyLoop      = forSources("only a pool in a loop file has a size of its own", "disk", "directory", "name")
 	onlyDisks     = forSources("only a block device is wiped", "loop", "directory", "name")

@@ -16,26 +16,29 @@ func (m *Manager) RestoreVolume(ctx context.Context, p Pool, v Volume, snapshotI
 	if v.Kind != KindCustom {
 		return api.Errorf(api.BadRequest, "Only a custom volume can be restored in place")
 	}
-	snapshot := v.Snapshot(snapshotID)
-	return m.withSource(ctx, p, snapshot, v, func(d driver) error {
-		if err := m.settle(ctx, d, p, v); err != nil {
-			return err
-		}
-		err := replace(ctx, d, p, snapshot, v)
-		cleanup := m.settle(context.WithoutCancel(ctx), d, p, v)
-		if err != nil {
-			return withCleanupError(err, cleanup)
-		}
-		if cleanup != nil {
-			m.cfg.Log.Warn("deleting the replaced content of a volume failed; retrying at the next start", "pool", p.Name, "volume", v.path(), "err", cleanup)
-		}
-		return nil
-	})
+	v.Replace = true
+	return m.CloneVolume(ctx, p, v.Snapshot(snapshotID), v)
 }
 
-// replace clones a snapshot under the staging name of v, and swaps the two. ZFS and LVM cannot do that atomically, so the
+// replace is create for a custom volume that exists.
+func (m *Manager) replace(ctx context.Context, d driver, p Pool, v Volume, build func(staging Volume) error) error {
+	if err := m.settle(ctx, d, p, v); err != nil {
+		return err
+	}
+	err := buildAndSwap(ctx, d, p, v, build)
+	cleanup := m.settle(context.WithoutCancel(ctx), d, p, v)
+	if err != nil {
+		return withCleanupError(err, cleanup)
+	}
+	if cleanup != nil {
+		m.cfg.Log.Warn("deleting the replaced content of a volume failed; retrying at the next start", "pool", p.Name, "volume", v.path(), "err", cleanup)
+	}
+	return nil
+}
+
+// buildAndSwap builds a volume under the staging name of v, and swaps the two. ZFS and LVM cannot do that atomically, so the
 // names on disk record the progress: the second rename commits, and rollBackRestore undoes the first one.
-func replace(ctx context.Context, d driver, p Pool, snapshot, v Volume) error {
+func buildAndSwap(ctx context.Context, d driver, p Pool, v Volume, build func(staging Volume) error) error {
 	if v.Config["size"] == "" { // a device keeps its size when the key is unset
 		_, size, err := d.VolumeUsage(ctx, p, v)
 		if err != nil {
@@ -45,7 +48,7 @@ func replace(ctx context.Context, d driver, p Pool, snapshot, v Volume) error {
 			v = v.withSize(uint64(size))
 		}
 	}
-	if err := syncAfter(ctx, d, p, cloneVolume(ctx, d, p, snapshot, v.staging())); err != nil {
+	if err := syncAfter(ctx, d, p, build(v.staging())); err != nil {
 		return err
 	}
 	ctx = context.WithoutCancel(ctx) // a killed tool would leave its outcome unknown

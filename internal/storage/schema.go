@@ -62,10 +62,10 @@ var poolKeys = map[string][]key{
 // volumeKeys has the options of volumes. With volumePrefix they are options of pools, and defaults for new volumes.
 var volumeKeys = []key{
 	{name: "size", rule: size, gap: support.NoQuotas},
-	{name: "snapshots.expiry", rule: text, gap: support.NoSnapshots},
-	{name: "snapshots.expiry.manual", rule: text, gap: support.NoSnapshots},
-	{name: "snapshots.schedule", rule: text, gap: support.NoSnapshots},
-	{name: "snapshots.pattern", rule: text, gap: support.NoSnapshots},
+	{name: "snapshots.expiry", rule: text},
+	{name: "snapshots.expiry.manual", rule: text},
+	{name: "snapshots.schedule", rule: text},
+	{name: "snapshots.pattern", rule: text},
 	{name: "security.shared", rule: boolean, content: api.VolumeBlock, gap: support.NoVMs},
 	{name: "security.shifted", rule: boolean, content: api.VolumeFilesystem},
 	{name: "security.unmapped", rule: boolean, content: api.VolumeFilesystem},
@@ -79,7 +79,7 @@ var volumeKeys = []key{
 	{name: "zfs.blocksize", rule: blocksize, driver: "zfs"},
 	{name: "zfs.block_mode", rule: onlyFalse, driver: "zfs", content: api.VolumeFilesystem},
 	{name: "zfs.delegate", rule: boolean, driver: "zfs", content: api.VolumeFilesystem, gap: noDelegation},
-	{name: "zfs.remove_snapshots", rule: boolean, driver: "zfs", gap: support.NoSnapshots},
+	{name: "zfs.remove_snapshots", rule: boolean, driver: "zfs", gap: keepsSnapshots},
 	{name: "zfs.reserve_space", rule: boolean, driver: "zfs"},
 	{name: "zfs.use_refquota", rule: boolean, driver: "zfs", content: api.VolumeFilesystem},
 }
@@ -198,6 +198,16 @@ func VolumeDefaults(driver, contentType string, pool map[string]string) map[stri
 			out[option] = value
 		}
 	}
+	return out
+}
+
+// PortableConfig returns the keys of a volume's configuration that a volume on another driver can have.
+func PortableConfig(driver, contentType string, config map[string]string) map[string]string {
+	out := merged(config, nil)
+	maps.DeleteFunc(out, func(name, _ string) bool {
+		k, known := findKey(volumeKeys, name)
+		return known && (k.driver != "" && k.driver != driver || k.content != "" && k.content != contentType)
+	})
 	return out
 }
 

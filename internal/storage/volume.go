@@ -67,6 +67,9 @@ type Volume struct {
 	// EnforceSize is set if a project's disk limit depends on the size. A pool without quotas then refuses a size that
 	// it would otherwise ignore.
 	EnforceSize bool
+	// Replace makes the calls that create a custom volume with content replace that of the existing one, with the
+	// guarantees of RestoreVolume.
+	Replace bool
 
 	suffix string // of the name: stagingSuffix, replacedSuffix or none
 }

@@ -137,6 +137,9 @@ func (m *Manager) create(ctx context.Context, d driver, p Pool, v Volume, build 
 	if err := checkEnforceable(d, p, v); err != nil {
 		return err
 	}
+	if v.Kind == KindCustom && v.Replace {
+		return m.replace(ctx, d, p, v, build)
+	}
 	if v.Kind == KindCustom {
 		if err := d.CheckVolume(ctx, p, v); err != nil {
 			return err // whatever is there is not this volume, and must stay

@@ -31,10 +31,9 @@ type Setting struct {
 
 // Gaps that several schemas share.
 var (
-	NoSnapshots = Gap{Reason: "snapshots are not supported"}
-	NoVMs       = Gap{Reason: "it applies to virtual machines, which are not supported"}
-	NoOVN       = Gap{Reason: "OVN is not supported"}
-	NoQuotas    = Gap{Reason: "the dir driver cannot limit the size of a file system", When: func(s Setting) bool { return s.Driver == "dir" && s.Value != "0" }}
+	NoVMs    = Gap{Reason: "it applies to virtual machines, which are not supported"}
+	NoOVN    = Gap{Reason: "OVN is not supported"}
+	NoQuotas = Gap{Reason: "the dir driver cannot limit the size of a file system", When: func(s Setting) bool { return s.Driver == "dir" && s.Value != "0" }}
 )
 
 // ValueIn returns a condition that holds for these values.

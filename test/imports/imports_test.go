@@ -44,6 +44,7 @@ var allowed = map[string][]string{
 	// The daemon's side.
 	"cmd/incusd": {"internal/images" /* the process that renders templates */, "internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
+		"internal/volumes", "internal/volumelock",
 		"internal/durable",
 		"internal/metrics", "internal/audit", "internal/api", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events",
 		"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api",
@@ -59,6 +60,7 @@ var allowed = map[string][]string{
 	"internal/publish":  {"internal/events", "internal/tokens", "internal/raftstore", "internal/state", "api"},
 	"internal/recovery": {"internal/durable", "internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api"},
 	"internal/api": {
+		"internal/volumes", "internal/snapshots",
 		"internal/support", "internal/schema", "internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
 		"internal/config", "internal/trust", "internal/raftstore", "internal/state", "api",
 		"internal/images", "internal/instances", "internal/instances/idmap", "internal/migration", "internal/placement", "internal/runtime", /* the streams of commands */
@@ -75,9 +77,10 @@ var allowed = map[string][]string{
 	"internal/audit":      {"internal/raftstore", "internal/state", "api"},
 	"internal/metrics":    {"internal/health", "internal/membership", "internal/runtime", "internal/trust", "internal/raftstore", "internal/state", "api"},
 	"internal/peer":       {"internal/trust", "internal/state", "api"},
-	"internal/entities":   {"internal/support", "internal/schema", "internal/storage", "internal/network", "internal/keyedmutex", "internal/localstore", "internal/raftstore", "internal/state", "api"},
+	"internal/entities":   {"internal/volumelock", "internal/support", "internal/schema", "internal/storage", "internal/network", "internal/keyedmutex", "internal/localstore", "internal/raftstore", "internal/state", "api"},
 	"internal/images":     {"internal/compression", "internal/durable", "internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
-	"internal/instances":  {"internal/snapshots", "internal/instances/spec", "internal/instances/idmap", "internal/instances/validate", "internal/images", "internal/migration", "internal/network", "internal/runtime", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
+	"internal/instances":  {"internal/volumelock", "internal/snapshots", "internal/instances/spec", "internal/instances/idmap", "internal/instances/validate", "internal/images", "internal/migration", "internal/network", "internal/runtime", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
+	"internal/volumes":    {"internal/entities", "internal/snapshots", "internal/migration", "internal/runtime", "internal/storage", "internal/volumelock", "internal/raftstore", "internal/state", "api"},
 	"internal/migration":  {"internal/archive", "internal/peer", "internal/state", "api"},
 	"internal/catalog":    {"internal/storage", "internal/raftstore", "internal/state", "api"},
 	"internal/guest":      {"internal/listen", "internal/raftstore", "internal/state", "api"},
@@ -117,6 +120,7 @@ var allowed = map[string][]string{
 	"internal/support":     {},
 	"internal/firewall":    {},
 	"internal/keyedmutex":  {},
+	"internal/volumelock":  {"api"},
 	"internal/webui":       {},
 	// What a fingerprint leads to is the same question on both sides.
 	"endorsement": {},

@@ -18,7 +18,7 @@ var (
 	fullList    = query("recursion", "integer", "With 1, return objects instead of URLs. With 2, include their runtime state.")
 	ifMatch     = header("If-Match", "string", "ETag from a GET. The request fails with 412 if the object has changed since.")
 	imageSecret = query("secret", "string", "Download secret, which gives an untrusted client access to a private image.")
-	filePath    = query("path", "string", "Absolute path in the instance.").required()
+	filePath    = query("path", "string", "Absolute path in the instance or volume.").required()
 	templateArg = query("path", "string", "Name of the template.")
 	location    = header("Location", "string", "URL of the object.").required()
 )
@@ -58,7 +58,9 @@ func endpoints() map[string]endpoint {
 	all := map[string]endpoint{}
 	for _, group := range []map[string]endpoint{
 		serverEndpoints(), clusterEndpoints(), storageEndpoints(), networkEndpoints(), projectEndpoints(), imageEndpoints(),
-		instanceEndpoints(), internalEndpoints(),
+		instanceEndpoints(),
+		fileEndpoints("/1.0/instances/{name}", parts{project}), fileEndpoints("/1.0/storage-pools/{name}/volumes/{type}/{volume}", parts{project, target}),
+		internalEndpoints(),
 	} {
 		maps.Copy(all, group)
 	}
@@ -161,7 +163,8 @@ func clusterEndpoints() map[string]endpoint {
 func storageEndpoints() map[string]endpoint {
 	const pool, volume = "/1.0/storage-pools/{name}", "/1.0/storage-pools/{name}/volumes/{type}/{volume}"
 	volumes := parts{project, allProjects, target, listWithState[api.StorageVolume, api.StorageVolumeFull]()}
-	newVolume := parts{project, target, accepts[api.StorageVolumesPost](), done.with(location)}
+	const snapshot = volume + "/snapshots/{snapshot}"
+	newVolume := parts{project, target, accepts[api.StorageVolumesPost](), done.with(location), async}
 	return map[string]endpoint{
 		"GET /1.0/storage-pools":     describe("List storage pools", project, list[api.StoragePool]()),
 		"POST /1.0/storage-pools":    describe("Create a storage pool", pendingNote, target, accepts[api.StoragePoolsPost](), created),
@@ -173,14 +176,22 @@ func storageEndpoints() map[string]endpoint {
 
 		"GET " + pool + "/volumes":         describe("List storage volumes", volumes),
 		"GET " + pool + "/volumes/{type}":  describe("List storage volumes of a type", note("Only `custom` volumes are listed."), volumes),
-		"POST " + pool + "/volumes":        describe("Create a storage volume", newVolume),
+		"POST " + pool + "/volumes":        describe("Create a storage volume", note("A `source` of the type `copy` starts an operation."), newVolume),
 		"POST " + pool + "/volumes/{type}": describe("Create a storage volume of a type", note("The type must be `custom`."), newVolume),
 		"GET " + volume:                    describe("Get a storage volume", project, target, withState, object[api.StorageVolume]().or(returns[api.StorageVolumeFull]())),
-		"PUT " + volume:                    describe("Replace a storage volume's settings", project, target, edits[api.StorageVolumePut]()),
+		"PUT " + volume:                    describe("Replace a storage volume's settings", note("With `restore`, the content is restored from the snapshot of that name."), project, target, edits[api.StorageVolumePut]()),
 		"PATCH " + volume:                  describe("Update a storage volume", project, target, edits[api.StorageVolumePut]()),
 		"POST " + volume:                   describe("Rename a storage volume", project, target, accepts[api.StorageVolumePost](), created),
 		"DELETE " + volume:                 describe("Delete a storage volume", project, target, done),
 		"GET " + volume + "/state":         describe("Get a storage volume's usage", project, target, returns[api.StorageVolumeState]()),
+
+		"GET " + volume + "/snapshots":  describe("List a storage volume's snapshots", project, target, list[api.StorageVolumeSnapshot]()),
+		"POST " + volume + "/snapshots": describe("Create a storage volume snapshot", project, target, accepts[api.StorageVolumeSnapshotsPost](), async),
+		"GET " + snapshot:               describe("Get a storage volume snapshot", project, target, object[api.StorageVolumeSnapshot]()),
+		"PUT " + snapshot:               describe("Replace a storage volume snapshot's settings", project, target, edits[api.StorageVolumeSnapshotPut]()),
+		"PATCH " + snapshot:             describe("Update a storage volume snapshot", project, target, edits[api.StorageVolumeSnapshotPut]()),
+		"POST " + snapshot:              describe("Rename a storage volume snapshot", project, target, accepts[api.StorageVolumeSnapshotPost](), async),
+		"DELETE " + snapshot:            describe("Delete a storage volume snapshot", project, target, async),
 	}
 }
 
@@ -256,9 +267,8 @@ func imageEndpoints() map[string]endpoint {
 	}
 }
 
-func instanceEndpoints() map[string]endpoint {
-	const one = "/1.0/instances/{name}"
-	const snapshot, rootSnapshots = one + "/snapshots/{snapshot}", "/1.0/storage-pools/{name}/volumes/container/{volume}/snapshots"
+// fileEndpoints describes the file routes below an instance or volume, which scope selects.
+func fileEndpoints(one string, scope parts) map[string]endpoint {
 	attributes := []parameter{
 		header("X-Incus-type", "string", "`file`, `directory` or `symlink`."),
 		header("X-Incus-uid", "integer", "Owner."),
@@ -269,6 +279,20 @@ func instanceEndpoints() map[string]endpoint {
 	for _, attribute := range attributes {
 		upload = append(upload, attribute)
 	}
+	return map[string]endpoint{
+		"GET " + one + "/sftp": describe("Open an SFTP session", note("The request must be an HTTP/1.1 upgrade to `sftp`."),
+			scope, raw(http.StatusSwitchingProtocols, "", "The connection speaks SFTP.")),
+		"GET " + one + "/files": describe("Read a file, a symbolic link or a directory", scope, filePath, download,
+			returns[[]string]().as("For a symbolic link, its target. For a directory, the names of its entries.").with(attributes...)),
+		"POST " + one + "/files": describe("Write a file, or create a directory or a symbolic link", scope, filePath, upload, done),
+		"DELETE " + one + "/files": describe("Delete a file or a directory", scope, filePath,
+			header("X-Incus-force", "boolean", "Delete a directory recursively."), done),
+	}
+}
+
+func instanceEndpoints() map[string]endpoint {
+	const one = "/1.0/instances/{name}"
+	const snapshot, rootSnapshots = one + "/snapshots/{snapshot}", "/1.0/storage-pools/{name}/volumes/container/{volume}/snapshots"
 	return map[string]endpoint{
 		"GET /1.0/instances": describe("List instances", project, allProjects,
 			query("snapshots", "string", "With `count`, `recursion=2` returns `snapshot_count` instead of the snapshots."), listWithState[api.Instance, api.InstanceFull]()),
@@ -319,14 +343,6 @@ func instanceEndpoints() map[string]endpoint {
 		"GET " + one + "/metadata/templates":    describe("List an instance's templates, or get one", project, templateArg, download, returns[[]string]().as("Without `path`, the names.")),
 		"POST " + one + "/metadata/templates":   describe("Create or replace a template", project, templateArg.required(), body{mediaType: binaryType}, done),
 		"DELETE " + one + "/metadata/templates": describe("Delete a template", project, templateArg.required(), done),
-
-		"GET " + one + "/sftp": describe("Open an SFTP session", note("The request must be an HTTP/1.1 upgrade to `sftp`."),
-			project, raw(http.StatusSwitchingProtocols, "", "The connection speaks SFTP.")),
-		"GET " + one + "/files": describe("Read a file, a symbolic link or a directory", project, filePath, download,
-			returns[[]string]().as("For a symbolic link, its target. For a directory, the names of its entries.").with(attributes...)),
-		"POST " + one + "/files": describe("Write a file, or create a directory or a symbolic link", project, filePath, upload, done),
-		"DELETE " + one + "/files": describe("Delete a file or a directory", project, filePath,
-			header("X-Incus-force", "boolean", "Delete a directory recursively."), done),
 	}
 }
 

@@ -2,6 +2,7 @@ package instancestest
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
@@ -48,4 +49,9 @@ func (m *Host) Lose(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.roots, id)
+}
+
+// RestoreVolume fails: the content of custom volumes needs a real pool.
+func (m *Host) RestoreVolume(context.Context, storage.Pool, storage.Volume, string) error {
+	return errors.New("this host cannot restore volumes")
 }

@@ -1,0 +1,100 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/entities"
+	"incusd/internal/migration"
+	"incusd/internal/operations"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+	"incusd/internal/volumes"
+)
+
+// A volumeCopyBody is the source in the body of a new volume.
+type volumeCopyBody struct {
+	Source api.StorageVolumeSource `json:"source"`
+}
+
+// volumeCopy copies a volume: POST /1.0/storage-pools/NAME/volumes[/TYPE] with a source of the type "copy". The member that
+// is to hold the copy handles the request.
+func (s *Server) volumeCopy(c *call, view *raftstore.View, at entities.VolumeAt, post api.StorageVolumesPost) (reply, error) {
+	var body volumeCopyBody
+	held, _ := c.Body.(*heldBody)
+	held.Reset(held.all) // for forwarding
+	if err := unmarshal(held.all, &body); err != nil {
+		return reply{}, err
+	}
+	from, err := s.volumeSource(c, view, at, body.Source)
+	if err != nil {
+		return reply{}, err
+	}
+	existing, err := entities.VolumeRow(view, at)
+	refresh := body.Source.Refresh && err == nil
+	switch {
+	case body.Source.Refresh && errors.Is(err, api.VolumeAmbiguous):
+		return reply{}, err
+	case refresh:
+		at.Target = view.MemberName(existing.Home())
+		if err := c.caller.mayUse(existing.Project); err != nil {
+			return reply{}, err
+		}
+	}
+	if at.Target != "" && view.Cluster().Enabled {
+		if m, err := s.other(c, view, at.Target); err != nil || m != nil {
+			return s.forward(c, m), err
+		}
+	}
+	if err := s.confirmUnlessLocal(c, view); err != nil {
+		return reply{}, err
+	}
+	c.caller.record.HasSteps()
+	var task volumes.Task
+	if refresh {
+		task, err = s.cfg.Volumes.PrepareRefresh(view.View, from, existing, c.caller.requestor())
+	} else {
+		task, err = s.cfg.Volumes.PrepareCopy(c.Context(), view, from, at, post, c.caller.requestor())
+	}
+	if err != nil {
+		return reply{}, err
+	}
+	resources := map[string][]string{"storage_volumes": {c.volumeURL(at.Pool, at.Name)}}
+	return s.runVolumeOperation(c, "Copying storage volume", resources, func(ctx context.Context, op *operations.Op) error {
+		return task(ctx, func(text string) { op.SetMetadata(map[string]any{"fs_progress": text}) })
+	})
+}
+
+// volumeSource returns the source of a copy to the volume at.
+func (s *Server) volumeSource(c *call, view *raftstore.View, at entities.VolumeAt, source api.StorageVolumeSource) (from volumes.Source, err error) {
+	name, snapshot, isSnapshot := strings.Cut(source.Name, "/")
+	if name == "" {
+		return from, api.Errorf(api.BadRequest, "No source volume name supplied")
+	}
+	at = entities.VolumeAt{Pool: cmp.Or(source.Pool, at.Pool), Project: cmp.Or(source.Project, at.Project), Name: name}
+	if view.Cluster().Enabled && source.Location != unclusteredName {
+		at.Target = source.Location
+	}
+	if err := cmp.Or(c.caller.mayUse(at.Project), c.caller.mayUse(view.Owner(at.Project, state.FeatureVolumes))); err != nil {
+		return from, err
+	}
+	if _, ok := view.Project(at.Project); !ok {
+		return from, api.Errorf(api.NotFound, "Project not found")
+	}
+	from.VolumeOnly, from.ExcludeOlder = source.VolumeOnly, source.RefreshExcludeOlder
+	if from.Volume, err = entities.VolumeRow(view, at); err == nil && isSnapshot {
+		from.Snapshot, err = volumes.FindSnapshot(view.View, from.Volume, snapshot)
+	}
+	return from, err
+}
+
+// volumeSend streams a custom volume to the member that copies it: GET /internal/volumes/content/ID.
+func (s *Server) volumeSend(c *call) (reply, error) {
+	return s.sendVolume(c, func(ctx context.Context, to io.Writer) error {
+		return s.cfg.Volumes.Send(ctx, c.name("id"), c.param(migration.SnapshotParam), to)
+	}), nil
+}
