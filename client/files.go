@@ -11,7 +11,12 @@ import (
 // Files opens the files of an instance, which may run or not. The server speaks SFTP version 3 over what Files returns,
 // until that is closed or ctx ends.
 func (c *Client) Files(ctx context.Context, name string) (io.ReadWriteCloser, error) {
-	req, err := c.request(ctx, http.MethodGet, c.path(nil, "instances", name, "sftp"), nil, "")
+	return c.sftp(ctx, name, c.path(nil, "instances", name, "sftp"))
+}
+
+// sftp upgrades a request to an SFTP session with the instance or volume called name.
+func (c *Client) sftp(ctx context.Context, name, path string) (io.ReadWriteCloser, error) {
+	req, err := c.request(ctx, http.MethodGet, path, nil, "")
 	if err != nil {
 		return nil, err
 	}

@@ -152,7 +152,7 @@ var allowed = map[string][]string{
 	cli + "cmd/project":     withClient("cli", "conf", "listing", "resource", "table"),
 	cli + "cmd/query":       withClient("cli"),
 	cli + "cmd/remote":      withClient("cli", "conf", "gate", "listing", "prompt", "table"),
-	cli + "cmd/storage":     withClient("cli", "device", "listing", "resource", "table"),
+	cli + "cmd/storage":     withClient("cli", "cmd/file", "device", "listing", "resource", "table"),
 	cli + "cmd/version":     append(withClient("cli"), "buildinfo"),
 	cli + "cmd/warning":     withClient("cli", "listing", "table"),
 
@@ -250,7 +250,7 @@ var libraries = map[string][]string{
 	"github.com/vishvananda/netns":   {"internal/runtime"},
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
 	"go.yaml.in/yaml/v3":             {"api", cli + "cmd/image", cli + "conf", cli + "document", cli + "table", "cmd/incusd", "internal/images", "internal/schema", "internal/storage", "test/openapi"},
-	"golang.org/x/crypto":            {"internal/trust"},
+	"golang.org/x/crypto":            {"internal/trust", cli + "cmd/file"},
 	"golang.org/x/sync":              {"internal/api", "internal/catalog", "internal/instances"},
 	"golang.org/x/sys":               {"internal/firewall", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "test/bench", "test/ownnet", "test/powerloss"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},

@@ -60,23 +60,23 @@ func unsupportedTypeError(name string) error {
 	return fmt.Errorf("'%s' isn't a supported file type", name)
 }
 
-func pushCommand(a *cli.App) *cobra.Command {
+func pushCommand(t *tree) *cobra.Command {
 	var flags copyFlags
 	var to attrFlags
 	cmd := &cobra.Command{
-		Use: "push <source>... [<remote>:]<instance>/<path>", Short: "Copy files into an instance",
-		Long: "Copy files into a running or stopped instance.\n\n" +
+		Use: "push <source>... " + t.argument + "/<path>", Short: "Copy files into " + t.noun,
+		Long: "Copy files into " + t.noun + ", whether or not it is in use.\n\n" +
 			"The source - is stdin, and DIRECTORY/. is the contents of a directory. Copies keep the owner and\n" +
 			"mode of the source. With -r, --uid and --gid apply to the whole tree, and --mode to its top\n" +
 			"directory.",
-		Example: "  incus file push index.html web1/srv/www/\n  incus file push -r site web1/srv/\n  date | incus file push - web1/tmp/date",
+		Example: t.examples("push index.html @/srv/www/", "push -r site @/srv/", "push - @/tmp/hosts < hosts"),
 		Args:    cli.ArgsRange(2, -1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o, err := to.parse()
 			if err != nil {
 				return err
 			}
-			return withSessions(cmd.Context(), a, func(r *sftpSessions) error {
+			return withSessions(cmd.Context(), t, func(r *sftpSessions) error {
 				sources := args[:len(args)-1]
 				if err := flags.checkDirs(sources); err != nil {
 					return err
@@ -85,7 +85,7 @@ func pushCommand(a *cli.App) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				p := pusher{a, files, flags}
+				p := pusher{t.app, files, flags}
 				return p.pushAll(sources, remotePath, o)
 			})
 		},
@@ -219,18 +219,18 @@ func (p pusher) pushDir(source, target string, info os.FileInfo, o, requested at
 	return errors.Join(errs...)
 }
 
-func pullCommand(a *cli.App) *cobra.Command {
+func pullCommand(t *tree) *cobra.Command {
 	var flags copyFlags
 	cmd := &cobra.Command{
-		Use: "pull [<remote>:]<instance>/<path>... <target>", Short: "Copy files from an instance",
-		Long: "Copy files from a running or stopped instance.\n\n" +
+		Use: "pull " + t.argument + "/<path>... <target>", Short: "Copy files from " + t.noun,
+		Long: "Copy files from " + t.noun + ", whether or not it is in use.\n\n" +
 			"The target - is stdout, and DIRECTORY/. is the contents of a directory. Copies keep the mode of the\n" +
 			"source and are owned by the current user.",
-		Example: "  incus file pull web1/etc/hosts .\n  incus file pull -r web1/srv/www site\n  incus file pull web1/etc/hosts -",
+		Example: t.examples("pull @/etc/hosts .", "pull -r @/srv/www site", "pull @/etc/hosts -"),
 		Args:    cli.ArgsRange(2, -1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return withSessions(cmd.Context(), a, func(r *sftpSessions) error {
-				return pullAll(cmd.Context(), a, r, args[:len(args)-1], args[len(args)-1], flags)
+			return withSessions(cmd.Context(), t, func(r *sftpSessions) error {
+				return pullAll(cmd.Context(), t.app, r, args[:len(args)-1], args[len(args)-1], flags)
 			})
 		},
 	}

@@ -1,4 +1,4 @@
-// Package file implements "incus file".
+// Package file implements "incus file" and "incus storage volume file".
 package file
 
 import (
@@ -20,27 +20,15 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// NewCommand returns "incus file".
-func NewCommand(a *cli.App) *cobra.Command {
-	mount := &cobra.Command{
-		Use: "mount", Hidden: true, DisableFlagParsing: true,
-		RunE: func(*cobra.Command, []string) error {
-			return api.Errorf(api.NotImplemented, "This version cannot mount the files of an instance").WithHint("copy them: incus file pull -r INSTANCE/PATH .")
-		},
-	}
-	return cli.NewGroup("file", "Manage files in instances",
-		createCommand(a), deleteCommand(a), editCommand(a), pullCommand(a), pushCommand(a), mount)
-}
-
 // sftpSessions caches the SFTP sessions of one command.
 type sftpSessions struct {
-	app  *cli.App
-	open map[string]*sftp.Client // by the [remote:]instance argument
+	tree *tree
+	open map[string]*sftp.Client // by the part of the argument before the path
 }
 
 // withSessions calls do and then closes the sessions that it opened.
-func withSessions(ctx context.Context, a *cli.App, do func(*sftpSessions) error) error {
-	r := &sftpSessions{a, map[string]*sftp.Client{}}
+func withSessions(ctx context.Context, t *tree, do func(*sftpSessions) error) error {
+	r := &sftpSessions{t, map[string]*sftp.Client{}}
 	defer func() {
 		for _, files := range r.open {
 			files.Close()
@@ -52,18 +40,21 @@ func withSessions(ctx context.Context, a *cli.App, do func(*sftpSessions) error)
 	case err != nil && ctx.Err() != nil:
 		return ctx.Err()
 	case errors.Is(err, sftp.ErrSSHFxConnectionLost), errors.As(err, &netErr) && netErr.Op != "dial":
-		return api.Errorf(api.Unavailable, "The file transfer connection closed unexpectedly").
-			WithHint("the instance was stopped, started or deleted during the transfer, or its server was; see incus list")
+		return t.errClosed()
 	}
 	return err
 }
 
-// resolve parses "[remote:]instance/path" and returns an SFTP client and the path. The path has a trailing slash if the
+func (t *tree) errClosed() error {
+	return api.Errorf(api.Unavailable, "The file transfer connection closed unexpectedly").WithHint("%s", t.closedHint)
+}
+
+// resolve parses "[remote:]instance/path" or "volume/path", and returns an SFTP client and the path. The path has a trailing slash if the
 // argument can only name a directory.
 func (r *sftpSessions) resolve(ctx context.Context, arg string) (*sftp.Client, string, error) {
 	instance, rest, hasPath := strings.Cut(arg, "/")
 	if !hasPath || instance == "" {
-		return nil, "", api.Errorf(api.BadRequest, "Invalid path %s", arg).WithHint("name the instance and a path in it: web1/etc/hosts")
+		return nil, "", api.Errorf(api.BadRequest, "Invalid path %s", arg).WithHint("name %s and a path in it: %s/etc/hosts", r.tree.noun, r.tree.sample)
 	}
 	remotePath := path.Clean("/" + rest)
 	if (strings.HasSuffix(arg, "/") || meansContents(arg)) && remotePath != "/" {
@@ -72,11 +63,7 @@ func (r *sftpSessions) resolve(ctx context.Context, arg string) (*sftp.Client, s
 	if files := r.open[instance]; files != nil {
 		return files, remotePath, nil
 	}
-	c, name, err := r.app.ConnectInstance(instance)
-	if err != nil {
-		return nil, "", err
-	}
-	conn, err := c.Files(ctx, name)
+	conn, err := r.tree.open(ctx, instance)
 	if err != nil {
 		return nil, "", err
 	}
@@ -112,8 +99,8 @@ type attrFlags struct {
 }
 
 func (f *attrFlags) register(cmd *cobra.Command) {
-	cmd.Flags().IntVar(&f.uid, "uid", -1, "Set the owner to the user `ID` in the instance")
-	cmd.Flags().IntVar(&f.gid, "gid", -1, "Set the group to the group `ID` in the instance")
+	cmd.Flags().IntVar(&f.uid, "uid", -1, "Set the owner to the user `ID` that containers see")
+	cmd.Flags().IntVar(&f.gid, "gid", -1, "Set the group to the group `ID` that containers see")
 	cmd.Flags().StringVar(&f.mode, "mode", "", "Set the permissions to `MODE`, such as 0644")
 }
 
@@ -226,13 +213,14 @@ func replaceSymlink(files *sftp.Client, target, remotePath string) error {
 	return files.Symlink(target, remotePath)
 }
 
-func createCommand(a *cli.App) *cobra.Command {
+func createCommand(t *tree) *cobra.Command {
 	var flags attrFlags
 	var kind string
 	var parents, force bool
 	cmd := &cobra.Command{
-		Use: "create [<remote>:]<instance>/<path> [<link target>]", Short: "Create an empty file, a directory or a symbolic link in an instance",
-		Example: "  incus file create web1/srv/empty\n  incus file create -p web1/srv/www/\n  incus file create --type symlink web1/srv/current /srv/v2",
+		Use: "create " + t.argument + "/<path> [<link target>]", Short: "Create an empty file, a directory or a symbolic link in " + t.noun,
+		Long: "Create an empty file, a directory or a symbolic link in " + t.noun + ".\n\nA path with a trailing slash is a directory.",
+		Example: t.examples("create @/srv/empty", "create -p @/srv/www/", "create --type symlink @/srv/current /srv/v2"),
 		Args:    cli.ArgsRange(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if strings.HasSuffix(args[0], "/") {
@@ -250,7 +238,7 @@ func createCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return withSessions(cmd.Context(), a, func(r *sftpSessions) error {
+			return withSessions(cmd.Context(), t, func(r *sftpSessions) error {
 				files, remotePath, err := r.resolve(cmd.Context(), args[0])
 				if err != nil {
 					return err
@@ -287,14 +275,14 @@ func createCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func deleteCommand(a *cli.App) *cobra.Command {
+func deleteCommand(t *tree) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
-		Use: "delete [<remote>:]<instance>/<path>...", Aliases: []string{"rm"}, Short: "Delete files in instances",
-		Example: "  incus file delete web1/srv/old.txt\n  incus file delete -f web1/srv/www",
+		Use: "delete " + t.argument + "/<path>...", Aliases: []string{"rm"}, Short: "Delete files in " + t.noun,
+		Example: t.examples("delete @/srv/old.txt", "delete -f @/srv/www"),
 		Args:    cli.ArgsRange(1, -1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return withSessions(cmd.Context(), a, func(r *sftpSessions) error {
+			return withSessions(cmd.Context(), t, func(r *sftpSessions) error {
 				var errs []error
 				for _, arg := range args {
 					files, remotePath, err := r.resolve(cmd.Context(), arg)
@@ -315,15 +303,15 @@ func deleteCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func editCommand(a *cli.App) *cobra.Command {
+func editCommand(t *tree) *cobra.Command {
 	return &cobra.Command{
-		Use: "edit [<remote>:]<instance>/<path>", Short: "Edit a file in an instance",
-		Long: "Edit a file in an instance.\n\n" +
+		Use: "edit " + t.argument + "/<path>", Short: "Edit a file in " + t.noun,
+		Long: "Edit a file in " + t.noun + ".\n\n" +
 			"The file keeps its owner and mode. If stdin is not a terminal, the new content is read from it.",
-		Example: "  incus file edit web1/etc/hosts\n  incus file edit web1/etc/hosts < hosts",
+		Example: t.examples("edit @/etc/hosts", "edit @/etc/hosts < hosts"),
 		Args:    cli.ArgsRange(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return withSessions(cmd.Context(), a, func(r *sftpSessions) error {
+			return withSessions(cmd.Context(), t, func(r *sftpSessions) error {
 				files, remotePath, err := r.resolve(cmd.Context(), args[0])
 				if err != nil {
 					return err
@@ -335,8 +323,8 @@ func editCommand(a *cli.App) *cobra.Command {
 				if !info.Mode().IsRegular() {
 					return fmt.Errorf("'%s' isn't a supported file type", remotePath)
 				}
-				if !a.StdinIsTerminal {
-					return writeFile(files, remotePath, a.Stdin, keepAttrs)
+				if !t.app.StdinIsTerminal {
+					return writeFile(files, remotePath, t.app.Stdin, keepAttrs)
 				}
 				file, err := files.Open(remotePath)
 				if err != nil {
@@ -347,7 +335,7 @@ func editCommand(a *cli.App) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				changed, err := a.RunEditor(cmd.Context(), text)
+				changed, err := t.app.RunEditor(cmd.Context(), text)
 				if err != nil || string(changed) == string(text) {
 					return err
 				}

@@ -210,11 +210,11 @@ func TestInvalidCopiesAreRejected(t *testing.T) {
 		{"pull " + c1 + "/a " + localDir + "/a/", localDir + "/a/ is not a directory"},
 		{"pull " + c1 + "/pipe " + localDir, "'" + remoteDir + "/pipe' isn't a supported file type"},
 		{"push -r -L " + localDir + "/loop " + c1, localDir + "/loop/back is a symbolic link loop"},
-		{"pull c1 .", "Invalid path c1\nHint: name the instance and a path in it: web1/etc/hosts"},
+		{"pull c1 .", "Invalid path c1\nHint: name an instance and a path in it: web1/etc/hosts"},
 		{"push --mode 9 a " + c1, "Invalid mode \"9\"\nHint: a mode has octal digits, such as 0644"},
 		{"create -t pipe " + c1 + "/x", "Invalid type \"pipe\"\nHint: use file, symlink or directory"},
 		{"create " + c1 + "/x /y", `Symlink target path can only be used for type "symlink"`},
-		{"mount " + c1 + " x", "This version cannot mount the files of an instance\nHint: copy them: incus file pull -r INSTANCE/PATH ."},
+		{"mount c1/srv", "A path cannot be used in SSH SFTP listener mode\nHint: omit it, or name a directory to mount it on"},
 	} {
 		s.MustFail(t, "Error: "+c.want+"\n", "", strings.Fields("file "+c.args)...)
 	}

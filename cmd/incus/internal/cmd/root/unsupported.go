@@ -25,10 +25,7 @@ var unsupportedCommands = []struct{ parent, names, reason, hint string }{
 	{"network", "zone", "there are no DNS zones", "a bridge resolves the names of its own instances: see dns.domain and dns.mode in docs/networks.md"},
 
 	{"storage", "bucket", "there is no object storage", "run an object storage server in an instance, on a storage volume"},
-	{"storage volume", "copy cp", "volumes cannot be copied yet", "create another volume, attach both to an instance, and copy the files"},
-	{"storage volume", "snapshot", "volumes have no snapshots yet", "attach the volume to an instance, and copy its files: incus storage volume attach"},
 	{"storage volume", "export import", "volumes have no backups yet", "attach the volume to an instance, and copy its files: incus file pull -r, incus file push -r"},
-	{"storage volume", "file", "files are accessible only through instances", "attach the volume to an instance: incus storage volume attach; then: incus file"},
 	{"storage volume", "bitmap nbd", "it applies only to virtual machines", "attach the volume to an instance: incus storage volume attach"},
 }
 

@@ -12,8 +12,8 @@ func TestUnsupportedCommandsSuggestAlternatives(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.MustFail(t, "Error: This version does not have the command \"incus admin os\" of Incus: it applies only to IncusOS\n"+
 		"Hint: use the tools of the host's operating system\n", "", "admin", "os", "show", "--target", "a")
-	s.MustFail(t, "Error: This version does not have the command \"incus storage volume cp\" of Incus: volumes cannot be copied yet\n"+
-		"Hint: create another volume, attach both to an instance, and copy the files\n", "", "storage", "volume", "cp", "--mode", "push", "a/b", "a/c")
+	s.MustFail(t, "Error: This version does not have the command \"incus storage volume nbd\" of Incus: it applies only to virtual machines\n"+
+		"Hint: attach the volume to an instance: incus storage volume attach\n", "", "storage", "volume", "nbd", "--address", "x", "a", "b")
 	s.WantRequests(t)
 }
 

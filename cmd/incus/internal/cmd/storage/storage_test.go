@@ -85,7 +85,7 @@ func TestVolumeMoveRenames(t *testing.T) {
 	s := withVolume(t)
 	for _, args := range []string{"local/backups fast/backups", "local/backups local/backups --target-project shop", "local/a local/a --destination-target node2"} {
 		s.MustFail(t, "Error: This version does not move volumes to other pools, members or projects\n"+
-			"Hint: create a volume at the destination, attach both to an instance, and copy the files\n", "", strings.Fields("storage volume move "+args)...)
+			"Hint: copy it with incus storage volume copy, and delete the original\n", "", strings.Fields("storage volume move "+args)...)
 	}
 	s.MustFail(t, "Error: Invalid volume \"backups\"\nHint: name the pool, too: POOL/VOLUME\n", "", "storage", "volume", "move", "backups", "local/old")
 	s.WantRequests(t)
@@ -298,7 +298,9 @@ func TestFailedCreateNamesTheMembersAndAHint(t *testing.T) {
 }
 
 func withVolume(t *testing.T) *clitest.Shell {
-	return clitest.WithResource(t, clitest.VolumePath, clitest.BackupsVolume())
+	s := clitest.WithResource(t, clitest.VolumePath, clitest.BackupsVolume())
+	s.Reply("GET "+clitest.VolumePath+"/snapshots", []api.StorageVolumeSnapshot{})
+	return s
 }
 
 func TestStorageVolumeIsCreatedChangedAndDeleted(t *testing.T) {
@@ -319,7 +321,7 @@ func TestStorageVolumeIsCreatedChangedAndDeleted(t *testing.T) {
 			Request: "POST " + clitest.VolumePath, Body: `{"name":"old"}`},
 		{Args: "storage volume delete local backups", Stdout: "Storage volume backups deleted\n", Request: "DELETE " + clitest.VolumePath},
 		{Args: "storage volume info local backups", Stdout: "Name: backups\nDescription: nightly\nType: custom\nContent type: filesystem\nPool: local\n" +
-			"Project: default\nLocation: node2\nSize: 10GiB\nCreated: 2026/11/22 08:57 UTC\nUsed by:\n  - /1.0/profiles/default\n", Request: "GET " + clitest.VolumePath + "/state?target=node2"},
+			"Project: default\nLocation: node2\nSize: 10GiB\nCreated: 2026/11/22 08:57 UTC\nUsed by:\n  - /1.0/profiles/default\n", Request: "GET " + clitest.VolumePath + "/snapshots?recursion=1"},
 		{Args: "storage volume list local -f csv", Stdout: "custom,backups,nightly,filesystem,1,node2\n", Request: "GET " + all + "?recursion=1"},
 		{Args: "storage volume list local -f csv --target node2", Stdout: "custom,backups,nightly,filesystem,1,node2\n", Request: "GET " + all + "?recursion=1&target=node2"},
 		{Args: "storage volume list local -f csv --all-projects", Stdout: "default,custom,backups,nightly,filesystem,1,node2\n",

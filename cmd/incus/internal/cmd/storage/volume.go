@@ -11,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/cmd/file"
 	"incusd/cmd/incus/internal/device"
 	"incusd/cmd/incus/internal/listing"
 	"incusd/cmd/incus/internal/resource"
@@ -60,10 +61,10 @@ func volumeCommand(a *cli.App) *cobra.Command {
 	return cli.NewGroup("volume", "Manage custom storage volumes",
 		volumeAttachCommand(a, profiles), volumeDetachCommand(a, profiles), volumeAttachCommand(a, instances), volumeDetachCommand(a, instances),
 		volumeCreateCommand(a), volumeListCommand(a), withPoolArg(a, volumeInfoCommand),
-		withPoolArg(a, (*volumeResource).ShowCommand), withPoolArg(a, (*volumeResource).GetCommand),
+		withSnapshotArg(a, withPoolArg(a, (*volumeResource).ShowCommand), volumeRef.showSnapshot), withPoolArg(a, (*volumeResource).GetCommand),
 		withPoolArg(a, (*volumeResource).SetCommand), withPoolArg(a, (*volumeResource).UnsetCommand),
-		withPoolArg(a, (*volumeResource).EditCommand), withPoolArg(a, volumeDeleteCommand),
-		withPoolArg(a, volumeRenameCommand), volumeMoveCommand(a))
+		withSnapshotArg(a, withPoolArg(a, (*volumeResource).EditCommand), volumeRef.editSnapshot), withPoolArg(a, volumeDeleteCommand),
+		withPoolArg(a, volumeRenameCommand), volumeMoveCommand(a), volumeCopyCommand(a), volumeSnapshotCommand(a), file.NewVolumeCommand(a))
 }
 
 // withPoolArg adapts a generic resource command to take the pool before the volume name.

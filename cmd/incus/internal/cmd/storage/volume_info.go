@@ -3,12 +3,14 @@ package storage
 import (
 	"context"
 	"fmt"
+	"path"
 
 	"github.com/spf13/cobra"
 
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/table"
 )
 
 // usageByVolume holds the formatted usage of volumes, by volumeKey. It is fetched only if the column is shown.
@@ -47,10 +49,28 @@ func volumeInfoCommand(n *volumeResource) *cobra.Command {
 				return err
 			}
 			printVolume(n.App, volume, volumeUsage(ctx, c, *volume))
-			return nil
+			return printSnapshots(ctx, n.App, c, *volume)
 		})
 	cmd.Example = n.TargetExamples("info", "")
 	return cmd
+}
+
+// printSnapshots prints the table of a volume's snapshots, if it has any.
+func printSnapshots(ctx context.Context, a *cli.App, c *client.Client, v api.StorageVolume) error {
+	if v.Pool == "" { // an Incus server
+		return nil
+	}
+	all, err := c.StorageVolumeSnapshots(ctx, v.Pool, v.Name)
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	var rows [][]string
+	for _, snap := range all {
+		rows = append(rows, []string{path.Base(snap.Name), snap.Description, formatExpiry(a, snap.ExpiresAt)})
+	}
+	format, _ := table.Parse(table.Table)
+	fmt.Fprintln(a.Stdout, "\nSnapshots:")
+	return table.Write(a.Stdout, format, []string{"Name", "Description", "Expires at"}, rows, nil)
 }
 
 // volumeUsage returns the usage of a volume, or zero if unknown. Incus servers do not report the volume's pool.

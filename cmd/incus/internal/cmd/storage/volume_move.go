@@ -32,7 +32,7 @@ func volumeMoveCommand(a *cli.App) *cobra.Command {
 			}
 			if from != to || member != "" || project != "" {
 				return api.Errorf(api.NotImplemented, "This version does not move volumes to other pools, members or projects").
-					WithHint("create a volume at the destination, attach both to an instance, and copy the files")
+					WithHint("copy it with incus storage volume copy, and delete the original")
 			}
 			return rename.RunE(cmd, []string{from, volume, name})
 		},

@@ -1,0 +1,261 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/url"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/table"
+)
+
+// volumeSnapshotCommand returns "incus storage volume snapshot".
+func volumeSnapshotCommand(a *cli.App) *cobra.Command {
+	return cli.NewGroup("snapshot", "Manage snapshots of custom storage volumes",
+		snapshotCreateCommand(a), snapshotListCommand(a), snapshotShowCommand(a), snapshotEditCommand(a),
+		snapshotRenameCommand(a), snapshotRestoreCommand(a), snapshotDeleteCommand(a))
+}
+
+// A volumeRef is a custom volume, with a client for its member.
+type volumeRef struct {
+	*client.Client
+	pool, name string
+}
+
+// snapshotCommand returns a command that takes a pool, a volume and between minArgs and maxArgs further arguments.
+func snapshotCommand(a *cli.App, verb, rest, short, example string, minArgs, maxArgs int, run func(context.Context, volumeRef, []string) error) *cobra.Command {
+	var target string
+	snapshotNames := func(ctx context.Context, c *client.Client, args []string) ([]string, error) {
+		if minArgs == 0 {
+			return nil, nil
+		}
+		return c.Names(ctx, "storage-pools", args[0], "volumes", api.VolumeCustom, volumeName(args[1]), "snapshots")
+	}
+	cmd := &cobra.Command{
+		Use: verb + " [<remote>:]<pool> <volume>" + rest, Short: short, Example: "  incus storage volume snapshot " + verb + " local data" + example,
+		Args: cli.ArgsRange(2+minArgs, 2+maxArgs), ValidArgsFunction: a.CompleteArgs(poolNames, volumeNames, snapshotNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, pool, err := a.Connect(args[0])
+			if err == nil {
+				c, err = cli.WithTarget(cmd.Context(), c, target)
+			}
+			if err != nil {
+				return err
+			}
+			return run(cmd.Context(), volumeRef{c, pool, volumeName(args[1])}, args[2:])
+		},
+	}
+	a.AddTargetFlag(cmd, &target)
+	return cmd
+}
+
+func (v volumeRef) deleteSnapshot(ctx context.Context, a *cli.App, name string) error {
+	op, err := v.DeleteStorageVolumeSnapshot(ctx, v.pool, v.name, name)
+	if err == nil {
+		_, err = a.Wait(ctx, v.Client, op, "")
+	}
+	return err
+}
+
+// snapshotFlags are the flags of "incus storage volume snapshot create".
+type snapshotFlags struct {
+	expiry      cli.ExpiryFlags
+	description string
+	reuse       bool
+}
+
+func snapshotCreateCommand(a *cli.App) *cobra.Command {
+	var f snapshotFlags
+	cmd := snapshotCommand(a, "create", " [<snapshot>]", "Create a snapshot of a custom volume", " before-upgrade --expiry 1w", 0, 1,
+		func(ctx context.Context, v volumeRef, args []string) error {
+			return f.create(ctx, a, v, append(args, "")[0])
+		})
+	cmd.Aliases = []string{"add"}
+	cmd.Long = cmd.Short + ".\n\nWithout a name, the volume's snapshots.pattern provides one. If stdin is not a terminal, expires_at\n" +
+		"and description are read from it as YAML."
+	cmd.Flags().BoolVar(&f.reuse, "reuse", false, "Replace a snapshot of that name")
+	cmd.Flags().StringVar(&f.description, "description", "", "Set the description to `TEXT` instead of the volume's")
+	f.expiry.Register(cmd)
+	return cmd
+}
+
+func (f snapshotFlags) create(ctx context.Context, a *cli.App, v volumeRef, name string) error {
+	put, err := cli.ReadObject[api.StorageVolumeSnapshotPut](a)
+	if err != nil {
+		return err
+	}
+	expiresAt, err := f.expiry.ExpiresAt()
+	if err != nil {
+		return err
+	}
+	if f.reuse && name != "" {
+		if err := v.deleteSnapshot(ctx, a, name); err != nil && !errors.Is(err, api.NotFound) {
+			return err
+		}
+	}
+	op, err := v.CreateStorageVolumeSnapshot(ctx, v.pool, v.name, api.StorageVolumeSnapshotsPost{Name: name, ExpiresAt: cmp.Or(expiresAt, put.ExpiresAt)})
+	if err == nil {
+		op, err = a.Wait(ctx, v.Client, op, "")
+	}
+	if err != nil {
+		return err
+	}
+	if name == "" {
+		name = createdName(op)
+		a.Infof("Volume snapshot name is: %s", name)
+	}
+	if description := cmp.Or(f.description, put.Description); description != "" {
+		snap, etag, err := v.StorageVolumeSnapshot(ctx, v.pool, v.name, name)
+		if err != nil {
+			return err
+		}
+		snap.Description = description
+		return v.UpdateStorageVolumeSnapshot(ctx, v.pool, v.name, name, snap.StorageVolumeSnapshotPut, etag)
+	}
+	return nil
+}
+
+// createdName returns the name of the snapshot that an operation has created. Incus has it only in the resources.
+func createdName(op *api.Operation) string {
+	if name, ok := op.Metadata["name"].(string); ok {
+		return name
+	}
+	for _, resource := range op.Resources["storage_volume_snapshots"] {
+		if u, err := url.Parse(resource); err == nil {
+			return path.Base(u.Path)
+		}
+	}
+	return ""
+}
+
+func formatExpiry(a *cli.App, t *time.Time) string {
+	if t == nil || t.IsZero() {
+		return ""
+	}
+	return a.FormatTime(*t)
+}
+
+func snapshotListCommand(a *cli.App) *cobra.Command {
+	var flags listing.Flags
+	columns := []listing.Column[api.StorageVolumeSnapshot]{
+		{Key: 'n', Title: "NAME", Cell: func(s api.StorageVolumeSnapshot) string { return path.Base(s.Name) }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(s api.StorageVolumeSnapshot) string { return s.Description }},
+		{Key: 'T', Title: "TAKEN AT", Cell: func(s api.StorageVolumeSnapshot) string { return a.FormatTime(s.CreatedAt) }},
+		{Key: 'E', Title: "EXPIRES AT", Cell: func(s api.StorageVolumeSnapshot) string { return formatExpiry(a, s.ExpiresAt) }},
+	}
+	cmd := snapshotCommand(a, "list", "", "List the snapshots of a custom volume", "", 0, 0, func(ctx context.Context, v volumeRef, _ []string) error {
+		list, err := listing.New(flags, columns)
+		if err != nil {
+			return err
+		}
+		all, err := v.StorageVolumeSnapshots(ctx, v.pool, v.name)
+		if err != nil {
+			return err
+		}
+		return list.Print(a, all)
+	})
+	cmd.Aliases, cmd.Long = []string{"ls"}, cmd.Short+".\n\n"+listing.ColumnHelp(columns)
+	flags.Register(cmd, "nTE")
+	return cmd
+}
+
+func snapshotShowCommand(a *cli.App) *cobra.Command {
+	return snapshotCommand(a, "show", " <snapshot>", "Show a snapshot of a custom volume as YAML", " snap0", 1, 1,
+		func(ctx context.Context, v volumeRef, args []string) error { return v.showSnapshot(ctx, a, args[0]) })
+}
+
+func (v volumeRef) showSnapshot(ctx context.Context, a *cli.App, name string) error {
+	snap, _, err := v.StorageVolumeSnapshot(ctx, v.pool, v.name, name)
+	if err != nil {
+		return err
+	}
+	return table.WriteYAML(a.Stdout, snap)
+}
+
+func snapshotEditCommand(a *cli.App) *cobra.Command {
+	cmd := snapshotCommand(a, "edit", " <snapshot>", "Edit the description and expiry of a volume snapshot as YAML", " snap0", 1, 1,
+		func(ctx context.Context, v volumeRef, args []string) error { return v.editSnapshot(ctx, a, args[0]) })
+	cmd.Long = cmd.Short + ".\n\nIf stdin is not a terminal, the YAML is read from it."
+	return cmd
+}
+
+func (v volumeRef) editSnapshot(ctx context.Context, a *cli.App, name string) error {
+	snap, etag, err := v.StorageVolumeSnapshot(ctx, v.pool, v.name, name)
+	if err != nil {
+		return err
+	}
+	if !a.StdinIsTerminal { // accept the output of "show", which is not based on the version just read
+		return cli.EditObject(ctx, a, *snap, "", func(changed api.StorageVolumeSnapshot) error {
+			return v.UpdateStorageVolumeSnapshot(ctx, v.pool, v.name, name, changed.StorageVolumeSnapshotPut, "")
+		})
+	}
+	const help = "### Editable fields of the snapshot in YAML. Without expires_at, it never expires.\n### Lines that begin with # are ignored.\n"
+	return cli.EditObject(ctx, a, snap.StorageVolumeSnapshotPut, help, func(put api.StorageVolumeSnapshotPut) error {
+		return v.UpdateStorageVolumeSnapshot(ctx, v.pool, v.name, name, put, etag)
+	})
+}
+
+func snapshotRenameCommand(a *cli.App) *cobra.Command {
+	return snapshotCommand(a, "rename", " <snapshot> <new-name>", "Rename a snapshot of a custom volume", " snap0 before-upgrade", 2, 2,
+		func(ctx context.Context, v volumeRef, args []string) error {
+			op, err := v.RenameStorageVolumeSnapshot(ctx, v.pool, v.name, args[0], args[1])
+			if err == nil {
+				_, err = a.Wait(ctx, v.Client, op, "")
+			}
+			if err == nil {
+				a.Infof("Renamed storage volume snapshot from %q to %q", args[0], args[1])
+			}
+			return err
+		})
+}
+
+func snapshotRestoreCommand(a *cli.App) *cobra.Command {
+	cmd := snapshotCommand(a, "restore", " <snapshot>", "Restore a custom volume from a snapshot", " snap0", 1, 1,
+		func(ctx context.Context, v volumeRef, args []string) error {
+			return v.RestoreStorageVolume(ctx, v.pool, v.name, args[0])
+		})
+	cmd.Long = cmd.Short + ".\n\nThe current content is lost. The configuration and all snapshots are kept. No running instance may\nuse the volume."
+	return cmd
+}
+
+func snapshotDeleteCommand(a *cli.App) *cobra.Command {
+	cmd := snapshotCommand(a, "delete", " <snapshot>", "Delete a snapshot of a custom volume", " snap0", 1, 1,
+		func(ctx context.Context, v volumeRef, args []string) error {
+			err := v.deleteSnapshot(ctx, a, args[0])
+			if err == nil {
+				a.Infof("Storage volume snapshot %s deleted from %s", args[0], v.name)
+			}
+			return err
+		})
+	cmd.Aliases = []string{"rm", "remove"}
+	return cmd
+}
+
+// withSnapshotArg makes a volume command call run instead if its volume argument is VOLUME/SNAPSHOT.
+func withSnapshotArg(a *cli.App, cmd *cobra.Command, run func(volumeRef, context.Context, *cli.App, string) error) *cobra.Command {
+	forVolume := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		volume, snapshot, found := strings.Cut(volumeName(args[1]), "/")
+		if !found {
+			return forVolume(cmd, args)
+		}
+		c, pool, err := a.Connect(args[0])
+		if err == nil {
+			c, err = cli.WithTarget(cmd.Context(), c, cmd.Flag("target").Value.String())
+		}
+		if err != nil {
+			return err
+		}
+		return run(volumeRef{c, pool, volume}, cmd.Context(), a, snapshot)
+	}
+	return cmd
+}
