@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -54,6 +55,8 @@ const (
 	maintenancePoll = 200 * time.Millisecond
 	// returnTime is how long a restoration waits until the instances of the member run again. They start also without it.
 	returnTime = 2 * time.Minute
+	// awaitedBootDelay is the longest boot delay that a restoration waits for: tenants can set any.
+	awaitedBootDelay = 20 * time.Second
 )
 
 // maintenance is work that an evacuation or restoration does. It calls progress with what becomes of instances, and
@@ -88,11 +91,16 @@ func (s *Server) restore(ctx context.Context, id string, progress func(string), 
 	if err := s.cfg.Members.Restore(ctx, id, by); err != nil {
 		return nil, err
 	}
+	view := s.cfg.Store.Local()
+	delayed := instances.DelayedBeyond(view.View, id, awaitedBootDelay)
 	left := s.awaitInstances(ctx, id, "Starting", returnTime, progress, func(i *state.Instance, now api.StatusCode) bool {
-		return !i.Running || i.Failure != "" || now != api.Stopped
+		return !i.Running || i.Failure != "" || now != api.Stopped || delayed[i.ID]
 	})
 	if left != "" {
 		remains = append(remains, "Not started yet: "+left)
+	}
+	if later := slices.DeleteFunc(view.InstancesOn(id), func(i *state.Instance) bool { return !delayed[i.ID] }); len(later) > 0 {
+		remains = append(remains, "Starting after a boot.autostart.delay: "+instances.Summarize(later))
 	}
 	return remains, nil
 }

@@ -47,3 +47,30 @@ func TestInstanceOfADroppedMemberNamesTheRejoin(t *testing.T) {
 		}
 	})
 }
+
+func TestRestoringAnEvacuatedMemberDoesNotWaitForALongBootDelay(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := withContainers(t, 2, unprepared)
+		s := c.Servers()[1]
+		for name, config := range map[string]api.ConfigMap{
+			"slow": {"boot.autostart.priority": "100", "boot.autostart.delay": "86400"},
+			"next": {"boot.autostart.priority": "50"},
+		} {
+			post := emptyInstance(name)
+			post.Config = config
+			if err := s.Run(c.Context(), "POST", "/1.0/instances?target=m2", post); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, action := range []string{"evacuate", "restore"} {
+			began := time.Now()
+			err := s.Run(c.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: action})
+			if err != nil || time.Since(began) > 20*time.Second {
+				t.Fatalf("%s after %s: %v", action, time.Since(began), err)
+			}
+		}
+		if err := runs(s, "slow"); err != nil {
+			t.Error(err)
+		}
+	})
+}

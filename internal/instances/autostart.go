@@ -67,26 +67,16 @@ func (s *Service) awaitAutostart(ctx context.Context, delays bootDelays) {
 // autostartAll starts the instances without priority and delay in parallel, and then the others in order. It skips those
 // whose project is waiting for a delay.
 func (s *Service) autostartAll(ctx context.Context, view *state.View, delays bootDelays) {
-	var ordered []bootEntry
+	parallel, ordered := bootOrder(view, s.cfg.Store.ID())
 	var group errgroup.Group
 	group.SetLimit(parallelism)
-	for _, i := range view.InstancesOn(s.cfg.Store.ID()) {
-		if d := desiredState(view, i, i.MemberID); !d.running && !d.alwaysStart {
-			continue
-		}
-		if entry := bootEntryOf(view, i); entry.priority != 0 || entry.delay != 0 {
-			ordered = append(ordered, entry)
-			continue
-		}
+	for _, entry := range parallel {
 		group.Go(func() error {
-			s.autostart(ctx, i.ID)
+			s.autostart(ctx, entry.id)
 			return nil
 		})
 	}
 	_ = group.Wait() // no goroutine fails
-	slices.SortFunc(ordered, func(a, b bootEntry) int {
-		return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.name, b.name))
-	})
 	for _, entry := range ordered {
 		// Only awaitAutostart ends a delay: it must not end between two instances that have waited for it.
 		if d, waiting := delays[entry.project]; waiting && d.id != entry.id {
@@ -120,6 +110,38 @@ type bootEntry struct {
 	id, project, name string
 	priority          int
 	delay             time.Duration // before the project's next instance starts
+}
+
+// bootOrder returns the instances of a member that should run: those without priority and delay, and the others in order.
+func bootOrder(view *state.View, member string) (parallel, ordered []bootEntry) {
+	for _, i := range view.InstancesOn(member) {
+		if d := desiredState(view, i, member); !d.running && !d.alwaysStart {
+			continue
+		}
+		if entry := bootEntryOf(view, i); entry.priority != 0 || entry.delay != 0 {
+			ordered = append(ordered, entry)
+		} else {
+			parallel = append(parallel, entry)
+		}
+	}
+	slices.SortFunc(ordered, func(a, b bootEntry) int {
+		return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.name, b.name))
+	})
+	return parallel, ordered
+}
+
+// DelayedBeyond returns the IDs of a member's instances whose autostart follows boot delays of more than limit in total.
+func DelayedBeyond(view *state.View, member string, limit time.Duration) map[string]bool {
+	_, ordered := bootOrder(view, member)
+	delayed, total := map[string]bool{}, map[string]time.Duration{}
+	for _, entry := range ordered {
+		if total[entry.project] > limit {
+			delayed[entry.id] = true
+		} else {
+			total[entry.project] += entry.delay
+		}
+	}
+	return delayed
 }
 
 func bootEntryOf(view *state.View, i *state.Instance) bootEntry {
