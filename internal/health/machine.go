@@ -128,11 +128,16 @@ func (d *diagnosis) disks() {
 	}
 }
 
-// StorageFindings returns the findings about the members' disks and the unknown data on them. The result is never nil.
+// StorageFindings returns the findings about a standalone server's disk and the unknown data on it. The result is never nil.
 func StorageFindings(e Evidence) []api.Finding {
 	d := newDiagnosis(e)
 	d.disks()
 	d.unknownData()
+	for i, f := range d.findings {
+		if f.Code == string(UnknownData) { // a member that has lost its database starts as a standalone server
+			d.findings[i].NextStep += ". If it was a cluster member, instead " + returnStep("NAME")
+		}
+	}
 	return append([]api.Finding{}, d.findings...)
 }
 

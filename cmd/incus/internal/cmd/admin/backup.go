@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -187,7 +188,14 @@ func runRestore(ctx context.Context, a *cli.App, path, name, address string, yes
 	if err != nil {
 		return err
 	}
-	a.Infof("Restored %q from the backup of %s.", done.ServerName, a.FormatTime(done.CreatedAt))
+	restored := strconv.Quote(done.ServerName)
+	if done.Address == "" {
+		restored = "a standalone server"
+		if name != "" || address != "" {
+			a.Warnf("--name and --address have no effect, because the backup is of a standalone server")
+		}
+	}
+	a.Infof("Restored %s from the backup of %s.", restored, a.FormatTime(done.CreatedAt))
 	if len(done.Forgotten) > 0 {
 		a.Infof("Dropped members: %s. Let each return with its instances and volumes: incus cluster replace NAME", strings.Join(done.Forgotten, ", "))
 	}
