@@ -112,7 +112,7 @@ func samples() []sample {
 		{KindCertificateRemove, 1, CertificateRemove{Fingerprint: "fp3"}},
 		{KindEntityDefine, 1, EntityDefine{ID: "e1", Kind: EntityNetwork, Project: "web", Name: "br0", Type: "bridge", MemberID: "id1", Config: options}},
 		{KindEntityCreate, 1, EntityCreate{ID: "e1", Kind: EntityVolume, Project: "web", Pool: "local", Name: "v1", Type: "filesystem", Description: "text",
-			Config: options, MemberID: "id1", MemberConfig: options, SharedParent: true}},
+			Config: options, MemberID: "id1", MemberConfig: options, SharedParent: true, Filling: true, CreatedAt: day}},
 		{KindEntityUpdate, 1, EntityUpdate{ID: "e1", Expect: "hash", Description: "text", Config: options, Members: map[string]map[string]string{"id1": options},
 			Hidden: map[string][]string{"id1": {Description, "user.c"}}, SharedParent: true}},
 		{KindEntityRename, 1, EntityRename{ID: "e1", Name: "br1"}},
@@ -164,7 +164,7 @@ func samples() []sample {
 		{KindInstanceRename, 1, InstanceRename{ID: "i1", Generation: 2, Name: "c2"}},
 		{KindInstancePower, 1, InstancePower{ID: "i1", Generation: 2, Running: true, Stay: true, Event: "started", Failure: "reason", Config: options, Supersede: true}},
 		{KindInstanceDelete, 1, InstanceDelete{ID: "i1", Generation: 2, Failure: "reason"}},
-		{KindInstanceSettle, 1, InstanceSettle{ID: "i1", Generation: 2, Gone: true, Image: "fp", Config: options}},
+		{KindInstanceSettle, 1, InstanceSettle{ID: "i1", Generation: 2, Gone: true, Image: "fp", Config: options, Start: true}},
 		{KindInstanceRebuild, 1, InstanceRebuild{ID: "i1", Generation: 2, Spare: "r2", Switch: true, Abort: true, Image: "fp", Config: options}},
 		{KindInstanceRestore, 1, InstanceRestore{ID: "i1", Generation: 2, Spare: "r2", Snapshot: "snap0", Image: "fp", Switch: true, Update: InstanceUpdate{
 			ID: "i1", Generation: 2, Expect: "hash", Description: "d", Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"}, Config: options,
@@ -198,9 +198,9 @@ func samples() []sample {
 // additions names the newest golden file of each kind that got a field without a new version. The earlier files stay.
 var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate: "-former",
 	KindTokenIssue: "-returns", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-kept",
-	KindMemberMaintenance: "-mode", KindEntityCreate: "-shared", KindEntityUpdate: "-unshown", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
+	KindMemberMaintenance: "-mode", KindEntityCreate: "-filling", KindEntityUpdate: "-unshown", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
-	KindInstanceSettle: "-generation", KindInstanceRebuild: "-generation"}
+	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation"}
 
 func sampleCommand(t testing.TB, s sample) Command {
 	t.Helper()
