@@ -193,8 +193,11 @@ func (c *copySource) transfer(ctx context.Context, snap *state.Snapshot, pool st
 	if err != nil {
 		return err
 	}
-	if consistent && root.pool.Name == pool.Name {
+	switch samePool := root.pool.Name == pool.Name; {
+	case samePool && snap != nil:
 		return c.cfg.Volumes.CloneVolume(ctx, pool, root.volume, target)
+	case samePool && consistent:
+		return c.cloneRoot(ctx, c.row.ID, root, target)
 	}
 	return migration.Pipe(ctx, func(ctx context.Context, stream io.Writer) error {
 		return c.cfg.Volumes.SendVolume(ctx, root.pool, root.volume, stream, c.close)

@@ -21,12 +21,22 @@ func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser,
 	if err != nil {
 		return nil, err
 	}
-	switch status, err := f.status(i.ID); {
+	before, err := f.cfg.Runtime.State(i.ID)
+	switch {
 	case err != nil:
 		return nil, err
-	case status == api.Frozen:
+	case before.Status == api.Frozen:
 		return nil, api.Errorf(api.BadRequest, "Instance is frozen").WithHint("incus resume %s", commandTarget(i))
 	}
+	leave, err := f.sessions.enter(ctx, i.ID, asSession)
+	if err != nil {
+		return nil, err
+	}
 	config, _ := view.Expand(i)
-	return f.cfg.Runtime.Files(ctx, spec.Base(config, i, rootDir))
+	session, err := f.cfg.Runtime.Files(ctx, spec.Base(config, i, rootDir))
+	if after, _ := f.cfg.Runtime.State(i.ID); err != nil || before.PID != 0 && after.PID == before.PID { // it runs inside the container
+		leave()
+		return session, err
+	}
+	return countedSession{session, leave}, nil
 }

@@ -30,10 +30,11 @@ type host struct {
 	// shuttingDown stops all starts and all reconciliation.
 	shuttingDown atomic.Bool
 	// locks serializes allocations among instances.
-	locks   keyedmutex.Mutex
-	journal *journal
-	overlay overlayCache
-	mounted mountedVolumes
+	locks    keyedmutex.Mutex
+	journal  *journal
+	overlay  overlayCache
+	mounted  mountedVolumes
+	sessions fileSessions
 
 	// ctx ends with Service.Run, which then waits for the goroutines in tasks. mu orders spawn before that wait.
 	ctx    context.Context

@@ -71,7 +71,7 @@ func (r *runner) snapshot(ctx context.Context, view *state.View, i *state.Instan
 		if _, err := reader.quiesce(ctx, root.pool, false); err != nil {
 			return err
 		}
-		return r.cfg.Volumes.CreateSnapshot(ctx, root.pool, root.volume, id)
+		return r.cloneRoot(ctx, i.ID, root, root.volume.Snapshot(id))
 	})
 }
 
