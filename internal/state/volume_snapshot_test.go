@@ -88,6 +88,35 @@ func TestOnlyTheOwnerWritesSnapshots(t *testing.T) {
 	w.refused(api.NotOwner, KindSnapshotDelete, SnapshotDelete{ID: "of-i1", Generation: 1})
 }
 
+func TestSnapshotsSurviveARestoreAndGoWithTheirMember(t *testing.T) {
+	w := withInstance(newThree(t))
+	for _, member := range []string{"id1", "id2"} {
+		w.must(KindEntityCreate, dataVolume("on-"+member, "default", member, "filesystem"))
+		w.takeSnapshot("on-"+member, member)
+	}
+	w.takeSnapshot("i1", "s")
+	w.must(KindClusterRestore, restoreBody("node1"))
+	for parent, want := range map[string]string{"i1": "s", "on-id1": "id1", "on-id2": "id2"} {
+		w.requireSnapshots(parent, want)
+	}
+	w.must(KindMemberRemove, MemberRemove{ID: "id2", Force: true})
+	w.requireSnapshots("on-id2", "")
+}
+
+func TestSnapshotFollowsARenamedProfile(t *testing.T) {
+	w := host(t)
+	w.must(KindProfileCreate, ProfileCreate{Profile: Profile{Project: "default", Name: "old"}})
+	create := container("i1", "c1")
+	create.Instance.Profiles = []string{"old"}
+	w.must(KindInstanceCreate, create)
+	w.must(KindInstanceSettle, InstanceSettle{ID: "i1"})
+	w.takeSnapshot("i1", "s")
+	w.must(KindProfileRename, ProfileRename{Project: "default", Name: "old", NewName: "new"})
+	if s, _ := w.s.View().Snapshot("s"); s.Instance.Profiles[0] != "new" {
+		t.Errorf("the snapshot has the profiles %v", s.Instance.Profiles)
+	}
+}
+
 func TestNextSnapshotName(t *testing.T) {
 	w := withInstance(newCluster(t))
 	for _, name := range []string{"snap9", "snap10", "snap007", "snapXY", "snap99x", "daily", "weekly", "weekly-4", "2024-012", "a3b"} {
