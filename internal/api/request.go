@@ -180,3 +180,20 @@ func integer(c *call, key string, missing int) (int, error) {
 func resource(collection, name string) string {
 	return "/" + api.APIVersion + "/" + collection + "/" + url.PathEscape(name)
 }
+
+// rereadBody is decode for a body that may have been read, and leaves it unread. It must not be that of a streaming route.
+func rereadBody[T any](c *call) (body T, err error) {
+	held, ok := c.Body.(*heldBody)
+	if !ok {
+		return body, api.Errorf(api.BadRequest, "The request has no body")
+	}
+	held.Reset(held.all)
+	err = unmarshal(held.all, &body)
+	return body, err
+}
+
+// peekBody is rereadBody for a caller that leaves it to the handler to refuse an invalid body.
+func peekBody[T any](c *call) T {
+	body, _ := rereadBody[T](c)
+	return body
+}

@@ -24,10 +24,8 @@ type volumeCopyBody struct {
 // volumeCopy copies a volume: POST /1.0/storage-pools/NAME/volumes[/TYPE] with a source of the type "copy". The member that
 // is to hold the copy handles the request.
 func (s *Server) volumeCopy(c *call, view *raftstore.View, at entities.VolumeAt, post api.StorageVolumesPost) (reply, error) {
-	var body volumeCopyBody
-	held, _ := c.Body.(*heldBody)
-	held.Reset(held.all) // for forwarding
-	if err := unmarshal(held.all, &body); err != nil {
+	body, err := rereadBody[volumeCopyBody](c)
+	if err != nil {
 		return reply{}, err
 	}
 	from, err := s.volumeSource(c, view, at, body.Source)

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"encoding/json"
 	"net/url"
 	"time"
 
@@ -132,18 +131,13 @@ func (s *Server) volumeSnapshotDelete(c *call, view *raftstore.View, row *state.
 	})
 }
 
-// peekBody returns the body of a call without consuming it. The handler refuses one that cannot be decoded.
-func peekBody[T any](c *call) (body T) {
-	if held, ok := c.Body.(*heldBody); ok {
-		_ = json.Unmarshal(held.all, &body)
-	}
-	return body
-}
-
 // volumeRestore restores a volume from a snapshot: PUT and PATCH /1.0/storage-pools/NAME/volumes/custom/VOLUME with
 // "restore". The settings change only if the body has a configuration. They come first, since they can be refused.
 func (s *Server) volumeRestore(c *call, view *raftstore.View, row *state.Entity) (reply, error) {
-	body := peekBody[volumePutBody](c)
+	body, err := rereadBody[volumePutBody](c)
+	if err != nil {
+		return reply{}, err
+	}
 	next, err := change(c, volumePart, volumeTag)
 	if err != nil {
 		return reply{}, err

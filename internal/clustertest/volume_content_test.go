@@ -114,6 +114,9 @@ func TestVolumeIsCopiedToAnotherMemberAndRefreshed(t *testing.T) {
 		m2 := c.Servers()[1]
 		must(t, m1.Run(c.Context(), "POST", customVolumes+"?target=m2", copyOfData(false)))
 		wantContent(t, m2, "copy", "new")
+		if err := m1.Do(c.Context(), "PUT", customVolumes+"/copy", map[string]any{"restore": "snap0", "description": 5}, nil); err == nil {
+			t.Error("an invalid request restored the volume")
+		}
 		must(t, restoreVolume(m1, "copy", "snap0"))
 		wantContent(t, m2, "copy", "old")
 		if err := m2.Run(c.Context(), "POST", customVolumes, copyOfData(false)); !errors.Is(err, api.Conflict) {
@@ -164,6 +167,29 @@ func TestVolumeCopyInterruptedByACrashLeavesNothing(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRestoredDatabaseLeavesACopyAloneThatItShowsAsIncomplete(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		trap := disarmed(entities.PointMade)
+		c, s := withVolume(t, 1, blockAt("m1", trap))
+		trap.armed.Store(true)
+		copied := make(chan error, 1)
+		go func() { copied <- s.Run(c.Context(), "POST", customVolumes, copyOfData(false)) }()
+		<-trap.caught
+		backup, err := s.Backup(c.Context())
+		close(trap.release)
+		must(t, errors.Join(err, <-copied))
+		before := poolContent(s)
+		s.Stop()
+		must(t, os.RemoveAll(filepath.Join(s.Dir(), "database")))
+		s.MustStart()
+		must(t, s.Restore(c.Context(), backup, "m1", s.Address()))
+		time.Sleep(time.Minute) // in virtual time
+		if rows, after := s.View().Entities(state.EntityVolume), poolContent(s); len(rows) != 1 || !slices.Equal(after, before) {
+			t.Errorf("%d volumes have rows; the pool had %v and has %v", len(rows), before, after)
+		}
+	})
 }
 
 func TestIncompleteVolumeCanOnlyBeDeleted(t *testing.T) {
