@@ -262,7 +262,9 @@ func (d *Daemon) start() error {
 	d.serveGuests()
 	d.wg.Go(func() { d.host.Run(d.ctx) })
 	d.wg.Go(func() { d.instances.Run(d.ctx) })
-	d.wg.Go(func() { d.snapshots.Run(d.ctx, snapshots.Takers{Instance: d.instances.Snapshots.TakeScheduled, Volume: d.snapshotVolume}) })
+	d.wg.Go(func() {
+		d.snapshots.Run(d.ctx, snapshots.Takers{Instance: d.instances.Snapshots.TakeScheduled, Volume: d.snapshotVolume})
+	})
 	d.replica.Start()
 	d.wg.Go(d.becomeReady)
 	return nil

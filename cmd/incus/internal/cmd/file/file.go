@@ -219,7 +219,7 @@ func createCommand(t *tree) *cobra.Command {
 	var parents, force bool
 	cmd := &cobra.Command{
 		Use: "create " + t.argument + "/<path> [<link target>]", Short: "Create an empty file, a directory or a symbolic link in " + t.noun,
-		Long: "Create an empty file, a directory or a symbolic link in " + t.noun + ".\n\nA path with a trailing slash is a directory.",
+		Long:    "Create an empty file, a directory or a symbolic link in " + t.noun + ".\n\nA path with a trailing slash is a directory.",
 		Example: t.examples("create @/srv/empty", "create -p @/srv/www/", "create --type symlink @/srv/current /srv/v2"),
 		Args:    cli.ArgsRange(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
