@@ -28,6 +28,8 @@ type localRecord struct {
 	Events []localEvent `json:"events,omitempty"`
 	// Row is the instance's last row, if this member's replica has dropped it at the member's forced removal.
 	Row *state.Instance `json:"row,omitempty"`
+	// Volumes are the rows of its custom volumes, which were dropped with it.
+	Volumes []*state.Entity `json:"volumes,omitempty"`
 }
 
 // A localEvent is a lifecycle event that has not been emitted yet.

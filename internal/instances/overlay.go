@@ -53,15 +53,35 @@ func (h *host) Overlay(view *raftstore.View) *raftstore.View {
 // localView returns this member's replica with its local records applied; nil before the store is open.
 func (h *host) localView() *raftstore.View { return h.Overlay(h.cfg.Store.Local()) }
 
-// retainRow keeps a row that the forced removal of this member has dropped, so that the instance stays manageable.
-func (h *host) retainRow(i *state.Instance) {
+// retainRow keeps a row that the forced removal of this member has dropped, so that the instance stays manageable. before
+// is the last view that has the row.
+func (h *host) retainRow(before *state.View, i *state.Instance) {
+	var volumes []*state.Entity
+	_, devices := before.Expand(i)
+	for _, device := range devices {
+		if !state.IsVolumeDevice(device) {
+			continue
+		}
+		if row, err := before.VolumeFor(i, device); err == nil {
+			volumes = append(volumes, row)
+		}
+	}
 	decided := h.journal.get(i.ID) != nil
 	err := h.journal.update(i.ID, false, func(record *localRecord) {
-		if record.Row = i; !decided {
+		if record.Row, record.Volumes = i, volumes; !decided {
 			record.Running = i.Running
 		}
 	})
 	if err != nil {
 		h.cfg.Log.Error("cannot save an instance of this removed member", "instance", i.Name, "project", i.Project, "err", err)
 	}
+}
+
+// withRetainedVolumes returns view with the custom volumes that retainRow has kept for an instance, until this server rejoins.
+func (h *host) withRetainedVolumes(view *state.View, id string) *state.View {
+	record := h.journal.get(id)
+	if record == nil || len(record.Volumes) == 0 || record.Row.MemberID != h.cfg.Store.ID() {
+		return view
+	}
+	return view.WithVolumes(record.Volumes)
 }

@@ -61,8 +61,9 @@ func (s *Service) TriggerReconcile() { s.rescan.notify() }
 type scanner struct {
 	*host
 	runners *runnerSet
-	// last has the instances that this member owned at the last scan.
-	last map[string]revision
+	// last has the instances that this member owned at the last scan, whose view was lastView.
+	last     map[string]revision
+	lastView *state.View
 }
 
 // A revision differs whenever the desired state of an instance does.
@@ -80,7 +81,7 @@ func (s *scanner) withDroppedRows(view *raftstore.View) *state.View {
 	}
 	for id, last := range s.last {
 		if last.row.MemberID == member && s.localRow(view.View, id) == nil {
-			s.retainRow(last.row)
+			s.retainRow(s.lastView, last.row)
 		}
 	}
 	return s.Overlay(view).View
@@ -111,7 +112,7 @@ func (s *scanner) scan(view *state.View, all bool) spec.HostDevices {
 		}
 		s.runners.triggerExisting(id)
 	}
-	s.last = current
+	s.last, s.lastView = current, view
 	return optional
 }
 

@@ -93,7 +93,7 @@ func (h *host) buildSpec(ctx context.Context, view *state.View, i *state.Instanc
 		}
 		return h.cfg.Volumes.MountVolume(ctx, pool, storage.Volume{ID: row.ID, Project: row.Project, Name: row.Name, ContentType: row.Type, Config: row.Config})
 	}
-	container, err = spec.Build(view, i, spec.Host{RootDir: rootDir, GuestDir: h.cfg.GuestDir, MountVolume: mountVolume}, reject)
+	container, err = spec.Build(h.withRetainedVolumes(view, i.ID), i, spec.Host{RootDir: rootDir, GuestDir: h.cfg.GuestDir, MountVolume: mountVolume}, reject)
 	return container, rootDir, err
 }
 

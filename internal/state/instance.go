@@ -162,6 +162,18 @@ func (v *View) WithInstances(ids []string, row func(latest *View, id string) *In
 	return &next
 }
 
+// WithVolumes returns a private view of the latest tables that also has these custom volumes.
+func (v *View) WithVolumes(rows []*Entity) *View {
+	db, next := v.db.Snapshot(), *v
+	txn := db.Txn(true)
+	for _, e := range rows {
+		must(txn.Insert(entityTable.name, e))
+	}
+	txn.Commit()
+	next.txn = db.Txn(false)
+	return &next
+}
+
 // InstancesOn returns the instances that a member owns, in every phase.
 func (v *View) InstancesOn(member string) []*Instance {
 	return instanceTable.list(v.txn, "member", member)
