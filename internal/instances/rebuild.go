@@ -17,7 +17,7 @@ func (s *Service) PrepareRebuild(view *raftstore.View, i *state.Instance, source
 	if err := view.PermitRebuild(i); err != nil {
 		return nil, err
 	}
-	if i.Running {
+	if i.Running && i.Failure == "" {
 		return nil, errRebuildRunning(i)
 	}
 	if view.SnapshotCount(i.ID) > 0 { // as in Incus; snapshots do not depend on the root volume
@@ -26,6 +26,9 @@ func (s *Service) PrepareRebuild(view *raftstore.View, i *state.Instance, source
 	return func(ctx context.Context, progress Progress) error {
 		return s.runners.do(ctx, i.ID, opRebuild, func(r *runner) error {
 			image, config, err := r.rebuildSource(ctx, view, i, source, by, progress)
+			if err == nil {
+				err = r.cancelFailedStart(ctx, i, by)
+			}
 			if err != nil {
 				return err
 			}

@@ -47,6 +47,18 @@ func (r *runner) handleStop(ctx context.Context, timeout time.Duration, by *api.
 	return r.finishStop(ctx, view, i, event, by)
 }
 
+// cancelFailedStart clears the desired power state of an instance whose autostart has given up, so that a request for a
+// stopped instance is not refused.
+func (r *runner) cancelFailedStart(ctx context.Context, i *state.Instance, by *api.EventRequestor) error {
+	if !i.Running || i.Failure == "" {
+		return nil
+	}
+	if status, err := r.status(r.id); err != nil || status != api.Stopped {
+		return err
+	}
+	return r.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation}, by)
+}
+
 func errAlreadyStopped() error { return api.Errorf(api.BadRequest, "The instance is already stopped") }
 
 // handleRestart stops an instance for a user and starts it again. A timeout of 0 kills it.
