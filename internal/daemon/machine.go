@@ -30,9 +30,11 @@ type Volumes interface {
 // openMachine constructs the services that manage this host's pools, networks, images and instances.
 func (d *Daemon) openMachine() {
 	var unpacked images.Unpacked
+	var poolOwner func(context.Context, storage.Pool) string
 	if d.cfg.Storage == nil {
 		manager := storage.New(storage.Config{Dir: d.cfg.Paths.Dir, Log: d.log})
 		d.cfg.Storage, d.cfg.Volumes, unpacked = manager, manager, poolImages{d, manager}
+		poolOwner = manager.PoolOwner
 	}
 	var guests string
 	if d.cfg.Runtime == nil {
@@ -61,6 +63,7 @@ func (d *Daemon) openMachine() {
 		PurgeSnapshots:   func(ctx context.Context, id string) error { return d.snapshots.Purge(ctx, id) },
 		RemoveContainers: d.removeUnknownContainers,
 		InstanceName:     d.recordedInstanceName,
+		PoolOwner:        poolOwner,
 		Needed:           func(pool, volume string) string { return entities.VolumeKey(d.local.Config(), pool, volume) },
 	})
 	d.entities = entities.NewService(d.current, d.machine, d.cfg.Now, d.log)

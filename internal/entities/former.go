@@ -50,6 +50,13 @@ func (m *Machine) adopt(g goal) error {
 	return m.cfg.Records.SetMade(n)
 }
 
+// isAdoptedOntoOther reports whether a volume that was just adopted could not get the name of its row, because another volume
+// has it on the disk. That happens when a restore has undone a rename, and the name was reused after the backup. As on a server
+// without records, the row then refers to the volume with its name, and the renamed one is left for incus admin recover.
+func isAdoptedOntoOther(before, next localstore.Made, err error) bool {
+	return before.Kind == state.EntityVolume && before.Revision == 0 && before.Name != next.Name && errors.Is(err, api.Conflict)
+}
+
 // matches reports whether the recorded entity needs no change.
 func (g goal) matches(n localstore.Made) bool {
 	return n.Name == g.Name && maps.Equal(n.Config, g.Config)

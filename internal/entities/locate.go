@@ -35,6 +35,12 @@ func (m *Machine) locate(ctx context.Context, j joining) (joining, error) {
 			WithHint("%s", state.ReturnHint(j.opt.Name))
 	case ok:
 		j.goal = found
+		return j, nil
+	}
+	switch found, ok = m.findUnrecorded(ctx, j); {
+	case ok:
+		j.goal = found
+		return j, j.checkNothingMissing() // the records are those of another disk
 	case recorded && len(j.entity.Contents) == 0 && j.opt.Replacement && !j.opt.DiscardMissing:
 		return j, api.Errorf(api.Conflict, "this server has used it at '%s', where it is missing", record.Config["source"]).WithHint("%s", missingHint)
 	default:
@@ -83,6 +89,32 @@ func (m *Machine) findFormer(ctx context.Context, j joining) (goal, bool) {
 	if len(former) == 0 && j.entity.Mark != "" { // from a member with command version 2
 		former = []api.FormerPool{{Mark: j.entity.Mark}}
 	}
+	return m.findAmong(ctx, j, former)
+}
+
+// findUnrecorded is findFormer for a predecessor that the cluster has no record of, such as one that joined after a backup.
+// The marker must name the same pool, and no current member.
+func (m *Machine) findUnrecorded(ctx context.Context, j joining) (goal, bool) {
+	if !j.opt.Replacement || j.wipes() || m.cfg.PoolOwner == nil {
+		return goal{}, false
+	}
+	owner := m.cfg.PoolOwner(ctx, poolFrom(j.goal.record()))
+	if owner == "" || j.row != nil && hasPartMarked(j.row, owner) {
+		return goal{}, false
+	}
+	return m.findAmong(ctx, j, []api.FormerPool{{Mark: owner}})
+}
+
+func hasPartMarked(pool *state.Entity, mark string) bool {
+	for member := range pool.Members {
+		if markOf(pool, member) == mark {
+			return true
+		}
+	}
+	return false
+}
+
+func (m *Machine) findAmong(ctx context.Context, j joining, former []api.FormerPool) (goal, bool) {
 	for _, f := range former {
 		for _, config := range j.locations(f) {
 			g := j.goal

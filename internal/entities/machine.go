@@ -85,6 +85,8 @@ type MachineConfig struct {
 	Locks *volumelock.Table
 	// PurgeSnapshots, if set, deletes the snapshots of a deleted volume.
 	PurgeSnapshots func(ctx context.Context, id string) error
+	// PoolOwner, if set, returns the member whose part of a pool is on the pool's source, or "".
+	PoolOwner func(ctx context.Context, pool storage.Pool) string
 	// Failpoint, if set, is called after each step, and may return an error to stop there. It is for tests.
 	Failpoint func(point string) error
 }
@@ -239,6 +241,9 @@ func (m *Machine) change(ctx context.Context, before localstore.Made, g goal) (l
 	defer m.lockQueue(next)()
 	next.Mark, next.Used = before.Mark, before.Mark != ""
 	chosen, err := driverOf(next.Kind).update(ctx, m, before, next)
+	if isAdoptedOntoOther(before, next, err) {
+		err = nil
+	}
 	if err == nil {
 		changed := next
 		changed.Config, changed.Done = merged(next.Config, chosen), true

@@ -66,6 +66,19 @@ func (m *Manager) OpenPool(ctx context.Context, p Pool, accept func(Pool) error)
 	}, err
 }
 
+// PoolOwner returns the Owner in the marker on a pool's source, if that marks a part of the same pool; otherwise "".
+func (m *Manager) PoolOwner(ctx context.Context, p Pool) (owner string) {
+	p.Config = merged(p.Config, nil)
+	_ = m.withPool(ctx, p, func(d driver) error { // the caller's next access reports a source that cannot be read
+		key, err := m.identify(ctx, d, p)
+		if before, ok := strings.CutSuffix(key, "-"+p.ID); ok {
+			owner = before
+		}
+		return err
+	})
+	return owner
+}
+
 // identify is IdentifyPool for any source. The name of a volume group or zpool stands for the pool's loop file if that exists.
 func (m *Manager) identify(ctx context.Context, d driver, p Pool) (key string, err error) {
 	nameKey := map[string]string{"lvm": "lvm.vg_name", "zfs": "zfs.pool_name"}[p.Driver]
