@@ -17,7 +17,7 @@ FUZZTIME    ?= 10s
 RUN         =
 
 # Packages whose tests start whole members or servers, which takes minutes: `make check` leaves them out.
-SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(alerts|automation|cli|crash|hosts|histories|install|interop|upgrade|web)$$
+SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(alerts|automation|cli|crash|hosts|histories|install|interop|random|upgrade|web)$$
 
 # Static binaries: no C library, no paths of the machine that built them, no symbols.
 GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X incusd/buildinfo.version=$(VERSION)"
@@ -25,7 +25,7 @@ GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help build install uninstall package check test test-tools test-vm lint deadcode fuzz histories failures bench demo demo-stop docs clean
+.PHONY: help build install uninstall package check test test-tools test-vm lint deadcode fuzz histories random failures bench demo demo-stop docs clean
 
 help: ## list the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' Makefile
@@ -83,6 +83,9 @@ fuzz: ## fuzz each target for FUZZTIME (10s)
 
 histories: build ## check histories under faults that no run has had yet
 	INCUS_BIN_DIR="$(CURDIR)/bin" HISTORIES_SEED=$$(date +%s) HISTORIES_RUNS=20 $(GO) test ./test/histories -count=1 -v -timeout 30m
+
+random: ## interleave disasters and container operations; SEEDS=7,100-199 selects the runs
+	RANDOM_SEEDS=$(or $(SEEDS),1-200) $(GO) test ./test/random -run TestMarkersSurvive -count=1 -v -timeout 24h
 
 failures: build ## let one and two members fail at every step, in clusters of every size; takes hours
 	INCUS_BIN_DIR="$(CURDIR)/bin" FORM_ALL=1 $(GO) test ./test/hosts -run TestFormingThatIsCutOff -count=1

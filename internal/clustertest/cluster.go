@@ -21,6 +21,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
+	"incusd/client"
 	"incusd/internal/daemon"
 	"incusd/internal/instances/instancestest"
 	"incusd/internal/localstore"
@@ -227,6 +228,11 @@ func (s *Server) Start() error {
 	s.daemon, s.http = d, &http.Client{Transport: tr}
 	s.mu.Unlock()
 	return nil
+}
+
+// Client returns a client of the server's socket. The caller closes it.
+func (s *Server) Client() *client.Client {
+	return client.Unix(s.socket(), client.Options{Dial: func(ctx context.Context, _, address string) (net.Conn, error) { return s.dial(ctx, address) }})
 }
 
 func (s *Server) dial(ctx context.Context, address string) (net.Conn, error) {

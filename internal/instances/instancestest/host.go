@@ -8,14 +8,11 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-
-	"github.com/pkg/sftp"
 
 	"incusd/api"
 	"incusd/internal/network"
@@ -27,6 +24,10 @@ import (
 type Host struct {
 	// Dir, if set, gets a directory for the files of each instance. Otherwise root volumes exist only in memory.
 	Dir string
+	// RealRoots says that the volumes are in real pools. Files then serves the container's own files.
+	RealRoots bool
+	// OnPower, if set, is called when a container starts or exits. It must not call the Host.
+	OnPower func(s runtime.Spec, running bool)
 
 	mu         sync.Mutex
 	records    map[string]json.RawMessage
@@ -116,6 +117,9 @@ func (m *Host) exit(name string, end runtime.End) {
 		end.Reboot = end.Reboot || c.restart
 		c.status, c.end = api.Stopped, end
 		close(c.ended)
+		if m.OnPower != nil {
+			m.OnPower(c.spec, false)
+		}
 	}
 }
 
@@ -232,6 +236,9 @@ func (m *Host) Start(_ context.Context, s runtime.Spec) error {
 		return fmt.Errorf("%s runs already", s.Name)
 	}
 	m.containers[s.Name] = &container{spec: s, status: api.Running, ended: make(chan struct{})}
+	if m.OnPower != nil {
+		m.OnPower(s, true)
+	}
 	return nil
 }
 
@@ -370,17 +377,6 @@ func (m *Host) Names() ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Sorted(maps.Keys(m.containers)), nil
-}
-
-// Files serves the files of the test's host, regardless of the container.
-func (m *Host) Files(context.Context, runtime.Spec) (io.ReadWriteCloser, error) {
-	ours, theirs := net.Pipe()
-	server, err := sftp.NewServer(theirs)
-	if err != nil {
-		return nil, err
-	}
-	go func() { _ = server.Serve(); theirs.Close() }()
-	return ours, nil
 }
 
 // Exec fails: commands need a real container.
