@@ -92,26 +92,16 @@ func (m *Machine) findFormer(ctx context.Context, j joining) (goal, bool) {
 	return m.findAmong(ctx, j, former)
 }
 
-// findUnrecorded is findFormer for a predecessor that the cluster has no record of, such as one that joined after a backup.
-// The marker must name the same pool, and no current member.
+// findUnrecorded is findFormer for a predecessor that the cluster has no record of.
 func (m *Machine) findUnrecorded(ctx context.Context, j joining) (goal, bool) {
-	if !j.opt.Replacement || j.wipes() || m.cfg.PoolOwner == nil {
+	if !j.opt.Replacement || j.wipes() {
 		return goal{}, false
 	}
-	owner := m.cfg.PoolOwner(ctx, poolFrom(j.goal.record()))
-	if owner == "" || j.row != nil && hasPartMarked(j.row, owner) {
+	owner := m.unrecordedOwner(ctx, poolFrom(j.goal.record()), j.row)
+	if owner == "" {
 		return goal{}, false
 	}
 	return m.findAmong(ctx, j, []api.FormerPool{{Mark: owner}})
-}
-
-func hasPartMarked(pool *state.Entity, mark string) bool {
-	for member := range pool.Members {
-		if markOf(pool, member) == mark {
-			return true
-		}
-	}
-	return false
 }
 
 func (m *Machine) findAmong(ctx context.Context, j joining, former []api.FormerPool) (goal, bool) {

@@ -5,6 +5,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/localstore"
+	"incusd/internal/state"
+	"incusd/internal/storage"
 )
 
 // A server may take the place of a former member: its state was restored from a backup, or it has joined with a
@@ -27,9 +29,12 @@ func (m *Machine) takeOver(ctx context.Context, n localstore.Made) (next localst
 
 // remount looks for a pool that is unavailable under the other markers that its disk may have, and activates it. This
 // recovers a predecessor's disk that was mounted only after an empty pool had been created on its mount point.
-func (m *Machine) remount(ctx context.Context, n localstore.Made, former []api.FormerPool) bool {
+func (m *Machine) remount(ctx context.Context, n localstore.Made, row *state.Entity, former []api.FormerPool) bool {
 	defer m.lockQueue(n)()
 	current := poolFrom(n).Owner
+	if owner := m.unrecordedOwner(ctx, poolFrom(n), row); owner != "" {
+		former = append(former, api.FormerPool{Mark: owner})
+	}
 	for _, f := range former {
 		n.Mark, n.Used = f.Mark, true
 		if f.Mark == current {
@@ -40,4 +45,21 @@ func (m *Machine) remount(ctx context.Context, n localstore.Made, former []api.F
 		}
 	}
 	return false
+}
+
+// unrecordedOwner returns the member whose part of a pool is on the pool's source, unless that is a current member. It finds
+// a predecessor that the cluster has no record of, such as one that joined after a backup. row is nil if it is unknown.
+func (m *Machine) unrecordedOwner(ctx context.Context, pool storage.Pool, row *state.Entity) string {
+	if m.cfg.PoolOwner == nil {
+		return ""
+	}
+	owner := m.cfg.PoolOwner(ctx, pool)
+	if row != nil {
+		for member := range row.Members {
+			if markOf(row, member) == owner {
+				return ""
+			}
+		}
+	}
+	return owner
 }

@@ -222,7 +222,7 @@ func (a *Applier) start(ctx, work context.Context, s step) outcome {
 	err := a.machine.start(work, record)
 	if errors.Is(err, api.Unavailable) && record.Kind == state.EntityPool {
 		view, self := a.store.Local(), s.goal.Member
-		if a.machine.remount(work, record, view.FormerPools(s.row, view.MemberName(self), self)) {
+		if a.machine.remount(work, record, s.row, view.FormerPools(s.row, view.MemberName(self), self)) {
 			a.log.Warn("found the storage pool of a predecessor at the pool's source; see incus admin recover", "name", record.Name)
 			record, _ = a.machine.record(record.ID)
 			err = a.machine.start(work, record)
