@@ -338,7 +338,7 @@ func TestApplyStopsAndChangesNothing(t *testing.T) {
 		{"no command", []byte("[]"), api.StoreDamaged, "no command"},
 		{"null", []byte("null"), api.StoreDamaged, "no command"},
 		{"cut", whole[:len(whole)-2], api.StoreDamaged, "cannot be read"},
-		{"followed", append(bytes.Clone(whole), '1'), api.StoreDamaged, "follows"},
+		{"followed", append(bytes.Clone(whole), '1'), api.StoreDamaged, "unexpected data"},
 		{"unknown field", bytes.Replace(whole, []byte(`"kind"`), []byte(`"more":1,"kind"`), 1), api.StoreDamaged, "more"},
 		{"unknown kind", bad(func(c *Command) { c.Kind = "token.eat" }), api.StoreTooNew, `"token.eat" version 1`},
 		{"newer version", bad(func(c *Command) { c.Version = 2 }), api.StoreTooNew, `"config.set" version 2, this build knows none newer than 1`},
