@@ -131,7 +131,7 @@ func TestJoinTellsItsProgressAndItsReason(t *testing.T) {
 	step, goOn := make(chan struct{}), make(chan struct{})
 	b.server.cfg.Join = func(_ context.Context, req api.ClusterPut, _ *api.EventRequestor, progress func(string)) error {
 		got = req
-		progress("Asking for admission")
+		progress("Requesting admission")
 		close(step)
 		<-goOn
 		return api.Errorf(api.NameTaken, "The cluster already has a member with name: node2")
@@ -139,7 +139,7 @@ func TestJoinTellsItsProgressAndItsReason(t *testing.T) {
 	// The token alone is enough, because it has the name and the addresses.
 	op := b.put(map[string]any{"enabled": true, "cluster_token": token, "server_address": "10.0.0.2"})
 	<-step
-	if seen := op.API(); seen.Description != "Joining cluster" || seen.Metadata["join_progress"] != "Asking for admission" {
+	if seen := op.API(); seen.Description != "Joining cluster" || seen.Metadata["join_progress"] != "Requesting admission" {
 		t.Errorf("operation %+v", seen)
 	}
 	close(goOn)

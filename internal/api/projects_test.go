@@ -75,7 +75,7 @@ func TestProjectKeepsTheSpellingOfItsValues(t *testing.T) {
 	if got := get[[]string](b, "/1.0/profiles"); len(got) != 1 {
 		t.Errorf("the profile is in another project: %v", got)
 	}
-	wantRefusal(t, b.do(request{method: "PATCH", path: "/1.0/projects/shop", body: `{"config":{"features.networks":"1"}}`}), 400, api.ConfigInvalid, "need OVN")
+	wantRefusal(t, b.do(request{method: "PATCH", path: "/1.0/projects/shop", body: `{"config":{"features.networks":"1"}}`}), 400, api.ConfigInvalid, "require OVN")
 }
 
 func TestProjectIsDeletedWithAllThatIsInIt(t *testing.T) {

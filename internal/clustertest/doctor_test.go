@@ -117,7 +117,7 @@ func TestDoctorNamesAMemberThatHangs(t *testing.T) {
 		defer ln.Close()
 		c.Leader()
 		d := requireFindings(c.Servers()[0], "error member_offline m3", "warning too_few_voters m1 m2 m3", "warning no_slack m1 m2")
-		if cause := d.Findings[0].Cause; !strings.Contains(cause, "its daemon hangs") {
+		if cause := d.Findings[0].Cause; !strings.Contains(cause, "its daemon is hung") {
 			t.Error(cause)
 		}
 	})
@@ -144,7 +144,7 @@ func TestDoctorSeesACutFromBothSides(t *testing.T) {
 		c.Net.Isolate("m3", "m1", "m2")
 		requireFindings(c.Servers()[2], "error no_quorum m1 m2", "error member_offline m1", "error member_offline m2")
 		d := requireFindings(c.Servers()[0], "error member_offline m3", "warning too_few_voters m1 m2 m3", "warning no_slack m1 m2")
-		if cause := d.Findings[0].Cause; !strings.Contains(cause, "Nothing comes back from m3") {
+		if cause := d.Findings[0].Cause; !strings.Contains(cause, "Connections to m3") {
 			t.Error(cause)
 		}
 		c.Net.Heal()

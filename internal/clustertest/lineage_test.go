@@ -299,7 +299,7 @@ func requireRivals(t *testing.T, c *clustertest.Cluster, by *clustertest.Server,
 		}
 		var got []string
 		for _, m := range members {
-			if strings.HasPrefix(m.Message, "Runs in a rival") {
+			if strings.HasPrefix(m.Message, "Split brain") {
 				got = append(got, m.ServerName)
 			}
 		}

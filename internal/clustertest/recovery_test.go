@@ -464,9 +464,9 @@ func TestABackupIsNotRestoredWhileItsClusterLives(t *testing.T) {
 				t.Error("it was restored")
 			}
 		}
-		refused("A quorum is alive: 2 of 3 voters are there (m2, m3)", "incus cluster replace m1")
+		refused("A quorum is alive: 2 of 3 voters are reachable (m2, m3)", "incus cluster replace m1")
 		all[1].Stop()
-		refused("it has running members (m3), which know more than the backup", "incusd cluster recover-from-quorum-loss")
+		refused("it has running members (m3), whose state is newer than the backup", "incusd cluster recover-from-quorum-loss")
 		all[2].Stop()
 		if err := fresh.Restore(c.Context(), backup, "m1", fresh.Address()); err != nil {
 			t.Error(err)

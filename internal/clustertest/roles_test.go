@@ -346,7 +346,7 @@ func TestLeadershipIsTransferredOnDemand(t *testing.T) {
 				t.Fatalf("asked %s for any: %s leads, %v", by.Host, got, err)
 			}
 		}
-		if _, err := transfer(leader, standby.Host); !errors.Is(err, api.CannotLead) || !strings.Contains(err.Error(), "no vote") {
+		if _, err := transfer(leader, standby.Host); !errors.Is(err, api.CannotLead) || !strings.Contains(err.Error(), "not a voter") {
 			t.Errorf("to a stand-by: %v", err)
 		}
 		if _, err := transfer(leader, "m9"); !errors.Is(err, api.MemberNotFound) {

@@ -34,16 +34,16 @@ func (c AddressCheck) Problem(ctx context.Context, address string) string {
 		ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 		defer cancel()
 		if found, err = c.Lookup(ctx, host); err != nil || len(found) == 0 {
-			return fmt.Sprintf("this machine does not find any address for the name %q", host)
+			return fmt.Sprintf("this host cannot resolve the name %q", host)
 		}
 	}
 	switch {
 	case slices.ContainsFunc(found, netip.Addr.IsUnspecified):
 		return ""
 	case name && !slices.ContainsFunc(found, func(ip netip.Addr) bool { return !ip.Unmap().IsLoopback() }):
-		return fmt.Sprintf("%s is %s on this machine (see /etc/hosts), which nobody else can reach", host, joined(found))
+		return fmt.Sprintf("%s resolves to %s on this host (see /etc/hosts), which other hosts cannot reach", host, joined(found))
 	case !slices.ContainsFunc(found, c.isOwn):
-		return fmt.Sprintf("this machine does not have the address %s", joined(found))
+		return fmt.Sprintf("this host does not have the address %s", joined(found))
 	}
 	return ""
 }

@@ -29,11 +29,11 @@ func TestAddressThatNobodyElseReachesIsFound(t *testing.T) {
 	}
 	for address, says := range map[string]string{
 		"127.0.0.11:8443": "", "localhost:8443": "", "10.0.0.1:8443": "", "[2001:db8::1]:8443": "", "node1:8443": "", "[::1]:8443": "",
-		"catfish:8443":       "catfish is 127.0.1.1 on this machine (see /etc/hosts)",
+		"catfish:8443":       "catfish resolves to 127.0.1.1 on this host (see /etc/hosts)",
 		"10.0.0.9:8443":      "does not have the address 10.0.0.9",
 		"moved:8443":         "does not have the address 10.0.0.9",
 		"[2001:db8::2]:8443": "does not have the address 2001:db8::2",
-		"gone:8443":          `does not find any address for the name "gone"`,
+		"gone:8443":          `cannot resolve the name "gone"`,
 	} {
 		if got := c.Problem(t.Context(), address); says == "" && got != "" || !strings.Contains(got, says) {
 			t.Errorf("%s: got %q, want %q", address, got, says)

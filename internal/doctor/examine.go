@@ -63,7 +63,7 @@ func examinePeer(ctx context.Context, peer http.RoundTripper, m *state.Member, n
 		}
 		return out
 	case report.ID != m.ID: // possible because all members show the same certificate
-		return examination{problem: api.ReachWrongServer, detail: fmt.Sprintf("the member there is %s", report.Name)}
+		return examination{problem: api.ReachWrongServer, detail: fmt.Sprintf("the member at that address is %s", report.Name)}
 	}
 	out := examination{report: report, clockKnown: true}
 	out.offset, out.uncertain = clockOffset(sent, received, report.Time, time.Duration(report.TookMS*float64(time.Millisecond)))

@@ -101,8 +101,8 @@ func (s *Service) await(ctx context.Context, row state.EntityResult, waiting fun
 			return view, now, nil
 		}
 		if changed(ctx, view, row.ID) != nil {
-			return view, now, api.Errorf(api.Timeout, "The %s %q is not done yet on: %s", kindText(row.Kind), row.Name, strings.Join(names, ", ")).
-				WithHint("those members go on; look again in a moment, with --target MEMBER")
+			return view, now, api.Errorf(api.Timeout, "The %s %q is still pending on: %s", kindText(row.Kind), row.Name, strings.Join(names, ", ")).
+				WithHint("those members continue in the background; check the status with --target MEMBER")
 		}
 	}
 }
@@ -145,7 +145,7 @@ func failure(row *state.Entity, failed []string) error {
 	case len(failed) == 1 && strings.HasPrefix(failed[0], state.Standalone+": "):
 		return api.Errorf(api.EntityFailed, "%s", strings.TrimPrefix(failed[0], state.Standalone+": ")).WithHint("fix the cause, then run the same command again")
 	}
-	doing := "made"
+	doing := "created"
 	if row.Deleting {
 		doing = "removed"
 	}

@@ -125,7 +125,7 @@ func (h halfChanged) Unwrap() error { return h.error }
 type unknownDriver struct{ kind string }
 
 func (d unknownDriver) err() error {
-	return fmt.Errorf("this version of incusd does not know the kind %q; a newer one does", d.kind)
+	return fmt.Errorf("the kind %q requires a newer version of incusd", d.kind)
 }
 
 func (d unknownDriver) queue(_, name string) string                            { return d.kind + " " + name }

@@ -28,7 +28,7 @@ func misplaced(rows []api.JoinEntity, values []api.ClusterMemberConfigKey) []api
 		at := place{v.Entity, v.Name, v.Key}
 		if other, ok := given[at]; ok && other != v.Value {
 			problems = append(problems, *api.Errorf(api.ConfigInvalid, "member_config: %q of the %s %q has two values: %s and %s", v.Key, kindText(v.Entity), v.Name, other, v.Value).
-				WithHint("leave one of the two out"))
+				WithHint("remove one of them"))
 		}
 		given[at] = v.Value
 	}
@@ -37,7 +37,7 @@ func misplaced(rows []api.JoinEntity, values []api.ClusterMemberConfigKey) []api
 
 func misplacedValue(rows []api.JoinEntity, v api.ClusterMemberConfigKey) *api.Error {
 	if !slices.Contains(sharedKinds(), v.Entity) {
-		return api.Errorf(api.ConfigInvalid, "member_config: %q is no entity (key %q of %q)", v.Entity, v.Key, v.Name).
+		return api.Errorf(api.ConfigInvalid, "member_config: unknown entity type %q (key %q of %q)", v.Entity, v.Key, v.Name).
 			WithHint("use %s", strings.Join(sharedKinds(), " or "))
 	}
 	var names []string
@@ -57,7 +57,7 @@ func misplacedValue(rows []api.JoinEntity, v api.ClusterMemberConfigKey) *api.Er
 	}
 	if !found {
 		return api.Errorf(api.ConfigInvalid, "member_config: the cluster has no %s %q; it has: %s", kindText(v.Entity), v.Name, listed(names)).
-			WithHint("correct the name, or leave the entry out")
+			WithHint("correct the name, or remove the entry")
 	}
 	return notOwn(rows, v)
 }
@@ -65,15 +65,15 @@ func misplacedValue(rows []api.JoinEntity, v api.ClusterMemberConfigKey) *api.Er
 // notOwn rejects a value for a cluster-wide key, and lists the member-specific keys.
 func notOwn(rows []api.JoinEntity, v api.ClusterMemberConfigKey) *api.Error {
 	row := rows[slices.IndexFunc(rows, func(row api.JoinEntity) bool { return row.Kind == v.Entity && row.Name == v.Name })]
-	refusal := api.Errorf(api.ConfigInvalid, "member_config: %q is not among the keys that a member has for itself of the %s %q", v.Key, kindText(v.Entity), v.Name)
+	refusal := api.Errorf(api.ConfigInvalid, "member_config: %q is not a member-specific key of the %s %q", v.Key, kindText(v.Entity), v.Name)
 	if now, isCommon := row.Config[v.Key]; isCommon {
-		return refusal.WithHint("leave it out; it is the same on all members: %s", now)
+		return refusal.WithHint("remove it; it is a cluster-wide key: %s", now)
 	}
 	var own []string
 	if d, ok := driverOf(row.Kind).(sharedDriver); ok {
 		own = d.ownKeys(row.Type)
 	}
-	return refusal.WithHint("%s", fmt.Sprintf("those are: %s", strings.Join(own, ", ")))
+	return refusal.WithHint("%s", fmt.Sprintf("the member-specific keys are: %s", strings.Join(own, ", ")))
 }
 
 func listed(names []string) string {

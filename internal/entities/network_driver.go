@@ -92,6 +92,6 @@ func (networkDriver) checkServer(_ context.Context, _ *Machine, g goal) error {
 	if !network.TraitsOf(g.Type).NeedsParent || g.Config["parent"] != "" {
 		return nil
 	}
-	return api.Errorf(api.ConfigInvalid, "it needs an interface of this server").
+	return api.Errorf(api.ConfigInvalid, "it requires a parent interface on this server").
 		WithHint("add to member_config: {entity: network, name: %s, key: parent, value: INTERFACE}", g.Name)
 }

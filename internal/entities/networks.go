@@ -33,7 +33,7 @@ func (s *Service) CreateNetwork(ctx context.Context, project string, post api.Ne
 	owner := view.Owner(project, state.FeatureNetworks)
 	if owner != api.DefaultProject {
 		return api.Errorf(api.BadRequest, "Network type %q doesn't support being in a project other than %q", post.Type, api.DefaultProject).
-			WithHint("make it in project %q, or give the project features.networks=false", api.DefaultProject)
+			WithHint("create it in project %q, or set features.networks=false on the project", api.DefaultProject)
 	}
 	if target == "" && isNew(view, owner, post.Name) {
 		if config, err = s.machine.cfg.Network.FillIn(post.Type, config); err != nil {

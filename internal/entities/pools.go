@@ -151,9 +151,9 @@ func (s *Service) localRecord(row *state.Entity) (localstore.Made, error) {
 	}
 	reason := row.Members[s.store.ID()].Reason
 	if reason == "" {
-		reason = "it is not made yet"
+		reason = "it has not been created yet"
 	}
-	return localstore.Made{}, api.Errorf(api.Unavailable, "The %s %q is not there on this member: %s", kindText(row.Kind), row.Name, reason)
+	return localstore.Made{}, api.Errorf(api.Unavailable, "The %s %q is not available on this member: %s", kindText(row.Kind), row.Name, reason)
 }
 
 // HasVolume reports whether a member has a custom volume with a file system, in the default project.

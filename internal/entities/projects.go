@@ -114,8 +114,8 @@ func projectConfig(view *raftstore.View, before, after map[string]string) (map[s
 	out := set(after)
 	own, _ := api.ParseBool(out[state.FeatureNetworks])
 	if had, _ := api.ParseBool(before[state.FeatureNetworks]); own && !had {
-		return nil, api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: networks of a project's own need OVN, which is not there", state.FeatureNetworks).
-			WithHint("leave it out: the project then uses the networks of project %q, and %s says which", api.DefaultProject, "restricted.networks.access")
+		return nil, api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: per-project networks require OVN, which is not supported", state.FeatureNetworks).
+			WithHint("remove the key; the project then uses the networks of project %q, which %s can restrict", api.DefaultProject, "restricted.networks.access")
 	}
 	if view.CommandVersion() < 2 {
 		plainFeatures(out)

@@ -112,7 +112,7 @@ func (s *Service) create(ctx context.Context, view *raftstore.View, row state.En
 		}
 	case len(own) > 0:
 		return api.Errorf(api.BadRequest, "Config key %q is cluster member specific", first(own)).WithCode(http.StatusInternalServerError).
-			WithHint("give it with --target for each member, and run the command without it then")
+			WithHint("set it with --target for each member, then run the command without that key")
 	}
 	made, err := s.propose(ctx, state.KindEntityCreate, body, by)
 	if err != nil {
@@ -153,7 +153,7 @@ func (s *Service) define(ctx context.Context, view *raftstore.View, row state.En
 	switch {
 	case len(global) > 0:
 		return api.Errorf(api.BadRequest, "Config key %q may not be used as member-specific key", first(global)).WithCode(http.StatusInternalServerError).
-			WithHint("give it in the second step, without --target")
+			WithHint("set it in the final step, without --target")
 	case row.Description != "":
 		return api.Errorf(api.BadRequest, "The %s description cannot be set for a specific member", kindText(row.Kind))
 	}

@@ -30,7 +30,7 @@ func (m *Machine) Pool(owner, name string) (storage.Pool, error) {
 			return poolFrom(n), nil
 		}
 	}
-	return storage.Pool{}, api.Errorf(api.Unavailable, "Storage pool %q is not there on this member", name)
+	return storage.Pool{}, api.Errorf(api.Unavailable, "Storage pool %q is not available on this member", name)
 }
 
 // Pools lists the pools that this host has, or should have, for a replica; owner is the replica's ID.

@@ -29,7 +29,7 @@ func CheckVolumeKeys(view *raftstore.View, member string, local map[string]strin
 		pool, volume, _ := strings.Cut(local[key], "/")
 		if !HasVolume(view, pool, volume, member) {
 			return api.Errorf(api.ConfigInvalid, "cannot set '%s': this server has no custom volume %q with a file system on the storage pool %q", key, volume, pool).
-				WithHint("make it first: incus storage volume create %s %s", pool, volume)
+				WithHint("create it first: incus storage volume create %s %s", pool, volume)
 		}
 	}
 	return nil

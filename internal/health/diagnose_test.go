@@ -118,7 +118,7 @@ var cases = []struct {
 	{
 		"two of three members shall not vote", 3,
 		func(e *Evidence) { e.Wanted, e.Members[1].Voter, e.Members[2].Voter = 1, false, false },
-		[]string{"warning no_slack m1"}, []string{"1 of 1 voter is online, and 1 is needed", "let more members vote: incus cluster role explain"},
+		[]string{"warning no_slack m1"}, []string{"1 of 1 voter is online, and 1 is needed", "add voters; incus cluster role explain"},
 	},
 	{
 		"the only voter is down", 2,
@@ -139,7 +139,7 @@ var cases = []struct {
 		},
 		[]string{"error no_quorum m2 m3", "error member_offline m2", "error member_offline m3"},
 		[]string{
-			"since 2026-11-28 02:55:00 UTC (5m ago): of 3 voters (m1, m2 and m3) m1 answers, and 2 are needed; m2 is missing since 2026-11-28 01:00:00 UTC (2h ago)",
+			"since 2026-11-28 02:55:00 UTC (5m ago): of 3 voters (m1, m2 and m3) m1 answers, and 2 are needed; m2 has been offline since 2026-11-28 01:00:00 UTC (2h ago)",
 			"start incusd on 1 of m2 and m3; if their disks are permanently lost, see docs/recover.md", "nothing listens at 10.0.0.2:8443", "nc -vz 10.0.0.3 8443",
 		},
 	},
@@ -155,7 +155,7 @@ var cases = []struct {
 	{
 		"an election", 3,
 		func(e *Evidence) { e.leaderless(time.Second) },
-		[]string{"error no_quorum m1 m2 m3"}, []string{"Nobody leads the cluster", "an election may be under way"},
+		[]string{"error no_quorum m1 m2 m3"}, []string{"The cluster has no leader", "an election may be in progress"},
 	},
 	{
 		"a stale look while the rest follow a leader", 3,
@@ -166,7 +166,7 @@ var cases = []struct {
 			}
 			e.member("m2").Report.Raft.State = "leader"
 		},
-		[]string{"error partition m1"}, []string{"m1 follows nobody, while m2 and m3 follow m2: what m1 shows may be out of date"},
+		[]string{"error partition m1"}, []string{"m1 follows no leader, while m2 and m3 follow m2: the state that m1 shows may be stale"},
 	},
 	{
 		"an old leader that does not know", 3,
@@ -185,17 +185,17 @@ var cases = []struct {
 			e.member("m3").Offline, e.member("m3").Since = true, now.Add(-time.Minute)
 		},
 		[]string{"error member_offline m3", "warning too_few_voters m1 m2 m3", "warning no_slack m1 m2"},
-		[]string{"m3 is down: its machine answers, but nothing listens at 10.0.0.3:8443, since 2026-11-28 02:59:00 UTC (1m ago)", "journalctl -u incus", "2 of 3 voters are online, and 2 are needed"},
+		[]string{"m3 is down: its host responds, but nothing listens at 10.0.0.3:8443, since 2026-11-28 02:59:00 UTC (1m ago)", "journalctl -u incus", "2 of 3 voters are online, and 2 are needed"},
 	},
 	{
 		"a spare that hangs for all", 4,
 		func(e *Evidence) { e.down("m4", api.ReachSilent) },
-		[]string{"error member_offline m4"}, []string{"its daemon hangs, or its machine is overloaded"},
+		[]string{"error member_offline m4"}, []string{"its daemon is hung, or its host is overloaded"},
 	},
 	{
 		"a spare that was stopped", 4,
 		func(e *Evidence) { e.down("m4", api.ReachRefused); e.member("m4").Stopping = true },
-		[]string{"notice member_offline m4"}, []string{"stopped on purpose"},
+		[]string{"notice member_offline m4"}, []string{"stopped deliberately"},
 	},
 	{
 		"a spare that is evacuated and off", 4,
@@ -208,7 +208,7 @@ var cases = []struct {
 	{
 		"a name that is not resolved", 4,
 		func(e *Evidence) { e.down("m4", api.ReachFailed) },
-		[]string{"error member_offline m4"}, []string{"m4 is not reached at 10.0.0.4:8443: it failed", "name resolution"},
+		[]string{"error member_offline m4"}, []string{"m4 is unreachable at 10.0.0.4:8443: it failed", "name resolution"},
 	},
 	{
 		"another server has the address", 4,
@@ -226,7 +226,7 @@ var cases = []struct {
 			m := e.member("m4")
 			m.Report, m.Problem, m.Detail = nil, api.ReachTimeout, "time is up"
 		},
-		[]string{"error member_hangs m4"}, []string{"its daemon gave no report (time is up)"},
+		[]string{"error member_hangs m4"}, []string{"its daemon returned no report (time is up)"},
 	},
 	{
 		"a member that does not know its caller", 4,
@@ -234,23 +234,23 @@ var cases = []struct {
 			m := e.member("m4")
 			m.Report, m.Problem, m.Detail = nil, api.ReachRejected, "not authorized"
 		},
-		[]string{"error member_refuses m4 m1"}, []string{"does not take m1 for a member: not authorized", "compare the clocks"},
+		[]string{"error member_refuses m4 m1"}, []string{"rejects m1 as a member: not authorized", "compare the clocks"},
 	},
 	{
 		"a member that shuts others out", 4,
 		func(e *Evidence) { e.broken("m2", "m4", api.ReachRejected); e.broken("m3", "m4", api.ReachRejected) },
-		[]string{"error member_refuses m4 m2 m3"}, []string{"does not take m2 and m3 for a member"},
+		[]string{"error member_refuses m4 m2 m3"}, []string{"rejects m2 and m3 as a member"},
 	},
 	{
 		"the leader does not hear one that answers", 4,
 		func(e *Evidence) { e.member("m4").Offline, e.member("m4").Since = true, now.Add(-time.Minute) },
-		[]string{"warning member_unheard m4"}, []string{"has not heard it since"},
+		[]string{"warning member_unheard m4"}, []string{"has had no contact with it since"},
 	},
 	{
 		"one way", 3,
 		func(e *Evidence) { e.broken("m2", "m3", api.ReachTimeout) },
 		[]string{"error one_way m3 m2"},
-		[]string{"m2 does not reach m3 at 10.0.0.3:8443 (nothing comes back), though m3 runs and reaches m2", "on m2, try: nc -vz 10.0.0.3 8443"},
+		[]string{"m2 does not reach m3 at 10.0.0.3:8443 (connection timed out), although m3 is running and reaches m2", "on m2, try: nc -vz 10.0.0.3 8443"},
 	},
 	{
 		"one way between spares", 5,
@@ -265,7 +265,7 @@ var cases = []struct {
 	{
 		"both ways", 4,
 		func(e *Evidence) { e.broken("m2", "m4", api.ReachTimeout); e.broken("m4", "m2", api.ReachTimeout) },
-		[]string{"warning link_broken m2 m4"}, []string{"m2 and m4 do not reach each other"},
+		[]string{"warning link_broken m2 m4"}, []string{"m2 and m4 cannot reach each other"},
 	},
 	{
 		"one is cut off from two", 4,
@@ -285,12 +285,12 @@ var cases = []struct {
 	{
 		"a clock ahead", 3,
 		func(e *Evidence) { e.member("m2").Offset = 8 * time.Second },
-		[]string{"warning clock_skew m2"}, []string{"The clock of m2 is 8s ahead of those of the others", "NTP"},
+		[]string{"warning clock_skew m2"}, []string{"The clock of m2 is 8s ahead of the other members' clocks", "NTP"},
 	},
 	{
 		"the clock of who looks is behind", 3,
 		func(e *Evidence) { e.member("m2").Offset, e.member("m3").Offset = 2*time.Hour, 2*time.Hour },
-		[]string{"error clock_skew m1"}, []string{"The clock of m1 is 2h behind those of the others"},
+		[]string{"error clock_skew m1"}, []string{"The clock of m1 is 2h behind the other members' clocks"},
 	},
 	{
 		"the clock of who looks is years ahead: certificates are judged by those of the others", 3,
@@ -317,17 +317,17 @@ var cases = []struct {
 			e.member("m2").Report.Build, e.member("m2").Report.CommandVersion = "1.2.0", 2
 		},
 		[]string{"warning command_version m1 m3", "notice versions_differ m2 m1 m3"},
-		[]string{"m1 and m3 know only commands up to version 1, others know 2", "1.2.0 on m2; unnumbered on m1 and m3", "upgrade m1 and m3"},
+		[]string{"m1 and m3 support only command version 1, and other members version 2", "1.2.0 on m2; unnumbered on m1 and m3", "upgrade m1 and m3"},
 	},
 	{
 		"a slow disk", 3,
 		func(e *Evidence) { e.member("m2").Report.Disk.P99MS, e.member("m2").Report.Disk.MaxMS = 400, 900 },
-		[]string{"warning disk_slow m2"}, []string{"took 400ms or more, the longest 900ms"},
+		[]string{"warning disk_slow m2"}, []string{"is 400ms, and the maximum 900ms"},
 	},
 	{
 		"a slow member", 3,
 		func(e *Evidence) { e.heartbeats("m2", 340); e.heartbeats("m3", 2) },
-		[]string{"warning member_slow m2"}, []string{"m2 answers slowly: of the last 200 heartbeats one in ten took 340ms or more"},
+		[]string{"warning member_slow m2"}, []string{"m2 responds slowly: the 90th percentile of the last 200 heartbeats is 340ms"},
 	},
 	{
 		"a member that does not get to run, also while it writes", 3,
@@ -336,12 +336,12 @@ var cases = []struct {
 			e.heartbeats("m3", 2)
 			e.member("m2").Report.Pauses, e.member("m2").Report.Disk.P99MS = api.MemberPauses{Count: 256, P99MS: 390}, 400
 		},
-		[]string{"warning member_slow m2"}, []string{"the cause is its processor: its daemon waits up to 390ms"},
+		[]string{"warning member_slow m2"}, []string{"the cause is its CPU: its daemon has a scheduling delay of up to 390ms"},
 	},
 	{
 		"a leader that does not get to run between its heartbeats", 3,
 		func(e *Evidence) { e.member("m1").Report.Pauses = api.MemberPauses{Count: 256, P90MS: 300, P99MS: 390} },
-		[]string{"warning member_slow m1"}, []string{"the cause is its processor", "transfer-leader"},
+		[]string{"warning member_slow m1"}, []string{"the cause is its CPU", "transfer-leader"},
 	},
 	{
 		"a member that was kept waiting a few times", 3,
@@ -351,7 +351,7 @@ var cases = []struct {
 	{
 		"a slow leader", 3,
 		func(e *Evidence) { e.heartbeats("m2", 340); e.heartbeats("m3", 350) },
-		[]string{"warning member_slow m1"}, []string{"m1, which leads, gets all answers late"},
+		[]string{"warning member_slow m1"}, []string{"The leader m1 receives all responses late"},
 	},
 	{
 		"two slow writes are not a slow disk", 3,
@@ -361,7 +361,7 @@ var cases = []struct {
 	{
 		"a disk that hangs", 3,
 		func(e *Evidence) { e.member("m2").Report.Disk.StalledMS = 4000 },
-		[]string{"error disk_hangs m2"}, []string{"under way for 4s"},
+		[]string{"error disk_hangs m2"}, []string{"blocked for 4s"},
 	},
 	{
 		"a disk nearly full", 3,
@@ -406,7 +406,7 @@ var cases = []struct {
 	{
 		"a server's certificate has expired", 3,
 		func(e *Evidence) { e.member("m2").Report.Certificates[0].NotAfter = now },
-		[]string{"error certificate_expired m2"}, []string{"its daemon renews it by itself"},
+		[]string{"error certificate_expired m2"}, []string{"its daemon renews it automatically"},
 	},
 	{
 		"a server's certificate is not valid yet", 3,
@@ -425,7 +425,7 @@ var cases = []struct {
 	{
 		"fewer voters than wanted", 5,
 		func(e *Evidence) { e.Wanted = 5 },
-		[]string{"warning too_few_voters m1 m2 m3"}, []string{"5 voters are wanted, and 3 of them are online"},
+		[]string{"warning too_few_voters m1 m2 m3"}, []string{"The target is 5 voters, and 3 are online"},
 	},
 	{
 		"a fenced member is told of once", 4,
@@ -440,7 +440,7 @@ var cases = []struct {
 				e.member(name).Fenced, e.member(name).Rival = true, true
 			}
 		},
-		[]string{"error rival m4 m5"}, []string{"m4 and m5 run in the other one", "choose the one to keep"},
+		[]string{"error rival m4 m5"}, []string{"m4 and m5 run in the other cluster", "choose the cluster to keep"},
 	},
 	{
 		"all but one are fenced", 3,
@@ -454,17 +454,17 @@ var cases = []struct {
 		[]string{"error fenced m2", "error fenced m3", "notice no_slack m1"}, []string{"add two more"},
 	},
 	{
-		"the only voter was shut out by a recovery that is undone here", 2,
+		"the only voter was fenced by a recovery that is undone here", 2,
 		func(e *Evidence) {
 			e.leaderless(time.Hour)
 			e.member("m1").Voter = false
 			e.member("m2").Report.ShutOut = "This member was shut out when the cluster was recovered on member \"m1\""
 			e.broken("m2", "m1", api.ReachRejected)
 		},
-		[]string{"error no_quorum m2", "error fenced m2"}, []string{"recover the cluster on a member that takes part", "recovered on member \"m1\""},
+		[]string{"error no_quorum m2", "error fenced m2"}, []string{"recover it on a member that is not fenced", "recovered on member \"m1\""},
 	},
 	{
-		"one voter is down, and another was shut out by a recovery that is not known here", 3,
+		"one voter is down, and another was fenced by a recovery that is not known here", 3,
 		func(e *Evidence) {
 			e.leaderless(time.Hour)
 			e.down("m2", api.ReachTimeout)
@@ -478,10 +478,10 @@ var cases = []struct {
 		func(e *Evidence) {
 			e.member("m2").Report.ShutOut, e.member("m2").Report.ShutOutReason = "This server is a copy of member \"m2\"", api.MemberCopied
 		},
-		[]string{"error copied m2"}, []string{"start m2 itself"},
+		[]string{"error copied m2"}, []string{"start the original m2"},
 	},
 	{
-		"who looks was shut out by a recovery", 3,
+		"who looks was fenced by a recovery", 3,
 		func(e *Evidence) { e.leaderless(time.Hour); e.Out = api.MemberFenced },
 		[]string{"error fenced m1"}, []string{"continues elsewhere", "incus cluster replace m1"},
 	},
@@ -498,7 +498,7 @@ var cases = []struct {
 	{
 		"a removal that does not end", 3,
 		func(e *Evidence) { e.member("m2").Removing = now.Add(-11 * time.Minute) },
-		[]string{"warning removal_stuck m2"}, []string{"see what it waits for: incus cluster show m2"},
+		[]string{"warning removal_stuck m2"}, []string{"check its progress: incus cluster show m2"},
 	},
 	{
 		"a removal under way", 3,
@@ -515,13 +515,13 @@ var cases = []struct {
 	{
 		"a name that means this machine alone", 3,
 		func(e *Evidence) {
-			e.member("m2").Report.AddressProblem = "m2 is 127.0.1.1 on this machine (see /etc/hosts), which nobody else can reach"
+			e.member("m2").Report.AddressProblem = "m2 resolves to 127.0.1.1 on this host (see /etc/hosts), which other hosts cannot reach"
 		},
-		[]string{"error address_wrong m2"}, []string{"Other servers do not reach m2 at", "on m2, give the cluster an IP address that the others reach: incus admin cluster set-address"},
+		[]string{"error address_wrong m2"}, []string{"Other servers cannot reach m2 at", "on m2, set an IP address that the other members can reach: incus admin cluster set-address"},
 	},
 	{
 		"asked on a copy of a member's machine", 3, func(e *Evidence) { e.Out, e.Stale = api.MemberCopied, true },
-		[]string{"error copied m1"}, []string{"move its INCUS_DIR to another place"},
+		[]string{"error copied m1"}, []string{"move its INCUS_DIR aside"},
 	},
 	{
 		"evacuated and forgotten", 3,
@@ -544,14 +544,14 @@ var cases = []struct {
 				e.Members[i].Maintenance, e.Members[i].MaintenanceSince = "evacuated", now.Add(-time.Hour)
 			}
 		},
-		[]string{"warning none_in_service m1 m2 m3"}, []string{"Every member that answers is evacuated", "incus cluster restore m1"},
+		[]string{"warning none_in_service m1 m2 m3"}, []string{"All reachable members are evacuated", "incus cluster restore m1"},
 	},
 	{
 		"a pool that could not be made", 3,
 		func(e *Evidence) {
 			e.Entities = []Entity{{Kind: "storage pool", Name: "local", Member: "m2", Errored: true, Reason: "no btrfs"}}
 		},
-		[]string{"error entity_errored m2"}, []string{"m2 could not make the storage pool local true: no btrfs"},
+		[]string{"error entity_errored m2"}, []string{"m2 failed to reconcile the storage pool local: no btrfs"},
 	},
 	{
 		"a network that is not made yet, here and on one that is away", 4,
@@ -559,7 +559,7 @@ var cases = []struct {
 			e.down("m4", api.ReachRefused)
 			e.Entities = []Entity{{Kind: "network", Name: "br0", Member: "m2"}, {Kind: "network", Name: "br0", Member: "m4"}}
 		},
-		[]string{"error member_offline m4", "warning entity_pending m2", "notice entity_pending m4"}, []string{"catches up when it is back"},
+		[]string{"error member_offline m4", "warning entity_pending m2", "notice entity_pending m4"}, []string{"catches up when it is online"},
 	},
 	{
 		"volumes that the database does not know", 3,

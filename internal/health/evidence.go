@@ -76,8 +76,8 @@ type Entity struct {
 // Checked lists what Diagnose checks.
 func Checked() []string {
 	return []string{
-		"quorum", "members that do not answer, or slowly", "reachability each way", "leaders that are followed", "clocks", "versions",
-		"disks", "lag behind the leader", "certificates", "number of voters", "recovery, removal and maintenance",
+		"quorum", "unreachable or slow members", "connectivity in both directions", "agreement on the leader", "clocks", "versions",
+		"disks", "replication lag", "certificates", "number of voters", "recovery, removal and maintenance",
 		"storage pools, networks and volumes", HostChecks,
 	}
 }

@@ -28,7 +28,7 @@ func (d *diagnosis) clocks() {
 		off := m.Offset - right
 		if severity := skewSeverity(off, m.Error); severity != "" {
 			d.found(severity, ClockSkew, []string{m.Name},
-				fmt.Sprintf("The clock of %s is %s %s those of the others", m.Name, length(off.Abs()), aheadOrBehind(off)), clockStep(m.Name))
+				fmt.Sprintf("The clock of %s is %s %s the other members' clocks", m.Name, length(off.Abs()), aheadOrBehind(off)), clockStep(m.Name))
 		}
 	}
 }
@@ -85,7 +85,7 @@ func aheadOrBehind(off time.Duration) string {
 }
 
 func clockStep(where string) string {
-	return fmt.Sprintf("set the clock by NTP on %s (chronyc tracking, timedatectl); tokens and certificates expire by it, and beyond a minute no server can join", where)
+	return fmt.Sprintf("synchronize the clock of %s with NTP (chronyc tracking, timedatectl); token and certificate expiry depend on it, and a skew above one minute prevents joins", where)
 }
 
 func (d *diagnosis) versions() {
@@ -106,7 +106,7 @@ func (d *diagnosis) versions() {
 			all = append(all, byVersion[version]...)
 		}
 		d.found(api.SeverityNotice, VersionsDiffer, all, fmt.Sprintf("The members run different versions: %s", strings.Join(parts, "; ")),
-			"finish the upgrade: bring all members to the newest of these versions, see docs/upgrade.md")
+			"upgrade all members to the newest of these versions; see docs/upgrade.md")
 	}
 	if oldest < newest {
 		var old []string
@@ -116,7 +116,7 @@ func (d *diagnosis) versions() {
 			}
 		}
 		d.found(api.SeverityWarning, CommandVersion, old,
-			fmt.Sprintf("%s %s only commands up to version %d, others know %d: what is newer is not used before all know it", list(old), verb(old, "knows", "know"), oldest, newest),
+			fmt.Sprintf("%s %s only command version %d, and other members version %d; newer features are disabled until all support them", list(old), verb(old, "supports", "support"), oldest, newest),
 			fmt.Sprintf("upgrade %s", list(old)))
 	}
 }
@@ -144,8 +144,8 @@ func StorageFindings(e Evidence) []api.Finding {
 func (d *diagnosis) diskHangs(m Member, disk api.MemberDisk) {
 	if stalled := milliseconds(disk.StalledMS); stalled > hangingWrite && !disk.Full { // a write waits for space on a full disk
 		d.found(api.SeverityError, DiskHangs, []string{m.Name},
-			fmt.Sprintf("A write to the disk of %s has been under way for %s", m.Name, length(stalled)),
-			fmt.Sprintf("on %s, look for what hangs the disk (dmesg, iostat -x 1)", m.Name))
+			fmt.Sprintf("A write to the disk of %s has been blocked for %s", m.Name, length(stalled)),
+			fmt.Sprintf("on %s, check the disk for errors and stalls (dmesg, iostat -x 1)", m.Name))
 	}
 }
 
@@ -188,18 +188,18 @@ func (d *diagnosis) notYetStep(m Member, c api.MemberCertificate) string {
 	if c.Kind == api.ClusterCertificate {
 		who = "the leader renews it"
 	}
-	return fmt.Sprintf("run date on %s: if its clock is wrong, set it. Else the certificate was made by a clock that was ahead: "+
-		"%s by itself as soon as the members' clocks agree; one that you supplied goes by hand (docs/certificates.md)", d.By, who)
+	return fmt.Sprintf("run date on %s: if its clock is wrong, set it. Otherwise the certificate was issued while a clock was ahead: "+
+		"%s automatically once the members' clocks agree; replace a custom certificate manually (docs/certificates.md)", d.By, who)
 }
 
 func (d *diagnosis) certificate(m Member, c api.MemberCertificate, now time.Time) {
 	what, members := "The certificate of "+m.Name, []string{m.Name}
-	next := fmt.Sprintf("its daemon renews it by itself, unless clocks differ: the log on %s says why it did not", m.Name)
-	effect := "members of an earlier version do not take requests that it passes on"
+	next := fmt.Sprintf("its daemon renews it automatically unless the clocks differ; the log of %s shows why renewal failed", m.Name)
+	effect := "members running an older version reject the requests that it forwards"
 	if c.Kind == api.ClusterCertificate {
 		what, members = "The cluster's certificate", nil
-		next = "replace it: incus cluster update-certificate CERT KEY; one that the cluster made itself the leader renews long before: its log says why it did not"
-		effect = "clients that look at dates refuse the cluster"
+		next = "replace it: incus cluster update-certificate CERT KEY; the leader renews a generated certificate automatically, and its log shows why renewal failed"
+		effect = "clients that check the validity period reject the cluster"
 	}
 	switch {
 	case now.Before(c.NotBefore):

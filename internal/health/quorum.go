@@ -69,7 +69,7 @@ func (d *diagnosis) quorum() {
 		d.lostSince(), count(len(voters), "voter"), list(names(voters)), list(names(answer)), verb(answer, "answers", "answer"), need, verb(make([]int, need), "is", "are"))}
 	for _, m := range missing {
 		if m.Offline && !m.Since.IsZero() {
-			parts = append(parts, fmt.Sprintf("%s is missing %s", m.Name, d.since(m.Since)))
+			parts = append(parts, fmt.Sprintf("%s has been offline %s", m.Name, d.since(m.Since)))
 		}
 	}
 	// A member that a recovery has shut out answers, but never votes here again.
@@ -83,11 +83,11 @@ func (d *diagnosis) quorum() {
 		next += "; if their disks are permanently lost, see docs/recover.md; if the cluster was restored elsewhere, see docs/rejoin.md"
 	}
 	if by, ok := d.member(d.By); ok && by.Report != nil && by.Report.AddressProblem != "" {
-		next = fmt.Sprintf("fix the address of %s first, see below; if all members have got other addresses: stop all daemons, and give each the new list with incus admin cluster edit, see docs/recover.md", d.By)
+		next = fmt.Sprintf("fix the address of %s first, see below; if all members have new addresses, stop all daemons, and set the new list on each with incus admin cluster edit, see docs/recover.md", d.By)
 	}
 	if len(answer)+len(startable) < need {
 		out := slices.DeleteFunc(slices.Clone(missing), func(m Member) bool { return !m.excluded() })
-		next = fmt.Sprintf("%s will not vote here again: recover the cluster on a member that takes part, see docs/recover.md", list(names(out)))
+		next = fmt.Sprintf("%s can no longer vote in this cluster: recover it on a member that is not fenced; see docs/recover.md", list(names(out)))
 	}
 	d.found(api.SeverityError, NoQuorum, names(missing), strings.Join(parts, "; "), next)
 }
@@ -110,9 +110,9 @@ func (d *diagnosis) lostSince() string {
 
 // noLeader adds the finding that enough voters answer, but none of them leads.
 func (d *diagnosis) noLeader(voters []Member) {
-	next := "look again in some seconds, an election may be under way; if it stays so, fix the links that are named as broken, and look into the logs of the voters"
+	next := "an election may be in progress, so retry in a few seconds; if the problem persists, fix the broken links and check the voters' logs"
 	d.found(api.SeverityError, NoQuorum, names(voters),
-		fmt.Sprintf("Nobody leads the cluster%s, though enough voters answer (%s): nothing can be changed", d.lostSince(), list(names(voters))), next)
+		fmt.Sprintf("The cluster has no leader%s, although enough voters respond (%s): nothing can be changed", d.lostSince(), list(names(voters))), next)
 }
 
 // leaders looks for members that follow another leader than the rest, or no leader.
@@ -139,12 +139,12 @@ func (d *diagnosis) leaders() {
 		apart := rest[other]
 		whom := other
 		if whom == "" {
-			whom = "nobody"
+			whom = "no leader"
 		}
 		d.found(api.SeverityError, Partition, apart,
-			fmt.Sprintf("%s %s %s, while %s %s %s: what %s %s may be out of date", list(apart), verb(apart, "follows", "follow"), whom,
+			fmt.Sprintf("%s %s %s, while %s %s %s: the state that %s %s may be stale", list(apart), verb(apart, "follows", "follow"), whom,
 				list(follow), verb(follow, "follows", "follow"), leader.Name, list(apart), verb(apart, "shows", "show")),
-			fmt.Sprintf("fix the network between %s and %s; the links that are named as broken say where", list(apart), leader.Name))
+			fmt.Sprintf("fix the network between %s and %s; see the findings about broken links", list(apart), leader.Name))
 	}
 }
 
@@ -160,7 +160,7 @@ func (d *diagnosis) lag() {
 		if applied := m.Report.Raft.AppliedIndex; newest > applied && newest-applied > lagEntries {
 			d.found(api.SeverityWarning, Lag, []string{m.Name},
 				fmt.Sprintf("%s is %d entries behind the others", m.Name, newest-applied),
-				fmt.Sprintf("look again in a minute: if the number falls, it is catching up; if not, look at disk and network of %s and into its log", m.Name))
+				fmt.Sprintf("retry in a minute: if the number decreases, it is catching up; otherwise check the disk, network and log of %s", m.Name))
 		}
 	}
 }
@@ -174,8 +174,8 @@ func (d *diagnosis) voters() {
 	online := slices.DeleteFunc(slices.Clone(voters), func(m Member) bool { return !d.alive(m) })
 	if len(online) < d.Wanted {
 		d.found(api.SeverityWarning, TooFewVoters, names(voters),
-			fmt.Sprintf("%d voters are wanted, and %d of them %s online (%s)", d.Wanted, len(online), verb(online, "is", "are"), list(names(online))),
-			"start the members that are offline; another member takes a vote over by itself, where there is one that can: incus cluster list shows who votes")
+			fmt.Sprintf("The target is %d voters, and %d %s online (%s)", d.Wanted, len(online), verb(online, "is", "are"), list(names(online))),
+			"start the offline members; an eligible member is promoted automatically, and incus cluster list shows the voters")
 	}
 	if len(voters) == 0 || len(online)-1 >= len(voters)/2+1 {
 		return
@@ -184,16 +184,16 @@ func (d *diagnosis) voters() {
 	switch need := len(voters)/2 + 1; {
 	case len(members) == 1:
 		d.found(api.SeverityNotice, NoSlack, names(voters),
-			fmt.Sprintf("The cluster has one member: if %s stops, nothing answers", voters[0].Name),
+			fmt.Sprintf("The cluster has one member: if %s stops, the cluster is unavailable", voters[0].Name),
 			"add two more: incus cluster add NAME")
 	case len(members) == 2:
 		d.found(api.SeverityNotice, NoSlack, names(voters),
-			fmt.Sprintf("Of two members one votes: if %s fails, nothing can be changed until it is back", list(names(voters))),
+			fmt.Sprintf("Only one of the two members is a voter: if %s fails, nothing can be changed until it is back", list(names(voters))),
 			"add a third member: incus cluster add NAME")
 	default:
-		next := "start the members that are offline before you stop or restart another one"
+		next := "start the offline members before you stop or restart another one"
 		if !slices.ContainsFunc(members, func(m Member) bool { return !d.alive(m) }) {
-			next = "let more members vote: incus cluster role explain says who does not, and why"
+			next = "add voters; incus cluster role explain shows why a member is not one"
 		}
 		d.found(api.SeverityWarning, NoSlack, names(online),
 			fmt.Sprintf("One more failure stops the cluster: %d of %s %s online, and %d %s needed", len(online), count(len(voters), "voter"),

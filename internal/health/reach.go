@@ -50,8 +50,8 @@ func (d *diagnosis) addresses() {
 	for _, m := range d.reported() {
 		if m.Report.AddressProblem != "" {
 			d.found(api.SeverityError, AddressWrong, []string{m.Name},
-				fmt.Sprintf("Other servers do not reach %s at %s: %s", m.Name, m.Address, m.Report.AddressProblem),
-				fmt.Sprintf("on %s, give the cluster an IP address that the others reach: incus admin cluster set-address ADDRESS", m.Name))
+				fmt.Sprintf("Other servers cannot reach %s at %s: %s", m.Name, m.Address, m.Report.AddressProblem),
+				fmt.Sprintf("on %s, set an IP address that the other members can reach: incus admin cluster set-address ADDRESS", m.Name))
 		}
 	}
 }
@@ -66,8 +66,8 @@ func (d *diagnosis) absent() {
 		case m.Report != nil:
 			if m.Offline && !d.Stale {
 				d.found(api.SeverityWarning, MemberUnheard, []string{m.Name},
-					fmt.Sprintf("%s answers here, but the leader has not heard it %s", m.Name, d.since(m.Since)),
-					"if it has just come back, look again in some seconds; else see which links are broken, above or below")
+					fmt.Sprintf("%s responds to this member, but the leader has had no contact with it %s", m.Name, d.since(m.Since)),
+					"if it has just restarted, retry in a few seconds; otherwise see the findings about broken links")
 			}
 		case m.Problem == api.ReachRejected:
 			d.refuses(m, []string{d.By}, m.Detail)
@@ -75,8 +75,8 @@ func (d *diagnosis) absent() {
 			d.offline(m)
 		case slices.Contains(reached, d.By):
 			d.found(api.SeverityError, MemberHangs, []string{m.Name},
-				fmt.Sprintf("%s takes connections at %s, but its daemon gave no report (%s)", m.Name, m.Address, m.Detail),
-				fmt.Sprintf("on %s, look at load, memory, disk and the daemon's log; if it stays, restart incusd there", m.Name))
+				fmt.Sprintf("%s accepts connections at %s, but its daemon returned no report (%s)", m.Name, m.Address, m.Detail),
+				fmt.Sprintf("on %s, check the load, memory, disk and daemon log; if the problem persists, restart incusd", m.Name))
 		}
 	}
 }
@@ -84,13 +84,13 @@ func (d *diagnosis) absent() {
 func (d *diagnosis) refuses(m Member, callers []string, detail string) {
 	if i := slices.IndexFunc(callers, d.outOfDate); i >= 0 {
 		d.found(api.SeverityError, MemberRefuses, append([]string{m.Name}, callers...),
-			fmt.Sprintf("%s answers, but does not take %s for a member, since the certificate of %s is out of its dates: %s", m.Name, list(callers), callers[i], detail),
-			fmt.Sprintf("upgrade %s, which then looks at the key alone; see below for the certificate of %s", m.Name, callers[i]))
+			fmt.Sprintf("%s responds, but rejects %s as a member because the certificate of %s is expired or not yet valid: %s", m.Name, list(callers), callers[i], detail),
+			fmt.Sprintf("upgrade %s, which then verifies only the key; see below for the certificate of %s", m.Name, callers[i]))
 		return
 	}
 	d.found(api.SeverityError, MemberRefuses, append([]string{m.Name}, callers...),
-		fmt.Sprintf("%s answers, but does not take %s for a member: %s", m.Name, list(callers), detail),
-		fmt.Sprintf("compare the clocks (run date on %s and %s): a certificate counts between its dates only; if the clocks agree, one of them was removed or left behind by a recovery", m.Name, list(callers)))
+		fmt.Sprintf("%s responds, but rejects %s as a member: %s", m.Name, list(callers), detail),
+		fmt.Sprintf("compare the clocks (run date on %s and %s): a certificate is accepted only during its validity period; if the clocks agree, one of the members was removed, or fenced by a recovery", m.Name, list(callers)))
 }
 
 // outOfDate reports whether the member of that name says that its own certificate is not valid at present.
@@ -106,21 +106,21 @@ func (d *diagnosis) offline(m Member) {
 	severity, cause := api.SeverityError, ""
 	kind, detail := d.worst(m)
 	host, port := splitAddress(m.Address)
-	next := fmt.Sprintf("start incusd on %s; why it stopped is in its log (journalctl -u incus)", m.Name)
+	next := fmt.Sprintf("start incusd on %s; its log shows why it stopped (journalctl -u incus)", m.Name)
 	switch kind {
 	case api.ReachRefused:
-		cause = fmt.Sprintf("%s is down: its machine answers, but nothing listens at %s", m.Name, m.Address)
+		cause = fmt.Sprintf("%s is down: its host responds, but nothing listens at %s", m.Name, m.Address)
 	case api.ReachTimeout:
-		cause = fmt.Sprintf("Nothing comes back from %s at %s: its machine is off or hangs, or the network or a firewall drops what is sent", m.Name, m.Address)
-		next = fmt.Sprintf("look at the machine of %s (power, console); if it runs, try from here: nc -vz %s %s", m.Name, host, port)
+		cause = fmt.Sprintf("Connections to %s at %s time out: its host is down or hung, or the network or a firewall drops packets", m.Name, m.Address)
+		next = fmt.Sprintf("check the host of %s (power, console); if it is up, test the connection: nc -vz %s %s", m.Name, host, port)
 	case api.ReachSilent:
-		cause = fmt.Sprintf("%s takes connections at %s and then says nothing: its daemon hangs, or its machine is overloaded", m.Name, m.Address)
-		next = fmt.Sprintf("on %s, look at load, memory and disk; if it stays, restart incusd there", m.Name)
+		cause = fmt.Sprintf("%s accepts connections at %s but does not respond: its daemon is hung, or its host is overloaded", m.Name, m.Address)
+		next = fmt.Sprintf("on %s, check the load, memory and disk; if the problem persists, restart incusd", m.Name)
 	case api.ReachWrongServer:
 		d.wrongServer(m, detail)
 		return
 	default:
-		cause = fmt.Sprintf("%s is not reached at %s: %s", m.Name, m.Address, detail)
+		cause = fmt.Sprintf("%s is unreachable at %s: %s", m.Name, m.Address, detail)
 		next = fmt.Sprintf("check name resolution and routes to %s", host)
 	}
 	if m.Offline && !m.Since.IsZero() {
@@ -128,7 +128,7 @@ func (d *diagnosis) offline(m Member) {
 	}
 	if m.Stopping {
 		severity = api.SeverityNotice
-		cause += "; it was stopped on purpose"
+		cause += "; it was stopped deliberately"
 	} else if m.Maintenance != "" {
 		severity = api.SeverityWarning
 		cause += "; it is evacuated"
@@ -138,8 +138,8 @@ func (d *diagnosis) offline(m Member) {
 
 func (d *diagnosis) wrongServer(m Member, detail string) {
 	d.found(api.SeverityError, WrongServer, []string{m.Name},
-		fmt.Sprintf("At %s another server answers than %s (%s)", m.Address, m.Name, detail),
-		fmt.Sprintf("give %s its address back, or tell the cluster the new one: on %s, incus admin cluster set-address ADDRESS", m.Name, m.Name))
+		fmt.Sprintf("The server at %s is not %s (%s)", m.Address, m.Name, detail),
+		fmt.Sprintf("restore the address of %s, or set its new address: on %s, incus admin cluster set-address ADDRESS", m.Name, m.Name))
 }
 
 // telling has the kinds of problems, in the order of how much each one tells. A refused connection comes from the
@@ -219,8 +219,8 @@ func (d *diagnosis) groups(broken []link) []linkGroup {
 
 // inWords says how each problem looks to the member that tries to connect.
 var inWords = map[string]string{
-	api.ReachRefused: "connection refused", api.ReachTimeout: "nothing comes back", api.ReachSilent: "the connection is taken, then nothing comes",
-	api.ReachFailed: "the connection fails",
+	api.ReachRefused: "connection refused", api.ReachTimeout: "connection timed out", api.ReachSilent: "connection accepted, but no response",
+	api.ReachFailed: "connection failed",
 }
 
 func (d *diagnosis) linkFinding(g linkGroup) {
@@ -235,13 +235,13 @@ func (d *diagnosis) linkFinding(g linkGroup) {
 		d.refuses(to, g.from, detail)
 	case g.both:
 		d.found(d.linkSeverity(g), LinkBroken, all,
-			fmt.Sprintf("%s and %s do not reach each other (%s), though they run", g.to, list(g.from), inWords[g.problem]),
+			fmt.Sprintf("%s and %s cannot reach each other (%s), although they are running", g.to, list(g.from), inWords[g.problem]),
 			fmt.Sprintf("fix the network or the firewalls between %s and %s", g.to, list(g.from)))
 	default:
 		d.found(d.linkSeverity(g), OneWay, all,
-			fmt.Sprintf("%s %s not reach %s at %s (%s), though %s runs%s", list(g.from), verb(g.from, "does", "do"), g.to, to.Address,
+			fmt.Sprintf("%s %s not reach %s at %s (%s), although %s is running%s", list(g.from), verb(g.from, "does", "do"), g.to, to.Address,
 				inWords[g.problem], g.to, d.wayBack(g)),
-			fmt.Sprintf("on %s, try: nc -vz %s %s; then look at firewalls and routes of %s", g.from[0], host, port, g.to))
+			fmt.Sprintf("on %s, try: nc -vz %s %s; then check the firewalls and routes of %s", g.from[0], host, port, g.to))
 	}
 }
 

@@ -69,9 +69,9 @@ func (b heartbeats) symptom(m Member) string {
 	leaderIsSlow := b.late == len(b.timed) && (b.late > 1 || b.late == 1 && wasPaused(b.leader))
 	switch p := b.timed[m.Name]; {
 	case leaderIsSlow && m.Name == b.leader.Name:
-		return fmt.Sprintf("%s, which leads, gets all answers late: one heartbeat in ten takes more than %s", m.Name, slowAnswer)
+		return fmt.Sprintf("The leader %s receives all responses late: the 90th percentile of its heartbeats exceeds %s", m.Name, slowAnswer)
 	case !leaderIsSlow && isLate(p):
-		return fmt.Sprintf("%s answers slowly: of the last %d heartbeats one in ten took %s or more", m.Name, p.Heartbeats, rounded(p.HeartbeatP90MS))
+		return fmt.Sprintf("%s responds slowly: the 90th percentile of the last %d heartbeats is %s", m.Name, p.Heartbeats, rounded(p.HeartbeatP90MS))
 	}
 	return ""
 }
@@ -94,21 +94,21 @@ func slowness(m Member, beats heartbeats) (all []Slowness) {
 	}
 	symptom, pauses, disk := beats.symptom(m), report.Pauses, report.Disk
 	if symptom == "" && pauses.Count >= enoughPauses && milliseconds(pauses.P90MS) > longPause {
-		symptom = m.Name + " answers slowly"
+		symptom = m.Name + " responds slowly"
 	}
 	switch {
 	case symptom == "":
 	case wasPaused(m):
-		add(CauseProcessor, "%s; the cause is its processor: its daemon waits up to %s until it gets to run", symptom, rounded(pauses.P99MS))
+		add(CauseProcessor, "%s; the cause is its CPU: its daemon has a scheduling delay of up to %s", symptom, rounded(pauses.P99MS))
 	case pauses.Count > 0:
-		add(CauseNetwork, "%s; the cause is the network: its daemon runs without delay", symptom)
+		add(CauseNetwork, "%s; the cause is the network: its daemon has no scheduling delay", symptom)
 	default:
-		add(CauseUnknown, "%s; the cause is not known, since it has not said how it is", symptom)
+		add(CauseUnknown, "%s; the cause is unknown because it returned no report", symptom)
 	}
 	// A write also seems slow if the daemon is kept waiting in the middle of it.
 	isSlow := milliseconds(disk.P99MS-pauses.P99MS) > slowWrite || milliseconds(disk.P50MS-pauses.P99MS) > slowUsualWrite
 	if isSlow && disk.Writes >= enoughWrites && milliseconds(disk.StalledMS) <= hangingWrite {
-		add(CauseDisk, "The disk of %s is slow: of the last %d writes to the log one in a hundred took %s or more, the longest %s",
+		add(CauseDisk, "The disk of %s is slow: the 99th percentile of the last %d log writes is %s, and the maximum %s",
 			m.Name, disk.Writes, rounded(disk.P99MS), rounded(disk.MaxMS))
 	}
 	return all
@@ -118,10 +118,10 @@ func rounded(ms float64) time.Duration { return milliseconds(ms).Round(time.Mill
 
 // slowSteps has the next step for each cause.
 var slowSteps = map[string]string{
-	CauseDisk:      "on %s, look for what else uses the disk (iostat -x 1, iotop), or put the state directory on a faster one",
-	CauseProcessor: "on %s, look at the load, at swapping and at stolen time (top, vmstat 1), and for limits of the daemon's service",
-	CauseNetwork:   "look for delay and lost packets between %s and the other members (ping, mtr, ip -s link)",
-	CauseUnknown:   "look at the load and the memory of %s (top, vmstat 1), and at the network that leads there",
+	CauseDisk:      "on %s, check for other disk activity (iostat -x 1, iotop), or move the state directory to a faster disk",
+	CauseProcessor: "on %s, check the load, swapping and steal time (top, vmstat 1), and the resource limits of the daemon's service",
+	CauseNetwork:   "check the latency and packet loss between %s and the other members (ping, mtr, ip -s link)",
+	CauseUnknown:   "check the load and memory of %s (top, vmstat 1), and the network path to it",
 }
 
 // slow adds the findings about slow members. Such a member may be too slow to report in time, and in a large cluster the
@@ -140,7 +140,7 @@ func (d *diagnosis) slow() {
 				code = DiskSlow
 			}
 			if m.Name == beats.leader.Name && len(d.Members) > 1 {
-				next += "; until that is mended, let another member lead: incus admin cluster transfer-leader NAME"
+				next += "; until that is fixed, transfer leadership: incus admin cluster transfer-leader NAME"
 			}
 			d.found(api.SeverityWarning, code, []string{m.Name}, s.Text, next)
 		}

@@ -20,8 +20,8 @@ func (d *diagnosis) out() bool {
 			"a non-voter rejoins automatically within a minute; otherwise "+returnStep(d.By))
 	case api.MemberCopied:
 		d.found(api.SeverityError, Copied, []string{d.By},
-			fmt.Sprintf("This server is a copy of %s, which runs elsewhere with the same key and store: it takes no part in the cluster", d.By),
-			"stop incusd here, move its INCUS_DIR to another place, and start it: it is a new server then, and may join under a name of its own")
+			fmt.Sprintf("This server is a copy of %s, which runs elsewhere with the same key and database; it does not participate in the cluster", d.By),
+			"stop incusd here, move its INCUS_DIR aside, and start it; it is then a new server, and can join under a different name")
 	default:
 		return false
 	}
@@ -32,8 +32,8 @@ func (d *diagnosis) out() bool {
 func (d *diagnosis) transitions() {
 	if rivals := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !m.Rival }); len(rivals) > 0 {
 		d.found(api.SeverityError, Rival, names(rivals),
-			fmt.Sprintf("The cluster was recovered twice, on members that did not know of each other: %s %s in the other one, which takes changes as well", list(names(rivals)), verb(rivals, "runs", "run")),
-			"choose the one to keep, and end the other before anybody uses both: see docs/recover.md, \"Two members were recovered\"")
+			fmt.Sprintf("The cluster was recovered twice, independently (split brain): %s %s in the other cluster, which also accepts changes", list(names(rivals)), verb(rivals, "runs", "run")),
+			"choose the cluster to keep, and stop the other before they diverge further: see docs/recover.md, \"Two members were recovered\"")
 	}
 	for _, m := range d.Members {
 		if m.Fenced && !m.Rival {
@@ -43,20 +43,20 @@ func (d *diagnosis) transitions() {
 		}
 		if m.copied() {
 			d.found(api.SeverityError, Copied, []string{m.Name},
-				fmt.Sprintf("A copy of %s answers at %s, and takes no part in the cluster: %s", m.Name, m.Address, m.Report.ShutOut),
-				fmt.Sprintf("start %s itself; or, if the copy is to be %s from now on, stop the other machine for good and restart incusd on this one", m.Name, m.Name))
+				fmt.Sprintf("A copy of %s responds at %s, and does not participate in the cluster: %s", m.Name, m.Address, m.Report.ShutOut),
+				fmt.Sprintf("start the original %s; or, to use the copy as %s, shut down the original permanently and restart incusd on the copy", m.Name, m.Name))
 		} else if !m.Fenced && m.excluded() {
 			d.found(api.SeverityError, Fenced, []string{m.Name},
-				fmt.Sprintf("%s answers and takes no part in this cluster: %s", m.Name, m.Report.ShutOut),
+				fmt.Sprintf("%s responds, but does not participate in this cluster: %s", m.Name, m.Report.ShutOut),
 				"if this cluster is the one to keep: "+returnStep(m.Name))
 		}
 		if !m.Removing.IsZero() && d.Now.Sub(m.Removing) > workTime {
-			next := fmt.Sprintf("see what it waits for: incus cluster show %s", m.Name)
+			next := fmt.Sprintf("check its progress: incus cluster show %s", m.Name)
 			if !d.alive(m) {
 				next += fmt.Sprintf("; that server is unreachable: if it is permanently lost, incus cluster remove --force %s", m.Name)
 			}
 			d.found(api.SeverityWarning, RemovalStuck, []string{m.Name},
-				fmt.Sprintf("The removal of %s has not ended %s", m.Name, d.since(m.Removing)), next)
+				fmt.Sprintf("The removal of %s has been in progress %s", m.Name, d.since(m.Removing)), next)
 		}
 		d.maintenance(m)
 	}
@@ -97,8 +97,8 @@ func (d *diagnosis) service() {
 	serving := func(m Member) bool { return m.Maintenance != "evacuated" }
 	if len(alive) > 0 && len(d.Members) > 1 && !slices.ContainsFunc(alive, serving) {
 		d.found(api.SeverityWarning, NoneInService, names(alive),
-			"Every member that answers is evacuated: nothing takes new work, and database roles stay with members that were to give them away",
-			"take one back into service: incus cluster restore "+alive[0].Name)
+			"All reachable members are evacuated: no member accepts new instances, and database roles cannot be handed over",
+			"return one to service: incus cluster restore "+alive[0].Name)
 	}
 }
 
@@ -107,10 +107,10 @@ func (d *diagnosis) maintenance(m Member) {
 	switch {
 	case m.Maintenance == "" || m.MaintenanceSince.IsZero():
 	case m.Maintenance == "evacuated":
-		d.long(m, api.SeverityNotice, lasted > evacuatedTime, "evacuated", "if the work on it is done: incus cluster restore "+m.Name)
+		d.long(m, api.SeverityNotice, lasted > evacuatedTime, "evacuated", "if its maintenance is complete: incus cluster restore "+m.Name)
 	default:
 		d.long(m, api.SeverityWarning, lasted > workTime, m.Maintenance,
-			fmt.Sprintf("see what it waits for: incus cluster show %s, incus operation list", m.Name))
+			fmt.Sprintf("check its progress: incus cluster show %s, incus operation list", m.Name))
 	}
 }
 
@@ -128,19 +128,19 @@ func (d *diagnosis) entities() {
 		case e.Errored:
 			reason := e.Reason
 			if reason == "" {
-				reason = "no reason was given"
+				reason = "no reason was reported"
 			}
 			d.found(api.SeverityError, EntityErrored, []string{e.Member},
-				fmt.Sprintf("%s could not make the %s %s true: %s", e.Member, e.Kind, e.Name, reason),
+				fmt.Sprintf("%s failed to reconcile the %s %s: %s", e.Member, e.Kind, e.Name, reason),
 				fmt.Sprintf("fix the cause on %s, then run the command that created, changed or deleted %s again", e.Member, e.Name))
 		case ok && !d.alive(m):
 			d.found(api.SeverityNotice, EntityPending, []string{e.Member},
-				fmt.Sprintf("%s, which does not answer, has not made the %s %s yet", e.Member, e.Kind, e.Name),
-				"nothing to do for this: it catches up when it is back")
+				fmt.Sprintf("%s is unreachable, and has not reconciled the %s %s yet", e.Member, e.Kind, e.Name),
+				"no action is needed; it catches up when it is online")
 		default:
 			d.found(api.SeverityWarning, EntityPending, []string{e.Member},
-				fmt.Sprintf("%s has not made the %s %s yet", e.Member, e.Kind, e.Name),
-				fmt.Sprintf("look again in a minute; if it stays, look into the log of %s", e.Member))
+				fmt.Sprintf("%s has not reconciled the %s %s yet", e.Member, e.Kind, e.Name),
+				fmt.Sprintf("retry in a minute; if the problem persists, check the log of %s", e.Member))
 		}
 	}
 }

@@ -23,7 +23,7 @@ func (a *attempt) enter(ctx context.Context) error {
 	if err := a.claim(ctx); err != nil {
 		return err
 	}
-	a.progress("Asking for admission")
+	a.progress("Requesting admission")
 	if err := a.admit(ctx); err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (a *attempt) enter(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		a.progress("Making storage pools and networks")
+		a.progress("Creating storage pools and networks")
 		made, err := a.build(ctx, view)
 		if err != nil {
 			return err
@@ -73,7 +73,7 @@ func (a *attempt) claim(ctx context.Context) error {
 		})
 	})
 	if err != nil && a.token == nil {
-		return fmt.Errorf("show the cluster's password: %w", err)
+		return fmt.Errorf("authenticate with the cluster password: %w", err)
 	} else if err != nil {
 		return fmt.Errorf("redeem the join token: %w", err)
 	}
@@ -174,7 +174,7 @@ func (a *attempt) watched(ctx context.Context, f func(ctx context.Context) error
 		a.closeReplica()
 		return fmt.Errorf("the new replica failed: %w", failed)
 	case err != nil && ended != nil:
-		return fmt.Errorf("the cluster ended the join: %w", ended)
+		return fmt.Errorf("the cluster aborted the join: %w", ended)
 	}
 	return err
 }
@@ -263,7 +263,7 @@ func (a *attempt) activate(ctx context.Context, body state.MemberActivate) error
 }
 
 func forgotten() error {
-	return api.Errorf(api.JoinAborted, "The join was aborted: the cluster does not know this server any more")
+	return api.Errorf(api.JoinAborted, "The join was aborted: the cluster no longer has a record of this server")
 }
 
 // takeUp puts the filled replica in use on this server.

@@ -125,10 +125,10 @@ func notLedTo(chain []*x509.Certificate, known []string, now time.Time) string {
 }
 
 func wrongMember(address, expected, shown string) *api.Error {
-	return api.Errorf(api.FingerprintMatch, "Certificate fingerprint mismatch between join token and cluster member %q: expected %.12s…, it shows %.12s…",
+	return api.Errorf(api.FingerprintMatch, "Certificate fingerprint mismatch between join token and cluster member %q: expected %.12s…, got %.12s…",
 		address, expected, shown).
-		WithHint("if the cluster has a new key since the token was issued, %.12s… is what incus info shows on a member as certificate_fingerprint: "+
-			"get the token anew there with incus cluster list-tokens; else somebody sits in between", shown)
+		WithHint("if the cluster key was rotated after the token was issued, incus info on a member shows %.12s… as certificate_fingerprint: "+
+			"get the updated token with incus cluster list-tokens; otherwise the connection is being intercepted", shown)
 }
 
 // ask makes one call to the cluster. If the member that it asks has died or has no leader, it asks another member
@@ -153,7 +153,7 @@ func (a *attempt) ask(ctx context.Context, bound time.Duration, call func(ctx co
 			return err
 		}
 		if err := a.find(ctx); err != nil {
-			a.cfg.Log.Debug("no other member of the cluster is found", "err", err)
+			a.cfg.Log.Debug("no other cluster member was found", "err", err)
 		}
 	}
 }

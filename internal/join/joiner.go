@@ -194,7 +194,7 @@ func (j *Joiner) BeginSettled(ctx context.Context) (end func(), err error) {
 }
 
 func errUnsettled() error {
-	return api.Errorf(api.JoinRunning, "An earlier join of this server was interrupted, and the cluster has not been reached yet to settle it").
+	return api.Errorf(api.JoinRunning, "An earlier join of this server was interrupted, and cannot be resolved until the cluster is reachable").
 		WithHint("make sure that this server can reach the cluster, and try again in a moment")
 }
 
@@ -223,9 +223,9 @@ func (j *Joiner) Join(ctx context.Context, req api.ClusterPut, by *api.EventRequ
 	case active:
 		return nil // the answer was lost, and the server is a member
 	case unsettled:
-		return fmt.Errorf("%w (the join is not settled: this server keeps asking the cluster whether it is a member)", err)
+		return fmt.Errorf("%w (the outcome of the join is unknown; this server keeps querying the cluster)", err)
 	case !undone:
-		return fmt.Errorf("%w (the cluster could not be told; it forgets this server within some minutes)", err)
+		return fmt.Errorf("%w (the cluster could not be notified; the join expires there within minutes)", err)
 	}
 	return err
 }

@@ -14,14 +14,14 @@ func (a *attempt) prepare(ctx context.Context) error {
 	if err := a.readToken(); err != nil {
 		return err
 	}
-	a.progress("Looking for the cluster")
+	a.progress("Contacting the cluster")
 	if err := a.find(ctx); err != nil {
 		return err
 	}
 	if err := a.failpoint(PointFound); err != nil {
 		return err
 	}
-	a.progress("Checking with the cluster")
+	a.progress("Running preflight checks")
 	if err := a.preflight(ctx); err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error)
 		return err
 	})
 	if err != nil {
-		return false, fmt.Errorf("check with the cluster: %w", err)
+		return false, fmt.Errorf("preflight check: %w", err)
 	}
 	if a.formerID, err = a.cfg.Vet(report); err != nil {
 		return false, err

@@ -30,7 +30,7 @@ func (a *attempt) undo(ctx context.Context) (active, undone bool) {
 		return true, true
 	case err != nil && a.rec.Activating:
 		// It may have become a member, so everything stays, and Resume finds out.
-		a.cfg.Log.Warn("a join was interrupted and will be settled when the cluster answers", "err", err)
+		a.cfg.Log.Warn("a join was interrupted and will be resolved when the cluster is reachable", "err", err)
 		a.closeReplica()
 		return false, false
 	}
@@ -140,7 +140,7 @@ func (j *Joiner) Resume(ctx context.Context) {
 		if err == nil {
 			return
 		}
-		j.cfg.Log.Warn("an interrupted join is not settled yet", "err", err)
+		j.cfg.Log.Warn("an interrupted join is not resolved yet", "err", err)
 		select {
 		case <-time.After(retryTime):
 		case <-ctx.Done():

@@ -55,8 +55,8 @@ func CheckReached(ctx context.Context, n Neighbours, name func(id string) string
 		return nil
 	}
 	slices.Sort(problems)
-	return api.Errorf(api.AddressUnreach, "This server is not reached at %s from: %s", address, strings.Join(problems, "; ")).
-		WithHint("open the port in the firewalls between the servers, or use --force if the address will be there later")
+	return api.Errorf(api.AddressUnreach, "This server is unreachable at %s from: %s", address, strings.Join(problems, "; ")).
+		WithHint("open the port in the firewalls between the servers, or use --force if the address will become reachable later")
 }
 
 // announceStagger is how long announceTo waits for one member before it also contacts the next. A shorter delay makes

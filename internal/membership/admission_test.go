@@ -276,7 +276,7 @@ func TestPreflightAdvisesByWhetherTheMemberWithThatKeyAnswers(t *testing.T) {
 		newKey    bool
 		says, not string
 	}{
-		{name: "a copy of a member that answers", given: func(b *bed) { b.answer(3) }, newKey: true, says: "a copy of node3's", not: "cluster re"},
+		{name: "a copy of a member that answers", given: func(b *bed) { b.answer(3) }, newKey: true, says: "a copy of node3", not: "cluster re"},
 		{name: "nobody answers", says: "incus cluster replace node3", not: "remove"},
 		{name: "the member that is replaced", given: func(b *bed) {
 			b.apply(state.KindMemberLiveness, state.MemberLiveness{Changes: []state.LivenessChange{{ID: "id-3", Offline: true, Since: time.Now()}}})

@@ -20,11 +20,11 @@ func (s *Admissions) checkKey(ctx context.Context, view *raftstore.View, a *appl
 	switch {
 	case m.ID == a.replaces():
 		a.newKey = true
-		a.add(api.Errorf(api.CertTaken, "This server takes the place of member %q, and cannot do so with that member's key", m.Name).
+		a.add(api.Errorf(api.CertTaken, "This server cannot replace member %q with that member's key", m.Name).
 			WithHint("%s", tokens.RenewKey))
 	case s.answers(ctx, m):
 		a.newKey = true
-		a.add(api.Errorf(api.CertTaken, "This machine is a copy of %s's: both have the same key, and %s answers with it at this moment", m.Name, m.Name).
+		a.add(api.Errorf(api.CertTaken, "This server is a copy of %s: both have the same key, and %s is running", m.Name, m.Name).
 			WithHint("%s", tokens.RenewKey))
 	default:
 		a.add(tokens.KeyOfMember(m.Name))

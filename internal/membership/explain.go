@@ -45,15 +45,15 @@ type explainer struct {
 func (e *explainer) explain(m Candidate) string {
 	switch {
 	case e.roles[m.ID] == state.RoleVoter && !m.Voter && !m.Ready:
-		return "about to vote: it waits until it answers and has the log"
+		return "about to be promoted: it is unreachable or has not caught up"
 	case e.roles[m.ID] == state.RoleVoter && !m.Voter:
-		return fmt.Sprintf("about to vote: one of %s", plural(e.target, "wanted voter"))
+		return fmt.Sprintf("about to be promoted: one of %s", plural(e.target, "voter"))
 	case e.roles[m.ID] == state.RoleVoter:
 		return e.votes(m) + leads(m)
 	case m.Voter && m.Leader:
-		return "about to hand its vote and leadership to another member: " + e.without(m)
+		return "about to transfer leadership and be demoted: " + e.without(m)
 	case m.Voter:
-		return "about to lose its vote: " + e.without(m)
+		return "about to be demoted: " + e.without(m)
 	case e.roles[m.ID] == state.RoleStandby:
 		return e.standsBy(m)
 	}
@@ -62,7 +62,7 @@ func (e *explainer) explain(m Candidate) string {
 
 func leads(m Candidate) string {
 	if m.Leader {
-		return "; leads"
+		return "; leader"
 	}
 	return ""
 }
@@ -71,21 +71,21 @@ func leads(m Candidate) string {
 func (e *explainer) votes(m Candidate) string {
 	switch {
 	case against(m) != "":
-		return "votes although " + against(m) + ": no other member can take its place"
+		return "voter although " + against(m) + ": no other member can replace it"
 	case !m.Online:
-		return "votes although offline: no live member can take its place"
+		return "voter although offline: no online member can replace it"
 	}
-	return fmt.Sprintf("votes: one of %s", plural(e.target, "wanted voter"))
+	return fmt.Sprintf("voter: one of %s", plural(e.target, "voter"))
 }
 
 func (e *explainer) standsBy(m Candidate) string {
 	e.ranked++
-	text := fmt.Sprintf("stand-by: %d of %d; next to vote if a voter fails", e.ranked, e.want.Standby)
+	text := fmt.Sprintf("stand-by: %d of %d; promoted if a voter fails", e.ranked, e.want.Standby)
 	switch {
 	case !m.Online:
-		text = fmt.Sprintf("stand-by although offline: %d of %d; no live member can take its place", e.ranked, e.want.Standby)
+		text = fmt.Sprintf("stand-by although offline: %d of %d; no online member can replace it", e.ranked, e.want.Standby)
 	case e.target < min(e.want.Voters, e.able):
-		text += ", and no voter now since an even number of voters survives no more failures"
+		text += "; an even number of voters would not tolerate more failures"
 	}
 	return text
 }
@@ -98,16 +98,16 @@ func (e *explainer) without(m Candidate) string {
 	case !m.Online:
 		return "offline"
 	case !m.Ready:
-		return "it does not answer, or does not have the log yet"
+		return "it is unreachable or has not caught up"
 	}
-	return fmt.Sprintf("%s and %s are wanted, and others have these roles", plural(e.target, "voter"), plural(e.want.Standby, "stand-by"))
+	return fmt.Sprintf("the target of %s and %s is met", plural(e.target, "voter"), plural(e.want.Standby, "stand-by"))
 }
 
 // against returns what speaks against a role for the member; "" if nothing does.
 func against(m Candidate) string {
 	switch {
 	case m.Fenced:
-		return "shut out by a recovery"
+		return "fenced by a recovery"
 	case m.Leaving:
 		return "being removed"
 	case m.Client:

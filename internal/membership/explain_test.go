@@ -18,42 +18,42 @@ func TestExplain(t *testing.T) {
 		members string
 		want    []string
 	}{
-		{"one member", "1:voter*,leader", []string{"votes: one of 1 wanted voter; leads"}},
+		{"one member", "1:voter*,leader", []string{"voter: one of 1 voter; leader"}},
 		{"two members", "1:voter*,leader 2:stand-by", []string{
-			"votes: one of 1 wanted voter; leads",
-			"stand-by: 1 of 2; next to vote if a voter fails, and no voter now since an even number of voters survives no more failures",
+			"voter: one of 1 voter; leader",
+			"stand-by: 1 of 2; promoted if a voter fails; an even number of voters would not tolerate more failures",
 		}},
 		{"six members", "1:voter*,leader 2:voter* 3:voter* 4:stand-by 5:stand-by 6:spare", []string{
-			"votes: one of 3 wanted voters; leads", "votes: one of 3 wanted voters", "votes: one of 3 wanted voters",
-			"stand-by: 1 of 2; next to vote if a voter fails", "stand-by: 2 of 2; next to vote if a voter fails",
-			"no role: 3 voters and 2 stand-bys are wanted, and others have these roles",
+			"voter: one of 3 voters; leader", "voter: one of 3 voters", "voter: one of 3 voters",
+			"stand-by: 1 of 2; promoted if a voter fails", "stand-by: 2 of 2; promoted if a voter fails",
+			"no role: the target of 3 voters and 2 stand-bys is met",
 		}},
 		{"what speaks against a role", "1:voter*,leader 2:spare,client 3:spare,evac 4:spare,stop 5:spare,leave 6:spare,fenced,off 7:spare,off 8:spare,slow", []string{
-			"votes: one of 3 wanted voters; leads", "no role: database-client", "no role: evacuated",
-			"no role: stopping", "no role: being removed", "no role: shut out by a recovery", "no role: offline",
-			"no role: it does not answer, or does not have the log yet",
+			"voter: one of 3 voters; leader", "no role: database-client", "no role: evacuated",
+			"no role: stopping", "no role: being removed", "no role: fenced by a recovery", "no role: offline",
+			"no role: it is unreachable or has not caught up",
 		}},
 		{"nobody can take the place", "1:voter*,leader,stop 2:voter*,evac 3:voter*,off", []string{
-			"votes although stopping: no other member can take its place; leads",
-			"votes although evacuated: no other member can take its place",
-			"votes although offline: no live member can take its place",
+			"voter although stopping: no other member can replace it; leader",
+			"voter although evacuated: no other member can replace it",
+			"voter although offline: no online member can replace it",
 		}},
 		{"a place is being taken", "1:voter*,leader,evac 2:voter* 3:spare*,off 4:voter,slow 5:stand-by", []string{
-			"about to hand its vote and leadership to another member: evacuated",
-			"votes: one of 3 wanted voters",
-			"about to lose its vote: offline",
-			"about to vote: it waits until it answers and has the log",
-			"about to vote: one of 3 wanted voters",
+			"about to transfer leadership and be demoted: evacuated",
+			"voter: one of 3 voters",
+			"about to be demoted: offline",
+			"about to be promoted: it is unreachable or has not caught up",
+			"about to be promoted: one of 3 voters",
 		}},
 		{"a leader that goes", "1:spare*,leader,leave 2:voter*", []string{
-			"about to hand its vote and leadership to another member: being removed", "votes: one of 1 wanted voter",
+			"about to transfer leadership and be demoted: being removed", "voter: one of 1 voter",
 		}},
 		{"a promotion that waits", "1:voter*,leader 2:voter* 3:voter,slow", []string{
-			"votes: one of 3 wanted voters; leads", "votes: one of 3 wanted voters", "about to vote: it waits until it answers and has the log",
+			"voter: one of 3 voters; leader", "voter: one of 3 voters", "about to be promoted: it is unreachable or has not caught up",
 		}},
 		{"a stand-by that is away", "1:voter*,leader 2:voter* 3:voter* 4:stand-by,off", []string{
-			"votes: one of 3 wanted voters; leads", "votes: one of 3 wanted voters", "votes: one of 3 wanted voters",
-			"stand-by although offline: 1 of 2; no live member can take its place",
+			"voter: one of 3 voters; leader", "voter: one of 3 voters", "voter: one of 3 voters",
+			"stand-by although offline: 1 of 2; no online member can replace it",
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -65,7 +65,7 @@ func unfinished(err error) error {
 	if !errors.Is(err, api.NoQuorum) && !errors.Is(err, api.OutcomeUnknown) {
 		return err
 	}
-	return api.AsError(err).WithHint("it has begun, and the leader ends it within a minute or so; see: incus cluster list")
+	return api.AsError(err).WithHint("it has started, and the leader completes it within about a minute; see incus cluster list")
 }
 
 func (s *Admissions) maintain(ctx context.Context, id, from, to string, requestor *api.EventRequestor) error {
@@ -81,11 +81,11 @@ func (s *Admissions) awaitHandover(ctx context.Context, id string) string {
 		view, err := s.store.Read(ctx)
 		switch {
 		case ctx.Err() != nil:
-			return "It still has its database role: no other member has taken it yet"
+			return "It still has its database role: no other member has been promoted yet"
 		case err != nil:
-			return "Whether it still has its database role is not known: " + err.Error()
+			return "Its database role is unknown: " + err.Error()
 		case mayStop(view, id) && view.IsVoter(id):
-			return "It keeps its vote: no other member can take it"
+			return "It remains a voter: no other member can be promoted"
 		case mayStop(view, id):
 			return ""
 		}
@@ -137,10 +137,10 @@ func (t *term) reconcileMaintenance(ctx context.Context) {
 		for _, due := range t.maintenanceDue(t.store.Local(), p) {
 			if err := t.propose(ctx, state.KindMemberMaintenance, due); err != nil {
 				if ctx.Err() == nil && !errors.Is(err, api.Conflict) { // on a conflict the member finished it itself, or is back
-					t.log.Warn("A member's maintenance was not ended; retrying", "member", due.ID, "err", err)
+					t.log.Warn("Completing a member's maintenance failed; retrying", "member", due.ID, "err", err)
 				}
 			} else {
-				t.log.Warn("Member's state of maintenance set by the leader", "member", due.ID, "state", due.To, "heal", due.Heal)
+				t.log.Warn("Member maintenance state set by the leader", "member", due.ID, "state", due.To, "heal", due.Heal)
 			}
 		}
 		if !sleep(ctx, t.set.MaintenanceInterval, nil) {

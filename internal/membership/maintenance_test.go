@@ -50,7 +50,7 @@ func TestMaintenanceOnAStoreThatHangsEnds(t *testing.T) {
 				if took := time.Since(began); !errors.Is(err, api.OutcomeUnknown) || took > time.Minute {
 					t.Errorf("%s, after %d changes: %v, after %s", what, takes, err, took)
 				}
-				if ends := strings.Contains(api.AsError(err).NextStep(), "the leader ends it"); ends != (takes > 0) {
+				if ends := strings.Contains(api.AsError(err).NextStep(), "the leader completes it"); ends != (takes > 0) {
 					t.Errorf("%s, after %d changes: the next step is %q", what, takes, api.AsError(err).NextStep())
 				}
 			})

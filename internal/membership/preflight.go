@@ -242,7 +242,7 @@ func (a *applicant) checkClock(now time.Time, limit time.Duration) {
 
 func (a *applicant) checkVersion(view *raftstore.View) {
 	if needed := view.CommandVersion(); a.req.CommandVersion != 0 && a.req.CommandVersion < needed {
-		a.add(api.Errorf(api.VersionTooOld, "The joining server knows commands up to version %d, the cluster needs version %d", a.req.CommandVersion, needed).
+		a.add(api.Errorf(api.VersionTooOld, "The joining server supports command version %d, but the cluster requires version %d", a.req.CommandVersion, needed).
 			WithHint("install version %s or newer on the joining server", buildinfo.Version()))
 	}
 }
@@ -256,11 +256,11 @@ func (s *Admissions) dialBack(ctx context.Context, a *applicant) {
 	case probeCtx.Err() != nil:
 		a.add(api.Errorf(api.AddressUnreach, "Address %s did not answer within %s", a.address, s.set.ProbeTimeout))
 	case err != nil:
-		s.log.Debug("A joining server was not reached", "address", a.address, "err", err)
+		s.log.Debug("A joining server is unreachable", "address", a.address, "err", err)
 		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from the cluster: %s", a.address, probeFailure(err)))
 	case got != a.fingerprint:
 		a.add(api.Errorf(api.AddressUnreach, "Another server answers at %s: its certificate has the fingerprint %.12s, expected %.12s", a.address, got, a.fingerprint).
-			WithHint("give the address of the joining server itself"))
+			WithHint("specify the joining server's own address"))
 	}
 }
 
@@ -275,7 +275,7 @@ func probeFailure(err error) string {
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return "timed out"
 	case errors.As(err, &noTLS):
-		return "what answers there does not speak TLS"
+		return "the service at that address does not use TLS"
 	}
 	return "no connection"
 }

@@ -19,10 +19,10 @@ func TestProbeFailureTellsNothingOfTheNetwork(t *testing.T) {
 		return fmt.Errorf("read the certificate of 10.1.0.2:8443: %w", op)
 	}
 	for want, err := range map[string]error{
-		"connection refused":                    dial(os.NewSyscallError("connect", syscall.ECONNREFUSED)),
-		"timed out":                             dial(os.ErrDeadlineExceeded),
-		"no connection":                         dial(os.NewSyscallError("connect", syscall.EHOSTUNREACH)),
-		"what answers there does not speak TLS": tls.RecordHeaderError{Msg: "first record does not look like a TLS handshake"},
+		"connection refused": dial(os.NewSyscallError("connect", syscall.ECONNREFUSED)),
+		"timed out":          dial(os.ErrDeadlineExceeded),
+		"no connection":      dial(os.NewSyscallError("connect", syscall.EHOSTUNREACH)),
+		"the service at that address does not use TLS": tls.RecordHeaderError{Msg: "first record does not look like a TLS handshake"},
 	} {
 		if got := probeFailure(err); got != want {
 			t.Errorf("%v: %q, want %q", err, got, want)
@@ -56,7 +56,7 @@ func TestProbeFailureOfRealAddresses(t *testing.T) {
 		_, _ = conn.Read(make([]byte, 4096)) // the greeting of TLS
 		conn.Close()
 	}()
-	if got := probe(ln.Addr().String()); got != "what answers there does not speak TLS" {
+	if got := probe(ln.Addr().String()); got != "the service at that address does not use TLS" {
 		t.Errorf("no TLS: %q", got)
 	}
 	<-greeted

@@ -42,12 +42,12 @@ func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotat
 	}
 	if !force && m.Removal == nil && !m.Offline && !s.answers(ctx, m) {
 		// The cluster detects an offline member only after a delay.
-		return withOfflineHint(api.Errorf(api.MemberOffline, "Member %q does not answer: it cannot hand over what it has", m.Name), m)
+		return withOfflineHint(api.Errorf(api.MemberOffline, "Member %q is unreachable, and cannot hand over its roles and data", m.Name), m)
 	}
 	if err := s.propose(ctx, state.KindMemberRemove, requestor, state.MemberRemove{ID: m.ID, Force: force, RotateKey: rotate}, nil); err != nil {
 		return withRemovalHint(err, m)
 	}
-	s.log.Info("Removal of a member begun", "member", name, "force", force)
+	s.log.Info("Member removal started", "member", name, "force", force)
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 	if err := s.awaitRemoval(ctx, m, self); err != nil {
@@ -84,9 +84,9 @@ func withRemovalHint(err error, m *state.Member) error {
 	case errors.Is(err, api.MemberOffline):
 		return withOfflineHint(api.AsError(err), m)
 	case errors.Is(err, api.InUse) && strings.Contains(err.Error(), "volumes"): // else it has instances, and says so
-		return api.AsError(err).WithHint("copy what you need from them to another place, then delete them: incus storage volume delete POOL VOLUME --target %s", m.Name)
+		return api.AsError(err).WithHint("back up the data that you need, then delete them: incus storage volume delete POOL VOLUME --target %s", m.Name)
 	case errors.Is(err, api.QuorumNeeded):
-		return api.AsError(err).WithHint("another member must be able to take its vote: bring one of those back, or add one; incus cluster doctor says what they need")
+		return api.AsError(err).WithHint("another member must be eligible as a voter: bring one online, or add one; see incus cluster doctor")
 	}
 	return err
 }
@@ -94,13 +94,13 @@ func withRemovalHint(err error, m *state.Member) error {
 // withOfflineHint adds a hint about the offline member m: when to start it, and when to force its removal, which loses
 // its data.
 func withOfflineHint(refusal *api.Error, m *state.Member) error {
-	return refusal.WithHint("start it; incus cluster doctor says what keeps it from answering. To replace the server and keep its disks: incus cluster replace %[1]s. If its data is lost, too: incus cluster remove %[1]s --force", m.Name)
+	return refusal.WithHint("start it; incus cluster doctor shows why it is unreachable. To replace the server and keep its disks: incus cluster replace %[1]s. If its data is lost, too: incus cluster remove %[1]s --force", m.Name)
 }
 
 // awaitRemoval waits until m is not a member. self is this server, which may be m itself. In that case the server learns
 // of the end by a refusal, or finds itself a standalone server.
 func (s *Admissions) awaitRemoval(ctx context.Context, m *state.Member, self string) error {
-	doing := "the cluster has not been heard since"
+	doing := "the cluster has been unreachable since then"
 	for {
 		var changed <-chan struct{}
 		view, err := s.store.Read(ctx)
@@ -113,13 +113,13 @@ func (s *Admissions) awaitRemoval(ctx context.Context, m *state.Member, self str
 				return nil
 			}
 			if row.Removal == nil {
-				return api.Errorf(api.QuorumNeeded, "The removal of member %q was called off: no other member could take over", m.Name)
+				return api.Errorf(api.QuorumNeeded, "The removal of member %q was canceled: no other member could take over", m.Name)
 			}
 			doing, changed = removalStep(view, row), view.WatchMembers()
 		}
 		if !sleep(ctx, removalPollInterval, changed) {
 			return api.Errorf(api.Timeout, "Member %q is still being removed: %s", m.Name, doing).
-				WithHint("the removal goes on by itself, and is called off if no other member can take over: see MESSAGE in incus cluster list, or wait for it with the same command again")
+				WithHint("the removal continues in the background, and is canceled if no other member can take over: see MESSAGE in incus cluster list, or wait for it with the same command again")
 		}
 	}
 }
@@ -132,7 +132,7 @@ func (s *Admissions) awaitDeparture(ctx context.Context, m *state.Member) {
 	defer cancel()
 	for !s.store.Departed(ctx, m) {
 		if !sleep(ctx, removalPollInterval, nil) {
-			s.log.Warn("A removed member does not know it yet", "member", m.Name)
+			s.log.Warn("A removed member has not been notified yet", "member", m.Name)
 			return
 		}
 	}
@@ -142,11 +142,11 @@ func (s *Admissions) awaitDeparture(ctx context.Context, m *state.Member) {
 func removalStep(view *raftstore.View, m *state.Member) string {
 	switch {
 	case handsOver(view.View, m):
-		return "waiting until others have its images"
+		return "waiting for its images to be replicated"
 	case view.Leader == m.ID:
-		return "waiting for another member to lead"
+		return "waiting for the leadership transfer"
 	case view.IsVoter(m.ID):
-		return "waiting for another member to take its vote"
+		return "waiting for another member to be promoted"
 	case m.Offline:
 		return "waiting for the leader to drop it"
 	}
@@ -212,22 +212,22 @@ func MayReset(view *state.View, id string, removed, working, force bool) error {
 	m, ok := view.Member(id)
 	switch {
 	case !view.Cluster().Enabled:
-		return api.Errorf(api.NotClustered, "This server is a standalone server already")
+		return api.Errorf(api.NotClustered, "This server is already standalone")
 	case removed, !ok, m.Fenced > 0, !working && force:
 		return nil
 	case !working:
-		return api.Errorf(api.NoQuorum, "This server was not removed from its cluster, which does not answer at present").
+		return api.Errorf(api.NoQuorum, "This server was not removed from its cluster, which is currently unreachable").
 			WithHint("start the other members: incus cluster doctor shows why they are offline. If they are permanently lost, see docs/recover.md; if the cluster was restored elsewhere, see docs/rejoin.md. --force deletes this replica, which a recovery may need")
 	case len(view.Members()) == 1:
 		return api.Errorf(api.Conflict, "This server is the only member of its cluster").
-			WithHint("to end the cluster and keep what is here: incus admin cluster disable")
+			WithHint("to disable clustering and keep this server's data: incus admin cluster disable")
 	case !slices.ContainsFunc(view.Members(), func(o *state.Member) bool { return o.ID != id && o.Fenced == 0 }):
-		return api.Errorf(api.Conflict, "This server is the only member of its cluster that is not shut out").
-			WithHint("to empty a server that was shut out, run this there. To end this cluster and keep what is here: save what the others have " +
-				"that it lacks, see incus cluster doctor; remove them; then incus admin cluster disable")
+		return api.Errorf(api.Conflict, "This server is the only member of its cluster that is not fenced").
+			WithHint("to reset a fenced server, run this command on it. To disable clustering and keep this server's data: back up the data " +
+				"that only the fenced members have (see incus cluster doctor), remove them, then run incus admin cluster disable")
 	}
-	return api.Errorf(api.Conflict, "This server is a member of a cluster that works, under the name %q", m.Name).
-		WithHint("let it leave: incus cluster remove %s", m.Name)
+	return api.Errorf(api.Conflict, "This server is member %q of a working cluster", m.Name).
+		WithHint("remove it from the cluster: incus cluster remove %s", m.Name)
 }
 
 // These limits say when the leader ends the removal of a member. The leader measures the times by its own clock, from
@@ -360,10 +360,10 @@ func (t *term) decideRemoval(ctx context.Context, view *raftstore.View, id strin
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:
-		t.log.Warn("The removal of a member was not ended; retrying", "member", name, "err", err)
+		t.log.Warn("Completing a member removal failed; retrying", "member", name, "err", err)
 	case v == verdictCancel:
 		t.log.Warn("The removal of a member was cancelled: no other member can take over", "member", name)
 	default:
-		t.log.Info("Member removed; it did not take part", "member", name)
+		t.log.Info("Member removed without its participation", "member", name)
 	}
 }

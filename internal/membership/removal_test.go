@@ -92,7 +92,7 @@ func TestMemberLeavesWhenOthersHaveItsImages(t *testing.T) {
 		if _, ok := b.tables.View().Member(id); !ok || ReadyToLeave(b.tables.View(), id) {
 			t.Fatal("it may leave with the only copy of an image")
 		}
-		if text := Member(b.Local(), b.member(3), time.Now()).Message; text != "Being removed: waiting until others have its images" {
+		if text := Member(b.Local(), b.member(3), time.Now()).Message; text != "Being removed: waiting for its images to be replicated" {
 			t.Errorf("it shows %q", text)
 		}
 		b.apply(state.KindImageFiles, state.ImageFiles{MemberID: b.member(2).ID, Has: []string{image}})
@@ -168,8 +168,8 @@ func TestMessageSaysWhatARemovalWaitsFor(t *testing.T) {
 	tables.SetServers([]state.Server{{ID: "a", Voter: true}, {ID: "b", Voter: true}, {ID: "c"}, {ID: "d"}})
 	view := &raftstore.View{View: tables.View(), Leader: "a"}
 	for id, want := range map[string]string{
-		"a": "waiting for another member to lead",
-		"b": "waiting for another member to take its vote",
+		"a": "waiting for the leadership transfer",
+		"b": "waiting for another member to be promoted",
 		"c": "waiting for it to leave",
 		"d": "waiting for the leader to drop it",
 	} {

@@ -88,8 +88,8 @@ func endorsed(view *state.View, next *trust.KeyPair, now time.Time) (*state.Clus
 	c := view.Cluster()
 	present, err := trust.NewKeyPair([]byte(c.Certificate), []byte(c.Key))
 	if err != nil {
-		return nil, api.Errorf(api.Internal, "The cluster's present key cannot endorse another: %v", err).
-			WithHint("give the cluster a new key without that: incus cluster rotate-key")
+		return nil, api.Errorf(api.Internal, "The current cluster key cannot endorse a new one: %v", err).
+			WithHint("generate a new cluster key instead: incus cluster rotate-key")
 	}
 	until := endorsedUntil(view, now, next.Cert.NotAfter)
 	endorsement, err := present.Endorse(next.Cert, now, until)
@@ -131,7 +131,7 @@ func generateLike(c state.Cluster, now time.Time) (*trust.KeyPair, error) {
 	}
 	pair, err := trust.GenerateAt(now, trust.Server, hosts...)
 	if err != nil {
-		return nil, fmt.Errorf("make a key pair for the cluster: %w", err)
+		return nil, fmt.Errorf("generate the cluster key pair: %w", err)
 	}
 	return pair, nil
 }
@@ -167,8 +167,8 @@ func (s *Admissions) awaitRotation(ctx context.Context) error {
 			changed = view.WatchMembers()
 		}
 		if !sleep(ctx, removalPollInterval, changed) {
-			return api.Errorf(api.Timeout, "The member was removed, and the cluster's key is still the one that it has").
-				WithHint("the leader goes on with it; to be certain, run: incus cluster rotate-key")
+			return api.Errorf(api.Timeout, "The member was removed, but the cluster key has not been rotated yet").
+				WithHint("the leader keeps retrying; to be certain, run: incus cluster rotate-key")
 		}
 	}
 }
@@ -244,7 +244,7 @@ func (s *Admissions) awaitRemovals(ctx context.Context) error {
 			return nil
 		}
 		if !sleep(ctx, removalPollInterval, view.WatchMembers()) {
-			return api.Errorf(api.Timeout, "A server that was removed still gets what is committed, and would get the new key").
+			return api.Errorf(api.Timeout, "A removed server still receives the log, and would receive the new key").
 				WithHint("try again in a moment: incus cluster rotate-key")
 		}
 	}

@@ -94,7 +94,7 @@ func (s *Admissions) propose(ctx context.Context, kind string, requestor *api.Ev
 		return err
 	}
 	if err := json.Unmarshal(result.Value, value); err != nil {
-		return fmt.Errorf("the store's answer to %s: %w", kind, err)
+		return fmt.Errorf("decode the result of %s: %w", kind, err)
 	}
 	return nil
 }

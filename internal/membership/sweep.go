@@ -24,7 +24,7 @@ func (t *term) sweep(ctx context.Context) {
 					t.log.Warn("Expired tokens and joins were not removed; retrying", "err", err)
 				}
 			} else if len(due.Lost) > 0 {
-				t.log.Warn("Joins that were never finished were removed", "members", due.Lost)
+				t.log.Warn("Expired joins were removed", "members", due.Lost)
 			}
 		}
 		wait := t.set.SweepInterval

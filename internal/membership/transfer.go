@@ -37,7 +37,7 @@ func Transfer(ctx context.Context, store LeadingStore, set Settings, to string) 
 			return "", fmt.Errorf("transfer leadership: %w", err)
 		}
 		return "", api.Errorf(api.Unavailable, "Leadership was not transferred to cluster member %q: %v", memberName(store.Local(), to), err).
-			WithHint("see who leads: incus cluster list")
+			WithHint("incus cluster list shows the leader")
 	}
 	return to, nil
 }
@@ -78,7 +78,7 @@ func chooseNext(members []Candidate, to, name string) (next string, soon bool, e
 		members[i].Ready = members[i].Online
 	}
 	return "", soon && successor(members) != "",
-		api.Errorf(api.CannotLead, "No other member can lead now: none votes, is online and has the log")
+		api.Errorf(api.CannotLead, "No other member can become leader: no other voter is online and caught up")
 }
 
 // successor returns the ID of the voter that should lead after the current leader; "" if none can. The voter must be
@@ -110,9 +110,9 @@ func mayLead(members []Candidate, id, name string) (soon bool, err error) {
 		case !m.Online:
 			return false, api.Errorf(api.MemberOffline, "Cluster member %q is offline", name)
 		case !m.Voter || m.Role != state.RoleVoter:
-			return false, api.Errorf(api.CannotLead, "Cluster member %q cannot lead: it has no vote", name)
+			return false, api.Errorf(api.CannotLead, "Cluster member %q cannot lead: it is not a voter", name)
 		case !m.Ready:
-			return true, api.Errorf(api.CannotLead, "Cluster member %q cannot lead now: it does not answer, or does not have the whole log yet", name)
+			return true, api.Errorf(api.CannotLead, "Cluster member %q cannot lead: it is unreachable or has not caught up", name)
 		}
 		return false, nil
 	}

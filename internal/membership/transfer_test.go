@@ -80,15 +80,15 @@ func TestMemberThatCannotLeadIsRefusedWithTheReason(t *testing.T) {
 	}{
 		{"m2", "", ""},
 		{"m3", api.MemberOffline, `"node" is offline`},
-		{"m4", api.CannotLead, "it has no vote"},
-		{"m5", api.CannotLead, "it has no vote"},
-		{"m6", api.CannotLead, "does not answer"},
+		{"m4", api.CannotLead, "it is not a voter"},
+		{"m5", api.CannotLead, "it is not a voter"},
+		{"m6", api.CannotLead, "is unreachable"},
 		{"m7", api.CannotLead, "evacuated"},
-		{"m8", api.CannotLead, "shut out by a recovery"},
+		{"m8", api.CannotLead, "fenced by a recovery"},
 		{"m9", api.MemberNotFound, "not found"},
 	} {
 		soon, err := mayLead(members, tt.id, "node")
-		if soon != (tt.says == "does not answer") {
+		if soon != (tt.says == "is unreachable") {
 			t.Errorf("%s: soon is %v", tt.id, soon)
 		}
 		if tt.want == "" && err == nil {

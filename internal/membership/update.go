@@ -51,10 +51,10 @@ func storedRoles(roles []string, voter bool) ([]string, error) {
 	switch listed := slices.Contains(roles, api.RoleDatabase); {
 	case voter && !listed:
 		return nil, api.Errorf(api.BadRequest, "The %q role cannot be dropped at this time", api.RoleDatabase).
-			WithHint("the member votes, and the cluster sees to that: leave the role as incus cluster show has it")
+			WithHint("the cluster assigns this role automatically; keep it as incus cluster show lists it")
 	case !voter && listed:
 		return nil, api.Errorf(api.BadRequest, "The %q role cannot be added at this time", api.RoleDatabase).
-			WithHint("the member has no vote, and the cluster sees to that: leave the role as incus cluster show has it; incus cluster role explain says why")
+			WithHint("the cluster assigns this role automatically; incus cluster role explain shows why the member is not a voter")
 	}
 	return slices.DeleteFunc(slices.Clone(roles), func(r string) bool {
 		return r == api.RoleDatabase || r == api.RoleDatabaseLeader || r == api.RoleDatabaseStandby

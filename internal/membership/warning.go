@@ -119,14 +119,14 @@ func problemsIn(view *state.View, ends trust.Ends, now time.Time) []state.Proble
 	}
 	if c := view.Cluster(); c.Enabled {
 		certificate(state.Problem{Type: state.WarnClusterCertificate}, "The cluster's certificate", c.Certificate,
-			"clients that look at dates refuse the cluster; replace it: incus cluster update-certificate")
+			"clients that check the validity period reject the cluster; replace it: incus cluster update-certificate")
 	}
 	for _, m := range view.Members() {
 		if m.Offline && m.Fenced == 0 {
 			seen = append(seen, state.Problem{Type: state.WarnOffline, Member: m.ID, Severity: api.WarningLow, Message: offlineMessage(m)})
 		}
 		certificate(state.Problem{Type: state.WarnMemberCertificate, Member: m.ID}, "The certificate of "+m.Name, m.Certificate,
-			"the other members do not take requests that it passes on")
+			"the other members reject the requests that it forwards")
 	}
 	seen = append(seen, unavailable(view, state.EntityPool, state.WarnPool)...)
 	seen = append(seen, unavailable(view, state.EntityNetwork, state.WarnNetwork)...)
@@ -141,13 +141,13 @@ func problemsIn(view *state.View, ends trust.Ends, now time.Time) []state.Proble
 	}
 	for _, c := range view.Certificates() {
 		certificate(state.Problem{Type: state.WarnClientCertificate, Entity: c.Fingerprint}, fmt.Sprintf("The trusted certificate %q", c.Name), c.PEM,
-			"it opens nothing any more")
+			"it no longer grants access")
 	}
 	return append(seen, view.OpenWarnings(state.WarnImage)...) // the members raise and resolve these
 }
 
 func offlineMessage(m *state.Member) string {
-	return fmt.Sprintf("Member %s is offline since %s: %s", m.Name, stamp(m.Since), m.Reason)
+	return fmt.Sprintf("Member %s has been offline since %s: %s", m.Name, stamp(m.Since), m.Reason)
 }
 
 // unavailable returns the problems of pools and networks that have failed or are degraded on a member.
@@ -242,10 +242,10 @@ func entityURL(view *raftstore.View, w *state.Warning, member string) string {
 func (s *Admissions) SetWarning(ctx context.Context, id, status string, requestor *api.EventRequestor) error {
 	switch {
 	case !slices.Contains([]string{api.WarningNew, api.WarningAcknowledged, api.WarningResolved}, status):
-		return api.Errorf(api.BadRequest, "Invalid warning type %q", status).WithHint("the status of a warning is set to new or acknowledged")
+		return api.Errorf(api.BadRequest, "Invalid warning type %q", status).WithHint("use new or acknowledged")
 	case status == api.WarningResolved:
 		return api.Errorf(api.NotAuthorized, `Status may only be set to "acknowledge" or "new"`).
-			WithHint("a warning is resolved by itself when its cause is gone; until then acknowledge it")
+			WithHint("a warning is resolved automatically when its cause is fixed; until then, acknowledge it")
 	}
 	return s.propose(ctx, state.KindWarningStatus, requestor, state.WarningStatus{UUID: id, Status: status}, nil)
 }

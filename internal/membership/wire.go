@@ -126,7 +126,7 @@ func liveness(view *raftstore.View, m *state.Member, now time.Time) (status, mes
 	case m.Removal != nil:
 		message = "Being removed: " + removalStep(view, m)
 	case view.SplitBrain[m.ID]:
-		message = "Runs in a rival: the cluster was recovered twice, here and there; see incus cluster doctor"
+		message = "Split brain: it runs in another cluster recovered from this one; see incus cluster doctor"
 	case m.Fenced != 0:
 		message = fencedMessage(m)
 	}

@@ -62,10 +62,10 @@ func JudgeRestore(view *state.View, running []*state.Member, place string) *api.
 		next = "add NAME"
 	}
 	if len(voting) > voters/2 {
-		return api.Errorf(api.Conflict, "A quorum is alive: %d of %d voters are there (%s)", len(voting), voters, list(voting)).
-			WithHint("let this server join it: on %s run incus cluster %s, and give this one the token", names[0], next)
+		return api.Errorf(api.Conflict, "A quorum is alive: %d of %d voters are reachable (%s)", len(voting), voters, list(voting)).
+			WithHint("join it instead: on %s run incus cluster %s, and use the token on this server", names[0], next)
 	}
-	return api.Errorf(api.Conflict, "The cluster of this backup is not gone: it has running members (%s), which know more than the backup", list(names)).
-		WithHint("see incus cluster list on %s. If the cluster works, let this server join it: incus cluster %s; "+
-			"if its quorum is lost, go on from there: incusd cluster recover-from-quorum-loss", names[0], next)
+	return api.Errorf(api.Conflict, "The cluster of this backup still exists: it has running members (%s), whose state is newer than the backup", list(names)).
+		WithHint("see incus cluster list on %s. If the cluster works, join it instead: incus cluster %s; "+
+			"if it has lost its quorum, recover it there: incusd cluster recover-from-quorum-loss", names[0], next)
 }

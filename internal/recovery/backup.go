@@ -85,7 +85,7 @@ func ReadBackup(r io.Reader) (Header, *state.Store, error) {
 func readHeader(in *bufio.Reader) (h Header, err error) {
 	line, err := in.ReadSlice('\n')
 	if err != nil || json.Unmarshal(line, &h) != nil || h.Magic != backupMagic || h.Format < 1 {
-		return h, damaged("it does not begin like one")
+		return h, damaged("the header is missing")
 	}
 	if h.Format > backupFormat {
 		return h, api.Errorf(api.StoreTooNew, "The backup has format %d, this version reads up to %d; it was written by version %s", h.Format, backupFormat, h.Version)
@@ -129,14 +129,14 @@ func (s *summed) check() error {
 		return err
 	}
 	if !bytes.HasPrefix(last, []byte(`{"sha256":`)) {
-		return damaged("it does not end like one")
+		return damaged("the trailer is missing")
 	}
 	var want bytes.Buffer
 	if err := writeEnd(&want, [sha256.Size]byte(s.sum.Sum(nil))); err != nil {
 		return err
 	}
 	if !bytes.Equal(want.Bytes(), last) {
-		return damaged("its content does not have the checksum that it names")
+		return damaged("checksum mismatch")
 	}
 	return nil
 }
@@ -149,7 +149,7 @@ func writeEnd(w io.Writer, sum [sha256.Size]byte) error {
 
 func damaged(what string) error {
 	return api.Errorf(api.StoreDamaged, "The backup is damaged: %s", what).
-		WithHint("take another backup; this one was not written to its end, or was changed")
+		WithHint("use another backup; this one is truncated or was modified")
 }
 
 // A Place says which member a server should be in the restored cluster. Name and Address are what the administrator
@@ -222,7 +222,7 @@ func PlaceName(view *state.View, place Place) (string, error) {
 		names[i] = m.Name
 	}
 	return "", api.Errorf(api.NameInvalid, "The backup has the members %s, and this server is none of them", list(names)).
-		WithHint("say which member this server is to be, or another name: --name NAME")
+		WithHint("specify the member to restore, or a new name: --name NAME")
 }
 
 // placeAddress returns the requested address, or else the server's own, or else that in the member's row.
@@ -236,6 +236,6 @@ func placeAddress(view *state.View, place Place, name string) (string, error) {
 	if m, ok := view.MemberByName(name); ok {
 		return m.Address, nil
 	}
-	return "", api.Errorf(api.NoAddress, "This server has no address of its own, and the backup none for a member %q", name).
-		WithHint("say where other servers are to reach it: --address ADDRESS")
+	return "", api.Errorf(api.NoAddress, "This server has no address, and the backup has none for member %q", name).
+		WithHint("specify its cluster address: --address ADDRESS")
 }

@@ -14,10 +14,10 @@ func CheckEdit(old, edited []api.ClusterDatabaseMember) error {
 	switch {
 	case len(edited) == 0:
 		return invalid("Removing cluster members is not supported").
-			WithHint("no member was given: give the list of incusd cluster show, with other addresses, on standard input or in the editor")
+			WithHint("the list is empty; provide the output of incusd cluster show, with the new addresses, on standard input or in the editor")
 	case len(edited) < len(old):
 		return invalid("Removing cluster members is not supported").
-			WithHint("give all members that incusd cluster show lists; one is removed with incus cluster remove, while the cluster runs")
+			WithHint("include all members that incusd cluster show lists; to remove one, run incus cluster remove on a running cluster")
 	case len(edited) > len(old):
 		return invalid("Adding cluster members is not supported")
 	}
@@ -39,7 +39,7 @@ func CheckEdit(old, edited []api.ClusterDatabaseMember) error {
 		}
 		roles = roles || is.Role != was.Role
 	}
-	const never = "roles cannot be edited at all; if most of the voters will not come back, run on the member with the freshest copy: incusd cluster recover-from-quorum-loss"
+	const never = "roles cannot be edited; if a majority of the voters is permanently lost, run this on the most up-to-date member: incusd cluster recover-from-quorum-loss"
 	switch {
 	case !roles:
 		return checkAddresses(edited)
@@ -48,7 +48,7 @@ func CheckEdit(old, edited []api.ClusterDatabaseMember) error {
 	case voters < 2 && len(edited) > 2:
 		return invalid("Number of %q must be 2 or more", state.RoleVoter).WithHint(never)
 	}
-	return invalid("Roles cannot be edited: the members give them to each other as soon as a majority of voters runs").WithHint(never)
+	return invalid("Roles cannot be edited: the cluster assigns them automatically once it has a quorum").WithHint(never)
 }
 
 func checkAddresses(edited []api.ClusterDatabaseMember) error {
@@ -80,8 +80,8 @@ func checkCircle(members []*state.Member, edited []api.ClusterDatabaseMember) er
 		for ok && len(circle) < len(members) {
 			circle = append(circle, members[at].Name)
 			if edited[at].Address == m.Address {
-				return api.Errorf(api.AddressTaken, "Members %s exchange their addresses: none can take its own before another has moved away", list(circle)).
-					WithHint("write another port for %s; when the cluster runs, on %s: incus admin cluster set-address %s", m.Name, m.Name, edited[i].Address)
+				return api.Errorf(api.AddressTaken, "Members %s swap their addresses: none can move until another has released its address", list(circle)).
+					WithHint("use a temporary port for %s; when the cluster is running, run on %s: incus admin cluster set-address %s", m.Name, m.Name, edited[i].Address)
 			}
 			at, ok = owner[edited[at].Address]
 		}
@@ -130,7 +130,7 @@ func (s *Server) Edit(edited []api.ClusterDatabaseMember) error {
 		}
 	}
 	if err := s.local.SetMoved(moved, set); err != nil {
-		return fmt.Errorf("note the addresses: %w", err)
+		return fmt.Errorf("save the addresses: %w", err)
 	}
 	return nil
 }
@@ -148,7 +148,7 @@ func (s *Server) SetAddress(address string) error {
 		return err
 	}
 	if err := s.local.SetConfig(config.MovedAddresses(s.local.Config(), m.Address, address)); err != nil {
-		return fmt.Errorf("note the address: %w", err)
+		return fmt.Errorf("save the address: %w", err)
 	}
 	return nil
 }

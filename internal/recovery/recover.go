@@ -194,11 +194,11 @@ func apply(tables *state.Store, index, term uint64, now time.Time, kind string, 
 func exists(path string) error {
 	_, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return api.Errorf(api.NotFound, "%s is not there: no daemon was ever started with this INCUS_DIR", path).
+		return api.Errorf(api.NotFound, "%s does not exist: no daemon was ever started with this INCUS_DIR", path).
 			WithHint("set INCUS_DIR to the state directory of the server")
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return api.Errorf(api.NotAuthorized, "You may not read %s", path).
+		return api.Errorf(api.NotAuthorized, "Permission denied: cannot read %s", path).
 			WithHint("run the command as root, or as the user of the daemon")
 	}
 	return err

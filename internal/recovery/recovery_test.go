@@ -42,7 +42,7 @@ func TestJudge(t *testing.T) {
 	}{
 		{"one of three", []Survivor{member("a", self), member("b", dead), member("c", dead)}, "", ""},
 		{"a spare, all voters dead", []Survivor{member("a", spare), member("b", dead), member("c", dead), member("d", dead)}, "", ""},
-		{"two of three", []Survivor{member("a", self), member("b", alive(4, 20)), member("c", dead)}, "2 of 3 voters are there (a, b)", ""},
+		{"two of three", []Survivor{member("a", self), member("b", alive(4, 20)), member("c", dead)}, "2 of 3 voters are reachable (a, b)", ""},
 		{"one of one", []Survivor{member("a", self)}, "this server is the only voter", ""},
 		{"one of two voters", []Survivor{member("a", self), member("b", dead)}, "", ""},
 		{"somebody follows a leader", []Survivor{member("a", self), member("b", func(f *Survivor) { f.Leader = "id-c" }), member("c", dead)},
@@ -53,11 +53,11 @@ func TestJudge(t *testing.T) {
 		{"an earlier term does not", []Survivor{member("a", self), member("b", dead), member("c", dead), member("d", standby(3, 99))}, "", ""},
 		{"an equal copy does not", []Survivor{member("b", standby(4, 20)), member("a", self), member("c", dead), member("d", dead)}, "", ""},
 		{"removed, by its own note", []Survivor{member("a", func(f *Survivor) { self(f); f.Removed = true }), member("b", dead), member("c", dead)},
-			"", `removed this server, and gone on`},
+			"", `has removed this server`},
 		{"removed, by the word of a member", []Survivor{member("a", self), member("b", dead), member("c", func(f *Survivor) { dead(f); f.Removed = true })},
-			`removed this server, as member "c" says`, ""},
+			`removed this server, according to member "c"`, ""},
 		{"recovered already", []Survivor{member("a", self), member("b", func(f *Survivor) { f.Newer, f.Voter, f.Problem = true, true, "why" }), member("c", dead)},
-			`recovered already, and member "b" is of it: why`, ""},
+			`already been recovered, and includes member "b": why`, ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -98,11 +98,11 @@ func TestLossNamesTheMembersThatMayHaveLaterChanges(t *testing.T) {
 		member("b", func(f *Survivor) { f.Voter = true }),
 		member("c", func(*Survivor) {}),
 	}
-	if got := Loss(found); got != "The cluster goes on from entry 20 of term 4. Changes after that one, which b may have acknowledged, are lost." {
+	if got := Loss(found); got != "The cluster continues from entry 20 of term 4. Later changes, which b may have acknowledged, are lost." {
 		t.Error(got)
 	}
 	found[2].Reached, found[2].Last = true, Position{4, 21}
-	if got := Loss(found); !strings.Contains(got, "term 4. What c has after that one is lost. Changes") {
+	if got := Loss(found); !strings.Contains(got, "term 4. Later entries on c are lost. Later changes") {
 		t.Error(got)
 	}
 }
@@ -280,9 +280,9 @@ func TestMembersCannotExchangeAddresses(t *testing.T) {
 	members := []*state.Member{{Name: "a", Address: "10.0.0.1:1"}, {Name: "b", Address: "10.0.0.2:1"}, {Name: "c", Address: "10.0.0.3:1"}, {Name: "d", Address: "10.0.0.4:1"}}
 	tests := []struct{ a, b, c, d, want string }{
 		{"10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1", "10.0.0.4:1", ""},
-		{"10.0.0.2:1", "10.0.0.1:1", "10.0.0.3:1", "10.0.0.4:1", "Members a, b exchange"},
-		{"10.0.0.2:1", "10.0.0.3:1", "10.0.0.1:1", "10.0.0.4:1", "Members a, b, c exchange"},
-		{"10.0.0.1:1", "10.0.0.4:1", "10.0.0.9:1", "10.0.0.2:1", "Members b, d exchange"},
+		{"10.0.0.2:1", "10.0.0.1:1", "10.0.0.3:1", "10.0.0.4:1", "Members a, b swap"},
+		{"10.0.0.2:1", "10.0.0.3:1", "10.0.0.1:1", "10.0.0.4:1", "Members a, b, c swap"},
+		{"10.0.0.1:1", "10.0.0.4:1", "10.0.0.9:1", "10.0.0.2:1", "Members b, d swap"},
 		{"10.0.0.2:1", "10.0.0.4:1", "10.0.0.9:1", "10.0.0.2:2", ""}, // d can move first, then b, then a
 	}
 	for _, tt := range tests {

@@ -92,7 +92,7 @@ func (s *Server) survey(ctx context.Context, dial func(ctx context.Context, netw
 	}
 	self, ok := view.Member(s.replica.ID)
 	if !ok {
-		return nil, api.Errorf(api.MemberRemoved, "The cluster has removed this server, and gone on without it").
+		return nil, api.Errorf(api.MemberRemoved, "The cluster has removed this server").
 			WithHint(returnHint + ". If the cluster needs a recovery, run it on a member")
 	}
 	if self.State != state.MemberActive {
@@ -196,19 +196,19 @@ func Judge(found []Survivor) (refusal, warning *api.Error) {
 	voters, votes, running := 0, false, []string{}
 	for _, f := range found {
 		if f.Leader != "" {
-			hint := "start this server's daemon; incus cluster doctor then says what is wrong with the others"
+			hint := "start this server's daemon, then diagnose the other members with incus cluster doctor"
 			if followsSilentLeader(found) {
-				hint = "the leader does not answer this server: look at the way to it; if it is dead, the same command goes on in some seconds"
+				hint = "this server cannot reach the leader: check the network; if the leader is down, retry in a few seconds"
 			}
 			return api.Errorf(api.Conflict, "A quorum is alive: member %q follows the leader %q", f.Name, nameOf(found, f.Leader)).WithHint("%s", hint), nil
 		}
 		if f.Removed && !f.Self {
-			return api.Errorf(api.MemberRemoved, "The cluster has removed this server, as member %q says, and gone on without it", f.Name).
+			return api.Errorf(api.MemberRemoved, "The cluster has removed this server, according to member %q", f.Name).
 				WithHint(returnHint+". If the cluster needs a recovery, run it on %s", f.Name), nil
 		}
 		if f.Newer {
-			return api.Errorf(api.Conflict, "The cluster has been recovered already, and member %q is of it: %s", f.Name, f.Problem).
-				WithHint(returnHint + ". A second recovery makes two clusters: to keep this replica, dismantle the other cluster first"), nil
+			return api.Errorf(api.Conflict, "The cluster has already been recovered, and includes member %q: %s", f.Name, f.Problem).
+				WithHint(returnHint + ". A second recovery would create two clusters: to keep this replica, dismantle the other cluster first"), nil
 		}
 		if f.Voter {
 			voters++
@@ -220,16 +220,16 @@ func Judge(found []Survivor) (refusal, warning *api.Error) {
 	}
 	if voters == 1 && votes {
 		return api.Errorf(api.Conflict, "A quorum is alive: this server is the only voter").
-			WithHint("start its daemon; if the cluster was to be recovered from this server, that is done"), nil
+			WithHint("start its daemon; no further recovery is needed"), nil
 	}
 	if len(running) > voters/2 {
-		return api.Errorf(api.Conflict, "A quorum is alive: %d of %d voters are there (%s)", len(running), voters, list(running)).
-			WithHint("start this server's daemon, and they elect a leader; nothing has to be recovered"), nil
+		return api.Errorf(api.Conflict, "A quorum is alive: %d of %d voters are reachable (%s)", len(running), voters, list(running)).
+			WithHint("start this server's daemon, and they elect a leader; no recovery is needed"), nil
 	}
 	for _, f := range found {
 		if f.Self && f.Removed {
-			return nil, api.Errorf(api.MemberRemoved, "The cluster has removed this server, and gone on without it").
-				WithHint(returnHint + ". Or, if nothing is left of the cluster, go on with --force")
+			return nil, api.Errorf(api.MemberRemoved, "The cluster has removed this server").
+				WithHint(returnHint + ". If the cluster no longer exists, use --force")
 		}
 	}
 	if best := freshest(found); !best.Self {
@@ -266,12 +266,12 @@ func Loss(found []Survivor) string {
 			ahead = append(ahead, f.Name)
 		}
 	}
-	text := fmt.Sprintf("The cluster goes on from entry %d of term %d.", self.Last.Index, self.Last.Term)
+	text := fmt.Sprintf("The cluster continues from entry %d of term %d.", self.Last.Index, self.Last.Term)
 	if len(ahead) > 0 {
-		text += fmt.Sprintf(" What %s has after that one is lost.", list(ahead))
+		text += fmt.Sprintf(" Later entries on %s are lost.", list(ahead))
 	}
 	if len(silent) > 0 {
-		text += fmt.Sprintf(" Changes after that one, which %s may have acknowledged, are lost.", list(silent))
+		text += fmt.Sprintf(" Later changes, which %s may have acknowledged, are lost.", list(silent))
 	}
 	return text
 }

@@ -48,7 +48,7 @@ func (l *Lifecycle) RemoveRaftNode(ctx context.Context, address string) error {
 	for _, m := range view.Members() {
 		if m.Address == address || m.ID == address {
 			return api.Errorf(api.InUse, "The Raft node with address %q is the member %q", address, m.Name).
-				WithHint("nothing is left over; if the member itself is to leave: incus cluster remove %s", m.Name)
+				WithHint("it is not a stale entry; to remove the member: incus cluster remove %s", m.Name)
 		}
 	}
 	inRaft := func() bool {

@@ -133,7 +133,7 @@ func (l *Lifecycle) reset(old *raftstore.Store, check func() error) error {
 	}
 	defer unblock()
 	if l.current.Store() != old {
-		return api.Errorf(api.Conflict, "This server has left that cluster already")
+		return api.Errorf(api.Conflict, "This server has already left that cluster")
 	}
 	rep := newStandalone()
 	next, err := l.openStore(rep, nil, true, true)

@@ -139,7 +139,7 @@ func (l *Lifecycle) checkEmpty(view *state.View) error {
 	if view.Cluster().Enabled {
 		return api.Errorf(api.AlreadyClustered, "This server is a member of a cluster").
 			WithHint("if a restore was interrupted here, it has completed: review incus cluster list and incus config trust list; " +
-				"if not, restore on a new server, or make this one a standalone one first")
+				"if not, restore on a new server, or reset this one to standalone first")
 	}
 	var has []string
 	for _, kind := range []string{state.EntityPool, state.EntityNetwork, state.EntityVolume} {

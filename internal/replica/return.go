@@ -41,11 +41,11 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport) (formerID string, err error)
 	case len(instances) == 0:
 		return "", nil
 	}
-	refusal := api.Errorf(api.InUse, "This server has instances, and cannot take them into a cluster: %s", instanceNames(instances))
+	refusal := api.Errorf(api.InUse, "This server cannot join a cluster because it has instances: %s", instanceNames(instances))
 	if shared {
 		return "", refusal.WithHint("%s", state.ReturnHint("NAME"))
 	}
-	return "", refusal.WithHint("delete them first, or make this server the first of a cluster: incus cluster enable NAME")
+	return "", refusal.WithHint("delete them first, or bootstrap a cluster on this server: incus cluster enable NAME")
 }
 
 // hasPoolOfPredecessor reports whether this server has a pool of the member that the token replaces. The names differ if

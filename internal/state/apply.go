@@ -57,6 +57,7 @@ func (s *Store) Apply(index, term uint64, entry []byte) ([]Result, []Event, erro
 	results := make([]Result, len(steps))
 	for i, st := range steps {
 		results[i] = b.run(st)
+		results[i].Err = reword(results[i].Err)
 	}
 	next := &View{txn: s.db.Txn(false), index: index, term: term, servers: v.servers, counts: b.counts, logs: b.logs, changes: v.changes.with(b.changed)}
 	s.publish(next, b.topics)

@@ -131,7 +131,7 @@ func TestFailedCreationCanBeCorrectedAndRetried(t *testing.T) {
 	w.made("e-local", "id2", 1)
 	w.made("e-local", "id3", 1)
 	w.must(KindEntityReport, EntityReport{ID: "e-local", MemberID: "id1", Revision: 1, Status: EntityErrored, Reason: "no such folder", NotCreated: true})
-	w.says(api.BadRequest, "Cannot update storage pool global config when not in created state: node1 has yet to make it",
+	w.says(api.BadRequest, "Cannot update storage pool global config when not in created state: node1 has not created it yet",
 		KindEntityUpdate, EntityUpdate{ID: "e-local", Expect: w.pool("local").Hash(), Config: map[string]string{"user.a": "b"}})
 	if e := w.set("id1", map[string]string{"source": "/right"}); e.Revision != 1 || e.PendingChange != nil || e.Members["id1"].Status != EntityErrored {
 		t.Errorf("it is tried before it is asked for: %+v", e)

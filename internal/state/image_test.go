@@ -87,7 +87,7 @@ func TestInvalidImagesAreRejected(t *testing.T) {
 		change func(*ImageCreate)
 	}{
 		{api.Conflict, "Image with same fingerprint already exists", func(b *ImageCreate) { b.Image.Fingerprint = printOf("a") }},
-		{api.Conflict, `The project "mail" has no images of its own`, func(b *ImageCreate) { b.Image.Project = "mail" }},
+		{api.Conflict, `Project "mail" has features.images disabled`, func(b *ImageCreate) { b.Image.Project = "mail" }},
 		{api.NotFound, "Project not found", func(b *ImageCreate) { b.Image.Project = "none" }},
 		{api.BadRequest, `Invalid image fingerprint "../x"`, func(b *ImageCreate) { b.Image.Fingerprint = "../x" }},
 		{api.BadRequest, "The size of an image cannot be negative", func(b *ImageCreate) { b.Image.Size = -1 }},
@@ -174,7 +174,7 @@ func TestImagesCountForTheDiskLimitOfTheirProject(t *testing.T) {
 	w.refused(api.ProjectLimit, KindImageCreate, ImageCreate{Image: imageRow("shop", "b"), MemberID: "id1"})
 	less := shop
 	less.Config = map[string]string{FeatureImages: "true", FeatureVolumes: "true", limitDisk: "2MiB"}
-	w.says(api.ProjectLimit, `"limits.disk" is too low: the volumes and images in project "shop" have 3.00MiB together`,
+	w.says(api.ProjectLimit, `"limits.disk" is too low: the volumes and images in project "shop" use 3.00MiB in total`,
 		KindProjectUpdate, ProjectUpdate{Project: less, Expect: shop.Hash()})
 	w.must(KindImageDelete, ImageDelete{Project: "shop", Fingerprint: printOf("a")})
 	w.must(KindProjectUpdate, ProjectUpdate{Project: less, Expect: shop.Hash()})

@@ -27,7 +27,7 @@ func SplitVolume(source string) (volume, dir string) {
 func (v *View) VolumeFor(i *Instance, device map[string]string) (*Entity, error) {
 	e, err := volumeFor(v.txn, i, device)
 	if err != nil {
-		return nil, err
+		return nil, reword(err)
 	}
 	return e, nil
 }

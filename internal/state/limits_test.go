@@ -74,7 +74,7 @@ func TestDiskLimitHoldsForEveryKindOfChange(t *testing.T) {
 	w.must(KindEntityUpdate, w.resize("a", "10MiB"))
 	w.says(api.ProjectLimit, full, KindEntityCreate, volume("local", "c", "1MiB")) // the member may not be able to shrink the volume
 	w.done("a")
-	w.says(api.ProjectLimit, `"limits.disk" is too low: the volumes in project "shop" have 50.00MiB together`,
+	w.says(api.ProjectLimit, `"limits.disk" is too low: the volumes in project "shop" use 50.00MiB in total`,
 		KindProjectUpdate, w.set(map[string]string{limitDisk: "49MiB"}))
 	w.must(KindProjectUpdate, w.set(map[string]string{limitDisk: "50MiB"}))
 	w.refused(api.ProjectLimit, KindProjectUpdate, w.set(map[string]string{limitPool + "gold": "0"}))
@@ -333,7 +333,7 @@ func TestVolumeIsNotCreatedInProjectWithoutTheFeature(t *testing.T) {
 	t.Parallel()
 	w := newTenant(t, nil)
 	w.must(KindProjectUpdate, w.set(map[string]string{FeatureVolumes: "false"}))
-	w.says(api.Conflict, `The project "shop" has no storage volumes of its own`, KindEntityCreate, volume("local", "v", ""))
+	w.says(api.Conflict, `Project "shop" does not have its own storage volumes`, KindEntityCreate, volume("local", "v", ""))
 
 	// An earlier version has made such a volume. It can be reached again when the feature is switched on.
 	w.before("shop", map[string]string{FeatureVolumes: "true"})

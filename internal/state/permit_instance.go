@@ -21,7 +21,7 @@ var example = map[string]string{limitCPU: "2", limitMemory: "1GiB", limitProcess
 // PermitInstance checks a new (old is nil) or changed instance against its project's current rules. It is a pre-check
 // before slow work or side effects on the host; the command checks again.
 func (v *View) PermitInstance(old, next *Instance) error {
-	return (&transaction{Txn: v.txn, needed: neededVersion(v.txn)}).permitInstance(old, next)
+	return rewordError((&transaction{Txn: v.txn, needed: neededVersion(v.txn)}).permitInstance(old, next))
 }
 
 // PermitOneMore checks only the project's limits on the number of instances. PermitInstance needs the complete
@@ -35,7 +35,7 @@ func (v *View) PermitOneMore(project string) error {
 	all.instances++
 	for _, key := range []string{"limits.containers", "limits.instances"} {
 		for _, b := range p.countViolations(key, inventory{others: func(string) usage { return all }}) {
-			return b.err
+			return reword(b.err)
 		}
 	}
 	return nil

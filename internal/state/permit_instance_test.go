@@ -117,7 +117,7 @@ func TestRootDisksCountForTheDiskLimit(t *testing.T) {
 	w.says(api.ProjectLimit, full, KindInstanceUpdate, w.edited("a", func(i *Instance) { i.Devices["root"]["size"] = "61GiB" }))
 	w.must(KindInstanceUpdate, w.edited("a", func(i *Instance) { i.Devices["root"]["size"] = "10GiB" }))
 	w.says(api.ProjectLimit, `Reached maximum aggregate value "30GiB" for "limits.disk.pool.gold" in project "shop"`, KindInstanceCreate, sized("c", "gold", "11GiB"))
-	w.says(api.ProjectLimit, `"limits.disk" is too low: the instances and volumes in project "shop" have 50.00GiB together`, KindProjectUpdate, w.set(map[string]string{limitDisk: "49GiB"}))
+	w.says(api.ProjectLimit, `"limits.disk" is too low: the instances and volumes in project "shop" use 50.00GiB in total`, KindProjectUpdate, w.set(map[string]string{limitDisk: "49GiB"}))
 
 	w.must(KindInstanceDelete, InstanceDelete{ID: "b"}) // its disk takes the space until it is gone
 	w.refused(api.ProjectLimit, KindInstanceCreate, sized("c", "gold", "11GiB"))

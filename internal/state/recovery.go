@@ -192,7 +192,7 @@ func (v *View) Readmissible(b MemberReadmit) error {
 	if !ok {
 		return refuse(api.MemberRemoved)
 	}
-	return readmissible(v.Recoveries(), m, &b)
+	return rewordError(readmissible(v.Recoveries(), m, &b))
 }
 
 func readmissible(recoveries []*Recovery, m *Member, b *MemberReadmit) error {

@@ -47,7 +47,7 @@ func TestARecoveryFencesAllOtherMembers(t *testing.T) {
 			t.Errorf("%s: %+v", id, m)
 		}
 	}
-	err := checkRemainingVoters(w.member("id2"), []*Member{w.member("id1"), w.member("id3")})
+	err := new(transaction).checkRemainingVoters(w.member("id2"), []*Member{w.member("id1"), w.member("id3")})
 	if hint := api.AsError(err).Hint; !strings.Contains(hint, "incus cluster remove --force node1 node3") {
 		t.Errorf("who is to leave last is told %q", hint)
 	}
@@ -129,11 +129,11 @@ func TestReadmission(t *testing.T) {
 		want api.Reason
 		says string
 	}{
-		{"a former voter", ask(func(b *MemberReadmit) { b.ID = "id1" }), api.MemberFenced, "had a vote"},
+		{"a former voter", ask(func(b *MemberReadmit) { b.ID = "id1" }), api.MemberFenced, "was a voter"},
 		{"ahead of the copy", ask(func(b *MemberReadmit) { b.Index = 21 }), api.MemberFenced, "entries up to 21 of term 4"},
 		{"another history", ask(func(b *MemberReadmit) { b.Term = 3 }), api.MemberFenced, "lacks"},
-		{"an unknown past", ask(func(b *MemberReadmit) { b.Incarnation = 2 }), api.MemberFenced, "does not know how it ended"},
-		{"a rival past", ask(func(b *MemberReadmit) { b.Recovery = "q1" }), api.MemberFenced, "another recovery"},
+		{"an unknown past", ask(func(b *MemberReadmit) { b.Incarnation = 2 }), api.MemberFenced, "has no record of"},
+		{"a rival past", ask(func(b *MemberReadmit) { b.Recovery = "q1" }), api.MemberFenced, "different recovery"},
 		{"no member", ask(func(b *MemberReadmit) { b.ID = "id9" }), api.MemberRemoved, ""},
 	}
 	for _, tt := range refused {
@@ -184,7 +184,7 @@ func TestReadmissionFromAConflictingIncarnation(t *testing.T) {
 	b := MemberReadmit{ID: "id3", Incarnation: 2, Index: 16, Term: 4}
 	for _, rival := range []string{"", "q1", "r2"} {
 		b.Recovery = rival
-		if err := w.refused(api.MemberFenced, KindMemberReadmit, b); !strings.Contains(err.Error(), "another recovery") {
+		if err := w.refused(api.MemberFenced, KindMemberReadmit, b); !strings.Contains(err.Error(), "different recovery") {
 			t.Errorf("from recovery %q: %v", rival, err)
 		}
 	}

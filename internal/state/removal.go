@@ -130,7 +130,7 @@ func (tx *transaction) checkRemoval(m *Member, force bool) error {
 	if len(others) == 0 {
 		return refuse(api.LastMember)
 	}
-	if err := checkRemainingVoters(m, others); err != nil {
+	if err := tx.checkRemainingVoters(m, others); err != nil {
 		return err
 	}
 	if force || m.Removal != nil {
@@ -157,7 +157,7 @@ func (tx *transaction) checkRemoval(m *Member, force bool) error {
 }
 
 // checkRemainingVoters rejects a removal after which no member could vote, even if it is forced.
-func checkRemainingVoters(m *Member, others []*Member) error {
+func (tx *transaction) checkRemainingVoters(m *Member, others []*Member) error {
 	if CanTakeOver(others) {
 		return nil
 	}
@@ -167,7 +167,7 @@ func checkRemainingVoters(m *Member, others []*Member) error {
 		case o.Removal != nil:
 			why = append(why, o.Name+" is being removed")
 		case o.Fenced > 0:
-			why, out = append(why, o.Name+" is shut out"), append(out, o.Name)
+			why, out = append(why, o.Name+tx.reworded(" is shut out", " is fenced")), append(out, o.Name)
 		case !o.unavailable():
 			why = append(why, o.Name+" has the role "+api.RoleDatabaseClient)
 		default:

@@ -91,7 +91,7 @@ func TestRemovalBeginsOrSaysWhyNot(t *testing.T) {
 		{"a follower", nil, "id2", false, "", ""},
 		{"the leader", nil, "id1", false, "", ""},
 		{"nobody", nil, "id9", false, api.MemberNotFound, "Cluster member not found"},
-		{"one that is offline", func(w *world) { w.offline("id2") }, "id2", false, api.MemberOffline, `Member "node2" is offline: it cannot hand over what it has`},
+		{"one that is offline", func(w *world) { w.offline("id2") }, "id2", false, api.MemberOffline, `Member "node2" is offline, and cannot hand over its roles and data`},
 		{"one with volumes", volume, "id2", false, api.InUse, "Node still has the following custom volumes: a, b"},
 		{"one with volumes, by force", volume, "id2", true, "", ""},
 		{"one of which the others are offline", func(w *world) { w.offline("id2", "id3") }, "id1", false, api.QuorumNeeded,

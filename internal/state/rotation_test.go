@@ -84,18 +84,18 @@ func TestCertificateRefusals(t *testing.T) {
 	before := w.s.View().Cluster()
 	stale := w.rotateBody("cert-a")
 	w.must(KindClusterCert, w.rotateBody("cert-b"))
-	w.says(api.Conflict, "The cluster's certificate was replaced meanwhile", KindClusterCert, stale)
+	w.says(api.Conflict, "The cluster certificate was replaced concurrently", KindClusterCert, stale)
 	w.must(KindCertificateAdd, certBody("ab"))
 	for _, fingerprint := range []string{"fp1", "ab"} {
 		known := w.rotateBody("cert-c")
 		known.Fingerprint = fingerprint
-		w.says(api.CertInvalid, "The certificate is a member's or a client's own: with its key every member could pass for that one", KindClusterCert, known)
+		w.says(api.CertInvalid, "The certificate belongs to a member or a client, which every member could impersonate with its key", KindClusterCert, known)
 	}
 	noKey := w.rotateBody("cert-c")
 	noKey.Key = ""
 	w.refused(api.BadRequest, KindClusterCert, noKey)
-	w.says(api.Conflict, "The join tokens have changed meanwhile", KindClusterCert, w.freshBody("cert-c"))
-	w.says(api.Conflict, "The join tokens have changed meanwhile", KindClusterCert, w.freshBody("cert-c", "other"))
+	w.says(api.Conflict, "The join tokens were changed concurrently", KindClusterCert, w.freshBody("cert-c"))
+	w.says(api.Conflict, "The join tokens were changed concurrently", KindClusterCert, w.freshBody("cert-c", "other"))
 	clash := w.freshBody("cert-c", "t")
 	clash.Reissue[0].NewHash = "t"
 	w.refused(api.Conflict, KindClusterCert, clash)

@@ -44,7 +44,7 @@ func (tx *transaction) permitSnapshots(project, pool string, size int64, n int) 
 		return now(on).withSnapshots(size, n)
 	}})
 	if err != nil {
-		return api.AsError(err).WithHint("each snapshot counts with the full size of its disk, %s; delete snapshots, or let an administrator raise the limit", formatSize(size))
+		return api.AsError(err).WithHint("each snapshot counts with the full size of its disk, %s; delete snapshots, or ask an administrator to raise the limit", formatSize(size))
 	}
 	return nil
 }

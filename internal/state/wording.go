@@ -1,13 +1,84 @@
 package state
 
-import "incusd/api"
+import (
+	"regexp"
+	"strings"
+	"sync"
 
-// reworded returns the text of a rejection that command version 3 has changed: current, or released while an older
-// member is in the cluster.
-//
+	"incusd/api"
+)
+
 // Rejections are stored in the request table, where their length decides which requests are evicted. Members that
-// stored different texts could disagree on whether a resent command is a duplicate, so a released text never changes
-// unconditionally.
+// stored different texts could disagree on whether a resent command is a duplicate. The commands therefore keep their
+// released texts, and reword translates them where they leave the package.
+
+// reword returns a copy of a rejection with the current message and hint; nil for nil.
+func reword(err *api.Error) *api.Error {
+	if err == nil {
+		return nil
+	}
+	c := *err
+	c.Message, c.Hint = rewordText(c.Message), rewordText(c.Hint)
+	return &c
+}
+
+// rewordError is reword for the result of a check outside Apply.
+func rewordError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return reword(api.AsError(err))
+}
+
+var formatVerb = regexp.MustCompile(`%[.0-9]*[dqsv]`)
+
+// A translation is a row of rewordings, split into the literal text around the verbs.
+type translation struct{ released, current []string }
+
+var translations = sync.OnceValue(func() (all []translation) {
+	for _, r := range rewordings {
+		all = append(all, translation{formatVerb.Split(r.released, -1), formatVerb.Split(r.current, -1)})
+	}
+	return all
+})
+
+func rewordText(text string) string {
+	for _, t := range translations() {
+		if args, ok := formatArgs(text, t.released); ok {
+			var out strings.Builder
+			for n, arg := range append(args, "") {
+				out.WriteString(t.current[n] + arg)
+			}
+			return out.String()
+		}
+	}
+	return text
+}
+
+// formatArgs returns the parts of text between the literals, if it consists of them from its start to its end.
+func formatArgs(text string, literals []string) (args []string, ok bool) {
+	last := len(literals) - 1
+	if last == 0 {
+		return nil, text == literals[0]
+	}
+	if text, ok = strings.CutPrefix(text, literals[0]); !ok {
+		return nil, false
+	}
+	if text, ok = strings.CutSuffix(text, literals[last]); !ok {
+		return nil, false
+	}
+	for _, literal := range literals[1:last] {
+		var arg string
+		if arg, text, ok = strings.Cut(text, literal); !ok {
+			return nil, false
+		}
+		args = append(args, arg)
+	}
+	return append(args, text), true
+}
+
+// reworded returns current, or released while an older member is in the cluster. It is for a change that rewordings
+// cannot express, such as a part of a text, or a text that depends on the state.
 func (tx *transaction) reworded(released, current string) string {
 	if tx.supports(3) {
 		return current

@@ -111,7 +111,7 @@ func (s *Service) Redeem(ctx context.Context, secret string, cert *x509.Certific
 	}
 	var added state.Certificate
 	if err := json.Unmarshal(result.Value, &added); err != nil {
-		return nil, fmt.Errorf("the store's answer: %w", err)
+		return nil, fmt.Errorf("decode the command's result: %w", err)
 	}
 	s.log.Info("Certificate add token redeemed", "client", added.Name, "fingerprint", fingerprint)
 	return &added, nil

@@ -3,14 +3,14 @@ package tokens
 import "incusd/api"
 
 // RenewKey tells an administrator how to give a server that is in no cluster a new key.
-const RenewKey = "on the server that joins: stop incusd, delete server.crt and server.key in its INCUS_DIR, start incusd, and join again"
+const RenewKey = "on the joining server: stop incusd, delete server.crt and server.key in its INCUS_DIR, start incusd, and join again"
 
 // KeyOfMember returns the refusal for a server with the key of the member called name. That member does not answer,
 // or was not asked.
 func KeyOfMember(name string) *api.Error {
-	return api.Errorf(api.CertTaken, "The certificate belongs to member %q already", name).
-		WithHint("if this server is %s and has lost its store, let it take its own place with a token of: incus cluster replace %s. "+
-			"If it is a copy of %s's machine, %s", name, name, name, RenewKey)
+	return api.Errorf(api.CertTaken, "The certificate already belongs to member %q", name).
+		WithHint("if this server is %s and has lost its database, use a replacement token: incus cluster replace %s. "+
+			"If it is a copy of %s, %s", name, name, name, RenewKey)
 }
 
 // KeyOfFencedMember refuses the claim that the dialogue of Incus's client makes with a fenced member's key, before the

@@ -29,7 +29,7 @@ func (s *Service) Verify(ctx context.Context, source, password string) error {
 	case hash == "":
 		return api.PasswordUnset
 	case !view.AttemptsLeft(source, s.now()):
-		return api.Errorf(api.TooMany, "Too many attempts at the cluster's password").WithHint("wait some minutes, or join with a token: incus cluster add NAME")
+		return api.Errorf(api.TooMany, "Too many cluster password attempts").WithHint("wait a few minutes, or join with a token: incus cluster add NAME")
 	}
 	if _, err := s.propose(ctx, state.KindPasswordAttempt, nil, state.PasswordAttempt{Source: source}); err != nil {
 		return err
@@ -39,7 +39,7 @@ func (s *Service) Verify(ctx context.Context, source, password string) error {
 		return err
 	}
 	if _, err := s.propose(ctx, state.KindPasswordAttempt, nil, state.PasswordAttempt{Source: source, Refund: true}); err != nil {
-		s.log.Debug("An attempt at the password was not given back", "err", err)
+		s.log.Debug("A password attempt was not refunded", "err", err)
 	}
 	return nil
 }
@@ -64,7 +64,7 @@ func (s *Service) compare(ctx context.Context, hash, password string) error {
 	case s.hashing <- struct{}{}:
 		defer func() { <-s.hashing }()
 	case <-ctx.Done():
-		return api.Errorf(api.TooMany, "Too many attempts at the cluster's password at once")
+		return api.Errorf(api.TooMany, "Too many concurrent cluster password attempts")
 	}
 	right, err := trust.CheckPassword(hash, password)
 	switch {

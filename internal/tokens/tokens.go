@@ -310,13 +310,13 @@ func (s *Service) propose(ctx context.Context, kind string, requestor *api.Event
 func decode(result state.Result, draft *state.Token) (*state.Token, error) {
 	if len(result.Value) == 0 {
 		if draft == nil {
-			return nil, errors.New("the store answered without a token")
+			return nil, errors.New("the command returned no token")
 		}
 		return draft, nil
 	}
 	var t state.Token
 	if err := json.Unmarshal(result.Value, &t); err != nil {
-		return nil, fmt.Errorf("the store's answer: %w", err)
+		return nil, fmt.Errorf("decode the command's result: %w", err)
 	}
 	return &t, nil
 }

@@ -100,7 +100,7 @@ func starve(t *testing.T, all cluster) func() {
 		<-time.After(400 * time.Millisecond)
 		all[1].Signal(syscall.SIGCONT)
 	})
-	servers.Await(t, "member_slow: m2 answers slowly.*the cause is its processor", func() string {
+	servers.Await(t, "member_slow: m2 responds slowly.*the cause is its CPU", func() string {
 		said, _ := all[0].Try(t.Context(), "cluster", "doctor") // the text counts
 		return said
 	})

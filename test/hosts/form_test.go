@@ -285,7 +285,7 @@ func TestRefusalsOfFormingNameTheCause(t *testing.T) {
 func TestFormingThatIsCutOffGoesOnOrBeginsAnew(t *testing.T) {
 	file := strings.Replace(together, "- {name: server3}\n", "", 1)
 	steps := []string{
-		"server1 forms the cluster", "server2: Checking with the cluster", "server2: Receiving the cluster's state", "server2: Making storage pools", "server2: Becoming a member",
+		"server1 forms the cluster", "server2: Running preflight checks", "server2: Receiving the cluster's state", "server2: Creating storage pools", "server2: Becoming a member",
 	}
 	command := func(t *testing.T, at *terminal) {
 		if err := syscall.Kill(at.pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {

@@ -52,7 +52,7 @@ func TestPageFollowsTheClusterWithoutAReload(t *testing.T) {
 
 	all[2].Stop(syscall.SIGKILL)
 	b.sees("#members g.bad", "m3: .*Offline")
-	b.sees("#warnings", "Member m3 is offline")
+	b.sees("#warnings", "Member m3 has been offline")
 	b.screenshot("offline")
 	all[1].Stop(syscall.SIGKILL)
 	b.sees("#problem", "m1 cannot reach a leader")

@@ -27,7 +27,7 @@ func (a *App) readPEM(what, name, kind string) (string, error) {
 	data, err := a.ReadFile(name)
 	switch {
 	case os.IsNotExist(err):
-		return "", api.Errorf(api.NotFound, "Could not find %s file path: %s", what, name).WithHint("give the paths of two PEM files: first the certificate, then its key")
+		return "", api.Errorf(api.NotFound, "Could not find %s file path: %s", what, name).WithHint("specify the paths of two PEM files: first the certificate, then its key")
 	case err != nil:
 		return "", fmt.Errorf("Could not read %s file: %w", what, err)
 	case len(data) > maxPEMSize:
@@ -35,7 +35,7 @@ func (a *App) readPEM(what, name, kind string) (string, error) {
 	}
 	text, err := document.PEM(data, kind)
 	if err != nil {
-		return "", api.Errorf(api.CertInvalid, "Could not read %s file: %s: %v", what, name, err).WithHint("give two PEM files: first the certificate, then its key")
+		return "", api.Errorf(api.CertInvalid, "Could not read %s file: %s: %v", what, name, err).WithHint("specify two PEM files: first the certificate, then its key")
 	}
 	return text, nil
 }

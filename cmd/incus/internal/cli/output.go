@@ -48,7 +48,7 @@ func (a *App) warnStale(s client.Stale) {
 		if !s.Since.IsZero() {
 			since = ", since " + a.FormatTime(s.Since)
 		}
-		a.Warnf("%s (%s); showing what this member last knew (index %d%s)", cause, string(s.Reason), s.Index, since)
+		a.Warnf("%s (%s); showing this member's last known state (index %d%s)", cause, string(s.Reason), s.Index, since)
 		if s.Voters > 0 {
 			a.Warnf("%s", quorumAdvice(s))
 		}

@@ -69,7 +69,7 @@ func (d *Dialogue) AskStorage(ctx context.Context, p *preseed.Preseed, clustered
 			continue
 		}
 		if len(d.backends(kind.remote)) == 0 {
-			fmt.Fprintf(d.ErrOut, "No storage backends available for a %s storage pool on this machine\n", kind.name)
+			fmt.Fprintf(d.ErrOut, "No storage backends available for a %s storage pool on this host\n", kind.name)
 			continue
 		}
 		if err := d.askPool(ctx, p, kind.name, kind.remote); err != nil {
@@ -219,7 +219,7 @@ func requireAnswer(text string) error {
 
 func validateGiB(text string) error {
 	if n, err := strconv.ParseUint(strings.TrimSuffix(text, "GiB"), 10, 32); err != nil || n < 1 {
-		return errors.New("The minimum size is 1GiB; give a whole number")
+		return errors.New("The minimum size is 1GiB; enter a whole number")
 	}
 	return nil
 }

@@ -69,7 +69,7 @@ func parse(text string) (*Document, error) {
 			return nil, explain(text, err)
 		case len(next.Content) == 0 || isNull(next.Content[0]):
 		case doc.root != nil:
-			return nil, fmt.Errorf("line %d: a second YAML document begins here: give one file for each, or delete the line \"---\" above", next.Content[0].Line)
+			return nil, fmt.Errorf("line %d: a second YAML document begins here: use one file for each, or delete the line \"---\" above", next.Content[0].Line)
 		default:
 			doc.root = next.Content[0]
 		}

@@ -43,7 +43,7 @@ func TestErrorsIncludeTheLine(t *testing.T) {
 		"// all\n{\n  \"limit\": 1\n}\n":                                    `line 1 begins with //: a comment begins with #`,
 		"config:\n  a: 1\n```\n":                                            `line 3 belongs to the web page from which the text was copied: delete it`,
 		"config:\n  a: |\n    x: [1] 2\n    \ty\n   b: 1\nlimit: 4\n":       `line 5 does not fit the lines above it (did not find expected key): check its indentation`,
-		"limit: 1\n---\n# two\nlimit: 2\n":                                  `line 4: a second YAML document begins here: give one file for each, or delete the line "---" above`,
+		"limit: 1\n---\n# two\nlimit: 2\n":                                  `line 4: a second YAML document begins here: use one file for each, or delete the line "---" above`,
 
 		// Misplaced keys.
 		"storage_pools:\n- name: p\n  driver: dir\n  source: /srv\n  size: 1GiB\n": `line 4: "source" belongs under "config"; line 5: "size" belongs under "config"`,

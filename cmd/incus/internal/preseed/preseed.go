@@ -196,7 +196,7 @@ func (p *Preseed) validateNames(section string, names []string) error {
 func (p *Preseed) validateCertificateEntry(i int, c api.CertificatesPost) error {
 	invalid := func(key, format string, args ...any) *api.Error {
 		return api.Errorf(api.CertInvalid, p.linePrefix("certificates", i, key)+"certificates: "+format+"; nothing was changed", args...).
-			WithHint("give name, type (client or metrics) and certificate: what incus remote get-client-certificate prints on the client")
+			WithHint("specify name, type (client or metrics) and certificate, as printed by incus remote get-client-certificate on the client")
 	}
 	switch {
 	case c.Token || c.TrustToken != "" || c.Password != "":
@@ -235,7 +235,7 @@ func (p *Preseed) ValidateCluster() error {
 	case !c.Enabled:
 		return nil
 	case c.ClusterCertificate != "" || c.ClusterCertificatePath != "":
-		return api.Errorf(api.BadRequest, "cluster: there is neither cluster_token nor cluster_address, but other keys of a join").
+		return api.Errorf(api.BadRequest, "cluster: the join keys require cluster_token or cluster_address").
 			WithHint("to join, add the token from incus cluster add NAME; to bootstrap, omit those keys")
 	case c.ClusterPassword != "":
 		return api.Errorf(api.BadRequest, "cluster: cluster_password requires cluster_address and cluster_certificate to identify the cluster")
@@ -265,7 +265,7 @@ func (p *Preseed) validateJoin() error {
 	case !c.Enabled:
 		return api.Errorf(api.BadRequest, "cluster: a join needs enabled: true")
 	case c.ClusterPassword != "" && c.ClusterToken != "":
-		return api.Errorf(api.BadRequest, "cluster: give cluster_token or cluster_password, not both")
+		return api.Errorf(api.BadRequest, "cluster: specify cluster_token or cluster_password, not both")
 	case c.ClusterPassword != "" && c.ServerName == "":
 		return api.Errorf(api.BadRequest, "cluster: a join with cluster_password needs server_name, the name under which this server joins")
 	case c.ServerAddress == "":

@@ -218,7 +218,7 @@ func (c *validator) checkPools() {
 		case !exists && pool.Driver == "":
 			c.addProblem(api.BadRequest, "use one of "+strings.Join(cli.StorageDrivers(c.server), ", "), "storage_pools: %q has no driver", pool.Name)
 		case pool.Driver != "" && !supportsDriver(c.server, pool.Driver):
-			c.addProblem(api.DriverUnavailable, fmt.Sprintf("use one of %s, or install what %s needs", strings.Join(cli.StorageDrivers(c.server), ", "), pool.Driver),
+			c.addProblem(api.DriverUnavailable, fmt.Sprintf("use one of %s, or install the tools that %s requires", strings.Join(cli.StorageDrivers(c.server), ", "), pool.Driver),
 				"storage_pools: the driver %q of %q isn't available on this host", pool.Driver, pool.Name)
 		}
 	}

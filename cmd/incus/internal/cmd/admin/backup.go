@@ -197,7 +197,7 @@ func runRestore(ctx context.Context, a *cli.App, path, name, address string, yes
 	}
 	a.Infof("Restored %s from the backup of %s.", restored, a.FormatTime(done.CreatedAt))
 	if len(done.Forgotten) > 0 {
-		a.Infof("Dropped members: %s. Let each return with its instances and volumes: incus cluster replace NAME", strings.Join(done.Forgotten, ", "))
+		a.Infof("Dropped members: %s. Rejoin each with its instances and volumes: incus cluster replace NAME", strings.Join(done.Forgotten, ", "))
 	}
 	if len(done.RevokedTokens) > 0 {
 		a.Infof("Revoked join tokens: %s. Issue new ones with: incus cluster add NAME", strings.Join(done.RevokedTokens, ", "))

@@ -16,8 +16,8 @@ func TestTransferLeaderPrintsTheNewLeader(t *testing.T) {
 			t.Errorf("got %q", got)
 		}
 	}
-	s.Refuse("POST /internal/cluster/transfer-leader", 400, `Cluster member "node3" cannot lead: it has no vote`, nil)
-	if s.Run("", "admin", "cluster", "transfer-leader", "node3") || !strings.Contains(s.Stderr.String(), `"node3" cannot lead: it has no vote`) {
+	s.Refuse("POST /internal/cluster/transfer-leader", 400, `Cluster member "node3" cannot lead: it is not a voter`, nil)
+	if s.Run("", "admin", "cluster", "transfer-leader", "node3") || !strings.Contains(s.Stderr.String(), `"node3" cannot lead: it is not a voter`) {
 		t.Errorf("it printed %q", &s.Stderr)
 	}
 }

@@ -291,7 +291,7 @@ func TestProgressIsShownOnATerminal(t *testing.T) {
 	s.System.StderrIsTerminal = true
 	running := clitest.SucceededTask("Joining cluster")
 	running.StatusCode, running.Status = api.Running, "Running"
-	running.Metadata = map[string]any{"progress": "Asking for admission"}
+	running.Metadata = map[string]any{"progress": "Requesting admission"}
 	s.ReplyAsync("PUT /1.0/cluster", running)
 	s.Handle("GET /1.0/operations/9e871762", func(w http.ResponseWriter, _ *http.Request) {
 		clienttest.Sync(w, running)
@@ -300,7 +300,7 @@ func TestProgressIsShownOnATerminal(t *testing.T) {
 	if !s.Run("yes\n\nyes\n"+c.token.String()+"\nyes\nno\n", "admin", "init") {
 		t.Fatal(&s.Stderr)
 	}
-	if want := "\r\x1b[KJoining cluster: Asking for admission\r\x1b[K"; s.Stderr.String() != want {
+	if want := "\r\x1b[KJoining cluster: Requesting admission\r\x1b[K"; s.Stderr.String() != want {
 		t.Errorf("got %q", &s.Stderr)
 	}
 }
@@ -460,7 +460,7 @@ func TestInvalidPreseedChangesNothing(t *testing.T) {
 		{"cluster:\n  server_nmae: a\n  enbled: true", `Failed to parse the preseed: line 2: unknown key "server_nmae" (did you mean "server_name"?); line 3: unknown key "enbled" (did you mean "enabled"?)`},
 		{"cluster: [", `Failed to parse the preseed: line 1 has an unclosed [ after "cluster:"`},
 		{"config: {a: [1]}", `Failed to parse the preseed: line 1: "a" takes one value: quote a value that begins with [`},
-		{"config: {}\n---\nconfig: {}", `Failed to parse the preseed: line 3: a second YAML document begins here: give one file for each, or delete the line "---" above`},
+		{"config: {}\n---\nconfig: {}", `Failed to parse the preseed: line 3: a second YAML document begins here: use one file for each, or delete the line "---" above`},
 		{"config: {a: 1}\nstorage_pools: [{name: a, whatever: b}]", `Failed to parse the preseed: line 2: unknown key "whatever"`},
 		{"storage_volumes: [{}]", "line 1: an entry of storage_volumes has no name; nothing was changed"},
 		{"networks: [{}]", "line 1: an entry of networks has no name; nothing was changed"},
@@ -477,7 +477,7 @@ func TestInvalidPreseedChangesNothing(t *testing.T) {
 		{"cluster: {enabled: true}", "ServerName is required when enabling clustering"},
 		{"cluster: {enabled: true, server_name: 'a b'}", `line 1: Invalid cluster member name: Name cannot contain white space: "a b"`},
 		{"cluster: {server_name: a}", `cluster: server_name "a" is given, but enabled is not true`},
-		{"cluster: {enabled: true, server_name: a, cluster_certificate: x}", "cluster: there is neither cluster_token nor cluster_address, but other keys of a join"},
+		{"cluster: {enabled: true, server_name: a, cluster_certificate: x}", "cluster: the join keys require cluster_token or cluster_address"},
 		{"cluster: {server_address: a, cluster_token: TOKEN}", "cluster: a join needs enabled: true"},
 		{"cluster: {enabled: true, cluster_token: TOKEN}", "cluster: a join needs server_address, the address under which members reach this server"},
 		{"cluster: {enabled: true, server_address: a, cluster_token: abc}", "line 1: Invalid join token: not base64"},
@@ -683,7 +683,7 @@ func TestFailedPreseedListsCompletedSteps(t *testing.T) {
 func TestPreseedRejectsAnUnavailableDriver(t *testing.T) {
 	s := clitest.Standalone(t, nil)
 	s.MustFail(t, "Error: line 2: storage_pools: the driver \"zfs\" of \"a\" isn't available on this host; nothing was changed\n"+
-		"Hint: use one of btrfs, dir, or install what zfs needs\n", "config: {user.x: 1}\nstorage_pools: [{name: a, driver: zfs}]", "admin", "init", "--preseed")
+		"Hint: use one of btrfs, dir, or install the tools that zfs requires\n", "config: {user.x: 1}\nstorage_pools: [{name: a, driver: zfs}]", "admin", "init", "--preseed")
 	s.WantNoWrites(t)
 }
 

@@ -201,7 +201,7 @@ func summary(d *api.Diagnosis) string {
 	}
 	text = fmt.Sprintf("Errors: %d, warnings: %d, notices: %d. %s", counts[api.SeverityError], counts[api.SeverityWarning], counts[api.SeverityNotice], text)
 	if d.Stale {
-		text += " Without a leader, what " + d.By + " last knew of the members was taken for true."
+		text += " Without a leader, the findings are based on the last known state of " + d.By + "."
 	}
 	return text
 }

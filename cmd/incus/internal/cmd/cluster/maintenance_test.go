@@ -29,10 +29,10 @@ func TestEvacuateRequiresConfirmation(t *testing.T) {
 func TestRoleExplainShowsOneOrAll(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("GET /internal/cluster/roles", []api.ClusterMemberRole{
-		{ServerName: "node1", Role: "database", Leader: true, Message: "votes: one of 1 wanted voter; leads"},
-		{ServerName: "node2", Role: "database-standby", Message: "stand-by: 1 of 2; next to vote if a voter fails"},
+		{ServerName: "node1", Role: "database", Leader: true, Message: "voter: one of 1 voter; leader"},
+		{ServerName: "node2", Role: "database-standby", Message: "stand-by: 1 of 2; promoted if a voter fails"},
 	})
-	all := "node1,database,votes: one of 1 wanted voter; leads\nnode2,database-standby,stand-by: 1 of 2; next to vote if a voter fails\n"
+	all := "node1,database,voter: one of 1 voter; leader\nnode2,database-standby,stand-by: 1 of 2; promoted if a voter fails\n"
 	if got := s.MustRun(t, "", "cluster", "role", "explain", "--format", "csv"); got != all {
 		t.Errorf("got %q", got)
 	}

@@ -185,7 +185,7 @@ func (s *participant) chooseAddress(given string, subnet *net.IPNet) (string, er
 	all := usableAddresses(subnet)
 	switch {
 	case len(all) == 0 && subnet != nil:
-		return "", api.Errorf(api.NoAddress, "This server has no address in %s", subnet).WithHint("correct lookup_subnet, or give this server an address in systems")
+		return "", api.Errorf(api.NoAddress, "This server has no address in %s", subnet).WithHint("correct lookup_subnet, or specify this server's address in systems")
 	case len(all) == 0:
 		return "", api.Errorf(api.NoAddress, "This server has no address that other servers can reach").WithHint("configure an address, or select one with --address")
 	case len(all) > 1:

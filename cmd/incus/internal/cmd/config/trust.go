@@ -187,7 +187,7 @@ func readCertificate(a *cli.App, path string) (*x509.Certificate, error) {
 	}
 	cert, err := document.Certificate(data)
 	if err != nil {
-		return nil, api.Errorf(api.CertInvalid, "%s: %v", path, err).WithHint("give a PEM certificate, as incus remote get-client-certificate prints it")
+		return nil, api.Errorf(api.CertInvalid, "%s: %v", path, err).WithHint("specify a PEM certificate, as printed by incus remote get-client-certificate")
 	}
 	return cert, nil
 }

@@ -161,7 +161,7 @@ func TestCertificateIsAddedFromAFile(t *testing.T) {
 		}
 	}
 	s.MustFail(t, "Error: Unknown certificate type \"server\"\nHint: use client or metrics\n", "", "config", "trust", "add-certificate", path, "--type", "server")
-	s.MustFail(t, "Error: -: it is not PEM, which begins with a line \"-----BEGIN …-----\"\nHint: give a PEM certificate, as incus remote get-client-certificate prints it\n", "rubbish", "config", "trust", "add-certificate", "-")
+	s.MustFail(t, "Error: -: it is not PEM, which begins with a line \"-----BEGIN …-----\"\nHint: specify a PEM certificate, as printed by incus remote get-client-certificate\n", "rubbish", "config", "trust", "add-certificate", "-")
 }
 
 func TestPreseedAddsTrustedClients(t *testing.T) {

@@ -169,7 +169,7 @@ func warnIfNoNetwork(ctx context.Context, a *cli.App, c *client.Client, name str
 	}
 	if !a.Quiet {
 		fmt.Fprintf(a.Stderr, "The instance you are starting doesn't have any network attached to it.\n"+
-			"Hint: give it one: incus config device add %s eth0 nic network=NETWORK\n", name)
+			"Hint: add one: incus config device add %s eth0 nic network=NETWORK\n", name)
 	}
 	return nil
 }

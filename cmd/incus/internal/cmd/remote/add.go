@@ -375,7 +375,7 @@ func (d *adder) addByToken(ctx context.Context, token *api.CertificateAddToken, 
 		switch {
 		case lineErr != nil && ctx.Err() == nil, line == "":
 			return api.Errorf(api.Unavailable, "Failed to add remote: %v", err).
-				WithHint("the token was not used: try again where the server can be reached, or give an address of it when asked")
+				WithHint("the token was not used: retry from a host that can reach the server, or enter its address at the prompt")
 		case lineErr != nil:
 			return lineErr
 		}

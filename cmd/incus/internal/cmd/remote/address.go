@@ -39,7 +39,7 @@ func normalizeAddress(text string) (string, error) {
 	scheme, rest, hasScheme := strings.Cut(text, "://")
 	switch {
 	case text == "":
-		return "", api.Errorf(api.AddressInvalid, "Addresses cannot be empty").WithHint("give the address of a server: HOST, HOST:PORT or https://HOST:PORT")
+		return "", api.Errorf(api.AddressInvalid, "Addresses cannot be empty").WithHint("specify a server address: HOST, HOST:PORT or https://HOST:PORT")
 	case strings.HasPrefix(text, "unix:"):
 		return socketURL(strings.TrimPrefix(strings.TrimPrefix(text, "unix:"), "//"))
 	case filepath.IsAbs(text):
@@ -52,10 +52,10 @@ func normalizeAddress(text string) (string, error) {
 	text, _, _ = strings.Cut(text, "/")
 	address := client.CanonicalAddress(text)
 	if err := cli.ValidateAddress(text); err != nil {
-		return "", api.Errorf(api.AddressInvalid, "Invalid address %q: %v", text, err).WithHint("give the address of a server: HOST, HOST:PORT or https://HOST:PORT")
+		return "", api.Errorf(api.AddressInvalid, "Invalid address %q: %v", text, err).WithHint("specify a server address: HOST, HOST:PORT or https://HOST:PORT")
 	}
 	if u, err := url.Parse("https://" + address); err != nil || u.Host != address || u.User != nil {
-		return "", api.Errorf(api.AddressInvalid, "Invalid address %q", text).WithHint("give the address of a server: HOST, HOST:PORT or https://HOST:PORT")
+		return "", api.Errorf(api.AddressInvalid, "Invalid address %q", text).WithHint("specify a server address: HOST, HOST:PORT or https://HOST:PORT")
 	}
 	return "https://" + address, nil
 }

@@ -89,5 +89,5 @@ func TestKeepaliveIsSavedForIncus(t *testing.T) {
 	if got := s.ConfigFile("config.yml"); strings.Contains(got, "keepalive") {
 		t.Errorf("wrote %s", got)
 	}
-	s.MustFail(t, "Error: Invalid keepalive timeout \"1m\"\nHint: give a number of seconds; 0 disables it\n", "", "remote", "set-keepalive", "prod", "1m")
+	s.MustFail(t, "Error: Invalid keepalive timeout \"1m\"\nHint: specify a number of seconds; 0 disables it\n", "", "remote", "set-keepalive", "prod", "1m")
 }

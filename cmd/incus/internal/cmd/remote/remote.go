@@ -309,7 +309,7 @@ func setKeepaliveCommand(a *cli.App) *cobra.Command {
 			name := trimColon(args[0])
 			seconds, err := strconv.Atoi(args[1])
 			if err != nil || seconds < 0 {
-				return api.Errorf(api.BadRequest, "Invalid keepalive timeout %q", args[1]).WithHint("give a number of seconds; 0 disables it")
+				return api.Errorf(api.BadRequest, "Invalid keepalive timeout %q", args[1]).WithHint("specify a number of seconds; 0 disables it")
 			}
 			return a.UpdateConfig(func(c *conf.Config) error {
 				r, err := lookupMutable(c, name)

@@ -91,9 +91,9 @@ func TestRemoteAddPromptsIfTokenAddressesAreUnreachable(t *testing.T) {
 	dead := clienttest.Refusing(t)
 	token := f.Token("s3cret", dead)
 	refused := `Unable to connect to remote "prod": ` + dead + ": connect: connection refused\n"
-	s.MustFail(t, refused+"Error: Failed to add remote: "+refused+"Hint: the token was not used: try again where the server can be reached, or give an address of it when asked\n",
+	s.MustFail(t, refused+"Error: Failed to add remote: "+refused+"Hint: the token was not used: retry from a host that can reach the server, or enter its address at the prompt\n",
 		"\n", "remote", "add", "prod", token)
-	s.MustFail(t, refused+"Error: Failed to add remote: "+refused+"Hint: the token was not used: try again where the server can be reached, or give an address of it when asked\n",
+	s.MustFail(t, refused+"Error: Failed to add remote: "+refused+"Hint: the token was not used: retry from a host that can reach the server, or enter its address at the prompt\n",
 		"", "remote", "add", "prod", token)
 	if !s.Run(dead+", "+f.Address+"\n", "remote", "add", "prod", token) {
 		t.Fatal(&s.Stderr)

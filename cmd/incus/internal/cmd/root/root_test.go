@@ -88,7 +88,7 @@ func TestStaleResponseWarnsOnce(t *testing.T) {
 	if !s.Run("", "cluster", "list", "-f", "csv") {
 		t.Fatal(&s.Stderr)
 	}
-	want := "Warning: this cluster has no quorum (no_quorum); showing what this member last knew (index 7, since 2026/11/22 08:57 UTC)\n" +
+	want := "Warning: this cluster has no quorum (no_quorum); showing this member's last known state (index 7, since 2026/11/22 08:57 UTC)\n" +
 		"Warning: 1 of 3 voters answers, 2 are needed; start the missing voters: node2, node3. To find the cause: incus cluster doctor\n"
 	if diff := cmp.Diff(want, s.Stderr.String()); diff != "" {
 		t.Error(diff)

@@ -286,7 +286,7 @@ func TestStorageInfoShowsTheFailureWithoutUsage(t *testing.T) {
 }
 
 func TestFailedCreateNamesTheMembersAndAHint(t *testing.T) {
-	const why = `The storage pool "local" could not be made on 2 of 3 members: node2: Source path '/srv/b' doesn't exist; node3: no space left`
+	const why = `The storage pool "local" could not be created on 2 of 3 members: node2: Source path '/srv/b' doesn't exist; node3: no space left`
 	for args, route := range map[string]string{"storage create local dir": "POST /1.0/storage-pools", "network create local": "POST /1.0/networks"} {
 		s := clitest.Clustered(t)
 		s.Refuse(route, 500, why, api.ErrorMetadata{Reason: api.EntityFailed, Hint: api.EntityFailed.Hint()})
