@@ -160,9 +160,10 @@ func (c *byteCounter) Write(p []byte) (int, error) {
 // ReceiveNative creates a container or custom volume and its snapshots from the entries of an optimized archive that follow
 // its index. It stops after the last stream. The archive may be hostile if the NativeFormat is Confined.
 //
-// The volume must fit its size. With EnforceSize, the streams are also limited before they are received. A corrupt archive is
+// edits has functions that change the files of a state before it is completed, by the position of its stream. The volume
+// must fit its size. With EnforceSize, the streams are also limited before they are received. A corrupt archive is
 // refused with api.BadRequest. An error leaves nothing; after a crash, the caller must delete the volume and the snapshots.
-func (m *Manager) ReceiveNative(ctx context.Context, p Pool, v Volume, snapshots []NamedSnapshot, r *tar.Reader) error {
+func (m *Manager) ReceiveNative(ctx context.Context, p Pool, v Volume, snapshots []NamedSnapshot, r *tar.Reader, edits map[int]Filler) error {
 	states, err := nativeStates(v, snapshots)
 	if err != nil {
 		return err
@@ -170,11 +171,6 @@ func (m *Manager) ReceiveNative(ctx context.Context, p Pool, v Volume, snapshots
 	limit, err := streamLimit(p, v)
 	if err != nil {
 		return err
-	}
-	if v.Kind == KindCustom { // a repeated call must fail before its rollback could delete the snapshots of the first
-		if err := m.CheckVolume(ctx, p, v); err != nil {
-			return err
-		}
 	}
 	if v.Kind == KindCustom { // a repeated call must fail before its rollback could delete the snapshots of the first
 		if err := m.CheckVolume(ctx, p, v); err != nil {
@@ -189,6 +185,9 @@ func (m *Manager) ReceiveNative(ctx context.Context, p Pool, v Volume, snapshots
 		for i, state := range states {
 			unlock := m.volumes.Lock(volumeLockKey(p, state.volume))
 			err := m.create(ctx, d, p, state.volume, func(staging Volume) error {
+				if edit := edits[i]; edit != nil {
+					return m.extractEdited(ctx, d, p, func(to Volume) error { return extract(i, to) }, staging, v.Kind, edit)
+				}
 				if err := extract(i, staging); err != nil {
 					return err
 				}
@@ -199,6 +198,26 @@ func (m *Manager) ReceiveNative(ctx context.Context, p Pool, v Volume, snapshots
 			}
 		}
 		return nil
+	})
+}
+
+// extractEdited edits a state in a temporary volume, because a snapshot is read-only from its creation.
+func (m *Manager) extractEdited(ctx context.Context, d driver, p Pool, extract func(to Volume) error, to Volume, kind Kind, edit Filler) error {
+	return m.withTemporary(ctx, d, p, to.withSize(0), func(temporary Volume) error {
+		if err := extract(temporary); err != nil {
+			return err
+		}
+		if err := checkReceived(ctx, d, p, temporary, kind); err != nil {
+			return err
+		}
+		dir, err := d.MountVolume(ctx, p, temporary)
+		if err != nil {
+			return err
+		}
+		if err := edit(ctx, dir); err != nil {
+			return err
+		}
+		return cloneVolume(ctx, d, p, temporary, to)
 	})
 }
 

@@ -51,7 +51,7 @@ func exportNative(t *testing.T, m *Manager, p Pool, v Volume, snapshots []NamedS
 }
 
 func importNative(t *testing.T, m *Manager, p Pool, v Volume, snapshots []NamedSnapshot, archive []byte) error {
-	return m.ReceiveNative(t.Context(), p, v, snapshots, tar.NewReader(bytes.NewReader(archive)))
+	return m.ReceiveNative(t.Context(), p, v, snapshots, tar.NewReader(bytes.NewReader(archive)), nil)
 }
 
 func TestConformanceNativeArchiveSurvivesABranchedHistory(t *testing.T) {
