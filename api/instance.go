@@ -42,7 +42,7 @@ type Instance struct {
 // InstanceFull is an instance with its runtime state, as listed with recursion=2.
 type InstanceFull struct {
 	Instance  `yaml:",inline"`
-	Backups   []struct{}         `json:"backups" yaml:"backups"` // there are none yet
+	Backups   []InstanceBackup   `json:"backups" yaml:"backups"`
 	State     *InstanceState     `json:"state" yaml:"state"`
 	Snapshots []InstanceSnapshot `json:"snapshots" yaml:"snapshots"`
 	// SnapshotCount replaces Snapshots in a list that is requested with snapshots=count. Incus does not have it.

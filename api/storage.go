@@ -140,7 +140,7 @@ type StorageVolume struct {
 // StorageVolumeFull is a storage volume with its state. State is nil if its member does not respond.
 type StorageVolumeFull struct {
 	StorageVolume `yaml:",inline"`
-	Backups       []struct{}              `json:"backups" yaml:"backups"` // there are none yet
+	Backups       []StorageVolumeBackup   `json:"backups" yaml:"backups"`
 	Snapshots     []StorageVolumeSnapshot `json:"snapshots" yaml:"snapshots"`
 	State         *StorageVolumeState     `json:"state" yaml:"state"`
 }

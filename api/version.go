@@ -79,6 +79,10 @@ var extensions = [][]string{
 		"snapshot_scheduling", "snapshot_schedule_aliases", "instance_snapshot_never", "snapshot_expiry", "snapshot_expiry_creation", "snapshot_manual_expiry",
 		"snapshot_disk_usage", "instance_snapshot_disk_only_restore", "custom_volume_refresh_exclude_older_snapshots",
 	},
+	{ // Exports, imports and stored backups.
+		"container_backup", "container_backup_override_pool", "backup_override_name", "backup_override_config", "backup_compression",
+		"backup_compression_algorithm", "projects_compression", "projects_restricted_backups_and_snapshots", "custom_volume_backup", "direct_backup",
+	},
 	{ // Instances: their keys and devices.
 		"container_host_shutdown_timeout", "container_stop_priority", "instance_auto_restart", "container_protection_delete", "instance_protection_start",
 		"container_image_properties", "cloud_init", "instance_systemd_credentials", "restrict_dev_incus", "dev_incus_events", "instance_generation_id",

@@ -102,15 +102,19 @@ func (c *Client) exchange(ctx context.Context, limit time.Duration, method, path
 	case err != nil && in.err != nil:
 		return c.noAnswer(ctx, isChange && wrote.Load(), in.err)
 	}
+	c.reportWarnings(resp)
+	if header := resp.Header.Get(staleHeader); header != "" && c.opts.OnStale != nil {
+		c.opts.OnStale(parseStale(header))
+	}
+	return err
+}
+
+func (c *Client) reportWarnings(resp *http.Response) {
 	if c.opts.OnWarning != nil {
 		for _, text := range resp.Header.Values(api.WarningHeader) {
 			c.opts.OnWarning(text)
 		}
 	}
-	if header := resp.Header.Get(staleHeader); header != "" && c.opts.OnStale != nil {
-		c.opts.OnStale(parseStale(header))
-	}
-	return err
 }
 
 func (c *Client) request(ctx context.Context, method, path string, body any, etag string) (*http.Request, error) {

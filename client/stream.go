@@ -26,6 +26,7 @@ func (c *Client) upload(ctx context.Context, method, path string, header http.He
 	if err != nil {
 		return nil, c.noAnswer(ctx, true, err)
 	}
+	c.reportWarnings(resp)
 	return parseReply(resp, data)
 }
 
@@ -35,6 +36,11 @@ func (c *Client) download(ctx context.Context, path string, read func(*http.Resp
 	if err != nil {
 		return err
 	}
+	return c.receive(ctx, req, read)
+}
+
+// receive is download for any request that changes nothing.
+func (c *Client) receive(ctx context.Context, req *http.Request, read func(*http.Response) error) error {
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return c.noAnswer(ctx, false, err)

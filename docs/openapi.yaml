@@ -1588,12 +1588,28 @@ paths:
     post:
       operationId: instances_post
       tags: [instances]
-      summary: Create or copy an instance
-      description: 'Access: trusted clients; a restricted client only within its projects.'
+      summary: Create, copy or import an instance
+      description: 'A binary body is the archive of an export. Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: project
           in: query
           description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: X-Incus-name
+          in: header
+          description: Name to import under, in place of that in the archive.
+          schema: {type: string}
+        - name: X-Incus-pool
+          in: header
+          description: Storage pool for an imported instance.
+          schema: {type: string}
+        - name: X-Incus-config
+          in: header
+          description: '`KEY=VALUE` overrides for an imported instance, separated by spaces.'
+          schema: {type: string}
+        - name: X-Incus-devices
+          in: header
+          description: '`DEVICE,KEY=VALUE` overrides for an imported instance, separated by spaces.'
           schema: {type: string}
         - name: target
           in: query
@@ -1605,6 +1621,10 @@ paths:
           application/json:
             schema:
               $ref: '#/components/schemas/InstancesPost'
+          application/octet-stream:
+            schema:
+              type: string
+              format: binary
       responses:
         "202":
           description: A background operation was started.
@@ -1856,6 +1876,232 @@ paths:
                         nullable: true
                         items:
                           $ref: '#/components/schemas/AccessEntry'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/instances/{name}/backups:
+    get:
+      operationId: instances_name_backups_get
+      tags: [instances]
+      summary: List the stored backups of an instance
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: recursion
+          in: query
+          description: With 1, return objects instead of URLs.
+          schema: {type: integer}
+        - name: filter
+          in: query
+          description: Filter expression, such as `name eq web1`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        anyOf:
+                          - type: array
+                            nullable: true
+                            items:
+                              type: string
+                          - type: array
+                            nullable: true
+                            items:
+                              $ref: '#/components/schemas/InstanceBackup'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: instances_name_backups_post
+      tags: [instances]
+      summary: Export an instance, or store a backup of it
+      description: 'With `Accept: application/octet-stream`, the archive is streamed instead of stored. Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/InstanceBackupsPost'
+      responses:
+        "200":
+          description: The archive. A failure aborts the connection.
+          content:
+            application/octet-stream:
+              schema:
+                type: string
+                format: binary
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/instances/{name}/backups/{backup}:
+    delete:
+      operationId: instances_name_backups_backup_delete
+      tags: [instances]
+      summary: Delete a stored backup of an instance
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: backup
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+    get:
+      operationId: instances_name_backups_backup_get
+      tags: [instances]
+      summary: Get a stored backup of an instance
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: backup
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/InstanceBackup'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: instances_name_backups_backup_post
+      tags: [instances]
+      summary: Rename a stored backup of an instance
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: backup
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/BackupPost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/instances/{name}/backups/{backup}/export:
+    get:
+      operationId: instances_name_backups_backup_export_get
+      tags: [instances]
+      summary: Download a stored backup of an instance
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: backup
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: The content of the file.
+          content:
+            application/octet-stream:
+              schema:
+                type: string
+                format: binary
+        "206":
+          description: The requested range.
+          content:
+            '*/*': {}
+        "416":
+          description: The range is outside of the file.
+          content:
+            text/plain: {}
         default:
           $ref: '#/components/responses/Error'
   /1.0/instances/{name}/console:
@@ -4426,7 +4672,7 @@ paths:
       operationId: storage_pools_name_volumes_post
       tags: [storage-pools]
       summary: Create a storage volume
-      description: 'A `source` of the type `copy` starts an operation. Access: trusted clients; a restricted client only within its projects.'
+      description: 'A `source` of the type `copy` starts an operation. A binary body is the archive of an export. Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
           in: path
@@ -4440,12 +4686,20 @@ paths:
           in: query
           description: Name of the cluster member that the request applies to.
           schema: {type: string}
+        - name: X-Incus-name
+          in: header
+          description: Name to import under, in place of that in the archive.
+          schema: {type: string}
       requestBody:
         required: true
         content:
           application/json:
             schema:
               $ref: '#/components/schemas/StorageVolumesPost'
+          application/octet-stream:
+            schema:
+              type: string
+              format: binary
       responses:
         "200":
           description: Success.
@@ -4541,7 +4795,7 @@ paths:
       operationId: storage_pools_name_volumes_type_post
       tags: [storage-pools]
       summary: Create a storage volume of a type
-      description: 'The type must be `custom`. Access: trusted clients; a restricted client only within its projects.'
+      description: 'The type must be `custom`. A binary body is the archive of an export. Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
           in: path
@@ -4559,12 +4813,20 @@ paths:
           in: query
           description: Name of the cluster member that the request applies to.
           schema: {type: string}
+        - name: X-Incus-name
+          in: header
+          description: Name to import under, in place of that in the archive.
+          schema: {type: string}
       requestBody:
         required: true
         content:
           application/json:
             schema:
               $ref: '#/components/schemas/StorageVolumesPost'
+          application/octet-stream:
+            schema:
+              type: string
+              format: binary
       responses:
         "200":
           description: Success.
@@ -4830,6 +5092,304 @@ paths:
                     properties:
                       metadata:
                         type: object
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/storage-pools/{name}/volumes/{type}/{volume}/backups:
+    get:
+      operationId: storage_pools_name_volumes_type_volume_backups_get
+      tags: [storage-pools]
+      summary: List the stored backups of a storage volume
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+        - name: recursion
+          in: query
+          description: With 1, return objects instead of URLs.
+          schema: {type: integer}
+        - name: filter
+          in: query
+          description: Filter expression, such as `name eq web1`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        anyOf:
+                          - type: array
+                            nullable: true
+                            items:
+                              type: string
+                          - type: array
+                            nullable: true
+                            items:
+                              $ref: '#/components/schemas/StorageVolumeBackup'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: storage_pools_name_volumes_type_volume_backups_post
+      tags: [storage-pools]
+      summary: Export a storage volume, or store a backup of it
+      description: 'With `Accept: application/octet-stream`, the archive is streamed instead of stored. Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/StorageVolumeBackupsPost'
+      responses:
+        "200":
+          description: The archive. A failure aborts the connection.
+          content:
+            application/octet-stream:
+              schema:
+                type: string
+                format: binary
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/storage-pools/{name}/volumes/{type}/{volume}/backups/{backup}:
+    delete:
+      operationId: storage_pools_name_volumes_type_volume_backups_backup_delete
+      tags: [storage-pools]
+      summary: Delete a stored backup of a storage volume
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: backup
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+    get:
+      operationId: storage_pools_name_volumes_type_volume_backups_backup_get
+      tags: [storage-pools]
+      summary: Get a stored backup of a storage volume
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: backup
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/StorageVolumeBackup'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: storage_pools_name_volumes_type_volume_backups_backup_post
+      tags: [storage-pools]
+      summary: Rename a stored backup of a storage volume
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: backup
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/BackupPost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/storage-pools/{name}/volumes/{type}/{volume}/backups/{backup}/export:
+    get:
+      operationId: storage_pools_name_volumes_type_volume_backups_backup_export_get
+      tags: [storage-pools]
+      summary: Download a stored backup of a storage volume
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: backup
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      responses:
+        "200":
+          description: The content of the file.
+          content:
+            application/octet-stream:
+              schema:
+                type: string
+                format: binary
+        "206":
+          description: The requested range.
+          content:
+            '*/*': {}
+        "416":
+          description: The range is outside of the file.
+          content:
+            text/plain: {}
         default:
           $ref: '#/components/responses/Error'
   /1.0/storage-pools/{name}/volumes/{type}/{volume}/files:
@@ -6388,6 +6948,12 @@ components:
           description: '`last` is the entry number from which the next request can continue.'
           type: integer
           format: uint64
+    BackupPost:
+      description: BackupPost renames a stored backup.
+      type: object
+      properties:
+        name:
+          type: string
     Certificate:
       description: '`certificate` is an entry of the trust store.'
       type: object
@@ -7417,6 +7983,51 @@ components:
           format: int64
         type:
           type: string
+    InstanceBackup:
+      description: InstanceBackup is an archive of an instance that its member stores.
+      type: object
+      required: [name, created_at, expires_at, optimized_storage, instance_only]
+      properties:
+        created_at:
+          type: string
+          format: date-time
+        expires_at:
+          description: '`expires_at` is the zero time for never.'
+          type: string
+          format: date-time
+        instance_only:
+          type: boolean
+        name:
+          type: string
+        optimized_storage:
+          type: boolean
+    InstanceBackupsPost:
+      description: InstanceBackupsPost exports an instance, or creates a stored backup of it.
+      type: object
+      properties:
+        compression_algorithm:
+          description: '`compression_algorithm` overrides backups.compression_algorithm.'
+          type: string
+        expires_at:
+          description: '`expires_at` is the zero time for never.'
+          type: string
+          format: date-time
+        instance_only:
+          description: '`instance_only` omits the snapshots.'
+          type: boolean
+        name:
+          description: '`name` is backupN if it is empty. It must be empty for a streamed export.'
+          type: string
+        optimized_storage:
+          description: '`optimized_storage` writes the send streams of btrfs or ZFS in place of files. Other drivers write files.'
+          type: boolean
+        root_only:
+          description: '`root_only` is implied: an archive never contains attached volumes.'
+          type: boolean
+        target:
+          description: '`target` is refused: backups are not uploaded to S3.'
+          type: object
+          nullable: true
     InstanceConsolePost:
       description: InstanceConsolePost attaches a client to the console of a container.
       type: object
@@ -7494,7 +8105,7 @@ components:
           type: array
           nullable: true
           items:
-            type: object
+            $ref: '#/components/schemas/InstanceBackup'
         config:
           type: object
           additionalProperties:
@@ -9375,6 +9986,48 @@ components:
           nullable: true
           items:
             type: string
+    StorageVolumeBackup:
+      description: StorageVolumeBackup is an archive of a custom volume that its member stores.
+      type: object
+      required: [name, created_at, expires_at, optimized_storage, volume_only]
+      properties:
+        created_at:
+          type: string
+          format: date-time
+        expires_at:
+          description: '`expires_at` is the zero time for never.'
+          type: string
+          format: date-time
+        name:
+          type: string
+        optimized_storage:
+          type: boolean
+        volume_only:
+          type: boolean
+    StorageVolumeBackupsPost:
+      description: StorageVolumeBackupsPost exports a custom volume, or creates a stored backup of it.
+      type: object
+      properties:
+        compression_algorithm:
+          description: '`compression_algorithm` overrides backups.compression_algorithm.'
+          type: string
+        expires_at:
+          description: '`expires_at` is the zero time for never.'
+          type: string
+          format: date-time
+        name:
+          description: '`name` is backupN if it is empty. It must be empty for a streamed export.'
+          type: string
+        optimized_storage:
+          description: '`optimized_storage` writes the send streams of btrfs or ZFS in place of files. Other drivers write files.'
+          type: boolean
+        target:
+          description: '`target` is refused: backups are not uploaded to S3.'
+          type: object
+          nullable: true
+        volume_only:
+          description: '`volume_only` omits the snapshots.'
+          type: boolean
     StorageVolumeFull:
       description: StorageVolumeFull is a storage volume with its state. `state` is null if its member does not respond.
       type: object
@@ -9384,7 +10037,7 @@ components:
           type: array
           nullable: true
           items:
-            type: object
+            $ref: '#/components/schemas/StorageVolumeBackup'
         config:
           type: object
           additionalProperties:

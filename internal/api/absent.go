@@ -40,12 +40,8 @@ var absences = []absence{
 		"Network peers are not supported", "bridges on the same host reach each other without peering"},
 	{"/1.0/storage-pools/{name}/buckets", inPool, "Storage bucket",
 		"Storage buckets are not supported", "run an object storage server in an instance, with a storage volume for its data"},
-	{"/1.0/storage-pools/{name}/volumes/{type}/{volume}/backups", inVolume, "Storage volume backup",
-		"Storage volume backups are not supported", "download the files through an instance that has the volume attached: incus file pull -r INSTANCE/PATH ."},
 	{"/1.0/storage-pools/{name}/volumes/{type}/{volume}/bitmaps", inVolume, "Storage volume bitmap",
 		"Storage volume bitmaps are not supported", "they apply only to virtual machine disks"},
-	{"/1.0/instances/{name}/backups", inInstance, "Instance backup",
-		"Instance backups are not supported", "download the files that you need: incus file pull -r NAME/PATH ."},
 }
 
 // absentCalls are the single calls of Incus 7.3 that are refused here.

@@ -41,6 +41,8 @@ var actions = map[string]string{
 	"GET " + pathVolume + "/files":                      "read-file",
 	"POST " + pathVolume + "/files":                     "write-file",
 	"DELETE " + pathVolume + "/files":                   "delete-file",
+	"GET " + pathVolume + "/backups/{backup}/export":    "export",
+	"GET /1.0/instances/{name}/backups/{backup}/export": "export",
 	"PUT /internal/shutdown":                            "shutdown",
 	"GET /internal/cluster/backup":                      "backup",
 	"PUT /internal/cluster/restore":                     "restore",
@@ -165,7 +167,14 @@ func (s *Server) author(view *raftstore.View, c *caller) api.AuditEntry {
 
 // refine says more for the routes whose path hides what happens.
 func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body *outline) {
+	if route.Scope == streaming && route.isList() && route.Path != "/1.0/images" {
+		e.Action = "import"
+	}
 	switch route.Path {
+	case "/1.0/instances/{name}/backups", pathVolume + "/backups":
+		if wantsArchive(c) {
+			e.Action, e.Object = "export", strings.TrimSuffix(strings.TrimPrefix(c.URL.Path, "/1.0/"), "/backups")
+		}
 	case "/1.0/instances", "/1.0/instances/{name}/state", "/1.0/cluster/members/{name}/state":
 		if action := cmp.Or(body.Action, body.State.Action); e.Action != "create" && slices.Contains(stateVerbs, action) {
 			e.Action = action

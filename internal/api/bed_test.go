@@ -22,6 +22,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/audit"
+	"incusd/internal/backups"
 	"incusd/internal/config"
 	"incusd/internal/doctor"
 	"incusd/internal/events"
@@ -326,6 +327,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	b.server = New(Config{
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(),
+		Backups: backups.New(backups.Config{}), StoredBackups: backups.OpenStore(backups.StoreConfig{Dir: t.TempDir()}),
 		Instances: InstancesOf(containers), VolumeSnapshots: snaps,
 		Volumes: volumes.New(volumes.Config{
 			Store: b.store, Storage: b.machine, Locks: new(volumelock.Table), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,

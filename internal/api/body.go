@@ -83,18 +83,36 @@ func (s *Server) readBody(w http.ResponseWriter, r *http.Request, who *caller) e
 
 // streamBody gives each step of a body that a handler reads itself as much time as a whole backup.
 func (s *Server) streamBody(w http.ResponseWriter, r *http.Request) {
-	more := func() error {
-		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(transferTime))
-		return nil
-	}
-	_ = more() // it never fails
-	r.Body = steadyStream{&steadyBody{from: r.Body, left: bodyStep, more: more}, r.Body}
+	stream := &steadyStream{Closer: r.Body, control: http.NewResponseController(w)}
+	stream.Reader = &steadyBody{from: r.Body, left: bodyStep, more: func() error { stream.expireIn(transferTime); return nil }}
+	stream.expireIn(transferTime)
+	r.Body = stream
 }
 
 // A steadyStream is a steadyBody that closes the body below it.
 type steadyStream struct {
 	io.Reader
 	io.Closer
+
+	mu sync.Mutex
+	// control is nil once the handler has returned. A proxy may still read then, and HTTP/2 would panic.
+	control *http.ResponseController
+}
+
+// expireIn sets the time that is left for the current step.
+func (s *steadyStream) expireIn(d time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.control != nil {
+		_ = s.control.SetReadDeadline(time.Now().Add(d))
+	}
+}
+
+// detach must be called before the handler returns.
+func (s *steadyStream) detach() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.control = nil
 }
 
 func tooLargeBody(limit int64) error {

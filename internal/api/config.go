@@ -9,6 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/audit"
+	"incusd/internal/backups"
 	"incusd/internal/entities"
 	"incusd/internal/events"
 	"incusd/internal/membership"
@@ -52,6 +53,9 @@ type Config struct {
 	// Catalog is nil if the pools keep no records.
 	Catalog   Catalog
 	Instances Instances
+	// Backups exports and imports instances and volumes. StoredBackups has the archives that this member keeps.
+	Backups       *backups.Service
+	StoredBackups *backups.Store
 	// Resources describes this machine. StorageDrivers lists the drivers that can make pools on it.
 	Resources      func() (*api.Resources, error)
 	StorageDrivers func() []api.StorageDriverInfo

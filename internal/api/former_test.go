@@ -126,8 +126,15 @@ func uses(t *testing.T) map[string]useOf {
 		"POST /internal/cluster/transfer-leader":                   {body: `{"member":"node2"}`, cluster: true},
 		"POST /internal/cluster/rotate-key":                        {cluster: true},
 
-		"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                  {volume + "/files?path=FILE", `text`, false},
-		"DELETE /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                {volume + "/files?path=FILE", ``, false},
+		"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":              {volume + "/files?path=FILE", `text`, false},
+		"DELETE /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":            {volume + "/files?path=FILE", ``, false},
+		"POST /1.0/instances/{name}/backups":                                        {"/1.0/instances/c2/backups", `{"name":"n"}`, false},
+		"POST /1.0/instances/{name}/backups/{backup}":                               {"/1.0/instances/c2/backups/b", `{"name":"n"}`, false},
+		"DELETE /1.0/instances/{name}/backups/{backup}":                             {"/1.0/instances/c2/backups/b", "", false},
+		"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/backups":            {volume + "/backups", `{"name":"n"}`, false},
+		"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/backups/{backup}":   {volume + "/backups/b", `{"name":"n"}`, false},
+		"DELETE /1.0/storage-pools/{name}/volumes/{type}/{volume}/backups/{backup}": {volume + "/backups/b", "", false},
+
 		"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots":              {volume + "/snapshots", `{}`, false},
 		"PUT /1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots/{snapshot}":    {volume + "/snapshots/s", `{"description":"d"}`, false},
 		"PATCH /1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots/{snapshot}":  {volume + "/snapshots/s", `{"description":"d"}`, false},
@@ -157,6 +164,7 @@ func withObjects(t *testing.T, cluster bool) (*bed, *strings.Replacer) {
 		b.mustPropose(state.KindSnapshotSettle, state.SnapshotSettle{ID: "s"})
 		b.mustPropose(state.KindSnapshotCreate, state.SnapshotCreate{ID: "vs", Parent: b.store.view().Volumes("local", defaultName, "v")[0].ID, Name: "s"})
 		b.mustPropose(state.KindSnapshotSettle, state.SnapshotSettle{ID: "vs"})
+		b.withBackups(fakeArchives{}, "id-c2", b.store.view().Volumes("local", defaultName, "v")[0].ID)
 		b.send("POST", "/1.0/storage-pools", `{"name":"empty","driver":"dir"}`, 201)
 	}
 	if err := os.Mkdir(filepath.Join(b.imageDir, unknownImage), 0o700); err != nil {
@@ -192,7 +200,7 @@ func (b *bed) all() string {
 		return !strings.HasPrefix(line, `{"table"`) || strings.HasPrefix(line, `{"table":"request"`)
 	})
 	imageFiles, _ := filepath.Glob(filepath.Join(b.imageDir, unknownImage)) // the pattern is valid
-	own, err := json.Marshal([]any{b.settings.values, b.daemon.moves, b.store.leader, imageFiles})
+	own, err := json.Marshal([]any{b.settings.values, b.daemon.moves, b.store.leader, imageFiles, b.server.cfg.StoredBackups.All()})
 	if err != nil {
 		b.t.Fatal(err)
 	}

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 
 	"incusd/api"
 	"incusd/internal/filter"
@@ -45,8 +44,9 @@ func (s *Server) instancesGet(c *call) (reply, error) {
 	}
 	var list any
 	if full {
+		stored := s.instanceBackups(c.Context(), view, rows, now)
 		list, err = listed(c, rows, (*state.Instance).URL, func(i *state.Instance) api.InstanceFull {
-			return withSnapshots(c, view.View, i, instances.ShowFull(view.View, i, stateIn(now, i)))
+			return stored.addToInstance(withSnapshots(c, view.View, i, instances.ShowFull(view.View, i, stateIn(now, i))), i.ID)
 		})
 	} else {
 		list, err = listed(c, rows, (*state.Instance).URL, func(i *state.Instance) api.Instance { return instances.Show(view.View, i, stateIn(now, i)) })
@@ -78,9 +78,10 @@ func (s *Server) instanceGet(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	now := stateIn(s.states(c.Context(), view, []*state.Instance{i}, c.recursive()), i)
-	shown := instances.ShowFull(view.View, i, now)
+	now := s.states(c.Context(), view, []*state.Instance{i}, c.recursive())
+	shown := instances.ShowFull(view.View, i, stateIn(now, i))
 	if c.recursive() {
+		shown = s.instanceBackups(c.Context(), view, []*state.Instance{i}, now).addToInstance(shown, i.ID)
 		return ok(view, withSnapshots(c, view.View, i, shown)).tag(instanceTag(shown.Instance)), nil
 	}
 	return ok(view, shown.Instance).tag(instanceTag(shown.Instance)), nil
@@ -104,10 +105,6 @@ func (s *Server) instancesPost(c *call) (reply, error) {
 	}
 	if err := c.mayTarget(view, project); err != nil {
 		return reply{}, err
-	}
-	if strings.HasPrefix(c.Header.Get("Content-Type"), "application/octet-stream") {
-		return reply{}, api.Errorf(api.NotImplemented, "Importing instance backups is not supported").
-			WithHint("import an image instead: incus image import --help")
 	}
 	if post, ok := peek[api.InstancesPost](c); ok && post.Source.Type == "copy" {
 		return s.instanceCopy(c, view, project, post)

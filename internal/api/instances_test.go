@@ -107,7 +107,6 @@ func TestInvalidInstancesLeaveNothingBehind(t *testing.T) {
 		{"POST", "/1.0/instances", `{"name":"c","source":{"type":"none"},"profiles":["onlocal"],"devices":{"root2":{"type":"disk","path":"/","pool":"local"}}}`, "More than one root device found"},
 		{"PATCH", "/1.0/instances/taken", `{"devices":{"data":{"type":"disk","path":"/data","pool":"nosuch","source":"v"}}}`, "Storage pool not found"},
 		{"PUT", "/1.0/instances/taken", `{"profiles":["nosuch"]}`, `Requested profile \"nosuch\" doesn't exist`},
-		{"POST", "/1.0/instances/taken/backups", `{"name":"","expires_at":"2026-12-18T00:00:00Z"}`, "Instance backups are not supported"},
 		{"POST", "/1.0/instances", `{"name":"c","source":{"type":"migration","mode":"push"}}`, "Copying instances from another server"},
 		{"GET", "/1.0/instances/nosuch", "", `Failed to fetch instance \"nosuch\" in project \"default\": Instance not found`},
 		{"DELETE", "/1.0/instances/nosuch", "", "Instance not found"},
@@ -122,8 +121,6 @@ func TestInvalidInstancesLeaveNothingBehind(t *testing.T) {
 	if op := b.through("PUT", "/1.0/instances/taken/state", `{"action":"start"}`); op.Err != "The instance is already running" {
 		t.Errorf("%+v", op)
 	}
-	backup := request{method: "POST", path: "/1.0/instances", body: "\x1f\x8b", header: map[string]string{"Content-Type": "application/octet-stream"}}
-	wantRefusal(t, b.do(backup), 501, api.NotImplemented, "Importing instance backups is not supported")
 	for _, list := range []string{"snapshots", "backups?recursion=1"} {
 		if none := get[[]any](b, "/1.0/instances/taken/"+list); none == nil || len(none) != 0 {
 			t.Errorf("%s: got %v, want an empty list", list, none)

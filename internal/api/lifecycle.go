@@ -14,6 +14,10 @@ import (
 // announce lets everybody know what a caller has done. The project is that of the object, or empty.
 func (s *Server) announce(c *call, project string, e api.EventLifecycleInfo) {
 	e.Requestor = c.caller.requestor()
+	s.publishLifecycle(project, e)
+}
+
+func (s *Server) publishLifecycle(project string, e api.EventLifecycleInfo) {
 	info, err := json.Marshal(e)
 	if err != nil {
 		s.cfg.Log.Error("encode an event", "err", err)

@@ -2,6 +2,7 @@ package api
 
 import (
 	"net/http"
+	"slices"
 
 	"incusd/internal/doctor"
 	"incusd/internal/images"
@@ -100,6 +101,11 @@ type handler func(*Server, *call) (reply, error)
 
 // Routes returns the API, without what Incus has and this daemon does not have yet; see absentRoutes.
 func Routes() []Route {
+	return slices.Concat(routeTable(),
+		backupRoutes("/1.0/instances/{name}", onInstanceBackups), backupRoutes(pathVolume, onVolumeBackups))
+}
+
+func routeTable() []Route {
 	return []Route{
 		{"GET", "/", anyone, anyMember, (*Server).rootGet},
 		{"GET", pathAlive, anyone, anyMember, (*Server).aliveGet},
@@ -282,6 +288,7 @@ func Routes() []Route {
 		{"GET", migration.Path + "{id}", Member, anyMember, (*Server).instanceSend},
 		{"GET", pathVolumeStates, Member, anyMember, (*Server).volumeStatesGet},
 		{"GET", migration.VolumePath + "{id}", Member, anyMember, (*Server).volumeSend},
+		{"GET", pathBackups, Member, anyMember, (*Server).memberBackupsGet},
 		{"GET", pathApplyProfile, Member, anyMember, (*Server).applyProfileGet},
 		{"POST", pathEvents, Member, anyMember, (*Server).eventsPost},
 		{"GET", doctor.PathReport, Member | UnixSocket, anyMember, (*Server).reportGet},

@@ -165,8 +165,11 @@ type endpoint struct {
 // ServeHTTP is the one place where answers are written and failures are logged.
 func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer func() {
-		if body, ok := r.Body.(*heldBody); ok {
+		switch body := r.Body.(type) {
+		case *heldBody:
 			body.release()
+		case *steadyStream:
+			body.detach()
 		}
 	}()
 	defuse(w, r)
@@ -196,6 +199,7 @@ func (e *endpoint) answer(w http.ResponseWriter, r *http.Request) (reply, error)
 	if err != nil {
 		return reply{}, err
 	}
+	route = route.forBody(r)
 	if err := s.takesWork(route, r); err != nil {
 		return reply{}, err
 	}

@@ -75,7 +75,7 @@ func (s *Server) volumeStatesGet(c *call) (reply, error) {
 }
 
 func fullVolume(view *raftstore.View, row *state.Entity, v api.StorageVolume, now *api.StorageVolumeState) api.StorageVolumeFull {
-	full := api.StorageVolumeFull{StorageVolume: v, Backups: []struct{}{}, Snapshots: []api.StorageVolumeSnapshot{}, State: now}
+	full := api.StorageVolumeFull{StorageVolume: v, Backups: []api.StorageVolumeBackup{}, Snapshots: []api.StorageVolumeSnapshot{}, State: now}
 	for _, snap := range view.Snapshots(row.ID) {
 		full.Snapshots = append(full.Snapshots, volumes.ShowSnapshot(row, snap))
 	}

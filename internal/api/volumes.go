@@ -58,7 +58,10 @@ func (s *Server) volumesGet(c *call) (reply, error) {
 	}
 	if c.param("recursion") == "2" {
 		now := s.volumeStates(c.Context(), view, rows, c.name("name"), "")
-		list, err := listed(c, rows, url, func(e *state.Entity) api.StorageVolumeFull { return fullVolume(view, e, object(e), now[e.ID]) })
+		stored := s.volumeBackups(c.Context(), view, rows, now)
+		list, err := listed(c, rows, url, func(e *state.Entity) api.StorageVolumeFull {
+			return stored.addToVolume(fullVolume(view, e, object(e), now[e.ID]), e.ID)
+		})
 		return ok(view, list), err
 	}
 	list, err := listed(c, rows, url, object)
@@ -84,7 +87,8 @@ func (s *Server) volumeGet(c *call) (reply, error) {
 		return ok(view, v).tag(volumeTag(v)), nil
 	}
 	now := s.volumeStates(c.Context(), view, []*state.Entity{row}, row.Pool, row.ID)
-	return ok(view, fullVolume(view, row, v, now[row.ID])).tag(volumeTag(v)), nil
+	full := s.volumeBackups(c.Context(), view, []*state.Entity{row}, now).addToVolume(fullVolume(view, row, v, now[row.ID]), row.ID)
+	return ok(view, full).tag(volumeTag(v)), nil
 }
 
 // volumesPost makes a volume: POST /1.0/storage-pools/NAME/volumes[/TYPE].

@@ -6,6 +6,7 @@ import "time"
 const (
 	ClusterAddress = "cluster.https_address"
 	CoreAddress    = "core.https_address"
+	BackupsVolume  = "storage.backups_volume"
 	MetricsAddress = "core.metrics_address"
 )
 
@@ -37,7 +38,7 @@ var table = []Key{
 	{Name: "core.storage_buckets_address", Scope: Local, Doc: "Listen address of the object storage server (HTTPS), default port 9000", Values: addressForm, Validate: anyListener, Stored: true},
 	{Name: "core.syslog_socket", Scope: Local, Type: Bool, Default: "false", Doc: "Whether to receive syslog messages on a Unix socket", Stored: true},
 	{Name: "network.ovs.connection", Scope: Local, Default: "unix:/run/openvswitch/db.sock", Doc: "Open vSwitch socket", Stored: true},
-	{Name: "storage.backups_volume", Scope: Local, Doc: "Volume for backups", Values: "`POOL/VOLUME`", Validate: volumeRule, Stored: true},
+	{Name: BackupsVolume, Scope: Local, Doc: "Volume for new stored backups", Values: "`POOL/VOLUME`", Validate: volumeRule},
 	{Name: "storage.images_volume", Scope: Local, Doc: "Volume for images", Values: "`POOL/VOLUME`", Validate: volumeRule, Stored: true},
 	{Name: "storage.linstor.satellite.name", Scope: Local, Doc: "Name of the local LINSTOR satellite, if it differs from the server name", Stored: true},
 	{Name: "storage.logs_volume", Scope: Local, Doc: "Volume for instance logs", Values: "`POOL/VOLUME`", Validate: volumeRule, Stored: true},
@@ -100,7 +101,7 @@ var table = []Key{
 	{Name: "acme.provider", Scope: Cluster, Doc: "DNS provider for the DNS-01 challenge", Stored: true},
 	{Name: "acme.provider.environment", Scope: Cluster, Doc: "Environment for the DNS-01 challenge, one `NAME=value` per line", Stored: true, Secret: true},
 	{Name: "acme.provider.resolvers", Scope: Cluster, Doc: "DNS resolvers for the DNS-01 challenge", Values: "comma-separated list", Stored: true},
-	{Name: "backups.compression_algorithm", Scope: Cluster, Default: "gzip", Doc: "Compression algorithm for backups", Values: compressor, Validate: compressorRule, Stored: true},
+	{Name: "backups.compression_algorithm", Scope: Cluster, Default: "gzip", Doc: "Compression algorithm for exports and stored backups", Values: compressor, Validate: compressorRule},
 	{Name: "images.auto_update_cached", Scope: Cluster, Type: Bool, Default: "true", Doc: "Whether cached images are updated automatically"},
 	{Name: "images.auto_update_interval", Scope: Cluster, Type: Int, Default: "6", Unit: time.Hour, Doc: "Hours between checks for image updates; 0 disables them", Values: "0 or more", Validate: atMost(time.Hour)},
 	{Name: "images.compression_algorithm", Scope: Cluster, Default: "gzip", Doc: "Compression algorithm for published images", Values: compressor, Validate: compressorRule},

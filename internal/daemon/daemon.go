@@ -19,6 +19,7 @@ import (
 	"incusd/api"
 	restapi "incusd/internal/api"
 	"incusd/internal/audit"
+	"incusd/internal/backups"
 	"incusd/internal/catalog"
 	"incusd/internal/doctor"
 	"incusd/internal/durable"
@@ -164,6 +165,8 @@ type Daemon struct {
 	instances *instances.Service
 	snapshots *snapshots.Service
 	volumes   *volumes.Service
+	backups   *backups.Service
+	archives  *backups.Store
 	catalog   *catalog.Service // nil with injected storage drivers
 	guest     *guest.Server    // nil where no container can ask
 	lxc       string           // the version of LXC on this machine; "" if it has none
@@ -265,6 +268,7 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() {
 		d.snapshots.Run(d.ctx, snapshots.Takers{Instance: d.instances.Snapshots.TakeScheduled, Volume: d.snapshotVolume})
 	})
+	d.wg.Go(func() { d.archives.Run(d.ctx, d.rest.BackupExpired) })
 	d.replica.Start()
 	d.wg.Go(d.becomeReady)
 	return nil
@@ -341,6 +345,8 @@ func (d *Daemon) buildServices() error {
 		Entities:        d.entities,
 		Volumes:         d.volumes,
 		VolumeSnapshots: d.snapshots,
+		Backups:         d.backups,
+		StoredBackups:   d.archives,
 		Images:          d.images,
 		Catalog:         d.catalogAPI(),
 		Instances:       restapi.InstancesOf(d.instances),

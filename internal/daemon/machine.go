@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"incusd/api"
+	"incusd/internal/backups"
 	"incusd/internal/entities"
 	"incusd/internal/guest"
 	"incusd/internal/images"
@@ -72,7 +73,10 @@ func (d *Daemon) openMachine() {
 		Architectures: resources.Architectures(), Agent: "Incus " + api.Version + " (Linux; " + resources.Architecture() + ")",
 	})
 	pool := func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) }
-	d.snapshots = snapshots.New(snapshots.Config{Store: d.current, Volumes: d.cfg.Volumes, Pool: pool, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint})
+	d.archives = backups.OpenStore(backups.StoreConfig{Dir: d.cfg.Paths.backups(), Volumes: backupVolumes{d}, Now: d.cfg.Now, Log: d.log})
+	d.snapshots = snapshots.New(snapshots.Config{
+		Store: d.current, Volumes: d.cfg.Volumes, Pool: pool, OnPurge: d.archives.Purge, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+	})
 	d.instances = instances.NewService(instances.Config{
 		Store: d.current, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
 		Pool: pool, Snapshots: d.snapshots, VolumeLocks: locks, AttachAudit: d.audit.Attach, Records: d.local,
@@ -85,6 +89,7 @@ func (d *Daemon) openMachine() {
 	d.applier = entities.NewApplier(d.current, d.machine, d.local.ReplicaIDs, d.cfg.Now, d.log)
 	d.builder = entities.NewBuilder(d.applier)
 	d.openCatalog()
+	d.openBackups()
 }
 
 // snapshotVolume takes a scheduled snapshot of a custom volume.

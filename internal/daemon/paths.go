@@ -39,6 +39,7 @@ func (p Paths) localStore() string { return filepath.Join(p.database(), "local.d
 func (p Paths) replicas() string   { return filepath.Join(p.database(), "global") }
 
 func (p Paths) images() string     { return filepath.Join(p.Dir, "images") }
+func (p Paths) backups() string    { return filepath.Join(p.Dir, "backups") }
 func (p Paths) reserve() string    { return filepath.Join(p.Dir, "reserve") }
 func (p Paths) guest() string      { return filepath.Join(p.Dir, "guest") }
 func (p Paths) containers() string { return filepath.Join(p.Dir, "containers") }

@@ -28,6 +28,14 @@ func ChooseForCopy(view *state.View, project, target string, source *state.Insta
 	return choose(view, project, target, source.MemberID)
 }
 
+// ChooseForImport is Choose, but prefers the member that has received the archive, where its volumes were imported too.
+func ChooseForImport(view *state.View, project, target, receiver string) (*state.Member, error) {
+	if m, ok := view.Member(receiver); ok && view.Cluster().Enabled && target == "" && isCandidate(m, "") && permit(view, project, m) == nil {
+		return m, nil
+	}
+	return Choose(view, project, target)
+}
+
 func choose(view *state.View, project, target, near string) (*state.Member, error) {
 	switch group, isGroup := strings.CutPrefix(target, "@"); {
 	case !view.Cluster().Enabled && target != "":

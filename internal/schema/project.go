@@ -29,6 +29,7 @@ var projectKeys = with(
 		"limits.processes":  count,
 
 		"restricted":                           boolean,
+		"restricted.backups":                   allowOrBlock,
 		"restricted.cluster.groups":            listOf(name),
 		"restricted.cluster.target":            allowOrBlock,
 		"restricted.containers.interception":   oneOf("allow", "block", "full"),
@@ -54,12 +55,13 @@ var projectKeys = with(
 		"restricted.storage-pools.access":      listOf(anything),
 		"restricted.virtual-machines.lowlevel": allowOrBlock,
 
-		"images.auto_update_cached":    server("images.auto_update_cached"),
-		"images.auto_update_interval":  server("images.auto_update_interval"),
-		"images.compression_algorithm": server("images.compression_algorithm"),
-		"images.remote_cache_expiry":   server("images.remote_cache_expiry"),
-		"network.hwaddr_pattern":       server("network.hwaddr_pattern"),
-		"user.":                        anything,
+		"backups.compression_algorithm": server("backups.compression_algorithm"),
+		"images.auto_update_cached":     server("images.auto_update_cached"),
+		"images.auto_update_interval":   server("images.auto_update_interval"),
+		"images.compression_algorithm":  server("images.compression_algorithm"),
+		"images.remote_cache_expiry":    server("images.remote_cache_expiry"),
+		"network.hwaddr_pattern":        server("network.hwaddr_pattern"),
+		"user.":                         anything,
 	}),
 	limited(support.NoVMs, rules{
 		"limits.virtual-machines":             count,
@@ -76,10 +78,6 @@ var projectKeys = with(
 	}),
 	ignored("storage buckets are not supported", rules{
 		"features.storage.buckets": boolean,
-	}),
-	ignored("backups of instances and volumes are not supported", rules{
-		"restricted.backups":            allowOrBlock,
-		"backups.compression_algorithm": server("backups.compression_algorithm"),
 	}),
 	ignored("placement does not consider architectures", rules{
 		"images.default_architecture": server("images.default_architecture"),

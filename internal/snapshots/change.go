@@ -70,7 +70,10 @@ func (s *Service) Purge(ctx context.Context, parent string) error {
 			return fmt.Errorf("delete snapshot %q: %w", snap.Name, err)
 		}
 	}
-	return nil
+	if s.cfg.OnPurge == nil {
+		return nil
+	}
+	return s.cfg.OnPurge(ctx, parent)
 }
 
 // Explain returns err, the result of reading a snapshot, or a clearer error if the cause is that it has no data.

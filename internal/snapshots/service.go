@@ -31,14 +31,16 @@ type Volumes interface {
 	DeleteVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 }
 
-// Config has the dependencies of a Service. All but Failpoint are required.
+// Config has the dependencies of a Service. All but OnPurge and Failpoint are required.
 type Config struct {
 	Store   Store
 	Volumes Volumes
 	// Pool returns a storage pool with this member's configuration.
 	Pool func(name string) (storage.Pool, error)
-	Now  func() time.Time
-	Log  *slog.Logger
+	// OnPurge deletes the other dependents of a parent whose snapshots have been purged.
+	OnPurge func(ctx context.Context, parent string) error
+	Now     func() time.Time
+	Log     *slog.Logger
 	// Failpoint lets tests fail or block an operation at one of the points below.
 	Failpoint func(point string) error
 }

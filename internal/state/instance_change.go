@@ -17,6 +17,9 @@ type InstanceCreate struct {
 func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 	i := b.Instance.Clone()
 	i.Phase, i.CreatedAt, i.Running = InstanceCreating, tx.now, false
+	if imported := b.Instance.CreatedAt; tx.supports(3) && imported.Unix() > 0 && imported.Before(tx.now) {
+		i.CreatedAt = imported.UTC()
+	}
 	if err := checkKey("instance ID", i.ID); err != nil {
 		return nil, err
 	}

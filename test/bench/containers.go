@@ -52,6 +52,9 @@ func (b *bench) containers(ctx context.Context) error {
 		if err := lifecycle(ctx, b.supporting(pool), pool); err != nil {
 			return err
 		}
+		if err := b.backups(ctx, pool); err != nil {
+			return err
+		}
 	}
 	if err := b.listByName(ctx); err != nil {
 		return err

@@ -2,6 +2,7 @@ package main
 
 import (
 	"archive/tar"
+	"bytes"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -25,7 +26,6 @@ func writeImage(path string, files int) error {
 		return err
 	}
 	defer out.Close()
-	architecture := map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH]
 	t := tar.NewWriter(out)
 	add := func(h tar.Header, data []byte) {
 		h.Size = int64(len(data))
@@ -33,7 +33,7 @@ func writeImage(path string, files int) error {
 		_, failed := t.Write(data)
 		err = errors.Join(err, failed)
 	}
-	add(tar.Header{Name: "metadata.yaml", Mode: 0o644}, fmt.Appendf(nil, "architecture: %s\ncreation_date: 1767312000\n", architecture))
+	add(tar.Header{Name: "metadata.yaml", Mode: 0o644}, imageMetadata())
 	for _, dir := range []string{"", "bin", "sbin", "dev", "proc", "sys", "root", "etc", "srv"} {
 		add(tar.Header{Name: "rootfs/" + dir + "/", Typeflag: tar.TypeDir, Mode: 0o755}, nil)
 	}
@@ -49,4 +49,18 @@ func writeImage(path string, files int) error {
 		add(tar.Header{Name: fmt.Sprintf("rootfs/srv/%d", i), Mode: 0o644}, data)
 	}
 	return errors.Join(err, t.Close(), out.Close())
+}
+
+func imageMetadata() []byte {
+	architecture := map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH]
+	return fmt.Appendf(nil, "architecture: %s\ncreation_date: 1767312000\n", architecture)
+}
+
+// writeMetadata writes the first file of a split image.
+func writeMetadata(path string) error {
+	var out bytes.Buffer
+	t, text := tar.NewWriter(&out), imageMetadata()
+	err := t.WriteHeader(&tar.Header{Name: "metadata.yaml", Mode: 0o644, Size: int64(len(text))})
+	_, failed := t.Write(text)
+	return errors.Join(err, failed, t.Close(), os.WriteFile(path, out.Bytes(), 0o644))
 }

@@ -61,6 +61,8 @@ func endpoints() map[string]endpoint {
 		instanceEndpoints(),
 		fileEndpoints("/1.0/instances/{name}", parts{project}), fileEndpoints("/1.0/storage-pools/{name}/volumes/{type}/{volume}", parts{project, target}),
 		internalEndpoints(),
+		backupEndpoints[api.InstanceBackup, api.InstanceBackupsPost]("/1.0/instances/{name}", "an instance", project),
+		backupEndpoints[api.StorageVolumeBackup, api.StorageVolumeBackupsPost]("/1.0/storage-pools/{name}/volumes/{type}/{volume}", "a storage volume", parts{project, target}),
 	} {
 		maps.Copy(all, group)
 	}
@@ -164,7 +166,7 @@ func storageEndpoints() map[string]endpoint {
 	const pool, volume = "/1.0/storage-pools/{name}", "/1.0/storage-pools/{name}/volumes/{type}/{volume}"
 	volumes := parts{project, allProjects, target, listWithState[api.StorageVolume, api.StorageVolumeFull]()}
 	const snapshot = volume + "/snapshots/{snapshot}"
-	newVolume := parts{project, target, accepts[api.StorageVolumesPost](), done.with(location), async}
+	newVolume := parts{project, target, importArchive, accepts[api.StorageVolumesPost](), done.with(location), async}
 	return map[string]endpoint{
 		"GET /1.0/storage-pools":     describe("List storage pools", project, list[api.StoragePool]()),
 		"POST /1.0/storage-pools":    describe("Create a storage pool", pendingNote, target, accepts[api.StoragePoolsPost](), created),
@@ -290,13 +292,36 @@ func fileEndpoints(one string, scope parts) map[string]endpoint {
 	}
 }
 
+// importArchive describes the variant of a POST that imports an archive.
+var importArchive = parts{
+	note("A binary body is the archive of an export."), body{mediaType: binaryType},
+	header("X-Incus-name", "string", "Name to import under, in place of that in the archive."),
+}
+
+func backupEndpoints[Backup, Post any](parent, noun string, scope part) map[string]endpoint {
+	one := parent + "/backups/{backup}"
+	return map[string]endpoint{
+		"GET " + parent + "/backups": describe("List the stored backups of "+noun, scope, list[Backup]()),
+		"POST " + parent + "/backups": describe("Export "+noun+", or store a backup of it", scope, accepts[Post](), async,
+			note("With `Accept: application/octet-stream`, the archive is streamed instead of stored."),
+			raw(http.StatusOK, binaryType, "The archive. A failure aborts the connection.")),
+		"GET " + one:             describe("Get a stored backup of "+noun, scope, returns[Backup]()),
+		"POST " + one:            describe("Rename a stored backup of "+noun, scope, accepts[api.BackupPost](), async),
+		"DELETE " + one:          describe("Delete a stored backup of "+noun, scope, async),
+		"GET " + one + "/export": describe("Download a stored backup of "+noun, scope, download),
+	}
+}
+
 func instanceEndpoints() map[string]endpoint {
 	const one = "/1.0/instances/{name}"
 	const snapshot, rootSnapshots = one + "/snapshots/{snapshot}", "/1.0/storage-pools/{name}/volumes/container/{volume}/snapshots"
 	return map[string]endpoint{
 		"GET /1.0/instances": describe("List instances", project, allProjects,
 			query("snapshots", "string", "With `count`, `recursion=2` returns `snapshot_count` instead of the snapshots."), listWithState[api.Instance, api.InstanceFull]()),
-		"POST /1.0/instances": describe("Create or copy an instance", project,
+		"POST /1.0/instances": describe("Create, copy or import an instance", project, importArchive,
+			header("X-Incus-pool", "string", "Storage pool for an imported instance."),
+			header("X-Incus-config", "string", "`KEY=VALUE` overrides for an imported instance, separated by spaces."),
+			header("X-Incus-devices", "string", "`DEVICE,KEY=VALUE` overrides for an imported instance, separated by spaces."),
 			query("target", "string", "Cluster member, or `@GROUP`, on which to place the instance."), accepts[api.InstancesPost](), async),
 		"PUT /1.0/instances": describe("Change the state of all instances in a project", project, accepts[api.InstancesPut](), async),
 

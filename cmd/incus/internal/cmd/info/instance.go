@@ -22,7 +22,7 @@ func showInstance(ctx context.Context, a *cli.App, c *client.Client, name, log s
 		return err
 	}
 	writeInstance(a, instance)
-	if err := writeSnapshots(a, instance.Snapshots); err != nil || log == "" {
+	if err := cmp.Or(writeSnapshots(a, instance.Snapshots), writeBackups(a, instance.Backups)); err != nil || log == "" {
 		return err
 	}
 	text, err := c.InstanceLog(ctx, name, log)
@@ -70,6 +70,19 @@ func writeSnapshots(a *cli.App, snapshots []api.InstanceSnapshot) error {
 	}
 	fmt.Fprint(a.Stdout, "\nSnapshots:\n")
 	return table.Write(a.Stdout, table.Format{Kind: table.Table, Header: true, Unsorted: true}, []string{"Name", "Taken at", "Expires at", "Stateful"}, rows, nil)
+}
+
+func writeBackups(a *cli.App, backups []api.InstanceBackup) error {
+	if len(backups) == 0 {
+		return nil
+	}
+	var rows [][]string
+	for _, b := range backups {
+		rows = append(rows, []string{b.Name, a.FormatTime(b.CreatedAt), a.FormatTime(b.ExpiresAt), cli.YesNo(b.InstanceOnly), cli.YesNo(b.OptimizedStorage)})
+	}
+	fmt.Fprint(a.Stdout, "\nBackups:\n")
+	header := []string{"NAME", "TAKEN AT", "EXPIRES AT", "INSTANCE ONLY", "OPTIMIZED STORAGE"}
+	return table.Write(a.Stdout, table.Format{Kind: table.Table, Header: true, Unsorted: true}, header, rows, nil)
 }
 
 // writeState writes the resource usage of an instance. Zero values are unknown and omitted.

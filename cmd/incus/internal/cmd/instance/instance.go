@@ -15,6 +15,8 @@ func NewCommands(a *cli.App) []*cobra.Command {
 		createCommand(a),
 		deleteCommand(a),
 		execCommand(a),
+		exportCommand(a),
+		importCommand(a),
 		launchCommand(a),
 		listCommand(a),
 		moveCommand(a),

@@ -12,7 +12,6 @@ import (
 // unsupportedCommands are the Incus commands that this version lacks. With any arguments, each fails with the reason
 // and an alternative, because "unknown command" would suggest a typo.
 var unsupportedCommands = []struct{ parent, names, reason, hint string }{
-	{"", "export import", "instances have no backups yet", "publish the instance as an image and export it: incus publish, incus image export"},
 	{"", "port-forward", "port forwarding is not supported", "use an SSH tunnel: ssh -L PORT:ADDRESS:PORT SERVER, with the instance's address from incus list"},
 	{"", "low-level debug", "it applies only to virtual machines", "see incus info INSTANCE --show-log"},
 
@@ -25,7 +24,6 @@ var unsupportedCommands = []struct{ parent, names, reason, hint string }{
 	{"network", "zone", "there are no DNS zones", "a bridge resolves the names of its own instances: see dns.domain and dns.mode in docs/networks.md"},
 
 	{"storage", "bucket", "there is no object storage", "run an object storage server in an instance, on a storage volume"},
-	{"storage volume", "export import", "volumes have no backups yet", "attach the volume to an instance, and copy its files: incus file pull -r, incus file push -r"},
 	{"storage volume", "bitmap nbd", "it applies only to virtual machines", "attach the volume to an instance: incus storage volume attach"},
 }
 

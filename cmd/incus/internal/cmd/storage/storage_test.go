@@ -300,6 +300,7 @@ func TestFailedCreateNamesTheMembersAndAHint(t *testing.T) {
 func withVolume(t *testing.T) *clitest.Shell {
 	s := clitest.WithResource(t, clitest.VolumePath, clitest.BackupsVolume())
 	s.Reply("GET "+clitest.VolumePath+"/snapshots", []api.StorageVolumeSnapshot{})
+	s.Reply("GET "+clitest.VolumePath+"/backups", []api.StorageVolumeBackup{})
 	return s
 }
 
@@ -321,7 +322,7 @@ func TestStorageVolumeIsCreatedChangedAndDeleted(t *testing.T) {
 			Request: "POST " + clitest.VolumePath, Body: `{"name":"old"}`},
 		{Args: "storage volume delete local backups", Stdout: "Storage volume backups deleted\n", Request: "DELETE " + clitest.VolumePath},
 		{Args: "storage volume info local backups", Stdout: "Name: backups\nDescription: nightly\nType: custom\nContent type: filesystem\nPool: local\n" +
-			"Project: default\nLocation: node2\nSize: 10GiB\nCreated: 2026/11/22 08:57 UTC\nUsed by:\n  - /1.0/profiles/default\n", Request: "GET " + clitest.VolumePath + "/snapshots?recursion=1"},
+			"Project: default\nLocation: node2\nSize: 10GiB\nCreated: 2026/11/22 08:57 UTC\nUsed by:\n  - /1.0/profiles/default\n", Request: "GET " + clitest.VolumePath + "/backups?recursion=1"},
 		{Args: "storage volume list local -f csv", Stdout: "custom,backups,nightly,filesystem,1,node2\n", Request: "GET " + all + "?recursion=1"},
 		{Args: "storage volume list local -f csv --target node2", Stdout: "custom,backups,nightly,filesystem,1,node2\n", Request: "GET " + all + "?recursion=1&target=node2"},
 		{Args: "storage volume list local -f csv --all-projects", Stdout: "default,custom,backups,nightly,filesystem,1,node2\n",

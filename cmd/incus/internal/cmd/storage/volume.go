@@ -64,7 +64,8 @@ func volumeCommand(a *cli.App) *cobra.Command {
 		withSnapshotArg(a, withPoolArg(a, (*volumeResource).ShowCommand), volumeRef.showSnapshot), withPoolArg(a, (*volumeResource).GetCommand),
 		withPoolArg(a, (*volumeResource).SetCommand), withPoolArg(a, (*volumeResource).UnsetCommand),
 		withSnapshotArg(a, withPoolArg(a, (*volumeResource).EditCommand), volumeRef.editSnapshot), withPoolArg(a, volumeDeleteCommand),
-		withPoolArg(a, volumeRenameCommand), volumeMoveCommand(a), volumeCopyCommand(a), volumeSnapshotCommand(a), file.NewVolumeCommand(a))
+		withPoolArg(a, volumeRenameCommand), volumeMoveCommand(a), volumeCopyCommand(a), volumeSnapshotCommand(a), file.NewVolumeCommand(a),
+		volumeExportCommand(a), volumeImportCommand(a))
 }
 
 // withPoolArg adapts a generic resource command to take the pool before the volume name.

@@ -49,7 +49,10 @@ func volumeInfoCommand(n *volumeResource) *cobra.Command {
 				return err
 			}
 			printVolume(n.App, volume, volumeUsage(ctx, c, *volume))
-			return printSnapshots(ctx, n.App, c, *volume)
+			if err := printSnapshots(ctx, n.App, c, *volume); err != nil {
+				return err
+			}
+			return printBackups(ctx, n.App, c, *volume)
 		})
 	cmd.Example = n.TargetExamples("info", "")
 	return cmd
@@ -71,6 +74,24 @@ func printSnapshots(ctx context.Context, a *cli.App, c *client.Client, v api.Sto
 	format, _ := table.Parse(table.Table)
 	fmt.Fprintln(a.Stdout, "\nSnapshots:")
 	return table.Write(a.Stdout, format, []string{"Name", "Description", "Expires at"}, rows, nil)
+}
+
+// printBackups prints the table of a volume's stored backups. Like its usage, they are omitted if its member cannot be asked.
+func printBackups(ctx context.Context, a *cli.App, c *client.Client, v api.StorageVolume) error {
+	if v.Pool == "" { // an Incus server
+		return nil
+	}
+	all, _ := c.StorageVolumeBackups(v.Pool, v.Name).List(ctx)
+	if len(all) == 0 {
+		return nil
+	}
+	var rows [][]string
+	for _, b := range all {
+		rows = append(rows, []string{b.Name, a.FormatTime(b.CreatedAt), a.FormatTime(b.ExpiresAt), cli.YesNo(b.VolumeOnly), cli.YesNo(b.OptimizedStorage)})
+	}
+	format, _ := table.Parse(table.Table)
+	fmt.Fprintln(a.Stdout, "\nBackups:")
+	return table.Write(a.Stdout, format, []string{"Name", "Taken at", "Expires at", "Volume only", "Optimized storage"}, rows, nil)
 }
 
 // volumeUsage returns the usage of a volume, or zero if unknown. Incus servers do not report the volume's pool.

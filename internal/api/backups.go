@@ -1,0 +1,252 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/backups"
+	"incusd/internal/operations"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+const binaryType = "application/octet-stream"
+
+// backupRoutes returns the routes for the backups below the path of an instance or volume. on finds that, and runs a handler
+// on its member.
+func backupRoutes(parent string, on func(forwarder, backupHandler) handler) []Route {
+	list, one := parent+"/backups", parent+"/backups/{backup}"
+	forward, stream := (*Server).forward, (*Server).forwardLongRunning
+	return []Route{
+		{"GET", list, trusted, anyMember, on(forward, (*Server).backupsGet)},
+		{"POST", list, trusted, longRunning, confirmed(on(stream, (*Server).backupsPost))},
+		{"GET", one, trusted, anyMember, on(forward, (*Server).storedBackupGet)},
+		{"POST", one, trusted, anyMember, confirmed(on(forward, (*Server).storedBackupPost))},
+		{"DELETE", one, trusted, anyMember, confirmed(on(forward, (*Server).storedBackupDelete))},
+		{"GET", one + "/export", trusted, longRunning, confirmed(on(stream, (*Server).storedBackupExport))},
+	}
+}
+
+type (
+	forwarder = func(*Server, *call, *state.Member) reply
+	// A backupHandler handles a request for the backups of an instance or volume of this member.
+	backupHandler func(*Server, *call, *raftstore.View, backupParent) (reply, error)
+)
+
+func onInstanceBackups(forward forwarder, handle backupHandler) handler {
+	return onOwner(forward, func(s *Server, c *call, view *raftstore.View, i *state.Instance) (reply, error) {
+		return handle(s, c, view, backupParentOf(view, i.ID))
+	})
+}
+
+func onVolumeBackups(forward forwarder, handle backupHandler) handler {
+	return onHome(forward, func(s *Server, c *call, view *raftstore.View, row *state.Entity) (reply, error) {
+		return handle(s, c, view, backupParentOf(view, row.ID))
+	})
+}
+
+// A backupParent has what differs between the backups of instances and volumes.
+type backupParent struct{ state.SnapshotParent }
+
+func backupParentOf(view *raftstore.View, id string) backupParent {
+	parent, _ := view.SnapshotParent(id)
+	return backupParent{parent}
+}
+
+// pick returns the variant for the kind of parent.
+func (p backupParent) pick(instance, volume string) string {
+	if p.Volume != nil {
+		return volume
+	}
+	return instance
+}
+
+func (p backupParent) url(below string) string {
+	return api.InProject(p.pick(resource("instances", p.Name), api.StorageVolumeURL(p.Pool, p.Name, "", ""))+below, p.Project)
+}
+
+func (p backupParent) backupURL(b backups.Stored) string {
+	return p.url("/backups/" + url.PathEscape(b.Name))
+}
+
+func (p backupParent) show(b backups.Stored) any {
+	if p.Volume != nil {
+		return showVolumeBackup(b)
+	}
+	return showInstanceBackup(b)
+}
+
+func showInstanceBackup(b backups.Stored) api.InstanceBackup {
+	return api.InstanceBackup{Backup: b.Backup, InstanceOnly: b.WithoutSnapshots}
+}
+
+func showVolumeBackup(b backups.Stored) api.StorageVolumeBackup {
+	return api.StorageVolumeBackup{Backup: b.Backup, VolumeOnly: b.WithoutSnapshots}
+}
+
+func (p backupParent) event(source, what string, context map[string]any) api.EventLifecycleInfo {
+	return api.EventLifecycleInfo{
+		Action: p.pick("instance", "storage-volume") + "-backup-" + what, Source: source, Context: context, Name: p.pick(p.Name, ""), Project: p.pick(p.Project, ""),
+	}
+}
+
+// BackupExpired announces the deletion of an expired backup.
+func (s *Server) BackupExpired(b backups.Stored) {
+	if view := s.cfg.Store.Local(); view != nil {
+		if p := backupParentOf(view, b.Parent); p.ID != "" {
+			s.publishLifecycle(p.Project, p.event(p.backupURL(b), "deleted", nil))
+		}
+	}
+}
+
+// findBackup returns the stored backup that the path names.
+func (s *Server) findBackup(c *call, p backupParent) (backups.Stored, error) {
+	b, ok := s.cfg.StoredBackups.Get(p.ID, c.name("backup"))
+	if !ok {
+		return b, api.Errorf(api.NotFound, "%s backup not found", p.pick("Instance", "Storage volume"))
+	}
+	return b, nil
+}
+
+// backupsGet lists stored backups: GET PARENT/backups.
+func (s *Server) backupsGet(c *call, view *raftstore.View, p backupParent) (reply, error) {
+	var list any
+	var err error
+	if all := s.cfg.StoredBackups.List(p.ID); p.Volume != nil {
+		list, err = listed(c, all, p.backupURL, showVolumeBackup)
+	} else {
+		list, err = listed(c, all, p.backupURL, showInstanceBackup)
+	}
+	return ok(view, list), err
+}
+
+// backupsPost streams an archive if the client accepts one, and otherwise stores it: POST PARENT/backups.
+func (s *Server) backupsPost(c *call, view *raftstore.View, p backupParent) (reply, error) {
+	req, err := backupRequest(c, p)
+	if err != nil {
+		return reply{}, err
+	}
+	export, err := s.cfg.Backups.PrepareExport(view, cmp.Or(c.param("project"), defaultName), p.SnapshotParent, req)
+	switch {
+	case err != nil:
+		return reply{}, err
+	case wantsArchive(c) && req.Name != "":
+		return reply{}, api.Errorf(api.BadRequest, "A streamed backup cannot have a name").WithHint("omit the name, or the Accept header to store the backup")
+	case wantsArchive(c):
+		return s.streamExport(c, p, export), nil
+	}
+	b, err := export.Reserve()
+	if err != nil {
+		return reply{}, err
+	}
+	c.caller.record.Made(strings.TrimPrefix(c.URL.Path, "/1.0/") + "/" + b.Name)
+	rep, err := s.runBackupOperation(c, p, b.Stored, p.pick("Backing up instance", "Creating custom volume backup"), "created", nil, b.Run)
+	if err != nil {
+		b.Cancel(c.Context())
+	}
+	return rep, err
+}
+
+func wantsArchive(c *call) bool { return strings.HasPrefix(c.Header.Get("Accept"), binaryType) }
+
+func backupRequest(c *call, p backupParent) (backups.Request, error) {
+	if p.Volume != nil {
+		post, err := decode[api.StorageVolumeBackupsPost](c)
+		return backups.Request{BackupsPost: post.BackupsPost, WithoutSnapshots: post.VolumeOnly}, err
+	}
+	post, err := decode[api.InstanceBackupsPost](c)
+	return backups.Request{BackupsPost: post.BackupsPost, WithoutSnapshots: post.InstanceOnly}, err
+}
+
+// streamExport responds with an archive. A failure after its first byte aborts the response.
+func (s *Server) streamExport(c *call, p backupParent, export *backups.Export) reply {
+	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", binaryType)
+		body := newTransferWriter(r.Context(), w)
+		err := export.Stream(r.Context(), body)
+		if body.stop(); err == nil {
+			s.announce(c, p.Project, p.event(p.url("/backups"), "retrieved", nil))
+			return
+		}
+		c.caller.record.End(reasonOf(err))
+		if !body.begun {
+			s.fail(w, r, c.caller.maskPlaces(err))
+			return
+		}
+		s.cfg.Log.Warn("export was interrupted", "path", r.URL.Path, "project", p.Project, "err", err)
+		panic(http.ErrAbortHandler)
+	})
+}
+
+// runBackupOperation starts an operation on a stored backup, which emits an event if it succeeds.
+func (s *Server) runBackupOperation(c *call, p backupParent, b backups.Stored, description, event string, details map[string]any, task backups.Task) (reply, error) {
+	resources := map[string][]string{p.pick("instances", "storage_volumes"): {p.url("")}, "backups": {p.backupURL(b)}}
+	return begun(s.cfg.Operations.RunIn(cmp.Or(c.param("project"), defaultName), description, resources, false, func(ctx context.Context, op *operations.Op) error {
+		err := task(ctx, func(text string) { op.SetMetadata(map[string]any{"create_backup_progress": text}) })
+		if err == nil {
+			s.announce(c, p.Project, p.event(p.backupURL(b), event, details))
+		}
+		return err
+	}))
+}
+
+// storedBackupGet shows a stored backup: GET PARENT/backups/NAME.
+func (s *Server) storedBackupGet(c *call, view *raftstore.View, p backupParent) (reply, error) {
+	b, err := s.findBackup(c, p)
+	return ok(view, p.show(b)), err
+}
+
+// storedBackupPost renames a stored backup: POST PARENT/backups/NAME.
+func (s *Server) storedBackupPost(c *call, _ *raftstore.View, p backupParent) (reply, error) {
+	post, err := decode[api.BackupPost](c)
+	if err != nil {
+		return reply{}, err
+	}
+	b, err := s.findBackup(c, p)
+	if err == nil {
+		err = s.cfg.StoredBackups.Rename(b, post.Name)
+	}
+	if err != nil {
+		return reply{}, err
+	}
+	details := map[string]any{"old_name": b.Name}
+	b.Name = post.Name
+	return s.runBackupOperation(c, p, b, p.pick("Renaming instance backup", "Renaming custom volume backup"), "renamed", details,
+		func(context.Context, func(string)) error { return nil }) // the protocol has an operation here
+}
+
+// storedBackupDelete deletes a stored backup: DELETE PARENT/backups/NAME.
+func (s *Server) storedBackupDelete(c *call, _ *raftstore.View, p backupParent) (reply, error) {
+	b, err := s.findBackup(c, p)
+	if err != nil {
+		return reply{}, err
+	}
+	return s.runBackupOperation(c, p, b, p.pick("Removing instance backup", "Deleting custom volume backup"), "deleted", nil,
+		func(ctx context.Context, _ func(string)) error { return s.cfg.StoredBackups.Delete(ctx, b) })
+}
+
+// storedBackupExport sends the archive of a stored backup: GET PARENT/backups/NAME/export.
+func (s *Server) storedBackupExport(c *call, _ *raftstore.View, p backupParent) (reply, error) {
+	b, err := s.findBackup(c, p)
+	if err != nil {
+		return reply{}, err
+	}
+	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
+		file, err := s.cfg.StoredBackups.Open(r.Context(), b)
+		if err != nil {
+			c.caller.record.End(reasonOf(err))
+			s.fail(w, r, c.caller.maskPlaces(err))
+			return
+		}
+		defer file.Close()
+		s.announce(c, p.Project, p.event(p.backupURL(b), "retrieved", nil))
+		w.Header().Set("Content-Type", binaryType)
+		body := newTransferWriter(r.Context(), w)
+		defer body.stop()
+		http.ServeContent(body, r, "", b.CreatedAt, file)
+	}), nil
+}

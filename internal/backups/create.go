@@ -1,0 +1,58 @@
+package backups
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/durable"
+)
+
+// A Creation is a stored backup whose name is reserved. Run or Cancel must be called.
+type Creation struct {
+	Stored
+	export *Export
+}
+
+// Reserve prepares to store the archive. It fails with api.Conflict if the name is taken.
+func (e *Export) Reserve() (*Creation, error) {
+	cfg, req := &e.service.cfg, e.request
+	if e.upgraded != nil {
+		return nil, e.upgraded
+	}
+	if req.ExpiresAt = req.ExpiresAt.UTC(); req.ExpiresAt.Unix() <= 0 {
+		req.ExpiresAt = time.Time{}
+	}
+	b, err := cfg.Stored.reserve(Stored{Backup: api.Backup{Name: req.Name, ExpiresAt: req.ExpiresAt}, Parent: e.parent.ID, WithoutSnapshots: req.WithoutSnapshots})
+	return &Creation{b, e}, err
+}
+
+// Cancel frees the name.
+func (c *Creation) Cancel(ctx context.Context) { c.export.service.cfg.Stored.abandon(ctx, c.Stored) }
+
+// Run writes the backup. If that fails or is interrupted, nothing is left.
+func (c *Creation) Run(ctx context.Context, progress func(string)) error {
+	err := c.run(ctx, progress)
+	if err != nil {
+		c.Cancel(ctx)
+	}
+	if durable.IsFull(err) {
+		return api.Errorf(api.DiskFull, "The backup does not fit on its disk").WithHint("delete old backups, or enlarge storage.backups_volume")
+	}
+	return err
+}
+
+func (c *Creation) run(ctx context.Context, progress func(string)) error {
+	from, err := c.export.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer from.close() // after the commit, so that a deletion of the parent finds the backup
+	store := c.export.service.cfg.Stored
+	c.OptimizedStorage = from.index.Optimized
+	if err := store.write(ctx, c.Stored, progress, func(w io.Writer) error { return c.export.write(ctx, from, w) }); err != nil {
+		return err
+	}
+	return store.commit(c.Stored)
+}

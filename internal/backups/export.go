@@ -1,0 +1,212 @@
+package backups
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"io"
+	"maps"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/backups/format"
+	"incusd/internal/compression"
+	"incusd/internal/config"
+	"incusd/internal/entities"
+	"incusd/internal/instances"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+	"incusd/internal/storage"
+	"incusd/internal/volumes"
+)
+
+const compressionKey = "backups.compression_algorithm"
+
+// A Request asks for an archive of an instance or custom volume.
+type Request struct {
+	api.BackupsPost
+	WithoutSnapshots bool
+}
+
+// An Export is a validated Request.
+type Export struct {
+	service   *Service
+	parent    state.SnapshotParent
+	request   Request
+	algorithm compression.Algorithm
+	upgraded  error
+}
+
+// PrepareExport validates a request for an instance or volume of this member. project is that of the request, which may
+// inherit the volume.
+func (s *Service) PrepareExport(view *raftstore.View, project string, parent state.SnapshotParent, req Request) (*Export, error) {
+	if err := cmp.Or(view.PermitBackup(project), view.PermitBackup(parent.Project), s.checkStorage()); err != nil {
+		return nil, err
+	}
+	if req.Target != nil {
+		return nil, api.Errorf(api.NotImplemented, "Uploading backups to S3 is not supported").WithHint("export to stdout, and pipe that into an S3 client")
+	}
+	if !parent.Ready {
+		return nil, api.Errorf(api.Conflict, "The %s is still being created, or is being deleted", parent).WithHint("see incus operation list")
+	}
+	name := req.CompressionAlgorithm
+	if p, ok := view.Project(project); ok {
+		name = cmp.Or(name, p.Config[compressionKey])
+	}
+	algorithm, err := compression.Parse(cmp.Or(name, config.Get(view.ConfigOf(compressionKey), compressionKey)))
+	return &Export{s, parent, req, algorithm, requireUpgraded(view)}, err
+}
+
+// Stream writes the archive. Nothing is written before the instance or volume is locked.
+func (e *Export) Stream(ctx context.Context, to io.Writer) error {
+	from, err := e.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer from.close()
+	return e.write(ctx, from, to)
+}
+
+// A source is an instance or volume that is locked for reading.
+type source struct {
+	index          *format.Index
+	pool           storage.Pool
+	volume         storage.Volume
+	snapshots      []*state.Snapshot
+	release, close func()
+}
+
+func (e *Export) open(ctx context.Context) (*source, error) {
+	cfg := &e.service.cfg
+	if e.parent.Volume != nil {
+		v, err := cfg.Volumes.Open(ctx, e.parent.ID, "export")
+		if err != nil {
+			return nil, err
+		}
+		from := e.describe(v.View, &source{pool: v.Pool, volume: v.Volume, close: v.Close})
+		from.describeVolume(v.Row)
+		return from, nil
+	}
+	i, err := cfg.Instances.OpenExport(ctx, e.parent.ID)
+	if err != nil {
+		return nil, err
+	}
+	from := e.describe(i.View, &source{pool: i.Pool, volume: i.Volume, release: i.Release, close: i.Close})
+	from.describeInstance(i.View, i.Row)
+	return from, nil
+}
+
+// describe adds the snapshots, and the part of the index that instances and volumes share.
+func (e *Export) describe(view *state.View, from *source) *source {
+	native := e.service.cfg.Storage.NativeFormat(from.pool)
+	optimized := e.request.OptimizedStorage && native.Supported
+	from.index = &format.Index{Backend: from.pool.Driver, Pool: from.pool.Name, Optimized: optimized, OptimizedHeader: optimized && native.Header}
+	if !e.request.WithoutSnapshots {
+		from.snapshots = view.Snapshots(e.parent.ID)
+	}
+	for _, snap := range from.snapshots {
+		from.index.Snapshots = append(from.index.Snapshots, snap.Name)
+	}
+	return from
+}
+
+func (from *source) describeInstance(view *state.View, i *state.Instance) {
+	x, c := from.index, &from.index.Config
+	x.Name, x.Type = i.Name, api.InstanceContainer
+	c.Container = new(instances.Show(view, i, &api.InstanceState{Status: api.Stopped.String(), StatusCode: api.Stopped}))
+	// Incus requires the pool but replaces it. Its configuration is hidden from restricted clients.
+	c.Pool = &api.StoragePool{Name: x.Pool, Driver: x.Backend, Status: state.EntityCreated}
+	for _, name := range i.Profiles {
+		if p, ok := view.Profile(view.Owner(i.Project, state.FeatureProfiles), name); ok {
+			c.Profiles = append(c.Profiles, entities.ShowProfile(p))
+		}
+	}
+	c.Volume = &api.StorageVolume{
+		Name: i.Name, Pool: x.Pool, Type: api.InstanceContainer, ContentType: api.VolumeFilesystem, Project: i.Project, CreatedAt: i.CreatedAt,
+	}
+	for _, snap := range from.snapshots {
+		shown := instances.ShowSnapshot(view, i, snap)
+		shown.ExpandedConfig = nil // no import reads it, and Incus limits the index to 1 MiB
+		volume := api.StorageVolumeSnapshot{Name: snap.Name, ContentType: api.VolumeFilesystem, CreatedAt: snap.CreatedAt}
+		volume.ExpiresAt = new(snap.ExpiresAt)
+		c.Snapshots, c.VolumeSnapshots = append(c.Snapshots, shown), append(c.VolumeSnapshots, volume)
+	}
+}
+
+func (from *source) describeVolume(row *state.Entity) {
+	x, c := from.index, &from.index.Config
+	x.Name, x.Type = row.Name, api.VolumeCustom
+	c.Volume = &api.StorageVolume{Name: row.Name, Pool: x.Pool, Type: api.VolumeCustom, ContentType: row.Type, Project: row.Project, CreatedAt: row.CreatedAt}
+	c.Volume.Description, c.Volume.Config = row.Description, withoutVolatile(row.Config)
+	for _, snap := range from.snapshots {
+		shown := volumes.ShowSnapshot(row, snap)
+		shown.Name, shown.Config, shown.ExpiresAt = snap.Name, withoutVolatile(shown.Config), new(snap.ExpiresAt)
+		c.VolumeSnapshots = append(c.VolumeSnapshots, shown)
+	}
+}
+
+// withoutVolatile drops a volume's volatile keys. Incus keeps the ID map of the files in them, and ours are never shifted.
+func withoutVolatile(config map[string]string) map[string]string {
+	config = state.WithoutEmpty(config)
+	maps.DeleteFunc(config, func(key, _ string) bool { return strings.HasPrefix(key, "volatile.") })
+	return config
+}
+
+func (e *Export) write(ctx context.Context, from *source, to io.Writer) error {
+	compressed, err := e.algorithm.NewWriter(ctx, to)
+	if err != nil {
+		return err
+	}
+	buffered := bufio.NewWriterSize(compressed, 128<<10)
+	if err = e.writeTar(ctx, from, buffered); err == nil {
+		err = buffered.Flush()
+	}
+	if err != nil {
+		compressed.Abort()
+		return err
+	}
+	return compressed.Close()
+}
+
+func (e *Export) writeTar(ctx context.Context, from *source, to io.Writer) error {
+	w, err := format.NewWriter(to, from.index)
+	if err != nil {
+		return err
+	}
+	if from.index.Optimized {
+		err = e.writeStreams(ctx, from, w)
+	} else {
+		err = e.writeFiles(ctx, from, w)
+	}
+	if err != nil {
+		return err
+	}
+	return w.Close()
+}
+
+func (e *Export) writeFiles(ctx context.Context, from *source, w *format.Writer) error {
+	cfg := &e.service.cfg
+	add := func(s format.State, v storage.Volume, release func()) error {
+		return cfg.Storage.ReadVolume(ctx, from.pool, v, release, func(path string) error { return w.Add(ctx, s, path) })
+	}
+	for n, snap := range from.snapshots {
+		if err := add(format.State(n), from.volume.Snapshot(snap.ID), nil); err != nil {
+			return cfg.Snapshots.Explain(ctx, snap, err)
+		}
+	}
+	return add(from.index.Current(), from.volume, from.release)
+}
+
+func (e *Export) writeStreams(ctx context.Context, from *source, w *format.Writer) (err error) {
+	var config []byte
+	if from.index.Type == api.InstanceContainer {
+		if config, err = from.index.Config.Encode(); err != nil {
+			return err
+		}
+	}
+	var named []storage.NamedSnapshot
+	for _, snap := range from.snapshots {
+		named = append(named, storage.NamedSnapshot{Name: snap.Name, ID: snap.ID})
+	}
+	return e.service.cfg.Storage.SendNative(ctx, from.pool, from.volume, named, config, w.Tar)
+}

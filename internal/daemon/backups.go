@@ -1,0 +1,59 @@
+package daemon
+
+import (
+	"context"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/backups"
+	"incusd/internal/config"
+	"incusd/internal/storage"
+)
+
+// openBackups constructs the service for exports and imports. Injected storage drivers have none.
+func (d *Daemon) openBackups() {
+	pools, _ := d.cfg.Volumes.(backups.Storage)
+	d.backups = backups.New(backups.Config{
+		Instances: d.instances, Volumes: d.volumes, Entities: d.entities, Snapshots: d.snapshots, Storage: pools, Stored: d.archives,
+		DatabaseDir: d.cfg.Paths.database(), Now: d.cfg.Now,
+	})
+}
+
+// backupVolumes implements backups.BackupVolumes.
+type backupVolumes struct{ *Daemon }
+
+func (d backupVolumes) Current() (string, error) {
+	value := d.local.Config()[config.BackupsVolume]
+	if value == "" {
+		return "", nil
+	}
+	pool, name, _ := strings.Cut(value, "/")
+	for _, row := range d.current.Local().Volumes(pool, api.DefaultProject, name) {
+		if row.Home() == d.current.ID() && !row.Deleting {
+			return row.ID, nil
+		}
+	}
+	return "", api.Errorf(api.Unavailable, "This server has no volume %q, which %s names", value, config.BackupsVolume).WithHint("create the volume, or unset the key")
+}
+
+func (d backupVolumes) Mount(ctx context.Context, id string) (string, error) {
+	view := d.current.Local()
+	if view == nil {
+		return "", api.Unavailable
+	}
+	row, ok := view.Entity(id)
+	if !ok { // the replica may still be catching up
+		current, err := d.current.Read(ctx)
+		if err != nil {
+			return "", err
+		}
+		if row, ok = current.Entity(id); !ok {
+			return "", api.Errorf(api.NotFound, "The volume of the backup has been deleted")
+		}
+	}
+	pool, err := d.machine.Pool(d.current.ID(), row.Pool)
+	if err != nil {
+		return "", err
+	}
+	return d.cfg.Volumes.MountVolume(ctx, pool, storage.Volume{ID: row.ID, Project: row.Project, Name: row.Name, ContentType: row.Type, Config: row.Config})
+}

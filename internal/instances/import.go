@@ -1,0 +1,120 @@
+package instances
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"incusd/api"
+	"incusd/internal/instances/adapt"
+	"incusd/internal/instances/validate"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+	"incusd/internal/storage"
+)
+
+// An Import is a validated instance from an archive.
+type Import struct {
+	Row *state.Instance
+	// Snapshots correspond to those of the archive. The caller may change their times.
+	Snapshots []state.Snapshot
+	Pool      storage.Pool
+	Volume    storage.Volume
+	// Warnings say how the instance differs from the archive.
+	Warnings []string
+}
+
+// DraftImport validates the instance and the snapshots in an archive like a new instance on this member. It changes nothing.
+// Its error lists everything that is missing.
+func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project string, a adapt.Archive) (*Import, error) {
+	if isOCI, _ := api.ParseBool(a.Instance.Config["volatile.container.oci"]); isOCI {
+		return nil, api.Errorf(api.NotImplemented, "The archive contains an OCI container; this server runs system containers only")
+	}
+	target := adapt.NewTarget(view.View, project, s.cfg.Store.ID(), a)
+	if err := target.Check(); err != nil {
+		return nil, err
+	}
+	put, warnings := target.Instance()
+	post := api.InstancesPost{InstancePut: put, Name: a.Instance.Name, Source: api.InstanceSource{Type: "none"}}
+	i, err := s.draft(ctx, view, project, post, nil, func(string) {})
+	if err != nil {
+		return nil, adapt.WithOverrideHint(err)
+	}
+	keepIdentity(view.View, i, put.Config)
+	i.CreatedAt = a.Instance.CreatedAt.UTC()
+	if used := a.Instance.LastUsedAt; used.Unix() > 0 {
+		i.LastUsedAt = used.UTC()
+	}
+	root, err := s.rootVolume(view.View, i)
+	if err != nil {
+		return nil, err
+	}
+	size, _ := api.ParseSize(root.volume.Config["size"])
+	if err := view.PermitSnapshots(project, root.pool.Name, size, len(a.Snapshots)); err != nil {
+		return nil, fmt.Errorf("The archive has %d snapshots: %w", len(a.Snapshots), err) //nolint // shown to the user
+	}
+	plan := &Import{Row: i, Pool: root.pool, Volume: root.volume, Warnings: warnings}
+	for n, from := range a.Snapshots {
+		snap, err := draftSnapshot(view.View, i, from, target.Snapshot(n))
+		if err != nil {
+			return nil, fmt.Errorf("Snapshot %q: %w", from.Name, adapt.WithOverrideHint(err)) //nolint // shown to the user
+		}
+		plan.Snapshots = append(plan.Snapshots, snap)
+	}
+	return plan, nil
+}
+
+// keepIdentity gives a draft the validated volatile keys of its archive that draft has replaced.
+func keepIdentity(view *state.View, i *state.Instance, config map[string]string) {
+	keys := []string{"volatile.apply_template", state.CloudInitIDKey}
+	if view.AllowsLowLevel(i.Project) {
+		keys = append(keys, "volatile.uuid", "volatile.uuid.generation")
+	}
+	delete(i.Config, "volatile.apply_template")
+	for _, key := range keys {
+		if uuid.Validate(config[key]) == nil || key == keys[0] && config[key] != "" {
+			i.Config[key] = config[key]
+		}
+	}
+}
+
+// draftSnapshot returns the row of an imported snapshot of i with the first of its candidate settings that is valid.
+func draftSnapshot(view *state.View, i *state.Instance, from api.InstanceSnapshot, candidates []api.InstancePut) (snap state.Snapshot, err error) {
+	for _, put := range candidates {
+		architecture, _ := api.Architecture(from.Architecture)
+		snap = state.Snapshot{
+			ID: uuid.NewString(), Name: from.Name, Description: from.Description, Config: put.Config, CreatedAt: from.CreatedAt, ExpiresAt: from.ExpiresAt,
+			Instance: &state.InstanceSnapshot{
+				Architecture: cmp.Or(architecture, i.Architecture), Ephemeral: from.Ephemeral, Profiles: put.Profiles, Devices: storedDevices(put.Devices),
+			},
+		}
+		if from.LastUsedAt.Unix() > 0 {
+			snap.Instance.LastUsedAt = from.LastUsedAt.UTC()
+		}
+		then := snap.Of(i)
+		err = cmp.Or(validate.Profiles(view, i.Project, put.Profiles), validate.Config(view, &state.Instance{Project: i.Project}, then))
+		if err != nil {
+			continue
+		}
+		maps.DeleteFunc(then.Config, func(key, _ string) bool { return strings.HasPrefix(key, "volatile.") }) // adapt has left only safe ones
+		if err = view.PermitInstance(nil, then); err == nil {
+			break
+		}
+	}
+	return snap, err
+}
+
+// Import records a drafted instance with its snapshots, and lets fill write their volumes. If that fails or is interrupted,
+// nothing is left.
+func (s *Service) Import(ctx context.Context, plan *Import, by *api.EventRequestor, fill func() error) error {
+	return s.create(ctx, plan.Row, false, by, func(i *state.Instance) error {
+		if err := s.cfg.Snapshots.AddInitial(ctx, i.ID, plan.Snapshots, nil); err != nil {
+			return err
+		}
+		return fill()
+	})
+}

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+const (
+	// snapshots and exports are the numbers of runs of each operation.
+	snapshots, exports = 10, 3
+	// debianRoot is the Debian root file system that the tests cache beside Incus's.
+	debianRoot = "trixie.tar"
+)
+
+// backups measures snapshots, exports and imports of a stopped Debian container. It needs real files, whose compression
+// takes most of the time.
+func (b *bench) backups(ctx context.Context, pool string) error {
+	systems := b.supporting(pool)
+	cache, _ := os.UserCacheDir() // without one, the file is missing
+	root, err := os.ReadFile(filepath.Join(cache, "incusd-test", debianRoot))
+	if err != nil {
+		b.ours.results.note("Snapshots and exports on %s were not measured: %s.", pool, err)
+		return nil
+	}
+	metadata, rootfs := filepath.Join(b.dir, "metadata.tar"), filepath.Join(b.dir, "rootfs.tar") // Incus's sandbox sees b.dir
+	if err := errors.Join(writeMetadata(metadata), os.WriteFile(rootfs, root, 0o644)); err != nil {
+		return err
+	}
+	err = alternate(systems, 1, func(s *system, _ int) error {
+		return s.running[0].runAll(ctx, [][]string{{"image", "import", metadata, rootfs, "--alias", "debian"}, {"create", "-q", "debian", "debian", "-s", pool}})
+	})
+	run := func(row string, n int, command string) {
+		if row != "" {
+			row += " of a Debian container, " + pool
+		}
+		if err == nil {
+			err = timeCommand(ctx, systems, row, n, command)
+		}
+	}
+	n := snapshots
+	if pool == "dir" { // each is a full copy
+		n = exports
+	}
+	run("snapshot", n, "snapshot create debian NAME")
+	run("restore", n, "snapshot restore debian NAME")
+	if err == nil {
+		err = alternate(systems, exports, func(s *system, _ int) error { return s.exportAndImport(ctx, pool) })
+	}
+	run("", 1, "delete debian")
+	run("", 1, "image delete debian")
+	return err
+}
+
+// exportAndImport lets a system import its own archive.
+func (s *system) exportAndImport(ctx context.Context, pool string) error {
+	m, file := s.running[0], filepath.Join(s.dir, "debian.tar.gz")
+	defer os.Remove(file)
+	for _, args := range [][]string{{"export", "-q", "debian", file, "--instance-only", "--compression", "gzip"}, {"import", "-q", file, "imported", "-s", pool}} {
+		started := time.Now()
+		if _, err := m.incus(ctx, "", args...); err != nil {
+			return err
+		}
+		s.results.durations("gzip "+args[0]+" of a Debian container, "+pool, time.Since(started))
+	}
+	_, err := m.incus(ctx, "", "delete", "imported")
+	return err
+}
