@@ -82,6 +82,12 @@ func (p *powerMonitor) allowExit(items ...*item) (end func()) {
 func (p *powerMonitor) allowStart(items ...*item)  { p.set(p.mustStayStopped, false, items) }
 func (p *powerMonitor) forbidStart(items ...*item) { p.set(p.mustStayStopped, true, items) }
 
+func (p *powerMonitor) mayStart(c *item) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !p.mustStayStopped[c.marker]
+}
+
 func (p *powerMonitor) isRunning(c *item) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -33,6 +33,7 @@ func (w *world) repair() bool {
 		w.recoverData(n)
 	}
 	w.takeCensus(anchor)
+	w.startUndecided()
 	w.awaitDoctor(anchor)
 	for _, n := range w.nodes {
 		n.blank, n.outside, n.forgotten, n.diskLost = false, false, false, false
@@ -278,4 +279,19 @@ func (w *world) forceStop(via *node, i *api.Instance) error {
 	marker, _ := w.pull(via, i.Name, rootMarker)
 	defer w.power.allowExit(&item{marker: marker})()
 	return w.setPower(via, i.Name, "stop")
+}
+
+// startUndecided starts the containers that may still be autostarted, so that no later request races with that.
+func (w *world) startUndecided() {
+	for _, c := range w.items {
+		if c.volume || !w.power.mayStart(c) {
+			continue
+		}
+		w.await(fmt.Sprint("start ", c), func() error {
+			if w.power.isRunning(c) {
+				return nil
+			}
+			return w.setPower(c.node, c.name, "start")
+		})
+	}
 }
