@@ -32,7 +32,8 @@ func (im *Import) unpackNext(ctx context.Context, pool storage.Pool, v storage.V
 	}
 	var limit int64
 	if v.EnforceSize {
-		limit, _ = api.ParseSize(v.Config["size"]) // the project's limit requires a valid one
+		limit, _ = api.ParseSize(v.Config["size"])      // the project's limit requires a valid one
+		v.EnforceSize = v.Kind == storage.KindContainer // only root disks are refused on a pool without quotas
 	}
 	if s != r.Index.Current() {
 		v = v.Snapshot(snaps[s].ID)
