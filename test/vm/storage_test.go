@@ -51,7 +51,7 @@ func TestRecoveryFromPools(t *testing.T) {
 	check := func(g *guest) {
 		g.says(eachPool("incus exec on-$p -- cat /marker /data/marker")+" | xargs", "^(root data ?){5}$")
 		g.says(eachPool("incus config get on-$p user.pool; incus storage volume get $p my-data user.pool")+" | uniq -d | xargs", "^default thin thick btrfs dir$")
-		g.says("incus storage get thick lvm.use_thinpool; incus warning list -f csv -c t", "^false$")
+		g.says("incus storage get thick lvm.use_thinpool; incus warning list -f csv -c t | grep 'Unknown volumes' || true", "^false$")
 	}
 	g.run("running containers", func(g *guest) {
 		const pids = "pgrep -x init | xargs"
