@@ -127,6 +127,8 @@ func (f *fakeLVM) run(ctx context.Context, name string, args ...string) (string,
 		case created == "":
 			f.volumes[strings.TrimPrefix(strings.TrimSpace(given["--thinpool"]), "vg0/")] = tag
 			return "", nil
+		case strings.HasPrefix(created, "snapshot"):
+			return "", fmt.Errorf("lvcreate: the name %s is reserved", created)
 		case f.volumes[created] != "":
 			return "", fmt.Errorf("lvcreate: %s already exists", created)
 		case given["--snapshot"] != "" && !there:

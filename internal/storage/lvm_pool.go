@@ -340,8 +340,8 @@ func (d *lvmDriver) ownedLogical(ctx context.Context, p Pool, dirs ...string) ([
 	var names []string
 	for line := range strings.Lines(out) {
 		name, tags, _ := strings.Cut(strings.TrimSpace(line), " ")
-		dir, _, isVolume := strings.Cut(name, "_")
-		if isVolume && slices.Contains(dirs, dir) && slices.Contains(strings.Split(strings.TrimSpace(tags), ","), d.tag(p)) {
+		inDir := func(dir string) bool { return strings.HasPrefix(name, logicalPrefix(dir)) }
+		if slices.ContainsFunc(dirs, inDir) && slices.Contains(strings.Split(strings.TrimSpace(tags), ","), d.tag(p)) {
 			names = append(names, name)
 		}
 	}

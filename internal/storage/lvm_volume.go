@@ -11,12 +11,20 @@ import (
 	"incusd/api"
 )
 
+// logicalPrefix begins the names of the logical volumes in one of volumeDirs.
+func logicalPrefix(dir string) string {
+	if dir == snapshotsDir {
+		return "snap_" // LVM reserves the names that begin with "snapshot"
+	}
+	return dir + "_"
+}
+
 // logicalName returns the name of a volume within its group.
 func logicalName(v Volume) string {
 	if v.Kind == KindCustom {
-		return v.dir() + "_" + strings.ReplaceAll(v.diskName(), "-", "--")
+		return logicalPrefix(v.dir()) + strings.ReplaceAll(v.diskName(), "-", "--")
 	}
-	return v.dir() + "_" + v.diskName()
+	return logicalPrefix(v.dir()) + v.diskName()
 }
 
 // logical returns the name of a volume as the tools take it.
@@ -33,7 +41,7 @@ func (d *lvmDriver) FindVolume(ctx context.Context, p Pool, v Volume) (string, b
 func (d *lvmDriver) ListVolumes(ctx context.Context, p Pool, dir string) ([]string, error) {
 	names, err := d.ownedLogical(ctx, p, dir)
 	for i, name := range names {
-		names[i] = strings.TrimPrefix(name, dir+"_")
+		names[i] = strings.TrimPrefix(name, logicalPrefix(dir))
 		if dir == customDir {
 			names[i] = strings.ReplaceAll(names[i], "--", "-") // see logicalName
 		}
