@@ -34,7 +34,9 @@ func (w *world) takeCensus(anchor *node) {
 			w.t.Fatalf("%v with the setting %q has become %v with %q", want, want.setting, got, got.setting)
 		}
 		w.power.set(w.power.mayExit, false, []*item{want})
+		got.snapshots = want.snapshots
 		*want, want.settled = *got, true
+		w.requireSnapshots(want)
 		kept = append(kept, got)
 	}
 	if len(kept) == len(found) {

@@ -135,7 +135,7 @@ func (w *world) discard(i *item, action, method, path string, body any) bool {
 
 func (w *world) rebuild(c *item) bool {
 	post := api.InstanceRebuildPost{Source: api.InstanceSource{Type: "none"}}
-	if w.ensureStopped(c) && w.discard(c, "rebuild", "POST", instancePath(c.name)+"/rebuild", post) {
+	if w.ensureStopped(c) && w.deleteSnapshots(c) && w.discard(c, "rebuild", "POST", instancePath(c.name)+"/rebuild", post) {
 		rebuilt, ok := w.mark(c.node, c.name)
 		if rebuilt.setting = c.setting; ok && w.rand.IntN(2) == 0 {
 			w.start(rebuilt)

@@ -27,6 +27,10 @@ func dataOperations() []operation {
 		{"attach volume", 3, onContainer((*world).attachVolume)},
 		{"rename volume", 3, onVolume((*world).renameVolume)},
 		{"delete volume", 2, onVolume((*world).deleteVolume)},
+		{"snapshot", 4, onContainer((*world).snapshot)},
+		{"restore snapshot", 4, onContainer((*world).restoreSnapshot)},
+		{"snapshot volume", 3, onVolume((*world).snapshot)},
+		{"restore volume snapshot", 3, onVolume((*world).restoreSnapshot)},
 	}
 }
 

@@ -78,6 +78,8 @@ type item struct {
 	node         *node
 	// setting is the value of user.setting.
 	setting string
+	// snapshots are those that were acknowledged, and that no request has tried to delete.
+	snapshots []string
 	// doubtful says that a request to change it has failed, and may yet take effect. dispensable says the same of a
 	// request to discard it.
 	doubtful, dispensable bool
