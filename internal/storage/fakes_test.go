@@ -240,14 +240,15 @@ type dataset struct {
 }
 
 func (f *fakeZFS) run(ctx context.Context, name string, args ...string) (string, error) {
-	if name == "mount" { // -t zfs DATASET FOLDER
+	if name == "mount" { // -t zfs [-o OPTIONS] DATASET DIRECTORY
+		given, rest := options(args)
 		f.mu.Lock()
-		what := f.all[args[2]]
+		what := f.all[rest[0]]
 		f.mu.Unlock()
 		if what == nil {
-			return "", fmt.Errorf("mount: there is no %s", args[2])
+			return "", fmt.Errorf("mount: there is no %s", rest[0])
 		}
-		return execute(ctx, "mount", "--bind", what.dir, args[3])
+		return execute(ctx, "mount", "-o", "bind,"+strings.TrimSpace(given["-o"]), what.dir, rest[1])
 	}
 	if name == "zpool" {
 		return "", nil

@@ -55,7 +55,7 @@ func TestConformanceSnapshotsOutliveTheirSource(t *testing.T) {
 			requireContent(t, m, p, one, first) // a second reader must not unmount it
 			requireError(t, m.DeleteVolume(ctx, p, one), api.InUse, "being exported")
 			err := os.WriteFile(filepath.Join(dir, "rootfs", "version"), nil, 0o644)
-			if writable := p.Driver == "dir" || p.Driver == "zfs" && !*realDrivers; !writable && !errors.Is(err, unix.EROFS) {
+			if p.Driver != "dir" && !errors.Is(err, unix.EROFS) {
 				t.Errorf("writing to a snapshot: %v", err)
 			}
 			return nil

@@ -117,7 +117,11 @@ func (d *zfsDriver) RenameVolume(ctx context.Context, p Pool, from, to Volume) e
 }
 
 func (d *zfsDriver) MountVolume(ctx context.Context, p Pool, v Volume) (string, error) {
-	return d.mountVolume(ctx, p, v, mountSpec{fsType: "zfs", source: d.volume(p, v)})
+	spec := mountSpec{fsType: "zfs", source: d.volume(p, v)}
+	if v.isReadOnly() {
+		spec.options = "ro" // a legacy mount overrides the readonly property
+	}
+	return d.mountVolume(ctx, p, v, spec)
 }
 
 func (d *zfsDriver) UnmountVolume(ctx context.Context, p Pool, v Volume) error {
