@@ -43,10 +43,8 @@ func (m *Machine) locate(ctx context.Context, j joining) (joining, error) {
 		return j, j.checkNothingMissing() // the records are those of another disk
 	case recorded && len(j.entity.Contents) == 0 && j.opt.Replacement && !j.opt.DiscardMissing:
 		return j, api.Errorf(api.Conflict, "this server has used it at '%s', where it is missing", record.Config["source"]).WithHint("%s", missingHint)
-	default:
-		return j, j.checkNothingMissing()
 	}
-	return j, nil
+	return j, j.checkNothingMissing()
 }
 
 const missingHint = "mount its disk, or name its source in member_config, and join again with the same token. If the disk is lost, " +
