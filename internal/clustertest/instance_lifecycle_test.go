@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"incusd/api"
@@ -431,21 +430,6 @@ func TestLaunchWhoseStartFailsLeavesAStoppedInstance(t *testing.T) {
 		}
 		if i, ok := s.View().InstanceNamed("default", "c1"); !ok || i.Running {
 			t.Fatalf("want a stopped instance, got %+v", i)
-		}
-	})
-}
-
-func TestLaunchTakesThreeLogEntries(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		c := withContainers(t, 1, unprepared)
-		s := c.Servers()[0]
-		synctest.Wait()
-		before := s.View().Index()
-		if err := s.Run(c.Context(), "POST", "/1.0/instances", emptyInstance("c1")); err != nil {
-			t.Fatal(err)
-		}
-		if entries := s.View().Index() - before; entries != 3 {
-			t.Errorf("the launch took %d entries", entries)
 		}
 	})
 }

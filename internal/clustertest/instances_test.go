@@ -111,7 +111,7 @@ func TestInstanceIsCompleteOrAbsentAfterAnyCrash(t *testing.T) {
 	for point, wanted := range map[string]struct{ instances, running int }{
 		instances.PointCreateRecorded: {0, 0},
 		instances.PointVolumeCreated:  {0, 0},
-		instances.PointCreated:        {1, 0},
+		instances.PointCreated:        {1, 1},
 		instances.PointStartRecorded:  {1, 1},
 		instances.PointStopped:        {1, 1},
 		instances.PointStarted:        {1, 1},

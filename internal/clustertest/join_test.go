@@ -82,6 +82,11 @@ func settled(c *clustertest.Cluster, by, joiner *clustertest.Server) outcome {
 		if standalone := joiner.View() == nil || !joiner.View().Cluster().Enabled; standalone == isMember {
 			return fmt.Errorf("the cluster says member: %v, the server says standalone: %v", isMember, standalone)
 		}
+		if isMember {
+			if self, ok := joiner.View().MemberByName(joiner.Host); !ok || self.State != state.MemberActive {
+				return errors.New("the server has not applied its activation")
+			}
+		}
 		if rows, servers := len(v.Members()), len(v.Servers()); rows != servers {
 			return fmt.Errorf("%d members, %d Raft servers", rows, servers)
 		}

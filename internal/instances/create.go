@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"incusd/api"
+	"incusd/internal/instances/spec"
 	"incusd/internal/instances/validate"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -46,19 +47,18 @@ type populateFunc func(i *state.Instance) error
 // create creates an instance from its draft, and starts it if asked to.
 func (s *Service) create(ctx context.Context, i *state.Instance, start bool, by *api.EventRequestor, populate populateFunc) error {
 	settle := state.InstanceSettle{ID: i.ID}
-	if view := s.cfg.Store.Local(); start && view != nil && view.CommandVersion() >= 3 { // what recordStart would propose
-		settle.Start, settle.Config = true, map[string]string{"volatile.idmap.current": i.Config["volatile.idmap.next"]}
+	if view := s.cfg.Store.Local(); start && view != nil && view.CommandVersion() >= 3 {
+		if config, _ := view.Expand(i); spec.CheckStartable(config) == nil { // what recordStart would propose
+			settle.Start, settle.Config = true, map[string]string{"volatile.idmap.current": i.Config["volatile.idmap.next"]}
+		}
 	}
 	return s.runners.do(ctx, i.ID, opCreate, func(r *runner) error {
 		if err := r.create(ctx, i, settle, by, populate); err != nil || !start {
 			return err
 		}
 		r.continueAs(opStart)
-		err := r.handleStart(ctx, by)
-		if err != nil && settle.Start {
-			return errors.Join(err, r.rollBackStart(ctx, i))
-		}
-		return err
+		r.op.launch = true
+		return r.handleStart(ctx, by)
 	})
 }
 

@@ -44,6 +44,8 @@ type operation struct {
 	force  context.CancelFunc
 	// starting and halting say that the operation is starting the container, or waiting for it to shut down.
 	starting, halting atomic.Bool
+	// launch says that the start follows the creation, which may have set the desired state already.
+	launch bool
 
 	// copies is the state of opCopy, which several requests can hold at once.
 	copies copies

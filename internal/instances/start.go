@@ -159,7 +159,7 @@ func (r *runner) recordStart(ctx context.Context, view *state.View, i *state.Ins
 
 // rollBackStart restores the desired state that an instance had before a failed start.
 func (r *runner) rollBackStart(ctx context.Context, before *state.Instance) error {
-	if status, err := r.status(r.id); before.Running || err != nil || isActive(status) {
+	if status, err := r.status(r.id); before.Running && !r.op.launch || err != nil || isActive(status) {
 		return nil
 	}
 	ctx, cancel := cleanupContext(ctx)

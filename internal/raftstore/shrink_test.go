@@ -182,7 +182,7 @@ func TestLogAcceptsNoWritesAfterAFailedDirectorySync(t *testing.T) {
 		t.Fatal(err)
 	}
 	d.db.syncDir = func(...string) error { return syscall.EIO }
-	s := &Store{disk: d, cfg: Config{Logger: discard}}
+	s := &Store{disk: d, reserve: newReserve(d.db, 0), cfg: Config{Logger: discard}}
 	for name, err := range map[string]error{
 		"tidy, whose error stops the member": s.tidy(),
 		"Set":                                d.db.Set([]byte("LastVoteCand"), []byte("m2")),
