@@ -147,6 +147,8 @@ func (n *node) open(create, bootstrap bool) error {
 
 // serve hands connections to the endpoint, as the daemon's HTTPS server does.
 func serve(ln net.Listener, ep *raftstore.Endpoint, pair *trust.KeyPair) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel() // a partitioned client never finishes its handshake
 	for {
 		raw, err := ln.Accept()
 		if err != nil {
@@ -154,7 +156,7 @@ func serve(ln net.Listener, ep *raftstore.Endpoint, pair *trust.KeyPair) {
 		}
 		go func() {
 			conn := tls.Server(raw, raftstore.ServerTLS(func() *tls.Certificate { return &pair.TLS }))
-			if err := conn.Handshake(); err != nil {
+			if err := conn.HandshakeContext(ctx); err != nil {
 				conn.Close()
 				return
 			}

@@ -19,7 +19,7 @@ import (
 // and arithmetic are allowed.
 var allowedImports = []string{
 	"bufio", "bytes", "cmp", "crypto/sha256", "encoding/binary", "encoding/hex", "encoding/json", "errors", "fmt", "hash", "io",
-	"log/slog", "maps", "net/netip", "net/url", "path", "slices", "strconv", "strings", "sync", "sync/atomic", "time", "unicode", "unicode/utf8",
+	"log/slog", "maps", "net/netip", "net/url", "path", "regexp", "slices", "strconv", "strings", "sync", "sync/atomic", "time", "unicode", "unicode/utf8",
 	"github.com/hashicorp/go-memdb", "incusd/api",
 }
 
