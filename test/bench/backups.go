@@ -5,6 +5,8 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -17,8 +19,22 @@ const (
 
 // backups measures snapshots, exports and imports of a stopped Debian container. It needs real files, whose compression
 // takes most of the time.
-func (b *bench) backups(ctx context.Context, pool string) error {
-	systems := b.supporting(pool)
+func (b *bench) backups(ctx context.Context) error {
+	return b.withContainers(ctx, func(string) error {
+		for _, pool := range drivers {
+			if err := b.backupsOn(ctx, pool); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (b *bench) backupsOn(ctx context.Context, pool string) error {
+	systems := slices.DeleteFunc(b.supporting(pool), func(s *system) bool { // a baseline may predate backups
+		extensions, err := s.running[0].incus(ctx, "", "query", "/1.0")
+		return err == nil && !strings.Contains(extensions, `"container_backup"`)
+	})
 	cache, _ := os.UserCacheDir() // without one, the file is missing
 	root, err := os.ReadFile(filepath.Join(cache, "incusd-test", debianRoot))
 	if err != nil {

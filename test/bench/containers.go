@@ -19,6 +19,8 @@ const (
 	listed = 20
 	// launches is the number of containers launched on a cluster of three, by that many launchers at once.
 	launches, launchers = 30, 6
+	// launchRounds is the number of such clusters for each driver.
+	launchRounds = 5
 	// bigLaunches is the number of launches of the large image.
 	bigLaunches = 5
 	// emptyPrefix starts the names of the instances without an image. No other name has it.
@@ -28,8 +30,8 @@ const (
 // drivers are the storage drivers to measure. Each pool is named after its driver.
 var drivers = []string{"btrfs", "dir"}
 
-// containers measures containers on a standalone server of each system, and then on clusters of three.
-func (b *bench) containers(ctx context.Context) error {
+// withContainers calls measure with a standalone server of each system, and the file of the small image.
+func (b *bench) withContainers(ctx context.Context, measure func(small string) error) error {
 	if err := containerSupport(); err != nil {
 		b.ours.results.note("Containers were not measured: %s.", err)
 		return nil
@@ -48,24 +50,34 @@ func (b *bench) containers(ctx context.Context) error {
 			return fmt.Errorf("%s: %w", s, err)
 		}
 	}
-	for _, pool := range drivers {
-		if err := lifecycle(ctx, b.supporting(pool), pool); err != nil {
+	return measure(small)
+}
+
+// containers measures containers on standalone servers, and then on clusters of three.
+func (b *bench) containers(ctx context.Context) error {
+	return b.withContainers(ctx, func(small string) error {
+		for _, pool := range drivers {
+			if err := lifecycle(ctx, b.supporting(pool), pool); err != nil {
+				return err
+			}
+		}
+		if err := b.listByName(ctx); err != nil {
 			return err
 		}
-		if err := b.backups(ctx, pool); err != nil {
-			return err
+		b.cleanUp()
+		for _, pool := range drivers {
+			err := alternate(b.supporting(pool), launchRounds, func(s *system, round int) error {
+				if s.isIncus() && round > 0 { // to keep the run short
+					return nil
+				}
+				return s.launchOnCluster(ctx, fmt.Sprintf("over-%s-%d", pool, round), small, pool)
+			})
+			if err != nil {
+				return err
+			}
 		}
-	}
-	if err := b.listByName(ctx); err != nil {
-		return err
-	}
-	b.cleanUp()
-	for _, pool := range drivers {
-		if err := alternate(b.supporting(pool), 1, func(s *system, _ int) error { return s.launchOnCluster(ctx, small, pool) }); err != nil {
-			return err
-		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // containerSupport returns the reason why this host cannot run containers, or nil.
@@ -192,9 +204,9 @@ func (b *bench) listByName(ctx context.Context) error {
 }
 
 // launchOnCluster measures concurrent launches on a new cluster of three.
-func (s *system) launchOnCluster(ctx context.Context, image, pool string) error {
+func (s *system) launchOnCluster(ctx context.Context, name, image, pool string) error {
 	defer s.cleanUp()
-	if _, err := s.form(ctx, "over-"+pool, 3); err != nil {
+	if _, err := s.form(ctx, name, 3); err != nil {
 		return err
 	}
 	var commands [][]string
