@@ -125,6 +125,7 @@ func (l *lab) host(name, address string) *host {
 	l.must(err)
 	end, err := hub.LinkByName(port)
 	l.must(err)
+	l.t.Cleanup(func() { _ = hub.LinkDel(end) }) // the kernel destroys a namespace later, when the name may be needed again
 	l.must(hub.LinkSetMaster(end, bridge))
 	l.up(hub, port)
 	l.up(h.links, "lo")
