@@ -4,9 +4,13 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"time"
 
 	"incusd/api"
 )
+
+// recordDelay is how long a pool may take to store a snapshot's record, without which it cannot be recovered.
+const recordDelay = 2 * time.Second
 
 // itemPath returns the path of an item, or of a resource below it.
 func itemPath(i *item, below string) string {
@@ -20,6 +24,7 @@ func (w *world) snapshot(i *item) bool {
 	name := w.unique("snap")
 	err := w.run(w.via(i.node), "POST", itemPath(i, "/snapshots"), map[string]string{"name": name})
 	if w.change(i, err, "snapshot %v as %s", i, name) {
+		time.Sleep(recordDelay)
 		i.snapshots = append(i.snapshots, name)
 	}
 	return true
@@ -80,4 +85,21 @@ func (w *world) requireSnapshots(i *item) {
 		}
 		return err
 	})
+}
+
+// discardOrphans discards the snapshots that a recovery skips, if nothing else is left, and reports whether it has.
+func (w *world) discardOrphans(n *node, found *api.RecoverResult) bool {
+	if len(found.UnknownVolumes) > 0 || len(found.Skipped) == 0 {
+		return false
+	}
+	for _, v := range found.Skipped {
+		if v.Type != "snapshot" {
+			return false
+		}
+	}
+	for _, v := range found.Skipped {
+		w.must(n.api.DiscardUnknown(w.ctx, v.Reference))
+		w.counts["(snapshots without a record)"]++
+	}
+	return true
 }
