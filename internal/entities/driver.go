@@ -78,8 +78,6 @@ type driver interface {
 	// takeOver looks for the entity on the disks of the former member n.Mark, activates it and returns its record. If
 	// it is missing, found is false, and next is the record of its replacement.
 	takeOver(ctx context.Context, m *Machine, n localstore.Made) (next localstore.Made, found bool, err error)
-	// release ends the use of an entity that takeOver has found, and leaves it on its disk.
-	release(ctx context.Context, m *Machine, n localstore.Made) error
 }
 
 // A sharedDriver is the driver of a kind of which every member has a part, with configuration keys of its own. A server
@@ -144,4 +142,3 @@ func (d unknownDriver) remove(context.Context, *Machine, localstore.Made) error 
 func (d unknownDriver) takeOver(_ context.Context, _ *Machine, n localstore.Made) (localstore.Made, bool, error) {
 	return n, false, d.err()
 }
-func (d unknownDriver) release(context.Context, *Machine, localstore.Made) error { return d.err() }

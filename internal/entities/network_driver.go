@@ -71,8 +71,6 @@ func (networkDriver) takeOver(_ context.Context, _ *Machine, n localstore.Made) 
 	return n, false, nil
 }
 
-func (networkDriver) release(context.Context, *Machine, localstore.Made) error { return nil }
-
 func (networkDriver) isOwnKey(ofType, key string) bool { return network.MemberSpecific(ofType, key) }
 
 func (networkDriver) ownKeys(ofType string) []string {

@@ -86,10 +86,6 @@ func newInPlace(m *Machine, n localstore.Made) localstore.Made {
 	return n
 }
 
-func (poolDriver) release(ctx context.Context, m *Machine, n localstore.Made) error {
-	return m.cfg.Storage.ReleasePool(ctx, poolFrom(n))
-}
-
 func (poolDriver) isOwnKey(ofType, key string) bool { return storage.MemberSpecific(ofType, key) }
 
 func (poolDriver) ownKeys(ofType string) []string { return storage.MemberKeys(ofType) }

@@ -109,6 +109,3 @@ func (volumeDriver) takeOver(ctx context.Context, m *Machine, n localstore.Made)
 	n.Mark = ""
 	return n, false, nil
 }
-
-// release has nothing to do: a volume is released with its pool.
-func (volumeDriver) release(context.Context, *Machine, localstore.Made) error { return nil }
