@@ -8,8 +8,6 @@ import (
 const (
 	// checkInterval is the number of bytes after which a guard looks at its disk again.
 	checkInterval = 256 << 10
-	// maxReserve is the space that stays free on a disk of 5 GiB or more. A smaller one keeps a twentieth.
-	maxReserve = 256 << 20
 	// tolerance is how much other writers may take from a disk that is short of space before a transfer is blamed.
 	tolerance = 4 << 20
 )
@@ -38,15 +36,13 @@ func (g *guard) add(n int) error {
 	if err != nil {
 		return api.Errorf(api.Internal, "Cannot determine the free space of the database's disk: %v", err)
 	}
-	if now.Free < reserveOf(now) && now.Free < g.before.Free-min(tolerance, g.before.Free/2) || now.NoInodes && !g.before.NoInodes {
+	if now.Free < now.Headroom() && now.Free < g.before.Free-min(tolerance, g.before.Free/2) || now.NoInodes && !g.before.NoInodes {
 		return errReserve(now)
 	}
 	return nil
 }
 
-func reserveOf(disk durable.Space) int64 { return min(maxReserve, disk.Total/20) }
-
 func errReserve(disk durable.Space) error {
-	return api.Errorf(api.DiskFull, "The disk of the database is nearly full; %d MiB of it must stay free", reserveOf(disk)>>20).
+	return api.Errorf(api.DiskFull, "The disk of the database is nearly full; %d MiB of it must stay free", disk.Headroom()>>20).
 		WithHint("free some space, or use a storage pool on another disk; for stored backups, set storage.backups_volume")
 }

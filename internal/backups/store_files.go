@@ -41,7 +41,7 @@ func (s *Store) write(ctx context.Context, b Stored, progress func(string), arch
 	if err != nil {
 		return err
 	}
-	if disk, err := durable.SpaceOf(s.cfg.Dir); err == nil && b.Volume == "" && disk.Free < reserveOf(disk) {
+	if disk, err := durable.SpaceOf(s.cfg.Dir); err == nil && b.Volume == "" && disk.Free < disk.Headroom() {
 		return errReserve(disk)
 	}
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)

@@ -20,6 +20,10 @@ type Space struct {
 	CopyOnWrite bool
 }
 
+// Headroom returns how many bytes images and backups leave free, since the database is usually on the same file system
+// and must be able to grow: a twentieth, and at most 256 MiB.
+func (s Space) Headroom() int64 { return min(256<<20, s.Total/20) }
+
 // SpaceOf describes the file system that contains path.
 func SpaceOf(path string) (Space, error) {
 	var s unix.Statfs_t

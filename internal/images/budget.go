@@ -7,6 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/archive"
+	"incusd/internal/durable"
 )
 
 const (
@@ -57,7 +58,7 @@ func (b *budget) Spend(n int64) error {
 	if err := unix.Statfs(b.guarded, &disk); err != nil {
 		return err
 	}
-	reserve := reserveOf(&disk)
+	reserve := durable.Space{Total: int64(disk.Blocks) * disk.Bsize}.Headroom()
 	if int64(disk.Bavail)*disk.Bsize-reserve < n || disk.Files > 0 && disk.Ffree < reservedInodes+checkInterval/archive.EntryCost {
 		return api.Errorf(api.DiskFull, "Unable to unpack image, run out of disk space").
 			WithHint("the storage pool shares its disk with the database, for which %d MiB stay free; free some space", reserve>>20)

@@ -9,9 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"incusd/api"
+	"incusd/internal/durable"
 )
 
 func TestUnpackingStopsAtTheLimit(t *testing.T) {
@@ -70,8 +69,8 @@ func TestUnpackingLeavesSpaceForTheDatabase(t *testing.T) {
 }
 
 func TestReserveScalesWithTheDisk(t *testing.T) {
-	for size, want := range map[uint64]int64{100 << 20: 5 << 20, 1 << 40: 256 << 20} {
-		if got := reserveOf(&unix.Statfs_t{Blocks: size / 4096, Bsize: 4096}); got != want {
+	for size, want := range map[int64]int64{100 << 20: 5 << 20, 1 << 40: 256 << 20} {
+		if got := (durable.Space{Total: size}).Headroom(); got != want {
 			t.Errorf("a disk of %d bytes reserves %d, want %d", size, got, want)
 		}
 	}

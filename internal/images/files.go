@@ -13,8 +13,6 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"incusd/api"
 	"incusd/internal/archive"
 	"incusd/internal/durable"
@@ -216,17 +214,10 @@ func (s *Service) remove(fingerprint string) error {
 	return os.RemoveAll(removed)
 }
 
-// reserveOf returns how many bytes images leave free on a disk, since the database is usually on the same one and must be
-// able to grow.
-func reserveOf(disk *unix.Statfs_t) int64 { return min(256<<20, int64(disk.Blocks)*disk.Bsize/20) }
-
 // free returns the free space and the reserve of a directory's disk, in bytes.
 func free(dir string) (room, reserve int64, err error) {
-	var disk unix.Statfs_t
-	if err := unix.Statfs(dir, &disk); err != nil {
-		return 0, 0, err
-	}
-	return int64(disk.Bavail) * disk.Bsize, reserveOf(&disk), nil
+	disk, err := durable.SpaceOf(dir)
+	return disk.Free, disk.Headroom(), err
 }
 
 func full(err error) error {
