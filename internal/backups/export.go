@@ -5,8 +5,6 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"maps"
-	"strings"
 
 	"incusd/api"
 	"incusd/internal/backups/format"
@@ -133,23 +131,17 @@ func (from *source) describeInstance(view *state.View, i *state.Instance) {
 	}
 }
 
+// A volume's volatile keys are omitted: Incus keeps the ID map of the files in them, and ours are never shifted.
 func (from *source) describeVolume(row *state.Entity) {
 	x, c := from.index, &from.index.Config
 	x.Name, x.Type = row.Name, api.VolumeCustom
 	c.Volume = &api.StorageVolume{Name: row.Name, Pool: x.Pool, Type: api.VolumeCustom, ContentType: row.Type, Project: row.Project, CreatedAt: row.CreatedAt}
-	c.Volume.Description, c.Volume.Config = row.Description, withoutVolatile(row.Config)
+	c.Volume.Description, c.Volume.Config = row.Description, state.WithoutVolatile(row.Config)
 	for _, snap := range from.snapshots {
 		shown := volumes.ShowSnapshot(row, snap)
-		shown.Name, shown.Config, shown.ExpiresAt = snap.Name, withoutVolatile(shown.Config), new(snap.ExpiresAt)
+		shown.Name, shown.Config, shown.ExpiresAt = snap.Name, state.WithoutVolatile(shown.Config), new(snap.ExpiresAt)
 		c.VolumeSnapshots = append(c.VolumeSnapshots, shown)
 	}
-}
-
-// withoutVolatile drops a volume's volatile keys. Incus keeps the ID map of the files in them, and ours are never shifted.
-func withoutVolatile(config map[string]string) map[string]string {
-	config = state.WithoutEmpty(config)
-	maps.DeleteFunc(config, func(key, _ string) bool { return strings.HasPrefix(key, "volatile.") })
-	return config
 }
 
 func (e *Export) write(ctx context.Context, from *source, to io.Writer) error {

@@ -89,7 +89,7 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 	from, driver, project := x.Config.Volume, view.PoolDriver(at.Pool), view.Owner(at.Project, state.FeatureVolumes)
 	post := api.StorageVolumesPost{Name: at.Name, Type: api.VolumeCustom, ContentType: cmp.Or(from.ContentType, api.VolumeFilesystem)}
 	portable := func(config map[string]string) map[string]string {
-		return storage.PortableConfig(driver, post.ContentType, withoutVolatile(config))
+		return storage.PortableConfig(driver, post.ContentType, state.WithoutVolatile(config))
 	}
 	post.Description, post.Config = from.Description, portable(from.Config)
 	run, err := cfg.Entities.PrepareFill(ctx, view, at, post, from.CreatedAt, by)

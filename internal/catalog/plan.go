@@ -152,7 +152,7 @@ func (p *planner) attachRoot(i *state.Instance, u *unknownVolume, name string, d
 		i.RootID = u.volume.ID
 	}
 	_, devices := p.view.Expand(i)
-	if rootPool(devices) == u.pool.Name {
+	if state.RootPool(devices) == u.pool.Name {
 		return
 	}
 	if inherited, _ := state.RootDisk(devices); inherited != "" {

@@ -72,7 +72,7 @@ func (s *Service) findUnknown(ctx context.Context, pool storage.Pool) ([]*unknow
 		u.record, u.unreadable = decodeRecord(keys[n], records[keys[n]])
 		if i, ok := before.Instance(u.instanceID()); ok {
 			_, devices := before.Expand(i)
-			u.rowRootMissing = rootPool(devices) == pool.Name && !present[rootKey(i.Root())]
+			u.rowRootMissing = state.RootPool(devices) == pool.Name && !present[rootKey(i.Root())]
 		}
 		unknown[n] = u
 	}
@@ -84,7 +84,7 @@ func (s *Service) findUnknown(ctx context.Context, pool storage.Pool) ([]*unknow
 func withoutKnown(view *state.View, member, pool string, volumes []storage.Volume) []storage.Volume {
 	known, changing := map[string]bool{}, false
 	for _, i := range view.InstancesOn(member) {
-		if _, devices := view.Expand(i); rootPool(devices) == pool {
+		if _, devices := view.Expand(i); state.RootPool(devices) == pool {
 			known[rootKey(i.Root())], known[rootKey(i.Operation().Volume)] = true, true
 		}
 	}
@@ -97,11 +97,6 @@ func withoutKnown(view *state.View, member, pool string, volumes []storage.Volum
 	return slices.DeleteFunc(volumes, func(v storage.Volume) bool {
 		return known[v.Key()] || changing && v.Kind == storage.KindCustom || v.Kind == storage.KindSnapshot && hasSnapshotRow(view, member, v.ID)
 	})
-}
-
-func rootPool(devices map[string]map[string]string) string {
-	_, disk := state.RootDisk(devices)
-	return disk["pool"]
 }
 
 // unknownContainers lists the running containers that have no row, except those with one of the given volumes.

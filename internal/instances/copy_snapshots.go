@@ -29,7 +29,7 @@ func (h *host) permitCopiedSnapshots(view *state.View, i *state.Instance, n int)
 // snapshotRow returns the row for the copy of a snapshot, which has none of the source's identity.
 func (c *copySource) snapshotRow(snap *state.Snapshot, i *state.Instance, target rootVolume) state.Snapshot {
 	row, then, settings := snapshots.CopyOf(snap), snap.Of(i), *snap.Instance
-	then.Config = withoutVolatile(then.Config)
+	then.Config = state.WithoutVolatile(then.Config)
 	setConfig(then, map[string]string{"volatile.base_image": snap.Config["volatile.base_image"], "volatile.apply_template": "copy"})
 	moveRootDisk(c.view, then, target.pool.Name)
 	row.Config, settings.Devices, row.Instance = then.Config, then.Devices, &settings

@@ -104,7 +104,7 @@ func (h *host) draftCopy(ctx context.Context, view *raftstore.View, source *stat
 	config := map[string]string{}
 	maps.Copy(config, source.Config)
 	maps.Copy(config, post.Config)
-	maps.DeleteFunc(config, func(key, _ string) bool { return isVolatile(key) })
+	maps.DeleteFunc(config, func(key, _ string) bool { return state.IsVolatile(key) })
 	devices := state.APIDevices(source.Devices)
 	maps.Copy(devices, post.Devices)
 	post.Config, post.Devices, post.Architecture = config, devices, source.Architecture

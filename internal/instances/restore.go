@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"strings"
 
 	"github.com/google/uuid"
@@ -158,14 +157,14 @@ func draftRestore(view *state.View, i *state.Instance, snap *state.Snapshot, dis
 	then := i.Clone()
 	if !diskOnly {
 		then = snap.Of(i)
-		then.Config = withoutVolatile(then.Config)
+		then.Config = state.WithoutVolatile(then.Config)
 		moveRootDisk(view, then, snap.Pool)
 	}
 	put := Show(view, then, nil).InstancePut
 	for key, value := range i.Config {
 		if _, isHostName := hostNameKeyDevice(key); isHostName {
 			delete(put.Config, key)
-		} else if isVolatile(key) {
+		} else if state.IsVolatile(key) {
 			put.Config[key] = value
 		}
 	}
@@ -183,15 +182,6 @@ func draftRestore(view *state.View, i *state.Instance, snap *state.Snapshot, dis
 	}
 	next.Config["volatile.uuid.generation"], next.Image = uuid.NewString(), snap.Instance.Image
 	return next, nil
-}
-
-func isVolatile(key string) bool { return strings.HasPrefix(key, "volatile.") }
-
-// withoutVolatile returns a copy of config without the volatile keys; never nil.
-func withoutVolatile(config map[string]string) map[string]string {
-	config = state.WithoutEmpty(config)
-	maps.DeleteFunc(config, func(key, _ string) bool { return isVolatile(key) })
-	return config
 }
 
 // moveRootDisk makes the root disk of a cloned row name a pool. It overrides that of a profile if necessary.

@@ -63,7 +63,7 @@ func applyInstanceRecover(tx *transaction, b *InstanceRecover) (any, error) {
 	if exists {
 		tx.emitInstance(i, "updated", map[string]any{"recovered": true})
 	} else {
-		tx.emitInstance(i, "created", map[string]any{"type": api.InstanceContainer, "location": m.Name, "storage-pool": rootPool(expanded(tx.Txn, i).Devices), "recovered": true})
+		tx.emitInstance(i, "created", map[string]any{"type": api.InstanceContainer, "location": m.Name, "storage-pool": RootPool(expanded(tx.Txn, i).Devices), "recovered": true})
 	}
 	return nil, nil
 }

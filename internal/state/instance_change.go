@@ -43,7 +43,7 @@ func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 		return nil, err
 	}
 	instanceTable.put(tx, i)
-	tx.emitInstance(i, "created", map[string]any{"type": api.InstanceContainer, "location": m.Name, "storage-pool": rootPool(expanded(tx.Txn, i).Devices)})
+	tx.emitInstance(i, "created", map[string]any{"type": api.InstanceContainer, "location": m.Name, "storage-pool": RootPool(expanded(tx.Txn, i).Devices)})
 	return i, nil
 }
 
@@ -342,8 +342,8 @@ func (tx *transaction) projectOfInstance(id string) string {
 	return ""
 }
 
-// rootPool returns the pool of the root disk among devices; "" if there is none.
-func rootPool(devices map[string]map[string]string) string {
+// RootPool returns the pool of the root disk among devices; "" if there is none.
+func RootPool(devices map[string]map[string]string) string {
 	_, root := RootDisk(devices)
 	return root["pool"]
 }

@@ -101,7 +101,7 @@ func ownedByOther(txn *memdb.Txn, i *Instance, member string) bool {
 // rows may be older than the disks, so pending operations end as in restoreInstances.
 func (tx *transaction) inheritInstances(former, id string, created map[string]EntityMember) {
 	for _, i := range instanceTable.list(tx.Txn, "member", former) {
-		pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", rootPool(expanded(tx.Txn, i).Devices)))
+		pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", RootPool(expanded(tx.Txn, i).Devices)))
 		if ok && created[pool.ID].Mark != "" && i.Phase == InstanceCreated {
 			i = tx.withOwner(i, id)
 			if tx.supports(3) {

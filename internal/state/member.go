@@ -249,6 +249,16 @@ func WithoutEmpty(config map[string]string) map[string]string {
 	return out
 }
 
+// IsVolatile reports whether a key is one that the daemon maintains.
+func IsVolatile(key string) bool { return strings.HasPrefix(key, "volatile.") }
+
+// WithoutVolatile is WithoutEmpty, and also omits the volatile keys.
+func WithoutVolatile(config map[string]string) map[string]string {
+	config = WithoutEmpty(config)
+	maps.DeleteFunc(config, func(key, _ string) bool { return IsVolatile(key) })
+	return config
+}
+
 // MemberLiveness is the body of "member.liveness", version 1: the leader has seen members go offline or come back.
 type MemberLiveness struct {
 	Changes []LivenessChange `json:"changes"`

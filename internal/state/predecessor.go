@@ -69,7 +69,7 @@ func dataOf(txn *memdb.Txn, members ...string) (data api.MemberData) {
 	for _, id := range members {
 		for _, i := range instanceTable.list(txn, "member", id) {
 			if i.Phase == InstanceCreated {
-				data.Instances = append(data.Instances, api.DataItem{Project: i.Project, Name: i.Name, Pool: rootPool(expanded(txn, i).Devices)})
+				data.Instances = append(data.Instances, api.DataItem{Project: i.Project, Name: i.Name, Pool: RootPool(expanded(txn, i).Devices)})
 			}
 		}
 	}

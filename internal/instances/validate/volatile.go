@@ -10,20 +10,18 @@ import (
 	"incusd/internal/state"
 )
 
-func isVolatile(key string) bool { return strings.HasPrefix(key, "volatile.") }
-
 // KeepVolatile restores the volatile keys if a client has sent back none but those of the ID map, which are mandatory.
 // Otherwise a missing key was unset on purpose. A MAC address can always be left out to get a new one.
 func KeepVolatile(before, next *state.Instance) {
 	for key := range next.Config {
-		if isVolatile(key) && !idmap.IsKey(key) && next.Config[key] == before.Config[key] && !isSafeVolatile(key) {
+		if state.IsVolatile(key) && !idmap.IsKey(key) && next.Config[key] == before.Config[key] && !isSafeVolatile(key) {
 			return
 		}
 	}
 	missing := maps.Clone(before.Config)
 	maps.DeleteFunc(missing, func(key, _ string) bool {
 		_, sent := next.Config[key]
-		return sent || !isVolatile(key) || strings.HasSuffix(key, ".hwaddr")
+		return sent || !state.IsVolatile(key) || strings.HasSuffix(key, ".hwaddr")
 	})
 	if len(missing) > 1 { // a single one is the last that a user has unset
 		maps.Copy(next.Config, missing)
@@ -43,7 +41,7 @@ func permitVolatile(view *state.View, before, next *state.Instance) error {
 		return nil
 	}
 	for _, key := range slices.Sorted(maps.Keys(next.Config)) {
-		if !isVolatile(key) || isSafeVolatile(key) || next.Config[key] == before.Config[key] {
+		if !state.IsVolatile(key) || isSafeVolatile(key) || next.Config[key] == before.Config[key] {
 			continue
 		}
 		verb := "Changing"
@@ -61,7 +59,7 @@ func permitVolatile(view *state.View, before, next *state.Instance) error {
 func DropUnsafeVolatile(view *state.View, i *state.Instance) {
 	if !view.AllowsLowLevel(i.Project) {
 		maps.DeleteFunc(i.Config, func(key, _ string) bool {
-			return isVolatile(key) && !isSafeVolatile(key) && key != "volatile.cluster.group"
+			return state.IsVolatile(key) && !isSafeVolatile(key) && key != "volatile.cluster.group"
 		})
 	}
 }
