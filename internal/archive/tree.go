@@ -30,8 +30,8 @@ type Tree struct {
 	// entry before them.
 	parent *os.File
 	at     string
-	// folders have what is set at the end, by path. They take about pending bytes.
-	folders map[string]lateFolder
+	// dirs have the attributes that Finish sets, by path. They take about pending bytes.
+	dirs    map[string]lateDir
 	pending int
 	// sparse is the total length of the sparse files so far.
 	sparse int64
@@ -56,14 +56,14 @@ func (t *Tree) spend(n int64) error {
 	return t.Budget.Spend(n)
 }
 
-// A lateFolder has the time of a folder, which each new entry in it changes, and the access list that each new entry would
+// A lateDir has the time of a folder, which each new entry in it changes, and the access list that each new entry would
 // inherit.
-type lateFolder struct {
+type lateDir struct {
 	time time.Time
 	acl  string
 }
 
-// maxPending bounds the memory for lateFolders. A tar normally has a directory's entries together, so the directories
+// maxPending bounds the memory for lateDirs. A tar normally has a directory's entries together, so the directories
 // before the current one are complete.
 const maxPending = 8 << 20
 
@@ -79,7 +79,7 @@ func OpenTree(dir string) (*Tree, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Tree{root: root, parent: root, at: ".", folders: map[string]lateFolder{}}, nil
+	return &Tree{root: root, parent: root, at: ".", dirs: map[string]lateDir{}}, nil
 }
 
 // Close gives the open folders back.
@@ -253,8 +253,8 @@ func (t *Tree) file(base, name string, head *tar.Header, content io.Reader) (err
 }
 
 func (t *Tree) folder(dir *os.File, name string, head *tar.Header) error {
-	late := lateFolder{head.ModTime, strings.Clone(head.PAXRecords[attribute+inheritACL])} // or it would retain the whole header
-	t.folders[strings.Clone(name)] = late
+	late := lateDir{head.ModTime, strings.Clone(head.PAXRecords[attribute+inheritACL])} // or it would retain the whole header
+	t.dirs[strings.Clone(name)] = late
 	if t.pending += EntryCost/4 + len(name) + len(late.acl); t.pending > maxPending {
 		t.pending = 0
 		if err := t.finish(func(at string) bool { return at == "." || strings.HasPrefix(name+"/", at+"/") }); err != nil {
@@ -308,11 +308,11 @@ func times(t time.Time) []unix.Timespec {
 func (t *Tree) Finish() error { return t.finish(func(string) bool { return false }) }
 
 func (t *Tree) finish(isOpen func(at string) bool) error {
-	for at, f := range t.folders {
+	for at, f := range t.dirs {
 		if isOpen(at) {
 			continue
 		}
-		delete(t.folders, at)
+		delete(t.dirs, at)
 		dir, err := t.open(at)
 		if err != nil {
 			return err

@@ -34,7 +34,7 @@ type Part struct {
 // Open returns the files of an image that this member has. It fails with fs.ErrNotExist if it has none.
 func (s *Service) Open(fingerprint string) (*Export, error) {
 	unlock := s.locks.RLock(fingerprint)
-	f, err := openFiles(s.folder(fingerprint))
+	f, err := openFiles(s.imageDir(fingerprint))
 	if err != nil {
 		unlock()
 		return nil, err
@@ -96,7 +96,7 @@ func (s seekable) Read(p []byte) (int, error) { return s.cancelled.Read(p) }
 
 // Has reports whether this member has the files of an image.
 func (s *Service) Has(fingerprint string) bool {
-	_, err := os.Stat(s.folder(fingerprint))
+	_, err := os.Stat(s.imageDir(fingerprint))
 	return err == nil
 }
 

@@ -161,11 +161,11 @@ func (s *Service) sweepIncoming() error {
 	return err
 }
 
-func (s *Service) folder(fingerprint string) string { return filepath.Join(s.cfg.Dir, fingerprint) }
+func (s *Service) imageDir(fingerprint string) string { return filepath.Join(s.cfg.Dir, fingerprint) }
 
 // keep moves an upload into place. The caller must hold the image's lock.
 func (s *Service) keep(u *Upload) error {
-	at := s.folder(u.Fingerprint)
+	at := s.imageDir(u.Fingerprint)
 	if _, err := os.Lstat(at); err == nil {
 		u.Discard() // the same image, for another project
 		return nil
@@ -204,11 +204,11 @@ func isFingerprint(text string) bool {
 // remove deletes the files of an image. The directory is renamed first, so that the removal is atomic. It needs no free
 // space.
 func (s *Service) remove(fingerprint string) error {
-	removed := s.folder(fingerprint) + removedSuffix
+	removed := s.imageDir(fingerprint) + removedSuffix
 	if err := os.RemoveAll(removed); err != nil {
 		return err
 	}
-	if err := os.Rename(s.folder(fingerprint), removed); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Rename(s.imageDir(fingerprint), removed); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return os.RemoveAll(removed)

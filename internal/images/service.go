@@ -217,7 +217,7 @@ func (s *Service) use(ctx context.Context, fingerprint string, progress func(str
 // open is use for an image that this member has.
 func (s *Service) open(ctx context.Context, fingerprint string) (*files, func(), error) {
 	done := s.locks.RLock(fingerprint)
-	f, err := openFiles(s.folder(fingerprint))
+	f, err := openFiles(s.imageDir(fingerprint))
 	if err != nil {
 		done()
 		return nil, nil, err

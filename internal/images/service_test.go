@@ -171,7 +171,7 @@ func TestMemberReportsWhatIsOnItsDisk(t *testing.T) {
 	for _, step := range []struct {
 		from, to string
 		holders  int
-	}{{m.folder(fingerprint), aside, 0}, {aside, m.folder(fingerprint), 1}} {
+	}{{m.imageDir(fingerprint), aside, 0}, {aside, m.imageDir(fingerprint), 1}} {
 		if err := os.Rename(step.from, step.to); err != nil {
 			t.Fatal(err)
 		}
@@ -201,7 +201,7 @@ func TestMembersGetImagesFromEachOther(t *testing.T) {
 			t.Errorf("%s: the files were not kept", name)
 		}
 		// Files that have changed on the disk are not used, but fetched again.
-		at := two.folder(fingerprint)
+		at := two.imageDir(fingerprint)
 		entries, err := os.ReadDir(at)
 		if err != nil {
 			t.Fatal(err)
@@ -216,7 +216,7 @@ func TestMembersGetImagesFromEachOther(t *testing.T) {
 		if err := os.RemoveAll(at); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(one.folder(fingerprint), entries[0].Name()), []byte("x"), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(one.imageDir(fingerprint), entries[0].Name()), []byte("x"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := two.unpack(fingerprint); !errors.Is(err, api.Unavailable) || !strings.Contains(err.Error(), `from member "node1"`) || two.Has(fingerprint) {

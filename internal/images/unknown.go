@@ -35,7 +35,7 @@ func (s *Service) advice(view *raftstore.View, fingerprint string) string {
 		return fmt.Sprintf("Image %.12s is not in the database; its unpacked copy in a storage pool of %s is kept. "+
 			"It is used again if the original image is imported. To discard it: %s", fingerprint, host, discard)
 	}
-	dir := s.folder(fingerprint)
+	dir := s.imageDir(fingerprint)
 	files := filepath.Join(dir, unifiedName)
 	if _, err := os.Stat(files); err != nil {
 		files = filepath.Join(dir, metadataName) + " " + filepath.Join(dir, rootfsName)

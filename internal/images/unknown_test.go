@@ -76,7 +76,7 @@ func TestUnknownImageIsImportedOrDiscarded(t *testing.T) {
 		t.Errorf("discard a known image: %v", err)
 	}
 	m = m.restart(newCluster(t), t.TempDir())
-	file := filepath.Join(m.folder(fingerprint), unifiedName)
+	file := filepath.Join(m.imageDir(fingerprint), unifiedName)
 	m.requireState("unknown", fingerprint, true, true)
 	if message := m.Local().OpenWarnings(state.WarnImage)[0].Message; !strings.Contains(message, "incus image import "+file) {
 		t.Errorf("warning: %s", message)

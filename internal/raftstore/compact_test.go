@@ -72,11 +72,11 @@ func TestSnapshotThatTheLogDoesNotGoOnFromIsDropped(t *testing.T) {
 		if err := s.dropBefore(tt.first); err != nil {
 			t.Fatal(err)
 		}
-		if got := len(s.folders()); got != tt.want {
+		if got := len(s.finished()); got != tt.want {
 			t.Errorf("with a log from %d on there are %d snapshots, want %d", tt.first, got, tt.want)
 		}
 	}
-	if _, err := os.Stat(filepath.Join(s.dir, s.folders()[0], "state.bin")); err != nil {
+	if _, err := os.Stat(filepath.Join(s.dir, s.finished()[0], "state.bin")); err != nil {
 		t.Error(err)
 	}
 }

@@ -134,7 +134,7 @@ func (s *snapshots) newest() (*raft.SnapshotMeta, io.ReadCloser, error) {
 		return nil, nil, diskError("list the snapshots", err)
 	}
 	if len(list) == 0 {
-		if unreadable := s.folders(); len(unreadable) > 0 {
+		if unreadable := s.finished(); len(unreadable) > 0 {
 			return nil, nil, damaged("no snapshot of %s can be read", strings.Join(unreadable, ", "))
 		}
 		return nil, nil, nil
@@ -162,8 +162,8 @@ func (s *snapshots) dropBefore(first uint64) error {
 	return err
 }
 
-// folders returns the names of all finished snapshots, readable or not.
-func (s *snapshots) folders() []string {
+// finished returns the names of all finished snapshots, readable or not.
+func (s *snapshots) finished() []string {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
 		return nil

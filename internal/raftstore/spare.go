@@ -194,7 +194,7 @@ func (s *snapshots) recycle(to string) error {
 	if err != nil || len(list) == 0 {
 		return err
 	}
-	for _, name := range s.folders() {
+	for _, name := range s.finished() {
 		path := filepath.Join(s.dir, name)
 		if name != list[0].ID && (s.readers > 0 || os.Rename(path, to) != nil) {
 			err = errors.Join(err, os.RemoveAll(path))
