@@ -28,6 +28,7 @@ func Firewall() string {
 type firewall struct {
 	sync.Mutex
 	chains map[chainID]chain
+	dnat   map[string][]DNAT // by owner
 }
 
 // A chainID identifies an nftables chain. table includes the family, as in "inet incus".
