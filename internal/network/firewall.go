@@ -39,7 +39,7 @@ type chain struct {
 	chainID
 	hook  string // type, hook and priority, in nft's syntax
 	rules []string
-	// link is the interface that the rules are for, and networkID its network if it is a managed bridge.
+	// link is the interface that the rules are for, if any, and networkID its network if it is a managed bridge.
 	link, networkID string
 }
 

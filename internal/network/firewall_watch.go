@@ -116,7 +116,7 @@ func (m *Manager) restoreRules(ctx context.Context) error {
 	var problems error
 	for _, c := range damaged { // one chain must not block the others
 		if _, err := nft(ctx, c.script()); err != nil {
-			problems = errors.Join(problems, fmt.Errorf("%s: %w", c.link, err))
+			problems = errors.Join(problems, fmt.Errorf("chain %s of table %s: %w", c.name, c.table, err))
 			if c.networkID != "" {
 				m.healthChanged(c.networkID)
 			}
@@ -138,6 +138,10 @@ func (f *firewall) damaged() ([]chain, error) {
 	var damaged []chain
 	for id, c := range f.chains {
 		if counts[id] >= len(c.rules) {
+			continue
+		}
+		if c.link == "" {
+			damaged = append(damaged, c)
 			continue
 		}
 		link, err := find(c.link)
