@@ -29,7 +29,7 @@ type Store struct {
 // New returns an empty store.
 func New() *Store {
 	s := &Store{db: newDB(), requestSeqs: map[string]uint64{}}
-	s.view.Store(&View{db: s.db, txn: s.db.Txn(false), changes: noChanges(), changed: make(chan struct{}), membersChanged: make(chan struct{}), entitiesChanged: make(chan struct{})})
+	s.view.Store(&View{db: s.db, txn: s.db.Txn(false), changes: noChanges(), endpointChanges: noChanges(), changed: make(chan struct{}), membersChanged: make(chan struct{}), entitiesChanged: make(chan struct{})})
 	return s
 }
 
@@ -60,6 +60,7 @@ func (s *Store) Apply(index, term uint64, entry []byte) ([]Result, []Event, erro
 		results[i].Err = reword(results[i].Err)
 	}
 	next := &View{txn: s.db.Txn(false), index: index, term: term, servers: v.servers, counts: b.counts, logs: b.logs, changes: v.changes.with(b.changed)}
+	next.endpointChanges = v.endpointChanges.with(b.changedEndpoints)
 	s.publish(next, b.topics)
 	return results, b.events, nil
 }
@@ -191,6 +192,7 @@ var kinds = map[string][]version{
 	KindEntityRename:      {bodyOf(applyEntityRename)},
 	KindEntityDelete:      {bodyOf(applyEntityDelete)},
 	KindEntityReport:      {bodyOf(applyEntityReport)},
+	KindOverlayReport:     {bodyOf(applyOverlayReport).since(3)},
 	KindProfileCreate:     {bodyOf(applyProfileCreate)},
 	KindProfileUpdate:     {bodyOf(applyProfileUpdate)},
 	KindProfileRename:     {bodyOf(applyProfileRename)},
@@ -298,9 +300,9 @@ type batch struct {
 	counts      counts
 	logs        logs
 	topics      topic
-	// changed holds the IDs of the entities that were changed.
-	changed []string
-	events  []Event
+	// changed holds the IDs of the entities that were changed, and changedEndpoints the keys of the endpoints.
+	changed, changedEndpoints []string
+	events                    []Event
 }
 
 func (s *Store) newBatch() *batch {
@@ -342,6 +344,7 @@ func (b *batch) commit(tx *transaction) {
 	}
 	b.topics |= tx.topics
 	b.changed = append(b.changed, tx.changed...)
+	b.changedEndpoints = append(b.changedEndpoints, tx.changedEndpoints...)
 	b.events = append(b.events, tx.events...)
 }
 
@@ -372,11 +375,13 @@ type transaction struct {
 	requestSeqs map[string]uint64
 	evicted     []string
 	topics      topic
-	// changed holds the IDs of the entities that the command has changed.
-	changed []string
-	events  []Event
+	// changed holds the IDs of the entities that the command has changed, and changedEndpoints the keys of the endpoints.
+	changed, changedEndpoints []string
+	events                    []Event
 	// parents holds the IDs of the instances and entities whose snapshots may be affected; see followParents.
 	parents []string
+	// leases is EntityUpdate.Leases, for followOverlays.
+	leases map[string][]string
 }
 
 // maxYear is the latest year that a command's time may have; JSON can encode one more. A stored time plus any limit
@@ -391,6 +396,9 @@ func (tx *transaction) execute(st step) (any, error) {
 		return nil, err
 	}
 	value, err := st.do(tx)
+	if err == nil {
+		err = tx.followOverlays()
+	}
 	if err == nil {
 		tx.followParents()
 	}

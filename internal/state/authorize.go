@@ -94,6 +94,7 @@ var policies = map[string]policy{
 	KindTokenRevoke:    requireAdmin,
 	KindCertificateAdd: requireAdmin,
 	KindEntityReport:   requireAdmin,
+	KindOverlayReport:  requireAdmin,
 	KindEntityRecover:  requireAdmin,
 	KindImageFiles:     requireAdmin,
 	KindImageUse:       requireAdmin,

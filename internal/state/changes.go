@@ -33,14 +33,18 @@ func (c changes) with(more []string) changes {
 // order. An ID may appear more than once. known is false if old is nil, too old, or a view of other tables: then any
 // entity may have changed. The list is shared and must not be changed.
 func (v *View) ChangedEntities(old *View) (ids []string, known bool) {
-	if old == nil || old.changes.tables != v.changes.tables {
+	if old == nil {
 		return nil, false
 	}
-	n := v.changes.count - old.changes.count
-	if n > uint64(len(v.changes.ids)) {
+	return v.changes.since(old.changes)
+}
+
+func (c changes) since(old changes) (ids []string, known bool) {
+	n := c.count - old.count
+	if old.tables != c.tables || n > uint64(len(c.ids)) {
 		return nil, false
 	}
-	return v.changes.ids[uint64(len(v.changes.ids))-n:], true
+	return c.ids[uint64(len(c.ids))-n:], true
 }
 
 // WatchEntity returns a channel that is closed when that entity is changed after v. A new view has the change, and

@@ -96,6 +96,7 @@ const (
 	KindEntityDelete      = "entity.delete"
 	KindEntityReport      = "entity.report"
 	KindEntityRecover     = "entity.recover"
+	KindOverlayReport     = "overlay.report"
 	KindProfileCreate     = "profile.create"
 	KindProfileUpdate     = "profile.update"
 	KindProfileRename     = "profile.rename"

@@ -20,9 +20,17 @@ type EntityUpdate struct {
 	Hidden map[string][]string `json:"unshown,omitempty"`
 	// SharedParent has the same meaning as in EntityCreate.
 	SharedParent bool `json:"shared_parent,omitempty"`
+	// Leases holds the DHCP leases of a bridge that becomes an overlay, by lower-case MAC address or, for DHCPv6, host name.
+	// NICs keep these addresses where possible. Command version 3 introduced it.
+	Leases map[string][]string `json:"leases,omitempty"`
 }
 
-func (b *EntityUpdate) requiredVersion() int { return requiresV2(b.SharedParent || len(b.Hidden) > 0) }
+func (b *EntityUpdate) requiredVersion() int {
+	if len(b.Leases) > 0 || b.Config["bridge.mode"] == "overlay" {
+		return 3
+	}
+	return requiresV2(b.SharedParent || len(b.Hidden) > 0)
+}
 
 func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {
 	e, ok := entityTable.get(tx.Txn, primary, b.ID)
@@ -68,6 +76,7 @@ func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {
 	if err := tx.checkNetwork(old, e, b.SharedParent); err != nil {
 		return nil, err
 	}
+	tx.leases = b.Leases
 	if changed && e.Created {
 		tx.beginChange(old, e)
 	}

@@ -103,7 +103,7 @@ type EntityCreate struct {
 }
 
 func (b *EntityCreate) requiredVersion() int {
-	if b.Filling || !b.CreatedAt.IsZero() {
+	if b.Filling || !b.CreatedAt.IsZero() || b.Config["bridge.mode"] == "overlay" {
 		return 3
 	}
 	return requiresV2(b.SharedParent)

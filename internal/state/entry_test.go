@@ -113,11 +113,12 @@ func samples() []sample {
 		{KindEntityDefine, 1, EntityDefine{ID: "e1", Kind: EntityNetwork, Project: "web", Name: "br0", Type: "bridge", MemberID: "id1", Config: options}},
 		{KindEntityCreate, 1, EntityCreate{ID: "e1", Kind: EntityVolume, Project: "web", Pool: "local", Name: "v1", Type: "filesystem", Description: "text",
 			Config: options, MemberID: "id1", MemberConfig: options, SharedParent: true, Filling: true, CreatedAt: day}},
-		{KindEntityUpdate, 1, EntityUpdate{ID: "e1", Expect: "hash", Description: "text", Config: options, Members: map[string]map[string]string{"id1": options},
+		{KindEntityUpdate, 1, EntityUpdate{Leases: map[string][]string{"10:66:6a:00:00:01": {"10.0.0.2"}}, ID: "e1", Expect: "hash", Description: "text", Config: options, Members: map[string]map[string]string{"id1": options},
 			Hidden: map[string][]string{"id1": {Description, "user.c"}}, SharedParent: true}},
 		{KindEntityRename, 1, EntityRename{ID: "e1", Name: "br1"}},
 		{KindEntityDelete, 1, EntityDelete{ID: "e1"}},
 		{KindEntityReport, 1, EntityReport{ID: "e1", MemberID: "id1", Revision: 3, Status: EntityErrored, Reason: "disk full", Config: options, Gone: true, NotCreated: true, Kept: true}},
+		{KindOverlayReport, 1, OverlayReport{NetworkID: "e1", MemberID: "id1", Tunnel: Tunnel{Address: "192.0.2.1", MTU: 1500}}},
 		{KindProfileCreate, 1, ProfileCreate{Profile: profile}},
 		{KindProfileUpdate, 1, ProfileUpdate{Profile: profile, Expect: "hash"}},
 		{KindProfileRename, 1, ProfileRename{Project: "web", Name: "p1", NewName: "p2"}},
@@ -198,7 +199,7 @@ func samples() []sample {
 // additions names the newest golden file of each kind that got a field without a new version. The earlier files stay.
 var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate: "-former",
 	KindTokenIssue: "-returns", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-kept",
-	KindMemberMaintenance: "-mode", KindEntityCreate: "-filling", KindEntityUpdate: "-unshown", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
+	KindMemberMaintenance: "-mode", KindEntityCreate: "-filling", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation"}
 

@@ -3,20 +3,26 @@ package state
 import (
 	"cmp"
 
+	"github.com/hashicorp/go-memdb"
+
 	"incusd/api"
 )
 
 // BridgeOf returns the managed bridge that a device in a project is connected to, by network=NAME or by nictype=bridged
 // parent=NAME. It returns nil for any other device.
 func (v *View) BridgeOf(project string, device map[string]string) *Entity {
+	return bridgeOf(v.txn, project, device)
+}
+
+func bridgeOf(txn *memdb.Txn, project string, device map[string]string) *Entity {
 	var row *Entity
 	var ok bool
 	switch {
 	case device["type"] != "nic":
 	case device["network"] != "":
-		row, ok = v.Network(v.Owner(project, FeatureNetworks), device["network"])
+		row, ok = visibleEntity(txn, EntityNetwork, ownerOf(txn, project, FeatureNetworks), device["network"])
 	case device["nictype"] == "bridged":
-		row, ok = v.Network(api.DefaultProject, device["parent"])
+		row, ok = visibleEntity(txn, EntityNetwork, api.DefaultProject, device["parent"])
 	}
 	if !ok || row.Type != "bridge" {
 		return nil

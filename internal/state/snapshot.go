@@ -189,6 +189,7 @@ func readSnapshot(in io.Reader, requestSeqs map[string]uint64) (*memdb.MemDB, *V
 	tx.Commit()
 	v.logs = tx.logs
 	v.txn, v.counts, v.servers, v.changes = db.Txn(false), tx.counts, sortedServers(v.servers), noChanges()
+	v.endpointChanges = noChanges()
 	return db, v, nil
 }
 

@@ -60,6 +60,7 @@ type anyTable interface {
 // tables are all tables, in the order of the snapshot.
 var tables = []anyTable{clusterTable, memberTable, tokenTable, configTable, certificateTable,
 	groupTable, projectTable, entityTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable{},
+	overlayTable, endpointTable,
 	imageTable, imageFileTable, imageAliasTable, instanceTable, snapshotTable, scheduleTable, mainAudit, restrictedAudit}
 
 func newDB() *memdb.MemDB {

@@ -18,7 +18,8 @@ type View struct {
 	servers     []Server
 	counts      counts
 	logs        logs
-	changes     changes
+	// changes is for ChangedEntities, and endpointChanges for ChangedEndpoints.
+	changes, endpointChanges changes
 	// changed, membersChanged and entitiesChanged are closed when a later view differs.
 	changed, membersChanged, entitiesChanged chan struct{}
 }

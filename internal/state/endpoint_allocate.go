@@ -1,0 +1,332 @@
+package state
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"incusd/api"
+)
+
+// An allocator decides the endpoints of several instances at once. Values that cannot be chosen come first: names, MAC and
+// static addresses, then the leases of running containers. Other NICs keep their address if they can, or get a free one.
+type allocator struct {
+	tx *transaction
+	// readdress is true if a network's addressing has changed.
+	readdress bool
+	pools     map[string]*addressPool // by network ID and family
+	// instances holds the IDs of the instances whose stored endpoints are being replaced.
+	instances map[string]bool
+	claimed   map[string]*Endpoint // by claimKey
+	// conflicts holds the reasons to reject the command.
+	conflicts []*api.Error
+	// vacated holds the networks on which an address was released, or taken from a host.
+	vacated []*Entity
+}
+
+// An overlayNIC is a NIC whose endpoint is being decided.
+type overlayNIC struct {
+	instance *Instance
+	device   map[string]string
+	network  *Entity
+	// old is zero if the NIC is new on the network.
+	old, next Endpoint
+	// named is true if the NIC gets the instance's DNS name.
+	named bool
+}
+
+func newAllocator(tx *transaction, readdress bool) *allocator {
+	return &allocator{
+		tx: tx, readdress: readdress, pools: map[string]*addressPool{}, instances: map[string]bool{}, claimed: map[string]*Endpoint{},
+	}
+}
+
+// allocateNICs updates the endpoints of the instances with these IDs, which need not exist.
+func (a *allocator) allocateNICs(ids []string) error {
+	var nics []*overlayNIC
+	for _, id := range ids {
+		a.instances[id] = true
+		if i, ok := instanceTable.get(a.tx.Txn, primary, id); ok && i.Phase != InstanceDeleting {
+			nics = append(nics, a.nicsOf(i)...)
+		}
+	}
+	for _, n := range nics {
+		a.claimIdentity(n)
+	}
+	for _, step := range []func(*overlayNIC, family){a.claimStatic, a.claimLease, a.keepAddress, a.pickAddress} {
+		for _, n := range nics {
+			for _, f := range families {
+				if *f.address(&n.next) == "" {
+					step(n, f)
+				}
+			}
+		}
+	}
+	if len(a.conflicts) > 0 {
+		return joinConflicts(a.conflicts)
+	}
+	a.store(ids, nics)
+	return nil
+}
+
+func (a *allocator) nicsOf(i *Instance) []*overlayNIC {
+	var nics []*overlayNIC
+	devices, named := expanded(a.tx.Txn, i).Devices, map[string]bool{}
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		network := asOverlay(bridgeOf(a.tx.Txn, i.Project, devices[name]))
+		if network == nil {
+			continue
+		}
+		n := &overlayNIC{instance: i, device: devices[name], network: network}
+		n.next = Endpoint{NetworkID: network.ID, InstanceID: i.ID, Device: name, MemberID: i.MemberID}
+		if old, ok := endpointTable.get(a.tx.Txn, primary, n.next.Key()); ok && old.NetworkID == network.ID {
+			n.old = *old
+		}
+		n.named, named[network.ID] = !named[network.ID] && network.Config["dns.mode"] != "none", true
+		nics = append(nics, n)
+	}
+	return nics
+}
+
+func (a *allocator) pool(n *overlayNIC, f family) *addressPool {
+	key := n.network.ID + string(f)
+	if a.pools[key] == nil {
+		a.pools[key] = poolOf(n.network, f)
+	}
+	return a.pools[key]
+}
+
+// holder returns the endpoint that has a value on a network, or nil.
+func (a *allocator) holder(n *overlayNIC, value string) *Endpoint {
+	key := claimKey(n.network.ID, value)
+	if e := a.claimed[key]; e != nil {
+		return e
+	}
+	if e, ok := endpointTable.get(a.tx.Txn, "claim", key); ok && !a.instances[e.InstanceID] {
+		return e
+	}
+	return nil
+}
+
+func (a *allocator) take(n *overlayNIC, field *string, value string) {
+	*field, a.claimed[claimKey(n.network.ID, value)] = value, &n.next
+}
+
+// claim gives a NIC a value that it cannot do without, or records the conflict. A host gives its IP address up.
+func (a *allocator) claim(n *overlayNIC, field *string, what, value, hint string) {
+	if value == "" {
+		return
+	}
+	holder := a.holder(n, value)
+	if holder != nil && holder.InstanceID == "" && holder.HWAddr != value {
+		endpointTable.put(a.tx, withoutAddress(holder, value))
+		a.vacate(n.network)
+		holder = nil
+	}
+	if holder == nil {
+		a.take(n, field, value)
+		return
+	}
+	a.reject(n, api.Errorf(api.BadRequest, "%s %q of %s is already used on network %q by %s",
+		what, value, a.describe(&n.next), n.network.Name, a.describe(holder)).WithHint("%s", hint))
+}
+
+func withoutAddress(e *Endpoint, address string) *Endpoint {
+	next := *e
+	for _, f := range families {
+		if *f.address(&next) == address {
+			*f.address(&next) = ""
+		}
+	}
+	return &next
+}
+
+func (a *allocator) vacate(network *Entity) {
+	if !slices.ContainsFunc(a.vacated, func(e *Entity) bool { return e.ID == network.ID }) {
+		a.vacated = append(a.vacated, network)
+	}
+}
+
+// reject rejects the command. A rollback cannot be rejected, so it leaves the endpoint incomplete; later commands, such as
+// a stop, must then still work.
+func (a *allocator) reject(n *overlayNIC, err *api.Error) {
+	if a.tx.isRollback() || n.old.Problem != "" {
+		n.next.Problem = TruncateReason(err.Message)
+		return
+	}
+	a.conflicts = append(a.conflicts, err)
+}
+
+// describe names an endpoint, as far as the requestor may know it.
+func (a *allocator) describe(e *Endpoint) string {
+	i, ok := instanceTable.get(a.tx.Txn, primary, e.InstanceID)
+	switch {
+	case !ok:
+		return "a cluster member"
+	case !a.tx.mayDisclose(i.Project):
+		return "an instance in another project"
+	case i.Project != api.DefaultProject:
+		return fmt.Sprintf("instance %q (%s) in project %q", i.Name, e.Device, i.Project)
+	}
+	return fmt.Sprintf("instance %q (%s)", i.Name, e.Device)
+}
+
+func (a *allocator) claimIdentity(n *overlayNIC) {
+	if isolated, _ := api.ParseBool(n.device["security.port_isolation"]); isolated {
+		a.reject(n, api.Errorf(api.BadRequest, "Overlay network %q does not support the security.port_isolation of %s", n.network.Name, a.describe(&n.next)).
+			WithHint("it would not apply between members; unset it, or use a separate network"))
+	}
+	if n.named {
+		a.claim(n, &n.next.Name, "DNS name", strings.ToLower(n.instance.Name), "rename one of the instances, or set dns.mode=none on the network")
+	}
+	a.claim(n, &n.next.HWAddr, "MAC address", canonicalMAC(n.instance.HWAddr(n.next.Device, n.device)),
+		"change the NIC's hwaddr, or unset volatile.DEVICE.hwaddr to generate a new address")
+}
+
+func canonicalMAC(text string) string { return strings.ReplaceAll(strings.ToLower(text), "-", ":") }
+
+// claimStatic claims an address that follows from the NIC's configuration. One that the network cannot assign prevents the
+// start, but not the change of the subnet that has caused this.
+func (a *allocator) claimStatic(n *overlayNIC, f family) {
+	key, pool := string(f)+".address", a.pool(n, f)
+	if static, err := netip.ParseAddr(n.device[key]); err == nil && pool.isAssignable(static) {
+		a.claim(n, f.address(&n.next), "IP address", static.String(), "choose another "+key+"; incus network list-leases shows those in use")
+	} else if n.device[key] == "" {
+		a.claim(n, f.address(&n.next), "IP address", pool.autoconfigured(n.next.HWAddr), "change the NIC's hwaddr")
+	}
+}
+
+// candidates returns those of the addresses that the pool can allocate to a NIC without a static one.
+func (a *allocator) candidates(n *overlayNIC, f family, addresses ...string) []string {
+	return slices.DeleteFunc(addresses, func(text string) bool {
+		address, err := netip.ParseAddr(text)
+		return err != nil || n.device[string(f)+".address"] != "" || !a.pool(n, f).isDynamic(address)
+	})
+}
+
+// leases returns the addresses that a NIC has leased from a bridge that is being converted.
+func (a *allocator) leases(n *overlayNIC, f family) []string {
+	if n.old.NetworkID != "" {
+		return nil
+	}
+	return a.candidates(n, f, slices.Concat(a.tx.leases[n.next.HWAddr], a.tx.leases[n.next.Name])...)
+}
+
+func (a *allocator) claimLease(n *overlayNIC, f family) {
+	if leases := a.leases(n, f); len(leases) > 0 && n.instance.Running {
+		a.claim(n, f.address(&n.next), "IP address", leases[0], "stop one instance of each pair; it gets another address at its next start")
+	}
+}
+
+func (a *allocator) keepAddress(n *overlayNIC, f family) {
+	wanted := []string{*f.address(&n.old)}
+	if a.readdress {
+		wanted = append(wanted, *f.former(&n.old))
+	}
+	if a.tx.isRollback() {
+		slices.Reverse(wanted)
+	}
+	for _, address := range append(a.candidates(n, f, wanted...), a.leases(n, f)...) {
+		if a.holder(n, address) == nil {
+			a.take(n, f.address(&n.next), address)
+			return
+		}
+	}
+}
+
+func (a *allocator) pickAddress(n *overlayNIC, f family) {
+	pool := a.pool(n, f)
+	if n.device[string(f)+".address"] != "" || len(pool.dynamic) == 0 {
+		return
+	}
+	address, ok := pool.pick(n.next.Key(), func(address netip.Addr) bool { return a.holder(n, address.String()) == nil })
+	if ok {
+		a.take(n, f.address(&n.next), address.String())
+		return
+	}
+	a.reject(n, api.Errorf(api.BadRequest, "No free %s address on network %q for %s", f.title(), n.network.Name, a.describe(&n.next)).
+		WithHint("delete unused instances, since stopped ones keep their addresses, or enlarge %[1]s.address or %[1]s.dhcp.ranges", f))
+}
+
+// joinConflicts returns one error that lists the conflicts. Its reason is not api.Conflict, which tells clients to retry.
+func joinConflicts(all []*api.Error) error {
+	if len(all) == 1 {
+		return all[0].WithCode(409)
+	}
+	const most = 10
+	var lines, hints []string
+	for _, err := range all[:min(len(all), most)] {
+		if lines = append(lines, " - "+err.Message); !slices.Contains(hints, err.Hint) {
+			hints = append(hints, err.Hint)
+		}
+	}
+	if len(all) > most {
+		lines = append(lines, fmt.Sprintf(" - and %d more", len(all)-most))
+	}
+	return api.Errorf(api.BadRequest, "Found %d address conflicts:\n%s", len(all), strings.Join(lines, "\n")).
+		WithHint("%s", strings.Join(hints, "; ")).WithCode(409)
+}
+
+// store writes the endpoints that have changed, and drops the instances' other ones.
+func (a *allocator) store(ids []string, nics []*overlayNIC) {
+	kept := map[string]string{} // the network's ID by Key
+	for _, n := range nics {
+		kept[n.next.Key()] = n.network.ID
+	}
+	for _, id := range ids {
+		for _, e := range endpointTable.list(a.tx.Txn, "instance", id) {
+			if kept[e.Key()] == e.NetworkID {
+				continue
+			}
+			endpointTable.drop(a.tx, e)
+			if network, _ := entityTable.get(a.tx.Txn, primary, e.NetworkID); asOverlay(network) != nil {
+				a.vacate(asOverlay(network))
+			}
+		}
+	}
+	for _, n := range nics {
+		for _, f := range families {
+			*f.former(&n.next) = *f.former(&n.old)
+			if a.readdress && *f.address(&n.next) != *f.address(&n.old) {
+				*f.former(&n.next) = *f.address(&n.old)
+			}
+		}
+		if next := n.next; next != n.old {
+			endpointTable.put(a.tx, &next)
+		}
+	}
+}
+
+// allocateHosts gives each member of an overlay its own endpoint. An exhausted subnet must not prevent a join, so a member
+// goes without an address until one is released.
+func (tx *transaction) allocateHosts(network *Entity) {
+	pools := map[family]*addressPool{ipv4: poolOf(network, ipv4), ipv6: poolOf(network, ipv6)}
+	free := func(address netip.Addr) bool {
+		_, taken := endpointTable.get(tx.Txn, "claim", claimKey(network.ID, address.String()))
+		return !taken
+	}
+	for _, member := range network.memberIDs() {
+		sum := sha256.Sum256([]byte(hostKey(network.ID, member)))
+		next := Endpoint{NetworkID: network.ID, MemberID: member, HWAddr: fmt.Sprintf("02:%02x:%02x:%02x:%02x:%02x", sum[0], sum[1], sum[2], sum[3], sum[4])}
+		old, exists := endpointTable.get(tx.Txn, primary, next.Key())
+		if exists {
+			next = *old
+		}
+		for _, f := range families {
+			field := f.address(&next)
+			if address, err := netip.ParseAddr(*field); err == nil && pools[f].isAssignable(address) {
+				continue
+			}
+			*field = ""
+			if address, ok := pools[f].pickHighest(free); ok {
+				*field = address.String()
+			}
+		}
+		if !exists || next != *old {
+			endpointTable.put(tx, &next)
+		}
+	}
+}
