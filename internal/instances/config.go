@@ -68,6 +68,7 @@ type Runtime interface {
 // Volumes manages volumes on this member's pools; *storage.Manager implements it.
 type Volumes interface {
 	snapshots.Volumes
+	DeleteVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 	CheckAvailable(ctx context.Context, p storage.Pool) error
 	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error

@@ -9,7 +9,6 @@ import (
 
 	"incusd/api"
 	"incusd/internal/state"
-	"incusd/internal/storage"
 )
 
 // Rename renames a snapshot. It fails with api.Conflict if the name is taken.
@@ -51,12 +50,12 @@ func (s *Service) remove(ctx context.Context, parent state.SnapshotParent, id st
 	return s.propose(ctx, state.KindSnapshotSettle, state.SnapshotSettle{ID: id, Generation: parent.Generation, Gone: true}, nil)
 }
 
-func (s *Service) deleteData(ctx context.Context, poolName, id string) error {
+func (s *Service) deleteData(ctx context.Context, poolName string, ids ...string) error {
 	pool, err := s.cfg.Pool(poolName)
 	if err != nil {
 		return err
 	}
-	return s.cfg.Volumes.DeleteVolume(ctx, pool, storage.SnapshotVolume(id))
+	return s.cfg.Volumes.DeleteSnapshots(ctx, pool, ids)
 }
 
 // Purge deletes the data of all snapshots of a parent whose deletion this member's replica shows. The rows go with the
@@ -65,9 +64,13 @@ func (s *Service) Purge(ctx context.Context, parent string) error {
 	if s.Pinned(parent) {
 		return api.Errorf(api.InUse, "Its snapshots are being read or written").WithHint("the deletion continues when that has ended")
 	}
+	byPool := map[string][]string{}
 	for _, snap := range s.cfg.Store.Local().AllSnapshots(parent) {
-		if err := s.deleteData(ctx, snap.Pool, snap.ID); err != nil {
-			return fmt.Errorf("delete snapshot %q: %w", snap.Name, err)
+		byPool[snap.Pool] = append(byPool[snap.Pool], snap.ID)
+	}
+	for pool, ids := range byPool {
+		if err := s.deleteData(ctx, pool, ids...); err != nil {
+			return fmt.Errorf("delete its snapshots: %w", err)
 		}
 	}
 	if s.cfg.OnPurge == nil {

@@ -28,7 +28,7 @@ type Store interface {
 // Volumes lists and deletes snapshots in this member's pools; *storage.Manager implements it.
 type Volumes interface {
 	Snapshots(ctx context.Context, p storage.Pool) ([]string, error)
-	DeleteVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
+	DeleteSnapshots(ctx context.Context, p storage.Pool, ids []string) error
 }
 
 // Config has the dependencies of a Service. All but OnPurge and Failpoint are required.

@@ -110,6 +110,9 @@ func (d *btrfsDriver) ResizeVolume(ctx context.Context, p Pool, v Volume, r Resi
 }
 
 func (d *btrfsDriver) DeleteVolume(ctx context.Context, p Pool, v Volume) (kept string, err error) {
+	if v.isReadOnly() && destroySubvolume(v.pathIn(d.root(p))) == nil {
+		v = v.staging() // renaming it first would cost a commit
+	}
 	return "", deleteDirectory(d.root(p), v, func(path string) error {
 		if exists(path) && !isSubvolumeRoot(path) { // an administrator has copied it into the pool, and recovered it
 			return removeAll(path)

@@ -199,8 +199,8 @@ func (m *Manager) cloneImage(ctx context.Context, d driver, p Pool, image, to Vo
 // snapshots of it are unaffected. It is idempotent, and fails with api.InUse while a snapshot is being read.
 func (m *Manager) DeleteVolume(ctx context.Context, p Pool, v Volume) error {
 	return m.withVolume(ctx, p, v, func(d driver) error {
-		if m.readers.has(volumeLockKey(p, v)) {
-			return api.Errorf(api.InUse, "The snapshot is being exported, published or copied").WithHint("retry when that has finished")
+		if err := m.checkUnread(p, v); err != nil {
+			return err
 		}
 		if v.Kind == KindCustom {
 			if err := m.deleteVolume(ctx, d, p, v.withSuffix(replacedSuffix)); err != nil {

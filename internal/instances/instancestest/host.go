@@ -218,6 +218,15 @@ func (m *Host) DeleteVolume(_ context.Context, _ storage.Pool, r storage.Volume)
 	return m.poolErr
 }
 
+func (m *Host) DeleteSnapshots(ctx context.Context, p storage.Pool, ids []string) error {
+	for _, id := range ids {
+		if err := m.DeleteVolume(ctx, p, storage.SnapshotVolume(id)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (m *Host) VolumeUsage(context.Context, storage.Pool, storage.Volume) (used, total int64, err error) {
 	return 4096, 0, nil
 }
