@@ -2,7 +2,6 @@ package api
 
 import (
 	"errors"
-	"net/http"
 	"strings"
 
 	"incusd/api"
@@ -20,22 +19,27 @@ func (s *Server) findInstance(c *call) (*raftstore.View, *state.Instance, error)
 		return nil, nil, err
 	}
 	view = s.cfg.Instances.Status.Overlay(view)
-	i, ok := view.InstanceNamed(project, c.name("name"))
-	forget := c.Method == http.MethodDelete && strings.HasSuffix(c.URL.Path, "/instances/"+c.name("name")+"/record")
-	if forget || !ok { // a pending deletion comes before a new instance of its name
-		switch pending, isPending := view.PendingDeletion(project, c.name("name")); {
-		case isPending && forget:
-			return view, pending, nil
-		case isPending && !ok && pending.Failure != "":
-			return nil, nil, api.Errorf(api.NotFound, "Instance not found: the deletion of %q is pending: %s", pending.Name, pending.Failure).
-				WithHint("it is retried; if the disk is lost, drop the record: incus delete --forget %s", pending.Name)
-		}
+	if i, ok := view.InstanceNamed(project, c.name("name")); ok {
+		return view, i, nil
 	}
-	if !ok {
-		return nil, nil, unlessStale(view, api.Errorf(api.NotFound, "Failed to fetch instance %q in project %q: Instance not found", c.name("name"), project).
-			WithHint("see incus list --all-projects"))
+	if pending, ok := view.PendingDeletion(project, c.name("name")); ok && pending.Failure != "" {
+		return nil, nil, api.Errorf(api.NotFound, "Instance not found: the deletion of %q is pending: %s", pending.Name, pending.Failure).
+			WithHint("it is retried; if the disk is lost, drop the record: incus delete --forget %s", pending.Name)
 	}
-	return view, i, nil
+	return nil, nil, unlessStale(view, api.Errorf(api.NotFound, "Failed to fetch instance %q in project %q: Instance not found", c.name("name"), project).
+		WithHint("see incus list --all-projects"))
+}
+
+// findRecord is findInstance, except that a pending deletion takes precedence over a new instance of its name.
+func (s *Server) findRecord(c *call) (*raftstore.View, *state.Instance, error) {
+	view, project, err := s.changing(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	if pending, ok := view.PendingDeletion(project, c.name("name")); ok {
+		return view, pending, nil
+	}
+	return s.findInstance(c)
 }
 
 // An instanceHandler handles a request for an instance that this member owns.

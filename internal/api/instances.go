@@ -178,7 +178,14 @@ func (s *Server) instanceRebuild(c *call, view *raftstore.View, i *state.Instanc
 // instanceForget drops an instance's record and leaves its root volume: DELETE /1.0/instances/NAME/record. Only an
 // administrator may, because the volume no longer counts towards any limit. It is not a parameter of instanceDelete,
 // since an older server would ignore that and delete the volume.
-func (s *Server) instanceForget(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
+func (s *Server) instanceForget(c *call) (reply, error) {
+	view, i, err := s.findRecord(c)
+	if err != nil {
+		return reply{}, err
+	}
+	if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
+		return s.forward(c, m), err
+	}
 	return s.runTask("Deleting instance", s.cfg.Instances.Lifecycle.PrepareForget(i, c.caller.requestor()), i)
 }
 

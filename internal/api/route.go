@@ -244,7 +244,7 @@ func routeTable() []Route {
 		{"POST", "/1.0/instances/{name}/snapshots/{snapshot}", trusted, anyMember, confirmed((*Server).instanceSnapshotPost)},
 		{"DELETE", "/1.0/instances/{name}/snapshots/{snapshot}", trusted, anyMember, confirmed(forwardToOwner((*Server).instanceSnapshotDelete))},
 		{"GET", "/1.0/instances/{name}/access", trusted, anyMember, (*Server).instanceAccessGet},
-		{"DELETE", "/1.0/instances/{name}/record", administrators, anyMember, confirmed(forwardToOwner((*Server).instanceForget))},
+		{"DELETE", "/1.0/instances/{name}/record", administrators, anyMember, confirmed((*Server).instanceForget)},
 		{"GET", "/1.0/instances/{name}/state", trusted, anyMember, (*Server).instanceStateGet},
 		{"PUT", "/1.0/instances/{name}/state", trusted, anyMember, confirmed(forwardToOwner((*Server).instanceStatePut))},
 		{"POST", "/1.0/instances/{name}/exec", trusted, anyMember, confirmed(forwardToOwner((*Server).execPost))},
