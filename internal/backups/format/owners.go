@@ -28,7 +28,7 @@ func (x *Index) IDMap(s State) (archive.IDMap, error) {
 		text = c.Container.Config[instanceIDMapKey]
 	case x.Type == api.InstanceContainer:
 		text = c.Snapshots[s].Config[instanceIDMapKey]
-	case x.IsBlock() || isTrue(c.Volume.Config["security.unmapped"]): // containers get the owners of the host
+	case x.IsBlock() || isUnmapped(c.Volume): // containers get the owners of the host
 	case s == x.Current():
 		text = c.Volume.Config[volumeIDMapKey]
 	default:
@@ -48,8 +48,8 @@ func (x *Index) IDMap(s State) (archive.IDMap, error) {
 	return ids, nil
 }
 
-func isTrue(value string) bool {
-	on, _ := api.ParseBool(value)
+func isUnmapped(v *api.StorageVolume) bool {
+	on, _ := api.ParseBool(v.Config["security.unmapped"])
 	return on
 }
 
