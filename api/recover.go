@@ -10,7 +10,7 @@ const RecoverSnapshot = "snapshot"
 type RecoverPost struct {
 	// Pools are the pools to scan; all if it is empty. A pool that the database knows needs only its name.
 	Pools []StoragePoolsPost `json:"pools" yaml:"pools"`
-	// Salvage recovers the root volumes that would be skipped as new instances.
+	// Salvage recovers the root volumes and snapshots that would be skipped as new instances and custom volumes.
 	Salvage bool `json:"salvage,omitempty" yaml:"salvage,omitempty"`
 }
 

@@ -15,9 +15,11 @@ const containerPrefix = "container/"
 // Discard deletes one unknown volume with its snapshots and kills its container, or kills one unknown container. reference is
 // as Scan reports it. Discard fails with api.NotFound for anything that a row of this member refers to.
 func (s *Service) Discard(ctx context.Context, reference string) error {
-	s.admin.Lock()
-	defer s.admin.Unlock()
-	var err error
+	unlock, err := s.lockAdmin(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	if id, ok := strings.CutPrefix(reference, containerPrefix); ok && !strings.Contains(id, "/") {
 		err = s.discardContainer(ctx, id)
 	} else {

@@ -22,6 +22,8 @@ type item struct {
 	// snapshots are added to the instance or volume with the ID parent, which their records call recordedID.
 	snapshots          []state.Snapshot
 	parent, recordedID string
+	// clone creates the volume first; nil if that exists.
+	clone *clone
 }
 
 // A planner decides what to do with each unknown volume. It reads nothing but its fields.
@@ -29,7 +31,7 @@ type planner struct {
 	view         *state.View
 	member       string
 	architecture string
-	// salvage turns the root volumes that would be skipped into new instances.
+	// salvage turns the root volumes and snapshots that would be skipped into new instances and custom volumes.
 	salvage bool
 	// scanned has the names of the scanned pools, which will exist.
 	scanned map[string]bool
@@ -184,7 +186,7 @@ func (p *planner) skip(u *unknownVolume, why string) {
 		return
 	}
 	i := &state.Instance{
-		ID: u.volume.ID, Project: api.DefaultProject, Name: "recovered-" + u.volume.ID[:min(8, len(u.volume.ID))], MemberID: p.member,
+		ID: u.volume.ID, Project: api.DefaultProject, Name: salvagedName(u.volume.ID), MemberID: p.member,
 		Architecture: p.architecture, Profiles: []string{}, Devices: map[string]map[string]string{},
 	}
 	if _, taken := p.view.Instance(i.ID); taken || u.record != nil || p.recorded[i.ID] {

@@ -21,8 +21,11 @@ const parallelism = 16
 
 // Scan reports what Import would recover on this member. It changes nothing, but mounts the pools while it reads them.
 func (s *Service) Scan(ctx context.Context, req api.RecoverPost) (*api.RecoverResult, error) {
-	s.admin.Lock()
-	defer s.admin.Unlock()
+	unlock, err := s.lockAdmin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
 	result, _, _, err := s.scan(ctx, req)
 	return result, err
 }
@@ -44,6 +47,9 @@ func (s *Service) scan(ctx context.Context, req api.RecoverPost) (*api.RecoverRe
 		if pool.adoption != nil {
 			result.UnknownPools = append(result.UnknownPools, api.RecoverPool{Name: pool.pool.Name, Driver: pool.pool.Driver})
 		}
+	}
+	if req.Salvage {
+		s.inspectSnapshots(ctx, unknown)
 	}
 	containers, err := s.unknownContainers(ctx, unknown)
 	if err != nil {
@@ -69,8 +75,11 @@ func (s *Service) scan(ctx context.Context, req api.RecoverPost) (*api.RecoverRe
 // nothing. Otherwise it recovers all that it can, and then fails if a volume could not be recovered. An instance is
 // recovered as stopped; the instance service then adopts its container if that still runs.
 func (s *Service) Import(ctx context.Context, req api.RecoverPost, by *api.EventRequestor) (*api.RecoverResult, error) {
-	s.admin.Lock()
-	defer s.admin.Unlock()
+	unlock, err := s.lockAdmin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
 	result, pools, items, err := s.scan(ctx, req)
 	if err != nil {
 		return nil, err
@@ -102,9 +111,15 @@ func (s *Service) Import(ctx context.Context, req api.RecoverPost, by *api.Event
 }
 
 func (s *Service) importItem(ctx context.Context, it item, by *api.EventRequestor) (err error) {
-	switch {
-	case it.Conflict != "":
+	if it.Conflict != "" {
 		return errors.New(it.Conflict)
+	}
+	if c := it.clone; c != nil {
+		if err := s.cfg.Storage.CloneVolume(ctx, c.pool, c.from, c.to); err != nil {
+			return err
+		}
+	}
+	switch {
 	case it.volume != nil:
 		err = s.propose(ctx, state.KindEntityRecover, it.volume, by)
 	case it.instance != nil:

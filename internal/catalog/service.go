@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/keyedmutex"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/storage"
@@ -51,7 +52,7 @@ type Service struct {
 	cfg  Config
 	wake chan struct{}
 	// admin serializes Scan, Import and Discard, which may mount pools.
-	admin sync.Mutex
+	admin keyedmutex.Mutex
 	// reporting serializes the updates of the warnings, and guards logged.
 	reporting sync.Mutex
 	// logged has the last message about unknown data by pool ID; "" is the key for containers.
@@ -69,6 +70,14 @@ func (s *Service) Trigger() {
 	case s.wake <- struct{}{}:
 	default:
 	}
+}
+
+// lockAdmin waits until no other Scan, Import or Discard runs. It fails with api.InUse if ctx ends first.
+func (s *Service) lockAdmin(ctx context.Context) (unlock func(), err error) {
+	if unlock, err = s.admin.LockContext(ctx, ""); err != nil {
+		return nil, api.Errorf(api.InUse, "Another recovery is running on this server").WithHint("retry when it has finished")
+	}
+	return unlock, nil
 }
 
 func (s *Service) read(ctx context.Context) (*state.View, error) {

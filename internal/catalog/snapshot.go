@@ -35,8 +35,11 @@ func recordOfSnapshot(s *state.Snapshot) *record {
 }
 
 // snapshotRow is the reverse of recordOfSnapshot.
-func (u *unknownVolume) snapshotRow() state.Snapshot {
+func (p *planner) snapshotRow(u *unknownVolume) state.Snapshot {
 	r := u.record
+	if r == nil {
+		return p.salvagedRow(u)
+	}
 	s := state.Snapshot{
 		ID: u.volume.ID, Name: r.Name, Description: r.Description, Config: r.Config, CreatedAt: r.CreatedAt, ExpiresAt: r.Snapshot.ExpiresAt, CopiedFrom: r.Snapshot.CopiedFrom,
 	}
@@ -47,6 +50,21 @@ func (u *unknownVolume) snapshotRow() state.Snapshot {
 }
 
 func (u *unknownVolume) isSnapshot() bool { return u.volume.Kind == storage.KindSnapshot }
+
+// parentID returns the ID of a snapshot's parent or, if it has no record, its own.
+func (u *unknownVolume) parentID() string {
+	if u.record == nil {
+		return u.volume.ID
+	}
+	return u.record.Snapshot.Parent
+}
+
+func (u *unknownVolume) createdAt() time.Time {
+	if u.record == nil {
+		return time.Time{}
+	}
+	return u.record.CreatedAt
+}
 
 // hasSnapshotRow reports whether a snapshot has a row that is not another member's.
 func hasSnapshotRow(view *state.View, member, id string) bool {
@@ -65,28 +83,35 @@ func (p *planner) planSnapshots(unknown []*unknownVolume) {
 	for n, it := range p.items {
 		parents[it.Pool+"/"+it.recordedID] = n
 	}
-	unknown = slices.DeleteFunc(unknown, func(u *unknownVolume) bool {
-		if u.record == nil {
-			p.skipSnapshot(u, u.unreadable.Error())
-		}
-		return u.record == nil
-	})
-	slices.SortFunc(unknown, func(a, b *unknownVolume) int { return a.record.CreatedAt.Compare(b.record.CreatedAt) })
+	slices.SortStableFunc(unknown, func(a, b *unknownVolume) int { return a.createdAt().Compare(b.createdAt()) })
 	names := map[[2]string]bool{}
 	for _, u := range unknown {
-		row := u.snapshotRow()
-		at, isPlanned := parents[u.pool.Name+"/"+u.record.Snapshot.Parent]
-		parent, exists := p.view.SnapshotParent(u.record.Snapshot.Parent)
-		switch _, hasRow := p.view.Snapshot(row.ID); {
-		case hasRow, !isPlanned && exists && (parent.MemberID != p.member || parent.Pool != u.pool.Name):
-			p.skipSnapshot(u, "its instance or volume is on another member or pool")
-			continue
-		case !isPlanned && !parent.Ready:
-			p.skipSnapshot(u, "its instance or volume was not found")
-			continue
+		at, isPlanned := parents[u.pool.Name+"/"+u.parentID()]
+		parent, _ := p.view.SnapshotParent(u.parentID())
+		_, hasRow := p.view.Snapshot(u.volume.ID)
+		why := ""
+		switch {
+		case u.record == nil:
+			why = u.unreadable.Error()
+		case hasRow:
+			why = parentElsewhere
 		case !isPlanned:
+			why = p.checkParent(u, parent)
+		}
+		if why != "" && u.content != "" && !hasRow {
+			at, parent = p.salvageSnapshot(u, why)
+			if isPlanned, why = at >= 0, ""; !isPlanned {
+				why = p.checkParent(u, parent)
+			}
+		}
+		if why != "" {
+			p.skipSnapshot(u, why)
+			continue
+		}
+		if !isPlanned {
 			at, p.items = len(p.items), append(p.items, item{parent: parent.ID})
 		}
+		row := p.snapshotRow(u)
 		it, note := &p.items[at], ""
 		if _, taken := p.view.SnapshotNamed(it.parent, row.Name); taken || names[[2]string{it.parent, row.Name}] {
 			note, row.Name = fmt.Sprintf("another snapshot has its name %q", row.Name), fmt.Sprintf("%.50s-%.8s", row.Name, row.ID)
@@ -100,6 +125,19 @@ func (p *planner) planSnapshots(unknown []*unknownVolume) {
 			}
 		}
 	}
+}
+
+const parentElsewhere = "its instance or volume is on another member or pool"
+
+// checkParent describes why a snapshot cannot be added to a row; "" if it can.
+func (p *planner) checkParent(u *unknownVolume, parent state.SnapshotParent) string {
+	switch {
+	case parent.ID != "" && (parent.MemberID != p.member || parent.Pool != u.pool.Name):
+		return parentElsewhere
+	case !parent.Ready:
+		return "its instance or volume was not found"
+	}
+	return ""
 }
 
 func (p *planner) skipSnapshot(u *unknownVolume, why string) {

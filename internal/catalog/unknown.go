@@ -17,6 +17,8 @@ type unknownVolume struct {
 	unreadable error
 	// rowRootMissing is set if the instance has a row whose root volume belongs in this pool, but is not there.
 	rowRootMissing bool
+	// content is api.InstanceContainer or a custom volume's content type for a snapshot that may be salvaged, and otherwise empty.
+	content string
 }
 
 // reference names the volume in messages and for Discard.

@@ -89,7 +89,7 @@ var allowed = map[string][]string{
 	"internal/instances":  {"internal/instances/adapt", "internal/volumelock", "internal/snapshots", "internal/instances/spec", "internal/instances/idmap", "internal/instances/validate", "internal/images", "internal/migration", "internal/network", "internal/runtime", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
 	"internal/volumes":    {"internal/entities", "internal/snapshots", "internal/migration", "internal/runtime", "internal/storage", "internal/volumelock", "internal/raftstore", "internal/state", "api"},
 	"internal/migration":  {"internal/archive", "internal/peer", "internal/state", "api"},
-	"internal/catalog":    {"internal/storage", "internal/raftstore", "internal/state", "api"},
+	"internal/catalog":    {"internal/keyedmutex", "internal/storage", "internal/raftstore", "internal/state", "api"},
 	"internal/guest":      {"internal/listen", "internal/raftstore", "internal/state", "api"},
 	"internal/listen":     {"internal/config", "internal/trust", "internal/raftstore", "api"},
 	"internal/settings":   {"internal/support", "internal/config", "internal/trust", "internal/raftstore", "internal/state", "api"},

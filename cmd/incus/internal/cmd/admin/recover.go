@@ -37,7 +37,7 @@ func recoverCommand(a *cli.App) *cobra.Command {
 	}
 	addPoolFlag(cmd, &pools)
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not ask any questions")
-	cmd.Flags().BoolVar(&salvage, "salvage", false, "Recover skipped root volumes as new instances named recovered-ID")
+	cmd.Flags().BoolVar(&salvage, "salvage", false, "Recover skipped root volumes and snapshots under the name recovered-ID")
 	cmd.AddCommand(recoverListCommand(a), recoverDiscardCommand(a))
 	return cmd
 }
