@@ -17,8 +17,8 @@ func (w *world) takeCensus(anchor *node) {
 	var kept []*item
 	for _, want := range slices.Clone(w.items) {
 		var got *item
-		for _, i := range found { // an interrupted copy has the marker of its source
-			if i.marker == want.marker && (got == nil || i.name == want.name) {
+		for _, i := range found { // an interrupted copy, and a salvaged snapshot, have the marker of their source
+			if i.marker == want.marker && (got == nil || i.name == want.name || got.isSalvaged() && got.name != want.name) {
 				got = i
 			}
 		}
@@ -36,7 +36,7 @@ func (w *world) takeCensus(anchor *node) {
 		w.power.set(w.power.mayExit, false, []*item{want})
 		got.snapshots = want.snapshots
 		*want, want.settled = *got, true
-		w.requireSnapshots(want)
+		w.requireSnapshots(want, found)
 		kept = append(kept, got)
 	}
 	if len(kept) == len(found) {

@@ -181,15 +181,20 @@ func (w *world) copyTo(c *item, to *node) {
 func (w *world) createVolumeOn(n *node) bool { return w.createVolume(n, w.freeName("v")) }
 
 func (w *world) createVolume(n *node, name string) bool {
-	v := &item{volume: true, name: name, marker: w.unique("marker"), node: n}
-	err := w.via(n).api.WithTarget(n.name).CreateStorageVolume(w.ctx, pool, api.StorageVolumesPost{Name: v.name})
-	if !w.try(err, "create volume %s on %s", v.name, n.name) {
-		return true
+	err := w.via(n).api.WithTarget(n.name).CreateStorageVolume(w.ctx, pool, api.StorageVolumesPost{Name: name})
+	if w.try(err, "create volume %s on %s", name, n.name) {
+		w.markVolume(n, name)
 	}
-	err = w.withVolume(n, v.name, func(container string) error { return w.push(n, container, volumeMarker, v.marker) })
+	return true
+}
+
+// markVolume writes a new marker into a volume, and adds it to the model.
+func (w *world) markVolume(n *node, name string) *item {
+	v := &item{volume: true, name: name, marker: w.unique("marker"), node: n}
+	err := w.withVolume(n, v.name, func(container string) error { return w.push(n, container, volumeMarker, v.marker) })
 	v.dispensable = !w.change(v, err, "write the marker of %v", v)
 	w.items = append(w.items, v)
-	return true
+	return v
 }
 
 func (w *world) attachVolume(c *item) bool {

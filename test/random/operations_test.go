@@ -31,6 +31,8 @@ func dataOperations() []operation {
 		{"restore snapshot", 4, onContainer((*world).restoreSnapshot)},
 		{"snapshot volume", 3, onVolume((*world).snapshot)},
 		{"restore volume snapshot", 3, onVolume((*world).restoreSnapshot)},
+		{"export and import", 3, onContainer((*world).exportAndImport)},
+		{"export and import volume", 3, onVolume((*world).exportAndImport)},
 	}
 }
 

@@ -240,9 +240,6 @@ func (w *world) recoverData(n *node) {
 				w.vacateName(n, v.Name)
 			}
 		}
-		if w.discardOrphans(n, found) {
-			continue
-		}
 		salvage := len(found.UnknownVolumes) == 0
 		err := w.interruptibly(func() error {
 			_, err := n.api.RecoverPools(w.ctx, api.RecoverPost{Salvage: salvage})

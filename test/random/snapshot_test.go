@@ -4,13 +4,10 @@ import (
 	"fmt"
 	"path"
 	"slices"
-	"time"
+	"strings"
 
 	"incusd/api"
 )
-
-// recordDelay is how long a pool may take to store a snapshot's record, without which it cannot be recovered.
-const recordDelay = 2 * time.Second
 
 // itemPath returns the path of an item, or of a resource below it.
 func itemPath(i *item, below string) string {
@@ -24,7 +21,6 @@ func (w *world) snapshot(i *item) bool {
 	name := w.unique("snap")
 	err := w.run(w.via(i.node), "POST", itemPath(i, "/snapshots"), map[string]string{"name": name})
 	if w.change(i, err, "snapshot %v as %s", i, name) {
-		time.Sleep(recordDelay)
 		i.snapshots = append(i.snapshots, name)
 	}
 	return true
@@ -76,30 +72,30 @@ func (w *world) listSnapshots(i *item) (names []string, err error) {
 	return names, err
 }
 
-// requireSnapshots fails unless an item has all snapshots of the model.
-func (w *world) requireSnapshots(i *item) {
+// isSalvaged reports whether incus admin recover --salvage has named an item.
+func (i *item) isSalvaged() bool { return strings.HasPrefix(i.name, "recovered-") }
+
+// requireSnapshots fails unless each snapshot of the model is the item's, or was salvaged: it has lost its record, and with it
+// its name and parent. found are the items of the cluster.
+func (w *world) requireSnapshots(i *item, found []*item) {
 	w.await(fmt.Sprint("list the snapshots of ", i), func() error {
 		names, err := w.listSnapshots(i)
-		if err == nil && slices.ContainsFunc(i.snapshots, func(s string) bool { return !slices.Contains(names, s) }) {
-			return fmt.Errorf("it has %v, want %v", names, i.snapshots)
+		kept := slices.DeleteFunc(slices.Clone(i.snapshots), func(s string) bool { return !slices.Contains(names, s) })
+		salvaged := 0
+		for _, other := range found {
+			if err == nil && other.isSalvaged() && other.marker == i.marker {
+				var theirs []string
+				theirs, err = w.listSnapshots(other)
+				salvaged += len(slices.DeleteFunc(theirs, func(s string) bool { return slices.Contains(kept, s) }))
+			}
+		}
+		if err == nil && len(kept)+salvaged < len(i.snapshots) {
+			err = fmt.Errorf("it has %v and %d salvaged ones, want %v", names, salvaged, i.snapshots)
+		}
+		if err == nil {
+			w.counts["(salvaged snapshots)"] += len(i.snapshots) - len(kept)
+			i.snapshots = kept
 		}
 		return err
 	})
-}
-
-// discardOrphans discards the snapshots that a recovery skips, if nothing else is left, and reports whether it has.
-func (w *world) discardOrphans(n *node, found *api.RecoverResult) bool {
-	if len(found.UnknownVolumes) > 0 || len(found.Skipped) == 0 {
-		return false
-	}
-	for _, v := range found.Skipped {
-		if v.Type != "snapshot" {
-			return false
-		}
-	}
-	for _, v := range found.Skipped {
-		w.must(n.api.DiscardUnknown(w.ctx, v.Reference))
-		w.counts["(snapshots without a record)"]++
-	}
-	return true
 }
