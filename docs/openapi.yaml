@@ -9245,7 +9245,7 @@ components:
           items:
             $ref: '#/components/schemas/StoragePoolsPost'
         salvage:
-          description: '`salvage` recovers the root volumes that would be skipped as new instances.'
+          description: '`salvage` recovers the root volumes and snapshots that would be skipped as new instances and custom volumes.'
           type: boolean
     RecoverResult:
       description: RecoverResult lists the data on a server's pools that its database does not know.

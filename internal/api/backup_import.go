@@ -11,7 +11,6 @@ import (
 	"incusd/internal/entities"
 	"incusd/internal/instances/adapt"
 	"incusd/internal/operations"
-	"incusd/internal/placement"
 	"incusd/internal/state"
 )
 
@@ -40,7 +39,7 @@ func (s *Server) instanceImport(c *call) (reply, error) {
 		return reply{}, err
 	}
 	m, err := s.place(c, view, func(target string) (*state.Member, error) {
-		return placement.ChooseForImport(view.View, project, target, s.cfg.Store.ID())
+		return s.cfg.Placement.ForImport(c.Context(), view, project, target)
 	})
 	if err != nil || m != nil {
 		return s.forwardLongRunning(c, m), err

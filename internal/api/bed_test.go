@@ -32,6 +32,7 @@ import (
 	"incusd/internal/membership"
 	"incusd/internal/metrics"
 	"incusd/internal/operations"
+	"incusd/internal/placement"
 	"incusd/internal/raftstore"
 	"incusd/internal/resources"
 	"incusd/internal/snapshots"
@@ -324,11 +325,15 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Pool: pool, Snapshots: snaps,
 	})
 	configured := withEntities(t, b)
+	placer := placement.New(placement.Config{
+		Store: b.store, Peer: b.peer, PoolResources: configured.PoolResources, Memory: func() (api.ResourcesMemory, error) { return api.ResourcesMemory{}, nil },
+	})
+	t.Cleanup(placer.Close)
 	b.server = New(Config{
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(),
 		Backups: backups.New(backups.Config{}), StoredBackups: backups.OpenStore(backups.StoreConfig{Dir: t.TempDir()}),
-		Instances: InstancesOf(containers), VolumeSnapshots: snaps,
+		Instances: InstancesOf(containers), VolumeSnapshots: snaps, Placement: placer,
 		Volumes: volumes.New(volumes.Config{
 			Store: b.store, Storage: b.machine, Locks: new(volumelock.Table), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
 		}),

@@ -198,6 +198,10 @@ var mayCall = map[string]Callers{
 	"DELETE /1.0/storage-pools/{name}/volumes/{type}/{volume}/snapshots/{snapshot}": trusted,
 
 	"GET /internal/instances/states":                Member,
+	"GET /internal/placement/capacity":              Member,
+	"POST /internal/placement/devices":              Member,
+	"POST /internal/placement/reserve":              Member,
+	"POST /internal/placement/release":              Member,
 	"GET /internal/instances/files/{id}":            Member,
 	"GET /internal/volumes/content/{id}":            Member,
 	"GET /internal/volumes/states":                  Member,

@@ -15,6 +15,7 @@ import (
 	"incusd/internal/membership"
 	"incusd/internal/metrics"
 	"incusd/internal/operations"
+	"incusd/internal/placement"
 	"incusd/internal/raftstore"
 	"incusd/internal/resources"
 	"incusd/internal/state"
@@ -53,6 +54,7 @@ type Config struct {
 	// Catalog is nil if the pools keep no records.
 	Catalog   Catalog
 	Instances Instances
+	Placement *placement.Service
 	// Backups exports and imports instances and volumes. StoredBackups has the archives that this member keeps.
 	Backups       *backups.Service
 	StoredBackups *backups.Store

@@ -12,7 +12,6 @@ import (
 	"incusd/api"
 	"incusd/internal/instances"
 	"incusd/internal/migration"
-	"incusd/internal/placement"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -38,15 +37,15 @@ func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, pos
 	if existing, ok := view.InstanceNamed(project, post.Name); ok && post.Source.Refresh {
 		return s.instanceRefresh(c, view, from, existing, post)
 	}
-	m, err := s.place(c, view, func(target string) (*state.Member, error) {
-		return placement.ChooseForCopy(view.View, project, target, from)
-	})
+	launch := launchOf(view, project, post, from)
+	m, err := s.placeLaunch(c, view, launch)
 	if err != nil || m != nil {
 		return s.forward(c, m), err
 	}
+	post.Name = launch.Instance.Name
 	warnAboutInstance(c, view, project, instances.Show(view.View, from, nil).InstancePut, post.InstancePut)
 	name, task, err := s.cfg.Instances.Lifecycle.PrepareCopy(c.Context(), view, from, snap, project, post, c.caller.requestor())
-	if err != nil {
+	if task = s.releasing(c, launch, task); err != nil {
 		return reply{}, err
 	}
 	return s.runTask("Creating instance", task, &state.Instance{Project: project, Name: name}, from)

@@ -106,21 +106,22 @@ func (s *Server) instancesPost(c *call) (reply, error) {
 	if err := c.mayTarget(view, project); err != nil {
 		return reply{}, err
 	}
-	if post, ok := peek[api.InstancesPost](c); ok && post.Source.Type == "copy" {
+	post, ok := peek[api.InstancesPost](c)
+	if ok && post.Source.Type == "copy" {
 		return s.instanceCopy(c, view, project, post)
 	}
-	m, err := s.place(c, view, func(target string) (*state.Member, error) { return placement.Choose(view.View, project, target) })
+	launch := launchOf(view, project, post, nil)
+	m, err := s.placeLaunch(c, view, launch)
 	if err != nil || m != nil {
 		return s.forward(c, m), err
 	}
-	post, err := decode[api.InstancesPost](c)
-	if err != nil {
+	if post, err = decode[api.InstancesPost](c); err != nil {
 		return reply{}, err
 	}
 	post.Config = placement.RecordTarget(post.Config, c.param("target"))
 	warnAboutInstance(c, view, project, api.InstancePut{}, post.InstancePut)
 	name, task, err := s.cfg.Instances.Lifecycle.PrepareCreate(c.Context(), view, project, post, c.caller.requestor())
-	if err != nil {
+	if task = s.releasing(c, launch, task); err != nil {
 		return reply{}, err
 	}
 	return s.runTask("Creating instance", task, &state.Instance{Project: project, Name: name})

@@ -7,6 +7,7 @@ import (
 	"incusd/internal/doctor"
 	"incusd/internal/images"
 	"incusd/internal/migration"
+	"incusd/internal/placement"
 )
 
 // Callers is a set of kinds of callers.
@@ -290,6 +291,10 @@ func routeTable() []Route {
 		{"GET", migration.VolumePath + "{id}", Member, anyMember, (*Server).volumeSend},
 		{"GET", pathBackups, Member, anyMember, (*Server).memberBackupsGet},
 		{"GET", pathApplyProfile, Member, anyMember, (*Server).applyProfileGet},
+		{"GET", placement.PathCapacity, Member, anyMember, (*Server).capacityGet},
+		{"POST", placement.PathDevices, Member, anyMember, (*Server).hostDevicesPost},
+		{"POST", placement.PathReserve, Member, anyMember, (*Server).reservePost},
+		{"POST", placement.PathRelease, Member, anyMember, (*Server).releasePost},
 		{"POST", pathEvents, Member, anyMember, (*Server).eventsPost},
 		{"GET", doctor.PathReport, Member | UnixSocket, anyMember, (*Server).reportGet},
 		{"GET", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageFiles},

@@ -209,6 +209,7 @@ func (s *Server) Start() error {
 		Runtime:       s.Containers,
 		Volumes:       s.Containers,
 		NICs:          s.Containers,
+		Memory:        s.Hardware.Memory,
 		Failpoint:     s.failpoint,
 		WrapLog:       s.wrapLog,
 		SnapshotEvery: s.every,

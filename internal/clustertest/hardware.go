@@ -16,10 +16,12 @@ import (
 // restarts of the daemon, and fails where a test wants it to. It is both the storage and the
 // network drivers of a server.
 type Hardware struct {
-	mu    sync.Mutex
-	made  map[string]map[string]string // configuration, by "storage-pool NAME", …
-	inUse map[string]bool              // those usable since the last power cut
-	fault func(action, thing string) error
+	mu     sync.Mutex
+	made   map[string]map[string]string // configuration, by "storage-pool NAME", …
+	inUse  map[string]bool              // those usable since the last power cut
+	fault  func(action, thing string) error
+	memory api.ResourcesMemory
+	pools  api.ResourcesStoragePool
 }
 
 func newHardware() *Hardware {
@@ -177,7 +179,25 @@ func (h *Hardware) UpdatePool(_ context.Context, before, next storage.Pool) (map
 func (h *Hardware) DeletePool(_ context.Context, p storage.Pool) error { return h.delete(pool(p)) }
 
 func (h *Hardware) PoolResources(context.Context, storage.Pool) (*api.ResourcesStoragePool, error) {
-	return &api.ResourcesStoragePool{}, nil
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	pool := h.pools
+	return &pool, nil
+}
+
+// Memory returns what SetFree has set.
+func (h *Hardware) Memory() (api.ResourcesMemory, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.memory, nil
+}
+
+// SetFree gives the server 64 GiB of memory and pools of 1 TiB, of which these amounts are free. Until then both are unknown.
+func (h *Hardware) SetFree(memory, poolSpace uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.memory.Total, h.memory.Used = 64<<30, 64<<30-memory
+	h.pools.Space.Total, h.pools.Space.Used = 1<<40, 1<<40-poolSpace
 }
 
 // Volumes lists nothing: Hardware does not record the pool of a volume.

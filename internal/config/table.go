@@ -105,7 +105,7 @@ var table = []Key{
 	{Name: "images.auto_update_cached", Scope: Cluster, Type: Bool, Default: "true", Doc: "Whether cached images are updated automatically"},
 	{Name: "images.auto_update_interval", Scope: Cluster, Type: Int, Default: "6", Unit: time.Hour, Doc: "Hours between checks for image updates; 0 disables them", Values: "0 or more", Validate: atMost(time.Hour)},
 	{Name: "images.compression_algorithm", Scope: Cluster, Default: "gzip", Doc: "Compression algorithm for published images", Values: compressor, Validate: compressorRule},
-	{Name: "images.default_architecture", Scope: Cluster, Doc: "Default architecture in a mixed-architecture cluster", Values: "such as `x86_64` or `aarch64`", Validate: oneOf(architectures...), Stored: true},
+	{Name: "images.default_architecture", Scope: Cluster, Doc: "Architecture of the member for a new instance whose own is unknown", Values: "such as `x86_64` or `aarch64`", Validate: oneOf(architectures...)},
 	{Name: "images.remote_cache_expiry", Scope: Cluster, Type: Int, Default: "10", Unit: day, Doc: "Days after which an unused cached image is deleted; 0 disables expiry", Values: "0 or more", Validate: atMost(day)},
 	{Name: "instances.lxcfs.per_instance", Scope: Cluster, Type: Bool, Default: "false", Doc: "Whether to run one LXCFS per instance", Stored: true},
 	{Name: "instances.nic.host_name", Scope: Cluster, Default: "random", Doc: "Naming scheme for the host-side interfaces of NICs", Values: "`random` or `mac`", Validate: oneOf("random", "mac")},

@@ -36,6 +36,7 @@ import (
 	"incusd/internal/network"
 	"incusd/internal/operations"
 	"incusd/internal/peer"
+	"incusd/internal/placement"
 	"incusd/internal/presence"
 	"incusd/internal/publish"
 	"incusd/internal/raftstore"
@@ -85,6 +86,8 @@ type Config struct {
 	Runtime instances.Runtime
 	Volumes Volumes
 	NICs    instances.NICs
+	// Memory measures the memory that placement considers; by default this machine's.
+	Memory func() (api.ResourcesMemory, error)
 
 	// Failpoint is called at the failpoints of all services. It may return an error or block. It is for tests.
 	Failpoint func(point string) error
@@ -118,6 +121,9 @@ func (c *Config) setDefaults() {
 	}
 	if c.Reserve == 0 {
 		c.Reserve = 4 << 20
+	}
+	if c.Memory == nil {
+		c.Memory = resources.Memory
 	}
 	if c.Now == nil {
 		c.Now = time.Now
@@ -163,6 +169,7 @@ type Daemon struct {
 	builder   *entities.Builder
 	images    *images.Service
 	instances *instances.Service
+	placement *placement.Service
 	snapshots *snapshots.Service
 	volumes   *volumes.Service
 	backups   *backups.Service
@@ -309,6 +316,7 @@ func (d *Daemon) buildServices() error {
 		return err
 	}
 	d.openMachine()
+	d.placement = placement.New(placement.Config{Store: d.current, Peer: d.peers.To, Memory: d.cfg.Memory, PoolResources: d.entities.PoolResources})
 	d.tokens = tokens.New(d.current, d.cfg.Now, d.log)
 	d.admission = membership.NewAdmissions(d.current, d.peers, d.tokens, entities.Inventory{}, d.cfg.Membership, d.cfg.Now, d.log)
 	d.listeners = listen.NewReconciler(d.local.Config, d.cfg.Lookup, d.log)
@@ -350,6 +358,7 @@ func (d *Daemon) buildServices() error {
 		Images:          d.images,
 		Catalog:         d.catalogAPI(),
 		Instances:       restapi.InstancesOf(d.instances),
+		Placement:       d.placement,
 		Resources:       resources.Read,
 		StorageDrivers:  d.cfg.Storage.Supported,
 		Facts:           facts,

@@ -131,6 +131,9 @@ func (d *Daemon) close() {
 	if d.unix != nil {
 		d.unix.End(short)
 	}
+	if d.placement != nil {
+		d.placement.Close()
+	}
 	d.peers.Close()
 	d.wg.Wait()
 	d.closeMachine()

@@ -99,6 +99,9 @@ func checkProfile(ctx context.Context, view *raftstore.View, project string, bef
 	if err := schema.CheckProfile(before.Config, after.Config); err != nil {
 		return err
 	}
+	if err := view.CheckPlacementGroup(after.Config); err != nil {
+		return err
+	}
 	if err := schema.CheckDevices(before.Devices, after.Devices, view.NetworkTypes(project)); err != nil {
 		return err
 	}

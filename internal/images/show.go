@@ -99,13 +99,14 @@ func (s *Service) ResolveWith(ctx context.Context, view *raftstore.View, project
 
 func (s *Service) choose(ctx context.Context, view *raftstore.View, project string, source api.InstanceSource, by *api.EventRequestor, progress func(string)) (*state.Image, error) {
 	if source.Server == "" {
-		return resolve(view, project, source)
+		return FindSource(view, project, source)
 	}
 	from := Source{ImageSource: state.ImageSource{Server: source.Server, Protocol: source.Protocol, Certificate: source.Certificate, Alias: cmp.Or(source.Fingerprint, source.Alias)}, Project: source.Project, Secret: source.Secret}
 	return s.Download(ctx, from, Wanted{Project: project, Profiles: []string{api.DefaultProfile}, Cached: true}, by, progress)
 }
 
-func resolve(view *raftstore.View, project string, source api.InstanceSource) (*state.Image, error) {
+// FindSource returns the local image that the source of a new instance names.
+func FindSource(view *raftstore.View, project string, source api.InstanceSource) (*state.Image, error) {
 	switch {
 	case source.Alias != "":
 		alias, err := FindAlias(view, project, source.Alias)

@@ -19,7 +19,7 @@ import (
 // is snap.Of its parent, and that snapshot is copied. PrepareCopy gives the same guarantees as PrepareCreate.
 func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source *state.Instance, snap *state.Snapshot, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task Task, err error) {
 	if post.Name == "" {
-		post.Name = randomName(view.View, project)
+		post.Name = RandomName(view.View, project)
 	}
 	i, err := s.draftCopy(ctx, view, source, project, post)
 	withSnapshots := snap == nil && !post.Source.InstanceOnly && view.SnapshotCount(source.ID) > 0

@@ -18,7 +18,7 @@ import (
 // If the task fails, nothing is left of the instance, unless only its start has failed.
 func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task Task, err error) {
 	if post.Name == "" {
-		post.Name = randomName(view.View, project)
+		post.Name = RandomName(view.View, project)
 	}
 	var draft *state.Instance
 	if post.Source.Server == "" {

@@ -21,8 +21,8 @@ var (
 	}
 )
 
-// randomName returns a name that is free in the project.
-func randomName(view *state.View, project string) string {
+// RandomName returns a name that is free in the project.
+func RandomName(view *state.View, project string) string {
 	for digits := ""; ; digits += string(rune('0' + rand.IntN(10))) {
 		name := adjectives[rand.IntN(len(adjectives))] + "-" + animals[rand.IntN(len(animals))] + digits
 		if _, taken := view.InstanceNamed(project, name); !taken {

@@ -23,6 +23,9 @@ import (
 // Read describes this machine. It takes some milliseconds.
 func Read() (*api.Resources, error) { return reader{root: "/"}.read() }
 
+// Memory measures the memory of this machine. Caches that the kernel can reclaim count as free.
+func Memory() (api.ResourcesMemory, error) { return reader{root: "/"}.memory() }
+
 // A reader reads about the machine whose /proc and /sys are below root.
 type reader struct{ root string }
 

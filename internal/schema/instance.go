@@ -43,6 +43,8 @@ var instanceKeys = with(
 		"linux.kernel_modules": listOf(kernelModule),
 		"linux.sysctl.":        anything,
 
+		"placement.group": name,
+
 		"raw.apparmor": anything,
 		"raw.idmap":    idMap,
 		"raw.lxc":      lxcLines,

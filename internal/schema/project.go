@@ -56,6 +56,7 @@ var projectKeys = with(
 		"restricted.virtual-machines.lowlevel": allowOrBlock,
 
 		"backups.compression_algorithm": server("backups.compression_algorithm"),
+		"images.default_architecture":   server("images.default_architecture"),
 		"images.auto_update_cached":     server("images.auto_update_cached"),
 		"images.auto_update_interval":   server("images.auto_update_interval"),
 		"images.compression_algorithm":  server("images.compression_algorithm"),
@@ -78,9 +79,6 @@ var projectKeys = with(
 	}),
 	ignored("storage buckets are not supported", rules{
 		"features.storage.buckets": boolean,
-	}),
-	ignored("placement does not consider architectures", rules{
-		"images.default_architecture": server("images.default_architecture"),
 	}),
 )
 

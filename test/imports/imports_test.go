@@ -51,7 +51,7 @@ var allowed = map[string][]string{
 		"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api",
 		"internal/storage", "internal/network", "internal/resources", "internal/recovery",
 		"internal/guest", "internal/images", "internal/instances", "internal/runtime", "internal/listen", "internal/settings", "internal/join", "internal/peer", "internal/doctor", "internal/hostcheck",
-		"internal/snapshots", "internal/identity", "internal/presence", "internal/publish", "internal/replica", "internal/catalog",
+		"internal/snapshots", "internal/identity", "internal/placement", "internal/presence", "internal/publish", "internal/replica", "internal/catalog",
 	},
 	"internal/replica": {
 		"internal/join", "internal/membership", "internal/recovery", "internal/tokens", "internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api",
@@ -106,7 +106,7 @@ var allowed = map[string][]string{
 	"internal/instances/validate": {"internal/instances/spec", "internal/instances/idmap", "internal/network", "internal/schema", "internal/state", "api"},
 	"internal/instances/spec":     {"internal/instances/idmap", "internal/network", "internal/runtime", "internal/schema", "internal/state", "api"},
 	"internal/instances/idmap":    {"internal/runtime", "internal/state", "api"},
-	"internal/placement":          {"internal/state", "api"},
+	"internal/placement":          {"internal/peer", "internal/raftstore", "internal/state", "api"},
 
 	// Each of these does one thing, for whoever needs it, and knows of no other.
 	"internal/archive":     {"api"},

@@ -25,6 +25,9 @@ func Config(view *state.View, before, after *state.Instance) error {
 		}
 		return err
 	}
+	if err := view.CheckPlacementGroup(after.Config); err != nil {
+		return err
+	}
 	err := schema.CheckDevices(state.APIDevices(before.Devices), state.APIDevices(after.Devices), view.NetworkTypes(after.Project))
 	if err != nil {
 		return fmt.Errorf("Invalid devices: %w", err) //nolint // text of the protocol

@@ -1,0 +1,120 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"maps"
+
+	"incusd/api"
+	"incusd/internal/images"
+	"incusd/internal/instances"
+	"incusd/internal/placement"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// launchOf describes the instance that a request would create, without validating it. source is nil except for a copy.
+func launchOf(view *raftstore.View, project string, post api.InstancesPost, source *state.Instance) placement.Launch {
+	i := &state.Instance{
+		Project: project, Name: post.Name, Architecture: post.Architecture, Profiles: []string{api.DefaultProfile},
+		Config: map[string]string{}, Devices: map[string]map[string]string{},
+	}
+	l := placement.Launch{Instance: i, Source: source}
+	if source != nil {
+		i.Architecture, i.Profiles = source.Architecture, source.Profiles
+		maps.Copy(i.Config, state.WithoutVolatile(source.Config))
+		maps.Copy(i.Devices, source.Devices)
+	} else if post.Source.Type == "image" && post.Source.Server == "" {
+		if image, err := images.FindSource(view, project, post.Source); err == nil {
+			i.Profiles, l.Size = view.ImageProfiles(image, project), image.Size
+			if i.Architecture == "" {
+				i.Architecture = image.Architecture
+			}
+		}
+	}
+	if post.Profiles != nil {
+		i.Profiles = post.Profiles
+	}
+	maps.Copy(i.Config, post.Config)
+	for name, device := range post.Devices {
+		i.Devices[name] = device
+	}
+	return l
+}
+
+// placeLaunch returns the member for a new instance, or nil if that is this member. If the instance needs a name for its
+// reservation, placeLaunch adds one to the launch and to the request's body.
+func (s *Server) placeLaunch(c *call, view *raftstore.View, l placement.Launch) (*state.Member, error) {
+	return s.place(c, view, func(target string) (*state.Member, error) {
+		if config, _ := view.Expand(l.Instance); l.Instance.Name == "" && config[state.PlacementGroupKey] != "" {
+			l.Instance.Name = instances.RandomName(view.View, l.Instance.Project)
+			if err := setBodyName(c, l.Instance.Name); err != nil {
+				return nil, err
+			}
+		}
+		l.Target = target
+		return s.cfg.Placement.ForLaunch(c.Context(), view, l)
+	})
+}
+
+func setBodyName(c *call, name string) error {
+	post, err := decode[api.InstancesPost](c)
+	if err != nil {
+		return err
+	}
+	post.Name = name
+	data, err := json.Marshal(post)
+	c.Body, c.ContentLength = io.NopCloser(bytes.NewReader(data)), int64(len(data))
+	return err
+}
+
+// releasing releases the reservation of a launch when its task ends, or at once if it has none.
+func (s *Server) releasing(c *call, l placement.Launch, task instances.Task) instances.Task {
+	if task == nil {
+		s.cfg.Placement.Release(c.Context(), l.Instance)
+		return nil
+	}
+	return func(ctx context.Context, progress instances.Progress) error {
+		defer s.cfg.Placement.Release(ctx, l.Instance)
+		return task(ctx, progress)
+	}
+}
+
+// capacityGet measures this member for another one: GET /internal/placement/capacity.
+func (s *Server) capacityGet(c *call) (reply, error) {
+	return reply{metadata: s.cfg.Placement.Capacity(c.Context())}, nil
+}
+
+// hostDevicesPost names a host device that this member lacks: POST /internal/placement/devices.
+func (s *Server) hostDevicesPost(c *call) (reply, error) {
+	devices, err := decode[placement.HostDevices](c)
+	if err != nil {
+		return reply{}, err
+	}
+	return reply{metadata: placement.Missing(devices)}, nil
+}
+
+// reservePost places a launch of a placement group, and returns the member's ID: POST /internal/placement/reserve.
+func (s *Server) reservePost(c *call) (reply, error) {
+	req, err := decode[placement.Request](c)
+	if err != nil {
+		return reply{}, err
+	}
+	m, err := s.cfg.Placement.Reserve(c.Context(), req)
+	if err != nil {
+		return reply{}, err
+	}
+	return reply{metadata: m.ID}, nil
+}
+
+// releasePost ends a reservation: POST /internal/placement/release.
+func (s *Server) releasePost(c *call) (reply, error) {
+	req, err := decode[placement.Request](c)
+	if err != nil {
+		return reply{}, err
+	}
+	s.cfg.Placement.Forget(req.Project, req.Name)
+	return empty, nil
+}

@@ -1,0 +1,93 @@
+package placement
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"incusd/internal/peer"
+	"incusd/internal/state"
+)
+
+// A survey collects what members say about themselves during one decision. A member that it has not asked counts as
+// suitable, so only a winner needs to be asked.
+type survey struct {
+	service *Service
+	// timeout is how long it waits for a member.
+	timeout time.Duration
+	// capacities, by member ID, may be shared among the surveys of a plan.
+	capacities map[string]measurement
+	// exhausted says that no more members are asked.
+	exhausted bool
+
+	host HostDevices
+	// missing has a host device that a member lacks, or "", for each member that was asked.
+	missing map[string]string
+	// excluded has the caller's reasons.
+	excluded map[string]string
+}
+
+func (s *Service) newSurvey(req *Request, timeout time.Duration, capacities map[string]measurement) *survey {
+	return &survey{
+		service: s, timeout: timeout, capacities: capacities,
+		host: hostDevices(req.Devices), missing: map[string]string{}, excluded: map[string]string{},
+	}
+}
+
+// complete adds the results to a candidate.
+func (s *survey) complete(c *Candidate) {
+	measured, asked := s.capacities[c.ID]
+	c.Capacity, c.Unasked, c.Excluded = measured.Capacity, s.exhausted && !asked, s.excluded[c.ID]
+	if measured.unreachable {
+		c.Lack = "not responding"
+	}
+	c.Lack = cmp.Or(c.Lack, s.missing[c.ID])
+}
+
+// knows reports whether asking a member would add nothing.
+func (s *survey) knows(m *state.Member) bool {
+	_, measured := s.capacities[m.ID]
+	_, checked := s.missing[m.ID]
+	return s.exhausted || measured && (checked || s.host.isEmpty())
+}
+
+// ask queries the winner of a decision. If it lacks a host device, ask looks for that on all members at once, because few
+// may have it.
+func (s *survey) ask(ctx context.Context, view *state.View, m *state.Member) {
+	if _, measured := s.capacities[m.ID]; !measured {
+		s.capacities[m.ID] = s.service.capacityOf(ctx, m, s.timeout)
+	}
+	if _, checked := s.missing[m.ID]; checked || s.host.isEmpty() {
+		return
+	}
+	if s.missing[m.ID] = s.missingOn(ctx, m); s.missing[m.ID] == "" {
+		return
+	}
+	members := view.Members()
+	results := make([]string, len(members))
+	var wg sync.WaitGroup
+	for n, other := range members {
+		if unavailable(other) == "" {
+			wg.Go(func() { results[n] = s.missingOn(ctx, other) })
+		}
+	}
+	wg.Wait()
+	for n, other := range members {
+		s.missing[other.ID] = cmp.Or(s.missing[other.ID], results[n])
+	}
+}
+
+// missingOn returns a host device that a member lacks; "" if it has all, or cannot say.
+func (s *survey) missingOn(ctx context.Context, m *state.Member) (missing string) {
+	if m.ID == s.service.cfg.Store.ID() {
+		return Missing(s.host)
+	}
+	ctx, cancel := context.WithTimeout(ctx, max(s.timeout, time.Second))
+	defer cancel()
+	if err := s.service.call(ctx, m, "POST", PathDevices, s.host, &missing); errors.As(err, new(*peer.ConnectionError)) {
+		return "not responding"
+	}
+	return missing
+}

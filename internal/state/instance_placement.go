@@ -1,0 +1,20 @@
+package state
+
+import "incusd/api"
+
+// Keys of an instance that decide its member.
+const (
+	// PlacementGroupKey names the instances of a project that are spread over members and failure domains.
+	PlacementGroupKey = "placement.group"
+	// ClusterGroupKey is the cluster group that the instance was placed in, and to which an evacuation confines it.
+	ClusterGroupKey = "volatile.cluster.group"
+)
+
+// CheckPlacementGroup rejects PlacementGroupKey while a member would ignore it.
+func (v *View) CheckPlacementGroup(config map[string]string) error {
+	if config[PlacementGroupKey] != "" && v.CommandVersion() < 3 {
+		return api.Errorf(api.UpgradeUnfinished, "The key %s requires that all members run a version that supports it", PlacementGroupKey).
+			WithHint("upgrade the members that incus cluster doctor reports, then try again")
+	}
+	return nil
+}
