@@ -196,11 +196,11 @@ func (s *sender) entry(dir *os.File, name, at string) error {
 	if head.Typeflag != tar.TypeDir && head.Typeflag != tar.TypeReg {
 		return s.send(item{Kind: entry, Head: head})
 	}
-	return s.opened(fd, head)
+	return s.opened(fd, info.Ino, head)
 }
 
 // opened sends the folder or file of which fd is a mere handle.
-func (s *sender) opened(fd int, head *tar.Header) error {
+func (s *sender) opened(fd int, inode uint64, head *tar.Header) error {
 	at := head.Name
 	opened, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), unix.O_NOATIME, 0)
 	if err != nil {
@@ -211,6 +211,12 @@ func (s *sender) opened(fd int, head *tar.Header) error {
 		return &os.PathError{Op: "read attributes of", Path: at, Err: err}
 	}
 	if head.Typeflag == tar.TypeDir {
+		if mark := SubvolumeMark(int(opened.Fd()), inode); mark != "" {
+			if head.PAXRecords == nil {
+				head.PAXRecords = map[string]string{}
+			}
+			head.PAXRecords[attribute+SubvolumeAttribute] = mark
+		}
 		if err := s.send(item{Kind: entry, Head: head}); err != nil {
 			return err
 		}

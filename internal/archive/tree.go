@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path"
 	"strings"
@@ -35,7 +36,9 @@ type Tree struct {
 	pending int
 	// sparse is the total length of the sparse files so far.
 	sparse int64
-	buffer []byte
+	// readOnly has the paths of the subvolumes that Finish makes read-only.
+	readOnly []string
+	buffer   []byte
 }
 
 // A Budget bounds the size of a Tree. An error of its methods fails the entry.
@@ -170,7 +173,8 @@ func (t *Tree) Add(name, link string, head *tar.Header, content io.Reader) error
 func (t *Tree) make(base, name, link string, head *tar.Header, content io.Reader) error {
 	dir := int(t.parent.Fd())
 	if head.Typeflag == tar.TypeDir {
-		if err := unix.Mkdirat(dir, base, 0o700); err != nil && !errors.Is(err, unix.EEXIST) {
+		head, err := t.mkdir(base, name, head)
+		if err != nil && !errors.Is(err, unix.EEXIST) {
 			return err
 		}
 		opened, err := t.child(t.parent, base)
@@ -217,6 +221,26 @@ func (t *Tree) make(base, name, link string, head *tar.Header, content io.Reader
 		}
 	}
 	return unix.UtimesNanoAt(dir, base, times(head.ModTime), unix.AT_SYMLINK_NOFOLLOW)
+}
+
+// mkdir creates a directory or, on btrfs, the subvolume that its header stands for. It returns the header that remains to
+// be applied.
+func (t *Tree) mkdir(base, name string, head *tar.Header) (*tar.Header, error) {
+	dir, mark := int(t.parent.Fd()), head.PAXRecords[attribute+SubvolumeAttribute]
+	if mark == "" || !OnBtrfs(dir) {
+		return head, unix.Mkdirat(dir, base, 0o700)
+	}
+	rest := *head
+	rest.PAXRecords = maps.Clone(head.PAXRecords)
+	delete(rest.PAXRecords, attribute+SubvolumeAttribute)
+	err := t.spend(SubvolumeCost)
+	if err == nil {
+		err = CreateSubvolume(dir, base)
+	}
+	if err == nil && mark == SubvolumeReadOnly {
+		t.readOnly = append(t.readOnly, strings.Clone(name))
+	}
+	return &rest, err
 }
 
 // link gives a file of the tree another name.
@@ -287,10 +311,11 @@ func own(f *os.File, head *tar.Header) error {
 
 // setAttribute sets an extended attribute. A file system that has none keeps the file without it.
 func setAttribute(f *os.File, name, value string) error {
-	if err := unix.Fsetxattr(int(f.Fd()), name, []byte(value), 0); err != nil && !errors.Is(err, unix.ENOTSUP) {
-		return fmt.Errorf("attribute %s: %w", name, err)
+	err := unix.Fsetxattr(int(f.Fd()), name, []byte(value), 0)
+	if err == nil || errors.Is(err, unix.ENOTSUP) || name == SubvolumeAttribute && errors.Is(err, unix.EPERM) {
+		return nil
 	}
-	return nil
+	return fmt.Errorf("attribute %s: %w", name, err)
 }
 
 // mode returns the permission bits, with those for setuid, setgid and sticky.
@@ -305,7 +330,21 @@ func times(t time.Time) []unix.Timespec {
 }
 
 // Finish sets the times of the folders, and what new entries inherit from them. It is called after the last entry.
-func (t *Tree) Finish() error { return t.finish(func(string) bool { return false }) }
+func (t *Tree) Finish() error {
+	if err := t.finish(func(string) bool { return false }); err != nil {
+		return err
+	}
+	for _, at := range t.readOnly {
+		subvolume, err := t.open(at)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(SetSubvolumeReadOnly(int(subvolume.Fd()), true), subvolume.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 func (t *Tree) finish(isOpen func(at string) bool) error {
 	for at, f := range t.dirs {
