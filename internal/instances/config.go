@@ -75,6 +75,9 @@ type Volumes interface {
 	CreateSnapshot(ctx context.Context, p storage.Pool, source storage.Volume, id string) error
 	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
 	AtomicSnapshots(p storage.Pool) bool
+	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
+	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
+	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
 	SendVolume(ctx context.Context, p storage.Pool, v storage.Volume, to io.Writer, release func()) error
 	ReceiveVolume(ctx context.Context, p storage.Pool, v storage.Volume, from io.Reader) error
 	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)

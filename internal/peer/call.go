@@ -89,7 +89,7 @@ func Open(ctx context.Context, way http.RoundTripper, call Call) (*http.Response
 	if err != nil {
 		return nil, &ConnectionError{err}
 	}
-	if resp.StatusCode == http.StatusOK {
+	if resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusSwitchingProtocols {
 		return resp, nil
 	}
 	defer resp.Body.Close()

@@ -67,12 +67,20 @@ func sizedLike(ctx context.Context, d VolumeDriver, p Pool, from, to Volume) (Vo
 	if err != nil {
 		return to, err
 	}
-	file, size, err := openImage(path)
+	size, err := imageSize(path)
 	if err != nil {
 		return to, err
 	}
-	file.Close()
 	return sizedFor(to, size)
+}
+
+// imageSize returns the size of a device or an image file.
+func imageSize(path string) (int64, error) {
+	file, size, err := openImage(path)
+	if err != nil {
+		return 0, err
+	}
+	return size, file.Close()
 }
 
 // growBlockVolume gives a copy of a smaller block volume its own size.

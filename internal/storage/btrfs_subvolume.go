@@ -153,21 +153,10 @@ func snapshotNested(source, target *os.File, path string) error {
 
 // graft snapshots a subvolume to a path beneath target, where there may be an empty directory.
 func graft(subvolume, target *os.File, path string, readOnly bool) error {
-	parent, err := openBeneath(target, filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	defer parent.Close()
-	fd := int(parent.Fd())
-	var before unix.Stat_t
-	if err := unix.Fstat(fd, &before); err != nil {
-		return err
-	}
-	if err := unix.Unlinkat(fd, filepath.Base(path), unix.AT_REMOVEDIR); err != nil && !errors.Is(err, unix.ENOENT) {
-		return err
-	}
-	if err := snapshotInto(subvolume, parent, filepath.Base(path), readOnly); err != nil {
-		return err
-	}
-	return unix.UtimesNanoAt(fd, ".", []unix.Timespec{before.Atim, before.Mtim}, 0)
+	return editParent(target, path, func(parent *os.File, name string) error {
+		if err := removePlaceholder(parent, name); err != nil {
+			return err
+		}
+		return snapshotInto(subvolume, parent, name, readOnly)
+	})
 }

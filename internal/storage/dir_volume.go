@@ -35,7 +35,19 @@ func (d *dirDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 	return durable.SyncFS(to.pathIn(root))
 }
 
+// linkVolume is CloneVolume with hard links, for a volume whose files are replaced rather than modified. It does not sync.
+func (d *dirDriver) linkVolume(ctx context.Context, p Pool, from, to Volume) error {
+	if err := createParentDir(d.root(p), to); err != nil {
+		return err
+	}
+	_, err := d.run(ctx, "cp", "--archive", "--link", from.pathIn(d.root(p)), to.pathIn(d.root(p)))
+	return err
+}
+
 func (d *dirDriver) RenameVolume(_ context.Context, p Pool, from, to Volume) error {
+	if err := createParentDir(d.root(p), to); err != nil {
+		return err
+	}
 	return os.Rename(from.pathIn(d.root(p)), to.pathIn(d.root(p)))
 }
 

@@ -6,7 +6,8 @@ import (
 	"incusd/api"
 )
 
-// A driver implements one type of pool. It may also be a Snapshotter, a NativeStreamer or a Configurer.
+// A driver implements one type of pool. It may also be a Snapshotter, a NativeStreamer, a DeltaStreamer or a
+// Configurer.
 type driver interface {
 	PoolDriver
 	VolumeDriver
@@ -65,7 +66,7 @@ type VolumeDriver interface {
 	CreateVolume(ctx context.Context, p Pool, v Volume, fill Filler) error
 	// CloneVolume is like CreateVolume, but takes the content of another volume. A block volume may keep the size of from.
 	CloneVolume(ctx context.Context, p Pool, from, to Volume) error
-	// RenameVolume renames a volume within its kind, unmounting it first if necessary.
+	// RenameVolume renames a volume, unmounting it first if necessary. It changes neither quota nor read-only flag.
 	RenameVolume(ctx context.Context, p Pool, from, to Volume) error
 	// MountVolume mounts a volume, unless it is mounted, and returns its directory.
 	MountVolume(ctx context.Context, p Pool, v Volume) (path string, err error)

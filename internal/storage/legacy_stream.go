@@ -2,10 +2,8 @@ package storage
 
 import (
 	"context"
-	"errors"
 	"io"
 
-	"incusd/api"
 	"incusd/internal/archive"
 )
 
@@ -35,38 +33,6 @@ func (m *Manager) ReceiveVolume(ctx context.Context, p Pool, v Volume, r io.Read
 	}
 	v.Image = "" // the stream must not populate the image's volume
 	return m.CreateVolume(ctx, p, v, func(ctx context.Context, dir string) error {
-		err := archive.Receive(ctx, r, dir)
-		if !archive.IsFull(err) {
-			return err
-		}
-		enlarge := "give the root disk a larger size: -d root,size=SIZE"
-		if v.Kind == KindCustom {
-			enlarge = "give the volume a larger size"
-		}
-		return api.Errorf(api.DiskFull, "The files do not fit: %v", err).WithHint("free space on the storage pool %s, choose another one, or %s", p.Name, enlarge)
+		return explainFull(archive.Receive(ctx, r, dir), p, v)
 	})
-}
-
-// CopyVolume is CloneVolume between any two pools of this host. release is as for ReadVolume, but is not called for a copy
-// within one pool.
-func (m *Manager) CopyVolume(ctx context.Context, fromPool Pool, from Volume, toPool Pool, to Volume, release func()) error {
-	if fromPool.SameMarker(toPool) {
-		return m.CloneVolume(ctx, toPool, from, to)
-	}
-	if err := requireSameContent(from, to); err != nil {
-		return err
-	}
-	r, w := io.Pipe()
-	sent := make(chan error, 1)
-	go func() {
-		err := m.SendVolume(ctx, fromPool, from, w, release)
-		w.CloseWithError(err)
-		sent <- err
-	}()
-	err := m.ReceiveVolume(ctx, toPool, to, r)
-	r.Close()
-	if sendErr := <-sent; err != nil && sendErr != nil && !errors.Is(sendErr, io.ErrClosedPipe) {
-		return sendErr // the cause of the receiver's error
-	}
-	return err
 }

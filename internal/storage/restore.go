@@ -39,14 +39,9 @@ func (m *Manager) replace(ctx context.Context, d driver, p Pool, v Volume, build
 // buildAndSwap builds a volume under the staging name of v, and swaps the two. ZFS and LVM cannot do that atomically, so the
 // names on disk record the progress: the second rename commits, and rollBackRestore undoes the first one.
 func buildAndSwap(ctx context.Context, d driver, p Pool, v Volume, build func(staging Volume) error) error {
-	if v.Config["size"] == "" { // a device keeps its size when the key is unset
-		_, size, err := d.VolumeUsage(ctx, p, v)
-		if err != nil {
-			return err
-		}
-		if size > 0 {
-			v = v.withSize(uint64(size))
-		}
+	v, err := withCurrentSize(ctx, d, p, v)
+	if err != nil {
+		return err
 	}
 	if err := syncAfter(ctx, d, p, build(v.staging())); err != nil {
 		return err
@@ -56,6 +51,18 @@ func buildAndSwap(ctx context.Context, d driver, p Pool, v Volume, build func(st
 		return err
 	}
 	return syncAfter(ctx, d, p, d.RenameVolume(ctx, p, v.staging(), v))
+}
+
+// withCurrentSize fills in the size of an existing volume, because a device keeps its size when the key is unset.
+func withCurrentSize(ctx context.Context, d driver, p Pool, v Volume) (Volume, error) {
+	if v.Config["size"] != "" {
+		return v, nil
+	}
+	_, size, err := d.VolumeUsage(ctx, p, v)
+	if err != nil || size == 0 {
+		return v, err
+	}
+	return v.withSize(uint64(size)), nil
 }
 
 // rollBackRestore gives a missing custom volume its name back if a restore was interrupted between its renames.

@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"slices"
+	"strings"
 )
 
 // AtomicSnapshots reports whether the pool snapshots, clones and sends a volume atomically, so that its containers can
@@ -36,6 +37,6 @@ func listSnapshots(ctx context.Context, d VolumeDriver, p Pool) ([]string, error
 	slices.Sort(names)
 	return slices.DeleteFunc(names, func(name string) bool {
 		v, ok := parseDiskName(snapshotsDir, name)
-		return !ok || v.suffix != ""
+		return !ok || v.suffix != "" || strings.HasPrefix(name, checkpointPrefix)
 	}), err
 }

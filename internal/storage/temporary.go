@@ -11,11 +11,19 @@ const temporaryPrefix = "copy-"
 
 // withTemporary calls use with an unused name for a volume like v, and then deletes whatever has that name.
 func (m *Manager) withTemporary(ctx context.Context, d driver, p Pool, v Volume, use func(temporary Volume) error) error {
-	temporary := Volume{Kind: kindTemporary, ID: temporaryPrefix + rand.Text(), ContentType: v.ContentType, Config: v.Config}
-	m.temporary.Store(temporary.ID, nil)
-	defer m.temporary.Delete(temporary.ID)
-	defer m.deleteTemporary(context.WithoutCancel(ctx), d, p, temporary.ID)
+	temporary, discard := m.newTemporary(ctx, d, p, v)
+	defer discard()
 	return use(temporary)
+}
+
+// newTemporary returns an unused name for a volume like v, and a function that deletes whatever has that name.
+func (m *Manager) newTemporary(ctx context.Context, d driver, p Pool, v Volume) (temporary Volume, discard func()) {
+	id := temporaryPrefix + rand.Text()
+	m.temporary.Store(id, nil)
+	return Volume{Kind: kindTemporary, ID: id, ContentType: v.ContentType, Config: v.Config}, func() {
+		m.deleteTemporary(context.WithoutCancel(ctx), d, p, id)
+		m.temporary.Delete(id)
+	}
 }
 
 // withTemporarySnapshot calls use with a temporary snapshot of a volume, which take creates. The volume is locked only
@@ -36,14 +44,11 @@ func (m *Manager) withTemporarySnapshot(ctx context.Context, d driver, p Pool, v
 	})
 }
 
-// sweepTemporary deletes the temporary snapshots that are not in use. Failures are logged: they only waste space.
+// sweepTemporary deletes the temporary volumes that are not in use. Failures are logged: they only waste space.
 func (m *Manager) sweepTemporary(ctx context.Context, d driver, p Pool) {
-	if !m.AtomicSnapshots(p) {
-		return
-	}
 	ids, err := listIDs(ctx, d, p, kindTemporary)
 	if err != nil {
-		m.cfg.Log.Warn("listing temporary snapshots failed", "pool", p.Name, "err", err)
+		m.cfg.Log.Warn("listing temporary volumes failed", "pool", p.Name, "err", err)
 	}
 	for _, id := range ids {
 		if _, inUse := m.temporary.Load(id); !inUse {
@@ -54,6 +59,6 @@ func (m *Manager) sweepTemporary(ctx context.Context, d driver, p Pool) {
 
 func (m *Manager) deleteTemporary(ctx context.Context, d driver, p Pool, id string) {
 	if err := m.deleteVolume(ctx, d, p, Volume{Kind: kindTemporary, ID: id}); err != nil {
-		m.cfg.Log.Warn("deleting a temporary snapshot failed; retrying at the next start", "pool", p.Name, "snapshot", id, "err", err)
+		m.cfg.Log.Warn("deleting a temporary volume failed; retrying at the next start", "pool", p.Name, "volume", id, "err", err)
 	}
 }

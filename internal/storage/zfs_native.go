@@ -182,9 +182,20 @@ func (d *zfsDriver) ReceiveNative(ctx context.Context, p Pool, states []nativeSt
 	}, nil
 }
 
-// checkZFSStream inspects the DRR_BEGIN record of a stream without consuming it. It accepts only a plain stream of one
-// snapshot. That has no properties, such as mountpoint or sharenfs, and names no other dataset.
+var errZFSBase = errors.New("a ZFS stream is not based on the one before it")
+
+// checkZFSStream is checkZFSBegin for an archive, whose streams all belong to one dataset.
 func checkZFSStream(stream *bufio.Reader, block, incremental bool) error {
+	isClone, err := checkZFSBegin(stream, block, incremental)
+	if isClone {
+		return errZFSBase
+	}
+	return err
+}
+
+// checkZFSBegin inspects the DRR_BEGIN record of a stream without consuming it. It accepts only a plain stream of one
+// snapshot. That has no properties, such as mountpoint or sharenfs, and names no other dataset.
+func checkZFSBegin(stream *bufio.Reader, block, incremental bool) (isClone bool, err error) {
 	const (
 		magic               = 0x2f5bacbac
 		substream           = 1       // DMU_SUBSTREAM, in the low two bits of the version
@@ -194,7 +205,7 @@ func checkZFSStream(stream *bufio.Reader, block, incremental bool) error {
 	)
 	begin, err := stream.Peek(56)
 	if err != nil {
-		return err
+		return false, err
 	}
 	var order binary.ByteOrder = binary.LittleEndian
 	if order.Uint64(begin[8:]) != magic {
@@ -203,13 +214,13 @@ func checkZFSStream(stream *bufio.Reader, block, incremental bool) error {
 	version, kind, flags, base := order.Uint64(begin[16:]), order.Uint32(begin[32:]), order.Uint32(begin[36:]), order.Uint64(begin[48:])
 	switch {
 	case order.Uint32(begin) != 0 || order.Uint64(begin[8:]) != magic:
-		return errors.New("not a ZFS send stream")
+		return false, errors.New("not a ZFS send stream")
 	case version&3 != substream || version&raw != 0:
-		return errors.New("ZFS streams with properties, child datasets or encryption are not supported")
+		return false, errors.New("ZFS streams with properties, child datasets or encryption are not supported")
 	case block && kind != zvolume || !block && kind != filesystem:
-		return errors.New("the ZFS stream has another content type; zfs.block_mode is not supported")
-	case flags&clone != 0 || (base != 0) != incremental:
-		return errors.New("a ZFS stream is not based on the one before it")
+		return false, errors.New("the ZFS stream has another content type; zfs.block_mode is not supported")
+	case (base != 0) != incremental:
+		return false, errZFSBase
 	}
-	return nil
+	return flags&clone != 0, nil
 }

@@ -38,6 +38,7 @@ type Host struct {
 	nics       map[string]network.NIC // by "container/device"
 	fault      func(action, name string) error
 	held       map[string]bool
+	chains     map[string]uint64 // the latest round of each
 }
 
 type container struct {
@@ -51,7 +52,7 @@ type container struct {
 
 // New returns a Host without containers.
 func New() *Host {
-	return &Host{roots: map[string]storage.Volume{}, contents: map[string]string{}, containers: map[string]*container{}, nics: map[string]network.NIC{}, held: map[string]bool{}}
+	return &Host{roots: map[string]storage.Volume{}, contents: map[string]string{}, containers: map[string]*container{}, nics: map[string]network.NIC{}, held: map[string]bool{}, chains: map[string]uint64{}}
 }
 
 // Roots lists the IDs of the existing root volumes.
@@ -82,8 +83,8 @@ func (m *Host) Running() []string {
 	return all
 }
 
-// FailOn calls f before "start" and "stop" of a container and "clone" and "delete" of a volume. A container whose stop fails ignores
-// the signal, and can be killed.
+// FailOn calls f before "start" and "stop" of a container and "clone", "send", "receive" and "delete" of a volume. A container
+// whose stop fails ignores the signal, and can be killed.
 func (m *Host) FailOn(f func(action, name string) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

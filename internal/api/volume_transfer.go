@@ -1,0 +1,22 @@
+package api
+
+import (
+	"net/http"
+
+	"incusd/internal/migration"
+)
+
+// transferReply answers a request of migration.Dial with one end of a transfer. That end reports its errors on the connection.
+func (s *Server) transferReply(c *call, end migration.End) reply {
+	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
+		conn, err := migration.Accept(w)
+		if err != nil {
+			s.fail(w, r, err)
+			return
+		}
+		defer conn.Close()
+		if err := end(r.Context(), conn); err != nil {
+			s.cfg.Log.Warn("volume transfer failed", "path", r.URL.Path, "err", err)
+		}
+	})
+}

@@ -1,0 +1,399 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"incusd/api"
+	"incusd/internal/archive"
+	"incusd/internal/durable"
+	"incusd/internal/storage/delta"
+	"incusd/internal/storage/link"
+)
+
+// requestsPerState is the most that a sender needs: lineage, index, begin, two patches and commit.
+const requestsPerState = 6
+
+// Receive is the receiving end of one round of a transfer from any pool on any host. It closes conn. The data are on disk when
+// it returns. An error of either end is returned by both, and ends a round within link.StallTimeout if the peer is gone.
+//
+// Streams are native between btrfs pools, and between ZFS pools whose base has the same origin. Otherwise they are file deltas;
+// see package delta. A new state shares data with its base wherever CloneVolume would.
+func (m *Manager) Receive(ctx context.Context, conn io.ReadWriteCloser, in Incoming) (Round, error) {
+	r := &receiver{Manager: m, Incoming: in}
+	err := link.Run(ctx, conn, func(ctx context.Context, conn *link.Conn) error {
+		r.meter = meter{conn: conn, report: in.Progress, begun: time.Now()}
+		var pools []Pool
+		for _, t := range in.Targets {
+			if err := validateEnd(t.Volume, t.Chain, in.Checkpoint); err != nil {
+				return err
+			}
+			pools = append(pools, t.Pool)
+		}
+		return m.usePools(ctx, pools, func() error { return r.run(ctx) })
+	})
+	r.round.Bytes = r.conn.Bytes()
+	return r.round, err
+}
+
+type receiver struct {
+	*Manager
+	Incoming
+	meter
+	targets []*incoming
+	round   Round
+}
+
+// incoming is a Target during a round.
+type incoming struct {
+	Target
+	offer  offer
+	driver driver
+	wanted map[string]bool // the snapshots that have yet to arrive
+	result *stateRef       // the volume or checkpoint, once it is complete
+	work   *work
+}
+
+// work is a state that is being built.
+type work struct {
+	Volume
+	state   stateRef
+	native  bool
+	limits  delta.Limits
+	discard func()
+}
+
+func (r *receiver) run(ctx context.Context) error {
+	h, requests := hello{Version: protocolVersion, Checkpoint: r.Checkpoint}, 1
+	for _, target := range r.Targets {
+		t, err := r.prepare(ctx, target)
+		if err != nil {
+			return err
+		}
+		defer t.dropWork()
+		r.targets, h.Targets, requests = append(r.targets, t), append(h.Targets, t.offer), requests+requestsPerState*(len(t.wanted)+1)
+	}
+	if err := r.conn.Send(h); err != nil {
+		return err
+	}
+	for range requests {
+		var req request
+		if err := r.conn.Receive(&req); err != nil {
+			return err
+		}
+		if req.Op == opDone {
+			return r.finish(req.State)
+		}
+		if req.Target < 0 || req.Target >= len(r.targets) {
+			break
+		}
+		if len(req.Name) <= 512 && !strings.ContainsFunc(req.Name, unicode.IsControl) {
+			r.name = cmp.Or(req.Name, r.name)
+		}
+		t := r.targets[req.Target]
+		answer, err := r.handle(ctx, t, req)
+		if err != nil {
+			return explainFull(err, t.Pool, t.Volume)
+		}
+		if err := r.conn.Send(answer); err != nil {
+			return err
+		}
+	}
+	return link.ErrProtocol
+}
+
+// explainFull gives a lack of space its next step.
+func explainFull(err error, p Pool, v Volume) error {
+	if !archive.IsFull(err) {
+		return err
+	}
+	enlarge := "give the root disk a larger size: -d root,size=SIZE"
+	if v.Kind == KindCustom {
+		enlarge = "give the volume a larger size"
+	}
+	return api.Errorf(api.DiskFull, "The files do not fit: %v", err).WithHint("free space on the storage pool %s, choose another one, or %s", p.Name, enlarge)
+}
+
+// prepare checks a target, and finds the states of it that the pool has.
+func (r *receiver) prepare(ctx context.Context, target Target) (*incoming, error) {
+	t := &incoming{Target: target, driver: r.drivers[target.Pool.Driver]}
+	d, p := t.driver, t.Pool
+	t.offer = offer{Block: t.Volume.isBlock(), Seed: t.Seed != nil}
+	if streamer, ok := d.(DeltaStreamer); ok && (!r.Untrusted || streamer.ConfinesDeltas()) {
+		t.offer.Native = p.Driver
+	}
+	var err error
+	if !r.Checkpoint {
+		err = checkCreatable(ctx, d, p, t.Volume)
+	}
+	if err == nil && t.Volume.Replace {
+		t.Volume, err = withCurrentSize(ctx, d, p, t.Volume)
+	}
+	if err == nil && t.Limit == 0 && r.Untrusted {
+		t.Limit, err = streamLimit(p, Volume{Kind: t.Volume.Kind, Config: t.Volume.Config, EnforceSize: true})
+	}
+	if err == nil && t.Seed != nil {
+		if err = t.Seed.validate(); err == nil {
+			_, t.offer.Seed, err = d.FindVolume(ctx, p, *t.Seed)
+		}
+	}
+	if err == nil {
+		t.offer.Checkpoints, err = listCheckpoints(ctx, d, p, t.Chain)
+	}
+	if err != nil || len(t.Snapshots) == 0 {
+		return t, err
+	}
+	ids, err := listSnapshots(ctx, d, p)
+	for _, source := range slices.Sorted(maps.Keys(t.Snapshots)) {
+		if _, found := slices.BinarySearch(ids, t.Snapshots[source]); found {
+			t.offer.Present = append(t.offer.Present, source)
+		} else {
+			t.offer.Wanted = append(t.offer.Wanted, source)
+			err = cmp.Or(err, SnapshotVolume(t.Snapshots[source]).validate())
+		}
+	}
+	t.wanted = setOf(t.offer.Wanted)
+	return t, err
+}
+
+// finish ends a round in which every target has reached the same state, or none has changed.
+func (r *receiver) finish(state stateRef) error {
+	r.round.Unchanged = r.Checkpoint && !slices.ContainsFunc(r.targets, func(t *incoming) bool { return t.result != nil })
+	for _, t := range r.targets {
+		if r.round.Unchanged && !slices.Contains(t.offer.Checkpoints, state.Checkpoint) || !r.round.Unchanged && (t.result == nil || *t.result != state) {
+			return link.ErrProtocol
+		}
+		r.round.Missing = append(r.round.Missing, slices.Sorted(maps.Keys(t.wanted))...)
+	}
+	r.round.Number = state.Checkpoint.round()
+	r.flush()
+	return r.conn.Send(response{})
+}
+
+func (r *receiver) handle(ctx context.Context, t *incoming, req request) (answer response, err error) {
+	base, ok := t.base(req.Base)
+	if base != nil {
+		defer r.pin(ctx, t.driver, t.Pool, *base)()
+	}
+	streamer, _ := t.driver.(DeltaStreamer)
+	switch native := t.offer.Native != ""; {
+	case !ok:
+	case req.Op == opLineage && native && base != nil:
+		answer.Lineage, err = streamer.Lineage(ctx, t.Pool, *base)
+		return answer, err
+	case req.Op == opIndex && base != nil:
+		return answer, r.sendIndex(ctx, t, *base)
+	case req.Op == opNative && native && !req.Base.Seed && r.start(ctx, t, req.State):
+		t.work.native = true
+		return answer, r.conn.ReceiveData(r.observe, func(stream io.Reader) error {
+			return streamer.ReceiveDelta(ctx, t.Pool, base, t.work.Volume, stream, t.work.limits)
+		})
+	case req.Op == opBegin && r.start(ctx, t, req.State):
+		return answer, r.createWork(ctx, t, req, base)
+	case req.Op == opPatch && t.work != nil && !t.work.native:
+		return answer, r.patch(ctx, t)
+	case req.Op == opCommit && t.work != nil:
+		return answer, r.commitWork(ctx, t)
+	}
+	return answer, link.ErrProtocol
+}
+
+func (r *receiver) observe(n int) error {
+	if _ = r.tick(n); r.Observe == nil {
+		return nil
+	}
+	return r.Observe(n)
+}
+
+// volume returns the volume of a state that is known to be valid.
+func (t *incoming) volume(state stateRef) Volume {
+	switch {
+	case state.Snapshot != "":
+		return t.Volume.Snapshot(t.Snapshots[state.Snapshot])
+	case state.Checkpoint != "":
+		return t.Volume.Snapshot(state.Checkpoint.id(t.Chain))
+	}
+	return t.Volume
+}
+
+// base returns the volume of a state that the sender may build on, which is nil for the empty state.
+func (t *incoming) base(ref stateRef) (v *Volume, ok bool) {
+	switch ref {
+	case stateRef{}:
+		return nil, true
+	case stateRef{Seed: true}:
+		return t.Seed, t.offer.Seed
+	case stateRef{Snapshot: ref.Snapshot}:
+		ok = t.Snapshots[ref.Snapshot] != "" && !t.wanted[ref.Snapshot]
+	case stateRef{Checkpoint: ref.Checkpoint}:
+		ok = slices.Contains(t.offer.Checkpoints, ref.Checkpoint)
+	}
+	if !ok {
+		return nil, false
+	}
+	return new(t.volume(ref)), true
+}
+
+// start reserves a temporary volume for a state, and reports whether the sender may create that state.
+func (r *receiver) start(ctx context.Context, t *incoming, state stateRef) (ok bool) {
+	switch state {
+	case stateRef{}:
+		ok = !r.Checkpoint
+	case stateRef{Snapshot: state.Snapshot}:
+		ok = t.wanted[state.Snapshot]
+	case stateRef{Checkpoint: state.Checkpoint}:
+		ok = r.Checkpoint && state.Checkpoint.valid() && !slices.Contains(t.offer.Checkpoints, state.Checkpoint)
+	}
+	if !ok || t.work != nil || t.result != nil {
+		return false
+	}
+	left := cmp.Or(t.Limit, math.MaxInt64)
+	t.work = &work{state: state, limits: delta.Limits{Devices: !r.Untrusted, Spend: func(n int64) error {
+		if n > left {
+			return api.Errorf(api.TooLarge, "The data of %s exceed the limit of %d bytes", t.Volume.subject(), t.Limit).WithHint("give the copy a larger size")
+		}
+		left -= n
+		return nil
+	}}}
+	t.work.Volume, t.work.discard = r.newTemporary(ctx, t.driver, t.Pool, t.Volume)
+	return true
+}
+
+func (t *incoming) dropWork() {
+	if t.work != nil {
+		t.work.discard()
+		t.work = nil
+	}
+}
+
+func (r *receiver) sendIndex(ctx context.Context, t *incoming, base Volume) error {
+	path, err := r.openContent(ctx, t.driver, t.Pool, base)
+	if err != nil {
+		return err
+	}
+	diff := delta.Diff
+	if t.offer.Block {
+		diff = delta.DiffImage
+	}
+	return r.conn.SendData(r.tick, func(w io.Writer) error { return diff(ctx, path, delta.Options{Index: w}) })
+}
+
+// createWork creates the temporary volume with the content of base, by the cheapest means.
+func (r *receiver) createWork(ctx context.Context, t *incoming, req request, base *Volume) (err error) {
+	d, p, w := t.driver, t.Pool, t.work
+	grows := false
+	if t.offer.Block {
+		if grows, err = r.sizeWork(ctx, t, req.Size, base); err != nil {
+			return err
+		}
+	}
+	if base == nil {
+		return d.CreateVolume(ctx, p, w.Volume, func(context.Context, string) error { return nil })
+	}
+	defer r.volumes.RLock(volumeLockKey(p, *base))()
+	if err := requireVolume(ctx, d, p, *base); err != nil {
+		return err
+	}
+	snapshotter, atomic := d.(Snapshotter)
+	dir, isDir := d.(*dirDriver)
+	switch fromCheckpoint := req.Base.Checkpoint != ""; {
+	case atomic:
+		err = snapshotter.Snapshot(ctx, p, *base, w.Volume)
+	case fromCheckpoint && r.Disposable && req.State.Snapshot == "" && !grows:
+		t.offer.Checkpoints = nil
+		err = r.consumeCheckpoint(ctx, d, p, t.Chain, req.Base.Checkpoint, w.Volume)
+	case fromCheckpoint && req.State.Checkpoint != "" && isDir && !t.offer.Block:
+		err = dir.linkVolume(ctx, p, *base, w.Volume)
+	default:
+		err = d.CloneVolume(ctx, p, *base, w.Volume)
+	}
+	if err != nil || !grows {
+		return err
+	}
+	resize, err := d.PlanResize(ctx, p, w.Volume)
+	if err != nil || resize == nil {
+		return err
+	}
+	return d.ResizeVolume(ctx, p, w.Volume, *resize)
+}
+
+// sizeWork sizes a temporary block volume for an image and for its base, and reports whether the image is the larger one.
+func (r *receiver) sizeWork(ctx context.Context, t *incoming, size int64, base *Volume) (grows bool, err error) {
+	if _, err := sizedFor(t.Volume, size); err != nil {
+		return false, err
+	}
+	if t.Limit > 0 && size > t.Limit {
+		return false, t.work.limits.Charge(size)
+	}
+	var before int64
+	if base != nil {
+		path, err := r.openContent(ctx, t.driver, t.Pool, *base)
+		if err == nil {
+			before, err = imageSize(path)
+		}
+		if err != nil {
+			return false, err
+		}
+	}
+	t.work.Volume = t.work.withSize(uint64(max(size, before)))
+	return size > before, nil
+}
+
+func (r *receiver) patch(ctx context.Context, t *incoming) error {
+	path, err := contentPath(ctx, t.driver, t.Pool, t.work.Volume)
+	if err != nil {
+		return err
+	}
+	patch := delta.Patch
+	if t.offer.Block {
+		patch = delta.PatchImage
+	}
+	return r.conn.ReceiveData(r.observe, func(stream io.Reader) error { return patch(ctx, path, stream, t.work.limits) })
+}
+
+// commitWork durably gives the temporary volume the name of its state.
+func (r *receiver) commitWork(ctx context.Context, t *incoming) error {
+	d, p, w, to := t.driver, t.Pool, t.work, t.volume(t.work.state)
+	defer t.dropWork()
+	if r.Untrusted && !t.offer.Block {
+		if err := checkReceived(ctx, d, p, w.Volume, t.Volume.Kind); err != nil {
+			return err
+		}
+	}
+	defer r.volumes.Lock(volumeLockKey(p, to))()
+	err := r.create(ctx, d, p, to, func(staging Volume) error {
+		if err := adopt(ctx, d, p, w, staging); err != nil || !t.offer.Block {
+			return err
+		}
+		return checkReceived(ctx, d, p, staging, to.Kind)
+	})
+	if w.state.Snapshot != "" {
+		delete(t.wanted, w.state.Snapshot)
+	} else {
+		t.result = &w.state
+	}
+	return err
+}
+
+func adopt(ctx context.Context, d driver, p Pool, w *work, to Volume) error {
+	if streamer, ok := d.(DeltaStreamer); ok {
+		return streamer.Adopt(ctx, p, w.Volume, to, w.native)
+	}
+	if !w.isBlock() { // PatchImage has synced a block volume
+		dir, err := d.MountVolume(ctx, p, w.Volume)
+		if err == nil {
+			err = durable.SyncFS(dir)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return d.RenameVolume(ctx, p, w.Volume, to)
+}

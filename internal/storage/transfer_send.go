@@ -1,0 +1,544 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"slices"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/durable"
+	"incusd/internal/storage/delta"
+	"incusd/internal/storage/link"
+)
+
+// maxIndex bounds the index that a receiver sends, in bytes. It suffices for some terabytes of data.
+const maxIndex = 4 << 30
+
+// Send is the sending end of one round; see Receive. It closes conn. If it succeeds, the data are on the receiver's disk.
+func (m *Manager) Send(ctx context.Context, conn io.ReadWriteCloser, out Outgoing) (Round, error) {
+	s := &sender{Manager: m, Outgoing: out}
+	defer s.cleanUp() // after the receiver has been told the result
+	err := link.Run(ctx, conn, func(ctx context.Context, conn *link.Conn) error {
+		s.meter = meter{conn: conn, report: out.Progress, begun: time.Now()}
+		var pools []Pool
+		for _, source := range out.Sources {
+			if err := validateEnd(source.Volume, source.Chain, out.Checkpoint); err != nil {
+				return err
+			}
+			pools = append(pools, source.Pool)
+		}
+		return m.usePools(ctx, pools, func() error { return s.run(ctx) })
+	})
+	s.round.Bytes = s.conn.Bytes()
+	return s.round, err
+}
+
+type sender struct {
+	*Manager
+	Outgoing
+	meter
+	sources  []*outgoing
+	next     checkpoint // of this round
+	round    Round
+	cleanups []func()
+}
+
+// outgoing is a Source during a round.
+type outgoing struct {
+	Source
+	offer
+	position int
+	driver   driver
+	// base is the latest state that the receiver has, including an uncommitted one.
+	base sendBase
+	// captured is the state to send, as of capturedAt, unless the volume is read in place.
+	captured   *Volume
+	capturedAt time.Time
+}
+
+// A sendBase is a state that the receiver has.
+type sendBase struct {
+	stateRef
+	local *Volume  // this pool's snapshot with the same content, if any
+	index *os.File // nil if unknown
+}
+
+func (b sendBase) reader() io.Reader {
+	if b.index == nil {
+		return nil
+	}
+	return io.NewSectionReader(b.index, 0, math.MaxInt64)
+}
+
+// inPlace reports whether the volume is read while it may change.
+func (o *outgoing) inPlace() bool {
+	_, atomic := o.driver.(Snapshotter)
+	return !atomic && o.Volume.Kind != KindSnapshot
+}
+
+// setBase closes the index of the previous base.
+func (o *outgoing) setBase(b sendBase) {
+	if o.base.index != nil {
+		o.base.index.Close()
+	}
+	o.base = b
+}
+
+func (s *sender) cleanUp() {
+	for _, o := range s.sources {
+		o.setBase(sendBase{})
+	}
+	for _, f := range s.cleanups {
+		f()
+	}
+}
+
+func (s *sender) call(r request) (answer response, err error) {
+	if err = s.conn.Send(r); err == nil {
+		err = s.conn.Receive(&answer)
+	}
+	return answer, err
+}
+
+// callWith sends a request that is followed by data.
+func (s *sender) callWith(r request, write func(io.Writer) error) error {
+	r.Name = s.name
+	if err := s.conn.Send(r); err != nil {
+		return err
+	}
+	if err := s.conn.SendData(s.tick, write); err != nil {
+		return err
+	}
+	return s.conn.Receive(new(response))
+}
+
+func (s *sender) run(ctx context.Context) error {
+	if err := s.negotiate(ctx); err != nil {
+		return err
+	}
+	current, err := s.currentCheckpoint(ctx)
+	switch {
+	case err != nil:
+		return err
+	case current != "":
+		s.next, s.round.Unchanged = current, true
+		s.release()
+	default:
+		if err := s.sendAll(ctx); err != nil {
+			s.discardCheckpoints(context.WithoutCancel(ctx))
+			return err
+		}
+	}
+	if s.Checkpoint {
+		s.round.Number = s.next.round()
+	}
+	_, err = s.call(request{Op: opDone, State: s.result()})
+	s.flush()
+	return err
+}
+
+func (s *sender) release() {
+	if s.Release != nil {
+		s.Release()
+	}
+}
+
+// result returns the state in which the round ends.
+func (s *sender) result() stateRef {
+	if s.Checkpoint {
+		return stateRef{Checkpoint: s.next}
+	}
+	return stateRef{}
+}
+
+// negotiate reads the hello, and names the round's checkpoint.
+func (s *sender) negotiate(ctx context.Context) error {
+	var h hello
+	if err := s.conn.Receive(&h); err != nil {
+		return err
+	}
+	if h.Version != protocolVersion || h.Checkpoint != s.Checkpoint || len(h.Targets) != len(s.Sources) {
+		return link.ErrProtocol
+	}
+	var latest uint64
+	for n, source := range s.Sources {
+		o := &outgoing{Source: source, offer: h.Targets[n], position: n, driver: s.drivers[source.Pool.Driver]}
+		s.sources = append(s.sources, o)
+		if o.Block != o.Volume.isBlock() {
+			return api.Errorf(api.ConfigInvalid, "%s cannot be copied between a block volume and a file system volume", o.Name)
+		}
+		if slices.ContainsFunc(o.Checkpoints, func(c checkpoint) bool { return o.Chain == "" || !c.valid() }) {
+			return link.ErrProtocol
+		}
+		own, err := s.ownCheckpoints(ctx, o)
+		if err != nil {
+			return err
+		}
+		for _, c := range slices.Concat(own, o.Checkpoints) {
+			latest = max(latest, c.round())
+		}
+		// Those that both ends have come last, so that the last one is the best base.
+		slices.SortStableFunc(o.Checkpoints, func(a, b checkpoint) int {
+			return cmp.Compare(min(slices.Index(own, a), 0), min(slices.Index(own, b), 0))
+		})
+	}
+	s.next = checkpoint(fmt.Sprintf("%d-%.10s", latest+1, rand.Text()))
+	return nil
+}
+
+func (s *sender) ownCheckpoints(ctx context.Context, o *outgoing) ([]checkpoint, error) {
+	if o.Chain == "" {
+		return nil, nil
+	}
+	indexes, err := s.listIndexes(o.Pool, o.Chain)
+	if err != nil {
+		return nil, err
+	}
+	snapshots, err := listCheckpoints(ctx, o.driver, o.Pool, o.Chain)
+	return append(snapshots, indexes...), err
+}
+
+// discardCheckpoints deletes what a failed round has captured. DeleteCheckpoints deletes whatever remains.
+func (s *sender) discardCheckpoints(ctx context.Context) {
+	for _, o := range s.sources {
+		if o.Chain != "" {
+			_ = s.deleteCheckpoints(ctx, o.driver, o.Pool, o.Chain, func(c checkpoint) bool { return c == s.next })
+		}
+	}
+}
+
+// checkpointBase returns the receiver's best checkpoint, or else its seed, or else the empty state.
+func (s *sender) checkpointBase(o *outgoing) sendBase {
+	if len(o.Checkpoints) == 0 {
+		return sendBase{stateRef: stateRef{Seed: o.Seed}}
+	}
+	c := o.Checkpoints[len(o.Checkpoints)-1]
+	local := o.Volume.Snapshot(c.id(o.Chain))
+	index, _ := os.Open(s.indexPath(o.Pool, o.Chain, c)) // nil makes the receiver compute it
+	return sendBase{stateRef{Checkpoint: c}, &local, index}
+}
+
+// currentCheckpoint returns the checkpoint that all sources still equal, if there is one. It takes no snapshot and no freeze:
+// a volume that has not changed by the time it is examined had not changed when the first one was.
+func (s *sender) currentCheckpoint(ctx context.Context) (current checkpoint, err error) {
+	for _, o := range s.sources {
+		if !s.Checkpoint || len(o.Wanted) > 0 || len(o.Checkpoints) == 0 {
+			return "", nil
+		}
+		o.setBase(s.checkpointBase(o))
+		if current = cmp.Or(current, o.base.Checkpoint); current != o.base.Checkpoint {
+			return "", nil
+		}
+		unchanged := false
+		if streamer, ok := o.driver.(DeltaStreamer); ok {
+			unchanged, err = streamer.Unchanged(ctx, o.Pool, o.Volume, *o.base.local)
+		} else if o.base.index != nil && !o.Block {
+			err = s.read(ctx, o, o.Volume, func(dir string) (err error) {
+				unchanged, err = delta.Unchanged(ctx, dir, o.base.reader())
+				return err
+			})
+		}
+		if err != nil || !unchanged {
+			return "", err
+		}
+	}
+	return current, nil
+}
+
+// sendAll captures the sources as early as it can: at once if all have atomic snapshots, and otherwise after all data that can
+// be sent without a freeze.
+func (s *sender) sendAll(ctx context.Context) error {
+	steps := []func(context.Context) error{s.capture, s.each(s.sendSnapshots)}
+	if slices.ContainsFunc(s.sources, (*outgoing).inPlace) {
+		steps = []func(context.Context) error{s.each(s.sendSnapshots), s.each(s.precopy), s.capture}
+	}
+	for _, step := range append(steps, s.each(s.sendCaptured), s.each(s.commitResult)) {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *sender) each(f func(context.Context, *outgoing) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		for _, o := range s.sources {
+			s.name = o.Name
+			if err := f(ctx, o); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// sendSnapshots sends each wanted snapshot as a delta from the one before, and leaves the base for the volume itself.
+func (s *sender) sendSnapshots(ctx context.Context, o *outgoing) error {
+	wanted, present, sent := setOf(o.Wanted), setOf(o.Present), false
+	o.setBase(s.checkpointBase(o))
+	for _, snapshot := range o.Snapshots {
+		v, state := o.Volume.Snapshot(snapshot.ID), stateRef{Snapshot: snapshot.ID}
+		if present[snapshot.ID] {
+			o.setBase(sendBase{stateRef: state, local: &v})
+		}
+		if !wanted[snapshot.ID] {
+			continue
+		}
+		s.name = o.Name + "/" + snapshot.Name
+		unpin, found, err := s.hold(ctx, o, v)
+		if found {
+			if err = s.sendState(ctx, o, v, state, time.Time{}, true); err == nil {
+				_, err = s.call(request{Op: opCommit, Target: o.position})
+			}
+			o.base.stateRef, o.base.local, sent = state, &v, true
+		} else {
+			s.round.Missing = append(s.round.Missing, snapshot.ID)
+		}
+		if unpin(); err != nil {
+			return fmt.Errorf("snapshot %s: %w", s.name, err)
+		}
+	}
+	if len(o.Checkpoints) > 0 || o.Seed && !sent { // these are newer than the last common snapshot
+		o.setBase(s.checkpointBase(o))
+	}
+	return nil
+}
+
+func setOf(ids []string) map[string]bool {
+	set := make(map[string]bool, len(ids))
+	for _, id := range ids {
+		set[id] = true
+	}
+	return set
+}
+
+// hold keeps a snapshot from being deleted until unpin is called, and reports whether it exists.
+func (s *sender) hold(ctx context.Context, o *outgoing, v Volume) (unpin func(), found bool, err error) {
+	if err := v.validate(); err != nil {
+		return func() {}, false, err
+	}
+	unpin = s.pin(ctx, o.driver, o.Pool, v)
+	defer s.volumes.Lock(volumeLockKey(o.Pool, v))()
+	_, found, err = o.driver.FindVolume(ctx, o.Pool, v)
+	return unpin, found, err
+}
+
+// read calls f with the directory or block device of a volume.
+func (s *sender) read(ctx context.Context, o *outgoing, v Volume, f func(path string) error) error {
+	defer s.pin(ctx, o.driver, o.Pool, v)()
+	path, err := s.openContent(ctx, o.driver, o.Pool, v)
+	if err != nil {
+		return err
+	}
+	before, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	if err := f(path); err != nil {
+		return err
+	}
+	if after, err := os.Stat(path); err != nil || !os.SameFile(before, after) { // deletion starts with a rename
+		return api.Errorf(api.NotFound, "The volume of %s was deleted during the transfer", o.Name)
+	}
+	return nil
+}
+
+// precopy starts the state of a volume that is read in place. If a freeze follows, it sends the bulk of the files before that.
+func (s *sender) precopy(ctx context.Context, o *outgoing) error {
+	if !o.inPlace() {
+		return nil
+	}
+	if err := s.begin(ctx, o, o.Volume, s.result()); err != nil || s.Freeze == nil || o.Block {
+		return err
+	}
+	return s.patch(ctx, o, o.Volume, time.Now(), true)
+}
+
+// capture fixes the state of all sources under one freeze.
+func (s *sender) capture(ctx context.Context) error {
+	thaw := func() {}
+	if s.Freeze != nil {
+		err := s.each(s.flushSource)(ctx)
+		if err == nil {
+			thaw, err = s.Freeze(ctx)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	defer s.release()
+	defer thaw()
+	return s.each(func(ctx context.Context, o *outgoing) error {
+		switch o.capturedAt = time.Now(); {
+		case o.inPlace():
+			return s.patch(ctx, o, o.Volume, o.capturedAt, s.Checkpoint)
+		case o.Volume.Kind == KindSnapshot:
+			o.captured, o.capturedAt = &o.Volume, time.Time{}
+			return nil
+		}
+		return s.takeSnapshot(ctx, o)
+	})(ctx)
+}
+
+// flushSource writes out the dirty data of a group, for which its snapshots would otherwise wait during the freeze.
+func (s *sender) flushSource(ctx context.Context, o *outgoing) error {
+	if len(s.sources) == 1 || o.inPlace() || o.Block {
+		return nil
+	}
+	return s.read(ctx, o, o.Volume, durable.SyncFS)
+}
+
+// takeSnapshot captures a volume on an atomic pool. In a chain the snapshot is a checkpoint even in the last round, whose
+// caller then need not wait for its deletion.
+func (s *sender) takeSnapshot(ctx context.Context, o *outgoing) error {
+	v := o.Volume.Snapshot(s.next.id(o.Chain))
+	take := o.driver.CloneVolume
+	if o.Chain == "" {
+		var discard func()
+		v, discard = s.newTemporary(ctx, o.driver, o.Pool, o.Volume)
+		s.cleanups, take = append(s.cleanups, discard), o.driver.(Snapshotter).Snapshot
+	}
+	o.captured = &v
+	defer s.volumes.Lock(volumeLockKey(o.Pool, o.Volume))()
+	defer s.volumes.Lock(volumeLockKey(o.Pool, v))()
+	if err := requireVolume(ctx, o.driver, o.Pool, o.Volume); err != nil {
+		return err
+	}
+	return stage(ctx, o.driver, o.Pool, v, func(staging Volume) error { return take(ctx, o.Pool, o.Volume, staging) })
+}
+
+func (s *sender) sendCaptured(ctx context.Context, o *outgoing) error {
+	if o.captured == nil {
+		return nil
+	}
+	unpin, found, err := s.hold(ctx, o, *o.captured)
+	defer unpin()
+	if err == nil && !found {
+		err = requireVolume(ctx, o.driver, o.Pool, *o.captured)
+	}
+	if err != nil {
+		return err
+	}
+	return s.sendState(ctx, o, *o.captured, s.result(), o.capturedAt, s.Checkpoint)
+}
+
+// commitResult completes the volume or checkpoint, once the data of all sources have arrived.
+func (s *sender) commitResult(_ context.Context, o *outgoing) error {
+	if s.Checkpoint && o.base.index != nil {
+		if err := saveIndex(s.indexPath(o.Pool, o.Chain, s.next), o.base.reader()); err != nil {
+			return err
+		}
+	}
+	_, err := s.call(request{Op: opCommit, Target: o.position})
+	return err
+}
+
+// sendState sends a snapshot or a captured volume, natively if it can. asOf and index are as for patch.
+func (s *sender) sendState(ctx context.Context, o *outgoing, v Volume, state stateRef, asOf time.Time, index bool) error {
+	if err := s.sendNative(ctx, o, v, state); err != errNotNative {
+		o.setBase(sendBase{})
+		return err
+	}
+	if err := s.begin(ctx, o, v, state); err != nil {
+		return err
+	}
+	return s.patch(ctx, o, v, asOf, index)
+}
+
+var errNotNative = errors.New("no native stream applies")
+
+func (s *sender) sendNative(ctx context.Context, o *outgoing, v Volume, state stateRef) error {
+	streamer, ok := o.driver.(DeltaStreamer)
+	base, isEmpty := o.base.local, o.base.stateRef == stateRef{}
+	if !ok || o.Native != o.Pool.Driver || base == nil && !isEmpty {
+		return errNotNative
+	}
+	var remote response
+	if base != nil {
+		unpin, found, err := s.hold(ctx, o, *base)
+		defer unpin()
+		if err != nil || !found {
+			return cmp.Or(err, errNotNative)
+		}
+		if remote, err = s.call(request{Op: opLineage, Target: o.position, Base: o.base.stateRef}); err != nil {
+			return err
+		}
+	}
+	if ok, err := streamer.CanSendDelta(ctx, o.Pool, base, remote.Lineage, v); err != nil || !ok {
+		return cmp.Or(err, errNotNative)
+	}
+	return s.callWith(request{Op: opNative, Target: o.position, Base: o.base.stateRef, State: state}, func(w io.Writer) error {
+		return s.withTemporary(ctx, o.driver, o.Pool, Volume{}, func(scratch Volume) error {
+			return streamer.SendDelta(ctx, o.Pool, base, v, scratch, w)
+		})
+	})
+}
+
+// begin makes the receiver start a state for file deltas, after fetching the index of the base if that is unknown.
+func (s *sender) begin(ctx context.Context, o *outgoing, v Volume, state stateRef) error {
+	r := request{Op: opBegin, Target: o.position, Base: o.base.stateRef, State: state}
+	err := s.read(ctx, o, v, func(path string) (err error) {
+		if o.Block {
+			r.Size, err = imageSize(path)
+		}
+		return err
+	})
+	if err == nil && o.base.index == nil && r.Base != (stateRef{}) {
+		err = s.fetchIndex(o)
+	}
+	if err == nil {
+		_, err = s.call(r)
+	}
+	return err
+}
+
+func (s *sender) fetchIndex(o *outgoing) (err error) {
+	if o.base.index, err = s.newIndex(); err != nil {
+		return err
+	}
+	if err := s.conn.Send(request{Op: opIndex, Target: o.position, Base: o.base.stateRef, Name: s.name}); err != nil {
+		return err
+	}
+	space, err := durable.SpaceOf(s.cfg.Dir)
+	if err != nil {
+		return err
+	}
+	err = s.conn.ReceiveData(s.tick, func(r io.Reader) error {
+		limit := min(maxIndex, space.Free/2)
+		if n, err := io.Copy(o.base.index, io.LimitReader(r, limit)); err != nil || n < limit {
+			return err
+		}
+		return api.Errorf(api.DiskFull, "The index of the existing copy of %s exceeds %d bytes", o.Name, limit).WithHint("free space in %s, or create a new copy", s.cfg.Dir)
+	})
+	if err != nil {
+		return err
+	}
+	return s.conn.Receive(new(response))
+}
+
+// patch sends the file delta from the base to v, which becomes the base. Its index is kept if index is set; asOf is that of
+// delta.Options.
+func (s *sender) patch(ctx context.Context, o *outgoing, v Volume, asOf time.Time, index bool) (err error) {
+	options, next, diff := delta.Options{Base: o.base.reader(), AsOf: asOf}, sendBase{}, delta.Diff
+	if index {
+		if next.index, err = s.newIndex(); err != nil {
+			return err
+		}
+		options.Index = next.index
+	}
+	if o.Block {
+		diff = delta.DiffImage
+	}
+	defer o.setBase(next)
+	return s.callWith(request{Op: opPatch, Target: o.position}, func(w io.Writer) error {
+		options.Delta = w
+		return s.read(ctx, o, v, func(path string) error { return diff(ctx, path, options) })
+	})
+}
