@@ -38,7 +38,16 @@ func (s *Server) allocationsGet(c *call) (reply, error) {
 		}
 		for _, lease := range leases {
 			address, err := netip.ParseAddr(lease.Address)
+			if err == nil && lease.Type == "host" && c.caller.mayUse(row.Project) == nil { // a member's own address on an overlay
+				all = append(all, api.NetworkAllocation{
+					Address: netip.PrefixFrom(address, address.BitLen()).String(), UsedBy: networkRow{name: row.Name, managed: row}.url(),
+					Type: "network", NAT: nat(address), Hwaddr: lease.Hwaddr,
+				})
+			}
 			owner, known := owners[lease.Hwaddr]
+			if e, ok := view.EndpointAt(row.ID, address); ok {
+				owner, known = view.Instance(e.InstanceID)
+			}
 			if err != nil || !known || isGateway(lease) || c.caller.mayUse(owner.Project) != nil {
 				continue
 			}

@@ -215,7 +215,8 @@ type Entities interface {
 	VolumeStates(ctx context.Context, pool string) map[string]*api.StorageVolumeState
 
 	CreateNetwork(ctx context.Context, project string, post api.NetworksPost, target string, by *api.EventRequestor) error
-	UpdateNetwork(ctx context.Context, project, name, target string, change func(api.Network) (api.NetworkPut, error), by *api.EventRequestor) error
+	UpdateNetwork(ctx context.Context, project, name, target string, change func(api.Network) (api.NetworkPut, error),
+		leases func(*raftstore.View) map[string][]api.NetworkLease, by *api.EventRequestor) error
 	RenameNetwork(ctx context.Context, project, name, newName string, by *api.EventRequestor) error
 	DeleteNetwork(ctx context.Context, project, name string, by *api.EventRequestor) error
 	// Interfaces lists this member's interfaces that are not managed networks. NetworkState and NetworkLeases are

@@ -147,7 +147,17 @@ func (s *Server) networkPut(c *call) (reply, error) {
 		}
 		return put, err
 	}
-	return empty, s.cfg.Entities.UpdateNetwork(c.Context(), project, c.name("name"), s.targetOf(c), allowed, c.caller.requestor())
+	leases := func(view *raftstore.View) map[string][]api.NetworkLease {
+		byMember := map[string][]api.NetworkLease{}
+		if own, err := s.cfg.Entities.NetworkLeases(c.Context(), project, c.name("name")); err == nil {
+			byMember[s.cfg.Store.ID()] = own
+		}
+		for m, theirs := range s.remoteLeases(c, view, project, c.name("name")) {
+			byMember[m.ID] = theirs
+		}
+		return byMember
+	}
+	return empty, s.cfg.Entities.UpdateNetwork(c.Context(), project, c.name("name"), s.targetOf(c), allowed, leases, c.caller.requestor())
 }
 
 // networkPost renames a network: POST /1.0/networks/NAME.
@@ -215,15 +225,9 @@ func (s *Server) networkLeasesGet(c *call) (reply, error) {
 
 // leases lists the addresses that a network has given out on all members that answer, or on the one that target= names.
 func (s *Server) leases(c *call, view *raftstore.View, project, network string) ([]api.NetworkLease, error) {
-	leases, err := s.cfg.Entities.NetworkLeases(c.Context(), project, network)
+	leases, err := s.collectLeases(c, view, project, network)
 	if err != nil {
 		return nil, err
-	}
-	if !c.caller.notification && c.param("target") == "" {
-		path := resource("networks", network) + "/leases?project=" + url.QueryEscape(project)
-		for _, theirs := range askAll[[]api.NetworkLease](c.Context(), s, s.online(view), path) {
-			leases = append(leases, slices.DeleteFunc(theirs, isGateway)...)
-		}
 	}
 	if !view.Cluster().Enabled {
 		for i := range leases {
@@ -232,4 +236,28 @@ func (s *Server) leases(c *call, view *raftstore.View, project, network string) 
 	}
 	slices.SortStableFunc(leases, func(a, b api.NetworkLease) int { return strings.Compare(a.Address+a.Location, b.Address+b.Location) })
 	return leases, nil
+}
+
+func (s *Server) collectLeases(c *call, view *raftstore.View, project, network string) ([]api.NetworkLease, error) {
+	onlyHere := c.caller.notification || c.param("target") != ""
+	if row, ok := view.Network(view.Owner(project, state.FeatureNetworks), network); ok && row.IsOverlay() {
+		if onlyHere {
+			return entities.OverlayLeases(view, row, s.cfg.Store.ID()), nil
+		}
+		return entities.OverlayLeases(view, row, ""), nil
+	}
+	leases, err := s.cfg.Entities.NetworkLeases(c.Context(), project, network)
+	if err != nil || onlyHere {
+		return leases, err
+	}
+	for _, theirs := range s.remoteLeases(c, view, project, network) {
+		leases = append(leases, slices.DeleteFunc(theirs, isGateway)...)
+	}
+	return leases, nil
+}
+
+// remoteLeases returns the leases of the other members that answer.
+func (s *Server) remoteLeases(c *call, view *raftstore.View, project, network string) map[*state.Member][]api.NetworkLease {
+	path := resource("networks", network) + "/leases?project=" + url.QueryEscape(project)
+	return askAll[[]api.NetworkLease](c.Context(), s, s.online(view), path)
 }

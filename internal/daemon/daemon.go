@@ -191,6 +191,8 @@ type Daemon struct {
 	stopping atomic.Bool
 	ending   atomic.Bool   // set by the first caller of Stop or Kill; later callers wait for done
 	done     chan struct{} // closed when stopped
+	// containersStopped is set by StopContainers.
+	containersStopped atomic.Bool
 	// failed ends when the store has failed, with the error as its cause.
 	failed context.Context
 	fail   context.CancelCauseFunc
@@ -267,6 +269,7 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.listeners.Run(d.ctx) })
 	d.wg.Go(func() { d.audit.Run(d.ctx) })
 	d.wg.Go(func() { d.applier.Run(d.ctx) })
+	d.wg.Go(d.runOverlays)
 	d.wg.Go(func() { d.images.Run(d.ctx) })
 	d.wg.Go(d.runCatalog)
 	d.serveGuests()

@@ -3,7 +3,6 @@ package daemon
 import (
 	"context"
 	"errors"
-	"io"
 	"net"
 	"os"
 
@@ -14,6 +13,7 @@ import (
 	"incusd/internal/images"
 	"incusd/internal/instances"
 	"incusd/internal/network"
+	"incusd/internal/overlay"
 	"incusd/internal/resources"
 	"incusd/internal/runtime"
 	"incusd/internal/snapshots"
@@ -50,7 +50,7 @@ func (d *Daemon) openMachine() {
 	if d.cfg.Network == nil {
 		manager := network.New(network.Config{
 			Dir: d.cfg.Paths.Dir, Owner: func() string { return d.builder.ClusterID() }, Log: d.log,
-			OnHealthChange: func(id string) { d.applier.Recheck(id) }, MACPattern: d.macPattern,
+			OnHealthChange: func(id string) { d.applier.Recheck(id) }, MACPattern: d.macPattern, ContainerPID: d.containerPID,
 		})
 		defer d.wg.Go(func() { manager.WatchFirewall(d.ctx) }) // once the applier exists
 		d.cfg.Network, d.cfg.NICs = manager, manager
@@ -151,13 +151,33 @@ func (p poolImages) DeleteImage(ctx context.Context, fingerprint string) (proble
 	return problems
 }
 
-// closeMachine stops the networks' processes. Pools and interfaces stay.
+// runOverlays keeps the overlay networks in step with the cluster, unless the network drivers are a fake without them.
+func (d *Daemon) runOverlays() {
+	if host, ok := d.cfg.Network.(overlay.Host); ok {
+		overlay.Run(d.ctx, overlay.Config{Store: d.current, Host: host, Lookup: d.cfg.Lookup, Now: d.cfg.Now, Log: d.log})
+	}
+}
+
+func (d *Daemon) containerPID(id string) int {
+	status, err := d.cfg.Runtime.State(id)
+	if err != nil {
+		return 0
+	}
+	return status.PID
+}
+
+// closeMachine stops the networks' processes if the containers were stopped. Otherwise those that are in use keep running.
+// Pools and interfaces stay.
 func (d *Daemon) closeMachine() {
-	closer, ok := d.cfg.Network.(io.Closer)
+	manager, ok := d.cfg.Network.(*network.Manager)
 	if !ok {
 		return
 	}
-	if err := closer.Close(); err != nil {
+	release := manager.Detach
+	if d.containersStopped.Load() {
+		release = manager.Close
+	}
+	if err := release(); err != nil {
 		d.log.Error("cannot stop the networks' processes", "err", err)
 	}
 }

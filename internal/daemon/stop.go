@@ -44,6 +44,7 @@ func (d *Daemon) abort(err error) {
 // then on the daemon accepts no new work. An operation reports the progress to clients.
 func (d *Daemon) StopContainers(ctx context.Context) {
 	d.stopping.Store(true)
+	d.containersStopped.Store(true)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	op, err := d.operations.Run("Stopping instances", nil, false, func(cut context.Context, op *operations.Op) error {

@@ -50,6 +50,9 @@ func (s *Service) CreateNetwork(ctx context.Context, project string, post api.Ne
 // support version 2.
 func networkConfig(view *raftstore.View, kind, name string, config, stored map[string]string) (map[string]string, error) {
 	checked, err := network.Validate(kind, name, config, stored)
+	if err == nil {
+		err = checkOverlayKeys(view, checked)
+	}
 	if err != nil || view.CommandVersion() >= 2 {
 		return checked, err
 	}
@@ -57,9 +60,9 @@ func networkConfig(view *raftstore.View, kind, name string, config, stored map[s
 }
 
 // AffectsHost reports whether a network key affects the host beyond the network: member-specific keys, such as external
-// interfaces, and keys with raw options for another program.
+// interfaces, keys with raw options for another program, and the keys of overlays, which open a port.
 func AffectsHost(key string) bool {
-	return network.MemberSpecific("", key) || strings.HasPrefix(key, "raw.")
+	return network.MemberSpecific("", key) || strings.HasPrefix(key, "raw.") || isOverlayKey(key)
 }
 
 // isNew reports whether a network is not created yet, so that addresses can be chosen for it.
@@ -82,8 +85,11 @@ func (s *Service) sharesParent(view *raftstore.View, row *state.Entity) bool {
 	return err == nil && slices.ContainsFunc(all, func(n api.Network) bool { return n.Name == parent && n.Type == "bridge" })
 }
 
-// UpdateNetwork changes a network; see UpdatePool.
-func (s *Service) UpdateNetwork(ctx context.Context, project, name, target string, change func(api.Network) (api.NetworkPut, error), by *api.EventRequestor) error {
+// UpdateNetwork changes a network; see UpdatePool. If a bridge becomes an overlay, it calls leases for the leases of the
+// members that answer, by ID.
+func (s *Service) UpdateNetwork(ctx context.Context, project, name, target string, change func(api.Network) (api.NetworkPut, error),
+	leases func(*raftstore.View) map[string][]api.NetworkLease, by *api.EventRequestor,
+) error {
 	return repeat(func() error {
 		view, err := s.store.Read(ctx)
 		if err != nil {
@@ -108,7 +114,17 @@ func (s *Service) UpdateNetwork(ctx context.Context, project, name, target strin
 				return err
 			}
 		}
-		return s.update(ctx, row, view, target, put.Description, config, by)
+		if row.IsOverlay() || config["bridge.mode"] != "overlay" {
+			return s.update(ctx, row, view, target, put.Description, config, by)
+		}
+		body, err := updateOf(view, row, target, put.Description, config)
+		if err != nil {
+			return err
+		}
+		if body.Leases, err = leasesToKeep(view, row, leases(view)); err != nil {
+			return err
+		}
+		return s.change(ctx, row, state.KindEntityUpdate, body, by)
 	})
 }
 

@@ -40,7 +40,7 @@ func (r *runner) plug(ctx context.Context, view *state.View, i *state.Instance, 
 	if err != nil {
 		return nic, "", err
 	}
-	if bridge := view.BridgeOf(i.Project, device); bridge != nil {
+	if bridge := view.BridgeOf(i.Project, device); bridge != nil && !bridge.IsOverlay() {
 		if err := r.cfg.NICs.Reserve(bridge.ID, bridge.Name, spec.Reservations(view, i, bridge)); err != nil {
 			return nic, "", err
 		}

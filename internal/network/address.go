@@ -27,7 +27,7 @@ func checkAddress(n Network, key string) error {
 		if err != nil {
 			continue // it has just gone
 		}
-		if name := holder.Attrs().Name; name != n.Name {
+		if name := holder.Attrs().Name; name != n.Name && name != HostLink(n.Name) {
 			return api.Errorf(api.Conflict, "The address %s in %q is in use by the interface %q", ip, key, name).
 				WithHint("choose another address, or select one automatically: %s=auto", key)
 		}

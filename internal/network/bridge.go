@@ -73,7 +73,7 @@ func (m *Manager) setUpBridge(n Network) (missing []string, err error) {
 	}
 	for _, step := range []func() error{
 		func() error { return m.setHardwareAddress(link, n) },
-		func() error { return setBridgeMTU(link, n) },
+		func() error { return m.setBridgeMTU(link, n) },
 		func() error { return configureIPv6(n) },
 		func() error { return setAddresses(link, n) },
 		func() error { return netlink.LinkSetUp(link) },
@@ -144,7 +144,10 @@ func (m *Manager) setHardwareAddress(link netlink.Link, n Network) error {
 
 // setBridgeMTU sets the configured MTU. Without one, the kernel uses the smallest MTU of the ports. That is intended for
 // external interfaces, but not for a NIC that an earlier version plugged with its own MTU on the host end.
-func setBridgeMTU(link netlink.Link, n Network) error {
+func (m *Manager) setBridgeMTU(link netlink.Link, n Network) error {
+	if isOverlay(n) && n.Config["bridge.mtu"] == "" {
+		return setMTU(link, strconv.Itoa(m.lastOverlayMTU(n)))
+	}
 	if n.Config["bridge.mtu"] == "" && len(ports(n)) == 0 && link.Attrs().MTU < defaultMTU {
 		return setMTU(link, strconv.Itoa(defaultMTU))
 	}
@@ -203,6 +206,11 @@ func setAddresses(link netlink.Link, n Network) error {
 			wanted = append(wanted, a)
 		}
 	}
+	return replaceAddresses(link, wanted, deleteAddress)
+}
+
+// replaceAddresses gives an interface the wanted addresses, in CIDR notation, and removes others except link-local ones.
+func replaceAddresses(link netlink.Link, wanted []string, remove func(netlink.Link, netlink.Addr) error) error {
 	now, err := addressesOf(link)
 	if err != nil {
 		return err
@@ -211,7 +219,7 @@ func setAddresses(link netlink.Link, n Network) error {
 		if text := a.IPNet.String(); slices.Contains(wanted, text) {
 			wanted = slices.DeleteFunc(wanted, func(s string) bool { return s == text })
 		} else if !a.IP.IsLinkLocalUnicast() {
-			if err := deleteAddress(link, a); err != nil {
+			if err := remove(link, a); err != nil {
 				return err
 			}
 		}
@@ -223,7 +231,7 @@ func setAddresses(link netlink.Link, n Network) error {
 		}
 		a.Flags = 0x02 // IFA_F_NODAD: no other host on this bridge can have the address, so the kernel need not look for one
 		if err := netlink.AddrReplace(link, a); err != nil {
-			return fmt.Errorf("configure %s with the address %s: %w", n.Name, text, err)
+			return fmt.Errorf("configure %s with the address %s: %w", link.Attrs().Name, text, err)
 		}
 	}
 	return nil
@@ -257,6 +265,9 @@ func (m *Manager) removeBridge(ctx context.Context, n Network) error {
 		ours = err == nil // something else has removed it, or an earlier removal was interrupted
 	}
 	if ours {
+		if err := m.removeOverlay(ctx, n, false); err != nil {
+			return err
+		}
 		if err := m.removeRules(ctx, n); err != nil {
 			return err
 		}

@@ -3,7 +3,9 @@ package network
 import (
 	"cmp"
 	"encoding/binary"
+	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -27,7 +29,12 @@ func (m *Manager) serverArgs(n Network) ([]string, error) {
 	args := []string{
 		"--keep-in-foreground", "--pid-file=" + filepath.Join(m.dir(n), pidFile), "--no-ping", "--strict-order",
 		"--bind-interfaces", "--except-interface=lo", "--interface=" + n.Name, "--dhcp-no-override", "--dhcp-authoritative",
-		m.leaseArg(n), "--dhcp-hostsfile=" + m.hosts(n.Name),
+		m.leaseArg(n),
+	}
+	if isOverlay(n) {
+		args = append(args, m.overlayArgs(n)...)
+	} else {
+		args = append(args, "--dhcp-hostsfile="+m.hosts(n.Name))
 	}
 	if os.Geteuid() == 0 {
 		args = append(args, "--user=nobody")
@@ -64,7 +71,9 @@ func dhcp4(n Network, cidr string) ([]string, error) {
 		expiry = "1h"
 	}
 	ranges := api.ParseList(n.Config["ipv4.dhcp.ranges"])
-	if len(ranges) == 0 {
+	if isOverlay(n) { // the cluster allocates every address
+		ranges = []string{subnet.IP.String() + ",static," + net.IP(subnet.Mask).String()}
+	} else if len(ranges) == 0 {
 		first, last := hosts(ip, subnet)
 		ranges = []string{first.String() + "-" + last.String()}
 	}
@@ -102,6 +111,11 @@ func dhcp6(n Network) []string {
 	switch {
 	case n.Config["ipv6.dhcp"] == "false":
 		return append(args, "--dhcp-range=::,constructor:"+n.Name+",ra-only")
+	case n.Config["ipv6.dhcp.stateful"] == "true" && isOverlay(n):
+		subnet, _ := netip.ParsePrefix(n.Config["ipv6.address"])
+		return append(args, fmt.Sprintf("--dhcp-range=%s,static,%d,%s", subnet.Masked().Addr(), max(subnet.Bits(), 64), expiry))
+	case isOverlay(n):
+		return append(args, "--dhcp-range=::,constructor:"+n.Name+",ra-stateless")
 	case n.Config["ipv6.dhcp.stateful"] == "true":
 		for _, r := range api.ParseList(n.Config["ipv6.dhcp.ranges"]) {
 			args = append(args, "--dhcp-range="+strings.ReplaceAll(r, "-", ",")+",64,"+expiry)

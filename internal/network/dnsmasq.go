@@ -14,7 +14,7 @@ import (
 )
 
 // startServer starts the DHCP and DNS server of a bridge that has addresses. A server that already runs with the same
-// configuration is left alone.
+// configuration is left alone, even if an earlier daemon has started it.
 func (m *Manager) startServer(n Network) error {
 	args, err := m.serverArgs(n)
 	if err != nil {
@@ -31,11 +31,16 @@ func (m *Manager) startServer(n Network) error {
 	if link != nil {
 		key = fmt.Sprintf("%s\x00%d", key, link.Attrs().Index) // the server only serves the interface that was there when it started
 	}
-	if old := m.servers.get(n.ID); old != nil && old.key == key {
+	old, adopted := m.servers.get(n.ID), 0
+	if old != nil && old.key == key {
 		return old.health()
+	} else if old == nil {
+		adopted = m.adoptable(n, key)
 	}
-	if err := m.stopServer(n); err != nil {
-		return err
+	if adopted == 0 {
+		if err := m.stopServer(n); err != nil {
+			return err
+		}
 	}
 	if args == nil {
 		return ignoreMissing(os.Remove(filepath.Join(m.dir(n), leaseFile)))
@@ -53,7 +58,7 @@ func (m *Manager) startServer(n Network) error {
 	raw := filepath.Join(m.dir(n), rawFile)
 	s := &server{
 		key: key, args: append(args, "--conf-file="+raw), raw: raw, log: m.cfg.Log.With("network", n.Name),
-		network: n, pidFile: filepath.Join(m.dir(n), pidFile),
+		network: n, pidFile: filepath.Join(m.dir(n), pidFile), processFile: filepath.Join(m.dir(n), processFile), adopted: adopted,
 		shared: func() bool { return m.servedByAnother(n) }, onHealthChange: func() { m.healthChanged(n.ID) },
 	}
 	err = s.start()

@@ -37,7 +37,7 @@ func processesWithText(text string) ([]int, error) {
 	return found, nil
 }
 
-// orphans holds the dnsmasq processes that a killed daemon has left behind, keyed by the argument that identifies their
+// orphans holds the dnsmasq processes that an earlier daemon has left running, keyed by the argument that identifies their
 // network. This daemon stops its own processes, so it searches for orphans only once.
 type orphans struct {
 	look  sync.Once
@@ -47,15 +47,24 @@ type orphans struct {
 
 // stopOrphan stops the orphaned dnsmasq of this network, if there is one.
 func (m *Manager) stopOrphan(n Network) error {
+	pids, err := m.orphansOf(n)
+	if err != nil {
+		return err
+	}
+	return stopAll(pids)
+}
+
+// orphansOf returns the orphaned dnsmasq processes of a network that still run.
+func (m *Manager) orphansOf(n Network) ([]int, error) {
 	m.left.look.Do(func() { m.left.found, m.left.err = m.findOrphans() })
 	if m.left.err != nil {
-		return m.left.err
+		return nil, m.left.err
 	}
 	arg := m.leaseArg(n)
-	return stopAll(slices.DeleteFunc(slices.Clone(m.left.found[arg]), func(pid int) bool {
+	return slices.DeleteFunc(slices.Clone(m.left.found[arg]), func(pid int) bool {
 		args, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 		return err != nil || !bytes.Contains(args, []byte("\x00"+arg+"\x00")) // the process has ended since then
-	}))
+	}), nil
 }
 
 // findOrphans finds the dnsmasq processes of all networks of this daemon.
@@ -101,6 +110,11 @@ func stopProcess(pid int) error {
 		return err
 	}
 	defer unix.Close(handle)
+	return stopHandle(handle)
+}
+
+// stopHandle stops the process of a pidfd, and waits for it to exit.
+func stopHandle(handle int) error {
 	if err := unix.PidfdSendSignal(handle, unix.SIGTERM, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
 		return err
 	}

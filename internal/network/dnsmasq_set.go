@@ -35,14 +35,15 @@ func (s *servers) stop(id string) {
 	}
 }
 
-// stopAll stops all servers concurrently.
-func (s *servers) stopAll() {
+// stopAll stops all supervisors concurrently, and the processes for which keep is false.
+func (s *servers) stopAll(keep func(*server) bool) {
 	s.mu.Lock()
 	all := s.byID
 	s.byID = nil
 	s.mu.Unlock()
 	var ended sync.WaitGroup
 	for _, one := range all {
+		one.detached = keep(one)
 		ended.Go(one.stop)
 	}
 	ended.Wait()

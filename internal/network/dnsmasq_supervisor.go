@@ -39,6 +39,10 @@ type server struct {
 	key     string // what it was started with; see serverKey
 	raw     string // the file with the administrator's own lines
 	pidFile string
+	// processFile is written for each process; see adoptable.
+	processFile string
+	// adopted is the PID of a process that already runs; 0 if one must be started.
+	adopted int
 	network Network
 	args    []string
 	log     *slog.Logger
@@ -48,6 +52,7 @@ type server struct {
 	onHealthChange func()
 
 	stopped, exited chan struct{}
+	detached        bool // set before stopped is closed, if the process is to keep running
 	mu              sync.Mutex
 	healthErr       error       // why the process cannot be started again; nil while it runs
 	process         *os.Process // nil while none is ready
@@ -164,12 +169,19 @@ func (s *server) isStopped() bool {
 // runOnce runs the process until it exits or stop is called. It calls ready when the process is ready, and stable
 // stableTime later.
 func (s *server) runOnce(ready, stable func()) (served bool, err error) {
-	if err := ignoreMissing(os.Remove(s.pidFile)); err != nil {
+	if pid := s.adopted; pid != 0 {
+		s.adopted = 0
+		if served, err := s.watchAdopted(pid, ready); served {
+			return true, err
+		}
+	}
+	if err := errors.Join(ignoreMissing(os.Remove(s.pidFile)), ignoreMissing(os.Remove(s.processFile))); err != nil {
 		return false, err
 	}
 	cmd := exec.Command("dnsmasq", s.args...)
 	output := new(tailBuffer)
 	cmd.Stderr, cmd.WaitDelay = output, time.Second
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // signals for the daemon's process group must not reach it
 	if err := cmd.Start(); err != nil {
 		return false, err
 	}
@@ -184,11 +196,15 @@ func (s *server) runOnce(ready, stable func()) (served bool, err error) {
 		case err := <-exited:
 			return served, s.failure(err, output.String())
 		case <-s.stopped:
+			if served && s.detached {
+				return true, nil
+			}
 			return served, stopChild(process, exited)
 		case <-ticker.C:
 			if p := s.readyProcess(cmd.Process, time.Since(began)); p != nil {
 				process, served, timer = p, true, time.After(stableTime)
 				ticker.Stop()
+				_ = os.WriteFile(s.processFile, []byte(processRecord(process.Pid, s.key)), 0o600) // without it, the next daemon restarts dnsmasq
 				s.setProcess(process)
 				ready()
 			}
@@ -231,7 +247,7 @@ func stopChild(process *os.Process, exited <-chan error) error {
 	return nil
 }
 
-// stop stops the process and waits for it to exit.
+// stop ends the supervision. Unless the process is detached, it stops it and waits for it to exit.
 func (s *server) stop() {
 	close(s.stopped)
 	<-s.exited

@@ -5,6 +5,10 @@
 // either tool is missing, the bridge works without it and a warning is logged. Bridges outlive the daemon; Start
 // recreates them after a reboot. The types physical, macvlan and sriov use an existing interface.
 //
+// With bridge.mode=overlay, a VXLAN interface without learning connects the bridge to those of the other members. The
+// caller supplies the members and the endpoints; see SetOverlay. The data path needs no daemon: it consists of kernel state
+// and dnsmasq, which Detach leaves running.
+//
 // The package never removes an interface that it did not create, and changes one only as a network's configuration
 // requires, for example to add it to a bridge. The alias of each managed bridge is a mark that names the cluster and the
 // network. The mark is saved to disk before the bridge is created. Members of one cluster that share a network namespace
@@ -16,5 +20,5 @@
 //
 // WatchFirewall restores the nftables rules of bridges and NICs when another program deletes them.
 //
-// The package knows nothing of clusters, except for the ID in the mark, and nothing of authorization.
+// The package knows nothing of the replicated state or of authorization.
 package network

@@ -71,7 +71,7 @@ type linkDriver interface {
 	// checkLinks rejects a network that cannot start at all. formerName is its name before a rename.
 	checkLinks(m *Manager, n Network, formerName string) error
 	// checkConflicts rejects the additions from before to next that conflict with the host's other interfaces.
-	checkConflicts(before, next Network) error
+	checkConflicts(m *Manager, before, next Network) error
 	// setUpLinks creates and configures the interfaces. It returns the optional interfaces that do not exist yet.
 	setUpLinks(m *Manager, n Network) (missing []string, err error)
 	// pruneLinks reverts the settings that before has and next lacks. setUpLinks follows.
@@ -80,12 +80,12 @@ type linkDriver interface {
 	removeLinks(ctx context.Context, m *Manager, n Network) error
 }
 
-// A serviceDriver manages the services on a network's interfaces: firewall rules, DHCP and DNS.
+// A serviceDriver manages the services on a network's interfaces: firewall rules, tunnels, DHCP and DNS.
 type serviceDriver interface {
 	// checkServices rejects a configuration that the services would not accept. before is zero for a new network.
 	checkServices(ctx context.Context, m *Manager, before, next Network) error
 	setRules(ctx context.Context, m *Manager, n Network) error
-	startServices(m *Manager, n Network) error
+	startServices(ctx context.Context, m *Manager, n Network) error
 	stopServices(m *Manager, n Network) error
 	// checkEffective reports a setting of a running network that cannot take effect.
 	checkEffective(n Network) error

@@ -1,7 +1,9 @@
 package network
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 
@@ -19,13 +21,15 @@ var bridgeKeys = map[string]rule{
 	"ipv6.firewall": boolean, "ipv6.nat": boolean, "ipv6.nat.address": ip(6), "ipv6.nat.order": oneOf("before", "after"),
 	"ipv6.routes": listOf(subnet(6)), "ipv6.routing": boolean, "ipv6.ovn.ranges": listOf(ipRange(6)),
 	"bgp.ipv4.nexthop": ip(4), "bgp.ipv6.nexthop": ip(6), "raw.dnsmasq": anyText,
+	"bridge.mode": oneOf("standard", "overlay"), "overlay.address": tunnelAddress, "overlay.port": number(1, 65535), "overlay.vni": number(1, 1<<24-1),
 }
 
 var (
-	ownTable = support.Gap{Reason: "the NAT rules are in a separate nftables table"}
-	noIPv4   = support.Gap{Reason: "ipv4.address is none", When: func(s support.Setting) bool { return s.Config["ipv4.address"] == "none" }}
-	noIPv6   = support.Gap{Reason: "ipv6.address is none", When: func(s support.Setting) bool { return s.Config["ipv6.address"] == "none" }}
-	noDHCPv4 = support.Gap{Reason: "DHCPv4 is disabled by ipv4.dhcp or ipv4.address", When: func(s support.Setting) bool {
+	ownTable  = support.Gap{Reason: "the NAT rules are in a separate nftables table"}
+	noOverlay = support.Gap{Reason: "bridge.mode is not overlay", When: func(s support.Setting) bool { return s.Config["bridge.mode"] != "overlay" }}
+	noIPv4    = support.Gap{Reason: "ipv4.address is none", When: func(s support.Setting) bool { return s.Config["ipv4.address"] == "none" }}
+	noIPv6    = support.Gap{Reason: "ipv6.address is none", When: func(s support.Setting) bool { return s.Config["ipv6.address"] == "none" }}
+	noDHCPv4  = support.Gap{Reason: "DHCPv4 is disabled by ipv4.dhcp or ipv4.address", When: func(s support.Setting) bool {
 		return s.Config["ipv4.address"] == "none" || s.Config["ipv4.dhcp"] == "false"
 	}}
 	noStatefulDHCPv6 = support.Gap{Reason: "stateful DHCPv6 is disabled by ipv6.dhcp.stateful, ipv6.dhcp or ipv6.address", When: func(s support.Setting) bool {
@@ -36,13 +40,14 @@ var (
 var bridgeGaps = map[string]support.Gap{
 	"ipv4.nat.order": ownTable, "ipv6.nat.order": ownTable, "ipv4.ovn.ranges": support.NoOVN, "ipv6.ovn.ranges": support.NoOVN,
 	"bgp.ipv4.nexthop": noBGP, "bgp.ipv6.nexthop": noBGP,
+	"overlay.port": noOverlay, "overlay.vni": noOverlay,
 	"ipv4.routes": noIPv4, "ipv6.routes": noIPv6,
 	"ipv4.dhcp.expiry": noDHCPv4, "ipv4.dhcp.gateway": noDHCPv4, "ipv4.dhcp.ranges": noDHCPv4, "ipv4.dhcp.routes": noDHCPv4,
 	"ipv6.dhcp.expiry": noStatefulDHCPv6, "ipv6.dhcp.ranges": noStatefulDHCPv6,
 }
 
-// bridgeDriver implements a Linux bridge that is local to each member, with NAT, DHCP and DNS. A type that extends the
-// bridge embeds bridgeDriver.
+// bridgeDriver implements a Linux bridge on each member, with NAT, DHCP and DNS. With bridge.mode=overlay, VXLAN tunnels
+// connect the members' bridges; see overlay.go.
 type bridgeDriver struct{}
 
 // validateName requires a name that the bridge interface can have.
@@ -66,7 +71,7 @@ func (bridgeDriver) validateName(name string) error {
 }
 
 func (bridgeDriver) validate(config, stored map[string]string) error {
-	return checkRouterRanges(config, stored)
+	return cmp.Or(validateOverlay(config), checkRouterRanges(config, stored))
 }
 
 func (bridgeDriver) fillIn(config map[string]string) (map[string]string, error) {
@@ -103,7 +108,14 @@ func (bridgeDriver) checkLinks(m *Manager, n Network, formerName string) error {
 	return m.checkBridge(n, formerName)
 }
 
-func (bridgeDriver) checkConflicts(before, next Network) error {
+func (bridgeDriver) checkConflicts(m *Manager, before, next Network) error {
+	// Only here are the cluster-wide and the member-specific keys combined.
+	if err := validateOverlay(next.Config); err != nil {
+		return err
+	}
+	if err := m.checkOverlay(before, next); err != nil {
+		return err
+	}
 	for _, key := range []string{"ipv4.address", "ipv6.address"} {
 		if address(next, key) == address(before, key) {
 			continue
@@ -126,7 +138,7 @@ func (bridgeDriver) pruneLinks(before, next Network) error {
 			}
 		}
 	}
-	if before.Config["bridge.mtu"] == "" || next.Config["bridge.mtu"] != "" {
+	if before.Config["bridge.mtu"] == "" || next.Config["bridge.mtu"] != "" || isOverlay(next) {
 		return nil
 	}
 	link, err := find(next.Name)
@@ -148,7 +160,9 @@ func (bridgeDriver) setRules(ctx context.Context, m *Manager, n Network) error {
 	return m.setBridgeRules(ctx, n)
 }
 
-func (bridgeDriver) startServices(m *Manager, n Network) error { return m.startServer(n) }
+func (bridgeDriver) startServices(ctx context.Context, m *Manager, n Network) error {
+	return errors.Join(m.startOverlay(ctx, n), m.startServer(n))
+}
 
 func (bridgeDriver) stopServices(m *Manager, n Network) error { return m.stopServer(n) }
 

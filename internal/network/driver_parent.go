@@ -35,14 +35,14 @@ func (parentDriver) checkLinks(_ *Manager, n Network, _ string) error {
 	return err
 }
 
-func (parentDriver) checkConflicts(_, _ Network) error                    { return nil }
+func (parentDriver) checkConflicts(_ *Manager, _, _ Network) error        { return nil }
 func (parentDriver) setUpLinks(*Manager, Network) ([]string, error)       { return nil, nil }
 func (parentDriver) pruneLinks(_, _ Network) error                        { return nil }
 func (parentDriver) removeLinks(context.Context, *Manager, Network) error { return nil }
 
 func (parentDriver) checkServices(_ context.Context, _ *Manager, _, _ Network) error { return nil }
 func (parentDriver) setRules(context.Context, *Manager, Network) error               { return nil }
-func (parentDriver) startServices(*Manager, Network) error                           { return nil }
+func (parentDriver) startServices(context.Context, *Manager, Network) error          { return nil }
 func (parentDriver) stopServices(*Manager, Network) error                            { return nil }
 func (parentDriver) checkEffective(Network) error                                    { return nil }
 

@@ -24,6 +24,9 @@ type Host struct {
 	Name string
 	// IPv4 and IPv6 are static addresses. They are empty for dynamic ones.
 	IPv4, IPv6 string
+	// Overlay is true if the bridge is one. Its dnsmasq reads the endpoints instead of the host files, which then only record
+	// the plugged NICs.
+	Overlay bool `json:",omitempty"`
 }
 
 // line returns the entry in the format of dnsmasq.
@@ -180,8 +183,14 @@ func (m *Manager) writeHost(n NIC) error {
 	if err := errors.Join(os.WriteFile(file, []byte(n.Settings.Host.line(n.HWAddr)), 0o644), os.Chmod(file, 0o644)); err != nil {
 		return err
 	}
-	m.servers.reload(n.Settings.Host.NetworkID)
+	m.reloadHosts(n.Settings.Host)
 	return nil
+}
+
+func (m *Manager) reloadHosts(h Host) {
+	if !h.Overlay {
+		m.servers.reload(h.NetworkID)
+	}
 }
 
 // removeHost undoes addHost, and retains the leases of the interface.
@@ -193,7 +202,7 @@ func (m *Manager) removeHost(n NIC) error {
 	if err := os.Remove(filepath.Join(m.hosts(n.Settings.Host.Network), linkName(n, ""))); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	m.servers.reload(n.Settings.Host.NetworkID)
+	m.reloadHosts(n.Settings.Host)
 	if m.retain(n) != nil { // for example on a full disk, which must not block the deletion of a container
 		return m.releaseLeasesOf(n.Settings.Host, n.HWAddr)
 	}

@@ -26,13 +26,13 @@ func DeriveMAC(pattern, seed string) net.HardwareAddr {
 }
 
 // hardwareAddress returns the MAC address of a bridge. The default derives from the network's ID, so that it is the same
-// after every start.
+// after every start. An overlay ignores the pattern, which its members could read at different times.
 func (m *Manager) hardwareAddress(n Network) net.HardwareAddr {
 	if given, err := net.ParseMAC(n.Config["bridge.hwaddr"]); err == nil {
 		return given
 	}
 	var pattern string
-	if m.cfg.MACPattern != nil {
+	if m.cfg.MACPattern != nil && !isOverlay(n) {
 		pattern = m.cfg.MACPattern(n.Project)
 	}
 	return DeriveMAC(pattern, n.ID)

@@ -37,7 +37,9 @@ type Config struct {
 	OnHealthChange func(id string)
 	// MACPattern, if set, returns the pattern for the MAC addresses of a project's bridges; see DeriveMAC.
 	MACPattern func(project string) string
-	Log        *slog.Logger
+	// ContainerPID returns the PID of a container's init process; 0 if it is not running. Overlays require it.
+	ContainerPID func(container string) int
+	Log          *slog.Logger
 }
 
 // A Manager manages the networks in the network namespace of the process. It is safe for concurrent use: operations on
@@ -52,6 +54,7 @@ type Manager struct {
 	servers  servers
 	left     orphans
 	accepted sync.Map // by network ID: the last configuration that dnsmasq has accepted
+	overlays sync.Map // by network ID: *overlay
 	warned   sync.Map // missing tools that have been logged
 }
 
@@ -61,9 +64,9 @@ func New(cfg Config) *Manager {
 }
 
 // Close stops the processes of all networks, including those left by an earlier daemon. Interfaces stay, and Start
-// restarts the processes.
+// restarts the processes. See also Detach.
 func (m *Manager) Close() error {
-	m.servers.stopAll()
+	m.servers.stopAll(func(*server) bool { return false })
 	return m.stopOrphans()
 }
 
@@ -92,7 +95,7 @@ func (m *Manager) checkChange(before, next Network) error {
 	if err := next.driver().checkLinks(m, next, before.Name); err != nil {
 		return err
 	}
-	return next.driver().checkConflicts(before, next)
+	return next.driver().checkConflicts(m, before, next)
 }
 
 // Create creates and starts the network. It rolls back on failure.
@@ -108,7 +111,7 @@ func (m *Manager) Create(ctx context.Context, n Network) error {
 		err = d.setRules(ctx, m, n)
 	}
 	if err == nil {
-		err = d.startServices(m, n)
+		err = d.startServices(ctx, m, n)
 	}
 	switch {
 	case err != nil && begun:
@@ -146,8 +149,8 @@ func (e DegradedError) Error() string { return e.Reason.Error() }
 func (e DegradedError) Unwrap() error { return e.Reason }
 
 // Start reconciles an existing network, after a restart of the daemon or the host, or after Config.OnHealthChange. It is
-// idempotent. It fails with a DegradedError if DHCP and DNS do not run, external interfaces are missing, or a DHCP range
-// or route cannot take effect.
+// idempotent. It fails with a DegradedError if DHCP, DNS or an overlay's tunnel do not work, external interfaces are
+// missing, or a DHCP range or route cannot take effect.
 func (m *Manager) Start(ctx context.Context, n Network) error {
 	defer m.networks.Lock(n.Name)()
 	n = normalized(n)
@@ -159,7 +162,7 @@ func (m *Manager) Start(ctx context.Context, n Network) error {
 	if err != nil {
 		return explain(err)
 	}
-	if err := d.startServices(m, n); err != nil {
+	if err := d.startServices(ctx, m, n); err != nil {
 		return DegradedError{explain(err)}
 	}
 	if len(missing) > 0 {

@@ -59,6 +59,18 @@ func between(value string, least, most int) (string, error) {
 // mtu has 1280 as its lower limit, since the kernel switches IPv6 off on an interface with less.
 func mtu(value string) (string, error) { return between(value, 1280, 16384) }
 
+func number(least, most int) rule {
+	return func(value string) (string, error) { return between(value, least, most) }
+}
+
+// tunnelAddress accepts an address that other hosts can send to.
+func tunnelAddress(value string) (string, error) {
+	if parsed := net.ParseIP(value); parsed.IsGlobalUnicast() {
+		return parsed.String(), nil
+	}
+	return "", fmt.Errorf("%q is not a unicast IP address that other members can reach", value)
+}
+
 func vlan(value string) (string, error) { return between(value, 0, 4094) }
 
 func mac(value string) (string, error) {

@@ -29,7 +29,7 @@ func Warnings(kind string, before, after map[string]string) []string {
 // refused maps the options of unsupported features to the reason.
 var refused = map[string]string{
 	"security.acls": "network ACLs are not supported, so the rules would not be enforced",
-	"tunnel.":       "tunnels are not supported",
+	"tunnel.":       "tunnels are not supported; bridge.mode=overlay connects the members of a cluster",
 	"bgp.peers.":    "BGP is not supported",
 	"fan.":          "fan networking is not supported",
 }
@@ -109,7 +109,7 @@ func unknown(name, key string) error {
 
 // MemberSpecific reports whether each member has a value of its own for a key of a network.
 func MemberSpecific(_, key string) bool {
-	if slices.Contains([]string{"parent", "bridge.external_interfaces", "bgp.ipv4.nexthop", "bgp.ipv6.nexthop"}, key) {
+	if slices.Contains([]string{"parent", "bridge.external_interfaces", "overlay.address", "bgp.ipv4.nexthop", "bgp.ipv6.nexthop"}, key) {
 		return true
 	}
 	return strings.HasPrefix(key, "tunnel.") && (strings.HasSuffix(key, ".interface") || strings.HasSuffix(key, ".local"))

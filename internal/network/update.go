@@ -27,7 +27,7 @@ func (m *Manager) Update(ctx context.Context, before, next Network) error {
 		return explain(err)
 	}
 	if err == nil {
-		err = m.restartServices(before, next)
+		err = m.restartServices(ctx, before, next)
 	}
 	if err != nil {
 		// The update may have failed because ctx expired, so the rollback gets its own timeout.
@@ -35,7 +35,7 @@ func (m *Manager) Update(ctx context.Context, before, next Network) error {
 		defer cancel()
 		_, _, failed := m.change(back, next, before, false)
 		if failed == nil {
-			failed = m.restartServices(before, before)
+			failed = m.restartServices(back, before, before)
 		}
 		if failed != nil {
 			return RollbackError{fmt.Errorf("%w (rollback also failed: %w)", explain(err), failed)}
@@ -83,8 +83,8 @@ func (m *Manager) change(ctx context.Context, from, to Network, check bool) (mis
 
 // restartServices starts the services of an updated network. If they fail although the update did not affect them, the
 // update stands, and Start reports the problem.
-func (m *Manager) restartServices(before, next Network) error {
-	err := next.driver().startServices(m, next)
+func (m *Manager) restartServices(ctx context.Context, before, next Network) error {
+	err := next.driver().startServices(ctx, m, next)
 	if err == nil || !m.sameServer(before, next) {
 		return err
 	}

@@ -13,8 +13,6 @@ import (
 )
 
 const (
-	// DefaultOverlayPort is the UDP port that IANA has assigned to VXLAN.
-	DefaultOverlayPort = 4789
 	// defaultUnderlayMTU is assumed until a member has reported its own.
 	defaultUnderlayMTU = 1500
 	// minOverlayMTU is the minimum of IPv6, and maxOverlayMTU the maximum of bridge.mtu.
@@ -54,7 +52,7 @@ func (e *Entity) IsOverlay() bool {
 // OverlayPort returns the UDP port of an overlay's tunnels.
 func (e *Entity) OverlayPort() int {
 	port, _ := strconv.Atoi(e.Config["overlay.port"])
-	return cmp.Or(port, DefaultOverlayPort)
+	return cmp.Or(port, api.DefaultOverlayPort)
 }
 
 // OverlayVNI returns the VXLAN network identifier of an overlay. The default derives from the network's ID.

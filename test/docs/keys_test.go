@@ -235,7 +235,8 @@ var bridgeKeys = []keyDoc{
 	{"bridge.driver", "´native´", "´native´", "Bridge implementation; Open vSwitch is not supported"},
 	{"bridge.external_interfaces", "list of interfaces, such as ´eth1,vlan10/eth2/10´", "", "Host interfaces without addresses to add as ports; ´NAME/PARENT/VLAN´ creates a VLAN interface"},
 	{"bridge.hwaddr", "MAC address", "generated", "MAC address of the bridge"},
-	{"bridge.mtu", mtu, "´1500´", "MTU of the bridge; if set, it is also announced by DHCPv4"},
+	{"bridge.mode", "´standard´, ´overlay´", "´standard´", "Whether each member's bridge is separate, or all form [one network](overlay.md)"},
+	{"bridge.mtu", mtu, "´1500´; derived on an overlay", "MTU of the bridge; if set or derived, it is also announced by DHCPv4"},
 	{"dns.domain", "domain", "´incus´", "Domain of the containers' DNS records"},
 	{"dns.mode", "´managed´, ´dynamic´, ´none´", "´managed´", "Source of DNS records: instance names, host names sent by DHCP clients, or none"},
 	{"dns.nameservers", "list of addresses", "the bridge", "DNS servers announced by DHCP and router advertisements"},
@@ -261,6 +262,9 @@ var bridgeKeys = []keyDoc{
 	{"ipv6.nat.address", "IPv6 address", "the outgoing interface's", "Source address for NAT"},
 	{"ipv6.routes", "list of subnets", "", "Additional IPv6 subnets that the host routes to the bridge"},
 	{"ipv6.routing", boolean, on, "Whether the host forwards the bridge's IPv6 traffic"},
+	{"overlay.address", "IP address", "the member's cluster address", "Address of the member's tunnel, if ´bridge.mode´ is ´overlay´"},
+	{"overlay.port", "1 to 65535", "´4789´", "UDP port of an overlay's tunnels"},
+	{"overlay.vni", "1 to 16777215", "generated", "VXLAN network identifier of an overlay"},
 	{"raw.dnsmasq", text, "", "Additional dnsmasq configuration, which dnsmasq checks before the change is applied"},
 }
 

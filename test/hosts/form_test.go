@@ -96,8 +96,11 @@ func TestClusterIsFormedByHand(t *testing.T) {
 	first.answer("Name of the storage backend", "dir")
 	first.answer("Where should this storage pool store its data?", "")
 	first.answer("new remote storage pool?", "")
-	first.answer("new local network bridge?", "no")
-	first.answer("existing bridge or host interface?", "")
+	first.answer("new local network bridge?", "yes")
+	first.answer("new bridge be called?", "")
+	first.answer("What IPv4 address", "")
+	first.answer("What IPv6 address", "none")
+	first.answer("Connect the bridge across all servers?", "yes")
 	first.expect("server2: is a member")
 	if err := first.end(); err != nil {
 		t.Errorf("server1: %v\n%s", err, first.text())
@@ -113,6 +116,7 @@ func TestClusterIsFormedByHand(t *testing.T) {
 	if got := hosts[1].members(); got != "server1 server2" {
 		t.Errorf("the members are %s", got)
 	}
+	hosts[1].await("bridge fdb", "dst "+hosts[0].address)
 }
 
 func TestOneServerThatFailsKeepsNoOtherOut(t *testing.T) {

@@ -145,6 +145,9 @@ func (l *lab) host(name, address string) *host {
 // that the test killed for good is ended, since its folder goes.
 func (h *host) end() {
 	running := h.daemon != nil
+	if running && len(h.processes()) > 0 { // dnsmasq outlives a daemon that is only stopped
+		_, _, _ = h.exec("", filepath.Join(binaries.Dir, "incusd"), "shutdown")
+	}
 	h.stop()
 	for pid, what := range h.processes() {
 		if running {

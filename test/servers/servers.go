@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -61,11 +62,24 @@ func New(t *testing.T, bin string, n int) []*Server {
 	return all
 }
 
-// end kills the daemon, and shows its log if the test has failed.
+// killDNSMasq kills the dnsmasq processes that have outlived the daemon.
+func (s *Server) killDNSMasq() {
+	names, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
+	for _, name := range names {
+		args, _ := os.ReadFile(name)
+		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(name)))
+		if err == nil && bytes.Contains(args, []byte("\x00--dhcp-leasefile="+s.Dir+"/")) {
+			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited
+		}
+	}
+}
+
+// end kills the daemon and its dnsmasq, and shows its log if the test has failed.
 func (s *Server) end() {
 	if s.cmd != nil {
 		s.Stop(syscall.SIGKILL)
 	}
+	s.killDNSMasq()
 	if s.T.Failed() {
 		log, _ := os.ReadFile(s.Dir + ".log") // without one there is nothing to show
 		const end = 4 << 10

@@ -40,11 +40,6 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 		s.Start()
 		s.Join(incus("cluster add -q " + s.Name))
 	}
-	t.Cleanup(func() {
-		for _, s := range members {
-			s.Stop(syscall.SIGTERM) // which stops dnsmasq
-		}
-	})
 	first.Launch("tiny", "c", "--target", "m1", "-c", "limits.cpu=1", "-c", "limits.memory=64MiB", "-c", "volatile.nonsense=1")
 	incus("storage volume attach local v c /v")
 	first.Incus("exec", "c", "--", "sh", "-c", "echo kept >/v/f")

@@ -50,6 +50,6 @@ func DigestOf(view *state.View, i *state.Instance) Digest {
 	maps.DeleteFunc(config, func(key, _ string) bool { // these keys follow from the container
 		return strings.HasPrefix(key, "volatile.") && !strings.HasSuffix(key, ".hwaddr") && !strings.HasSuffix(key, ".name")
 	})
-	text, _ := json.Marshal([]any{config, devices, OptionalDevices(devices), bridgeConfigs(view, i.Project, devices)}) // cannot fail
+	text, _ := json.Marshal([]any{config, devices, OptionalDevices(devices), bridgeConfigs(view, i.Project, devices), view.InstanceEndpoints(i.ID)}) // cannot fail
 	return sha256.Sum256(text)
 }

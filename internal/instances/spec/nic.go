@@ -67,6 +67,10 @@ func connect(view *state.View, i *state.Instance, nic *network.NIC, device map[s
 			nic.Settings.Host.Name = "" // the DNS name would move to the latest lease
 		}
 	}
+	if bridge.IsOverlay() {
+		useEndpoint(view, i, nic, device, bridge)
+		return nil
+	}
 	if nic.Settings.Filter.IPv4 && device["ipv4.address"] == "" {
 		nic.Settings.Pick = network.DHCPRanges(bridge.Config)
 	}
@@ -77,6 +81,23 @@ func connect(view *state.View, i *state.Instance, nic *network.NIC, device map[s
 		}
 	}
 	return nil
+}
+
+// useEndpoint completes a NIC on an overlay with its allocated addresses. A hot-plugged NIC gets them only with the update of
+// its row, after which the reconciler adjusts it.
+func useEndpoint(view *state.View, i *state.Instance, nic *network.NIC, device map[string]string, overlay *state.Entity) {
+	host := &nic.Settings.Host
+	host.Overlay = true
+	e, ok := view.EndpointOf(i.ID, nic.Device)
+	if !ok || e.NetworkID != overlay.ID {
+		e = &state.Endpoint{}
+	}
+	if device["ipv4.address"] == "" {
+		host.IPv4 = e.IPv4
+	}
+	if device["ipv6.address"] == "" {
+		host.IPv6 = cmp.Or(network.SLAACAddress(overlay.Config, nic.HWAddr), e.IPv6)
+	}
 }
 
 // isOnBridge reports whether a device of an instance is a NIC on that managed bridge.

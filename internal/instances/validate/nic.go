@@ -85,6 +85,9 @@ func checkAddresses(view *state.View, i *state.Instance, name string, before, de
 // Earlier versions checked neither the addresses nor the DNS name of a NIC with parent=. To keep such instances
 // startable, an unusable address is only logged, and the name is checked only at the first start.
 func NICAtStart(view *state.View, i *state.Instance, name string, device map[string]string, log *slog.Logger) error {
+	if e, ok := view.EndpointOf(i.ID, name); ok && e.Problem != "" {
+		return errTaken("%s", e.Problem).WithHint("change the instance or the network to resolve the conflict")
+	}
 	if err := checkAddresses(view, i, name, nil, device); err != nil && device["network"] != "" {
 		return err
 	} else if err != nil {

@@ -108,7 +108,7 @@ var memberSpecificKeys = map[string][]string{
 		"source", "source.wipe", "volatile.initial_source", "zfs.pool_name", "lvm.thinpool_name", "lvm.vg_name",
 		"lvm.vg.force_reuse", "size",
 	},
-	"network": {"parent", "bridge.external_interfaces", "bgp.ipv4.nexthop", "bgp.ipv6.nexthop"},
+	"network": {"parent", "bridge.external_interfaces", "overlay.address", "bgp.ipv4.nexthop", "bgp.ipv6.nexthop"},
 }
 
 // withoutMemberKeys removes the member-specific keys if the server is clustered, where they can only be changed per

@@ -318,9 +318,21 @@ func (h *initiator) askPreseed(ctx context.Context, chosen []session.Guest) (*pr
 	if err != nil {
 		return nil, err
 	}
+	for _, bridge := range p.Networks {
+		connect, err := d.YesNo(ctx, overlayQuestion, false)
+		if err != nil {
+			return nil, err
+		}
+		if connect {
+			bridge.Config["bridge.mode"] = "overlay"
+		}
+	}
 	p.AddDevices(root, nic)
 	return p, h.askSources(ctx, p, chosen)
 }
+
+// overlayQuestion defaults to no, because only the administrator knows whether the servers' network is trusted.
+const overlayQuestion = "Connect the bridge across all servers? This uses unencrypted VXLAN on UDP port 4789 (yes/no) [default=no]: "
 
 // askSources prompts for each server's source of each new pool, where it may differ between servers.
 func (h *initiator) askSources(ctx context.Context, p *preseed.Preseed, chosen []session.Guest) error {

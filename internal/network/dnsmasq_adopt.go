@@ -1,0 +1,81 @@
+package network
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// processFile has the PID of a bridge's dnsmasq and a hash of its configuration, for the next daemon.
+	processFile = "dnsmasq.process"
+	// adoptedInterval is the time between two checks that an adopted dnsmasq still runs.
+	adoptedInterval = 200 * time.Millisecond
+)
+
+// Detach ends the supervision of the networks' processes. The dnsmasq of a bridge with ports keeps serving them, and the
+// next Manager adopts it. The others are stopped.
+func (m *Manager) Detach() error {
+	links, err := retryDump(netlink.LinkList)
+	m.servers.stopAll(func(s *server) bool {
+		bridge := slices.IndexFunc(links, func(l netlink.Link) bool { return l.Attrs().Name == s.network.Name })
+		return bridge >= 0 && slices.ContainsFunc(links, func(l netlink.Link) bool { return l.Attrs().MasterIndex == links[bridge].Attrs().Index })
+	})
+	return err
+}
+
+func processRecord(pid int, key string) string {
+	return fmt.Sprintf("%d %x\n", pid, sha256.Sum256([]byte(key)))
+}
+
+// adoptable returns the dnsmasq of an earlier daemon if it runs with that configuration; otherwise 0. A process whose
+// program has been upgraded is not adopted.
+func (m *Manager) adoptable(n Network, key string) int {
+	record, _ := os.ReadFile(filepath.Join(m.dir(n), processFile))
+	pids, _ := m.orphansOf(n) // stopOrphan reports the error
+	here, _ := os.Readlink("/proc/self/ns/net")
+	for _, pid := range pids {
+		program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
+		where, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/net", pid))
+		if string(record) == processRecord(pid, key) && !strings.HasSuffix(program, " (deleted)") && (err != nil || where == here) {
+			return pid
+		}
+	}
+	return 0
+}
+
+// watchAdopted is runOnce for a process that is not a child of this one.
+func (s *server) watchAdopted(pid int, ready func()) (served bool, err error) {
+	handle, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return false, err
+	}
+	defer unix.Close(handle)
+	process, _ := os.FindProcess(pid) // never fails on Unix
+	s.setProcess(process)
+	defer s.setProcess(nil)
+	ready()
+	ticker := time.NewTicker(adoptedInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-s.stopped:
+			if s.detached {
+				return true, nil
+			}
+			return true, stopHandle(handle)
+		case <-ticker.C:
+			if exited, _ := unix.Poll([]unix.PollFd{{Fd: int32(handle), Events: unix.POLLIN}}, 0); exited > 0 {
+				return true, errors.New("dnsmasq exited unexpectedly")
+			}
+		}
+	}
+}
