@@ -128,6 +128,7 @@ func (s Spec) config(dir string, h hierarchies, mounts []stagedMount) (string, e
 	}
 	if len(s.NICs) == 0 {
 		c.set("net.0.type", "empty")
+		c.set("net.0.flags", "up") // the loopback interface
 	}
 	limits, err := h.limits(s.Limits)
 	if err != nil {
