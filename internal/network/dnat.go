@@ -36,7 +36,7 @@ func (m *Manager) SetDNAT(ctx context.Context, owner, link string, rules []DNAT)
 		if len(rules) == 0 {
 			return nil
 		}
-		return api.Errorf(api.DriverUnavailable, "NAT requires nft, which is not installed").WithHint("install the nftables package")
+		return errNoNFT()
 	}
 	before, changed, err := m.firewall.replaceDNAT(ctx, owner, dnatChains(owner, link, rules), rules)
 	if err != nil || !changed {
@@ -46,6 +46,10 @@ func (m *Manager) SetDNAT(ctx context.Context, owner, link string, rules []DNAT)
 		m.cfg.Log.Warn("cannot delete conntrack entries; existing flows keep their destination", "owner", owner, "err", err)
 	}
 	return nil
+}
+
+func errNoNFT() error {
+	return api.Errorf(api.DriverUnavailable, "NAT requires nft, which is not installed").WithHint("install the nftables package")
 }
 
 // replaceDNAT applies the chains of an owner in one transaction, and returns its previous rules.
