@@ -90,5 +90,6 @@ var extensions = [][]string{
 		"numa_cpu_placement", "numa_cpu_balanced", "disk_volume_subpath", "disk_initial_volume_configuration",
 		"instance_nic_network", "container_nic_routes", "container_nic_ipfilter", "instance_nic_bridged_port_isolation", "instance_nic_macvlan_mode",
 		"instances_nic_host_name",
+		"proxy", "proxy_unix", "proxy_udp", "proxy_tcp_udp_multi_port_handling", "proxy_unix_dac_properties", "proxy_haproxy_protocol", "proxy_nat",
 	},
 }

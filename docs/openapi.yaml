@@ -2429,7 +2429,7 @@ paths:
     delete:
       operationId: instances_name_logs_file_delete
       tags: [instances]
-      summary: Delete a log file
+      summary: Delete or empty the log of a proxy device
       description: 'Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
@@ -2445,12 +2445,17 @@ paths:
           description: Project name. The default is `default`.
           schema: {type: string}
       responses:
-        "400":
-          description: The only log file, `lxc.log`, cannot be deleted.
+        "200":
+          description: Success.
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/ErrorResponse'
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
         default:
           $ref: '#/components/responses/Error'
     get:

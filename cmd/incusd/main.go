@@ -9,11 +9,15 @@ import (
 	"os"
 
 	"incusd/internal/images"
+	"incusd/internal/proxy/relay"
 )
 
 func main() {
 	if len(os.Args) == 2 && os.Args[1] == images.RenderFlag {
 		os.Exit(images.RenderMain())
+	}
+	if len(os.Args) == 3 && os.Args[1] == relay.Command {
+		os.Exit(relay.Main())
 	}
 	if err := rootCommand().Execute(); err != nil {
 		fmt.Fprintf(os.Stderr, "Error: %v\n", err)

@@ -13,12 +13,13 @@ import (
 
 	"incusd/api"
 	"incusd/internal/operations"
+	"incusd/internal/proxy"
 	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
 	"incusd/internal/state"
 )
 
-// lxcLog is the only log that containers have. The protocol's other logs are for migrations and saved states.
+// lxcLog is the log that all containers have. Each relay of a proxy device has another.
 const lxcLog = "lxc.log"
 
 // textAttachment sends a text as an attachment with that file name, and closes it.
@@ -49,13 +50,18 @@ func subresourceURL(i *state.Instance, parts ...string) string {
 
 // logsGet lists the logs of an instance: GET /1.0/instances/NAME/logs.
 func (s *Server) logsGet(_ *call, view *raftstore.View, i *state.Instance) (reply, error) {
-	return ok(view, []string{subresourceURL(i, "logs", lxcLog)}), nil
+	names, err := s.cfg.Instances.Logs.ProxyLogs(i)
+	urls := []string{subresourceURL(i, "logs", lxcLog)}
+	for _, name := range names {
+		urls = append(urls, subresourceURL(i, "logs", name))
+	}
+	return ok(view, urls), err
 }
 
 // checkLog rejects invalid log names, and logs that containers do not have.
 func checkLog(name string) error {
 	switch {
-	case name == lxcLog:
+	case name == lxcLog, proxy.IsLog(name):
 		return nil
 	case strings.HasPrefix(name, "migration_"), strings.HasPrefix(name, "snapshot_"):
 		return api.Errorf(api.NotFound, "Log file %q not found", name)
@@ -65,23 +71,38 @@ func checkLog(name string) error {
 
 // logGet returns a log of an instance: GET /1.0/instances/NAME/logs/FILE.
 func (s *Server) logGet(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
-	if err := checkLog(c.name("file")); err != nil {
+	name := c.name("file")
+	if err := checkLog(name); err != nil {
 		return reply{}, err
 	}
-	text, err := s.cfg.Instances.Logs.Log(i)
+	var text []byte
+	var err error
+	if name == lxcLog {
+		text, err = s.cfg.Instances.Logs.Log(i)
+	} else {
+		text, err = s.cfg.Instances.Logs.ProxyLog(i, name)
+	}
 	if err != nil {
 		return reply{}, err
 	}
-	s.tellOf(c, i, subresourceURL(i, "logs", lxcLog), "log-retrieved", nil)
-	return s.textAttachment(c, lxcLog, inMemory(text)), nil
+	s.tellOf(c, i, subresourceURL(i, "logs", name), "log-retrieved", nil)
+	return s.textAttachment(c, name, inMemory(text)), nil
 }
 
-// logDelete rejects the request, since no log may be deleted: DELETE /1.0/instances/NAME/logs/FILE.
-func (s *Server) logDelete(c *call, _ *raftstore.View, _ *state.Instance) (reply, error) {
-	if err := checkLog(c.name("file")); err != nil {
+// logDelete deletes the log of a proxy device: DELETE /1.0/instances/NAME/logs/FILE.
+func (s *Server) logDelete(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
+	name := c.name("file")
+	if err := checkLog(name); err != nil {
 		return reply{}, err
 	}
-	return reply{}, api.Errorf(api.BadRequest, "Only log files excluding qemu.log and lxc.log may be deleted")
+	if name == lxcLog {
+		return reply{}, api.Errorf(api.BadRequest, "Only log files excluding qemu.log and lxc.log may be deleted")
+	}
+	if err := s.cfg.Instances.Logs.DeleteProxyLog(i, name); err != nil {
+		return reply{}, err
+	}
+	s.tellOf(c, i, subresourceURL(i, "logs", name), "log-deleted", nil)
+	return empty, nil
 }
 
 // outputsGet lists the recorded output of commands: GET /1.0/instances/NAME/logs/exec-output.

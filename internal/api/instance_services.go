@@ -82,6 +82,9 @@ type InstanceFiles interface {
 
 // InstanceLogs has logs and recorded command output; see instances.Logs.
 type InstanceLogs interface {
+	ProxyLogs(i *state.Instance) ([]string, error)
+	ProxyLog(i *state.Instance, name string) ([]byte, error)
+	DeleteProxyLog(i *state.Instance, name string) error
 	Log(i *state.Instance) ([]byte, error)
 	ConsoleLog(i *state.Instance) ([]byte, error)
 	ClearConsoleLog(i *state.Instance) error

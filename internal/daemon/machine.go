@@ -55,6 +55,7 @@ func (d *Daemon) openMachine() {
 		defer d.wg.Go(func() { manager.WatchFirewall(d.ctx) }) // once the applier exists
 		d.cfg.Network, d.cfg.NICs = manager, manager
 	}
+	proxies := d.openProxies()
 	// Supported calls other programs. It is started here, so that the first request need not wait for them.
 	d.wg.Go(func() { d.cfg.Storage.Supported() })
 	locks := new(volumelock.Table)
@@ -80,7 +81,7 @@ func (d *Daemon) openMachine() {
 	d.instances = instances.NewService(instances.Config{
 		Store: d.current, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
 		Pool: pool, Snapshots: d.snapshots, VolumeLocks: locks, AttachAudit: d.audit.Attach, Records: d.local,
-		GuestDir: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+		Proxies: proxies, GuestDir: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 	d.volumes = volumes.New(volumes.Config{
 		Store: d.current, Storage: d.cfg.Volumes, Locks: locks, Entities: d.entities, Snapshots: d.snapshots, Instances: d.instances,

@@ -42,6 +42,7 @@ func (p Paths) images() string     { return filepath.Join(p.Dir, "images") }
 func (p Paths) backups() string    { return filepath.Join(p.Dir, "backups") }
 func (p Paths) reserve() string    { return filepath.Join(p.Dir, "reserve") }
 func (p Paths) guest() string      { return filepath.Join(p.Dir, "guest") }
+func (p Paths) proxies() string    { return filepath.Join(p.Dir, "proxies") }
 func (p Paths) containers() string { return filepath.Join(p.Dir, "containers") }
 
 // Offline returns the locations of a server's stores, for work on them while its daemon is stopped.

@@ -11,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/internal/images"
 	"incusd/internal/network"
+	"incusd/internal/proxy"
 	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
 	"incusd/internal/snapshots"
@@ -103,7 +104,7 @@ type NICs interface {
 	ReleaseLeases(r network.Retained) error
 }
 
-// Config has the dependencies of a Service. All but VolumeLocks, AttachAudit, GuestDir and Failpoint are required.
+// Config has the dependencies of a Service. All but Proxies, VolumeLocks, AttachAudit, GuestDir and Failpoint are required.
 type Config struct {
 	Store     Store
 	Runtime   Runtime
@@ -112,6 +113,8 @@ type Config struct {
 	Records   Records
 	Images    Images
 	NICs      NICs
+	// Proxies runs the proxy devices. It is nil with a Runtime whose containers have no processes.
+	Proxies *proxy.Manager
 	// VolumeLocks coordinates the users of custom volumes.
 	VolumeLocks *volumelock.Table
 	// Peer returns the transport to another member.

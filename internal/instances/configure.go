@@ -155,6 +155,9 @@ func (r *runner) change(ctx context.Context, view *state.View, i *state.Instance
 	if container.NICs, err = spec.RuntimeNICs(view, i, reject); err != nil {
 		return err
 	}
+	if err := r.checkProxies(view, i, required); err != nil {
+		return err
+	}
 	if err := r.cfg.Runtime.Change(ctx, container, required, missing, hotplug{nics: r.cfg.NICs, volatile: volatile}); err != nil {
 		if now, stateErr := r.cfg.Runtime.State(r.id); stateErr == nil && now.PID == 0 {
 			return nil // it has exited meanwhile, and gets everything at its next start
@@ -163,7 +166,7 @@ func (r *runner) change(ctx context.Context, view *state.View, i *state.Instance
 	}
 	applied = true
 	r.refreshCarriers(i, volatile)
-	return nil
+	return r.changeProxies(ctx, view, i, required, missing)
 }
 
 // recordVolatile stores the volatile keys that have changed with a container.

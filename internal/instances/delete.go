@@ -153,7 +153,7 @@ func (r *runner) removeContainer(ctx context.Context) error {
 	if err := r.kill(ctx, r.id); err != nil {
 		return err
 	}
-	if err := errors.Join(r.cfg.NICs.Unplug(ctx, r.id, ""), r.cfg.Runtime.Remove(ctx, r.id)); err != nil {
+	if err := errors.Join(r.removeDevices(ctx), r.cfg.Runtime.Remove(ctx, r.id)); err != nil {
 		return err
 	}
 	r.releaseLeases(ctx, r.id)

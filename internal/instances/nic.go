@@ -58,7 +58,7 @@ func (r *runner) unplug(ctx context.Context) {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	r.mounted.set(r.id, nil)
-	err := r.cfg.NICs.Unplug(ctx, r.id, "")
+	err := r.removeDevices(ctx)
 	if r.cleanup.unplugged = err == nil; err != nil {
 		r.cfg.Log.Warn("cannot remove the NICs of a stopped container; retrying", "id", r.id, "err", err)
 		r.cleanup.unplugRetry = time.Now().Add(configRetryInterval)

@@ -176,6 +176,9 @@ func (r *runner) launch(ctx context.Context, view *state.View, i *state.Instance
 	if err != nil {
 		return nil, err
 	}
+	if err := r.checkProxies(view, i, allDevices); err != nil {
+		return nil, err
+	}
 	if err := applyTemplates(ctx, view, i, rootDir); err != nil {
 		return nil, err
 	}
@@ -183,6 +186,8 @@ func (r *runner) launch(ctx context.Context, view *state.View, i *state.Instance
 	if container.NICs, hostNames, err = r.plugNICs(ctx, view, i); err == nil {
 		if err = r.cfg.Runtime.Start(ctx, container); err != nil {
 			err = fmt.Errorf("start instance %q: %w", i.Name, err)
+		} else {
+			err = r.startProxies(ctx, view, i)
 		}
 	}
 	if err != nil {

@@ -73,6 +73,7 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 	}
 	volatile := map[string]string{}
 	if err := r.change(ctx, view, next, spec.Changed(view, i, next), runtime.Missing{}, volatile); err != nil {
+		r.undoPartialChange(ctx, err)
 		return errors.Join(err, undoResize())
 	}
 	setConfig(next, volatile)

@@ -15,7 +15,7 @@ import (
 var combined = map[string]func(device map[string]string) error{
 	"nic":          checkNIC,
 	"disk":         checkDisk,
-	"proxy":        checkProxy,
+	"proxy":        CheckProxy,
 	"unix-char":    checkUnix,
 	"unix-block":   checkUnix,
 	"unix-hotplug": needsOne("A unix-hotplug device", "vendorid", "productid", "pci"),
@@ -102,30 +102,6 @@ func checkUnix(device map[string]string) error {
 	}
 	if (device["major"] == "") != (device["minor"] == "") {
 		return errors.New("Both major and minor must be supplied for a Unix device")
-	}
-	return nil
-}
-
-func checkProxy(device map[string]string) error {
-	listen, connect := device["listen"], device["connect"]
-	from, _, _ := strings.Cut(listen, ":")
-	to, _, _ := strings.Cut(connect, ":")
-	isFile := from == "unix" && !strings.HasPrefix(listen, "unix:@")
-	switch {
-	case listen == "" || connect == "":
-		return fmt.Errorf("A proxy requires %q and %q", "listen", "connect")
-	case portCount(connect) > max(portCount(listen), 1):
-		return errors.New("Mismatch between listen port(s) and connect port(s) count")
-	case isOn(device["proxy_protocol"]) && (to != "tcp" || isOn(device["nat"])):
-		return errors.New("The PROXY header can only be sent to tcp servers in non-nat mode")
-	case !isFile && device["uid"]+device["gid"]+device["mode"] != "":
-		return errors.New("Only proxy devices for non-abstract unix sockets can carry uid, gid, or mode properties")
-	case !isOn(device["nat"]):
-		return nil
-	case device["bind"] != "" && device["bind"] != "host":
-		return errors.New("Only host-bound proxies can use NAT")
-	case from == "unix" || from != to:
-		return fmt.Errorf("Proxying %s <-> %s is not supported when using NAT", from, to)
 	}
 	return nil
 }

@@ -134,8 +134,8 @@ var deviceTypes = map[string]options{
 		"mig.uuid": anything, "nvidia.clique": between(0, 15), "pci": anything,
 	})),
 	"infiniband": with(missingType, working(rules{"hwaddr": anything, "mtu": count, "name": interfaceName, "nictype": oneOf("physical", "sriov"), "node_guid": anything, "parent": interfaceName, "port_guid": anything})),
-	"proxy": with(missingType, owner, working(rules{
-		"bind": oneOf("host", "instance", "guest", "container"), "connect": proxied, "listen": proxied, "nat": boolean, "proxy_protocol": boolean,
+	"proxy": with(attachable, owner, working(rules{
+		"bind": bindingSide, "connect": proxyAddress, "listen": proxyAddress, "nat": boolean, "proxy_protocol": boolean,
 		"security.gid": count, "security.uid": count,
 	})),
 	"tpm": with(missingType, working(rules{"path": absolutePath, "pathrm": absolutePath})),

@@ -4,7 +4,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"path"
 	"regexp"
@@ -133,59 +132,6 @@ func absolutePath(value string) error {
 		return fmt.Errorf("Invalid value %q: expected an absolute path", value)
 	}
 	return nil
-}
-
-// proxied accepts what a proxy listens on or connects to, such as tcp:10.0.0.1:80,90-99 or unix:/run/x.
-func proxied(value string) error {
-	kind, address, _ := strings.Cut(value, ":")
-	switch {
-	case !slices.Contains([]string{"tcp", "udp", "unix"}, kind):
-		return fmt.Errorf("Unknown connection type %q", kind)
-	case address == "":
-		return errors.New("Missing address")
-	case kind == "unix":
-		return nil
-	}
-	host, ports, err := net.SplitHostPort(address)
-	if err != nil {
-		return fmt.Errorf("Invalid value %q: expected %s:ADDRESS:PORT", value, kind)
-	}
-	if _, err := netip.ParseAddr(host); host != "" && err != nil {
-		return fmt.Errorf("Not an IP address %q", host)
-	}
-	return listOf(portRange)(ports)
-}
-
-func portRange(value string) error {
-	low, high, isRange := strings.Cut(value, "-")
-	if !isRange {
-		high = low
-	}
-	first, err := strconv.ParseUint(low, 10, 16)
-	last, err2 := strconv.ParseUint(high, 10, 16)
-	if err != nil || err2 != nil || first > last {
-		return fmt.Errorf("Invalid port number %q", value)
-	}
-	return nil
-}
-
-// portCount returns how many ports the address of a proxy has: 0 for a unix socket, and for an address that proxied
-// refuses.
-func portCount(address string) int {
-	if proxied(address) != nil || strings.HasPrefix(address, "unix:") {
-		return 0
-	}
-	count := 0
-	for part := range strings.SplitSeq(address[strings.LastIndex(address, ":")+1:], ",") {
-		low, high, isRange := strings.Cut(strings.TrimSpace(part), "-")
-		if !isRange {
-			high = low
-		}
-		first, _ := strconv.Atoi(low)
-		last, _ := strconv.Atoi(high)
-		count += last - first + 1
-	}
-	return count
 }
 
 // idRange accepts one ID or several, such as 1000-1999.

@@ -57,7 +57,7 @@ var projectKeys = []keyDoc{
 	{"restricted.devices.infiniband", allowOrBlock, block, "Use of ´infiniband´ devices"},
 	{"restricted.devices.nic", "´allow´, ´block´, ´managed´", "´managed´", "Use of NICs; ´managed´ permits only managed networks, without ´ipv4.routes´ and ´ipv6.routes´"},
 	{"restricted.devices.pci", allowOrBlock, block, "Use of ´pci´ devices"},
-	{"restricted.devices.proxy", allowOrBlock, block, "Use of ´proxy´ devices"},
+	{"restricted.devices.proxy", allowOrBlock, block, "Use of ´proxy´ devices; ´allow´ exposes every socket of the host"},
 	{"restricted.devices.unix-block", allowOrBlock, block, "Use of ´unix-block´ devices; ´allow´ exposes every block device of the host"},
 	{"restricted.devices.unix-char", allowOrBlock, block, "Use of ´unix-char´ devices; ´allow´ exposes every character device of the host"},
 	{"restricted.devices.unix-hotplug", allowOrBlock, block, "Use of ´unix-hotplug´ devices"},
@@ -190,6 +190,19 @@ var unixKeys = []keyDoc{
 	{"required", boolean, on, "With ´false´, the container starts without the device, which is hot-plugged when the source appears"},
 	{"source", "absolute path", "the path", "Device node on the host"},
 	{"uid", count, "´0´", "Owner of the device node in the container"},
+}
+
+var proxyKeys = []keyDoc{
+	{"bind", "´host´, ´instance´", "´host´", "Side that listens; the other side connects"},
+	{"connect", "address", "", "Target, with one port or as many as ´listen´"},
+	{"gid", count, "´0´", "Group of the listening socket file"},
+	{"listen", "address", "", "´tcp:IP:PORTS´, ´udp:IP:PORTS´, ´unix:PATH´ or ´unix:@NAME´"},
+	{"mode", fileMode, "´0644´", "Mode of the listening socket file"},
+	{"nat", boolean, off, "Use DNAT rules instead of a relay, so that the container sees the client's address"},
+	{"proxy_protocol", boolean, off, "Send a PROXY protocol header to a TCP target"},
+	{"security.gid", count, "´0´", "Group of the relay, as the target sees it"},
+	{"security.uid", count, "´0´", "User of the relay, as the target sees it"},
+	{"uid", count, "´0´", "Owner of the listening socket file"},
 }
 
 var poolKeys = []keyDoc{

@@ -59,6 +59,14 @@ func keySections() []section {
 			column:  "Types", variants: []variant{unixVariant("unix-block", gaps), unixVariant("unix-char", gaps)}, keys: unixKeys,
 		},
 		{
+			heading: "### Proxy",
+			intro:   "A device needs ´listen´ and ´connect´; see [Publish ports](ports.md).",
+			variants: []variant{deviceVariant("proxy", gaps["device proxy"],
+				api.ConfigMap{"type": "proxy", "listen": "unix:/run/x", "connect": "tcp:127.0.0.1:80"},
+				api.ConfigMap{"type": "proxy", "listen": "tcp:0.0.0.0:80", "connect": "tcp:0.0.0.0:80"})},
+			keys: proxyKeys,
+		},
+		{
 			heading: "## Storage pool",
 			intro: "Set with ´incus storage set POOL KEY=VALUE´, and member-specific keys with ´--target MEMBER´. ´volume.KEY´ is the default\n" +
 				"of [´KEY´](#storage-volume) for new volumes. ´user.*´ is free-form.",

@@ -42,9 +42,9 @@ func withClient(names ...string) []string { return append(inCLI(names...), "clie
 // aside. It is read from the top: everything points downwards.
 var allowed = map[string][]string{
 	// The daemon's side.
-	"cmd/incusd": {"internal/images" /* the process that renders templates */, "internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
+	"cmd/incusd": {"internal/proxy/relay", "internal/images" /* the process that renders templates */, "internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
-		"internal/backups",
+		"internal/proxy", "internal/backups",
 		"internal/volumes", "internal/volumelock",
 		"internal/durable",
 		"internal/metrics", "internal/audit", "internal/api", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events",
@@ -66,7 +66,7 @@ var allowed = map[string][]string{
 	},
 	"internal/backups/format": {"internal/archive", "internal/compression", "api"},
 	"internal/api": {
-		"internal/backups", "internal/instances/adapt",
+		"internal/proxy", "internal/backups", "internal/instances/adapt",
 		"internal/volumes", "internal/snapshots",
 		"internal/support", "internal/schema", "internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
 		"internal/config", "internal/trust", "internal/raftstore", "internal/state", "api",
@@ -86,7 +86,7 @@ var allowed = map[string][]string{
 	"internal/peer":       {"internal/trust", "internal/state", "api"},
 	"internal/entities":   {"internal/volumelock", "internal/support", "internal/schema", "internal/storage", "internal/network", "internal/keyedmutex", "internal/localstore", "internal/raftstore", "internal/state", "api"},
 	"internal/images":     {"internal/compression", "internal/durable", "internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
-	"internal/instances":  {"internal/instances/adapt", "internal/volumelock", "internal/snapshots", "internal/instances/spec", "internal/instances/idmap", "internal/instances/validate", "internal/images", "internal/migration", "internal/network", "internal/runtime", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
+	"internal/instances":  {"internal/proxy", "internal/instances/adapt", "internal/volumelock", "internal/snapshots", "internal/instances/spec", "internal/instances/idmap", "internal/instances/validate", "internal/images", "internal/migration", "internal/network", "internal/runtime", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
 	"internal/volumes":    {"internal/entities", "internal/snapshots", "internal/migration", "internal/runtime", "internal/storage", "internal/volumelock", "internal/raftstore", "internal/state", "api"},
 	"internal/migration":  {"internal/archive", "internal/peer", "internal/state", "api"},
 	"internal/catalog":    {"internal/keyedmutex", "internal/storage", "internal/raftstore", "internal/state", "api"},
@@ -96,15 +96,18 @@ var allowed = map[string][]string{
 	"internal/tokens":     {"internal/config", "internal/trust", "internal/raftstore", "internal/state", "api"},
 	"internal/raftstore":  {"internal/durable", "buildinfo", "internal/state", "endorsement", "api"},
 	"internal/state":      {"api"},
-	"internal/schema":     {"internal/snapshots/policy", "internal/support", "internal/config", "api"},
+	"internal/schema":     {"internal/proxy/relay", "internal/snapshots/policy", "internal/support", "internal/config", "api"},
 
 	"internal/snapshots":        {"internal/snapshots/policy", "internal/storage", "internal/raftstore", "internal/state", "api"},
 	"internal/snapshots/policy": {"api"},
 
+	"internal/proxy":       {"internal/proxy/relay", "internal/network", "internal/keyedmutex", "api"},
+	"internal/proxy/relay": {"api"},
+
 	// The decisions about instances that need nothing but the state.
 	"internal/instances/adapt":    {"internal/instances/spec", "internal/instances/validate", "internal/state", "api"},
 	"internal/instances/validate": {"internal/instances/spec", "internal/instances/idmap", "internal/network", "internal/schema", "internal/state", "api"},
-	"internal/instances/spec":     {"internal/instances/idmap", "internal/network", "internal/runtime", "internal/schema", "internal/state", "api"},
+	"internal/instances/spec":     {"internal/proxy", "internal/instances/idmap", "internal/network", "internal/runtime", "internal/schema", "internal/state", "api"},
 	"internal/instances/idmap":    {"internal/runtime", "internal/state", "api"},
 	"internal/placement":          {"internal/peer", "internal/raftstore", "internal/state", "api"},
 
@@ -248,7 +251,7 @@ var libraries = map[string][]string{
 	"github.com/moby/sys/mountinfo":       {"internal/runtime", "internal/storage"},
 	"github.com/netresearch/go-cron":      {"internal/snapshots/policy"},
 	"pgregory.net/rapid":                  {"test/property"},
-	"github.com/pires/go-proxyproto":      {"internal/listen"},
+	"github.com/pires/go-proxyproto":      {"internal/proxy/relay", "internal/listen"},
 	"github.com/pkg/sftp":                 {"client/clienttest", cli + "cmd/file", "internal/api", "internal/instances/instancestest", "internal/runtime"},
 	"github.com/prometheus/client_golang": {"internal/metrics"},
 	"github.com/prometheus/common":        {"internal/metrics"},
@@ -265,9 +268,9 @@ var libraries = map[string][]string{
 	"go.yaml.in/yaml/v3":             {"api", "internal/backups/format", cli + "cmd/image", cli + "conf", cli + "document", cli + "table", "cmd/incusd", "internal/images", "internal/schema", "internal/storage", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust", cli + "cmd/file"},
 	"golang.org/x/sync":              {"internal/api", "internal/catalog", "internal/instances"},
-	"golang.org/x/sys":               {"internal/firewall", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "internal/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
+	"golang.org/x/sys":               {"internal/proxy", "internal/proxy/relay", "internal/firewall", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "internal/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
-	"golang.org/x/time":              {cli + "session", "internal/api"},
+	"golang.org/x/time":              {"internal/proxy/relay", cli + "session", "internal/api"},
 }
 
 // programs are what is installed.

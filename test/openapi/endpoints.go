@@ -357,7 +357,7 @@ func instanceEndpoints() map[string]endpoint {
 
 		"GET " + one + "/logs":                       describe("List an instance's log files", project, urls),
 		"GET " + one + "/logs/{file}":                describe("Get a log file", project, download),
-		"DELETE " + one + "/logs/{file}":             describe("Delete a log file", project, response{status: http.StatusBadRequest, description: "The only log file, `lxc.log`, cannot be deleted.", envelope: errorEnvelope}),
+		"DELETE " + one + "/logs/{file}":             describe("Delete or empty the log of a proxy device", project, done),
 		"GET " + one + "/logs/exec-output":           describe("List the recorded output of commands", project, urls),
 		"GET " + one + "/logs/exec-output/{file}":    describe("Get the recorded output of a command", project, download),
 		"DELETE " + one + "/logs/exec-output/{file}": describe("Delete the recorded output of a command", project, done),

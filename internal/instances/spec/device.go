@@ -29,6 +29,10 @@ func addDevice(view *state.View, spec *runtime.Spec, i *state.Instance, name str
 	if isUnixDevice(device) {
 		return addUnixDevice(spec, name, device)
 	}
+	if device["type"] == "proxy" { // started separately
+		_, err := Proxy(view, i, device)
+		return err
+	}
 	if device["type"] == "disk" {
 		if device["path"] == "/" || state.IsVolumeDevice(device) {
 			return nil

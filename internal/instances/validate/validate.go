@@ -32,7 +32,7 @@ func Config(view *state.View, before, after *state.Instance) error {
 	if err != nil {
 		return fmt.Errorf("Invalid devices: %w", err) //nolint // text of the protocol
 	}
-	if err := checkDisks(view, before, after); err != nil {
+	if err := cmp.Or(checkDisks(view, before, after), checkProxies(view, before, after)); err != nil {
 		return err
 	}
 	return checkNICs(view, before, after)
