@@ -135,7 +135,7 @@ var reasons = map[Reason]reasonInfo{
 	CertInvalid:       {http.StatusBadRequest, "Invalid certificate", "send a currently valid certificate as PEM or base64 DER"},
 	CertTaken:         {http.StatusConflict, "Certificate already in trust store", "nothing to do, or remove the certificate first"},
 	ClockSkew:         {http.StatusBadRequest, "The clocks of the two servers differ too much", "synchronize the clocks, for example with NTP"},
-	UpgradeUnfinished: {http.StatusServiceUnavailable, "The cluster is being upgraded", "upgrade incusd on the members that the message names, then try again"},
+	UpgradeUnfinished: {http.StatusServiceUnavailable, "The cluster is being upgraded", "upgrade incusd on all members, then try again; incus cluster doctor names those with an older version"},
 	VersionTooOld:     {http.StatusBadRequest, "The joining server is older than the cluster", "install the version that the message names"},
 	JoinRunning:       {http.StatusConflict, "Another bootstrap or join is running on this server", "wait for it to finish: incus operation list"},
 	JoinRefused:       {http.StatusBadRequest, "The cluster refused this server", "fix all listed problems, then try again with the same token"},

@@ -81,7 +81,7 @@ func Check(c *Command, view *View) error {
 		return err
 	}
 	if old := olderThan(view.txn, st.requiredVersion); len(old) > 0 {
-		return api.Errorf(api.UpgradeUnfinished, "These members run an older incusd, which does not support this change: %s", strings.Join(old, ", "))
+		return api.Errorf(api.UpgradeUnfinished, "An older incusd does not support this change, and the upgrade of these members is not complete: %s", strings.Join(old, ", "))
 	}
 	return nil
 }
