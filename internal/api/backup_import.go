@@ -11,6 +11,7 @@ import (
 	"incusd/internal/entities"
 	"incusd/internal/instances/adapt"
 	"incusd/internal/operations"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
@@ -41,8 +42,10 @@ func (s *Server) instanceImport(c *call) (reply, error) {
 	m, err := s.place(c, view, func(target string) (*state.Member, error) {
 		return s.cfg.Placement.ForImport(c.Context(), view, project, target)
 	})
-	if err != nil || m != nil {
-		return s.forwardLongRunning(c, m), err
+	if err != nil {
+		return reply{}, err
+	} else if m != nil {
+		return s.forwardImport(c, view, m)
 	}
 	return s.runImport(c, project, "Restoring backup", "instances/", func(im *backups.Import, name string) (map[string][]string, backups.Task, error) {
 		view, _, err := s.changing(c) // the index may have taken long to arrive
@@ -52,6 +55,14 @@ func (s *Server) instanceImport(c *call) (reply, error) {
 		task, err := im.PrepareInstance(c.Context(), view, project, name, overrides, c.caller.requestor())
 		return map[string][]string{"instances": {(&state.Instance{Project: project, Name: name}).URL()}}, task, err
 	})
+}
+
+// forwardImport streams an archive to another member. During an upgrade that may be an older one, which would parse it as JSON.
+func (s *Server) forwardImport(c *call, view *raftstore.View, m *state.Member) (reply, error) {
+	if view.CommandVersion() < 3 {
+		return reply{}, api.Errorf(api.UpgradeUnfinished, "An archive can be forwarded to the member %q only when all members are upgraded", m.Name)
+	}
+	return s.forwardLongRunning(c, m), nil
 }
 
 // importOverrides reads the headers of an import. Their items are separated by spaces.
@@ -90,8 +101,10 @@ func (s *Server) volumeImport(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	if m, err := s.target(c); err != nil || m != nil {
-		return s.forwardLongRunning(c, m), err
+	if m, err := s.target(c); err != nil {
+		return reply{}, err
+	} else if m != nil {
+		return s.forwardImport(c, view, m)
 	}
 	at := entities.VolumeAt{Pool: c.name("name"), Project: project}
 	if _, err := entities.Pool(view, at.Pool, ""); err != nil {

@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -78,6 +79,24 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 	}
 	members[1].Incus("delete", "-f", "to-new")
 	incus("delete -f to-old")
+
+	// An upgraded member exports, serves a volume's files, and imports an instance. Whatever needs a new row is refused.
+	archive, volumeArchive := filepath.Join(t.TempDir(), "instance.tar.gz"), filepath.Join(t.TempDir(), "volume.tar.gz")
+	incus("create tiny exported --no-profiles -s local --target m1")
+	incus("export exported " + archive)
+	incus("storage volume export local v " + volumeArchive)
+	incus("import " + archive + " imported")
+	if got := members[1].Incus("list", "-c", "nL", "-f", "csv", "imported") + incus("storage volume file pull local v/f -"); got != "imported,m1kept" {
+		t.Errorf("imported instance and volume file: %q", got)
+	}
+	for _, line := range []string{
+		"snapshot create imported", "storage volume snapshot create local v", "storage volume copy local/v local/copy",
+		"storage volume import local " + volumeArchive + " copy", "storage volume import local " + volumeArchive + " --target m2",
+		"import " + archive + " elsewhere --target m2", "query -X POST -d {} /1.0/instances/imported/backups",
+	} {
+		refused(line+" --verbose", "upgrade_unfinished")
+	}
+	members[1].Incus("delete", "exported", "imported")
 
 	for _, s := range members[1:] {
 		s.Restart(binaries.Dir)
