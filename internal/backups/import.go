@@ -3,6 +3,7 @@ package backups
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -93,6 +94,9 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 	}
 	post.Description, post.Config = from.Description, portable(from.Config)
 	run, err := cfg.Entities.PrepareFill(ctx, view, at, post, from.CreatedAt, by)
+	if errors.Is(err, api.ProjectLimit) && post.Config["size"] == "" {
+		return nil, api.AsError(err).WithHint("the archive has no size; set it on the volume before the export, or ask an administrator to set the pool's volume.size")
+	}
 	if err != nil {
 		return nil, err
 	}

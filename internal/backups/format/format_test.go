@@ -206,7 +206,7 @@ func TestEveryTruncationAndAWrongChecksumAreNoticed(t *testing.T) {
 	packed := gzipped(plain)
 	damaged := [][]byte{append(bytes.Clone(packed[:len(packed)-8]), 0, 0, 0, 0, 0, 0, 0, 0)}
 	for n := 0; n < len(plain); n += 256 {
-		damaged = append(damaged, plain[:n], gzipped(plain[:n]))
+		damaged = append(damaged, plain[:max(n, 1)], gzipped(plain[:n]))
 	}
 	for n := len(packed) - 1; n > 0; n -= 7 {
 		damaged = append(damaged, packed[:n])
@@ -218,6 +218,12 @@ func TestEveryTruncationAndAWrongChecksumAreNoticed(t *testing.T) {
 		}
 	}
 	must(t, unpackAll(t.Context(), packed, t.TempDir(), 0))
+}
+
+func TestAnEmptyArchiveIsReportedAsSuch(t *testing.T) {
+	if _, err := Open(t.Context(), strings.NewReader(""), nil); !errors.Is(err, api.BadRequest) || !strings.Contains(err.Error(), "is empty") {
+		t.Errorf("got %v", err)
+	}
 }
 
 func TestInvalidArchivesAreRefused(t *testing.T) {

@@ -49,6 +49,8 @@ func Open(ctx context.Context, from io.Reader, check func(n int) error) (*Reader
 	}
 	f, ok := compression.Detect(head)
 	switch unsupported := api.Errorf(api.BadRequest, "Unsupported compression"); {
+	case len(head) == 0:
+		return nil, api.Errorf(api.BadRequest, "The backup archive is empty").WithHint("its export or transfer has failed; repeat that")
 	case compression.IsSquashfs(head):
 		return nil, unsupported.WithHint("a squashfs cannot be read as a stream; export again with --compression gzip")
 	case !ok:

@@ -81,7 +81,7 @@ func writeBackups(a *cli.App, backups []api.InstanceBackup) error {
 		rows = append(rows, []string{b.Name, a.FormatTime(b.CreatedAt), a.FormatTime(b.ExpiresAt), cli.YesNo(b.InstanceOnly), cli.YesNo(b.OptimizedStorage)})
 	}
 	fmt.Fprint(a.Stdout, "\nBackups:\n")
-	header := []string{"NAME", "TAKEN AT", "EXPIRES AT", "INSTANCE ONLY", "OPTIMIZED STORAGE"}
+	header := []string{"Name", "Taken at", "Expires at", "Instance Only", "Optimized Storage"}
 	return table.Write(a.Stdout, table.Format{Kind: table.Table, Header: true, Unsorted: true}, header, rows, nil)
 }
 

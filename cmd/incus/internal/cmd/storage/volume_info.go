@@ -91,7 +91,7 @@ func printBackups(ctx context.Context, a *cli.App, c *client.Client, v api.Stora
 	}
 	format, _ := table.Parse(table.Table)
 	fmt.Fprintln(a.Stdout, "\nBackups:")
-	return table.Write(a.Stdout, format, []string{"Name", "Taken at", "Expires at", "Volume only", "Optimized storage"}, rows, nil)
+	return table.Write(a.Stdout, format, []string{"Name", "Taken at", "Expires at", "Volume Only", "Optimized Storage"}, rows, nil)
 }
 
 // volumeUsage returns the usage of a volume, or zero if unknown. Incus servers do not report the volume's pool.
