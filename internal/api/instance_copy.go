@@ -96,32 +96,33 @@ func (s *Server) copySource(c *call, view *raftstore.View, project string, post 
 	return snap.Of(from), snap, nil
 }
 
-// instanceSend streams the root volume of an instance to the member that copies it: GET /internal/instances/files/ID.
+// instanceSend is the sending end of a copy to another member: POST /internal/instances/copy/ID.
 func (s *Server) instanceSend(c *call) (reply, error) {
+	req, err := decode[migration.CopyRequest](c)
+	if err != nil {
+		return reply{}, err
+	}
+	return s.transferReply(c, func(ctx context.Context, conn io.ReadWriteCloser) error {
+		return s.cfg.Instances.Lifecycle.Serve(ctx, conn, c.name("id"), req.Snapshot, true, req.AllowInconsistent, nil)
+	}), nil
+}
+
+// instanceSendLegacy streams a root volume to a member of an earlier release: GET /internal/instances/files/ID.
+func (s *Server) instanceSendLegacy(c *call) (reply, error) {
 	inconsistent, err := boolean(c, migration.InconsistentParam)
 	if err != nil {
 		return reply{}, err
 	}
-	return s.sendVolume(c, func(ctx context.Context, to io.Writer) error {
-		if snapshot := c.param(migration.SnapshotParam); snapshot != "" {
-			return s.cfg.Instances.Snapshots.Send(ctx, c.name("id"), snapshot, to)
-		}
-		return s.cfg.Instances.Lifecycle.Send(ctx, c.name("id"), inconsistent, to)
-	}), nil
-}
-
-// sendVolume answers with the stream of a volume.
-func (s *Server) sendVolume(c *call, send migration.SendFunc) reply {
 	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
 		body := &deadlineWriter{ResponseWriter: w}
-		err := send(r.Context(), body)
+		err := s.cfg.Instances.Lifecycle.SendLegacy(r.Context(), c.name("id"), inconsistent, body)
 		switch {
 		case err != nil && !body.begun:
 			s.fail(w, r, err)
 		case err != nil: // the receiver sees the error, or a truncated stream
-			s.cfg.Log.Warn("cannot send volume", "path", r.URL.Path, "err", err)
+			s.cfg.Log.Warn("volume transfer failed", "path", r.URL.Path, "err", err)
 		}
-	})
+	}), nil
 }
 
 // deadlineWriter limits how long the receiver may take for each write, but not the time between writes.

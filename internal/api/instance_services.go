@@ -41,7 +41,8 @@ type InstanceLifecycle interface {
 	PrepareForget(i *state.Instance, by *api.EventRequestor) instances.Task
 	ApplyProfile(ctx context.Context, project, profile string) (failures map[string]string, err error)
 	Publish(ctx context.Context, id string, snap *state.Snapshot, p images.Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error)
-	Send(ctx context.Context, id string, allowInconsistent bool, to io.Writer) error
+	Serve(ctx context.Context, conn io.ReadWriteCloser, id, snapshot string, withSnapshots, allowInconsistent bool, progress func(string)) error
+	SendLegacy(ctx context.Context, id string, allowInconsistent bool, to io.Writer) error
 }
 
 // InstanceSnapshots manages the snapshots of instances; see instances.Snapshots.
@@ -52,7 +53,6 @@ type InstanceSnapshots interface {
 	Rename(ctx context.Context, snap *state.Snapshot, name string, by *api.EventRequestor) error
 	SetExpiry(ctx context.Context, snap *state.Snapshot, at time.Time, by *api.EventRequestor) error
 	Size(ctx context.Context, snap *state.Snapshot) int64
-	Send(ctx context.Context, instance, id string, to io.Writer) error
 }
 
 // InstanceStatus observes containers; see instances.Status.

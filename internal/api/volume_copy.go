@@ -90,9 +90,13 @@ func (s *Server) volumeSource(c *call, view *raftstore.View, at entities.VolumeA
 	return from, err
 }
 
-// volumeSend streams a custom volume to the member that copies it: GET /internal/volumes/content/ID.
+// volumeSend is the sending end of a copy to another member: POST /internal/volumes/copy/ID.
 func (s *Server) volumeSend(c *call) (reply, error) {
-	return s.sendVolume(c, func(ctx context.Context, to io.Writer) error {
-		return s.cfg.Volumes.Send(ctx, c.name("id"), c.param(migration.SnapshotParam), to)
+	req, err := decode[migration.CopyRequest](c)
+	if err != nil {
+		return reply{}, err
+	}
+	return s.transferReply(c, func(ctx context.Context, conn io.ReadWriteCloser) error {
+		return s.cfg.Volumes.Serve(ctx, conn, c.name("id"), req.Snapshot, true, nil)
 	}), nil
 }

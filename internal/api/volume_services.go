@@ -23,7 +23,7 @@ type Volumes interface {
 	Restore(ctx context.Context, snap *state.Snapshot) error
 	PrepareCopy(ctx context.Context, view *raftstore.View, from volumes.Source, at entities.VolumeAt, post api.StorageVolumesPost, by *api.EventRequestor) (volumes.Task, error)
 	PrepareRefresh(view *state.View, from volumes.Source, target *state.Entity, by *api.EventRequestor) (volumes.Task, error)
-	Send(ctx context.Context, id, snapshotID string, to io.Writer) error
+	Serve(ctx context.Context, conn io.ReadWriteCloser, id, snapshot string, withSnapshots bool, progress func(string)) error
 }
 
 // VolumeSnapshots changes the rows of any member's snapshots; see snapshots.Service.

@@ -79,6 +79,7 @@ type Volumes interface {
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
 	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
+	// SendVolume and ReceiveVolume are for members before command version 3.
 	SendVolume(ctx context.Context, p storage.Pool, v storage.Volume, to io.Writer, release func()) error
 	ReceiveVolume(ctx context.Context, p storage.Pool, v storage.Volume, from io.Reader) error
 	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)

@@ -3,12 +3,9 @@ package instances
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"io"
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/migration"
 	"incusd/internal/raftstore"
 	"incusd/internal/snapshots"
 	"incusd/internal/state"
@@ -30,176 +27,117 @@ func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source 
 		return "", nil, err
 	}
 	return i.Name, func(ctx context.Context, progress Progress) error {
-		if withSnapshots || snap != nil {
-			defer s.cfg.Snapshots.Pin(source.ID)()
+		snapshot := ""
+		if snap != nil {
+			snapshot = snap.ID
 		}
-		from, err := s.openSource(ctx, source.ID, post.Source.AllowInconsistent, progress)
+		from, err := s.openSource(ctx, source.ID, snapshot, post.Source.AllowInconsistent)
 		if err != nil {
 			return err
 		}
 		defer from.close()
+		var originals []*state.Snapshot
+		if withSnapshots {
+			originals = from.view.Snapshots(source.ID)
+		}
 		return s.create(ctx, i, post.Start, by, func(i *state.Instance) error {
-			if withSnapshots {
-				return from.copyWithSnapshots(ctx, i)
+			root, err := s.rootVolume(from.view, i)
+			if err != nil {
+				return err
 			}
-			return from.copyTo(ctx, snap, i)
+			parent := state.SnapshotParent{ID: i.ID, Pool: root.pool.Name}
+			return s.cfg.Snapshots.CopyInitial(ctx, parent, originals, snapshotCopier(from.view, i, root), nil, func(ids map[string]string) ([]string, error) {
+				round, err := from.copyTo(ctx, storage.Target{Pool: root.pool, Volume: root.volume, Snapshots: ids}, progress.under(progressCopy))
+				return round.Missing, err
+			})
 		})
 	}, nil
 }
 
-// PrepareRefresh prepares to replace the root volume of a stopped instance of this member with a copy of source's, and then to
-// update its snapshots; see snapshots.PlanRefresh.
+// An Origin is the source of a refresh, which may be in another cluster.
+type Origin struct {
+	// ID identifies the source across refreshes.
+	ID string
+	// Image is the fingerprint of its image in this cluster, if any. Of Config, the keys that describe the image are copied.
+	Image  string
+	Config map[string]string
+	// Snapshots are the source's, oldest first. The options are those of snapshots.PlanRefresh.
+	Snapshots                      []*state.Snapshot
+	WithoutSnapshots, ExcludeOlder bool
+	// Receive creates the target from the source.
+	Receive func(context.Context, storage.Target) (storage.Round, error)
+}
+
+// CheckRefresh reports why an instance of this member cannot be refreshed now.
+func (s *Service) CheckRefresh(i *state.Instance) error { return s.checkStopped(i.ID, errRunning(i)) }
+
+// PrepareRefresh prepares a Refresh from an instance of any member.
 func (s *Service) PrepareRefresh(source, i *state.Instance, options api.InstanceSource, by *api.EventRequestor) (Task, error) {
 	if source.ID == i.ID {
 		return nil, api.Errorf(api.BadRequest, "An instance cannot be a copy of itself")
 	}
-	if err := s.checkStopped(i.ID, errRunning(i)); err != nil {
+	if err := s.CheckRefresh(i); err != nil {
 		return nil, err
 	}
 	return func(ctx context.Context, progress Progress) error {
 		return s.runners.do(ctx, i.ID, opRefresh, func(r *runner) error {
-			unpin := s.cfg.Snapshots.Pin(source.ID)
-			defer unpin()
-			from, err := s.openSource(ctx, source.ID, options.AllowInconsistent, progress)
+			from, err := s.openSource(ctx, source.ID, "", options.AllowInconsistent)
 			if err != nil {
 				return err
 			}
 			defer from.close()
-			var missing, outdated []*state.Snapshot
-			if !options.InstanceOnly {
-				missing, outdated, err = snapshots.PlanRefresh(from.view, source.ID, i.ID, options.RefreshExcludeOlder)
-			}
-			if err := cmp.Or(err, s.permitCopiedSnapshots(from.view, i, len(missing)-len(outdated))); err != nil {
-				return err
-			}
-			if len(missing) == 0 {
-				unpin()
-			}
-			config := map[string]string{"volatile.base_image": from.row.Config["volatile.base_image"], "volatile.apply_template": "copy"}
-			for key, value := range from.row.Config {
-				if strings.HasPrefix(key, "image.") {
-					config[key] = value
-				}
-			}
-			err = r.replaceRoot(ctx, from.row.Image, config, by, func(next *state.Instance) error { return from.copyTo(ctx, nil, next) })
-			if err != nil || len(missing)+len(outdated) == 0 {
-				return err
-			}
-			return from.refreshSnapshots(ctx, i.ID, missing, outdated, by)
+			return r.refreshFrom(ctx, Origin{
+				ID: source.ID, Image: from.row.Image, Config: from.row.Config,
+				Snapshots: from.view.Snapshots(source.ID), WithoutSnapshots: options.InstanceOnly, ExcludeOlder: options.RefreshExcludeOlder,
+				Receive: func(ctx context.Context, target storage.Target) (storage.Round, error) {
+					return from.copyTo(ctx, target, progress.under(progressCopy))
+				},
+			}, by)
 		})
 	}, nil
 }
 
-// Send streams the root volume of an instance of this member to the member that copies it.
-func (s *Service) Send(ctx context.Context, id string, allowInconsistent bool, to io.Writer) error {
-	from, err := s.openSource(ctx, id, allowInconsistent, nil)
+// Refresh gives a stopped instance of this member the root volume and the snapshots of its origin, and transfers only the
+// differences. After a failure or a crash, the instance has its old volume or the complete new one.
+func (s *Service) Refresh(ctx context.Context, id string, from Origin, by *api.EventRequestor) error {
+	return s.runners.do(ctx, id, opRefresh, func(r *runner) error { return r.refreshFrom(ctx, from, by) })
+}
+
+func (r *runner) refreshFrom(ctx context.Context, from Origin, by *api.EventRequestor) error {
+	view, i, err := r.loadForReplacement(ctx)
 	if err != nil {
 		return err
 	}
-	defer from.close()
-	if from.lock == nil {
-		return api.Errorf(api.Unavailable, "This member does not have the instance").WithHint("try again")
+	var plan snapshots.RefreshPlan
+	old, err := r.rootVolume(view, i)
+	if err == nil && !from.WithoutSnapshots {
+		plan, err = snapshots.PlanRefresh(view, from.ID, from.Snapshots, i.ID, from.ExcludeOlder)
 	}
-	root, _, err := from.quiesce(ctx)
-	if err != nil {
+	if err := cmp.Or(err, r.checkStopped(i.ID, errRunning(i)), r.permitCopiedSnapshots(view, i, len(plan.Missing)-len(plan.Outdated))); err != nil {
 		return err
 	}
-	return s.cfg.Volumes.SendVolume(ctx, root.pool, root.volume, migration.TimeoutWriter(to, from.close), from.close)
-}
-
-// A copySource is an instance that is being copied.
-type copySource struct {
-	*host
-	view *state.View
-	row  *state.Instance
-	// lock is nil if another member owns the instance.
-	lock              *readLock
-	allowInconsistent bool
-	progress          Progress
-}
-
-// openSource returns the source of a copy, and takes its read lock if this member owns it.
-func (s *Service) openSource(ctx context.Context, id string, allowInconsistent bool, progress Progress) (*copySource, error) {
-	c := &copySource{host: s.host, allowInconsistent: allowInconsistent, progress: progress}
-	var err error
-	if c.view, c.row, err = s.find(ctx, id); err != nil || c.row.MemberID != s.cfg.Store.ID() {
-		return c, err
-	}
-	if c.lock, err = s.runners.readLock(ctx, id); err != nil {
-		return nil, err
-	}
-	if c.view, c.row, err = s.findOwned(ctx, id); err != nil { // a rebuild may have ended before the lock was taken
-		c.close()
-		return nil, err
-	}
-	return c, nil
-}
-
-// close releases the source. It may be called more than once.
-func (c *copySource) close() {
-	if c.lock != nil {
-		c.lock.unlock()
-	}
-}
-
-// quiesce returns the root volume of a local source, ready to be read; see readLock.quiesce.
-func (c *copySource) quiesce(ctx context.Context) (root rootVolume, consistent bool, err error) {
-	if root, err = c.rootVolume(c.view, c.row); err == nil {
-		consistent, err = c.lock.quiesce(ctx, root.pool, c.allowInconsistent)
-	}
-	return root, consistent, err
-}
-
-// copyTo creates the root volume of i from that of the source or, if it is not nil, from snap. It releases the source.
-func (c *copySource) copyTo(ctx context.Context, snap *state.Snapshot, i *state.Instance) error {
-	defer c.close()
-	target, err := c.rootVolume(c.view, i)
-	switch {
-	case err != nil:
-		return err
-	case snap != nil:
-		c.close()
-		return c.transferSnapshot(ctx, snap, target.pool, target.volume)
-	}
-	if err := c.transfer(ctx, nil, target.pool, target.volume); err != nil {
-		return fmt.Errorf("copy the files of %s: %w", c.row.Name, err)
-	}
-	return nil
-}
-
-// transfer creates target from the root volume of the source or, if it is not nil, from snap.
-func (c *copySource) transfer(ctx context.Context, snap *state.Snapshot, pool storage.Pool, target storage.Volume) error {
-	name, request := c.row.Name, migration.Request{Instance: c.row.ID, AllowInconsistent: c.allowInconsistent}
-	if snap != nil {
-		name, request.Snapshot = name+"/"+snap.Name, snap.ID
-	}
-	receive := func(ctx context.Context, stream io.Reader) error {
-		return c.cfg.Volumes.ReceiveVolume(ctx, pool, target, migration.ProgressReader(stream, name, c.progress.under(progressCopy)))
-	}
-	if c.lock == nil {
-		owner, ok := c.view.Member(c.row.MemberID)
-		if !ok || owner.Offline {
-			return api.Errorf(api.MemberOffline, "The cluster member that owns %s is offline", c.row.Name)
+	config := map[string]string{"volatile.base_image": from.Config["volatile.base_image"], "volatile.apply_template": "copy"}
+	for key, value := range from.Config {
+		if strings.HasPrefix(key, "image.") {
+			config[key] = value
 		}
-		return migration.Pull(ctx, c.cfg.Peer(owner), owner, request, receive)
 	}
-	root, err := c.rootVolume(c.view, c.row)
-	consistent := true
-	if snap != nil {
-		root.volume = storage.SnapshotVolume(snap.ID)
-	} else {
-		root, consistent, err = c.quiesce(ctx)
-	}
-	if err != nil {
-		return err
-	}
-	switch samePool := root.pool.Name == pool.Name; {
-	case samePool && snap != nil:
-		return c.cfg.Volumes.CloneVolume(ctx, pool, root.volume, target)
-	case samePool && consistent:
-		return c.cloneRoot(ctx, c.row.ID, root, target)
-	}
-	return migration.Pipe(ctx, func(ctx context.Context, stream io.Writer) error {
-		return c.cfg.Volumes.SendVolume(ctx, root.pool, root.volume, stream, c.close)
-	}, receive)
+	parent, _ := view.SnapshotParent(i.ID)
+	return r.cfg.Snapshots.Refresh(ctx, view, parent, plan, snapshotCopier(view, i, old), by, func(ids map[string]string) ([]string, error) {
+		var round storage.Round
+		err := r.replaceRoot(ctx, from.Image, config, by, func(next *state.Instance) error {
+			root, err := r.rootVolume(view, next)
+			if err != nil {
+				return err
+			}
+			target := storage.Target{Pool: root.pool, Volume: root.volume, Snapshots: ids}
+			if leave, err := r.keepOutSessions(ctx, i.ID); err == nil {
+				defer leave()
+				target.Seed = &old.volume
+			}
+			round, err = from.Receive(ctx, target)
+			return err
+		})
+		return round.Missing, err
+	})
 }

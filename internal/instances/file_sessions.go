@@ -79,17 +79,24 @@ func (h *host) cloneRoot(ctx context.Context, id string, root rootVolume, target
 	if volumes.AtomicSnapshots(root.pool) {
 		return volumes.CloneVolume(ctx, root.pool, root.volume, target)
 	}
-	waiting, cancel := context.WithTimeout(ctx, sessionGrace)
-	defer cancel()
-	if leave, err := h.sessions.enter(waiting, id, asClone); err == nil {
+	if leave, err := h.keepOutSessions(ctx, id); err == nil {
 		defer leave()
 		return volumes.CloneVolume(ctx, root.pool, root.volume, target)
 	}
-	return migration.Pipe(ctx,
-		func(ctx context.Context, stream io.Writer) error {
-			return volumes.SendVolume(ctx, root.pool, root.volume, stream, nil)
+	return migration.Local(ctx,
+		func(ctx context.Context, conn io.ReadWriteCloser) error {
+			_, err := volumes.Send(ctx, conn, storage.Outgoing{Sources: []storage.Source{{Pool: root.pool, Volume: root.volume}}})
+			return err
 		},
-		func(ctx context.Context, stream io.Reader) error {
-			return volumes.ReceiveVolume(ctx, root.pool, target, stream)
+		func(ctx context.Context, conn io.ReadWriteCloser) error {
+			_, err := volumes.Receive(ctx, conn, storage.Incoming{Targets: []storage.Target{{Pool: root.pool, Volume: target}}})
+			return err
 		})
+}
+
+// keepOutSessions delays new file sessions of an instance until leave is called. It fails if one stays open.
+func (h *host) keepOutSessions(ctx context.Context, id string) (leave func(), err error) {
+	ctx, cancel := context.WithTimeout(ctx, sessionGrace)
+	defer cancel()
+	return h.sessions.enter(ctx, id, asClone)
 }

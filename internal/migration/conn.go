@@ -1,3 +1,5 @@
+// Package migration connects the two ends of a volume transfer: between members, or between the pools of one. The protocol on the
+// connection belongs to package storage.
 package migration
 
 import (
@@ -16,6 +18,20 @@ import (
 
 // protocol is the value of the Upgrade header.
 const protocol = "incusd-transfer"
+
+// A member accepts a CopyRequest at these paths, which the ID of an instance or a custom volume follows.
+const (
+	InstancePath = "/internal/instances/copy/"
+	VolumePath   = "/internal/volumes/copy/"
+)
+
+// A CopyRequest asks a member to be the sending end of a copy.
+type CopyRequest struct {
+	// Snapshot is the ID of a snapshot to send instead of the volume with its snapshots.
+	Snapshot string `json:"snapshot,omitempty"`
+	// AllowInconsistent lets a container run while its root volume is read.
+	AllowInconsistent bool `json:"allow_inconsistent,omitempty"`
+}
 
 // An End is the sending or the receiving end of a round. It closes conn.
 type End = func(ctx context.Context, conn io.ReadWriteCloser) error

@@ -87,6 +87,10 @@ func (s *Service) Explain(ctx context.Context, snap *state.Snapshot, err error) 
 	if found, unknown := s.hasData(ctx, snap); found || unknown != nil {
 		return err
 	}
+	return errNoData(snap)
+}
+
+func errNoData(snap *state.Snapshot) error {
 	return api.Errorf(api.NotFound, "Snapshot %q has no data in storage pool %q", snap.Name, snap.Pool).
 		WithHint("it was probably deleted after the backup that the database was restored from; delete it again")
 }

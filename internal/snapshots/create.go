@@ -69,16 +69,6 @@ func (s *Service) Create(ctx context.Context, parent state.SnapshotParent, req R
 	return name, s.write(ctx, parent, body.ID, req.By, func() error { return take(body.ID) })
 }
 
-// Add is Create for a snapshot that was taken elsewhere. snap needs a new ID.
-func (s *Service) Add(ctx context.Context, parent state.SnapshotParent, snap state.Snapshot, by *api.EventRequestor, fill func() error) error {
-	defer s.Pin(parent.ID)()
-	snap.Phase = state.SnapshotCreating
-	if err := s.propose(ctx, state.KindSnapshotAdd, state.SnapshotAdd{Parent: parent.ID, Generation: parent.Generation, Snapshots: []state.Snapshot{snap}}, by); err != nil {
-		return err
-	}
-	return s.write(ctx, parent, snap.ID, by, fill)
-}
-
 // write completes or undoes a recorded snapshot. Run does whatever of that is interrupted.
 func (s *Service) write(ctx context.Context, parent state.SnapshotParent, id string, by *api.EventRequestor, fill func() error) error {
 	err := s.failpoint(PointRecorded)

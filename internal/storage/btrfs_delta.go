@@ -3,7 +3,9 @@ package storage
 import (
 	"bufio"
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"io"
 	"io/fs"
@@ -28,12 +30,27 @@ const (
 
 func (d *btrfsDriver) ConfinesDeltas() bool { return true }
 
-// Lineage is empty: a stream applies to any subvolume with the content of its base.
-func (d *btrfsDriver) Lineage(context.Context, Pool, Volume) (string, error) { return "", nil }
+// Lineage is a hash of the paths of the nested subvolumes. A stream applies to any base with the same files and subvolumes.
+func (d *btrfsDriver) Lineage(_ context.Context, p Pool, v Volume) (string, error) {
+	var header btrfsHeader
+	if !isSubvolumeRoot(v.pathIn(d.root(p))) {
+		return "", nil
+	}
+	err := header.add("", v.pathIn(d.root(p)), "/")
+	sum := sha256.New()
+	for _, s := range header.Subvolumes {
+		sum.Write([]byte(s.Path + "\x00"))
+	}
+	return hex.EncodeToString(sum.Sum(nil)), err
+}
 
 // CanSendDelta is false for a plain directory that an administrator has copied into the pool.
-func (d *btrfsDriver) CanSendDelta(_ context.Context, p Pool, base *Volume, _ string, v Volume) (bool, error) {
-	return isSubvolumeRoot(v.pathIn(d.root(p))) && (base == nil || isSubvolumeRoot(base.pathIn(d.root(p)))), nil
+func (d *btrfsDriver) CanSendDelta(ctx context.Context, p Pool, base *Volume, lineage string, v Volume) (bool, error) {
+	if ok := isSubvolumeRoot(v.pathIn(d.root(p))); !ok || base == nil {
+		return ok, nil
+	}
+	own, err := d.Lineage(ctx, p, *base)
+	return own != "" && own == lineage, err
 }
 
 // Adopt takes a snapshot, which flushes only this volume.

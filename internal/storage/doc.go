@@ -9,11 +9,15 @@
 // deleting a volume therefore never affects a snapshot; the caller records which volume each belongs to.
 //
 //   - [Manager.CreateSnapshot] takes one, [Manager.DeleteVolume] deletes it, and [Manager.Snapshots] lists them.
-//   - [Manager.ReadVolume] and [Manager.SendVolume] read one.
-//   - [Manager.CloneVolume] and [Manager.CopyVolume] turn one into a new volume, which is how a container is restored.
+//   - [Manager.ReadVolume] reads one.
+//   - [Manager.CloneVolume] turns one into a new volume, which is how a container is restored.
 //     [Manager.RestoreVolume] restores a custom volume in place.
-//   - [Manager.CreateVolume], [Manager.CreateBlockVolume] and [Manager.ReceiveVolume] import one.
+//   - [Manager.CreateVolume] and [Manager.CreateBlockVolume] import one.
 //   - [Manager.SendNative] and [Manager.ReceiveNative] handle a volume with its snapshots in an optimized archive.
+//
+// [Manager.Send] and [Manager.Receive] transfer volumes with their snapshots between any two pools, incrementally. Repeated rounds
+// leave checkpoints, which [Manager.ActivateCheckpoint] turns into volumes and [Manager.DeleteCheckpoints] deletes. Package link
+// frames their connection, and package delta has the file-level delta and the reasons against rsync.
 //
 // These invariants hold:
 //

@@ -152,5 +152,5 @@ func TestBlockVolumeCannotBeCopiedAsFiles(t *testing.T) {
 	for _, err := range []error{m.CloneVolume(ctx, p, v, data), m.CloneVolume(ctx, p, data, v), m.CreateVolume(ctx, p, v, emptyRootfs)} {
 		requireError(t, err, api.ConfigInvalid, "is a block volume")
 	}
-	requireError(t, m.ReceiveVolume(ctx, p, v, bytes.NewReader(make([]byte, 99))), api.BadRequest, "not that of a block volume")
+	requireError(t, copyVolume(ctx, m, p, data, p, v), api.ConfigInvalid, "between a block volume and a file system volume")
 }

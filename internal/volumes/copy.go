@@ -3,8 +3,6 @@ package volumes
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"maps"
 	"time"
 
@@ -47,11 +45,10 @@ func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, from So
 	}
 	return func(ctx context.Context, progress func(string)) error {
 		return create(ctx, func(ctx context.Context, pool storage.Pool, v storage.Volume) error {
-			t := transfer{s, from.Volume, pool, progress}
-			if err := t.copySnapshots(ctx, originals, v, by); err != nil {
-				return err
-			}
-			return t.copy(ctx, from.Snapshot, v)
+			return s.cfg.Snapshots.CopyInitial(ctx, state.SnapshotParent{ID: v.ID, Pool: pool.Name}, originals, snapshots.CopyOf, by, func(ids map[string]string) ([]string, error) {
+				round, err := s.copyFrom(ctx, from, storage.Target{Pool: pool, Volume: v, Snapshots: ids}, progress)
+				return round.Missing, err
+			})
 		})
 	}, nil
 }
@@ -82,43 +79,18 @@ func settingsOfCopy(from Source, driver string, put api.StorageVolumePut) api.St
 	return put
 }
 
-// copySnapshots records and writes the snapshots of a volume that is being created.
-func (t transfer) copySnapshots(ctx context.Context, originals []*state.Snapshot, v storage.Volume, by *api.EventRequestor) error {
-	var copies []state.Snapshot
-	for _, snap := range originals {
-		copies = append(copies, snapshots.CopyOf(snap))
-	}
-	if err := t.cfg.Snapshots.AddInitial(ctx, v.ID, copies, by); err != nil {
-		return err
-	}
-	for n, snap := range originals {
-		err := t.copy(ctx, snap, v.Snapshot(copies[n].ID))
-		if t.isGone(ctx, snap, err) {
-			err = t.cfg.Snapshots.Delete(ctx, state.SnapshotParent{ID: v.ID, Pool: t.pool.Name}, &copies[n], nil)
-		}
-		if err != nil {
-			return fmt.Errorf("copy snapshot %q: %w", snap.Name, err)
-		}
-	}
-	return nil
+// An Origin is the source of a refresh, which may be in another cluster.
+type Origin struct {
+	// ID identifies the source across refreshes.
+	ID string
+	// Snapshots are the source's, oldest first. The options are those of snapshots.PlanRefresh.
+	Snapshots                      []*state.Snapshot
+	WithoutSnapshots, ExcludeOlder bool
+	// Receive creates the target from the source.
+	Receive func(context.Context, storage.Target) (storage.Round, error)
 }
 
-// isGone reports whether the copy of a snapshot has failed because that has expired or was deleted meanwhile.
-func (t transfer) isGone(ctx context.Context, snap *state.Snapshot, failure error) bool {
-	if !errors.Is(failure, api.NotFound) {
-		return false
-	}
-	view, err := t.cfg.Store.Read(ctx)
-	if err != nil {
-		return false
-	}
-	now, ok := view.Snapshot(snap.ID)
-	return !ok || now.Phase == state.SnapshotDeleting
-}
-
-// PrepareRefresh validates replacing the content of a volume of this member with the source's. The volume keeps its settings
-// and its own snapshots. The Task copies the missing snapshots, then replaces the content as Restore does, and only then
-// deletes the copies of snapshots that the source has lost.
+// PrepareRefresh validates a Refresh from a volume of any member.
 func (s *Service) PrepareRefresh(view *state.View, from Source, target *state.Entity, by *api.EventRequestor) (Task, error) {
 	if from.Volume.ID == target.ID {
 		return nil, api.Errorf(api.BadRequest, "A storage volume cannot be a copy of itself")
@@ -127,53 +99,40 @@ func (s *Service) PrepareRefresh(view *state.View, from Source, target *state.En
 		return nil, err
 	}
 	return func(ctx context.Context, progress func(string)) error {
-		h, err := s.openExclusive(ctx, target.ID, "refresh")
-		if err != nil {
-			return err
-		}
-		defer h.Close()
-		h.unpin()
-		return transfer{s, from.Volume, h.Pool, progress}.refresh(ctx, from, h, by)
+		return s.Refresh(ctx, target.ID, Origin{
+			ID: from.Volume.ID, Snapshots: view.Snapshots(from.Volume.ID), WithoutSnapshots: !from.hasSnapshots(), ExcludeOlder: from.ExcludeOlder,
+			Receive: func(ctx context.Context, target storage.Target) (storage.Round, error) {
+				return s.copyFrom(ctx, from, target, progress)
+			},
+		}, by)
 	}, nil
 }
 
-func (t transfer) refresh(ctx context.Context, from Source, h *Handle, by *api.EventRequestor) (err error) {
-	var missing, outdated []*state.Snapshot
-	if from.hasSnapshots() {
-		if missing, outdated, err = snapshots.PlanRefresh(h.View, from.Volume.ID, h.Row.ID, from.ExcludeOlder); err != nil {
-			return err
-		}
-	}
-	add := func(snap *state.Snapshot) error {
-		row := snapshots.CopyOf(snap)
-		err := t.cfg.Snapshots.Add(ctx, h.parent(), row, by, func() error { return t.copy(ctx, snap, h.Volume.Snapshot(row.ID)) })
-		if err == nil || t.isGone(ctx, snap, err) {
-			return nil
-		}
-		return fmt.Errorf("copy snapshot %q: %w", snap.Name, err)
-	}
-	var postponed []*state.Snapshot // an outdated copy still has the name
-	for _, snap := range missing {
-		if _, taken := h.View.SnapshotNamed(h.Row.ID, snap.Name); taken {
-			postponed = append(postponed, snap)
-		} else if err := add(snap); err != nil {
-			return err
-		}
-	}
-	next := h.Volume
-	next.Replace = true
-	if err := t.copy(ctx, from.Snapshot, next); err != nil {
+// Refresh gives a volume of this member the content and the snapshots of its origin, and transfers only the differences. The
+// volume keeps its settings and its own snapshots, and is replaced as by Restore.
+func (s *Service) Refresh(ctx context.Context, id string, from Origin, by *api.EventRequestor) error {
+	h, err := s.openExclusive(ctx, id, "refresh")
+	if err != nil {
 		return err
 	}
-	for _, snap := range outdated {
-		if err := t.cfg.Snapshots.Delete(ctx, h.parent(), snap, by); err != nil && !errors.Is(err, api.NotFound) {
+	defer h.Close()
+	h.unpin()
+	var plan snapshots.RefreshPlan
+	if !from.WithoutSnapshots {
+		if plan, err = snapshots.PlanRefresh(h.View, from.ID, from.Snapshots, id, from.ExcludeOlder); err != nil {
 			return err
 		}
 	}
-	for _, snap := range postponed {
-		if err := add(snap); err != nil {
+	parent := h.parent()
+	if added := len(plan.Missing) - len(plan.Outdated); added > 0 {
+		if err := h.View.PermitSnapshots(parent.Project, parent.Pool, parent.Size, added); err != nil {
 			return err
 		}
 	}
-	return nil
+	return s.cfg.Snapshots.Refresh(ctx, h.View, parent, plan, snapshots.CopyOf, by, func(ids map[string]string) ([]string, error) {
+		target := storage.Target{Pool: h.Pool, Volume: h.Volume, Snapshots: ids, Seed: &h.Volume}
+		target.Volume.Replace = true
+		round, err := from.Receive(ctx, target)
+		return round.Missing, err
+	})
 }

@@ -31,8 +31,6 @@ type Storage interface {
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
 	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
-	SendVolume(ctx context.Context, p storage.Pool, v storage.Volume, to io.Writer, release func()) error
-	ReceiveVolume(ctx context.Context, p storage.Pool, v storage.Volume, from io.Reader) error
 	RestoreVolume(ctx context.Context, p storage.Pool, v storage.Volume, snapshotID string) error
 }
 

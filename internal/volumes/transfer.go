@@ -2,82 +2,139 @@ package volumes
 
 import (
 	"context"
+	"errors"
 	"io"
 
 	"incusd/api"
 	"incusd/internal/migration"
+	"incusd/internal/snapshots"
 	"incusd/internal/state"
 	"incusd/internal/storage"
 )
 
-// A transfer copies a volume of any member, or its snapshots, into a pool of this member.
-type transfer struct {
-	*Service
-	source   *state.Entity
-	pool     storage.Pool
-	progress func(string)
+// Serve is the sending end of a copy of a volume of this member or, unless snapshot is empty, of its snapshot with that ID. It
+// closes conn, and reports errors on it too. progress may be nil.
+func (s *Service) Serve(ctx context.Context, conn io.ReadWriteCloser, id, snapshot string, withSnapshots bool, progress func(string)) error {
+	h, source, err := s.openSource(ctx, id, snapshot)
+	if err != nil {
+		storage.Refuse(conn, err)
+		return err
+	}
+	defer h.Close()
+	if !withSnapshots {
+		source.Snapshots = nil
+	}
+	return h.send(ctx, conn, source, progress)
 }
 
-// copy creates to from a snapshot of the source or, if that is nil, from the source itself.
-func (t transfer) copy(ctx context.Context, snap *state.Snapshot, to storage.Volume) error {
-	name, snapshotID := t.source.Name, ""
-	if snap != nil {
-		name, snapshotID = name+"/"+snap.Name, snap.ID
+// openSource opens a volume of this member to copy it with its snapshots or, unless snapshot is empty, that snapshot alone.
+func (s *Service) openSource(ctx context.Context, id, snapshot string) (*Handle, storage.Source, error) {
+	h, err := s.Open(ctx, id, "copy")
+	if err != nil {
+		return nil, storage.Source{}, err
 	}
-	receive := func(ctx context.Context, stream io.Reader) error {
-		return t.cfg.Storage.ReceiveVolume(ctx, t.pool, to, migration.ProgressReader(stream, name, t.progress))
+	source := storage.Source{Pool: h.Pool, Volume: h.Volume, Name: h.Row.Name}
+	if snapshot == "" {
+		source.Snapshots = snapshots.Offer(h.View, id)
+		return h, source, nil
 	}
-	if t.source.Home() != t.cfg.Store.ID() {
-		view, err := t.cfg.Store.Read(ctx)
+	snap, err := h.snapshot(snapshot)
+	if err != nil {
+		h.Close()
+		return nil, source, err
+	}
+	source.Volume, source.Name = h.Volume.Snapshot(snap.ID), source.Name+"/"+snap.Name
+	return h, source, nil
+}
+
+func (h *Handle) send(ctx context.Context, conn io.ReadWriteCloser, source storage.Source, progress func(string)) error {
+	out := storage.Outgoing{Sources: []storage.Source{source}, Progress: progress}
+	if source.Volume.Kind != storage.KindSnapshot {
+		out.Freeze = h.Quiesce
+	}
+	_, err := h.service.cfg.Storage.Send(ctx, conn, out)
+	return err
+}
+
+// copyFrom creates a target from a volume of any member. Round.Missing has only snapshots that were deleted meanwhile.
+func (s *Service) copyFrom(ctx context.Context, from Source, target storage.Target, progress func(string)) (storage.Round, error) {
+	round, err := s.transfer(ctx, from, target, progress)
+	if from.Snapshot != nil && from.Volume.Home() == s.cfg.Store.ID() {
+		err = s.cfg.Snapshots.Explain(ctx, from.Snapshot, err)
+	}
+	if err != nil || len(round.Missing) == 0 {
+		return round, err
+	}
+	now, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return round, err
+	}
+	return round, snapshots.CheckMissing(now.View, round.Missing)
+}
+
+func (s *Service) transfer(ctx context.Context, from Source, target storage.Target, progress func(string)) (round storage.Round, err error) {
+	var request migration.CopyRequest
+	if from.Snapshot != nil {
+		request.Snapshot = from.Snapshot.ID
+	}
+	receive := func(ctx context.Context, conn io.ReadWriteCloser) (err error) {
+		round, err = s.cfg.Storage.Receive(ctx, conn, storage.Incoming{Targets: []storage.Target{target}, Progress: progress})
+		return err
+	}
+	if from.Volume.Home() != s.cfg.Store.ID() {
+		err = s.pull(ctx, from.Volume, request, receive)
+		return round, err
+	}
+	h, source, err := s.openSource(ctx, from.Volume.ID, request.Snapshot)
+	if err != nil {
+		return round, err
+	}
+	defer h.Close()
+	// A clone has the file system of its source.
+	if h.Pool.Name == target.Pool.Name && h.Volume.Config["block.filesystem"] == target.Volume.Config["block.filesystem"] {
+		return h.clone(ctx, source.Volume, target)
+	}
+	err = migration.Local(ctx, func(ctx context.Context, conn io.ReadWriteCloser) error { return h.send(ctx, conn, source, nil) }, receive)
+	return round, err
+}
+
+// pull receives from the member that has a volume.
+func (s *Service) pull(ctx context.Context, volume *state.Entity, request migration.CopyRequest, receive migration.End) error {
+	view, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	home, ok := view.Member(volume.Home())
+	if !ok || home.Offline {
+		return errOffline(view.View, volume)
+	}
+	conn, err := migration.Dial(ctx, s.cfg.Peer(home), home, migration.VolumePath+volume.ID, request)
+	if err != nil {
+		return err
+	}
+	return receive(ctx, conn)
+}
+
+// clone copies the volume or one of its snapshots within the pool. The volume comes last, which completes the copy.
+func (h *Handle) clone(ctx context.Context, from storage.Volume, target storage.Target) (round storage.Round, err error) {
+	pools := h.service.cfg.Storage
+	for original, id := range target.Snapshots {
+		if err := pools.CloneVolume(ctx, h.Pool, h.Volume.Snapshot(original), target.Volume.Snapshot(id)); errors.Is(err, api.NotFound) {
+			round.Missing = append(round.Missing, original)
+		} else if err != nil {
+			return round, err
+		}
+	}
+	if from.Kind != storage.KindSnapshot {
+		release, err := h.Quiesce(ctx)
 		if err != nil {
-			return err
+			return round, err
 		}
-		home, ok := view.Member(t.source.Home())
-		if !ok || home.Offline {
-			return errOffline(view.View, t.source)
-		}
-		return migration.PullVolume(ctx, t.cfg.Peer(home), home, t.source.ID, snapshotID, receive)
+		defer release()
 	}
-	return t.read(ctx, t.source.ID, snapshotID, func(pool storage.Pool, from storage.Volume, _ func()) error {
-		// A clone has the file system of its source.
-		if pool.Name == t.pool.Name && from.Config["block.filesystem"] == to.Config["block.filesystem"] {
-			return t.cfg.Storage.CloneVolume(ctx, pool, from, to)
-		}
-		return migration.Pipe(ctx, func(ctx context.Context, stream io.Writer) error {
-			return t.cfg.Storage.SendVolume(ctx, pool, from, stream, nil)
-		}, receive)
-	})
+	return round, pools.CloneVolume(ctx, h.Pool, from, target.Volume)
 }
 
 func errOffline(view *state.View, volume *state.Entity) error {
 	return api.Errorf(api.MemberOffline, "Cluster member %q is offline and holds the storage volume %q", view.MemberName(volume.Home()), volume.Name)
-}
-
-// Send streams a volume of this member, or its snapshot unless snapshotID is empty, to the member that copies it.
-func (s *Service) Send(ctx context.Context, id, snapshotID string, to io.Writer) error {
-	return s.read(ctx, id, snapshotID, func(pool storage.Pool, from storage.Volume, release func()) error {
-		return s.cfg.Storage.SendVolume(ctx, pool, from, migration.TimeoutWriter(to, release), nil)
-	})
-}
-
-// read calls use with a volume or snapshot that does not change meanwhile. release resumes the volume's writers early.
-func (s *Service) read(ctx context.Context, id, snapshotID string, use func(pool storage.Pool, from storage.Volume, release func()) error) error {
-	h, err := s.Open(ctx, id, "copy")
-	if err != nil {
-		return err
-	}
-	defer h.Close()
-	if snapshotID != "" {
-		snap, err := h.snapshot(snapshotID)
-		if err != nil {
-			return err
-		}
-		return s.cfg.Snapshots.Explain(ctx, snap, use(h.Pool, h.Volume.Snapshot(snap.ID), func() {}))
-	}
-	release, err := h.Quiesce(ctx)
-	if err != nil {
-		return err
-	}
-	defer release()
-	return use(h.Pool, h.Volume, release)
 }

@@ -1,5 +1,3 @@
-// Package migration carries the stream of a volume from a sender to a receiver: between members, or between the pools of
-// one. It bounds how long either side may stall, and reports progress. The format of the stream belongs to package storage.
 package migration
 
 import (
@@ -8,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"strconv"
 	"time"
 
@@ -18,17 +15,12 @@ import (
 	"incusd/internal/state"
 )
 
+// Members before command version 3 copy a root volume as one stream in the answer to a GET.
 const (
-	// Path is where a member serves the root volume of an instance, whose ID follows.
-	Path = "/internal/instances/files/"
+	// LegacyPath is where a member serves that stream. The ID of the instance follows.
+	LegacyPath = "/internal/instances/files/"
 	// InconsistentParam is the query parameter that lets the container run while its volume is read.
 	InconsistentParam = "allow_inconsistent"
-
-	// SnapshotParam is the query parameter with the ID of a snapshot to send instead.
-	SnapshotParam = "snapshot"
-
-	// VolumePath is where a member serves a custom volume, whose ID follows.
-	VolumePath = "/internal/volumes/content/"
 
 	// WriteTimeout is how long a receiver may accept nothing. The source container may be frozen until then.
 	WriteTimeout = time.Minute
@@ -36,30 +28,9 @@ const (
 	readTimeout = 2 * time.Minute
 )
 
-// A SendFunc writes a volume's stream.
-type SendFunc func(ctx context.Context, stream io.Writer) error
-
-// A ReceiveFunc creates a volume from its stream.
-type ReceiveFunc func(ctx context.Context, stream io.Reader) error
-
-// A Request names the root volume of an instance or, if Snapshot is set, one of its snapshots, by ID.
-type Request struct {
-	Instance, Snapshot string
-	AllowInconsistent  bool
-}
-
-// Pull requests a volume from the owner of its instance, and passes the stream to receive.
-func Pull(ctx context.Context, transport http.RoundTripper, owner *state.Member, r Request, receive ReceiveFunc) error {
-	path := Path + r.Instance + "?" + url.Values{InconsistentParam: {strconv.FormatBool(r.AllowInconsistent)}, SnapshotParam: {r.Snapshot}}.Encode()
-	return pull(ctx, transport, owner, path, receive)
-}
-
-// PullVolume is Pull for a custom volume or, unless snapshot is empty, its snapshot with that ID.
-func PullVolume(ctx context.Context, transport http.RoundTripper, home *state.Member, volume, snapshot string, receive ReceiveFunc) error {
-	return pull(ctx, transport, home, VolumePath+volume+"?"+url.Values{SnapshotParam: {snapshot}}.Encode(), receive)
-}
-
-func pull(ctx context.Context, transport http.RoundTripper, owner *state.Member, path string, receive ReceiveFunc) error {
+// PullLegacy requests the root volume of an instance from its owner, and passes the stream to receive.
+func PullLegacy(ctx context.Context, transport http.RoundTripper, owner *state.Member, id string, allowInconsistent bool, receive func(io.Reader) error) error {
+	path := LegacyPath + id + "?" + InconsistentParam + "=" + strconv.FormatBool(allowInconsistent)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	response, err := peer.Open(ctx, transport, peer.Call{Method: http.MethodGet, Address: owner.Address, Path: path, Agent: peer.Agent})
@@ -67,7 +38,7 @@ func pull(ctx context.Context, transport http.RoundTripper, owner *state.Member,
 		return err
 	}
 	defer response.Body.Close()
-	err = receive(ctx, &timeoutReader{response.Body, func() {
+	err = receive(&timeoutReader{response.Body, func() {
 		cancel(api.Errorf(api.Unavailable, "Cluster member %q sent no data for %s", owner.Name, readTimeout))
 	}})
 	switch cause := context.Cause(ctx); {
@@ -76,20 +47,6 @@ func pull(ctx context.Context, transport http.RoundTripper, owner *state.Member,
 	case errors.Is(err, archive.ErrCutOff):
 		return api.Errorf(api.Unavailable, "Cluster member %q interrupted the transfer", owner.Name).WithHint("check incus cluster list, then repeat the copy")
 	}
-	return err
-}
-
-// Pipe connects a sender and a receiver on this member. It returns the receiver's result when both have ended.
-func Pipe(ctx context.Context, send SendFunc, receive ReceiveFunc) error {
-	reader, writer := io.Pipe()
-	sent := make(chan struct{})
-	go func() {
-		defer close(sent)
-		writer.CloseWithError(send(ctx, writer))
-	}()
-	err := receive(ctx, reader)
-	reader.CloseWithError(errors.New("the receiver has stopped"))
-	<-sent
 	return err
 }
 
