@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -93,7 +94,7 @@ func probe(d Device) error {
 func openDirectory(file string, init *process) (*os.File, error) {
 	dir, _ := path.Split("/" + file)
 	if init == nil {
-		return os.OpenFile(dir, unix.O_PATH|unix.O_DIRECTORY, 0)
+		return os.OpenFile("/"+strings.Trim(dir, "/"), unix.O_PATH|unix.O_DIRECTORY, 0)
 	}
 	root, err := init.open("root", unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {

@@ -87,6 +87,26 @@ func (m *Manager) Run(ctx context.Context) {
 	m.cancel()
 	m.mu.Unlock()
 	m.supervisors.Wait()
+	m.stopExited(context.WithoutCancel(ctx))
+}
+
+// stopExited removes the devices whose container has exited, as in a shutdown that their supervisors did not outlast.
+func (m *Manager) stopExited(ctx context.Context) {
+	m.mu.Lock()
+	containers := slices.Collect(maps.Keys(m.proxies))
+	m.mu.Unlock()
+	for _, container := range containers {
+		unlock := m.locks.Lock(container)
+		for _, p := range m.proxiesOf(container) {
+			if p.init.running() {
+				continue
+			}
+			if err := m.stop(ctx, p); err != nil {
+				m.cfg.Log.Warn("cannot remove a proxy device; the next daemon retries", "container", container, "err", err)
+			}
+		}
+		unlock()
+	}
 }
 
 // Check fails if a host port of one of a container's new or changed devices is taken. It changes nothing.

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"incusd/api"
 	"incusd/internal/proxy/relay"
 )
 
@@ -45,6 +47,12 @@ func (m *Manager) startRelay(ctx context.Context, p *proxy) error {
 	users, groups, err := idMaps(connectSide)
 	if err != nil {
 		return err
+	}
+	config := relayConfig(p.Device, users != nil)
+	_, errUser := users.toHost(config.UID)
+	_, errGroup := groups.toHost(config.GID)
+	if err := cmp.Or(errUser, errGroup); err != nil {
+		return api.Errorf(api.BadRequest, "Invalid security.uid or security.gid: %v", err)
 	}
 	root, err := m.relayRoot(p.Device, connectSide)
 	if err != nil {
@@ -90,7 +98,7 @@ func (m *Manager) startRelay(ctx context.Context, p *proxy) error {
 	if err := m.writeRecord(p); err != nil {
 		return err
 	}
-	return configureRelay(control, relayConfig(p.Device, users != nil))
+	return configureRelay(control, config)
 }
 
 func relayConfig(d Device, mapped bool) relay.Config {

@@ -245,3 +245,23 @@ func TestNATProxyKeepsTheClientsAddress(t *testing.T) {
 	other.reaches("tcp", "192.0.2.101:8081", "eighty 192.0.2.102")
 	h.sh("incus stop -f a; nft list ruleset | grep proxy || true", "^$")
 }
+
+func TestNATProxyOnAnOverlay(t *testing.T) {
+	one, two := twoMembers(t)
+	one.sh(`incus network set br0 bridge.mode=overlay; incus create tiny a -n br0 --target server1
+		incus config device add a web proxy nat=true listen=tcp:192.0.2.101:8080 connect=tcp:0.0.0.0:80
+		incus start a; incus launch tiny b -n br0 --target server2`, "")
+	one.addressOf("a")
+	one.addressOf("b")
+	a, b := one.siteOf("a"), two.siteOf("b")
+	a.serve("web", "tcp", ":80")
+	two.site().reaches("tcp", "192.0.2.101:8080", "web 192.0.2.102:")
+	a.reaches("tcp", "192.0.2.101:8080", "web 10.9.0.")
+	b.reaches("tcp", "192.0.2.101:8080", "web 192.0.2.102:")
+	one.sh("incus network set br0 ipv4.nat=false", "")
+	b.reaches("tcp", "192.0.2.101:8080", "web 10.9.0.")
+
+	one.sh("incus admin shutdown", "")
+	one.stop()
+	one.sh("nft list ruleset | grep proxy || true; ls $INCUS_DIR/proxies", "^$")
+}
