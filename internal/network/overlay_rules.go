@@ -17,6 +17,7 @@ import (
 const (
 	tunnelInputPrefix   = "tunin."
 	tunnelForwardPrefix = "tunfwd."
+	tunnelRawPrefix     = "tunraw."
 )
 
 // installRules installs the chains of an overlay. created is true if the tunnel is a new interface.
@@ -25,6 +26,7 @@ func (o *overlay) installRules(ctx context.Context, u underlay, bridge netlink.L
 	for _, c := range []chain{
 		{chainID: chainID{bridgeTable, ChainName(tunnelInputPrefix, n.Name)}, hook: "type filter hook input priority -10", rules: o.inputRules(u)},
 		{chainID: chainID{bridgeTable, ChainName(tunnelForwardPrefix, n.Name)}, hook: "type filter hook forward priority -10", rules: o.forwardRules(u)},
+		{chainID: chainID{bridgeTable, ChainName(tunnelRawPrefix, n.Name)}, hook: "type filter hook prerouting priority -300", rules: untrackedRules(n)},
 	} {
 		c.link, c.networkID = n.Name, n.ID
 		if err := f.ensure(ctx, c); err != nil {
@@ -43,6 +45,7 @@ func (m *Manager) removeTunnelRules(ctx context.Context, n Network) error {
 	return errors.Join(
 		m.SetChain(ctx, Chain{Name: ChainName(tunnelInputPrefix, n.Name)}),
 		m.SetChain(ctx, Chain{Name: ChainName(tunnelForwardPrefix, n.Name)}),
+		m.SetChain(ctx, Chain{Name: ChainName(tunnelRawPrefix, n.Name)}),
 		m.removeFilter(ctx, TunnelLink(n.Name)),
 	)
 }
@@ -68,6 +71,19 @@ func (o *overlay) forwardRules(u underlay) []string {
 			rules = append(rules,
 				fmt.Sprintf("meta nfproto %s iifname %q drop", family, HostLink(o.network.Name)),
 				fmt.Sprintf("meta nfproto %s oifname %q drop", family, HostLink(o.network.Name)))
+		}
+	}
+	return rules
+}
+
+// untrackedRules exempt the replies of a published port to a remote container from a second connection tracking. They enter
+// the bridge through HostLink, where br_netfilter would take them for a new connection that clashes with their own.
+func untrackedRules(n Network) []string {
+	var rules []string
+	for _, key := range []string{"ipv4.address", "ipv6.address"} {
+		if gateway, err := netip.ParsePrefix(n.Config[key]); err == nil {
+			rules = append(rules, fmt.Sprintf("iifname %q %[2]s saddr != %[3]s %[2]s daddr %[3]s fib saddr type local notrack",
+				n.Name, headerOf(gateway.Addr()), gateway.Masked()))
 		}
 	}
 	return rules

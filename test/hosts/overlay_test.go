@@ -85,7 +85,7 @@ func TestBridgeBecomesAnOverlayUnderRunningContainers(t *testing.T) {
 	one.await("incus exec c -- ping -c1 -w1 "+b, " 0% packet loss")
 
 	one.sh("incus network set br0 bridge.mode=standard bridge.mtu= overlay.port=; incus exec b -- cat /sys/class/net/eth0/mtu", "^1500$")
-	two.sh("! (ip -o link; nft list ruleset) | grep -E 'iv[xhp]|tun(in|fwd)'", "^$")
+	two.sh("! (ip -o link; nft list ruleset) | grep -E 'iv[xhp]|tun(in|fwd|raw)'", "^$")
 	one.sh("incus network set br0 bridge.mode=overlay; incus network list-leases br0 -f csv", "b,[^\n]*,"+b+",DYNAMIC")
 	one.sh("incus delete -f b c; incus network delete br0", "")
 	for _, h := range []*host{one, two} {
