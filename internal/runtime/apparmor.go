@@ -139,7 +139,7 @@ func (r *Runtime) unloadProfile(name string) error {
 	}
 	for _, err := range []error{os.WriteFile(appArmorFS+"/.remove", []byte(profile), 0), unix.Rmdir(appArmorFS + "/policy/namespaces/" + namespace)} {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			r.log.Warn("unload AppArmor profile", "container", name, "err", err) // the next start replaces it
+			r.log.Warn("cannot unload the AppArmor profile", "container", name, "err", err) // the next start replaces it
 		}
 	}
 	return os.RemoveAll(dir)

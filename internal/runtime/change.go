@@ -152,7 +152,7 @@ func (r *Runtime) Change(ctx context.Context, s Spec, must func(device string) b
 	if c.MountIDs == nil {
 		c.MountIDs = map[string]uint64{}
 	}
-	if c.Links == nil { // a daemon that ended during the start has not noted them
+	if c.Links == nil { // a daemon that exited during the start has not recorded them
 		c.recordInitialLinks(init)
 	}
 	if err := c.recoverChange(ctx); err != nil {

@@ -141,7 +141,7 @@ func (r *Runtime) enter(ctx context.Context, name string, users IDs, c Command) 
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	theirs.Close() // so that reading ends if nobody is there any more
+	theirs.Close() // so that a read ends when the child exits
 	if err := p.begin(ctx, ours, c); err != nil {
 		// When the socket is closed, the helper in the container exits by itself.
 		_ = cmd.Process.Kill()

@@ -55,7 +55,7 @@ func (r *Runtime) Files(ctx context.Context, s Spec) (io.ReadWriteCloser, error)
 	go func() {
 		defer p.Stderr.Close()
 		if said, _ := io.ReadAll(io.LimitReader(p.Stderr, 4096)); len(said) > 0 {
-			r.log.Warn("serve the files of a container", "container", s.Name, "err", string(said))
+			r.log.Warn("SFTP server of a container failed", "container", s.Name, "err", string(said))
 		}
 	}()
 	return &sftpSession{p: p}, nil
@@ -91,7 +91,7 @@ func (r *Runtime) enterStopped(ctx context.Context, s Spec, c Command) (_ *Proce
 	defer cancel()
 	ids := s.IDs
 	if s.Privileged {
-		ids = IDs{{Users: true, Groups: true, Size: math.MaxUint32}} // the same IDs, but without the rights that root has here
+		ids = IDs{{Users: true, Groups: true, Size: math.MaxUint32}} // the same IDs, but without the host root's capabilities
 	} else if err := ids.check(); err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func (r *Runtime) enterStopped(ctx context.Context, s Spec, c Command) (_ *Proce
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	theirs.Close() // so that reading ends if nobody is there any more
+	theirs.Close() // so that a read ends when the child exits
 	if err = s.sendRoot(ours, cmd.Process.Pid); err == nil {
 		err = p.begin(ctx, ours, c)
 	}

@@ -97,7 +97,7 @@ func (h hierarchies) limits(l Limits) ([]limit, error) {
 	}
 	for i, size := range HugePageSizes {
 		if !slices.Contains(h.hugePages, size) {
-			l.HugePages[i] = 0 // nobody can use pages that the host does not have
+			l.HugePages[i] = 0 // the host has no pages of this size
 		}
 	}
 	var all []limit

@@ -47,7 +47,7 @@ const (
 type Runtime struct {
 	dir         string
 	log         *slog.Logger
-	locks       keyedmutex.Mutex // of what starts and removes a container, by its name
+	locks       keyedmutex.Mutex // serializes starts, changes and removals, by container name
 	self        program
 	cpuBalancer cpuBalancer
 	lxcfs       string // see lxcfsPath
@@ -57,7 +57,7 @@ type Runtime struct {
 	lxcTimeout time.Duration
 }
 
-// State is the status of a container. PID is the host PID of its init. PID is that of its init on this host. It and
+// State is the status of a container. PID is the host PID of its init. It and
 // StartedAt are zero unless the container runs or is frozen.
 type State struct {
 	Status    api.StatusCode
@@ -80,7 +80,7 @@ func New(dir string, log *slog.Logger) *Runtime {
 	return &Runtime{dir: dir, log: log, self: program{path: "/proc/self/exe"}, lxcfs: lxcfsPath, lxcTimeout: 10 * time.Second}
 }
 
-// Check says why this host cannot run containers; nil if it can.
+// Check returns why this host cannot run containers, or nil.
 func (r *Runtime) Check() error {
 	if os.Geteuid() != 0 {
 		return errors.New("containers require incusd to run as root")
@@ -168,7 +168,7 @@ func (r *Runtime) Start(ctx context.Context, s Spec) error {
 	if err := r.clear(ctx, s.Name); err != nil {
 		return err
 	}
-	r.serving.end(s.Name) // nobody may put a link in the way of what is mounted
+	r.serving.end(s.Name) // a file session could put a symbolic link at a mount point
 	if err := os.MkdirAll(r.path(s.Name), 0o700); err != nil {
 		return err
 	}
@@ -503,7 +503,7 @@ func (r *Runtime) Kill(ctx context.Context, name string) error {
 	return nil
 }
 
-// Remove removes what is left of a container that has stopped: its configuration and logs. Its files stay.
+// Remove removes the configuration and logs of a stopped container. Its root file system stays.
 func (r *Runtime) Remove(ctx context.Context, name string) error {
 	if err := checkName(name); err != nil {
 		return err

@@ -138,7 +138,7 @@ func (r *Runtime) unstageOrphaned(ctx context.Context, name string) {
 		return
 	}
 	if err := unstage(dir); err != nil {
-		r.log.Warn("remove the staged mounts of an interrupted start", "container", name, "err", err)
+		r.log.Warn("cannot remove the staged mounts of an interrupted start", "container", name, "err", err)
 	}
 }
 

@@ -38,7 +38,7 @@ func (r *Runtime) Usage(name string) (api.InstanceState, error) {
 		}
 		u.Memory, u.CPU, u.Processes = g.memory(), g.cpuBalancer(), g.number("pids", "pids.current", "pids.current")
 	}
-	if init == nil || init.gone() { // what was read may be another process's
+	if init == nil || init.gone() { // the PID may have been reused
 		return api.InstanceState{Status: api.Stopped.String(), StatusCode: api.Stopped}, nil
 	}
 	if err != nil {
