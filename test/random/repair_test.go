@@ -277,7 +277,11 @@ func (w *world) forceStop(via *node, i *api.Instance) error {
 		return nil
 	}
 	marker, _ := w.pull(via, i.Name, rootMarker)
-	defer w.power.allowExit(&item{marker: marker})()
+	stopped := []*item{{marker: marker}}
+	if marker == "" { // it may run from a rebuilt root volume that had no record, and is a salvaged instance's now
+		stopped = slices.DeleteFunc(w.itemsOn(w.nodeNamed(i.Location)), func(c *item) bool { return !c.isSalvaged() })
+	}
+	defer w.power.allowExit(stopped...)()
 	return w.setPower(via, i.Name, "stop")
 }
 
