@@ -73,7 +73,7 @@ func newDiffer(ctx context.Context, o Options) *differ {
 }
 
 // Diff compares the tree in a directory with o.Base. The tree may change meanwhile: the index then describes what was sent,
-// and the next Diff corrects it. A top-level lost+found belongs to the file system, and is ignored.
+// and the next Diff corrects it. The empty lost+found of an ext4 file system is ignored.
 func Diff(ctx context.Context, dir string, o Options) error {
 	return newDiffer(ctx, o).tree(dir)
 }
@@ -208,7 +208,7 @@ func (d *differ) directory(fd int, name, at string, old entry) error {
 		d.discard(old)
 	}
 	for _, child := range names {
-		if name == "" && child == "lost+found" {
+		if name == "" && isLostAndFound(fd, child) {
 			continue
 		}
 		for ; next.tag != tagEnd && next.name < child; next = d.base.entry() {
@@ -231,6 +231,22 @@ func (d *differ) directory(fd int, name, at string, old entry) error {
 	err = d.err()
 	d.leave()
 	return err
+}
+
+func isLostAndFound(dir int, name string) bool {
+	const firstInode = 11 // of ext4
+	var s unix.Stat_t
+	if name != "lost+found" || unix.Fstatat(dir, name, &s, unix.AT_SYMLINK_NOFOLLOW) != nil || s.Ino != firstInode {
+		return false
+	}
+	fd, err := openDir(dir, name)
+	if err != nil {
+		return false
+	}
+	opened := os.NewFile(uintptr(fd), name)
+	defer opened.Close()
+	_, err = opened.Readdirnames(1)
+	return err == io.EOF
 }
 
 // child compares an entry of a directory. One that disappears or changes its type while it is opened counts as missing.
