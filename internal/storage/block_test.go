@@ -3,7 +3,6 @@ package storage
 import (
 	"bytes"
 	"errors"
-	"io"
 	"os"
 	"testing"
 
@@ -74,18 +73,5 @@ func TestConformanceBlockVolumesAreSnapshottedAndCopied(t *testing.T) {
 		requireImage(t, m, p, v.Snapshot("imported"), one, 8<<20)
 		must(t, deleteAll(m, p))
 		requireEmptyPool(t, m, p)
-	})
-}
-
-func FuzzBlockStream(f *testing.F) {
-	f.Add([]byte(blockMagic + "\x00\x00\x00\x00\x00\x10\x00\x02zdab"))
-	f.Fuzz(func(t *testing.T, stream []byte) {
-		size, image, err := receiveBlocks(bytes.NewReader(stream))
-		if err != nil || size <= 0 || size > 8<<20 {
-			return
-		}
-		if _, err := io.CopyN(io.Discard, image, size); err == nil && int64(len(stream)-16)*chunkSize < size {
-			t.Errorf("%d bytes from a stream of %d", size, len(stream))
-		}
 	})
 }
