@@ -202,6 +202,7 @@ func (s *Server) Start() error {
 		Listen:        func(_, address string) (net.Listener, error) { return s.C.Net.Listen(address) },
 		ListenUnix:    func() (net.Listener, error) { return s.C.Net.Listen(s.socket()) },
 		Dial:          func(ctx context.Context, _, address string) (net.Conn, error) { return s.dial(ctx, address) },
+		Lookup:        lookup,
 		Now:           s.now,
 		MachineID:     func() string { return s.machine },
 		Storage:       s.Hardware,

@@ -16,6 +16,7 @@ import (
 // restarts of the daemon, and fails where a test wants it to. It is both the storage and the
 // network drivers of a server.
 type Hardware struct {
+	Overlays
 	mu     sync.Mutex
 	made   map[string]map[string]string // configuration, by "storage-pool NAME", …
 	inUse  map[string]bool              // those usable since the last power cut

@@ -136,7 +136,7 @@ func (m *Manager) servedByAnother(n Network) bool {
 	if err != nil {
 		return false
 	}
-	here, err := os.Readlink("/proc/self/ns/net")
+	here, err := os.Readlink("/proc/thread-self/ns/net")
 	if err != nil {
 		return false
 	}

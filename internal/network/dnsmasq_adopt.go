@@ -41,7 +41,7 @@ func processRecord(pid int, key string) string {
 func (m *Manager) adoptable(n Network, key string) int {
 	record, _ := os.ReadFile(filepath.Join(m.dir(n), processFile))
 	pids, _ := m.orphansOf(n) // stopOrphan reports the error
-	here, _ := os.Readlink("/proc/self/ns/net")
+	here, _ := os.Readlink("/proc/thread-self/ns/net")
 	for _, pid := range pids {
 		program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
 		where, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/net", pid))

@@ -3,7 +3,6 @@ package network
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strconv"
 
@@ -161,7 +160,11 @@ func (bridgeDriver) setRules(ctx context.Context, m *Manager, n Network) error {
 }
 
 func (bridgeDriver) startServices(ctx context.Context, m *Manager, n Network) error {
-	return errors.Join(m.startOverlay(ctx, n), m.startServer(n))
+	tunnelErr := m.startOverlay(ctx, n)
+	if err := m.startServer(n); err != nil || tunnelErr == nil {
+		return err
+	}
+	return DegradedError{tunnelErr}
 }
 
 func (bridgeDriver) stopServices(m *Manager, n Network) error { return m.stopServer(n) }

@@ -16,12 +16,13 @@ import (
 	"incusd/api"
 )
 
-// Interfaces lists the host's interfaces as unmanaged networks, by name.
+// Interfaces lists the host's interfaces as unmanaged networks, by name, without those of overlays.
 func (m *Manager) Interfaces() ([]api.Network, error) {
 	links, err := retryDump(netlink.LinkList)
 	if err != nil {
 		return nil, explain(err)
 	}
+	links = slices.DeleteFunc(links, func(link netlink.Link) bool { return overlayLinkPattern.MatchString(link.Attrs().Name) })
 	out := make([]api.Network, 0, len(links))
 	for _, link := range links {
 		out = append(out, api.Network{

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"regexp"
 	"slices"
 	"syscall"
 
@@ -19,6 +20,8 @@ import (
 
 // TunnelLink returns the name of an overlay's VXLAN interface.
 func TunnelLink(network string) string { return overlayLink("ivx", network) }
+
+var overlayLinkPattern = regexp.MustCompile(`^iv[xhp][0-9a-f]{10}$`)
 
 func overlayLink(prefix, network string) string {
 	sum := sha256.Sum256([]byte(network))

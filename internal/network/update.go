@@ -82,10 +82,12 @@ func (m *Manager) change(ctx context.Context, from, to Network, check bool) (mis
 }
 
 // restartServices starts the services of an updated network. If they fail although the update did not affect them, the
-// update stands, and Start reports the problem.
+// update stands, and Start reports the problem. So it does if an existing tunnel is degraded, since that may depend on
+// other members.
 func (m *Manager) restartServices(ctx context.Context, before, next Network) error {
 	err := next.driver().startServices(ctx, m, next)
-	if err == nil || !m.sameServer(before, next) {
+	onlyTunnel := errors.As(err, new(DegradedError)) && isOverlay(before) && isOverlay(next)
+	if err == nil || !onlyTunnel && !m.sameServer(before, next) {
 		return err
 	}
 	m.healthChanged(next.ID)

@@ -77,7 +77,12 @@ func (v *View) HostEndpoint(networkID, memberID string) (*Endpoint, bool) {
 
 // EndpointAt returns the endpoint that has an address on an overlay.
 func (v *View) EndpointAt(networkID string, address netip.Addr) (*Endpoint, bool) {
-	return endpointTable.get(v.txn, "claim", claimKey(networkID, address.String()))
+	return v.EndpointWith(networkID, address.String())
+}
+
+// EndpointWith returns the endpoint that has a DNS name, a MAC address or an IP address, in canonical form, on an overlay.
+func (v *View) EndpointWith(networkID, value string) (*Endpoint, bool) {
+	return endpointTable.get(v.txn, "claim", claimKey(networkID, value))
 }
 
 // Endpoints returns the endpoints of an overlay, by Key.

@@ -11,6 +11,13 @@ import (
 	"incusd/api"
 )
 
+// These texts are the protocol's.
+const (
+	dnsNameInUse = "Instance DNS name %q already used on network"
+	macInUse     = "MAC address %q already defined on another NIC"
+	ipInUse      = "IP address %q already defined on another NIC"
+)
+
 // An allocator decides the endpoints of several instances at once. Values that cannot be chosen come first: names, MAC and
 // static addresses, then the leases of running containers. Other NICs keep their address if they can, or get a free one.
 type allocator struct {
@@ -116,7 +123,8 @@ func (a *allocator) take(n *overlayNIC, field *string, value string) {
 }
 
 // claim gives a NIC a value that it cannot do without, or records the conflict. A host gives its IP address up.
-func (a *allocator) claim(n *overlayNIC, field *string, what, value, hint string) {
+// taken is the format of the error.
+func (a *allocator) claim(n *overlayNIC, field *string, taken, value, hint string) {
 	if value == "" {
 		return
 	}
@@ -130,8 +138,8 @@ func (a *allocator) claim(n *overlayNIC, field *string, what, value, hint string
 		a.take(n, field, value)
 		return
 	}
-	a.reject(n, api.Errorf(api.BadRequest, "%s %q of %s is already used on network %q by %s",
-		what, value, a.describe(&n.next), n.network.Name, a.describe(holder)).WithHint("%s", hint))
+	a.reject(n, api.Errorf(api.BadRequest, taken+": %s conflicts with %s on %q",
+		value, a.describe(&n.next), a.describe(holder), n.network.Name).WithHint("%s", hint))
 }
 
 func withoutAddress(e *Endpoint, address string) *Endpoint {
@@ -180,9 +188,9 @@ func (a *allocator) claimIdentity(n *overlayNIC) {
 			WithHint("it would not apply between members; unset it, or use a separate network"))
 	}
 	if n.named {
-		a.claim(n, &n.next.Name, "DNS name", strings.ToLower(n.instance.Name), "rename one of the instances, or set dns.mode=none on the network")
+		a.claim(n, &n.next.Name, dnsNameInUse, strings.ToLower(n.instance.Name), "rename one of the instances, or set dns.mode=none on the network")
 	}
-	a.claim(n, &n.next.HWAddr, "MAC address", canonicalMAC(n.instance.HWAddr(n.next.Device, n.device)),
+	a.claim(n, &n.next.HWAddr, macInUse, canonicalMAC(n.instance.HWAddr(n.next.Device, n.device)),
 		"change the NIC's hwaddr, or unset volatile.DEVICE.hwaddr to generate a new address")
 }
 
@@ -193,9 +201,9 @@ func canonicalMAC(text string) string { return strings.ReplaceAll(strings.ToLowe
 func (a *allocator) claimStatic(n *overlayNIC, f family) {
 	key, pool := string(f)+".address", a.pool(n, f)
 	if static, err := netip.ParseAddr(n.device[key]); err == nil && pool.isAssignable(static) {
-		a.claim(n, f.address(&n.next), "IP address", static.String(), "choose another "+key+"; incus network list-leases shows those in use")
+		a.claim(n, f.address(&n.next), ipInUse, static.String(), "choose another "+key+"; incus network list-leases shows those in use")
 	} else if n.device[key] == "" {
-		a.claim(n, f.address(&n.next), "IP address", pool.autoconfigured(n.next.HWAddr), "change the NIC's hwaddr")
+		a.claim(n, f.address(&n.next), ipInUse, pool.autoconfigured(n.next.HWAddr), "change the NIC's hwaddr")
 	}
 }
 
@@ -217,7 +225,7 @@ func (a *allocator) leases(n *overlayNIC, f family) []string {
 
 func (a *allocator) claimLease(n *overlayNIC, f family) {
 	if leases := a.leases(n, f); len(leases) > 0 && n.instance.Running {
-		a.claim(n, f.address(&n.next), "IP address", leases[0], "stop one instance of each pair; it gets another address at its next start")
+		a.claim(n, f.address(&n.next), ipInUse, leases[0], "stop one instance of each pair; it gets another address at its next start")
 	}
 }
 

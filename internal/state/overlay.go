@@ -71,20 +71,23 @@ func (v *View) Overlay(networkID string) (*Overlay, bool) {
 func (v *View) Overlays() []*Overlay { return overlayTable.list(v.txn, primary) }
 
 // OverlayMTU returns the MTU of an overlay's bridges and NICs: bridge.mtu, or the largest that all members' underlay
-// interfaces can carry.
+// interfaces can carry. A member counts once it has reported, so that a join does not lower the MTU for a moment.
 func (v *View) OverlayMTU(e *Entity) int {
 	if mtu, err := strconv.Atoi(e.Config["bridge.mtu"]); err == nil {
 		return mtu
 	}
-	o, ok := v.Overlay(e.ID)
-	if !ok {
+	var payloads []int
+	if o, ok := v.Overlay(e.ID); ok {
+		for _, id := range slices.Sorted(maps.Keys(o.Tunnels)) {
+			if t := o.Tunnels[id]; t.Address != "" {
+				payloads = append(payloads, t.payload())
+			}
+		}
+	}
+	if len(payloads) == 0 {
 		return Tunnel{}.payload()
 	}
-	mtu := maxOverlayMTU
-	for _, id := range slices.Sorted(maps.Keys(o.Tunnels)) {
-		mtu = min(mtu, o.Tunnels[id].payload())
-	}
-	return max(mtu, minOverlayMTU)
+	return min(max(slices.Min(payloads), minOverlayMTU), maxOverlayMTU)
 }
 
 // payload returns the largest IP packet that the tunnel carries without fragmentation.

@@ -178,7 +178,7 @@ func TestOverlayValuesAreUniqueAcrossMembersAndProjects(t *testing.T) {
 	t.Parallel()
 	w := withOverlay(t)
 	w.launchOnBridge(1, "id1")
-	w.conflict(KindInstanceCreate, onBridge(2, "id2", "ipv4.address="+w.endpoint("i1").IPv4), "IP address", `by instance "c1"`)
+	w.conflict(KindInstanceCreate, onBridge(2, "id2", "ipv4.address="+w.endpoint("i1").IPv4), "IP address", `with instance "c1"`)
 	w.conflict(KindInstanceCreate, onBridge(2, "id2", "hwaddr="+strings.ToUpper(macOf(1))), "MAC address")
 	w.conflict(KindInstanceCreate, onBridge(2, "id2", "security.port_isolation=true"), "security.port_isolation")
 	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "other"}})
@@ -238,7 +238,8 @@ func TestConversionNamesConflictsAndKeepsLeases(t *testing.T) {
 	w.launchOnBridge(4, "id1", "ipv4.address=10.0.0.40")
 	convert := w.bridgeUpdate("bridge.mode=overlay")
 	convert.Leases = map[string][]string{macOf(1): {"10.0.0.254"}, macOf(2): {"10.0.0.254"}, macOf(3): {"10.0.0.40"}}
-	w.conflict(KindEntityUpdate, convert, "2 address conflicts", `"10.0.0.254" of instance "c2"`, `by instance "c1"`, `"10.0.0.40" of instance "c3"`)
+	w.conflict(KindEntityUpdate, convert, "2 address conflicts",
+		`"10.0.0.254" already defined on another NIC: instance "c2" (eth0) conflicts with instance "c1"`, `"10.0.0.40"`)
 	w.must(KindInstancePower, InstancePower{ID: "i1"})
 	w.must(KindInstancePower, InstancePower{ID: "i3"})
 	w.must(KindEntityUpdate, convert)
@@ -279,7 +280,7 @@ func TestOverlayMTUIsThatOfTheNarrowestMember(t *testing.T) {
 		tunnel Tunnel
 		want   int
 	}{
-		{"id1", Tunnel{"192.0.2.1", 9000}, 1450}, {"id2", Tunnel{"192.0.2.2", 9000}, 1450}, {"id3", Tunnel{"192.0.2.3", 9000}, 8950},
+		{"id1", Tunnel{}, 1450}, {"id1", Tunnel{"192.0.2.1", 9000}, 8950}, {"id2", Tunnel{"192.0.2.2", 1500}, 1450},
 		{"id3", Tunnel{"2001:db8::3", 1420}, 1350}, {"id3", Tunnel{"192.0.2.3", 1280}, 1280}, {"gone", Tunnel{"192.0.2.4", 9000}, 1280},
 	} {
 		w.must(KindOverlayReport, OverlayReport{NetworkID: "br0", MemberID: step.member, Tunnel: step.tunnel})

@@ -38,7 +38,7 @@ func TestBridgeBecomesAnOverlayUnderRunningContainers(t *testing.T) {
 		incus launch tiny a -n br0 --target server1; incus launch tiny b -n br0 --target server2`, "")
 	one.addressOf("a")
 	one.addressOf("b")
-	one.sh("incus network set br0 ipv4.dhcp.ranges=; ! incus network set br0 bridge.mode=overlay", `"10.9.0.10" of instance "[ab]".* by instance "[ab]"`)
+	one.sh("incus network set br0 ipv4.dhcp.ranges=; ! incus network set br0 bridge.mode=overlay", `"10.9.0.10" already .*"[ab]".* conflicts with instance "[ab]"`)
 	one.sh("incus stop -f b; incus network set br0 bridge.mode=overlay; incus start b", "")
 	b := one.addressOf("b")
 	one.sh("incus network list-leases br0 -f csv", `(?s)a,[^\n]*,10.9.0.10,DYNAMIC,server1.*server2.host,`)

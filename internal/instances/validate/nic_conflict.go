@@ -83,19 +83,35 @@ func (n *neighbors) index() {
 	}
 }
 
-// check refuses a NIC whose DNS name or address another NIC uses on the same network of this member. joins says that the
-// NIC is new on the network; otherwise a shared DNS name is tolerated if one of the two uses parent=.
+// usersOf returns the NICs that make a claim on the network of a device. An overlay has an index of its own, which covers
+// all members.
+func (n *neighbors) usersOf(c claim, device map[string]string) []nic {
+	bridge := n.view.BridgeOf(n.instance.Project, device)
+	if bridge == nil || !bridge.IsOverlay() {
+		if n.users == nil {
+			n.index()
+		}
+		return n.users[c]
+	}
+	if e, ok := n.view.EndpointWith(bridge.ID, c.value); ok && e.InstanceID != n.instance.ID {
+		if other, ok := n.view.Instance(e.InstanceID); ok {
+			_, devices := n.view.Expand(other)
+			return []nic{{other, e.Device, devices[e.Device]}}
+		}
+	}
+	return nil
+}
+
+// check refuses a NIC whose DNS name or address another NIC uses on the same network. joins says that the NIC is new on the
+// network; otherwise a shared DNS name is tolerated if one of the two uses parent=.
 func (n *neighbors) check(name string, device map[string]string, joins bool) error {
 	i := n.instance
 	on := segment(n.view, i, device)
 	if on == "" {
 		return nil
 	}
-	if n.users == nil {
-		n.index()
-	}
 	if hasDNSRecords(n.view.BridgeOf(i.Project, device)) {
-		for _, other := range n.users[claim{on, "name", strings.ToLower(i.Name)}] {
+		for _, other := range n.usersOf(claim{on, "name", strings.ToLower(i.Name)}, device) {
 			if joins || device["network"] != "" && other.device["network"] != "" {
 				return errTaken("Instance DNS name %q already used on network", strings.ToLower(i.Name)).
 					WithHint("an instance in project %s has the same name; rename one of them", other.instance.Project)
@@ -103,7 +119,7 @@ func (n *neighbors) check(name string, device map[string]string, joins bool) err
 		}
 	}
 	for _, c := range (nic{i, name, device}).addresses(on) {
-		for _, other := range n.users[c] {
+		for _, other := range n.usersOf(c, device) {
 			if other.instance == i && other.name == name {
 				continue
 			}

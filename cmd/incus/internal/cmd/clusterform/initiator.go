@@ -254,7 +254,7 @@ func (h *initiator) choose(ctx context.Context) ([]session.Guest, error) {
 			if len(marked) > 0 || !h.cluster.Enabled {
 				return marked, nil
 			}
-			fmt.Fprintln(h.app.Stderr, "No server is marked yet.")
+			fmt.Fprintln(h.app.Stderr, "No server is selected.")
 			go next()
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
