@@ -62,7 +62,7 @@ func (m *Manager) addHost(n NIC) error {
 		return nil
 	}
 	defer m.networks.Lock(n.Settings.Host.Network)()
-	if err := m.claim(n); err != nil {
+	if err := errors.Join(m.claim(n), m.reclaimIPv6(n.Settings.Host)); err != nil {
 		return err
 	}
 	if err := m.writeHost(n); err != nil {

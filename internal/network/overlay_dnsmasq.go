@@ -5,8 +5,10 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -138,4 +140,22 @@ func (o *overlay) publish(path, content string) error {
 		return err
 	}
 	return os.Rename(draft, filepath.Join(dir, path))
+}
+
+// reclaimIPv6 ends the DHCPv6 lease of a NIC that is being plugged into an overlay. The lease names a client ID, which
+// changes when the guest is rebuilt, and dnsmasq has no other address to offer. The caller holds the network's lock.
+func (m *Manager) reclaimIPv6(h Host) error {
+	if !h.Overlay || h.IPv6 == "" {
+		return nil
+	}
+	bridge := Network{ID: h.NetworkID, Name: h.Network}
+	isOwn := func(line string) bool {
+		lease, ok := parseLease(line)
+		return ok && net.ParseIP(lease.Address).Equal(net.ParseIP(h.IPv6))
+	}
+	leases, err := os.ReadFile(filepath.Join(m.dir(bridge), leaseFile))
+	if err != nil || !slices.ContainsFunc(strings.Split(string(leases), "\n"), isOwn) {
+		return ignoreMissing(err)
+	}
+	return m.deleteLeases(bridge, isOwn)
 }

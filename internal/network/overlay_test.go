@@ -320,6 +320,24 @@ func TestThousandthEndpointCostsAtMostTwiceTheHundredth(t *testing.T) {
 	}
 }
 
+func TestNICOnAnOverlayGetsItsDHCPv6AddressBack(t *testing.T) {
+	m, n, _, _ := overlayLab(t, "192.0.2.", map[string]string{"ipv6.dhcp.stateful": "true"})
+	must(t, m.stopServer(n))
+	must(t, m.writeFile(n, leaseFile, "duid 00:01:02\n0 1 fd60::1:1 c1 00:01:03\n0 1 fd60::1:2 c2 00:01:04\n"))
+	must(t, m.Start(t.Context(), n))
+	e := testEndpoint(1, "here")
+	host := Host{NetworkID: n.ID, Network: n.Name, Name: e.Name, IPv6: e.IPv6, Overlay: true}
+	_, err := m.Plug(t.Context(), NIC{Container: "c1", Device: "eth0", Kind: "bridged", Parent: n.Name, HWAddr: e.HWAddr, Settings: Settings{Host: host}})
+	must(t, err)
+	must(t, m.Unplug(t.Context(), "c1", ""))
+	must(t, m.stopServer(n)) // it rewrites the file when it starts
+	leases, err := m.Leases(n)
+	must(t, err)
+	if got := fmt.Sprint(leases); strings.Contains(got, "fd60::1:1") || !strings.Contains(got, "fd60::1:2") {
+		t.Errorf("leases: %s", got)
+	}
+}
+
 func TestOverlayThatCannotWorkIsRefused(t *testing.T) {
 	m := newTestManager(t, t.TempDir(), "c1")
 	rules(t)

@@ -274,7 +274,7 @@ func joinConflicts(all []*api.Error) error {
 	if len(all) > most {
 		lines = append(lines, fmt.Sprintf(" - and %d more", len(all)-most))
 	}
-	return api.Errorf(api.BadRequest, "Found %d address conflicts:\n%s", len(all), strings.Join(lines, "\n")).
+	return api.Errorf(api.BadRequest, "Cannot allocate the addresses; found %d problems:\n%s", len(all), strings.Join(lines, "\n")).
 		WithHint("%s", strings.Join(hints, "; ")).WithCode(409)
 }
 

@@ -238,7 +238,7 @@ func TestConversionNamesConflictsAndKeepsLeases(t *testing.T) {
 	w.launchOnBridge(4, "id1", "ipv4.address=10.0.0.40")
 	convert := w.bridgeUpdate("bridge.mode=overlay")
 	convert.Leases = map[string][]string{macOf(1): {"10.0.0.254"}, macOf(2): {"10.0.0.254"}, macOf(3): {"10.0.0.40"}}
-	w.conflict(KindEntityUpdate, convert, "2 address conflicts",
+	w.conflict(KindEntityUpdate, convert, "2 problems",
 		`"10.0.0.254" already defined on another NIC: instance "c2" (eth0) conflicts with instance "c1"`, `"10.0.0.40"`)
 	w.must(KindInstancePower, InstancePower{ID: "i1"})
 	w.must(KindInstancePower, InstancePower{ID: "i3"})
