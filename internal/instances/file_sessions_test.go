@@ -18,7 +18,10 @@ func TestCloneAndFileSessionExcludeEachOther(t *testing.T) {
 			t.Fatal(err)
 		}
 		clones := 0
-		machine.FailOn(func(string, string) error {
+		machine.FailOn(func(action, _ string) error {
+			if action != "clone" {
+				return nil
+			}
 			clones++
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
