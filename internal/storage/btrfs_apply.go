@@ -62,6 +62,9 @@ type streamApplier struct {
 	subvolume, base *os.File
 	uuid            []byte
 	attributes      [attrCloneLength + 1][]byte // of the current command
+	// held has the attributes of a creation that has not been applied, unless heldKind is 0.
+	held     []byte
+	heldKind uint16
 	// file is the target of the latest write, and dir the directory of the latest path.
 	file, dir *os.File
 	unwritten int
@@ -81,19 +84,46 @@ func applyStream(ctx context.Context, r io.Reader, subvolume, base *os.File, lim
 	defer a.forget()
 	for ctx.Err() == nil {
 		kind, attributes, err := readCommand(r, buffer)
-		if err != nil || kind == cmdEnd {
+		if err != nil {
 			return err
 		}
-		if err := a.parse(attributes); err != nil {
-			return err
-		}
-		if err := a.apply(kind); errors.As(err, new(unix.Errno)) {
+		if err := a.next(kind, attributes); errors.As(err, new(unix.Errno)) {
 			return fmt.Errorf("apply btrfs command %d to %.200q: %w", kind, a.attributes[attrPath], err)
-		} else if err != nil {
+		} else if err != nil || kind == cmdEnd {
 			return err
 		}
 	}
 	return ctx.Err()
+}
+
+// next applies a command. A stream creates each inode under a temporary name and then renames it, which costs as much again. A
+// creation is therefore held back, to be applied under its final name.
+func (a *streamApplier) next(kind uint16, attributes []byte) error {
+	if err := a.parse(attributes); err != nil {
+		return err
+	}
+	if creation := a.heldKind; creation != 0 {
+		from, to := a.attributes[attrPath], a.attributes[attrPathTo]
+		a.heldKind, _ = 0, a.parse(a.held) // it has been parsed before
+		if kind == cmdRename && bytes.Equal(from, a.attributes[attrPath]) {
+			a.attributes[attrPath] = to
+			if err := a.apply(creation); err != unix.EEXIST {
+				return err
+			}
+			a.attributes[attrPath] = from
+		}
+		if err := a.apply(creation); err != nil {
+			return err
+		}
+		return a.next(kind, attributes)
+	}
+	switch {
+	case cmdMkfile <= kind && kind <= cmdSymlink:
+		a.heldKind, a.held = kind, append(a.held[:0], attributes...)
+	case kind != cmdEnd:
+		return a.apply(kind)
+	}
+	return nil
 }
 
 func (a *streamApplier) parse(b []byte) error {
@@ -165,7 +195,9 @@ func (a *streamApplier) apply(kind uint16) error {
 	if err != nil {
 		return err
 	}
-	if a.dir == nil || a.dir.Name() != at {
+	if kind == cmdUtimes && a.dir != nil && a.dir.Name() == a.text(attrPath) { // this follows each new entry
+		name = "."
+	} else if a.dir == nil || a.dir.Name() != at {
 		a.dir.Close()
 		if a.dir, err = openBeneath(a.subvolume, at); err != nil {
 			return err
@@ -197,7 +229,12 @@ func (a *streamApplier) create(kind uint16, dir int, name string) error {
 	}
 	switch kind {
 	case cmdMkfile:
-		return unix.Mknodat(dir, name, unix.S_IFREG|0o600, 0)
+		fd, err := unix.Openat(dir, name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
+		if err == nil {
+			a.file.Close()
+			a.file, a.unwritten = os.NewFile(uintptr(fd), a.text(attrPath)), 0
+		}
+		return err
 	case cmdMkdir:
 		return unix.Mkdirat(dir, name, 0o700)
 	case cmdSymlink:

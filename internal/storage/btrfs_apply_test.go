@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -36,11 +37,13 @@ func FuzzAppliedStreamStaysInside(f *testing.F) {
 			command = appendAttribute(command, attribute, []byte(value))
 		}
 		sealCommand(command)
+		end := []byte{0, 0, 0, 0, cmdEnd, 0, 0, 0, 0, 0}
+		sealCommand(end)
 		volume, err := openDir(at("volume"))
 		must(t, err)
 		defer volume.Close()
 		before := describeDir(t, at("outside"))
-		_ = applyStream(t.Context(), bytes.NewReader(append([]byte(btrfsStreamHeader), command...)), volume, nil, delta.Limits{})
+		_ = applyStream(t.Context(), bytes.NewReader(slices.Concat([]byte(btrfsStreamHeader), command, end)), volume, nil, delta.Limits{})
 		var own unix.Stat_t
 		if _ = unix.Lstat(at("volume/own"), &own); describeDir(t, at("outside")) != before || own.Mode&unix.S_IFMT == unix.S_IFREG && own.Size > 4 {
 			t.Error("the stream has left its directory")

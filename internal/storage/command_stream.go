@@ -7,6 +7,8 @@ import (
 	"io"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // stallTimeout limits the time for which a tool may refuse to take more of its input, or to exit after the end of it.
@@ -23,10 +25,13 @@ func streamFrom(ctx context.Context, w io.Writer, name string, args ...string) e
 	if err != nil {
 		return err
 	}
+	if pipe, ok := out.(syscall.Conn); ok {
+		enlargePipe(pipe)
+	}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	if _, err := io.Copy(w, out); err != nil {
+	if _, err := io.CopyBuffer(w, struct{ io.Reader }{out}, make([]byte, pipeSize)); err != nil { // hiding WriteTo, which has a small buffer
 		cancel()
 		_ = cmd.Wait() // it was killed
 		return err
@@ -35,6 +40,15 @@ func streamFrom(ctx context.Context, w io.Writer, name string, args ...string) e
 		return toolError(ctx, name, stderr.String(), err)
 	}
 	return nil
+}
+
+// pipeSize lets a tool read ahead while its output is being sent.
+const pipeSize = 1 << 20
+
+func enlargePipe(pipe syscall.Conn) {
+	if raw, err := pipe.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { _, _ = unix.FcntlInt(fd, unix.F_SETPIPE_SZ, pipeSize) }) // the default size works too
+	}
 }
 
 // streamInto runs a tool with the input that write produces.
