@@ -2,11 +2,15 @@ package storage
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -49,4 +53,67 @@ func FuzzAppliedStreamStaysInside(f *testing.F) {
 			t.Error("the stream has left its directory")
 		}
 	})
+}
+
+// TestAppliedStreamsFollowRandomChanges replicates a group of two volumes, of which the second is on dir.
+func TestAppliedStreamsFollowRandomChanges(t *testing.T) {
+	withPools(t, []string{"btrfs"}, func(t *testing.T, m *Manager, a Pool) {
+		ctx, r, b := t.Context(), rand.New(rand.NewPCG(1, 2)), smallPool("btrfs")
+		b.ID, b.Name = b.ID+"2", b.Name+"2"
+		b, dir := createPool(t, m, b), createPool(t, m, Pool{ID: "dir", Name: "dir", Driver: "dir"})
+		one, two := ContainerVolume("1"), ContainerVolume("2")
+		must(t, errors.Join(m.CreateVolume(ctx, a, one, richTree), m.CreateVolume(ctx, dir, two, richTree)))
+		var want [2]string
+		out := Outgoing{Checkpoint: true, Sources: []Source{{Pool: a, Volume: one, Chain: "1"}, {Pool: dir, Volume: two, Chain: "2"}}}
+		in := Incoming{Checkpoint: true, Targets: []Target{{Pool: b, Volume: one, Chain: "1"}, {Pool: b, Volume: two, Chain: "2"}}}
+		change := func() {
+			for range 30 {
+				changeRandomly(r, mountPath(t, m, a, one))
+				changeRandomly(r, mountPath(t, m, dir, two))
+			}
+		}
+		out.Freeze = func(context.Context) (func(), error) {
+			change()
+			want = [2]string{describe(t, m, a, one), describe(t, m, dir, two)}
+			return change, nil
+		}
+		for n := range 10 {
+			setVersion(t, m, a, one, strconv.Itoa(n))
+			round, err := transfer(ctx, m, out, in)
+			must(t, err)
+			for i, chain := range []string{"1", "2"} {
+				active := ContainerVolume(fmt.Sprintf("%s-%d", chain, n))
+				must(t, m.ActivateCheckpoint(ctx, b, chain, round.Number, active))
+				requireContent(t, m, b, active, want[i])
+			}
+		}
+	})
+}
+
+// changeRandomly attempts one change in a directory. Many fail.
+func changeRandomly(r *rand.Rand, dir string) {
+	pick := func() string {
+		return filepath.Join(dir, []string{"a", "b", "c", "a/a", "a/b", "b/a", "b/b", "a/a/a", "b/a/b"}[r.IntN(9)])
+	}
+	path := pick()
+	switch r.IntN(10) {
+	case 0, 1:
+		_ = os.WriteFile(path, bytes.Repeat([]byte{byte(r.Int())}, r.IntN(100_000)), 0o644)
+	case 2, 3:
+		_ = os.Mkdir(path, 0o755)
+	case 4:
+		_ = os.RemoveAll(path)
+	case 5, 6:
+		_ = unix.Renameat2(unix.AT_FDCWD, path, unix.AT_FDCWD, pick(), uint(r.IntN(2))*unix.RENAME_EXCHANGE)
+	case 7:
+		_ = os.Link(path, pick())
+	case 8:
+		_ = os.Symlink("none/none", path)
+	case 9: // a reflink on btrfs
+		from, _ := os.Open(path)
+		to, _ := os.OpenFile(pick(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		_, _ = to.ReadFrom(from)
+		from.Close()
+		to.Close()
+	}
 }

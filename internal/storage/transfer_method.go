@@ -1,0 +1,119 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/durable"
+	"incusd/internal/storage/delta"
+)
+
+// maxIndex bounds the index that a receiver sends, in bytes. It suffices for some terabytes of data.
+const maxIndex = 4 << 30
+
+// sendState sends a snapshot or a captured volume, natively if it can. asOf and index are as for patch.
+func (s *sender) sendState(ctx context.Context, o *outgoing, v Volume, state stateRef, asOf time.Time, index bool) error {
+	if err := s.sendNative(ctx, o, v, state); err != errNotNative {
+		o.setBase(sendBase{})
+		return err
+	}
+	if err := s.begin(ctx, o, v, state); err != nil {
+		return err
+	}
+	return s.patch(ctx, o, v, asOf, index)
+}
+
+var errNotNative = errors.New("no native stream applies")
+
+func (s *sender) sendNative(ctx context.Context, o *outgoing, v Volume, state stateRef) error {
+	streamer, ok := o.driver.(DeltaStreamer)
+	base, isEmpty := o.base.local, o.base.stateRef == stateRef{}
+	if !ok || o.Native != o.Pool.Driver || base == nil && !isEmpty {
+		return errNotNative
+	}
+	var remote response
+	if base != nil {
+		unpin, found, err := s.hold(ctx, o, *base)
+		defer unpin()
+		if err != nil || !found {
+			return cmp.Or(err, errNotNative)
+		}
+		if remote, err = s.call(request{Op: opLineage, Target: o.position, Base: o.base.stateRef}); err != nil {
+			return err
+		}
+	}
+	if ok, err := streamer.CanSendDelta(ctx, o.Pool, base, remote.Lineage, v); err != nil || !ok {
+		return cmp.Or(err, errNotNative)
+	}
+	return s.callWith(request{Op: opNative, Target: o.position, Base: o.base.stateRef, State: state}, func(w io.Writer) error {
+		return s.withTemporary(ctx, o.driver, o.Pool, Volume{}, func(scratch Volume) error {
+			return streamer.SendDelta(ctx, o.Pool, base, v, scratch, w)
+		})
+	})
+}
+
+// begin makes the receiver start a state for file deltas, after fetching the index of the base if that is unknown.
+func (s *sender) begin(ctx context.Context, o *outgoing, v Volume, state stateRef) error {
+	r := request{Op: opBegin, Target: o.position, Base: o.base.stateRef, State: state}
+	err := s.read(ctx, o, v, func(path string) (err error) {
+		if o.Block {
+			r.Size, err = imageSize(path)
+		}
+		return err
+	})
+	if err == nil && o.base.index == nil && r.Base != (stateRef{}) {
+		err = s.fetchIndex(o)
+	}
+	if err == nil {
+		_, err = s.call(r)
+	}
+	return err
+}
+
+func (s *sender) fetchIndex(o *outgoing) (err error) {
+	if o.base.index, err = s.newIndex(); err != nil {
+		return err
+	}
+	if err := s.conn.Send(request{Op: opIndex, Target: o.position, Base: o.base.stateRef, Name: s.name}); err != nil {
+		return err
+	}
+	space, err := durable.SpaceOf(s.cfg.Dir)
+	if err != nil {
+		return err
+	}
+	err = s.conn.ReceiveData(s.tick, func(r io.Reader) error {
+		limit := min(maxIndex, space.Free/2)
+		if n, err := io.Copy(o.base.index, io.LimitReader(r, limit)); err != nil || n < limit {
+			return err
+		}
+		return api.Errorf(api.DiskFull, "The index of the existing copy of %s exceeds %d bytes", o.Name, limit).WithHint("free space in %s, or create a new copy", s.cfg.Dir)
+	})
+	if err != nil {
+		return err
+	}
+	return s.conn.Receive(new(response))
+}
+
+// patch sends the file delta from the base to v, which becomes the base. Its index is kept if index is set; asOf is that of
+// delta.Options.
+func (s *sender) patch(ctx context.Context, o *outgoing, v Volume, asOf time.Time, index bool) (err error) {
+	options, next, diff := delta.Options{Base: o.base.reader(), AsOf: asOf}, sendBase{}, delta.Diff
+	if index {
+		if next.index, err = s.newIndex(); err != nil {
+			return err
+		}
+		options.Index = next.index
+	}
+	if o.Block {
+		diff = delta.DiffImage
+	}
+	defer o.setBase(next)
+	return s.callWith(request{Op: opPatch, Target: o.position}, func(w io.Writer) error {
+		options.Delta = w
+		return s.read(ctx, o, v, func(path string) error { return diff(ctx, path, options) })
+	})
+}
