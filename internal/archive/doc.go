@@ -1,8 +1,7 @@
-// Package archive puts the files of containers into folders, and reads them there.
+// Package archive writes the files of containers to directories, and reads them from there.
 //
-// A Tree takes the entries of a tar, which may be hostile. Send and Receive are the two ends of a stream that brings the
-// files of a container to another storage pool or another member.
+// A Tree unpacks the entries of a tar, which may be hostile, and Pack creates one. Send and Receive are the ends of the stream
+// with which earlier releases copy a volume between members.
 //
-// Nothing here follows a link: neither one in a tar, nor one that a program in the container makes while its files are
-// read.
+// Nothing here follows a symbolic link, whether it is in a tar or a container creates it while its files are read.
 package archive

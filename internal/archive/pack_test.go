@@ -18,10 +18,10 @@ import (
 	"incusd/api"
 )
 
-func packed(t *testing.T, folder string) []byte {
+func packed(t *testing.T, directory string) []byte {
 	t.Helper()
 	var out bytes.Buffer
-	must(t, Pack(t.Context(), folder, []string{"templates", "rootfs"}, &out))
+	must(t, Pack(t.Context(), directory, []string{"templates", "rootfs"}, &out))
 	return out.Bytes()
 }
 
@@ -55,7 +55,7 @@ func TestTarHasTheFilesAsTheyWere(t *testing.T) {
 	}
 }
 
-func TestEqualFoldersGiveEqualTars(t *testing.T) {
+func TestEqualDirectoriesGiveEqualTars(t *testing.T) {
 	one, other := t.TempDir(), t.TempDir()
 	names := strings.Fields("c a b e d")
 	must(t, os.Mkdir(one+"/rootfs", 0o755), os.Mkdir(other+"/rootfs", 0o755))

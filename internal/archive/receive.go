@@ -12,16 +12,16 @@ import (
 	"path/filepath"
 )
 
-// An item is one message of the stream between Send and Receive. The stream ends with one of the kind whole. So a stream
-// that was cut off, wherever that was, is never taken for the whole.
+// An item is one message of the stream between Send and Receive. The stream ends with one of the kind whole. A truncated
+// stream is therefore never taken for a complete one.
 type item struct {
 	Kind kind
 	// Head describes the entry that begins.
 	Head *tar.Header
-	// Data are a piece of the file that has begun, and At is its place. What lies between the pieces is a hole.
+	// Data are a piece of the current file, and At is its offset. The gaps between pieces are holes.
 	Data []byte
 	At   int64
-	// Why says what the sender could not read.
+	// Why is the sender's error.
 	Why string
 }
 
@@ -35,9 +35,9 @@ const (
 	failed                 // Why
 )
 
-// Receive writes what Send reads into an empty folder.
-func Receive(ctx context.Context, from io.Reader, folder string) error {
-	tree, err := OpenTree(folder)
+// Receive unpacks a stream of Send into an empty directory.
+func Receive(ctx context.Context, from io.Reader, dir string) error {
+	tree, err := OpenTree(dir)
 	if err != nil {
 		return err
 	}
@@ -61,8 +61,8 @@ func Receive(ctx context.Context, from io.Reader, folder string) error {
 	return ctx.Err()
 }
 
-// ErrCutOff says that a stream has ended before the sender did.
-var ErrCutOff = errors.New("the file stream was interrupted")
+// ErrInterrupted reports a stream that ends prematurely.
+var ErrInterrupted = errors.New("the file stream was interrupted")
 
 var errOrder = errors.New("unexpected entry order in the file stream")
 
@@ -76,9 +76,9 @@ func (r *receiver) next() error {
 	err := r.from.Decode(&r.item)
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return ErrCutOff
+		return ErrInterrupted
 	case err != nil:
-		return fmt.Errorf("%w: %w", ErrCutOff, err)
+		return fmt.Errorf("%w: %w", ErrInterrupted, err)
 	case r.Kind == failed:
 		return errors.New(r.Why)
 	}

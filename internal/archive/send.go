@@ -20,26 +20,25 @@ import (
 const (
 	// pieceLength is how many bytes of a file are sent at once.
 	pieceLength = 256 << 10
-	// maxDepth limits how deep folders may lie in each other, since each of them is kept open.
+	// maxDepth bounds the nesting of directories, each of which stays open.
 	maxDepth = 1000
-	// maxNames is how many names of a folder are in memory at once. They are in order among themselves, so that equal folders
+	// maxNames is how many names of a directory are in memory at once. Each batch is sorted, so that equal directories
 	// are read in the same order.
 	maxNames = 100_000
 )
 
-// Send writes everything in a folder to a stream for Receive: files with their holes, owners, extended attributes and
-// hard links. It leaves out devices and sockets, which mean nothing elsewhere. What cannot be read, it tells the receiver,
-// too.
+// Send writes a directory tree to a stream for Receive: files with their holes, owners, extended attributes and
+// hard links. It omits device nodes and sockets. A read error is also sent to the receiver.
 //
 // A container may run and change its files meanwhile. Then each file is sent as it was at some moment.
-func Send(ctx context.Context, folder string, to io.Writer) error {
+func Send(ctx context.Context, top string, to io.Writer) error {
 	out := bufio.NewWriterSize(to, 64<<10) // small, so that the receiver soon hears of a slow disk
 	s := newSender(ctx, out)
-	err := s.all(folder)
+	err := s.all(top)
 	if err == nil {
 		err = s.send(item{Kind: whole})
 	} else if !errors.As(err, new(lostError)) {
-		_ = s.send(item{Kind: failed, Why: err.Error()}) // err says more than what may fail now
+		_ = s.send(item{Kind: failed, Why: err.Error()}) // err is the more useful error
 	}
 	if err2 := out.Flush(); err == nil {
 		err = err2
@@ -69,7 +68,7 @@ func newSender(ctx context.Context, to io.Writer) *sender {
 
 type inode struct{ device, number uint64 }
 
-// A lostError says that the receiver cannot be told anything any more.
+// A lostError is a failure to write to the receiver.
 type lostError struct{ error }
 
 func (e lostError) Unwrap() error { return e.error }
@@ -81,8 +80,8 @@ func (s *sender) send(i item) error {
 	return nil
 }
 
-func (s *sender) all(folder string) error {
-	root, err := os.OpenFile(folder, unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+func (s *sender) all(top string) error {
+	root, err := os.OpenFile(top, unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
@@ -90,15 +89,15 @@ func (s *sender) all(folder string) error {
 	if err := s.top(root); err != nil {
 		return err
 	}
-	if err := s.folder(root, ""); err != nil {
+	if err := s.directory(root, ""); err != nil {
 		return err
 	}
-	// If the folder is being deleted, it was renamed before, and some files may have gone unseen.
+	// Deletion starts with a rename, and may have removed files before they were read.
 	opened, err := root.Stat()
 	if err != nil {
 		return err
 	}
-	if now, err := os.Lstat(folder); err != nil || !os.SameFile(opened, now) {
+	if now, err := os.Lstat(top); err != nil || !os.SameFile(opened, now) {
 		return errors.New("the files were deleted while they were sent")
 	}
 	return nil
@@ -120,8 +119,8 @@ func (s *sender) top(root *os.File) error {
 	}})
 }
 
-// folder sends what is in an open folder. at is its path within the tree.
-func (s *sender) folder(dir *os.File, at string) error {
+// directory sends the entries of an open directory. at is its path within the tree.
+func (s *sender) directory(dir *os.File, at string) error {
 	if s.depth++; s.depth > maxDepth {
 		return fmt.Errorf("the directories in %.100q are nested too deeply", at)
 	}
@@ -146,8 +145,8 @@ func (s *sender) folder(dir *os.File, at string) error {
 	}
 }
 
-// entry sends one entry of a folder. It is opened without any effect first, and looked at: what is then read is that one,
-// whatever has its name by now.
+// entry sends one entry of a directory. It opens it with O_PATH first, so that it reads the inode that it has examined even
+// if the name is replaced.
 func (s *sender) entry(dir *os.File, name, at string) error {
 	if err := s.ctx.Err(); err != nil {
 		return err
@@ -180,7 +179,7 @@ func (s *sender) entry(dir *os.File, name, at string) error {
 		head.Typeflag = tar.TypeFifo
 	case unix.S_IFCHR:
 		if head.Typeflag = tar.TypeChar; info.Rdev != 0 {
-			return nil // else it is a mark; see Tree
+			return nil // 0:0 is an overlayfs whiteout
 		}
 	default:
 		return nil
@@ -199,7 +198,7 @@ func (s *sender) entry(dir *os.File, name, at string) error {
 	return s.opened(fd, info.Ino, head)
 }
 
-// opened sends the folder or file of which fd is a mere handle.
+// opened sends the directory or file of which fd is an O_PATH descriptor.
 func (s *sender) opened(fd int, inode uint64, head *tar.Header) error {
 	at := head.Name
 	opened, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), unix.O_NOATIME, 0)
@@ -220,7 +219,7 @@ func (s *sender) opened(fd int, inode uint64, head *tar.Header) error {
 		if err := s.send(item{Kind: entry, Head: head}); err != nil {
 			return err
 		}
-		return s.folder(opened, at)
+		return s.directory(opened, at)
 	}
 	if err := s.file(opened, head); err != nil {
 		return fmt.Errorf("read %s: %w", at, err)
@@ -268,7 +267,7 @@ func readLink(fd int) (string, error) {
 	return string(buffer[:max(n, 0)]), err
 }
 
-// attributes returns the extended attributes of a file as a tar has them. Labels of SELinux are those of one machine.
+// attributes returns the extended attributes of a file as a tar has them. It omits the host's SELinux label.
 func attributes(fd int) (map[string]string, error) {
 	names, err := sized(func(to []byte) (int, error) { return unix.Flistxattr(fd, to) })
 	if errors.Is(err, unix.ENOTSUP) || err == nil && len(names) == 0 {

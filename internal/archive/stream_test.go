@@ -26,12 +26,12 @@ func must(t *testing.T, errs ...error) {
 	}
 }
 
-// describe says what is in a folder, with all that a copy has to keep.
-func describe(t *testing.T, folder string) map[string]string {
+// describe says what is in a directory, with all that a copy has to keep.
+func describe(t *testing.T, directory string) map[string]string {
 	t.Helper()
 	found, names := map[string]string{}, map[uint64]string{}
-	must(t, filepath.WalkDir(folder, func(at string, _ fs.DirEntry, err error) error {
-		name, _ := filepath.Rel(folder, at)
+	must(t, filepath.WalkDir(directory, func(at string, _ fs.DirEntry, err error) error {
+		name, _ := filepath.Rel(directory, at)
 		if err != nil || name == "." {
 			return err
 		}
@@ -75,7 +75,7 @@ func describe(t *testing.T, folder string) map[string]string {
 	return found
 }
 
-// filled returns a folder with files of all kinds.
+// filled returns a directory with files of all kinds.
 func filled(t *testing.T) string {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -151,14 +151,14 @@ func TestReceiverIsToldWhatCouldNotBeRead(t *testing.T) {
 	var sent bytes.Buffer
 	err := Send(t.Context(), filepath.Join(t.TempDir(), "gone"), &sent)
 	if err == nil {
-		t.Fatal("it sends a folder that is not there")
+		t.Fatal("it sends a directory that is not there")
 	}
 	if told := Receive(t.Context(), &sent, t.TempDir()); told == nil || told.Error() != err.Error() {
 		t.Errorf("it is told %v", told)
 	}
 }
 
-func TestFoldersThatLieTooDeepAreRefused(t *testing.T) {
+func TestDirectoriesThatLieTooDeepAreRefused(t *testing.T) {
 	s := newSender(t.Context(), io.Discard)
 	s.depth = maxDepth - 2
 	dir := t.TempDir()
@@ -168,10 +168,10 @@ func TestFoldersThatLieTooDeepAreRefused(t *testing.T) {
 	}
 }
 
-// TestNoRaceLeadsTheSenderOutOfItsFolder puts a link in the place of a folder and of a file, again and again.
-func TestNoRaceLeadsTheSenderOutOfItsFolder(t *testing.T) {
+// TestNoRaceLeadsTheSenderOutOfItsDirectory puts a link in the place of a directory and of a file, again and again.
+func TestNoRaceLeadsTheSenderOutOfItsDirectory(t *testing.T) {
 	outside, dir := t.TempDir(), t.TempDir()
-	must(t, os.WriteFile(outside+"/f", []byte("a secret of the machine"), 0o600))
+	must(t, os.WriteFile(outside+"/f", []byte("a secret of the host"), 0o600))
 	must(t, os.Mkdir(dir+"/x", 0o755), os.WriteFile(dir+"/x/f", []byte("x"), 0o600), os.Symlink(outside, dir+"/y"))
 	must(t, os.WriteFile(dir+"/g", []byte("x"), 0o600), os.Symlink(outside+"/f", dir+"/h"))
 	done, ended := make(chan struct{}), make(chan struct{})
@@ -197,7 +197,7 @@ func TestNoRaceLeadsTheSenderOutOfItsFolder(t *testing.T) {
 	<-ended
 }
 
-func TestHostileSenderStaysInTheFolder(t *testing.T) {
+func TestHostileSenderStaysInTheDirectory(t *testing.T) {
 	for _, name := range []string{"../x", "/x", "a/../../x"} {
 		var sent bytes.Buffer
 		s := newSender(t.Context(), &sent)

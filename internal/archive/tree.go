@@ -17,9 +17,8 @@ import (
 	"incusd/api"
 )
 
-// A Tree is a folder that is filled with the entries of a tar. The tar may be hostile. So each entry is made relative to
-// the open folder that it is in, and that folder is reached without following any link. Nobody else writes to the tree
-// meanwhile.
+// A Tree is a directory that is filled with the entries of a tar, which may be hostile. Each entry is created relative to its
+// open parent, which is reached without following symbolic links. Nothing else may write to the tree meanwhile.
 type Tree struct {
 	// Budget, if set, bounds the space that the entries take.
 	Budget Budget
@@ -27,8 +26,7 @@ type Tree struct {
 	Holes bool
 
 	root *os.File
-	// parent is the open folder at the path at, in which the last entry was made. Most entries have the same one as the
-	// entry before them.
+	// parent is the open directory of the last entry, at the path at. Most entries share it with their predecessor.
 	parent *os.File
 	at     string
 	// dirs have the attributes that Finish sets, by path. They take about pending bytes.
@@ -59,8 +57,7 @@ func (t *Tree) spend(n int64) error {
 	return t.Budget.Spend(n)
 }
 
-// A lateDir has the time of a folder, which each new entry in it changes, and the access list that each new entry would
-// inherit.
+// A lateDir has the time of a directory, which each new entry changes, and the default ACL, which each would inherit.
 type lateDir struct {
 	time time.Time
 	acl  string
@@ -70,13 +67,13 @@ type lateDir struct {
 // before the current one are complete.
 const maxPending = 8 << 20
 
-// Keys of a tar header for extended attributes, and the name of the one that new entries of a folder inherit.
+// Keys of a tar header for extended attributes, and the name of the default ACL.
 const (
 	attribute  = "SCHILY.xattr."
 	inheritACL = "system.posix_acl_default"
 )
 
-// OpenTree returns the tree at a path, which must be a folder. Its Close must be called.
+// OpenTree returns the tree at a path, which must be a directory. Its Close must be called.
 func OpenTree(dir string) (*Tree, error) {
 	root, err := os.OpenFile(dir, unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
@@ -85,13 +82,13 @@ func OpenTree(dir string) (*Tree, error) {
 	return &Tree{root: root, parent: root, at: ".", dirs: map[string]lateDir{}}, nil
 }
 
-// Close gives the open folders back.
+// Close closes the open directories.
 func (t *Tree) Close() error {
 	t.enter(t.root, ".")
 	return t.root.Close()
 }
 
-// enter makes dir the open folder.
+// enter makes dir the open directory.
 func (t *Tree) enter(dir *os.File, at string) {
 	if t.parent != t.root {
 		t.parent.Close()
@@ -99,7 +96,7 @@ func (t *Tree) enter(dir *os.File, at string) {
 	t.parent, t.at = dir, at
 }
 
-// open opens the folder at a path within the tree. It makes folders that are missing, since a tar may leave them out.
+// open opens the directory at a path within the tree. It creates missing directories, since a tar may omit them.
 func (t *Tree) open(at string) (*os.File, error) {
 	dir, err := t.child(t.root, ".")
 	if at == "." || err != nil {
@@ -136,7 +133,7 @@ func (t *Tree) child(dir *os.File, name string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), name), nil
 }
 
-// Add makes one entry. name is its path within the tree, and link, for a hard link, that of the file it is another name
+// Add creates one entry. name is its path within the tree, and link, for a hard link, that of the file it is another name
 // of. An entry replaces an earlier one of the same name.
 func (t *Tree) Add(name, link string, head *tar.Header, content io.Reader) error {
 	cost := EntryCost + len(name) + len(head.Linkname)
@@ -152,7 +149,7 @@ func (t *Tree) Add(name, link string, head *tar.Header, content io.Reader) error
 		if head.Typeflag != tar.TypeDir {
 			return api.Errorf(api.BadRequest, "Image rootfs isn't a regular directory")
 		}
-		return t.folder(t.root, name, head)
+		return t.directory(t.root, name, head)
 	}
 	if dir := path.Dir(name); dir != t.at {
 		opened, err := t.open(dir)
@@ -161,7 +158,7 @@ func (t *Tree) Add(name, link string, head *tar.Header, content io.Reader) error
 		}
 		t.enter(opened, dir)
 	}
-	err := t.make(path.Base(name), name, link, head, content)
+	err := t.create(path.Base(name), name, link, head, content)
 	var known *os.PathError
 	var refusal *api.Error
 	if err != nil && !errors.As(err, &known) && !errors.As(err, &refusal) {
@@ -170,7 +167,7 @@ func (t *Tree) Add(name, link string, head *tar.Header, content io.Reader) error
 	return err
 }
 
-func (t *Tree) make(base, name, link string, head *tar.Header, content io.Reader) error {
+func (t *Tree) create(base, name, link string, head *tar.Header, content io.Reader) error {
 	dir := int(t.parent.Fd())
 	if head.Typeflag == tar.TypeDir {
 		head, err := t.mkdir(base, name, head)
@@ -182,7 +179,7 @@ func (t *Tree) make(base, name, link string, head *tar.Header, content io.Reader
 			return err
 		}
 		defer opened.Close()
-		return t.folder(opened, name, head)
+		return t.directory(opened, name, head)
 	}
 	if head.Typeflag == tar.TypeLink {
 		return t.link(base, name, link)
@@ -205,7 +202,7 @@ func (t *Tree) make(base, name, link string, head *tar.Header, content io.Reader
 		if head.Devmajor != 0 || head.Devminor != 0 {
 			return nil
 		}
-		// It is no device: overlay file systems, such as those of containers in the container, mark with it what was deleted.
+		// Device 0:0 is an overlayfs whiteout, as nested containers have them.
 		if err := unix.Mknodat(dir, base, unix.S_IFCHR, 0); err != nil {
 			return err
 		}
@@ -216,7 +213,7 @@ func (t *Tree) make(base, name, link string, head *tar.Header, content io.Reader
 		return err
 	}
 	if head.Typeflag == tar.TypeFifo {
-		if err := unix.Fchmodat(dir, base, mode(head), 0); err != nil { // it was made a moment ago, so it is no link
+		if err := unix.Fchmodat(dir, base, mode(head), 0); err != nil { // it was just created, so it is no symbolic link
 			return err
 		}
 	}
@@ -276,7 +273,7 @@ func (t *Tree) file(base, name string, head *tar.Header, content io.Reader) (err
 	return unix.UtimesNanoAt(int(t.parent.Fd()), base, times(head.ModTime), unix.AT_SYMLINK_NOFOLLOW)
 }
 
-func (t *Tree) folder(dir *os.File, name string, head *tar.Header) error {
+func (t *Tree) directory(dir *os.File, name string, head *tar.Header) error {
 	late := lateDir{head.ModTime, strings.Clone(head.PAXRecords[attribute+inheritACL])} // or it would retain the whole header
 	t.dirs[strings.Clone(name)] = late
 	if t.pending += EntryCost/4 + len(name) + len(late.acl); t.pending > maxPending {
@@ -288,7 +285,7 @@ func (t *Tree) folder(dir *os.File, name string, head *tar.Header) error {
 	return own(dir, head)
 }
 
-// own gives an open file or folder its owner, mode and extended attributes. The owner comes first, since a change of the
+// own gives an open file or directory its owner, mode and extended attributes. The owner comes first, since a change of the
 // owner takes away some of the others.
 func own(f *os.File, head *tar.Header) error {
 	if err := f.Chown(head.Uid, head.Gid); err != nil {
@@ -329,7 +326,7 @@ func times(t time.Time) []unix.Timespec {
 	return []unix.Timespec{stamp, stamp}
 }
 
-// Finish sets the times of the folders, and what new entries inherit from them. It is called after the last entry.
+// Finish sets the times and default ACLs of directories, and the read-only flags of subvolumes. It is called after the last entry.
 func (t *Tree) Finish() error {
 	if err := t.finish(func(string) bool { return false }); err != nil {
 		return err

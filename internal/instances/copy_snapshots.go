@@ -20,7 +20,7 @@ func (h *host) permitCopiedSnapshots(view *state.View, i *state.Instance, n int)
 	return nil
 }
 
-// snapshotCopier returns the function that makes the row for a snapshot's copy, which has none of the source's identity.
+// snapshotCopier returns the function that builds the row for a snapshot's copy, which has none of the source's identity.
 func snapshotCopier(view *state.View, i *state.Instance, root rootVolume) func(*state.Snapshot) state.Snapshot {
 	return func(snap *state.Snapshot) state.Snapshot {
 		row, then, settings := snapshots.CopyOf(snap), snap.Of(i), *snap.Instance

@@ -44,7 +44,7 @@ func PullLegacy(ctx context.Context, transport http.RoundTripper, owner *state.M
 	switch cause := context.Cause(ctx); {
 	case err != nil && cause != nil:
 		return cause
-	case errors.Is(err, archive.ErrCutOff):
+	case errors.Is(err, archive.ErrInterrupted):
 		return api.Errorf(api.Unavailable, "Cluster member %q interrupted the transfer", owner.Name).WithHint("check incus cluster list, then repeat the copy")
 	}
 	return err

@@ -158,7 +158,7 @@ func writeImage(ctx context.Context, path string, size int64, image io.Reader) (
 // truncated reports the end of a stream, where more was expected, as such.
 func truncated(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return archive.ErrCutOff
+		return archive.ErrInterrupted
 	}
 	return err
 }

@@ -53,7 +53,7 @@ func TestConformanceBlockVolumesAreSnapshottedAndCopied(t *testing.T) {
 		ctx, other := t.Context(), otherPool(t, m)
 		v, one, two := blockVolume("v", ""), diskImage("one"), diskImage("two")
 		requireError(t, m.CreateBlockVolume(ctx, p, blockVolume("v", "1MiB"), 5<<20, nil), api.ConfigInvalid, "the disk image has")
-		if err := m.CreateBlockVolume(ctx, p, v, 4<<20, bytes.NewReader(one[1:])); !errors.Is(err, archive.ErrCutOff) {
+		if err := m.CreateBlockVolume(ctx, p, v, 4<<20, bytes.NewReader(one[1:])); !errors.Is(err, archive.ErrInterrupted) {
 			t.Errorf("a truncated image: %v", err)
 		}
 		must(t, m.CreateBlockVolume(ctx, p, v, 4<<20, bytes.NewReader(one)))
