@@ -23,8 +23,8 @@
 //
 //   - Neither creating nor deleting a pool or volume removes or overwrites data that existed before it.
 //   - A pool is not deleted while it has container volumes, custom volumes or snapshots. Only derived data, which are
-//     unpacked images, temporary volumes and the records of missing volumes, are ever removed without a request that
-//     names them.
+//     unpacked images, temporary volumes, checkpoints and the records of missing volumes, are ever removed without a
+//     request that names them.
 //   - A failed creation is rolled back.
 //   - Deletion is idempotent, and also removes the remains of an interrupted creation.
 //   - A change is durable when its method returns.
