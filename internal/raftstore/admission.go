@@ -25,7 +25,8 @@ const (
 func priorityOf(kind string) priority {
 	switch kind {
 	case state.KindInstancePower, state.KindImageFiles, state.KindClusterInit, state.KindLeaderSweep,
-		state.KindMemberLiveness, state.KindMemberRole, state.KindMemberStopping, state.KindMemberAddress, state.KindMemberAbort:
+		state.KindMemberLiveness, state.KindMemberRole, state.KindMemberStopping, state.KindMemberAddress, state.KindMemberAbort,
+		state.KindMoveFinish, state.KindMoveAbort, state.KindMoveClean:
 		return essential
 	case state.KindAuditRecord, state.KindInstanceUpdate, state.KindWarningStatus, state.KindMemberCert, state.KindMemberLeave:
 		return useful

@@ -268,6 +268,7 @@ func (tx *transaction) replaceMember(m *Member, created map[string]EntityMember)
 	old.Removal = nil // the member did not leave by itself, even if its removal had begun
 	m.Roles, m.Groups, m.Config = old.Roles, old.Groups, old.Config
 	m.FailureDomain, m.Description = old.FailureDomain, old.Description
+	tx.endMovesOf(old.ID)
 	tx.inheritInstances(old.ID, m.ID, created) // first: their profiles may name volumes
 	tx.inheritVolumes(old.ID, m.ID, created)
 	tx.removeMember(old)

@@ -54,6 +54,12 @@ var policies = map[string]policy{
 	KindInstanceSettle:   requireAdmin,
 	KindInstanceRestore:  requireProject(func(tx *transaction, b *InstanceRestore) string { return tx.projectOfInstance(b.ID) }),
 
+	KindMoveBegin:  authorizeMoveBegin,
+	KindMoveSwitch: requireAdmin,
+	KindMoveFinish: requireAdmin,
+	KindMoveAbort:  requireAdmin,
+	KindMoveClean:  requireAdmin,
+
 	KindSnapshotCreate: requireProject(func(tx *transaction, b *SnapshotCreate) string { return tx.projectOfParent(b.Parent) }),
 	KindSnapshotDelete: requireProject(func(tx *transaction, b *SnapshotDelete) string { return tx.projectOfSnapshot(b.ID) }),
 	KindSnapshotRename: requireProject(func(tx *transaction, b *SnapshotRename) string { return tx.projectOfSnapshot(b.ID) }),

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -148,12 +149,15 @@ func applyEntityRename(tx *transaction, b *EntityRename) (any, error) {
 	old := e
 	e = e.Clone()
 	e.Name = b.Name
+	if err := tx.checkPlaceFree(e.Home(), placeOf(e)); err != nil {
+		return nil, err
+	}
 	followed := len(usersOf(tx.Txn, old)) > 0
 	if followed {
 		if err := tx.checkReferrers(old, e); err != nil {
 			return nil, err
 		}
-		tx.renameInUsers(old, b.Name)
+		tx.relocateInUsers(old, old.Pool, b.Name)
 	}
 	tx.beginChange(old, e)
 	if e.PendingChange != nil {
@@ -191,7 +195,7 @@ func applyEntityDelete(tx *transaction, b *EntityDelete) (any, error) {
 		}
 		return nil, api.Errorf(api.InUse, "The %s is currently in use", e.kindName())
 	}
-	if err := tx.checkNoUnknownData(e); err != nil {
+	if err := cmp.Or(tx.checkNoUnknownData(e), tx.checkEntityNotMoving(e), tx.checkPoolNotMoving(e)); err != nil {
 		return nil, err
 	}
 	tx.emitEntity(e, "deleted", nil)

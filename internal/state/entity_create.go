@@ -144,6 +144,9 @@ func applyEntityCreate(tx *transaction, b *EntityCreate) (any, error) {
 		return nil, otherType(e)
 	}
 	e.Created, e.Description, e.Config = true, b.Description, WithoutEmpty(b.Config)
+	if err := tx.checkPlaceFree(e.Home(), placeOf(e)); err != nil {
+		return nil, err
+	}
 	if err := tx.permitVolume(nil, e); err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ type PendingChange struct {
 	Config      map[string]string            `json:"config,omitempty"`
 	Own         map[string]map[string]string `json:"own,omitempty"`
 	Hidden      map[string][]string          `json:"unshown,omitempty"`
-	// Followed is true if profiles or instances already refer to a volume by its new name; see renameInUsers.
+	// Followed is true if profiles or instances already refer to a volume by its new name; see relocateInUsers.
 	Followed bool `json:"followed,omitempty"`
 }
 
@@ -138,7 +138,7 @@ func (tx *transaction) rollBack(e *Entity, member, reason string) bool {
 	e.advance(tried)
 	tx.recordRollback(e, t.Revision, member, reason)
 	if t.Followed {
-		tx.renameInUsers(tried, e.Name)
+		tx.relocateInUsers(tried, e.Pool, e.Name)
 	}
 	if e.Name != tried.Name {
 		tx.emitEntity(e, "renamed", map[string]any{"old_name": tried.Name})
@@ -188,6 +188,9 @@ func (e *Entity) revert() {
 // one of them has not created the entity.
 func (tx *transaction) checkChange(e *Entity, all bool) error {
 	if err := e.CheckFilled(); err != nil {
+		return err
+	}
+	if err := tx.checkEntityNotMoving(e); err != nil {
 		return err
 	}
 	if e.PendingChange != nil {

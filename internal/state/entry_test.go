@@ -182,6 +182,15 @@ func samples() []sample {
 		{KindSnapshotDelete, 1, SnapshotDelete{ID: "s1", Generation: 2, Expired: true}},
 		{KindSnapshotRename, 1, SnapshotRename{ID: "s1", Name: "n"}},
 		{KindSnapshotUpdate, 1, SnapshotUpdate{ID: "s1", Expect: "hash", Description: "d", ExpiresAt: day}},
+		{KindMoveBegin, 1, MoveBegin{
+			ID: "m1", Subject: "i1", Generation: 2, Target: "id2",
+			Instance: &InstanceChange{Project: "p", Name: "c", Root: "r2", Profiles: []string{"default"}, Devices: map[string]map[string]string{"d": options}, Config: options, DropSnapshots: true},
+			Volume:   &VolumeChange{To: VolumePlace{Pool: "local", Project: "p", Name: "v"}, Config: options},
+		}},
+		{KindMoveSwitch, 1, MoveSwitch{ID: "m1", Generation: 2, Config: options}},
+		{KindMoveFinish, 1, MoveFinish{ID: "m1", Generation: 3}},
+		{KindMoveAbort, 1, MoveAbort{ID: "m1", Failure: "f", RollBack: true, Generation: 3}},
+		{KindMoveClean, 1, MoveClean{ID: "m1", MemberID: "id2"}},
 		{KindInstanceAssign, 1, InstanceAssign{ID: "i1", Generation: 2, MemberID: "id2"}},
 		{KindInstanceRecover, 1, InstanceRecover{Instance: Instance{
 			ID: "i1", Project: "p", Name: "c", MemberID: "id2", Generation: 2, Phase: InstanceCreated, Running: true, Description: "d", Architecture: "x86_64", Ephemeral: true,
@@ -215,7 +224,7 @@ func sampleCommand(t testing.TB, s sample) Command {
 
 // rowOnly has the fields of a member's row that no command has. The body of "cluster.init" has a whole Member, to
 // which these fields were added later.
-var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "SpareRoot", "Pending", "Failure"}
+var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "SpareRoot", "Pending", "Held", "Failure"}
 
 // invited is the field that only certificate add tokens have.
 const invited = "Client"

@@ -46,6 +46,8 @@ type Instance struct {
 	Phase      string `json:"phase"`
 	// Running is the desired power state. It is set before the container starts, and cleared after it has stopped.
 	Running bool `json:"running,omitempty"`
+	// Held suspends boot.autostart=true until the next change of the power state, because another copy may be running.
+	Held bool `json:"held,omitempty"`
 	// Failure is why autostart or, in the phase InstanceDeleting, the deletion has failed; empty otherwise.
 	Failure      string                       `json:"failure,omitempty"`
 	Description  string                       `json:"description,omitempty"`

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"maps"
 
 	"github.com/hashicorp/go-memdb"
@@ -111,6 +112,9 @@ func applyInstanceUpdate(tx *transaction, b *InstanceUpdate) (any, error) {
 
 // updatedInstance returns the checked row that an update asks for.
 func (tx *transaction) updatedInstance(old *Instance, b *InstanceUpdate) (*Instance, error) {
+	if err := checkNotMoving(tx.Txn, old.ID); err != nil {
+		return nil, err
+	}
 	if b.Expect != old.Hash() {
 		return nil, refuse(api.PreconditionFail)
 	}
@@ -149,7 +153,7 @@ func applyInstanceRename(tx *transaction, b *InstanceRename) (any, error) {
 	if i.Running {
 		return nil, badRequest("Renaming of running instance not allowed")
 	}
-	if err := tx.checkInstanceName(i.Project, b.Name); err != nil {
+	if err := cmp.Or(checkNotMoving(tx.Txn, i.ID), tx.checkInstanceName(i.Project, b.Name)); err != nil {
 		return nil, err
 	}
 	former, input := i.Name, tx.cloudInitInput(i)
@@ -204,7 +208,7 @@ func applyInstancePower(tx *transaction, b *InstancePower) (any, error) {
 	if b.Supersede {
 		i.Generation++
 	}
-	i.Failure = TruncateReason(b.Failure)
+	i.Failure, i.Held = TruncateReason(b.Failure), false
 	i.setConfig(b.Config)
 	instanceTable.put(tx, i)
 	if b.Event != "" {
@@ -261,7 +265,7 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 	if i.Running {
 		return nil, api.Errorf(api.BadRequest, "Instance is running").WithHint("stop it first: incus stop %s", i.Name)
 	}
-	if err := permitDelete(tx.Txn, i); err != nil {
+	if err := cmp.Or(checkNotMoving(tx.Txn, i.ID), permitDelete(tx.Txn, i)); err != nil {
 		return nil, err
 	}
 	i = i.Clone()
@@ -311,7 +315,7 @@ func applyInstanceSettle(tx *transaction, b *InstanceSettle) (any, error) {
 	case !ok:
 		return nil, api.Errorf(api.NotFound, "Instance not found")
 	}
-	if err := tx.checkInstanceOwner(i, b.Generation); err != nil {
+	if err := cmp.Or(tx.checkInstanceOwner(i, b.Generation), checkNotMoving(tx.Txn, i.ID)); err != nil {
 		return nil, err
 	}
 	switch {

@@ -2,8 +2,13 @@ package state
 
 import "incusd/api"
 
-// OperationRebuild is the kind of PendingOperation that replaces the root volume; see InstanceRebuild.
-const OperationRebuild = "rebuild"
+// Kinds of PendingOperation.
+const (
+	// OperationRebuild replaces the root volume; see InstanceRebuild.
+	OperationRebuild = "rebuild"
+	// OperationMove changes the owner, pool or project; see Move. Final says that the owner is the target.
+	OperationMove = "move"
+)
 
 // A PendingOperation is a multi-step operation on a complete instance. It is recorded before its first step, so that
 // the owner can finish or undo it after a crash. The zero value means that there is none.

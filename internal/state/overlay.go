@@ -214,9 +214,11 @@ func (tx *transaction) followNetwork(id string, e *Entity) (readdress bool, err 
 	return next.Addressing != old.Addressing, nil
 }
 
-// isRollback reports whether the command may revert a network's configuration. It must not be rejected for the
-// consequences.
-func (tx *transaction) isRollback() bool { return tx.cmd.Kind == KindEntityReport }
+// isRollback reports whether the command may revert a network's configuration, or a move. It must not be rejected for
+// the consequences.
+func (tx *transaction) isRollback() bool {
+	return tx.cmd.Kind == KindEntityReport || tx.cmd.Kind == KindMoveAbort
+}
 
 func addressingOf(e *Entity) string {
 	values := []any{e.Name}

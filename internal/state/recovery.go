@@ -116,6 +116,7 @@ func applyClusterRecover(tx *transaction, b *ClusterRecover) (any, error) {
 		Incarnation: b.Incarnation, ID: b.ID, Member: self.ID, Name: self.Name, At: tx.now, Copy: b.Copy, Voters: b.Voters,
 	})
 	tx.revokeAll()
+	tx.forgetMoves()
 	for _, m := range membersIn(tx.Txn, MemberActive) {
 		tx.fence(m, self, b.Incarnation)
 	}
@@ -245,6 +246,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 		return nil, err
 	}
 	tx.revokeAll()
+	tx.forgetMoves()
 	m := firstMember(tx, b.Member)
 	if c.Enabled {
 		m.Name, m.Address = b.Name, b.Address

@@ -247,6 +247,7 @@ func (tx *transaction) removeMember(m *Member) *Removed {
 	if tx.supports(3) {
 		r.Pools = poolsOf(tx.Txn, m.ID)
 	}
+	tx.endMovesOf(m.ID)
 	tx.dropMember(m, "")
 	tx.dropInstances(m.ID)
 	if m.Removal != nil && m.Removal.RotateKey {

@@ -32,6 +32,9 @@ func applySnapshotCreate(tx *transaction, b *SnapshotCreate) (any, error) {
 	if !p.Ready {
 		return nil, errParentNotReady(p)
 	}
+	if err := checkNotMoving(tx.Txn, p.ID); err != nil {
+		return nil, err
+	}
 	if !b.Run.IsZero() && !tx.isNextRun(p.ID, b.LastRun) {
 		return nil, refuse(api.PreconditionFail)
 	}
@@ -69,6 +72,9 @@ func applySnapshotAdd(tx *transaction, b *SnapshotAdd) (any, error) {
 	}
 	if p.Instance != nil && p.Instance.Phase == InstanceDeleting || p.Volume != nil && p.Volume.Deleting {
 		return nil, errParentNotReady(p)
+	}
+	if err := checkNotMoving(tx.Txn, p.ID); err != nil {
+		return nil, err
 	}
 	if !b.Recovered {
 		if err := tx.permitSnapshots(p.Project, p.Pool, p.Size, len(b.Snapshots)); err != nil {
@@ -209,7 +215,7 @@ func applySnapshotDelete(tx *transaction, b *SnapshotDelete) (any, error) {
 		return nil, errSnapshotNotFound()
 	}
 	p, err := tx.ownedParent(s.Parent, b.Generation)
-	switch {
+	switch err = cmp.Or(err, checkNotMoving(tx.Txn, s.Parent)); {
 	case err != nil:
 		return nil, err
 	case b.Expired && (s.ExpiresAt.IsZero() || s.ExpiresAt.After(tx.now)):

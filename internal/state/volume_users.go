@@ -61,31 +61,31 @@ func (tx *transaction) checkReferrers(e, next *Entity) error {
 	return nil
 }
 
-// renameInUsers renames the volume in the devices that refer to it.
-func (tx *transaction) renameInUsers(e *Entity, name string) {
+// relocateInUsers changes the pool and the name of the volume in the devices that refer to it.
+func (tx *transaction) relocateInUsers(e *Entity, pool, name string) {
 	profiles, instances := volumeReferrers(tx.Txn, e)
 	for _, p := range profiles {
 		next := *p
-		next.Devices = renamedIn(p.Devices, e, name)
+		next.Devices = relocatedIn(p.Devices, e, pool, name)
 		profileTable.put(tx, &next)
 		tx.emitProfile(&next, "updated", nil)
 	}
 	for _, i := range instances {
 		i = i.Clone()
-		i.Devices = renamedIn(i.Devices, e, name)
+		i.Devices = relocatedIn(i.Devices, e, pool, name)
 		instanceTable.put(tx, i)
 		tx.emitInstance(i, "updated", nil)
 	}
 }
 
-// renamedIn returns a copy of devices in which the volume has another name.
-func renamedIn(devices map[string]map[string]string, e *Entity, name string) map[string]map[string]string {
+// relocatedIn returns a copy of devices in which the volume has another pool and name.
+func relocatedIn(devices map[string]map[string]string, e *Entity, pool, name string) map[string]map[string]string {
 	out := maps.Clone(devices)
 	for _, key := range slices.Sorted(maps.Keys(devices)) {
 		device := devices[key]
 		if volume, _ := SplitVolume(device["source"]); device["type"] == "disk" && device["pool"] == e.Pool && volume == e.Name {
 			device = maps.Clone(device)
-			device["source"] = name + strings.TrimPrefix(device["source"], volume)
+			device["pool"], device["source"] = pool, name+strings.TrimPrefix(device["source"], volume)
 			out[key] = device
 		}
 	}

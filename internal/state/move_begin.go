@@ -1,0 +1,236 @@
+package state
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"incusd/api"
+)
+
+// MoveBegin is the body of "move.begin", version 1: a Move in the phase MoveCopying. Only the member that has the subject
+// proposes it. Exactly one of Instance and Volume is set.
+type MoveBegin struct {
+	ID string `json:"id"`
+	// Subject is the ID of the instance or volume, and Generation that of the instance.
+	Subject    string          `json:"subject"`
+	Generation uint64          `json:"generation,omitempty"`
+	Target     string          `json:"target"`
+	Instance   *InstanceChange `json:"instance,omitempty"`
+	Volume     *VolumeChange   `json:"volume,omitempty"`
+}
+
+// An InstanceChange has the settings of an instance after its move.
+type InstanceChange struct {
+	Project string `json:"project"`
+	Name    string `json:"name"`
+	// Root is the ID of the new root volume. It is not used if the old one stays where it is.
+	Root     string                       `json:"root"`
+	Profiles []string                     `json:"profiles"`
+	Devices  map[string]map[string]string `json:"devices,omitempty"`
+	// Config has only the keys that change; an empty value unsets a key.
+	Config        map[string]string `json:"config,omitempty"`
+	DropSnapshots bool              `json:"drop_snapshots,omitempty"`
+}
+
+// Apply returns a copy of an instance with the changed settings.
+func (c *InstanceChange) Apply(i *Instance) *Instance {
+	next := i.Clone()
+	next.Project, next.Name, next.Profiles, next.Devices = c.Project, c.Name, c.Profiles, maps.Clone(c.Devices)
+	next.setConfig(c.Config)
+	return next
+}
+
+// A VolumeChange has the place and the whole configuration of a custom volume after its move.
+type VolumeChange struct {
+	To     VolumePlace       `json:"to"`
+	Config map[string]string `json:"config,omitempty"`
+}
+
+func applyMoveBegin(tx *transaction, b *MoveBegin) (any, error) {
+	if err := checkKey("move ID", b.ID); err != nil {
+		return nil, err
+	}
+	if _, ok := moveTable.get(tx.Txn, primary, b.ID); ok {
+		return nil, api.Errorf(api.Conflict, "There is a move with the ID %s", b.ID)
+	}
+	m, err := tx.draftMove(b)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range m.Volumes {
+		if hasMoveOn(tx.Txn, v.Parent, m.Source) || hasMoveOn(tx.Txn, v.Parent, m.Target) {
+			return nil, api.Errorf(api.Conflict, "The data of an earlier move have not been deleted yet").
+				WithHint("try again in a moment; if this persists, see the daemon's log on the source and the target")
+		}
+		if v.To.Root == "" {
+			if err := tx.checkPlaceFree(m.Target, v.To); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if i, ok := instanceTable.get(tx.Txn, primary, b.Subject); ok {
+		i = i.Clone()
+		i.Pending = PendingOperation{Kind: OperationMove}
+		instanceTable.put(tx, i)
+	}
+	moveTable.put(tx, m)
+	return nil, nil
+}
+
+// TryMove returns the Move that b would begin, and a private view of the latest tables after its switch. It fails if
+// either command would be rejected, except for the pending cleanup of an earlier move.
+func (v *View) TryMove(b MoveBegin) (*Move, *View, error) {
+	var m *Move
+	after, err := v.simulate(func(tx *transaction) (err error) {
+		if !tx.supports(3) {
+			return api.Errorf(api.UpgradeUnfinished, "Moving instances and storage volumes requires that all members run a version that supports it")
+		}
+		if m, err = tx.draftMove(&b); err == nil {
+			err = tx.relocate(m)
+		}
+		return err
+	})
+	return m, after, err
+}
+
+// AfterSwitch returns a private view of the latest tables after the switch of a move in the phase MoveCopying.
+func (v *View) AfterSwitch(m *Move) (*View, error) {
+	return v.simulate(func(tx *transaction) error { return tx.relocate(m) })
+}
+
+func (v *View) simulate(change func(*transaction) error) (*View, error) {
+	db, after := v.db.Snapshot(), *v
+	tx := &transaction{Txn: db.Txn(true), cmd: &Command{}}
+	tx.needed = neededVersion(tx.Txn)
+	err := change(tx)
+	if err == nil {
+		err = tx.followOverlays()
+	}
+	if err != nil {
+		tx.Abort()
+		return nil, rewordError(err)
+	}
+	tx.Commit()
+	after.db, after.txn = db, db.Txn(false)
+	return &after, nil
+}
+
+// draftMove returns the row of a new move, and changes nothing.
+func (tx *transaction) draftMove(b *MoveBegin) (*Move, error) {
+	p, err := tx.ownedParent(b.Subject, b.Generation)
+	switch {
+	case err != nil:
+		return nil, err
+	case !p.Ready:
+		return nil, errParentNotReady(p)
+	case (p.Instance == nil) != (b.Instance == nil), (p.Volume == nil) != (b.Volume == nil):
+		return nil, badRequest("The move does not fit %s", p)
+	case p.Instance != nil && p.Instance.Operation().Kind != "":
+		return nil, errInstanceBusy(p.Instance.Operation().Kind)
+	}
+	m := &Move{ID: b.ID, Source: p.MemberID, Target: b.Target, Phase: MoveCopying, Change: b.Instance, By: tx.cmd.Requestor}
+	if p.Instance != nil {
+		m.Volumes, err = tx.volumesOfMove(m, p.Instance)
+	} else {
+		m.Volumes = []MovedVolume{{Parent: p.ID, From: placeOf(p.Volume), To: b.Volume.To, ContentType: p.Volume.Type, Config: b.Volume.Config}}
+	}
+	if err != nil {
+		return nil, err
+	}
+	for n, v := range m.Volumes {
+		if err := tx.checkMovable(m, v); err != nil {
+			return nil, err
+		}
+		for _, s := range snapshotsOf(tx.Txn, v.Parent) {
+			if s.Phase == SnapshotCreating {
+				return nil, api.Errorf(api.Conflict, "Snapshot %q is being created", s.Name).WithHint("try again when it is complete")
+			}
+			m.Volumes[n].Snapshots = append(m.Volumes[n].Snapshots, s.ID)
+		}
+	}
+	return m, nil
+}
+
+// checkMovable rejects a volume that is busy, or whose new pool the target lacks.
+func (tx *transaction) checkMovable(m *Move, v MovedVolume) error {
+	if err := checkNotMoving(tx.Txn, v.Parent); err != nil {
+		return err
+	}
+	if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok {
+		if err := e.CheckFilled(); err != nil {
+			return err
+		}
+		if part := e.Members[m.Source]; e.PendingChange != nil || part.Status != EntityCreated || part.Revision != e.Revision {
+			return api.Errorf(api.Conflict, "The storage volume %q is being changed, or is unavailable", e.Name).WithHint("see incus storage volume show %s %s", e.Pool, e.Name)
+		}
+	}
+	target, ok := activeMember(tx.Txn, m.Target)
+	if !ok {
+		return refuse(api.MemberNotFound)
+	}
+	pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", v.To.Pool))
+	switch {
+	case !ok:
+		return api.Errorf(api.NotFound, "Storage pool %q not found", v.To.Pool).WithHint("see incus storage list")
+	case pool.Members[m.Target].Status != EntityCreated:
+		return api.Errorf(api.Unavailable, "Storage pool %q is not available on member %q", pool.Name, target.Name).
+			WithHint("see incus storage show %s --target %s", pool.Name, target.Name)
+	}
+	return nil
+}
+
+// volumesOfMove returns the root volume of an instance, and the custom volumes that it could no longer attach after the move.
+func (tx *transaction) volumesOfMove(m *Move, i *Instance) ([]MovedVolume, error) {
+	next := m.Change.Apply(i)
+	if _, ok := projectOf(tx.Txn, next.Project); !ok {
+		return nil, api.Errorf(api.NotFound, "Project %q not found", next.Project).WithHint("see incus project list")
+	}
+	devices := expanded(tx.Txn, next).Devices
+	root := MovedVolume{Parent: i.ID, DropSnapshots: m.Change.DropSnapshots}
+	root.From = VolumePlace{Pool: RootPool(expanded(tx.Txn, i).Devices), Root: i.Root()}
+	if root.To = root.From; m.Source != m.Target || RootPool(devices) != root.From.Pool {
+		root.To = VolumePlace{Pool: RootPool(devices), Root: m.Change.Root}
+		if err := checkKey("root file system ID", root.To.Root); err != nil {
+			return nil, err
+		}
+	}
+	all, view, project := []MovedVolume{root}, &View{txn: tx.Txn}, ownerOf(tx.Txn, next.Project, FeatureVolumes)
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		if !IsVolumeDevice(devices[name]) {
+			continue
+		}
+		e, err := volumeFor(tx.Txn, i, devices[name])
+		if err != nil || !view.Mounts(i, e) || slices.ContainsFunc(all, func(v MovedVolume) bool { return v.Parent == e.ID }) {
+			continue // the switch rejects a volume that the target lacks
+		}
+		v := MovedVolume{Parent: e.ID, From: placeOf(e), To: VolumePlace{Pool: e.Pool, Project: project, Name: e.Name}, ContentType: e.Type, Config: e.Config}
+		if m.Copies(v) {
+			all = append(all, v)
+		}
+	}
+	return all, nil
+}
+
+// authorizeMoveBegin requires access to the projects that the subject leaves and enters, and to those of its volumes.
+func authorizeMoveBegin(tx *transaction, p *principal, body any) error {
+	b := body.(*MoveBegin)
+	projects := []string{tx.projectOfParent(b.Subject)}
+	if b.Volume != nil {
+		projects = append(projects, b.Volume.To.Project)
+	}
+	if b.Instance != nil {
+		projects = append(projects, b.Instance.Project)
+	}
+	if m, err := tx.draftMove(b); err == nil {
+		for _, v := range m.Volumes {
+			projects = append(projects, cmp.Or(v.From.Project, projects[0]), cmp.Or(v.To.Project, projects[0]))
+		}
+	}
+	for _, name := range projects {
+		if err := requireProject(func(*transaction, *MoveBegin) string { return name })(tx, p, body); err != nil {
+			return err
+		}
+	}
+	return nil
+}
