@@ -87,10 +87,22 @@ type InstanceSource struct {
 	RefreshExcludeOlder bool `json:"refresh_exclude_older,omitempty" yaml:"refresh_exclude_older,omitempty"`
 }
 
-// InstancePost renames an instance.
+// InstancePost renames an instance or, with Migration, moves it. The parameter target names the member or @group that it
+// moves to. Empty fields keep their value.
 type InstancePost struct {
 	Name      string `json:"name" yaml:"name"`
 	Migration bool   `json:"migration" yaml:"migration"`
+	// Live asks to keep the runtime state of a running container, which is refused. Refresh permits restarting it instead.
+	Live    bool `json:"live,omitempty" yaml:"live,omitempty"`
+	Refresh bool `json:"refresh,omitempty" yaml:"refresh,omitempty"`
+	// InstanceOnly leaves out the snapshots.
+	InstanceOnly bool   `json:"instance_only,omitempty" yaml:"instance_only,omitempty"`
+	Pool         string `json:"pool,omitempty" yaml:"pool,omitempty"`
+	Project      string `json:"project,omitempty" yaml:"project,omitempty"`
+	// Config is merged into the configuration, Devices replace those of the same name, and Profiles, unless nil, all profiles.
+	Config   ConfigMap            `json:"Config,omitempty" yaml:"config,omitempty"`
+	Devices  map[string]ConfigMap `json:"Devices,omitempty" yaml:"devices,omitempty"`
+	Profiles []string             `json:"Profiles,omitzero" yaml:"profiles,omitempty"`
 }
 
 // InstanceRebuildPost replaces an instance's root file system.

@@ -101,10 +101,14 @@ type StorageVolumeSource struct {
 	RefreshExcludeOlder bool `json:"refresh_exclude_older" yaml:"refresh_exclude_older"`
 }
 
-// StorageVolumePost renames a storage volume.
+// StorageVolumePost renames a storage volume, or moves it. Empty fields keep their value.
 type StorageVolumePost struct {
-	Name string `json:"name" yaml:"name"`
-	Pool string `json:"pool,omitempty" yaml:"pool,omitempty"`
+	Name    string `json:"name" yaml:"name"`
+	Pool    string `json:"pool,omitempty" yaml:"pool,omitempty"`
+	Project string `json:"project,omitempty" yaml:"project,omitempty"`
+	// Migration moves the volume from the member Source.Location to the one that the parameter target names.
+	Migration bool                `json:"migration,omitempty" yaml:"migration,omitempty"`
+	Source    StorageVolumeSource `json:"source,omitzero" yaml:"source,omitempty"`
 }
 
 // StorageVolumeURL returns the path of a custom volume in the API. member is the cluster member that has the volume,

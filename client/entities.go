@@ -148,6 +148,11 @@ func (c *Client) RenameStorageVolume(ctx context.Context, pool, name, newName st
 	return c.send(ctx, http.MethodPost, api.StorageVolumePost{Name: newName}, "", "storage-pools", pool, "volumes", api.VolumeCustom, name)
 }
 
+// MoveStorageVolume returns the operation that moves a custom volume to another pool, project or member.
+func (c *Client) MoveStorageVolume(ctx context.Context, pool, name string, post api.StorageVolumePost) (*api.Operation, error) {
+	return c.begin(ctx, http.MethodPost, post, "", "storage-pools", pool, "volumes", api.VolumeCustom, name)
+}
+
 // DeleteStorageVolume removes a custom volume.
 func (c *Client) DeleteStorageVolume(ctx context.Context, pool, name string) error {
 	return c.send(ctx, http.MethodDelete, nil, "", "storage-pools", pool, "volumes", api.VolumeCustom, name)

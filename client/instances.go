@@ -98,6 +98,12 @@ func (c *Client) RenameInstance(ctx context.Context, name, newName string) (*api
 	return c.begin(ctx, http.MethodPost, api.InstancePost{Name: newName}, "", "instances", name)
 }
 
+// MoveInstance returns the operation that moves an instance to the client's target, or to the pool or project of post.
+func (c *Client) MoveInstance(ctx context.Context, name string, post api.InstancePost) (*api.Operation, error) {
+	post.Migration = true
+	return c.begin(ctx, http.MethodPost, post, "", "instances", name)
+}
+
 // DeleteInstance removes a stopped instance, and returns the operation that does it.
 func (c *Client) DeleteInstance(ctx context.Context, name string) (*api.Operation, error) {
 	return c.begin(ctx, http.MethodDelete, nil, "", "instances", name)

@@ -1777,7 +1777,7 @@ paths:
     post:
       operationId: instances_name_post
       tags: [instances]
-      summary: Rename an instance
+      summary: Rename or move an instance
       description: 'Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
@@ -1787,6 +1787,10 @@ paths:
         - name: project
           in: query
           description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Member or @group to move the instance to.
           schema: {type: string}
       requestBody:
         required: true
@@ -5006,7 +5010,7 @@ paths:
     post:
       operationId: storage_pools_name_volumes_type_volume_post
       tags: [storage-pools]
-      summary: Rename a storage volume
+      summary: Rename or move a storage volume
       description: 'Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
@@ -5047,6 +5051,17 @@ paths:
             application/json:
               schema:
                 $ref: '#/components/schemas/SyncResponse'
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
         default:
           $ref: '#/components/responses/Error'
     put:
@@ -8188,13 +8203,42 @@ components:
         type:
           type: string
     InstancePost:
-      description: InstancePost renames an instance.
+      description: InstancePost renames an instance or, with `migration`, moves it. The parameter target names the member or @group that it moves to. Empty fields keep their value.
       type: object
       properties:
+        Config:
+          description: '`Config` is merged into the configuration, `Devices` replace those of the same name, and `Profiles`, unless null, all profiles.'
+          type: object
+          additionalProperties:
+            type: string
+        Devices:
+          type: object
+          nullable: true
+          additionalProperties:
+            type: object
+            additionalProperties:
+              type: string
+        Profiles:
+          type: array
+          nullable: true
+          items:
+            type: string
+        instance_only:
+          description: '`instance_only` leaves out the snapshots.'
+          type: boolean
+        live:
+          description: '`live` asks to keep the runtime state of a running container, which is refused. `refresh` permits restarting it instead.'
+          type: boolean
         migration:
           type: boolean
         name:
           type: string
+        pool:
+          type: string
+        project:
+          type: string
+        refresh:
+          type: boolean
     InstancePut:
       description: InstancePut is the writable part of an instance.
       type: object
@@ -10080,13 +10124,20 @@ components:
           items:
             type: string
     StorageVolumePost:
-      description: StorageVolumePost renames a storage volume.
+      description: StorageVolumePost renames a storage volume, or moves it. Empty fields keep their value.
       type: object
       properties:
+        migration:
+          description: '`migration` moves the volume from the member `source`.Location to the one that the parameter target names.'
+          type: boolean
         name:
           type: string
         pool:
           type: string
+        project:
+          type: string
+        source:
+          $ref: '#/components/schemas/StorageVolumeSource'
     StorageVolumePut:
       description: StorageVolumePut is the writable part of a storage volume.
       type: object
@@ -10151,6 +10202,31 @@ components:
           nullable: true
         name:
           type: string
+    StorageVolumeSource:
+      description: StorageVolumeSource is the source of a copy within a cluster.
+      type: object
+      properties:
+        location:
+          type: string
+        name:
+          description: '`name` is VOLUME or VOLUME/SNAPSHOT.'
+          type: string
+        pool:
+          description: '`pool` and `project` default to those of the copy. `location` is the member that has the source.'
+          type: string
+        project:
+          type: string
+        refresh:
+          description: '`refresh` updates an existing copy. `refresh_exclude_older` skips the snapshots that are older than its newest.'
+          type: boolean
+        refresh_exclude_older:
+          type: boolean
+        type:
+          description: '`type` is "copy".'
+          type: string
+        volume_only:
+          description: '`volume_only` omits the snapshots.'
+          type: boolean
     StorageVolumeState:
       description: StorageVolumeState is the usage of a storage volume. `usage` is null if it is unknown, as with the dir driver.
       type: object

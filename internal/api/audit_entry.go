@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/entities"
 	"incusd/internal/raftstore"
 )
 
@@ -183,6 +184,9 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 		if route.Method == http.MethodPut && body.Restore != "" {
 			e.Action, e.Detail = "restore", body.Restore
 		}
+		if post := peekBody[api.InstancePost](c); route.Method == http.MethodPost && post.Migration {
+			e.Action, e.Detail = "move", api.InProject(strings.TrimPrefix(post.Pool+"/"+post.Name, "/"), post.Project)
+		}
 	case "/1.0/instances/{name}/exec":
 		if len(body.Command) > 0 {
 			program, _, _ := strings.Cut(body.Command[0], " ") // arguments may be secrets
@@ -193,6 +197,10 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 	case pathVolume:
 		if snapshot := peekBody[volumePutBody](c).Restore; snapshot != "" && e.Action == "update" {
 			e.Action, e.Detail = "restore", snapshot
+		}
+		at := entities.VolumeAt{Pool: c.name("name"), Project: e.Project}
+		if post := peekBody[api.StorageVolumePost](c); route.Method == http.MethodPost && isVolumeMove(view.View, at, post) {
+			e.Action, e.Detail = "move", api.InProject(cmp.Or(post.Pool, at.Pool)+"/"+post.Name, post.Project)
 		}
 	case "/1.0/storage-pools/{name}/volumes", "/1.0/storage-pools/{name}/volumes/{type}":
 		if from := peekBody[volumeCopyBody](c).Source; from.Type == "copy" {

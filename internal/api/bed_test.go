@@ -31,6 +31,7 @@ import (
 	"incusd/internal/instances/instancestest"
 	"incusd/internal/membership"
 	"incusd/internal/metrics"
+	"incusd/internal/moves"
 	"incusd/internal/operations"
 	"incusd/internal/placement"
 	"incusd/internal/raftstore"
@@ -320,8 +321,9 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	doctor := doctor.New(doctor.Config{ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, Peer: b.peer, Now: b.now})
 	pool := func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil }
 	snaps := snapshots.New(snapshots.Config{Store: b.store, Volumes: b.machine, Pool: pool, Now: b.now, Log: slog.New(slog.DiscardHandler)})
+	mover := moves.New(moves.Config{Store: b.store, Records: noDepartures{}})
 	containers := instances.NewService(instances.Config{
-		Records: b.machine, Store: b.store, Runtime: b.machine, Volumes: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64", Now: b.now, Log: slog.New(slog.DiscardHandler),
+		Moves: mover, Records: b.machine, Store: b.store, Runtime: b.machine, Volumes: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64", Now: b.now, Log: slog.New(slog.DiscardHandler),
 		Pool: pool, Snapshots: snaps,
 	})
 	configured := withEntities(t, b)
@@ -333,7 +335,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(),
 		Backups: backups.New(backups.Config{}), StoredBackups: backups.OpenStore(backups.StoreConfig{Dir: t.TempDir()}),
-		Instances: InstancesOf(containers), VolumeSnapshots: snaps, Placement: placer,
+		Instances: InstancesOf(containers), VolumeSnapshots: snaps, Placement: placer, Moves: mover,
 		Volumes: volumes.New(volumes.Config{
 			Store: b.store, Storage: b.machine, Locks: new(volumelock.Table), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
 		}),
@@ -657,3 +659,8 @@ func (b *bed) secondServer(name string) *bed {
 	b.setPeer(name, livePeer{other.handlers[TLSListener], b.own.Cert})
 	return other
 }
+
+// noDepartures is enough for moves that are refused; clustertest has those that are carried out.
+type noDepartures struct{ moves.Records }
+
+func (noDepartures) Departures() (map[string][]string, error) { return nil, nil }

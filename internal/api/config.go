@@ -49,6 +49,7 @@ type Config struct {
 	Events          *events.Hub
 	Entities        Entities
 	Volumes         Volumes
+	Moves           Moves
 	VolumeSnapshots VolumeSnapshots
 	Images          Images
 	// Catalog is nil if the pools keep no records.

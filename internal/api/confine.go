@@ -111,7 +111,8 @@ func (s *Server) confine(rt *Route, c *call) error {
 		return err
 	}
 	isNew := rt.Method == http.MethodPost && rt.isList()
-	if feature != state.FeatureVolumes && !(feature == ownInstances && isNew) && c.param("target") != "" {
+	places := feature == ownInstances && (isNew || rt.String() == "POST /1.0/instances/{name}")
+	if feature != state.FeatureVolumes && !places && c.param("target") != "" {
 		return api.Errorf(api.NotAuthorized, "Certificate is restricted")
 	}
 	if isNew && feature != state.FeatureNetworks || feature == ownInstances {

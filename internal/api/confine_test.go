@@ -159,7 +159,7 @@ func TestRestrictedClientIsConfinedToItsProjectsOnEveryRoute(t *testing.T) {
 			for _, kind := range []Callers{RestrictedClient, Client, UnixSocket} {
 				text := map[string]string{"list": want.list, "view": want.view, "change": want.change, "add": want.change, "own": want.change}[ofProjects[name]]
 				switch {
-				case text == restricted && strings.Contains(query, "target=") && (strings.Contains(name, "/volumes") || name == "POST /1.0/instances"):
+				case text == restricted && strings.Contains(query, "target=") && (strings.Contains(name, "/volumes") || name == "POST /1.0/instances" || name == "POST /1.0/instances/{name}"):
 					text = "" // they are on one member, which the client may name
 				case (ofProjects[name] == "add" || ofProjects[name] == "own") && query == "project=lean":
 					text = "" // it is made in the project whose objects lean uses, or each project has its own

@@ -156,6 +156,12 @@ func (s *Server) instancePost(c *call, view *raftstore.View, i *state.Instance) 
 	if err != nil {
 		return reply{}, err
 	}
+	if post.Migration {
+		return s.instanceMove(c, view, i, post)
+	}
+	if post.Pool != "" || post.Project != "" || len(post.Profiles)+len(post.Config)+len(post.Devices) > 0 {
+		return reply{}, api.Errorf(api.BadRequest, "A rename changes only the name").WithHint(`set "migration" to move the instance`)
+	}
 	task, err := s.cfg.Instances.Lifecycle.PrepareRename(view.View, i, post, c.caller.requestor())
 	if err != nil {
 		return reply{}, err

@@ -7,6 +7,7 @@ import (
 	"incusd/internal/doctor"
 	"incusd/internal/images"
 	"incusd/internal/migration"
+	"incusd/internal/moves"
 	"incusd/internal/placement"
 )
 
@@ -290,6 +291,9 @@ func routeTable() []Route {
 		{"POST", migration.InstancePath + "{id}", Member, anyMember, (*Server).instanceSend},
 		{"GET", pathVolumeStates, Member, anyMember, (*Server).volumeStatesGet},
 		{"POST", migration.VolumePath + "{id}", Member, anyMember, (*Server).volumeSend},
+		{"POST", moves.CheckPath, Member, longRunning, (*Server).moveCheck},
+		{"POST", moves.RoundPath, Member, longRunning, (*Server).moveRound},
+		{"POST", moves.SwitchPath, Member, longRunning, (*Server).moveSwitch},
 		{"GET", pathBackups, Member, anyMember, (*Server).memberBackupsGet},
 		{"GET", pathApplyProfile, Member, anyMember, (*Server).applyProfileGet},
 		{"GET", placement.PathCapacity, Member, anyMember, (*Server).capacityGet},

@@ -2,13 +2,7 @@ package api
 
 import (
 	"incusd/api"
-	"incusd/internal/entities"
-	"incusd/internal/state"
 )
-
-// The protocol can move and migrate volumes, and this daemon cannot. The types below read the fields that ask
-// for that, so that the daemon refuses them. If it ignored them, a client could believe that a volume was moved, and
-// delete the only copy.
 
 // A volumePutBody is the body of a change.
 type volumePutBody struct {
@@ -20,10 +14,7 @@ type volumePutBody struct {
 // A volumePostBody is the body of a POST to a volume. It can ask for another name, pool, project, member or server.
 type volumePostBody struct {
 	api.StorageVolumePost
-	Project   string         `json:"project"`
-	Migration bool           `json:"migration"`
-	Target    map[string]any `json:"target"`
-	Source    map[string]any `json:"source"`
+	Target map[string]any `json:"target"`
 }
 
 // withoutRestore reduces a change to the volume's settings.
@@ -46,33 +37,9 @@ func checkSourceType(post api.StorageVolumesPost) error {
 	return api.Errorf(api.BadRequest, "Unknown source type").WithHint(`to copy a volume, set source.type to "copy"`)
 }
 
-// staysInPlace refuses every move of a volume; only the name may change. If the client may not use the target
-// project, it is told that first.
-func (s *Server) staysInPlace(c *call, at entities.VolumeAt, post volumePostBody) error {
-	if post.Project != "" {
-		view := s.cfg.Store.Local()
-		owner := view.Owner(post.Project, state.FeatureVolumes)
-		if err := c.caller.mayUse(owner); err != nil {
-			return err
-		}
-		if owner != view.Owner(at.Project, state.FeatureVolumes) {
-			return notMoved("project")
-		}
-	}
-	switch {
-	case post.Pool != "" && post.Pool != at.Pool:
-		return notMoved("pool")
-	case post.Migration || isSaid(post.Target):
-		return notMoved("server")
-	case isSaid(post.Source):
-		return notMoved("member")
-	}
-	return nil
-}
-
-func notMoved(to string) error {
-	return api.Errorf(api.NotImplemented, "Moving a storage volume to another %s is not supported", to).
-		WithHint("copy it with incus storage volume copy, and delete the original")
+func errVolumeLeavesCluster() error {
+	return api.Errorf(api.NotImplemented, "Moving a storage volume to another server is not supported").
+		WithHint("export it here, and import the archive there")
 }
 
 // isSaid reports whether a description of a source or target contains anything. Clients send all its fields, also

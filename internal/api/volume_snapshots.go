@@ -108,7 +108,7 @@ func (s *Server) volumeSnapshotPost(c *call, view *raftstore.View, row *state.En
 		return reply{}, err
 	}
 	if post.Migration {
-		return reply{}, notMoved("server")
+		return reply{}, errVolumeLeavesCluster()
 	}
 	if err := api.ValidateSnapshotName(post.Name); err != nil {
 		return reply{}, err

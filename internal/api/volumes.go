@@ -164,12 +164,15 @@ func (s *Server) volumePost(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	post, err := decode[volumePostBody](c)
+	post, err := rereadBody[volumePostBody](c)
 	if err != nil {
 		return reply{}, err
 	}
-	if err := s.staysInPlace(c, at, post); err != nil {
-		return reply{}, err
+	if isSaid(post.Target) {
+		return reply{}, errVolumeLeavesCluster()
+	}
+	if isVolumeMove(s.cfg.Store.Local().View, at, post.StorageVolumePost) {
+		return s.volumeMove(c, at, post.StorageVolumePost)
 	}
 	if err := checkNew("storage volume", post.Name); err != nil {
 		return reply{}, err

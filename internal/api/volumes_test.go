@@ -114,21 +114,19 @@ func TestRestrictedClientNamesTheMemberOfItsVolumes(t *testing.T) {
 	}
 }
 
-func TestVolumeMovesAndMigrationsAreRefused(t *testing.T) {
+func TestImpossibleVolumeMovesAreRefused(t *testing.T) {
 	b := withTwoHomes(t)
 	b.send("POST", "/1.0/projects", `{"name":"shop"}`, 201)
 	b.send("POST", volumesPath+"?project=web", `{"name":"v","type":"custom"}`, 200)
 	const one = volumesPath + "/custom/v?project=web"
 	for _, call := range []struct{ method, path, body, text string }{
-		{"POST", one, `{"name":"v","project":"shop"}`, "Moving a storage volume to another project"},
-		{"POST", one, `{"name":"v","pool":"fast"}`, "Moving a storage volume to another pool"},
-		{"POST", one, `{"name":"v","migration":true}`, "Moving a storage volume to another server"},
 		{"POST", one, `{"name":"v","target":{"certificate":"c","operation":"https://x"}}`, "Moving a storage volume to another server"},
-		{"POST", one, `{"name":"v","source":{"location":"node1"}}`, "Moving a storage volume to another member"},
 		{"POST", volumesPath, `{"name":"w","type":"custom","source":{"type":"migration","mode":"pull"}}`, "Copying a storage volume"},
 	} {
 		wantRefusal(t, b.do(request{method: call.method, path: call.path, body: call.body}), 501, api.NotImplemented, call.text)
 	}
+	wantRefusal(t, b.do(request{method: "POST", path: one, body: `{"name":"v","pool":"fast"}`}), 404, api.NotFound, `Storage pool "fast" not found`)
+	wantRefusal(t, b.do(request{method: "POST", path: one, body: `{"name":"v","source":{"location":"node1"}}`}), 400, api.BadRequest, "already")
 	client := b.trustClient(true, "web")
 	w := b.do(request{method: "POST", path: one, body: `{"name":"v","project":"shop"}`, cert: client})
 	wantRefusal(t, w, 403, api.NotAuthorized, `User does not have permission for project "shop"`)

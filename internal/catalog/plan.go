@@ -115,7 +115,7 @@ func (p *planner) planInstance(u *unknownVolume) {
 	case !exists:
 	case p.view.OwnedByOther(old, p.member):
 		owner, _ := p.view.Member(old.MemberID)
-		p.skip(u, fmt.Sprintf("its instance belongs to the member %s", owner.Name))
+		p.skip(u, fmt.Sprintf("its instance belongs to the member %s; if a move has brought it here, first run: incus delete --forget %s", owner.Name, old.Name))
 		return
 	case old.Phase == state.InstanceDeleting:
 		p.skip(u, "its instance was deleted")

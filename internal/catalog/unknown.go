@@ -96,9 +96,31 @@ func withoutKnown(view *state.View, member, pool string, volumes []storage.Volum
 			changing = changing || part.Revision != e.Revision
 		}
 	}
+	addMoving(known, view, member, pool)
 	return slices.DeleteFunc(volumes, func(v storage.Volume) bool {
 		return known[v.Key()] || changing && v.Kind == storage.KindCustom || v.Kind == storage.KindSnapshot && hasSnapshotRow(view, member, v.ID)
 	})
+}
+
+// addMoving adds the keys of the volumes in a member's pool that a move may write, or has yet to delete.
+func addMoving(known map[string]bool, view *state.View, member, pool string) {
+	for _, m := range view.Moves() {
+		for _, v := range m.Volumes {
+			for n, place := range []state.VolumePlace{v.From, v.To} {
+				if member != []string{m.Source, m.Target}[n] || place.Pool != pool || !m.Awaits(member) {
+					continue
+				}
+				if place.Root != "" {
+					known[rootKey(place.Root)] = true
+				} else {
+					known[storage.Volume{Project: place.Project, Name: place.Name}.Key()] = true
+				}
+				for _, id := range v.Snapshots {
+					known[storage.SnapshotVolume(id).Key()] = true
+				}
+			}
+		}
+	}
 }
 
 // unknownContainers lists the running containers that have no row, except those with one of the given volumes.

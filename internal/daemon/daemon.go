@@ -33,6 +33,7 @@ import (
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/metrics"
+	"incusd/internal/moves"
 	"incusd/internal/network"
 	"incusd/internal/operations"
 	"incusd/internal/peer"
@@ -172,6 +173,7 @@ type Daemon struct {
 	placement *placement.Service
 	snapshots *snapshots.Service
 	volumes   *volumes.Service
+	moves     *moves.Service
 	backups   *backups.Service
 	archives  *backups.Store
 	catalog   *catalog.Service // nil with injected storage drivers
@@ -275,6 +277,7 @@ func (d *Daemon) start() error {
 	d.serveGuests()
 	d.wg.Go(func() { d.host.Run(d.ctx) })
 	d.wg.Go(func() { d.instances.Run(d.ctx) })
+	d.wg.Go(func() { d.moves.Run(d.ctx) })
 	d.wg.Go(func() {
 		d.snapshots.Run(d.ctx, snapshots.Takers{Instance: d.instances.Snapshots.TakeScheduled, Volume: d.snapshotVolume})
 	})
@@ -355,6 +358,7 @@ func (d *Daemon) buildServices() error {
 		Events:          d.events,
 		Entities:        d.entities,
 		Volumes:         d.volumes,
+		Moves:           d.moves,
 		VolumeSnapshots: d.snapshots,
 		Backups:         d.backups,
 		StoredBackups:   d.archives,

@@ -12,6 +12,7 @@ import (
 	"incusd/internal/guest"
 	"incusd/internal/images"
 	"incusd/internal/instances"
+	"incusd/internal/moves"
 	"incusd/internal/network"
 	"incusd/internal/overlay"
 	"incusd/internal/resources"
@@ -26,6 +27,7 @@ import (
 type Volumes interface {
 	instances.Volumes
 	volumes.Storage
+	moves.Storage
 }
 
 // openMachine constructs the services that manage this host's pools, networks, images and instances.
@@ -59,6 +61,7 @@ func (d *Daemon) openMachine() {
 	// Supported calls other programs. It is started here, so that the first request need not wait for them.
 	d.wg.Go(func() { d.cfg.Storage.Supported() })
 	locks := new(volumelock.Table)
+	needed := func(pool, volume string) string { return entities.VolumeKey(d.local.Config(), pool, volume) }
 	d.machine = entities.NewMachine(entities.MachineConfig{
 		Records: d.local, Storage: d.cfg.Storage, Network: d.cfg.Network, Failpoint: d.cfg.Failpoint,
 		Locks:            locks,
@@ -66,7 +69,7 @@ func (d *Daemon) openMachine() {
 		RemoveContainers: d.removeUnknownContainers,
 		InstanceName:     d.recordedInstanceName,
 		PoolOwner:        poolOwner,
-		Needed:           func(pool, volume string) string { return entities.VolumeKey(d.local.Config(), pool, volume) },
+		Needed:           needed,
 	})
 	d.entities = entities.NewService(d.current, d.machine, d.cfg.Now, d.log)
 	d.images = images.New(images.Config{
@@ -78,9 +81,15 @@ func (d *Daemon) openMachine() {
 	d.snapshots = snapshots.New(snapshots.Config{
 		Store: d.current, Volumes: d.cfg.Volumes, Pool: pool, OnPurge: d.archives.Purge, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
+	d.moves = moves.New(moves.Config{
+		Store: d.current, Storage: d.cfg.Volumes, Pools: d.cfg.Storage, Records: d.local, Locks: locks, Pool: pool, Peer: d.peers.To,
+		Instances: func() moves.Instances { return d.instances }, RecordVolume: d.entities.RecordMoved, SnapshotsInUse: d.snapshots.Pinned,
+		HasBackups: func(id string) bool { return len(d.archives.List(id)) > 0 }, Needed: needed,
+		Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+	})
 	d.instances = instances.NewService(instances.Config{
 		Store: d.current, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
-		Pool: pool, Snapshots: d.snapshots, VolumeLocks: locks, AttachAudit: d.audit.Attach, Records: d.local,
+		Pool: pool, Snapshots: d.snapshots, Moves: d.moves, VolumeLocks: locks, AttachAudit: d.audit.Attach, Records: d.local,
 		Proxies: proxies, GuestDir: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 	d.volumes = volumes.New(volumes.Config{

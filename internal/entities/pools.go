@@ -146,7 +146,7 @@ func (s *Service) PoolResources(ctx context.Context, name string) (*api.Resource
 
 // localRecord returns this member's record of an entity. If the entity is missing, it fails with the reason.
 func (s *Service) localRecord(row *state.Entity) (localstore.Made, error) {
-	if record, ok := s.machine.record(row.ID); ok && record.Done {
+	if record, ok := s.machine.record(row.ID); ok && record.Done && isInPlace(record, row) {
 		return record, nil
 	}
 	reason := row.Members[s.store.ID()].Reason

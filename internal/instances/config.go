@@ -10,6 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/images"
+	"incusd/internal/moves"
 	"incusd/internal/network"
 	"incusd/internal/proxy"
 	"incusd/internal/raftstore"
@@ -105,12 +106,13 @@ type NICs interface {
 	ReleaseLeases(r network.Retained) error
 }
 
-// Config has the dependencies of a Service. All but Proxies, VolumeLocks, AttachAudit, GuestDir and Failpoint are required.
+// Config has the dependencies of a Service. All but Moves, Proxies, VolumeLocks, AttachAudit, GuestDir and Failpoint are required.
 type Config struct {
 	Store     Store
 	Runtime   Runtime
 	Volumes   Volumes
 	Snapshots *snapshots.Service
+	Moves     *moves.Service
 	Records   Records
 	Images    Images
 	NICs      NICs

@@ -32,6 +32,10 @@ func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser,
 	if err != nil {
 		return nil, err
 	}
+	if now, ok := f.cfg.Store.Local().Instance(i.ID); ok && now.Root() != i.Root() { // a move has held the session up
+		leave()
+		return nil, api.Errorf(api.Conflict, "The root volume of instance %q was replaced meanwhile", i.Name).WithHint("try again")
+	}
 	config, _ := view.Expand(i)
 	session, err := f.cfg.Runtime.Files(ctx, spec.Base(config, i, rootDir))
 	if after, _ := f.cfg.Runtime.State(i.ID); err != nil || before.PID != 0 && after.PID == before.PID { // it runs inside the container

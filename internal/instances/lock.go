@@ -27,6 +27,8 @@ const (
 	opPublish  = "publish"
 	opSnapshot = "snapshot"
 	opRestore  = "restore"
+	opMove     = "move"
+	opArrive   = "arrive"
 
 	// The daemon's own operations.
 	opReconcile = "reconcile"
@@ -44,6 +46,8 @@ type operation struct {
 	force  context.CancelFunc
 	// starting and halting say that the operation is starting the container, or waiting for it to shut down.
 	starting, halting atomic.Bool
+	// departed says that a move has stopped the container, and expects another member to become the owner.
+	departed atomic.Bool
 	// launch says that the start follows the creation, which may have set the desired state already.
 	launch bool
 
@@ -59,7 +63,7 @@ func newOperation(name string) *operation {
 
 // isBackground reports whether the daemon may begin the operation by itself. Requests wait for those instead of failing.
 func (op *operation) isBackground() bool {
-	return op.name == opReconcile || op.name == opAutostart || op.name == opSnapshot
+	return op.name == opReconcile || op.name == opAutostart || op.name == opSnapshot || op.name == opArrive
 }
 
 // wait returns the operation's result when it has ended.

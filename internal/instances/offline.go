@@ -33,6 +33,9 @@ func mayStartOffline(i *state.Instance) bool {
 	return i.Phase == state.InstanceCreated && (pending.Kind == "" || pending.Kind == state.OperationRebuild && pending.Final)
 }
 
+// mayHaveLeft reports whether a move may have taken an instance from this member although a stale row does not show it.
+func (h *host) mayHaveLeft(id string) bool { return h.cfg.Moves != nil && h.cfg.Moves.MayHaveLeft(id) }
+
 // checkMayStart refuses a start that needs the store while the runner is offline.
 func (r *runner) checkMayStart(i *state.Instance) error {
 	if !r.offline {
@@ -41,7 +44,7 @@ func (r *runner) checkMayStart(i *state.Instance) error {
 	if excluded := r.cfg.Store.Excluded(); excluded != nil && excluded.Reason == api.MemberCopied { // the original runs it
 		return excluded
 	}
-	if !mayStartOffline(i) {
+	if !mayStartOffline(i) || r.mayHaveLeft(i.ID) {
 		return api.Errorf(api.NoQuorum, "No quorum: instance %q has an operation pending, and cannot start until the cluster confirms its state", i.Name)
 	}
 	return nil

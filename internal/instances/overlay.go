@@ -57,6 +57,10 @@ func (h *host) localView() *raftstore.View { return h.Overlay(h.cfg.Store.Local(
 // is the last view that has the row.
 func (h *host) retainRow(before *state.View, i *state.Instance) {
 	var volumes []*state.Entity
+	if i.Pending == (state.PendingOperation{Kind: state.OperationMove}) { // the removal has aborted it
+		i = i.Clone()
+		i.Pending = state.PendingOperation{}
+	}
 	_, devices := before.Expand(i)
 	for _, device := range devices {
 		if !state.IsVolumeDevice(device) {

@@ -30,7 +30,9 @@ type desired struct {
 	phase string
 	// pending is the kind of the pending operation, if any.
 	pending string
-	running bool
+	// switched says that the pending move has made this member the owner.
+	switched bool
+	running  bool
 	// startReported says that the last recorded power event is a completed start.
 	startReported bool
 	evacuated     bool
@@ -84,6 +86,7 @@ const (
 	stepComplete      step = "complete"       // mark an instance as created whose row is older than its container
 	stepDelete        step = "delete"         // finish a deletion, or undo a creation
 	stepFinishRebuild step = "finish rebuild" // delete the unused root volume
+	stepArrive        step = "arrive"         // start the container of a move, and finish or roll back that move
 	stepEvacuate      step = "evacuate"       // stop the container, and keep the desired state
 	stepReportStart   step = "report start"   // complete an interrupted start
 	stepConfigure     step = "configure"      // apply the configuration to the running container
@@ -143,6 +146,8 @@ func planRow(d desired, o observed) step {
 		return stepDelete
 	case d.phase != state.InstanceCreated:
 		return stepNone
+	case d.pending == state.OperationMove:
+		return planMove(d, o)
 	case d.pending != "" && d.pending != state.OperationRebuild:
 		return stepNone
 	}
@@ -151,6 +156,17 @@ func planRow(d desired, o observed) step {
 		return stepFinishRebuild
 	}
 	return next
+}
+
+// planMove leaves the power state alone on the source, because the switch may still commit until package moves has aborted.
+func planMove(d desired, o observed) step {
+	switch next := planContainer(d, o); {
+	case !next.needsStore() && next != stepNone:
+		return next
+	case d.switched:
+		return stepArrive
+	}
+	return stepNone
 }
 
 // planContainer returns the next step for the container of a complete instance.
@@ -212,7 +228,7 @@ func desiredState(view *state.View, i *state.Instance, member string) desired {
 	}
 	config, _ := view.Expand(i)
 	d := desired{
-		owner: ownerless, phase: i.Phase, pending: i.Operation().Kind, running: i.Running,
+		owner: ownerless, phase: i.Phase, pending: i.Operation().Kind, switched: i.Operation().Final, running: i.Running,
 		startReported: i.Config[state.PowerKey] == state.PowerRunning, evacuated: isEvacuated(view, i), startsOffline: mayStartOffline(i),
 	}
 	if i.MemberID == member {
@@ -221,7 +237,7 @@ func desiredState(view *state.View, i *state.Instance, member string) desired {
 		d.owner = ownedThere
 	}
 	autostart, set := api.ParseBool(config["boot.autostart"])
-	d.alwaysStart, d.neverStart = autostart, set && !autostart
+	d.alwaysStart, d.neverStart = autostart && !i.Held, set && !autostart
 	d.autorestart, _ = api.ParseBool(config["boot.autorestart"])
 	return d
 }

@@ -42,10 +42,16 @@ func TestPlan(t *testing.T) {
 		{"interrupted creation", wantStopped, stopped, func(d *desired, _ *observed) { d.phase = state.InstanceCreating }, stepDelete},
 		{"interrupted deletion", wantStopped, stopped, func(d *desired, _ *observed) { d.phase = state.InstanceDeleting }, stepDelete},
 		{"unknown phase", wantRunning, stopped, func(d *desired, _ *observed) { d.phase = "moving" }, stepNone},
+		{"moving away", wantRunning, stopped, func(d *desired, _ *observed) { d.pending = state.OperationMove }, stepNone},
+		{"moving away, unwatched", wantRunning, running, func(d *desired, o *observed) { d.pending, o.watched = state.OperationMove, false }, stepWatch},
+		{"moving away, rebooted", wantRunning, exited, func(d *desired, o *observed) { d.pending, o.rebooted = state.OperationMove, true }, stepNone},
+		{"arrived", wantRunning, stopped, func(d *desired, _ *observed) { d.pending, d.switched = state.OperationMove, true }, stepArrive},
+		{"arrived and started", wantRunning, running, func(d *desired, _ *observed) { d.pending, d.switched = state.OperationMove, true }, stepArrive},
+		{"arrived, offline", wantRunning, stopped, func(d *desired, _ *observed) { d.pending, d.switched, d.offline = state.OperationMove, true, true }, stepAwaitStore},
 		{"interrupted rebuild", wantStopped, stopped, func(d *desired, _ *observed) { d.pending = state.OperationRebuild }, stepFinishRebuild},
 		{"unused volume left, rebooted", wantRunning, exited, func(d *desired, o *observed) { d.pending, o.rebooted = state.OperationRebuild, true }, stepRestart},
 		{"unused volume left, host booted", wantRunning, stopped, func(d *desired, _ *observed) { d.pending = state.OperationRebuild }, stepStart},
-		{"unknown operation", wantRunning, stopped, func(d *desired, _ *observed) { d.pending = "move" }, stepNone},
+		{"unknown operation", wantRunning, stopped, func(d *desired, _ *observed) { d.pending = "future" }, stepNone},
 		{"interrupted copy", wantRunning, running, func(_ *desired, o *observed) { o.mayBeFrozen = true }, stepThaw},
 		{"interrupted start", wantRunning, running, func(d *desired, _ *observed) { d.startReported = false }, stepReportStart},
 		{"power key changed by a user", wantRunning, running, func(d *desired, o *observed) { d.startReported, o.startReported = false, true }, stepNone},
@@ -98,7 +104,7 @@ func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
 	statuses := []api.StatusCode{api.Stopped, api.Stopping, api.Starting, api.Running, api.Frozen}
 	for range 100_000 {
 		d := desired{
-			owner: ownership(random.IntN(4)), phase: phases[random.IntN(4)], pending: []string{"", state.OperationRebuild, "move"}[random.IntN(3)],
+			owner: ownership(random.IntN(4)), phase: phases[random.IntN(4)], pending: []string{"", state.OperationRebuild, "future"}[random.IntN(3)],
 			running: flip(), startReported: flip(), evacuated: flip(), alwaysStart: flip(), neverStart: flip(), autorestart: flip(),
 			offline: flip(), startsOffline: flip(), unsaved: flip(),
 		}
@@ -119,7 +125,7 @@ func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
 		case got == stepFinishRebuild:
 			allowed = mine && d.pending == state.OperationRebuild
 		case got == stepStart, got == stepRestart:
-			allowed = mine && d.phase == state.InstanceCreated && d.pending != "move" && !d.evacuated && o.status == api.Stopped
+			allowed = mine && d.phase == state.InstanceCreated && d.pending != "future" && !d.evacuated && o.status == api.Stopped
 		}
 		if !allowed {
 			t.Fatalf("%q for %+v and %+v", plan(d, o), d, o)

@@ -107,6 +107,7 @@ func (r *runner) decide(view *state.View, offline bool) (decision, error) {
 	}
 	d := desiredState(view, i, r.cfg.Store.ID())
 	d.offline, d.unsaved = offline, record != nil
+	d.startsOffline = d.startsOffline && !r.mayHaveLeft(r.id)
 	if d.evacuated { // the end of the evacuation is a reason to try again
 		r.startFailures = 0
 	}
@@ -175,6 +176,8 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 		return r.abandon(ctx, d.row)
 	case stepFinishRebuild:
 		return r.finishRebuild(ctx, d.view, d.row)
+	case stepArrive:
+		return r.resumeArrival(ctx, d.row)
 	case stepReportStart:
 		r.run.autostarted = time.Now()
 		return r.reportStart(ctx, d.row, "started", map[string]string{}, nil)

@@ -107,7 +107,7 @@ func (s *scanner) scan(view *state.View, all bool) spec.HostDevices {
 			continue
 		}
 		i, exists := view.Instance(id)
-		if exists && view.OwnedByOther(i, member) && s.runners.holder(id) != nil {
+		if op := s.runners.holder(id); exists && view.OwnedByOther(i, member) && op != nil && !op.departed.Load() {
 			s.spawn(func(ctx context.Context) { s.preempt(ctx, id) })
 		}
 		s.runners.triggerExisting(id)

@@ -26,6 +26,7 @@ type runner struct {
 	run           *run // nil unless this daemon has seen the container running, and has not stopped it
 	cleanup       cleanup
 	offline       bool // the current operation cannot use the store
+	arriving      bool // the current start is that of a move
 	evacuated     bool
 	powerDecided  bool
 	startFailures int

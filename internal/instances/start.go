@@ -117,7 +117,10 @@ func (r *runner) checkMayRun(view *state.View, i *state.Instance) error {
 	if r.shuttingDown.Load() {
 		return api.Errorf(api.ShuttingDown, "Incus is shutting down")
 	}
-	return cmp.Or(checkNotEvacuated(view, i), r.checkMayStart(i))
+	if err := cmp.Or(checkNotEvacuated(view, i), r.checkMayStart(i)); err != nil || r.arriving {
+		return err
+	}
+	return view.CheckNotMoving(i.ID)
 }
 
 // recordStart sets the desired state to running, together with the volatile keys that the container will depend on. It

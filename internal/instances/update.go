@@ -154,10 +154,6 @@ func (r *runner) resize(ctx context.Context, view *state.View, before, next *sta
 
 // PrepareRename prepares the renaming of a stopped instance.
 func (s *Service) PrepareRename(view *state.View, i *state.Instance, post api.InstancePost, by *api.EventRequestor) (Task, error) {
-	if post.Migration {
-		return nil, api.Errorf(api.NotImplemented, "Instances cannot be moved to another member, pool or project yet").
-			WithHint("copy it there and delete it here: incus copy %s NEW-NAME", i.Name)
-	}
 	if err := api.ValidateInstanceName(post.Name); err != nil {
 		return nil, err
 	}

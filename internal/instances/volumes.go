@@ -55,6 +55,11 @@ func (h *host) mountRootOf(ctx context.Context, id string) (*state.View, *state.
 	if i.Phase == state.InstanceCreating {
 		return nil, nil, "", api.Errorf(api.Conflict, "Instance %q is still being created", i.Name).WithHint("see incus operation list; retry when it has finished")
 	}
+	if moving := view.CheckNotMoving(id); moving != nil { // only the running container's own writes are certain to be sent
+		if status, err := h.status(id); err != nil || !isActive(status) {
+			return nil, nil, "", moving
+		}
+	}
 	dir, err := h.mountRoot(ctx, view, i)
 	if err != nil && i.MemberID != h.cfg.Store.ID() {
 		err = errOwnerAbsent(view, i)
@@ -88,6 +93,9 @@ func (h *host) buildSpec(ctx context.Context, view *state.View, i *state.Instanc
 		if err == nil {
 			err = attach.lock(ctx, row)
 		}
+		if err == nil {
+			err = h.checkVolumeStays(row, i.ID)
+		}
 		if err != nil {
 			return "", err
 		}
@@ -95,6 +103,18 @@ func (h *host) buildSpec(ctx context.Context, view *state.View, i *state.Instanc
 	}
 	container, err = spec.Build(h.withRetainedVolumes(view, i.ID), i, spec.Host{RootDir: rootDir, GuestDir: h.cfg.GuestDir, MountVolume: mountVolume}, reject)
 	return container, rootDir, err
+}
+
+// checkVolumeStays rejects a volume that is moving without the instance, or has moved since its row was read.
+func (h *host) checkVolumeStays(row *state.Entity, instance string) error {
+	view := h.cfg.Store.Local()
+	if m, moving := view.MoveOf(row.ID); moving && m.Subject() != instance {
+		return view.CheckNotMoving(row.ID)
+	}
+	if now, ok := view.Entity(row.ID); ok && (now.Pool != row.Pool || now.Project != row.Project || now.Home() != row.Home()) {
+		return api.Errorf(api.Conflict, "The storage volume %q was moved meanwhile", row.Name).WithHint("try again")
+	}
+	return nil
 }
 
 // deleteVolumes deletes root volumes from an instance's pool by their IDs. It skips an empty ID.

@@ -77,7 +77,7 @@ func (s *Service) sweep(ctx context.Context, view *state.View, logged map[string
 	failures := map[string]string{}
 	for _, snap := range append(view.UnsettledSnapshots(""), view.ExpiredSnapshots(s.now())...) {
 		parent, _ := view.SnapshotParent(snap.Parent)
-		if parent.MemberID != s.cfg.Store.ID() || !parent.Ready || ctx.Err() != nil {
+		if parent.MemberID != s.cfg.Store.ID() || !parent.Ready || view.CheckNotMoving(parent.ID) != nil || ctx.Err() != nil {
 			continue
 		}
 		err := s.settle(ctx, parent, snap)

@@ -51,7 +51,7 @@ func (s scheduler) pass(ctx context.Context, view *state.View) {
 		if parent.Volume != nil {
 			take = s.takers.Volume
 		}
-		if parent.MemberID != s.cfg.Store.ID() || take == nil {
+		if parent.MemberID != s.cfg.Store.ID() || take == nil || view.CheckNotMoving(parent.ID) != nil { // the owner after the move catches up
 			continue
 		}
 		schedule, err := policy.ParseSchedule(row.Schedule, row.Parent)

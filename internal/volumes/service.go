@@ -107,6 +107,9 @@ func (h *Handle) load(view *state.View, id string) (err error) {
 	case row.Filling:
 		return row.CheckFilled()
 	}
+	if err := view.CheckNotMoving(id); err != nil {
+		return err
+	}
 	h.View, h.Row = view, row
 	h.Pool, h.Volume, err = h.service.cfg.Entities.LocalVolume(row)
 	return err

@@ -72,7 +72,7 @@ type step struct {
 	groups []string
 }
 
-const groupNames = "cluster, writes, containers, backups, large or together"
+const groupNames = "cluster, writes, containers, backups, moves, large or together"
 
 // steps returns the steps in order. Those from "cluster of three" to "restart after load" share their clusters. Methods
 // of b.ours have no peer.
@@ -98,6 +98,7 @@ func (b *bench) steps() []step {
 		{"large configuration", b.ours.large, []string{"large"}},
 		{"containers", b.containers, []string{"containers"}},
 		{"snapshots and exports", b.backups, []string{"backups"}},
+		{"moves", b.moves, []string{"moves"}},
 	}
 }
 

@@ -45,7 +45,7 @@ var allowed = map[string][]string{
 	"cmd/incusd": {"internal/proxy/relay", "internal/images" /* the process that renders templates */, "internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
 		"internal/proxy", "internal/backups",
-		"internal/volumes", "internal/volumelock",
+		"internal/volumes", "internal/volumelock", "internal/moves",
 		"internal/durable",
 		"internal/metrics", "internal/audit", "internal/api", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events",
 		"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api",
@@ -67,7 +67,7 @@ var allowed = map[string][]string{
 	"internal/backups/format": {"internal/archive", "internal/compression", "api"},
 	"internal/api": {
 		"internal/proxy", "internal/backups", "internal/instances/adapt",
-		"internal/volumes", "internal/snapshots",
+		"internal/volumes", "internal/snapshots", "internal/moves",
 		"internal/support", "internal/schema", "internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
 		"internal/config", "internal/trust", "internal/raftstore", "internal/state", "api",
 		"internal/images", "internal/instances", "internal/instances/idmap", "internal/migration", "internal/placement", "internal/runtime", /* the streams of commands */
@@ -86,7 +86,8 @@ var allowed = map[string][]string{
 	"internal/peer":       {"internal/trust", "internal/state", "api"},
 	"internal/entities":   {"internal/volumelock", "internal/support", "internal/schema", "internal/storage", "internal/network", "internal/keyedmutex", "internal/localstore", "internal/raftstore", "internal/state", "api"},
 	"internal/images":     {"internal/compression", "internal/durable", "internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
-	"internal/instances":  {"internal/proxy", "internal/instances/adapt", "internal/volumelock", "internal/snapshots", "internal/instances/spec", "internal/instances/idmap", "internal/instances/validate", "internal/images", "internal/migration", "internal/network", "internal/runtime", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
+	"internal/moves":      {"internal/archive", "internal/keyedmutex", "internal/migration", "internal/peer", "internal/storage", "internal/volumelock", "internal/raftstore", "internal/state", "api"},
+	"internal/instances":  {"internal/moves", "internal/proxy", "internal/instances/adapt", "internal/volumelock", "internal/snapshots", "internal/instances/spec", "internal/instances/idmap", "internal/instances/validate", "internal/images", "internal/migration", "internal/network", "internal/runtime", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
 	"internal/volumes":    {"internal/entities", "internal/snapshots", "internal/migration", "internal/runtime", "internal/storage", "internal/volumelock", "internal/raftstore", "internal/state", "api"},
 	"internal/migration":  {"internal/archive", "internal/peer", "internal/state", "api"},
 	"internal/catalog":    {"internal/keyedmutex", "internal/storage", "internal/raftstore", "internal/state", "api"},
@@ -239,7 +240,7 @@ var libraries = map[string][]string{
 	"github.com/golang-jwt/jwt/v5":     {"internal/trust"},
 	"github.com/google/renameio/v2":    {"internal/durable"},
 	"github.com/google/go-cmp":         {cli + "clitest"},
-	"github.com/google/uuid":           {"internal/backups", "internal/snapshots", "internal/images", "internal/audit", "internal/catalog", "internal/daemon", "internal/entities", "internal/instances", "internal/join", "internal/membership", "internal/operations", "internal/raftstore", "internal/recovery", "internal/replica", "internal/tokens"},
+	"github.com/google/uuid":           {"internal/moves", "internal/backups", "internal/snapshots", "internal/images", "internal/audit", "internal/catalog", "internal/daemon", "internal/entities", "internal/instances", "internal/join", "internal/membership", "internal/operations", "internal/raftstore", "internal/recovery", "internal/replica", "internal/tokens"},
 	"github.com/gorilla/mux":           {"internal/api"},
 	"github.com/hashicorp/go-hclog":    {"internal/raftstore"},
 	"github.com/hashicorp/go-memdb":    {"internal/state"},

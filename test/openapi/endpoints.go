@@ -183,7 +183,7 @@ func storageEndpoints() map[string]endpoint {
 		"GET " + volume:                    describe("Get a storage volume", project, target, withState, object[api.StorageVolume]().or(returns[api.StorageVolumeFull]())),
 		"PUT " + volume:                    describe("Replace a storage volume's settings", note("With `restore`, the content is restored from the snapshot of that name."), project, target, edits[api.StorageVolumePut]()),
 		"PATCH " + volume:                  describe("Update a storage volume", project, target, edits[api.StorageVolumePut]()),
-		"POST " + volume:                   describe("Rename a storage volume", project, target, accepts[api.StorageVolumePost](), created),
+		"POST " + volume:                   describe("Rename or move a storage volume", project, target, accepts[api.StorageVolumePost](), created, async),
 		"DELETE " + volume:                 describe("Delete a storage volume", project, target, done),
 		"GET " + volume + "/state":         describe("Get a storage volume's usage", project, target, returns[api.StorageVolumeState]()),
 
@@ -328,7 +328,7 @@ func instanceEndpoints() map[string]endpoint {
 		"GET " + one:                describe("Get an instance", project, withState, object[api.Instance]().or(returns[api.InstanceFull]())),
 		"PUT " + one:                describe("Replace an instance's settings, or restore a snapshot", project, ifMatch, accepts[api.InstancePut](), async),
 		"PATCH " + one:              describe("Update an instance", project, edits[api.InstancePut]()),
-		"POST " + one:               describe("Rename an instance", project, accepts[api.InstancePost](), async),
+		"POST " + one:               describe("Rename or move an instance", project, query("target", "string", "Member or @group to move the instance to."), accepts[api.InstancePost](), async),
 		"DELETE " + one:             describe("Delete an instance", project, async),
 		"DELETE " + one + "/record": describe("Drop an instance's record, and leave its root volume", project, async),
 		"POST " + one + "/rebuild":  describe("Replace an instance's root file system", project, accepts[api.InstanceRebuildPost](), async),

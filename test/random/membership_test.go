@@ -223,6 +223,7 @@ func (w *world) continueFrom(n *node) {
 		other.outside, other.forgotten = other != n, true
 	}
 	w.power.allowStart(w.items...)
+	w.power.allowExit(slices.DeleteFunc(slices.Clone(w.items), func(i *item) bool { return !i.moved })...) // an older row fences them
 }
 
 func (w *world) loseDatabase() bool {

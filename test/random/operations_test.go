@@ -38,6 +38,8 @@ func dataOperations() []operation {
 
 func operations() []operation {
 	return slices.Concat(dataOperations(), []operation{
+		{"move", 6, onContainer((*world).move)},
+		{"move volume", 2, onVolume((*world).move)},
 		{"kill during a request", 5, (*world).killDuringRequest},
 		{"kill daemon", 2, (*world).killDaemon},
 		{"power cut", 2, (*world).powerCut},

@@ -29,6 +29,7 @@ func (w *world) repair() bool {
 		}
 	}
 	w.awaitDoctor(anchor, "member_offline", "member_unheard", "no_quorum", "entity_pending")
+	w.dropRowsOlderThanMoves(anchor)
 	for _, n := range w.nodes {
 		w.recoverData(n)
 	}

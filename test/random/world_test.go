@@ -39,6 +39,8 @@ type world struct {
 	backup *backup
 	// damaged is set from a disaster until the repair. Requests may fail meanwhile.
 	damaged bool
+	// hasMoved says that a database may have rows for data that have left their node.
+	hasMoved bool
 
 	power *powerMonitor
 	crash crashTrap
@@ -85,6 +87,8 @@ type item struct {
 	doubtful, dispensable bool
 	// settled says that it has not changed since the last repair, so that every replica has its record.
 	settled bool
+	// moved says that an older database places it on another node.
+	moved bool
 }
 
 func (i *item) usable() bool { return i.node.runs() && !i.doubtful }

@@ -39,6 +39,24 @@ func (a *App) Wait(ctx context.Context, c *client.Client, op *api.Operation, tit
 	return ended, err
 }
 
+// WaitOrCancel is Wait for an operation that an interrupt cancels.
+func (a *App) WaitOrCancel(ctx context.Context, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
+	ended, err := a.Wait(ctx, c, op, title)
+	if err == nil || ctx.Err() == nil {
+		return ended, err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
+	defer cancel()
+	if c.CancelOperation(ctx, op.ID) != nil {
+		return nil, err
+	}
+	return nil, api.Errorf(api.OutcomeUnknown, "interrupted; operation %s is being cancelled", op.ID).
+		WithHint("check its result: incus operation show %s", op.ID)
+}
+
+// cancelTimeout bounds the request that cancels an operation.
+const cancelTimeout = 5 * time.Second
+
 // InterruptedError returns the error for a command interrupted while waiting for op.
 func InterruptedError(op *api.Operation) error {
 	return api.Errorf(api.OutcomeUnknown, "interrupted; operation %s continues on the server", op.ID).

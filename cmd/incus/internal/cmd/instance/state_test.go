@@ -148,8 +148,4 @@ func TestInstancesAreRenamed(t *testing.T) {
 	if got := s.Body(t, "POST /1.0/instances/halt"); got != `{"name":"rest","migration":false}` {
 		t.Errorf("got %s", got)
 	}
-	const notYet = "Error: Instances cannot be moved to another member, pool, project or cluster yet\nHint: copy it there and delete it here: incus copy halt NEW-NAME, with the same flags\n"
-	for _, args := range []string{"move halt --target node2", "mv halt rest -s fast", "move halt rest --instance-only", "mv halt rest -c limits.cpu=1 -d root,size=1GiB -p web", "mv halt images:"} {
-		s.MustFail(t, notYet, "", strings.Fields(args)...)
-	}
 }

@@ -83,10 +83,6 @@ func TestVolumeMoveRenames(t *testing.T) {
 		{Args: "storage volume mv local backups old", Stdout: "Renamed storage volume from \"backups\" to \"old\"\n", Request: "POST " + clitest.VolumePath, Body: `{"name":"old"}`},
 	})
 	s := withVolume(t)
-	for _, args := range []string{"local/backups fast/backups", "local/backups local/backups --target-project shop", "local/a local/a --destination-target node2"} {
-		s.MustFail(t, "Error: This version does not move volumes to other pools, members or projects\n"+
-			"Hint: copy it with incus storage volume copy, and delete the original\n", "", strings.Fields("storage volume move "+args)...)
-	}
 	s.MustFail(t, "Error: Invalid volume \"backups\"\nHint: name the pool, too: POOL/VOLUME\n", "", "storage", "volume", "move", "backups", "local/old")
 	s.WantRequests(t)
 }

@@ -1,6 +1,9 @@
 package storage
 
 import (
+	"cmp"
+	"context"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -9,18 +12,24 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// volumeMoveCommand renames a volume within its pool. It also accepts the arguments of rename.
+// volumeMoveCommand moves or renames a volume. It also accepts the arguments of rename.
 func volumeMoveCommand(a *cli.App) *cobra.Command {
 	rename := withPoolArg(a, volumeRenameCommand)
-	var member, project string
+	var f volumeCopyFlags
 	cmd := &cobra.Command{
-		Use: "move [<remote>:]<pool>/<volume> [<remote>:]<pool>/<new-name>", Aliases: []string{"mv"}, Short: "Rename a storage volume",
-		Long:    "Rename a storage volume.\n\nMoving a volume to another pool, member or project is not supported.",
-		Example: "  incus storage volume move local/backups local/old",
-		Args:    cli.ArgsRange(2, 3),
+		Use: "move [<remote>:]<pool>/<volume> [<remote>:]<pool>/<volume>", Aliases: []string{"mv"}, Short: "Move or rename a custom storage volume",
+		Long: "Move a custom storage volume with its snapshots to another pool, cluster member or project, or rename it.\n\n" +
+			"Between the pools of one member, the disk devices that use the volume are updated; their instances must be\n" +
+			"stopped. To another member or project, an attached volume moves only with its instance.",
+		Example: "  incus storage volume move local/data fast/data\n  incus storage volume move local/data local/data --destination-target server2\n" +
+			"  incus storage volume move local/backups local/old",
+		Args: cli.ArgsRange(2, 3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 3 {
+			stays := f.destination == "" && f.project == ""
+			if len(args) == 3 && stays {
 				return rename.RunE(cmd, args)
+			} else if len(args) == 3 {
+				return api.Errorf(api.BadRequest, "A move to another member or project takes two arguments").WithHint("POOL/VOLUME POOL/VOLUME")
 			}
 			from, volume, err := parseVolumePath(a, args[0])
 			if err != nil {
@@ -30,19 +39,60 @@ func volumeMoveCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if from != to || member != "" || project != "" {
-				return api.Errorf(api.NotImplemented, "This version does not move volumes to other pools, members or projects").
-					WithHint("copy it with incus storage volume copy, and delete the original")
+			if from == to && stays {
+				return rename.RunE(cmd, []string{from, volume, name})
 			}
-			return rename.RunE(cmd, []string{from, volume, name})
+			f.target = cmd.Flag("target").Value.String()
+			return moveVolume(cmd.Context(), a, from, volume, to, name, f)
 		},
 	}
-	cmd.Flags().AddFlagSet(rename.Flags())
-	for name, value := range map[string]*string{"destination-target": &member, "target-project": &project, "mode": new(string)} {
-		cmd.Flags().StringVar(value, name, "", "")
-		cmd.Flag(name).Hidden = true // only for migrations, which are unsupported
-	}
+	flags := cmd.Flags()
+	flags.AddFlagSet(rename.Flags())
+	flags.StringVar(&f.destination, "destination-target", "", "Move the volume to the cluster `MEMBER`")
+	flags.StringVar(&f.project, "target-project", "", "Move the volume to `PROJECT`")
+	flags.StringVar(&f.mode, "mode", "pull", "Transfer `MODE`: pull, push or relay (applies only between clusters)")
+	cli.MustCompleteFlag(cmd, "destination-target", a.CompleteMembers(cli.AnyPosition))
 	return cmd
+}
+
+// moveVolume moves a volume from one "remote:pool" to another.
+func moveVolume(ctx context.Context, a *cli.App, from, volume, to, name string, f volumeCopyFlags) error {
+	fromRemote, _, _ := strings.Cut(from, ":")
+	toRemote, toPool, _ := strings.Cut(to, ":")
+	switch {
+	case !slices.Contains([]string{"pull", "push", "relay"}, f.mode):
+		return api.Errorf(api.BadRequest, "Invalid transfer mode %q", f.mode).WithHint("use pull, push or relay")
+	case fromRemote != toRemote:
+		return api.Errorf(api.NotImplemented, "This version does not move volumes between clusters").
+			WithHint("name the same remote in both arguments, or export the volume and import the archive")
+	}
+	c, pool, err := a.Connect(from)
+	if err != nil {
+		return err
+	}
+	targeted, err := cli.WithTarget(ctx, c, f.target)
+	if err != nil {
+		return err
+	}
+	current, _, err := targeted.StorageVolume(ctx, pool, volume)
+	if err != nil {
+		return err
+	}
+	if f.destination != "" {
+		if targeted, err = cli.WithTarget(ctx, c, f.destination); err != nil {
+			return err
+		}
+	}
+	post := api.StorageVolumePost{Name: name, Pool: toPool, Project: f.project, Migration: f.destination != ""}
+	post.Source.Location = cmp.Or(current.Location, "none")
+	op, err := targeted.MoveStorageVolume(ctx, pool, volume, post)
+	if err == nil {
+		_, err = a.WaitOrCancel(ctx, c, op, "Moving the storage volume")
+	}
+	if err == nil {
+		a.Infof("Storage volume moved successfully!")
+	}
+	return err
 }
 
 // parseVolumePath splits "[remote:]pool/volume" into "remote:pool" and the volume.

@@ -1,0 +1,81 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/instances"
+	"incusd/internal/operations"
+	"incusd/internal/placement"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// instanceMove moves an instance to another member, pool or project: POST /1.0/instances/NAME with "migration".
+func (s *Server) instanceMove(c *call, view *raftstore.View, i *state.Instance, post api.InstancePost) (reply, error) {
+	req, err := s.moveRequest(c, view, i, post)
+	if err != nil {
+		return reply{}, err
+	}
+	if post.Live && i.Running && i.Failure == "" && instances.CheckMove(view.View, i, req) == nil {
+		return reply{}, api.Errorf(api.BadRequest, "Unable to perform live container migration. To migrate the container, stop the container before migration").
+			WithHint("or add --stateless --refresh to copy it while it runs, and restart it on the target")
+	}
+	warnAboutInstance(c, view, cmp.Or(post.Project, i.Project), instances.Show(view.View, i, nil).InstancePut,
+		instances.Show(view.View, instances.MovedInstance(view.View, i, req), nil).InstancePut)
+	task, err := s.cfg.Instances.Lifecycle.PrepareMove(view.View, i, req, c.caller.requestor())
+	if err != nil {
+		return reply{}, err
+	}
+	c.caller.record.HasSteps()
+	resources := map[string][]string{"instances": {i.URL()}}
+	return begun(s.cfg.Operations.RunIn(i.Project, "Migrating instance", resources, true, func(ctx context.Context, op *operations.Op) error {
+		return task(ctx, func(key, text string) { op.SetMetadata(map[string]any{key: text}) })
+	}))
+}
+
+// moveRequest authorizes the destination of a move, and chooses its member.
+func (s *Server) moveRequest(c *call, view *raftstore.View, i *state.Instance, post api.InstancePost) (instances.MoveRequest, error) {
+	req := instances.MoveRequest{
+		Project: post.Project, Name: post.Name, Pool: post.Pool, InstanceOnly: post.InstanceOnly, Config: map[string]string{},
+		Devices: map[string]map[string]string{}, Profiles: post.Profiles, Restart: post.Refresh && !post.Live,
+	}
+	project := cmp.Or(post.Project, i.Project)
+	if err := cmp.Or(c.caller.mayUse(project), c.mayTarget(view, project)); err != nil {
+		return req, err
+	}
+	for name, device := range post.Devices {
+		req.Devices[name] = state.WithoutEmpty(device)
+	}
+	for _, key := range slices.Sorted(maps.Keys(post.Config)) {
+		if !state.IsVolatile(key) {
+			req.Config[key] = post.Config[key]
+		} else if post.Config[key] != i.Config[key] {
+			return req, api.Errorf(api.BadRequest, "A move cannot change the volatile key %q", key).WithHint("set it before or after the move: incus config set")
+		}
+	}
+	target := s.on(c, view)
+	if target == "" {
+		return req, nil
+	}
+	req.Config = placement.RecordTarget(req.Config, target)
+	var m *state.Member
+	var err error
+	if group, isGroup := strings.CutPrefix(target, "@"); isGroup && view.Cluster().Enabled {
+		m, err = s.cfg.Placement.ForMove(c.Context(), view.View, instances.MovedInstance(view.View, i, req), group, func(ctx context.Context, m *state.Member) error {
+			candidate := req
+			candidate.Member = m.ID
+			return s.cfg.Instances.Lifecycle.VerifyMove(ctx, view.View, i, candidate)
+		})
+	} else {
+		m, err = placement.Named(view.View, project, target)
+	}
+	if err == nil {
+		req.Member = m.ID
+	}
+	return req, err
+}

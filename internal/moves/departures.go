@@ -1,0 +1,65 @@
+package moves
+
+import (
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+)
+
+// departures has the durable marks of the moves that this member has allowed to switch. After a restart, its replica may lack
+// the last entries of its log, and then does not even show that a move has begun.
+type departures struct {
+	disk Records
+	// unreadable says that the marks of the previous daemon are unknown.
+	unreadable bool
+
+	mu sync.Mutex
+	// byMove has the instances that must not be started from a stale replica.
+	byMove map[string][]string
+}
+
+func loadDepartures(disk Records, log *slog.Logger) *departures {
+	d := &departures{disk: disk, byMove: map[string][]string{}}
+	stored, err := disk.Departures()
+	if d.unreadable = err != nil; d.unreadable {
+		log.Error("cannot read the marks of moves; no instance starts without a quorum", "err", err)
+	}
+	maps.Copy(d.byMove, stored)
+	return d
+}
+
+// set stores the mark of a move, or deletes it if there are no instances.
+func (d *departures) set(move string, instances []string) error {
+	if len(instances) == 0 && !slices.Contains(d.moves(), move) {
+		return nil
+	}
+	if err := d.disk.SetDeparture(move, instances); err != nil {
+		return err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.byMove[move] = instances; len(instances) == 0 {
+		delete(d.byMove, move)
+	}
+	return nil
+}
+
+func (d *departures) moves() []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Collect(maps.Keys(d.byMove))
+}
+
+// MayHaveLeft reports whether an instance, or one of its volumes, may have moved in log entries that the local replica lacks.
+func (s *Service) MayHaveLeft(instance string) bool {
+	d := s.departures
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, instances := range d.byMove {
+		if slices.Contains(instances, instance) {
+			return true
+		}
+	}
+	return d.unreadable
+}
