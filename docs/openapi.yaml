@@ -3621,6 +3621,258 @@ paths:
                         type: object
         default:
           $ref: '#/components/responses/Error'
+  /1.0/networks/{name}/forwards:
+    get:
+      operationId: networks_name_forwards_get
+      tags: [networks]
+      summary: List a network's forwards on all members
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: recursion
+          in: query
+          description: With 1, return objects instead of URLs.
+          schema: {type: integer}
+        - name: filter
+          in: query
+          description: Filter expression, such as `name eq web1`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        anyOf:
+                          - type: array
+                            nullable: true
+                            items:
+                              type: string
+                          - type: array
+                            nullable: true
+                            items:
+                              $ref: '#/components/schemas/NetworkForward'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: networks_name_forwards_post
+      tags: [networks]
+      summary: Create a network forward
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/NetworkForwardsPost'
+      responses:
+        "201":
+          description: Created or renamed.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/networks/{name}/forwards/{address}:
+    delete:
+      operationId: networks_name_forwards_address_delete
+      tags: [networks]
+      summary: Delete a network forward
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: address
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+    get:
+      operationId: networks_name_forwards_address_get
+      tags: [networks]
+      summary: Get a network forward
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: address
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          headers:
+            ETag:
+              description: Version of the object, for If-Match.
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/NetworkForward'
+        default:
+          $ref: '#/components/responses/Error'
+    patch:
+      operationId: networks_name_forwards_address_patch
+      tags: [networks]
+      summary: Update a network forward
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: address
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+        - name: If-Match
+          in: header
+          description: ETag from a GET. The request fails with 412 if the object has changed since.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/NetworkForwardPut'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
+    put:
+      operationId: networks_name_forwards_address_put
+      tags: [networks]
+      summary: Replace a network forward's settings
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: address
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+        - name: If-Match
+          in: header
+          description: ETag from a GET. The request fails with 412 if the object has changed since.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/NetworkForwardPut'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/networks/{name}/leases:
     get:
       operationId: networks_name_leases_get
@@ -8859,6 +9111,12 @@ components:
         took_ms:
           type: number
           format: double
+        tunnels:
+          description: '`tunnels` has the probes of the overlays'' tunnels to those members.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/TunnelReach'
         uptime_seconds:
           type: integer
           format: int64
@@ -8918,6 +9176,82 @@ components:
           type: string
         used_by:
           type: string
+    NetworkForward:
+      description: NetworkForward forwards the traffic for an external address to addresses in a bridge's subnet.
+      type: object
+      required: [description, config, ports, listen_address, location]
+      properties:
+        announced_by:
+          description: '`announced_by` is the member that holds the address of a cluster-wide forward, if any. Incus does not have this field.'
+          type: string
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        description:
+          type: string
+        listen_address:
+          type: string
+        location:
+          description: '`location` is the member that the forward belongs to; empty for a cluster-wide forward.'
+          type: string
+        ports:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/NetworkForwardPort'
+    NetworkForwardPort:
+      description: NetworkForwardPort is a port specification of a forward.
+      type: object
+      properties:
+        description:
+          type: string
+        listen_port:
+          description: '`listen_port` is a list of ports and ranges, such as "80,8000-8010".'
+          type: string
+        protocol:
+          description: '`protocol` is tcp or udp.'
+          type: string
+        snat:
+          description: '`snat` gives connections that the target opens from a target port the listen address and port.'
+          type: boolean
+        target_address:
+          type: string
+        target_port:
+          description: '`target_port` is empty to leave the port unchanged, one port, or as many as `listen_port`.'
+          type: string
+    NetworkForwardPut:
+      description: NetworkForwardPut is the writable part of a forward.
+      type: object
+      properties:
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        description:
+          type: string
+        ports:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/NetworkForwardPort'
+    NetworkForwardsPost:
+      description: NetworkForwardsPost is the request for a new forward.
+      type: object
+      properties:
+        config:
+          type: object
+          additionalProperties:
+            type: string
+        description:
+          type: string
+        listen_address:
+          type: string
+        ports:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/NetworkForwardPort'
     NetworkLease:
       description: NetworkLease is an address that a network has leased or reserved.
       type: object
@@ -10292,6 +10626,33 @@ components:
         type:
           type: string
           enum: [sync]
+    TunnelReach:
+      description: TunnelReach is the result of a probe through an overlay's tunnel to another member.
+      type: object
+      required: [network, member, address, port, reached, mtu, path_mtu]
+      properties:
+        address:
+          type: string
+        detail:
+          description: '`detail` says why the probe could not be run; empty if it was.'
+          type: string
+        member:
+          description: '`member` is the other member''s name. `address` and `port` are those of its end of the tunnel.'
+          type: string
+        mtu:
+          description: '`mtu` is the network''s. `path_mtu` is the largest IP packet up to that size that passed; 0 if ping is not answered.'
+          type: integer
+          format: int64
+        network:
+          type: string
+        path_mtu:
+          type: integer
+          format: int64
+        port:
+          type: integer
+          format: int64
+        reached:
+          type: boolean
     Warning:
       description: Warning is a current or impending problem that needs an administrator's attention.
       type: object

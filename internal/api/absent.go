@@ -7,7 +7,7 @@ import (
 )
 
 // Incus has objects that this daemon does not have yet. Clients ask for them all the same: whoever shows a network asks for
-// its forwards. "not found" would look as if the network was not there, so the list of such objects is empty, none of them
+// its peers. "not found" would look as if the network was not there, so the list of such objects is empty, none of them
 // is found, and what would make one is refused with another way to get there.
 
 // An absence is one kind of these objects.
@@ -32,8 +32,6 @@ var absences = []absence{
 		"Network integrations are not supported", "they connect OVN networks, which are not supported either; use a bridge"},
 	{"/1.0/network-zones", inProject, "Network zone",
 		"Network zones are not supported", "a bridge resolves the names of its instances: incus network set NETWORK dns.domain=DOMAIN"},
-	{"/1.0/networks/{name}/forwards", inNetwork, "Network forward",
-		"Network forwards are not supported", "forward the address with nftables on the host, or give the instance a macvlan NIC"},
 	{"/1.0/networks/{name}/load-balancers", inNetwork, "Network load balancer",
 		"Network load balancers are not supported", "run a load balancer in an instance"},
 	{"/1.0/networks/{name}/peers", inNetwork, "Network peer",

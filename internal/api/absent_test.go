@@ -60,7 +60,7 @@ func TestNothingIsListedBelowWhatIsMissing(t *testing.T) {
 		"/1.0/storage-pools/local/volumes/custom/nope/state":     "Storage pool volume not found",
 		"/1.0/storage-pools/nope/volumes/custom/v/backups":       "Storage pool not found",
 		"/1.0/storage-pools/nope/buckets":                        "Storage pool not found",
-		"/1.0/networks/nope/forwards":                            "Network not found",
+		"/1.0/networks/nope/peers":                               "Network not found",
 		"/1.0/instances/nope/snapshots":                          "Instance not found",
 		"/1.0/network-acls?project=nope":                         "Project not found",
 	} {

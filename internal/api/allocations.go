@@ -32,6 +32,11 @@ func (s *Server) allocationsGet(c *call) (reply, error) {
 				Address: own.String(), UsedBy: networkRow{name: row.Name, managed: row}.url(), Type: "network", NAT: nat(own.Addr()),
 			})
 		}
+		for _, f := range view.Forwards(row.ID) {
+			if listen, err := netip.ParseAddr(f.Listen); err == nil && c.caller.mayUse(row.Project) == nil {
+				all = append(all, api.NetworkAllocation{Address: netip.PrefixFrom(listen, listen.BitLen()).String(), UsedBy: f.URL(row), Type: "network-forward"})
+			}
+		}
 		leases, err := s.leases(c, view, row.Project, row.Name)
 		if err != nil {
 			return reply{}, err

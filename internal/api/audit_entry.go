@@ -77,6 +77,7 @@ func (rt *Route) audited() bool {
 type outline struct {
 	Name       string            `json:"name"`
 	ServerName string            `json:"server_name"`
+	Listen     string            `json:"listen_address"`
 	Restore    string            `json:"restore"`
 	Action     string            `json:"action"`
 	Command    []string          `json:"command"`
@@ -131,7 +132,7 @@ func (s *Server) auditEntry(view *raftstore.View, route *Route, c *call) api.Aud
 	case strings.HasSuffix(route.Path, "}") && !route.isList():
 		e.Action, e.Detail = "rename", cmp.Or(body.Name, body.ServerName)
 	default:
-		e.Action, object = "create", object+"/"+cmp.Or(body.Name, body.ServerName)
+		e.Action, object = "create", object+"/"+cmp.Or(body.Name, body.ServerName, body.Listen)
 	}
 	e.Object, e.Target = cmp.Or(strings.Trim(object, "/"), "server"), c.param("target")
 	if route.owned() != "" {

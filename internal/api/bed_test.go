@@ -26,6 +26,7 @@ import (
 	"incusd/internal/config"
 	"incusd/internal/doctor"
 	"incusd/internal/events"
+	"incusd/internal/forwards"
 	"incusd/internal/images"
 	"incusd/internal/instances"
 	"incusd/internal/instances/instancestest"
@@ -339,6 +340,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Volumes: volumes.New(volumes.Config{
 			Store: b.store, Storage: b.machine, Locks: new(volumelock.Table), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
 		}),
+		Forwards: forwards.New(forwards.Config{Store: b.store, Now: b.now, Peer: b.peer}),
 		Entities: configured, StorageDrivers: fakeDrivers{}.Supported,
 		Resources: func() (*api.Resources, error) { return &api.Resources{CPU: api.ResourcesCPU{Total: 2}}, nil },
 		Bootstrap: func(_ context.Context, name string, _ *api.EventRequestor, progress func(string)) error {

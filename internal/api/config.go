@@ -12,6 +12,7 @@ import (
 	"incusd/internal/backups"
 	"incusd/internal/entities"
 	"incusd/internal/events"
+	"incusd/internal/forwards"
 	"incusd/internal/membership"
 	"incusd/internal/metrics"
 	"incusd/internal/operations"
@@ -48,6 +49,7 @@ type Config struct {
 	Operations      *operations.Registry
 	Events          *events.Hub
 	Entities        Entities
+	Forwards        *forwards.Service
 	Volumes         Volumes
 	Moves           Moves
 	VolumeSnapshots VolumeSnapshots

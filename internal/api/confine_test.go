@@ -12,6 +12,13 @@ import (
 
 // ofProjects lists the routes about objects that belong to projects, independently of the code.
 var ofProjects = map[string]string{
+	"GET /1.0/networks/{name}/forwards":              "view",
+	"POST /1.0/networks/{name}/forwards":             "change",
+	"GET /1.0/networks/{name}/forwards/{address}":    "view",
+	"PUT /1.0/networks/{name}/forwards/{address}":    "change",
+	"PATCH /1.0/networks/{name}/forwards/{address}":  "change",
+	"DELETE /1.0/networks/{name}/forwards/{address}": "change",
+
 	"GET /1.0/storage-pools/{name}/volumes":                       "list",
 	"GET /1.0/storage-pools/{name}/volumes/{type}":                "list",
 	"POST /1.0/storage-pools/{name}/volumes":                      "add",

@@ -185,7 +185,9 @@ func (s *Server) networkDelete(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	return empty, s.cfg.Entities.DeleteNetwork(c.Context(), project, c.name("name"), c.caller.requestor())
+	return empty, s.cfg.Forwards.DeleteNetwork(c.Context(), s.forwardRef(c, project), func() error {
+		return s.cfg.Entities.DeleteNetwork(c.Context(), project, c.name("name"), c.caller.requestor())
+	})
 }
 
 // networkStateGet shows the state of an interface on one member: GET /1.0/networks/NAME/state.

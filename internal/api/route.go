@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"incusd/internal/doctor"
+	"incusd/internal/forwards"
 	"incusd/internal/images"
 	"incusd/internal/migration"
 	"incusd/internal/moves"
@@ -190,6 +191,12 @@ func routeTable() []Route {
 		{"DELETE", "/1.0/networks/{name}", trusted, lengthy, (*Server).networkDelete},
 		{"GET", "/1.0/networks/{name}/state", trusted, thisMember, (*Server).networkStateGet},
 		{"GET", "/1.0/networks/{name}/leases", trusted, thisMember, (*Server).networkLeasesGet},
+		{"GET", pathForwards, trusted, anyMember, (*Server).networkForwardsGet},
+		{"POST", pathForwards, trusted, lengthy, (*Server).networkForwardsPost},
+		{"GET", pathForwards + "/{address}", trusted, anyMember, (*Server).networkForwardGet},
+		{"PUT", pathForwards + "/{address}", trusted, lengthy, (*Server).networkForwardPut},
+		{"PATCH", pathForwards + "/{address}", trusted, lengthy, (*Server).networkForwardPut},
+		{"DELETE", pathForwards + "/{address}", trusted, lengthy, (*Server).networkForwardDelete},
 		{"GET", "/1.0/network-allocations", trusted, anyMember, (*Server).allocationsGet},
 
 		{"GET", "/1.0/profiles", trusted, anyMember, (*Server).profilesGet},
@@ -300,6 +307,8 @@ func routeTable() []Route {
 		{"POST", placement.PathDevices, Member, anyMember, (*Server).hostDevicesPost},
 		{"POST", placement.PathReserve, Member, anyMember, (*Server).reservePost},
 		{"POST", placement.PathRelease, Member, anyMember, (*Server).releasePost},
+		{"POST", forwards.PathInspect + "{address}", Member, anyMember, (*Server).forwardAddressInspect},
+		{"POST", forwards.PathApply, Member, anyMember, (*Server).forwardsApply},
 		{"POST", pathEvents, Member, anyMember, (*Server).eventsPost},
 		{"GET", doctor.PathReport, Member | UnixSocket, anyMember, (*Server).reportGet},
 		{"GET", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageFiles},

@@ -25,6 +25,7 @@ import (
 	"incusd/internal/durable"
 	"incusd/internal/entities"
 	"incusd/internal/events"
+	"incusd/internal/forwards"
 	"incusd/internal/guest"
 	"incusd/internal/identity"
 	"incusd/internal/images"
@@ -168,6 +169,7 @@ type Daemon struct {
 	entities  *entities.Service
 	applier   *entities.Applier
 	builder   *entities.Builder
+	forwarder *forwards.Reconciler // nil with injected network drivers
 	images    *images.Service
 	instances *instances.Service
 	placement *placement.Service
@@ -272,6 +274,7 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.audit.Run(d.ctx) })
 	d.wg.Go(func() { d.applier.Run(d.ctx) })
 	d.wg.Go(d.runOverlays)
+	d.wg.Go(func() { d.forwarder.Run(d.ctx) })
 	d.wg.Go(func() { d.images.Run(d.ctx) })
 	d.wg.Go(d.runCatalog)
 	d.serveGuests()
@@ -357,6 +360,7 @@ func (d *Daemon) buildServices() error {
 		Operations:      d.operations,
 		Events:          d.events,
 		Entities:        d.entities,
+		Forwards:        forwards.New(forwards.Config{Store: d.current, Host: d.forwarder, Peer: d.peers.To, Now: d.cfg.Now}),
 		Volumes:         d.volumes,
 		Moves:           d.moves,
 		VolumeSnapshots: d.snapshots,

@@ -9,6 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/backups"
 	"incusd/internal/entities"
+	"incusd/internal/forwards"
 	"incusd/internal/guest"
 	"incusd/internal/images"
 	"incusd/internal/instances"
@@ -56,6 +57,7 @@ func (d *Daemon) openMachine() {
 		})
 		defer d.wg.Go(func() { manager.WatchFirewall(d.ctx) }) // once the applier exists
 		d.cfg.Network, d.cfg.NICs = manager, manager
+		d.forwarder = forwards.NewReconciler(d.current, manager, d.cfg.Paths.forwards(), d.log)
 	}
 	proxies := d.openProxies()
 	// Supported calls other programs. It is started here, so that the first request need not wait for them.

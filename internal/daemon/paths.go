@@ -40,6 +40,7 @@ func (p Paths) replicas() string   { return filepath.Join(p.database(), "global"
 
 func (p Paths) images() string     { return filepath.Join(p.Dir, "images") }
 func (p Paths) backups() string    { return filepath.Join(p.Dir, "backups") }
+func (p Paths) forwards() string   { return filepath.Join(p.Dir, "forwards.json") }
 func (p Paths) reserve() string    { return filepath.Join(p.Dir, "reserve") }
 func (p Paths) guest() string      { return filepath.Join(p.Dir, "guest") }
 func (p Paths) proxies() string    { return filepath.Join(p.Dir, "proxies") }

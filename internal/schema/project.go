@@ -50,6 +50,7 @@ var projectKeys = with(
 		"restricted.idmap.gid":                 listOf(idRange),
 		"restricted.idmap.uid":                 listOf(idRange),
 		"restricted.images.servers":            listOf(anything),
+		"restricted.networks.subnets":          either(oneOf("block"), listOf(uplinkSubnet)),
 		"restricted.networks.access":           listOf(anything),
 		"restricted.snapshots":                 allowOrBlock,
 		"restricted.storage-pools.access":      listOf(anything),
@@ -70,7 +71,6 @@ var projectKeys = with(
 	}),
 	limited(support.NoOVN, rules{
 		"restricted.networks.integrations": listOf(anything),
-		"restricted.networks.subnets":      either(oneOf("block"), listOf(uplinkSubnet)),
 		"restricted.networks.uplinks":      listOf(anything),
 	}),
 	ignored("network zones are not supported", rules{

@@ -271,6 +271,7 @@ func (tx *transaction) replaceMember(m *Member, created map[string]EntityMember)
 	tx.endMovesOf(old.ID)
 	tx.inheritInstances(old.ID, m.ID, created) // first: their profiles may name volumes
 	tx.inheritVolumes(old.ID, m.ID, created)
+	tx.inheritForwards(old.ID, m.ID)
 	tx.removeMember(old)
 	return nil
 }

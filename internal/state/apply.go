@@ -193,6 +193,9 @@ var kinds = map[string][]version{
 	KindEntityDelete:      {bodyOf(applyEntityDelete)},
 	KindEntityReport:      {bodyOf(applyEntityReport)},
 	KindOverlayReport:     {bodyOf(applyOverlayReport).since(3)},
+	KindForwardCreate:     {bodyOf(applyForwardCreate).since(3)},
+	KindForwardUpdate:     {bodyOf(applyForwardUpdate).since(3)},
+	KindForwardDelete:     {bodyOf(applyForwardDelete).since(3)},
 	KindProfileCreate:     {bodyOf(applyProfileCreate)},
 	KindProfileUpdate:     {bodyOf(applyProfileUpdate)},
 	KindProfileRename:     {bodyOf(applyProfileRename)},
@@ -290,7 +293,7 @@ type counts struct {
 	tokens, tombstones, requests, retired, config, certificates int
 	resultBytes                                                 int // of requests, in bytes
 	entities, volumes, profiles, projects, attempts             int
-	groups, removed, warnings                                   int
+	groups, removed, warnings, forwards                         int
 	snapshots, snapshotBytes                                    int
 	images, aliases, instances                                  int
 	audit, restrictedAudit                                      int // in bytes

@@ -35,6 +35,10 @@ var policies = map[string]policy{
 	KindEntityRename: requireProject(func(tx *transaction, b *EntityRename) string { return tx.projectOfEntity(b.ID) }),
 	KindEntityDelete: requireProject(func(tx *transaction, b *EntityDelete) string { return tx.projectOfEntity(b.ID) }),
 
+	KindForwardCreate: authorizeForward(func(b *ForwardCreate) ForwardKey { return b.Forward.ForwardKey }),
+	KindForwardUpdate: authorizeForward(func(b *ForwardUpdate) ForwardKey { return b.Forward.ForwardKey }),
+	KindForwardDelete: authorizeForward(func(b *ForwardDelete) ForwardKey { return b.Forward }),
+
 	KindImageCreate:      authorizeImageCreate,
 	KindImageUpdate:      requireProject(func(_ *transaction, b *ImageUpdate) string { return b.Project }),
 	KindImageReplace:     requireProject(func(_ *transaction, b *ImageReplace) string { return b.Project }),

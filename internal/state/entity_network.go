@@ -14,6 +14,9 @@ func (tx *transaction) checkNetwork(old, e *Entity, shared bool) error {
 	if e.Kind != EntityNetwork || !e.Created || !tx.supports(2) {
 		return nil
 	}
+	if err := tx.checkForwardsOf(e); err != nil {
+		return err
+	}
 	if old == nil || !old.Created {
 		old = &Entity{}
 	}

@@ -66,6 +66,8 @@ func samples() []sample {
 	alias := ImageAlias{Project: "web", Name: "tiny/1", Description: "text", Fingerprint: fingerprint}
 	instance := Instance{ID: "i1", Project: "web", Name: "c1", MemberID: "id1", Phase: InstanceCreating, Running: true, Description: "text", Architecture: "x86_64",
 		Ephemeral: true, Profiles: []string{"default"}, Config: options, Devices: profile.Devices, Image: "fp", CreatedAt: start, LastUsedAt: day}
+	forward := Forward{ForwardKey: ForwardKey{NetworkID: "e1", Listen: "192.0.2.1", MemberID: "id1"}, Description: "text", Config: options,
+		Ports: []api.NetworkForwardPort{{Description: "text", Protocol: "tcp", ListenPort: "80", TargetPort: "81", TargetAddress: "10.0.0.2", SNAT: true}}}
 	invitation := token
 	invitation.Client = &ClientGrant{Restricted: true, Projects: []string{"default"}, Description: "text"}
 	returning := token
@@ -119,6 +121,9 @@ func samples() []sample {
 		{KindEntityDelete, 1, EntityDelete{ID: "e1"}},
 		{KindEntityReport, 1, EntityReport{ID: "e1", MemberID: "id1", Revision: 3, Status: EntityErrored, Reason: "disk full", Config: options, Gone: true, NotCreated: true, Kept: true}},
 		{KindOverlayReport, 1, OverlayReport{NetworkID: "e1", MemberID: "id1", Tunnel: Tunnel{Address: "192.0.2.1", MTU: 1500}}},
+		{KindForwardCreate, 1, ForwardCreate{Forward: forward}},
+		{KindForwardUpdate, 1, ForwardUpdate{Forward: forward, Expect: "hash"}},
+		{KindForwardDelete, 1, ForwardDelete{Forward: forward.ForwardKey}},
 		{KindProfileCreate, 1, ProfileCreate{Profile: profile}},
 		{KindProfileUpdate, 1, ProfileUpdate{Profile: profile, Expect: "hash"}},
 		{KindProfileRename, 1, ProfileRename{Project: "web", Name: "p1", NewName: "p2"}},

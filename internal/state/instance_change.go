@@ -79,6 +79,9 @@ func (tx *transaction) checkInstance(old, i *Instance) error {
 	if err := tx.checkVolumes(old, i); err != nil {
 		return err
 	}
+	if err := tx.checkInstanceProxies(old, i); err != nil {
+		return err
+	}
 	return tx.permitInstance(old, i)
 }
 

@@ -210,6 +210,9 @@ func applyProfileUpdate(tx *transaction, b *ProfileUpdate) (any, error) {
 	if err := tx.checkProfile(&p); err != nil {
 		return nil, err
 	}
+	if err := tx.checkProfileProxies(old, &p); err != nil {
+		return nil, err
+	}
 	if err := tx.permitProfile(old, &p); err != nil {
 		return nil, err
 	}

@@ -257,6 +257,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 		m.FailureDomain, m.Description = former.FailureDomain, former.Description
 		tx.restoreInstances(former.ID, m.ID)
 		tx.inheritEntities(former.ID, m)
+		tx.inheritForwards(former.ID, m.ID)
 	} else {
 		m.Number = c.NextNumber
 		c.NextNumber++

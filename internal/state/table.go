@@ -59,7 +59,7 @@ type anyTable interface {
 
 // tables are all tables, in the order of the snapshot.
 var tables = []anyTable{clusterTable, memberTable, tokenTable, configTable, certificateTable,
-	groupTable, projectTable, entityTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable{},
+	groupTable, projectTable, entityTable, forwardTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable{},
 	overlayTable, endpointTable,
 	imageTable, imageFileTable, imageAliasTable, instanceTable, snapshotTable, scheduleTable, moveTable, mainAudit, restrictedAudit}
 

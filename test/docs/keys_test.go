@@ -66,6 +66,7 @@ var projectKeys = []keyDoc{
 	{"restricted.idmap.uid", "list of IDs and ranges, such as ´1000-1999´", "none", "Host user IDs that ´raw.idmap´ may map"},
 	{"restricted.images.servers", "list of hosts, with the port if the URL has one", "all", "Image servers that the project may download from"},
 	{"restricted.networks.access", "list of names", "all", "Networks that the project can see and use"},
+	{"restricted.networks.subnets", "list of networks with subnets, such as ´incusbr0:192.0.2.48/28´", "´block´", "Listen addresses of the forwards that restricted clients can change"},
 	{"restricted.backups", allowOrBlock, block, "[Exports and stored backups](export.md)"},
 	{"restricted.snapshots", allowOrBlock, block, "Creation of snapshots, also by a schedule, a copy or an import"},
 	{"restricted.storage-pools.access", "list of names", "all", "Storage pools that the project can see and use"},

@@ -21,6 +21,8 @@ var limits = map[string]string{
 	"Storage pools and networks together": number(state.MaxEntities),
 	"Images":                              number(state.MaxImages),
 	"Image aliases":                       number(state.MaxImageAliases),
+	"Network forwards":                    number(state.MaxForwards),
+	"Network forward, as JSON":            size(state.MaxForwardRow),
 	"Cluster groups":                      number(state.MaxGroups),
 	"Trusted client certificates":         number(state.MaxCertificates),
 	"Valid tokens":                        number(state.MaxTokens),

@@ -214,6 +214,24 @@ func (h *host) launch(cmd *exec.Cmd) error {
 // start starts the daemon and waits until it is ready.
 func (h *host) start() {
 	h.t.Helper()
+	startAll(h)
+}
+
+// startAll starts the daemons that are not running, and then waits for them, since they may need each other for a quorum.
+func startAll(hosts ...*host) {
+	hosts[0].t.Helper()
+	for _, h := range hosts {
+		if h.daemon == nil {
+			h.spawn()
+		}
+	}
+	for _, h := range hosts {
+		h.incus("admin", "waitready", "-t", "30")
+	}
+}
+
+func (h *host) spawn() {
+	h.t.Helper()
 	log, err := os.OpenFile(filepath.Join(h.dir, h.name+".log"), os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
 	h.must(err)
 	defer log.Close()
@@ -221,7 +239,6 @@ func (h *host) start() {
 	h.daemon.Stdout, h.daemon.Stderr = log, log
 	h.must(h.launch(h.daemon))
 	go func(cmd *exec.Cmd, ended chan error) { ended <- cmd.Wait() }(h.daemon, h.ended)
-	h.incus("admin", "waitready", "-t", "30")
 }
 
 func (h *host) signal(sig syscall.Signal) {

@@ -46,7 +46,7 @@ var allowed = map[string][]string{
 	"internal/daemon": {
 		"internal/proxy", "internal/backups",
 		"internal/volumes", "internal/volumelock", "internal/moves",
-		"internal/durable",
+		"internal/durable", "internal/forwards",
 		"internal/metrics", "internal/audit", "internal/api", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events",
 		"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api",
 		"internal/storage", "internal/network", "internal/overlay", "internal/resources", "internal/recovery",
@@ -66,7 +66,7 @@ var allowed = map[string][]string{
 	},
 	"internal/backups/format": {"internal/archive", "internal/compression", "api"},
 	"internal/api": {
-		"internal/proxy", "internal/backups", "internal/instances/adapt",
+		"internal/proxy", "internal/backups", "internal/instances/adapt", "internal/forwards",
 		"internal/volumes", "internal/snapshots", "internal/moves",
 		"internal/support", "internal/schema", "internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
 		"internal/config", "internal/trust", "internal/raftstore", "internal/state", "api",
@@ -74,9 +74,10 @@ var allowed = map[string][]string{
 		"internal/doctor", "internal/peer", "internal/resources", "internal/listen", /* where a client comes from */
 	},
 	"internal/doctor": {
-		"buildinfo", "internal/health", "internal/membership", "internal/entities", "internal/peer", "internal/raftstore", "internal/state", "api",
+		"buildinfo", "internal/health", "internal/membership", "internal/entities", "internal/network", "internal/peer", "internal/raftstore", "internal/state", "api",
 	},
-	"internal/hostcheck": {"internal/firewall", "internal/health", "internal/instances/idmap", "internal/network", "internal/runtime", "internal/state", "api"},
+	"internal/forwards":  {"internal/durable", "internal/network", "internal/peer", "internal/support", "internal/raftstore", "internal/state", "api"},
+	"internal/hostcheck": {"internal/firewall", "internal/forwards", "internal/health", "internal/instances/idmap", "internal/network", "internal/runtime", "internal/state", "api"},
 	"internal/join": {
 		"internal/membership", "internal/peer", "internal/localstore", "internal/trust", "endorsement", "internal/raftstore", "internal/state", "api",
 	},
@@ -263,13 +264,13 @@ var libraries = map[string][]string{
 		"cmd/admin", "cmd/admininit", "cmd/alias", "cmd/cluster", "cmd/clusterform", "cmd/config", "cmd/defaults", "cmd/file", "cmd/image", "cmd/info", "cmd/instance",
 		"cmd/monitor", "cmd/network", "cmd/operation", "cmd/profile", "cmd/project", "cmd/query", "cmd/remote", "cmd/root", "cmd/storage", "cmd/version", "cmd/warning",
 	), "cmd/incusd", "cmd/internal/help", "cmd/internal/help/helptest"),
-	"github.com/vishvananda/netlink": {"internal/firewall", "internal/network", "internal/runtime", "test/bench", "test/ownnet"},
-	"github.com/vishvananda/netns":   {"internal/network", "internal/runtime"},
+	"github.com/vishvananda/netlink": {"internal/firewall", "internal/forwards", "internal/network", "internal/runtime", "test/bench", "test/ownnet"},
+	"github.com/vishvananda/netns":   {"internal/network", "internal/runtime", "test/bench"},
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
 	"go.yaml.in/yaml/v3":             {"api", "internal/backups/format", cli + "cmd/image", cli + "conf", cli + "document", cli + "table", "cmd/incusd", "internal/images", "internal/schema", "internal/storage", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust", cli + "cmd/file"},
 	"golang.org/x/sync":              {"internal/api", "internal/catalog", "internal/instances"},
-	"golang.org/x/sys":               {"internal/proxy", "internal/proxy/relay", "internal/firewall", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "internal/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
+	"golang.org/x/sys":               {"internal/proxy", "internal/proxy/relay", "internal/firewall", "internal/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "internal/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
 	"golang.org/x/time":              {"internal/proxy/relay", cli + "session", "internal/api"},
 }

@@ -201,6 +201,13 @@ const pendingNote note = "With `target`, the request only stores that member's k
 
 func networkEndpoints() map[string]endpoint {
 	return map[string]endpoint{
+		"GET /1.0/networks/{name}/forwards":              describe("List a network's forwards on all members", project, list[api.NetworkForward]()),
+		"POST /1.0/networks/{name}/forwards":             describe("Create a network forward", project, target, accepts[api.NetworkForwardsPost](), created),
+		"GET /1.0/networks/{name}/forwards/{address}":    describe("Get a network forward", project, target, object[api.NetworkForward]()),
+		"PUT /1.0/networks/{name}/forwards/{address}":    describe("Replace a network forward's settings", project, target, edits[api.NetworkForwardPut]()),
+		"PATCH /1.0/networks/{name}/forwards/{address}":  describe("Update a network forward", project, target, edits[api.NetworkForwardPut]()),
+		"DELETE /1.0/networks/{name}/forwards/{address}": describe("Delete a network forward", project, target, done),
+
 		"GET /1.0/networks":               describe("List managed networks and host interfaces", project, allProjects, target, list[api.Network]()),
 		"POST /1.0/networks":              describe("Create a network", pendingNote, project, target, accepts[api.NetworksPost](), created),
 		"GET /1.0/networks/{name}":        describe("Get a network", project, target, object[api.Network]()),

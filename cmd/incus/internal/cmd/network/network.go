@@ -50,7 +50,7 @@ func updateNetwork(c *client.Client, ctx context.Context, name string, put api.N
 // NewCommand returns "incus network".
 func NewCommand(a *cli.App) *cobra.Command {
 	profiles, instances := device.ProfileOwner(a), device.InstanceOwner(a)
-	cmds := append([]*cobra.Command{createCommand(a), listCommand(a), infoCommand(a), leasesCommand(a), allocationsCommand(a),
+	cmds := append([]*cobra.Command{createCommand(a), listCommand(a), infoCommand(a), leasesCommand(a), allocationsCommand(a), forwardCommand(a),
 		attachCommand(a, profiles), detachCommand(a, profiles), attachCommand(a, instances), detachCommand(a, instances)},
 		networkType(a).CommonCommands()...)
 	return cli.NewGroup("network", "Manage networks", cmds...)

@@ -1,0 +1,105 @@
+package api
+
+import (
+	"incusd/api"
+	"incusd/internal/forwards"
+	"incusd/internal/state"
+)
+
+// pathForwards is the route of a network's forwards.
+const pathForwards = "/1.0/networks/{name}/forwards"
+
+func forwardTag(f api.NetworkForward) any { return []any{f.ListenAddress, f.NetworkForwardPut} }
+
+func forwardPart(f api.NetworkForward) api.NetworkForwardPut { return f.NetworkForwardPut }
+
+func (s *Server) forwardRef(c *call, project string) forwards.Ref {
+	return forwards.Ref{Project: project, Network: c.name("name"), Listen: c.name("address"), Target: s.targetOf(c)}
+}
+
+// networkForwardsGet lists a network's forwards on all members: GET /1.0/networks/NAME/forwards. Like its leases, they are
+// hidden from a client that may only use the network.
+func (s *Server) networkForwardsGet(c *call) (reply, error) {
+	view, scope, err := s.scoped(c)
+	if err != nil {
+		return reply{}, err
+	}
+	network, rows, err := forwards.List(view, s.forwardRef(c, scope.name))
+	if err != nil {
+		return reply{}, unlessStale(view, api.AsError(err))
+	}
+	rows = within(&c.caller, rows, func(*state.Forward) string { return network.Project })
+	list, err := listed(c, rows, func(f *state.Forward) string { return f.URL(network) },
+		func(f *state.Forward) api.NetworkForward { return forwards.Show(view, f) })
+	return ok(view, list), err
+}
+
+// networkForwardGet shows a forward: GET /1.0/networks/NAME/forwards/ADDRESS.
+func (s *Server) networkForwardGet(c *call) (reply, error) {
+	view, scope, err := s.scoped(c)
+	if err != nil {
+		return reply{}, err
+	}
+	if c.caller.mayUse(view.Owner(scope.name, state.FeatureNetworks)) != nil {
+		return reply{}, state.ErrNoForward()
+	}
+	row, err := forwards.Find(view, s.forwardRef(c, scope.name))
+	if err != nil {
+		return reply{}, unlessStale(view, api.AsError(err))
+	}
+	f := forwards.Show(view, row)
+	return ok(view, f).tag(forwardTag(f)), nil
+}
+
+// networkForwardsPost creates a forward: POST /1.0/networks/NAME/forwards.
+func (s *Server) networkForwardsPost(c *call) (reply, error) {
+	project, err := s.project(c)
+	if err != nil {
+		return reply{}, err
+	}
+	post, err := decode[api.NetworkForwardsPost](c)
+	if err != nil {
+		return reply{}, err
+	}
+	ref := s.forwardRef(c, project)
+	ref.Listen = post.ListenAddress
+	url, err := s.cfg.Forwards.Create(c.Context(), ref, post.NetworkForwardPut, c.caller.requestor())
+	return created(url), err
+}
+
+// networkForwardPut changes a forward: PUT and PATCH /1.0/networks/NAME/forwards/ADDRESS.
+func (s *Server) networkForwardPut(c *call) (reply, error) {
+	project, err := s.project(c)
+	if err != nil {
+		return reply{}, err
+	}
+	next, err := change(c, forwardPart, forwardTag)
+	if err != nil {
+		return reply{}, err
+	}
+	return empty, s.cfg.Forwards.Update(c.Context(), s.forwardRef(c, project), next, c.caller.requestor())
+}
+
+// networkForwardDelete deletes a forward: DELETE /1.0/networks/NAME/forwards/ADDRESS.
+func (s *Server) networkForwardDelete(c *call) (reply, error) {
+	project, err := s.project(c)
+	if err != nil {
+		return reply{}, err
+	}
+	return empty, s.cfg.Forwards.Delete(c.Context(), s.forwardRef(c, project), c.caller.requestor())
+}
+
+// forwardAddressInspect examines a listen address on this member: POST /internal/network-forwards/addresses/ADDRESS.
+func (s *Server) forwardAddressInspect(c *call) (reply, error) {
+	address, err := state.ListenAddress(c.name("address"))
+	if err != nil {
+		return reply{}, err
+	}
+	found, err := s.cfg.Forwards.Inspect(c.Context(), address, c.param("floating") == "true")
+	return reply{metadata: found}, err
+}
+
+// forwardsApply applies the committed forwards on this member: POST /internal/network-forwards/apply.
+func (s *Server) forwardsApply(c *call) (reply, error) {
+	return empty, s.cfg.Forwards.Apply(c.Context())
+}

@@ -1,0 +1,96 @@
+package forwards
+
+import (
+	"net/netip"
+
+	"incusd/api"
+	"incusd/internal/network"
+	"incusd/internal/state"
+)
+
+// A plan is the desired state of one member.
+type plan struct {
+	// networks has the networks with rules, by ID.
+	networks map[string]networkPlan
+	floating []netip.Addr
+}
+
+type networkPlan struct {
+	bridge  string
+	overlay bool
+	rules   []network.DNAT
+}
+
+func planFor(view *state.View, member string) plan {
+	p := plan{networks: map[string]networkPlan{}}
+	for _, e := range view.Entities(state.EntityNetwork) {
+		if _, ok := e.Members[member]; !ok {
+			continue
+		}
+		n := networkPlan{bridge: e.Name, overlay: e.IsOverlay()}
+		for _, f := range view.Forwards(e.ID) {
+			listen, err := netip.ParseAddr(f.Listen)
+			if err != nil || !f.AppliesTo(member) {
+				continue
+			}
+			holds := Holder(view, f) == member
+			if holds {
+				p.floating = append(p.floating, listen)
+			}
+			// Replies to a translated source address arrive at the member that has it.
+			n.rules = append(n.rules, rulesOf(f, listen, e.SubnetOf(listen), holds || f.MemberID == member)...)
+		}
+		if len(n.rules) > 0 {
+			p.networks[e.ID] = n
+		}
+	}
+	return p
+}
+
+// Holder returns the ID of the member that announces a cluster-wide forward: the owner of the first target that is
+// running or, failing that, of the first that is an instance. It returns "" if there is none, and for other forwards.
+func Holder(view *state.View, f *state.Forward) string {
+	if f.MemberID != "" {
+		return ""
+	}
+	holder := ""
+	for _, target := range f.Targets() {
+		switch i, ok := instanceAt(view, f.NetworkID, target); {
+		case !ok:
+		case i.Running:
+			return i.MemberID
+		case holder == "":
+			holder = i.MemberID
+		}
+	}
+	return holder
+}
+
+// instanceAt returns the instance that has an address on an overlay, if its owner is a member.
+func instanceAt(view *state.View, networkID string, address netip.Addr) (*state.Instance, bool) {
+	endpoint, ok := view.EndpointAt(networkID, address)
+	if !ok {
+		return nil, false
+	}
+	i, ok := view.Instance(endpoint.InstanceID)
+	if ok {
+		_, ok = view.Member(i.MemberID)
+	}
+	return i, ok
+}
+
+// rulesOf returns the rules of a forward that Apply has validated, with the default target last.
+func rulesOf(f *state.Forward, listen netip.Addr, subnet netip.Prefix, snat bool) []network.DNAT {
+	var rules []network.DNAT
+	for _, p := range f.Ports {
+		r := network.DNAT{Protocol: p.Protocol, Listen: listen, Subnet: subnet, SNAT: p.SNAT && snat}
+		r.Target, _ = netip.ParseAddr(p.TargetAddress)
+		r.ListenPorts, _ = api.ParsePorts(p.ListenPort)
+		r.TargetPorts, _ = api.ParsePorts(p.TargetPort) // none if it is empty
+		rules = append(rules, r)
+	}
+	if target, err := netip.ParseAddr(f.Config[api.ForwardTargetKey]); err == nil {
+		rules = append(rules, network.DNAT{Listen: listen, Target: target, Subnet: subnet})
+	}
+	return rules
+}

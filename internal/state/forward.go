@@ -1,0 +1,210 @@
+package state
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"incusd/api"
+)
+
+const (
+	// MaxForwards bounds the forwards of all networks.
+	MaxForwards = 1000
+	// MaxForwardRow bounds the row of a forward, in bytes of JSON.
+	MaxForwardRow = 64 << 10
+)
+
+// A Forward redirects the traffic for an address to addresses in a bridge's subnet. Its addresses are in canonical form.
+type Forward struct {
+	ForwardKey
+	Description string                   `json:"description,omitempty"`
+	Config      map[string]string        `json:"config,omitempty"`
+	Ports       []api.NetworkForwardPort `json:"ports,omitempty"`
+}
+
+// A ForwardKey identifies a forward.
+type ForwardKey struct {
+	NetworkID string `json:"network_id"`
+	Listen    string `json:"listen"`
+	// MemberID is the only member that has the forward's rules. It is empty for a cluster-wide forward, which requires
+	// an overlay.
+	MemberID string `json:"member_id,omitempty"`
+}
+
+func (k ForwardKey) key() string {
+	return strings.Join([]string{k.NetworkID, k.Listen, k.MemberID}, separator)
+}
+
+// AppliesTo reports whether a member has the forward's rules.
+func (k ForwardKey) AppliesTo(member string) bool { return k.MemberID == "" || k.MemberID == member }
+
+var forwardTable = &table[Forward]{
+	name:  "forward",
+	topic: topicEntities,
+	indexes: []index[Forward]{
+		{name: primary, key: (*Forward).key},
+		{name: "listen", key: func(f *Forward) string { return f.Listen }, many: true},
+		{name: "member", key: func(f *Forward) string { return f.MemberID }, many: true},
+	},
+	count: func(c *counts, _ *Forward, n int) { c.forwards += n },
+}
+
+// Hash is a SHA-256 of what "forward.update" writes, in hex.
+func (f *Forward) Hash() string { return hashOf(f.Description, f.Config, f.Ports) }
+
+// Targets returns the default target, if any, and then the targets of the port specifications.
+func (f *Forward) Targets() []netip.Addr {
+	var all []netip.Addr
+	if a, err := netip.ParseAddr(f.Config[api.ForwardTargetKey]); err == nil {
+		all = append(all, a)
+	}
+	for _, p := range f.Ports {
+		if a, err := netip.ParseAddr(p.TargetAddress); err == nil {
+			all = append(all, a)
+		}
+	}
+	return all
+}
+
+// URL returns the forward's URL in the API. network is its network.
+func (f *Forward) URL(network *Entity) string {
+	return api.InProject(source(source("/1.0/networks", network.Name)+"/forwards", f.Listen), network.Project)
+}
+
+// Forwards returns the forwards of a network, by listen address and member ID.
+func (v *View) Forwards(networkID string) []*Forward {
+	return forwardTable.withPrefix(v.txn, primary, networkID+separator)
+}
+
+// SubnetOf returns a bridge's subnet in the family of an address; the zero value if it has none.
+func (e *Entity) SubnetOf(family netip.Addr) netip.Prefix {
+	key := "ipv6.address"
+	if family.Is4() {
+		key = "ipv4.address"
+	}
+	gateway, _ := netip.ParsePrefix(e.Config[key]) // "none" is no subnet
+	return gateway.Masked()
+}
+
+// ForwardCreate is the body of "forward.create", version 1.
+type ForwardCreate struct {
+	Forward Forward `json:"forward"`
+}
+
+func applyForwardCreate(tx *transaction, b *ForwardCreate) (any, error) {
+	f, network, err := tx.checkNewForward(b.Forward)
+	if err != nil {
+		return nil, err
+	}
+	forwardTable.put(tx, f)
+	tx.emitForward(f, network, "created")
+	return nil, nil
+}
+
+// CheckNewForward returns the error with which "forward.create" would reject f.
+func (v *View) CheckNewForward(f Forward) error {
+	_, _, err := (&transaction{Txn: v.txn, counts: v.counts}).checkNewForward(f)
+	return err
+}
+
+// ForwardUpdate is the body of "forward.update", version 1.
+type ForwardUpdate struct {
+	Forward Forward `json:"forward"`
+	// Expect is Forward.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has changed.
+	Expect string `json:"expect"`
+}
+
+func applyForwardUpdate(tx *transaction, b *ForwardUpdate) (any, error) {
+	old, ok := forwardTable.get(tx.Txn, primary, b.Forward.key())
+	switch {
+	case !ok:
+		return nil, ErrNoForward()
+	case old.Hash() != b.Expect:
+		return nil, refuse(api.PreconditionFail)
+	}
+	f, network, err := tx.checkForward(b.Forward)
+	if err != nil {
+		return nil, err
+	}
+	forwardTable.put(tx, f)
+	tx.emitForward(f, network, "updated")
+	return nil, nil
+}
+
+// ForwardDelete is the body of "forward.delete", version 1.
+type ForwardDelete struct {
+	Forward ForwardKey `json:"forward"`
+}
+
+func applyForwardDelete(tx *transaction, b *ForwardDelete) (any, error) {
+	f, ok := forwardTable.get(tx.Txn, primary, b.Forward.key())
+	if !ok {
+		return nil, ErrNoForward()
+	}
+	forwardTable.drop(tx, f)
+	if network, ok := entityTable.get(tx.Txn, primary, f.NetworkID); ok {
+		tx.emitForward(f, network, "deleted")
+	}
+	return nil, nil
+}
+
+// ErrNoForward returns the error for a forward that does not exist.
+func ErrNoForward() *api.Error { return api.Errorf(api.NotFound, "Network forward not found") }
+
+func (tx *transaction) emitForward(f *Forward, network *Entity, action string) {
+	tx.add(Event{Action: "network-forward-" + action, Source: f.URL(network), Project: network.Project})
+}
+
+// authorizeForward returns the policy for changing a forward. A forward captures traffic on the hosts, so in a restricted
+// project a restricted client is limited to the listen addresses that an administrator has granted.
+func authorizeForward[B any](keyOf func(*B) ForwardKey) policy {
+	inProject := requireProject(func(tx *transaction, b *B) string { return tx.projectOfEntity(keyOf(b).NetworkID) })
+	return func(tx *transaction, p *principal, body any) error {
+		if err := inProject(tx, p, body); err != nil || p.admin {
+			return err
+		}
+		key := keyOf(body.(*B))
+		network, _ := entityTable.get(tx.Txn, primary, key.NetworkID) // exists, since it has a project
+		project, ok := projectOf(tx.Txn, network.Project)
+		listen, _ := parseForwardAddress(key.Listen)
+		grants := func(entry string) bool {
+			name, subnet, _ := strings.Cut(entry, ":")
+			prefix, err := netip.ParsePrefix(subnet)
+			return err == nil && name == network.Name && prefix.Contains(listen)
+		}
+		const setting = "restricted.networks.subnets"
+		if !ok || !project.restricted() || slices.ContainsFunc(api.ParseList(project.Config[setting]), grants) {
+			return nil
+		}
+		return api.Errorf(api.NotAuthorized, "Project isn't allowed to use the listen address %.80q", key.Listen).
+			WithHint("ask an administrator to add %s:SUBNET to the project's %s", network.Name, setting)
+	}
+}
+
+// dropForwards deletes forwards together with their network or member.
+func (tx *transaction) dropForwards(all []*Forward) {
+	for _, f := range all {
+		forwardTable.drop(tx, f)
+	}
+}
+
+func (tx *transaction) forwardsOfNetwork(id string) []*Forward {
+	return forwardTable.withPrefix(tx.Txn, primary, id+separator)
+}
+
+func (tx *transaction) forwardsOfMember(id string) []*Forward {
+	return forwardTable.list(tx.Txn, "member", id)
+}
+
+// inheritForwards transfers the forwards of a former member to its successor.
+func (tx *transaction) inheritForwards(former, id string) {
+	for _, f := range tx.forwardsOfMember(former) {
+		forwardTable.drop(tx, f)
+		next := *f
+		next.MemberID = id
+		if tx.forwardAt(next.Listen, id) == nil { // another predecessor may have had the address
+			forwardTable.put(tx, &next)
+		}
+	}
+}
