@@ -39,6 +39,23 @@ type MemberReport struct {
 	// Peers are the other members that this one has tried to reach. In a small cluster these are all; in a large one
 	// they are the voters, the stand-bys and the member that asked.
 	Peers []PeerReach `json:"peers" yaml:"peers"`
+	// Tunnels has the probes of the overlays' tunnels to those members.
+	Tunnels []TunnelReach `json:"tunnels,omitempty" yaml:"tunnels,omitempty"`
+}
+
+// TunnelReach is the result of a probe through an overlay's tunnel to another member.
+type TunnelReach struct {
+	Network string `json:"network" yaml:"network"`
+	// Member is the other member's name. Address and Port are those of its end of the tunnel.
+	Member  string `json:"member" yaml:"member"`
+	Address string `json:"address" yaml:"address"`
+	Port    int    `json:"port" yaml:"port"`
+	Reached bool   `json:"reached" yaml:"reached"`
+	// MTU is the network's. PathMTU is the largest IP packet up to that size that passed; 0 if ping is not answered.
+	MTU     int `json:"mtu" yaml:"mtu"`
+	PathMTU int `json:"path_mtu" yaml:"path_mtu"`
+	// Detail says why the probe could not be run; empty if it was.
+	Detail string `json:"detail,omitempty" yaml:"detail,omitempty"`
 }
 
 // MemberHost is the result of a member's checks of its host.

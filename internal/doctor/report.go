@@ -45,7 +45,14 @@ func (r *Reporter) Report(ctx context.Context, asker string) api.MemberReport {
 		if report.ID != "" {
 			report.AddressProblem = r.Addresses.Problem(ctx, report.Address)
 		}
-		report.Peers = probe(ctx, store, probed(store.Local(), store.ID(), asker))
+		view := store.Local()
+		members := probed(view, store.ID(), asker)
+		var tunnels sync.WaitGroup
+		defer tunnels.Wait()
+		if r.Host != nil {
+			tunnels.Go(func() { report.Tunnels = probeTunnels(ctx, view.View, store.ID(), members) })
+		}
+		report.Peers = probe(ctx, store, members)
 	})
 	report.Host = <-host
 	report.Time, report.TookMS = r.Now(), milliseconds(time.Since(began))

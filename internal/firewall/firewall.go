@@ -19,6 +19,9 @@ import (
 type Bridge struct {
 	Name    string
 	Subnets []Subnet
+	// Tunnel is zero unless the bridge is an overlay.
+	Tunnel    Tunnel
+	Published []Publication
 }
 
 // A Subnet is the IPv4 or IPv6 configuration of a bridge.
@@ -78,7 +81,7 @@ func blocks(tables []*table, bridge string, flows []flow) []Block {
 	services, commands := map[string][]string{}, map[string][]string{}
 	for _, f := range flows {
 		for _, d := range slices.Concat(drops(tables, f.request), drops(tables, f.reply)) {
-			owner, fix := d.remedy(bridge)
+			owner, fix := d.remedy(bridge, f)
 			owners = appendNew(owners, owner)
 			services[owner], commands[owner] = appendNew(services[owner], f.service), appendNew(commands[owner], fix...)
 		}

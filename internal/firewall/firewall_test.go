@@ -8,7 +8,7 @@ import (
 
 // causes returns what the tables block for a routed bridge br0 with DHCP.
 func causes(tables []*table) string {
-	bridge := Bridge{"br0", []Subnet{{Gateway: netip.MustParsePrefix("10.9.0.1/24"), DHCP: true, Routed: true}}}
+	bridge := Bridge{Name: "br0", Subnets: []Subnet{{Gateway: netip.MustParsePrefix("10.9.0.1/24"), DHCP: true, Routed: true}}}
 	var all []string
 	for _, b := range blocks(tables, bridge.Name, bridge.flows(links{defaults: map[string]string{ipv4: "eth0"}})) {
 		all = append(all, strings.TrimSuffix(b.Cause, " for containers on br0"))
@@ -64,4 +64,28 @@ func FuzzNftables(f *testing.F) {
 			t.Errorf("%s\ngot %q, %v, want %q", rule, got, err, want)
 		}
 	})
+}
+
+func TestTunnelAndPublishedPortsHaveTheirOwnRemedies(t *testing.T) {
+	bridge := Bridge{
+		Name:      "br0",
+		Tunnel:    Tunnel{Local: netip.MustParseAddr("192.0.2.1"), Peers: []netip.Addr{netip.MustParseAddr("192.0.2.2")}, Port: 4789},
+		Published: []Publication{{Protocol: "tcp", Target: netip.MustParseAddrPort("10.9.0.2:80")}},
+	}
+	const ufw = ":INPUT DROP\n:FORWARD DROP\n:ufw-before-input -\n-A ufw-before-input -i lo -j ACCEPT\n-A INPUT -j ufw-before-input\n-A FORWARD -j ufw-before-input"
+	for rules, want := range map[string]string{
+		":INPUT DROP": "iptables -I INPUT -p udp --dport 4789 -j ACCEPT",
+		":INPUT DROP\n-A INPUT -s 192.0.2.0/24 -p udp --dport 4789 -j ACCEPT": "",
+		":FORWARD DROP\n-A FORWARD -i br0 -j ACCEPT":                          "iptables -I FORWARD -o br0 -m conntrack --ctstate DNAT -j ACCEPT && ",
+		":FORWARD DROP\n-A FORWARD -m conntrack --ctstate DNAT -j ACCEPT":     "",
+		ufw: "`ufw route allow out on br0 && ufw allow 4789/udp`",
+	} {
+		var got string
+		for _, b := range blocks(parseIptables("*filter\n"+rules, "ip", "iptables"), bridge.Name, bridge.flows(links{others: []string{"eth0"}})) {
+			got += b.Remedy
+		}
+		if !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%s\ngot %q, want %q", rules, got, want)
+		}
+	}
 }

@@ -13,12 +13,15 @@ type flow struct {
 	service        string
 	request, reply packet
 	nat            bool // the request needs source NAT
+	// opening admits a flow that containers do not originate; link is the interface to which it is forwarded.
+	opening opening
+	link    string
 }
 
 // A packet stands for all packets of one direction of a flow.
 type packet struct {
 	family, hook, protocol string
-	state                  string // of connection tracking
+	state                  string // the states and statuses of connection tracking, separated by spaces
 	from, to               endpoint
 }
 
@@ -66,7 +69,10 @@ func (b Bridge) flows(host links) []flow {
 			})
 		}
 	}
-	return all
+	for _, p := range b.Published {
+		all = append(all, p.flow(b.Name, host))
+	}
+	return append(all, b.Tunnel.flows(host)...)
 }
 
 // dhcp returns the first exchange of DHCP. The request is a broadcast from a client without an address, so connection

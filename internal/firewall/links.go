@@ -3,6 +3,7 @@ package firewall
 import (
 	"errors"
 	"net"
+	"net/netip"
 
 	"github.com/vishvananda/netlink"
 )
@@ -15,6 +16,8 @@ type links struct {
 	defaults map[string]string
 	// others are the interfaces that are up, except for loopback, bridges and their ports.
 	others []string
+	// names has all interfaces, by index.
+	names map[int]string
 }
 
 func readLinks() (links, error) {
@@ -29,7 +32,7 @@ func readLinks() (links, error) {
 			attached[link.Attrs().MasterIndex] = true
 		}
 	}
-	l := links{bridges: map[string]bool{}, defaults: map[string]string{}}
+	l := links{names: names, bridges: map[string]bool{}, defaults: map[string]string{}}
 	for _, link := range all {
 		switch a := link.Attrs(); {
 		case link.Type() == "bridge":
@@ -53,4 +56,12 @@ func (l links) uplinks(family string) (names []string, hasDefault bool) {
 		return []string{name}, true
 	}
 	return l.others, false
+}
+
+// route returns the interfaces through which an address may be reached.
+func (l links) route(to netip.Addr) []string {
+	if routes, err := netlink.RouteGet(to.AsSlice()); err == nil && len(routes) > 0 && l.names[routes[0].LinkIndex] != "" {
+		return []string{l.names[routes[0].LinkIndex]}
+	}
+	return l.others
 }

@@ -2,6 +2,7 @@ package firewall
 
 import (
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -66,7 +67,7 @@ func (p packet) has(field, pattern string) truth {
 	case "ct state", "ct status": // iptables has both in one option
 		switch state := strings.ToLower(pattern); state {
 		case "new", "established", "related", "invalid", "untracked", "dnat":
-			return truthOf(state == p.state)
+			return truthOf(slices.Contains(strings.Fields(p.state), state))
 		}
 	}
 	return maybe

@@ -28,7 +28,7 @@ func TestRemedyUsesTheToolThatOwnsTheRules(t *testing.T) {
 		{nftables("filter"), `nft 'insert rule inet filter in iifname "br0" accept'`},
 		{nftables("firewalld"), "firewall-cmd --permanent --zone=trusted --change-interface=br0 && firewall-cmd --reload"},
 	} {
-		bridge := Bridge{"br0", []Subnet{{Gateway: netip.MustParsePrefix("10.9.0.1/24"), DHCP: true, Routed: true}}}
+		bridge := Bridge{Name: "br0", Subnets: []Subnet{{Gateway: netip.MustParsePrefix("10.9.0.1/24"), DHCP: true, Routed: true}}}
 		got := blocks(c.tables, bridge.Name, bridge.flows(links{defaults: map[string]string{ipv4: "eth0"}}))
 		if len(got) != 1 || !strings.Contains(got[0].Remedy, "`"+c.want+"`") {
 			t.Errorf("got %+v, want one remedy %s", got, c.want)

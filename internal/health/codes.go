@@ -41,6 +41,10 @@ const (
 	EntityPending   Code = "entity_pending"
 	UnknownData     Code = "unknown_data"
 
+	TunnelBlocked   Code = "tunnel_blocked"
+	TunnelMTU       Code = "tunnel_mtu"
+	TunnelUnchecked Code = "tunnel_unchecked"
+
 	LXCUnavailable        Code = "lxc_unavailable"
 	IDRange               Code = "id_range"
 	CgroupMissing         Code = "cgroup_missing"
@@ -56,6 +60,7 @@ func Codes() []Code {
 		NoQuorum, MemberOffline, MemberHangs, MemberSlow, MemberUnheard, MemberRefuses, WrongServer, AddressWrong, OneWay, LinkBroken, Partition, ClockSkew,
 		VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag, CertExpired, CertNotYetValid, CertExpires,
 		TooFewVoters, NoSlack, Fenced, Copied, Rival, Removed, NotReturned, RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, UnknownData,
+		TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
 	}
 }

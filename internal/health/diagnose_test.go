@@ -567,6 +567,18 @@ var cases = []struct {
 		[]string{"warning unknown_data m2"}, []string{"On m2, recover them with incus admin recover"},
 	},
 	{
+		"tunnels that are blocked, narrow and unverified", 3,
+		func(e *Evidence) {
+			to := func(network, member string, reached bool, pathMTU int) api.TunnelReach {
+				return api.TunnelReach{Network: network, Member: member, Port: 4789, MTU: 1450, Reached: reached, PathMTU: pathMTU}
+			}
+			e.Members[0].Report.Tunnels = []api.TunnelReach{to("a", "m2", true, 1450), to("a", "m3", false, 0), to("b", "m2", true, 1350), to("c", "m2", true, 0)}
+			e.Members[2].Report.Tunnels = []api.TunnelReach{to("a", "m1", false, 0), to("a", "m2", true, 1450)}
+		},
+		[]string{"error tunnel_blocked m1 m3", "error tunnel_mtu m1 m2", "notice tunnel_unchecked m1 m2"},
+		[]string{"no traffic between m1 and m3: UDP port 4789", "incus network set b bridge.mtu=1350", "filters ping"},
+	},
+	{
 		"problems of hosts", 3,
 		func(e *Evidence) {
 			m := &e.Members[1]
