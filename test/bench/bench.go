@@ -72,7 +72,7 @@ type step struct {
 	groups []string
 }
 
-const groupNames = "cluster, writes, containers, backups, moves, large or together"
+const groupNames = "cluster, writes, network, containers, backups, moves, large or together"
 
 // steps returns the steps in order. Those from "cluster of three" to "restart after load" share their clusters. Methods
 // of b.ours have no peer.
@@ -96,6 +96,7 @@ func (b *bench) steps() []step {
 		{"shutdown", func(context.Context) error { b.stopAll(); return nil }, nil},
 		{"rolling restart", b.ours.rolling, nil},
 		{"large configuration", b.ours.large, []string{"large"}},
+		{"overlay", b.ours.network, []string{"network"}},
 		{"containers", b.containers, []string{"containers"}},
 		{"snapshots and exports", b.backups, []string{"backups"}},
 		{"moves", b.moves, []string{"moves"}},

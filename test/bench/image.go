@@ -13,6 +13,11 @@ import (
 
 // writeImage writes an image with busybox and the given number of 32 KiB files.
 func writeImage(path string, files int) error {
+	return writeImageWith(path, files, map[string]string{"etc/inittab": "::respawn:/bin/sleep 1000\n"})
+}
+
+// writeImageWith is writeImage with additional executable files, by path. They must include etc/inittab.
+func writeImageWith(path string, files int, scripts map[string]string) error {
 	busybox, err := exec.LookPath("busybox")
 	if err != nil {
 		return err
@@ -41,7 +46,9 @@ func writeImage(path string, files int) error {
 	for _, link := range []string{"bin/true", "bin/sh", "bin/sleep", "sbin/init"} {
 		add(tar.Header{Name: "rootfs/" + link, Typeflag: tar.TypeSymlink, Linkname: "/bin/busybox", Mode: 0o777}, nil)
 	}
-	add(tar.Header{Name: "rootfs/etc/inittab", Mode: 0o644}, []byte("::respawn:/bin/sleep 1000\n"))
+	for name, text := range scripts {
+		add(tar.Header{Name: "rootfs/" + name, Mode: 0o755}, []byte(text))
+	}
 	data := make([]byte, 32<<10)
 	random := rand.NewChaCha8([32]byte{})
 	for i := range files {
