@@ -239,6 +239,14 @@ var kinds = map[string][]version{
 	KindMoveFinish:        {bodyOf(applyMoveFinish).since(3)},
 	KindMoveAbort:         {bodyOf(applyMoveAbort).since(3)},
 	KindMoveClean:         {bodyOf(applyMoveClean).since(3)},
+	KindReplicaAssign:     {bodyOf(applyReplicaAssign).since(3)},
+	KindReplicaReport:     {bodyOf(applyReplicaReport).since(3)},
+	KindReplicaClean:      {bodyOf(applyReplicaClean).since(3)},
+	KindReplicaPromote:    {bodyOf(applyReplicaPromote).since(3)},
+	KindReplicaActivate:   {bodyOf(applyReplicaActivate).since(3)},
+	KindDivergedSettle:    {bodyOf(applyDivergedSettle).since(3)},
+	KindDivergedRecover:   {bodyOf(applyDivergedRecover).since(3)},
+	KindDivergedDiscard:   {bodyOf(applyDivergedDiscard).since(3)},
 	KindSnapshotCreate:    {bodyOf(applySnapshotCreate).since(3)},
 	KindSnapshotAdd:       {bodyOf(applySnapshotAdd).since(3)},
 	KindSnapshotSettle:    {bodyOf(applySnapshotSettle).since(3)},
@@ -388,6 +396,10 @@ type transaction struct {
 	events                    []Event
 	// parents holds the IDs of the instances and entities whose snapshots may be affected; see followParents.
 	parents []string
+	// snapshots holds the snapshots that the command has changed or dropped, and replicated the IDs of further instances whose
+	// replication may be affected; see followReplications.
+	snapshots  []*Snapshot
+	replicated []string
 	// leases is EntityUpdate.Leases, for followOverlays.
 	leases map[string][]string
 }
@@ -408,7 +420,11 @@ func (tx *transaction) execute(st step) (any, error) {
 		err = tx.followOverlays()
 	}
 	if err == nil {
+		err = tx.followReplications(configuresReplication(st.cmd.Kind))
+	}
+	if err == nil {
 		tx.followParents()
+		tx.followSnapshots()
 	}
 	if err == nil && st.cmd.Audit != nil {
 		tx.audit(*st.cmd.Audit)

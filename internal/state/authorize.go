@@ -64,6 +64,15 @@ var policies = map[string]policy{
 	KindMoveAbort:  requireAdmin,
 	KindMoveClean:  requireAdmin,
 
+	KindReplicaAssign:   requireAdmin,
+	KindReplicaReport:   requireAdmin,
+	KindReplicaClean:    requireAdmin,
+	KindReplicaActivate: requireAdmin,
+	KindReplicaPromote:  requireProject(func(tx *transaction, b *ReplicaPromote) string { return tx.projectOfInstance(b.Instance) }),
+	KindDivergedSettle:  requireAdmin,
+	KindDivergedRecover: requireProject(func(tx *transaction, b *DivergedRecover) string { return tx.projectOfDiverged(b.ID) }),
+	KindDivergedDiscard: requireProject(func(tx *transaction, b *DivergedDiscard) string { return tx.projectOfDiverged(b.ID) }),
+
 	KindSnapshotCreate: requireProject(func(tx *transaction, b *SnapshotCreate) string { return tx.projectOfParent(b.Parent) }),
 	KindSnapshotDelete: requireProject(func(tx *transaction, b *SnapshotDelete) string { return tx.projectOfSnapshot(b.ID) }),
 	KindSnapshotRename: requireProject(func(tx *transaction, b *SnapshotRename) string { return tx.projectOfSnapshot(b.ID) }),

@@ -196,6 +196,18 @@ func samples() []sample {
 		{KindMoveFinish, 1, MoveFinish{ID: "m1", Generation: 3}},
 		{KindMoveAbort, 1, MoveAbort{ID: "m1", Failure: "f", RollBack: true, Generation: 3}},
 		{KindMoveClean, 1, MoveClean{ID: "m1", MemberID: "id2"}},
+		{KindReplicaAssign, 1, ReplicaAssign{Instance: "i1", Epoch: 2, Holder: "id2"}},
+		{KindReplicaReport, 1, ReplicaReport{Results: []RoundResult{{Instance: "i1", Epoch: 2, Rounds: 3, Failure: "f", Round: &ReplicaRound{
+			Number: 4, CapturedAt: day, Content: &ReplicaContent{Image: "fp", Config: options, Volumes: []ReplicaVolume{
+				{Parent: "v1", Pool: "local", Devices: map[string]map[string]string{"d": options}, Snapshots: []string{"s1"}},
+			}},
+		}}}}},
+		{KindReplicaClean, 1, ReplicaClean{Done: []ReplicaCleanup{{Member: "id2", Instance: "i1", Parent: "v1", Pool: "local", Checkpoints: true, Snapshots: []string{"s1"}}}}},
+		{KindReplicaPromote, 1, ReplicaPromote{Instance: "i1", Epoch: 2}},
+		{KindReplicaActivate, 1, ReplicaActivate{ID: "i1", Generation: 2, Config: options}},
+		{KindDivergedSettle, 1, DivergedSettle{ID: "d1", Phase: DivergedPending}},
+		{KindDivergedRecover, 1, DivergedRecover{ID: "d1", Name: "c"}},
+		{KindDivergedDiscard, 1, DivergedDiscard{ID: "d1"}},
 		{KindInstanceAssign, 1, InstanceAssign{ID: "i1", Generation: 2, MemberID: "id2"}},
 		{KindInstanceRecover, 1, InstanceRecover{Instance: Instance{
 			ID: "i1", Project: "p", Name: "c", MemberID: "id2", Generation: 2, Phase: InstanceCreated, Running: true, Description: "d", Architecture: "x86_64", Ephemeral: true,

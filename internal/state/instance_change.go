@@ -268,7 +268,10 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 	if i.Running {
 		return nil, api.Errorf(api.BadRequest, "Instance is running").WithHint("stop it first: incus stop %s", i.Name)
 	}
-	if err := cmp.Or(checkNotMoving(tx.Txn, i.ID), permitDelete(tx.Txn, i)); err != nil {
+	if _, moving := moveOf(tx.Txn, i.ID); moving { // a promotion that cannot be completed is no obstacle
+		return nil, errInstanceBusy(OperationMove)
+	}
+	if err := permitDelete(tx.Txn, i); err != nil {
 		return nil, err
 	}
 	i = i.Clone()

@@ -8,6 +8,8 @@ const (
 	OperationRebuild = "rebuild"
 	// OperationMove changes the owner, pool or project; see Move. Final says that the owner is the target.
 	OperationMove = "move"
+	// OperationPromote creates the volumes from a replica; see Replication.Activating.
+	OperationPromote = "promote"
 )
 
 // A PendingOperation is a multi-step operation on a complete instance. It is recorded before its first step, so that

@@ -191,7 +191,8 @@ func (tx *transaction) permitRules(old, next *Project) error {
 		instances: tx.instancesForRules(next.Name),
 		others: func(pool string) usage {
 			all := usageIn(tx.Txn, next.Name, pool) // images are on no pool
-			return usage{images: all.images, size: all.snapshotSize.plus(all.imageSize.bytes(), 1), imageSize: all.imageSize, snapshotSize: all.snapshotSize}
+			return usage{images: all.images, size: all.snapshotSize.plus(all.imageSize.bytes(), 1), imageSize: all.imageSize, snapshotSize: all.snapshotSize}.
+				withReplica(all.replicaSize.bytes(), 1)
 		},
 	}
 	return tx.permit(old, has, next, has)

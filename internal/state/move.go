@@ -58,6 +58,8 @@ type MovedVolume struct {
 	Snapshots []string `json:"snapshots,omitempty"`
 	// DropSnapshots says that the snapshots are deleted instead of moved.
 	DropSnapshots bool `json:"drop_snapshots,omitempty"`
+	// Replicated says that the target holds a replica of the volume in the same pool. Both members keep the snapshots.
+	Replicated bool `json:"replicated,omitempty"`
 	// ContentType and Config are those of a custom volume in its new pool.
 	ContentType string            `json:"content_type,omitempty"`
 	Config      map[string]string `json:"config,omitempty"`
@@ -129,7 +131,7 @@ func (m *Move) Leftovers(member string) (all []Leftover) {
 		default:
 			continue
 		}
-		if m.CopiesSnapshots(v) || v.DropSnapshots && m.Phase == MoveDone {
+		if m.CopiesSnapshots(v) && !v.Replicated || v.DropSnapshots && m.Phase == MoveDone {
 			l.Snapshots = v.Snapshots
 		}
 		all = append(all, l)
@@ -162,12 +164,12 @@ func hasMoveOn(txn *memdb.Txn, id, member string) bool {
 	return slices.ContainsFunc(moveTable.list(txn, "parent", id), func(m *Move) bool { return m.Awaits(member) })
 }
 
-// CheckNotMoving rejects the use of an instance or a custom volume whose move is in progress.
+// CheckNotMoving rejects the use of an instance or a custom volume whose move or promotion is in progress.
 func (v *View) CheckNotMoving(id string) error { return checkNotMoving(v.txn, id) }
 
 func checkNotMoving(txn *memdb.Txn, id string) error {
 	if _, moving := moveOf(txn, id); !moving {
-		return nil
+		return checkNotActivating(txn, id)
 	}
 	if e, ok := entityTable.get(txn, primary, id); ok {
 		return errVolumeMoving(e)
@@ -184,7 +186,7 @@ func (tx *transaction) checkEntityNotMoving(e *Entity) error {
 	if e.Kind == EntityVolume && hasMoveOn(tx.Txn, e.ID, e.Home()) {
 		return errVolumeMoving(e)
 	}
-	return nil
+	return checkNotActivating(tx.Txn, e.ID)
 }
 
 // checkPoolNotMoving rejects the deletion of a pool in which a move may have data.
@@ -199,6 +201,9 @@ func (tx *transaction) checkPoolNotMoving(e *Entity) error {
 
 // checkPlaceFree rejects a name for a custom volume while a move writes or deletes a volume of that name on the member.
 func (tx *transaction) checkPlaceFree(member string, place VolumePlace) error {
+	if isDivergedPlace(tx.Txn, member, place) {
+		return api.Errorf(api.Conflict, "The storage volume name %q is reserved by a diverged copy", place.Name).WithHint("choose another name")
+	}
 	for _, m := range moveTable.list(tx.Txn, primary) {
 		if m.Awaits(member) && slices.ContainsFunc(m.Volumes, func(v MovedVolume) bool {
 			return member == m.Source && v.From == place || member == m.Target && v.To == place

@@ -63,6 +63,9 @@ func applyMoveBegin(tx *transaction, b *MoveBegin) (any, error) {
 			return nil, api.Errorf(api.Conflict, "The data of an earlier move have not been deleted yet").
 				WithHint("try again in a moment; if this persists, see the daemon's log on the source and the target")
 		}
+		if (&View{txn: tx.Txn}).HasReplicaLeftovers(v.Parent, m.Target) {
+			return nil, api.Errorf(api.Conflict, "The target has yet to clean up after a replica").WithHint("try again in a moment; if this persists, see the daemon's log on the target")
+		}
 		if v.To.Root == "" {
 			if err := tx.checkPlaceFree(m.Target, v.To); err != nil {
 				return nil, err
@@ -105,7 +108,7 @@ func (v *View) simulate(change func(*transaction) error) (*View, error) {
 	tx.needed = neededVersion(tx.Txn)
 	err := change(tx)
 	if err == nil {
-		err = tx.followOverlays()
+		err = cmp.Or(tx.followOverlays(), tx.followReplications(true))
 	}
 	if err != nil {
 		tx.Abort()
@@ -138,10 +141,12 @@ func (tx *transaction) draftMove(b *MoveBegin) (*Move, error) {
 	if err != nil {
 		return nil, err
 	}
+	r, isReplicated := replicationTable.get(tx.Txn, primary, p.ID)
 	for n, v := range m.Volumes {
 		if err := tx.checkMovable(m, v); err != nil {
 			return nil, err
 		}
+		m.Volumes[n].Replicated = isReplicated && r.Holder == m.Target && r.Covers(v.Parent, v.To.Pool)
 		for _, s := range snapshotsOf(tx.Txn, v.Parent) {
 			if s.Phase == SnapshotCreating {
 				return nil, api.Errorf(api.Conflict, "Snapshot %q is being created", s.Name).WithHint("try again when it is complete")

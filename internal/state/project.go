@@ -156,6 +156,9 @@ func (tx *transaction) checkEmpty(project string, text *api.Error) error {
 	if len(imagesIn(tx.Txn, project))+len(instancesIn(tx.Txn, project)) > 0 {
 		return text
 	}
+	if hasDivergedCopies(tx.Txn, project) {
+		return text.WithHint("it has diverged copies: see incus replica diverged list --project %s", project)
+	}
 	var deletingSize *Entity
 	for _, kind := range []string{EntityNetwork, EntityVolume} {
 		for _, e := range entitiesIn(tx.Txn, kind, project) {

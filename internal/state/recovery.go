@@ -117,6 +117,7 @@ func applyClusterRecover(tx *transaction, b *ClusterRecover) (any, error) {
 	})
 	tx.revokeAll()
 	tx.forgetMoves()
+	tx.forgetReplicas(self.ID)
 	for _, m := range membersIn(tx.Txn, MemberActive) {
 		tx.fence(m, self, b.Incarnation)
 	}
@@ -247,6 +248,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 	}
 	tx.revokeAll()
 	tx.forgetMoves()
+	tx.forgetReplicas("")
 	m := firstMember(tx, b.Member)
 	if c.Enabled {
 		m.Name, m.Address = b.Name, b.Address

@@ -134,7 +134,7 @@ func (tx *transaction) checkRemoval(m *Member, force bool) error {
 		return err
 	}
 	if force || m.Removal != nil {
-		return nil
+		return tx.checkReplicasPromotable(m)
 	}
 	if m.unavailable() {
 		return api.Errorf(api.MemberOffline, "Member %q is offline: it cannot hand over what it has", m.Name).
@@ -248,6 +248,7 @@ func (tx *transaction) removeMember(m *Member) *Removed {
 		r.Pools = poolsOf(tx.Txn, m.ID)
 	}
 	tx.endMovesOf(m.ID)
+	tx.promoteReplicasOf(m)
 	tx.dropMember(m, "")
 	tx.dropInstances(m.ID)
 	if m.Removal != nil && m.Removal.RotateKey {

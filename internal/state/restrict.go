@@ -202,6 +202,8 @@ func (p *Project) keyRestriction(key, value string) (rule, why string) {
 	switch {
 	case value == "":
 		return "", ""
+	case isReplicationKey(key):
+		return p.replicationRestriction(key, value)
 	case strings.HasPrefix(key, interception):
 		rule = "restricted.containers.interception"
 		level := p.Config[rule]

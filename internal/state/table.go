@@ -61,7 +61,8 @@ type anyTable interface {
 var tables = []anyTable{clusterTable, memberTable, tokenTable, configTable, certificateTable,
 	groupTable, projectTable, entityTable, forwardTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable{},
 	overlayTable, endpointTable,
-	imageTable, imageFileTable, imageAliasTable, instanceTable, snapshotTable, scheduleTable, moveTable, mainAudit, restrictedAudit}
+	imageTable, imageFileTable, imageAliasTable, instanceTable, snapshotTable, scheduleTable, moveTable,
+	replicationTable, cleanupTable, divergedTable, mainAudit, restrictedAudit}
 
 func newDB() *memdb.MemDB {
 	schema := &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{}}

@@ -15,8 +15,8 @@ type usage struct {
 	// size is the total; deletingSize is that of the volumes and instances being deleted, and imageSize that of the
 	// images.
 	size, deletingSize, imageSize sum
-	// snapshotSize is the part of size that snapshots account for.
-	snapshotSize sum
+	// snapshotSize and replicaSize are the parts of size that snapshots and replicas account for.
+	snapshotSize, replicaSize sum
 	// cpus, memory and processes are what the instances may use together. Those without a limit do not count.
 	cpus, memory, processes sum
 }
@@ -76,6 +76,8 @@ func (u usage) withImage(i *Image, n int) usage {
 // subject names the kinds of objects that use the space, for messages.
 func (u usage) subject() string {
 	switch {
+	case u.replicaSize != sum{}:
+		return "disks and replicas"
 	case u.snapshotSize != sum{}:
 		return "disks and snapshots"
 	case u.instances > 0 && u.images > 0:

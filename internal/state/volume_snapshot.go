@@ -136,6 +136,7 @@ func snapshotTotalOf(txn *memdb.Txn, parent string) snapshotTotal {
 
 // accountSnapshot updates the totals and the project's usage when a row is added (n is 1) or removed (n is -1).
 func (tx *transaction) accountSnapshot(s *Snapshot, n int) {
+	tx.snapshots = append(tx.snapshots, s)
 	t := snapshotTotalOf(tx.Txn, s.Parent)
 	t.rows, t.bytes = t.rows+n, t.bytes+n*s.rowBytes()
 	if s.Phase == SnapshotCreated {

@@ -1,0 +1,259 @@
+package state
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/hashicorp/go-memdb"
+
+	"incusd/api"
+)
+
+// Phases of a DivergedCopy. Its member ends each but DivergedKept with "diverged.settle".
+const (
+	// DivergedPending: the member has yet to stop the container, and to rename its volumes.
+	DivergedPending = "pending"
+	// DivergedKept: the volumes wait for a user's decision.
+	DivergedKept = "kept"
+	// DivergedRecovering: the volumes belong to a new instance, and the member has yet to record them.
+	DivergedRecovering = "recovering"
+	// DivergedDiscarding: the member deletes the volumes.
+	DivergedDiscarding = "discarding"
+)
+
+// A DivergedCopy is what the former owner of a promoted instance has of it, including the writes that were never replicated.
+// It is kept until a user recovers or discards it, even if the instance is deleted.
+type DivergedCopy struct {
+	// ID is also that of the renamed root volume, and of the instance that a recovery creates.
+	ID     string `json:"id"`
+	Member string `json:"member"`
+	Phase  string `json:"phase"`
+	// Former is the instance before the promotion.
+	Former *Instance `json:"former"`
+	// Volumes has the root volume first.
+	Volumes []DivergedVolume `json:"volumes"`
+	// Since is when the promoted round was captured, and CreatedAt when it was promoted.
+	Since     time.Time `json:"since"`
+	CreatedAt time.Time `json:"created_at"`
+}
+
+// A DivergedVolume is a root or custom volume of a DivergedCopy.
+type DivergedVolume struct {
+	// Parent is the ID of the promoted instance or custom volume, and From its place on the former owner.
+	Parent string            `json:"parent"`
+	From   VolumePlace       `json:"from"`
+	Config map[string]string `json:"config,omitempty"`
+	// Snapshots has the IDs of the snapshots that were not replicated. They are deleted with the row.
+	Snapshots []string `json:"snapshots,omitempty"`
+}
+
+// Place returns the place of the nth volume after the phase DivergedPending.
+func (d *DivergedCopy) Place(n int) VolumePlace {
+	from := d.Volumes[n].From
+	if n == 0 {
+		return VolumePlace{Pool: from.Pool, Root: d.ID}
+	}
+	return VolumePlace{Pool: from.Pool, Project: from.Project, Name: "diverged-" + d.ID[:8] + "-" + strconv.Itoa(n)}
+}
+
+// VolumeID returns the ID that a recovery gives to the nth volume, which is a custom volume.
+func (d *DivergedCopy) VolumeID(n int) string { return d.ID[:24] + hashOf(d.ID, n)[:12] }
+
+var divergedTable = &table[DivergedCopy]{
+	name:  "diverged",
+	topic: topicEntities,
+	indexes: []index[DivergedCopy]{
+		{name: primary, key: func(d *DivergedCopy) string { return d.ID }},
+		{name: "member", key: func(d *DivergedCopy) string { return d.Member }, many: true},
+	},
+}
+
+// DivergedCopy returns the diverged copy with that ID, in any phase.
+func (v *View) DivergedCopy(id string) (*DivergedCopy, bool) {
+	return divergedTable.get(v.txn, primary, id)
+}
+
+// DivergedCopies returns all diverged copies, by ID.
+func (v *View) DivergedCopies() []*DivergedCopy { return divergedTable.list(v.txn, primary) }
+
+// DivergedCopiesOn returns the diverged copies of a member.
+func (v *View) DivergedCopiesOn(member string) []*DivergedCopy {
+	return divergedTable.list(v.txn, "member", member)
+}
+
+// AwaitsDecision reports whether the copy has been neither recovered nor discarded.
+func (d *DivergedCopy) AwaitsDecision() bool {
+	return d.Phase == DivergedPending || d.Phase == DivergedKept
+}
+
+// isDiverging reports whether a member still has an instance or a custom volume in its place from before a promotion.
+func isDiverging(txn *memdb.Txn, parent, member string) bool {
+	return slices.ContainsFunc(divergedTable.list(txn, "member", member), func(d *DivergedCopy) bool {
+		return d.Phase == DivergedPending && slices.ContainsFunc(d.Volumes, func(v DivergedVolume) bool { return v.Parent == parent })
+	})
+}
+
+// isDivergedPlace reports whether a diverged copy has, or will have, a custom volume in a place on a member.
+func isDivergedPlace(txn *memdb.Txn, member string, place VolumePlace) bool {
+	for _, d := range divergedTable.list(txn, "member", member) {
+		for n, v := range d.Volumes {
+			if place == d.Place(n) || place == v.From && d.Phase == DivergedPending {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// hasDivergedCopies reports whether a project has a diverged copy that awaits a decision.
+func hasDivergedCopies(txn *memdb.Txn, project string) bool {
+	return slices.ContainsFunc(divergedTable.list(txn, primary), func(d *DivergedCopy) bool {
+		return d.AwaitsDecision() && d.Former.Project == project
+	})
+}
+
+func (tx *transaction) projectOfDiverged(id string) string {
+	if d, ok := divergedTable.get(tx.Txn, primary, id); ok {
+		return d.Former.Project
+	}
+	return ""
+}
+
+// DivergedSettle is the body of "diverged.settle", version 1: the member has completed a phase. The command is idempotent.
+type DivergedSettle struct {
+	ID    string `json:"id"`
+	Phase string `json:"phase"`
+}
+
+func applyDivergedSettle(tx *transaction, b *DivergedSettle) (any, error) {
+	switch d, ok := divergedTable.get(tx.Txn, primary, b.ID); {
+	case !ok || d.Phase != b.Phase || d.Phase == DivergedKept:
+	case d.Phase == DivergedPending:
+		next := *d
+		next.Phase = DivergedKept
+		divergedTable.put(tx, &next)
+	default:
+		divergedTable.drop(tx, d)
+	}
+	return nil, nil
+}
+
+// endDiverged moves a kept copy into a final phase.
+func (tx *transaction) endDiverged(id, phase string) (*DivergedCopy, error) {
+	d, ok := divergedTable.get(tx.Txn, primary, id)
+	switch {
+	case !ok || !d.AwaitsDecision():
+		return nil, api.Errorf(api.NotFound, "Diverged copy not found").WithHint("see incus replica diverged list")
+	case d.Phase == DivergedPending:
+		name := (&View{txn: tx.Txn}).MemberName(d.Member)
+		return nil, api.Errorf(api.Unavailable, "Member %q has not returned with the diverged copy yet", name).
+			WithHint("try again when it is online; if it is gone for good: incus cluster remove %s --force", name)
+	}
+	next := *d
+	next.Phase = phase
+	divergedTable.put(tx, &next)
+	return &next, nil
+}
+
+// DivergedDiscard is the body of "diverged.discard", version 1: the member is to delete a diverged copy.
+type DivergedDiscard struct {
+	ID string `json:"id"`
+}
+
+func applyDivergedDiscard(tx *transaction, b *DivergedDiscard) (any, error) {
+	d, err := tx.endDiverged(b.ID, DivergedDiscarding)
+	if err == nil {
+		tx.emitInstance(d.Former, "diverged-copy-discarded", map[string]any{"id": d.ID})
+	}
+	return nil, err
+}
+
+// DivergedRecover is the body of "diverged.recover", version 1: a diverged copy becomes a stopped instance on its member.
+type DivergedRecover struct {
+	ID   string `json:"id"`
+	Name string `json:"name"`
+}
+
+func applyDivergedRecover(tx *transaction, b *DivergedRecover) (any, error) {
+	d, err := tx.endDiverged(b.ID, DivergedRecovering)
+	if err != nil {
+		return nil, err
+	}
+	i := tx.recoveredInstance(d, b.Name)
+	for n, v := range d.Volumes[1:] {
+		place := d.Place(n + 1)
+		e := &Entity{
+			ID: d.VolumeID(n + 1), Kind: EntityVolume, Project: place.Project, Pool: place.Pool, Name: place.Name, Type: api.VolumeFilesystem,
+			Description: "Diverged copy of " + v.From.Name, Config: v.Config, Revision: 1, Created: true, CreatedAt: tx.now,
+			Members: map[string]EntityMember{d.Member: {Status: EntityCreated, Revision: 1}},
+		}
+		if err := cmp.Or(tx.checkOwner(e), tx.permitVolume(nil, e), tx.putEntity(e)); err != nil {
+			return nil, err
+		}
+	}
+	if _, err := applyInstanceCreate(tx, &InstanceCreate{Instance: *i}); err != nil {
+		return nil, err
+	}
+	i.Phase, i.CreatedAt = InstanceCreated, tx.now
+	instanceTable.put(tx, i)
+	return nil, nil
+}
+
+// recoveredInstance returns the row for a diverged copy, without what would make it collide with the promoted instance: its
+// identity, static addresses, proxy devices and autostart. It mounts the diverged volumes, and no others.
+func (tx *transaction) recoveredInstance(d *DivergedCopy, name string) *Instance {
+	former := d.Former
+	i := &Instance{
+		ID: d.ID, Project: former.Project, Name: name, MemberID: d.Member, Held: true, Description: former.Description,
+		Architecture: former.Architecture, Image: former.Image, Config: WithoutVolatile(former.Config), Devices: map[string]map[string]string{},
+	}
+	i.Profiles = slices.DeleteFunc(slices.Clone(former.Profiles), func(name string) bool {
+		_, ok := findProfile(tx.Txn, ownerOf(tx.Txn, i.Project, FeatureProfiles), name)
+		return !ok
+	})
+	maps.DeleteFunc(i.Config, func(key, _ string) bool { return isReplicationKey(key) })
+	i.setConfig(map[string]string{"volatile.base_image": former.Config["volatile.base_image"], "volatile.apply_template": "copy"})
+	inherited := expanded(tx.Txn, i).Devices
+	maps.Copy(i.Devices, former.Devices)
+	devices := expanded(tx.Txn, i).Devices
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		switch device := d.recoveredDevice(devices[name]); {
+		case device == nil && inherited[name] == nil:
+			delete(i.Devices, name)
+		case device == nil:
+			i.Devices[name] = map[string]string{"type": "none"}
+		case !maps.Equal(device, devices[name]):
+			i.Devices[name] = device
+		}
+	}
+	if name, _ := RootDisk(devices); name == "" {
+		i.Devices["root"] = map[string]string{"type": "disk", "path": "/", "pool": d.Volumes[0].From.Pool}
+	}
+	return i
+}
+
+// recoveredDevice returns a device as a recovered instance has it; nil if it has none.
+func (d *DivergedCopy) recoveredDevice(device map[string]string) map[string]string {
+	device = maps.Clone(device)
+	switch {
+	case device["type"] == "proxy":
+		return nil
+	case device["type"] == "nic":
+		for _, key := range []string{"hwaddr", "host_name", "ipv4.address", "ipv6.address"} {
+			delete(device, key)
+		}
+	case IsVolumeDevice(device):
+		volume, _ := SplitVolume(device["source"])
+		n := slices.IndexFunc(d.Volumes, func(v DivergedVolume) bool { return v.From.Pool == device["pool"] && v.From.Name == volume })
+		if n < 1 {
+			return nil
+		}
+		return withVolumeName(device, d.Place(n).Name)
+	case device["type"] == "disk" && device["path"] == "/":
+		device["pool"] = d.Volumes[0].From.Pool
+	}
+	return device
+}

@@ -1,0 +1,294 @@
+package state
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/go-memdb"
+
+	"incusd/api"
+)
+
+// Keys of instances and profiles that configure replication.
+const (
+	ReplicationInterval = "replication.interval"
+	ReplicationTarget   = "replication.target"
+)
+
+// isReplicationKey reports whether a key of an instance configures its replication.
+func isReplicationKey(key string) bool { return strings.HasPrefix(key, "replication.") }
+
+// A Replication is the row of an instance that has replication.interval. Its owner sends the root volume, the attached custom
+// volumes and their snapshots to its holder in rounds. Apply derives the row from the instance; see followReplication.
+type Replication struct {
+	// Instance is the instance's ID.
+	Instance string `json:"instance"`
+	// Owner and Holder are member IDs. Holder is empty until the owner has chosen one.
+	Owner  string `json:"owner"`
+	Holder string `json:"holder,omitempty"`
+	// Epoch advances with every call of assign. Rounds of other epochs are refused.
+	Epoch uint64 `json:"epoch"`
+	// Since is when the epoch began.
+	Since time.Time `json:"since"`
+	// Interval and Target are the values of the keys.
+	Interval time.Duration `json:"interval"`
+	Target   string        `json:"target,omitempty"`
+	// Volumes has the instance's volumes, root first, and then those that only Last still has.
+	Volumes []ReplicatedVolume `json:"volumes"`
+	// Rounds counts the committed rounds of all epochs.
+	Rounds uint64 `json:"rounds,omitempty"`
+	// Last is the newest round that is complete on the holder; nil if there is none.
+	Last *ReplicaRound `json:"last,omitempty"`
+	// Failure is why the latest round has failed or, while Activating is set, the activation.
+	Failure string `json:"failure,omitempty"`
+	// Activating is the round from which the owner has yet to create the volumes of the promoted instance.
+	Activating *ReplicaRound `json:"activating,omitempty"`
+	// Promotion is the latest takeover; nil if there was none.
+	Promotion *Promotion `json:"promotion,omitempty"`
+}
+
+// A ReplicatedVolume is a root or custom volume of which the owner and the holder may have checkpoints.
+type ReplicatedVolume struct {
+	// Parent is the ID of the instance or custom volume.
+	Parent  string `json:"parent"`
+	Project string `json:"project"`
+	Pool    string `json:"pool"`
+	// Size is what the replica counts towards the project's disk limits: the sizes of the volume and its snapshots, in bytes.
+	Size int64 `json:"size,omitempty"`
+}
+
+// A ReplicaRound is a consistent state of an instance's volumes.
+type ReplicaRound struct {
+	// Number is that of the checkpoints.
+	Number uint64 `json:"number"`
+	// CapturedAt is a time, by the holder's clock, before which all writes are in the round.
+	CapturedAt time.Time       `json:"captured_at"`
+	Content    *ReplicaContent `json:"content,omitempty"`
+}
+
+// A ReplicaContent describes the data of a round, with the settings that belong to them.
+type ReplicaContent struct {
+	// Image is the instance's, and Config has its keys that describe the root volume.
+	Image  string            `json:"image,omitempty"`
+	Config map[string]string `json:"config,omitempty"`
+	// Volumes has the root volume first.
+	Volumes []ReplicaVolume `json:"volumes"`
+}
+
+// A ReplicaVolume is a volume in a round.
+type ReplicaVolume struct {
+	Parent string `json:"parent"`
+	Pool   string `json:"pool"`
+	// Devices are the disk devices that mount a custom volume, by name.
+	Devices map[string]map[string]string `json:"devices,omitempty"`
+	// Snapshots has the IDs of the parent's snapshots, oldest first. They have the same IDs on the holder.
+	Snapshots []string `json:"snapshots,omitempty"`
+}
+
+// Equal reports whether two descriptions are the same.
+func (c *ReplicaContent) Equal(other *ReplicaContent) bool { return hashOf(c) == hashOf(other) }
+
+// ReplicaChain returns the name of the checkpoints of one of an instance's volumes.
+func ReplicaChain(instance, parent string) string { return "replica-" + hashOf(instance, parent)[:32] }
+
+var replicationTable = &table[Replication]{
+	name:  "replication",
+	topic: topicOther, // rounds must not wake the reconcilers
+	indexes: []index[Replication]{
+		{name: primary, key: func(r *Replication) string { return r.Instance }},
+		{name: "member", keys: func(r *Replication) []string {
+			return slices.DeleteFunc([]string{r.Owner, r.Holder}, func(id string) bool { return id == "" })
+		}},
+		{name: "parent", keys: func(r *Replication) (ids []string) {
+			for _, v := range r.Volumes {
+				ids = append(ids, v.Parent)
+			}
+			return ids
+		}},
+	},
+	derive: (*transaction).accountReplication,
+}
+
+// Replication returns the replication of the instance with that ID.
+func (v *View) Replication(instance string) (*Replication, bool) {
+	return replicationTable.get(v.txn, primary, instance)
+}
+
+// Replications returns all replications, by instance ID.
+func (v *View) Replications() []*Replication { return replicationTable.list(v.txn, primary) }
+
+// ReplicationsOn returns the replications of which a member is the owner or the holder.
+func (v *View) ReplicationsOn(member string) []*Replication {
+	return replicationTable.list(v.txn, "member", member)
+}
+
+// Covers reports whether the replication includes a volume in a pool.
+func (r *Replication) Covers(parent, pool string) bool {
+	return slices.ContainsFunc(r.Volumes, func(v ReplicatedVolume) bool { return v.Parent == parent && v.Pool == pool })
+}
+
+// assign begins an epoch with these members. It is the only function that changes them. r is a copy, which the caller stores.
+func (tx *transaction) assign(r *Replication, owner, holder string) {
+	if holder != r.Holder {
+		r.Last = nil
+	}
+	r.Owner, r.Holder, r.Failure = owner, holder, ""
+	r.Epoch, r.Since = r.Epoch+1, tx.now
+	tx.topics |= topicEntities
+}
+
+// CheckHolder reports why a member cannot have the replica of an instance. It does not consider whether the member is
+// available, nor replication.target.
+func (v *View) CheckHolder(r *Replication, member string) error {
+	return rewordError((&transaction{Txn: v.txn}).checkHolder(r, member))
+}
+
+func (tx *transaction) checkHolder(r *Replication, member string) error {
+	i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
+	m, ok := activeMember(tx.Txn, member)
+	switch {
+	case !ok:
+		return refuse(api.MemberNotFound)
+	case m.ID == r.Owner:
+		return badRequest("Member %q owns the instance", m.Name)
+	case !slices.Contains(api.RunnableArchitectures(m.Architecture), i.Architecture):
+		return badRequest("Member %q cannot run %s instances", m.Name, i.Architecture)
+	}
+	if p, ok := projectOf(tx.Txn, i.Project); ok {
+		if err := tx.permitMember(p, m.ID); err != nil {
+			return err
+		}
+	}
+	for _, v := range r.Volumes {
+		if pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", v.Pool)); !ok || pool.Members[m.ID].Status != EntityCreated {
+			return api.Errorf(api.Unavailable, "Storage pool %q is not available on member %q", v.Pool, m.Name)
+		}
+		if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok && e.Home() == r.Owner {
+			if err := checkNameFreeOn(tx.Txn, e, m); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkNameFreeOn rejects a member that has another custom volume with the name of e.
+func checkNameFreeOn(txn *memdb.Txn, e *Entity, m *Member) error {
+	if _, taken := entityTable.get(txn, "name", onMember(e.sortKey(), m.ID)); taken {
+		return api.Errorf(api.Conflict, "Member %q has another storage volume named %q", m.Name, e.Name).
+			WithHint("rename that one: incus storage volume rename %s %s NEW-NAME --target %s", e.Pool, e.Name, m.Name)
+	}
+	return nil
+}
+
+// ReplicaAssign is the body of "replica.assign", version 1: the owner has chosen another holder, or none. The former holder
+// deletes its replica. The command is rejected with PreconditionFail in another epoch.
+type ReplicaAssign struct {
+	Instance string `json:"instance"`
+	Epoch    uint64 `json:"epoch"`
+	Holder   string `json:"holder,omitempty"`
+}
+
+func applyReplicaAssign(tx *transaction, b *ReplicaAssign) (any, error) {
+	r, ok := replicationTable.get(tx.Txn, primary, b.Instance)
+	switch {
+	case !ok || r.Epoch != b.Epoch:
+		return nil, refuse(api.PreconditionFail)
+	case tx.cmd.Origin != "" && tx.cmd.Origin != r.Owner:
+		return nil, refuse(api.NotOwner)
+	case b.Holder == r.Holder:
+		return nil, nil
+	}
+	if err := checkNotMoving(tx.Txn, r.Instance); err != nil {
+		return nil, err
+	}
+	if b.Holder != "" {
+		if err := tx.checkHolder(r, b.Holder); err != nil {
+			return nil, err
+		}
+	}
+	for _, v := range r.Volumes {
+		tx.releaseVolume(r, v, r.Holder, true)
+	}
+	next := *r
+	tx.assign(&next, r.Owner, b.Holder)
+	replicationTable.put(tx, &next)
+	i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
+	view := &View{txn: tx.Txn}
+	tx.emitInstance(i, "replica-assigned", map[string]any{"holder": keyIf(b.Holder != "", view.MemberName(b.Holder))})
+	return nil, nil
+}
+
+// ReplicaReport is the body of "replica.report", version 1: the results of a member's rounds. Outdated results are ignored.
+type ReplicaReport struct {
+	Results []RoundResult `json:"results"`
+}
+
+// A RoundResult is either a round that is on the holder's disks, or a failure.
+type RoundResult struct {
+	Instance string `json:"instance"`
+	// Epoch and Rounds are those of the row before the round. A delayed result therefore cannot name deleted checkpoints.
+	Epoch  uint64 `json:"epoch"`
+	Rounds uint64 `json:"rounds,omitempty"`
+	// Round has no Content if that is the same as in the last round.
+	Round   *ReplicaRound `json:"round,omitempty"`
+	Failure string        `json:"failure,omitempty"`
+}
+
+func applyReplicaReport(tx *transaction, b *ReplicaReport) (any, error) {
+	for _, result := range b.Results {
+		r, ok := replicationTable.get(tx.Txn, primary, result.Instance)
+		if !ok || r.Epoch != result.Epoch || r.Rounds != result.Rounds {
+			continue
+		}
+		next := *r
+		if next.Failure = TruncateReason(result.Failure); result.Round != nil {
+			if next.Last = tx.acceptedRound(r, *result.Round); next.Last == nil {
+				continue
+			}
+			if next.Rounds++; result.Round.Content != nil { // a detached volume may have left the replica
+				tx.replicated = append(tx.replicated, r.Instance)
+			}
+		}
+		replicationTable.put(tx, &next)
+	}
+	return nil, nil
+}
+
+// acceptedRound returns a round with its content, or nil if the holder may be deleting part of it.
+func (tx *transaction) acceptedRound(r *Replication, round ReplicaRound) *ReplicaRound {
+	if round.Content == nil && r.Last != nil {
+		round.Content = r.Last.Content
+	}
+	c := round.Content
+	switch {
+	case tx.cmd.Origin != "" && tx.cmd.Origin != r.Holder, r.Holder == "", c == nil, len(c.Volumes) == 0, c.Volumes[0].Parent != r.Instance,
+		slices.ContainsFunc(c.Volumes, func(v ReplicaVolume) bool { return !r.Covers(v.Parent, v.Pool) }),
+		isCleaning(tx.Txn, r.Instance, r.Holder):
+		return nil
+	}
+	round.CapturedAt = round.CapturedAt.UTC()
+	return &round
+}
+
+// CheckRound reports why no round of a replication may begin now.
+func (v *View) CheckRound(r *Replication) error {
+	i, _ := v.Instance(r.Instance)
+	switch {
+	case i.Phase != InstanceCreated:
+		return errInstanceBusy("create")
+	case r.Holder == "":
+		return api.Errorf(api.Unavailable, "No member can hold the replica of instance %q", i.Name).WithHint("see incus replica list")
+	}
+	if err := checkNotMoving(v.txn, i.ID); err != nil {
+		return err
+	}
+	for _, member := range []string{r.Owner, r.Holder} {
+		if hasMoveOn(v.txn, i.ID, member) || isCleaning(v.txn, i.ID, member) || isDiverging(v.txn, i.ID, member) {
+			return api.Errorf(api.Conflict, "Member %q has yet to clean up earlier data of instance %q", v.MemberName(member), i.Name).
+				WithHint("try again when that member is online")
+		}
+	}
+	return nil
+}

@@ -1,0 +1,135 @@
+package state
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/go-memdb"
+
+	"incusd/api"
+)
+
+// A ReplicaCleanup is the recorded request that a member delete data that the replication of one volume has left there.
+// It outlives the instance, so an offline member delays nothing.
+type ReplicaCleanup struct {
+	Member   string `json:"member"`
+	Instance string `json:"instance"`
+	Parent   string `json:"parent"`
+	Pool     string `json:"pool"`
+	// Checkpoints says that the volume's chain is deleted. No round of the instance involves the member until then.
+	Checkpoints bool `json:"checkpoints,omitempty"`
+	// Snapshots has the IDs of the snapshots to delete, unless the member owns them by then.
+	Snapshots []string `json:"snapshots,omitempty"`
+}
+
+func (c *ReplicaCleanup) key() string {
+	return strings.Join([]string{c.Instance, c.Member, c.Parent, c.Pool}, separator)
+}
+
+var cleanupTable = &table[ReplicaCleanup]{
+	name:  "replica-cleanup",
+	topic: topicOther,
+	indexes: []index[ReplicaCleanup]{
+		{name: primary, key: (*ReplicaCleanup).key},
+		{name: "member", key: func(c *ReplicaCleanup) string { return c.Member }, many: true},
+	},
+}
+
+// ReplicaCleanups returns the cleanups that a member has yet to report.
+func (v *View) ReplicaCleanups(member string) []*ReplicaCleanup {
+	return cleanupTable.list(v.txn, "member", member)
+}
+
+func isCleaning(txn *memdb.Txn, instance, member string) bool {
+	return slices.ContainsFunc(cleanupTable.withPrefix(txn, primary, instance+separator+member+separator), func(c *ReplicaCleanup) bool { return c.Checkpoints })
+}
+
+// releaseVolume makes a member delete its checkpoints of a volume and, if asked, its copies of the volume's snapshots.
+func (tx *transaction) releaseVolume(r *Replication, v ReplicatedVolume, member string, withSnapshots bool) {
+	c := ReplicaCleanup{Member: member, Instance: r.Instance, Parent: v.Parent, Pool: v.Pool, Checkpoints: true}
+	if withSnapshots {
+		for _, s := range snapshotsOf(tx.Txn, v.Parent) {
+			c.Snapshots = append(c.Snapshots, s.ID)
+		}
+	}
+	tx.addCleanup(c)
+}
+
+func (tx *transaction) addCleanup(c ReplicaCleanup) {
+	if _, ok := activeMember(tx.Txn, c.Member); !ok || !c.Checkpoints && len(c.Snapshots) == 0 {
+		return
+	}
+	if old, ok := cleanupTable.get(tx.Txn, primary, c.key()); ok {
+		c.Checkpoints, c.Snapshots = c.Checkpoints || old.Checkpoints, distinct(slices.Concat(old.Snapshots, c.Snapshots))
+	}
+	cleanupTable.put(tx, &c)
+}
+
+// followSnapshots makes the holders delete their copies of the snapshots that the command has dropped.
+func (tx *transaction) followSnapshots() {
+	for _, s := range tx.snapshots {
+		if _, exists := snapshotTable.get(tx.Txn, primary, s.ID); exists {
+			continue
+		}
+		for _, r := range replicationTable.list(tx.Txn, "parent", s.Parent) {
+			c := ReplicaCleanup{Member: r.Holder, Instance: r.Instance, Parent: s.Parent, Pool: s.Pool, Snapshots: []string{s.ID}}
+			tx.addCleanup(c)
+			if tx.cmd.Kind == KindMoveSwitch || tx.cmd.Kind == KindMoveFinish { // the new owner may have been the holder
+				c.Member = r.Owner
+				tx.addCleanup(c)
+			}
+		}
+	}
+}
+
+// ReplicaClean is the body of "replica.clean", version 1: a member has carried out cleanups. What was added to them since
+// remains to be done.
+type ReplicaClean struct {
+	Done []ReplicaCleanup `json:"done"`
+}
+
+func applyReplicaClean(tx *transaction, b *ReplicaClean) (any, error) {
+	for _, done := range b.Done {
+		c, ok := cleanupTable.get(tx.Txn, primary, done.key())
+		if !ok {
+			continue
+		}
+		next, deleted := *c, distinct(done.Snapshots)
+		next.Checkpoints = c.Checkpoints && !done.Checkpoints
+		next.Snapshots = slices.DeleteFunc(slices.Clone(c.Snapshots), func(id string) bool {
+			_, found := slices.BinarySearch(deleted, id)
+			return found
+		})
+		if next.Checkpoints || len(next.Snapshots) > 0 {
+			cleanupTable.put(tx, &next)
+		} else {
+			cleanupTable.drop(tx, c)
+		}
+	}
+	return nil, nil
+}
+
+// HasReplicaLeftovers reports whether a member has yet to delete or set aside replicated data of an instance or a custom
+// volume. A move there has to wait, because it would write under the same names.
+func (v *View) HasReplicaLeftovers(parent, member string) bool {
+	return slices.ContainsFunc(v.ReplicaCleanups(member), func(c *ReplicaCleanup) bool { return c.Parent == parent || c.Instance == parent }) ||
+		isDiverging(v.txn, parent, member)
+}
+
+// checkPoolNotReplicating rejects the deletion of a pool in which a member has data of a former replica or a diverged copy.
+func (tx *transaction) checkPoolNotReplicating(e *Entity) error {
+	if e.Kind != EntityPool {
+		return nil
+	}
+	for _, d := range divergedTable.list(tx.Txn, primary) {
+		if slices.ContainsFunc(d.Volumes, func(v DivergedVolume) bool { return v.From.Pool == e.Name }) {
+			return api.Errorf(api.InUse, "The storage pool has a diverged copy of instance %q", d.Former.Name).WithHint("see incus replica diverged list --all-projects")
+		}
+	}
+	for _, c := range cleanupTable.list(tx.Txn, primary) {
+		if c.Pool == e.Name && len(c.Snapshots) > 0 { // checkpoints are deleted with the pool
+			return api.Errorf(api.InUse, "The storage pool has data of a former replica").WithHint("try again when member %q has deleted them", (&View{txn: tx.Txn}).MemberName(c.Member))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,216 @@
+package state
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/go-memdb"
+)
+
+// configuresReplication reports whether a command is a user's change, which the rules of replication may reject.
+func configuresReplication(kind string) bool {
+	return slices.Contains([]string{
+		KindInstanceCreate, KindInstanceUpdate, KindInstanceRestore, KindProfileUpdate, KindEntityUpdate, KindSnapshotCreate, KindDivergedRecover,
+	}, kind)
+}
+
+// followReplications updates the replications of the instances and volumes that the command has changed. If strict is set,
+// it rejects shared volumes, unknown targets and replicas beyond a project's limits.
+func (tx *transaction) followReplications(strict bool) error {
+	if !tx.supports(3) {
+		return nil
+	}
+	ids := slices.Concat(tx.parents, tx.replicated)
+	for _, s := range tx.snapshots {
+		ids = append(ids, s.Parent)
+	}
+	for _, id := range distinct(ids) {
+		for _, r := range replicationTable.list(tx.Txn, "parent", id) {
+			ids = append(ids, r.Instance)
+		}
+	}
+	for _, id := range distinct(ids) {
+		if err := tx.followReplication(id, strict); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// followReplication creates, updates or drops the replication of an instance.
+func (tx *transaction) followReplication(id string, strict bool) error {
+	old, existed := replicationTable.get(tx.Txn, primary, id)
+	i, exists := instanceTable.get(tx.Txn, primary, id)
+	if !exists || i.Phase == InstanceDeleting {
+		if existed { // a row that was dropped with its member is no request to delete data
+			tx.dropReplication(old, exists || tx.cmd.Kind == KindInstanceSettle)
+		}
+		return nil
+	}
+	if i.Pending.Kind == OperationPromote { // the activation needs the row as it is
+		return nil
+	}
+	all := expanded(tx.Txn, i)
+	interval, _ := time.ParseDuration(all.Config[ReplicationInterval])
+	if interval <= 0 {
+		if existed {
+			tx.dropReplication(old, true)
+		}
+		if strict {
+			return tx.checkUnreplicated(i, all.Devices)
+		}
+		return nil
+	}
+	if !existed {
+		old = &Replication{Instance: id, Owner: i.MemberID}
+	}
+	r := *old
+	r.Interval, r.Target, r.Activating = interval, all.Config[ReplicationTarget], nil
+	tx.followVolumes(&r, i, all.Devices)
+	if !existed || r.Owner != i.MemberID {
+		tx.followOwner(&r, i.MemberID)
+	}
+	if strict {
+		if err := cmp.Or(tx.checkReplicationTarget(old, &r), tx.checkVolumesOwned(&r, i), tx.permitReplica(old, &r)); err != nil {
+			return err
+		}
+	}
+	if r.Epoch != old.Epoch || r.Interval != old.Interval || r.Target != old.Target || r.Last != old.Last || old.Activating != nil || !slices.Equal(r.Volumes, old.Volumes) {
+		replicationTable.put(tx, &r)
+	}
+	return nil
+}
+
+// followOwner follows an instance to its member. If that was the holder, the roles are reversed.
+func (tx *transaction) followOwner(r *Replication, owner string) {
+	holder := r.Holder
+	if _, ok := activeMember(tx.Txn, r.Owner); owner == holder {
+		holder = keyIf(ok, r.Owner)
+	} else if owner != r.Owner {
+		for _, v := range r.Volumes {
+			tx.releaseVolume(r, v, r.Owner, false)
+		}
+	}
+	tx.assign(r, owner, holder)
+}
+
+// followVolumes updates r.Volumes, and releases the checkpoints of the volumes that have left.
+func (tx *transaction) followVolumes(r *Replication, i *Instance, devices map[string]map[string]string) {
+	parents := []string{i.ID}
+	for _, v := range attachedVolumes(tx.Txn, i, devices) {
+		parents = append(parents, v.Parent)
+	}
+	before := r.Volumes
+	r.Volumes = nil
+	for _, id := range parents {
+		p, _ := snapshotParent(tx.Txn, id)
+		size := sum{}.plus(p.Size, 1)
+		if p.Size > 0 {
+			size = size.plus(p.Size, snapshotTotalOf(tx.Txn, id).rows)
+		}
+		r.Volumes = append(r.Volumes, ReplicatedVolume{Parent: id, Project: p.Project, Pool: p.Pool, Size: size.bytes()})
+	}
+	for _, v := range before {
+		if slices.Contains(parents, v.Parent) && !r.Covers(v.Parent, v.Pool) { // it has moved to another pool
+			r.Last = nil
+		}
+	}
+	for _, v := range before {
+		switch {
+		case r.Covers(v.Parent, v.Pool):
+		case r.Last != nil && slices.ContainsFunc(r.Last.Content.Volumes, func(in ReplicaVolume) bool { return in.Parent == v.Parent }):
+			r.Volumes = append(r.Volumes, v)
+		default:
+			tx.releaseVolume(r, v, r.Owner, false)
+			tx.releaseVolume(r, v, r.Holder, true)
+		}
+	}
+}
+
+// attachedVolumes returns the custom volumes that an instance's devices mount, without their snapshots.
+func attachedVolumes(txn *memdb.Txn, i *Instance, devices map[string]map[string]string) (all []ReplicaVolume) {
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		if !IsVolumeDevice(devices[name]) {
+			continue
+		}
+		e, err := volumeFor(txn, i, devices[name])
+		if err != nil {
+			continue
+		}
+		n := slices.IndexFunc(all, func(v ReplicaVolume) bool { return v.Parent == e.ID })
+		if n < 0 {
+			n, all = len(all), append(all, ReplicaVolume{Parent: e.ID, Pool: e.Pool, Devices: map[string]map[string]string{}})
+		}
+		all[n].Devices[name] = devices[name]
+	}
+	return all
+}
+
+// describesRoot reports whether a key of an instance belongs to the files of its root volume.
+func describesRoot(key string) bool {
+	return strings.HasPrefix(key, "image.") || key == "volatile.base_image" || key == "volatile.apply_template"
+}
+
+// ReplicaContentOf returns what a round of an instance has if it begins now.
+func (v *View) ReplicaContentOf(i *Instance) *ReplicaContent {
+	_, devices := v.Expand(i)
+	c := &ReplicaContent{Image: i.Image, Config: WithoutEmpty(i.Config), Volumes: []ReplicaVolume{{Parent: i.ID, Pool: RootPool(devices)}}}
+	maps.DeleteFunc(c.Config, func(key, _ string) bool { return !describesRoot(key) })
+	c.Volumes = append(c.Volumes, attachedVolumes(v.txn, i, devices)...)
+	for n, volume := range c.Volumes {
+		for _, s := range v.Snapshots(volume.Parent) {
+			c.Volumes[n].Snapshots = append(c.Volumes[n].Snapshots, s.ID)
+		}
+	}
+	return c
+}
+
+func (tx *transaction) dropReplication(r *Replication, deleteData bool) {
+	if deleteData {
+		for _, v := range r.Volumes {
+			tx.releaseVolume(r, v, r.Owner, false)
+			tx.releaseVolume(r, v, r.Holder, true)
+		}
+	}
+	replicationTable.drop(tx, r)
+}
+
+// endReplicationsOn removes a member that is leaving the cluster from the replications. Its data stay on its disks.
+func (tx *transaction) endReplicationsOn(member string) {
+	for _, r := range replicationTable.list(tx.Txn, "member", member) {
+		if next := *r; r.Holder == member {
+			tx.assign(&next, r.Owner, "")
+			replicationTable.put(tx, &next)
+		}
+	}
+	for _, c := range cleanupTable.list(tx.Txn, "member", member) {
+		cleanupTable.drop(tx, c)
+	}
+	for _, d := range divergedTable.list(tx.Txn, "member", member) {
+		divergedTable.drop(tx, d)
+	}
+}
+
+// forgetReplicas prepares the replications for a restore or a quorum recovery, whose state may be older than the disks. Only
+// the surviving member is known to have the rounds that the rows name, and no recorded deletion is known to be still wanted.
+func (tx *transaction) forgetReplicas(survivor string) {
+	for _, r := range replicationTable.list(tx.Txn, primary) {
+		next := *r
+		if r.Holder != survivor {
+			next.Last = nil
+		}
+		tx.assign(&next, r.Owner, r.Holder)
+		replicationTable.put(tx, &next)
+	}
+	for _, c := range cleanupTable.list(tx.Txn, primary) {
+		cleanupTable.drop(tx, c)
+	}
+	for _, d := range divergedTable.list(tx.Txn, primary) {
+		if d.Member != survivor {
+			divergedTable.drop(tx, d)
+		}
+	}
+}

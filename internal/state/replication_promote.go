@@ -1,0 +1,260 @@
+package state
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/go-memdb"
+
+	"incusd/api"
+)
+
+// Causes of a Promotion.
+const (
+	PromotedManually  = "manual"
+	PromotedByRemoval = "removal"
+)
+
+// A Promotion is a takeover by the holder of a replica. The writes between CapturedAt and the owner's failure are not in it.
+type Promotion struct {
+	At time.Time `json:"at"`
+	// From is the name of the former owner.
+	From       string    `json:"from"`
+	CapturedAt time.Time `json:"captured_at"`
+	Cause      string    `json:"cause"`
+	// Count includes the earlier promotions of the replication.
+	Count int `json:"count"`
+}
+
+// ReplicaPromote is the body of "replica.promote", version 1: the holder takes over without the owner. The command is
+// rejected with PreconditionFail in another epoch, so the user's confirmation applies to the replica that was shown.
+type ReplicaPromote struct {
+	Instance string `json:"instance"`
+	Epoch    uint64 `json:"epoch"`
+}
+
+func applyReplicaPromote(tx *transaction, b *ReplicaPromote) (any, error) {
+	r, ok := replicationTable.get(tx.Txn, primary, b.Instance)
+	if !ok || r.Epoch != b.Epoch {
+		return nil, api.Errorf(api.PreconditionFail, "The owner or the holder of the replica has changed").WithHint("see incus replica list")
+	}
+	return nil, tx.promoteReplica(r, PromotedManually)
+}
+
+// CheckPromotable reports why the holder of a replica cannot take over.
+func (v *View) CheckPromotable(r *Replication) error {
+	return rewordError((&transaction{Txn: v.txn, needed: neededVersion(v.txn)}).checkPromotable(r, PromotedManually))
+}
+
+func (tx *transaction) checkPromotable(r *Replication, cause string) error {
+	i, err := tx.createdInstance(r.Instance)
+	if err != nil {
+		return err
+	}
+	holder, ok := activeMember(tx.Txn, r.Holder)
+	if !ok || r.Last == nil {
+		return api.Errorf(api.Conflict, "Instance %q has no complete replica", i.Name).WithHint("see incus replica list")
+	}
+	if m, ok := moveOf(tx.Txn, i.ID); ok && m.Phase == MoveStarting { // the source has newer data than the holder
+		return errInstanceBusy(OperationMove)
+	}
+	for _, v := range tx.promotedVolumes(r, i)[1:] {
+		e, _ := entityTable.get(tx.Txn, primary, v.Parent)
+		if err := checkNameFreeOn(tx.Txn, e, holder); err != nil {
+			return err
+		}
+	}
+	if cause != PromotedByRemoval { // the alternative is to lose the instance
+		_, err = tx.acceptingMember(r.Holder)
+	}
+	return err
+}
+
+// promotedVolumes returns the volumes of the last round that still belong to the instance, root first.
+func (tx *transaction) promotedVolumes(r *Replication, i *Instance) []ReplicaVolume {
+	return slices.DeleteFunc(slices.Clone(r.Last.Content.Volumes), func(v ReplicaVolume) bool {
+		if v.Parent == i.ID {
+			return false
+		}
+		e, ok := entityTable.get(tx.Txn, primary, v.Parent)
+		m, moving := moveOf(tx.Txn, v.Parent)
+		return !ok || e.Deleting || e.Home() != i.MemberID || e.Pool != v.Pool || e.Project != ownerOf(tx.Txn, i.Project, FeatureVolumes) ||
+			moving && m.Subject() != i.ID || tx.isShared(e, i)
+	})
+}
+
+// promoteReplica makes the holder the owner of an instance and its replicated volumes, as they were in the last round. The
+// former owner becomes the holder, and keeps its volumes as a DivergedCopy.
+func (tx *transaction) promoteReplica(r *Replication, cause string) error {
+	if err := tx.checkPromotable(r, cause); err != nil {
+		return err
+	}
+	if m, ok := moveOf(tx.Txn, r.Instance); ok {
+		tx.endMove(m, MoveAborted, "The replica was promoted during the move")
+	}
+	former, _ := instanceTable.get(tx.Txn, primary, r.Instance)
+	content := *r.Last.Content
+	content.Volumes = tx.promotedVolumes(r, former)
+	diverged := &DivergedCopy{
+		ID: tx.derivedID("diverged", former.ID), Member: r.Owner, Phase: DivergedPending, Former: former, Since: r.Last.CapturedAt, CreatedAt: tx.now,
+	}
+	for _, v := range content.Volumes {
+		diverged.Volumes = append(diverged.Volumes, tx.promoteVolume(r, former, v))
+	}
+	divergedTable.put(tx, diverged)
+
+	i := tx.withOwner(former, r.Holder)
+	i.RootID, i.Image, i.Failure, i.Pending = tx.derivedID("root", i.ID), content.Image, "", PendingOperation{Kind: OperationPromote}
+	i.Running = former.Running && former.Failure == ""
+	maps.DeleteFunc(i.Config, func(key, _ string) bool { return describesRoot(key) && key != "volatile.apply_template" })
+	i.setConfig(content.Config)
+	tx.attachRound(i, content.Volumes[1:])
+	instanceTable.put(tx, i)
+
+	view, next := &View{txn: tx.Txn}, *r
+	next.Activating = &ReplicaRound{Number: r.Last.Number, CapturedAt: r.Last.CapturedAt, Content: &content}
+	next.Promotion = &Promotion{At: tx.now, From: view.MemberName(r.Owner), CapturedAt: r.Last.CapturedAt, Cause: cause, Count: 1}
+	if r.Promotion != nil {
+		next.Promotion.Count += r.Promotion.Count
+	}
+	tx.assign(&next, r.Holder, r.Owner)
+	replicationTable.put(tx, &next)
+
+	location := view.MemberName(i.MemberID)
+	tx.emitInstance(i, "promoted", map[string]any{
+		"old_location": next.Promotion.From, "location": location, "cause": cause, "captured_at": r.Last.CapturedAt.Format(time.RFC3339),
+	})
+	if cause != PromotedManually { // which has the entry of its request
+		tx.audit(api.AuditEntry{
+			ID: tx.derivedID("audit", i.ID), Number: tx.logs.lastAudit(), User: location, Protocol: "cluster", Member: location,
+			Action: "promote", Object: "instances/" + i.Name, Project: i.Project, Detail: cause, Result: api.AuditSuccess,
+		})
+	}
+	return nil
+}
+
+// promoteVolume gives a volume to the holder, without the snapshots that the round lacks. It returns what the owner keeps.
+func (tx *transaction) promoteVolume(r *Replication, former *Instance, v ReplicaVolume) DivergedVolume {
+	kept := DivergedVolume{Parent: v.Parent, From: VolumePlace{Pool: v.Pool, Root: former.Root()}}
+	if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok {
+		kept.From, kept.Config = placeOf(e), e.Config
+		e = e.movedTo(r.Holder, placeOf(e))
+		e.PendingChange = nil
+		entityTable.put(tx, e)
+	}
+	replicated, followed := distinct(v.Snapshots), tx.snapshots
+	for _, s := range snapshotsOf(tx.Txn, v.Parent) {
+		if _, found := slices.BinarySearch(replicated, s.ID); !found {
+			kept.Snapshots = append(kept.Snapshots, s.ID)
+			snapshotTable.drop(tx, s)
+		}
+	}
+	tx.snapshots = followed // the former owner keeps them, and the new one may have some of an incomplete round
+	tx.addCleanup(ReplicaCleanup{Member: r.Holder, Instance: r.Instance, Parent: v.Parent, Pool: v.Pool, Snapshots: kept.Snapshots})
+	return kept
+}
+
+// attachRound gives a promoted instance the disks of a round in place of the custom volumes that it has attached.
+func (tx *transaction) attachRound(i *Instance, volumes []ReplicaVolume) {
+	if i.Devices == nil {
+		i.Devices = map[string]map[string]string{}
+	}
+	current, wanted := expanded(tx.Txn, i).Devices, map[string]map[string]string{}
+	for _, v := range volumes {
+		e, _ := entityTable.get(tx.Txn, primary, v.Parent)
+		for _, name := range slices.Sorted(maps.Keys(v.Devices)) {
+			if other := current[name]; other == nil || other["type"] == "none" || IsVolumeDevice(other) {
+				wanted[name] = withVolumeName(v.Devices[name], e.Name)
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(current)) {
+		if IsVolumeDevice(current[name]) && wanted[name] == nil {
+			if delete(i.Devices, name); IsVolumeDevice(expanded(tx.Txn, i).Devices[name]) {
+				i.Devices[name] = map[string]string{"type": "none"}
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(wanted)) {
+		if !maps.Equal(wanted[name], current[name]) {
+			i.Devices[name] = wanted[name]
+		}
+	}
+}
+
+// withVolumeName returns a copy of a disk device that mounts the same directory of another volume.
+func withVolumeName(device map[string]string, name string) map[string]string {
+	device = maps.Clone(device)
+	volume, _ := SplitVolume(device["source"])
+	device["source"] = name + strings.TrimPrefix(device["source"], volume)
+	return device
+}
+
+// derivedID returns an ID in the form of a UUID that is the same on all members, and unique to the command and the arguments.
+func (tx *transaction) derivedID(purpose, subject string) string {
+	h := hashOf(tx.cmd.Request, tx.now, purpose, subject)
+	return strings.Join([]string{h[:8], h[8:12], h[12:16], h[16:20], h[20:32]}, "-")
+}
+
+// checkReplicasPromotable rejects the forced removal of a member if that would lose an instance with a complete replica.
+func (tx *transaction) checkReplicasPromotable(m *Member) error {
+	for _, r := range replicationTable.list(tx.Txn, "member", m.ID) {
+		if _, moving := moveOf(tx.Txn, r.Instance); r.Owner == m.ID && r.Last != nil && !moving {
+			if err := tx.checkPromotable(r, PromotedByRemoval); err != nil {
+				i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
+				refusal := *api.AsError(err)
+				refusal.Message = "The replica of instance " + i.Name + " cannot be promoted: " + refusal.Message
+				return &refusal
+			}
+		}
+	}
+	return nil
+}
+
+// promoteReplicasOf promotes the replicas of the instances of a member that is being removed. If that member is online, its
+// containers keep running, so the promoted ones are not started.
+func (tx *transaction) promoteReplicasOf(m *Member) {
+	for _, i := range instanceTable.list(tx.Txn, "member", m.ID) {
+		r, ok := replicationTable.get(tx.Txn, primary, i.ID)
+		if ok && r.Owner == m.ID && tx.promoteReplica(r, PromotedByRemoval) == nil && !m.unavailable() {
+			tx.holdInstance(i.ID, "Its member was removed from the cluster while it was online, and may still be running it")
+		}
+	}
+}
+
+// ReplicaActivate is the body of "replica.activate", version 1: the owner has created the volumes of a promoted instance.
+type ReplicaActivate struct {
+	ID         string `json:"id"`
+	Generation uint64 `json:"generation,omitempty"`
+	// Config has the volatile keys that the owner has assigned; an empty value unsets a key.
+	Config map[string]string `json:"config,omitempty"`
+}
+
+func applyReplicaActivate(tx *transaction, b *ReplicaActivate) (any, error) {
+	i, err := tx.ownedInstance(b.ID, b.Generation)
+	if err != nil || i.Pending.Kind != OperationPromote {
+		return nil, err
+	}
+	i = i.Clone()
+	i.Pending = PendingOperation{}
+	i.setConfig(b.Config)
+	instanceTable.put(tx, i)
+	if r, ok := replicationTable.get(tx.Txn, primary, i.ID); ok {
+		next := *r
+		next.Activating, next.Failure = nil, ""
+		replicationTable.put(tx, &next)
+	}
+	return nil, nil
+}
+
+// checkNotActivating rejects the use of a promoted instance, or of one of its volumes, before its data are in place.
+func checkNotActivating(txn *memdb.Txn, id string) error {
+	for _, r := range replicationTable.list(txn, "parent", id) {
+		if r.Activating != nil && slices.ContainsFunc(r.Activating.Content.Volumes, func(v ReplicaVolume) bool { return v.Parent == id }) {
+			return api.Errorf(api.Conflict, "The replica is being promoted").WithHint("see incus replica list; try again when that has ended")
+		}
+	}
+	return nil
+}
