@@ -6730,6 +6730,38 @@ paths:
                         $ref: '#/components/schemas/AuditLog'
         default:
           $ref: '#/components/responses/Error'
+  /internal/cluster/members/{name}/evacuation:
+    get:
+      operationId: internal_cluster_members_name_evacuation_get
+      tags: [internal]
+      summary: Plan the evacuation of a cluster member
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: mode
+          in: query
+          description: The mode, as for the evacuation.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: array
+                        nullable: true
+                        items:
+                          $ref: '#/components/schemas/ClusterEvacuationStep'
+        default:
+          $ref: '#/components/responses/Error'
   /internal/cluster/raft-node/{address}:
     delete:
       operationId: internal_cluster_raft_node_address_delete
@@ -7358,6 +7390,38 @@ components:
           type: string
         role:
           description: '`role` is voter, stand-by or spare.'
+          type: string
+    ClusterEvacuationStep:
+      description: 'ClusterEvacuationStep is an item of GET /internal/cluster/members/NAME/evacuation: what an evacuation would do with an instance. Incus does not have this call.'
+      type: object
+      required: [project, instance, action, target, reason]
+      properties:
+        action:
+          type: string
+        excluded:
+          description: '`excluded` has the other members, except those that only have more instances.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/ClusterExclusion'
+        instance:
+          type: string
+        project:
+          type: string
+        reason:
+          description: '`reason` explains the target, or why the instance does not move.'
+          type: string
+        target:
+          description: '`target` is the member that the instance moves to; empty for other actions.'
+          type: string
+    ClusterExclusion:
+      description: ClusterExclusion says why placement has not chosen a member.
+      type: object
+      required: [member, reason]
+      properties:
+        member:
+          type: string
+        reason:
           type: string
     ClusterGroup:
       description: ClusterGroup is a named set of members.

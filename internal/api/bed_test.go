@@ -25,6 +25,7 @@ import (
 	"incusd/internal/backups"
 	"incusd/internal/config"
 	"incusd/internal/doctor"
+	"incusd/internal/evacuation"
 	"incusd/internal/events"
 	"incusd/internal/forwards"
 	"incusd/internal/images"
@@ -337,6 +338,9 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Images: pictures, Audit: b.recorder(),
 		Backups: backups.New(backups.Config{}), StoredBackups: backups.OpenStore(backups.StoreConfig{Dir: t.TempDir()}),
 		Instances: InstancesOf(containers), VolumeSnapshots: snaps, Placement: placer, Moves: mover,
+		Evacuation: evacuation.New(evacuation.Config{
+			Store: b.store, Members: service, Instances: containers, Placement: placer, Operations: ops, Peer: b.peer, Now: b.now, Log: slog.New(slog.DiscardHandler),
+		}),
 		Volumes: volumes.New(volumes.Config{
 			Store: b.store, Storage: b.machine, Locks: new(volumelock.Table), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
 		}),

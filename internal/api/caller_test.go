@@ -242,6 +242,8 @@ var mayCall = map[string]Callers{
 	"GET /internal/cluster/roles":                   trusted,
 	"POST /internal/cluster/transfer-leader":        administrators,
 	"POST /internal/cluster/rotate-key":             administrators,
+
+	"GET /internal/cluster/members/{name}/evacuation": administrators,
 }
 
 // callers returns, for each kind of caller, a request with the right certificate.

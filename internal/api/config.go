@@ -11,6 +11,7 @@ import (
 	"incusd/internal/audit"
 	"incusd/internal/backups"
 	"incusd/internal/entities"
+	"incusd/internal/evacuation"
 	"incusd/internal/events"
 	"incusd/internal/forwards"
 	"incusd/internal/membership"
@@ -55,9 +56,10 @@ type Config struct {
 	VolumeSnapshots VolumeSnapshots
 	Images          Images
 	// Catalog is nil if the pools keep no records.
-	Catalog   Catalog
-	Instances Instances
-	Placement *placement.Service
+	Catalog    Catalog
+	Instances  Instances
+	Placement  *placement.Service
+	Evacuation *evacuation.Service
 	// Backups exports and imports instances and volumes. StoredBackups has the archives that this member keeps.
 	Backups       *backups.Service
 	StoredBackups *backups.Store
@@ -125,10 +127,6 @@ type Admission interface {
 // Members changes members, groups, warnings and the cluster's certificate. expect, if not empty, is the WritableHash
 // that the caller saw: the change fails with api.PreconditionFail if the member has changed since.
 type Members interface {
-	// Evacuate takes the member with that ID out of service, and Restore takes it back. They do not wait for its
-	// instances. kept says, in words, which role the member keeps.
-	Evacuate(ctx context.Context, id, mode string, requestor *api.EventRequestor) (kept string, err error)
-	Restore(ctx context.Context, id string, requestor *api.EventRequestor) error
 	UpdateMember(ctx context.Context, id string, put api.ClusterMemberPut, expect string, requestor *api.EventRequestor) error
 	RenameMember(ctx context.Context, name, newName string, requestor *api.EventRequestor) error
 	CreateGroup(ctx context.Context, post api.ClusterGroupsPost, requestor *api.EventRequestor) error

@@ -2,23 +2,25 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/evacuation"
 	"incusd/internal/instances"
 	"incusd/internal/membership"
 	"incusd/internal/operations"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
-// memberStatePost evacuates or restores a member: POST /1.0/cluster/members/NAME/state. The operation runs on the
-// member that got the request, so that an offline member can be evacuated, too.
+// memberStatePost evacuates or restores a member: POST /1.0/cluster/members/NAME/state. The member itself handles the
+// request if instances have to move. Otherwise any member does, so that an offline member can be evacuated too.
 func (s *Server) memberStatePost(c *call) (reply, error) {
-	req, err := decode[api.ClusterMemberStatePost](c)
-	if err != nil {
+	post, ok := peek[api.ClusterMemberStatePost](c)
+	if !ok {
+		_, err := decode[api.ClusterMemberStatePost](c)
 		return reply{}, err
 	}
 	view, m, err := s.findMember(c, s.read)
@@ -26,32 +28,102 @@ func (s *Server) memberStatePost(c *call) (reply, error) {
 		return reply{}, err
 	}
 	var description string
-	var work maintenance
-	switch req.Action {
+	var work func(context.Context, evacuation.Request) (notes []string, err error)
+	var mover *state.Member
+	switch post.Action {
 	case "evacuate":
-		description, work = "Evacuating cluster member", s.evacuate(req.Mode)
-		err = membership.CheckEvacuation(req.Mode, len(view.Members()))
+		description, work = "Evacuating cluster member", s.evacuate
+		mover, err = s.evacuatingMember(c, view, m, post.Mode)
 	case "restore":
 		description, work = "Restoring cluster member", s.restore
-		err = membership.CheckRestoration(req.Mode)
+		mover, err = s.restoringMember(c, view, m, post.Mode)
 	default:
-		err = api.Errorf(api.BadRequest, "Unknown action %q", req.Action).WithHint("use evacuate or restore")
+		err = api.Errorf(api.BadRequest, "Unknown action %q", post.Action).WithHint("use evacuate or restore")
 	}
-	if err != nil {
-		return reply{}, err
+	if err != nil || mover != nil {
+		return s.forward(c, mover), err
 	}
-	id, requestor := m.ID, c.caller.requestor()
-	return begun(s.cfg.Operations.Run(description, nil, false, func(ctx context.Context, op *operations.Op) error {
-		progress := func(text string) { op.SetMetadata(map[string]any{"evacuation_progress": text}) }
-		remains, err := work(ctx, id, progress, requestor)
-		if len(remains) > 0 { // Incus's client prints each progress, also into pipes, and nothing at the end
-			op.SetMetadata(map[string]any{"remains": strings.Join(remains, "\n")})
+	req := evacuation.Request{Member: m.ID, Mode: post.Mode, By: c.caller.requestor(), Behalf: c.behalf()}
+	moves := post.Action == "evacuate" && evacuation.MovesOut(view.View, m.ID, post.Mode) || post.Action == "restore" && evacuation.MovesBack(view.View, m.ID, post.Mode)
+	if moves = moves && m.ID == s.cfg.Store.ID(); moves {
+		c.caller.record.HasSteps()
+	}
+	return begun(s.cfg.Operations.Run(description, nil, moves, func(ctx context.Context, op *operations.Op) error {
+		req.Progress = func(text string) { op.SetMetadata(map[string]any{evacuation.ProgressKey: text}) }
+		notes, err := work(ctx, req)
+		if len(notes) > 0 && err == nil { // Incus's client prints each progress, also into pipes, and nothing at the end
+			op.SetMetadata(map[string]any{"remains": strings.Join(notes, "\n")})
 		}
 		return err
 	}))
 }
 
+// evacuationGet plans the evacuation of a member: GET /internal/cluster/members/NAME/evacuation. It is not a parameter of
+// memberStatePost, because an older server would ignore that and evacuate.
+func (s *Server) evacuationGet(c *call) (reply, error) {
+	view, m, err := s.findMember(c, s.read)
+	if err != nil {
+		return reply{}, err
+	}
+	if mover, err := s.evacuatingMember(c, view, m, c.param("mode")); err != nil {
+		return reply{}, err
+	} else if mover != nil {
+		return s.forwardLongRunning(c, mover), nil
+	}
+	steps, err := s.cfg.Evacuation.Plan(c.Context(), view.View, m.ID, c.param("mode"))
+	return reply{metadata: steps}, err
+}
+
+// evacuatingMember returns m if the evacuation has to be forwarded to it, and nil if this member handles it.
+func (s *Server) evacuatingMember(c *call, view *raftstore.View, m *state.Member, mode string) (*state.Member, error) {
+	if err := membership.CheckEvacuation(mode, len(view.Members())); err != nil || !evacuation.MovesOut(view.View, m.ID, mode) {
+		return nil, err
+	}
+	switch {
+	case s.awaitOnline(c.Context(), m):
+		return s.other(c, s.cfg.Store.Local(), m.Name)
+	case m.Offline:
+		return nil, nil
+	}
+	return nil, api.Errorf(api.MemberOffline, "Cluster member %q is not responding, so its instances cannot move", m.Name).
+		WithHint("try again, or evacuate it without moving them: incus cluster evacuate %s --action stop", m.Name)
+}
+
+// restoringMember is evacuatingMember for a restoration.
+func (s *Server) restoringMember(c *call, view *raftstore.View, m *state.Member, mode string) (*state.Member, error) {
+	if err := membership.CheckRestoration(mode); err != nil || !evacuation.MovesBack(view.View, m.ID, mode) {
+		return nil, err
+	}
+	if s.awaitOnline(c.Context(), m) {
+		return s.other(c, s.cfg.Store.Local(), m.Name)
+	}
+	return nil, api.Errorf(api.MemberOffline, "Cluster member %q is offline, so its instances cannot move back", m.Name).
+		WithHint("start it, or leave them where they are: incus cluster restore %s --action skip", m.Name)
+}
+
+// awaitOnline reports whether a member responds. If it has just started, awaitOnline waits until its row says so too.
+func (s *Server) awaitOnline(ctx context.Context, m *state.Member) bool {
+	ctx, cancel := context.WithTimeout(ctx, contactTimeout)
+	defer cancel()
+	if m.ID != s.cfg.Store.ID() && len(askWithin[[]string](ctx, s, contactTimeout, []*state.Member{m}, "/")) == 0 {
+		return false
+	}
+	for {
+		view := s.cfg.Store.Local()
+		if now, ok := view.Member(m.ID); !ok || !now.Offline {
+			return ok
+		}
+		select {
+		case <-view.WatchMembers():
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
 const (
+	// contactTimeout is how long a member that has to move instances may take to respond.
+	contactTimeout  = 4 * time.Second
 	maintenancePoll = 200 * time.Millisecond
 	// returnTime is how long a restoration waits until the instances of the member run again. They start also without it.
 	returnTime = 2 * time.Minute
@@ -59,54 +131,40 @@ const (
 	awaitedBootDelay = 20 * time.Second
 )
 
-// maintenance is work that an evacuation or restoration does. It calls progress with what becomes of instances, and
-// returns what is left to know or to do when it is done.
-type maintenance func(ctx context.Context, id string, progress func(string), by *api.EventRequestor) (remains []string, err error)
-
-// evacuate takes a member out of service and waits until its instances have stopped.
-func (s *Server) evacuate(mode string) maintenance {
-	return func(ctx context.Context, id string, progress func(string), by *api.EventRequestor) (remains []string, err error) {
-		before := s.cfg.Store.Local()
-		kept, err := s.cfg.Members.Evacuate(ctx, id, mode, by)
-		if err != nil {
-			return nil, err
-		}
-		if kept != "" {
-			remains = append(remains, kept)
-		}
-		limit := instances.EvacuationTimeout(before.View, id)
-		left := s.awaitInstances(ctx, id, "Stopping", limit, progress, func(_ *state.Instance, now api.StatusCode) bool { return now == api.Stopped })
-		if left != "" {
-			remains = append(remains, "Still running (retrying): "+left)
-		}
-		if n := instances.CountMovable(before.View, id, mode); n > 0 {
-			remains = append(remains, fmt.Sprintf("Moving instances to other members is not supported: %d stopped until the member is restored", n))
-		}
-		return remains, nil
-	}
-}
-
-// restore takes a member back into service and waits until its instances run again, or cannot be started.
-func (s *Server) restore(ctx context.Context, id string, progress func(string), by *api.EventRequestor) (remains []string, err error) {
-	if err := s.cfg.Members.Restore(ctx, id, by); err != nil {
+// evacuate takes a member out of service, and waits until its instances have moved or stopped.
+func (s *Server) evacuate(ctx context.Context, req evacuation.Request) (notes []string, err error) {
+	if notes, err = s.cfg.Evacuation.Evacuate(ctx, req); err != nil {
 		return nil, err
 	}
+	limit := instances.EvacuationTimeout(s.cfg.Store.Local().View, req.Member)
+	left := s.awaitInstances(ctx, req.Member, "Stopping", limit, req.Progress, func(_ *state.Instance, now api.StatusCode) bool { return now == api.Stopped })
+	if left != "" {
+		notes = append(notes, "Still running (retrying): "+left)
+	}
+	return notes, nil
+}
+
+// restore takes a member back into service, and waits until its instances run again or cannot be started.
+func (s *Server) restore(ctx context.Context, req evacuation.Request) (notes []string, err error) {
+	if err := s.cfg.Evacuation.Restore(ctx, req); err != nil {
+		return nil, err
+	}
+	id, progress := req.Member, req.Progress
 	view := s.cfg.Store.Local()
 	delayed := instances.DelayedBeyond(view.View, id, awaitedBootDelay)
 	left := s.awaitInstances(ctx, id, "Starting", returnTime, progress, func(i *state.Instance, now api.StatusCode) bool {
 		return !i.Running || i.Failure != "" || now != api.Stopped || delayed[i.ID]
 	})
 	if left != "" {
-		remains = append(remains, "Not started yet: "+left)
+		notes = append(notes, "Not started yet: "+left)
 	}
 	if later := slices.DeleteFunc(view.InstancesOn(id), func(i *state.Instance) bool { return !delayed[i.ID] }); len(later) > 0 {
-		remains = append(remains, "Starting after a boot.autostart.delay: "+instances.Summarize(later))
+		notes = append(notes, "Starting after a boot.autostart.delay: "+instances.Summarize(later))
 	}
-	return remains, nil
+	return notes, nil
 }
 
-// awaitInstances waits until all instances of a member are done, or nobody can say that. It returns those that are not
-// after limit.
+// awaitInstances waits until done accepts each instance of a member whose state is known. After limit it returns the others.
 func (s *Server) awaitInstances(ctx context.Context, id, doing string, limit time.Duration, progress func(string), done func(*state.Instance, api.StatusCode) bool) (left string) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

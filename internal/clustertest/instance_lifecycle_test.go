@@ -315,8 +315,7 @@ func TestEvacuationHonorsEachInstancesMode(t *testing.T) {
 		if took := time.Since(began); took < 20*time.Second || took > 25*time.Second {
 			t.Errorf("it took %s", took)
 		}
-		last := progress[len(progress)-1]
-		if !slices.Contains(progress, `Stopping "deaf" in project "default"`) || !strings.Contains(last, "to other members is not supported: 1 stopped") {
+		if !slices.Contains(progress, `Stopping "deaf" in project "default"`) || !strings.HasPrefix(progress[0], `Not moving "deaf"`) {
 			t.Errorf("it says %q", progress)
 		}
 		asked := d.read()

@@ -69,7 +69,7 @@ var table = []Key{
 	{Name: "core.proxy_https", Scope: Cluster, Doc: "Proxy for image downloads; defaults to `https_proxy` in the daemon's environment. Traffic between members is never proxied", Values: "URL", Validate: proxyURL, Secret: true},
 	{Name: "core.proxy_ignore_hosts", Scope: Cluster, Doc: "Hosts, domains and CIDR ranges that bypass the proxy, as loopback always does; defaults to `no_proxy`", Values: "comma-separated list"},
 	{Name: "core.remote_token_expiry", Scope: Cluster, Doc: "Lifetime of a certificate add token; if unset, tokens never expire", Values: expiryForm, Validate: expiryRule},
-	{Name: "core.shutdown_action", Scope: Cluster, Default: "shutdown", Doc: "Action applied to instances when the server shuts down", Values: "`shutdown` or `evacuate`", Validate: oneOf("shutdown", "evacuate"), Stored: true},
+	{Name: "core.shutdown_action", Scope: Cluster, Default: "shutdown", Doc: "Whether a member stops its instances or evacuates itself when its host shuts down", Values: "`shutdown` or `evacuate`", Validate: oneOf("shutdown", "evacuate")},
 	{Name: "core.trust_password", Scope: Cluster, Doc: "Password that lets a server join without a token; stored as a hash and shown as `true`", Values: "one line, at most 256 bytes", Validate: passwordRule, Secret: true, Hashed: true},
 	{Name: "core.trust_ca_certificates", Scope: Cluster, Type: Bool, Default: "false", Doc: "Whether to trust client-only certificates that are signed by the CA in `server.ca`"},
 

@@ -24,6 +24,7 @@ import (
 	"incusd/internal/doctor"
 	"incusd/internal/durable"
 	"incusd/internal/entities"
+	"incusd/internal/evacuation"
 	"incusd/internal/events"
 	"incusd/internal/forwards"
 	"incusd/internal/guest"
@@ -182,6 +183,8 @@ type Daemon struct {
 	guest     *guest.Server    // nil where no container can ask
 	lxc       string           // the version of LXC on this machine; "" if it has none
 
+	evacuation *evacuation.Service
+
 	rest      *restapi.Server
 	listeners *listen.Reconciler
 	unix      *listen.Server
@@ -281,6 +284,7 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.host.Run(d.ctx) })
 	d.wg.Go(func() { d.instances.Run(d.ctx) })
 	d.wg.Go(func() { d.moves.Run(d.ctx) })
+	d.wg.Go(func() { d.evacuation.Run(d.ctx) })
 	d.wg.Go(func() {
 		d.snapshots.Run(d.ctx, snapshots.Takers{Instance: d.instances.Snapshots.TakeScheduled, Volume: d.snapshotVolume})
 	})
@@ -328,6 +332,7 @@ func (d *Daemon) buildServices() error {
 	d.placement = placement.New(placement.Config{Store: d.current, Peer: d.peers.To, Memory: d.cfg.Memory, PoolResources: d.entities.PoolResources})
 	d.tokens = tokens.New(d.current, d.cfg.Now, d.log)
 	d.admission = membership.NewAdmissions(d.current, d.peers, d.tokens, entities.Inventory{}, d.cfg.Membership, d.cfg.Now, d.log)
+	d.buildEvacuation()
 	d.listeners = listen.NewReconciler(d.local.Config, d.cfg.Lookup, d.log)
 	d.settings = settings.New(settings.Config{
 		Local: d.local, Cluster: d.current, Listen: d.listeners.Apply, ListenAgain: d.listeners.Reconcile,
@@ -370,6 +375,7 @@ func (d *Daemon) buildServices() error {
 		Catalog:         d.catalogAPI(),
 		Instances:       restapi.InstancesOf(d.instances),
 		Placement:       d.placement,
+		Evacuation:      d.evacuation,
 		Resources:       resources.Read,
 		StorageDrivers:  d.cfg.Storage.Supported,
 		Facts:           facts,

@@ -40,8 +40,8 @@ func (d *Daemon) abort(err error) {
 	go d.Stop(context.Background())
 }
 
-// StopContainers stops the containers of this server for a host shutdown; see instances.Service.Shutdown. From
-// then on the daemon accepts no new work. An operation reports the progress to clients.
+// StopContainers evacuates or stops the containers of this server for a host shutdown; see instances.Service.Shutdown.
+// From then on the daemon accepts no new work. An operation reports the progress to clients.
 func (d *Daemon) StopContainers(ctx context.Context) {
 	d.stopping.Store(true)
 	d.containersStopped.Store(true)
@@ -49,9 +49,11 @@ func (d *Daemon) StopContainers(ctx context.Context) {
 	defer cancel()
 	op, err := d.operations.Run("Stopping instances", nil, false, func(cut context.Context, op *operations.Op) error {
 		defer context.AfterFunc(cut, cancel)()
+		progress := func(text string) { op.SetMetadata(map[string]any{"shutdown_progress": text}) }
+		d.evacuateForShutdown(ctx, progress)
 		d.instances.Shutdown(ctx, func(text string) {
 			d.log.Info(text)
-			op.SetMetadata(map[string]any{"shutdown_progress": text})
+			progress(text)
 		})
 		return nil
 	})

@@ -3,17 +3,16 @@ package instances
 import (
 	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/state"
 )
 
-// isEvacuated reports whether the owner of an instance is evacuated.
+// isEvacuated reports whether the owner of an instance is evacuated, and no longer moves instances.
 func isEvacuated(view *state.View, i *state.Instance) bool {
 	m, ok := view.Member(i.MemberID)
-	return ok && m.Maintenance != ""
+	return ok && !m.RunsInstances()
 }
 
 func checkNotEvacuated(view *state.View, i *state.Instance) error {
@@ -27,7 +26,7 @@ func checkNotEvacuated(view *state.View, i *state.Instance) error {
 func (r *runner) stopForEvacuation(ctx context.Context, view *state.View, i *state.Instance) error {
 	config, _ := view.Expand(i)
 	action := config["cluster.evacuate"]
-	if m, ok := view.Member(i.MemberID); ok {
+	if m, ok := view.Member(i.MemberID); ok && m.MaintenanceMode != state.ModeAuto {
 		action = cmp.Or(m.MaintenanceMode, action)
 	}
 	r.endRun()
@@ -45,17 +44,22 @@ func EvacuationTimeout(view *state.View, member string) time.Duration {
 	return longest + 2*retryInterval
 }
 
-// CountMovable counts the running instances of a member that an evacuation in that mode should move rather than stop.
-func CountMovable(view *state.View, member, mode string) (n int) {
-	for _, i := range view.InstancesOn(member) {
-		config, _ := view.Expand(i)
-		action := config["cluster.evacuate"]
-		if mode != "" && mode != "auto" {
-			action = mode
-		}
-		if i.Running && !slices.Contains([]string{"stop", "force-stop", "stateful-stop"}, action) {
-			n++
+// Footprint returns the bytes that an instance of this member uses, as far as they are known: in memory without the page
+// cache, and in the pool of its root volume.
+func (s Status) Footprint(ctx context.Context, view *state.View, i *state.Instance) (memory int64, disk map[string]int64) {
+	metrics, _ := s.cfg.Runtime.Metrics(i.ID) // the container may just have exited
+	for _, m := range metrics {
+		switch m.Name {
+		case "memory_MemTotal_bytes":
+			memory += int64(m.Value)
+		case "memory_MemAvailable_bytes":
+			memory -= int64(m.Value)
 		}
 	}
-	return n
+	if root, err := s.rootVolume(view, i); err == nil {
+		if used, _, err := s.cfg.Volumes.VolumeUsage(ctx, root.pool, root.volume); err == nil && used > 0 {
+			disk = map[string]int64{root.pool.Name: used}
+		}
+	}
+	return max(memory, 0), disk
 }

@@ -15,9 +15,6 @@ import (
 	"incusd/internal/state"
 )
 
-// evacuationOriginKey names the member from which an evacuation has moved an instance.
-const evacuationOriginKey = "volatile.evacuate.origin"
-
 // A MoveRequest says where an instance goes. Empty fields keep their value.
 type MoveRequest struct {
 	// Member is the ID of the target.
@@ -33,6 +30,8 @@ type MoveRequest struct {
 	Profiles []string
 	// Restart permits moving a running container. It is shut down as for a shutdown of the host, and started on the target.
 	Restart bool
+	// OnStop, unless nil, is called before that shutdown.
+	OnStop func()
 }
 
 // CheckMove reports why a move would be rejected, as far as the replicated state tells. It has no side effects.
@@ -123,9 +122,9 @@ func draftMove(view *state.View, i *state.Instance, req MoveRequest) state.MoveB
 	moveRootDisk(view, next, cmp.Or(req.Pool, state.RootPool(req.Devices), rootPool(view, i)))
 	config := map[string]string{}
 	if target != i.MemberID {
-		config[evacuationOriginKey] = ""
-		if m, ok := view.Member(target); ok && !slices.Contains(m.Groups, i.Config["volatile.cluster.group"]) {
-			config["volatile.cluster.group"] = ""
+		config[state.EvacuationOriginKey] = ""
+		if m, ok := view.Member(target); ok && !slices.Contains(m.Groups, i.Config[state.ClusterGroupKey]) {
+			config[state.ClusterGroupKey] = ""
 		}
 	}
 	maps.Copy(config, req.Config)
@@ -192,7 +191,7 @@ func (r *runner) move(ctx context.Context, req MoveRequest, by *api.EventRequest
 	case isActive(status) && (!req.Restart || !i.Running):
 		return errMoveRunning(i)
 	}
-	d := &departure{runner: r, view: view, row: i, release: func() {}}
+	d := &departure{runner: r, view: view, row: i, onStop: req.OnStop, release: func() {}}
 	defer func() { d.release() }()
 	err = r.cfg.Moves.Move(ctx, moves.Request{
 		Begin: draftMove(view, i, req), By: by, Progress: progress.under(progressCopy), Precopy: isActive(status), Stop: d.stop,
@@ -210,8 +209,9 @@ func (r *runner) move(ctx context.Context, req MoveRequest, by *api.EventRequest
 // A departure is an instance on the source of its move.
 type departure struct {
 	*runner
-	view *state.View
-	row  *state.Instance
+	view   *state.View
+	row    *state.Instance
+	onStop func()
 	// halted says that the move has stopped the container.
 	halted bool
 	// release admits file sessions again.
@@ -241,6 +241,9 @@ func (d *departure) stop(ctx context.Context) error {
 		d.endRun()
 		d.halted, d.evacuated = true, true
 		if status != api.Stopped {
+			if d.onStop != nil {
+				d.onStop()
+			}
 			err = d.halt(d.ctx, d.op, d.id, config, "") // a cancellation must not cut the shutdown short
 		}
 		d.unplug(ctx)

@@ -17,8 +17,8 @@ import (
 // the member is evacuated already, or is being evacuated, Evacuate succeeds like the first call. It fails with Conflict
 // while the member is being restored, and with MemberNotFound.
 //
-// The instances of the member learn by its row that they have to stop. With mode stop or force-stop they do so in this
-// way, and otherwise as each of them says.
+// The member's runners stop its remaining instances: as mode says if that is stop or force-stop, and otherwise as each
+// instance's configuration says. Package evacuation moves instances before it calls Evacuate.
 //
 // It blocks until it is done, for MaintenanceTimeout at most. The leader ends an evacuation that is interrupted or
 // takes longer.
@@ -172,11 +172,11 @@ func (t *term) maintenanceDue(view *raftstore.View, p *maintenanceWatch) []state
 }
 
 // overdue reports whether m has been evacuating or restoring for longer than limit, so that the member that worked on
-// it must be gone. to is the state in which m then ends.
+// it must be gone. to is the state in which m then ends. Moving instances has no limit: the member resumes that itself.
 func (p *maintenanceWatch) overdue(m *state.Member, limit time.Duration) (to string, overdue bool) {
 	ends := map[string]string{state.MaintenanceEvacuating: state.MaintenanceEvacuated, state.MaintenanceRestoring: ""}
 	to, on := ends[m.Maintenance]
-	if !on {
+	if !on || m.IsMovingInstances() {
 		delete(p.unfinished, m.ID)
 		return "", false
 	}

@@ -35,7 +35,7 @@ func permit(view *state.View, project string, m *state.Member) error {
 	if err == nil && !inOneOf(m, allowed) {
 		err = api.Errorf(api.NotAuthorized, "Project isn't allowed to use this cluster member: %q", m.Name)
 	}
-	if err == nil && m.Maintenance != "" {
+	if err == nil && !m.AcceptsInstances() {
 		err = api.Errorf(api.NotAuthorized, "Cluster member is evacuated").WithHint("use another member, or end the evacuation: incus cluster restore %s", m.Name)
 	}
 	return err

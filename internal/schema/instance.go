@@ -99,8 +99,8 @@ var instanceKeys = with(
 		"boot.host_shutdown_action": oneOf("stop", "force-stop", "stateful-stop"),
 	}),
 	limited(support.Gap{
-		Reason: "evacuation only stops containers; it neither moves them nor saves their state",
-		When:   support.ValueIn("migrate", "live-migrate", "refresh-migrate", "stateful-stop"),
+		Reason: "the state of a container cannot be saved: live-migrate acts as migrate, and stateful-stop as stop",
+		When:   support.ValueIn("live-migrate", "stateful-stop"),
 	}, rules{
 		"cluster.evacuate": oneOf("auto", "migrate", "live-migrate", "refresh-migrate", "stop", "stateful-stop", "force-stop"),
 	}),

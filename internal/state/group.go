@@ -240,6 +240,7 @@ func applyGroupRename(tx *transaction, b *GroupRename) (any, error) {
 			tx.setGroups(m, groups)
 		}
 	}
+	tx.renameInInstances(ClusterGroupKey, b.Name, b.NewName)
 	tx.emitGroup(&next, "renamed", map[string]any{"old_name": b.Name})
 	return nil, nil
 }

@@ -47,7 +47,7 @@ func (tx *transaction) acceptingMember(id string) (*Member, error) {
 	switch {
 	case !ok:
 		return nil, refuse(api.MemberNotFound)
-	case m.Maintenance != "":
+	case !m.AcceptsInstances():
 		return nil, api.Errorf(api.NotAuthorized, "Cluster member is evacuated").WithHint("use another member, or end the evacuation: incus cluster restore %s", m.Name)
 	case m.Removal != nil:
 		return nil, api.Errorf(api.Conflict, "Member %q is being removed", m.Name)

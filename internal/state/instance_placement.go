@@ -8,6 +8,8 @@ const (
 	PlacementGroupKey = "placement.group"
 	// ClusterGroupKey is the cluster group that the instance was placed in, and to which an evacuation confines it.
 	ClusterGroupKey = "volatile.cluster.group"
+	// EvacuationOriginKey names the member from which an evacuation has moved the instance.
+	EvacuationOriginKey = "volatile.evacuate.origin"
 )
 
 // CheckPlacementGroup rejects PlacementGroupKey while a member would ignore it.
@@ -17,4 +19,18 @@ func (v *View) CheckPlacementGroup(config map[string]string) error {
 			WithHint("upgrade the members that incus cluster doctor reports, then try again")
 	}
 	return nil
+}
+
+// renameInInstances replaces the name of a member or a cluster group in the key that refers to it.
+func (tx *transaction) renameInInstances(key, former, name string) {
+	if !tx.supports(3) {
+		return
+	}
+	for _, i := range instanceTable.list(tx.Txn, primary) {
+		if i.Config[key] == former {
+			i = i.Clone()
+			i.Config[key] = name
+			instanceTable.put(tx, i)
+		}
+	}
 }

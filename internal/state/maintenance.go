@@ -11,6 +11,31 @@ const (
 	MaintenanceRestoring  = "restoring"
 )
 
+// The modes in which a member moves instances during its evacuation or restoration. Command version 3 introduced them.
+const (
+	// ModeAuto leaves the action to each instance's configuration.
+	ModeAuto = "auto"
+	// ModeMigrate moves all instances.
+	ModeMigrate = "migrate"
+)
+
+// MovesInstances reports whether a mode of maintenance is ModeAuto or ModeMigrate.
+func MovesInstances(mode string) bool { return mode == ModeAuto || mode == ModeMigrate }
+
+// IsMovingInstances reports whether the member is moving instances away or back. Only it ends that state, unless a request
+// does.
+func (m *Member) IsMovingInstances() bool {
+	return (m.Maintenance == MaintenanceEvacuating || m.Maintenance == MaintenanceRestoring) && MovesInstances(m.MaintenanceMode)
+}
+
+// RunsInstances reports whether the member's maintenance state lets its containers run.
+func (m *Member) RunsInstances() bool { return m.Maintenance == "" || m.IsMovingInstances() }
+
+// AcceptsInstances reports whether the member's maintenance state lets it become the owner of an instance.
+func (m *Member) AcceptsInstances() bool {
+	return m.RunsInstances() && m.Maintenance != MaintenanceEvacuating
+}
+
 // A transition is a change of the maintenance state.
 type transition struct{ from, to string }
 
@@ -56,13 +81,16 @@ type MemberMaintenance struct {
 	To   string `json:"to,omitempty"`
 	// Heal takes a member that is offline directly from no maintenance to evacuated.
 	Heal bool `json:"heal,omitempty"`
-	// Mode is how the evacuation stops the instances of the member: stop or force-stop. If it is empty, each instance's
-	// configuration decides.
+	// Mode is stop or force-stop, which is how the evacuation stops all instances, or ModeAuto or ModeMigrate. If it is
+	// empty, nothing moves, and each instance's configuration decides how it stops.
 	Mode string `json:"mode,omitempty"`
 }
 
 func (b *MemberMaintenance) requiredVersion() int {
-	if b.Mode != "" {
+	switch {
+	case MovesInstances(b.Mode):
+		return 3
+	case b.Mode != "":
 		return 2
 	}
 	return 1
@@ -94,7 +122,7 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 		}
 		return nil, nil
 	case m.Maintenance != b.From:
-		return nil, errMaintenanceState(m, b.To)
+		return nil, MaintenanceConflict(m, b.To)
 	case b.Heal && !m.Offline:
 		return nil, api.Errorf(api.Conflict, "Cluster member %q is online again", m.Name)
 	}
@@ -116,8 +144,8 @@ func hasBegun(now, to string) bool {
 	return now == to || now == done[to]
 }
 
-// errMaintenanceState returns the error for an invalid transition. It names the current state of m.
-func errMaintenanceState(m *Member, to string) error {
+// MaintenanceConflict returns the error for an invalid transition. It names the current state of m.
+func MaintenanceConflict(m *Member, to string) error {
 	text := "Cluster member is already in requested state"
 	switch {
 	case m.Maintenance == to:

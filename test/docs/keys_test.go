@@ -85,7 +85,7 @@ var instanceKeys = []keyDoc{
 	{"cloud-init.network-config", "YAML", "", "Network configuration for cloud-init"},
 	{"cloud-init.user-data", text, "", "User data for cloud-init; must be valid YAML if it starts with ´#cloud-config´"},
 	{"cloud-init.vendor-data", text, "", "Vendor data for cloud-init; must be valid YAML if it starts with ´#cloud-config´"},
-	{"cluster.evacuate", "´auto´, ´stop´, ´force-stop´, ´stateful-stop´, ´migrate´, ´live-migrate´, ´refresh-migrate´", "´auto´", "Action when the member is evacuated: ´force-stop´ kills the container, and every other value stops it"},
+	{"cluster.evacuate", "´auto´, ´stop´, ´force-stop´, ´stateful-stop´, ´migrate´, ´live-migrate´, ´refresh-migrate´", "´auto´", "Action when the member is [evacuated](maintenance.md); ´auto´ moves the container unless a device depends on its host"},
 	{"environment.", "one line", "", "Environment variable for init and for ´incus exec´"},
 	{"limits.cpu", "count, such as ´2´, or CPU set, such as ´0-3,7´", "all CPUs", "CPUs that the container may use; ´2-2´ pins it to one"},
 	{"limits.cpu.allowance", "weight, such as ´50%´, or quota, such as ´25ms/100ms´", "´100%´", "CPU time: a share under contention, or a hard limit per period"},

@@ -51,7 +51,7 @@ var allowed = map[string][]string{
 		"internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api",
 		"internal/storage", "internal/network", "internal/overlay", "internal/resources", "internal/recovery",
 		"internal/guest", "internal/images", "internal/instances", "internal/runtime", "internal/listen", "internal/settings", "internal/join", "internal/peer", "internal/doctor", "internal/hostcheck",
-		"internal/snapshots", "internal/identity", "internal/placement", "internal/presence", "internal/publish", "internal/replica", "internal/catalog",
+		"internal/snapshots", "internal/identity", "internal/evacuation", "internal/placement", "internal/presence", "internal/publish", "internal/replica", "internal/catalog",
 	},
 	"internal/replica": {
 		"internal/join", "internal/membership", "internal/recovery", "internal/tokens", "internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api",
@@ -70,7 +70,7 @@ var allowed = map[string][]string{
 		"internal/volumes", "internal/snapshots", "internal/moves",
 		"internal/support", "internal/schema", "internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
 		"internal/config", "internal/trust", "internal/raftstore", "internal/state", "api",
-		"internal/images", "internal/instances", "internal/instances/idmap", "internal/migration", "internal/placement", "internal/runtime", /* the streams of commands */
+		"internal/images", "internal/instances", "internal/instances/idmap", "internal/migration", "internal/evacuation", "internal/placement", "internal/runtime", /* the streams of commands */
 		"internal/doctor", "internal/peer", "internal/resources", "internal/listen", /* where a client comes from */
 	},
 	"internal/doctor": {
@@ -111,6 +111,7 @@ var allowed = map[string][]string{
 	"internal/instances/validate": {"internal/instances/spec", "internal/instances/idmap", "internal/network", "internal/schema", "internal/state", "api"},
 	"internal/instances/spec":     {"internal/proxy", "internal/instances/idmap", "internal/network", "internal/runtime", "internal/schema", "internal/state", "api"},
 	"internal/instances/idmap":    {"internal/runtime", "internal/state", "api"},
+	"internal/evacuation":         {"internal/instances", "internal/operations", "internal/peer", "internal/placement", "internal/raftstore", "internal/state", "api"},
 	"internal/placement":          {"internal/peer", "internal/raftstore", "internal/state", "api"},
 
 	// Each of these does one thing, for whoever needs it, and knows of no other.
@@ -269,7 +270,7 @@ var libraries = map[string][]string{
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
 	"go.yaml.in/yaml/v3":             {"api", "internal/backups/format", cli + "cmd/image", cli + "conf", cli + "document", cli + "table", "cmd/incusd", "internal/images", "internal/schema", "internal/storage", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust", cli + "cmd/file"},
-	"golang.org/x/sync":              {"internal/api", "internal/catalog", "internal/instances"},
+	"golang.org/x/sync":              {"internal/evacuation", "internal/api", "internal/catalog", "internal/instances"},
 	"golang.org/x/sys":               {"internal/proxy", "internal/proxy/relay", "internal/firewall", "internal/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "internal/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
 	"golang.org/x/time":              {"internal/proxy/relay", cli + "session", "internal/api"},

@@ -389,6 +389,8 @@ func internalEndpoints() map[string]endpoint {
 		"GET /internal/cluster/doctor": describe("Diagnose the cluster", query("standalone", "boolean", "Also diagnose a server that is not clustered."), returns[api.Diagnosis]()),
 		"GET /internal/cluster/report": describe("Get this member's diagnostic report", returns[api.MemberReport]()),
 		"GET /internal/cluster/roles":  describe("Explain the members' database roles", returns[[]api.ClusterMemberRole]()),
+		"GET /internal/cluster/members/{name}/evacuation": describe("Plan the evacuation of a cluster member",
+			query("mode", "string", "The mode, as for the evacuation."), returns[[]api.ClusterEvacuationStep]()),
 		"GET /internal/cluster/log": describe("Read the audit log", filter,
 			query("after", "integer", "Return only what follows this position, the `last` of an earlier response."),
 			query("wait", "boolean", "Wait up to 20 seconds for a new entry."), returns[api.AuditLog]()),

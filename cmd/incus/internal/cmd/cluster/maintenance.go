@@ -1,68 +1,141 @@
 package cluster
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"incusd/api"
+	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/clusterops"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/table"
 )
 
+// maintenanceOptions are the flags of evacuate and restore.
+type maintenanceOptions struct {
+	action, title string
+	mode, format  string
+	force, dryRun bool
+}
+
 func evacuateCommand(a *cli.App) *cobra.Command {
-	cmd := maintenanceCommand(a, "evacuate", "Evacuating cluster member")
+	o := &maintenanceOptions{action: "evacuate", title: "Evacuating cluster member"}
+	cmd := o.command(a, "Override cluster.evacuate of all instances: migrate, stop or force-stop")
 	cmd.Use, cmd.Aliases = "evacuate [<remote>:]<member>", []string{"evac"}
 	cmd.Short = "Evacuate a member for maintenance"
 	cmd.Long = "Evacuate a member for maintenance.\n\n" +
-		"Its database role moves to another member if one is eligible. Its instances are stopped, and start\n" +
-		"again when it is restored. Until then it remains a member with the status EVACUATED."
-	cmd.Example = "  incus cluster evacuate server2\n  incus cluster evacuate server2 --action force-stop --force"
+		"Its instances move to other members, and running ones restart there. Those that cannot move are stopped\n" +
+		"until the member is restored. Its database role moves to another member if one is eligible.\n\n" +
+		"If a move fails, the member stays in service. Repeat the command to continue."
+	cmd.Example = "  incus cluster evacuate server2 --dry-run\n  incus cluster evacuate server2\n  incus cluster evacuate server2 --action stop --force"
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "Print the plan with its reasons, and change nothing")
+	cmd.Flags().StringVar(&o.format, "format", table.Table, "Output `FORMAT` of --dry-run ("+strings.Join(table.Kinds(), "|")+")")
+	cli.MustCompleteFlag(cmd, "format", cobra.FixedCompletions(table.Kinds(), cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }
 
 func restoreCommand(a *cli.App) *cobra.Command {
-	cmd := maintenanceCommand(a, "restore", "Restoring cluster member")
+	o := &maintenanceOptions{action: "restore", title: "Restoring cluster member"}
+	cmd := o.command(a, "With skip, leave the evacuated instances on their current members")
 	cmd.Use = "restore [<remote>:]<member>"
 	cmd.Short = "Return an evacuated member to service"
-	cmd.Example = "  incus cluster restore server2"
+	cmd.Long = "Return an evacuated member to service.\n\n" +
+		"The instances that its evacuation stopped start again, and those that it moved return, with a restart."
+	cmd.Example = "  incus cluster restore server2\n  incus cluster restore server2 --action skip"
 	return cmd
 }
 
-// maintenanceCommand returns the evacuate or restore command without help texts.
-func maintenanceCommand(a *cli.App, action, title string) *cobra.Command {
-	var mode string
-	var force bool
+// command returns the evacuate or restore command without help texts.
+func (o *maintenanceOptions) command(a *cli.App, actionHelp string) *cobra.Command {
 	cmd := &cobra.Command{
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteMembers(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("format") && !o.dryRun {
+				return cli.Errorf(api.BadRequest, "--format requires --dry-run")
+			}
 			c, name, err := clusterops.ConnectMember(cmd.Context(), a, args[0])
-			if err != nil {
+			switch {
+			case err != nil:
 				return err
+			case o.dryRun:
+				return o.printPlan(cmd.Context(), a, c, name)
 			}
-			ctx := cmd.Context()
-			if !force {
-				question := fmt.Sprintf("Are you sure you want to %s cluster member %q? (yes/no) [default=no]: ", action, name)
-				if yes, err := a.Prompter().YesNo(ctx, question, false); err != nil || !yes {
-					return err
-				}
-			}
-			op, err := c.UpdateMemberState(ctx, name, api.ClusterMemberStatePost{Action: action, Mode: mode})
-			if err != nil {
-				return err
-			}
-			ended, err := a.WaitBounded(ctx, c, op, title)
-			if err != nil {
-				return err
-			}
-			if text, _ := ended.Metadata["remains"].(string); text != "" && !a.Quiet {
-				fmt.Fprintln(a.Stderr, text)
-			}
-			return nil
+			return o.run(cmd.Context(), a, c, name)
 		},
 	}
-	cmd.Flags().StringVar(&mode, "action", "", "How to evacuate instances: stop or force-stop (migration is not supported)")
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "Do not prompt for confirmation")
+	cmd.Flags().StringVar(&o.mode, "action", "", actionHelp)
+	cmd.Flags().BoolVarP(&o.force, "force", "f", false, "Do not prompt for confirmation")
 	return cmd
+}
+
+func (o *maintenanceOptions) run(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+	if !o.force {
+		question := fmt.Sprintf("Are you sure you want to %s cluster member %q? (yes/no) [default=no]: ", o.action, name)
+		if yes, err := a.Prompter().YesNo(ctx, question, false); err != nil || !yes {
+			return err
+		}
+	}
+	op, err := c.UpdateMemberState(ctx, name, api.ClusterMemberStatePost{Action: o.action, Mode: o.mode})
+	if err != nil {
+		return err
+	}
+	wait := a.WaitBounded
+	if op.MayCancel { // it copies instances, which takes any time
+		wait = a.Wait
+	}
+	ended, err := wait(ctx, c, op, o.title)
+	if err != nil {
+		return err
+	}
+	if text, _ := ended.Metadata["remains"].(string); text != "" && !a.Quiet {
+		fmt.Fprintln(a.Stderr, text)
+	}
+	return nil
+}
+
+func (o *maintenanceOptions) printPlan(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+	list, err := listing.New(listing.Flags{Format: o.format, Columns: "enatr"}, planColumns())
+	if err != nil {
+		return err
+	}
+	steps, err := c.EvacuationPlan(ctx, name, o.mode)
+	if errors.Is(err, api.NotFound) {
+		return api.Errorf(api.NotImplemented, "The server cannot plan an evacuation; nothing was changed").WithHint("upgrade it, or connect to an upgraded member")
+	}
+	if err != nil {
+		return err
+	}
+	return list.Print(a, steps)
+}
+
+func planColumns() []listing.Column[api.ClusterEvacuationStep] {
+	return []listing.Column[api.ClusterEvacuationStep]{
+		{Key: 'e', Title: "PROJECT", Cell: func(s api.ClusterEvacuationStep) string { return s.Project }},
+		{Key: 'n', Title: "INSTANCE", Cell: func(s api.ClusterEvacuationStep) string { return s.Instance }},
+		{Key: 'a', Title: "ACTION", Cell: func(s api.ClusterEvacuationStep) string { return s.Action }},
+		{Key: 't', Title: "TARGET", Cell: func(s api.ClusterEvacuationStep) string { return s.Target }},
+		{Key: 'r', Title: "REASON", Cell: planReason},
+	}
+}
+
+// planReason adds some of the excluded members to the reason for a target. The reason for a stop names them already.
+func planReason(s api.ClusterEvacuationStep) string {
+	const most = 3
+	lines := []string{s.Reason}
+	if s.Target == "" {
+		return s.Reason
+	}
+	for _, e := range s.Excluded[:min(len(s.Excluded), most)] {
+		lines = append(lines, fmt.Sprintf("not %s: %s", e.Member, e.Reason))
+	}
+	if len(s.Excluded) > most {
+		lines = append(lines, fmt.Sprintf("%d more members: see --format yaml", len(s.Excluded)-most))
+	}
+	return strings.Join(lines, "\n")
 }

@@ -41,3 +41,23 @@ func TestRoleExplainShowsOneOrAll(t *testing.T) {
 	}
 	s.MustFail(t, "Error: Cluster member not found\nHint: see incus cluster list for the names\n", "", "cluster", "role", "explain", "node9")
 }
+
+func TestDryRunPrintsThePlanAndChangesNothing(t *testing.T) {
+	s := clitest.Clustered(t)
+	const route = "GET /internal/cluster/members/node1/evacuation"
+	s.Reply(route, []api.ClusterEvacuationStep{
+		{Project: "default", Instance: "c1", Action: "migrate", Target: "node2", Reason: "only eligible member", Excluded: []api.ClusterExclusion{{Member: "node3", Reason: "offline"}}},
+		{Project: "web", Instance: "c2", Action: "stop", Reason: "cluster.evacuate is stop"},
+	})
+	got := s.MustRun(t, "", "cluster", "evacuate", "node1", "--dry-run", "--format", "csv")
+	if got != "default,c1,migrate,node2,\"only eligible member\nnot node3: offline\"\nweb,c2,stop,,cluster.evacuate is stop\n" {
+		t.Errorf("it printed %q", got)
+	}
+	s.Refuse(route, 404, "not found", nil)
+	for args, want := range map[string]string{"--dry-run": "The server cannot plan an evacuation", "--format=csv": "--format requires --dry-run"} {
+		if s.Run("", "cluster", "evacuate", "node1", "--force", args) || !strings.Contains(s.Stderr.String(), want) {
+			t.Errorf("with %s it printed %q", args, &s.Stderr)
+		}
+	}
+	s.WantNoWrites(t)
+}

@@ -1,0 +1,32 @@
+package api
+
+// The actions of a ClusterEvacuationStep.
+const (
+	EvacuationMigrate   = "migrate"
+	EvacuationStop      = "stop"
+	EvacuationForceStop = "force-stop"
+	// EvacuationWait means that the instance is planned when its current operation has ended.
+	EvacuationWait = "wait"
+	// EvacuationFail means that the instance must move and cannot, which fails the evacuation.
+	EvacuationFail = "fail"
+)
+
+// ClusterEvacuationStep is an item of GET /internal/cluster/members/NAME/evacuation: what an evacuation would do with an
+// instance. Incus does not have this call.
+type ClusterEvacuationStep struct {
+	Project  string `json:"project" yaml:"project"`
+	Instance string `json:"instance" yaml:"instance"`
+	Action   string `json:"action" yaml:"action"`
+	// Target is the member that the instance moves to; empty for other actions.
+	Target string `json:"target" yaml:"target"`
+	// Reason explains the target, or why the instance does not move.
+	Reason string `json:"reason" yaml:"reason"`
+	// Excluded has the other members, except those that only have more instances.
+	Excluded []ClusterExclusion `json:"excluded,omitempty" yaml:"excluded,omitempty"`
+}
+
+// ClusterExclusion says why placement has not chosen a member.
+type ClusterExclusion struct {
+	Member string `json:"member" yaml:"member"`
+	Reason string `json:"reason" yaml:"reason"`
+}

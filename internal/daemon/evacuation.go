@@ -1,0 +1,37 @@
+package daemon
+
+import (
+	"context"
+	"time"
+
+	"incusd/internal/config"
+	"incusd/internal/evacuation"
+)
+
+// shutdownEvacuationTimeout limits the evacuation before a shutdown. TimeoutStopSec in incus.service leaves time beyond it
+// to stop the remaining containers and to wait for operations.
+const shutdownEvacuationTimeout = 5 * time.Minute
+
+func (d *Daemon) buildEvacuation() {
+	d.evacuation = evacuation.New(evacuation.Config{
+		Store: d.current, Members: d.admission, Instances: d.instances, Placement: d.placement, Operations: d.operations,
+		Peer: d.peers.To, Now: d.cfg.Now, Log: d.log,
+	})
+}
+
+// evacuateForShutdown evacuates this member if core.shutdown_action says so. The shutdown continues after a failure.
+func (d *Daemon) evacuateForShutdown(ctx context.Context, progress func(string)) {
+	view := d.current.Local()
+	if view == nil || config.Get(view.Config(), "core.shutdown_action") != "evacuate" {
+		return
+	}
+	if reason := evacuation.WhyNoMoves(view.View); reason != "" {
+		d.log.Warn("not evacuating before the shutdown", "reason", reason)
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, shutdownEvacuationTimeout)
+	defer cancel()
+	if _, err := d.evacuation.Evacuate(ctx, evacuation.Request{Member: d.current.ID(), Progress: progress}); err != nil {
+		d.log.Warn("evacuation before the shutdown failed; stopping the remaining instances", "err", err)
+	}
+}

@@ -1,0 +1,98 @@
+package evacuation
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/url"
+	"sync"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/peer"
+	"incusd/internal/state"
+)
+
+// callTimeout limits each call to the owner of an instance.
+const callTimeout = 15 * time.Second
+
+// move moves an instance, and reports its progress in the words of Incus.
+func (d *drain) move(ctx context.Context, i *state.Instance, target *state.Member) error {
+	view := d.cfg.Store.Local().View
+	title := fmt.Sprintf("Migrating %s to %q", describe(i), target.Name)
+	if i.MemberID != d.req.Member {
+		title = fmt.Sprintf("Migrating %s from %q", describe(i), view.MemberName(i.MemberID))
+	}
+	d.req.Progress(title)
+	progress := func(text string) { d.req.Progress(title + ": " + text) }
+	defer d.reportStart(ctx, i)()
+	if i.MemberID != d.req.Member {
+		return d.pull(ctx, view, i, target, progress)
+	}
+	req := departure(view, i, target)
+	req.OnStop = func() { d.req.Progress("Stopping " + describe(i)) }
+	task, err := d.cfg.Instances.PrepareMove(view, i, req, d.req.By)
+	if err != nil {
+		return err
+	}
+	return task(ctx, func(_, text string) { progress(text) })
+}
+
+// reportStart reports when an instance that should run has changed its owner, until stop is called.
+func (d *drain) reportStart(ctx context.Context, i *state.Instance) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		for last := false; ; {
+			view := d.cfg.Store.Local()
+			if now, ok := view.Instance(i.ID); ok && now.Running && now.MemberID != i.MemberID {
+				d.req.Progress("Starting " + describe(i))
+				return
+			}
+			if last {
+				return
+			}
+			select {
+			case <-view.WatchEntities():
+			case <-ctx.Done():
+				last = true
+			}
+		}
+	})
+	return func() { cancel(); watching.Wait() }
+}
+
+// pull asks the owner of an instance to move it to this member, and follows the owner's operation.
+func (d *drain) pull(ctx context.Context, view *state.View, i *state.Instance, self *state.Member, progress func(string)) error {
+	owner, ok := view.Member(i.MemberID)
+	if !ok {
+		return api.MemberNotFound
+	}
+	call := func(ctx context.Context, method, path string, body, out any) error {
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		return peer.Do(ctx, d.cfg.Peer(owner), peer.Call{Method: method, Address: owner.Address, Path: path, Header: d.req.Behalf, Body: body}, out)
+	}
+	query := url.Values{"project": {i.Project}, "target": {self.Name}}
+	var op api.Operation
+	err := call(ctx, "POST", "/1.0/instances/"+url.PathEscape(i.Name)+"?"+query.Encode(), api.InstancePost{Migration: true, Refresh: true}, &op)
+	path := "/1.0/operations/" + op.ID
+	for err == nil && !op.StatusCode.IsFinal() {
+		if text, _ := op.Metadata["fs_progress"].(string); text != "" {
+			progress(text)
+		}
+		op.Metadata = nil
+		err = call(ctx, "GET", path+"/wait?timeout=1", nil, &op)
+	}
+	switch {
+	case ctx.Err() != nil && op.ID != "":
+		_ = call(context.WithoutCancel(ctx), "DELETE", path, nil, nil) // otherwise the move completes, which does no harm
+		return ctx.Err()
+	case err != nil:
+		return fmt.Errorf("member %q: %w", owner.Name, err)
+	case op.StatusCode != api.Success:
+		reason, _ := op.Metadata["reason"].(string)
+		return api.Errorf(cmp.Or(api.Reason(reason), api.Internal), "%s", cmp.Or(op.Err, op.Status))
+	}
+	return nil
+}

@@ -1,0 +1,183 @@
+package evacuation
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/instances"
+	"incusd/internal/placement"
+	"incusd/internal/state"
+)
+
+// A step is the plan for one instance.
+type step struct {
+	instance *state.Instance
+	// action is one of api's Evacuation constants.
+	action string
+	// requested says that a user has asked for the stop, which then needs no explanation.
+	requested bool
+	reason    string
+	// target is set for api.EvacuationMigrate.
+	target   *state.Member
+	excluded []placement.Exclusion
+}
+
+// Plan returns what Evacuate would do now. It changes nothing, and blocks while it asks the targets.
+func (s *Service) Plan(ctx context.Context, view *state.View, member, mode string) ([]api.ClusterEvacuationStep, error) {
+	steps := stopAll(view, member, mode)
+	if member == s.cfg.Store.ID() && MovesOut(view, member, mode) {
+		var err error
+		if steps, err = s.planEvacuation(ctx, view, mode, nil); err != nil {
+			return nil, err
+		}
+	}
+	shown := []api.ClusterEvacuationStep{}
+	for _, st := range steps {
+		out := api.ClusterEvacuationStep{Project: st.instance.Project, Instance: st.instance.Name, Action: st.action, Reason: st.reason}
+		if st.target != nil {
+			out.Target = st.target.Name
+		}
+		for _, e := range st.excluded {
+			out.Excluded = append(out.Excluded, api.ClusterExclusion{Member: e.Member, Reason: e.Reason})
+		}
+		shown = append(shown, out)
+	}
+	return shown, nil
+}
+
+// stopAll is the plan of an evacuation that moves nothing.
+func stopAll(view *state.View, member, mode string) (steps []step) {
+	for _, i := range instancesOn(view, member) {
+		a := actionOf(view, i, mode)
+		st := step{instance: i, action: a.kind, requested: a.explicit, reason: a.reason}
+		if a.kind == api.EvacuationMigrate {
+			st = step{instance: i, action: api.EvacuationStop, reason: cmp.Or(WhyNoMoves(view), "its member is offline")}
+		}
+		steps = append(steps, st)
+	}
+	return steps
+}
+
+// planEvacuation returns a step for each instance of this member that has attempts left.
+func (s *Service) planEvacuation(ctx context.Context, view *state.View, mode string, tried attempts) (steps []step, err error) {
+	all := instancesOn(view, s.cfg.Store.ID())
+	planner := s.cfg.Placement.NewPlanner(view, all...)
+	for _, i := range all {
+		a := actionOf(view, i, mode)
+		st := step{instance: i, action: a.kind, requested: a.explicit, reason: a.reason}
+		switch {
+		case tried.exhausted(i):
+			continue
+		case a.kind != api.EvacuationMigrate:
+		case busyWith(i) != "":
+			st = waitFor(i)
+		default:
+			if st = s.place(ctx, view, planner, i, tried); st.target == nil && (a.explicit || tried[i.ID] != nil) {
+				st.action = api.EvacuationFail
+			}
+		}
+		steps = append(steps, st)
+	}
+	return steps, ctx.Err()
+}
+
+// place returns the step that moves an instance, or stops it if no member can take it.
+func (s *Service) place(ctx context.Context, view *state.View, planner *placement.Planner, i *state.Instance, tried attempts) step {
+	move := placement.Move{Instance: i, Verify: func(ctx context.Context, m *state.Member) error {
+		if tried.failedOn(i, m) {
+			return errors.New("the move to it has failed")
+		}
+		return s.cfg.Instances.VerifyMove(ctx, view, i, departure(view, i, m))
+	}}
+	move.Memory, move.Disk = s.cfg.Instances.Status.Footprint(ctx, view, i)
+	d, err := planner.Place(ctx, move)
+	d.Excluded = slices.DeleteFunc(d.Excluded, func(e placement.Exclusion) bool { return e.Member == view.MemberName(i.MemberID) })
+	switch {
+	case err != nil:
+		return step{instance: i, action: api.EvacuationStop, reason: err.Error()}
+	case d.Member == nil:
+		return step{instance: i, action: api.EvacuationStop, reason: "no member can take it (" + d.Explain() + ")", excluded: d.Excluded}
+	}
+	return step{instance: i, action: api.EvacuationMigrate, target: d.Member, reason: d.Reason, excluded: d.Excluded}
+}
+
+// departure returns the move of an evacuated instance. The instance keeps an earlier origin until it returns there.
+func departure(view *state.View, i *state.Instance, target *state.Member) instances.MoveRequest {
+	origin, ok := view.MemberByName(i.Config[state.EvacuationOriginKey])
+	if !ok {
+		origin, ok = view.Member(i.MemberID)
+	}
+	req := instances.MoveRequest{Member: target.ID, Restart: true}
+	if ok && origin.ID != target.ID {
+		req.Config = map[string]string{state.EvacuationOriginKey: origin.Name}
+	}
+	return req
+}
+
+// planRestoration returns a step for each instance that belongs on this member and has attempts left.
+func (s *Service) planRestoration(_ context.Context, view *state.View, tried attempts) (steps []step, err error) {
+	self, ok := view.Member(s.cfg.Store.ID())
+	if !ok {
+		return nil, api.MemberNotFound
+	}
+	for _, i := range evacuatedFrom(view, self.ID) {
+		switch owner, ok := view.Member(i.MemberID); {
+		case tried.exhausted(i):
+		case !ok || owner.Offline:
+			steps = append(steps, step{instance: i, action: api.EvacuationFail, reason: fmt.Sprintf("its member %q is offline", view.MemberName(i.MemberID))})
+		case busyWith(i) != "":
+			steps = append(steps, waitFor(i))
+		default:
+			steps = append(steps, step{instance: i, action: api.EvacuationMigrate, target: self})
+		}
+	}
+	return steps, nil
+}
+
+// busyWith returns the recorded operation that must end before an instance can move; "" if there is none.
+func busyWith(i *state.Instance) string {
+	if i.Phase == state.InstanceCreating {
+		return "create"
+	}
+	return i.Operation().Kind
+}
+
+func waitFor(i *state.Instance) step {
+	return step{instance: i, action: api.EvacuationWait, reason: fmt.Sprintf("it is busy running a %q operation", busyWith(i))}
+}
+
+// maxListed bounds the lines of notes and errors.
+const maxListed = 20
+
+// explainStops returns why instances stay on their member although no user has asked for that. It reports the same as
+// progress, because Incus's client shows nothing else.
+func explainStops(steps []step, progress func(string)) (notes []string) {
+	byReason := map[string][]*state.Instance{}
+	for _, st := range steps {
+		if !st.requested {
+			byReason[st.reason] = append(byReason[st.reason], st.instance)
+		}
+	}
+	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
+		notes = append(notes, fmt.Sprintf("Not moving %s: %s", instances.Summarize(byReason[reason]), reason))
+	}
+	notes = truncate(notes)
+	for _, note := range notes {
+		progress(note)
+	}
+	return notes
+}
+
+func truncate(lines []string) []string {
+	if len(lines) <= maxListed {
+		return lines
+	}
+	return append(lines[:maxListed], fmt.Sprintf("and %d more", len(lines)-maxListed))
+}
+
+func describe(i *state.Instance) string { return fmt.Sprintf("%q in project %q", i.Name, i.Project) }
