@@ -91,7 +91,7 @@ func (s *system) formOverlay(ctx context.Context, l *lan) error {
 			return err
 		}
 		if i > 0 {
-			err = new(formed).add(ctx, s.running[0], m)
+			err = host.run(func() error { return new(formed).add(ctx, s.running[0], m) }) // the client connects to the cluster
 		} else if _, err = m.bootstrap(ctx); err == nil {
 			err = errors.Join(writeImageWith(image, 0, dhcpClient), m.runAll(ctx, [][]string{
 				{"storage", "create", "dir", "dir"},
