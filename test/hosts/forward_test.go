@@ -2,9 +2,15 @@ package hosts
 
 import (
 	"fmt"
+	"io"
+	"net"
 	"os"
+	"runtime"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/vishvananda/netns"
 )
 
 // peerScript is a CGI script that prints the name of its server and the client's address.
@@ -40,12 +46,39 @@ func (h *host) serveWeb(name string) webServer {
 
 // fetch returns the command that requests peerScript from an address.
 func fetch(address string) string {
-	return "timeout 2 busybox wget -qO- http://" + address + "/cgi-bin/peer"
+	return "timeout 5 busybox wget -qO- http://" + address + "/cgi-bin/peer"
 }
 
 // seen returns the pattern for the response of a server to a client.
 func seen(server, client string) string {
 	return "^" + server + ` \[?(::ffff:)?` + strings.ReplaceAll(client, ".", `\.`) + `\]?$`
+}
+
+// fetchFromPort requests the outside machine's peerScript from a source port, in the network namespace of a process.
+func fetchFromPort(pid, port int) (string, error) {
+	ns, err := netns.GetFromPid(pid)
+	if err != nil {
+		return "", err
+	}
+	defer ns.Close()
+	var conn net.Conn
+	dialed := make(chan error)
+	go func() {
+		runtime.LockOSThread() // the thread ends with the goroutine
+		err := netns.Set(ns)
+		if err == nil {
+			conn, err = (&net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: patience}).Dial("tcp", "192.0.2.1:80")
+		}
+		dialed <- err
+	}()
+	if err := <-dialed; err != nil {
+		return "", err
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(patience))
+	fmt.Fprint(conn, "GET /cgi-bin/peer HTTP/1.0\r\n\r\n")
+	response, err := io.ReadAll(conn)
+	return string(response), err
 }
 
 func TestForwardOnABridge(t *testing.T) {
@@ -61,6 +94,11 @@ func TestForwardOnABridge(t *testing.T) {
 	client.sh(fetch("198.51.100.1:8080"), seen("b", "192.0.2.1"))
 	for _, from := range []string{"", a.enter, b.enter} {
 		h.sh(from+fetch("198.51.100.1"), "^a ")
+	}
+
+	h.sh("incus network forward show br0 198.51.100.1 | sed 's/snat: false/snat: true/' | incus network forward edit br0 198.51.100.1", "")
+	if response, err := fetchFromPort(h.initOf("b"), 79); !strings.Contains(response, "198.51.100.1") {
+		t.Errorf("a connection from a target port lacks the listen address: %q, %v", response, err)
 	}
 
 	h.stop() // with the flush, as in a reboot

@@ -138,12 +138,18 @@ func (n *oneNetwork) checkListenAddresses() {
 	n.client.sh("! "+fetch("192.0.2.50:8443"), "refused")
 	one.sh("! "+forward+"create br0 192.0.2.1", "in use by the host with the MAC address")
 
+	one.incus("move", "web2", "--target", "server1", "--stateless", "--refresh")
+	one.serveWeb("web2")
+	n.client.await(fetch("192.0.2.50"), seen("web2", "192.0.2.1"))
+	n.client.await(fetch("[2001:db8::50]"), seen("web2", "2001:db8::1"))
+	two.await("ip -o address | grep -c -e 192.0.2.50 -e 2001:db8::50", "^0$")
+
 	// The client has the old holder's MAC address cached. Without an announcement it would be masqueraded there.
 	one.sh("incus stop --force web2; "+forward+"set br0 2001:db8::50 target_address="+n.ipv6Of(2), "")
 	n.client.await(fetch("192.0.2.50:81"), seen("web3", "192.0.2.1"))
 	n.client.sh(fetch("[2001:db8::50]"), seen("web3", "2001:db8::1"))
-	two.await("ip -o address | grep -c -e 192.0.2.50 -e 2001:db8::50", "^0$")
 
+	one.incus("network", "set", "br0", "ipv4.nat=false")
 	two.sh("ip address add 192.0.2.60/24 dev eth0", "")
 	one.sh(forward+"create br0 192.0.2.60 target_address="+n.servers[0].address+"; "+forward+"get br0 192.0.2.60 -p location", "\nserver2\n")
 	n.client.sh(fetch("192.0.2.60"), "^web1 ")
