@@ -113,6 +113,14 @@ func interfaces(pid int) (map[string]api.InstanceStateNetwork, error) {
 		return nil, err
 	}
 	defer ns.Close() // else the names of its interfaces stay taken after the container's end
+	host, err := netns.Get()
+	if err != nil {
+		return nil, err
+	}
+	defer host.Close()
+	if ns.Equal(host) { // a starting container has a PID before it has its network namespace
+		return map[string]api.InstanceStateNetwork{}, nil
+	}
 	inside, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, err
