@@ -8,8 +8,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/google/uuid"
-
 	"incusd/api"
 	"incusd/internal/backups/format"
 	"incusd/internal/entities"
@@ -19,6 +17,7 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/storage"
 	"incusd/internal/support"
+	"incusd/internal/volumes"
 )
 
 // An Import is an archive whose index has been read. Its Close must be called.
@@ -89,10 +88,7 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 	}
 	from, driver, project := x.Config.Volume, view.PoolDriver(at.Pool), view.Owner(at.Project, state.FeatureVolumes)
 	post := api.StorageVolumesPost{Name: at.Name, Type: api.VolumeCustom, ContentType: cmp.Or(from.ContentType, api.VolumeFilesystem)}
-	portable := func(config map[string]string) map[string]string {
-		return storage.PortableConfig(driver, post.ContentType, state.WithoutVolatile(config))
-	}
-	post.Description, post.Config = from.Description, portable(from.Config)
+	post.Description, post.Config = from.Description, storage.PortableConfig(driver, post.ContentType, state.WithoutVolatile(from.Config))
 	run, err := cfg.Entities.PrepareFill(ctx, view, at, post, from.CreatedAt, by)
 	if errors.Is(err, api.ProjectLimit) && post.Config["size"] == "" {
 		return nil, api.AsError(err).WithHint("the archive has no size; set it on the volume before the export, or ask an administrator to set the pool's volume.size")
@@ -103,15 +99,9 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 	if err := im.checkStreams(view, project, at.Pool, by); err != nil {
 		return nil, err
 	}
-	var snaps []state.Snapshot
-	for _, s := range x.Config.VolumeSnapshots {
-		config, err := storage.ValidateVolume(driver, post.ContentType, nil, portable(s.Config))
-		if err = cmp.Or(err, schema.CheckSnapshots("", nil, config)); err != nil {
-			return nil, fmt.Errorf("Snapshot %q: %w", s.Name, err) //nolint // shown to the user
-		}
-		snaps = append(snaps, state.Snapshot{
-			ID: uuid.NewString(), Name: s.Name, Description: s.Description, Config: config, CreatedAt: s.CreatedAt, ExpiresAt: *cmp.Or(s.ExpiresAt, &time.Time{}),
-		})
+	snaps, err := volumes.DraftSnapshots(driver, post.ContentType, x.Config.VolumeSnapshots)
+	if err != nil {
+		return nil, err
 	}
 	support.Warn(ctx, fixTimes(snaps, cfg.Now()))
 	return func(ctx context.Context, progress func(string)) error {

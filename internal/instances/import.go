@@ -17,7 +17,7 @@ import (
 	"incusd/internal/storage"
 )
 
-// An Import is a validated instance from an archive.
+// An Import is a validated instance from an archive or from another cluster.
 type Import struct {
 	Row *state.Instance
 	// Snapshots correspond to those of the archive. The caller may change their times.
@@ -26,13 +26,15 @@ type Import struct {
 	Volume    storage.Volume
 	// Warnings say how the instance differs from the archive.
 	Warnings []string
+	// Start may be set to start the instance once it is complete.
+	Start bool
 }
 
 // DraftImport validates the instance and the snapshots in an archive like a new instance on this member. It changes nothing.
 // Its error lists everything that is missing.
 func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project string, a adapt.Archive) (*Import, error) {
 	if isOCI, _ := api.ParseBool(a.Instance.Config["volatile.container.oci"]); isOCI {
-		return nil, api.Errorf(api.NotImplemented, "The archive contains an OCI container; this server runs system containers only")
+		return nil, api.Errorf(api.NotImplemented, "The instance is an OCI container; this server runs system containers only")
 	}
 	target := adapt.NewTarget(view.View, project, s.cfg.Store.ID(), a)
 	if err := target.Check(); err != nil {
@@ -55,17 +57,26 @@ func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project
 	}
 	size, _ := api.ParseSize(root.volume.Config["size"])
 	if err := view.PermitSnapshots(project, root.pool.Name, size, len(a.Snapshots)); err != nil {
-		return nil, fmt.Errorf("The archive has %d snapshots: %w", len(a.Snapshots), err) //nolint // shown to the user
+		return nil, fmt.Errorf("The instance has %d snapshots: %w", len(a.Snapshots), err) //nolint // shown to the user
 	}
-	plan := &Import{Row: i, Pool: root.pool, Volume: root.volume, Warnings: warnings}
+	snaps, err := s.DraftSnapshots(view.View, i, a)
+	if err != nil {
+		return nil, err
+	}
+	return &Import{Row: i, Snapshots: snaps, Pool: root.pool, Volume: root.volume, Warnings: warnings}, nil
+}
+
+// DraftSnapshots validates the snapshots in an archive as those of i, and returns their rows with new IDs.
+func (s *Service) DraftSnapshots(view *state.View, i *state.Instance, a adapt.Archive) (rows []state.Snapshot, err error) {
+	target := adapt.NewTarget(view, i.Project, s.cfg.Store.ID(), a)
 	for n, from := range a.Snapshots {
-		snap, err := draftSnapshot(view.View, i, from, target.Snapshot(n))
+		snap, err := draftSnapshot(view, i, from, target.Snapshot(n))
 		if err != nil {
 			return nil, fmt.Errorf("Snapshot %q: %w", from.Name, adapt.WithOverrideHint(err)) //nolint // shown to the user
 		}
-		plan.Snapshots = append(plan.Snapshots, snap)
+		rows = append(rows, snap)
 	}
-	return plan, nil
+	return rows, nil
 }
 
 // keepIdentity gives a draft the validated volatile keys of its archive that draft has replaced.
@@ -111,7 +122,7 @@ func draftSnapshot(view *state.View, i *state.Instance, from api.InstanceSnapsho
 // Import records a drafted instance with its snapshots, and lets fill write their volumes. If that fails or is interrupted,
 // nothing is left.
 func (s *Service) Import(ctx context.Context, plan *Import, by *api.EventRequestor, fill func() error) error {
-	return s.create(ctx, plan.Row, false, by, func(i *state.Instance) error {
+	return s.create(ctx, plan.Row, plan.Start, by, func(i *state.Instance) error {
 		if err := s.cfg.Snapshots.AddInitial(ctx, i.ID, plan.Snapshots, nil); err != nil {
 			return err
 		}

@@ -15,7 +15,7 @@ import (
 	"incusd/internal/state"
 )
 
-// An Archive has the untrusted objects of an export, and the user's changes to them.
+// An Archive has the untrusted objects of an export or of a copy from another cluster, and the user's changes to them.
 type Archive struct {
 	// Instance has the new name.
 	Instance  api.Instance
@@ -100,7 +100,7 @@ func (t *Target) Instance() (put api.InstancePut, warnings []string) {
 	for _, key := range slices.Sorted(maps.Keys(put.Config)) {
 		if nic, ok := spec.NICOfKey(key); ok && strings.HasSuffix(key, ".hwaddr") && taken[strings.ToLower(put.Config[key])] {
 			delete(put.Config, key)
-			warnings = append(warnings, fmt.Sprintf("device %+.80q gets a new MAC address: another instance has the one in the archive", nic))
+			warnings = append(warnings, fmt.Sprintf("device %+.80q gets a new MAC address: another instance has its original one", nic))
 		}
 	}
 	return put, warnings
@@ -197,4 +197,4 @@ func WithOverrideHint(err error) error {
 	return refusal.WithHint("%s", strings.TrimPrefix(refusal.Hint+"; "+overrideHint, "; "))
 }
 
-const overrideHint = "incus import changes keys with -c KEY=VALUE and -d DEVICE,KEY=VALUE; -c KEY= removes a key, and -d DEVICE,type=none a device"
+const overrideHint = "change keys with -c KEY=VALUE and -d DEVICE,KEY=VALUE; -c KEY= removes a key, and -d DEVICE,type=none a device"

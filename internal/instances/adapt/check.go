@@ -29,7 +29,7 @@ func (t *Target) Check() error {
 	if missing = slices.Compact(missing); len(missing) > maxListed {
 		missing = append(missing[:maxListed], fmt.Sprintf("and %d more", len(missing)-maxListed))
 	}
-	message := fmt.Sprintf("The archive needs objects that were not found in project %q: %s", t.project, strings.Join(missing, ", "))
+	message := fmt.Sprintf("The instance needs objects that were not found in project %q: %s", t.project, strings.Join(missing, ", "))
 	if nameErr != nil {
 		message += ". " + nameErr.Error()
 	}
