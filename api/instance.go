@@ -63,7 +63,7 @@ type InstancesPost struct {
 
 // InstanceSource is the source of a new instance.
 type InstanceSource struct {
-	// Type is image, none or copy.
+	// Type is image, none, copy or migration.
 	Type string `json:"type" yaml:"type"`
 	// An image is named by its fingerprint, by an alias, or by properties that it must have.
 	Fingerprint string            `json:"fingerprint,omitempty" yaml:"fingerprint,omitempty"`
@@ -75,6 +75,9 @@ type InstanceSource struct {
 	Certificate string `json:"certificate,omitempty" yaml:"certificate,omitempty"`
 	Secret      string `json:"secret,omitempty" yaml:"secret,omitempty"`
 	Mode        string `json:"mode,omitempty" yaml:"mode,omitempty"`
+	// Operation and Secrets, with Certificate, are the RemoteOperation that a migration in ModePull connects to.
+	Operation string            `json:"operation,omitempty" yaml:"operation,omitempty"`
+	Secrets   map[string]string `json:"secrets,omitempty" yaml:"secrets,omitempty"`
 	// Source and Project name the instance, or INSTANCE/SNAPSHOT, to copy.
 	Source       string `json:"source,omitempty" yaml:"source,omitempty"`
 	Project      string `json:"project,omitempty" yaml:"project,omitempty"`

@@ -15,7 +15,7 @@ type InstanceSnapshotsPost struct {
 // InstanceSnapshotPost renames a snapshot of an instance.
 type InstanceSnapshotPost struct {
 	Name string `json:"name" yaml:"name"`
-	// Migration is refused.
+	// Migration makes the request a RemoteCopyPost.
 	Migration bool `json:"migration" yaml:"migration"`
 }
 
@@ -55,7 +55,7 @@ type StorageVolumeSnapshotsPost struct {
 // StorageVolumeSnapshotPost renames a snapshot of a custom volume.
 type StorageVolumeSnapshotPost struct {
 	Name string `json:"name" yaml:"name"`
-	// Migration is refused.
+	// Migration makes the request a RemoteCopyPost.
 	Migration bool `json:"migration" yaml:"migration"`
 }
 

@@ -84,9 +84,9 @@ type StorageVolumesPost struct {
 	Source map[string]any `json:"source" yaml:"source,omitempty"`
 }
 
-// StorageVolumeSource is the source of a copy within a cluster.
+// StorageVolumeSource is the source of a copy.
 type StorageVolumeSource struct {
-	// Type is "copy".
+	// Type is "copy" within a cluster, and SourceMigration between clusters.
 	Type string `json:"type" yaml:"type"`
 	// Name is VOLUME or VOLUME/SNAPSHOT.
 	Name string `json:"name" yaml:"name"`
@@ -99,6 +99,11 @@ type StorageVolumeSource struct {
 	// Refresh updates an existing copy. RefreshExcludeOlder skips the snapshots that are older than its newest.
 	Refresh             bool `json:"refresh" yaml:"refresh"`
 	RefreshExcludeOlder bool `json:"refresh_exclude_older" yaml:"refresh_exclude_older"`
+	// Mode is that of a migration. In ModePull, the other fields are the RemoteOperation to connect to.
+	Mode        string            `json:"mode,omitempty" yaml:"mode,omitempty"`
+	Operation   string            `json:"operation,omitempty" yaml:"operation,omitempty"`
+	Certificate string            `json:"certificate,omitempty" yaml:"certificate,omitempty"`
+	Secrets     map[string]string `json:"secrets,omitempty" yaml:"secrets,omitempty"`
 }
 
 // StorageVolumePost renames a storage volume, or moves it. Empty fields keep their value.

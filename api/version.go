@@ -81,6 +81,9 @@ var extensions = [][]string{
 		"snapshot_scheduling", "snapshot_schedule_aliases", "instance_snapshot_never", "snapshot_expiry", "snapshot_expiry_creation", "snapshot_manual_expiry",
 		"snapshot_disk_usage", "instance_snapshot_disk_only_restore", "custom_volume_refresh_exclude_older_snapshots",
 	},
+	{ // Copies between clusters.
+		"container_push", "container_push_target", "container_snapshot_stateful_migration", "storage_api_remote_volume_handling", "storage_api_remote_volume_snapshot_copy",
+	},
 	{ // Exports, imports and stored backups.
 		"container_backup", "container_backup_override_pool", "backup_override_name", "backup_override_config", "backup_compression",
 		"backup_compression_algorithm", "projects_compression", "projects_restricted_backups_and_snapshots", "custom_volume_backup", "direct_backup",

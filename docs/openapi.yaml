@@ -1777,7 +1777,7 @@ paths:
     post:
       operationId: instances_name_post
       tags: [instances]
-      summary: Rename or move an instance
+      summary: Rename or move an instance, or send it to another cluster
       description: 'Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
@@ -1797,7 +1797,9 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/InstancePost'
+              anyOf:
+                - $ref: '#/components/schemas/InstancePost'
+                - $ref: '#/components/schemas/RemoteCopyPost'
       responses:
         "202":
           description: A background operation was started.
@@ -3106,7 +3108,7 @@ paths:
     post:
       operationId: instances_name_snapshots_snapshot_post
       tags: [instances]
-      summary: Rename an instance snapshot
+      summary: Rename an instance snapshot, or send it to another cluster
       description: 'Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
@@ -3126,7 +3128,9 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/InstanceSnapshotPost'
+              anyOf:
+                - $ref: '#/components/schemas/InstanceSnapshotPost'
+                - $ref: '#/components/schemas/RemoteCopyPost'
       responses:
         "202":
           description: A background operation was started.
@@ -3994,7 +3998,7 @@ paths:
       operationId: operations_id_delete
       tags: [operations]
       summary: Cancel an operation, or revoke a token
-      description: 'Access: unrestricted clients.'
+      description: 'Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: id
           in: path
@@ -4077,8 +4081,8 @@ paths:
     get:
       operationId: operations_id_websocket_get
       tags: [operations]
-      summary: Connect to a stream of an exec or console operation
-      description: 'Access: trusted clients; a restricted client only within its projects.'
+      summary: Connect to a stream of an exec or console operation, or of a copy between clusters
+      description: 'Access: also reachable without a trusted certificate.'
       parameters:
         - name: id
           in: path
@@ -4086,12 +4090,12 @@ paths:
           schema: {type: string}
         - name: secret
           in: query
-          description: A value of `fds` in the operation's metadata.
+          description: A value of `fds` in the operation's metadata or, for a copy, `control` or `fs` in the response that has created it.
           required: true
           schema: {type: string}
       responses:
         "101":
-          description: A WebSocket. The control stream takes InstanceExecControl messages.
+          description: A WebSocket. The control stream of a command takes InstanceExecControl messages.
         default:
           $ref: '#/components/responses/Error'
   /1.0/profiles:
@@ -5262,7 +5266,7 @@ paths:
     post:
       operationId: storage_pools_name_volumes_type_volume_post
       tags: [storage-pools]
-      summary: Rename or move a storage volume
+      summary: Rename or move a storage volume, or send it to another cluster
       description: 'Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
@@ -5290,7 +5294,9 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/StorageVolumePost'
+              anyOf:
+                - $ref: '#/components/schemas/StorageVolumePost'
+                - $ref: '#/components/schemas/RemoteCopyPost'
       responses:
         "201":
           description: Created or renamed.
@@ -6144,7 +6150,7 @@ paths:
     post:
       operationId: storage_pools_name_volumes_type_volume_snapshots_snapshot_post
       tags: [storage-pools]
-      summary: Rename a storage volume snapshot
+      summary: Rename a storage volume snapshot, or send it to another cluster
       description: 'Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
@@ -6176,7 +6182,9 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/StorageVolumeSnapshotPost'
+              anyOf:
+                - $ref: '#/components/schemas/StorageVolumeSnapshotPost'
+                - $ref: '#/components/schemas/RemoteCopyPost'
       responses:
         "202":
           description: A background operation was started.
@@ -8660,7 +8668,7 @@ components:
       type: object
       properties:
         migration:
-          description: '`migration` is refused.'
+          description: '`migration` makes the request a RemoteCopyPost.'
           type: boolean
         name:
           type: string
@@ -8705,6 +8713,9 @@ components:
           type: boolean
         mode:
           type: string
+        operation:
+          description: '`operation` and `secrets`, with `certificate`, are the RemoteOperation that a migration in ModePull connects to.'
+          type: string
         project:
           type: string
         properties:
@@ -8722,6 +8733,11 @@ components:
           type: boolean
         secret:
           type: string
+        secrets:
+          type: object
+          nullable: true
+          additionalProperties:
+            type: string
         server:
           description: '`server`, if not empty, is the URL of an image server, with its `protocol` and `certificate`.'
           type: string
@@ -8729,7 +8745,7 @@ components:
           description: '`source` and `project` name the instance, or INSTANCE/SNAPSHOT, to copy.'
           type: string
         type:
-          description: '`type` is image, none or copy.'
+          description: '`type` is image, none, copy or migration.'
           type: string
     InstanceState:
       description: 'InstanceState is the runtime state of an instance: GET /1.0/instances/NAME/state.'
@@ -9753,6 +9769,49 @@ components:
           format: int64
         type:
           type: string
+    RemoteCopyPost:
+      description: RemoteCopyPost sends an instance, a custom volume, or a snapshot of either to another cluster.
+      type: object
+      properties:
+        allow_inconsistent:
+          description: '`allow_inconsistent` copies a running container without freezing it.'
+          type: boolean
+        instance_only:
+          description: '`instance_only` and `volume_only` omit the snapshots.'
+          type: boolean
+        live:
+          description: '`live` is refused for a running container.'
+          type: boolean
+        migration:
+          description: '`migration` must be true.'
+          type: boolean
+        name:
+          description: '`name` is not used: the request to the target names the copy. Incus requires it.'
+          type: string
+        target:
+          description: '`target` is the operation to connect to. Without it, the response has the secrets with which the target connects.'
+          type: object
+          nullable: true
+          allOf:
+            - $ref: '#/components/schemas/RemoteOperation'
+        volume_only:
+          type: boolean
+    RemoteOperation:
+      description: A RemoteOperation is an operation in another cluster that waits for a connection.
+      type: object
+      properties:
+        certificate:
+          description: '`certificate` is the only one that the server may present, in PEM.'
+          type: string
+        operation:
+          description: '`operation` is its URL: https://HOST:PORT/1.0/operations/ID.'
+          type: string
+        secrets:
+          description: '`secrets` are keyed by WebSocket.'
+          type: object
+          nullable: true
+          additionalProperties:
+            type: string
     Resources:
       description: 'Resources describes the hardware of a host: GET /1.0/resources. Lists are never null.'
       type: object
@@ -10575,7 +10634,7 @@ components:
       type: object
       properties:
         migration:
-          description: '`migration` is refused.'
+          description: '`migration` makes the request a RemoteCopyPost.'
           type: boolean
         name:
           type: string
@@ -10601,13 +10660,20 @@ components:
         name:
           type: string
     StorageVolumeSource:
-      description: StorageVolumeSource is the source of a copy within a cluster.
+      description: StorageVolumeSource is the source of a copy.
       type: object
       properties:
+        certificate:
+          type: string
         location:
+          type: string
+        mode:
+          description: '`mode` is that of a migration. In ModePull, the other fields are the RemoteOperation to connect to.'
           type: string
         name:
           description: '`name` is VOLUME or VOLUME/SNAPSHOT.'
+          type: string
+        operation:
           type: string
         pool:
           description: '`pool` and `project` default to those of the copy. `location` is the member that has the source.'
@@ -10619,8 +10685,13 @@ components:
           type: boolean
         refresh_exclude_older:
           type: boolean
+        secrets:
+          type: object
+          nullable: true
+          additionalProperties:
+            type: string
         type:
-          description: '`type` is "copy".'
+          description: '`type` is "copy" within a cluster, and SourceMigration between clusters.'
           type: string
         volume_only:
           description: '`volume_only` omits the snapshots.'

@@ -141,6 +141,10 @@ func (s *Server) auditEntry(view *raftstore.View, route *Route, c *call) api.Aud
 	if route.Method != http.MethodPut {
 		e.Keys = body.keys()
 	}
+	if e.Action == "rename" && sendsToRemote(route, c) {
+		e.Action, e.Detail = "send", ""
+		return e
+	}
 	refine(&e, view, route, c, &body)
 	return e
 }

@@ -37,6 +37,7 @@ import (
 	"incusd/internal/operations"
 	"incusd/internal/placement"
 	"incusd/internal/raftstore"
+	"incusd/internal/remotecopy"
 	"incusd/internal/resources"
 	"incusd/internal/snapshots"
 	"incusd/internal/state"
@@ -335,7 +336,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	t.Cleanup(placer.Close)
 	b.server = New(Config{
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
-		Images: pictures, Audit: b.recorder(),
+		Images: pictures, Audit: b.recorder(), RemoteCopies: remotecopy.New(remotecopy.Config{}),
 		Backups: backups.New(backups.Config{}), StoredBackups: backups.OpenStore(backups.StoreConfig{Dir: t.TempDir()}),
 		Instances: InstancesOf(containers), VolumeSnapshots: snaps, Placement: placer, Moves: mover,
 		Evacuation: evacuation.New(evacuation.Config{

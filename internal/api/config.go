@@ -19,6 +19,7 @@ import (
 	"incusd/internal/operations"
 	"incusd/internal/placement"
 	"incusd/internal/raftstore"
+	"incusd/internal/remotecopy"
 	"incusd/internal/resources"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
@@ -63,6 +64,8 @@ type Config struct {
 	// Backups exports and imports instances and volumes. StoredBackups has the archives that this member keeps.
 	Backups       *backups.Service
 	StoredBackups *backups.Store
+	// RemoteCopies copies instances and volumes to and from other clusters.
+	RemoteCopies *remotecopy.Service
 	// Resources describes this machine. StorageDrivers lists the drivers that can make pools on it.
 	Resources      func() (*api.Resources, error)
 	StorageDrivers func() []api.StorageDriverInfo

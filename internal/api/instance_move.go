@@ -33,7 +33,7 @@ func (s *Server) instanceMove(c *call, view *raftstore.View, i *state.Instance, 
 	}
 	c.caller.record.HasSteps()
 	resources := map[string][]string{"instances": {i.URL()}}
-	return begun(s.cfg.Operations.RunIn(i.Project, "Migrating instance", resources, true, func(ctx context.Context, op *operations.Op) error {
+	return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, "Migrating instance", resources, true, func(ctx context.Context, op *operations.Op) error {
 		return task(ctx, func(key, text string) { op.SetMetadata(map[string]any{key: text}) })
 	}))
 }

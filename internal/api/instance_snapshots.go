@@ -122,9 +122,6 @@ func (s *Server) instanceSnapshotPost(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	if post.Migration {
-		return reply{}, api.Errorf(api.NotImplemented, "Copying snapshots to another server or cluster is not supported").WithHint("publish the snapshot, and copy the image")
-	}
 	if err := api.ValidateSnapshotName(post.Name); err != nil {
 		return reply{}, err
 	}

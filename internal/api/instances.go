@@ -109,6 +109,8 @@ func (s *Server) instancesPost(c *call) (reply, error) {
 	post, ok := peek[api.InstancesPost](c)
 	if ok && post.Source.Type == "copy" {
 		return s.instanceCopy(c, view, project, post)
+	} else if ok && post.Source.Type == api.SourceMigration {
+		return s.instanceFromRemote(c, view, project, post)
 	}
 	launch := launchOf(view, project, post, nil)
 	m, err := s.placeLaunch(c, view, launch)

@@ -107,7 +107,7 @@ func TestInvalidInstancesLeaveNothingBehind(t *testing.T) {
 		{"POST", "/1.0/instances", `{"name":"c","source":{"type":"none"},"profiles":["onlocal"],"devices":{"root2":{"type":"disk","path":"/","pool":"local"}}}`, "More than one root device found"},
 		{"PATCH", "/1.0/instances/taken", `{"devices":{"data":{"type":"disk","path":"/data","pool":"nosuch","source":"v"}}}`, "Storage pool not found"},
 		{"PUT", "/1.0/instances/taken", `{"profiles":["nosuch"]}`, `Requested profile \"nosuch\" doesn't exist`},
-		{"POST", "/1.0/instances", `{"name":"c","source":{"type":"migration","mode":"push"}}`, "Copying instances from another server"},
+		{"POST", "/1.0/instances", `{"name":"c","source":{"type":"migration","mode":"push"}}`, "An architecture must be specified in migration requests"},
 		{"GET", "/1.0/instances/nosuch", "", `Failed to fetch instance \"nosuch\" in project \"default\": Instance not found`},
 		{"DELETE", "/1.0/instances/nosuch", "", "Instance not found"},
 		{"PUT", "/1.0/instances/taken/state", `{"action":"begin"}`, "Unknown action: 'begin'"},

@@ -154,6 +154,14 @@ func (s *Server) operationGet(c *call) (reply, error) {
 	return reply{metadata: c.caller.maskOperation(f.here.API())}, nil
 }
 
+// begunByCaller is begun for an operation that the caller may cancel even if it is a restricted client.
+func (c *call) begunByCaller(op *operations.Op, err error) (reply, error) {
+	if err == nil {
+		op.SetRequestor(c.caller.identity())
+	}
+	return begun(op, err)
+}
+
 // operationDelete cancels an operation, or revokes a token: DELETE /1.0/operations/ID.
 func (s *Server) operationDelete(c *call) (reply, error) {
 	f, _, err := s.findOperation(c)
@@ -162,6 +170,8 @@ func (s *Server) operationDelete(c *call) (reply, error) {
 		return reply{}, err
 	case f.at != nil:
 		return s.forward(c, f.at), nil
+	case f.token == nil && !c.caller.admin() && f.here.Requestor() != c.caller.identity():
+		return reply{}, api.Errorf(api.NotAuthorized, "Certificate is restricted").WithHint("a restricted client can cancel only its own copies and moves")
 	case f.token == nil:
 		if err := f.here.Cancel(); err != nil {
 			return reply{}, err

@@ -17,6 +17,7 @@ import (
 	"incusd/internal/peer"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
+	"incusd/internal/trust"
 )
 
 // run starts an operation that ends when its channel is closed.
@@ -332,7 +333,25 @@ func TestOperationsAreForAdministrators(t *testing.T) {
 	}
 	wantRefusal(t, see("GET", operationURL(op.ID())), 404, api.NotFound, "Operation not found")
 	wantRefusal(t, see("GET", operationURL(op.ID())+"/wait"), 403, api.NotAuthorized, "not authorized")
-	wantRefusal(t, see("DELETE", operationURL(op.ID())), 403, api.NotAuthorized, restricted)
+	wantRefusal(t, see("DELETE", operationURL(op.ID())), 404, api.NotFound, "Operation not found")
+}
+
+func TestRestrictedClientCancelsOnlyItsOwnOperations(t *testing.T) {
+	b := newCluster(t, "node1")
+	own, other := b.trustClient(true, "default"), b.trustClient(true, "default")
+	op, err := b.server.cfg.Operations.RunIn("default", "Waiting", nil, true, func(ctx context.Context, _ *operations.Op) error {
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	op.SetRequestor(trust.Fingerprint(own) + " " + protocolTLS)
+	wantRefusal(t, b.do(request{method: "DELETE", path: operationURL(op.ID()), cert: other}), 403, api.NotAuthorized, restricted)
+	if w := b.do(request{method: "DELETE", path: operationURL(op.ID()), cert: own}); w.Code != http.StatusOK {
+		t.Errorf("%d %s", w.Code, w.Body)
+		_ = op.Cancel()
+	}
 }
 
 func TestOperationListIsLimitedToTheProject(t *testing.T) {

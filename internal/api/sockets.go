@@ -50,6 +50,14 @@ func (s *sockets) offer(owner string, names ...string) (map[string]*socket, map[
 	return offered, secrets
 }
 
+// has reports whether take would succeed.
+func (s *sockets) has(secret, owner string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	one, ok := s.offered[secret]
+	return ok && one.owner == owner
+}
+
 // take returns the socket with that secret. A secret can be used only once.
 func (s *sockets) take(secret, owner string) (*socket, error) {
 	s.mu.Lock()
@@ -152,6 +160,11 @@ func (s *Server) operationWebsocket(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
+	return s.acceptSocket(one), nil
+}
+
+// acceptSocket upgrades the request, and keeps the connection open until the socket is withdrawn.
+func (s *Server) acceptSocket(one *socket) reply {
 	return reply{serve: func(w http.ResponseWriter, r *http.Request) {
 		leave, err := s.stream()
 		if err != nil {
@@ -169,5 +182,5 @@ func (s *Server) operationWebsocket(c *call) (reply, error) {
 		close(one.there)
 		<-one.done
 		_ = conn.Close(websocket.StatusNormalClosure, "")
-	}}, nil
+	}}
 }

@@ -11,12 +11,6 @@ type volumePutBody struct {
 	Restore string `json:"restore,omitempty"`
 }
 
-// A volumePostBody is the body of a POST to a volume. It can ask for another name, pool, project, member or server.
-type volumePostBody struct {
-	api.StorageVolumePost
-	Target map[string]any `json:"target"`
-}
-
 // withoutRestore reduces a change to the volume's settings.
 func withoutRestore(change func(api.StorageVolume) (volumePutBody, error)) func(api.StorageVolume) (api.StorageVolumePut, error) {
 	return func(now api.StorageVolume) (api.StorageVolumePut, error) {
@@ -25,21 +19,12 @@ func withoutRestore(change func(api.StorageVolume) (volumePutBody, error)) func(
 	}
 }
 
-// checkSourceType refuses every source of a new volume but a copy within the cluster.
+// checkSourceType refuses every source of a new volume but a copy, within the cluster or from another.
 func checkSourceType(post api.StorageVolumesPost) error {
-	switch kind := post.Source["type"]; {
-	case kind == "copy" || !isSaid(post.Source):
+	if kind := post.Source["type"]; kind == "copy" || kind == api.SourceMigration || !isSaid(post.Source) {
 		return nil
-	case kind == "migration":
-		return api.Errorf(api.NotImplemented, "Copying a storage volume from another server is not supported").
-			WithHint("export it there, and import the archive here")
 	}
 	return api.Errorf(api.BadRequest, "Unknown source type").WithHint(`to copy a volume, set source.type to "copy"`)
-}
-
-func errVolumeLeavesCluster() error {
-	return api.Errorf(api.NotImplemented, "Moving a storage volume to another server is not supported").
-		WithHint("export it here, and import the archive there")
 }
 
 // isSaid reports whether a description of a source or target contains anything. Clients send all its fields, also

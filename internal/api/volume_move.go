@@ -56,7 +56,7 @@ func (s *Server) volumeMove(c *call, at entities.VolumeAt, post api.StorageVolum
 		description = "Migrating storage volume"
 	}
 	resources := map[string][]string{"storage_volumes": {c.volumeURL(at.Pool, at.Name)}}
-	return begun(s.cfg.Operations.RunIn(at.Project, description, resources, true, func(ctx context.Context, op *operations.Op) error {
+	return c.begunByCaller(s.cfg.Operations.RunIn(at.Project, description, resources, true, func(ctx context.Context, op *operations.Op) error {
 		return task(ctx, func(text string) { op.SetMetadata(map[string]any{"fs_progress": text}) })
 	}))
 }

@@ -107,9 +107,6 @@ func (s *Server) volumeSnapshotPost(c *call, view *raftstore.View, row *state.En
 	if err != nil {
 		return reply{}, err
 	}
-	if post.Migration {
-		return reply{}, errVolumeLeavesCluster()
-	}
 	if err := api.ValidateSnapshotName(post.Name); err != nil {
 		return reply{}, err
 	}

@@ -115,6 +115,9 @@ func (s *Server) volumesPost(c *call) (reply, error) {
 	}
 	at := s.volumeAt(c, view, project)
 	at.Name = post.Name
+	if post.Source["type"] == api.SourceMigration {
+		return s.volumeFromRemote(c, view, at, post)
+	}
 	if isSaid(post.Source) {
 		return s.volumeCopy(c, view, at, post)
 	}
@@ -164,15 +167,12 @@ func (s *Server) volumePost(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	post, err := rereadBody[volumePostBody](c)
+	post, err := rereadBody[api.StorageVolumePost](c)
 	if err != nil {
 		return reply{}, err
 	}
-	if isSaid(post.Target) {
-		return reply{}, errVolumeLeavesCluster()
-	}
-	if isVolumeMove(s.cfg.Store.Local().View, at, post.StorageVolumePost) {
-		return s.volumeMove(c, at, post.StorageVolumePost)
+	if isVolumeMove(s.cfg.Store.Local().View, at, post) {
+		return s.volumeMove(c, at, post)
 	}
 	if err := checkNew("storage volume", post.Name); err != nil {
 		return reply{}, err

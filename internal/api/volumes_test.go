@@ -119,12 +119,7 @@ func TestImpossibleVolumeMovesAreRefused(t *testing.T) {
 	b.send("POST", "/1.0/projects", `{"name":"shop"}`, 201)
 	b.send("POST", volumesPath+"?project=web", `{"name":"v","type":"custom"}`, 200)
 	const one = volumesPath + "/custom/v?project=web"
-	for _, call := range []struct{ method, path, body, text string }{
-		{"POST", one, `{"name":"v","target":{"certificate":"c","operation":"https://x"}}`, "Moving a storage volume to another server"},
-		{"POST", volumesPath, `{"name":"w","type":"custom","source":{"type":"migration","mode":"pull"}}`, "Copying a storage volume"},
-	} {
-		wantRefusal(t, b.do(request{method: call.method, path: call.path, body: call.body}), 501, api.NotImplemented, call.text)
-	}
+	wantRefusal(t, b.do(request{method: "POST", path: one, body: `{"name":"v","target":{"certificate":"c","operation":"https://x"}}`}), 400, api.BadRequest, "Invalid operation URL")
 	wantRefusal(t, b.do(request{method: "POST", path: one, body: `{"name":"v","pool":"fast"}`}), 404, api.NotFound, `Storage pool "fast" not found`)
 	wantRefusal(t, b.do(request{method: "POST", path: one, body: `{"name":"v","source":{"location":"node1"}}`}), 400, api.BadRequest, "already")
 	client := b.trustClient(true, "web")

@@ -26,6 +26,9 @@ func newGuard(dir string) *guard {
 	return &guard{dir: dir, before: before}
 }
 
+// GuardReserve returns the add method of a new guard, for another transfer from an untrusted source.
+func (s *Service) GuardReserve() (add func(n int) error) { return newGuard(s.cfg.DatabaseDir).add }
+
 // add accounts for n transferred bytes. It fails with api.DiskFull.
 func (g *guard) add(n int) error {
 	if g.unchecked += n; g.unchecked < checkInterval {

@@ -370,6 +370,7 @@ func (d *Daemon) buildServices() error {
 		Moves:           d.moves,
 		VolumeSnapshots: d.snapshots,
 		Backups:         d.backups,
+		RemoteCopies:    d.newRemoteCopies(),
 		StoredBackups:   d.archives,
 		Images:          d.images,
 		Catalog:         d.catalogAPI(),

@@ -49,9 +49,6 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 		for key, value := range image.Properties {
 			i.Config["image."+key] = value
 		}
-	case "migration":
-		return nil, api.Errorf(api.NotImplemented, "Copying instances from another server or cluster is not supported yet").
-			WithHint("create a new instance here, and transfer its files: incus file push -r")
 	default:
 		return nil, api.Errorf(api.BadRequest, "Unknown source type %s", post.Source.Type).WithHint("instances are created from an image, or empty (none)")
 	}

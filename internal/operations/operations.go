@@ -70,6 +70,8 @@ type Op struct {
 	status   api.StatusCode
 	metadata map[string]any
 	err      error
+	// requestor is empty unless SetRequestor was called.
+	requestor string
 	// outcome is set when the work is over. atEnd is called then, before clients learn of it.
 	outcome *error
 	atEnd   func(error)
@@ -195,6 +197,20 @@ func (o *Op) ID() string { return o.id }
 
 // Project is the project that the operation is about; empty if it belongs to the cluster.
 func (o *Op) Project() string { return o.project }
+
+// SetRequestor records the identity of the client that has started the operation, which may cancel it.
+func (o *Op) SetRequestor(identity string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.requestor = identity
+}
+
+// Requestor returns the argument of SetRequestor, or "".
+func (o *Op) Requestor() string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.requestor
+}
 
 // Done is closed when the operation has ended.
 func (o *Op) Done() <-chan struct{} { return o.done }

@@ -44,6 +44,7 @@ var allowed = map[string][]string{
 	// The daemon's side.
 	"cmd/incusd": {"internal/proxy/relay", "internal/images" /* the process that renders templates */, "internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
+		"internal/remotecopy",
 		"internal/proxy", "internal/backups",
 		"internal/volumes", "internal/volumelock", "internal/moves",
 		"internal/durable", "internal/forwards",
@@ -64,8 +65,13 @@ var allowed = map[string][]string{
 		"internal/backups/format", "internal/instances", "internal/instances/adapt", "internal/volumes", "internal/entities", "internal/snapshots", "internal/storage",
 		"internal/archive", "internal/compression", "internal/durable", "internal/config", "internal/schema", "internal/support", "internal/raftstore", "internal/state", "api",
 	},
+	"internal/remotecopy": {
+		"internal/instances", "internal/instances/adapt", "internal/volumes", "internal/entities", "internal/snapshots", "internal/storage",
+		"internal/egress", "internal/support", "internal/trust", "internal/raftstore", "internal/state", "api",
+	},
 	"internal/backups/format": {"internal/archive", "internal/compression", "api"},
 	"internal/api": {
+		"internal/remotecopy",
 		"internal/proxy", "internal/backups", "internal/instances/adapt", "internal/forwards",
 		"internal/volumes", "internal/snapshots", "internal/moves",
 		"internal/support", "internal/schema", "internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
@@ -236,14 +242,14 @@ var allowed = map[string][]string{
 // may be imported by nobody.
 var libraries = map[string][]string{
 	"github.com/cloudflare/circl":      {cli + "cpace"},
-	"github.com/coder/websocket":       {"internal/api", "internal/guest", "client", "client/clienttest", "internal/clustertest"},
+	"github.com/coder/websocket":       {"internal/api", "internal/remotecopy", "internal/guest", "client", "client/clienttest", "internal/clustertest"},
 	"github.com/coreos/go-systemd/v22": {"cmd/incusd"},
 	"github.com/flosch/pongo2/v6":      {"internal/snapshots/policy", "internal/images"},
 	"github.com/getkin/kin-openapi":    {"test/openapi"},
 	"github.com/golang-jwt/jwt/v5":     {"internal/trust"},
 	"github.com/google/renameio/v2":    {"internal/durable"},
 	"github.com/google/go-cmp":         {cli + "clitest"},
-	"github.com/google/uuid":           {"internal/volumes", "internal/moves", "internal/backups", "internal/snapshots", "internal/images", "internal/audit", "internal/catalog", "internal/daemon", "internal/entities", "internal/instances", "internal/join", "internal/membership", "internal/operations", "internal/raftstore", "internal/recovery", "internal/replica", "internal/tokens"},
+	"github.com/google/uuid":           {"internal/api", "internal/remotecopy", "internal/volumes", "internal/moves", "internal/backups", "internal/snapshots", "internal/images", "internal/audit", "internal/catalog", "internal/daemon", "internal/entities", "internal/instances", "internal/join", "internal/membership", "internal/operations", "internal/raftstore", "internal/recovery", "internal/replica", "internal/tokens"},
 	"github.com/gorilla/mux":           {"internal/api"},
 	"github.com/hashicorp/go-hclog":    {"internal/raftstore"},
 	"github.com/hashicorp/go-memdb":    {"internal/state"},

@@ -158,7 +158,11 @@ func (e endpoint) operation(method, path string, access Access, schemas *schemas
 		op.RequestBody = &message{Required: true, Content: map[string]media{}}
 	}
 	for _, b := range e.bodies {
-		op.RequestBody.Content[b.mediaType] = b.media(schemas)
+		content := b.media(schemas)
+		if other, ok := op.RequestBody.Content[b.mediaType]; ok {
+			content.Schema = anyOf(other.Schema, content.Schema)
+		}
+		op.RequestBody.Content[b.mediaType] = content
 	}
 	for _, r := range e.responses {
 		op.Responses[strconv.Itoa(r.status)] = r.addTo(op.Responses[strconv.Itoa(r.status)], schemas)

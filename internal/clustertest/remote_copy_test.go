@@ -1,0 +1,298 @@
+package clustertest_test
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/internal/clustertest"
+	"incusd/internal/instances"
+	"incusd/internal/state"
+)
+
+var remoteModes = []string{api.ModePull, api.ModePush, api.ModeRelay}
+
+// addRemote adds a cluster of two members, with the pool "local", to the network of c.
+func addRemote(t *testing.T, c *clustertest.Cluster, prepare ...func(*clustertest.Server)) (first, second *clustertest.Server) {
+	first = c.AddServer(prepare...)
+	first.MustBootstrap()
+	second = c.AddServer(prepare...)
+	second.MustJoin(first)
+	for _, s := range []*clustertest.Server{first, second} {
+		must(t, first.Do(c.Context(), "POST", "/1.0/storage-pools?target="+s.Host, api.StoragePoolsPost{Name: "local", Driver: "dir"}, nil))
+	}
+	mustCreate(t, first, "local")
+	return first, second
+}
+
+// clientOf returns a client on a host of its own.
+func clientOf(s *clustertest.Server) *client.Client {
+	c := client.Unix(s.Host+":1", client.Options{Dial: dialFromLaptop(s.C)})
+	s.C.T.Cleanup(c.Close)
+	return c
+}
+
+func dialFromLaptop(c *clustertest.Cluster) client.DialFunc {
+	return func(ctx context.Context, _, address string) (net.Conn, error) {
+		return c.Net.Dialer("laptop")(ctx, address)
+	}
+}
+
+// A remoteBed has the running instance c1 with the snapshot s0 on m1, and a second cluster. The client and the other cluster
+// talk to the members m2 and m3, so that every request and WebSocket is forwarded.
+type remoteBed struct {
+	snapshotBed
+	entry, target *clustertest.Server
+}
+
+func newRemoteBed(t *testing.T, prepareTarget ...func(*clustertest.Server)) remoteBed {
+	b := remoteBed{snapshotBed: newSnapshotBed(t, 2, unprepared)}
+	b.snapshot("c1", "s0")
+	b.write("now")
+	b.entry, b.target = addRemote(t, b.Cluster, prepareTarget...)
+	return b
+}
+
+func (b remoteBed) remoteCopy(mode string) client.RemoteCopy {
+	return client.RemoteCopy{Source: clientOf(b.Servers()[1]), Target: clientOf(b.entry).WithTarget(b.target.Host), Mode: mode}
+}
+
+// request returns the request for a copy of c1.
+func (b remoteBed) request(name string, options api.InstanceSource) api.InstancesPost {
+	put := instances.Show(b.s.View().View, row(b.s, "c1"), nil).InstancePut
+	put.Config = state.WithoutVolatile(put.Config)
+	return api.InstancesPost{Name: name, InstancePut: put, Source: options}
+}
+
+func (b remoteBed) copy(mode, source, name string, options api.InstanceSource) error {
+	return b.remoteCopy(mode).Instance(b.T.Context(), source, b.request(name, options))
+}
+
+// want checks the files of a copy and of its snapshots.
+func (b remoteBed) want(name, want string) {
+	b.T.Helper()
+	i := row(b.target, name)
+	got := b.target.Containers.Content(i.Root())
+	for _, snap := range b.target.View().Snapshots(i.ID) {
+		got += " " + snap.Name + "=" + b.target.Containers.Content(snap.ID)
+	}
+	if got != want {
+		b.T.Errorf("%s has %q, want %q", name, got, want)
+	}
+}
+
+// requireUntouched waits until the target is empty, and the source runs and is not locked.
+func (b remoteBed) requireUntouched() {
+	b.T.Helper()
+	b.Eventually("the target is empty", func() error {
+		if rows, roots := b.target.View().Instances(""), b.target.Containers.Roots(); len(rows)+len(roots) > 0 {
+			return fmt.Errorf("it has %d rows and the volumes %v", len(rows), roots)
+		}
+		return nil
+	})
+	b.Eventually("the source is idle", func() error {
+		return errors.Join(runs(b.s, "c1"), b.run("PUT", "/c1/state", api.InstanceStatePut{Action: "restart", Force: true}))
+	})
+	if b.state() != "now/now" {
+		b.T.Errorf("the source has %s", b.state())
+	}
+}
+
+func TestInstanceIsCopiedToAnotherClusterAndRefreshed(t *testing.T) {
+	for _, mode := range remoteModes {
+		t.Run(mode, func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				b := newRemoteBed(t)
+				must(t, b.copy(mode, "c1", "whole", api.InstanceSource{}))
+				b.want("whole", "now s0=then")
+				if i := row(b.target, "whole"); i.Running || i.Config["volatile.uuid"] == row(b.s, "c1").Config["volatile.uuid"] {
+					t.Errorf("the copy runs, or has the identity of its source: %+v", i)
+				}
+				must(t, b.copy(mode, "c1", "alone", api.InstanceSource{InstanceOnly: true}))
+				b.want("alone", "now")
+				must(t, b.copy(mode, "c1/s0", "old", api.InstanceSource{}))
+				b.want("old", "then")
+				if err := b.copy(mode, "c1", "whole", api.InstanceSource{}); !errors.Is(err, api.Conflict) {
+					t.Errorf("second copy: %v", err)
+				}
+
+				must(t, b.entry.Run(b.Context(), "POST", "/1.0/instances/whole/snapshots", api.InstanceSnapshotsPost{Name: "own"}))
+				b.write("later")
+				b.snapshot("c1", "s1")
+				b.must("DELETE", "/c1/snapshots/s0", nil)
+				b.write("last")
+				must(t, b.copy(mode, "c1", "whole", api.InstanceSource{Refresh: true}))
+				b.want("whole", "last own=now s1=later")
+			})
+		})
+	}
+}
+
+func TestInterruptedCopyToAnotherClusterLeavesNothing(t *testing.T) {
+	faults := map[string]func(b remoteBed, cancel func(), release chan struct{}){
+		"the client is interrupted": func(_ remoteBed, cancel func(), _ chan struct{}) { cancel() },
+		"the source is cancelled":   func(b remoteBed, _ func(), _ chan struct{}) { cancelRunning(b.s) },
+		"the target is cancelled":   func(b remoteBed, _ func(), _ chan struct{}) { cancelRunning(b.target) },
+		"the source is killed":      func(b remoteBed, _ func(), _ chan struct{}) { b.s.Kill(); b.s.MustStart() },
+		"the target is killed": func(b remoteBed, _ func(), release chan struct{}) {
+			killHeld(b.Cluster, b.target, release)
+			b.target.MustStart()
+		},
+		"the network is partitioned": func(b remoteBed, _ func(), _ chan struct{}) {
+			for _, host := range []string{"m1", "m2"} {
+				b.Net.Isolate(host, "m3", "m4", "laptop")
+			}
+			time.Sleep(time.Minute)
+			b.Net.Heal()
+		},
+	}
+	for _, mode := range remoteModes {
+		for name, fault := range faults {
+			t.Run(mode+"/"+name, func(t *testing.T) {
+				virtual(t, func(t *testing.T) {
+					trap := newTrap(instances.PointCreateRecorded)
+					b := newRemoteBed(t, clustertest.OnFailpoint(func(point string) error {
+						_ = trap.failpoint(point) // it only blocks
+						return nil
+					}))
+					ctx, cancel := context.WithCancel(t.Context())
+					defer cancel()
+					result := make(chan error, 1)
+					go func() { result <- b.remoteCopy(mode).Instance(ctx, "c1", b.request("c2", api.InstanceSource{})) }()
+					<-trap.caught
+					fault(b, cancel, trap.release)
+					if name != "the target is killed" {
+						time.Sleep(time.Second)
+						close(trap.release)
+					}
+					err := <-result
+					if t.Log(err); err == nil {
+						t.Fatal("the copy succeeded")
+					}
+					b.requireUntouched()
+					must(t, b.copy(mode, "c1", "c2", api.InstanceSource{}))
+					b.want("c2", "now s0=then")
+				})
+			})
+		}
+	}
+}
+
+// cancelRunning cancels the running operations in the cluster of s.
+func cancelRunning(s *clustertest.Server) {
+	var ops map[string][]api.Operation
+	err := s.Do(s.C.Context(), "GET", "/1.0/operations?recursion=1", nil, &ops)
+	for _, op := range ops["running"] {
+		err = errors.Join(err, s.Do(s.C.Context(), "DELETE", "/1.0/operations/"+op.ID, nil, nil))
+	}
+	if err != nil || len(ops["running"]) == 0 {
+		s.C.T.Fatalf("cancel %v: %v", ops, err)
+	}
+}
+
+func TestSecretsOfACopyAreHiddenSingleUseAndExpire(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newSnapshotBed(t, 2, unprepared)
+		offer := func() (op api.Operation) {
+			must(t, b.s.Do(b.Context(), "POST", "/1.0/instances/c1", api.RemoteCopyPost{Migration: true}, &op))
+			return op
+		}
+		transport := &http.Transport{DialContext: dialFromLaptop(b.Cluster), TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
+		defer transport.CloseIdleConnections()
+		connect := func(host, id string, secret any, want int) {
+			t.Helper()
+			url := fmt.Sprintf("https://%s:8443/1.0/operations/%s/websocket?secret=%s", host, id, secret)
+			conn, response, err := websocket.Dial(b.Context(), url, &websocket.DialOptions{HTTPClient: &http.Client{Transport: transport}})
+			if err == nil {
+				t.Cleanup(func() { conn.CloseNow() })
+			}
+			if response == nil || response.StatusCode != want {
+				t.Errorf("%s: %v, want the status %d", host, err, want)
+			}
+		}
+		op, other := offer(), offer()
+		secret := op.Metadata[api.SocketControl].(string)
+		var listed json.RawMessage
+		must(t, b.s.Do(b.Context(), "GET", "/1.0/operations?recursion=1", nil, &listed))
+		if !strings.Contains(string(listed), op.ID) || strings.Contains(string(listed), secret) {
+			t.Errorf("operations: %s", listed)
+		}
+		for _, host := range []string{"m1", "m2"} {
+			connect(host, op.ID, "wrong", http.StatusForbidden)
+			connect(host, other.ID, secret, http.StatusForbidden)
+		}
+		connect("m2", op.ID, secret, http.StatusSwitchingProtocols)
+		connect("m1", op.ID, secret, http.StatusForbidden)
+
+		if _, err := clientOf(b.s).Wait(t.Context(), &other, nil); !errors.Is(err, api.Timeout) {
+			t.Errorf("an operation without a peer: %v", err)
+		}
+		connect("m1", other.ID, other.Metadata[api.SocketControl], http.StatusForbidden)
+	})
+}
+
+func TestCopyFromAnotherClusterPassesTheRulesOfItsProject(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newRemoteBed(t)
+		b.set(api.ConfigMap{"security.nesting": "true"})
+		b.snapshot("c1", "nested")
+		rules := api.ConfigMap{"restricted": "true", "restricted.snapshots": "allow", "restricted.devices.nic": "allow", "restricted.cluster.target": "allow"}
+		must(t, b.entry.Do(b.Context(), "POST", "/1.0/projects", api.ProjectsPost{Name: "shop", ProjectPut: api.ProjectPut{Config: rules}}, nil))
+		r := b.remoteCopy(api.ModePull)
+		r.Target = r.Target.WithProject("shop")
+		refuse := func(want string) {
+			t.Helper()
+			err := r.Instance(t.Context(), "c1", b.request("c2", api.InstanceSource{}))
+			if !errors.Is(err, api.ProjectRestricted) || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %s", err, want)
+			}
+		}
+		refuse("nesting")
+		b.set(api.ConfigMap{"security.nesting": ""})
+		refuse(`Snapshot "nested"`)
+		b.requireUntouched()
+		must(t, r.Instance(t.Context(), "c1", b.request("c2", api.InstanceSource{InstanceOnly: true})))
+	})
+}
+
+func TestVolumeIsCopiedToAnotherClusterAndRefreshed(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c, m1 := withVolume(t, 1, unprepared)
+		entry, target := addRemote(t, c, clustertest.WithRealPools)
+		copyAs := func(mode, name string, source api.StorageVolumeSource) {
+			t.Helper()
+			r := client.RemoteCopy{Source: clientOf(m1), Target: clientOf(entry).WithTarget(target.Host), Mode: mode}
+			source.Pool = "local"
+			must(t, r.Volume(t.Context(), source, "local", api.StorageVolumesPost{Name: name}))
+		}
+		for _, mode := range remoteModes {
+			copyAs(mode, mode, api.StorageVolumeSource{Name: "data"})
+			wantContent(t, target, mode, "new")
+		}
+		copyAs(api.ModePull, "old", api.StorageVolumeSource{Name: "data/snap0"})
+		wantContent(t, target, "old", "old")
+		copyAs(api.ModePush, "alone", api.StorageVolumeSource{Name: "data", VolumeOnly: true})
+
+		must(t, m1.Run(c.Context(), "POST", customVolumes+"/data/snapshots", api.StorageVolumeSnapshotsPost{}))
+		must(t, os.WriteFile(volumeFile(m1, "data"), []byte("newest"), 0o600))
+		copyAs(api.ModePull, "pull", api.StorageVolumeSource{Name: "data", Refresh: true})
+		wantContent(t, target, "pull", "newest")
+		if got := volumeSnapshots(t, entry, "pull") + "," + volumeSnapshots(t, entry, "alone"); got != "/snap0/snap1," {
+			t.Errorf("snapshots: %s", got)
+		}
+		must(t, restoreVolume(entry, "pull", "snap0"))
+		wantContent(t, target, "pull", "old")
+	})
+}

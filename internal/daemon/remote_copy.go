@@ -1,0 +1,11 @@
+package daemon
+
+import "incusd/internal/remotecopy"
+
+// newRemoteCopies constructs the service for copies between clusters.
+func (d *Daemon) newRemoteCopies() *remotecopy.Service {
+	return remotecopy.New(remotecopy.Config{
+		Store: d.current, Storage: d.cfg.Volumes, Instances: d.instances, Volumes: d.volumes, Entities: d.entities, Snapshots: d.snapshots,
+		GuardReserve: d.backups.GuardReserve, Dial: d.cfg.Dial,
+	})
+}
