@@ -31,12 +31,7 @@ func TestAContainerAndItsVolumeMoveFromIncusAndBack(t *testing.T) {
 	incus, ours := &daemon{t: t, dir: dir, client: client, conf: t.TempDir()}, &daemon{t: t, dir: s.Dir, client: client, conf: t.TempDir()}
 	run := func(d *daemon, script string) {
 		t.Helper()
-		for line := range strings.Lines(strings.TrimSpace(strings.ReplaceAll(script, "$FILES", files))) {
-			step, want, _ := strings.Cut(strings.TrimSpace(line), " => ")
-			if status, text := d.try("incus " + step); status != 0 || !strings.Contains(text, want) {
-				t.Fatalf("%s in %s: exit code %d, want %q in: %s", step, d.dir, status, want, text)
-			}
-		}
+		d.mustRun(strings.ReplaceAll(script, "$FILES", files))
 	}
 	for _, d := range []*daemon{incus, ours} {
 		t.Cleanup(func() { d.try("incus stop --all --force") })

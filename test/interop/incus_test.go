@@ -61,6 +61,12 @@ wait
 // startIncus runs Debian's daemon in network, mount and PID namespaces of its own until the test ends. It returns the
 // state directory, and a function that connects to an address in the daemon's network namespace.
 func startIncus(t *testing.T) (dir string, dial dialFunc) {
+	dir, pid := startIncusProcess(t)
+	return dir, dialIn(pid)
+}
+
+// startIncusProcess is startIncus, but returns a process in the daemon's namespaces.
+func startIncusProcess(t *testing.T) (dir string, pid int) {
 	root, _ := incusRoot(t)
 	dir, err := os.MkdirTemp("/tmp", "incus-debian") // short, for the path of the unix socket
 	if err != nil {
@@ -84,7 +90,7 @@ func startIncus(t *testing.T) (dir string, dial dialFunc) {
 		_ = cmd.Process.Kill() // the kernel kills the rest of the PID namespace
 		_ = cmd.Wait()
 	})
-	return dir, dialIn(cmd.Process.Pid)
+	return dir, cmd.Process.Pid
 }
 
 type dialFunc func(ctx context.Context, network, address string) (net.Conn, error)

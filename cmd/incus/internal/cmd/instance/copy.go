@@ -31,7 +31,7 @@ func copyCommand(a *cli.App) *cobra.Command {
 		Long: "Copy an instance.\n\n" +
 			"The copy is created stopped. It has the files, configuration, devices and snapshots of the source, and\n" +
 			"new MAC addresses.",
-		Example: "  incus copy web1 web2\n  incus copy web1/snap0 web2\n  incus copy web1 web2 --target server2 --storage fast\n" +
+		Example: "  incus copy web1 web2\n  incus copy web1/snap0 web2\n  incus copy web1 prod:\n  incus copy web1 web2 --target server2 --storage fast\n" +
 			"  incus copy web1 web2 -c limits.memory=1GiB -d root,size=20GiB",
 		Args:              cli.ArgsRange(1, 2),
 		ValidArgsFunction: a.CompleteInstances(0),
@@ -66,6 +66,9 @@ func copyInstance(ctx context.Context, a *cli.App, source, destination string, f
 	copied, err := copyName(a, source, destination, f)
 	if err != nil {
 		return err
+	}
+	if isOtherRemote(a, source, destination) {
+		return copyToRemote(ctx, a, source, destination, copied, f)
 	}
 	c, name, err := a.Connect(source)
 	if err != nil {
@@ -161,16 +164,16 @@ func rootDiskName(devices map[string]api.ConfigMap) string {
 
 // copyName returns the name of the copy. It rejects unsupported copies before any request is sent.
 func copyName(a *cli.App, source, destination string, f copyFlags) (string, error) {
-	from, name, err := a.ParseRemote(source)
+	_, name, err := a.ParseRemote(source)
 	if err != nil {
 		return "", err
 	}
-	to, copied, err := a.ParseRemote(destination)
+	_, copied, err := a.ParseRemote(destination)
 	if err != nil {
 		return "", err
 	}
 	instance, _, isSnapshot := strings.Cut(name, "/")
-	if copied == "" && destination != "" && f.target == "" {
+	if copied == "" && destination != "" && (f.target == "" || isOtherRemote(a, source, destination)) {
 		copied = instance
 	}
 	switch {
@@ -184,9 +187,6 @@ func copyName(a *cli.App, source, destination string, f copyFlags) (string, erro
 		return "", errors.New("--instance-only can't be passed when the source is a snapshot")
 	case isSnapshot && f.refresh:
 		return "", errors.New("--refresh can only be used with instances")
-	case destination != "" && from != to:
-		return "", api.Errorf(api.NotImplemented, "Instances cannot be copied from one cluster to another yet").
-			WithHint("create an instance on %s from the same image, and copy the files: incus file pull -r, incus file push -r", to)
 	}
 	return copied, nil
 }

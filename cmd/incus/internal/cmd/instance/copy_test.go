@@ -95,7 +95,6 @@ func TestInvalidCopyIsRejectedBeforeAnyRequest(t *testing.T) {
 		"copy c1/s1 c2 --instance-only":      "--instance-only can't be passed when the source is a snapshot",
 		"copy c1/s1 c2 --refresh":            "--refresh can only be used with instances",
 		"copy c1 c2 --refresh --no-profiles": "--no-profiles cannot be used with --refresh",
-		"copy c1 images:":                    "Instances cannot be copied from one cluster to another yet",
 		"copy c1 lab:c2":                     "The remote \"lab\" doesn't exist",
 		"copy nope c2":                       "Instance not found",
 		"copy c1 c2 -c x":                    "Invalid key=value configuration: x",

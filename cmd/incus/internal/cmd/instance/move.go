@@ -17,12 +17,13 @@ func moveCommand(a *cli.App) *cobra.Command {
 	var f copyFlags
 	cmd := &cobra.Command{
 		Use: "move [<remote>:]<instance> [[<remote>:]<new-name>]", Aliases: []string{"mv"}, Short: "Move or rename an instance",
-		Long: "Move an instance to another cluster member, storage pool or project, or rename it.\n\n" +
+		Long: "Move an instance to another cluster member, storage pool, project or remote, or rename it.\n\n" +
 			"The instance keeps its identity, MAC addresses and snapshots. Custom volumes that only it uses move with it.\n\n" +
 			"With --stateless --refresh, a running instance is copied while it runs, shut down, and started on the\n" +
-			"target. If it does not start there, it is started on its source again.",
+			"target. If it does not start there, it is started on its source again.\n\n" +
+			"To another remote, --stateless is enough for that, and custom volumes must be copied first.",
 		Example: "  incus move web1 --target server2\n  incus move web1 --target @eu --stateless --refresh\n" +
-			"  incus move web1 --storage fast\n  incus move web1 shop1 --target-project shop\n  incus move web1 web2",
+			"  incus move web1 --storage fast\n  incus move web1 shop1 --target-project shop\n  incus move web1 prod: --stateless\n  incus move web1 web2",
 		Args:              cli.ArgsRange(1, 2),
 		ValidArgsFunction: a.CompleteInstances(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -63,8 +64,7 @@ func moveInstance(ctx context.Context, a *cli.App, source, destination string, f
 	case !slices.Contains([]string{"pull", "push", "relay"}, f.mode):
 		return api.Errorf(api.BadRequest, "Invalid transfer mode %q", f.mode).WithHint("use pull, push or relay")
 	case destination != "" && from != to:
-		return api.Errorf(api.NotImplemented, "Instances cannot be moved from one cluster to another yet").
-			WithHint("export it here, and import it there: incus export %s", source)
+		return moveToRemote(ctx, a, source, destination, f)
 	case newName == "" && !relocates:
 		return api.Errorf(api.BadRequest, "You must specify a destination instance name").
 			WithHint("incus move %s NEW-NAME, or name a destination with --target, --storage or --target-project", source)

@@ -22,7 +22,7 @@ func volumeCopyCommand(a *cli.App) *cobra.Command {
 	var f volumeCopyFlags
 	cmd := &cobra.Command{
 		Use: "copy [<remote>:]<pool>/<volume>[/<snapshot>] [<remote>:]<pool>/<volume>", Aliases: []string{"cp"}, Short: "Copy a custom storage volume",
-		Long: "Copy a custom storage volume, or one of its snapshots, within a cluster.\n\n" +
+		Long: "Copy a custom storage volume, or one of its snapshots, within a cluster or to another.\n\n" +
 			"The copy has the source's configuration and snapshots. It is created on --destination-target, or\n" +
 			"else on the member that handles the request.",
 		Example: "  incus storage volume copy local/data local/test\n  incus storage volume copy local/data/snap0 fast/data\n" +
@@ -57,13 +57,12 @@ func copyVolume(ctx context.Context, a *cli.App, source, destination string, f v
 	fromRemote, _, _ := strings.Cut(from, ":")
 	toRemote, toPool, _ := strings.Cut(to, ":")
 	switch {
-	case fromRemote != toRemote:
-		return api.Errorf(api.NotImplemented, "This version does not copy volumes between clusters").
-			WithHint("name the same remote in both arguments, or export the volume and import the archive")
 	case !slices.Contains([]string{"pull", "push", "relay"}, f.mode):
 		return api.Errorf(api.BadRequest, "Invalid transfer mode %q", f.mode).WithHint("use pull, push or relay")
 	case f.source.RefreshExcludeOlder && !f.source.Refresh:
 		return api.Errorf(api.BadRequest, "--refresh-exclude-older requires --refresh")
+	case fromRemote != toRemote:
+		return copyVolumeToRemote(ctx, a, source, destination, f)
 	}
 	c, pool, err := a.Connect(from)
 	if err != nil {

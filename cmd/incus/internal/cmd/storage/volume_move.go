@@ -18,7 +18,7 @@ func volumeMoveCommand(a *cli.App) *cobra.Command {
 	var f volumeCopyFlags
 	cmd := &cobra.Command{
 		Use: "move [<remote>:]<pool>/<volume> [<remote>:]<pool>/<volume>", Aliases: []string{"mv"}, Short: "Move or rename a custom storage volume",
-		Long: "Move a custom storage volume with its snapshots to another pool, cluster member or project, or rename it.\n\n" +
+		Long: "Move a custom storage volume with its snapshots to another pool, cluster member, project or remote, or rename it.\n\n" +
 			"Between the pools of one member, the disk devices that use the volume are updated; their instances must be\n" +
 			"stopped. To another member or project, an attached volume moves only with its instance.",
 		Example: "  incus storage volume move local/data fast/data\n  incus storage volume move local/data local/data --destination-target server2\n" +
@@ -63,8 +63,7 @@ func moveVolume(ctx context.Context, a *cli.App, from, volume, to, name string, 
 	case !slices.Contains([]string{"pull", "push", "relay"}, f.mode):
 		return api.Errorf(api.BadRequest, "Invalid transfer mode %q", f.mode).WithHint("use pull, push or relay")
 	case fromRemote != toRemote:
-		return api.Errorf(api.NotImplemented, "This version does not move volumes between clusters").
-			WithHint("name the same remote in both arguments, or export the volume and import the archive")
+		return moveVolumeToRemote(ctx, a, from+"/"+volume, to+"/"+name, f)
 	}
 	c, pool, err := a.Connect(from)
 	if err != nil {

@@ -1,0 +1,227 @@
+package instance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/instanceops"
+)
+
+const protectionKey = "security.protection.delete"
+
+// rollbackTimeout bounds the undoing of a failed move, which continues after an interrupt.
+const rollbackTimeout = 5 * time.Minute
+
+// A remoteMove moves an instance to another remote. No server records it, so its steps are ordered such that the instance is
+// always complete on one side, and never runs on both.
+type remoteMove struct {
+	remoteCopy
+	app *cli.App
+	// target is Target without a member.
+	target *client.Client
+	// source is the instance before the move.
+	source *api.Instance
+	// protection is the value of protectionKey that the copy of a running instance gets after its refresh.
+	protection string
+	// started is set once the copy may be running.
+	started bool
+}
+
+// moveToRemote moves an instance between different remotes. A running one is copied, stopped, refreshed, and started there.
+func moveToRemote(ctx context.Context, a *cli.App, source, destination string, f copyFlags) error {
+	_, name, err := a.ParseRemote(source)
+	if err != nil {
+		return err
+	}
+	_, moved, err := a.ParseRemote(destination)
+	switch {
+	case err != nil:
+		return err
+	case name == "":
+		return api.Errorf(api.BadRequest, "You must specify a source instance name").WithHint("see incus list")
+	case strings.Contains(name, "/"):
+		return api.Errorf(api.BadRequest, "A snapshot cannot be moved").WithHint("create an instance from it: incus copy %s %s", source, destination)
+	}
+	f.refresh = false // a move never overwrites an instance
+	m := &remoteMove{app: a}
+	if m.remoteCopy, err = prepareRemoteCopy(ctx, a, source, destination, cmp.Or(moved, name), f); err != nil {
+		return err
+	}
+	m.target = m.Target.WithTarget("")
+	if err := m.checkSource(ctx, f.stateless); err != nil {
+		return err
+	}
+	m.keepIdentity()
+	isRunning := instanceops.IsActive(m.source.StatusCode)
+	if isRunning { // a refresh follows, which delete protection would prevent
+		m.post.Source.AllowInconsistent = true
+		m.protection, m.post.Config[protectionKey] = m.post.Config[protectionKey], "false"
+	}
+	if err := m.transfer(ctx); err != nil {
+		return err
+	}
+	copied := m.source
+	if isRunning {
+		if copied, err = m.switchOver(ctx); err != nil {
+			return m.rollBack(ctx, err)
+		}
+	}
+	if err := m.deleteSource(ctx, copied); err != nil {
+		return fmt.Errorf("The instance is complete on the target, but %s was not deleted: %w", source, err)
+	}
+	return nil
+}
+
+func (m *remoteMove) checkSource(ctx context.Context, stateless bool) error {
+	full, err := m.Source.InstanceFull(ctx, m.name)
+	switch {
+	case err != nil:
+		return err
+	case len(full.Backups) > 0:
+		return api.Errorf(api.BadRequest, "Instances with backups cannot be moved").WithHint("download and delete the stored backups first; see incus info %s", m.name)
+	case instanceops.IsActive(full.StatusCode) && !stateless:
+		return api.Errorf(api.BadRequest, "The instance is running, and live migration is not supported").
+			WithHint("add --stateless to restart it on the target, or stop it first")
+	}
+	m.source = &full.Instance
+	return nil
+}
+
+// keepIdentity adds the volatile keys, such as the MAC addresses, that a copy omits.
+func (m *remoteMove) keepIdentity() {
+	m.post.Ephemeral = m.source.Ephemeral
+	for key, value := range m.source.Config {
+		if _, overridden := m.post.Config[key]; strings.HasPrefix(key, "volatile.") && !overridden {
+			m.post.Config[key] = value
+		}
+	}
+}
+
+// switchOver stops the source, transfers its last changes, and starts the copy. It returns the source as it was transferred.
+func (m *remoteMove) switchOver(ctx context.Context) (*api.Instance, error) {
+	if m.source.Ephemeral { // the stop would delete it
+		if err := m.setEphemeral(ctx, false); err != nil {
+			return nil, err
+		}
+	}
+	timeout, err := strconv.Atoi(m.source.ExpandedConfig["boot.host_shutdown_timeout"])
+	if err != nil {
+		timeout = 30
+	}
+	if err := instanceops.SetState(ctx, m.app, m.Source, m.name, api.InstanceStatePut{Action: "stop", Timeout: &timeout}); err != nil {
+		return nil, fmt.Errorf("Stopping the instance failed: %w", err)
+	}
+	stopped, _, err := m.Source.Instance(ctx, m.name)
+	if err != nil {
+		return nil, err
+	}
+	m.post.Source.Refresh = true
+	if err := m.transfer(ctx); err != nil {
+		return nil, err
+	}
+	if err := setProtection(ctx, m.app, m.target, m.post.Name, m.protection); err != nil {
+		return nil, err
+	}
+	m.started = true
+	if err := instanceops.SetState(ctx, m.app, m.target, m.post.Name, api.InstanceStatePut{Action: "start"}); err != nil {
+		return nil, fmt.Errorf("Starting the instance on the target failed: %w", api.AsError(err))
+	}
+	return stopped, nil
+}
+
+func (m *remoteMove) setEphemeral(ctx context.Context, ephemeral bool) error {
+	return instanceops.Update(ctx, m.app, m.Source, m.name, func(put *api.InstancePut) error {
+		put.Ephemeral = ephemeral
+		return nil
+	})
+}
+
+// rollBack undoes a failed switchOver, and returns cause with any problems of its own.
+func (m *remoteMove) rollBack(ctx context.Context, cause error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
+	defer cancel()
+	if m.started { // the source must not start while the copy may be running
+		if err := m.deleteCopy(ctx); err != nil {
+			return api.Errorf(api.OutcomeUnknown, "%v. The instance may be running on the target, so its source stays stopped: %v", cause, err).
+				WithHint("check both with incus list, and delete one of them")
+		}
+	}
+	if err := m.restartSource(ctx); err != nil {
+		m.app.Warnf("the source instance %s was not restarted: %v", m.name, err)
+	}
+	if !m.started {
+		if err := m.deleteCopy(ctx); err != nil {
+			m.app.Warnf("the outdated copy %s remains on the target; delete it: %v", m.post.Name, err)
+		}
+	}
+	return cause
+}
+
+// deleteCopy fails if the copy is running.
+func (m *remoteMove) deleteCopy(ctx context.Context) error {
+	instance, _, err := m.target.Instance(ctx, m.post.Name)
+	if errors.Is(err, api.NotFound) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return deleteStopped(ctx, m.app, m.target, instance)
+}
+
+func (m *remoteMove) restartSource(ctx context.Context) error {
+	now, _, err := m.Source.Instance(ctx, m.name)
+	if err == nil && !instanceops.IsActive(now.StatusCode) {
+		err = instanceops.SetState(ctx, m.app, m.Source, m.name, api.InstanceStatePut{Action: "start"})
+	}
+	if err == nil && m.source.Ephemeral {
+		err = m.setEphemeral(ctx, true)
+	}
+	return err
+}
+
+// deleteSource deletes the source, unless it has run since it was copied.
+func (m *remoteMove) deleteSource(ctx context.Context, copied *api.Instance) error {
+	now, _, err := m.Source.Instance(ctx, m.name)
+	switch {
+	case err != nil:
+		return err
+	case !now.CreatedAt.Equal(m.source.CreatedAt) || !now.LastUsedAt.Equal(copied.LastUsedAt):
+		return api.Errorf(api.Conflict, "it was started or replaced during the move").WithHint("compare the two instances, and delete one of them")
+	}
+	return deleteStopped(ctx, m.app, m.Source, now)
+}
+
+// deleteStopped deletes a stopped instance despite its delete protection, which the other side of a move keeps.
+func deleteStopped(ctx context.Context, a *cli.App, c *client.Client, instance *api.Instance) error {
+	if instanceops.IsActive(instance.StatusCode) {
+		return api.Errorf(api.Conflict, "the instance is running")
+	}
+	if checkUnprotected(instance) != nil {
+		if err := setProtection(ctx, a, c, instance.Name, "false"); err != nil {
+			return err
+		}
+	}
+	op, err := c.DeleteInstance(ctx, instance.Name)
+	if err == nil {
+		_, err = a.Wait(ctx, c, op, "")
+	}
+	return err
+}
+
+// setProtection sets protectionKey or, with an empty value, unsets it.
+func setProtection(ctx context.Context, a *cli.App, c *client.Client, name, value string) error {
+	return instanceops.Update(ctx, a, c, name, func(put *api.InstancePut) error {
+		if put.Config[protectionKey] = value; value == "" {
+			delete(put.Config, protectionKey)
+		}
+		return nil
+	})
+}
