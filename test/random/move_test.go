@@ -16,14 +16,12 @@ func (w *world) move(i *item) bool {
 	if !ok || w.damaged || i.volume && !w.release(i) {
 		return false
 	}
-	if w.rand.IntN(2) == 0 {
-		w.crash.arm(1 + w.rand.IntN(12))
-	}
-	w.moveTo(i, to)
+	w.moveTo(i, to, w.rand.IntN(2)*(1+w.rand.IntN(30)))
 	return true
 }
 
-func (w *world) moveTo(i *item, to *node) {
+// moveTo moves an item and, unless crashAt is 0, kills the daemon that passes that failpoint from now.
+func (w *world) moveTo(i *item, to *node, crashAt int) {
 	moved, running := []*item{i}, w.power.isRunning(i)
 	path, body := volumePath(to, i.name), any(api.StorageVolumePost{Migration: true, Source: api.StorageVolumeSource{Location: i.node.name}})
 	if !i.volume {
@@ -31,6 +29,7 @@ func (w *world) moveTo(i *item, to *node) {
 		moved = append(moved, w.volumesOf(i)...)
 	}
 	end := w.power.allowExit(i)
+	w.crash.arm(crashAt)
 	err := w.run(w.via(i.node), "POST", path, body)
 	point := w.crash.disarm()
 	if point == "" && errors.Is(err, api.InUse) { // another container has its volume, too
@@ -114,7 +113,7 @@ func TestContainerThatMovedAfterTheBackupIsRecovered(t *testing.T) {
 		w.attachVolume(c)
 		w.snapshot(c)
 		w.backUp()
-		w.moveTo(c, w.nodes[1])
+		w.moveTo(c, w.nodes[1], 0)
 		w.restoreInPlace(w.nodes[0])
 		w.repair()
 	})
