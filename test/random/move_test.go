@@ -118,3 +118,16 @@ func TestContainerThatMovedAfterTheBackupIsRecovered(t *testing.T) {
 		w.repair()
 	})
 }
+
+// A random cluster is rarely healthy, so this test concentrates moves before a disaster.
+func TestMarkersSurviveInterruptedMovesAndARestore(t *testing.T) {
+	scenario(t, 3, func(w *world) {
+		w.attachVolume(w.containerOn(w.nodes[1]))
+		for range 12 {
+			i, _ := pick(w, w.items, nil)
+			w.move(i)
+		}
+		w.restoreInPlace(w.nodes[0])
+		w.repair()
+	})
+}
