@@ -199,6 +199,9 @@ func TestMoveSurvivesAFaultAtEachStep(t *testing.T) {
 			t.Parallel()
 			virtual(t, func(t *testing.T) {
 				b := newMoveBed(t)
+				if name == "source kill" { // the key must not keep a container down that a move has stopped
+					must(t, b.owner().Do(b.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}, nil))
+				}
 				for _, point := range points {
 					b.failMoveAt(point, role, fault)
 					b.requireSettled("the fault at " + point + " is repaired")

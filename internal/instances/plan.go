@@ -61,7 +61,7 @@ type observed struct {
 	mayBeFrozen bool
 	// hasRun says that the container has been started on this host. It is observed only in the phase InstanceCreating.
 	hasRun bool
-	// stoppedByEvacuation says that this daemon has stopped the container for an evacuation.
+	// stoppedByEvacuation says that this daemon has stopped the container for an evacuation, or that a move has.
 	stoppedByEvacuation bool
 	// powerDecided says that boot.autostart=true has had its effect, or that a request has overridden it.
 	powerDecided bool

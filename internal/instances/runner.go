@@ -124,6 +124,7 @@ func newRunnerSet(h *host) *runnerSet {
 func (s *runnerSet) get(id string) *runner {
 	if s.byID[id] == nil {
 		s.byID[id] = &runner{host: s.host, set: s, id: id}
+		s.byID[id].evacuated = s.host.cfg.Moves != nil && s.host.cfg.Moves.WasInterrupted(id)
 	}
 	return s.byID[id]
 }

@@ -13,6 +13,8 @@ type departures struct {
 	disk Records
 	// unreadable says that the marks of the previous daemon are unknown.
 	unreadable bool
+	// inherited has the instances in those marks. It never changes.
+	inherited []string
 
 	mu sync.Mutex
 	// byMove has the instances that must not be started from a stale replica.
@@ -26,6 +28,7 @@ func loadDepartures(disk Records, log *slog.Logger) *departures {
 		log.Error("cannot read the marks of moves; no instance starts without a quorum", "err", err)
 	}
 	maps.Copy(d.byMove, stored)
+	d.inherited = slices.Concat(slices.Collect(maps.Values(stored))...)
 	return d
 }
 
@@ -62,4 +65,9 @@ func (s *Service) MayHaveLeft(instance string) bool {
 		}
 	}
 	return d.unreadable
+}
+
+// WasInterrupted reports whether the previous daemon has ended during a move for which it may have stopped an instance.
+func (s *Service) WasInterrupted(instance string) bool {
+	return slices.Contains(s.departures.inherited, instance)
 }
