@@ -19,6 +19,8 @@ import (
 // forever is the infinite lifetime of an address, 0xffffffff, as an int of any size.
 const forever = -1
 
+var errNoRoute = errors.New("the host has no route to it")
+
 func familyOf(a netip.Addr) int {
 	if a.Is4() {
 		return netlink.FAMILY_V4
@@ -74,7 +76,7 @@ func addAddress(a, own netip.Addr) (link netlink.Link, err error) {
 	case err != nil:
 		return nil, err
 	case link == nil:
-		return nil, errors.New("the host has no route to it")
+		return nil, errNoRoute
 	}
 	return link, netlink.AddrReplace(link, hostAddress(a))
 }

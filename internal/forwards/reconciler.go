@@ -209,7 +209,11 @@ func (r *Reconciler) hold(ctx context.Context, view *raftstore.View, a netip.Add
 		if !current && neighborAt(ctx, a) != nil {
 			return nil // the address has moved, which a stale replica does not show
 		}
-		if link, err = addAddress(a, clusterAddress(view, r.store.ID())); err != nil {
+		if link, err = addAddress(a, clusterAddress(view, r.store.ID())); errors.Is(err, errNoRoute) {
+			// Traffic that is routed here is forwarded without the address, and the next refresh tries again.
+			r.log.Warn("cannot announce a floating address", "address", a, "err", err)
+			return nil
+		} else if err != nil {
 			return fmt.Errorf("add the floating address %s: %w", a, err)
 		}
 		r.log.Info("announcing the floating address of a forward", "address", a, "interface", link.Attrs().Name)
