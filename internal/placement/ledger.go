@@ -7,7 +7,7 @@ import (
 	"incusd/internal/state"
 )
 
-// A ledger has the load of each member: that of a view, and that of the placements made since.
+// A ledger has the load of each member: that of a view with its moves in progress, and that of the placements made since.
 type ledger struct {
 	view  *state.View
 	loads map[string]*load // by member ID
@@ -35,6 +35,13 @@ func newLedger(view *state.View) *ledger {
 	for _, m := range view.Members() {
 		for _, i := range view.InstancesOn(m.ID) {
 			l.count(i, 1)
+		}
+	}
+	for _, m := range view.Moves() {
+		if i, ok := view.Instance(m.Subject()); ok && m.Phase == state.MoveCopying && m.Target != m.Source {
+			arriving := *i
+			arriving.MemberID = m.Target
+			l.count(&arriving, 1)
 		}
 	}
 	return l
