@@ -84,6 +84,9 @@ func (s *Service) Evacuate(ctx context.Context, req Request) (notes []string, er
 	}
 	finish := func(mode string, steps []step) error {
 		notes = explainStops(steps, req.Progress)
+		for _, note := range notes { // Incus's client misses the progress of a short operation
+			s.cfg.Log.Info("evacuation leaves instances on their member", "member", view.MemberName(req.Member), "reason", note)
+		}
 		kept, err := s.cfg.Members.Evacuate(ctx, req.Member, mode, req.By)
 		if kept != "" {
 			notes = append(notes, kept)
