@@ -41,6 +41,7 @@ func operations() []operation {
 		{"move", 6, onContainer((*world).move)},
 		{"move volume", 2, onVolume((*world).move)},
 		{"kill during a request", 5, (*world).killDuringRequest},
+		{"evacuate and restore", 3, onNode((*world).evacuate)},
 		{"kill daemon", 2, (*world).killDaemon},
 		{"power cut", 2, (*world).powerCut},
 		{"start daemon", 5, (*world).startDaemon},

@@ -77,6 +77,14 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 			t.Errorf("through %s: %q", s.Name, got)
 		}
 	}
+	refused("config set to-new placement.group=a", "all members")
+	if said, err := first.Try(t.Context(), "cluster", "evacuate", "m3", "--force"); err != nil || !strings.Contains(said, "finish the upgrade") {
+		t.Errorf("an evacuation says %q, %v", said, err)
+	}
+	if got := incus("list -c sL -f csv to-old"); got != "STOPPED,m3" {
+		t.Errorf("after the evacuation: %s", got)
+	}
+	incus("cluster restore m3 --force")
 	members[1].Incus("delete", "-f", "to-new")
 	incus("delete -f to-old")
 
