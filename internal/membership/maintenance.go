@@ -13,7 +13,7 @@ import (
 )
 
 // Evacuate takes the member with that ID out of service, whether it is online or not: new work goes to other members,
-// and another member gets its database role if one can take it. Otherwise kept says what the member keeps, in words. If
+// and another member gets its database role if one can take it. Otherwise kept describes the role that it retains. If
 // the member is evacuated already, or is being evacuated, Evacuate succeeds like the first call. It fails with Conflict
 // while the member is being restored, and with MemberNotFound.
 //
@@ -41,7 +41,7 @@ func (s *Admissions) Evacuate(ctx context.Context, id, mode string, requestor *a
 	if err := s.maintain(ctx, id, state.MaintenanceEvacuating, state.MaintenanceEvacuated, requestor); err != nil {
 		return "", unfinished(err)
 	}
-	s.log.Info("Member evacuated", "member", id, "left", kept)
+	s.log.Info("member evacuated", "member", id, "role", kept)
 	return kept, nil
 }
 
@@ -55,12 +55,11 @@ func (s *Admissions) Restore(ctx context.Context, id string, requestor *api.Even
 	if err := s.maintain(ctx, id, state.MaintenanceRestoring, "", requestor); err != nil {
 		return unfinished(err)
 	}
-	s.log.Info("Member restored", "member", id)
+	s.log.Info("member restored", "member", id)
 	return nil
 }
 
-// unfinished adds to err what happens to an evacuation or restoration that has begun, but whose end could not be
-// written.
+// unfinished adds a hint to the error of an evacuation or restoration whose completion could not be committed.
 func unfinished(err error) error {
 	if !errors.Is(err, api.NoQuorum) && !errors.Is(err, api.OutcomeUnknown) {
 		return err
@@ -73,7 +72,7 @@ func (s *Admissions) maintain(ctx context.Context, id, from, to string, requesto
 }
 
 // awaitHandover waits, for HandoverTimeout at most, until a member that is being evacuated neither votes nor leads,
-// or until no other member can take that over. It returns what the member still has; "" if nothing.
+// or until no other member can take that over. It describes the role that the member retains; "" if none.
 func (s *Admissions) awaitHandover(ctx context.Context, id string) string {
 	ctx, cancel := context.WithTimeout(ctx, s.set.HandoverTimeout)
 	defer cancel()
@@ -117,10 +116,10 @@ func CheckRestoration(mode string) error {
 // maintenanceWatch is what the leader remembers about members in maintenance, and about members that may have to be
 // healed. Its times are monotonic, and of this term.
 type maintenanceWatch struct {
-	// known says since when the leader knows each member. away says since when a leader in contact with its quorum
+	// known says since when the leader knows each member. offline says since when a leader in contact with its quorum
 	// has seen a member offline. unfinished has the members that are being evacuated or restored.
-	known, away firstSeen
-	unfinished  map[string]unfinishedState
+	known, offline firstSeen
+	unfinished     map[string]unfinishedState
 }
 
 // unfinishedState is an unfinished state of maintenance, and since when the leader has seen it.
@@ -132,15 +131,15 @@ type unfinishedState struct {
 // reconcileMaintenance finishes interrupted evacuations and restorations, and evacuates members that stay offline for
 // longer than cluster.healing_threshold.
 func (t *term) reconcileMaintenance(ctx context.Context) {
-	p := &maintenanceWatch{known: make(firstSeen), away: make(firstSeen), unfinished: make(map[string]unfinishedState)}
+	p := &maintenanceWatch{known: make(firstSeen), offline: make(firstSeen), unfinished: make(map[string]unfinishedState)}
 	for {
 		for _, due := range t.maintenanceDue(t.store.Local(), p) {
 			if err := t.propose(ctx, state.KindMemberMaintenance, due); err != nil {
 				if ctx.Err() == nil && !errors.Is(err, api.Conflict) { // on a conflict the member finished it itself, or is back
-					t.log.Warn("Completing a member's maintenance failed; retrying", "member", due.ID, "err", err)
+					t.log.Warn("cannot complete a member's maintenance; retrying", "member", due.ID, "err", err)
 				}
 			} else {
-				t.log.Warn("Member maintenance state set by the leader", "member", due.ID, "state", due.To, "heal", due.Heal)
+				t.log.Warn("leader changed a member's maintenance state", "member", due.ID, "state", due.To, "heal", due.Heal)
 			}
 		}
 		if !sleep(ctx, t.set.MaintenanceInterval, nil) {
@@ -149,11 +148,11 @@ func (t *term) reconcileMaintenance(ctx context.Context) {
 	}
 }
 
-// maintenanceDue lists the changes of maintenance that the leader has to make currently.
+// maintenanceDue returns the maintenance transitions that the leader must propose.
 func (t *term) maintenanceDue(view *raftstore.View, p *maintenanceWatch) []state.MemberMaintenance {
 	members := view.Members()
 	p.known.keepOnly(members)
-	p.away.keepOnly(members)
+	p.offline.keepOnly(members)
 	heal := config.GetDuration(view.Config(), "cluster.healing_threshold")
 	contact := t.hasContact()
 	var due []state.MemberMaintenance
@@ -163,8 +162,8 @@ func (t *term) maintenanceDue(view *raftstore.View, p *maintenanceWatch) []state
 		}
 		silent, _ := t.silence(m.ID, p.known.since(m.ID))
 		if !contact || !m.Offline || m.Maintenance != "" || m.ID == t.store.ID() {
-			delete(p.away, m.ID)
-		} else if away := time.Since(p.away.since(m.ID)); heal > 0 && silent >= heal && away >= t.set.HealConfirm {
+			delete(p.offline, m.ID)
+		} else if offline := time.Since(p.offline.since(m.ID)); heal > 0 && silent >= heal && offline >= t.set.HealConfirm {
 			due = append(due, state.MemberMaintenance{ID: m.ID, To: state.MaintenanceEvacuated, Heal: true})
 		}
 	}
