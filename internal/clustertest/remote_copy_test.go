@@ -1,6 +1,7 @@
 package clustertest_test
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -9,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -294,5 +296,20 @@ func TestVolumeIsCopiedToAnotherClusterAndRefreshed(t *testing.T) {
 		}
 		must(t, restoreVolume(entry, "pull", "snap0"))
 		wantContent(t, target, "pull", "old")
+
+		// A dir pool has no quotas, so only the transfer keeps a source from exceeding the size that the request claims.
+		must(t, os.WriteFile(volumeFile(m1, "data"), bytes.Repeat([]byte("x"), 4<<20), 0o600))
+		before := poolContent(target)
+		small := api.StorageVolumesPost{Name: "small", StorageVolumePut: api.StorageVolumePut{Config: api.ConfigMap{"size": "1MiB"}}}
+		err := client.RemoteCopy{Source: clientOf(m1), Target: clientOf(target)}.Volume(t.Context(), api.StorageVolumeSource{Pool: "local", Name: "data"}, "local", small)
+		if !errors.Is(err, api.TooLarge) {
+			t.Errorf("a source that exceeds the size: %v", err)
+		}
+		c.Eventually("nothing is left of the copy", func() error {
+			if now := poolContent(target); !slices.Equal(now, before) {
+				return fmt.Errorf("the pool has %v", now)
+			}
+			return nil
+		})
 	})
 }
