@@ -45,6 +45,9 @@ type ClusterMembersPost struct {
 	// Replace asks for a token that admits a server in place of the offline or former member of that name.
 	// Incus does not have this field.
 	Replace bool `json:"replace,omitempty" yaml:"replace,omitempty"`
+	// Witness asks for a token that admits a witness: a member that votes, and has no instances, storage pools, networks
+	// or images. It excludes Replace. Incus does not have this field.
+	Witness bool `json:"witness,omitempty" yaml:"witness,omitempty"`
 }
 
 // ClusterMemberPost is POST /1.0/cluster/members/NAME: rename.
@@ -101,6 +104,8 @@ const (
 	RoleDatabaseClient  = "database-client"
 	RoleEventHub        = "event-hub"
 	RoleOVNChassis      = "ovn-chassis"
+	// RoleWitness marks a member that joined as a witness. Incus does not have this role.
+	RoleWitness = "witness"
 )
 
 // ClusterMemberRole explains a member's database role: GET /internal/cluster/roles. Incus does not have this call.

@@ -76,6 +76,8 @@ type JoinReport struct {
 	NewKey bool `json:"new_key,omitempty"`
 	// Replacement is true if the token admits the server in place of an offline or former member.
 	Replacement bool `json:"replacement,omitempty"`
+	// Witness is true if the token admits a witness. MemberConfig and Entities are then empty.
+	Witness bool `json:"witness,omitempty"`
 	// Offline is the ID of the member to replace if it is merely offline, and would resume its place by reconnecting.
 	Offline string `json:"offline,omitempty"`
 }

@@ -43,6 +43,7 @@ const (
 	MemberRemoved     Reason = "member_removed"
 	CannotLead        Reason = "cannot_lead"
 	MemberOnline      Reason = "member_online"
+	MemberWitness     Reason = "member_witness"
 	LastMember        Reason = "last_member"
 	QuorumNeeded      Reason = "quorum_needed"
 	MemberFenced      Reason = "member_fenced"
@@ -117,6 +118,7 @@ var reasons = map[Reason]reasonInfo{
 	CannotLead:        {http.StatusBadRequest, "The member cannot become the leader", "choose an online voter; incus cluster role explain shows the role of each member"},
 	MemberRemoved:     {http.StatusForbidden, "This server was removed from the cluster", "to rejoin with its instances and volumes, run incus cluster replace NAME on a member, then incus admin init with that token on this server"},
 	MemberOnline:      {http.StatusConflict, "Cluster member is online", "shut that server down permanently, and wait until incus cluster list shows it as offline"},
+	MemberWitness:     {http.StatusBadRequest, "Cluster member is a witness", "choose a member that incus cluster list shows without the role witness"},
 	LastMember:        {http.StatusBadRequest, "Member is the only member in the cluster", "to disable clustering and keep its data: incus admin cluster disable"},
 	QuorumNeeded:      {http.StatusConflict, "The cluster would have no quorum", "start the members that the message names, or add another one, and try again"},
 	MemberFenced:      {http.StatusServiceUnavailable, "This member was fenced by a recovery of its cluster", "wait a minute: it rejoins the recovered cluster automatically if it can. If it remains fenced, run incus cluster replace NAME on a member, then incus admin init with that token on this server; it keeps its instances and volumes"},

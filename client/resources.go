@@ -128,6 +128,20 @@ func (c *Client) CreateJoinToken(ctx context.Context, name string) (*JoinToken, 
 	return c.createToken(ctx, api.ClusterMembersPost{ServerName: name})
 }
 
+// CreateWitnessToken is CreateJoinToken for a witness: a member that votes, and has no instances, storage pools, networks
+// or images. It fails with api.UpgradeUnfinished if a member does not support witnesses.
+func (c *Client) CreateWitnessToken(ctx context.Context, name string) (*JoinToken, error) {
+	op, err := c.issue(ctx, "join token", api.ClusterMembersPost{ServerName: name, Witness: true}, "cluster", "members")
+	if err != nil {
+		return nil, err
+	}
+	if op.Metadata["witness"] != true { // an older server ignores the field, and issues an ordinary token
+		_ = c.CancelOperation(ctx, op.ID) // nobody has seen its secret, and it expires
+		return nil, api.Errorf(api.UpgradeUnfinished, "The server does not support witnesses").WithHint("upgrade all members, then try again")
+	}
+	return joinToken(op)
+}
+
 // CreateReplacementToken issues a token with which a new server can take the place of the member called name, which
 // must be offline. An earlier token for that name is revoked.
 func (c *Client) CreateReplacementToken(ctx context.Context, name string) (*JoinToken, error) {

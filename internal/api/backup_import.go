@@ -101,10 +101,16 @@ func (s *Server) volumeImport(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	if m, err := s.target(c); err != nil {
+	home, err := s.volumeHome(c, view, s.on(c, view))
+	if err != nil {
 		return reply{}, err
-	} else if m != nil {
-		return s.forwardImport(c, view, m)
+	}
+	if home != "" {
+		if m, err := s.other(c, view, home); err != nil {
+			return reply{}, err
+		} else if m != nil {
+			return s.forwardImport(c, view, m)
+		}
 	}
 	at := entities.VolumeAt{Pool: c.name("name"), Project: project}
 	if _, err := entities.Pool(view, at.Pool, ""); err != nil {

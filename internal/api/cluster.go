@@ -23,8 +23,9 @@ func (s *Server) clusterGet(c *call) (reply, error) {
 		return reply{}, err
 	}
 	cluster := api.Cluster{MemberConfig: entities.MemberConfig(view, s.cfg.Store.ID())}
-	if c.caller.kind == RestrictedClient {
-		cluster.MemberConfig = []api.ClusterMemberConfigKey{} // this lists names of networks, which only a joining server needs
+	// The keys name networks, which only a joining server needs, unless it joins as a witness.
+	if claimed, ok := view.TokenByClaim(c.caller.fingerprint); c.caller.kind == RestrictedClient || c.caller.kind == Joiner && ok && claimed.Witness {
+		cluster.MemberConfig = []api.ClusterMemberConfigKey{}
 	}
 	if m, ok := s.self(view); ok && view.Cluster().Enabled {
 		cluster.ServerName, cluster.Enabled = m.Name, true

@@ -110,6 +110,7 @@ type Doctor interface {
 // Tokens issues and redeems join tokens and certificate add tokens.
 type Tokens interface {
 	Issue(ctx context.Context, name string, requestor *api.EventRequestor) (*state.Token, error)
+	IssueWitness(ctx context.Context, name string, requestor *api.EventRequestor) (*state.Token, error)
 	IssueReplacement(ctx context.Context, name string, requestor *api.EventRequestor) (*state.Token, error)
 	Claim(ctx context.Context, token *api.ClusterMemberJoinToken, cert *x509.Certificate, proved bool, requestor *api.EventRequestor) (*state.Token, error)
 	Revoke(ctx context.Context, operation string, requestor *api.EventRequestor) error

@@ -83,6 +83,14 @@ func (s *Server) forwardLongRunning(c *call, m *state.Member) reply {
 	return s.lasting(c, s.proxy(c, m).ServeHTTP)
 }
 
+// forwardBody is forwardLongRunning for a handler that has begun to read the body, and has put it back into c.Body.
+func (s *Server) forwardBody(c *call, m *state.Member) reply {
+	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
+		r.Body = c.Body
+		s.proxy(c, m).ServeHTTP(w, r)
+	})
+}
+
 func (s *Server) proxy(c *call, m *state.Member) *httputil.ReverseProxy {
 	return &httputil.ReverseProxy{
 		Transport:     s.cfg.Peer(m),

@@ -55,6 +55,9 @@ func (s *Server) imageFrom(c *call, view *raftstore.View, project string, body i
 	if isInstance {
 		return s.imagePublish(c, view, project, post, wanted)
 	}
+	if m, err := s.delegate(c); m != nil || err != nil {
+		return s.forward(c, m), err
+	}
 	return s.imageDownload(c, project, from, wanted)
 }
 

@@ -126,6 +126,10 @@ func (s *Server) imagesPost(c *call) (reply, error) {
 	if err == nil && bytes.Equal(begin, []byte("{")) || c.Header.Get("Content-Type") == "application/json" {
 		return s.imageFrom(c, view, project, body)
 	}
+	if m, err := s.delegate(c); m != nil || err != nil {
+		c.Body = io.NopCloser(body)
+		return s.forwardBody(c, m), err
+	}
 	upload, err := s.cfg.Images.Receive(c.Context(), c.Header.Get("Content-Type"), body, view.ImageQuotaLeft(wanted.Project))
 	if err != nil {
 		return reply{}, err

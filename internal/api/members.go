@@ -53,8 +53,13 @@ func (s *Server) membersPost(c *call) (reply, error) {
 		return reply{}, err
 	}
 	issue := s.cfg.Tokens.Issue
-	if req.Replace {
+	switch {
+	case req.Replace && req.Witness:
+		return reply{}, api.Errorf(api.BadRequest, "The fields replace and witness exclude each other").WithHint("the replacement of a witness is a witness")
+	case req.Replace:
 		issue = s.cfg.Tokens.IssueReplacement
+	case req.Witness:
+		issue = s.cfg.Tokens.IssueWitness
 	}
 	token, err := issue(c.Context(), req.ServerName, c.caller.requestor())
 	if err != nil {

@@ -43,6 +43,9 @@ func (s *Server) volumeCopy(c *call, view *raftstore.View, at entities.VolumeAt,
 			return reply{}, err
 		}
 	}
+	if at.Target, err = s.volumeHome(c, view, at.Target); err != nil {
+		return reply{}, err
+	}
 	if at.Target != "" && view.Cluster().Enabled {
 		if m, err := s.other(c, view, at.Target); err != nil || m != nil {
 			return s.forward(c, m), err

@@ -40,7 +40,7 @@ func (s *Server) volumeMove(c *call, at entities.VolumeAt, post api.StorageVolum
 		return s.forward(c, m), err
 	}
 	if destination != "" {
-		m, err := view.FindMember(destination)
+		m, err := view.FindHost(destination)
 		if err != nil {
 			return reply{}, err
 		}

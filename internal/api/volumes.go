@@ -121,6 +121,9 @@ func (s *Server) volumesPost(c *call) (reply, error) {
 	if isSaid(post.Source) {
 		return s.volumeCopy(c, view, at, post)
 	}
+	if at.Target, err = s.volumeHome(c, view, at.Target); err != nil {
+		return reply{}, err
+	}
 	location, err := s.cfg.Entities.CreateVolume(c.Context(), at, post, c.caller.requestor())
 	if err != nil {
 		return reply{}, err

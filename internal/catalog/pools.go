@@ -92,13 +92,15 @@ func (s *Service) scanPool(ctx context.Context, view *state.View, row *state.Ent
 // poolToAdopt returns the name, driver and location of a pool that this member does not have.
 func (s *Service) poolToAdopt(view *state.View, row *state.Entity, post api.StoragePoolsPost) (p storage.Pool, err error) {
 	p = storage.Pool{Name: post.Name, Driver: post.Driver}
-	switch {
+	switch self, _ := view.Member(s.cfg.Store.ID()); {
+	case self != nil && self.Witness:
+		return p, self.CheckHost()
 	case row != nil:
 		if err := view.PermitPoolRecovery(row, s.cfg.Store.ID()); err != nil {
 			return p, err
 		}
 		p.Driver, p.Config = row.Type, merge(row.Config, row.Members[s.cfg.Store.ID()].Config)
-	case len(view.Members()) > 1:
+	case len(view.Hosts()) > 1:
 		return p, api.Errorf(api.BadRequest, "Storage pool recovery not supported when clustered").
 			WithHint("define the pool for each member first (incus storage create %s DRIVER --target MEMBER, with source= for this one), then repeat the recovery", post.Name)
 	case post.Driver == "":

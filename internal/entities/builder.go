@@ -53,6 +53,9 @@ func (b *Builder) ClusterID() string {
 // Check returns the problems that Make would have; see Machine.CheckJoin.
 func (b *Builder) Check(ctx context.Context, report *api.JoinReport, req api.ClusterPut) []api.Error {
 	b.joining.Store(&report.ClusterID)
+	if report.Witness {
+		return misplacedOnWitness(req.MemberConfig)
+	}
 	// A member with command version 2 shows a replacement only by the pools' marks.
 	replacement := report.Replacement || slices.ContainsFunc(report.Entities, func(e api.JoinEntity) bool { return e.Mark != "" })
 	return b.applier.machine.CheckJoin(ctx, report.Entities, joinOptions(req, replacement))
@@ -61,6 +64,9 @@ func (b *Builder) Check(ctx context.Context, report *api.JoinReport, req api.Clu
 // Make creates the entities in view for the joining replica; see Machine.CreateForJoin.
 func (b *Builder) Make(ctx context.Context, rec *localstore.JoinRecord, view *raftstore.View, req api.ClusterPut) (map[string]state.EntityMember, error) {
 	b.joining.Store(&rec.Replica.ClusterID)
+	if view.IsWitness(rec.Replica.ID) {
+		return nil, nil
+	}
 	replacement := false
 	if self, ok := view.Member(rec.Replica.ID); ok {
 		token, ok := view.Token(self.Token)

@@ -35,6 +35,15 @@ func misplaced(rows []api.JoinEntity, values []api.ClusterMemberConfigKey) []api
 	return problems
 }
 
+// misplacedOnWitness is misplaced for a witness, on which no value has an effect.
+func misplacedOnWitness(values []api.ClusterMemberConfigKey) []api.Error {
+	if !slices.ContainsFunc(values, func(v api.ClusterMemberConfigKey) bool { return v.Value != "" }) {
+		return nil
+	}
+	return []api.Error{*api.Errorf(api.ConfigInvalid, "member_config: the token admits a witness, which has no storage pools or networks").
+		WithHint("remove member_config, or use a token that was issued without --witness")}
+}
+
 func misplacedValue(rows []api.JoinEntity, v api.ClusterMemberConfigKey) *api.Error {
 	if !slices.Contains(sharedKinds(), v.Entity) {
 		return api.Errorf(api.ConfigInvalid, "member_config: unknown entity type %q (key %q of %q)", v.Entity, v.Key, v.Name).

@@ -16,12 +16,12 @@ import (
 // streamed.
 type Renderer struct {
 	view *raftstore.View
-	// members are the active ones, in the order in which they joined.
+	// members are the hosts, in the order in which they joined.
 	members []*state.Member
 }
 
 // Show returns a Renderer for view.
-func Show(view *raftstore.View) Renderer { return Renderer{view, view.Members()} }
+func Show(view *raftstore.View) Renderer { return Renderer{view, view.Hosts()} }
 
 // PoolRows returns the rows of the storage pools, by name.
 func PoolRows(view *raftstore.View) []*state.Entity {
@@ -204,12 +204,12 @@ func shown(view *raftstore.View, all []*state.Entity) []*state.Entity {
 	})
 }
 
-// targeted returns the member of that name, or nil if the name is empty.
+// targeted returns the member of that name, or nil if the name is empty. It refuses a witness.
 func targeted(view *raftstore.View, target string) (*state.Member, error) {
 	if target == "" {
 		return nil, nil
 	}
-	return view.FindMember(target)
+	return view.FindHost(target)
 }
 
 // settings returns the description and the configuration that clients see. The configuration has the cluster's keys. For
@@ -300,8 +300,11 @@ func (s Renderer) usedBy(e *state.Entity) []string {
 }
 
 // MemberConfig lists the keys that a joining server is asked for: those that each member has for itself, of all pools
-// and networks that are created. It takes the keys that the member memberID has set.
+// and networks that are created. It takes the keys that the member memberID has set or, for a witness, the oldest host.
 func MemberConfig(view *raftstore.View, memberID string) []api.ClusterMemberConfigKey {
+	if view.IsWitness(memberID) {
+		memberID = view.Hosts()[0].ID
+	}
 	out := []api.ClusterMemberConfigKey{}
 	for _, e := range joinable(view) {
 		for key := range e.Members[memberID].Config {

@@ -84,9 +84,9 @@ func markStale(err error) error {
 	return err
 }
 
-// alone returns the only member of a cluster of one, or of a server that is not clustered.
+// alone returns the only host of a cluster, or the member of a server that is not clustered.
 func alone(view *raftstore.View) (*state.Member, bool) {
-	members := view.Members()
+	members := view.Hosts()
 	if len(members) != 1 {
 		return nil, false
 	}

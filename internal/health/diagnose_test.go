@@ -113,7 +113,7 @@ var cases = []struct {
 	{
 		"two members", 2,
 		func(e *Evidence) { e.Wanted, e.Members[1].Voter = 1, false },
-		[]string{"notice no_slack m1"}, []string{"add a third"},
+		[]string{"notice no_slack m1"}, []string{"add a third", "--witness"},
 	},
 	{
 		"two of three members shall not vote", 3,

@@ -35,6 +35,8 @@ type Member struct {
 	// Role is voter, stand-by or spare. Voter is true while the member has a vote in Raft.
 	Role  string
 	Voter bool
+	// Witness is true for a member that runs no containers by design.
+	Witness bool
 	// Offline is the leader's judgement. Since is when the leader last heard the member.
 	Offline bool
 	Since   time.Time

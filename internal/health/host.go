@@ -63,7 +63,7 @@ func hostFindings(e Evidence) (findings, notes []api.Finding) {
 }
 
 func hostProblems(m Member) []api.HostProblem {
-	if m.Report == nil || m.Report.Host == nil {
+	if m.Report == nil || m.Report.Host == nil || m.Witness {
 		return nil
 	}
 	host, age := m.Report.Host, milliseconds(m.Report.Host.AgeMS)

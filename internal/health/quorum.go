@@ -187,9 +187,13 @@ func (d *diagnosis) voters() {
 			fmt.Sprintf("The cluster has one member: if %s stops, the cluster is unavailable", voters[0].Name),
 			"add two more: incus cluster add NAME")
 	case len(members) == 2:
+		next := "add a third member: incus cluster add NAME; a small machine without LXC can be a witness: incus cluster add NAME --witness"
+		if members[0].Witness || members[1].Witness {
+			next = "add a second server: incus cluster add NAME"
+		}
 		d.found(api.SeverityNotice, NoSlack, names(voters),
 			fmt.Sprintf("Only one of the two members is a voter: if %s fails, nothing can be changed until it is back", list(names(voters))),
-			"add a third member: incus cluster add NAME")
+			next)
 	default:
 		next := "start the offline members before you stop or restart another one"
 		if !slices.ContainsFunc(members, func(m Member) bool { return !d.alive(m) }) {

@@ -93,7 +93,7 @@ func (d *diagnosis) awaited() {
 // service finds that no member takes new work. It is no finding if the only member of a cluster is evacuated, because
 // somebody has asked for that.
 func (d *diagnosis) service() {
-	alive := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !d.alive(m) })
+	alive := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !d.alive(m) || m.Witness })
 	serving := func(m Member) bool { return m.Maintenance != "evacuated" }
 	if len(alive) > 0 && len(d.Members) > 1 && !slices.ContainsFunc(alive, serving) {
 		d.found(api.SeverityWarning, NoneInService, names(alive),

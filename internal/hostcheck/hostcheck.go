@@ -31,8 +31,11 @@ type Checker struct {
 // New returns a Checker. checkRuntime says why the host cannot run containers.
 func New(checkRuntime func() error) *Checker { return &Checker{checkRuntime: checkRuntime} }
 
-// Check returns the problems of the host, which is that of the member with the given ID.
+// Check returns the problems of the host, which is that of the member with the given ID. A witness has none.
 func (c *Checker) Check(ctx context.Context, view *state.View, member string) []api.HostProblem {
+	if view.IsWitness(member) {
+		return nil
+	}
 	root := os.DirFS("/")
 	ids := idmap.HostRange()
 	problems := c.checkLXC()

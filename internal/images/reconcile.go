@@ -89,7 +89,7 @@ func (s *Service) stored() ([]string, error) {
 func (s *Service) holdings(view *raftstore.View) (state.ImageFiles, error) {
 	report := state.ImageFiles{MemberID: s.cfg.Store.ID()}
 	present, err := s.present()
-	if err != nil {
+	if err != nil || view.IsWitness(report.MemberID) { // files from before its join do not make a witness a holder
 		return report, err
 	}
 	recorded := view.ImagesOn(report.MemberID)

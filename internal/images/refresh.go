@@ -110,12 +110,13 @@ func (c checked) due(view *raftstore.View) []*state.Image {
 	return out
 }
 
-// keepUpdated refreshes auto-updated images until ctx ends. Only the leader does so, one image at a time.
+// keepUpdated refreshes auto-updated images until ctx ends. Only the leader does so, one image at a time,
+// and not if it is a witness.
 func (s *Service) keepUpdated(ctx context.Context) {
 	done := checked{}
 	for ctx.Err() == nil {
 		view := s.cfg.Store.Local()
-		if view != nil && view.Leader == s.cfg.Store.ID() {
+		if view != nil && view.Leader == s.cfg.Store.ID() && !view.IsWitness(view.Leader) {
 			for _, i := range done.due(view) {
 				if now := s.cfg.Store.Local(); ctx.Err() != nil || now.Leader != s.cfg.Store.ID() {
 					break

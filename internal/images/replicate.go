@@ -30,7 +30,7 @@ func replicaTargets(view *raftstore.View, fingerprint string) []*state.Member {
 	if len(sources) == 0 || wanted >= 0 && replicas >= wanted {
 		return nil
 	}
-	candidates := slices.DeleteFunc(view.Members(), func(m *state.Member) bool {
+	candidates := slices.DeleteFunc(view.Hosts(), func(m *state.Member) bool {
 		return hasMember(sources, m.ID) || m.Removal != nil || m.Offline
 	})
 	if wanted < 0 {

@@ -276,6 +276,7 @@ func candidates(view *state.View, servers []state.Server, leader string, ready f
 			Stopping:  m.Stopping,
 			Leaving:   m.Removal != nil,
 			Fenced:    m.Fenced != 0,
+			Witness:   m.Witness,
 		}
 		c.Ready = c.Leader || c.Online && ready(m.ID)
 		out = append(out, c)
@@ -340,7 +341,7 @@ func seats(view *state.View, servers []state.Server, members []Candidate) []Seat
 		out = append(out, Seat{
 			ID: c.ID, Number: c.Number, Known: !c.Fenced, InRaft: in, Voter: c.Voter,
 			Wanted: c.Role == state.RoleVoter && !c.Fenced, Leader: c.Leader, Online: c.Online, Ready: c.Ready,
-			Yields: c.yields() || c.Leaving,
+			Yields: c.yields() || c.Leaving, Witness: c.Witness,
 		})
 	}
 	for _, m := range view.Joining() {

@@ -53,7 +53,7 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 	if m, ok := view.Member(a.replaces()); ok && m.Fenced == 0 {
 		offline = m.ID
 	}
-	return &JoinReport{
+	report := &JoinReport{
 		Name:         a.name,
 		ClusterID:    view.Cluster().ID,
 		Version:      api.Version,
@@ -64,7 +64,11 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 		NewKey:       a.newKey,
 		Replacement:  a.token != nil && a.token.IsReplacement(),
 		Offline:      offline,
-	}, nil
+	}
+	if a.token != nil && a.token.Witness {
+		report.Witness, report.MemberConfig, report.Entities = true, []api.ClusterMemberConfigKey{}, []api.JoinEntity{}
+	}
+	return report, nil
 }
 
 // An applicant is a server that asks to join, and the problems that were found with it.

@@ -60,6 +60,19 @@ type Seat struct {
 	// Yields is true for members that should not lead while another member can: those that are evacuated, stopping or
 	// leaving.
 	Yields bool
+	// Witness is true for a witness, which leads only while no steady host can.
+	Witness bool
+}
+
+// reluctance orders the seats as leaders: the lowest is preferred.
+func (s Seat) reluctance() int {
+	switch {
+	case s.Yields:
+		return 2
+	case s.Witness:
+		return 1
+	}
+	return 0
 }
 
 // tally is what nextStep counts. Each list is in the order of the members' numbers.
@@ -147,27 +160,24 @@ func nextStep(seats []Seat) (Step, bool) {
 	return stepAside(seats)
 }
 
-// stepAside hands leadership to another member if the leader yields. The leader may keep its vote, because no other
-// member can take that.
+// stepAside hands leadership to a less reluctant member. The leader may keep its vote.
 func stepAside(seats []Seat) (Step, bool) {
-	if !slices.ContainsFunc(seats, func(s Seat) bool { return s.Leader && s.Yields }) {
-		return Step{}, false
-	}
-	to := nextLeader(seats)
-	if to < 0 || seats[to].Yields {
+	from, to := slices.IndexFunc(seats, func(s Seat) bool { return s.Leader }), nextLeader(seats)
+	if from < 0 || to < 0 || seats[to].reluctance() >= seats[from].reluctance() {
 		return Step{}, false
 	}
 	return Step{StepTransfer, seats[to].ID}, true
 }
 
-// nextLeader returns the index of the voter that should lead next; -1 if none can. It must have the log. A voter that
-// does not yield itself is preferred.
+// nextLeader returns the index of the voter that should lead next; -1 if none can. It must have the log.
 func nextLeader(seats []Seat) int {
-	can := func(s Seat) bool { return s.Wanted && s.Voter && s.Ready && s.Online && !s.Leader }
-	if i := slices.IndexFunc(seats, func(s Seat) bool { return can(s) && !s.Yields }); i >= 0 {
-		return i
+	best := -1
+	for i, s := range seats {
+		if s.Wanted && s.Voter && s.Ready && s.Online && !s.Leader && (best < 0 || s.reluctance() < seats[best].reluctance()) {
+			best = i
+		}
 	}
-	return slices.IndexFunc(seats, can)
+	return best
 }
 
 // replaceGone demotes a dead voter whose successor is ready.

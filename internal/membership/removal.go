@@ -221,7 +221,7 @@ func MayReset(view *state.View, id string, removed, working, force bool) error {
 	case len(view.Members()) == 1:
 		return api.Errorf(api.Conflict, "This server is the only member of its cluster").
 			WithHint("to disable clustering and keep this server's data: incus admin cluster disable")
-	case !slices.ContainsFunc(view.Members(), func(o *state.Member) bool { return o.ID != id && o.Fenced == 0 }):
+	case !m.Witness && !slices.ContainsFunc(view.Members(), func(o *state.Member) bool { return o.ID != id && o.Fenced == 0 }):
 		return api.Errorf(api.Conflict, "This server is the only member of its cluster that is not fenced").
 			WithHint("to reset a fenced server, run this command on it. To disable clustering and keep this server's data: back up the data " +
 				"that only the fenced members have (see incus cluster doctor), remove them, then run incus admin cluster disable")

@@ -32,6 +32,8 @@ type Candidate struct {
 	Leaving bool
 	// Fenced members were excluded by a recovery. The planner gives them no role.
 	Fenced bool
+	// Witness members vote like any other, but are the last choice as the leader and as the only voter.
+	Witness bool
 }
 
 // able reports whether the member counts for the target of voters.
@@ -121,6 +123,12 @@ func voterTarget(members []Candidate, limit int) int {
 // chooseVoters fills the seats from the best class of members to the worst.
 func chooseVoters(members []Candidate, limit int) picks {
 	target := voterTarget(members, limit)
+	if target == 1 { // the only voter leads, so a witness yields that seat as an evacuated member does
+		members = slices.Clone(members)
+		for i := range members {
+			members[i].Evacuated = members[i].Evacuated || members[i].Witness
+		}
+	}
 	wanted := func(m Candidate) bool { return m.Role == state.RoleVoter }
 	var chosen picks
 	for _, class := range []func(Candidate) bool{

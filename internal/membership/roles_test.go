@@ -205,7 +205,7 @@ func (w *world) seats() []Seat {
 		out = append(out, Seat{
 			ID: m.ID, Number: m.Number, Known: !m.Fenced, InRaft: w.inRaft[m.ID], Voter: m.Voter,
 			Wanted: m.Role == state.RoleVoter && !m.Fenced, Leader: m.Leader, Online: m.Online, Ready: m.Ready,
-			Yields: m.yields() || m.Leaving,
+			Yields: m.yields() || m.Leaving, Witness: m.Witness,
 		})
 	}
 	return append(out, w.joining...)
@@ -426,6 +426,7 @@ func drawWorld(t *rapid.T) *world {
 		m.Domain = rapid.SampledFrom([]string{"default", "a", "b"}).Draw(t, "domain")
 		m.Role = rapid.SampledFrom([]string{state.RoleVoter, state.RoleStandby, state.RoleSpare}).Draw(t, "role")
 		m.Voter = rapid.Bool().Draw(t, "voter")
+		m.Witness = rapid.IntRange(0, 5).Draw(t, "witness") == 0
 		m.Client = rapid.IntRange(0, 5).Draw(t, "client") == 0
 		w.drawIntents(t, &m)
 		w.drawLiveness(t, &m)

@@ -82,13 +82,13 @@ func chooseNext(members []Candidate, to, name string) (next string, soon bool, e
 }
 
 // successor returns the ID of the voter that should lead after the current leader; "" if none can. The voter must be
-// ready. One that will keep its vote is preferred.
+// ready, and not a witness, which would hand leadership back. One that will keep its vote is preferred.
 func successor(members []Candidate) string {
 	members = inOrder(members)
 	best := ""
 	for _, m := range members {
 		switch {
-		case m.Leader || !m.Voter || !m.Ready || m.Fenced:
+		case m.Leader || !m.Voter || !m.Ready || m.Fenced || m.Witness:
 		case m.steady() && m.Role == state.RoleVoter:
 			return m.ID
 		case best == "":
@@ -107,6 +107,8 @@ func mayLead(members []Candidate, id, name string) (soon bool, err error) {
 			continue
 		case against(m) != "":
 			return false, api.Errorf(api.CannotLead, "Cluster member %q cannot lead: %s", name, against(m))
+		case m.Witness:
+			return false, api.Errorf(api.CannotLead, "Cluster member %q is a witness, which leads only while no other member can", name)
 		case !m.Online:
 			return false, api.Errorf(api.MemberOffline, "Cluster member %q is offline", name)
 		case !m.Voter || m.Role != state.RoleVoter:

@@ -24,6 +24,10 @@ func (s *Admissions) UpdateMember(ctx context.Context, id string, put api.Cluste
 	if !ok {
 		return api.MemberNotFound
 	}
+	if slices.Contains(put.Roles, api.RoleWitness) != m.Witness {
+		return api.Errorf(api.BadRequest, "The %q role cannot be added or dropped", api.RoleWitness).
+			WithHint("remove the member, and add it again with or without --witness")
+	}
 	roles, err := storedRoles(put.Roles, view.IsVoter(id))
 	if err != nil {
 		return err
@@ -45,7 +49,7 @@ func (s *Admissions) UpdateMember(ctx context.Context, id string, put api.Cluste
 	return nil
 }
 
-// storedRoles removes the database's own roles from a list of roles in API form. Clients send back what they
+// storedRoles removes the database's own roles and witness from a list of roles in API form. Clients send back what they
 // got, so these roles may be in the list. But an administrator cannot choose them: the planner decides who votes.
 func storedRoles(roles []string, voter bool) ([]string, error) {
 	switch listed := slices.Contains(roles, api.RoleDatabase); {
@@ -57,6 +61,6 @@ func storedRoles(roles []string, voter bool) ([]string, error) {
 			WithHint("the cluster assigns this role automatically; incus cluster role explain shows why the member is not a voter")
 	}
 	return slices.DeleteFunc(slices.Clone(roles), func(r string) bool {
-		return r == api.RoleDatabase || r == api.RoleDatabaseLeader || r == api.RoleDatabaseStandby
+		return r == api.RoleDatabase || r == api.RoleDatabaseLeader || r == api.RoleDatabaseStandby || r == api.RoleWitness
 	}), nil
 }

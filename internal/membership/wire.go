@@ -73,6 +73,9 @@ func writable(view *raftstore.View, m *state.Member) api.ClusterMemberPut {
 // wireRoles lists the stored roles first, then the leader's, then the database role.
 func wireRoles(view *raftstore.View, m *state.Member) []string {
 	roles := []string{}
+	if m.Witness {
+		roles = append(roles, api.RoleWitness)
+	}
 	for _, r := range assignableRoles {
 		if slices.Contains(m.Roles, r) {
 			roles = append(roles, r)

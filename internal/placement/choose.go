@@ -155,6 +155,8 @@ func (req *Request) exclusion(c *Candidate) string {
 // unavailable returns why a member accepts no instances at all; "" if it does.
 func unavailable(m *state.Member) string {
 	switch {
+	case m.Witness:
+		return "witness"
 	case m.Removal != nil:
 		return "being removed"
 	case m.Maintenance != "":

@@ -84,9 +84,15 @@ func (s *Service) ForLaunch(ctx context.Context, view *raftstore.View, l Launch)
 }
 
 // ForImport returns the member for an imported instance, whose configuration is not known yet. It prefers this member,
-// which has received the archive, and to which the instance's volumes were imported.
+// which has received the archive, and to which the instance's volumes were imported. A witness prefers its delegate.
 func (s *Service) ForImport(ctx context.Context, view *raftstore.View, project, target string) (*state.Member, error) {
 	if m, ok := view.Member(s.cfg.Store.ID()); ok && view.Cluster().Enabled && target == "" {
+		if m.Witness {
+			var err error
+			if m, err = Delegate(view, project); err != nil {
+				return nil, err
+			}
+		}
 		if allowed, err := allowedGroups(view.View, project, ""); err == nil && (&Request{AllowedGroups: allowed}).exclusion(&Candidate{Member: m}) == "" {
 			return m, nil
 		}

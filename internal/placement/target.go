@@ -9,7 +9,8 @@ import (
 	"incusd/internal/state"
 )
 
-// Named returns the member that a request names. It refuses one that is evacuated, or that the project may not use.
+// Named returns the member that a request names. It refuses a witness, an evacuated member, and one that the project
+// may not use.
 func Named(view *state.View, project, name string) (*state.Member, error) {
 	m, ok := view.MemberByName(name)
 	if !ok {
@@ -31,6 +32,9 @@ func RecordTarget(config api.ConfigMap, target string) api.ConfigMap {
 }
 
 func permit(view *state.View, project string, m *state.Member) error {
+	if err := m.CheckHost(); err != nil {
+		return err
+	}
 	allowed, err := allowedGroups(view, project, "")
 	if err == nil && !inOneOf(m, allowed) {
 		err = api.Errorf(api.NotAuthorized, "Project isn't allowed to use this cluster member: %q", m.Name)

@@ -213,7 +213,7 @@ func PlaceName(view *state.View, place Place) (string, error) {
 	if m, ok := view.MemberByFingerprint(place.Own.Fingerprint); ok && m.State == state.MemberActive {
 		return m.Name, nil
 	}
-	members := view.Members()
+	members := view.Hosts()
 	if len(members) == 1 {
 		return members[0].Name, nil
 	}

@@ -17,6 +17,10 @@ import (
 // vetJoin implements join.Config.Vet.
 func (l *Lifecycle) vetJoin(report *api.JoinReport) (formerID string, err error) {
 	view, self := l.current.Local(), l.current.ID()
+	if data := view.DataOf(self); report.Witness && report.Replacement && len(data.Instances)+len(data.Volumes) > 0 {
+		return "", api.Errorf(api.InUse, "This server has instances or volumes, and the token replaces the witness %q", report.Name).
+			WithHint("%s", state.ReturnHint(cmp.Or(l.memberName(), "NAME")))
+	}
 	if view.Cluster().Enabled {
 		switch name := l.memberName(); {
 		case !report.Replacement:

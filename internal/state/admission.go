@@ -47,7 +47,7 @@ func applyMemberAdmit(tx *transaction, b *MemberAdmit) (any, error) {
 	m := &Member{
 		ID: b.ID, Number: c.NextNumber, Name: b.Name, Address: b.Address, Certificate: t.ClaimedCert, Fingerprint: b.Fingerprint,
 		Architecture: b.Architecture, CommandVersion: b.CommandVersion, State: MemberJoining, Token: t.Hash, Replacing: t.Replaces,
-		JoinDeadline: tx.now.Add(JoinTime), Since: tx.now, Role: RoleSpare,
+		JoinDeadline: tx.now.Add(JoinTime), Since: tx.now, Role: RoleSpare, Witness: t.Witness,
 		FailureDomain: DefaultFailureDomain, Groups: []string{DefaultGroup},
 	}
 	if again {
@@ -136,8 +136,10 @@ func applyMemberActivate(tx *transaction, b *MemberActivate) (any, error) {
 	m.State, m.JoinedAt, m.JoinDeadline = MemberActive, tx.now, time.Time{}
 	m.Offline, m.Since, m.Reason = false, tx.now, ""
 	memberTable.put(tx, m)
-	if err := tx.joinEntities(m.ID, b.Entities); err != nil {
-		return nil, err
+	if !m.Witness {
+		if err := tx.joinEntities(m.ID, b.Entities); err != nil {
+			return nil, err
+		}
 	}
 	used := tx.consumeToken(m)
 	tx.add(Event{Action: "certificate-created", Source: source("/1.0/certificates", m.Fingerprint), Requestor: b.By})

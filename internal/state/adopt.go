@@ -173,7 +173,10 @@ func permitPoolRecovery(e *Entity, member string, members []*Member) error {
 	}
 	var missing []string
 	for _, m := range members {
-		if _, ok := e.Members[m.ID]; !ok && m.ID != member {
+		if m.ID == member && m.Witness {
+			return m.CheckHost()
+		}
+		if _, ok := e.Members[m.ID]; !ok && m.ID != member && !m.Witness {
 			missing = append(missing, m.Name)
 		}
 	}

@@ -55,7 +55,7 @@ type Entity struct {
 	// meanwhile.
 	Deleting  bool      `json:"deleting,omitempty"`
 	CreatedAt time.Time `json:"created_at"`
-	// Members holds each member's part, by member ID. A created pool or network has a part for every active member; a
+	// Members holds each member's part, by member ID. A created pool or network has a part for every host; a
 	// volume has one part.
 	Members map[string]EntityMember `json:"members"`
 	// Hidden lists, by member ID, the cluster-wide settings that clients do not see in a member's part, because the

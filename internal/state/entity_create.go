@@ -39,6 +39,9 @@ func applyEntityDefine(tx *transaction, b *EntityDefine) (any, error) {
 	if !ok {
 		return nil, refuse(api.MemberNotFound)
 	}
+	if err := m.CheckHost(); err != nil {
+		return nil, err
+	}
 	if err := checkOwn(b.Config); err != nil {
 		return nil, err
 	}
@@ -162,7 +165,7 @@ func applyEntityCreate(tx *transaction, b *EntityCreate) (any, error) {
 
 // placeEntity gives a new entity the parts of its members.
 func (tx *transaction) placeEntity(e *Entity, b *EntityCreate, defined bool) error {
-	members := membersIn(tx.Txn, MemberActive)
+	members := activeHosts(tx.Txn)
 	if e.Kind == EntityVolume {
 		if pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", e.Pool)); !ok || !pool.Created {
 			return api.Errorf(api.NotFound, "Storage pool not found")
@@ -199,6 +202,9 @@ func (tx *transaction) placeOn(e *Entity, b *EntityCreate) error {
 	if !ok {
 		return refuse(api.MemberNotFound)
 	}
+	if err := m.CheckHost(); err != nil {
+		return err
+	}
 	if m.Removal != nil {
 		return api.Errorf(api.Conflict, "Member %q is being removed", m.Name).WithHint("choose another member with --target")
 	}
@@ -213,7 +219,7 @@ func (tx *transaction) placeOn(e *Entity, b *EntityCreate) error {
 
 // retryEntity retries creation on the members that have failed.
 func (tx *transaction) retryEntity(e *Entity, b *EntityCreate) (any, error) {
-	single := len(membersIn(tx.Txn, MemberActive)) == 1
+	single := len(activeHosts(tx.Txn)) == 1
 	same := maps.Equal(WithoutEmpty(b.Config), WithoutEmpty(e.Config))
 	switch {
 	case !e.HasFailed() && (single || e.Kind == EntityVolume):

@@ -47,6 +47,8 @@ func (tx *transaction) acceptingMember(id string) (*Member, error) {
 	switch {
 	case !ok:
 		return nil, refuse(api.MemberNotFound)
+	case m.Witness:
+		return nil, m.CheckHost()
 	case !m.AcceptsInstances():
 		return nil, api.Errorf(api.NotAuthorized, "Cluster member is evacuated").WithHint("use another member, or end the evacuation: incus cluster restore %s", m.Name)
 	case m.Removal != nil:

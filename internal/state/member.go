@@ -69,6 +69,8 @@ type Member struct {
 	// JoinDeadline is when an unresponsive joining member may be removed.
 	JoinDeadline time.Time `json:"join_deadline,omitzero"`
 	JoinedAt     time.Time `json:"joined_at,omitzero"`
+	// Witness is true for a member that only takes part in Raft. Command version 3 introduced it.
+	Witness bool `json:"witness,omitempty"`
 	// Role is the desired database role: RoleVoter, RoleStandby or RoleSpare.
 	Role string `json:"role"`
 	// Offline is true if the leader has found the member to be offline. Since says when that changed, and Reason why;
@@ -169,6 +171,9 @@ func applyMemberUpdate(tx *transaction, b *MemberUpdate) (any, error) {
 		return nil, refuse(api.PreconditionFail)
 	}
 	if err := checkMemberUpdate(tx, b); err != nil {
+		return nil, err
+	}
+	if err := checkWitnessUpdate(m, b); err != nil {
 		return nil, err
 	}
 	m = m.Clone()

@@ -122,7 +122,7 @@ func poolsOf(txn *memdb.Txn, id string) map[string]api.FormerPool {
 // deletion that the backup shows in progress may have ended either way, so its row is dropped and its data left alone.
 func (tx *transaction) awaitMember(m *Member) {
 	tx.addTombstone(&Removed{
-		ID: m.ID, Name: m.Name, At: tx.now, Pools: poolsOf(tx.Txn, m.ID),
+		ID: m.ID, Name: m.Name, Witness: m.Witness, At: tx.now, Pools: poolsOf(tx.Txn, m.ID),
 		Awaited: &MemberSettings{Roles: m.Roles, Groups: m.Groups, Config: m.Config, FailureDomain: m.FailureDomain, Description: m.Description},
 	})
 	volumes := slices.DeleteFunc(entitiesOf(tx.Txn, EntityVolume), func(e *Entity) bool { return e.Deleting || e.Filling || e.Home() != m.ID })
@@ -152,7 +152,7 @@ func (tx *transaction) succeedAwaited(m *Member, b *MemberActivate) {
 	for _, r := range formerMembers(tx.Txn, m.Name) {
 		switch {
 		case r.Awaited == nil:
-		case replacement:
+		case replacement && (!m.Witness || r.Witness): // a witness cannot inherit the rows of a host
 			if t.Returns {
 				tx.inheritSettings(m, r.Awaited)
 			}
@@ -164,7 +164,7 @@ func (tx *transaction) succeedAwaited(m *Member, b *MemberActivate) {
 			tx.stopAwaiting(r)
 		}
 	}
-	if _, isMember := memberTable.get(tx.Txn, primary, b.FormerID); replacement && b.FormerID != "" && !isMember {
+	if _, isMember := memberTable.get(tx.Txn, primary, b.FormerID); replacement && !m.Witness && b.FormerID != "" && !isMember {
 		tx.inheritInstances(b.FormerID, m.ID, b.Entities)
 	}
 }

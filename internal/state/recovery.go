@@ -246,6 +246,9 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 	if err := checkRestore(c, b); err != nil {
 		return nil, err
 	}
+	if former, ok := memberTable.get(tx.Txn, "name", b.Name); ok && former.Witness && former.State == MemberActive {
+		return nil, errRestoreWitness(b.Name)
+	}
 	tx.revokeAll()
 	tx.forgetMoves()
 	tx.forgetReplicas("")

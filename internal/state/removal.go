@@ -26,6 +26,8 @@ type Removed struct {
 	// Graceful is true if the server could clean up its data. A forced removal leaves everything on it.
 	Graceful  bool                `json:"graceful"`
 	Requestor *api.EventRequestor `json:"requestor,omitempty"`
+	// Witness is true if the member was a witness.
+	Witness bool `json:"witness,omitempty"`
 	// Pools locates the member's storage pools, by entity ID, so that a successor can find them. Command version 3
 	// introduced it, and Awaited.
 	Pools map[string]api.FormerPool `json:"pools,omitempty"`
@@ -129,6 +131,9 @@ func (tx *transaction) checkRemoval(m *Member, force bool) error {
 	others := slices.DeleteFunc(membersIn(tx.Txn, MemberActive), func(o *Member) bool { return o.ID == m.ID })
 	if len(others) == 0 {
 		return refuse(api.LastMember)
+	}
+	if err := checkRemainingHosts(m, others); err != nil {
+		return err
 	}
 	if err := tx.checkRemainingVoters(m, others); err != nil {
 		return err
@@ -243,7 +248,7 @@ func (tx *transaction) checkLeave(m *Member) error {
 
 // removeMember deletes the row of m and all its other records, and writes a tombstone.
 func (tx *transaction) removeMember(m *Member) *Removed {
-	r := &Removed{ID: m.ID, Name: m.Name, Fingerprint: m.Fingerprint, Former: m.Former, At: tx.now, Requestor: tx.cmd.Requestor}
+	r := &Removed{ID: m.ID, Name: m.Name, Fingerprint: m.Fingerprint, Former: m.Former, Witness: m.Witness, At: tx.now, Requestor: tx.cmd.Requestor}
 	if tx.supports(3) {
 		r.Pools = poolsOf(tx.Txn, m.ID)
 	}

@@ -35,6 +35,8 @@ type Token struct {
 	Replaces string `json:"replaces,omitempty"`
 	// Returns is true if the token admits a server in place of a former member. Command version 3 introduced it.
 	Returns bool `json:"returns,omitempty"`
+	// Witness is true if the token admits a witness. Command version 3 introduced it.
+	Witness bool `json:"witness,omitempty"`
 	// ClaimedBy is the fingerprint of the server that has claimed the token, until ClaimUntil. ClaimUntil is zero
 	// while that server has a joining row: the claim then lasts as long as the join. An ended token keeps ClaimedBy,
 	// so that this server can be told why it ended.
@@ -149,7 +151,7 @@ type TokenIssue struct {
 }
 
 func (b *TokenIssue) requiredVersion() int {
-	if b.Token.Returns {
+	if b.Token.Returns || b.Token.Witness {
 		return 3
 	}
 	return 1
@@ -177,7 +179,7 @@ func applyTokenIssue(tx *transaction, b *TokenIssue) (any, error) {
 	t := &Token{
 		Hash: b.Token.Hash, Secret: b.Token.Secret, Name: b.Token.Name, Operation: b.Token.Operation, Issuer: b.Token.Issuer,
 		Fingerprint: b.Token.Fingerprint, Addresses: b.Token.Addresses, CreatedAt: b.Token.CreatedAt, ExpiresAt: b.Token.ExpiresAt,
-		Replaces: b.Token.Replaces, Returns: b.Token.Returns,
+		Replaces: b.Token.Replaces, Returns: b.Token.Returns, Witness: b.Token.Witness,
 	}
 	return tx.putToken(t)
 }

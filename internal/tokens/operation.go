@@ -60,6 +60,9 @@ func Operation(t *state.Token, location string, withSecret bool) api.Operation {
 		MayCancel: true,
 		Location:  location,
 	}
+	if t.Witness {
+		op.Metadata["witness"] = true
+	}
 	if t.Client != nil {
 		op.Resources, op.Metadata = map[string][]string{}, invitationMetadata(t)
 	}

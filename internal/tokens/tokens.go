@@ -77,6 +77,11 @@ func (s *Service) Issue(ctx context.Context, name string, requestor *api.EventRe
 	return s.issue(ctx, name, newMember, requestor)
 }
 
+// IssueWitness is Issue for a witness. It fails with UpgradeUnfinished while a member runs an older version.
+func (s *Service) IssueWitness(ctx context.Context, name string, requestor *api.EventRequestor) (*state.Token, error) {
+	return s.issue(ctx, name, newWitness, requestor)
+}
+
 // IssueReplacement is Issue for a server that takes the place of the offline or former member called name. An offline
 // member is removed at the moment when the server becomes a member. IssueReplacement fails with MemberNotFound for a name
 // that no member can have had, with MemberOnline while the member takes part in the cluster, and with UpgradeUnfinished
@@ -95,12 +100,20 @@ func newMember(view *raftstore.View, t *state.Token) error {
 	return nil
 }
 
-// successor does not check that the member is offline: the command does that.
+func newWitness(view *raftstore.View, t *state.Token) error {
+	t.Witness = true
+	return newMember(view, t)
+}
+
+// successor does not check that the member is offline: the command does that. The successor of a witness is a witness.
 func successor(view *raftstore.View, t *state.Token) error {
+	former := view.FormerMembers(t.Name)
 	switch m, ok := view.MemberByName(t.Name); {
 	case ok:
-		t.Replaces = m.ID
-	case len(view.FormerMembers(t.Name)) > 0, view.MayHaveLostMembers():
+		t.Replaces, t.Witness = m.ID, m.Witness
+	case len(former) > 0:
+		t.Returns, t.Witness = true, former[0].Witness
+	case view.MayHaveLostMembers():
 		t.Returns = true
 	default:
 		return api.Errorf(api.MemberNotFound, "Failed to get member %q: Cluster member not found", t.Name)

@@ -105,6 +105,11 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 		refused(line+" --verbose", "upgrade_unfinished")
 	}
 	members[1].Incus("delete", "exported", "imported")
+	for _, s := range members[:2] { // the old member ignores the field
+		if said, _ := s.Try(t.Context(), "cluster", "add", "w", "--witness", "--verbose"); !strings.Contains(said, "upgrade_unfinished") || incus("cluster list-tokens -f csv") != "" {
+			t.Errorf("a witness through %s: %s", s.Name, said)
+		}
+	}
 
 	for _, s := range members[1:] {
 		s.Restart(binaries.Dir)

@@ -196,13 +196,16 @@ func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *
 		return err
 	}
 	question := "All existing data is lost when joining a cluster, continue? (yes/no) [default=no] "
+	if report.Witness {
+		fmt.Fprintf(d.Out, "%s joins as a witness: it votes, and has no instances, storage pools, networks or images.\n", report.Name)
+	}
 	switch {
 	case preseed.Returns(d.server, local, report):
 		question = "This server keeps its instances and volumes, and adopts the cluster's configuration, continue? (yes/no) [default=no] "
 	case d.server.Environment.ServerClustered:
 		return api.Errorf(api.AlreadyClustered, "This server still has the data of member %q, and can only join with a replacement token", d.server.Environment.ServerName).
 			WithHint("to rejoin with its instances and volumes, use a token from: incus cluster replace %s", d.server.Environment.ServerName)
-	case report.Replacement:
+	case report.Replacement && !report.Witness:
 		fmt.Fprintf(d.Out, "The storage pools of %s are reused with their data. An empty source selects the one that it had.\n", report.Name)
 		fallthrough
 	default:

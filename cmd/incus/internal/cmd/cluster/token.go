@@ -15,13 +15,16 @@ import (
 
 func addCommand(a *cli.App) *cobra.Command {
 	var name string
+	var witness bool
 	cmd := &cobra.Command{
 		Use:   "add [<remote>:]<name>",
 		Short: "Issue a join token for a new member",
 		Long: "Issue a join token for a new member.\n\n" +
 			"A token admits one server, once, before it expires. Issuing another token for the same name revokes\n" +
-			"the previous one.",
-		Example: "  incus cluster add node2",
+			"the previous one.\n\n" +
+			"A witness votes, but has no instances, storage pools, networks or images, and needs no LXC. With one, a\n" +
+			"cluster of two servers survives the loss of either. It stores the whole cluster state and the cluster's key.",
+		Example: "  incus cluster add node2\n  incus cluster add tiebreaker --witness",
 		Args:    cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			arg := name
@@ -40,7 +43,11 @@ func addCommand(a *cli.App) *cobra.Command {
 			case member == "":
 				return api.Errorf(api.NameInvalid, "No name for the new member").WithHint("usage: %s", cmd.UseLine())
 			}
-			token, err := c.CreateJoinToken(cmd.Context(), member)
+			issue := c.CreateJoinToken
+			if witness {
+				issue = c.CreateWitnessToken
+			}
+			token, err := issue(cmd.Context(), member)
 			if err != nil {
 				return err
 			}
@@ -51,6 +58,7 @@ func addCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the new member, as an alternative to the argument")
+	cmd.Flags().BoolVar(&witness, "witness", false, "Admit a witness, which only votes")
 	return cmd
 }
 
