@@ -141,7 +141,7 @@ type answer[T any] struct {
 func onMembers[T any](ctx context.Context, s *Service, view *raftstore.View, key state.ForwardKey, path string, local func() (T, error)) []*answer[T] {
 	var answers []*answer[T]
 	var calls sync.WaitGroup
-	for _, m := range view.Members() {
+	for _, m := range view.Hosts() {
 		if !key.AppliesTo(m.ID) {
 			continue
 		}

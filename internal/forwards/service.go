@@ -78,7 +78,7 @@ func Find(view *raftstore.View, ref Ref) (*state.Forward, error) {
 	listen, err := state.ListenAddress(ref.Listen)
 	all = slices.DeleteFunc(all, func(f *state.Forward) bool { return err != nil || f.Listen != listen.String() })
 	if ref.Target != "" {
-		m, err := view.FindMember(ref.Target)
+		m, err := view.FindHost(ref.Target)
 		if err != nil {
 			return nil, err
 		}
@@ -153,13 +153,15 @@ func (s *Service) prepare(ctx context.Context, view *raftstore.View, network *st
 	key := state.ForwardKey{NetworkID: network.ID, Listen: listen.String()}
 	switch owner, isOwn := view.MemberAt(listen); {
 	case ref.Target != "":
-		m, err := view.FindMember(ref.Target)
+		m, err := view.FindHost(ref.Target)
 		if err != nil {
 			return f, err
 		}
 		key.MemberID = m.ID
 	case !network.IsOverlay():
 		key.MemberID = s.cfg.Store.ID()
+	case isOwn && owner.Witness:
+		return f, owner.CheckHost()
 	case isOwn:
 		key.MemberID = owner.ID
 	}

@@ -28,7 +28,7 @@ func (p *Project) replicationRestriction(key, value string) (rule, why string) {
 	return "", ""
 }
 
-// checkReplicationTarget rejects a new replication.target that names no member or group.
+// checkReplicationTarget rejects a new replication.target that names a witness, or no member or group.
 func (tx *transaction) checkReplicationTarget(old, r *Replication) error {
 	if r.Target == "" || r.Target == old.Target {
 		return nil
@@ -37,7 +37,9 @@ func (tx *transaction) checkReplicationTarget(old, r *Replication) error {
 		if _, ok := groupOf(tx.Txn, group); !ok {
 			return api.Errorf(api.NotFound, "Invalid %s: cluster group %q not found", ReplicationTarget, group).WithHint("see incus cluster group list")
 		}
-	} else if _, ok := memberTable.get(tx.Txn, "name", r.Target); !ok {
+	} else if m, ok := memberTable.get(tx.Txn, "name", r.Target); ok {
+		return m.CheckHost()
+	} else {
 		return api.Errorf(api.NotFound, "Invalid %s: cluster member %q not found", ReplicationTarget, r.Target).WithHint("see incus cluster list")
 	}
 	return nil
