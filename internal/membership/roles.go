@@ -123,7 +123,8 @@ func voterTarget(members []Candidate, limit int) int {
 // chooseVoters fills the seats from the best class of members to the worst.
 func chooseVoters(members []Candidate, limit int) picks {
 	target := voterTarget(members, limit)
-	if target == 1 { // the only voter leads, so a witness yields that seat as an evacuated member does
+	// The only voter leads, so a witness yields that seat, as an evacuated member does, to a host that is ready for it.
+	if target == 1 && slices.ContainsFunc(members, func(m Candidate) bool { return !m.Witness && m.steady() && m.Ready }) {
 		members = slices.Clone(members)
 		for i := range members {
 			members[i].Evacuated = members[i].Evacuated || members[i].Witness
