@@ -7676,6 +7676,9 @@ components:
           type: boolean
         server_name:
           type: string
+        witness:
+          description: '`witness` asks for a token that admits a witness: a member that votes, and has no instances, storage pools, networks or images. It excludes `replace`. Incus does not have this field.'
+          type: boolean
     ClusterPut:
       description: 'ClusterPut is PUT /1.0/cluster: bootstrap, join, or disable.'
       type: object
