@@ -76,7 +76,7 @@ func (s *Server) evacuationGet(c *call) (reply, error) {
 
 // evacuatingMember returns m if the evacuation has to be forwarded to it, and nil if this member handles it.
 func (s *Server) evacuatingMember(c *call, view *raftstore.View, m *state.Member, mode string) (*state.Member, error) {
-	if err := membership.CheckEvacuation(mode, len(view.Members())); err != nil || !evacuation.MovesOut(view.View, m.ID, mode) {
+	if err := membership.CheckEvacuation(mode, len(view.Hosts())); err != nil || !evacuation.MovesOut(view.View, m.ID, mode) {
 		return nil, err
 	}
 	switch {

@@ -85,7 +85,7 @@ func MovesBack(view *state.View, member, mode string) bool {
 // WhyNoMoves returns why no instance can move in a cluster; "" if they can.
 func WhyNoMoves(view *state.View) string {
 	switch {
-	case len(view.Members()) < 2:
+	case len(view.Hosts()) < 2:
 		return "the cluster has no other member"
 	case view.CommandVersion() < 3:
 		return "instances can move only when all members run a version that supports it; finish the upgrade"
