@@ -71,7 +71,7 @@ func samples() []sample {
 	invitation := token
 	invitation.Client = &ClientGrant{Restricted: true, Projects: []string{"default"}, Description: "text"}
 	returning := token
-	returning.Returns = true
+	returning.Returns, returning.Witness = true, true
 	return []sample{
 		{KindClusterInit, 1, ClusterInit{ClusterID: "c1", Member: member}},
 		{KindClusterEnable, 1, ClusterEnable{MemberID: "id1", Name: "node1", Address: "10.0.0.1:8443", Certificate: "cert", Key: "key"}},
@@ -224,7 +224,7 @@ func samples() []sample {
 
 // additions names the newest golden file of each kind that got a field without a new version. The earlier files stay.
 var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate: "-former",
-	KindTokenIssue: "-returns", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-kept",
+	KindTokenIssue: "-witness", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-kept",
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-filling", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation"}
@@ -252,7 +252,8 @@ func requireFilled(t *testing.T, path string, v reflect.Value) {
 	switch {
 	case slices.Contains(rowOnly, path[strings.LastIndex(path, ".")+1:]):
 	case strings.HasSuffix(path, ".Token."+invited) && !strings.HasPrefix(path, KindTokenInvite):
-	case strings.HasSuffix(path, ".Token.Returns") && !strings.HasPrefix(path, KindTokenIssue):
+	case (strings.HasSuffix(path, ".Token.Returns") || strings.HasSuffix(path, ".Token.Witness")) && !strings.HasPrefix(path, KindTokenIssue):
+	case strings.HasSuffix(path, ".Member.Witness"): // a first member is never a witness
 	case path == KindImageReplace+".Image.ProjectProfiles": // inherited from the old build
 	case path == KindInstanceCreate+".Instance.Generation": // a new instance has its first owner
 	case v.IsZero():
