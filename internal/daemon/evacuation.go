@@ -21,8 +21,11 @@ func (d *Daemon) buildEvacuation() {
 
 // evacuateForShutdown evacuates this member if core.shutdown_action says so. The shutdown continues after a failure.
 func (d *Daemon) evacuateForShutdown(ctx context.Context, progress func(string)) {
-	view := d.current.Local()
-	if view == nil || config.Get(view.Config(), "core.shutdown_action") != "evacuate" {
+	if d.current.Local() == nil {
+		return
+	}
+	view, err := d.current.ReadOrStale(ctx) // the key may just have been set through another member
+	if err != nil || config.Get(view.Config(), "core.shutdown_action") != "evacuate" {
 		return
 	}
 	if reason := evacuation.WhyNoMoves(view.View); reason != "" {
