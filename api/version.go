@@ -84,6 +84,9 @@ var extensions = [][]string{
 	{ // Copies between clusters.
 		"container_push", "container_push_target", "container_snapshot_stateful_migration", "storage_api_remote_volume_handling", "storage_api_remote_volume_snapshot_copy",
 	},
+	{ // Replicas, which Incus does not have.
+		"instance_replication",
+	},
 	{ // Exports, imports and stored backups.
 		"container_backup", "container_backup_override_pool", "backup_override_name", "backup_override_config", "backup_compression",
 		"backup_compression_algorithm", "projects_compression", "projects_restricted_backups_and_snapshots", "custom_volume_backup", "direct_backup",

@@ -921,6 +921,142 @@ paths:
                 $ref: '#/components/schemas/AsyncResponse'
         default:
           $ref: '#/components/responses/Error'
+  /1.0/diverged-copies:
+    get:
+      operationId: diverged_copies_get
+      tags: [diverged-copies]
+      summary: List diverged copies
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: all-projects
+          in: query
+          description: Include all projects. Cannot be combined with `project`.
+          schema: {type: boolean}
+        - name: recursion
+          in: query
+          description: With 1, return objects instead of URLs.
+          schema: {type: integer}
+        - name: filter
+          in: query
+          description: Filter expression, such as `name eq web1`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        anyOf:
+                          - type: array
+                            nullable: true
+                            items:
+                              type: string
+                          - type: array
+                            nullable: true
+                            items:
+                              $ref: '#/components/schemas/DivergedCopy'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/diverged-copies/{id}:
+    delete:
+      operationId: diverged_copies_id_delete
+      tags: [diverged-copies]
+      summary: Discard a diverged copy
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
+    get:
+      operationId: diverged_copies_id_get
+      tags: [diverged-copies]
+      summary: Get a diverged copy
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/DivergedCopy'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: diverged_copies_id_post
+      tags: [diverged-copies]
+      summary: Turn a diverged copy into a stopped instance
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/DivergedCopyPost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/events:
     get:
       operationId: events_get
@@ -2895,6 +3031,69 @@ paths:
                 $ref: '#/components/schemas/AsyncResponse'
         default:
           $ref: '#/components/responses/Error'
+  /1.0/instances/{name}/replica:
+    get:
+      operationId: instances_name_replica_get
+      tags: [instances]
+      summary: Get an instance's replica
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/Replica'
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: instances_name_replica_post
+      tags: [instances]
+      summary: Sync or promote an instance's replica
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ReplicaPost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/instances/{name}/sftp:
     get:
       operationId: instances_name_sftp_get
@@ -4612,6 +4811,51 @@ paths:
                     properties:
                       metadata:
                         $ref: '#/components/schemas/ProjectState'
+        default:
+          $ref: '#/components/responses/Error'
+  /1.0/replicas:
+    get:
+      operationId: replicas_get
+      tags: [replicas]
+      summary: List the replicas of instances
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: all-projects
+          in: query
+          description: Include all projects. Cannot be combined with `project`.
+          schema: {type: boolean}
+        - name: recursion
+          in: query
+          description: With 1, return objects instead of URLs.
+          schema: {type: integer}
+        - name: filter
+          in: query
+          description: Filter expression, such as `name eq web1`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        anyOf:
+                          - type: array
+                            nullable: true
+                            items:
+                              type: string
+                          - type: array
+                            nullable: true
+                            items:
+                              $ref: '#/components/schemas/Replica'
         default:
           $ref: '#/components/responses/Error'
   /1.0/resources:
@@ -7848,6 +8092,42 @@ components:
         stale:
           description: '`stale` is true if that member could not reach a leader, and used its local replica.'
           type: boolean
+    DivergedCopy:
+      description: A DivergedCopy is what the former owner of a promoted instance has of it, including the writes that were not replicated.
+      type: object
+      required: [id, instance, project, location, available, volumes, diverged_at, created_at]
+      properties:
+        available:
+          description: '`available` is false until the member has returned and set the copy aside.'
+          type: boolean
+        created_at:
+          type: string
+          format: date-time
+        diverged_at:
+          description: '`diverged_at` is the capture time of the promoted round, and `created_at` the time of the promotion.'
+          type: string
+          format: date-time
+        id:
+          type: string
+        instance:
+          description: '`instance` is the name that the instance had at the promotion.'
+          type: string
+        location:
+          type: string
+        project:
+          type: string
+        volumes:
+          description: '`volumes` has the names of the custom volumes in the copy.'
+          type: array
+          nullable: true
+          items:
+            type: string
+    DivergedCopyPost:
+      description: DivergedCopyPost is POST /1.0/diverged-copies/ID, which turns the copy into a stopped instance.
+      type: object
+      properties:
+        name:
+          type: string
     Error:
       description: 'An Error is a user-facing error: a reason code, a message and a hint. It has the same form on the wire and in the replicated log.'
       type: object
@@ -9815,6 +10095,76 @@ components:
           nullable: true
           additionalProperties:
             type: string
+    Replica:
+      description: A Replica is the asynchronous copy of an instance and its custom volumes on another member. Incus does not have it.
+      type: object
+      required: [instance, project, owner, owner_online, holder, epoch, state, interval, round, captured_at, age_seconds]
+      properties:
+        age_seconds:
+          type: integer
+          format: int64
+        captured_at:
+          type: string
+          format: date-time
+        epoch:
+          description: '`epoch` changes with the owner or the holder.'
+          type: integer
+          format: uint64
+        failure:
+          description: '`failure` is why the latest round, the choice of a holder or the promotion has failed.'
+          type: string
+        holder:
+          type: string
+        instance:
+          type: string
+        interval:
+          description: '`interval` is replication.interval, as a duration such as 1m0s.'
+          type: string
+        owner:
+          description: '`owner` runs the instance, and `holder` has the replica. `holder` is empty in the state ReplicaUnassigned.'
+          type: string
+        owner_online:
+          type: boolean
+        project:
+          type: string
+        promotion:
+          description: '`promotion` is the latest takeover, if there was one.'
+          type: object
+          nullable: true
+          allOf:
+            - $ref: '#/components/schemas/ReplicaPromotion'
+        round:
+          description: '`round` is the number of the last complete round, which has all writes before `captured_at`. Both are zero without one, and `age_seconds` is then -1.'
+          type: integer
+          format: uint64
+        state:
+          type: string
+    ReplicaPost:
+      description: ReplicaPost is POST /1.0/instances/NAME/replica.
+      type: object
+      properties:
+        action:
+          type: string
+        epoch:
+          description: '`epoch`, if not 0, makes a takeover fail if the Replica has another one.'
+          type: integer
+          format: uint64
+    ReplicaPromotion:
+      description: A ReplicaPromotion is a takeover by the holder of a replica.
+      type: object
+      required: [at, from, captured_at, cause]
+      properties:
+        at:
+          type: string
+          format: date-time
+        captured_at:
+          type: string
+          format: date-time
+        cause:
+          type: string
+        from:
+          description: '`from` is the former owner. Its writes after `captured_at` were not in the replica.'
+          type: string
     Resources:
       description: 'Resources describes the hardware of a host: GET /1.0/resources. Lists are never null.'
       type: object

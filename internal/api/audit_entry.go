@@ -25,6 +25,7 @@ var actions = map[string]string{
 	"POST /1.0/images/{fingerprint}/refresh":            "refresh",
 	"PUT /1.0/instances/{name}/state":                   "change-state",
 	"POST /1.0/instances/{name}/rebuild":                "rebuild",
+	"POST /1.0/instances/{name}/replica":                "sync-replica",
 	"DELETE /1.0/instances/{name}/record":               "forget",
 	"POST /1.0/instances/{name}/exec":                   "exec",
 	"POST /1.0/instances/{name}/console":                "console",
@@ -191,6 +192,14 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 		}
 		if post := peekBody[api.InstancePost](c); route.Method == http.MethodPost && post.Migration {
 			e.Action, e.Detail = "move", api.InProject(strings.TrimPrefix(post.Pool+"/"+post.Name, "/"), post.Project)
+		}
+	case "/1.0/instances/{name}/replica":
+		if body.Action == api.ReplicaSwitchOver || body.Action == api.ReplicaTakeOver {
+			e.Action, e.Detail = "promote", body.Action
+		}
+	case "/1.0/diverged-copies/{id}":
+		if route.Method == http.MethodPost {
+			e.Action = "recover"
 		}
 	case "/1.0/instances/{name}/exec":
 		if len(body.Command) > 0 {

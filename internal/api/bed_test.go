@@ -38,6 +38,7 @@ import (
 	"incusd/internal/placement"
 	"incusd/internal/raftstore"
 	"incusd/internal/remotecopy"
+	"incusd/internal/replication"
 	"incusd/internal/resources"
 	"incusd/internal/snapshots"
 	"incusd/internal/state"
@@ -324,7 +325,8 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	doctor := doctor.New(doctor.Config{ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, Peer: b.peer, Now: b.now})
 	pool := func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil }
 	snaps := snapshots.New(snapshots.Config{Store: b.store, Volumes: b.machine, Pool: pool, Now: b.now, Log: slog.New(slog.DiscardHandler)})
-	mover := moves.New(moves.Config{Store: b.store, Records: noDepartures{}})
+	replicas := replication.New(replication.Config{Store: b.store})
+	mover := moves.New(moves.Config{Store: b.store, Replicas: replicas, Records: noDepartures{}})
 	containers := instances.NewService(instances.Config{
 		Moves: mover, Records: b.machine, Store: b.store, Runtime: b.machine, Volumes: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64", Now: b.now, Log: slog.New(slog.DiscardHandler),
 		Pool: pool, Snapshots: snaps,
@@ -338,7 +340,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(), RemoteCopies: remotecopy.New(remotecopy.Config{}),
 		Backups: backups.New(backups.Config{}), StoredBackups: backups.OpenStore(backups.StoreConfig{Dir: t.TempDir()}),
-		Instances: InstancesOf(containers), VolumeSnapshots: snaps, Placement: placer, Moves: mover,
+		Instances: InstancesOf(containers), VolumeSnapshots: snaps, Placement: placer, Moves: mover, Replication: replicas,
 		Evacuation: evacuation.New(evacuation.Config{
 			Store: b.store, Members: service, Instances: containers, Placement: placer, Operations: ops, Peer: b.peer, Now: b.now, Log: slog.New(slog.DiscardHandler),
 		}),

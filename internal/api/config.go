@@ -54,6 +54,7 @@ type Config struct {
 	Forwards        *forwards.Service
 	Volumes         Volumes
 	Moves           Moves
+	Replication     Replication
 	VolumeSnapshots VolumeSnapshots
 	Images          Images
 	// Catalog is nil if the pools keep no records.

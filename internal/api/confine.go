@@ -23,6 +23,8 @@ import (
 // owned has the paths of objects that belong to projects. The value is the feature that decides to which one: with
 // the feature a project has its own objects, without it the project uses those of the default project.
 var owned = map[string]string{
+	"/1.0/diverged-copies":              ownInstances,
+	"/1.0/replicas":                     ownInstances,
 	"/1.0/images":                       state.FeatureImages,
 	"/1.0/instances":                    ownInstances,
 	"/1.0/networks":                     state.FeatureNetworks,
@@ -59,7 +61,7 @@ func (rt *Route) isList() bool {
 // not in the client's projects.
 var acrossProjects = map[string]bool{
 	"/1.0/events": true, "/1.0/images": true, "/1.0/images/aliases": true, "/1.0/instances": true, "/1.0/network-allocations": true,
-	"/1.0/networks": true, "/1.0/operations": true, "/1.0/profiles": true,
+	"/1.0/networks": true, "/1.0/operations": true, "/1.0/profiles": true, "/1.0/replicas": true, "/1.0/diverged-copies": true,
 	"/1.0/storage-pools/{name}/volumes": true, "/1.0/storage-pools/{name}/volumes/{type}": true,
 	// These are always empty.
 	"/1.0/network-acls": true, "/1.0/network-address-sets": true, "/1.0/network-zones": true, "/1.0/storage-pools/{name}/buckets": true,

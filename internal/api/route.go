@@ -10,6 +10,7 @@ import (
 	"incusd/internal/migration"
 	"incusd/internal/moves"
 	"incusd/internal/placement"
+	"incusd/internal/replication"
 )
 
 // Callers is a set of kinds of callers.
@@ -245,6 +246,8 @@ func routeTable() []Route {
 		{"POST", "/1.0/instances/{name}", trusted, anyMember, orSendInstance(confirmed(forwardToOwner((*Server).instancePost)))},
 		{"DELETE", "/1.0/instances/{name}", trusted, anyMember, confirmed(forwardToOwner((*Server).instanceDelete))},
 		{"POST", "/1.0/instances/{name}/rebuild", trusted, anyMember, confirmed(forwardToOwner((*Server).instanceRebuild))},
+		{"GET", "/1.0/instances/{name}/replica", trusted, anyMember, (*Server).replicaGet},
+		{"POST", "/1.0/instances/{name}/replica", trusted, anyMember, confirmed((*Server).replicaPost)},
 		{"GET", "/1.0/instances/{name}/snapshots", trusted, anyMember, (*Server).instanceSnapshotsGet},
 		{"POST", "/1.0/instances/{name}/snapshots", trusted, anyMember, confirmed(forwardToOwner((*Server).instanceSnapshotsPost))},
 		{"GET", "/1.0/instances/{name}/snapshots/{snapshot}", trusted, anyMember, (*Server).instanceSnapshotGet},
@@ -276,6 +279,11 @@ func routeTable() []Route {
 		{"GET", "/1.0/instances/{name}/files", trusted, longRunning, instanceFiles((*Server).fileGet)},
 		{"POST", "/1.0/instances/{name}/files", trusted, streaming, instanceFiles((*Server).filePost)},
 		{"DELETE", "/1.0/instances/{name}/files", trusted, longRunning, instanceFiles((*Server).fileDelete)},
+		{"GET", "/1.0/replicas", trusted, anyMember, (*Server).replicasGet},
+		{"GET", "/1.0/diverged-copies", trusted, anyMember, (*Server).divergedCopiesGet},
+		{"GET", "/1.0/diverged-copies/{id}", trusted, anyMember, (*Server).divergedCopyGet},
+		{"POST", "/1.0/diverged-copies/{id}", trusted, anyMember, confirmed((*Server).divergedCopyPost)},
+		{"DELETE", "/1.0/diverged-copies/{id}", trusted, anyMember, confirmed((*Server).divergedCopyDelete)},
 		{"GET", "/1.0/warnings", administrators, anyMember, (*Server).warningsGet},
 		{"GET", "/1.0/warnings/{uuid}", administrators, anyMember, (*Server).warningGet},
 		{"PUT", "/1.0/warnings/{uuid}", administrators, anyMember, (*Server).warningPut},
@@ -298,6 +306,7 @@ func routeTable() []Route {
 		{"POST", migration.InstancePath + "{id}", Member, anyMember, (*Server).instanceSend},
 		{"GET", pathVolumeStates, Member, anyMember, (*Server).volumeStatesGet},
 		{"POST", migration.VolumePath + "{id}", Member, anyMember, (*Server).volumeSend},
+		{"POST", replication.RoundPath, Member, longRunning, (*Server).replicaRound},
 		{"POST", moves.CheckPath, Member, longRunning, (*Server).moveCheck},
 		{"POST", moves.RoundPath, Member, longRunning, (*Server).moveRound},
 		{"POST", moves.SwitchPath, Member, longRunning, (*Server).moveSwitch},

@@ -97,6 +97,7 @@ func withoutKnown(view *state.View, member, pool string, volumes []storage.Volum
 		}
 	}
 	addMoving(known, view, member, pool)
+	addReplicas(known, view, member, pool)
 	return slices.DeleteFunc(volumes, func(v storage.Volume) bool {
 		return known[v.Key()] || changing && v.Kind == storage.KindCustom || v.Kind == storage.KindSnapshot && hasSnapshotRow(view, member, v.ID)
 	})
@@ -110,11 +111,7 @@ func addMoving(known map[string]bool, view *state.View, member, pool string) {
 				if member != []string{m.Source, m.Target}[n] || place.Pool != pool || !m.Awaits(member) {
 					continue
 				}
-				if place.Root != "" {
-					known[rootKey(place.Root)] = true
-				} else {
-					known[storage.Volume{Project: place.Project, Name: place.Name}.Key()] = true
-				}
+				known[placeKey(place)] = true
 				for _, id := range v.Snapshots {
 					known[storage.SnapshotVolume(id).Key()] = true
 				}

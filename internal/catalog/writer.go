@@ -76,6 +76,7 @@ func (w *writer) plan(view *state.View) (newPool bool) {
 		p.pool, p.wanted, p.known = pool, map[string]*entry{}, map[string]bool{}
 		pools[pool.Name] = p
 		addMoving(p.known, view, w.member, pool.Name)
+		addReplicas(p.known, view, w.member, pool.Name)
 		add(row.ID, []any{row}, func() *record { return recordOfPool(row, w.member) })
 	}
 	addSnapshots := func(parent string) {

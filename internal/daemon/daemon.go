@@ -44,6 +44,7 @@ import (
 	"incusd/internal/publish"
 	"incusd/internal/raftstore"
 	"incusd/internal/replica"
+	"incusd/internal/replication"
 	"incusd/internal/resources"
 	"incusd/internal/settings"
 	"incusd/internal/snapshots"
@@ -163,25 +164,26 @@ type Daemon struct {
 	host       *doctor.HostMonitor // nil with a fake runtime
 	metrics    *metrics.Metrics
 
-	tokens    *tokens.Service
-	admission *membership.Admissions
-	settings  *settings.Settings
-	machine   *entities.Machine
-	entities  *entities.Service
-	applier   *entities.Applier
-	builder   *entities.Builder
-	forwarder *forwards.Reconciler // nil with injected network drivers
-	images    *images.Service
-	instances *instances.Service
-	placement *placement.Service
-	snapshots *snapshots.Service
-	volumes   *volumes.Service
-	moves     *moves.Service
-	backups   *backups.Service
-	archives  *backups.Store
-	catalog   *catalog.Service // nil with injected storage drivers
-	guest     *guest.Server    // nil where no container can ask
-	lxc       string           // the version of LXC on this machine; "" if it has none
+	tokens      *tokens.Service
+	admission   *membership.Admissions
+	settings    *settings.Settings
+	machine     *entities.Machine
+	entities    *entities.Service
+	applier     *entities.Applier
+	builder     *entities.Builder
+	forwarder   *forwards.Reconciler // nil with injected network drivers
+	images      *images.Service
+	instances   *instances.Service
+	placement   *placement.Service
+	snapshots   *snapshots.Service
+	volumes     *volumes.Service
+	moves       *moves.Service
+	replication *replication.Service
+	backups     *backups.Service
+	archives    *backups.Store
+	catalog     *catalog.Service // nil with injected storage drivers
+	guest       *guest.Server    // nil where no container can ask
+	lxc         string           // the version of LXC on this machine; "" if it has none
 
 	evacuation *evacuation.Service
 
@@ -284,6 +286,7 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.host.Run(d.ctx) })
 	d.wg.Go(func() { d.instances.Run(d.ctx) })
 	d.wg.Go(func() { d.moves.Run(d.ctx) })
+	d.wg.Go(func() { d.replication.Run(d.ctx) })
 	d.wg.Go(func() { d.evacuation.Run(d.ctx) })
 	d.wg.Go(func() {
 		d.snapshots.Run(d.ctx, snapshots.Takers{Instance: d.instances.Snapshots.TakeScheduled, Volume: d.snapshotVolume})
@@ -368,6 +371,7 @@ func (d *Daemon) buildServices() error {
 		Forwards:        forwards.New(forwards.Config{Store: d.current, Host: d.forwarder, Peer: d.peers.To, Now: d.cfg.Now}),
 		Volumes:         d.volumes,
 		Moves:           d.moves,
+		Replication:     d.replication,
 		VolumeSnapshots: d.snapshots,
 		Backups:         d.backups,
 		RemoteCopies:    d.newRemoteCopies(),

@@ -16,6 +16,7 @@ import (
 	"incusd/internal/moves"
 	"incusd/internal/network"
 	"incusd/internal/overlay"
+	"incusd/internal/replication"
 	"incusd/internal/resources"
 	"incusd/internal/runtime"
 	"incusd/internal/snapshots"
@@ -29,6 +30,7 @@ type Volumes interface {
 	instances.Volumes
 	volumes.Storage
 	moves.Storage
+	replication.Storage
 }
 
 // openMachine constructs the services that manage this host's pools, networks, images and instances.
@@ -83,15 +85,19 @@ func (d *Daemon) openMachine() {
 	d.snapshots = snapshots.New(snapshots.Config{
 		Store: d.current, Volumes: d.cfg.Volumes, Pool: pool, OnPurge: d.archives.Purge, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
+	d.replication = replication.New(replication.Config{
+		Store: d.current, Storage: d.cfg.Volumes, Volumes: d.entities, Instances: func() replication.Instances { return d.instances },
+		Pool: pool, Peer: d.peers.To, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+	})
 	d.moves = moves.New(moves.Config{
 		Store: d.current, Storage: d.cfg.Volumes, Pools: d.cfg.Storage, Records: d.local, Locks: locks, Pool: pool, Peer: d.peers.To,
 		Instances: func() moves.Instances { return d.instances }, RecordVolume: d.entities.RecordMoved, SnapshotsInUse: d.snapshots.Pinned,
-		HasBackups: func(id string) bool { return len(d.archives.List(id)) > 0 }, Needed: needed,
+		HasBackups: func(id string) bool { return len(d.archives.List(id)) > 0 }, Needed: needed, Replicas: d.replication,
 		Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 	d.instances = instances.NewService(instances.Config{
 		Store: d.current, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
-		Pool: pool, Snapshots: d.snapshots, Moves: d.moves, VolumeLocks: locks, AttachAudit: d.audit.Attach, Records: d.local,
+		Pool: pool, Snapshots: d.snapshots, Moves: d.moves, Replicas: d.replication, VolumeLocks: locks, AttachAudit: d.audit.Attach, Records: d.local,
 		Proxies: proxies, GuestDir: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 	d.volumes = volumes.New(volumes.Config{

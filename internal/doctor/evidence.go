@@ -22,6 +22,10 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	for _, w := range view.OpenWarnings(state.WarnUnknownData) {
 		unknown[w.Member] = append(unknown[w.Member], w.Message)
 	}
+	replicas := map[[2]string][]string{} // by type and member
+	for _, p := range view.ReplicaProblems(now) {
+		replicas[[2]string{p.Type, p.Member}] = append(replicas[[2]string{p.Type, p.Member}], p.Message)
+	}
 	for _, m := range view.Members() {
 		if m.ID == own {
 			e.By = m.Name
@@ -32,6 +36,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 			Offline: m.Offline, Maintenance: m.Maintenance, MaintenanceSince: m.MaintenanceSince, Stopping: m.Stopping, Fenced: m.Fenced != 0, Rival: view.SplitBrain[m.ID],
 			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Error: x.uncertain, ClockKnown: x.clockKnown,
 			Slow: slow[m.ID], UnknownData: unknown[m.ID],
+			Replicas: replicas[[2]string{state.WarnReplica, m.ID}], Diverged: replicas[[2]string{state.WarnDiverged, m.ID}],
 		}
 		for _, i := range view.InstancesOn(m.ID) {
 			config, _ := view.Expand(i)

@@ -102,6 +102,9 @@ func checkProfile(ctx context.Context, view *raftstore.View, project string, bef
 	if err := view.CheckPlacementGroup(after.Config); err != nil {
 		return err
 	}
+	if err := view.CheckReplicationKeys(after.Config); err != nil {
+		return err
+	}
 	if err := schema.CheckDevices(before.Devices, after.Devices, view.NetworkTypes(project)); err != nil {
 		return err
 	}

@@ -111,6 +111,9 @@ func projectConfig(view *raftstore.View, before, after map[string]string) (map[s
 	if err := schema.CheckProject(before, after); err != nil {
 		return nil, err
 	}
+	if err := view.CheckReplicationKeys(after); err != nil {
+		return nil, err
+	}
 	out := set(after)
 	own, _ := api.ParseBool(out[state.FeatureNetworks])
 	if had, _ := api.ParseBool(before[state.FeatureNetworks]); own && !had {

@@ -40,6 +40,8 @@ const (
 	EntityErrored   Code = "entity_errored"
 	EntityPending   Code = "entity_pending"
 	UnknownData     Code = "unknown_data"
+	ReplicaDegraded Code = "replica_degraded"
+	DivergedCopy    Code = "diverged_copy"
 
 	TunnelBlocked   Code = "tunnel_blocked"
 	TunnelMTU       Code = "tunnel_mtu"
@@ -60,7 +62,7 @@ func Codes() []Code {
 		NoQuorum, MemberOffline, MemberHangs, MemberSlow, MemberUnheard, MemberRefuses, WrongServer, AddressWrong, OneWay, LinkBroken, Partition, ClockSkew,
 		VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag, CertExpired, CertNotYetValid, CertExpires,
 		TooFewVoters, NoSlack, Fenced, Copied, Rival, Removed, NotReturned, RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, UnknownData,
-		TunnelBlocked, TunnelMTU, TunnelUnchecked,
+		ReplicaDegraded, DivergedCopy, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
 	}
 }

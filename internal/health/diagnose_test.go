@@ -567,6 +567,13 @@ var cases = []struct {
 		[]string{"warning unknown_data m2"}, []string{"On m2, recover them with incus admin recover"},
 	},
 	{
+		"a stale replica and a diverged copy", 3,
+		func(e *Evidence) {
+			e.Members[1].Replicas, e.Members[2].Diverged = []string{"db: stale"}, []string{"db: diverged"}
+		},
+		[]string{"warning replica_degraded m2", "warning diverged_copy m3"}, []string{"incus replica diverged recover"},
+	},
+	{
 		"tunnels that are blocked, narrow and unverified", 3,
 		func(e *Evidence) {
 			to := func(network, member string, reached bool, pathMTU int) api.TunnelReach {

@@ -61,6 +61,8 @@ type Member struct {
 	Slow []Slowness
 	// UnknownData has the member's warnings about volumes and containers that the database does not know.
 	UnknownData []string
+	// Replicas has the problems with the replicas of its instances, and Diverged describes its diverged copies.
+	Replicas, Diverged []string
 	// HasInstances and HasPrivileged decide which problems of the host matter.
 	HasInstances, HasPrivileged bool
 }

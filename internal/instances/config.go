@@ -106,13 +106,14 @@ type NICs interface {
 	ReleaseLeases(r network.Retained) error
 }
 
-// Config has the dependencies of a Service. All but Moves, Proxies, VolumeLocks, AttachAudit, GuestDir and Failpoint are required.
+// Config has the dependencies of a Service. All but Moves, Replicas, Proxies, VolumeLocks, AttachAudit, GuestDir and Failpoint are required.
 type Config struct {
 	Store     Store
 	Runtime   Runtime
 	Volumes   Volumes
 	Snapshots *snapshots.Service
 	Moves     *moves.Service
+	Replicas  Replicas
 	Records   Records
 	Images    Images
 	NICs      NICs

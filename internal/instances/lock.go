@@ -33,6 +33,7 @@ const (
 	// The daemon's own operations.
 	opReconcile = "reconcile"
 	opAutostart = "autostart"
+	opReplicate = "replicate"
 )
 
 // An operation holds the lock of a runner.
@@ -63,7 +64,7 @@ func newOperation(name string) *operation {
 
 // isBackground reports whether the daemon may begin the operation by itself. Requests wait for those instead of failing.
 func (op *operation) isBackground() bool {
-	return op.name == opReconcile || op.name == opAutostart || op.name == opSnapshot || op.name == opArrive
+	return op.name == opReconcile || op.name == opAutostart || op.name == opSnapshot || op.name == opArrive || op.name == opReplicate
 }
 
 // wait returns the operation's result when it has ended.

@@ -44,6 +44,9 @@ func (r *runner) checkMayStart(i *state.Instance) error {
 	if excluded := r.cfg.Store.Excluded(); excluded != nil && excluded.Reason == api.MemberCopied { // the original runs it
 		return excluded
 	}
+	if r.mayBePromoted() {
+		return errMayBePromoted(i)
+	}
 	if !mayStartOffline(i) || r.mayHaveLeft(i.ID) {
 		return api.Errorf(api.NoQuorum, "No quorum: instance %q has an operation pending, and cannot start until the cluster confirms its state", i.Name)
 	}

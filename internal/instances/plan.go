@@ -87,6 +87,7 @@ const (
 	stepDelete        step = "delete"         // finish a deletion, or undo a creation
 	stepFinishRebuild step = "finish rebuild" // delete the unused root volume
 	stepArrive        step = "arrive"         // start the container of a move, and finish or roll back that move
+	stepActivate      step = "activate"       // create the volumes of a promoted instance from its replica
 	stepEvacuate      step = "evacuate"       // stop the container, and keep the desired state
 	stepReportStart   step = "report start"   // complete an interrupted start
 	stepConfigure     step = "configure"      // apply the configuration to the running container
@@ -146,6 +147,8 @@ func planRow(d desired, o observed) step {
 		return stepDelete
 	case d.phase != state.InstanceCreated:
 		return stepNone
+	case d.pending == state.OperationPromote:
+		return stepActivate
 	case d.pending == state.OperationMove:
 		return planMove(d, o)
 	case d.pending != "" && d.pending != state.OperationRebuild:

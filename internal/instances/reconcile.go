@@ -107,7 +107,7 @@ func (r *runner) decide(view *state.View, offline bool) (decision, error) {
 	}
 	d := desiredState(view, i, r.cfg.Store.ID())
 	d.offline, d.unsaved = offline, record != nil
-	d.startsOffline = d.startsOffline && !r.mayHaveLeft(r.id)
+	d.startsOffline = d.startsOffline && !r.mayHaveLeft(r.id) && !r.mayBePromoted()
 	if d.evacuated { // the end of the evacuation is a reason to try again
 		r.startFailures = 0
 	}
@@ -178,6 +178,8 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 		return r.finishRebuild(ctx, d.view, d.row)
 	case stepArrive:
 		return r.resumeArrival(ctx, d.row)
+	case stepActivate:
+		return r.activate(ctx, d.view, d.row)
 	case stepReportStart:
 		r.run.autostarted = time.Now()
 		return r.reportStart(ctx, d.row, "started", map[string]string{}, nil)

@@ -139,6 +139,7 @@ func problemsIn(view *state.View, ends trust.Ends, now time.Time) []state.Proble
 		seen = append(seen, state.Problem{Type: state.WarnInstance, Member: i.MemberID, Project: i.Project, Entity: i.ID, Severity: api.WarningLow,
 			Message: fmt.Sprintf("%s: %s", i.Name, i.Failure)})
 	}
+	seen = append(seen, view.ReplicaProblems(now)...)
 	for _, c := range view.Certificates() {
 		certificate(state.Problem{Type: state.WarnClientCertificate, Entity: c.Fingerprint}, fmt.Sprintf("The trusted certificate %q", c.Name), c.PEM,
 			"it no longer grants access")

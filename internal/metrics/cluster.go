@@ -3,6 +3,7 @@ package metrics
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/health"
@@ -41,6 +42,7 @@ func (m *Metrics) addCluster(ctx context.Context, s *samples, view *raftstore.Vi
 	s.addRoles(view)
 	s.addTokens(view)
 	s.addWarnings(view)
+	s.addReplicas(view.View, time.Now())
 	if view.Leader != m.cfg.ID() {
 		return
 	}

@@ -101,7 +101,7 @@ func (s *Service) checkPlace(ctx context.Context, view *state.View, m *state.Mov
 	if usage, err := s.cfg.Pools.PoolResources(ctx, pool); err == nil && usage.Space.Total > 0 {
 		free[pool.Name] = int64(usage.Space.Total) - int64(usage.Space.Used)
 	}
-	if view.HasMoveOn(v.Parent, m.Target) { // its leftovers are known, and delay the next move anyway
+	if view.HasMoveOn(v.Parent, m.Target) || view.HasReplicaLeftovers(v.Parent, m.Target) { // its leftovers are known, and delay the next move anyway
 		return nil
 	}
 	occupied := api.Errorf(api.Conflict, "The storage pool %q on member %q has unknown data in the place of %s", pool.Name, view.MemberName(m.Target), nameOf(view, v)).
@@ -112,6 +112,9 @@ func (s *Service) checkPlace(ctx context.Context, view *state.View, m *state.Mov
 		} else if err != nil {
 			return err
 		}
+	}
+	if v.Replicated { // the snapshots there are those of the replica, which an abort keeps
+		return nil
 	}
 	if !m.CopiesSnapshots(v) || len(v.Snapshots) == 0 {
 		return nil
@@ -128,7 +131,7 @@ func (s *Service) checkSpace(ctx context.Context, view *state.View, m *state.Mov
 	needed := map[string]int64{}
 	for _, v := range m.Volumes {
 		available, known := free[v.To.Pool]
-		if !known || !streams(m, v) {
+		if !known || !streams(m, v) || s.sharesReplica(v) {
 			continue
 		}
 		size, err := s.sizeOf(ctx, view, v, available/int64(len(m.Volumes)))

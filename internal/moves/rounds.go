@@ -82,9 +82,9 @@ func (s *Service) send(ctx context.Context, m *state.Move, r round, progress fun
 		switch {
 		case err != nil:
 		case streams(m, v):
-			out.Sources = append(out.Sources, storage.Source{
-				Pool: pool, Volume: sourceVolume(view, v), Name: nameOf(view, v), Snapshots: snapshotsToSend(view, m, v), Chain: r.chain(m, n),
-			})
+			source := storage.Source{Pool: pool, Volume: sourceVolume(view, v), Name: nameOf(view, v), Snapshots: snapshotsToSend(view, m, v)}
+			source.Chain, _ = s.chainOf(m, n, r)
+			out.Sources = append(out.Sources, source)
 		case m.Copies(v) && !r.Precopy:
 			err = s.cfg.Storage.CloneVolume(ctx, pool, sourceVolume(view, v), targetVolume(view, m, v))
 		}
@@ -151,14 +151,18 @@ func (s *Service) incoming(ctx context.Context, call RoundCall) (storage.Incomin
 	if err != nil {
 		return in, err
 	}
+	if err := s.cfg.Replicas.EndRound(ctx, m.Subject()); err != nil {
+		return in, err
+	}
 	for n, v := range m.Volumes {
 		if !streams(m, v) {
 			continue
 		}
-		target := storage.Target{Volume: targetVolume(view, m, v), Snapshots: map[string]string{}, Chain: call.chain(m, n)}
+		target := storage.Target{Volume: targetVolume(view, m, v), Snapshots: map[string]string{}}
 		if target.Pool, err = s.cfg.Pool(v.To.Pool); err != nil {
 			return in, err
 		}
+		target.Chain, target.SeedChain = s.chainOf(m, n, call.round)
 		for _, snap := range snapshotsToSend(view, m, v) {
 			target.Snapshots[snap.ID] = snap.ID
 		}

@@ -159,6 +159,9 @@ func (s *Service) cleanUp(ctx context.Context, view *state.View, m *state.Move) 
 			return err
 		}
 	}
+	if err := s.seedReplica(ctx, m, member); err != nil {
+		return err
+	}
 	if err := errors.Join(s.deleteCheckpoints(ctx, m, member), s.deleteLeftovers(ctx, m, member)); err != nil {
 		return err
 	}

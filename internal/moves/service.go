@@ -35,6 +35,8 @@ type Storage interface {
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
+	AtomicSnapshots(p storage.Pool) bool
+	SeedChain(ctx context.Context, p storage.Pool, chain string, v storage.Volume, consume bool) error
 	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
 	DeleteVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 }
@@ -64,11 +66,12 @@ type Records interface {
 
 // Config has the dependencies of a Service. All but Failpoint are required.
 type Config struct {
-	Store   Store
-	Storage Storage
-	Pools   Pools
-	Records Records
-	Locks   *volumelock.Table
+	Store    Store
+	Storage  Storage
+	Pools    Pools
+	Records  Records
+	Replicas Replicas
+	Locks    *volumelock.Table
 	// Instances is a function because the instances, in turn, depend on the Service.
 	Instances func() Instances
 	// Pool returns a storage pool with this member's configuration.

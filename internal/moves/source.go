@@ -47,6 +47,7 @@ type Request struct {
 func (s *Service) Move(ctx context.Context, req Request) error {
 	req.Begin.ID = uuid.NewString()
 	s.AwaitCleanup(ctx, req.Begin.Subject)
+	s.cfg.Replicas.AwaitLeftovers(ctx, req.Begin.Subject, req.Begin.Target)
 	if err := s.Check(ctx, req.Begin); err != nil {
 		return err
 	}
@@ -107,6 +108,9 @@ func (s *Service) lockVolumes(ctx context.Context, m *state.Move) (unlock func()
 func (s *Service) transfer(ctx context.Context, m *state.Move, req Request) error {
 	ctx, stop := s.whileCopying(ctx, m.ID)
 	defer stop()
+	if err := s.cfg.Replicas.EndRound(ctx, m.Subject()); err != nil {
+		return err
+	}
 	if err := s.failpoint(PointRecorded); err != nil {
 		return err
 	}

@@ -31,6 +31,8 @@ type Request struct {
 	// Strict excludes a member that lacks something. Otherwise that member is the last resort, and reports the exact error
 	// itself if there is one.
 	Strict bool
+	// Holder is the ID of the member that has a replica of the instance, and with it the data; "" for none.
+	Holder string
 	// Prefer is the ID of the member that wins a tie. Seed breaks the other ties.
 	Prefer, Seed string
 }
@@ -92,7 +94,7 @@ type Exclusion struct{ Member, Reason string }
 
 // Choose selects the member for an instance. Among those that may host it, it prefers, in this order: a member that has
 // the instance's devices, memory and pool space; the fewest instances of the placement group on the member, then in its
-// failure domain; enough headroom; the fewest instances.
+// failure domain; the holder of its replica; enough headroom; the fewest instances.
 func Choose(req Request, candidates []Candidate) Decision {
 	var d Decision
 	var left []*Candidate
@@ -182,7 +184,7 @@ func (req *Request) lack(c *Candidate) string {
 		return fmt.Sprintf("not enough memory: %s free, %s needed", formatSize(memory.Free), formatSize(req.Memory))
 	}
 	for _, name := range slices.Sorted(maps.Keys(req.Disk)) {
-		if pool := c.Capacity.Pools[name]; pool.lacks(req.Disk[name]) {
+		if pool := c.Capacity.Pools[name]; pool.lacks(req.Disk[name]) && c.ID != req.Holder {
 			return fmt.Sprintf("not enough space in storage pool %q: %s free, %s needed", name, formatSize(pool.Free), formatSize(req.Disk[name]))
 		}
 	}
@@ -272,6 +274,10 @@ func (req *Request) preferences(all []Candidate) []preference {
 			lost: func(c *Candidate) string {
 				return fmt.Sprintf("failure domain %q has more instances of placement group %q (%d)", c.FailureDomain, req.Group, inDomain[c.FailureDomain])
 			},
+		},
+		{
+			score: func(c *Candidate) int { return map[bool]int{false: 1}[c.ID == req.Holder] },
+			won:   func(*Candidate) string { return "holds the replica" },
 		},
 		avoid(req.lowPool, "enough free pool space"),
 		avoid(req.lowMemory, "enough free memory"),

@@ -48,6 +48,9 @@ func (p *Planner) Place(ctx context.Context, move Move) (Decision, error) {
 		return Decision{}, err
 	}
 	req.Strict, req.Seed, req.Memory = true, i.ID, move.Memory
+	if r, ok := view.Replication(i.ID); ok && r.Last != nil {
+		req.Holder = r.Holder
+	}
 	if !i.Running {
 		req.MemoryLimit = MemoryLimit{}
 	}

@@ -50,6 +50,9 @@ var instanceKeys = with(
 		"raw.lxc":      lxcLines,
 		"raw.seccomp":  anything,
 
+		"replication.interval": replicationInterval,
+		"replication.target":   memberOrGroup,
+
 		"snapshots.expiry":           expiry,
 		"snapshots.expiry.manual":    expiry,
 		"snapshots.pattern":          policy.CheckPattern,

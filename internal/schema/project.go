@@ -52,6 +52,7 @@ var projectKeys = with(
 		"restricted.images.servers":            listOf(anything),
 		"restricted.networks.subnets":          either(oneOf("block"), listOf(uplinkSubnet)),
 		"restricted.networks.access":           listOf(anything),
+		"restricted.replication.interval":      replicationInterval,
 		"restricted.snapshots":                 allowOrBlock,
 		"restricted.storage-pools.access":      listOf(anything),
 		"restricted.virtual-machines.lowlevel": allowOrBlock,

@@ -3,6 +3,7 @@ package state
 import (
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -247,6 +248,11 @@ func applyReplicaActivate(tx *transaction, b *ReplicaActivate) (any, error) {
 		replicationTable.put(tx, &next)
 	}
 	return nil, nil
+}
+
+// PromotedVolumeName returns the name of the nth volume of Replication.Activating until all volumes of the round exist.
+func (i *Instance) PromotedVolumeName(n int) string {
+	return "promoted-" + hashOf(i.Root())[:8] + "-" + strconv.Itoa(n)
 }
 
 // checkNotActivating rejects the use of a promoted instance, or of one of its volumes, before its data are in place.

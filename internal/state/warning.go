@@ -19,6 +19,8 @@ const (
 	WarnClientCertificate  = "Client certificate expires"
 	WarnInstanceDeletion   = "Failed to delete instance"
 	WarnSchedule           = "Failed to create scheduled snapshot"
+	WarnReplica            = "Replica degraded"
+	WarnDiverged           = "Diverged copy of an instance"
 	WarnSlow               = "Slow cluster member"
 	WarnImage              = "Unknown image"
 	WarnDiskFull           = "Disk full"

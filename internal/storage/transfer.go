@@ -68,6 +68,8 @@ type Target struct {
 	Chain     string
 	// Seed is an optional volume in Pool with similar content, such as an outdated copy. It must not change during the round.
 	Seed *Volume
+	// SeedChain, if set, names another chain in Pool. Its latest checkpoint, if there is one, is the Seed.
+	SeedChain string
 	// Limit bounds the bytes written for each snapshot and for the volume. 0 means no limit.
 	Limit int64
 }

@@ -139,6 +139,9 @@ func (r *receiver) prepare(ctx context.Context, target Target) (*incoming, error
 	if err == nil && t.Limit == 0 && r.Untrusted {
 		t.Limit, err = streamLimit(p, Volume{Kind: t.Volume.Kind, Config: t.Volume.Config, EnforceSize: true})
 	}
+	if err == nil && t.SeedChain != "" {
+		err = t.seedFromChain(ctx)
+	}
 	if err == nil && t.Seed != nil {
 		if err = t.Seed.validate(); err == nil {
 			_, t.offer.Seed, err = d.FindVolume(ctx, p, *t.Seed)

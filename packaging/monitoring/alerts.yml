@@ -93,3 +93,11 @@ groups:
         annotations:
           summary: "{{ $labels.warning }} in {{ $labels.job }}"
           description: "For details, run: incus cluster doctor"
+
+      - alert: IncusReplicaDegraded
+        expr: max by (job, project, name) (incus_replica_degraded) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The replica of {{ $labels.name }} in project {{ $labels.project }} is missing or out of date"
+          description: "For details, run: incus replica list --all-projects"

@@ -38,6 +38,7 @@ var causes = map[string]cause{
 	"IncusCertificateExpires":       {members: 1, labels: `kind="client"`, begin: trustBriefly},
 	"IncusVersionsDiffer":           {members: 2, begin: upgradeOne},
 	"IncusRequestsFail":             {members: 2, begin: askTheDead},
+	"IncusReplicaDegraded":          {members: 1, labels: `name="db"`, begin: replicateAlone},
 	"IncusPoolOrNetworkUnavailable": {members: 1, labels: `warning="Storage pool unavailable"`, begin: losePool},
 }
 
@@ -157,6 +158,12 @@ func askTheDead(t *testing.T, all cluster) func() {
 }
 
 // losePool starts a daemon while the disk of its pool is away.
+func replicateAlone(_ *testing.T, all cluster) func() {
+	all[0].Incus("storage", "create", "local", "dir")
+	all[0].Incus("create", "--empty", "db", "-s", "local", "-c", "replication.interval=10s")
+	return func() { all[0].Incus("config", "unset", "db", "replication.interval") }
+}
+
 func losePool(t *testing.T, all cluster) func() {
 	disk := all[0].Dir + ".disk"
 	must(t, os.Mkdir(disk, 0o711))

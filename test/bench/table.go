@@ -106,6 +106,7 @@ var rows = []row{
 	{"downtime of a move beyond a restart, 2 GB, dir", "≤ 2 s"},
 	{"traffic of a refresh after a change of 10 MiB, btrfs", "≤ 15 MiB"},
 	{"traffic of a refresh after a change of 10 MiB, dir", "≤ 15 MiB"},
+	{"100 idle replicated containers, btrfs: CPU of owner and holder per second", "≤ 100 ms"},
 	{"resident memory, idle", "≤ 35 MiB"},
 	{"resident memory, after writes", "≤ 60 MiB"},
 	{"resident memory, after all load", ""},

@@ -343,6 +343,14 @@ func instanceEndpoints() map[string]endpoint {
 		"GET " + one + "/state":     describe("Get an instance's runtime state", project, returns[*api.InstanceState]()),
 		"PUT " + one + "/state":     describe("Start, stop, restart, freeze or unfreeze an instance", project, accepts[api.InstanceStatePut](), async),
 
+		"GET " + one + "/replica":          describe("Get an instance's replica", project, returns[api.Replica]()),
+		"POST " + one + "/replica":         describe("Sync or promote an instance's replica", project, accepts[api.ReplicaPost](), async),
+		"GET /1.0/replicas":                describe("List the replicas of instances", project, allProjects, list[api.Replica]()),
+		"GET /1.0/diverged-copies":         describe("List diverged copies", project, allProjects, list[api.DivergedCopy]()),
+		"GET /1.0/diverged-copies/{id}":    describe("Get a diverged copy", project, returns[api.DivergedCopy]()),
+		"POST /1.0/diverged-copies/{id}":   describe("Turn a diverged copy into a stopped instance", project, accepts[api.DivergedCopyPost](), async),
+		"DELETE /1.0/diverged-copies/{id}": describe("Discard a diverged copy", project, async),
+
 		"GET " + one + "/snapshots": describe("List an instance's snapshots", note("The oldest comes first. `size` is -1 in lists."), project, list[api.InstanceSnapshot]()),
 		"POST " + one + "/snapshots": describe("Create a snapshot of an instance",
 			note("The finished operation has the snapshot's URL in the resource `instances_snapshots`."), project, accepts[api.InstanceSnapshotsPost](), async),

@@ -115,6 +115,7 @@ func (m *Host) receive(ctx context.Context, target storage.Target, sent sentVolu
 	}
 	if checkpoint {
 		round.Number = m.addCheckpoint(target.Chain)
+		m.SetContent(target.Chain, sent.Content)
 	} else {
 		create(target.Volume, sent.Content)
 	}

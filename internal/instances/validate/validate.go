@@ -25,7 +25,7 @@ func Config(view *state.View, before, after *state.Instance) error {
 		}
 		return err
 	}
-	if err := view.CheckPlacementGroup(after.Config); err != nil {
+	if err := cmp.Or(view.CheckPlacementGroup(after.Config), view.CheckReplicationKeys(after.Config)); err != nil {
 		return err
 	}
 	err := schema.CheckDevices(state.APIDevices(before.Devices), state.APIDevices(after.Devices), view.NetworkTypes(after.Project))

@@ -36,6 +36,7 @@ func removeCommand(a *cli.App) *cobra.Command {
 		Long: "Remove a member from the cluster.\n\n" +
 			"The member hands over its roles and becomes an empty standalone server. Use --force for a member\n" +
 			"that is permanently lost: it lists the member's instances and volumes, and deletes their records.\n" +
+			"An instance with a complete replica is promoted on its holder instead.\n" +
 			"Their data stays on the server's disks. The command also gives up a member that has not returned\n" +
 			"since a restore.",
 		Example:           "  incus cluster remove node3\n  incus cluster remove node3 --force",

@@ -22,7 +22,7 @@ func showInstance(ctx context.Context, a *cli.App, c *client.Client, name, log s
 		return err
 	}
 	writeInstance(a, instance)
-	if err := cmp.Or(writeSnapshots(a, instance.Snapshots), writeBackups(a, instance.Backups)); err != nil || log == "" {
+	if err := cmp.Or(writeReplica(ctx, a, c, instance), writeSnapshots(a, instance.Snapshots), writeBackups(a, instance.Backups)); err != nil || log == "" {
 		return err
 	}
 	text, err := c.InstanceLog(ctx, name, log)

@@ -24,6 +24,7 @@ import (
 	"incusd/cmd/incus/internal/cmd/project"
 	"incusd/cmd/incus/internal/cmd/query"
 	"incusd/cmd/incus/internal/cmd/remote"
+	"incusd/cmd/incus/internal/cmd/replica"
 	"incusd/cmd/incus/internal/cmd/storage"
 	"incusd/cmd/incus/internal/cmd/version"
 	"incusd/cmd/incus/internal/cmd/warning"
@@ -71,6 +72,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		query.NewCommand(a),
 		remote.NewCommand(a),
 		remote.NewWebUICommand(a),
+		replica.NewCommand(a),
 		storage.NewCommand(a),
 		version.NewCommand(a),
 		warning.NewCommand(a),

@@ -1,0 +1,90 @@
+package api
+
+import "time"
+
+// States of a Replica.
+const (
+	// ReplicaUnassigned: no member can hold the replica.
+	ReplicaUnassigned = "unassigned"
+	// ReplicaInitializing: the holder has no complete round yet.
+	ReplicaInitializing = "initializing"
+	// ReplicaCurrent: the rounds keep up with the interval.
+	ReplicaCurrent = "current"
+	// ReplicaStale: the last round is older than twice the interval and 30 seconds.
+	ReplicaStale = "stale"
+	// ReplicaFailing: the latest attempt at a round has failed. An earlier round can still be promoted.
+	ReplicaFailing = "failing"
+	// ReplicaPromoting: the new owner is creating the instance's volumes from the replica.
+	ReplicaPromoting = "promoting"
+)
+
+// A Replica is the asynchronous copy of an instance and its custom volumes on another member. Incus does not have it.
+type Replica struct {
+	Instance string `json:"instance" yaml:"instance"`
+	Project  string `json:"project" yaml:"project"`
+	// Owner runs the instance, and Holder has the replica. Holder is empty in the state ReplicaUnassigned.
+	Owner       string `json:"owner" yaml:"owner"`
+	OwnerOnline bool   `json:"owner_online" yaml:"owner_online"`
+	Holder      string `json:"holder" yaml:"holder"`
+	// Epoch changes with the owner or the holder.
+	Epoch uint64 `json:"epoch" yaml:"epoch"`
+	State string `json:"state" yaml:"state"`
+	// Interval is replication.interval, as a duration such as 1m0s.
+	Interval string `json:"interval" yaml:"interval"`
+	// Round is the number of the last complete round, which has all writes before CapturedAt. Both are zero without one, and
+	// AgeSeconds is then -1.
+	Round      uint64    `json:"round" yaml:"round"`
+	CapturedAt time.Time `json:"captured_at" yaml:"captured_at"`
+	AgeSeconds int64     `json:"age_seconds" yaml:"age_seconds"`
+	// Failure is why the latest round, the choice of a holder or the promotion has failed.
+	Failure string `json:"failure,omitempty" yaml:"failure,omitempty"`
+	// Promotion is the latest takeover, if there was one.
+	Promotion *ReplicaPromotion `json:"promotion,omitempty" yaml:"promotion,omitempty"`
+}
+
+// A ReplicaPromotion is a takeover by the holder of a replica.
+type ReplicaPromotion struct {
+	At time.Time `json:"at" yaml:"at"`
+	// From is the former owner. Its writes after CapturedAt were not in the replica.
+	From       string    `json:"from" yaml:"from"`
+	CapturedAt time.Time `json:"captured_at" yaml:"captured_at"`
+	Cause      string    `json:"cause" yaml:"cause"`
+}
+
+// Actions of a ReplicaPost.
+const (
+	// ReplicaSync runs a round.
+	ReplicaSync = "sync"
+	// ReplicaSwitchOver moves the instance to the holder, which loses no data. The owner must be online.
+	ReplicaSwitchOver = "switchover"
+	// ReplicaTakeOver makes the holder the owner with the data of the last round. The owner must be unreachable.
+	ReplicaTakeOver = "takeover"
+)
+
+// ReplicaPost is POST /1.0/instances/NAME/replica.
+type ReplicaPost struct {
+	Action string `json:"action" yaml:"action"`
+	// Epoch, if not 0, makes a takeover fail if the Replica has another one.
+	Epoch uint64 `json:"epoch,omitempty" yaml:"epoch,omitempty"`
+}
+
+// A DivergedCopy is what the former owner of a promoted instance has of it, including the writes that were not replicated.
+type DivergedCopy struct {
+	ID string `json:"id" yaml:"id"`
+	// Instance is the name that the instance had at the promotion.
+	Instance string `json:"instance" yaml:"instance"`
+	Project  string `json:"project" yaml:"project"`
+	Location string `json:"location" yaml:"location"`
+	// Available is false until the member has returned and set the copy aside.
+	Available bool `json:"available" yaml:"available"`
+	// Volumes has the names of the custom volumes in the copy.
+	Volumes []string `json:"volumes" yaml:"volumes"`
+	// DivergedAt is the capture time of the promoted round, and CreatedAt the time of the promotion.
+	DivergedAt time.Time `json:"diverged_at" yaml:"diverged_at"`
+	CreatedAt  time.Time `json:"created_at" yaml:"created_at"`
+}
+
+// DivergedCopyPost is POST /1.0/diverged-copies/ID, which turns the copy into a stopped instance.
+type DivergedCopyPost struct {
+	Name string `json:"name" yaml:"name"`
+}

@@ -1,0 +1,41 @@
+package info
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+)
+
+// writeReplica prints the state of an instance's replica, if it has one.
+func writeReplica(ctx context.Context, a *cli.App, c *client.Client, i *api.InstanceFull) error {
+	if i.ExpandedConfig["replication.interval"] == "" {
+		return nil
+	}
+	r, err := c.Replica(ctx, i.Name)
+	if errors.Is(err, api.NotFound) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	fmt.Fprintln(a.Stdout)
+	outline{w: a.Stdout}.section("Replica", func(o outline) {
+		o.line("State", strings.ToUpper(r.State))
+		o.line("Holder", cmp.Or(r.Holder, "none"))
+		o.line("Interval", r.Interval)
+		if r.AgeSeconds >= 0 {
+			o.line("Age", (time.Duration(r.AgeSeconds) * time.Second).String())
+		}
+		o.line("Failure", r.Failure)
+		if p := r.Promotion; p != nil {
+			o.line("Last promotion", fmt.Sprintf("%s from %s (%s), with a replica %s old", a.FormatTime(p.At), p.From, p.Cause, p.At.Sub(p.CapturedAt).Round(time.Second)))
+		}
+	})
+	return nil
+}

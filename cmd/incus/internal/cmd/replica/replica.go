@@ -1,0 +1,123 @@
+// Package replica implements "incus replica".
+package replica
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"incusd/api"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/listing"
+	"incusd/cmd/incus/internal/table"
+)
+
+// NewCommand returns "incus replica".
+func NewCommand(a *cli.App) *cobra.Command {
+	return cli.NewGroup("replica", "Manage the replicas of instances", listCommand(a), showCommand(a), syncCommand(a), promoteCommand(a), divergedCommand(a))
+}
+
+func age(r api.Replica) string {
+	if r.AgeSeconds < 0 {
+		return ""
+	}
+	return (time.Duration(r.AgeSeconds) * time.Second).String()
+}
+
+func replicaColumns() []listing.Column[api.Replica] {
+	return []listing.Column[api.Replica]{
+		{Key: 'e', Title: "PROJECT", Cell: func(r api.Replica) string { return r.Project }},
+		{Key: 'n', Title: "NAME", Cell: func(r api.Replica) string { return r.Instance }},
+		{Key: 'o', Title: "OWNER", Cell: func(r api.Replica) string { return r.Owner }},
+		{Key: 'h', Title: "HOLDER", Cell: func(r api.Replica) string { return r.Holder }},
+		{Key: 'a', Title: "AGE", Cell: age},
+		{Key: 's', Title: "STATE", Cell: func(r api.Replica) string { return strings.ToUpper(r.State) }},
+		{Key: 'i', Title: "INTERVAL", Cell: func(r api.Replica) string { return r.Interval }},
+		{Key: 'r', Title: "ROUND", Cell: func(r api.Replica) string { return strconv.FormatUint(r.Round, 10) }},
+		{Key: 'm', Title: "MESSAGE", Cell: func(r api.Replica) string { return r.Failure }},
+	}
+}
+
+// newListCommand completes a command that lists the objects of one or all projects. The column e is the project.
+func newListCommand[T any](a *cli.App, cmd *cobra.Command, columns []listing.Column[T], defaults string, read func(cmd *cobra.Command, args []string, all bool) ([]T, error)) *cobra.Command {
+	var flags listing.Flags
+	var all bool
+	cmd.Use, cmd.Aliases, cmd.Args, cmd.ValidArgsFunction = "list [<remote>:]", []string{"ls"}, cli.ArgsRange(0, 1), a.CompleteRemotes()
+	cmd.Long += "\n\n" + listing.ColumnHelp(columns)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if all && !cmd.Flags().Changed("columns") {
+			flags.Columns = "e" + flags.Columns
+		}
+		list, err := listing.New(flags, columns)
+		if err != nil {
+			return err
+		}
+		objects, err := read(cmd, args, all)
+		if err != nil {
+			return err
+		}
+		return list.Print(a, objects)
+	}
+	flags.Register(cmd, defaults)
+	cmd.Flags().BoolVar(&all, "all-projects", false, "Include all projects")
+	return cmd
+}
+
+func listCommand(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Short:   "List replicas",
+		Long:    "List the replicas of the instances that have replication.interval.\n\nA takeover loses the writes within a replica's age.",
+		Example: "  incus replica list\n  incus replica list --all-projects --format json",
+	}
+	return newListCommand(a, cmd, replicaColumns(), "nohasm", func(cmd *cobra.Command, args []string, all bool) ([]api.Replica, error) {
+		c, err := a.ConnectOnly(args)
+		if err != nil {
+			return nil, err
+		}
+		return c.Replicas(cmd.Context(), all)
+	})
+}
+
+func showCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "show [<remote>:]<instance>",
+		Short:             "Show the replica of an instance as YAML",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteInstances(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.ConnectInstance(args[0])
+			if err != nil {
+				return err
+			}
+			r, err := c.Replica(cmd.Context(), name)
+			if err != nil {
+				return err
+			}
+			return table.WriteYAML(a.Stdout, r)
+		},
+	}
+}
+
+func syncCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:               "sync [<remote>:]<instance>",
+		Short:             "Update the replica of an instance",
+		Long:              "Update the replica of an instance.\n\nThe command returns when the holder has everything that was written before it.",
+		Example:           "  incus replica sync db",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteInstances(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.ConnectInstance(args[0])
+			if err != nil {
+				return err
+			}
+			op, err := c.UpdateReplica(cmd.Context(), name, api.ReplicaPost{Action: api.ReplicaSync})
+			if err == nil {
+				_, err = a.WaitOrCancel(cmd.Context(), c, op, "Syncing replica")
+			}
+			return err
+		},
+	}
+}

@@ -1,0 +1,78 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/operations"
+	"incusd/internal/raftstore"
+	"incusd/internal/replication"
+	"incusd/internal/state"
+)
+
+// divergedCopiesGet lists diverged copies, oldest first: GET /1.0/diverged-copies.
+func (s *Server) divergedCopiesGet(c *call) (reply, error) {
+	view, scope, err := s.scoped(c)
+	if err != nil {
+		return reply{}, err
+	}
+	var rows []api.DivergedCopy
+	for _, d := range view.DivergedCopies() {
+		if d.AwaitsDecision() && c.lists(scope, d.Former.Project) {
+			rows = append(rows, replication.RenderDiverged(view.View, d))
+		}
+	}
+	slices.SortFunc(rows, func(a, b api.DivergedCopy) int {
+		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ID, b.ID))
+	})
+	list, err := listedItems(c, rows, func(d api.DivergedCopy) string { return api.InProject(resource("diverged-copies", d.ID), d.Project) })
+	return ok(view, list), err
+}
+
+func (s *Server) findDiverged(c *call) (*raftstore.View, *state.DivergedCopy, error) {
+	view, project, err := s.changing(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	if d, ok := view.DivergedCopy(c.name("id")); ok && d.AwaitsDecision() && d.Former.Project == project {
+		return view, d, nil
+	}
+	return nil, nil, unlessStale(view, api.Errorf(api.NotFound, "Diverged copy not found").WithHint("see incus replica diverged list"))
+}
+
+// divergedCopyGet shows a diverged copy: GET /1.0/diverged-copies/ID.
+func (s *Server) divergedCopyGet(c *call) (reply, error) {
+	view, d, err := s.findDiverged(c)
+	if err != nil {
+		return reply{}, err
+	}
+	return ok(view, replication.RenderDiverged(view.View, d)), nil
+}
+
+// divergedCopyPost turns a diverged copy into a stopped instance: POST /1.0/diverged-copies/ID.
+func (s *Server) divergedCopyPost(c *call) (reply, error) {
+	post, err := decode[api.DivergedCopyPost](c)
+	if err != nil {
+		return reply{}, err
+	}
+	_, d, err := s.findDiverged(c)
+	if err = cmp.Or(err, api.ValidateInstanceName(post.Name)); err != nil {
+		return reply{}, err
+	}
+	by := c.caller.requestor()
+	return s.runOperation("Recovering diverged copy", func(ctx context.Context, _ *operations.Op) error {
+		return s.cfg.Replication.Recover(ctx, d.ID, post.Name, by)
+	}, &state.Instance{Project: d.Former.Project, Name: post.Name})
+}
+
+// divergedCopyDelete discards a diverged copy: DELETE /1.0/diverged-copies/ID.
+func (s *Server) divergedCopyDelete(c *call) (reply, error) {
+	_, d, err := s.findDiverged(c)
+	if err != nil {
+		return reply{}, err
+	}
+	by := c.caller.requestor()
+	return s.runOperation("Discarding diverged copy", func(ctx context.Context, _ *operations.Op) error { return s.cfg.Replication.Discard(ctx, d.ID, by) }, d.Former)
+}

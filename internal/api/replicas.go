@@ -1,0 +1,185 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/instances"
+	"incusd/internal/operations"
+	"incusd/internal/peer"
+	"incusd/internal/raftstore"
+	"incusd/internal/replication"
+	"incusd/internal/state"
+)
+
+// ownerProbeTimeout is how long a takeover waits for an answer from an owner that the leader has not declared offline yet.
+const ownerProbeTimeout = 5 * time.Second
+
+// Replication syncs and promotes the replicas of instances; see replication.Service.
+type Replication interface {
+	Sync(ctx context.Context, id string, progress func(string)) error
+	TakeOver(ctx context.Context, r *state.Replication, by *api.EventRequestor) error
+	Receive(ctx context.Context, call replication.RoundCall, conn io.ReadWriteCloser) error
+	Recover(ctx context.Context, id, name string, by *api.EventRequestor) error
+	Discard(ctx context.Context, id string, by *api.EventRequestor) error
+}
+
+// replicasGet lists replicas: GET /1.0/replicas.
+func (s *Server) replicasGet(c *call) (reply, error) {
+	view, scope, err := s.scoped(c)
+	if err != nil {
+		return reply{}, err
+	}
+	url := func(r api.Replica) string {
+		return api.InProject(resource("instances", r.Instance)+"/replica", r.Project)
+	}
+	var rows []api.Replica
+	for _, r := range view.Replications() {
+		if i, _ := view.Instance(r.Instance); c.lists(scope, i.Project) {
+			rows = append(rows, s.showReplica(c, view, r))
+		}
+	}
+	slices.SortFunc(rows, func(a, b api.Replica) int {
+		return cmp.Or(cmp.Compare(a.Project, b.Project), cmp.Compare(a.Instance, b.Instance))
+	})
+	list, err := listedItems(c, rows, url)
+	return ok(view, list), err
+}
+
+// lists reports whether a list includes the objects of a project.
+func (c *call) lists(scope projectScope, project string) bool {
+	return project == scope.name && !scope.all || scope.all && c.caller.mayUse(project) == nil
+}
+
+func (s *Server) showReplica(c *call, view *raftstore.View, r *state.Replication) api.Replica {
+	shown := replication.Render(view.View, r, s.cfg.Now())
+	if shown.Failure != "" {
+		shown.Failure = refusalOf(c.caller.maskPlaces(api.Errorf(api.Internal, "%s", shown.Failure))).Message
+	}
+	return shown
+}
+
+func findReplication(view *raftstore.View, i *state.Instance) (*state.Replication, error) {
+	if r, ok := view.Replication(i.ID); ok {
+		return r, nil
+	}
+	return nil, api.Errorf(api.NotFound, "Instance %q is not replicated", i.Name).WithHint("to keep a replica: incus config set %s %s=1m", i.Name, state.ReplicationInterval)
+}
+
+// replicaGet shows the replica of an instance: GET /1.0/instances/NAME/replica.
+func (s *Server) replicaGet(c *call) (reply, error) {
+	view, i, err := s.findInstance(c)
+	if err != nil {
+		return reply{}, err
+	}
+	r, err := findReplication(view, i)
+	if err != nil {
+		return reply{}, err
+	}
+	return ok(view, s.showReplica(c, view, r)), nil
+}
+
+// replicaPost syncs or promotes the replica of an instance: POST /1.0/instances/NAME/replica.
+func (s *Server) replicaPost(c *call) (reply, error) {
+	switch action := peekBody[api.ReplicaPost](c).Action; action {
+	case api.ReplicaSync, api.ReplicaSwitchOver:
+		return forwardToOwner((*Server).replicaPostOnOwner)(s, c)
+	case api.ReplicaTakeOver:
+		return s.replicaTakeOver(c)
+	default:
+		return reply{}, api.Errorf(api.BadRequest, "Unknown action %.80q", action).WithHint("actions are sync, switchover and takeover")
+	}
+}
+
+func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
+	post, err := decode[api.ReplicaPost](c)
+	if err != nil {
+		return reply{}, err
+	}
+	r, err := findReplication(view, i)
+	if err != nil {
+		return reply{}, err
+	}
+	description, task := "Syncing replica", instances.Task(func(ctx context.Context, progress instances.Progress) error {
+		return s.cfg.Replication.Sync(ctx, i.ID, func(text string) { progress("fs_progress", text) })
+	})
+	if post.Action == api.ReplicaSwitchOver {
+		if r.Holder == "" {
+			return reply{}, api.Errorf(api.Conflict, "The replica of instance %q has no holder", i.Name).WithHint("see incus replica list")
+		}
+		description = "Promoting replica"
+		if task, err = s.cfg.Instances.Lifecycle.PrepareMove(view.View, i, instances.MoveRequest{Member: r.Holder, Restart: true}, c.caller.requestor()); err != nil {
+			return reply{}, err
+		}
+		c.caller.record.HasSteps()
+	}
+	return begun(s.cfg.Operations.RunIn(i.Project, description, map[string][]string{"instances": {i.URL()}}, true, func(ctx context.Context, op *operations.Op) error {
+		return task(ctx, func(key, text string) { op.SetMetadata(map[string]any{key: text}) })
+	}))
+}
+
+func (s *Server) replicaTakeOver(c *call) (reply, error) {
+	post, err := decode[api.ReplicaPost](c)
+	if err != nil {
+		return reply{}, err
+	}
+	view, i, err := s.findInstance(c)
+	if err != nil {
+		return reply{}, err
+	}
+	r, err := findReplication(view, i)
+	if err != nil {
+		return reply{}, err
+	}
+	if err := s.checkTakeOver(c.Context(), view, r, post.Epoch); err != nil {
+		return reply{}, err
+	}
+	by := c.caller.requestor()
+	c.caller.record.HasSteps()
+	return s.runOperation("Promoting replica", func(ctx context.Context, _ *operations.Op) error { return s.cfg.Replication.TakeOver(ctx, r, by) }, i)
+}
+
+// checkTakeOver refuses a takeover that would lose data needlessly, or that the holder could not complete.
+func (s *Server) checkTakeOver(ctx context.Context, view *raftstore.View, r *state.Replication, epoch uint64) error {
+	if epoch != 0 && epoch != r.Epoch {
+		return api.Errorf(api.PreconditionFail, "The owner or the holder of the replica has changed").WithHint("see incus replica list")
+	}
+	if err := view.CheckPromotable(r); err != nil {
+		return err
+	}
+	if !s.answers(ctx, view, r.Holder) {
+		return api.Errorf(api.MemberOffline, "The holder of the replica, %q, is offline", view.MemberName(r.Holder)).WithHint("start that member first")
+	}
+	if s.answers(ctx, view, r.Owner) {
+		return api.Errorf(api.MemberOnline, "The owner of the instance, %q, is online", view.MemberName(r.Owner)).
+			WithHint("a switchover loses no data: run incus replica promote again")
+	}
+	return nil
+}
+
+// answers reports whether a member is online and responds to this one.
+func (s *Server) answers(ctx context.Context, view *raftstore.View, id string) bool {
+	m, ok := view.Member(id)
+	if !ok || m.Offline || m.Fenced > 0 {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, ownerProbeTimeout)
+	defer cancel()
+	return id == s.cfg.Store.ID() || peer.Do(ctx, s.cfg.Peer(m), peer.Call{Method: http.MethodGet, Address: m.Address, Path: "/", Agent: peer.Agent}, nil) == nil
+}
+
+// replicaRound receives a round of replication: POST /internal/replication/round.
+func (s *Server) replicaRound(c *call) (reply, error) {
+	round, err := decode[replication.RoundCall](c)
+	if err != nil {
+		return reply{}, err
+	}
+	return s.transferReply(c, func(ctx context.Context, conn io.ReadWriteCloser) error {
+		return s.cfg.Replication.Receive(ctx, round, conn)
+	}), nil
+}

@@ -1,0 +1,311 @@
+package clustertest_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/clustertest"
+	"incusd/internal/replication"
+	"incusd/internal/state"
+)
+
+// A replicaBed is a moveBed whose c1 runs on m2, and is replicated to m3. The interval is long, so only the tests start rounds.
+type replicaBed struct{ *moveBed }
+
+func newReplicaBed(t *testing.T) replicaBed {
+	b := replicaBed{newMoveBed(t)}
+	for _, s := range b.Servers() {
+		s.Containers.OnPower = nil // a takeover loses data, and does not stop a partitioned container
+	}
+	b.configure(state.ReplicationInterval, "24h", state.ReplicationTarget, "m3")
+	b.write("first")
+	b.mustSync()
+	return b
+}
+
+func (b replicaBed) configure(pairs ...string) {
+	b.t.Helper()
+	config := map[string]string{}
+	for pair := range slices.Chunk(pairs, 2) {
+		config[pair[0]] = pair[1]
+	}
+	must(b.t, b.Leader().Do(b.Context(), "PATCH", "/1.0/instances/c1", map[string]any{"config": config}, nil))
+}
+
+func (b replicaBed) post(via *clustertest.Server, action string) error {
+	return via.Run(b.Context(), "POST", "/1.0/instances/c1/replica", api.ReplicaPost{Action: action})
+}
+
+func (b replicaBed) mustSync() {
+	b.t.Helper()
+	must(b.t, b.post(b.owner(), api.ReplicaSync))
+}
+
+func (b replicaBed) replica() (r api.Replica) {
+	b.t.Helper()
+	must(b.t, b.Leader().Do(b.Context(), "GET", "/1.0/instances/c1/replica", nil, &r))
+	return r
+}
+
+// files returns the marker files in the root volume and in the custom volume of an instance.
+func (b replicaBed) files(name string) []string {
+	leader := b.Leader()
+	i := row(leader, name)
+	pool := filepath.Join(serverOf(b.Cluster, leader.View().MemberName(i.MemberID)).Dir(), "storage-pools/local")
+	return []string{filepath.Join(pool, "containers", i.Root(), "rootfs/marker"), filepath.Join(pool, "custom/default_"+i.Devices["data"]["source"], "marker")}
+}
+
+func (b replicaBed) write(text string) {
+	b.t.Helper()
+	for _, file := range b.files("c1") {
+		must(b.t, os.WriteFile(file, []byte(text), 0o600))
+	}
+}
+
+// requireData requires that both volumes of an instance have the same one of the texts.
+func (b replicaBed) requireData(name string, oneOf ...string) {
+	b.t.Helper()
+	files := b.files(name)
+	root, _ := os.ReadFile(files[0])
+	data, _ := os.ReadFile(files[1])
+	if string(root) != string(data) || !slices.Contains(oneOf, string(root)) {
+		b.t.Fatalf("%s has %q in its root and %q in its volume, want one of %q in both", name, root, data, oneOf)
+	}
+}
+
+func (b replicaBed) requireRoles(owner, holder string) {
+	b.t.Helper()
+	b.Eventually("the replica is current", func() error {
+		r := b.replica()
+		if r.Owner != owner || r.Holder != holder || r.State != api.ReplicaCurrent {
+			return fmt.Errorf("it is %+v", r)
+		}
+		for _, s := range b.Running() {
+			if running := s.Containers.Running(); (len(running) == 1) != (s.Host == owner) {
+				return fmt.Errorf("%s runs %v", s.Host, running)
+			}
+		}
+		return nil
+	})
+}
+
+func (b replicaBed) diverged() (all []api.DivergedCopy) {
+	b.t.Helper()
+	must(b.t, b.Leader().Do(b.Context(), "GET", "/1.0/diverged-copies?recursion=1", nil, &all))
+	return all
+}
+
+// crash kills a member and its containers, and waits until the others have noticed.
+func (b replicaBed) crash(s *clustertest.Server) {
+	s.Kill()
+	s.Containers.PowerCut()
+	b.Eventually("the member is offline", func() error { return map[bool]error{false: errors.New("it is online")}[b.Leader().Offline(s.Host)] })
+}
+
+// crashAt kills the first member that reaches a failpoint during trigger, and returns it.
+func (b replicaBed) crashAt(point string, trigger func()) *clustertest.Server {
+	b.t.Helper()
+	held, done := &heldPoint{point: point, caught: make(chan struct{}), release: make(chan error, 1)}, make(chan struct{})
+	b.hold.Store(held)
+	go func() { defer close(done); trigger() }()
+	select {
+	case <-held.caught:
+	case <-time.After(5 * time.Minute):
+		b.t.Fatalf("no member has reached %s", point)
+	}
+	victim, killed := serverOf(b.Cluster, held.host), make(chan struct{})
+	go func() { victim.Kill(); close(killed) }()
+	b.Eventually("the victim is down", func() error { return map[bool]error{true: errors.New("it runs")}[victim.Runs()] })
+	held.release <- errCrash
+	<-killed
+	<-done
+	return victim
+}
+
+// requireNothingLeft ends the replication, and requires that every host has exactly the volumes that its rows name.
+func (b replicaBed) requireNothingLeft() {
+	b.t.Helper()
+	b.configure(state.ReplicationInterval, "")
+	b.requireSettled("the replica is deleted")
+	b.Eventually("the indexes of the checkpoints are deleted", func() error {
+		for _, s := range b.Servers() {
+			if indexes, _ := filepath.Glob(filepath.Join(s.Dir(), "transfers/*")); len(indexes) > 0 {
+				return fmt.Errorf("%s keeps %q", s.Host, indexes)
+			}
+		}
+		return nil
+	})
+}
+
+func TestTakeoverKeepsTheOwnersWritesAndReversesTheRoles(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1, m2 := b.Servers()[0], b.Servers()[1]
+		if err := b.post(m1, api.ReplicaTakeOver); !errors.Is(err, api.MemberOnline) {
+			t.Fatalf("a takeover from a live owner: %v", err)
+		}
+		b.write("unreplicated")
+		must(t, m2.Run(b.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{Name: "late"}))
+		b.crash(m2)
+		must(t, b.post(m1, api.ReplicaTakeOver))
+		b.requireData("c1", "first")
+		b.write("promoted")
+
+		b.Net.Isolate("m2", "m1", "m3") // it boots with a row that still names it as the owner
+		m2.MustStart()
+		time.Sleep(20 * time.Second)
+		if err := m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"}); !errors.Is(err, api.NoQuorum) || len(m2.Containers.Running()) > 0 {
+			t.Fatalf("the former owner runs %v; a local start: %v", m2.Containers.Running(), err)
+		}
+		b.Net.Heal()
+		b.requireRoles("m3", "m2")
+		b.Eventually("the warning is raised", func() error {
+			return map[bool]error{true: errors.New("it is not")}[len(m1.View().OpenWarnings(state.WarnDiverged)) == 0]
+		})
+
+		must(t, m1.Run(b.Context(), "POST", "/1.0/diverged-copies/"+b.diverged()[0].ID, api.DivergedCopyPost{Name: "old"}))
+		b.requireData("old", "unreplicated")
+		b.write("newest")
+		must(t, b.post(m1, api.ReplicaSwitchOver))
+		b.requireRoles("m2", "m3")
+		b.requireData("c1", "newest")
+		must(t, m1.Run(b.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}))
+		must(t, m1.Run(b.Context(), "PUT", "/1.0/instances/old/state", api.InstanceStatePut{Action: "start"}))
+		must(t, m1.Run(b.Context(), "PUT", "/1.0/instances/old/state", api.InstanceStatePut{Action: "stop"}))
+		b.requireNothingLeft()
+	})
+}
+
+// TestReplicaSurvivesACrashAtEachStep takes over after each crash, so the roles alternate.
+func TestReplicaSurvivesACrashAtEachStep(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1 := b.Servers()[0]
+		takeOver := func() { _ = b.post(m1, api.ReplicaTakeOver) }
+		discard := func() { _ = m1.Run(b.Context(), "DELETE", "/1.0/diverged-copies/"+b.diverged()[0].ID, nil) }
+		for _, step := range [][3]string{
+			{replication.PointReceived, replication.PointRenamed, replication.PointSetAside},
+			{replication.PointCommitted, replication.PointActivated, replication.PointSetAside},
+			{replication.PointSent, replication.PointRenamed, replication.PointSetAside},
+		} {
+			owner, holder := b.owner(), b.replica().Holder
+			b.write("committed")
+			b.mustSync()
+			b.write(step[0])
+			victim := b.crashAt(step[0], func() { _ = b.post(owner, api.ReplicaSync) })
+			if victim != owner {
+				b.Net.Isolate(owner.Host, b.others(owner)...) // no further round
+				victim.MustStart()
+				owner.Kill()
+				b.Net.Heal()
+			}
+			owner.Containers.PowerCut()
+			b.Eventually("only the owner is offline", func() error {
+				return map[bool]error{false: errors.New("not yet")}[b.Leader().Offline(owner.Host) && !b.Leader().Offline(holder)]
+			})
+			b.crashAt(step[1], takeOver).MustStart()
+			b.crashAt(step[2], owner.MustStart).MustStart()
+			b.requireRoles(holder, owner.Host)
+			b.requireData("c1", map[bool]string{true: "committed", false: step[0]}[step[0] == replication.PointReceived])
+			b.crashAt(replication.PointCleaned, discard).MustStart()
+			b.requireRoles(holder, owner.Host)
+		}
+		b.requireNothingLeft()
+	})
+}
+
+func TestLostHolderIsReplacedAndARemovedOwnerLosesNoInstance(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
+		b.configure(state.ReplicationTarget, "")
+		b.crash(m3)
+		time.Sleep(30 * time.Second)
+		b.requireRoles("m2", "m1")
+		m3.MustStart()
+		b.Eventually("the former holder has deleted its replica", func() error { return checkPools(m3) })
+
+		b.crash(m2)
+		must(t, m3.Do(b.Context(), "DELETE", "/1.0/cluster/members/m2?force=1", nil, nil))
+		b.requireRoles("m1", "m3")
+		b.requireData("c1", "first")
+		if !slices.ContainsFunc(m1.View().AuditAfter(0), func(e *api.AuditEntry) bool { return e.Action == "promote" && e.Detail == state.PromotedByRemoval }) {
+			t.Error("the audit log lacks the promotion")
+		}
+	})
+}
+
+func TestEvacuationUsesTheReplicaAndMovesKeepIt(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1 := b.Servers()[0]
+		b.write("evacuated")
+		must(t, m1.Run(b.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "evacuate", Mode: "migrate"}))
+		b.requireRoles("m3", "m2")
+		must(t, m1.Run(b.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "restore"}))
+		b.requireRoles("m2", "m3")
+
+		must(t, b.move(m1, "m1", api.InstancePost{}))
+		b.requireRoles("m1", "m3")
+		must(t, b.move(m1, "m3", api.InstancePost{Pool: "fast", InstanceOnly: true}))
+		b.requireRoles("m3", "m1")
+		must(t, b.move(m1, "m1", api.InstancePost{Pool: "local"}))
+		b.requireRoles("m1", "m3")
+		b.crash(m1)
+		must(t, b.post(b.Leader(), api.ReplicaTakeOver))
+		b.requireData("c1", "evacuated")
+		m1.MustStart()
+		b.requireRoles("m3", "m1")
+		must(t, m1.Run(b.Context(), "DELETE", "/1.0/diverged-copies/"+b.diverged()[0].ID, nil))
+		b.requireNothingLeft()
+	})
+}
+
+func TestRoundsShareTheirCommitsAndReportFailures(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c, d, _ := onM2(t)
+		owner, holder := d.s, serverOf(c, "m3")
+		const instances = 6
+		for n := range instances {
+			post := emptyInstance(fmt.Sprint("r", n))
+			post.Config = api.ConfigMap{state.ReplicationInterval: "10s", state.ReplicationTarget: "m3"}
+			must(t, owner.Run(c.Context(), "POST", "/1.0/instances?target=m2", post))
+		}
+		requireAll := func(want, failure string) {
+			t.Helper()
+			c.Eventually("all replicas are "+want, func() error {
+				var all []api.Replica
+				must(t, owner.Do(c.Context(), "GET", "/1.0/replicas?recursion=1", nil, &all))
+				if len(all) != instances || slices.ContainsFunc(all, func(r api.Replica) bool { return r.State != want || !strings.Contains(r.Failure, failure) }) {
+					return fmt.Errorf("they are %+v", all)
+				}
+				return nil
+			})
+		}
+		requireAll(api.ReplicaCurrent, "")
+		var rounds atomic.Int32
+		holder.Containers.FailOn(func(string, string) error { rounds.Add(1); return nil })
+		before := owner.View().Index()
+		time.Sleep(30 * time.Second)
+		if entries := owner.View().Index() - before; rounds.Load() < 2*instances || entries > 4 {
+			t.Errorf("%d rounds took %d log entries", rounds.Load(), entries)
+		}
+
+		holder.Containers.FailOn(func(string, string) error { return errors.New("no space left") })
+		requireAll(api.ReplicaFailing, "no space left")
+		time.Sleep(time.Minute)
+		if problems := owner.View().ReplicaProblems(time.Now()); len(problems) != instances {
+			t.Errorf("the problems are %+v", problems)
+		}
+		holder.Containers.FailOn(nil)
+		requireAll(api.ReplicaCurrent, "")
+	})
+}

@@ -1,0 +1,69 @@
+package instances
+
+import (
+	"context"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/state"
+)
+
+// quiesceTimeout is how long a round of replication waits for another operation on its instance.
+const quiesceTimeout = time.Minute
+
+// Replicas creates the volumes of promoted instances; *replication.Service implements it.
+type Replicas interface {
+	Activate(ctx context.Context, view *state.View, id string) error
+}
+
+// Quiesce freezes an instance's container, or keeps it from starting, until resume is called. It waits for any operation but a
+// copy, and requests wait for it.
+func (s *Service) Quiesce(ctx context.Context, id string) (resume func(), err error) {
+	waiting, cancel := context.WithTimeout(ctx, quiesceTimeout)
+	defer cancel()
+	op := newOperation(opReplicate)
+	op.copies.readers = 1
+	r, holder, err := s.runners.lock(waiting, id, op, func(holder *operation) bool { return !holder.joinCopy() })
+	if err != nil {
+		return nil, api.Errorf(api.Conflict, "The instance has been busy with another operation for %v", quiesceTimeout).WithHint("see incus operation list")
+	}
+	lock := &readLock{r: r, op: holder}
+	status, err := s.status(id)
+	if err == nil && isActive(status) {
+		err = lock.freeze(ctx)
+	}
+	if err != nil {
+		lock.unlock()
+		return nil, err
+	}
+	return lock.unlock, nil
+}
+
+// activate completes the promotion of an instance to this member. The container is then started like one that an evacuation
+// has stopped: by autostart, even with boot.autostart=false.
+func (r *runner) activate(ctx context.Context, view *state.View, i *state.Instance) error {
+	if err := r.removeContainer(ctx); err != nil { // of an earlier time as the owner
+		return err
+	}
+	if err := r.cfg.Replicas.Activate(ctx, view, r.id); err != nil {
+		return err
+	}
+	_, config, err := arrivedRow(view, r.id)
+	if err != nil { // the start fails for the same reason, and records it
+		config = map[string]string{state.PowerKey: state.PowerStopped}
+	}
+	r.evacuated, r.powerDecided, r.startFailures = true, true, 0
+	return r.propose(ctx, state.KindReplicaActivate, state.ReplicaActivate{ID: i.ID, Generation: i.Generation, Config: config}, nil)
+}
+
+// mayBePromoted reports whether the holder of an instance's replica may have taken over although a stale row does not show it.
+// A container that this daemon has seen running may restart, because it would otherwise still be running.
+func (r *runner) mayBePromoted() bool {
+	replication, ok := r.cfg.Store.Local().Replication(r.id)
+	return ok && replication.Holder != "" && r.run == nil
+}
+
+func errMayBePromoted(i *state.Instance) error {
+	return api.Errorf(api.NoQuorum, "No quorum: the replica of instance %q may have been promoted on another member", i.Name).
+		WithHint("it can start when this member reaches the cluster again; see incus cluster doctor")
+}

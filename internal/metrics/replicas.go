@@ -1,0 +1,31 @@
+package metrics
+
+import (
+	"time"
+
+	"incusd/internal/state"
+)
+
+// addReplicas adds the replications of the whole cluster. Every member reports them, so they outlive a failed owner.
+func (s *samples) addReplicas(view *state.View, now time.Time) {
+	degraded, diverged := map[string]bool{}, 0.0
+	for _, p := range view.ReplicaProblems(now) {
+		degraded[p.Entity] = true
+		diverged += one(p.Type == state.WarnDiverged)
+	}
+	s.gauge("incus_replica_diverged_copies", "Number of diverged copies that have been neither recovered nor discarded.", diverged)
+	for _, r := range view.Replications() {
+		i, _ := view.Instance(r.Instance)
+		labels := []string{"project", i.Project, "name", i.Name}
+		if age, ok := r.Age(now); ok {
+			s.gauge("incus_replica_age_seconds", "Age of the last complete round of an instance's replica.", age.Seconds(), labels...)
+		}
+		s.gauge("incus_replica_interval_seconds", "The instance's replication.interval.", r.Interval.Seconds(), labels...)
+		s.gauge("incus_replica_degraded", "1 if an instance is not replicated as configured.", one(degraded[i.ID]), labels...)
+		promotions := 0
+		if r.Promotion != nil {
+			promotions = r.Promotion.Count
+		}
+		s.counter("incus_replica_promotions_total", "Number of takeovers by the holder of an instance's replica.", float64(promotions), labels...)
+	}
+}

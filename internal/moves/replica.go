@@ -1,0 +1,52 @@
+package moves
+
+import (
+	"context"
+
+	"incusd/internal/state"
+)
+
+// Replicas orders moves with the replication of their instances; *replication.Service implements it.
+type Replicas interface {
+	// EndRound interrupts this member's part of a round, and waits for its end. No other begins during a move.
+	EndRound(ctx context.Context, instance string) error
+	// AwaitLeftovers waits for a limited time until a member has cleaned up after a replica.
+	AwaitLeftovers(ctx context.Context, parent, member string)
+}
+
+// chainOf returns the chain of a move's nth volume in a round, and the chain that seeds it. A move to the holder of a replica
+// continues the replica's chain if the pool has atomic snapshots. Other pools update a move's checkpoint in place, which must not
+// happen to the replica, so the move starts from a local copy of it.
+func (s *Service) chainOf(m *state.Move, n int, r round) (chain, seed string) {
+	v := m.Volumes[n]
+	switch {
+	case !v.Replicated:
+		return r.chain(m, n), ""
+	case s.sharesReplica(v):
+		return state.ReplicaChain(m.Subject(), v.Parent), ""
+	}
+	return r.chain(m, n), state.ReplicaChain(m.Subject(), v.Parent)
+}
+
+// seedReplica turns the volumes that a move to the holder has left on its source into the base of the reversed replication.
+func (s *Service) seedReplica(ctx context.Context, m *state.Move, member string) error {
+	for _, v := range m.Volumes {
+		if !v.Replicated || m.Phase != state.MoveDone || member != m.Source {
+			continue
+		}
+		pool, err := s.cfg.Pool(v.From.Pool)
+		if err == nil {
+			err = s.cfg.Storage.SeedChain(ctx, pool, state.ReplicaChain(m.Subject(), v.Parent), volumeAt(v.From, v.ContentType, v.Config), true)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sharesReplica reports whether a volume will share its data with the replica on the target.
+func (s *Service) sharesReplica(v state.MovedVolume) bool {
+	pool, err := s.cfg.Pool(v.From.Pool)
+	return v.Replicated && err == nil && s.cfg.Storage.AtomicSnapshots(pool)
+}

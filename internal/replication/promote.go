@@ -1,0 +1,108 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/state"
+	"incusd/internal/storage"
+)
+
+// startTimeout is how long a takeover waits for the new owner to start the container.
+const startTimeout = 3 * time.Minute
+
+// TakeOver makes the holder of a replica the owner, and waits until the container runs there if it should. It may be called
+// on any member.
+func (s *Service) TakeOver(ctx context.Context, r *state.Replication, by *api.EventRequestor) error {
+	if err := s.propose(ctx, state.KindReplicaPromote, state.ReplicaPromote{Instance: r.Instance, Epoch: r.Epoch}, by); err != nil {
+		return err
+	}
+	var failure string
+	done := s.await(ctx, startTimeout, func(view *state.View) bool {
+		i, ok := view.Instance(r.Instance)
+		if !ok {
+			return true
+		}
+		if now, ok := view.Replication(i.ID); ok && now.Activating != nil {
+			failure = now.Failure
+			return failure != ""
+		}
+		failure = i.Failure
+		return failure != "" || !i.Running || i.Config[state.PowerKey] == state.PowerRunning
+	})
+	holder := s.cfg.Store.Local().MemberName(r.Holder)
+	switch {
+	case failure != "":
+		return api.Errorf(api.Unavailable, "Member %q owns the instance, but cannot start it: %s", holder, failure).WithHint("fix the cause; see incus replica list")
+	case !done:
+		return api.Errorf(api.OutcomeUnknown, "Member %q owns the instance, but has not reported its start", holder).WithHint("see incus list and incus replica list")
+	}
+	return nil
+}
+
+// Activate creates the volumes of an instance that has been promoted to this member, and records a failure in its row. It is
+// idempotent. view must be linearizable.
+func (s *Service) Activate(ctx context.Context, view *state.View, id string) error {
+	r, ok := view.Replication(id)
+	if !ok || r.Activating == nil {
+		return nil
+	}
+	if view.HasMoveOn(id, r.Owner) { // its cleanup deletes volumes in the same places
+		return api.Errorf(api.Conflict, "An interrupted move of the instance has not been cleaned up yet")
+	}
+	unlock, err := s.locks.preempt(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if err = s.activate(ctx, view, r); err == nil {
+		return nil
+	}
+	if failure := state.TruncateReason(api.AsError(err).Message); ctx.Err() == nil && failure != r.Failure {
+		_ = s.report(ctx, state.RoundResult{Instance: id, Epoch: r.Epoch, Rounds: r.Rounds, Failure: failure}) // the next attempt reports again
+	}
+	return fmt.Errorf("activate round %d: %w", r.Activating.Number, err)
+}
+
+// activate creates the custom volumes under names that are unique to the promotion, then the root volume, and then gives the
+// custom volumes their names. After a crash, unknown data of such a name can therefore not be mistaken for the replica.
+func (s *Service) activate(ctx context.Context, view *state.View, r *state.Replication) error {
+	i, _ := view.Instance(r.Instance)
+	type activation struct {
+		pool          storage.Pool
+		chain         string
+		staged, final storage.Volume
+	}
+	var all []activation
+	for n, v := range r.Activating.Content.Volumes {
+		pool, err := s.cfg.Pool(v.Pool)
+		if err != nil {
+			return err
+		}
+		a := activation{pool: pool, chain: state.ReplicaChain(i.ID, v.Parent)}
+		a.final, _ = volumeOf(view, v.Parent)
+		if a.staged = a.final; n > 0 {
+			a.staged.Name = i.PromotedVolumeName(n)
+		}
+		all = append(all, a)
+	}
+	staged, err := s.cfg.Storage.HasVolume(ctx, all[0].pool, all[0].staged)
+	for n := len(all) - 1; n >= 0 && !staged && err == nil; n-- {
+		var exists bool
+		if exists, err = s.cfg.Storage.HasVolume(ctx, all[n].pool, all[n].staged); err == nil && !exists {
+			err = cmp.Or(s.cfg.Storage.ActivateCheckpoint(ctx, all[n].pool, all[n].chain, r.Activating.Number, all[n].staged), s.failpoint(PointActivated))
+		}
+	}
+	for n := 1; n < len(all) && err == nil; n++ {
+		if err = s.cfg.Storage.UpdateVolume(ctx, all[n].pool, all[n].staged, all[n].final); err == nil {
+			err = cmp.Or(s.cfg.Volumes.RecordMoved(view, all[n].final.ID), s.failpoint(PointRenamed))
+		}
+	}
+	if err == nil && staged { // the daemon may have crashed before the sync
+		err = s.cfg.Storage.ActivateCheckpoint(ctx, all[0].pool, all[0].chain, r.Activating.Number, all[0].staged)
+	}
+	return err
+}

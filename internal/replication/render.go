@@ -1,0 +1,36 @@
+package replication
+
+import (
+	"time"
+
+	"incusd/api"
+	"incusd/internal/state"
+)
+
+// Render returns a replication as clients see it.
+func Render(view *state.View, r *state.Replication, now time.Time) api.Replica {
+	i, _ := view.Instance(r.Instance)
+	shown := api.Replica{
+		Instance: i.Name, Project: i.Project, Owner: view.MemberName(r.Owner), OwnerOnline: isOnline(view, r.Owner), Holder: view.MemberName(r.Holder),
+		Epoch: r.Epoch, State: r.State(now), Interval: r.Interval.String(), AgeSeconds: -1, Failure: r.Failure,
+	}
+	if age, ok := r.Age(now); ok {
+		shown.Round, shown.CapturedAt, shown.AgeSeconds = r.Last.Number, r.Last.CapturedAt, int64(age.Seconds())
+	}
+	if p := r.Promotion; p != nil {
+		shown.Promotion = &api.ReplicaPromotion{At: p.At, From: p.From, CapturedAt: p.CapturedAt, Cause: p.Cause}
+	}
+	return shown
+}
+
+// RenderDiverged returns a diverged copy as clients see it.
+func RenderDiverged(view *state.View, d *state.DivergedCopy) api.DivergedCopy {
+	shown := api.DivergedCopy{
+		ID: d.ID, Instance: d.Former.Name, Project: d.Former.Project, Location: view.MemberName(d.Member), Available: d.Phase == state.DivergedKept,
+		Volumes: []string{}, DivergedAt: d.Since, CreatedAt: d.CreatedAt,
+	}
+	for _, v := range d.Volumes[1:] {
+		shown.Volumes = append(shown.Volumes, v.From.Name)
+	}
+	return shown
+}

@@ -1,0 +1,253 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/migration"
+	"incusd/internal/peer"
+	"incusd/internal/state"
+	"incusd/internal/storage"
+)
+
+const (
+	// dialTimeout bounds the opening of a round, and commitTimeout the wait for its commit.
+	dialTimeout   = 30 * time.Second
+	commitTimeout = 30 * time.Second
+	// maxRetryDelay bounds the delay after a failed round.
+	maxRetryDelay = time.Minute
+	// returnTimeout is how long Sync waits for the leader to notice a holder that has just returned.
+	returnTimeout = 10 * time.Second
+	// readyTimeout is how long Sync waits for a holder to be chosen, or to finish a cleanup.
+	readyTimeout = time.Minute
+	// restrictedSyncInterval is the least time between two requested rounds of an instance in a restricted project.
+	restrictedSyncInterval = 10 * time.Second
+)
+
+// scheduledRound runs a round, and returns when the next one is due.
+func (s *Service) scheduledRound(ctx context.Context, r *state.Replication) (due time.Time, err error) {
+	took, err := s.round(ctx, r.Instance, nil)
+	now := time.Now()
+	if errors.Is(err, errInterrupted) {
+		return now.Add(time.Second), nil
+	} else if err != nil {
+		return now.Add(max(min(r.Interval, maxRetryDelay), min(took, r.Interval))), err
+	}
+	return nextRound(now, r.Interval, took), nil
+}
+
+// nextRound returns the next multiple of the interval, so that a member's rounds coincide and share their commits. It leaves a
+// pause of at least as long as the last round took, or one interval, so that slow rounds do not run back to back.
+func nextRound(now time.Time, interval, took time.Duration) time.Time {
+	earliest := now.Add(min(took, interval))
+	return earliest.Add(interval - earliest.Sub(earliest.Truncate(interval)))
+}
+
+// Sync runs a round of an instance of this member. When it returns nil, the holder has all writes from before the call.
+func (s *Service) Sync(ctx context.Context, id string, progress func(string)) error {
+	s.await(ctx, returnTimeout, func(view *state.View) bool {
+		r, ok := view.Replication(id)
+		return !ok || r.Holder == "" || isOnline(view, r.Holder)
+	})
+	s.await(ctx, readyTimeout, func(view *state.View) bool {
+		r, ok := view.Replication(id)
+		if !ok || r.Owner != s.cfg.Store.ID() {
+			return true
+		}
+		holder, _ := chooseHolder(view, r, false)
+		return holder == r.Holder && (!isOnline(view, r.Holder) || view.CheckRound(r) == nil)
+	})
+	view := s.cfg.Store.Local()
+	if i, ok := view.Instance(id); ok && view.IsRestricted(i.Project) {
+		s.throttle(ctx, id)
+	}
+	_, err := s.round(ctx, id, progress)
+	if errors.Is(err, errInterrupted) {
+		return api.Errorf(api.Conflict, "The round was interrupted by another operation on the instance").WithHint("see incus replica list, then try again")
+	}
+	return err
+}
+
+// throttle waits until a requested round of an instance may begin.
+func (s *Service) throttle(ctx context.Context, id string) {
+	for ctx.Err() == nil {
+		s.mu.Lock()
+		for other, at := range s.synced {
+			if time.Since(at) >= restrictedSyncInterval {
+				delete(s.synced, other)
+			}
+		}
+		last, recent := s.synced[id]
+		if !recent {
+			s.synced[id] = time.Now()
+		}
+		s.mu.Unlock()
+		if !recent {
+			return
+		}
+		sleep(ctx, time.Until(last.Add(restrictedSyncInterval)))
+	}
+}
+
+// round is the owner's end of a round. took is the duration of the transfer.
+func (s *Service) round(ctx context.Context, id string, progress func(string)) (took time.Duration, err error) {
+	ctx, unlock, err := s.locks.lockForRound(ctx, id)
+	if err != nil {
+		return 0, err
+	}
+	defer unlock()
+	defer func() { err = interrupted(ctx, err) }()
+	free, err := s.takeSlot(ctx, id)
+	if err != nil {
+		return 0, err
+	}
+	begun := time.Now()
+	r, out, result, err := s.send(ctx, id, progress)
+	free()
+	took = time.Since(begun)
+	if err == nil {
+		err = s.awaitCommit(ctx, r, result.Number)
+	}
+	if err != nil {
+		if r != nil && ctx.Err() == nil && s.isCurrent(r) {
+			_ = s.report(ctx, state.RoundResult{Instance: id, Epoch: r.Epoch, Rounds: r.Rounds, Failure: api.AsError(err).Message}) // the next round reports again
+		}
+		return took, err
+	}
+	if err := s.failpoint(PointSent); err != nil || isRepetition(r, result) {
+		return took, err
+	}
+	for _, source := range out.Sources {
+		if err := s.cfg.Storage.DeleteCheckpoints(ctx, source.Pool, source.Chain, result.Number); err != nil && ctx.Err() == nil {
+			s.cfg.Log.Warn("cannot delete the checkpoints of earlier rounds; retrying after the next round", "id", id, "err", err)
+		}
+	}
+	return took, nil
+}
+
+// interrupted replaces the error of a round that was preempted.
+func interrupted(ctx context.Context, err error) error {
+	if err != nil && errors.Is(context.Cause(ctx), errInterrupted) {
+		return errInterrupted
+	}
+	return err
+}
+
+// isCurrent reports whether a round could still run for a row. If not, its failure is a consequence, and not worth a report.
+func (s *Service) isCurrent(r *state.Replication) bool {
+	view := s.cfg.Store.Local()
+	now, ok := view.Replication(r.Instance)
+	return ok && now.Epoch == r.Epoch && view.CheckRound(now) == nil
+}
+
+// isRepetition reports whether a round has ended in the checkpoints of the last one, so that there are none to delete.
+func isRepetition(r *state.Replication, result storage.Round) bool {
+	return result.Unchanged && r.Last != nil && r.Last.Number == result.Number
+}
+
+func (s *Service) takeSlot(ctx context.Context, id string) (free func(), err error) {
+	view, slots := s.cfg.Store.Local(), s.rounds
+	if i, ok := view.Instance(id); ok && view.IsRestricted(i.Project) {
+		slots = s.restrictedRounds
+	} else if r, ok := view.Replication(id); ok && r.Last == nil {
+		slots = s.firstRounds
+	}
+	select {
+	case slots <- struct{}{}:
+		return func() { <-slots }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// send transfers a round. The row is nil if the round was not attempted.
+func (s *Service) send(ctx context.Context, id string, progress func(string)) (r *state.Replication, out storage.Outgoing, result storage.Round, err error) {
+	view, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return nil, out, result, err
+	}
+	r, ok := view.Replication(id)
+	switch {
+	case !ok || r.Owner != s.cfg.Store.ID():
+		return nil, out, result, errInterrupted
+	case r.Holder == "":
+		_, why := chooseHolder(view.View, r, false)
+		return nil, out, result, api.Errorf(api.Unavailable, "%s", cmp.Or(why, "The replica has no holder yet")).WithHint("see incus cluster list")
+	case !isOnline(view.View, r.Holder):
+		return nil, out, result, api.Errorf(api.MemberOffline, "The holder of the replica, %q, is offline", view.MemberName(r.Holder)).
+			WithHint("another member takes its place if one can; see incus replica list")
+	}
+	if err := view.CheckRound(r); err != nil {
+		return nil, out, result, err
+	}
+	i, _ := view.Instance(id)
+	call := RoundCall{Instance: id, Epoch: r.Epoch, Content: view.ReplicaContentOf(i)}
+	if out, err = s.outgoing(view.View, call); err != nil {
+		return r, out, result, err
+	}
+	out.Progress = progress
+	holder, _ := view.Member(r.Holder)
+	conn, err := s.dial(ctx, holder, call)
+	if err == nil {
+		result, err = s.cfg.Storage.Send(ctx, conn, out)
+	}
+	return r, out, result, err
+}
+
+func (s *Service) outgoing(view *state.View, call RoundCall) (storage.Outgoing, error) {
+	out, atomic := storage.Outgoing{Checkpoint: true}, len(call.Content.Volumes) == 1
+	for _, v := range call.Content.Volumes {
+		p, _ := view.SnapshotParent(v.Parent)
+		source := storage.Source{Name: p.Name, Chain: state.ReplicaChain(call.Instance, v.Parent)}
+		var err error
+		if p.Volume != nil {
+			source.Pool, source.Volume, err = s.cfg.Volumes.LocalVolume(p.Volume)
+		} else {
+			source.Volume, _ = volumeOf(view, v.Parent)
+			source.Pool, err = s.cfg.Pool(v.Pool)
+		}
+		if err != nil {
+			return out, err
+		}
+		for _, snap := range view.Snapshots(v.Parent) {
+			source.Snapshots = append(source.Snapshots, storage.NamedSnapshot{Name: snap.Name, ID: snap.ID})
+		}
+		out.Sources, atomic = append(out.Sources, source), atomic && s.cfg.Storage.AtomicSnapshots(source.Pool)
+	}
+	if !atomic {
+		out.Freeze = func(ctx context.Context) (func(), error) { return s.cfg.Instances().Quiesce(ctx, call.Instance) }
+	}
+	return out, nil
+}
+
+// dial opens a round. The context of the request is cancelled only if it takes too long, so that the connection outlives it.
+func (s *Service) dial(ctx context.Context, holder *state.Member, call RoundCall) (io.ReadWriteCloser, error) {
+	bounded, cancel := context.WithCancelCause(ctx)
+	defer time.AfterFunc(dialTimeout, func() { cancel(context.DeadlineExceeded) }).Stop()
+	conn, err := migration.Dial(bounded, s.cfg.Peer(holder), holder, RoundPath, call)
+	if err != nil && ctx.Err() == nil && (bounded.Err() != nil || errors.As(err, new(*peer.ConnectionError))) {
+		return nil, api.Errorf(api.MemberOffline, "The holder of the replica, %q, is not responding", holder.Name).WithHint("see incus cluster list")
+	}
+	return conn, err
+}
+
+// awaitCommit waits until the holder has committed the round that followed r.
+func (s *Service) awaitCommit(ctx context.Context, r *state.Replication, number uint64) error {
+	var now *state.Replication
+	ended := s.await(ctx, commitTimeout, func(view *state.View) bool {
+		now, _ = view.Replication(r.Instance)
+		return now == nil || now.Epoch != r.Epoch || now.Rounds > r.Rounds && now.Last != nil && now.Last.Number == number
+	})
+	switch {
+	case !ended:
+		return cmp.Or(ctx.Err(), fmt.Errorf("the holder has not committed round %d within %v", number, commitTimeout))
+	case now == nil || now.Epoch != r.Epoch:
+		return errInterrupted
+	}
+	return nil
+}

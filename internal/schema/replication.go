@@ -1,0 +1,23 @@
+package schema
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// The bounds of replication.interval.
+const (
+	minReplicationInterval = 10 * time.Second
+	maxReplicationInterval = 7 * 24 * time.Hour
+)
+
+func replicationInterval(value string) error {
+	if d, err := time.ParseDuration(value); err != nil || d < minReplicationInterval || d > maxReplicationInterval {
+		return fmt.Errorf("Invalid value %q: expected a duration from 10s to 168h, such as 30s, 5m or 1h", value)
+	}
+	return nil
+}
+
+// memberOrGroup accepts the name of a cluster member, or that of a group after "@".
+func memberOrGroup(value string) error { return name(strings.TrimPrefix(value, "@")) }

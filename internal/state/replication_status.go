@@ -1,0 +1,104 @@
+package state
+
+import (
+	"fmt"
+	"time"
+
+	"incusd/api"
+)
+
+// replicaSlack is how long choosing a holder, or a round beyond two intervals, may take before it is reported.
+const replicaSlack = 30 * time.Second
+
+// Age returns how old the replica's data are at most; false if there is no complete round.
+func (r *Replication) Age(now time.Time) (time.Duration, bool) {
+	if r.Last == nil {
+		return 0, false
+	}
+	return max(0, now.Sub(r.Last.CapturedAt)), true
+}
+
+// overdue reports whether a round should have been completed by now.
+func (r *Replication) overdue(now time.Time) bool {
+	if age, ok := r.Age(now); ok {
+		return age > 2*r.Interval+replicaSlack
+	}
+	return now.Sub(r.Since) > replicaSlack
+}
+
+// State returns the state of an api.Replica.
+func (r *Replication) State(now time.Time) string {
+	switch {
+	case r.Activating != nil:
+		return api.ReplicaPromoting
+	case r.Holder == "":
+		return api.ReplicaUnassigned
+	case r.Failure != "":
+		return api.ReplicaFailing
+	case r.Last == nil:
+		return api.ReplicaInitializing
+	case r.overdue(now):
+		return api.ReplicaStale
+	}
+	return api.ReplicaCurrent
+}
+
+// ReplicaProblems returns the problems of the types WarnReplica and WarnDiverged.
+func (v *View) ReplicaProblems(now time.Time) (all []Problem) {
+	for _, r := range v.Replications() {
+		if why := v.replicaProblem(r, now); why != "" {
+			i, _ := v.Instance(r.Instance)
+			all = append(all, Problem{Type: WarnReplica, Member: r.Owner, Project: i.Project, Entity: i.ID, Severity: api.WarningModerate, Message: i.Name + ": " + why})
+		}
+	}
+	for _, d := range v.DivergedCopies() {
+		if d.AwaitsDecision() {
+			all = append(all, Problem{
+				Type: WarnDiverged, Member: d.Member, Project: d.Former.Project, Entity: d.ID, Severity: api.WarningModerate,
+				Message: fmt.Sprintf("%s: member %s keeps a diverged copy with the unreplicated writes since %s; see incus replica diverged list",
+					d.Former.Name, v.MemberName(d.Member), d.Since.Format(time.DateTime+" MST")),
+			})
+		}
+	}
+	return all
+}
+
+// replicaProblem returns why an instance is not protected as configured; "" if it is.
+func (v *View) replicaProblem(r *Replication, now time.Time) string {
+	holder, hasHolder := v.Member(r.Holder)
+	switch {
+	case !r.overdue(now) && r.Last != nil:
+		if err := v.CheckHolder(r, r.Holder); err != nil {
+			return "the holder could not take over: " + api.AsError(err).Message
+		}
+		return ""
+	case !r.overdue(now):
+		return ""
+	case r.Failure != "":
+		return r.Failure
+	case !hasHolder:
+		return "no member holds the replica"
+	case holder.unavailable():
+		return "the holder of the replica, " + holder.Name + ", is offline"
+	case r.Last != nil:
+		return "the replica has not been updated since " + r.Last.CapturedAt.Format(time.DateTime+" MST")
+	}
+	return "" // a first round takes as long as it takes
+}
+
+// CheckReplicationKeys rejects the keys of replication while a member would ignore them.
+func (v *View) CheckReplicationKeys(config map[string]string) error {
+	for _, key := range []string{ReplicationInterval, ReplicationTarget, restrictedInterval} {
+		if config[key] != "" && v.CommandVersion() < 3 {
+			return api.Errorf(api.UpgradeUnfinished, "The key %s requires that all members run a version that supports it", key).
+				WithHint("upgrade the members that incus cluster doctor reports, then try again")
+		}
+	}
+	return nil
+}
+
+// IsRestricted reports whether a project's restrictions are in force.
+func (v *View) IsRestricted(project string) bool {
+	p, ok := v.Project(project)
+	return ok && p.restricted()
+}

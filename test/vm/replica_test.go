@@ -1,0 +1,39 @@
+//go:build vm
+
+package vm
+
+import (
+	"fmt"
+	"testing"
+)
+
+// TestReplicas takes a container with a volume through a switchover and a takeover on ZFS and on LVM.
+func TestReplicas(t *testing.T) {
+	one, two := newServer(t, "zfs"), newGuest(t, "server2")
+	one.sh("incus storage create thin lvm size=2GiB volume.size=64MiB; incus config set core.https_address=192.0.2.101:8443; incus cluster enable server1")
+	token := one.sh("incus cluster add -q server2")
+	two.sh(fmt.Sprintf(`echo 'cluster: {enabled: true, server_address: 192.0.2.102, cluster_token: "%s"}' | incus admin init --preseed`, token))
+	const each = "for c in default thin; do "
+	write := func(text string) string {
+		return each + "incus exec $c -- sh -c 'echo " + text + " >/marker; echo " + text + " >/srv/marker'; done"
+	}
+	const read = each + "incus exec $c -- cat /marker /srv/marker; done | xargs"
+	one.sh(each + `incus storage volume create $c data size=32MiB --target server1
+		incus launch tiny $c -s $c --target server1 -c replication.interval=1h -c boot.host_shutdown_timeout=5
+		incus storage volume attach $c data $c /srv; incus snapshot create $c; incus replica sync -q $c; done`)
+	one.sh(write("first") + "; " + each + "incus replica promote -q $c; done")
+	one.says(read, "^first first first first$")
+	one.sh(write("second") + "; " + each + "incus replica sync -q $c; done; " + write("lost"))
+
+	two.sh("systemctl stop incus.socket incus") // of two members, only the first votes
+	one.sh(each + "incus replica promote -q --yes $c; done")
+	one.says(read, "^second second second second$")
+	two.sh("systemctl start incus")
+	one.await("incus replica list -f csv -c ohs | xargs", "^server1,server2,CURRENT server1,server2,CURRENT$")
+	one.says(each+"incus replica diverged recover $c old-$c; incus file pull old-$c/marker -; done | xargs", "^lost lost$")
+
+	one.sh("incus delete -f default thin old-default old-thin")
+	for _, g := range []*guest{one, two} {
+		g.await("(zfs list -Ht all -o name; lvs --noheadings -o name) | grep -E '(containers|snapshots)[/_][^.]' | xargs", "^$")
+	}
+}
