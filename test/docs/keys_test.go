@@ -118,7 +118,7 @@ var instanceKeys = []keyDoc{
 	{"security.privileged", boolean, off, "Whether the container runs without a user namespace, so that its root is root on the host"},
 	{"security.protection.delete", boolean, off, "Prevents the instance from being deleted, rebuilt or refreshed"},
 	{"replication.interval", "duration from ´10s´ to ´168h´", "none", "Time between the updates of a [replica](replicas.md) on another member"},
-	{"replication.target", "member, or ´@´ and a cluster group", "any member", "Holder of the replica"},
+	{"replication.target", "member, or @ and a cluster group", "any member", "Holder of the replica"},
 	{"snapshots.expiry", "time span, such as ´1w 3d´", "never", "Lifetime of new [snapshots](snapshots.md)"},
 	{"snapshots.expiry.manual", "time span", "as for scheduled ones", "Lifetime of the snapshots that a user creates"},
 	{"snapshots.pattern", "template", "´snap%d´", "Name of scheduled and unnamed snapshots"},
