@@ -325,7 +325,7 @@ func bedOn(t testing.TB, store *fakeStore) *bed {
 	doctor := doctor.New(doctor.Config{ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, Peer: b.peer, Now: b.now})
 	pool := func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil }
 	snaps := snapshots.New(snapshots.Config{Store: b.store, Volumes: b.machine, Pool: pool, Now: b.now, Log: slog.New(slog.DiscardHandler)})
-	replicas := replication.New(replication.Config{Store: b.store})
+	replicas := replication.New(replication.Config{Store: b.store, Now: b.now})
 	mover := moves.New(moves.Config{Store: b.store, Replicas: replicas, Records: noDepartures{}})
 	containers := instances.NewService(instances.Config{
 		Moves: mover, Records: b.machine, Store: b.store, Runtime: b.machine, Volumes: b.machine, NICs: b.machine, Images: pictures, Peer: b.peer, Architecture: "x86_64", Now: b.now, Log: slog.New(slog.DiscardHandler),

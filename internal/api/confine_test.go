@@ -110,6 +110,14 @@ var ofProjects = map[string]string{
 	"DELETE /1.0/storage-pools/{name}/volumes/{type}/{volume}/backups/{backup}":     "change",
 	"GET /1.0/storage-pools/{name}/volumes/{type}/{volume}/backups/{backup}/export": "view",
 
+	"GET /1.0/instances/{name}/replica":  "view",
+	"POST /1.0/instances/{name}/replica": "own",
+	"GET /1.0/replicas":                  "list",
+	"GET /1.0/diverged-copies":           "list",
+	"GET /1.0/diverged-copies/{id}":      "view",
+	"POST /1.0/diverged-copies/{id}":     "own",
+	"DELETE /1.0/diverged-copies/{id}":   "own",
+
 	"GET /1.0/instances/{name}/logs":                       "view",
 	"GET /1.0/instances/{name}/logs/exec-output":           "view",
 	"GET /1.0/instances/{name}/logs/exec-output/{file}":    "view",

@@ -58,6 +58,7 @@ var guarded = map[string][]string{
 	"container_exec_recording":          {"POST /1.0/instances/{}/exec", "GET /1.0/instances/{}/logs/exec-output", "GET /1.0/instances/{}/logs/exec-output/{}"},
 	"container_edit_metadata":           {"GET /1.0/instances/{}/metadata", "PUT /1.0/instances/{}/metadata", "GET /1.0/instances/{}/metadata/templates", "POST /1.0/instances/{}/metadata/templates", "DELETE /1.0/instances/{}/metadata/templates"},
 	"instance_bulk_state_change":        {"PUT /1.0/instances"},
+	"instance_replication":              {"GET /1.0/replicas"},
 	"instances_rebuild":                 {"POST /1.0/instances/{}/rebuild"},
 	"instance_access":                   {"GET /1.0/instances/{}/access"},
 	"storage_volume_state":              {"GET /1.0/storage-pools/{}/volumes/{}/{}/state"},

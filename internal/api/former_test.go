@@ -131,6 +131,10 @@ func uses(t *testing.T) map[string]useOf {
 		"POST /internal/cluster/transfer-leader":                   {body: `{"member":"node2"}`, cluster: true},
 		"POST /internal/cluster/rotate-key":                        {cluster: true},
 
+		"POST /1.0/instances/{name}/replica": {"/1.0/instances/promoted/replica", `{"action":"sync"}`, true},
+		"POST /1.0/diverged-copies/{id}":     {"/1.0/diverged-copies/DIVERGED", `{"name":"old"}`, true},
+		"DELETE /1.0/diverged-copies/{id}":   {"/1.0/diverged-copies/DIVERGED", "", true},
+
 		"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":              {volume + "/files?path=FILE", `text`, false},
 		"DELETE /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":            {volume + "/files?path=FILE", ``, false},
 		"POST /1.0/instances/{name}/backups":                                        {"/1.0/instances/c2/backups", `{"name":"n"}`, false},
@@ -233,6 +237,9 @@ func TestFormerAdministratorChangesNothingByAnyRoute(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			b, names := withObjects(t, call.cluster)
+			if strings.Contains(name, "/replica") || strings.Contains(name, "/diverged") {
+				names = strings.NewReplacer("DIVERGED", b.withPromotion())
+			}
 			former := b.trustClient(false)
 			b.lag()
 			b.distrust(former)

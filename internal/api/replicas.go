@@ -118,7 +118,7 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 		}
 		c.caller.record.HasSteps()
 	}
-	return begun(s.cfg.Operations.RunIn(i.Project, description, map[string][]string{"instances": {i.URL()}}, true, func(ctx context.Context, op *operations.Op) error {
+	return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, description, map[string][]string{"instances": {i.URL()}}, true, func(ctx context.Context, op *operations.Op) error {
 		return task(ctx, func(key, text string) { op.SetMetadata(map[string]any{key: text}) })
 	}))
 }
