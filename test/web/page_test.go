@@ -72,25 +72,65 @@ func TestPageFollowsTheClusterWithoutAReload(t *testing.T) {
 	b.sees("body", "A link works once")
 }
 
-// The screenshot of this test is docs/web.png.
-func TestPageListsTheContainersOfAllMembers(t *testing.T) {
+// confirm presses the button with that accessible name, and confirms its dialog once that has a matching text.
+func (b *browser) confirm(button, pattern string) {
+	b.t.Helper()
+	b.click(`button[aria-label="` + button + `"]`)
+	b.sees("dialog", pattern)
+	b.click("dialog .main")
+}
+
+// The screenshot "overview" of this test is docs/web.png.
+func TestContainersAreShownByMemberAndControlled(t *testing.T) {
 	servers.NeedContainers(t)
 	b, all := newBrowser(t, t.TempDir()), servers.New(t, binaries.Dir, 3)
 	servers.Form(all[:1])
 	first := all[0]
 	first.Incus("storage", "create", "local", "dir")
 	first.Incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
-	for _, s := range all[1:] {
-		s.Start()
-		s.Join(first.Incus("cluster", "add", "-q", s.Name))
+	all[1].Start()
+	all[1].Join(first.Incus("cluster", "add", "-q", "m2"))
+	all[2].Start()
+	all[2].Join(first.Incus("cluster", "add", "-q", "m3", "--witness"))
+	for name, member := range map[string]string{"db": "m1", "web1": "m2", "web2": "m2"} {
+		first.Launch("tiny", name, "--storage", "local", "--target", member, "-c", "boot.host_shutdown_timeout=1")
 	}
-	for n, name := range []string{"db", "web1", "web2"} {
-		first.Launch("tiny", name, "--storage", "local", "--target", all[n].Name)
-	}
+	const m1, m2 = "article[aria-label=m1]", "article[aria-label=m2]"
 	b.open(link(first))
-	b.sees("#summary", "3 of 3 members online")
-	b.sees("#containers", `(?s)db.*Running.*web1.*Running.*web2.*Running`)
+	b.sees("#members", "witness, voter")
+	b.sees("#containers h3", "^m1,m2$")
+	b.sees(m2, `(?s)web1.*Running.*web2.*Running`)
 	b.screenshot("overview")
+
+	b.click(`button[aria-label="Stop db"]`)
+	b.click("dialog button[type=button]")
+	b.click(`button[aria-label="Stop web1"]`)
+	b.click("dialog input[name=force]")
+	b.click("dialog .main")
+	b.sees(m2, `web1\s+● Stopped`)
+	if got := first.Incus("list", "db", "-c", "s", "-f", "csv"); got != "RUNNING" {
+		t.Errorf("db is %s after a cancelled stop", got)
+	}
+	b.confirm("Start web1", "Start web1")
+	b.sees(m2, `web1\s+● Running`)
+
+	for _, outcome := range []string{`Snapshot db\s+Done`, `(?s)Snapshot db.*already`} {
+		b.click(`button[aria-label="Snapshot db"]`)
+		b.enter("dialog input", "before")
+		b.click("dialog .main")
+		b.sees("#activity", outcome)
+	}
+	b.screenshot("activity")
+	b.click("#activity li:last-child button")
+	b.confirm("Move web2", `Target\s+m1\s+Cancel`)
+	b.sees(m1, `web2\s+● Running`)
+	b.click(`button[aria-label="Evacuate m2"]`)
+	b.sees("dialog", `web1\s+migrate\s+m1`)
+	b.screenshot("evacuate")
+	b.click("dialog .main")
+	b.sees(m2, `(?s)Evacuated.*No containers`)
+	b.confirm("Restore m2", "Restore m2")
+	b.sees(m2, `(?s)Online.*web1\s+● Running`)
 	b.requireNoErrors()
 }
 
@@ -130,6 +170,10 @@ func TestCertificateOfTheBrowserDecidesWhatItSees(t *testing.T) {
 	s.Incus(append(trust, "--restricted", "--projects", "default")...)
 	b.sees("h2", "^Members,Containers$")
 	b.sees("#containers", "There are no containers")
+	evacuation := `fetch("/1.0/cluster/members/m1/state", {method: "POST", body: '{"action": "evacuate"}'}).then((r) => r.status)`
+	if got := b.eval(`document.querySelectorAll("#containers button").length`) + " " + b.eval(evacuation); got != "0 403" {
+		t.Errorf("buttons and evacuation of a restricted client: %s", got)
+	}
 	s.Incus("config", "trust", "remove", servers.Await(t, `browser,(\w+)`, func() string { return s.Incus("config", "trust", "list", "-c", "nf", "-f", "csv") }))
 	b.sees("h2", "^This browser is not trusted$")
 

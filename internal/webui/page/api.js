@@ -11,7 +11,7 @@ export async function call(method, path, body) {
   } catch {
     throw new Error("The server is not responding. If you use incus webui, check that it is still running.");
   }
-  if (!response.ok) {
+  if (!response.ok || envelope.type === "error") { // a wait for an operation sends its status before it knows the outcome
     const hint = envelope.metadata?.hint;
     throw new Error(hint ? `${envelope.error} (${hint})` : envelope.error);
   }

@@ -1,11 +1,10 @@
 // Keeps the page up to date.
 
 import { call, get, repeat } from "./api.js";
+import { refreshContainers, setCluster } from "./containers.js";
 import { showMembers } from "./members.js";
 import { refreshTokens } from "./tokens.js";
 import { find, note, show, sortedBy, status, table } from "./view.js";
-
-let containers = [];
 
 async function refreshCluster() {
   const { value: server, headers } = await call("GET", "/1.0");
@@ -20,6 +19,7 @@ async function refreshCluster() {
   show("#server", `as seen by ${name}`);
   const members = clustered ? await call("GET", "/1.0/cluster/members?recursion=1") : { value: [] };
   showMembers(members.value);
+  setCluster({ members: members.value, restricted });
   return members.headers?.has("X-Incus-Stale") && `${name} cannot reach a leader: changes are rejected, and this page may be out of date. Find the cause with: incus cluster doctor`;
 }
 
@@ -43,23 +43,6 @@ async function refreshWarnings() {
   }, "There are no warnings."));
 }
 
-function showContainers() {
-  const words = find("#containers input").value.toLowerCase().split(" ");
-  const matches = (c) => words.every((word) => `${c.name} ${c.project} ${c.status} ${c.location}`.toLowerCase().includes(word));
-  show("#containers .rows", table(containers.filter(matches), {
-    Name: (c) => c.name,
-    Status: (c) => status(c.status, { Running: "good", Ready: "good", Stopped: "quiet", Error: "bad" }[c.status] ?? "doubt"),
-    Project: (c) => c.project,
-    Member: (c) => (c.location === "none" ? "" : c.location),
-    Description: (c) => c.description || c.config["image.description"] || "",
-  }, containers.length ? "No container matches." : "There are no containers. Create one with: incus launch images:debian/12 web1"));
-}
-
-async function refreshContainers() {
-  containers = sortedBy(await get("/1.0/instances?recursion=1&all-projects=true"), (c) => `${c.project} ${c.name}`);
-  showContainers();
-}
-
 // keep refreshes a section while it is shown and the server answers. Each has a pace of its own, so that a slow list
 // holds up no other.
 function keep(section, pause, refresh) {
@@ -69,7 +52,6 @@ function keep(section, pause, refresh) {
   });
 }
 
-find("#containers input").addEventListener("input", showContainers);
 await refreshHead();
 repeat(1000, refreshHead);
 keep("#warnings", 2000, refreshWarnings);

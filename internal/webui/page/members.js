@@ -5,16 +5,22 @@ import { find, shape, show, sortedBy, status, table } from "./view.js";
 const leads = (member) => member.roles.includes("database-leader");
 const votes = (member) => member.roles.includes("database");
 
-function role(member) {
+export const isWitness = (member) => member.roles.includes("witness");
+
+const role = (member) => (isWitness(member) ? `witness, ${raftRole(member)}` : raftRole(member));
+
+function raftRole(member) {
   if (leads(member)) return "leader";
   if (votes(member)) return "voter";
   return member.roles.includes("database-standby") ? "stand-by" : "spare";
 }
 
 // A member that falls silent counts as online for some seconds more. Only its message tells.
-const word = (member) => (member.status === "Online" && member.message.startsWith("No response") ? "No response" : member.status);
+const word = (member) => (member.status === "Online" && member.message.startsWith("No answer") ? "No response" : member.status);
 
 const tone = (member) => ({ Online: "good", Offline: "bad" })[word(member)] ?? "doubt";
+
+export const memberStatus = (member) => status(word(member), tone(member));
 
 // maxNamed is how many members have room on one ring, with their names.
 const maxNamed = 14;
@@ -58,7 +64,7 @@ export function showMembers(members) {
   show("#members svg", picture(sorted));
   show("#members .rows", table([...troubled, ...well], {
     Name: (member) => member.server_name,
-    Status: (member) => status(word(member), tone(member)),
+    Status: memberStatus,
     Role: role,
     Address: (member) => member.url.replace("https://", ""),
     Message: (member) => member.message,

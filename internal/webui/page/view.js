@@ -13,11 +13,15 @@ export const element = (tag, attributes, ...children) => filled(document.createE
 export const shape = (tag, attributes, ...children) =>
   filled(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 
-// show replaces the content of a place only if it has changed, so that focus and selection stay.
+// show replaces the content of a place only if it has changed, so that focus and selection stay. After a change, the
+// focus returns to the element with the same accessible name.
 export function show(selector, content) {
   const place = find(selector);
   const node = typeof content === "string" ? new Text(content) : content;
-  if (!node.isEqualNode(place.firstChild)) place.replaceChildren(node);
+  if (node.isEqualNode(place.firstChild)) return;
+  const focused = place.contains(document.activeElement) && document.activeElement.getAttribute("aria-label");
+  place.replaceChildren(node);
+  if (focused) place.querySelector(`[aria-label="${CSS.escape(focused)}"]`)?.focus({ preventScroll: true });
 }
 
 export const note = (text) => element("p", { class: "quiet" }, text);
@@ -25,7 +29,7 @@ export const note = (text) => element("p", { class: "quiet" }, text);
 // status is a word with a tone: good, doubt, bad or quiet.
 export const status = (text, tone) => element("span", { class: tone }, `● ${text}`);
 
-const maxRows = 500;
+export const maxRows = 500;
 
 // table shows items, or a note if there are none. columns has a function for each title.
 export function table(items, columns, none) {
