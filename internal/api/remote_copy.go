@@ -183,6 +183,9 @@ func (s *Server) volumeFromRemote(c *call, view *raftstore.View, at entities.Vol
 			return reply{}, err
 		}
 	}
+	if at.Target, err = s.volumeHome(c, view, at.Target); err != nil {
+		return reply{}, err
+	}
 	if at.Target != "" && view.Cluster().Enabled {
 		if m, err := s.other(c, view, at.Target); err != nil || m != nil {
 			return s.forward(c, m), err
