@@ -95,11 +95,12 @@ func TestContainersAreShownByMemberAndControlled(t *testing.T) {
 	for name, member := range map[string]string{"db": "m1", "web1": "m2", "web2": "m2"} {
 		first.Launch("tiny", name, "--storage", "local", "--target", member, "-c", "boot.host_shutdown_timeout=1")
 	}
+	first.Incus("config", "set", "db", "replication.interval=1h")
 	const m1, m2 = "article[aria-label=m1]", "article[aria-label=m2]"
 	b.open(link(first))
 	b.sees("#members", "witness, voter")
 	b.sees("#containers h3", "^m1,m2$")
-	b.sees(m2, `(?s)web1.*Running.*web2.*Running`)
+	b.sees(m2, `(?s)web1.*Running.*web2.*Running.*db on m1\s+● current`)
 	b.screenshot("overview")
 
 	b.click(`button[aria-label="Stop db"]`)

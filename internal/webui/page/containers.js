@@ -1,18 +1,22 @@
-// The containers, grouped by member, with the buttons of their actions.
+// The containers and replicas, grouped by member, with the buttons of their actions.
 
 import { evacuate, move, moveTargets, qualified, restore, snapshot, start, stop } from "./actions.js";
 import { get } from "./api.js";
 import { isWitness, memberStatus } from "./members.js";
+import { replicaTable } from "./replicas.js";
 import { element, find, maxRows, note, show, sortedBy, status, table } from "./view.js";
 
 /** @typedef {import("./types.js").Cluster} Cluster */
 /** @typedef {import("./types.js").Container} Container */
 /** @typedef {import("./types.js").Member} Member */
+/** @typedef {import("./types.js").Replica} Replica */
 
 /** @type {Cluster} */
 let cluster = { members: [], restricted: true };
 /** @type {Container[] | null} null until the first list has arrived */
 let containers = null;
+/** @type {Replica[]} */
+let replicas = [];
 /** Counts the requested lists, so that an older response never replaces a newer one. */
 let requested = 0;
 
@@ -57,12 +61,16 @@ function memberButton(m) {
 /**
  * @param {string} name the member's name; after a restore from a backup it may not have rejoined yet
  * @param {Container[]} own
+ * @param {Replica[]} held
  */
-function memberGroup(name, own) {
+function memberGroup(name, own, held) {
   const m = cluster.members.find((member) => member.server_name === name);
   const head = element("header", {}, element("h3", {}, name), m ? memberStatus(m) : status("Not a member", "bad"), m ? memberButton(m) : "");
-  return element("article", { "aria-label": name }, head, containerTable(own, "No containers."));
+  return element("article", { "aria-label": name }, head, containerTable(own, "No containers."), replicaTable(held));
 }
+
+/** @param {Replica[]} list replicas that no member holds */
+const unassignedGroup = (list) => (list.length ? element("article", {}, element("header", {}, element("h3", {}, "No holder")), replicaTable(list)) : "");
 
 function draw() {
   if (!containers) return;
@@ -75,12 +83,17 @@ function draw() {
   if (cluster.members.length === 0) return show("#containers .rows", containerTable(matching, none));
 
   const shown = matching.slice(0, maxRows);
-  const omitted = matching.length - shown.length;
+  const matchingReplicas = replicas.filter((r) => matches(r.instance, r.project, r.state, r.holder));
+  const shownReplicas = matchingReplicas.slice(0, maxRows);
+  const omitted = matching.length - shown.length + matchingReplicas.length - shownReplicas.length;
+  /** @param {string} name */
+  const heldBy = (name) => shownReplicas.filter((r) => r.holder === name);
   const hosts = cluster.members.filter((m) => !isWitness(m) && !omitted && matches(m.server_name)).map((m) => m.server_name);
-  const names = sortedBy(new Set([...hosts, ...shown.map((c) => c.location)]), String);
+  const names = sortedBy(new Set([...hosts, ...shown.map((c) => c.location), ...shownReplicas.map((r) => r.holder).filter(Boolean)]), String);
   show("#containers .rows", element("div", {},
     matching.length ? "" : note(none),
-    ...names.map((name) => memberGroup(name, shown.filter((c) => c.location === name))),
+    ...names.map((name) => memberGroup(name, shown.filter((c) => c.location === name), heldBy(name))),
+    unassignedGroup(heldBy("")),
     omitted ? note(`${omitted} more are not shown; use the filter.`) : ""));
 }
 
@@ -94,8 +107,9 @@ export function setCluster(next) {
 
 export async function refreshContainers() {
   const mine = ++requested;
-  const list = await get("/1.0/instances?recursion=1&all-projects=true");
+  const [list, replicated] = await Promise.all(["instances", "replicas"].map((kind) => get(`/1.0/${kind}?recursion=1&all-projects=true`)));
   if (mine !== requested) return;
+  replicas = replicated;
   containers = sortedBy(list, (c) => `${c.location} ${c.project} ${c.name}`);
   draw();
 }

@@ -19,6 +19,17 @@
  */
 
 /**
+ * @typedef {object} Replica
+ * @property {string} instance
+ * @property {string} project
+ * @property {string} owner
+ * @property {string} holder empty if no member can hold the replica
+ * @property {string} state
+ * @property {number} age_seconds -1 before the first round
+ * @property {string} [failure]
+ */
+
+/**
  * @typedef {object} Operation
  * @property {string} id
  * @property {number} status_code below 200 until the operation has ended; 200 for success
