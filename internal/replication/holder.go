@@ -75,7 +75,7 @@ func chooseHolder(view *state.View, r *state.Replication, lost bool) (holder, wh
 	}
 	var candidates []*state.Member
 	var reasons []string
-	for _, m := range view.Members() {
+	for _, m := range view.Hosts() {
 		if m.ID == owner.ID || m.ID == r.Holder || !matches(m, target) || acceptable && m.FailureDomain == owner.FailureDomain {
 			continue
 		}
