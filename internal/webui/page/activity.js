@@ -5,9 +5,6 @@ import { element, find, status } from "./view.js";
 
 /** @typedef {import("./types.js").Operation} Operation */
 
-/** The milliseconds for which a success without notes stays on the page. */
-const successTime = 8000;
-
 /**
  * @param {Operation} operation
  * @returns {string}
@@ -32,7 +29,8 @@ async function follow(operation, report) {
 }
 
 /**
- * track shows an operation from its request to its outcome. Errors and notes stay until they are dismissed.
+ * track shows an operation from its request to its outcome. A plain success stays until the next operation; errors and
+ * notes stay until they are dismissed.
  * @param {string} title
  * @param {Promise<{value: Operation}>} request
  * @returns {Promise<void>} resolves when the operation has ended, also after a failure
@@ -44,12 +42,13 @@ export async function track(title, request) {
   /** @type {(tone: string, text: string, ...rest: Node[]) => void} */
   const report = (tone, text, ...rest) => entry.replaceChildren(status(title, tone), element("p", {}, text), ...rest);
   report("doubt", "In progress");
+  for (const done of document.querySelectorAll("#activity .done")) done.remove();
   find("#activity").append(entry);
   try {
     const ended = await follow((await request).value, (progress) => report("doubt", progress || "In progress"));
     const notes = ended.metadata?.remains;
     report("good", notes ? `Done. ${notes}` : "Done", dismiss);
-    if (!notes) setTimeout(() => entry.remove(), successTime);
+    entry.classList.toggle("done", !notes);
   } catch (error) {
     report("bad", error.message, dismiss);
   }
