@@ -205,8 +205,13 @@ func (a *streamApplier) apply(kind uint16) error {
 	}
 	dir := int(a.dir.Fd())
 	switch kind {
-	case cmdMkfile, cmdMkdir, cmdMknod, cmdMkfifo, cmdMksock, cmdSymlink, cmdLink:
+	case cmdSymlink, cmdLink:
 		return a.create(kind, dir, name)
+	case cmdMkfile, cmdMkdir, cmdMknod, cmdMkfifo, cmdMksock:
+		if err := a.create(kind, dir, name); err != nil {
+			return err
+		}
+		return removeInheritedACLs(dir, name)
 	case cmdRename, cmdUnlink, cmdRmdir:
 		defer a.forget()
 		if kind == cmdRename {
@@ -245,20 +250,52 @@ func (a *streamApplier) create(kind uint16, dir int, name string) error {
 	return a.Mknod(dir, name, uint32(a.number(attrMode)), uint64(a.number(attrRdev)))
 }
 
+// entryPath names an entry of an open directory for the system calls that take no descriptor.
+func entryPath(dir int, name string) string { return fmt.Sprintf("/proc/self/fd/%d/%s", dir, name) }
+
+// removeInheritedACLs removes the ACLs that a new inode has got from its directory. The stream sets those that it should have.
+func removeInheritedACLs(dir int, name string) error {
+	const accessACL, defaultACL = "system.posix_acl_access", "system.posix_acl_default"
+	if _, err := unix.Fgetxattr(dir, defaultACL, nil); err == unix.ENODATA || err == unix.ENOTSUP {
+		return nil
+	}
+	for _, acl := range []string{accessACL, defaultACL} {
+		if err := unix.Lremovexattr(entryPath(dir, name), acl); err != nil && err != unix.ENODATA {
+			return err
+		}
+	}
+	return nil
+}
+
+// chown keeps the setuid and setgid bits of an existing file: an incremental stream does not repeat an unchanged mode.
+func (a *streamApplier) chown(dir int, name string) error {
+	var before unix.Stat_t
+	if a.base != nil {
+		if err := unix.Fstatat(dir, name, &before, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+			return err
+		}
+	}
+	err := unix.Fchownat(dir, name, int(a.number(attrUID)), int(a.number(attrGID)), unix.AT_SYMLINK_NOFOLLOW)
+	if err != nil || before.Mode&unix.S_IFMT != unix.S_IFREG || before.Mode&(unix.S_ISUID|unix.S_ISGID) == 0 {
+		return err
+	}
+	return unix.Fchmodat(dir, name, before.Mode&0o7777, 0)
+}
+
 func (a *streamApplier) setMetadata(kind uint16, dir int, name string) error {
-	switch path := func() string { return fmt.Sprintf("/proc/self/fd/%d/%s", dir, name) }; kind {
+	switch kind {
 	case cmdSetXattr:
 		if err := a.Charge(int64(len(a.attributes[attrXattrName]) + len(a.attributes[attrXattrData]))); err != nil || a.text(attrXattrName) == "security.selinux" {
 			return err
 		}
-		return unix.Lsetxattr(path(), a.text(attrXattrName), a.attributes[attrXattrData], 0)
+		return unix.Lsetxattr(entryPath(dir, name), a.text(attrXattrName), a.attributes[attrXattrData], 0)
 	case cmdRemoveXattr:
-		if err := unix.Lremovexattr(path(), a.text(attrXattrName)); err != unix.ENODATA { // a write removes capabilities
+		if err := unix.Lremovexattr(entryPath(dir, name), a.text(attrXattrName)); err != unix.ENODATA { // a write removes capabilities
 			return err
 		}
 		return nil
 	case cmdChown:
-		return unix.Fchownat(dir, name, int(a.number(attrUID)), int(a.number(attrGID)), unix.AT_SYMLINK_NOFOLLOW)
+		return a.chown(dir, name)
 	case cmdUtimes:
 		return unix.UtimesNanoAt(dir, name, []unix.Timespec{a.time(attrAtime), a.time(attrMtime)}, unix.AT_SYMLINK_NOFOLLOW)
 	case cmdChmod:

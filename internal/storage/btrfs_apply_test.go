@@ -90,6 +90,28 @@ func TestAppliedStreamsFollowRandomChanges(t *testing.T) {
 	})
 }
 
+func TestAppliedStreamsKeepPermissions(t *testing.T) {
+	withPools(t, []string{"btrfs"}, func(t *testing.T, m *Manager, a Pool) {
+		ctx, v, b := t.Context(), ContainerVolume("1"), smallPool("btrfs")
+		b.ID, b.Name = b.ID+"2", b.Name+"2"
+		b = createPool(t, m, b)
+		must(t, m.CreateVolume(ctx, a, v, richTree))
+		at := func(name string) string { return filepath.Join(mountPath(t, m, a, v), "rootfs", name) }
+		must(t, errors.Join( // home has a default ACL, which a rename does not apply
+			os.Mkdir(at("private"), 0o750), os.Rename(at("private"), at("home/private")),
+			os.WriteFile(at("secret"), nil, 0o640), os.Rename(at("secret"), at("home/secret")),
+		))
+		out := Outgoing{Checkpoint: true, Sources: []Source{{Pool: a, Volume: v, Chain: "1"}}}
+		in := Incoming{Checkpoint: true, Targets: []Target{{Pool: b, Volume: v, Chain: "1"}}}
+		_, err := transfer(ctx, m, out, in)
+		must(t, errors.Join(err, os.Chown(at("cap"), 9, 9), unix.Chmod(at("cap"), 0o4755)))
+		out.Checkpoint, in.Checkpoint = false, false
+		_, err = transfer(ctx, m, out, in)
+		must(t, err)
+		requireContent(t, m, b, v, describe(t, m, a, v))
+	})
+}
+
 // changeRandomly attempts one change in a directory. Many fail.
 func changeRandomly(r *rand.Rand, dir string) {
 	pick := func() string {
