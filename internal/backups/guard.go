@@ -26,8 +26,8 @@ func newGuard(dir string) *guard {
 	return &guard{dir: dir, before: before}
 }
 
-// GuardReserve returns the add method of a new guard, for another transfer from an untrusted source.
-func (s *Service) GuardReserve() (add func(n int) error) { return newGuard(s.cfg.DatabaseDir).add }
+// GuardReserve returns the add method of a new guard of a directory's disk, for a transfer between pools.
+func GuardReserve(dir string) (add func(n int) error) { return newGuard(dir).add }
 
 // add accounts for n transferred bytes. It fails with api.DiskFull.
 func (g *guard) add(n int) error {

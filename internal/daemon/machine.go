@@ -38,7 +38,9 @@ func (d *Daemon) openMachine() {
 	var unpacked images.Unpacked
 	var poolOwner func(context.Context, storage.Pool) string
 	if d.cfg.Storage == nil {
-		manager := storage.New(storage.Config{Dir: d.cfg.Paths.Dir, Log: d.log})
+		manager := storage.New(storage.Config{
+			Dir: d.cfg.Paths.Dir, Log: d.log, GuardReserve: func() func(int) error { return backups.GuardReserve(d.cfg.Paths.database()) },
+		})
 		d.cfg.Storage, d.cfg.Volumes, unpacked = manager, manager, poolImages{d, manager}
 		poolOwner = manager.PoolOwner
 	}

@@ -6,6 +6,6 @@ import "incusd/internal/remotecopy"
 func (d *Daemon) newRemoteCopies() *remotecopy.Service {
 	return remotecopy.New(remotecopy.Config{
 		Store: d.current, Storage: d.cfg.Volumes, Instances: d.instances, Volumes: d.volumes, Entities: d.entities, Snapshots: d.snapshots,
-		GuardReserve: d.backups.GuardReserve, Dial: d.cfg.Dial,
+		Dial: d.cfg.Dial,
 	})
 }

@@ -46,9 +46,7 @@ type Config struct {
 	Volumes   *volumes.Service
 	Entities  *entities.Service
 	Snapshots *snapshots.Service
-	// GuardReserve returns a function that fails once the received bytes take the last space of the database's disk.
-	GuardReserve func() func(n int) error
-	Dial         func(ctx context.Context, network, address string) (net.Conn, error)
+	Dial      func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // A Service prepares this member's side of copies between clusters. Its Prepare methods refuse at once what they can.

@@ -21,6 +21,9 @@ type Config struct {
 	Dir string
 	// Log receives warnings about anything that a deletion leaves in place. It may be nil.
 	Log *slog.Logger
+	// GuardReserve returns a function that Receive calls with the size of each piece of data, and whose error ends the round.
+	// It may be nil.
+	GuardReserve func() func(n int) error
 }
 
 // A Manager manages the storage pools and volumes of this host. It is safe for concurrent use. Operations on one pool

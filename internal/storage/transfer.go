@@ -54,9 +54,7 @@ type Incoming struct {
 	// Untrusted is for a sender that may be hostile. It excludes ZFS streams, which the kernel would parse, and device nodes,
 	// checks the layout of container volumes, and makes the volume's size the default of Target.Limit.
 	Untrusted bool
-	// Observe, if set, is called with the size of each piece of data received. Its error ends the round.
-	Observe  func(n int) error
-	Progress func(string)
+	Progress  func(string)
 }
 
 // A Target is a volume to create, with the guarantees of CreateVolume. So are its snapshots, which remain after an error.

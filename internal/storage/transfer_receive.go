@@ -28,6 +28,9 @@ const requestsPerState = 6
 // see package delta. A new state shares data with its base wherever CloneVolume would.
 func (m *Manager) Receive(ctx context.Context, conn io.ReadWriteCloser, in Incoming) (Round, error) {
 	r := &receiver{Manager: m, Incoming: in}
+	if m.cfg.GuardReserve != nil {
+		r.guard = m.cfg.GuardReserve()
+	}
 	err := link.Run(ctx, conn, func(ctx context.Context, conn *link.Conn) error {
 		r.meter = meter{conn: conn, report: in.Progress, begun: time.Now()}
 		var pools []Pool
@@ -49,6 +52,7 @@ type receiver struct {
 	meter
 	targets []*incoming
 	round   Round
+	guard   func(n int) error // may be nil
 }
 
 // incoming is a Target during a round.
@@ -209,10 +213,10 @@ func (r *receiver) handle(ctx context.Context, t *incoming, req request) (answer
 }
 
 func (r *receiver) observe(n int) error {
-	if _ = r.tick(n); r.Observe == nil {
+	if _ = r.tick(n); r.guard == nil {
 		return nil
 	}
-	return r.Observe(n)
+	return r.guard(n)
 }
 
 // volume returns the volume of a state that is known to be valid.
