@@ -27,6 +27,8 @@ type moveBed struct {
 	*clustertest.Cluster
 	t    *testing.T
 	hold atomic.Pointer[heldPoint]
+	// cleanupFails fails the deletion of leftovers on all members.
+	cleanupFails atomic.Bool
 
 	mu            sync.Mutex
 	running, runs int
@@ -47,6 +49,9 @@ func newMoveBed(t *testing.T) *moveBed {
 				h.host = host
 				close(h.caught)
 				return <-h.release
+			}
+			if point == moves.PointEnded && b.cleanupFails.Load() {
+				return errors.New("device or resource busy")
 			}
 			return nil
 		}), func(s *clustertest.Server) { s.Containers.OnPower = b.onPower }}
@@ -308,6 +313,27 @@ func TestFailedOrCancelledMoveLeavesTheContainerRunningOnItsSource(t *testing.T)
 			}
 			b.requireRunsOn("m2")
 		}
+	})
+}
+
+func TestFailingCleanupAfterAMoveRaisesAWarning(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newMoveBed(t)
+		m2 := b.Servers()[1]
+		requireWarnings := func(want int) {
+			b.Eventually("the warnings match the cleanup", func() error {
+				if open := m2.View().OpenWarnings(state.WarnMoveCleanup); len(open) != want {
+					return fmt.Errorf("the open warnings are %v", open)
+				}
+				return nil
+			})
+		}
+		b.cleanupFails.Store(true)
+		must(t, b.move(m2, "m3", api.InstancePost{}))
+		requireWarnings(2)
+		b.cleanupFails.Store(false)
+		b.requireRunsOn("m3")
+		requireWarnings(0)
 	})
 }
 

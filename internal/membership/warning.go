@@ -130,6 +130,7 @@ func problemsIn(view *state.View, ends trust.Ends, now time.Time) []state.Proble
 	}
 	seen = append(seen, unavailable(view, state.EntityPool, state.WarnPool)...)
 	seen = append(seen, unavailable(view, state.EntityNetwork, state.WarnNetwork)...)
+	seen = append(seen, slices.DeleteFunc(view.OpenWarnings(state.WarnMoveCleanup), func(p state.Problem) bool { return !view.HasMoveOn(p.Entity, p.Member) })...)
 	for _, i := range view.FailedInstances() {
 		if i.Phase == state.InstanceDeleting {
 			seen = append(seen, state.Problem{Type: state.WarnInstanceDeletion, Member: i.MemberID, Project: i.Project, Entity: i.ID, Severity: api.WarningLow,

@@ -16,6 +16,8 @@ const (
 	retryInterval = 2 * time.Second
 	// stepTimeout bounds a step, which may delete large volumes.
 	stepTimeout = 30 * time.Minute
+	// warningDelay is how long a cleanup may fail before it raises a warning.
+	warningDelay = 20 * time.Second
 )
 
 // A step is what a member does for a move that no request of it is working on.
@@ -106,7 +108,7 @@ func (s *Service) reconcile(ctx context.Context, id string) {
 		s.mu.Unlock()
 		s.trigger()
 	}()
-	for logged := ""; ctx.Err() == nil; {
+	for logged, begun := "", time.Now(); ctx.Err() == nil; {
 		next, err := s.execute(ctx, id)
 		if err == nil {
 			return
@@ -114,6 +116,9 @@ func (s *Service) reconcile(ctx context.Context, id string) {
 		if next != stepNone && ctx.Err() == nil && err.Error() != logged {
 			s.cfg.Log.Warn("cannot end a move; retrying", "id", id, "step", next, "err", err)
 			logged = err.Error()
+		}
+		if next == stepCleanUp && time.Since(begun) >= warningDelay {
+			s.warn(ctx, id, err)
 		}
 		select {
 		case <-time.After(retryInterval):

@@ -141,13 +141,11 @@ func (s *Service) failpoint(point string) error {
 func (s *Service) await(ctx context.Context, done func(*state.View) bool) bool {
 	for {
 		view := s.cfg.Store.Local()
-		entities, members := view.WatchEntities(), view.WatchMembers()
 		if done(view.View) {
 			return true
 		}
 		select {
-		case <-entities:
-		case <-members:
+		case <-view.Watch():
 		case <-ctx.Done():
 			return false
 		}

@@ -232,13 +232,15 @@ func (s *Service) conclude(ctx context.Context, m *state.Move, failure error) er
 }
 
 // AwaitCleanup waits until the online members have deleted the leftovers of the ended moves of an instance or a custom volume.
-// It gives up after cleanupWait.
+// It gives up after cleanupWait, and does not wait for a cleanup that is known to fail.
 func (s *Service) AwaitCleanup(ctx context.Context, subject string) {
 	ctx, cancel := context.WithTimeout(ctx, cleanupWait)
 	defer cancel()
 	s.await(ctx, func(view *state.View) bool {
 		return !slices.ContainsFunc(view.Moves(), func(m *state.Move) bool {
-			pending := func(member string) bool { return m.Awaits(member) && isOnline(view, member) }
+			pending := func(member string) bool {
+				return m.Awaits(member) && isOnline(view, member) && !hasWarning(view, m, member)
+			}
 			return m.Subject() == subject && !m.InProgress() && (pending(m.Source) || pending(m.Target))
 		})
 	})

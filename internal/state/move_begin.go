@@ -61,7 +61,7 @@ func applyMoveBegin(tx *transaction, b *MoveBegin) (any, error) {
 	for _, v := range m.Volumes {
 		if hasMoveOn(tx.Txn, v.Parent, m.Source) || hasMoveOn(tx.Txn, v.Parent, m.Target) {
 			return nil, api.Errorf(api.Conflict, "The data of an earlier move have not been deleted yet").
-				WithHint("try again in a moment; if this persists, see the daemon's log on the source and the target")
+				WithHint("try again in a moment; if this persists, see incus warning list")
 		}
 		if (&View{txn: tx.Txn}).HasReplicaLeftovers(v.Parent, m.Target) {
 			return nil, api.Errorf(api.Conflict, "The target has yet to clean up after a replica").WithHint("try again in a moment; if this persists, see the daemon's log on the target")

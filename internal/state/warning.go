@@ -25,6 +25,8 @@ const (
 	WarnImage              = "Unknown image"
 	WarnDiskFull           = "Disk full"
 	WarnFirewall           = "Network blocked by firewall"
+	// WarnMoveCleanup is raised by its member, and resolved by the leader.
+	WarnMoveCleanup = "Failed to clean up after a move"
 	// WarnUnknownData is raised and resolved by its member, and the other types by the leader.
 	WarnUnknownData = "Unknown volumes or containers"
 )
