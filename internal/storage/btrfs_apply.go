@@ -270,12 +270,11 @@ func removeInheritedACLs(dir int, name string) error {
 // chown keeps the setuid and setgid bits of an existing file: an incremental stream does not repeat an unchanged mode.
 func (a *streamApplier) chown(dir int, name string) error {
 	var before unix.Stat_t
-	if a.base != nil {
-		if err := unix.Fstatat(dir, name, &before, unix.AT_SYMLINK_NOFOLLOW); err != nil {
-			return err
-		}
+	uid, gid := uint32(a.number(attrUID)), uint32(a.number(attrGID))
+	if err := unix.Fstatat(dir, name, &before, unix.AT_SYMLINK_NOFOLLOW); err != nil || before.Uid == uid && before.Gid == gid {
+		return err
 	}
-	err := unix.Fchownat(dir, name, int(a.number(attrUID)), int(a.number(attrGID)), unix.AT_SYMLINK_NOFOLLOW)
+	err := unix.Fchownat(dir, name, int(uid), int(gid), unix.AT_SYMLINK_NOFOLLOW)
 	if err != nil || before.Mode&unix.S_IFMT != unix.S_IFREG || before.Mode&(unix.S_ISUID|unix.S_ISGID) == 0 {
 		return err
 	}

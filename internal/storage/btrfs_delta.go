@@ -150,14 +150,15 @@ func (d *btrfsDriver) SendDelta(ctx context.Context, p Pool, base *Volume, v, sc
 			continue
 		}
 		source, err := sendable(top, s)
-		args := []string{"send", source}
-		if incremental && err == nil {
+		switch {
+		case err != nil:
+		case incremental:
 			var from string
-			from, err = sendable(baseTop, parent)
-			args = []string{"send", "-p", from, source}
-		}
-		if err == nil {
-			err = streamFrom(ctx, w, "btrfs", args...)
+			if from, err = sendable(baseTop, parent); err == nil {
+				err = streamFrom(ctx, w, "btrfs", "send", "-p", from, source)
+			}
+		default:
+			err = sendWhole(ctx, w, source)
 		}
 		if err != nil {
 			return err

@@ -65,14 +65,18 @@ type node struct {
 
 func (n node) path() string { return fmt.Sprintf("/proc/self/fd/%d/%s", n.fd, n.name) }
 
+func (n node) listAttributes(buffer []byte) (int, error) {
+	if n.name == "" {
+		return unix.Flistxattr(n.fd, buffer)
+	}
+	return unix.Llistxattr(n.path(), buffer)
+}
+
 // attributeNames omits the SELinux label, which belongs to the host.
 func (n node) attributeNames(buffer []byte) ([]string, error) {
-	var size int
-	var err error
-	if n.name == "" {
-		size, err = unix.Flistxattr(n.fd, buffer[:maxAttribute])
-	} else {
-		size, err = unix.Llistxattr(n.path(), buffer[:maxAttribute])
+	size, err := n.listAttributes(nil) // most have none, and the kernel would allocate a copy of the buffer
+	if err == nil && size > 0 {
+		size, err = n.listAttributes(buffer[:maxAttribute])
 	}
 	if errors.Is(err, unix.ENOTSUP) || err == nil && size == 0 {
 		return nil, nil
