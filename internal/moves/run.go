@@ -16,6 +16,8 @@ const (
 	retryInterval = 2 * time.Second
 	// stepTimeout bounds a step, which may delete large volumes.
 	stepTimeout = 30 * time.Minute
+	// purgeWait is how long a cleanup waits for the space of its leftovers. Only large volumes are deleted after the move has ended.
+	purgeWait = 150 * time.Millisecond
 	// warningDelay is how long a cleanup may fail before it raises a warning.
 	warningDelay = 20 * time.Second
 )
@@ -167,8 +169,15 @@ func (s *Service) cleanUp(ctx context.Context, view *state.View, m *state.Move) 
 	if err := s.seedReplica(ctx, m, member); err != nil {
 		return err
 	}
-	if err := errors.Join(s.deleteCheckpoints(ctx, m, member), s.deleteLeftovers(ctx, m, member)); err != nil {
+	checkpointsErr := s.deleteCheckpoints(ctx, m, member)
+	purged, err := s.discardLeftovers(ctx, m, member)
+	defer func() { <-purged }()
+	if err := errors.Join(checkpointsErr, err); err != nil {
 		return err
+	}
+	select {
+	case <-purged:
+	case <-time.After(purgeWait):
 	}
 	if err := s.departures.set(m.ID, nil); err != nil {
 		return err
@@ -197,15 +206,26 @@ func (s *Service) deleteCheckpoints(ctx context.Context, m *state.Move, member s
 	return nil
 }
 
-func (s *Service) deleteLeftovers(ctx context.Context, m *state.Move, member string) error {
+// discardLeftovers removes a member's leftovers from their places. purged is closed when their space is free, also after an error.
+func (s *Service) discardLeftovers(ctx context.Context, m *state.Move, member string) (purged chan struct{}, _ error) {
+	var purges []func()
+	purged = make(chan struct{})
+	defer func() {
+		go func() {
+			defer close(purged)
+			for _, purge := range purges {
+				purge()
+			}
+		}()
+	}()
 	leftovers := m.Leftovers(member)
 	if m.Phase == state.MoveDone && len(leftovers) > 0 && slices.ContainsFunc(m.Volumes, func(v state.MovedVolume) bool { return s.cfg.SnapshotsInUse(v.Parent) }) {
-		return errors.New("a copy or an export is still reading its snapshots")
+		return purged, errors.New("a copy or an export is still reading its snapshots")
 	}
 	for _, l := range leftovers {
 		pool, err := s.cfg.Pool(l.Place.Pool)
 		if err != nil {
-			return err
+			return purged, err
 		}
 		var volumes []storage.Volume
 		if l.Volume {
@@ -215,10 +235,11 @@ func (s *Service) deleteLeftovers(ctx context.Context, m *state.Move, member str
 			volumes = append(volumes, storage.SnapshotVolume(id))
 		}
 		for _, v := range volumes {
-			if err := s.cfg.Storage.DeleteVolume(ctx, pool, v); err != nil {
-				return err
+			purge, err := s.cfg.Storage.DiscardVolume(ctx, pool, v)
+			if purges = append(purges, purge); err != nil {
+				return purged, err
 			}
 		}
 	}
-	return nil
+	return purged, nil
 }

@@ -38,7 +38,7 @@ type Storage interface {
 	AtomicSnapshots(p storage.Pool) bool
 	SeedChain(ctx context.Context, p storage.Pool, chain string, v storage.Volume, consume bool) error
 	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
-	DeleteVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
+	DiscardVolume(ctx context.Context, p storage.Pool, v storage.Volume) (purge func(), err error)
 }
 
 // Pools inspects this member's pools; *storage.Manager implements it.

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 )
@@ -61,4 +62,30 @@ func (m *Manager) deleteTemporary(ctx context.Context, d driver, p Pool, id stri
 	if err := m.deleteVolume(ctx, d, p, Volume{Kind: kindTemporary, ID: id}); err != nil {
 		m.cfg.Log.Warn("deleting a temporary volume failed; retrying at the next start", "pool", p.Name, "volume", id, "err", err)
 	}
+}
+
+// DiscardVolume is DeleteVolume for a caller that need not wait for the space. On a dir pool, where a deletion takes time for
+// each file, the volume only becomes a temporary one. purge deletes that, and must be called also after an error.
+func (m *Manager) DiscardVolume(ctx context.Context, p Pool, v Volume) (purge func(), err error) {
+	purge = func() {}
+	err = m.withVolume(ctx, p, v, func(d driver) error {
+		dir, ok := d.(*dirDriver)
+		if !ok {
+			return nil
+		}
+		if err := cmp.Or(m.checkUnread(p, v), checkNoMounts(v.pathIn(dir.root(p)))); err != nil {
+			return err
+		}
+		temporary, discard := m.newTemporary(ctx, d, p, v)
+		purge = func() {
+			defer m.inUse.RLock(p.Name)()
+			discard()
+		}
+		_ = d.RenameVolume(ctx, p, v, temporary) // otherwise DeleteVolume deletes it
+		return nil
+	})
+	if err != nil {
+		return purge, err
+	}
+	return purge, m.DeleteVolume(ctx, p, v) // it also syncs the rename
 }

@@ -360,3 +360,21 @@ func TestTrustedTransferStopsAtTheReserve(t *testing.T) {
 		}
 	})
 }
+
+func TestDiscardedVolumeIsGoneBeforeItsPurge(t *testing.T) {
+	withPools(t, []string{"dir"}, func(t *testing.T, m *Manager, p Pool) {
+		ctx, d, v := t.Context(), m.drivers["dir"], ContainerVolume("1")
+		must(t, m.CreateVolume(ctx, p, v, richTree))
+		for range 2 {
+			purge, err := m.DiscardVolume(ctx, p, v)
+			must(t, err)
+			if _, found, _ := d.FindVolume(ctx, p, v); found {
+				t.Error("the volume still exists")
+			}
+			purge()
+			if left, err := listIDs(ctx, d, p, kindTemporary); err != nil || len(left) > 0 {
+				t.Errorf("the purge has left %v: %v", left, err)
+			}
+		}
+	})
+}

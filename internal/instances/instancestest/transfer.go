@@ -147,3 +147,8 @@ func (m *Host) Chains() []string {
 	defer m.mu.Unlock()
 	return slices.Sorted(maps.Keys(m.chains))
 }
+
+// DiscardVolume deletes a volume at once.
+func (m *Host) DiscardVolume(ctx context.Context, p storage.Pool, v storage.Volume) (purge func(), err error) {
+	return func() {}, m.DeleteVolume(ctx, p, v)
+}
