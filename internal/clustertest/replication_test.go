@@ -309,3 +309,23 @@ func TestRoundsShareTheirCommitsAndReportFailures(t *testing.T) {
 		requireAll(api.ReplicaCurrent, "")
 	})
 }
+
+func TestHolderLeavesTheOwnersFailureDomainAndSurvivesAQuorumRecovery(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
+		b.configure(state.ReplicationTarget, "")
+		must(t, m1.Do(b.Context(), "PATCH", "/1.0/cluster/members/m1", map[string]any{"failure_domain": "rack2"}, nil))
+		b.requireRoles("m2", "m1")
+
+		m2.Kill()
+		m3.Kill()
+		m1.Stop()
+		must(t, m1.Recover(b.Context(), true, nil))
+		m1.MustStart()
+		must(t, b.post(b.Leader(), api.ReplicaTakeOver))
+		if b.requireData("c1", "first"); len(m1.Containers.Running()) != 1 {
+			t.Error("the promoted container does not run")
+		}
+	})
+}
