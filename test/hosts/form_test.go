@@ -119,6 +119,12 @@ func TestClusterIsFormedByHand(t *testing.T) {
 	hosts[1].await("bridge fdb", "dst "+hosts[0].address)
 }
 
+func TestFormAcceptsAnswersThatEndBeforeTheOverlayQuestion(t *testing.T) {
+	h := newLab(t).host("server1", "192.0.2.101")
+	h.feed("\nno\nno\nyes\nbr0\nnone\nnone\n", "cluster", "form", "--name", "server1")
+	h.sh("incus network get br0 bridge.mode; incus cluster list -f csv -c n", "^server1$")
+}
+
 func TestOneServerThatFailsKeepsNoOtherOut(t *testing.T) {
 	l := newLab(t)
 	hosts := l.three()

@@ -10,6 +10,9 @@ import (
 	"strings"
 )
 
+// ErrInputEnded is the cause of a question's failure at the end of the input.
+var ErrInputEnded = errors.New("the input ended")
+
 // A Prompter asks the user questions. Each answer is one line.
 type Prompter struct {
 	in          *bufio.Reader
@@ -64,7 +67,7 @@ func (p *Prompter) read(ctx context.Context, question string, get func() (string
 			return a.text, nil
 		case errors.Is(a.err, io.EOF):
 			lines := strings.Split(strings.TrimSpace(question), "\n")
-			return "", fmt.Errorf("the input ended before the answer to %q", lines[len(lines)-1])
+			return "", fmt.Errorf("%w before the answer to %q", ErrInputEnded, lines[len(lines)-1])
 		}
 		return a.text, a.err
 	case <-ctx.Done():

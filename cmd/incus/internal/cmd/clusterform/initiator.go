@@ -318,21 +318,32 @@ func (h *initiator) askPreseed(ctx context.Context, chosen []session.Guest) (*pr
 	if err != nil {
 		return nil, err
 	}
-	for _, bridge := range p.Networks {
-		connect, err := d.YesNo(ctx, overlayQuestion, false)
-		if err != nil {
-			return nil, err
-		}
-		if connect {
-			bridge.Config["bridge.mode"] = "overlay"
-		}
-	}
 	p.AddDevices(root, nic)
-	return p, h.askSources(ctx, p, chosen)
+	if err := h.askSources(ctx, p, chosen); err != nil {
+		return nil, err
+	}
+	return p, h.askOverlay(ctx, p)
 }
 
 // overlayQuestion defaults to no, because only the administrator knows whether the servers' network is trusted.
-const overlayQuestion = "Connect the bridge across all servers? This uses unencrypted VXLAN on UDP port 4789 (yes/no) [default=no]: "
+const overlayQuestion = "Connect the bridge across all servers? This overlay uses unencrypted VXLAN on UDP port 4789 (yes/no) [default=no]: "
+
+// askOverlay offers to turn a new bridge into an overlay. It is the last question, and the end of the input selects its
+// default, so that scripts need not answer it.
+func (h *initiator) askOverlay(ctx context.Context, p *preseed.Preseed) error {
+	for _, bridge := range p.Networks {
+		connect, err := h.prompt.YesNo(ctx, overlayQuestion, false)
+		switch {
+		case errors.Is(err, prompt.ErrInputEnded):
+			fmt.Fprintln(h.app.Stdout)
+		case err != nil:
+			return err
+		case connect:
+			bridge.Config["bridge.mode"] = "overlay"
+		}
+	}
+	return nil
+}
 
 // askSources prompts for each server's source of each new pool, where it may differ between servers.
 func (h *initiator) askSources(ctx context.Context, p *preseed.Preseed, chosen []session.Guest) error {
