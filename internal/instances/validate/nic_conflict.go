@@ -114,7 +114,7 @@ func (n *neighbors) check(name string, device map[string]string, joins bool) err
 		for _, other := range n.usersOf(claim{on, "name", strings.ToLower(i.Name)}, device) {
 			if joins || device["network"] != "" && other.device["network"] != "" {
 				return errTaken("Instance DNS name %q already used on network", strings.ToLower(i.Name)).
-					WithHint("an instance in project %s has the same name; rename one of them", other.instance.Project)
+					WithHint("an instance in another project has the same name; rename one of them")
 			}
 		}
 	}
@@ -126,6 +126,9 @@ func (n *neighbors) check(name string, device map[string]string, joins bool) err
 			err := errTaken("IP address %q already defined on another NIC", device[c.kind])
 			if c.kind == "hwaddr" {
 				err = errTaken("MAC address %q already defined on another NIC", c.value)
+			}
+			if other.instance.Project != i.Project { // the requestor may have no access to it
+				return err.WithHint("it is used by an instance in another project; see incus network list-allocations --all-projects")
 			}
 			return err.WithHint("it is used by device %s of instance %s", other.name, other.instance.Name)
 		}
