@@ -42,6 +42,12 @@ func (s *Service) CheckArrival(before, after *state.View, id string) error {
 	if !next.Running {
 		return nil
 	}
+	if s.cfg.Proxies != nil {
+		if err := s.cfg.Proxies.CheckClaims(id, spec.Proxies(after, next)); err != nil {
+			return api.Errorf(api.BadRequest, "The instance cannot run on member %q: %v", after.MemberName(next.MemberID), err).
+				WithHint("change the device's listen address with --device, or choose another member")
+		}
+	}
 	config, _ := after.Expand(next)
 	if err := spec.CheckStartable(config); err != nil {
 		return err
@@ -56,7 +62,8 @@ func (h *host) checkDevices(view *state.View, i *state.Instance) error {
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		err := spec.CheckSource(view, i, name, devices[name])
 		if err == nil && spec.IsAttachedNIC(devices[name]) {
-			if _, err = spec.NIC(view, i, name, devices[name]); err == nil {
+			// A conflict on an overlay is the same on every member, and must not pin a stopped instance.
+			if _, err = spec.NIC(view, i, name, devices[name]); err == nil && (i.Running || !view.HasIncompleteEndpoint(i.ID)) {
 				err = validate.NICAtStart(view, i, name, devices[name], h.cfg.Log)
 			}
 		}

@@ -78,6 +78,9 @@ func (r *runner) start(ctx context.Context, view *state.View, i *state.Instance,
 	if err != nil {
 		return err
 	}
+	if view.HasIncompleteEndpoint(i.ID) { // recordStart has completed it if the conflict is over
+		view = r.Overlay(r.cfg.Store.Local()).View
+	}
 	digest := spec.DigestOf(view, next)
 	r.endRun()
 	hostNames, err := r.launch(ctx, view, next)

@@ -123,6 +123,20 @@ func (m *Manager) Check(container string, devices map[string]Device, selected fu
 	return nil
 }
 
+// CheckClaims fails if a device of another container has a host port of these devices. Unlike Check it does not probe the
+// ports, so it suits a container that still runs on another member, which may share this network namespace.
+func (m *Manager) CheckClaims(container string, devices map[string]Device) error {
+	m.adoption.Do(m.adopt)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		if err := m.checkClaims(devices[name], container); err != nil {
+			return fmt.Errorf("device %q: %w", name, err)
+		}
+	}
+	return nil
+}
+
 // Apply gives a running container exactly these devices, and leaves unchanged ones running.
 //
 // It returns the first failure of a required device, after which the caller applies the previous devices or calls
@@ -206,18 +220,18 @@ func (m *Manager) checkPorts(container, name string, devices map[string]Device) 
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock() // concurrent probes would see each other
-	if err := m.checkClaims(d); err != nil {
+	if err := m.checkClaims(d, ""); err != nil {
 		return err
 	}
 	return probe(d)
 }
 
-// checkClaims fails if another device has one of the ports. Rules bind no socket, so the kernel cannot tell. The caller
-// holds mu.
-func (m *Manager) checkClaims(d Device) error {
+// checkClaims fails if another device has one of the ports. Rules bind no socket, so the kernel cannot tell. It ignores
+// the devices of the container except. The caller holds mu.
+func (m *Manager) checkClaims(d Device, except string) error {
 	for _, proxies := range m.proxies {
 		for _, other := range proxies {
-			if port, found := d.commonPort(other.Device); found {
+			if port, found := d.commonPort(other.Device); found && other.container != except {
 				return api.Errorf(api.BadRequest, "Failed to listen on %s: address already in use by another proxy device", netip.AddrPortFrom(d.Listen.IP, port)).
 					WithHint("choose another address or port")
 			}
@@ -242,7 +256,7 @@ func (m *Manager) start(ctx context.Context, container, name string, d Device) e
 	}
 	p := &proxy{container: container, name: name, record: record{Device: d, Init: init.pid}, init: init}
 	m.mu.Lock()
-	if err = m.checkClaims(d); err == nil && d.usesRules() {
+	if err = m.checkClaims(d, ""); err == nil && d.usesRules() {
 		err = probe(d)
 	}
 	if err == nil {

@@ -23,7 +23,8 @@ type Endpoint struct {
 	// FormerIPv4 and FormerIPv6 are the addresses before the network was last renumbered. A rollback restores them.
 	FormerIPv4 string `json:"former_ipv4,omitempty"`
 	FormerIPv6 string `json:"former_ipv6,omitempty"`
-	// Problem says why the endpoint is incomplete, after a rollback of its network. The instance cannot start then.
+	// Problem says why the endpoint is incomplete: its network was rolled back, or its instance is a copy that shares a value
+	// with another. It prevents the start, and is reevaluated at every change of the instance.
 	Problem string `json:"problem,omitempty"`
 }
 
@@ -93,6 +94,11 @@ func (v *View) Endpoints(networkID string) []*Endpoint {
 // InstanceEndpoints returns the endpoints of an instance, by device.
 func (v *View) InstanceEndpoints(instanceID string) []*Endpoint {
 	return endpointTable.list(v.txn, "instance", instanceID)
+}
+
+// HasIncompleteEndpoint reports whether an endpoint of an instance has a Problem.
+func (v *View) HasIncompleteEndpoint(instanceID string) bool {
+	return slices.ContainsFunc(v.InstanceEndpoints(instanceID), func(e *Endpoint) bool { return e.Problem != "" })
 }
 
 // ChangedEndpoints is like ChangedEntities, for the keys of endpoints.

@@ -60,6 +60,11 @@ func (a *allocator) allocateNICs(ids []string) error {
 			nics = append(nics, a.nicsOf(i)...)
 		}
 	}
+	// An incomplete endpoint must not take a value from its holder.
+	nics = slices.Concat(
+		slices.DeleteFunc(slices.Clone(nics), func(n *overlayNIC) bool { return n.old.Problem != "" }),
+		slices.DeleteFunc(nics, func(n *overlayNIC) bool { return n.old.Problem == "" }),
+	)
 	for _, n := range nics {
 		a.claimIdentity(n)
 	}
@@ -138,6 +143,12 @@ func (a *allocator) claim(n *overlayNIC, field *string, taken, value, hint strin
 		a.take(n, field, value)
 		return
 	}
+	// As on any bridge, a copy may share values with its source until it is started.
+	isCopy := a.tx.cmd.Kind == KindInstanceCreate && n.instance.Config["volatile.apply_template"] == "copy"
+	if isCopy || a.tolerates(n) {
+		n.next.Problem = TruncateReason(fmt.Sprintf(taken, value)) // without the holder, which its readers may not know
+		return
+	}
 	a.reject(n, api.Errorf(api.BadRequest, taken+": %s conflicts with %s on %q",
 		value, a.describe(&n.next), a.describe(holder), n.network.Name).WithHint("%s", hint))
 }
@@ -158,10 +169,13 @@ func (a *allocator) vacate(network *Entity) {
 	}
 }
 
-// reject rejects the command. A rollback cannot be rejected, so it leaves the endpoint incomplete; later commands, such as
+// tolerates reports whether a NIC's endpoint may stay incomplete. A rollback cannot be rejected, and later commands, such as
 // a stop, must then still work.
+func (a *allocator) tolerates(n *overlayNIC) bool { return a.tx.isRollback() || n.old.Problem != "" }
+
+// reject rejects the command, or leaves the endpoint incomplete.
 func (a *allocator) reject(n *overlayNIC, err *api.Error) {
-	if a.tx.isRollback() || n.old.Problem != "" {
+	if a.tolerates(n) {
 		n.next.Problem = TruncateReason(err.Message)
 		return
 	}

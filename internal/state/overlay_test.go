@@ -205,6 +205,26 @@ func TestOverlayValuesAreUniqueAcrossMembersAndProjects(t *testing.T) {
 	}
 }
 
+func TestCopyMayShareAnAddressUntilItStarts(t *testing.T) {
+	t.Parallel()
+	w := withOverlay(t)
+	w.launchOnBridge(2, "id1", "ipv4.address=10.0.0.7")
+	copied := onBridge(1, "id2", "ipv4.address=10.0.0.7")
+	copied.Instance.Config["volatile.apply_template"] = "copy"
+	w.must(KindInstanceCreate, copied)
+	w.must(KindInstanceSettle, InstanceSettle{ID: "i1"})
+	w.must(KindEntityUpdate, w.bridgeUpdate("ipv4.dhcp.ranges=10.0.0.100-10.0.0.200")) // allocates all endpoints again
+	if e := w.endpoint("i1"); e.IPv4 != "" || !strings.Contains(e.Problem, "10.0.0.7") || w.endpoint("i2").IPv4 != "10.0.0.7" {
+		t.Errorf("the copy has %+v, and its source %+v", e, w.endpoint("i2"))
+	}
+	w.must(KindInstancePower, InstancePower{ID: "i2"})
+	w.must(KindInstanceDelete, InstanceDelete{ID: "i2"})
+	w.must(KindInstancePower, InstancePower{ID: "i1", Running: true})
+	if e := w.endpoint("i1"); e.IPv4 != "10.0.0.7" || e.Problem != "" {
+		t.Errorf("without its source, the copy has %+v", e)
+	}
+}
+
 func TestProfileChangeAllocatesForAllItsInstancesOrNone(t *testing.T) {
 	t.Parallel()
 	w := withOverlay(t)

@@ -95,3 +95,28 @@ func TestBridgeBecomesAnOverlayUnderRunningContainers(t *testing.T) {
 		}
 	}
 }
+
+func TestConflictsOfCopiesAndMovesOnAnOverlay(t *testing.T) {
+	one, _ := twoMembers(t)
+	one.sh(`incus network set br0 bridge.mode=overlay; incus profile device add default eth0 nic network=br0
+		incus profile device add default web proxy listen=tcp:0.0.0.0:8080 connect=tcp:127.0.0.1:80
+		incus launch tiny a -d eth0,ipv4.address=10.9.0.7 --target server1; incus launch tiny b --target server2`, "")
+
+	// A move to a member where the port is taken does not interrupt the container.
+	pid := one.initOf("a")
+	one.sh("! incus move a --target server2 --stateless --refresh", "cannot run on member .*0.0.0.0:8080")
+	if one.initOf("a") != pid {
+		t.Error("the refused move has restarted the container")
+	}
+
+	one.sh("incus profile device remove default web; incus copy a c --target server1; incus move c --target server2", "")
+	one.sh("! incus start c", `IP address "10.9.0.7" already defined on another NIC`)
+	one.sh("incus delete -f a; incus start c", "")
+	if got := one.addressOf("c"); got != "10.9.0.7" {
+		t.Errorf("the copy has %s", got)
+	}
+
+	// A conflict does not name an instance of another project.
+	one.sh(`incus project create p -c features.profiles=false -c features.images=false; incus create tiny d --project p
+		incus config device override d eth0 ipv4.address=10.9.0.7 --project p || true; incus delete d --project p`, "used by an instance in another project")
+}

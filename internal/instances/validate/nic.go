@@ -86,7 +86,7 @@ func checkAddresses(view *state.View, i *state.Instance, name string, before, de
 // startable, an unusable address is only logged, and the name is checked only at the first start.
 func NICAtStart(view *state.View, i *state.Instance, name string, device map[string]string, log *slog.Logger) error {
 	if e, ok := view.EndpointOf(i.ID, name); ok && e.Problem != "" {
-		return errTaken("%s", e.Problem).WithHint("change the instance or the network to resolve the conflict")
+		return errTaken("%s", e.Problem).WithHint("rename the instance, or change the NIC's addresses; incus network list-leases shows those in use")
 	}
 	if err := checkAddresses(view, i, name, nil, device); err != nil && device["network"] != "" {
 		return err
