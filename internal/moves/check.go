@@ -3,6 +3,7 @@ package moves
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"path/filepath"
 	"slices"
@@ -104,7 +105,7 @@ func (s *Service) checkPlace(ctx context.Context, view *state.View, m *state.Mov
 	if view.HasMoveOn(v.Parent, m.Target) || view.HasReplicaLeftovers(v.Parent, m.Target) { // its leftovers are known, and delay the next move anyway
 		return nil
 	}
-	occupied := api.Errorf(api.Conflict, "The storage pool %q on member %q has unknown data in the place of %s", pool.Name, view.MemberName(m.Target), nameOf(view, v)).
+	occupied := api.Errorf(api.Conflict, "%s has unknown data in the place of %s", describePool(view, pool.Name, m.Target), nameOf(view, v)).
 		WithHint("recover or discard it on that member first: see incus admin recover --help")
 	if v.To.Root == "" {
 		if err := s.cfg.Pools.CheckVolume(ctx, pool, volumeAt(v.To, v.ContentType, v.Config)); errors.Is(err, api.Conflict) {
@@ -126,6 +127,14 @@ func (s *Service) checkPlace(ctx context.Context, view *state.View, m *state.Mov
 	return err
 }
 
+// describePool begins a sentence. A standalone server has no member name.
+func describePool(view *state.View, pool, member string) string {
+	if !view.Cluster().Enabled {
+		return fmt.Sprintf("The storage pool %q", pool)
+	}
+	return fmt.Sprintf("The storage pool %q on member %q", pool, view.MemberName(member))
+}
+
 // checkSpace rejects a move whose volumes do not fit. Snapshots are not counted, because they may share their data.
 func (s *Service) checkSpace(ctx context.Context, view *state.View, m *state.Move, free Capacity) error {
 	needed := map[string]int64{}
@@ -139,8 +148,8 @@ func (s *Service) checkSpace(ctx context.Context, view *state.View, m *state.Mov
 			return err
 		}
 		if needed[v.To.Pool] += size; needed[v.To.Pool] > available {
-			return api.Errorf(api.DiskFull, "The storage pool %q on member %q has %s free, and the move needs at least %s",
-				v.To.Pool, view.MemberName(m.Target), archive.Size(float64(max(available, 0))), archive.Size(float64(needed[v.To.Pool]))).
+			return api.Errorf(api.DiskFull, "%s has %s free, and the move needs at least %s",
+				describePool(view, v.To.Pool, m.Target), archive.Size(float64(max(available, 0))), archive.Size(float64(needed[v.To.Pool]))).
 				WithHint("free space there, or choose another member or pool")
 		}
 	}
