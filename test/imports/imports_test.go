@@ -130,6 +130,8 @@ var allowed = map[string][]string{
 	"internal/durable":       {},
 	"internal/events":        {"api"},
 	"internal/filter":        {"api"},
+	"internal/fence":         {},
+	"internal/lease":         {},
 	"internal/health":        {"buildinfo", "api"},
 	"internal/localstore":    {"internal/durable", "buildinfo", "api"},
 	"internal/overlay":       {"internal/network", "internal/raftstore", "internal/state", "api"},

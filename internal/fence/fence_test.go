@@ -1,0 +1,107 @@
+package fence
+
+import (
+	"bytes"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"incusd/test/ownnet"
+)
+
+func TestMain(m *testing.M) {
+	if code, ran := ownnet.Again(); ran {
+		os.Exit(code)
+	}
+	os.Exit(m.Run())
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// experimentalType is an EtherType for local experiments, in either byte order.
+const experimentalType = 0x8888
+
+// openEnd returns a packet socket on an interface.
+func openEnd(t *testing.T, name string) int {
+	link, err := netlink.LinkByName(name)
+	must(t, err)
+	must(t, netlink.LinkSetUp(link))
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, experimentalType)
+	must(t, err)
+	t.Cleanup(func() { unix.Close(fd) })
+	must(t, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: experimentalType, Ifindex: link.Attrs().Index}))
+	return fd
+}
+
+// arrives reports whether a frame crosses the link. If one is expected, it is repeated until the link is ready.
+func arrives(from, to int, expected bool) bool {
+	frame := append(bytes.Repeat([]byte{0xff}, 12), 0x88, 0x88)
+	for attempt := 0; attempt == 0 || expected && attempt < 300; attempt++ {
+		_, _ = unix.Write(from, frame) // fails if the egress filter drops it
+		if n, _ := unix.Poll([]unix.PollFd{{Fd: int32(to), Events: unix.POLLIN}}, 100); n > 0 {
+			for n > 0 {
+				n, _, _ = unix.Recvfrom(to, frame, unix.MSG_DONTWAIT)
+			}
+			return true
+		}
+	}
+	return false
+}
+
+func TestFenceClosesBothDirectionsAtItsDeadlineWithoutAProcess(t *testing.T) {
+	if !ownnet.Inside() {
+		t.Skip("needs root")
+	}
+	must(t, Check())
+	veth := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "host"}, PeerName: "guest"}
+	must(t, netlink.LinkAdd(veth))
+	host, guest := openEnd(t, "host"), openEnd(t, "guest")
+	expect := func(when string, open bool) {
+		t.Helper()
+		if in, out := arrives(host, guest, open), arrives(guest, host, open); in != open || out != open {
+			t.Fatalf("%s: to the guest %t, from the guest %t; want %t", when, in, out, open)
+		}
+	}
+	if f, err := Open("host"); f != nil || err != nil {
+		t.Fatalf("Open without a fence: %v, %v", f, err)
+	}
+	expect("without a fence", true)
+
+	far := Now() + time.Hour
+	f, err := Attach("host", far)
+	must(t, err)
+	must(t, f.Close())
+	expect("before the deadline", true)
+
+	f, err = Open("host")
+	must(t, err)
+	if deadline, err := f.Deadline(); deadline != far || err != nil {
+		t.Fatalf("the reopened fence has the deadline %v (%v), want %v", deadline, err, far)
+	}
+	soon := Now() + 50*time.Millisecond
+	must(t, f.SetDeadline(soon))
+	must(t, f.Close())
+	<-time.After(soon - Now())
+	expect("after the deadline", false)
+
+	f, err = Attach("host", soon)
+	must(t, err)
+	defer f.Close()
+	expect("after a late renewal", false)
+	must(t, f.SetDeadline(far))
+	expect("after a renewal", true)
+
+	must(t, f.SetDeadline(0))
+	must(t, Detach("host"))
+	expect("after Detach", true)
+	must(t, netlink.LinkDel(veth))
+	must(t, Detach("host"))
+}
