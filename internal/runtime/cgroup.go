@@ -210,16 +210,21 @@ func (r *Runtime) Freeze(ctx context.Context, name string) error {
 	}
 }
 
-// Unfreeze resumes a container. It succeeds if the container is not frozen.
+// Unfreeze resumes a container. It succeeds if the container is not frozen, and fails if it is suspended.
 func (r *Runtime) Unfreeze(_ context.Context, name string) error {
 	g, err := r.cgroups(name)
 	if err != nil {
 		return err
 	}
-	if err := g.setFrozen(false); err != nil {
-		return fmt.Errorf("unfreeze the container: %w", err)
-	}
-	return nil
+	return r.withFreezer(name, func() error {
+		if r.suspended(name) {
+			return errors.New("the container is suspended until its failover lease is renewed")
+		}
+		if err := g.setFrozen(false); err != nil {
+			return fmt.Errorf("unfreeze the container: %w", err)
+		}
+		return nil
+	})
 }
 
 // cgroups fails if the container does not run.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 )
 
@@ -38,27 +37,17 @@ func (r *Runtime) RunAgain(name string, wanted bool) error {
 	if wanted {
 		return os.WriteFile(r.path(name, restartFile), nil, 0o600)
 	}
-	if err := os.Remove(r.path(name, restartFile)); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	return r.unmark(name, restartFile)
 }
 
-// Release resumes a container that Hold has frozen. It does nothing for any other, even a frozen one.
+// Release resumes a container that Hold has frozen, unless it is suspended. It does nothing for any other, even a frozen one.
 func (r *Runtime) Release(name string) error {
-	if err := checkName(name); err != nil {
-		return err
-	}
-	if _, err := os.Lstat(r.path(name, heldFile)); errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	init, err := r.init(name)
-	if err == nil && init != nil {
-		err = thaw(init)
-		init.close()
-	}
-	if err != nil {
-		return fmt.Errorf("release container %s: %w", name, err)
-	}
-	return os.Remove(r.path(name, heldFile))
+	return r.withFreezer(name, func() error {
+		if r.marked(name, heldFile) && !r.suspended(name) {
+			if err := r.thawIfRunning(name); err != nil {
+				return fmt.Errorf("release container %s: %w", name, err)
+			}
+		}
+		return r.unmark(name, heldFile)
+	})
 }

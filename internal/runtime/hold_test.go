@@ -27,3 +27,39 @@ func TestNextDaemonReleasesAContainerThatWasHeld(t *testing.T) {
 	must(t, r.Release(s.Name))
 	status(t, r, s, api.Stopped)
 }
+
+func TestOnlyResumeEndsASuspension(t *testing.T) {
+	r, s := newContainer(t)
+	guard := New(r.dir, r.log)
+	must(t, guard.Suspend(s.Name))
+	start(t, r, s)
+	status(t, r, s, api.Running)
+
+	must(t, r.Hold(soon(t), s.Name))
+	must(t, guard.Suspend(s.Name))
+	must(t, r.Release(s.Name))
+	if err := r.Unfreeze(soon(t), s.Name); err == nil {
+		t.Error("a suspended container was unfrozen")
+	}
+	status(t, r, s, api.Frozen)
+	must(t, guard.Resume(s.Name))
+	status(t, r, s, api.Running)
+
+	must(t, guard.Suspend(s.Name))
+	must(t, r.Hold(soon(t), s.Name))
+	must(t, guard.Resume(s.Name))
+	status(t, r, s, api.Frozen)
+	must(t, r.Release(s.Name))
+	status(t, r, s, api.Running)
+
+	must(t, r.Freeze(soon(t), s.Name))
+	must(t, guard.Suspend(s.Name))
+	must(t, guard.Resume(s.Name))
+	status(t, r, s, api.Frozen)
+	must(t, r.Unfreeze(soon(t), s.Name))
+
+	must(t, guard.Suspend(s.Name))
+	must(t, r.Kill(soon(t), s.Name))
+	start(t, r, s)
+	must(t, r.Unfreeze(soon(t), s.Name))
+}

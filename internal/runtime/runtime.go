@@ -320,7 +320,7 @@ func (r *Runtime) clear(ctx context.Context, name string) error {
 	if err := errors.Join(unstage(r.stagingDir(name)), os.RemoveAll(r.path(name, "devices"))); err != nil {
 		return err
 	}
-	for _, file := range []string{"lxc.log", "monitor.pid", consoleLog, rotatedConsoleLog, restartFile} {
+	for _, file := range []string{"lxc.log", "monitor.pid", consoleLog, rotatedConsoleLog, restartFile, suspendedFile, suspendedFrozenFile} {
 		if err := os.Remove(r.path(name, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
