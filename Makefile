@@ -25,7 +25,7 @@ GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help build install uninstall package check test test-tools test-vm lint deadcode fuzz histories random failures bench demo demo-stop docs clean
+.PHONY: help build install uninstall package check test test-tools test-vm lint deadcode fuzz histories random failures test-failover bench demo demo-stop docs clean
 
 help: ## list the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' Makefile
@@ -90,6 +90,9 @@ random: ## interleave disasters and container operations; SEEDS=7,100-199 select
 failures: build ## let one and two members fail at every step, in clusters of every size; takes hours
 	INCUS_BIN_DIR="$(CURDIR)/bin" FORM_ALL=1 $(GO) test ./test/hosts -run TestFormingThatIsCutOff -count=1
 	FAILURES_EVERY=$${FAILURES_EVERY:-1} $(GO) test ./internal/clustertest -run TestEveryFailureAtEachStep -count=1 -timeout 24h
+
+test-failover: build ## fail real containers over after deaths, partitions and hangs; needs root, and ten minutes
+	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_ALL=1 $(GO) test ./test/hosts -run TestFailoverScenarios -count=1 -timeout 30m
 
 bench: build ## measure a cluster of three processes; prints a table
 	$(GO) run ./test/bench -bin bin $(BENCHFLAGS)

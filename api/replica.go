@@ -18,6 +18,24 @@ const (
 	ReplicaPromoting = "promoting"
 )
 
+// States of the automatic failover of a Replica.
+const (
+	// FailoverManual: replication.failover is not auto.
+	FailoverManual = "manual"
+	// FailoverInactive: the instance is stopped.
+	FailoverInactive = "inactive"
+	// FailoverArming: the owner has not fenced the instance yet, or has shut down.
+	FailoverArming = "arming"
+	// FailoverProtected: the holder takes over if the owner fails.
+	FailoverProtected = "protected"
+	// FailoverClaimed: the holder is waiting for the owner's lease to expire.
+	FailoverClaimed = "claimed"
+	// FailoverPaused: cluster.failover_paused is set.
+	FailoverPaused = "paused"
+	// FailoverUnprotected: the holder would not take over.
+	FailoverUnprotected = "unprotected"
+)
+
 // A Replica is the asynchronous copy of an instance and its custom volumes on another member. Incus does not have it.
 type Replica struct {
 	Instance string `json:"instance" yaml:"instance"`
@@ -38,6 +56,9 @@ type Replica struct {
 	AgeSeconds int64     `json:"age_seconds" yaml:"age_seconds"`
 	// Failure is why the latest round, the choice of a holder or the promotion has failed.
 	Failure string `json:"failure,omitempty" yaml:"failure,omitempty"`
+	// Failover is the state of automatic failover. FailoverReason explains FailoverUnprotected.
+	Failover       string `json:"failover" yaml:"failover"`
+	FailoverReason string `json:"failover_reason,omitempty" yaml:"failover_reason,omitempty"`
 	// Promotion is the latest takeover, if there was one.
 	Promotion *ReplicaPromotion `json:"promotion,omitempty" yaml:"promotion,omitempty"`
 }

@@ -10098,7 +10098,7 @@ components:
     Replica:
       description: A Replica is the asynchronous copy of an instance and its custom volumes on another member. Incus does not have it.
       type: object
-      required: [instance, project, owner, owner_online, holder, epoch, state, interval, round, captured_at, age_seconds]
+      required: [instance, project, owner, owner_online, holder, epoch, state, interval, round, captured_at, age_seconds, failover]
       properties:
         age_seconds:
           type: integer
@@ -10110,6 +10110,11 @@ components:
           description: '`epoch` changes with the owner or the holder.'
           type: integer
           format: uint64
+        failover:
+          description: '`failover` is the state of automatic failover. `failover_reason` explains FailoverUnprotected.'
+          type: string
+        failover_reason:
+          type: string
         failure:
           description: '`failure` is why the latest round, the choice of a holder or the promotion has failed.'
           type: string

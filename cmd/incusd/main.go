@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 
+	"incusd/internal/guard"
 	"incusd/internal/images"
 	"incusd/internal/proxy/relay"
 )
@@ -18,6 +19,9 @@ func main() {
 	}
 	if len(os.Args) == 3 && os.Args[1] == relay.Command {
 		os.Exit(relay.Main())
+	}
+	if len(os.Args) == 4 && os.Args[1] == guard.Command {
+		os.Exit(guard.Main(os.Args[2], os.Args[3]))
 	}
 	if err := rootCommand().Execute(); err != nil {
 		fmt.Fprintf(os.Stderr, "Error: %v\n", err)

@@ -218,6 +218,8 @@ var mayCall = map[string]Callers{
 	"POST /internal/placement/devices":              Member,
 	"POST /internal/placement/reserve":              Member,
 	"POST /internal/placement/release":              Member,
+	"POST /internal/cluster/leases":                 Member,
+	"GET /internal/cluster/leases":                  Member,
 	"GET /internal/instances/files/{id}":            Member,
 	"POST /internal/instances/copy/{id}":            Member,
 	"POST /internal/volumes/copy/{id}":              Member,

@@ -13,6 +13,7 @@ import (
 	"incusd/internal/entities"
 	"incusd/internal/evacuation"
 	"incusd/internal/events"
+	"incusd/internal/failover"
 	"incusd/internal/forwards"
 	"incusd/internal/membership"
 	"incusd/internal/metrics"
@@ -62,6 +63,8 @@ type Config struct {
 	Instances  Instances
 	Placement  *placement.Service
 	Evacuation *evacuation.Service
+	// Failover answers the guards of members.
+	Failover *failover.Holder
 	// Backups exports and imports instances and volumes. StoredBackups has the archives that this member keeps.
 	Backups       *backups.Service
 	StoredBackups *backups.Store

@@ -6,6 +6,7 @@ import (
 
 	"incusd/internal/doctor"
 	"incusd/internal/forwards"
+	"incusd/internal/guard"
 	"incusd/internal/images"
 	"incusd/internal/migration"
 	"incusd/internal/moves"
@@ -317,6 +318,8 @@ func routeTable() []Route {
 		{"POST", placement.PathDevices, Member, anyMember, (*Server).hostDevicesPost},
 		{"POST", placement.PathReserve, Member, anyMember, (*Server).reservePost},
 		{"POST", placement.PathRelease, Member, anyMember, (*Server).releasePost},
+		{"POST", guard.Path, Member, anyMember, (*Server).leasesPost},
+		{"GET", guard.Path, Member, anyMember, (*Server).leasesGet},
 		{"POST", forwards.PathInspect + "{address}", Member, anyMember, (*Server).forwardAddressInspect},
 		{"POST", forwards.PathApply, Member, anyMember, (*Server).forwardsApply},
 		{"POST", pathEvents, Member, anyMember, (*Server).eventsPost},

@@ -64,6 +64,8 @@ type Server struct {
 	Hardware *Hardware
 	// Containers are those on the server, which outlive its daemon, too.
 	Containers *instancestest.Host
+	// Guard is its failover guard.
+	Guard *Guard
 
 	mu     sync.Mutex
 	daemon *daemon.Daemon
@@ -83,6 +85,8 @@ func (c *Cluster) AddServer(prepare ...func(*Server)) *Server {
 	c.mu.Lock()
 	host := fmt.Sprintf("m%d", len(c.servers)+1)
 	s := &Server{C: c, Host: host, dir: filepath.Join(memory.TempDir(c.T), host), Hardware: newHardware(), Containers: instancestest.New()}
+	s.Guard = newGuard(s)
+	c.T.Cleanup(s.Guard.Kill)
 	c.servers = append(c.servers, s)
 	c.mu.Unlock()
 	for _, p := range prepare {
@@ -210,6 +214,7 @@ func (s *Server) Start() error {
 		Runtime:       s.Containers,
 		Volumes:       s.Containers,
 		NICs:          s.Containers,
+		Guard:         s.Guard,
 		Memory:        s.Hardware.Memory,
 		Failpoint:     s.failpoint,
 		WrapLog:       s.wrapLog,

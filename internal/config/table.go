@@ -49,6 +49,7 @@ var table = []Key{
 	{Name: "cluster.max_voters", Scope: Cluster, Type: Int, Default: "3", Doc: "Maximum number of voters", Values: "odd, at least 3", Validate: maxVotersRule},
 	{Name: offlineThreshold, Scope: Cluster, Type: Int, Default: "20", Unit: time.Second, Doc: "Seconds without a response after which a member is considered offline", Values: "more than 10", Validate: offlineRule},
 	{Name: healingThreshold, Scope: Cluster, Type: Int, Default: "0", Unit: time.Second, Doc: "Seconds after which an offline member is evacuated, at least the offline threshold; 0 disables healing", Values: "0 or more", Validate: atMost(time.Second)},
+	{Name: "cluster.failover_paused", Scope: Cluster, Type: Bool, Default: "false", Doc: "Whether automatic failover and the fences of protected instances are suspended, for maintenance"},
 	{Name: "cluster.images_minimal_replica", Scope: Cluster, Type: Int, Default: "3", Doc: "Number of members that keep a copy of each image; -1 means all", Values: "at least 1, or -1", Validate: imageReplicaRule},
 	{Name: "cluster.rebalance.batch", Scope: Cluster, Type: Int, Default: "1", Doc: "Maximum number of instances moved in one rebalancing run", Values: "0 or more", Validate: between(0, 1_000_000), Stored: true},
 	{Name: "cluster.rebalance.cooldown", Scope: Cluster, Default: "6H", Doc: "Minimum time between two moves of an instance", Values: expiryForm, Validate: expiryRule, Stored: true},

@@ -26,6 +26,7 @@ import (
 	"incusd/internal/entities"
 	"incusd/internal/evacuation"
 	"incusd/internal/events"
+	"incusd/internal/failover"
 	"incusd/internal/forwards"
 	"incusd/internal/guest"
 	"incusd/internal/identity"
@@ -90,6 +91,8 @@ type Config struct {
 	Runtime instances.Runtime
 	Volumes Volumes
 	NICs    instances.NICs
+	// Guard renews the failover leases; by default a process of this executable.
+	Guard failover.Guard
 	// Memory measures the memory that placement considers; by default this machine's.
 	Memory func() (api.ResourcesMemory, error)
 
@@ -174,6 +177,7 @@ type Daemon struct {
 	forwarder   *forwards.Reconciler // nil with injected network drivers
 	images      *images.Service
 	instances   *instances.Service
+	failover    *failover.Service
 	placement   *placement.Service
 	snapshots   *snapshots.Service
 	volumes     *volumes.Service
@@ -285,6 +289,7 @@ func (d *Daemon) start() error {
 	d.serveGuests()
 	d.wg.Go(func() { d.host.Run(d.ctx) })
 	d.wg.Go(func() { d.instances.Run(d.ctx) })
+	d.wg.Go(func() { d.failover.Run(d.ctx) })
 	d.wg.Go(func() { d.moves.Run(d.ctx) })
 	d.wg.Go(func() { d.replication.Run(d.ctx) })
 	d.wg.Go(func() { d.evacuation.Run(d.ctx) })
@@ -381,6 +386,7 @@ func (d *Daemon) buildServices() error {
 		Instances:       restapi.InstancesOf(d.instances),
 		Placement:       d.placement,
 		Evacuation:      d.evacuation,
+		Failover:        d.failover.Holder,
 		Resources:       resources.Read,
 		StorageDrivers:  d.cfg.Storage.Supported,
 		Facts:           facts,

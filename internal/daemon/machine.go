@@ -54,6 +54,7 @@ func (d *Daemon) openMachine() {
 			SetReady: func(ctx context.Context, id string, ready bool) error { return d.instances.SetReady(ctx, id, ready) },
 		})
 	}
+	d.openFailover()
 	if d.cfg.Network == nil {
 		manager := network.New(network.Config{
 			Dir: d.cfg.Paths.Dir, Owner: func() string { return d.builder.ClusterID() }, Log: d.log,
@@ -61,7 +62,7 @@ func (d *Daemon) openMachine() {
 		})
 		defer d.wg.Go(func() { manager.WatchFirewall(d.ctx) }) // once the applier exists
 		d.cfg.Network, d.cfg.NICs = manager, manager
-		d.forwarder = forwards.NewReconciler(d.current, manager, d.cfg.Paths.forwards(), d.log)
+		d.forwarder = forwards.NewReconciler(d.current, manager, d.cfg.Paths.forwards(), d.failover.Expired, d.log)
 	}
 	proxies := d.openProxies()
 	// Supported calls other programs. It is started here, so that the first request need not wait for them.
@@ -100,7 +101,7 @@ func (d *Daemon) openMachine() {
 	d.instances = instances.NewService(instances.Config{
 		Store: d.current, Runtime: d.cfg.Runtime, Volumes: d.cfg.Volumes, Images: d.images, NICs: d.cfg.NICs, Peer: d.peers.To,
 		Pool: pool, Snapshots: d.snapshots, Moves: d.moves, Replicas: d.replication, VolumeLocks: locks, AttachAudit: d.audit.Attach, Records: d.local,
-		Proxies: proxies, GuestDir: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+		Leases: d.failover, Proxies: proxies, GuestDir: guests, Architecture: resources.Architecture(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 	d.volumes = volumes.New(volumes.Config{
 		Store: d.current, Storage: d.cfg.Volumes, Locks: locks, Entities: d.entities, Snapshots: d.snapshots, Instances: d.instances,

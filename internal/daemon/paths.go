@@ -46,6 +46,9 @@ func (p Paths) guest() string      { return filepath.Join(p.Dir, "guest") }
 func (p Paths) proxies() string    { return filepath.Join(p.Dir, "proxies") }
 func (p Paths) containers() string { return filepath.Join(p.Dir, "containers") }
 
+// Failover returns the directory of the failover guard.
+func (p Paths) Failover() string { return filepath.Join(p.Dir, "failover") }
+
 // Offline returns the locations of a server's stores, for work on them while its daemon is stopped.
 func (p Paths) Offline() recovery.Files {
 	return recovery.Files{Dir: p.Dir, Database: p.database(), LocalStore: p.localStore(), Replicas: p.replicas()}

@@ -51,6 +51,9 @@ func (d *Daemon) StopContainers(ctx context.Context) {
 		defer context.AfterFunc(cut, cancel)()
 		progress := func(text string) { op.SetMetadata(map[string]any{"shutdown_progress": text}) }
 		d.evacuateForShutdown(ctx, progress)
+		if err := d.failover.Retire(ctx); err != nil {
+			d.log.Warn("cannot disarm automatic failover; other members may take over the protected instances", "err", err)
+		}
 		d.instances.Shutdown(ctx, func(text string) {
 			d.log.Info(text)
 			progress(text)

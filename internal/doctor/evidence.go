@@ -23,7 +23,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 		unknown[w.Member] = append(unknown[w.Member], w.Message)
 	}
 	replicas := map[[2]string][]string{} // by type and member
-	for _, p := range view.ReplicaProblems(now) {
+	for _, p := range append(view.ReplicaProblems(now), view.FailoverProblems(now)...) {
 		replicas[[2]string{p.Type, p.Member}] = append(replicas[[2]string{p.Type, p.Member}], p.Message)
 	}
 	for _, m := range view.Members() {
@@ -37,6 +37,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Error: x.uncertain, ClockKnown: x.clockKnown,
 			Slow: slow[m.ID], UnknownData: unknown[m.ID],
 			Replicas: replicas[[2]string{state.WarnReplica, m.ID}], Diverged: replicas[[2]string{state.WarnDiverged, m.ID}],
+			Unprotected: replicas[[2]string{state.WarnFailover, m.ID}],
 		}
 		for _, i := range view.InstancesOn(m.ID) {
 			config, _ := view.Expand(i)

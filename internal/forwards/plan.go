@@ -50,20 +50,41 @@ func planFor(view *state.View, member string) plan {
 // Holder returns the ID of the member that announces a cluster-wide forward: the owner of the first target that is
 // running or, failing that, of the first that is an instance. It returns "" if there is none, and for other forwards.
 func Holder(view *state.View, f *state.Forward) string {
-	if f.MemberID != "" {
-		return ""
+	if i := anchor(view, f); i != nil {
+		return i.MemberID
 	}
-	holder := ""
+	return ""
+}
+
+// anchor returns the instance that the address of a forward follows, or nil.
+func anchor(view *state.View, f *state.Forward) (first *state.Instance) {
+	if f.MemberID != "" {
+		return nil
+	}
 	for _, target := range f.Targets() {
 		switch i, ok := instanceAt(view, f.NetworkID, target); {
 		case !ok:
 		case i.Running:
-			return i.MemberID
-		case holder == "":
-			holder = i.MemberID
+			return i
+		case first == nil:
+			first = i
 		}
 	}
-	return holder
+	return first
+}
+
+// FloatingAddresses returns the floating addresses that follow the instances of a member, by instance ID.
+func FloatingAddresses(view *state.View, member string) map[string][]netip.Addr {
+	all := map[string][]netip.Addr{}
+	for _, e := range view.Entities(state.EntityNetwork) {
+		for _, f := range view.Forwards(e.ID) {
+			listen, err := netip.ParseAddr(f.Listen)
+			if i := anchor(view, f); err == nil && i != nil && i.MemberID == member {
+				all[i.ID] = append(all[i.ID], listen)
+			}
+		}
+	}
+	return all
 }
 
 // instanceAt returns the instance that has an address on an overlay, if its owner is a member.

@@ -33,6 +33,8 @@ type Reconciler struct {
 	store   Store
 	manager *network.Manager
 	file    string
+	// expired reports whether an instance has lost its failover lease.
+	expired func(instance string) bool
 	log     *slog.Logger
 
 	mu sync.Mutex
@@ -44,7 +46,7 @@ type Reconciler struct {
 	current string
 	// hairpins has the interfaces that have been considered for hairpin mode.
 	hairpins map[string]bool
-	// fresh is signaled when an address has been announced for the first time.
+	// fresh is signaled by Refresh.
 	fresh chan struct{}
 }
 
@@ -55,8 +57,8 @@ type record struct {
 }
 
 // NewReconciler returns a Reconciler that keeps its record in file.
-func NewReconciler(store Store, manager *network.Manager, file string, log *slog.Logger) *Reconciler {
-	return &Reconciler{store: store, manager: manager, file: file, log: log, fresh: make(chan struct{}, 1)}
+func NewReconciler(store Store, manager *network.Manager, file string, expired func(instance string) bool, log *slog.Logger) *Reconciler {
+	return &Reconciler{store: store, manager: manager, file: file, expired: expired, log: log, fresh: make(chan struct{}, 1)}
 }
 
 // Run reconciles until ctx ends. Rules and addresses stay afterwards.
@@ -90,6 +92,17 @@ func (r *Reconciler) Run(ctx context.Context) {
 			refresh = true
 		case <-ctx.Done():
 		}
+	}
+}
+
+// Refresh makes Run repair and announce the floating addresses soon. It does not block.
+func (r *Reconciler) Refresh() {
+	if r == nil {
+		return
+	}
+	select {
+	case r.fresh <- struct{}{}:
+	default:
 	}
 }
 
@@ -152,9 +165,10 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 	if err := r.manager.SetChain(ctx, guardChain(all.Floating)); err != nil {
 		return errors.Join(problems, err)
 	}
-	left := record{Networks: ids}
+	left, unleased := record{Networks: ids}, r.unleased(view)
 	for _, a := range all.Floating {
 		switch wanted := slices.Contains(p.floating, a); {
+		case wanted && slices.Contains(unleased, a): // the guard lets it expire, and restores it with the lease
 		case wanted:
 			problems = errors.Join(problems, r.hold(ctx, view, a, current, refresh))
 		case current:
@@ -178,6 +192,16 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 		return problems
 	}
 	return r.save(left)
+}
+
+// unleased returns the floating addresses of the instances that another member may have taken over.
+func (r *Reconciler) unleased(view *raftstore.View) (all []netip.Addr) {
+	for instance, addresses := range FloatingAddresses(view.View, r.store.ID()) {
+		if r.expired(instance) {
+			all = append(all, addresses...)
+		}
+	}
+	return all
 }
 
 // newAddresses returns the floating addresses to record. It omits those that another program has configured here.
@@ -217,10 +241,7 @@ func (r *Reconciler) hold(ctx context.Context, view *raftstore.View, a netip.Add
 			return fmt.Errorf("add the floating address %s: %w", a, err)
 		}
 		r.log.Info("announcing the floating address of a forward", "address", a, "interface", link.Attrs().Name)
-		select {
-		case r.fresh <- struct{}{}:
-		default:
-		}
+		r.Refresh()
 	}
 	if err := announce(link, a); err != nil {
 		r.log.Debug("cannot announce a floating address", "address", a, "err", err) // repeated at the next refresh

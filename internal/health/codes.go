@@ -42,6 +42,7 @@ const (
 	UnknownData     Code = "unknown_data"
 	ReplicaDegraded Code = "replica_degraded"
 	DivergedCopy    Code = "diverged_copy"
+	Unprotected     Code = "unprotected"
 
 	TunnelBlocked   Code = "tunnel_blocked"
 	TunnelMTU       Code = "tunnel_mtu"
@@ -62,7 +63,7 @@ func Codes() []Code {
 		NoQuorum, MemberOffline, MemberHangs, MemberSlow, MemberUnheard, MemberRefuses, WrongServer, AddressWrong, OneWay, LinkBroken, Partition, ClockSkew,
 		VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag, CertExpired, CertNotYetValid, CertExpires,
 		TooFewVoters, NoSlack, Fenced, Copied, Rival, Removed, NotReturned, RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, UnknownData,
-		ReplicaDegraded, DivergedCopy, TunnelBlocked, TunnelMTU, TunnelUnchecked,
+		ReplicaDegraded, DivergedCopy, Unprotected, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
 	}
 }

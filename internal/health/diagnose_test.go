@@ -574,6 +574,11 @@ var cases = []struct {
 		[]string{"warning replica_degraded m2", "warning diverged_copy m3"}, []string{"incus replica diverged recover"},
 	},
 	{
+		"an instance that would not fail over", 3,
+		func(e *Evidence) { e.Members[1].Unprotected = []string{"db: there is no complete replica"} },
+		[]string{"warning unprotected m2"}, []string{"replication.failover=manual"},
+	},
+	{
 		"tunnels that are blocked, narrow and unverified", 3,
 		func(e *Evidence) {
 			to := func(network, member string, reached bool, pathMTU int) api.TunnelReach {

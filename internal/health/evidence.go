@@ -63,6 +63,8 @@ type Member struct {
 	UnknownData []string
 	// Replicas has the problems with the replicas of its instances, and Diverged describes its diverged copies.
 	Replicas, Diverged []string
+	// Unprotected says why instances of the member would not fail over automatically.
+	Unprotected []string
 	// HasInstances and HasPrivileged decide which problems of the host matter.
 	HasInstances, HasPrivileged bool
 }

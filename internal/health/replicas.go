@@ -9,6 +9,10 @@ func (d *diagnosis) replicas() {
 			d.found(api.SeverityWarning, ReplicaDegraded, []string{m.Name}, "Replica of "+message,
 				"See incus replica list --all-projects. If the owner is lost, take over with incus replica promote")
 		}
+		for _, message := range m.Unprotected {
+			d.found(api.SeverityWarning, Unprotected, []string{m.Name}, "No automatic failover for "+message,
+				"Fix the cause, or set replication.failover=manual; see incus replica list --all-projects")
+		}
 		for _, message := range m.Diverged {
 			d.found(api.SeverityWarning, DivergedCopy, []string{m.Name}, message,
 				"Turn it into an instance with incus replica diverged recover, or delete it with incus replica diverged discard")

@@ -102,11 +102,12 @@ type NICs interface {
 	Reserve(networkID, network string, hosts map[string]network.Host) error
 	Adjust(ctx context.Context, n network.NIC) (done bool, err error)
 	RefreshCarrier(container, device string) error
+	HostLinks(container string) (map[string]int, error)
 	Retained() []network.Retained
 	ReleaseLeases(r network.Retained) error
 }
 
-// Config has the dependencies of a Service. All but Moves, Replicas, Proxies, VolumeLocks, AttachAudit, GuestDir and Failpoint are required.
+// Config has the dependencies of a Service. All but Leases, Moves, Replicas, Proxies, VolumeLocks, AttachAudit, GuestDir and Failpoint are required.
 type Config struct {
 	Store     Store
 	Runtime   Runtime
@@ -117,6 +118,7 @@ type Config struct {
 	Records   Records
 	Images    Images
 	NICs      NICs
+	Leases    Leases
 	// Proxies runs the proxy devices. It is nil with a Runtime whose containers have no processes.
 	Proxies *proxy.Manager
 	// VolumeLocks coordinates the users of custom volumes.

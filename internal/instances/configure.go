@@ -158,7 +158,7 @@ func (r *runner) change(ctx context.Context, view *state.View, i *state.Instance
 	if err := r.checkProxies(view, i, required); err != nil {
 		return err
 	}
-	if err := r.cfg.Runtime.Change(ctx, container, required, missing, hotplug{nics: r.cfg.NICs, volatile: volatile}); err != nil {
+	if err := r.cfg.Runtime.Change(ctx, container, required, missing, hotplug{host: r.host, volatile: volatile}); err != nil {
 		if now, stateErr := r.cfg.Runtime.State(r.id); stateErr == nil && now.PID == 0 {
 			return nil // it has exited meanwhile, and gets everything at its next start
 		}

@@ -38,9 +38,11 @@ const (
 
 // An operation holds the lock of a runner.
 type operation struct {
-	name string
-	done chan struct{} // closed when the lock is released
-	err  error         // valid after done is closed
+	// unleased says that the request may run a replicated instance without a lease or a quorum.
+	unleased bool
+	name     string
+	done     chan struct{} // closed when the lock is released
+	err      error         // valid after done is closed
 
 	// forced ends when a forced stop supersedes the operation, which then kills the container instead of waiting for it.
 	forced context.Context

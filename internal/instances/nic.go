@@ -48,7 +48,7 @@ func (r *runner) plug(ctx context.Context, view *state.View, i *state.Instance, 
 	if nic, err = spec.RuntimeNIC(i, device, n); err != nil {
 		return nic, "", err
 	}
-	plugged, err := r.cfg.NICs.Plug(ctx, n)
+	plugged, err := r.plugFenced(ctx, n)
 	nic.Link = plugged.Link
 	return nic, plugged.HostName, err
 }

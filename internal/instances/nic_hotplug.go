@@ -11,7 +11,7 @@ import (
 
 // hotplug implements runtime.Plugs: it adds, changes and removes the NICs of a running container.
 type hotplug struct {
-	nics NICs
+	host *host
 	// volatile collects the keys that change with the NICs.
 	volatile map[string]string
 }
@@ -22,7 +22,7 @@ func (h hotplug) Plug(ctx context.Context, encoded string) (link string, err err
 	if err != nil {
 		return "", err
 	}
-	plugged, err := h.nics.Plug(ctx, n)
+	plugged, err := h.host.plugFenced(ctx, n)
 	h.volatile[hostNameKey(n.Device)] = plugged.HostName
 	return plugged.Link, err
 }
@@ -34,7 +34,7 @@ func (h hotplug) Unplug(ctx context.Context, encoded string) error {
 		return err
 	}
 	h.volatile[hostNameKey(n.Device)] = ""
-	return h.nics.Unplug(ctx, n.Container, n.Device)
+	return h.host.cfg.NICs.Unplug(ctx, n.Container, n.Device)
 }
 
 // Keeps reports whether Adjust can turn one NIC into the other without replugging it.
@@ -51,7 +51,7 @@ func (h hotplug) Adjust(ctx context.Context, to string) error {
 	if err != nil {
 		return err
 	}
-	done, err := h.nics.Adjust(ctx, n)
+	done, err := h.host.cfg.NICs.Adjust(ctx, n)
 	if err == nil && !done {
 		return errors.New("the interface cannot be changed while the container holds it: restart the container")
 	}

@@ -44,7 +44,7 @@ func (r *runner) checkMayStart(i *state.Instance) error {
 	if excluded := r.cfg.Store.Excluded(); excluded != nil && excluded.Reason == api.MemberCopied { // the original runs it
 		return excluded
 	}
-	if r.mayBePromoted() {
+	if r.mayBePromoted() && !r.op.unleased {
 		return errMayBePromoted(i)
 	}
 	if !mayStartOffline(i) || r.mayHaveLeft(i.ID) {

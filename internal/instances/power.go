@@ -54,18 +54,24 @@ func (s *Service) PrepareSetState(view *state.View, i *state.Instance, put api.I
 	return func(ctx context.Context, _ Progress) error {
 		switch put.Action {
 		case opStart:
-			return s.start(ctx, i.ID, by)
+			return s.start(ctx, i.ID, put.Force, by)
 		case opStop:
 			return s.stop(ctx, i.ID, timeout, by)
 		case opRestart:
 			return s.runners.do(ctx, i.ID, opRestart, func(r *runner) error { return r.handleRestart(ctx, timeout, by) })
 		}
-		return s.runners.do(ctx, i.ID, put.Action, func(r *runner) error { return r.setFrozen(ctx, put.Action == opFreeze, by) })
+		return s.runners.do(ctx, i.ID, put.Action, func(r *runner) error {
+			r.op.unleased = put.Force && isLocal(by)
+			return r.setFrozen(ctx, put.Action == opFreeze, by)
+		})
 	}, nil
 }
 
-func (s *Service) start(ctx context.Context, id string, by *api.EventRequestor) error {
-	err := s.runners.do(ctx, id, opStart, func(r *runner) error { return r.handleStart(ctx, by) })
+func (s *Service) start(ctx context.Context, id string, force bool, by *api.EventRequestor) error {
+	err := s.runners.do(ctx, id, opStart, func(r *runner) error {
+		r.op.unleased = force && isLocal(by)
+		return r.handleStart(ctx, by)
+	})
 	if errors.Is(err, api.Conflict) {
 		return fmt.Errorf("Failed to create instance start operation: %w", err) //nolint // text of the protocol
 	}
@@ -114,6 +120,8 @@ func (r *runner) setFrozen(ctx context.Context, frozen bool, by *api.EventReques
 	change, event := r.cfg.Runtime.Unfreeze, "resumed"
 	if frozen {
 		change, event = r.cfg.Runtime.Freeze, "paused"
+	} else if err := r.admit(ctx, i); err != nil {
+		return err
 	}
 	if err := change(ctx, r.id); err != nil {
 		return err

@@ -57,13 +57,14 @@ func (r *runner) activate(ctx context.Context, view *state.View, i *state.Instan
 }
 
 // mayBePromoted reports whether the holder of an instance's replica may have taken over although a stale row does not show it.
-// A container that this daemon has seen running may restart, because it would otherwise still be running.
+// A container that this daemon has seen running may restart, because it would otherwise still be running. A failover
+// lease rules a takeover out.
 func (r *runner) mayBePromoted() bool {
 	replication, ok := r.cfg.Store.Local().Replication(r.id)
-	return ok && replication.Holder != "" && r.run == nil
+	return ok && replication.Holder != "" && r.run == nil && (r.cfg.Leases == nil || !r.cfg.Leases.Leased(r.id))
 }
 
 func errMayBePromoted(i *state.Instance) error {
 	return api.Errorf(api.NoQuorum, "No quorum: the replica of instance %q may have been promoted on another member", i.Name).
-		WithHint("it can start when this member reaches the cluster again; see incus cluster doctor")
+		WithHint("it can start when this member reaches the cluster again. If you are sure that it runs nowhere else: incus start --force %s", commandTarget(i))
 }

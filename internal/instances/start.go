@@ -104,6 +104,9 @@ func (r *runner) prepareStart(ctx context.Context, view *state.View, i *state.In
 	if err := r.checkMayRun(view, i); err != nil {
 		return nil, nil, err
 	}
+	if err := r.admit(ctx, i); err != nil {
+		return nil, nil, err
+	}
 	view, i, err := r.fixRoot(ctx, view, i)
 	if err != nil {
 		return nil, nil, err

@@ -99,6 +99,9 @@ func draftUpdate(view *state.View, i *state.Instance, put api.InstancePut) (*sta
 	if err := validate.Update(view, i, next); err != nil {
 		return nil, err
 	}
+	if err := view.CheckProtectable(next); err != nil { // before the container gets the device
+		return nil, err
+	}
 	if err := idmap.Assign(view, next); err != nil {
 		return nil, err
 	}

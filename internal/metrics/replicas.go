@@ -3,6 +3,7 @@ package metrics
 import (
 	"time"
 
+	"incusd/api"
 	"incusd/internal/state"
 )
 
@@ -22,6 +23,10 @@ func (s *samples) addReplicas(view *state.View, now time.Time) {
 		}
 		s.gauge("incus_replica_interval_seconds", "The instance's replication.interval.", r.Interval.Seconds(), labels...)
 		s.gauge("incus_replica_degraded", "1 if an instance is not replicated as configured.", one(degraded[i.ID]), labels...)
+		if failover, _ := view.FailoverState(r, now); failover != api.FailoverManual && failover != api.FailoverInactive {
+			s.gauge("incus_replica_protected", "1 if an instance with automatic failover would fail over.",
+				one(failover == api.FailoverProtected || failover == api.FailoverClaimed), labels...)
+		}
 		promotions := 0
 		if r.Promotion != nil {
 			promotions = r.Promotion.Count

@@ -3,9 +3,12 @@ package network
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/vishvananda/netlink"
 )
 
 // A nicRecord lists the host resources of a NIC. It is written before any of them is created, so that the next daemon
@@ -82,4 +85,25 @@ func (m *Manager) removeNICRecord(container, device string) error {
 	}
 	_ = os.Remove(m.nicDir(container)) // this fails while the container has other interfaces
 	return nil
+}
+
+// HostLinks returns the indexes of the host ends of a container's interfaces, by name. It fails if an interface has no such
+// end, and then returns the others.
+func (m *Manager) HostLinks(container string) (map[string]int, error) {
+	defer m.nics.Lock(container)()
+	devices, problems := m.plugged(container)
+	links := map[string]int{}
+	for _, device := range devices {
+		record, _, err := m.readNICRecord(container, device)
+		var link netlink.Link
+		if name := record.Plugged.HostName; name != "" {
+			link, err = find(name)
+		} else if record.Plugged.Link != "" {
+			err = fmt.Errorf("NIC %q has no host-side interface", device)
+		}
+		if problems = errors.Join(problems, err); link != nil {
+			links[record.Plugged.HostName] = link.Attrs().Index
+		}
+	}
+	return links, problems
 }

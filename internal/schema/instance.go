@@ -51,6 +51,8 @@ var instanceKeys = with(
 		"raw.seccomp":  anything,
 
 		"replication.interval": replicationInterval,
+		"replication.failover": oneOf("auto", "manual"),
+		"replication.max_age":  replicationMaxAge,
 		"replication.target":   memberOrGroup,
 
 		"snapshots.expiry":           expiry,

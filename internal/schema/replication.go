@@ -21,3 +21,10 @@ func replicationInterval(value string) error {
 
 // memberOrGroup accepts the name of a cluster member, or that of a group after "@".
 func memberOrGroup(value string) error { return name(strings.TrimPrefix(value, "@")) }
+
+func replicationMaxAge(value string) error {
+	if d, err := time.ParseDuration(value); err != nil || d < 2*minReplicationInterval {
+		return fmt.Errorf("Invalid value %q: expected a duration of at least 20s, such as 5m or 1h", value)
+	}
+	return nil
+}

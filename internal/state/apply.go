@@ -247,6 +247,7 @@ var kinds = map[string][]version{
 	KindDivergedSettle:    {bodyOf(applyDivergedSettle).since(3)},
 	KindDivergedRecover:   {bodyOf(applyDivergedRecover).since(3)},
 	KindDivergedDiscard:   {bodyOf(applyDivergedDiscard).since(3)},
+	KindLeaseChange:       {bodyOf(applyLeaseChanges).since(3)},
 	KindSnapshotCreate:    {bodyOf(applySnapshotCreate).since(3)},
 	KindSnapshotAdd:       {bodyOf(applySnapshotAdd).since(3)},
 	KindSnapshotSettle:    {bodyOf(applySnapshotSettle).since(3)},

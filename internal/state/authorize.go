@@ -72,6 +72,7 @@ var policies = map[string]policy{
 	KindDivergedSettle:  requireAdmin,
 	KindDivergedRecover: requireProject(func(tx *transaction, b *DivergedRecover) string { return tx.projectOfDiverged(b.ID) }),
 	KindDivergedDiscard: requireProject(func(tx *transaction, b *DivergedDiscard) string { return tx.projectOfDiverged(b.ID) }),
+	KindLeaseChange:     requireAdmin,
 
 	KindSnapshotCreate: requireProject(func(tx *transaction, b *SnapshotCreate) string { return tx.projectOfParent(b.Parent) }),
 	KindSnapshotDelete: requireProject(func(tx *transaction, b *SnapshotDelete) string { return tx.projectOfSnapshot(b.ID) }),

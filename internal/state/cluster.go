@@ -29,6 +29,8 @@ type Cluster struct {
 	RotateKey bool `json:"rotate_key,omitempty"`
 	// Restored is true if the cluster was restored from a backup. Command version 3 introduced it.
 	Restored bool `json:"restored,omitempty"`
+	// LeaseSeq is the sequence number of the leases of instances without a replication. Command version 3 introduced it.
+	LeaseSeq uint64 `json:"lease_seq,omitempty"`
 	// NextNumber is the wire number of the next member.
 	NextNumber int `json:"next_number"`
 	// Leader and Term are those of the last "leader.elected".

@@ -146,6 +146,7 @@ const (
 	KindDivergedSettle    = "diverged.settle"
 	KindDivergedRecover   = "diverged.recover"
 	KindDivergedDiscard   = "diverged.discard"
+	KindLeaseChange       = "lease.change"
 	KindInstanceAssign    = "instance.assign"
 	KindInstanceRebuild   = "instance.rebuild"
 	KindInstanceRecover   = "instance.recover"

@@ -58,6 +58,13 @@ type ConfigSet struct {
 	Expect string `json:"expect,omitempty"`
 }
 
+func (b *ConfigSet) requiredVersion() int {
+	if b.Set[FailoverPaused] != "" {
+		return 3
+	}
+	return 1
+}
+
 func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
 	if b.Expect != "" && b.Expect != configHash(tx.Txn) {
 		return nil, refuse(api.PreconditionFail)

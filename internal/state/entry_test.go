@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/lease"
 )
 
 // update writes golden files that are missing. It never changes one, because everything that was once in a log or
@@ -204,6 +205,7 @@ func samples() []sample {
 		}}}}},
 		{KindReplicaClean, 1, ReplicaClean{Done: []ReplicaCleanup{{Member: "id2", Instance: "i1", Parent: "v1", Pool: "local", Checkpoints: true, Snapshots: []string{"s1"}}}}},
 		{KindReplicaPromote, 1, ReplicaPromote{Instance: "i1", Epoch: 2}},
+		{KindLeaseChange, 1, LeaseChanges{Member: "id1", Changes: []LeaseChange{{Instance: "i1", Command: lease.Command{Verb: LeaseDisarm, Seq: 3}, Problem: "no fence"}}}},
 		{KindReplicaActivate, 1, ReplicaActivate{ID: "i1", Generation: 2, Config: options}},
 		{KindDivergedSettle, 1, DivergedSettle{ID: "d1", Phase: DivergedPending}},
 		{KindDivergedRecover, 1, DivergedRecover{ID: "d1", Name: "c"}},

@@ -46,6 +46,8 @@ type Replication struct {
 	Activating *ReplicaRound `json:"activating,omitempty"`
 	// Promotion is the latest takeover; nil if there was none.
 	Promotion *Promotion `json:"promotion,omitempty"`
+	// Protection is the state of automatic failover.
+	Protection Protection `json:"protection,omitzero"`
 }
 
 // A ReplicatedVolume is a root or custom volume of which the owner and the holder may have checkpoints.
@@ -133,6 +135,8 @@ func (tx *transaction) assign(r *Replication, owner, holder string) {
 	if holder != r.Holder {
 		r.Last = nil
 	}
+	r.setLease(r.Lease().Assign(owner, holder))
+	r.Protection.Problem = ""
 	r.Owner, r.Holder, r.Failure = owner, holder, ""
 	r.Epoch, r.Since = r.Epoch+1, tx.now
 	tx.topics |= topicEntities

@@ -60,12 +60,12 @@ func (tx *transaction) followReplication(id string, strict bool) error {
 			tx.dropReplication(old, true)
 		}
 		if strict {
-			return tx.checkUnreplicated(i, all.Devices)
+			return cmp.Or(checkNoFailover(i, all.Config), tx.checkUnreplicated(i, all.Devices))
 		}
 		return nil
 	}
 	if !existed {
-		old = &Replication{Instance: id, Owner: i.MemberID}
+		old = &Replication{Instance: id, Owner: i.MemberID, Protection: Protection{Seq: clusterOf(tx.Txn).LeaseSeq}}
 	}
 	r := *old
 	r.Interval, r.Target, r.Activating = interval, all.Config[ReplicationTarget], nil
@@ -73,12 +73,15 @@ func (tx *transaction) followReplication(id string, strict bool) error {
 	if !existed || r.Owner != i.MemberID {
 		tx.followOwner(&r, i.MemberID)
 	}
+	if err := tx.followProtection(&r, i, all.Config, all.Devices, strict); err != nil {
+		return err
+	}
 	if strict {
 		if err := cmp.Or(tx.checkReplicationTarget(old, &r), tx.checkVolumesOwned(&r, i), tx.permitReplica(old, &r)); err != nil {
 			return err
 		}
 	}
-	if r.Epoch != old.Epoch || r.Interval != old.Interval || r.Target != old.Target || r.Last != old.Last || old.Activating != nil || !slices.Equal(r.Volumes, old.Volumes) {
+	if r.Epoch != old.Epoch || r.Protection != old.Protection || r.Interval != old.Interval || r.Target != old.Target || r.Last != old.Last || old.Activating != nil || !slices.Equal(r.Volumes, old.Volumes) {
 		replicationTable.put(tx, &r)
 	}
 	return nil
@@ -175,6 +178,7 @@ func (tx *transaction) dropReplication(r *Replication, deleteData bool) {
 			tx.releaseVolume(r, v, r.Holder, true)
 		}
 	}
+	tx.raiseLeaseSeq(r.Protection.Seq + 1) // the owner may be arming it
 	replicationTable.drop(tx, r)
 }
 
@@ -202,8 +206,12 @@ func (tx *transaction) forgetReplicas(survivor string) {
 		if r.Holder != survivor {
 			next.Last = nil
 		}
+		next.forgetLease()
 		tx.assign(&next, r.Owner, r.Holder)
 		replicationTable.put(tx, &next)
+	}
+	if tx.supports(3) {
+		tx.raiseLeaseSeq(clusterOf(tx.Txn).LeaseSeq + forgottenChanges)
 	}
 	for _, c := range cleanupTable.list(tx.Txn, primary) {
 		cleanupTable.drop(tx, c)

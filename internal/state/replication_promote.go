@@ -120,6 +120,7 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 	if r.Promotion != nil {
 		next.Promotion.Count += r.Promotion.Count
 	}
+	next.Protection.Draining = r.Protection.Draining || r.Protection.Armed && cause != PromotedByFailover
 	tx.assign(&next, r.Holder, r.Owner)
 	replicationTable.put(tx, &next)
 

@@ -101,3 +101,11 @@ groups:
         annotations:
           summary: "The replica of {{ $labels.name }} in project {{ $labels.project }} is missing or out of date"
           description: "For details, run: incus replica list --all-projects"
+
+      - alert: IncusInstanceUnprotected
+        expr: max by (job, project, name) (incus_replica_protected) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.name }} in project {{ $labels.project }} would not fail over automatically"
+          description: "For the reason, run: incus replica list --all-projects"

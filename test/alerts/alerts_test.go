@@ -39,6 +39,7 @@ var causes = map[string]cause{
 	"IncusVersionsDiffer":           {members: 2, begin: upgradeOne},
 	"IncusRequestsFail":             {members: 2, begin: askTheDead},
 	"IncusReplicaDegraded":          {members: 1, labels: `name="db"`, begin: replicateAlone},
+	"IncusInstanceUnprotected":      {members: 1, labels: `name="db"`, begin: protectAlone},
 	"IncusPoolOrNetworkUnavailable": {members: 1, labels: `warning="Storage pool unavailable"`, begin: losePool},
 }
 
@@ -162,6 +163,12 @@ func replicateAlone(_ *testing.T, all cluster) func() {
 	all[0].Incus("storage", "create", "local", "dir")
 	all[0].Incus("create", "--empty", "db", "-s", "local", "-c", "replication.interval=10s")
 	return func() { all[0].Incus("config", "unset", "db", "replication.interval") }
+}
+
+func protectAlone(t *testing.T, all cluster) func() {
+	replicateAlone(t, all)
+	all[0].Incus("config", "set", "db", "replication.failover=auto")
+	return func() { all[0].Incus("config", "unset", "db", "replication.failover") }
 }
 
 func losePool(t *testing.T, all cluster) func() {

@@ -118,6 +118,8 @@ var instanceKeys = []keyDoc{
 	{"security.privileged", boolean, off, "Whether the container runs without a user namespace, so that its root is root on the host"},
 	{"security.protection.delete", boolean, off, "Prevents the instance from being deleted, rebuilt or refreshed"},
 	{"replication.interval", "duration from ´10s´ to ´168h´", "none", "Time between the updates of a [replica](replicas.md) on another member"},
+	{"replication.failover", "´auto´ or ´manual´", "´manual´", "Whether the holder [takes over automatically](failover.md)"},
+	{"replication.max_age", "duration of at least two intervals", "10 intervals, at least ´15m´", "Age of a replica beyond which there is no automatic failover"},
 	{"replication.target", "member, or @ and a cluster group", "any member", "Holder of the replica"},
 	{"snapshots.expiry", "time span, such as ´1w 3d´", "never", "Lifetime of new [snapshots](snapshots.md)"},
 	{"snapshots.expiry.manual", "time span", "as for scheduled ones", "Lifetime of the snapshots that a user creates"},

@@ -42,9 +42,9 @@ func withClient(names ...string) []string { return append(inCLI(names...), "clie
 // aside. It is read from the top: everything points downwards.
 var allowed = map[string][]string{
 	// The daemon's side.
-	"cmd/incusd": {"internal/proxy/relay", "internal/images" /* the process that renders templates */, "internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
+	"cmd/incusd": {"internal/guard", "internal/proxy/relay", "internal/images" /* the process that renders templates */, "internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
-		"internal/remotecopy",
+		"internal/remotecopy", "internal/failover", "internal/guard",
 		"internal/proxy", "internal/backups",
 		"internal/volumes", "internal/volumelock", "internal/moves", "internal/replication",
 		"internal/durable", "internal/forwards",
@@ -71,7 +71,7 @@ var allowed = map[string][]string{
 	},
 	"internal/backups/format": {"internal/archive", "internal/compression", "api"},
 	"internal/api": {
-		"internal/remotecopy",
+		"internal/remotecopy", "internal/failover", "internal/guard",
 		"internal/proxy", "internal/backups", "internal/instances/adapt", "internal/forwards",
 		"internal/volumes", "internal/snapshots", "internal/moves", "internal/replication",
 		"internal/support", "internal/schema", "internal/webui", "internal/metrics", "internal/audit", "buildinfo", "internal/membership", "internal/entities", "internal/tokens", "internal/operations", "internal/events", "internal/filter",
@@ -91,6 +91,8 @@ var allowed = map[string][]string{
 	"internal/audit":       {"internal/raftstore", "internal/state", "api"},
 	"internal/metrics":     {"internal/health", "internal/membership", "internal/runtime", "internal/trust", "internal/raftstore", "internal/state", "api"},
 	"internal/peer":        {"internal/trust", "internal/state", "api"},
+	"internal/failover":    {"internal/guard", "internal/lease", "internal/durable", "internal/peer", "internal/raftstore", "internal/state", "api"},
+	"internal/guard":       {"internal/fence", "internal/lease", "internal/durable", "internal/peer", "internal/runtime", "internal/state"},
 	"internal/entities":    {"internal/volumelock", "internal/support", "internal/schema", "internal/storage", "internal/network", "internal/keyedmutex", "internal/localstore", "internal/raftstore", "internal/state", "api"},
 	"internal/images":      {"internal/egress", "internal/compression", "internal/durable", "internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
 	"internal/replication": {"internal/migration", "internal/peer", "internal/storage", "internal/raftstore", "internal/state", "api"},
@@ -105,7 +107,7 @@ var allowed = map[string][]string{
 	"internal/settings":    {"internal/support", "internal/config", "internal/trust", "internal/raftstore", "internal/state", "api"},
 	"internal/tokens":      {"internal/config", "internal/trust", "internal/raftstore", "internal/state", "api"},
 	"internal/raftstore":   {"internal/durable", "buildinfo", "internal/state", "endorsement", "api"},
-	"internal/state":       {"api"},
+	"internal/state":       {"internal/lease", "api"},
 	"internal/schema":      {"internal/proxy/relay", "internal/snapshots/policy", "internal/support", "internal/config", "api"},
 
 	"internal/snapshots":        {"internal/snapshots/policy", "internal/storage", "internal/raftstore", "internal/state", "api"},
@@ -214,7 +216,7 @@ var allowed = map[string][]string{
 	"cmd/internal/help/helptest":       {},
 	"internal/listen/listentest":       {"internal/config"},
 	"internal/instances/instancestest": {"internal/network", "internal/runtime", "internal/storage", "internal/storage/link", "api"},
-	"internal/clustertest":             {"internal/daemon", "internal/instances/instancestest", "internal/recovery", "internal/localstore", "internal/membership", "internal/network", "internal/raftstore", "internal/storage", "test/memory", "client", "api"},
+	"internal/clustertest":             {"internal/guard", "internal/lease", "internal/daemon", "internal/instances/instancestest", "internal/recovery", "internal/localstore", "internal/membership", "internal/network", "internal/raftstore", "internal/storage", "test/memory", "client", "api"},
 	"test/random":                      {},
 	"test/bench":                       {"test/crowd", "test/loopback", "test/ownnet", "client", "internal/trust", "api"},
 	"test/alerts":                      {},
@@ -276,13 +278,14 @@ var libraries = map[string][]string{
 		"cmd/admin", "cmd/admininit", "cmd/alias", "cmd/cluster", "cmd/clusterform", "cmd/config", "cmd/defaults", "cmd/file", "cmd/image", "cmd/info", "cmd/instance",
 		"cmd/monitor", "cmd/network", "cmd/operation", "cmd/profile", "cmd/project", "cmd/query", "cmd/remote", "cmd/replica", "cmd/root", "cmd/storage", "cmd/version", "cmd/warning",
 	), "cmd/incusd", "cmd/internal/help", "cmd/internal/help/helptest"),
-	"github.com/vishvananda/netlink": {"internal/firewall", "internal/forwards", "internal/network", "internal/runtime", "test/bench", "test/ownnet"},
+	"github.com/cilium/ebpf":         {"internal/fence"},
+	"github.com/vishvananda/netlink": {"internal/fence", "internal/guard", "internal/firewall", "internal/forwards", "internal/network", "internal/runtime", "test/bench", "test/ownnet"},
 	"github.com/vishvananda/netns":   {"internal/network", "internal/runtime", "test/bench"},
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
 	"go.yaml.in/yaml/v3":             {"api", "internal/backups/format", cli + "cmd/image", cli + "conf", cli + "document", cli + "table", "cmd/incusd", "internal/images", "internal/schema", "internal/storage", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust", cli + "cmd/file"},
 	"golang.org/x/sync":              {"internal/evacuation", "internal/api", "internal/catalog", "internal/instances"},
-	"golang.org/x/sys":               {"internal/proxy", "internal/proxy/relay", "internal/firewall", "internal/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "internal/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
+	"golang.org/x/sys":               {"internal/fence", "internal/guard", "internal/proxy", "internal/proxy/relay", "internal/firewall", "internal/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "internal/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
 	"golang.org/x/term":              {cli + "cli", "cmd/incusd"},
 	"golang.org/x/time":              {"internal/proxy/relay", cli + "session", "internal/api"},
 }

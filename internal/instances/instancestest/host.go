@@ -36,6 +36,7 @@ type Host struct {
 	contents   map[string]string
 	containers map[string]*container
 	nics       map[string]network.NIC // by "container/device"
+	indexes    map[string]int         // of the host-side interfaces, by the same key
 	fault      func(action, name string) error
 	held       map[string]bool
 	chains     map[string]uint64 // the latest round of each
@@ -52,7 +53,7 @@ type container struct {
 
 // New returns a Host without containers.
 func New() *Host {
-	return &Host{roots: map[string]storage.Volume{}, contents: map[string]string{}, containers: map[string]*container{}, nics: map[string]network.NIC{}, held: map[string]bool{}, chains: map[string]uint64{}}
+	return &Host{roots: map[string]storage.Volume{}, contents: map[string]string{}, containers: map[string]*container{}, nics: map[string]network.NIC{}, indexes: map[string]int{}, held: map[string]bool{}, chains: map[string]uint64{}}
 }
 
 // Roots lists the IDs of the existing root volumes.

@@ -13,6 +13,7 @@ func (m *Host) Plug(_ context.Context, n network.NIC) (network.Plugged, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.nics[n.Container+"/"+n.Device] = n
+	m.indexes[n.Container+"/"+n.Device]++
 	return network.Plugged{Link: "p-" + n.Device, HostName: "veth-" + n.Device}, nil
 }
 
@@ -50,3 +51,16 @@ func (m *Host) ReleaseLeases(network.Retained) error { return nil }
 
 // RefreshCarrier does nothing.
 func (m *Host) RefreshCarrier(string, string) error { return nil }
+
+// HostLinks returns an interface for each NIC of a container. Its name is that of Plugged, and its index is new at every Plug.
+func (m *Host) HostLinks(container string) (map[string]int, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	links := map[string]int{}
+	for name, n := range m.nics {
+		if n.Container == container {
+			links[name] = m.indexes[name]
+		}
+	}
+	return links, nil
+}

@@ -33,6 +33,8 @@ func writeReplica(ctx context.Context, a *cli.App, c *client.Client, i *api.Inst
 			o.line("Age", (time.Duration(r.AgeSeconds) * time.Second).String())
 		}
 		o.line("Failure", r.Failure)
+		o.line("Failover", strings.ToUpper(r.Failover))
+		o.line("Reason", r.FailoverReason)
 		if p := r.Promotion; p != nil {
 			o.line("Last promotion", fmt.Sprintf("%s from %s (%s), with a replica %s old", a.FormatTime(p.At), p.From, p.Cause, p.At.Sub(p.CapturedAt).Round(time.Second)))
 		}

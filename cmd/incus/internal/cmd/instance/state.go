@@ -67,6 +67,7 @@ func stateCommand(a *cli.App, s stateAction) *cobra.Command {
 	switch s.action {
 	case "start":
 		cmd.Flags().BoolVar(&stateless, "stateless", false, "Ignore any saved runtime state (always the case)")
+		cmd.Flags().BoolVarP(&force, "force", "f", false, "Start a replicated instance without a lease or a quorum, although another member may be running it")
 	case "stop":
 		cmd.Flags().BoolVar(&stateful, "stateful", false, "Save the runtime state (not supported: the state is lost)")
 	}

@@ -2,6 +2,7 @@
 package replica
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
 	"time"
@@ -34,9 +35,10 @@ func replicaColumns() []listing.Column[api.Replica] {
 		{Key: 'h', Title: "HOLDER", Cell: func(r api.Replica) string { return r.Holder }},
 		{Key: 'a', Title: "AGE", Cell: age},
 		{Key: 's', Title: "STATE", Cell: func(r api.Replica) string { return strings.ToUpper(r.State) }},
+		{Key: 'f', Title: "FAILOVER", Cell: func(r api.Replica) string { return strings.ToUpper(r.Failover) }},
 		{Key: 'i', Title: "INTERVAL", Cell: func(r api.Replica) string { return r.Interval }},
 		{Key: 'r', Title: "ROUND", Cell: func(r api.Replica) string { return strconv.FormatUint(r.Round, 10) }},
-		{Key: 'm', Title: "MESSAGE", Cell: func(r api.Replica) string { return r.Failure }},
+		{Key: 'm', Title: "MESSAGE", Cell: func(r api.Replica) string { return cmp.Or(r.Failure, r.FailoverReason) }},
 	}
 }
 
@@ -71,7 +73,7 @@ func listCommand(a *cli.App) *cobra.Command {
 		Long:    "List the replicas of the instances that have replication.interval.\n\nA takeover loses the writes within a replica's age.",
 		Example: "  incus replica list\n  incus replica list --all-projects --format json",
 	}
-	return newListCommand(a, cmd, replicaColumns(), "nohasm", func(cmd *cobra.Command, args []string, all bool) ([]api.Replica, error) {
+	return newListCommand(a, cmd, replicaColumns(), "nohasfm", func(cmd *cobra.Command, args []string, all bool) ([]api.Replica, error) {
 		c, err := a.ConnectOnly(args)
 		if err != nil {
 			return nil, err

@@ -1,0 +1,463 @@
+package clustertest_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/clustertest"
+	"incusd/internal/lease"
+	"incusd/internal/state"
+)
+
+// A failoverBed is a cluster of three. m2 runs the protected instances, whose replicas are on m3, and the unprotected "plain".
+// An observer fails the test if a protected instance is on the network twice.
+type failoverBed struct {
+	*clustertest.Cluster
+	t                    *testing.T
+	third, owner, holder *clustertest.Server
+	id                   string // of db0
+	ids                  []string
+}
+
+func protected(name string) api.InstancesPost {
+	post := emptyInstance(name)
+	post.Config = api.ConfigMap{state.ReplicationInterval: "1m", state.ReplicationTarget: "m3", state.ReplicationFailover: "auto"}
+	return post
+}
+
+func newFailoverBed(t *testing.T, instances int) *failoverBed {
+	b := &failoverBed{t: t, Cluster: withContainers(t, 3, unprepared)}
+	withRoles(b.Cluster, voters("m1", "m2", "m3"))
+	b.third, b.owner, b.holder = b.Servers()[0], b.Servers()[1], b.Servers()[2]
+	must(t, b.owner.Run(b.Context(), "POST", "/1.0/instances?target=m2", emptyInstance("plain")))
+	for n := range instances {
+		name := fmt.Sprint("db", n)
+		must(t, b.owner.Run(b.Context(), "POST", "/1.0/instances?target=m2", protected(name)))
+		b.ids = append(b.ids, row(b.owner, name).ID)
+	}
+	b.id = b.ids[0]
+	b.awaitArmed(true)
+
+	done := make(chan struct{})
+	var observer sync.WaitGroup
+	observer.Go(func() {
+		for ticker := time.NewTicker(100 * time.Millisecond); ; {
+			select {
+			case <-done:
+				return
+			case <-ticker.C:
+			}
+			for _, id := range b.ids {
+				if hosts := b.onNetwork(id); len(hosts) > 1 {
+					t.Errorf("an instance is on the network on %v", hosts)
+					return
+				}
+			}
+		}
+	})
+	t.Cleanup(func() {
+		close(done)
+		observer.Wait()
+	})
+	return b
+}
+
+func (b *failoverBed) onNetwork(id string) (hosts []string) {
+	for _, s := range b.Servers() {
+		if s.OnNetwork(id) {
+			hosts = append(hosts, s.Host)
+		}
+	}
+	return hosts
+}
+
+// replication returns the newest row that a running member has.
+func (b *failoverBed) replication(id string) (newest *state.Replication) {
+	for _, s := range b.Running() {
+		if r, ok := s.View().Replication(id); ok && (newest == nil || r.Protection.Seq > newest.Protection.Seq) {
+			newest = r
+		}
+	}
+	return newest
+}
+
+// within waits for a condition that may take longer than Eventually allows.
+func (b *failoverBed) within(limit time.Duration, what string, holds func() bool) {
+	b.t.Helper()
+	for end := time.Now().Add(limit); !holds(); time.Sleep(100 * time.Millisecond) {
+		if time.Now().After(end) {
+			b.t.Fatalf("%s: not within %s; db0 is on %v, with %+v", what, limit, b.onNetwork(b.id), b.replication(b.id))
+		}
+	}
+}
+
+func (b *failoverBed) awaitArmed(armed bool) {
+	b.t.Helper()
+	b.within(3*time.Minute, fmt.Sprint("armed is ", armed), func() bool {
+		return !slices.ContainsFunc(b.ids, func(id string) bool { return b.replication(id).Protection.Armed != armed })
+	})
+	time.Sleep(time.Second)
+}
+
+func (b *failoverBed) status(s *clustertest.Server, id string) api.StatusCode {
+	now, _ := s.Containers.State(id)
+	return now.Status
+}
+
+func (b *failoverBed) runsOn(s *clustertest.Server) bool {
+	return !slices.ContainsFunc(b.ids, func(id string) bool { return !s.OnNetwork(id) || b.status(s, id) != api.Running })
+}
+
+// requireUndisturbed fails if the instances leave the owner's network for a moment in the time that a takeover would need.
+func (b *failoverBed) requireUndisturbed() {
+	b.t.Helper()
+	for end := time.Now().Add(2 * lease.Wait); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		if !slices.Equal(b.onNetwork(b.id), []string{b.owner.Host}) {
+			b.t.Fatalf("db0 is on %v, with %+v", b.onNetwork(b.id), b.replication(b.id))
+		}
+	}
+}
+
+// requireNoTakeover waits for the time that one would need.
+func (b *failoverBed) requireNoTakeover() {
+	b.t.Helper()
+	time.Sleep(2 * lease.Wait)
+	if r := b.replication(b.id); r.Promotion != nil {
+		b.t.Fatalf("db0 was promoted: %+v", r.Promotion)
+	}
+}
+
+func (b *failoverBed) awaitTakeover(limit time.Duration) {
+	b.t.Helper()
+	b.within(limit, "the holder runs the instances", func() bool { return b.runsOn(b.holder) })
+}
+
+func (b *failoverBed) awaitFrozen() {
+	b.t.Helper()
+	b.within(lease.Term+time.Second, "db0 is fenced and frozen", func() bool {
+		return !b.owner.OnNetwork(b.id) && b.status(b.owner, b.id) == api.Frozen
+	})
+}
+
+func (b *failoverBed) power(action string, force bool) error {
+	return b.owner.Run(b.Context(), "PUT", "/1.0/instances/db0/state", api.InstanceStatePut{Action: action, Force: force})
+}
+
+func (b *failoverBed) patch(put api.InstancePut) error {
+	return b.owner.Run(b.Context(), "PATCH", "/1.0/instances/db0", map[string]any{"config": put.Config, "devices": put.Devices})
+}
+
+func (b *failoverBed) isolateOwner() { b.Net.Isolate("m2", "m1", "m3") }
+
+func failoverTest(t *testing.T, instances int, cases map[string]func(b *failoverBed)) {
+	for name, run := range cases {
+		t.Run(name, func(t *testing.T) { virtual(t, func(t *testing.T) { run(newFailoverBed(t, instances)) }) })
+	}
+}
+
+func TestHolderTakesOverThirtyInstancesWithinThirtySeconds(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newFailoverBed(t, 30)
+		b.owner.PowerCut()
+		b.awaitTakeover(30 * time.Second)
+		audited := slices.DeleteFunc(b.holder.View().AuditAfter(0), func(e *api.AuditEntry) bool { return e.Detail != state.PromotedByFailover })
+		if len(audited) != 30 {
+			t.Errorf("the audit log has %d failovers", len(audited))
+		}
+	})
+}
+
+func TestHolderTakesOverFromAFailedOwner(t *testing.T) {
+	returns := func(b *failoverBed) {
+		b.within(time.Minute, "the former owner kills its container", func() bool { return b.status(b.owner, b.id) == api.Stopped })
+		b.awaitArmed(true)
+		if b.owner.Guard.Runs() || !b.holder.Guard.Runs() || !b.runsOn(b.holder) {
+			b.t.Error("the protection has not moved to the new owner")
+		}
+	}
+	partitioned := func(cut func(b *failoverBed)) func(*failoverBed) {
+		return func(b *failoverBed) {
+			cut(b)
+			b.awaitFrozen()
+			if err := b.power("unfreeze", false); !errors.Is(err, api.NoQuorum) {
+				b.t.Errorf("resuming without a lease: %v", err)
+			}
+			b.awaitTakeover(15 * time.Second)
+			if plain := row(b.owner, "plain").ID; !b.owner.OnNetwork(plain) || b.status(b.owner, plain) != api.Running {
+				b.t.Error("the unprotected instance was affected")
+			}
+			b.Net.Heal()
+			returns(b)
+		}
+	}
+	failoverTest(t, 1, map[string]func(*failoverBed){
+		"partition": partitioned((*failoverBed).isolateOwner),
+		"owner cannot receive": partitioned(func(b *failoverBed) {
+			b.Net.CutOneWay("m1", "m2")
+			b.Net.CutOneWay("m3", "m2")
+		}),
+		"daemon and guard dead": func(b *failoverBed) {
+			b.owner.Kill()
+			b.owner.Guard.Kill()
+			b.awaitTakeover(30 * time.Second)
+			b.owner.MustStart()
+			returns(b)
+		},
+		"owner reboots into a partition": func(b *failoverBed) {
+			b.owner.PowerCut()
+			b.awaitTakeover(30 * time.Second)
+			b.isolateOwner()
+			b.owner.MustStart()
+			time.Sleep(lease.Wait)
+			if err := b.power("start", false); !errors.Is(err, api.NoQuorum) {
+				b.t.Errorf("starting without a lease: %v", err)
+			}
+			b.Net.Heal()
+			returns(b)
+		},
+		"healing during the claim": func(b *failoverBed) {
+			must(b.t, set(b.third, "cluster.offline_threshold", "11"))
+			must(b.t, set(b.third, "cluster.healing_threshold", "11"))
+			b.owner.PowerCut()
+			b.awaitTakeover(30 * time.Second)
+		},
+		"holder restarts during its claim": func(b *failoverBed) {
+			b.isolateOwner()
+			b.within(10*time.Second, "a claim", func() bool { return b.replication(b.id).Protection.Claimed })
+			time.Sleep(lease.Wait / 2)
+			b.holder.PowerCut()
+			b.holder.MustStart()
+			b.awaitTakeover(40 * time.Second)
+		},
+		"manual promotion waits for the lease": func(b *failoverBed) {
+			b.isolateOwner()
+			b.Eventually("the promotion", func() error {
+				return b.holder.Propose(b.Context(), state.KindReplicaPromote, state.ReplicaPromote{Instance: b.id, Epoch: b.replication(b.id).Epoch})
+			})
+			b.awaitTakeover(30 * time.Second)
+		},
+	})
+}
+
+func TestSingleFailuresDoNotDisturbAProtectedInstance(t *testing.T) {
+	undisturbed := func(fault func(b *failoverBed)) func(*failoverBed) {
+		return func(b *failoverBed) {
+			fault(b)
+			b.requireUndisturbed()
+		}
+	}
+	failoverTest(t, 1, map[string]func(*failoverBed){
+		"daemon dead":      undisturbed(func(b *failoverBed) { b.owner.Kill() }),
+		"guard dead":       undisturbed(func(b *failoverBed) { b.owner.Guard.Kill() }),
+		"holder dead":      undisturbed(func(b *failoverBed) { b.holder.PowerCut() }),
+		"holder unreached": undisturbed(func(b *failoverBed) { b.Net.Cut("m2", "m3") }),
+		"quorum lost": undisturbed(func(b *failoverBed) {
+			b.owner.Kill()
+			b.third.PowerCut()
+		}),
+		"rolling restart": undisturbed(func(b *failoverBed) {
+			for _, s := range b.Servers() {
+				s.Stop()
+				b.requireUndisturbed()
+				s.MustStart()
+				b.Leader()
+			}
+		}),
+		"reboot from inside": undisturbed(func(b *failoverBed) {
+			b.owner.Containers.Halt(b.id, true)
+			b.within(time.Second, "the restart", func() bool { return b.runsOn(b.owner) })
+			b.requireUndisturbed()
+			b.isolateOwner() // its new interface has a fence
+			b.awaitFrozen()
+			b.Net.Heal()
+			b.within(8*time.Second, "the claim is cancelled", func() bool { return b.runsOn(b.owner) })
+		}),
+		"switch dead": undisturbed(func(b *failoverBed) {
+			b.isolateOwner()
+			b.Net.Cut("m1", "m3")
+			b.awaitFrozen()
+			b.requireNoTakeover()
+			b.Net.Heal()
+			b.within(15*time.Second, "the thaw", func() bool { return b.runsOn(b.owner) })
+		}),
+		"host reboots with the holder's promise only": undisturbed(func(b *failoverBed) {
+			b.Net.Isolate("m1", "m2", "m3")
+			b.Net.Block("m3", "m2")
+			b.owner.PowerCut()
+			b.owner.MustStart()
+			b.within(time.Minute, "the start", func() bool { return b.runsOn(b.owner) })
+		}),
+	})
+}
+
+func TestDisarmedInstanceIsNotTakenOver(t *testing.T) {
+	disarmed := func(disarm func(b *failoverBed) error) func(*failoverBed) {
+		return func(b *failoverBed) {
+			must(b.t, disarm(b))
+			b.awaitArmed(false)
+			b.within(5*time.Second, "the guard exits", func() bool { return !b.owner.Guard.Runs() })
+			running := b.runsOn(b.owner)
+			b.isolateOwner()
+			if b.requireNoTakeover(); running != b.runsOn(b.owner) {
+				b.t.Error("a disarmed instance was fenced")
+			}
+		}
+	}
+	failoverTest(t, 1, map[string]func(*failoverBed){
+		"stopped": disarmed(func(b *failoverBed) error { return b.power("stop", false) }),
+		"paused":  disarmed(func(b *failoverBed) error { return set(b.third, state.FailoverPaused, "true") }),
+		"manual": disarmed(func(b *failoverBed) error {
+			return b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationFailover: "manual"}})
+		}),
+		"stopped by an evacuation": disarmed(func(b *failoverBed) error {
+			must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{"cluster.evacuate": "stop"}}))
+			return changeState(b.third, "m2", "evacuate")
+		}),
+		"paused while the owner's daemon is dead": func(b *failoverBed) {
+			b.owner.Kill()
+			b.Eventually("the pause", func() error { return set(b.third, state.FailoverPaused, "true") })
+			time.Sleep(2 * lease.RenewInterval)
+			b.isolateOwner()
+			b.requireUndisturbed()
+		},
+		"host shutdown": func(b *failoverBed) {
+			must(b.t, b.owner.Do(b.Context(), "PUT", "/internal/shutdown", nil, nil))
+			b.owner.Stop()
+			b.owner.Guard.Kill()
+			b.requireNoTakeover()
+			b.owner.MustStart()
+			b.awaitArmed(true)
+			b.requireUndisturbed()
+		},
+		"replica too old": func(b *failoverBed) {
+			must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationMaxAge: "2m"}}))
+			b.owner.Kill()
+			time.Sleep(2 * time.Minute)
+			b.owner.PowerCut()
+			b.requireNoTakeover()
+		},
+		"kernel without a fence": func(b *failoverBed) {
+			must(b.t, b.power("stop", false))
+			b.awaitArmed(false)
+			b.owner.Guard.SetUnsupported(errors.New("no BPF"))
+			must(b.t, b.power("start", false))
+			b.within(5*time.Second, "the problem", func() bool { return strings.Contains(b.replication(b.id).Protection.Problem, "no BPF") })
+			b.requireUndisturbed()
+			requireWarning(b.Cluster, state.WarnFailover, api.WarningNew)
+			if !findingCodes(b.t, b.third)["unprotected"] {
+				b.t.Error("the doctor does not report the instance")
+			}
+			b.owner.Guard.SetUnsupported(nil)
+			b.awaitArmed(true)
+		},
+	})
+}
+
+func TestProtectionFollowsAnInstance(t *testing.T) {
+	follows := func(change func(b *failoverBed) error) func(*failoverBed) {
+		return func(b *failoverBed) {
+			must(b.t, change(b))
+			b.awaitArmed(true)
+			b.requireNoTakeover()
+			b.owner = serverOf(b.Cluster, b.third.View().MemberName(b.replication(b.id).Owner))
+			b.requireUndisturbed()
+			for _, s := range b.Servers() {
+				if s.Guard.Runs() != (s == b.owner) {
+					b.t.Errorf("%s has a guard: %v", s.Host, s.Guard.Runs())
+				}
+			}
+		}
+	}
+	failoverTest(t, 1, map[string]func(*failoverBed){
+		"move": follows(func(b *failoverBed) error {
+			return b.owner.Run(b.Context(), "POST", "/1.0/instances/db0?target=m1", api.InstancePost{Migration: true, Refresh: true})
+		}),
+		"evacuation": follows(func(b *failoverBed) error {
+			must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{"cluster.evacuate": "migrate"}}))
+			return changeState(b.third, "m2", "evacuate")
+		}),
+		"replication off and on": follows(func(b *failoverBed) error {
+			must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationFailover: "", state.ReplicationInterval: ""}}))
+			return b.patch(api.InstancePut{Config: protected("").Config})
+		}),
+	})
+}
+
+func TestForcedStartNeedsNoLease(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newFailoverBed(t, 1)
+		b.third.PowerCut()
+		b.holder.PowerCut()
+		b.awaitFrozen()
+		must(t, b.power("unfreeze", true))
+		b.requireUndisturbed()
+		b.owner.PowerCut()
+		b.owner.MustStart()
+		b.within(time.Minute, "the start", func() bool { return b.power("start", true) == nil })
+		b.requireUndisturbed()
+		b.third.MustStart()
+		b.requireUndisturbed()
+		b.isolateOwner() // the lease applies again
+		b.awaitFrozen()
+	})
+}
+
+func TestRecoveryThatForgetsATakeoverDoesNotRenew(t *testing.T) {
+	forgets := func(b *failoverBed) {
+		b.isolateOwner()
+		b.awaitTakeover(30 * time.Second)
+		recoverOn(b.Cluster, b.owner)
+		if err := b.power("unfreeze", false); !errors.Is(err, api.Conflict) {
+			b.t.Errorf("resuming after the recovery: %v", err)
+		}
+		time.Sleep(lease.Wait)
+	}
+	failoverTest(t, 1, map[string]func(*failoverBed){
+		"until a forced start": func(b *failoverBed) {
+			forgets(b)
+			b.holder.PowerCut()
+			must(b.t, b.power("unfreeze", true))
+			b.requireUndisturbed()
+		},
+		"until the holder is removed": func(b *failoverBed) {
+			forgets(b)
+			b.holder.PowerCut()
+			must(b.t, remove(b.Context(), b.owner, "m3", true))
+			b.within(5*time.Second, "the thaw", func() bool { return b.runsOn(b.owner) })
+		},
+	})
+}
+
+func TestProtectionIsRefusedWhereTheFenceWouldNotHold(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newFailoverBed(t, 1)
+		refused := func(err error, want string) {
+			t.Helper()
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		}
+		for want, device := range map[string]api.ConfigMap{
+			`disk "x" is a path on the host`: {"type": "disk", "source": "/", "path": "/mnt"},
+			`NIC "x" is of type macvlan`:     {"type": "nic", "nictype": "macvlan", "parent": "lo"},
+			`proxy device "x"`:               {"type": "proxy", "listen": "tcp:127.0.0.1:80", "connect": "tcp:127.0.0.1:80"},
+			`unix-char device "x"`:           {"type": "unix-char", "path": "/dev/null"},
+		} {
+			devices := map[string]api.ConfigMap{"x": device}
+			refused(b.patch(api.InstancePut{Devices: devices}), want)
+			refused(b.owner.Run(b.Context(), "PUT", "/1.0/profiles/default", api.ProfilePut{Devices: devices}), want)
+			post := protected("new")
+			post.Devices["x"] = device
+			refused(b.owner.Run(b.Context(), "POST", "/1.0/instances?target=m2", post), want)
+		}
+		refused(b.patch(api.InstancePut{Config: api.ConfigMap{"raw.lxc": "lxc.net.1.type=empty"}}), "raw.lxc")
+		refused(b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationInterval: ""}}), "without a replica")
+		refused(b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationMaxAge: "1m"}}), "at least twice")
+	})
+}

@@ -1,0 +1,38 @@
+package daemon
+
+import (
+	"crypto/tls"
+
+	"incusd/api"
+	"incusd/internal/failover"
+	"incusd/internal/forwards"
+	"incusd/internal/guard"
+)
+
+// openFailover constructs the service that maintains the leases.
+func (d *Daemon) openFailover() {
+	if d.cfg.Guard == nil {
+		d.cfg.Guard = &guard.Process{Dir: d.cfg.Paths.Failover(), Containers: d.cfg.Paths.containers()}
+	}
+	d.failover = failover.New(failover.Config{
+		Dir: d.cfg.Paths.Failover(), Store: d.current, Guard: d.cfg.Guard, Links: d.hostLinks, Floating: forwards.FloatingAddresses,
+		Stopped: func(id string) bool {
+			now, err := d.cfg.Runtime.State(id)
+			return err == nil && now.Status == api.Stopped
+		},
+		OnRenewal: func() {
+			d.instances.TriggerReconcile()
+			d.forwarder.Refresh()
+		},
+		Own:  func() *tls.Certificate { return d.keys.ServerTLS() },
+		Peer: d.peers.To, Now: d.cfg.Now, Log: d.log,
+	})
+}
+
+func (d *Daemon) hostLinks(container string) (links []guard.Link, err error) {
+	indexes, err := d.cfg.NICs.HostLinks(container)
+	for name, index := range indexes {
+		links = append(links, guard.Link{Name: name, Index: index})
+	}
+	return links, err
+}

@@ -1,0 +1,9 @@
+// Package failover is the daemon's part of automatic failover; package lease has the protocol.
+//
+// As an owner, a member arms the leases of its protected instances, and keeps its guard informed and running. As a holder it
+// gives promises, claims the instances of an owner that nobody hears, and takes them over. Any member answers the reads
+// of guards.
+//
+// A lease is armed only while its instance should run and has a complete replica. The package does not start or stop
+// containers: the runners follow the rows.
+package failover

@@ -1,0 +1,171 @@
+package failover
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"incusd/internal/lease"
+	"incusd/internal/state"
+)
+
+// A Holder gives promises for the replicas on this member, and takes over their instances.
+type Holder struct {
+	cfg Config
+	// started is the origin of the holder's clock.
+	started time.Time
+
+	// The next two fields belong to pass. armed has the time since which a lease is known to be armed, and draining that since
+	// which no promise is given to a former owner, by instance ID.
+	armed, draining map[string]time.Time
+
+	mu sync.Mutex
+	// heard has the last request of each guard, by member ID.
+	heard map[string]time.Time
+	// holders has the instances that this member has claimed, by ID, and saved those claims as they are on disk.
+	holders map[string]*lease.Holder
+	saved   claims
+}
+
+func newHolder(cfg Config) *Holder {
+	h := &Holder{cfg: cfg, started: time.Now(), heard: map[string]time.Time{}, holders: map[string]*lease.Holder{}}
+	var err error
+	if h.saved, err = readClaims(cfg.Dir); err != nil {
+		cfg.Log.Error("ignoring damaged records of failover claims", "err", err)
+	}
+	for id, seq := range h.saved.Claims {
+		h.holders[id] = &lease.Holder{Member: h.saved.Member, Claim: seq}
+	}
+	return h
+}
+
+// holderOf returns the state of an instance, which is new if this member has never claimed it. The caller holds h.mu.
+func (h *Holder) holderOf(id string) *lease.Holder {
+	if known := h.holders[id]; known != nil && known.Member == h.cfg.Store.ID() {
+		return known
+	}
+	return &lease.Holder{Member: h.cfg.Store.ID()}
+}
+
+// pass takes the next step for each lease that this member has to attend to.
+func (h *Holder) pass(ctx context.Context, view *state.View) (busy bool, err error) {
+	rows := h.attended(view)
+	if len(rows) == 0 {
+		return false, nil
+	}
+	failed := h.failedOwners(ctx, view, rows)
+	if !slices.ContainsFunc(rows, func(r *state.Replication) bool { return h.isDue(view, r, failed) }) {
+		return true, nil
+	}
+	// A claim ends the promises. Without a quorum it could be neither committed nor cancelled.
+	if view, err = h.cfg.read(ctx); err != nil {
+		return true, err
+	}
+	rows = h.attended(view)
+	changes, err := h.step(view, rows, failed)
+	if err != nil {
+		return true, err
+	}
+	for _, r := range rows {
+		if r.Protection.Unconfirmed == h.cfg.Store.ID() && (r.Owner == h.cfg.Store.ID() || h.cfg.Stopped(r.Instance)) {
+			changes = append(changes, change(r, state.LeaseConfirm))
+		}
+	}
+	for _, c := range changes {
+		if i, _ := view.Instance(c.Instance); c.Verb == lease.Claim || c.Verb == lease.TakeOver {
+			h.cfg.Log.Warn("the owner of a protected instance is silent", "instance", i.Name, "project", i.Project, "member", view.MemberName(i.MemberID), "step", c.Verb)
+		}
+	}
+	return true, h.cfg.propose(ctx, changes)
+}
+
+// attended returns the rows that this member is the armed holder of, has to drain, or has to confirm.
+func (h *Holder) attended(view *state.View) (rows []*state.Replication) {
+	member, armed, draining := h.cfg.Store.ID(), map[string]time.Time{}, map[string]time.Time{}
+	for _, r := range view.Replications() {
+		switch p, id := r.Protection, r.Instance; {
+		case p.Armed && r.Holder == member:
+			if armed[id] = h.armed[id]; armed[id].IsZero() {
+				armed[id] = time.Now()
+			}
+		case p.Draining && r.Owner == member:
+			draining[id] = h.draining[id]
+		case p.Unconfirmed != member:
+			continue
+		}
+		rows = append(rows, r)
+	}
+	h.armed, h.draining = armed, draining
+	return rows
+}
+
+// wants reports whether this member should take over an instance.
+func (h *Holder) wants(view *state.View, r *state.Replication, failed map[string]bool) bool {
+	return failed[r.Owner] && time.Since(h.armed[r.Instance]) >= lease.Silence && view.CheckClaim(r, h.cfg.Now()) == nil
+}
+
+// isDue reports whether a row needs more than promises.
+func (h *Holder) isDue(view *state.View, r *state.Replication, failed map[string]bool) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	p := r.Protection
+	return !p.Armed || p.Claimed || p.Seq < h.holderOf(r.Instance).Claim || view.FailoverObstacle(r) != "" || h.wants(view, r, failed)
+}
+
+// step returns the changes to propose, once the claims among them are on disk.
+func (h *Holder) step(view *state.View, rows []*state.Replication, failed map[string]bool) (changes []state.LeaseChange, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, r := range rows {
+		id, holder := r.Instance, h.holderOf(r.Instance)
+		since, draining := h.draining[id]
+		switch {
+		case draining && since.IsZero():
+			holder.Claim = max(holder.Claim, r.Protection.Seq)
+		case draining && time.Since(since) >= lease.Wait:
+			changes = append(changes, change(r, state.LeaseDrained))
+		case !r.Protection.Armed || r.Holder != holder.Member:
+		case view.FailoverObstacle(r) != "": // the owner's daemon may be dead
+			changes = append(changes, change(r, state.LeaseDisarm))
+		default:
+			wanted := h.wants(view, r, failed) && h.silence(r.Owner) >= lease.Silence
+			if command, ok := holder.Step(r.Lease(), wanted, time.Since(h.started)); ok {
+				changes = append(changes, state.LeaseChange{Instance: id, Command: command})
+			}
+		}
+		if holder.Claim > 0 {
+			h.holders[id] = holder
+		}
+	}
+	if err := h.save(view); err != nil {
+		return nil, err
+	}
+	for id, since := range h.draining {
+		if since.IsZero() {
+			h.draining[id] = time.Now()
+		}
+	}
+	return changes, nil
+}
+
+// save writes the claims if they have changed, without those of deleted instances. view must be linearizable.
+func (h *Holder) save(view *state.View) error {
+	next := claims{Member: h.cfg.Store.ID(), Claims: map[string]uint64{}}
+	for id, holder := range h.holders {
+		if _, exists := view.Instance(id); exists && holder.Member == next.Member {
+			next.Claims[id] = holder.Claim
+		} else {
+			delete(h.holders, id)
+		}
+	}
+	if maps.Equal(next.Claims, h.saved.Claims) && (next.Member == h.saved.Member || len(next.Claims) == 0) {
+		return nil
+	}
+	err := next.write(h.cfg.Dir)
+	if err == nil {
+		h.saved = next
+	}
+	return err
+}

@@ -1,0 +1,75 @@
+package guard
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"incusd/internal/peer"
+	"incusd/internal/state"
+)
+
+// peers has the guard's connections to the members.
+type peers struct {
+	pool *peer.Pool
+	own  atomic.Pointer[tls.Certificate]
+	list atomic.Pointer[[]Peer]
+}
+
+func newPeers(dial func(ctx context.Context, network, address string) (net.Conn, error)) *peers {
+	p := &peers{}
+	p.list.Store(new([]Peer))
+	p.pool = peer.NewPool(peer.Config{Dial: dial, Own: p.own.Load, Now: time.Now, IsMember: func(id string) bool {
+		_, ok := p.find(id)
+		return ok
+	}})
+	return p
+}
+
+func (p *peers) set(u Update) error {
+	if own := p.own.Load(); own == nil || !slices.EqualFunc(own.Certificate, u.Chain, bytes.Equal) {
+		key, err := x509.ParsePKCS8PrivateKey(u.Key)
+		if err != nil {
+			return fmt.Errorf("parse the server key: %w", err)
+		}
+		p.own.Store(&tls.Certificate{Certificate: u.Chain, PrivateKey: key})
+		p.pool.Renew()
+	}
+	p.list.Store(&u.Peers)
+	return nil
+}
+
+func (p *peers) find(id string) (Peer, bool) {
+	for _, m := range *p.list.Load() {
+		if m.ID == id {
+			return m, true
+		}
+	}
+	return Peer{}, false
+}
+
+func (p *peers) readers() (ids []string) {
+	for _, m := range *p.list.Load() {
+		if m.Reader {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+func (p *peers) call(ctx context.Context, id string, request Renewal) (answer Answer, err error) {
+	m, ok := p.find(id)
+	if !ok {
+		return answer, fmt.Errorf("unknown member %s", id)
+	}
+	way := p.pool.To(&state.Member{ID: m.ID, Fingerprint: m.Fingerprint, Former: m.Former})
+	err = peer.Do(ctx, way, peer.Call{Method: http.MethodPost, Address: m.Address, Path: Path, Agent: peer.Agent, Body: request}, &answer)
+	return answer, err
+}

@@ -1,0 +1,305 @@
+package state
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/lease"
+)
+
+const (
+	// ReplicationFailover and ReplicationMaxAge are keys of instances and profiles.
+	ReplicationFailover = "replication.failover"
+	ReplicationMaxAge   = "replication.max_age"
+	// FailoverPaused is a key of the server.
+	FailoverPaused = "cluster.failover_paused"
+
+	// PromotedByFailover is the cause of a Promotion that has followed a claim.
+	PromotedByFailover = "failover"
+
+	// By default a replica may be defaultMaxRounds intervals old, and at least minDefaultMaxAge.
+	defaultMaxRounds = 10
+	minDefaultMaxAge = 15 * time.Minute
+	// minFailoverMembers is the smallest cluster that keeps its quorum without the owner.
+	minFailoverMembers = 3
+	// forgottenChanges is more changes of a lease than a recovery can forget.
+	forgottenChanges = 1 << 32
+)
+
+// Protection is the part of a Replication that concerns automatic failover.
+type Protection struct {
+	// Auto and MaxAge follow the keys. Escape says why the fence would not contain the instance; see findEscape.
+	Auto   bool          `json:"auto,omitempty"`
+	MaxAge time.Duration `json:"max_age,omitempty"`
+	Escape string        `json:"escape,omitempty"`
+
+	// Seq, Armed and Claimed are those of the lease.Row.
+	Seq     uint64 `json:"seq,omitempty"`
+	Armed   bool   `json:"armed,omitempty"`
+	Claimed bool   `json:"claimed,omitempty"`
+	// Problem is why the owner cannot fence the instance.
+	Problem string `json:"problem,omitempty"`
+	// Draining says that the instance was promoted without a claim while it was armed. The new owner must not start it before
+	// the former owner's lease has expired.
+	Draining bool `json:"draining,omitempty"`
+	// Unconfirmed is the ID of a member whose takeover a recovery or a restore may have forgotten; see View.Unconfirmed.
+	Unconfirmed string `json:"unconfirmed,omitempty"`
+}
+
+// Lease returns the replicated part of the instance's lease.
+func (r *Replication) Lease() lease.Row {
+	p := r.Protection
+	return lease.Row{Seq: p.Seq, Owner: r.Owner, Holder: r.Holder, Armed: p.Armed, Claimed: p.Claimed}
+}
+
+func (r *Replication) setLease(row lease.Row) {
+	p := &r.Protection
+	p.Seq, p.Armed, p.Claimed = row.Seq, row.Armed, row.Claimed
+}
+
+// Lease returns the lease of any instance. Without a replication it is disarmed, and its sequence number lies between those of
+// the earlier and the later replications. ok is false if the owner must not act on the row; see Unconfirmed.
+func (v *View) Lease(instance string) (row lease.Row, ok bool) {
+	if r, ok := v.Replication(instance); ok {
+		return r.Lease(), v.Unconfirmed(r) == ""
+	}
+	row.Seq = v.Cluster().LeaseSeq
+	if i, ok := v.Instance(instance); ok {
+		row.Owner = i.MemberID
+	}
+	return row, true
+}
+
+// Unconfirmed returns the name of the member that may be running an instance although the row says otherwise, or "". That
+// lasts until the member denies it or is removed, or an administrator forces a start.
+func (v *View) Unconfirmed(r *Replication) string {
+	id := r.Protection.Unconfirmed
+	if id == "" || id == r.Owner || !r.Protection.Auto {
+		return ""
+	}
+	if m, ok := activeMember(v.txn, id); ok {
+		return m.Name
+	}
+	if former, ok := v.Removed(id); ok && former.Awaited != nil {
+		return former.Name
+	}
+	return ""
+}
+
+// FailoverIsPaused reports whether an administrator has paused all automatic failover.
+func (v *View) FailoverIsPaused() bool {
+	paused, _ := api.ParseBool(v.ConfigOf(FailoverPaused)[FailoverPaused])
+	return paused
+}
+
+// FailoverObstacle returns why the lease of an instance must not be armed, or "".
+func (v *View) FailoverObstacle(r *Replication) string {
+	i, _ := v.Instance(r.Instance)
+	switch p := r.Protection; {
+	case !p.Auto:
+		return "failover is manual"
+	case v.Unconfirmed(r) != "":
+		return fmt.Sprintf("member %q may have taken over before the cluster was recovered", v.Unconfirmed(r))
+	case v.FailoverIsPaused():
+		return FailoverPaused + " is set"
+	case p.Escape != "":
+		return p.Escape
+	case len(v.Members()) < minFailoverMembers:
+		return "the cluster needs three members, of which one may be a witness"
+	case !i.Running || i.Failure != "":
+		return "the instance is stopped"
+	case r.Last == nil || r.Holder == "":
+		return "there is no complete replica"
+	case p.Draining || r.Activating != nil:
+		return "the instance is being promoted"
+	}
+	return ""
+}
+
+// OwnerIsEvacuated reports whether an instance's member runs no instances. That is a reason for the owner to disarm, but no
+// obstacle to a claim, because healing evacuates a member that has failed.
+func (v *View) OwnerIsEvacuated(r *Replication) bool {
+	owner, ok := v.Member(r.Owner)
+	return ok && !owner.RunsInstances()
+}
+
+// CheckClaim reports why the holder must not begin to take over an armed instance at this time.
+func (v *View) CheckClaim(r *Replication, now time.Time) error {
+	if obstacle := v.FailoverObstacle(r); obstacle != "" {
+		return api.Errorf(api.Conflict, "%s", obstacle)
+	}
+	if now.Sub(r.Last.CapturedAt) > r.Protection.MaxAge && !r.Protection.Claimed {
+		return api.Errorf(api.Conflict, "the replica is older than %s (%s)", ReplicationMaxAge, r.Protection.MaxAge)
+	}
+	return v.CheckPromotable(r)
+}
+
+// followProtection derives the settings of r.Protection from an instance's expanded configuration. If strict is set, it
+// rejects a new escape.
+func (tx *transaction) followProtection(r *Replication, i *Instance, config map[string]string, devices map[string]map[string]string, strict bool) error {
+	p, before := &r.Protection, r.Protection.Escape
+	if p.Auto, p.MaxAge, p.Escape = config[ReplicationFailover] == "auto", 0, ""; !p.Auto {
+		p.Problem = ""
+		return nil
+	}
+	if p.MaxAge, _ = time.ParseDuration(config[ReplicationMaxAge]); p.MaxAge <= 0 {
+		p.MaxAge = max(defaultMaxRounds*r.Interval, minDefaultMaxAge)
+	} else if strict && p.MaxAge < 2*r.Interval {
+		return badRequest("%s of instance %q must be at least twice its %s", ReplicationMaxAge, i.Name, ReplicationInterval)
+	}
+	if p.Escape = (&View{txn: tx.Txn}).findEscape(i.Project, config, devices); strict && p.Escape != "" && p.Escape != before {
+		return errEscape(i, p.Escape)
+	}
+	return nil
+}
+
+// CheckProtectable rejects an instance with automatic failover that its fence would not contain.
+func (v *View) CheckProtectable(i *Instance) error {
+	config, devices := v.Expand(i)
+	if config[ReplicationFailover] != "auto" {
+		return nil
+	}
+	if escape := v.findEscape(i.Project, config, devices); escape != "" {
+		return errEscape(i, escape)
+	}
+	return nil
+}
+
+func errEscape(i *Instance, escape string) error {
+	return api.Errorf(api.BadRequest, "Instance %q cannot have automatic failover: %s", i.Name, escape).
+		WithHint("remove it, or set %s=manual", ReplicationFailover)
+}
+
+// checkNoFailover rejects automatic failover for an instance that is not replicated.
+func checkNoFailover(i *Instance, config map[string]string) error {
+	if config[ReplicationFailover] != "auto" {
+		return nil
+	}
+	return api.Errorf(api.BadRequest, "Instance %q cannot have automatic failover without a replica", i.Name).
+		WithHint("set %s, or unset %s", ReplicationInterval, ReplicationFailover)
+}
+
+// findEscape describes the first setting by which a container could reach the outside other than through a veth pair, or
+// returns "". Unknown device types count as such.
+func (v *View) findEscape(project string, config map[string]string, devices map[string]map[string]string) string {
+	if config["raw.lxc"] != "" {
+		return "raw.lxc may add interfaces or mounts that the fence does not cover"
+	}
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		switch d := devices[name]; d["type"] {
+		case "none":
+		case "disk":
+			if d["pool"] == "" {
+				return fmt.Sprintf("disk %q is a path on the host, which is neither replicated nor fenced", name)
+			}
+		case "nic":
+			kind := d["nictype"]
+			if d["network"] != "" {
+				kind = v.NetworkTypes(project)(d["network"])
+			}
+			if !slices.Contains([]string{"bridge", "bridged", "p2p", ""}, kind) { // an unknown network prevents the start
+				return fmt.Sprintf("NIC %q is of type %s, which has no host-side interface to fence", name, kind)
+			}
+		case "proxy":
+			return fmt.Sprintf("proxy device %q uses an address of its host, which the fence does not cover", name)
+		default:
+			return fmt.Sprintf("%s device %q gives access to the host, which the fence does not cover", d["type"], name)
+		}
+	}
+	return ""
+}
+
+// raiseLeaseSeq makes seq the lowest sequence number of the leases without a replication.
+func (tx *transaction) raiseLeaseSeq(seq uint64) {
+	if c := clusterOf(tx.Txn); seq > c.LeaseSeq {
+		c.LeaseSeq = seq
+		clusterTable.put(tx, &c)
+	}
+}
+
+// forgetLease prepares a lease for a restore or a quorum recovery, after which members may know later rows than the state.
+func (r *Replication) forgetLease() {
+	r.Protection.Seq += forgottenChanges
+	if r.Protection.Auto && r.Holder != "" {
+		r.Protection.Unconfirmed = r.Holder
+	}
+}
+
+// Verbs of a LeaseChange besides those of package lease.
+const (
+	// LeaseDisarm forbids claims, after which the owner lifts its deadline.
+	LeaseDisarm lease.Verb = "disarm"
+	// LeaseDrained clears Protection.Draining, and LeaseConfirm Protection.Unconfirmed.
+	LeaseDrained lease.Verb = "drained"
+	LeaseConfirm lease.Verb = "confirm"
+)
+
+// LeaseChanges is the body of "lease.change", version 1. Changes that do not apply are ignored.
+type LeaseChanges struct {
+	// Member is the ID of the proposer.
+	Member  string        `json:"member"`
+	Changes []LeaseChange `json:"changes"`
+}
+
+// A LeaseChange applies only to the lease with its sequence number.
+type LeaseChange struct {
+	Instance string `json:"instance"`
+	lease.Command
+	// Problem is that of the owner, for LeaseDisarm.
+	Problem string `json:"problem,omitempty"`
+}
+
+func applyLeaseChanges(tx *transaction, b *LeaseChanges) (any, error) {
+	if tx.cmd.Origin != "" && tx.cmd.Origin != b.Member {
+		return nil, refuse(api.NotOwner)
+	}
+	for _, c := range b.Changes {
+		if r, ok := replicationTable.get(tx.Txn, primary, c.Instance); ok && r.Protection.Seq == c.Seq {
+			if err := tx.changeLease(r, b.Member, c); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return nil, nil
+}
+
+func (tx *transaction) changeLease(r *Replication, member string, c LeaseChange) error {
+	view, next := &View{txn: tx.Txn}, *r
+	row, accepted := r.Lease().Apply(c.Command)
+	var event string
+	switch c.Verb {
+	case lease.Arm:
+		accepted = accepted && member == r.Owner && view.FailoverObstacle(r) == ""
+		event, next.Protection.Problem, next.Protection.Unconfirmed = "failover-armed", "", ""
+	case lease.Claim:
+		accepted = accepted && member == r.Holder && view.CheckClaim(r, tx.now) == nil
+		event = "failover-claimed"
+	case lease.Cancel:
+		event = keyIf(r.Protection.Claimed, "failover-cancelled")
+	case lease.TakeOver:
+		if accepted && member == r.Holder && view.CheckClaim(r, tx.now) == nil {
+			return tx.promoteReplica(r, PromotedByFailover)
+		}
+		return nil
+	case LeaseDisarm:
+		row, accepted = r.Lease().Assign(r.Owner, r.Holder), true
+		event, next.Protection.Problem = keyIf(r.Protection.Armed, "failover-disarmed"), TruncateReason(c.Problem)
+	case LeaseDrained:
+		accepted, next.Protection.Draining = member == r.Owner, false
+	case LeaseConfirm:
+		accepted, next.Protection.Unconfirmed = member == r.Owner || member == r.Protection.Unconfirmed, ""
+	}
+	if !accepted {
+		return nil
+	}
+	next.setLease(row)
+	replicationTable.put(tx, &next)
+	if event != "" {
+		i, _ := view.Instance(r.Instance)
+		tx.emitInstance(i, event, map[string]any{"owner": view.MemberName(r.Owner), "holder": view.MemberName(r.Holder)})
+	}
+	return nil
+}
