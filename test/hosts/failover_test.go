@@ -255,13 +255,26 @@ func TestFailoverScenarios(t *testing.T) {
 	}
 	for name, run := range map[string]func(l *failoverLab){
 		"host death": func(l *failoverLab) {
-			inits := []int{l.owner.initOf("db"), l.owner.initOf("plain")}
+			names := []string{"db", "plain"}
+			for n := range 29 {
+				names = append(names, fmt.Sprint("c", n))
+				l.owner.incus("launch", "tiny", names[len(names)-1], "--target", l.owner.name,
+					"-c", "replication.interval=1m", "-c", "replication.target="+l.holder.name, "-c", "replication.failover=auto")
+			}
+			l.owner.await("incus replica list -f csv | grep -c ,PROTECTED", "^30$")
+			var inits []int
+			for _, name := range names {
+				inits = append(inits, l.owner.initOf(name))
+			}
+			died := time.Now()
 			l.signalAll(l.owner, syscall.SIGKILL)
 			l.owner.kill()
 			for _, pid := range inits {
 				l.must(syscall.Kill(pid, syscall.SIGKILL))
 			}
 			l.requireTakeover()
+			l.holder.await("incus list -f csv -c sL | grep -c RUNNING,"+l.holder.name, "^30$")
+			l.t.Logf("30 containers run again after %s", time.Since(died).Round(100*time.Millisecond))
 			l.owner.start()
 			l.requireReturn()
 		},
