@@ -164,9 +164,15 @@ func TestSourceIsUnfrozenAfterItsLastCopy(t *testing.T) {
 		if err := m1.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "unfreeze"}); err == nil {
 			t.Error("it can be resumed meanwhile")
 		}
+		listed := make(chan error, 1)
+		go func() { listed <- m1.Do(c.Context(), "GET", "/1.0/instances/c1/files?path=/", nil, nil) }()
+		time.Sleep(time.Second) // in virtual time
 		close(trap.release)
 		if err := <-failed; err == nil {
 			t.Error("the first copy was made")
+		}
+		if err := <-listed; err != nil {
+			t.Errorf("file access does not wait for the end of the freeze: %v", err)
 		}
 		c.Eventually("all is in order", func() error { return requireConsistent(c) })
 		if got := counts(c); !slices.Equal(got, []int{2}) {

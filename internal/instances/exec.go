@@ -14,12 +14,12 @@ import (
 type Exec struct{ *host }
 
 // Command returns the command that a request asks for. It fails if the instance does not run.
-func (e Exec) Command(view *state.View, i *state.Instance, post api.InstanceExecPost) (runtime.Command, error) {
+func (e Exec) Command(ctx context.Context, view *state.View, i *state.Instance, post api.InstanceExecPost) (runtime.Command, error) {
 	var none runtime.Command
 	if len(post.Command) == 0 || post.Command[0] == "" {
 		return none, api.Errorf(api.BadRequest, "Command is empty")
 	}
-	if err := e.checkRunning(i); err != nil {
+	if err := e.checkRunning(ctx, i); err != nil {
 		return none, err
 	}
 	environment := map[string]string{
@@ -45,8 +45,8 @@ func (e Exec) Start(ctx context.Context, i *state.Instance, c runtime.Command) (
 }
 
 // checkRunning refuses an instance that is stopped or frozen.
-func (e Exec) checkRunning(i *state.Instance) error {
-	now, err := e.cfg.Runtime.State(i.ID)
+func (e Exec) checkRunning(ctx context.Context, i *state.Instance) error {
+	now, err := e.stateAfterCopy(ctx, i.ID)
 	switch {
 	case err != nil:
 		return err
@@ -59,8 +59,8 @@ func (e Exec) checkRunning(i *state.Instance) error {
 }
 
 // Console opens the console of a running instance; see runtime.Console.
-func (e Exec) Console(i *state.Instance) (runtime.Terminal, error) {
-	if err := e.checkRunning(i); err != nil {
+func (e Exec) Console(ctx context.Context, i *state.Instance) (runtime.Terminal, error) {
+	if err := e.checkRunning(ctx, i); err != nil {
 		return nil, err
 	}
 	return e.cfg.Runtime.Console(i.ID)

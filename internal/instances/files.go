@@ -21,7 +21,7 @@ func (f Files) Open(ctx context.Context, i *state.Instance) (io.ReadWriteCloser,
 	if err != nil {
 		return nil, err
 	}
-	before, err := f.cfg.Runtime.State(i.ID)
+	before, err := f.stateAfterCopy(ctx, i.ID)
 	switch {
 	case err != nil:
 		return nil, err

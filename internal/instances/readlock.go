@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/runtime"
 	"incusd/internal/storage"
 )
 
@@ -86,6 +87,19 @@ func (l *readLock) freeze(ctx context.Context) error {
 	l.frozen = true
 	l.op.copies.freezers++
 	return nil
+}
+
+// stateAfterCopy returns the state of a container, but first waits up to freezeTimeout while a copy or a replication round
+// has it frozen.
+func (h *host) stateAfterCopy(ctx context.Context, id string) (runtime.State, error) {
+	ctx, cancel := context.WithTimeout(ctx, freezeTimeout)
+	defer cancel()
+	for {
+		if now, err := h.cfg.Runtime.State(id); err != nil || !now.Held || ctx.Err() != nil {
+			return now, err
+		}
+		sleep(ctx, 20*time.Millisecond)
+	}
 }
 
 // unlock ends the copy's access. It may be called more than once.

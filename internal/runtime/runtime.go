@@ -57,12 +57,14 @@ type Runtime struct {
 	lxcTimeout time.Duration
 }
 
-// State is the status of a container. PID is the host PID of its init. It and
-// StartedAt are zero unless the container runs or is frozen.
+// State is the status of a container. PID is the host PID of its init. It and StartedAt are zero unless the container
+// runs or is frozen.
 type State struct {
 	Status    api.StatusCode
 	PID       int
 	StartedAt time.Time
+	// Held says that Hold has frozen the container.
+	Held bool
 }
 
 // New returns the runtime of the containers in dir, which Start creates if it is missing.
@@ -396,7 +398,10 @@ func (r *Runtime) State(name string) (State, error) {
 	case err != nil:
 		return State{}, err
 	case g.frozen():
-		s.Status = api.Frozen
+		// Release thaws before it removes the mark, so without the mark only a second look tells who has frozen it.
+		if _, err := os.Lstat(r.path(name, heldFile)); err == nil || g.frozen() {
+			s.Status, s.Held = api.Frozen, err == nil
+		}
 	}
 	return s, nil
 }
