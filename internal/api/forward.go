@@ -72,7 +72,7 @@ func (s *Server) forward(c *call, m *state.Member) reply {
 			return judge(r)
 		}
 		r = r.WithContext(ctx)
-		r.Body = c.Body // a handler that has read it has put it back there
+		r.Body, r.ContentLength = c.Body, c.ContentLength // a handler may have read and replaced it
 		proxy.ServeHTTP(s.steadily(w), r)
 	}}
 }
@@ -86,7 +86,7 @@ func (s *Server) forwardLongRunning(c *call, m *state.Member) reply {
 // forwardBody is forwardLongRunning for a handler that has begun to read the body, and has put it back into c.Body.
 func (s *Server) forwardBody(c *call, m *state.Member) reply {
 	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
-		r.Body = c.Body
+		r.Body, r.ContentLength = c.Body, c.ContentLength
 		s.proxy(c, m).ServeHTTP(w, r)
 	})
 }

@@ -78,6 +78,13 @@ func TestConcurrentLaunchesOfAPlacementGroupAreSpread(t *testing.T) {
 				t.Fatalf("round %d: the members have %v", round, got)
 			}
 		}
+		for range 3 { // at least two of these are forwarded, with the name that they were given
+			post := emptyInstance("")
+			post.Profiles = []string{"web"}
+			if err := all[0].Run(c.Context(), "POST", "/1.0/instances", post); err != nil {
+				t.Error(err)
+			}
+		}
 	})
 }
 
