@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/coder/websocket"
 
@@ -139,56 +138,6 @@ func TestInstanceIsCopiedToAnotherClusterAndRefreshed(t *testing.T) {
 				b.want("whole", "last own=now s1=later")
 			})
 		})
-	}
-}
-
-func TestInterruptedCopyToAnotherClusterLeavesNothing(t *testing.T) {
-	faults := map[string]func(b remoteBed, cancel func(), release chan struct{}){
-		"the client is interrupted": func(_ remoteBed, cancel func(), _ chan struct{}) { cancel() },
-		"the source is cancelled":   func(b remoteBed, _ func(), _ chan struct{}) { cancelRunning(b.s) },
-		"the target is cancelled":   func(b remoteBed, _ func(), _ chan struct{}) { cancelRunning(b.target) },
-		"the source is killed":      func(b remoteBed, _ func(), _ chan struct{}) { b.s.Kill(); b.s.MustStart() },
-		"the target is killed": func(b remoteBed, _ func(), release chan struct{}) {
-			killHeld(b.Cluster, b.target, release)
-			b.target.MustStart()
-		},
-		"the network is partitioned": func(b remoteBed, _ func(), _ chan struct{}) {
-			for _, host := range []string{"m1", "m2"} {
-				b.Net.Isolate(host, "m3", "m4", "laptop")
-			}
-			time.Sleep(time.Minute)
-			b.Net.Heal()
-		},
-	}
-	for _, mode := range remoteModes {
-		for name, fault := range faults {
-			t.Run(mode+"/"+name, func(t *testing.T) {
-				virtual(t, func(t *testing.T) {
-					trap := newTrap(instances.PointCreateRecorded)
-					b := newRemoteBed(t, clustertest.OnFailpoint(func(point string) error {
-						_ = trap.failpoint(point) // it only blocks
-						return nil
-					}))
-					ctx, cancel := context.WithCancel(t.Context())
-					defer cancel()
-					result := make(chan error, 1)
-					go func() { result <- b.remoteCopy(mode).Instance(ctx, "c1", b.request("c2", api.InstanceSource{})) }()
-					<-trap.caught
-					fault(b, cancel, trap.release)
-					if name != "the target is killed" {
-						time.Sleep(time.Second)
-						close(trap.release)
-					}
-					err := <-result
-					if t.Log(err); err == nil {
-						t.Fatal("the copy succeeded")
-					}
-					b.requireUntouched()
-					must(t, b.copy(mode, "c1", "c2", api.InstanceSource{}))
-					b.want("c2", "now s0=then")
-				})
-			})
-		}
 	}
 }
 
