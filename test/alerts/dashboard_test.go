@@ -20,6 +20,8 @@ func TestEachNameIsThereAndEachPanelShowsSomething(t *testing.T) {
 	all[0].Launch("tiny", "c1", "--storage", "local")
 	all[1].Start()
 	all[1].Join(all[0].Incus("cluster", "add", "-q", "m2"))
+	all[0].Incus("config", "set", "c1", "replication.interval=1h", "replication.failover=auto")
+	all[0].Incus("replica", "sync", "c1")
 	p := watch(t, all)
 
 	texts := read(t, rulesFile) + read(t, dashboardFile) + read(t, sources+"/docs/monitoring.md")
