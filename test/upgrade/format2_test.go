@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -106,7 +107,9 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 	}
 	members[1].Incus("delete", "exported", "imported")
 	for _, s := range members[:2] { // the old member ignores the field
-		if said, _ := s.Try(t.Context(), "cluster", "add", "w", "--witness", "--verbose"); !strings.Contains(said, "upgrade_unfinished") || incus("cluster list-tokens -f csv") != "" {
+		add := exec.CommandContext(t.Context(), filepath.Join(binaries.Dir, "incus"), "cluster", "add", "w", "--witness", "--verbose")
+		add.Env = s.Env()
+		if said, _ := add.CombinedOutput(); !strings.Contains(string(said), "upgrade_unfinished") || incus("cluster list-tokens -f csv") != "" {
 			t.Errorf("a witness through %s: %s", s.Name, said)
 		}
 	}
