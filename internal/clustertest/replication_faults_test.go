@@ -7,6 +7,7 @@ package clustertest_test
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/replication"
@@ -27,6 +28,7 @@ func TestReplicaSurvivesACrashAtEachStep(t *testing.T) {
 			owner, holder := b.owner(), b.replica().Holder
 			b.write("committed")
 			b.mustSync()
+			time.Sleep(time.Second) // in virtual time: that round passes its last failpoints after it is reported
 			b.write(step[0])
 			victim := b.crashAt(step[0], func() { _ = b.post(owner, api.ReplicaSync) })
 			if victim != owner {
