@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/moby/sys/mountinfo"
@@ -24,7 +26,29 @@ type hierarchies struct {
 	hugePages     []string // the sizes of huge pages that this host has, out of HugePageSizes
 }
 
+// hierarchyCache spares most calls the mount table, which may have a line for each container.
+var hierarchyCache struct {
+	sync.Mutex
+	value   hierarchies
+	expires time.Time
+}
+
+// readHierarchies returns the hierarchies as they were at most ten seconds ago. The caller must not modify them.
 func readHierarchies() (hierarchies, error) {
+	c := &hierarchyCache
+	c.Lock()
+	defer c.Unlock()
+	if now := time.Now(); now.After(c.expires) {
+		h, err := scanHierarchies()
+		if err != nil {
+			return h, err
+		}
+		c.value, c.expires = h, now.Add(10*time.Second)
+	}
+	return c.value, nil
+}
+
+func scanHierarchies() (hierarchies, error) {
 	mounts, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return hierarchies{}, err
@@ -69,30 +93,39 @@ func findHierarchies(mounts []*mountinfo.Info) hierarchies {
 // numbered ones for the next start. sweep reports whether all processes of the container have exited.
 func (h hierarchies) sweep(name string) (gone bool) {
 	gone = true
-	roots := []string{h.v2}
-	for _, root := range h.v1 {
-		roots = append(roots, root)
-	}
-	for _, root := range roots {
-		for _, kind := range []string{"lxc.payload.", "lxc.monitor."} {
-			var found []string
-			groups, _ := filepath.Glob(filepath.Join(root, kind+name) + "*")
-			for _, group := range groups {
-				_ = filepath.WalkDir(group, func(path string, d fs.DirEntry, err error) error {
-					if err == nil && d.IsDir() {
-						found = append(found, path)
-					}
-					return nil
-				})
-			}
-			for _, path := range slices.Backward(found) {
-				if errors.Is(unix.Rmdir(path), unix.EBUSY) && kind == "lxc.payload." { // it has a process
+	roots := append(slices.Sorted(maps.Values(h.v1)), h.v2)
+	for _, root := range slices.Compact(roots) {
+		dir, err := os.Open(root)
+		if err != nil {
+			continue
+		}
+		groups, _ := dir.Readdirnames(-1)
+		dir.Close()
+		for _, group := range groups {
+			payload := strings.HasPrefix(group, "lxc.payload."+name)
+			if payload || strings.HasPrefix(group, "lxc.monitor."+name) {
+				if busy := removeCgroup(filepath.Join(root, group)); busy && payload {
 					gone = false
 				}
 			}
 		}
 	}
 	return gone
+}
+
+// removeCgroup removes a cgroup with its descendants, and reports whether one of them still has a process.
+func removeCgroup(group string) (busy bool) {
+	var found []string
+	_ = filepath.WalkDir(group, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.IsDir() {
+			found = append(found, path)
+		}
+		return nil
+	})
+	for _, path := range slices.Backward(found) {
+		busy = errors.Is(unix.Rmdir(path), unix.EBUSY) || busy
+	}
+	return busy
 }
 
 // killOrphans kills the processes that have outlived a container's monitor, and removes their cgroups.
