@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"context"
-	"errors"
 
 	"incusd/api"
 	"incusd/internal/entities"
@@ -174,25 +173,9 @@ func (s *Server) volumeFromRemote(c *call, view *raftstore.View, at entities.Vol
 	if err != nil {
 		return reply{}, err
 	}
-	var existing *state.Entity
-	if source.Refresh {
-		if existing, err = entities.VolumeRow(view, at); err == nil {
-			at.Target, err = view.MemberName(existing.Home()), c.caller.mayUse(existing.Project)
-		}
-		if err != nil && !errors.Is(err, api.NotFound) {
-			return reply{}, err
-		}
-	}
-	if at.Target, err = s.volumeHome(c, view, at.Target); err != nil {
-		return reply{}, err
-	}
-	if at.Target != "" && view.Cluster().Enabled {
-		if m, err := s.other(c, view, at.Target); err != nil || m != nil {
-			return s.forward(c, m), err
-		}
-	}
-	if err := s.confirmUnlessLocal(c, view); err != nil {
-		return reply{}, err
+	existing, home, err := s.copyDestination(c, view, &at, source.Refresh)
+	if err != nil || home != nil {
+		return s.forward(c, home), err
 	}
 	c.caller.record.HasSteps()
 	task, err := s.cfg.RemoteCopies.PrepareReceiveVolume(c.Context(), view, at, existing, post, source, c.caller.requestor())

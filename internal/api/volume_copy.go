@@ -21,6 +21,30 @@ type volumeCopyBody struct {
 	Source api.StorageVolumeSource `json:"source"`
 }
 
+// copyDestination sets the target of at to the member that is to hold a copy, and returns that member unless it is this
+// one. With refresh it also returns the volume to refresh, if that exists.
+func (s *Server) copyDestination(c *call, view *raftstore.View, at *entities.VolumeAt, refresh bool) (existing *state.Entity, home *state.Member, err error) {
+	if refresh {
+		if existing, err = entities.VolumeRow(view, *at); err == nil {
+			at.Target, err = view.MemberName(existing.Home()), c.caller.mayUse(existing.Project)
+		} else if errors.Is(err, api.NotFound) {
+			existing, err = nil, nil
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+	if at.Target, err = s.volumeHome(c, view, at.Target); err != nil {
+		return nil, nil, err
+	}
+	if at.Target != "" && view.Cluster().Enabled {
+		if home, err = s.other(c, view, at.Target); err != nil || home != nil {
+			return nil, home, err
+		}
+	}
+	return existing, nil, s.confirmUnlessLocal(c, view)
+}
+
 // volumeCopy copies a volume: POST /1.0/storage-pools/NAME/volumes[/TYPE] with a source of the type "copy". The member that
 // is to hold the copy handles the request.
 func (s *Server) volumeCopy(c *call, view *raftstore.View, at entities.VolumeAt, post api.StorageVolumesPost) (reply, error) {
@@ -32,31 +56,13 @@ func (s *Server) volumeCopy(c *call, view *raftstore.View, at entities.VolumeAt,
 	if err != nil {
 		return reply{}, err
 	}
-	existing, err := entities.VolumeRow(view, at)
-	refresh := body.Source.Refresh && err == nil
-	switch {
-	case body.Source.Refresh && errors.Is(err, api.VolumeAmbiguous):
-		return reply{}, err
-	case refresh:
-		at.Target = view.MemberName(existing.Home())
-		if err := c.caller.mayUse(existing.Project); err != nil {
-			return reply{}, err
-		}
-	}
-	if at.Target, err = s.volumeHome(c, view, at.Target); err != nil {
-		return reply{}, err
-	}
-	if at.Target != "" && view.Cluster().Enabled {
-		if m, err := s.other(c, view, at.Target); err != nil || m != nil {
-			return s.forward(c, m), err
-		}
-	}
-	if err := s.confirmUnlessLocal(c, view); err != nil {
-		return reply{}, err
+	existing, home, err := s.copyDestination(c, view, &at, body.Source.Refresh)
+	if err != nil || home != nil {
+		return s.forward(c, home), err
 	}
 	c.caller.record.HasSteps()
 	var task volumes.Task
-	if refresh {
+	if existing != nil {
 		task, err = s.cfg.Volumes.PrepareRefresh(view.View, from, existing, c.caller.requestor())
 	} else {
 		task, err = s.cfg.Volumes.PrepareCopy(c.Context(), view, from, at, post, c.caller.requestor())
