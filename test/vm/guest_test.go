@@ -93,6 +93,19 @@ func newServer(t *testing.T, driver string) *guest {
 	return g
 }
 
+// newPair returns a cluster of newServer, on which setup has run, and server2.
+func newPair(t *testing.T, driver, setup string) (one, two *guest) {
+	t.Helper()
+	one, two = newServer(t, driver), newGuest(t, "server2")
+	one.sh(setup + "\nincus config set core.https_address=192.0.2.101:8443; incus cluster enable server1")
+	two.sh(joinScript("192.0.2.102", one.sh("incus cluster add -q server2")))
+	return one, two
+}
+
+func joinScript(address, token string) string {
+	return fmt.Sprintf(`echo 'cluster: {enabled: true, server_address: %q, cluster_token: %q}' | incus admin init --preseed`, address, token)
+}
+
 // importTiny imports the image "tiny". Its containers use DHCP, and have all commands as "busybox COMMAND".
 func (g *guest) importTiny() {
 	g.t.Helper()
@@ -120,6 +133,9 @@ func script(t *testing.T, name string) string {
 func (g *guest) run(name string, test func(g *guest)) {
 	g.t.Run(name, func(t *testing.T) { test(&guest{t: t, name: g.name}) })
 }
+
+// on returns g for use in the subtest of another guest.
+func (g *guest) on(other *guest) *guest { return &guest{t: other.t, name: g.name} }
 
 func (g *guest) control(args ...string) string {
 	g.t.Helper()

@@ -2,16 +2,10 @@
 
 package vm
 
-import (
-	"fmt"
-	"testing"
-)
+import "testing"
 
 func TestOverlayAndPublishedPorts(t *testing.T) {
-	one, two := newServer(t, "dir"), newGuest(t, "server2")
-	one.sh("incus network set incusbr0 bridge.mode=overlay; incus config set core.https_address=192.0.2.101:8443; incus cluster enable server1")
-	token := one.sh("incus cluster add -q server2")
-	two.sh(fmt.Sprintf(`echo 'cluster: {enabled: true, server_address: 192.0.2.102, cluster_token: "%s"}' | incus admin init --preseed`, token))
+	one, two := newPair(t, "dir", "incus network set incusbr0 bridge.mode=overlay")
 	one.sh("incus launch tiny a --target server1; incus launch tiny b --target server2")
 	address := one.await("incus list b -f csv -c 4", `^([\d.]+) `)
 	one.await("incus list a -f csv -c 4", `^[\d.]+ `)

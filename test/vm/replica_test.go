@@ -2,17 +2,11 @@
 
 package vm
 
-import (
-	"fmt"
-	"testing"
-)
+import "testing"
 
 // TestReplicas takes a container with a volume through a switchover and a takeover on ZFS and on LVM.
 func TestReplicas(t *testing.T) {
-	one, two := newServer(t, "zfs"), newGuest(t, "server2")
-	one.sh("incus storage create thin lvm size=2GiB volume.size=64MiB; incus config set core.https_address=192.0.2.101:8443; incus cluster enable server1")
-	token := one.sh("incus cluster add -q server2")
-	two.sh(fmt.Sprintf(`echo 'cluster: {enabled: true, server_address: 192.0.2.102, cluster_token: "%s"}' | incus admin init --preseed`, token))
+	one, two := newPair(t, "zfs", "incus storage create thin lvm size=2GiB volume.size=64MiB")
 	const each = "for c in default thin; do "
 	write := func(text string) string {
 		return each + "incus exec $c -- sh -c 'echo " + text + " >/marker; echo " + text + " >/srv/marker'; done"
