@@ -75,6 +75,7 @@ func (n *oneNetwork) check() {
 	n.client.await(fetch("192.0.2.103:8080"), seen("web3", "192.0.2.1"))
 	n.client.await(fetch("192.0.2.50"), seen("web2", "192.0.2.1"))
 	n.client.await(fetch("192.0.2.50:81"), seen("web3", "10.9.0.[0-9]+"))
+	n.client.site().reaches("udp", "192.0.2.50:5353", "dns 192.0.2.1")
 	n.client.await(fetch("[2001:db8::50]"), seen("web2", "2001:db8::1"))
 }
 
@@ -92,6 +93,8 @@ func TestOneNetworkAcrossMembers(t *testing.T) {
 	one.incus("config", "device", "add", "web1", "web", "proxy", "listen=tcp:192.0.2.101:8080", "connect=tcp:127.0.0.1:80")
 	one.incus("config", "device", "add", "web3", "web", "proxy", "listen=tcp:192.0.2.103:8080", "connect=tcp:0.0.0.0:80", "nat=true")
 	one.sh("incus network forward create br0 192.0.2.50; incus network forward port add br0 192.0.2.50 tcp 80 "+n.servers[1].address, "created$")
+	one.incus("network", "forward", "port", "add", "br0", "192.0.2.50", "udp", "5353", n.servers[1].address, "53")
+	two.siteOf("web2").serve("dns", "udp", ":53")
 	three.sh("incus network forward port add br0 192.0.2.50 tcp 81 "+n.servers[2].address+" 80", "web3 does not see its clients' addresses")
 	one.incus("network", "forward", "create", "br0", "2001:db8::50", "target_address="+n.ipv6Of(1))
 	one.sh("incus network forward list br0 -f csv -c lLa", "^192.0.2.50,,server2\n2001:db8::50,,server2$")
