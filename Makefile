@@ -62,7 +62,7 @@ test: ## run all tests except those of test-vm, and list the skipped ones
 
 test-vm: test-tools ## test in QEMU guests; RUN=PATTERN selects, VM_KEEP=1 keeps them up, VM_SUITE=bookworm is Debian 12
 	scripts/test-tools vm
-	$(STATIC) $(GO) test -tags vm -count=1 -v -timeout 3h ./test/vm -run '$(value RUN)'
+	$(STATIC) $(GO) test -tags vm -count=1 -v -timeout 8h ./test/vm -run '$(value RUN)'
 
 .PHONY: vet
 vet:

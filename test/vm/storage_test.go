@@ -9,23 +9,27 @@ import (
 	"incusd/test/servers"
 )
 
-// withoutUdev makes LVM create its device nodes itself for the rest of a script, which is much faster under emulation.
-// TestStorage runs LVM with udev.
-const withoutUdev = `systemctl stop systemd-udevd{-control.socket,-kernel.socket,}; export DM_DISABLE_UDEV=1
-	trap 'systemctl start systemd-udevd{-control.socket,-kernel.socket,}' EXIT; `
+const udevUnits = "systemd-udevd{-control.socket,-kernel.socket,}"
 
 func TestStorageConformance(t *testing.T) {
 	g := newGuest(t, "server1")
 	servers.Must(t, sources, []string{"CGO_ENABLED=0"}, "go", "test", "-c", "-trimpath", "-o", shared("storage.test"), "./internal/storage")
-	g.sh("cp /share/storage.test .")
+	tests := strings.Fields(g.sh("cp /share/storage.test .; ./storage.test -test.list '^TestConformance'"))
 	for _, variant := range []string{"dir", "btrfs", "zfs", "lvm", "lvm-thick"} {
 		g.run(variant, func(g *guest) {
-			script := "TMPDIR=/srv ./storage.test -real -test.v -test.run '^TestConformance/^" + variant + "$'"
-			if strings.HasPrefix(variant, "lvm") {
-				script = withoutUdev + script
+			env := "TMPDIR=/srv "
+			if strings.HasPrefix(variant, "lvm") { // much faster under emulation; TestStorage runs LVM with udev
+				env += "DM_DISABLE_UDEV=1 "
+				g.sh("systemctl stop " + udevUnits)
+				defer g.sh("systemctl start " + udevUnits)
 			}
-			if output := g.sh(script); strings.Contains(output, "--- SKIP") {
-				g.t.Error(output)
+			for _, test := range tests {
+				g.run(strings.TrimPrefix(test, "TestConformance"), func(g *guest) {
+					script := env + "./storage.test -real -test.v -test.run '^" + test + "$/^" + variant + "$'"
+					if output := g.sh(script); strings.Contains(output, "--- SKIP") {
+						g.t.Error(output)
+					}
+				})
 			}
 		})
 	}
