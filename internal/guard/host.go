@@ -1,71 +1,31 @@
 package guard
 
 import (
-	"errors"
 	"net/netip"
 	"time"
 
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
-
-	"incusd/internal/fence"
 	"incusd/internal/lease"
-	"incusd/internal/runtime"
 )
 
-// kernel is the Host of a guard process.
-type kernel struct {
-	*runtime.Runtime
-	// floating has the floating addresses as they were last seen, so that expired ones can be restored.
-	floating map[netip.Addr]netlink.Addr
+// A Host has the clock, interfaces and containers of the guard's host. No method may block for long.
+type Host interface {
+	Now() lease.Time
+	// Check reports why the host cannot load a fence.
+	Check() error
+	// Fence returns the fence of a link. If it has none, Fence attaches one with this deadline.
+	Fence(link string, deadline lease.Time) (Fence, error)
+	Unfence(link string) error
+	// Suspend freezes a container until Resume. Both are idempotent, and succeed for a stopped container.
+	Suspend(container string) error
+	Resume(container string) error
+	// SetLifetime makes a floating address expire, or never if lifetime is 0. It restores an address that has expired only
+	// if restore is set.
+	SetLifetime(a netip.Addr, lifetime time.Duration, restore bool) error
 }
 
-func (kernel) Now() lease.Time { return fence.Now() }
-
-func (kernel) Check() error { return fence.Check() }
-
-func (kernel) Fence(link string, deadline lease.Time) (Fence, error) {
-	f, err := fence.Open(link)
-	if err == nil && f == nil {
-		f, err = fence.Attach(link, deadline)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return f, nil
-}
-
-func (kernel) Unfence(link string) error { return fence.Detach(link) }
-
-func (k kernel) SetLifetime(a netip.Addr, lifetime time.Duration, restore bool) error {
-	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
-		return err
-	}
-	present := false
-	for _, found := range all {
-		// With another prefix length the address belongs to another program.
-		if ones, bits := found.Mask.Size(); found.IP.Equal(a.AsSlice()) && ones == bits {
-			k.floating[a], present = found, true
-		}
-	}
-	last, seen := k.floating[a]
-	if !present && !(seen && restore) {
-		return nil
-	}
-	const forever = -1
-	next := netlink.Addr{IPNet: last.IPNet, LinkIndex: last.LinkIndex, ValidLft: forever}
-	if lifetime > 0 {
-		next.ValidLft = int(lifetime / time.Second)
-	}
-	if a.Is4() {
-		next.PreferedLft = next.ValidLft
-	} else { // it stays deprecated, so that the host does not select it as a source
-		next.Flags = unix.IFA_F_NODAD | unix.IFA_F_NOPREFIXROUTE
-	}
-	link, err := netlink.LinkByIndex(last.LinkIndex)
-	if err != nil {
-		return err
-	}
-	return netlink.AddrReplace(link, &next)
+// A Fence is a handle of the fence on one link; *fence.Fence implements it.
+type Fence interface {
+	Deadline() (lease.Time, error)
+	SetDeadline(lease.Time) error
+	Close() error
 }

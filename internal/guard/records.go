@@ -54,3 +54,27 @@ func Recorded(dir string) ([]string, error) {
 	all, err := readRecords(dir)
 	return slices.Collect(maps.Keys(all.Leases)), err
 }
+
+// save writes the records if they have changed. If that fails, the changes are undone, as if the rows had not been seen.
+func (g *Guard) save() error {
+	next := records{Member: g.member, Leases: make(map[string]Record, len(g.leases))}
+	for id, e := range g.leases {
+		next.Leases[id] = Record{e.OwnerRecord, e.forced}
+	}
+	if maps.Equal(next.Leases, g.saved.Leases) && (next.Member == g.saved.Member || len(next.Leases) == 0) {
+		return nil
+	}
+	err := next.write(g.cfg.Dir)
+	if err == nil {
+		g.saved = next
+		return nil
+	}
+	for id, e := range g.leases {
+		before := g.saved.Leases[id].OwnerRecord
+		// An armed row is obeyed even without a record.
+		if g.saved.Member == g.member && (before.Fenced || e.command.Verb == lease.Arm) {
+			e.OwnerRecord = before
+		}
+	}
+	return fmt.Errorf("save the lease records: %w", err)
+}
