@@ -24,7 +24,7 @@ const (
 	FailoverManual = "manual"
 	// FailoverInactive: the instance is stopped.
 	FailoverInactive = "inactive"
-	// FailoverArming: the owner has not fenced the instance yet, or has shut down.
+	// FailoverArming: the owner has not fenced the instance yet.
 	FailoverArming = "arming"
 	// FailoverProtected: the holder takes over if the owner fails.
 	FailoverProtected = "protected"

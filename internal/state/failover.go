@@ -126,13 +126,21 @@ func (v *View) OwnerIsEvacuated(r *Replication) bool {
 	return ok && !owner.RunsInstances()
 }
 
-// CheckClaim reports why the holder must not begin to take over an armed instance at this time.
+// CheckClaim reports why the holder must not begin to take over an armed instance at this time. The holder's clock has dated
+// the replica, so only the holder enforces its maximum age: a leader with a wrong clock must not prevent a takeover.
 func (v *View) CheckClaim(r *Replication, now time.Time) error {
-	if obstacle := v.FailoverObstacle(r); obstacle != "" {
-		return api.Errorf(api.Conflict, "%s", obstacle)
+	if err := v.checkTakeOver(r); err != nil {
+		return err
 	}
 	if now.Sub(r.Last.CapturedAt) > r.Protection.MaxAge && !r.Protection.Claimed {
 		return api.Errorf(api.Conflict, "the replica is older than %s (%s)", ReplicationMaxAge, r.Protection.MaxAge)
+	}
+	return nil
+}
+
+func (v *View) checkTakeOver(r *Replication) error {
+	if obstacle := v.FailoverObstacle(r); obstacle != "" {
+		return api.Errorf(api.Conflict, "%s", obstacle)
 	}
 	return v.CheckPromotable(r)
 }
@@ -204,7 +212,9 @@ func (v *View) findEscape(project string, config map[string]string, devices map[
 				return fmt.Sprintf("NIC %q is of type %s, which has no host-side interface to fence", name, kind)
 			}
 		case "proxy":
-			return fmt.Sprintf("proxy device %q uses an address of its host, which the fence does not cover", name)
+			if nat, _ := api.ParseBool(d["nat"]); !nat || proxyListenAddress(d).IsLoopback() {
+				return fmt.Sprintf("proxy device %q has a relay, which the fence does not cover; only nat=true with a non-loopback listen address has none", name)
+			}
 		default:
 			return fmt.Sprintf("%s device %q gives access to the host, which the fence does not cover", d["type"], name)
 		}
@@ -225,6 +235,16 @@ func (r *Replication) forgetLease() {
 	r.Protection.Seq += forgottenChanges
 	if r.Protection.Auto && r.Holder != "" {
 		r.Protection.Unconfirmed = r.Holder
+	}
+}
+
+// inheritUnconfirmed passes Protection.Unconfirmed to the successor of a member, whose host may still run the instances.
+func (tx *transaction) inheritUnconfirmed(former, id string) {
+	for _, r := range replicationTable.list(tx.Txn, primary) {
+		if next := *r; r.Protection.Unconfirmed == former {
+			next.Protection.Unconfirmed = id
+			replicationTable.put(tx, &next)
+		}
 	}
 }
 
@@ -275,12 +295,12 @@ func (tx *transaction) changeLease(r *Replication, member string, c LeaseChange)
 		accepted = accepted && member == r.Owner && view.FailoverObstacle(r) == ""
 		event, next.Protection.Problem, next.Protection.Unconfirmed = "failover-armed", "", ""
 	case lease.Claim:
-		accepted = accepted && member == r.Holder && view.CheckClaim(r, tx.now) == nil
+		accepted = accepted && member == r.Holder && view.checkTakeOver(r) == nil
 		event = "failover-claimed"
 	case lease.Cancel:
 		event = keyIf(r.Protection.Claimed, "failover-cancelled")
 	case lease.TakeOver:
-		if accepted && member == r.Holder && view.CheckClaim(r, tx.now) == nil {
+		if accepted && member == r.Holder && view.checkTakeOver(r) == nil {
 			return tx.promoteReplica(r, PromotedByFailover)
 		}
 		return nil

@@ -23,15 +23,34 @@ func (v *View) FailoverState(r *Replication, now time.Time) (state, reason strin
 	if err := v.CheckClaim(r, now); err != nil {
 		return api.FailoverUnprotected, api.AsError(err).Message
 	}
+	owner, hasOwner := v.Member(r.Owner)
 	switch holder, _ := v.Member(r.Holder); {
 	case p.Problem != "":
 		return api.FailoverUnprotected, p.Problem
 	case holder.unavailable():
 		return api.FailoverUnprotected, "the holder of the replica is offline"
+	case !v.keepsQuorumWithout(r.Owner):
+		return api.FailoverUnprotected, "the cluster would have no quorum without the owner"
+	case !p.Armed && (!hasOwner || owner.unavailable()):
+		return api.FailoverUnprotected, "the owner went offline while failover was not armed; use incus replica promote"
 	case !p.Armed:
 		return api.FailoverArming, ""
 	}
 	return api.FailoverProtected, ""
+}
+
+// keepsQuorumWithout reports whether a majority of the voters is online without a member.
+func (v *View) keepsQuorumWithout(id string) bool {
+	voters, remaining := 0, 0
+	for _, m := range v.Members() {
+		if m.Role != RoleVoter {
+			continue
+		}
+		if voters++; m.ID != id && !m.unavailable() {
+			remaining++
+		}
+	}
+	return remaining > voters/2
 }
 
 // FailoverProblems returns the problems of the type WarnFailover: instances that would not fail over as configured.

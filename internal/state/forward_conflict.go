@@ -125,13 +125,20 @@ func proxyAddresses(devices map[string]map[string]string) []netip.Addr {
 		if device["type"] != "proxy" || device["bind"] != "" && device["bind"] != "host" {
 			continue
 		}
-		protocol, rest, _ := strings.Cut(device["listen"], ":")
-		host := rest[:max(0, strings.LastIndexByte(rest, ':'))]
-		if a, ok := parseForwardAddress(strings.Trim(host, "[]")); ok && protocol != "unix" {
+		if a := proxyListenAddress(device); a.IsValid() && a.Zone() == "" {
 			all = append(all, a)
 		}
 	}
 	return all
+}
+
+// proxyListenAddress returns the IP address in the listen option of a proxy device; the zero value if it has none.
+func proxyListenAddress(device map[string]string) (a netip.Addr) {
+	if protocol, rest, _ := strings.Cut(device["listen"], ":"); protocol != "unix" {
+		host := rest[:max(0, strings.LastIndexByte(rest, ':'))]
+		a, _ = netip.ParseAddr(strings.TrimSpace(strings.Trim(host, "[]")))
+	}
+	return a.Unmap()
 }
 
 // checkProxyAddresses rejects a proxy device of an instance on a member that newly listens on the address of a forward.

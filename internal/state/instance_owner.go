@@ -102,6 +102,7 @@ func ownedByOther(txn *memdb.Txn, i *Instance, member string) bool {
 // inheritInstances gives a replacement member the instances of its predecessor whose root pool it has found again. The
 // rows may be older than the disks, so pending operations end as in restoreInstances.
 func (tx *transaction) inheritInstances(former, id string, created map[string]EntityMember) {
+	tx.inheritUnconfirmed(former, id)
 	for _, i := range instanceTable.list(tx.Txn, "member", former) {
 		pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", RootPool(expanded(tx.Txn, i).Devices)))
 		if ok && created[pool.ID].Mark != "" && i.Phase == InstanceCreated {
@@ -117,6 +118,7 @@ func (tx *transaction) inheritInstances(former, id string, created map[string]En
 // restoreInstances gives the member of a restored cluster the instances that it had. Operations that were in progress
 // during the backup may have completed since, so their cleanup, which deletes volumes, must not run.
 func (tx *transaction) restoreInstances(former, id string) {
+	tx.inheritUnconfirmed(former, id)
 	for _, i := range instanceTable.list(tx.Txn, "member", former) {
 		if i.Phase == InstanceCreated {
 			i = tx.withOwner(i, id)

@@ -216,11 +216,11 @@ func (tx *transaction) checkReplicasPromotable(m *Member) error {
 }
 
 // promoteReplicasOf promotes the replicas of the instances of a member that is being removed. If that member is online, its
-// containers keep running, so the promoted ones are not started.
+// containers keep running, so the promoted ones are not started, unless a lease fences them.
 func (tx *transaction) promoteReplicasOf(m *Member) {
 	for _, i := range instanceTable.list(tx.Txn, "member", m.ID) {
 		r, ok := replicationTable.get(tx.Txn, primary, i.ID)
-		if ok && r.Owner == m.ID && tx.promoteReplica(r, PromotedByRemoval) == nil && !m.unavailable() {
+		if ok && r.Owner == m.ID && tx.promoteReplica(r, PromotedByRemoval) == nil && !m.unavailable() && !r.Protection.Armed {
 			tx.holdInstance(i.ID, "Its member was removed from the cluster while it was online, and may still be running it")
 		}
 	}

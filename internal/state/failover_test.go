@@ -1,0 +1,89 @@
+package state
+
+import (
+	"testing"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/lease"
+)
+
+// armed is replicated, with an armed lease.
+func armed(t *testing.T) *world {
+	w := replicated(t)
+	update := w.editDevices("i1", func(map[string]map[string]string) {})
+	update.Config = map[string]string{ReplicationInterval: "1m", ReplicationFailover: "auto"}
+	w.must(KindInstanceUpdate, update)
+	if w.changeLease("id1", lease.Arm); !w.replication().Protection.Armed {
+		t.Fatalf("not armed: %s", w.s.View().FailoverObstacle(w.replication()))
+	}
+	return w
+}
+
+func (w *world) changeLease(member string, verb lease.Verb) {
+	w.t.Helper()
+	change := LeaseChange{Instance: "i1", Command: lease.Command{Verb: verb, Seq: w.replication().Protection.Seq}}
+	w.must(KindLeaseChange, LeaseChanges{Member: member, Changes: []LeaseChange{change}})
+}
+
+func TestOnlyTheHolderTakesOverWhateverTheLeadersClock(t *testing.T) {
+	w := armed(t)
+	w.now = w.now.Add(24 * time.Hour)
+	for _, member := range []string{"id1", "id3"} {
+		if w.changeLease(member, lease.Claim); w.replication().Protection.Claimed {
+			t.Fatalf("%s has claimed the instance", member)
+		}
+	}
+	w.changeLease("id2", lease.Claim)
+	w.changeLease("id3", lease.TakeOver)
+	w.requireRoles("id1", "id2", true)
+	w.changeLease("id2", lease.TakeOver)
+	w.requireRoles("id2", "id1", false)
+}
+
+// The successor's host may be running the instance after a takeover that the state has lost.
+func TestSuccessorOfAHolderMustConfirmALease(t *testing.T) {
+	for name, succeed := range map[string]func(w *world){
+		"replacement after a recovery": func(w *world) {
+			w.must(KindClusterRecover, ClusterRecover{ID: "recovery", MemberID: "id1", Incarnation: 2})
+			token := w.tokenBody("t4", "node2")
+			token.Token.Replaces = "id2"
+			w.must(KindTokenIssue, token)
+			w.claim("t4", "node2", "fp4")
+			w.admit("id4", "node2", "fp4")
+			w.must(KindMemberActivate, MemberActivate{ID: "id4"})
+		},
+		"restore on the holder": func(w *world) {
+			m := Member{ID: "id4", Fingerprint: "fp4", CommandVersion: CommandVersion}
+			w.must(KindClusterRestore, ClusterRestore{ClusterID: "c2", Member: m, Name: "node2", Address: "10.0.0.9:8443"})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := armed(t)
+			succeed(w)
+			if got := w.s.View().Unconfirmed(w.replication()); got != "node2" {
+				t.Fatalf("the lease awaits the confirmation of %q", got)
+			}
+			w.changeLease("id4", LeaseConfirm)
+			if _, ok := w.s.View().Lease("i1"); !ok {
+				t.Error("the confirmation has no effect")
+			}
+		})
+	}
+}
+
+func TestProtectionAllowsOnlyProxiesWithoutARelay(t *testing.T) {
+	w := armed(t)
+	proxy := func(listen, nat string) InstanceUpdate {
+		return w.editDevices("i1", func(devices map[string]map[string]string) {
+			devices["web"] = map[string]string{"type": "proxy", "listen": listen, "connect": "tcp:0.0.0.0:80", "nat": nat}
+		})
+	}
+	for _, listen := range []string{"tcp:0.0.0.0:80", "tcp::80", "tcp:192.0.2.1:80,81", "udp:[2001:db8::1]:53"} {
+		w.must(KindInstanceUpdate, proxy(listen, "true"))
+		w.refused(api.BadRequest, KindInstanceUpdate, proxy(listen, "false"))
+	}
+	for _, listen := range []string{"tcp:127.0.0.2:80", "tcp:[::1]:80", "tcp:[::1%lo]:80", "tcp:[::ffff:127.0.0.1]:80"} {
+		w.refused(api.BadRequest, KindInstanceUpdate, proxy(listen, "true"))
+	}
+}
