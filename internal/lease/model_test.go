@@ -22,7 +22,7 @@ const (
 
 // A weakening removes one of the protocol's precautions.
 type weakening struct {
-	countFromAnswer, staleRead, claimInMemory, claimsWithoutIDs, replaceHolderWhileArmed bool
+	countFromAnswer, staleRead, claimInMemory, claimsWithoutIDs, replaceHolderWhileArmed, armBeforeSaving bool
 }
 
 type phase uint8
@@ -36,9 +36,11 @@ const (
 
 type world struct {
 	// rows has every Row so far; the current one is rows[seq].
-	rows    [maxSeq + 2]compactRow
-	seq     uint8
-	owner   Owner
+	rows  [maxSeq + 2]compactRow
+	seq   uint8
+	owner Owner
+	// saved is the oldest record that the owner may have after a reboot. It reaches the later ones by observing again.
+	saved   OwnerRecord
 	holders [2]Holder
 	// proposed has the commands in flight for the current Row, by index in verbs. Those for older Rows are rejected anyway.
 	proposed [4]bool
@@ -137,10 +139,17 @@ func (w world) storeSteps(weak weakening, try func(name string, step func(w *wor
 }
 
 func (w world) ownerSteps(weak weakening, try func(name string, step func(w *world))) {
-	try("the owner reboots", func(w *world) { w.owner.Deadline, w.renewal, w.phase, w.answer = 0, Renewal{}, idle, compactRow{} })
+	try("the owner reboots", func(w *world) {
+		w.owner, w.renewal, w.phase, w.answer = Owner{Member: w.owner.Member, OwnerRecord: w.saved}, Renewal{}, idle, compactRow{}
+	})
 	for _, seen := range w.rows[:w.seq+1] {
 		try("the owner observes", func(w *world) { w.propose(w.owner.Observe(seen.row())) })
-		try("the owner arms", func(w *world) { w.propose(w.owner.Arm(seen.row(), now)) })
+		try("the owner arms", func(w *world) {
+			command, ok := w.owner.Arm(seen.row(), now)
+			if w.propose(command, ok); ok && !weak.armBeforeSaving {
+				w.saved = w.owner.OwnerRecord
+			}
+		})
 		if w.phase == asked && (seen.seq == w.seq || weak.staleRead) {
 			try("the store answers", func(w *world) { w.phase, w.answer, w.renewal = read, seen, Renewal{Begun: w.renewal.Begun} })
 		}
@@ -179,6 +188,7 @@ func search(weak weakening) (overlap []string, states, takeovers int) {
 	first := world{owner: Owner{Member: "a"}, holders: [2]Holder{{Member: "b"}, {Member: "c"}}}
 	first.rows[0] = compact(Row{Owner: "a", Holder: "b", Armed: true})
 	first.owner.Observe(first.row())
+	first.saved = first.owner.OwnerRecord
 	// As in TLC, a visited state is remembered by a 64-bit hash.
 	seed, seen := maphash.MakeSeed(), map[uint64]bool{}
 	for queue := []node{{world: first}}; len(queue) > 0; queue = queue[1:] {
@@ -221,6 +231,7 @@ func TestNoInterleavingPutsTwoOwnersOnTheNetwork(t *testing.T) {
 func TestEachWeakeningPutsTwoOwnersOnTheNetwork(t *testing.T) {
 	for name, weak := range map[string]weakening{
 		"counting from the answer":                        {countFromAnswer: true},
+		"arming before the record is saved":               {armBeforeSaving: true},
 		"a stale read":                                    {staleRead: true},
 		"the claim in memory":                             {claimInMemory: true},
 		"claims without IDs":                              {claimsWithoutIDs: true},

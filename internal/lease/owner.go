@@ -1,6 +1,7 @@
 package lease
 
-// OwnerRecord is the part of an Owner that must be on disk before the result of the method that changed it is used.
+// OwnerRecord is the durable part of an Owner. It must be on disk before the result of Arm is proposed. Any other change may
+// be lost in a crash.
 type OwnerRecord struct {
 	// Seq is that of the newest Row that the owner has acted on. Older ones are ignored, because a replica may be behind
 	// after a restart.
@@ -22,7 +23,7 @@ type Owner struct {
 // Allowed reports whether the instance may be on the network.
 func (o *Owner) Allowed(now Time) bool { return !o.Fenced || now < o.Deadline }
 
-// Observe takes note of a Row, which may be stale. It returns a command to propose, if any.
+// Observe applies a Row, which may be stale. It returns a command to propose, if any.
 func (o *Owner) Observe(r Row) (Command, bool) {
 	switch {
 	case r.Seq < o.Seq:
@@ -39,7 +40,7 @@ func (o *Owner) Observe(r Row) (Command, bool) {
 }
 
 // Arm fences the instance of a disarmed Row, and returns the command that allows claims. The caller proposes it when the
-// fence is in effect, and repeats the call until the Row has changed.
+// fence is in effect and the record is on disk, and repeats the call until the Row has changed.
 func (o *Owner) Arm(r Row, now Time) (Command, bool) {
 	switch {
 	case r.Owner != o.Member || r.Armed || r.Holder == "" || r.Seq+1 < o.Seq:
