@@ -3,14 +3,18 @@ package clustertest_test
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/clustertest"
+	"incusd/internal/instances"
 	"incusd/internal/lease"
 	"incusd/internal/state"
 )
@@ -23,6 +27,9 @@ type failoverBed struct {
 	third, owner, holder *clustertest.Server
 	id                   string // of db0
 	ids                  []string
+	clock                wallClock
+	// onFailpoint, if set, is called at the failpoints of all members.
+	onFailpoint atomic.Pointer[func(point string)]
 }
 
 func protected(name string) api.InstancesPost {
@@ -31,14 +38,31 @@ func protected(name string) api.InstancesPost {
 	return post
 }
 
-func newFailoverBed(t *testing.T, instances int) *failoverBed {
-	b := &failoverBed{t: t, Cluster: withContainers(t, 3, unprepared)}
+func newFailoverBed(t *testing.T, count int) *failoverBed {
+	b := &failoverBed{t: t}
+	b.Cluster = withContainers(t, 3, func(string) []func(*clustertest.Server) {
+		return []func(*clustertest.Server){clustertest.WithClock(b.clock.now), clustertest.OnFailpoint(func(point string) error {
+			if f := b.onFailpoint.Load(); f != nil {
+				(*f)(point)
+			}
+			return nil
+		})}
+	})
 	withRoles(b.Cluster, voters("m1", "m2", "m3"))
 	b.third, b.owner, b.holder = b.Servers()[0], b.Servers()[1], b.Servers()[2]
+	b.protect(count)
+	return b
+}
+
+// protect creates the instances, and starts the observer.
+func (b *failoverBed) protect(count int) {
+	t := b.t
 	must(t, b.owner.Run(b.Context(), "POST", "/1.0/instances?target=m2", emptyInstance("plain")))
-	for n := range instances {
+	for n := range count {
 		name := fmt.Sprint("db", n)
-		must(t, b.owner.Run(b.Context(), "POST", "/1.0/instances?target=m2", protected(name)))
+		post := protected(name)
+		post.Config[state.ReplicationTarget] = b.holder.Host
+		must(t, b.owner.Run(b.Context(), "POST", "/1.0/instances?target=m2", post))
 		b.ids = append(b.ids, row(b.owner, name).ID)
 	}
 	b.id = b.ids[0]
@@ -65,7 +89,6 @@ func newFailoverBed(t *testing.T, instances int) *failoverBed {
 		close(done)
 		observer.Wait()
 	})
-	return b
 }
 
 func (b *failoverBed) onNetwork(id string) (hosts []string) {
@@ -153,11 +176,22 @@ func (b *failoverBed) patch(put api.InstancePut) error {
 	return b.owner.Run(b.Context(), "PATCH", "/1.0/instances/db0", map[string]any{"config": put.Config, "devices": put.Devices})
 }
 
+// awaitState waits for the state of db0's failover, and a part of its reason.
+func (b *failoverBed) awaitState(by *clustertest.Server, want, reason string) {
+	b.t.Helper()
+	b.within(time.Minute, want+": "+reason, func() bool {
+		view := by.View()
+		r, _ := view.Replication(b.id)
+		got, why := view.FailoverState(r, time.Now())
+		return got == want && strings.Contains(why, reason)
+	})
+}
+
 func (b *failoverBed) isolateOwner() { b.Net.Isolate("m2", "m1", "m3") }
 
-func failoverTest(t *testing.T, instances int, cases map[string]func(b *failoverBed)) {
+func failoverTest(t *testing.T, count int, cases map[string]func(b *failoverBed)) {
 	for name, run := range cases {
-		t.Run(name, func(t *testing.T) { virtual(t, func(t *testing.T) { run(newFailoverBed(t, instances)) }) })
+		t.Run(name, func(t *testing.T) { virtual(t, func(t *testing.T) { run(newFailoverBed(t, count)) }) })
 	}
 }
 
@@ -235,6 +269,11 @@ func TestHolderTakesOverFromAFailedOwner(t *testing.T) {
 			b.holder.MustStart()
 			b.awaitTakeover(40 * time.Second)
 		},
+		"forced removal of an online owner waits for the lease": func(b *failoverBed) {
+			b.owner.Kill() // it never learns of the removal, and is not yet offline
+			b.Eventually("the removal", func() error { return remove(b.Context(), b.third, "m2", true) })
+			b.awaitTakeover(30 * time.Second)
+		},
 		"manual promotion waits for the lease": func(b *failoverBed) {
 			b.isolateOwner()
 			b.Eventually("the promotion", func() error {
@@ -278,6 +317,33 @@ func TestSingleFailuresDoNotDisturbAProtectedInstance(t *testing.T) {
 			b.Net.Heal()
 			b.within(8*time.Second, "the claim is cancelled", func() bool { return b.runsOn(b.owner) })
 		}),
+		"guard dies during a restart": undisturbed(func(b *failoverBed) {
+			b.onFailpoint.Store(new(func(point string) {
+				if point == instances.PointStartRecorded {
+					b.owner.Guard.Kill()
+				}
+			}))
+			must(b.t, b.power("restart", true))
+		}),
+		"certificates renewed while the guard is alone": undisturbed(func(b *failoverBed) {
+			former := formers(b.t, b.Cluster)
+			b.owner.Kill()
+			b.clock.turn(10*365 - 100)
+			requireRenewed(b.t, b.Cluster, &b.clock, former)
+			for _, s := range b.Running() { // closes the guard's connections
+				s.Stop()
+				s.MustStart()
+			}
+		}),
+		"holder cannot record a claim, then quorum lost": undisturbed(func(b *failoverBed) {
+			must(b.t, os.MkdirAll(filepath.Join(b.holder.Dir(), "failover", "claims.json"), 0o700))
+			b.isolateOwner()
+			b.requireNoTakeover()
+			b.Net.Heal()
+			time.Sleep(lease.Term)
+			b.owner.Kill()
+			b.third.PowerCut()
+		}),
 		"switch dead": undisturbed(func(b *failoverBed) {
 			b.isolateOwner()
 			b.Net.Cut("m1", "m3")
@@ -294,6 +360,48 @@ func TestSingleFailuresDoNotDisturbAProtectedInstance(t *testing.T) {
 			b.within(time.Minute, "the start", func() bool { return b.runsOn(b.owner) })
 		}),
 	})
+}
+
+func TestGuardThatAStartLaunchesRenewsAllFences(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newFailoverBed(t, 2)
+		b.owner.Guard.Kill()
+		must(t, b.owner.Run(b.Context(), "PUT", "/1.0/instances/db1/state", api.InstanceStatePut{Action: "restart", Force: true}))
+		b.owner.Kill()
+		b.requireUndisturbed()
+	})
+}
+
+func TestTwoServersAndAWitnessKeepAProtectedInstanceRunning(t *testing.T) {
+	for name, run := range map[string]func(b *failoverBed){
+		"owner lost while it leads": func(b *failoverBed) {
+			if !b.owner.Leads() {
+				_, err := transfer(b.holder, "m2")
+				must(b.t, err)
+			}
+			b.owner.PowerCut()
+			b.awaitTakeover(30 * time.Second)
+		},
+		"link between the servers lost": func(b *failoverBed) {
+			b.Net.Cut("m1", "m2")
+			b.requireUndisturbed()
+		},
+		"witness lost": func(b *failoverBed) {
+			b.awaitState(b.holder, api.FailoverProtected, "")
+			b.third.PowerCut()
+			b.requireUndisturbed()
+			b.awaitState(b.holder, api.FailoverUnprotected, "no quorum without the owner")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				b := &failoverBed{t: t}
+				b.Cluster, b.holder, b.owner, b.third = withWitness(t)
+				b.protect(1)
+				run(b)
+			})
+		})
+	}
 }
 
 func TestDisarmedInstanceIsNotTakenOver(t *testing.T) {
@@ -331,9 +439,21 @@ func TestDisarmedInstanceIsNotTakenOver(t *testing.T) {
 			b.owner.Stop()
 			b.owner.Guard.Kill()
 			b.requireNoTakeover()
+			b.awaitState(b.third, api.FailoverUnprotected, "not armed")
 			b.owner.MustStart()
 			b.awaitArmed(true)
 			b.requireUndisturbed()
+		},
+		"holder is shutting down": func(b *failoverBed) {
+			slow := emptyInstance("slow")
+			slow.Config = api.ConfigMap{"boot.host_shutdown_timeout": "60"}
+			must(b.t, b.holder.Run(b.Context(), "POST", "/1.0/instances?target=m3", slow))
+			b.holder.Containers.FailOn(func(action, _ string) error { return map[string]error{"stop": errors.New("ignored")}[action] })
+			var shutdown sync.WaitGroup
+			defer shutdown.Wait()
+			shutdown.Go(func() { _ = b.holder.Do(b.Context(), "PUT", "/internal/shutdown", nil, nil) })
+			b.isolateOwner()
+			b.requireNoTakeover()
 		},
 		"replica too old": func(b *failoverBed) {
 			must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationMaxAge: "2m"}}))
@@ -372,6 +492,9 @@ func TestProtectionFollowsAnInstance(t *testing.T) {
 					b.t.Errorf("%s has a guard: %v", s.Host, s.Guard.Runs())
 				}
 			}
+			b.owner.Kill()
+			b.owner.Guard.Kill()
+			b.within(lease.Term, "the fence closes", func() bool { return !b.owner.OnNetwork(b.id) })
 		}
 	}
 	failoverTest(t, 1, map[string]func(*failoverBed){
@@ -381,6 +504,15 @@ func TestProtectionFollowsAnInstance(t *testing.T) {
 		"evacuation": follows(func(b *failoverBed) error {
 			must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{"cluster.evacuate": "migrate"}}))
 			return changeState(b.third, "m2", "evacuate")
+		}),
+		"rename": follows(func(b *failoverBed) error {
+			must(b.t, b.power("stop", false))
+			must(b.t, b.owner.Run(b.Context(), "POST", "/1.0/instances/db0", api.InstancePost{Name: "renamed"}))
+			return b.owner.Run(b.Context(), "PUT", "/1.0/instances/renamed/state", api.InstanceStatePut{Action: "start"})
+		}),
+		"snapshot restore": follows(func(b *failoverBed) error {
+			must(b.t, b.owner.Run(b.Context(), "POST", "/1.0/instances/db0/snapshots", map[string]string{"name": "s"}))
+			return b.owner.Run(b.Context(), "PUT", "/1.0/instances/db0", api.InstancePut{Restore: "s"})
 		}),
 		"replication off and on": follows(func(b *failoverBed) error {
 			must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationFailover: "", state.ReplicationInterval: ""}}))
@@ -424,6 +556,12 @@ func TestRecoveryThatForgetsATakeoverDoesNotRenew(t *testing.T) {
 			b.holder.PowerCut()
 			must(b.t, b.power("unfreeze", true))
 			b.requireUndisturbed()
+		},
+		"until the holder has rejoined": func(b *failoverBed) {
+			forgets(b)
+			b.Net.Heal()
+			must(b.t, b.holder.Join(b.Context(), returnToken(b.owner, "m3")))
+			b.within(10*time.Second, "the thaw", func() bool { return b.runsOn(b.owner) })
 		},
 		"until the holder is removed": func(b *failoverBed) {
 			forgets(b)

@@ -2,9 +2,9 @@ package clustertest
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
-	"strings"
 	"sync"
 	"time"
 
@@ -27,7 +27,7 @@ type Guard struct {
 }
 
 func newGuard(s *Server) *Guard {
-	k := &kernel{server: s, booted: time.Now().Add(-time.Hour), fences: map[string]*fence{}, suspended: map[string]bool{}}
+	k := &kernel{server: s, booted: time.Now().Add(-time.Hour), fences: map[guard.Link]*fence{}, suspended: map[string]bool{}}
 	return &Guard{server: s, kernel: k}
 }
 
@@ -35,6 +35,10 @@ func newGuard(s *Server) *Guard {
 func (g *Guard) Update(_ context.Context, u guard.Update) (guard.Report, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.connected && g.running == nil {
+		g.connected = false
+		return nil, errors.New("the guard has exited")
+	}
 	if !g.connected {
 		g.kill()
 		next := guard.New(guard.Config{
@@ -61,7 +65,7 @@ func (g *Guard) Disconnect() {
 	}
 }
 
-// Kill ends the guard. The fences stay.
+// Kill stops the guard, which a connected daemon notices at its next Update. The fences stay.
 func (g *Guard) Kill() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -72,7 +76,7 @@ func (g *Guard) kill() {
 	if g.running != nil {
 		g.stop()
 	}
-	g.running, g.connected = nil, false
+	g.running = nil
 }
 
 // Runs reports whether the server has a guard.
@@ -89,10 +93,11 @@ func (g *Guard) SetUnsupported(err error) {
 	g.kernel.unsupported = err
 }
 
-// PowerCut ends the server's daemon, guard and containers at once.
+// PowerCut stops the server's daemon, guard and containers at once.
 func (s *Server) PowerCut() {
 	s.Kill()
 	s.Guard.Kill()
+	s.Guard.Disconnect()
 	s.Containers.PowerCut()
 	s.Guard.kernel.mu.Lock()
 	defer s.Guard.kernel.mu.Unlock()
@@ -110,7 +115,7 @@ func (s *Server) OnNetwork(container string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for name, index := range links {
-		if f := k.fences[name]; f == nil || f.index != index || k.Now() < f.deadline {
+		if f := k.fences[guard.Link{Name: name, Index: index}]; f == nil || k.Now() < f.deadline {
 			return true
 		}
 	}
@@ -123,14 +128,13 @@ type kernel struct {
 	booted time.Time
 
 	mu          sync.Mutex
-	fences      map[string]*fence // by link
-	suspended   map[string]bool   // by container
+	fences      map[guard.Link]*fence
+	suspended   map[string]bool // by container
 	unsupported error
 }
 
 type fence struct {
 	kernel   *kernel
-	index    int
 	deadline lease.Time
 }
 
@@ -142,18 +146,16 @@ func (k *kernel) Check() error {
 	return k.unsupported
 }
 
-func (k *kernel) Fence(link string, deadline lease.Time) (guard.Fence, error) {
-	container, _, _ := strings.Cut(link, "/")
-	links, _ := k.server.Containers.HostLinks(container)
+func (k *kernel) Fence(link guard.Link, deadline lease.Time) (guard.Fence, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if f := k.fences[link]; f == nil || f.index != links[link] {
-		k.fences[link] = &fence{k, links[link], deadline}
+	if k.fences[link] == nil {
+		k.fences[link] = &fence{k, deadline}
 	}
 	return k.fences[link], nil
 }
 
-func (k *kernel) Unfence(link string) error {
+func (k *kernel) Unfence(link guard.Link) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.fences, link)

@@ -29,8 +29,11 @@ func (o *Owner) Leased(id string) bool {
 // Expired reports whether an instance is off the network for lack of a lease. It does not block.
 func (o *Owner) Expired(id string) bool {
 	s, ok := o.status(id)
-	return ok && (!s.Allowed() || s.Seq == 0 && !s.Known)
+	return ok && isExpired(s)
 }
+
+// isExpired is also true before the guard's first report.
+func isExpired(s guard.Status) bool { return !s.Allowed() || s.Seq == 0 && !s.Known }
 
 // Admit returns when the container of an instance may start or resume, and fails with api.NoQuorum if it has no lease. With
 // force it may run without one, although another member may be running it.
@@ -121,5 +124,8 @@ func (o *Owner) refresh(ctx context.Context, i guard.Instance) (guard.Status, er
 	o.updating.Lock()
 	defer o.updating.Unlock()
 	report, err := o.update(ctx, o.cfg.Store.Local().View, []guard.Instance{i})
+	if err != nil && ctx.Err() == nil { // the second attempt replaces a guard that has died or hung
+		report, err = o.update(ctx, o.cfg.Store.Local().View, []guard.Instance{i})
+	}
 	return report[i.ID], err
 }

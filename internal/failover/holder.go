@@ -2,9 +2,11 @@ package failover
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"incusd/internal/lease"
@@ -16,21 +18,23 @@ type Holder struct {
 	cfg Config
 	// started is the origin of the holder's clock.
 	started time.Time
+	// retiring says that the host is shutting down, and could not start an instance.
+	retiring *atomic.Bool
 
-	// The next two fields belong to pass. armed has the time since which a lease is known to be armed, and draining that since
-	// which no promise is given to a former owner, by instance ID.
+	// The next three fields belong to pass. armed has the time since which a lease is known to be armed, and draining that
+	// since which no promise is given to a former owner, by instance ID. saved has the claims as they are on disk.
 	armed, draining map[string]time.Time
+	saved           claims
 
 	mu sync.Mutex
 	// heard has the last request of each guard, by member ID.
 	heard map[string]time.Time
-	// holders has the instances that this member has claimed, by ID, and saved those claims as they are on disk.
+	// holders has the instances that this member has claimed, by ID.
 	holders map[string]*lease.Holder
-	saved   claims
 }
 
-func newHolder(cfg Config) *Holder {
-	h := &Holder{cfg: cfg, started: time.Now(), heard: map[string]time.Time{}, holders: map[string]*lease.Holder{}}
+func newHolder(cfg Config, retiring *atomic.Bool) *Holder {
+	h := &Holder{cfg: cfg, started: time.Now(), retiring: retiring, heard: map[string]time.Time{}, holders: map[string]*lease.Holder{}}
 	var err error
 	if h.saved, err = readClaims(cfg.Dir); err != nil {
 		cfg.Log.Error("ignoring damaged records of failover claims", "err", err)
@@ -64,9 +68,15 @@ func (h *Holder) pass(ctx context.Context, view *state.View) (busy bool, err err
 		return true, err
 	}
 	rows = h.attended(view)
-	changes, err := h.step(view, rows, failed)
-	if err != nil {
-		return true, err
+	changes := h.step(view, rows, failed)
+	unsaved := h.save(view)
+	if unsaved != nil { // the other changes need no record, and a Cancel lets the promises resume
+		changes = slices.DeleteFunc(changes, func(c state.LeaseChange) bool { return c.Verb == lease.Claim })
+	}
+	for id, since := range h.draining {
+		if since.IsZero() && unsaved == nil {
+			h.draining[id] = time.Now()
+		}
 	}
 	for _, r := range rows {
 		if r.Protection.Unconfirmed == h.cfg.Store.ID() && (r.Owner == h.cfg.Store.ID() || h.cfg.Stopped(r.Instance)) {
@@ -78,7 +88,7 @@ func (h *Holder) pass(ctx context.Context, view *state.View) (busy bool, err err
 			h.cfg.Log.Warn("the owner of a protected instance is silent", "instance", i.Name, "project", i.Project, "member", view.MemberName(i.MemberID), "step", c.Verb)
 		}
 	}
-	return true, h.cfg.propose(ctx, changes)
+	return true, errors.Join(unsaved, h.cfg.propose(ctx, changes))
 }
 
 // attended returns the rows that this member is the armed holder of, has to drain, or has to confirm.
@@ -103,7 +113,7 @@ func (h *Holder) attended(view *state.View) (rows []*state.Replication) {
 
 // wants reports whether this member should take over an instance.
 func (h *Holder) wants(view *state.View, r *state.Replication, failed map[string]bool) bool {
-	return failed[r.Owner] && time.Since(h.armed[r.Instance]) >= lease.Silence && view.CheckClaim(r, h.cfg.Now()) == nil
+	return failed[r.Owner] && !h.retiring.Load() && time.Since(h.armed[r.Instance]) >= lease.Silence && view.CheckClaim(r, h.cfg.Now()) == nil
 }
 
 // isDue reports whether a row needs more than promises.
@@ -114,8 +124,8 @@ func (h *Holder) isDue(view *state.View, r *state.Replication, failed map[string
 	return !p.Armed || p.Claimed || p.Seq < h.holderOf(r.Instance).Claim || view.FailoverObstacle(r) != "" || h.wants(view, r, failed)
 }
 
-// step returns the changes to propose, once the claims among them are on disk.
-func (h *Holder) step(view *state.View, rows []*state.Replication, failed map[string]bool) (changes []state.LeaseChange, err error) {
+// step returns the changes to propose. The claims among them must be saved first.
+func (h *Holder) step(view *state.View, rows []*state.Replication, failed map[string]bool) (changes []state.LeaseChange) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, r := range rows {
@@ -139,20 +149,14 @@ func (h *Holder) step(view *state.View, rows []*state.Replication, failed map[st
 			h.holders[id] = holder
 		}
 	}
-	if err := h.save(view); err != nil {
-		return nil, err
-	}
-	for id, since := range h.draining {
-		if since.IsZero() {
-			h.draining[id] = time.Now()
-		}
-	}
-	return changes, nil
+	return changes
 }
 
-// save writes the claims if they have changed, without those of deleted instances. view must be linearizable.
+// save writes the claims if they have changed, without those of deleted instances. view must be linearizable. Promises do
+// not wait for the disk.
 func (h *Holder) save(view *state.View) error {
 	next := claims{Member: h.cfg.Store.ID(), Claims: map[string]uint64{}}
+	h.mu.Lock()
 	for id, holder := range h.holders {
 		if _, exists := view.Instance(id); exists && holder.Member == next.Member {
 			next.Claims[id] = holder.Claim
@@ -160,6 +164,7 @@ func (h *Holder) save(view *state.View) error {
 			delete(h.holders, id)
 		}
 	}
+	h.mu.Unlock()
 	if maps.Equal(next.Claims, h.saved.Claims) && (next.Member == h.saved.Member || len(next.Claims) == 0) {
 		return nil
 	}

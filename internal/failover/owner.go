@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -24,13 +23,12 @@ const rearmInterval = 30 * time.Second
 type Owner struct {
 	cfg Config
 	// retiring disarms all leases; see Retire.
-	retiring atomic.Bool
+	retiring *atomic.Bool
 
 	// updating serializes the calls of the guard, and protects the fields below it.
 	updating sync.Mutex
-	// addresses has the floating addresses that the guard knows, and failed the time of a Problem, by instance ID.
-	addresses map[string][]netip.Addr
-	failed    map[string]time.Time
+	// failed has the time of the last Problem, by instance ID.
+	failed map[string]time.Time
 
 	mu sync.Mutex
 	// tracked has every instance that the guard may have a record of. It has the zero Status until the guard has reported.
@@ -38,8 +36,8 @@ type Owner struct {
 	reported time.Time
 }
 
-func newOwner(cfg Config) *Owner {
-	o := &Owner{cfg: cfg, tracked: guard.Report{}, addresses: map[string][]netip.Addr{}, failed: map[string]time.Time{}}
+func newOwner(cfg Config, retiring *atomic.Bool) *Owner {
+	o := &Owner{cfg: cfg, retiring: retiring, tracked: guard.Report{}, failed: map[string]time.Time{}}
 	ids, err := guard.Recorded(cfg.Dir)
 	if err != nil {
 		cfg.Log.Error("ignoring damaged lease records; protected instances need a quorum to renew", "err", err)
@@ -108,7 +106,6 @@ func (o *Owner) reconcile(ctx context.Context, view *state.View, added []string)
 	o.updating.Lock()
 	defer o.updating.Unlock()
 	member := o.cfg.Store.ID()
-	floating := o.cfg.Floating(view, member)
 	maps.DeleteFunc(o.failed, func(_ string, at time.Time) bool { return time.Since(at) > rearmInterval })
 	var due []guard.Instance
 	for _, id := range append(o.trackedIDs(), added...) {
@@ -116,7 +113,7 @@ func (o *Owner) reconcile(ctx context.Context, view *state.View, added []string)
 		row, _ := view.Lease(id)
 		r, replicated := view.Replication(id)
 		arm := replicated && !row.Armed && o.wantsArmed(view, r) && o.failed[id].IsZero()
-		settled := s.Known && s.Problem == "" && s.Seq == row.Seq && row.Armed && row.Owner == member && slices.Equal(floating[id], o.addresses[id])
+		settled := s.Known && s.Problem == "" && s.Seq == row.Seq && row.Armed && row.Owner == member
 		if arm || !settled && (tracked || row.Armed) {
 			due = append(due, guard.Instance{ID: id, Arm: arm})
 		}
@@ -146,28 +143,23 @@ func (o *Owner) reconcile(ctx context.Context, view *state.View, added []string)
 	return changes, err
 }
 
-// update completes the descriptions of some instances and sends them to the guard. The caller holds o.updating.
+// update describes some instances to the guard, and all those that it may not know: a new guard does not renew a fence before
+// that. The caller holds o.updating.
 func (o *Owner) update(ctx context.Context, view *state.View, instances []guard.Instance) (guard.Report, error) {
 	u, err := o.envelope(view)
 	if err != nil {
 		return nil, err
 	}
-	o.mu.Lock()
-	for _, i := range instances { // before the links are listed, so that Plugged sends any link that the list lacks
-		if _, ok := o.tracked[i.ID]; !ok {
-			o.tracked[i.ID] = guard.Status{}
-		}
-	}
-	o.mu.Unlock()
-	floating, unfenceable := o.cfg.Floating(view, u.Member), map[string]error{}
+	// Before the links are listed, so that Plugged sends any link that the list lacks.
+	instances = append(instances, o.track(instances)...)
+	unfenceable := map[string]string{}
 	for _, i := range instances {
 		if row, ok := view.Lease(i.ID); ok || row.Owner != u.Member {
 			i.Row, i.Stopped = &row, row.Owner != u.Member && o.cfg.Stopped(i.ID)
 		}
 		if i.Links, err = o.cfg.Links(i.ID); err != nil {
-			i.Arm, unfenceable[i.ID] = false, err
+			i.Arm, unfenceable[i.ID] = false, err.Error()
 		}
-		i.Addresses = floating[i.ID]
 		u.Instances = append(u.Instances, i)
 	}
 	begun := time.Now()
@@ -179,26 +171,43 @@ func (o *Owner) update(ctx context.Context, view *state.View, instances []guard.
 		o.forgetReports()
 		return nil, err
 	}
-	for _, i := range u.Instances {
-		o.addresses[i.ID] = i.Addresses
-	}
-	maps.DeleteFunc(o.addresses, func(id string, _ []netip.Addr) bool { return !report[id].Known })
-	o.record(maps.Clone(report), begun)
-	// The guard has no record of an instance that it has failed to arm, so the problem is only in the result.
-	for id, err := range unfenceable {
+	recorded := maps.Clone(report)
+	for id, problem := range unfenceable {
 		s := report[id]
-		if r, ok := view.Replication(id); s.Fenced || ok && o.wantsArmed(view, r) {
-			s.Problem = err.Error()
+		if s.Problem = problem; s.Fenced {
+			report[id], recorded[id] = s, s
+		} else if r, ok := view.Replication(id); ok && o.wantsArmed(view, r) { // the guard has no record of it
 			report[id] = s
 		}
 	}
+	o.record(recorded, begun)
 	return report, nil
+}
+
+// track adds instances to o.tracked, and returns the other tracked ones that the guard may not know.
+func (o *Owner) track(instances []guard.Instance) (unknown []guard.Instance) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	given := make(map[string]bool, len(instances))
+	for _, i := range instances {
+		given[i.ID] = true
+		if _, ok := o.tracked[i.ID]; !ok {
+			o.tracked[i.ID] = guard.Status{}
+		}
+	}
+	for id, s := range o.tracked {
+		if !s.Known && !given[id] {
+			unknown = append(unknown, guard.Instance{ID: id})
+		}
+	}
+	return unknown
 }
 
 // envelope returns an Update without instances.
 func (o *Owner) envelope(view *state.View) (u guard.Update, err error) {
 	own := o.cfg.Own()
 	u.Member, u.Chain = o.cfg.Store.ID(), own.Certificate
+	u.Floating = o.cfg.Floating(view, u.Member)
 	if u.Key, err = x509.MarshalPKCS8PrivateKey(own.PrivateKey); err != nil {
 		return u, fmt.Errorf("encode the server key: %w", err)
 	}
@@ -214,6 +223,10 @@ func (o *Owner) record(report guard.Report, at time.Time) {
 	before := o.tracked
 	o.tracked, o.reported = report, at
 	renewed := false
+	for id, old := range before {
+		_, kept := report[id]
+		renewed = renewed || !kept && isExpired(old)
+	}
 	for id, s := range report {
 		switch old := before[id]; {
 		case s.Remaining > 0 && old.Remaining <= 0 && s.Command.Verb != lease.Arm:
@@ -244,7 +257,8 @@ func (o *Owner) disconnect() {
 	o.cfg.Guard.Disconnect()
 }
 
-// Retire disarms the leases of this member for a shutdown of its host, which is no failure. This daemon arms none again.
+// Retire disarms the leases of this member for a shutdown of its host, which is no failure. This daemon arms none again,
+// and takes over no instance.
 func (o *Owner) Retire(ctx context.Context) error {
 	o.retiring.Store(true)
 	ctx, cancel := context.WithTimeout(ctx, 2*storeTimeout)

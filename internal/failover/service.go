@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"incusd/internal/guard"
@@ -50,7 +51,7 @@ type Config struct {
 	Stopped func(container string) bool
 	// Floating returns the floating addresses that a member has for its instances, by instance ID.
 	Floating func(view *state.View, member string) map[string][]netip.Addr
-	// OnRenewal is called when an instance that had no valid lease has got one.
+	// OnRenewal is called when an instance that had no valid lease has one again, or needs none any more.
 	OnRenewal func()
 	// Own returns this server's certificate, and Peer the transport to another member.
 	Own  func() *tls.Certificate
@@ -66,7 +67,10 @@ type Service struct {
 }
 
 // New returns a Service with the records of the previous daemon.
-func New(cfg Config) *Service { return &Service{newOwner(cfg), newHolder(cfg)} }
+func New(cfg Config) *Service {
+	retiring := new(atomic.Bool)
+	return &Service{newOwner(cfg, retiring), newHolder(cfg, retiring)}
+}
 
 // Run maintains the leases until ctx ends. The guard keeps running afterwards.
 func (s *Service) Run(ctx context.Context) {

@@ -3,6 +3,8 @@
 // A fence is a BPF filter on both directions of the interface, which compares the boot clock with a deadline in a map. It
 // needs no process to close, and is not affected by firewall rules or the wall clock. The deadline is absolute, so writing
 // it too late does not open the fence. The filter lasts as long as the interface, and any process can open it again.
+//
+// Interfaces are identified by index, because a name may pass to another container's interface.
 package fence
 
 import (
@@ -44,49 +46,45 @@ func Check() error {
 	return errors.Join(program.Close(), f.Close())
 }
 
-// Attach fences an interface with a deadline, replacing any earlier fence without a moment in which there is none. A handle
-// of the earlier one loses its effect.
-func Attach(link string, deadline time.Duration) (*Fence, error) {
-	l, err := netlink.LinkByName(link)
-	if err != nil {
-		return nil, fmt.Errorf("fence %s: %w", link, err)
-	}
+// Attach fences an interface with a deadline, atomically replacing any earlier fence, whose handles lose their effect. It
+// fails with unix.ENODEV if the interface does not exist.
+func Attach(index int, deadline time.Duration) (*Fence, error) {
 	f, program, err := load(deadline)
 	if err != nil {
 		return nil, err
 	}
 	defer program.Close()
 	err = netlink.QdiscReplace(&netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{
-		LinkIndex: l.Attrs().Index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT,
+		LinkIndex: index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT,
 	}})
 	for _, direction := range directions {
 		if err == nil {
 			err = netlink.FilterReplace(&netlink.BpfFilter{
-				FilterAttrs: netlink.FilterAttrs{LinkIndex: l.Attrs().Index, Parent: direction, Handle: 1, Priority: priority, Protocol: unix.ETH_P_ALL},
+				FilterAttrs: netlink.FilterAttrs{LinkIndex: index, Parent: direction, Handle: 1, Priority: priority, Protocol: unix.ETH_P_ALL},
 				Fd:          program.FD(), Name: name, DirectAction: true,
 			})
 		}
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("fence %s: %w", link, err), f.Close())
+		return nil, errors.Join(fmt.Errorf("attach the filters: %w", err), f.Close())
 	}
 	return f, nil
 }
 
 // Open returns the fence of an interface, or nil unless both directions have the same one.
-func Open(link string) (*Fence, error) {
-	found, err := filters(link)
+func Open(index int) (*Fence, error) {
+	found, err := filters(index)
 	if err != nil || len(found) != len(directions) || found[0].Id != found[1].Id {
 		return nil, err
 	}
 	program, err := ebpf.NewProgramFromID(ebpf.ProgramID(found[0].Id))
 	if err != nil {
-		return nil, fmt.Errorf("open the fence of %s: %w", link, err)
+		return nil, fmt.Errorf("open the fence: %w", err)
 	}
 	defer program.Close()
 	info, err := program.Info()
 	if err != nil {
-		return nil, fmt.Errorf("open the fence of %s: %w", link, err)
+		return nil, fmt.Errorf("open the fence: %w", err)
 	}
 	ids, _ := info.MapIDs()
 	if len(ids) != 1 {
@@ -94,14 +92,14 @@ func Open(link string) (*Fence, error) {
 	}
 	deadline, err := ebpf.NewMapFromID(ids[0])
 	if err != nil {
-		return nil, fmt.Errorf("open the fence of %s: %w", link, err)
+		return nil, fmt.Errorf("open the fence: %w", err)
 	}
 	return &Fence{deadline}, nil
 }
 
 // Detach removes the fence of an interface, if it has one.
-func Detach(link string) error {
-	found, err := filters(link)
+func Detach(index int) error {
+	found, err := filters(index)
 	for _, filter := range found {
 		err = errors.Join(err, netlink.FilterDel(filter))
 	}
@@ -124,25 +122,17 @@ func (f *Fence) Deadline() (time.Duration, error) {
 func (f *Fence) Close() error { return f.deadline.Close() }
 
 // filters returns the fence's filters on an interface; none if it does not exist.
-func filters(link string) ([]*netlink.BpfFilter, error) {
-	l, err := netlink.LinkByName(link)
-	if _, missing := errors.AsType[netlink.LinkNotFoundError](err); missing {
-		return nil, nil
-	}
-	var found []*netlink.BpfFilter
+func filters(index int) (found []*netlink.BpfFilter, err error) {
 	for _, direction := range directions {
-		var all []netlink.Filter
-		if err == nil {
-			all, err = netlink.FilterList(l, direction)
+		all, err := netlink.FilterList(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: index}}, direction)
+		if err != nil {
+			return nil, fmt.Errorf("list the filters: %w", err)
 		}
 		for _, filter := range all {
 			if bpf, ok := filter.(*netlink.BpfFilter); ok && bpf.Name == name {
 				found = append(found, bpf)
 			}
 		}
-	}
-	if err != nil {
-		return nil, fmt.Errorf("list the filters of %s: %w", link, err)
 	}
 	return found, nil
 }

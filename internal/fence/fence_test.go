@@ -2,6 +2,7 @@ package fence
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"testing"
 	"time"
@@ -63,6 +64,7 @@ func TestFenceClosesBothDirectionsAtItsDeadlineWithoutAProcess(t *testing.T) {
 	must(t, Check())
 	veth := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "host"}, PeerName: "guest"}
 	must(t, netlink.LinkAdd(veth))
+	index := veth.Attrs().Index
 	host, guest := openEnd(t, "host"), openEnd(t, "guest")
 	expect := func(when string, open bool) {
 		t.Helper()
@@ -70,18 +72,18 @@ func TestFenceClosesBothDirectionsAtItsDeadlineWithoutAProcess(t *testing.T) {
 			t.Fatalf("%s: to the guest %t, from the guest %t; want %t", when, in, out, open)
 		}
 	}
-	if f, err := Open("host"); f != nil || err != nil {
+	if f, err := Open(index); f != nil || err != nil {
 		t.Fatalf("Open without a fence: %v, %v", f, err)
 	}
 	expect("without a fence", true)
 
 	far := Now() + time.Hour
-	f, err := Attach("host", far)
+	f, err := Attach(index, far)
 	must(t, err)
 	must(t, f.Close())
 	expect("before the deadline", true)
 
-	f, err = Open("host")
+	f, err = Open(index)
 	must(t, err)
 	if deadline, err := f.Deadline(); deadline != far || err != nil {
 		t.Fatalf("the reopened fence has the deadline %v (%v), want %v", deadline, err, far)
@@ -92,7 +94,7 @@ func TestFenceClosesBothDirectionsAtItsDeadlineWithoutAProcess(t *testing.T) {
 	<-time.After(soon - Now())
 	expect("after the deadline", false)
 
-	f, err = Attach("host", soon)
+	f, err = Attach(index, soon)
 	must(t, err)
 	defer f.Close()
 	expect("after a late renewal", false)
@@ -100,8 +102,19 @@ func TestFenceClosesBothDirectionsAtItsDeadlineWithoutAProcess(t *testing.T) {
 	expect("after a renewal", true)
 
 	must(t, f.SetDeadline(0))
-	must(t, Detach("host"))
+	must(t, Detach(index))
 	expect("after Detach", true)
+
 	must(t, netlink.LinkDel(veth))
-	must(t, Detach("host"))
+	successor := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "host"}, PeerName: "guest"}
+	must(t, netlink.LinkAdd(successor))
+	host, guest = openEnd(t, "host"), openEnd(t, "guest")
+	f, err = Attach(successor.Attrs().Index, 0)
+	must(t, err)
+	defer f.Close()
+	must(t, Detach(index))
+	expect("after Detach of an earlier interface with the same name", false)
+	if _, err := Attach(index, far); !errors.Is(err, unix.ENODEV) {
+		t.Errorf("Attach to a deleted interface: %v", err)
+	}
 }

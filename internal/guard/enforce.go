@@ -9,7 +9,9 @@ import (
 	"incusd/internal/lease"
 )
 
+// enforceAll brings the host and the records in line with the leases. The caller holds g.mu.
 func (g *Guard) enforceAll() {
+	defer g.save()
 	for id, e := range g.leases {
 		switch {
 		case !e.known:
@@ -34,7 +36,9 @@ func (g *Guard) enforce(id string, e *entry) (problems error) {
 			problems = errors.Join(problems, f.SetDeadline(deadline))
 		}
 		for _, a := range e.addresses {
-			g.setLifetime(a, max(deadline-now, time.Second), e.expired && now < deadline)
+			if now < deadline {
+				g.setLifetime(a, max(deadline-now, time.Second), e.expired)
+			}
 		}
 		if problems == nil {
 			e.written = deadline
@@ -51,6 +55,9 @@ func (g *Guard) enforce(id string, e *entry) (problems error) {
 		return problems
 	case !e.expired:
 		g.cfg.Log.Warn("lease expired; freezing the container", "id", id)
+		for _, a := range e.addresses { // only once, because each call prolongs the address
+			g.setLifetime(a, time.Second, false)
+		}
 	}
 	e.expired, e.thawed = true, false
 	return errors.Join(problems, g.cfg.Host.Suspend(id))
@@ -68,7 +75,7 @@ func (g *Guard) thaw(id string, e *entry) (err error) {
 func (g *Guard) release(id string, e *entry) {
 	var err error
 	for _, link := range e.links {
-		err = cmp.Or(err, g.cfg.Host.Unfence(link.Name))
+		err = cmp.Or(err, g.cfg.Host.Unfence(link))
 	}
 	for _, a := range e.addresses {
 		g.setLifetime(a, 0, e.expired)

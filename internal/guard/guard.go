@@ -30,11 +30,16 @@ type Guard struct {
 	peers   *peers
 	// due makes Run renew at once.
 	due chan struct{}
+	// write saves the records. It is called without mu.
+	write func(records) error
 
 	mu     sync.Mutex
 	member string
 	leases map[string]*entry // by instance ID
-	saved  records
+	// saved is the content of the file, and saveErr the result of the last write. writing is nil unless one is in progress.
+	saved   records
+	saveErr error
+	writing chan struct{}
 }
 
 // An entry is the lease of one instance.
@@ -63,6 +68,7 @@ func New(cfg Config) *Guard {
 	g := &Guard{
 		cfg: cfg, started: cfg.Host.Now(), peers: newPeers(cfg.Dial), due: make(chan struct{}, 1),
 		member: saved.Member, leases: map[string]*entry{}, saved: saved,
+		write: func(r records) error { return r.write(cfg.Dir) },
 	}
 	for id, r := range saved.Leases {
 		g.leases[id] = &entry{Owner: lease.Owner{Member: saved.Member, OwnerRecord: r.OwnerRecord}, forced: r.Forced}
@@ -73,6 +79,7 @@ func New(cfg Config) *Guard {
 // Run renews and enforces the leases until ctx ends. The fences keep their deadlines afterwards.
 func (g *Guard) Run(ctx context.Context) {
 	defer g.peers.pool.Close()
+	defer g.awaitSaved()
 	var rounds sync.WaitGroup
 	defer rounds.Wait()
 	renew, enforce := time.NewTicker(lease.RenewInterval), time.NewTicker(enforceInterval)
@@ -94,9 +101,9 @@ func (g *Guard) Run(ctx context.Context) {
 	}
 }
 
-// Idle reports whether the guard has no leases.
+// Idle reports whether the guard has no leases, and no records to write.
 func (g *Guard) Idle() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return len(g.leases) == 0
+	return len(g.leases) == 0 && g.writing == nil
 }

@@ -12,9 +12,10 @@ type Host interface {
 	Now() lease.Time
 	// Check reports why the host cannot load a fence.
 	Check() error
-	// Fence returns the fence of a link. If it has none, Fence attaches one with this deadline.
-	Fence(link string, deadline lease.Time) (Fence, error)
-	Unfence(link string) error
+	// Fence returns the fence of a link. If it has none, Fence attaches one with this deadline. It fails with
+	// syscall.ENODEV if the link is gone.
+	Fence(link Link, deadline lease.Time) (Fence, error)
+	Unfence(link Link) error
 	// Suspend freezes a container until Resume. Both are idempotent, and succeed for a stopped container.
 	Suspend(container string) error
 	Resume(container string) error

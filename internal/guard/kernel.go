@@ -24,10 +24,10 @@ func (kernel) Now() lease.Time { return fence.Now() }
 
 func (kernel) Check() error { return fence.Check() }
 
-func (kernel) Fence(link string, deadline lease.Time) (Fence, error) {
-	f, err := fence.Open(link)
+func (kernel) Fence(link Link, deadline lease.Time) (Fence, error) {
+	f, err := fence.Open(link.Index)
 	if err == nil && f == nil {
-		f, err = fence.Attach(link, deadline)
+		f, err = fence.Attach(link.Index, deadline)
 	}
 	if err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func (kernel) Fence(link string, deadline lease.Time) (Fence, error) {
 	return f, nil
 }
 
-func (kernel) Unfence(link string) error { return fence.Detach(link) }
+func (kernel) Unfence(link Link) error { return fence.Detach(link.Index) }
 
 func (k kernel) SetLifetime(a netip.Addr, lifetime time.Duration, restore bool) error {
 	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)

@@ -9,10 +9,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"incusd/internal/durable"
 	"incusd/internal/lease"
 )
+
+// saveTimeout is how long an Update waits for the disk. It is well below answerTimeout.
+const saveTimeout = 2 * time.Second
 
 // A Record is the durable part of a lease on its owner.
 type Record struct {
@@ -55,26 +59,51 @@ func Recorded(dir string) ([]string, error) {
 	return slices.Collect(maps.Keys(all.Leases)), err
 }
 
-// save writes the records if they have changed. If that fails, the changes are undone, as if the rows had not been seen.
-func (g *Guard) save() error {
-	next := records{Member: g.member, Leases: make(map[string]Record, len(g.leases))}
+// records returns the current records. The caller holds g.mu.
+func (g *Guard) records() records {
+	all := records{Member: g.member, Leases: make(map[string]Record, len(g.leases))}
 	for id, e := range g.leases {
-		next.Leases[id] = Record{e.OwnerRecord, e.forced}
+		all.Leases[id] = Record{e.OwnerRecord, e.forced}
 	}
-	if maps.Equal(next.Leases, g.saved.Leases) && (next.Member == g.saved.Member || len(next.Leases) == 0) {
-		return nil
+	return all
+}
+
+func (r records) equal(other records) bool {
+	return maps.Equal(r.Leases, other.Leases) && (r.Member == other.Member || len(r.Leases) == 0)
+}
+
+// save writes changed records in the background, because a slow disk must not delay the renewals. The caller holds g.mu.
+func (g *Guard) save() {
+	if g.writing != nil || g.records().equal(g.saved) {
+		return
 	}
-	err := next.write(g.cfg.Dir)
-	if err == nil {
-		g.saved = next
-		return nil
-	}
-	for id, e := range g.leases {
-		before := g.saved.Leases[id].OwnerRecord
-		// An armed row is obeyed even without a record.
-		if g.saved.Member == g.member && (before.Fenced || e.command.Verb == lease.Arm) {
-			e.OwnerRecord = before
+	g.writing = make(chan struct{})
+	go func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		for next := g.records(); !next.equal(g.saved); next = g.records() {
+			g.mu.Unlock()
+			err := g.write(next)
+			g.mu.Lock()
+			if g.saveErr = err; err != nil {
+				break
+			}
+			g.saved = next
+		}
+		close(g.writing)
+		g.writing = nil
+	}()
+}
+
+// awaitSaved waits up to saveTimeout for a write that is in progress.
+func (g *Guard) awaitSaved() {
+	g.mu.Lock()
+	writing := g.writing
+	g.mu.Unlock()
+	if writing != nil {
+		select {
+		case <-writing:
+		case <-time.After(saveTimeout):
 		}
 	}
-	return fmt.Errorf("save the lease records: %w", err)
 }

@@ -80,6 +80,10 @@ func (g *Guard) ask(ctx context.Context, r round, member string, request Renewal
 		g.cfg.Log.Debug("lease renewal failed", "member", member, "err", err)
 		return
 	}
+	g.applyAnswer(r, request, answer)
+}
+
+func (g *Guard) applyAnswer(r round, request Renewal, answer Answer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for id, sent := range request.Promise {
@@ -96,9 +100,6 @@ func (g *Guard) ask(ctx context.Context, r round, member string, request Renewal
 			e.Read(r.renewals[id], row) // a holder that hears the guard cancels its own claim
 			e.forced = e.forced && row.Owner == g.member
 		}
-	}
-	if err := g.save(); err != nil {
-		g.cfg.Log.Debug("ignoring changed leases", "err", err)
 	}
 	g.enforceAll()
 }

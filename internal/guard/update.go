@@ -3,17 +3,24 @@ package guard
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
+	"syscall"
 
 	"incusd/internal/lease"
 )
 
-// Update applies the daemon's knowledge. When it returns, the records are on disk and the fences are attached, except for
-// instances with a Problem.
+// Update applies the daemon's knowledge. When it returns, the fences are attached, except for instances with a Problem.
 func (g *Guard) Update(u Update) (Report, error) {
 	if err := g.peers.set(u); err != nil {
 		return nil, err
 	}
+	g.apply(u)
+	g.awaitSaved()
+	return g.report(), nil
+}
+
+func (g *Guard) apply(u Update) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.member != u.Member { // the sequence numbers of another membership mean nothing
@@ -27,32 +34,40 @@ func (g *Guard) Update(u Update) (Report, error) {
 		unsupported = g.cfg.Host.Check()
 	}
 	for _, i := range u.Instances {
-		g.observe(i, unsupported)
+		e := g.observe(i, unsupported)
+		e.problem = errors.Join(e.problem, g.attach(e, i.Links))
 	}
-	unsaved := g.save()
-	for _, i := range u.Instances {
-		e := g.leases[i.ID]
-		if e.problem = errors.Join(e.problem, g.attach(e, i)); e.command.Verb == lease.Arm {
-			e.problem = errors.Join(e.problem, unsaved)
-		}
-	}
+	g.setAddresses(u.Floating)
 	g.enforceAll()
-	report := g.report()
 	for _, i := range u.Instances {
 		// A container that another member owns keeps its closed fences until it is unplugged.
 		if e := g.leases[i.ID]; e != nil && i.Stopped && i.Row != nil && i.Row.Owner != g.member && e.Holder == "" {
 			g.drop(i.ID, e)
-			delete(report, i.ID)
 		}
 	}
-	if len(u.Instances) > 0 {
-		_ = g.save() // a record too many is dropped again by the next guard
-	}
-	return report, nil
+	g.save()
 }
 
-// observe changes the entry of an instance, in memory.
-func (g *Guard) observe(i Instance, unsupported error) {
+// setAddresses gives each entry its floating addresses. An address that passes to an unfenced instance on this host becomes
+// permanent. One that leaves the host is not touched: the daemon is removing it, and a change could add it again.
+func (g *Guard) setAddresses(floating map[string][]netip.Addr) {
+	for id, e := range g.leases {
+		if slices.Equal(e.addresses, floating[id]) {
+			continue
+		}
+		for other, addresses := range floating {
+			for _, a := range addresses {
+				if next := g.leases[other]; slices.Contains(e.addresses, a) && (next == nil || !next.Fenced) && other != id {
+					g.setLifetime(a, 0, e.expired)
+				}
+			}
+		}
+		e.addresses, e.written = floating[id], -1
+	}
+}
+
+// observe applies the row of an instance to its entry, which it creates if necessary.
+func (g *Guard) observe(i Instance, unsupported error) *entry {
 	e := g.leases[i.ID]
 	if e == nil {
 		e = &entry{Owner: lease.Owner{Member: g.member}}
@@ -60,7 +75,7 @@ func (g *Guard) observe(i Instance, unsupported error) {
 	}
 	e.command, e.problem, e.forced = lease.Command{}, nil, e.forced || i.Force
 	if i.Row == nil {
-		return
+		return e
 	}
 	command, ok := e.Observe(*i.Row)
 	e.Fenced = e.Fenced || ok // a claimed row whose record was lost
@@ -73,36 +88,34 @@ func (g *Guard) observe(i Instance, unsupported error) {
 		e.command = command
 	}
 	e.forced = e.forced && (i.Row.Owner == g.member || i.Row.Seq < e.Seq)
+	return e
 }
 
 // attach gives a fenced instance a fence on each of its links.
-func (g *Guard) attach(e *entry, i Instance) (problems error) {
+func (g *Guard) attach(e *entry, links []Link) (problems error) {
 	for link, f := range e.fences {
-		if !slices.Contains(i.Links, link) {
+		if !slices.Contains(links, link) {
 			f.Close()
 			delete(e.fences, link)
 		}
 	}
-	for _, a := range e.addresses {
-		if !slices.Contains(i.Addresses, a) && !e.expired { // it may stay on this host for another instance
-			g.setLifetime(a, 0, false)
-		}
-	}
 	first := !e.known
-	e.known, e.links, e.addresses, e.written = true, i.Links, i.Addresses, -1
+	e.known, e.links, e.written = true, links, -1
 	if !e.Fenced {
 		return nil
 	}
 	if e.fences == nil {
 		e.fences = map[Link]Fence{}
 	}
-	for _, link := range i.Links {
+	for _, link := range links {
 		if e.fences[link] != nil {
 			continue
 		}
-		f, err := g.cfg.Host.Fence(link.Name, e.Deadline)
-		if err != nil {
-			problems = errors.Join(problems, err)
+		f, err := g.cfg.Host.Fence(link, e.Deadline)
+		if errors.Is(err, syscall.ENODEV) { // the container has stopped since the daemon listed its links
+			continue
+		} else if err != nil {
+			problems = errors.Join(problems, fmt.Errorf("fence %s: %w", link.Name, err))
 			continue
 		}
 		e.fences[link] = f
@@ -119,14 +132,20 @@ func (g *Guard) attach(e *entry, i Instance) (problems error) {
 	return problems
 }
 
+// report returns the status of all leases, with the commands of the last Update.
 func (g *Guard) report() Report {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	now, report := g.cfg.Host.Now(), make(Report, len(g.leases))
 	for id, e := range g.leases {
 		s := Status{Record: Record{e.OwnerRecord, e.forced}, Known: e.known, Remaining: e.Deadline - now}
-		if e.problem != nil {
+		switch saved := g.saved.Member == g.member && g.saved.Leases[id].OwnerRecord == e.OwnerRecord; {
+		case e.problem != nil:
 			s.Problem = e.problem.Error()
-		} else {
+		case saved || e.command.Verb != lease.Arm:
 			s.Command = e.command
+		case g.saveErr != nil:
+			s.Problem = "save the lease records: " + g.saveErr.Error()
 		}
 		report[id], e.command = s, lease.Command{}
 	}

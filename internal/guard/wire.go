@@ -33,7 +33,9 @@ type Update struct {
 	Chain [][]byte
 	Key   []byte
 	Peers []Peer
-	// Instances may omit those that have not changed.
+	// Floating has all floating addresses of the host, by the ID of the instance that they follow.
+	Floating map[string][]netip.Addr
+	// Instances may omit those that are Known and have not changed.
 	Instances []Instance
 }
 
@@ -51,8 +53,6 @@ type Instance struct {
 	Row *lease.Row
 	// Links has the host side of all the container's interfaces.
 	Links []Link
-	// Addresses are the floating addresses that the host has for this instance.
-	Addresses []netip.Addr
 	// Arm asks to fence the instance of a disarmed Row.
 	Arm bool
 	// Force keeps the instance on the network without a lease, until it has one again or is known to have another owner.
