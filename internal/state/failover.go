@@ -2,8 +2,6 @@ package state
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"incusd/api"
@@ -164,23 +162,6 @@ func (tx *transaction) followProtection(r *Replication, i *Instance, config map[
 	return nil
 }
 
-// CheckProtectable rejects an instance with automatic failover that its fence would not contain.
-func (v *View) CheckProtectable(i *Instance) error {
-	config, devices := v.Expand(i)
-	if config[ReplicationFailover] != "auto" {
-		return nil
-	}
-	if escape := v.findEscape(i.Project, config, devices); escape != "" {
-		return errEscape(i, escape)
-	}
-	return nil
-}
-
-func errEscape(i *Instance, escape string) error {
-	return api.Errorf(api.BadRequest, "Instance %q cannot have automatic failover: %s", i.Name, escape).
-		WithHint("remove it, or set %s=manual", ReplicationFailover)
-}
-
 // checkNoFailover rejects automatic failover for an instance that is not replicated.
 func checkNoFailover(i *Instance, config map[string]string) error {
 	if config[ReplicationFailover] != "auto" {
@@ -188,38 +169,6 @@ func checkNoFailover(i *Instance, config map[string]string) error {
 	}
 	return api.Errorf(api.BadRequest, "Instance %q cannot have automatic failover without a replica", i.Name).
 		WithHint("set %s, or unset %s", ReplicationInterval, ReplicationFailover)
-}
-
-// findEscape describes the first setting by which a container could reach the outside other than through a veth pair, or
-// returns "". Unknown device types count as such.
-func (v *View) findEscape(project string, config map[string]string, devices map[string]map[string]string) string {
-	if config["raw.lxc"] != "" {
-		return "raw.lxc may add interfaces or mounts that the fence does not cover"
-	}
-	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		switch d := devices[name]; d["type"] {
-		case "none":
-		case "disk":
-			if d["pool"] == "" {
-				return fmt.Sprintf("disk %q is a path on the host, which is neither replicated nor fenced", name)
-			}
-		case "nic":
-			kind := d["nictype"]
-			if d["network"] != "" {
-				kind = v.NetworkTypes(project)(d["network"])
-			}
-			if !slices.Contains([]string{"bridge", "bridged", "p2p", ""}, kind) { // an unknown network prevents the start
-				return fmt.Sprintf("NIC %q is of type %s, which has no host-side interface to fence", name, kind)
-			}
-		case "proxy":
-			if nat, _ := api.ParseBool(d["nat"]); !nat || proxyListenAddress(d).IsLoopback() {
-				return fmt.Sprintf("proxy device %q has a relay, which the fence does not cover; only nat=true with a non-loopback listen address has none", name)
-			}
-		default:
-			return fmt.Sprintf("%s device %q gives access to the host, which the fence does not cover", d["type"], name)
-		}
-	}
-	return ""
 }
 
 // raiseLeaseSeq makes seq the lowest sequence number of the leases without a replication.
@@ -246,80 +195,4 @@ func (tx *transaction) inheritUnconfirmed(former, id string) {
 			replicationTable.put(tx, &next)
 		}
 	}
-}
-
-// Verbs of a LeaseChange besides those of package lease.
-const (
-	// LeaseDisarm forbids claims, after which the owner lifts its deadline.
-	LeaseDisarm lease.Verb = "disarm"
-	// LeaseDrained clears Protection.Draining, and LeaseConfirm Protection.Unconfirmed.
-	LeaseDrained lease.Verb = "drained"
-	LeaseConfirm lease.Verb = "confirm"
-)
-
-// LeaseChanges is the body of "lease.change", version 1. Changes that do not apply are ignored.
-type LeaseChanges struct {
-	// Member is the ID of the proposer.
-	Member  string        `json:"member"`
-	Changes []LeaseChange `json:"changes"`
-}
-
-// A LeaseChange applies only to the lease with its sequence number.
-type LeaseChange struct {
-	Instance string `json:"instance"`
-	lease.Command
-	// Problem is that of the owner, for LeaseDisarm.
-	Problem string `json:"problem,omitempty"`
-}
-
-func applyLeaseChanges(tx *transaction, b *LeaseChanges) (any, error) {
-	if tx.cmd.Origin != "" && tx.cmd.Origin != b.Member {
-		return nil, refuse(api.NotOwner)
-	}
-	for _, c := range b.Changes {
-		if r, ok := replicationTable.get(tx.Txn, primary, c.Instance); ok && r.Protection.Seq == c.Seq {
-			if err := tx.changeLease(r, b.Member, c); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return nil, nil
-}
-
-func (tx *transaction) changeLease(r *Replication, member string, c LeaseChange) error {
-	view, next := &View{txn: tx.Txn}, *r
-	row, accepted := r.Lease().Apply(c.Command)
-	var event string
-	switch c.Verb {
-	case lease.Arm:
-		accepted = accepted && member == r.Owner && view.FailoverObstacle(r) == ""
-		event, next.Protection.Problem, next.Protection.Unconfirmed = "failover-armed", "", ""
-	case lease.Claim:
-		accepted = accepted && member == r.Holder && view.checkTakeOver(r) == nil
-		event = "failover-claimed"
-	case lease.Cancel:
-		event = keyIf(r.Protection.Claimed, "failover-cancelled")
-	case lease.TakeOver:
-		if accepted && member == r.Holder && view.checkTakeOver(r) == nil {
-			return tx.promoteReplica(r, PromotedByFailover)
-		}
-		return nil
-	case LeaseDisarm:
-		row, accepted = r.Lease().Assign(r.Owner, r.Holder), true
-		event, next.Protection.Problem = keyIf(r.Protection.Armed, "failover-disarmed"), TruncateReason(c.Problem)
-	case LeaseDrained:
-		accepted, next.Protection.Draining = member == r.Owner, false
-	case LeaseConfirm:
-		accepted, next.Protection.Unconfirmed = member == r.Owner || member == r.Protection.Unconfirmed, ""
-	}
-	if !accepted {
-		return nil
-	}
-	next.setLease(row)
-	replicationTable.put(tx, &next)
-	if event != "" {
-		i, _ := view.Instance(r.Instance)
-		tx.emitInstance(i, event, map[string]any{"owner": view.MemberName(r.Owner), "holder": view.MemberName(r.Holder)})
-	}
-	return nil
 }

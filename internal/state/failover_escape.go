@@ -1,0 +1,58 @@
+package state
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"incusd/api"
+)
+
+// CheckProtectable rejects an instance with automatic failover that its fence would not contain.
+func (v *View) CheckProtectable(i *Instance) error {
+	config, devices := v.Expand(i)
+	if config[ReplicationFailover] != "auto" {
+		return nil
+	}
+	if escape := v.findEscape(i.Project, config, devices); escape != "" {
+		return errEscape(i, escape)
+	}
+	return nil
+}
+
+func errEscape(i *Instance, escape string) error {
+	return api.Errorf(api.BadRequest, "Instance %q cannot have automatic failover: %s", i.Name, escape).
+		WithHint("remove it, or set %s=manual", ReplicationFailover)
+}
+
+// findEscape describes the first setting by which a container could reach the outside other than through a veth pair, or
+// returns "". Unknown device types count as such.
+func (v *View) findEscape(project string, config map[string]string, devices map[string]map[string]string) string {
+	if config["raw.lxc"] != "" {
+		return "raw.lxc may add interfaces or mounts that the fence does not cover"
+	}
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		switch d := devices[name]; d["type"] {
+		case "none":
+		case "disk":
+			if d["pool"] == "" {
+				return fmt.Sprintf("disk %q is a path on the host, which is neither replicated nor fenced", name)
+			}
+		case "nic":
+			kind := d["nictype"]
+			if d["network"] != "" {
+				kind = v.NetworkTypes(project)(d["network"])
+			}
+			if !slices.Contains([]string{"bridge", "bridged", "p2p", ""}, kind) { // an unknown network prevents the start
+				return fmt.Sprintf("NIC %q is of type %s, which has no host-side interface to fence", name, kind)
+			}
+		case "proxy":
+			if nat, _ := api.ParseBool(d["nat"]); !nat || proxyListenAddress(d).IsLoopback() {
+				return fmt.Sprintf("proxy device %q has a relay, which the fence does not cover; only nat=true with a non-loopback listen address has none", name)
+			}
+		default:
+			return fmt.Sprintf("%s device %q gives access to the host, which the fence does not cover", d["type"], name)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,82 @@
+package state
+
+import (
+	"incusd/api"
+	"incusd/internal/lease"
+)
+
+// Verbs of a LeaseChange besides those of package lease.
+const (
+	// LeaseDisarm forbids claims, after which the owner lifts its deadline.
+	LeaseDisarm lease.Verb = "disarm"
+	// LeaseDrained clears Protection.Draining, and LeaseConfirm Protection.Unconfirmed.
+	LeaseDrained lease.Verb = "drained"
+	LeaseConfirm lease.Verb = "confirm"
+)
+
+// LeaseChanges is the body of "lease.change", version 1. Changes that do not apply are ignored.
+type LeaseChanges struct {
+	// Member is the ID of the proposer.
+	Member  string        `json:"member"`
+	Changes []LeaseChange `json:"changes"`
+}
+
+// A LeaseChange applies only to the lease with its sequence number.
+type LeaseChange struct {
+	Instance string `json:"instance"`
+	lease.Command
+	// Problem is that of the owner, for LeaseDisarm.
+	Problem string `json:"problem,omitempty"`
+}
+
+func applyLeaseChanges(tx *transaction, b *LeaseChanges) (any, error) {
+	if tx.cmd.Origin != "" && tx.cmd.Origin != b.Member {
+		return nil, refuse(api.NotOwner)
+	}
+	for _, c := range b.Changes {
+		if r, ok := replicationTable.get(tx.Txn, primary, c.Instance); ok && r.Protection.Seq == c.Seq {
+			if err := tx.changeLease(r, b.Member, c); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return nil, nil
+}
+
+func (tx *transaction) changeLease(r *Replication, member string, c LeaseChange) error {
+	view, next := &View{txn: tx.Txn}, *r
+	row, accepted := r.Lease().Apply(c.Command)
+	var event string
+	switch c.Verb {
+	case lease.Arm:
+		accepted = accepted && member == r.Owner && view.FailoverObstacle(r) == ""
+		event, next.Protection.Problem, next.Protection.Unconfirmed = "failover-armed", "", ""
+	case lease.Claim:
+		accepted = accepted && member == r.Holder && view.checkTakeOver(r) == nil
+		event = "failover-claimed"
+	case lease.Cancel:
+		event = keyIf(r.Protection.Claimed, "failover-cancelled")
+	case lease.TakeOver:
+		if accepted && member == r.Holder && view.checkTakeOver(r) == nil {
+			return tx.promoteReplica(r, PromotedByFailover)
+		}
+		return nil
+	case LeaseDisarm:
+		row, accepted = r.Lease().Assign(r.Owner, r.Holder), true
+		event, next.Protection.Problem = keyIf(r.Protection.Armed, "failover-disarmed"), TruncateReason(c.Problem)
+	case LeaseDrained:
+		accepted, next.Protection.Draining = member == r.Owner, false
+	case LeaseConfirm:
+		accepted, next.Protection.Unconfirmed = member == r.Owner || member == r.Protection.Unconfirmed, ""
+	}
+	if !accepted {
+		return nil
+	}
+	next.setLease(row)
+	replicationTable.put(tx, &next)
+	if event != "" {
+		i, _ := view.Instance(r.Instance)
+		tx.emitInstance(i, event, map[string]any{"owner": view.MemberName(r.Owner), "holder": view.MemberName(r.Holder)})
+	}
+	return nil
+}
