@@ -13,6 +13,8 @@ STATICCHECK ?= honnef.co/go/tools/cmd/staticcheck@v0.8.2
 DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.52.0
 # How long `make fuzz` spends on each target.
 FUZZTIME    ?= 10s
+# How long `make test-saturation` keeps the CPUs busy.
+SATURATION  ?= 20m
 # The tests that `make test-vm` runs, as a pattern for `go test -run`; empty selects all.
 RUN         =
 
@@ -25,7 +27,7 @@ GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help build install uninstall package check test test-tools test-vm lint deadcode fuzz histories random failures test-failover bench demo demo-stop docs clean
+.PHONY: help build install uninstall package check test test-tools test-vm lint deadcode fuzz histories random failures test-failover test-saturation bench demo demo-stop docs clean
 
 help: ## list the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' Makefile
@@ -91,8 +93,11 @@ failures: build ## let one and two members fail at every step, in clusters of ev
 	INCUS_BIN_DIR="$(CURDIR)/bin" FORM_ALL=1 $(GO) test ./test/hosts -run TestFormingThatIsCutOff -count=1
 	FAILURES_EVERY=$${FAILURES_EVERY:-1} $(GO) test ./internal/clustertest -run TestEveryFailureAtEachStep -count=1 -timeout 24h
 
-test-failover: build ## fail real containers over after deaths, partitions and hangs; needs root, and ten minutes
-	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_ALL=1 $(GO) test ./test/hosts -run TestFailoverScenarios -count=1 -timeout 30m
+test-failover: build ## fail real containers over after deaths, partitions and hangs; needs root, and five minutes
+	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_ALL=1 $(GO) test ./test/hosts -run 'TestFailoverScenarios|TestKernelFences' -count=1 -v -parallel 8 -timeout 30m
+
+test-saturation: build ## check that saturated CPUs cause no failover, for SATURATION (20m); needs root
+	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_SATURATION="$(SATURATION)" $(GO) test ./test/hosts -run TestSaturatedCPUs -count=1 -v -timeout 24h
 
 bench: build ## measure a cluster of three processes; prints a table
 	$(GO) run ./test/bench -bin bin $(BENCHFLAGS)

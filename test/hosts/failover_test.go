@@ -1,324 +1,287 @@
 package hosts
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"net"
 	"os"
-	"strings"
-	"sync"
+	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
-
-	"incusd/internal/fence"
-	"incusd/test/servers"
+	"incusd/test/binaries"
 )
 
-// protectedMAC is the address of the protected container.
-var protectedMAC = net.HardwareAddr{0x02, 0, 0, 0, 0, 0xdb}
-
-// A failoverLab has three members. The owner runs the protected container db, whose replica is on the holder, and the
-// unprotected container plain. Each member's bridge "lan" has its own cable to an observer, which no partition affects.
-type failoverLab struct {
-	*lab
-	third, owner, holder *host
-
-	mu sync.Mutex
-	// heard has the members from which the observer has received frames of db, in order and without repetitions.
-	heard []string
-	last  time.Time
-}
-
-func newFailoverLab(t *testing.T) *failoverLab {
-	servers.NeedContainers(t)
-	servers.Need(t, "busybox", "nft")
-	l := &failoverLab{lab: newLab(t)}
-	if err := fence.Check(); err != nil {
-		t.Skipf("the kernel cannot load the fence: %v", err)
-	}
-	l.must(os.Chmod(l.dir, 0o711))
-	hosts := l.three()
-	l.third, l.owner, l.holder = hosts[0], hosts[1], hosts[2]
-	l.third.sh(`incus config set core.https_address=192.0.2.101; incus cluster enable `+l.third.name+`; incus storage create local dir
-		incus profile device add default root disk path=/ pool=local; incus profile device add default eth0 nic nictype=bridged parent=lan
-		incus image import --alias tiny `+servers.TinyImage(t), "")
-	for _, h := range hosts[1:] {
-		h.feed(fmt.Sprintf("cluster: {enabled: true, server_address: %s, cluster_token: %q}", h.address, l.third.token(h.name)), "admin", "init", "--preseed")
-	}
-	l.observe(hosts)
-	t.Cleanup(func() {
-		for _, h := range hosts {
-			l.signalAll(h, syscall.SIGCONT)
-			if h.daemon == nil {
-				h.start()
-			}
-		}
-		l.third.await("incus list -f csv -c n | xargs -r incus delete --force && echo deleted", "deleted$")
-		for _, h := range hosts {
-			l.eventually("the guard exits", func() error { return unlessZero(l.guardOf(h)) })
-		}
-	})
-	l.owner.sh(fmt.Sprintf(`incus launch tiny plain --target %[1]s
-		incus launch tiny db --target %[1]s -d eth0,hwaddr=%[3]s
-		incus exec db -- sh -c 'echo replicated >/data'
-		incus config set db replication.interval=1m replication.target=%[2]s replication.failover=auto`, l.owner.name, l.holder.name, protectedMAC), "")
-	l.owner.await("incus replica sync db && incus replica list -f csv", ",PROTECTED")
-	l.talk()
-	return l
-}
-
-func unlessZero(pid int) error {
-	if pid != 0 {
-		return fmt.Errorf("process %d runs", pid)
-	}
-	return nil
-}
-
-// talk makes db send frames continuously on its owner.
-func (l *failoverLab) talk() {
-	// A round may freeze the container for a moment.
-	l.owner.await(`incus exec db -- sh -c 'ip address add 10.77.0.2/24 broadcast + dev eth0; setsid ping -i 0.1 10.77.0.255 </dev/null >/dev/null 2>&1 &' &&
-		echo talking`, "talking$")
-	l.awaitAudible()
-}
-
-func (l *failoverLab) observe(hosts []*host) {
-	hub, cables := l.at(l.hub), map[int]string{}
-	for _, h := range hosts {
-		name := "ear-" + h.name
-		l.must(hub.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: name}, PeerName: "eth1", PeerNamespace: netlink.NsFd(int(h.ns))}))
-		l.up(hub, name)
-		link, err := hub.LinkByName(name)
-		l.must(err)
-		cables[link.Attrs().Index] = h.name
-		h.sh("ip link add lan up type bridge; ip link set eth1 up master lan", "")
-	}
-	var fd int
-	l.must(socketSite{l.lab, l.hub}.do(func() (err error) {
-		const allProtocols = unix.ETH_P_ALL << 8 // in network byte order
-		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, allProtocols)
-		return err
-	}))
-	socket := os.NewFile(uintptr(fd), "observer")
-	raw, err := socket.SyscallConn()
-	l.must(err)
-	var reader sync.WaitGroup
-	reader.Go(func() {
-		frame := make([]byte, 14)
-		_ = raw.Read(func(fd uintptr) bool { // until the socket is closed
-			for {
-				_, from, err := unix.Recvfrom(int(fd), frame, 0)
-				if err != nil {
-					return false
-				}
-				if member := cables[from.(*unix.SockaddrLinklayer).Ifindex]; member != "" && bytes.Equal(frame[6:12], protectedMAC) {
-					l.hear(member)
-				}
-			}
-		})
-	})
-	l.t.Cleanup(func() {
-		socket.Close()
-		reader.Wait()
-	})
-}
-
-func (l *failoverLab) hear(member string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.last = time.Now(); len(l.heard) == 0 || l.heard[len(l.heard)-1] != member {
-		l.heard = append(l.heard, member)
-	}
-}
-
-// awaitAudible waits for the next frame of db.
-func (l *failoverLab) awaitAudible() {
-	l.t.Helper()
-	since := time.Now()
-	l.eventually("db is on the network", func() error {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if l.last.Before(since) {
-			return errors.New("it is silent")
-		}
-		return nil
-	})
-}
-
-func (l *failoverLab) requireHeard(hosts ...*host) {
-	l.t.Helper()
-	var want []string
-	for _, h := range hosts {
-		want = append(want, h.name)
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if fmt.Sprint(l.heard) != fmt.Sprint(want) {
-		l.t.Fatalf("the observer has heard db on %v, want %v", l.heard, want)
-	}
-}
-
-// guardOf returns the PID of a host's guard; 0 if it has none.
-func (l *failoverLab) guardOf(h *host) int {
-	for pid, args := range h.processes() {
-		if strings.HasPrefix(args, "incusd failover-guard ") {
-			return pid
-		}
-	}
-	return 0
-}
-
-// signalAll signals the daemon and the guard of a host.
-func (l *failoverLab) signalAll(h *host, signal syscall.Signal) {
-	if h.daemon != nil {
-		l.must(h.daemon.Process.Signal(signal))
-	}
-	if pid := l.guardOf(h); pid != 0 {
-		l.must(syscall.Kill(pid, signal))
-	}
-}
-
-// requireTakeover waits until the holder runs db with the replicated data.
-func (l *failoverLab) requireTakeover() {
-	l.t.Helper()
-	begun := time.Now()
-	l.eventually("the observer hears the holder", func() error {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if len(l.heard) < 2 {
-			return fmt.Errorf("it has heard %v", l.heard)
-		}
-		return nil
-	})
-	l.t.Logf("the holder was heard after %s", time.Since(begun).Round(100*time.Millisecond))
-	l.holder.await("incus exec db -- cat /data", "^replicated$")
-	l.requireHeard(l.owner, l.holder)
-}
-
-// requireReturn waits until the former owner holds the replica. Its container must have stayed silent until it was killed.
-func (l *failoverLab) requireReturn() {
-	l.t.Helper()
-	l.holder.await("incus replica list -f csv", l.holder.name+","+l.owner.name+".*,PROTECTED")
-	l.eventually("the former owner's guard exits", func() error { return unlessZero(l.guardOf(l.owner)) })
-	l.requireHeard(l.owner, l.holder)
-}
-
 func TestKernelFencesAHungOwner(t *testing.T) {
+	t.Parallel()
 	l := newFailoverLab(t)
-	plain := l.owner.initOf("plain")
 	// A new interface has a fence, also after the guard was replaced.
 	l.must(syscall.Kill(l.guardOf(l.owner), syscall.SIGKILL))
 	l.owner.kill()
 	l.owner.start()
 	l.owner.sh("incus restart --force db", "")
-	l.talk()
+	l.awaitFrame(dbMAC)
 
 	l.signalAll(l.owner, syscall.SIGSTOP)
+	l.owner.sh("nft flush ruleset", "")
+	l.awaitSilence()
 	l.owner.sh("nft flush ruleset", "")
 	l.requireTakeover()
 	l.signalAll(l.owner, syscall.SIGCONT)
 	l.requireReturn()
-	if l.owner.initOf("plain") != plain {
-		t.Error("the unprotected container was restarted")
-	}
+	l.requireUninterrupted(plainMAC)
 	l.holder.sh("incus info db", "Failover: PROTECTED")
 }
 
-// TestFailoverScenarios needs about a minute for each scenario.
+// TestFailoverScenarios needs about a minute for each scenario, most of it waiting.
 func TestFailoverScenarios(t *testing.T) {
 	if os.Getenv("FAILOVER_ALL") == "" {
 		t.Skip("run make test-failover")
 	}
-	const drop = "nft add table inet cut; nft add chain inet cut %[1]s '{type filter hook %[1]s priority 0; }'; nft add rule inet cut %[1]s %[2]s eth0 drop;"
-	deaf, mute := fmt.Sprintf(drop, "input", "iifname"), fmt.Sprintf(drop, "output", "oifname")
-	partition := func(rules string, meanwhile func(l *failoverLab)) func(*failoverLab) {
-		return func(l *failoverLab) {
-			l.owner.sh(rules, "")
-			l.owner.await("incus list -f csv -c ns 2>/dev/null", "db,FROZEN\nplain,RUNNING")
-			l.owner.sh("! incus resume db", "has no failover lease")
-			meanwhile(l)
-			l.requireTakeover()
-			l.owner.sh("nft delete table inet cut", "")
-			l.requireReturn()
-		}
-	}
-	// outlasts requires that db is still on its owner's network after the time of a takeover.
-	outlasts := func(l *failoverLab) {
-		<-time.After(30 * time.Second)
-		l.awaitAudible()
-		l.requireHeard(l.owner)
-	}
-	for name, run := range map[string]func(l *failoverLab){
-		"host death": func(l *failoverLab) {
-			names := []string{"db", "plain"}
-			for n := range 29 {
-				names = append(names, fmt.Sprint("c", n))
-				l.owner.incus("launch", "tiny", names[len(names)-1], "--target", l.owner.name,
-					"-c", "replication.interval=1m", "-c", "replication.target="+l.holder.name, "-c", "replication.failover=auto")
-			}
-			l.owner.await("incus replica list -f csv | grep -c ,PROTECTED", "^30$")
-			var inits []int
-			for _, name := range names {
-				inits = append(inits, l.owner.initOf(name))
-			}
-			died := time.Now()
-			l.signalAll(l.owner, syscall.SIGKILL)
-			l.owner.kill()
-			for _, pid := range inits {
-				l.must(syscall.Kill(pid, syscall.SIGKILL))
-			}
-			l.requireTakeover()
-			l.holder.await("incus list -f csv -c sL | grep -c RUNNING,"+l.holder.name, "^30$")
-			l.t.Logf("30 containers run again after %s", time.Since(died).Round(100*time.Millisecond))
-			l.owner.start()
-			l.requireReturn()
-		},
-		"partition":     partition(deaf+mute, func(*failoverLab) {}),
-		"one way":       partition(deaf, func(*failoverLab) {}),
-		"the other way": partition(mute, func(*failoverLab) {}),
-		"holder crashes during its claim": func(l *failoverLab) {
-			l.owner.sh(deaf+mute, "")
-			l.holder.await("incus replica list -f csv", ",CLAIMED")
-			l.holder.kill()
-			l.holder.start()
-			l.requireTakeover()
-			l.owner.sh("nft delete table inet cut", "")
-			l.requireReturn()
-		},
-		"daemon dead, then quorum lost": func(l *failoverLab) {
-			l.owner.kill()
-			outlasts(l)
-			l.third.kill()
-			outlasts(l)
-		},
-		"guard hangs": func(l *failoverLab) {
-			l.must(syscall.Kill(l.guardOf(l.owner), syscall.SIGSTOP))
-			outlasts(l)
-		},
-		"frozen and thawed, with a hot-plugged interface and a floating address": func(l *failoverLab) {
-			l.owner.sh(`for n in 1 2 3; do incus network create br0 --target server$n; done
-				incus network create br0 bridge.mode=overlay ipv4.address=10.9.0.1/24 ipv6.address=none
-				incus config device add db eth1 nic network=br0 name=eth1 ipv4.address=10.9.0.5
-				incus network forward create br0 192.0.2.50 target_address=10.9.0.5
-				tc filter show dev $(incus config get db volatile.eth1.host_name) ingress`, "incus_fence")
-			const floating = "ip -o address show to 192.0.2.50"
-			l.owner.await(floating, `valid_lft \d+sec`)
-			l.holder.kill()
-			l.third.kill()
-			l.owner.await("incus list -f csv -c ns 2>/dev/null", "db,FROZEN")
-			l.owner.await(floating, "^$")
-			l.third.start()
-			l.owner.await(floating, `valid_lft \d+sec`)
-			l.awaitAudible()
-			l.owner.await("incus config set cluster.failover_paused=true; "+floating, "valid_lft forever")
-			l.requireHeard(l.owner)
-		},
+	t.Parallel()
+	owner := func(l *failoverLab) *host { return l.owner }
+	holder := func(l *failoverLab) *host { return l.holder }
+	third := func(l *failoverLab) *host { return l.third }
+	for _, s := range []struct {
+		name string
+		lab  func(*testing.T) *failoverLab
+		run  func(*failoverLab)
+	}{
+		{"host death with ten containers", newFailoverLab, hostDiesWithManyContainers},
+		{"host death during writes", newFailoverLab, hostDiesDuringWrites},
+		{"partition", newFailoverLab, partition((*failoverLab).isolate)},
+		{"owner cannot receive", newFailoverLab, partition((*failoverLab).dropInput)},
+		{"owner cannot send", newFailoverLab, partition((*failoverLab).dropOutput)},
+		{"holder crashes during its claim", newFailoverLab, holderCrashesDuringClaim},
+		{"holder dies during its claim", newFailoverLab, holderDiesDuringClaim},
+		{"leader dies during the claim", newFailoverLab, leaderDiesDuringClaim},
+		{"new owner dies before the former one returns", newFailoverLab, newOwnerDies},
+		{"daemon dead, then quorum lost", newFailoverLab, daemonDiesThenQuorum},
+		{"guard hangs, then daemon hangs", newFailoverLab, guardThenDaemonHangs},
+		{"frozen and thawed", newFailoverLab, frozenAndThawed},
+		{"rolling upgrade", newFailoverLab, rollingUpgrade},
+		{"witness: rolling upgrade", newWitnessLab, rollingUpgrade},
+		{"witness: owner dies as leader", newWitnessLab, ledBy(owner, ownerDies)},
+		{"witness: owner dies as follower", newWitnessLab, ledBy(holder, ownerDies)},
+		{"witness: holder dies as leader", newWitnessLab, ledBy(holder, bystanderDies(holder))},
+		{"witness: holder dies as follower", newWitnessLab, ledBy(owner, bystanderDies(holder))},
+		{"witness: witness dies", newWitnessLab, bystanderDies(third)},
+		{"witness: link breaks, owner leads", newWitnessLab, ledBy(owner, linkBreaks)},
+		{"witness: link breaks, holder leads", newWitnessLab, ledBy(holder, linkBreaks)},
 	} {
-		t.Run(name, func(t *testing.T) { run(newFailoverLab(t)) })
+		t.Run(s.name, func(t *testing.T) {
+			t.Parallel()
+			s.run(s.lab(t))
+		})
 	}
+}
+
+func ledBy(leader func(*failoverLab) *host, run func(*failoverLab)) func(*failoverLab) {
+	return func(l *failoverLab) {
+		l.elect(leader(l))
+		run(l)
+	}
+}
+
+func ownerDies(l *failoverLab) {
+	l.powerOff(l.owner)
+	l.requireTakeover()
+	l.powerOn(l.owner)
+	l.requireReturn()
+}
+
+// hostDiesWithManyContainers has few enough containers not to starve the parallel scenarios. The benchmark has 30.
+func hostDiesWithManyContainers(l *failoverLab) {
+	for n := range 9 {
+		l.owner.incus("launch", "tiny", fmt.Sprint("c", n), "--target", "owner",
+			"-c", "replication.interval=1m", "-c", "replication.target=holder", "-c", "replication.failover=auto")
+	}
+	l.owner.await("incus replica list -f csv | grep -c ,PROTECTED", "^10$")
+	l.powerOff(l.owner)
+	l.requireTakeover()
+	l.holder.await("incus list -f csv -c sL | grep -c RUNNING,holder", "^10$")
+	l.powerOn(l.owner)
+	l.requireReturn()
+}
+
+// hostDiesDuringWrites kills the owner right after the report of a scheduled round that has overlapped with writes.
+func hostDiesDuringWrites(l *failoverLab) {
+	l.owner.incus("config", "set", "db", "replication.interval=10s")
+	want := l.replica().Round + 2
+	l.eventually("two more rounds are reported", func() error {
+		if err := l.write(); err != nil || l.replica().Round < want {
+			return errors.Join(err, errors.New("they are not"))
+		}
+		return nil
+	})
+	l.eventually("a write follows the round", l.write)
+	ownerDies(l)
+	l.holder.await("incus replica diverged recover db db-old && echo recovered", "recovered$")
+	l.requireWrites("db-old", time.Now())
+}
+
+func partition(cut func(*failoverLab, *host)) func(*failoverLab) {
+	return func(l *failoverLab) {
+		cut(l, l.owner)
+		l.awaitSilence()
+		l.owner.await("incus list -f csv -c ns 2>/dev/null", "db,FROZEN\nplain,RUNNING")
+		l.owner.sh("! incus resume db", "has no failover lease")
+		l.requireTakeover()
+		l.reconnect(l.owner)
+		l.requireReturn()
+		l.requireUninterrupted(plainMAC)
+	}
+}
+
+// provokeClaim isolates the owner, and waits for the holder's claim.
+func provokeClaim(l *failoverLab) {
+	l.isolate(l.owner)
+	l.holder.await("incus replica list -f csv", ",CLAIMED")
+}
+
+func holderCrashesDuringClaim(l *failoverLab) {
+	provokeClaim(l)
+	l.holder.kill()
+	l.holder.start()
+	l.requireTakeover()
+	l.reconnect(l.owner)
+	l.requireReturn()
+	l.requireUninterrupted(plainMAC)
+}
+
+// holderDiesDuringClaim requires that the owner resumes db, and that the returning holder does not act on its old claim.
+func holderDiesDuringClaim(l *failoverLab) {
+	init := l.owner.initOf("db")
+	provokeClaim(l)
+	l.powerOff(l.holder)
+	l.awaitSilence()
+	l.reconnect(l.owner)
+	l.awaitFrame(dbMAC)
+	l.requireUninterrupted(plainMAC)
+	l.forgetInterruptions()
+	l.powerOn(l.holder)
+	l.requireNoFailover(takeoverTime)
+	l.awaitProtected()
+	if l.owner.initOf("db") != init {
+		l.t.Error("db was restarted")
+	}
+}
+
+// leaderDiesDuringClaim requires that the takeover waits for a quorum.
+func leaderDiesDuringClaim(l *failoverLab) {
+	provokeClaim(l)
+	l.powerOff(l.third)
+	<-time.After(takeoverTime)
+	l.requireHeard(l.owner)
+	l.powerOn(l.third)
+	l.requireTakeover()
+	l.reconnect(l.owner)
+	l.requireReturn()
+	l.requireUninterrupted(plainMAC)
+}
+
+// newOwnerDies requires that the former owner does not resume its frozen copy, although no other copy runs.
+func newOwnerDies(l *failoverLab) {
+	l.isolate(l.owner)
+	l.requireTakeover()
+	l.powerOff(l.holder)
+	l.reconnect(l.owner)
+	l.awaitGuardExit(l.owner)
+	l.powerOn(l.holder)
+	l.requireReturn()
+	l.requireWrites("db", time.Now())
+	l.requireUninterrupted(plainMAC)
+}
+
+func daemonDiesThenQuorum(l *failoverLab) {
+	l.owner.kill()
+	l.requireNoFailover(takeoverTime)
+	l.third.kill()
+	l.requireNoFailover(takeoverTime)
+}
+
+func guardThenDaemonHangs(l *failoverLab) {
+	l.must(syscall.Kill(l.guardOf(l.owner), syscall.SIGSTOP))
+	l.requireNoFailover(takeoverTime)
+	l.must(l.owner.daemon.Process.Signal(syscall.SIGSTOP))
+	l.requireNoFailover(takeoverTime)
+}
+
+// frozenAndThawed takes both other members away from a container with a hot-plugged interface and a floating address.
+func frozenAndThawed(l *failoverLab) {
+	l.owner.sh(`for member in owner holder third; do incus network create br0 --target $member; done
+		incus network create br0 bridge.mode=overlay ipv4.address=10.9.0.1/24 ipv6.address=none
+		incus config device add db eth1 nic network=br0 name=eth1 ipv4.address=10.9.0.5
+		incus network forward create br0 192.0.2.50 target_address=10.9.0.5
+		tc filter show dev $(incus config get db volatile.eth1.host_name) ingress`, "incus_fence")
+	const floating = "ip -o address show to 192.0.2.50"
+	l.owner.await(floating, `valid_lft \d+sec`)
+	l.holder.kill()
+	l.third.kill()
+	l.awaitSilence()
+	l.owner.await("incus list -f csv -c ns 2>/dev/null", "db,FROZEN")
+	l.owner.await(floating, "^$")
+	l.third.start()
+	l.owner.await(floating, `valid_lft \d+sec`)
+	l.awaitFrame(dbMAC)
+	l.owner.await("incus config set cluster.failover_paused=true; "+floating, "valid_lft forever")
+	l.requireHeard(l.owner)
+	l.requireUninterrupted(plainMAC)
+}
+
+// rollingUpgrade upgrades twice. The first pass gives each host a binary of its own, which the second one unlinks under the
+// running daemon and guard. Owner and holder are the leader when they stop.
+func rollingUpgrade(l *failoverLab) {
+	for range 2 {
+		for _, h := range l.hosts() {
+			if h != l.third {
+				l.elect(h)
+			}
+			h.program = filepath.Join(l.dir, h.name+"-incusd")
+			h.sh(fmt.Sprintf("cp %s/incusd %[2]s.new; mv %[2]s.new %[2]s", binaries.Dir, h.program), "")
+			h.stop()
+			h.start()
+			l.awaitVoters()
+		}
+		l.eventually("the guard runs the new binary", func() error {
+			running, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", l.guardOf(l.owner)))
+			if err == nil && running != l.owner.program {
+				err = fmt.Errorf("it runs %s", running)
+			}
+			return err
+		})
+	}
+	l.requireNoFailover(takeoverTime)
+	l.t.Logf("db was %s", l.trace(dbMAC))
+	ownerDies(l) // the upgraded members still protect db
+}
+
+// settledTime exceeds the time after which a silent member is offline, and that after which an offline holder is replaced.
+const settledTime = 55 * time.Second
+
+// bystanderDies kills a member other than the owner.
+func bystanderDies(victim func(*failoverLab) *host) func(*failoverLab) {
+	return func(l *failoverLab) {
+		l.powerOff(victim(l))
+		l.owner.await("incus config set user.survived=true && echo written", "written$")
+		l.requireNoFailover(settledTime)
+		l.owner.incus("launch", "tiny", "new")
+		l.powerOn(victim(l))
+		l.awaitVoters()
+		l.awaitProtected()
+		l.requireNoFailover(0)
+	}
+}
+
+// linkBreaks partitions the servers from each other. Both still reach the witness.
+func linkBreaks(l *failoverLab) {
+	l.drop(l.owner, "input", "ip saddr "+l.holder.address)
+	l.drop(l.holder, "input", "ip saddr "+l.owner.address)
+	l.requireNoFailover(settledTime)
+	l.third.await("incus config set user.survived=true && echo written", "written$")
+	l.reconnect(l.owner)
+	l.reconnect(l.holder)
+	l.awaitVoters()
+	l.awaitProtected()
+	l.requireNoFailover(0)
 }

@@ -107,6 +107,7 @@ type host struct {
 	links         *netlink.Handle
 	state         string // its INCUS_DIR
 	path          string // a directory that precedes PATH
+	program       string // the daemon's binary, if it is not the built one
 	daemon        *exec.Cmd
 	ended         chan error
 }
@@ -235,7 +236,7 @@ func (h *host) spawn() {
 	log, err := os.OpenFile(filepath.Join(h.dir, h.name+".log"), os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
 	h.must(err)
 	defer log.Close()
-	h.daemon, h.ended = h.command(context.Background(), filepath.Join(binaries.Dir, "incusd"), "--verbose"), make(chan error, 1)
+	h.daemon, h.ended = h.command(context.Background(), cmp.Or(h.program, filepath.Join(binaries.Dir, "incusd")), "--verbose"), make(chan error, 1)
 	h.daemon.Stdout, h.daemon.Stderr = log, log
 	h.must(h.launch(h.daemon))
 	go func(cmd *exec.Cmd, ended chan error) { ended <- cmd.Wait() }(h.daemon, h.ended)
