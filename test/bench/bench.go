@@ -72,7 +72,7 @@ type step struct {
 	groups []string
 }
 
-const groupNames = "cluster, writes, network, containers, backups, moves, replicas, large or together"
+const groupNames = "cluster, writes, network, containers, backups, moves, replicas, failover, large or together"
 
 // steps returns the steps in order. Those from "cluster of three" to "restart after load" share their clusters. Methods
 // of b.ours have no peer.
@@ -101,6 +101,7 @@ func (b *bench) steps() []step {
 		{"snapshots and exports", b.backups, []string{"backups"}},
 		{"moves", b.moves, []string{"moves"}},
 		{"replicas", b.replicas, []string{"replicas"}},
+		{"container failover", b.ours.takeover, []string{"failover"}},
 	}
 }
 

@@ -19,8 +19,10 @@ type member struct {
 	dir  string
 	// address is host:port on the loopback network.
 	address string
-	system  *system
-	cmd     *exec.Cmd
+	// host is the network namespace of a member on a lan.
+	host   namespace
+	system *system
+	cmd    *exec.Cmd
 	// exited is closed when the process has exited.
 	exited chan struct{}
 	api    *restClient

@@ -53,7 +53,7 @@ func (s *system) network(ctx context.Context) error {
 	var l lan
 	defer l.close()
 	defer s.shutDown()
-	if err := s.formOverlay(ctx, &l); err != nil {
+	if err := s.formOverlay(ctx, &l, "overlay"); err != nil {
 		return err
 	}
 	var containers [2]guest
@@ -74,19 +74,19 @@ func (s *system) network(ctx context.Context) error {
 	return s.allocations(ctx, len(containers)+newContainers)
 }
 
-// formOverlay forms a cluster of three hosts, whose default profile has an overlay.
-func (s *system) formOverlay(ctx context.Context, l *lan) error {
+// formOverlay forms a cluster of three hosts below dir, whose default profile has an overlay.
+func (s *system) formOverlay(ctx context.Context, l *lan, dir string) error {
 	image := filepath.Join(s.dir, "dhcp.tar")
 	for i := range 3 {
 		host, err := l.host(101 + i)
 		if err != nil {
 			return err
 		}
-		m, err := s.newMember("overlay", fmt.Sprint("m", i+1))
+		m, err := s.newMember(dir, fmt.Sprint("m", i+1))
 		if err != nil {
 			return err
 		}
-		m.address = fmt.Sprintf("192.0.2.%d:8443", 101+i)
+		m.host, m.address = host, fmt.Sprintf("192.0.2.%d:8443", 101+i)
 		if err := host.run(func() error { _, err := m.start(ctx); return err }); err != nil {
 			return err
 		}
@@ -131,16 +131,16 @@ func (s *system) shutDown() {
 }
 
 // launchGuest launches a container on m, and returns it when it has its address.
-func (m *member) launchGuest(ctx context.Context, l *lan, name string) (g guest, err error) {
-	g, launched, err := m.beginLaunch(ctx, l, name)
+func (m *member) launchGuest(ctx context.Context, l *lan, name string, flags ...string) (g guest, err error) {
+	g, launched, err := m.beginLaunch(ctx, l, name, flags...)
 	return g, errors.Join(err, <-launched)
 }
 
 // beginLaunch is launchGuest that does not wait for the client, whose result arrives on launched.
-func (m *member) beginLaunch(ctx context.Context, l *lan, name string) (g guest, _ <-chan error, _ error) {
+func (m *member) beginLaunch(ctx context.Context, l *lan, name string, flags ...string) (g guest, _ <-chan error, _ error) {
 	launched := make(chan error, 1)
 	go func() {
-		_, err := m.incus(ctx, "", "launch", "-q", "dhcp", name, "--target", m.name)
+		_, err := m.incus(ctx, "", append([]string{"launch", "-q", "dhcp", name, "--target", m.name}, flags...)...)
 		launched <- err
 	}()
 	waiting, cancel := context.WithTimeout(ctx, time.Minute)

@@ -32,11 +32,7 @@ func (b *bench) replicas(ctx context.Context) error {
 		return err
 	}
 	owner := s.running[0]
-	var commands [][]string
-	for _, m := range s.running {
-		commands = append(commands, []string{"storage", "create", "btrfs", "btrfs", "size=4GiB", "--target", m.name})
-	}
-	commands = append(commands, []string{"storage", "create", "btrfs", "btrfs"}, []string{"image", "import", image, "--alias", "idle"})
+	commands := append(s.btrfsCommands(), []string{"image", "import", image, "--alias", "idle"})
 	for n := range idleReplicas {
 		commands = append(commands, []string{"launch", "-q", "idle", fmt.Sprint("c", n), "-s", "btrfs", "--target", owner.name, "-c", "replication.interval=" + idleInterval.String()})
 	}
@@ -66,4 +62,12 @@ func (b *bench) replicas(ctx context.Context) error {
 	used := after[0] + after[1] - before[0] - before[1]
 	s.results.durations("100 idle replicated containers, btrfs: CPU of owner and holder per second", used/(idleInterval/time.Second))
 	return nil
+}
+
+// btrfsCommands returns the commands that create the pool btrfs on the running members.
+func (s *system) btrfsCommands() (commands [][]string) {
+	for _, m := range s.running {
+		commands = append(commands, []string{"storage", "create", "btrfs", "btrfs", "size=4GiB", "--target", m.name})
+	}
+	return append(commands, []string{"storage", "create", "btrfs", "btrfs"})
 }

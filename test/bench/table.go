@@ -107,6 +107,8 @@ var rows = []row{
 	{"traffic of a refresh after a change of 10 MiB, btrfs", "≤ 15 MiB"},
 	{"traffic of a refresh after a change of 10 MiB, dir", "≤ 15 MiB"},
 	{"100 idle replicated containers, btrfs: CPU of owner and holder per second", "≤ 100 ms"},
+	{rowFirstTakeover, ""},
+	{rowLastTakeover, "≤ 30 s"},
 	{"resident memory, idle", "≤ 35 MiB"},
 	{"resident memory, after writes", "≤ 60 MiB"},
 	{"resident memory, after all load", ""},

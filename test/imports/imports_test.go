@@ -218,7 +218,7 @@ var allowed = map[string][]string{
 	"internal/instances/instancestest": {"internal/network", "internal/runtime", "internal/storage", "internal/storage/link", "api"},
 	"internal/clustertest":             {"internal/guard", "internal/lease", "internal/daemon", "internal/instances/instancestest", "internal/recovery", "internal/localstore", "internal/membership", "internal/network", "internal/raftstore", "internal/storage", "test/memory", "client", "api"},
 	"test/random":                      {},
-	"test/bench":                       {"test/crowd", "test/loopback", "test/ownnet", "client", "internal/trust", "api"},
+	"test/bench":                       {"test/crowd", "test/loopback", "test/ownnet", "client", "internal/fence", "internal/trust", "api"},
 	"test/alerts":                      {},
 	"test/install":                     {},
 	"test/automation":                  {},
