@@ -102,7 +102,7 @@ test-saturation: build ## check that saturated CPUs cause no failover, for SATUR
 bench: build ## measure a cluster of three processes; prints a table
 	$(GO) run ./test/bench -bin bin $(BENCHFLAGS)
 
-demo: build ## start three servers that form a cluster
+demo: build ## start three servers that form a cluster; as root, also fail a container over
 	scripts/demo start
 
 demo-stop: ## end the demo's servers and remove their data
