@@ -79,8 +79,8 @@ func formFailoverLab(t *testing.T, thirdFlags string) *failoverLab {
 	l.owner.incus("config", "set", "db", "replication.interval=1m", "replication.target=holder", "replication.failover=auto")
 	l.awaitProtected()
 	l.awaitVoters()
-	l.awaitFrame(dbMAC)
-	l.awaitFrame(plainMAC)
+	l.awaitBeacon(dbMAC)
+	l.awaitBeacon(plainMAC)
 	l.forgetInterruptions()
 	return l
 }
@@ -210,8 +210,8 @@ func (l *failoverLab) powerOn(h *host) {
 	h.start()
 }
 
-// awaitFrame waits for the next frame of a container.
-func (l *failoverLab) awaitFrame(mac string) {
+// awaitBeacon waits for the next echo request of a container.
+func (l *failoverLab) awaitBeacon(mac string) {
 	l.t.Helper()
 	since := time.Now()
 	l.eventually(mac+" is on the network", func() error {
@@ -248,7 +248,7 @@ func (l *failoverLab) requireHeard(hosts ...*host) {
 // requireUninterrupted requires that a container is on the owner, and has been neither fenced, frozen nor restarted.
 func (l *failoverLab) requireUninterrupted(mac string) {
 	l.t.Helper()
-	l.awaitFrame(mac)
+	l.awaitBeacon(mac)
 	if t := l.trace(mac); !slices.Equal(t.members, []string{"owner"}) || t.breaks > 0 || t.gap > longestGap {
 		l.t.Fatalf("%s was interrupted: %s", mac, t)
 	}
@@ -271,6 +271,7 @@ func (l *failoverLab) requireTakeover() {
 		}
 		return nil
 	})
+	l.awaitBeacon(dbMAC)
 	l.t.Logf("db was %s", l.trace(dbMAC))
 	l.holder.await("incus exec db -- true && echo running", "^running$")
 	promoted := l.replica().Promotion
@@ -304,6 +305,6 @@ func (l *failoverLab) requireReturn() {
 	l.holder.await("incus replica list -f csv -c nohf", "db,holder,(owner|third),PROTECTED")
 	l.holder.await("incus replica diverged list -f csv -c nLa", "db,owner,YES")
 	l.awaitGuardExit(l.owner)
-	l.awaitFrame(dbMAC)
+	l.awaitBeacon(dbMAC)
 	l.requireHeard(l.owner, l.holder)
 }

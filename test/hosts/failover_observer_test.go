@@ -27,12 +27,13 @@ type observer struct {
 type trace struct {
 	// members has the hosts that the frames came from, in order and without consecutive repetitions.
 	members []string
-	last    time.Time
-	// sequence is the number of the last echo request, and breaks counts those that did not follow their predecessor.
+
+	// The other fields describe only the echo requests, because the kernel also sends frames for a frozen container.
+	last     time.Time
 	sequence uint16
-	breaks   int
-	// gap is the longest time between two frames.
-	gap time.Duration
+	// breaks counts the requests that did not follow their predecessor, and gap is the longest time between two.
+	breaks int
+	gap    time.Duration
 }
 
 func newObserver(l *lab, hosts []*host) *observer {
@@ -105,10 +106,6 @@ func (o *observer) record(member string, at time.Time, frame []byte) {
 	if len(t.members) == 0 || t.members[len(t.members)-1] != member {
 		t.members = append(t.members, member)
 	}
-	if !t.last.IsZero() {
-		t.gap = max(t.gap, at.Sub(t.last))
-	}
-	t.last = at
 	const etherType, protocol, icmpType, sequence, echoRequest = 12, 23, 34, 40, 8
 	if len(frame) >= sequence+2 && binary.BigEndian.Uint16(frame[etherType:]) == unix.ETH_P_IP &&
 		frame[protocol] == unix.IPPROTO_ICMP && frame[icmpType] == echoRequest {
@@ -116,7 +113,10 @@ func (o *observer) record(member string, at time.Time, frame []byte) {
 		if n != t.sequence+1 {
 			t.breaks++
 		}
-		t.sequence = n
+		if !t.last.IsZero() {
+			t.gap = max(t.gap, at.Sub(t.last))
+		}
+		t.sequence, t.last = n, at
 	}
 	o.traces[source] = t
 }
