@@ -69,6 +69,11 @@ func (s Status) state(ctx context.Context, view *state.View, i *state.Instance, 
 		}
 		out.StatusCode, out.PID, out.StartedAt = now.Status, int64(now.PID), now.StartedAt
 	}
+	if _, replicated := view.Replication(i.ID); replicated && out.StatusCode == api.Frozen { // a round's freeze is not shown
+		if now, err := s.cfg.Runtime.State(i.ID); err == nil && (now.Held || now.Status == api.Running) {
+			out.StatusCode = api.Running
+		}
+	}
 	if out.StatusCode == api.Running && i.Config[state.ReadyKey] == "true" {
 		out.StatusCode = api.Ready
 	}
