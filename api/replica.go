@@ -44,7 +44,9 @@ type Replica struct {
 	Owner       string `json:"owner" yaml:"owner"`
 	OwnerOnline bool   `json:"owner_online" yaml:"owner_online"`
 	Holder      string `json:"holder" yaml:"holder"`
-	// Epoch changes with the owner or the holder.
+	// NextHolder is receiving its first round, after which it replaces Holder.
+	NextHolder string `json:"next_holder,omitempty" yaml:"next_holder,omitempty"`
+	// Epoch changes with each of these members.
 	Epoch uint64 `json:"epoch" yaml:"epoch"`
 	State string `json:"state" yaml:"state"`
 	// Interval is replication.interval, as a duration such as 1m0s.

@@ -10107,7 +10107,7 @@ components:
           type: string
           format: date-time
         epoch:
-          description: '`epoch` changes with the owner or the holder.'
+          description: '`epoch` changes with each of these members.'
           type: integer
           format: uint64
         failover:
@@ -10124,6 +10124,9 @@ components:
           type: string
         interval:
           description: '`interval` is replication.interval, as a duration such as 1m0s.'
+          type: string
+        next_holder:
+          description: '`next_holder` is receiving its first round, after which it replaces `holder`.'
           type: string
         owner:
           description: '`owner` runs the instance, and `holder` has the replica. `holder` is empty in the state ReplicaUnassigned.'

@@ -24,6 +24,7 @@ const ownerProbeTimeout = 5 * time.Second
 type Replication interface {
 	Sync(ctx context.Context, id string, progress func(string)) error
 	TakeOver(ctx context.Context, r *state.Replication, by *api.EventRequestor) error
+	AwaitReversal(ctx context.Context, id string)
 	Receive(ctx context.Context, call replication.RoundCall, conn io.ReadWriteCloser) error
 	Recover(ctx context.Context, id, name string, by *api.EventRequestor) error
 	Discard(ctx context.Context, id string, by *api.EventRequestor) error
@@ -119,7 +120,11 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 		c.caller.record.HasSteps()
 	}
 	return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, description, map[string][]string{"instances": {i.URL()}}, true, func(ctx context.Context, op *operations.Op) error {
-		return task(ctx, func(key, text string) { op.SetMetadata(map[string]any{key: text}) })
+		err := task(ctx, func(key, text string) { op.SetMetadata(map[string]any{key: text}) })
+		if err == nil && post.Action == api.ReplicaSwitchOver {
+			s.cfg.Replication.AwaitReversal(ctx, i.ID)
+		}
+		return err
 	}))
 }
 
@@ -157,7 +162,7 @@ func (s *Server) checkTakeOver(ctx context.Context, view *raftstore.View, r *sta
 	}
 	if s.answers(ctx, view, r.Owner) {
 		return api.Errorf(api.MemberOnline, "The owner of the instance, %q, is online", view.MemberName(r.Owner)).
-			WithHint("a switchover loses no data: run incus replica promote again")
+			WithHint("a switchover loses no data: run incus replica promote again. If the owner's disk has failed, stop its daemon first")
 	}
 	return nil
 }

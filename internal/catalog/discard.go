@@ -67,6 +67,9 @@ func (s *Service) discardVolume(ctx context.Context, reference string) error {
 	if at < 0 {
 		return errNotUnknown(reference)
 	}
+	if unknown[at].isReplica() {
+		return s.cfg.Storage.DeleteCheckpoints(ctx, pool, unknown[at].volume.Chain(), 0)
+	}
 	if err := s.stopUsers(ctx, unknown[at], unknown); err != nil {
 		return err
 	}

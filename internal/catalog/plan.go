@@ -59,7 +59,8 @@ func (p *planner) plan(unknown []*unknownVolume) {
 			p.ownerless[i.Root()] = i
 		}
 	}
-	snapshots := slices.DeleteFunc(slices.Clone(unknown), func(u *unknownVolume) bool { return !u.isSnapshot() })
+	replicas := slices.DeleteFunc(slices.Clone(unknown), func(u *unknownVolume) bool { return !u.isReplica() })
+	snapshots := slices.DeleteFunc(slices.Clone(unknown), func(u *unknownVolume) bool { return !u.isSnapshot() || u.isReplica() })
 	unknown = slices.DeleteFunc(slices.Clone(unknown), (*unknownVolume).isSnapshot)
 	current := map[string]*unknownVolume{} // by instance ID
 	for _, u := range unknown {
@@ -86,6 +87,7 @@ func (p *planner) plan(unknown []*unknownVolume) {
 		}
 	}
 	p.planSnapshots(snapshots)
+	p.planReplicas(replicas)
 }
 
 func (p *planner) planVolume(u *unknownVolume) {

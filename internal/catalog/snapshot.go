@@ -91,10 +91,10 @@ func (p *planner) planSnapshots(unknown []*unknownVolume) {
 		_, hasRow := p.view.Snapshot(u.volume.ID)
 		why := ""
 		switch {
-		case u.record == nil:
-			why = u.unreadable.Error()
 		case hasRow:
 			why = parentElsewhere
+		case u.record == nil:
+			why = u.unreadable.Error()
 		case !isPlanned:
 			why = p.checkParent(u, parent)
 		}

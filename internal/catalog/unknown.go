@@ -47,6 +47,11 @@ func (s *Service) findUnknown(ctx context.Context, pool storage.Pool) ([]*unknow
 	if err != nil {
 		return nil, err
 	}
+	replicas, err := s.cfg.Storage.LatestCheckpoints(ctx, pool, state.ReplicaChainPrefix)
+	if err != nil {
+		return nil, err
+	}
+	volumes = append(volumes, replicas...)
 	present := make(map[string]bool, len(volumes))
 	for _, v := range volumes {
 		present[v.Key()] = true
@@ -98,8 +103,9 @@ func withoutKnown(view *state.View, member, pool string, volumes []storage.Volum
 	}
 	addMoving(known, view, member, pool)
 	addReplicas(known, view, member, pool)
+	chains := knownChains(view, member, pool)
 	return slices.DeleteFunc(volumes, func(v storage.Volume) bool {
-		return known[v.Key()] || changing && v.Kind == storage.KindCustom || v.Kind == storage.KindSnapshot && hasSnapshotRow(view, member, v.ID)
+		return known[v.Key()] || chains[v.Chain()] || changing && v.Kind == storage.KindCustom || v.Kind == storage.KindSnapshot && hasSnapshotRow(view, member, v.ID)
 	})
 }
 

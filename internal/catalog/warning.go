@@ -61,6 +61,8 @@ func (s *Service) reportUnknown(ctx context.Context) (clean bool) {
 // label names a volume as its user knows it.
 func (u *unknownVolume) label() string {
 	switch {
+	case u.isReplica():
+		return "a former replica"
 	case u.isSnapshot() && u.record != nil:
 		return "snapshot " + u.record.Name
 	case u.isSnapshot():

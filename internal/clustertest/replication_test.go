@@ -1,6 +1,7 @@
 package clustertest_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -13,6 +14,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
+	"incusd/internal/replication"
 	"incusd/internal/state"
 )
 
@@ -171,9 +173,13 @@ func TestTakeoverKeepsTheOwnersWritesAndReversesTheRoles(t *testing.T) {
 		})
 
 		must(t, m1.Run(b.Context(), "POST", "/1.0/diverged-copies/"+b.diverged()[0].ID, api.DivergedCopyPost{Name: "old"}))
+		must(t, m1.Run(b.Context(), "PUT", "/1.0/instances/old", api.InstancePut{Restore: "late"}))
 		b.requireData("old", "unreplicated")
 		b.write("newest")
 		must(t, b.post(m1, api.ReplicaSwitchOver))
+		if r := b.replica(); r.State != api.ReplicaCurrent {
+			t.Errorf("a switchover returns with nothing to promote: %+v", r)
+		}
 		b.requireRoles("m2", "m3")
 		b.requireData("c1", "newest")
 		must(t, m1.Run(b.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}))
@@ -287,6 +293,96 @@ func TestHolderLeavesTheOwnersFailureDomainAndSurvivesAQuorumRecovery(t *testing
 		must(t, b.post(b.Leader(), api.ReplicaTakeOver))
 		if b.requireData("c1", "first"); len(m1.Containers.Running()) != 1 {
 			t.Error("the promoted container does not run")
+		}
+	})
+}
+
+func TestHolderKeepsItsReplicaUntilItsSuccessorHasOne(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
+		b.configure(state.ReplicationTarget, "")
+		failFirstRound := func() {
+			held := &heldPoint{point: replication.PointReceived, caught: make(chan struct{}), release: make(chan error, 1)}
+			held.release <- errors.New("no space left")
+			b.hold.Store(held)
+			b.crash(m3)
+			time.Sleep(30 * time.Second)
+			b.Eventually("a round to the next holder is not committed", func() error {
+				return map[bool]error{false: errors.New("not yet")}[b.replica().NextHolder == "m1" && b.hold.Load() == nil]
+			})
+		}
+		failFirstRound()
+		m3.MustStart()
+		b.Eventually("the holder keeps its role", func() error { return checkPools(m1) })
+		b.requireRoles("m2", "m3")
+
+		failFirstRound()
+		m2.Kill()
+		m2.Containers.PowerCut()
+		m3.MustStart()
+		b.Eventually("the holder takes over", func() error { return b.post(m3, api.ReplicaTakeOver) })
+		b.requireData("c1", "first")
+		m2.MustStart()
+		b.requireRoles("m3", "m2")
+		must(t, m1.Run(b.Context(), "DELETE", "/1.0/diverged-copies/"+b.diverged()[0].ID, nil))
+		b.requireNothingLeft()
+	})
+}
+
+func TestFreezeOfARoundIsNotShown(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m2 := b.owner()
+		id := row(m2, "c1").ID
+		for want, freeze := range []func(context.Context, string) error{m2.Containers.Hold, m2.Containers.Freeze} {
+			must(t, freeze(b.Context(), id))
+			var i api.Instance
+			if must(t, m2.Do(b.Context(), "GET", "/1.0/instances/c1", nil, &i)); i.Status != []string{"Running", "Frozen"}[want] {
+				t.Errorf("after freeze %d the status is %s", want, i.Status)
+			}
+			must(t, m2.Containers.Release(id))
+		}
+	})
+}
+
+func TestReplicaOfAForgottenInstanceIsSalvaged(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m2, m3 := b.Servers()[1], b.Servers()[2]
+		holder := m3.Client()
+		defer holder.Close()
+		scan := func() []api.RecoverVolume {
+			found, err := holder.ScanPools(b.Context(), api.RecoverPost{})
+			must(t, err)
+			return append(found.Skipped, found.UnknownVolumes...)
+		}
+		if found := scan(); len(found) > 0 {
+			t.Fatalf("a replica counts as unknown: %+v", found)
+		}
+		must(t, m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
+		must(t, m2.Run(b.Context(), "DELETE", "/1.0/instances/c1/record", nil))
+		var copies []string
+		for range 2 {
+			result, err := holder.RecoverPools(b.Context(), api.RecoverPost{Salvage: true})
+			must(t, err)
+			for _, v := range result.UnknownVolumes {
+				if strings.Contains(v.Note, "former replica") {
+					copies = append(copies, v.Reference)
+				}
+			}
+		}
+		if len(copies) != 2 {
+			t.Fatalf("two salvages have created %q", copies)
+		}
+		for _, v := range scan() {
+			must(t, holder.DiscardUnknown(b.Context(), v.Reference))
+		}
+		must(t, checkPools(m3))
+		for n, file := range []string{"rootfs/marker", "marker"} {
+			if data, err := os.ReadFile(filepath.Join(m3.Dir(), "storage-pools", slices.Sorted(slices.Values(copies))[n], file)); string(data) != "first" {
+				t.Errorf("a copy has %q: %v", data, err)
+			}
 		}
 	})
 }

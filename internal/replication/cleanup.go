@@ -59,11 +59,7 @@ func (s *Service) deleteData(ctx context.Context, view *state.View, c *state.Rep
 	if err == nil && c.Checkpoints {
 		err = s.cfg.Storage.DeleteCheckpoints(ctx, pool, state.ReplicaChain(c.Instance, c.Parent), 0)
 	}
-	p, _ := view.SnapshotParent(c.Parent)
-	copies := slices.DeleteFunc(slices.Clone(c.Snapshots), func(id string) bool {
-		snap, ok := view.Snapshot(id)
-		return ok && p.MemberID == c.Member && snap.Pool == c.Pool
-	})
+	copies := view.DeletableSnapshots(c)
 	if err != nil || len(copies) == 0 {
 		return err
 	}

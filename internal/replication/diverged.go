@@ -111,7 +111,7 @@ func (s *Service) setVolumeAside(ctx context.Context, view *state.View, d *state
 	return err
 }
 
-// dispose deletes the unreplicated snapshots of a diverged copy, and deletes its volumes or hands them to their new instance.
+// dispose deletes the volumes of a diverged copy or hands them to their new instance, and deletes the snapshots that its row has left.
 func (s *Service) dispose(ctx context.Context, view *state.View, d *state.DivergedCopy) error {
 	for n, v := range d.Volumes {
 		if row, ok := view.Pool(v.From.Pool); !ok || row.Deleting {
@@ -126,7 +126,7 @@ func (s *Service) dispose(ctx context.Context, view *state.View, d *state.Diverg
 			err = s.cfg.Volumes.RecordMoved(view, d.VolumeID(n))
 		}
 		if err == nil && len(v.Snapshots) > 0 {
-			err = s.cfg.Storage.DeleteSnapshots(ctx, pool, v.Snapshots)
+			err = s.cfg.Storage.DeleteSnapshots(ctx, pool, v.SnapshotIDs())
 		}
 		if err != nil {
 			return err

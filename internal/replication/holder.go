@@ -23,7 +23,7 @@ func (a assignment) isDue(view *state.View, r *state.Replication) bool {
 		return false
 	}
 	holder, why := chooseHolder(view, r, a.lost)
-	return holder != r.Holder || holder == "" && state.TruncateReason(why) != r.Failure
+	return holder != r.Receiver() || holder == "" && state.TruncateReason(why) != r.Failure
 }
 
 // assignHolders reviews one instance after the other, so that each choice counts the earlier ones.
@@ -51,32 +51,35 @@ func (s *Service) assignHolders(ctx context.Context, all []assignment) error {
 	return errors.Join(failures...)
 }
 
-// isFit reports whether the holder can keep its role. An evacuated member is expected back, even if it is offline.
+// isFit reports whether the receiver of the rounds can keep its role. An evacuated member is expected back, even if it is offline.
 func isFit(view *state.View, r *state.Replication) bool {
-	m, ok := view.Member(r.Holder)
+	m, ok := view.Member(r.Receiver())
 	return ok && (m.Maintenance != "" || isOnline(view, m.ID) && view.CheckHolder(r, m.ID) == nil)
 }
 
-// chooseHolder returns the member that should hold a replica, or why there is none. A holder is replaced only by a better
-// one: if it is lost, is not the replication.target, or shares the owner's failure domain.
+// chooseHolder returns the member that should receive the rounds, or why there is none. A holder is replaced only by a better
+// one: if it is lost, is not the replication.target, or shares the owner's failure domain. One that qualifies again before its
+// successor has a complete round keeps its role.
 func chooseHolder(view *state.View, r *state.Replication, lost bool) (holder, why string) {
 	owner, ok := view.Member(r.Owner)
 	if !ok {
 		return r.Holder, ""
 	}
-	target := r.Target
-	if target == owner.Name { // after a promotion or a move to the target
-		target = ""
-	}
-	current, hasHolder := view.Member(r.Holder)
-	acceptable := hasHolder && !lost && matches(current, target)
-	if acceptable && (current.FailureDomain != owner.FailureDomain || current.Maintenance != "") {
+	target := view.ReplicaTarget(r)
+	sharesDomain := func(m *state.Member) int { return map[bool]int{true: 1}[m.FailureDomain == owner.FailureDomain] }
+	current, hasHolder := view.Member(r.Receiver())
+	if m, ok := view.Member(r.Holder); ok && hasHolder && m.ID != current.ID &&
+		isOnline(view, m.ID) && view.CheckHolder(r, m.ID) == nil && m.MatchesTarget(target) && sharesDomain(m) <= sharesDomain(current) {
 		return r.Holder, ""
+	}
+	acceptable := hasHolder && !lost && current.MatchesTarget(target)
+	if acceptable && (sharesDomain(current) == 0 || current.Maintenance != "") {
+		return current.ID, ""
 	}
 	var candidates []*state.Member
 	var reasons []string
 	for _, m := range view.Hosts() {
-		if m.ID == owner.ID || m.ID == r.Holder || !matches(m, target) || acceptable && m.FailureDomain == owner.FailureDomain {
+		if m.ID == owner.ID || m.ID == r.Receiver() || !m.MatchesTarget(target) || acceptable && sharesDomain(m) > 0 {
 			continue
 		}
 		if reason := exclusion(view, r, m); reason != "" {
@@ -85,21 +88,15 @@ func chooseHolder(view *state.View, r *state.Replication, lost bool) (holder, wh
 			candidates = append(candidates, m)
 		}
 	}
-	if len(candidates) == 0 {
+	switch {
+	case len(candidates) == 0 && acceptable:
+		return current.ID, ""
+	case len(candidates) == 0:
 		return r.Holder, noHolder(target, reasons)
 	}
-	sharesDomain := func(m *state.Member) int { return map[bool]int{true: 1}[m.FailureDomain == owner.FailureDomain] }
 	return slices.MinFunc(candidates, func(a, b *state.Member) int {
 		return cmp.Or(sharesDomain(a)-sharesDomain(b), len(view.ReplicationsOn(a.ID))-len(view.ReplicationsOn(b.ID)), a.Number-b.Number)
 	}).ID, ""
-}
-
-// matches reports whether replication.target admits a member.
-func matches(m *state.Member, target string) bool {
-	if group, isGroup := strings.CutPrefix(target, "@"); isGroup {
-		return slices.Contains(m.Groups, group)
-	}
-	return target == "" || target == m.Name
 }
 
 // exclusion returns why a member cannot become the holder; "" if it can.

@@ -11,8 +11,20 @@ import (
 	"incusd/internal/storage"
 )
 
-// startTimeout is how long a takeover waits for the new owner to start the container.
-const startTimeout = 3 * time.Minute
+const (
+	// startTimeout is how long a takeover waits for the new owner to start the container.
+	startTimeout = 3 * time.Minute
+	// reversalTimeout is how long a switchover waits for the first round in the other direction.
+	reversalTimeout = time.Minute
+)
+
+// AwaitReversal waits until the former owner has a replica to promote after a switchover, or that round has failed.
+func (s *Service) AwaitReversal(ctx context.Context, id string) {
+	s.await(ctx, reversalTimeout, func(view *state.View) bool {
+		r, ok := view.Replication(id)
+		return !ok || r.Last != nil || r.Failure != "" || !isOnline(view, r.Owner)
+	})
+}
 
 // TakeOver makes the holder of a replica the owner, and waits until the container runs there if it should. It may be called
 // on any member.

@@ -80,7 +80,7 @@ func (s *Service) incoming(ctx context.Context, call RoundCall) (*state.Replicat
 	}
 	outdated := api.Errorf(api.Conflict, "The replication has changed during the round").WithHint("try again")
 	r, ok := view.Replication(call.Instance)
-	if !ok || r.Epoch != call.Epoch || r.Holder != s.cfg.Store.ID() || call.Content == nil {
+	if !ok || r.Epoch != call.Epoch || r.Receiver() != s.cfg.Store.ID() || call.Content == nil {
 		return nil, in, outdated
 	}
 	if err := view.CheckRound(r); err != nil {

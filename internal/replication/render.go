@@ -14,6 +14,9 @@ func Render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 		Instance: i.Name, Project: i.Project, Owner: view.MemberName(r.Owner), OwnerOnline: isOnline(view, r.Owner), Holder: view.MemberName(r.Holder),
 		Epoch: r.Epoch, State: r.State(now), Interval: r.Interval.String(), AgeSeconds: -1, Failure: r.Failure,
 	}
+	if r.NextHolder != "" {
+		shown.NextHolder = view.MemberName(r.NextHolder)
+	}
 	shown.Failover, shown.FailoverReason = view.FailoverState(r, now)
 	if age, ok := r.Age(now); ok {
 		shown.Round, shown.CapturedAt, shown.AgeSeconds = r.Last.Number, r.Last.CapturedAt, int64(age.Seconds())

@@ -86,7 +86,7 @@ func (c *scheduler) scan(ctx context.Context, view *state.View) bool {
 		}
 		if a := (assignment{r.Instance, c.isLost(view, r, unfit)}); a.isDue(view, r) {
 			assign = append(assign, a)
-		} else if view.CheckRound(r) == nil && isOnline(view, r.Holder) {
+		} else if view.CheckRound(r) == nil && isOnline(view, r.Receiver()) {
 			c.want(ctx, job{"round", r.Instance}, [2]any{r.Epoch, r.Interval}, func(ctx context.Context) (time.Time, error) { return c.scheduledRound(ctx, r) })
 		}
 	}

@@ -52,7 +52,7 @@ func nextRound(now time.Time, interval, took time.Duration) time.Time {
 func (s *Service) Sync(ctx context.Context, id string, progress func(string)) error {
 	s.await(ctx, returnTimeout, func(view *state.View) bool {
 		r, ok := view.Replication(id)
-		return !ok || r.Holder == "" || isOnline(view, r.Holder)
+		return !ok || r.Holder == "" || isOnline(view, r.Receiver())
 	})
 	s.await(ctx, readyTimeout, func(view *state.View) bool {
 		r, ok := view.Replication(id)
@@ -60,7 +60,7 @@ func (s *Service) Sync(ctx context.Context, id string, progress func(string)) er
 			return true
 		}
 		holder, _ := chooseHolder(view, r, false)
-		return holder == r.Holder && (!isOnline(view, r.Holder) || view.CheckRound(r) == nil)
+		return holder == r.Receiver() && (!isOnline(view, holder) || view.CheckRound(r) == nil)
 	})
 	view := s.cfg.Store.Local()
 	if i, ok := view.Instance(id); ok && view.IsRestricted(i.Project) {
@@ -178,8 +178,8 @@ func (s *Service) send(ctx context.Context, id string, progress func(string)) (r
 	case r.Holder == "":
 		_, why := chooseHolder(view.View, r, false)
 		return nil, out, result, api.Errorf(api.Unavailable, "%s", cmp.Or(why, "The replica has no holder yet")).WithHint("see incus cluster list")
-	case !isOnline(view.View, r.Holder):
-		return nil, out, result, api.Errorf(api.MemberOffline, "The holder of the replica, %q, is offline", view.MemberName(r.Holder)).
+	case !isOnline(view.View, r.Receiver()):
+		return nil, out, result, api.Errorf(api.MemberOffline, "The holder of the replica, %q, is offline", view.MemberName(r.Receiver())).
 			WithHint("another member takes its place if one can; see incus replica list")
 	}
 	if err := view.CheckRound(r); err != nil {
@@ -191,7 +191,7 @@ func (s *Service) send(ctx context.Context, id string, progress func(string)) (r
 		return r, out, result, err
 	}
 	out.Progress = progress
-	holder, _ := view.Member(r.Holder)
+	holder, _ := view.Member(r.Receiver())
 	conn, err := s.dial(ctx, holder, call)
 	if err == nil {
 		result, err = s.cfg.Storage.Send(ctx, conn, out)
@@ -238,15 +238,16 @@ func (s *Service) dial(ctx context.Context, holder *state.Member, call RoundCall
 
 // awaitCommit waits until the holder has committed the round that followed r.
 func (s *Service) awaitCommit(ctx context.Context, r *state.Replication, number uint64) error {
-	var now *state.Replication
+	committed := false
 	ended := s.await(ctx, commitTimeout, func(view *state.View) bool {
-		now, _ = view.Replication(r.Instance)
-		return now == nil || now.Epoch != r.Epoch || now.Rounds > r.Rounds && now.Last != nil && now.Last.Number == number
+		now, ok := view.Replication(r.Instance)
+		committed = ok && now.Rounds > r.Rounds && now.Last != nil && now.Last.Number == number && now.Holder == r.Receiver()
+		return committed || !ok || now.Epoch != r.Epoch
 	})
 	switch {
 	case !ended:
 		return cmp.Or(ctx.Err(), fmt.Errorf("the holder has not committed round %d within %v", number, commitTimeout))
-	case now == nil || now.Epoch != r.Epoch:
+	case !committed:
 		return errInterrupted
 	}
 	return nil

@@ -275,6 +275,7 @@ func (tx *transaction) replaceMember(m *Member, created map[string]EntityMember)
 	tx.inheritInstances(old.ID, m.ID, created) // first: their profiles may name volumes
 	tx.inheritVolumes(old.ID, m.ID, created)
 	tx.inheritForwards(old.ID, m.ID)
+	tx.inheritReplicas(old.ID, m.ID, created)
 	tx.removeMember(old)
 	return nil
 }

@@ -46,8 +46,25 @@ type DivergedVolume struct {
 	Parent string            `json:"parent"`
 	From   VolumePlace       `json:"from"`
 	Config map[string]string `json:"config,omitempty"`
-	// Snapshots has the IDs of the snapshots that were not replicated. They are deleted with the row.
-	Snapshots []string `json:"snapshots,omitempty"`
+	// Snapshots has those that were not replicated, oldest first. They are deleted with the row; a recovery first takes the
+	// complete ones out.
+	Snapshots []DivergedSnapshot `json:"snapshots,omitempty"`
+}
+
+// A DivergedSnapshot is a snapshot that only a DivergedCopy has. It lacks the settings, which would make the row unbounded.
+type DivergedSnapshot struct {
+	ID string `json:"id"`
+	// Name is empty if the snapshot was being created or deleted.
+	Name      string    `json:"name,omitempty"`
+	CreatedAt time.Time `json:"created_at"`
+}
+
+// SnapshotIDs returns the IDs of v.Snapshots.
+func (v DivergedVolume) SnapshotIDs() (ids []string) {
+	for _, s := range v.Snapshots {
+		ids = append(ids, s.ID)
+	}
+	return ids
 }
 
 // Place returns the place of the nth volume after the phase DivergedPending.
@@ -199,7 +216,32 @@ func applyDivergedRecover(tx *transaction, b *DivergedRecover) (any, error) {
 	}
 	i.Phase, i.CreatedAt = InstanceCreated, tx.now
 	instanceTable.put(tx, i)
-	return nil, nil
+	return nil, tx.recoverSnapshots(d)
+}
+
+// recoverSnapshots gives the complete snapshots of a diverged copy to its new instance and volumes, with their settings.
+func (tx *transaction) recoverSnapshots(d *DivergedCopy) error {
+	next := *d
+	next.Volumes = slices.Clone(d.Volumes)
+	for n, v := range d.Volumes {
+		p, _ := snapshotParent(tx.Txn, cmp.Or(keyIf(n > 0, d.VolumeID(n)), d.ID))
+		next.Volumes[n].Snapshots = nil
+		for _, s := range v.Snapshots {
+			if s.Name == "" {
+				next.Volumes[n].Snapshots = append(next.Volumes[n].Snapshots, s)
+				continue
+			}
+			row := Snapshot{ID: s.ID, Name: s.Name, Phase: SnapshotCreated, CreatedAt: s.CreatedAt, Config: p.Config, Size: p.Size}
+			if i := p.Instance; i != nil {
+				row.Config, row.Instance = i.Config, &InstanceSnapshot{Architecture: i.Architecture, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image}
+			}
+			if err := cmp.Or(tx.permitSnapshots(p.Project, p.Pool, p.Size, 1), tx.insertSnapshot(p, row, 0)); err != nil {
+				return err
+			}
+		}
+	}
+	divergedTable.put(tx, &next)
+	return nil
 }
 
 // recoveredInstance returns the row for a diverged copy, without what would make it collide with the promoted instance: its

@@ -158,7 +158,7 @@ func (tx *transaction) checkRemoval(m *Member, force bool) error {
 		return api.Errorf(api.InUse, "Node still has the following custom volumes: %s", strings.Join(names, ", ")).
 			WithHint("move or delete them; with --force the member is removed, and they stay on its disks until it is reset")
 	}
-	return nil
+	return tx.checkReplicasExpendable(m)
 }
 
 // checkRemainingVoters rejects a removal after which no member could vote, even if it is forced.

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -27,7 +28,10 @@ type Replication struct {
 	// Owner and Holder are member IDs. Holder is empty until the owner has chosen one.
 	Owner  string `json:"owner"`
 	Holder string `json:"holder,omitempty"`
-	// Epoch advances with every call of assign. Rounds of other epochs are refused.
+	// NextHolder receives the rounds in place of Holder, and replaces it with the first complete one. Until then Holder keeps
+	// Last, so a change of the holder never leaves the instance without a replica.
+	NextHolder string `json:"next_holder,omitempty"`
+	// Epoch advances with every change of these members. Rounds of other epochs are refused.
 	Epoch uint64 `json:"epoch"`
 	// Since is when the epoch began.
 	Since time.Time `json:"since"`
@@ -42,6 +46,9 @@ type Replication struct {
 	Last *ReplicaRound `json:"last,omitempty"`
 	// Failure is why the latest round has failed or, while Activating is set, the activation.
 	Failure string `json:"failure,omitempty"`
+	// Recovered is set from a restore or a quorum recovery until the next round. The row may be older than a change of the
+	// owner, so that the supposed replica is the only copy. No deletion is recorded meanwhile.
+	Recovered bool `json:"recovered,omitempty"`
 	// Activating is the round from which the owner has yet to create the volumes of the promoted instance.
 	Activating *ReplicaRound `json:"activating,omitempty"`
 	// Promotion is the latest takeover; nil if there was none.
@@ -92,7 +99,12 @@ type ReplicaVolume struct {
 func (c *ReplicaContent) Equal(other *ReplicaContent) bool { return hashOf(c) == hashOf(other) }
 
 // ReplicaChain returns the name of the checkpoints of one of an instance's volumes.
-func ReplicaChain(instance, parent string) string { return "replica-" + hashOf(instance, parent)[:32] }
+func ReplicaChain(instance, parent string) string {
+	return ReplicaChainPrefix + hashOf(instance, parent)[:32]
+}
+
+// ReplicaChainPrefix begins every ReplicaChain.
+const ReplicaChainPrefix = "replica-"
 
 var replicationTable = &table[Replication]{
 	name:  "replication",
@@ -100,7 +112,7 @@ var replicationTable = &table[Replication]{
 	indexes: []index[Replication]{
 		{name: primary, key: func(r *Replication) string { return r.Instance }},
 		{name: "member", keys: func(r *Replication) []string {
-			return slices.DeleteFunc([]string{r.Owner, r.Holder}, func(id string) bool { return id == "" })
+			return slices.DeleteFunc([]string{r.Owner, r.Holder, r.NextHolder}, func(id string) bool { return id == "" })
 		}},
 		{name: "parent", keys: func(r *Replication) (ids []string) {
 			for _, v := range r.Volumes {
@@ -120,7 +132,7 @@ func (v *View) Replication(instance string) (*Replication, bool) {
 // Replications returns all replications, by instance ID.
 func (v *View) Replications() []*Replication { return replicationTable.list(v.txn, primary) }
 
-// ReplicationsOn returns the replications of which a member is the owner or the holder.
+// ReplicationsOn returns the replications of which a member is the owner, the holder or the next holder.
 func (v *View) ReplicationsOn(member string) []*Replication {
 	return replicationTable.list(v.txn, "member", member)
 }
@@ -130,16 +142,44 @@ func (r *Replication) Covers(parent, pool string) bool {
 	return slices.ContainsFunc(r.Volumes, func(v ReplicatedVolume) bool { return v.Parent == parent && v.Pool == pool })
 }
 
-// assign begins an epoch with these members. It is the only function that changes them. r is a copy, which the caller stores.
+// Receiver returns the ID of the member to which the rounds go.
+func (r *Replication) Receiver() string { return cmp.Or(r.NextHolder, r.Holder) }
+
+// ReplicaTarget returns the replication.target in effect. It is ignored while it names the owner, as after a promotion.
+func (v *View) ReplicaTarget(r *Replication) string {
+	return keyIf(r.Target != v.MemberName(r.Owner), r.Target)
+}
+
+// MatchesTarget reports whether a value of replication.target admits the member.
+func (m *Member) MatchesTarget(target string) bool {
+	if group, isGroup := strings.CutPrefix(target, "@"); isGroup {
+		return slices.Contains(m.Groups, group)
+	}
+	return target == "" || target == m.Name
+}
+
+// setNextHolder begins an epoch in which the rounds go to another member, or to the holder if that is "". It leaves the lease
+// alone. r is a copy, which the caller stores.
+func (tx *transaction) setNextHolder(r *Replication, member string) {
+	tx.releaseReplica(r, r.NextHolder)
+	r.NextHolder, r.Failure = member, ""
+	r.Epoch, r.Since = r.Epoch+1, tx.now
+	tx.topics |= topicEntities
+}
+
+// assign begins an epoch with this owner and holder, and without a next holder. It is the only function that changes the two.
+// r is a copy, which the caller stores.
 func (tx *transaction) assign(r *Replication, owner, holder string) {
 	if holder != r.Holder {
 		r.Last = nil
 	}
+	if holder == r.NextHolder { // it keeps what it has received
+		r.NextHolder = ""
+	}
+	tx.setNextHolder(r, "")
 	r.setLease(r.Lease().Assign(owner, holder))
 	r.Protection.Problem = ""
-	r.Owner, r.Holder, r.Failure = owner, holder, ""
-	r.Epoch, r.Since = r.Epoch+1, tx.now
-	tx.topics |= topicEntities
+	r.Owner, r.Holder = owner, holder
 }
 
 // CheckHolder reports why a member cannot have the replica of an instance. It does not consider whether the member is
@@ -187,7 +227,7 @@ func checkNameFreeOn(txn *memdb.Txn, e *Entity, m *Member) error {
 }
 
 // ReplicaAssign is the body of "replica.assign", version 1: the owner has chosen another holder, or none. The former holder
-// deletes its replica. The command is rejected with PreconditionFail in another epoch.
+// deletes its replica, but a complete one only when its successor has one. The command is rejected with PreconditionFail in another epoch.
 type ReplicaAssign struct {
 	Instance string `json:"instance"`
 	Epoch    uint64 `json:"epoch"`
@@ -201,27 +241,36 @@ func applyReplicaAssign(tx *transaction, b *ReplicaAssign) (any, error) {
 		return nil, refuse(api.PreconditionFail)
 	case tx.cmd.Origin != "" && tx.cmd.Origin != r.Owner:
 		return nil, refuse(api.NotOwner)
-	case b.Holder == r.Holder:
+	case b.Holder == r.Receiver():
 		return nil, nil
 	}
 	if err := checkNotMoving(tx.Txn, r.Instance); err != nil {
 		return nil, err
 	}
-	if b.Holder != "" {
+	if b.Holder != "" && b.Holder != r.Holder {
 		if err := tx.checkHolder(r, b.Holder); err != nil {
 			return nil, err
 		}
 	}
-	for _, v := range r.Volumes {
-		tx.releaseVolume(r, v, r.Holder, true)
-	}
 	next := *r
-	tx.assign(&next, r.Owner, b.Holder)
+	switch {
+	case b.Holder == r.Holder:
+		tx.setNextHolder(&next, "")
+	case b.Holder != "" && r.Last != nil:
+		tx.setNextHolder(&next, b.Holder)
+	default:
+		tx.replaceHolder(&next, b.Holder)
+	}
 	replicationTable.put(tx, &next)
-	i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
-	view := &View{txn: tx.Txn}
-	tx.emitInstance(i, "replica-assigned", map[string]any{"holder": keyIf(b.Holder != "", view.MemberName(b.Holder))})
 	return nil, nil
+}
+
+// replaceHolder makes the holder delete its replica, and assigns another. r is a copy, which the caller stores.
+func (tx *transaction) replaceHolder(r *Replication, holder string) {
+	tx.releaseReplica(r, r.Holder)
+	tx.assign(r, r.Owner, holder)
+	i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
+	tx.emitInstance(i, "replica-assigned", map[string]any{"holder": keyIf(holder != "", (&View{txn: tx.Txn}).MemberName(holder))})
 }
 
 // ReplicaReport is the body of "replica.report", version 1: the results of a member's rounds. Outdated results are ignored.
@@ -248,9 +297,14 @@ func applyReplicaReport(tx *transaction, b *ReplicaReport) (any, error) {
 		}
 		next := *r
 		if next.Failure = TruncateReason(result.Failure); result.Round != nil {
-			if next.Last = tx.acceptedRound(r, *result.Round); next.Last == nil {
+			round := tx.acceptedRound(r, *result.Round)
+			if round == nil {
 				continue
 			}
+			if next.Recovered = false; r.NextHolder != "" {
+				tx.replaceHolder(&next, r.NextHolder)
+			}
+			next.Last = round
 			if next.Rounds++; result.Round.Content != nil { // a detached volume may have left the replica
 				tx.replicated = append(tx.replicated, r.Instance)
 			}
@@ -267,9 +321,9 @@ func (tx *transaction) acceptedRound(r *Replication, round ReplicaRound) *Replic
 	}
 	c := round.Content
 	switch {
-	case tx.cmd.Origin != "" && tx.cmd.Origin != r.Holder, r.Holder == "", c == nil, len(c.Volumes) == 0, c.Volumes[0].Parent != r.Instance,
+	case tx.cmd.Origin != "" && tx.cmd.Origin != r.Receiver(), r.Holder == "", c == nil, len(c.Volumes) == 0, c.Volumes[0].Parent != r.Instance,
 		slices.ContainsFunc(c.Volumes, func(v ReplicaVolume) bool { return !r.Covers(v.Parent, v.Pool) }),
-		isCleaning(tx.Txn, r.Instance, r.Holder):
+		isCleaning(tx.Txn, r.Instance, r.Receiver()):
 		return nil
 	}
 	round.CapturedAt = round.CapturedAt.UTC()
@@ -288,7 +342,7 @@ func (v *View) CheckRound(r *Replication) error {
 	if err := checkNotMoving(v.txn, i.ID); err != nil {
 		return err
 	}
-	for _, member := range []string{r.Owner, r.Holder} {
+	for _, member := range []string{r.Owner, r.Receiver()} {
 		if hasMoveOn(v.txn, i.ID, member) || isCleaning(v.txn, i.ID, member) || isDiverging(v.txn, i.ID, member) {
 			return api.Errorf(api.Conflict, "Member %q has yet to clean up earlier data of instance %q", v.MemberName(member), i.Name).
 				WithHint("try again when that member is online")

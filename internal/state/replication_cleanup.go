@@ -46,6 +46,9 @@ func isCleaning(txn *memdb.Txn, instance, member string) bool {
 
 // releaseVolume makes a member delete its checkpoints of a volume and, if asked, its copies of the volume's snapshots.
 func (tx *transaction) releaseVolume(r *Replication, v ReplicatedVolume, member string, withSnapshots bool) {
+	if r.Recovered {
+		return
+	}
 	c := ReplicaCleanup{Member: member, Instance: r.Instance, Parent: v.Parent, Pool: v.Pool, Checkpoints: true}
 	if withSnapshots {
 		for _, s := range snapshotsOf(tx.Txn, v.Parent) {
@@ -53,6 +56,36 @@ func (tx *transaction) releaseVolume(r *Replication, v ReplicatedVolume, member 
 		}
 	}
 	tx.addCleanup(c)
+}
+
+// releaseReplica makes a holder delete all that it has of a replication.
+func (tx *transaction) releaseReplica(r *Replication, member string) {
+	for _, v := range r.Volumes {
+		tx.releaseVolume(r, v, member, true)
+	}
+}
+
+// releaseEverywhere makes all members of a replication delete their replicated data of a volume.
+func (tx *transaction) releaseEverywhere(r *Replication, v ReplicatedVolume) {
+	tx.releaseVolume(r, v, r.Owner, false)
+	tx.releaseVolume(r, v, r.Holder, true)
+	tx.releaseVolume(r, v, r.NextHolder, true)
+}
+
+// DeletableSnapshots returns the snapshots of a cleanup that its member neither owns nor holds for another instance, to which
+// a custom volume may have passed.
+func (v *View) DeletableSnapshots(c *ReplicaCleanup) []string {
+	held := slices.ContainsFunc(replicationTable.list(v.txn, "parent", c.Parent), func(r *Replication) bool {
+		return r.Instance != c.Instance && (r.Holder == c.Member || r.NextHolder == c.Member) && r.Covers(c.Parent, c.Pool)
+	})
+	return slices.DeleteFunc(slices.Clone(c.Snapshots), func(id string) bool {
+		s, ok := v.Snapshot(id)
+		if !ok || s.Pool != c.Pool {
+			return false
+		}
+		p, _ := v.SnapshotParent(s.Parent)
+		return held || p.MemberID == c.Member
+	})
 }
 
 func (tx *transaction) addCleanup(c ReplicaCleanup) {
@@ -72,11 +105,12 @@ func (tx *transaction) followSnapshots() {
 			continue
 		}
 		for _, r := range replicationTable.list(tx.Txn, "parent", s.Parent) {
-			c := ReplicaCleanup{Member: r.Holder, Instance: r.Instance, Parent: s.Parent, Pool: s.Pool, Snapshots: []string{s.ID}}
-			tx.addCleanup(c)
-			if tx.cmd.Kind == KindMoveSwitch || tx.cmd.Kind == KindMoveFinish { // the new owner may have been the holder
-				c.Member = r.Owner
-				tx.addCleanup(c)
+			if r.Recovered {
+				continue
+			}
+			moved := tx.cmd.Kind == KindMoveSwitch || tx.cmd.Kind == KindMoveFinish // the new owner may have been the holder
+			for _, member := range []string{r.Holder, r.NextHolder, keyIf(moved, r.Owner)} {
+				tx.addCleanup(ReplicaCleanup{Member: member, Instance: r.Instance, Parent: s.Parent, Pool: s.Pool, Snapshots: []string{s.ID}})
 			}
 		}
 	}

@@ -45,8 +45,10 @@ func (tx *transaction) followReplication(id string, strict bool) error {
 	old, existed := replicationTable.get(tx.Txn, primary, id)
 	i, exists := instanceTable.get(tx.Txn, primary, id)
 	if !exists || i.Phase == InstanceDeleting {
-		if existed { // a row that was dropped with its member is no request to delete data
-			tx.dropReplication(old, exists || tx.cmd.Kind == KindInstanceSettle)
+		// Forgetting an instance, or removing its member, is no request to delete data. Nor does a deletion include the
+		// custom volumes, which are still checkpoints during a promotion.
+		if existed {
+			tx.dropReplication(old, exists && old.Activating == nil)
 		}
 		return nil
 	}
@@ -57,6 +59,9 @@ func (tx *transaction) followReplication(id string, strict bool) error {
 	interval, _ := time.ParseDuration(all.Config[ReplicationInterval])
 	if interval <= 0 {
 		if existed {
+			if err := tx.checkReplicaExpendable(old); strict && err != nil {
+				return err
+			}
 			tx.dropReplication(old, true)
 		}
 		if strict {
@@ -127,8 +132,7 @@ func (tx *transaction) followVolumes(r *Replication, i *Instance, devices map[st
 		case r.Last != nil && slices.ContainsFunc(r.Last.Content.Volumes, func(in ReplicaVolume) bool { return in.Parent == v.Parent }):
 			r.Volumes = append(r.Volumes, v)
 		default:
-			tx.releaseVolume(r, v, r.Owner, false)
-			tx.releaseVolume(r, v, r.Holder, true)
+			tx.releaseEverywhere(r, v)
 		}
 	}
 }
@@ -174,51 +178,9 @@ func (v *View) ReplicaContentOf(i *Instance) *ReplicaContent {
 func (tx *transaction) dropReplication(r *Replication, deleteData bool) {
 	if deleteData {
 		for _, v := range r.Volumes {
-			tx.releaseVolume(r, v, r.Owner, false)
-			tx.releaseVolume(r, v, r.Holder, true)
+			tx.releaseEverywhere(r, v)
 		}
 	}
 	tx.raiseLeaseSeq(r.Protection.Seq + 1) // the owner may be arming it
 	replicationTable.drop(tx, r)
-}
-
-// endReplicationsOn removes a member that is leaving the cluster from the replications. Its data stay on its disks.
-func (tx *transaction) endReplicationsOn(member string) {
-	for _, r := range replicationTable.list(tx.Txn, "member", member) {
-		if next := *r; r.Holder == member {
-			tx.assign(&next, r.Owner, "")
-			replicationTable.put(tx, &next)
-		}
-	}
-	for _, c := range cleanupTable.list(tx.Txn, "member", member) {
-		cleanupTable.drop(tx, c)
-	}
-	for _, d := range divergedTable.list(tx.Txn, "member", member) {
-		divergedTable.drop(tx, d)
-	}
-}
-
-// forgetReplicas prepares the replications for a restore or a quorum recovery, whose state may be older than the disks. Only
-// the surviving member is known to have the rounds that the rows name, and no recorded deletion is known to be still wanted.
-func (tx *transaction) forgetReplicas(survivor string) {
-	for _, r := range replicationTable.list(tx.Txn, primary) {
-		next := *r
-		if r.Holder != survivor {
-			next.Last = nil
-		}
-		next.forgetLease()
-		tx.assign(&next, r.Owner, r.Holder)
-		replicationTable.put(tx, &next)
-	}
-	if tx.supports(3) {
-		tx.raiseLeaseSeq(clusterOf(tx.Txn).LeaseSeq + forgottenChanges)
-	}
-	for _, c := range cleanupTable.list(tx.Txn, primary) {
-		cleanupTable.drop(tx, c)
-	}
-	for _, d := range divergedTable.list(tx.Txn, primary) {
-		if d.Member != survivor {
-			divergedTable.drop(tx, d)
-		}
-	}
 }

@@ -149,12 +149,14 @@ func (tx *transaction) promoteVolume(r *Replication, former *Instance, v Replica
 	replicated, followed := distinct(v.Snapshots), tx.snapshots
 	for _, s := range snapshotsOf(tx.Txn, v.Parent) {
 		if _, found := slices.BinarySearch(replicated, s.ID); !found {
-			kept.Snapshots = append(kept.Snapshots, s.ID)
+			kept.Snapshots = append(kept.Snapshots, DivergedSnapshot{ID: s.ID, Name: keyIf(s.Phase == SnapshotCreated, s.Name), CreatedAt: s.CreatedAt})
 			snapshotTable.drop(tx, s)
 		}
 	}
 	tx.snapshots = followed // the former owner keeps them, and the new one may have some of an incomplete round
-	tx.addCleanup(ReplicaCleanup{Member: r.Holder, Instance: r.Instance, Parent: v.Parent, Pool: v.Pool, Snapshots: kept.Snapshots})
+	for _, member := range []string{r.Holder, r.NextHolder} {
+		tx.addCleanup(ReplicaCleanup{Member: member, Instance: r.Instance, Parent: v.Parent, Pool: v.Pool, Snapshots: kept.SnapshotIDs()})
+	}
 	return kept
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"incusd/api"
 )
@@ -95,8 +96,44 @@ func TestReplicaIsDeletedOnlyOnRequest(t *testing.T) {
 		}, "i1 v1", "i1 s1 v1 s2"},
 		"holder replaced": {func(w *world) {
 			w.must(KindReplicaAssign, ReplicaAssign{Instance: "i1", Epoch: w.replication().Epoch, Holder: "id3"})
-			w.requireRoles("id1", "id3", false)
+			w.requireRoles("id1", "id2", true)
+			w.requireCleanups("id2", "")
+			w.must(KindReplicaReport, w.round(2))
+			w.requireRoles("id1", "id3", true)
+			w.requireCleanups("id3", "")
 		}, "", "i1 s1 v1 s2"},
+		"replacement of the holder cancelled": {func(w *world) {
+			w.must(KindReplicaAssign, ReplicaAssign{Instance: "i1", Epoch: w.replication().Epoch, Holder: "id3"})
+			late := w.round(2)
+			w.must(KindReplicaAssign, ReplicaAssign{Instance: "i1", Epoch: w.replication().Epoch, Holder: "id2"})
+			w.must(KindReplicaReport, late)
+			w.requireRoles("id1", "id2", true)
+			w.requireCleanups("id3", "i1 s1 v1 s2")
+		}, "", ""},
+		"instance forgotten": {func(w *world) { w.must(KindInstanceSettle, InstanceSettle{ID: "i1", Gone: true}) }, "", ""},
+		"instance deleted before its volumes are activated": {func(w *world) {
+			w.promote()
+			w.must(KindInstancePower, InstancePower{ID: "i1", Generation: 1})
+			w.must(KindInstanceDelete, InstanceDelete{ID: "i1", Generation: 1})
+		}, "", ""},
+		"key unset while the owner is offline": {func(w *world) {
+			w.offline("id1")
+			update := w.editDevices("i1", func(map[string]map[string]string) {})
+			update.Config = nil
+			w.refused(api.InUse, KindInstanceUpdate, update)
+			w.refused(api.InUse, KindMemberRemove, MemberRemove{ID: "id2"})
+		}, "", ""},
+		"key unset after a recovery": {func(w *world) {
+			w.must(KindClusterRecover, recoveryOn("id1"))
+			w.must(KindSnapshotDelete, SnapshotDelete{ID: "s2"})
+			w.must(KindSnapshotSettle, SnapshotSettle{ID: "s2", Gone: true})
+			w.setInstanceConfig("i1", nil)
+		}, "", ""},
+		"key unset after a recovery and a round": {func(w *world) {
+			w.must(KindClusterRecover, recoveryOn("id1"))
+			w.must(KindReplicaReport, w.round(2))
+			w.setInstanceConfig("i1", nil)
+		}, "i1 v1", "i1 s1 v1 s2"},
 		"snapshot deleted": {func(w *world) {
 			w.must(KindSnapshotDelete, SnapshotDelete{ID: "s2"})
 			w.must(KindSnapshotSettle, SnapshotSettle{ID: "s2", Gone: true})
@@ -107,7 +144,7 @@ func TestReplicaIsDeletedOnlyOnRequest(t *testing.T) {
 			w.must(KindReplicaReport, w.round(2))
 		}, "v1", "v1 s2"},
 		"quorum recovered": {func(w *world) {
-			w.must(KindReplicaAssign, ReplicaAssign{Instance: "i1", Epoch: w.replication().Epoch, Holder: "id3"})
+			w.setInstanceConfig("i1", nil)
 			w.must(KindClusterRecover, recoveryOn("id1"))
 		}, "", ""},
 	} {
@@ -156,7 +193,7 @@ func TestPromotionRestoresTheRoundAndKeepsTheRest(t *testing.T) {
 	w.activate()
 	w.requireCleanups("id1", "v2")
 	w.requireCleanups("id2", "late v2")
-	if !slices.Equal(d.Volumes[0].Snapshots, []string{"late"}) || w.s.View().CheckRound(w.replication()) == nil {
+	if !slices.Equal(d.Volumes[0].SnapshotIDs(), []string{"late"}) || w.s.View().CheckRound(w.replication()) == nil {
 		t.Fatalf("the diverged copy is %+v, or a round may overtake it", d)
 	}
 
@@ -176,8 +213,12 @@ func TestPromotionRestoresTheRoundAndKeepsTheRest(t *testing.T) {
 
 func TestDivergedCopyBecomesAStoppedInstance(t *testing.T) {
 	w := replicated(t)
+	w.takeSnapshot("i1", "late")
+	w.takeSnapshot("v1", "later")
+	w.must(KindSnapshotCreate, SnapshotCreate{ID: "partial", Parent: "i1", Name: "partial"})
 	d := w.promote()
 	w.must(KindDivergedSettle, DivergedSettle{ID: d.ID, Phase: DivergedPending})
+	w.refused(api.InUse, KindMemberRemove, MemberRemove{ID: "id1"})
 	w.refused(api.Conflict, KindDivergedRecover, DivergedRecover{ID: d.ID, Name: "c1"})
 	w.must(KindDivergedRecover, DivergedRecover{ID: d.ID, Name: "old"})
 	w.refused(api.NotFound, KindDivergedDiscard, DivergedDiscard{ID: d.ID})
@@ -185,6 +226,11 @@ func TestDivergedCopyBecomesAStoppedInstance(t *testing.T) {
 	e, err := w.s.View().VolumeFor(i, i.Devices["data"])
 	if _, isReplicated := w.s.View().Replication(i.ID); err != nil || e.ID != d.VolumeID(1) || i.Running || i.MemberID != "id1" || isReplicated {
 		t.Fatalf("the recovered instance is %+v, with the volume %+v, %v", i, e, err)
+	}
+	w.requireSnapshots(i.ID, "late")
+	w.requireSnapshots(e.ID, "later")
+	if d, _ = w.s.View().DivergedCopy(d.ID); !slices.Equal(d.Volumes[0].SnapshotIDs(), []string{"partial"}) || len(d.Volumes[1].Snapshots) > 0 {
+		t.Fatalf("its member deletes the snapshots of %+v", d.Volumes)
 	}
 }
 
@@ -258,4 +304,68 @@ func TestReplicasObeyProjectRules(t *testing.T) {
 		t.Fatalf("the project uses %d bytes", used)
 	}
 	w.refused(api.ProjectLimit, KindInstanceCreate, create("b", "2GiB", nil))
+}
+
+func TestHolderKeepsTheSnapshotsOfAVolumeThatPassesToAnotherInstance(t *testing.T) {
+	w := replicated(t)
+	w.must(KindInstanceUpdate, w.editDevices("i1", func(d map[string]map[string]string) { delete(d, "data") }))
+	other := withVolume("i2", "c2", "default")
+	other.Instance.Config, other.Instance.Architecture = everyMinute, w.member("id2").Architecture
+	w.must(KindInstanceCreate, other)
+	w.must(KindReplicaReport, w.round(2))
+	deletable := func() []string { return w.s.View().DeletableSnapshots(w.s.View().ReplicaCleanups("id2")[0]) }
+	if got := deletable(); !slices.Equal(got, []string{"s2"}) {
+		t.Fatalf("the holder deletes %q", got)
+	}
+	w.must(KindReplicaAssign, ReplicaAssign{Instance: "i2", Epoch: 1, Holder: "id2"})
+	if got := deletable(); len(got) > 0 {
+		t.Fatalf("the holder deletes %q from the other instance's replica", got)
+	}
+}
+
+func TestSuccessorInheritsTheReplicasInThePoolsThatItHasFound(t *testing.T) {
+	replace := func(w *world, id, mark string) {
+		name := w.member(id).Name
+		w.must(KindMemberRole, MemberRole{Changes: []RoleChange{{ID: "id3", Role: RoleVoter}}})
+		w.must(KindLeaderElected, LeaderElected{ID: "id3", Term: 9})
+		w.offline(id)
+		body := w.tokenBody("t4", name)
+		body.Token.Replaces = id
+		w.must(KindTokenIssue, body)
+		w.claim("t4", name, "fp4")
+		w.admit("id4", name, "fp4")
+		w.must(KindMemberActivate, MemberActivate{ID: "id4", Entities: map[string]EntityMember{"local": {Status: EntityCreated, Revision: 1, Mark: mark}}})
+	}
+	w := replicated(t)
+	replace(w, "id2", "id2")
+	w.requireRoles("id1", "id4", true)
+
+	w = replicated(t)
+	replace(w, "id2", "")
+	w.requireRoles("id1", "", false)
+
+	w = replicated(t)
+	replace(w, "id1", "")
+	w.requireRoles("id2", "", false)
+
+	w = replicated(t)
+	w.promote()
+	if replace(w, "id1", "id1"); len(w.s.View().DivergedCopiesOn("id4")) != 1 {
+		t.Error("the diverged copy is forgotten")
+	}
+
+	w = replicated(t)
+	w.promote()
+	replace(w, "id2", "id2")
+	if w.requireRoles("id4", "id1", false); w.replication().Activating == nil || w.instance("i1").Pending.Kind != OperationPromote {
+		t.Error("the volumes of the promoted instance are never created")
+	}
+}
+
+func TestUnreachableReplicationTargetIsReported(t *testing.T) {
+	w := replicated(t)
+	w.setInstanceConfig("i1", map[string]string{ReplicationInterval: "1m", ReplicationTarget: "node3"})
+	if problems := w.s.View().ReplicaProblems(w.now.Add(time.Minute)); len(problems) != 1 || !strings.Contains(problems[0].Message, "stays on node2") {
+		t.Fatalf("the problems are %+v", problems)
+	}
 }

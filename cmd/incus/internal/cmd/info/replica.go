@@ -28,6 +28,7 @@ func writeReplica(ctx context.Context, a *cli.App, c *client.Client, i *api.Inst
 	outline{w: a.Stdout}.section("Replica", func(o outline) {
 		o.line("State", strings.ToUpper(r.State))
 		o.line("Holder", cmp.Or(r.Holder, "none"))
+		o.line("Next holder", r.NextHolder)
 		o.line("Interval", r.Interval)
 		if r.AgeSeconds >= 0 {
 			o.line("Age", (time.Duration(r.AgeSeconds) * time.Second).String())

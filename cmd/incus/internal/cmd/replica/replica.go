@@ -27,6 +27,13 @@ func age(r api.Replica) string {
 	return (time.Duration(r.AgeSeconds) * time.Second).String()
 }
 
+func moving(r api.Replica) string {
+	if r.NextHolder == "" {
+		return ""
+	}
+	return "The replica is moving to " + r.NextHolder
+}
+
 func replicaColumns() []listing.Column[api.Replica] {
 	return []listing.Column[api.Replica]{
 		{Key: 'e', Title: "PROJECT", Cell: func(r api.Replica) string { return r.Project }},
@@ -38,7 +45,7 @@ func replicaColumns() []listing.Column[api.Replica] {
 		{Key: 'f', Title: "FAILOVER", Cell: func(r api.Replica) string { return strings.ToUpper(r.Failover) }},
 		{Key: 'i', Title: "INTERVAL", Cell: func(r api.Replica) string { return r.Interval }},
 		{Key: 'r', Title: "ROUND", Cell: func(r api.Replica) string { return strconv.FormatUint(r.Round, 10) }},
-		{Key: 'm', Title: "MESSAGE", Cell: func(r api.Replica) string { return cmp.Or(r.Failure, r.FailoverReason) }},
+		{Key: 'm', Title: "MESSAGE", Cell: func(r api.Replica) string { return cmp.Or(r.Failure, moving(r), r.FailoverReason) }},
 	}
 }
 

@@ -1,0 +1,124 @@
+package state
+
+import (
+	"slices"
+
+	"incusd/api"
+)
+
+// checkReplicasExpendable rejects the graceful removal of a member that may have the only copy of some data.
+func (tx *transaction) checkReplicasExpendable(m *Member) error {
+	for _, d := range divergedTable.list(tx.Txn, "member", m.ID) {
+		if d.AwaitsDecision() {
+			return api.Errorf(api.InUse, "Member %q has a diverged copy of instance %q", m.Name, d.Former.Name).
+				WithHint("recover or discard it first; see incus replica diverged list --all-projects")
+		}
+	}
+	for _, r := range replicationTable.list(tx.Txn, "member", m.ID) {
+		if r.Holder == m.ID {
+			if err := tx.checkReplicaExpendable(r); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkReplicaExpendable rejects giving up a complete replica while its owner is offline.
+func (tx *transaction) checkReplicaExpendable(r *Replication) error {
+	owner, ok := activeMember(tx.Txn, r.Owner)
+	if !ok || !owner.unavailable() || r.Last == nil {
+		return nil
+	}
+	i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
+	return api.Errorf(api.InUse, "The replica of instance %q may be its only copy, because member %q is offline", i.Name, owner.Name).
+		WithHint("start that member first, or take over: incus replica promote %s --project %s", i.Name, i.Project)
+}
+
+// inheritReplicas gives the successor of a member that member's replicas, cleanups and diverged copies in the pools that it
+// has found, and the promotions of the instances that it has inherited.
+func (tx *transaction) inheritReplicas(former, id string, created map[string]EntityMember) {
+	isLost := func(name string) bool {
+		pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", name))
+		return !ok || created[pool.ID].Mark == ""
+	}
+	for _, r := range replicationTable.list(tx.Txn, "member", former) {
+		next := *r
+		i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
+		switch {
+		case r.Activating != nil && i.MemberID == id:
+			i = i.Clone()
+			i.Pending = PendingOperation{Kind: OperationPromote}
+			instanceTable.put(tx, i)
+			tx.assign(&next, id, r.Holder)
+		case r.Owner == former || slices.ContainsFunc(r.Volumes, func(v ReplicatedVolume) bool { return isLost(v.Pool) }):
+			continue
+		case r.Holder == former:
+			tx.assign(&next, r.Owner, id)
+			next.Last = r.Last
+		default:
+			next.NextHolder = "" // it keeps what it has received
+			tx.setNextHolder(&next, id)
+		}
+		replicationTable.put(tx, &next)
+	}
+	for _, c := range cleanupTable.list(tx.Txn, "member", former) {
+		if next := *c; !isLost(c.Pool) {
+			next.Member = id
+			cleanupTable.put(tx, &next)
+		}
+	}
+	for _, d := range divergedTable.list(tx.Txn, "member", former) {
+		if next := *d; !slices.ContainsFunc(d.Volumes, func(v DivergedVolume) bool { return isLost(v.From.Pool) }) {
+			next.Member = id
+			divergedTable.put(tx, &next)
+		}
+	}
+}
+
+// endReplicationsOn removes a member that is leaving the cluster from the replications. Its data stay on its disks.
+func (tx *transaction) endReplicationsOn(member string) {
+	for _, r := range replicationTable.list(tx.Txn, "member", member) {
+		next := *r
+		switch member {
+		case r.Holder:
+			tx.assign(&next, r.Owner, r.NextHolder)
+		case r.NextHolder:
+			tx.setNextHolder(&next, "")
+		default:
+			continue
+		}
+		replicationTable.put(tx, &next)
+	}
+	for _, c := range cleanupTable.list(tx.Txn, "member", member) {
+		cleanupTable.drop(tx, c)
+	}
+	for _, d := range divergedTable.list(tx.Txn, "member", member) {
+		divergedTable.drop(tx, d)
+	}
+}
+
+// forgetReplicas prepares the replications for a restore or a quorum recovery, whose state may be older than the disks. Only
+// the surviving member is known to have the rounds that the rows name, and no recorded deletion is known to be still wanted.
+func (tx *transaction) forgetReplicas(survivor string) {
+	for _, r := range replicationTable.list(tx.Txn, primary) {
+		next := *r
+		if r.Holder != survivor {
+			next.Last, next.Recovered = nil, true
+		}
+		next.forgetLease()
+		tx.assign(&next, r.Owner, r.Holder)
+		replicationTable.put(tx, &next)
+	}
+	if tx.supports(3) {
+		tx.raiseLeaseSeq(clusterOf(tx.Txn).LeaseSeq + forgottenChanges)
+	}
+	for _, c := range cleanupTable.list(tx.Txn, primary) {
+		cleanupTable.drop(tx, c)
+	}
+	for _, d := range divergedTable.list(tx.Txn, primary) {
+		if d.Member != survivor {
+			divergedTable.drop(tx, d)
+		}
+	}
+}
