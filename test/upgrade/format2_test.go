@@ -102,9 +102,12 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 		"snapshot create imported", "storage volume snapshot create local v", "storage volume copy local/v local/copy",
 		"storage volume import local " + volumeArchive + " copy", "storage volume import local " + volumeArchive + " --target m2",
 		"import " + archive + " elsewhere --target m2", "query -X POST -d {} /1.0/instances/imported/backups",
+		"config set c replication.interval=1m", "profile set default replication.interval=1m", "create tiny r --target m1 -c replication.target=m2",
+		"project set t restricted.replication.interval=5m",
 	} {
 		refused(line+" --verbose", "upgrade_unfinished")
 	}
+	refused("config set old replication.interval=1m", "replication.interval") // its owner does not know the key
 	members[1].Incus("delete", "exported", "imported")
 	for _, s := range members[:2] { // the old member ignores the field
 		add := exec.CommandContext(t.Context(), filepath.Join(binaries.Dir, "incus"), "cluster", "add", "w", "--witness", "--verbose")
@@ -135,5 +138,16 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 	incus("restart -f c")
 	if got := incus("exec c -- cat /v/f") + incus("image show tiny --project t"); !strings.HasPrefix(got, "kept") || !strings.Contains(got, "- web") {
 		t.Errorf("volume and image: %s", got)
+	}
+
+	// A container that the old build has created and started is replicated.
+	incus("config set old replication.interval=1h replication.target=m3 boot.host_shutdown_timeout=1")
+	incus("replica sync old")
+	incus("replica promote old")
+	if got := incus("list -c L -f csv old") + incus("exec old cat /marker"); got != "m3kept" {
+		t.Errorf("location and marker after a switchover: %s", got)
+	}
+	if incus("cluster add -q w --witness") == "" {
+		t.Error("there is no token for a witness")
 	}
 }
