@@ -34,7 +34,7 @@ func (w *world) takeCensus(anchor *node) {
 			w.t.Fatalf("%v with the setting %q has become %v with %q", want, want.setting, got, got.setting)
 		}
 		w.power.set(w.power.mayExit, false, []*item{want})
-		got.snapshots, got.moved = want.snapshots, want.moved
+		got.snapshots, got.moved, got.replicated = want.snapshots, want.moved, want.replicated
 		*want, want.settled = *got, true
 		w.requireSnapshots(want, found)
 		kept = append(kept, got)

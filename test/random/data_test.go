@@ -17,7 +17,7 @@ func (w *world) via(n *node) *node {
 
 // isManageable reports whether the manual promises that a container's host starts, stops and reads it, also without quorum.
 func (w *world) isManageable(c *item) bool {
-	return !c.volume && c.settled && !c.node.blank && !w.crash.isArmed() && (c.node.outside || !c.node.forgotten)
+	return !c.volume && c.settled && !c.replicated && !c.node.blank && !w.crash.isArmed() && (c.node.outside || !c.node.forgotten)
 }
 
 // identify reports whether an item's name leads to its marker. It may not after a disaster.
@@ -137,7 +137,7 @@ func (w *world) rebuild(c *item) bool {
 	post := api.InstanceRebuildPost{Source: api.InstanceSource{Type: "none"}}
 	if w.ensureStopped(c) && w.deleteSnapshots(c) && w.discard(c, "rebuild", "POST", instancePath(c.name)+"/rebuild", post) {
 		rebuilt, ok := w.mark(c.node, c.name)
-		if rebuilt.setting = c.setting; ok && w.rand.IntN(2) == 0 {
+		if rebuilt.setting, rebuilt.replicated = c.setting, c.replicated; ok && w.rand.IntN(2) == 0 {
 			w.start(rebuilt)
 		}
 	}
@@ -166,7 +166,7 @@ func (w *world) copyTo(c *item, to *node) {
 	if !w.try(err, "show %v", c) {
 		return
 	}
-	if _, attached := source.Devices["data"]; attached && to != c.node {
+	if _, attached := source.Devices["data"]; attached && (to != c.node || c.replicated) {
 		post.Devices = map[string]api.ConfigMap{"data": {"type": "none"}}
 	}
 	if !w.try(w.run(w.via(to), "POST", "/1.0/instances?target="+to.name, post), "copy %v to %s on %s", c, post.Name, to.name) {
@@ -174,7 +174,7 @@ func (w *world) copyTo(c *item, to *node) {
 	}
 	if w.identify(&item{name: post.Name, marker: c.marker, node: to}) {
 		copied, _ := w.mark(to, post.Name)
-		copied.setting = c.setting
+		copied.setting, copied.replicated = c.setting, c.replicated
 	}
 }
 
@@ -203,7 +203,9 @@ func (w *world) attachVolume(c *item) bool {
 		err := w.editInstance(w.via(c.node), c.name, func(put *api.InstancePut) {
 			put.Devices = map[string]api.ConfigMap{"data": volumeDevice(v.name, volumeMount), "root": {"type": "disk", "path": "/", "pool": pool}}
 		})
-		w.change(c, err, "attach %v to %v", v, c)
+		if !w.isSharingRefused(err) {
+			w.change(c, err, "attach %v to %v", v, c)
+		}
 	}
 	return ok
 }

@@ -18,14 +18,14 @@ func (w *world) exportAndImport(i *item) bool {
 		return true
 	}
 	imported := &item{volume: i.volume, name: w.freeName(map[bool]string{false: "c", true: "v"}[i.volume]), marker: i.marker, node: to}
-	if !w.try(w.importArchive(imported, &archive), "import %v", imported) || !w.identify(imported) {
+	if err := w.importArchive(imported, &archive); w.isSharingRefused(err) || !w.try(err, "import %v", imported) || !w.identify(imported) {
 		return true
 	}
 	if i.volume {
 		imported = w.markVolume(to, imported.name)
 	} else {
 		imported, _ = w.mark(to, imported.name)
-		imported.setting = i.setting
+		imported.setting, imported.replicated = i.setting, i.replicated
 	}
 	if !w.damaged { // they have the source's marker, so the model must not restore them
 		w.requireSnapshots(&item{volume: i.volume, name: imported.name, node: to, snapshots: i.snapshots}, nil)

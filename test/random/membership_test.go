@@ -98,7 +98,7 @@ func (w *world) remove() bool {
 func (w *world) forceRemove(online bool) bool {
 	n, ok := pick(w, w.nodes, func(n *node) bool { return !online || n.runs() && n.isMember() })
 	by, found := pick(w, w.nodes, func(other *node) bool { return other != n && other.runs() && other.isMember() })
-	if !ok || !found {
+	if !ok || !found || w.ownsReplicated(n) {
 		return false
 	}
 	w.damaged, n.forgotten = true, true
@@ -261,6 +261,9 @@ func (w *world) replaceServer() bool {
 		w.logf("  its disk is not mounted")
 		w.unmount(n)
 	case 3:
+		if w.ownsReplicated(n) {
+			break
+		}
 		w.logf("  its disk is lost")
 		w.unmount(n)
 		w.drop(w.itemsOn(n)...)

@@ -50,10 +50,7 @@ func (w *world) moveTo(i *item, to *node, crashAt int) {
 	})
 	end()
 	if w.locationOf(i, to) == to.name {
-		w.hasMoved = true
-		for _, part := range moved {
-			part.node, part.settled, part.moved = to, false, true
-		}
+		w.relocate(to, moved...)
 	} else if err == nil {
 		w.t.Fatalf("the move of %v had no effect", i)
 	}

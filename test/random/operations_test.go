@@ -40,6 +40,10 @@ func operations() []operation {
 	return slices.Concat(dataOperations(), []operation{
 		{"move", 6, onContainer((*world).move)},
 		{"move volume", 2, onVolume((*world).move)},
+		{"replicate", 5, onContainer(func(w *world, c *item) bool { return w.replicate(c) != nil })},
+		{"switch over", 3, onContainer((*world).switchOver)},
+		{"take over", 6, onContainer((*world).takeOver)},
+		{"lose holder", 3, onContainer((*world).loseHolder)},
 		{"kill during a request", 5, (*world).killDuringRequest},
 		{"evacuate and restore", 3, onNode((*world).evacuate)},
 		{"kill daemon", 2, (*world).killDaemon},

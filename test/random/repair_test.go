@@ -30,8 +30,13 @@ func (w *world) repair() bool {
 	}
 	w.awaitDoctor(anchor, "member_offline", "member_unheard", "no_quorum", "entity_pending")
 	w.dropRowsOlderThanMoves(anchor)
+	w.recoverDiverged(anchor)
 	for _, n := range w.nodes {
-		w.recoverData(n)
+		w.recoverData(n, false)
+	}
+	for _, n := range w.nodes {
+		w.discardFormerReplicas(n)
+		w.recoverData(n, true)
 	}
 	w.takeCensus(anchor)
 	w.startUndecided()
@@ -186,7 +191,7 @@ func (w *world) rejoin(anchor, n *node) {
 				w.t.Fatalf("join of %s without its disk: %v", n.name, err)
 			}
 		}
-		if w.rand.IntN(2) == 0 {
+		if w.rand.IntN(2) == 0 || w.ownsReplicated(n) {
 			w.mount(n, n.source)
 		}
 	}
@@ -218,11 +223,11 @@ func (w *world) scan(n *node) (found *api.RecoverResult) {
 	return found
 }
 
-// recoverData follows docs/recover-pools.md.
-func (w *world) recoverData(n *node) {
+// recoverData follows docs/recover-pools.md. Unless maySalvage is set, it leaves what is skipped.
+func (w *world) recoverData(n *node, maySalvage bool) {
 	for range 5 {
 		found := w.scan(n)
-		if len(found.UnknownVolumes)+len(found.Skipped)+len(found.UnknownPools) == 0 {
+		if len(found.UnknownVolumes)+len(found.UnknownPools) == 0 && (len(found.Skipped) == 0 || !maySalvage) {
 			return
 		}
 		w.logf("  %s has unknown data: %+v", n.name, *found)
@@ -252,6 +257,9 @@ func (w *world) recoverData(n *node) {
 		})
 		w.logf("  recover on %s, salvage=%t: %v", n.name, salvage, err)
 		w.counts[map[bool]string{false: "(imports)", true: "(salvages)"}[salvage]]++
+		if maySalvage {
+			w.discardFormerReplicas(n)
+		}
 	}
 	w.t.Fatalf("%s keeps unknown data", n.name)
 }

@@ -44,6 +44,10 @@ func (w *world) withFiles(via *node, container string, f func(*sftp.Client) erro
 	if err != nil {
 		return err
 	}
+	return withSFTP(conn, f)
+}
+
+func withSFTP(conn io.ReadWriteCloser, f func(*sftp.Client) error) error {
 	defer conn.Close()
 	files, err := sftp.NewClientPipe(conn, conn)
 	if err != nil {
@@ -53,16 +57,20 @@ func (w *world) withFiles(via *node, container string, f func(*sftp.Client) erro
 }
 
 func (w *world) pull(via *node, container, path string) (text string, err error) {
-	err = w.withFiles(via, container, func(files *sftp.Client) error {
+	err = w.withFiles(via, container, readInto(&text, path))
+	return text, err
+}
+
+func readInto(text *string, path string) func(*sftp.Client) error {
+	return func(files *sftp.Client) error {
 		file, err := files.Open(path)
 		if err != nil {
 			return err
 		}
 		data, err := io.ReadAll(file)
-		text = string(data)
+		*text = string(data)
 		return errors.Join(err, file.Close())
-	})
-	return text, err
+	}
 }
 
 func (w *world) push(via *node, container, path, text string) error {
@@ -99,6 +107,12 @@ func (w *world) readMarker(n *node, name string, volume bool) (marker string, er
 		marker, err = w.pull(n, container, volumeMarker)
 		return err
 	})
+	if w.isSharingRefused(err) {
+		var conn io.ReadWriteCloser
+		if conn, err = n.api.WithTarget(n.name).StorageVolumeFiles(w.ctx, pool, name); err == nil {
+			err = withSFTP(conn, readInto(&marker, "/marker"))
+		}
+	}
 	return marker, err
 }
 

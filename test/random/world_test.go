@@ -41,6 +41,8 @@ type world struct {
 	damaged bool
 	// hasMoved says that a database may have rows for data that have left their node.
 	hasMoved bool
+	// hasReplicas says that a disk may have data of a replica.
+	hasReplicas bool
 
 	power *powerMonitor
 	crash crashTrap
@@ -89,6 +91,8 @@ type item struct {
 	settled bool
 	// moved says that an older database places it on another node.
 	moved bool
+	// replicated says that a container has replication.interval, or has it in an older database.
+	replicated bool
 }
 
 func (i *item) usable() bool { return i.node.runs() && !i.doubtful }
