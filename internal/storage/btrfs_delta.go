@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/internal/archive"
+	"incusd/internal/durable"
 	"incusd/internal/storage/delta"
 	"incusd/internal/storage/link"
 )
@@ -78,12 +79,23 @@ func infoOf(path string) (info subvolumeInfo, err error) {
 
 // Unchanged compares transaction IDs. A write in the transaction of the snapshot may have missed it. Adding nested subvolumes
 // changes a snapshot, so a volume with any is never unchanged.
-func (d *btrfsDriver) Unchanged(ctx context.Context, p Pool, v, snapshot Volume) (bool, error) {
-	if err := d.Sync(ctx, p); err != nil {
+//
+// A buffered write joins a transaction only when it is written back, and btrfs cannot flush one subvolume without a snapshot.
+// A volume that seems unchanged is therefore compared again after syncfs.
+func (d *btrfsDriver) Unchanged(_ context.Context, p Pool, v, snapshot Volume) (bool, error) {
+	path, snapshotPath := v.pathIn(d.root(p)), snapshot.pathIn(d.root(p))
+	if same, err := unchangedAtLastCommit(path, snapshotPath); err != nil || !same {
 		return false, err
 	}
-	now, err := infoOf(v.pathIn(d.root(p)))
-	then, snapshotErr := infoOf(snapshot.pathIn(d.root(p)))
+	if err := durable.SyncFS(path); err != nil {
+		return false, err
+	}
+	return unchangedAtLastCommit(path, snapshotPath)
+}
+
+func unchangedAtLastCommit(subvolume, snapshot string) (bool, error) {
+	now, err := infoOf(subvolume)
+	then, snapshotErr := infoOf(snapshot)
 	if err := errors.Join(err, snapshotErr); errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	} else if err != nil {

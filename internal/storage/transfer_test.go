@@ -241,7 +241,11 @@ func TestTransferOfAnIdleVolumeCreatesNothing(t *testing.T) {
 				t.Errorf("after round %d: %+v, frozen: %v", last.Number, idle, frozen)
 			}
 		}
-		alter(t, filepath.Join(mountPath(t, m, a, v), "rootfs", "version"), 0, "V")
+		// Unlike alter, this changes no metadata explicitly, so on btrfs it stays in the page cache.
+		file, err := os.OpenFile(filepath.Join(mountPath(t, m, a, v), "rootfs", "version"), os.O_WRONLY, 0)
+		must(t, err)
+		_, err = file.WriteString("V")
+		must(t, errors.Join(err, file.Close()))
 		round, err := transfer(ctx, m, out, in)
 		if must(t, err); !idle.Unchanged || round.Unchanged {
 			t.Fatalf("idle: %+v; after a write: %+v", idle, round)
