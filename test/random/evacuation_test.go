@@ -56,6 +56,9 @@ func (w *world) maintain(n *node, action string) {
 		w.startAll()
 	}
 	settled := func() error {
+		if err := w.checkIdle(n); err != nil {
+			return err
+		}
 		for _, other := range w.nodes {
 			if _, err := w.writeProbe(other); err != nil || len(other.server.View().Moves()) > 0 {
 				return errors.Join(err, errors.New("a move has not ended on "+other.name))

@@ -41,6 +41,9 @@ func (w *world) moveTo(i *item, to *node, crashAt int) {
 		w.startAll()
 	}
 	w.await(fmt.Sprint("the end of the move of ", i), func() error {
+		if err := w.checkIdle(i.node); err != nil {
+			return err
+		}
 		for _, n := range w.nodes {
 			if _, err := w.writeProbe(n); err != nil || len(n.server.View().Moves()) > 0 || w.power.isRunning(i) != running {
 				return errors.Join(err, errors.New("it has not ended on "+n.name))
@@ -57,6 +60,17 @@ func (w *world) moveTo(i *item, to *node, crashAt int) {
 	for _, part := range moved {
 		w.identify(part)
 	}
+}
+
+// checkIdle fails while a node has an operation in progress. A request outlives the member that has forwarded it.
+func (w *world) checkIdle(n *node) error {
+	all, err := n.api.Operations(w.ctx, true)
+	for _, op := range all {
+		if op.StatusCode == api.Running && op.Class == "task" {
+			return fmt.Errorf("%s is still running on %s", op.Description, op.Location)
+		}
+	}
+	return err
 }
 
 func (w *world) volumesOf(c *item) []*item {

@@ -14,9 +14,6 @@ import (
 // replicate gives a container of a healthy cluster a current replica. The interval is long, so other rounds run only after a
 // restart or a change of the roles. It returns the holder, or nil if the container cannot be replicated.
 func (w *world) replicate(c *item) *node {
-	if w.damaged || len(w.nodes) < 2 {
-		return nil
-	}
 	err := w.run(w.via(c.node), "PATCH", instancePath(c.name), api.InstancePut{Config: api.ConfigMap{state.ReplicationInterval: "24h"}})
 	if w.isSharingRefused(err) {
 		return nil
@@ -25,6 +22,17 @@ func (w *world) replicate(c *item) *node {
 	c.replicated, w.hasReplicas = true, true
 	w.try(w.postReplica(w.via(c.node), c, api.ReplicaSync), "sync %v", c)
 	return w.awaitReplica(c, c.node, nil)
+}
+
+// afterRepair runs an operation that needs a healthy cluster of some size, which is rare otherwise.
+func afterRepair(size int, f func(*world, *item) bool) func(*world) bool {
+	return func(w *world) bool {
+		if len(w.nodes) < size {
+			return false
+		}
+		w.repair()
+		return onContainer(f)(w)
+	}
 }
 
 // isSharingRefused reports whether a request was refused because a replicated container would share a volume.
@@ -62,18 +70,14 @@ func (w *world) ownsReplicated(n *node) bool {
 	return slices.ContainsFunc(w.itemsOn(n), func(i *item) bool { return i.replicated })
 }
 
-// survivesALoss reports whether the cluster is healthy, and keeps its quorum without any one member.
-func (w *world) survivesALoss() bool {
-	if w.damaged || len(w.nodes) < 3 {
-		return false
-	}
+// awaitVoters waits until the cluster keeps its quorum without any one member.
+func (w *world) awaitVoters() {
 	w.await("three voters", func() error {
 		if voters := slices.DeleteFunc(w.nodes[0].server.View().Members(), func(m *state.Member) bool { return m.Role != state.RoleVoter }); len(voters) < 3 {
 			return fmt.Errorf("there are %d", len(voters))
 		}
 		return nil
 	})
-	return true
 }
 
 // relocate records that a container and its volumes have another owner.
@@ -95,9 +99,7 @@ func (w *world) switchOver(c *item) bool {
 
 // takeOver cuts the power of a container's member, and promotes the replica. Half of the time a daemon is killed midway.
 func (w *world) takeOver(c *item) bool {
-	if !w.survivesALoss() {
-		return false
-	}
+	w.awaitVoters()
 	owner, holder := c.node, w.replicate(c)
 	if holder == nil {
 		return false
@@ -131,9 +133,7 @@ func (w *world) takeOver(c *item) bool {
 
 // loseHolder kills the holder of a replica, and waits for its successor.
 func (w *world) loseHolder(c *item) bool {
-	if !w.survivesALoss() {
-		return false
-	}
+	w.awaitVoters()
 	holder := w.replicate(c)
 	if holder != nil {
 		w.powerOff(holder)
