@@ -10,7 +10,7 @@ func TestOverlayAndPublishedPorts(t *testing.T) {
 	address := one.await("incus list b -f csv -c 4", `^([\d.]+) `)
 	one.await("incus list a -f csv -c 4", `^[\d.]+ `)
 	one.sh(`incus exec b -- sh -c 'cd /root; echo hello >index.html; dd if=/dev/zero of=big bs=1M count=8; busybox httpd -p 80'
-		incus config device add b web proxy listen=tcp:192.0.2.102:8080 connect=tcp:127.0.0.1:80
+		incus config device add b web proxy listen=tcp:192.0.2.102:8090 connect=tcp:127.0.0.1:80
 		incus network forward create incusbr0 192.0.2.50
 		incus network forward port add incusbr0 192.0.2.50 tcp 80 ` + address)
 	gateway := one.await("incus network get incusbr0 ipv4.address", `^([\d.]+)/`)
@@ -21,7 +21,7 @@ func TestOverlayAndPublishedPorts(t *testing.T) {
 		one.await(inA+"nslookup -type=a b.incus "+gateway, "Address: "+address)
 		one.await("timeout 60 "+inA+"wget -qO- http://"+address+"/big | wc -c", "^8388608$")
 		one.await(inA+"ping -c 1 -W 2 192.0.2.102", "1 packets received") // needs NAT
-		one.await("timeout 5 /var/tmp/busybox wget -qO- http://192.0.2.102:8080", "^hello$")
+		one.await("timeout 5 /var/tmp/busybox wget -qO- http://192.0.2.102:8090", "^hello$")
 		one.await("timeout 5 "+inA+"wget -qO- http://192.0.2.50", "^hello$")
 	}
 	check()

@@ -10,10 +10,10 @@ func TestProxyDevices(t *testing.T) {
 	g.serveImages()
 	g.sh("incus profile create published")
 	defer g.try("incus profile delete published")
-	g.sh(`incus profile device add published in proxy listen=tcp:127.0.0.1:8080 connect=unix:/run/api.sock
+	g.sh(`incus profile device add published in proxy listen=tcp:127.0.0.1:8090 connect=unix:/run/api.sock
 		incus profile device add published out proxy bind=instance listen=unix:/run/api.sock connect=unix:/var/lib/incus/unix.socket`)
 	g.runContainer("round trip", "images:debian/13 c -p default -p published", func(g *guest) {
-		const request = `exec 3<>/dev/tcp/127.0.0.1/8080; printf 'GET /1.0 HTTP/1.0\r\n\r\n' >&3; head -1 <&3`
+		const request = `exec 3<>/dev/tcp/127.0.0.1/8090; printf 'GET /1.0 HTTP/1.0\r\n\r\n' >&3; head -1 <&3`
 		g.booted("c")
 		g.await(request, "200 OK")
 		g.sh(`before=$(pgrep -x incusd-relay); systemctl restart incus; incus admin waitready; test "$(pgrep -x incusd-relay)" = "$before"`)
