@@ -100,7 +100,7 @@ func (o *Owner) Plugged(ctx context.Context, id string) error {
 		return err
 	}
 	if s.Fenced && s.Problem != "" {
-		return errors.New("fence the interface: " + s.Problem)
+		return errors.New("automatic failover: " + s.Problem)
 	}
 	// The record of an instance is dropped once it has another owner, which a stalled start may not have noticed.
 	view := o.cfg.Store.Local()

@@ -3,8 +3,10 @@ package guard
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -106,4 +108,11 @@ func (g *Guard) Idle() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return len(g.leases) == 0 && g.writing == nil
+}
+
+// instances returns the IDs of the instances that have a lease.
+func (g *Guard) instances() []string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Collect(maps.Keys(g.leases))
 }

@@ -66,6 +66,11 @@ func serve(dir, containers string, log *slog.Logger) error {
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) { // no daemon could replace this guard any more
 			return err
 		}
+		for _, id := range g.instances() { // the daemon may have died while a replication round had them frozen
+			if err := host.ReleaseAbandoned(id); err != nil {
+				log.Debug("cannot release a container; retrying", "id", id, "err", err)
+			}
+		}
 	}
 	return nil
 }

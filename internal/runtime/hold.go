@@ -4,19 +4,28 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+
+	"golang.org/x/sys/unix"
 )
 
-// heldFile, in a container's directory, marks it as temporarily frozen.
+// heldFile, in a container's directory, marks it as temporarily frozen. The process that holds the container locks it.
 const heldFile = "held"
 
 // Hold freezes a container until Release is called. It records that on disk, so that the next daemon can release it
 // after a crash.
 func (r *Runtime) Hold(ctx context.Context, name string) error {
-	if err := checkName(name); err != nil {
-		return err
-	}
-	if err := os.WriteFile(r.path(name, heldFile), nil, 0o600); err != nil {
+	err := r.withFreezer(name, func() error {
+		mark, err := os.OpenFile(r.path(name, heldFile), os.O_RDONLY|os.O_CREATE, 0o600)
+		if err != nil {
+			return err
+		}
+		r.closeHold(name)
+		r.holds.Store(name, mark)
+		return unix.Flock(int(mark.Fd()), unix.LOCK_SH|unix.LOCK_NB)
+	})
+	if err != nil {
 		return err
 	}
 	if err := r.Freeze(ctx, name); err != nil {
@@ -42,12 +51,38 @@ func (r *Runtime) RunAgain(name string, wanted bool) error {
 
 // Release resumes a container that Hold has frozen, unless it is suspended. It does nothing for any other, even a frozen one.
 func (r *Runtime) Release(name string) error {
+	defer r.closeHold(name)
+	return r.withFreezer(name, func() error { return r.release(name) })
+}
+
+// ReleaseAbandoned is Release for a container whose Hold was called by a process that has exited.
+func (r *Runtime) ReleaseAbandoned(name string) error {
 	return r.withFreezer(name, func() error {
-		if r.marked(name, heldFile) && !r.suspended(name) {
-			if err := r.thawIfRunning(name); err != nil {
-				return fmt.Errorf("release container %s: %w", name, err)
-			}
+		mark, err := os.Open(r.path(name, heldFile))
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		} else if err != nil {
+			return err
 		}
-		return r.unmark(name, heldFile)
+		defer mark.Close()
+		if unix.Flock(int(mark.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
+			return nil
+		}
+		return r.release(name)
 	})
+}
+
+func (r *Runtime) release(name string) error {
+	if r.marked(name, heldFile) && !r.suspended(name) {
+		if err := r.thawIfRunning(name); err != nil {
+			return fmt.Errorf("release container %s: %w", name, err)
+		}
+	}
+	return r.unmark(name, heldFile)
+}
+
+func (r *Runtime) closeHold(name string) {
+	if mark, ok := r.holds.LoadAndDelete(name); ok {
+		mark.(*os.File).Close()
+	}
 }

@@ -28,6 +28,22 @@ func TestNextDaemonReleasesAContainerThatWasHeld(t *testing.T) {
 	status(t, r, s, api.Stopped)
 }
 
+func TestOnlyAnAbandonedHoldIsReleased(t *testing.T) {
+	r, s := newContainer(t)
+	guard := New(r.dir, r.log)
+	start(t, r, s)
+	must(t, r.Hold(soon(t), s.Name))
+	must(t, guard.ReleaseAbandoned(s.Name))
+	status(t, r, s, api.Frozen)
+	r.closeHold(s.Name) // as the daemon's exit does
+	must(t, guard.ReleaseAbandoned(s.Name))
+	status(t, r, s, api.Running)
+
+	must(t, r.Freeze(soon(t), s.Name))
+	must(t, guard.ReleaseAbandoned(s.Name))
+	status(t, r, s, api.Frozen)
+}
+
 func TestOnlyResumeEndsASuspension(t *testing.T) {
 	r, s := newContainer(t)
 	guard := New(r.dir, r.log)

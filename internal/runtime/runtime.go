@@ -23,6 +23,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -53,6 +54,8 @@ type Runtime struct {
 	lxcfs       string // see lxcfsPath
 	// serving has the processes that serve the files of stopped containers.
 	serving serving
+	// holds has the locked heldFile of each container that this Runtime holds, by name.
+	holds sync.Map
 	// lxcTimeout bounds the start and the cleanup of a container. LXC is killed when it expires.
 	lxcTimeout time.Duration
 }
