@@ -57,6 +57,7 @@ func TestFailoverScenarios(t *testing.T) {
 		{"leader dies during the claim", newFailoverLab, leaderDiesDuringClaim},
 		{"new owner dies before the former one returns", newFailoverLab, newOwnerDies},
 		{"daemon dead, then quorum lost", newFailoverLab, daemonDiesThenQuorum},
+		{"daemon dies during a round", newFailoverLab, daemonDiesDuringRound},
 		{"guard hangs, then daemon hangs", newFailoverLab, guardThenDaemonHangs},
 		{"frozen and thawed", newFailoverLab, frozenAndThawed},
 		{"rolling upgrade", newFailoverLab, rollingUpgrade},
@@ -118,6 +119,18 @@ func hostDiesDuringWrites(l *failoverLab) {
 	ownerDies(l)
 	l.holder.await("incus replica diverged recover db db-old && echo recovered", "recovered$")
 	l.requireWrites("db-old", time.Now())
+}
+
+// daemonDiesDuringRound kills the daemon while it has db frozen for a round.
+func daemonDiesDuringRound(l *failoverLab) {
+	const isHeld = "ls $INCUS_DIR/containers/*/held"
+	l.owner.await(fmt.Sprintf(`kill -CONT %[1]d; incus exec db -- busybox dd if=/dev/urandom of=/big bs=1M count=20 2>/dev/null
+		timeout 10 incus replica sync db >/dev/null 2>&1 &
+		timeout 10 sh -c 'until %[2]s; do :; done' >/dev/null 2>&1; kill -STOP %[1]d; %[2]s`, l.owner.daemon.Process.Pid, isHeld), "/held$")
+	l.awaitSilence()
+	l.owner.kill()
+	l.awaitBeacon(dbMAC)
+	l.requireHeard(l.owner)
 }
 
 func partition(cut func(*failoverLab, *host)) func(*failoverLab) {
