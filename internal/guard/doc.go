@@ -5,5 +5,5 @@
 // the fences and of the owner's lease records.
 //
 // Safety does not depend on the guard running: the kernel closes a fence whose deadline has passed. The guard adds the
-// freeze. It never kills a container, and proposes nothing.
+// freeze, and renews without waiting for the disk. It never kills a container, and proposes nothing.
 package guard
