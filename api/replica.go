@@ -41,9 +41,10 @@ type Replica struct {
 	Instance string `json:"instance" yaml:"instance"`
 	Project  string `json:"project" yaml:"project"`
 	// Owner runs the instance, and Holder has the replica. Holder is empty in the state ReplicaUnassigned.
-	Owner       string `json:"owner" yaml:"owner"`
-	OwnerOnline bool   `json:"owner_online" yaml:"owner_online"`
-	Holder      string `json:"holder" yaml:"holder"`
+	Owner        string `json:"owner" yaml:"owner"`
+	OwnerOnline  bool   `json:"owner_online" yaml:"owner_online"`
+	Holder       string `json:"holder" yaml:"holder"`
+	HolderOnline bool   `json:"holder_online" yaml:"holder_online"`
 	// NextHolder is receiving its first round, after which it replaces Holder.
 	NextHolder string `json:"next_holder,omitempty" yaml:"next_holder,omitempty"`
 	// Epoch changes with each of these members.

@@ -10098,7 +10098,7 @@ components:
     Replica:
       description: A Replica is the asynchronous copy of an instance and its custom volumes on another member. Incus does not have it.
       type: object
-      required: [instance, project, owner, owner_online, holder, epoch, state, interval, round, captured_at, age_seconds, failover]
+      required: [instance, project, owner, owner_online, holder, holder_online, epoch, state, interval, round, captured_at, age_seconds, failover]
       properties:
         age_seconds:
           type: integer
@@ -10120,6 +10120,8 @@ components:
           type: string
         holder:
           type: string
+        holder_online:
+          type: boolean
         instance:
           type: string
         interval:

@@ -386,3 +386,26 @@ func TestReplicaOfAForgottenInstanceIsSalvaged(t *testing.T) {
 		}
 	})
 }
+
+func TestHolderPassesOnItsReplicaBeforeItLeaves(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
+		b.configure(state.ReplicationTarget, "")
+		for _, step := range []struct {
+			leaves *clustertest.Server
+			holder string
+		}{{m3, "m1"}, {m1, ""}} {
+			begun := time.Now()
+			must(t, m2.Do(b.Context(), "DELETE", "/1.0/cluster/members/"+step.leaves.Host, nil, nil))
+			var r api.Replica
+			must(t, m2.Do(b.Context(), "GET", "/1.0/instances/c1/replica", nil, &r))
+			if r.Holder != step.holder || r.HolderOnline != (r.Holder != "") || (r.AgeSeconds >= 0) != r.HolderOnline || time.Since(begun) > 20*time.Second {
+				t.Errorf("%s has left after %v, and the replica is %+v", step.leaves.Host, time.Since(begun), r)
+			}
+			if left, _ := filepath.Glob(filepath.Join(step.leaves.Dir(), "storage-pools/*/snapshots/*")); len(left) > 0 {
+				t.Errorf("%s keeps %q", step.leaves.Host, left)
+			}
+		}
+	})
+}

@@ -141,6 +141,8 @@ func (s *Admissions) awaitDeparture(ctx context.Context, m *state.Member) {
 // removalStep says what the removal of m waits for.
 func removalStep(view *raftstore.View, m *state.Member) string {
 	switch {
+	case m.IsHandingOver() && view.HasReplicasToHandOver(m):
+		return "waiting for other members to take its replicas of instances"
 	case handsOver(view.View, m):
 		return "waiting for its images to be replicated"
 	case view.Leader == m.ID:
@@ -192,9 +194,10 @@ func (s *Admissions) Leave(ctx context.Context, requestor *api.EventRequestor) e
 	return s.propose(ctx, state.KindClusterDisable, requestor, state.ClusterDisable{MemberID: self.ID}, nil)
 }
 
-// handsOver reports whether others still copy the images that only m has. A forced removal does not wait for that.
+// handsOver reports whether others still copy the images that only m has, or take its replicas of instances. A forced
+// removal does not wait for that.
 func handsOver(view *state.View, m *state.Member) bool {
-	return m.Removal != nil && !m.Removal.Force && len(view.OnlyImagesOn(m.ID)) > 0
+	return m.IsHandingOver() && (len(view.OnlyImagesOn(m.ID)) > 0 || view.HasReplicasToHandOver(m))
 }
 
 // ReadyToLeave reports whether the member with that ID is being removed and the cluster does not depend on it any
@@ -238,14 +241,14 @@ const (
 	forcedSilence   = 2 * time.Second
 	forcedTime      = 10 * time.Second
 	noSuccessorTime = 30 * time.Second // without any member that could take over
-	handOverTime    = time.Hour        // until others have the images of the member
+	handOverTime    = time.Hour        // until others have the images and replicas of the member
 	removalPause    = 500 * time.Millisecond
 )
 
 // leaving is a member that is being removed, as the leader sees it.
 type leaving struct {
 	force, leads, votes, offline bool
-	// handsOver is true while others copy its images.
+	// handsOver is true while others copy its images and replicas.
 	handsOver bool
 	// majorityWithout reports whether Raft keeps a majority without the member.
 	majorityWithout bool

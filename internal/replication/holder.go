@@ -39,7 +39,7 @@ func (s *Service) assignHolders(ctx context.Context, all []assignment) error {
 		if !ok || r.Owner != s.cfg.Store.ID() || !a.isDue(view, r) {
 			continue
 		}
-		if holder, why := chooseHolder(view, r, a.lost && !isFit(view, r)); holder == "" {
+		if holder, why := chooseHolder(view, r, a.lost && !isFit(view, r)); holder == "" && r.Holder == "" {
 			unassigned.Results = append(unassigned.Results, state.RoundResult{Instance: r.Instance, Epoch: r.Epoch, Rounds: r.Rounds, Failure: why})
 		} else {
 			failures = append(failures, s.propose(ctx, state.KindReplicaAssign, state.ReplicaAssign{Instance: r.Instance, Epoch: r.Epoch, Holder: holder}, nil))
@@ -59,7 +59,7 @@ func isFit(view *state.View, r *state.Replication) bool {
 
 // chooseHolder returns the member that should receive the rounds, or why there is none. A holder is replaced only by a better
 // one: if it is lost, is not the replication.target, or shares the owner's failure domain. One that qualifies again before its
-// successor has a complete round keeps its role.
+// successor has a complete round keeps its role. One that is leaving the cluster loses it even without a successor.
 func chooseHolder(view *state.View, r *state.Replication, lost bool) (holder, why string) {
 	owner, ok := view.Member(r.Owner)
 	if !ok {
@@ -68,11 +68,13 @@ func chooseHolder(view *state.View, r *state.Replication, lost bool) (holder, wh
 	target := view.ReplicaTarget(r)
 	sharesDomain := func(m *state.Member) int { return map[bool]int{true: 1}[m.FailureDomain == owner.FailureDomain] }
 	current, hasHolder := view.Member(r.Receiver())
-	if m, ok := view.Member(r.Holder); ok && hasHolder && m.ID != current.ID &&
+	m, ok := view.Member(r.Holder)
+	leaves := ok && m.IsHandingOver()
+	if ok && hasHolder && m.ID != current.ID && !leaves &&
 		isOnline(view, m.ID) && view.CheckHolder(r, m.ID) == nil && m.MatchesTarget(target) && sharesDomain(m) <= sharesDomain(current) {
 		return r.Holder, ""
 	}
-	acceptable := hasHolder && !lost && current.MatchesTarget(target)
+	acceptable := hasHolder && !lost && !current.IsHandingOver() && current.MatchesTarget(target)
 	if acceptable && (sharesDomain(current) == 0 || current.Maintenance != "") {
 		return current.ID, ""
 	}
@@ -91,6 +93,8 @@ func chooseHolder(view *state.View, r *state.Replication, lost bool) (holder, wh
 	switch {
 	case len(candidates) == 0 && acceptable:
 		return current.ID, ""
+	case len(candidates) == 0 && leaves:
+		return "", noHolder(target, reasons)
 	case len(candidates) == 0:
 		return r.Holder, noHolder(target, reasons)
 	}

@@ -14,6 +14,7 @@ func Render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 		Instance: i.Name, Project: i.Project, Owner: view.MemberName(r.Owner), OwnerOnline: isOnline(view, r.Owner), Holder: view.MemberName(r.Holder),
 		Epoch: r.Epoch, State: r.State(now), Interval: r.Interval.String(), AgeSeconds: -1, Failure: r.Failure,
 	}
+	shown.HolderOnline = isOnline(view, r.Holder)
 	if r.NextHolder != "" {
 		shown.NextHolder = view.MemberName(r.NextHolder)
 	}

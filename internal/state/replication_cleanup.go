@@ -139,6 +139,9 @@ func applyReplicaClean(tx *transaction, b *ReplicaClean) (any, error) {
 		} else {
 			cleanupTable.drop(tx, c)
 		}
+		if m, ok := activeMember(tx.Txn, c.Member); ok && m.IsHandingOver() { // its removal may go on
+			tx.topics |= topicMembers
+		}
 	}
 	return nil, nil
 }

@@ -35,6 +35,18 @@ func (tx *transaction) checkReplicaExpendable(r *Replication) error {
 		WithHint("start that member first, or take over: incus replica promote %s --project %s", i.Name, i.Project)
 }
 
+// IsHandingOver reports whether the member is being removed gracefully, and so passes its replicas on first.
+func (m *Member) IsHandingOver() bool { return m.Removal != nil && !m.Removal.Force }
+
+// HasReplicasToHandOver reports whether a member has yet to pass on a replica, or to delete one. It ignores what an offline
+// member would have to do, unless a complete replica depends on that.
+func (v *View) HasReplicasToHandOver(m *Member) bool {
+	return !m.unavailable() && len(v.ReplicaCleanups(m.ID)) > 0 || slices.ContainsFunc(v.ReplicationsOn(m.ID), func(r *Replication) bool {
+		owner, ok := v.Member(r.Owner)
+		return ok && r.Owner != m.ID && (!owner.unavailable() || r.Holder == m.ID && r.Last != nil)
+	})
+}
+
 // inheritReplicas gives the successor of a member that member's replicas, cleanups and diverged copies in the pools that it
 // has found, and the promotions of the instances that it has inherited.
 func (tx *transaction) inheritReplicas(former, id string, created map[string]EntityMember) {

@@ -27,11 +27,21 @@ func age(r api.Replica) string {
 	return (time.Duration(r.AgeSeconds) * time.Second).String()
 }
 
-func moving(r api.Replica) string {
-	if r.NextHolder == "" {
-		return ""
+// message returns what matters most about a replica besides its state.
+func message(r api.Replica) string {
+	switch {
+	case r.State == api.ReplicaPromoting:
+		return r.Failure
+	case !r.OwnerOnline:
+		return cmp.Or(r.FailoverReason, "The owner is offline")
+	case r.Failure != "":
+		return r.Failure
+	case r.NextHolder != "":
+		return "The replica is moving to " + r.NextHolder
+	case r.Holder != "" && !r.HolderOnline:
+		return "The holder is offline"
 	}
-	return "The replica is moving to " + r.NextHolder
+	return r.FailoverReason
 }
 
 func replicaColumns() []listing.Column[api.Replica] {
@@ -45,7 +55,7 @@ func replicaColumns() []listing.Column[api.Replica] {
 		{Key: 'f', Title: "FAILOVER", Cell: func(r api.Replica) string { return strings.ToUpper(r.Failover) }},
 		{Key: 'i', Title: "INTERVAL", Cell: func(r api.Replica) string { return r.Interval }},
 		{Key: 'r', Title: "ROUND", Cell: func(r api.Replica) string { return strconv.FormatUint(r.Round, 10) }},
-		{Key: 'm', Title: "MESSAGE", Cell: func(r api.Replica) string { return cmp.Or(r.Failure, moving(r), r.FailoverReason) }},
+		{Key: 'm', Title: "MESSAGE", Cell: message},
 	}
 }
 
