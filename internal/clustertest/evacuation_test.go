@@ -272,6 +272,32 @@ func TestEvacuationContinuesPastAFailedMove(t *testing.T) {
 	})
 }
 
+// A restoration learns of the other operation through the owner's API.
+func TestMaintenanceWaitsForABusyInstance(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newEvacuationBed(t, nil)
+		b.launch("c1", "m2")
+		for _, action := range []string{"evacuate", "restore"} {
+			owner := serverOf(b.Cluster, b.current().MemberName(row(b.Leader(), "c1").MemberID))
+			var once sync.Once
+			restarting, restarted := make(chan struct{}), make(chan error)
+			owner.Containers.FailOn(func(action, _ string) error {
+				if action == "start" {
+					once.Do(func() { close(restarting); time.Sleep(10 * time.Second) })
+				}
+				return nil
+			})
+			go func() {
+				restarted <- owner.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "restart", Force: true})
+			}()
+			<-restarting
+			b.mustMaintain(b.m1, action, "m2", "")
+			must(t, <-restarted)
+		}
+		b.want(b.m2, ": c1*")
+	})
+}
+
 func TestEvacuationWithoutRoomOrWithoutItsMember(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		b := newEvacuationBed(t, nil)

@@ -167,7 +167,7 @@ func (d *drain) record(st step, err error) (failed bool) {
 	}
 	a := cmp.Or(d.tried[i.ID], &attempt{})
 	d.tried[i.ID], a.err = a, err
-	if a.busy = errors.Is(err, api.Conflict) && strings.Contains(err.Error(), "Instance is busy"); a.busy { // it has no reason code of its own
+	if a.busy = errors.Is(err, api.InstanceBusy); a.busy {
 		return false
 	}
 	d.cfg.Log.Warn("cannot move an instance for maintenance", "instance", i.Name, "project", i.Project, "member", st.target.Name, "err", err)

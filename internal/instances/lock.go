@@ -80,7 +80,7 @@ func (op *operation) wait(ctx context.Context) error {
 }
 
 func errBusy(holder *operation) error {
-	return api.Errorf(api.Conflict, "Instance is busy running a %q operation", holder.name).WithHint("see incus operation list; try again when it has ended")
+	return api.Errorf(api.InstanceBusy, "Instance is busy running a %q operation", holder.name)
 }
 
 // lock tries to make op the holder of an instance's lock. It waits for each holder that waitFor accepts, and otherwise
@@ -133,7 +133,7 @@ func (r *runner) continueAs(name string) {
 	r.op = newOperation(name)
 }
 
-// do runs f as a user's request, after any background operation. During another request it fails with api.Conflict,
+// do runs f as a user's request, after any background operation. During another request it fails with api.InstanceBusy,
 // except that a second start, stop, restart or delete shares the result of the first.
 func (s *runnerSet) do(ctx context.Context, id, name string, f func(r *runner) error) error {
 	return s.doAfter(ctx, id, name, (*operation).isBackground, f)

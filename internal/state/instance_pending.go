@@ -40,5 +40,5 @@ func (tx *transaction) setPending(i *Instance, op PendingOperation) {
 }
 
 func errInstanceBusy(operation string) error {
-	return api.Errorf(api.Conflict, "Instance is busy running a %q operation", operation).WithHint("see incus operation list; try again when it has ended")
+	return api.Errorf(api.InstanceBusy, "Instance is busy running a %q operation", operation).WithHint("see incus operation list; try again when it has ended")
 }
