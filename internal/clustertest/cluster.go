@@ -371,7 +371,8 @@ func (s *Server) Run(ctx context.Context, method, path string, in any) error {
 		if !ok {
 			reason = string(api.Internal)
 		}
-		return &api.Error{Reason: api.Reason(reason), Message: op.Err}
+		hint, _ := op.Metadata["hint"].(string)
+		return &api.Error{Reason: api.Reason(reason), Message: op.Err, Hint: hint}
 	}
 	return nil
 }

@@ -191,6 +191,15 @@ func (b *moveBed) requireRunsOn(host string) {
 	}
 }
 
+// kill kills a member, and then releases the failpoint.
+func (b *moveBed) kill(victim *clustertest.Server, held *heldPoint) {
+	killed := make(chan struct{})
+	go func() { victim.Kill(); close(killed) }()
+	b.Eventually("the victim is down", func() error { return map[bool]error{true: errors.New("it runs")}[victim.Runs()] })
+	held.release <- map[bool]error{true: errCrash}[held.host == victim.Host]
+	<-killed
+}
+
 func (b *moveBed) failMoveAt(point, role, fault string) {
 	source := b.owner()
 	target := serverOf(b.Cluster, b.others(source)[1])
@@ -206,15 +215,11 @@ func (b *moveBed) failMoveAt(point, role, fault string) {
 		defer target.Containers.FailOn(nil)
 	}
 	held, done := b.moveUntil(point, source, target.Host)
-	killed := make(chan struct{})
 	if fault == "partition" {
 		b.Net.Isolate(victim.Host, b.others(victim)...)
 		held.release <- nil
 	} else {
-		go func() { victim.Kill(); close(killed) }()
-		b.Eventually("the victim is down", func() error { return map[bool]error{true: errors.New("it runs")}[victim.Runs()] })
-		held.release <- map[bool]error{true: errCrash}[held.host == victim.Host]
-		<-killed
+		b.kill(victim, held)
 	}
 	if fault == "reboot" { // and the member first comes up alone, with a replica that may lack the move
 		victim.Containers.PowerCut()
@@ -281,6 +286,45 @@ func TestFailedOrCancelledMoveLeavesTheContainerRunningOnItsSource(t *testing.T)
 				t.Errorf("cancelled at %s, the move has succeeded", point)
 			}
 			b.requireRunsOn("m2")
+		}
+	})
+}
+
+func TestRemovalOfATargetThatDiedBeforeTheStartReturnsTheInstance(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newMoveBed(t)
+		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
+		must(t, m2.Do(b.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"boot.autostart": "true"}}, nil))
+		start := func() error {
+			return m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"})
+		}
+		held, done := b.moveUntil(moves.PointSwitched, m2, "m3")
+		b.kill(m3, held)
+		if err := <-done; !errors.Is(err, api.OutcomeUnknown) || !strings.Contains(api.AsError(err).Hint, "incus cluster remove --force m3") {
+			t.Fatalf("the move has returned %#v", err)
+		}
+		m2.Stop()
+		m2.MustStart()
+		time.Sleep(5 * time.Minute)
+		if err := start(); err == nil || len(m2.Containers.Running()) > 0 {
+			t.Fatalf("the source runs %v while the target owns the instance: %v", m2.Containers.Running(), err)
+		}
+
+		must(t, remove(b.Context(), m1, "m3", true))
+		time.Sleep(time.Minute)
+		var warnings []api.Warning
+		must(t, m1.Do(b.Context(), "GET", "/1.0/warnings?recursion=1", nil, &warnings))
+		if !slices.ContainsFunc(warnings, func(w api.Warning) bool { return strings.Contains(w.LastMessage, "start it when no other copy runs") }) {
+			t.Errorf("the warnings are %+v", warnings)
+		}
+		if b.owner() != m2 || len(m2.Containers.Running()) > 0 || len(m2.View().Moves()) > 0 {
+			t.Fatalf("%s owns the instance, the source runs %v, and the moves are %v", b.owner().Host, m2.Containers.Running(), m2.View().Moves())
+		}
+		must(t, start()) // onPower checks the data of both volumes
+		must(t, checkPools(m2))
+		must(t, b.move(m2, "m1", api.InstancePost{}))
+		if view := m1.View(); len(m1.Containers.Running()) != 1 || view.SnapshotCount(row(m1, "c1").ID) != 1 {
+			t.Errorf("after another move, m1 runs %v, and the instance is %+v", m1.Containers.Running(), row(m1, "c1"))
 		}
 	})
 }

@@ -224,7 +224,8 @@ func (s *Service) conclude(ctx context.Context, m *state.Move, failure error) er
 	case now.InProgress() && !isOnline(view.View, m.Target):
 		target := view.MemberName(m.Target)
 		return api.Errorf(api.OutcomeUnknown, "Member %q owns the instance, but went offline before it reported the start", target).
-			WithHint("it starts the instance when it returns; if it is lost for good, this returns the instance to its source: incus cluster remove --force %s", target)
+			WithHint("it starts the instance when it returns. If it is permanently lost, run incus cluster remove --force %s, which returns the instance to %q with its data, and then start the instance there",
+				target, view.MemberName(m.Source))
 	case now.InProgress():
 		return api.Errorf(api.OutcomeUnknown, "Member %q owns the instance, but has not reported its start", view.MemberName(m.Target)).
 			WithHint("that member starts it, or returns it to the source, as soon as it can; see incus cluster list")

@@ -16,8 +16,9 @@ resort.
 
 The removed server will not be functional after this action, and the cluster
 deletes its records of the server's instances and storage volumes, except
-for instances with a replica, which is promoted. If the server or its disks
-will return, use "incus cluster replace" instead.
+for instances with a replica, which is promoted, and those that were moved to
+it but have not started there, which return to their source. If the server or
+its disks will return, use "incus cluster replace" instead.
 
 When possible, a graceful removal should be preferred, this will require you to
 move any affected instance, image or storage volume to another server prior to
