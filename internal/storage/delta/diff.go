@@ -207,7 +207,10 @@ func (d *differ) directory(fd int, name, at string, old entry) error {
 	} else {
 		d.discard(old)
 	}
-	for _, child := range names {
+	for n, child := range names {
+		if now.tag != old.tag && !d.probe { // every file is read
+			prefetch(fd, names, n)
+		}
 		if name == "" && isLostAndFound(fd, child) {
 			continue
 		}

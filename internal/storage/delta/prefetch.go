@@ -1,0 +1,29 @@
+package delta
+
+import "golang.org/x/sys/unix"
+
+const (
+	// prefetchFiles is the size of a batch of entries. Up to two batches of a directory are being read.
+	prefetchFiles = 32
+	// prefetchLength is how much of each file is prefetched. The kernel reads ahead in the rest.
+	prefetchLength = 128 << 10
+)
+
+// prefetch is called before the nth of a directory's entries is read. It starts reading the following files, so that the walk does
+// not wait for the disk once per file. It ignores errors, which the walk reports.
+func prefetch(dir int, names []string, n int) {
+	if n%prefetchFiles != 0 {
+		return
+	}
+	from, to := n+prefetchFiles, min(n+2*prefetchFiles, len(names))
+	if n == 0 {
+		from = 0
+	}
+	var s unix.Stat_t
+	for ; from < to; from++ {
+		if fd, err := openRegular(dir, names[from], unix.O_RDONLY|unix.O_NOATIME, &s); err == nil {
+			_ = unix.Fadvise(fd, 0, prefetchLength, unix.FADV_WILLNEED)
+			unix.Close(fd)
+		}
+	}
+}
