@@ -179,9 +179,17 @@ func (d *btrfsDriver) createSubvolume(ctx context.Context, p Pool) error {
 	return durable.Sync(filepath.Dir(source))
 }
 
+// btrfsNodeSize is half the default of mkfs. Once a volume has hundreds of snapshots, each further one rewrites a block for every
+// child of the volume's root node, so its cost is bounded by the square of this size. Smaller nodes could not hold every symbolic
+// link and extended attribute of ext4.
+const btrfsNodeSize = 8 << 10
+
 func (d *btrfsDriver) format(ctx context.Context, p Pool, on string) error {
-	args := []string{"--quiet", "--label", btrfsLabel(p)}
-	args = append(args, strings.Fields(p.Config["btrfs.create_options"])...)
+	options := strings.Fields(p.Config["btrfs.create_options"])
+	if len(options) == 0 && os.Getpagesize() <= btrfsNodeSize { // other options or larger pages may need another size
+		options = []string{"--nodesize", decimal(btrfsNodeSize)}
+	}
+	args := append([]string{"--quiet", "--label", btrfsLabel(p)}, options...)
 	_, err := d.run(ctx, "mkfs.btrfs", append(args, on)...)
 	return err
 }

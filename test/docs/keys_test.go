@@ -212,7 +212,7 @@ var proxyKeys = []keyDoc{
 }
 
 var poolKeys = []keyDoc{
-	{"btrfs.create_options", text, "", "Additional arguments of ´mkfs.btrfs´"},
+	{"btrfs.create_options", text, "", "Arguments of ´mkfs.btrfs´, which replace the default ´--nodesize 8192´"},
 	{"btrfs.mount_options", text, "", "Additional mount options"},
 	{"lvm.metadata_size", byteSize, "LVM's", "Metadata size of a new volume group"},
 	{"lvm.thinpool_metadata_size", byteSize, "LVM's", "Metadata size of the thin pool"},
