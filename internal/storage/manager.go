@@ -45,6 +45,8 @@ type Manager struct {
 	readers     counter  // the calls that read a snapshot, by volumeLockKey
 	mountErrors sync.Map // the error of the last MountPool, by Pool.key
 
+	imageDigests imageDigests
+
 	probing    sync.Mutex // guards the fields below
 	found      []api.StorageDriverInfo
 	foundAt    time.Time

@@ -51,8 +51,8 @@ type Incoming struct {
 	Checkpoint bool
 	// Disposable lets a pool without atomic snapshots update the latest checkpoint in place, which a failed round then loses.
 	Disposable bool
-	// Untrusted is for a sender that may be hostile. It excludes ZFS streams, which the kernel would parse, and device nodes,
-	// checks the layout of container volumes, and makes the volume's size the default of Target.Limit.
+	// Untrusted is for a sender that may be hostile. It excludes ZFS streams, which the kernel would parse, device nodes and
+	// images as bases, checks the layout of container volumes, and makes the volume's size the default of Target.Limit.
 	Untrusted bool
 	Progress  func(string)
 }
@@ -125,6 +125,8 @@ type offer struct {
 	Present     []string     `json:"present,omitempty"`
 	Checkpoints []checkpoint `json:"checkpoints,omitempty"` // by ascending round
 	Seed        bool         `json:"seed,omitempty"`
+	// Image is set if the pool has unpacked the volume's image; see imageBase.
+	Image bool `json:"image,omitempty"`
 }
 
 // A stateRef names a state of a Target. The zero value is the empty state as a base, and otherwise the volume itself.
@@ -132,11 +134,13 @@ type stateRef struct {
 	Snapshot   string     `json:"snapshot,omitempty"`
 	Checkpoint checkpoint `json:"checkpoint,omitempty"`
 	Seed       bool       `json:"seed,omitempty"`
+	Image      bool       `json:"image,omitempty"`
 }
 
 // The operations of a request. The receiver answers each with a response.
 const (
 	opLineage = "lineage" // return the Lineage of Base
+	opImage   = "image"   // capture the image as a base, and return its digest as the Lineage
 	opIndex   = "index"   // send the index of Base
 	opNative  = "native"  // start State from Base and the native stream that follows
 	opBegin   = "begin"   // start State as a copy of Base; a block volume has Size

@@ -35,6 +35,11 @@ func (s *sender) sendNative(ctx context.Context, o *outgoing, v Volume, state st
 	if !ok || o.Native != o.Pool.Driver || base == nil && !isEmpty {
 		return errNotNative
 	}
+	if isEmpty {
+		if err := s.sendFromImage(ctx, o, v, state); err != errNotNative {
+			return err
+		}
+	}
 	var remote response
 	if base != nil {
 		unpin, found, err := s.hold(ctx, o, *base)
@@ -49,9 +54,13 @@ func (s *sender) sendNative(ctx context.Context, o *outgoing, v Volume, state st
 	if ok, err := streamer.CanSendDelta(ctx, o.Pool, base, remote.Lineage, v); err != nil || !ok {
 		return cmp.Or(err, errNotNative)
 	}
-	return s.callWith(request{Op: opNative, Target: o.position, Base: o.base.stateRef, State: state}, func(w io.Writer) error {
+	return s.sendStream(ctx, o, streamer, o.base, v, state)
+}
+
+func (s *sender) sendStream(ctx context.Context, o *outgoing, streamer DeltaStreamer, base sendBase, v Volume, state stateRef) error {
+	return s.callWith(request{Op: opNative, Target: o.position, Base: base.stateRef, State: state}, func(w io.Writer) error {
 		return s.withTemporary(ctx, o.driver, o.Pool, Volume{}, func(scratch Volume) error {
-			return streamer.SendDelta(ctx, o.Pool, base, v, scratch, w)
+			return streamer.SendDelta(ctx, o.Pool, base.local, v, scratch, w)
 		})
 	})
 }

@@ -63,6 +63,7 @@ type incoming struct {
 	wanted map[string]bool // the snapshots that have yet to arrive
 	result *stateRef       // the volume or checkpoint, once it is complete
 	work   *work
+	image  *imageBase // once the sender has asked for it
 }
 
 // work is a state that is being built.
@@ -81,7 +82,7 @@ func (r *receiver) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		defer t.dropWork()
+		defer t.cleanUp()
 		r.targets, h.Targets, requests = append(r.targets, t), append(h.Targets, t.offer), requests+requestsPerState*(len(t.wanted)+1)
 	}
 	if err := r.conn.Send(h); err != nil {
@@ -132,6 +133,9 @@ func (r *receiver) prepare(ctx context.Context, target Target) (*incoming, error
 	t.offer = offer{Block: t.Volume.isBlock(), Seed: t.Seed != nil}
 	if streamer, ok := d.(DeltaStreamer); ok && (!r.Untrusted || streamer.ConfinesDeltas()) {
 		t.offer.Native = p.Driver
+	}
+	if !r.Untrusted { // its sender may have no access to the image
+		_, t.offer.Image = imagePath(d, p, t.Volume)
 	}
 	var err error
 	if !r.Checkpoint {
@@ -195,6 +199,9 @@ func (r *receiver) handle(ctx context.Context, t *incoming, req request) (answer
 	case req.Op == opLineage && native && base != nil:
 		answer.Lineage, err = streamer.Lineage(ctx, t.Pool, *base)
 		return answer, err
+	case req.Op == opImage && t.offer.Image && t.image == nil:
+		t.image = r.newImageBase(ctx, t.driver.(*btrfsDriver), t.Pool, ImageVolume(t.Volume.Image))
+		return response{Lineage: t.image.digest}, nil
 	case req.Op == opIndex && base != nil:
 		return answer, r.sendIndex(ctx, t, *base)
 	case req.Op == opNative && native && !req.Base.Seed && r.start(ctx, t, req.State):
@@ -237,6 +244,10 @@ func (t *incoming) base(ref stateRef) (v *Volume, ok bool) {
 		return nil, true
 	case stateRef{Seed: true}:
 		return t.Seed, t.offer.Seed
+	case stateRef{Image: true}:
+		if t.image != nil {
+			return &t.image.Volume, t.image.digest != ""
+		}
 	case stateRef{Snapshot: ref.Snapshot}:
 		ok = t.Snapshots[ref.Snapshot] != "" && !t.wanted[ref.Snapshot]
 	case stateRef{Checkpoint: ref.Checkpoint}:
@@ -271,6 +282,12 @@ func (r *receiver) start(ctx context.Context, t *incoming, state stateRef) (ok b
 	}}}
 	t.work.Volume, t.work.discard = r.newTemporary(ctx, t.driver, t.Pool, t.Volume)
 	return true
+}
+
+func (t *incoming) cleanUp() {
+	if t.dropWork(); t.image != nil {
+		t.image.discard()
+	}
 }
 
 func (t *incoming) dropWork() {

@@ -3,12 +3,15 @@ package delta
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -36,7 +39,9 @@ type differ struct {
 	delta, index *encoder
 	indexes      bool
 	// probe ends the walk with errChanged at the first entry that may have changed.
-	probe  bool
+	probe bool
+	// timed, if set, is the only directory whose tree has modification times.
+	timed  string
 	asOf   time.Time
 	buffer []byte
 	// parents has the headers of the open directories; the first announced of them are in the delta.
@@ -76,6 +81,18 @@ func newDiffer(ctx context.Context, o Options) *differ {
 // and the next Diff corrects it. The empty lost+found of an ext4 file system is ignored.
 func Diff(ctx context.Context, dir string, o Options) error {
 	return newDiffer(ctx, o).tree(dir)
+}
+
+// Digest returns a hash of everything that Diff would send of a tree. Modification times count only at and below the
+// relative path timed.
+func Digest(ctx context.Context, dir, timed string) (string, error) {
+	sum := sha256.New()
+	d := newDiffer(ctx, Options{Delta: sum})
+	d.timed = timed
+	if err := d.tree(dir); err != nil {
+		return "", err
+	}
+	return hex.EncodeToString(sum.Sum(nil)), nil
 }
 
 var errChanged = errors.New("changed")
@@ -119,6 +136,14 @@ func (d *differ) err() error {
 		return errChanged
 	}
 	return cmp.Or(d.ctx.Err(), d.base.err, d.delta.err, d.index.err)
+}
+
+// encode encodes the metadata of the entry at a path.
+func (d *differ) encode(m metadata, at string) []byte {
+	if d.timed != "" && !strings.HasPrefix(at+"/", d.timed+"/") {
+		m.seconds, m.nanos = 0, 0
+	}
+	return m.encode()
 }
 
 // announce starts the open directories in the delta, because something in them has changed.
@@ -198,7 +223,7 @@ func (d *differ) directory(fd int, name, at string, old entry) error {
 		return err
 	}
 	slices.Sort(names)
-	encoded := m.encode()
+	encoded := d.encode(m, at)
 	now.digest = digestOf(encoded)
 	d.enter(now, old, encoded)
 	var next entry
@@ -295,7 +320,7 @@ func (d *differ) nonDirectory(dir int, name, at string, s *unix.Stat_t, old entr
 	case isType(s.Mode, unix.S_IFREG):
 		changed, err = d.file(dir, name, at, s, old)
 	default:
-		changed, err = d.special(dir, name, s, old)
+		changed, err = d.special(dir, name, at, s, old)
 	}
 	if err == nil && s.Nlink > 1 {
 		d.links[inode{uint64(s.Dev), s.Ino}] = &firstName{at, changed}
@@ -325,12 +350,12 @@ func (d *differ) keep(old entry) {
 	d.index.tag(tagEnd)
 }
 
-func (d *differ) special(dir int, name string, s *unix.Stat_t, old entry) (changed bool, err error) {
+func (d *differ) special(dir int, name, at string, s *unix.Stat_t, old entry) (changed bool, err error) {
 	m, err := node{dir, name}.read(s, d.buffer)
 	if err != nil {
 		return false, err
 	}
-	encoded := m.encode()
+	encoded := d.encode(m, at)
 	now := entry{tagSpecial, name, digestOf(encoded), d.settledStamp(s)}
 	d.index.entry(now)
 	d.discard(old)
@@ -352,7 +377,7 @@ func (d *differ) file(dir int, name, at string, s *unix.Stat_t, old entry) (chan
 	if err != nil {
 		return false, err
 	}
-	encoded := m.encode()
+	encoded := d.encode(m, at)
 	now := entry{tagFile, name, digestOf(encoded), d.settledStamp(s)}
 	// A store through a shared mapping updates the change time only if the page was clean.
 	if now.stamp != (stamp{}) && unix.SyncFileRange(fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT) != nil {
