@@ -26,34 +26,28 @@ func (b *bench) backups(ctx context.Context) error {
 				return err
 			}
 		}
-		return b.manySnapshots(ctx)
+		return b.manySnapshots(ctx, "small", "the small image")
 	})
 }
 
 // manySnapshots compares the 10th and the 1,000th snapshot of a container on btrfs, whose cost depends on the number of
 // files. Each figure is the median of the snapshots around it.
-func (b *bench) manySnapshots(ctx context.Context) error {
+func (b *bench) manySnapshots(ctx context.Context, image, subject string) error {
 	const few, many, around = 10, 1000, 5
-	ours := []*system{b.ours}
-	for _, image := range []string{"small", "big"} {
-		suffix := " snapshot of the " + image + " image, btrfs"
-		err := timeCommand(ctx, ours, "", 1, "create -q "+image+" many -s btrfs")
-		for _, step := range []struct {
-			row string
-			n   int
-		}{{"", few - around - 1}, {"10th" + suffix, 2*around + 1}, {"", many - few - 2*around - 1}, {"1,000th" + suffix, 2*around + 1}} {
-			if err == nil {
-				err = timeCommand(ctx, ours, step.row, step.n, "snapshot create many")
-			}
-		}
+	ours, suffix := []*system{b.ours}, " of "+subject+", btrfs"
+	err := timeCommand(ctx, ours, "", 1, "create -q "+image+" many -s btrfs")
+	for _, step := range []struct {
+		row string
+		n   int
+	}{{"", few - around - 1}, {"10th snapshot" + suffix, 2*around + 1}, {"", many - few - 2*around - 1}, {"1,000th snapshot" + suffix, 2*around + 1}} {
 		if err == nil {
-			err = timeCommand(ctx, ours, "delete with 1,005 snapshots of the "+image+" image, btrfs", 1, "delete many")
-		}
-		if err != nil {
-			return err
+			err = timeCommand(ctx, ours, step.row, step.n, "snapshot create many")
 		}
 	}
-	return nil
+	if err != nil {
+		return err
+	}
+	return timeCommand(ctx, ours, "delete with 1,005 snapshots"+suffix, 1, "delete many")
 }
 
 func (b *bench) backupsOn(ctx context.Context, pool string) error {
@@ -92,6 +86,9 @@ func (b *bench) backupsOn(ctx context.Context, pool string) error {
 		err = alternate(systems, exports, func(s *system, _ int) error { return s.exportAndImport(ctx, pool) })
 	}
 	run("", 1, "delete debian")
+	if err == nil && pool == "btrfs" {
+		err = b.manySnapshots(ctx, "debian", "a Debian container")
+	}
 	run("", 1, "image delete debian")
 	return err
 }

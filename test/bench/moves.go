@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -31,58 +32,42 @@ func (b *bench) moves(ctx context.Context) error {
 		return err
 	}
 	for _, pool := range drivers {
-		err := alternate(b.supporting(pool), 1, func(s *system, _ int) error {
-			if s != b.ours && !s.isIncus() { // a baseline may predate moves
-				return nil
-			}
-			return s.movesOn(ctx, image, pool)
-		})
-		if err != nil {
+		if err := b.movesOn(ctx, image, pool); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *system) movesOn(ctx context.Context, image, pool string) error {
-	defer s.cleanUp()
-	if _, err := s.form(ctx, "moves-"+pool, 3); err != nil {
-		return err
-	}
-	var commands [][]string
-	for _, m := range s.running {
-		args := []string{"storage", "create", pool, pool, "--target", m.name}
-		if pool == "btrfs" {
-			args = append(args, "size=8GiB")
-		}
-		commands = append(commands, args)
-	}
-	m := &mover{system: s, member: s.running[0], pool: pool}
-	err := m.runAll(ctx, append(commands, [][]string{
-		{"storage", "create", pool, pool}, {"image", "import", image, "--alias", "moved"}, {"create", "-q", "moved", "c", "-s", pool, "--target", m.member.name},
-	}...))
-	for range moveRuns {
-		if started := time.Now(); err == nil {
-			err = m.move(ctx)
-			s.results.durations("move of a stopped container of 200 MB, "+pool, time.Since(started))
+func (b *bench) movesOn(ctx context.Context, image, pool string) (err error) {
+	defer b.cleanUp()
+	var movers []*mover
+	for _, s := range b.supporting(pool) {
+		if s == b.ours || s.isIncus() { // a baseline may predate moves
+			movers = append(movers, &mover{system: s, pool: pool})
 		}
 	}
-	if err != nil || s.isIncus() { // 7.3 moves no running containers
-		return err
+	each := func(rounds int, f func(*mover) error) {
+		if err == nil {
+			err = alternate(movers, rounds, func(m *mover, _ int) error { return f(m) })
+		}
 	}
-	if err := m.runAll(ctx, [][]string{{"start", "c"}, {"exec", "c", "--", "sh", "-c", recordShutdown}}); err != nil {
-		return err
+	each(1, func(m *mover) error { return m.prepare(ctx, image) })
+	each(moveRuns, func(m *mover) error { return m.timeMove(ctx, "move of a stopped container of 200 MB") })
+	each(1, func(m *mover) error {
+		return m.runAll(ctx, [][]string{{"start", "c"}, {"exec", "c", "--", "sh", "-c", recordShutdown}})
+	})
+	each(1, func(m *mover) error { return m.refresh(ctx) })
+	each(1, func(m *mover) error { return m.downtime(ctx, "200 MB") })
+	each(1, func(m *mover) error { return m.write(ctx, "/large", 1716) })
+	each(1, func(m *mover) error { return m.downtime(ctx, "2 GB") })
+	if pool == "btrfs" {
+		each(1, func(m *mover) error {
+			return m.runAll(ctx, [][]string{{"delete", "-f", "c"}, m.create("c", m.moves%2), m.create("other", (m.moves+1)%2)})
+		})
+		each(moveRuns, func(m *mover) error { return m.timeMove(ctx, "move of that container to a pool with its image") })
 	}
-	if err := m.refresh(ctx); err != nil {
-		return err
-	}
-	if err := m.downtime(ctx, "200 MB"); err != nil {
-		return err
-	}
-	if err := m.write(ctx, "/large", 1716); err != nil {
-		return err
-	}
-	return m.downtime(ctx, "2 GB")
+	return err
 }
 
 // A mover moves the container c between the first two members.
@@ -93,9 +78,69 @@ type mover struct {
 	moves  int
 }
 
+func (m *mover) String() string { return m.system.String() }
+
+// prepare forms the cluster, and creates the pool and the container.
+func (m *mover) prepare(ctx context.Context, image string) error {
+	if _, err := m.system.form(ctx, "moves-"+m.pool, 3); err != nil {
+		return err
+	}
+	m.member = m.system.running[0]
+	var commands [][]string
+	for _, target := range m.system.running {
+		args := []string{"storage", "create", m.pool, m.pool, "--target", target.name}
+		if m.pool == "btrfs" {
+			args = append(args, "size=8GiB")
+		}
+		commands = append(commands, args)
+	}
+	return m.runAll(ctx, append(commands, [][]string{{"storage", "create", m.pool, m.pool}, {"image", "import", image, "--alias", "moved"}, m.create("c", 0)}...))
+}
+
+// create returns the command that creates a container on the nth member.
+func (m *mover) create(name string, n int) []string {
+	return []string{"create", "-q", "moved", name, "-s", m.pool, "--target", m.system.running[n].name}
+}
+
 func (m *mover) move(ctx context.Context, flags ...string) error {
 	m.moves++
 	_, err := m.incus(ctx, "", append([]string{"move", "-q", "c", "--target", m.system.running[m.moves%2].name}, flags...)...)
+	return err
+}
+
+// timeMove records the duration of a move of the stopped container.
+func (m *mover) timeMove(ctx context.Context, row string) error {
+	syscall.Sync() // the container's creation
+	started := time.Now()
+	if err := m.move(ctx); err != nil {
+		return err
+	}
+	m.system.results.durations(row+", "+m.pool, time.Since(started))
+	return m.awaitDisk(ctx)
+}
+
+// awaitDisk waits for the work that outlasts a move, and would slow the next one: our deletion of the source's files, and the
+// write-back of Incus's copy.
+func (m *mover) awaitDisk(ctx context.Context) error {
+	defer syscall.Sync()
+	return poll(ctx, 20*time.Millisecond, func() (bool, error) {
+		left, err := filepath.Glob(filepath.Join(filepath.Dir(m.dir), "*", "storage-pools", m.pool, "images", "copy-*"))
+		return len(left) == 0, err
+	})
+}
+
+// moveRunning moves the running container with the least downtime that the system offers.
+func (m *mover) moveRunning(ctx context.Context) error {
+	if !m.system.isIncus() {
+		return m.move(ctx, "--stateless", "--refresh")
+	}
+	_, err := m.incus(ctx, "", "stop", "c") // 7.3 moves no running containers
+	if err == nil {
+		err = m.move(ctx)
+	}
+	if err == nil {
+		_, err = m.incus(ctx, "", "start", "c")
+	}
 	return err
 }
 
@@ -106,13 +151,20 @@ func (m *mover) write(ctx context.Context, file string, mebibytes int) error {
 
 // downtime records by how much a move's gap between shutdown and boot exceeds that of a restart.
 func (m *mover) downtime(ctx context.Context, size string) error {
-	for range moveRuns {
+	runs := moveRuns
+	if m.system.isIncus() { // its downtime includes the whole copy, which dwarfs the noise
+		runs = 1
+	}
+	for range runs {
 		if _, err := m.incus(ctx, "", "restart", "c"); err != nil {
 			return err
 		}
 		own, err := m.lastGap(ctx)
 		if err == nil {
-			err = m.move(ctx, "--stateless", "--refresh")
+			err = m.moveRunning(ctx)
+		}
+		if err == nil {
+			err = m.awaitDisk(ctx)
 		}
 		if err != nil {
 			return err
@@ -152,14 +204,14 @@ func (m *mover) refresh(ctx context.Context) error {
 	if err := m.write(ctx, "/change", 10); err != nil {
 		return err
 	}
-	before, err := loopbackBytes()
+	before, err := m.loopbackBytes()
 	if err == nil {
 		_, err = m.incus(ctx, "", args...)
 	}
 	if err != nil {
 		return err
 	}
-	after, err := loopbackBytes()
+	after, err := m.loopbackBytes()
 	if err != nil {
 		return err
 	}
@@ -168,8 +220,9 @@ func (m *mover) refresh(ctx context.Context) error {
 	return err
 }
 
-func loopbackBytes() (n int64, err error) {
-	text, err := os.ReadFile("/proc/self/net/dev")
+// loopbackBytes returns the traffic in the members' network namespace.
+func (m *mover) loopbackBytes() (n int64, err error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/dev", m.cmd.Process.Pid))
 	if err == nil {
 		_, counters, _ := strings.Cut(string(text), " lo:")
 		_, err = fmt.Sscan(counters, &n)
