@@ -93,7 +93,7 @@ failures: build ## let one and two members fail at every step, in clusters of ev
 	INCUS_BIN_DIR="$(CURDIR)/bin" FORM_ALL=1 $(GO) test ./test/hosts -run TestFormingThatIsCutOff -count=1
 	FAILURES_EVERY=$${FAILURES_EVERY:-1} $(GO) test ./internal/clustertest -run TestEveryFailureAtEachStep -count=1 -timeout 24h
 
-test-failover: build ## fail real containers over after deaths, partitions and hangs; needs root, and five minutes
+test-failover: build ## fail real containers over after deaths, partitions and hangs; needs root, and several minutes
 	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_ALL=1 $(GO) test ./test/hosts -run 'TestFailoverScenarios|TestKernelFences' -count=1 -v -parallel 8 -timeout 30m
 
 test-saturation: build ## check that saturated CPUs cause no failover, for SATURATION (20m); needs root

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -21,6 +22,8 @@ const (
 	dbMAC, plainMAC = "02:00:00:00:00:db", "02:00:00:00:00:01"
 	// beacon is an inittab with which a container sends ten echo requests per second, wherever it starts.
 	beacon = `::respawn:/bin/sh -c "ip address add 10.77.0.2/24 broadcast + dev eth0; exec ping -q -i 0.1 10.77.0.255"`
+	// sharedCPUs prevents spurious elections among the daemons of parallel labs. The leases do not depend on it.
+	sharedCPUs = "INCUS_ELECTION_TIMEOUT=1000"
 	// longestGap is how long an uninterrupted container may be silent on a loaded host.
 	longestGap = 2 * time.Second
 	// takeoverTime exceeds the time from a failure to the takeover.
@@ -42,21 +45,27 @@ type failoverLab struct {
 
 // newFailoverLab returns a lab of three servers, which the third one leads.
 func newFailoverLab(t *testing.T) *failoverLab {
-	l := formFailoverLab(t, "")
+	l := formFailoverLab(t, "", sharedCPUs)
 	l.elect(l.third)
 	return l
 }
 
 // newWitnessLab returns a lab whose third member is a witness.
-func newWitnessLab(t *testing.T) *failoverLab { return formFailoverLab(t, "--witness") }
+func newWitnessLab(t *testing.T) *failoverLab { return formFailoverLab(t, "--witness", sharedCPUs) }
 
-func formFailoverLab(t *testing.T, thirdFlags string) *failoverLab {
+// forming serializes the setup of labs, which is their busiest phase.
+var forming sync.Mutex
+
+func formFailoverLab(t *testing.T, thirdFlags string, env ...string) *failoverLab {
+	forming.Lock()
+	defer forming.Unlock()
 	servers.NeedContainers(t)
 	servers.Need(t, "busybox", "nft")
 	l := &failoverLab{lab: newLab(t), written: map[string]time.Time{}}
 	if err := fence.Check(); err != nil {
 		t.Skipf("the kernel cannot load the fence: %v", err)
 	}
+	l.env = env
 	l.must(os.Chmod(l.dir, 0o711))
 	l.owner, l.holder, l.third = l.host("owner", "192.0.2.101"), l.host("holder", "192.0.2.102"), l.host("third", "192.0.2.103")
 	l.owner.sh(`incus config set core.https_address=192.0.2.101; incus cluster enable owner; incus storage create local dir

@@ -20,7 +20,7 @@ func TestSaturatedCPUsCauseNoFailover(t *testing.T) {
 	if err != nil || duration < takeoverTime {
 		t.Fatalf("FAILOVER_SATURATION must be a duration of at least %s, such as 20m", takeoverTime)
 	}
-	l := newFailoverLab(t)
+	l := formFailoverLab(t, "") // with the default election timeout
 	l.owner.incus("config", "set", "db", "replication.interval=10s")
 	busy := []string{"db"}
 	for n := range 2 * runtime.NumCPU() {

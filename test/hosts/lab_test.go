@@ -37,6 +37,7 @@ type lab struct {
 	t   *testing.T
 	dir string
 	hub netns.NsHandle // has the bridge that joins the hosts
+	env []string       // added to the environment of all programs
 }
 
 func newLab(t *testing.T) *lab {
@@ -195,6 +196,7 @@ func (h *host) command(ctx context.Context, name string, args ...string) *exec.C
 		"PATH=" + cmp.Or(h.path, binaries.Dir) + ":" + binaries.Dir + ":" + os.Getenv("PATH"), "INCUS_DIR=" + h.state, "HOME=" + h.state, "TZ=UTC",
 		"INCUS_CONF=" + filepath.Join(h.dir, h.name+"-client"),
 	}
+	cmd.Env = append(cmd.Env, h.env...)
 	return cmd
 }
 
