@@ -92,7 +92,7 @@ func (p *planner) planSnapshots(unknown []*unknownVolume) {
 		why := ""
 		switch {
 		case hasRow:
-			why = parentElsewhere
+			why = "the database assigns it to another member"
 		case u.record == nil:
 			why = u.unreadable.Error()
 		case !isPlanned:
