@@ -106,7 +106,8 @@ func (w *world) dropRowsOlderThanMoves(anchor *node) {
 		}
 	}
 	for _, v := range w.listVolumes(anchor) {
-		if v.marker == "" && v.node.forgotten && isGone(v) {
+		hasLeft := slices.ContainsFunc(w.items, func(i *item) bool { return i.volume && i.moved && i.name == v.name && i.node != v.node })
+		if v.marker == "" && v.node.forgotten && (hasLeft || isGone(v)) { // a restore creates a missing volume empty
 			w.deleteLeftover(v)
 		}
 	}

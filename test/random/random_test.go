@@ -20,7 +20,7 @@ const stepsPerSeed = 40
 func seeds(t *testing.T) (all []uint64) {
 	list := os.Getenv("RANDOM_SEEDS")
 	if list == "" {
-		list = "6,10,34"
+		list = "19,20,24"
 	}
 	for part := range strings.SplitSeq(list, ",") {
 		from, to, isRange := strings.Cut(part, "-")

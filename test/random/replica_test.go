@@ -158,7 +158,7 @@ func (w *world) recoverDiverged(anchor *node) {
 // discardFormerReplicas follows docs/replicas.md. The owners have recovered their data before.
 func (w *world) discardFormerReplicas(n *node) {
 	for _, v := range w.scan(n).Skipped {
-		if w.hasReplicas && v.Type == api.RecoverSnapshot && (strings.Contains(v.Note, "former replica") || strings.Contains(v.Note, "on another member")) {
+		if w.hasReplicas && v.Type == api.RecoverSnapshot && (strings.Contains(v.Note, "former replica") || strings.Contains(v.Note, "assigns it to another member")) {
 			w.logf("  discard %s on %s: %s", v.Reference, n.name, v.Note)
 			w.counts["(discarded parts of replicas)"]++
 			if err := n.api.DiscardUnknown(w.ctx, v.Reference); !errors.Is(err, api.NotFound) { // it may have become the holder
