@@ -26,8 +26,9 @@ func TestReplicas(t *testing.T) {
 	one.await("incus replica list -f csv -c ohs | xargs", "^server1,server2,CURRENT server1,server2,CURRENT$")
 	one.says(each+"incus replica diverged recover $c old-$c; incus file pull old-$c/marker -; done | xargs", "^lost lost$")
 
-	one.sh("incus delete -f default thin old-default old-thin")
+	one.sh("incus delete -f default thin old-default old-thin; " + each +
+		"incus storage volume list $c -f csv -c n type=custom | xargs -n1 incus storage volume delete $c; done")
 	for _, g := range []*guest{one, two} {
-		g.await("(zfs list -Ht all -o name; lvs --noheadings -o name) | grep -E '(containers|snapshots)[/_][^.]' | xargs", "^$")
+		g.await("(zfs list -Ht all -o name; lvs --noheadings -o name) | grep -E '(containers|custom|snapshots)[/_][^.]|deleted' | grep -v records | xargs", "^$")
 	}
 }
