@@ -69,7 +69,6 @@ const (
 	JoinAborted       Reason = "join_aborted"
 	DriverUnavailable Reason = "driver_unavailable"
 	InUse             Reason = "in_use"
-	InstanceBusy      Reason = "instance_busy"
 	NotOwner          Reason = "not_owner"
 	VolumeAmbiguous   Reason = "volume_ambiguous"
 	NotPermitted      Reason = "not_permitted"
@@ -142,7 +141,6 @@ var reasons = map[Reason]reasonInfo{
 	VersionTooOld:     {http.StatusBadRequest, "The joining server is older than the cluster", "install the version that the message names"},
 	JoinRunning:       {http.StatusConflict, "Another bootstrap or join is running on this server", "wait for it to finish: incus operation list"},
 	JoinRefused:       {http.StatusBadRequest, "The cluster refused this server", "fix all listed problems, then try again with the same token"},
-	InstanceBusy:      {http.StatusConflict, "Instance is busy", "see incus operation list; try again when it has ended"},
 	NotOwner:          {http.StatusConflict, "The instance belongs to another cluster member", "try again; incus list shows its member"},
 	DriverUnavailable: {http.StatusBadRequest, "The driver isn't available on this host", "install the missing dependency, or choose another driver; incus info lists the available drivers"},
 	InUse:             {http.StatusBadRequest, "The object is in use", "remove the objects that use it first; its used_by field lists them"},
@@ -163,9 +161,6 @@ func (r Reason) Error() string {
 	}
 	return string(r)
 }
-
-// Is makes InstanceBusy match Conflict, which older servers and Incus report in its place.
-func (r Reason) Is(target error) bool { return r == InstanceBusy && target == Conflict }
 
 // Status returns the HTTP status of the reason; 500 for an unknown one.
 func (r Reason) Status() int {

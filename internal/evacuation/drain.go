@@ -3,7 +3,6 @@ package evacuation
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -167,7 +166,7 @@ func (d *drain) record(st step, err error) (failed bool) {
 	}
 	a := cmp.Or(d.tried[i.ID], &attempt{})
 	d.tried[i.ID], a.err = a, err
-	if a.busy = errors.Is(err, api.InstanceBusy); a.busy {
+	if a.busy = state.IsInstanceBusy(err); a.busy {
 		return false
 	}
 	d.cfg.Log.Warn("cannot move an instance for maintenance", "instance", i.Name, "project", i.Project, "member", st.target.Name, "err", err)

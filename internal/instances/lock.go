@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"incusd/api"
+	"incusd/internal/state"
 )
 
 // Names of operations. Those of requests appear in the error for a busy instance.
@@ -79,9 +79,7 @@ func (op *operation) wait(ctx context.Context) error {
 	}
 }
 
-func errBusy(holder *operation) error {
-	return api.Errorf(api.InstanceBusy, "Instance is busy running a %q operation", holder.name)
-}
+func errBusy(holder *operation) error { return state.ErrInstanceBusy(holder.name) }
 
 // lock tries to make op the holder of an instance's lock. It waits for each holder that waitFor accepts, and otherwise
 // returns that holder. waitFor runs under s.mu. lock fails only with the error of ctx.
@@ -133,7 +131,7 @@ func (r *runner) continueAs(name string) {
 	r.op = newOperation(name)
 }
 
-// do runs f as a user's request, after any background operation. During another request it fails with api.InstanceBusy,
+// do runs f as a user's request, after any background operation. During another request it fails with api.Conflict,
 // except that a second start, stop, restart or delete shares the result of the first.
 func (s *runnerSet) do(ctx context.Context, id, name string, f func(r *runner) error) error {
 	return s.doAfter(ctx, id, name, (*operation).isBackground, f)

@@ -35,7 +35,7 @@ type readLock struct {
 	once   sync.Once
 }
 
-// readLock takes an instance's lock for a copy, after any background operation. It fails with api.InstanceBusy during
+// readLock takes an instance's lock for a copy, after any background operation. It fails with api.Conflict during
 // another kind of request.
 func (s *runnerSet) readLock(ctx context.Context, id string) (*readLock, error) {
 	return s.readLockAfter(ctx, id, (*operation).isBackground)

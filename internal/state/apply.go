@@ -343,9 +343,6 @@ func (b *batch) run(st step) Result {
 		}
 	}
 	res := tx.result(value, err)
-	if res.Err != nil && res.Err.Reason == api.InstanceBusy && !tx.supports(3) {
-		res.Err.Reason = api.Conflict // as older members store it
-	}
 	tx.cacheResult(res)
 	b.commit(tx)
 	return res

@@ -134,9 +134,9 @@ func (tx *transaction) createdInstance(id string) (*Instance, error) {
 	case !ok || i.Phase == InstanceDeleting:
 		return nil, api.Errorf(api.NotFound, "Instance not found")
 	case i.Phase == InstanceCreating:
-		return nil, api.Errorf(api.InstanceBusy, "Instance is busy running a %q operation", "create").WithHint("try again when it is made")
+		return nil, api.Errorf(api.Conflict, "Instance is busy running a %q operation", "create").WithHint("try again when it is made")
 	case i.Phase != InstanceCreated:
-		return nil, errInstanceBusy(i.Phase)
+		return nil, ErrInstanceBusy(i.Phase)
 	}
 	return i, nil
 }
@@ -263,13 +263,13 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 		return i, nil
 	case InstanceCreating, InstanceCreated:
 	default:
-		return nil, errInstanceBusy(i.Phase)
+		return nil, ErrInstanceBusy(i.Phase)
 	}
 	if i.Running {
 		return nil, api.Errorf(api.BadRequest, "Instance is running").WithHint("stop it first: incus stop %s", i.Name)
 	}
 	if _, moving := moveOf(tx.Txn, i.ID); moving { // a promotion that cannot be completed is no obstacle
-		return nil, errInstanceBusy(OperationMove)
+		return nil, ErrInstanceBusy(OperationMove)
 	}
 	if err := permitDelete(tx.Txn, i); err != nil {
 		return nil, err

@@ -25,7 +25,7 @@ func applyInstanceAssign(tx *transaction, b *InstanceAssign) (any, error) {
 	case i.Generation != b.Generation:
 		return nil, refuse(api.PreconditionFail)
 	case i.Operation().Kind != "":
-		return nil, errInstanceBusy(i.Operation().Kind)
+		return nil, ErrInstanceBusy(i.Operation().Kind)
 	case i.MemberID == b.MemberID:
 		return nil, nil
 	}

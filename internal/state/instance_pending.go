@@ -1,6 +1,11 @@
 package state
 
-import "incusd/api"
+import (
+	"errors"
+	"strings"
+
+	"incusd/api"
+)
 
 // Kinds of PendingOperation.
 const (
@@ -39,6 +44,15 @@ func (tx *transaction) setPending(i *Instance, op PendingOperation) {
 	}
 }
 
-func errInstanceBusy(operation string) error {
-	return api.Errorf(api.InstanceBusy, "Instance is busy running a %q operation", operation).WithHint("see incus operation list; try again when it has ended")
+// IsInstanceBusy reports whether err has an error of ErrInstanceBusy, perhaps from another member. Released clients expect the
+// reason api.Conflict, so only the text identifies it.
+func IsInstanceBusy(err error) bool {
+	return errors.Is(err, api.Conflict) && strings.Contains(err.Error(), busyText)
+}
+
+const busyText = "Instance is busy"
+
+// ErrInstanceBusy refuses a request during another operation on the instance.
+func ErrInstanceBusy(operation string) error {
+	return api.Errorf(api.Conflict, busyText+" running a %q operation", operation).WithHint("see incus operation list; try again when it has ended")
 }

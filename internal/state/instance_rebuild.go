@@ -48,7 +48,7 @@ func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {
 	i = i.Clone()
 	switch pending := i.Operation(); {
 	case pending.Kind != "" && pending.Kind != OperationRebuild:
-		return nil, errInstanceBusy(pending.Kind)
+		return nil, ErrInstanceBusy(pending.Kind)
 	case b.Abort:
 		pending.Final = pending.Kind != ""
 		tx.setPending(i, pending)

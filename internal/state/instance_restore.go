@@ -30,7 +30,7 @@ func applyInstanceRestore(tx *transaction, b *InstanceRestore) (any, error) {
 	}
 	switch pending := old.Operation(); {
 	case !b.Switch && pending.Kind != "":
-		return nil, errInstanceBusy(pending.Kind)
+		return nil, ErrInstanceBusy(pending.Kind)
 	case !b.Switch:
 		if err := checkKey("root file system ID", b.Spare); err != nil {
 			return nil, err

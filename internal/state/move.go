@@ -174,7 +174,7 @@ func checkNotMoving(txn *memdb.Txn, id string) error {
 	if e, ok := entityTable.get(txn, primary, id); ok {
 		return errVolumeMoving(e)
 	}
-	return errInstanceBusy(OperationMove)
+	return ErrInstanceBusy(OperationMove)
 }
 
 func errVolumeMoving(e *Entity) *api.Error {

@@ -130,7 +130,7 @@ func (tx *transaction) draftMove(b *MoveBegin) (*Move, error) {
 	case (p.Instance == nil) != (b.Instance == nil), (p.Volume == nil) != (b.Volume == nil):
 		return nil, badRequest("The move does not fit %s", p)
 	case p.Instance != nil && p.Instance.Operation().Kind != "":
-		return nil, errInstanceBusy(p.Instance.Operation().Kind)
+		return nil, ErrInstanceBusy(p.Instance.Operation().Kind)
 	}
 	m := &Move{ID: b.ID, Source: p.MemberID, Target: b.Target, Phase: MoveCopying, Change: b.Instance, By: tx.cmd.Requestor}
 	if p.Instance != nil {

@@ -335,7 +335,7 @@ func (v *View) CheckRound(r *Replication) error {
 	i, _ := v.Instance(r.Instance)
 	switch {
 	case i.Phase != InstanceCreated:
-		return errInstanceBusy("create")
+		return ErrInstanceBusy("create")
 	case r.Holder == "":
 		return api.Errorf(api.Unavailable, "No member can hold the replica of instance %q", i.Name).WithHint("see incus replica list")
 	}

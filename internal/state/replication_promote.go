@@ -59,7 +59,7 @@ func (tx *transaction) checkPromotable(r *Replication, cause string) error {
 		return api.Errorf(api.Conflict, "Instance %q has no complete replica", i.Name).WithHint("see incus replica list")
 	}
 	if m, ok := moveOf(tx.Txn, i.ID); ok && m.Phase == MoveStarting { // the source has newer data than the holder
-		return errInstanceBusy(OperationMove)
+		return ErrInstanceBusy(OperationMove)
 	}
 	for _, v := range tx.promotedVolumes(r, i)[1:] {
 		e, _ := entityTable.get(tx.Txn, primary, v.Parent)
