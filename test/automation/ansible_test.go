@@ -76,7 +76,7 @@ func TestASecondRunOfAPlaybookChangesNothing(t *testing.T) {
 
 // do sends a request as the modules do: one without a body has null, and the end of an operation is asked for at its path.
 func (s *server) do(method, path string, body any) (*client.Reply, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	if body == nil {
 		body = json.RawMessage("null")

@@ -30,7 +30,7 @@ func (s *server) hasImage() bool {
 	if err != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	file := client.ImageFile{Name: "tiny.tar", Content: tiny(s.t, busybox)}
 	op, err := s.ImportImage(ctx, file, nil, false, nil, []string{"tiny"})

@@ -23,8 +23,8 @@ import (
 	"incusd/test/ownnet"
 )
 
-// patience is how long a test waits for a daemon or an operation before it fails.
-const patience = 60 * time.Second
+// waitTimeout is how long a test waits for a daemon or an operation before it fails.
+const waitTimeout = 60 * time.Second
 
 func TestMain(m *testing.M) {
 	if code, ran := ownnet.Again(); ran {
@@ -93,7 +93,7 @@ func (s *server) start() {
 func (s *server) end(daemon *exec.Cmd) {
 	s.Close()
 	daemon.Process.Signal(syscall.SIGTERM) //nolint:errcheck // it may have ended by itself
-	kill := time.AfterFunc(patience, func() { daemon.Process.Kill() })
+	kill := time.AfterFunc(waitTimeout, func() { daemon.Process.Kill() })
 	defer kill.Stop()
 	if err := daemon.Wait(); err != nil {
 		s.t.Errorf("%s did not end cleanly: %v", s.name, err)
@@ -107,7 +107,7 @@ func (s *server) end(daemon *exec.Cmd) {
 // incus runs the command line on the server, which must succeed, and returns what it printed.
 func (s *server) incus(args ...string) string {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, filepath.Join(binaries.Dir, "incus"), args...)
 	cmd.Env = append(os.Environ(), "INCUS_DIR="+s.dir, "INCUS_CONF="+s.dir+".conf")
@@ -120,7 +120,7 @@ func (s *server) incus(args ...string) string {
 
 // ask sends a request, and waits for the operation that it may start.
 func (s *server) ask(method, path string, body any, etag string) (*client.Reply, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	reply, err := s.Query(ctx, method, path, body, etag)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 	"incusd/test/binaries"
 )
 
-// patience is how long a story waits for a daemon, or for a condition, before it fails.
-const patience = 30 * time.Second
+// waitTimeout is how long a story waits for a daemon, or for a condition, before it fails.
+const waitTimeout = 30 * time.Second
 
 // A daemon is one running incusd.
 type daemon struct {
@@ -32,8 +32,8 @@ func (d *daemon) wait() error {
 	select {
 	case <-d.ended:
 		return d.err
-	case <-time.After(patience):
-		return fmt.Errorf("still runs after %s", patience)
+	case <-time.After(waitTimeout):
+		return fmt.Errorf("still runs after %s", waitTimeout)
 	}
 }
 
@@ -83,7 +83,7 @@ func (d *daemons) launch(name string, env []string) error {
 
 // await runs incus with args on the member's socket until that succeeds, or the member has ended.
 func (d *daemons) await(name string, env []string, args ...string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	started := d.running[name]
 	go func() {
@@ -127,7 +127,7 @@ func (d *daemons) deleteContainers(env []string) {
 		if left, _ := filepath.Glob(filepath.Join(d.stateDir(name), "containers", "*")); len(left) == 0 {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		cmd := exec.CommandContext(ctx, "sh", "-c", "incus delete -f $(incus list -c n -f csv)")
 		cmd.Env = append(slices.Clone(env), "INCUS_DIR="+d.stateDir(name))
 		_ = cmd.Run() // if the daemon does not answer, the story has failed anyway
@@ -249,7 +249,7 @@ func ended(ts *testscript.TestScript, neg bool, args []string) {
 func until(ts *testscript.TestScript, neg bool, args []string) {
 	positive(ts, "until", neg, len(args) >= 2)
 	pattern := compile(ts, args[0])
-	deadline := time.After(patience)
+	deadline := time.After(waitTimeout)
 	ticker := time.NewTicker(50 * time.Millisecond)
 	defer ticker.Stop()
 	for {
@@ -259,7 +259,7 @@ func until(ts *testscript.TestScript, neg bool, args []string) {
 		}
 		select {
 		case <-deadline:
-			ts.Fatalf("%s does not print %q within %s", strings.Join(args[1:], " "), args[0], patience)
+			ts.Fatalf("%s does not print %q within %s", strings.Join(args[1:], " "), args[0], waitTimeout)
 		case <-ticker.C:
 		}
 	}

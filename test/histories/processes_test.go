@@ -25,8 +25,8 @@ import (
 
 func TestMain(m *testing.M) { binaries.Main(m) }
 
-// patience is how long a condition may take to come true.
-const patience = 30 * time.Second
+// waitTimeout is how long a condition may take to come true.
+const waitTimeout = 30 * time.Second
 
 // TestHistoryOfProcesses stops, continues and kills the processes of a cluster, the leader
 // above all. A stopped process is worse than a cut network: it knows of no time that
@@ -227,14 +227,14 @@ func (c *processes) targets() []target {
 
 func (c *processes) eventually(what string, f func() error) {
 	c.t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for {
 		err := f()
 		if err == nil {
 			return
 		}
 		if time.Now().After(deadline) {
-			c.t.Fatalf("%s, within %v: %v", what, patience, err)
+			c.t.Fatalf("%s, within %v: %v", what, waitTimeout, err)
 		}
 		<-time.After(20 * time.Millisecond)
 	}

@@ -125,11 +125,11 @@ type worker struct {
 
 func (w *workload) newWorker(id int) *worker {
 	k := &worker{workload: w, id: id, rng: rand.New(rand.NewPCG(w.seed, uint64(id)))}
-	patience := leastPatience * time.Duration(id+1)
+	waitTimeout := leastPatience * time.Duration(id+1)
 	if id >= clients-patient {
-		patience = mostPatience
+		waitTimeout = mostPatience
 	}
-	opts := client.Options{Dial: w.dial, Timeout: patience, OnStale: func(client.Stale) { k.stale = true }}
+	opts := client.Options{Dial: w.dial, Timeout: waitTimeout, OnStale: func(client.Stale) { k.stale = true }}
 	for _, to := range w.targets {
 		k.admins = append(k.admins, client.HTTPS(to.address, client.Pin(w.cluster, &w.admin.TLS), opts))
 		k.strangers = append(k.strangers, client.HTTPS(to.address, client.Pin(w.cluster, (*tls.Certificate)(nil)), opts))

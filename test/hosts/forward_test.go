@@ -67,7 +67,7 @@ func fetchFromPort(pid, port int) (string, error) {
 		runtime.LockOSThread() // the thread ends with the goroutine
 		err := netns.Set(ns)
 		if err == nil {
-			conn, err = (&net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: patience}).Dial("tcp", "192.0.2.1:80")
+			conn, err = (&net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: waitTimeout}).Dial("tcp", "192.0.2.1:80")
 		}
 		dialed <- err
 	}()
@@ -75,7 +75,7 @@ func fetchFromPort(pid, port int) (string, error) {
 		return "", err
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(waitTimeout))
 	fmt.Fprint(conn, "GET /cgi-bin/peer HTTP/1.0\r\n\r\n")
 	response, err := io.ReadAll(conn)
 	return string(response), err

@@ -27,8 +27,8 @@ import (
 	"incusd/test/binaries"
 )
 
-// patience is how long a test waits for a daemon, or for a condition, before it fails.
-const patience = 60 * time.Second
+// waitTimeout is how long a test waits for a daemon, or for a condition, before it fails.
+const waitTimeout = 60 * time.Second
 
 func TestMain(m *testing.M) { binaries.Main(m) }
 
@@ -251,7 +251,7 @@ func (h *host) signal(sig syscall.Signal) {
 	_ = h.daemon.Process.Signal(sig)
 	select {
 	case <-h.ended:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		h.t.Errorf("%s does not end", h.name)
 		_ = h.daemon.Process.Kill()
 		<-h.ended
@@ -267,7 +267,7 @@ func (h *host) kill() { h.signal(syscall.SIGKILL) }
 
 // exec runs a program on the host, with input, and returns what it printed.
 func (h *host) exec(input, name string, args ...string) (stdout, stderr string, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	cmd := h.command(ctx, name, args...)
 	var out, problems bytes.Buffer
@@ -315,7 +315,7 @@ func (h *host) hasLink(name string) bool {
 // eventually waits until f succeeds.
 func (l *lab) eventually(what string, f func() error) {
 	l.t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for {
 		err := f()
 		if err == nil {

@@ -31,7 +31,7 @@ func (h *host) terminal(args ...string) *terminal {
 	h.t.Helper()
 	master, slave, err := openPTY()
 	h.must(err)
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*waitTimeout)
 	cmd := h.command(ctx, "incus", args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = slave, slave, slave
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
@@ -95,7 +95,7 @@ func (t *terminal) text() string {
 // expect waits until the screen shows text, after what was expected before.
 func (t *terminal) expect(text string) {
 	t.host.t.Helper()
-	late := time.After(patience)
+	late := time.After(waitTimeout)
 	for {
 		t.mu.Lock()
 		at := strings.Index(t.screen.String()[t.read:], text)
@@ -144,7 +144,7 @@ func (t *terminal) end() error {
 	select {
 	case err := <-t.done:
 		return err
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.host.t.Fatalf("%s: the program goes on; the screen:\n%s", t.host.name, t.text())
 		return nil
 	}

@@ -21,8 +21,8 @@ import (
 	"incusd/test/loopback"
 )
 
-// patience is how long a condition may take to come true.
-const patience = 90 * time.Second
+// waitTimeout is how long a condition may take to come true.
+const waitTimeout = 90 * time.Second
 
 // A Server is a daemon with a state directory of its own.
 type Server struct {
@@ -127,8 +127,8 @@ func (s *Server) Stop(signal syscall.Signal) {
 	s.Signal(signal)
 	select {
 	case <-s.ended:
-	case <-time.After(patience):
-		s.T.Errorf("%s still runs after %v", s.Name, patience)
+	case <-time.After(waitTimeout):
+		s.T.Errorf("%s still runs after %v", s.Name, waitTimeout)
 	}
 	s.cmd = nil
 }
@@ -186,13 +186,13 @@ func (s *Server) Get(path string, into any) error {
 // Eventually waits until f succeeds.
 func Eventually(t *testing.T, what string, f func() error) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; {
+	for deadline := time.Now().Add(waitTimeout); ; {
 		err := f()
 		if err == nil {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("%s, within %v: %v", what, patience, err)
+			t.Fatalf("%s, within %v: %v", what, waitTimeout, err)
 		}
 		<-time.After(50 * time.Millisecond)
 	}
