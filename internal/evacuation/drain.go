@@ -14,6 +14,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 const (
@@ -123,7 +124,7 @@ func (d *drain) moveAll(ctx context.Context) (left []step, err error) {
 			return steps, d.failure(view.View, steps)
 		}
 		if !d.pass(ctx, due) || len(due) == 0 {
-			sleep(ctx, passInterval)
+			wait.Sleep(ctx, passInterval)
 		}
 	}
 }

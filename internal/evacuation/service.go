@@ -13,6 +13,7 @@ import (
 	"incusd/internal/placement"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 const (
@@ -134,7 +135,7 @@ func (s *Service) Run(ctx context.Context) {
 			}
 			continue
 		}
-		sleep(ctx, resumeInterval)
+		wait.Sleep(ctx, resumeInterval)
 		if len(s.busy) == 0 {
 			s.resume(ctx)
 		}
@@ -186,11 +187,4 @@ func (s *Service) propose(ctx context.Context, body state.MemberMaintenance, by 
 	defer cancel()
 	_, err := raftstore.Propose(ctx, s.cfg.Store, state.KindMemberMaintenance, s.cfg.Now(), by, body)
 	return err
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

@@ -9,6 +9,7 @@ import (
 	"incusd/internal/guard"
 	"incusd/internal/lease"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 const (
@@ -52,7 +53,7 @@ func (o *Owner) Admit(ctx context.Context, i *state.Instance, force bool) error 
 		return api.Errorf(api.Conflict, "Member %q may have taken over instance %q before the cluster was recovered", view.Unconfirmed(r), i.Name).
 			WithHint("wait for that member, or make sure that it is off and run on %s: incus start --force %s", view.MemberName(r.Owner), i.Name)
 	}
-	for limit := time.Now().Add(renewalTimeout); ctx.Err() == nil; sleep(ctx, pollInterval) {
+	for limit := time.Now().Add(renewalTimeout); ctx.Err() == nil; wait.Sleep(ctx, pollInterval) {
 		s, err := o.refresh(ctx, guard.Instance{ID: i.ID})
 		switch {
 		case err == nil && s.Allowed():
@@ -84,7 +85,7 @@ func (o *Owner) force(ctx context.Context, view *state.View, i *state.Instance) 
 func (o *Owner) awaitDrained(ctx context.Context, i *state.Instance) error {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
-	for ; ctx.Err() == nil; sleep(ctx, pollInterval) {
+	for ; ctx.Err() == nil; wait.Sleep(ctx, pollInterval) {
 		if r, ok := o.cfg.Store.Local().Replication(i.ID); !ok || !r.Protection.Draining {
 			return nil
 		}

@@ -15,6 +15,7 @@ import (
 	"incusd/internal/lease"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 const (
@@ -99,14 +100,7 @@ func repeat(ctx context.Context, cfg Config, pass func(context.Context, *state.V
 			case <-ctx.Done():
 			}
 		}
-		sleep(ctx, passInterval)
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
+		wait.Sleep(ctx, passInterval)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 const (
@@ -175,7 +176,7 @@ func (s *Service) autostart(ctx context.Context, id string) (started bool) {
 		if !retry {
 			break
 		}
-		sleep(ctx, retryInterval)
+		wait.Sleep(ctx, retryInterval)
 	}
 	return started
 }
@@ -193,7 +194,7 @@ func (h *host) awaitPending(ctx context.Context, id string) {
 		if _, err := h.cfg.Store.Read(ctx); err != nil {
 			return
 		}
-		sleep(ctx, pendingPollInterval)
+		wait.Sleep(ctx, pendingPollInterval)
 	}
 }
 

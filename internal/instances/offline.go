@@ -12,6 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // A runner is offline while the store cannot serve it: without a quorum, on a fenced or removed server, or when proposals
@@ -181,7 +182,7 @@ func (s *Service) watchQuorum(ctx context.Context) {
 			return
 		}
 		for ctx.Err() == nil {
-			sleep(ctx, quorumPollInterval)
+			wait.Sleep(ctx, quorumPollInterval)
 			if view, err := s.cfg.Store.ReadOrStale(ctx); err == nil && view.Stale == nil {
 				break
 			}

@@ -8,6 +8,7 @@ import (
 	"incusd/api"
 	"incusd/internal/runtime"
 	"incusd/internal/storage"
+	"incusd/internal/wait"
 )
 
 // freezeTimeout bounds the freezing of a container for a copy.
@@ -98,7 +99,7 @@ func (h *host) stateAfterCopy(ctx context.Context, id string) (runtime.State, er
 		if now, err := h.cfg.Runtime.State(id); err != nil || !now.Held || ctx.Err() != nil {
 			return now, err
 		}
-		sleep(ctx, 20*time.Millisecond)
+		wait.Sleep(ctx, 20*time.Millisecond)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"incusd/internal/instances/spec"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // Run reconciles the instances of this member until ctx ends. The containers keep running when it returns.
@@ -22,7 +23,7 @@ func (s *Service) Run(ctx context.Context) {
 	for full := true; ctx.Err() == nil; {
 		view := s.cfg.Store.Local()
 		if view == nil {
-			sleep(ctx, retryInterval)
+			wait.Sleep(ctx, retryInterval)
 			continue
 		}
 		entitiesChanged, membersChanged := view.WatchEntities(), view.WatchMembers()
@@ -45,7 +46,7 @@ func (s *Service) Run(ctx context.Context) {
 		case <-ctx.Done():
 		}
 		cancel()
-		sleep(ctx, pause)
+		wait.Sleep(ctx, pause)
 		select {
 		case <-membersChanged:
 			full = true

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/internal/runtime"
+	"incusd/internal/wait"
 )
 
 // A runner performs all operations on one instance of this member.
@@ -76,7 +77,7 @@ func (r *runner) watch() *run {
 			}
 			if ctx.Err() == nil {
 				r.cfg.Log.Warn("cannot wait for a container to exit; retrying", "id", r.id, "err", err)
-				sleep(ctx, retryInterval)
+				wait.Sleep(ctx, retryInterval)
 			}
 		}
 	})

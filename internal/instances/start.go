@@ -12,6 +12,7 @@ import (
 	"incusd/internal/instances/idmap"
 	"incusd/internal/instances/spec"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // retryWindow is how long a start that the daemon has made by itself counts as the result of a request. After a crash,
@@ -60,7 +61,7 @@ func (r *runner) awaitInit(ctx context.Context) (api.StatusCode, error) {
 		if err = cmp.Or(err, ctx.Err()); err != nil || status != api.Starting {
 			return status, err
 		}
-		sleep(ctx, 10*time.Millisecond)
+		wait.Sleep(ctx, 10*time.Millisecond)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/internal/config"
+	"incusd/internal/wait"
 )
 
 const (
@@ -74,7 +75,7 @@ func (r *Reconciler) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { r.retryBinding(ctx) })
-	for sleep(ctx, resolveInterval) {
+	for wait.Sleep(ctx, resolveInterval) {
 		r.Resolve(ctx)
 	}
 }
@@ -153,7 +154,7 @@ func (r *Reconciler) retryBinding(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if !sleep(ctx, retryInterval) {
+		if !wait.Sleep(ctx, retryInterval) {
 			return
 		}
 		if err := r.bind(); err != nil {
@@ -161,15 +162,5 @@ func (r *Reconciler) retryBinding(ctx context.Context) {
 		} else {
 			r.log.Info("listening on all addresses")
 		}
-	}
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

@@ -14,6 +14,8 @@ import (
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/wait"
 )
 
 const (
@@ -39,13 +41,13 @@ func (m *Manager) WatchFirewall(ctx context.Context) {
 	var listener sync.WaitGroup
 	defer listener.Wait()
 	listener.Go(func() {
-		for ok := true; ok; ok = pause(ctx, restoreRetry) {
+		for ok := true; ok; ok = wait.Sleep(ctx, restoreRetry) {
 			watchDeletions(ctx, notify)
 			notify()
 		}
 	})
 	var retry <-chan time.Time
-	for pause(ctx, restoreInterval) {
+	for wait.Sleep(ctx, restoreInterval) {
 		select {
 		case <-wake:
 		case <-retry:
@@ -57,16 +59,6 @@ func (m *Manager) WatchFirewall(ctx context.Context) {
 			m.cfg.Log.Warn("cannot restore nftables rules; retrying", "err", err)
 			retry = time.After(restoreRetry)
 		}
-	}
-}
-
-// pause waits for d, and returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+
+	"incusd/internal/wait"
 )
 
 // resolveTimeout is how long a neighbor may take to answer.
@@ -38,7 +40,7 @@ func Resolve(ctx context.Context, index int, a netip.Addr) net.HardwareAddr {
 	}
 	const polls = 10
 	for range polls {
-		if !pause(ctx, resolveTimeout/polls) {
+		if !wait.Sleep(ctx, resolveTimeout/polls) {
 			break
 		}
 		if mac := lookUp(netlink.NUD_REACHABLE); mac != nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 const (
@@ -53,7 +54,7 @@ func (s *Service) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		view := s.cfg.Store.Local()
 		if view == nil {
-			sleep(ctx, retryInterval)
+			wait.Sleep(ctx, retryInterval)
 			continue
 		}
 		var due <-chan time.Time
@@ -62,7 +63,7 @@ func (s *Service) Run(ctx context.Context) {
 			due = time.After(time.Until(c.next))
 		}
 		if busy {
-			sleep(ctx, scanPause)
+			wait.Sleep(ctx, scanPause)
 		}
 		select {
 		case <-view.Watch():

@@ -13,6 +13,7 @@ import (
 	"incusd/internal/peer"
 	"incusd/internal/state"
 	"incusd/internal/storage"
+	"incusd/internal/wait"
 )
 
 const (
@@ -90,7 +91,7 @@ func (s *Service) throttle(ctx context.Context, id string) {
 		if !recent {
 			return
 		}
-		sleep(ctx, time.Until(last.Add(restrictedSyncInterval)))
+		wait.Sleep(ctx, time.Until(last.Add(restrictedSyncInterval)))
 	}
 }
 

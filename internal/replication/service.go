@@ -141,13 +141,6 @@ func (s *Service) await(ctx context.Context, timeout time.Duration, done func(*s
 	}
 }
 
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}
-
 func isOnline(view *state.View, member string) bool {
 	m, ok := view.Member(member)
 	return ok && !m.Offline && m.Fenced == 0
