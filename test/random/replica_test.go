@@ -1,11 +1,13 @@
 package random
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/state"
@@ -20,7 +22,7 @@ func (w *world) replicate(c *item) *node {
 	}
 	w.change(c, err, "replicate %v", c)
 	c.replicated, w.hasReplicas = true, true
-	w.try(w.postReplica(w.via(c.node), c, api.ReplicaSync), "sync %v", c)
+	w.try(w.run(w.via(c.node), "POST", instancePath(c.name)+"/replica", api.ReplicaPost{Action: api.ReplicaSync}), "sync %v", c)
 	return w.awaitReplica(c, c.node, nil)
 }
 
@@ -42,10 +44,6 @@ func (w *world) isSharingRefused(err error) bool {
 		w.logf("  %v", err)
 	}
 	return refused
-}
-
-func (w *world) postReplica(via *node, c *item, action string) error {
-	return w.run(via, "POST", instancePath(c.name)+"/replica", api.ReplicaPost{Action: action})
 }
 
 // awaitReplica waits for a current replica on another node than except, and returns that node.
@@ -108,16 +106,21 @@ func (w *world) takeOver(c *item) bool {
 	w.powerOff(owner)
 	w.crash.arm(w.rand.IntN(2) * (1 + w.rand.IntN(6)))
 	w.await(fmt.Sprint("take over ", c), func() error {
-		if !holder.runs() {
-			w.logf("  the daemon was killed at %s", w.crash.disarm())
-			w.startServer(holder)
+		for _, n := range w.nodes {
+			if n != owner && !n.runs() {
+				w.logf("  a daemon was killed at %s", w.crash.disarm())
+				w.startServer(n)
+			}
 		}
 		r, err := holder.api.Replica(w.ctx, c.name)
 		switch {
 		case err != nil:
 			return err
 		case r.Owner != holder.name:
-			return errors.Join(w.postReplica(holder, c, api.ReplicaTakeOver), errors.New("it was not promoted before"))
+			ctx, cancel := context.WithTimeout(w.ctx, 20*time.Second) // the quorum may be lost until a daemon is started again
+			defer cancel()
+			err := holder.server.Run(ctx, "POST", instancePath(c.name)+"/replica", api.ReplicaPost{Action: api.ReplicaTakeOver})
+			return errors.Join(err, errors.New("it was not promoted before"))
 		case r.State == api.ReplicaPromoting || w.power.isRunning(c) != running:
 			return fmt.Errorf("it is %+v", *r)
 		}
