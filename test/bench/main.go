@@ -68,7 +68,7 @@ func run(ctx context.Context, s settings) error {
 	if s.calls < 1 || s.clients < 1 || s.load <= 0 {
 		return errors.New("-calls, -clients and -load must be positive")
 	}
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Hour)
 	defer cancel()
 
 	dir, err := os.MkdirTemp("", "incus-bench") // short: the path of a Unix socket is limited to 107 bytes
