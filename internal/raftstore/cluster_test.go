@@ -49,6 +49,16 @@ type cluster struct {
 	net   *clustertest.Network
 	id    string
 	nodes []*node
+	// wrapConn, if set, is applied to every connection that a node opens.
+	wrapConn func(net.Conn) net.Conn
+}
+
+func (n *node) dial(ctx context.Context, address string) (net.Conn, error) {
+	conn, err := n.c.net.Dialer(n.host)(ctx, address)
+	if err == nil && n.c.wrapConn != nil {
+		conn = n.c.wrapConn(conn)
+	}
+	return conn, err
 }
 
 func (n *node) address() string { return n.host + ":8443" }
@@ -115,7 +125,7 @@ func (n *node) open(create, bootstrap bool) error {
 		Peers:          n.peers,
 		CommitHint:     n.hint,
 		SaveCommitHint: func(i uint64) { n.hint = i },
-		Dial:           n.c.net.Dialer(n.host),
+		Dial:           n.dial,
 		WrapLog:        n.wrap,
 		Reach:          n.reach,
 		Reserve:        n.reserve,

@@ -3,6 +3,7 @@ package raftstore_test
 import (
 	"io"
 	"net"
+	"sync"
 	"testing"
 	"time"
 
@@ -46,5 +47,46 @@ func TestReadGoesOnAfterItsConnectionHasDiedInSilence(t *testing.T) {
 	c.net.Forget(f.host, leader.host)
 	if got := c.get(f, "user.a"); got != "1" {
 		t.Errorf("it reads %q", got)
+	}
+}
+
+// A costlyConn occupies a shared CPU for its handshake, even if its user has given up meanwhile.
+type costlyConn struct {
+	net.Conn
+	cpu       chan struct{}
+	ended     <-chan struct{}
+	handshake sync.Once
+}
+
+func (c *costlyConn) Write(p []byte) (int, error) {
+	c.handshake.Do(func() {
+		for range 25 { // time slices
+			c.cpu <- struct{}{}
+			select {
+			case <-time.After(20 * time.Millisecond):
+			case <-c.ended:
+			}
+			<-c.cpu
+		}
+	})
+	return c.Conn.Write(p)
+}
+
+// Elections ask for connections faster than an overloaded host can open them.
+func TestSlowHandshakesDoNotPreventAnElection(t *testing.T) {
+	c := newCluster(t, 3)
+	must(t, c.set(c.leader(), "user.a", "1"))
+	for _, n := range c.nodes {
+		n.kill()
+	}
+	cpu := make(chan struct{}, 1)
+	c.wrapConn = func(conn net.Conn) net.Conn { return &costlyConn{Conn: conn, cpu: cpu, ended: t.Context().Done()} }
+	for _, n := range c.nodes {
+		must(t, n.open(false, false))
+	}
+	for deadline := time.Now().Add(time.Minute); c.set(c.nodes[0], "user.a", "2") != nil; <-time.After(100 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("the cluster has no leader")
+		}
 	}
 }

@@ -131,8 +131,8 @@ func readMessage(r *bufio.Reader, v any) error {
 	return json.Unmarshal(line, v)
 }
 
-// dial opens a connection to a member for one purpose. It blocks until the member has accepted it or ctx ends, but
-// not longer than helloTime or Timing.Call.
+// dial opens a connection to a member for one purpose. It blocks until the member has accepted it or ctx ends; see
+// connect for the timeouts.
 func (s *Store) dial(ctx context.Context, id, purpose string) (net.Conn, error) {
 	peer, ok := s.peer(id)
 	if !ok {
@@ -145,10 +145,8 @@ func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string) (net.Co
 	if err := s.excluded(); err != nil && purpose != purposeAdopt {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(helloTime, s.cfg.Timing.Call))
-	defer cancel()
 	link := s.link()
-	st, err := link.open(ctx, peer, purpose)
+	st, err := s.connect(ctx, link, peer, purpose)
 	if err == nil {
 		s.builds.note(peer.ID, st.build)
 		return st, nil
@@ -165,6 +163,27 @@ func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string) (net.Co
 		}
 	}
 	return nil, err
+}
+
+// connect is Link.open with one handshake per address at a time. Otherwise the dials of repeated elections can occupy an
+// overloaded host so that each times out, and no leader is ever elected. A handshake must begin within Timing.Call, and
+// then has helloTime.
+func (s *Store) connect(ctx context.Context, link Link, peer Peer, purpose string) (*stream, error) {
+	begin, cancel := context.WithTimeout(ctx, min(helloTime, s.cfg.Timing.Call))
+	defer cancel()
+	raw, err := link.Dial(begin, peer.Address)
+	if err != nil {
+		return nil, err
+	}
+	unlock, err := s.handshakes.LockContext(begin, peer.Address)
+	if err != nil {
+		raw.Close()
+		return nil, &connectedError{peer.Address, err}
+	}
+	defer unlock()
+	ctx, cancel = context.WithTimeout(ctx, helloTime)
+	defer cancel()
+	return link.handshake(ctx, raw, peer, purpose)
 }
 
 func (s *Store) link() Link {
@@ -188,6 +207,11 @@ func (l Link) open(ctx context.Context, peer Peer, purpose string) (*stream, err
 	if err != nil {
 		return nil, err
 	}
+	return l.handshake(ctx, raw, peer, purpose)
+}
+
+// handshake authenticates a new connection, and closes it on failure.
+func (l Link) handshake(ctx context.Context, raw net.Conn, peer Peer, purpose string) (*stream, error) {
 	if l.Now == nil {
 		l.Now = time.Now
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
+	"incusd/internal/keyedmutex"
 	"incusd/internal/state"
 )
 
@@ -40,6 +41,8 @@ type Store struct {
 	raft      *raft.Raft
 	clients   clients
 	conns     conns
+	// handshakes has a lock per address; see connect.
+	handshakes keyedmutex.Mutex
 	// caughtUp is set once the tables have an entry of the current leader. From then on the tables alone say who is a
 	// member.
 	caughtUp   atomic.Bool

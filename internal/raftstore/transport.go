@@ -372,10 +372,9 @@ func (l *streamLayer) Accept() (net.Conn, error) {
 func (l *streamLayer) Close() error   { close(l.closed); return nil }
 func (l *streamLayer) Addr() net.Addr { return idAddr(l.store.cfg.ID) }
 
-func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(l.store.ctx, timeout)
-	defer cancel()
-	conn, err := l.store.dial(ctx, string(address), purposeRaft)
+// Dial has the timeouts of Store.connect.
+func (l *streamLayer) Dial(address raft.ServerAddress, _ time.Duration) (net.Conn, error) {
+	conn, err := l.store.dial(l.store.ctx, string(address), purposeRaft)
 	if err != nil {
 		return nil, err
 	}
