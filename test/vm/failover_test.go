@@ -34,8 +34,11 @@ EOF`
 // TestFailover protects a container on ZFS. Its owner is server2; server1 has its replica, and a witness as a second daemon.
 func TestFailover(t *testing.T) {
 	one, two := newPair(t, "zfs", "")
-	const witness = "INCUS_DIR=/srv/witness"
-	one.sh("systemd-run --collect --unit witness --service-type notify --setenv " + witness + " incusd")
+	const witness, emulated = "INCUS_DIR=/srv/witness", "INCUS_ELECTION_TIMEOUT=2000"
+	for _, g := range []*guest{two, one} {
+		g.sh("echo " + emulated + " >/etc/default/incusd; systemctl restart incus; incus admin waitready")
+	}
+	one.sh("systemd-run --collect --unit witness --service-type notify -E " + witness + " -E " + emulated + " incusd")
 	t.Cleanup(func() { one.sh("systemctl stop witness") })
 	one.sh("export " + witness + "; " + joinScript("192.0.2.101:8444", one.sh("incus cluster add -q tiebreaker --witness")))
 	one.sh(observer)
