@@ -83,7 +83,7 @@ func (s *Store) fetchFrom(ctx context.Context, id string) (*state.View, error) {
 	if !ok {
 		return nil, api.Errorf(api.MemberNotFound, "no member has the ID %s", id)
 	}
-	conn, err := s.dialPeer(ctx, peer, purposeAdopt)
+	conn, err := s.dialPeer(ctx, peer, purposeAdopt, s.openInTurn)
 	if err != nil {
 		return nil, err
 	}

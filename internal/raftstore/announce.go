@@ -66,7 +66,7 @@ func (s *Store) ReachAt(ctx context.Context, id, address string) error {
 	peer.Address = address
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.Call/2)
 	defer cancel()
-	conn, err := s.dialPeer(ctx, peer, purposeCall)
+	conn, err := s.dialPeer(ctx, peer, purposeCall, Link.open)
 	if err != nil {
 		return api.Errorf(api.AddressUnreach, "%v", err)
 	}

@@ -5,6 +5,7 @@ import (
 	"net"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"incusd/internal/state"
@@ -74,19 +75,21 @@ func (c *costlyConn) Write(p []byte) (int, error) {
 
 // Elections ask for connections faster than an overloaded host can open them.
 func TestSlowHandshakesDoNotPreventAnElection(t *testing.T) {
-	c := newCluster(t, 3)
-	must(t, c.set(c.leader(), "user.a", "1"))
-	for _, n := range c.nodes {
-		n.kill()
-	}
-	cpu := make(chan struct{}, 1)
-	c.wrapConn = func(conn net.Conn) net.Conn { return &costlyConn{Conn: conn, cpu: cpu, ended: t.Context().Done()} }
-	for _, n := range c.nodes {
-		must(t, n.open(false, false))
-	}
-	for deadline := time.Now().Add(time.Minute); c.set(c.nodes[0], "user.a", "2") != nil; <-time.After(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the cluster has no leader")
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		must(t, c.set(c.leader(), "user.a", "1"))
+		for _, n := range c.nodes {
+			n.kill()
 		}
-	}
+		cpu := make(chan struct{}, 1)
+		c.wrapConn = func(conn net.Conn) net.Conn { return &costlyConn{Conn: conn, cpu: cpu, ended: t.Context().Done()} }
+		for _, n := range c.nodes {
+			must(t, n.open(false, false))
+		}
+		for deadline := time.Now().Add(time.Minute); c.set(c.nodes[0], "user.a", "2") != nil; <-time.After(100 * time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Fatal("the cluster has no leader")
+			}
+		}
+	})
 }

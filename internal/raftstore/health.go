@@ -112,8 +112,10 @@ func (s *Store) watchPauses() {
 // Probe opens a new connection to the member with that ID, in the same way as Raft does, and returns how long that
 // took. If the other side accepted the connection but did not complete the opening, the error wraps a connectedError.
 func (s *Store) Probe(ctx context.Context, id string) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.Call)
+	defer cancel()
 	began := time.Now()
-	conn, err := s.dial(ctx, id, purposeCall)
+	conn, err := s.dialWith(ctx, id, purposeCall, Link.open) // an earlier handshake that hangs must not affect the result
 	took := time.Since(began)
 	if err != nil {
 		return took, err

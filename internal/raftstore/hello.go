@@ -132,21 +132,28 @@ func readMessage(r *bufio.Reader, v any) error {
 }
 
 // dial opens a connection to a member for one purpose. It blocks until the member has accepted it or ctx ends; see
-// connect for the timeouts.
+// openInTurn for the timeouts.
 func (s *Store) dial(ctx context.Context, id, purpose string) (net.Conn, error) {
+	return s.dialWith(ctx, id, purpose, s.openInTurn)
+}
+
+// An opener is Link.open or Store.openInTurn.
+type opener func(link Link, ctx context.Context, peer Peer, purpose string) (*stream, error)
+
+func (s *Store) dialWith(ctx context.Context, id, purpose string, open opener) (net.Conn, error) {
 	peer, ok := s.peer(id)
 	if !ok {
 		return nil, api.Errorf(api.MemberNotFound, "no member has the ID %s", id)
 	}
-	return s.dialPeer(ctx, peer, purpose)
+	return s.dialPeer(ctx, peer, purpose, open)
 }
 
-func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string) (net.Conn, error) {
+func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string, open opener) (net.Conn, error) {
 	if err := s.excluded(); err != nil && purpose != purposeAdopt {
 		return nil, err
 	}
 	link := s.link()
-	st, err := s.connect(ctx, link, peer, purpose)
+	st, err := open(link, ctx, peer, purpose)
 	if err == nil {
 		s.builds.note(peer.ID, st.build)
 		return st, nil
@@ -165,10 +172,10 @@ func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string) (net.Co
 	return nil, err
 }
 
-// connect is Link.open with one handshake per address at a time. Otherwise the dials of repeated elections can occupy an
+// openInTurn is Link.open with one handshake per address at a time. Otherwise the dials of repeated elections can occupy an
 // overloaded host so that each times out, and no leader is ever elected. A handshake must begin within Timing.Call, and
 // then has helloTime.
-func (s *Store) connect(ctx context.Context, link Link, peer Peer, purpose string) (*stream, error) {
+func (s *Store) openInTurn(link Link, ctx context.Context, peer Peer, purpose string) (*stream, error) {
 	begin, cancel := context.WithTimeout(ctx, min(helloTime, s.cfg.Timing.Call))
 	defer cancel()
 	raw, err := link.Dial(begin, peer.Address)

@@ -41,7 +41,7 @@ type Store struct {
 	raft      *raft.Raft
 	clients   clients
 	conns     conns
-	// handshakes has a lock per address; see connect.
+	// handshakes has a lock per address; see openInTurn.
 	handshakes keyedmutex.Mutex
 	// caughtUp is set once the tables have an entry of the current leader. From then on the tables alone say who is a
 	// member.

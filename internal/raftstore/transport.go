@@ -372,7 +372,7 @@ func (l *streamLayer) Accept() (net.Conn, error) {
 func (l *streamLayer) Close() error   { close(l.closed); return nil }
 func (l *streamLayer) Addr() net.Addr { return idAddr(l.store.cfg.ID) }
 
-// Dial has the timeouts of Store.connect.
+// Dial has the timeouts of Store.openInTurn.
 func (l *streamLayer) Dial(address raft.ServerAddress, _ time.Duration) (net.Conn, error) {
 	conn, err := l.store.dial(l.store.ctx, string(address), purposeRaft)
 	if err != nil {
