@@ -324,6 +324,7 @@ func TestSingleFailuresDoNotDisturbAProtectedInstance(t *testing.T) {
 				}
 			}))
 			must(b.t, b.power("restart", true))
+			b.within(lease.RenewInterval, "the new guard's first renewal", func() bool { return b.runsOn(b.owner) })
 		}),
 		"certificates renewed while the guard is alone": undisturbed(func(b *failoverBed) {
 			former := formers(b.t, b.Cluster)
