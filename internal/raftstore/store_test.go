@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -283,12 +284,14 @@ func TestStrangersAndFormerKeysAreRefused(t *testing.T) {
 }
 
 func TestHandoverMovesLeadership(t *testing.T) {
-	c := newCluster(t, 3)
-	old := c.leader()
-	must(t, old.store.Handover(c.ctx()))
-	if l := c.leader(); l == old {
-		t.Error("leadership stayed")
-	}
+	synctest.Test(t, func(t *testing.T) { // a transfer has one election timeout, which a busy host may exceed
+		c := newCluster(t, 3)
+		old := c.leader()
+		must(t, old.store.Handover(c.ctx()))
+		if l := c.leader(); l == old {
+			t.Error("leadership stayed")
+		}
+	})
 }
 
 func TestMissingOrDamagedFilesAreRefusedAndNeverReset(t *testing.T) {
