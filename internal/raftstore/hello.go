@@ -174,7 +174,7 @@ func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string, open op
 
 // openInTurn is Link.open with one handshake per address at a time. Otherwise the dials of repeated elections can occupy an
 // overloaded host so that each times out, and no leader is ever elected. A handshake must begin within Timing.Call, and
-// then has helloTime.
+// then has as long again, so that a dead connection delays the others little. After one that took that long, the next has helloTime.
 func (s *Store) openInTurn(link Link, ctx context.Context, peer Peer, purpose string) (*stream, error) {
 	begin, cancel := context.WithTimeout(ctx, min(helloTime, s.cfg.Timing.Call))
 	defer cancel()
@@ -188,9 +188,18 @@ func (s *Store) openInTurn(link Link, ctx context.Context, peer Peer, purpose st
 		return nil, &connectedError{peer.Address, err}
 	}
 	defer unlock()
-	ctx, cancel = context.WithTimeout(ctx, helloTime)
+	timeout := min(helloTime, s.cfg.Timing.Call)
+	if _, slow := s.slowHandshakes.LoadAndDelete(peer.Address); slow {
+		timeout = helloTime
+	}
+	began := time.Now()
+	ctx, cancel = context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return link.handshake(ctx, raw, peer, purpose)
+	st, err := link.handshake(ctx, raw, peer, purpose)
+	if time.Since(began) >= s.cfg.Timing.Call {
+		s.slowHandshakes.Store(peer.Address, true)
+	}
+	return st, err
 }
 
 func (s *Store) link() Link {

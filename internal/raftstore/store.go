@@ -43,6 +43,8 @@ type Store struct {
 	conns     conns
 	// handshakes has a lock per address; see openInTurn.
 	handshakes keyedmutex.Mutex
+	// slowHandshakes has the addresses whose last handshake took Timing.Call or longer.
+	slowHandshakes sync.Map
 	// caughtUp is set once the tables have an entry of the current leader. From then on the tables alone say who is a
 	// member.
 	caughtUp   atomic.Bool
