@@ -139,7 +139,7 @@ func applyReplicaClean(tx *transaction, b *ReplicaClean) (any, error) {
 		} else {
 			cleanupTable.drop(tx, c)
 		}
-		if m, ok := activeMember(tx.Txn, c.Member); ok && m.IsHandingOver() { // its removal may go on
+		if m, ok := activeMember(tx.Txn, c.Member); ok && m.IsHandingOver() { // its removal may continue
 			tx.topics |= topicMembers
 		}
 	}
