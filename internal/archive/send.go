@@ -128,7 +128,8 @@ func (s *sender) directory(dir *os.File, at string) error {
 	for {
 		names, err := dir.Readdirnames(maxNames)
 		slices.Sort(names)
-		for _, name := range names {
+		for n, name := range names {
+			Prefetch(int(dir.Fd()), names, n)
 			if at == "" && (name == "lost+found" || slices.Contains(s.omit, name)) {
 				continue // lost+found belongs to the file system of the storage pool
 			}

@@ -234,7 +234,7 @@ func (d *differ) directory(fd int, name, at string, old entry) error {
 	}
 	for n, child := range names {
 		if now.tag != old.tag && !d.probe { // every file is read
-			prefetch(fd, names, n)
+			archive.Prefetch(fd, names, n)
 		}
 		if name == "" && isLostAndFound(fd, child) {
 			continue
@@ -368,7 +368,7 @@ func (d *differ) special(dir int, name, at string, s *unix.Stat_t, old entry) (c
 
 // file compares a regular file, and updates s to the status of the file that it has opened.
 func (d *differ) file(dir int, name, at string, s *unix.Stat_t, old entry) (changed bool, err error) {
-	fd, err := openRegular(dir, name, unix.O_RDONLY|unix.O_NOATIME, s)
+	fd, err := archive.OpenRegular(dir, name, unix.O_RDONLY|unix.O_NOATIME, s)
 	if err != nil {
 		return false, err
 	}
@@ -391,20 +391,4 @@ func (d *differ) file(dir int, name, at string, s *unix.Stat_t, old entry) (chan
 		return false, fmt.Errorf("read %s: %w", at, err)
 	}
 	return d.leave(), nil
-}
-
-// openRegular opens a regular file, and never a device or FIFO that has taken its name. It fails with unix.ENOENT then.
-func openRegular(dir int, name string, flags int, s *unix.Stat_t) (int, error) {
-	handle, err := unix.Openat(dir, name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return -1, err
-	}
-	defer unix.Close(handle)
-	if err := unix.Fstat(handle, s); err != nil {
-		return -1, err
-	}
-	if !isType(s.Mode, unix.S_IFREG) {
-		return -1, unix.ENOENT
-	}
-	return unix.Open(fmt.Sprintf("/proc/self/fd/%d", handle), flags|unix.O_CLOEXEC, 0)
 }

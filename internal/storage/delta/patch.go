@@ -276,7 +276,7 @@ func (p *patcher) file(dir int, name string, fresh bool, m metadata) error {
 // openUnshared opens an existing file for writing. One with several names is replaced with a copy first.
 func (p *patcher) openUnshared(dir int, name string) (int, error) {
 	var s unix.Stat_t
-	old, err := openRegular(dir, name, unix.O_RDWR, &s)
+	old, err := archive.OpenRegular(dir, name, unix.O_RDWR, &s)
 	if err != nil || s.Nlink == 1 {
 		return old, err
 	}
