@@ -3,6 +3,8 @@ package catalog
 import (
 	"context"
 	"time"
+
+	"incusd/internal/wait"
 )
 
 const (
@@ -31,7 +33,7 @@ func (s *Service) Run(ctx context.Context) {
 		}
 		var changed <-chan struct{}
 		var pause time.Duration
-		wait, ok := retryInterval, false
+		delay, ok := retryInterval, false
 		if view := s.cfg.Store.Local(); w != nil && view != nil {
 			changed = view.WatchEntities()
 			begun := time.Now()
@@ -48,25 +50,22 @@ func (s *Service) Run(ctx context.Context) {
 			if w.takeOrphaned() {
 				surveyDue = time.Now()
 			}
-			wait = time.Until(surveyDue)
+			delay = time.Until(surveyDue)
 		}
 		if ok {
 			backoff = 0
 		} else { // at first, the pools are probably just being mounted
 			backoff = min(2*backoff+100*time.Millisecond, retryInterval)
-			wait = min(wait, backoff)
+			delay = min(delay, backoff)
 		}
 		select {
 		case <-changed:
 		case <-s.wake:
 			surveyDue = time.Time{}
-		case <-time.After(wait):
+		case <-time.After(delay):
 		case <-ctx.Done():
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		wait.Sleep(ctx, pause)
 	}
 	if view := s.cfg.Store.Local(); w != nil && view != nil && w.member == s.cfg.Store.ID() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)

@@ -101,7 +101,7 @@ var allowed = map[string][]string{
 	"internal/volumes":     {"internal/schema", "internal/entities", "internal/snapshots", "internal/migration", "internal/runtime", "internal/storage", "internal/volumelock", "internal/raftstore", "internal/state", "api"},
 	"internal/migration":   {"internal/archive", "internal/peer", "internal/state", "api"},
 	"internal/egress":      {"internal/state"},
-	"internal/catalog":     {"internal/keyedmutex", "internal/storage", "internal/raftstore", "internal/state", "api"},
+	"internal/catalog":     {"internal/wait", "internal/keyedmutex", "internal/storage", "internal/raftstore", "internal/state", "api"},
 	"internal/guest":       {"internal/listen", "internal/raftstore", "internal/state", "api"},
 	"internal/listen":      {"internal/wait", "internal/config", "internal/trust", "internal/raftstore", "api"},
 	"internal/settings":    {"internal/support", "internal/config", "internal/trust", "internal/raftstore", "internal/state", "api"},
