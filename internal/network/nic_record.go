@@ -62,7 +62,13 @@ func (m *Manager) writeNICRecord(record nicRecord) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(dir, record.NIC.Device), text, 0o600)
+	// A running container's record must stay readable after a failed write, because its fence depends on it. A power cut ends
+	// the container, so no sync is needed.
+	staging := dir + ".new"
+	if err := os.WriteFile(staging, text, 0o600); err != nil {
+		return errors.Join(err, os.Remove(staging))
+	}
+	return os.Rename(staging, filepath.Join(dir, record.NIC.Device))
 }
 
 // readNICRecord returns the record of a NIC; ok is false if there is none.
