@@ -37,7 +37,7 @@ func (g *Guard) enforce(id string, e *entry) (problems error) {
 		}
 		for _, a := range e.addresses {
 			if now < deadline {
-				g.setLifetime(a, max(deadline-now, time.Second), e.expired)
+				g.setLifetime(a, (deadline - now + time.Second - 1).Truncate(time.Second), e.expired) // the kernel counts whole seconds
 			}
 		}
 		if problems == nil {

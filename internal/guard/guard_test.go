@@ -52,7 +52,7 @@ func (h *fakeHost) Unfence(link Link) error {
 
 func (h *fakeHost) SetLifetime(a netip.Addr, lifetime time.Duration, _ bool) error {
 	if h.expiry[a] = (time.Time{}); lifetime > 0 {
-		h.expiry[a] = time.Now().Add(lifetime)
+		h.expiry[a] = time.Now().Add(lifetime.Truncate(time.Second))
 	}
 	return nil
 }
@@ -165,6 +165,19 @@ func TestFloatingAddressExpiresWithAClaimedLease(t *testing.T) {
 		}
 		if expiry := b.host.expiry[address]; expiry.IsZero() || !expiry.Before(takeover) {
 			b.t.Errorf("the address expires at %v, and the takeover is at %v", expiry, takeover)
+		}
+	})
+}
+
+func TestFloatingAddressLastsAsLongAsTheLease(t *testing.T) {
+	withBed(t, func(b *bed) {
+		time.Sleep(time.Second)
+		end := time.Now().Add(lease.Term)
+		r, byHolder := b.beginRound()
+		time.Sleep(10 * time.Millisecond)
+		b.applyAnswer(r, Renewal{Promise: byHolder["b"]}, Answer{Promised: byHolder["b"]})
+		if expiry := b.host.expiry[address]; expiry.Before(end) {
+			b.t.Errorf("the address expires at %v, and the lease at %v", expiry, end)
 		}
 	})
 }
