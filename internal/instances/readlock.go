@@ -78,7 +78,7 @@ func (l *readLock) freeze(ctx context.Context) error {
 	defer cancel()
 	defer l.r.locks.Lock(l.r.id)()
 	if l.op.copies.freezers == 0 {
-		if status, err := l.r.status(l.r.id); err != nil || status == api.Frozen {
+		if now, err := l.r.cfg.Runtime.State(l.r.id); err != nil || now.Status == api.Frozen && !now.Suspended { // a suspension may end at any time
 			return err
 		}
 		if err := l.r.cfg.Runtime.Hold(ctx, l.r.id); err != nil {

@@ -62,6 +62,9 @@ func TestOnlyResumeEndsASuspension(t *testing.T) {
 	status(t, r, s, api.Running)
 
 	must(t, guard.Suspend(s.Name))
+	if now, err := r.State(s.Name); err != nil || !now.Suspended {
+		t.Errorf("a suspended container is %+v: %v", now, err)
+	}
 	must(t, r.Hold(soon(t), s.Name))
 	must(t, guard.Resume(s.Name))
 	status(t, r, s, api.Frozen)
@@ -70,6 +73,9 @@ func TestOnlyResumeEndsASuspension(t *testing.T) {
 
 	must(t, r.Freeze(soon(t), s.Name))
 	must(t, guard.Suspend(s.Name))
+	if now, err := r.State(s.Name); err != nil || now.Suspended {
+		t.Errorf("a container that stays frozen is %+v: %v", now, err)
+	}
 	must(t, guard.Resume(s.Name))
 	status(t, r, s, api.Frozen)
 	must(t, r.Unfreeze(soon(t), s.Name))

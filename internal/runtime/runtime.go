@@ -66,8 +66,8 @@ type State struct {
 	Status    api.StatusCode
 	PID       int
 	StartedAt time.Time
-	// Held says that Hold has frozen the container.
-	Held bool
+	// Held says that Hold has frozen the container, and Suspended that Resume would thaw it otherwise.
+	Held, Suspended bool
 }
 
 // New returns the runtime of the containers in dir, which Start creates if it is missing.
@@ -401,9 +401,9 @@ func (r *Runtime) State(name string) (State, error) {
 	case err != nil:
 		return State{}, err
 	case g.frozen():
-		// Release thaws before it removes the mark, so without the mark only a second look tells who has frozen it.
-		if _, err := os.Lstat(r.path(name, heldFile)); err == nil || g.frozen() {
-			s.Status, s.Held = api.Frozen, err == nil
+		// Release and Resume thaw before they remove their marks, so without a mark only a second look tells who has frozen it.
+		if s.Held, s.Suspended = r.marked(name, heldFile), r.marked(name, suspendedFile); s.Held || s.Suspended || g.frozen() {
+			s.Status = api.Frozen
 		}
 	}
 	return s, nil
