@@ -65,42 +65,72 @@ func chooseHolder(view *state.View, r *state.Replication, lost bool) (holder, wh
 	if !ok {
 		return r.Holder, ""
 	}
-	target := view.ReplicaTarget(r)
-	sharesDomain := func(m *state.Member) int { return map[bool]int{true: 1}[m.FailureDomain == owner.FailureDomain] }
-	current, hasHolder := view.Member(r.Receiver())
-	m, ok := view.Member(r.Holder)
-	leaves := ok && m.IsHandingOver()
-	if ok && hasHolder && m.ID != current.ID && !leaves &&
-		isOnline(view, m.ID) && view.CheckHolder(r, m.ID) == nil && m.MatchesTarget(target) && sharesDomain(m) <= sharesDomain(current) {
+	c := choice{view, r, owner, view.ReplicaTarget(r)}
+	if c.holderQualifiesAgain() {
 		return r.Holder, ""
 	}
-	acceptable := hasHolder && !lost && !current.IsHandingOver() && current.MatchesTarget(target)
-	if acceptable && (sharesDomain(current) == 0 || current.Maintenance != "") {
-		return current.ID, ""
+	receiver, ok := view.Member(r.Receiver())
+	if ok && !lost && !receiver.IsHandingOver() && receiver.MatchesTarget(c.target) {
+		if c.rank(receiver) == sameDomain && receiver.Maintenance == "" {
+			if best, _ := c.best(otherDomain); best != nil {
+				return best.ID, ""
+			}
+		}
+		return receiver.ID, ""
 	}
-	var candidates []*state.Member
-	var reasons []string
-	for _, m := range view.Hosts() {
-		if m.ID == owner.ID || m.ID == r.Receiver() || !m.MatchesTarget(target) || acceptable && sharesDomain(m) > 0 {
+	best, reasons := c.best(sameDomain)
+	if best != nil {
+		return best.ID, ""
+	}
+	if m, ok := view.Member(r.Holder); ok && m.IsHandingOver() {
+		return "", noHolder(c.target, reasons)
+	}
+	return r.Holder, noHolder(c.target, reasons)
+}
+
+// A choice compares members as holders of one replication.
+type choice struct {
+	view   *state.View
+	r      *state.Replication
+	owner  *state.Member
+	target string
+}
+
+// Ranks of a member's failure domain relative to the owner's. Lower is better.
+const (
+	otherDomain = iota
+	sameDomain
+)
+
+func (c choice) rank(m *state.Member) int {
+	if m.FailureDomain == c.owner.FailureDomain {
+		return sameDomain
+	}
+	return otherDomain
+}
+
+// holderQualifiesAgain reports whether the holder is as good as the next holder that is replacing it.
+func (c choice) holderQualifiesAgain() bool {
+	m, hasHolder := c.view.Member(c.r.Holder)
+	next, hasNext := c.view.Member(c.r.NextHolder)
+	return hasHolder && hasNext && !m.IsHandingOver() && isOnline(c.view, m.ID) && c.view.CheckHolder(c.r, m.ID) == nil &&
+		m.MatchesTarget(c.target) && c.rank(m) <= c.rank(next)
+}
+
+// best returns the best successor of the receiver, or nil, and why the other members that match the target are excluded.
+func (c choice) best(maxRank int) (best *state.Member, reasons []string) {
+	load := func(m *state.Member) int { return len(c.view.ReplicationsOn(m.ID)) }
+	for _, m := range c.view.Hosts() {
+		if m.ID == c.owner.ID || m.ID == c.r.Receiver() || !m.MatchesTarget(c.target) || c.rank(m) > maxRank {
 			continue
 		}
-		if reason := exclusion(view, r, m); reason != "" {
+		if reason := exclusion(c.view, c.r, m); reason != "" {
 			reasons = append(reasons, reason)
-		} else {
-			candidates = append(candidates, m)
+		} else if best == nil || cmp.Or(c.rank(m)-c.rank(best), load(m)-load(best), m.Number-best.Number) < 0 {
+			best = m
 		}
 	}
-	switch {
-	case len(candidates) == 0 && acceptable:
-		return current.ID, ""
-	case len(candidates) == 0 && leaves:
-		return "", noHolder(target, reasons)
-	case len(candidates) == 0:
-		return r.Holder, noHolder(target, reasons)
-	}
-	return slices.MinFunc(candidates, func(a, b *state.Member) int {
-		return cmp.Or(sharesDomain(a)-sharesDomain(b), len(view.ReplicationsOn(a.ID))-len(view.ReplicationsOn(b.ID)), a.Number-b.Number)
-	}).ID, ""
+	return best, reasons
 }
 
 // exclusion returns why a member cannot become the holder; "" if it can.
