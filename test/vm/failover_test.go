@@ -70,8 +70,13 @@ func TestFailover(t *testing.T) {
 	}
 	protect(one, "first")
 	pids := one.sh("incus list -f csv -c np")
+	step := func(name string, test func(g *guest)) {
+		if one.run(name, test); t.Failed() {
+			t.FailNow() // each step begins where the previous one has ended
+		}
+	}
 
-	one.run("the guard outlives the service", func(g *guest) {
+	step("the guard outlives the service", func(g *guest) {
 		two.on(g).sh("systemctl stop incus.socket incus")
 		outlast(g)
 		two.on(g).sh("systemctl start incus; systemctl kill --kill-whom=main --signal=KILL incus; dpkg --install /share/incusd.deb; incus admin waitready")
@@ -79,14 +84,14 @@ func TestFailover(t *testing.T) {
 		two.on(g).says("pgrep -cf '^incusd failover-guard'", "^1$")
 		g.says("incus list -f csv -c np", "^"+pids+"$")
 	})
-	one.run("clock steps", func(g *guest) {
+	step("clock steps", func(g *guest) {
 		for _, steps := range [][2]string{{"+", "-"}, {"-", "+"}} {
 			g.sh("date -s '" + steps[0] + "10 minutes'")
 			two.on(g).sh("date -s '" + steps[1] + "10 minutes'")
 			outlast(g)
 		}
 	})
-	one.run("a hung and partitioned owner whose clock steps back", func(g *guest) {
+	step("a hung and partitioned owner whose clock steps back", func(g *guest) {
 		two, plain := two.on(g), g.sh(plainPID)
 		protect(g, "second")
 		const signal = "pkill -f '^(/usr/bin/)?incusd (--group|failover-guard)' "
@@ -96,7 +101,7 @@ func TestFailover(t *testing.T) {
 		requireReturn(g)
 		g.says(plainPID, "^"+plain+"$")
 	})
-	one.run("a power cut", func(g *guest) {
+	step("a power cut", func(g *guest) {
 		g.sh("incus replica promote -q db; " + observer)
 		protect(g, "third")
 		requireAudible(g)

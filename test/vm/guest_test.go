@@ -77,7 +77,7 @@ func newGuest(t *testing.T, name string) *guest {
 	g.control("install")
 	t.Cleanup(func() {
 		if t.Failed() {
-			log, _ := g.try("journalctl -n 30 -o cat -u incus; dmesg | tail -n 15")
+			log, _ := g.try("journalctl -n 60 -o cat -u incus; tail -n 20 /var/lib/incus*/failover/guard.log || true; dmesg | tail -n 15")
 			t.Logf("--- logs of %s\n%s", name, log)
 		}
 	})
