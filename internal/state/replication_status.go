@@ -55,8 +55,8 @@ func (v *View) ReplicaProblems(now time.Time) (all []Problem) {
 		if d.AwaitsDecision() {
 			all = append(all, Problem{
 				Type: WarnDiverged, Member: d.Member, Project: d.Former.Project, Entity: d.ID, Severity: api.WarningModerate,
-				Message: fmt.Sprintf("%s: member %s keeps a diverged copy with the unreplicated writes since %s; see incus replica diverged list",
-					d.Former.Name, v.MemberName(d.Member), d.Since.Format(time.DateTime+" MST")),
+				Message: fmt.Sprintf("%s: taken over at %s; member %s keeps a diverged copy with the unreplicated writes since %s; see incus replica diverged list",
+					d.Former.Name, d.CreatedAt.Format(time.DateTime+" MST"), v.MemberName(d.Member), d.Since.Format(time.DateTime+" MST")),
 			})
 		}
 	}

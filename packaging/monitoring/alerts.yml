@@ -102,6 +102,13 @@ groups:
           summary: "The replica of {{ $labels.name }} in project {{ $labels.project }} is missing or out of date"
           description: "For details, run: incus replica list --all-projects"
 
+      - alert: IncusInstanceTakenOver
+        expr: max by (job) (incus_replica_diverged_copies) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica in {{ $labels.job }} has taken over, without the latest writes"
+          description: "Recover or discard the former owner's copy. Run: incus replica diverged list --all-projects"
+
       - alert: IncusInstanceUnprotected
         expr: max by (job, project, name) (incus_replica_protected) == 0
         for: 15m

@@ -39,6 +39,7 @@ var causes = map[string]cause{
 	"IncusVersionsDiffer":           {members: 2, begin: upgradeOne},
 	"IncusRequestsFail":             {members: 2, begin: askTheDead},
 	"IncusReplicaDegraded":          {members: 1, labels: `name="db"`, begin: replicateAlone},
+	"IncusInstanceTakenOver":        {members: 2, begin: takeOver},
 	"IncusInstanceUnprotected":      {members: 1, labels: `name="db"`, begin: protectAlone},
 	"IncusPoolOrNetworkUnavailable": {members: 1, labels: `warning="Storage pool unavailable"`, begin: losePool},
 }
@@ -158,7 +159,6 @@ func askTheDead(t *testing.T, all cluster) func() {
 	return func() { stop(); revive() }
 }
 
-// losePool starts a daemon while the disk of its pool is away.
 func replicateAlone(_ *testing.T, all cluster) func() {
 	all[0].Incus("storage", "create", "local", "dir")
 	all[0].Incus("create", "--empty", "db", "-s", "local", "-c", "replication.interval=10s")
@@ -171,6 +171,21 @@ func protectAlone(t *testing.T, all cluster) func() {
 	return func() { all[0].Incus("config", "unset", "db", "replication.failover") }
 }
 
+func takeOver(_ *testing.T, all cluster) func() {
+	for _, target := range [][]string{{"--target", "m1"}, {"--target", "m2"}, nil} {
+		all[0].Incus(append([]string{"storage", "create", "local", "dir"}, target...)...)
+	}
+	all[0].Incus("create", "--empty", "db", "-s", "local", "--target", "m2", "-c", "replication.interval=1h")
+	all[0].Incus("replica", "sync", "db")
+	all[1].Stop(syscall.SIGKILL)
+	all[0].Incus("replica", "promote", "--yes", "db")
+	return func() {
+		all[1].Start()
+		all[0].Incus("replica", "diverged", "discard", "db")
+	}
+}
+
+// losePool starts a daemon while the disk of its pool is away.
 func losePool(t *testing.T, all cluster) func() {
 	disk := all[0].Dir + ".disk"
 	must(t, os.Mkdir(disk, 0o711))

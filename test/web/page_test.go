@@ -100,7 +100,7 @@ func TestContainersAreShownByMemberAndControlled(t *testing.T) {
 	b.open(link(first))
 	b.sees("#members", "witness, voter")
 	b.sees("#containers h3", "^m1,m2$")
-	b.sees(m2, `(?s)web1.*Running.*web2.*Running.*db on m1\s+● current`)
+	b.sees(m2, `(?s)web1.*Running.*web2.*Running.*db on m1\s+● current\s+● manual`)
 	b.screenshot("overview")
 
 	b.click(`button[aria-label="Stop db"]`)

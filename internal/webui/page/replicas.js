@@ -23,8 +23,9 @@ export function replicaTable(replicas) {
   return table(replicas, {
     "Replica of": (r) => `${r.instance} on ${r.owner}`,
     State: (r) => status(r.state, { current: "good", failing: "bad", unassigned: "bad" }[r.state] ?? "doubt"),
+    Failover: (r) => status(r.failover, { protected: "good", unprotected: "bad", manual: "quiet", inactive: "quiet" }[r.failover] ?? "doubt"),
     Project: (r) => r.project,
     Age: age,
-    "": (r) => r.failure ?? "",
+    "": (r) => r.failure ?? r.failover_reason ?? "",
   });
 }

@@ -27,6 +27,8 @@
  * @property {string} state
  * @property {number} age_seconds -1 before the first round
  * @property {string} [failure]
+ * @property {string} failover
+ * @property {string} [failover_reason]
  */
 
 /**
