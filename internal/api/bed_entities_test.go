@@ -50,6 +50,10 @@ func (fakeDrivers) UpdatePool(context.Context, storage.Pool, storage.Pool) (map[
 func (fakeDrivers) DeletePool(context.Context, storage.Pool) error                  { return nil }
 func (fakeDrivers) Volumes(context.Context, storage.Pool) ([]storage.Volume, error) { return nil, nil }
 
+func (fakeDrivers) LatestCheckpoints(context.Context, storage.Pool, string) ([]storage.Volume, error) {
+	return nil, nil
+}
+
 func (fakeDrivers) PoolResources(context.Context, storage.Pool) (*api.ResourcesStoragePool, error) {
 	return &api.ResourcesStoragePool{Space: api.ResourcesStoragePoolSpace{Used: 1, Total: 2}}, nil
 }

@@ -114,7 +114,7 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 			return reply{}, api.Errorf(api.Conflict, "The replica of instance %q has no holder", i.Name).WithHint("see incus replica list")
 		}
 		if m, ok := view.Member(r.Holder); ok && m.Offline {
-			return reply{}, errHolderOffline(m.Name)
+			return reply{}, replication.ErrHolderOffline(m.Name)
 		}
 		description = "Promoting replica"
 		if task, err = s.cfg.Instances.Lifecycle.PrepareMove(view.View, i, instances.MoveRequest{Member: r.Holder, Restart: true}, c.caller.requestor()); err != nil {
@@ -161,17 +161,13 @@ func (s *Server) checkTakeOver(ctx context.Context, view *raftstore.View, r *sta
 		return err
 	}
 	if !s.answers(ctx, view, r.Holder) {
-		return errHolderOffline(view.MemberName(r.Holder))
+		return replication.ErrHolderOffline(view.MemberName(r.Holder))
 	}
 	if s.answers(ctx, view, r.Owner) {
 		return api.Errorf(api.MemberOnline, "The owner of the instance, %q, is online", view.MemberName(r.Owner)).
 			WithHint("a switchover loses no data: run incus replica promote again. If the owner's disk has failed, stop its daemon first")
 	}
 	return nil
-}
-
-func errHolderOffline(name string) error {
-	return api.Errorf(api.MemberOffline, "The holder of the replica, %q, is offline", name).WithHint("start that member first")
 }
 
 // answers reports whether a member is online and responds to this one.

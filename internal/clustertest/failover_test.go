@@ -274,6 +274,14 @@ func TestHolderTakesOverFromAFailedOwner(t *testing.T) {
 			b.Eventually("the removal", func() error { return remove(b.Context(), b.third, "m2", true) })
 			b.awaitTakeover(30 * time.Second)
 		},
+		"promotion after a recovery waits for the lease": func(b *failoverBed) {
+			b.third.PowerCut()
+			b.owner.Kill()
+			time.Sleep(lease.Term) // the guard lives on the holder's promise
+			recoverOn(b.Cluster, b.holder)
+			must(b.t, b.holder.Propose(b.Context(), state.KindReplicaPromote, state.ReplicaPromote{Instance: b.id, Epoch: b.replication(b.id).Epoch}))
+			b.awaitTakeover(30 * time.Second)
+		},
 		"manual promotion waits for the lease": func(b *failoverBed) {
 			b.isolateOwner()
 			b.Eventually("the promotion", func() error {
@@ -463,6 +471,17 @@ func TestDisarmedInstanceIsNotTakenOver(t *testing.T) {
 			b.owner.PowerCut()
 			b.requireNoTakeover()
 		},
+		"holder without the parent of a NIC": func(b *failoverBed) {
+			setNIC := func(device api.ConfigMap) {
+				must(b.t, b.patch(api.InstancePut{Devices: map[string]api.ConfigMap{"eth9": device}}))
+				must(b.t, b.owner.Run(b.Context(), "POST", "/1.0/instances/db0/replica", api.ReplicaPost{Action: api.ReplicaSync}))
+			}
+			setNIC(api.ConfigMap{"type": "nic", "nictype": "bridged", "parent": "absent0"})
+			b.awaitState(b.third, api.FailoverUnprotected, `lacks the parent "absent0"`)
+			b.awaitArmed(false)
+			setNIC(api.ConfigMap{"type": "none"})
+			b.awaitState(b.third, api.FailoverProtected, "")
+		},
 		"kernel without a fence": func(b *failoverBed) {
 			must(b.t, b.power("stop", false))
 			b.awaitArmed(false)
@@ -563,6 +582,18 @@ func TestRecoveryThatForgetsATakeoverDoesNotRenew(t *testing.T) {
 			b.Net.Heal()
 			must(b.t, b.holder.Join(b.Context(), returnToken(b.owner, "m3")))
 			b.within(10*time.Second, "the thaw", func() bool { return b.runsOn(b.owner) })
+		},
+		"and the autostart waits": func(b *failoverBed) {
+			for _, s := range b.Servers() {
+				s.PowerCut()
+			}
+			recoverOn(b.Cluster, b.owner)
+			time.Sleep(time.Minute)
+			if b.runsOn(b.owner) {
+				b.t.Error("it has started without a confirmation")
+			}
+			must(b.t, remove(b.Context(), b.owner, "m3", true))
+			b.within(10*time.Second, "the start", func() bool { return b.runsOn(b.owner) })
 		},
 		"until the holder is removed": func(b *failoverBed) {
 			forgets(b)

@@ -204,6 +204,11 @@ func (h *Hardware) SetFree(memory, poolSpace uint64) {
 // Volumes lists nothing: Hardware does not record the pool of a volume.
 func (h *Hardware) Volumes(context.Context, storage.Pool) ([]storage.Volume, error) { return nil, nil }
 
+// LatestCheckpoints lists nothing.
+func (h *Hardware) LatestCheckpoints(context.Context, storage.Pool, string) ([]storage.Volume, error) {
+	return nil, nil
+}
+
 func (h *Hardware) VolumeUsage(context.Context, storage.Pool, storage.Volume) (used, total int64, err error) {
 	return -1, 0, nil
 }

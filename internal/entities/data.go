@@ -23,8 +23,7 @@ func abbreviated(names []string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNamed], ", "), len(names)-maxNamed)
 }
 
-// predecessorContents names, by pool, the instances and volumes of the member replaced and of the awaited members called
-// name.
+// predecessorContents names, by pool, the irreplaceable data of the member replaced and of the awaited members called name.
 func predecessorContents(view *raftstore.View, name, replaced string) map[string][]string {
 	var members []string
 	if replaced != "" {
@@ -41,6 +40,11 @@ func predecessorContents(view *raftstore.View, name, replaced string) map[string
 	}
 	for _, v := range data.Volumes {
 		contents[v.Pool] = append(contents[v.Pool], "volume "+v.String())
+	}
+	if replaced != "" {
+		for pool, copies := range view.OnlyCopiesOn(replaced) {
+			contents[pool] = append(contents[pool], copies...)
+		}
 	}
 	return contents
 }
@@ -75,7 +79,7 @@ func (b *Builder) LocalData(ctx context.Context) (api.MemberData, error) {
 
 // addUnknown adds the contents of a pool to data, except for the given root volumes and custom volumes.
 func (m *Machine) addUnknown(ctx context.Context, data *api.MemberData, pool localstore.Made, roots map[string]bool, volumes map[api.DataItem]bool) error {
-	contents, err := m.cfg.Storage.Volumes(ctx, poolFrom(pool))
+	contents, err := m.listPool(ctx, poolFrom(pool))
 	if err != nil && !errors.Is(err, api.Unavailable) {
 		return err
 	}
@@ -89,6 +93,8 @@ func (m *Machine) addUnknown(ctx context.Context, data *api.MemberData, pool loc
 				}
 			}
 			data.Instances = append(data.Instances, item)
+		case v.Chain() != "":
+			data.Volumes = append(data.Volumes, api.DataItem{Name: v.Key(), Pool: pool.Name, Unknown: true})
 		case v.Kind == storage.KindCustom && !volumes[item]:
 			item.Unknown = true
 			data.Volumes = append(data.Volumes, item)

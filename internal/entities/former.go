@@ -147,13 +147,23 @@ func (m *Machine) discardPool(ctx context.Context, n localstore.Made) error {
 	return m.clear(ctx, n)
 }
 
-// contents lists the container volumes, custom volumes and snapshots of a pool, which it mounts if necessary.
+// contents is listPool for a pool that may have to be mounted first.
 func (m *Machine) contents(ctx context.Context, pool localstore.Made) ([]storage.Volume, error) {
-	contents, err := m.cfg.Storage.Volumes(ctx, poolFrom(pool))
+	contents, err := m.listPool(ctx, poolFrom(pool))
 	if errors.Is(err, api.Unavailable) && m.cfg.Storage.MountPool(ctx, poolFrom(pool)) == nil {
-		return m.cfg.Storage.Volumes(ctx, poolFrom(pool))
+		return m.listPool(ctx, poolFrom(pool))
 	}
 	return contents, err
+}
+
+// listPool lists the container volumes, custom volumes, snapshots and replicas in a pool.
+func (m *Machine) listPool(ctx context.Context, pool storage.Pool) ([]storage.Volume, error) {
+	volumes, err := m.cfg.Storage.Volumes(ctx, pool)
+	if err != nil {
+		return nil, err
+	}
+	replicas, err := m.cfg.Storage.LatestCheckpoints(ctx, pool, state.ReplicaChainPrefix)
+	return append(volumes, replicas...), err
 }
 
 // forget deletes the record of an entity, and leaves the entity on the host.

@@ -49,6 +49,7 @@ type StorageDrivers interface {
 	DeletePool(ctx context.Context, p storage.Pool) error
 	PoolResources(ctx context.Context, p storage.Pool) (*api.ResourcesStoragePool, error)
 	Volumes(ctx context.Context, p storage.Pool) ([]storage.Volume, error)
+	LatestCheckpoints(ctx context.Context, p storage.Pool, prefix string) ([]storage.Volume, error)
 	CheckVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	UpdateVolume(ctx context.Context, p storage.Pool, before, next storage.Volume) error

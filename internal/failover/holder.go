@@ -168,7 +168,7 @@ func (h *Holder) save(view *state.View) error {
 	if maps.Equal(next.Claims, h.saved.Claims) && (next.Member == h.saved.Member || len(next.Claims) == 0) {
 		return nil
 	}
-	err := next.write(h.cfg.Dir)
+	err := h.cfg.Ballast.Retry(func() error { return next.write(h.cfg.Dir) })
 	if err == nil {
 		h.saved = next
 	}

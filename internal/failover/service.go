@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"incusd/internal/durable"
 	"incusd/internal/guard"
 	"incusd/internal/lease"
 	"incusd/internal/raftstore"
@@ -43,9 +44,11 @@ type Guard interface {
 // Config has the dependencies of a Service. All are required.
 type Config struct {
 	// Dir has the records of the guard and of the holder. It is created when it is needed.
-	Dir   string
-	Store Store
-	Guard Guard
+	Dir string
+	// Ballast makes room for a claim on a full disk.
+	Ballast durable.Ballast
+	Store   Store
+	Guard   Guard
 	// Links returns the host side of a container's interfaces. It fails if one has none, and then returns the others.
 	Links func(container string) ([]guard.Link, error)
 	// Stopped reports whether a container is known to have no processes.

@@ -42,6 +42,8 @@ type desired struct {
 	// offline says that the row may be stale, or that the store accepts no proposals. The result of mayStartOffline is in
 	// startsOffline.
 	offline, startsOffline bool
+	// unconfirmed says that another member may be running the container.
+	unconfirmed bool
 	// unsaved says that the fields above include a local record.
 	unsaved bool
 }
@@ -96,7 +98,7 @@ const (
 	stepRecordExit    step = "record exit"    // the guest has powered off, which counts as a request to stop
 	stepStayStopped   step = "stay stopped"   // by boot.autostart=false
 	stepWriteBack     step = "write back"     // bring the local record into the store
-	stepAwaitStore    step = "await store"    // the next step is not possible offline
+	stepAwaitStore    step = "await store"    // the next step needs a quorum, or another member's confirmation
 )
 
 // needsStore reports whether a step may only be planned after an attempt at a linearizable read.
@@ -111,6 +113,8 @@ func plan(d desired, o observed) step {
 	switch {
 	case next != stepNone && !next.needsStore(), d.owner == noRow:
 		return next
+	case d.unconfirmed && (next == stepStart || next == stepRestart):
+		return stepAwaitStore
 	case d.offline:
 		return restrictOffline(d, next)
 	case d.unsaved && next != stepFence:

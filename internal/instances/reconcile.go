@@ -106,7 +106,7 @@ func (r *runner) decide(view *state.View, offline bool) (decision, error) {
 		return decision{}, err
 	}
 	d := desiredState(view, i, r.cfg.Store.ID())
-	d.offline, d.unsaved = offline, record != nil
+	d.offline, d.unsaved, d.unconfirmed = offline, record != nil, r.isUnconfirmed(view)
 	d.startsOffline = d.startsOffline && !r.mayHaveLeft(r.id) && !r.mayBePromoted()
 	if d.evacuated { // the end of the evacuation is a reason to try again
 		r.startFailures = 0

@@ -1,10 +1,16 @@
 package instances
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/instances/spec"
 	"incusd/internal/state"
 )
 
@@ -39,6 +45,25 @@ func (s *Service) Quiesce(ctx context.Context, id string) (resume func(), err er
 	return lock.unlock, nil
 }
 
+// CheckTakeover reports why this host could not start another member's instance: it lacks LXC, a network or a parent interface.
+func (s *Service) CheckTakeover(view *state.View, id string) error {
+	i, ok := view.Instance(id)
+	if !ok {
+		return errNotFound()
+	}
+	_, devices := view.Expand(i)
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		parent := devices[name]["parent"]
+		if _, managed := view.Network(view.Owner(i.Project, state.FeatureNetworks), parent); parent == "" || managed || !spec.IsAttachedNIC(devices[name]) {
+			continue
+		}
+		if _, err := net.InterfaceByName(parent); err != nil {
+			return fmt.Errorf("it lacks the parent %q of NIC %q", parent, name)
+		}
+	}
+	return cmp.Or(checkNetworksOn(view, i, s.cfg.Store.ID()), s.cfg.Runtime.Check())
+}
+
 // activate completes the promotion of an instance to this member. The container is then started like one that an evacuation
 // has stopped: by autostart, even with boot.autostart=false.
 func (r *runner) activate(ctx context.Context, view *state.View, i *state.Instance) error {
@@ -62,6 +87,12 @@ func (r *runner) activate(ctx context.Context, view *state.View, i *state.Instan
 func (r *runner) mayBePromoted() bool {
 	replication, ok := r.cfg.Store.Local().Replication(r.id)
 	return ok && replication.Holder != "" && r.run == nil && (r.cfg.Leases == nil || !r.cfg.Leases.Leased(r.id))
+}
+
+// isUnconfirmed reports whether a recovery may have forgotten a takeover, so that a start would be refused.
+func (r *runner) isUnconfirmed(view *state.View) bool {
+	replication, ok := view.Replication(r.id)
+	return ok && view.Unconfirmed(replication) != "" && r.cfg.Leases != nil && !r.cfg.Leases.Leased(r.id)
 }
 
 func errMayBePromoted(i *state.Instance) error {

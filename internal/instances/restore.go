@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 
 	"github.com/google/uuid"
@@ -159,6 +160,7 @@ func draftRestore(view *state.View, i *state.Instance, snap *state.Snapshot, dis
 		then = snap.Of(i)
 		then.Config = state.WithoutVolatile(then.Config)
 		moveRootDisk(view, then, snap.Pool)
+		keepReplication(view, i, then)
 	}
 	put := Show(view, then, nil).InstancePut
 	for key, value := range i.Config {
@@ -197,4 +199,16 @@ func moveRootDisk(view *state.View, i *state.Instance, pool string) {
 		i.Devices = map[string]map[string]string{}
 	}
 	i.Devices[cmp.Or(name, "root")] = disk
+}
+
+// keepReplication gives the restored row then the replication settings of i, whose loss would delete the replica.
+func keepReplication(view *state.View, i, then *state.Instance) {
+	maps.DeleteFunc(then.Config, func(key, _ string) bool { return state.IsReplicationKey(key) })
+	current, _ := view.Expand(i)
+	inherited, _ := view.Expand(then)
+	for key, value := range current {
+		if state.IsReplicationKey(key) && (i.Config[key] != "" || inherited[key] != value) {
+			then.Config[key] = value
+		}
+	}
 }

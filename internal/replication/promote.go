@@ -3,7 +3,9 @@ package replication
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"incusd/api"
@@ -105,7 +107,7 @@ func (s *Service) activate(ctx context.Context, view *state.View, r *state.Repli
 	for n := len(all) - 1; n >= 0 && !staged && err == nil; n-- {
 		var exists bool
 		if exists, err = s.cfg.Storage.HasVolume(ctx, all[n].pool, all[n].staged); err == nil && !exists {
-			err = cmp.Or(s.cfg.Storage.ActivateCheckpoint(ctx, all[n].pool, all[n].chain, r.Activating.Number, all[n].staged), s.failpoint(PointActivated))
+			err = cmp.Or(s.activateVolume(ctx, all[n].pool, all[n].chain, r.Activating.Number, all[n].staged), s.failpoint(PointActivated))
 		}
 	}
 	for n := 1; n < len(all) && err == nil; n++ {
@@ -117,4 +119,18 @@ func (s *Service) activate(ctx context.Context, view *state.View, r *state.Repli
 		err = s.cfg.Storage.ActivateCheckpoint(ctx, all[0].pool, all[0].chain, r.Activating.Number, all[0].staged)
 	}
 	return err
+}
+
+// activateVolume omits the quota of a volume whose size has been lowered below the data of the round. The size cannot be
+// corrected before the promotion is complete.
+func (s *Service) activateVolume(ctx context.Context, pool storage.Pool, chain string, round uint64, v storage.Volume) error {
+	err := s.cfg.Storage.ActivateCheckpoint(ctx, pool, chain, round, v)
+	if !errors.Is(err, api.ConfigInvalid) {
+		return err
+	}
+	s.cfg.Log.Warn("a promoted volume exceeds its size; it has no quota until the size is raised", "pool", pool.Name, "volume", v.Key(), "err", err)
+	unlimited := map[string]string{}
+	maps.Copy(unlimited, v.Config)
+	v.Config, unlimited["size"] = unlimited, "0"
+	return s.cfg.Storage.ActivateCheckpoint(ctx, pool, chain, round, v)
 }

@@ -52,6 +52,11 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 	if r.Last != nil && r.Last.Content.Equal(round.Content) {
 		round.Content = nil
 	}
+	if r.Protection.Auto {
+		if err := s.cfg.Instances().CheckTakeover(s.cfg.Store.Local().View, r.Instance); err != nil {
+			round.Obstacle = api.AsError(err).Message
+		}
+	}
 	if err := s.report(ctx, state.RoundResult{Instance: r.Instance, Epoch: r.Epoch, Rounds: r.Rounds, Round: round}); err != nil {
 		return err
 	}

@@ -88,7 +88,7 @@ func (c *scheduler) scan(ctx context.Context, view *state.View) bool {
 		if a := (assignment{r.Instance, c.isLost(view, r, unfit)}); a.isDue(view, r) {
 			assign = append(assign, a)
 		} else if view.CheckRound(r) == nil && isOnline(view, r.Receiver()) {
-			c.want(ctx, job{"round", r.Instance}, [2]any{r.Epoch, r.Interval}, func(ctx context.Context) (time.Time, error) { return c.scheduledRound(ctx, r) })
+			c.want(ctx, job{"round", r.Instance}, [3]any{r.Epoch, r.Interval, r.Protection.Auto}, func(ctx context.Context) (time.Time, error) { return c.scheduledRound(ctx, r) })
 		}
 	}
 	c.unfit = unfit
@@ -97,7 +97,9 @@ func (c *scheduler) scan(ctx context.Context, view *state.View) bool {
 	}
 	for _, cleanup := range view.ReplicaCleanups(member) {
 		if mayCleanUp(view, cleanup) {
-			c.wantStep(ctx, job{"clean up", cleanup.Instance}, func(ctx context.Context) error { return c.cleanUp(ctx, cleanup.Instance, cleanup.Checkpoints) })
+			r, replicated := view.Replication(cleanup.Instance)
+			preempt := !replicated || cleanup.Delays(r)
+			c.wantStep(ctx, job{"clean up", cleanup.Instance}, func(ctx context.Context) error { return c.cleanUp(ctx, cleanup.Instance, preempt) })
 		}
 	}
 	for _, d := range view.DivergedCopiesOn(member) {

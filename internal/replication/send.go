@@ -180,8 +180,7 @@ func (s *Service) send(ctx context.Context, id string, progress func(string)) (r
 		_, why := chooseHolder(view.View, r, false)
 		return nil, out, result, api.Errorf(api.Unavailable, "%s", cmp.Or(why, "The replica has no holder yet")).WithHint("see incus cluster list")
 	case !isOnline(view.View, r.Receiver()):
-		return nil, out, result, api.Errorf(api.MemberOffline, "The holder of the replica, %q, is offline", view.MemberName(r.Receiver())).
-			WithHint("another member takes its place if one can; see incus replica list")
+		return nil, out, result, ErrHolderOffline(view.MemberName(r.Receiver()))
 	}
 	if err := view.CheckRound(r); err != nil {
 		return nil, out, result, err
@@ -198,6 +197,12 @@ func (s *Service) send(ctx context.Context, id string, progress func(string)) (r
 		result, err = s.cfg.Storage.Send(ctx, conn, out)
 	}
 	return r, out, result, err
+}
+
+// ErrHolderOffline refuses a round or a promotion that needs an offline member.
+func ErrHolderOffline(name string) error {
+	return api.Errorf(api.MemberOffline, "The holder of the replica, %q, is offline", name).
+		WithHint("start that member. While the owner is online, another takes its place if one can; see incus replica list")
 }
 
 func (s *Service) outgoing(view *state.View, call RoundCall) (storage.Outgoing, error) {

@@ -42,6 +42,8 @@ type Storage interface {
 type Instances interface {
 	// Quiesce keeps an instance's container from writing until resume is called.
 	Quiesce(ctx context.Context, id string) (resume func(), err error)
+	// CheckTakeover reports why this host could not start another member's instance.
+	CheckTakeover(view *state.View, id string) error
 	// RemoveDeparted kills the container of another member's instance, and removes its runtime files.
 	RemoveDeparted(ctx context.Context, id string) error
 }

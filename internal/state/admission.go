@@ -272,6 +272,9 @@ func (tx *transaction) replaceMember(m *Member, created map[string]EntityMember)
 	m.Roles, m.Groups, m.Config = old.Roles, old.Groups, old.Config
 	m.FailureDomain, m.Description = old.FailureDomain, old.Description
 	tx.endMovesOf(old.ID)
+	if err := tx.promoteLost(old.ID, created); err != nil {
+		return err
+	}
 	tx.inheritInstances(old.ID, m.ID, created) // first: their profiles may name volumes
 	tx.inheritVolumes(old.ID, m.ID, created)
 	tx.inheritForwards(old.ID, m.ID)

@@ -106,6 +106,15 @@ func (d *DivergedCopy) AwaitsDecision() bool {
 	return d.Phase == DivergedPending || d.Phase == DivergedKept
 }
 
+// IsOnFailedPool reports whether the member of a pending copy is online, but cannot set it aside because a pool is unavailable.
+func (v *View) IsOnFailedPool(d *DivergedCopy) bool {
+	m, ok := v.Member(d.Member)
+	return ok && !m.unavailable() && d.Phase == DivergedPending && slices.ContainsFunc(d.Volumes, func(volume DivergedVolume) bool {
+		pool, ok := v.Pool(volume.From.Pool)
+		return ok && pool.Members[m.ID].Status == EntityUnavailable
+	})
+}
+
 // isDiverging reports whether a member still has an instance or a custom volume in its place from before a promotion.
 func isDiverging(txn *memdb.Txn, parent, member string) bool {
 	return slices.ContainsFunc(divergedTable.list(txn, "member", member), func(d *DivergedCopy) bool {
@@ -160,12 +169,19 @@ func applyDivergedSettle(tx *transaction, b *DivergedSettle) (any, error) {
 
 // endDiverged moves a kept copy into a final phase.
 func (tx *transaction) endDiverged(id, phase string) (*DivergedCopy, error) {
-	d, ok := divergedTable.get(tx.Txn, primary, id)
+	view := &View{txn: tx.Txn}
+	d, ok := view.DivergedCopy(id)
 	switch {
 	case !ok || !d.AwaitsDecision():
 		return nil, api.Errorf(api.NotFound, "Diverged copy not found").WithHint("see incus replica diverged list")
+	case view.IsOnFailedPool(d) && phase == DivergedDiscarding: // whatever is left of it becomes unknown data
+		divergedTable.drop(tx, d)
+		return d, nil
+	case view.IsOnFailedPool(d):
+		return nil, api.Errorf(api.Unavailable, "A storage pool of the diverged copy is unavailable on member %q", view.MemberName(d.Member)).
+			WithHint("repair the pool, or discard the copy; see incus cluster doctor")
 	case d.Phase == DivergedPending:
-		name := (&View{txn: tx.Txn}).MemberName(d.Member)
+		name := view.MemberName(d.Member)
 		return nil, api.Errorf(api.Unavailable, "Member %q has not returned with the diverged copy yet", name).
 			WithHint("try again when it is online; if it is gone for good: incus cluster remove %s --force", name)
 	}
@@ -256,7 +272,7 @@ func (tx *transaction) recoveredInstance(d *DivergedCopy, name string) *Instance
 		_, ok := findProfile(tx.Txn, ownerOf(tx.Txn, i.Project, FeatureProfiles), name)
 		return !ok
 	})
-	maps.DeleteFunc(i.Config, func(key, _ string) bool { return isReplicationKey(key) })
+	maps.DeleteFunc(i.Config, func(key, _ string) bool { return IsReplicationKey(key) })
 	i.setConfig(map[string]string{"volatile.base_image": former.Config["volatile.base_image"], "volatile.apply_template": "copy"})
 	inherited := expanded(tx.Txn, i).Devices
 	maps.Copy(i.Devices, former.Devices)

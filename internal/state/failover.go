@@ -40,8 +40,8 @@ type Protection struct {
 	Claimed bool   `json:"claimed,omitempty"`
 	// Problem is why the owner cannot fence the instance.
 	Problem string `json:"problem,omitempty"`
-	// Draining says that the instance was promoted without a claim while it was armed. The new owner must not start it before
-	// the former owner's lease has expired.
+	// Draining says that the instance was armed when it was promoted without a claim, or its holder was recovered. It must not
+	// start before the former owner's lease has expired.
 	Draining bool `json:"draining,omitempty"`
 	// Unconfirmed is the ID of a member whose takeover a recovery or a restore may have forgotten; see View.Unconfirmed.
 	Unconfirmed string `json:"unconfirmed,omitempty"`
@@ -111,6 +111,8 @@ func (v *View) FailoverObstacle(r *Replication) string {
 		return "the instance is stopped"
 	case r.Last == nil || r.Holder == "":
 		return "there is no complete replica"
+	case r.Last.Obstacle != "":
+		return "the holder could not start it: " + r.Last.Obstacle
 	case p.Draining || r.Activating != nil:
 		return "the instance is being promoted"
 	}
@@ -180,8 +182,11 @@ func (tx *transaction) raiseLeaseSeq(seq uint64) {
 }
 
 // forgetLease prepares a lease for a restore or a quorum recovery, after which members may know later rows than the state.
-func (r *Replication) forgetLease() {
+func (r *Replication) forgetLease(survivor string) {
 	r.Protection.Seq += forgottenChanges
+	if r.Protection.Armed && r.Holder == survivor { // it can be promoted while the owner's lease lasts
+		r.Protection.Draining = true
+	}
 	if r.Protection.Auto && r.Holder != "" {
 		r.Protection.Unconfirmed = r.Holder
 	}

@@ -17,8 +17,8 @@ const (
 	ReplicationTarget   = "replication.target"
 )
 
-// isReplicationKey reports whether a key of an instance configures its replication.
-func isReplicationKey(key string) bool { return strings.HasPrefix(key, "replication.") }
+// IsReplicationKey reports whether a key of an instance configures its replication.
+func IsReplicationKey(key string) bool { return strings.HasPrefix(key, "replication.") }
 
 // A Replication is the row of an instance that has replication.interval. Its owner sends the root volume, the attached custom
 // volumes and their snapshots to its holder in rounds. Apply derives the row from the instance; see followReplication.
@@ -74,6 +74,8 @@ type ReplicaRound struct {
 	// CapturedAt is a time, by the holder's clock, before which all writes are in the round.
 	CapturedAt time.Time       `json:"captured_at"`
 	Content    *ReplicaContent `json:"content,omitempty"`
+	// Obstacle is why the holder could not have started the container at that time. Only automatic failover asks.
+	Obstacle string `json:"obstacle,omitempty"`
 }
 
 // A ReplicaContent describes the data of a round, with the settings that belong to them.
@@ -93,6 +95,10 @@ type ReplicaVolume struct {
 	Devices map[string]map[string]string `json:"devices,omitempty"`
 	// Snapshots has the IDs of the parent's snapshots, oldest first. They have the same IDs on the holder.
 	Snapshots []string `json:"snapshots,omitempty"`
+}
+
+func hasVolume(volumes []ReplicaVolume, parent string) bool {
+	return slices.ContainsFunc(volumes, func(v ReplicaVolume) bool { return v.Parent == parent })
 }
 
 // Equal reports whether two descriptions are the same.
@@ -205,7 +211,7 @@ func (tx *transaction) checkHolder(r *Replication, member string) error {
 		}
 	}
 	for _, v := range r.Volumes {
-		if pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", v.Pool)); !ok || pool.Members[m.ID].Status != EntityCreated {
+		if !hasPool(tx.Txn, m.ID, v.Pool) {
 			return api.Errorf(api.Unavailable, "Storage pool %q is not available on member %q", v.Pool, m.Name)
 		}
 		if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok && e.Home() == r.Owner {
@@ -215,6 +221,12 @@ func (tx *transaction) checkHolder(r *Replication, member string) error {
 		}
 	}
 	return nil
+}
+
+// hasPool reports whether a pool is available on a member, as far as that has reported.
+func hasPool(txn *memdb.Txn, member, name string) bool {
+	pool, ok := entityTable.get(txn, "name", sortKey(EntityPool, "", "", name))
+	return ok && pool.Members[member].Status == EntityCreated
 }
 
 // checkNameFreeOn rejects a member that has another custom volume with the name of e.
@@ -323,10 +335,10 @@ func (tx *transaction) acceptedRound(r *Replication, round ReplicaRound) *Replic
 	switch {
 	case tx.cmd.Origin != "" && tx.cmd.Origin != r.Receiver(), r.Holder == "", c == nil, len(c.Volumes) == 0, c.Volumes[0].Parent != r.Instance,
 		slices.ContainsFunc(c.Volumes, func(v ReplicaVolume) bool { return !r.Covers(v.Parent, v.Pool) }),
-		isCleaning(tx.Txn, r.Instance, r.Receiver()):
+		isCleaning(tx.Txn, r, r.Receiver()):
 		return nil
 	}
-	round.CapturedAt = round.CapturedAt.UTC()
+	round.CapturedAt, round.Obstacle = round.CapturedAt.UTC(), TruncateReason(round.Obstacle)
 	return &round
 }
 
@@ -343,7 +355,7 @@ func (v *View) CheckRound(r *Replication) error {
 		return err
 	}
 	for _, member := range []string{r.Owner, r.Receiver()} {
-		if hasMoveOn(v.txn, i.ID, member) || isCleaning(v.txn, i.ID, member) || isDiverging(v.txn, i.ID, member) {
+		if hasMoveOn(v.txn, i.ID, member) || isCleaning(v.txn, r, member) || isDiverging(v.txn, i.ID, member) {
 			return api.Errorf(api.Conflict, "Member %q has yet to clean up earlier data of instance %q", v.MemberName(member), i.Name).
 				WithHint("try again when that member is online")
 		}

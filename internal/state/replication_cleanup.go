@@ -16,7 +16,7 @@ type ReplicaCleanup struct {
 	Instance string `json:"instance"`
 	Parent   string `json:"parent"`
 	Pool     string `json:"pool"`
-	// Checkpoints says that the volume's chain is deleted. No round of the instance involves the member until then.
+	// Checkpoints says that the volume's chain is deleted; see Delays.
 	Checkpoints bool `json:"checkpoints,omitempty"`
 	// Snapshots has the IDs of the snapshots to delete, unless the member owns them by then.
 	Snapshots []string `json:"snapshots,omitempty"`
@@ -40,8 +40,14 @@ func (v *View) ReplicaCleanups(member string) []*ReplicaCleanup {
 	return cleanupTable.list(v.txn, "member", member)
 }
 
-func isCleaning(txn *memdb.Txn, instance, member string) bool {
-	return slices.ContainsFunc(cleanupTable.withPrefix(txn, primary, instance+separator+member+separator), func(c *ReplicaCleanup) bool { return c.Checkpoints })
+// Delays reports whether the rounds of the cleanup's replication have to wait for it. A volume that has left the replication
+// delays none, because its pool may have failed for good.
+func (c *ReplicaCleanup) Delays(r *Replication) bool {
+	return c.Checkpoints && r.Covers(c.Parent, c.Pool)
+}
+
+func isCleaning(txn *memdb.Txn, r *Replication, member string) bool {
+	return slices.ContainsFunc(cleanupTable.withPrefix(txn, primary, r.Instance+separator+member+separator), func(c *ReplicaCleanup) bool { return c.Delays(r) })
 }
 
 // releaseVolume makes a member delete its checkpoints of a volume and, if asked, its copies of the volume's snapshots.

@@ -129,8 +129,10 @@ func (tx *transaction) followVolumes(r *Replication, i *Instance, devices map[st
 	for _, v := range before {
 		switch {
 		case r.Covers(v.Parent, v.Pool):
-		case r.Last != nil && slices.ContainsFunc(r.Last.Content.Volumes, func(in ReplicaVolume) bool { return in.Parent == v.Parent }):
+		case r.Last != nil && hasVolume(r.Last.Content.Volumes, v.Parent):
 			r.Volumes = append(r.Volumes, v)
+		case !hasPool(tx.Txn, r.Owner, v.Pool): // the holder may have the only copy
+			tx.releaseVolume(r, v, r.Owner, false)
 		default:
 			tx.releaseEverywhere(r, v)
 		}

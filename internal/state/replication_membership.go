@@ -47,13 +47,61 @@ func (v *View) HasReplicasToHandOver(m *Member) bool {
 	})
 }
 
+// lacksPool reports whether a replacement member has not found its predecessor's part of a pool.
+func (tx *transaction) lacksPool(created map[string]EntityMember, name string) bool {
+	pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", name))
+	return !ok || created[pool.ID].Mark == ""
+}
+
+// promoteLost promotes the replicas of a replaced member's instances if its successor lacks one of their volumes. Otherwise
+// the next round would delete that volume from the replica too.
+func (tx *transaction) promoteLost(former string, created map[string]EntityMember) error {
+	for _, r := range replicationTable.list(tx.Txn, "member", former) {
+		if r.Owner != former || r.Last == nil {
+			continue
+		}
+		i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
+		attached := attachedVolumes(tx.Txn, i, expanded(tx.Txn, i).Devices)
+		if slices.ContainsFunc(r.Last.Content.Volumes, func(v ReplicaVolume) bool {
+			return tx.lacksPool(created, v.Pool) && (v.Parent == i.ID || hasVolume(attached, v.Parent))
+		}) {
+			if err := tx.promoteReplica(r, PromotedByRemoval); err != nil {
+				return errNotPromotable(i, err)
+			}
+		}
+	}
+	return nil
+}
+
+// OnlyCopiesOn describes, by pool, the diverged copies of a member and its replicas whose owners are offline.
+func (v *View) OnlyCopiesOn(member string) map[string][]string {
+	byPool := map[string][]string{}
+	add := func(pool, kind string, i *Instance) {
+		if text := kind + " of instance " + (api.DataItem{Project: i.Project, Name: i.Name}).String(); !slices.Contains(byPool[pool], text) {
+			byPool[pool] = append(byPool[pool], text)
+		}
+	}
+	for _, r := range v.ReplicationsOn(member) {
+		if i, _ := v.Instance(r.Instance); r.Holder == member && (&transaction{Txn: v.txn}).checkReplicaExpendable(r) != nil {
+			for _, volume := range r.Last.Content.Volumes {
+				add(volume.Pool, "replica", i)
+			}
+		}
+	}
+	for _, d := range v.DivergedCopiesOn(member) {
+		for _, volume := range d.Volumes {
+			if d.AwaitsDecision() {
+				add(volume.From.Pool, "diverged copy", d.Former)
+			}
+		}
+	}
+	return byPool
+}
+
 // inheritReplicas gives the successor of a member that member's replicas, cleanups and diverged copies in the pools that it
 // has found, and the promotions of the instances that it has inherited.
 func (tx *transaction) inheritReplicas(former, id string, created map[string]EntityMember) {
-	isLost := func(name string) bool {
-		pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", name))
-		return !ok || created[pool.ID].Mark == ""
-	}
+	isLost := func(pool string) bool { return tx.lacksPool(created, pool) }
 	for _, r := range replicationTable.list(tx.Txn, "member", former) {
 		next := *r
 		i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
@@ -118,7 +166,7 @@ func (tx *transaction) forgetReplicas(survivor string) {
 		if r.Holder != survivor {
 			next.Last, next.Recovered = nil, true
 		}
-		next.forgetLease()
+		next.forgetLease(survivor)
 		tx.assign(&next, r.Owner, r.Holder)
 		replicationTable.put(tx, &next)
 	}

@@ -67,7 +67,10 @@ func (tx *transaction) checkPromotable(r *Replication, cause string) error {
 			return err
 		}
 	}
-	if cause != PromotedByRemoval { // the alternative is to lose the instance
+	switch {
+	case cause == PromotedByRemoval: // the alternative is to lose the instance
+	case holder.IsHandingOver() && holder.AcceptsInstances(): // its removal would wait for the owner
+	default:
 		_, err = tx.acceptingMember(r.Holder)
 	}
 	return err
@@ -87,13 +90,18 @@ func (tx *transaction) promotedVolumes(r *Replication, i *Instance) []ReplicaVol
 }
 
 // promoteReplica makes the holder the owner of an instance and its replicated volumes, as they were in the last round. The
-// former owner becomes the holder, and keeps its volumes as a DivergedCopy.
+// former owner becomes the holder, and keeps its volumes as a DivergedCopy. A graceful removal of the holder is canceled.
 func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 	if err := tx.checkPromotable(r, cause); err != nil {
 		return err
 	}
 	if m, ok := moveOf(tx.Txn, r.Instance); ok {
 		tx.endMove(m, MoveAborted, "The replica was promoted during the move")
+	}
+	if holder, _ := activeMember(tx.Txn, r.Holder); holder.IsHandingOver() {
+		holder = holder.Clone()
+		holder.Removal = nil
+		memberTable.put(tx, holder)
 	}
 	former, _ := instanceTable.get(tx.Txn, primary, r.Instance)
 	content := *r.Last.Content
@@ -122,6 +130,7 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 	}
 	next.Protection.Draining = r.Protection.Draining || r.Protection.Armed && cause != PromotedByFailover
 	tx.assign(&next, r.Holder, r.Owner)
+	next.Volumes = tx.abandonUnpromoted(r)
 	replicationTable.put(tx, &next)
 
 	location := view.MemberName(i.MemberID)
@@ -135,6 +144,19 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 		})
 	}
 	return nil
+}
+
+// abandonUnpromoted returns r.Volumes without those of the last round that a promotion has left on the former owner. The
+// holder's checkpoints may be their only copy, so they become unknown data instead of being deleted.
+func (tx *transaction) abandonUnpromoted(r *Replication) (kept []ReplicatedVolume) {
+	for _, v := range r.Volumes {
+		if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok && !e.Deleting && e.Home() == r.Owner && hasVolume(r.Last.Content.Volumes, v.Parent) {
+			tx.releaseVolume(r, v, r.Owner, false)
+		} else {
+			kept = append(kept, v)
+		}
+	}
+	return kept
 }
 
 // promoteVolume gives a volume to the holder, without the snapshots that the round lacks. It returns what the owner keeps.
@@ -208,13 +230,17 @@ func (tx *transaction) checkReplicasPromotable(m *Member) error {
 		if _, moving := moveOf(tx.Txn, r.Instance); r.Owner == m.ID && r.Last != nil && !moving {
 			if err := tx.checkPromotable(r, PromotedByRemoval); err != nil {
 				i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
-				refusal := *api.AsError(err)
-				refusal.Message = "The replica of instance " + i.Name + " cannot be promoted: " + refusal.Message
-				return &refusal
+				return errNotPromotable(i, err)
 			}
 		}
 	}
 	return nil
+}
+
+func errNotPromotable(i *Instance, cause error) error {
+	refusal := *api.AsError(cause)
+	refusal.Message = "The replica of instance " + i.Name + " cannot be promoted: " + refusal.Message
+	return &refusal
 }
 
 // promoteReplicasOf promotes the replicas of the instances of a member that is being removed. If that member is online, its

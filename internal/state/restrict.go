@@ -202,7 +202,7 @@ func (p *Project) keyRestriction(key, value string) (rule, why string) {
 	switch {
 	case value == "":
 		return "", ""
-	case isReplicationKey(key):
+	case IsReplicationKey(key):
 		return p.replicationRestriction(key, value)
 	case strings.HasPrefix(key, interception):
 		rule = "restricted.containers.interception"

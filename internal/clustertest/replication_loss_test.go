@@ -1,0 +1,214 @@
+package clustertest_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/clustertest"
+	"incusd/internal/replication"
+	"incusd/internal/state"
+)
+
+// These tests cover the cases in which the replica is the last copy of a volume.
+
+// attachLogs gives c1 the replicated volume "logs" in the pool "fast".
+func (b replicaBed) attachLogs() {
+	b.t.Helper()
+	owner := b.owner()
+	must(b.t, owner.Do(b.Context(), "POST", "/1.0/storage-pools/fast/volumes/custom", api.StorageVolumesPost{Name: "logs"}, nil))
+	b.setLogsDevice("c1", api.ConfigMap{"type": "disk", "pool": "fast", "source": "logs", "path": "/var/log"})
+	must(b.t, os.WriteFile(filepath.Join(owner.Dir(), "storage-pools/fast/custom/default_logs/marker"), []byte("logs"), 0o600))
+	b.mustSync()
+}
+
+func (b replicaBed) setLogsDevice(instance string, device api.ConfigMap) {
+	b.t.Helper()
+	must(b.t, b.Leader().Do(b.Context(), "PATCH", "/1.0/instances/"+instance, map[string]any{"devices": map[string]api.ConfigMap{"logs": device}}, nil))
+}
+
+// requireLogs requires that a member has the marker of "logs" in a directory of the pool, once the cleanups have had time.
+func (b replicaBed) requireLogs(s *clustertest.Server, dir string) {
+	b.t.Helper()
+	time.Sleep(time.Minute)
+	if found, _ := filepath.Glob(filepath.Join(s.Dir(), "storage-pools/fast", dir, "marker")); len(found) != 1 {
+		b.t.Fatalf("%s has the volume in %q, want %s", s.Host, found, dir)
+	}
+}
+
+func losePool(t *testing.T, s *clustertest.Server, pool string) {
+	must(t, os.RemoveAll(filepath.Join(s.Dir(), "storage-pools", pool)))
+}
+
+func TestReplacementWithoutOneOfThePoolsPromotesTheWholeReplica(t *testing.T) {
+	for _, lost := range []string{"local", "fast"} {
+		t.Run(lost, func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				b := newReplicaBed(t)
+				m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
+				b.attachLogs()
+				b.crash(m2)
+				losePool(t, m2, lost)
+				must(t, os.RemoveAll(filepath.Join(m2.Dir(), "database")))
+				m2.MustStart()
+				put := api.ClusterPut{Cluster: api.Cluster{Enabled: true}, ServerAddress: m2.Address(), ClusterToken: returnToken(m1, "m2"), DiscardMissing: true}
+				must(t, m2.Run(b.Context(), "PUT", "/1.0/cluster", put))
+				b.requireLogs(m3, "custom/default_logs")
+				b.requireData("c1", "first")
+				if len(m3.Containers.Running()) != 1 || row(m3, "c1").Devices["logs"] == nil {
+					t.Errorf("m3 runs %v with %v", m3.Containers.Running(), row(m3, "c1").Devices)
+				}
+			})
+		})
+	}
+}
+
+func TestReplacementAsksBeforeItDropsADivergedCopy(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1, m2 := b.Servers()[0], b.Servers()[1]
+		b.crash(m2)
+		must(t, b.post(m1, api.ReplicaTakeOver))
+		fresh := b.AddServer(clustertest.WithRealPools)
+		put := api.ClusterPut{Cluster: api.Cluster{Enabled: true}, ServerAddress: fresh.Address(), ClusterToken: returnToken(m1, "m2")}
+		if err := fresh.Run(b.Context(), "PUT", "/1.0/cluster", put); !errors.Is(err, api.InUse) || !strings.Contains(err.Error(), "diverged copy of instance c1") {
+			t.Errorf("the join ended with %v", err)
+		}
+	})
+}
+
+func TestGracefulRemovalKeepsAFormerReplica(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m2, m3 := b.Servers()[1], b.Servers()[2]
+		b.attachLogs()
+		must(t, m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
+		must(t, m2.Run(b.Context(), "DELETE", "/1.0/instances/c1/record", nil))
+		must(t, m2.Do(b.Context(), "DELETE", "/1.0/cluster/members/m3", nil, nil))
+		b.requireLogs(m3, "snapshots/round-*")
+	})
+}
+
+func TestTakeoverCancelsTheRemovalOfTheHolder(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
+		b.AddServer(clustertest.WithRealPools).MustJoin(m1)
+		b.configure(state.ReplicationTarget, "")
+		held := &heldPoint{point: replication.PointReceived, caught: make(chan struct{}), release: make(chan error, 1)}
+		b.hold.Store(held)
+		must(t, m1.Propose(b.Context(), state.KindMemberRemove, state.MemberRemove{ID: mustMember(t, m1, "m3").ID}))
+		<-held.caught
+		b.Eventually("the fourth member votes", func() error { return map[bool]error{true: errors.New("not yet")}[slices.Contains(m1.Voters(), "m3")] })
+		b.crash(m2)
+		held.release <- errors.New("no space left")
+		must(t, b.post(m1, api.ReplicaTakeOver))
+		time.Sleep(time.Minute)
+		if b.requireData("c1", "first"); mustMember(t, m1, "m3").Removal != nil || len(m3.Containers.Running()) != 1 {
+			t.Errorf("m3 runs %v, and has the row %+v", m3.Containers.Running(), mustMember(t, m1, "m3"))
+		}
+	})
+}
+
+func mustMember(t *testing.T, via *clustertest.Server, name string) *state.Member {
+	t.Helper()
+	m, ok := via.View().MemberByName(name)
+	if !ok {
+		t.Fatalf("%s is no member", name)
+	}
+	return m
+}
+
+func TestTakeoverKeepsTheReplicaOfAVolumeThatItLeavesBehind(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
+		b.attachLogs()
+		b.setLogsDevice("c1", api.ConfigMap{"type": "none"})
+		must(t, m2.Run(b.Context(), "POST", "/1.0/instances?target=m2", emptyInstance("other")))
+		b.setLogsDevice("other", api.ConfigMap{"type": "disk", "pool": "fast", "source": "logs", "path": "/var/log"})
+		b.crash(m2)
+		must(t, b.post(m1, api.ReplicaTakeOver))
+		b.requireLogs(m3, "snapshots/round-*")
+	})
+}
+
+func TestFailedPoolOfTheOwnerNeitherStopsTheRoundsNorCostsTheReplica(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m2, m3 := b.Servers()[1], b.Servers()[2]
+		b.attachLogs()
+		b.crash(m2)
+		losePool(t, m2, "fast")
+		m2.MustStart()
+		b.awaitUnavailable(m2, "fast")
+		b.setLogsDevice("c1", api.ConfigMap{"type": "none"})
+		b.mustSync()
+		b.requireLogs(m3, "snapshots/round-*")
+		b.mustSync()
+	})
+}
+
+func (b replicaBed) awaitUnavailable(s *clustertest.Server, pool string) {
+	b.t.Helper()
+	b.Eventually("the pool is unavailable", func() error {
+		view := b.Leader().View()
+		row, _ := view.Pool(pool)
+		if m, _ := view.MemberByName(s.Host); m.Offline || row.Members[m.ID].Status != state.EntityUnavailable {
+			return fmt.Errorf("it is %+v", row.Members[m.ID])
+		}
+		return nil
+	})
+}
+
+func TestDivergedCopyOnAFailedPoolCanBeDiscarded(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1, m2 := b.Servers()[0], b.Servers()[1]
+		b.crash(m2)
+		losePool(t, m2, "local")
+		must(t, b.post(m1, api.ReplicaTakeOver))
+		m2.MustStart()
+		b.awaitUnavailable(m2, "local")
+		url := "/1.0/diverged-copies/" + b.diverged()[0].ID
+		if err := m1.Run(b.Context(), "POST", url, api.DivergedCopyPost{Name: "old"}); !errors.Is(err, api.Unavailable) || !strings.Contains(err.Error(), "storage pool") {
+			t.Errorf("a recovery: %v", err)
+		}
+		if must(t, m1.Run(b.Context(), "DELETE", url, nil)); len(b.diverged()) > 0 {
+			t.Errorf("%+v is left", b.diverged())
+		}
+	})
+}
+
+func TestSnapshotRestoreKeepsTheReplication(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		must(t, b.owner().Run(b.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}))
+		b.requireRoles("m2", "m3")
+	})
+}
+
+func TestReplicaThatExceedsItsSizeIsPromoted(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c, d, create := onM2(t)
+		create("c1", nil)
+		b, m1, m3 := replicaBed{&moveBed{Cluster: c, t: t}}, serverOf(c, "m1"), serverOf(c, "m3")
+		b.configure(state.ReplicationInterval, "24h", state.ReplicationTarget, "m3")
+		b.mustSync()
+		b.crash(d.s)
+		refusals := []error{api.Errorf(api.ConfigInvalid, "it has too many bytes in it")}
+		m3.Containers.FailOn(func(action, _ string) (err error) {
+			if action == "activate" && len(refusals) > 0 {
+				err, refusals = refusals[0], nil
+			}
+			return err
+		})
+		must(t, b.post(m1, api.ReplicaTakeOver))
+	})
+}
