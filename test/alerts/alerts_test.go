@@ -181,7 +181,7 @@ func takeOver(_ *testing.T, all cluster) func() {
 	all[0].Incus("replica", "promote", "--yes", "db")
 	return func() {
 		all[1].Start()
-		all[0].Incus("replica", "diverged", "discard", "db")
+		all[0].Incus("replica", "diverged", "discard", "--yes", "db")
 	}
 }
 
