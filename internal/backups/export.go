@@ -200,5 +200,5 @@ func (e *Export) writeStreams(ctx context.Context, from *source, w *format.Write
 	for _, snap := range from.snapshots {
 		named = append(named, storage.NamedSnapshot{Name: snap.Name, ID: snap.ID})
 	}
-	return e.service.cfg.Storage.SendNative(ctx, from.pool, from.volume, named, config, w.Tar)
+	return e.service.cfg.Storage.SendNative(ctx, from.pool, from.volume, named, config, from.release, w.Tar)
 }

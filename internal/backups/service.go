@@ -30,7 +30,7 @@ import (
 type Storage interface {
 	NativeFormat(p storage.Pool) storage.NativeFormat
 	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
-	SendNative(ctx context.Context, p storage.Pool, v storage.Volume, snapshots []storage.NamedSnapshot, backupFile []byte, w *tar.Writer) error
+	SendNative(ctx context.Context, p storage.Pool, v storage.Volume, snapshots []storage.NamedSnapshot, backupFile []byte, release func(), w *tar.Writer) error
 	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	CreateBlockVolume(ctx context.Context, p storage.Pool, v storage.Volume, size int64, image io.Reader) error
 	ReceiveNative(ctx context.Context, p storage.Pool, v storage.Volume, snapshots []storage.NamedSnapshot, r *tar.Reader, edits map[int]storage.Filler) error

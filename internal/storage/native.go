@@ -97,10 +97,10 @@ func (m *Manager) withStreamer(ctx context.Context, p Pool, v Volume, op func(d 
 
 // SendNative writes the entries of an optimized archive that follow its index, for a container or custom volume and some of
 // its snapshots, oldest first. The volume may be in use. backupFile, unless it is nil, becomes the volume's backup.yaml in
-// the archive; Incus needs that for an instance.
+// the archive; Incus needs that for an instance. release, unless it is nil, is called once the volume has been captured.
 //
 // A tar entry begins with its size, so each stream is generated twice instead of being stored.
-func (m *Manager) SendNative(ctx context.Context, p Pool, v Volume, snapshots []NamedSnapshot, backupFile []byte, w *tar.Writer) error {
+func (m *Manager) SendNative(ctx context.Context, p Pool, v Volume, snapshots []NamedSnapshot, backupFile []byte, release func(), w *tar.Writer) error {
 	states, err := nativeStates(v, snapshots)
 	if err != nil {
 		return err
@@ -121,7 +121,9 @@ func (m *Manager) SendNative(ctx context.Context, p Pool, v Volume, snapshots []
 			return s.SnapshotWithFile(ctx, p, v, staging, backupFileName, backupFile)
 		}
 		return m.withTemporarySnapshot(ctx, d, p, v, take, func(current Volume) error {
-			states[len(snapshots)].volume = current
+			if states[len(snapshots)].volume = current; release != nil {
+				release()
+			}
 			return s.SendNative(ctx, p, states, scratch, w)
 		})
 	})

@@ -40,7 +40,10 @@ func exportNative(t *testing.T, m *Manager, p Pool, v Volume, snapshots []NamedS
 	t.Helper()
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)
-	must(t, errors.Join(m.SendNative(t.Context(), p, v, snapshots, backupFile, w), w.Close()))
+	released := false
+	if must(t, errors.Join(m.SendNative(t.Context(), p, v, snapshots, backupFile, func() { released = true }, w), w.Close())); !released {
+		t.Error("the volume stays locked for the whole export")
+	}
 	for r := tar.NewReader(bytes.NewReader(out.Bytes())); ; {
 		head, err := r.Next()
 		if err != nil {

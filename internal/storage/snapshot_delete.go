@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"unsafe"
 
 	"incusd/api"
@@ -13,6 +14,17 @@ import (
 // may be left.
 func (m *Manager) DeleteSnapshots(ctx context.Context, p Pool, ids []string) error {
 	return m.usePool(ctx, p, func(d driver) error {
+		if len(ids) > 1 { // a repetition must not spend its time on those that are gone; one call still sweeps their remains
+			names, err := d.ListVolumes(ctx, p, snapshotsDir)
+			if err != nil {
+				return err
+			}
+			last, present := ids[len(ids)-1], slices.Sorted(slices.Values(withoutStaging(names)))
+			ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
+				_, found := slices.BinarySearch(present, SnapshotVolume(id).diskName())
+				return !found && id != last
+			})
+		}
 		for _, id := range ids {
 			if err := m.deleteSnapshot(ctx, d, p, SnapshotVolume(id)); err != nil {
 				return err

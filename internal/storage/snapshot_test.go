@@ -1,10 +1,13 @@
 package storage
 
 import (
+	"context"
+	"crypto/rand"
 	"errors"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -110,6 +113,34 @@ func TestDeletingInAnyOrderFreesEverything(t *testing.T) {
 			}
 			requireEmptyPool(t, m, p)
 		}
+	})
+}
+
+func TestConformanceInterruptedCopyOfACustomVolumeLeavesNoZFSSnapshot(t *testing.T) {
+	withPools(t, []string{"zfs"}, func(t *testing.T, m *Manager, p Pool) {
+		ctx, v, copied := t.Context(), Volume{Project: "default", Name: "v"}, Volume{Project: "default", Name: "w"}
+		must(t, m.CreateVolume(ctx, p, v, nil))
+		source := m.drivers["zfs"].(*zfsDriver).volume(p, v)
+		mustRun(t, "zfs", "snapshot", source+copySnapshot(copied.staging())+"RANDOM")
+		must(t, m.DeleteVolume(ctx, p, copied))
+		if left, err := m.host.run(ctx, "zfs", "list", "-H", "-t", "snapshot", "-o", "name", source); err != nil || strings.Contains(left, "@") {
+			t.Errorf("snapshots: %q, %v", left, err)
+		}
+	})
+}
+
+func TestConformancePromotedVolumeMayExceedItsSizeByItsOrigin(t *testing.T) {
+	withPools(t, []string{"zfs"}, func(t *testing.T, m *Manager, p Pool) {
+		ctx, v, promoted := t.Context(), ContainerVolume("1"), ContainerVolume("2")
+		must(t, m.CreateVolume(ctx, p, v, func(_ context.Context, dir string) error {
+			data := make([]byte, 3<<20)
+			rand.Read(data)
+			return os.WriteFile(filepath.Join(dir, "data"), data, 0o600)
+		}))
+		promoted.Config = map[string]string{"size": "2MiB"}
+		requireError(t, m.CloneVolume(ctx, p, v, promoted), api.ConfigInvalid, "bytes in it")
+		promoted.Promoted = true
+		must(t, errors.Join(m.CloneVolume(ctx, p, v, promoted), m.ResizeVolume(ctx, p, promoted)))
 	})
 }
 

@@ -70,6 +70,9 @@ type Volume struct {
 	// Replace makes the calls that create a custom volume with content replace that of the existing one, with the
 	// guarantees of RestoreVolume.
 	Replace bool
+	// Promoted says that the content has been within the size on a failed member. On ZFS it may exceed it all the same, because
+	// the blocks of an image or another origin do not count.
+	Promoted bool
 
 	suffix string // of the name: stagingSuffix, replacedSuffix or none
 }

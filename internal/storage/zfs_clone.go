@@ -4,14 +4,28 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
 	"strings"
 )
 
 // imageSnapshot is the ZFS snapshot of an image volume from which it is cloned.
 const imageSnapshot = "@unpacked"
 
-// copySnapshot returns the ZFS snapshot from which the volume with an ID is copied.
-func copySnapshot(id string) string { return "@copy-" + id }
+// copySnapshot returns the ZFS snapshot from which a volume is copied, by which DeleteVolume finds the remains of a crash. For a
+// custom volume it is only the prefix, because an earlier volume of that name may still depend on its own.
+func copySnapshot(v Volume) string {
+	if v.Kind != KindCustom {
+		return "@copy-" + v.ID
+	}
+	sum := sha256.Sum256([]byte(v.withSuffix("").path()))
+	return fmt.Sprintf("@copy-%x-", sum[:8])
+}
+
+// isCopySnapshot reports whether a ZFS snapshot was taken to create a volume.
+func isCopySnapshot(name string, v Volume) bool {
+	return strings.HasSuffix(name, copySnapshot(v)) || v.Kind == KindCustom && strings.Contains(name, copySnapshot(v))
+}
 
 // CloneVolume creates a ZFS clone, or an independent copy as zfs.clone_copy says.
 //
@@ -40,7 +54,7 @@ func (d *zfsDriver) prepareCopy(ctx context.Context, p Pool, from, to Volume) er
 		return err
 	}
 	quota, err := to.quota(p)
-	if err != nil || quota == 0 {
+	if err != nil || quota == 0 || to.Promoted && !isOn(to.config(p), "zfs.use_refquota") {
 		return err
 	}
 	return d.checkQuota(ctx, p, from, quota)
@@ -64,11 +78,10 @@ func (d *zfsDriver) Snapshot(ctx context.Context, p Pool, source, snapshot Volum
 
 // fromSnapshot creates the volume to from a ZFS snapshot of from that lasts only as long as it is needed.
 func (d *zfsDriver) fromSnapshot(ctx context.Context, p Pool, from, to Volume, create func(context.Context, Pool, string, Volume) error) error {
-	id := to.ID // DeleteVolume finds the remains of a crash by it
+	snapshot := d.volume(p, from) + copySnapshot(to)
 	if to.Kind == KindCustom {
-		id = rand.Text()
+		snapshot += rand.Text()
 	}
-	snapshot := d.volume(p, from) + copySnapshot(id)
 	if _, err := d.run(ctx, "zfs", "snapshot", snapshot); err != nil {
 		return err
 	}

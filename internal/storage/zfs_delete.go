@@ -45,7 +45,7 @@ func (d *zfsDriver) DeleteVolume(ctx context.Context, p Pool, v Volume) (kept st
 			if v.Kind == KindCustom && errors.Is(err, api.Conflict) {
 				deleted, kept, err = deleted[:len(deleted)-1], fmt.Sprintf("the dataset '%s' lacks the pool's property", name), nil
 			}
-		case v.Kind != KindCustom && strings.HasSuffix(name, copySnapshot(v.ID)): // an interrupted copy leaves it on the source
+		case isCopySnapshot(name, v): // an interrupted copy leaves it on the source
 			_, err = d.run(ctx, "zfs", "destroy", "-d", name)
 			err = d.unlessGone(ctx, name, err)
 		case d.isDeleted(p, name):

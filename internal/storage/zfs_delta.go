@@ -31,20 +31,21 @@ func (d *zfsDriver) Lineage(ctx context.Context, p Pool, v Volume) (string, erro
 	return d.property(ctx, origin, "guid")
 }
 
-// sendArgs returns the operands of zfs send, or nil if a snapshot has no origin.
+// sendArgs returns the last arguments of zfs send, or nil if a snapshot has no origin. Without -L the receiver would split large
+// blocks, and its increments would no longer fit the sender's base.
 func (d *zfsDriver) sendArgs(ctx context.Context, p Pool, base *Volume, v Volume) ([]string, error) {
 	to, err := d.origin(ctx, p, v)
 	if to == "" {
 		return nil, err
 	}
 	if base == nil {
-		return []string{to}, nil
+		return []string{"-L", to}, nil
 	}
 	from, err := d.origin(ctx, p, *base)
 	if from == "" {
 		return nil, err
 	}
-	return []string{"-i", from, to}, nil
+	return []string{"-L", "-i", from, to}, nil
 }
 
 // CanSendDelta asks ZFS whether base is an ancestor of v, which it is not after the restore of an older snapshot.
@@ -53,7 +54,7 @@ func (d *zfsDriver) CanSendDelta(ctx context.Context, p Pool, base *Volume, line
 	if args == nil || base == nil {
 		return args != nil, err
 	}
-	if own, err := d.property(ctx, args[1], "guid"); err != nil || own != lineage {
+	if own, err := d.property(ctx, args[2], "guid"); err != nil || own != lineage {
 		return false, err
 	}
 	_, err = d.run(ctx, "zfs", append([]string{"send", "-n", "-v"}, args...)...)

@@ -15,13 +15,19 @@ func TestReplicas(t *testing.T) {
 	one.sh(each + `incus storage volume create $c data size=32MiB --target server1
 		incus launch tiny $c -s $c --target server1 -c replication.interval=1h -c boot.host_shutdown_timeout=5
 		incus storage volume attach $c data $c /srv; incus snapshot create $c; incus replica sync -q $c; done`)
+	// Files of one and of several large ZFS records, which change a little after the roles have been reversed.
+	const inZFS, checksums = "incus exec default -- sh -ec ", "incus exec default -- busybox md5sum /srv/512 /srv/3072"
+	one.sh("incus storage volume set default data zfs.blocksize=1MiB; " + inZFS + "'for k in 512 3072; do busybox dd if=/dev/urandom of=/srv/$k bs=1k count=$k; done'")
 	one.sh(write("first") + "; " + each + "incus replica promote -q $c; done")
 	one.says(read, "^first first first first$")
+	one.sh(inZFS + "'for k in 512 3072; do echo changed | busybox dd of=/srv/$k bs=1k seek=200 conv=notrunc; done'")
+	want := one.sh(checksums)
 	one.sh(write("second") + "; " + each + "incus replica sync -q $c; done; " + write("lost"))
 
 	two.sh("systemctl stop incus.socket incus") // of two members, only the first votes
 	one.sh(each + "incus replica promote -q --yes $c; done")
 	one.says(read, "^second second second second$")
+	one.says(checksums, "^"+want+"$")
 	two.sh("systemctl start incus")
 	one.await("incus replica list -f csv -c ohs | xargs", "^server1,server2,CURRENT server1,server2,CURRENT$")
 	one.says(each+"incus replica diverged recover $c old-$c; incus file pull old-$c/marker -; done | xargs", "^lost lost$")
