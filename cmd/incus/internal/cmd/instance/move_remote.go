@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -28,7 +31,7 @@ type remoteMove struct {
 	// target is Target without a member.
 	target *client.Client
 	// source is the instance before the move.
-	source *api.Instance
+	source *api.InstanceFull
 	// protection is the value of protectionKey that the copy of a running instance gets after its refresh.
 	protection string
 	// started is set once the copy may be running.
@@ -91,7 +94,7 @@ func (m *remoteMove) checkSource(ctx context.Context, stateless bool) error {
 		return api.Errorf(api.BadRequest, "The instance is running, and live migration is not supported").
 			WithHint("add --stateless to restart it on the target, or stop it first")
 	}
-	m.source = &full.Instance
+	m.source = full
 	return nil
 }
 
@@ -106,7 +109,7 @@ func (m *remoteMove) keepIdentity() {
 }
 
 // switchOver stops the source, transfers its last changes, and starts the copy. It returns the source as it was transferred.
-func (m *remoteMove) switchOver(ctx context.Context) (*api.Instance, error) {
+func (m *remoteMove) switchOver(ctx context.Context) (*api.InstanceFull, error) {
 	if m.source.Ephemeral { // the stop would delete it
 		if err := m.setEphemeral(ctx, false); err != nil {
 			return nil, err
@@ -119,7 +122,7 @@ func (m *remoteMove) switchOver(ctx context.Context) (*api.Instance, error) {
 	if err := instanceops.SetState(ctx, m.app, m.Source, m.name, api.InstanceStatePut{Action: "stop", Timeout: &timeout}); err != nil {
 		return nil, fmt.Errorf("Stopping the instance failed: %w", err)
 	}
-	stopped, _, err := m.Source.Instance(ctx, m.name)
+	stopped, err := m.Source.InstanceFull(ctx, m.name)
 	if err != nil {
 		return nil, err
 	}
@@ -187,16 +190,34 @@ func (m *remoteMove) restartSource(ctx context.Context) error {
 	return err
 }
 
-// deleteSource deletes the source, unless it has run since it was copied.
-func (m *remoteMove) deleteSource(ctx context.Context, copied *api.Instance) error {
-	now, _, err := m.Source.Instance(ctx, m.name)
+// deleteSource deletes the source, unless it has run or changed since it was copied.
+func (m *remoteMove) deleteSource(ctx context.Context, copied *api.InstanceFull) error {
+	now, err := m.Source.InstanceFull(ctx, m.name)
 	switch {
 	case err != nil:
 		return err
 	case !now.CreatedAt.Equal(m.source.CreatedAt) || !now.LastUsedAt.Equal(copied.LastUsedAt):
 		return api.Errorf(api.Conflict, "it was started or replaced during the move").WithHint("compare the two instances, and delete one of them")
+	case m.wouldLoseChanges(now, copied):
+		return api.Errorf(api.Conflict, "it was changed, snapshotted or backed up during the move").WithHint("compare the two instances, and delete one of them")
 	}
-	return deleteStopped(ctx, m.app, m.Source, now)
+	return deleteStopped(ctx, m.app, m.Source, &now.Instance)
+}
+
+// settingsOf returns the settings of an instance without those that a move itself changes.
+func settingsOf(i *api.InstanceFull) api.InstancePut {
+	put := i.InstancePut
+	put.Config, put.Ephemeral = maps.Clone(put.Config), false
+	maps.DeleteFunc(put.Config, func(key, _ string) bool { return strings.HasPrefix(key, "volatile.") })
+	return put
+}
+
+// wouldLoseChanges reports whether the source has settings, snapshots or backups that were not transferred.
+func (m *remoteMove) wouldLoseChanges(now, copied *api.InstanceFull) bool {
+	isNew := func(s api.InstanceSnapshot) bool {
+		return !slices.ContainsFunc(copied.Snapshots, func(old api.InstanceSnapshot) bool { return old.CreatedAt.Equal(s.CreatedAt) })
+	}
+	return !reflect.DeepEqual(settingsOf(now), settingsOf(m.source)) || len(now.Backups) > 0 || slices.ContainsFunc(now.Snapshots, isNew)
 }
 
 // deleteStopped deletes a stopped instance despite its delete protection, which the other side of a move keeps.

@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"strings"
 
 	"incusd/api"
@@ -63,34 +64,58 @@ func moveVolumeToRemote(ctx context.Context, a *cli.App, source, destination str
 	if err != nil {
 		return err
 	}
-	if err := r.checkMovable(ctx); err != nil {
+	copied, err := r.checkMovable(ctx)
+	if err != nil {
 		return err
 	}
 	if err := r.transfer(ctx); err != nil {
 		return err
 	}
-	if err := r.Source.DeleteStorageVolume(ctx, r.source.Pool, r.source.Name); err != nil {
+	if err := r.deleteSource(ctx, copied); err != nil {
 		return fmt.Errorf("The volume is complete on the target, but %s was not deleted: %w", source, err)
 	}
 	a.Infof("Storage volume moved successfully!")
 	return nil
 }
 
-func (r remoteVolumeCopy) checkMovable(ctx context.Context) error {
+// A movedState is what a move of a volume transfers besides its files.
+type movedState struct {
+	put       api.StorageVolumePut
+	snapshots []api.StorageVolumeSnapshot
+}
+
+func (r remoteVolumeCopy) checkMovable(ctx context.Context) (now movedState, err error) {
 	pool, name := r.source.Pool, r.source.Name
 	if strings.Contains(name, "/") {
-		return api.Errorf(api.BadRequest, "A snapshot cannot be moved").WithHint("create a volume from it with incus storage volume copy")
+		return now, api.Errorf(api.BadRequest, "A snapshot cannot be moved").WithHint("create a volume from it with incus storage volume copy")
 	}
 	volume, _, err := r.Source.StorageVolume(ctx, pool, name)
 	if err != nil {
-		return err
+		return now, err
 	}
 	if len(volume.UsedBy) > 0 {
-		return api.Errorf(api.InUse, "The storage volume is still in use by %s", strings.Join(volume.UsedBy, ", ")).WithHint("detach it first, or copy it")
+		return now, api.Errorf(api.InUse, "The storage volume is still in use by %s", strings.Join(volume.UsedBy, ", ")).WithHint("detach it first, or copy it")
 	}
 	backups, err := r.Source.StorageVolumeBackups(pool, name).List(ctx)
-	if err == nil && len(backups) > 0 {
-		err = api.Errorf(api.BadRequest, "Volumes with backups cannot be moved").WithHint("download and delete the stored backups first")
+	if err != nil {
+		return now, err
 	}
-	return err
+	if len(backups) > 0 {
+		return now, api.Errorf(api.BadRequest, "Volumes with backups cannot be moved").WithHint("download and delete the stored backups first")
+	}
+	now.put = volume.StorageVolumePut
+	now.snapshots, err = r.Source.StorageVolumeSnapshots(ctx, pool, name)
+	return now, err
+}
+
+// deleteSource deletes the source, unless it has changed since it was copied.
+func (r remoteVolumeCopy) deleteSource(ctx context.Context, copied movedState) error {
+	now, err := r.checkMovable(ctx)
+	if err != nil {
+		return err
+	}
+	if !reflect.DeepEqual(now, copied) {
+		return api.Errorf(api.Conflict, "its settings or snapshots were changed during the move").WithHint("compare the two volumes, and delete one of them")
+	}
+	return r.Source.DeleteStorageVolume(ctx, r.source.Pool, r.source.Name)
 }

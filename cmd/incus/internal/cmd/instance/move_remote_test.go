@@ -1,0 +1,31 @@
+package instance
+
+import (
+	"testing"
+	"time"
+
+	"incusd/api"
+)
+
+func TestSourceOfARemoteMoveIsKeptIfItHasChanged(t *testing.T) {
+	source := func() *api.InstanceFull {
+		i := &api.InstanceFull{Snapshots: []api.InstanceSnapshot{{CreatedAt: time.Unix(1, 0)}}}
+		i.Config, i.Ephemeral = api.ConfigMap{"user.a": "1"}, true
+		return i
+	}
+	for name, test := range map[string]struct {
+		change func(*api.InstanceFull)
+		kept   bool
+	}{
+		"stopped":          {func(i *api.InstanceFull) { i.Config["volatile.last_state.power"], i.Ephemeral = "STOPPED", false }, false},
+		"snapshot expired": {func(i *api.InstanceFull) { i.Snapshots = nil }, false},
+		"configured":       {func(i *api.InstanceFull) { i.Config["user.a"] = "2" }, true},
+		"snapshotted":      {func(i *api.InstanceFull) { i.Snapshots[0].CreatedAt = time.Unix(2, 0) }, true},
+		"backed up":        {func(i *api.InstanceFull) { i.Backups = make([]api.InstanceBackup, 1) }, true},
+	} {
+		now := source()
+		if test.change(now); (&remoteMove{source: source()}).wouldLoseChanges(now, source()) != test.kept {
+			t.Errorf("%s: want kept to be %t", name, test.kept)
+		}
+	}
+}
