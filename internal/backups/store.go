@@ -50,7 +50,9 @@ type StoreConfig struct {
 	Dir     string
 	Volumes BackupVolumes
 	Now     func() time.Time
-	Log     *slog.Logger
+	// ClockAgrees reports whether the other members confirm Now. A wrong clock would otherwise expire all backups.
+	ClockAgrees func(context.Context) bool
+	Log         *slog.Logger
 }
 
 // BackupVolumes finds the custom volumes that hold archives.
@@ -127,6 +129,13 @@ func (s *Store) List(parent string) []Stored {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return sorted(s.complete[parent])
+}
+
+// Has reports whether a parent has a backup, or one is being written.
+func (s *Store) Has(parent string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.complete[parent])+len(s.writing[parent]) > 0
 }
 
 // All returns the result of List for every parent that has backups.
@@ -279,13 +288,13 @@ func (s *Store) Run(ctx context.Context, expired func(Stored)) {
 		for _, b := range garbage {
 			s.collect(ctx, b)
 		}
-		wait := sweepInterval
+		wait, clockAgrees := sweepInterval, sync.OnceValue(func() bool { return s.cfg.ClockAgrees(ctx) })
 		for _, b := range slices.Concat(slices.Collect(maps.Values(s.All()))...) {
 			switch left := b.ExpiresAt.Sub(s.cfg.Now()); {
 			case b.ExpiresAt.IsZero():
 			case left > 0:
 				wait = min(wait, left)
-			default:
+			case clockAgrees():
 				if err := s.Delete(ctx, b); err == nil {
 					expired(b)
 				} else if !errors.Is(err, api.NotFound) {

@@ -35,7 +35,7 @@ func must(t *testing.T, err error) {
 }
 
 func storeConfig(t *testing.T, volumes *fakeVolumes) StoreConfig {
-	return StoreConfig{Dir: filepath.Join(t.TempDir(), "backups"), Volumes: volumes, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
+	return StoreConfig{Dir: filepath.Join(t.TempDir(), "backups"), Volumes: volumes, Now: time.Now, ClockAgrees: func(context.Context) bool { return true }, Log: slog.New(slog.DiscardHandler)}
 }
 
 // begin writes a backup of the parent "p", and does not commit it.
@@ -56,6 +56,22 @@ func requireBackups(t *testing.T, s *Store, files int, want ...string) {
 	if entries, _ := os.ReadDir(s.cfg.Dir); !slices.Equal(got, want) || len(entries) != files {
 		t.Fatalf("got %q in %d files, want %q in %d", got, len(entries), want, files)
 	}
+}
+
+func TestWrongClockExpiresNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := storeConfig(t, &fakeVolumes{})
+		cfg.ClockAgrees = func(context.Context) bool { return false }
+		s := OpenStore(cfg)
+		b := begin(t, s, api.Backup{ExpiresAt: time.Now().Add(time.Hour)})
+		if !s.Has("p") {
+			t.Error("a backup that is being written does not count")
+		}
+		must(t, s.commit(b))
+		go s.Run(t.Context(), func(Stored) {})
+		time.Sleep(2 * time.Hour)
+		requireBackups(t, s, 2, "backup0")
+	})
 }
 
 func TestARestartKeepsCompleteBackupsUntilTheyExpire(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"incusd/api"
 	"incusd/internal/backups"
 	"incusd/internal/config"
+	"incusd/internal/peer"
 	"incusd/internal/storage"
 )
 
@@ -17,6 +18,11 @@ func (d *Daemon) openBackups() {
 		Instances: d.instances, Volumes: d.volumes, Entities: d.entities, Snapshots: d.snapshots, Storage: pools, Stored: d.archives,
 		DatabaseDir: d.cfg.Paths.database(), Now: d.cfg.Now,
 	})
+}
+
+func (d *Daemon) clockAgrees(ctx context.Context) bool {
+	view := d.current.Local()
+	return view != nil && peer.ClockAgrees(ctx, view.View, d.current.ID(), d.peers.To, d.cfg.Now)
 }
 
 // backupVolumes implements backups.BackupVolumes.

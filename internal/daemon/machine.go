@@ -84,7 +84,9 @@ func (d *Daemon) openMachine() {
 		Architectures: resources.Architectures(), Agent: "Incus " + api.Version + " (Linux; " + resources.Architecture() + ")",
 	})
 	pool := func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) }
-	d.archives = backups.OpenStore(backups.StoreConfig{Dir: d.cfg.Paths.backups(), Volumes: backupVolumes{d}, Now: d.cfg.Now, Log: d.log})
+	d.archives = backups.OpenStore(backups.StoreConfig{
+		Dir: d.cfg.Paths.backups(), Volumes: backupVolumes{d}, Now: d.cfg.Now, ClockAgrees: d.clockAgrees, Log: d.log,
+	})
 	d.snapshots = snapshots.New(snapshots.Config{
 		Store: d.current, Volumes: d.cfg.Volumes, Pool: pool, OnPurge: d.archives.Purge, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
@@ -95,7 +97,7 @@ func (d *Daemon) openMachine() {
 	d.moves = moves.New(moves.Config{
 		Store: d.current, Storage: d.cfg.Volumes, Pools: d.cfg.Storage, Records: d.local, Locks: locks, Pool: pool, Peer: d.peers.To,
 		Instances: func() moves.Instances { return d.instances }, RecordVolume: d.entities.RecordMoved, SnapshotsInUse: d.snapshots.Pinned,
-		HasBackups: func(id string) bool { return len(d.archives.List(id)) > 0 }, Needed: needed, Replicas: d.replication,
+		HasBackups: d.archives.Has, Needed: needed, Replicas: d.replication,
 		Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 	d.instances = instances.NewService(instances.Config{

@@ -61,6 +61,9 @@ func (s *Service) Move(ctx context.Context, req Request) error {
 	}
 	unlock, err := s.lockVolumes(ctx, m)
 	defer unlock()
+	for _, v := range m.Volumes { // a backup may have begun since Check
+		err = cmp.Or(err, s.checkLeaving(m, v))
+	}
 	if err == nil {
 		err = s.transfer(ctx, m, req)
 	}
