@@ -43,4 +43,8 @@ func TestForwardOnABridgeBelongsToOneMember(t *testing.T) {
 		t.Errorf("a tenant sees %q", all)
 	}
 	wantRefusal(t, b.do(request{method: "GET", path: one + "?project=web", cert: tenant}), http.StatusNotFound, api.NotFound, "not found")
+	for _, probe := range []request{{method: "POST", path: list, body: body}, {method: "DELETE", path: list + "/192.0.2.77"}} {
+		probe.path, probe.cert = probe.path+"?project=web", tenant
+		wantRefusal(t, b.do(probe), http.StatusForbidden, api.NotAuthorized, "")
+	}
 }

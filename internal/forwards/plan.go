@@ -13,6 +13,8 @@ type plan struct {
 	// networks has the networks with rules, by ID.
 	networks map[string]networkPlan
 	floating []netip.Addr
+	// local has the targets on overlays that are this member's instances.
+	local []netip.Addr
 }
 
 type networkPlan struct {
@@ -34,11 +36,16 @@ func planFor(view *state.View, member string) plan {
 				continue
 			}
 			holds := Holder(view, f) == member
-			if holds {
-				p.floating = append(p.floating, listen)
-			}
 			// Replies to a translated source address arrive at the member that has it.
 			n.rules = append(n.rules, rulesOf(f, listen, e.SubnetOf(listen), holds || f.MemberID == member)...)
+			if holds { // the last rule keeps the other ports from proxy devices that listen on all addresses
+				p.floating, n.rules = append(p.floating, listen), append(n.rules, network.DNAT{Listen: listen, Target: listen})
+			}
+			for _, target := range f.Targets() {
+				if i, ok := instanceAt(view, e.ID, target); ok && i.MemberID == member {
+					p.local = append(p.local, target)
+				}
+			}
 		}
 		if len(n.rules) > 0 {
 			p.networks[e.ID] = n

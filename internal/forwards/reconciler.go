@@ -44,6 +44,8 @@ type Reconciler struct {
 	applied plan
 	// current is the member ID whose replica has caught up since the daemon's start.
 	current string
+	// local has the targets that were last seen on this member, and departed those whose flows are yet to be dropped.
+	local, departed []netip.Addr
 	// hairpins has the interfaces that have been considered for hairpin mode.
 	hairpins map[string]bool
 	// fresh is signaled by Refresh.
@@ -144,7 +146,24 @@ func (r *Reconciler) pass(ctx context.Context, refresh bool) (current bool, err 
 		}
 		r.applied = p
 	}
-	return current, r.setHairpins(view, member, p)
+	return current, errors.Join(r.dropDepartedFlows(p, refresh), r.setHairpins(view, member, p))
+}
+
+// dropDepartedFlows makes the UDP clients of a target that has moved away start new flows, which are masqueraded. It waits for
+// the next refresh, by which the overlay has its route to the target.
+func (r *Reconciler) dropDepartedFlows(p plan, refresh bool) error {
+	if refresh {
+		if err := network.DropFlowsTo(r.departed); err != nil {
+			return err
+		}
+		r.departed = nil
+	}
+	if left := slices.DeleteFunc(slices.Clone(r.local), func(a netip.Addr) bool { return slices.Contains(p.local, a) }); len(left) > 0 {
+		r.departed = union(r.departed, left)
+		r.Refresh()
+	}
+	r.local = p.local
+	return nil
 }
 
 // apply changes the host in an order in which a floating address never exists without its rules.
@@ -267,7 +286,7 @@ func (r *Reconciler) setRules(ctx context.Context, id string, n networkPlan) err
 	if err := r.manager.SetChain(ctx, remote); err != nil {
 		return err
 	}
-	return r.manager.SetDNAT(ctx, "fwd"+strings.ReplaceAll(id, "-", ""), n.bridge, n.rules)
+	return r.manager.SetDNAT(ctx, network.ForwardOwner+strings.ReplaceAll(id, "-", ""), n.bridge, n.rules)
 }
 
 // guardChain keeps the ports that are not forwarded from reaching the host's own services.

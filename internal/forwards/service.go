@@ -95,7 +95,12 @@ func Find(view *raftstore.View, ref Ref) (*state.Forward, error) {
 
 // findForChange is Find for an update or a deletion. As in Incus, those default to this member's forward, and reach that
 // of another member only with a target. On an overlay they reach any forward that is unique.
-func (s *Service) findForChange(view *raftstore.View, ref Ref) (*state.Forward, error) {
+func (s *Service) findForChange(view *raftstore.View, ref Ref, by *api.EventRequestor) (*state.Forward, error) {
+	if network, err := ref.network(view); err == nil {
+		if err := view.AuthorizeForward(state.ForwardKey{NetworkID: network.ID, Listen: ref.Listen}, by); err != nil {
+			return nil, err
+		}
+	}
 	self, ok := view.Member(s.cfg.Store.ID())
 	if ref.Target != "" || !ok || !view.Cluster().Enabled {
 		return Find(view, ref)
@@ -136,6 +141,9 @@ func (s *Service) Create(ctx context.Context, ref Ref, put api.NetworkForwardPut
 	network, err := ref.network(view)
 	if err != nil {
 		return "", err
+	}
+	if err := view.AuthorizeForward(state.ForwardKey{NetworkID: network.ID, Listen: ref.Listen}, by); err != nil {
+		return "", failed("creating", err)
 	}
 	f, err := s.prepare(ctx, view, network, ref, put)
 	if err == nil {
@@ -184,7 +192,7 @@ func (s *Service) Update(ctx context.Context, ref Ref, change func(api.NetworkFo
 		if err != nil {
 			return err
 		}
-		f, err := s.findForChange(view, ref)
+		f, err := s.findForChange(view, ref, by)
 		if err != nil {
 			return failed("updating", err)
 		}
@@ -205,7 +213,7 @@ func (s *Service) Delete(ctx context.Context, ref Ref, by *api.EventRequestor) e
 	if err != nil {
 		return err
 	}
-	f, err := s.findForChange(view, ref)
+	f, err := s.findForChange(view, ref, by)
 	if err == nil {
 		err = s.commit(ctx, f.ForwardKey, state.KindForwardDelete, state.ForwardDelete{Forward: f.ForwardKey}, by)
 	}

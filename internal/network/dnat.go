@@ -29,6 +29,10 @@ type DNAT struct {
 	SNAT bool
 }
 
+// ForwardOwner begins the owners whose rules precede the others. A proxy device that listens on all addresses would otherwise
+// capture the traffic of a forward.
+const ForwardOwner = "fwd"
+
 // SetDNAT atomically replaces the rules of an owner, or removes them if there are none. The first matching rule applies.
 // They are restored after a firewall flush as long as the interface link exists.
 func (m *Manager) SetDNAT(ctx context.Context, owner, link string, rules []DNAT) error {
@@ -46,6 +50,18 @@ func (m *Manager) SetDNAT(ctx context.Context, owner, link string, rules []DNAT)
 		m.cfg.Log.Warn("cannot delete conntrack entries; existing flows keep their destination", "owner", owner, "err", err)
 	}
 	return nil
+}
+
+// proxiesUDP reports whether a proxy device's rule redirects a UDP port.
+func (f *firewall) proxiesUDP(port uint16) bool {
+	f.Lock()
+	defer f.Unlock()
+	for owner, rules := range f.dnat {
+		if !strings.HasPrefix(owner, ForwardOwner) && slices.ContainsFunc(rules, func(r DNAT) bool { return r.Protocol == "udp" && r.ListenPorts.Contains(port) }) {
+			return true
+		}
+	}
+	return false
 }
 
 func errNoNFT() error {
@@ -95,8 +111,12 @@ func dnatChains(owner, link string, rules []DNAT) []chain {
 	empty := func(prefix, hook string) chain {
 		return chain{chainID: chainID{bridgeTable, prefix + identifier(owner)}, hook: "type nat hook " + hook, link: link}
 	}
+	priority := "-100"
+	if strings.HasPrefix(owner, ForwardOwner) {
+		priority = "-101"
+	}
 	// The postrouting chain precedes the outbound NAT of the bridges.
-	in, out, post := empty("dnat.", "prerouting priority -100"), empty("dnatout.", "output priority -100"), empty("snat.", "postrouting priority 99")
+	in, out, post := empty("dnat.", "prerouting priority "+priority), empty("dnatout.", "output priority "+priority), empty("snat.", "postrouting priority 99")
 	hairpins := map[netip.Addr]bool{}
 	for _, r := range rules {
 		in.rules = append(in.rules, r.redirects()...)

@@ -88,3 +88,23 @@ func (r DNAT) targetPort(port uint16) uint16 {
 	}
 	return port
 }
+
+// DropFlowsTo deletes the conntrack entries of the UDP flows that are redirected to some targets, so that their next packet
+// passes the rules again.
+func DropFlowsTo(targets []netip.Addr) (err error) {
+	for family, is4 := range map[netlink.InetFamily]bool{unix.AF_INET: true, unix.AF_INET6: false} {
+		if slices.ContainsFunc(targets, func(a netip.Addr) bool { return a.Is4() == is4 }) {
+			_, failed := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, family, flowsTo(targets))
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
+}
+
+type flowsTo []netip.Addr
+
+// MatchConntrackFlow implements netlink.CustomConntrackFilter.
+func (targets flowsTo) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
+	actual, _ := netip.AddrFromSlice(flow.Reverse.SrcIP)
+	return flow.Forward.Protocol == unix.IPPROTO_UDP && !flow.Forward.DstIP.Equal(flow.Reverse.SrcIP) && slices.Contains(targets, actual.Unmap())
+}

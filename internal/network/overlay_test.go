@@ -345,7 +345,11 @@ func TestOverlayThatCannotWorkIsRefused(t *testing.T) {
 	must(t, err)
 	defer taken.Close()
 	pair(t, "ovext0", "ovext1")
+	redirect := DNAT{Protocol: "udp", Listen: netip.IPv4Unspecified(), ListenPorts: api.Ports{{First: 4901, Last: 4909}}, Target: netip.MustParseAddr("10.0.0.2")}
+	must(t, m.SetDNAT(t.Context(), "proxy1", "ovext0", []DNAT{redirect}))
+	defer func() { must(t, m.SetDNAT(t.Context(), "proxy1", "", nil)) }()
 	for setting, want := range map[string]string{
+		"overlay.port=4905": "UDP port 4905 is in use",
 		"overlay.port=4900": "UDP port 4900 is in use", "overlay.address=192.0.2.77": "No interface",
 		"bridge.external_interfaces=ovext0": "cannot have bridge.external_interfaces", "dns.mode=dynamic": "cannot have dns.mode",
 	} {

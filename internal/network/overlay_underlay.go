@@ -145,6 +145,9 @@ func (m *Manager) checkOverlay(before, next Network) error {
 	if err != nil {
 		port = api.DefaultOverlayPort
 	}
+	if m.firewall.proxiesUDP(uint16(port)) {
+		return errPortInUse(port)
+	}
 	return checkTunnelPort(port)
 }
 

@@ -3,6 +3,8 @@ package state
 import (
 	"net/netip"
 	"slices"
+	"strings"
+	"time"
 )
 
 // An Endpoint is an interface on an overlay: a NIC of an instance or, if InstanceID is empty, a member's own interface,
@@ -20,9 +22,13 @@ type Endpoint struct {
 	// IPv4 and IPv6 are empty if the network assigns no such address.
 	IPv4 string `json:"ipv4,omitempty"`
 	IPv6 string `json:"ipv6,omitempty"`
-	// FormerIPv4 and FormerIPv6 are the addresses before the network was last renumbered. A rollback restores them.
+	// FormerIPv4 and FormerIPv6 are the addresses before the network's addressing was last changed. A rollback restores them.
 	FormerIPv4 string `json:"former_ipv4,omitempty"`
 	FormerIPv6 string `json:"former_ipv6,omitempty"`
+	// Held has the addresses that the NIC had earlier in the run of its container that began at HeldSince, separated by spaces.
+	// The container may use them until it renews its lease, so they stay reserved.
+	Held      string    `json:"held,omitempty"`
+	HeldSince time.Time `json:"held_since,omitzero"`
 	// Problem says why the endpoint is incomplete: its network was rolled back, or its instance is a copy that shares a value
 	// with another. It prevents the start, and is reevaluated at every change of the instance.
 	Problem string `json:"problem,omitempty"`
@@ -53,7 +59,7 @@ func hostKey(networkID, memberID string) string { return separator + networkID +
 // claims returns a key for each value that is unique on the network. Names, MAC and IP addresses never look alike.
 func (e *Endpoint) claims() []string {
 	var keys []string
-	for _, value := range []string{e.Name, e.HWAddr, e.IPv4, e.IPv6} {
+	for _, value := range append(strings.Fields(e.Held), e.Name, e.HWAddr, e.IPv4, e.IPv6) {
 		if key := claimKey(e.NetworkID, value); value != "" && !slices.Contains(keys, key) {
 			keys = append(keys, key)
 		}

@@ -22,8 +22,8 @@ const (
 // static addresses, then the leases of running containers. Other NICs keep their address if they can, or get a free one.
 type allocator struct {
 	tx *transaction
-	// readdress is true if a network's addressing has changed.
-	readdress bool
+	// readdress has the IDs of the networks whose addressing has changed.
+	readdress map[string]bool
 	pools     map[string]*addressPool // by network ID and family
 	// instances holds the IDs of the instances whose stored endpoints are being replaced.
 	instances map[string]bool
@@ -45,7 +45,7 @@ type overlayNIC struct {
 	named bool
 }
 
-func newAllocator(tx *transaction, readdress bool) *allocator {
+func newAllocator(tx *transaction, readdress map[string]bool) *allocator {
 	return &allocator{
 		tx: tx, readdress: readdress, pools: map[string]*addressPool{}, instances: map[string]bool{}, claimed: map[string]*Endpoint{},
 	}
@@ -76,6 +76,9 @@ func (a *allocator) allocateNICs(ids []string) error {
 				}
 			}
 		}
+	}
+	for _, n := range nics {
+		a.checkForwarded(n)
 	}
 	if len(a.conflicts) > 0 {
 		return joinConflicts(a.conflicts)
@@ -148,6 +151,9 @@ func (a *allocator) claim(n *overlayNIC, field *string, taken, value, hint strin
 	if isCopy || a.tolerates(n) {
 		n.next.Problem = TruncateReason(fmt.Sprintf(taken, value)) // without the holder, which its readers may not know
 		return
+	}
+	if slices.Contains(strings.Fields(holder.Held), value) {
+		hint = "that instance may use its former address until it is restarted"
 	}
 	a.reject(n, api.Errorf(api.BadRequest, taken+": %s conflicts with %s on %q",
 		value, a.describe(&n.next), a.describe(holder), n.network.Name).WithHint("%s", hint))
@@ -245,7 +251,7 @@ func (a *allocator) claimLease(n *overlayNIC, f family) {
 
 func (a *allocator) keepAddress(n *overlayNIC, f family) {
 	wanted := []string{*f.address(&n.old)}
-	if a.readdress {
+	if a.readdress[n.network.ID] {
 		wanted = append(wanted, *f.former(&n.old))
 	}
 	if a.tx.isRollback() {
@@ -271,6 +277,43 @@ func (a *allocator) pickAddress(n *overlayNIC, f family) {
 	}
 	a.reject(n, api.Errorf(api.BadRequest, "No free %s address on network %q for %s", f.title(), n.network.Name, a.describe(&n.next)).
 		WithHint("delete unused instances, since stopped ones keep their addresses, or enlarge %[1]s.address or %[1]s.dhcp.ranges", f))
+}
+
+// checkForwarded rejects a change of a network that would take from a NIC the address to which a forward leads.
+func (a *allocator) checkForwarded(n *overlayNIC) {
+	for _, f := range families {
+		old, err := netip.ParseAddr(*f.address(&n.old))
+		if err != nil || !a.readdress[n.network.ID] || a.tx.isRollback() || *f.address(&n.next) == *f.address(&n.old) {
+			continue
+		}
+		for _, forward := range a.tx.forwardsOfNetwork(n.network.ID) {
+			if slices.Contains(forward.Targets(), old) {
+				a.conflicts = append(a.conflicts, api.Errorf(api.BadRequest, "The target %s of the forward %s would no longer belong to %s", old, forward.Listen, a.describe(&n.next)).
+					WithHint("make it the NIC's %s.address first, or remove it from the forward", f))
+			}
+		}
+	}
+}
+
+// maxHeld bounds Endpoint.Held.
+const maxHeld = 8
+
+// hold reserves the former addresses of a running container's NIC. A change of the network cannot wait for restarts.
+func (a *allocator) hold(n *overlayNIC) {
+	if !n.instance.Running {
+		return
+	}
+	var held []string
+	if n.old.HeldSince.Equal(n.instance.LastUsedAt) {
+		held = strings.Fields(n.old.Held)
+	}
+	if !a.readdress[n.network.ID] {
+		held = append(held, n.old.IPv4, n.old.IPv6)
+	}
+	held = slices.DeleteFunc(held, func(address string) bool { return address == "" || a.claimed[claimKey(n.network.ID, address)] != nil })
+	if len(held) > 0 {
+		n.next.Held, n.next.HeldSince = strings.Join(held[max(0, len(held)-maxHeld):], " "), n.instance.LastUsedAt
+	}
 }
 
 // joinConflicts returns one error that lists the conflicts. Its reason is not api.Conflict, which tells clients to retry.
@@ -312,10 +355,11 @@ func (a *allocator) store(ids []string, nics []*overlayNIC) {
 	for _, n := range nics {
 		for _, f := range families {
 			*f.former(&n.next) = *f.former(&n.old)
-			if a.readdress && *f.address(&n.next) != *f.address(&n.old) {
+			if a.readdress[n.network.ID] {
 				*f.former(&n.next) = *f.address(&n.old)
 			}
 		}
+		a.hold(n)
 		if next := n.next; next != n.old {
 			endpointTable.put(a.tx, &next)
 		}

@@ -156,6 +156,12 @@ func (tx *transaction) emitForward(f *Forward, network *Entity, action string) {
 	tx.add(Event{Action: "network-forward-" + action, Source: f.URL(network), Project: network.Project})
 }
 
+// AuthorizeForward is the policy of the commands that change a forward, for a check before anything is inspected.
+func (v *View) AuthorizeForward(key ForwardKey, by *api.EventRequestor) error {
+	tx := &transaction{Txn: v.txn, cmd: &Command{Requestor: by}, needed: neededVersion(v.txn)}
+	return rewordError(authorizeForward(func(key *ForwardKey) ForwardKey { return *key })(tx, tx.principal(), &key))
+}
+
 // authorizeForward returns the policy for changing a forward. A forward captures traffic on the hosts, so in a restricted
 // project a restricted client is limited to the listen addresses that an administrator has granted.
 func authorizeForward[B any](keyOf func(*B) ForwardKey) policy {

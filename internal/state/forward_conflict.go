@@ -87,15 +87,34 @@ func (v *View) MemberAt(a netip.Addr) (*Member, bool) {
 	return m, m != nil
 }
 
+func (f *Forward) captures(protocol string, port uint16) bool {
+	return f.Config[api.ForwardTargetKey] != "" || slices.ContainsFunc(f.Ports, func(p api.NetworkForwardPort) bool {
+		ports, _ := api.ParsePorts(p.ListenPort) // validated
+		return p.Protocol == protocol && ports.Contains(port)
+	})
+}
+
+// checkTunnelsUncaptured rejects an overlay whose packets an existing forward would capture on a member.
+func (tx *transaction) checkTunnelsUncaptured(e *Entity) error {
+	for _, id := range e.memberIDs() {
+		address, ok := parseForwardAddress(e.Members[id].Config["overlay.address"])
+		if m, isMember := activeMember(tx.Txn, id); !ok && isMember {
+			own, _ := netip.ParseAddrPort(m.Address)
+			address = own.Addr().Unmap()
+		}
+		if f := tx.forwardAt(address.String(), id); f != nil && f.captures("udp", uint16(e.OverlayPort())) {
+			return api.Errorf(api.Conflict, "The forward %s would capture the tunnel's UDP port %d", f.Listen, e.OverlayPort()).
+				WithHint("change the forward, or choose another overlay.port")
+		}
+	}
+	return nil
+}
+
 // checkClusterPorts rejects a forward that would capture the connections between members, or the tunnel of an overlay.
 // Without them the forward might be impossible to delete.
 func (tx *transaction) checkClusterPorts(f *Forward, listen netip.Addr) error {
 	check := func(protocol string, port uint16, user string) error {
-		captured := f.Config[api.ForwardTargetKey] != "" || slices.ContainsFunc(f.Ports, func(p api.NetworkForwardPort) bool {
-			ports, _ := api.ParsePorts(p.ListenPort) // validated
-			return p.Protocol == protocol && ports.Contains(port)
-		})
-		if !captured {
+		if !f.captures(protocol, port) {
 			return nil
 		}
 		return api.Errorf(api.Conflict, "The forward would capture %s port %d of %s, which %s", strings.ToUpper(protocol), port, listen, user).
@@ -158,7 +177,7 @@ func (tx *transaction) checkInstanceProxies(old, i *Instance) error {
 		return nil
 	}
 	var before map[string]map[string]string
-	if old != nil {
+	if old != nil && old.MemberID == i.MemberID {
 		before = expanded(tx.Txn, old).Devices
 	}
 	return tx.checkProxyAddresses(i.MemberID, before, expanded(tx.Txn, i).Devices)

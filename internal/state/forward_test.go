@@ -2,6 +2,7 @@ package state
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -108,6 +109,15 @@ func TestForwardIsUpdatedOnlyFromItsCurrentState(t *testing.T) {
 	w.must(KindForwardDelete, ForwardDelete{f.ForwardKey})
 	w.happened("network-forward-deleted /1.0/networks/br0/forwards/2001:db8::1")
 	w.refused(api.NotFound, KindForwardUpdate, update)
+}
+
+func TestNetworkChangeCannotReaddressATargetOrCaptureItsTunnel(t *testing.T) {
+	w := withOverlay(t, "ipv4.dhcp.ranges=10.0.0.2-10.0.0.9")
+	w.launchOnBridge(1, "id1")
+	m, _ := w.s.View().Member("id1")
+	w.forward("id1", netip.MustParseAddrPort(m.Address).Addr().String(), "udp 5000 "+w.endpoint("i1").IPv4)
+	w.rejectedWith("would no longer belong to", KindEntityUpdate, w.bridgeUpdate("ipv4.dhcp.ranges=10.0.0.20-10.0.0.29"))
+	w.rejectedWith("would capture the tunnel", KindEntityUpdate, w.bridgeUpdate("overlay.port=5000"))
 }
 
 func TestNetworkChangeCannotStrandAForward(t *testing.T) {

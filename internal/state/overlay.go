@@ -146,7 +146,7 @@ func (tx *transaction) followOverlays() error {
 		return nil
 	}
 	var overlays []*Entity
-	var readdress bool
+	readdress := map[string]bool{}
 	for _, id := range distinct(tx.changed) {
 		e, _ := entityTable.get(tx.Txn, primary, id)
 		e = asOverlay(e)
@@ -154,7 +154,10 @@ func (tx *transaction) followOverlays() error {
 		if err != nil {
 			return err
 		}
-		if readdress = readdress || changed; e != nil {
+		if changed {
+			readdress[id] = true
+		}
+		if e != nil {
 			overlays = append(overlays, e)
 		}
 	}
@@ -162,7 +165,7 @@ func (tx *transaction) followOverlays() error {
 		return nil
 	}
 	ids := slices.Clone(tx.parents)
-	if readdress {
+	if len(readdress) > 0 {
 		for _, i := range instanceTable.list(tx.Txn, primary) {
 			ids = append(ids, i.ID)
 		}
@@ -195,8 +198,10 @@ func (tx *transaction) followNetwork(id string, e *Entity) (readdress bool, err 
 	if !existed {
 		old = &Overlay{}
 	}
-	if err := tx.checkVNI(e); err != nil {
-		return false, err
+	if tx.cmd.Kind == KindEntityCreate || tx.cmd.Kind == KindEntityUpdate {
+		if err := cmp.Or(tx.checkVNI(e), tx.checkTunnelsUncaptured(e)); err != nil {
+			return false, err
+		}
 	}
 	next := &Overlay{NetworkID: id, Addressing: addressingOf(e), Tunnels: map[string]Tunnel{}}
 	for _, member := range e.memberIDs() {
@@ -233,9 +238,6 @@ func addressingOf(e *Entity) string {
 
 // checkVNI rejects a request that gives an overlay the VNI and the port of another.
 func (tx *transaction) checkVNI(e *Entity) error {
-	if tx.cmd.Kind != KindEntityCreate && tx.cmd.Kind != KindEntityUpdate {
-		return nil
-	}
 	for _, o := range overlayTable.list(tx.Txn, primary) {
 		other, ok := entityTable.get(tx.Txn, primary, o.NetworkID)
 		if ok && other.ID != e.ID && other.OverlayVNI() == e.OverlayVNI() && other.OverlayPort() == e.OverlayPort() {

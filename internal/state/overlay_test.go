@@ -249,6 +249,34 @@ func TestProfileChangeAllocatesForAllItsInstancesOrNone(t *testing.T) {
 	}
 }
 
+func TestFormerAddressStaysReservedWhileItsContainerRuns(t *testing.T) {
+	t.Parallel()
+	w := withOverlay(t)
+	w.launchOnBridge(1, "id1", "ipv4.address=10.0.0.10")
+	i := w.instance("i1")
+	w.must(KindInstanceUpdate, InstanceUpdate{
+		ID: "i1", Expect: i.Hash(), Profiles: i.Profiles, Config: i.Config, Devices: onBridge(1, "id1", "ipv4.address=10.0.0.11").Instance.Devices,
+	})
+	w.conflict(KindInstanceCreate, onBridge(2, "id2", "ipv4.address=10.0.0.10"), "already defined")
+	w.must(KindInstancePower, InstancePower{ID: "i1"})
+	w.launchOnBridge(2, "id2", "ipv4.address=10.0.0.10")
+}
+
+func TestRollbackRestoresOnlyTheAddressesOfItsOwnChange(t *testing.T) {
+	t.Parallel()
+	w := withOverlay(t, "ipv4.dhcp.ranges=10.0.0.2-10.0.0.9")
+	w.launchOnBridge(1, "id1")
+	for _, ranges := range []string{"10.0.0.20-10.0.0.29", "10.0.0.2-10.0.0.29"} {
+		w.must(KindEntityUpdate, w.bridgeUpdate("ipv4.dhcp.ranges="+ranges))
+		w.reportBridge(EntityCreated)
+	}
+	want := w.endpoint("i1").IPv4
+	w.must(KindEntityUpdate, w.bridgeUpdate("ipv4.dhcp.ranges=10.0.0.2-10.0.0.39"))
+	if w.reportBridge(EntityErrored); w.endpoint("i1").IPv4 != want {
+		t.Errorf("the address has changed from %s to %s", want, w.endpoint("i1").IPv4)
+	}
+}
+
 func TestConversionNamesConflictsAndKeepsLeases(t *testing.T) {
 	t.Parallel()
 	w := withBridge(t, "ipv4.address=10.0.0.1/24")

@@ -105,6 +105,12 @@ func TestOneNetworkAcrossMembers(t *testing.T) {
 		h.kill()
 	}
 	n.check()
+	two.sh(n.servers[1].enter+"busybox udhcpc -nq -i eth0 -s /bin/true 2>&1", "lease of "+n.servers[1].address+" obtained")
+
+	t.Log("without quorum")
+	two.spawn()
+	two.await("incus admin waitready -t 1", "No quorum")
+	n.check()
 	startAll(n.members...)
 
 	t.Log("after a firewall flush")
@@ -141,10 +147,22 @@ func (n *oneNetwork) checkListenAddresses() {
 	n.client.sh("! "+fetch("192.0.2.50:8443"), "refused")
 	one.sh("! "+forward+"create br0 192.0.2.1", "in use by the host with the MAC address")
 
+	one.sh(forward+"create br0 192.0.2.102; "+forward+"port add br0 192.0.2.102 udp 53 "+n.servers[1].address, "")
+	requireFlow := n.client.site().flow("192.0.2.102:53")
+	requireFlow("dns ")
 	one.incus("move", "web2", "--target", "server1", "--stateless", "--refresh")
 	one.serveWeb("web2")
+	one.siteOf("web2").serve("moved", "udp", ":53")
+	requireFlow("moved ")
+	one.sh(forward+"delete br0 192.0.2.102", "")
+
+	// A proxy device on all addresses gets neither the forwarded ports of a floating address nor the others.
+	one.incus("config", "device", "add", "web1", "all", "proxy", "listen=tcp:0.0.0.0:80,82", "connect=tcp:0.0.0.0:80", "nat=true")
+	n.client.await(fetch("192.0.2.101:82"), "^web1 ")
+	n.client.sh("! "+fetch("192.0.2.50:82"), "refused")
 	n.client.await(fetch("192.0.2.50"), seen("web2", "192.0.2.1"))
 	n.client.await(fetch("[2001:db8::50]"), seen("web2", "2001:db8::1"))
+	one.incus("config", "device", "remove", "web1", "all")
 	two.await("ip -o address | grep -c -e 192.0.2.50 -e 2001:db8::50", "^0$")
 
 	// The client has the old holder's MAC address cached. Without an announcement it would be masqueraded there.

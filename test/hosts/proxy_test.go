@@ -112,6 +112,28 @@ func (s socketSite) reaches(network, address, prefix string) {
 	})
 }
 
+// flow opens a UDP socket, and returns a function that waits for an answer with the prefix on it.
+func (s socketSite) flow(address string) (reaches func(prefix string)) {
+	var c net.Conn
+	s.must(s.do(func() (err error) {
+		c, err = net.Dial("udp", address)
+		return err
+	}))
+	s.t.Cleanup(func() { c.Close() })
+	return func(prefix string) {
+		s.t.Helper()
+		s.eventually("the flow to "+address+" answers "+prefix, func() error {
+			_ = c.SetDeadline(time.Now().Add(time.Second))
+			_, _ = c.Write([]byte{0})
+			buffer := make([]byte, 100)
+			if n, err := c.Read(buffer); !strings.HasPrefix(string(buffer[:n]), prefix) {
+				return fmt.Errorf("answer %q, error %v", buffer[:n], err)
+			}
+			return nil
+		})
+	}
+}
+
 // relays returns the PIDs of the host's relays by device.
 func (h *host) relays() map[string]int {
 	found := map[string]int{}
