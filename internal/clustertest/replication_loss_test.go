@@ -212,3 +212,35 @@ func TestReplicaThatExceedsItsSizeIsPromoted(t *testing.T) {
 		must(t, b.post(m1, api.ReplicaTakeOver))
 	})
 }
+
+func TestHolderWithAFailedPoolDoesNotTakeOver(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
+		b.crash(m3)
+		losePool(t, m3, "local")
+		m3.MustStart()
+		b.awaitUnavailable(m3, "local")
+		b.crash(m2)
+		if err := b.post(m1, api.ReplicaTakeOver); !errors.Is(err, api.Unavailable) || b.replica().Owner != "m2" {
+			t.Errorf("the takeover has ended with %v and %+v", err, b.replica())
+		}
+	})
+}
+
+func TestFormerHolderKeepsAVolumeWhosePoolHasFailedOnTheOwner(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m2, m3 := b.Servers()[1], b.Servers()[2]
+		b.attachLogs()
+		b.crash(m2)
+		losePool(t, m2, "fast")
+		m2.MustStart()
+		b.awaitUnavailable(m2, "fast")
+		b.configure(state.ReplicationTarget, "m1")
+		b.Eventually("there is a next holder", func() error { return map[bool]error{false: errors.New("not yet")}[b.replica().NextHolder == "m1"] })
+		b.setLogsDevice("c1", api.ConfigMap{"type": "none"})
+		b.mustSync()
+		b.requireLogs(m3, "snapshots/round-*")
+	})
+}

@@ -111,9 +111,13 @@ func (s *Service) activate(ctx context.Context, view *state.View, r *state.Repli
 		}
 	}
 	for n := 1; n < len(all) && err == nil; n++ {
-		if err = s.cfg.Storage.UpdateVolume(ctx, all[n].pool, all[n].staged, all[n].final); err == nil {
-			err = cmp.Or(s.cfg.Volumes.RecordMoved(view, all[n].final.ID), s.failpoint(PointRenamed))
+		if err = s.cfg.Storage.UpdateVolume(ctx, all[n].pool, all[n].staged, all[n].final); err != nil {
+			break
 		}
+		if err := s.cfg.Storage.ResizeVolume(ctx, all[n].pool, all[n].final); err != nil { // on LVM it has the size of the round
+			s.cfg.Log.Warn("cannot give a promoted volume its size; set that again", "volume", all[n].final.Key(), "err", err)
+		}
+		err = cmp.Or(s.cfg.Volumes.RecordMoved(view, all[n].final.ID), s.failpoint(PointRenamed))
 	}
 	if err == nil && staged { // the daemon may have crashed before the sync
 		err = s.cfg.Storage.ActivateCheckpoint(ctx, all[0].pool, all[0].chain, r.Activating.Number, all[0].staged)
@@ -124,6 +128,7 @@ func (s *Service) activate(ctx context.Context, view *state.View, r *state.Repli
 // activateVolume omits the quota of a volume whose size has been lowered below the data of the round. The size cannot be
 // corrected before the promotion is complete.
 func (s *Service) activateVolume(ctx context.Context, pool storage.Pool, chain string, round uint64, v storage.Volume) error {
+	v.Promoted = true
 	err := s.cfg.Storage.ActivateCheckpoint(ctx, pool, chain, round, v)
 	if !errors.Is(err, api.ConfigInvalid) {
 		return err

@@ -34,6 +34,7 @@ type Storage interface {
 	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
 	HasVolume(ctx context.Context, p storage.Pool, v storage.Volume) (bool, error)
 	UpdateVolume(ctx context.Context, p storage.Pool, before, next storage.Volume) error
+	ResizeVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 	DeleteVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 	DeleteSnapshots(ctx context.Context, p storage.Pool, ids []string) error
 }

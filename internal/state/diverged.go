@@ -110,8 +110,7 @@ func (d *DivergedCopy) AwaitsDecision() bool {
 func (v *View) IsOnFailedPool(d *DivergedCopy) bool {
 	m, ok := v.Member(d.Member)
 	return ok && !m.unavailable() && d.Phase == DivergedPending && slices.ContainsFunc(d.Volumes, func(volume DivergedVolume) bool {
-		pool, ok := v.Pool(volume.From.Pool)
-		return ok && pool.Members[m.ID].Status == EntityUnavailable
+		return hasFailedPool(v.txn, m.ID, volume.From.Pool)
 	})
 }
 

@@ -229,6 +229,12 @@ func hasPool(txn *memdb.Txn, member, name string) bool {
 	return ok && pool.Members[member].Status == EntityCreated
 }
 
+// hasFailedPool reports whether a member has reported that it cannot mount a pool.
+func hasFailedPool(txn *memdb.Txn, member, name string) bool {
+	pool, ok := entityTable.get(txn, "name", sortKey(EntityPool, "", "", name))
+	return ok && pool.Members[member].Status == EntityUnavailable
+}
+
 // checkNameFreeOn rejects a member that has another custom volume with the name of e.
 func checkNameFreeOn(txn *memdb.Txn, e *Entity, m *Member) error {
 	if _, taken := entityTable.get(txn, "name", onMember(e.sortKey(), m.ID)); taken {
@@ -279,7 +285,11 @@ func applyReplicaAssign(tx *transaction, b *ReplicaAssign) (any, error) {
 
 // replaceHolder makes the holder delete its replica, and assigns another. r is a copy, which the caller stores.
 func (tx *transaction) replaceHolder(r *Replication, holder string) {
-	tx.releaseReplica(r, r.Holder)
+	for _, v := range r.Volumes {
+		if hasPool(tx.Txn, r.Owner, v.Pool) { // otherwise the holder may have the only copy
+			tx.releaseVolume(r, v, r.Holder, true)
+		}
+	}
 	tx.assign(r, r.Owner, holder)
 	i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
 	tx.emitInstance(i, "replica-assigned", map[string]any{"holder": keyIf(holder != "", (&View{txn: tx.Txn}).MemberName(holder))})

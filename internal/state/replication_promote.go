@@ -61,10 +61,15 @@ func (tx *transaction) checkPromotable(r *Replication, cause string) error {
 	if m, ok := moveOf(tx.Txn, i.ID); ok && m.Phase == MoveStarting { // the source has newer data than the holder
 		return ErrInstanceBusy(OperationMove)
 	}
-	for _, v := range tx.promotedVolumes(r, i)[1:] {
-		e, _ := entityTable.get(tx.Txn, primary, v.Parent)
-		if err := checkNameFreeOn(tx.Txn, e, holder); err != nil {
-			return err
+	for _, v := range tx.promotedVolumes(r, i) {
+		if cause != PromotedByRemoval && hasFailedPool(tx.Txn, holder.ID, v.Pool) {
+			return api.Errorf(api.Unavailable, "Storage pool %q is not available on member %q", v.Pool, holder.Name).
+				WithHint("see incus storage show %s --target %s", v.Pool, holder.Name)
+		}
+		if e, isCustom := entityTable.get(tx.Txn, primary, v.Parent); isCustom {
+			if err := checkNameFreeOn(tx.Txn, e, holder); err != nil {
+				return err
+			}
 		}
 	}
 	switch {
