@@ -18,6 +18,7 @@ import (
 	"incusd/internal/clustertest"
 	"incusd/internal/moves"
 	"incusd/internal/runtime"
+	"incusd/internal/snapshots"
 	"incusd/internal/state"
 )
 
@@ -398,6 +399,38 @@ func TestInterruptedEvacuationResumesByItself(t *testing.T) {
 			return nil
 		})
 		b.want(b.m2, "evacuated:")
+	})
+}
+
+func TestEvacuationWaitsForASnapshot(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newMoveBed(t)
+		m1 := b.Servers()[0]
+		held := &heldPoint{point: snapshots.PointRecorded, caught: make(chan struct{}), release: make(chan error, 1)}
+		b.hold.Store(held)
+		var snapshot sync.WaitGroup
+		defer snapshot.Wait()
+		snapshot.Go(func() { _ = m1.Run(b.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{}) })
+		<-held.caught
+		time.AfterFunc(10*time.Second, func() { held.release <- nil })
+		must(t, m1.Run(b.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "evacuate", Mode: "migrate"}))
+		if owner := b.owner(); owner.Host == "m2" || len(owner.Containers.Running()) != 1 {
+			t.Errorf("%s owns the container, and runs %v", owner.Host, owner.Containers.Running())
+		}
+	})
+}
+
+func TestShutdownActionLeavesAnEvacuatedMemberAlone(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newEvacuationBed(t, nil)
+		b.launch("c1", "m2")
+		must(t, b.m1.Do(b.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"core.shutdown_action": "evacuate"}}, nil))
+		b.mustMaintain(b.m1, "evacuate", "m2", "stop")
+		must(t, b.m2.Do(b.Context(), "PUT", "/internal/shutdown", nil, nil))
+		_, err := b.m2.WaitForEnd(b.Context())
+		must(t, err)
+		b.want(b.m2, "evacuated: c1")
+		b.m2.MustStart()
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -223,6 +224,46 @@ func TestSnapshotsAreCopiedAndRefreshed(t *testing.T) {
 		}
 		b.must("DELETE", "/far", nil)
 		b.requireSnapshots("c1", "snap1 snap2 snap3")
+	})
+}
+
+func TestRefusedRefreshKeepsTheCopysSnapshots(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newSnapshotBed(t, 1, unprepared)
+		b.snapshot("c1", "old")
+		refresh := copyOf("c2")
+		b.must("POST", "", refresh)
+		b.must("DELETE", "/c1/snapshots/old", nil)
+		b.snapshot("c1", "new")
+		must(t, b.s.Do(b.Context(), "PATCH", "/1.0/projects/default", api.ProjectPut{Config: api.ConfigMap{"restricted": "true", "restricted.devices.nic": "allow"}}, nil))
+		refresh.Source.Refresh = true
+		if err := b.run("POST", "", refresh); !errors.Is(err, api.ProjectRestricted) {
+			t.Errorf("the refresh: %v", err)
+		}
+		b.requireSnapshots("c2", "old")
+	})
+}
+
+func TestSlowSnapshotsDelayNeitherARebootNorOtherSchedulesForLong(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		var slow atomic.Bool
+		b := newSnapshotBed(t, 1, func(string) []func(*clustertest.Server) {
+			return []func(*clustertest.Server){clustertest.OnFailpoint(func(point string) error {
+				if point == snapshots.PointRecorded && slow.Swap(false) {
+					time.Sleep(5 * time.Minute)
+				}
+				return nil
+			})}
+		})
+		b.set(api.ConfigMap{"snapshots.schedule": "@startup, * * * * *"})
+		slow.Store(true)
+		b.s.Containers.Halt(row(b.s, "c1").ID, true)
+		if time.Sleep(4 * time.Minute); len(b.s.View().OpenWarnings(state.WarnSchedule)) != 1 {
+			t.Error("a scheduled run keeps waiting for the busy instance")
+		}
+		if time.Sleep(2 * time.Minute); len(b.s.Containers.Running()) != 1 {
+			t.Error("the container has not restarted")
+		}
 	})
 }
 

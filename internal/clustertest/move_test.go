@@ -398,7 +398,7 @@ func TestScheduledSnapshotThatIsDueDuringAMoveIsTakenOnTheTarget(t *testing.T) {
 		b := newMoveBed(t)
 		m2 := b.Servers()[1]
 		due := time.Now().Add(2 * time.Minute).Local()
-		must(t, m2.Do(b.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"snapshots.schedule": strconv.Itoa(due.Minute()) + " * * * *"}}, nil))
+		must(t, m2.Do(b.Context(), "PATCH", "/1.0/instances/c1", api.InstancePut{Config: api.ConfigMap{"snapshots.schedule": strconv.Itoa(due.Minute()) + " * * * *, @startup"}}, nil))
 		time.Sleep(time.Until(due.Truncate(time.Minute)) - 5*time.Second)
 		held, done := b.moveUntil(moves.PointPrecopied, m2, "m3")
 		time.Sleep(10 * time.Second)

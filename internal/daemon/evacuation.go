@@ -6,6 +6,7 @@ import (
 
 	"incusd/internal/config"
 	"incusd/internal/evacuation"
+	"incusd/internal/state"
 )
 
 // shutdownEvacuationTimeout limits the evacuation before a shutdown. TimeoutStopSec in incus.service leaves time beyond it
@@ -26,6 +27,9 @@ func (d *Daemon) evacuateForShutdown(ctx context.Context, progress func(string))
 	}
 	view, err := d.current.ReadOrStale(ctx) // the key may just have been set through another member
 	if err != nil || config.Get(view.Config(), "core.shutdown_action") != "evacuate" {
+		return
+	}
+	if self, ok := view.Member(d.current.ID()); ok && self.Maintenance == state.MaintenanceEvacuated { // perhaps with --action stop
 		return
 	}
 	if reason := evacuation.WhyNoMoves(view.View); reason != "" {

@@ -3,6 +3,7 @@ package evacuation
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -167,12 +168,19 @@ func (d *drain) record(st step, err error) (failed bool) {
 	}
 	a := cmp.Or(d.tried[i.ID], &attempt{})
 	d.tried[i.ID], a.err = a, err
-	if a.busy = state.IsInstanceBusy(err); a.busy {
+	if a.busy = state.IsInstanceBusy(err) || d.isSnapshotting(i, err); a.busy {
 		return false
 	}
 	d.cfg.Log.Warn("cannot move an instance for maintenance", "instance", i.Name, "project", i.Project, "member", st.target.Name, "err", err)
 	a.targets = append(a.targets, st.target.ID)
 	return true
+}
+
+// isSnapshotting reports whether a snapshot that has begun since the plan explains the refusal of a move.
+func (d *drain) isSnapshotting(i *state.Instance, err error) bool {
+	view := d.cfg.Store.Local()
+	now, ok := view.Instance(i.ID)
+	return ok && errors.Is(err, api.Conflict) && now.Operation().Kind == "" && view.BusyWith(now) != ""
 }
 
 // failure returns the error that lists the instances which should have moved and have not; nil if there are none.
@@ -189,7 +197,7 @@ func (d *drain) failure(view *state.View, steps []step) error {
 			continue
 		}
 		here := i.MemberID == d.req.Member
-		if arrived := here == (d.during == state.MaintenanceRestoring); !arrived || busyWith(i) != "" {
+		if arrived := here == (d.during == state.MaintenanceRestoring); !arrived || i.Operation().Kind != "" {
 			reasons[describe(i)] = a.err.Error()
 		}
 	}

@@ -74,8 +74,8 @@ func (s *Service) planEvacuation(ctx context.Context, view *state.View, mode str
 		case tried.exhausted(i):
 			continue
 		case a.kind != api.EvacuationMigrate:
-		case busyWith(i) != "":
-			st = waitFor(i)
+		case view.BusyWith(i) != "":
+			st = waitFor(view, i)
 		default:
 			if st = s.place(ctx, view, planner, i, tried); st.target == nil && (a.explicit || tried[i.ID] != nil) {
 				st.action = api.EvacuationFail
@@ -130,8 +130,8 @@ func (s *Service) planRestoration(_ context.Context, view *state.View, tried att
 		case tried.exhausted(i):
 		case !ok || owner.Offline:
 			steps = append(steps, step{instance: i, action: api.EvacuationFail, reason: fmt.Sprintf("its member %q is offline", view.MemberName(i.MemberID))})
-		case busyWith(i) != "":
-			steps = append(steps, waitFor(i))
+		case view.BusyWith(i) != "":
+			steps = append(steps, waitFor(view, i))
 		default:
 			steps = append(steps, step{instance: i, action: api.EvacuationMigrate, target: self})
 		}
@@ -139,16 +139,8 @@ func (s *Service) planRestoration(_ context.Context, view *state.View, tried att
 	return steps, nil
 }
 
-// busyWith returns the recorded operation that must end before an instance can move; "" if there is none.
-func busyWith(i *state.Instance) string {
-	if i.Phase == state.InstanceCreating {
-		return "create"
-	}
-	return i.Operation().Kind
-}
-
-func waitFor(i *state.Instance) step {
-	return step{instance: i, action: api.EvacuationWait, reason: fmt.Sprintf("it is busy running a %q operation", busyWith(i))}
+func waitFor(view *state.View, i *state.Instance) step {
+	return step{instance: i, action: api.EvacuationWait, reason: fmt.Sprintf("it is busy running a %q operation", view.BusyWith(i))}
 }
 
 // maxListed bounds the lines of notes and errors.

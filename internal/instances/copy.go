@@ -113,7 +113,7 @@ func (r *runner) refreshFrom(ctx context.Context, from Origin, by *api.EventRequ
 	if err == nil && !from.WithoutSnapshots {
 		plan, err = snapshots.PlanRefresh(view, from.ID, from.Snapshots, i.ID, from.ExcludeOlder)
 	}
-	if err := cmp.Or(err, r.checkStopped(i.ID, errRunning(i)), r.permitCopiedSnapshots(view, i, len(plan.Missing)-len(plan.Outdated))); err != nil {
+	if err := cmp.Or(err, r.checkStopped(i.ID, errRunning(i)), r.permitCopiedSnapshots(view, i, len(plan.Missing))); err != nil {
 		return err
 	}
 	config := map[string]string{"volatile.base_image": from.Config["volatile.base_image"], "volatile.apply_template": "copy"}
@@ -123,7 +123,7 @@ func (r *runner) refreshFrom(ctx context.Context, from Origin, by *api.EventRequ
 		}
 	}
 	parent, _ := view.SnapshotParent(i.ID)
-	return r.cfg.Snapshots.Refresh(ctx, view, parent, plan, snapshotCopier(view, i, old), by, func(ids map[string]string) ([]string, error) {
+	return r.cfg.Snapshots.Refresh(ctx, parent, plan, snapshotCopier(view, i, old), by, func(ids map[string]string) ([]string, error) {
 		var round storage.Round
 		err := r.replaceRoot(ctx, from.Image, config, by, func(next *state.Instance) error {
 			root, err := r.rootVolume(view, next)

@@ -147,8 +147,14 @@ func (r *runner) nextRetry() (d time.Duration, ok bool) {
 }
 
 func (r *runner) execute(ctx context.Context, d decision) error {
-	if d.step == stepEvacuate { // it has the instance's own timeout
+	switch d.step { // these have their own timeouts
+	case stepEvacuate:
 		return r.stopForEvacuation(ctx, d.view, d.row)
+	case stepRestart:
+		if !r.run.exit.Load().Reboot {
+			r.restarts = append(r.restarts, time.Now())
+		}
+		return r.startAgain(ctx, d.view, d.row, nil)
 	}
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
@@ -185,11 +191,6 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 		return r.reportStart(ctx, d.row, "started", map[string]string{}, nil)
 	case stepConfigure:
 		_ = r.configure(ctx, d.view, d.row) // it logs the failure and schedules a retry
-	case stepRestart:
-		if !r.run.exit.Load().Reboot {
-			r.restarts = append(r.restarts, time.Now())
-		}
-		return r.startAgain(ctx, d.view, d.row, nil)
 	case stepRecordExit:
 		if d.desired.autorestart && !r.run.stopRequested {
 			r.cfg.Log.Warn("instance exits repeatedly; not restarting it", "instance", d.row.Name, "project", d.row.Project)

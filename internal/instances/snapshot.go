@@ -2,6 +2,7 @@ package instances
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"incusd/api"
@@ -34,18 +35,27 @@ func (s Snapshots) PrepareCreate(view *state.View, i *state.Instance, post api.I
 	}
 	return name, func(ctx context.Context) (string, error) {
 		waitFor := func(holder *operation) bool { return holder.isBackground() || holder.name == opCopy }
-		return s.create(ctx, i.ID, snapshots.Request{Name: post.Name, ExpiresAt: post.ExpiresAt, By: by}, waitFor)
+		return s.create(ctx, ctx, i.ID, snapshots.Request{Name: post.Name, ExpiresAt: post.ExpiresAt, By: by}, waitFor)
 	}, nil
 }
 
-// TakeScheduled is the snapshots.Taker for instances. It waits for any operation in progress.
+// scheduledWait is how long a scheduled snapshot waits for other operations. It delays those of other instances meanwhile.
+const scheduledWait = time.Minute
+
+// TakeScheduled is the snapshots.Taker for instances.
 func (s Snapshots) TakeScheduled(ctx context.Context, id string, req snapshots.Request) error {
-	_, err := s.create(ctx, id, req, func(*operation) bool { return true })
+	waiting, cancel := context.WithTimeout(ctx, scheduledWait)
+	defer cancel()
+	_, err := s.create(ctx, waiting, id, req, func(*operation) bool { return true })
+	if holder := s.runners.holder(id); holder != nil && errors.Is(err, context.DeadlineExceeded) {
+		return errBusy(holder)
+	}
 	return err
 }
 
-func (s Snapshots) create(ctx context.Context, id string, req snapshots.Request, waitFor func(*operation) bool) (name string, err error) {
-	err = s.runners.doAfter(ctx, id, opSnapshot, waitFor, func(r *runner) error {
+// create takes a snapshot after the operations that waitFor accepts, unless waiting ends first.
+func (s Snapshots) create(ctx, waiting context.Context, id string, req snapshots.Request, waitFor func(*operation) bool) (name string, err error) {
+	err = s.runners.doAfter(waiting, id, opSnapshot, waitFor, func(r *runner) error {
 		view, i, err := r.loadLinearizably(ctx)
 		if err == nil {
 			err = r.checkPresent(ctx, view, i)
@@ -77,7 +87,7 @@ func (r *runner) snapshot(ctx context.Context, view *state.View, i *state.Instan
 
 // snapshotBeforeStart takes the snapshot that the schedule @startup asks for.
 func (r *runner) snapshotBeforeStart(ctx context.Context, view *state.View, i *state.Instance) {
-	if r.offline || r.op.name == opRestore || view.CommandVersion() < 3 {
+	if r.offline || r.arriving || r.op.name == opRestore || view.CommandVersion() < 3 {
 		return
 	}
 	parent, _ := view.SnapshotParent(i.ID)

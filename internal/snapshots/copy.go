@@ -19,7 +19,7 @@ import (
 func CopyOf(source *state.Snapshot) state.Snapshot {
 	return state.Snapshot{
 		ID: uuid.NewString(), Name: source.Name, Description: source.Description, Config: source.Config, Instance: source.Instance,
-		CreatedAt: source.CreatedAt, ExpiresAt: source.ExpiresAt, CopiedFrom: source.Parent,
+		CreatedAt: source.CreatedAt, ExpiresAt: source.ExpiresAt, CopiedFrom: source.Parent, Size: source.Size,
 	}
 }
 
@@ -98,7 +98,7 @@ func PlanRefresh(view *state.View, source string, originals []*state.Snapshot, t
 		}
 		if own, taken := view.SnapshotNamed(target, s.Name); taken && own.CopiedFrom != source {
 			return plan, api.Errorf(api.Conflict, "The source and the copy have different snapshots named %q", s.Name).
-				WithHint("rename or delete one of them, or refresh without snapshots")
+				WithHint("rename or delete one of them, or refresh without snapshots; if the copy has a snapshots.schedule, unset it")
 		}
 		plan.Missing = append(plan.Missing, s)
 	}
@@ -106,14 +106,8 @@ func PlanRefresh(view *state.View, source string, originals []*state.Snapshot, t
 }
 
 // Refresh carries out a plan around fill, which also replaces the parent's volume. row is like CopyOf. A failure of fill leaves no
-// new snapshot. The outdated ones are deleted last, unless the project's limits have no room for both.
-func (s *Service) Refresh(ctx context.Context, view *state.View, parent state.SnapshotParent, plan RefreshPlan, row func(*state.Snapshot) state.Snapshot, by *api.EventRequestor, fill FillFunc) error {
-	if len(plan.Missing) > 0 && view.PermitSnapshots(parent.Project, parent.Pool, parent.Size, len(plan.Missing)) != nil {
-		if err := s.deleteOutdated(ctx, parent, plan, by); err != nil {
-			return err
-		}
-		plan.Outdated = nil
-	}
+// new snapshot. The outdated ones are deleted last, so the project's limits need room for both.
+func (s *Service) Refresh(ctx context.Context, parent state.SnapshotParent, plan RefreshPlan, row func(*state.Snapshot) state.Snapshot, by *api.EventRequestor, fill FillFunc) error {
 	rows, renamed := make([]state.Snapshot, len(plan.Missing)), []int{}
 	for n, snap := range plan.Missing {
 		rows[n] = row(snap)

@@ -67,7 +67,7 @@ func applyMoveBegin(tx *transaction, b *MoveBegin) (any, error) {
 			return nil, api.Errorf(api.Conflict, "The target has yet to clean up after a replica").WithHint("try again in a moment; if this persists, see the daemon's log on the target")
 		}
 		if v.To.Root == "" {
-			if err := tx.checkPlaceFree(m.Target, v.To); err != nil {
+			if err := cmp.Or(tx.checkPlaceFree(m.Target, v.To), tx.checkDestinationFree(m.Target, v)); err != nil {
 				return nil, err
 			}
 		}
@@ -79,6 +79,19 @@ func applyMoveBegin(tx *transaction, b *MoveBegin) (any, error) {
 	}
 	moveTable.put(tx, m)
 	return nil, nil
+}
+
+// checkDestinationFree rejects a destination that another custom volume has. An aborted move would delete its data.
+func (tx *transaction) checkDestinationFree(member string, v MovedVolume) error {
+	e, _ := entityTable.get(tx.Txn, primary, v.Parent)
+	if other, taken := entityTable.get(tx.Txn, "name", e.movedTo(member, v.To).nameKey()); taken && other.ID != e.ID {
+		return errVolumeExists(v.To)
+	}
+	return nil
+}
+
+func errVolumeExists(place VolumePlace) error {
+	return api.Errorf(api.Conflict, "Volume by that name already exists: %s/%s", place.Pool, place.Name).WithHint("rename or delete one of the two volumes first")
 }
 
 // TryMove returns the Move that b would begin, and a private view of the latest tables after its switch. It fails if
@@ -155,6 +168,25 @@ func (tx *transaction) draftMove(b *MoveBegin) (*Move, error) {
 		}
 	}
 	return m, nil
+}
+
+// BusyWith returns the recorded operation that must end before an instance can move; "" if there is none.
+func (v *View) BusyWith(i *Instance) string {
+	if i.Phase == InstanceCreating {
+		return "create"
+	}
+	if kind := i.Operation().Kind; kind != "" {
+		return kind
+	}
+	for _, volume := range append(attachedVolumes(v.txn, i, expanded(v.txn, i).Devices), ReplicaVolume{Parent: i.ID}) {
+		if e, ok := v.Entity(volume.Parent); ok && e.PendingChange != nil {
+			return "volume update"
+		}
+		if slices.ContainsFunc(v.AllSnapshots(volume.Parent), func(s *Snapshot) bool { return s.Phase == SnapshotCreating }) {
+			return "snapshot"
+		}
+	}
+	return ""
 }
 
 // checkMovable rejects a volume that is busy, or whose new pool the target lacks.

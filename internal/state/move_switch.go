@@ -122,7 +122,7 @@ func (tx *transaction) relocateVolume(m *Move, v MovedVolume) error {
 		return api.Errorf(api.NameInvalid, "Invalid %s name: %v", next.kindName(), err)
 	}
 	if _, taken := entityTable.get(tx.Txn, "name", next.nameKey()); taken {
-		return api.Errorf(api.Conflict, "Volume by that name already exists: %s/%s", next.Pool, next.Name).WithHint("rename or delete one of the two volumes first")
+		return errVolumeExists(v.To)
 	}
 	accounted := old
 	if next.Project != old.Project {
@@ -189,13 +189,13 @@ func (tx *transaction) relocateSnapshots(v MovedVolume) error {
 	for _, s := range misplaced {
 		snapshotTable.drop(tx, s)
 	}
-	if err := tx.permitSnapshots(p.Project, p.Pool, p.Size, len(misplaced)); err != nil {
-		return err
-	}
 	for _, s := range misplaced {
 		next := *s
 		if next.Project, next.Pool = p.Project, p.Pool; s.Project != p.Project {
-			next.Size = p.Size
+			next.Size = adoptedSize(p, s.Size)
+		}
+		if err := tx.permitSnapshots(p.Project, p.Pool, adoptedSize(p, next.Size), 1); err != nil {
+			return err
 		}
 		snapshotTable.put(tx, &next)
 	}

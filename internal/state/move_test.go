@@ -130,6 +130,12 @@ func TestRollbackRestoresTheInstanceUnlessItIsSuperseded(t *testing.T) {
 	w.requireLeftovers("id2", "fast/r2", "local/data", "s2")
 }
 
+func TestMoveDoesNotBeginOntoAnotherVolume(t *testing.T) {
+	w := movable(t, false)
+	w.must(KindEntityCreate, dataVolume("v2", "default", "id2", api.VolumeFilesystem))
+	w.refused(api.Conflict, KindMoveBegin, w.moveOfInstance("id2"))
+}
+
 func TestMoveExcludesOtherChanges(t *testing.T) {
 	w := movable(t, false)
 	w.must(KindMoveBegin, w.moveOfInstance("id2"))

@@ -76,17 +76,15 @@ func applySnapshotAdd(tx *transaction, b *SnapshotAdd) (any, error) {
 	if err := checkNotMoving(tx.Txn, p.ID); err != nil {
 		return nil, err
 	}
-	if !b.Recovered {
-		if err := tx.permitSnapshots(p.Project, p.Pool, p.Size, len(b.Snapshots)); err != nil {
-			return nil, err
-		}
-	}
 	for _, s := range b.Snapshots {
 		if s.Phase != SnapshotCreating && s.Phase != SnapshotCreated || (s.Instance == nil) != (p.Instance == nil) {
 			return nil, badRequest("Snapshot %.80q does not fit %s", s.Name, p)
 		}
-		if s.Run, s.Size = (time.Time{}), p.Size; s.CreatedAt.IsZero() {
+		if s.Run, s.Size = (time.Time{}), adoptedSize(p, s.Size); s.CreatedAt.IsZero() {
 			s.CreatedAt = tx.now
+		}
+		if err := tx.permitSnapshots(p.Project, p.Pool, s.Size, 1); err != nil && !b.Recovered {
+			return nil, err
 		}
 		if err := tx.insertSnapshot(p, s, MaxSnapshots*time.Nanosecond); err != nil {
 			return nil, err

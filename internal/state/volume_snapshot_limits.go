@@ -49,6 +49,14 @@ func (tx *transaction) permitSnapshots(project, pool string, size int64, n int) 
 	return nil
 }
 
+// adoptedSize returns what a snapshot that was taken elsewhere counts. It may hold more than a parent that has shrunk since.
+func adoptedSize(p SnapshotParent, size int64) int64 {
+	if p.Size == 0 {
+		return 0
+	}
+	return max(p.Size, size)
+}
+
 // withSnapshots returns u with n more snapshots of one size. n may be negative.
 func (u usage) withSnapshots(size int64, n int) usage {
 	u.size, u.snapshotSize = u.size.plus(size, n), u.snapshotSize.plus(size, n)

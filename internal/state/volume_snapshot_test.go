@@ -176,6 +176,16 @@ func TestSnapshotsObeyTheProjectsRules(t *testing.T) {
 	w.must(KindSnapshotCreate, third)
 }
 
+func TestCopiedSnapshotCountsWithItsOwnSize(t *testing.T) {
+	w := newTenant(t, map[string]string{"limits.disk": "3GiB"})
+	w.must(KindEntityCreate, volume("local", "v", "16MiB"))
+	add := func(id string) SnapshotAdd {
+		return SnapshotAdd{Parent: "v", Snapshots: []Snapshot{{ID: id, Name: id, Phase: SnapshotCreated, Size: 2 << 30}}}
+	}
+	w.must(KindSnapshotAdd, add("a"))
+	w.refused(api.ProjectLimit, KindSnapshotAdd, add("b"))
+}
+
 func TestScheduledRunIsTakenOnce(t *testing.T) {
 	w := withInstance(newCluster(t))
 	w.setInstanceConfig("i1", map[string]string{"snapshots.schedule": "@daily"})

@@ -124,12 +124,10 @@ func (s *Service) Refresh(ctx context.Context, id string, from Origin, by *api.E
 		}
 	}
 	parent := h.parent()
-	if added := len(plan.Missing) - len(plan.Outdated); added > 0 {
-		if err := h.View.PermitSnapshots(parent.Project, parent.Pool, parent.Size, added); err != nil {
-			return err
-		}
+	if err := h.View.PermitSnapshots(parent.Project, parent.Pool, parent.Size, len(plan.Missing)); err != nil {
+		return err
 	}
-	return s.cfg.Snapshots.Refresh(ctx, h.View, parent, plan, snapshots.CopyOf, by, func(ids map[string]string) ([]string, error) {
+	return s.cfg.Snapshots.Refresh(ctx, parent, plan, snapshots.CopyOf, by, func(ids map[string]string) ([]string, error) {
 		target := storage.Target{Pool: h.Pool, Volume: h.Volume, Snapshots: ids, Seed: &h.Volume}
 		target.Volume.Replace = true
 		round, err := from.Receive(ctx, target)
