@@ -26,8 +26,35 @@ func (b *bench) backups(ctx context.Context) error {
 				return err
 			}
 		}
+		if err := b.ours.largeArchive(ctx); err != nil {
+			return err
+		}
 		return b.manySnapshots(ctx, "small", "the small image")
 	})
+}
+
+// largeArchive measures the daemon's memory while it exports and imports 2 GB of incompressible data.
+func (s *system) largeArchive(ctx context.Context) error {
+	m, file := s.running[0], filepath.Join(s.dir, "large.tar.gz")
+	defer os.Remove(file)
+	err := m.runAll(ctx, [][]string{
+		{"launch", "-q", "small", "archived", "-s", "dir"},
+		{"exec", "archived", "--", "busybox", "dd", "if=/dev/urandom", "of=/large", "bs=1M", "count=1908"},
+	})
+	if err != nil {
+		return err
+	}
+	for _, args := range [][]string{{"export", "-q", "archived", file}, {"import", "-q", file}} {
+		growth, err := memoryGrowth(s.pids()[0], func() error { return m.runAll(ctx, [][]string{args}) })
+		if err == nil {
+			err = m.runAll(ctx, [][]string{{"delete", "-f", "archived"}})
+		}
+		if err != nil {
+			return err
+		}
+		s.results.bytes("growth of the daemon's memory during a 2 GB "+args[0], growth)
+	}
+	return nil
 }
 
 // manySnapshots compares the 10th and the 1,000th snapshot of a container on btrfs, whose cost depends on the number of

@@ -44,6 +44,23 @@ func (c *column) memory(row string, pids ...int) error {
 	return nil
 }
 
+// memoryGrowth returns how far the resident set size of a process rises while run runs.
+func memoryGrowth(pid int, run func() error) (int64, error) {
+	const resetPeak = "5"
+	if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte(resetPeak), 0); err != nil {
+		return 0, err
+	}
+	before, err := resident(pid)
+	if err == nil {
+		err = run()
+	}
+	if err != nil {
+		return 0, err
+	}
+	peak, err := readSize(fmt.Sprintf("/proc/%d/status", pid), "VmHWM:")
+	return max(0, peak-before), err
+}
+
 // monitorMemory returns the total proportional set size of the LXC monitors that have a file below dir open, such
 // as their log, in bytes.
 func monitorMemory(dir string) (total int64) {

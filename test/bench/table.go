@@ -92,6 +92,8 @@ var rows = []row{
 	{"gzip export of a Debian container, dir", ""},
 	{"gzip import of a Debian container, btrfs", "ratio ≤ 0.67"},
 	{"gzip import of a Debian container, dir", ""},
+	{"growth of the daemon's memory during a 2 GB export", "< 50 MiB"},
+	{"growth of the daemon's memory during a 2 GB import", "< 50 MiB"},
 	{"10th snapshot of the small image, btrfs", ""},
 	{"1,000th snapshot of the small image, btrfs", "≤ twice the 10th"},
 	{"delete with 1,005 snapshots of the small image, btrfs", ""},
