@@ -42,6 +42,14 @@ func (b replicaBed) requireLogs(s *clustertest.Server, dir string) {
 	}
 }
 
+// failPool restarts a member without one of its pools.
+func (b replicaBed) failPool(s *clustertest.Server, pool string) {
+	b.crash(s)
+	losePool(b.t, s, pool)
+	s.MustStart()
+	b.awaitUnavailable(s, pool)
+}
+
 func losePool(t *testing.T, s *clustertest.Server, pool string) {
 	must(t, os.RemoveAll(filepath.Join(s.Dir(), "storage-pools", pool)))
 }
@@ -144,10 +152,7 @@ func TestFailedPoolOfTheOwnerNeitherStopsTheRoundsNorCostsTheReplica(t *testing.
 		b := newReplicaBed(t)
 		m2, m3 := b.Servers()[1], b.Servers()[2]
 		b.attachLogs()
-		b.crash(m2)
-		losePool(t, m2, "fast")
-		m2.MustStart()
-		b.awaitUnavailable(m2, "fast")
+		b.failPool(m2, "fast")
 		b.setLogsDevice("c1", api.ConfigMap{"type": "none"})
 		b.mustSync()
 		b.requireLogs(m3, "snapshots/round-*")
@@ -217,10 +222,7 @@ func TestHolderWithAFailedPoolDoesNotTakeOver(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		b := newReplicaBed(t)
 		m1, m2, m3 := b.Servers()[0], b.Servers()[1], b.Servers()[2]
-		b.crash(m3)
-		losePool(t, m3, "local")
-		m3.MustStart()
-		b.awaitUnavailable(m3, "local")
+		b.failPool(m3, "local")
 		b.crash(m2)
 		if err := b.post(m1, api.ReplicaTakeOver); !errors.Is(err, api.Unavailable) || b.replica().Owner != "m2" {
 			t.Errorf("the takeover has ended with %v and %+v", err, b.replica())
@@ -233,10 +235,7 @@ func TestFormerHolderKeepsAVolumeWhosePoolHasFailedOnTheOwner(t *testing.T) {
 		b := newReplicaBed(t)
 		m2, m3 := b.Servers()[1], b.Servers()[2]
 		b.attachLogs()
-		b.crash(m2)
-		losePool(t, m2, "fast")
-		m2.MustStart()
-		b.awaitUnavailable(m2, "fast")
+		b.failPool(m2, "fast")
 		b.configure(state.ReplicationTarget, "m1")
 		b.Eventually("there is a next holder", func() error { return map[bool]error{false: errors.New("not yet")}[b.replica().NextHolder == "m1"] })
 		b.setLogsDevice("c1", api.ConfigMap{"type": "none"})

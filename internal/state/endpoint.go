@@ -67,6 +67,14 @@ func (e *Endpoint) claims() []string {
 	return keys
 }
 
+// heldIn returns the addresses of Held if the run of the instance that may use them continues.
+func (e *Endpoint) heldIn(i *Instance) []string {
+	if !i.Running || !e.HeldSince.Equal(i.LastUsedAt) {
+		return nil
+	}
+	return strings.Fields(e.Held)
+}
+
 func claimKey(networkID, value string) string { return networkID + separator + value }
 
 // Endpoint returns the endpoint with that Key.

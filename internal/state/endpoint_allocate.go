@@ -120,10 +120,16 @@ func (a *allocator) holder(n *overlayNIC, value string) *Endpoint {
 	if e := a.claimed[key]; e != nil {
 		return e
 	}
-	if e, ok := endpointTable.get(a.tx.Txn, "claim", key); ok && !a.instances[e.InstanceID] {
+	if e, ok := endpointTable.get(a.tx.Txn, "claim", key); ok && (!a.instances[e.InstanceID] || a.keepsHeld(e, n, value)) {
 		return e
 	}
 	return nil
+}
+
+// keepsHeld reports whether an endpoint that is being replaced still reserves a former address against another instance's NIC.
+func (a *allocator) keepsHeld(e *Endpoint, n *overlayNIC, value string) bool {
+	i, ok := instanceTable.get(a.tx.Txn, primary, e.InstanceID)
+	return ok && i.ID != n.instance.ID && !a.readdress[e.NetworkID] && slices.Contains(e.heldIn(i), value)
 }
 
 func (a *allocator) take(n *overlayNIC, field *string, value string) {
@@ -303,10 +309,7 @@ func (a *allocator) hold(n *overlayNIC) {
 	if !n.instance.Running {
 		return
 	}
-	var held []string
-	if n.old.HeldSince.Equal(n.instance.LastUsedAt) {
-		held = strings.Fields(n.old.Held)
-	}
+	held := n.old.heldIn(n.instance)
 	if !a.readdress[n.network.ID] {
 		held = append(held, n.old.IPv4, n.old.IPv6)
 	}

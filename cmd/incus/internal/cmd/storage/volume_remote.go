@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 
 	"incusd/api"
@@ -114,8 +115,11 @@ func (r remoteVolumeCopy) deleteSource(ctx context.Context, copied movedState) e
 	if err != nil {
 		return err
 	}
-	if !reflect.DeepEqual(now, copied) {
-		return api.Errorf(api.Conflict, "its settings or snapshots were changed during the move").WithHint("compare the two volumes, and delete one of them")
+	isNew := func(s api.StorageVolumeSnapshot) bool {
+		return !slices.ContainsFunc(copied.snapshots, func(old api.StorageVolumeSnapshot) bool { return old.CreatedAt.Equal(s.CreatedAt) })
+	}
+	if !reflect.DeepEqual(now.put, copied.put) || slices.ContainsFunc(now.snapshots, isNew) {
+		return api.Errorf(api.Conflict, "it was changed or snapshotted during the move").WithHint("compare the two volumes, and delete one of them")
 	}
 	return r.Source.DeleteStorageVolume(ctx, r.source.Pool, r.source.Name)
 }
