@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -120,11 +119,12 @@ func TestConformanceInterruptedCopyOfACustomVolumeLeavesNoZFSSnapshot(t *testing
 	withPools(t, []string{"zfs"}, func(t *testing.T, m *Manager, p Pool) {
 		ctx, v, copied := t.Context(), Volume{Project: "default", Name: "v"}, Volume{Project: "default", Name: "w"}
 		must(t, m.CreateVolume(ctx, p, v, nil))
-		source := m.drivers["zfs"].(*zfsDriver).volume(p, v)
-		mustRun(t, "zfs", "snapshot", source+copySnapshot(copied.staging())+"RANDOM")
-		must(t, m.DeleteVolume(ctx, p, copied))
-		if left, err := m.host.run(ctx, "zfs", "list", "-H", "-t", "snapshot", "-o", "name", source); err != nil || strings.Contains(left, "@") {
-			t.Errorf("snapshots: %q, %v", left, err)
+		d := m.drivers["zfs"].(*zfsDriver)
+		snapshot := d.volume(p, v) + copySnapshot(copied.staging()) + "RANDOM"
+		_, err := d.run(ctx, "zfs", "snapshot", snapshot)
+		must(t, errors.Join(err, m.DeleteVolume(ctx, p, copied)))
+		if left, err := d.exists(ctx, snapshot); err != nil || left {
+			t.Errorf("the snapshot is left: %t, %v", left, err)
 		}
 	})
 }
@@ -137,6 +137,11 @@ func TestConformancePromotedVolumeMayExceedItsSizeByItsOrigin(t *testing.T) {
 			rand.Read(data)
 			return os.WriteFile(filepath.Join(dir, "data"), data, 0o600)
 		}))
+		if !*realDrivers { // the fake does not count data
+			d := m.drivers["zfs"].(*zfsDriver)
+			_, err := d.run(ctx, "zfs", "set", "referenced=3145728", d.volume(p, v))
+			must(t, err)
+		}
 		promoted.Config = map[string]string{"size": "2MiB"}
 		requireError(t, m.CloneVolume(ctx, p, v, promoted), api.ConfigInvalid, "bytes in it")
 		promoted.Promoted = true
