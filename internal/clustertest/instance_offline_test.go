@@ -61,6 +61,19 @@ func TestLocalDecisionsSurviveAPowerCutAndAreWrittenBack(t *testing.T) {
 		create("ephemeral", func(p *api.InstancesPost) { p.Ephemeral = true })
 		create("rebooted", nil)
 		create("new", notStarted)
+		audited := func(want ...string) error {
+			var got []string
+			for _, e := range m1.View().AuditAfter(0) {
+				if e.Object == "instances/new" && e.Result == api.AuditSuccess {
+					got = append(got, e.Action)
+				}
+			}
+			if !slices.Equal(got, want) {
+				return fmt.Errorf("audited %v, want %v", got, want)
+			}
+			return nil
+		}
+		c.Eventually("the result of the creation is committed", func() error { return audited("create") }) // a kill would lose it
 		c.Net.Isolate("m2", "m1", "m3")
 		d.mustPower(c, "stop stopped", "stop ephemeral", "start new", "restart new", "freeze new", "unfreeze new")
 		m2.Containers.Halt(row(m2, "rebooted").ID, true)
@@ -92,15 +105,7 @@ func TestLocalDecisionsSurviveAPowerCutAndAreWrittenBack(t *testing.T) {
 		if got := row(m1, "new").Config["volatile.idmap.current"]; got != shown.Config["volatile.idmap.current"] {
 			t.Errorf("the stored ID map is %q", got)
 		}
-		var audited []string
-		for _, e := range m1.View().AuditAfter(0) {
-			if e.Object == "instances/new" && e.Result == api.AuditSuccess {
-				audited = append(audited, e.Action)
-			}
-		}
-		if want := []string{"create", "start", "restart", "freeze", "unfreeze"}; !slices.Equal(audited, want) {
-			t.Errorf("audited %v, want %v", audited, want)
-		}
+		must(t, audited("create", "start", "restart", "freeze", "unfreeze"))
 	})
 }
 
