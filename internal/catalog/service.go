@@ -3,7 +3,6 @@ package catalog
 import (
 	"context"
 	"log/slog"
-	"sync"
 	"time"
 
 	"incusd/api"
@@ -54,7 +53,7 @@ type Service struct {
 	// admin serializes Scan, Import and Discard, which may mount pools.
 	admin keyedmutex.Mutex
 	// reporting serializes the updates of the warnings, and guards logged.
-	reporting sync.Mutex
+	reporting keyedmutex.Mutex
 	// logged has the last message about unknown data by pool ID; "" is the key for containers.
 	logged map[string]string
 }

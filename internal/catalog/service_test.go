@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"incusd/api"
+	"incusd/internal/raftstore"
 )
 
 func TestRequestsStopWaitingForAnotherWhenTheirContextEnds(t *testing.T) {
@@ -24,4 +27,25 @@ func TestRequestsStopWaitingForAnotherWhenTheirContextEnds(t *testing.T) {
 			t.Errorf("got %v, want a conflict", err)
 		}
 	}
+}
+
+// A leaderlessStore answers no read.
+type leaderlessStore struct{ Store }
+
+func (leaderlessStore) Read(ctx context.Context) (*raftstore.View, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func TestReportStopsWaitingForAnotherWhenItsContextEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := New(Config{Store: leaderlessStore{}})
+		go s.reportUnknown(t.Context())
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if begun := time.Now(); s.reportUnknown(ctx) || time.Since(begun) != time.Second {
+			t.Errorf("the report has succeeded, or taken %v", time.Since(begun))
+		}
+	})
 }

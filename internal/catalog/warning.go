@@ -17,8 +17,11 @@ const maxNamed = 8
 // reportUnknown logs the unknown data on this host and updates the warnings about them: one for each pool, and one for
 // containers. It reports whether it has examined everything and found nothing.
 func (s *Service) reportUnknown(ctx context.Context) (clean bool) {
-	s.reporting.Lock()
-	defer s.reporting.Unlock()
+	unlock, err := s.reporting.LockContext(ctx, "")
+	if err != nil {
+		return false
+	}
+	defer unlock()
 	view, err := s.read(ctx)
 	if err != nil {
 		return false

@@ -122,8 +122,7 @@ func (o *Owner) refresh(ctx context.Context, i guard.Instance) (guard.Status, er
 			return guard.Status{}, err
 		}
 	}
-	o.updating.Lock()
-	defer o.updating.Unlock()
+	defer o.updating.Lock("")()
 	report, err := o.update(ctx, o.cfg.Store.Local().View, []guard.Instance{i})
 	if err != nil && ctx.Err() == nil { // the second attempt replaces a guard that has died or hung
 		report, err = o.update(ctx, o.cfg.Store.Local().View, []guard.Instance{i})

@@ -137,7 +137,6 @@ func (o *Owner) forgetReports() {
 }
 
 func (o *Owner) disconnect() {
-	o.updating.Lock()
-	defer o.updating.Unlock()
+	defer o.updating.Lock("")()
 	o.cfg.Guard.Disconnect()
 }

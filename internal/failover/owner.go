@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"incusd/internal/guard"
+	"incusd/internal/keyedmutex"
 	"incusd/internal/state"
 )
 
@@ -23,7 +24,7 @@ type Owner struct {
 	retiring *atomic.Bool
 
 	// updating serializes the calls of the guard, and protects the fields below it.
-	updating sync.Mutex
+	updating keyedmutex.Mutex
 	// failed has the time of the last Problem, by instance ID.
 	failed map[string]time.Time
 
@@ -85,8 +86,7 @@ func (o *Owner) needsRecord(view *state.View, r *state.Replication) bool {
 
 // reconcile updates the guard about the added instances and those that have changed, and returns the changes to propose.
 func (o *Owner) reconcile(ctx context.Context, view *state.View, added []string) (changes []state.LeaseChange, err error) {
-	o.updating.Lock()
-	defer o.updating.Unlock()
+	defer o.updating.Lock("")()
 	member := o.cfg.Store.ID()
 	maps.DeleteFunc(o.failed, func(_ string, at time.Time) bool { return time.Since(at) > rearmInterval })
 	var due []guard.Instance

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/keyedmutex"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
@@ -51,7 +51,8 @@ type RenewerConfig struct {
 type Renewer struct {
 	cfg  RenewerConfig
 	keys *Keys
-	mu   sync.Mutex // serializes renewals
+	// renewing serializes renewals.
+	renewing keyedmutex.Mutex
 }
 
 // NewRenewer returns a Renewer for keys.
@@ -80,8 +81,7 @@ func (r *Renewer) Run(ctx context.Context) {
 
 // reconcile runs the steps that are due. It does nothing during a join.
 func (r *Renewer) reconcile(ctx context.Context) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	defer r.renewing.Lock("")()
 	s, _ := r.nextStep()
 	if s == stepNone || s == stepGenerate && !r.cfg.ClockAgrees(ctx) {
 		return nil
@@ -97,8 +97,7 @@ func (r *Renewer) reconcile(ctx context.Context) error {
 // Regenerate gives a standalone or returning server a new key pair. It refuses to replace one that an administrator
 // supplied. The caller must have blocked joins.
 func (r *Renewer) Regenerate(ctx context.Context) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	defer r.renewing.Lock("")()
 	if !r.keys.Server().Generated() {
 		return errors.New("its certificate was supplied by an administrator")
 	}
@@ -207,9 +206,9 @@ func (r *Renewer) Replace(ctx context.Context, certPEM, keyPEM string) error {
 	if err != nil {
 		return err
 	}
-	r.mu.Lock()
+	unlock := r.renewing.Lock("")
 	err = r.proposeSupplied(ctx, pair)
-	r.mu.Unlock()
+	unlock()
 	unblock()
 	if err != nil {
 		return err

@@ -58,7 +58,7 @@ var allowed = map[string][]string{
 		"internal/join", "internal/membership", "internal/recovery", "internal/tokens", "internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api",
 	},
 	"internal/presence": {"internal/doctor", "internal/membership", "internal/peer", "internal/config", "internal/trust", "internal/raftstore", "internal/state", "api"},
-	"internal/identity": {"internal/trust", "internal/raftstore", "internal/state", "api"},
+	"internal/identity": {"internal/keyedmutex", "internal/trust", "internal/raftstore", "internal/state", "api"},
 	"internal/publish":  {"internal/events", "internal/tokens", "internal/raftstore", "internal/state", "api"},
 	"internal/recovery": {"internal/durable", "internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api"},
 	"internal/backups": {
@@ -91,7 +91,7 @@ var allowed = map[string][]string{
 	"internal/audit":       {"internal/raftstore", "internal/state", "api"},
 	"internal/metrics":     {"internal/health", "internal/membership", "internal/runtime", "internal/trust", "internal/raftstore", "internal/state", "api"},
 	"internal/peer":        {"internal/trust", "internal/state", "api"},
-	"internal/failover":    {"internal/wait", "internal/guard", "internal/lease", "internal/durable", "internal/peer", "internal/raftstore", "internal/state", "api"},
+	"internal/failover":    {"internal/keyedmutex", "internal/wait", "internal/guard", "internal/lease", "internal/durable", "internal/peer", "internal/raftstore", "internal/state", "api"},
 	"internal/guard":       {"internal/fence", "internal/lease", "internal/durable", "internal/peer", "internal/runtime", "internal/state"},
 	"internal/entities":    {"internal/volumelock", "internal/support", "internal/schema", "internal/storage", "internal/network", "internal/keyedmutex", "internal/localstore", "internal/raftstore", "internal/state", "api"},
 	"internal/images":      {"internal/egress", "internal/compression", "internal/durable", "internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
