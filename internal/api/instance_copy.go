@@ -48,7 +48,7 @@ func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, pos
 	if task = s.releasing(c, launch, task); err != nil {
 		return reply{}, err
 	}
-	return s.runTask("Creating instance", task, &state.Instance{Project: project, Name: name}, from)
+	return s.runTransfer(c, "Creating instance", task, &state.Instance{Project: project, Name: name}, from)
 }
 
 // instanceRefresh copies an instance over an existing one, whose owner handles the request.
@@ -60,7 +60,7 @@ func (s *Server) instanceRefresh(c *call, view *raftstore.View, from, i *state.I
 	if err != nil {
 		return reply{}, err
 	}
-	return s.runTask("Creating instance", task, i, from)
+	return s.runTransfer(c, "Creating instance", task, i, from)
 }
 
 // copySource returns the source instance of a copy into a project. For a snapshot, the instance has that one's settings.

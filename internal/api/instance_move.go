@@ -9,7 +9,6 @@ import (
 
 	"incusd/api"
 	"incusd/internal/instances"
-	"incusd/internal/operations"
 	"incusd/internal/placement"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -21,7 +20,7 @@ func (s *Server) instanceMove(c *call, view *raftstore.View, i *state.Instance, 
 	if err != nil {
 		return reply{}, err
 	}
-	if post.Live && i.Running && i.Failure == "" && instances.CheckMove(view.View, i, req) == nil {
+	if post.Live && s.runs(c.Context(), i) && instances.CheckMove(view.View, i, req) == nil {
 		return reply{}, api.Errorf(api.BadRequest, "Unable to perform live container migration. To migrate the container, stop the container before migration").
 			WithHint("or add --stateless --refresh to copy it while it runs, and restart it on the target")
 	}
@@ -32,10 +31,12 @@ func (s *Server) instanceMove(c *call, view *raftstore.View, i *state.Instance, 
 		return reply{}, err
 	}
 	c.caller.record.HasSteps()
-	resources := map[string][]string{"instances": {i.URL()}}
-	return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, "Migrating instance", resources, true, func(ctx context.Context, op *operations.Op) error {
-		return task(ctx, func(key, text string) { op.SetMetadata(map[string]any{key: text}) })
-	}))
+	return s.runTransfer(c, "Migrating instance", task, i)
+}
+
+// runs reports whether an instance of this member should run, and has not been stopped by an evacuation or a failure.
+func (s *Server) runs(ctx context.Context, i *state.Instance) bool {
+	return i.Running && s.cfg.Instances.Status.States(ctx, []string{i.ID}, false)[i.ID].StatusCode != api.Stopped
 }
 
 // moveRequest authorizes the destination of a move, and chooses its member.
@@ -66,7 +67,7 @@ func (s *Server) moveRequest(c *call, view *raftstore.View, i *state.Instance, p
 	var m *state.Member
 	var err error
 	if group, isGroup := strings.CutPrefix(target, "@"); isGroup && view.Cluster().Enabled {
-		m, err = s.cfg.Placement.ForMove(c.Context(), view.View, instances.MovedInstance(view.View, i, req), group, func(ctx context.Context, m *state.Member) error {
+		m, err = s.cfg.Placement.ForMove(c.Context(), view.View, instances.MovedInstance(view.View, i, req), group, func(ctx context.Context, m *state.Member) (map[string]int64, error) {
 			candidate := req
 			candidate.Member = m.ID
 			return s.cfg.Instances.Lifecycle.VerifyMove(ctx, view.View, i, candidate)

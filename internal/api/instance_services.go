@@ -37,7 +37,7 @@ type InstanceLifecycle interface {
 	PrepareUpdate(view *state.View, i *state.Instance, edit instances.Edit, by *api.EventRequestor) (instances.Task, error)
 	PrepareRename(view *state.View, i *state.Instance, post api.InstancePost, by *api.EventRequestor) (instances.Task, error)
 	PrepareMove(view *state.View, i *state.Instance, req instances.MoveRequest, by *api.EventRequestor) (instances.Task, error)
-	VerifyMove(ctx context.Context, view *state.View, i *state.Instance, req instances.MoveRequest) error
+	VerifyMove(ctx context.Context, view *state.View, i *state.Instance, req instances.MoveRequest) (needed map[string]int64, err error)
 	PrepareSetState(view *state.View, i *state.Instance, put api.InstanceStatePut, by *api.EventRequestor) (instances.Task, error)
 	PrepareDelete(i *state.Instance, by *api.EventRequestor) (instances.Task, error)
 	PrepareForget(i *state.Instance, by *api.EventRequestor) instances.Task

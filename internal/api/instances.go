@@ -236,17 +236,31 @@ func (s *Server) setState(ctx context.Context, view *raftstore.View, i *state.In
 
 // runTask responds with an operation that runs task. The operation belongs to the project of the first instance.
 func (s *Server) runTask(description string, task instances.Task, about ...*state.Instance) (reply, error) {
-	return s.runOperation(description, func(ctx context.Context, op *operations.Op) error {
+	return s.runOperation(description, reporting(task), about...)
+}
+
+// runTransfer is runTask for a copy or a move, which the caller may cancel.
+func (s *Server) runTransfer(c *call, description string, task instances.Task, about ...*state.Instance) (reply, error) {
+	return c.begunByCaller(s.cfg.Operations.RunIn(about[0].Project, description, instanceResources(about), true, reporting(task)))
+}
+
+// reporting returns the work of an operation that has the progress of a task as its metadata.
+func reporting(task instances.Task) func(context.Context, *operations.Op) error {
+	return func(ctx context.Context, op *operations.Op) error {
 		return task(ctx, func(key, text string) { op.SetMetadata(map[string]any{key: text}) })
-	}, about...)
+	}
 }
 
 func (s *Server) runOperation(description string, do func(ctx context.Context, op *operations.Op) error, about ...*state.Instance) (reply, error) {
+	return begun(s.cfg.Operations.RunIn(about[0].Project, description, instanceResources(about), false, do))
+}
+
+func instanceResources(all []*state.Instance) map[string][]string {
 	var urls []string
-	for _, i := range about {
+	for _, i := range all {
 		urls = append(urls, i.URL())
 	}
-	return begun(s.cfg.Operations.RunIn(about[0].Project, description, map[string][]string{"instances": urls}, false, do))
+	return map[string][]string{"instances": urls}
 }
 
 // projectOf returns the project of an operation; "" for a cluster-wide one.

@@ -70,10 +70,15 @@ func (s *Server) volumeCopy(c *call, view *raftstore.View, at entities.VolumeAt,
 	if err != nil {
 		return reply{}, err
 	}
+	return s.runVolumeTransfer(c, "Copying storage volume", at, task)
+}
+
+// runVolumeTransfer responds with an operation that copies or moves a volume, and that the caller may cancel.
+func (s *Server) runVolumeTransfer(c *call, description string, at entities.VolumeAt, task volumes.Task) (reply, error) {
 	resources := map[string][]string{"storage_volumes": {c.volumeURL(at.Pool, at.Name)}}
-	return s.runVolumeOperation(c, "Copying storage volume", resources, func(ctx context.Context, op *operations.Op) error {
+	return c.begunByCaller(s.cfg.Operations.RunIn(cmp.Or(c.param("project"), defaultName), description, resources, true, func(ctx context.Context, op *operations.Op) error {
 		return task(ctx, func(text string) { op.SetMetadata(map[string]any{"fs_progress": text}) })
-	})
+	}))
 }
 
 // volumeSource returns the source of a copy to the volume at.

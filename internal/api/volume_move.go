@@ -2,12 +2,10 @@ package api
 
 import (
 	"cmp"
-	"context"
 
 	"incusd/api"
 	"incusd/internal/entities"
 	"incusd/internal/moves"
-	"incusd/internal/operations"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -55,10 +53,7 @@ func (s *Server) volumeMove(c *call, at entities.VolumeAt, post api.StorageVolum
 	if post.Migration {
 		description = "Migrating storage volume"
 	}
-	resources := map[string][]string{"storage_volumes": {c.volumeURL(at.Pool, at.Name)}}
-	return c.begunByCaller(s.cfg.Operations.RunIn(at.Project, description, resources, true, func(ctx context.Context, op *operations.Op) error {
-		return task(ctx, func(text string) { op.SetMetadata(map[string]any{"fs_progress": text}) })
-	}))
+	return s.runVolumeTransfer(c, description, at, task)
 }
 
 // volumeProject authorizes both ends of a volume's move, and returns the project that it goes to; "" if it stays in its own.

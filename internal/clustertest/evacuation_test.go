@@ -326,53 +326,28 @@ func TestEvacuationWithoutRoomOrWithoutItsMember(t *testing.T) {
 	})
 }
 
-// interrupt injects a fault into the maintenance of m2, ends the fault, and repeats the request.
-func (b *evacuationBed) interrupt(action, point, role, fault string) {
-	b.t.Helper()
-	held := &firstToReach{point, make(chan string, 1), make(chan error, 1)}
-	b.hold.Store(held)
-	done := make(chan error, 1)
-	go func() {
-		_, err := b.maintain(b.m1, action, "m2", "")
-		done <- err
-	}()
-	var holder string
-	select {
-	case holder = <-held.caught:
-	case err := <-done:
-		b.t.Fatalf("%s has ended before %s: %v", action, point, err)
-	}
-	victim := b.m2
-	if role == "leader" {
-		victim = b.Leader()
-	} else if role == "peer" && holder != "m2" {
-		victim = serverOf(b.Cluster, holder)
-	} else if role == "peer" {
-		victim = b.m3
-	}
-	if fault == "partition" {
-		b.Net.Isolate(victim.Host, slices.DeleteFunc([]string{"m1", "m2", "m3"}, func(host string) bool { return host == victim.Host })...)
-		held.release <- nil
-	} else {
-		release := make(chan struct{})
-		go func() {
-			<-release
-			held.release <- map[bool]error{true: errCrash}[holder == victim.Host]
-		}()
-		killHeld(b.Cluster, victim, release)
-	}
-	time.Sleep(40 * time.Second) // virtual: past the timeouts of the move, and until the victim counts as offline
-	if b.Net.Heal(); fault == "kill" {
-		victim.MustStart()
-	}
-	<-done
-	b.Eventually("all members are online", func() error {
-		if slices.ContainsFunc(b.current().Members(), func(m *state.Member) bool { return m.Offline }) {
-			return errors.New("one is offline")
+func TestEvacuationMovesFourInstancesAtOnce(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		const boot = 20 * time.Second
+		b := newEvacuationBed(t, nil)
+		for n := range 8 {
+			b.launch(fmt.Sprint("c", n), "m2")
 		}
-		return victim.Do(b.Context(), "PATCH", "/1.0/profiles/default", api.ProfilePut{}, nil)
+		for _, s := range b.Servers() {
+			s.Containers.FailOn(func(action, _ string) error {
+				if action == "start" {
+					time.Sleep(boot) // virtual
+				}
+				return nil
+			})
+		}
+		for _, action := range []string{"evacuate", "restore"} {
+			begun := time.Now()
+			if b.mustMaintain(b.m1, action, "m2", ""); time.Since(begun)/boot != 2 {
+				t.Errorf("%s has taken %v, want two rounds of %v", action, time.Since(begun), boot)
+			}
+		}
 	})
-	b.mustMaintain(b.m1, action, "m2", "")
 }
 
 func TestInterruptedEvacuationResumesByItself(t *testing.T) {

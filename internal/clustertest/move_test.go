@@ -1,10 +1,12 @@
 package clustertest_test
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +18,7 @@ import (
 	"incusd/api"
 	"incusd/internal/clustertest"
 	"incusd/internal/moves"
+	"incusd/internal/raftstore"
 	"incusd/internal/runtime"
 	"incusd/internal/state"
 )
@@ -29,6 +32,8 @@ type moveBed struct {
 	hold atomic.Pointer[heldPoint]
 	// cleanupFails fails the deletion of leftovers on all members.
 	cleanupFails atomic.Bool
+	// lags names a member that pauses after each log entry.
+	lags atomic.Pointer[string]
 
 	mu            sync.Mutex
 	running, runs int
@@ -49,6 +54,9 @@ func newMoveBed(t *testing.T) *moveBed {
 				h.host = host
 				close(h.caught)
 				return <-h.release
+			}
+			if slow := b.lags.Load(); point == raftstore.PointPublished && slow != nil && *slow == host {
+				time.Sleep(500 * time.Millisecond) // virtual
 			}
 			if point == moves.PointEnded && b.cleanupFails.Load() {
 				return errors.New("device or resource busy")
@@ -191,6 +199,14 @@ func (b *moveBed) requireRunsOn(host string) {
 	}
 }
 
+// cancelOperation cancels the only running operation.
+func (b *moveBed) cancelOperation(via *clustertest.Server) {
+	b.t.Helper()
+	var ops map[string][]string
+	must(b.t, via.Do(b.Context(), "GET", "/1.0/operations", nil, &ops))
+	must(b.t, via.Do(b.Context(), "DELETE", ops["running"][0], nil, nil))
+}
+
 // kill kills a member, and then releases the failpoint.
 func (b *moveBed) kill(victim *clustertest.Server, held *heldPoint) {
 	killed := make(chan struct{})
@@ -198,40 +214,6 @@ func (b *moveBed) kill(victim *clustertest.Server, held *heldPoint) {
 	b.Eventually("the victim is down", func() error { return map[bool]error{true: errors.New("it runs")}[victim.Runs()] })
 	held.release <- map[bool]error{true: errCrash}[held.host == victim.Host]
 	<-killed
-}
-
-func (b *moveBed) failMoveAt(point, role, fault string) {
-	source := b.owner()
-	target := serverOf(b.Cluster, b.others(source)[1])
-	victim := map[string]*clustertest.Server{"source": source, "target": target, "leader": b.Leader()}[role]
-	if point == moves.PointFailed {
-		var once sync.Once
-		target.Containers.FailOn(func(action, _ string) (err error) {
-			if action == "start" {
-				once.Do(func() { err = errors.New("no such kernel feature") })
-			}
-			return err
-		})
-		defer target.Containers.FailOn(nil)
-	}
-	held, done := b.moveUntil(point, source, target.Host)
-	if fault == "partition" {
-		b.Net.Isolate(victim.Host, b.others(victim)...)
-		held.release <- nil
-	} else {
-		b.kill(victim, held)
-	}
-	if fault == "reboot" { // and the member first comes up alone, with a replica that may lack the move
-		victim.Containers.PowerCut()
-		b.Net.Isolate(victim.Host, b.others(victim)...)
-		victim.MustStart()
-	}
-	// Virtual time: an offline start is due after a reboot, and a partition outlasts the timeouts of the move.
-	time.Sleep(map[string]time.Duration{"kill": time.Second, "reboot": 20 * time.Second, "partition": 35 * time.Second}[fault])
-	if b.Net.Heal(); fault == "kill" {
-		victim.MustStart()
-	}
-	<-done
 }
 
 func TestSourceDoesNotStartFromAReplicaOlderThanTheMove(t *testing.T) {
@@ -278,9 +260,7 @@ func TestFailedOrCancelledMoveLeavesTheContainerRunningOnItsSource(t *testing.T)
 
 		for _, point := range []string{moves.PointRecorded, moves.PointSent} {
 			held, done := b.moveUntil(point, m2, "m3")
-			var ops map[string][]string
-			must(t, m2.Do(b.Context(), "GET", "/1.0/operations", nil, &ops))
-			must(t, m2.Do(b.Context(), "DELETE", ops["running"][0], nil, nil))
+			b.cancelOperation(m2)
 			held.release <- nil
 			if err := <-done; err == nil {
 				t.Errorf("cancelled at %s, the move has succeeded", point)
@@ -409,5 +389,35 @@ func TestScheduledSnapshotThatIsDueDuringAMoveIsTakenOnTheTarget(t *testing.T) {
 		if view := m2.View(); view.SnapshotCount(row(m2, "c1").ID) != 2 || len(view.OpenWarnings(state.WarnSchedule)) > 0 {
 			t.Errorf("%d snapshots, and the warnings %v", view.SnapshotCount(row(m2, "c1").ID), view.OpenWarnings(state.WarnSchedule))
 		}
+	})
+}
+
+func TestTransfersReportTheirProgress(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newMoveBed(t)
+		m1 := b.Servers()[0]
+		events, err := m1.Listen(b.Context(), "operation")
+		must(t, err)
+		requireProgress := func(description, name string, err error) {
+			t.Helper()
+			must(t, err)
+			var op api.Operation
+			for op.Description != description || !op.StatusCode.IsFinal() {
+				op = api.Operation{}
+				must(t, json.Unmarshal((<-events).Metadata, &op))
+			}
+			if last, _ := op.Metadata["fs_progress"].(string); !regexp.MustCompile(`^` + name + `: [\d.]+k?B \([\d.]+[kM]?B/s\)$`).MatchString(last) {
+				t.Errorf("the progress of %q is %q", op.Description, last)
+			}
+		}
+		requireProgress("Migrating instance", "data", b.move(m1, "m3", api.InstancePost{})) // the volume follows the root disk
+		requireProgress("Creating instance", "c1", m1.Run(b.Context(), "POST", "/1.0/instances?target=m1", api.InstancesPost{
+			Name: "c2", Source: api.InstanceSource{Type: "copy", Source: "c1"},
+			InstancePut: api.InstancePut{Devices: map[string]api.ConfigMap{"data": {"type": "none"}}},
+		}))
+		requireProgress("Copying storage volume", "data", m1.Run(b.Context(), "POST", customVolumes+"?target=m1", api.StorageVolumesPost{
+			Name: "copy", Source: map[string]any{"type": "copy", "pool": "local", "name": "data", "location": "m3"},
+		}))
+		requireProgress("Moving storage volume", "copy", m1.Run(b.Context(), "POST", customVolumes+"/copy", api.StorageVolumePost{Name: "copy", Pool: "fast"}))
 	})
 }

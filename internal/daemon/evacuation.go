@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"incusd/internal/config"
@@ -16,12 +17,13 @@ const shutdownEvacuationTimeout = 5 * time.Minute
 func (d *Daemon) buildEvacuation() {
 	d.evacuation = evacuation.New(evacuation.Config{
 		Store: d.current, Members: d.admission, Instances: d.instances, Placement: d.placement, Operations: d.operations,
-		Peer: d.peers.To, Now: d.cfg.Now, Log: d.log,
+		Peer: d.peers.To, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 }
 
-// evacuateForShutdown evacuates this member if core.shutdown_action says so. The shutdown continues after a failure.
-func (d *Daemon) evacuateForShutdown(ctx context.Context, progress func(string)) {
+// evacuateForShutdown evacuates this member if core.shutdown_action says so. The shutdown continues after a failure,
+// and after the timeout even if a move is still waiting for its container to halt. The caller waits for work in the end.
+func (d *Daemon) evacuateForShutdown(ctx context.Context, work *sync.WaitGroup, progress func(string)) {
 	if d.current.Local() == nil {
 		return
 	}
@@ -37,8 +39,12 @@ func (d *Daemon) evacuateForShutdown(ctx context.Context, progress func(string))
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, shutdownEvacuationTimeout)
-	defer cancel()
-	if _, err := d.evacuation.Evacuate(ctx, evacuation.Request{Member: d.current.ID(), Progress: progress}); err != nil {
-		d.log.Warn("evacuation before the shutdown failed; stopping the remaining instances", "err", err)
-	}
+	d.instances.ExpectShutdown()
+	work.Go(func() {
+		defer cancel()
+		if _, err := d.evacuation.Evacuate(ctx, evacuation.Request{Member: d.current.ID(), Progress: progress}); err != nil {
+			d.log.Warn("evacuation before the shutdown failed; stopping the remaining instances", "err", err)
+		}
+	})
+	<-ctx.Done()
 }

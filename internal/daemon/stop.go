@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"incusd/api"
@@ -50,7 +51,9 @@ func (d *Daemon) StopContainers(ctx context.Context) {
 	op, err := d.operations.Run("Stopping instances", nil, false, func(cut context.Context, op *operations.Op) error {
 		defer context.AfterFunc(cut, cancel)()
 		progress := func(text string) { op.SetMetadata(map[string]any{"shutdown_progress": text}) }
-		d.evacuateForShutdown(ctx, progress)
+		var evacuating sync.WaitGroup
+		defer evacuating.Wait()
+		d.evacuateForShutdown(ctx, &evacuating, progress)
 		if err := d.failover.Retire(ctx); err != nil {
 			d.log.Warn("cannot disarm automatic failover; other members may take over the protected instances", "err", err)
 		}

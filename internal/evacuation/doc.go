@@ -2,7 +2,7 @@
 //
 // The member itself does the work. While its row says evacuating or restoring with a mode that moves instances, its
 // containers keep running, the leader leaves the state alone, and the member resumes the work after a restart. Nothing else
-// is recorded: each pass plans from the current rows, and a moved instance names its origin in the entry that changes its
+// is recorded: each move is planned from the current rows, and a moved instance names its origin in the entry that changes its
 // owner. The containers that stay are stopped by their runners once the member is evacuated.
 //
 // If a move fails, the others continue, and the member returns to service with the remaining containers running.

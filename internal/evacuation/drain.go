@@ -3,15 +3,12 @@ package evacuation
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"incusd/api"
 	"incusd/internal/state"
@@ -29,9 +26,7 @@ const (
 	passInterval = time.Second
 )
 
-// attempts has the failed moves by instance ID.
-type attempts map[string]*attempt
-
+// An attempt has the failed moves of an instance.
 type attempt struct {
 	// err is the last error. busy says that another operation on the instance has caused it, which is not a failure.
 	err  error
@@ -40,26 +35,36 @@ type attempt struct {
 	targets []string
 }
 
-func (a attempts) exhausted(i *state.Instance) bool {
-	return a[i.ID] != nil && len(a[i.ID].targets) >= maxFailures
-}
-
-func (a attempts) failedOn(i *state.Instance, m *state.Member) bool {
-	return a[i.ID] != nil && slices.Contains(a[i.ID].targets, m.ID)
-}
-
-// A drain moves instances, off this member or back to it, until its plan has no more moves.
+// A drain moves instances, off this member or back to it, until none can move any more.
 type drain struct {
 	*Service
 	req Request
-	// during and after are the member's maintenance states.
-	during, after string
-	plan          func(ctx context.Context, view *state.View, tried attempts) ([]step, error)
+	// during is the member's maintenance state.
+	during string
+	// list returns the instances that have yet to move, in their order. plan is called just before the move of each.
+	list func(view *state.View, member string) []*state.Instance
+	plan func(ctx context.Context, now situation, i *state.Instance) step
+	// begunIn is the member's state after the drain has begun. It is the final one if a complete maintenance is repeated.
+	begunIn string
 
-	mu    sync.Mutex
-	tried attempts
+	mu sync.Mutex
+	// tried and moving are by instance ID.
+	tried  map[string]*attempt
+	moving map[string]bool
 	// lastMove is when the drain began, or a move last succeeded.
 	lastMove time.Time
+}
+
+// A situation is what a drain knows when it plans the step of an instance.
+type situation struct {
+	view   *state.View
+	member *state.Member
+	// moving has the IDs of the instances that the drain is moving.
+	moving map[string]bool
+	// tried is nil unless a move of this instance has failed.
+	tried *attempt
+	// overdue says that the drain has stopped waiting for busy instances.
+	overdue bool
 }
 
 // run begins the maintenance, moves the instances, and calls finish with the steps of those that stay. After a failure it
@@ -91,96 +96,98 @@ func (d *drain) run(ctx context.Context, from, mode string, finish func(left []s
 	return err
 }
 
-// isCurrent reports whether the member's row still asks for this drain. A later request may have changed it.
-func (d *drain) isCurrent(view *state.View) bool {
-	m, ok := view.Member(d.req.Member)
-	return ok && (m.Maintenance == d.during || m.Maintenance == d.after) && state.MovesInstances(m.MaintenanceMode)
-}
-
+// moveAll repeats passes until one finds nothing to move or to wait for, and returns the steps of that one.
 func (d *drain) moveAll(ctx context.Context) (left []step, err error) {
-	d.tried, d.lastMove = attempts{}, time.Now()
+	view, err := d.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if m, ok := view.Member(d.req.Member); ok {
+		d.begunIn = m.Maintenance
+	}
+	if err := d.failpoint(PointBegun); err != nil {
+		return nil, err
+	}
+	d.tried, d.moving, d.lastMove = map[string]*attempt{}, map[string]bool{}, time.Now()
 	for {
-		view, err := d.read(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if !d.isCurrent(view.View) {
-			return nil, api.Errorf(api.Conflict, "A later request has changed the maintenance of the cluster member").WithHint("see incus cluster list")
-		}
-		steps, err := d.plan(ctx, view.View, d.tried)
-		if err != nil {
-			return nil, err
-		}
-		overdue := time.Since(d.lastMove) >= busyTimeout
-		var due []step
-		waiting := false
-		for _, st := range steps {
-			refused := d.tried[st.instance.ID] != nil && d.tried[st.instance.ID].busy
-			if st.action == api.EvacuationMigrate && !(refused && overdue) {
-				due = append(due, st)
-			}
-			waiting = waiting || st.action == api.EvacuationWait && !overdue
-		}
-		if len(due) == 0 && !waiting {
-			return steps, d.failure(view.View, steps)
-		}
-		if !d.pass(ctx, due) || len(due) == 0 {
+		left, done, err := d.pass(ctx, d.list(view.View, d.req.Member))
+		if err == nil && !done && (len(d.tried) > 0 || slices.ContainsFunc(left, step.waits)) {
 			wait.Sleep(ctx, passInterval)
 		}
+		if err == nil {
+			view, err = d.read(ctx)
+		}
+		switch {
+		case err != nil:
+			return nil, err
+		case done:
+			return left, cmp.Or(d.failpoint(PointDrained), d.failure(view.View, left))
+		}
 	}
 }
 
-// pass executes steps, and reports whether all have succeeded. After a failure it leaves the other steps between the same
-// members to the next plan, because one of them may have failed.
-func (d *drain) pass(ctx context.Context, steps []step) (ok bool) {
-	type link struct{ source, target string }
-	broken := map[link]bool{}
-	var group errgroup.Group
-	group.SetLimit(parallelism)
-	for _, st := range steps {
-		group.Go(func() error {
-			l := link{st.instance.MemberID, st.target.ID}
-			d.mu.Lock()
-			skip := broken[l]
-			d.mu.Unlock()
-			if skip || ctx.Err() != nil || !d.isCurrent(d.cfg.Store.Local().View) {
-				return nil
+// pass plans each instance when there is a slot for its move, so that the plan is recent. It returns the steps that it has not
+// executed, and whether there was nothing to move or to wait for.
+func (d *drain) pass(ctx context.Context, all []*state.Instance) (left []step, done bool, err error) {
+	var moves sync.WaitGroup
+	defer moves.Wait()
+	slots, done := make(chan struct{}, parallelism), true
+	for _, listed := range all {
+		slots <- struct{}{}
+		now, err := d.situation(listed)
+		if err := cmp.Or(ctx.Err(), err); err != nil {
+			return nil, false, err
+		}
+		switch i, ok := now.view.Instance(listed.ID); {
+		case !ok || i.MemberID != listed.MemberID || i.Phase == state.InstanceDeleting:
+			done = false
+		case now.tried == nil || len(now.tried.targets) < maxFailures:
+			st := d.plan(ctx, now, i)
+			if st.action == api.EvacuationMigrate && !(now.overdue && now.tried != nil && now.tried.busy) {
+				done = false
+				d.mu.Lock()
+				d.moving[i.ID] = true
+				d.mu.Unlock()
+				moves.Go(func() {
+					d.record(st, d.move(ctx, i, st.target))
+					<-slots
+				})
+				continue
 			}
-			err := d.move(ctx, st.instance, st.target)
-			d.mu.Lock()
-			defer d.mu.Unlock()
-			if d.record(st, err) {
-				broken[l] = true
-			}
-			return err
-		})
+			left, done = append(left, st), done && (!st.waits() || now.overdue)
+		}
+		<-slots
 	}
-	return group.Wait() == nil
+	return left, done, ctx.Err()
 }
 
-// record stores the result of a move, and reports whether it counts as a failure. The caller holds d.mu.
-func (d *drain) record(st step, err error) (failed bool) {
+// situation fails if the member's row no longer asks for this drain.
+func (d *drain) situation(i *state.Instance) (situation, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	view := d.cfg.Store.Local().View
+	m, ok := view.Member(d.req.Member)
+	if !ok || m.Maintenance != d.begunIn || !state.MovesInstances(m.MaintenanceMode) {
+		return situation{}, api.Errorf(api.Conflict, "A later request has changed the maintenance of the cluster member").WithHint("see incus cluster list")
+	}
+	return situation{view, m, maps.Clone(d.moving), d.tried[i.ID], time.Since(d.lastMove) >= busyTimeout}, nil
+}
+
+// record stores the result of a move.
+func (d *drain) record(st step, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	i := st.instance
-	if err == nil {
+	if delete(d.moving, i.ID); err == nil {
 		delete(d.tried, i.ID)
 		d.lastMove = time.Now()
-		return false
+		return
 	}
 	a := cmp.Or(d.tried[i.ID], &attempt{})
-	d.tried[i.ID], a.err = a, err
-	if a.busy = state.IsInstanceBusy(err) || d.isSnapshotting(i, err); a.busy {
-		return false
+	if d.tried[i.ID], a.err, a.busy = a, err, d.isBusy(i, err); !a.busy {
+		d.cfg.Log.Warn("cannot move an instance for maintenance", "instance", i.Name, "project", i.Project, "member", st.target.Name, "err", err)
+		a.targets = append(a.targets, st.target.ID)
 	}
-	d.cfg.Log.Warn("cannot move an instance for maintenance", "instance", i.Name, "project", i.Project, "member", st.target.Name, "err", err)
-	a.targets = append(a.targets, st.target.ID)
-	return true
-}
-
-// isSnapshotting reports whether a snapshot that has begun since the plan explains the refusal of a move.
-func (d *drain) isSnapshotting(i *state.Instance, err error) bool {
-	view := d.cfg.Store.Local()
-	now, ok := view.Instance(i.ID)
-	return ok && errors.Is(err, api.Conflict) && now.Operation().Kind == "" && view.BusyWith(now) != ""
 }
 
 // failure returns the error that lists the instances which should have moved and have not; nil if there are none.

@@ -27,13 +27,17 @@ type step struct {
 	excluded []placement.Exclusion
 }
 
+func (s step) waits() bool { return s.action == api.EvacuationWait }
+
 // Plan returns what Evacuate would do now. It changes nothing, and blocks while it asks the targets.
 func (s *Service) Plan(ctx context.Context, view *state.View, member, mode string) ([]api.ClusterEvacuationStep, error) {
 	steps := stopAll(view, member, mode)
 	if member == s.cfg.Store.ID() && MovesOut(view, member, mode) {
-		var err error
-		if steps, err = s.planEvacuation(ctx, view, mode, nil); err != nil {
-			return nil, err
+		planner := s.cfg.Placement.NewPlanner(view, view.InstancesOn(member)...)
+		for n, st := range steps {
+			if steps[n] = s.planDeparture(ctx, view, planner, st.instance, mode, nil); ctx.Err() != nil {
+				return nil, ctx.Err()
+			}
 		}
 	}
 	shown := []api.ClusterEvacuationStep{}
@@ -63,36 +67,33 @@ func stopAll(view *state.View, member, mode string) (steps []step) {
 	return steps
 }
 
-// planEvacuation returns a step for each instance of this member that has attempts left.
-func (s *Service) planEvacuation(ctx context.Context, view *state.View, mode string, tried attempts) (steps []step, err error) {
-	all := instancesOn(view, s.cfg.Store.ID())
-	planner := s.cfg.Placement.NewPlanner(view, all...)
-	for _, i := range all {
-		a := actionOf(view, i, mode)
-		st := step{instance: i, action: a.kind, requested: a.explicit, reason: a.reason}
-		switch {
-		case tried.exhausted(i):
-			continue
-		case a.kind != api.EvacuationMigrate:
-		case view.BusyWith(i) != "":
-			st = waitFor(view, i)
-		default:
-			if st = s.place(ctx, view, planner, i, tried); st.target == nil && (a.explicit || tried[i.ID] != nil) {
-				st.action = api.EvacuationFail
-			}
-		}
-		steps = append(steps, st)
+// planDeparture returns the step for an instance of this member. tried is nil unless a move of it has failed.
+func (s *Service) planDeparture(ctx context.Context, view *state.View, planner *placement.Planner, i *state.Instance, mode string, tried *attempt) step {
+	a := actionOf(view, i, mode)
+	switch {
+	case a.kind != api.EvacuationMigrate:
+		return step{instance: i, action: a.kind, requested: a.explicit, reason: a.reason}
+	case view.BusyWith(i) != "":
+		return waitFor(view, i)
 	}
-	return steps, ctx.Err()
+	st := s.place(ctx, view, planner, i, tried)
+	if st.action == api.EvacuationStop && (a.explicit || tried != nil) {
+		st.action = api.EvacuationFail
+	}
+	return st
 }
 
-// place returns the step that moves an instance, or stops it if no member can take it.
-func (s *Service) place(ctx context.Context, view *state.View, planner *placement.Planner, i *state.Instance, tried attempts) step {
-	move := placement.Move{Instance: i, Verify: func(ctx context.Context, m *state.Member) error {
-		if tried.failedOn(i, m) {
-			return errors.New("the move to it has failed")
+// place returns the step that moves an instance. If no member can take it, the step stops it, or waits if that may change.
+func (s *Service) place(ctx context.Context, view *state.View, planner *placement.Planner, i *state.Instance, tried *attempt) step {
+	isTransient := false
+	move := placement.Move{Instance: i, Verify: func(ctx context.Context, m *state.Member) (map[string]int64, error) {
+		if tried != nil && slices.Contains(tried.targets, m.ID) {
+			return nil, errors.New("the move to it has failed")
 		}
-		return s.cfg.Instances.VerifyMove(ctx, view, i, departure(view, i, m))
+		needed, err := s.cfg.Instances.VerifyMove(ctx, view, i, departure(view, i, m))
+		isTransient = isTransient || s.isBusy(i, err) || errors.Is(err, api.MemberOffline) || errors.Is(err, api.ShuttingDown) ||
+			errors.Is(err, api.NoQuorum) || errors.Is(err, api.Unavailable)
+		return needed, err
 	}}
 	move.Memory, move.Disk = s.cfg.Instances.Status.Footprint(ctx, view, i)
 	d, err := planner.Place(ctx, move)
@@ -100,10 +101,19 @@ func (s *Service) place(ctx context.Context, view *state.View, planner *placemen
 	switch {
 	case err != nil:
 		return step{instance: i, action: api.EvacuationStop, reason: err.Error()}
-	case d.Member == nil:
-		return step{instance: i, action: api.EvacuationStop, reason: "no member can take it (" + d.Explain() + ")", excluded: d.Excluded}
+	case d.Member != nil:
+		return step{instance: i, action: api.EvacuationMigrate, target: d.Member, reason: d.Reason, excluded: d.Excluded}
+	case isTransient || d.MayChange():
+		return step{instance: i, action: api.EvacuationWait, reason: "no member can take it at the moment (" + d.Explain() + ")", excluded: d.Excluded}
 	}
-	return step{instance: i, action: api.EvacuationMigrate, target: d.Member, reason: d.Reason, excluded: d.Excluded}
+	return step{instance: i, action: api.EvacuationStop, reason: "no member can take it (" + d.Explain() + ")", excluded: d.Excluded}
+}
+
+// isBusy reports whether another operation on an instance explains the refusal of its move.
+func (s *Service) isBusy(i *state.Instance, err error) bool {
+	view := s.cfg.Store.Local()
+	now, ok := view.Instance(i.ID)
+	return state.IsInstanceBusy(err) || ok && errors.Is(err, api.Conflict) && now.Operation().Kind == "" && view.BusyWith(now) != ""
 }
 
 // departure returns the move of an evacuated instance. The instance keeps an earlier origin until it returns there.
@@ -119,24 +129,15 @@ func departure(view *state.View, i *state.Instance, target *state.Member) instan
 	return req
 }
 
-// planRestoration returns a step for each instance that belongs on this member and has attempts left.
-func (s *Service) planRestoration(_ context.Context, view *state.View, tried attempts) (steps []step, err error) {
-	self, ok := view.Member(s.cfg.Store.ID())
-	if !ok {
-		return nil, api.MemberNotFound
+// planReturn returns the step for an instance that belongs on a member.
+func planReturn(view *state.View, i *state.Instance, home *state.Member) step {
+	switch owner, ok := view.Member(i.MemberID); {
+	case !ok || owner.Offline:
+		return step{instance: i, action: api.EvacuationFail, reason: fmt.Sprintf("its member %q is offline", view.MemberName(i.MemberID))}
+	case view.BusyWith(i) != "":
+		return waitFor(view, i)
 	}
-	for _, i := range evacuatedFrom(view, self.ID) {
-		switch owner, ok := view.Member(i.MemberID); {
-		case tried.exhausted(i):
-		case !ok || owner.Offline:
-			steps = append(steps, step{instance: i, action: api.EvacuationFail, reason: fmt.Sprintf("its member %q is offline", view.MemberName(i.MemberID))})
-		case view.BusyWith(i) != "":
-			steps = append(steps, waitFor(view, i))
-		default:
-			steps = append(steps, step{instance: i, action: api.EvacuationMigrate, target: self})
-		}
-	}
-	return steps, nil
+	return step{instance: i, action: api.EvacuationMigrate, target: home}
 }
 
 func waitFor(view *state.View, i *state.Instance) step {

@@ -39,7 +39,13 @@ type Members interface {
 	Restore(ctx context.Context, id string, by *api.EventRequestor) error
 }
 
-// Config is what a Service needs. All fields are required.
+// Failpoints. Each is named after the step that precedes it.
+const (
+	PointBegun   = "maintenance.begun"   // the member is evacuating or restoring, and nothing has moved
+	PointDrained = "maintenance.drained" // all moves have ended, and the member's state is unchanged
+)
+
+// Config is what a Service needs. All fields but Failpoint are required.
 type Config struct {
 	Store      Store
 	Members    Members
@@ -50,6 +56,8 @@ type Config struct {
 	Peer func(*state.Member) http.RoundTripper
 	Now  func() time.Time
 	Log  *slog.Logger
+	// Failpoint lets tests fail or block a maintenance at one of the points above.
+	Failpoint func(point string) error
 }
 
 // A Service evacuates and restores members. Its methods may be called from any goroutine.
@@ -102,9 +110,12 @@ func (s *Service) Evacuate(ctx context.Context, req Request) (notes []string, er
 	if isMigration(req.Mode) {
 		mode = state.ModeMigrate
 	}
-	d := &drain{Service: s, req: req, during: state.MaintenanceEvacuating, after: state.MaintenanceEvacuated, plan: func(ctx context.Context, view *state.View, tried attempts) ([]step, error) {
-		return s.planEvacuation(ctx, view, mode, tried)
-	}}
+	d := &drain{Service: s, req: req, during: state.MaintenanceEvacuating, list: instancesOn}
+	planner := s.cfg.Placement.NewPlanner(view.View)
+	d.plan = func(ctx context.Context, now situation, i *state.Instance) step {
+		planner.Update(now.view, now.moving, now.view.InstancesOn(req.Member)...)
+		return s.planDeparture(ctx, now.view, planner, i, mode, now.tried)
+	}
 	err = d.run(ctx, "", mode, func(left []step) error { return finish("", left) })
 	return notes, err
 }
@@ -119,7 +130,10 @@ func (s *Service) Restore(ctx context.Context, req Request) error {
 	if req.Member != s.cfg.Store.ID() || !MovesBack(view.View, req.Member, req.Mode) {
 		return s.cfg.Members.Restore(ctx, req.Member, req.By)
 	}
-	d := &drain{Service: s, req: req, during: state.MaintenanceRestoring, plan: s.planRestoration}
+	d := &drain{Service: s, req: req, during: state.MaintenanceRestoring, list: evacuatedFrom}
+	d.plan = func(_ context.Context, now situation, i *state.Instance) step {
+		return planReturn(now.view, i, now.member)
+	}
 	return d.run(ctx, state.MaintenanceEvacuated, state.ModeMigrate, func([]step) error { return s.cfg.Members.Restore(ctx, req.Member, req.By) })
 }
 
@@ -175,6 +189,13 @@ func (s *Service) resume(ctx context.Context) {
 
 // ProgressKey is the key of the progress in an operation's metadata.
 const ProgressKey = "evacuation_progress"
+
+func (s *Service) failpoint(point string) error {
+	if s.cfg.Failpoint == nil {
+		return nil
+	}
+	return s.cfg.Failpoint(point)
+}
 
 func (s *Service) read(ctx context.Context) (*raftstore.View, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)

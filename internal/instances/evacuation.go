@@ -34,6 +34,18 @@ func (r *runner) stopForEvacuation(ctx context.Context, view *state.View, i *sta
 	return r.halt(ctx, r.op, r.id, config, action)
 }
 
+// forceEvacuation cuts the shutdown of a container short if the evacuation of its member has been repeated with force-stop.
+func (s *scanner) forceEvacuation(view *state.View, i *state.Instance) {
+	if m, ok := view.Member(i.MemberID); ok && m.MaintenanceMode == api.EvacuationForceStop {
+		if op := s.runners.holder(i.ID); op != nil && op.halting.Load() {
+			op.force()
+		}
+	}
+}
+
+// ExpectShutdown leaves the containers that an evacuation would stop to Shutdown, which orders them.
+func (s *Service) ExpectShutdown() { s.expectsShutdown.Store(true) }
+
 // EvacuationTimeout is how long the instances of an evacuated member may take to stop.
 func EvacuationTimeout(view *state.View, member string) time.Duration {
 	longest := defaultShutdownTimeout

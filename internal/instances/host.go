@@ -29,6 +29,8 @@ type host struct {
 	cfg Config
 	// shuttingDown stops all starts and all reconciliation.
 	shuttingDown atomic.Bool
+	// expectsShutdown suspends the stops for an evacuation.
+	expectsShutdown atomic.Bool
 	// locks serializes allocations among instances.
 	locks    keyedmutex.Mutex
 	journal  *journal

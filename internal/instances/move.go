@@ -135,10 +135,10 @@ func draftMove(view *state.View, i *state.Instance, req MoveRequest) state.MoveB
 }
 
 // VerifyMove is CheckMove for an instance of this member, with the checks that need the hosts: stored backups, free space,
-// ID maps and devices. It asks the target, and changes nothing.
-func (s *Service) VerifyMove(ctx context.Context, view *state.View, i *state.Instance, req MoveRequest) error {
+// ID maps and devices. It asks the target, and changes nothing. needed is that of moves.Service.Check.
+func (s *Service) VerifyMove(ctx context.Context, view *state.View, i *state.Instance, req MoveRequest) (needed map[string]int64, err error) {
 	if err := CheckMove(view, i, req); err != nil {
-		return err
+		return nil, err
 	}
 	return s.cfg.Moves.Check(ctx, draftMove(view, i, req))
 }
@@ -170,6 +170,10 @@ func errMoveRunning(i *state.Instance) error {
 		WithHint("add --stateless --refresh to copy it while it runs and restart it on the target, or stop it first: incus stop %s", commandTarget(i))
 }
 
+func errExitedDuringMove(i *state.Instance) error {
+	return api.Errorf(api.Conflict, "Instance %q has shut down or rebooted during its move", i.Name).WithHint("repeat the move")
+}
+
 // move is the source's part of a move.
 func (r *runner) move(ctx context.Context, req MoveRequest, by *api.EventRequestor, progress Progress) error {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -191,13 +195,28 @@ func (r *runner) move(ctx context.Context, req MoveRequest, by *api.EventRequest
 	case isActive(status) && (!req.Restart || !i.Running):
 		return errMoveRunning(i)
 	}
+	if isActive(status) && r.run != nil { // the restart of a guest that reboots needs the lock
+		defer context.AfterFunc(r.run.exited, func() { cancel(errExitedDuringMove(i)) })()
+	}
+	undoResize := func() error { return nil }
+	if next := MovedInstance(view, i, req); cmp.Or(req.Member, i.MemberID) == i.MemberID && rootPool(view, next) == rootPool(view, i) {
+		if undoResize, err = r.resize(ctx, view, i, next); err != nil { // no transfer applies the size that the project accounts
+			return err
+		}
+	}
 	d := &departure{runner: r, view: view, row: i, onStop: req.OnStop, release: func() {}}
 	defer func() { d.release() }()
 	err = r.cfg.Moves.Move(ctx, moves.Request{
 		Begin: draftMove(view, i, req), By: by, Progress: progress.under(progressCopy), Precopy: isActive(status), Stop: d.stop,
 		Arrive: func(ctx context.Context, m *state.Move) error { return r.arrive(m, i.Generation) },
 	})
-	if err != nil && d.halted && r.op.forced.Err() == nil && !errors.Is(err, api.OutcomeUnknown) {
+	if err == nil || errors.Is(err, api.OutcomeUnknown) {
+		return err
+	}
+	if failure := undoResize(); failure != nil {
+		r.cfg.Log.Warn("cannot restore the size of a root disk after its move has failed", "instance", i.Name, "project", i.Project, "err", failure)
+	}
+	if d.halted && r.op.forced.Err() == nil {
 		d.release()
 		if failure := d.restart(); failure != nil {
 			r.cfg.Log.Warn("cannot start an instance after its move has failed", "instance", i.Name, "project", i.Project, "err", failure)
@@ -224,28 +243,26 @@ func (d *departure) stop(ctx context.Context) error {
 	defer cancel()
 	release, err := d.sessions.enter(waiting, d.id, asClone)
 	if err != nil {
-		return api.Errorf(api.Conflict, "Instance %q has an open file session", d.row.Name).WithHint("end the file transfer or mount, and repeat the move")
+		err = api.Errorf(api.Conflict, "Instance %q has an open file session", d.row.Name).WithHint("end the file transfer or mount, and repeat the move")
+		return cmp.Or(context.Cause(ctx), err)
 	}
 	d.release = release
 	status, err := d.status(d.id)
 	if err != nil {
 		return err
 	}
-	if d.run != nil && status == api.Stopped && d.row.Running {
-		if exit := d.run.exit.Load(); exit == nil || !exit.Reboot {
-			return api.Errorf(api.Conflict, "Instance %q has shut down during its move", d.row.Name).WithHint("repeat the move")
-		}
-	}
-	if status != api.Stopped || d.run != nil && d.row.Running {
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case status == api.Stopped && d.run != nil && d.row.Running:
+		return errExitedDuringMove(d.row)
+	case status != api.Stopped:
 		config, _ := d.view.Expand(d.row)
 		d.endRun()
-		d.halted, d.evacuated = true, true
-		if status != api.Stopped {
-			if d.onStop != nil {
-				d.onStop()
-			}
-			err = d.halt(d.ctx, d.op, d.id, config, "") // a cancellation must not cut the shutdown short
+		if d.halted, d.evacuated = true, true; d.onStop != nil {
+			d.onStop()
 		}
+		err = d.halt(d.ctx, d.op, d.id, config, "") // a cancellation must not cut the shutdown short
 		d.unplug(ctx)
 	}
 	d.op.departed.Store(err == nil)

@@ -33,7 +33,7 @@ func (s *Service) CheckArrival(before, after *state.View, id string) error {
 		return err
 	}
 	if !next.Running && next.MemberID == former.MemberID {
-		return nil
+		return validate.ChangedDevices(after, former, next)
 	}
 	if err := s.checkDevices(after, next); err != nil {
 		return api.Errorf(api.BadRequest, "The instance cannot run on member %q: %v", after.MemberName(next.MemberID), err).
@@ -138,11 +138,7 @@ func (r *runner) arrive(m *state.Move, generation uint64) error {
 	if err := r.failpoint(moves.PointSwitched); err != nil {
 		return err
 	}
-	view := r.cfg.Store.Local().View
-	if now, ok := view.MoveOf(r.id); ok && now.ID == m.ID {
-		return r.startArrived(ctx, view, now, false)
-	}
-	return nil
+	return r.startArrived(ctx, false)
 }
 
 // resumeArrival completes a move that has switched to this member, after a crash or a failed proposal.
@@ -156,21 +152,20 @@ func (r *runner) resumeArrival(ctx context.Context, i *state.Instance) error {
 	if err != nil {
 		return err
 	}
-	view := r.cfg.Store.Local().View
-	m, ok := view.MoveOf(r.id)
-	if !ok {
-		return nil
-	}
 	r.awaitPending(ctx, r.id)
-	return r.startArrived(ctx, view, m, hasRun)
+	return r.startArrived(ctx, hasRun)
 }
 
-// startArrived starts the container of a move in the phase MoveStarting, and records the outcome of the move. A failed start
-// returns the instance to the source unless the container may have run here, because its writes would be lost.
-func (r *runner) startArrived(ctx context.Context, view *state.View, m *state.Move, hasRun bool) error {
-	i, ok := view.Instance(r.id)
-	if !ok {
-		return errNotFound()
+// startArrived starts the container if its move is in the phase MoveStarting, and records the outcome of the move. A failed
+// start returns the instance to the source unless the container may have run here, because its writes would be lost.
+func (r *runner) startArrived(ctx context.Context, hasRun bool) error {
+	view, i, err := r.findOwned(ctx, r.id) // the local replica may lack the switch, and name the former root volume
+	if err != nil {
+		return err
+	}
+	m, ok := view.MoveOf(r.id)
+	if !ok || m.Phase != state.MoveStarting {
+		return nil
 	}
 	status, err := r.awaitInit(ctx)
 	if err != nil {

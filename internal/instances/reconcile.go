@@ -44,6 +44,10 @@ func (r *runner) reconcile(ctx context.Context, freeSlot func()) (idle bool) {
 			r.retryAfter(retry)
 			return false
 		}
+		if r.evacuated && next.desired.owner == ownedThere && r.mayHaveLeft(r.id) { // a rollback must find that the move has stopped it
+			r.retryAfter(retryInterval)
+			return false
+		}
 		return next.desired.owner != ownedHere && r.run == nil
 	}
 	return false
@@ -74,6 +78,9 @@ func (r *runner) converge(ctx context.Context, freeSlot func()) (decision, error
 			return next, nil
 		}
 		if next.step == stepEvacuate {
+			if r.expectsShutdown.Load() {
+				break
+			}
 			freeSlot()
 		}
 		if err := r.execute(ctx, next); next.step == stepWriteBack && isStoreFailure(err) {

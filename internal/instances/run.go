@@ -102,6 +102,9 @@ func (s *scanner) scan(view *state.View, all bool) spec.HostDevices {
 		if current[i.ID] = now; all || now != s.last[i.ID] {
 			s.runners.trigger(i.ID)
 		}
+		if now.evacuated {
+			s.forceEvacuation(view, i)
+		}
 	}
 	for id := range s.last {
 		if _, owned := current[id]; owned {

@@ -57,13 +57,15 @@ type run struct {
 
 	cancel context.CancelFunc
 	exit   atomic.Pointer[runtime.End] // set by the watcher
+	exited context.Context             // ends at an exit before endRun
 }
 
 // watch begins a run, and triggers a reconciliation when the container exits.
 func (r *runner) watch() *run {
 	r.endRun()
 	ctx, cancel := context.WithCancel(r.ctx)
-	current := &run{cancel: cancel}
+	exited, reportExit := context.WithCancel(context.Background())
+	current := &run{cancel: cancel, exited: exited}
 	r.run, r.cleanup.unplugged, r.evacuated, r.startFailures = current, false, false, 0
 	r.powerDecided = true
 	r.spawn(func(context.Context) {
@@ -72,6 +74,9 @@ func (r *runner) watch() *run {
 			end, err := r.cfg.Runtime.Wait(ctx, r.id)
 			if err == nil {
 				current.exit.Store(&end)
+				if ctx.Err() == nil {
+					reportExit()
+				}
 				r.set.triggerExisting(r.id)
 				return
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"incusd/api"
@@ -17,7 +18,7 @@ import (
 // the member is evacuated already, or is being evacuated, Evacuate succeeds like the first call. It fails with Conflict
 // while the member is being restored, and with MemberNotFound.
 //
-// The member's runners stop its remaining instances: as mode says if that is stop or force-stop, and otherwise as each
+// The member's runners stop its remaining instances: as mode says if that is one of the stop modes, and otherwise as each
 // instance's configuration says. Package evacuation moves instances before it calls Evacuate.
 //
 // It blocks until it is done, for MaintenanceTimeout at most. The leader ends an evacuation that is interrupted or
@@ -25,7 +26,7 @@ import (
 func (s *Admissions) Evacuate(ctx context.Context, id, mode string, requestor *api.EventRequestor) (kept string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.set.MaintenanceTimeout)
 	defer cancel()
-	if mode != "force-stop" && mode != "stop" {
+	if mode = strings.TrimPrefix(mode, "stateful-"); mode != "force-stop" && mode != "stop" {
 		mode = ""
 	}
 	if view, err := s.store.Read(ctx); err != nil {

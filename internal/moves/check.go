@@ -17,19 +17,20 @@ import (
 // A Capacity is the target's answer to a check: the free bytes of its pools by name, where it knows them.
 type Capacity map[string]int64
 
-// Check reports why a move of this member's instance or volume would fail. It asks the target, and changes nothing.
-func (s *Service) Check(ctx context.Context, begin state.MoveBegin) error {
+// Check reports why a move of this member's instance or volume would fail. It asks the target, and changes nothing. needed
+// has the bytes that the move takes in the target's pools. It omits those of a pool that would fit there as a whole.
+func (s *Service) Check(ctx context.Context, begin state.MoveBegin) (needed map[string]int64, err error) {
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	m, _, err := view.TryMove(begin)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, v := range m.Volumes {
 		if err := s.checkLeaving(m, v); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	var free Capacity
@@ -39,7 +40,7 @@ func (s *Service) Check(ctx context.Context, begin state.MoveBegin) error {
 		err = s.call(ctx, m.Target, CheckPath, begin, &free)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	return s.checkSpace(ctx, view.View, m, free)
 }
@@ -136,24 +137,24 @@ func describePool(view *state.View, pool, member string) string {
 }
 
 // checkSpace rejects a move whose volumes do not fit. Snapshots are not counted, because they may share their data.
-func (s *Service) checkSpace(ctx context.Context, view *state.View, m *state.Move, free Capacity) error {
+func (s *Service) checkSpace(ctx context.Context, view *state.View, m *state.Move, free Capacity) (map[string]int64, error) {
 	needed := map[string]int64{}
 	for _, v := range m.Volumes {
 		available, known := free[v.To.Pool]
-		if !known || !streams(m, v) || s.sharesReplica(v) {
+		if !known || !m.Copies(v) || s.sharesData(m, v) {
 			continue
 		}
 		size, err := s.sizeOf(ctx, view, v, available/int64(len(m.Volumes)))
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if needed[v.To.Pool] += size; needed[v.To.Pool] > available {
-			return api.Errorf(api.DiskFull, "%s has %s free, and the move needs at least %s",
+			return nil, api.Errorf(api.DiskFull, "%s has %s free, and the move needs at least %s",
 				describePool(view, v.To.Pool, m.Target), archive.Size(float64(max(available, 0))), archive.Size(float64(needed[v.To.Pool]))).
 				WithHint("free space there, or choose another member or pool")
 		}
 	}
-	return nil
+	return needed, nil
 }
 
 // sizeOf returns the bytes that a volume uses. It returns 0 instead of counting files if its whole pool uses less than harmless.

@@ -22,7 +22,7 @@ func (s *Service) chainOf(m *state.Move, n int, r round) (chain, seed string) {
 	switch {
 	case !v.Replicated:
 		return r.chain(m, n), ""
-	case s.sharesReplica(v):
+	case s.sharesData(m, v):
 		return state.ReplicaChain(m.Subject(), v.Parent), ""
 	}
 	return r.chain(m, n), state.ReplicaChain(m.Subject(), v.Parent)
@@ -45,8 +45,8 @@ func (s *Service) seedReplica(ctx context.Context, m *state.Move, member string)
 	return nil
 }
 
-// sharesReplica reports whether a volume will share its data with the replica on the target.
-func (s *Service) sharesReplica(v state.MovedVolume) bool {
+// sharesData reports whether the copy of a volume shares its data with the replica on the target, or with the original.
+func (s *Service) sharesData(m *state.Move, v state.MovedVolume) bool {
 	pool, err := s.cfg.Pool(v.From.Pool)
-	return v.Replicated && err == nil && s.cfg.Storage.AtomicSnapshots(pool)
+	return (v.Replicated || !streams(m, v)) && err == nil && s.cfg.Storage.AtomicSnapshots(pool)
 }

@@ -1,6 +1,7 @@
 package moves
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -188,7 +189,8 @@ func (s *Service) cleanUp(ctx context.Context, view *state.View, m *state.Move) 
 	return s.propose(ctx, state.KindMoveClean, state.MoveClean{ID: m.ID, MemberID: member}, nil)
 }
 
-func (s *Service) deleteCheckpoints(ctx context.Context, m *state.Move, member string) error {
+// deleteCheckpoints continues past a pool that has failed. So does discardLeftovers.
+func (s *Service) deleteCheckpoints(ctx context.Context, m *state.Move, member string) (failure error) {
 	for n, v := range m.Volumes {
 		for _, end := range [][2]string{{m.Source, v.From.Pool}, {m.Target, v.To.Pool}} {
 			if end[0] != member || !streams(m, v) {
@@ -198,16 +200,14 @@ func (s *Service) deleteCheckpoints(ctx context.Context, m *state.Move, member s
 			if err == nil {
 				err = s.cfg.Storage.DeleteCheckpoints(ctx, pool, chain(m, n), 0)
 			}
-			if err != nil {
-				return err
-			}
+			failure = cmp.Or(failure, err)
 		}
 	}
-	return nil
+	return failure
 }
 
 // discardLeftovers removes a member's leftovers from their places. purged is closed when their space is free, also after an error.
-func (s *Service) discardLeftovers(ctx context.Context, m *state.Move, member string) (purged chan struct{}, _ error) {
+func (s *Service) discardLeftovers(ctx context.Context, m *state.Move, member string) (purged chan struct{}, failure error) {
 	var purges []func()
 	purged = make(chan struct{})
 	defer func() {
@@ -225,7 +225,8 @@ func (s *Service) discardLeftovers(ctx context.Context, m *state.Move, member st
 	for _, l := range leftovers {
 		pool, err := s.cfg.Pool(l.Place.Pool)
 		if err != nil {
-			return purged, err
+			failure = cmp.Or(failure, err)
+			continue
 		}
 		var volumes []storage.Volume
 		if l.Volume {
@@ -237,9 +238,10 @@ func (s *Service) discardLeftovers(ctx context.Context, m *state.Move, member st
 		for _, v := range volumes {
 			purge, err := s.cfg.Storage.DiscardVolume(ctx, pool, v)
 			if purges = append(purges, purge); err != nil {
-				return purged, err
+				failure = cmp.Or(failure, err)
+				break
 			}
 		}
 	}
-	return purged, nil
+	return purged, failure
 }

@@ -53,6 +53,8 @@ type Instances interface {
 	CheckArrival(before, after *state.View, id string) error
 	// Arrive proposes the switch of a move, and starts the container if it should run.
 	Arrive(ctx context.Context, m *state.Move, generation uint64) error
+	// VolumeUsers returns the instances whose containers may have a custom volume mounted.
+	VolumeUsers(view *state.View, volume *state.Entity) ([]*state.Instance, error)
 	// RemoveDeparted removes the runtime files of an instance unless this member owns it.
 	RemoveDeparted(ctx context.Context, id string) error
 }

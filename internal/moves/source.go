@@ -48,14 +48,18 @@ func (s *Service) Move(ctx context.Context, req Request) error {
 	req.Begin.ID = uuid.NewString()
 	s.AwaitCleanup(ctx, req.Begin.Subject)
 	s.cfg.Replicas.AwaitLeftovers(ctx, req.Begin.Subject, req.Begin.Target)
-	if err := s.Check(ctx, req.Begin); err != nil {
+	if _, err := s.Check(ctx, req.Begin); err != nil {
 		return err
 	}
 	defer s.drive(req.Begin.ID)()
 	if err := s.propose(ctx, state.KindMoveBegin, req.Begin, req.By); err != nil {
 		return err // Run aborts a move that has begun all the same
 	}
-	m, ok := s.cfg.Store.Local().Move(req.Begin.ID)
+	view, err := s.cfg.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	m, ok := view.Move(req.Begin.ID)
 	if !ok {
 		return errEnded()
 	}
@@ -103,8 +107,26 @@ func (s *Service) lockVolumes(ctx context.Context, m *state.Move) (unlock func()
 			return unlock, err
 		}
 		held = append(held, release)
+		if err := s.checkUnmounted(m, v); err != nil {
+			return unlock, err
+		}
 	}
 	return unlock, nil
+}
+
+// checkUnmounted rejects a custom volume that another container still has, although its configuration has lost the disk.
+func (s *Service) checkUnmounted(m *state.Move, v state.MovedVolume) error {
+	view := s.cfg.Store.Local().View
+	volume, ok := view.Entity(v.Parent)
+	if !ok {
+		return errEnded()
+	}
+	users, err := s.cfg.Instances().VolumeUsers(view, volume)
+	if slices.ContainsFunc(users, func(i *state.Instance) bool { return i.ID != m.Subject() }) {
+		return api.Errorf(api.InUse, "The storage volume %q is still mounted in a running instance", volume.Name).
+			WithHint("stop that instance, or repeat the move when its devices have been updated")
+	}
+	return err
 }
 
 // transfer brings all data to the target. It fails when another member aborts the move.
@@ -126,7 +148,7 @@ func (s *Service) transfer(ctx context.Context, m *state.Move, req Request) erro
 		return fmt.Errorf("record the move on this host: %w", err)
 	}
 	if req.Stop != nil {
-		if err := cmp.Or(ctx.Err(), req.Stop(ctx)); err != nil {
+		if err := req.Stop(ctx); err != nil {
 			return err
 		}
 	}
@@ -188,7 +210,7 @@ func usersOf(view *state.View, m *state.Move) (ids []string) {
 func (s *Service) requestSwitch(ctx context.Context, m *state.Move, req Request) error {
 	switch {
 	case ctx.Err() != nil:
-		return ctx.Err()
+		return context.Cause(ctx)
 	case m.Target != m.Source:
 		return s.call(ctx, m.Target, SwitchPath, SwitchCall{ID: m.ID, Generation: req.Begin.Generation}, nil)
 	case req.Arrive != nil:
@@ -216,7 +238,8 @@ func (s *Service) conclude(ctx context.Context, m *state.Move, failure error) er
 	defer cancel()
 	s.await(waiting, func(view *state.View) bool {
 		now, ok := view.Move(m.ID)
-		return !ok || !now.InProgress() || !isOnline(view, m.Target)
+		// Within a member, only the instance's runner can continue, and the caller has its lock.
+		return !ok || !now.InProgress() || !isOnline(view, m.Target) || m.Source == m.Target
 	})
 	view := s.cfg.Store.Local()
 	switch now, ok := view.Move(m.ID); {

@@ -92,6 +92,17 @@ type Decision struct {
 // An Exclusion says why a member was not chosen.
 type Exclusion struct{ Member, Reason string }
 
+// The reasons of exclusions that end soon: the member either returns, or counts as offline.
+const (
+	notResponding = "not responding"
+	shuttingDown  = "shutting down"
+)
+
+// MayChange reports whether a member was excluded only because it is restarting, or has just failed.
+func (d Decision) MayChange() bool {
+	return slices.ContainsFunc(d.Excluded, func(e Exclusion) bool { return e.Reason == notResponding || e.Reason == shuttingDown })
+}
+
 // Choose selects the member for an instance. Among those that may host it, it prefers, in this order: a member that has
 // the instance's devices, memory and pool space; the fewest instances of the placement group on the member, then in its
 // failure domain; the holder of its replica; enough headroom; the fewest instances.
@@ -179,7 +190,7 @@ func (req *Request) lack(c *Candidate) string {
 	case c.Lack != "":
 		return c.Lack
 	case c.Stopping:
-		return "shutting down"
+		return shuttingDown
 	case memory.lacks(req.Memory):
 		return fmt.Sprintf("not enough memory: %s free, %s needed", formatSize(memory.Free), formatSize(req.Memory))
 	}

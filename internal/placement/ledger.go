@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -22,9 +23,11 @@ type load struct {
 	instances int
 	committed MemoryLimit
 	groups    map[scopedName]int
-	// memory and disk are the usage that is planned for the member, and that its measurements lack.
+	// memory and disk are the usage that is planned for the member, and that its ceiling lacks.
 	memory int64
 	disk   map[string]int64
+	// ceiling is an earlier measurement. Where it is unknown, the current one takes its place.
+	ceiling Capacity
 }
 
 func newLedger(view *state.View) *ledger {
@@ -71,11 +74,18 @@ func (l *load) add(group scopedName, limit MemoryLimit, n int) {
 
 // reserve adds an instance that is about to arrive on a member.
 func (l *ledger) reserve(req *Request, member string) {
+	if load := l.loads[member]; load != nil {
+		load.add(scopedName{req.Project, req.Group}, req.MemoryLimit, 1)
+	}
+	l.reserveUsage(req, member)
+}
+
+// reserveUsage adds only the memory and the pool space of an instance.
+func (l *ledger) reserveUsage(req *Request, member string) {
 	load := l.loads[member]
 	if load == nil {
 		return
 	}
-	load.add(scopedName{req.Project, req.Group}, req.MemoryLimit, 1)
 	load.memory += req.Memory
 	for pool, size := range req.Disk {
 		load.disk[pool] += size
@@ -123,13 +133,14 @@ func (l *ledger) candidates(req *Request, s *survey) []Candidate {
 }
 
 func (l *load) subtractFrom(c Capacity) Capacity {
-	c.Memory.Free -= l.memory
+	free := func(now, ceiling Space, planned int64) int64 { return min(now.Free, cmp.Or(ceiling, now).Free-planned) }
+	c.Memory.Free = free(c.Memory, l.ceiling.Memory, l.memory)
 	if len(l.disk) > 0 {
 		c.Pools = maps.Clone(c.Pools)
 	}
 	for name, size := range l.disk {
 		if pool, ok := c.Pools[name]; ok {
-			pool.Free -= size
+			pool.Free = free(pool, l.ceiling.Pools[name], size)
 			c.Pools[name] = pool
 		}
 	}

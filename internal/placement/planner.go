@@ -16,24 +16,65 @@ type Move struct {
 	// Memory and Disk, by pool, are the instance's usage in bytes, as far as it is known.
 	Memory int64
 	Disk   map[string]int64
-	// Verify, unless nil, is called for the best member. An error excludes that member.
-	Verify func(context.Context, *state.Member) error
+	// Verify, unless nil, is called for the best member.
+	Verify Verifier
 }
+
+// A Verifier returns the bytes that a move to a member needs by pool, as far as it knows them. An error excludes that member.
+type Verifier func(context.Context, *state.Member) (disk map[string]int64, err error)
 
 // A Planner places several moves. Each decision counts the earlier ones. It is not safe for concurrent use.
 type Planner struct {
 	service    *Service
 	ledger     *ledger
 	capacities map[string]measurement
+	// ceilings has the first measurement of each member. A later one lacks the usage of containers that have just started.
+	ceilings map[string]Capacity
+	// placed has the decisions by instance ID.
+	placed map[string]placed
+}
+
+// A placed is a decision of a Planner. member is an ID.
+type placed struct {
+	request *Request
+	member  string
 }
 
 // NewPlanner returns a Planner for the given instances of a view, which no longer count for their members.
 func (s *Service) NewPlanner(view *state.View, leaving ...*state.Instance) *Planner {
-	l := newLedger(view)
+	p := &Planner{service: s, capacities: map[string]measurement{}, ceilings: map[string]Capacity{}, placed: map[string]placed{}}
+	p.Update(view, nil, leaving...)
+	return p
+}
+
+// Update bases the next decisions on a later view and on new measurements. Of the earlier decisions, it keeps those that have
+// been carried out, and those whose instance IDs are pending.
+func (p *Planner) Update(view *state.View, pending map[string]bool, leaving ...*state.Instance) {
+	p.ledger = newLedger(view)
 	for _, i := range leaving {
-		l.count(i, -1)
+		p.ledger.count(i, -1)
 	}
-	return &Planner{service: s, ledger: l, capacities: map[string]measurement{}}
+	for id, m := range p.capacities {
+		if _, known := p.ceilings[id]; !known && (m.Memory.Total > 0 || len(m.Pools) > 0) {
+			p.ceilings[id] = m.Capacity
+		}
+	}
+	clear(p.capacities)
+	for id, load := range p.ledger.loads {
+		load.ceiling = p.ceilings[id]
+	}
+	for id, r := range p.placed {
+		i, exists := view.Instance(id)
+		_, isMoving := view.MoveOf(id)
+		switch {
+		case exists && i.MemberID == r.member, pending[id] && isMoving: // the view counts the instance
+			p.ledger.reserveUsage(r.request, r.member)
+		case pending[id]:
+			p.ledger.reserve(r.request, r.member)
+		default:
+			delete(p.placed, id)
+		}
+	}
 }
 
 // Place chooses the target of a move. The same state gives the same decision. It blocks while it asks members for their
@@ -59,7 +100,7 @@ func (p *Planner) Place(ctx context.Context, move Move) (Decision, error) {
 	}
 	sv := p.service.newSurvey(&req, measureTimeout+time.Second, p.capacities)
 	sv.excluded[i.MemberID] = "current member"
-	for ctx.Err() == nil {
+	for verified := (map[string]bool{}); ctx.Err() == nil; {
 		d := Choose(req, p.ledger.candidates(&req, sv))
 		if d.Member == nil {
 			return d, nil
@@ -68,13 +109,18 @@ func (p *Planner) Place(ctx context.Context, move Move) (Decision, error) {
 			sv.ask(ctx, view, d.Member)
 			continue
 		}
-		if move.Verify != nil {
-			if err := move.Verify(ctx, d.Member); err != nil {
+		if move.Verify != nil && !verified[d.Member.ID] {
+			disk, err := move.Verify(ctx, d.Member)
+			if verified[d.Member.ID] = true; err != nil {
 				sv.excluded[d.Member.ID] = err.Error()
-				continue
 			}
+			for pool, size := range disk {
+				req.Disk[pool] = max(req.Disk[pool], size)
+			}
+			continue
 		}
 		p.ledger.reserve(&req, d.Member.ID)
+		p.placed[i.ID] = placed{&req, d.Member.ID}
 		return d, nil
 	}
 	return Decision{}, ctx.Err()
@@ -82,7 +128,7 @@ func (p *Planner) Place(ctx context.Context, move Move) (Decision, error) {
 
 // ForMove returns the target of a single move; see Move for the arguments. It fails with api.Unavailable, and the reason
 // for each member, if none qualifies.
-func (s *Service) ForMove(ctx context.Context, view *state.View, i *state.Instance, group string, verify func(context.Context, *state.Member) error) (*state.Member, error) {
+func (s *Service) ForMove(ctx context.Context, view *state.View, i *state.Instance, group string, verify Verifier) (*state.Member, error) {
 	var leaving []*state.Instance
 	if current, ok := view.Instance(i.ID); ok {
 		leaving = append(leaving, current)

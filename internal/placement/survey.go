@@ -41,7 +41,7 @@ func (s *survey) complete(c *Candidate) {
 	measured, asked := s.capacities[c.ID]
 	c.Capacity, c.Unasked, c.Excluded = measured.Capacity, s.exhausted && !asked, s.excluded[c.ID]
 	if measured.unreachable {
-		c.Lack = "not responding"
+		c.Lack = notResponding
 	}
 	c.Lack = cmp.Or(c.Lack, s.missing[c.ID])
 }
@@ -87,7 +87,7 @@ func (s *survey) missingOn(ctx context.Context, m *state.Member) (missing string
 	ctx, cancel := context.WithTimeout(ctx, max(s.timeout, time.Second))
 	defer cancel()
 	if err := s.service.call(ctx, m, "POST", PathDevices, s.host, &missing); errors.As(err, new(*peer.ConnectionError)) {
-		return "not responding"
+		return notResponding
 	}
 	return missing
 }

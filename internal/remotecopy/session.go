@@ -160,7 +160,7 @@ func (s *session) openData(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.data = &dataStream{socket: socket, conn: websocket.NetConn(ctx, socket, websocket.MessageBinary)}
+	s.data = &dataStream{session: s, socket: socket, conn: websocket.NetConn(ctx, socket, websocket.MessageBinary)}
 	select {
 	case <-s.greeted:
 		return nil

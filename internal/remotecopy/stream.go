@@ -5,12 +5,15 @@ import (
 	"sync/atomic"
 
 	"github.com/coder/websocket"
+
+	"incusd/api"
 )
 
-// A dataStream is the data socket as a byte stream.
+// A dataStream is the data socket as a byte stream, and a link.Filter.
 type dataStream struct {
-	socket *websocket.Conn
-	conn   net.Conn
+	session *session
+	socket  *websocket.Conn
+	conn    net.Conn
 	// pending counts the reads and writes in progress.
 	pending atomic.Int32
 	// broken is set if one has failed before Close.
@@ -19,6 +22,9 @@ type dataStream struct {
 
 func (d *dataStream) Read(p []byte) (int, error)  { return d.track(d.conn.Read, p) }
 func (d *dataStream) Write(p []byte) (int, error) { return d.track(d.conn.Write, p) }
+
+func (d *dataStream) FilterSent(err error) error          { return d.session.link.Mask(err) }
+func (d *dataStream) FilterReceived(err *api.Error) error { return d.session.peerError(err) }
 
 func (d *dataStream) track(io func([]byte) (int, error), p []byte) (int, error) {
 	d.pending.Add(1)

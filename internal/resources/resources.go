@@ -24,7 +24,7 @@ import (
 func Read() (*api.Resources, error) { return reader{root: "/"}.read() }
 
 // Memory measures the memory of this machine. Caches that the kernel can reclaim count as free.
-func Memory() (api.ResourcesMemory, error) { return reader{root: "/"}.memory() }
+func Memory() (api.ResourcesMemory, error) { return reader{root: "/"}.memoryWithoutARC() }
 
 // A reader reads about the machine whose /proc and /sys are below root.
 type reader struct{ root string }
@@ -220,6 +220,19 @@ func (r reader) memory() (api.ResourcesMemory, error) {
 	out.HugepagesTotal = bytes(info.HugePagesTotal) * out.HugepagesSize
 	out.HugepagesUsed = (bytes(info.HugePagesTotal) - min(bytes(info.HugePagesFree), bytes(info.HugePagesTotal))) * out.HugepagesSize
 	return out, nil
+}
+
+// memoryWithoutARC is memory with the cache of ZFS above its minimum as free. MemAvailable leaves that out.
+func (r reader) memoryWithoutARC() (api.ResourcesMemory, error) {
+	stats := map[string]uint64{}
+	for line := range strings.Lines(r.text("proc/spl/kstat/zfs/arcstats")) {
+		if fields := strings.Fields(line); len(fields) == 3 { // name, type, value
+			stats[fields[0]], _ = strconv.ParseUint(fields[2], 10, 64)
+		}
+	}
+	out, err := r.memory()
+	out.Used -= min(out.Used, stats["size"]-min(stats["size"], stats["c_min"]))
+	return out, err
 }
 
 func (r reader) load() (api.ResourcesLoad, error) {

@@ -50,6 +50,17 @@ func TestMemoryAndLoadAreInTheUnitsOfTheProtocol(t *testing.T) {
 	}
 }
 
+func TestCacheOfZFSAboveItsMinimumIsFree(t *testing.T) {
+	t.Parallel()
+	const header = "19 1 0x01 148 40256 26474534794 931642727246\nname type data\nc_min 4 102400\n"
+	for stats, want := range map[string]uint64{"": 600 << 10, header + "size 4 1024\n": 600 << 10, header + "size 4 307200\n": 400 << 10} {
+		got, err := machine(t, map[string]string{"proc/spl/kstat/zfs/arcstats": stats}).memoryWithoutARC()
+		if err != nil || got.Used != want {
+			t.Errorf("%q: %d bytes are used, want %d: %v", stats, got.Used, want, err)
+		}
+	}
+}
+
 func TestThreadsOfOneCoreStandTogether(t *testing.T) {
 	t.Parallel()
 	files := map[string]string{cpuFolder + "/isolated": "2-3\n"}

@@ -195,7 +195,7 @@ func applyEntityDelete(tx *transaction, b *EntityDelete) (any, error) {
 		}
 		return nil, api.Errorf(api.InUse, "The %s is currently in use", e.kindName())
 	}
-	if err := cmp.Or(tx.checkNoUnknownData(e), tx.checkEntityNotMoving(e), tx.checkPoolNotMoving(e), tx.checkPoolNotReplicating(e)); err != nil {
+	if err := cmp.Or(tx.checkNoUnknownData(e), tx.checkEntityNotMoving(e), tx.releasePoolFromMoves(e), tx.checkPoolNotReplicating(e)); err != nil {
 		return nil, err
 	}
 	tx.emitEntity(e, "deleted", nil)

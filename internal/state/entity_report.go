@@ -138,8 +138,7 @@ func (tx *transaction) joinEntities(id string, created map[string]EntityMember) 
 func (tx *transaction) inheritVolumes(former, id string, created map[string]EntityMember) {
 	for _, e := range entitiesOf(tx.Txn, EntityVolume) {
 		part, ok := e.Members[former]
-		pool, there := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", e.Pool))
-		if !ok || !there || created[pool.ID].Mark == "" || e.Deleting || e.Filling {
+		if !ok || tx.lacksPool(created, e.Pool) || e.Deleting || e.Filling {
 			continue
 		}
 		e = e.Clone()

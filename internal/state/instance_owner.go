@@ -104,8 +104,7 @@ func ownedByOther(txn *memdb.Txn, i *Instance, member string) bool {
 func (tx *transaction) inheritInstances(former, id string, created map[string]EntityMember) {
 	tx.inheritUnconfirmed(former, id)
 	for _, i := range instanceTable.list(tx.Txn, "member", former) {
-		pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", RootPool(expanded(tx.Txn, i).Devices)))
-		if ok && created[pool.ID].Mark != "" && i.Phase == InstanceCreated {
+		if !tx.lacksPool(created, RootPool(expanded(tx.Txn, i).Devices)) && i.Phase == InstanceCreated {
 			i = tx.withOwner(i, id)
 			if tx.supports(3) {
 				tx.setPending(i, PendingOperation{})

@@ -164,6 +164,15 @@ func hasMoveOn(txn *memdb.Txn, id, member string) bool {
 	return slices.ContainsFunc(moveTable.list(txn, "parent", id), func(m *Move) bool { return m.Awaits(member) })
 }
 
+// awaitsCleanup is hasMoveOn without the moves between two pools of the member that have left data in a failed one. Nothing
+// else can use that pool, so they need not delay it.
+func awaitsCleanup(txn *memdb.Txn, id, member string) bool {
+	return slices.ContainsFunc(moveTable.list(txn, "parent", id), func(m *Move) bool {
+		isStuck := slices.ContainsFunc(m.Leftovers(member), func(l Leftover) bool { return hasFailedPool(txn, member, l.Place.Pool) })
+		return m.Awaits(member) && !(isStuck && m.Source == m.Target)
+	})
+}
+
 // CheckNotMoving rejects the use of an instance or a custom volume whose move or promotion is in progress.
 func (v *View) CheckNotMoving(id string) error { return checkNotMoving(v.txn, id) }
 
@@ -189,11 +198,30 @@ func (tx *transaction) checkEntityNotMoving(e *Entity) error {
 	return checkNotActivating(tx.Txn, e.ID)
 }
 
-// checkPoolNotMoving rejects the deletion of a pool in which a move may have data.
-func (tx *transaction) checkPoolNotMoving(e *Entity) error {
+// releasePoolFromMoves rejects the deletion of a pool in which a move may have data. It ends the cleanups of the members on
+// which the pool has failed.
+func (tx *transaction) releasePoolFromMoves(e *Entity) error {
 	for _, m := range moveTable.list(tx.Txn, primary) {
-		if e.Kind == EntityPool && slices.ContainsFunc(m.Volumes, func(v MovedVolume) bool { return v.From.Pool == e.Name || v.To.Pool == e.Name }) {
+		if e.Kind != EntityPool || !slices.ContainsFunc(m.Volumes, func(v MovedVolume) bool { return v.From.Pool == e.Name || v.To.Pool == e.Name }) {
+			continue
+		}
+		for _, member := range []string{m.Source, m.Target} {
+			if now, ok := moveTable.get(tx.Txn, primary, m.ID); ok && !m.InProgress() && hasFailedPool(tx.Txn, member, e.Name) {
+				tx.markCleaned(now, member)
+			}
+		}
+		if _, remains := moveTable.get(tx.Txn, primary, m.ID); remains {
 			return api.Errorf(api.InUse, "The storage pool has data of a move").WithHint("try again when the move has ended and both of its members are online")
+		}
+	}
+	return nil
+}
+
+// checkProfileNotMoving rejects the renaming or deletion of a profile that the rollback of a move would restore.
+func (tx *transaction) checkProfileNotMoving(p *Profile) error {
+	for _, m := range moveTable.list(tx.Txn, primary) {
+		if i := m.Former; i != nil && ownerOf(tx.Txn, i.Project, FeatureProfiles) == p.Project && slices.Contains(i.Profiles, p.Name) {
+			return api.Errorf(api.InUse, "Profile %q is used by an instance that is being moved", p.Name).WithHint("try again when the move has ended")
 		}
 	}
 	return nil

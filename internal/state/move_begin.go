@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"time"
 
 	"incusd/api"
 )
@@ -59,7 +60,7 @@ func applyMoveBegin(tx *transaction, b *MoveBegin) (any, error) {
 		return nil, err
 	}
 	for _, v := range m.Volumes {
-		if hasMoveOn(tx.Txn, v.Parent, m.Source) || hasMoveOn(tx.Txn, v.Parent, m.Target) {
+		if awaitsCleanup(tx.Txn, v.Parent, m.Source) || awaitsCleanup(tx.Txn, v.Parent, m.Target) {
 			return nil, api.Errorf(api.Conflict, "The data of an earlier move have not been deleted yet").
 				WithHint("try again in a moment; if this persists, see incus warning list")
 		}
@@ -155,6 +156,12 @@ func (tx *transaction) draftMove(b *MoveBegin) (*Move, error) {
 		return nil, err
 	}
 	r, isReplicated := replicationTable.get(tx.Txn, primary, p.ID)
+	if isReplicated && r.Holder == m.Target {
+		if interval, _ := time.ParseDuration(expanded(tx.Txn, m.Change.Apply(p.Instance)).Config[ReplicationInterval]); interval <= 0 {
+			return nil, api.Errorf(api.BadRequest, "A move to the holder of the replica cannot end the replication").
+				WithHint("unset %s before the move, or keep it with -c %[1]s=%s", ReplicationInterval, r.Interval)
+		}
+	}
 	for n, v := range m.Volumes {
 		if err := tx.checkMovable(m, v); err != nil {
 			return nil, err
@@ -206,15 +213,17 @@ func (tx *transaction) checkMovable(m *Move, v MovedVolume) error {
 	if !ok {
 		return refuse(api.MemberNotFound)
 	}
-	pool, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", v.To.Pool))
-	switch {
-	case !ok:
+	if _, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", v.To.Pool)); !ok {
 		return api.Errorf(api.NotFound, "Storage pool %q not found", v.To.Pool).WithHint("see incus storage list")
-	case pool.Members[m.Target].Status != EntityCreated:
-		return api.Errorf(api.Unavailable, "Storage pool %q is not available on member %q", pool.Name, target.Name).
-			WithHint("see incus storage show %s --target %s", pool.Name, target.Name)
+	}
+	if !hasPool(tx.Txn, m.Target, v.To.Pool) {
+		return errPoolUnavailable(v.To.Pool, target)
 	}
 	return nil
+}
+
+func errPoolUnavailable(pool string, m *Member) error {
+	return api.Errorf(api.Unavailable, "Storage pool %q is not available on member %q", pool, m.Name).WithHint("see incus storage show %s --target %s", pool, m.Name)
 }
 
 // volumesOfMove returns the root volume of an instance, and the custom volumes that it could no longer attach after the move.

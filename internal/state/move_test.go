@@ -273,3 +273,38 @@ func TestMembershipChangesDuringAMove(t *testing.T) {
 func recoveryOn(member string) ClusterRecover {
 	return ClusterRecover{ID: "recovery", MemberID: member, Incarnation: 2}
 }
+
+func TestProfileThatARollbackNeedsStays(t *testing.T) {
+	w := movable(t, true)
+	w.must(KindProfileCreate, ProfileCreate{Profile{Project: "default", Name: "web"}})
+	update := w.editDevices("i1", func(map[string]map[string]string) {})
+	update.Profiles = []string{"web"}
+	w.must(KindInstanceUpdate, update)
+	begin := w.moveOfInstance("id2")
+	begin.Instance.Profiles = nil
+	w.must(KindMoveBegin, begin)
+	w.must(KindMoveSwitch, MoveSwitch{ID: "m"})
+	w.refused(api.InUse, KindProfileRename, ProfileRename{"default", "web", "other"})
+	w.refused(api.InUse, KindProfileDelete, ProfileDelete{"default", "web"})
+	w.must(KindMoveFinish, MoveFinish{ID: "m", Generation: 1})
+	w.must(KindProfileDelete, ProfileDelete{"default", "web"})
+}
+
+func TestLeftoversInAFailedPoolDelayNeitherOtherMovesNorItsDeletion(t *testing.T) {
+	w := movable(t, false)
+	begin := w.moveOfInstance("id1")
+	begin.Instance.Devices["root"] = map[string]string{"type": "disk", "path": "/", "pool": "fast"}
+	w.must(KindMoveBegin, begin)
+	w.must(KindMoveAbort, MoveAbort{ID: "m"})
+	next := w.moveOfInstance("id2")
+	next.ID = "next"
+	w.refused(api.Conflict, KindMoveBegin, next)
+	w.refused(api.InUse, KindEntityDelete, EntityDelete{ID: "fast"})
+
+	w.must(KindEntityReport, EntityReport{ID: "fast", MemberID: "id1", Revision: 1, Status: EntityUnavailable})
+	w.must(KindMoveBegin, next)
+	w.must(KindEntityDelete, EntityDelete{ID: "fast"})
+	if _, left := w.s.View().Move("m"); left {
+		t.Error("the move has outlived its pool")
+	}
+}

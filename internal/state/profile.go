@@ -225,6 +225,9 @@ func applyProfileUpdate(tx *transaction, b *ProfileUpdate) (any, error) {
 
 func applyProfileRename(tx *transaction, b *ProfileRename) (any, error) {
 	p, err := tx.customProfile(b.Project, b.Name, "renamed")
+	if err == nil {
+		err = tx.checkProfileNotMoving(p)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -267,6 +270,9 @@ func (tx *transaction) renameForImages(p *Profile, name string) {
 
 func applyProfileDelete(tx *transaction, b *ProfileDelete) (any, error) {
 	p, err := tx.customProfile(b.Project, b.Name, "deleted")
+	if err == nil {
+		err = tx.checkProfileNotMoving(p)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -212,7 +212,7 @@ func (tx *transaction) checkHolder(r *Replication, member string) error {
 	}
 	for _, v := range r.Volumes {
 		if !hasPool(tx.Txn, m.ID, v.Pool) {
-			return api.Errorf(api.Unavailable, "Storage pool %q is not available on member %q", v.Pool, m.Name)
+			return errPoolUnavailable(v.Pool, m)
 		}
 		if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok && e.Home() == r.Owner {
 			if err := checkNameFreeOn(tx.Txn, e, m); err != nil {
@@ -365,7 +365,7 @@ func (v *View) CheckRound(r *Replication) error {
 		return err
 	}
 	for _, member := range []string{r.Owner, r.Receiver()} {
-		if hasMoveOn(v.txn, i.ID, member) || isCleaning(v.txn, r, member) || isDiverging(v.txn, i.ID, member) {
+		if awaitsCleanup(v.txn, i.ID, member) || isCleaning(v.txn, r, member) || isDiverging(v.txn, i.ID, member) {
 			return api.Errorf(api.Conflict, "Member %q has yet to clean up earlier data of instance %q", v.MemberName(member), i.Name).
 				WithHint("try again when that member is online")
 		}

@@ -63,8 +63,7 @@ func (tx *transaction) checkPromotable(r *Replication, cause string) error {
 	}
 	for _, v := range tx.promotedVolumes(r, i) {
 		if cause != PromotedByRemoval && hasFailedPool(tx.Txn, holder.ID, v.Pool) {
-			return api.Errorf(api.Unavailable, "Storage pool %q is not available on member %q", v.Pool, holder.Name).
-				WithHint("see incus storage show %s --target %s", v.Pool, holder.Name)
+			return errPoolUnavailable(v.Pool, holder)
 		}
 		if e, isCustom := entityTable.get(tx.Txn, primary, v.Parent); isCustom {
 			if err := checkNameFreeOn(tx.Txn, e, holder); err != nil {

@@ -273,6 +273,11 @@ func TestMovesKeepOrReverseTheRoles(t *testing.T) {
 	w = move("id3")
 	w.requireRoles("id3", "id2", true)
 	w.requireCleanups("id1", "i1 v1")
+
+	w = replicated(t)
+	unreplicated := w.moveOfInstance("id2")
+	unreplicated.Instance.Config[ReplicationInterval] = ""
+	w.refused(api.BadRequest, KindMoveBegin, unreplicated) // nothing would delete the snapshots on the source
 }
 
 func TestReplicatedInstanceSharesNoVolume(t *testing.T) {

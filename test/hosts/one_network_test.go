@@ -26,6 +26,15 @@ type oneNetwork struct {
 const bigFile = 32 << 20
 
 func newOneNetwork(t *testing.T) *oneNetwork {
+	n := newOverlayCluster(t)
+	for _, h := range n.members {
+		n.launch(h)
+	}
+	return n
+}
+
+// newOverlayCluster is newOneNetwork without the web servers.
+func newOverlayCluster(t *testing.T) *oneNetwork {
 	l := newLab(t)
 	servers.Need(t, "dnsmasq", "lxc-start", "nft", "nsenter")
 	l.must(os.Chmod(l.dir, 0o711))
@@ -37,9 +46,6 @@ func newOneNetwork(t *testing.T) *oneNetwork {
 	one.incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
 	for _, h := range n.members[1:] {
 		h.joinLab(one)
-	}
-	for _, h := range n.members {
-		n.launch(h)
 	}
 	return n
 }

@@ -60,6 +60,11 @@ func Update(view *state.View, before, after *state.Instance) error {
 	if err := view.PermitInstance(before, after); err != nil {
 		return err
 	}
+	return ChangedDevices(view, before, after)
+}
+
+// ChangedDevices refuses changed NICs that conflict with others, and changed disks without a source on this host.
+func ChangedDevices(view *state.View, before, after *state.Instance) error {
 	if err := checkConflicts(view, before, after); err != nil {
 		return err
 	}

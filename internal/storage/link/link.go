@@ -54,6 +54,12 @@ type frame struct {
 	payload []byte
 }
 
+// A Filter is a stream to an untrusted peer. It rewrites the errors that are sent and received.
+type Filter interface {
+	FilterSent(err error) error
+	FilterReceived(err *api.Error) error
+}
+
 // A Conn is one end of a transfer. Its methods are for one goroutine, and fail when the transfer has failed.
 type Conn struct {
 	ctx    context.Context
@@ -95,20 +101,23 @@ func Run(ctx context.Context, stream io.ReadWriteCloser, f func(context.Context,
 		err = cause
 	}
 	fail(err)
-	_ = c.writeFrame(lastFrame(err)) // the peer notices its absence
-	<-peerEnded                      // closing earlier could reset the connection before the peer has read that frame
+	_ = c.writeFrame(c.lastFrame(err)) // the peer notices its absence
+	<-peerEnded                        // closing earlier could reset the connection before the peer has read that frame
 	close(finished)
 	background.Wait()
 	closeStream()
 	return err
 }
 
-func lastFrame(err error) []byte {
+func (c *Conn) lastFrame(err error) []byte {
 	switch {
 	case err == nil:
 		return newFrame(frameClose, nil)
 	case errors.Is(err, context.Canceled):
 		err = errInterrupted
+	}
+	if filter, ok := c.stream.(Filter); ok {
+		err = filter.FilterSent(err)
 	}
 	payload, _ := json.Marshal(api.AsError(err)) // it has only strings and a number
 	return newFrame(frameError, payload)
@@ -182,6 +191,9 @@ func (c *Conn) readFrame() (frame, error) {
 	var failure api.Error
 	if json.Unmarshal(f.payload, &failure) != nil || failure.Reason == "" {
 		return f, ErrProtocol
+	}
+	if filter, ok := c.stream.(Filter); ok {
+		return f, filter.FilterReceived(&failure)
 	}
 	failure.Code = 0 // the peer does not choose an HTTP status
 	return f, &failure

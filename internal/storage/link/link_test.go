@@ -74,6 +74,23 @@ func TestReceiversErrorStopsTheSender(t *testing.T) {
 	})
 }
 
+// A markingStream is a Filter that marks the errors that pass it.
+type markingStream struct{ net.Conn }
+
+func (markingStream) FilterSent(err error) error { return errors.New("sent " + err.Error()) }
+
+func (markingStream) FilterReceived(err *api.Error) error {
+	return errors.New("received " + err.Message)
+}
+
+func TestFilterRewritesErrorsInBothDirections(t *testing.T) {
+	a, b := net.Pipe()
+	own, got := both(t.Context(), markingStream{a}, markingStream{b}, func(context.Context, *Conn) error { return errors.New("failure") }, await)
+	if own.Error() != "failure" || got.Error() != "received sent failure" {
+		t.Errorf("the ends have got %q and %q", own, got)
+	}
+}
+
 func TestCancellationEndsBothEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

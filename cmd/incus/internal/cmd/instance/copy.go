@@ -99,14 +99,13 @@ func copyInstance(ctx context.Context, a *cli.App, source, destination string, f
 	if to.InProject() != c.InProject() {
 		post.Source.Project = c.InProject()
 	}
-	op, err := to.WithTarget(f.target).CreateInstance(ctx, post)
-	if err != nil {
+	return copyOrRefresh(ctx, a, to, post, f, func() error {
+		op, err := to.WithTarget(f.target).CreateInstance(ctx, post)
+		if err == nil {
+			_, err = a.WaitOrCancel(ctx, to, op, "Transferring instance")
+		}
 		return err
-	}
-	if _, err = a.Wait(ctx, to, op, "Transferring instance"); err != nil || !f.refresh {
-		return err
-	}
-	return refreshConfig(ctx, a, to, copied, post.InstancePut)
+	})
 }
 
 // copyRequest returns a request with the settings of an instance, or of INSTANCE/SNAPSHOT.
@@ -124,32 +123,6 @@ func copyRequest(ctx context.Context, c *client.Client, source string) (api.Inst
 		return api.InstancesPost{}, err
 	}
 	return api.InstancesPost{InstancePut: api.InstancePut{Architecture: s.Architecture, Config: s.Config, Devices: s.Devices, Profiles: s.Profiles, Description: s.Description}}, nil
-}
-
-// refreshConfig updates an existing copy to the configuration of its source. The copy keeps its volatile keys, such as
-// identity and MAC addresses, and its storage pool.
-func refreshConfig(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstancePut) error {
-	current, etag, err := c.Instance(ctx, name)
-	if err != nil {
-		return err
-	}
-	for key, value := range current.Config {
-		if strings.HasPrefix(key, "volatile.") {
-			put.Config[key] = value
-		}
-	}
-	if own := rootDiskName(current.ExpandedDevices); own != "" {
-		if root := rootDiskName(put.Devices); root != "" {
-			put.Devices[root]["pool"] = current.ExpandedDevices[own]["pool"]
-		} else if current.Devices[own] != nil {
-			put.Devices[own] = current.Devices[own]
-		}
-	}
-	op, err := c.UpdateInstance(ctx, name, put, etag)
-	if err == nil {
-		_, err = a.Wait(ctx, c, op, "")
-	}
-	return err
 }
 
 // rootDiskName returns the name of the root disk, or "".

@@ -53,8 +53,5 @@ func copyToRemote(ctx context.Context, a *cli.App, source, destination, copied s
 	if err != nil {
 		return err
 	}
-	if err := r.transfer(ctx); err != nil || !f.refresh {
-		return err
-	}
-	return refreshConfig(ctx, a, r.Target.WithTarget(""), copied, r.post.InstancePut)
+	return copyOrRefresh(ctx, a, r.Target.WithTarget(""), r.post, f, func() error { return r.transfer(ctx) })
 }

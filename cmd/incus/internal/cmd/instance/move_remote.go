@@ -94,7 +94,24 @@ func (m *remoteMove) checkSource(ctx context.Context, stateless bool) error {
 		return api.Errorf(api.BadRequest, "The instance is running, and live migration is not supported").
 			WithHint("add --stateless to restart it on the target, or stop it first")
 	}
-	m.source = full
+	if m.source = full; instanceops.IsActive(full.StatusCode) {
+		return checkRestartable(&full.Instance)
+	}
+	return nil
+}
+
+// checkRestartable rejects a running instance that would start on neither side, or on outdated copies of its volumes.
+func checkRestartable(i *api.Instance) error {
+	if protected, _ := api.ParseBool(i.ExpandedConfig["security.protection.start"]); protected {
+		return api.Errorf(api.BadRequest, "The instance is protected from being started again").WithHint("unset security.protection.start, or stop the instance first")
+	}
+	for _, name := range slices.Sorted(maps.Keys(i.ExpandedDevices)) {
+		disk := i.ExpandedDevices[name]
+		if readOnly, _ := api.ParseBool(disk["readonly"]); disk["type"] == "disk" && disk["pool"] != "" && disk["path"] != "/" && !readOnly {
+			return api.Errorf(api.BadRequest, "The running instance can write to the storage volume %q, which does not move to another remote with it", disk["source"]).
+				WithHint("stop the instance, update the volume there with incus storage volume copy --refresh, and repeat the move")
+		}
+	}
 	return nil
 }
 
@@ -115,11 +132,7 @@ func (m *remoteMove) switchOver(ctx context.Context) (*api.InstanceFull, error) 
 			return nil, err
 		}
 	}
-	timeout, err := strconv.Atoi(m.source.ExpandedConfig["boot.host_shutdown_timeout"])
-	if err != nil {
-		timeout = 30
-	}
-	if err := instanceops.SetState(ctx, m.app, m.Source, m.name, api.InstanceStatePut{Action: "stop", Timeout: &timeout}); err != nil {
+	if err := m.stopSource(ctx); err != nil {
 		return nil, fmt.Errorf("Stopping the instance failed: %w", err)
 	}
 	stopped, err := m.Source.InstanceFull(ctx, m.name)
@@ -138,6 +151,27 @@ func (m *remoteMove) switchOver(ctx context.Context) (*api.InstanceFull, error) 
 		return nil, fmt.Errorf("Starting the instance on the target failed: %w", api.AsError(err))
 	}
 	return stopped, nil
+}
+
+// stopSource shuts the source down, and kills it after its timeout. It continues after an interrupt, because a rollback would
+// take a container that is still halting for a running one.
+func (m *remoteMove) stopSource(ctx context.Context) error {
+	timeout, err := strconv.Atoi(m.source.ExpandedConfig["boot.host_shutdown_timeout"])
+	if err != nil {
+		timeout = 30
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(timeout)*time.Second+rollbackTimeout)
+	defer cancel()
+	begun := time.Now()
+	err = instanceops.SetState(ctx, m.app, m.Source, m.name, api.InstanceStatePut{Action: "stop", Timeout: &timeout})
+	if err == nil || time.Since(begun) < time.Duration(timeout)*time.Second {
+		return err
+	}
+	err = instanceops.SetState(ctx, m.app, m.Source, m.name, api.InstanceStatePut{Action: "stop", Force: true})
+	if now, _, unknown := m.Source.Instance(ctx, m.name); unknown == nil && now.StatusCode == api.Stopped { // perhaps by itself
+		return nil
+	}
+	return err
 }
 
 func (m *remoteMove) setEphemeral(ctx context.Context, ephemeral bool) error {

@@ -81,7 +81,7 @@ func copyVolume(ctx context.Context, a *cli.App, source, destination string, f v
 	}
 	op, err := targeted.CopyStorageVolume(ctx, toPool, post, f.source)
 	if err == nil {
-		_, err = a.Wait(ctx, c, op, "Copying the storage volume")
+		_, err = a.WaitOrCancel(ctx, c, op, "Copying the storage volume")
 	}
 	if err == nil {
 		a.Infof("Storage volume copied successfully!")

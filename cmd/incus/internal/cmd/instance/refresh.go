@@ -1,0 +1,94 @@
+package instance
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/client"
+	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/instanceops"
+)
+
+// copyOrRefresh calls transfer. With --refresh it also gives an existing copy the settings of post, which the server does not.
+func copyOrRefresh(ctx context.Context, a *cli.App, to *client.Client, post api.InstancesPost, f copyFlags, transfer func() error) error {
+	if !f.refresh {
+		return transfer()
+	}
+	existing, _, err := to.Instance(ctx, post.Name)
+	if errors.Is(err, api.NotFound) {
+		return transfer()
+	} else if err != nil {
+		return err
+	}
+	if err := checkRefreshFlags(existing, f); err != nil {
+		return err
+	}
+	if err := growRootDisk(ctx, a, to, existing, post.Devices[rootDiskName(post.Devices)]["size"]); err != nil {
+		return err
+	}
+	if err := transfer(); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(f.config, func(pair string) bool { return strings.HasPrefix(pair, protectionKey+"=") }) {
+		post.Config[protectionKey] = existing.Config[protectionKey] // the source's would refuse the next refresh
+	}
+	return refreshConfig(ctx, a, to, post.Name, post.InstancePut)
+}
+
+// checkRefreshFlags rejects a pool or a member that the existing copy is not on.
+func checkRefreshFlags(existing *api.Instance, f copyFlags) error {
+	const hint = "a refresh leaves the copy where it is; omit the flag, or move the copy first"
+	switch pool := existing.ExpandedDevices[rootDiskName(existing.ExpandedDevices)]["pool"]; {
+	case f.pool != "" && f.pool != pool:
+		return api.Errorf(api.BadRequest, "The copy %q is in the storage pool %q", existing.Name, pool).WithHint(hint)
+	case f.target != "" && f.target != existing.Location && !strings.HasPrefix(f.target, "@"):
+		return api.Errorf(api.BadRequest, "The copy %q is on the member %q", existing.Name, existing.Location).WithHint(hint)
+	}
+	return nil
+}
+
+// growRootDisk gives the root disk of a copy a larger size before the data arrive. A smaller size has to wait for them.
+func growRootDisk(ctx context.Context, a *cli.App, c *client.Client, existing *api.Instance, size string) error {
+	name := rootDiskName(existing.ExpandedDevices)
+	root := maps.Clone(existing.ExpandedDevices[name])
+	have, _ := api.ParseSize(root["size"]) // the server has validated it, and validates the new one
+	want, _ := api.ParseSize(size)
+	if have == 0 || want <= have {
+		return nil
+	}
+	root["size"] = size
+	return instanceops.Update(ctx, a, c, existing.Name, func(put *api.InstancePut) error {
+		put.Devices[name] = root
+		return nil
+	})
+}
+
+// refreshConfig updates an existing copy to the configuration of its source. The copy keeps its volatile keys, such as
+// identity and MAC addresses, and its storage pool.
+func refreshConfig(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstancePut) error {
+	current, etag, err := c.Instance(ctx, name)
+	if err != nil {
+		return err
+	}
+	for key, value := range current.Config {
+		if strings.HasPrefix(key, "volatile.") {
+			put.Config[key] = value
+		}
+	}
+	if own := rootDiskName(current.ExpandedDevices); own != "" {
+		if root := rootDiskName(put.Devices); root != "" {
+			put.Devices[root]["pool"] = current.ExpandedDevices[own]["pool"]
+		} else if current.Devices[own] != nil {
+			put.Devices[own] = current.Devices[own]
+		}
+	}
+	op, err := c.UpdateInstance(ctx, name, put, etag)
+	if err == nil {
+		_, err = a.Wait(ctx, c, op, "")
+	}
+	return err
+}
