@@ -11,6 +11,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest"
+	"incusd/internal/instances"
+	"incusd/internal/moves"
 	"incusd/internal/state"
 )
 
@@ -161,4 +163,57 @@ func TestShutdownStopsTheRemainingContainersInTimeAndInOrder(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestEvacuationRepeatsTheMoveOfAGuestThatReboots(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newEvacuationBed(t, nil)
+		b.launch("c1", "m2")
+		b.m1.Hardware.SetFree(1<<10, 0)
+		held := &firstToReach{moves.PointRecorded, make(chan string, 1), make(chan error, 1)}
+		b.hold.Store(held)
+		go func() {
+			<-held.caught
+			b.m2.Containers.Halt(row(b.m2, "c1").ID, true)
+			time.Sleep(time.Second) // virtual
+			held.release <- nil
+		}()
+		b.mustMaintain(b.m1, "evacuate", "m2", "")
+		b.want(b.m3, ": c1*")
+	})
+}
+
+func TestSupersededEvacuationLeavesARestoredMemberInService(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newEvacuationBed(t, nil)
+		b.launch("c1", "m2")
+		held, done := &firstToReach{moves.PointStarted, make(chan string, 1), make(chan error, 1)}, make(chan error)
+		b.hold.Store(held)
+		go func() { _, err := b.maintain(b.m1, "evacuate", "m2", ""); done <- err }()
+		<-held.caught
+		b.mustMaintain(b.m1, "evacuate", "m2", "stop")
+		b.mustMaintain(b.m1, "restore", "m2", "skip")
+		held.release <- nil
+		if err := <-done; err == nil {
+			t.Error("the first evacuation has succeeded")
+		}
+		b.want(b.m2, ":")
+	})
+}
+
+func TestRestorationIgnoresAnInstanceThatIsBeingDeleted(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newEvacuationBed(t, nil)
+		b.launch("c1", "m2")
+		b.launch("gone", "m2", func(post *api.InstancesPost) { post.Start = false })
+		b.mustMaintain(b.m1, "evacuate", "m2", "")
+		held, done := &firstToReach{instances.PointDeleteRecorded, make(chan string, 1), make(chan error, 1)}, make(chan error)
+		b.hold.Store(held)
+		go func() { done <- b.m1.Run(b.Context(), "DELETE", "/1.0/instances/gone", nil) }()
+		<-held.caught
+		b.mustMaintain(b.m1, "restore", "m2", "")
+		b.want(b.m2, ": c1*")
+		held.release <- nil
+		must(t, <-done)
+	})
 }

@@ -105,7 +105,7 @@ func evacuatedFrom(view *state.View, member string) []*state.Instance {
 		return nil
 	}
 	return inOrder(slices.DeleteFunc(view.Instances(""), func(i *state.Instance) bool {
-		return i.Config[state.EvacuationOriginKey] != m.Name || i.MemberID == member
+		return i.Config[state.EvacuationOriginKey] != m.Name || i.MemberID == member || i.Phase == state.InstanceDeleting
 	}))
 }
 

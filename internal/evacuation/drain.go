@@ -121,7 +121,8 @@ func (d *drain) moveAll(ctx context.Context) (left []step, err error) {
 		case err != nil:
 			return nil, err
 		case done:
-			return left, cmp.Or(d.failpoint(PointDrained), d.failure(view.View, left))
+			_, superseded := d.member(view.View)
+			return left, cmp.Or(superseded, d.failpoint(PointDrained), d.failure(view.View, left))
 		}
 	}
 }
@@ -161,16 +162,21 @@ func (d *drain) pass(ctx context.Context, all []*state.Instance) (left []step, d
 	return left, done, ctx.Err()
 }
 
-// situation fails if the member's row no longer asks for this drain.
+// member returns the member's row, and fails if that no longer asks for this drain.
+func (d *drain) member(view *state.View) (*state.Member, error) {
+	m, ok := view.Member(d.req.Member)
+	if !ok || m.Maintenance != d.begunIn || !state.MovesInstances(m.MaintenanceMode) {
+		return nil, api.Errorf(api.Conflict, "A later request has changed the maintenance of the cluster member").WithHint("see incus cluster list")
+	}
+	return m, nil
+}
+
 func (d *drain) situation(i *state.Instance) (situation, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	view := d.cfg.Store.Local().View
-	m, ok := view.Member(d.req.Member)
-	if !ok || m.Maintenance != d.begunIn || !state.MovesInstances(m.MaintenanceMode) {
-		return situation{}, api.Errorf(api.Conflict, "A later request has changed the maintenance of the cluster member").WithHint("see incus cluster list")
-	}
-	return situation{view, m, maps.Clone(d.moving), d.tried[i.ID], time.Since(d.lastMove) >= busyTimeout}, nil
+	m, err := d.member(view)
+	return situation{view, m, maps.Clone(d.moving), d.tried[i.ID], time.Since(d.lastMove) >= busyTimeout}, err
 }
 
 // record stores the result of a move.

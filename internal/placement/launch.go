@@ -186,7 +186,7 @@ func (s *Service) Release(ctx context.Context, i *state.Instance) {
 	}
 	s.Forget(i.Project, i.Name)
 	if leader, ok := view.Member(view.Leader); ok && leader.ID != s.cfg.Store.ID() {
-		ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaderTimeout)
 		defer cancel()
 		_ = s.call(ctx, leader, "POST", PathRelease, Request{Project: i.Project, Name: i.Name}, nil)
 	}

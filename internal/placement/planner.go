@@ -100,7 +100,8 @@ func (p *Planner) Place(ctx context.Context, move Move) (Decision, error) {
 	}
 	sv := p.service.newSurvey(&req, measureTimeout+time.Second, p.capacities)
 	sv.excluded[i.MemberID] = "current member"
-	for verified := (map[string]bool{}); ctx.Err() == nil; {
+	verified := map[string]map[string]int64{} // the results of Verify, by member ID
+	for ctx.Err() == nil {
 		d := Choose(req, p.ledger.candidates(&req, sv))
 		if d.Member == nil {
 			return d, nil
@@ -109,15 +110,18 @@ func (p *Planner) Place(ctx context.Context, move Move) (Decision, error) {
 			sv.ask(ctx, view, d.Member)
 			continue
 		}
-		if move.Verify != nil && !verified[d.Member.ID] {
+		if _, done := verified[d.Member.ID]; move.Verify != nil && !done {
 			disk, err := move.Verify(ctx, d.Member)
-			if verified[d.Member.ID] = true; err != nil {
+			if verified[d.Member.ID] = disk; err != nil {
 				sv.excluded[d.Member.ID] = err.Error()
 			}
 			for pool, size := range disk {
 				req.Disk[pool] = max(req.Disk[pool], size)
 			}
 			continue
+		}
+		if d.Member.ID == req.Holder { // it has most of the data already
+			req.Disk = verified[req.Holder]
 		}
 		p.ledger.reserve(&req, d.Member.ID)
 		p.placed[i.ID] = placed{&req, d.Member.ID}

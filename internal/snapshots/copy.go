@@ -105,9 +105,16 @@ func PlanRefresh(view *state.View, source string, originals []*state.Snapshot, t
 	return plan, nil
 }
 
+// refreshGrace is how long the steps around fill continue after a cancellation, which may come after the volume was replaced.
+const refreshGrace = time.Minute
+
 // Refresh carries out a plan around fill, which also replaces the parent's volume. row is like CopyOf. A failure of fill leaves no
 // new snapshot. The outdated ones are deleted last, so the project's limits need room for both.
 func (s *Service) Refresh(ctx context.Context, parent state.SnapshotParent, plan RefreshPlan, row func(*state.Snapshot) state.Snapshot, by *api.EventRequestor, fill FillFunc) error {
+	request := ctx
+	ctx, cancel := context.WithCancel(context.WithoutCancel(request))
+	defer cancel()
+	defer context.AfterFunc(request, func() { time.AfterFunc(refreshGrace, cancel) })()
 	rows, renamed := make([]state.Snapshot, len(plan.Missing)), []int{}
 	for n, snap := range plan.Missing {
 		rows[n] = row(snap)

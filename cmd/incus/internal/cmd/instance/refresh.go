@@ -20,6 +20,7 @@ func copyOrRefresh(ctx context.Context, a *cli.App, to *client.Client, post api.
 	}
 	existing, _, err := to.Instance(ctx, post.Name)
 	if errors.Is(err, api.NotFound) {
+		keepProtection(post, f, "")
 		return transfer()
 	} else if err != nil {
 		return err
@@ -33,10 +34,17 @@ func copyOrRefresh(ctx context.Context, a *cli.App, to *client.Client, post api.
 	if err := transfer(); err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(f.config, func(pair string) bool { return strings.HasPrefix(pair, protectionKey+"=") }) {
-		post.Config[protectionKey] = existing.Config[protectionKey] // the source's would refuse the next refresh
-	}
+	keepProtection(post, f, existing.Config[protectionKey])
 	return refreshConfig(ctx, a, to, post.Name, post.InstancePut)
+}
+
+// keepProtection gives a copy its own delete protection unless a flag sets that. The source's would refuse the next refresh.
+func keepProtection(post api.InstancesPost, f copyFlags, own string) {
+	if !slices.ContainsFunc(f.config, func(pair string) bool { return strings.HasPrefix(pair, protectionKey+"=") }) {
+		if post.Config[protectionKey] = own; own == "" {
+			delete(post.Config, protectionKey)
+		}
+	}
 }
 
 // checkRefreshFlags rejects a pool or a member that the existing copy is not on.
