@@ -76,7 +76,7 @@ func nameOf(view *state.View, v state.MovedVolume) string {
 // send carries out a round, and returns its size in bytes.
 func (s *Service) send(ctx context.Context, m *state.Move, r round, progress func(string)) (sent int64, err error) {
 	view := s.cfg.Store.Local().View
-	out := storage.Outgoing{Checkpoint: r.Precopy, Progress: progress}
+	out := storage.Outgoing{Checkpoint: r.Precopy, Progress: progress, Defer: s.purgeLater}
 	for n, v := range m.Volumes {
 		pool, err := s.cfg.Pool(v.From.Pool)
 		switch {
@@ -146,7 +146,7 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 }
 
 func (s *Service) incoming(ctx context.Context, call RoundCall) (storage.Incoming, error) {
-	in := storage.Incoming{Checkpoint: call.Precopy, Disposable: true}
+	in := storage.Incoming{Checkpoint: call.Precopy, Disposable: true, Defer: s.purgeLater}
 	view, m, err := s.arriving(ctx, call.ID)
 	if err != nil {
 		return in, err

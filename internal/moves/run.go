@@ -17,8 +17,10 @@ const (
 	retryInterval = 2 * time.Second
 	// stepTimeout bounds a step, which may delete large volumes.
 	stepTimeout = 30 * time.Minute
-	// purgeWait is how long a cleanup waits for the space of its leftovers. Only large volumes are deleted after the move has ended.
-	purgeWait = 150 * time.Millisecond
+	// purgeWait is how long a cleanup waits for the space of its leftovers. Larger ones are deleted after the move has ended.
+	purgeWait = 30 * time.Millisecond
+	// queuedPurges is how many deletions of temporary volumes may wait for Run.
+	queuedPurges = 16
 	// warningDelay is how long a cleanup may fail before it raises a warning.
 	warningDelay = 20 * time.Second
 )
@@ -80,6 +82,8 @@ func (s *Service) Run(ctx context.Context) {
 		case <-members:
 		case <-retry:
 		case <-s.wake:
+		case purge := <-s.purges:
+			tasks.Go(purge)
 		case <-ctx.Done():
 		}
 	}
@@ -89,6 +93,15 @@ func (s *Service) trigger() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
+	}
+}
+
+// purgeLater is a storage.Deferrer.
+func (s *Service) purgeLater(purge func()) {
+	select {
+	case s.purges <- purge:
+	default:
+		purge()
 	}
 }
 

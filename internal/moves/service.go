@@ -114,6 +114,7 @@ type Service struct {
 	cfg        Config
 	departures *departures
 	wake       chan struct{}
+	purges     chan func() // for Run
 	// writing orders the rounds that this member receives for a move before its cleanup.
 	writing keyedmutex.Mutex
 
@@ -124,7 +125,10 @@ type Service struct {
 
 // New returns a Service. It cleans up nothing until Run is called.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, departures: loadDepartures(cfg.Records, cfg.Log), wake: make(chan struct{}, 1), driven: map[string]bool{}, busy: map[string]bool{}}
+	return &Service{
+		cfg: cfg, departures: loadDepartures(cfg.Records, cfg.Log), wake: make(chan struct{}, 1), purges: make(chan func(), queuedPurges),
+		driven: map[string]bool{}, busy: map[string]bool{},
+	}
 }
 
 func (s *Service) propose(ctx context.Context, kind string, body any, by *api.EventRequestor) error {

@@ -27,6 +27,25 @@ func (m *Manager) newTemporary(ctx context.Context, d driver, p Pool, v Volume) 
 	}
 }
 
+// A Deferrer takes over the deletion of a temporary volume that its caller need not wait for. It calls purge at most once; the
+// next start deletes the volume otherwise.
+type Deferrer func(purge func())
+
+// newDeferredTemporary is newTemporary whose deletion goes to later, unless that is nil. That applies only to btrfs, where it
+// takes time for each cached file, and is independent of other volumes.
+func (m *Manager) newDeferredTemporary(ctx context.Context, d driver, p Pool, v Volume, later Deferrer) (Volume, func()) {
+	temporary, discard := m.newTemporary(ctx, d, p, v)
+	if _, isBtrfs := d.(*btrfsDriver); !isBtrfs || later == nil {
+		return temporary, discard
+	}
+	return temporary, func() {
+		later(func() {
+			defer m.inUse.RLock(p.Name)()
+			discard()
+		})
+	}
+}
+
 // withTemporarySnapshot calls use with a temporary snapshot of a volume, which take creates. The volume is locked only
 // during take.
 func (m *Manager) withTemporarySnapshot(ctx context.Context, d driver, p Pool, v Volume, take, use func(snapshot Volume) error) error {

@@ -30,6 +30,7 @@ type Outgoing struct {
 	Release func()
 	// Progress, if set, gets the amount transferred once a second, and at the end.
 	Progress func(string)
+	Defer    Deferrer // may be nil
 }
 
 // A Source is a container volume, a custom volume or a snapshot to send. A running container cannot lead the sender out of it.
@@ -55,6 +56,7 @@ type Incoming struct {
 	// images as bases, checks the layout of container volumes, and makes the volume's size the default of Target.Limit.
 	Untrusted bool
 	Progress  func(string)
+	Defer     Deferrer // may be nil
 }
 
 // A Target is a volume to create, with the guarantees of CreateVolume. So are its snapshots, which remain after an error.

@@ -280,7 +280,7 @@ func (r *receiver) start(ctx context.Context, t *incoming, state stateRef) (ok b
 		left -= n
 		return nil
 	}}}
-	t.work.Volume, t.work.discard = r.newTemporary(ctx, t.driver, t.Pool, t.Volume)
+	t.work.Volume, t.work.discard = r.newDeferredTemporary(ctx, t.driver, t.Pool, t.Volume, r.Defer)
 	return true
 }
 

@@ -398,7 +398,7 @@ func (s *sender) takeSnapshot(ctx context.Context, o *outgoing) error {
 	take := o.driver.CloneVolume
 	if o.Chain == "" {
 		var discard func()
-		v, discard = s.newTemporary(ctx, o.driver, o.Pool, o.Volume)
+		v, discard = s.newDeferredTemporary(ctx, o.driver, o.Pool, o.Volume, s.Defer)
 		s.cleanups, take = append(s.cleanups, discard), o.driver.(Snapshotter).Snapshot
 	}
 	o.captured = &v

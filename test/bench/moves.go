@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// moveRuns is the number of runs of each kind of move.
-	moveRuns = 3
+	// moveRuns is the number of runs of each kind of move, except for the full moves of a stopped container.
+	moveRuns, fullMoveRuns = 3, 9
 	// movedFiles is the number of 32 KiB files that make an image of 200 MB.
 	movedFiles = 6100
 	// recordShutdown makes a container's init record the start time of a process when its shutdown begins.
@@ -53,7 +53,7 @@ func (b *bench) movesOn(ctx context.Context, image, pool string) (err error) {
 		}
 	}
 	each(1, func(m *mover) error { return m.prepare(ctx, image) })
-	each(moveRuns, func(m *mover) error { return m.timeMove(ctx, "move of a stopped container of 200 MB") })
+	each(fullMoveRuns, func(m *mover) error { return m.timeMove(ctx, "move of a stopped container of 200 MB") })
 	each(1, func(m *mover) error {
 		return m.runAll(ctx, [][]string{{"start", "c"}, {"exec", "c", "--", "sh", "-c", recordShutdown}})
 	})
