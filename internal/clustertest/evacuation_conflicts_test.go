@@ -174,6 +174,7 @@ func TestEvacuationRepeatsTheMoveOfAGuestThatReboots(t *testing.T) {
 		b.hold.Store(held)
 		go func() {
 			<-held.caught
+			time.Sleep(2 * time.Minute) // virtual: a long copy
 			b.m2.Containers.Halt(row(b.m2, "c1").ID, true)
 			time.Sleep(time.Second) // virtual
 			held.release <- nil
@@ -198,6 +199,20 @@ func TestSupersededEvacuationLeavesARestoredMemberInService(t *testing.T) {
 			t.Error("the first evacuation has succeeded")
 		}
 		b.want(b.m2, ":")
+	})
+}
+
+func TestTwoEqualEvacuationsBothSucceed(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newEvacuationBed(t, nil)
+		b.launch("c1", "m2")
+		held, done := &firstToReach{moves.PointStarted, make(chan string, 1), make(chan error, 1)}, make(chan error)
+		b.hold.Store(held)
+		go func() { _, err := b.maintain(b.m1, "evacuate", "m2", ""); done <- err }()
+		<-held.caught
+		b.mustMaintain(b.m1, "evacuate", "m2", "")
+		held.release <- nil
+		must(t, <-done)
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/instances"
 	"incusd/internal/state"
 	"incusd/internal/wait"
 )
@@ -31,7 +32,7 @@ type attempt struct {
 	// err is the last error. busy says that another operation on the instance has caused it, which is not a failure.
 	err  error
 	busy bool
-	// targets has the member ID of each failure.
+	// targets has the member ID of each failure, or "" if the guest has caused it.
 	targets []string
 }
 
@@ -39,8 +40,8 @@ type attempt struct {
 type drain struct {
 	*Service
 	req Request
-	// during is the member's maintenance state.
-	during string
+	// during and after are the member's maintenance states.
+	during, after string
 	// list returns the instances that have yet to move, in their order. plan is called just before the move of each.
 	list func(view *state.View, member string) []*state.Instance
 	plan func(ctx context.Context, now situation, i *state.Instance) step
@@ -121,8 +122,10 @@ func (d *drain) moveAll(ctx context.Context) (left []step, err error) {
 		case err != nil:
 			return nil, err
 		case done:
-			_, superseded := d.member(view.View)
-			return left, cmp.Or(superseded, d.failpoint(PointDrained), d.failure(view.View, left))
+			if m, err := d.member(view.View); err != nil && (m == nil || m.Maintenance != d.after) { // a repeated request may have finished it
+				return nil, err
+			}
+			return left, cmp.Or(d.failpoint(PointDrained), d.failure(view.View, left))
 		}
 	}
 }
@@ -162,11 +165,11 @@ func (d *drain) pass(ctx context.Context, all []*state.Instance) (left []step, d
 	return left, done, ctx.Err()
 }
 
-// member returns the member's row, and fails if that no longer asks for this drain.
+// member returns the member's row, if it has one, and an error if that no longer asks for this drain.
 func (d *drain) member(view *state.View) (*state.Member, error) {
 	m, ok := view.Member(d.req.Member)
 	if !ok || m.Maintenance != d.begunIn || !state.MovesInstances(m.MaintenanceMode) {
-		return nil, api.Errorf(api.Conflict, "A later request has changed the maintenance of the cluster member").WithHint("see incus cluster list")
+		return m, api.Errorf(api.Conflict, "A later request has changed the maintenance of the cluster member").WithHint("see incus cluster list")
 	}
 	return m, nil
 }
@@ -192,7 +195,9 @@ func (d *drain) record(st step, err error) {
 	a := cmp.Or(d.tried[i.ID], &attempt{})
 	if d.tried[i.ID], a.err, a.busy = a, err, d.isBusy(i, err); !a.busy {
 		d.cfg.Log.Warn("cannot move an instance for maintenance", "instance", i.Name, "project", i.Project, "member", st.target.Name, "err", err)
-		a.targets = append(a.targets, st.target.ID)
+		if a.targets = append(a.targets, st.target.ID); instances.IsExitDuringMove(err) {
+			a.targets[len(a.targets)-1] = ""
+		}
 	}
 }
 

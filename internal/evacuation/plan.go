@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"incusd/api"
 	"incusd/internal/instances"
@@ -92,7 +91,7 @@ func (s *Service) place(ctx context.Context, view *state.View, planner *placemen
 			return nil, errors.New("the move to it has failed")
 		}
 		needed, err := s.cfg.Instances.VerifyMove(ctx, view, i, departure(view, i, m))
-		isTransient = isTransient || s.isBusy(i, err) || isRestarting(err)
+		isTransient = isTransient || s.isBusy(i, err) || isRestarting(view, i, err)
 		return needed, err
 	}}
 	move.Memory, move.Disk = s.cfg.Instances.Status.Footprint(ctx, view, i)
@@ -109,19 +108,26 @@ func (s *Service) place(ctx context.Context, view *state.View, planner *placemen
 	return step{instance: i, action: api.EvacuationStop, reason: "no member can take it (" + d.Explain() + ")", excluded: d.Excluded}
 }
 
-// isRestarting reports whether an error says that a member or the quorum is gone for the moment. The reason of a daemon that is
-// starting up is also that of a failed pool.
-func isRestarting(err error) bool {
-	return errors.Is(err, api.MemberOffline) || errors.Is(err, api.ShuttingDown) || errors.Is(err, api.NoQuorum) ||
-		errors.Is(err, api.Unavailable) && strings.Contains(err.Error(), "starting up")
+// isRestarting reports whether the refusal of a move says that its target or the quorum is gone for the moment. A target that
+// is still mounting its pools is unavailable, but so is an instance whose own pool has failed.
+func isRestarting(view *state.View, i *state.Instance, err error) bool {
+	if !errors.Is(err, api.Unavailable) {
+		return errors.Is(err, api.MemberOffline) || errors.Is(err, api.ShuttingDown) || errors.Is(err, api.NoQuorum)
+	}
+	_, devices := view.Expand(i)
+	for _, device := range devices {
+		if pool, ok := view.Pool(device["pool"]); ok && pool.Members[i.MemberID].Status != state.EntityCreated {
+			return false
+		}
+	}
+	return true
 }
 
-// isBusy reports whether another operation on an instance, or its reboot, explains the failure of its move.
+// isBusy reports whether another operation on an instance explains the refusal of its move.
 func (s *Service) isBusy(i *state.Instance, err error) bool {
 	view := s.cfg.Store.Local()
 	now, ok := view.Instance(i.ID)
-	return state.IsInstanceBusy(err) || instances.IsExitDuringMove(err) ||
-		ok && errors.Is(err, api.Conflict) && now.Operation().Kind == "" && view.BusyWith(now) != ""
+	return state.IsInstanceBusy(err) || ok && errors.Is(err, api.Conflict) && now.Operation().Kind == "" && view.BusyWith(now) != ""
 }
 
 // departure returns the move of an evacuated instance. The instance keeps an earlier origin until it returns there.

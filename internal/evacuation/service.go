@@ -110,7 +110,7 @@ func (s *Service) Evacuate(ctx context.Context, req Request) (notes []string, er
 	if isMigration(req.Mode) {
 		mode = state.ModeMigrate
 	}
-	d := &drain{Service: s, req: req, during: state.MaintenanceEvacuating, list: instancesOn}
+	d := &drain{Service: s, req: req, during: state.MaintenanceEvacuating, after: state.MaintenanceEvacuated, list: instancesOn}
 	planner := s.cfg.Placement.NewPlanner(view.View)
 	d.plan = func(ctx context.Context, now situation, i *state.Instance) step {
 		planner.Update(now.view, now.moving, now.view.InstancesOn(req.Member)...)

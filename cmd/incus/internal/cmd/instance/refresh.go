@@ -41,9 +41,7 @@ func copyOrRefresh(ctx context.Context, a *cli.App, to *client.Client, post api.
 // keepProtection gives a copy its own delete protection unless a flag sets that. The source's would refuse the next refresh.
 func keepProtection(post api.InstancesPost, f copyFlags, own string) {
 	if !slices.ContainsFunc(f.config, func(pair string) bool { return strings.HasPrefix(pair, protectionKey+"=") }) {
-		if post.Config[protectionKey] = own; own == "" {
-			delete(post.Config, protectionKey)
-		}
+		post.Config[protectionKey] = own // also if it is empty, because the server merges the source's keys
 	}
 }
 
