@@ -160,7 +160,7 @@ func (s *session) openData(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.data = &dataStream{session: s, socket: socket, conn: websocket.NetConn(ctx, socket, websocket.MessageBinary)}
+	s.data = &dataStream{mask: s.link.Mask, socket: socket, conn: websocket.NetConn(ctx, socket, websocket.MessageBinary)}
 	select {
 	case <-s.greeted:
 		return nil
@@ -355,11 +355,17 @@ type reportedError struct{ error }
 func (e reportedError) Unwrap() error { return e.error }
 
 func (s *session) peerError(e *api.Error) error {
+	e = sanitize(e)
+	return reportedError{api.Errorf(e.Reason, "Error on the %s server: %s", s.peer(), e.Message).WithHint("%s", e.Hint)}
+}
+
+// sanitize returns an untrusted error with a known reason and printable texts.
+func sanitize(e *api.Error) *api.Error {
 	reason := e.Reason
 	if !slices.Contains(api.Reasons(), reason) {
 		reason = api.Internal
 	}
-	return reportedError{api.Errorf(reason, "Error on the %s server: %s", s.peer(), printable(e.Message)).WithHint("%s", printable(e.Hint))}
+	return api.Errorf(reason, "%s", printable(e.Message)).WithHint("%s", printable(e.Hint))
 }
 
 // printable bounds an untrusted text, and removes its control characters.

@@ -11,9 +11,9 @@ import (
 
 // A dataStream is the data socket as a byte stream, and a link.Filter.
 type dataStream struct {
-	session *session
-	socket  *websocket.Conn
-	conn    net.Conn
+	mask   func(error) error
+	socket *websocket.Conn
+	conn   net.Conn
 	// pending counts the reads and writes in progress.
 	pending atomic.Int32
 	// broken is set if one has failed before Close.
@@ -23,8 +23,8 @@ type dataStream struct {
 func (d *dataStream) Read(p []byte) (int, error)  { return d.track(d.conn.Read, p) }
 func (d *dataStream) Write(p []byte) (int, error) { return d.track(d.conn.Write, p) }
 
-func (d *dataStream) FilterSent(err error) error          { return d.session.link.Mask(err) }
-func (d *dataStream) FilterReceived(err *api.Error) error { return d.session.peerError(err) }
+func (d *dataStream) FilterSent(err error) error          { return d.mask(err) }
+func (d *dataStream) FilterReceived(err *api.Error) error { return sanitize(err) }
 
 func (d *dataStream) track(io func([]byte) (int, error), p []byte) (int, error) {
 	d.pending.Add(1)

@@ -34,7 +34,9 @@ func copyOrRefresh(ctx context.Context, a *cli.App, to *client.Client, post api.
 	if err := transfer(); err != nil {
 		return err
 	}
-	keepProtection(post, f, existing.Config[protectionKey])
+	if keepProtection(post, f, existing.Config[protectionKey]); post.Config[protectionKey] == "" {
+		delete(post.Config, protectionKey)
+	}
 	return refreshConfig(ctx, a, to, post.Name, post.InstancePut)
 }
 
