@@ -111,6 +111,9 @@ func (f found) hasSecret(secret string) bool {
 	return own != "" && same(own, secret)
 }
 
+// busyMemberTimeout is how long a search waits for a late member. A client takes "not found" for the loss of the operation.
+const busyMemberTimeout = 15 * time.Second
+
 // findOperation looks for the operation that the path names: on this member, among the tokens, and on the other
 // members. For a restricted client it finds only those that are about its projects.
 func (s *Server) findOperation(c *call) (found, *raftstore.View, error) {
@@ -132,9 +135,15 @@ func (s *Server) findOperation(c *call) (found, *raftstore.View, error) {
 	if c.caller.forwarded {
 		return found{}, nil, missing // another member expected the operation here
 	}
-	for m, op := range askAll[api.Operation](c.Context(), s, s.online(view), operationURL(id)) {
-		if c.caller.mayFollowOther(op) {
-			return found{at: m}, view, nil
+	for _, limit := range []time.Duration{askTimeout, busyMemberTimeout} {
+		begun := time.Now()
+		for m, op := range askWithin[api.Operation](c.Context(), s, limit, s.online(view), operationURL(id)) {
+			if c.caller.mayFollowOther(op) {
+				return found{at: m}, view, nil
+			}
+		}
+		if time.Since(begun) < limit { // no member was late
+			break
 		}
 	}
 	return found{}, nil, unlessStale(view, missing)

@@ -141,3 +141,20 @@ func TestCancelledCopyLeavesNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestOperationOfAMemberThatRespondsLateIsFound(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newMoveBed(t)
+		m1, m2 := b.Servers()[0], b.Servers()[1]
+		held, done := b.moveUntil(moves.PointRecorded, m2, "m3")
+		var ops map[string][]string
+		must(t, m2.Do(b.Context(), "GET", "/1.0/operations", nil, &ops))
+		b.Net.Cut("m1", "m2")
+		time.AfterFunc(7*time.Second, b.Net.Heal)
+		if err := m1.Do(b.Context(), "GET", ops["running"][0], nil, nil); err != nil {
+			t.Error(err)
+		}
+		held.release <- nil
+		<-done
+	})
+}
