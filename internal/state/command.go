@@ -162,8 +162,8 @@ const (
 // CommandVersion is the newest set of commands and rules that this build can apply. Members exchange theirs when they
 // connect. When all members support a newer one, the leader writes that into their rows; see ClusterUpgrade.
 //
-// Version 1 is that of commit 450886d, and version 2 that of 919139c.
-const CommandVersion = 3
+// Version 1 is that of commit 450886d, version 2 that of 919139c, and version 3 that of 8d79d80.
+const CommandVersion = 4
 
 // A Server is one entry of Raft's committed configuration.
 type Server struct {
