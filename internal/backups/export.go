@@ -105,6 +105,7 @@ func (e *Export) describe(view *state.View, from *source) *source {
 	for _, snap := range from.snapshots {
 		from.index.Snapshots = append(from.index.Snapshots, snap.Name)
 	}
+	from.index.Origin = originOf(view, e.parent.ID, from.snapshots)
 	return from
 }
 

@@ -74,6 +74,10 @@ func (im *Import) PrepareInstance(ctx context.Context, view *raftstore.View, pro
 	support.Warn(ctx, schema.InstanceWarnings(api.ProfilePut{}, settings, view.NetworkTypes(project), view.PoolDriver))
 	support.Warn(ctx, plan.Warnings)
 	support.Warn(ctx, fixTimes(plan.Snapshots, cfg.Now()))
+	markImported(view.View, plan.Snapshots, x.Origin)
+	addresses, lost := view.PlanAddresses(plan.Row, x.Origin.Addresses)
+	plan.Addresses = addresses
+	support.Warn(ctx, lost)
 	return func(ctx context.Context, progress func(string)) error {
 		im.meter.start(progress)
 		return cfg.Instances.Import(ctx, plan, by, func() error { return im.fill(ctx, plan.Pool, plan.Volume, plan.Snapshots) })
@@ -104,6 +108,7 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 		return nil, err
 	}
 	support.Warn(ctx, fixTimes(snaps, cfg.Now()))
+	markImported(view.View, snaps, x.Origin)
 	return func(ctx context.Context, progress func(string)) error {
 		im.meter.start(progress)
 		return run(ctx, func(ctx context.Context, pool storage.Pool, v storage.Volume) error {

@@ -14,9 +14,10 @@ import (
 // Each snapshot has its own record, so that taking one rewrites no other. It names its parent by ID, so that renaming the
 // parent does not either.
 type snapshotRecord struct {
-	Parent     string    `json:"parent"`
-	ExpiresAt  time.Time `json:"expires_at,omitzero"`
-	CopiedFrom string    `json:"copied_from,omitempty"`
+	Parent       string    `json:"parent"`
+	ExpiresAt    time.Time `json:"expires_at,omitzero"`
+	CopiedFrom   string    `json:"copied_from,omitempty"`
+	ImportedFrom []string  `json:"imported_from,omitempty"`
 	// Instance is nil for the snapshot of a custom volume. It has no RootDisk.
 	Instance *instanceRecord `json:"instance,omitempty"`
 }
@@ -26,7 +27,7 @@ func snapshotKey(id string) string { return storage.SnapshotVolume(id).Key() }
 func recordOfSnapshot(s *state.Snapshot) *record {
 	r := &record{
 		Key: snapshotKey(s.ID), ID: s.ID, Pool: s.Pool, Project: s.Project, Name: s.Name, Description: s.Description, Config: s.Config, CreatedAt: s.CreatedAt,
-		Snapshot: &snapshotRecord{Parent: s.Parent, ExpiresAt: s.ExpiresAt, CopiedFrom: s.CopiedFrom},
+		Snapshot: &snapshotRecord{Parent: s.Parent, ExpiresAt: s.ExpiresAt, CopiedFrom: s.CopiedFrom, ImportedFrom: s.ImportedFrom},
 	}
 	if i := s.Instance; i != nil {
 		r.Snapshot.Instance = &instanceRecord{Architecture: i.Architecture, Ephemeral: i.Ephemeral, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image, LastUsedAt: i.LastUsedAt}
@@ -41,7 +42,8 @@ func (p *planner) snapshotRow(u *unknownVolume) state.Snapshot {
 		return p.salvagedRow(u)
 	}
 	s := state.Snapshot{
-		ID: u.volume.ID, Name: r.Name, Description: r.Description, Config: r.Config, CreatedAt: r.CreatedAt, ExpiresAt: r.Snapshot.ExpiresAt, CopiedFrom: r.Snapshot.CopiedFrom,
+		ID: u.volume.ID, Name: r.Name, Description: r.Description, Config: r.Config, CreatedAt: r.CreatedAt, ExpiresAt: r.Snapshot.ExpiresAt,
+		CopiedFrom: r.Snapshot.CopiedFrom, ImportedFrom: r.Snapshot.ImportedFrom,
 	}
 	if i := r.Snapshot.Instance; i != nil {
 		s.Instance = &state.InstanceSnapshot{Architecture: i.Architecture, Ephemeral: i.Ephemeral, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image, LastUsedAt: i.LastUsedAt}

@@ -40,7 +40,7 @@ func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source 
 		if withSnapshots {
 			originals = from.view.Snapshots(source.ID)
 		}
-		return s.create(ctx, i, post.Start, by, func(i *state.Instance) error {
+		return s.create(ctx, state.InstanceCreate{Instance: *i}, post.Start, by, func(i *state.Instance) error {
 			root, err := s.rootVolume(from.view, i)
 			if err != nil {
 				return err

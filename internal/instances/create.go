@@ -37,7 +37,7 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 				return err
 			}
 		}
-		return s.create(ctx, i, post.Start, by, func(i *state.Instance) error { return s.unpackImage(ctx, i, progress) })
+		return s.create(ctx, state.InstanceCreate{Instance: *i}, post.Start, by, func(i *state.Instance) error { return s.unpackImage(ctx, i, progress) })
 	}, nil
 }
 
@@ -45,7 +45,8 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 type populateFunc func(i *state.Instance) error
 
 // create creates an instance from its draft, and starts it if asked to.
-func (s *Service) create(ctx context.Context, i *state.Instance, start bool, by *api.EventRequestor, populate populateFunc) error {
+func (s *Service) create(ctx context.Context, record state.InstanceCreate, start bool, by *api.EventRequestor, populate populateFunc) error {
+	i := &record.Instance
 	settle := state.InstanceSettle{ID: i.ID}
 	if view := s.cfg.Store.Local(); start && view != nil && view.CommandVersion() >= 3 {
 		if config, _ := view.Expand(i); spec.CheckStartable(config) == nil { // what recordStart would propose
@@ -53,7 +54,7 @@ func (s *Service) create(ctx context.Context, i *state.Instance, start bool, by 
 		}
 	}
 	return s.runners.do(ctx, i.ID, opCreate, func(r *runner) error {
-		if err := r.create(ctx, i, settle, by, populate); err != nil || !start {
+		if err := r.create(ctx, record, settle, by, populate); err != nil || !start {
 			return err
 		}
 		r.continueAs(opStart)
@@ -64,9 +65,10 @@ func (s *Service) create(ctx context.Context, i *state.Instance, start bool, by 
 
 // create records an instance, creates its root volume, and marks it complete. The reconciler deletes what a crash or a
 // failed cleanup leaves.
-func (r *runner) create(ctx context.Context, i *state.Instance, settle state.InstanceSettle, by *api.EventRequestor, populate populateFunc) error {
+func (r *runner) create(ctx context.Context, record state.InstanceCreate, settle state.InstanceSettle, by *api.EventRequestor, populate populateFunc) error {
+	i := &record.Instance
 	r.cleanup, r.powerDecided = cleanup{unplugged: true, thawed: true}, true // nothing is left to find out
-	if err := r.propose(ctx, state.KindInstanceCreate, state.InstanceCreate{Instance: *i}, by); err != nil {
+	if err := r.propose(ctx, state.KindInstanceCreate, record, by); err != nil {
 		return fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol
 	}
 	err := r.failpoint(PointCreateRecorded)

@@ -28,6 +28,8 @@ type Import struct {
 	Warnings []string
 	// Start may be set to start the instance once it is complete.
 	Start bool
+	// Addresses may be set to the overlay addresses that the instance keeps; see state.InstanceCreate.
+	Addresses map[string][]string
 }
 
 // DraftImport validates the instance and the snapshots in an archive like a new instance on this member. It changes nothing.
@@ -122,7 +124,7 @@ func draftSnapshot(view *state.View, i *state.Instance, from api.InstanceSnapsho
 // Import records a drafted instance with its snapshots, and lets fill write their volumes. If that fails or is interrupted,
 // nothing is left.
 func (s *Service) Import(ctx context.Context, plan *Import, by *api.EventRequestor, fill func() error) error {
-	return s.create(ctx, plan.Row, plan.Start, by, func(i *state.Instance) error {
+	return s.create(ctx, state.InstanceCreate{Instance: *plan.Row, Addresses: plan.Addresses}, plan.Start, by, func(i *state.Instance) error {
 		if err := s.cfg.Snapshots.AddInitial(ctx, i.ID, plan.Snapshots, nil); err != nil {
 			return err
 		}

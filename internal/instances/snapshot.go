@@ -91,7 +91,7 @@ func (r *runner) snapshotBeforeStart(ctx context.Context, view *state.View, i *s
 		return
 	}
 	parent, _ := view.SnapshotParent(i.ID)
-	r.cfg.Snapshots.BeforeStart(parent, func(req snapshots.Request) error {
+	r.cfg.Snapshots.BeforeStart(view, parent, func(req snapshots.Request) error {
 		_, err := r.snapshot(ctx, view, i, req)
 		return err
 	})

@@ -25,6 +25,8 @@ type Request struct {
 
 	// run and lastRun are set for a scheduled run; see state.SnapshotCreate.
 	run, lastRun time.Time
+	// startup is set for a snapshot of the schedule @startup.
+	startup bool
 }
 
 // Name validates a requested name or, if that is empty, predicts the generated one. A concurrent request may take it first.
@@ -47,7 +49,10 @@ func (s *Service) pattern(parent state.SnapshotParent) (string, error) {
 // Create records a snapshot of a parent, lets take write its data under the given ID, and returns its name. If take fails,
 // nothing is left.
 func (s *Service) Create(ctx context.Context, parent state.SnapshotParent, req Request, take func(id string) error) (name string, err error) {
-	body := state.SnapshotCreate{ID: uuid.NewString(), Parent: parent.ID, Generation: parent.Generation, Name: req.Name, Run: req.run, LastRun: req.lastRun}
+	body := state.SnapshotCreate{
+		ID: uuid.NewString(), Parent: parent.ID, Generation: parent.Generation, Name: req.Name,
+		Run: req.run, LastRun: req.lastRun, Startup: req.startup,
+	}
 	if req.Name == "" {
 		if body.Pattern, err = s.pattern(parent); err != nil {
 			return "", err

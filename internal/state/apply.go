@@ -401,8 +401,8 @@ type transaction struct {
 	// replication may be affected; see followReplications.
 	snapshots  []*Snapshot
 	replicated []string
-	// leases is EntityUpdate.Leases, for followOverlays.
-	leases map[string][]string
+	// leases is EntityUpdate.Leases, and importedAddresses is InstanceCreate.Addresses, for followOverlays.
+	leases, importedAddresses map[string][]string
 }
 
 // maxYear is the latest year that a command's time may have; JSON can encode one more. A stored time plus any limit

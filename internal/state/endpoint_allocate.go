@@ -68,7 +68,7 @@ func (a *allocator) allocateNICs(ids []string) error {
 	for _, n := range nics {
 		a.claimIdentity(n)
 	}
-	for _, step := range []func(*overlayNIC, family){a.claimStatic, a.claimLease, a.keepAddress, a.pickAddress} {
+	for _, step := range []func(*overlayNIC, family){a.claimStatic, a.claimLease, a.claimImported, a.keepAddress, a.pickAddress} {
 		for _, n := range nics {
 			for _, f := range families {
 				if *f.address(&n.next) == "" {

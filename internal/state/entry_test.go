@@ -165,7 +165,7 @@ func samples() []sample {
 			Address: "192.0.2.9", Restricted: true, Member: "node1", Target: "node2", Action: "rename", Object: "profiles/a", Project: "web", Detail: "b",
 			Keys: []string{"user.a"}, MoreKeys: 2, Result: api.AuditFailure, Reason: "conflict"}}}},
 		{KindWarningDelete, 1, WarningDelete{UUID: "w1"}},
-		{KindInstanceCreate, 1, InstanceCreate{Instance: instance}},
+		{KindInstanceCreate, 1, InstanceCreate{Instance: instance, Addresses: map[string][]string{"eth0": {"10.0.0.2"}}}},
 		{KindInstanceUpdate, 1, InstanceUpdate{ID: "i1", Generation: 2, Expect: "hash", Description: "text", Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"},
 			Config: options, Devices: map[string]map[string]string{"root": {"type": "disk", "path": "/"}}}},
 		{KindInstanceRename, 1, InstanceRename{ID: "i1", Generation: 2, Name: "c2"}},
@@ -177,10 +177,10 @@ func samples() []sample {
 			ID: "i1", Generation: 2, Expect: "hash", Description: "d", Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"}, Config: options,
 			Devices: map[string]map[string]string{"d": options},
 		}}},
-		{KindSnapshotCreate, 1, SnapshotCreate{ID: "s1", Parent: "i1", Generation: 2, Name: "n", Pattern: "snap%d", ExpiresAt: day, Run: day, LastRun: start}},
+		{KindSnapshotCreate, 1, SnapshotCreate{ID: "s1", Parent: "i1", Generation: 2, Name: "n", Pattern: "snap%d", ExpiresAt: day, Run: day, LastRun: start, Startup: true}},
 		{KindSnapshotAdd, 1, SnapshotAdd{Parent: "i1", Generation: 2, Recovered: true, Snapshots: []Snapshot{{
 			ID: "s1", Parent: "i1", Project: "p", Pool: "local", Name: "n", Phase: SnapshotCreated, Description: "d", Config: options,
-			CreatedAt: start, ExpiresAt: day, Size: 1, Run: start, CopiedFrom: "i0", Instance: &InstanceSnapshot{
+			CreatedAt: start, ExpiresAt: day, Size: 1, Run: start, CopiedFrom: "i0", ImportedFrom: []string{"i9"}, Startup: true, Instance: &InstanceSnapshot{
 				Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"}, Devices: map[string]map[string]string{"d": options}, Image: "fp", LastUsedAt: start,
 			},
 		}}}},
@@ -229,6 +229,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindTokenIssue: "-witness", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-kept",
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-filling", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
+	KindInstanceCreate: "-addresses", KindSnapshotCreate: "-startup", KindSnapshotAdd: "-imported",
 	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation"}
 
 func sampleCommand(t testing.TB, s sample) Command {

@@ -13,9 +13,20 @@ import (
 // rejected with Conflict if the name is taken. Its result is the Instance.
 type InstanceCreate struct {
 	Instance Instance `json:"instance"`
+	// Addresses has the overlay addresses that the NICs of an imported instance keep, by device; see View.PlanAddresses.
+	// The command is rejected if one is in use. Command version 4 introduced it.
+	Addresses map[string][]string `json:"addresses,omitempty"`
+}
+
+func (b *InstanceCreate) requiredVersion() int {
+	if len(b.Addresses) > 0 {
+		return 4
+	}
+	return 0
 }
 
 func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
+	tx.importedAddresses = b.Addresses
 	i := b.Instance.Clone()
 	i.Phase, i.CreatedAt, i.Running = InstanceCreating, tx.now, false
 	if imported := b.Instance.CreatedAt; tx.supports(3) && imported.Unix() > 0 && imported.Before(tx.now) {

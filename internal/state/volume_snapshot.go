@@ -48,7 +48,26 @@ type Snapshot struct {
 	Run time.Time `json:"run,omitzero"`
 	// CopiedFrom is the ID of the parent from which a copy took the snapshot.
 	CopiedFrom string `json:"copied_from,omitempty"`
+	// ImportedFrom is set for a snapshot that came in an archive. It has the ID of the exported parent, and then that
+	// snapshot's Origins; or only UnknownOrigin. Command version 4 introduced it.
+	ImportedFrom []string `json:"imported_from,omitempty"`
+	// Startup is true if the schedule @startup took the snapshot. Command version 4 introduced it.
+	Startup bool `json:"startup,omitempty"`
 }
+
+// UnknownOrigin stands for the parent of an archive that does not name it.
+const UnknownOrigin = "unknown"
+
+// Origins returns the IDs of the parents from which the snapshot came, nearest first; none if it was taken of its parent.
+func (s *Snapshot) Origins() []string {
+	if s.CopiedFrom != "" {
+		return []string{s.CopiedFrom}
+	}
+	return s.ImportedFrom
+}
+
+// IsScheduled reports whether the parent's own snapshots.schedule took the snapshot.
+func (s *Snapshot) IsScheduled() bool { return s.Startup || !s.Run.IsZero() }
 
 // An InstanceSnapshot holds the fields that an Instance had, besides its description and configuration.
 type InstanceSnapshot struct {

@@ -22,6 +22,15 @@ type SnapshotCreate struct {
 	// with PreconditionFail if that has changed, or if another run is unsettled.
 	Run     time.Time `json:"run,omitzero"`
 	LastRun time.Time `json:"last_run,omitzero"`
+	// Startup is Snapshot.Startup. Command version 4 introduced it.
+	Startup bool `json:"startup,omitempty"`
+}
+
+func (b *SnapshotCreate) requiredVersion() int {
+	if b.Startup {
+		return 4
+	}
+	return 0
 }
 
 func applySnapshotCreate(tx *transaction, b *SnapshotCreate) (any, error) {
@@ -39,6 +48,7 @@ func applySnapshotCreate(tx *transaction, b *SnapshotCreate) (any, error) {
 		return nil, refuse(api.PreconditionFail)
 	}
 	s := Snapshot{ID: b.ID, Name: b.Name, Phase: SnapshotCreating, CreatedAt: tx.now, ExpiresAt: b.ExpiresAt, Run: b.Run, Size: p.Size}
+	s.Startup = b.Startup
 	if s.Name == "" {
 		s.Name = nextSnapshotName(tx.Txn, p.ID, b.Pattern)
 	}
@@ -63,6 +73,13 @@ type SnapshotAdd struct {
 	Snapshots  []Snapshot `json:"snapshots"`
 	// Recovered says that an administrator has found the data in the parent's pool, so the project's rules do not apply.
 	Recovered bool `json:"recovered,omitempty"`
+}
+
+func (b *SnapshotAdd) requiredVersion() int {
+	if slices.ContainsFunc(b.Snapshots, func(s Snapshot) bool { return len(s.ImportedFrom) > 0 || s.Startup }) {
+		return 4
+	}
+	return 0
 }
 
 func applySnapshotAdd(tx *transaction, b *SnapshotAdd) (any, error) {

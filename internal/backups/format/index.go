@@ -41,6 +41,7 @@ type Index struct {
 	// Type is api.InstanceContainer or api.VolumeCustom.
 	Type   string `yaml:"type"`
 	Config Config `yaml:"config"`
+	Origin Origin `yaml:"incusd_origin,omitempty"`
 }
 
 // Config has the objects of an archive. That of a custom volume has only Volume and VolumeSnapshots. After Open, the list of
