@@ -110,6 +110,8 @@ func (f *fakeLVM) run(ctx context.Context, name string, args ...string) (string,
 		return f.tags, nil
 	case "vgs lv_count":
 		return fmt.Sprint(len(f.volumes)), nil
+	case "lvs lv_size,data_percent":
+		return "2147483648 10.00", nil
 	case "vgchange":
 		if tag := given["--addtag"]; tag != "" {
 			f.tags = strings.TrimSpace(tag)
@@ -288,7 +290,17 @@ func (f *fakeZFS) run(ctx context.Context, name string, args ...string) (string,
 	case "inherit":
 		delete(on.values, rest[0])
 		return "", nil
-	case "create", "clone", "snapshot":
+	case "snapshot":
+		for _, name := range rest {
+			if f.all[name] != nil {
+				return "", fmt.Errorf("zfs: %s already exists", name)
+			}
+			if err := f.add(ctx, "snapshot", []string{name}, given); err != nil {
+				return "", err
+			}
+		}
+		return "", nil
+	case "create", "clone":
 		if there {
 			return "", fmt.Errorf("zfs: %s already exists", target)
 		}

@@ -32,8 +32,7 @@ func (d *lvmDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 	case copies:
 		return d.copyFiles(ctx, p, from, to)
 	}
-	_, err = d.run(ctx, "lvcreate", "--yes", "--snapshot", "--setactivationskip", "n", "--addtag", d.tag(p), "--name", logicalName(to), d.logical(p, from))
-	if err != nil || r.To == r.From {
+	if err := d.snapshotThin(ctx, p, from, to); err != nil || r.To == r.From {
 		return err
 	}
 	if err := d.extend(ctx, p, to, r.To); err != nil || to.isBlock() {
@@ -42,6 +41,34 @@ func (d *lvmDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 	return d.fillMounted(ctx, p, to, d.mountSpec(p, to, fsType), func(ctx context.Context, _ string) error {
 		return d.growFilesystem(ctx, d.device(p, to))
 	})
+}
+
+// snapshotThin takes a thin snapshot, for which the device mapper flushes and freezes a mounted file system.
+func (d *lvmDriver) snapshotThin(ctx context.Context, p Pool, from, to Volume) error {
+	_, err := d.run(ctx, "lvcreate", "--yes", "--snapshot", "--setactivationskip", "n", "--addtag", d.tag(p),
+		"--name", logicalName(to), d.logical(p, from))
+	return err
+}
+
+// maxSendUsage is the percentage of a thin pool in use above which a volume is sent in place. A snapshot needs space to be
+// mounted, and pins every block that the volume overwrites during the transfer.
+const maxSendUsage = 90
+
+// canSendFromSnapshot reports whether a thin snapshot can stand in for a volume during a transfer.
+func (d *lvmDriver) canSendFromSnapshot(ctx context.Context, p Pool, v Volume) (bool, error) {
+	if d.thinPool(p) == "" {
+		return false, nil
+	}
+	if !v.isBlock() {
+		if fsType, err := d.filesystemOf(ctx, d.device(p, v)); err != nil || fsType == "btrfs" {
+			return false, err
+		}
+	}
+	usage, err := d.PoolResources(ctx, p)
+	if err != nil {
+		return false, err
+	}
+	return usage.Space.Used <= usage.Space.Total/100*maxSendUsage, nil
 }
 
 func (d *lvmDriver) copyBlocks(ctx context.Context, p Pool, from, to Volume) error {

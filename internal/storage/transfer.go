@@ -22,9 +22,9 @@ type Outgoing struct {
 	Sources []Source
 	// Checkpoint makes the round end in a checkpoint of each Chain instead of the target volumes. Both ends must agree.
 	Checkpoint bool
-	// Freeze suspends the writers of the sources until thaw is called. It is called at most once: for the snapshots on an atomic
-	// pool, or else for a last pass after one without it. If it is nil, a volume that is in use may arrive inconsistent, and a
-	// later round corrects that.
+	// Freeze suspends the writers of the sources until thaw is called. It is called at most once: for the snapshots on btrfs, ZFS
+	// and thin LVM, or else for a last pass after one without it. If it is nil, a volume that is in use may arrive
+	// inconsistent, and a later round corrects that.
 	Freeze func(ctx context.Context) (thaw func(), err error)
 	// Release, if set, is called when the source volumes have been captured. It is not called after an early error.
 	Release func()

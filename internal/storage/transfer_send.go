@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/durable"
 	"incusd/internal/storage/delta"
 	"incusd/internal/storage/link"
 )
@@ -54,6 +53,8 @@ type outgoing struct {
 	driver   driver
 	// base is the latest state that the receiver has, including an uncommitted one.
 	base sendBase
+	// inPlace is set if the volume is read while it may change, because no snapshot of it can be taken.
+	inPlace bool
 	// captured is the state to send, as of capturedAt, unless the volume is read in place.
 	captured   *Volume
 	capturedAt time.Time
@@ -71,12 +72,6 @@ func (b sendBase) reader() io.Reader {
 		return nil
 	}
 	return io.NewSectionReader(b.index, 0, math.MaxInt64)
-}
-
-// inPlace reports whether the volume is read while it may change.
-func (o *outgoing) inPlace() bool {
-	_, atomic := o.driver.(Snapshotter)
-	return !atomic && o.Volume.Kind != KindSnapshot
 }
 
 // setBase closes the index of the previous base.
@@ -248,11 +243,14 @@ func (s *sender) currentCheckpoint(ctx context.Context) (current checkpoint, err
 	return current, nil
 }
 
-// sendAll captures the sources as early as it can: at once if all have atomic snapshots, and otherwise after all data that can
+// sendAll captures the sources as early as it can: at once if it can take snapshots of all, and otherwise after all data that can
 // be sent without a freeze.
 func (s *sender) sendAll(ctx context.Context) error {
+	if err := s.each(s.planCapture)(ctx); err != nil {
+		return err
+	}
 	steps := []func(context.Context) error{s.capture, s.each(s.sendSnapshots)}
-	if slices.ContainsFunc(s.sources, (*outgoing).inPlace) {
+	if slices.ContainsFunc(s.sources, func(o *outgoing) bool { return o.inPlace }) {
 		steps = []func(context.Context) error{s.each(s.sendSnapshots), s.each(s.precopy), s.capture}
 	}
 	for _, step := range append(steps, s.each(s.sendCaptured), s.each(s.commitResult)) {
@@ -348,66 +346,13 @@ func (s *sender) read(ctx context.Context, o *outgoing, v Volume, f func(path st
 
 // precopy starts the state of a volume that is read in place. If a freeze follows, it sends the bulk of the files before that.
 func (s *sender) precopy(ctx context.Context, o *outgoing) error {
-	if !o.inPlace() {
+	if !o.inPlace {
 		return nil
 	}
 	if err := s.begin(ctx, o, o.Volume, s.result()); err != nil || s.Freeze == nil || o.Block {
 		return err
 	}
 	return s.patch(ctx, o, o.Volume, time.Now(), true)
-}
-
-// capture fixes the state of all sources under one freeze.
-func (s *sender) capture(ctx context.Context) error {
-	thaw := func() {}
-	if s.Freeze != nil {
-		err := s.each(s.flushSource)(ctx)
-		if err == nil {
-			thaw, err = s.Freeze(ctx)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	defer s.release()
-	defer thaw()
-	return s.each(func(ctx context.Context, o *outgoing) error {
-		switch o.capturedAt = time.Now(); {
-		case o.inPlace():
-			return s.patch(ctx, o, o.Volume, o.capturedAt, s.Checkpoint)
-		case o.Volume.Kind == KindSnapshot:
-			o.captured, o.capturedAt = &o.Volume, time.Time{}
-			return nil
-		}
-		return s.takeSnapshot(ctx, o)
-	})(ctx)
-}
-
-// flushSource writes out the dirty data of a group, for which its snapshots would otherwise wait during the freeze.
-func (s *sender) flushSource(ctx context.Context, o *outgoing) error {
-	if len(s.sources) == 1 || o.inPlace() || o.Block {
-		return nil
-	}
-	return s.read(ctx, o, o.Volume, durable.SyncFS)
-}
-
-// takeSnapshot captures a volume on an atomic pool. In a chain the snapshot is a checkpoint even in the last round, whose
-// caller then need not wait for its deletion.
-func (s *sender) takeSnapshot(ctx context.Context, o *outgoing) error {
-	v := o.Volume.Snapshot(s.next.id(o.Chain))
-	take := o.driver.CloneVolume
-	if o.Chain == "" {
-		var discard func()
-		v, discard = s.newDeferredTemporary(ctx, o.driver, o.Pool, o.Volume, s.Defer)
-		s.cleanups, take = append(s.cleanups, discard), o.driver.(Snapshotter).Snapshot
-	}
-	o.captured = &v
-	defer s.volumes.Lock(volumeLockKey(o.Pool, o.Volume))()
-	defer s.volumes.Lock(volumeLockKey(o.Pool, v))()
-	if err := requireVolume(ctx, o.driver, o.Pool, o.Volume); err != nil {
-		return err
-	}
-	return stage(ctx, o.driver, o.Pool, v, func(staging Volume) error { return take(ctx, o.Pool, o.Volume, staging) })
 }
 
 func (s *sender) sendCaptured(ctx context.Context, o *outgoing) error {

@@ -6,7 +6,11 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
+
+	"incusd/internal/durable"
 )
 
 // imageSnapshot is the ZFS snapshot of an image volume from which it is cloned.
@@ -76,15 +80,69 @@ func (d *zfsDriver) Snapshot(ctx context.Context, p Pool, source, snapshot Volum
 	return d.fromSnapshot(ctx, p, source, snapshot, d.clone)
 }
 
+// Capture takes the ZFS snapshots of a zpool with one command, which is atomic and waits for one transaction group.
+func (d *zfsDriver) Capture(ctx context.Context, group []capture) error {
+	snapshots := map[string][]string{} // by zpool
+	for _, c := range group {
+		if err := d.flushMapped(c.pool, c.from); err != nil {
+			return err
+		}
+		zpool := d.zpool(c.pool)
+		snapshots[zpool] = append(snapshots[zpool], d.volume(c.pool, c.from)+copySnapshot(c.to))
+	}
+	for _, zpool := range slices.Sorted(maps.Keys(snapshots)) {
+		if _, err := d.run(ctx, "zfs", append([]string{"snapshot"}, snapshots[zpool]...)...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// CompleteCapture clones the ZFS snapshot that Capture has taken.
+func (d *zfsDriver) CompleteCapture(ctx context.Context, c capture) error {
+	if err := d.ensureParent(ctx, c.pool, c.to); err != nil {
+		return err
+	}
+	if err := d.consumeSnapshot(ctx, c.pool, d.volume(c.pool, c.from)+copySnapshot(c.to), c.to, d.clone); err != nil {
+		return err
+	}
+	return d.finish(ctx, c.pool, c.to)
+}
+
+// flushMapped hands the pages that programs have changed through shared mappings to ZFS. Until their writeback they are only in
+// the page cache, also after the program has exited, and a ZFS snapshot lacks them. Writeback also write-protects the pages, so
+// the next store updates the file's change time, on which file deltas rely.
+func (d *zfsDriver) flushMapped(p Pool, v Volume) error {
+	if v.isBlock() || v.isReadOnly() {
+		return nil
+	}
+	path := v.pathIn(d.mountpoint(p))
+	if _, mounted, err := mountedAt(path); err != nil || !mounted {
+		return err
+	}
+	return durable.SyncFS(path)
+}
+
+// A creator creates a volume from a ZFS snapshot.
+type creator func(ctx context.Context, p Pool, snapshot string, to Volume) error
+
 // fromSnapshot creates the volume to from a ZFS snapshot of from that lasts only as long as it is needed.
-func (d *zfsDriver) fromSnapshot(ctx context.Context, p Pool, from, to Volume, create func(context.Context, Pool, string, Volume) error) error {
+func (d *zfsDriver) fromSnapshot(ctx context.Context, p Pool, from, to Volume, create creator) error {
 	snapshot := d.volume(p, from) + copySnapshot(to)
 	if to.Kind == KindCustom {
 		snapshot += rand.Text()
 	}
+	if err := d.flushMapped(p, from); err != nil {
+		return err
+	}
 	if _, err := d.run(ctx, "zfs", "snapshot", snapshot); err != nil {
 		return err
 	}
+	return d.consumeSnapshot(ctx, p, snapshot, to, create)
+}
+
+// consumeSnapshot creates a volume from a ZFS snapshot, and destroys that as soon as nothing depends on it.
+func (d *zfsDriver) consumeSnapshot(ctx context.Context, p Pool, snapshot string, to Volume, create creator) error {
 	err := create(ctx, p, snapshot, to)
 	_, destroyErr := d.run(context.WithoutCancel(ctx), "zfs", "destroy", "-d", snapshot) // deferred while it has a clone
 	return cmp.Or(err, destroyErr)

@@ -1,0 +1,162 @@
+package storage
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"incusd/internal/durable"
+)
+
+// A capture is a snapshot that a round takes of a volume.
+type capture struct {
+	pool     Pool
+	from, to Volume
+}
+
+// A groupSnapshotter is a Snapshotter that fixes the content of several volumes in one short step, and creates the usable
+// snapshots afterwards. DeleteVolume of capture.to removes the remains of both steps.
+type groupSnapshotter interface {
+	Capture(ctx context.Context, group []capture) error
+	CompleteCapture(ctx context.Context, c capture) error
+}
+
+// planCapture decides whether a source is sent from a snapshot or read in place.
+func (s *sender) planCapture(ctx context.Context, o *outgoing) error {
+	if o.Volume.Kind == KindSnapshot {
+		return nil
+	}
+	unlock := s.volumes.Lock(volumeLockKey(o.Pool, o.Volume))
+	defer unlock()
+	if err := requireVolume(ctx, o.driver, o.Pool, o.Volume); err != nil {
+		return err
+	}
+	_, atomic := o.driver.(Snapshotter)
+	o.inPlace = !atomic
+	lvm, isLVM := o.driver.(*lvmDriver)
+	if !isLVM || s.Freeze == nil { // a thin snapshot serves only to shorten the freeze
+		return nil
+	}
+	possible, err := lvm.canSendFromSnapshot(ctx, o.Pool, o.Volume)
+	o.inPlace = !possible
+	return err
+}
+
+// capture fixes the state of all sources under one freeze.
+func (s *sender) capture(ctx context.Context) error {
+	thaw := func() {}
+	if s.Freeze != nil {
+		if err := s.each(s.flushSource)(ctx); err != nil {
+			return err
+		}
+		resume, err := s.Freeze(ctx)
+		if err != nil {
+			return err
+		}
+		thaw = sync.OnceFunc(resume)
+	}
+	defer s.release()
+	defer thaw()
+	var live []*outgoing // those that need a snapshot
+	for _, o := range s.sources {
+		s.name = o.Name
+		switch {
+		case o.inPlace:
+			if err := s.patch(ctx, o, o.Volume, time.Now(), s.Checkpoint); err != nil {
+				return err
+			}
+		case o.Volume.Kind == KindSnapshot:
+			o.captured = &o.Volume
+		default:
+			live = append(live, o)
+		}
+	}
+	return s.takeSnapshots(ctx, live, thaw)
+}
+
+// flushSource writes out the dirty data of a source, for which its snapshot would otherwise wait during the freeze. A single
+// volume with atomic snapshots is rarely frozen, and flushing it would also wait for the other volumes of a btrfs pool.
+func (s *sender) flushSource(ctx context.Context, o *outgoing) error {
+	_, atomic := o.driver.(Snapshotter)
+	if atomic && len(s.sources) == 1 || o.inPlace || o.Block {
+		return nil
+	}
+	return s.read(ctx, o, o.Volume, durable.SyncFS)
+}
+
+// takeSnapshots captures sources, and calls thaw as soon as their content is fixed.
+func (s *sender) takeSnapshots(ctx context.Context, sources []*outgoing, thaw func()) error {
+	var keys []string
+	for _, o := range sources {
+		o.captured = new(s.nameCapture(ctx, o))
+		o.capturedAt = time.Now()
+		keys = append(keys, volumeLockKey(o.Pool, o.Volume), volumeLockKey(o.Pool, *o.captured))
+	}
+	slices.Sort(keys)
+	for _, key := range slices.Compact(keys) {
+		defer s.volumes.Lock(key)()
+	}
+	err := fixContent(ctx, sources)
+	thaw()
+	for _, o := range sources {
+		if err == nil {
+			err = o.completeCapture(ctx)
+		}
+	}
+	if err != nil {
+		for _, o := range sources {
+			err = withCleanupError(err, s.deleteVolume(context.WithoutCancel(ctx), o.driver, o.Pool, o.captured.staging()))
+		}
+	}
+	return err
+}
+
+// nameCapture returns the volume that will hold the captured state of a source. In a chain on an atomic pool that is a
+// checkpoint even in the last round, whose caller then need not wait for its deletion.
+func (s *sender) nameCapture(ctx context.Context, o *outgoing) Volume {
+	if _, atomic := o.driver.(Snapshotter); atomic && o.Chain != "" {
+		return o.Volume.Snapshot(s.next.id(o.Chain))
+	}
+	temporary, discard := s.newDeferredTemporary(ctx, o.driver, o.Pool, o.Volume, s.Defer)
+	s.cleanups = append(s.cleanups, discard)
+	return temporary
+}
+
+func (o *outgoing) capture() capture { return capture{o.Pool, o.Volume, o.captured.staging()} }
+
+// fixContent is the part of taking snapshots that needs the freeze.
+func fixContent(ctx context.Context, sources []*outgoing) (err error) {
+	groups := map[groupSnapshotter][]capture{}
+	for _, o := range sources {
+		c := o.capture()
+		switch d := o.driver.(type) {
+		case groupSnapshotter:
+			groups[d] = append(groups[d], c)
+		case Snapshotter:
+			err = d.Snapshot(ctx, c.pool, c.from, c.to)
+		case *lvmDriver:
+			err = d.snapshotThin(ctx, c.pool, c.from, c.to)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for d, group := range groups {
+		if err := d.Capture(ctx, group); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// completeCapture makes the result of fixContent a usable volume with its final name.
+func (o *outgoing) completeCapture(ctx context.Context) error {
+	c := o.capture()
+	if d, ok := o.driver.(groupSnapshotter); ok {
+		if err := d.CompleteCapture(ctx, c); err != nil {
+			return err
+		}
+	}
+	return o.driver.RenameVolume(ctx, c.pool, c.to, *o.captured)
+}
