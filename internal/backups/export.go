@@ -67,11 +67,13 @@ func (e *Export) Stream(ctx context.Context, to io.Writer) error {
 
 // A source is an instance or volume that is locked for reading.
 type source struct {
-	index          *format.Index
-	pool           storage.Pool
-	volume         storage.Volume
-	snapshots      []*state.Snapshot
-	release, close func()
+	index     *format.Index
+	pool      storage.Pool
+	volume    storage.Volume
+	snapshots []*state.Snapshot
+	// quiesce freezes the writers of the volume if its snapshot needs that. release thaws them and unlocks an instance.
+	quiesce func(context.Context) (release func(), err error)
+	close   func()
 }
 
 func (e *Export) open(ctx context.Context) (*source, error) {
@@ -81,7 +83,7 @@ func (e *Export) open(ctx context.Context) (*source, error) {
 		if err != nil {
 			return nil, err
 		}
-		from := e.describe(v.View, &source{pool: v.Pool, volume: v.Volume, close: v.Close})
+		from := e.describe(v.View, &source{pool: v.Pool, volume: v.Volume, quiesce: v.Quiesce, close: v.Close})
 		from.describeVolume(v.Row)
 		return from, nil
 	}
@@ -89,7 +91,7 @@ func (e *Export) open(ctx context.Context) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
-	from := e.describe(i.View, &source{pool: i.Pool, volume: i.Volume, release: i.Release, close: i.Close})
+	from := e.describe(i.View, &source{pool: i.Pool, volume: i.Volume, quiesce: i.Quiesce, close: i.Close})
 	from.describeInstance(i.View, i.Row)
 	return from, nil
 }
@@ -187,7 +189,21 @@ func (e *Export) writeFiles(ctx context.Context, from *source, w *format.Writer)
 			return cfg.Snapshots.Explain(ctx, snap, err)
 		}
 	}
-	return add(from.index.Current(), from.volume, from.release)
+	release, err := e.prepareSnapshot(ctx, from)
+	if err != nil {
+		return err
+	}
+	defer release()
+	return add(from.index.Current(), from.volume, release)
+}
+
+// prepareSnapshot quiesces a volume that is exported from a snapshot, until release is called. A volume that is read in place is
+// not frozen, since the client decides how long that takes.
+func (e *Export) prepareSnapshot(ctx context.Context, from *source) (release func(), err error) {
+	if !e.service.cfg.Storage.AtomicSnapshots(from.pool) {
+		return func() {}, nil
+	}
+	return from.quiesce(ctx)
 }
 
 func (e *Export) writeStreams(ctx context.Context, from *source, w *format.Writer) (err error) {
@@ -201,5 +217,10 @@ func (e *Export) writeStreams(ctx context.Context, from *source, w *format.Write
 	for _, snap := range from.snapshots {
 		named = append(named, storage.NamedSnapshot{Name: snap.Name, ID: snap.ID})
 	}
-	return e.service.cfg.Storage.SendNative(ctx, from.pool, from.volume, named, config, from.release, w.Tar)
+	release, err := e.prepareSnapshot(ctx, from)
+	if err != nil {
+		return err
+	}
+	defer release()
+	return e.service.cfg.Storage.SendNative(ctx, from.pool, from.volume, named, config, release, w.Tar)
 }

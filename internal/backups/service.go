@@ -28,6 +28,7 @@ import (
 
 // Storage reads and writes volumes in this member's pools; *storage.Manager implements it.
 type Storage interface {
+	AtomicSnapshots(p storage.Pool) bool
 	NativeFormat(p storage.Pool) storage.NativeFormat
 	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
 	SendNative(ctx context.Context, p storage.Pool, v storage.Volume, snapshots []storage.NamedSnapshot, backupFile []byte, release func(), w *tar.Writer) error

@@ -77,6 +77,7 @@ type Volumes interface {
 	CreateSnapshot(ctx context.Context, p storage.Pool, source storage.Volume, id string) error
 	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
 	AtomicSnapshots(p storage.Pool) bool
+	NeedsFreeze(p storage.Pool, v storage.Volume) bool
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
 	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error

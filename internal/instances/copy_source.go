@@ -109,7 +109,7 @@ func (c *copySource) send(ctx context.Context, conn io.ReadWriteCloser, withSnap
 	}
 	if status != api.Stopped {
 		out.Freeze = func(ctx context.Context) (thaw func(), err error) {
-			_, err = c.lock.quiesce(ctx, source.Pool, false)
+			_, err = c.lock.quiesce(ctx, source.Pool, source.Volume, false)
 			return c.release, err
 		}
 	}
@@ -154,7 +154,7 @@ func (c *copySource) transfer(ctx context.Context, target storage.Target, progre
 	}
 	clones := source.Pool.Name == target.Pool.Name
 	if clones && c.lock != nil {
-		clones, err = c.lock.quiesce(ctx, source.Pool, c.allowInconsistent) // a clone follows symbolic links that change meanwhile
+		clones, err = c.lock.quiesce(ctx, source.Pool, source.Volume, c.allowInconsistent) // a clone follows symbolic links that change meanwhile
 	}
 	switch {
 	case err != nil:
@@ -212,7 +212,7 @@ func (s *Service) SendLegacy(ctx context.Context, id string, allowInconsistent b
 	defer from.close()
 	source, err := from.source()
 	if err == nil {
-		_, err = from.lock.quiesce(ctx, source.Pool, allowInconsistent)
+		_, err = from.lock.quiesce(ctx, source.Pool, source.Volume, allowInconsistent)
 	}
 	if err != nil {
 		return err

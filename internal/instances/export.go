@@ -7,8 +7,8 @@ import (
 	"incusd/internal/storage"
 )
 
-// An Export is an instance of this member that is being read with its snapshots. Its container is not frozen, since the
-// client decides how long the export takes.
+// An Export is an instance of this member that is being read with its snapshots. Its container is not frozen while
+// its files are read, since the client decides how long that takes.
 type Export struct {
 	View   *state.View
 	Row    *state.Instance
@@ -17,6 +17,14 @@ type Export struct {
 	// Release admits other operations, once the root volume has been captured. Close also lets the snapshots be deleted, and
 	// must be called.
 	Release, Close func()
+
+	lock *readLock
+}
+
+// Quiesce freezes the container until Release if a consistent snapshot of its root volume needs that.
+func (e *Export) Quiesce(ctx context.Context) (release func(), err error) {
+	_, err = e.lock.quiesce(ctx, e.Pool, e.Volume, false)
+	return e.Release, err
 }
 
 // OpenExport takes an instance's read lock, and pins its snapshots. It is linearizable.
@@ -26,7 +34,7 @@ func (s *Service) OpenExport(ctx context.Context, id string) (*Export, error) {
 		return nil, err
 	}
 	unpin := s.cfg.Snapshots.Pin(id)
-	e := &Export{Release: lock.unlock, Close: func() { unpin(); lock.unlock() }}
+	e := &Export{Release: lock.unlock, Close: func() { unpin(); lock.unlock() }, lock: lock}
 	var root rootVolume
 	if e.View, e.Row, err = s.findOwned(ctx, id); err == nil {
 		root, err = s.rootVolume(e.View, e.Row)

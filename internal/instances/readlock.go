@@ -56,15 +56,15 @@ func (s *runnerSet) readLockAfter(ctx context.Context, id string, waitFor func(h
 	return &readLock{r: r, op: holder}, nil
 }
 
-// quiesce freezes a running container if its pool cannot snapshot it, unless the copy may be inconsistent. It reports
-// whether the volume can be read consistently.
-func (l *readLock) quiesce(ctx context.Context, pool storage.Pool, allowInconsistent bool) (consistent bool, err error) {
+// quiesce freezes a running container if its root volume cannot be captured atomically, unless the copy may be inconsistent.
+// It reports whether the volume can be cloned, which is safe only from a snapshot or while nothing changes it.
+func (l *readLock) quiesce(ctx context.Context, pool storage.Pool, root storage.Volume, allowInconsistent bool) (clonable bool, err error) {
 	status, err := l.r.status(l.r.id)
-	if err != nil || status == api.Stopped || l.r.cfg.Volumes.AtomicSnapshots(pool) {
+	if err != nil || status == api.Stopped || !l.r.cfg.Volumes.NeedsFreeze(pool, root) {
 		return true, err
 	}
 	if allowInconsistent && status != api.Frozen {
-		return false, nil
+		return l.r.cfg.Volumes.AtomicSnapshots(pool), nil
 	}
 	if err := l.freeze(ctx); err != nil || status == api.Frozen {
 		return true, err

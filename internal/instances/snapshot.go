@@ -68,7 +68,7 @@ func (s Snapshots) create(ctx, waiting context.Context, id string, req snapshots
 	return name, err
 }
 
-// snapshot takes a snapshot. A running container is frozen while its files are copied, unless its pool is atomic.
+// snapshot takes a snapshot. A running container is frozen meanwhile, unless its volume is captured atomically.
 func (r *runner) snapshot(ctx context.Context, view *state.View, i *state.Instance, req snapshots.Request) (string, error) {
 	root, err := r.rootVolume(view, i)
 	if err != nil {
@@ -78,7 +78,7 @@ func (r *runner) snapshot(ctx context.Context, view *state.View, i *state.Instan
 	return r.cfg.Snapshots.Create(ctx, parent, req, func(id string) error {
 		reader := readLock{r: r, op: r.op}
 		defer reader.thaw()
-		if _, err := reader.quiesce(ctx, root.pool, false); err != nil {
+		if _, err := reader.quiesce(ctx, root.pool, root.volume, false); err != nil {
 			return err
 		}
 		return r.cloneRoot(ctx, i.ID, root, root.volume.Snapshot(id))

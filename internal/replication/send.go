@@ -223,7 +223,8 @@ func (s *Service) outgoing(view *state.View, call RoundCall) (storage.Outgoing, 
 		for _, snap := range view.Snapshots(v.Parent) {
 			source.Snapshots = append(source.Snapshots, storage.NamedSnapshot{Name: snap.Name, ID: snap.ID})
 		}
-		out.Sources, atomic = append(out.Sources, source), atomic && s.cfg.Storage.AtomicSnapshots(source.Pool)
+		out.Sources = append(out.Sources, source)
+		atomic = atomic && !s.cfg.Storage.NeedsFreeze(source.Pool, source.Volume)
 	}
 	if !atomic {
 		out.Freeze = func(ctx context.Context) (func(), error) { return s.cfg.Instances().Quiesce(ctx, call.Instance) }

@@ -26,7 +26,7 @@ type Store interface {
 
 // Storage manages the volumes and checkpoints in this member's pools; *storage.Manager implements it.
 type Storage interface {
-	AtomicSnapshots(p storage.Pool) bool
+	NeedsFreeze(p storage.Pool, v storage.Volume) bool
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
 	ActivateCheckpoint(ctx context.Context, p storage.Pool, chain string, round uint64, v storage.Volume) error

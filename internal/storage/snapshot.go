@@ -6,12 +6,28 @@ import (
 	"strings"
 )
 
-// AtomicSnapshots reports whether the pool snapshots, clones and sends a volume atomically, so that its containers can
-// keep running. Otherwise the caller must freeze them; see CloneVolume. Subvolumes that a container has nested in a btrfs
-// volume are captured one after the other.
+// AtomicSnapshots reports whether the pool snapshots, clones and sends a volume without reading its files one by one.
+// NeedsFreeze tells whether the volume's containers can keep running meanwhile.
 func (m *Manager) AtomicSnapshots(p Pool) bool {
 	_, ok := m.drivers[p.Driver].(Snapshotter)
 	return ok
+}
+
+// NeedsFreeze reports whether the writers of a volume must be frozen for a snapshot, copy, export or round of it to be
+// crash-consistent. That is so without AtomicSnapshots, and for a btrfs volume with nested subvolumes, which are captured one
+// after the other.
+func (m *Manager) NeedsFreeze(p Pool, v Volume) bool {
+	btrfs, ok := m.drivers[p.Driver].(*btrfsDriver)
+	if !ok {
+		return !m.AtomicSnapshots(p)
+	}
+	subvolume, err := openDir(v.pathIn(btrfs.root(p)))
+	if err != nil {
+		return true // a needless freeze is harmless, and the operation reports the error
+	}
+	defer subvolume.Close()
+	nested, err := listNested(subvolume)
+	return err != nil || len(nested) > 0
 }
 
 // CreateSnapshot captures a container or custom volume as source.Snapshot(id). The ID must never have named another

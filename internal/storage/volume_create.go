@@ -73,7 +73,7 @@ func requireSameContent(from, to Volume) error {
 // driver can. The copy has the size and options of to. CloneVolume fails with api.NotFound if the source is missing.
 //
 // Unless the pool has AtomicSnapshots, containers that use the source must be stopped or frozen: the files are copied one
-// by one, and a running process could redirect the copy out of the volume.
+// by one, and a running process could redirect the copy out of the volume. See also NeedsFreeze.
 func (m *Manager) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
 	if err := requireSameContent(from, to); err != nil {
 		return err

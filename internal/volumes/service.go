@@ -25,7 +25,7 @@ type Store interface {
 
 // Storage reads and writes the volumes in this member's pools; *storage.Manager implements it.
 type Storage interface {
-	AtomicSnapshots(p storage.Pool) bool
+	NeedsFreeze(p storage.Pool, v storage.Volume) bool
 	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
@@ -123,11 +123,11 @@ func (h *Handle) Close() {
 	h.unlock()
 }
 
-// Quiesce makes the volume itself safe to read until release is called, which may be done more than once. Unless the pool
-// has atomic snapshots, it freezes the volume's containers and keeps out all other writers.
+// Quiesce makes the volume itself safe to read until release is called, which may be done more than once. Unless the volume
+// is captured atomically, it freezes the volume's containers and keeps out all other writers.
 func (h *Handle) Quiesce(ctx context.Context) (release func(), err error) {
 	cfg := h.service.cfg
-	if cfg.Storage.AtomicSnapshots(h.Pool) {
+	if !cfg.Storage.NeedsFreeze(h.Pool, h.Volume) {
 		return func() {}, nil
 	}
 	return cfg.Instances.QuiesceVolume(ctx, h.Row, h.purpose)

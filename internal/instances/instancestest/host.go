@@ -158,8 +158,11 @@ func (m *Host) CloneVolume(ctx context.Context, p storage.Pool, from, to storage
 	return m.CreateVolume(ctx, p, to, nil)
 }
 
-// AtomicSnapshots is false, so containers are frozen while they are copied.
+// AtomicSnapshots is false, as on a dir pool.
 func (m *Host) AtomicSnapshots(storage.Pool) bool { return false }
+
+// NeedsFreeze is true, so containers are frozen while they are copied.
+func (m *Host) NeedsFreeze(storage.Pool, storage.Volume) bool { return true }
 
 // SendVolume sends a short placeholder instead of files, in two writes.
 func (m *Host) SendVolume(ctx context.Context, p storage.Pool, r storage.Volume, to io.Writer, _ func()) error {
