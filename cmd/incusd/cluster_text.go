@@ -17,6 +17,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/recovery"
+	"incusd/yamltext"
 )
 
 // A databaseText is the YAML text that show prints and edit reads.
@@ -30,12 +31,7 @@ func writeDatabase(w io.Writer, db api.ClusterDatabase) error {
 	if _, err := fmt.Fprintf(w, "# Latest cowsql segment ID: %d\n\n", db.LastIndex); err != nil {
 		return err
 	}
-	enc := yaml.NewEncoder(w)
-	enc.SetIndent(2)
-	if err := enc.Encode(databaseText{db.Members}); err != nil {
-		return err
-	}
-	return enc.Close()
+	return yamltext.Write(w, databaseText{db.Members})
 }
 
 const editHelp = `# You should run this command only if the addresses of cluster members have changed, and
@@ -136,7 +132,7 @@ func writeColumn(w io.Writer, format, title string, rows []string) error {
 	case "json":
 		return json.NewEncoder(w).Encode(append([]string{}, rows...))
 	case "yaml":
-		return yaml.NewEncoder(w).Encode(append([]string{}, rows...))
+		return yamltext.Write(w, append([]string{}, rows...))
 	}
 	return api.Errorf(api.BadRequest, "Invalid format %q", format).WithHint("use csv, json, table, yaml, compact or markdown")
 }

@@ -11,6 +11,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/durable"
+	"incusd/yamltext"
 )
 
 // TemplatesDir is where the templates of an instance lie, in its directory.
@@ -40,7 +41,7 @@ func WriteOwn(folder *os.Root, m api.ImageMetadata) error {
 			return err
 		}
 	}
-	text, err := yaml.Marshal(m)
+	text, err := yamltext.Marshal(m)
 	if err != nil {
 		return err
 	}

@@ -12,13 +12,12 @@ import (
 	"path/filepath"
 	"time"
 
-	"go.yaml.in/yaml/v3"
-
 	"incusd/api"
 	"incusd/internal/archive"
 	"incusd/internal/compression"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
+	"incusd/yamltext"
 )
 
 // compressionKey says how new images are compressed.
@@ -77,7 +76,7 @@ var errNotTaken = errors.New("the image was not written completely")
 
 // pack writes the image to the disk.
 func (s *Service) pack(ctx context.Context, view *raftstore.View, folder string, m api.ImageMetadata, p Publication, progress func(string)) (*Upload, error) {
-	text, err := yaml.Marshal(m)
+	text, err := yamltext.Marshal(m)
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"incusd/yamltext"
 )
 
 const (
@@ -78,7 +80,7 @@ func (d *btrfsDriver) SendNative(ctx context.Context, p Pool, states []nativeSta
 			return err
 		}
 	}
-	text, err := yaml.Marshal(header)
+	text, err := yamltext.Marshal(header)
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ func withClient(names ...string) []string { return append(inCLI(names...), "clie
 // aside. It is read from the top: everything points downwards.
 var allowed = map[string][]string{
 	// The daemon's side.
-	"cmd/incusd": {"internal/guard", "internal/proxy/relay", "internal/images" /* the process that renders templates */, "internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
+	"cmd/incusd": {"yamltext", "internal/guard", "internal/proxy/relay", "internal/images" /* the process that renders templates */, "internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
 		"internal/remotecopy", "internal/failover", "internal/guard",
 		"internal/proxy", "internal/backups",
@@ -69,7 +69,7 @@ var allowed = map[string][]string{
 		"internal/instances", "internal/instances/adapt", "internal/volumes", "internal/entities", "internal/snapshots", "internal/storage",
 		"internal/egress", "internal/support", "internal/trust", "internal/raftstore", "internal/state", "api",
 	},
-	"internal/backups/format": {"internal/archive", "internal/compression", "api"},
+	"internal/backups/format": {"yamltext", "internal/archive", "internal/compression", "api"},
 	"internal/api": {
 		"internal/remotecopy", "internal/failover", "internal/guard",
 		"internal/proxy", "internal/backups", "internal/instances/adapt", "internal/forwards",
@@ -94,7 +94,7 @@ var allowed = map[string][]string{
 	"internal/failover":    {"internal/keyedmutex", "internal/wait", "internal/guard", "internal/lease", "internal/durable", "internal/peer", "internal/raftstore", "internal/state", "api"},
 	"internal/guard":       {"internal/fence", "internal/lease", "internal/durable", "internal/peer", "internal/runtime", "internal/state"},
 	"internal/entities":    {"internal/volumelock", "internal/support", "internal/schema", "internal/storage", "internal/network", "internal/keyedmutex", "internal/localstore", "internal/raftstore", "internal/state", "api"},
-	"internal/images":      {"internal/egress", "internal/compression", "internal/durable", "internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
+	"internal/images":      {"yamltext", "internal/egress", "internal/compression", "internal/durable", "internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
 	"internal/replication": {"internal/wait", "internal/migration", "internal/peer", "internal/storage", "internal/raftstore", "internal/state", "api"},
 	"internal/moves":       {"internal/archive", "internal/keyedmutex", "internal/migration", "internal/peer", "internal/storage", "internal/volumelock", "internal/raftstore", "internal/state", "api"},
 	"internal/instances":   {"internal/wait", "internal/moves", "internal/proxy", "internal/instances/adapt", "internal/volumelock", "internal/snapshots", "internal/instances/spec", "internal/instances/idmap", "internal/instances/validate", "internal/images", "internal/migration", "internal/network", "internal/runtime", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
@@ -144,7 +144,7 @@ var allowed = map[string][]string{
 	"simplestreams":          {"api"},
 	"internal/storage/delta": {"internal/archive", "api"},
 	"internal/storage/link":  {"api"},
-	"internal/storage":       {"internal/storage/delta", "internal/storage/link", "internal/durable", "internal/support", "internal/archive", "internal/keyedmutex", "api"},
+	"internal/storage":       {"yamltext", "internal/storage/delta", "internal/storage/link", "internal/durable", "internal/support", "internal/archive", "internal/keyedmutex", "api"},
 	"internal/trust":         {"internal/durable", "endorsement", "api"},
 	"internal/support":       {},
 	"internal/firewall":      {},
@@ -154,6 +154,8 @@ var allowed = map[string][]string{
 	"internal/webui":         {},
 	// What a fingerprint leads to is the same question on both sides.
 	"endorsement": {},
+	// Both sides write YAML.
+	"yamltext": {},
 
 	// The command line's side: it knows the daemon by the wire only.
 	"cmd/incus": inCLI("cmd/root", "cli"),
@@ -172,7 +174,7 @@ var allowed = map[string][]string{
 	cli + "cmd/config":      withClient("cli", "cmd/profile", "device", "document", "instanceops", "listing", "table"),
 	cli + "cmd/defaults":    withClient("cli", "conf", "table"),
 	cli + "cmd/file":        withClient("cli"),
-	cli + "cmd/image":       append(withClient("cli", "conf", "instanceops", "listing", "pack", "table"), "simplestreams" /* an image server is the same for both sides */),
+	cli + "cmd/image":       append(withClient("cli", "conf", "instanceops", "listing", "pack", "table"), "yamltext", "simplestreams" /* an image server is the same for both sides */),
 	cli + "cmd/info":        withClient("cli", "table"),
 	cli + "cmd/instance":    withClient("backupfile", "cli", "cmd/image", "conf", "device", "instanceops", "listing", "prompt", "table"),
 	cli + "cmd/monitor":     withClient("cli", "table"),
@@ -202,11 +204,11 @@ var allowed = map[string][]string{
 
 	cli + "session":     {cli + "cpace", "api"},
 	cli + "cpace":       {},
-	cli + "conf":        {"api"},
+	cli + "conf":        {"yamltext", "api"},
 	cli + "document":    {},
 	cli + "gate":        {},
 	cli + "pack":        {},
-	cli + "table":       {},
+	cli + "table":       {"yamltext"},
 	"cmd/internal/help": {}, // both programs explain themselves in the same way
 	"client":            {"endorsement", "api"},
 	"api":               {},
@@ -283,7 +285,7 @@ var libraries = map[string][]string{
 	"github.com/vishvananda/netlink": {"internal/fence", "internal/guard", "internal/firewall", "internal/forwards", "internal/network", "internal/runtime", "test/bench", "test/ownnet"},
 	"github.com/vishvananda/netns":   {"internal/network", "internal/runtime", "test/bench"},
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
-	"go.yaml.in/yaml/v3":             {"api", "internal/backups/format", cli + "cmd/image", cli + "conf", cli + "document", cli + "table", "cmd/incusd", "internal/images", "internal/schema", "internal/storage", "test/openapi"},
+	"go.yaml.in/yaml/v3":             {"api", "internal/backups/format", "yamltext", cli + "conf", cli + "document", "cmd/incusd", "internal/images", "internal/schema", "internal/storage", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust", cli + "cmd/file"},
 	"golang.org/x/sync":              {"internal/api", "internal/catalog", "internal/instances"},
 	"golang.org/x/sys":               {"internal/fence", "internal/guard", "internal/proxy", "internal/proxy/relay", "internal/firewall", "internal/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "internal/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},
@@ -446,6 +448,22 @@ func TestRaftStaysInTheStore(t *testing.T) {
 			for _, used := range namesOf(t, filepath.Join(all[path].Dir, file), lib, "raft") {
 				if used != name {
 					t.Errorf("%s/%s uses raft.%s; only raft.%s may be named there", path, file, used, name)
+				}
+			}
+		}
+	}
+}
+
+// The library's encoder writes some strings in a form that does not read back.
+func TestOnlyYAMLTextWritesYAML(t *testing.T) {
+	for path, p := range packages(t) {
+		if path == "yamltext" || strings.HasPrefix(path, "test/") {
+			continue
+		}
+		for _, file := range p.GoFiles {
+			for _, used := range namesOf(t, filepath.Join(p.Dir, file), "go.yaml.in/yaml/v3", "yaml") {
+				if used == "Marshal" || used == "NewEncoder" {
+					t.Errorf("%s/%s uses yaml.%s; use package yamltext", path, file, used)
 				}
 			}
 		}

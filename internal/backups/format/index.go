@@ -15,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"incusd/api"
+	"incusd/yamltext"
 )
 
 const (
@@ -83,18 +84,7 @@ func (x *Index) entry(s State) string {
 }
 
 // Encode returns the content of ConfigFile.
-func (c *Config) Encode() ([]byte, error) { return encode(c) }
-
-func encode(value any) ([]byte, error) {
-	var out bytes.Buffer
-	encoder := yaml.NewEncoder(&out)
-	encoder.SetIndent(2)
-	if err := encoder.Encode(value); err != nil {
-		return nil, err
-	}
-	err := encoder.Close()
-	return out.Bytes(), err
-}
+func (c *Config) Encode() ([]byte, error) { return yamltext.Marshal(c) }
 
 // isTooLarge estimates the number of nodes by the indicators that can begin one.
 func isTooLarge(index []byte) bool {

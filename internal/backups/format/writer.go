@@ -9,6 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/archive"
+	"incusd/yamltext"
 )
 
 // A Writer writes an uncompressed archive.
@@ -21,7 +22,7 @@ type Writer struct {
 
 // NewWriter writes the index. It fails with api.TooLarge if Open would refuse that.
 func NewWriter(to io.Writer, index *Index) (*Writer, error) {
-	text, err := encode(index)
+	text, err := yamltext.Marshal(index)
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package conf
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"incusd/api"
+	"incusd/yamltext"
 )
 
 // A Config is the content of config.yml.
@@ -232,14 +232,12 @@ func Update(d Dirs, change func(*Config) error) (*Config, error) {
 		if err := change(c); err != nil {
 			return err
 		}
-		var data bytes.Buffer
-		enc := yaml.NewEncoder(&data)
-		enc.SetIndent(2)
 		path := filepath.Join(d.User, configFile)
-		if err := cmp.Or(enc.Encode(&c.root), enc.Close()); err != nil {
+		data, err := yamltext.Marshal(&c.root)
+		if err != nil {
 			return fmt.Errorf("write %s: %w", path, err)
 		}
-		return replaceFile(path, data.Bytes(), modeOf(path, configMode))
+		return replaceFile(path, data, modeOf(path, configMode))
 	})
 	return c, err
 }

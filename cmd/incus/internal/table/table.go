@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"incusd/yamltext"
 )
 
 // Kinds of output.
@@ -92,14 +92,7 @@ func Write(w io.Writer, f Format, header []string, rows [][]string, objects any)
 }
 
 // WriteYAML prints one object as YAML, with the usual indentation.
-func WriteYAML(w io.Writer, object any) error {
-	e := yaml.NewEncoder(w)
-	e.SetIndent(2)
-	if err := e.Encode(object); err != nil {
-		return err
-	}
-	return e.Close()
-}
+func WriteYAML(w io.Writer, object any) error { return yamltext.Write(w, object) }
 
 func writeCSV(w io.Writer, f Format, header []string, rows [][]string) error {
 	out := csv.NewWriter(w)

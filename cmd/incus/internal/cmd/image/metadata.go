@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"go.yaml.in/yaml/v3"
 
 	"incusd/api"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/yamltext"
 )
 
 // imageMetadata is the content of metadata.yaml.
@@ -98,7 +98,7 @@ func (m *imageMetadata) validate(key, text string) error {
 
 // write writes a gzip-compressed tarball that contains metadata.yaml.
 func (m *imageMetadata) write(out io.Writer) error {
-	text, err := yaml.Marshal(m)
+	text, err := yamltext.Marshal(m)
 	if err != nil {
 		return err
 	}
