@@ -55,7 +55,7 @@ func (b *bed) withBackups(pools fakeArchives, parents ...string) {
 	cfg.StoredBackups = backups.OpenStore(backups.StoreConfig{Dir: dir, Volumes: noBackupVolume{}, Now: b.now, Log: slog.New(slog.DiscardHandler)})
 	cfg.Backups = backups.New(backups.Config{
 		Instances: cfg.Instances.Lifecycle.(*instances.Service), Volumes: any(cfg.Volumes).(*volumes.Service), Snapshots: any(cfg.VolumeSnapshots).(*snapshots.Service),
-		Storage: pools, Stored: cfg.StoredBackups, DatabaseDir: dir, Now: b.now,
+		Storage: pools, Stored: cfg.StoredBackups, Now: b.now,
 	})
 }
 

@@ -32,10 +32,10 @@ func (s *Service) OpenImport(ctx context.Context, from io.Reader) (*Import, erro
 	if err := s.checkStorage(); err != nil {
 		return nil, err
 	}
-	m, guard := &meter{}, newGuard(s.cfg.DatabaseDir)
+	m := &meter{}
 	reader, err := format.Open(ctx, from, func(n int) error {
 		m.add(n)
-		return guard.add(n)
+		return nil
 	})
 	if err != nil {
 		return nil, err

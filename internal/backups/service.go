@@ -46,9 +46,7 @@ type Config struct {
 	// Storage is nil if the pools have no archives, as with injected drivers.
 	Storage Storage
 	Stored  *Store
-	// DatabaseDir is on the disk that must not fill up.
-	DatabaseDir string
-	Now         func() time.Time
+	Now     func() time.Time
 }
 
 // A Service exports and imports.

@@ -20,6 +20,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/durable"
+	"incusd/internal/reserve"
 )
 
 // A stored backup is a record in the Store's directory, and an archive beside it or in a custom volume. The record is named
@@ -61,6 +62,8 @@ type BackupVolumes interface {
 	Current() (string, error)
 	// Mount returns the directory of a volume. It fails with api.NotFound if the volume has been deleted.
 	Mount(ctx context.Context, id string) (string, error)
+	// Guard returns the guard for writing to a volume that Mount has found.
+	Guard(ctx context.Context, id string) (*reserve.Guard, error)
 }
 
 // A Store has the stored backups of this member. They are not replicated, since their archives are not.

@@ -13,6 +13,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/durable"
+	"incusd/internal/reserve"
 )
 
 // cleanupTimeout bounds the deletion of an archive.
@@ -41,14 +42,17 @@ func (s *Store) write(ctx context.Context, b Stored, progress func(string), arch
 	if err != nil {
 		return err
 	}
-	if disk, err := durable.SpaceOf(s.cfg.Dir); err == nil && b.Volume == "" && disk.Free < disk.Headroom() {
-		return errReserve(disk)
+	guard, err := s.guard(ctx, b)
+	if err != nil {
+		return err
 	}
+	defer guard.Close()
+	guard.SetTarget(filepath.Dir(path))
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	w := &guardedFile{file: file, guard: newGuard(s.cfg.Dir)}
+	w := &guardedFile{file: file, guard: guard}
 	w.meter.start(progress)
 	if err = archive(w); err == nil {
 		err = file.Sync()
@@ -59,14 +63,26 @@ func (s *Store) write(ctx context.Context, b Stored, progress func(string), arch
 	return durable.Sync(filepath.Dir(path))
 }
 
+// guard returns the guard for writing the archive of a backup.
+func (s *Store) guard(ctx context.Context, b Stored) (*reserve.Guard, error) {
+	if b.Volume != "" {
+		return s.cfg.Volumes.Guard(ctx, b.Volume)
+	}
+	if disk, err := durable.SpaceOf(s.cfg.Dir); err == nil && disk.Free < disk.Headroom() {
+		return nil, reserve.DatabaseFull(disk)
+	}
+	keeper := &reserve.Keeper{Database: s.cfg.Dir}
+	return keeper.Guard(reserve.Destination{Dir: s.cfg.Dir, Flush: durable.SyncFS}), nil
+}
+
 type guardedFile struct {
 	file  *os.File
-	guard *guard
+	guard *reserve.Guard
 	meter meter
 }
 
 func (f *guardedFile) Write(p []byte) (int, error) {
-	if err := f.guard.add(len(p)); err != nil {
+	if err := f.guard.Spend(int64(len(p))); err != nil {
 		return 0, err
 	}
 	f.meter.add(len(p))

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/reserve"
 )
 
 // fakeVolumes has one volume, whose ID is its directory.
@@ -26,6 +27,8 @@ type fakeVolumes struct {
 func (v *fakeVolumes) Current() (string, error) { return v.current, nil }
 
 func (v *fakeVolumes) Mount(_ context.Context, id string) (string, error) { return id, v.err }
+
+func (v *fakeVolumes) Guard(context.Context, string) (*reserve.Guard, error) { return nil, nil }
 
 func must(t *testing.T, err error) {
 	t.Helper()

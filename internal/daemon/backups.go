@@ -8,6 +8,7 @@ import (
 	"incusd/internal/backups"
 	"incusd/internal/config"
 	"incusd/internal/peer"
+	"incusd/internal/reserve"
 	"incusd/internal/storage"
 )
 
@@ -16,7 +17,7 @@ func (d *Daemon) openBackups() {
 	pools, _ := d.cfg.Volumes.(backups.Storage)
 	d.backups = backups.New(backups.Config{
 		Instances: d.instances, Volumes: d.volumes, Entities: d.entities, Snapshots: d.snapshots, Storage: pools, Stored: d.archives,
-		DatabaseDir: d.cfg.Paths.database(), Now: d.cfg.Now,
+		Now: d.cfg.Now,
 	})
 }
 
@@ -43,23 +44,37 @@ func (d backupVolumes) Current() (string, error) {
 }
 
 func (d backupVolumes) Mount(ctx context.Context, id string) (string, error) {
+	pool, volume, err := d.find(ctx, id)
+	if err != nil {
+		return "", err
+	}
+	return d.cfg.Volumes.MountVolume(ctx, pool, volume)
+}
+
+func (d backupVolumes) Guard(ctx context.Context, id string) (*reserve.Guard, error) {
+	pool, _, err := d.find(ctx, id)
+	manager, ok := d.cfg.Volumes.(*storage.Manager)
+	if err != nil || !ok {
+		return nil, err
+	}
+	return manager.Guard(ctx, pool), nil
+}
+
+func (d backupVolumes) find(ctx context.Context, id string) (pool storage.Pool, v storage.Volume, err error) {
 	view := d.current.Local()
 	if view == nil {
-		return "", api.Unavailable
+		return pool, v, api.Unavailable
 	}
 	row, ok := view.Entity(id)
 	if !ok { // the replica may still be catching up
 		current, err := d.current.Read(ctx)
 		if err != nil {
-			return "", err
+			return pool, v, err
 		}
 		if row, ok = current.Entity(id); !ok {
-			return "", api.Errorf(api.NotFound, "The volume of the backup has been deleted")
+			return pool, v, api.Errorf(api.NotFound, "The volume of the backup has been deleted")
 		}
 	}
-	pool, err := d.machine.Pool(d.current.ID(), row.Pool)
-	if err != nil {
-		return "", err
-	}
-	return d.cfg.Volumes.MountVolume(ctx, pool, storage.Volume{ID: row.ID, Project: row.Project, Name: row.Name, ContentType: row.Type, Config: row.Config})
+	pool, err = d.machine.Pool(d.current.ID(), row.Pool)
+	return pool, storage.Volume{ID: row.ID, Project: row.Project, Name: row.Name, ContentType: row.Type, Config: row.Config}, err
 }

@@ -38,9 +38,7 @@ func (d *Daemon) openMachine() {
 	var unpacked images.Unpacked
 	var poolOwner func(context.Context, storage.Pool) string
 	if d.cfg.Storage == nil {
-		manager := storage.New(storage.Config{
-			Dir: d.cfg.Paths.Dir, Log: d.log, GuardReserve: func() func(int) error { return backups.GuardReserve(d.cfg.Paths.database()) },
-		})
+		manager := storage.New(storage.Config{Dir: d.cfg.Paths.Dir, DatabaseDir: d.cfg.Paths.database(), Log: d.log})
 		d.cfg.Storage, d.cfg.Volumes, unpacked = manager, manager, poolImages{d, manager}
 		poolOwner = manager.PoolOwner
 	}

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 
 	"github.com/google/renameio/v2"
-	"golang.org/x/sys/unix"
 )
 
 // Sync flushes files, block devices or the entries of directories, in order. It stops at the first error.
@@ -24,13 +23,9 @@ func Sync(paths ...string) error {
 	return nil
 }
 
-// SyncFS flushes the whole file system that contains path.
+// SyncFS flushes the whole file system that contains path. It can miss the errors of earlier writes; see WriteFS.
 func SyncFS(path string) error {
-	file, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(unix.Syncfs(int(file.Fd())), file.Close())
+	return WriteFS(path, func() error { return nil })
 }
 
 // Rename renames a file or directory and syncs the directory of the new name.

@@ -2,6 +2,7 @@ package durable
 
 import (
 	"errors"
+	"math"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -16,6 +17,8 @@ type Space struct {
 	Total, Free int64
 	// NoInodes is true if no file can be created.
 	NoInodes bool
+	// FreeInodes is math.MaxInt64 if the file system has no limit.
+	FreeInodes int64
 	// CopyOnWrite is true if overwriting a file needs free blocks, so that Allocate guarantees nothing.
 	CopyOnWrite bool
 }
@@ -30,11 +33,25 @@ func SpaceOf(path string) (Space, error) {
 	if err := unix.Statfs(path, &s); err != nil {
 		return Space{}, &os.PathError{Op: "statfs", Path: path, Err: err}
 	}
-	kind := uint32(s.Type)
+	kind, inodes := uint32(s.Type), int64(math.MaxInt64)
+	if s.Files > 0 {
+		inodes = int64(min(s.Ffree, math.MaxInt64))
+	}
 	return Space{
-		Total: int64(s.Blocks) * int64(s.Bsize), Free: int64(s.Bavail) * int64(s.Bsize), NoInodes: s.Files > 0 && s.Ffree == 0,
+		Total: int64(s.Blocks) * int64(s.Bsize), Free: int64(s.Bavail) * int64(s.Bsize), NoInodes: inodes == 0, FreeInodes: inodes,
 		CopyOnWrite: kind == unix.BTRFS_SUPER_MAGIC || kind == unix.BCACHEFS_SUPER_MAGIC || kind == zfsMagic,
 	}, nil
+}
+
+// SameFileSystem reports whether two paths take their space from one file system. Each btrfs subvolume has a device number of
+// its own, so two btrfs of exactly the same size count as one.
+func SameFileSystem(a, b string) bool {
+	var statA, statB unix.Stat_t
+	var fsA, fsB unix.Statfs_t
+	if errors.Join(unix.Stat(a, &statA), unix.Stat(b, &statB), unix.Statfs(a, &fsA), unix.Statfs(b, &fsB)) != nil {
+		return false
+	}
+	return statA.Dev == statB.Dev || uint32(fsA.Type) == unix.BTRFS_SUPER_MAGIC && fsA.Type == fsB.Type && fsA.Blocks == fsB.Blocks
 }
 
 // IsFull reports whether err means that a file system or quota has no blocks or inodes left.

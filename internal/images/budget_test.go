@@ -9,8 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"incusd/api"
 	"incusd/internal/durable"
+	"incusd/internal/reserve"
 )
 
 func TestUnpackingStopsAtTheLimit(t *testing.T) {
@@ -63,8 +66,16 @@ func TestSquashfsIsChargedForItsDataOnly(t *testing.T) {
 
 func TestUnpackingLeavesSpaceForTheDatabase(t *testing.T) {
 	m := newCluster(t).member("id1")
-	if err := m.newBudget(m.cfg.DatabaseDir, 0).Spend(1 << 60); !errors.Is(err, api.DiskFull) {
-		t.Errorf("an exbibyte: %v", err)
+	disk := t.TempDir()
+	if err := unix.Mount("tmpfs", disk, "tmpfs", 0, "size=8m"); err != nil {
+		t.Skipf("cannot mount a tmpfs: %v", err)
+	}
+	defer unix.Unmount(disk, unix.MNT_DETACH)
+	guard := (&reserve.Keeper{Database: disk}).Guard(reserve.Destination{Dir: disk, Flush: func(string) error { return nil }})
+	fingerprint := m.mustAdd("", gzipped(tarOf(t, tiny(entry{name: "rootfs/big", body: strings.Repeat("x", 7900<<10)})...)))
+	err := m.Unpack(reserve.NewContext(t.Context(), guard), fingerprint, disk, 0, func(string) {})
+	if !errors.Is(err, api.DiskFull) || !strings.Contains(err.Error(), "must stay free") {
+		t.Errorf("an image that fits only with the reserve: %v", err)
 	}
 }
 

@@ -82,11 +82,14 @@ func (s *Service) download(ctx context.Context, client *http.Client, file remote
 			return "", ctx.Err()
 		}
 	}
-	if err := check(ctx, f, file); err != nil {
-		os.Remove(at)
+	if err = check(ctx, f, file); err == nil {
+		err = f.Sync()
+	}
+	if err != nil {
+		os.Remove(at) // after a failed sync, the next attempt would verify the page cache instead of the disk
 		return "", err
 	}
-	return at, f.Sync()
+	return at, nil
 }
 
 func check(ctx context.Context, f *os.File, file remoteFile) error {

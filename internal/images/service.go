@@ -14,6 +14,7 @@ import (
 	"incusd/api"
 	"incusd/internal/keyedmutex"
 	"incusd/internal/raftstore"
+	"incusd/internal/reserve"
 	"incusd/internal/state"
 )
 
@@ -193,7 +194,7 @@ func (s *Service) Unpack(ctx context.Context, fingerprint, into string, limit in
 	}
 	defer s.wake() // the image may have been deleted meanwhile
 	defer s.pinned.remove(fingerprint)
-	return f.extract(ctx, into, s.newBudget(into, limit), progress)
+	return f.extract(ctx, into, &budget{limit: limit, guard: reserve.FromContext(ctx)}, progress)
 }
 
 // use returns the verified files of an image. They stay there until the caller calls unlock.

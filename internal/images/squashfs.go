@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"incusd/api"
@@ -170,7 +171,7 @@ func supervise(process *os.Process, names io.Reader, b *budget) error {
 			running = false
 		}
 		total := max(spent, bytesWritten(process.Pid)+entries.Load()*archive.EntryCost)
-		if err := b.Spend(total - spent); err != nil {
+		if err := whilePaused(process, func() error { return b.Spend(total - spent) }); err != nil {
 			_ = process.Kill() // it may have exited
 			<-exited
 			return err
@@ -178,6 +179,22 @@ func supervise(process *os.Process, names io.Reader, b *budget) error {
 		spent = total
 	}
 	return nil
+}
+
+// whilePaused calls f, and stops a process for as long as f takes beyond superviseInterval. A budget that waits for a flush
+// would otherwise be overrun meanwhile.
+func whilePaused(process *os.Process, f func() error) error {
+	stopped := make(chan struct{})
+	timer := time.AfterFunc(superviseInterval, func() {
+		_ = process.Signal(syscall.SIGSTOP) // it may have exited
+		close(stopped)
+	})
+	err := f()
+	if !timer.Stop() {
+		<-stopped
+		_ = process.Signal(syscall.SIGCONT)
+	}
+	return err
 }
 
 // bytesWritten returns how many bytes a process has written; 0 if the kernel has no I/O accounting.

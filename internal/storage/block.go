@@ -12,6 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/archive"
+	"incusd/internal/reserve"
 )
 
 const (
@@ -40,7 +41,9 @@ func (m *Manager) CreateBlockVolume(ctx context.Context, p Pool, v Volume, size 
 	}
 	fill := func(ctx context.Context, path string) error { return writeImage(ctx, path, size, image) }
 	return m.withVolume(ctx, p, v, func(d driver) error {
-		return m.create(ctx, d, p, v, func(staging Volume) error { return d.CreateVolume(ctx, p, staging, fill) })
+		return m.createGuarded(ctx, d, p, v, func(ctx context.Context, staging Volume) error {
+			return d.CreateVolume(ctx, p, staging, fill)
+		})
 	})
 }
 
@@ -134,6 +137,9 @@ func writeImage(ctx context.Context, path string, size int64, image io.Reader) (
 		return err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
+	guard := reserve.FromContext(ctx)
+	guard.SetTarget(path)
+	defer guard.SetTarget("")
 	buffer := make([]byte, chunkSize)
 	for at := int64(0); at < size; {
 		if err := ctx.Err(); err != nil {
@@ -145,6 +151,9 @@ func writeImage(ctx context.Context, path string, size int64, image io.Reader) (
 		}
 		for block := range slices.Chunk(chunk, holeSize) {
 			if !isZero(block) {
+				if err := guard.Spend(int64(len(block))); err != nil {
+					return err
+				}
 				if _, err := file.WriteAt(block, at); err != nil {
 					return err
 				}

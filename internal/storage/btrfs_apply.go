@@ -238,6 +238,7 @@ func (a *streamApplier) create(kind uint16, dir int, name string) error {
 		if err == nil {
 			a.file.Close()
 			a.file, a.unwritten = os.NewFile(uintptr(fd), a.text(attrPath)), 0
+			a.Announce(fd)
 		}
 		return err
 	case cmdMkdir:
@@ -333,6 +334,7 @@ func (a *streamApplier) applyToFile(kind uint16) (err error) {
 		if a.file, err = a.openRegular(a.subvolume, attrPath, unix.O_WRONLY); err != nil {
 			return err
 		}
+		a.Announce(int(a.file.Fd()))
 	}
 	fd, at := int(a.file.Fd()), a.number(attrFileOffset)
 	switch kind {
@@ -350,10 +352,7 @@ func (a *streamApplier) applyToFile(kind uint16) (err error) {
 		return err
 	}
 	defer source.Close()
-	if err := a.Charge(a.number(attrCloneLength)); err != nil {
-		return err
-	}
-	return delta.CopyRange(a.ctx, int(source.Fd()), a.number(attrCloneOffset), fd, at, a.number(attrCloneLength))
+	return a.CopyRange(a.ctx, int(source.Fd()), a.number(attrCloneOffset), fd, at, a.number(attrCloneLength))
 }
 
 // write keeps a hole that an incremental stream has punched, which version 1 of the format expresses as zeros.

@@ -54,7 +54,7 @@ func (d *btrfsDriver) CanSendDelta(ctx context.Context, p Pool, base *Volume, li
 	return own != "" && own == lineage, err
 }
 
-// Adopt takes a snapshot, which flushes only this volume.
+// Adopt takes a snapshot, which flushes only this volume, and reports no writeback errors.
 func (d *btrfsDriver) Adopt(ctx context.Context, p Pool, work, to Volume, _ bool) error {
 	return d.CloneVolume(ctx, p, work, to)
 }

@@ -13,6 +13,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"incusd/internal/durable"
 	"incusd/yamltext"
 )
 
@@ -167,6 +168,11 @@ func (d *btrfsDriver) ReceiveNative(ctx context.Context, p Pool, states []native
 		return nil, err
 	}
 	dir.Close()
+	writeback, err := durable.WatchWriteback(d.root(p)) // btrfs receive does not sync
+	if err != nil {
+		return nil, err
+	}
+	defer writeback.Close()
 	filter, received := streamFilter{uuids: map[string][]byte{}}, make([][]receivedSubvolume, len(states))
 	for i, state := range states {
 		for _, s := range subvolumes[state.name] {
@@ -180,6 +186,9 @@ func (d *btrfsDriver) ReceiveNative(ctx context.Context, p Pool, states []native
 			}
 			received[i] = append(received[i], receivedSubvolume{s, name})
 		}
+	}
+	if err := writeback.Sync(); err != nil {
+		return nil, err
 	}
 	return func(state int, to Volume) error {
 		if err := createParentDir(d.root(p), to); err != nil {

@@ -29,10 +29,10 @@ func (d *dirDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 	if err := createParentDir(root, to); err != nil {
 		return err
 	}
-	if _, err := d.run(ctx, "cp", "--archive", "--reflink=auto", from.pathIn(root), to.pathIn(root)); err != nil {
+	return durable.WriteFS(root, func() error {
+		_, err := d.run(ctx, "cp", "--archive", "--reflink=auto", from.pathIn(root), to.pathIn(root))
 		return err
-	}
-	return durable.SyncFS(to.pathIn(root))
+	})
 }
 
 // linkVolume is CloneVolume with hard links, for a volume whose files are replaced rather than modified. It does not sync.

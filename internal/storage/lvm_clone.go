@@ -93,10 +93,7 @@ func (d *lvmDriver) copyFiles(ctx context.Context, p Pool, from, to Volume) erro
 			return err
 		}
 	}
-	return d.CreateVolume(ctx, p, to, func(ctx context.Context, dir string) error {
-		_, err := d.run(ctx, "cp", "--archive", source+"/.", dir)
-		return err
-	})
+	return d.CreateVolume(ctx, p, to, func(ctx context.Context, dir string) error { return copyTree(ctx, source, dir) })
 }
 
 // shrinkToFit sizes a thick snapshot for the files at source, so that it does not reserve the source's free space too.

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"incusd/api"
+	"incusd/internal/reserve"
 )
 
 // logicalPrefix begins the names of the logical volumes in one of volumeDirs.
@@ -108,6 +109,13 @@ func (d *lvmDriver) fillBlocks(ctx context.Context, p Pool, v Volume, fill Fille
 func (d *lvmDriver) createLogical(ctx context.Context, p Pool, v Volume) error {
 	size, err := v.capacity(p)
 	if err != nil {
+		return err
+	}
+	initial := min(size/32, loopOverhead) // the journal and the inode tables
+	if v.isBlock() && d.thinPool(p) == "" {
+		initial = size // see fillBlocks
+	}
+	if err := reserve.FromContext(ctx).Check(int64(initial)); err != nil {
 		return err
 	}
 	args := []string{"--yes", "--wipesignatures", "y", "--addtag", d.tag(p), "--name", logicalName(v)}

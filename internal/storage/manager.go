@@ -13,6 +13,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/keyedmutex"
+	"incusd/internal/reserve"
 )
 
 // Config configures a Manager.
@@ -21,9 +22,8 @@ type Config struct {
 	Dir string
 	// Log receives warnings about anything that a deletion leaves in place. It may be nil.
 	Log *slog.Logger
-	// GuardReserve returns a function that Receive calls with the size of each piece of data, and whose error ends the round.
-	// It may be nil.
-	GuardReserve func() func(n int) error
+	// DatabaseDir is on a disk whose last free space no write to a pool may take; see package reserve. It may be "".
+	DatabaseDir string
 }
 
 // A Manager manages the storage pools and volumes of this host. It is safe for concurrent use. Operations on one pool
@@ -32,6 +32,7 @@ type Manager struct {
 	cfg     Config
 	host    host
 	drivers map[string]driver
+	reserve *reserve.Keeper // nil in the tests of failing disks
 
 	// The locks are acquired in this order.
 	pools   keyedmutex.Mutex // by pool name
@@ -61,7 +62,7 @@ func newManager(cfg Config, run runner) *Manager {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	h := host{cfg.Dir, run}
-	return &Manager{cfg: cfg, host: h, drivers: map[string]driver{
+	return &Manager{cfg: cfg, host: h, reserve: &reserve.Keeper{Database: cfg.DatabaseDir}, drivers: map[string]driver{
 		"dir":   &dirDriver{h},
 		"btrfs": &btrfsDriver{h},
 		"lvm":   &lvmDriver{h},
@@ -174,6 +175,9 @@ func withReason(err error) error {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return api.Errorf(api.DiskFull, "No space left on the disk: %v", err).
 			WithHint("free space on the disk of the pool's source, then run the same command again")
+	case errors.Is(err, syscall.EIO):
+		return api.Errorf(api.Internal, "The disk of the storage pool has failed: %v", err).
+			WithHint("see the kernel log; a thin pool, a loop file or a thinly provisioned disk may be out of space")
 	case errors.Is(err, fs.ErrPermission):
 		return api.Errorf(api.NotPermitted, "Not permitted: %v", err)
 	case errors.Is(err, syscall.EROFS):

@@ -11,6 +11,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/durable"
+	"incusd/internal/reserve"
 )
 
 // mountedAt returns the source of the topmost mount at path.
@@ -82,10 +83,10 @@ func (h host) fillMounted(ctx context.Context, p Pool, v Volume, spec mountSpec,
 // fillAndSync populates a directory and flushes its file system. Otherwise a power failure could leave a volume with its
 // final name and files without their data.
 func fillAndSync(ctx context.Context, dir string, fill Filler) error {
-	if err := fill(ctx, dir); err != nil {
-		return err
-	}
-	return durable.SyncFS(dir)
+	guard := reserve.FromContext(ctx)
+	guard.SetTarget(dir)
+	defer guard.SetTarget("")
+	return durable.WriteFS(dir, func() error { return fill(ctx, dir) })
 }
 
 // runMounted runs a shell command while a device is mounted at $0, with args as $1 and so on. The mount is in a private

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/durable"
+	"incusd/internal/reserve"
 )
 
 // An optimized archive of Incus has the send streams of btrfs or ZFS in place of files: one for each snapshot, oldest first,
@@ -131,10 +133,7 @@ func (m *Manager) SendNative(ctx context.Context, p Pool, v Volume, snapshots []
 
 // replaceFile writes a file that only root can read, without following a link in its place.
 func replaceFile(path string, content []byte) error {
-	if err := removeFile(path); err != nil {
-		return err
-	}
-	return os.WriteFile(path, content, 0o400)
+	return durable.Stage(path, content, 0o400)
 }
 
 // writeEntry adds a file to an archive. generate must write the same bytes each time.
@@ -180,7 +179,12 @@ func (m *Manager) ReceiveNative(ctx context.Context, p Pool, v Volume, snapshots
 		}
 	}
 	return m.withStreamer(ctx, p, v, func(d driver, s NativeStreamer, scratch Volume) error {
-		extract, err := s.ReceiveNative(ctx, p, states, scratch, &nativeReader{Reader: r, limit: limit})
+		guard := m.Guard(ctx, p)
+		defer guard.Close()
+		if err := guard.Check(0); err != nil {
+			return err
+		}
+		extract, err := s.ReceiveNative(ctx, p, states, scratch, &nativeReader{Reader: r, limit: limit, guard: guard})
 		if err != nil {
 			return err
 		}
@@ -216,7 +220,7 @@ func (m *Manager) extractEdited(ctx context.Context, d driver, p Pool, extract f
 		if err != nil {
 			return err
 		}
-		if err := edit(ctx, dir); err != nil {
+		if err := fillAndSync(ctx, dir, edit); err != nil {
 			return err
 		}
 		return cloneVolume(ctx, d, p, temporary, to)
@@ -281,6 +285,16 @@ type nativeReader struct {
 	limit  int64 // for the streams of one state, in bytes
 	state  string
 	used   int64 // by the streams of that state
+	guard  *reserve.Guard
+}
+
+// Read reads the current entry, all of which counts as written to the pool.
+func (r *nativeReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if refusal := r.guard.Spend(int64(n)); refusal != nil {
+		return 0, refusal
+	}
+	return n, err
 }
 
 // peek returns the header of the next file, and keeps returning it until it is consumed.

@@ -53,6 +53,11 @@ func (m *Manager) withRecords(ctx context.Context, p Pool, create bool, op func(
 // WriteRecords creates or replaces records, by key. Each is replaced atomically.
 func (m *Manager) WriteRecords(ctx context.Context, p Pool, records map[string][]byte) error {
 	return m.withRecords(ctx, p, true, func(_ driver, dir string) error {
+		writeback, err := durable.WatchWriteback(dir)
+		if err != nil {
+			return err
+		}
+		defer writeback.Close()
 		var written, staged []string
 		var failure error
 		for key, data := range records {
@@ -63,9 +68,8 @@ func (m *Manager) WriteRecords(ctx context.Context, p Pool, records map[string][
 			}
 			written, staged = append(written, path), append(staged, path+stagedRecordSuffix)
 		}
-		var err error
 		if len(staged) > maxFileSyncs {
-			err = durable.SyncFS(dir)
+			err = writeback.Sync()
 		} else {
 			err = durable.Sync(staged...)
 		}

@@ -14,6 +14,7 @@ import (
 	"incusd/api"
 	"incusd/internal/archive"
 	"incusd/internal/durable"
+	"incusd/internal/reserve"
 	"incusd/internal/storage/delta"
 	"incusd/internal/storage/link"
 )
@@ -28,9 +29,6 @@ const requestsPerState = 6
 // see package delta. A new state shares data with its base wherever CloneVolume would.
 func (m *Manager) Receive(ctx context.Context, conn io.ReadWriteCloser, in Incoming) (Round, error) {
 	r := &receiver{Manager: m, Incoming: in}
-	if m.cfg.GuardReserve != nil {
-		r.guard = m.cfg.GuardReserve()
-	}
 	err := link.Run(ctx, conn, func(ctx context.Context, conn *link.Conn) error {
 		r.meter = meter{conn: conn, report: in.Progress, begun: time.Now()}
 		var pools []Pool
@@ -52,7 +50,6 @@ type receiver struct {
 	meter
 	targets []*incoming
 	round   Round
-	guard   func(n int) error // may be nil
 }
 
 // incoming is a Target during a round.
@@ -64,6 +61,7 @@ type incoming struct {
 	result *stateRef       // the volume or checkpoint, once it is complete
 	work   *work
 	image  *imageBase // once the sender has asked for it
+	guard  *reserve.Guard
 }
 
 // work is a state that is being built.
@@ -73,6 +71,8 @@ type work struct {
 	native  bool
 	limits  delta.Limits
 	discard func()
+	// writeback is nil where the data are synced otherwise; see watch.
+	writeback *durable.Writeback
 }
 
 func (r *receiver) run(ctx context.Context) error {
@@ -82,6 +82,7 @@ func (r *receiver) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		t.guard = r.Guard(ctx, t.Pool)
 		defer t.cleanUp()
 		r.targets, h.Targets, requests = append(r.targets, t), append(h.Targets, t.offer), requests+requestsPerState*(len(t.wanted)+1)
 	}
@@ -103,7 +104,7 @@ func (r *receiver) run(ctx context.Context) error {
 			r.name = cmp.Or(req.Name, r.name)
 		}
 		t := r.targets[req.Target]
-		answer, err := r.handle(ctx, t, req)
+		answer, err := r.handle(reserve.NewContext(ctx, t.guard), t, req)
 		if err != nil {
 			return explainFull(err, t.Pool, t.Volume)
 		}
@@ -205,12 +206,9 @@ func (r *receiver) handle(ctx context.Context, t *incoming, req request) (answer
 	case req.Op == opIndex && base != nil:
 		return answer, r.sendIndex(ctx, t, *base)
 	case req.Op == opNative && native && !req.Base.Seed && r.start(ctx, t, req.State):
-		t.work.native = true
-		return answer, r.conn.ReceiveData(r.observe, func(stream io.Reader) error {
-			return streamer.ReceiveDelta(ctx, t.Pool, base, t.work.Volume, stream, t.work.limits)
-		})
+		return answer, r.receiveStream(ctx, t, streamer, base)
 	case req.Op == opBegin && r.start(ctx, t, req.State):
-		return answer, r.createWork(ctx, t, req, base)
+		return answer, r.beginPatches(ctx, t, req, base)
 	case req.Op == opPatch && t.work != nil && !t.work.native:
 		return answer, r.patch(ctx, t)
 	case req.Op == opCommit && t.work != nil:
@@ -219,11 +217,55 @@ func (r *receiver) handle(ctx context.Context, t *incoming, req request) (answer
 	return answer, link.ErrProtocol
 }
 
-func (r *receiver) observe(n int) error {
-	if _ = r.tick(n); r.guard == nil {
-		return nil
+// receiveStream creates the temporary volume from a native stream.
+func (r *receiver) receiveStream(ctx context.Context, t *incoming, streamer DeltaStreamer, base *Volume) error {
+	t.work.native = true
+	if err := t.guard.Check(0); err != nil {
+		return err
 	}
-	return r.guard(n)
+	if err := t.watch(ctx); err != nil {
+		return err
+	}
+	observe := r.tick
+	if !streamer.ConfinesDeltas() { // the limits, which include the guard, do not see its writes
+		observe = func(n int) error { return cmp.Or(r.tick(n), t.guard.Spend(int64(n))) }
+	}
+	return r.conn.ReceiveData(observe, func(stream io.Reader) error {
+		return streamer.ReceiveDelta(ctx, t.Pool, base, t.work.Volume, stream, t.work.limits)
+	})
+}
+
+// beginPatches creates the temporary volume for file deltas.
+func (r *receiver) beginPatches(ctx context.Context, t *incoming, req request, base *Volume) error {
+	if err := t.guard.Check(0); err != nil {
+		return err
+	}
+	if err := r.createWork(ctx, t, req, base); err != nil {
+		return err
+	}
+	return t.watch(ctx)
+}
+
+// watch starts to collect the writeback errors of the temporary volume, for adopt.
+func (t *incoming) watch(ctx context.Context) (err error) {
+	w := t.work
+	switch d := t.driver.(type) {
+	case *zfsDriver:
+		return nil // ZFS never drops a write: it suspends the pool, and Adopt then waits
+	case *btrfsDriver:
+		if w.writeback, err = durable.WatchWriteback(d.root(t.Pool)); err == nil {
+			w.limits.Opened = w.writeback.Track
+		}
+		return err
+	}
+	if w.isBlock() {
+		return nil // PatchImage syncs
+	}
+	dir, err := t.driver.MountVolume(ctx, t.Pool, w.Volume)
+	if err == nil {
+		w.writeback, err = durable.WatchWriteback(dir)
+	}
+	return err
 }
 
 // volume returns the volume of a state that is known to be valid.
@@ -278,13 +320,14 @@ func (r *receiver) start(ctx context.Context, t *incoming, state stateRef) (ok b
 			return api.Errorf(api.TooLarge, "The data of %s exceed the limit of %d bytes", t.Volume.subject(), t.Limit).WithHint("give the copy a larger size")
 		}
 		left -= n
-		return nil
+		return t.guard.Spend(n)
 	}}}
 	t.work.Volume, t.work.discard = r.newDeferredTemporary(ctx, t.driver, t.Pool, t.Volume, r.Defer)
 	return true
 }
 
 func (t *incoming) cleanUp() {
+	defer t.guard.Close()
 	if t.dropWork(); t.image != nil {
 		t.image.discard()
 	}
@@ -292,6 +335,8 @@ func (t *incoming) cleanUp() {
 
 func (t *incoming) dropWork() {
 	if t.work != nil {
+		t.guard.SetTarget("")
+		t.work.writeback.Close()
 		t.work.discard()
 		t.work = nil
 	}
@@ -379,7 +424,8 @@ func (r *receiver) patch(ctx context.Context, t *incoming) error {
 	if t.offer.Block {
 		patch = delta.PatchImage
 	}
-	return r.conn.ReceiveData(r.observe, func(stream io.Reader) error { return patch(ctx, path, stream, t.work.limits) })
+	t.guard.SetTarget(path)
+	return r.conn.ReceiveData(r.tick, func(stream io.Reader) error { return patch(ctx, path, stream, t.work.limits) })
 }
 
 // commitWork durably gives the temporary volume the name of its state.
@@ -406,18 +452,20 @@ func (r *receiver) commitWork(ctx context.Context, t *incoming) error {
 	return err
 }
 
+// adopt gives the content of the temporary volume another name, and fails unless all of it is on the disk.
 func adopt(ctx context.Context, d driver, p Pool, w *work, to Volume) error {
 	if streamer, ok := d.(DeltaStreamer); ok {
-		return streamer.Adopt(ctx, p, w.Volume, to, w.native)
-	}
-	if !w.isBlock() { // PatchImage has synced a block volume
-		dir, err := d.MountVolume(ctx, p, w.Volume)
-		if err == nil {
-			err = durable.SyncFS(dir)
-		}
-		if err != nil {
+		if err := streamer.Adopt(ctx, p, w.Volume, to, w.native); err != nil || w.writeback == nil {
 			return err
 		}
+		// Adopt has committed the metadata. syncfs would add the dirty data of other containers to the downtime of a move.
+		return w.writeback.SyncTracked()
+	}
+	if w.writeback != nil {
+		if err := w.writeback.Sync(); err != nil {
+			return err
+		}
+		w.writeback.Close() // the rename may unmount the volume
 	}
 	return d.RenameVolume(ctx, p, w.Volume, to)
 }

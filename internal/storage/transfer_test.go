@@ -354,17 +354,6 @@ func TestUntrustedSenderIsBounded(t *testing.T) {
 	})
 }
 
-func TestTrustedTransferStopsAtTheReserve(t *testing.T) {
-	withPools(t, []string{"dir"}, func(t *testing.T, m *Manager, p Pool) {
-		from, to := ContainerVolume("1"), ContainerVolume("2")
-		must(t, m.CreateVolume(t.Context(), p, from, richTree))
-		m.cfg.GuardReserve = func() func(int) error { return func(int) error { return api.Errorf(api.DiskFull, "Reserve") } }
-		if err := copyVolume(t.Context(), m, p, from, p, to); !errors.Is(err, api.DiskFull) {
-			t.Errorf("the transfer has returned %v", err)
-		}
-	})
-}
-
 func TestDiscardedVolumeIsGoneBeforeItsPurge(t *testing.T) {
 	withPools(t, []string{"dir"}, func(t *testing.T, m *Manager, p Pool) {
 		ctx, d, v := t.Context(), m.drivers["dir"], ContainerVolume("1")

@@ -10,6 +10,7 @@ import (
 )
 
 // A Filler writes the files of a new volume into dir, which is empty except for the lost+found of some file systems.
+// It announces what it writes to the guard in ctx; see reserve.FromContext.
 type Filler = func(ctx context.Context, dir string) error
 
 // CheckVolume reports why CreateVolume would fail for a custom volume. It changes nothing.
@@ -38,9 +39,9 @@ func (m *Manager) CreateVolume(ctx context.Context, p Pool, v Volume, fill Fille
 	}
 	return m.withVolume(ctx, p, v, func(d driver) error {
 		if fill == nil {
-			return m.createEmpty(ctx, d, p, v)
+			return m.guarded(ctx, p, func(ctx context.Context) error { return m.createEmpty(ctx, d, p, v) })
 		}
-		return m.create(ctx, d, p, v, func(staging Volume) error {
+		return m.createGuarded(ctx, d, p, v, func(ctx context.Context, staging Volume) error {
 			if v.Kind != KindContainer || v.Image == "" || !d.Features(p).CachesImages {
 				return d.CreateVolume(ctx, p, staging, fill)
 			}
@@ -79,7 +80,9 @@ func (m *Manager) CloneVolume(ctx context.Context, p Pool, from, to Volume) erro
 		return err
 	}
 	return m.withSource(ctx, p, from, to, func(d driver) error {
-		return m.create(ctx, d, p, to, func(staging Volume) error { return cloneVolume(ctx, d, p, from, staging) })
+		return m.createGuarded(ctx, d, p, to, func(ctx context.Context, staging Volume) error {
+			return cloneVolume(ctx, d, p, from, staging)
+		})
 	})
 }
 

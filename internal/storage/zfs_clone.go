@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"incusd/internal/durable"
+	"incusd/internal/reserve"
 )
 
 // imageSnapshot is the ZFS snapshot of an image volume from which it is cloned.
@@ -170,6 +171,13 @@ func (d *zfsDriver) replicate(ctx context.Context, p Pool, snapshot string, to V
 		if base, err = d.imageOf(ctx, snapshot); err != nil {
 			return err
 		}
+	}
+	size, _, err := parseTwoNumbers(d.property(ctx, snapshot, "referenced,guid"))
+	if err == nil {
+		err = reserve.FromContext(ctx).Spend(int64(size))
+	}
+	if err != nil {
+		return err
 	}
 	args := append([]string{"-c", sendReceive, "sh", snapshot, base}, createArgs(p, to, "receive", "-u", target)...)
 	if _, err := d.run(ctx, "sh", args...); err != nil {

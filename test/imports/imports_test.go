@@ -44,7 +44,7 @@ var allowed = map[string][]string{
 	// The daemon's side.
 	"cmd/incusd": {"yamltext", "internal/guard", "internal/proxy/relay", "internal/images" /* the process that renders templates */, "internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
-		"internal/remotecopy", "internal/failover", "internal/guard",
+		"internal/reserve", "internal/remotecopy", "internal/failover", "internal/guard",
 		"internal/proxy", "internal/backups",
 		"internal/volumes", "internal/volumelock", "internal/moves", "internal/replication",
 		"internal/durable", "internal/forwards",
@@ -62,14 +62,14 @@ var allowed = map[string][]string{
 	"internal/publish":  {"internal/events", "internal/tokens", "internal/raftstore", "internal/state", "api"},
 	"internal/recovery": {"internal/durable", "internal/config", "internal/localstore", "internal/trust", "internal/raftstore", "internal/state", "api"},
 	"internal/backups": {
-		"internal/backups/format", "internal/instances", "internal/instances/adapt", "internal/volumes", "internal/entities", "internal/snapshots", "internal/storage",
+		"internal/reserve", "internal/backups/format", "internal/instances", "internal/instances/adapt", "internal/volumes", "internal/entities", "internal/snapshots", "internal/storage",
 		"internal/archive", "internal/compression", "internal/durable", "internal/config", "internal/schema", "internal/support", "internal/raftstore", "internal/state", "api",
 	},
 	"internal/remotecopy": {
 		"internal/instances", "internal/instances/adapt", "internal/volumes", "internal/entities", "internal/snapshots", "internal/storage",
 		"internal/egress", "internal/support", "internal/trust", "internal/raftstore", "internal/state", "api",
 	},
-	"internal/backups/format": {"yamltext", "internal/archive", "internal/compression", "api"},
+	"internal/backups/format": {"internal/reserve", "yamltext", "internal/archive", "internal/compression", "api"},
 	"internal/api": {
 		"internal/remotecopy", "internal/failover", "internal/guard",
 		"internal/proxy", "internal/backups", "internal/instances/adapt", "internal/forwards",
@@ -94,7 +94,7 @@ var allowed = map[string][]string{
 	"internal/failover":    {"internal/keyedmutex", "internal/wait", "internal/guard", "internal/lease", "internal/durable", "internal/peer", "internal/raftstore", "internal/state", "api"},
 	"internal/guard":       {"internal/fence", "internal/lease", "internal/durable", "internal/peer", "internal/runtime", "internal/state"},
 	"internal/entities":    {"internal/volumelock", "internal/support", "internal/schema", "internal/storage", "internal/network", "internal/keyedmutex", "internal/localstore", "internal/raftstore", "internal/state", "api"},
-	"internal/images":      {"yamltext", "internal/egress", "internal/compression", "internal/durable", "internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
+	"internal/images":      {"internal/reserve", "yamltext", "internal/egress", "internal/compression", "internal/durable", "internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
 	"internal/replication": {"internal/wait", "internal/migration", "internal/peer", "internal/storage", "internal/raftstore", "internal/state", "api"},
 	"internal/moves":       {"internal/archive", "internal/keyedmutex", "internal/migration", "internal/peer", "internal/storage", "internal/volumelock", "internal/raftstore", "internal/state", "api"},
 	"internal/instances":   {"internal/wait", "internal/moves", "internal/proxy", "internal/instances/adapt", "internal/volumelock", "internal/snapshots", "internal/instances/spec", "internal/instances/idmap", "internal/instances/validate", "internal/images", "internal/migration", "internal/network", "internal/runtime", "internal/storage", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
@@ -130,6 +130,7 @@ var allowed = map[string][]string{
 	"internal/compression":   {"api"},
 	"internal/config":        {"internal/support", "api"},
 	"internal/durable":       {},
+	"internal/reserve":       {"internal/durable", "api"},
 	"internal/events":        {"api"},
 	"internal/filter":        {"api"},
 	"internal/fence":         {},
@@ -144,7 +145,7 @@ var allowed = map[string][]string{
 	"simplestreams":          {"api"},
 	"internal/storage/delta": {"internal/archive", "api"},
 	"internal/storage/link":  {"api"},
-	"internal/storage":       {"yamltext", "internal/storage/delta", "internal/storage/link", "internal/durable", "internal/support", "internal/archive", "internal/keyedmutex", "api"},
+	"internal/storage":       {"internal/reserve", "yamltext", "internal/storage/delta", "internal/storage/link", "internal/durable", "internal/support", "internal/archive", "internal/keyedmutex", "api"},
 	"internal/trust":         {"internal/durable", "endorsement", "api"},
 	"internal/support":       {},
 	"internal/firewall":      {},

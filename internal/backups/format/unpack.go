@@ -11,9 +11,11 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"incusd/api"
 	"incusd/internal/archive"
+	"incusd/internal/reserve"
 )
 
 const (
@@ -29,6 +31,7 @@ const (
 // bytes; 0 means no limit.
 func (r *Reader) Unpack(ctx context.Context, s State, dir string, limit int64) error {
 	u := &unpacker{top: r.Index.entry(s), isInstance: r.Index.Type == api.InstanceContainer, budget: budget{limit: limit}}
+	u.budget.guard = reserve.FromContext(ctx)
 	var err error
 	if u.ids, err = r.Index.IDMap(s); err != nil {
 		return err
@@ -65,6 +68,8 @@ func unpackError(err error) error {
 	switch {
 	case err == nil, errors.As(err, new(*api.Error)):
 		return err
+	case errors.Is(err, syscall.EIO), errors.Is(err, syscall.EROFS):
+		return err // the pool has failed, not the archive
 	case archive.IsFull(err):
 		return api.Errorf(api.DiskFull, "The files of the archive do not fit: %.300v", err).WithHint("free space on the storage pool, choose another one, or set a larger size")
 	}
@@ -141,13 +146,14 @@ type budget struct {
 	limit, used int64
 	// length is the total length of the files, in units of holeFactor bytes.
 	length int64
+	guard  *reserve.Guard
 }
 
 func (b *budget) Spend(n int64) error {
 	if b.used += n; b.limit > 0 && b.used > b.limit {
 		return tooLarge(b.limit)
 	}
-	return nil
+	return b.guard.Spend(n)
 }
 
 // AllowSparse has nothing to check that addLength has not.

@@ -12,6 +12,15 @@ type Limits struct {
 	Spend func(n int64) error
 	// Devices allows device nodes. Otherwise they become character device 0:0, which cannot be opened.
 	Devices bool
+	// Opened is called with each regular file of a tree that has been opened for writing. It may be nil.
+	Opened func(fd int)
+}
+
+// Announce calls Opened, if it is set.
+func (l Limits) Announce(fd int) {
+	if l.Opened != nil {
+		l.Opened(fd)
+	}
 }
 
 // Charge calls Spend, if it is set.
@@ -36,10 +45,18 @@ func (l Limits) Mknod(dir int, name string, mode uint32, device uint64) error {
 	return unix.Mknodat(dir, name, mode|0o600, int(device))
 }
 
-// CopyRange copies bytes between open files, up to the end of the source. It shares them where the file system can.
-func CopyRange(ctx context.Context, from int, fromOffset int64, to int, toOffset, length int64) error {
+// copyStep is the most that CopyRange charges at once. Shared data take no space, so a whole range need not fit.
+const copyStep = 16 << 20
+
+// CopyRange copies bytes between open files, within the limits and up to the end of the source. It shares them where the file
+// system can.
+func (l Limits) CopyRange(ctx context.Context, from int, fromOffset int64, to int, toOffset, length int64) error {
 	for length > 0 && ctx.Err() == nil {
-		n, err := unix.CopyFileRange(from, &fromOffset, to, &toOffset, int(min(length, 64<<20)), 0)
+		step := min(length, copyStep)
+		if err := l.Charge(step); err != nil {
+			return err
+		}
+		n, err := unix.CopyFileRange(from, &fromOffset, to, &toOffset, int(step), 0)
 		if err != nil || n == 0 {
 			return err
 		}

@@ -260,6 +260,7 @@ func (p *patcher) file(dir int, name string, fresh bool, m metadata) error {
 		return err
 	}
 	defer unix.Close(fd)
+	p.Announce(fd)
 	end, err := p.content(fd, m.size)
 	if err == nil && (!fresh || end < m.size) {
 		err = unix.Ftruncate(fd, m.size)
@@ -281,14 +282,14 @@ func (p *patcher) openUnshared(dir int, name string) (int, error) {
 		return old, err
 	}
 	defer unix.Close(old)
-	if err := cmp.Or(p.Charge(min(s.Blocks*512, s.Size)), unix.Unlinkat(dir, name, 0)); err != nil {
+	if err := unix.Unlinkat(dir, name, 0); err != nil {
 		return -1, err
 	}
 	fd, err := create(dir, name)
 	for at := int64(0); err == nil && at < s.Size; {
 		var start int64
 		if start, at, err = nextExtent(old, at, s.Size); err == nil {
-			err = CopyRange(p.ctx, old, start, fd, start, at-start)
+			err = p.CopyRange(p.ctx, old, start, fd, start, at-start)
 		}
 	}
 	if err != nil && fd >= 0 {
