@@ -110,7 +110,7 @@ func (c *copySource) send(ctx context.Context, conn io.ReadWriteCloser, withSnap
 	if status != api.Stopped {
 		out.Freeze = func(ctx context.Context) (thaw func(), err error) {
 			_, err = c.lock.quiesce(ctx, source.Pool, source.Volume, false)
-			return c.release, err
+			return c.lock.thaw, err
 		}
 	}
 	_, err = c.cfg.Volumes.Send(ctx, conn, out)

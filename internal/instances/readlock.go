@@ -122,6 +122,7 @@ func (l *readLock) thaw() {
 	if !l.frozen {
 		return
 	}
+	l.frozen = false
 	r := l.r
 	defer r.locks.Lock(r.id)()
 	if l.op.copies.freezers--; l.op.copies.freezers > 0 {

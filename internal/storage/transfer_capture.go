@@ -87,21 +87,15 @@ func (s *sender) flushSource(ctx context.Context, o *outgoing) error {
 
 // takeSnapshots captures sources, and calls thaw as soon as their content is fixed.
 func (s *sender) takeSnapshots(ctx context.Context, sources []*outgoing, thaw func()) error {
-	var keys []string
 	for _, o := range sources {
 		o.captured = new(s.nameCapture(ctx, o))
 		o.capturedAt = time.Now()
-		keys = append(keys, volumeLockKey(o.Pool, o.Volume), volumeLockKey(o.Pool, *o.captured))
 	}
-	slices.Sort(keys)
-	for _, key := range slices.Compact(keys) {
-		defer s.volumes.Lock(key)()
-	}
-	err := fixContent(ctx, sources)
+	err := s.fixContent(ctx, sources)
 	thaw()
 	for _, o := range sources {
 		if err == nil {
-			err = o.completeCapture(ctx)
+			err = s.completeCapture(ctx, o)
 		}
 	}
 	if err != nil {
@@ -126,7 +120,15 @@ func (s *sender) nameCapture(ctx context.Context, o *outgoing) Volume {
 func (o *outgoing) capture() capture { return capture{o.Pool, o.Volume, o.captured.staging()} }
 
 // fixContent is the part of taking snapshots that needs the freeze.
-func fixContent(ctx context.Context, sources []*outgoing) (err error) {
+func (s *sender) fixContent(ctx context.Context, sources []*outgoing) (err error) {
+	var keys []string
+	for _, o := range sources {
+		keys = append(keys, volumeLockKey(o.Pool, o.Volume), volumeLockKey(o.Pool, *o.captured))
+	}
+	slices.Sort(keys)
+	for _, key := range slices.Compact(keys) {
+		defer s.volumes.Lock(key)()
+	}
 	groups := map[groupSnapshotter][]capture{}
 	for _, o := range sources {
 		c := o.capture()
@@ -151,7 +153,8 @@ func fixContent(ctx context.Context, sources []*outgoing) (err error) {
 }
 
 // completeCapture makes the result of fixContent a usable volume with its final name.
-func (o *outgoing) completeCapture(ctx context.Context) error {
+func (s *sender) completeCapture(ctx context.Context, o *outgoing) error {
+	defer s.volumes.Lock(volumeLockKey(o.Pool, *o.captured))()
 	c := o.capture()
 	if d, ok := o.driver.(groupSnapshotter); ok {
 		if err := d.CompleteCapture(ctx, c); err != nil {
