@@ -76,7 +76,7 @@ func (c *Client) WaitReady(ctx context.Context, limit time.Duration) error {
 			return ctx.Err()
 		case limited.Err() != nil:
 			hint := "check the daemon log to see what it is waiting for"
-			if errors.Is(last, api.NoQuorum) {
+			if errors.Is(last, api.NoQuorum) || errors.Is(last, api.MemberBehind) {
 				hint = api.AsError(last).NextStep()
 			}
 			return api.Errorf(api.Timeout, "Daemon still not running after %ds timeout (%v)", int(limit.Seconds()), last).WithHint("%s", hint)

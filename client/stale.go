@@ -8,13 +8,13 @@ import (
 	"incusd/api"
 )
 
-// staleHeader marks an answer that is not linearizable: the member could not reach the others, and has used its own
-// copy of the state.
+// staleHeader marks an answer that is not linearizable: the member is behind or could not reach the others, and has used
+// its own copy of the state.
 const staleHeader = "X-Incus-Stale"
 
 // Stale says how old an answer may be, and why.
 type Stale struct {
-	// Reason is usually api.NoQuorum.
+	// Reason is usually api.NoQuorum or api.MemberBehind.
 	Reason api.Reason
 	// Index is the last entry of the log that the answer contains; 0 if unknown.
 	Index uint64

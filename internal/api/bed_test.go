@@ -112,6 +112,10 @@ func (f *fakeLog) Basis(ctx context.Context) (*raftstore.View, error) { return f
 
 func (f *fakeLog) Excluded() *api.Error { return f.excluded.Load() }
 
+func (f *fakeLog) ReadOrOffline(ctx context.Context) (*raftstore.View, error) {
+	return f.ReadOrStale(ctx)
+}
+
 func (f *fakeLog) ReadOrStale(ctx context.Context) (*raftstore.View, error) {
 	view, err := f.Read(ctx)
 	if err != nil {

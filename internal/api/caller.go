@@ -335,7 +335,7 @@ func (s *Server) confirm(c *call) error {
 	if c.caller.kind == UnixSocket {
 		return nil
 	}
-	view, err := s.cfg.Store.ReadOrStale(c.Context())
+	view, err := s.cfg.Store.ReadOrOffline(c.Context())
 	if err == nil && !c.caller.staysAs(view, s.cfg.Now()) {
 		err = notAnyMore()
 	}

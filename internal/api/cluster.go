@@ -207,11 +207,15 @@ func clustered(view *raftstore.View, err error) (*raftstore.View, error) {
 	return view, nil
 }
 
-// unlessStale returns missing, or NoQuorum if view is stale: then the object may exist all the same. A client that is
+// unlessStale returns missing, or why view is stale: then the object may exist all the same. A client that is
 // told that something does not exist acts on it.
 func unlessStale(view *raftstore.View, missing *api.Error) error {
 	if view.Stale == nil {
 		return missing
+	}
+	if view.HasQuorum() {
+		return api.Errorf(api.MemberBehind, "This member is behind the cluster, and cannot confirm that the object exists (%s)", missing.Message).
+			WithHint("%s", view.Stale.Outdated.NextStep())
 	}
 	return api.Errorf(api.NoQuorum, "No quorum: this member cannot confirm that the object exists (%s)", missing.Message)
 }

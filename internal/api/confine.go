@@ -120,7 +120,7 @@ func (s *Server) confine(rt *Route, c *call) error {
 	if isNew && feature != state.FeatureNetworks || feature == ownInstances {
 		return nil
 	}
-	view, err := s.cfg.Store.ReadOrStale(c.Context())
+	view, err := s.viewFor(c)
 	if err != nil {
 		return err
 	}

@@ -86,7 +86,7 @@ func (s *Server) scoped(c *call) (*raftstore.View, projectScope, error) {
 	if err != nil {
 		return nil, scope, err
 	}
-	view, err := s.cfg.Store.ReadOrStale(c.Context())
+	view, err := s.viewFor(c)
 	if err != nil {
 		return nil, scope, err
 	}

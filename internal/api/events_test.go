@@ -258,6 +258,10 @@ func (s *swappingStore) Excluded() *api.Error   { return s.Load().Excluded() }
 func (s *swappingStore) Read(ctx context.Context) (*raftstore.View, error) {
 	return s.Load().Read(ctx)
 }
+func (s *swappingStore) ReadOrOffline(ctx context.Context) (*raftstore.View, error) {
+	return s.Load().ReadOrOffline(ctx)
+}
+
 func (s *swappingStore) ReadOrStale(ctx context.Context) (*raftstore.View, error) {
 	return s.Load().ReadOrStale(ctx)
 }

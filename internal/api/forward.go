@@ -32,7 +32,7 @@ func (s *Server) target(c *call) (*state.Member, error) {
 	if name == "" {
 		return nil, nil
 	}
-	view, err := s.cfg.Store.ReadOrStale(c.Context())
+	view, err := s.viewFor(c)
 	if err != nil {
 		return nil, err
 	}

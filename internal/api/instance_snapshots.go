@@ -66,7 +66,7 @@ func (s *Server) instanceSnapshotGet(c *call) (reply, error) {
 	shown := instances.ShowSnapshot(view.View, i, snap)
 	if i.MemberID == s.cfg.Store.ID() {
 		shown.Size = s.cfg.Instances.Snapshots.Size(c.Context(), snap)
-	} else if m, err := s.remoteOwner(c, view, i); err == nil && m != nil && !m.Offline && view.Stale == nil {
+	} else if m, err := s.remoteOwner(c, view, i); err == nil && m != nil && !m.Offline && view.HasQuorum() {
 		return s.forward(c, m), nil
 	}
 	return ok(view, shown).tag(instanceSnapshotTag(shown)), nil

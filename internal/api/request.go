@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/gorilla/mux"
 
@@ -24,10 +25,17 @@ type call struct {
 	query  url.Values
 	// across is true for a list that can be about all projects of a restricted client; see acrossProjects.
 	across bool
+	// wasBehind is set when the call gets the state of a member that is behind. mustCatchUp forbids that. The copies of a
+	// call share wasBehind.
+	wasBehind   *atomic.Bool
+	mustCatchUp bool
 }
 
 func newCall(route *Route, r *http.Request, who caller) *call {
-	return &call{Request: r, caller: who, vars: mux.Vars(r), query: r.URL.Query(), across: route.Method == http.MethodGet && acrossProjects[route.Path]}
+	return &call{
+		Request: r, caller: who, vars: mux.Vars(r), query: r.URL.Query(), wasBehind: new(atomic.Bool),
+		across: route.Method == http.MethodGet && acrossProjects[route.Path],
+	}
 }
 
 // param returns a query parameter. It does not use FormValue, which would read a body sent by curl -d as a form.

@@ -2,8 +2,10 @@ package api
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net"
+	"net/http"
 	"os"
 	"strings"
 
@@ -20,11 +22,31 @@ const (
 	defaultName = "default"
 )
 
-// read returns a linearizable view. It fails with NoQuorum if no leader answers within readTimeout.
+// read returns a linearizable view. It fails with NoQuorum if no leader answers within readTimeout, but waits longer for a
+// member that is behind.
 func (s *Server) read(ctx context.Context) (*raftstore.View, error) {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	bounded, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	return s.cfg.Store.Read(ctx)
+	view, err := s.cfg.Store.Read(bounded)
+	if errors.Is(err, api.MemberBehind) {
+		if later, behind := s.cfg.Store.ReadOrOffline(ctx); behind == nil && later.Stale == nil {
+			return later, nil
+		}
+	}
+	return view, err
+}
+
+// viewFor returns the state for a call that is also possible without a quorum. While this member is behind, only a GET is
+// answered from its older state; see carryOut.
+func (s *Server) viewFor(c *call) (*raftstore.View, error) {
+	if c.Method != http.MethodGet && c.Method != http.MethodHead || c.mustCatchUp {
+		return s.cfg.Store.ReadOrOffline(c.Context())
+	}
+	view, err := s.cfg.Store.ReadOrStale(c.Context())
+	if err == nil && view.Stale != nil && view.Stale.Reason == api.MemberBehind {
+		c.wasBehind.Store(true)
+	}
+	return view, err
 }
 
 // self returns this server's own member row.

@@ -230,9 +230,14 @@ func (e *endpoint) answer(w http.ResponseWriter, r *http.Request) (reply, error)
 	return s.recorded(route, c, func() (reply, error) { return s.carryOut(route, c) })
 }
 
-// carryOut answers a caller whom the route lets in. It tries once more if the caller has just got more rights.
+// carryOut answers a caller whom the route lets in. It tries once more if the caller has just got more rights, or if
+// this member was behind: a stale description says that it is stale, but an error cannot.
 func (s *Server) carryOut(route *Route, c *call) (reply, error) {
 	rep, err := s.attempt(route, new(*c))
+	if err != nil && c.wasBehind.Load() {
+		c.mustCatchUp = true
+		rep, err = s.attempt(route, new(*c))
+	}
 	if errors.Is(err, api.NotAuthorized) && s.hasMoreRights(c.Context(), &c.caller) {
 		if body, ok := c.Body.(*heldBody); ok {
 			body.Reset(body.all)

@@ -17,7 +17,7 @@ func (s *Server) delegate(c *call) (*state.Member, error) {
 	case c.caller.forwarded || c.caller.notification:
 		return nil, self.CheckHost()
 	}
-	view, err := s.cfg.Store.ReadOrStale(c.Context())
+	view, err := s.viewFor(c)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package audit
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -164,7 +165,7 @@ func (r *Recorder) propose(ctx context.Context, batch []api.AuditEntry) bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.stuck = err != nil; r.stuck {
+	if r.stuck = err != nil && !errors.Is(err, raftstore.ErrNotApplied); r.stuck {
 		r.log.Debug("audit entries are pending", "entries", len(r.waiting), "err", err)
 		return false
 	}

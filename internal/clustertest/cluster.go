@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -34,6 +36,8 @@ import (
 type Cluster struct {
 	T   testing.TB
 	Net *Network
+	// Timeout bounds each request and each wait for a condition; 0 means 30 seconds.
+	Timeout time.Duration
 
 	mu      sync.Mutex
 	servers []*Server
@@ -77,6 +81,7 @@ type Server struct {
 	every     uint64
 	machine   string
 	realPools bool
+	lag       atomic.Int64 // a time.Duration
 }
 
 // AddServer starts a standalone server.
@@ -167,6 +172,10 @@ func CopyOf(other *Server, pattern string) func(*Server) {
 	}
 }
 
+// Lag makes the server apply each entry that long after the leader has created it, also after a restart. The server stores
+// entries and votes as usual, and does not lag while it leads.
+func (s *Server) Lag(d time.Duration) { s.lag.Store(int64(d)) }
+
 // Address is where the server is reached by others when it begins.
 func (s *Server) Address() string { return s.Host + ":8443" }
 
@@ -218,9 +227,11 @@ func (s *Server) Start() error {
 		Memory:        s.Hardware.Memory,
 		Failpoint:     s.failpoint,
 		WrapLog:       s.wrapLog,
+		ApplyLag:      func() time.Duration { return time.Duration(s.lag.Load()) },
 		SnapshotEvery: s.every,
 		Timing:        raftstore.Timing{},
 	}
+	cfg.DialImages = cfg.Dial
 	if s.realPools {
 		cfg.Storage, cfg.Volumes = nil, nil
 	}
@@ -238,8 +249,12 @@ func (s *Server) Start() error {
 }
 
 // Client returns a client of the server's socket. The caller closes it.
-func (s *Server) Client() *client.Client {
-	return client.Unix(s.socket(), client.Options{Dial: func(ctx context.Context, _, address string) (net.Conn, error) { return s.dial(ctx, address) }})
+func (s *Server) Client() *client.Client { return s.ClientWith(client.Options{}) }
+
+// ClientWith is Client with options.
+func (s *Server) ClientWith(options client.Options) *client.Client {
+	options.Dial = func(ctx context.Context, _, address string) (net.Conn, error) { return s.dial(ctx, address) }
+	return client.Unix(s.socket(), options)
 }
 
 func (s *Server) dial(ctx context.Context, address string) (net.Conn, error) {
@@ -402,9 +417,11 @@ func (s *Server) Listen(ctx context.Context, types string) (<-chan api.Event, er
 	return heard, nil
 }
 
+func (c *Cluster) timeout() time.Duration { return cmp.Or(c.Timeout, 30*time.Second) }
+
 // Context is bounded: no test waits for ever.
 func (c *Cluster) Context() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), c.timeout())
 	c.T.Cleanup(cancel)
 	return ctx
 }
@@ -539,7 +556,7 @@ func (c *Cluster) Leader() *Server {
 // Eventually waits until f succeeds. It fails the test with f's last error.
 func (c *Cluster) Eventually(what string, f func() error) {
 	c.T.Helper()
-	deadline := time.Now().Add(30 * time.Second)
+	deadline := time.Now().Add(c.timeout())
 	for {
 		err := f()
 		if err == nil {

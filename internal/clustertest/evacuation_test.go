@@ -63,6 +63,7 @@ func newEvacuationBed(t *testing.T, networkConfig api.ConfigMap) *evacuationBed 
 	mustCreate(t, b.m1, "local")
 	network.Config = networkConfig
 	must(t, b.m1.Do(b.Context(), "POST", "/1.0/networks", network, nil))
+	applyLag(b.Cluster, 3)
 	return b
 }
 

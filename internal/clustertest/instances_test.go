@@ -24,10 +24,11 @@ func emptyInstance(name string) api.InstancesPost {
 // withContainers returns a cluster whose members can host instances.
 func withContainers(t *testing.T, size int, prepare func(host string) []func(*clustertest.Server)) *clustertest.Cluster {
 	t.Helper()
-	c := grow(t, size, prepare)
+	c := grow(t, sizeForLag(t, size), prepare)
 	all := c.Servers()
 	define(t, all[0], "local", all...)
 	mustCreate(t, all[0], "local")
+	applyLag(c, size)
 	return c
 }
 

@@ -78,6 +78,7 @@ func newMoveBed(t *testing.T) *moveBed {
 	post.Devices["data"] = api.ConfigMap{"type": "disk", "pool": "local", "source": "data", "path": "/srv"}
 	must(t, m2.Run(b.Context(), "POST", "/1.0/instances?target=m2", post))
 	must(t, m2.Run(b.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{Name: "before"}))
+	applyLag(b.Cluster, 3)
 	return b
 }
 

@@ -38,7 +38,7 @@ func (d *Daemon) buildCluster() {
 		Endpoint: d.endpoint,
 		Store: raftstore.Config{
 			Host: d.host.Latest, OnWrite: d.metrics.Wrote, OnCommit: d.metrics.Committed,
-			Timing: d.cfg.Timing, SnapshotEvery: d.cfg.SnapshotEvery, WrapLog: d.cfg.WrapLog,
+			Timing: d.cfg.Timing, SnapshotEvery: d.cfg.SnapshotEvery, WrapLog: d.cfg.WrapLog, ApplyLag: d.cfg.ApplyLag,
 			Reserve: d.cfg.Reserve, Ballast: d.ballast(),
 		},
 		Membership:     d.cfg.Membership,

@@ -98,8 +98,12 @@ type Config struct {
 
 	// Failpoint is called at the failpoints of all services. It may return an error or block. It is for tests.
 	Failpoint func(point string) error
+	// DialImages connects to image servers, without the check of their addresses. It is for tests.
+	DialImages func(ctx context.Context, network, address string) (net.Conn, error)
 	// WrapLog wraps the log of Raft. It is for tests.
 	WrapLog func(raft.LogStore) raft.LogStore
+	// ApplyLag delays the entries that this member applies as a follower. It is for tests.
+	ApplyLag func() time.Duration
 	// SnapshotEvery is after how many entries a snapshot replaces the log; 0 means the default.
 	SnapshotEvery uint64
 	// Reserve is the disk space in bytes that is preallocated for the Raft log; 0 means 4 MiB. The other reserves are
@@ -463,7 +467,7 @@ func (d *Daemon) becomeReady() {
 	ctx, cancel := context.WithTimeout(d.ctx, 10*time.Second)
 	defer cancel()
 	if _, err := d.current.Read(ctx); err != nil {
-		d.log.Warn("started without a quorum", "err", err)
+		d.log.Warn("started before reaching the cluster's current state", "err", err)
 	}
 	close(d.ready)
 }

@@ -27,7 +27,7 @@ func (d *Daemon) evacuateForShutdown(ctx context.Context, work *sync.WaitGroup, 
 	if d.current.Local() == nil {
 		return
 	}
-	view, err := d.current.ReadOrStale(ctx) // the key may just have been set through another member
+	view, err := d.current.ReadOrOffline(ctx) // the key may just have been set through another member
 	if err != nil || config.Get(view.Config(), "core.shutdown_action") != "evacuate" {
 		return
 	}

@@ -80,6 +80,7 @@ func (d *Daemon) openMachine() {
 	d.images = images.New(images.Config{
 		Dir: d.cfg.Paths.images(), DatabaseDir: d.cfg.Paths.database(), Store: d.current, Peer: d.peers.To, Unpacked: unpacked, Now: d.cfg.Now, Log: d.log,
 		Architectures: resources.Architectures(), Agent: "Incus " + api.Version + " (Linux; " + resources.Architecture() + ")",
+		Dial: d.cfg.DialImages,
 	})
 	pool := func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) }
 	d.archives = backups.OpenStore(backups.StoreConfig{

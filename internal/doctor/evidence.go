@@ -13,7 +13,7 @@ import (
 
 // evidenceOf combines what the replicated state says with what the members have answered.
 func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string]examination) health.Evidence {
-	e := health.Evidence{Now: now, By: "this server", Stale: view.Stale != nil, Wanted: membership.WantedVoters(view)}
+	e := health.Evidence{Now: now, By: "this server", Stale: !view.HasQuorum(), Wanted: membership.WantedVoters(view)}
 	if e.Stale && view.Stale.Reason != api.NoQuorum {
 		e.Out = view.Stale.Reason
 	}

@@ -87,7 +87,7 @@ func shortReport(ctx context.Context, store *raftstore.Store, view *raftstore.Vi
 func warnedSlow(view *raftstore.View) map[string][]health.Slowness {
 	slow := make(map[string][]health.Slowness)
 	for _, w := range view.OpenWarnings(state.WarnSlow) {
-		if _, silent := view.Silent[w.Member]; view.Stale == nil && !silent {
+		if _, silent := view.Silent[w.Member]; view.HasQuorum() && !silent {
 			slow[w.Member] = append(slow[w.Member], health.Slowness{Member: w.Member, Cause: w.Entity, Text: w.Message})
 		}
 	}

@@ -80,24 +80,19 @@ func (s *Service) awaitPendingChange(ctx context.Context, row *state.Entity) err
 	return staleBasis{api.PreconditionFail}
 }
 
-// await waits until this member has the row, at this revision or a later one, and waiting names no members any more. It
-// returns the row as it is then, or nil if the row is gone. After a time-out it returns the row too.
+// await waits until waiting names no members any more for a row that this member has proposed or read. It returns the row
+// as it is then, or nil if the row is gone. After a time-out it returns the row too.
 func (s *Service) await(ctx context.Context, row state.EntityResult, waiting func(*raftstore.View, *state.Entity) []string) (*raftstore.View, *state.Entity, error) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	// The leader has applied the row, but this member may be behind. A row that is not here yet must not look like one
-	// that is gone.
-	view, err := s.store.Read(ctx)
-	if err != nil {
-		return nil, nil, fmt.Errorf("The %s %q was recorded, but the outcome is unknown: %w", kindText(row.Kind), row.Name, err)
-	}
-	for ; ; view = s.store.Local() {
+	for {
+		view := s.store.Local()
 		now, there := view.Entity(row.ID)
 		if !there {
 			return view, nil, nil
 		}
 		names := waiting(view, now)
-		if len(names) == 0 && now.Revision >= row.Revision {
+		if len(names) == 0 {
 			return view, now, nil
 		}
 		if changed(ctx, view, row.ID) != nil {

@@ -2,12 +2,8 @@ package entities
 
 import (
 	"context"
-	"errors"
-	"log/slog"
 	"testing"
-	"time"
 
-	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -24,33 +20,6 @@ func (l *lagging) Local() *raftstore.View                                       
 func (l *lagging) Read(context.Context) (*raftstore.View, error) {
 	l.stale = l.leader.view()
 	return l.stale, nil
-}
-
-func TestARowThatIsNotHereYetIsNotGone(t *testing.T) {
-	leader := newTables(t)
-	store := &lagging{leader: leader, stale: leader.view()}
-	leader.pool("local")
-	leader.report("local", 1, state.EntityErrored)
-	row, _ := leader.view().Entity("local")
-	s := NewService(store, nil, time.Now, slog.New(slog.DiscardHandler))
-	if err := s.awaitReports(t.Context(), row.Result()); !errors.Is(err, api.EntityFailed) {
-		t.Errorf("a pool that could not be made: %v", err)
-	}
-}
-
-// deaf is a store that cannot reach the other members.
-type deaf struct{ lagging }
-
-func (deaf) Read(context.Context) (*raftstore.View, error) { return nil, api.NoQuorum }
-
-func TestChangeOfUnknownOutcomeIsNotCalledDone(t *testing.T) {
-	leader := newTables(t)
-	leader.pool("local")
-	row, _ := leader.view().Entity("local")
-	s := NewService(&deaf{lagging{stale: leader.view()}}, nil, time.Now, slog.New(slog.DiscardHandler))
-	if err := s.awaitReports(t.Context(), row.Result()); !errors.Is(err, api.NoQuorum) {
-		t.Errorf("without a quorum: %v", err)
-	}
 }
 
 func TestPartShowsWhatWasWrittenForItAndTheDefaultsOfVolumes(t *testing.T) {

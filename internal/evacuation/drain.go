@@ -99,10 +99,7 @@ func (d *drain) run(ctx context.Context, from, mode string, finish func(left []s
 
 // moveAll repeats passes until one finds nothing to move or to wait for, and returns the steps of that one.
 func (d *drain) moveAll(ctx context.Context) (left []step, err error) {
-	view, err := d.read(ctx)
-	if err != nil {
-		return nil, err
-	}
+	view := d.cfg.Store.Local()
 	if m, ok := view.Member(d.req.Member); ok {
 		d.begunIn = m.Maintenance
 	}

@@ -112,7 +112,8 @@ func (s *Service) place(ctx context.Context, view *state.View, planner *placemen
 // is still mounting its pools is unavailable, but so is an instance whose own pool has failed.
 func isRestarting(view *state.View, i *state.Instance, err error) bool {
 	if !errors.Is(err, api.Unavailable) {
-		return errors.Is(err, api.MemberOffline) || errors.Is(err, api.ShuttingDown) || errors.Is(err, api.NoQuorum)
+		transient := []api.Reason{api.MemberOffline, api.ShuttingDown, api.NoQuorum, api.MemberBehind}
+		return slices.ContainsFunc(transient, func(reason api.Reason) bool { return errors.Is(err, reason) })
 	}
 	_, devices := view.Expand(i)
 	for _, device := range devices {

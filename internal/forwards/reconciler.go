@@ -133,7 +133,7 @@ func (r *Reconciler) pass(ctx context.Context, refresh bool) (current bool, err 
 		return true, nil
 	}
 	if r.current != member {
-		if view, err := r.store.ReadOrStale(ctx); err == nil && view.Stale == nil {
+		if view, err := r.store.ReadOrOffline(ctx); err == nil && view.Stale == nil {
 			r.current, refresh = member, true
 		}
 	}

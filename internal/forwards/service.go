@@ -24,7 +24,7 @@ type Store interface {
 	ID() string
 	Local() *raftstore.View
 	Read(ctx context.Context) (*raftstore.View, error)
-	ReadOrStale(ctx context.Context) (*raftstore.View, error)
+	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
 	Propose(ctx context.Context, cmd state.Command) (state.Result, error)
 }
 

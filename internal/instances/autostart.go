@@ -3,6 +3,7 @@ package instances
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"incusd/api"
 	"incusd/internal/state"
 	"incusd/internal/wait"
 )
@@ -28,11 +30,7 @@ const (
 // runAutostart starts the instances whose plan is stepStart: after the host has booted, an evacuation has ended or a start
 // was interrupted. Its first read also releases the runners' steps that need the store.
 func (s *Service) runAutostart(ctx context.Context) {
-	first, cancel := context.WithTimeout(ctx, bootQuorumTimeout)
-	if _, err := s.cfg.Store.Read(first); err != nil && ctx.Err() == nil {
-		s.cfg.Log.Info("no quorum; managing instances from the local replica", "err", err)
-	}
-	cancel()
+	s.awaitFirstRead(ctx)
 	s.runners.synced.Store(true)
 	s.TriggerReconcile()
 	delays := bootDelays{}
@@ -41,6 +39,23 @@ func (s *Service) runAutostart(ctx context.Context) {
 			s.autostartAll(ctx, view.View, delays)
 		}
 		s.awaitAutostart(ctx, delays)
+	}
+}
+
+// awaitFirstRead waits until this member has caught up with the cluster, or has found no quorum within bootQuorumTimeout.
+func (s *Service) awaitFirstRead(ctx context.Context) {
+	for ctx.Err() == nil {
+		bounded, cancel := context.WithTimeout(ctx, bootQuorumTimeout)
+		_, err := s.cfg.Store.Read(bounded)
+		cancel()
+		switch {
+		case err == nil, ctx.Err() != nil:
+			return
+		case !errors.Is(err, api.MemberBehind):
+			s.cfg.Log.Info("no quorum; managing instances from the local replica", "err", err)
+			return
+		}
+		s.cfg.Log.Warn("instances are started when this member has caught up", "err", err)
 	}
 }
 

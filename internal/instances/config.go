@@ -28,7 +28,7 @@ type Store interface {
 	// Local returns this member's tables, which may be stale. It returns nil before the store is open.
 	Local() *raftstore.View
 	Read(ctx context.Context) (*raftstore.View, error)
-	ReadOrStale(ctx context.Context) (*raftstore.View, error)
+	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
 	// Excluded returns why this server takes no part in its cluster, or nil.
 	Excluded() *api.Error
 	Propose(ctx context.Context, cmd state.Command) (state.Result, error)

@@ -131,14 +131,10 @@ func (r *runner) purge(ctx context.Context, i *state.Instance) error {
 	if err := r.removeContainer(ctx); err != nil {
 		return err
 	}
-	view, err := r.cfg.Store.Read(ctx)
-	if err != nil {
-		return err
-	}
 	if err := r.cfg.Snapshots.Purge(ctx, i.ID); err != nil {
 		return err
 	}
-	if err := r.deleteVolumes(ctx, view.View, i, i.Operation().Volume, i.Root()); err != nil {
+	if err := r.deleteVolumes(ctx, r.cfg.Store.Local().View, i, i.Operation().Volume, i.Root()); err != nil {
 		return err
 	}
 	if err := r.failpoint(PointVolumeDeleted); err != nil {

@@ -105,6 +105,13 @@ func (h *host) findOwned(ctx context.Context, id string) (*state.View, *state.In
 	return view, i, err
 }
 
+// ownedRow is findOwned right after a successful proposal, when the local replica is as recent as a linearizable read.
+func (r *runner) ownedRow() (*state.View, *state.Instance, error) {
+	view := r.cfg.Store.Local().View
+	i, _ := view.Instance(r.id)
+	return view, i, r.checkOwned(view, i)
+}
+
 // checkOwned refuses an instance that is nil, is being deleted, or belongs to another member.
 func (h *host) checkOwned(view *state.View, i *state.Instance) error {
 	switch {

@@ -159,7 +159,7 @@ func (r *runner) resumeArrival(ctx context.Context, i *state.Instance) error {
 // startArrived starts the container if its move is in the phase MoveStarting, and records the outcome of the move. A failed
 // start returns the instance to the source unless the container may have run here, because its writes would be lost.
 func (r *runner) startArrived(ctx context.Context, hasRun bool) error {
-	view, i, err := r.findOwned(ctx, r.id) // the local replica may lack the switch, and name the former root volume
+	view, i, err := r.ownedRow()
 	if err != nil {
 		return err
 	}

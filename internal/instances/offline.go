@@ -11,15 +11,17 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/wait"
 )
 
 // A runner is offline while the store cannot serve it: without a quorum, on a fenced or removed server, or when proposals
 // fail. It then works from the local replica and records the power state in the journal; see writeBack for the return.
+// A member that is merely behind the cluster is not offline: its runners wait.
 
 const (
-	// proposalTimeout is how long a proposal may take that the journal can replace.
+	// proposalTimeout is how long the commit of a proposal may take that the journal can replace.
 	proposalTimeout = 5 * time.Second
 	// quorumPollInterval is the delay between reads while there is no quorum.
 	quorumPollInterval = 500 * time.Millisecond
@@ -45,6 +47,9 @@ func (r *runner) checkMayStart(i *state.Instance) error {
 	if excluded := r.cfg.Store.Excluded(); excluded != nil && excluded.Reason == api.MemberCopied { // the original runs it
 		return excluded
 	}
+	if r.outdated != nil && !r.op.unleased {
+		return r.outdated
+	}
 	if r.mayBePromoted() && !r.op.unleased {
 		return errMayBePromoted(i)
 	}
@@ -68,13 +73,46 @@ func isStoreFailure(err error) bool {
 	return errors.Is(err, api.MemberRemoved) || errors.Is(err, api.MemberCopied) || api.AsError(err).Status() >= http.StatusInternalServerError
 }
 
+// readOrOffline reads the state to act on, and sets r.outdated.
+func (r *runner) readOrOffline(ctx context.Context) (*raftstore.View, error) {
+	view, err := r.cfg.Store.ReadOrOffline(ctx)
+	r.outdated = nil
+	if err == nil && view.Stale != nil {
+		r.outdated = view.Stale.Outdated
+	}
+	return view, err
+}
+
+// proposeBounded proposes a command that the journal can replace. It gives up if the commit takes longer than proposalTimeout,
+// but then waits for a member that is behind to apply the command.
+func (h *host) proposeBounded(ctx context.Context, cmd state.Command) error {
+	bounded, cancel := context.WithTimeout(ctx, proposalTimeout)
+	defer cancel()
+	_, err := h.cfg.Store.Propose(bounded, cmd)
+	if errors.Is(err, raftstore.ErrNotApplied) {
+		if view, behind := h.cfg.Store.ReadOrOffline(ctx); behind == nil && view.Stale == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+// proposePower is proposeBounded for a new change of a power state.
+func (h *host) proposePower(ctx context.Context, body state.InstancePower, by *api.EventRequestor) error {
+	cmd, err := state.NewCommand(state.KindInstancePower, uuid.NewString(), h.cfg.Now().UTC(), by, body)
+	if err != nil {
+		return err
+	}
+	return h.proposeBounded(ctx, cmd)
+}
+
 // load returns the runner's instance for a change of its power state. For a local requestor it falls back to the local
 // replica, and sets r.offline.
 func (r *runner) load(ctx context.Context, by *api.EventRequestor) (*state.View, *state.Instance, error) {
 	if !isLocal(by) {
 		return r.loadLinearizably(ctx)
 	}
-	view, err := r.cfg.Store.ReadOrStale(ctx)
+	view, err := r.readOrOffline(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -91,7 +129,7 @@ func (r *runner) load(ctx context.Context, by *api.EventRequestor) (*state.View,
 
 // loadLinearizably returns the runner's instance from the store, after its local record has been written back.
 func (r *runner) loadLinearizably(ctx context.Context) (*state.View, *state.Instance, error) {
-	r.offline = false
+	r.offline, r.outdated = false, nil
 	if r.journal.get(r.id) != nil {
 		view, err := r.cfg.Store.Read(ctx)
 		if err == nil {
@@ -123,9 +161,11 @@ func (r *runner) recordPower(ctx context.Context, i *state.Instance, c powerChan
 		return r.propose(ctx, state.KindInstancePower, body, c.by)
 	}
 	if !r.offline {
-		bounded, cancel := context.WithTimeout(ctx, proposalTimeout)
-		defer cancel()
-		if err := r.propose(bounded, state.KindInstancePower, body, c.by); !isStoreFailure(err) || r.ctx.Err() != nil {
+		err := r.proposePower(ctx, body, c.by)
+		if !isStoreFailure(err) || r.ctx.Err() != nil {
+			return err
+		}
+		if c.intent && errors.Is(err, raftstore.ErrNotApplied) { // the reconciler starts it when this member has caught up
 			return err
 		}
 		r.offline = true
@@ -183,7 +223,7 @@ func (s *Service) watchQuorum(ctx context.Context) {
 		}
 		for ctx.Err() == nil {
 			wait.Sleep(ctx, quorumPollInterval)
-			if view, err := s.cfg.Store.ReadOrStale(ctx); err == nil && view.Stale == nil {
+			if view, err := s.cfg.Store.ReadOrOffline(ctx); err == nil && view.Stale == nil {
 				break
 			}
 		}

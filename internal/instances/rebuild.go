@@ -141,5 +141,5 @@ func (r *runner) fixRoot(ctx context.Context, view *state.View, i *state.Instanc
 	if err := r.propose(ctx, state.KindInstanceRebuild, state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Abort: true}, nil); err != nil {
 		return nil, nil, err
 	}
-	return r.findOwned(ctx, r.id) // the switch may have come first
+	return r.ownedRow() // the switch may have come first
 }

@@ -95,7 +95,7 @@ func (r *runner) converge(ctx context.Context, freeSlot func()) (decision, error
 // decideFromStore plans from a linearizable read or, without a quorum, offline. The runner stays offline for the rest of
 // the reconciliation.
 func (r *runner) decideFromStore(ctx context.Context) (decision, error) {
-	view, err := r.cfg.Store.ReadOrStale(ctx)
+	view, err := r.readOrOffline(ctx)
 	if err != nil {
 		return decision{}, err
 	}
@@ -114,7 +114,7 @@ func (r *runner) decide(view *state.View, offline bool) (decision, error) {
 	}
 	d := desiredState(view, i, r.cfg.Store.ID())
 	d.offline, d.unsaved, d.unconfirmed = offline, record != nil, r.isUnconfirmed(view)
-	d.startsOffline = d.startsOffline && !r.mayHaveLeft(r.id) && !r.mayBePromoted()
+	d.startsOffline = d.startsOffline && r.outdated == nil && !r.mayHaveLeft(r.id) && !r.mayBePromoted()
 	if d.evacuated { // the end of the evacuation is a reason to try again
 		r.startFailures = 0
 	}

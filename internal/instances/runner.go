@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"incusd/api"
 	"incusd/internal/runtime"
 	"incusd/internal/wait"
 )
@@ -26,8 +27,9 @@ type runner struct {
 	// row and its status; see observed for their meaning.
 	run           *run // nil unless this daemon has seen the container running, and has not stopped it
 	cleanup       cleanup
-	offline       bool // the current operation cannot use the store
-	arriving      bool // the current start is that of a move
+	offline       bool       // the current operation cannot use the store
+	outdated      *api.Error // set if the offline row is known to lack a committed change
+	arriving      bool       // the current start is that of a move
 	evacuated     bool
 	powerDecided  bool
 	startFailures int

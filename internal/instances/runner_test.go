@@ -107,10 +107,10 @@ type emptyStore struct {
 	view *raftstore.View
 }
 
-func (emptyStore) ID() string                                             { return "m1" }
-func (s emptyStore) Local() *raftstore.View                               { return s.view }
-func (s emptyStore) ReadOrStale(context.Context) (*raftstore.View, error) { return s.view, nil }
-func (s emptyStore) Read(context.Context) (*raftstore.View, error)        { return s.view, nil }
+func (emptyStore) ID() string                                               { return "m1" }
+func (s emptyStore) Local() *raftstore.View                                 { return s.view }
+func (s emptyStore) ReadOrOffline(context.Context) (*raftstore.View, error) { return s.view, nil }
+func (s emptyStore) Read(context.Context) (*raftstore.View, error)          { return s.view, nil }
 
 func TestContainerWithoutARowRunsUntilItIsDiscarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

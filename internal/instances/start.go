@@ -11,6 +11,7 @@ import (
 	"incusd/internal/images"
 	"incusd/internal/instances/idmap"
 	"incusd/internal/instances/spec"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/wait"
 )
@@ -229,13 +230,16 @@ func (r *runner) reportStart(ctx context.Context, i *state.Instance, event strin
 }
 
 // startAgain is the second half of a restart. If the start fails, the instance is recorded as stopped, and even an
-// ephemeral one is kept. A start that the daemon's exit or a loss of quorum interrupts is left to the reconciler.
+// ephemeral one is kept. A start that the daemon's exit or the store interrupts is left to the reconciler.
 func (r *runner) startAgain(ctx context.Context, view *state.View, i *state.Instance, by *api.EventRequestor) error {
 	err := r.start(ctx, view, i, "restarted", by)
 	if err == nil || errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
-	if status, unknown := r.status(r.id); unknown != nil || isActive(status) || r.shuttingDown.Load() || errors.Is(err, api.NoQuorum) {
+	if errors.Is(err, api.NoQuorum) || errors.Is(err, api.MemberBehind) || errors.Is(err, raftstore.ErrNotApplied) {
+		return err
+	}
+	if status, unknown := r.status(r.id); unknown != nil || isActive(status) || r.shuttingDown.Load() {
 		return err
 	}
 	ctx, cancel := cleanupContext(ctx)

@@ -44,7 +44,7 @@ func (h *host) mountRoot(ctx context.Context, view *state.View, i *state.Instanc
 // mountRootOf is mountRoot for a request that does not hold the instance's lock. It needs no quorum, so the caller must
 // have confirmed the client's permissions.
 func (h *host) mountRootOf(ctx context.Context, id string) (*state.View, *state.Instance, string, error) {
-	latest, err := h.cfg.Store.ReadOrStale(ctx)
+	latest, err := h.cfg.Store.ReadOrOffline(ctx)
 	if err != nil {
 		return nil, nil, "", err
 	}
@@ -54,6 +54,9 @@ func (h *host) mountRootOf(ctx context.Context, id string) (*state.View, *state.
 	}
 	if i.Phase == state.InstanceCreating {
 		return nil, nil, "", api.Errorf(api.Conflict, "Instance %q is still being created", i.Name).WithHint("see incus operation list; retry when it has finished")
+	}
+	if pending := i.Operation(); latest.Stale != nil && pending.Kind == state.OperationRebuild && !pending.Final {
+		return nil, nil, "", api.Errorf(latest.Stale.Reason, "The root volume of instance %q may have been replaced, which this member cannot confirm", i.Name)
 	}
 	if moving := view.CheckNotMoving(id); moving != nil { // only the running container's own writes are certain to be sent
 		if status, err := h.status(id); err != nil || !isActive(status) {

@@ -52,9 +52,7 @@ func (r *runner) proposeRecord(ctx context.Context, view *state.View, i *state.I
 		ID: i.ID, Generation: i.Generation, Running: record.Running, Failure: record.Failure, Config: record.Config,
 		Supersede: view.CommandVersion() >= 3,
 	}
-	bounded, cancel := context.WithTimeout(ctx, proposalTimeout)
-	defer cancel()
-	if err := r.propose(bounded, state.KindInstancePower, body, nil); err != nil {
+	if err := r.proposePower(ctx, body, nil); err != nil {
 		return nil, err
 	}
 	if i = i.Clone(); body.Supersede {
@@ -71,14 +69,11 @@ func (r *runner) proposeRecord(ctx context.Context, view *state.View, i *state.I
 
 // emit emits a local event once, however often it is repeated.
 func (r *runner) emit(ctx context.Context, body state.InstancePower, event localEvent) error {
-	ctx, cancel := context.WithTimeout(ctx, proposalTimeout)
-	defer cancel()
 	body.Event = event.Name
 	cmd, err := state.NewCommand(state.KindInstancePower, event.Request, r.cfg.Now().UTC(), event.By, body)
 	if err != nil {
 		return err
 	}
 	cmd.Audit = event.Audit
-	_, err = r.cfg.Store.Propose(ctx, cmd)
-	return err
+	return r.proposeBounded(ctx, cmd)
 }

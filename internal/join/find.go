@@ -160,6 +160,6 @@ func (a *attempt) ask(ctx context.Context, bound time.Duration, call func(ctx co
 
 // mayPass reports whether err may go away when another member is asked, or the same one a moment later.
 func mayPass(err error) bool {
-	return isExcluded(err) || slices.ContainsFunc([]api.Reason{api.Unavailable, api.NoQuorum, api.OutcomeUnknown, api.Timeout, api.ShuttingDown, api.TooMany},
+	return isExcluded(err) || slices.ContainsFunc([]api.Reason{api.Unavailable, api.NoQuorum, api.MemberBehind, api.OutcomeUnknown, api.Timeout, api.ShuttingDown, api.TooMany},
 		func(r api.Reason) bool { return errors.Is(err, r) })
 }

@@ -62,7 +62,7 @@ func (s *Admissions) Restore(ctx context.Context, id string, requestor *api.Even
 
 // unfinished adds a hint to the error of an evacuation or restoration whose completion could not be committed.
 func unfinished(err error) error {
-	if !errors.Is(err, api.NoQuorum) && !errors.Is(err, api.OutcomeUnknown) {
+	if !errors.Is(err, api.NoQuorum) && !errors.Is(err, api.MemberBehind) && !errors.Is(err, api.OutcomeUnknown) {
 		return err
 	}
 	return api.AsError(err).WithHint("it has started, and the leader completes it within about a minute; see incus cluster list")

@@ -32,7 +32,7 @@ func StepDown(ctx context.Context, store StoppingStore, now func() time.Time) er
 		return nil
 	}
 	view, err := store.ReadOrStale(ctx)
-	if err != nil || view.Stale != nil {
+	if err != nil || !view.HasQuorum() {
 		return err
 	}
 	m, ok := view.Member(store.ID())

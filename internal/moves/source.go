@@ -55,11 +55,7 @@ func (s *Service) Move(ctx context.Context, req Request) error {
 	if err := s.propose(ctx, state.KindMoveBegin, req.Begin, req.By); err != nil {
 		return err // Run aborts a move that has begun all the same
 	}
-	view, err := s.cfg.Store.Read(ctx)
-	if err != nil {
-		return err
-	}
-	m, ok := view.Move(req.Begin.ID)
+	m, ok := s.cfg.Store.Local().Move(req.Begin.ID)
 	if !ok {
 		return errEnded()
 	}
@@ -226,9 +222,8 @@ func (s *Service) conclude(ctx context.Context, m *state.Move, failure error) er
 	var err error
 	if failure != nil {
 		err = s.propose(settling, state.KindMoveAbort, state.MoveAbort{ID: m.ID, Failure: failure.Error()}, nil)
-	}
-	if err == nil {
-		_, err = s.cfg.Store.Read(settling)
+	} else {
+		_, err = s.cfg.Store.Read(settling) // the target has proposed the switch
 	}
 	if err != nil {
 		return api.Errorf(api.OutcomeUnknown, "The outcome of the move is unknown: %v", cmp.Or(failure, err)).

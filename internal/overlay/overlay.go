@@ -27,7 +27,7 @@ type Store interface {
 	raftstore.Proposer
 	ID() string
 	Local() *raftstore.View
-	ReadOrStale(ctx context.Context) (*raftstore.View, error)
+	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
 }
 
 // Host applies overlays to this host; see network.Manager.
@@ -51,7 +51,7 @@ type Config struct {
 // Run reconciles the overlays until ctx ends.
 func Run(ctx context.Context, cfg Config) {
 	// After a start the replica may be behind the host, whose newer entries must not be removed.
-	_, _ = cfg.Store.ReadOrStale(ctx)
+	_, _ = cfg.Store.ReadOrOffline(ctx)
 	r := &reporter{cfg: cfg, changed: make(chan struct{}, 1)}
 	var reporting sync.WaitGroup
 	defer reporting.Wait()

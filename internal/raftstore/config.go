@@ -39,6 +39,8 @@ type Timing struct {
 	GiveUp time.Duration
 	// StaleAfter is how long ReadOrStale waits for a leader. Default 800 ms.
 	StaleAfter time.Duration
+	// CatchUp is how long Propose and ReadOrOffline wait for a replica that is behind. Default 30 s.
+	CatchUp time.Duration
 }
 
 func (t Timing) withDefaults() Timing {
@@ -53,6 +55,7 @@ func (t Timing) withDefaults() Timing {
 	def(&t.DiskStall, 3*time.Second)
 	def(&t.GiveUp, 10*t.Election)
 	def(&t.StaleAfter, 800*time.Millisecond)
+	def(&t.CatchUp, 30*time.Second)
 	return t
 }
 
@@ -134,6 +137,8 @@ type Config struct {
 	OnWrite, OnCommit func(took time.Duration)
 	// WrapLog, if set, puts another log store between Raft and its log; for tests of bad disks.
 	WrapLog func(raft.LogStore) raft.LogStore
+	// ApplyLag, if set, returns how long after its creation a follower applies an entry at the earliest; for tests.
+	ApplyLag func() time.Duration
 	// Reach, if set, is called at each named step of a write, and may make it fail or block; for tests that end a
 	// member there. See the Point constants.
 	Reach  func(point string) error

@@ -4,13 +4,15 @@
 // Raft's library leaves much to its users, and this package adds it:
 //   - connections between members, with mutual TLS (Endpoint, Link)
 //   - changes and linearizable reads from any member (Propose, Read), and a view of the cluster without a quorum
-//     (ReadOrStale)
+//     (ReadOrStale, ReadOrOffline)
 //   - the end of a member's part in the cluster, by its removal or by a recovery (Excluded)
 //   - checks of the log (raft-boltdb) and the snapshots at each start, and the means to read and build a replica while
 //     no daemon runs (ReadCopy, Build)
 //
 // What always holds:
 //   - An acknowledged command is committed. Every Read that begins later sees it, on any member.
+//   - When Propose succeeds, the proposing member has applied the command.
+//   - A member that is behind is not taken for one without a quorum.
 //   - A request takes effect once, however often it is sent again.
 //   - No call waits for ever for a leader: without a quorum it fails with api.NoQuorum, and if the answer to a change
 //     was lost, with api.OutcomeUnknown.

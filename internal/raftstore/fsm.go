@@ -5,10 +5,12 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // fsm applies committed entries to the tables.
@@ -59,10 +61,23 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 		f.failed = true
 	}
 	for i, l := range logs {
+		f.lag(l)
 		out[i] = f.apply(l)
 	}
 	f.announce()
 	return out
+}
+
+// lag delays an entry as Config.ApplyLag asks.
+func (f *fsm) lag(l *raft.Log) {
+	s := f.store
+	if s.cfg.ApplyLag == nil || !s.opened.Load() {
+		return
+	}
+	for time.Since(l.AppendedAt) < s.cfg.ApplyLag() && !s.IsLeader() && !s.isClosed() {
+		f.announce() // the earlier entries of the batch
+		wait.Sleep(s.ctx, recheckInterval)
+	}
 }
 
 func (f *fsm) apply(l *raft.Log) any {

@@ -1,6 +1,10 @@
 package raftstore
 
-import "github.com/hashicorp/raft"
+import (
+	"time"
+
+	"github.com/hashicorp/raft"
+)
 
 // followerStallFactor is how many times Timing.DiskStall a follower's write may take before the follower stops
 // answering heartbeats. It waits longer than a leader: if only two of three voters are left, its silence ends the
@@ -20,11 +24,14 @@ func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {
 // state, and only renews the lease, on which neither commits nor reads rely.
 func (t *transport) receiveHeartbeat(rpc raft.RPC) {
 	s := t.store
+	req, ok := rpc.Command.(*raft.AppendEntriesRequest)
+	if ok {
+		t.announced.Store(&announcement{leader: string(req.ID), term: req.Term, at: time.Now()})
+	}
 	if s.log.stalled(followerStallFactor * s.cfg.Timing.DiskStall) {
 		rpc.Respond(nil, errSilent)
 		return
 	}
-	req, ok := rpc.Command.(*raft.AppendEntriesRequest)
 	if !ok || req.Term != s.raft.CurrentTerm() || s.raft.State() != raft.Follower {
 		t.deliver(rpc)
 		return
@@ -35,6 +42,27 @@ func (t *transport) receiveHeartbeat(rpc raft.RPC) {
 	case t.heartbeats <- rpc:
 	default: // the waiting heartbeat resets the election timer as well
 	}
+}
+
+// An announcement is a heartbeat as it has arrived, possibly before Raft has processed it.
+type announcement struct {
+	leader string
+	term   uint64
+	at     time.Time
+}
+
+// announcedLeader returns the sender of the last heartbeat while Raft's main goroutine is waiting for the disk; otherwise "".
+// Raft needs several writes before it recognizes a new leader. On a slow disk this member would meanwhile take itself for
+// one without a quorum.
+func (t *transport) announcedLeader() string {
+	s, last := t.store, t.announced.Load()
+	if last == nil || s.writing.Load() == 0 || last.term < s.raft.CurrentTerm() || s.IsLeader() {
+		return ""
+	}
+	if time.Since(last.at) > followerStallFactor*s.cfg.Timing.DiskStall { // a leader repeats an unanswered heartbeat only slowly
+		return ""
+	}
+	return last.leader
 }
 
 // rpcHeader returns the header of a Raft message from the member with that ID.

@@ -65,8 +65,7 @@ func (s *Store) givenUp(start time.Time) bool {
 	if !lost || time.Since(since) <= s.cfg.Timing.GiveUp {
 		return false
 	}
-	q, asked := s.lostQuorum()
-	return asked && q.lost() || time.Since(start) > s.cfg.Timing.StaleAfter
+	return s.isCutOff() || time.Since(start) > s.cfg.Timing.StaleAfter
 }
 
 // leadershipEnd returns a channel that is closed when this member does not lead in term any more.
@@ -95,6 +94,9 @@ func (s *Store) watchLeader() {
 	defer tick.Stop()
 	for {
 		_, id := s.raft.LeaderWithID()
+		if announced := s.transport.announcedLeader(); announced != "" {
+			id = raft.ServerID(announced)
+		}
 		s.setLeader(string(id))
 		select {
 		case <-seen:
@@ -110,9 +112,13 @@ func (s *Store) watchLeader() {
 
 // catchUpOnce asks the leader for the present state, in case no caller does.
 func (s *Store) catchUpOnce() {
-	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.Timing.Election)
+	if !s.catchingUp.CompareAndSwap(false, true) {
+		return
+	}
+	defer s.catchingUp.Store(false)
+	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.Timing.CatchUp)
 	defer cancel()
-	if _, err := s.joinRound(ctx); err != nil {
+	if _, err := s.Read(ctx); err != nil {
 		s.cfg.Logger.Debug("not caught up yet", "err", err)
 	}
 }

@@ -34,8 +34,11 @@ type proposal struct {
 	done chan ProposeReply // buffered
 }
 
-// Propose brings cmd to the leader and blocks until it is applied there, or ctx ends. It may be called on any member.
-// A refusal is returned both in the result and as the error.
+// Propose brings cmd to the leader and blocks until it is applied on this member: after a success, every view of this
+// member has the change. It may be called on any member. A refusal is returned both in the result and as the error.
+//
+// If the command is committed, but this member cannot apply it before ctx ends or within Timing.CatchUp, Propose fails
+// with ErrNotApplied. The exception is a command that has removed this member, whose entry may never arrive.
 //
 // If no leader took the command, Propose fails with api.NoQuorum, and nothing was changed. It does so when ctx ends,
 // or within a second if there has been no leader for Timing.GiveUp.
@@ -63,7 +66,7 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 			if s.cfg.OnCommit != nil && reply.Commit.Index != 0 {
 				s.cfg.OnCommit(time.Since(start))
 			}
-			s.follow(ctx, reply.Commit)
+			unapplied := s.awaitOwn(ctx, cmd.Kind, reply)
 			if reply.Result.Err != nil {
 				// A full disk refuses a command before the log, so it says nothing about an earlier attempt.
 				if maybe && reply.Result.Err.Reason == api.DiskFull {
@@ -77,7 +80,7 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 				}
 				return reply.Result, reply.Result.Err
 			}
-			return reply.Result, nil
+			return reply.Result, unapplied
 		}
 		last = reply.Refused
 		if s.givenUp(start) {
@@ -94,19 +97,25 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 	}
 }
 
-// follow waits until the local replica has applied what was just acknowledged. The caller's next request to this
-// member may depend on it, for example on a certificate that was added. Callers that watch the tables learn of it,
-// too. follow waits for a limited time only, so that a replica that lags does not hold up the answer.
-func (s *Store) follow(ctx context.Context, n CommitNotice) {
-	const bound = 100 * time.Millisecond
-	if n.Leader == s.cfg.ID {
-		return
+// awaitOwn waits until this member has applied the entry that has decided one of its commands. That includes a refusal,
+// because the caller may look at the state that has caused it.
+func (s *Store) awaitOwn(ctx context.Context, kind string, reply ProposeReply) error {
+	n, accepted := reply.Commit, reply.Result.Err == nil
+	if n.Index == 0 || n.Leader == s.cfg.ID || accepted && kind == state.KindMemberLeave {
+		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, bound)
+	if accepted && kind != state.KindAuditRecord { // nothing is decided from the audit log
+		s.commits.addOwn(n)
+	}
+	s.commits.add(n)
+	s.learnSilence(n)
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.CatchUp)
 	defer cancel()
-	if err := s.catchUp(ctx, n); err != nil {
-		s.cfg.Logger.Debug("the replica lags behind a write", "index", n.Index, "err", err)
+	err := s.awaitApplied(ctx, n)
+	if err == nil || kind == state.KindMemberRemove && s.removed() {
+		return nil
 	}
+	return s.errNotApplied(err)
 }
 
 func (s *Store) undecided(ctx context.Context, maybe bool, why string) error {

@@ -12,6 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/state"
+	"incusd/internal/wait"
 )
 
 // A View is the result of a read: the tables at one index, and who led at that time.
@@ -21,17 +22,25 @@ type View struct {
 	Leader string
 	// Stale is nil for a linearizable view, and says why it is not.
 	Stale *Stale
-	// Silent says for how long each silent member has not answered the leader, by member ID. Only Read and
-	// ReadOrStale set it.
+	// Silent says for how long each silent member has not answered the leader, by member ID. Only a linearizable view
+	// has it.
 	Silent map[string]time.Duration
 	// SplitBrain has the IDs of the members recently seen in another cluster that was recovered independently from
-	// the same origin. Only ReadOrStale sets it.
+	// the same origin. Only ReadOrStale and ReadOrOffline set it.
 	SplitBrain map[string]bool
+}
+
+// HasQuorum reports whether the cluster had a quorum when the view was read, although this member may be behind.
+func (v *View) HasQuorum() bool {
+	return v.Stale == nil || v.Stale.Reason == api.MemberBehind || v.Stale.Reason == api.DiskFull
 }
 
 // Stale says why a view shows only what this member last knew.
 type Stale struct {
+	// Reason is api.NoQuorum, api.MemberBehind, api.DiskFull if that keeps this member behind, or that of an exclusion.
 	Reason api.Reason
+	// Outdated is set if the view is known to lack a committed change, and says so. Nothing may be started from such a view.
+	Outdated *api.Error
 	// Message gives details if this member is fenced: by which recovery, for example.
 	Message string
 	// Index is that of the last entry applied here.
@@ -51,13 +60,17 @@ func (s *Store) Local() *View {
 
 // Read returns a linearizable view: it has every command that was acknowledged on any member before Read was called.
 // It blocks for about one exchange of messages, which all reads waiting at that moment share. Without a leader it
-// fails with api.NoQuorum when ctx ends, and within a second if there has been no leader for Timing.GiveUp. A follower
-// that lags because its disk is full fails with api.DiskFull after Timing.Call.
+// fails with api.NoQuorum when ctx ends, and within a second if there has been no leader for Timing.GiveUp. A member that
+// is behind fails with api.MemberBehind when ctx ends, or with api.DiskFull after Timing.Call if its disk is full.
 func (s *Store) Read(ctx context.Context) (*View, error) {
 	notice, err := s.readIndex(ctx)
+	if err == nil {
+		err = s.awaitApplied(ctx, notice)
+	}
 	if err != nil {
 		return nil, err
 	}
+	s.caughtUp.Store(true)
 	return &View{View: s.fsm.state.View(), Leader: notice.Leader, Silent: notice.Silent}, nil
 }
 
@@ -73,14 +86,11 @@ func (s *Store) Basis(ctx context.Context) (*View, error) {
 	return s.Read(ctx)
 }
 
-// ReadOrStale is like Read, but for data about the cluster itself, which must be available without a quorum. If Read
-// does not succeed within Timing.StaleAfter, ReadOrStale returns the local replica, with Stale set.
+// ReadOrStale is like Read, but for descriptions, which must be available at any time. If Read does not succeed within
+// Timing.StaleAfter, ReadOrStale returns the local replica, with Stale set. The caller must not act on that view.
 func (s *Store) ReadOrStale(ctx context.Context) (*View, error) {
-	if s.excluded() != nil {
-		return s.staleView(time.Time{}), nil
-	}
-	if lost, since := s.leaderLost(); lost && time.Since(since) > s.cfg.Timing.StaleAfter {
-		return s.staleView(since), nil // the leader has been gone for a while: do not wait again
+	if s.isLeaderless() {
+		return s.staleView(s.isBehind()), nil
 	}
 	short, cancel := context.WithTimeout(ctx, s.cfg.Timing.StaleAfter)
 	defer cancel()
@@ -92,22 +102,86 @@ func (s *Store) ReadOrStale(ctx context.Context) (*View, error) {
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	_, since := s.leaderLost()
-	return s.staleView(since), nil
+	return s.staleView(errors.Is(err, api.MemberBehind) || s.isBehind()), nil
 }
 
-func (s *Store) staleView(since time.Time) *View {
-	v := s.fsm.state.View()
+// ReadOrOffline is like Read, but for actions that must also be possible without the cluster. It returns the local replica,
+// with Stale set, only if waiting would not help: there is no quorum, this member is excluded, or its disk is full. A member
+// that is behind waits, and fails with api.MemberBehind when ctx ends or after Timing.CatchUp.
+func (s *Store) ReadOrOffline(ctx context.Context) (*View, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.CatchUp)
+	defer cancel()
+	for {
+		if !s.isLeaderless() {
+			if v, err := s.readWhileUseful(ctx); err == nil {
+				v.SplitBrain = s.splitBrain.list()
+				return v, nil
+			}
+		}
+		v := s.staleView(s.isBehind())
+		switch {
+		case errors.Is(ctx.Err(), context.Canceled), ctx.Err() != nil && v.Stale.Reason != api.MemberBehind:
+			return nil, ctx.Err()
+		case v.Stale.Reason != api.MemberBehind:
+			return v, nil
+		case ctx.Err() != nil, s.isClosed():
+			return nil, v.Stale.Outdated
+		}
+		wait.Sleep(ctx, recheckInterval) // a leader is being elected
+	}
+}
+
+// readWhileUseful is Read that gives up after Timing.StaleAfter, unless this member is catching up. A leader that is still
+// heard has Timing.GiveUp to answer.
+func (s *Store) readWhileUseful(ctx context.Context) (*View, error) {
+	since := time.Now()
+	ctx, cancel := contextUntil(ctx, s.cfg.Timing.StaleAfter, func() bool {
+		if s.isBehind() {
+			since = time.Now()
+			return s.reserve.full()
+		}
+		return s.Leader() == "" || time.Since(since) >= s.cfg.Timing.GiveUp
+	})
+	defer cancel()
+	return s.Read(ctx)
+}
+
+// isLeaderless reports whether a read should not wait for a leader, because there has been none for a while.
+func (s *Store) isLeaderless() bool {
+	lost, since := s.leaderLost()
+	return s.excluded() != nil || lost && time.Since(since) > s.cfg.Timing.StaleAfter
+}
+
+// staleView returns the local replica. behind must be determined first, or the view could lack the entry that ends a lag.
+func (s *Store) staleView(behind bool) *View {
+	_, own, _ := s.commits.get()
+	lacksOwn := !s.hasApplied(own.Index)
+	v := &View{View: s.fsm.state.View()}
+	v.Stale = &Stale{Reason: api.NoQuorum, Index: v.Index()}
 	if r, removed := s.Removal(); removed {
-		return &View{View: v, Stale: &Stale{Reason: api.MemberRemoved, Index: v.Index(), Since: r.At}}
+		v.Stale.Reason, v.Stale.Since = api.MemberRemoved, r.At
+		return v
 	}
-	stale := &Stale{Reason: api.NoQuorum, Index: v.Index(), Since: since, Silent: s.roll.get()}
-	if out := s.fenceReason.Load(); out != nil {
-		stale.Reason, stale.Message, stale.Silent = out.Reason, out.Message, nil
-	} else if q, ok := s.lostQuorum(); ok {
-		stale.Quorum = &q
+	v.SplitBrain = s.splitBrain.list()
+	switch fenced := s.fenceReason.Load(); {
+	case fenced != nil:
+		v.Stale.Reason, v.Stale.Message = fenced.Reason, fenced.Message
+	case behind && s.reserve.full():
+		v.Leader, v.Stale.Reason = s.Leader(), api.DiskFull
+		v.Stale.Outdated = s.errBehind().WithHint("its disk is full; %s", s.behindOnFullDisk().Hint)
+	case behind:
+		v.Leader, v.Stale.Reason, v.Stale.Outdated = s.Leader(), api.MemberBehind, s.errBehind()
+	default:
+		_, v.Stale.Since = s.leaderLost()
+		v.Stale.Silent = s.roll.get()
+		if q, ok := s.lostQuorum(); ok {
+			v.Stale.Quorum = &q
+		}
+		if lacksOwn {
+			v.Stale.Outdated = s.errBehind().WithHint("it catches up when it reaches a quorum again; see incus cluster doctor")
+		}
 	}
-	return &View{View: v, Stale: stale, SplitBrain: s.splitBrain.list()}
+	return v
 }
 
 // noQuorum returns the error for a call that found no leader. Once the other members were asked, the error names
@@ -133,7 +207,7 @@ type readRound struct {
 	err    error
 }
 
-// readIndex blocks until this replica has applied an index that was current after readIndex was called.
+// readIndex returns an index that was current after readIndex was called. This replica may not have applied it yet.
 func (s *Store) readIndex(ctx context.Context) (CommitNotice, error) {
 	start := time.Now()
 	var why error = errors.New("no leader is known")
@@ -149,9 +223,6 @@ func (s *Store) readIndex(ctx context.Context) (CommitNotice, error) {
 		if ctx.Err() == nil {
 			why = err
 		}
-		if errors.Is(err, errBehind) && errors.Is(err, context.DeadlineExceeded) && s.reserve.full() {
-			return CommitNotice{}, s.behindOnFullDisk()
-		}
 		if s.givenUp(start) {
 			return CommitNotice{}, s.noQuorum(why.Error())
 		}
@@ -161,6 +232,9 @@ func (s *Store) readIndex(ctx context.Context) (CommitNotice, error) {
 		case <-ctx.Done():
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return CommitNotice{}, ctx.Err()
+			}
+			if s.isBehind() {
+				return CommitNotice{}, s.errBehind()
 			}
 			return CommitNotice{}, s.noQuorum(why.Error())
 		case <-s.closed:
@@ -209,10 +283,8 @@ func (s *Store) runRounds() {
 	}
 }
 
-// errBehind marks the failure of a follower that has the read index, but has not applied it.
-var errBehind = errors.New("catch up with the leader")
-
-// confirm finds the read index and waits until this replica has applied it.
+// confirm finds the read index. It waits briefly for this replica to apply it, so that the reads of a round share that wait.
+// A longer wait would hold up the next round, and each read that gave up would be left with a later index to wait for.
 func (s *Store) confirm(ctx context.Context) (CommitNotice, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.Call)
 	defer cancel()
@@ -222,10 +294,10 @@ func (s *Store) confirm(ctx context.Context) (CommitNotice, error) {
 		return CommitNotice{}, errors.New("no leader is known")
 	case s.cfg.ID:
 		notice, err := s.leaderReadIndex(ctx)
-		if err != nil {
-			return CommitNotice{}, err
+		if err == nil {
+			s.commits.add(notice)
 		}
-		return notice, s.fsm.wait(ctx, notice.Index)
+		return notice, err
 	}
 	callCtx, stop := withDone(ctx, s.leaderChanged())
 	defer stop()
@@ -236,40 +308,8 @@ func (s *Store) confirm(ctx context.Context) (CommitNotice, error) {
 	if reply.Refused != "" {
 		return CommitNotice{}, errors.New(reply.Refused)
 	}
-	if err := s.catchUp(ctx, reply.Commit); err != nil {
-		return CommitNotice{}, fmt.Errorf("%w: %w", errBehind, err)
-	}
-	s.caughtUp.Store(true)
+	s.follow(ctx, reply.Commit)
 	return reply.Commit, nil
-}
-
-// catchUp blocks until this replica has applied the entry that n says is committed. The entry may still be on its
-// way, so catchUp repeatedly tells Raft that it is committed.
-func (s *Store) catchUp(ctx context.Context, n CommitNotice) error {
-	const again = 3 * time.Millisecond
-	s.learnSilence(n)
-	changed := s.leaderChanged()
-	for {
-		select {
-		case <-changed:
-			// What a former leader said is still true. But Raft would take the repetition for a message from a
-			// leader, and this member would not vote for the next one.
-			return errors.New("the leader changed")
-		default:
-		}
-		if err := s.learn(ctx, n); err != nil {
-			return err
-		}
-		short, cancel := context.WithTimeout(ctx, again)
-		err := s.fsm.wait(short, n.Index)
-		cancel()
-		if err == nil || ctx.Err() != nil || errors.Is(err, errStopped) {
-			return err
-		}
-		if s.snapshotIndex() >= n.Index {
-			return nil // the entry came with a snapshot, which does not say at which index the last configuration was
-		}
-	}
 }
 
 // snapshotIndex returns the index of Raft's last snapshot, taken here or received.
@@ -374,11 +414,4 @@ func (s *Store) learn(ctx context.Context, n CommitNotice) error {
 		}
 	}
 	return nil
-}
-
-// behindOnFullDisk is the error of a read on a follower that cannot store the leader's entries. It cannot record a deletion
-// either, so the hint names a command that needs no replica.
-func (s *Store) behindOnFullDisk() *api.Error {
-	return s.diskFull().WithHint("this member cannot replicate until it has free space; on its host, delete files of an instance with " +
-		"incus file delete INSTANCE/PATH, then try again")
 }

@@ -137,6 +137,8 @@ func usedBytes(path string) (int64, error) {
 // persist calls write, which must be idempotent, until it does not fail for lack of space. Meanwhile the member behaves
 // like one whose disk hangs. A replica that is still being opened or joining has nothing to serve, and gets the error.
 func (s *Store) persist(write func() error) error {
+	s.writing.Add(1)
+	defer s.writing.Add(-1)
 	err := s.cfg.Ballast.Retry(write)
 	if IsDiskFull(err) && s.serving() {
 		s.reserve.waiting.Add(1)

@@ -144,6 +144,12 @@ func TestFollowerWithFullDiskKeepsUpAndThenLags(t *testing.T) {
 	if _, err := n.store.Read(ctx); !errors.Is(err, api.DiskFull) {
 		t.Errorf("read on the lagging follower: %v", err)
 	}
+	if view, err := n.store.ReadOrOffline(ctx); err != nil || view.Stale.Reason != api.DiskFull || view.Stale.Outdated == nil {
+		t.Errorf("the lagging follower cannot work offline: %+v, %v", view, err)
+	}
+	if err := c.set(n, "user.x", "1"); !errors.Is(err, raftstore.ErrNotApplied) || !strings.Contains(err.Error(), "its disk is full") {
+		t.Errorf("a change through the lagging follower: %v", err)
+	}
 	disk.free()
 	c.await("the follower has caught up with free space", caughtUp)
 	select {

@@ -47,7 +47,10 @@ func (s *Store) watchRoll() {
 		case early > 0: // most elections have ended by then
 			next = time.After(early)
 		default:
-			s.roll.set(s.callRoll())
+			silent := s.callRoll()
+			if !s.quorumOf(silent).lost() || !s.applyWithoutLeader() {
+				s.roll.set(silent)
+			}
 			next = time.After(rollPause)
 		}
 		select {
@@ -100,6 +103,10 @@ func (s *Store) lostQuorum() (Quorum, bool) {
 	if silent == nil {
 		return Quorum{}, false
 	}
+	return s.quorumOf(silent), true
+}
+
+func (s *Store) quorumOf(silent map[string]bool) Quorum {
 	var q Quorum
 	for _, srv := range s.servers() {
 		if !srv.Voter {
@@ -110,7 +117,7 @@ func (s *Store) lostQuorum() (Quorum, bool) {
 			q.Missing = append(q.Missing, srv.ID)
 		}
 	}
-	return q, true
+	return q
 }
 
 // describe says in words how many voters answer, and names those that do not.

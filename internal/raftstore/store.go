@@ -41,6 +41,8 @@ type Store struct {
 	raft      *raft.Raft
 	clients   clients
 	conns     conns
+	// writing counts the writes to the log, the term and the vote that are under way.
+	writing atomic.Int32
 	// handshakes has a lock per address; see openInTurn.
 	handshakes keyedmutex.Mutex
 	// slowHandshakes has the addresses whose last handshake took Timing.Call or longer.
@@ -48,8 +50,10 @@ type Store struct {
 	// caughtUp is set once the tables have an entry of the current leader. From then on the tables alone say who is a
 	// member.
 	caughtUp   atomic.Bool
+	catchingUp atomic.Bool // set while catchUpOnce runs
 	leadership leadership
 
+	commits    knownCommits
 	hints      peerHints
 	moves      moves
 	roll       roll

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -28,6 +29,7 @@ type transport struct {
 	consume chan raft.RPC
 	// heartbeats holds a heartbeat that is already acknowledged, until Raft is free to process it.
 	heartbeats chan raft.RPC
+	announced  atomic.Pointer[announcement]
 
 	mu    sync.Mutex
 	peers map[string]*peerContact

@@ -116,13 +116,22 @@ func (c *Current) Basis(ctx context.Context) (*raftstore.View, error) {
 	return s.Basis(ctx)
 }
 
-// ReadOrStale falls back to the local view without a quorum; see raftstore.Store.ReadOrStale.
+// ReadOrStale returns a view to describe; see raftstore.Store.ReadOrStale.
 func (c *Current) ReadOrStale(ctx context.Context) (*raftstore.View, error) {
 	s, err := c.get()
 	if err != nil {
 		return nil, err
 	}
 	return s.ReadOrStale(ctx)
+}
+
+// ReadOrOffline returns a view to act on; see raftstore.Store.ReadOrOffline.
+func (c *Current) ReadOrOffline(ctx context.Context) (*raftstore.View, error) {
+	s, err := c.get()
+	if err != nil {
+		return nil, err
+	}
+	return s.ReadOrOffline(ctx)
 }
 
 // MoveLeadership transfers leadership; see raftstore.Store.MoveLeadership.

@@ -19,7 +19,7 @@ const filesPurpose = "file transfer"
 // The server is that of a stopped container. It uses the owners on the disk, which containers see through idmapped mounts.
 func (s *Service) Files(ctx context.Context, id string) (_ io.ReadWriteCloser, err error) {
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
-	h, err := s.open(ctx, id, volumelock.Request{Mode: volumelock.Shared, Purpose: filesPurpose, Interrupt: end}, s.cfg.Store.ReadOrStale)
+	h, err := s.open(ctx, id, volumelock.Request{Mode: volumelock.Shared, Purpose: filesPurpose, Interrupt: end}, s.cfg.Store.ReadOrOffline)
 	if err != nil {
 		end()
 		return nil, err

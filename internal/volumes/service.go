@@ -20,7 +20,7 @@ type Store interface {
 	// ID returns this server's member ID.
 	ID() string
 	Read(ctx context.Context) (*raftstore.View, error)
-	ReadOrStale(ctx context.Context) (*raftstore.View, error)
+	ReadOrOffline(ctx context.Context) (*raftstore.View, error)
 }
 
 // Storage reads and writes the volumes in this member's pools; *storage.Manager implements it.

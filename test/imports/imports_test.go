@@ -106,7 +106,7 @@ var allowed = map[string][]string{
 	"internal/listen":      {"internal/wait", "internal/config", "internal/trust", "internal/raftstore", "api"},
 	"internal/settings":    {"internal/support", "internal/config", "internal/trust", "internal/raftstore", "internal/state", "api"},
 	"internal/tokens":      {"internal/config", "internal/trust", "internal/raftstore", "internal/state", "api"},
-	"internal/raftstore":   {"internal/keyedmutex", "internal/durable", "buildinfo", "internal/state", "endorsement", "api"},
+	"internal/raftstore":   {"internal/wait", "internal/keyedmutex", "internal/durable", "buildinfo", "internal/state", "endorsement", "api"},
 	"internal/state":       {"internal/lease", "api"},
 	"internal/schema":      {"internal/proxy/relay", "internal/snapshots/policy", "internal/support", "internal/config", "api"},
 

@@ -37,6 +37,10 @@ func (a *App) warnStale(s client.Stale) {
 		switch s.Reason {
 		case api.NoQuorum:
 			cause = "this cluster has no quorum"
+		case api.MemberBehind:
+			cause = "this member is behind the cluster"
+		case api.DiskFull:
+			cause = "this member is behind the cluster, because its disk is full"
 		case api.MemberRemoved:
 			cause = "this server was removed from the cluster"
 		case api.MemberFenced:

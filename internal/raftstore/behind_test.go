@@ -1,0 +1,181 @@
+package raftstore_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"incusd/api"
+	"incusd/internal/raftstore"
+	"incusd/internal/state"
+)
+
+// A slowBed is a cluster of three voters. Each write to the log of the follower slow takes delay.
+type slowBed struct {
+	*cluster
+	slow  *node
+	delay atomic.Int64
+}
+
+func withSlowFollower(t *testing.T, delay time.Duration, test func(t *testing.T, b *slowBed)) {
+	synctest.Test(t, func(t *testing.T) {
+		b := &slowBed{cluster: newCluster(t, 2)}
+		b.slow = b.addWith(func(n *node) { n.wrap = func(l raft.LogStore) raft.LogStore { return slowLog{l, &b.delay} } })
+		b.get(b.slow, "user.x")
+		b.delay.Store(int64(delay))
+		test(t, b)
+		b.delay.Store(0)
+	})
+}
+
+func setX(t *testing.T, value string) state.Command {
+	return command(t, state.KindConfigSet, state.ConfigSet{Set: map[string]string{"user.x": value}})
+}
+
+// requireCurrent requires that the slow follower gets a linearizable view to act on, with that value.
+func (b *slowBed) requireCurrent(value string) {
+	b.t.Helper()
+	view, err := b.slow.store.ReadOrOffline(b.t.Context())
+	must(b.t, err)
+	if got := view.Config()["user.x"]; view.Stale != nil || got != value {
+		b.t.Fatalf("the view has %q, want %q; stale: %+v", got, value, view.Stale)
+	}
+}
+
+func TestProposeReturnsWhenTheProposerHasAppliedTheCommand(t *testing.T) {
+	withSlowFollower(t, 3*time.Second, func(t *testing.T, b *slowBed) {
+		must(t, b.set(b.slow, "user.x", "1"))
+		if got := b.slow.store.Local().Config()["user.x"]; got != "1" {
+			t.Errorf("after a success the proposer has %q", got)
+		}
+		must(t, b.set(b.leader(), "user.x", "2"))
+		_, err := b.slow.store.Propose(b.ctx(), command(t, state.KindMemberActivate, state.MemberActivate{ID: "unknown"}))
+		if got := b.slow.store.Local().Config()["user.x"]; err == nil || errors.Is(err, api.OutcomeUnknown) || got != "2" {
+			t.Errorf("after the refusal %v the proposer has %q", err, got)
+		}
+	})
+}
+
+func TestMemberThatStaysBehindSaysSo(t *testing.T) {
+	withSlowFollower(t, 100*time.Second, func(t *testing.T, b *slowBed) {
+		_, err := b.slow.store.Propose(t.Context(), setX(t, "1"))
+		if !errors.Is(err, raftstore.ErrNotApplied) || api.AsError(err).Reason != api.OutcomeUnknown || !strings.Contains(err.Error(), `"m3" is behind`) {
+			t.Errorf("a proposal: %v", err)
+		}
+		if got := b.get(b.leader(), "user.x"); got != "1" {
+			t.Errorf("the leader has %q", got)
+		}
+		view, err := b.slow.store.ReadOrStale(t.Context())
+		if err != nil || view.Stale == nil || view.Stale.Reason != api.MemberBehind || !view.HasQuorum() {
+			t.Errorf("a description: %+v, %v", view.Stale, err)
+		}
+		_, err = b.slow.store.Read(b.ctx())
+		wantReason(t, err, api.MemberBehind)
+		_, err = b.slow.store.ReadOrOffline(t.Context())
+		wantReason(t, err, api.MemberBehind)
+		b.delay.Store(0)
+		b.requireCurrent("1")
+	})
+}
+
+func TestReadOnASlowFollowerEndsDuringContinuousWrites(t *testing.T) {
+	withSlowFollower(t, 3*time.Second, func(t *testing.T, b *slowBed) {
+		leader := b.leader()
+		var writer sync.WaitGroup
+		var done atomic.Bool
+		defer writer.Wait()
+		defer done.Store(true)
+		must(t, b.set(leader, "user.x", "1"))
+		writer.Go(func() {
+			for n := 0; !done.Load(); n++ {
+				_ = b.set(leader, "user.noise", fmt.Sprint(n))
+				time.Sleep(500 * time.Millisecond) // virtual
+			}
+		})
+		for range 2 {
+			b.requireCurrent("1")
+		}
+	})
+}
+
+func TestSlowFollowerIsNotOfflineDuringAChangeOfTheLeader(t *testing.T) {
+	t.Run("the leader dies", func(t *testing.T) {
+		withSlowFollower(t, 1200*time.Millisecond, func(t *testing.T, b *slowBed) {
+			leader := b.leader()
+			must(t, b.set(leader, "user.x", "1"))
+			must(t, b.set(leader, "user.x", "2"))
+			synctest.Wait()
+			leader.kill()
+			b.requireCurrent("2")
+		})
+	})
+	t.Run("the leader hands over", func(t *testing.T) {
+		withSlowFollower(t, 6*time.Second, func(t *testing.T, b *slowBed) {
+			leader := b.leader()
+			next := b.nodes[slices.IndexFunc(b.nodes, func(n *node) bool { return n != leader && n != b.slow })]
+			must(t, b.set(leader, "user.x", "1"))
+			must(t, leader.store.TransferLeadership(b.ctx(), next.id))
+			must(t, b.set(next, "user.x", "2"))
+			b.requireCurrent("2")
+		})
+	})
+}
+
+func TestSlowFollowerThatRestartsWaitsForWhatItHasMissed(t *testing.T) {
+	withSlowFollower(t, 5*time.Second, func(t *testing.T, b *slowBed) {
+		b.slow.kill()
+		must(t, b.set(b.leader(), "user.x", "1"))
+		must(t, b.slow.open(false, false))
+		b.requireCurrent("1")
+	})
+}
+
+// The follower is still writing its own change when the other members die. It must not work offline without that change.
+func TestSlowFollowerAppliesItsCommittedChangeWithoutAQuorum(t *testing.T) {
+	withSlowFollower(t, 2*time.Second, func(t *testing.T, b *slowBed) {
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := b.slow.store.Propose(short, setX(t, "1")); !errors.Is(err, raftstore.ErrNotApplied) {
+			t.Fatalf("the proposal: %v", err)
+		}
+		b.nodes[0].kill()
+		b.nodes[1].kill()
+		view, err := b.slow.store.ReadOrOffline(t.Context())
+		must(t, err)
+		if view.Stale.Reason != api.NoQuorum || view.Stale.Outdated != nil || view.Config()["user.x"] != "1" {
+			t.Errorf("the view has %v, and is %+v", view.Config(), view.Stale)
+		}
+	})
+}
+
+func TestOfflineViewThatLacksAnOwnChangeIsMarked(t *testing.T) {
+	withSlowFollower(t, 2*time.Second, func(t *testing.T, b *slowBed) {
+		must(t, b.set(b.leader(), "user.x", "1")) // it occupies the follower's disk, so the next entry is not sent
+		synctest.Wait()
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := b.slow.store.Propose(short, setX(t, "2")); !errors.Is(err, raftstore.ErrNotApplied) {
+			t.Fatalf("the proposal: %v", err)
+		}
+		b.net.Isolate("m3", "m1", "m2")
+		view, err := b.slow.store.ReadOrOffline(t.Context())
+		must(t, err)
+		if view.Stale.Reason != api.NoQuorum || view.Stale.Outdated == nil {
+			t.Errorf("the view has %v, and is %+v", view.Config(), view.Stale)
+		}
+		b.delay.Store(0)
+		b.net.Heal()
+		if got := b.get(b.slow, "user.x"); got != "2" {
+			t.Errorf("after the partition the follower has %q", got)
+		}
+	})
+}
