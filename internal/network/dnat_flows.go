@@ -11,7 +11,8 @@ import (
 )
 
 // dropStaleFlows deletes the conntrack entries that a change of DNAT rules has outdated. Rules see only the first packet
-// of a flow, so a UDP client that keeps sending would otherwise never reach the new target. TCP connections continue.
+// of a flow, so a UDP client or a GRE tunnel that keeps sending would otherwise never reach the new target. Only TCP
+// connections continue: they end by themselves, and the next one passes the rules.
 func dropStaleFlows(before, after []DNAT) error {
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
@@ -32,7 +33,7 @@ func dropStaleFlows(before, after []DNAT) error {
 	return err
 }
 
-// staleFlows selects the UDP flows whose destination differs under the new rules.
+// staleFlows selects the flows, except TCP connections, whose destination differs under the new rules.
 type staleFlows struct {
 	before, after []DNAT
 	local         map[netip.Addr]bool
@@ -40,27 +41,36 @@ type staleFlows struct {
 
 // MatchConntrackFlow implements netlink.CustomConntrackFilter.
 func (s staleFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
-	if flow.Forward.Protocol != unix.IPPROTO_UDP {
+	protocol := flow.Forward.Protocol
+	if protocol == unix.IPPROTO_TCP {
 		return false
 	}
-	original, _ := netip.AddrFromSlice(flow.Forward.DstIP)
-	actual, _ := netip.AddrFromSlice(flow.Reverse.SrcIP)
-	to := netip.AddrPortFrom(original.Unmap(), flow.Forward.DstPort)
-	if target, ok := s.translate(s.after, to); ok {
-		return target != netip.AddrPortFrom(actual.Unmap(), flow.Reverse.SrcPort)
+	endpoint := func(ip net.IP, port uint16) netip.AddrPort {
+		address, _ := netip.AddrFromSlice(ip)
+		return netip.AddrPortFrom(address.Unmap(), port)
 	}
-	_, wasTranslated := s.translate(s.before, to)
-	return wasTranslated
+	to, actual := endpoint(flow.Forward.DstIP, flow.Forward.DstPort), endpoint(flow.Reverse.SrcIP, flow.Reverse.SrcPort)
+	if target, ok := s.translate(s.after, protocol, to); ok {
+		return target != actual
+	}
+	if _, wasTranslated := s.translate(s.before, protocol, to); wasTranslated {
+		return true
+	}
+	// If the former target sent first, and from the listen address, its peer's packets are replies, which pass no rule.
+	to, actual = endpoint(flow.Reverse.DstIP, flow.Reverse.DstPort), endpoint(flow.Forward.SrcIP, flow.Forward.SrcPort)
+	former, wasTranslated := s.translate(s.before, protocol, to)
+	target, _ := s.translate(s.after, protocol, to)
+	return wasTranslated && former == actual && target != actual
 }
 
-// translate returns the target that rules give to a UDP packet.
-func (s staleFlows) translate(rules []DNAT, to netip.AddrPort) (netip.AddrPort, bool) {
+// translate returns the target that rules give to a packet of an IP protocol other than TCP.
+func (s staleFlows) translate(rules []DNAT, protocol uint8, to netip.AddrPort) (netip.AddrPort, bool) {
 	for _, r := range rules {
 		switch {
 		case r.Listen != to.Addr() && !(r.Listen.IsUnspecified() && r.Listen.Is4() == to.Addr().Is4() && s.local[to.Addr()]):
 		case r.Protocol == "":
 			return netip.AddrPortFrom(r.Target, to.Port()), true
-		case r.Protocol == "udp" && r.ListenPorts.Contains(to.Port()):
+		case r.Protocol == "udp" && protocol == unix.IPPROTO_UDP && r.ListenPorts.Contains(to.Port()):
 			return netip.AddrPortFrom(r.Target, r.targetPort(to.Port())), true
 		}
 	}
@@ -89,8 +99,8 @@ func (r DNAT) targetPort(port uint16) uint16 {
 	return port
 }
 
-// DropFlowsTo deletes the conntrack entries of the UDP flows that are redirected to some targets, so that their next packet
-// passes the rules again.
+// DropFlowsTo deletes the conntrack entries of the flows, except TCP connections, that are redirected to some targets, so
+// that their next packet passes the rules again.
 func DropFlowsTo(targets []netip.Addr) (err error) {
 	for family, is4 := range map[netlink.InetFamily]bool{unix.AF_INET: true, unix.AF_INET6: false} {
 		if slices.ContainsFunc(targets, func(a netip.Addr) bool { return a.Is4() == is4 }) {
@@ -106,5 +116,6 @@ type flowsTo []netip.Addr
 // MatchConntrackFlow implements netlink.CustomConntrackFilter.
 func (targets flowsTo) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	actual, _ := netip.AddrFromSlice(flow.Reverse.SrcIP)
-	return flow.Forward.Protocol == unix.IPPROTO_UDP && !flow.Forward.DstIP.Equal(flow.Reverse.SrcIP) && slices.Contains(targets, actual.Unmap())
+	isRedirected := !flow.Forward.DstIP.Equal(flow.Reverse.SrcIP)
+	return flow.Forward.Protocol != unix.IPPROTO_TCP && isRedirected && slices.Contains(targets, actual.Unmap())
 }

@@ -1,7 +1,9 @@
 package network
 
 import (
+	"errors"
 	"net/netip"
+	"slices"
 	"testing"
 
 	"github.com/vishvananda/netlink"
@@ -42,4 +44,66 @@ func TestOnlyFlowsWithAnOutdatedDestinationAreStale(t *testing.T) {
 			t.Errorf("%s to %s: stale is %t", c.original, c.actual, got)
 		}
 	}
+}
+
+func TestFlowsThatAFormerDefaultTargetBeganAreStale(t *testing.T) {
+	listen, former := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("10.0.0.2")
+	peer, bystander := netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("10.0.0.9")
+	masqueraded := func(protocol uint8, from netip.Addr) *netlink.ConntrackFlow {
+		return &netlink.ConntrackFlow{
+			Forward: netlink.IPTuple{Protocol: protocol, SrcIP: from.AsSlice(), DstIP: peer.AsSlice()},
+			Reverse: netlink.IPTuple{Protocol: protocol, SrcIP: peer.AsSlice(), DstIP: listen.AsSlice()},
+		}
+	}
+	before := []DNAT{{Listen: listen, Target: former}}
+	changed := staleFlows{before: before, after: []DNAT{{Listen: listen, Target: former.Next()}}}
+	if !changed.MatchConntrackFlow(masqueraded(unix.IPPROTO_GRE, former)) {
+		t.Error("the former target keeps its tunnel")
+	}
+	if changed.MatchConntrackFlow(masqueraded(unix.IPPROTO_TCP, former)) || changed.MatchConntrackFlow(masqueraded(unix.IPPROTO_GRE, bystander)) {
+		t.Error("a TCP connection, or the tunnel of another container, is stale")
+	}
+	if (staleFlows{before: before, after: before}).MatchConntrackFlow(masqueraded(unix.IPPROTO_GRE, former)) {
+		t.Error("the tunnel of an unchanged target is stale")
+	}
+}
+
+func TestTunnelsFollowTheDefaultTarget(t *testing.T) {
+	m := newTestManager(t, t.TempDir(), "c1")
+	if Firewall() == "none" {
+		t.Skip("needs nft")
+	}
+	create(t, m, bridge("br0", map[string]string{"ipv4.dhcp": "false", "dns.mode": "none"}))
+	listen, first, second := netip.MustParseAddr("10.77.0.200"), netip.MustParseAddr("10.77.0.2"), netip.MustParseAddr("10.77.0.3")
+	packets := map[uint8][]byte{
+		unix.IPPROTO_GRE:  {0, 0, 8, 0, 0, 0, 0, 0},
+		unix.IPPROTO_ESP:  {0, 0, 0, 1, 0, 0, 0, 1},
+		unix.IPPROTO_ICMP: {8, 0, 0xf7, 0xfe, 0, 1, 0, 0}, // an echo request
+	}
+	// requireFlowsTo sends a packet of each protocol to the listen address, and checks where conntrack takes it.
+	requireFlowsTo := func(want netip.Addr) {
+		t.Helper()
+		for protocol, packet := range packets {
+			fd, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(protocol))
+			must(t, err)
+			must(t, errors.Join(unix.Sendto(fd, packet, 0, &unix.SockaddrInet4{Addr: listen.As4()}), unix.Close(fd)))
+			flows, err := netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET)
+			must(t, err)
+			at := slices.IndexFunc(flows, func(f *netlink.ConntrackFlow) bool {
+				return f.Forward.Protocol == protocol && f.Forward.DstIP.Equal(listen.AsSlice())
+			})
+			if at < 0 || !flows[at].Reverse.SrcIP.Equal(want.AsSlice()) {
+				t.Errorf("protocol %d does not lead to %s: %v", protocol, want, flows)
+			}
+		}
+	}
+	for _, target := range []netip.Addr{first, second} {
+		must(t, m.SetDNAT(t.Context(), ForwardOwner+"1", "br0", []DNAT{{Listen: listen, Target: target}}))
+		requireFlowsTo(target)
+	}
+	// Conntrack runs only while some rule needs it.
+	must(t, m.SetDNAT(t.Context(), ForwardOwner+"2", "br0", []DNAT{{Listen: listen.Next(), Target: first}}))
+	defer func() { must(t, m.SetDNAT(t.Context(), ForwardOwner+"2", "", nil)) }()
+	must(t, m.SetDNAT(t.Context(), ForwardOwner+"1", "", nil))
+	requireFlowsTo(listen)
 }
