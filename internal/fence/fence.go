@@ -8,6 +8,7 @@
 package fence
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -37,13 +38,42 @@ func Now() time.Duration {
 // A Fence is a handle of the fence on one interface. It has no effect once the interface is gone.
 type Fence struct{ deadline *ebpf.Map }
 
-// Check reports why this host cannot load a fence.
+// Check reports why a fence would not work for this process. It runs the filter with a past and a future deadline, because
+// BPF reads the host's boot clock, whereas Now has the offset of the process's time namespace.
 func Check() error {
 	f, program, err := load(0)
 	if err != nil {
 		return err
 	}
-	return errors.Join(program.Close(), f.Close())
+	defer program.Close()
+	defer f.Close()
+	if isOpen, err := f.passes(program, Now()); err != nil || isOpen {
+		return cmp.Or(err, errShiftedClock)
+	}
+	for margin := 10 * time.Millisecond; ; margin *= 2 {
+		deadline := Now() + margin
+		if isOpen, err := f.passes(program, deadline); err != nil || isOpen {
+			return err
+		}
+		if Now() < deadline { // otherwise this process was delayed, and the fence has closed with good reason
+			return errShiftedClock
+		}
+	}
+}
+
+var errShiftedClock = errors.New("the boot clock of this process differs from the kernel's; run incusd outside a time namespace")
+
+// passes reports whether the fence's program lets a packet pass under a deadline.
+func (f *Fence) passes(program *ebpf.Program, deadline time.Duration) (bool, error) {
+	if err := f.SetDeadline(deadline); err != nil {
+		return false, err
+	}
+	const minFrame = 60 // bytes of an Ethernet frame
+	verdict, err := program.Run(&ebpf.RunOptions{Data: make([]byte, minFrame)})
+	if err != nil {
+		return false, fmt.Errorf("run a BPF program: %w", err)
+	}
+	return verdict != uint32(netlink.TC_ACT_SHOT), nil
 }
 
 // Attach fences an interface with a deadline, atomically replacing any earlier fence, whose handles lose their effect. It

@@ -3,7 +3,9 @@ package fence
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
+	"os/exec"
 	"testing"
 	"time"
 
@@ -13,7 +15,14 @@ import (
 	"incusd/test/ownnet"
 )
 
+// checkOnly is the variable that makes the test binary print the result of Check.
+const checkOnly = "FENCE_TEST_CHECK_ONLY"
+
 func TestMain(m *testing.M) {
+	if os.Getenv(checkOnly) != "" {
+		fmt.Print(Check())
+		return
+	}
 	if code, ran := ownnet.Again(); ran {
 		os.Exit(code)
 	}
@@ -116,5 +125,20 @@ func TestFenceClosesBothDirectionsAtItsDeadlineWithoutAProcess(t *testing.T) {
 	expect("after Detach of an earlier interface with the same name", false)
 	if _, err := Attach(index, far); !errors.Is(err, unix.ENODEV) {
 		t.Errorf("Attach to a deleted interface: %v", err)
+	}
+}
+
+func TestCheckRefusesAShiftedBootClock(t *testing.T) {
+	if _, err := os.Stat("/proc/self/ns/time"); err != nil || !ownnet.Inside() {
+		t.Skip("needs root and time namespaces")
+	}
+	self, err := os.Executable()
+	must(t, err)
+	for seconds, want := range map[string]error{"0": nil, "3600": errShiftedClock, "5": errShiftedClock, "-5": errShiftedClock} {
+		cmd := exec.CommandContext(t.Context(), "unshare", "--time", "--fork", "--boottime="+seconds, self)
+		cmd.Env = append(os.Environ(), checkOnly+"=1")
+		if said, err := cmd.CombinedOutput(); err != nil || string(said) != fmt.Sprint(want) {
+			t.Errorf("with an offset of %s seconds, Check returns %s (%v), want %v", seconds, said, err, want)
+		}
 	}
 }

@@ -80,7 +80,7 @@ func (g *Guard) observe(i Instance, unsupported error) *entry {
 	command, ok := e.Observe(*i.Row)
 	e.Fenced = e.Fenced || ok // a claimed row whose record was lost
 	if i.Arm && unsupported != nil {
-		e.problem = fmt.Errorf("the kernel cannot load the fence: %w", unsupported)
+		e.problem = fmt.Errorf("the fence does not work on this member: %w", unsupported)
 	} else if i.Arm {
 		command, ok = e.Arm(*i.Row, g.cfg.Host.Now())
 	}
