@@ -3,8 +3,11 @@ package api
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"incusd/api"
@@ -12,6 +15,7 @@ import (
 	"incusd/internal/operations"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/support"
 )
 
 const binaryType = "application/octet-stream"
@@ -143,12 +147,30 @@ func (s *Server) backupsPost(c *call, view *raftstore.View, p backupParent) (rep
 	if err != nil {
 		return reply{}, err
 	}
+	if p.Instance != nil {
+		support.Warn(c.Context(), omittedVolumes(view.View, p.Instance))
+	}
 	c.caller.record.Made(strings.TrimPrefix(c.URL.Path, "/1.0/") + "/" + b.Name)
 	rep, err := s.runBackupOperation(c, p, b.Stored, p.pick("Backing up instance", "Creating custom volume backup"), "created", nil, b.Run)
 	if err != nil {
 		b.Cancel(c.Context())
 	}
 	return rep, err
+}
+
+// omittedVolumes returns a warning for each custom volume that a stored backup of an instance leaves out.
+func omittedVolumes(view *state.View, i *state.Instance) (warnings []string) {
+	_, devices := view.Expand(i)
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		if !state.IsVolumeDevice(devices[name]) {
+			continue
+		}
+		if v, err := view.VolumeFor(i, devices[name]); err == nil {
+			warnings = append(warnings, fmt.Sprintf("the attached volume %+q is not in the backup; to save it: POST %s",
+				v.Name, api.InProject(api.StorageVolumeURL(v.Pool, v.Name, "", "")+"/backups", i.Project)))
+		}
+	}
+	return warnings
 }
 
 func wantsArchive(c *call) bool { return strings.HasPrefix(c.Header.Get("Accept"), binaryType) }

@@ -128,6 +128,7 @@ func runPublish(ctx context.Context, a *cli.App, arg string, post api.ImagesPost
 		return err
 	}
 	fmt.Fprintf(a.Stdout, "Instance published with fingerprint: %s\n", fingerprint)
+	instanceops.AttachmentsOf(a, arg, instance).WarnNotExported("image")
 	return nil
 }
 

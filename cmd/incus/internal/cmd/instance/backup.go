@@ -10,6 +10,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/backupfile"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/instanceops"
 )
 
 func exportCommand(a *cli.App) *cobra.Command {
@@ -29,7 +30,11 @@ func exportCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			post.BackupsPost = f.BackupsPost
-			return f.Export(a, append(args, "")[1], name, func(w io.Writer) error { return c.ExportInstance(cmd.Context(), name, post, w) })
+			err = f.Export(a, append(args, "")[1], name, func(w io.Writer) error { return c.ExportInstance(cmd.Context(), name, post, w) })
+			if err == nil {
+				instanceops.ReadAttachments(cmd.Context(), a, c, args[0], name).WarnNotExported("archive")
+			}
+			return err
 		},
 	}
 	f.Register(cmd)

@@ -2,10 +2,12 @@ package instance
 
 import (
 	"context"
+	"strings"
 
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/instanceops"
 )
 
 // A remoteCopy is a prepared copy of an instance to another remote.
@@ -53,5 +55,10 @@ func copyToRemote(ctx context.Context, a *cli.App, source, destination, copied s
 	if err != nil {
 		return err
 	}
-	return copyOrRefresh(ctx, a, r.Target.WithTarget(""), r.post, f, func() error { return r.transfer(ctx) })
+	if err := copyOrRefresh(ctx, a, r.Target.WithTarget(""), r.post, f, func() error { return r.transfer(ctx) }); err != nil {
+		return err
+	}
+	instance, _, _ := strings.Cut(r.name, "/")
+	instanceops.ReadAttachments(ctx, a, r.Source, source, instance).WarnNotCopied(destination, f.project)
+	return nil
 }

@@ -77,6 +77,7 @@ func moveToRemote(ctx context.Context, a *cli.App, source, destination string, f
 			return m.rollBack(ctx, err)
 		}
 	}
+	instanceops.AttachmentsOf(a, source, &m.source.Instance).WarnNotCopied(destination, f.project)
 	if err := m.deleteSource(ctx, copied); err != nil {
 		return fmt.Errorf("The instance is complete on the target, but %s was not deleted: %w", source, err)
 	}

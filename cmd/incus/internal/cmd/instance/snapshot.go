@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -61,42 +62,49 @@ func snapshotCreateCommand(a *cli.App) *cobra.Command {
 			"snapshots.pattern generates one. If stdin is not a terminal, expires_at is read from it as YAML.",
 		Example: "  incus snapshot create web1\n  incus snapshot create web1 before-upgrade --expiry 2w",
 		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: a.CompleteInstances(0),
-		RunE: onSnapshot(a, 0, 1, func(ctx context.Context, c *client.Client, instance string, names []string) error {
-			post := api.InstanceSnapshotsPost{Name: append(names, "")[0], Stateful: stateful}
-			var err error
-			if post.ExpiresAt, err = expiry.ExpiresAt(); err != nil {
-				return err
-			}
-			return createSnapshot(ctx, a, c, instance, post, reuse)
-		}),
 	}
+	cmd.RunE = onSnapshot(a, 0, 1, func(ctx context.Context, c *client.Client, instance string, names []string) error {
+		post := api.InstanceSnapshotsPost{Name: append(names, "")[0], Stateful: stateful}
+		var err error
+		if post.ExpiresAt, err = expiry.ExpiresAt(); err != nil {
+			return err
+		}
+		name, err := createSnapshot(ctx, a, c, instance, post, reuse)
+		if err == nil {
+			instanceops.ReadAttachments(ctx, a, c, cmd.Flags().Arg(0), instance).WarnNotSnapshotted(name)
+		}
+		return err
+	})
 	expiry.Register(cmd)
 	cmd.Flags().BoolVar(&stateful, "stateful", false, "Also save the running state (not supported)")
 	cmd.Flags().BoolVar(&reuse, "reuse", false, "Delete an existing snapshot of that name first")
 	return cmd
 }
 
-func createSnapshot(ctx context.Context, a *cli.App, c *client.Client, instance string, post api.InstanceSnapshotsPost, reuse bool) error {
+// createSnapshot returns the name of the new snapshot.
+func createSnapshot(ctx context.Context, a *cli.App, c *client.Client, instance string, post api.InstanceSnapshotsPost, reuse bool) (string, error) {
 	put, err := cli.ReadObject[api.InstanceSnapshotPut](a)
 	if err != nil {
-		return err
+		return "", err
 	}
 	if post.ExpiresAt == nil && !put.ExpiresAt.IsZero() {
 		post.ExpiresAt = &put.ExpiresAt
 	}
 	if reuse && post.Name != "" && !post.Stateful { // the server refuses a stateful one, which must not cost the old one
 		if err := deleteSnapshot(ctx, a, c, instance, post.Name); err != nil && !errors.Is(err, api.NotFound) {
-			return err
+			return "", err
 		}
 	}
 	op, err := c.CreateInstanceSnapshot(ctx, instance, post)
 	if err == nil {
 		op, err = a.Wait(ctx, c, op, "")
 	}
-	if err == nil && post.Name == "" {
-		fmt.Fprintf(a.Stdout, "Instance snapshot name is: %s\n", client.InstanceSnapshotOf(op))
+	if err != nil || post.Name != "" {
+		return post.Name, err
 	}
-	return err
+	name := client.InstanceSnapshotOf(op)
+	fmt.Fprintf(a.Stdout, "Instance snapshot name is: %s\n", name)
+	return name, nil
 }
 
 func snapshotDeleteCommand(a *cli.App) *cobra.Command {
@@ -180,13 +188,21 @@ func snapshotRestoreCommand(a *cli.App) *cobra.Command {
 			"instance is force-stopped and started again. Newer snapshots are kept.",
 		Example: "  incus snapshot restore web1 snap0\n  incus snapshot restore web1 snap0 --diskonly",
 		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: completeSnapshot(a),
-		RunE: onSnapshot(a, 1, 1, func(ctx context.Context, c *client.Client, instance string, names []string) error {
-			if put.Restore = names[0]; !strings.Contains(put.Restore, "/") {
-				put.Restore = instance + "/" + put.Restore
-			}
-			return instanceops.Put(ctx, a, c, instance, put, "")
-		}),
 	}
+	cmd.RunE = onSnapshot(a, 1, 1, func(ctx context.Context, c *client.Client, instance string, names []string) error {
+		if put.Restore = names[0]; !strings.Contains(put.Restore, "/") {
+			put.Restore = instance + "/" + put.Restore
+		}
+		attached := instanceops.ReadAttachments(ctx, a, c, cmd.Flags().Arg(0), instance)
+		if err := instanceops.Put(ctx, a, c, instance, put, ""); err != nil {
+			return err
+		}
+		if restored, _, err := c.Instance(ctx, instance); err == nil { // the snapshot may attach other volumes
+			attached.Add(restored.ExpandedDevices)
+		}
+		attached.WarnNotRestored(path.Base(put.Restore))
+		return nil
+	})
 	cmd.Flags().BoolVar(&put.DiskOnly, "diskonly", false, "Restore only the root disk, and keep the configuration")
 	cmd.Flags().BoolVar(&put.Stateful, "stateful", false, "Also restore the running state (not supported)")
 	return cmd
