@@ -13,6 +13,7 @@ import (
 const (
 	format1 = "450886d52e8a6188336fa547484c29343477de61"
 	format2 = "919139ca7fdb9337913fda25cd209c3c4b8bf37a"
+	format3 = "8d79d808b0d4a8cfb551261d56f4ae2ed6dd1dd6"
 )
 
 // buildReleased returns a folder with the programs of the released commit. It skips the test where the
