@@ -85,6 +85,9 @@ var extensions = [][]string{
 	{ // Copies between clusters.
 		"container_push", "container_push_target", "container_snapshot_stateful_migration", "storage_api_remote_volume_handling", "storage_api_remote_volume_snapshot_copy",
 	},
+	{ // A refresh checks the settings of its request, and grows the root disk. Incus does neither.
+		"instance_refresh_check",
+	},
 	{ // Replicas, which Incus does not have.
 		"instance_replication",
 	},

@@ -56,7 +56,7 @@ func (s *Server) instanceRefresh(c *call, view *raftstore.View, from, i *state.I
 	if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
 		return s.forward(c, m), err
 	}
-	task, err := s.cfg.Instances.Lifecycle.PrepareRefresh(from, i, post.Source, c.caller.requestor())
+	task, err := s.cfg.Instances.Lifecycle.PrepareRefresh(from, i, post, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}

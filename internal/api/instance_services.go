@@ -32,7 +32,7 @@ func InstancesOf(s *instances.Service) Instances {
 type InstanceLifecycle interface {
 	PrepareCreate(ctx context.Context, view *raftstore.View, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task instances.Task, err error)
 	PrepareCopy(ctx context.Context, view *raftstore.View, source *state.Instance, snap *state.Snapshot, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task instances.Task, err error)
-	PrepareRefresh(source, i *state.Instance, options api.InstanceSource, by *api.EventRequestor) (instances.Task, error)
+	PrepareRefresh(source, i *state.Instance, post api.InstancesPost, by *api.EventRequestor) (instances.Task, error)
 	PrepareRebuild(view *raftstore.View, i *state.Instance, source api.InstanceSource, by *api.EventRequestor) (instances.Task, error)
 	PrepareUpdate(view *state.View, i *state.Instance, edit instances.Edit, by *api.EventRequestor) (instances.Task, error)
 	PrepareRename(view *state.View, i *state.Instance, post api.InstancePost, by *api.EventRequestor) (instances.Task, error)

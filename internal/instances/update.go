@@ -128,12 +128,9 @@ func (r *runner) resize(ctx context.Context, view *state.View, before, next *sta
 	if err != nil {
 		return undo, nil // this host lacks the pool, so there is nothing to resize
 	}
-	to, err := r.rootVolume(view, next)
-	switch {
-	case err != nil:
-		return undo, fmt.Errorf("Invalid root disk device: %w", err) //nolint // text of the protocol
-	case from.pool.Name != to.pool.Name:
-		return undo, api.Errorf(api.BadRequest, "Cannot update root disk device pool name to %q", to.pool.Name)
+	to, err := r.updatedRoot(view, from, next)
+	if err != nil {
+		return undo, err
 	}
 	_, oldDevices := view.Expand(before)
 	_, newDevices := view.Expand(next)
@@ -153,6 +150,18 @@ func (r *runner) resize(ctx context.Context, view *state.View, before, next *sta
 	}
 	undo = func() error { return r.cfg.Volumes.ResizeVolume(context.WithoutCancel(ctx), from.pool, from.volume) }
 	return undo, r.cfg.Volumes.ResizeVolume(ctx, to.pool, to.volume)
+}
+
+// updatedRoot returns the root volume of an updated row, which must be in the pool of its current one.
+func (h *host) updatedRoot(view *state.View, current rootVolume, next *state.Instance) (rootVolume, error) {
+	root, err := h.rootVolume(view, next)
+	switch {
+	case err != nil:
+		return root, fmt.Errorf("Invalid root disk device: %w", err) //nolint // text of the protocol
+	case root.pool.Name != current.pool.Name:
+		return root, api.Errorf(api.BadRequest, "Cannot update root disk device pool name to %q", root.pool.Name)
+	}
+	return root, nil
 }
 
 // PrepareRename prepares the renaming of a stopped instance.

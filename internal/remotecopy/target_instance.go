@@ -107,7 +107,7 @@ func (r instanceReceiver) refresh(ctx context.Context, session *session) error {
 		return err
 	}
 	return r.cfg.Instances.Refresh(ctx, r.existing.ID, instances.Origin{
-		ID: o.ID, Config: r.post.Config, Snapshots: o.originals(drafts),
+		ID: o.ID, Config: r.post.Config, Settings: r.post.InstancePut, Snapshots: o.originals(drafts),
 		WithoutSnapshots: r.post.Source.InstanceOnly, ExcludeOlder: r.post.Source.RefreshExcludeOlder,
 		Receive: func(ctx context.Context, target storage.Target) (storage.Round, error) {
 			return r.receive(ctx, session, target)

@@ -76,6 +76,12 @@ func TestIncusClientCopiesAndMovesBetweenOurServers(t *testing.T) {
 			storage volume move far:p/MODE local:p/MODE --mode MODE
 			storage volume snapshot list p MODE -f csv => MODE,`, "MODE", mode))
 	}
+	// The client sends the settings of a refresh only after the data. The server must refuse them before.
+	near.mustRun("copy c far:kept\ncopy c kept\nsnapshot create c later")
+	for _, copied := range []string{"kept", "far:kept"} {
+		near.expect("incus copy c "+copied+" --refresh -c limits.memory=much", "1 limits.memory")
+		near.expect("incus snapshot show "+copied+" later", "1 not found")
+	}
 	near.mustRun("start c")
 	near.expect("incus move c far:moved", "1 Unable to perform live container migration")
 	near.mustRun("move c far:moved --stateless\nlist far: -c ns -f csv => moved,RUNNING")

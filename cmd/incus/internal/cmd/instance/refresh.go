@@ -13,7 +13,8 @@ import (
 	"incusd/cmd/incus/internal/instanceops"
 )
 
-// copyOrRefresh calls transfer. With --refresh it also gives an existing copy the settings of post, which the server does not.
+// copyOrRefresh calls transfer, which sends post. With --refresh it then gives an existing copy the settings of post. The
+// server does not apply those, but refuses the transfer if it would refuse them.
 func copyOrRefresh(ctx context.Context, a *cli.App, to *client.Client, post api.InstancesPost, f copyFlags, transfer func() error) error {
 	if !f.refresh {
 		return transfer()
@@ -28,16 +29,32 @@ func copyOrRefresh(ctx context.Context, a *cli.App, to *client.Client, post api.
 	if err := checkRefreshFlags(existing, f); err != nil {
 		return err
 	}
+	keepProtection(post, f, existing.Config[protectionKey])
+	keepRootDisk(post.Devices, existing)
 	if err := growRootDisk(ctx, a, to, existing, post.Devices[rootDiskName(post.Devices)]["size"]); err != nil {
 		return err
 	}
 	if err := transfer(); err != nil {
 		return err
 	}
-	if keepProtection(post, f, existing.Config[protectionKey]); post.Config[protectionKey] == "" {
+	if post.Config[protectionKey] == "" {
 		delete(post.Config, protectionKey)
 	}
 	return refreshConfig(ctx, a, to, post.Name, post.InstancePut)
+}
+
+// keepRootDisk gives the root disk among the source's devices the name and the pool of the copy's.
+func keepRootDisk(devices map[string]api.ConfigMap, existing *api.Instance) {
+	own, name := rootDiskName(existing.ExpandedDevices), rootDiskName(devices)
+	switch root := devices[name]; {
+	case own == "":
+	case name != "":
+		delete(devices, name)
+		root["pool"] = existing.ExpandedDevices[own]["pool"]
+		devices[own] = root
+	case existing.Devices[own] != nil:
+		devices[own] = existing.Devices[own]
+	}
 }
 
 // keepProtection gives a copy its own delete protection unless a flag sets that. The source's would refuse the next refresh.
@@ -60,6 +77,7 @@ func checkRefreshFlags(existing *api.Instance, f copyFlags) error {
 }
 
 // growRootDisk gives the root disk of a copy a larger size before the data arrive. A smaller size has to wait for them.
+// A server with instance_refresh_check does that itself, and only if it accepts the refresh.
 func growRootDisk(ctx context.Context, a *cli.App, c *client.Client, existing *api.Instance, size string) error {
 	name := rootDiskName(existing.ExpandedDevices)
 	root := maps.Clone(existing.ExpandedDevices[name])
@@ -67,6 +85,10 @@ func growRootDisk(ctx context.Context, a *cli.App, c *client.Client, existing *a
 	want, _ := api.ParseSize(size)
 	if have == 0 || want <= have {
 		return nil
+	}
+	server, _, err := c.Server(ctx)
+	if err != nil || slices.Contains(server.APIExtensions, "instance_refresh_check") {
+		return err
 	}
 	root["size"] = size
 	return instanceops.Update(ctx, a, c, existing.Name, func(put *api.InstancePut) error {
@@ -76,22 +98,18 @@ func growRootDisk(ctx context.Context, a *cli.App, c *client.Client, existing *a
 }
 
 // refreshConfig updates an existing copy to the configuration of its source. The copy keeps its volatile keys, such as
-// identity and MAC addresses, and its storage pool.
+// identity and MAC addresses.
 func refreshConfig(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstancePut) error {
 	current, etag, err := c.Instance(ctx, name)
 	if err != nil {
 		return err
 	}
+	maps.DeleteFunc(put.Config, func(key, _ string) bool { // as for a new copy; the server has not checked them
+		return strings.HasPrefix(key, "volatile.") && key != "volatile.base_image"
+	})
 	for key, value := range current.Config {
 		if strings.HasPrefix(key, "volatile.") {
 			put.Config[key] = value
-		}
-	}
-	if own := rootDiskName(current.ExpandedDevices); own != "" {
-		if root := rootDiskName(put.Devices); root != "" {
-			put.Devices[root]["pool"] = current.ExpandedDevices[own]["pool"]
-		} else if current.Devices[own] != nil {
-			put.Devices[own] = current.Devices[own]
 		}
 	}
 	op, err := c.UpdateInstance(ctx, name, put, etag)
