@@ -145,7 +145,7 @@ var allowed = map[string][]string{
 	"simplestreams":          {"api"},
 	"internal/storage/delta": {"internal/archive", "api"},
 	"internal/storage/link":  {"api"},
-	"internal/storage":       {"internal/reserve", "yamltext", "internal/storage/delta", "internal/storage/link", "internal/durable", "internal/support", "internal/archive", "internal/keyedmutex", "api"},
+	"internal/storage":       {"internal/storage/compare", "internal/reserve", "yamltext", "internal/storage/delta", "internal/storage/link", "internal/durable", "internal/support", "internal/archive", "internal/keyedmutex", "api"},
 	"internal/trust":         {"internal/durable", "endorsement", "api"},
 	"internal/support":       {},
 	"internal/firewall":      {},
@@ -153,6 +153,8 @@ var allowed = map[string][]string{
 	"internal/wait":          {},
 	"internal/volumelock":    {"api"},
 	"internal/webui":         {},
+	// It checks the transfers, so it must share no code with them.
+	"internal/storage/compare": {},
 	// What a fingerprint leads to is the same question on both sides.
 	"endorsement": {},
 	// Both sides write YAML.
@@ -269,6 +271,7 @@ var libraries = map[string][]string{
 	"github.com/klauspost/compress":       {"internal/compression"},
 	"github.com/klauspost/pgzip":          {"internal/compression"},
 	"github.com/moby/sys/mountinfo":       {"internal/runtime", "internal/storage"},
+	"github.com/cespare/xxhash/v2":        {"internal/storage/compare"},
 	"github.com/netresearch/go-cron":      {"internal/snapshots/policy"},
 	"pgregory.net/rapid":                  {"test/property"},
 	"github.com/pires/go-proxyproto":      {"internal/proxy/relay", "internal/listen"},

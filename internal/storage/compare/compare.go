@@ -1,0 +1,101 @@
+package compare
+
+import (
+	"fmt"
+	"time"
+)
+
+const (
+	// MaxDifferences is the number of differences after which a comparison ends.
+	MaxDifferences = 10
+	// largeFile is the size from which a file that has changed may be compared without reading all of it.
+	largeFile = 4 << 20
+	// streamedFile is that size for Options.Streamed.
+	streamedFile = 64 << 20
+)
+
+// A Tree is one end of a comparison.
+type Tree struct {
+	// Path is a directory or, if Image is set, a disk image or a block device. The copy of an image may be larger.
+	Path  string
+	Image bool
+	// Baseline, if set, is the Path of a btrfs snapshot on the same file system. A comparison has found it equal to the baseline
+	// of the other end.
+	Baseline string
+	// Fresh says that a copy may not be on its disk yet.
+	Fresh bool
+	// Slow reads one file at a time, and pauses after each read for as long as that took.
+	Slow bool
+}
+
+// Options adapt a comparison to what the transfer promises.
+type Options struct {
+	// Known is read and extended. It is required.
+	Known *Known
+	// Live says that the source is in use, so that differences are expected. The comparison reports none, and only extends Known.
+	Live bool
+	// TimedDirectory, if set, is the only entry of the top directory in which modification times count. Those of directories
+	// never count: they hold no data, and btrfs streams do not always restore them.
+	TimedDirectory string
+	// NoDevices says that the copy has an unusable device in place of each device node.
+	NoDevices bool
+	// Streamed says that both ends are on ZFS, and that an earlier state of them was equal. A very large file with the same inode
+	// number and change time on both is then not read: only a ZFS stream, whose checksums the kernel verifies, can have written it.
+	Streamed bool
+}
+
+// Known remembers the entries that were equal, with the stamps that they had on both ends. The zero value knows none.
+type Known struct {
+	// AnyCopy disregards the stamps of the copy. That suits a search for old damage, in a copy whose files get further hard links,
+	// which changes their stamps.
+	AnyCopy bool
+	// stamps has a hash of the stamps, by the key of the entry.
+	stamps map[uint64]uint64
+}
+
+func (k *Known) hash(source, copy *entry) uint64 {
+	if k.AnyCopy {
+		return source.Stamp
+	}
+	return hashNumbers(source.Stamp, copy.Stamp)
+}
+
+func (k *Known) has(source, copy *entry) bool {
+	stamps, ok := k.stamps[source.key]
+	return ok && stamps == k.hash(source, copy)
+}
+
+func (k *Known) add(source, copy *entry) {
+	if k.stamps == nil {
+		k.stamps = map[uint64]uint64{}
+	}
+	if source.Settled && (copy.Settled || k.AnyCopy) {
+		k.stamps[source.key] = k.hash(source, copy)
+	}
+}
+
+// A Result is the outcome of a comparison.
+type Result struct {
+	// Differences has up to MaxDifferences of them. It is empty if the copy equals the source.
+	Differences []Difference
+	// Read is the size of the parts of files that each end has read, in bytes.
+	Read int64
+	// Changed is the latest time at which the source is known to have changed, by the clock of Now.
+	Changed time.Time
+}
+
+// A Difference is an entry in which the copy differs from the source.
+type Difference struct {
+	// Path is relative to the top, which is "/". It may have any bytes.
+	Path string
+	// Kind completes the path to a phrase about the copy, such as "is missing".
+	Kind string
+}
+
+func (d Difference) String() string {
+	const shown = 200
+	if len(d.Path) > shown {
+		d.Path = "…" + d.Path[len(d.Path)-shown:]
+	}
+	return fmt.Sprintf("%q %s", d.Path, d.Kind)
+}
