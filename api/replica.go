@@ -14,6 +14,8 @@ const (
 	ReplicaStale = "stale"
 	// ReplicaFailing: the latest attempt at a round has failed. An earlier round can still be promoted.
 	ReplicaFailing = "failing"
+	// ReplicaDamaged: a verification has found a difference, which is not repaired yet.
+	ReplicaDamaged = "damaged"
 	// ReplicaPromoting: the new owner is creating the instance's volumes from the replica.
 	ReplicaPromoting = "promoting"
 )
@@ -62,6 +64,10 @@ type Replica struct {
 	// Failover is the state of automatic failover. FailoverReason explains FailoverUnprotected.
 	Failover       string `json:"failover" yaml:"failover"`
 	FailoverReason string `json:"failover_reason,omitempty" yaml:"failover_reason,omitempty"`
+	// VerifiedAt is when the replica was last found or made equal to the instance's volumes; zero if never. Difference names the
+	// files that have differed, until a verification finds none.
+	VerifiedAt time.Time `json:"verified_at,omitzero" yaml:"verified_at,omitempty"`
+	Difference string    `json:"difference,omitempty" yaml:"difference,omitempty"`
 	// Promotion is the latest takeover, if there was one.
 	Promotion *ReplicaPromotion `json:"promotion,omitempty" yaml:"promotion,omitempty"`
 }
@@ -79,6 +85,9 @@ type ReplicaPromotion struct {
 const (
 	// ReplicaSync runs a round.
 	ReplicaSync = "sync"
+	// ReplicaVerify compares the replica with the instance's volumes, and repairs it if they differ. The metadata of the operation
+	// then has the key "difference".
+	ReplicaVerify = "verify"
 	// ReplicaSwitchOver moves the instance to the holder, which loses no data. The owner must be online.
 	ReplicaSwitchOver = "switchover"
 	// ReplicaTakeOver makes the holder the owner with the data of the last round. The owner must be unreachable.

@@ -3063,7 +3063,7 @@ paths:
     post:
       operationId: instances_name_replica_post
       tags: [instances]
-      summary: Sync or promote an instance's replica
+      summary: Sync, verify or promote an instance's replica
       description: 'Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
@@ -10106,6 +10106,8 @@ components:
         captured_at:
           type: string
           format: date-time
+        difference:
+          type: string
         epoch:
           description: '`epoch` changes with each of these members.'
           type: integer
@@ -10149,6 +10151,10 @@ components:
           format: uint64
         state:
           type: string
+        verified_at:
+          description: '`verified_at` is when the replica was last found or made equal to the instance''s volumes; zero if never. `difference` names the files that have differed, until a verification finds none.'
+          type: string
+          format: date-time
     ReplicaPost:
       description: ReplicaPost is POST /1.0/instances/NAME/replica.
       type: object

@@ -196,6 +196,8 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 	case "/1.0/instances/{name}/replica":
 		if body.Action == api.ReplicaSwitchOver || body.Action == api.ReplicaTakeOver {
 			e.Action, e.Detail = "promote", body.Action
+		} else if body.Action == api.ReplicaVerify {
+			e.Action = "verify-replica"
 		}
 	case "/1.0/diverged-copies/{id}":
 		if route.Method == http.MethodPost {

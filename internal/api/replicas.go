@@ -20,12 +20,14 @@ import (
 // ownerProbeTimeout is how long a takeover waits for an answer from an owner that the leader has not declared offline yet.
 const ownerProbeTimeout = 5 * time.Second
 
-// Replication syncs and promotes the replicas of instances; see replication.Service.
+// Replication syncs, verifies and promotes the replicas of instances; see replication.Service.
 type Replication interface {
 	Sync(ctx context.Context, id string, progress func(string)) error
+	Verify(ctx context.Context, id string, progress func(string)) (difference string, err error)
 	TakeOver(ctx context.Context, r *state.Replication, by *api.EventRequestor) error
 	AwaitReversal(ctx context.Context, id string)
 	Receive(ctx context.Context, call replication.RoundCall, conn io.ReadWriteCloser) error
+	ReceiveScrub(ctx context.Context, call replication.RoundCall, conn io.ReadWriteCloser) error
 	Recover(ctx context.Context, id, name string, by *api.EventRequestor) error
 	Discard(ctx context.Context, id string, by *api.EventRequestor) error
 }
@@ -85,15 +87,15 @@ func (s *Server) replicaGet(c *call) (reply, error) {
 	return ok(view, s.showReplica(c, view, r)), nil
 }
 
-// replicaPost syncs or promotes the replica of an instance: POST /1.0/instances/NAME/replica.
+// replicaPost syncs, verifies or promotes the replica of an instance: POST /1.0/instances/NAME/replica.
 func (s *Server) replicaPost(c *call) (reply, error) {
 	switch action := peekBody[api.ReplicaPost](c).Action; action {
-	case api.ReplicaSync, api.ReplicaSwitchOver:
+	case api.ReplicaSync, api.ReplicaVerify, api.ReplicaSwitchOver:
 		return forwardToOwner((*Server).replicaPostOnOwner)(s, c)
 	case api.ReplicaTakeOver:
 		return s.replicaTakeOver(c)
 	default:
-		return reply{}, api.Errorf(api.BadRequest, "Unknown action %.80q", action).WithHint("actions are sync, switchover and takeover")
+		return reply{}, api.Errorf(api.BadRequest, "Unknown action %.80q", action).WithHint("actions are sync, verify, switchover and takeover")
 	}
 }
 
@@ -109,6 +111,9 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 	description, task := "Syncing replica", instances.Task(func(ctx context.Context, progress instances.Progress) error {
 		return s.cfg.Replication.Sync(ctx, i.ID, func(text string) { progress("fs_progress", text) })
 	})
+	if post.Action == api.ReplicaVerify {
+		description, task = "Verifying replica", s.verifyReplica(i.ID)
+	}
 	if post.Action == api.ReplicaSwitchOver {
 		if r.Holder == "" {
 			return reply{}, api.Errorf(api.Conflict, "The replica of instance %q has no holder", i.Name).WithHint("see incus replica list")
@@ -129,6 +134,16 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 		}
 		return err
 	}))
+}
+
+func (s *Server) verifyReplica(id string) instances.Task {
+	return func(ctx context.Context, progress instances.Progress) error {
+		difference, err := s.cfg.Replication.Verify(ctx, id, func(text string) { progress("fs_progress", text) })
+		if difference != "" {
+			progress("difference", difference)
+		}
+		return err
+	}
 }
 
 func (s *Server) replicaTakeOver(c *call) (reply, error) {
@@ -183,11 +198,20 @@ func (s *Server) answers(ctx context.Context, view *raftstore.View, id string) b
 
 // replicaRound receives a round of replication: POST /internal/replication/round.
 func (s *Server) replicaRound(c *call) (reply, error) {
+	return s.receiveFromOwner(c, s.cfg.Replication.Receive)
+}
+
+// replicaScrub is the holder's end of a scrub: POST /internal/replication/scrub.
+func (s *Server) replicaScrub(c *call) (reply, error) {
+	return s.receiveFromOwner(c, s.cfg.Replication.ReceiveScrub)
+}
+
+func (s *Server) receiveFromOwner(c *call, receive func(context.Context, replication.RoundCall, io.ReadWriteCloser) error) (reply, error) {
 	round, err := decode[replication.RoundCall](c)
 	if err != nil {
 		return reply{}, err
 	}
 	return s.transferReply(c, func(ctx context.Context, conn io.ReadWriteCloser) error {
-		return s.cfg.Replication.Receive(ctx, round, conn)
+		return receive(ctx, round, conn)
 	}), nil
 }

@@ -99,6 +99,9 @@ func (c *copySource) send(ctx context.Context, conn io.ReadWriteCloser, withSnap
 		source.Snapshots = snapshots.Offer(c.view, c.row.ID)
 	}
 	out := storage.Outgoing{Sources: []storage.Source{source}, Release: c.release, Progress: progress}
+	if !c.allowInconsistent {
+		out.Verify = new(storage.Verification)
+	}
 	status := api.Stopped
 	if err == nil && c.lock != nil && !c.allowInconsistent {
 		status, err = c.status(c.row.ID)

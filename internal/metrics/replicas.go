@@ -11,7 +11,7 @@ import (
 func (s *samples) addReplicas(view *state.View, now time.Time) {
 	degraded, diverged := map[string]bool{}, 0.0
 	for _, p := range view.ReplicaProblems(now) {
-		degraded[p.Entity] = true
+		degraded[p.Entity] = degraded[p.Entity] || p.Type == state.WarnReplica
 		diverged += one(p.Type == state.WarnDiverged)
 	}
 	s.gauge("incus_replica_diverged_copies", "Number of diverged copies that have been neither recovered nor discarded.", diverged)

@@ -2,7 +2,10 @@ package moves
 
 import (
 	"context"
+	"errors"
+	"slices"
 
+	"incusd/api"
 	"incusd/internal/state"
 )
 
@@ -12,6 +15,8 @@ type Replicas interface {
 	EndRound(ctx context.Context, instance string) error
 	// AwaitLeftovers waits for a limited time until a member has cleaned up after a replica.
 	AwaitLeftovers(ctx context.Context, parent, member string)
+	// ReportDifference schedules the verification of an instance's replica.
+	ReportDifference(ctx context.Context, instance string, difference error)
 }
 
 // chainOf returns the chain of a move's nth volume in a round, and the chain that seeds it. A move to the holder of a replica
@@ -26,6 +31,16 @@ func (s *Service) chainOf(m *state.Move, n int, r round) (chain, seed string) {
 		return state.ReplicaChain(m.Subject(), v.Parent), ""
 	}
 	return r.chain(m, n), state.ReplicaChain(m.Subject(), v.Parent)
+}
+
+// suspectReplica handles the failure of a move. A difference in a copy that builds on a replica may come from that replica.
+func (s *Service) suspectReplica(ctx context.Context, m *state.Move, failure error) error {
+	if !errors.Is(failure, api.CopyDiffers) || !slices.ContainsFunc(m.Volumes, func(v state.MovedVolume) bool { return v.Replicated }) {
+		return failure
+	}
+	s.cfg.Replicas.ReportDifference(ctx, m.Subject(), failure)
+	return api.Errorf(api.CopyDiffers, "%s", api.AsError(failure).Message).
+		WithHint("the source is intact. Repair the replica with incus replica verify %s, then try again", nameOf(s.cfg.Store.Local().View, m.Volumes[0]))
 }
 
 // seedReplica turns the volumes that a move to the holder has left on its source into the base of the reversed replication.

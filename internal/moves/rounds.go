@@ -3,6 +3,7 @@ package moves
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -73,10 +74,10 @@ func nameOf(view *state.View, v state.MovedVolume) string {
 	return p.Name
 }
 
-// send carries out a round, and returns its size in bytes.
-func (s *Service) send(ctx context.Context, m *state.Move, r round, progress func(string)) (sent int64, err error) {
+// send carries out a round, and returns how many bytes it has sent or, if that is more, compared.
+func (s *Service) send(ctx context.Context, m *state.Move, r round, verify *storage.Verification, progress func(string)) (sent int64, err error) {
 	view := s.cfg.Store.Local().View
-	out := storage.Outgoing{Checkpoint: r.Precopy, Progress: progress, Defer: s.purgeLater}
+	out := storage.Outgoing{Checkpoint: r.Precopy, Progress: progress, Defer: s.purgeLater, Verify: verify, Idle: !r.Precopy}
 	for n, v := range m.Volumes {
 		pool, err := s.cfg.Pool(v.From.Pool)
 		switch {
@@ -86,7 +87,7 @@ func (s *Service) send(ctx context.Context, m *state.Move, r round, progress fun
 			source.Chain, _ = s.chainOf(m, n, r)
 			out.Sources = append(out.Sources, source)
 		case m.Copies(v) && !r.Precopy:
-			err = s.cfg.Storage.CloneVolume(ctx, pool, sourceVolume(view, v), targetVolume(view, m, v))
+			err = s.clone(ctx, pool, nameOf(view, v), sourceVolume(view, v), targetVolume(view, m, v))
 		}
 		if err != nil {
 			return 0, err
@@ -109,7 +110,9 @@ func (s *Service) send(ctx context.Context, m *state.Move, r round, progress fun
 			err = send(ctx, conn)
 		}
 	}
-	if err != nil {
+	if errors.Is(err, api.CopyDiffers) { // it names its volume
+		return 0, err
+	} else if err != nil {
 		return 0, cmp.Or(context.Cause(ctx), fmt.Errorf("transfer %s: %w", out.Sources[0].Name, err))
 	}
 	for _, id := range result.Missing {
@@ -117,7 +120,18 @@ func (s *Service) send(ctx context.Context, m *state.Move, r round, progress fun
 			return 0, api.Errorf(api.NotFound, "The data of the snapshot %q is missing", snap.Name).WithHint("delete that snapshot, and repeat the move")
 		}
 	}
-	return result.Bytes, nil
+	if !r.Precopy && !result.Verified {
+		s.cfg.Log.Warn("a move is not verified, because its target runs an older version", "id", m.ID, "member", view.MemberName(m.Target))
+	}
+	return max(result.Bytes, result.Compared), nil
+}
+
+// clone copies a volume within its pool, and verifies the copy.
+func (s *Service) clone(ctx context.Context, pool storage.Pool, name string, from, to storage.Volume) error {
+	if err := s.cfg.Storage.CloneVolume(ctx, pool, from, to); err != nil {
+		return err
+	}
+	return s.cfg.Storage.VerifyClone(ctx, pool, name, from, to)
 }
 
 func snapshotsToSend(view *state.View, m *state.Move, v state.MovedVolume) (all []storage.NamedSnapshot) {

@@ -33,6 +33,7 @@ type Storage interface {
 	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)
 	VolumeUsage(ctx context.Context, p storage.Pool, v storage.Volume) (used, total int64, err error)
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
+	VerifyClone(ctx context.Context, p storage.Pool, name string, from, to storage.Volume) error
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
 	AtomicSnapshots(p storage.Pool) bool

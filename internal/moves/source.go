@@ -12,12 +12,13 @@ import (
 
 	"incusd/api"
 	"incusd/internal/state"
+	"incusd/internal/storage"
 	"incusd/internal/volumelock"
 )
 
 const (
-	// maxPrecopyRounds bounds the rounds while the container runs. They end earlier when one has sent less than smallRound
-	// bytes, or no less than half as much as the one before.
+	// maxPrecopyRounds bounds the rounds while the container runs. They end earlier when one has sent and compared less than
+	// smallRound bytes, or no less than half as much as the one before.
 	maxPrecopyRounds = 5
 	smallRound       = 4 << 20
 	// abortTimeout is how long a request tries to record an abort. Run does it later otherwise.
@@ -65,7 +66,7 @@ func (s *Service) Move(ctx context.Context, req Request) error {
 		err = cmp.Or(err, s.checkLeaving(m, v))
 	}
 	if err == nil {
-		err = s.transfer(ctx, m, req)
+		err = s.suspectReplica(ctx, m, s.transfer(ctx, m, req))
 	}
 	if err == nil {
 		err = s.requestSwitch(ctx, m, req)
@@ -125,7 +126,7 @@ func (s *Service) checkUnmounted(m *state.Move, v state.MovedVolume) error {
 	return err
 }
 
-// transfer brings all data to the target. It fails when another member aborts the move.
+// transfer brings all data to the target, and verifies them. It fails when another member aborts the move.
 func (s *Service) transfer(ctx context.Context, m *state.Move, req Request) error {
 	ctx, stop := s.whileCopying(ctx, m.ID)
 	defer stop()
@@ -135,8 +136,9 @@ func (s *Service) transfer(ctx context.Context, m *state.Move, req Request) erro
 	if err := s.failpoint(PointRecorded); err != nil {
 		return err
 	}
+	verify := &storage.Verification{Existing: true}
 	if req.Precopy {
-		if err := s.precopy(ctx, m, req.Progress); err != nil {
+		if err := s.precopy(ctx, m, verify, req.Progress); err != nil {
 			return err
 		}
 	}
@@ -151,16 +153,16 @@ func (s *Service) transfer(ctx context.Context, m *state.Move, req Request) erro
 	if err := s.failpoint(PointStopped); err != nil {
 		return err
 	}
-	if _, err := s.send(ctx, m, round{Chained: req.Precopy}, req.Progress); err != nil {
+	if _, err := s.send(ctx, m, round{Chained: req.Precopy}, verify, req.Progress); err != nil {
 		return err
 	}
 	return s.failpoint(PointSent)
 }
 
-func (s *Service) precopy(ctx context.Context, m *state.Move, progress func(string)) error {
+func (s *Service) precopy(ctx context.Context, m *state.Move, verify *storage.Verification, progress func(string)) error {
 	var last int64
 	for n := range maxPrecopyRounds {
-		sent, err := s.send(ctx, m, round{Chained: true, Precopy: true}, progress)
+		sent, err := s.send(ctx, m, round{Chained: true, Precopy: true}, verify, progress)
 		if err != nil {
 			return err
 		}

@@ -29,8 +29,18 @@ type heldLock struct {
 
 // lockForRound takes an instance's lock, and returns a context that ends when preempt is called for it.
 func (l *locks) lockForRound(ctx context.Context, id string) (_ context.Context, unlock func(), err error) {
+	return l.acquireInterruptible(ctx, id, false)
+}
+
+// lockForVerification is lockForRound for a second lock of the instance, which does not delay its rounds. If preempt is set, it
+// interrupts the verification in progress.
+func (l *locks) lockForVerification(ctx context.Context, id string, preempt bool) (_ context.Context, unlock func(), err error) {
+	return l.acquireInterruptible(ctx, id+"/verify", preempt)
+}
+
+func (l *locks) acquireInterruptible(ctx context.Context, key string, preempt bool) (_ context.Context, unlock func(), err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	release, err := l.acquire(ctx, id, false, cancel)
+	release, err := l.acquire(ctx, key, preempt, cancel)
 	if err != nil {
 		cancel(nil)
 		return nil, nil, err
@@ -38,12 +48,17 @@ func (l *locks) lockForRound(ctx context.Context, id string) (_ context.Context,
 	return ctx, func() { cancel(nil); release() }, nil
 }
 
-// lock takes an instance's lock after any round in progress, and preempt interrupts that round.
+// lock takes an instance's lock after any round in progress, and preempt interrupts that round and any verification.
 func (l *locks) lock(ctx context.Context, id string) (unlock func(), err error) {
 	return l.acquire(ctx, id, false, nil)
 }
 
 func (l *locks) preempt(ctx context.Context, id string) (unlock func(), err error) {
+	_, unlock, err = l.lockForVerification(ctx, id, true)
+	if err != nil {
+		return nil, err
+	}
+	unlock()
 	return l.acquire(ctx, id, true, nil)
 }
 

@@ -22,6 +22,7 @@ func Render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 	if age, ok := r.Age(now); ok {
 		shown.Round, shown.CapturedAt, shown.AgeSeconds = r.Last.Number, r.Last.CapturedAt, int64(age.Seconds())
 	}
+	shown.VerifiedAt, shown.Difference = r.Verification.At, r.Verification.Difference
 	if p := r.Promotion; p != nil {
 		shown.Promotion = &api.ReplicaPromotion{At: p.At, From: p.From, CapturedAt: p.CapturedAt, Cause: p.Cause}
 	}

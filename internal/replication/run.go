@@ -46,7 +46,7 @@ type scheduler struct {
 	next time.Time
 }
 
-// Run chooses holders, runs rounds, and cleans up, until ctx ends.
+// Run chooses holders, runs rounds and verifications, and cleans up, until ctx ends.
 func (s *Service) Run(ctx context.Context) {
 	c := &scheduler{Service: s, jobs: map[job]*jobState{}}
 	defer c.tasks.Wait()
@@ -89,6 +89,7 @@ func (c *scheduler) scan(ctx context.Context, view *state.View) bool {
 			assign = append(assign, a)
 		} else if view.CheckRound(r) == nil && isOnline(view, r.Receiver()) {
 			c.want(ctx, job{"round", r.Instance}, [3]any{r.Epoch, r.Interval, r.Protection.Auto}, func(ctx context.Context) (time.Time, error) { return c.scheduledRound(ctx, r) })
+			c.wantVerification(ctx, view, r)
 		}
 	}
 	c.unfit = unfit
@@ -114,6 +115,14 @@ func (c *scheduler) scan(ctx context.Context, view *state.View) bool {
 		j.wanted = false
 	}
 	return len(c.jobs) > 0
+}
+
+// wantVerification starts the verification of a complete replica if that is due.
+func (c *scheduler) wantVerification(ctx context.Context, view *state.View, r *state.Replication) {
+	complete := r.Last != nil && r.NextHolder == "" && !r.Recovered
+	if complete && view.CheckVerifiable() == nil && c.isDue(r.Verification.Due) {
+		c.want(ctx, job{"verify", r.Instance}, r.Epoch, func(ctx context.Context) (time.Time, error) { return c.scheduledVerification(ctx, r) })
+	}
 }
 
 // isLost reports whether a holder has been offline or unfit for holderGrace. It adds such a holder to unfit.

@@ -32,7 +32,7 @@ const (
 
 // scheduledRound runs a round, and returns when the next one is due.
 func (s *Service) scheduledRound(ctx context.Context, r *state.Replication) (due time.Time, err error) {
-	took, err := s.round(ctx, r.Instance, nil)
+	_, took, err := s.round(ctx, r.Instance, nil, nil)
 	now := time.Now()
 	if errors.Is(err, errInterrupted) {
 		return now.Add(time.Second), nil
@@ -51,6 +51,16 @@ func nextRound(now time.Time, interval, took time.Duration) time.Time {
 
 // Sync runs a round of an instance of this member. When it returns nil, the holder has all writes from before the call.
 func (s *Service) Sync(ctx context.Context, id string, progress func(string)) error {
+	s.prepareRequest(ctx, id)
+	_, _, err := s.round(ctx, id, nil, progress)
+	if errors.Is(err, errInterrupted) {
+		return api.Errorf(api.Conflict, "The round was interrupted by another operation on the instance").WithHint("see incus replica list, then try again")
+	}
+	return err
+}
+
+// prepareRequest waits until a requested round or verification can begin, and reports whether its project is restricted.
+func (s *Service) prepareRequest(ctx context.Context, id string) (restricted bool) {
 	s.await(ctx, returnTimeout, func(view *state.View) bool {
 		r, ok := view.Replication(id)
 		return !ok || r.Holder == "" || isOnline(view, r.Receiver())
@@ -66,12 +76,9 @@ func (s *Service) Sync(ctx context.Context, id string, progress func(string)) er
 	view := s.cfg.Store.Local()
 	if i, ok := view.Instance(id); ok && view.IsRestricted(i.Project) {
 		s.throttle(ctx, id)
+		return true
 	}
-	_, err := s.round(ctx, id, progress)
-	if errors.Is(err, errInterrupted) {
-		return api.Errorf(api.Conflict, "The round was interrupted by another operation on the instance").WithHint("see incus replica list, then try again")
-	}
-	return err
+	return false
 }
 
 // throttle waits until a requested round of an instance may begin.
@@ -95,20 +102,20 @@ func (s *Service) throttle(ctx context.Context, id string) {
 	}
 }
 
-// round is the owner's end of a round. took is the duration of the transfer.
-func (s *Service) round(ctx context.Context, id string, progress func(string)) (took time.Duration, err error) {
+// round is the owner's end of a round. verify may be nil. took is the duration of the transfer.
+func (s *Service) round(ctx context.Context, id string, verify *storage.Verification, progress func(string)) (result storage.Round, took time.Duration, err error) {
 	ctx, unlock, err := s.locks.lockForRound(ctx, id)
 	if err != nil {
-		return 0, err
+		return result, 0, err
 	}
 	defer unlock()
 	defer func() { err = interrupted(ctx, err) }()
 	free, err := s.takeSlot(ctx, id)
 	if err != nil {
-		return 0, err
+		return result, 0, err
 	}
 	begun := time.Now()
-	r, out, result, err := s.send(ctx, id, progress)
+	r, out, result, err := s.send(ctx, id, verify, progress)
 	free()
 	took = time.Since(begun)
 	if err == nil {
@@ -118,17 +125,17 @@ func (s *Service) round(ctx context.Context, id string, progress func(string)) (
 		if r != nil && ctx.Err() == nil && s.isCurrent(r) {
 			_ = s.report(ctx, state.RoundResult{Instance: id, Epoch: r.Epoch, Rounds: r.Rounds, Failure: api.AsError(err).Message}) // the next round reports again
 		}
-		return took, err
+		return result, took, err
 	}
 	if err := s.failpoint(PointSent); err != nil || isRepetition(r, result) {
-		return took, err
+		return result, took, err
 	}
 	for _, source := range out.Sources {
 		if err := s.cfg.Storage.DeleteCheckpoints(ctx, source.Pool, source.Chain, result.Number); err != nil && ctx.Err() == nil {
 			s.cfg.Log.Warn("cannot delete the checkpoints of earlier rounds; retrying after the next round", "id", id, "err", err)
 		}
 	}
-	return took, nil
+	return result, took, nil
 }
 
 // interrupted replaces the error of a round that was preempted.
@@ -166,33 +173,44 @@ func (s *Service) takeSlot(ctx context.Context, id string) (free func(), err err
 	}
 }
 
-// send transfers a round. The row is nil if the round was not attempted.
-func (s *Service) send(ctx context.Context, id string, progress func(string)) (r *state.Replication, out storage.Outgoing, result storage.Round, err error) {
+// readReady returns the replication of an instance of this member from a linearizable read, or why no round can begin.
+func (s *Service) readReady(ctx context.Context, id string) (*state.View, *state.Replication, error) {
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
-		return nil, out, result, err
+		return nil, nil, err
 	}
 	r, ok := view.Replication(id)
 	switch {
 	case !ok || r.Owner != s.cfg.Store.ID():
-		return nil, out, result, errInterrupted
+		return nil, nil, errInterrupted
 	case r.Holder == "":
 		_, why := chooseHolder(view.View, r, false)
-		return nil, out, result, api.Errorf(api.Unavailable, "%s", cmp.Or(why, "The replica has no holder yet")).WithHint("see incus cluster list")
+		return nil, nil, api.Errorf(api.Unavailable, "%s", cmp.Or(why, "The replica has no holder yet")).WithHint("see incus cluster list")
 	case !isOnline(view.View, r.Receiver()):
-		return nil, out, result, ErrHolderOffline(view.MemberName(r.Receiver()))
+		return nil, nil, ErrHolderOffline(view.MemberName(r.Receiver()))
 	}
 	if err := view.CheckRound(r); err != nil {
+		return nil, nil, err
+	}
+	return view.View, r, nil
+}
+
+// send transfers a round. The row is nil if the round was not attempted.
+func (s *Service) send(ctx context.Context, id string, verify *storage.Verification, progress func(string)) (
+	r *state.Replication, out storage.Outgoing, result storage.Round, err error,
+) {
+	view, r, err := s.readReady(ctx, id)
+	if err != nil {
 		return nil, out, result, err
 	}
 	i, _ := view.Instance(id)
 	call := RoundCall{Instance: id, Epoch: r.Epoch, Content: view.ReplicaContentOf(i)}
-	if out, err = s.outgoing(view.View, call); err != nil {
+	if out, err = s.outgoing(view, call); err != nil {
 		return r, out, result, err
 	}
-	out.Progress = progress
+	out.Progress, out.Verify = progress, verify
 	holder, _ := view.Member(r.Receiver())
-	conn, err := s.dial(ctx, holder, call)
+	conn, err := s.dial(ctx, holder, RoundPath, call)
 	if err == nil {
 		result, err = s.cfg.Storage.Send(ctx, conn, out)
 	}
@@ -232,11 +250,11 @@ func (s *Service) outgoing(view *state.View, call RoundCall) (storage.Outgoing, 
 	return out, nil
 }
 
-// dial opens a round. The context of the request is cancelled only if it takes too long, so that the connection outlives it.
-func (s *Service) dial(ctx context.Context, holder *state.Member, call RoundCall) (io.ReadWriteCloser, error) {
+// dial opens a round or a scrub. The context of the request is cancelled only if it takes too long, so that the connection outlives it.
+func (s *Service) dial(ctx context.Context, holder *state.Member, path string, call RoundCall) (io.ReadWriteCloser, error) {
 	bounded, cancel := context.WithCancelCause(ctx)
 	defer time.AfterFunc(dialTimeout, func() { cancel(context.DeadlineExceeded) }).Stop()
-	conn, err := migration.Dial(bounded, s.cfg.Peer(holder), holder, RoundPath, call)
+	conn, err := migration.Dial(bounded, s.cfg.Peer(holder), holder, path, call)
 	if err != nil && ctx.Err() == nil && (bounded.Err() != nil || errors.As(err, new(*peer.ConnectionError))) {
 		return nil, api.Errorf(api.MemberOffline, "The holder of the replica, %q, is not responding", holder.Name).WithHint("see incus cluster list")
 	}

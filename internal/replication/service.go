@@ -29,6 +29,7 @@ type Storage interface {
 	NeedsFreeze(p storage.Pool, v storage.Volume) bool
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
+	Scrub(ctx context.Context, conn io.ReadWriteCloser, scrub storage.Scrub) (complete bool, err error)
 	ActivateCheckpoint(ctx context.Context, p storage.Pool, chain string, round uint64, v storage.Volume) error
 	SeedChain(ctx context.Context, p storage.Pool, chain string, v storage.Volume, consume bool) error
 	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
@@ -79,6 +80,7 @@ const (
 	PointReceived  = "replica.received"  // on the holder: a round is on disk, and not committed
 	PointCommitted = "replica.committed" // on the holder: the older checkpoints still exist
 	PointSent      = "replica.sent"      // on the owner: it has seen the commit, and its older checkpoints still exist
+	PointDamaged   = "replica.damaged"   // on the owner: a difference is recorded, and not repaired
 	PointActivated = "replica.activated" // on the new owner: one more volume exists
 	PointRenamed   = "replica.renamed"   // on the new owner: one more custom volume has its name
 	PointSetAside  = "replica.set-aside" // on the former owner: one more volume has been renamed
@@ -101,6 +103,8 @@ type Service struct {
 	locks   locks
 	// Each channel has one element for each round of its class in progress.
 	rounds, firstRounds, restrictedRounds chan struct{}
+	// scrubs has an element while a verification runs in the background.
+	scrubs chan struct{}
 
 	mu sync.Mutex
 	// synced is when the latest requested round of each instance in a restricted project has begun.
@@ -112,6 +116,7 @@ func New(cfg Config) *Service {
 	return &Service{
 		cfg: cfg, wake: make(chan struct{}, 1), reports: make(chan report), locks: locks{held: map[string]*heldLock{}}, synced: map[string]time.Time{},
 		rounds: make(chan struct{}, maxRounds), firstRounds: make(chan struct{}, maxFirstRounds), restrictedRounds: make(chan struct{}, maxRestrictedRounds),
+		scrubs: make(chan struct{}, 1),
 	}
 }
 

@@ -241,6 +241,7 @@ var kinds = map[string][]version{
 	KindMoveClean:         {bodyOf(applyMoveClean).since(3)},
 	KindReplicaAssign:     {bodyOf(applyReplicaAssign).since(3)},
 	KindReplicaReport:     {bodyOf(applyReplicaReport).since(3)},
+	KindReplicaVerify:     {bodyOf(applyReplicaVerify).since(4)},
 	KindReplicaClean:      {bodyOf(applyReplicaClean).since(3)},
 	KindReplicaPromote:    {bodyOf(applyReplicaPromote).since(3)},
 	KindReplicaActivate:   {bodyOf(applyReplicaActivate).since(3)},

@@ -66,6 +66,7 @@ var policies = map[string]policy{
 
 	KindReplicaAssign:   requireAdmin,
 	KindReplicaReport:   requireAdmin,
+	KindReplicaVerify:   requireAdmin,
 	KindReplicaClean:    requireAdmin,
 	KindReplicaActivate: requireAdmin,
 	KindReplicaPromote:  requireProject(func(tx *transaction, b *ReplicaPromote) string { return tx.projectOfInstance(b.Instance) }),

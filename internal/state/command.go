@@ -140,6 +140,7 @@ const (
 	KindMoveClean         = "move.clean"
 	KindReplicaAssign     = "replica.assign"
 	KindReplicaReport     = "replica.report"
+	KindReplicaVerify     = "replica.verify"
 	KindReplicaClean      = "replica.clean"
 	KindReplicaPromote    = "replica.promote"
 	KindReplicaActivate   = "replica.activate"

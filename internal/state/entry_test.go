@@ -203,6 +203,7 @@ func samples() []sample {
 				{Parent: "v1", Pool: "local", Devices: map[string]map[string]string{"d": options}, Snapshots: []string{"s1"}},
 			}},
 		}}}}},
+		{KindReplicaVerify, 1, ReplicaVerify{Instance: "i1", Epoch: 2, Outcome: VerifiedRepaired, Difference: "d"}},
 		{KindReplicaClean, 1, ReplicaClean{Done: []ReplicaCleanup{{Member: "id2", Instance: "i1", Parent: "v1", Pool: "local", Checkpoints: true, Snapshots: []string{"s1"}}}}},
 		{KindReplicaPromote, 1, ReplicaPromote{Instance: "i1", Epoch: 2}},
 		{KindLeaseChange, 1, LeaseChanges{Member: "id1", Changes: []LeaseChange{{Instance: "i1", Command: lease.Command{Verb: LeaseDisarm, Seq: 3}, Problem: "no fence"}}}},

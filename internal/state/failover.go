@@ -111,6 +111,8 @@ func (v *View) FailoverObstacle(r *Replication) string {
 		return "the instance is stopped"
 	case r.Last == nil || r.Holder == "":
 		return "there is no complete replica"
+	case r.Verification.Damaged:
+		return "the replica is damaged"
 	case r.Last.Obstacle != "":
 		return "the holder could not start it: " + r.Last.Obstacle
 	case p.Draining || r.Activating != nil:

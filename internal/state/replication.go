@@ -55,6 +55,8 @@ type Replication struct {
 	Promotion *Promotion `json:"promotion,omitempty"`
 	// Protection is the state of automatic failover.
 	Protection Protection `json:"protection,omitzero"`
+	// Verification is about the replica on Holder. It is set from command version 4 on.
+	Verification ReplicaVerification `json:"verification,omitzero"`
 }
 
 // A ReplicatedVolume is a root or custom volume of which the owner and the holder may have checkpoints.
@@ -178,6 +180,7 @@ func (tx *transaction) setNextHolder(r *Replication, member string) {
 func (tx *transaction) assign(r *Replication, owner, holder string) {
 	if holder != r.Holder {
 		r.Last = nil
+		tx.resetVerification(r)
 	}
 	if holder == r.NextHolder { // it keeps what it has received
 		r.NextHolder = ""

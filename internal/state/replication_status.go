@@ -33,6 +33,8 @@ func (r *Replication) State(now time.Time) string {
 		return api.ReplicaPromoting
 	case r.Holder == "":
 		return api.ReplicaUnassigned
+	case r.Verification.Damaged:
+		return api.ReplicaDamaged
 	case r.Failure != "":
 		return api.ReplicaFailing
 	case r.Last == nil:
@@ -43,13 +45,17 @@ func (r *Replication) State(now time.Time) string {
 	return api.ReplicaCurrent
 }
 
-// ReplicaProblems returns the problems of the types WarnReplica and WarnDiverged.
+// ReplicaProblems returns the problems of the types WarnReplica, WarnReplicaDiffers and WarnDiverged.
 func (v *View) ReplicaProblems(now time.Time) (all []Problem) {
 	for _, r := range v.Replications() {
-		if why := v.replicaProblem(r, now); why != "" {
-			i, _ := v.Instance(r.Instance)
-			all = append(all, Problem{Type: WarnReplica, Member: r.Owner, Project: i.Project, Entity: i.ID, Severity: api.WarningModerate, Message: i.Name + ": " + why})
+		add := func(kind, severity, why string) {
+			if why != "" {
+				i, _ := v.Instance(r.Instance)
+				all = append(all, Problem{Type: kind, Member: r.Owner, Project: i.Project, Entity: i.ID, Severity: severity, Message: i.Name + ": " + why})
+			}
 		}
+		add(WarnReplica, api.WarningModerate, v.replicaProblem(r, now))
+		add(WarnReplicaDiffers, api.WarningHigh, v.differenceProblem(r))
 	}
 	for _, d := range v.DivergedCopies() {
 		if d.AwaitsDecision() {
@@ -67,6 +73,8 @@ func (v *View) ReplicaProblems(now time.Time) (all []Problem) {
 func (v *View) replicaProblem(r *Replication, now time.Time) string {
 	holder, hasHolder := v.Member(r.Holder)
 	switch {
+	case r.Verification.Damaged:
+		return "the replica is damaged, and its repair is not complete"
 	case !r.overdue(now) && r.Last != nil:
 		if err := v.CheckHolder(r, r.Holder); err != nil {
 			return "the holder could not take over: " + api.AsError(err).Message

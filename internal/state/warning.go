@@ -20,6 +20,7 @@ const (
 	WarnInstanceDeletion   = "Failed to delete instance"
 	WarnSchedule           = "Failed to create scheduled snapshot"
 	WarnReplica            = "Replica degraded"
+	WarnReplicaDiffers     = "Replica differed from its source"
 	WarnFailover           = "Automatic failover unavailable"
 	WarnDiverged           = "Diverged copy of an instance"
 	WarnSlow               = "Slow cluster member"

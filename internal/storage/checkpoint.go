@@ -114,13 +114,18 @@ func saveIndex(path string, index io.Reader) error {
 }
 
 // DeleteCheckpoints deletes the checkpoints of a chain and their remains, except those of the round keep, which may be 0.
-// It is idempotent. No round of the chain may be in progress.
+// It is idempotent. No round of the chain may be in progress. Unless keep is 0, a scrub may finish reading its checkpoint.
 func (m *Manager) DeleteCheckpoints(ctx context.Context, p Pool, chain string, keep uint64) error {
 	if err := validateChain(chain); err != nil {
 		return err
 	}
 	return m.usePool(ctx, p, func(d driver) error {
-		return m.deleteCheckpoints(ctx, d, p, chain, func(c checkpoint) bool { return c.round() != keep })
+		return m.deleteCheckpoints(ctx, d, p, chain, func(c checkpoint) bool {
+			if keep == 0 || c.round() == keep {
+				return c.round() != keep
+			}
+			return !m.background.supersede(volumeLockKey(p, SnapshotVolume(c.id(chain))))
+		})
 	})
 }
 

@@ -44,6 +44,7 @@ type Manager struct {
 	available   sync.Map // the names of the drivers that have passed CheckDriver
 	temporary   sync.Map // the IDs of the temporary snapshots in use
 	readers     counter  // the calls that read a snapshot, by volumeLockKey
+	background  backgroundReads
 	mountErrors sync.Map // the error of the last MountPool, by Pool.key
 
 	imageDigests imageDigests

@@ -162,6 +162,7 @@ func (m *Manager) ReplacementConfig(p Pool) map[string]string {
 // ReleasePool stops using a pool on this host. Its data stay on the disk, where FindPool finds them.
 func (m *Manager) ReleasePool(ctx context.Context, p Pool) error {
 	return m.withPool(ctx, p, func(d driver) error {
+		m.background.preempt(ctx, p.Name)
 		defer m.inUse.Lock(p.Name)()
 		if err := d.CheckPresent(ctx, p); errors.Is(err, api.Unavailable) {
 			return nil
@@ -192,6 +193,7 @@ func (m *Manager) DeletePool(ctx context.Context, p Pool) error {
 		if key := p.sourceLockKey(); key != anyDirectory { // the marker keeps other pools out of a directory
 			defer m.sources.Lock(key)()
 		}
+		m.background.preempt(ctx, p.Name)
 		defer m.inUse.Lock(p.Name)()
 		if err := m.checkUnused(ctx, d, p); err != nil {
 			return err

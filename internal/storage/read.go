@@ -83,7 +83,7 @@ func (m *Manager) unmountIdle(ctx context.Context, d driver, p Pool, v Volume) {
 		return
 	}
 	defer unlock()
-	if m.readers.has(volumeLockKey(p, v)) {
+	if m.readers.has(volumeLockKey(p, v)) || m.background.has(volumeLockKey(p, v)) {
 		return
 	}
 	if err := d.UnmountVolume(context.WithoutCancel(ctx), p, v); err != nil {

@@ -31,6 +31,10 @@ type Outgoing struct {
 	// Progress, if set, gets the amount transferred once a second, and at the end.
 	Progress func(string)
 	Defer    Deferrer // may be nil
+	// Verify, if set, has the round compare what it has sent with the sources.
+	Verify *Verification
+	// Idle promises that nothing writes to the sources until the round has ended.
+	Idle bool
 }
 
 // A Source is a container volume, a custom volume or a snapshot to send. A running container cannot lead the sender out of it.
@@ -55,8 +59,10 @@ type Incoming struct {
 	// Untrusted is for a sender that may be hostile. It excludes ZFS streams, which the kernel would parse, device nodes and
 	// images as bases, checks the layout of container volumes, and makes the volume's size the default of Target.Limit.
 	Untrusted bool
-	Progress  func(string)
-	Defer     Deferrer // may be nil
+	// ReadOnly is for the other end of a Scrub.
+	ReadOnly bool
+	Progress func(string)
+	Defer    Deferrer // may be nil
 }
 
 // A Target is a volume to create, with the guarantees of CreateVolume. So are its snapshots, which remain after an error.
@@ -84,6 +90,10 @@ type Round struct {
 	Bytes int64
 	// Missing has the IDs of the source's snapshots that were wanted but skipped, because their data are gone.
 	Missing []string
+	// Verified says that Send has found every state equal to its source. It has not if a source was in use, or if the receiver
+	// cannot compare. Compared is how many bytes each end has read for that.
+	Verified bool
+	Compared int64
 }
 
 // Refuse tells the other end of a connection why this end will not call Send or Receive, and closes the connection.
@@ -129,6 +139,15 @@ type offer struct {
 	Seed        bool         `json:"seed,omitempty"`
 	// Image is set if the pool has unpacked the volume's image; see imageBase.
 	Image bool `json:"image,omitempty"`
+	// Compares is set if the receiver knows opCompare, and NoDevices if it replaces device nodes.
+	Compares  bool `json:"compares,omitempty"`
+	NoDevices bool `json:"no_devices,omitempty"`
+}
+
+// has reports whether the receiver had a snapshot when the round began.
+func (o offer) has(snapshot string) bool {
+	_, found := slices.BinarySearch(o.Present, snapshot)
+	return found
 }
 
 // A stateRef names a state of a Target. The zero value is the empty state as a base, and otherwise the volume itself.
@@ -147,6 +166,8 @@ const (
 	opNative  = "native"  // start State from Base and the native stream that follows
 	opBegin   = "begin"   // start State as a copy of Base; a block volume has Size
 	opPatch   = "patch"   // apply the file delta that follows to the started state
+	opCompare = "compare" // serve a comparison of State, which may be the started one; see package compare
+	opResend  = "resend"  // expect the snapshot State, and replace the present one with it
 	opCommit  = "commit"  // complete the started state
 	opDone    = "done"    // end the round; without any commit, the checkpoint State is still current
 )
@@ -157,6 +178,9 @@ type request struct {
 	Base   stateRef `json:"base,omitzero"`
 	State  stateRef `json:"state,omitzero"`
 	Size   int64    `json:"size,omitempty"`
+	// Baseline and Slow are those of a compare.Tree.
+	Baseline stateRef `json:"baseline,omitzero"`
+	Slow     bool     `json:"slow,omitempty"`
 	// Name is for progress reports.
 	Name string `json:"name,omitempty"`
 }

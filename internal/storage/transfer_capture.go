@@ -63,7 +63,7 @@ func (s *sender) capture(ctx context.Context) error {
 		s.name = o.Name
 		switch {
 		case o.inPlace:
-			if err := s.patch(ctx, o, o.Volume, time.Now(), s.Checkpoint); err != nil {
+			if err := s.sendInPlace(ctx, o); err != nil {
 				return err
 			}
 		case o.Volume.Kind == KindSnapshot:
@@ -73,6 +73,15 @@ func (s *sender) capture(ctx context.Context) error {
 		}
 	}
 	return s.takeSnapshots(ctx, live, thaw)
+}
+
+// sendInPlace is the last pass over a volume that is read in place.
+func (s *sender) sendInPlace(ctx context.Context, o *outgoing) error {
+	verify := s.planInPlaceVerification(o)
+	if err := s.patch(ctx, o, o.Volume, time.Now(), s.Checkpoint); err != nil {
+		return err
+	}
+	return verify(ctx)
 }
 
 // flushSource writes out the dirty data of a source, for which its snapshot would otherwise wait during the freeze. A single

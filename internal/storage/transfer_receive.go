@@ -19,8 +19,8 @@ import (
 	"incusd/internal/storage/link"
 )
 
-// requestsPerState is the most that a sender needs: lineage, index, begin, two patches and commit.
-const requestsPerState = 6
+// requestsPerState is the most that a sender needs: lineage, index, begin, two patches, three comparisons, resend and commit.
+const requestsPerState = 10
 
 // Receive is the receiving end of one round of a transfer from any pool on any host. It closes conn. The data are on disk when
 // it returns. An error of either end is returned by both, and ends a round within link.StallTimeout if the peer is gone.
@@ -29,6 +29,13 @@ const requestsPerState = 6
 // see package delta. A new state shares data with its base wherever CloneVolume would.
 func (m *Manager) Receive(ctx context.Context, conn io.ReadWriteCloser, in Incoming) (Round, error) {
 	r := &receiver{Manager: m, Incoming: in}
+	if in.ReadOnly {
+		ctx, r.preempt = context.WithCancelCause(ctx)
+		defer r.preempt(nil)
+		for _, t := range in.Targets {
+			defer m.background.begin(t.Pool.Name, r.preempt)()
+		}
+	}
 	err := link.Run(ctx, conn, func(ctx context.Context, conn *link.Conn) error {
 		r.meter = meter{conn: conn, report: in.Progress, begun: time.Now()}
 		var pools []Pool
@@ -50,6 +57,8 @@ type receiver struct {
 	meter
 	targets []*incoming
 	round   Round
+	// preempt cancels a scrub; nil for a round.
+	preempt context.CancelCauseFunc
 }
 
 // incoming is a Target during a round.
@@ -84,7 +93,7 @@ func (r *receiver) run(ctx context.Context) error {
 		}
 		t.guard = r.Guard(ctx, t.Pool)
 		defer t.cleanUp()
-		r.targets, h.Targets, requests = append(r.targets, t), append(h.Targets, t.offer), requests+requestsPerState*(len(t.wanted)+1)
+		r.targets, h.Targets, requests = append(r.targets, t), append(h.Targets, t.offer), requests+requestsPerState*(len(t.Snapshots)+1)
 	}
 	if err := r.conn.Send(h); err != nil {
 		return err
@@ -94,7 +103,9 @@ func (r *receiver) run(ctx context.Context) error {
 		if err := r.conn.Receive(&req); err != nil {
 			return err
 		}
-		if req.Op == opDone {
+		if req.Op == opDone && r.ReadOnly {
+			return r.conn.Send(response{})
+		} else if req.Op == opDone {
 			return r.finish(req.State)
 		}
 		if req.Target < 0 || req.Target >= len(r.targets) {
@@ -131,7 +142,7 @@ func explainFull(err error, p Pool, v Volume) error {
 func (r *receiver) prepare(ctx context.Context, target Target) (*incoming, error) {
 	t := &incoming{Target: target, driver: r.drivers[target.Pool.Driver]}
 	d, p := t.driver, t.Pool
-	t.offer = offer{Block: t.Volume.isBlock(), Seed: t.Seed != nil}
+	t.offer = offer{Block: t.Volume.isBlock(), Seed: t.Seed != nil, Compares: true, NoDevices: r.Untrusted}
 	if streamer, ok := d.(DeltaStreamer); ok && (!r.Untrusted || streamer.ConfinesDeltas()) {
 		t.offer.Native = p.Driver
 	}
@@ -196,7 +207,12 @@ func (r *receiver) handle(ctx context.Context, t *incoming, req request) (answer
 	}
 	streamer, _ := t.driver.(DeltaStreamer)
 	switch native := t.offer.Native != ""; {
-	case !ok:
+	case req.Op == opCompare:
+		return answer, r.serveComparison(ctx, t, req)
+	case !ok, r.ReadOnly:
+	case req.Op == opResend && !r.Untrusted && t.offer.has(req.State.Snapshot):
+		t.wanted[req.State.Snapshot] = true
+		return answer, nil
 	case req.Op == opLineage && native && base != nil:
 		answer.Lineage, err = streamer.Lineage(ctx, t.Pool, *base)
 		return answer, err
@@ -438,6 +454,14 @@ func (r *receiver) commitWork(ctx context.Context, t *incoming) error {
 		}
 	}
 	defer r.volumes.Lock(volumeLockKey(p, to))()
+	if t.offer.has(w.state.Snapshot) { // it is sent again, because it has differed
+		if err := r.checkUnread(p, to); err != nil {
+			return err
+		}
+		if err := r.deleteVolume(ctx, d, p, to); err != nil {
+			return err
+		}
+	}
 	err := r.create(ctx, d, p, to, func(staging Volume) error {
 		if err := adopt(ctx, d, p, w, staging); err != nil || !t.offer.Block {
 			return err

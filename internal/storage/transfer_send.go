@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -43,6 +44,9 @@ type sender struct {
 	next     checkpoint // of this round
 	round    Round
 	cleanups []func()
+	// slow and preempt are for a scrub. preempt cancels it.
+	slow    bool
+	preempt context.CancelCauseFunc
 }
 
 // outgoing is a Source during a round.
@@ -58,6 +62,8 @@ type outgoing struct {
 	// captured is the state to send, as of capturedAt, unless the volume is read in place.
 	captured   *Volume
 	capturedAt time.Time
+	// verified is nil unless the round verifies this source.
+	verified *verifiedSource
 }
 
 // A sendBase is a state that the receiver has.
@@ -159,6 +165,7 @@ func (s *sender) negotiate(ctx context.Context) error {
 		return link.ErrProtocol
 	}
 	var latest uint64
+	s.round.Verified = true
 	for n, source := range s.Sources {
 		o := &outgoing{Source: source, offer: h.Targets[n], position: n, driver: s.drivers[source.Pool.Driver]}
 		s.sources = append(s.sources, o)
@@ -179,6 +186,7 @@ func (s *sender) negotiate(ctx context.Context) error {
 		slices.SortStableFunc(o.Checkpoints, func(a, b checkpoint) int {
 			return cmp.Compare(min(slices.Index(own, a), 0), min(slices.Index(own, b), 0))
 		})
+		s.planVerification(o)
 	}
 	s.next = checkpoint(fmt.Sprintf("%d-%.10s", latest+1, rand.Text()))
 	return nil
@@ -220,7 +228,7 @@ func (s *sender) checkpointBase(o *outgoing) sendBase {
 // a volume that has not changed by the time it is examined had not changed when the first one was.
 func (s *sender) currentCheckpoint(ctx context.Context) (current checkpoint, err error) {
 	for _, o := range s.sources {
-		if !s.Checkpoint || len(o.Wanted) > 0 || len(o.Checkpoints) == 0 {
+		if !s.Checkpoint || len(o.Wanted) > 0 || len(o.Checkpoints) == 0 || o.verified != nil {
 			return "", nil
 		}
 		o.setBase(s.checkpointBase(o))
@@ -275,22 +283,27 @@ func (s *sender) each(f func(context.Context, *outgoing) error) func(context.Con
 
 // sendSnapshots sends each wanted snapshot as a delta from the one before, and leaves the base for the volume itself.
 func (s *sender) sendSnapshots(ctx context.Context, o *outgoing) error {
-	wanted, present, sent := setOf(o.Wanted), setOf(o.Present), false
+	wanted, sent := setOf(o.Wanted), false
 	o.setBase(s.checkpointBase(o))
 	for _, snapshot := range o.Snapshots {
 		v, state := o.Volume.Snapshot(snapshot.ID), stateRef{Snapshot: snapshot.ID}
-		if present[snapshot.ID] {
-			o.setBase(sendBase{stateRef: state, local: &v})
+		s.name = o.Name + "/" + snapshot.Name
+		if o.has(snapshot.ID) {
+			usable, err := s.hasSnapshot(ctx, o, snapshot)
+			if err != nil {
+				return err
+			}
+			if usable {
+				o.setBase(sendBase{stateRef: state, local: &v})
+			}
+			wanted[snapshot.ID] = !usable
 		}
 		if !wanted[snapshot.ID] {
 			continue
 		}
-		s.name = o.Name + "/" + snapshot.Name
 		unpin, found, err := s.hold(ctx, o, v)
 		if found {
-			if err = s.sendState(ctx, o, v, state, time.Time{}, true); err == nil {
-				_, err = s.call(request{Op: opCommit, Target: o.position})
-			}
+			err = s.sendSnapshot(ctx, o, v, state)
 			o.base.stateRef, o.base.local, sent = state, &v, true
 		} else {
 			s.round.Missing = append(s.round.Missing, snapshot.ID)
@@ -303,6 +316,20 @@ func (s *sender) sendSnapshots(ctx context.Context, o *outgoing) error {
 		o.setBase(s.checkpointBase(o))
 	}
 	return nil
+}
+
+func (s *sender) sendSnapshot(ctx context.Context, o *outgoing, v Volume, state stateRef) error {
+	if err := s.sendState(ctx, o, v, state, time.Time{}, true); err != nil {
+		return err
+	}
+	if err := s.verify(ctx, o, v, state); errors.Is(err, api.CopyDiffers) {
+		o.verified.damaged = true // its base may have been a checkpoint
+		return err
+	} else if err != nil {
+		return err
+	}
+	_, err := s.call(request{Op: opCommit, Target: o.position})
+	return err
 }
 
 func setOf(ids []string) map[string]bool {
@@ -352,7 +379,10 @@ func (s *sender) precopy(ctx context.Context, o *outgoing) error {
 	if err := s.begin(ctx, o, o.Volume, s.result()); err != nil || s.Freeze == nil || o.Block {
 		return err
 	}
-	return s.patch(ctx, o, o.Volume, time.Now(), true)
+	if err := s.patch(ctx, o, o.Volume, time.Now(), true); err != nil {
+		return err
+	}
+	return s.prepareVerification(ctx, o)
 }
 
 func (s *sender) sendCaptured(ctx context.Context, o *outgoing) error {
@@ -367,7 +397,10 @@ func (s *sender) sendCaptured(ctx context.Context, o *outgoing) error {
 	if err != nil {
 		return err
 	}
-	return s.sendState(ctx, o, *o.captured, s.result(), o.capturedAt, s.Checkpoint)
+	if err := s.sendState(ctx, o, *o.captured, s.result(), o.capturedAt, s.Checkpoint); err != nil {
+		return err
+	}
+	return s.verifyCaptured(ctx, o)
 }
 
 // commitResult completes the volume or checkpoint, once the data of all sources have arrived.

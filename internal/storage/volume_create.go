@@ -215,6 +215,7 @@ func (m *Manager) DeleteVolume(ctx context.Context, p Pool, v Volume) error {
 }
 
 func (m *Manager) deleteVolume(ctx context.Context, d VolumeDriver, p Pool, v Volume) error {
+	m.background.preempt(ctx, volumeLockKey(p, v))
 	kept, err := d.DeleteVolume(ctx, p, v)
 	if kept != "" {
 		m.cfg.Log.Warn("data not owned by the storage volume left alone", "pool", p.Name, "volume", v.path(), "kept", kept)

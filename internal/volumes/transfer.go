@@ -48,7 +48,7 @@ func (s *Service) openSource(ctx context.Context, id, snapshot string) (*Handle,
 }
 
 func (h *Handle) send(ctx context.Context, conn io.ReadWriteCloser, source storage.Source, progress func(string)) error {
-	out := storage.Outgoing{Sources: []storage.Source{source}, Progress: progress}
+	out := storage.Outgoing{Sources: []storage.Source{source}, Progress: progress, Verify: new(storage.Verification)}
 	if source.Volume.Kind != storage.KindSnapshot {
 		out.Freeze = h.Quiesce
 	}

@@ -344,7 +344,7 @@ func instanceEndpoints() map[string]endpoint {
 		"PUT " + one + "/state":     describe("Start, stop, restart, freeze or unfreeze an instance", project, accepts[api.InstanceStatePut](), async),
 
 		"GET " + one + "/replica":          describe("Get an instance's replica", project, returns[api.Replica]()),
-		"POST " + one + "/replica":         describe("Sync or promote an instance's replica", project, accepts[api.ReplicaPost](), async),
+		"POST " + one + "/replica":         describe("Sync, verify or promote an instance's replica", project, accepts[api.ReplicaPost](), async),
 		"GET /1.0/replicas":                describe("List the replicas of instances", project, allProjects, list[api.Replica]()),
 		"GET /1.0/diverged-copies":         describe("List diverged copies", project, allProjects, list[api.DivergedCopy]()),
 		"GET /1.0/diverged-copies/{id}":    describe("Get a diverged copy", project, returns[api.DivergedCopy]()),

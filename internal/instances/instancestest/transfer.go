@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"incusd/api"
 	"incusd/internal/storage"
 	"incusd/internal/storage/link"
 )
@@ -151,4 +152,16 @@ func (m *Host) Chains() []string {
 // DiscardVolume deletes a volume at once.
 func (m *Host) DiscardVolume(ctx context.Context, p storage.Pool, v storage.Volume) (purge func(), err error) {
 	return func() {}, m.DeleteVolume(ctx, p, v)
+}
+
+// Scrub fails, because the volumes have no files. Tests of verification use real pools.
+func (m *Host) Scrub(_ context.Context, conn io.ReadWriteCloser, _ storage.Scrub) (complete bool, err error) {
+	err = api.Errorf(api.NotImplemented, "The simulated volumes cannot be compared")
+	storage.Refuse(conn, err)
+	return false, err
+}
+
+// VerifyClone finds no difference, because the volumes have no files.
+func (m *Host) VerifyClone(context.Context, storage.Pool, string, storage.Volume, storage.Volume) error {
+	return nil
 }

@@ -80,7 +80,7 @@ type Result struct {
 	Differences []Difference
 	// Read is the size of the parts of files that each end has read, in bytes.
 	Read int64
-	// Changed is the latest time at which the source is known to have changed, by the clock of Now.
+	// Changed is the latest time at which the source is known to have changed, by the clock of NextTick.
 	Changed time.Time
 }
 

@@ -106,7 +106,7 @@ func overwrite(path string, at int64, data []byte) error {
 
 // awaitSettled waits until a change at this moment has a settled stamp.
 func awaitSettled() {
-	changed := unix.NsecToTimespec(Now().UnixNano() | 1)
+	changed := unix.NsecToTimespec(kernelTime().UnixNano() | 1)
 	for ticks := time.Tick(5 * time.Millisecond); !isSettled(changed); {
 		<-ticks
 	}
@@ -201,7 +201,7 @@ func TestOnlyWhatHasChangedIsReadAgain(t *testing.T) {
 	if read := compareTrees(t, source, copy, options).Read; read != readSize+5001 {
 		t.Errorf("the first comparison has read %d bytes", read)
 	}
-	begun := Now().Add(-10 * time.Millisecond)
+	begun := NextTick()
 	must(t, overwrite(filepath.Join(source.Path, "z/two"), 0, []byte("2")))
 	result := compareTrees(t, source, copy, options)
 	requireDifferences(t, result, "/a.b/one has other content")

@@ -281,7 +281,7 @@ func (r *runner) compareFindings(ctx context.Context, pairs []pair) error {
 	for n, p := range pairs {
 		switch source, copy := findings[n], answer.Findings[n]; {
 		case source.changed:
-			r.walker.newest = Now()
+			r.walker.newest = kernelTime()
 			r.differ(p.source, "was changed in the source")
 		case source.Failure != "":
 			return fmt.Errorf("read the source of %q: %s", p.source.path(), source.Failure)

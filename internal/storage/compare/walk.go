@@ -80,14 +80,27 @@ func isSettled(changed unix.Timespec) bool {
 	if changed.Nsec == 0 {
 		margin = 2 * time.Second
 	}
-	return Now().Sub(time.Unix(changed.Unix())) > margin
+	return kernelTime().Sub(time.Unix(changed.Unix())) > margin
 }
 
-// Now reads the clock that sets change times.
-func Now() time.Time {
+// kernelTime reads the clock that sets change times.
+func kernelTime() time.Time {
 	var now unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_REALTIME, &now) // it fails only for an unknown clock
+	_ = unix.ClockGettime(unix.CLOCK_REALTIME_COARSE, &now) // it fails only for an unknown clock
 	return time.Unix(now.Unix())
+}
+
+// NextTick waits a few milliseconds, and returns a time that separates the change times of earlier and later changes.
+func NextTick() time.Time {
+	var exact unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_REALTIME, &exact)
+	for range 100 { // the clock may be set back
+		if kernelTime().After(time.Unix(exact.Unix())) {
+			break
+		}
+		_ = unix.Nanosleep(&unix.Timespec{Nsec: int64(time.Millisecond)}, nil)
+	}
+	return kernelTime()
 }
 
 // A walker lists a tree: each directory before its entries, and those by name.
@@ -137,7 +150,7 @@ func (w *walker) next() (*entry, error) {
 		dir.names = dir.names[1:]
 		switch err := w.describe(int(dir.file.Fd()), e.name, e); {
 		case hasDisappeared(err):
-			w.newest = Now()
+			w.newest = kernelTime()
 		case err != nil:
 			return nil, &os.PathError{Op: "list", Path: e.path(), Err: err}
 		case !w.isEmptyLostAndFound(e):

@@ -78,6 +78,9 @@ func takeOver(ctx context.Context, a *cli.App, c *client.Client, r *api.Replica,
 	fmt.Fprintf(a.Stdout, "Data written after %s may be lost. If %s returns, it keeps that data as a diverged copy.\n",
 		r.CapturedAt.UTC().Format(time.DateTime+" MST"), r.Owner)
 	fmt.Fprintf(a.Stdout, "If %s is only partitioned, or only its daemon is down, its container runs until it reaches the cluster again.\n", r.Owner)
+	if r.State == api.ReplicaDamaged {
+		fmt.Fprintf(a.Stdout, "The replica is damaged. %s\n", r.Difference)
+	}
 	if err := a.ConfirmUnless(ctx, yes, fmt.Sprintf("Take over on %s? (yes/no) [default=no]: ", r.Holder)); err != nil {
 		return err
 	}

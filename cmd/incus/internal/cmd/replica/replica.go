@@ -3,6 +3,7 @@ package replica
 
 import (
 	"cmp"
+	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -17,7 +18,8 @@ import (
 
 // NewCommand returns "incus replica".
 func NewCommand(a *cli.App) *cobra.Command {
-	return cli.NewGroup("replica", "Manage the replicas of instances", listCommand(a), showCommand(a), syncCommand(a), promoteCommand(a), divergedCommand(a))
+	return cli.NewGroup("replica", "Manage the replicas of instances",
+		listCommand(a), showCommand(a), syncCommand(a), verifyCommand(a), promoteCommand(a), divergedCommand(a))
 }
 
 func age(r api.Replica) string {
@@ -36,6 +38,8 @@ func message(r api.Replica) string {
 		return cmp.Or(r.FailoverReason, "The owner is offline")
 	case r.Failure != "":
 		return r.Failure
+	case r.State == api.ReplicaDamaged:
+		return r.Difference
 	case r.NextHolder != "":
 		return "The replica is moving to " + r.NextHolder
 	case r.Holder != "" && !r.HolderOnline:
@@ -135,6 +139,37 @@ func syncCommand(a *cli.App) *cobra.Command {
 			op, err := c.UpdateReplica(cmd.Context(), name, api.ReplicaPost{Action: api.ReplicaSync})
 			if err == nil {
 				_, err = a.WaitOrCancel(cmd.Context(), c, op, "Syncing replica")
+			}
+			return err
+		},
+	}
+}
+
+func verifyCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "verify [<remote>:]<instance>",
+		Short: "Compare the replica of an instance with its volumes",
+		Long: "Compare the replica of an instance with its volumes and snapshots, and repair it if they differ.\n\n" +
+			"Both members read all data. The container keeps running, and the rounds continue.",
+		Example:           "  incus replica verify db",
+		Args:              cli.ArgsRange(1, 1),
+		ValidArgsFunction: a.CompleteInstances(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, name, err := a.ConnectInstance(args[0])
+			if err != nil {
+				return err
+			}
+			op, err := c.UpdateReplica(cmd.Context(), name, api.ReplicaPost{Action: api.ReplicaVerify})
+			if err != nil {
+				return err
+			}
+			if op, err = a.WaitOrCancel(cmd.Context(), c, op, "Verifying replica"); err != nil {
+				return err
+			}
+			if difference, _ := op.Metadata["difference"].(string); difference != "" {
+				_, err = fmt.Fprintf(a.Stdout, "%s\nThe replica of %s has been repaired. Check the disks of its holder.\n", difference, name)
+			} else {
+				_, err = fmt.Fprintf(a.Stdout, "The replica of %s equals its source.\n", name)
 			}
 			return err
 		},

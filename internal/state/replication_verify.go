@@ -1,0 +1,101 @@
+package state
+
+import (
+	"time"
+
+	"incusd/api"
+)
+
+const (
+	// VerificationInterval is the time between two scheduled verifications of a replica.
+	VerificationInterval = 7 * 24 * time.Hour
+	// firstVerificationDelay is the time from the choice of a holder to the first verification of its replica.
+	firstVerificationDelay = 24 * time.Hour
+)
+
+// A ReplicaVerification is what comparisons with the owner's volumes have shown of the holder's replica. The zero value, which
+// rows of format 3 have, makes a verification due at once.
+type ReplicaVerification struct {
+	// Due is when the next verification begins, and At when the last one has ended.
+	Due time.Time `json:"due,omitzero"`
+	At  time.Time `json:"at,omitzero"`
+	// Difference names the files that have differed. It stays until a verification finds none.
+	Difference string `json:"difference,omitempty"`
+	// Damaged says that the difference has not been repaired yet.
+	Damaged bool `json:"damaged,omitempty"`
+}
+
+// Outcomes of a ReplicaVerify.
+const (
+	// VerifiedEqual: the replica has no difference.
+	VerifiedEqual = "equal"
+	// VerifiedDamaged: it has one, and the repair follows.
+	VerifiedDamaged = "damaged"
+	// VerifiedRepaired: it had one, and is equal now.
+	VerifiedRepaired = "repaired"
+	// VerifiedSuspect: a move that has built on the replica has arrived with a difference.
+	VerifiedSuspect = "suspect"
+)
+
+// ReplicaVerify is the body of "replica.verify", version 1: the owner reports the outcome of a comparison. It is rejected with
+// PreconditionFail in another epoch.
+type ReplicaVerify struct {
+	Instance   string `json:"instance"`
+	Epoch      uint64 `json:"epoch"`
+	Outcome    string `json:"outcome"`
+	Difference string `json:"difference,omitempty"`
+}
+
+func applyReplicaVerify(tx *transaction, b *ReplicaVerify) (any, error) {
+	r, ok := replicationTable.get(tx.Txn, primary, b.Instance)
+	switch {
+	case !ok || r.Epoch != b.Epoch:
+		return nil, refuse(api.PreconditionFail)
+	case tx.cmd.Origin != "" && tx.cmd.Origin != r.Owner:
+		return nil, refuse(api.NotOwner)
+	}
+	next := *r
+	v := &next.Verification
+	v.Difference = TruncateReason(b.Difference)
+	switch b.Outcome {
+	case VerifiedEqual, VerifiedRepaired:
+		v.At, v.Due = tx.now, tx.now.Add(VerificationInterval)
+		v.Damaged = false
+	case VerifiedDamaged:
+		v.Due = tx.now
+		v.Damaged = true
+	case VerifiedSuspect:
+		v.Due = tx.now
+	default:
+		return nil, badRequest("Unknown outcome %.40q", b.Outcome)
+	}
+	if v.Damaged != r.Verification.Damaged {
+		tx.topics |= topicEntities // it is an obstacle to failover
+	}
+	replicationTable.put(tx, &next)
+	return nil, nil
+}
+
+// resetVerification forgets what is known of a former holder's replica. r is a copy, which the caller stores.
+func (tx *transaction) resetVerification(r *Replication) {
+	if tx.supports(4) {
+		r.Verification = ReplicaVerification{Due: tx.now.Add(firstVerificationDelay)}
+	}
+}
+
+// CheckVerifiable rejects the verification of a replica while a member could not take part in it.
+func (v *View) CheckVerifiable() error {
+	if v.CommandVersion() < 4 {
+		return api.Errorf(api.UpgradeUnfinished, "Verifying a replica requires that all members run a version that supports it").
+			WithHint("upgrade the members that incus cluster doctor reports, then try again")
+	}
+	return nil
+}
+
+// differenceProblem returns the text of the warning about a replica that has differed; "" if there is none.
+func (v *View) differenceProblem(r *Replication) string {
+	if r.Verification.Difference == "" {
+		return ""
+	}
+	return "check the disks of " + v.MemberName(r.Holder) + ", and the repair in incus replica list. " + r.Verification.Difference
+}

@@ -1,0 +1,103 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/storage/compare"
+	"incusd/internal/storage/link"
+)
+
+// A Scrub compares what the other end of a chain has of a volume with the originals: the latest checkpoint, and the snapshots.
+// It changes nothing, so rounds may continue meanwhile. Deleting what it reads cancels it with api.Conflict.
+type Scrub struct {
+	Source Source
+	// Verify receives the result, and passes it on to a later round.
+	Verify *Verification
+	// Slow leaves at least half of the time of both disks to others.
+	Slow     bool
+	Progress func(string)
+}
+
+// Scrub is the source's end of a scrub; the other end calls Receive with Incoming.ReadOnly. It closes conn. A difference is no error;
+// see Verification.Difference.
+//
+// complete is false if the pool keeps no checkpoints of what it sends. The scrub has then compared only the files that have not
+// changed since the last round, without a verdict. A round with the same Verification reads the rest.
+func (m *Manager) Scrub(ctx context.Context, conn io.ReadWriteCloser, scrub Scrub) (complete bool, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer m.background.begin(scrub.Source.Pool.Name, cancel)()
+	out := Outgoing{Sources: []Source{scrub.Source}, Checkpoint: true, Verify: scrub.Verify}
+	s := &sender{Manager: m, Outgoing: out, slow: scrub.Slow, preempt: cancel}
+	err = link.Run(ctx, conn, func(ctx context.Context, conn *link.Conn) error {
+		s.meter = meter{conn: conn, report: scrub.Progress, begun: time.Now()}
+		if err := validateEnd(scrub.Source.Volume, scrub.Source.Chain, true); err != nil {
+			return err
+		}
+		return m.usePool(ctx, scrub.Source.Pool, func(driver) error {
+			complete, err = s.scrub(ctx)
+			return err
+		})
+	})
+	return complete, err
+}
+
+func (s *sender) scrub(ctx context.Context) (complete bool, err error) {
+	if err := s.negotiate(ctx); err != nil {
+		return false, err
+	}
+	o := s.sources[0]
+	if o.verified == nil {
+		return false, link.ErrProtocol
+	}
+	if len(o.Checkpoints) > 0 { // the next round sends whatever is missing
+		if complete, err = s.scrubCheckpoint(ctx, o, stateRef{Checkpoint: o.Checkpoints[len(o.Checkpoints)-1]}); err != nil {
+			return false, err
+		}
+	}
+	if !complete { // on such a pool each snapshot has its own files
+		defer func(known compare.Known) { o.verified.known = known }(o.verified.known)
+		o.verified.known = compare.Known{}
+	}
+	for _, snapshot := range slices.Backward(o.Snapshots) { // the oldest is the most likely to expire meanwhile
+		if !o.has(snapshot.ID) {
+			continue
+		}
+		s.name = o.Name + "/" + snapshot.Name
+		v := o.Volume.Snapshot(snapshot.ID)
+		if _, err := s.scrubSnapshot(ctx, o, v, stateRef{Snapshot: snapshot.ID}); err != nil {
+			return false, err
+		}
+	}
+	_, err = s.call(request{Op: opDone})
+	return complete && len(o.Wanted) == 0, err
+}
+
+// scrubCheckpoint compares a checkpoint with this pool's own or, if that has none, with the volume.
+func (s *sender) scrubCheckpoint(ctx context.Context, o *outgoing, state stateRef) (complete bool, err error) {
+	s.name = o.Name
+	if _, atomic := o.driver.(Snapshotter); atomic {
+		return s.scrubSnapshot(ctx, o, o.localVolume(state), state)
+	}
+	o.verified.known.AnyCopy = true
+	_, err = s.compare(ctx, o, o.Volume, state, true)
+	return false, err
+}
+
+// scrubSnapshot compares a snapshot with a state, and reports whether this pool has the snapshot.
+func (s *sender) scrubSnapshot(ctx context.Context, o *outgoing, v Volume, state stateRef) (found bool, err error) {
+	unpin, found, err := s.hold(ctx, o, v)
+	unpin()
+	if err != nil || !found {
+		return false, err
+	}
+	if err := s.verify(ctx, o, v, state); !errors.Is(err, api.CopyDiffers) {
+		return true, err
+	}
+	return true, nil
+}

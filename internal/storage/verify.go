@@ -1,0 +1,236 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/storage/compare"
+	"incusd/internal/storage/link"
+)
+
+// A Verification makes the rounds of a transfer compare each state with its source before the receiver commits it. A difference
+// fails the round with api.CopyDiffers. The Verification remembers what was equal, so that a later round reads only what has
+// changed. It serves one round at a time.
+//
+// A receiver of release 8d79d80 or earlier cannot compare; see Round.Verified.
+type Verification struct {
+	// Existing also compares the snapshots that the receiver already has. Without it, a round that adds snapshots to those is not
+	// verified, because that would read whole volumes for the sake of small increments.
+	Existing bool
+	// Repair sends such a snapshot again if it differs. After a volume has differed, the next round sends it without building on
+	// any checkpoint.
+	Repair bool
+
+	sources map[string]*verifiedSource // by volumeLockKey
+	first   error
+}
+
+// A verifiedSource is what a Verification knows about the copies of one Source.
+type verifiedSource struct {
+	known compare.Known
+	// snapshots says for the ID of each compared snapshot whether it was equal.
+	snapshots map[string]bool
+	// baseline is the latest snapshot or checkpoint that was equal.
+	baseline stateRef
+	// damaged says that the receiver's checkpoints are not to be trusted.
+	damaged bool
+}
+
+func (v *Verification) of(s Source) *verifiedSource {
+	key := volumeLockKey(s.Pool, s.Volume)
+	if v.sources == nil {
+		v.sources = map[string]*verifiedSource{}
+	}
+	if v.sources[key] == nil {
+		v.sources[key] = &verifiedSource{snapshots: map[string]bool{}}
+	}
+	return v.sources[key]
+}
+
+// Difference returns the api.CopyDiffers of the first difference, even if that has been repaired; nil if there was none.
+func (v *Verification) Difference() error { return v.first }
+
+// planVerification decides whether a round verifies a source.
+func (s *sender) planVerification(o *outgoing) {
+	incremental := len(o.Present) > 0 && len(o.Wanted) > 0
+	if s.Verify == nil || !o.Compares || incremental && !s.Verify.Existing {
+		s.round.Verified = false
+		return
+	}
+	o.verified = s.Verify.of(o.Source)
+	if o.verified.damaged && s.Verify.Repair {
+		o.Checkpoints = nil
+	}
+}
+
+// hasSnapshot reports whether the receiver's copy of a snapshot can stay. Otherwise the receiver expects it again.
+func (s *sender) hasSnapshot(ctx context.Context, o *outgoing, snapshot NamedSnapshot) (bool, error) {
+	if o.verified == nil || !s.Verify.Existing {
+		return true, nil
+	}
+	v, state := o.Volume.Snapshot(snapshot.ID), stateRef{Snapshot: snapshot.ID}
+	equal, compared := o.verified.snapshots[snapshot.ID]
+	if !compared {
+		unpin, found, err := s.hold(ctx, o, v)
+		defer unpin()
+		if err != nil || !found {
+			return true, err
+		}
+		err = s.verify(ctx, o, v, state)
+		if err != nil && !(s.Verify.Repair && errors.Is(err, api.CopyDiffers)) {
+			return false, err
+		}
+		equal = err == nil
+	}
+	if equal {
+		return true, nil
+	}
+	_, err := s.call(request{Op: opResend, Target: o.position, State: state})
+	return false, err
+}
+
+// verify compares a volume or snapshot with a state of the receiver, which may be the uncommitted one. Nothing may change either.
+func (s *sender) verify(ctx context.Context, o *outgoing, v Volume, state stateRef) error {
+	if o.verified == nil {
+		return nil
+	}
+	result, err := s.compare(ctx, o, v, state, false)
+	if err != nil {
+		return err
+	}
+	return s.judge(o, state, result)
+}
+
+// verifyCaptured compares the state that has been sent from a snapshot. An idle volume is read itself, because that, and not the
+// snapshot, is what a move deletes.
+func (s *sender) verifyCaptured(ctx context.Context, o *outgoing) error {
+	if s.Idle {
+		return s.verify(ctx, o, o.Volume, s.result())
+	}
+	return s.verify(ctx, o, *o.captured, s.result())
+}
+
+// prepareVerification reads the files of a volume that is in use, so that a later comparison need not.
+func (s *sender) prepareVerification(ctx context.Context, o *outgoing) error {
+	if o.verified == nil {
+		return nil
+	}
+	_, err := s.compare(ctx, o, o.Volume, s.result(), true)
+	return err
+}
+
+// planInPlaceVerification is called before the last pass over a volume that is read in place, and its result after that pass.
+func (s *sender) planInPlaceVerification(o *outgoing) (verify func(context.Context) error) {
+	switch {
+	case o.verified == nil || s.Idle:
+		return func(ctx context.Context) error { return s.verify(ctx, o, o.Volume, s.result()) }
+	case s.Checkpoint && s.Freeze == nil: // the container runs, and a later round corrects this one
+		s.round.Verified = false
+		return func(ctx context.Context) error { return s.prepareVerification(ctx, o) }
+	}
+	begun := compare.NextTick()
+	return func(ctx context.Context) error {
+		result, err := s.compare(ctx, o, o.Volume, s.result(), false)
+		if err != nil {
+			return err
+		}
+		if len(result.Differences) > 0 && !result.Changed.Before(begun) { // a file session writes despite a freeze
+			s.round.Verified = false
+			return nil
+		}
+		return s.judge(o, s.result(), result)
+	}
+}
+
+// compare runs the source's end of a comparison.
+func (s *sender) compare(ctx context.Context, o *outgoing, v Volume, state stateRef, live bool) (result compare.Result, err error) {
+	baseline := o.verified.baseline
+	options := compare.Options{Known: &o.verified.known, Live: live, NoDevices: o.NoDevices}
+	options.Streamed = baseline != stateRef{} && o.Pool.Driver == "zfs" && o.Native == "zfs"
+	if o.Volume.Kind == KindContainer || o.Volume.Image != "" {
+		options.TimedDirectory = "rootfs" // the other files may come from the receiver's copy of the image
+	}
+	tree := compare.Tree{Image: o.Block, Slow: s.slow}
+	if baseline != (stateRef{}) && o.Native == o.Pool.Driver {
+		tree.Baseline = baselinePath(o.driver, o.Pool, o.localVolume(baseline))
+	}
+	run := func(path string) (err error) {
+		if err := s.conn.Send(request{Op: opCompare, Target: o.position, State: state, Baseline: baseline, Slow: s.slow, Name: s.name}); err != nil {
+			return err
+		}
+		tree.Path = path
+		if result, err = compare.Run(ctx, s.conn, tree, options); err != nil {
+			return explainComparison(err)
+		}
+		return s.conn.Receive(new(response))
+	}
+	if s.report != nil {
+		s.report(s.name + ": verifying")
+	}
+	if s.preempt != nil {
+		err = s.readInBackground(ctx, o.driver, o.Pool, v, s.preempt, run)
+	} else {
+		err = s.read(ctx, o, v, run)
+	}
+	s.round.Compared += result.Read
+	return result, err
+}
+
+// localVolume returns the sender's snapshot of a snapshot or a checkpoint.
+func (o *outgoing) localVolume(state stateRef) Volume {
+	if state.Snapshot != "" {
+		return o.Volume.Snapshot(state.Snapshot)
+	}
+	return o.Volume.Snapshot(state.Checkpoint.id(o.Chain))
+}
+
+// baselinePath returns compare.Tree.Baseline for a snapshot, which need not exist any more.
+func baselinePath(d driver, p Pool, v Volume) string {
+	btrfs, ok := d.(*btrfsDriver)
+	switch {
+	case !ok:
+		return ""
+	case v.isBlock():
+		return blockFile(btrfs.root(p), v)
+	}
+	return v.pathIn(btrfs.root(p))
+}
+
+func explainComparison(err error) error {
+	if errors.Is(err, compare.ErrProtocol) {
+		return link.ErrProtocol
+	}
+	return err
+}
+
+// judge records the result of a comparison, and returns its differences as an error.
+func (s *sender) judge(o *outgoing, state stateRef, result compare.Result) error {
+	equal, verified := len(result.Differences) == 0, o.verified
+	if state.Snapshot != "" {
+		verified.snapshots[state.Snapshot] = equal
+	}
+	if equal {
+		verified.baseline = state
+		return nil
+	}
+	verified.known = compare.Known{} // the repair replaces the files
+	verified.damaged = verified.damaged || state.Snapshot == ""
+	err := errDiffers(s.name, result.Differences)
+	if s.Verify.first == nil {
+		s.Verify.first = err
+	}
+	return err
+}
+
+func errDiffers(name string, differences []compare.Difference) error {
+	var files []string
+	for _, difference := range differences {
+		files = append(files, difference.String())
+	}
+	if len(files) == compare.MaxDifferences {
+		files = append(files, "there may be more")
+	}
+	return api.Errorf(api.CopyDiffers, "The copy of %s differs from its source: %s", name, strings.Join(files, "; "))
+}
