@@ -60,10 +60,6 @@ func (s *sender) scrub(ctx context.Context) (complete bool, err error) {
 			return false, err
 		}
 	}
-	if !complete { // on such a pool each snapshot has its own files
-		defer func(known compare.Known) { o.verified.known = known }(o.verified.known)
-		o.verified.known = compare.Known{}
-	}
 	for _, snapshot := range slices.Backward(o.Snapshots) { // the oldest is the most likely to expire meanwhile
 		if !o.has(snapshot.ID) {
 			continue
@@ -84,7 +80,7 @@ func (s *sender) scrubCheckpoint(ctx context.Context, o *outgoing, state stateRe
 	if _, atomic := o.driver.(Snapshotter); atomic {
 		return s.scrubSnapshot(ctx, o, o.localVolume(state), state)
 	}
-	o.verified.known.AnyCopy = true
+	o.verified.scrubbed = &compare.Known{AnyCopy: true}
 	_, err = s.compare(ctx, o, o.Volume, state, true)
 	return false, err
 }

@@ -323,7 +323,7 @@ func (s *sender) sendSnapshot(ctx context.Context, o *outgoing, v Volume, state 
 		return err
 	}
 	if err := s.verify(ctx, o, v, state); errors.Is(err, api.CopyDiffers) {
-		o.verified.damaged = true // its base may have been a checkpoint
+		o.verified.distrustCheckpoints() // its base may have been a checkpoint
 		return err
 	} else if err != nil {
 		return err

@@ -30,6 +30,8 @@ type Verification struct {
 // A verifiedSource is what a Verification knows about the copies of one Source.
 type verifiedSource struct {
 	known compare.Known
+	// scrubbed, if set, replaces known for the volume itself. It says nothing about the copies of snapshots.
+	scrubbed *compare.Known
 	// snapshots says for the ID of each compared snapshot whether it was equal.
 	snapshots map[string]bool
 	// baseline is the latest snapshot or checkpoint that was equal.
@@ -47,6 +49,11 @@ func (v *Verification) of(s Source) *verifiedSource {
 		v.sources[key] = &verifiedSource{snapshots: map[string]bool{}}
 	}
 	return v.sources[key]
+}
+
+func (v *verifiedSource) distrustCheckpoints() {
+	v.damaged = true
+	v.scrubbed = nil // the repair replaces all files
 }
 
 // Difference returns the api.CopyDiffers of the first difference, even if that has been repaired; nil if there was none.
@@ -148,6 +155,9 @@ func (s *sender) planInPlaceVerification(o *outgoing) (verify func(context.Conte
 func (s *sender) compare(ctx context.Context, o *outgoing, v Volume, state stateRef, live bool) (result compare.Result, err error) {
 	baseline := o.verified.baseline
 	options := compare.Options{Known: &o.verified.known, Live: live, NoDevices: o.NoDevices}
+	if state.Snapshot == "" && o.verified.scrubbed != nil {
+		options.Known = o.verified.scrubbed
+	}
 	options.Streamed = baseline != stateRef{} && o.Pool.Driver == "zfs" && o.Native == "zfs"
 	if o.Volume.Kind == KindContainer || o.Volume.Image != "" {
 		options.TimedDirectory = "rootfs" // the other files may come from the receiver's copy of the image
@@ -215,8 +225,9 @@ func (s *sender) judge(o *outgoing, state stateRef, result compare.Result) error
 		verified.baseline = state
 		return nil
 	}
-	verified.known = compare.Known{} // the repair replaces the files
-	verified.damaged = verified.damaged || state.Snapshot == ""
+	if state.Snapshot == "" {
+		verified.distrustCheckpoints()
+	}
 	err := errDiffers(s.name, result.Differences)
 	if s.Verify.first == nil {
 		s.Verify.first = err

@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -96,6 +97,15 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 		t.Errorf("the mixed cluster has the format %s", format)
 	}
 
+	// The old build may have damaged a replica. It is verified once the upgrade is complete.
+	if said, err := first.Try(t.Context(), "replica", "verify", "a"); err == nil || !strings.Contains(said, "requires that all members") {
+		t.Errorf("a verification in the mixed cluster says %q, %v", said, err)
+	}
+	damaged, _ := filepath.Glob(filepath.Join(second.Dir, "storage-pools/local/snapshots/round-replica-*/rootfs/log"))
+	if len(damaged) == 0 || os.Truncate(damaged[len(damaged)-1], 0) != nil {
+		t.Fatalf("cannot damage the replica in %q", damaged)
+	}
+
 	for _, s := range members[1:] {
 		s.Restart(binaries.Dir)
 	}
@@ -103,6 +113,10 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 		servers.Await(t, `^4$`, func() string { return storeFormat(s) })
 		servers.Eventually(t, s.Name+" has everything", func() error { return same(before, s) })
 	}
+	servers.Await(t, `(?s)state: current.*verified_at: .*"/rootfs/log" has 0 bytes`, func() string {
+		return strings.Join(strings.Fields(incus("replica show a")), " ")
+	})
+	servers.Await(t, `verified_at`, func() string { return incus("replica show b") })
 	expect(listProcesses, processes)
 
 	// The switchovers send only what has changed since the rounds of the mixed cluster.

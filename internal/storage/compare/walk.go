@@ -173,7 +173,7 @@ func (w *walker) top() (*entry, error) {
 	e := &entry{key: 1}
 	if !w.tree.Image {
 		if err := w.describe(unix.AT_FDCWD, w.tree.Path, e); err != nil {
-			return nil, &os.PathError{Op: "list", Path: w.tree.Path, Err: err}
+			return nil, &os.PathError{Op: "list", Path: e.path(), Err: err}
 		}
 		return e, nil
 	}
