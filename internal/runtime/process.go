@@ -34,12 +34,18 @@ func openProcess(pid int) (*process, error) {
 
 func (p *process) close() { p.file.Close() }
 
-// read reads a file of the process in /proc. It is empty when the process has exited.
-func (p *process) read(file string) []byte {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.pid, file))
-	if p.gone() {
-		return nil // perhaps it was another process's
+// readFile reads a file of the process in /proc. It is empty when the process has exited.
+func (p *process) readFile(file string) ([]byte, error) {
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.pid, file))
+	if p.gone() || errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ESRCH) {
+		return nil, nil // perhaps it was another process's
 	}
+	return b, err
+}
+
+// read is readFile for a caller to which an unreadable file means the same as an exit.
+func (p *process) read(file string) []byte {
+	b, _ := p.readFile(file)
 	return b
 }
 
@@ -129,7 +135,12 @@ func (r *Runtime) monitor(name string) (*process, error) {
 	if err != nil || p == nil {
 		return nil, err
 	}
-	title, _, _ := bytes.Cut(p.read("cmdline"), []byte{0})
+	cmdline, err := p.readFile("cmdline")
+	if err != nil { // a running container must not count as stopped
+		p.close()
+		return nil, err
+	}
+	title, _, _ := bytes.Cut(cmdline, []byte{0})
 	if string(title) != "[lxc monitor] "+lxcPath+" "+r.lxcName(name) {
 		p.close()
 		return nil, nil // the ID is another process's by now
