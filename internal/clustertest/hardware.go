@@ -163,8 +163,8 @@ func (h *Hardware) CreatePool(_ context.Context, p storage.Pool) (map[string]str
 func (h *Hardware) MountPool(_ context.Context, p storage.Pool) error { return h.start(pool(p)) }
 
 // FindPool finds none: this hardware has no disks that outlive it.
-func (h *Hardware) FindPool(context.Context, storage.Pool) (map[string]string, bool) {
-	return nil, false
+func (h *Hardware) FindPool(context.Context, storage.Pool) (map[string]string, bool, error) {
+	return nil, false, nil
 }
 
 // ReplacementConfig changes nothing.

@@ -28,8 +28,10 @@ func (m *Machine) locate(ctx context.Context, j joining) (joining, error) {
 		j.reused = &record
 		return j, j.checkReuse(record)
 	}
-	found, ok := m.findFormer(ctx, j)
+	found, ok, err := m.findFormer(ctx, j)
 	switch {
+	case err != nil: // source.wipe would erase a pool that was overlooked
+		return j, err
 	case ok && !j.opt.Replacement:
 		return j, api.Errorf(api.Conflict, "'%s' has the pool of a former member %q, which this token does not replace", found.Config["source"], j.opt.Name).
 			WithHint("%s", state.ReturnHint(j.opt.Name))
@@ -37,7 +39,9 @@ func (m *Machine) locate(ctx context.Context, j joining) (joining, error) {
 		j.goal = found
 		return j, nil
 	}
-	switch found, ok = m.findUnrecorded(ctx, j); {
+	switch found, ok, err = m.findUnrecorded(ctx, j); {
+	case err != nil:
+		return j, err
 	case ok:
 		j.goal = found
 		return j, j.checkNothingMissing() // the records are those of another disk
@@ -79,9 +83,9 @@ func (j joining) wipes() bool {
 
 // findFormer looks for a predecessor's pool, and returns the goal that takes it over. A replacement does so despite
 // source.wipe, which may be left from the preseed of the first join.
-func (m *Machine) findFormer(ctx context.Context, j joining) (goal, bool) {
+func (m *Machine) findFormer(ctx context.Context, j joining) (goal, bool, error) {
 	if j.wipes() && !j.opt.Replacement {
-		return goal{}, false
+		return goal{}, false, nil
 	}
 	former := j.entity.Former
 	if len(former) == 0 && j.entity.Mark != "" { // from a member with command version 2
@@ -91,30 +95,34 @@ func (m *Machine) findFormer(ctx context.Context, j joining) (goal, bool) {
 }
 
 // findUnrecorded is findFormer for a predecessor that the cluster has no record of.
-func (m *Machine) findUnrecorded(ctx context.Context, j joining) (goal, bool) {
+func (m *Machine) findUnrecorded(ctx context.Context, j joining) (goal, bool, error) {
 	if !j.opt.Replacement || j.wipes() {
-		return goal{}, false
+		return goal{}, false, nil
 	}
 	owner := m.unrecordedOwner(ctx, poolFrom(j.goal.record()), j.row)
 	if owner == "" {
-		return goal{}, false
+		return goal{}, false, nil
 	}
 	return m.findAmong(ctx, j, []api.FormerPool{{Mark: owner}})
 }
 
-func (m *Machine) findAmong(ctx context.Context, j joining, former []api.FormerPool) (goal, bool) {
+func (m *Machine) findAmong(ctx context.Context, j joining, former []api.FormerPool) (goal, bool, error) {
 	for _, f := range former {
 		for _, config := range j.locations(f) {
 			g := j.goal
 			g.Mark, g.Config = f.Mark, config
-			if config, ok := m.cfg.Storage.FindPool(ctx, poolFrom(g.record())); ok {
+			config, found, err := m.cfg.Storage.FindPool(ctx, poolFrom(g.record()))
+			if err != nil {
+				return goal{}, false, err
+			}
+			if found {
 				delete(config, "source.wipe")
 				g.Config = config
-				return g, true
+				return g, true, nil
 			}
 		}
 	}
-	return goal{}, false
+	return goal{}, false, nil
 }
 
 // locations returns the configurations under which a predecessor's pool may be found: at the source that the predecessor

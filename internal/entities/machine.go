@@ -42,7 +42,7 @@ type StorageDrivers interface {
 	CheckPool(ctx context.Context, p storage.Pool) error
 	CreatePool(ctx context.Context, p storage.Pool) (map[string]string, error)
 	MountPool(ctx context.Context, p storage.Pool) error
-	FindPool(ctx context.Context, p storage.Pool) (config map[string]string, ok bool)
+	FindPool(ctx context.Context, p storage.Pool) (config map[string]string, found bool, err error)
 	ReleasePool(ctx context.Context, p storage.Pool) error
 	ReplacementConfig(p storage.Pool) map[string]string
 	UpdatePool(ctx context.Context, before, next storage.Pool) (map[string]string, error)
@@ -165,6 +165,9 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Made, error) {
 		return n, err
 	}
 	chosen, err := d.create(ctx, m, n)
+	if n.Kind == state.EntityVolume && errors.Is(err, api.Conflict) { // what has the name is not this volume, and must stay
+		return n, errors.Join(err, m.cfg.Records.ClearMade(n.ID))
+	}
 	if err != nil {
 		return n, m.undo(ctx, n, err)
 	}

@@ -119,3 +119,20 @@ func TestVolumeThatCannotBeMadeLeavesNoNoteAndTouchesNothing(t *testing.T) {
 	must(t, err)
 	must(t, m.start(t.Context(), pool))
 }
+
+func TestVolumeThatAppearsDuringACreationIsNotRolledBack(t *testing.T) {
+	m, records, dir, _ := onDisk(t)
+	_, err := m.create(t.Context(), aPool)
+	must(t, err)
+	var isThere func() bool
+	m.cfg.Failpoint = func(point string) error {
+		if point == PointMakeNoted {
+			_, isThere = mine(t, dir, "storage-pools", "local", "custom", "default_data")
+		}
+		return nil
+	}
+	_, err = m.create(t.Context(), aVolume)
+	if _, recorded := records["v"]; !errors.Is(err, api.Conflict) || recorded || !isThere() {
+		t.Errorf("%v; recorded: %t; the directory exists: %t", err, recorded, isThere())
+	}
+}

@@ -40,8 +40,8 @@ func (poolDriver) check(ctx context.Context, m *Machine, n localstore.Made) erro
 		return err
 	}
 	if n.Mark != "" {
-		if _, found := m.cfg.Storage.FindPool(ctx, poolFrom(n)); found {
-			return nil
+		if _, found, err := m.cfg.Storage.FindPool(ctx, poolFrom(n)); err != nil || found {
+			return err
 		}
 		n = newInPlace(m, n)
 	}
@@ -71,7 +71,10 @@ func (poolDriver) remove(ctx context.Context, m *Machine, n localstore.Made) err
 }
 
 func (poolDriver) takeOver(ctx context.Context, m *Machine, n localstore.Made) (localstore.Made, bool, error) {
-	config, found := m.cfg.Storage.FindPool(ctx, poolFrom(n))
+	config, found, err := m.cfg.Storage.FindPool(ctx, poolFrom(n))
+	if err != nil {
+		return n, false, err
+	}
 	if !found {
 		return newInPlace(m, n), false, nil
 	}

@@ -40,7 +40,7 @@ func (m *Machine) remount(ctx context.Context, n localstore.Made, row *state.Ent
 		if f.Mark == current {
 			continue
 		}
-		if _, found := m.cfg.Storage.FindPool(ctx, poolFrom(n)); found {
+		if _, found, _ := m.cfg.Storage.FindPool(ctx, poolFrom(n)); found { // the next start retries after an error
 			return m.cfg.Records.SetMade(n) == nil
 		}
 	}

@@ -164,3 +164,20 @@ func TestReplacementKeepsThePredecessorsPoolDespiteSourceWipe(t *testing.T) {
 		}
 	}
 }
+
+func TestReplacementDoesNotWipeADiskThatItCannotRead(t *testing.T) {
+	t.Parallel()
+	disk := t.TempDir()
+	must(t, os.Mkdir(filepath.Join(disk, ".incus-pool"), 0o700)) // reading the marker fails
+	opt := JoinOptions{Replacement: true}
+	for key, value := range map[string]string{"source": disk, "source.wipe": "true"} {
+		opt.Values = append(opt.Values, api.ClusterMemberConfigKey{Entity: aPool.Kind, Name: aPool.Name, Key: key, Value: value})
+	}
+	entity := api.JoinEntity{Former: []api.FormerPool{{Mark: aPool.Member}}}
+	j, err := newJoining(goal{ID: aPool.ID, Kind: aPool.Kind, Name: aPool.Name, Type: aPool.Type, Member: "heir"}, entity, opt)
+	must(t, err)
+	m, _ := anotherServer(t)
+	if j, err = m.locate(t.Context(), j); err == nil {
+		t.Errorf("the join continues with %+v", j.goal)
+	}
+}

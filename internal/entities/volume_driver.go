@@ -103,8 +103,12 @@ func (volumeDriver) takeOver(ctx context.Context, m *Machine, n localstore.Made)
 		return n, false, err
 	}
 	// A volume is there if its place is taken, on a pool that was found itself.
-	if pool.Owner != n.Owner && errors.Is(m.cfg.Storage.CheckVolume(ctx, pool, volumeFrom(n)), api.Conflict) {
-		return n, true, nil
+	if pool.Owner != n.Owner {
+		if err := m.cfg.Storage.CheckVolume(ctx, pool, volumeFrom(n)); errors.Is(err, api.Conflict) {
+			return n, true, nil
+		} else if err != nil {
+			return n, false, err
+		}
 	}
 	n.Mark = ""
 	return n, false, nil

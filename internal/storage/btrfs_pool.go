@@ -223,12 +223,12 @@ func (d *btrfsDriver) MountPool(ctx context.Context, p Pool) error {
 
 func (d *btrfsDriver) CheckPresent(_ context.Context, p Pool) error { return checkOwned(d.root(p), p) }
 
-func (d *btrfsDriver) FindPool(ctx context.Context, p Pool) bool {
+func (d *btrfsDriver) FindPool(ctx context.Context, p Pool) (bool, error) {
 	if d.isSubvolume(p) {
-		return checkOwned(p.Config["source"], p) == nil
+		return isPresent(checkOwned(p.Config["source"], p))
 	}
 	has, err := d.labelOf(ctx, p.Config["source"])
-	return err == nil && has == btrfsLabel(p)
+	return has == btrfsLabel(p), err
 }
 
 func (d *btrfsDriver) ReleasePool(ctx context.Context, p Pool) error {
@@ -239,10 +239,17 @@ func (d *btrfsDriver) ReleasePool(ctx context.Context, p Pool) error {
 	return err
 }
 
-// labelOf reads the label of a file system from the device, bypassing the blkid cache.
+// labelOf reads the label of a file system from the device, bypassing the blkid cache. It is "" if the device is
+// missing or has no btrfs.
 func (d *btrfsDriver) labelOf(ctx context.Context, device string) (string, error) {
+	if isMissing(device) {
+		return "", nil
+	}
 	has, err := d.run(ctx, "blkid", "--probe", "--output", "value", "--match-tag", "LABEL", device)
-	return strings.TrimSpace(has), err
+	return strings.TrimSpace(has), unlessAbsent(confirmAbsence(err, func() (bool, error) {
+		found, err := signature(ctx, d.run, device)
+		return strings.Contains(found, "btrfs"), err
+	}))
 }
 
 // attach mounts the source.
@@ -323,8 +330,8 @@ func (d *btrfsDriver) isMountOf(p Pool, source string) (bool, error) {
 	if !d.isLoop(p) {
 		return resolve(source) == resolve(p.Config["source"]), nil
 	}
-	if !d.ownsLoop(p) {
-		return false, nil
+	if owned, err := d.ownsLoop(p); err != nil || !owned {
+		return false, err
 	}
 	device, err := loopDevice(d.loopFile(p))
 	return source == device, err
@@ -344,7 +351,7 @@ func (d *btrfsDriver) removeSource(ctx context.Context, p Pool) (kept string, er
 	case err == nil && has == btrfsLabel(p):
 		_, err = d.run(ctx, "wipefs", "--all", source)
 		return "", err
-	case err != nil && !reportsMissing(err):
+	case err != nil:
 		return "", err
 	}
 	return fmt.Sprintf("the device '%s' lacks the pool's label", source), nil
@@ -414,11 +421,14 @@ func (d *btrfsDriver) PoolResources(_ context.Context, p Pool) (*api.ResourcesSt
 // the dirty data of every container.
 func (d *btrfsDriver) Sync(_ context.Context, p Pool) error {
 	path := d.root(p)
-	if !exists(path) {
+	if isMissing(path) {
 		path = filepath.Dir(path) // the pool's subvolume was deleted
 	}
 	var s unix.Statfs_t
-	if unix.Statfs(path, &s) != nil || s.Type != unix.BTRFS_SUPER_MAGIC {
+	if err := unix.Statfs(path, &s); err != nil && !isMissing(path) {
+		return fmt.Errorf("statfs %s: %w", path, err)
+	}
+	if s.Type != unix.BTRFS_SUPER_MAGIC {
 		return nil // the pool was unmounted
 	}
 	dir, err := os.Open(path)

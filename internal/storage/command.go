@@ -60,6 +60,9 @@ func toolError(ctx context.Context, name, output string, err error) error {
 	if strings.Contains(message, "No space left on device") {
 		return fmt.Errorf("%s: %w", name, syscall.ENOSPC)
 	}
+	if strings.Contains(message, "Input/output error") {
+		return fmt.Errorf("%s: %s: %w", name, message, syscall.EIO)
+	}
 	if outOfSpace.MatchString(message) {
 		return fmt.Errorf("%s: %s: %w", name, message, syscall.ENOSPC)
 	}
@@ -82,18 +85,40 @@ func interrupted(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// reportsMissing reports whether a lookup has failed, which is how the tools say that an object does not exist. An
-// interrupted lookup proves nothing.
-func reportsMissing(err error) bool {
-	return err != nil && !interrupted(err)
+// An absentError is the error of a lookup whose object a successful listing lacks. The tools fail alike for a missing object
+// and for any other cause, so a failed lookup alone proves nothing.
+type absentError struct{ error }
+
+// isAbsent reports whether a lookup has failed because its object certainly does not exist.
+func isAbsent(err error) bool { return errors.As(err, new(absentError)) }
+
+// unlessAbsent returns the error of a lookup, unless its object does not exist.
+func unlessAbsent(err error) error {
+	if isAbsent(err) {
+		return nil
+	}
+	return err
 }
 
-// lookupResult converts the error of a lookup to whether the object exists.
-func lookupResult(err error) (found bool, _ error) {
-	if reportsMissing(err) {
-		return false, nil
+// confirmAbsence makes the error of a lookup an absentError if isListed succeeds and does not find the object.
+func confirmAbsence(err error, isListed func() (bool, error)) error {
+	if err == nil || interrupted(err) {
+		return err
 	}
-	return err == nil, err
+	if found, listErr := isListed(); listErr == nil && !found {
+		return absentError{err}
+	}
+	return err
+}
+
+// hasLine reports whether a listing has a name on a line of its own.
+func hasLine(listing, name string) bool {
+	for line := range strings.Lines(listing) {
+		if strings.TrimSpace(line) == name {
+			return true
+		}
+	}
+	return false
 }
 
 // parseTwoNumbers parses the result of a tool that prints two sizes.

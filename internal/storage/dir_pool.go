@@ -76,7 +76,9 @@ func (d *dirDriver) MountPool(context.Context, Pool) error { return nil }
 
 func (d *dirDriver) CheckPresent(_ context.Context, p Pool) error { return checkOwned(d.root(p), p) }
 
-func (d *dirDriver) FindPool(_ context.Context, p Pool) bool { return checkOwned(d.root(p), p) == nil }
+func (d *dirDriver) FindPool(_ context.Context, p Pool) (bool, error) {
+	return isPresent(checkOwned(d.root(p), p))
+}
 
 func (d *dirDriver) ReleasePool(context.Context, Pool) error { return nil }
 

@@ -25,7 +25,8 @@
 //   - A pool is not deleted while it has container volumes, custom volumes or snapshots. Only derived data, which are
 //     unpacked images, temporary volumes, checkpoints and the records of missing volumes, are ever removed without a
 //     request that names them.
-//   - A failed creation is rolled back.
+//   - A failed creation is rolled back, which deletes only what it has created.
+//   - Only a successful listing shows that something does not exist; a failed command never does.
 //   - Deletion is idempotent, and also removes the remains of an interrupted creation.
 //   - A change is durable when its method returns.
 //   - A driver that lacks tools, kernel support or privileges reports that and changes nothing.

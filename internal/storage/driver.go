@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"errors"
 
 	"incusd/api"
 )
@@ -27,11 +28,13 @@ type PoolDriver interface {
 	// CreatePool and UpdatePool return the member-specific keys whose values the driver has chosen.
 	CreatePool(ctx context.Context, p Pool) (chosen map[string]string, err error)
 	UpdatePool(ctx context.Context, before, next Pool) (chosen map[string]string, err error)
+	// MountPool and CheckPresent fail with api.Unavailable only if they have established that the pool is not there, which a
+	// failed command does not.
 	MountPool(ctx context.Context, p Pool) error
-	// CheckPresent fails with api.Unavailable unless the pool is mounted and has its marker.
+	// CheckPresent fails unless the pool is mounted and has its marker.
 	CheckPresent(ctx context.Context, p Pool) error
 	// FindPool reports whether the pool exists on its source, mounted or not. It changes nothing.
-	FindPool(ctx context.Context, p Pool) bool
+	FindPool(ctx context.Context, p Pool) (bool, error)
 	// ReleasePool stops using the pool and keeps its data.
 	ReleasePool(ctx context.Context, p Pool) error
 	// DeletePool removes the pool or its remains. kept describes anything skipped because the pool does not own it.
@@ -103,6 +106,14 @@ type Snapshotter interface {
 type Configurer interface {
 	// ConfigureVolume applies the options of v that differ from before.
 	ConfigureVolume(ctx context.Context, p Pool, v Volume, before map[string]string) error
+}
+
+// isPresent converts the error of MountPool or CheckPresent to whether the pool is there.
+func isPresent(err error) (bool, error) {
+	if errors.Is(err, api.Unavailable) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // syncAfter returns the error of a change or, if there is none, makes the change durable. The database records a change

@@ -1,13 +1,16 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -108,6 +111,10 @@ func (f *fakeLVM) run(ctx context.Context, name string, args ...string) (string,
 	switch what := name + given["-o"]; what {
 	case "vgs vg_tags":
 		return f.tags, nil
+	case "vgs vg_name":
+		return "  vg0\n", nil
+	case "vgs pv_name":
+		return "", nil
 	case "vgs lv_count":
 		return fmt.Sprint(len(f.volumes)), nil
 	case "lvs lv_size,data_percent":
@@ -145,6 +152,9 @@ func (f *fakeLVM) run(ctx context.Context, name string, args ...string) (string,
 		}
 		return execute(ctx, "truncate", "--size", strings.TrimSuffix(strings.TrimSpace(given["--virtualsize"]), "B"), filepath.Join(f.dir, created))
 	case "lvrename":
+		if _, taken := f.volumes[rest[2]]; taken {
+			return "", fmt.Errorf("lvrename: %s already exists", rest[2])
+		}
 		f.volumes[rest[2]] = f.volumes[rest[1]]
 		delete(f.volumes, rest[1])
 		return "", os.Rename(filepath.Join(f.dir, rest[1]), filepath.Join(f.dir, rest[2]))
@@ -153,8 +163,6 @@ func (f *fakeLVM) run(ctx context.Context, name string, args ...string) (string,
 		return "", missing
 	}
 	switch name + given["-o"] {
-	case "lvs lv_tags":
-		return tag, nil
 	case "lvs lv_size,vg_extent_size":
 		info, err := os.Stat(file)
 		return fmt.Sprint(info.Size(), 4<<20), err
@@ -253,13 +261,16 @@ func (f *fakeZFS) run(ctx context.Context, name string, args ...string) (string,
 		return execute(ctx, "mount", "-o", "bind,"+strings.TrimSpace(given["-o"]), what.dir, rest[1])
 	}
 	if name == "zpool" {
-		return "", nil
+		return "tank\n", nil
 	}
 	if slices.Contains(args, sendReceive) { // -c SCRIPT sh SNAPSHOT BASE receive ...
 		return "", f.receive(ctx, args[3], args[6:])
 	}
 	if name != "zfs" {
 		return execute(ctx, name, args...)
+	}
+	if args[0] == "version" {
+		return "zfs-2.3.2-1\nzfs-kmod-2.3.2-1\n", nil
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -305,6 +316,14 @@ func (f *fakeZFS) run(ctx context.Context, name string, args ...string) (string,
 			return "", fmt.Errorf("zfs: %s already exists", target)
 		}
 		return "", f.add(ctx, args[0], rest, given)
+	case "hold":
+		on.values["userrefs"] = "1"
+		return "", nil
+	case "release":
+		delete(on.values, "userrefs")
+		return "", nil
+	case "rollback": // nothing reads a deleted volume
+		return "", nil
 	case "promote":
 		return "", f.promote(target)
 	case "rename":
@@ -328,23 +347,47 @@ func (f *fakeZFS) receive(ctx context.Context, snapshot string, args []string) e
 	return f.add(ctx, "snapshot", []string{rest[0] + "@" + name}, nil)
 }
 
+// list sorts by name, and so ignores the age of snapshots.
 func (f *fakeZFS) list(target string, given map[string]string) string {
+	depth, _ := strconv.Atoi(strings.TrimSpace(given["-d"]))
+	if given["-r"] != "" {
+		depth = math.MaxInt
+	}
+	types := cmp.Or(given["-t"], "filesystem")
 	out := ""
 	for _, name := range slices.Sorted(maps.Keys(f.all)) {
 		below, ok := strings.CutPrefix(name, target)
-		isSnapshot := strings.Contains(below, "@")
-		switch {
-		case !ok || below != "" && below[0] != '/' && below[0] != '@':
-		case given["-t"] == " filesystem,volume,snapshot":
-			out += name + "\n"
-		case given["-t"] == " snapshot" && isSnapshot:
-			out += name + "\t" + strings.Join(f.clones(f.all[name]), ",") + "\n"
-		case given["-t"] == " snapshot" || isSnapshot:
-		case below == "" || given["-r"] != "" || given["-d"] != "" && strings.Count(below, "/") == 1:
-			out += name + "\n"
+		kind := "filesystem"
+		if strings.Contains(below, "@") {
+			kind = "snapshot"
 		}
+		within := ok && (below == "" || below[0] == '/' || below[0] == '@')
+		if !within || !strings.Contains(types, kind) || strings.Count(below, "/")+strings.Count(below, "@") > depth {
+			continue
+		}
+		var columns []string
+		for property := range strings.SplitSeq(strings.TrimSpace(cmp.Or(given["-o"], "name")), ",") {
+			columns = append(columns, cmp.Or(f.column(name, property), "-"))
+		}
+		out += strings.Join(columns, "\t") + "\n"
 	}
 	return out
+}
+
+func (f *fakeZFS) column(name, property string) string {
+	switch property {
+	case "name":
+		return name
+	case "clones":
+		return strings.Join(f.clones(f.all[name]), ",")
+	case "origin":
+		for origin, d := range f.all {
+			if d == f.all[name].origin {
+				return origin
+			}
+		}
+	}
+	return f.all[name].values[property]
 }
 
 func (f *fakeZFS) clones(snapshot *dataset) []string {
@@ -433,6 +476,9 @@ func (f *fakeZFS) destroy(target string, given map[string]string) error {
 		return fmt.Errorf("zfs: %s has children", target)
 	}
 	for _, name := range gone {
+		if f.all[name].values["userrefs"] != "" {
+			return fmt.Errorf("zfs: cannot destroy snapshot %s: dataset is busy", name)
+		}
 		for _, clone := range f.clones(f.all[name]) {
 			if !slices.Contains(gone, clone) {
 				return fmt.Errorf("zfs: %s has dependent clones", name)

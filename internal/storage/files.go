@@ -24,6 +24,12 @@ func exists(path string) bool {
 	return err == nil
 }
 
+// isMissing reports whether a path certainly does not exist. Unlike !exists, it is false if the disk cannot be read.
+func isMissing(path string) bool {
+	_, err := os.Stat(path)
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR)
+}
+
 // resolve returns the absolute path with the symbolic links of its existing part resolved.
 func resolve(path string) string {
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {
@@ -120,7 +126,7 @@ func freeSpace(path string) (uint64, error) {
 // syncExisting syncs those of the paths that exist.
 func syncExisting(paths ...string) error {
 	for _, path := range paths {
-		if err := durable.Sync(path); err != nil && exists(path) {
+		if err := durable.Sync(path); err != nil && !isMissing(path) {
 			return err
 		}
 	}

@@ -144,17 +144,15 @@ func (d *btrfsDriver) IdentifyPool(ctx context.Context, p Pool) (string, error) 
 	if key, ok := strings.CutPrefix(label, btrfsLabelPrefix); ok {
 		return key, nil
 	}
-	_, err = lookupResult(err)
 	return "", err
 }
 
 func (d *lvmDriver) IdentifyPool(ctx context.Context, p Pool) (string, error) {
 	group := p.Config["source"]
 	if !p.isNamed() {
-		out, err := d.run(ctx, "pvs", "--noheadings", "-o", "vg_name", group)
-		if group = strings.TrimSpace(out); err != nil || group == "" {
-			_, err = lookupResult(err)
-			return "", err
+		var err error
+		if group, err = d.groupOf(ctx, group); err != nil || group == "" {
+			return "", unlessAbsent(err)
 		}
 	}
 	tags, err := d.tags(ctx, group)
@@ -164,8 +162,7 @@ func (d *lvmDriver) IdentifyPool(ctx context.Context, p Pool) (string, error) {
 			return key, nil
 		}
 	}
-	_, err = lookupResult(err)
-	return "", err
+	return "", unlessAbsent(err)
 }
 
 // IdentifyPool imports the zpool briefly if necessary.
@@ -181,7 +178,7 @@ func (d *zfsDriver) IdentifyPool(ctx context.Context, p Pool) (key string, err e
 		return "", err
 	}
 	out, err := d.run(ctx, "zfs", "get", "-H", "-s", "local", "-o", "value", usedBy, name)
-	_, err = lookupResult(err)
+	err = unlessAbsent(d.confirmAbsence(ctx, name, err))
 	if imported {
 		err = errors.Join(err, d.export(ctx, p))
 	}

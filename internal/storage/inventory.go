@@ -90,8 +90,8 @@ func hasOnlyBlockFile(root string, v Volume) (bool, error) {
 
 func (d *lvmDriver) IsBlockVolume(ctx context.Context, p Pool, v Volume) (bool, error) {
 	fsType, err := d.filesystemOf(ctx, d.device(p, v))
-	if reportsMissing(err) { // blkid has found no signature
-		return true, nil
+	if err != nil { // blkid also fails if it finds no signature, or several
+		fsType, err = signature(ctx, d.run, d.device(p, v))
 	}
 	return mkfs[fsType] == nil, err
 }

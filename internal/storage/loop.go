@@ -93,15 +93,27 @@ func (h host) createLoop(p Pool) (size uint64, err error) {
 func (h host) loopMarker(p Pool) string { return stagingPath(filepath.Dir(h.loopFile(p)), p) }
 
 // ownsLoop reports whether the loop file is the pool's.
-func (h host) ownsLoop(p Pool) bool {
-	file, err := os.Lstat(h.loopFile(p))
-	marker, err2 := os.Lstat(h.loopMarker(p))
-	return err == nil && err2 == nil && os.SameFile(file, marker)
+func (h host) ownsLoop(p Pool) (bool, error) {
+	var infos []fs.FileInfo
+	for _, path := range []string{h.loopFile(p), h.loopMarker(p)} {
+		info, err := os.Lstat(path)
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
+			return false, nil
+		} else if err != nil {
+			return false, err
+		}
+		infos = append(infos, info)
+	}
+	return os.SameFile(infos[0], infos[1]), nil
 }
 
 // removeLoop detaches and removes the loop file if it is the pool's.
 func (h host) removeLoop(ctx context.Context, p Pool) (kept string, err error) {
-	if h.ownsLoop(p) {
+	owned, err := h.ownsLoop(p)
+	if err != nil {
+		return "", err
+	}
+	if owned {
 		if err := h.detachLoop(ctx, p); err != nil {
 			return "", err
 		}
@@ -172,14 +184,18 @@ func chosenSize(p Pool, size uint64) map[string]string {
 
 // loopDevice returns the loop device of a file, or "" if it has none.
 func loopDevice(file string) (string, error) {
-	backing, err := filepath.Glob("/sys/block/loop*/loop/backing_file")
-	if err != nil {
+	devices, err := os.ReadDir("/sys/block")
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
 	resolved := resolve(file) // the kernel reports the resolved path
-	for _, name := range backing {
-		if has, err := os.ReadFile(name); err == nil && string(has) == resolved+"\n" {
-			return "/dev/" + filepath.Base(filepath.Dir(filepath.Dir(name))), nil
+	for _, device := range devices {
+		switch has, err := os.ReadFile("/sys/block/" + device.Name() + "/loop/backing_file"); {
+		case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENODEV): // not an attached loop device, or no longer
+		case err != nil:
+			return "", err
+		case string(has) == resolved+"\n":
+			return "/dev/" + device.Name(), nil
 		}
 	}
 	return "", nil

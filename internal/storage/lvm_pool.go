@@ -79,20 +79,52 @@ func (d *lvmDriver) tag(p Pool) string { return tagPrefix + p.key() }
 // createdTag marks a volume group that the pool has created. Only such a group is removed with the pool.
 func (d *lvmDriver) createdTag(p Pool) string { return createdTagPrefix + p.key() }
 
-// tags lists the tags of a volume group or, if the name contains a slash, of a logical volume. It fails if that does not
-// exist.
-func (d *lvmDriver) tags(ctx context.Context, name string) ([]string, error) {
-	tool, column := "vgs", "vg_tags"
-	if strings.Contains(name, "/") {
-		tool, column = "lvs", "lv_tags"
+// groupColumn returns a column of vgs for a volume group. It fails with an absentError if that does not exist.
+func (d *lvmDriver) groupColumn(ctx context.Context, group, column string) (string, error) {
+	out, err := d.run(ctx, "vgs", "--noheadings", "-o", column, group)
+	return out, confirmAbsence(err, func() (bool, error) {
+		all, err := d.run(ctx, "vgs", "--noheadings", "-o", "vg_name")
+		return hasLine(all, group), err
+	})
+}
+
+// tags lists the tags of a volume group. It fails as groupColumn does.
+func (d *lvmDriver) tags(ctx context.Context, group string) ([]string, error) {
+	out, err := d.groupColumn(ctx, group, "vg_tags")
+	return splitTags(out), err
+}
+
+func splitTags(text string) []string {
+	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+}
+
+// logicalVolumes returns the tags of every logical volume in the pool's group, by name.
+func (d *lvmDriver) logicalVolumes(ctx context.Context, p Pool) (map[string][]string, error) {
+	out, err := d.run(ctx, "lvs", "--noheadings", "-o", "lv_name,lv_tags", d.group(p))
+	all := map[string][]string{}
+	for line := range strings.Lines(out) {
+		name, tags, _ := strings.Cut(strings.TrimSpace(line), " ")
+		all[name] = splitTags(tags)
 	}
-	out, err := d.run(ctx, tool, "--noheadings", "-o", column, name)
-	return strings.FieldsFunc(out, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }), err
+	return all, err
+}
+
+// groupOf returns the volume group of a device, or "" if it has none. It fails with an absentError if the device is not a
+// physical volume.
+func (d *lvmDriver) groupOf(ctx context.Context, device string) (string, error) {
+	group, err := d.run(ctx, "pvs", "--noheadings", "-o", "vg_name", device)
+	return strings.TrimSpace(group), confirmAbsence(err, func() (bool, error) {
+		all, err := d.run(ctx, "pvs", "--noheadings", "-o", "pv_name")
+		return slices.ContainsFunc(strings.Fields(all), func(name string) bool { return resolve(name) == resolve(device) }), err
+	})
 }
 
 func (d *lvmDriver) CheckPool(ctx context.Context, p Pool) error {
 	group := d.group(p)
 	tags, err := d.tags(ctx, group)
+	if unlessAbsent(err) != nil {
+		return err
+	}
 	if p.isNamed() {
 		if err != nil {
 			return api.Errorf(api.ConfigInvalid, "The volume group '%s' doesn't exist: %v", group, err)
@@ -137,7 +169,7 @@ func (d *lvmDriver) hasThinPool(ctx context.Context, p Pool) (bool, error) {
 	}
 	attributes, err := d.run(ctx, "lvs", "--noheadings", "-o", "lv_attr", d.group(p)+"/"+thin)
 	if err != nil {
-		return false, nil // if it does exist, lvcreate fails
+		return false, unlessAbsent(confirmAbsence(err, func() (bool, error) { return d.hasLogical(ctx, p, thin) }))
 	}
 	if !strings.HasPrefix(strings.TrimSpace(attributes), "t") {
 		return false, api.Errorf(api.ConfigInvalid, "The logical volume '%s/%s' is not a thin pool", d.group(p), thin).WithHint("choose another lvm.thinpool_name")
@@ -244,13 +276,18 @@ func (d *lvmDriver) MountPool(ctx context.Context, p Pool) error {
 		// blocks, and still fails for damaged metadata.
 		_, err = d.run(ctx, "vgchange", "--activate", "y", "--config", thinAutoRepair, d.group(p))
 	}
+	if err != nil {
+		if cause := d.CheckPresent(ctx, p); errors.Is(cause, api.Unavailable) {
+			return cause
+		}
+	}
 	return err
 }
 
 func (d *lvmDriver) CheckPresent(ctx context.Context, p Pool) error {
 	tags, err := d.tags(ctx, d.group(p))
 	switch {
-	case reportsMissing(err):
+	case isAbsent(err):
 		return api.Errorf(api.Unavailable, "The volume group '%s' was not found: %v", d.group(p), err).WithHint("attach its disk; the pool recovers automatically")
 	case err == nil && !slices.Contains(tags, d.tag(p)):
 		return api.Errorf(api.Unavailable, "The volume group '%s' isn't the storage pool %q: it lacks the tag %s", d.group(p), p.Name, d.tag(p)).
@@ -259,7 +296,9 @@ func (d *lvmDriver) CheckPresent(ctx context.Context, p Pool) error {
 	return err
 }
 
-func (d *lvmDriver) FindPool(ctx context.Context, p Pool) bool { return d.CheckPresent(ctx, p) == nil }
+func (d *lvmDriver) FindPool(ctx context.Context, p Pool) (bool, error) {
+	return isPresent(d.CheckPresent(ctx, p))
+}
 
 func (d *lvmDriver) ReleasePool(ctx context.Context, p Pool) error {
 	if err := d.unmountAll(ctx, p); err != nil {
@@ -289,7 +328,7 @@ func (d *lvmDriver) DeletePool(ctx context.Context, p Pool) (kept string, err er
 	group := d.group(p)
 	tags, err := d.tags(ctx, group)
 	switch {
-	case err != nil && !reportsMissing(err):
+	case unlessAbsent(err) != nil:
 		return "", err
 	case err != nil: // the group does not exist
 	case slices.Contains(tags, d.createdTag(p)):
@@ -326,7 +365,7 @@ func (d *lvmDriver) emptyGroup(ctx context.Context, p Pool) (kept string, err er
 		}
 	}
 	if thin := d.thinPool(p); thin != "" {
-		if kept, err = d.removeLogical(ctx, p, d.group(p)+"/"+thin); err != nil {
+		if kept, err = d.removeLogical(ctx, p, thin); err != nil {
 			return kept, err
 		}
 	}
@@ -336,30 +375,36 @@ func (d *lvmDriver) emptyGroup(ctx context.Context, p Pool) (kept string, err er
 
 // ownedLogical lists the pool's logical volumes in some of volumeDirs.
 func (d *lvmDriver) ownedLogical(ctx context.Context, p Pool, dirs ...string) ([]string, error) {
-	out, err := d.run(ctx, "lvs", "--noheadings", "-o", "lv_name,lv_tags", d.group(p))
+	all, err := d.logicalVolumes(ctx, p)
 	var names []string
-	for line := range strings.Lines(out) {
-		name, tags, _ := strings.Cut(strings.TrimSpace(line), " ")
+	for _, name := range slices.Sorted(maps.Keys(all)) {
 		inDir := func(dir string) bool { return strings.HasPrefix(name, logicalPrefix(dir)) }
-		if slices.ContainsFunc(dirs, inDir) && slices.Contains(strings.Split(strings.TrimSpace(tags), ","), d.tag(p)) {
+		if slices.ContainsFunc(dirs, inDir) && slices.Contains(all[name], d.tag(p)) {
 			names = append(names, name)
 		}
 	}
 	return names, err
 }
 
-// removeLogical removes a thin pool or a volume if the pool has created it.
+// hasLogical reports whether the pool's group has a logical volume, whoever has created it.
+func (d *lvmDriver) hasLogical(ctx context.Context, p Pool, name string) (bool, error) {
+	all, err := d.logicalVolumes(ctx, p)
+	_, found := all[name]
+	return found, err
+}
+
+// removeLogical removes a thin pool or a volume of the pool's group if the pool has created it.
 func (d *lvmDriver) removeLogical(ctx context.Context, p Pool, name string) (kept string, err error) {
-	tags, err := d.tags(ctx, name)
+	all, err := d.logicalVolumes(ctx, p)
+	tags, found := all[name]
+	path := d.group(p) + "/" + name
 	switch {
-	case reportsMissing(err):
-		return "", nil
-	case err != nil:
+	case err != nil || !found:
 		return "", err
 	case !slices.Contains(tags, d.tag(p)):
-		return fmt.Sprintf("the logical volume '%s' lacks the pool's tag", name), nil
+		return fmt.Sprintf("the logical volume '%s' lacks the pool's tag", path), nil
 	}
-	_, err = d.run(ctx, "lvremove", "--force", name)
+	_, err = d.run(ctx, "lvremove", "--force", path)
 	return "", err
 }
 
@@ -369,12 +414,9 @@ func (d *lvmDriver) freeDevice(ctx context.Context, p Pool) error {
 	if !strings.HasPrefix(device, "/") {
 		return nil
 	}
-	group, err := d.run(ctx, "pvs", "--noheadings", "-o", "vg_name", device)
-	if reportsMissing(err) || err == nil && strings.TrimSpace(group) != "" {
-		return nil // it is not a physical volume, or it belongs to a group
-	}
-	if err != nil {
-		return err
+	group, err := d.groupOf(ctx, device)
+	if err != nil || group != "" {
+		return unlessAbsent(err)
 	}
 	_, err = d.run(ctx, "pvremove", "--yes", device)
 	return err
@@ -412,9 +454,9 @@ func (d *lvmDriver) Sync(ctx context.Context, p Pool) error {
 	if d.isLoop(p) {
 		return syncExisting(d.loopFile(p))
 	}
-	devices, err := d.run(ctx, "vgs", "--noheadings", "-o", "pv_name", d.group(p))
+	devices, err := d.groupColumn(ctx, d.group(p), "pv_name")
 	switch {
-	case !reportsMissing(err):
+	case !isAbsent(err):
 		return errors.Join(err, syncExisting(strings.Fields(devices)...))
 	case isBlockDevice(p.requestedSource()): // the volume group was deleted
 		return durable.Sync(p.requestedSource())

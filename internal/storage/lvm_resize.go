@@ -22,7 +22,7 @@ func (d *lvmDriver) PlanResize(ctx context.Context, p Pool, v Volume) (*Resize, 
 	if r.To != r.From || v.Kind == KindCustom {
 		return &r, checkGrowth(v, r)
 	}
-	if tags, err := d.tags(ctx, d.logical(p, v)); err != nil || !slices.Contains(tags, growingTag) {
+	if all, err := d.logicalVolumes(ctx, p); err != nil || !slices.Contains(all[logicalName(v)], growingTag) {
 		return nil, err
 	}
 	return &r, nil

@@ -34,8 +34,7 @@ func (d *lvmDriver) logical(p Pool, v Volume) string { return d.group(p) + "/" +
 func (d *lvmDriver) device(p Pool, v Volume) string { return "/dev/" + d.logical(p, v) }
 
 func (d *lvmDriver) FindVolume(ctx context.Context, p Pool, v Volume) (string, bool, error) {
-	_, err := d.tags(ctx, d.logical(p, v))
-	found, err := lookupResult(err)
+	found, err := d.hasLogical(ctx, p, logicalName(v))
 	return logicalName(v), found, err
 }
 
@@ -227,7 +226,7 @@ func (d *lvmDriver) DeleteVolume(ctx context.Context, p Pool, v Volume) (kept st
 		return "", err
 	}
 	for _, v := range v.withStaging() {
-		if kept, err = d.removeLogical(ctx, p, d.logical(p, v)); err != nil {
+		if kept, err = d.removeLogical(ctx, p, logicalName(v)); err != nil {
 			return "", err
 		}
 		if kept != "" && v.Kind != KindCustom {

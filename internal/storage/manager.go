@@ -48,6 +48,7 @@ type Manager struct {
 	mountErrors sync.Map // the error of the last MountPool, by Pool.key
 
 	imageDigests imageDigests
+	upkeep       upkeep
 
 	probing    sync.Mutex // guards the fields below
 	found      []api.StorageDriverInfo

@@ -246,6 +246,7 @@ func TestVolumeIsNotRenamedOverAnotherOne(t *testing.T) {
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Config: map[string]string{}}
 	requireError(t, updateVolume(t.Context(), (&zfsDriver{host{"/state", r.run}}), p, data, renamed), api.Conflict, "already exists")
 	r.requireCalls(t, "zfs list -H -o name local/custom/"+renamed.diskName(), "zfs list -H -o name local/custom/"+data.diskName())
+	r.answers = map[string]string{"lvs": logicalName(data) + "\n" + logicalName(renamed) + "\n"}
 	requireError(t, updateVolume(t.Context(), (&lvmDriver{host{"/state", r.run}}), p, data, renamed), api.Conflict, "already exists")
 	if len(r.calls) != 2 {
 		t.Errorf("more than looked at: %q", r.calls)

@@ -188,9 +188,12 @@ func (m *Manager) ReceiveNative(ctx context.Context, p Pool, v Volume, snapshots
 		if err != nil {
 			return err
 		}
+		var created []nativeState // a repeated call finds snapshots that exist
 		for i, state := range states {
 			unlock := m.volumes.Lock(volumeLockKey(p, state.volume))
+			built := false
 			err := m.create(ctx, d, p, state.volume, func(staging Volume) error {
+				built = true
 				if edit := edits[i]; edit != nil {
 					return m.extractEdited(ctx, d, p, func(to Volume) error { return extract(i, to) }, staging, v.Kind, edit)
 				}
@@ -200,7 +203,10 @@ func (m *Manager) ReceiveNative(ctx context.Context, p Pool, v Volume, snapshots
 				return checkReceived(ctx, d, p, staging, v.Kind)
 			})
 			if unlock(); err != nil {
-				return withCleanupError(err, m.deleteStates(context.WithoutCancel(ctx), d, p, states[:i]))
+				return withCleanupError(err, m.deleteStates(context.WithoutCancel(ctx), d, p, created))
+			}
+			if built {
+				created = append(created, state)
 			}
 		}
 		return nil

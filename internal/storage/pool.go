@@ -123,25 +123,26 @@ func (m *Manager) MountPool(ctx context.Context, p Pool) error {
 // FindPool looks for a former member's pool on the source that its configuration names, and returns the configuration
 // with which this member can adopt it. It changes nothing. In the state directory it finds dir pools and loop
 // files, which survive when a member loses nothing but its database.
-func (m *Manager) FindPool(ctx context.Context, p Pool) (config map[string]string, ok bool) {
+func (m *Manager) FindPool(ctx context.Context, p Pool) (config map[string]string, found bool, err error) {
 	config = merged(p.Config, nil)
 	if config["source"] == "" && p.Driver == "dir" {
 		config["source"] = m.host.mountpoint(p)
 	}
 	p.Config = config
-	err := m.withPool(ctx, p, func(d driver) error {
-		if m.host.isLoop(p) && m.host.ownsLoop(p) {
-			config["source"] = m.host.loopFile(p)
-			return nil
+	err = m.withPool(ctx, p, func(d driver) (err error) {
+		if m.host.isLoop(p) {
+			if found, err = m.host.ownsLoop(p); found {
+				config["source"] = m.host.loopFile(p)
+			}
+			return err
 		}
 		source := config["source"]
-		adoptable := p.isNamed() || !m.host.inStateDir(source) || p.Driver == "dir" && m.host.isMountpoint(source, p)
-		if source == "" || !adoptable || !d.FindPool(ctx, p) {
-			return api.NotFound
+		if p.isNamed() || !m.host.inStateDir(source) || p.Driver == "dir" && m.host.isMountpoint(source, p) {
+			found, err = d.FindPool(ctx, p)
 		}
-		return nil
+		return err
 	})
-	return config, err == nil
+	return config, found, err
 }
 
 // ReplacementConfig returns the configuration of a new pool that replaces one that FindPool did not find. It keeps the
@@ -187,7 +188,7 @@ func (m *Manager) UpdatePool(ctx context.Context, before, next Pool) (chosen map
 
 // DeletePool removes everything that CreatePool has created, even partially. It is idempotent. Anything without the
 // pool's marker, such as the files below the mount point of a missing disk, is logged and left in place. It fails with
-// api.InUse if the pool has container volumes, custom volumes or snapshots.
+// api.InUse if the pool has container volumes, custom volumes or snapshots, and changes nothing if it cannot tell.
 func (m *Manager) DeletePool(ctx context.Context, p Pool) error {
 	return m.withPool(ctx, p, func(d driver) error {
 		if key := p.sourceLockKey(); key != anyDirectory { // the marker keeps other pools out of a directory
@@ -216,16 +217,11 @@ func (m *Manager) deletePool(ctx context.Context, d driver, p Pool) error {
 
 // checkUnused refuses a pool that has container volumes, custom volumes or snapshots. Each needs its own deletion request.
 func (m *Manager) checkUnused(ctx context.Context, d driver, p Pool) error {
-	err := d.CheckPresent(ctx, p)
-	// A loop file or a btrfs device would be removed without being mounted.
-	if errors.Is(err, api.Unavailable) && (m.host.isLoop(p) && m.host.ownsLoop(p) || p.Driver == "btrfs" && d.FindPool(ctx, p)) {
-		if err = d.MountPool(ctx, p); !interrupted(err) {
-			err = d.CheckPresent(ctx, p)
-		}
+	present, err := isPresent(d.CheckPresent(ctx, p))
+	if err == nil && !present {
+		present, err = m.mountForDeletion(ctx, d, p)
 	}
-	if errors.Is(err, api.Unavailable) {
-		return nil // its disk is missing and stays untouched, or it was never completed, or is damaged beyond mounting
-	} else if err != nil {
+	if err != nil || !present { // its disk is missing and stays untouched, or it was never completed
 		return err
 	}
 	found, err := listVolumes(ctx, d, p)
@@ -243,6 +239,30 @@ func (m *Manager) checkUnused(ctx context.Context, d driver, p Pool) error {
 	}
 	return api.Errorf(api.InUse, "The storage pool %q still has %d snapshots, such as %s", p.Name, len(snapshots), SnapshotVolume(snapshots[0]).Key()).
 		WithHint("retry when the deletion of their instances and volumes has finished; incus admin recover list shows unknown ones")
+}
+
+// mountForDeletion mounts a pool in a loop file or on a btrfs device, which DeletePool would erase without mounting it.
+func (m *Manager) mountForDeletion(ctx context.Context, d driver, p Pool) (present bool, err error) {
+	source, erased := p.Config["source"], false
+	if m.host.isLoop(p) {
+		source = m.host.loopFile(p)
+		erased, err = m.host.ownsLoop(p)
+	} else if p.Driver == "btrfs" {
+		erased, err = d.FindPool(ctx, p)
+	}
+	if err != nil || !erased {
+		return false, err
+	}
+	_, mountErr := isPresent(d.MountPool(ctx, p))
+	present, err = isPresent(d.CheckPresent(ctx, p)) // LVM lists the volumes of a group that it cannot activate
+	if err != nil || present || mountErr == nil {
+		return present, err
+	}
+	if found, err := signature(ctx, m.host.run, source); err != nil || found == "" {
+		return false, err
+	}
+	return false, api.Errorf(api.Conflict, "The storage pool %q cannot be mounted to check that it is empty: %v", p.Name, mountErr).
+		WithHint("fix the cause and retry. To give up whatever it contains, first run: wipefs --all %s", source)
 }
 
 // joinKept joins two descriptions of things that a deletion has left in place.

@@ -3,6 +3,8 @@ package storage
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -124,15 +126,20 @@ func (m *Manager) createEmpty(ctx context.Context, d driver, p Pool, v Volume) e
 	if err := d.CheckVolume(ctx, p, v); err != nil {
 		return err
 	}
-	return m.commit(ctx, d, p, v, d.CreateVolume(ctx, p, v, nil))
-}
-
-// commit makes a creation durable or, if it has failed, rolls it back.
-func (m *Manager) commit(ctx context.Context, d driver, p Pool, v Volume, err error) error {
+	err := d.CreateVolume(ctx, p, v, nil)
+	if errors.Is(err, fs.ErrExist) || errorContains(err, "already exists") || errorContains(err, "File exists") {
+		return api.Errorf(api.Conflict, "The storage volume %q cannot be created: %v", v.Name, err).
+			WithHint("choose another name; the existing contents are unchanged")
+	}
 	if err = syncAfter(ctx, d, p, err); err != nil {
-		return withCleanupError(err, m.deleteVolume(context.WithoutCancel(ctx), d, p, v))
+		return m.rollBack(ctx, d, p, v, err)
 	}
 	return nil
+}
+
+// rollBack deletes a volume that a failed call has created, and returns the call's error.
+func (m *Manager) rollBack(ctx context.Context, d driver, p Pool, created Volume, cause error) error {
+	return withCleanupError(cause, m.deleteVolume(context.WithoutCancel(ctx), d, p, created))
 }
 
 // create gives build the guarantees of CreateVolume. The caller holds the volume's lock.
@@ -153,7 +160,19 @@ func (m *Manager) create(ctx context.Context, d driver, p Pool, v Volume, build 
 	if err := m.deleteVolume(ctx, d, p, v.staging()); err != nil {
 		return err
 	}
-	return m.commit(ctx, d, p, v, stage(ctx, d, p, v, build))
+	if err := build(v.staging()); err != nil {
+		return m.rollBack(ctx, d, p, v.staging(), err)
+	}
+	err := syncAfter(ctx, d, p, d.RenameVolume(ctx, p, v.staging(), v))
+	if err == nil {
+		return nil
+	}
+	// A rename that reports a failure may have taken effect. Unless it has, whatever has the final name is another volume.
+	_, staged, findErr := d.FindVolume(context.WithoutCancel(ctx), p, v.staging())
+	if staged || findErr != nil {
+		return m.rollBack(ctx, d, p, v.staging(), withCleanupError(err, findErr))
+	}
+	return m.rollBack(ctx, d, p, v, err)
 }
 
 // stage builds a volume under its staging name, and then gives it its final name.
@@ -218,7 +237,8 @@ func (m *Manager) deleteVolume(ctx context.Context, d VolumeDriver, p Pool, v Vo
 	m.background.preempt(ctx, volumeLockKey(p, v))
 	kept, err := d.DeleteVolume(ctx, p, v)
 	if kept != "" {
-		m.cfg.Log.Warn("data not owned by the storage volume left alone", "pool", p.Name, "volume", v.path(), "kept", kept)
+		m.cfg.Log.Warn("data left alone by the deletion of a storage volume", "pool", p.Name, "volume", v.path(), "kept", kept)
+		m.upkeep.schedule(p)
 	}
 	return err
 }

@@ -26,6 +26,7 @@ const (
 	busyTimeout = 10 * time.Second
 )
 
+// DeleteVolume succeeds once the volume is renamed. kept describes what could not be destroyed, which Sweep retries.
 func (d *zfsDriver) DeleteVolume(ctx context.Context, p Pool, v Volume) (kept string, err error) {
 	if err := d.unmountVolumes(ctx, p, v.withStaging()...); err != nil {
 		return "", err
@@ -34,31 +35,38 @@ func (d *zfsDriver) DeleteVolume(ctx context.Context, p Pool, v Volume) (kept st
 	if err != nil {
 		return "", err
 	}
-	var deleted []string
-	changed := false
+	var deleted []string // the deleted volumes that this call may have freed
+	found := false
 	for name := range strings.SplitSeq(listing, "\n") {
 		switch {
 		case name == d.volume(p, v), name == d.volume(p, v.staging()):
+			found = true
 			renamed := d.dataset(p) + "/" + v.dir() + "/" + rand.Text() + deletedSuffix
-			deleted, changed = append(deleted, renamed), true
-			err = d.discard(ctx, p, name, renamed)
-			if v.Kind == KindCustom && errors.Is(err, api.Conflict) {
-				deleted, kept, err = deleted[:len(deleted)-1], fmt.Sprintf("the dataset '%s' lacks the pool's property", name), nil
+			if err = d.discard(ctx, p, name, renamed); err == nil {
+				deleted = append(deleted, renamed)
+			} else if v.Kind == KindCustom && errors.Is(err, api.Conflict) {
+				kept, err = fmt.Sprintf("the dataset '%s' lacks the pool's property", name), nil
 			}
 		case isCopySnapshot(name, v): // an interrupted copy leaves it on the source
 			_, err = d.run(ctx, "zfs", "destroy", "-d", name)
-			err = d.unlessGone(ctx, name, err)
-		case d.isDeleted(p, name):
-			deleted = append(deleted, name)
+			err = unlessAbsent(d.confirmAbsence(ctx, name, err))
 		}
 		if err != nil {
 			return "", err
 		}
 	}
-	if !changed && v.suffix != "" {
-		return kept, nil // every creation gets here, and should not pay for a sweep
+	var failures []error
+	for _, name := range deleted {
+		failures = append(failures, d.reclaimChain(ctx, p, name))
 	}
-	return kept, d.sweep(ctx, p, deleted)
+	if !found && v.suffix == "" && v.Kind != kindTemporary { // an earlier attempt may have been interrupted after the rename
+		_, err := d.Sweep(ctx, p)
+		failures = append(failures, err)
+	}
+	if err := errors.Join(failures...); err != nil {
+		kept = joinKept(kept, err.Error())
+	}
+	return kept, nil
 }
 
 // isDeleted reports whether a dataset is a deleted volume.
@@ -69,7 +77,7 @@ func (d *zfsDriver) isDeleted(p Pool, dataset string) bool {
 	return nested && !strings.Contains(name, "@") && (parent == legacyDeletedDir || renamed)
 }
 
-// discard renames a volume for sweep.
+// discard renames a volume for reclaimChain.
 func (d *zfsDriver) discard(ctx context.Context, p Pool, name, renamed string) error {
 	if owned, err := d.isMarked(ctx, p, createdBy, name); err != nil {
 		return err
@@ -86,50 +94,133 @@ func (d *zfsDriver) discard(ctx context.Context, p Pool, name, renamed string) e
 	return err
 }
 
-// sweep destroys the deleted volumes that have no clones. Each may be the last clone of another one.
-func (d *zfsDriver) sweep(ctx context.Context, p Pool, deleted []string) error {
-	var remaining []string
+// Sweep destroys the deleted volumes that have no clones, and continues after a failure. It also returns the ZFS snapshots
+// without clones. Its cost does not depend on the deleted volumes that must stay, of which each received snapshot leaves one.
+func (d *zfsDriver) Sweep(ctx context.Context, p Pool) (uncloned []string, err error) {
+	listing, err := d.run(ctx, "zfs", "list", "-H", "-d", "3", "-t", "filesystem,volume,snapshot", "-o", "name,clones", d.dataset(p))
+	if err != nil {
+		return nil, err
+	}
+	var deleted []string
+	hasClones := map[string]bool{}
+	for line := range strings.Lines(listing) {
+		name, clones, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "\t")
+		switch dataset, _, isSnapshot := strings.Cut(name, "@"); {
+		case isSnapshot && isSet(clones):
+			hasClones[dataset] = true
+		case isSnapshot:
+			uncloned = append(uncloned, name)
+		case d.isDeleted(p, name):
+			deleted = append(deleted, name)
+		}
+	}
+	var failures []error
 	for _, name := range deleted {
-		hasClones, err := d.reclaim(ctx, p, name)
-		if err := d.unlessGone(ctx, name, err); err != nil {
-			return err
-		}
-		if hasClones {
-			remaining = append(remaining, name)
+		if !hasClones[name] {
+			failures = append(failures, d.reclaimChain(ctx, p, name))
 		}
 	}
-	if len(remaining) == len(deleted) {
-		return nil
-	}
-	return d.sweep(ctx, p, remaining)
+	return uncloned, errors.Join(failures...)
 }
 
-// reclaim destroys a deleted volume or, if it has clones, frees the data written since its last snapshot.
-func (d *zfsDriver) reclaim(ctx context.Context, p Pool, name string) (hasClones bool, err error) {
-	listing, err := d.run(ctx, "zfs", "list", "-H", "-r", "-t", "snapshot", "-s", "createtxg", "-o", "name,clones", name)
-	if err != nil {
-		return false, err
+// isSet reports whether a column of zfs list has a value.
+func isSet(column string) bool { return column != "" && column != "-" }
+
+// reclaimChain reclaims a deleted volume, and then each deleted volume whose clones have changed by that.
+func (d *zfsDriver) reclaimChain(ctx context.Context, p Pool, first string) error {
+	var failures []error
+	lostTrack := false
+	for queue, fresh := []string{first}, true; len(queue) > 0; queue, fresh = queue[1:], false {
+		name := queue[0]
+		if !d.isDeleted(p, name) {
+			found, err := d.exists(ctx, name) // a concurrent deletion may have renamed it while it still had the clone
+			lostTrack = lostTrack || err == nil && !found
+			failures = append(failures, err)
+			continue
+		}
+		affected, err := d.reclaim(ctx, p, name, fresh)
+		switch {
+		case isAbsent(d.confirmAbsence(ctx, name, err)):
+			lostTrack = lostTrack || fresh // on a full zpool, discard destroys it and leaves its origin
+		case err != nil:
+			failures = append(failures, fmt.Errorf("destroy the deleted volume '%s': %w", name, err))
+		}
+		queue = append(queue, affected...)
 	}
-	var latest, clones string
+	if lostTrack {
+		_, err := d.Sweep(ctx, p)
+		failures = append(failures, err)
+	}
+	return errors.Join(failures...)
+}
+
+// A lineage is what decides whether a dataset can be destroyed.
+type lineage struct {
+	origins   []string // the dataset of which it is a clone, if any
+	modified  bool     // since its latest snapshot
+	snapshots []string // oldest first
+	clones    []string // of all snapshots
+	held      string   // a snapshot with a hold, if any
+}
+
+func (d *zfsDriver) lineageOf(ctx context.Context, dataset string) (l lineage, err error) {
+	listing, err := d.run(ctx, "zfs", "list", "-H", "-p", "-d", "1", "-t", "filesystem,volume,snapshot", "-s", "createtxg",
+		"-o", "name,origin,written,clones,userrefs", dataset)
 	for line := range strings.Lines(listing) {
-		latest, clones, _ = strings.Cut(line, "\t")
-		hasClones = hasClones || strings.Trim(clones, "-\n") != ""
+		columns := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
+		if len(columns) != 5 {
+			return l, fmt.Errorf("zfs list: expected five columns in %q", line)
+		}
+		name, origin, written, clones, holds := columns[0], columns[1], columns[2], columns[3], columns[4]
+		if name == dataset {
+			l.modified = written != "0"
+			if parent, _, isClone := strings.Cut(origin, "@"); isClone {
+				l.origins = []string{parent}
+			}
+		}
+		if !strings.HasPrefix(name, dataset+"@") {
+			continue
+		}
+		l.snapshots = append(l.snapshots, name)
+		if isSet(clones) {
+			l.clones = append(l.clones, strings.Split(clones, ",")...)
+		}
+		if isSet(holds) && holds != "0" {
+			l.held = name
+		}
 	}
-	if !hasClones {
-		return false, d.destroy(ctx, name)
+	return l, err
+}
+
+// reclaim destroys a deleted volume or, if it has clones, frees the data written since its last snapshot. It returns the datasets
+// that may have become reclaimable. fresh says that the volume has just been deleted, which allows its promotion.
+func (d *zfsDriver) reclaim(ctx context.Context, p Pool, name string, fresh bool) (affected []string, err error) {
+	l, err := d.lineageOf(ctx, name)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(l.clones) == 0 && l.held != "":
+		return nil, fmt.Errorf("its snapshot '%s' has a hold", l.held)
+	case len(l.clones) == 0:
+		affected = l.origins
+	case strings.HasSuffix(l.snapshots[len(l.snapshots)-1], imageSnapshot): // images do not change
+		return nil, nil
+	case len(l.snapshots) == 1 && len(l.clones) == 1 && d.promote(ctx, p, l.clones[0]):
+		affected = append(l.origins, l.clones[0])
+	default:
+		if l.modified {
+			// A failure, as in a race with another deletion, only keeps the space until the next clone is deleted.
+			_, _ = d.run(ctx, "zfs", "rollback", l.snapshots[len(l.snapshots)-1])
+		}
+		if fresh {
+			return l.origins, nil
+		}
+		return nil, nil
 	}
-	if strings.HasSuffix(latest, imageSnapshot) {
-		return true, nil // images do not change
+	if err := d.destroy(ctx, name); err != nil {
+		return nil, err
 	}
-	if clone := strings.TrimSpace(clones); strings.Count(listing, "\n") == 1 && d.promote(ctx, p, clone) {
-		return false, d.destroy(ctx, name)
-	}
-	written, err := d.property(ctx, name, "written")
-	if err == nil && written != "0" {
-		// A failure, as in a race with another sweep, only leaves the space to the next sweep.
-		_, _ = d.run(ctx, "zfs", "rollback", latest)
-	}
-	return true, err
+	return affected, nil
 }
 
 // promote hands the only ZFS snapshot of a deleted volume to its only clone, and reports whether it did. Otherwise every
@@ -138,7 +229,7 @@ func (d *zfsDriver) reclaim(ctx context.Context, p Pool, name string) (hasClones
 func (d *zfsDriver) promote(ctx context.Context, p Pool, clone string) bool {
 	dir, name, _ := strings.Cut(strings.TrimPrefix(clone, d.dataset(p)+"/"), "/")
 	v, isVolume := parseDiskName(dir, name)
-	if strings.Contains(clone, ",") || !d.isDeleted(p, clone) && (!isVolume || v.Kind == KindSnapshot || v.suffix != "") {
+	if !d.isDeleted(p, clone) && (!isVolume || v.Kind == KindSnapshot || v.suffix != "") {
 		return false
 	}
 	if quota, err := d.property(ctx, clone, "quota"); err != nil || isVolume && quota != "0" && quota != "-" {
@@ -146,17 +237,6 @@ func (d *zfsDriver) promote(ctx context.Context, p Pool, clone string) bool {
 	}
 	_, err := d.run(ctx, "zfs", "promote", clone)
 	return err == nil
-}
-
-// unlessGone returns err unless the dataset no longer exists, as after a concurrent sweep.
-func (d *zfsDriver) unlessGone(ctx context.Context, name string, err error) error {
-	if err == nil {
-		return nil
-	}
-	if found, listErr := d.exists(ctx, name); found || listErr != nil {
-		return err
-	}
-	return nil
 }
 
 // destroy destroys a dataset with its descendants.

@@ -58,7 +58,7 @@ func (d *zfsDriver) CanSendDelta(ctx context.Context, p Pool, base *Volume, line
 		return false, err
 	}
 	_, err = d.run(ctx, "zfs", append([]string{"send", "-n", "-v"}, args...)...)
-	return err == nil, ctx.Err()
+	return err == nil, ctx.Err() // after any failure a file delta is sent, which is only slower
 }
 
 func (d *zfsDriver) SendDelta(ctx context.Context, p Pool, base *Volume, v, _ Volume, w io.Writer) error {

@@ -3,14 +3,19 @@ package storage
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"syscall"
 
 	"incusd/api"
 )
 
-// foreignHost is part of zpool's message when it refuses an import because of the host ID.
-const foreignHost = "in use from another system"
+const (
+	// foreignHost is part of zpool's message when it refuses an import because of the host ID.
+	foreignHost = "in use from another system"
+	// noSuchZpool is part of its message when it has scanned the disks, and none has the zpool.
+	noSuchZpool = "no such pool available"
+)
 
 // zpool returns the name of the zpool that contains the pool's dataset.
 func (d *zfsDriver) zpool(p Pool) string {
@@ -42,8 +47,8 @@ func (d *zfsDriver) importZpool(ctx context.Context, p Pool) (imported bool, err
 // importByName imports the zpool of the pool's name, unless it is imported, and reports whether it did.
 func (d *zfsDriver) importByName(ctx context.Context, p Pool) (imported bool, err error) {
 	name := d.zpool(p)
-	if _, err := d.run(ctx, "zpool", "list", name); err == nil {
-		return false, nil
+	if found, err := d.isListed(ctx, name); err != nil || found {
+		return false, err
 	}
 	args := []string{"import"}
 	if d.isLoop(p) {
@@ -54,10 +59,10 @@ func (d *zfsDriver) importByName(ctx context.Context, p Pool) (imported bool, er
 	case errorContains(err, foreignHost):
 		return false, api.Errorf(api.Unavailable, "The zpool '%s' was last %s, or the host ID has changed", name, foreignHost).
 			WithHint("make sure that no other host uses its disks, then run: zpool import -f %s", name)
-	case reportsMissing(err):
+	case errorContains(err, noSuchZpool):
 		return false, api.Errorf(api.Unavailable, "The zpool '%s' cannot be imported: %v", name, err).WithHint("attach its disk; the pool recovers automatically")
 	case err != nil:
-		return false, err
+		return false, fmt.Errorf("import the zpool '%s': %w", name, err)
 	}
 	return true, nil
 }
@@ -83,12 +88,15 @@ func (d *zfsDriver) upgrade(ctx context.Context, p Pool) error {
 
 // FindPool may have to import the zpool briefly to read its properties. A zpool that another host has not exported counts
 // as found: MountPool then names the remedy, whereas creating a new pool would suggest wiping the disk.
-func (d *zfsDriver) FindPool(ctx context.Context, p Pool) bool {
+func (d *zfsDriver) FindPool(ctx context.Context, p Pool) (bool, error) {
 	imported, err := d.importZpool(ctx, p)
 	if imported {
 		err = d.export(ctx, p)
 	}
-	return err == nil || errorContains(err, foreignHost)
+	if errorContains(err, foreignHost) {
+		return true, nil
+	}
+	return isPresent(err)
 }
 
 // ReleasePool does not export a zpool of which the pool is only one dataset.

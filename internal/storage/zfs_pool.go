@@ -58,11 +58,11 @@ func (d *zfsDriver) dataset(p Pool) string {
 	return p.Name
 }
 
-// isMarked reports whether a dataset has the pool's key as the local value of a property. It fails if the dataset does
-// not exist.
+// isMarked reports whether a dataset has the pool's key as the local value of a property. It fails with an absentError if
+// the dataset does not exist.
 func (d *zfsDriver) isMarked(ctx context.Context, p Pool, property, name string) (bool, error) {
 	out, err := d.run(ctx, "zfs", "get", "-H", "-s", "local", "-o", "value", property, name)
-	return strings.TrimSpace(out) == p.key(), err
+	return strings.TrimSpace(out) == p.key(), d.confirmAbsence(ctx, name, err)
 }
 
 // property returns the values of comma-separated properties of a dataset, with "-" for those that are unset.
@@ -73,8 +73,31 @@ func (d *zfsDriver) property(ctx context.Context, dataset, name string) (string,
 
 // exists reports whether a dataset or snapshot exists.
 func (d *zfsDriver) exists(ctx context.Context, name string) (bool, error) {
-	_, err := d.run(ctx, "zfs", "list", "-H", "-o", "name", name)
-	return lookupResult(err)
+	if _, err := d.run(ctx, "zfs", "list", "-H", "-o", "name", name); err == nil || interrupted(err) {
+		return err == nil, err
+	}
+	return d.isListed(ctx, name)
+}
+
+// isListed reports whether the listing of its parent has a zpool, dataset or snapshot.
+func (d *zfsDriver) isListed(ctx context.Context, name string) (bool, error) {
+	parent, _, hasParent := strings.Cut(name, "@")
+	types := "snapshot"
+	if !hasParent {
+		parent, _, hasParent = cutLast(name, "/")
+		types = "filesystem,volume"
+	}
+	if !hasParent {
+		out, err := d.run(ctx, "zpool", "list", "-H", "-o", "name")
+		return hasLine(out, name), err
+	}
+	out, err := d.run(ctx, "zfs", "list", "-H", "-d", "1", "-t", types, "-o", "name", parent)
+	return hasLine(out, name), unlessAbsent(d.confirmAbsence(ctx, parent, err))
+}
+
+// confirmAbsence makes the error of a command an absentError if its dataset or snapshot does not exist.
+func (d *zfsDriver) confirmAbsence(ctx context.Context, name string, err error) error {
+	return confirmAbsence(err, func() (bool, error) { return d.isListed(ctx, name) })
 }
 
 func (d *zfsDriver) CheckPool(ctx context.Context, p Pool) error {
@@ -82,7 +105,9 @@ func (d *zfsDriver) CheckPool(ctx context.Context, p Pool) error {
 	if p.isNamed() {
 		return d.checkDataset(ctx, name)
 	}
-	if _, err := d.run(ctx, "zpool", "list", name); err == nil {
+	if found, err := d.isListed(ctx, name); err != nil {
+		return err
+	} else if found {
 		return api.Errorf(api.Conflict, "The zpool '%s' already exists", name).WithHint("choose another zfs.pool_name, or use the zpool as source; " + recoverHint)
 	}
 	if d.isLoop(p) {
@@ -98,8 +123,11 @@ func (d *zfsDriver) CheckPool(ctx context.Context, p Pool) error {
 func (d *zfsDriver) checkDataset(ctx context.Context, name string) error {
 	existing := name // the dataset itself or, if that is missing, its parent
 	out, err := d.run(ctx, "zfs", "list", "-H", "-r", "-o", "name", name)
+	err = d.confirmAbsence(ctx, name, err)
 	parent, _, below := cutLast(name, "/")
 	switch {
+	case unlessAbsent(err) != nil:
+		return err
 	case err == nil && len(strings.Fields(out)) > 1:
 		return api.Errorf(api.ConfigInvalid, "The dataset '%s' isn't empty", name).WithHint("choose an empty or a new dataset; " + recoverHint)
 	case err != nil && !below:
@@ -108,8 +136,10 @@ func (d *zfsDriver) checkDataset(ctx context.Context, name string) error {
 		existing = parent
 	}
 	owner, err := d.run(ctx, "zfs", "get", "-H", "-o", "value", usedBy, existing)
-	if err != nil {
+	if isAbsent(d.confirmAbsence(ctx, existing, err)) {
 		return api.Errorf(api.ConfigInvalid, "The dataset '%s' doesn't exist: %v", existing, err).WithHint("create it first; the pool's dataset is created in it")
+	} else if err != nil {
+		return err
 	}
 	if owner = strings.TrimSpace(owner); owner != "" && owner != "-" {
 		return api.Errorf(api.Conflict, "The dataset '%s' belongs to another storage pool, or is inside one: its property %s is %s", name, usedBy, owner).
@@ -142,11 +172,15 @@ func (d *zfsDriver) CreatePool(ctx context.Context, p Pool) (map[string]string, 
 
 // claimDataset marks an existing dataset, or creates a marked one.
 func (d *zfsDriver) claimDataset(ctx context.Context, p Pool, name string) error {
-	if _, err := d.run(ctx, "zfs", "list", "-H", name); err == nil {
+	found, err := d.exists(ctx, name)
+	if err != nil {
+		return err
+	}
+	if found {
 		_, err = d.run(ctx, "zfs", "set", usedBy+"="+p.key(), name)
 		return err
 	}
-	_, err := d.run(ctx, "zfs", "create", "-o", "mountpoint=legacy", "-o", usedBy+"="+p.key(), "-o", createdBy+"="+p.key(), name)
+	_, err = d.run(ctx, "zfs", "create", "-o", "mountpoint=legacy", "-o", usedBy+"="+p.key(), "-o", createdBy+"="+p.key(), name)
 	return err
 }
 
@@ -180,7 +214,7 @@ func (d *zfsDriver) createParent(ctx context.Context, p Pool, fsType string) err
 func (d *zfsDriver) CheckPresent(ctx context.Context, p Pool) error {
 	owned, err := d.isMarked(ctx, p, usedBy, d.dataset(p))
 	switch {
-	case reportsMissing(err):
+	case isAbsent(err):
 		return api.Errorf(api.Unavailable, "The dataset '%s' was not found: %v", d.dataset(p), err).WithHint("attach its disk; the pool recovers automatically")
 	case err == nil && !owned:
 		return api.Errorf(api.Unavailable, "The dataset '%s' isn't the storage pool %q: its property %s is not %s", d.dataset(p), p.Name, usedBy, p.key()).
@@ -214,7 +248,7 @@ func (d *zfsDriver) removeDataset(ctx context.Context, p Pool) (kept string, err
 	name := d.dataset(p)
 	used, err := d.isMarked(ctx, p, usedBy, name)
 	switch {
-	case reportsMissing(err):
+	case isAbsent(err):
 		return "", nil
 	case err != nil:
 		return "", err
@@ -254,7 +288,7 @@ func (d *zfsDriver) emptyDataset(ctx context.Context, p Pool) (kept string, err 
 func (d *zfsDriver) destroyOwned(ctx context.Context, p Pool, name string) (kept string, err error) {
 	owned, err := d.isMarked(ctx, p, createdBy, name)
 	switch {
-	case reportsMissing(err):
+	case isAbsent(err):
 		return "", nil
 	case err != nil:
 		return "", err
