@@ -67,8 +67,8 @@ type MemberHost struct {
 	AgeMS float64 `json:"age_ms,omitempty" yaml:"age_ms,omitempty"`
 }
 
-// A HostProblem keeps containers on a host from starting, being confined or reaching the network. Severity and Code are
-// as in a Finding.
+// A HostProblem keeps containers on a host from starting, being confined or reaching the network, or affects one of its
+// storage pools. Severity and Code are as in a Finding.
 type HostProblem struct {
 	Severity string `json:"severity" yaml:"severity"`
 	Code     string `json:"code" yaml:"code"`
@@ -76,6 +76,8 @@ type HostProblem struct {
 	Remedy   string `json:"remedy" yaml:"remedy"`
 	// NetworkID is set if the problem concerns one network.
 	NetworkID string `json:"network_id,omitempty" yaml:"network_id,omitempty"`
+	// PoolID is set if the problem concerns one storage pool.
+	PoolID string `json:"pool_id,omitempty" yaml:"pool_id,omitempty"`
 }
 
 // MemberRaft is the member's Raft state.

@@ -8266,7 +8266,7 @@ components:
         severity:
           type: string
     HostProblem:
-      description: A HostProblem keeps containers on a host from starting, being confined or reaching the network. `severity` and `code` are as in a Finding.
+      description: A HostProblem keeps containers on a host from starting, being confined or reaching the network, or affects one of its storage pools. `severity` and `code` are as in a Finding.
       type: object
       required: [severity, code, cause, remedy]
       properties:
@@ -8276,6 +8276,9 @@ components:
           type: string
         network_id:
           description: '`network_id` is set if the problem concerns one network.'
+          type: string
+        pool_id:
+          description: '`pool_id` is set if the problem concerns one storage pool.'
           type: string
         remedy:
           type: string

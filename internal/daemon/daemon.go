@@ -290,6 +290,7 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.forwarder.Run(d.ctx) })
 	d.wg.Go(func() { d.images.Run(d.ctx) })
 	d.wg.Go(d.runCatalog)
+	d.wg.Go(d.maintainPools)
 	d.serveGuests()
 	d.wg.Go(func() { d.host.Run(d.ctx) })
 	d.wg.Go(func() { d.instances.Run(d.ctx) })

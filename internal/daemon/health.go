@@ -5,9 +5,11 @@ import (
 
 	"incusd/api"
 	"incusd/internal/doctor"
+	"incusd/internal/health"
 	"incusd/internal/hostcheck"
 	"incusd/internal/metrics"
 	"incusd/internal/state"
+	"incusd/internal/storage"
 )
 
 // buildObservers constructs the doctor and the metrics.
@@ -15,7 +17,7 @@ func (d *Daemon) buildObservers() {
 	if d.cfg.Runtime == nil {
 		checker := hostcheck.New(func() error { return d.cfg.Runtime.Check() }) // openMachine creates the runtime
 		d.host = doctor.NewHostMonitor(func(ctx context.Context) []api.HostProblem {
-			return checker.Check(ctx, d.current.Local().View, d.current.ID())
+			return append(checker.Check(ctx, d.current.Local().View, d.current.ID()), d.poolProblems()...)
 		})
 	}
 	own := &doctor.Reporter{
@@ -25,6 +27,28 @@ func (d *Daemon) buildObservers() {
 	}
 	d.doctor = doctor.New(doctor.Config{ID: d.current.ID, Report: own.Report, Contacts: d.current.Contacts, Peer: d.peers.To, Now: d.cfg.Now})
 	d.metrics = metrics.New(metrics.Config{ID: d.current.ID, Report: own.Local, Health: d.doctor.Health, Operations: d.operations.Len})
+}
+
+// maintainPools runs the upkeep of this host's pools, unless the storage drivers are a fake.
+func (d *Daemon) maintainPools() {
+	if manager, ok := d.cfg.Storage.(*storage.Manager); ok {
+		manager.Maintain(d.ctx, func() []storage.Pool { return d.machine.Pools(d.current.ID()) })
+	}
+}
+
+// poolProblems returns what maintainPools has found.
+func (d *Daemon) poolProblems() (problems []api.HostProblem) {
+	manager, ok := d.cfg.Storage.(*storage.Manager)
+	if !ok {
+		return nil
+	}
+	codes := map[storage.ProblemKind]health.Code{storage.CleanupFailed: health.PoolCleanup, storage.UnsafeEncryption: health.ZFSEncryption}
+	for _, p := range manager.Problems() {
+		problems = append(problems, api.HostProblem{
+			Severity: api.SeverityWarning, Code: string(codes[p.Kind]), Cause: p.Cause, Remedy: p.Remedy, PoolID: p.PoolID,
+		})
+	}
+	return problems
 }
 
 func (d *Daemon) addressCheck() doctor.AddressCheck {

@@ -11,8 +11,9 @@ import (
 	"incusd/internal/state"
 )
 
-// MemberWarnings returns the warnings about slow members, full disks and blocked bridges. It is for the leader, and costs one small call to each
-// online member, on a connection that is open anyway. It blocks for as long as such a call may take.
+// MemberWarnings returns the warnings about slow members, full disks, blocked bridges and problems of pools. It is for the leader,
+// and costs one small call to each online member, on a connection that is open anyway.
+// It blocks for as long as such a call may take.
 func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.Problem) {
 	view := store.Local()
 	members := view.Members()
@@ -31,6 +32,8 @@ func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.P
 	for _, m := range evidence.Members {
 		seen = append(seen, firewallWarnings(view, m)...)
 		seen = append(seen, diskWarnings(view, m)...)
+		seen = append(seen, poolWarnings(view, m, health.PoolCleanup, state.WarnPoolCleanup, api.WarningLow)...)
+		seen = append(seen, poolWarnings(view, m, health.ZFSEncryption, state.WarnZFSEncryption, api.WarningHigh)...)
 	}
 	return seen
 }
@@ -48,6 +51,22 @@ func firewallWarnings(view *raftstore.View, m health.Member) (seen []state.Probl
 			seen = append(seen, state.Problem{
 				Type: state.WarnFirewall, Member: m.ID, Project: api.DefaultProject, Entity: p.NetworkID, Severity: api.WarningHigh, Message: p.Cause + "; " + p.Remedy,
 			})
+		}
+	}
+	return seen
+}
+
+// poolWarnings returns a warning for each pool of a member that has the problem with a code. Without an answer, the open ones stay.
+func poolWarnings(view *raftstore.View, m health.Member, code health.Code, kind, severity string) (seen []state.Problem) {
+	if m.Report == nil {
+		return slices.DeleteFunc(view.OpenWarnings(kind), func(s state.Problem) bool { return s.Member != m.ID })
+	}
+	if m.Report.Host == nil {
+		return nil
+	}
+	for _, p := range m.Report.Host.Problems {
+		if health.Code(p.Code) == code {
+			seen = append(seen, state.Problem{Type: kind, Member: m.ID, Entity: p.PoolID, Severity: severity, Message: p.Cause + "; " + p.Remedy})
 		}
 	}
 	return seen

@@ -28,8 +28,11 @@ const (
 // itself.
 func (t *term) reconcileWarnings(ctx context.Context) {
 	ends := make(trust.Ends)
-	polled, due := append(t.store.Local().OpenWarnings(state.WarnSlow), t.store.Local().OpenWarnings(state.WarnFirewall)...), time.Now().Add(2*t.set.SweepInterval)
-	polled = append(polled, t.store.Local().OpenWarnings(state.WarnDiskFull)...)
+	var polled []state.Problem
+	for _, kind := range []string{state.WarnSlow, state.WarnFirewall, state.WarnDiskFull, state.WarnPoolCleanup, state.WarnZFSEncryption} {
+		polled = append(polled, t.store.Local().OpenWarnings(kind)...)
+	}
+	due := time.Now().Add(2 * t.set.SweepInterval)
 	for {
 		if !time.Now().Before(due) {
 			polled, due = t.set.MemberWarnings(ctx), time.Now().Add(t.set.SweepInterval)

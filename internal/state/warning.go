@@ -27,6 +27,8 @@ const (
 	WarnImage              = "Unknown image"
 	WarnDiskFull           = "Disk full"
 	WarnFirewall           = "Network blocked by firewall"
+	WarnPoolCleanup        = "Failed to free the space of deleted volumes"
+	WarnZFSEncryption      = "Encrypted pool on an unsafe ZFS version"
 	// WarnMoveCleanup is raised by its member, and resolved by the leader.
 	WarnMoveCleanup = "Failed to clean up after a move"
 	// WarnUnknownData is raised and resolved by its member, and the other types by the leader.

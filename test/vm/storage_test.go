@@ -123,3 +123,27 @@ func TestStorage(t *testing.T) {
 		g.sh("dpkg --install /share/incusd.deb; incus storage create default zfs; incus storage create thin lvm size=1GiB")
 	})
 }
+
+func TestZFSWarnings(t *testing.T) {
+	g := newServer(t, "zfs")
+	const warnings = "incus warning list -f csv -c t"
+	g.run("hold", func(g *guest) {
+		g.sh(`incus storage volume create default held; incus storage volume create default other
+			zfs snapshot default/custom/default_held@backup; zfs hold tool default/custom/default_held@backup
+			incus storage volume delete default held; incus storage volume delete default other`)
+		g.await(warnings, "Failed to free the space")
+		g.says("incus cluster doctor || true", `\.deleted@backup' has a hold`)
+		g.sh("zfs release tool $(zfs list -Ht snapshot -o name | grep @backup)")
+		g.await(listVolumes+"; "+warnings+" | grep 'Failed to free'", "^$")
+	})
+	g.run("encryption", func(g *guest) {
+		const oldModule = `#!/bin/sh\n[ "$1" = version ] && exec echo zfs-kmod-2.3.2-1\nexec /usr/sbin/zfs "$@"\n`
+		defer g.try("rm /usr/local/sbin/zfs")
+		g.sh("printf '" + oldModule + "' | install /dev/stdin /usr/local/sbin/zfs")
+		g.sh(`head -c 32 /dev/urandom >/srv/key; zpool create -O encryption=on -O keyformat=raw -O keylocation=file:///srv/key secret /dev/vdc
+			incus storage create secret zfs source=secret/incus`)
+		g.await(warnings, "Encrypted pool")
+		g.says("incus cluster doctor || true", `pool "secret" is encrypted`)
+		g.says("incus create -q tiny c; incus move -q c -s secret; incus move -q c -s default; incus list -f csv -c nb", "^c,default$")
+	})
+}
