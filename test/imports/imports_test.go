@@ -44,7 +44,7 @@ var allowed = map[string][]string{
 	// The daemon's side.
 	"cmd/incusd": {"yamltext", "internal/guard", "internal/proxy/relay", "internal/images" /* the process that renders templates */, "internal/webui", "buildinfo", "cmd/internal/help", "internal/daemon", "internal/recovery", "internal/runtime" /* the command that runs in containers */, "client", "internal/raftstore" /* its timing, from the environment */, "api"},
 	"internal/daemon": {
-		"internal/reserve", "internal/remotecopy", "internal/failover", "internal/guard",
+		"internal/health", "internal/reserve", "internal/remotecopy", "internal/failover", "internal/guard",
 		"internal/proxy", "internal/backups",
 		"internal/volumes", "internal/volumelock", "internal/moves", "internal/replication",
 		"internal/durable", "internal/forwards",
@@ -145,7 +145,7 @@ var allowed = map[string][]string{
 	"simplestreams":          {"api"},
 	"internal/storage/delta": {"internal/archive", "api"},
 	"internal/storage/link":  {"api"},
-	"internal/storage":       {"internal/storage/compare", "internal/reserve", "yamltext", "internal/storage/delta", "internal/storage/link", "internal/durable", "internal/support", "internal/archive", "internal/keyedmutex", "api"},
+	"internal/storage":       {"internal/wait", "internal/storage/compare", "internal/reserve", "yamltext", "internal/storage/delta", "internal/storage/link", "internal/durable", "internal/support", "internal/archive", "internal/keyedmutex", "api"},
 	"internal/trust":         {"internal/durable", "endorsement", "api"},
 	"internal/support":       {},
 	"internal/firewall":      {},
