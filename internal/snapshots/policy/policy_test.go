@@ -43,6 +43,12 @@ func TestScheduleRuns(t *testing.T) {
 		{"30 * * * *", autumn, 4, "25 01:30 CEST, 25 02:30 CEST, 25 02:30 CET, 25 03:30 CET"},
 		{"0 6 26 * 7", autumn, 72, "25 06:00 CET, 26 06:00 CET"}, // either day field matches
 		{"0 6 * * 5L, 0 7 L * *", autumn, 168, "30 06:00 CET, 31 07:00 CET"},
+		{"0 */24 * * *", autumn, 49, "26 00:00 CET, 27 00:00 CET"},
+		{"*/60 5-6/2 ? * ?", autumn, 24, "25 05:00 CET"},
+		{"10/90,20-20/1 6 * */12,oct/3 mon-tue/7", autumn, 72, "26 06:10 CET, 26 06:20 CET"},
+		{"0 6 0/5 * *", autumn, 168, "25 06:00 CET, 30 06:00 CET"},
+		{"@30minutes", spring, 1, "29 01:30 CET"},
+		{"0 0 30 2 *", autumn, 25, ""}, // a common way to say never
 		{"@startup, @never", autumn, 25, ""},
 	} {
 		if got := runs(t, c.schedule, c.from, c.hours*time.Hour); got != c.want {
@@ -67,7 +73,7 @@ func TestScheduleAfterAClockJump(t *testing.T) {
 }
 
 func TestInvalidSchedules(t *testing.T) {
-	for _, text := range []string{"daily", "* * * *", "* * * * * *", "0 0 30 2 *", "@every 1s", "TZ=UTC * * * *", "1,,2 * * * *", "@daily, ", "*/0 * * * *"} {
+	for _, text := range []string{"daily", "* * * *", "* * * * * *", "0 0-24/24 * * *", "0 x/24 * * *", "@every 1s", "TZ=UTC * * * *", "1,,2 * * * *", "@daily, ", "*/0 * * * *"} {
 		if _, err := ParseSchedule(text, "id"); err == nil {
 			t.Errorf("%q is accepted", text)
 		}

@@ -24,6 +24,11 @@ var aliases = map[string]string{
 	"@monthly": "%[1]d %[2]d 1 * *", "@yearly": "%[1]d %[2]d 1 1 *", "@annually": "%[1]d %[2]d 1 1 *",
 }
 
+// intervals are the aliases that Incus inherits from its cron library.
+var intervals = map[string]string{
+	"@always": "* * * * *", "@5minutes": "*/5 * * * *", "@10minutes": "*/10 * * * *", "@15minutes": "*/15 * * * *", "@30minutes": "*/30 * * * *",
+}
+
 var (
 	parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Extended | cron.DowOrDom).WithMaxSearchYears(8)
 	// lastWeekday matches 5L, the last Friday of a month, which the library spells 5#L.
@@ -63,6 +68,8 @@ func ParseSchedule(text, parent string) (s Schedule, err error) {
 			continue
 		case aliases[word] != "":
 			part = fmt.Sprintf(aliases[word], hash.Sum32()%60, hash.Sum32()/60%24)
+		case intervals[word] != "":
+			part = intervals[word]
 		}
 		l, err := parseLine(part)
 		if err != nil {
@@ -75,17 +82,20 @@ func ParseSchedule(text, parent string) (s Schedule, err error) {
 
 func parseLine(text string) (line, error) {
 	invalid := fmt.Errorf("Error parsing cron expr: %s", text) //nolint // text of the protocol
-	fields := strings.Fields(strings.ToUpper(text))
+	fields := strings.Fields(strings.ToUpper(strings.ReplaceAll(text, "?", "*")))
 	if len(fields) != 5 || slices.ContainsFunc(fields, func(f string) bool { return !field.MatchString(f) }) {
 		return line{}, invalid
 	}
 	fields[4] = lastWeekday.ReplaceAllString(fields[4], "$1#L")
 	parsed, err := parser.Parse(strings.Join(fields, " "))
+	if err != nil { // the library is stricter than Incus about steps
+		for n, f := range fields {
+			fields[n] = fieldRanges[n].expandSteps(f)
+		}
+		parsed, err = parser.Parse(strings.Join(fields, " "))
+	}
 	if err != nil {
 		return line{}, fmt.Errorf("%w: %v", invalid, err)
-	}
-	if parsed.Next(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)).IsZero() {
-		return line{}, fmt.Errorf("%w: no date matches it", invalid)
 	}
 	return line{parsed, strings.HasPrefix(fields[1], "*")}, nil
 }
