@@ -89,7 +89,7 @@ const volumePrefix = "volume."
 // findPoolKey looks up an option of a driver's pools.
 func findPoolKey(driver, name string) (key, bool) {
 	if strings.HasPrefix(name, "user.") && len(name) > len("user.") {
-		return key{name: name, rule: text}, true
+		return key{name: name, rule: anything}, true
 	}
 	if option, ok := strings.CutPrefix(name, volumePrefix); ok {
 		k, ok := findKey(volumeKeys, option)
@@ -102,7 +102,7 @@ func findPoolKey(driver, name string) (key, bool) {
 // findVolumeKey looks up an option of a driver's volumes.
 func findVolumeKey(driver, contentType, name string) (key, bool) {
 	if strings.HasPrefix(name, "user.") || strings.HasPrefix(name, "volatile.") {
-		return key{name: name, rule: text}, true
+		return key{name: name, rule: anything}, true
 	}
 	k, ok := findKey(volumeKeys, name)
 	return k, ok && (k.driver == "" || k.driver == driver) && (k.content == "" || k.content == contentType)

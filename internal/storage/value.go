@@ -12,6 +12,8 @@ import (
 // A rule validates a value and returns its normal form, in which "1GB" equals "1000MB". Values are stored as given.
 type rule func(value string) (meaning string, err error)
 
+func anything(value string) (string, error) { return value, nil }
+
 func text(value string) (string, error) {
 	if strings.ContainsAny(value, "\x00\n\r") {
 		return "", fmt.Errorf("it has control characters")
