@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
-	"strings"
 
 	"github.com/google/uuid"
 
@@ -16,6 +14,9 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/storage"
 )
+
+// maxProblems bounds the snapshots that the warnings of an import name.
+const maxProblems = 3
 
 // An Import is a validated instance from an archive or from another cluster.
 type Import struct {
@@ -32,8 +33,8 @@ type Import struct {
 	Addresses map[string][]string
 }
 
-// DraftImport validates the instance and the snapshots in an archive like a new instance on this member. It changes nothing.
-// Its error lists everything that is missing.
+// DraftImport validates the instance in an archive like a new instance on this member. It changes nothing. Its error
+// lists everything that is missing.
 func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project string, a adapt.Archive) (*Import, error) {
 	if isOCI, _ := api.ParseBool(a.Instance.Config["volatile.container.oci"]); isOCI {
 		return nil, api.Errorf(api.NotImplemented, "The instance is an OCI container; this server runs system containers only")
@@ -61,24 +62,38 @@ func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project
 	if err := view.PermitSnapshots(project, root.pool.Name, size, len(a.Snapshots)); err != nil {
 		return nil, fmt.Errorf("The instance has %d snapshots: %w", len(a.Snapshots), err) //nolint // shown to the user
 	}
-	snaps, err := s.DraftSnapshots(view.View, i, a)
+	snaps, unrestorable, err := s.DraftSnapshots(view.View, i, a)
 	if err != nil {
 		return nil, err
 	}
-	return &Import{Row: i, Snapshots: snaps, Pool: root.pool, Volume: root.volume, Warnings: warnings}, nil
+	return &Import{Row: i, Snapshots: snaps, Pool: root.pool, Volume: root.volume, Warnings: append(warnings, unrestorable...)}, nil
 }
 
-// DraftSnapshots validates the snapshots in an archive as those of i, and returns their rows with new IDs.
-func (s *Service) DraftSnapshots(view *state.View, i *state.Instance, a adapt.Archive) (rows []state.Snapshot, err error) {
+// DraftSnapshots returns the rows, with new IDs, for the snapshots in an archive as those of i.
+//
+// A snapshot is history: it may name objects that were deleted since, or settings that the project forbids by now. Its
+// settings take effect only by a restore or a copy, which validate them. So an invalid one causes a warning, not an error.
+func (s *Service) DraftSnapshots(view *state.View, i *state.Instance, a adapt.Archive) (rows []state.Snapshot, warnings []string, err error) {
 	target := adapt.NewTarget(view, i.Project, s.cfg.Store.ID(), a)
+	var problems []string
 	for n, from := range a.Snapshots {
-		snap, err := draftSnapshot(view, i, from, target.Snapshot(n))
-		if err != nil {
-			return nil, fmt.Errorf("Snapshot %q: %w", from.Name, adapt.WithOverrideHint(err)) //nolint // shown to the user
+		original, overridden := target.Snapshot(n)
+		snap := draftSnapshot(i, from, original)
+		if checkRestorable(view, i, &snap) != nil {
+			snap = draftSnapshot(i, from, overridden)
+			if err := checkRestorable(view, i, &snap); err != nil {
+				problems = append(problems, fmt.Sprintf("snapshot %+.80q can be restored only with --diskonly for now: %+.300q", from.Name, err))
+			}
+		}
+		if err := validate.Bounds(snap.Of(i)); err != nil {
+			return nil, nil, fmt.Errorf("Snapshot %.80q: %w", from.Name, err) //nolint // shown to the user
 		}
 		rows = append(rows, snap)
 	}
-	return rows, nil
+	if len(problems) > maxProblems {
+		problems = append(problems[:maxProblems], fmt.Sprintf("so can %d more snapshots", len(problems)-maxProblems))
+	}
+	return rows, problems, nil
 }
 
 // keepIdentity gives a draft the validated volatile keys of its archive that draft has replaced.
@@ -95,30 +110,36 @@ func keepIdentity(view *state.View, i *state.Instance, config map[string]string)
 	}
 }
 
-// draftSnapshot returns the row of an imported snapshot of i with the first of its candidate settings that is valid.
-func draftSnapshot(view *state.View, i *state.Instance, from api.InstanceSnapshot, candidates []api.InstancePut) (snap state.Snapshot, err error) {
-	for _, put := range candidates {
-		architecture, _ := api.Architecture(from.Architecture)
-		snap = state.Snapshot{
-			ID: uuid.NewString(), Name: from.Name, Description: from.Description, Config: put.Config, CreatedAt: from.CreatedAt, ExpiresAt: from.ExpiresAt,
-			Instance: &state.InstanceSnapshot{
-				Architecture: cmp.Or(architecture, i.Architecture), Ephemeral: from.Ephemeral, Profiles: put.Profiles, Devices: storedDevices(put.Devices),
-			},
-		}
-		if from.LastUsedAt.Unix() > 0 {
-			snap.Instance.LastUsedAt = from.LastUsedAt.UTC()
-		}
-		then := snap.Of(i)
-		err = cmp.Or(validate.Profiles(view, i.Project, put.Profiles), validate.Config(view, &state.Instance{Project: i.Project}, then))
-		if err != nil {
-			continue
-		}
-		maps.DeleteFunc(then.Config, func(key, _ string) bool { return strings.HasPrefix(key, "volatile.") }) // adapt has left only safe ones
-		if err = view.PermitInstance(nil, then); err == nil {
-			break
-		}
+// draftSnapshot returns the row of an imported snapshot of i with these settings.
+func draftSnapshot(i *state.Instance, from api.InstanceSnapshot, put api.InstancePut) state.Snapshot {
+	architecture, _ := api.Architecture(from.Architecture)
+	snap := state.Snapshot{
+		ID: uuid.NewString(), Name: from.Name, Description: from.Description, Config: put.Config, CreatedAt: from.CreatedAt, ExpiresAt: from.ExpiresAt,
+		Instance: &state.InstanceSnapshot{
+			Architecture: cmp.Or(architecture, i.Architecture), Ephemeral: from.Ephemeral, Profiles: put.Profiles, Devices: storedDevices(put.Devices),
+		},
 	}
-	return snap, err
+	if from.LastUsedAt.Unix() > 0 {
+		snap.Instance.LastUsedAt = from.LastUsedAt.UTC()
+	}
+	return snap
+}
+
+// checkRestorable validates the settings of a snapshot as those of a new instance.
+func checkRestorable(view *state.View, i *state.Instance, snap *state.Snapshot) error {
+	then := snap.Of(i)
+	if err := validate.Profiles(view, i.Project, then.Profiles); err != nil {
+		return err
+	}
+	if err := validate.Config(view, &state.Instance{Project: i.Project}, then); err != nil {
+		return err
+	}
+	then.Config = state.WithoutVolatile(then.Config) // a restore takes none that are unsafe
+	var current *state.Instance
+	if existing, ok := view.Instance(i.ID); ok { // a refresh; the instance must not count twice
+		current = existing
+	}
+	return view.PermitInstance(current, then)
 }
 
 // Import records a drafted instance with its snapshots, and lets fill write their volumes. If that fails or is interrupted,

@@ -102,7 +102,7 @@ func (r instanceReceiver) refresh(ctx context.Context, session *session) error {
 	}
 	a := r.archive(view.View, o)
 	a.TargetPool = rootPool(view.View, r.existing)
-	drafts, err := r.cfg.Instances.DraftSnapshots(view.View, r.existing, a)
+	drafts, _, err := r.cfg.Instances.DraftSnapshots(view.View, r.existing, a)
 	if err != nil {
 		return err
 	}

@@ -111,16 +111,11 @@ func (t *Target) current() api.InstancePut {
 	return t.override(t.place(i.InstancePut, i.ExpandedDevices), true)
 }
 
-// Snapshot returns the settings of the archive's nth snapshot without and with the overrides. It should have the first that
-// is valid here.
-func (t *Target) Snapshot(n int) []api.InstancePut {
+// Snapshot returns the settings of the archive's nth snapshot without and with the overrides.
+func (t *Target) Snapshot(n int) (original, overridden api.InstancePut) {
 	s := t.archive.Snapshots[n]
 	put := api.InstancePut{Profiles: s.Profiles, Config: s.Config, Devices: s.Devices}
-	candidates := []api.InstancePut{t.place(put, s.ExpandedDevices), t.override(t.place(put, s.ExpandedDevices), false)}
-	if len(t.missing(candidates[0], false)) > 0 {
-		return candidates[1:]
-	}
-	return candidates
+	return t.place(put, s.ExpandedDevices), t.override(t.place(put, s.ExpandedDevices), false)
 }
 
 // place returns a copy of an object's settings with its root disk in the target's pool, and only the portable volatile keys.

@@ -14,13 +14,10 @@ import (
 // maxListed bounds the objects that an error names.
 const maxListed = 50
 
-// Check refuses an invalid or taken name. It lists all profiles, pools, networks and volumes that the instance and its
-// snapshots need and the project lacks, in an error with the reason api.NotFound.
+// Check refuses an invalid or taken name. It lists all profiles, pools, networks and volumes that the instance needs and the
+// project lacks, in an error with the reason api.NotFound. The needs of a snapshot are checked when it is restored.
 func (t *Target) Check() error {
-	missing := t.missing(t.current(), true)
-	for n := range t.archive.Snapshots {
-		missing = append(missing, t.missing(t.Snapshot(n)[0], false)...)
-	}
+	missing := t.missing(t.current())
 	nameErr := validate.Name(t.view, t.project, t.archive.Instance.Name)
 	if len(missing) == 0 {
 		return nameErr
@@ -37,8 +34,8 @@ func (t *Target) Check() error {
 		WithHint("create or import them first; or choose others with --storage POOL and -d DEVICE,KEY=VALUE, or remove a device with -d DEVICE,type=none")
 }
 
-// missing lists the objects that some settings need. The volumes of a snapshot are needed only when it is restored.
-func (t *Target) missing(put api.InstancePut, withVolumes bool) (missing []string) {
+// missing lists the objects that some settings need.
+func (t *Target) missing(put api.InstancePut) (missing []string) {
 	add := func(kind, name string) { missing = append(missing, fmt.Sprintf("%s %.80q", kind, name)) }
 	for _, name := range put.Profiles {
 		if _, ok := t.view.Profile(t.view.Owner(t.project, state.FeatureProfiles), name); !ok {
@@ -56,7 +53,7 @@ func (t *Target) missing(put api.InstancePut, withVolumes bool) (missing []strin
 		case device["type"] != "disk" || device["pool"] == "":
 		case t.view.PoolDriver(device["pool"]) == "":
 			add("storage pool", device["pool"])
-		case withVolumes && state.IsVolumeDevice(device):
+		case state.IsVolumeDevice(device):
 			required, known := api.ParseBool(device["required"])
 			if _, err := t.view.VolumeFor(i, device); (required || !known) && err != nil && api.AsError(err).Reason == api.NotFound {
 				volume, _ := state.SplitVolume(device["source"])

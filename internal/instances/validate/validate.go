@@ -49,6 +49,17 @@ func checkCounts(i *state.Instance) error {
 	return nil
 }
 
+// Bounds refuses settings that no instance can have had, for those that are stored without validation.
+func Bounds(i *state.Instance) error {
+	if n := len(i.Profiles); n > state.MaxProfiles {
+		return api.Errorf(api.TooLarge, "The instance has %d profiles, the limit is %d", n, state.MaxProfiles)
+	}
+	if slices.Contains(i.Profiles, "") {
+		return api.Errorf(api.BadRequest, "The instance has a profile without a name")
+	}
+	return checkCounts(i)
+}
+
 // Update validates the change of an existing instance, before the host does any of it.
 func Update(view *state.View, before, after *state.Instance) error {
 	if err := checkCounts(after); err != nil {
