@@ -39,6 +39,11 @@ func (m *ConfigMap) UnmarshalJSON(data []byte) error {
 
 // UnmarshalYAML accepts scalars of any type as strings.
 func (m *ConfigMap) UnmarshalYAML(node *yaml.Node) error {
+	for _, scalar := range node.Content {
+		if scalar.Tag == "!!timestamp" {
+			scalar.Tag = "!!str"
+		}
+	}
 	var raw map[string]any
 	if err := node.Decode(&raw); err != nil {
 		return err

@@ -28,6 +28,13 @@ type Response struct {
 	Metadata   json.RawMessage `json:"metadata" yaml:"metadata"`
 }
 
+// OutcomeTrailer ends a streamed export for a client that sends "TE: trailers". Its value is OutcomeComplete, or an Error as
+// JSON, in base64. Incus does not have it.
+const (
+	OutcomeTrailer  = "X-Incus-Outcome"
+	OutcomeComplete = "complete"
+)
+
 // WarningHeader is repeated in a response for each setting of the request that is accepted but does not work. Incus does
 // not have it.
 const WarningHeader = "X-Incus-Warning"

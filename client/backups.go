@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"encoding/base64"
+	"encoding/json"
 	"io"
 	"net/http"
 	"slices"
@@ -30,6 +32,7 @@ func (c *Client) copyArchive(ctx context.Context, method string, body any, w io.
 		return err
 	}
 	req.Header.Set("Accept", binaryType)
+	req.Header.Set("TE", "trailers")
 	return c.receive(ctx, req, func(resp *http.Response) error {
 		if resp.StatusCode != http.StatusOK { // such as the error page of a proxy
 			return api.Errorf(api.Unavailable, "The server responded with %q instead of an archive", resp.Status)
@@ -37,13 +40,36 @@ func (c *Client) copyArchive(ctx context.Context, method string, body any, w io.
 		to := &sink{w: w}
 		_, err := io.Copy(to, resp.Body)
 		switch {
-		case err == nil || to.err != nil:
+		case err == nil:
+			return outcomeOf(resp)
+		case to.err != nil:
 			return err
 		case ctx.Err() != nil:
 			return ended(ctx)
 		}
-		return api.Errorf(api.Unavailable, "The export was interrupted: %v", err).WithHint("check the connection and the server's log, and export again")
+		return errInterrupted(err.Error())
 	})
+}
+
+// outcomeOf returns the error in the trailer of a response that has been read. Servers that announce no trailer abort the
+// response after an error.
+func outcomeOf(resp *http.Response) error {
+	_, announced := resp.Trailer[api.OutcomeTrailer]
+	outcome := resp.Trailer.Get(api.OutcomeTrailer)
+	if !announced || outcome == api.OutcomeComplete {
+		return nil
+	}
+	var failure api.Error
+	text, err := base64.StdEncoding.DecodeString(outcome)
+	if err != nil || json.Unmarshal(text, &failure) != nil {
+		return errInterrupted("the server has not confirmed its end")
+	}
+	return &failure
+}
+
+func errInterrupted(cause string) error {
+	return api.Errorf(api.Unavailable, "The export was interrupted: %s", cause).
+		WithHint("check the connection and the server's log, and export again")
 }
 
 // ImportOptions change an instance that is imported. Values cannot contain white space.

@@ -47,7 +47,7 @@ func (s *Server) instanceImport(c *call) (reply, error) {
 	} else if m != nil {
 		return s.forwardImport(c, view, m)
 	}
-	return s.runImport(c, project, "Restoring backup", "instances/", func(im *backups.Import, name string) (map[string][]string, backups.Task, error) {
+	return s.runImport(c, view, project, project, "Restoring backup", "instances/", func(im *backups.Import, name string) (map[string][]string, backups.Task, error) {
 		view, _, err := s.changing(c) // the index may have taken long to arrive
 		if err != nil {
 			return nil, nil, err
@@ -117,7 +117,8 @@ func (s *Server) volumeImport(c *call) (reply, error) {
 		return reply{}, err
 	}
 	list := "storage-pools/" + at.Pool + "/volumes/custom/"
-	return s.runImport(c, project, "Restoring custom volume backup", list, func(im *backups.Import, name string) (map[string][]string, backups.Task, error) {
+	owner := view.Owner(project, state.FeatureVolumes)
+	return s.runImport(c, view, project, owner, "Restoring custom volume backup", list, func(im *backups.Import, name string) (map[string][]string, backups.Task, error) {
 		view, _, err := s.changing(c)
 		if err := cmp.Or(err, checkNew("storage volume", name)); err != nil {
 			return nil, nil, err
@@ -132,8 +133,8 @@ func (s *Server) volumeImport(c *call) (reply, error) {
 type importPreparer func(im *backups.Import, name string) (map[string][]string, backups.Task, error)
 
 // runImport starts an operation that unpacks the body while it arrives. It responds when the body has been read, or the
-// operation has failed. list is the audit log's name for the list that gets the new object.
-func (s *Server) runImport(c *call, project, description, list string, prepare importPreparer) (reply, error) {
+// operation has failed. owner is the project that gets the new object, and list the audit log's name for its list.
+func (s *Server) runImport(c *call, view *raftstore.View, project, owner, description, list string, prepare importPreparer) (reply, error) {
 	// The operation outlives the request, but not a shutdown or the client's permissions while it reads the body.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.Context()))
 	request, stop := s.untilClosed(ctx)
@@ -143,7 +144,9 @@ func (s *Server) runImport(c *call, project, description, list string, prepare i
 	body := &upload{body: c.Body, ctx: request, ended: make(chan struct{})}
 	defer context.AfterFunc(request, body.interrupt)()
 
-	im, err := s.cfg.Backups.OpenImport(ctx, body)
+	opened := context.AfterFunc(request, cancel) // expanding the holes of a spooled archive reads no body
+	im, err := s.cfg.Backups.OpenImport(ctx, view, owner, body)
+	opened()
 	if err != nil {
 		cancel()
 		return reply{}, err

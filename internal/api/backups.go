@@ -3,6 +3,8 @@ package api
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
@@ -184,24 +186,49 @@ func backupRequest(c *call, p backupParent) (backups.Request, error) {
 	return backups.Request{BackupsPost: post.BackupsPost, WithoutSnapshots: post.InstanceOnly}, err
 }
 
-// streamExport responds with an archive. A failure after its first byte aborts the response.
+// streamExport responds with an archive. A failure after its first byte goes into a trailer if the client reads those. For
+// any other client it aborts the response, whose orderly end would look like a success.
 func (s *Server) streamExport(c *call, p backupParent, export *backups.Export) reply {
 	return s.lasting(c, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", binaryType)
+		readsTrailers := strings.EqualFold(r.Header.Get("TE"), "trailers")
+		if readsTrailers {
+			w.Header().Set("Trailer", api.OutcomeTrailer)
+		}
 		body := newTransferWriter(r.Context(), w)
 		err := export.Stream(r.Context(), body)
 		if body.stop(); err == nil {
+			w.Header().Set(api.OutcomeTrailer, api.OutcomeComplete)
 			s.announce(c, p.Project, p.event(p.url("/backups"), "retrieved", nil))
 			return
 		}
 		c.caller.record.End(reasonOf(err))
 		if !body.begun {
+			w.Header().Del("Trailer")
 			s.fail(w, r, c.caller.maskPlaces(err))
 			return
 		}
 		s.cfg.Log.Warn("export was interrupted", "path", r.URL.Path, "project", p.Project, "err", err)
-		panic(http.ErrAbortHandler)
+		if !readsTrailers || r.Context().Err() != nil {
+			panic(http.ErrAbortHandler)
+		}
+		s.limitAnswer(w)
+		w.Header().Set(api.OutcomeTrailer, encodeOutcome(c.caller.maskPlaces(err)))
 	})
+}
+
+// encodeOutcome returns the api.OutcomeTrailer for an error. net/http reads at most 4 KiB of trailers.
+func encodeOutcome(err error) string {
+	const maxJSON = 2500
+	refusal := *refusalOf(err)
+	refusal.Hint = refusal.NextStep()
+	for {
+		text, _ := json.Marshal(refusal) // it has only strings and a number
+		if len(text) <= maxJSON || refusal.Message == "" {
+			return base64.StdEncoding.EncodeToString(text)
+		}
+		refusal.Message = refusal.Message[:len(refusal.Message)/2]
+	}
 }
 
 // runBackupOperation starts an operation on a stored backup, which emits an event if it succeeds.

@@ -6,10 +6,8 @@ import (
 	"context"
 	"errors"
 	"io"
-	"maps"
 	"os"
 	"path"
-	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -55,7 +53,7 @@ func PackImage(ctx context.Context, image, name string, to io.Writer) error {
 		return err
 	}
 	p := &packer{ctx: ctx, to: to, buffer: make([]byte, pieceLength)}
-	if info.Mode().IsRegular() && head.Size <= maxSparse {
+	if info.Mode().IsRegular() && head.Size <= MaxSparse {
 		return p.file(file, head)
 	}
 	if err := p.header(head); err != nil {
@@ -80,7 +78,14 @@ func (p *packer) sender() *sender {
 }
 
 func (p *packer) header(head *tar.Header) error {
-	return tar.NewWriter(p.to).WriteHeader(p.inTar(head))
+	return explainHeader(head, tar.NewWriter(p.to).WriteHeader(p.inTar(head)))
+}
+
+func explainHeader(head *tar.Header, err error) error {
+	if errors.Is(err, tar.ErrFieldTooLong) {
+		return tooManyAttributes(head.Name)
+	}
+	return err
 }
 
 func (p *packer) file(file *os.File, head *tar.Header) error {
@@ -89,11 +94,11 @@ func (p *packer) file(file *os.File, head *tar.Header) error {
 	case err != nil:
 	case stored == head.Size:
 		err = p.header(head)
-	case head.Size > maxSparse-p.sparse: // it could not be unpacked
-		err = tooSparse(head.Name)
+	case head.Size > MaxSparse-p.sparse: // it could not be unpacked
+		err = TooSparse(head.Name)
 	default:
 		p.sparse += head.Size
-		err = writeSparseHeader(p.to, *p.inTar(head), extents, stored)
+		err = explainHeader(head, writeSparseHeader(p.to, *p.inTar(head), extents, stored))
 	}
 	if err == nil {
 		err = p.content(file, extents, stored)
@@ -138,7 +143,7 @@ func (p *packer) extent(file *os.File, e extent) error {
 	return p.ctx.Err()
 }
 
-// inTar returns the header of an entry as a tar has it. Attributes whose names have "=" do not fit into one.
+// inTar returns the header of an entry as a tar has it.
 func (p *packer) inTar(head *tar.Header) *tar.Header {
 	own := *head
 	own.Format, own.Name = tar.FormatPAX, path.Join(p.prefix, own.Name)
@@ -148,7 +153,6 @@ func (p *packer) inTar(head *tar.Header) *tar.Header {
 	if own.Typeflag == tar.TypeDir {
 		own.Name += "/"
 	}
-	own.PAXRecords = maps.Clone(head.PAXRecords)
-	maps.DeleteFunc(own.PAXRecords, func(key, _ string) bool { return strings.Contains(key, "=") })
+	own.PAXRecords = escapeAttributes(head.PAXRecords)
 	return &own
 }

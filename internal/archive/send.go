@@ -15,13 +15,13 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/api"
 )
 
 const (
 	// pieceLength is how many bytes of a file are sent at once.
 	pieceLength = 256 << 10
-	// maxDepth bounds the nesting of directories, each of which stays open.
-	maxDepth = 1000
 	// maxNames is how many names of a directory are in memory at once. Each batch is sorted, so that equal directories
 	// are read in the same order.
 	maxNames = 100_000
@@ -55,8 +55,7 @@ type sender struct {
 	// links has the first name of each file that has several.
 	links map[inode]string
 	// omit has the top-level entries that are skipped.
-	omit  []string
-	depth int
+	omit []string
 }
 
 func newSender(ctx context.Context, to io.Writer) *sender {
@@ -121,17 +120,16 @@ func (s *sender) top(root *os.File) error {
 
 // directory sends the entries of an open directory. at is its path within the tree.
 func (s *sender) directory(dir *os.File, at string) error {
-	if s.depth++; s.depth > maxDepth {
-		return fmt.Errorf("the directories in %.100q are nested too deeply", at)
+	if err := checkDepth(at); err != nil {
+		return err
 	}
-	defer func() { s.depth-- }()
 	for {
 		names, err := dir.Readdirnames(maxNames)
 		slices.Sort(names)
 		for n, name := range names {
 			Prefetch(int(dir.Fd()), names, n)
-			if at == "" && (name == "lost+found" || slices.Contains(s.omit, name)) {
-				continue // lost+found belongs to the file system of the storage pool
+			if at == "" && (isEmptyLostAndFound(dir, name) || slices.Contains(s.omit, name)) {
+				continue
 			}
 			if err := s.entry(dir, name, path.Join(at, name)); err != nil {
 				return err
@@ -144,6 +142,20 @@ func (s *sender) directory(dir *os.File, at string) error {
 			return err
 		}
 	}
+}
+
+// isEmptyLostAndFound recognizes the directory that belongs to the file system of the storage pool. One with files is data.
+func isEmptyLostAndFound(dir *os.File, name string) bool {
+	if name != "lost+found" {
+		return false
+	}
+	found, err := openChild(dir, name)
+	if err != nil {
+		return false
+	}
+	defer found.Close()
+	_, err = found.Readdirnames(1)
+	return errors.Is(err, io.EOF)
 }
 
 // entry sends one entry of a directory. It opens it with O_PATH first, so that it reads the inode that it has examined even
@@ -193,6 +205,11 @@ func (s *sender) entry(dir *os.File, name, at string) error {
 			s.links[id] = at
 		}
 	}
+	if head.Typeflag != tar.TypeLink {
+		if head.PAXRecords, err = attributes(fd); err != nil {
+			return &os.PathError{Op: "read attributes of", Path: at, Err: err}
+		}
+	}
 	if head.Typeflag != tar.TypeDir && head.Typeflag != tar.TypeReg {
 		return s.send(item{Kind: entry, Head: head})
 	}
@@ -207,9 +224,6 @@ func (s *sender) opened(fd int, inode uint64, head *tar.Header) error {
 		return err
 	}
 	defer opened.Close()
-	if head.PAXRecords, err = attributes(int(opened.Fd())); err != nil {
-		return &os.PathError{Op: "read attributes of", Path: at, Err: err}
-	}
 	if head.Typeflag == tar.TypeDir {
 		if mark := SubvolumeMark(int(opened.Fd()), inode); mark != "" {
 			if head.PAXRecords == nil {
@@ -222,10 +236,10 @@ func (s *sender) opened(fd int, inode uint64, head *tar.Header) error {
 		}
 		return s.directory(opened, at)
 	}
-	if err := s.file(opened, head); err != nil {
+	if err = s.file(opened, head); err != nil && !errors.Is(err, api.TooLarge) { // that one names the file
 		return fmt.Errorf("read %s: %w", at, err)
 	}
-	return nil
+	return err
 }
 
 // content sends a file without its holes.
@@ -268,9 +282,11 @@ func readLink(fd int) (string, error) {
 	return string(buffer[:max(n, 0)]), err
 }
 
-// attributes returns the extended attributes of a file as a tar has them. It omits the host's SELinux label.
+// attributes returns the extended attributes of a file as a tar has them. It omits the host's SELinux label. fd may be an
+// O_PATH descriptor, also of a symbolic link.
 func attributes(fd int) (map[string]string, error) {
-	names, err := sized(func(to []byte) (int, error) { return unix.Flistxattr(fd, to) })
+	file := fmt.Sprintf("/proc/self/fd/%d", fd)
+	names, err := sized(func(to []byte) (int, error) { return unix.Listxattr(file, to) })
 	if errors.Is(err, unix.ENOTSUP) || err == nil && len(names) == 0 {
 		return nil, nil
 	}
@@ -279,7 +295,7 @@ func attributes(fd int) (map[string]string, error) {
 		if name == "security.selinux" {
 			continue
 		}
-		value, err := sized(func(to []byte) (int, error) { return unix.Fgetxattr(fd, name, to) })
+		value, err := sized(func(to []byte) (int, error) { return unix.Getxattr(file, name, to) })
 		if errors.Is(err, unix.ENODATA) {
 			continue // it was removed a moment ago
 		}

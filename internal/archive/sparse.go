@@ -13,8 +13,6 @@ import (
 	"strconv"
 
 	"golang.org/x/sys/unix"
-
-	"incusd/api"
 )
 
 const (
@@ -23,9 +21,6 @@ const (
 	holeBlock = 4096
 	// maxExtents keeps a sparse map below the 1 MiB that archive/tar reads.
 	maxExtents = 25_000
-	// maxSparse limits the total length of the sparse files in a tar. archive/tar expands holes, which takes CPU time
-	// that neither the size of the tar nor a disk quota bounds.
-	maxSparse = 2 << 40
 )
 
 var zeroBlock [holeBlock]byte
@@ -100,14 +95,14 @@ func writeSparseHeader(to io.Writer, head tar.Header, extents []extent, stored i
 	return err
 }
 
-// isSparse reports whether an entry is in one of GNU tar's sparse formats.
-func isSparse(head *tar.Header) bool {
+// IsSparse reports whether an entry is in one of GNU tar's sparse formats.
+func IsSparse(head *tar.Header) bool {
 	return head.Typeflag == tar.TypeGNUSparse || head.PAXRecords["GNU.sparse.major"] != "" || head.PAXRecords["GNU.sparse.map"] != ""
 }
 
 // fill writes the content of a new file. In a sparse entry, or with Holes, blocks of zeros become holes.
 func (t *Tree) fill(file *os.File, head *tar.Header, content io.Reader) error {
-	if isSparse(head) {
+	if IsSparse(head) {
 		if err := t.allowSparse(file.Name(), head.Size); err != nil {
 			return err
 		}
@@ -160,16 +155,11 @@ func nextRun(data []byte) (n int, isHole bool) {
 }
 
 func (t *Tree) allowSparse(name string, size int64) error {
-	if size > maxSparse-t.sparse {
-		return tooSparse(name)
+	if size > MaxSparse-t.sparse {
+		return TooSparse(name)
 	}
 	if t.sparse += size; t.Budget == nil {
 		return nil
 	}
 	return t.Budget.AllowSparse(t.sparse)
-}
-
-func tooSparse(name string) error {
-	return api.Errorf(api.TooLarge, "The sparse files of the archive are longer than %d TiB in total", maxSparse>>40).
-		WithHint("truncate or delete %q, and create the archive again", name)
 }

@@ -3,6 +3,7 @@ package archive
 import (
 	"archive/tar"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -14,6 +15,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
+
+	"incusd/api"
 )
 
 // must stops the test at the first failure.
@@ -158,13 +161,25 @@ func TestReceiverIsToldWhatCouldNotBeRead(t *testing.T) {
 	}
 }
 
-func TestDirectoriesThatLieTooDeepAreRefused(t *testing.T) {
-	s := newSender(t.Context(), io.Discard)
-	s.depth = maxDepth - 2
+func TestPackingAndUnpackingAllowTheSameDepth(t *testing.T) {
 	dir := t.TempDir()
-	must(t, os.MkdirAll(dir+"/a", 0o755), s.all(dir), os.Mkdir(dir+"/a/b", 0o755))
-	if err := s.all(dir); err == nil {
-		t.Error("they are sent")
+	deepest := strings.Repeat("d/", maxDepth-2) + "d"
+	must(t, os.MkdirAll(dir+"/"+deepest, 0o755), Send(t.Context(), dir, io.Discard), os.Mkdir(dir+"/"+deepest+"/e", 0o755))
+	if err := Send(t.Context(), dir, io.Discard); !errors.Is(err, api.TooLarge) || !strings.Contains(err.Error(), `"d/d/d/`) {
+		t.Errorf("one more level is sent: %v", err)
+	}
+
+	tree, err := OpenTree(t.TempDir())
+	must(t, err)
+	defer tree.Close()
+	add := func(name string, kind byte) error {
+		return tree.Add(name, "", &tar.Header{Typeflag: kind, Mode: 0o755, Uid: os.Getuid(), Gid: os.Getgid()}, strings.NewReader(""))
+	}
+	must(t, add(deepest, tar.TypeDir), add(deepest+"/f", tar.TypeReg))
+	for _, err := range []error{add(deepest+"/e", tar.TypeDir), add(deepest+"/e/f", tar.TypeReg)} {
+		if !errors.Is(err, api.TooLarge) {
+			t.Errorf("one more level is unpacked: %v", err)
+		}
 	}
 }
 

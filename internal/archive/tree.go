@@ -2,6 +2,7 @@ package archive
 
 import (
 	"archive/tar"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -98,19 +99,19 @@ func (t *Tree) enter(dir *os.File, at string) {
 
 // open opens the directory at a path within the tree. It creates missing directories, since a tar may omit them.
 func (t *Tree) open(at string) (*os.File, error) {
-	dir, err := t.child(t.root, ".")
+	dir, err := openChild(t.root, ".")
 	if at == "." || err != nil {
 		return dir, err
 	}
 	for part := range strings.SplitSeq(at, "/") {
-		next, err := t.child(dir, part)
+		next, err := openChild(dir, part)
 		if errors.Is(err, unix.ENOENT) {
 			if err := t.spend(EntryCost); err != nil {
 				dir.Close()
 				return nil, err
 			}
 			if err = unix.Mkdirat(int(dir.Fd()), part, 0o755); err == nil {
-				next, err = t.child(dir, part)
+				next, err = openChild(dir, part)
 			}
 		}
 		dir.Close()
@@ -125,7 +126,7 @@ func (t *Tree) open(at string) (*os.File, error) {
 	return dir, nil
 }
 
-func (t *Tree) child(dir *os.File, name string) (*os.File, error) {
+func openChild(dir *os.File, name string) (*os.File, error) {
 	fd, err := unix.Openat(int(dir.Fd()), name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
@@ -136,6 +137,14 @@ func (t *Tree) child(dir *os.File, name string) (*os.File, error) {
 // Add creates one entry. name is its path within the tree, and link, for a hard link, that of the file it is another name
 // of. An entry replaces an earlier one of the same name.
 func (t *Tree) Add(name, link string, head *tar.Header, content io.Reader) error {
+	deepest := name
+	if head.Typeflag != tar.TypeDir {
+		deepest = path.Dir(name)
+	}
+	if err := cmp.Or(checkDepth(deepest), checkDepth(path.Dir(link))); err != nil {
+		return err
+	}
+	unescapeAttributes(head.PAXRecords)
 	cost := EntryCost + len(name) + len(head.Linkname)
 	for key, value := range head.PAXRecords {
 		if strings.HasPrefix(key, attribute) {
@@ -174,7 +183,7 @@ func (t *Tree) create(base, name, link string, head *tar.Header, content io.Read
 		if err != nil && !errors.Is(err, unix.EEXIST) {
 			return err
 		}
-		opened, err := t.child(t.parent, base)
+		opened, err := openChild(t.parent, base)
 		if err != nil {
 			return err
 		}
@@ -212,12 +221,31 @@ func (t *Tree) create(base, name, link string, head *tar.Header, content io.Read
 	if err := unix.Fchownat(dir, base, head.Uid, head.Gid, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return err
 	}
-	if head.Typeflag == tar.TypeFifo {
+	if head.Typeflag != tar.TypeSymlink {
 		if err := unix.Fchmodat(dir, base, mode(head), 0); err != nil { // it was just created, so it is no symbolic link
 			return err
 		}
 	}
+	if err := setSpecialAttributes(dir, base, head); err != nil {
+		return err
+	}
 	return unix.UtimesNanoAt(dir, base, times(head.ModTime), unix.AT_SYMLINK_NOFOLLOW)
+}
+
+// setSpecialAttributes sets the extended attributes of an entry that cannot be opened. Like GNU tar, it skips those that
+// Linux does not allow on such a file.
+func setSpecialAttributes(dir int, base string, head *tar.Header) error {
+	for key, value := range head.PAXRecords {
+		name, ok := strings.CutPrefix(key, attribute)
+		if !ok || name == inheritACL {
+			continue
+		}
+		err := unix.Lsetxattr(fmt.Sprintf("/proc/self/fd/%d/%s", dir, base), name, []byte(value), 0)
+		if err != nil && !errors.Is(err, unix.ENOTSUP) && !errors.Is(err, unix.EPERM) {
+			return fmt.Errorf("attribute %s: %w", name, err)
+		}
+	}
+	return nil
 }
 
 // mkdir creates a directory or, on btrfs, the subvolume that its header stands for. It returns the header that remains to

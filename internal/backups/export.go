@@ -4,7 +4,9 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"errors"
 	"io"
+	"strings"
 
 	"incusd/api"
 	"incusd/internal/backups/format"
@@ -115,6 +117,9 @@ func (from *source) describeInstance(view *state.View, i *state.Instance) {
 	x, c := from.index, &from.index.Config
 	x.Name, x.Type = i.Name, api.InstanceContainer
 	c.Container = new(instances.Show(view, i, &api.InstanceState{Status: api.Stopped.String(), StatusCode: api.Stopped}))
+	if len(c.Container.ExpandedConfig) > state.MaxConfigKeys {
+		c.Container.ExpandedConfig = nil // more than an import parses, and no import reads it
+	}
 	// Incus requires the pool but replaces it. Its configuration is hidden from restricted clients.
 	c.Pool = &api.StoragePool{Name: x.Pool, Driver: x.Backend, Status: state.EntityCreated}
 	for _, name := range i.Profiles {
@@ -185,7 +190,11 @@ func (e *Export) writeFiles(ctx context.Context, from *source, w *format.Writer)
 		return cfg.Storage.ReadVolume(ctx, from.pool, v, release, func(path string) error { return w.Add(ctx, s, path) })
 	}
 	for n, snap := range from.snapshots {
-		if err := add(format.State(n), from.volume.Snapshot(snap.ID), nil); err != nil {
+		switch err := add(format.State(n), from.volume.Snapshot(snap.ID), nil); {
+		case errors.Is(err, api.TooLarge):
+			return api.Errorf(api.TooLarge, "Snapshot %q: %v", snap.Name, err).
+				WithHint("delete that snapshot, or export without snapshots or with --optimized-storage")
+		case err != nil:
 			return cfg.Snapshots.Explain(ctx, snap, err)
 		}
 	}
@@ -222,5 +231,10 @@ func (e *Export) writeStreams(ctx context.Context, from *source, w *format.Write
 		return err
 	}
 	defer release()
-	return e.service.cfg.Storage.SendNative(ctx, from.pool, from.volume, named, config, release, w.Tar)
+	err = e.service.cfg.Storage.SendNative(ctx, from.pool, from.volume, named, config, release, w.Tar)
+	if err != nil && strings.Contains(err.Error(), "File name too long") { // btrfs send does not say which
+		return api.Errorf(api.TooLarge, "A path is longer than the 4,095 bytes that a send stream allows").
+			WithHint("export without --optimized-storage")
+	}
+	return err
 }

@@ -52,8 +52,8 @@ func (im *Import) unpackNext(ctx context.Context, pool storage.Pool, v storage.V
 func (im *Import) receiveStreams(ctx context.Context, pool storage.Pool, v storage.Volume, snaps []state.Snapshot) error {
 	x := im.reader.Index
 	var named []storage.NamedSnapshot
-	for _, snap := range snaps {
-		named = append(named, storage.NamedSnapshot{Name: snap.Name, ID: snap.ID})
+	for n, snap := range snaps {
+		named = append(named, storage.NamedSnapshot{Name: x.Snapshots[n], ID: snap.ID})
 	}
 	edits := map[int]storage.Filler{}
 	for s := range x.Current() + 1 {
@@ -71,5 +71,5 @@ func (im *Import) receiveStreams(ctx context.Context, pool storage.Pool, v stora
 			return ids.UnshiftDir(ctx, dir)
 		}
 	}
-	return im.service.cfg.Storage.ReceiveNative(ctx, pool, v, named, im.reader.Tar, edits)
+	return im.service.cfg.Storage.ReceiveNative(ctx, pool, v, named, im.reader.Streams(), edits)
 }

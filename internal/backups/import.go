@@ -4,9 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"time"
+	"slices"
 
 	"incusd/api"
 	"incusd/internal/backups/format"
@@ -20,31 +19,38 @@ import (
 	"incusd/internal/volumes"
 )
 
-// An Import is an archive whose index has been read. Its Close must be called.
+// An Import is an archive whose settings have been read. Its Close must be called.
 type Import struct {
 	service *Service
 	reader  *format.Reader
 	meter   *meter
+	spool   *spoolDisk
 }
 
-// OpenImport reads the index of an archive. ctx must last as long as the import.
-func (s *Service) OpenImport(ctx context.Context, from io.Reader) (*Import, error) {
+// OpenImport reads the settings of an archive, which may require reading all of it. project is the one whose limits apply.
+// ctx must last as long as the import.
+func (s *Service) OpenImport(ctx context.Context, view *raftstore.View, project string, from io.Reader) (*Import, error) {
 	if err := s.checkStorage(); err != nil {
 		return nil, err
 	}
 	m := &meter{}
-	reader, err := format.Open(ctx, from, func(n int) error {
+	spool := &spoolDisk{ctx: ctx, service: s, project: project, room: view.DiskRoom(project)}
+	reader, err := format.Open(ctx, from, spool, func(n int) error {
 		m.add(n)
 		return nil
 	})
 	if err != nil {
+		spool.release()
 		return nil, err
 	}
-	return &Import{s, reader, m}, nil
+	return &Import{s, reader, m, spool}, nil
 }
 
 // Close waits for a pending read of the archive, and ends the import.
-func (im *Import) Close() { im.reader.Close() }
+func (im *Import) Close() {
+	im.reader.Close()
+	im.spool.release()
+}
 
 // Name returns the name of the instance or volume in the archive.
 func (im *Import) Name() string {
@@ -63,6 +69,8 @@ func (im *Import) PrepareInstance(ctx context.Context, view *raftstore.View, pro
 	}
 	a := adapt.Archive{Instance: *x.Config.Container, Snapshots: x.Config.Snapshots, Pool: x.Pool, Overrides: overrides}
 	a.Instance.Name = name
+	config, dropped := withoutInvalid(a.Instance.Config, checkInstanceKey)
+	a.Instance.Config = config
 	plan, err := cfg.Instances.DraftImport(ctx, view, project, a)
 	if err != nil {
 		return nil, err
@@ -72,9 +80,10 @@ func (im *Import) PrepareInstance(ctx context.Context, view *raftstore.View, pro
 	}
 	settings := api.ProfilePut{Config: plan.Row.Config, Devices: state.APIDevices(plan.Row.Devices)}
 	support.Warn(ctx, schema.InstanceWarnings(api.ProfilePut{}, settings, view.NetworkTypes(project), view.PoolDriver))
-	support.Warn(ctx, plan.Warnings)
+	support.Warn(ctx, slices.Concat(im.reader.Warnings, dropped, plan.Warnings))
 	support.Warn(ctx, fixTimes(plan.Snapshots, cfg.Now()))
 	markImported(view.View, plan.Snapshots, x.Origin)
+	support.Warn(ctx, fixNames(plan.Snapshots))
 	addresses, lost := view.PlanAddresses(plan.Row, x.Origin.Addresses)
 	plan.Addresses = addresses
 	support.Warn(ctx, lost)
@@ -92,7 +101,8 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 	}
 	from, driver, project := x.Config.Volume, view.PoolDriver(at.Pool), view.Owner(at.Project, state.FeatureVolumes)
 	post := api.StorageVolumesPost{Name: at.Name, Type: api.VolumeCustom, ContentType: cmp.Or(from.ContentType, api.VolumeFilesystem)}
-	post.Description, post.Config = from.Description, storage.PortableConfig(driver, post.ContentType, state.WithoutVolatile(from.Config))
+	config, dropped := volumeOptions(driver, post.ContentType, from.Config)
+	post.Description, post.Config = from.Description, config
 	run, err := cfg.Entities.PrepareFill(ctx, view, at, post, from.CreatedAt, by)
 	if errors.Is(err, api.ProjectLimit) && post.Config["size"] == "" {
 		return nil, api.AsError(err).WithHint("the archive has no size; set it on the volume before the export, or ask an administrator to set the pool's volume.size")
@@ -103,12 +113,17 @@ func (im *Import) PrepareVolume(ctx context.Context, view *raftstore.View, at en
 	if err := im.checkStreams(view, project, at.Pool, by); err != nil {
 		return nil, err
 	}
-	snaps, err := volumes.DraftSnapshots(driver, post.ContentType, x.Config.VolumeSnapshots)
+	originals := slices.Clone(x.Config.VolumeSnapshots)
+	for n := range originals {
+		originals[n].Config, _ = volumeOptions(driver, post.ContentType, originals[n].Config)
+	}
+	snaps, err := volumes.DraftSnapshots(driver, post.ContentType, originals)
 	if err != nil {
 		return nil, err
 	}
 	support.Warn(ctx, fixTimes(snaps, cfg.Now()))
 	markImported(view.View, snaps, x.Origin)
+	support.Warn(ctx, slices.Concat(im.reader.Warnings, dropped, fixNames(snaps)))
 	return func(ctx context.Context, progress func(string)) error {
 		im.meter.start(progress)
 		return run(ctx, func(ctx context.Context, pool storage.Pool, v storage.Volume) error {
@@ -136,27 +151,4 @@ func (im *Import) checkStreams(view *raftstore.View, project, pool string, by *a
 			WithHint("the kernel trusts their streams; export again without --optimized-storage")
 	}
 	return nil
-}
-
-// fixTimes keeps the snapshots of an archive in their order, and keeps those that have expired since from being deleted right
-// after the import.
-func fixTimes(snaps []state.Snapshot, now time.Time) (warnings []string) {
-	var previous time.Time
-	for n := range snaps {
-		s := &snaps[n]
-		if s.CreatedAt.IsZero() || s.CreatedAt.After(now) {
-			s.CreatedAt = now
-		}
-		if !s.CreatedAt.After(previous) {
-			s.CreatedAt = previous.Add(time.Nanosecond)
-		}
-		previous = s.CreatedAt
-		if s.ExpiresAt.Unix() > 0 && !s.ExpiresAt.After(now) {
-			warnings = append(warnings, fmt.Sprintf("snapshot %+q expired on %s, and is imported without an expiry date", s.Name, s.ExpiresAt.Format(time.DateOnly)))
-		}
-		if !s.ExpiresAt.After(now) {
-			s.ExpiresAt = time.Time{}
-		}
-	}
-	return warnings
 }

@@ -18,7 +18,7 @@ type meter struct {
 }
 
 func (m *meter) start(progress func(string)) {
-	m.progress, m.begun, m.shown = progress, time.Now(), time.Now()
+	*m = meter{progress: progress, begun: time.Now(), shown: time.Now()}
 }
 
 func (m *meter) add(n int) {

@@ -2,9 +2,9 @@
 //
 // Invariants:
 //
-//   - An archive is streamed; only a stored backup is ever written to a file.
+//   - An archive is streamed; only a stored backup, and an upload whose entries are in another order, is written to a file.
 //   - An export that fails lacks the end of its tar and of its compression, so no reader takes it for complete.
-//   - An import validates the archive's configuration before it reads any data, and succeeds only after the archive's last
+//   - An import validates the archive's configuration before it unpacks any data, and succeeds only after the archive's last
 //     byte. The services that record the instance or volume delete the remains of a failure or a crash.
 //   - Neither an import nor a stored backup takes the last free space of the database's disk.
 //
@@ -34,7 +34,7 @@ type Storage interface {
 	SendNative(ctx context.Context, p storage.Pool, v storage.Volume, snapshots []storage.NamedSnapshot, backupFile []byte, release func(), w *tar.Writer) error
 	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	CreateBlockVolume(ctx context.Context, p storage.Pool, v storage.Volume, size int64, image io.Reader) error
-	ReceiveNative(ctx context.Context, p storage.Pool, v storage.Volume, snapshots []storage.NamedSnapshot, r *tar.Reader, edits map[int]storage.Filler) error
+	ReceiveNative(ctx context.Context, p storage.Pool, v storage.Volume, snapshots []storage.NamedSnapshot, r storage.TarReader, edits map[int]storage.Filler) error
 }
 
 // Config has the dependencies of a Service.
@@ -50,10 +50,15 @@ type Config struct {
 }
 
 // A Service exports and imports.
-type Service struct{ cfg Config }
+type Service struct {
+	cfg    Config
+	spools spoolUsage
+}
 
 // New returns a Service.
-func New(cfg Config) *Service { return &Service{cfg} }
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, spools: spoolUsage{bytes: map[string]int64{}}}
+}
 
 // A Task is the asynchronous part of a request. progress receives texts such as "12.30MB (4.10MB/s)".
 type Task func(ctx context.Context, progress func(string)) error

@@ -30,6 +30,21 @@ func (s *Store) archivePath(ctx context.Context, b Stored) (path string, err err
 	return filepath.Join(dir, b.ID+".backup"), err
 }
 
+// scratch returns the directory in which a new archive would be, and a guard for writing there.
+func (s *Store) scratch(ctx context.Context) (dir string, guard *reserve.Guard, err error) {
+	var b Stored
+	if b.Volume, err = s.cfg.Volumes.Current(); err != nil {
+		return "", nil, err
+	}
+	path, err := s.archivePath(ctx, b)
+	if err := cmp.Or(err, os.MkdirAll(s.cfg.Dir, 0o700)); err != nil {
+		return "", nil, err
+	}
+	guard, err = s.guard(ctx, b)
+	guard.SetTarget(filepath.Dir(path))
+	return filepath.Dir(path), guard, err
+}
+
 // write records a reserved backup, and durably writes its archive.
 func (s *Store) write(ctx context.Context, b Stored, progress func(string), archive func(io.Writer) error) error {
 	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {

@@ -1,9 +1,37 @@
 package state
 
+import (
+	"math"
+
+	"incusd/api"
+)
+
 // LimitsDisk reports whether a project's disk limits count the sizes of its volumes and root disks on a pool.
 func (v *View) LimitsDisk(project, pool string) bool {
 	p, ok := v.Project(project)
 	return ok && (p.Config[limitDisk] != "" || p.Config[limitPool+pool] != "")
+}
+
+// DiskRoom returns the most bytes that a project's disk limits leave on any pool; math.MaxInt64 if they do not bound that.
+func (v *View) DiskRoom(project string) int64 {
+	p, ok := v.Project(project)
+	if !ok {
+		return math.MaxInt64
+	}
+	left := func(key, pool string) int64 {
+		limit, err := api.ParseSize(p.Config[key])
+		if p.Config[key] == "" || err != nil {
+			return math.MaxInt64
+		}
+		return max(0, limit-usageIn(v.txn, project, pool).size.bytes())
+	}
+	var onPool int64
+	for _, pool := range v.Entities(EntityPool) {
+		if v.ShowsPool(project, pool.Name) {
+			onPool = max(onPool, left(limitPool+pool.Name, pool.Name))
+		}
+	}
+	return min(onPool, left(limitDisk, ""))
 }
 
 // PoolDriver returns the driver of a storage pool, or "" if there is no such pool.

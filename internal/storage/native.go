@@ -164,7 +164,7 @@ func (c *byteCounter) Write(p []byte) (int, error) {
 // edits has functions that change the files of a state before it is completed, by the position of its stream. The volume
 // must fit its size. With EnforceSize, the streams are also limited before they are received. A corrupt archive is
 // refused with api.BadRequest. An error leaves nothing; after a crash, the caller must delete the volume and the snapshots.
-func (m *Manager) ReceiveNative(ctx context.Context, p Pool, v Volume, snapshots []NamedSnapshot, r *tar.Reader, edits map[int]Filler) error {
+func (m *Manager) ReceiveNative(ctx context.Context, p Pool, v Volume, snapshots []NamedSnapshot, r TarReader, edits map[int]Filler) error {
 	states, err := nativeStates(v, snapshots)
 	if err != nil {
 		return err
@@ -184,7 +184,7 @@ func (m *Manager) ReceiveNative(ctx context.Context, p Pool, v Volume, snapshots
 		if err := guard.Check(0); err != nil {
 			return err
 		}
-		extract, err := s.ReceiveNative(ctx, p, states, scratch, &nativeReader{Reader: r, limit: limit, guard: guard})
+		extract, err := s.ReceiveNative(ctx, p, states, scratch, &nativeReader{TarReader: r, limit: limit, guard: guard})
 		if err != nil {
 			return err
 		}
@@ -284,9 +284,15 @@ func corruptArchive(format string, args ...any) error {
 	return api.Errorf(api.BadRequest, "Invalid optimized archive: %s", fmt.Sprintf(format, args...)).WithHint("export it again, preferably without --optimized-storage")
 }
 
+// A TarReader is the part of *tar.Reader that reads an optimized archive.
+type TarReader interface {
+	io.Reader
+	Next() (*tar.Header, error)
+}
+
 // A nativeReader reads the entries of an optimized archive in their order.
 type nativeReader struct {
-	*tar.Reader
+	TarReader
 	peeked *tar.Header
 	limit  int64 // for the streams of one state, in bytes
 	state  string
@@ -296,7 +302,7 @@ type nativeReader struct {
 
 // Read reads the current entry, all of which counts as written to the pool.
 func (r *nativeReader) Read(p []byte) (int, error) {
-	n, err := r.Reader.Read(p)
+	n, err := r.TarReader.Read(p)
 	if refusal := r.guard.Spend(int64(n)); refusal != nil {
 		return 0, refusal
 	}

@@ -43,9 +43,13 @@ func special(kind byte, name, target string) entry {
 func dir(name string) entry { return special(tar.TypeDir, name, "") }
 
 func tarOf(t testing.TB, index string, entries ...entry) []byte {
+	return tarOfEntries(t, append([]entry{file("index.yaml", index)}, entries...)...)
+}
+
+func tarOfEntries(t testing.TB, entries ...entry) []byte {
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)
-	for _, e := range append([]entry{file("index.yaml", index)}, entries...) {
+	for _, e := range entries {
 		must(t, w.WriteHeader(&e.Header))
 		_, err := io.WriteString(w, e.content)
 		must(t, err)
@@ -77,7 +81,7 @@ func needRoot(t testing.TB) {
 
 // unpackAll unpacks each state into a directory named by its number.
 func unpackAll(ctx context.Context, archive []byte, into string, limit int64) error {
-	r, err := Open(ctx, bytes.NewReader(archive), nil)
+	r, err := Open(ctx, bytes.NewReader(archive), &testDisk{room: 64 << 20}, nil)
 	if err != nil {
 		return err
 	}
@@ -169,11 +173,43 @@ func TestTheOwnerOfTheRootfsTellsWhetherAnInstanceIsShifted(t *testing.T) {
 	}
 }
 
+// Incus writes the owners of a shifted instance as on the host, but its ACLs and capabilities as the container sees them.
+func TestTheACLsOfAnInstanceAreNotTranslatedAgain(t *testing.T) {
+	needRoot(t)
+	index := strings.Replace(instanceIndex, "config: {}", "config: {volatile.last_state.idmap: "+shiftedMap+"}", 1)
+	into, top, f := t.TempDir(), dir("container/rootfs"), shiftedFile("container/rootfs/f")
+	top.Uid = 1000000
+	f.PAXRecords[xattr+"system.posix_acl_access"] = acl(5001000)
+	must(t, unpackAll(t.Context(), tarOf(t, index, top, f), into, 0))
+	want := fmt.Sprintf("1001000:2000 4555 links=1 %x %x", shiftedNetRaw, acl(5001000))
+	if got := describe(t, into+"/0/rootfs/f"); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestASparseFileMayBeFarLongerThanItsDisk(t *testing.T) {
+	needRoot(t)
+	from := t.TempDir()
+	must(t, cmp.Or(os.WriteFile(from+"/lastlog", nil, 0o600), os.Truncate(from+"/lastlog", 100<<20)))
+	index, err := parseIndex([]byte("{type: custom, config: {volume: {}}}"))
+	must(t, err)
+	var archive bytes.Buffer
+	w, err := NewWriter(&archive, index)
+	must(t, err)
+	must(t, cmp.Or(w.Add(t.Context(), 0, from), w.Close()))
+	must(t, unpackAll(t.Context(), archive.Bytes(), t.TempDir(), 4096))
+
+	zeros := tarOf(t, "{type: custom, config: {volume: {}}}", file("volume/zeros", strings.Repeat("\x00", 5<<20)))
+	if err := unpackAll(t.Context(), zeros, t.TempDir(), 4096); !errors.Is(err, api.ProjectLimit) || !strings.Contains(err.Error(), "volume/zeros") {
+		t.Errorf("zeros that are no hole: %v", err)
+	}
+}
+
 func TestAnInstanceSurvivesARoundTrip(t *testing.T) {
 	needRoot(t)
 	first, second := t.TempDir(), t.TempDir()
 	must(t, unpackAll(t.Context(), tarOf(t, instanceIndex,
-		file("container/backup.yaml", "outdated"), file("container/templates/a.tpl", "a"), special(tar.TypeSymlink, "container/metadata.yaml", "/etc/passwd"),
+		file("container/templates/a.tpl", "a"), special(tar.TypeSymlink, "container/metadata.yaml", "/etc/passwd"),
 		shiftedFile("container/rootfs/f"), special(tar.TypeLink, "container/rootfs/d/g", "backup/container/rootfs/f"),
 		file("container/rootfs/sparse", "start"+strings.Repeat("\x00", 4<<20)),
 	), first, 1<<20))
@@ -221,7 +257,7 @@ func TestEveryTruncationAndAWrongChecksumAreNoticed(t *testing.T) {
 }
 
 func TestAnEmptyArchiveIsReportedAsSuch(t *testing.T) {
-	if _, err := Open(t.Context(), strings.NewReader(""), nil); !errors.Is(err, api.BadRequest) || !strings.Contains(err.Error(), "is empty") {
+	if _, err := Open(t.Context(), strings.NewReader(""), nil, nil); !errors.Is(err, api.BadRequest) || !strings.Contains(err.Error(), "is empty") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -235,23 +271,27 @@ func TestInvalidArchivesAreRefused(t *testing.T) {
 		fmt.Fprintf(&keys, "k%d: v\n", n)
 	}
 	for want, archive := range map[string][]byte{
-		"missing required information":       tarOf(t, "{name: c, type: container}"),
-		"virtual machine":                    tarOf(t, "{type: virtual-machine}"),
-		"has an alias":                       tarOf(t, "{name: &a c, pool: *a}"),
-		"more than 10000 keys":               tarOf(t, keys.String()),
-		"index of the archive is too large":  tarOf(t, "["+strings.Repeat("a,", maxNodes)+"]"),
-		"Invalid snapshot name":              tarOf(t, strings.Replace(volumeIndex, "[s]", "[../s]", 1)),
-		"listed twice":                       tarOf(t, strings.Replace(volumeIndex, "[s]", "[s, s]", 1)),
-		"it lacks backup/volume-snapshots/s": tarOf(t, volumeIndex, dir("volume")),
-		"ID map":                             tarOf(t, strings.Replace(instanceIndex, "{}", `{volatile.last_state.idmap: '[{"Nsid":-1}]'}`, 1), root),
-		"does not match its index":           tarOf(t, instanceIndex, root, file("container/../x", "")),
-		`"backup/../../x" leads outside`:     tarOf(t, instanceIndex, root, file("../../x", "")),
-		`rootfs/hard" leads outside`:         tarOf(t, instanceIndex, root, special(tar.TypeLink, "container/rootfs/hard", "/etc/passwd")),
-		`rootfs/meta" leads outside`:         tarOf(t, instanceIndex, root, special(tar.TypeLink, "container/rootfs/meta", "backup/container/metadata.yaml")),
-		"component that is not a directory":  tarOf(t, instanceIndex, root, special(tar.TypeSymlink, "container/rootfs/l", outside), file("container/rootfs/l/x", "")),
-		`rootfs" is not a directory`:         tarOf(t, instanceIndex, special(tar.TypeSymlink, "container/rootfs", outside), file("container/rootfs/x", "")),
-		"has no rootfs":                      tarOf(t, instanceIndex, dir("container")),
-		"larger than the disk size":          tarOf(t, instanceIndex, file("container/rootfs/x", strings.Repeat("x", 1<<20))),
+		"missing required information":           tarOf(t, "{name: c, type: container}"),
+		"virtual machine":                        tarOf(t, "{type: virtual-machine}"),
+		"part of its own value":                  tarOf(t, "{name: &a [*a]}"),
+		"make it too large":                      tarOf(t, "[&a "+strings.Repeat("a", 1<<20)+strings.Repeat(", *a", 10)+"]"),
+		"repeats the key":                        tarOf(t, strings.Repeat("k: v\n", 5000)),
+		"version 3 of LXD":                       tarOf(t, "{config: {version: 3}}"),
+		"is missing at":                          tarOfEntries(t, root),
+		"more than 10000 keys":                   tarOf(t, keys.String()),
+		"index.yaml in the archive is too large": tarOf(t, "["+strings.Repeat("a,", maxNodes)+"]"),
+		`"../s" is not a file name`:              tarOf(t, strings.Replace(volumeIndex, "[s]", "[../s]", 1)),
+		"listed twice":                           tarOf(t, strings.Replace(volumeIndex, "[s]", "[s, s]", 1)),
+		"it lacks backup/volume-snapshots/s":     tarOf(t, volumeIndex, dir("volume")),
+		"ID map":                                 tarOf(t, strings.Replace(instanceIndex, "{}", `{volatile.last_state.idmap: '[{"Nsid":-1}]'}`, 1), root),
+		"does not match its index":               tarOf(t, instanceIndex, root, file("x", ""), file("container/rootfs/late", "")),
+		`"backup/../../x" leads outside`:         tarOf(t, instanceIndex, root, file("../../x", "")),
+		`rootfs/hard" leads outside`:             tarOf(t, instanceIndex, root, special(tar.TypeLink, "container/rootfs/hard", "/etc/passwd")),
+		`rootfs/meta" leads outside`:             tarOf(t, instanceIndex, root, special(tar.TypeLink, "container/rootfs/meta", "backup/container/metadata.yaml")),
+		"component that is not a directory":      tarOf(t, instanceIndex, root, special(tar.TypeSymlink, "container/rootfs/l", outside), file("container/rootfs/l/x", "")),
+		`rootfs" is not a directory`:             tarOf(t, instanceIndex, special(tar.TypeSymlink, "container/rootfs", outside), file("container/rootfs/x", "")),
+		"has no rootfs":                          tarOf(t, instanceIndex, file("container/metadata.yaml", "")),
+		"larger than the disk size":              tarOf(t, instanceIndex, file("container/rootfs/x", strings.Repeat("x", 1<<20))),
 	} {
 		if err := unpackAll(t.Context(), archive, t.TempDir(), 1<<20); !errors.As(err, new(*api.Error)) || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
@@ -266,6 +306,7 @@ func FuzzUnpack(f *testing.F) {
 	needRoot(f)
 	f.Add(tarOf(f, instanceIndex, special(tar.TypeSymlink, "container/rootfs/l", "../.."), shiftedFile("container/rootfs/f")))
 	f.Add(gzipped(tarOf(f, volumeIndex, dir("volume-snapshots/s"), file("volume/f", "x"), special(tar.TypeLink, "volume/g", "backup/volume/f"))))
+	f.Add(tarOfEntries(f, dir("container/rootfs"), file("container/backup.yaml", "{container: {}}"), file("index.yaml", "{name: c}")))
 	f.Add(tarOf(f, "{type: custom, config: {volume: {content_type: block}}}", file("volume.img", "x")))
 	f.Fuzz(func(t *testing.T, archive []byte) {
 		into := t.TempDir()
@@ -283,12 +324,14 @@ func FuzzUnpack(f *testing.F) {
 
 func FuzzIndex(f *testing.F) {
 	f.Add(instanceIndex)
+	f.Add("config:\n  container: &a\n    description: |-\n      \tx\n  instance: *a\n")
 	f.Add(strings.Replace(volumeIndex, "config: {}", "config: {volatile.idmap.last: "+shiftedMap+"}", 1))
 	f.Fuzz(func(t *testing.T, text string) {
 		x, err := parseIndex([]byte(text))
-		if err != nil {
+		if err != nil || x.complete() != nil {
 			return
 		}
+		_ = x.checkConfigFile([]byte(text)) // it must not panic
 		for s := range x.Current() + 1 {
 			_, _ = x.IDMap(s) // it must not panic
 			if name := x.entry(s); filepath.Clean(name) != name || strings.Count(name, "/") > 2 {

@@ -3,45 +3,54 @@ package format
 import (
 	"archive/tar"
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"path"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	"incusd/api"
+	"incusd/internal/archive"
 	"incusd/internal/compression"
 )
 
 const (
 	// maxPadding bounds the bytes after the end of the tar.
 	maxPadding = 16 << 20
-	// maxSkipped bounds the directory entries that belong to no state.
+	// maxSkipped bounds the entries of a stream that belong to no state, and maxPadding also their bytes.
 	maxSkipped = 10_000
 	// maxName bounds the name of an entry, in bytes.
-	maxName = 32 << 10
+	maxName = archive.MaxPath + 1024
 )
 
-// A Reader reads an archive as a stream. It is not safe for concurrent use.
+// A Reader reads an archive once, from start to end. It is not safe for concurrent use.
 type Reader struct {
 	Index *Index
-	// Tar is positioned after the index. It is for the entries of an optimized archive.
-	Tar *tar.Reader
+	// Warnings say what Open has ignored.
+	Warnings []string
 
+	tar    *tar.Reader
 	stream *stream
+	// spool is nil if the archive is streamed.
+	spool *spool
 	// next is the entry that has been read but not consumed.
-	next    *tar.Header
-	atEnd   bool
-	skipped int
-	// pending has the states that have not begun, by their entry.
-	pending map[string]State
+	next  *tar.Header
+	atEnd bool
+	// skipped and skippedBytes count the entries that belong to no state.
+	skipped      int
+	skippedBytes int64
+	// states has all states of a plain archive by their entry, and pending those that have not begun.
+	states, pending map[string]State
+	// spareLength is what remains of archive.MaxSparse for sparse files beyond the limit of their state.
+	spareLength int64
 }
 
-// Open reads the index of an archive. check, unless it is nil, is called with the number of decompressed bytes after each
-// read, and can fail it. Close must be called after a success.
-func Open(ctx context.Context, from io.Reader, check func(n int) error) (*Reader, error) {
+// Open reads the settings of an archive. Unless they come first, it reads the whole archive into a file of disk. check, unless
+// it is nil, is called with the number of decompressed bytes after each read, and can fail it. Close must be called after a
+// success.
+func Open(ctx context.Context, from io.Reader, disk SpoolDisk, check func(n int) error) (*Reader, error) {
 	in := bufio.NewReaderSize(from, 256<<10)
 	head, err := in.Peek(compression.HeadLength)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -60,47 +69,87 @@ func Open(ctx context.Context, from io.Reader, check func(n int) error) (*Reader
 	if err != nil {
 		return nil, unreadable(err)
 	}
-	r := &Reader{stream: &stream{ctx: ctx, ReadCloser: decompressed, check: check}, pending: map[string]State{}}
-	r.Tar = tar.NewReader(r.stream)
-	if err := r.readIndex(); err != nil {
+	r := &Reader{spool: &spool{disk: disk}, states: map[string]State{}, spareLength: archive.MaxSparse}
+	r.stream = &stream{ctx: ctx, ReadCloser: decompressed, check: check, spool: r.spool}
+	r.tar = tar.NewReader(r.stream)
+	s := &scan{Reader: r, documents: map[string][]byte{}, parts: map[string][]section{}}
+	if err := s.run(); err != nil {
 		r.Close()
 		return nil, r.Explain(err)
 	}
-	for s := range r.Index.Current() + 1 {
-		if !r.Index.Optimized {
-			r.pending[r.Index.entry(s)] = s
-		}
+	if r.Index.Optimized {
+		return r, nil
 	}
+	for s := range r.Index.Current() + 1 {
+		r.states[r.Index.entry(s)] = s
+	}
+	r.pending = maps.Clone(r.states)
 	return r, nil
 }
 
-func (r *Reader) readIndex() error {
-	head, err := r.peekSkipping(".", "backup")
-	if err != nil {
-		return err
-	}
-	if head == nil || head.Name != indexEntry || head.Typeflag != tar.TypeReg {
-		return api.Errorf(api.BadRequest, "Backup is missing at %q", indexEntry).
-			WithHint("that must be the first file of the archive; to import an image, use incus image import")
-	}
-	r.next = nil
-	text, err := io.ReadAll(io.LimitReader(r.Tar, maxIndex+1))
-	if err != nil {
-		return unreadable(err)
-	}
-	r.Index, err = parseIndex(text)
-	return err
+// restart continues with another uncompressed tar, after the end of the first.
+func (r *Reader) restart(from io.Reader) {
+	_ = r.stream.Close() // it has been read to its end
+	r.stream = &stream{ctx: r.stream.ctx, ReadCloser: io.NopCloser(bufio.NewReaderSize(from, 256<<10)), check: r.stream.check}
+	r.tar, r.next, r.atEnd = tar.NewReader(r.stream), nil, false
 }
 
-// Close stops the decompression. It waits for a pending read of the source.
-func (r *Reader) Close() { _ = r.stream.Close() } // Read has returned every error that matters
+// readDocument returns the content of the current entry, or enough of it to tell that it is too large.
+func (r *Reader) readDocument() ([]byte, error) {
+	text, err := io.ReadAll(io.LimitReader(r.tar, maxDocument+1))
+	if err != nil {
+		return nil, unreadable(err)
+	}
+	return text, nil
+}
 
-// peek returns the next entry with a clean, local name, and keeps returning it until it is consumed. It returns nil at the end.
+// content returns that of the current entry. It ends with the context also within a hole, where the stream is not read.
+func (r *Reader) content() io.Reader { return contextReader{r.stream.ctx, r.tar} }
+
+type contextReader struct {
+	ctx  context.Context
+	from io.Reader
+}
+
+func (r contextReader) Read(p []byte) (int, error) {
+	if err := r.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return r.from.Read(p)
+}
+
+// Close stops the decompression, and deletes the spool. It waits for a pending read of the source.
+func (r *Reader) Close() {
+	_ = r.stream.Close() // Read has returned every error that matters
+	if r.spool != nil {
+		r.spool.close()
+	}
+}
+
+// peek is peekAny after Open. It consumes a ConfigFile, which must agree with the settings in use.
 func (r *Reader) peek() (*tar.Header, error) {
+	for {
+		head, err := r.peekAny()
+		if head == nil || head.Name != configEntry || head.Typeflag != tar.TypeReg || !r.Index.hasConfigFile() {
+			return head, err
+		}
+		text, err := r.readDocument()
+		if err := cmp.Or(err, r.skip(head)); err != nil {
+			return nil, err
+		}
+		if err := r.Index.checkConfigFile(text); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// peekAny returns the next entry with a clean, local name, and keeps returning it until it is consumed. It returns nil at the
+// end.
+func (r *Reader) peekAny() (*tar.Header, error) {
 	if r.next != nil || r.atEnd {
 		return r.next, nil
 	}
-	head, err := r.Tar.Next()
+	head, err := r.tar.Next()
 	switch {
 	case errors.Is(err, io.EOF) && r.stream.err == nil: // archive/tar does not insist on the end marker
 		r.atEnd = true
@@ -120,22 +169,55 @@ func escapes(name string) error {
 	return invalid("the entry %.200q leads outside the volume", name).WithHint("do not use this archive: it may be malicious")
 }
 
-// peekSkipping is peek for the first entry that is not one of some directories.
-func (r *Reader) peekSkipping(dirs ...string) (*tar.Header, error) {
+// skip consumes an entry that belongs to no state.
+func (r *Reader) skip(head *tar.Header) error {
+	r.next = nil
+	r.skipped++
+	if head.Name != configEntry {
+		r.skippedBytes += min(head.Size, maxPadding+1)
+	} else {
+		r.skippedBytes += min(head.Size, maxDocument)
+	}
+	if r.skipped > maxSkipped || r.skippedBytes > maxPadding {
+		return unexpected(head)
+	}
+	return nil
+}
+
+// peekBetweenStates is peek for the next entry of a state. Like Incus, it ignores all others, unless there are too many.
+func (r *Reader) peekBetweenStates() (*tar.Header, error) {
 	for {
 		head, err := r.peek()
-		if head == nil || head.Typeflag != tar.TypeDir || !slices.Contains(dirs, head.Name) {
-			return head, err
+		if head == nil {
+			return nil, err
 		}
-		if r.next, r.skipped = nil, r.skipped+1; r.skipped > maxSkipped {
-			return nil, unexpected(head)
+		_, inState := r.states[partOf(head.Name)]
+		if head.Name == indexEntry || inState && !isLeading(head) {
+			return head, nil
+		}
+		if err := r.skip(head); err != nil {
+			return nil, err
 		}
 	}
 }
 
-func (r *Reader) peekBetweenStates() (*tar.Header, error) {
-	return r.peekSkipping("backup", "backup/snapshots", "backup/volume-snapshots")
+// Streams has the entries of an optimized archive after its index, like a tar.Reader.
+type Streams struct{ r *Reader }
+
+// Streams returns the entries of an optimized archive.
+func (r *Reader) Streams() Streams { return Streams{r} }
+
+// Next begins the next entry. It returns io.EOF at the end.
+func (s Streams) Next() (*tar.Header, error) {
+	head, err := s.r.peekAny()
+	if head == nil {
+		return nil, cmp.Or(err, io.EOF)
+	}
+	s.r.next = nil
+	return head, nil
 }
+
+func (s Streams) Read(p []byte) (int, error) { return s.r.tar.Read(p) }
 
 // Remaining returns the number of states that Next has yet to return. It is 0 for an optimized archive.
 func (r *Reader) Remaining() int { return len(r.pending) }
@@ -153,19 +235,17 @@ func (r *Reader) Next() (State, error) {
 		}
 		return 0, invalid("it lacks %s", r.Index.entry(first))
 	}
-	parts := strings.SplitN(head.Name, "/", 4)
-	for n := range min(len(parts), 3) {
-		name := path.Join(parts[:n+1]...)
-		if s, ok := r.pending[name]; ok {
-			delete(r.pending, name)
-			return s, nil
-		}
+	part := partOf(head.Name)
+	s, ok := r.pending[part]
+	if !ok {
+		return 0, unexpected(head)
 	}
-	return 0, unexpected(head)
+	delete(r.pending, part)
+	return s, nil
 }
 
 func unexpected(head *tar.Header) error {
-	return invalid("the entry %.200q does not match its index", head.Name)
+	return invalid("the entry %.200q does not match its index, or is out of order", head.Name).WithHint("export it again, or %s", repackHint)
 }
 
 // Image returns the disk image of a state. limit is in bytes; 0 means none.
@@ -178,7 +258,7 @@ func (r *Reader) Image(s State, limit int64) (size int64, image io.Reader, err e
 	case limit > 0 && head.Size-rounding > limit:
 		return 0, nil, tooLarge(limit)
 	}
-	return head.Size, r.Tar, nil
+	return head.Size, r.content(), nil
 }
 
 // Finish reads the end of the archive, and so verifies its checksum. Until then, all its content is suspect.
@@ -188,6 +268,10 @@ func (r *Reader) Finish() error {
 	} else if head != nil {
 		return unexpected(head)
 	}
+	return r.verifyEnd()
+}
+
+func (r *Reader) verifyEnd() error {
 	switch _, err := io.CopyN(io.Discard, r.stream, maxPadding); {
 	case err == nil:
 		return invalid("it has data after its end")
@@ -220,6 +304,8 @@ type stream struct {
 	io.ReadCloser
 	ctx   context.Context
 	check func(n int) error
+	// spool, unless it is nil, gets a copy of the bytes.
+	spool *spool
 	// deferred came together with data, and is returned by the next read.
 	deferred, err error
 }
@@ -231,6 +317,11 @@ func (s *stream) Read(p []byte) (n int, err error) {
 	if s.deferred == nil {
 		if n, s.deferred = s.ReadCloser.Read(p); s.deferred == nil && s.check != nil {
 			s.deferred = s.check(n)
+		}
+		if s.spool != nil {
+			if err := s.spool.write(p[:n]); err != nil {
+				n, s.deferred = 0, err
+			}
 		}
 	}
 	if n == 0 {

@@ -30,8 +30,8 @@ const (
 // Unpack writes the files of a state into an empty directory, with the owners that a container sees. They may take limit
 // bytes; 0 means no limit.
 func (r *Reader) Unpack(ctx context.Context, s State, dir string, limit int64) error {
-	u := &unpacker{top: r.Index.entry(s), isInstance: r.Index.Type == api.InstanceContainer, budget: budget{limit: limit}}
-	u.budget.guard = reserve.FromContext(ctx)
+	u := &unpacker{top: r.Index.entry(s), isInstance: r.Index.Type == api.InstanceContainer}
+	u.budget = budget{limit: limit, spare: &r.spareLength, guard: reserve.FromContext(ctx)}
 	var err error
 	if u.ids, err = r.Index.IDMap(s); err != nil {
 		return err
@@ -54,7 +54,7 @@ func (r *Reader) Unpack(ctx context.Context, s State, dir string, limit int64) e
 			break
 		}
 		r.next = nil
-		if err := u.add(name, head, r.Tar); err != nil {
+		if err := u.add(name, head, r.content()); err != nil {
 			return unpackError(err)
 		}
 	}
@@ -66,7 +66,7 @@ func (r *Reader) Unpack(ctx context.Context, s State, dir string, limit int64) e
 
 func unpackError(err error) error {
 	switch {
-	case err == nil, errors.As(err, new(*api.Error)):
+	case err == nil, errors.As(err, new(*api.Error)), errors.Is(err, context.Canceled):
 		return err
 	case errors.Is(err, syscall.EIO), errors.Is(err, syscall.EROFS):
 		return err // the pool has failed, not the archive
@@ -94,7 +94,7 @@ func (u *unpacker) within(entry string) (string, bool) {
 }
 
 func (u *unpacker) add(name string, head *tar.Header, content io.Reader) error {
-	if err := u.budget.addLength(head.Size); err != nil {
+	if err := u.budget.addLength(head); err != nil {
 		return err
 	}
 	if !isID(head.Uid) || !isID(head.Gid) {
@@ -116,7 +116,11 @@ func (u *unpacker) add(name string, head *tar.Header, content io.Reader) error {
 	if u.isInstance && name != Rootfs && !inRootfs(name) {
 		return u.addMetadata(name, head, content)
 	}
-	u.ids.Unshift(head)
+	if u.isInstance { // Incus has already translated the IDs in ACLs and capabilities, but not for a volume
+		head.Uid, head.Gid = u.ids.Inside(head.Uid, false), u.ids.Inside(head.Gid, true)
+	} else {
+		u.ids.Unshift(head)
+	}
 	if err := adoptACLs(head); err != nil {
 		return err
 	}
@@ -146,7 +150,9 @@ type budget struct {
 	limit, used int64
 	// length is the total length of the files, in units of holeFactor bytes.
 	length int64
-	guard  *reserve.Guard
+	// spare is the length that sparse files may have besides. All states of an archive share it.
+	spare *int64
+	guard *reserve.Guard
 }
 
 func (b *budget) Spend(n int64) error {
@@ -159,14 +165,21 @@ func (b *budget) Spend(n int64) error {
 // AllowSparse has nothing to check that addLength has not.
 func (*budget) AllowSparse(int64) error { return nil }
 
-func (b *budget) addLength(n int64) error {
-	if b.length += n / holeFactor; b.limit > 0 && b.length > b.limit {
-		return tooLarge(b.limit)
+func (b *budget) addLength(head *tar.Header) error {
+	switch units := head.Size / holeFactor; {
+	case b.limit == 0 || b.length+units <= b.limit:
+		b.length += units
+	case archive.IsSparse(head) && head.Size <= *b.spare:
+		*b.spare -= head.Size
+	default:
+		return api.Errorf(api.ProjectLimit, "With %.200q, the files with their holes are more than %d times as long as the disk size of %d bytes",
+			head.Name, holeFactor, b.limit).WithHint(sizeHint)
 	}
 	return nil
 }
 
+const sizeHint = "set a larger size before the export or, for an instance, with incus import -d root,size=SIZE"
+
 func tooLarge(limit int64) error {
-	return api.Errorf(api.ProjectLimit, "The unpacked archive is larger than the disk size of %d bytes", limit).
-		WithHint("set a larger size before the export or, for an instance, with incus import -d root,size=SIZE")
+	return api.Errorf(api.ProjectLimit, "The unpacked archive is larger than the disk size of %d bytes", limit).WithHint(sizeHint)
 }

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"time"
 
@@ -20,7 +21,7 @@ type Writer struct {
 	Tar *tar.Writer
 }
 
-// NewWriter writes the index. It fails with api.TooLarge if Open would refuse that.
+// NewWriter writes the index. It fails if Open would refuse that, with api.TooLarge because of its size.
 func NewWriter(to io.Writer, index *Index) (*Writer, error) {
 	text, err := yamltext.Marshal(index)
 	if err != nil {
@@ -29,6 +30,9 @@ func NewWriter(to io.Writer, index *Index) (*Writer, error) {
 	if isTooLarge(text) {
 		return nil, api.Errorf(api.TooLarge, "The configuration of %q and its %d snapshots is too large for an archive", index.Name, len(index.Snapshots)).
 			WithHint("delete snapshots, or export it without them")
+	}
+	if _, err := parseIndex(text); err != nil {
+		return nil, fmt.Errorf("The configuration of %q could not be imported again: %w", index.Name, err) //nolint // shown to the user
 	}
 	w := &Writer{index, to, tar.NewWriter(to)}
 	return w, w.file(indexEntry, 0o644, text)
@@ -51,15 +55,16 @@ func (w *Writer) Add(ctx context.Context, s State, from string) error {
 	case w.index.Type == api.VolumeCustom:
 		return archive.PackAs(ctx, from, name, nil, w.to)
 	}
-	// An optimized import leaves an outdated ConfigFile.
-	if err := archive.PackAs(ctx, from, name, []string{ConfigFile, "exec-output"}, w.to); err != nil || s != w.index.Current() {
-		return err
+	if s == w.index.Current() { // before the files, so that an import finds it early
+		config, err := w.index.Config.Encode()
+		if err != nil {
+			return err
+		}
+		if err := w.file(configEntry, 0o400, config); err != nil {
+			return err
+		}
 	}
-	config, err := w.index.Config.Encode()
-	if err != nil {
-		return err
-	}
-	return w.file(name+"/"+ConfigFile, 0o400, config)
+	return archive.PackAs(ctx, from, name, []string{ConfigFile, "exec-output"}, w.to) // an optimized import leaves an outdated ConfigFile
 }
 
 // Close ends the archive.

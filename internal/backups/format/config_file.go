@@ -1,0 +1,123 @@
+package format
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"incusd/api"
+)
+
+// A plain archive has the settings of an instance twice: in its index, and in its ConfigFile. Incus imports those of the
+// ConfigFile, so that is the one that people edit. LXD before 5.0.1 has them only there.
+
+// maxDifferences bounds the settings that a message names.
+const maxDifferences = 5
+
+func (x *Index) hasConfigFile() bool { return x.Type == api.InstanceContainer && !x.Optimized }
+
+// parseConfigFile returns the instance and the snapshots in the text of a ConfigFile. It takes from the index what that lacks.
+func (x *Index) parseConfigFile(text []byte) (Config, error) {
+	if isTooLarge(text) && x.Config.Container != nil { // it also lists the snapshots that were not exported
+		return x.Config, nil
+	}
+	var c Config
+	if err := decode(configEntry, text, &c); err != nil {
+		return c, err
+	}
+	if err := c.convert(); err != nil {
+		return c, err
+	}
+	merged := x.Config
+	merged.Snapshots = slices.Concat(x.Config.Snapshots, c.Snapshots) // the last one with a name counts
+	if c.Container != nil {
+		merged.Container = c.Container
+	}
+	return merged, nil
+}
+
+// withConfigFile returns a complete index with the settings of a ConfigFile, and names those that differ from the index.
+func (x *Index) withConfigFile(text []byte) (next *Index, differences string, err error) {
+	next = new(*x)
+	if next.Config, err = x.parseConfigFile(text); err != nil {
+		return nil, "", err
+	}
+	if err := next.complete(); err != nil {
+		return nil, "", err
+	}
+	if former := *x; former.complete() == nil {
+		differences = describeDifferences(former.Config.settings(), next.Config.settings())
+	}
+	return next, differences, nil
+}
+
+// checkConfigFile refuses a ConfigFile that arrives after the instance has been validated with other settings.
+func (x *Index) checkConfigFile(text []byte) error {
+	_, differences, err := x.withConfigFile(text)
+	if err != nil || differences == "" {
+		return err
+	}
+	return api.Errorf(api.BadRequest, "The files %s and %s of the archive differ in %s", indexEntry, configEntry, differences).
+		WithHint("make the same change in both; or, to apply %s, %s", ConfigFile, repackHint)
+}
+
+const repackHint = "unpack the archive as root and pack its directory again, both with tar --numeric-owner --xattrs --xattrs-include='*'"
+
+// settings returns the values that an import uses, by names for messages.
+func (c *Config) settings() map[string]string {
+	all := map[string]string{}
+	add := func(prefix string, put api.InstancePut, expanded map[string]api.ConfigMap) {
+		all[prefix+"architecture"] = put.Architecture
+		all[prefix+"description"] = put.Description
+		all[prefix+"ephemeral"] = fmt.Sprint(put.Ephemeral)
+		all[prefix+"profiles"] = strings.Join(put.Profiles, "\n")
+		for key, value := range put.Config {
+			if !changesAtRunTime(key) {
+				all[prefix+key] = value
+			}
+		}
+		for name, device := range expanded {
+			if device["type"] == "disk" && device["path"] == "/" {
+				all[prefix+"expanded_devices."+name+".size"] = device["size"]
+			}
+		}
+		for name, device := range put.Devices {
+			for key, value := range device {
+				all[prefix+"devices."+name+"."+key] = value
+			}
+		}
+	}
+	add("", c.Container.InstancePut, c.Container.ExpandedDevices)
+	for _, s := range c.Snapshots {
+		put := api.InstancePut{Architecture: s.Architecture, Ephemeral: s.Ephemeral, Profiles: s.Profiles, Config: s.Config, Devices: s.Devices}
+		add(s.Name+"/", put, s.ExpandedDevices)
+		if s.ExpiresAt.Unix() > 0 {
+			all[s.Name+"/expires_at"] = s.ExpiresAt.UTC().Format(time.RFC3339)
+		}
+	}
+	return all
+}
+
+// changesAtRunTime reports whether the two files may differ in a key although nobody has edited them, since Incus writes them
+// at different moments.
+func changesAtRunTime(key string) bool {
+	isIdentity := key == "volatile.uuid" || key == "volatile.cloud-init.instance-id" || strings.HasSuffix(key, ".hwaddr")
+	return strings.HasPrefix(key, "volatile.") && !isIdentity
+}
+
+func describeDifferences(a, b map[string]string) string {
+	both := maps.Clone(a)
+	maps.Copy(both, b)
+	var names []string
+	for _, name := range slices.Sorted(maps.Keys(both)) {
+		if a[name] != b[name] {
+			names = append(names, fmt.Sprintf("%+.80q", name))
+		}
+	}
+	if len(names) > maxDifferences {
+		names = append(names[:maxDifferences], fmt.Sprintf("and %d more", len(names)-maxDifferences))
+	}
+	return strings.Join(names, ", ")
+}
