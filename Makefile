@@ -19,7 +19,7 @@ SATURATION  ?= 20m
 RUN         =
 
 # Packages whose tests start whole members or servers, which takes minutes: `make check` leaves them out.
-SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(alerts|automation|cli|crash|hosts|histories|install|interop|random|upgrade|web)$$
+SLOW = /internal/clustertest$$|/internal/raftstore$$|/test/(alerts|automation|cli|crash|hosts|histories|install|interop|random|roundtrip|upgrade|web)$$
 
 # Static binaries: no C library, no paths of the machine that built them, no symbols.
 GOBUILD = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags "-s -w -X incusd/buildinfo.version=$(VERSION)"

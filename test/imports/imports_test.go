@@ -242,6 +242,7 @@ var allowed = map[string][]string{
 	"test/openapi":                     {"api"},
 	"test/powerloss":                   {"test/memory"},
 	"test/property":                    {},
+	"test/roundtrip":                   {},
 	"test/servers":                     {"test/loopback"},
 	"test/vm":                          {},
 	"test/interop":                     {},
