@@ -8,11 +8,11 @@ import (
 
 // These limits apply to packing and to unpacking alike, so that every tar that was written can be read.
 const (
-	// maxDepth bounds the nesting of directories, each of which stays open while its entries are packed. The top of the tree
+	// MaxDepth bounds the nesting of directories, each of which stays open while its entries are packed. The top of the tree
 	// is the first level.
-	maxDepth = 1000
+	MaxDepth = 1000
 	// MaxPath is the length of the longest path within a tree, in bytes.
-	MaxPath = maxDepth * 256
+	MaxPath = MaxDepth * 256
 	// MaxSparse limits the total length of the sparse files in a tree. archive/tar expands holes, which takes CPU time that
 	// neither the size of the tar nor a disk quota bounds.
 	MaxSparse = 2 << 40
@@ -20,10 +20,10 @@ const (
 
 // checkDepth refuses a directory whose path within its tree is too deep.
 func checkDepth(dir string) error {
-	if level := strings.Count(dir, "/") + 2; level <= maxDepth {
+	if level := strings.Count(dir, "/") + 2; level <= MaxDepth {
 		return nil
 	}
-	return api.Errorf(api.TooLarge, "The directories in %.200q are nested more than %d levels deep", dir, maxDepth).
+	return api.Errorf(api.TooLarge, "The directories in %.200q are nested more than %d levels deep", dir, MaxDepth).
 		WithHint("delete or flatten that directory tree")
 }
 

@@ -163,7 +163,7 @@ func TestReceiverIsToldWhatCouldNotBeRead(t *testing.T) {
 
 func TestPackingAndUnpackingAllowTheSameDepth(t *testing.T) {
 	dir := t.TempDir()
-	deepest := strings.Repeat("d/", maxDepth-2) + "d"
+	deepest := strings.Repeat("d/", MaxDepth-2) + "d"
 	must(t, os.MkdirAll(dir+"/"+deepest, 0o755), Send(t.Context(), dir, io.Discard), os.Mkdir(dir+"/"+deepest+"/e", 0o755))
 	if err := Send(t.Context(), dir, io.Discard); !errors.Is(err, api.TooLarge) || !strings.Contains(err.Error(), `"d/d/d/`) {
 		t.Errorf("one more level is sent: %v", err)

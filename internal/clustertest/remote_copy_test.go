@@ -203,18 +203,40 @@ func TestCopyFromAnotherClusterPassesTheRulesOfItsProject(t *testing.T) {
 		must(t, b.entry.Do(b.Context(), "POST", "/1.0/projects", api.ProjectsPost{Name: "shop", ProjectPut: api.ProjectPut{Config: rules}}, nil))
 		r := b.remoteCopy(api.ModePull)
 		r.Target = r.Target.WithProject("shop")
-		refuse := func(want string) {
+		refused := func(err error) {
 			t.Helper()
-			err := r.Instance(t.Context(), "c1", b.request("c2", api.InstanceSource{}))
-			if !errors.Is(err, api.ProjectRestricted) || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want %s", err, want)
+			if !errors.Is(err, api.ProjectRestricted) || !strings.Contains(err.Error(), "nesting") {
+				t.Errorf("got %v, want a refusal of nesting", err)
 			}
 		}
-		refuse("nesting")
+		refused(r.Instance(t.Context(), "c1", b.request("c2", api.InstanceSource{})))
 		b.set(api.ConfigMap{"security.nesting": ""})
-		refuse(`Snapshot "nested"`)
 		b.requireUntouched()
-		must(t, r.Instance(t.Context(), "c1", b.request("c2", api.InstanceSource{InstanceOnly: true})))
+		must(t, r.Instance(t.Context(), "c1", b.request("c2", api.InstanceSource{})))
+		refused(b.entry.Run(b.Context(), "PUT", "/1.0/instances/c2?project=shop", api.InstancePut{Restore: "nested"}))
+	})
+}
+
+func TestASnapshotWithADeletedProfileIsCopiedToAnotherCluster(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newRemoteBed(t)
+		trial := api.ProfilesPost{Name: "trial"}
+		must(t, b.s.Do(b.Context(), "POST", "/1.0/profiles", trial, nil))
+		b.must("PATCH", "/c1", map[string]any{"profiles": []string{"default", "trial"}})
+		b.snapshot("c1", "old")
+		b.must("PATCH", "/c1", map[string]any{"profiles": []string{"default"}})
+		must(t, b.s.Do(b.Context(), "DELETE", "/1.0/profiles/trial", nil, nil))
+		must(t, b.copy(api.ModePull, "c1", "c2", api.InstanceSource{}))
+		must(t, b.copy(api.ModePull, "c1", "c2", api.InstanceSource{Refresh: true}))
+
+		restore := func() error {
+			return b.entry.Run(b.Context(), "PUT", "/1.0/instances/c2", api.InstancePut{Restore: "old"})
+		}
+		if err := restore(); !errors.Is(err, api.NotFound) || !strings.Contains(err.Error(), "trial") {
+			t.Errorf("the restore without the profile: %v", err)
+		}
+		must(t, b.entry.Do(b.Context(), "POST", "/1.0/profiles", trial, nil))
+		must(t, restore())
 	})
 }
 

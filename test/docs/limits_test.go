@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/archive"
 	"incusd/internal/state"
 )
 
@@ -39,7 +40,9 @@ var limits = map[string]string{
 	"Devices per profile":                                        number(state.MaxDevices),
 	"Project, profile, cluster group or member, as JSON":         size(state.MaxCommand),
 	"Name, description and projects of a certificate":            size(state.MaxCertificateText),
-	"Request body":                                               size(api.MaxBody),
+	"Levels of directories; an instance's `/` is the second":     number(archive.MaxDepth),
+	"Total length of the sparse files, with their holes":         fmt.Sprintf("%d TiB", archive.MaxSparse>>40),
+	"Request body": size(api.MaxBody),
 }
 
 func number(n int) string {
