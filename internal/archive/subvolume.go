@@ -15,6 +15,8 @@ const (
 	SubvolumeReadOnly  = "ro"
 	// SubvolumeCost is the number of bytes that a subvolume counts as.
 	SubvolumeCost = 64 << 10
+	// PlaceholderInode is the inode number of the empty directory that a btrfs snapshot has in place of a nested subvolume.
+	PlaceholderInode = 2
 )
 
 // From linux/btrfs.h.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/internal/durable"
+	"incusd/internal/storage/delta"
 )
 
 // A capture is a snapshot that a round takes of a volume.
@@ -45,6 +46,9 @@ func (s *sender) planCapture(ctx context.Context, o *outgoing) error {
 
 // capture fixes the state of all sources under one freeze.
 func (s *sender) capture(ctx context.Context) error {
+	if err := s.each(s.chooseAsOf)(ctx); err != nil {
+		return err
+	}
 	thaw := func() {}
 	if s.Freeze != nil {
 		if err := s.each(s.flushSource)(ctx); err != nil {
@@ -84,6 +88,24 @@ func (s *sender) sendInPlace(ctx context.Context, o *outgoing) error {
 	return verify(ctx)
 }
 
+// chooseAsOf sets the delta.Options.AsOf of a snapshot that is about to be taken, if the next round can rely on its change times.
+func (s *sender) chooseAsOf(ctx context.Context, o *outgoing) error {
+	if !s.Checkpoint || o.inPlace || o.Block || o.Volume.Kind == KindSnapshot {
+		return nil
+	}
+	switch o.driver.(type) {
+	case *lvmDriver: // a thin snapshot freezes the file system, which waits for writes
+		o.asOf = time.Now()
+	case *btrfsDriver: // a snapshot can have a part of a write
+		if o.Native != o.Pool.Driver { // streams need no change times
+			o.asOf = time.Now()
+			return s.read(ctx, o, o.Volume, func(dir string) error { return delta.AwaitWrites(ctx, dir) })
+		}
+	case *zfsDriver: // data from a mapping reach ZFS later than their change time
+	}
+	return nil
+}
+
 // flushSource writes out the dirty data of a source, for which its snapshot would otherwise wait during the freeze. A single
 // volume with atomic snapshots is rarely frozen, and flushing it would also wait for the other volumes of a btrfs pool.
 func (s *sender) flushSource(ctx context.Context, o *outgoing) error {
@@ -98,7 +120,6 @@ func (s *sender) flushSource(ctx context.Context, o *outgoing) error {
 func (s *sender) takeSnapshots(ctx context.Context, sources []*outgoing, thaw func()) error {
 	for _, o := range sources {
 		o.captured = new(s.nameCapture(ctx, o))
-		o.capturedAt = time.Now()
 	}
 	err := s.fixContent(ctx, sources)
 	thaw()

@@ -59,9 +59,9 @@ type outgoing struct {
 	base sendBase
 	// inPlace is set if the volume is read while it may change, because no snapshot of it can be taken.
 	inPlace bool
-	// captured is the state to send, as of capturedAt, unless the volume is read in place.
-	captured   *Volume
-	capturedAt time.Time
+	// captured is the state to send, unless the volume is read in place. asOf is its delta.Options.AsOf.
+	captured *Volume
+	asOf     time.Time
 	// verified is nil unless the round verifies this source.
 	verified *verifiedSource
 }
@@ -397,7 +397,7 @@ func (s *sender) sendCaptured(ctx context.Context, o *outgoing) error {
 	if err != nil {
 		return err
 	}
-	if err := s.sendState(ctx, o, *o.captured, s.result(), o.capturedAt, s.Checkpoint); err != nil {
+	if err := s.sendState(ctx, o, *o.captured, s.result(), o.asOf, s.Checkpoint); err != nil {
 		return err
 	}
 	return s.verifyCaptured(ctx, o)

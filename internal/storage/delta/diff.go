@@ -19,17 +19,15 @@ import (
 	"incusd/internal/archive"
 )
 
-// stampMargin exceeds the granularity of change times, within which a second change would go unnoticed.
-const stampMargin = time.Second
-
 // Options are the input and the outputs of Diff and DiffImage.
 type Options struct {
 	// Base is the index of the receiver's state; nil if that is empty.
 	Base io.Reader
 	// Delta and Index receive the delta and the new index. Either may be nil.
 	Delta, Index io.Writer
-	// AsOf is a time before the tree was captured or, if it is in use, before the call. The next Diff skips the files that
-	// have not changed since well before then. If it is zero, the next Diff reads every file.
+	// AsOf is a time before the tree was captured or, if it is in use, before the call. A captured tree must contain every write
+	// that began before then in full; see AwaitWrites. The next Diff skips the files that have not changed since well before
+	// then. If it is zero, the next Diff reads every file.
 	AsOf time.Time
 }
 
@@ -40,6 +38,8 @@ type differ struct {
 	indexes      bool
 	// probe ends the walk with errChanged at the first entry that may have changed.
 	probe bool
+	// awaits makes the walk that of AwaitWrites.
+	awaits bool
 	// timed, if set, is the only directory whose tree has modification times.
 	timed  string
 	asOf   time.Time
@@ -78,7 +78,8 @@ func newDiffer(ctx context.Context, o Options) *differ {
 }
 
 // Diff compares the tree in a directory with o.Base. The tree may change meanwhile: the index then describes what was sent,
-// and the next Diff corrects it. The empty lost+found of an ext4 file system is ignored.
+// and the next Diff corrects it. The empty lost+found of an ext4 file system is ignored, and so are the placeholders
+// of nested subvolumes in a btrfs snapshot.
 func Diff(ctx context.Context, dir string, o Options) error {
 	return newDiffer(ctx, o).tree(dir)
 }
@@ -233,7 +234,7 @@ func (d *differ) directory(fd int, name, at string, old entry) error {
 		d.discard(old)
 	}
 	for n, child := range names {
-		if now.tag != old.tag && !d.probe { // every file is read
+		if now.tag != old.tag && !d.probe && !d.awaits { // every file is read
 			archive.Prefetch(fd, names, n)
 		}
 		if name == "" && isLostAndFound(fd, child) {
@@ -281,6 +282,9 @@ func isLostAndFound(dir int, name string) bool {
 func (d *differ) child(dir int, name, at string, old entry) error {
 	var s unix.Stat_t
 	fd, err := -1, unix.Fstatat(dir, name, &s, unix.AT_SYMLINK_NOFOLLOW)
+	if err == nil && s.Ino == archive.PlaceholderInode && archive.OnBtrfs(dir) && isType(s.Mode, unix.S_IFDIR) {
+		err = unix.ENOENT // as in a btrfs stream, which may later be applied to the copy
+	}
 	if err == nil && isType(s.Mode, unix.S_IFDIR) {
 		if fd, err = unix.Openat(dir, name, unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_NOATIME|unix.O_CLOEXEC, 0); err == nil {
 			return d.directory(fd, name, at, old)
@@ -302,6 +306,9 @@ func (d *differ) child(dir int, name, at string, old entry) error {
 
 // nonDirectory returns a bare unix.ENOENT only before it has consumed old.
 func (d *differ) nonDirectory(dir int, name, at string, s *unix.Stat_t, old entry) (err error) {
+	if d.awaits {
+		return awaitWriteTo(dir, name, s)
+	}
 	if first := d.links[inode{uint64(s.Dev), s.Ino}]; first != nil && s.Nlink > 1 {
 		now := entry{tag: tagLink, name: name, digest: digestOf([]byte(first.path))}
 		d.index.entry(now)
@@ -326,16 +333,6 @@ func (d *differ) nonDirectory(dir int, name, at string, s *unix.Stat_t, old entr
 		d.links[inode{uint64(s.Dev), s.Ino}] = &firstName{at, changed}
 	}
 	return err
-}
-
-func stampOf(s *unix.Stat_t) stamp { return stamp{s.Ino, uint64(s.Ctim.Nano())} }
-
-// settledStamp returns the stamp of an inode if any later change will alter it.
-func (d *differ) settledStamp(s *unix.Stat_t) stamp {
-	if !d.indexes || !time.Unix(s.Ctim.Unix()).Add(stampMargin).Before(d.asOf) {
-		return stamp{}
-	}
-	return stampOf(s)
 }
 
 // keep copies an unchanged entry from the base to the new index.
@@ -373,16 +370,16 @@ func (d *differ) file(dir int, name, at string, s *unix.Stat_t, old entry) (chan
 		return false, err
 	}
 	defer unix.Close(fd)
+	settled, err := d.settleFile(fd, s)
+	if err != nil {
+		return false, err
+	}
 	m, err := node{fd: fd}.read(s, d.buffer)
 	if err != nil {
 		return false, err
 	}
 	encoded := d.encode(m, at)
-	now := entry{tagFile, name, digestOf(encoded), d.settledStamp(s)}
-	// A store through a shared mapping updates the change time only if the page was clean.
-	if now.stamp != (stamp{}) && unix.SyncFileRange(fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT) != nil {
-		now.stamp = stamp{}
-	}
+	now := entry{tagFile, name, digestOf(encoded), settled}
 	if old.tag != tagFile {
 		d.discard(old)
 	}

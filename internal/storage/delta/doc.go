@@ -4,9 +4,9 @@
 // compares a tree with the index of the receiver's tree, and writes a delta and a new index. The sender keeps that index
 // for the next delta, or else the receiver computes one from its own tree. [Patch] applies the delta.
 //
-// A file is skipped unread only if its inode number and change time are those in the index, which a program cannot forge.
-// Any other file is compared block by block at equal offsets, so a renamed file, or the part of a file after an insertion, is
-// sent again.
+// A file is skipped unread only if its inode number, change time and size are those in the index, which a program cannot
+// forge. Any other file is compared block by block at equal offsets, so a renamed file, or the part of a file after an
+// insertion, is sent again.
 //
 // # Why not rsync
 //

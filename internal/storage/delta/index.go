@@ -14,9 +14,6 @@ type (
 func digestOf(b []byte) digest { sum := sha256.Sum256(b); return digest(sum[:]) }
 func hashOf(b []byte) hash     { sum := sha256.Sum256(b); return hash(sum[:]) }
 
-// A stamp changes whenever a file does. The zero stamp matches nothing.
-type stamp struct{ inode, ctime uint64 }
-
 // An entry is a record of an index. Its tag is tagEnd if there is none.
 type entry struct {
 	tag    byte
@@ -30,7 +27,7 @@ func (e *encoder) entry(n entry) {
 	e.text(n.name)
 	e.raw(n.digest[:])
 	e.number(n.stamp.inode)
-	e.number(n.stamp.ctime)
+	e.number(n.stamp.version)
 }
 
 func (d *decoder) entry() (n entry) {
