@@ -44,6 +44,7 @@ const (
 	attrSize        = 4
 	attrUID         = 6
 	attrGID         = 7
+	attrCtime       = 9
 	attrMtime       = 10
 	attrAtime       = 11
 	attrXattrName   = 13
@@ -61,7 +62,7 @@ type streamApplier struct {
 	ctx             context.Context
 	subvolume, base *os.File
 	uuid            []byte
-	attributes      [attrCloneLength + 1][]byte // of the current command
+	attributes      streamAttributes // of the current command
 	// held has the attributes of a creation that has not been applied, unless heldKind is 0.
 	held     []byte
 	heldKind uint16
@@ -99,12 +100,12 @@ func applyStream(ctx context.Context, r io.Reader, subvolume, base *os.File, lim
 // next applies a command. A stream creates each inode under a temporary name and then renames it, which costs as much again. A
 // creation is therefore held back, to be applied under its final name.
 func (a *streamApplier) next(kind uint16, attributes []byte) error {
-	if err := a.parse(attributes); err != nil {
+	if err := a.attributes.parse(attributes); err != nil {
 		return err
 	}
 	if creation := a.heldKind; creation != 0 {
 		from, to := a.attributes[attrPath], a.attributes[attrPathTo]
-		a.heldKind, _ = 0, a.parse(a.held) // it has been parsed before
+		a.heldKind, _ = 0, a.attributes.parse(a.held) // it has been parsed before
 		if kind == cmdRename && bytes.Equal(from, a.attributes[attrPath]) {
 			a.attributes[attrPath] = to
 			if err := a.apply(creation); err != unix.EEXIST {
@@ -126,16 +127,19 @@ func (a *streamApplier) next(kind uint16, attributes []byte) error {
 	return nil
 }
 
-func (a *streamApplier) parse(b []byte) error {
-	for clear(a.attributes[:]); len(b) > 0; {
+// streamAttributes has the values of a command's attributes, by type.
+type streamAttributes [attrCloneLength + 1][]byte
+
+func (s *streamAttributes) parse(b []byte) error {
+	for clear(s[:]); len(b) > 0; {
 		if len(b) < 4 {
 			return link.ErrProtocol
 		}
 		kind, end := int(binary.LittleEndian.Uint16(b)), 4+int(binary.LittleEndian.Uint16(b[2:]))
-		if end > len(b) || kind >= len(a.attributes) {
+		if end > len(b) || kind >= len(s) {
 			return link.ErrProtocol
 		}
-		a.attributes[kind], b = b[4:end], b[end:]
+		s[kind], b = b[4:end], b[end:]
 	}
 	return nil
 }
@@ -215,10 +219,13 @@ func (a *streamApplier) apply(kind uint16) error {
 	case cmdRename, cmdUnlink, cmdRmdir:
 		defer a.forget()
 		if kind == cmdRename {
-			return a.withParent(a.subvolume, attrPathTo, func(to int, toName string) error { return unix.Renameat(dir, name, to, toName) })
+			return a.withParent(a.subvolume, attrPathTo, func(to int, toName string) error {
+				removeStalePlaceholder(to, toName)
+				return unix.Renameat(dir, name, to, toName)
+			})
 		}
 		if kind == cmdRmdir {
-			return unix.Unlinkat(dir, name, unix.AT_REMOVEDIR)
+			return removeDirectory(dir, name)
 		}
 		if err := unix.Unlinkat(dir, name, 0); err != unix.ENOENT { // a base from a plain archive lacks sockets and devices
 			return err
@@ -226,6 +233,36 @@ func (a *streamApplier) apply(kind uint16) error {
 		return nil
 	}
 	return a.setMetadata(kind, dir, name)
+}
+
+// removeStalePlaceholder removes an entry if it is a placeholder without a subvolume, as in a snapshot that a container has taken.
+// Streams ignore those, but a base has them if it was the source before a switchover.
+func removeStalePlaceholder(dir int, name string) {
+	var s unix.Stat_t
+	if unix.Fstatat(dir, name, &s, unix.AT_SYMLINK_NOFOLLOW) == nil && s.Ino == placeholderInode {
+		_ = unix.Unlinkat(dir, name, unix.AT_REMOVEDIR) // the next step fails if it is still there
+	}
+}
+
+// removeDirectory removes a directory that is empty but for stale placeholders.
+func removeDirectory(parent int, name string) error {
+	if err := unix.Unlinkat(parent, name, unix.AT_REMOVEDIR); err != unix.ENOTEMPTY {
+		return err
+	}
+	fd, err := unix.Openat(parent, name, unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	dir := os.NewFile(uintptr(fd), name)
+	defer dir.Close()
+	names, err := dir.Readdirnames(0)
+	if err != nil {
+		return err
+	}
+	for _, entry := range names {
+		removeStalePlaceholder(fd, entry)
+	}
+	return unix.Unlinkat(parent, name, unix.AT_REMOVEDIR)
 }
 
 func (a *streamApplier) create(kind uint16, dir int, name string) error {
@@ -246,6 +283,7 @@ func (a *streamApplier) create(kind uint16, dir int, name string) error {
 	case cmdSymlink:
 		return unix.Symlinkat(a.text(attrPathLink), dir, name)
 	case cmdLink:
+		removeStalePlaceholder(dir, name)
 		return a.withParent(a.subvolume, attrPathLink, func(from int, fromName string) error { return unix.Linkat(from, fromName, dir, name, 0) })
 	}
 	return a.Mknod(dir, name, uint32(a.number(attrMode)), uint64(a.number(attrRdev)))

@@ -167,7 +167,7 @@ func (d *btrfsDriver) SendDelta(ctx context.Context, p Pool, base *Volume, v, sc
 		case incremental:
 			var from string
 			if from, err = sendable(baseTop, parent); err == nil {
-				err = streamFrom(ctx, w, "btrfs", "send", "-p", from, source)
+				err = sendIncrement(ctx, w, from, source)
 			}
 		default:
 			err = sendWhole(ctx, w, source)

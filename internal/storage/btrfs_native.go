@@ -103,11 +103,13 @@ func (d *btrfsDriver) SendNative(ctx context.Context, p Pool, states []nativeSta
 					return err
 				}
 			}
-			args := []string{"send", source}
-			if parent := previous[s.Path]; parent != "" {
-				args = []string{"send", "-p", parent, source}
+			send := func(w io.Writer) error {
+				if parent := previous[s.Path]; parent != "" {
+					return sendIncrement(ctx, w, parent, source)
+				}
+				return streamFrom(ctx, w, "btrfs", "send", source)
 			}
-			if err := writeEntry(w, s.entry(state), func(w io.Writer) error { return streamFrom(ctx, w, "btrfs", args...) }); err != nil {
+			if err := writeEntry(w, s.entry(state), send); err != nil {
 				return err
 			}
 			sent[s.Path] = source

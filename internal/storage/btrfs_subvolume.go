@@ -11,16 +11,23 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/archive"
 )
 
 // Programs in a container, such as Docker, create subvolumes in its volumes. btrfs neither includes those in a snapshot
 // nor deletes them with their parent.
 
+const (
+	// subvolumeInode is the inode number of the top directory of a subvolume: BTRFS_FIRST_FREE_OBJECTID.
+	subvolumeInode = 256
+	// placeholderInode is that of the empty directory that a snapshot has in place of a nested subvolume.
+	placeholderInode = archive.PlaceholderInode
+)
+
 // isSubvolumeRoot reports whether a path on a btrfs is a subvolume.
 func isSubvolumeRoot(path string) bool {
-	const rootInode = 256 // BTRFS_FIRST_FREE_OBJECTID
 	var s unix.Stat_t
-	return unix.Lstat(path, &s) == nil && s.Ino == rootInode
+	return unix.Lstat(path, &s) == nil && s.Ino == subvolumeInode
 }
 
 func setReadOnly(path string) error {
@@ -134,9 +141,8 @@ func snapshotNested(source, target *os.File, path string) error {
 		return err
 	}
 	defer placeholder.Close()
-	const emptyInode = 2 // BTRFS_EMPTY_SUBVOL_DIR_OBJECTID
 	var s unix.Stat_t
-	if err := unix.Fstat(int(placeholder.Fd()), &s); err != nil || s.Ino != emptyInode {
+	if err := unix.Fstat(int(placeholder.Fd()), &s); err != nil || s.Ino != placeholderInode {
 		return err
 	}
 	subvolume, err := openBeneath(source, path)
