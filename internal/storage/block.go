@@ -8,15 +8,13 @@ import (
 	"os"
 	"slices"
 
-	"golang.org/x/sys/unix"
-
 	"incusd/api"
 	"incusd/internal/archive"
 	"incusd/internal/reserve"
 )
 
 const (
-	// chunkSize is the unit in which block volumes are read and sent.
+	// chunkSize is the unit in which disk images are read.
 	chunkSize = 1 << 20
 	// holeSize is the smallest run of zeros that is not written. It is the default chunk of a thin pool.
 	holeSize = 64 << 10
@@ -108,26 +106,6 @@ func openImage(path string) (file *os.File, size int64, err error) {
 		return nil, 0, err
 	}
 	return file, size, nil
-}
-
-// readChunks calls use with each chunk of an image. It does not read the holes of a file.
-func readChunks(ctx context.Context, file *os.File, size int64, use func(at int64, chunk []byte) error) error {
-	buffer := make([]byte, chunkSize)
-	for at := int64(0); at < size; at += chunkSize {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		chunk := buffer[:min(chunkSize, size-at)]
-		if data, err := file.Seek(at, unix.SEEK_DATA); errors.Is(err, unix.ENXIO) || err == nil && data >= at+chunkSize {
-			chunk = zeroChunk[:len(chunk)]
-		} else if _, err := file.ReadAt(chunk, at); err != nil {
-			return err
-		}
-		if err := use(at, chunk); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // writeImage durably writes an image to a device or file that reads as zeros.

@@ -88,8 +88,8 @@ func withoutStaging(names []string) []string {
 }
 
 // newIndex returns an empty file without a name.
-func (m *Manager) newIndex() (*os.File, error) {
-	dir := filepath.Join(m.cfg.Dir, indexDir)
+func (h host) newIndex() (*os.File, error) {
+	dir := filepath.Join(h.dir, indexDir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math"
+	"os"
 
 	"incusd/internal/reserve"
 	"incusd/internal/storage/delta"
@@ -12,6 +14,40 @@ import (
 // copyTree copies the files of a directory into an empty one. It does not sync.
 func copyTree(ctx context.Context, source, target string) error {
 	return pipeDelta(ctx, delta.Diff, delta.Patch, source, target, delta.Options{})
+}
+
+// A mirror gives one directory or block device the content of several others in turn, and writes only what differs.
+// The target is empty at first, and nothing else may modify it.
+type mirror struct {
+	host
+	block bool
+	index *os.File // of the target; nil at first
+}
+
+// update makes the target equal to source.
+func (m *mirror) update(ctx context.Context, source, target string) error {
+	diff, patch := delta.Diff, delta.Patch
+	if m.block {
+		diff, patch = delta.DiffImage, delta.PatchImage
+	}
+	next, err := m.newIndex()
+	if err != nil {
+		return err
+	}
+	options := delta.Options{Index: next}
+	if m.index != nil {
+		options.Base = io.NewSectionReader(m.index, 0, math.MaxInt64)
+	}
+	err = pipeDelta(ctx, diff, patch, source, target, options)
+	m.close()
+	m.index = next
+	return err
+}
+
+func (m *mirror) close() {
+	if m.index != nil {
+		m.index.Close()
+	}
 }
 
 type (

@@ -126,7 +126,9 @@ func (m *Manager) SendNative(ctx context.Context, p Pool, v Volume, snapshots []
 			if states[len(snapshots)].volume = current; release != nil {
 				release()
 			}
-			return s.SendNative(ctx, p, states, scratch, w)
+			guard := m.Guard(ctx, p) // for the scratch volume
+			defer guard.Close()
+			return s.SendNative(reserve.NewContext(ctx, guard), p, states, scratch, w)
 		})
 	})
 }

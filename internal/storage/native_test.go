@@ -271,7 +271,9 @@ func TestMirrorWritesOnlyTheDifference(t *testing.T) {
 	}
 	source, target := t.TempDir(), t.TempDir()
 	at := func(name string) string { return filepath.Join(source, "rootfs", name) }
-	must(t, errors.Join(richTree(t.Context(), source), mirrorFiles(t.Context(), execute, source, target)))
+	content := &mirror{host: host{dir: t.TempDir()}}
+	defer content.close()
+	must(t, errors.Join(richTree(t.Context(), source), content.update(t.Context(), source, target)))
 	unchanged, err := os.Open(filepath.Join(target, "rootfs", "cap"))
 	must(t, err)
 	defer unchanged.Close()
@@ -281,12 +283,30 @@ func TestMirrorWritesOnlyTheDifference(t *testing.T) {
 		unix.Removexattr(at("xattr"), "user.note"), unix.Removexattr(at("home"), "system.posix_acl_default"), os.Chown(at("home"), 1, 2),
 		os.Remove(at("hard2")), os.Link(at("acl"), at("hard2")), os.Remove(at("link")), os.Mkdir(at("link"), 0o700), os.Remove(at("fifo")),
 	))
-	must(t, mirrorFiles(t.Context(), execute, source, target))
+	must(t, content.update(t.Context(), source, target))
 	if got, want := describeDir(t, target), describeDir(t, source); got != want {
 		t.Errorf("the mirror has\n%swant\n%s", got, want)
 	}
 	var s unix.Stat_t
 	if must(t, unix.Fstat(int(unchanged.Fd()), &s)); s.Nlink != 1 {
 		t.Error("an unchanged file was copied again")
+	}
+}
+
+func TestMirrorFollowsDiskImages(t *testing.T) {
+	source, target := filepath.Join(t.TempDir(), "source"), filepath.Join(t.TempDir(), "target")
+	content := &mirror{host: host{dir: t.TempDir()}, block: true}
+	defer content.close()
+	must(t, os.WriteFile(target, nil, 0o600))
+	for _, blocks := range []string{"ab\x00c", "a\x00bcde", "x", "x\x00\x00c"} {
+		var want []byte
+		for _, b := range []byte(blocks) {
+			want = append(want, bytes.Repeat([]byte{b}, 24<<10)...)
+		}
+		must(t, errors.Join(os.WriteFile(source, want, 0o600), os.Truncate(target, int64(len(want)))))
+		must(t, content.update(t.Context(), source, target))
+		if got, err := os.ReadFile(target); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("the mirror of %q differs: %v", blocks, err)
+		}
 	}
 }

@@ -84,7 +84,7 @@ func (s *sender) begin(ctx context.Context, o *outgoing, v Volume, state stateRe
 }
 
 func (s *sender) fetchIndex(o *outgoing) (err error) {
-	if o.base.index, err = s.newIndex(); err != nil {
+	if o.base.index, err = s.host.newIndex(); err != nil {
 		return err
 	}
 	if err := s.conn.Send(request{Op: opIndex, Target: o.position, Base: o.base.stateRef, Name: s.name}); err != nil {
@@ -112,7 +112,7 @@ func (s *sender) fetchIndex(o *outgoing) (err error) {
 func (s *sender) patch(ctx context.Context, o *outgoing, v Volume, asOf time.Time, index bool) (err error) {
 	options, next, diff := delta.Options{Base: o.base.reader(), AsOf: asOf}, sendBase{}, delta.Diff
 	if index {
-		if next.index, err = s.newIndex(); err != nil {
+		if next.index, err = s.host.newIndex(); err != nil {
 			return err
 		}
 		options.Index = next.index

@@ -41,12 +41,13 @@ func (d *zfsDriver) SendNative(ctx context.Context, p Pool, states []nativeState
 	if err != nil {
 		return err
 	}
-	previous := ""
+	previous, content := "", &mirror{host: d.host, block: scratch.isBlock()}
+	defer content.close()
 	for i, state := range states {
 		snapshot := d.stateSnapshot(p, scratch, i)
 		if origins != nil {
 			snapshot = origins[i]
-		} else if err := d.replay(ctx, p, state.volume, scratch, i); err != nil {
+		} else if err := d.replay(ctx, p, state.volume, scratch, content, i); err != nil {
 			return err
 		}
 		args := []string{"send", snapshot}
@@ -86,12 +87,12 @@ func (d *zfsDriver) linearOrigins(ctx context.Context, p Pool, states []nativeSt
 
 // replay gives the scratch volume the content of a state, and snapshots it. It writes only what differs from the state
 // before, so that the stream is small.
-func (d *zfsDriver) replay(ctx context.Context, p Pool, from, scratch Volume, state int) error {
+func (d *zfsDriver) replay(ctx context.Context, p Pool, from, scratch Volume, content *mirror, state int) error {
 	replay := d.replayFiles
 	if from.isBlock() {
 		replay = d.replayBlocks
 	}
-	if err := replay(ctx, p, from, scratch, state == 0); err != nil {
+	if err := replay(ctx, p, from, scratch, content, state == 0); err != nil {
 		return fmt.Errorf("replay %s: %w", from.path(), err)
 	}
 	if state > 1 {
@@ -103,7 +104,7 @@ func (d *zfsDriver) replay(ctx context.Context, p Pool, from, scratch Volume, st
 	return err
 }
 
-func (d *zfsDriver) replayFiles(ctx context.Context, p Pool, from, scratch Volume, create bool) error {
+func (d *zfsDriver) replayFiles(ctx context.Context, p Pool, from, scratch Volume, content *mirror, create bool) error {
 	if create {
 		if err := d.CreateVolume(ctx, p, scratch, nil); err != nil {
 			return err
@@ -117,10 +118,10 @@ func (d *zfsDriver) replayFiles(ctx context.Context, p Pool, from, scratch Volum
 	if err != nil {
 		return err
 	}
-	return mirrorFiles(ctx, d.run, source, target)
+	return content.update(ctx, source, target)
 }
 
-func (d *zfsDriver) replayBlocks(ctx context.Context, p Pool, from, scratch Volume, create bool) error {
+func (d *zfsDriver) replayBlocks(ctx context.Context, p Pool, from, scratch Volume, content *mirror, create bool) error {
 	size, block, err := parseTwoNumbers(d.property(ctx, d.volume(p, from), "volsize,volblocksize"))
 	if err != nil {
 		return err
@@ -143,7 +144,7 @@ func (d *zfsDriver) replayBlocks(ctx context.Context, p Pool, from, scratch Volu
 	if err != nil {
 		return err
 	}
-	return mirrorBlocks(ctx, source, target)
+	return content.update(ctx, source, target)
 }
 
 func (d *zfsDriver) ReceiveNative(ctx context.Context, p Pool, states []nativeState, scratch Volume, r *nativeReader) (func(int, Volume) error, error) {
