@@ -291,6 +291,9 @@ func (f newFile) fill(files *sftp.Client, filePath string, body io.Reader, isNew
 	if err == nil {
 		_, err = file.ReadFromWithConcurrency(body, 0)
 	}
+	if _, syncs := files.HasExtension("fsync@openssh.com"); syncs && err == nil {
+		err = file.Sync()
+	}
 	return errors.Join(err, file.Close())
 }
 

@@ -232,17 +232,17 @@ func pivotRoot(tree int) error {
 // serveFiles serves all files that this process sees, and returns its exit code when the client disconnects.
 func serveFiles() int {
 	unix.Umask(0o022)
-	client := struct {
-		io.Reader
-		io.WriteCloser
-	}{os.Stdin, os.Stdout}
-	server, err := sftp.NewServer(client, sftp.WithMaxTxPacket(filePacket))
-	if err == nil {
-		err = server.Serve()
-	}
-	if err != nil && !errors.Is(err, io.EOF) {
+	if err := serveSFTP(os.Stdin, os.Stdout); err != nil && !errors.Is(err, io.EOF) {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
 	return 0
+}
+
+func serveSFTP(in io.Reader, out io.WriteCloser) error {
+	server, err := sftp.NewServer(newSyncLayer(in, out), sftp.WithMaxTxPacket(filePacket))
+	if err != nil {
+		return err
+	}
+	return server.Serve()
 }

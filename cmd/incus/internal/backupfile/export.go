@@ -41,7 +41,10 @@ func (f *ExportFlags) Export(a *cli.App, path, name string, fetch func(io.Writer
 		if cli.IsTerminal(w) {
 			return api.Errorf(api.BadRequest, "An archive is not written to a terminal").WithHint("name a file, or redirect stdout")
 		}
-		return fetch(io.MultiWriter(w, progress))
+		if err := fetch(io.MultiWriter(w, progress)); err != nil {
+			return err
+		}
+		return cli.Sync(w)
 	}
 	if path != "" && cli.IsStream(path, a.RawStdout()) {
 		return writeError("stdout", download(a.RawStdout()))
@@ -104,7 +107,7 @@ func (f *ExportFlags) toFile(path, name string, download func(io.Writer) error) 
 	if _, err := os.Lstat(path); err == nil && !f.force { // it may have appeared meanwhile
 		return errExists(path)
 	}
-	return os.Rename(file.Name(), path)
+	return cli.Rename(file.Name(), path)
 }
 
 func errExists(path string) error {

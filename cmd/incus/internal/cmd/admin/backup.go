@@ -71,6 +71,9 @@ func backupTo(ctx context.Context, a *cli.App, w io.Writer, name string) (int64,
 			WithHint("name a file, or redirect stdout")
 	}
 	size, err := a.ConnectLocal().Backup(ctx, w)
+	if err == nil {
+		err = cli.Sync(w)
+	}
 	return size, backupWriteError(name, err)
 }
 
@@ -93,7 +96,7 @@ func backupFile(ctx context.Context, a *cli.App, path string) (int64, error) {
 	if err := file.Close(); err != nil {
 		return 0, backupWriteError(path, err)
 	}
-	if err := os.Rename(file.Name(), target); err != nil {
+	if err := cli.Rename(file.Name(), target); err != nil {
 		return 0, backupWriteError(path, err)
 	}
 	return size, nil

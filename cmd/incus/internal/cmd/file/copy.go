@@ -1,6 +1,7 @@
 package file
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -135,6 +136,9 @@ func (p pusher) pushAll(sources []string, remotePath string, o attrs) error {
 		}
 		errs = append(errs, p.pushPath(source, target, o, nil))
 	}
+	if p.flags.recursive {
+		errs = append(errs, syncSession(p.files))
+	}
 	return errors.Join(errs...)
 }
 
@@ -189,7 +193,7 @@ func (p pusher) pushPath(source, target string, requested attrs, ancestors []os.
 func (p pusher) pushFile(name, target string, from io.Reader, size int64, o attrs) error {
 	progress := p.app.NewTransfer(fmt.Sprintf("Pushing %s to %s", name, target), size)
 	defer progress.Clear()
-	return writeFile(p.files, target, io.TeeReader(from, progress), o)
+	return storeFile(p.files, target, io.TeeReader(from, progress), o, !p.flags.recursive && canSync(p.files))
 }
 
 // pushDir copies a directory recursively. The directory gets o, and its entries get the requested owner.
@@ -268,7 +272,7 @@ func pullAll(ctx context.Context, a *cli.App, r *sftpSessions, sources []string,
 			errs = append(errs, err)
 			continue
 		}
-		errs = append(errs, puller{a, files, flags}.pullArg(remotePath, target, intoDir, meansContents(source)))
+		errs = append(errs, puller{app: a, files: files, flags: flags}.pullArg(remotePath, target, intoDir, meansContents(source)))
 	}
 	return errors.Join(errs...)
 }
@@ -279,6 +283,8 @@ type puller struct {
 	app   *cli.App
 	files *sftp.Client
 	flags copyFlags
+	// inTree is set for the files of a directory, which are synced together.
+	inTree bool
 }
 
 // pullArg copies a source from the command line to target, or into it. See meansContents for contents.
@@ -303,7 +309,7 @@ func (p puller) pullArg(remotePath, target string, intoDir, contents bool) error
 		if !info.Mode().IsRegular() {
 			return unsupportedTypeError(remotePath)
 		}
-		return p.copyContent(remotePath, "stdout", info, p.app.Stdout)
+		return cmp.Or(p.copyContent(remotePath, "stdout", info, p.app.Stdout), cli.Sync(p.app.RawStdout()))
 	}
 	if _, err := os.Stat(target); err == nil && !intoDir && info.Mode().IsRegular() {
 		return p.overwrite(remotePath, target, info)
@@ -324,10 +330,13 @@ func (p puller) pullArg(remotePath, target string, intoDir, contents bool) error
 		return err
 	}
 	defer root.Close()
-	if merge {
-		return p.pullEntries(root, remotePath, ".", 0)
-	}
-	return p.pullDir(root, remotePath, ".", info, 0)
+	p.inTree = true
+	return cli.WriteTree(root, func() error {
+		if merge {
+			return p.pullEntries(root, remotePath, ".", 0)
+		}
+		return p.pullDir(root, remotePath, ".", info, 0)
+	})
 }
 
 // overwrite writes to an existing target named by the user, which may be a symlink to anywhere, or /dev/null.
@@ -376,8 +385,10 @@ func (p puller) copyContent(remotePath, target string, info os.FileInfo, to io.W
 	defer from.Close()
 	progress := p.app.NewTransfer(fmt.Sprintf("Pulling %s from %s", target, remotePath), info.Size())
 	defer progress.Clear()
-	_, err = from.WriteTo(io.MultiWriter(to, progress))
-	return err
+	if _, err := from.WriteTo(io.MultiWriter(to, progress)); err != nil || p.inTree {
+		return err
+	}
+	return cli.Sync(to)
 }
 
 // maxDepth limits directory nesting, because symlinks in an instance can form cycles.

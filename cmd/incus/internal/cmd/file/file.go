@@ -345,16 +345,45 @@ func editCommand(t *tree) *cobra.Command {
 	}
 }
 
-// writeFile writes a file in an instance. It sets owner and mode before the content, so that the content is never
-// exposed with other permissions.
+// writeFile writes and syncs a file in an instance.
 func writeFile(files *sftp.Client, remotePath string, from io.Reader, o attrs) error {
+	return storeFile(files, remotePath, from, o, canSync(files))
+}
+
+// canSync is false for Incus and for earlier releases.
+func canSync(files *sftp.Client) bool {
+	_, ok := files.HasExtension("fsync@openssh.com")
+	return ok
+}
+
+// syncSession syncs all files that a session has written, which is what the server does for a directory.
+func syncSession(files *sftp.Client) error {
+	if !canSync(files) {
+		return nil
+	}
+	root, err := files.Open("/")
+	if err == nil {
+		err = cmp.Or(root.Sync(), root.Close())
+	}
+	if err != nil {
+		return fmt.Errorf("write the files to the disk: %w", err)
+	}
+	return nil
+}
+
+// storeFile writes a file in an instance. It sets owner and mode before the content, so that the content is never
+// exposed with other permissions.
+func storeFile(files *sftp.Client, remotePath string, from io.Reader, o attrs, sync bool) error {
 	file, err := files.OpenFile(remotePath, os.O_WRONLY|os.O_CREATE|os.O_TRUNC)
 	if err != nil {
 		return fmt.Errorf("write %s: %w", remotePath, err)
 	}
 	err = setAttrs(files, remotePath, o)
 	if err == nil {
-		if _, err = file.ReadFromWithConcurrency(from, 0); err != nil {
+		if _, err = file.ReadFromWithConcurrency(from, 0); err == nil && sync {
+			err = file.Sync()
+		}
+		if err != nil {
 			err = fmt.Errorf("write %s: %w", remotePath, err)
 		}
 	}

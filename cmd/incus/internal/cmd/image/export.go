@@ -71,11 +71,11 @@ func exportImage(a *cli.App, size int64, fetch fileFetcher, target string) (err 
 	var open []*os.File
 	defer func() {
 		for _, file := range open {
-			err = errors.Join(err, file.Close())
+			err = errors.Join(err, cli.Sync(file), file.Close())
 		}
 		for part, name := range names {
 			if err == nil {
-				err = os.Rename(part, name)
+				err = cli.Rename(part, name)
 			} else {
 				os.Remove(part)
 			}
