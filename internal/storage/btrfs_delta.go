@@ -261,7 +261,11 @@ func receivePart(ctx context.Context, in io.Reader, flags byte, baseTop *os.File
 		}
 		create = func(parent *os.File, name string) error { return createSnapshot(base, parent, name, false) }
 	}
-	if err := editParent(dir, at, create); err != nil {
+	err = editParent(dir, at, func(parent *os.File, name string) error {
+		removeStalePlaceholder(int(parent.Fd()), name)
+		return create(parent, name)
+	})
+	if err != nil {
 		return err
 	}
 	subvolume, err := openBeneath(dir, at)
