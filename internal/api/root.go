@@ -37,10 +37,18 @@ func (s *Server) read(ctx context.Context) (*raftstore.View, error) {
 }
 
 // viewFor returns the state for a call that is also possible without a quorum. While this member is behind, only a GET is
-// answered from its older state; see carryOut.
+// answered from its older state; see carryOut. A GET of one object first waits for catchUpTimeout, because clients prepare
+// their changes from it.
 func (s *Server) viewFor(c *call) (*raftstore.View, error) {
 	if c.Method != http.MethodGet && c.Method != http.MethodHead || c.mustCatchUp {
 		return s.cfg.Store.ReadOrOffline(c.Context())
+	}
+	if len(c.vars) > 0 && !c.wasBehind.Load() {
+		bounded, cancel := context.WithTimeout(c.Context(), catchUpTimeout)
+		defer cancel()
+		if view, err := s.cfg.Store.ReadOrOffline(bounded); err == nil {
+			return view, nil
+		}
 	}
 	view, err := s.cfg.Store.ReadOrStale(c.Context())
 	if err == nil && view.Stale != nil && view.Stale.Reason == api.MemberBehind {

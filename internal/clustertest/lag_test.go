@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"incusd/client"
 	"incusd/internal/clustertest"
 	"incusd/internal/evacuation"
+	"incusd/internal/instances"
 )
 
 // lag is how late a lagging member applies the log.
@@ -24,16 +26,23 @@ const lag = 2 * time.Second
 type lagBed struct {
 	snapshotBed
 	leader *clustertest.Server
-	disk   *slowDisk
+	disk   *badDisk
+}
+
+// A badDisk is a slowDisk that can also be full.
+type badDisk struct {
+	slowDisk
+	full atomic.Bool
 }
 
 func newLagBed(t *testing.T) lagBed {
-	disk := &slowDisk{}
+	disk := &badDisk{}
 	c := withContainers(t, 3, func(host string) []func(*clustertest.Server) {
 		if host != "m2" {
 			return nil
 		}
-		return []func(*clustertest.Server){clustertest.OnDisk(func(l raft.LogStore) raft.LogStore { return &slowLog{l, disk} })}
+		wrap := func(l raft.LogStore) raft.LogStore { return noSpaceLog{&slowLog{l, &disk.slowDisk}, &disk.full} }
+		return []func(*clustertest.Server){clustertest.OnDisk(wrap)}
 	})
 	withRoles(c, voters("m1", "m2", "m3"))
 	b := lagBed{snapshotBed{c, serverOf(c, "m2")}, serverOf(c, "m1"), disk}
@@ -175,10 +184,53 @@ func TestMemberThatIsFarBehindSaysSoAndChangesNothing(t *testing.T) {
 	})
 }
 
-func TestSlowMemberFindsWhatAnotherHasJustCreated(t *testing.T) {
+func TestOwnerThatAFullDiskKeepsBehindStopsButDoesNotStart(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newLagBed(t)
+		must(t, b.power(b.s, "start"))
+		b.disk.full.Store(true)
+		b.setInProfile("environment.V", "2")
+		must(t, b.power(b.s, "stop"))
+		if err := b.power(b.s, "start"); !errors.Is(err, api.MemberBehind) || !strings.Contains(api.AsError(err).Hint, "disk is full") {
+			t.Errorf("a start from the older state: %v", err)
+		}
+		must(t, runs(b.s))
+		b.must("PUT", "/c1/state", api.InstanceStatePut{Action: "start", Force: true})
+		must(t, b.power(b.s, "stop"))
+		b.disk.full.Store(false)
+		b.Eventually("the stop is written back", func() error { return errors.Join(runs(b.s), checkHostsMatchRows(b.Cluster)) })
+	})
+}
+
+func TestFilesAreRefusedOfflineWhileTheRootMayHaveBeenReplaced(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m2 := b.Servers()[1]
+		m2.Containers.RealRoots = true
+		must(t, m2.Run(b.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
+		held, done := &heldPoint{point: instances.PointVolumeCreated, caught: make(chan struct{}), release: make(chan error, 1)}, make(chan error)
+		b.hold.Store(held)
+		go func() { done <- m2.Run(b.Context(), "PUT", "/1.0/instances/c1", api.InstancePut{Restore: "before"}) }()
+		<-held.caught
+		b.Net.Isolate("m2", "m1", "m3")
+		if err := m2.Do(b.Context(), "POST", "/1.0/instances/c1/files?path=/marker", "pushed", nil); !errors.Is(err, api.NoQuorum) {
+			t.Errorf("a push: %v", err)
+		}
+		b.Net.Heal()
+		held.release <- errors.New("the restore ends here")
+		<-done
+	})
+}
+
+func TestSlowMemberFindsWhatAnotherHasJustChanged(t *testing.T) {
 	onSlowOwner(t, func(t *testing.T, b lagBed) {
 		must(t, b.leader.Do(b.Context(), "POST", "/1.0/profiles", api.ProfilesPost{Name: "new"}, nil))
 		must(t, b.s.Do(b.Context(), "GET", "/1.0/profiles/new", nil, nil))
+		b.setInProfile("user.x", "1")
+		var profile api.Profile
+		if must(t, b.s.Do(b.Context(), "GET", "/1.0/profiles/default", nil, &profile)); profile.Config["user.x"] != "1" {
+			t.Errorf("the profile has %v", profile.Config)
+		}
 		must(t, b.leader.Run(b.Context(), "POST", "/1.0/instances?target=m1", emptyInstance("c2")))
 		must(t, b.run("PUT", "/c2/state", api.InstanceStatePut{Action: "stop"}))
 	})
