@@ -292,9 +292,10 @@ func (a *streamApplier) create(kind uint16, dir int, name string) error {
 // entryPath names an entry of an open directory for the system calls that take no descriptor.
 func entryPath(dir int, name string) string { return fmt.Sprintf("/proc/self/fd/%d/%s", dir, name) }
 
+const accessACL, defaultACL = "system.posix_acl_access", "system.posix_acl_default"
+
 // removeInheritedACLs removes the ACLs that a new inode has got from its directory. The stream sets those that it should have.
 func removeInheritedACLs(dir int, name string) error {
-	const accessACL, defaultACL = "system.posix_acl_access", "system.posix_acl_default"
 	if _, err := unix.Fgetxattr(dir, defaultACL, nil); err == unix.ENODATA || err == unix.ENOTSUP {
 		return nil
 	}

@@ -50,8 +50,11 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 //   - Subvolumes get random UUIDs, and a stream can refer only to those of the same archive.
 //   - Paths are relative and have no "..". Symbolic links cannot leave the chroot.
 //   - Device nodes become character device 0:0, which cannot be opened.
+//
+// It also removes the ACLs that a new inode inherits from its directory, which btrfs receive would leave.
 type streamFilter struct {
-	uuids map[string][]byte // the replacement of each UUID
+	hasDefaultACL bool              // in a stream so far
+	uuids         map[string][]byte // the replacement of each UUID
 }
 
 // copy filters one stream, whose subvolume gets a name.
@@ -80,13 +83,33 @@ func (f *streamFilter) copy(w io.Writer, r io.Reader, name string) error {
 		if filtered, err = f.appendCommand(filtered[:0], kind, attributes, name); err != nil {
 			return err
 		}
-		if _, err := out.Write(filtered); err != nil {
+		if _, err := out.Write(append(filtered, f.disinherit(kind, attributes)...)); err != nil {
 			return err
 		}
 		if kind == cmdEnd {
 			return out.Flush()
 		}
 	}
+}
+
+// disinherit returns the commands that remove the inherited ACLs of the inode that a command creates, if it may have any.
+func (f *streamFilter) disinherit(kind uint16, encoded []byte) (commands []byte) {
+	creates := cmdMkfile <= kind && kind < cmdSymlink
+	var attributes streamAttributes
+	if kind != cmdSetXattr && !(creates && f.hasDefaultACL) || attributes.parse(encoded) != nil {
+		return nil
+	}
+	if !creates {
+		f.hasDefaultACL = f.hasDefaultACL || string(attributes[attrXattrName]) == defaultACL
+		return nil
+	}
+	for _, acl := range []string{accessACL, defaultACL} { // unlike a removal, an empty value also succeeds if there is none
+		empty := appendAttribute(nil, attrPath, attributes[attrPath])
+		empty = appendAttribute(empty, attrXattrName, []byte(acl))
+		empty = appendAttribute(empty, attrXattrData, nil)
+		commands = append(commands, newCommand(cmdSetXattr, empty)...)
+	}
+	return commands
 }
 
 func readCommand(r io.Reader, buffer []byte) (kind uint16, attributes []byte, err error) {

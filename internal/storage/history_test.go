@@ -77,7 +77,8 @@ func (h history) change() {
 			_ = os.Rename(from, h.name())
 		}
 	case 14:
-		if a, b := h.existing(), h.existing(); a != h.top && b != h.top {
+		// The exchange of a placeholder can corrupt the file system and abort its transaction.
+		if a, b := h.existing(), h.existing(); a != h.top && b != h.top && !isPlaceholder(a) && !isPlaceholder(b) {
 			_ = unix.Renameat2(unix.AT_FDCWD, a, unix.AT_FDCWD, b, unix.RENAME_EXCHANGE)
 		}
 	case 15:
@@ -92,6 +93,11 @@ func (h history) change() {
 	default:
 		h.changeContent(h.file())
 	}
+}
+
+func isPlaceholder(path string) bool {
+	var s unix.Stat_t
+	return unix.Lstat(path, &s) == nil && s.Ino == placeholderInode
 }
 
 func isSpecial(path string) bool {
@@ -215,8 +221,8 @@ func requireExactly(t *testing.T, what, dir string, want []string) {
 	}
 }
 
-// Each round goes from btrfs to btrfs as a stream, from there to dir as a file delta, and from dir to btrfs. Every other round
-// reverses the direction of the streams, as a switchover does.
+// Each round goes from btrfs to btrfs as a stream, from there to dir as a file delta, and from dir to btrfs. Each is verified as a move
+// is. The streams reverse their direction once, as in a switchover.
 func TestRandomHistoriesWithNestedSubvolumesArriveExactly(t *testing.T) {
 	for seed := range uint64(*histories) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -232,8 +238,8 @@ func transferHistory(t *testing.T, m *Manager, a Pool, seed uint64) {
 	third, random := b, rand.New(rand.NewPCG(seed, 14))
 	replicate := func(chain string, from Pool, v Volume, to Pool, want []string) (number uint64, copied Volume) {
 		t.Helper()
-		round, err := transfer(ctx, m, Outgoing{Checkpoint: true, Sources: []Source{{Pool: from, Volume: v, Chain: chain}}},
-			Incoming{Checkpoint: true, Targets: []Target{{Pool: to, Volume: v, Chain: chain}}})
+		out := Outgoing{Checkpoint: true, Sources: []Source{{Pool: from, Volume: v, Chain: chain}}, Verify: &Verification{}}
+		round, err := transfer(ctx, m, out, Incoming{Checkpoint: true, Targets: []Target{{Pool: to, Volume: v, Chain: chain}}})
 		must(t, errors.Join(err, m.DeleteCheckpoints(ctx, from, chain, round.Number), m.DeleteCheckpoints(ctx, to, chain, round.Number)))
 		all, err := listCheckpoints(ctx, m.drivers[to.Driver], to, chain)
 		must(t, err)
@@ -246,6 +252,7 @@ func transferHistory(t *testing.T, m *Manager, a Pool, seed uint64) {
 	}
 	v := ContainerVolume("0")
 	must(t, m.CreateVolume(ctx, a, v, richTree))
+	must(t, unix.Setxattr(mountPath(t, m, a, v), defaultACL, []byte(testACL), 0)) // a stream creates its inodes there
 	var snapshots []NamedSnapshot
 	var states [][]string
 	for n := range 6 {

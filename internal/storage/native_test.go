@@ -242,10 +242,10 @@ func FuzzStreamFilterOutputPassesTheFilter(f *testing.F) {
 		command := append([]byte{0, 0, 0, 0, kind, 0, 0, 0, 0, 0}, attributes...)
 		sealCommand(command)
 		var once bytes.Buffer
-		if (&streamFilter{map[string][]byte{}}).copy(&once, strings.NewReader(btrfsStream(string(command))), "name") != nil || once.Len() > maxCommandSize {
+		if (&streamFilter{uuids: map[string][]byte{}}).copy(&once, strings.NewReader(btrfsStream(string(command))), "name") != nil || once.Len() > maxCommandSize {
 			return
 		}
-		must(t, (&streamFilter{map[string][]byte{}}).copy(io.Discard, &once, "name"))
+		must(t, (&streamFilter{uuids: map[string][]byte{}}).copy(io.Discard, &once, "name"))
 	})
 }
 
