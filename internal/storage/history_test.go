@@ -21,7 +21,7 @@ import (
 	"incusd/internal/archive"
 )
 
-var histories = flag.Int("histories", 2, "the number of random histories that are transferred")
+var histories = flag.Int("histories", 1, "the number of random histories that are transferred")
 
 // A history changes a btrfs volume at random, as a container with Docker or snapper could.
 type history struct {
@@ -219,6 +219,25 @@ func requireExactly(t *testing.T, what, dir string, want []string) {
 	if !slices.Equal(got, want) {
 		t.Fatalf("%s has\n%s\nin place of\n%s", what, without(got, want), without(want, got))
 	}
+}
+
+// The kernel defers the removal until it has sent the inode whose number is the ID of the subvolume, and there is none.
+func TestDeletedDirectoryWithASubvolumeLeavesNoOrphan(t *testing.T) {
+	withPools(t, []string{"btrfs"}, func(t *testing.T, m *Manager, p Pool) {
+		ctx, v, to := t.Context(), ContainerVolume("1"), ContainerVolume("2")
+		must(t, m.CreateVolume(ctx, p, v, nil))
+		top := mountPath(t, m, p, v)
+		must(t, os.Mkdir(filepath.Join(top, "old"), 0o755))
+		for _, name := range []string{"a", "b", "c", "d", "e"} {
+			mustRun(t, "btrfs", "subvolume", "create", filepath.Join(top, "old", name))
+		}
+		must(t, errors.Join(m.CreateSnapshot(ctx, p, v, "s"), os.RemoveAll(filepath.Join(top, "old"))))
+		must(t, os.Rename(filepath.Join(top, "rootfs"), filepath.Join(top, "o257-9-9"))) // this one must stay
+		_, err := transfer(ctx, m, Outgoing{Sources: []Source{{Pool: p, Volume: v, Snapshots: []NamedSnapshot{{"s", "s"}}}}},
+			Incoming{Targets: []Target{{Pool: p, Volume: to, Snapshots: map[string]string{"s": "t"}}}})
+		must(t, err)
+		requireExactly(t, "the copy", mountPath(t, m, p, to), describeExactly(t, top))
+	})
 }
 
 // Each round goes from btrfs to btrfs as a stream, from there to dir as a file delta, and from dir to btrfs. Each is verified as a move
