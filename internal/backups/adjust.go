@@ -12,6 +12,7 @@ import (
 	"incusd/internal/schema"
 	"incusd/internal/state"
 	"incusd/internal/storage"
+	"incusd/internal/support"
 )
 
 // These functions adjust what Incus or LXD allows and this server does not, where the data does not depend on it. Each
@@ -82,7 +83,7 @@ func withoutInvalid(config map[string]string, check func(key, value string) erro
 	valid = map[string]string{}
 	for _, key := range slices.Sorted(maps.Keys(config)) {
 		if err := check(key, config[key]); err != nil {
-			warnings = append(warnings, fmt.Sprintf("the key %+.80q is not imported: %+.300q", key, err))
+			warnings = append(warnings, fmt.Sprintf("the key %+.80q is not imported: %s", key, support.Cause(err)))
 		} else {
 			valid[key] = config[key]
 		}

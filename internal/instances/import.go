@@ -13,6 +13,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/storage"
+	"incusd/internal/support"
 )
 
 // maxProblems bounds the snapshots that the warnings of an import name.
@@ -82,7 +83,8 @@ func (s *Service) DraftSnapshots(view *state.View, i *state.Instance, a adapt.Ar
 		if checkRestorable(view, i, &snap) != nil {
 			snap = draftSnapshot(i, from, overridden)
 			if err := checkRestorable(view, i, &snap); err != nil {
-				problems = append(problems, fmt.Sprintf("snapshot %+.80q can be restored only with --diskonly for now: %+.300q", from.Name, err))
+				const format = "snapshot %+.80q can be restored only with --diskonly until this is resolved: %s"
+				problems = append(problems, fmt.Sprintf(format, from.Name, support.Cause(err)))
 			}
 		}
 		if err := validate.Bounds(snap.Of(i)); err != nil {
@@ -91,7 +93,7 @@ func (s *Service) DraftSnapshots(view *state.View, i *state.Instance, a adapt.Ar
 		rows = append(rows, snap)
 	}
 	if len(problems) > maxProblems {
-		problems = append(problems[:maxProblems], fmt.Sprintf("so can %d more snapshots", len(problems)-maxProblems))
+		problems = append(problems[:maxProblems], fmt.Sprintf("%d more snapshots can be restored only with --diskonly", len(problems)-maxProblems))
 	}
 	return rows, problems, nil
 }

@@ -2,7 +2,9 @@ package support
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"sync"
 )
 
@@ -43,4 +45,10 @@ func Warn(ctx context.Context, warnings []string) {
 			c.warnings = append(c.warnings, "More settings are unsupported; see docs/unsupported.md")
 		}
 	}
+}
+
+// Cause returns the text of an error as part of a warning: short, and in printable ASCII, as an HTTP header requires.
+func Cause(err error) string {
+	quoted := fmt.Sprintf("%+.300q", err)
+	return strings.ReplaceAll(quoted[1:len(quoted)-1], `\"`, `"`)
 }

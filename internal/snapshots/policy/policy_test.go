@@ -47,6 +47,7 @@ func TestScheduleRuns(t *testing.T) {
 		{"*/60 5-6/2 ? * ?", autumn, 24, "25 05:00 CET"},
 		{"10/90,20-20/1 6 * */12,oct/3 mon-tue/7", autumn, 72, "26 06:10 CET, 26 06:20 CET"},
 		{"0 6 0/5 * *", autumn, 168, "25 06:00 CET, 30 06:00 CET"},
+		{"0 6 * * friL", autumn, 168, "30 06:00 CET"},
 		{"@30minutes", spring, 1, "29 01:30 CET"},
 		{"0 0 30 2 *", autumn, 25, ""}, // a common way to say never
 		{"@startup, @never", autumn, 25, ""},

@@ -32,7 +32,7 @@ var intervals = map[string]string{
 var (
 	parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Extended | cron.DowOrDom).WithMaxSearchYears(8)
 	// lastWeekday matches 5L, the last Friday of a month, which the library spells 5#L.
-	lastWeekday = regexp.MustCompile(`([0-7])L`)
+	lastWeekday = regexp.MustCompile(`([0-7]|SUN|MON|TUE|WED|THU|FRI|SAT)L`)
 	// field matches a field without empty list elements, which the library would skip.
 	field = regexp.MustCompile(`^[0-9A-Z*/#-]+(,[0-9A-Z*/#-]+)*$`)
 )
