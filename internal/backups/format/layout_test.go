@@ -144,6 +144,13 @@ func TestTheStreamsOfARepackedArchiveAreReordered(t *testing.T) {
 	must(t, r.Finish())
 }
 
+func TestARepackedZFSArchiveNeedsNoHeader(t *testing.T) {
+	r := open(t, tarOfEntries(t, file("volume.bin", "x"), file("index.yaml", "{type: custom, optimized: true, config: {volume: {}}}")))
+	if head, err := r.Streams().Next(); err != nil || head.Name != "backup/volume.bin" {
+		t.Errorf("got %v, %v", head, err)
+	}
+}
+
 func TestOnlyAnArchiveInAnotherOrderTakesDiskSpace(t *testing.T) {
 	needRoot(t)
 	const index = "{type: custom, config: {volume: {}}}"
