@@ -2,6 +2,7 @@ package clustertest_test
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -17,6 +18,7 @@ import (
 	"incusd/internal/clustertest"
 	"incusd/internal/evacuation"
 	"incusd/internal/instances"
+	"incusd/internal/state"
 )
 
 // lag is how late a lagging member applies the log.
@@ -321,6 +323,26 @@ func TestFailedEvacuationReturnsALaggingMemberToService(t *testing.T) {
 		}
 		b.want(b.m2, ": c1*")
 		b.mustMaintain(b.m2, "evacuate", "m2", "")
+		b.want(b.m2, "evacuated:")
+	})
+}
+
+func TestEvacuationOfAMemberThatIsFarBehindResumesWhenItHasCaughtUp(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newEvacuationBed(t, nil)
+		b.launch("c1", "m2")
+		time.Sleep(time.Second) // virtual; for the audit entries
+		b.m2.Lag(time.Hour)
+		if _, err := b.maintain(b.m2, "evacuate", "m2", ""); err == nil || !strings.Contains(err.Error(), "has recorded a change") {
+			t.Fatalf("the evacuation has returned %v", err)
+		}
+		b.m2.Lag(0)
+		b.Eventually("the member is evacuated", func() error {
+			if m, _ := b.m1.View().MemberByName("m2"); m.Maintenance != state.MaintenanceEvacuated {
+				return fmt.Errorf("it is %q", m.Maintenance)
+			}
+			return nil
+		})
 		b.want(b.m2, "evacuated:")
 	})
 }
