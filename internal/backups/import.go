@@ -34,7 +34,7 @@ func (s *Service) OpenImport(ctx context.Context, view *raftstore.View, project 
 		return nil, err
 	}
 	m := &meter{}
-	spool := &spoolDisk{ctx: ctx, service: s, project: project, room: view.DiskRoom(project)}
+	spool := &spoolDisk{ctx: ctx, service: s, project: project, restricted: view.IsRestricted(project), room: view.DiskRoom(project)}
 	reader, err := format.Open(ctx, from, spool, func(n int) error {
 		m.add(n)
 		return nil

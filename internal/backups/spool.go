@@ -7,6 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/backups/format"
+	"incusd/internal/durable"
 	"incusd/internal/reserve"
 )
 
@@ -35,6 +36,8 @@ type spoolDisk struct {
 	ctx     context.Context
 	service *Service
 	project string
+	// restricted also limits room to a quarter of the disk's free space, which other projects need.
+	restricted bool
 	// room and reserved are in bytes.
 	room, reserved int64
 	guard          *reserve.Guard
@@ -47,6 +50,13 @@ func (d *spoolDisk) Create() (*os.File, error) {
 		return nil, err
 	}
 	d.guard = guard
+	if d.restricted {
+		space, err := durable.SpaceOf(dir)
+		if err != nil {
+			return nil, err
+		}
+		d.room = min(d.room, space.Free/4)
+	}
 	file, err := os.CreateTemp(dir, ".spool-")
 	if err != nil {
 		return nil, err

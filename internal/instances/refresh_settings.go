@@ -2,6 +2,7 @@ package instances
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 
@@ -56,7 +57,12 @@ func (r *runner) growRoot(ctx context.Context, view *state.View, i, wanted *stat
 	_, wantedRoot := state.RootDisk(wantedDevices)
 	have, _ := api.ParseSize(root["size"]) // both are validated
 	want, _ := api.ParseSize(wantedRoot["size"])
-	if have == 0 || want <= have {
+	if volume, err := r.rootVolume(view, i); err == nil && have == 0 { // on LVM it has the pool's default size
+		if _, have, err = r.cfg.Volumes.VolumeUsage(ctx, volume.pool, volume.volume); err != nil && !errors.Is(err, api.NotFound) {
+			return nil, err
+		}
+	}
+	if have <= 0 || want <= have {
 		return func() error { return nil }, nil
 	}
 	grown := state.APIDevices(i.Devices)

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"syscall"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -279,3 +280,6 @@ func (s *Store) write(f func(tx *bolt.Tx) error) error {
 	s.replenish()
 	return nil
 }
+
+// SyncCommitHints returns when the recorded hints are on disk.
+func (s *Store) SyncCommitHints() error { return syscall.Fdatasync(int(s.hint.file.Fd())) }

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,19 +26,20 @@ import (
 
 // node is one member of a test cluster: a store behind a listener of the test network.
 type node struct {
-	t       testing.TB
-	c       *cluster
-	host    string
-	id      string
-	dir     string
-	pair    *trust.KeyPair
-	hint    uint64
-	peers   []raftstore.Peer
-	wrap    func(raft.LogStore) raft.LogStore
-	reach   func(string) error
-	every   uint64
-	reserve int64
-	log     *slog.Logger // replaces the default logger
+	t          testing.TB
+	c          *cluster
+	host       string
+	id         string
+	dir        string
+	pair       *trust.KeyPair
+	hint       uint64
+	syncedHint atomic.Uint64
+	peers      []raftstore.Peer
+	wrap       func(raft.LogStore) raft.LogStore
+	reach      func(string) error
+	every      uint64
+	reserve    int64
+	log        *slog.Logger // replaces the default logger
 
 	store *raftstore.Store
 	stop  func()
@@ -125,6 +127,7 @@ func (n *node) open(create, bootstrap bool) error {
 		Peers:          n.peers,
 		CommitHint:     n.hint,
 		SaveCommitHint: func(i uint64) { n.hint = i },
+		SyncCommitHint: func(i uint64) { n.syncedHint.Store(i) },
 		Dial:           n.dial,
 		WrapLog:        n.wrap,
 		Reach:          n.reach,

@@ -107,6 +107,9 @@ type Config struct {
 	Held uint64
 	// SaveCommitHint, if set, is called with a newer hint, within a second and when the store is closed.
 	SaveCommitHint func(index uint64)
+	// SyncCommitHint, if set, is SaveCommitHint that returns when the hint is on disk. Propose calls it after a change of an
+	// instance or a profile, so that no container is started from an older row after a power cut.
+	SyncCommitHint func(index uint64)
 	// Dial opens a plain connection to host:port.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// OnEvents, if set, gets the events of each newly applied entry, in order. It must not block.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -80,6 +81,9 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 				}
 				return reply.Result, reply.Result.Err
 			}
+			if unapplied == nil && s.cfg.SyncCommitHint != nil && decidesStarts(cmd.Kind) {
+				s.cfg.SyncCommitHint(s.Applied())
+			}
 			return reply.Result, unapplied
 		}
 		last = reply.Refused
@@ -95,6 +99,11 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 			return state.Result{}, s.undecided(ctx, maybe, "the store is closed")
 		}
 	}
+}
+
+// decidesStarts reports whether a kind of command changes whether, or with which settings, a container is started.
+func decidesStarts(kind string) bool {
+	return strings.HasPrefix(kind, "instance.") && kind != state.KindInstanceCreate || strings.HasPrefix(kind, "profile.")
 }
 
 // awaitOwn waits until this member has applied the entry that has decided one of its commands. That includes a refusal,

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/internal/raftstore"
+	"incusd/internal/state"
 )
 
 // The leader is slow to finish applying an entry that is already visible. A read that has returned the entry must
@@ -55,4 +56,19 @@ func TestReadsDoNotWaitForTheLeadersDisk(t *testing.T) {
 	}
 	disk.held <- nil
 	must(t, <-written)
+}
+
+func TestChangeThatDecidesStartsSurvivesAPowerCut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		follower := c.follower()
+		must(t, c.set(follower, "user.x", "cheap"))
+		if index := follower.syncedHint.Load(); index != 0 {
+			t.Errorf("a server setting has synced the hint %d", index)
+		}
+		c.must(follower, state.KindProfileCreate, state.ProfileCreate{Profile: state.Profile{Project: "default", Name: "p"}})
+		if index, want := follower.syncedHint.Load(), follower.store.Local().Index(); index != want {
+			t.Errorf("the hint on disk is %d, want %d", index, want)
+		}
+	})
 }

@@ -115,6 +115,12 @@ func (l *Lifecycle) storeConfig(rep localstore.Replica) raftstore.Config {
 	}
 	cfg.CommitHint = l.local.CommitHint(rep.ID)
 	cfg.SaveCommitHint = func(index uint64) { l.saveCommitHint(rep.ID, index) }
+	cfg.SyncCommitHint = func(index uint64) {
+		l.saveCommitHint(rep.ID, index)
+		if err := l.local.SyncCommitHints(); err != nil {
+			l.log.Debug("cannot sync the commit hint", "err", err)
+		}
+	}
 
 	// A replica that a join is still filling does not speak for this server, and its events are history.
 	inUse := func() bool { return l.current.ID() == rep.ID }

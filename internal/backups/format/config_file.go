@@ -1,6 +1,7 @@
 package format
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,8 +14,12 @@ import (
 // A plain archive has the settings of an instance twice: in its index, and in its ConfigFile. Incus imports those of the
 // ConfigFile, so that is the one that people edit. LXD before 5.0.1 has them only there.
 
-// maxDifferences bounds the settings that a message names.
-const maxDifferences = 5
+const (
+	// maxDifferences bounds the settings that a message names.
+	maxDifferences = 5
+	// maxFileName is the longest name of a snapshot or a device that can be valid, in bytes.
+	maxFileName = 255
+)
 
 func (x *Index) hasConfigFile() bool { return x.Type == api.InstanceContainer && !x.Optimized }
 
@@ -65,36 +70,57 @@ func (x *Index) checkConfigFile(text []byte) error {
 
 const repackHint = "unpack the archive as root and pack its directory again, both with tar --numeric-owner --xattrs --xattrs-include='*'"
 
-// settings returns the values that an import uses, by names for messages.
-func (c *Config) settings() map[string]string {
-	all := map[string]string{}
-	add := func(prefix string, put api.InstancePut, expanded map[string]api.ConfigMap) {
-		all[prefix+"architecture"] = put.Architecture
-		all[prefix+"description"] = put.Description
-		all[prefix+"ephemeral"] = fmt.Sprint(put.Ephemeral)
-		all[prefix+"profiles"] = strings.Join(put.Profiles, "\n")
+// A setting names a value of an instance or its snapshot. Joining its parts would copy a long name once for each key.
+type setting struct{ snapshot, section, device, key string }
+
+func (s setting) String() string {
+	name := s.key
+	if s.section != "" {
+		name = s.section + "." + s.device + "." + s.key
+	}
+	if s.snapshot != "" {
+		return s.snapshot + "/" + name
+	}
+	return name
+}
+
+func (s setting) compare(other setting) int {
+	return cmp.Or(cmp.Compare(s.snapshot, other.snapshot), cmp.Compare(s.section, other.section),
+		cmp.Compare(s.device, other.device), cmp.Compare(s.key, other.key))
+}
+
+// settings returns the values that an import uses. It abbreviates names that are too long to be valid.
+func (c *Config) settings() map[setting]string {
+	all := map[setting]string{}
+	short := func(name string) string { return name[:min(len(name), maxFileName)] }
+	add := func(snapshot string, put api.InstancePut, expanded map[string]api.ConfigMap) {
+		own := func(key string) setting { return setting{snapshot: snapshot, key: key} }
+		all[own("architecture")] = put.Architecture
+		all[own("description")] = put.Description
+		all[own("ephemeral")] = fmt.Sprint(put.Ephemeral)
+		all[own("profiles")] = strings.Join(put.Profiles, "\n")
 		for key, value := range put.Config {
 			if !changesAtRunTime(key) {
-				all[prefix+key] = value
+				all[own(key)] = value
 			}
 		}
 		for name, device := range expanded {
 			if device["type"] == "disk" && device["path"] == "/" {
-				all[prefix+"expanded_devices."+name+".size"] = device["size"]
+				all[setting{snapshot, "expanded_devices", short(name), "size"}] = device["size"]
 			}
 		}
 		for name, device := range put.Devices {
 			for key, value := range device {
-				all[prefix+"devices."+name+"."+key] = value
+				all[setting{snapshot, "devices", short(name), key}] = value
 			}
 		}
 	}
 	add("", c.Container.InstancePut, c.Container.ExpandedDevices)
 	for _, s := range c.Snapshots {
 		put := api.InstancePut{Architecture: s.Architecture, Ephemeral: s.Ephemeral, Profiles: s.Profiles, Config: s.Config, Devices: s.Devices}
-		add(s.Name+"/", put, s.ExpandedDevices)
+		add(short(s.Name), put, s.ExpandedDevices)
 		if s.ExpiresAt.Unix() > 0 {
-			all[s.Name+"/expires_at"] = s.ExpiresAt.UTC().Format(time.RFC3339)
+			all[setting{snapshot: short(s.Name), key: "expires_at"}] = s.ExpiresAt.UTC().Format(time.RFC3339)
 		}
 	}
 	return all
@@ -107,17 +133,17 @@ func changesAtRunTime(key string) bool {
 	return strings.HasPrefix(key, "volatile.") && !isIdentity
 }
 
-func describeDifferences(a, b map[string]string) string {
-	both := maps.Clone(a)
-	maps.Copy(both, b)
+func describeDifferences(a, b map[setting]string) string {
+	differing := maps.Clone(a)
+	maps.Copy(differing, b)
+	maps.DeleteFunc(differing, func(s setting, _ string) bool { return a[s] == b[s] })
 	var names []string
-	for _, name := range slices.Sorted(maps.Keys(both)) {
-		if a[name] != b[name] {
-			names = append(names, fmt.Sprintf("%+.80q", name))
+	for _, s := range slices.SortedFunc(maps.Keys(differing), setting.compare) {
+		if len(names) == maxDifferences {
+			names = append(names, fmt.Sprintf("and %d more", len(differing)-maxDifferences))
+			break
 		}
-	}
-	if len(names) > maxDifferences {
-		names = append(names[:maxDifferences], fmt.Sprintf("and %d more", len(names)-maxDifferences))
+		names = append(names, fmt.Sprintf("%+.80q", s.String()))
 	}
 	return strings.Join(names, ", ")
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -214,5 +215,25 @@ func TestAnIndexOfAnEarlierReleaseWithALeadingTabIsRead(t *testing.T) {
 	got := []string{c.Config["user.a"], c.Config["user.b"], c.Description, x.Config.Snapshots[0].Description}
 	if want := []string{"\tx\ny", "not a header: |\n  \tz\n", "\td\n\n", "\ts\nt"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestSettingsCostLittleToCompareAndCannotRepeat(t *testing.T) {
+	device := api.ConfigMap{}
+	for n := range 1000 {
+		device[fmt.Sprint(n)] = "x"
+	}
+	long := Config{Container: &api.Instance{InstancePut: api.InstancePut{Devices: map[string]api.ConfigMap{strings.Repeat("d", 1<<20): device}}}}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	differences := describeDifferences(long.settings(), nil)
+	runtime.ReadMemStats(&after)
+	if used := after.TotalAlloc - before.TotalAlloc; used > 100<<20 || !strings.HasSuffix(differences, "and 996 more") {
+		t.Errorf("%d bytes for %s", used, differences)
+	}
+
+	_, err := Open(t.Context(), bytes.NewReader(tarOfEntries(t, slices.Repeat([]entry{indexWith("true")}, 20)...)), nil, nil)
+	if !strings.Contains(fmt.Sprint(err), "more than 8 files with settings") {
+		t.Errorf("a repeated index: %v", err)
 	}
 }

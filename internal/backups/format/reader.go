@@ -41,6 +41,8 @@ type Reader struct {
 	// skipped and skippedBytes count the entries that belong to no state.
 	skipped      int
 	skippedBytes int64
+	// documentsRead counts the entries with settings, which are expensive to parse.
+	documentsRead int
 	// states has all states of a plain archive by their entry, and pending those that have not begun.
 	states, pending map[string]State
 	// spareLength is what remains of archive.MaxSparse for sparse files beyond the limit of their state.
@@ -96,6 +98,10 @@ func (r *Reader) restart(from io.Reader) {
 
 // readDocument returns the content of the current entry, or enough of it to tell that it is too large.
 func (r *Reader) readDocument() ([]byte, error) {
+	const maxDocuments = 8 // there are three, and tar --append repeats one for each edit
+	if r.documentsRead++; r.documentsRead > maxDocuments {
+		return nil, invalid("it has more than %d files with settings", maxDocuments).WithHint("%s", repackHint)
+	}
 	text, err := io.ReadAll(io.LimitReader(r.tar, maxDocument+1))
 	if err != nil {
 		return nil, unreadable(err)
