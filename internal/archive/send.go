@@ -128,7 +128,7 @@ func (s *sender) directory(dir *os.File, at string) error {
 		slices.Sort(names)
 		for n, name := range names {
 			Prefetch(int(dir.Fd()), names, n)
-			if at == "" && (isEmptyLostAndFound(dir, name) || slices.Contains(s.omit, name)) {
+			if at == "" && (isEmptyLostAndFound(dir, name) || IsZFSControl(int(dir.Fd()), name) || slices.Contains(s.omit, name)) {
 				continue
 			}
 			if err := s.entry(dir, name, path.Join(at, name)); err != nil {

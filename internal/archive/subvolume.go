@@ -72,3 +72,11 @@ func SetSubvolumeReadOnly(fd int, readOnly bool) error {
 	}
 	return os.NewSyscallError("set btrfs subvolume flags", ioctl(fd, btrfsSetFlags, unsafe.Pointer(&flags)))
 }
+
+// IsZFSControl reports whether an entry of the open top directory of a volume is the one in which ZFS shows its snapshots. It is
+// listed if the dataset has snapdir=visible.
+func IsZFSControl(top int, name string) bool {
+	const zfsMagic = 0x2fc12fc1
+	var s unix.Statfs_t
+	return name == ".zfs" && unix.Fstatfs(top, &s) == nil && uint32(s.Type) == zfsMagic
+}

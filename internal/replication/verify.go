@@ -18,8 +18,12 @@ import (
 // ScrubPath is where an owner posts a RoundCall with one volume, for Service.ReceiveScrub.
 const ScrubPath = "/internal/replication/scrub"
 
-// verifyRetryDelay is the delay after a scheduled verification has ended without an outcome.
-const verifyRetryDelay = 10 * time.Minute
+const (
+	// verifyRetryDelay is the delay after a scheduled verification has ended without an outcome.
+	verifyRetryDelay = 10 * time.Minute
+	// repairRetryDelay is the delay after a full transfer has not repaired a difference. Another is unlikely to.
+	repairRetryDelay = 24 * time.Hour
+)
 
 // Verify compares the replica of an instance of this member with its volumes, and repairs it if they differ. It returns the
 // difference that it has repaired, or "".
@@ -41,6 +45,9 @@ func (s *Service) scheduledVerification(ctx context.Context, r *state.Replicatio
 	_, err = s.verify(ctx, r.Instance, verifier{background: !r.Verification.Damaged})
 	if err == nil || errors.Is(err, errInterrupted) {
 		return time.Now().Add(retryInterval), nil
+	}
+	if errors.Is(err, api.CopyDiffers) {
+		return time.Now().Add(repairRetryDelay), err
 	}
 	return time.Now().Add(verifyRetryDelay), err
 }
@@ -82,6 +89,8 @@ type verifier struct {
 
 	row  *state.Replication
 	seen *storage.Verification
+	// reported says that the replica is recorded as damaged.
+	reported bool
 }
 
 func (s *Service) verify(ctx context.Context, id string, v verifier) (difference string, err error) {
@@ -140,12 +149,13 @@ func (v *verifier) run(ctx context.Context, view *state.View) error {
 
 // reportDamage records a difference, if one has been found.
 func (v *verifier) reportDamage(ctx context.Context) error {
-	if v.seen.Difference() == nil {
+	if v.seen.Difference() == nil || v.reported {
 		return nil
 	}
 	if err := v.reportOutcome(ctx, v.row, state.VerifiedDamaged, v.seen.Difference()); err != nil {
 		return err
 	}
+	v.reported = true
 	return v.failpoint(PointDamaged)
 }
 
@@ -174,7 +184,10 @@ func (v *verifier) scrub(ctx context.Context, parent string) (complete bool, err
 	if err != nil {
 		return false, err
 	}
-	return v.cfg.Storage.Scrub(ctx, conn, storage.Scrub{Source: out.Sources[0], Verify: v.seen, Slow: v.background, Progress: v.progress})
+	return v.cfg.Storage.Scrub(ctx, conn, storage.Scrub{
+		Source: out.Sources[0], Verify: v.seen, Slow: v.background, Progress: v.progress,
+		OnDifference: func() error { return v.reportDamage(ctx) },
+	})
 }
 
 // verifyInRounds runs rounds until one is equal. A round ends at its first difference, and the next one sends that volume in full.
@@ -190,7 +203,7 @@ func (v *verifier) verifyInRounds(ctx context.Context, volumes int) error {
 			err = api.Errorf(api.Conflict, "Files of the instance were changed from outside during the verification").
 				WithHint("end file transfers and mounts of its volumes, then try again")
 		}
-		if !errors.Is(err, api.CopyDiffers) {
+		if !errors.Is(err, api.CopyDiffers) || !v.seen.Repairable() {
 			break
 		}
 	}

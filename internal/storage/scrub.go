@@ -21,6 +21,8 @@ type Scrub struct {
 	// Slow leaves at least half of the time of both disks to others.
 	Slow     bool
 	Progress func(string)
+	// OnDifference, if set, is called after each state that differs. Its error ends the scrub.
+	OnDifference func() error
 }
 
 // Scrub is the source's end of a scrub; the other end calls Receive with Incoming.ReadOnly. It closes conn. A difference is no error;
@@ -33,7 +35,7 @@ func (m *Manager) Scrub(ctx context.Context, conn io.ReadWriteCloser, scrub Scru
 	defer cancel(nil)
 	defer m.background.begin(scrub.Source.Pool.Name, cancel)()
 	out := Outgoing{Sources: []Source{scrub.Source}, Checkpoint: true, Verify: scrub.Verify}
-	s := &sender{Manager: m, Outgoing: out, slow: scrub.Slow, preempt: cancel}
+	s := &sender{Manager: m, Outgoing: out, slow: scrub.Slow, preempt: cancel, onDifference: scrub.OnDifference}
 	err = link.Run(ctx, conn, func(ctx context.Context, conn *link.Conn) error {
 		s.meter = meter{conn: conn, report: scrub.Progress, begun: time.Now()}
 		if err := validateEnd(scrub.Source.Volume, scrub.Source.Chain, true); err != nil {
@@ -81,7 +83,7 @@ func (s *sender) scrubCheckpoint(ctx context.Context, o *outgoing, state stateRe
 		return s.scrubSnapshot(ctx, o, o.localVolume(state), state)
 	}
 	o.verified.scrubbed = &compare.Known{AnyCopy: true}
-	_, err = s.compare(ctx, o, o.Volume, state, true)
+	_, err = s.compare(ctx, o, o.Volume, state, compare.Options{Live: true})
 	return false, err
 }
 
@@ -95,5 +97,8 @@ func (s *sender) scrubSnapshot(ctx context.Context, o *outgoing, v Volume, state
 	if err := s.verify(ctx, o, v, state); !errors.Is(err, api.CopyDiffers) {
 		return true, err
 	}
-	return true, nil
+	if s.onDifference == nil {
+		return true, nil
+	}
+	return true, s.onDifference()
 }

@@ -140,7 +140,10 @@ func (s *sender) takeSnapshots(ctx context.Context, sources []*outgoing, thaw fu
 // checkpoint even in the last round, whose caller then need not wait for its deletion.
 func (s *sender) nameCapture(ctx context.Context, o *outgoing) Volume {
 	if _, atomic := o.driver.(Snapshotter); atomic && o.Chain != "" {
-		return o.Volume.Snapshot(s.next.id(o.Chain))
+		id := s.next.id(o.Chain)
+		s.temporary.Store(id, nil) // no sweep takes it for the remains of a crash
+		s.cleanups = append(s.cleanups, func() { s.temporary.Delete(id) })
+		return o.Volume.Snapshot(id)
 	}
 	temporary, discard := s.newDeferredTemporary(ctx, o.driver, o.Pool, o.Volume, s.Defer)
 	s.cleanups = append(s.cleanups, discard)

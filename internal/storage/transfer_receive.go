@@ -338,6 +338,7 @@ func (r *receiver) start(ctx context.Context, t *incoming, state stateRef) (ok b
 		left -= n
 		return t.guard.Spend(n)
 	}}}
+	_, t.work.limits.Flat = t.driver.(*dirDriver) // its copies would lose a subvolume, and its hard links cannot leave one
 	t.work.Volume, t.work.discard = r.newDeferredTemporary(ctx, t.driver, t.Pool, t.Volume, r.Defer)
 	return true
 }

@@ -44,9 +44,10 @@ type sender struct {
 	next     checkpoint // of this round
 	round    Round
 	cleanups []func()
-	// slow and preempt are for a scrub. preempt cancels it.
-	slow    bool
-	preempt context.CancelCauseFunc
+	// These are for a scrub. preempt cancels it.
+	onDifference func() error
+	slow         bool
+	preempt      context.CancelCauseFunc
 }
 
 // outgoing is a Source during a round.
@@ -323,7 +324,7 @@ func (s *sender) sendSnapshot(ctx context.Context, o *outgoing, v Volume, state 
 		return err
 	}
 	if err := s.verify(ctx, o, v, state); errors.Is(err, api.CopyDiffers) {
-		o.verified.distrustCheckpoints() // its base may have been a checkpoint
+		s.distrustCheckpoints(o) // its base may have been a checkpoint
 		return err
 	} else if err != nil {
 		return err

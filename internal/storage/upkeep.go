@@ -157,9 +157,10 @@ func (m *Manager) sweepCapture(ctx context.Context, d *zfsDriver, p Pool, snapsh
 	_, inUse := m.temporary.Load(id)
 	var err error
 	switch checkpoint := SnapshotVolume(id); {
+	case inUse:
 	case checkpoint.Chain() != "":
 		err = m.sweepVolume(ctx, d, p, checkpoint.staging())
-	case strings.HasPrefix(id, temporaryPrefix) && !inUse:
+	case strings.HasPrefix(id, temporaryPrefix):
 		err = m.deleteVolume(ctx, d, p, Volume{Kind: kindTemporary, ID: id})
 	}
 	if err != nil {

@@ -23,8 +23,9 @@ type Verification struct {
 	// any checkpoint.
 	Repair bool
 
-	sources map[string]*verifiedSource // by volumeLockKey
-	first   error
+	sources   map[string]*verifiedSource // by volumeLockKey
+	first     error
+	recurring bool
 }
 
 // A verifiedSource is what a Verification knows about the copies of one Source.
@@ -51,10 +52,8 @@ func (v *Verification) of(s Source) *verifiedSource {
 	return v.sources[key]
 }
 
-func (v *verifiedSource) distrustCheckpoints() {
-	v.damaged = true
-	v.scrubbed = nil // the repair replaces all files
-}
+// Repairable reports whether another round may repair the differences: no volume has differed although it was sent in full.
+func (v *Verification) Repairable() bool { return !v.recurring }
 
 // Difference returns the api.CopyDiffers of the first difference, even if that has been repaired; nil if there was none.
 func (v *Verification) Difference() error { return v.first }
@@ -103,7 +102,8 @@ func (s *sender) verify(ctx context.Context, o *outgoing, v Volume, state stateR
 	if o.verified == nil {
 		return nil
 	}
-	result, err := s.compare(ctx, o, v, state, false)
+	_, atomic := o.driver.(Snapshotter)
+	result, err := s.compare(ctx, o, v, state, compare.Options{UnstoredTimes: atomic && s.Idle && state.Snapshot == ""})
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (s *sender) prepareVerification(ctx context.Context, o *outgoing) error {
 	if o.verified == nil {
 		return nil
 	}
-	_, err := s.compare(ctx, o, o.Volume, s.result(), true)
+	_, err := s.compare(ctx, o, o.Volume, s.result(), compare.Options{Live: true})
 	return err
 }
 
@@ -139,22 +139,22 @@ func (s *sender) planInPlaceVerification(o *outgoing) (verify func(context.Conte
 	}
 	begun := compare.NextTick()
 	return func(ctx context.Context) error {
-		result, err := s.compare(ctx, o, o.Volume, s.result(), false)
+		result, err := s.compare(ctx, o, o.Volume, s.result(), compare.Options{ChangesFrom: begun})
 		if err != nil {
 			return err
 		}
-		if len(result.Differences) > 0 && !result.Changed.Before(begun) { // a file session writes despite a freeze
+		if result.Excused { // a file session writes despite a freeze
 			s.round.Verified = false
-			return nil
+			s.cfg.Log.Info("files were changed during their transfer, and are not verified", "pool", o.Pool.Name, "volume", o.Volume.Key())
 		}
 		return s.judge(o, s.result(), result)
 	}
 }
 
 // compare runs the source's end of a comparison.
-func (s *sender) compare(ctx context.Context, o *outgoing, v Volume, state stateRef, live bool) (result compare.Result, err error) {
+func (s *sender) compare(ctx context.Context, o *outgoing, v Volume, state stateRef, options compare.Options) (result compare.Result, err error) {
 	baseline := o.verified.baseline
-	options := compare.Options{Known: &o.verified.known, Live: live, NoDevices: o.NoDevices}
+	options.Known, options.NoDevices = &o.verified.known, o.NoDevices
 	if state.Snapshot == "" && o.verified.scrubbed != nil {
 		options.Known = o.verified.scrubbed
 	}
@@ -226,13 +226,20 @@ func (s *sender) judge(o *outgoing, state stateRef, result compare.Result) error
 		return nil
 	}
 	if state.Snapshot == "" {
-		verified.distrustCheckpoints()
+		s.distrustCheckpoints(o)
 	}
 	err := errDiffers(s.name, result.Differences)
 	if s.Verify.first == nil {
 		s.Verify.first = err
 	}
 	return err
+}
+
+// distrustCheckpoints records that a state differs which may have been built on a checkpoint.
+func (s *sender) distrustCheckpoints(o *outgoing) {
+	s.Verify.recurring = s.Verify.recurring || o.verified.damaged
+	o.verified.damaged = true
+	o.verified.scrubbed = nil // the repair replaces all files
 }
 
 func errDiffers(name string, differences []compare.Difference) error {

@@ -58,16 +58,18 @@ func (m *Manager) VerifyClone(ctx context.Context, p Pool, name string, from, to
 		if err != nil {
 			return err
 		}
+		_, atomic := d.(Snapshotter) // otherwise the clone has directories in place of nested subvolumes
+		options := compare.Options{Known: new(compare.Known), UnstoredTimes: atomic}
 		a, b := net.Pipe()
 		served := make(chan error)
 		go func() {
 			served <- link.Run(ctx, b, func(ctx context.Context, conn *link.Conn) error {
-				return compare.Serve(ctx, conn, compare.Tree{Path: clone, Image: to.isBlock()})
+				return compare.Serve(ctx, conn, compare.Tree{Path: clone, Image: to.isBlock(), Flat: !atomic})
 			})
 		}()
 		var result compare.Result
 		err = link.Run(ctx, a, func(ctx context.Context, conn *link.Conn) (err error) {
-			result, err = compare.Run(ctx, conn, compare.Tree{Path: source, Image: from.isBlock()}, compare.Options{Known: new(compare.Known)})
+			result, err = compare.Run(ctx, conn, compare.Tree{Path: source, Image: from.isBlock(), Flat: !atomic}, options)
 			return err
 		})
 		if err := cmp.Or(err, <-served); err != nil || len(result.Differences) == 0 {

@@ -12,8 +12,11 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"incusd/api"
 	"incusd/internal/archive"
+	"incusd/internal/storage/compare"
 )
 
 // The planted faults keep the modification time, as a faulty receiver would.
@@ -302,5 +305,48 @@ func TestFileSessionDuringACopyIsNoDifference(t *testing.T) {
 				t.Errorf("idle %v: %+v, %v", idle, round, err)
 			}
 		}
+	})
+}
+
+// btrfs changes the times of a file before it refuses a write, and then does not store them.
+func TestVolumeThatHasHitItsQuotaIsEqualToItsCopy(t *testing.T) {
+	withPools(t, []string{"btrfs"}, func(t *testing.T, m *Manager, p Pool) {
+		from, to := ContainerVolume("1"), ContainerVolume("2")
+		from.Config = map[string]string{"size": "8MiB"}
+		must(t, m.CreateVolume(t.Context(), p, from, richTree))
+		file, err := os.Create(filepath.Join(mountPath(t, m, p, from), "rootfs/log"))
+		must(t, err)
+		defer file.Close()
+		_, err = file.WriteString("stored")
+		must(t, errors.Join(err, file.Sync(), writeRandom(file.Name()+".big", 5)))
+		if err := writeRandom(file.Name()+".more", 9); err == nil {
+			t.Fatal("the quota has no effect")
+		}
+		must(t, file.Sync())
+		compare.NextTick()
+		for err == nil {
+			_, err = file.Write(make([]byte, 1<<20))
+			must(t, file.Sync())
+			compare.NextTick()
+		}
+		out := Outgoing{Idle: true, Verify: new(Verification), Sources: []Source{{Pool: p, Volume: from}}}
+		_, err = sendPlainly(t.Context(), m, out, Incoming{Targets: []Target{{Pool: p, Volume: to}}})
+		must(t, err)
+	})
+}
+
+func TestDirPoolOnBtrfsKeepsTheMarksOfSubvolumes(t *testing.T) {
+	withPools(t, []string{"btrfs"}, func(t *testing.T, m *Manager, p Pool) {
+		ctx, v, host := t.Context(), ContainerVolume("1"), ContainerVolume("host")
+		must(t, m.CreateVolume(ctx, p, host, nil))
+		disk := t.TempDir()
+		must(t, unix.Mount(filepath.Join(mountPath(t, m, p, host), "rootfs"), disk, "", unix.MS_BIND, ""))
+		t.Cleanup(func() { _ = unix.Unmount(disk, unix.MNT_DETACH) })
+		dir := createPool(t, m, Pool{ID: "d", Name: "d", Driver: "dir", Config: map[string]string{"source": disk}})
+		_, err := m.host.run(ctx, "btrfs", "subvolume", "create", filepath.Join(sourceTree(t, m, p, v), "machines"))
+		must(t, errors.Join(err, m.CreateSnapshot(ctx, p, v, "s1")))
+		out := Outgoing{Idle: true, Verify: new(Verification), Sources: []Source{{Pool: p, Volume: v, Snapshots: []NamedSnapshot{{"one", "s1"}}}}}
+		_, err = sendPlainly(ctx, m, out, Incoming{Targets: []Target{{Pool: dir, Volume: v, Snapshots: map[string]string{"s1": "s1"}}}})
+		must(t, errors.Join(err, deleteAll(m, dir)))
 	})
 }

@@ -22,6 +22,8 @@ type Tree struct {
 	// Baseline, if set, is the Path of a btrfs snapshot on the same file system. A comparison has found it equal to the baseline
 	// of the other end.
 	Baseline string
+	// Flat makes no difference between a nested subvolume and a directory. Both ends must agree.
+	Flat bool
 	// Fresh says that a copy may not be on its disk yet.
 	Fresh bool
 	// Slow reads one file at a time, and pauses after each read for as long as that took.
@@ -34,6 +36,11 @@ type Options struct {
 	Known *Known
 	// Live says that the source is in use, so that differences are expected. The comparison reports none, and only extends Known.
 	Live bool
+	// ChangesFrom, if set, is a result of NextTick from before the transfer read the source. What has changed since may differ.
+	ChangesFrom time.Time
+	// UnstoredTimes says that the copy comes from a snapshot of the source. A write that fails for lack of space may change a
+	// file's times only in memory, so that no snapshot has them.
+	UnstoredTimes bool
 	// TimedDirectory, if set, is the only entry of the top directory in which modification times count. Those of directories
 	// never count: they hold no data, and btrfs streams do not always restore them.
 	TimedDirectory string
@@ -80,8 +87,8 @@ type Result struct {
 	Differences []Difference
 	// Read is the size of the parts of files that each end has read, in bytes.
 	Read int64
-	// Changed is the latest time at which the source is known to have changed, by the clock of NextTick.
-	Changed time.Time
+	// Excused says that a difference is not reported because of Options.ChangesFrom.
+	Excused bool
 }
 
 // A Difference is an entry in which the copy differs from the source.

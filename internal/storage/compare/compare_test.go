@@ -201,12 +201,31 @@ func TestOnlyWhatHasChangedIsReadAgain(t *testing.T) {
 	if read := compareTrees(t, source, copy, options).Read; read != readSize+5001 {
 		t.Errorf("the first comparison has read %d bytes", read)
 	}
-	begun := NextTick()
 	must(t, overwrite(filepath.Join(source.Path, "z/two"), 0, []byte("2")))
 	result := compareTrees(t, source, copy, options)
 	requireDifferences(t, result, "/a.b/one has other content")
-	if result.Read != 1 || result.Changed.Before(begun) {
+	if result.Read != 1 {
 		t.Errorf("the second comparison: %+v", result)
+	}
+}
+
+func TestOnlyEntriesThatHaveChangedAreExcused(t *testing.T) {
+	source, copy := twoTrees(t)
+	at := func(name string) string { return filepath.Join(source.Path, name) }
+	must(t, overwrite(filepath.Join(copy.Path, "a/b/data"), 9, []byte("damage")))
+	options := Options{ChangesFrom: NextTick()}
+	must(t, os.WriteFile(at("z/two"), []byte("2"), 0o644), os.Rename(at("link"), at("a/link")))
+	result := compareTrees(t, source, copy, options)
+	if requireDifferences(t, result, "/a/b/data has other content"); !result.Excused {
+		t.Error("nothing was excused")
+	}
+}
+
+func TestRepeatedInspectionIsRefused(t *testing.T) {
+	tree, _ := twoTrees(t)
+	inspect := `{"op":"inspect","items":[{"position":1}]}`
+	if err := Serve(t.Context(), scripted([]byte(`{"op":"list"}`+inspect+inspect)), tree); !errors.Is(err, ErrProtocol) {
+		t.Errorf("Serve has returned %v", err)
 	}
 }
 

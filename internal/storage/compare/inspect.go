@@ -133,7 +133,7 @@ func (in *inspector) examine(ctx context.Context, handle int, t task, buffer []b
 		f.changed = true
 		return errors.New("it was changed during the comparison")
 	}
-	if f.Attributes, err = readAttributes(handle, &s, t.entry.Depth == 0, buffer); err != nil {
+	if f.Attributes, err = readAttributes(handle, &s, t.entry.Depth == 0 || in.tree.Flat, buffer); err != nil {
 		return err
 	}
 	switch {
@@ -159,8 +159,9 @@ func belongsToHost(name string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// readAttributes returns a checksum of the extended attributes, among which are ACLs and capabilities.
-func readAttributes(handle int, s *unix.Stat_t, isTop bool, buffer []byte) (sum uint64, err error) {
+// readAttributes returns a checksum of the extended attributes, among which are ACLs and capabilities. Unless flat
+// is set, it shows whether a directory is a subvolume.
+func readAttributes(handle int, s *unix.Stat_t, flat bool, buffer []byte) (sum uint64, err error) {
 	path := pathOf(handle)
 	size, err := unix.Listxattr(path, nil)
 	if err == nil && size > 0 {
@@ -184,7 +185,7 @@ func readAttributes(handle int, s *unix.Stat_t, isTop bool, buffer []byte) (sum 
 		}
 		values[name] = xxhash.Sum64(buffer[:size])
 	}
-	if isTop {
+	if flat {
 		delete(values, subvolumeAttribute)
 	} else if s.Mode&unix.S_IFMT == unix.S_IFDIR && s.Ino == subvolumeInode && onBtrfs(handle) {
 		mark, err := subvolumeMark(handle)

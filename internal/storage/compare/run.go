@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -53,15 +55,26 @@ func Run(ctx context.Context, conn Conn, source Tree, options Options) (Result, 
 			return Result{}, err
 		}
 	}
-	r.result.Changed = r.walker.newest
 	return r.result, conn.Send(request{Op: opEnd})
 }
 
-// differ records a difference.
-func (r *runner) differ(e *entry, kind string) {
-	if !r.Live && len(r.result.Differences) < MaxDifferences {
+// differ records a difference, unless a change of the entry or of one of the causes explains it.
+func (r *runner) differ(e *entry, kind string, causes ...*entry) {
+	switch {
+	case r.Live:
+	case slices.ContainsFunc(append(causes, e), r.hasChanged):
+		r.result.Excused = true
+	case len(r.result.Differences) < MaxDifferences:
 		r.result.Differences = append(r.result.Differences, Difference{e.path(), kind})
 	}
+}
+
+// hasChanged reports whether an entry of the source has changed since ChangesFrom. A time in the future is from a wrong clock.
+func (r *runner) hasChanged(e *entry) bool {
+	if e == nil || r.ChangesFrom.IsZero() {
+		return false
+	}
+	return !e.changed.Before(r.ChangesFrom) && e.changed.Before(kernelTime().Add(time.Second))
 }
 
 // compareBatch compares the next listing of the copy, and reports whether another may follow.
@@ -130,7 +143,7 @@ func (r *runner) skipMissing(copy *entry) (*entry, error) {
 		}
 		r.directories = r.directories[:source.Depth]
 		if !source.Placeholder {
-			r.differ(source, "is missing")
+			r.differ(source, "is missing", source.parent)
 		}
 	}
 }
@@ -150,7 +163,8 @@ func (r *runner) match(copy *entry) (*entry, error) {
 			return nil, ErrProtocol
 		}
 		if !copy.Placeholder {
-			r.differ(&entry{name: copy.name, parent: r.directories[copy.Depth-1]}, "is not in the source")
+			parent := r.directories[copy.Depth-1]
+			r.differ(&entry{name: copy.name, parent: parent}, "is not in the source", parent)
 		}
 		return nil, nil
 	}
@@ -189,6 +203,8 @@ func (r *runner) compareStatus(source, copy *entry) string {
 		return "has another device number"
 	case copy.FirstName != want.FirstName:
 		return "has other hard links"
+	case r.UnstoredTimes && want.JustWritten && copy.Modified.isBefore(want.Modified):
+		return ""
 	case r.isTimed(source) && !isSameTime(want.Modified, copy.Modified):
 		return "has another modification time"
 	}
@@ -281,7 +297,7 @@ func (r *runner) compareFindings(ctx context.Context, pairs []pair) error {
 	for n, p := range pairs {
 		switch source, copy := findings[n], answer.Findings[n]; {
 		case source.changed:
-			r.walker.newest = kernelTime()
+			p.source.changed = kernelTime()
 			r.differ(p.source, "was changed in the source")
 		case source.Failure != "":
 			return fmt.Errorf("read the source of %q: %s", p.source.path(), source.Failure)

@@ -19,6 +19,13 @@ type server struct {
 	baseline  opener
 	// batch has the entries of the latest listing.
 	batch []*entry
+	// served has the requests for entries of that listing. Repeated ones could keep the disk busy without end.
+	served map[servedItem]bool
+}
+
+type servedItem struct {
+	op       string
+	position int
 }
 
 // Serve is the copy's end of a comparison, and returns when Run has ended it. Nothing may change the copy meanwhile. What it
@@ -58,14 +65,16 @@ func (s *server) handle(ctx context.Context, req request) (answer response, err 
 	if req.Op == opList {
 		return s.list()
 	}
-	if len(req.Items) > len(s.batch) {
+	if len(req.Items) == 0 {
 		return answer, ErrProtocol
 	}
 	var tasks []task
 	for _, item := range req.Items {
-		if item.Position < 0 || item.Position >= len(s.batch) {
+		key := servedItem{req.Op, item.Position}
+		if item.Position < 0 || item.Position >= len(s.batch) || s.served[key] {
 			return answer, ErrProtocol
 		}
+		s.served[key] = true
 		e := s.batch[item.Position]
 		tasks = append(tasks, task{e, union(e.Size, item.Parts)})
 	}
@@ -86,7 +95,7 @@ func (s *server) handle(ctx context.Context, req request) (answer response, err 
 }
 
 func (s *server) list() (answer response, err error) {
-	s.batch = s.batch[:0]
+	s.batch, s.served = s.batch[:0], map[servedItem]bool{}
 	for len(s.batch) < batchSize {
 		e, err := s.walker.next()
 		if err != nil {

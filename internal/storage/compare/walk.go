@@ -3,6 +3,7 @@ package compare
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"slices"
@@ -11,6 +12,12 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sys/unix"
+)
+
+const (
+	// maxDepth bounds the levels of directories, each of which takes a file descriptor.
+	maxDepth = 20000
+	zfsMagic = 0x2fc12fc1
 )
 
 // Inode numbers that btrfs reserves.
@@ -33,12 +40,18 @@ type status struct {
 	// Stamp is a hash of the inode number, the change time and the size. Settled says that any later change will alter it.
 	Stamp   uint64
 	Settled bool
+	// JustWritten says that the latest change of the inode was a write.
+	JustWritten bool
 	// Placeholder marks the empty directory that stands for a nested subvolume in a btrfs snapshot. No stream transfers it.
 	Placeholder bool
 }
 
 // A timestamp has the same size on every architecture.
 type timestamp struct{ Seconds, Nanoseconds int64 }
+
+func (t timestamp) isBefore(other timestamp) bool {
+	return t.Seconds < other.Seconds || t.Seconds == other.Seconds && t.Nanoseconds < other.Nanoseconds
+}
 
 func (s status) is(fileType uint32) bool { return s.Mode&unix.S_IFMT == fileType }
 
@@ -49,6 +62,8 @@ type entry struct {
 	parent *entry
 	// key is a hash of the path.
 	key uint64
+	// changed is the latest time at which the entry is known to have changed.
+	changed time.Time
 }
 
 // path returns the path of an entry from the top, which is "/".
@@ -110,8 +125,6 @@ type walker struct {
 	open  []*openDirectory
 	// firstNames has the key of the first name of each inode that has several.
 	firstNames map[[2]uint64]uint64
-	// newest is the latest change time so far.
-	newest time.Time
 }
 
 type openDirectory struct {
@@ -148,11 +161,14 @@ func (w *walker) next() (*entry, error) {
 		e.Depth = dir.entry.Depth + 1
 		e.key = hashNumbers(dir.entry.key, xxhash.Sum64String(e.name))
 		dir.names = dir.names[1:]
+		if e.Depth == 1 && e.name == ".zfs" && isOn(int(dir.file.Fd()), zfsMagic) { // the snapshots, with snapdir=visible
+			continue
+		}
 		switch err := w.describe(int(dir.file.Fd()), e.name, e); {
 		case hasDisappeared(err):
-			w.newest = kernelTime()
+			dir.entry.changed = kernelTime()
 		case err != nil:
-			return nil, &os.PathError{Op: "list", Path: e.path(), Err: err}
+			return nil, &os.PathError{Op: "list", Path: fmt.Sprintf("%.200q", e.path()), Err: err}
 		case !w.isEmptyLostAndFound(e):
 			return e, nil
 		}
@@ -216,14 +232,16 @@ func (w *walker) describe(parent int, name string, e *entry) error {
 			w.firstNames[inode] = e.key
 		}
 	}
-	if changed := time.Unix(s.Ctim.Unix()); changed.After(w.newest) {
-		w.newest = changed
-	}
+	e.changed = time.Unix(s.Ctim.Unix())
+	e.JustWritten = s.Mtim == s.Ctim
 	return nil
 }
 
 // enter reads the names in a directory, and then its status, which therefore shows any change of the names.
 func (w *walker) enter(parent int, name string, e *entry, s *unix.Stat_t) error {
+	if e.Depth > maxDepth {
+		return fmt.Errorf("directories are nested more than %d levels deep", maxDepth)
+	}
 	fd, err := unix.Openat(parent, name, unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_NOATIME|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -242,7 +260,9 @@ func (w *walker) enter(parent int, name string, e *entry, s *unix.Stat_t) error 
 	return nil
 }
 
-func onBtrfs(fd int) bool {
+func onBtrfs(fd int) bool { return isOn(fd, unix.BTRFS_SUPER_MAGIC) }
+
+func isOn(fd int, fileSystem uint32) bool {
 	var s unix.Statfs_t
-	return unix.Fstatfs(fd, &s) == nil && uint32(s.Type) == unix.BTRFS_SUPER_MAGIC
+	return unix.Fstatfs(fd, &s) == nil && uint32(s.Type) == fileSystem
 }

@@ -237,7 +237,7 @@ func (d *differ) directory(fd int, name, at string, old entry) error {
 		if now.tag != old.tag && !d.probe && !d.awaits { // every file is read
 			archive.Prefetch(fd, names, n)
 		}
-		if name == "" && isLostAndFound(fd, child) {
+		if name == "" && (isLostAndFound(fd, child) || archive.IsZFSControl(fd, child)) {
 			continue
 		}
 		for ; next.tag != tagEnd && next.name < child; next = d.base.entry() {

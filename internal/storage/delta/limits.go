@@ -12,6 +12,8 @@ type Limits struct {
 	Spend func(n int64) error
 	// Devices allows device nodes. Otherwise they become character device 0:0, which cannot be opened.
 	Devices bool
+	// Flat makes a subvolume a marked directory even on btrfs.
+	Flat bool
 	// Opened is called with each regular file of a tree that has been opened for writing. It may be nil.
 	Opened func(fd int)
 }

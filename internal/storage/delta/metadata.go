@@ -72,7 +72,7 @@ func (n node) listAttributes(buffer []byte) (int, error) {
 	return unix.Llistxattr(n.path(), buffer)
 }
 
-// attributeNames omits the SELinux label, which belongs to the host.
+// attributeNames omits the SELinux label, which belongs to the host, and the second name that XFS has for each ACL.
 func (n node) attributeNames(buffer []byte) ([]string, error) {
 	size, err := n.listAttributes(nil) // most have none, and the kernel would allocate a copy of the buffer
 	if err == nil && size > 0 {
@@ -84,7 +84,9 @@ func (n node) attributeNames(buffer []byte) ([]string, error) {
 		return nil, err
 	}
 	names := strings.Split(string(buffer[:size-1]), "\x00")
-	return slices.DeleteFunc(names, func(name string) bool { return name == "security.selinux" }), nil
+	return slices.DeleteFunc(names, func(name string) bool {
+		return name == "security.selinux" || strings.HasPrefix(name, "trusted.SGI_ACL_")
+	}), nil
 }
 
 // read returns the metadata of a node with the status s.

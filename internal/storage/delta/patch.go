@@ -118,7 +118,7 @@ func (p *patcher) child(tag byte, dir int, name, at string, empty bool, depth in
 	case tagLink:
 		return p.link(dir, name, first)
 	}
-	return p.directory(dir, name, at, fresh, tag == tagSubvolume && archive.OnBtrfs(dir), m, depth)
+	return p.directory(dir, name, at, fresh, tag == tagSubvolume && !p.Flat && archive.OnBtrfs(dir), m, depth)
 }
 
 func openDir(dir int, name string) (int, error) {
