@@ -227,6 +227,7 @@ var mayCall = map[string]Callers{
 	"POST /internal/moves/check":                    Member,
 	"POST /internal/moves/round":                    Member,
 	"POST /internal/replication/round":              Member,
+	"POST /internal/replication/scrub":              Member,
 	"POST /internal/moves/switch":                   Member,
 	"GET /internal/instances/adapt":                 Member,
 	"POST /1.0/images":                              trusted,
