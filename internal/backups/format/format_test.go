@@ -331,7 +331,9 @@ func FuzzIndex(f *testing.F) {
 		if err != nil || x.complete() != nil {
 			return
 		}
-		_ = x.checkConfigFile([]byte(text)) // it must not panic
+		if x.hasConfigFile() {
+			_ = x.checkConfigFile([]byte(text)) // it must not panic
+		}
 		for s := range x.Current() + 1 {
 			_, _ = x.IDMap(s) // it must not panic
 			if name := x.entry(s); filepath.Clean(name) != name || strings.Count(name, "/") > 2 {
