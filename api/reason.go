@@ -70,6 +70,7 @@ const (
 	JoinAborted       Reason = "join_aborted"
 	DriverUnavailable Reason = "driver_unavailable"
 	CopyDiffers       Reason = "copy_differs"
+	SourceUnreadable  Reason = "source_unreadable"
 	InUse             Reason = "in_use"
 	NotOwner          Reason = "not_owner"
 	VolumeAmbiguous   Reason = "volume_ambiguous"
@@ -147,6 +148,7 @@ var reasons = map[Reason]reasonInfo{
 	NotOwner:          {http.StatusConflict, "The instance belongs to another cluster member", "try again; incus list shows its member"},
 	DriverUnavailable: {http.StatusBadRequest, "The driver isn't available on this host", "install the missing dependency, or choose another driver; incus info lists the available drivers"},
 	CopyDiffers:       {http.StatusInternalServerError, "The copy differs from its source", "the source is intact; check the disks and the kernel log of the target, then try again"},
+	SourceUnreadable:  {http.StatusInternalServerError, "The source of a copy cannot be read", "check its disks and its kernel log; restore the file from a snapshot, a replica or an export, or delete it"},
 	InUse:             {http.StatusBadRequest, "The object is in use", "remove the objects that use it first; its used_by field lists them"},
 	VolumeAmbiguous:   {http.StatusInternalServerError, "More than one cluster member has a volume of that name", "specify the member that holds the volume: --target MEMBER, or target= in the API"},
 	NotPermitted:      {http.StatusForbidden, "The daemon lacks the required privileges on this host", "run incusd as root"},

@@ -114,12 +114,19 @@ func TestVerifyRepairsEveryVolumeOfAReplica(t *testing.T) {
 		damageMarkers(t, m3, "round-*/rootfs/marker")
 		damageMarkers(t, m3, "round-*/marker")
 		must(t, b.post(m1, api.ReplicaVerify))
-		if r := b.replica(); r.State != api.ReplicaCurrent || r.VerifiedAt.IsZero() || !strings.Contains(r.Difference, `"/rootfs/marker" has other content`) {
+		if r := b.replica(); r.State != api.ReplicaCurrent || r.VerifiedAt.IsZero() || !strings.Contains(r.Difference, `"/rootfs/marker" has other content. The copy of data`) {
 			t.Fatalf("after the repair: %+v", r)
 		}
 		b.awaitDifferenceWarning("check the disks of m3")
 		must(t, b.post(m1, api.ReplicaVerify))
 		b.awaitDifferenceWarning("")
+
+		snapshot := filepath.Join(m3.Dir(), "storage-pools/local/snapshots", m1.View().Snapshots(row(m1, "c1").ID)[0].ID)
+		must(t, os.RemoveAll(snapshot))
+		must(t, b.post(m1, api.ReplicaVerify))
+		if _, err := os.Stat(snapshot); err != nil || b.replica().Difference != "The copy of c1/before is missing" {
+			t.Fatalf("after the loss of a snapshot: %v, %+v", err, b.replica())
+		}
 
 		must(t, b.post(m1, api.ReplicaSwitchOver))
 		b.requireData("c1", "first")

@@ -36,7 +36,8 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 			Offline: m.Offline, Maintenance: m.Maintenance, MaintenanceSince: m.MaintenanceSince, Stopping: m.Stopping, Fenced: m.Fenced != 0, Rival: view.SplitBrain[m.ID],
 			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Error: x.uncertain, ClockKnown: x.clockKnown,
 			Slow: slow[m.ID], UnknownData: unknown[m.ID],
-			Replicas: replicas[[2]string{state.WarnReplica, m.ID}], Diverged: replicas[[2]string{state.WarnDiverged, m.ID}],
+			Replicas:    append(replicas[[2]string{state.WarnReplica, m.ID}], replicas[[2]string{state.WarnReplicaDiffers, m.ID}]...),
+			Diverged:    replicas[[2]string{state.WarnDiverged, m.ID}],
 			Unprotected: replicas[[2]string{state.WarnFailover, m.ID}],
 		}
 		for _, i := range view.InstancesOn(m.ID) {

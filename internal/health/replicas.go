@@ -7,7 +7,8 @@ func (d *diagnosis) replicas() {
 	for _, m := range d.Members {
 		for _, message := range m.Replicas {
 			d.found(api.SeverityWarning, ReplicaDegraded, []string{m.Name}, "Replica of "+message,
-				"See incus replica list --all-projects. If the owner is lost, take over with incus replica promote")
+				"See incus replica list --all-projects. After a difference, run incus replica verify. "+
+					"If the owner is lost, take over with incus replica promote")
 		}
 		for _, message := range m.Unprotected {
 			d.found(api.SeverityWarning, Unprotected, []string{m.Name}, "No automatic failover for "+message,

@@ -21,7 +21,8 @@ const ScrubPath = "/internal/replication/scrub"
 const (
 	// verifyRetryDelay is the delay after a scheduled verification has ended without an outcome.
 	verifyRetryDelay = 10 * time.Minute
-	// repairRetryDelay is the delay after a full transfer has not repaired a difference. Another is unlikely to.
+	// repairRetryDelay is the delay after a full transfer has not repaired a difference, or the owner could not read
+	// its data. Another attempt is unlikely to succeed.
 	repairRetryDelay = 24 * time.Hour
 )
 
@@ -46,7 +47,7 @@ func (s *Service) scheduledVerification(ctx context.Context, r *state.Replicatio
 	if err == nil || errors.Is(err, errInterrupted) {
 		return time.Now().Add(retryInterval), nil
 	}
-	if errors.Is(err, api.CopyDiffers) {
+	if errors.Is(err, api.CopyDiffers) || errors.Is(err, api.SourceUnreadable) {
 		return time.Now().Add(repairRetryDelay), err
 	}
 	return time.Now().Add(verifyRetryDelay), err
@@ -114,10 +115,7 @@ func (s *Service) verify(ctx context.Context, id string, v verifier) (difference
 	}
 	v.Service, v.row, v.seen = s, r, &storage.Verification{Existing: true, Repair: true}
 	if err := v.run(ctx, view); err != nil {
-		if err := v.reportDamage(context.WithoutCancel(ctx)); err != nil {
-			s.cfg.Log.Warn("cannot record the damage of a replica", "id", id, "err", err)
-		}
-		return "", err
+		return "", v.fail(context.WithoutCancel(ctx), err)
 	}
 	if v.seen.Difference() == nil {
 		return "", nil
@@ -145,6 +143,23 @@ func (v *verifier) run(ctx context.Context, view *state.View) error {
 		return v.reportOutcome(ctx, v.row, state.VerifiedRepaired, difference)
 	}
 	return v.reportOutcome(ctx, v.row, state.VerifiedEqual, nil)
+}
+
+// fail records what a failed verification has found, and returns its error.
+func (v *verifier) fail(ctx context.Context, failure error) error {
+	err := v.reportDamage(ctx)
+	if err == nil && errors.Is(failure, api.SourceUnreadable) {
+		err = v.reportOutcome(ctx, v.row, state.VerifiedUnreadable, failure)
+	}
+	if err != nil {
+		v.cfg.Log.Warn("cannot record the outcome of a verification", "id", v.row.Instance, "err", err)
+	}
+	difference := v.seen.Difference()
+	if difference == nil || errors.Is(failure, api.CopyDiffers) || errors.Is(failure, errInterrupted) {
+		return failure
+	}
+	cause := api.AsError(failure)
+	return api.Errorf(cause.Reason, "%s. The repair has failed: %s", api.AsError(difference).Message, cause.Message).WithHint("%s", cause.NextStep())
 }
 
 // reportDamage records a difference, if one has been found.
@@ -184,10 +199,18 @@ func (v *verifier) scrub(ctx context.Context, parent string) (complete bool, err
 	if err != nil {
 		return false, err
 	}
-	return v.cfg.Storage.Scrub(ctx, conn, storage.Scrub{
+	scrub := storage.Scrub{
 		Source: out.Sources[0], Verify: v.seen, Slow: v.background, Progress: v.progress,
 		OnDifference: func() error { return v.reportDamage(ctx) },
-	})
+	}
+	if r.Last != nil && r.NextHolder == "" {
+		for _, volume := range r.Last.Content.Volumes {
+			if volume.Parent == parent && volume.Pool == scrub.Source.Pool.Name {
+				scrub.Committed, scrub.Snapshots = true, volume.Snapshots
+			}
+		}
+	}
+	return v.cfg.Storage.Scrub(ctx, conn, scrub)
 }
 
 // verifyInRounds runs rounds until one is equal. A round ends at its first difference, and the next one sends that volume in full.

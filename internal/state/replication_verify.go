@@ -23,6 +23,8 @@ type ReplicaVerification struct {
 	Difference string `json:"difference,omitempty"`
 	// Damaged says that the difference has not been repaired yet.
 	Damaged bool `json:"damaged,omitempty"`
+	// Unreadable says that Difference names a file that the owner could not read.
+	Unreadable bool `json:"unreadable,omitempty"`
 }
 
 // Outcomes of a ReplicaVerify.
@@ -35,6 +37,8 @@ const (
 	VerifiedRepaired = "repaired"
 	// VerifiedSuspect: a move that has built on the replica has arrived with a difference.
 	VerifiedSuspect = "suspect"
+	// VerifiedUnreadable: the owner cannot read its own data.
+	VerifiedUnreadable = "unreadable"
 )
 
 // ReplicaVerify is the body of "replica.verify", version 1: the owner reports the outcome of a comparison. It is rejected with
@@ -57,6 +61,7 @@ func applyReplicaVerify(tx *transaction, b *ReplicaVerify) (any, error) {
 	next := *r
 	v := &next.Verification
 	v.Difference = TruncateReason(b.Difference)
+	v.Unreadable = b.Outcome == VerifiedUnreadable
 	switch b.Outcome {
 	case VerifiedEqual, VerifiedRepaired:
 		v.At, v.Due = tx.now, tx.now.Add(VerificationInterval)
@@ -64,7 +69,7 @@ func applyReplicaVerify(tx *transaction, b *ReplicaVerify) (any, error) {
 	case VerifiedDamaged:
 		v.Due = tx.now
 		v.Damaged = true
-	case VerifiedSuspect:
+	case VerifiedSuspect, VerifiedUnreadable:
 		v.Due = tx.now
 	default:
 		return nil, badRequest("Unknown outcome %.40q", b.Outcome)
@@ -96,6 +101,9 @@ func (v *View) CheckVerifiable() error {
 func (v *View) differenceProblem(r *Replication) string {
 	if r.Verification.Difference == "" {
 		return ""
+	}
+	if r.Verification.Unreadable {
+		return "check the disks of " + v.MemberName(r.Owner) + "; the replica may be the only intact copy. " + r.Verification.Difference
 	}
 	return "check the disks of " + v.MemberName(r.Holder) + ", and the repair in incus replica list. " + r.Verification.Difference
 }

@@ -46,6 +46,9 @@ func TestDifferenceIsReportedUntilAVerificationFindsNone(t *testing.T) {
 	if v := r.Verification; r.State(w.now) != api.ReplicaCurrent || v.Due.Sub(v.At) != VerificationInterval || !strings.Contains(w.differenceWarning(), "f differs") {
 		t.Errorf("a repaired replica: %+v, with the warning %q", v, w.differenceWarning())
 	}
+	if w.verify(VerifiedUnreadable, "f is unreadable"); !strings.Contains(w.differenceWarning(), "may be the only intact copy") {
+		t.Errorf("an owner that cannot read has the warning %q", w.differenceWarning())
+	}
 	if w.verify(VerifiedEqual, ""); w.differenceWarning() != "" {
 		t.Errorf("an equal replica has the warning %q", w.differenceWarning())
 	}

@@ -18,6 +18,9 @@ type Scrub struct {
 	Source Source
 	// Verify receives the result, and passes it on to a later round.
 	Verify *Verification
+	// Committed says that the other end should have a checkpoint, and the snapshots with the IDs in Snapshots.
+	Committed bool
+	Snapshots []string
 	// Slow leaves at least half of the time of both disks to others.
 	Slow     bool
 	Progress func(string)
@@ -42,14 +45,14 @@ func (m *Manager) Scrub(ctx context.Context, conn io.ReadWriteCloser, scrub Scru
 			return err
 		}
 		return m.usePool(ctx, scrub.Source.Pool, func(driver) error {
-			complete, err = s.scrub(ctx)
+			complete, err = s.scrub(ctx, scrub)
 			return err
 		})
 	})
 	return complete, err
 }
 
-func (s *sender) scrub(ctx context.Context) (complete bool, err error) {
+func (s *sender) scrub(ctx context.Context, scrub Scrub) (complete bool, err error) {
 	if err := s.negotiate(ctx); err != nil {
 		return false, err
 	}
@@ -57,7 +60,10 @@ func (s *sender) scrub(ctx context.Context) (complete bool, err error) {
 	if o.verified == nil {
 		return false, link.ErrProtocol
 	}
-	if len(o.Checkpoints) > 0 { // the next round sends whatever is missing
+	if err := s.recordMissing(o, scrub); err != nil {
+		return false, err
+	}
+	if len(o.Checkpoints) > 0 {
 		if complete, err = s.scrubCheckpoint(ctx, o, stateRef{Checkpoint: o.Checkpoints[len(o.Checkpoints)-1]}); err != nil {
 			return false, err
 		}
@@ -74,6 +80,27 @@ func (s *sender) scrub(ctx context.Context) (complete bool, err error) {
 	}
 	_, err = s.call(request{Op: opDone})
 	return complete && len(o.Wanted) == 0, err
+}
+
+// recordMissing records the states that the other end has lost. The next round sends them again.
+func (s *sender) recordMissing(o *outgoing, scrub Scrub) error {
+	var missing []string
+	if scrub.Committed && len(o.Checkpoints) == 0 {
+		missing = append(missing, o.Name)
+	}
+	expected := setOf(scrub.Snapshots)
+	for _, snapshot := range o.Snapshots {
+		if _, wanted := slices.BinarySearch(o.Wanted, snapshot.ID); wanted && expected[snapshot.ID] {
+			missing = append(missing, o.Name+"/"+snapshot.Name)
+		}
+	}
+	for _, name := range missing {
+		s.Verify.record(api.Errorf(api.CopyDiffers, "The copy of %s is missing", name))
+	}
+	if len(missing) == 0 || s.onDifference == nil {
+		return nil
+	}
+	return s.onDifference()
 }
 
 // scrubCheckpoint compares a checkpoint with this pool's own or, if that has none, with the volume.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 	"time"
 
 	"incusd/api"
@@ -19,7 +20,7 @@ const maxIndex = 4 << 30
 func (s *sender) sendState(ctx context.Context, o *outgoing, v Volume, state stateRef, asOf time.Time, index bool) error {
 	if err := s.sendNative(ctx, o, v, state); err != errNotNative {
 		o.setBase(sendBase{})
-		return err
+		return s.noteLongPath(o, err)
 	}
 	if err := s.begin(ctx, o, v, state); err != nil {
 		return err
@@ -27,12 +28,23 @@ func (s *sender) sendState(ctx context.Context, o *outgoing, v Volume, state sta
 	return s.patch(ctx, o, v, asOf, index)
 }
 
+// noteLongPath makes later transfers of a source use file deltas if its stream has failed on a path beyond PATH_MAX.
+func (s *sender) noteLongPath(o *outgoing, err error) error {
+	if err == nil || o.Pool.Driver != "btrfs" || !strings.Contains(err.Error(), "send ioctl failed with -36") { // ENAMETOOLONG
+		return err
+	}
+	s.longPaths.Store(volumeLockKey(o.Pool, o.Volume), nil)
+	return api.Errorf(api.TooLarge, "%s has a path of more than 4,096 bytes, which btrfs cannot send", s.name).
+		WithHint("repeat the command, which then sends the files one by one")
+}
+
 var errNotNative = errors.New("no native stream applies")
 
 func (s *sender) sendNative(ctx context.Context, o *outgoing, v Volume, state stateRef) error {
 	streamer, ok := o.driver.(DeltaStreamer)
 	base, isEmpty := o.base.local, o.base.stateRef == stateRef{}
-	if !ok || o.Native != o.Pool.Driver || base == nil && !isEmpty {
+	_, hasLongPaths := s.longPaths.Load(volumeLockKey(o.Pool, o.Volume))
+	if !ok || hasLongPaths || o.Native != o.Pool.Driver || base == nil && !isEmpty {
 		return errNotNative
 	}
 	if isEmpty {

@@ -3,7 +3,9 @@ package storage
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
+	"syscall"
 
 	"incusd/api"
 	"incusd/internal/storage/compare"
@@ -23,9 +25,10 @@ type Verification struct {
 	// any checkpoint.
 	Repair bool
 
-	sources   map[string]*verifiedSource // by volumeLockKey
-	first     error
-	recurring bool
+	sources map[string]*verifiedSource // by volumeLockKey
+	// differences has the message of each state that has differed.
+	differences []string
+	recurring   bool
 }
 
 // A verifiedSource is what a Verification knows about the copies of one Source.
@@ -55,8 +58,19 @@ func (v *Verification) of(s Source) *verifiedSource {
 // Repairable reports whether another round may repair the differences: no volume has differed although it was sent in full.
 func (v *Verification) Repairable() bool { return !v.recurring }
 
-// Difference returns the api.CopyDiffers of the first difference, even if that has been repaired; nil if there was none.
-func (v *Verification) Difference() error { return v.first }
+// Difference returns an api.CopyDiffers with the differences so far, even if they have been repaired; nil if there were none.
+func (v *Verification) Difference() error {
+	if len(v.differences) == 0 {
+		return nil
+	}
+	return api.Errorf(api.CopyDiffers, "%s", strings.Join(v.differences, ". "))
+}
+
+func (v *Verification) record(difference *api.Error) {
+	if len(v.differences) < compare.MaxDifferences && !slices.Contains(v.differences, difference.Message) {
+		v.differences = append(v.differences, difference.Message)
+	}
+}
 
 // planVerification decides whether a round verifies a source.
 func (s *sender) planVerification(o *outgoing) {
@@ -171,7 +185,9 @@ func (s *sender) compare(ctx context.Context, o *outgoing, v Volume, state state
 			return err
 		}
 		tree.Path = path
-		if result, err = compare.Run(ctx, s.conn, tree, options); err != nil {
+		if result, err = compare.Run(ctx, s.conn, tree, options); errors.Is(err, syscall.EIO) {
+			return api.Errorf(api.SourceUnreadable, "The data of %s cannot be read: %v", s.name, err)
+		} else if err != nil {
 			return explainComparison(err)
 		}
 		return s.conn.Receive(new(response))
@@ -229,9 +245,7 @@ func (s *sender) judge(o *outgoing, state stateRef, result compare.Result) error
 		s.distrustCheckpoints(o)
 	}
 	err := errDiffers(s.name, result.Differences)
-	if s.Verify.first == nil {
-		s.Verify.first = err
-	}
+	s.Verify.record(err)
 	return err
 }
 
@@ -242,7 +256,7 @@ func (s *sender) distrustCheckpoints(o *outgoing) {
 	o.verified.scrubbed = nil // the repair replaces all files
 }
 
-func errDiffers(name string, differences []compare.Difference) error {
+func errDiffers(name string, differences []compare.Difference) *api.Error {
 	var files []string
 	for _, difference := range differences {
 		files = append(files, difference.String())

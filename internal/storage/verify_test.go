@@ -350,3 +350,20 @@ func TestDirPoolOnBtrfsKeepsTheMarksOfSubvolumes(t *testing.T) {
 		must(t, errors.Join(err, deleteAll(m, dir)))
 	})
 }
+
+func TestPathThatBtrfsCannotSendGoesAsAFileDelta(t *testing.T) {
+	withPools(t, []string{"btrfs"}, func(t *testing.T, m *Manager, p Pool) {
+		from := ContainerVolume("1")
+		_, err := m.host.run(t.Context(), "bash", "-ec", "cd $0; x=$(printf %0200d 0); for i in $(seq 25); do mkdir $x; cd -P $x; done; echo hi >f",
+			sourceTree(t, m, p, from))
+		must(t, err)
+		out := Outgoing{Idle: true, Verify: new(Verification), Sources: []Source{{Pool: p, Volume: from, Name: "c"}}}
+		in := Incoming{Targets: []Target{{Pool: p, Volume: ContainerVolume("2")}}}
+		_, err = sendPlainly(t.Context(), m, out, in)
+		if err != nil { // a later kernel may send it
+			requireError(t, err, api.TooLarge, "c has a path of more than 4,096 bytes")
+			_, err = sendPlainly(t.Context(), m, out, in)
+		}
+		must(t, err)
+	})
+}

@@ -41,6 +41,7 @@ type finding struct {
 	Content    uint64 `json:"content,omitempty"`
 	// Failure is why the entry could not be read.
 	Failure string `json:"failure,omitempty"`
+	err     error
 	// changed says that the entry is no longer as it was listed.
 	changed bool
 }
@@ -98,7 +99,7 @@ func (in *inspector) inspect(ctx context.Context, tasks []task) ([]finding, erro
 	for n := 0; n < len(tasks) && ctx.Err() == nil; n++ {
 		handle, err := in.opener.open(tasks[n].entry)
 		if err != nil {
-			findings[n] = finding{Failure: err.Error(), changed: hasDisappeared(err)}
+			findings[n] = finding{Failure: err.Error(), err: err, changed: hasDisappeared(err)}
 			continue
 		}
 		buffer := <-in.buffers
@@ -110,7 +111,7 @@ func (in *inspector) inspect(ctx context.Context, tasks []task) ([]finding, erro
 			if errors.As(err, new(writebackError)) {
 				fail(&os.PathError{Op: "write", Path: tasks[n].entry.path(), Err: err})
 			} else if err != nil {
-				findings[n].Failure = err.Error()
+				findings[n].Failure, findings[n].err = err.Error(), err
 			}
 			unix.Close(handle)
 			in.buffers <- buffer

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"os"
 	"slices"
 	"time"
 
@@ -299,8 +300,8 @@ func (r *runner) compareFindings(ctx context.Context, pairs []pair) error {
 		case source.changed:
 			p.source.changed = kernelTime()
 			r.differ(p.source, "was changed in the source")
-		case source.Failure != "":
-			return fmt.Errorf("read the source of %q: %s", p.source.path(), source.Failure)
+		case source.err != nil:
+			return &os.PathError{Op: "read", Path: fmt.Sprintf("%.200q", p.source.path()), Err: source.err}
 		case copy.Failure != "":
 			r.differ(p.source, fmt.Sprintf("cannot be read (%.80q)", copy.Failure))
 		case copy.Content != source.Content:

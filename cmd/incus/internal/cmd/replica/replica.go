@@ -169,7 +169,7 @@ func verifyCommand(a *cli.App) *cobra.Command {
 			if difference, _ := op.Metadata["difference"].(string); difference != "" {
 				_, err = fmt.Fprintf(a.Stdout, "%s\nThe replica of %s has been repaired. Check the disks of its holder.\n", difference, name)
 			} else {
-				_, err = fmt.Fprintf(a.Stdout, "The replica of %s equals its source.\n", name)
+				_, err = fmt.Fprintf(a.Stdout, "The replica of %s equals its source, as of its last round.\n", name)
 			}
 			return err
 		},
