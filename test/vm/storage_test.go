@@ -95,7 +95,7 @@ func TestStorage(t *testing.T) {
 		g.says("incus config device set c root limits.write=1MB; cat "+cgroup+"io.max; zpool get -Ho value autotrim default", "wbps=1000000 .*\non$")
 	})
 	g.runContainer("lvm", "tiny c -s thin", func(g *guest) {
-		const used = "sync; lvs --noheadings -o data_percent -S 'lv_name=~^containers' thin | cut -d. -f1"
+		const used = "sync; lvs --noheadings -o data_percent -S 'lv_name=~^containers && lv_name!~records' thin | cut -d. -f1"
 		g.says("incus exec c -- dd if=/dev/zero of=/big bs=1M count=120 2>/dev/null; "+used, `^[3-5]\d$`)
 		g.sh("incus exec c -- rm /big")
 		g.await(used, `^1?\d$`)
