@@ -188,7 +188,7 @@ func TestContainerCannotTakeAllConnections(t *testing.T) {
 }
 
 func TestContainerThatDoesNotListenIsNotWaitedFor(t *testing.T) {
-	w := newWorld(t, func(s *Server) { s.http.WriteTimeout /= 100 })
+	w := newWorld(t, func(s *Server) { s.http.WriteTimeout = time.Second })
 	conn, err := net.Dial("unix", w.folder+"/sock")
 	if err != nil {
 		t.Fatal(err)
