@@ -1,10 +1,9 @@
 package state
 
-import (
-	"math"
+import "incusd/api"
 
-	"incusd/api"
-)
+// unboundedRoom is math.MaxInt64.
+const unboundedRoom = 1<<63 - 1
 
 // LimitsDisk reports whether a project's disk limits count the sizes of its volumes and root disks on a pool.
 func (v *View) LimitsDisk(project, pool string) bool {
@@ -16,12 +15,12 @@ func (v *View) LimitsDisk(project, pool string) bool {
 func (v *View) DiskRoom(project string) int64 {
 	p, ok := v.Project(project)
 	if !ok {
-		return math.MaxInt64
+		return unboundedRoom
 	}
 	left := func(key, pool string) int64 {
 		limit, err := api.ParseSize(p.Config[key])
 		if p.Config[key] == "" || err != nil {
-			return math.MaxInt64
+			return unboundedRoom
 		}
 		return max(0, limit-usageIn(v.txn, project, pool).size.bytes())
 	}
