@@ -250,7 +250,8 @@ func (s *Service) outgoing(view *state.View, call RoundCall) (storage.Outgoing, 
 	return out, nil
 }
 
-// dial opens a round or a scrub. The context of the request is cancelled only if it takes too long, so that the connection outlives it.
+// dial opens a round or a scrub. The context of the request is cancelled only if it takes too long, so that the
+// connection outlives it.
 func (s *Service) dial(ctx context.Context, holder *state.Member, path string, call RoundCall) (io.ReadWriteCloser, error) {
 	bounded, cancel := context.WithCancelCause(ctx)
 	defer time.AfterFunc(dialTimeout, func() { cancel(context.DeadlineExceeded) }).Stop()

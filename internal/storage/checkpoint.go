@@ -121,10 +121,14 @@ func (m *Manager) DeleteCheckpoints(ctx context.Context, p Pool, chain string, k
 	}
 	return m.usePool(ctx, p, func(d driver) error {
 		return m.deleteCheckpoints(ctx, d, p, chain, func(c checkpoint) bool {
-			if keep == 0 || c.round() == keep {
-				return c.round() != keep
+			if c.round() == keep {
+				return false
 			}
-			return !m.background.supersede(volumeLockKey(p, SnapshotVolume(c.id(chain))))
+			if keep == 0 {
+				return true
+			}
+			leftToScrub := m.background.supersede(volumeLockKey(p, SnapshotVolume(c.id(chain))))
+			return !leftToScrub
 		})
 	})
 }

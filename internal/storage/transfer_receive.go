@@ -103,9 +103,10 @@ func (r *receiver) run(ctx context.Context) error {
 		if err := r.conn.Receive(&req); err != nil {
 			return err
 		}
-		if req.Op == opDone && r.ReadOnly {
-			return r.conn.Send(response{})
-		} else if req.Op == opDone {
+		if req.Op == opDone {
+			if r.ReadOnly {
+				return r.conn.Send(response{})
+			}
 			return r.finish(req.State)
 		}
 		if req.Target < 0 || req.Target >= len(r.targets) {

@@ -12,7 +12,7 @@ import (
 
 // A stamp changes whenever a file does. The zero stamp matches nothing.
 //
-// The kernel sets the change time when a write begins, or when a clean page of a mapping is first stored to. The content may go on
+// The kernel sets the change time when a write begins, or when a clean page of a mapping is first stored to. The content may keep
 // changing after that, so a file gets a stamp only once its writes have ended and its pages are clean.
 type stamp struct {
 	inode uint64

@@ -3,6 +3,7 @@ package replica
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"strconv"
 	"strings"
@@ -123,6 +124,20 @@ func showCommand(a *cli.App) *cobra.Command {
 	}
 }
 
+// update sends a request for the replica that arg names, and returns the name of its instance and the finished operation.
+func update(ctx context.Context, a *cli.App, arg string, req api.ReplicaPost, title string) (string, *api.Operation, error) {
+	c, name, err := a.ConnectInstance(arg)
+	if err != nil {
+		return "", nil, err
+	}
+	op, err := c.UpdateReplica(ctx, name, req)
+	if err != nil {
+		return "", nil, err
+	}
+	op, err = a.WaitOrCancel(ctx, c, op, title)
+	return name, op, err
+}
+
 func syncCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:               "sync [<remote>:]<instance>",
@@ -132,14 +147,7 @@ func syncCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteInstances(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, name, err := a.ConnectInstance(args[0])
-			if err != nil {
-				return err
-			}
-			op, err := c.UpdateReplica(cmd.Context(), name, api.ReplicaPost{Action: api.ReplicaSync})
-			if err == nil {
-				_, err = a.WaitOrCancel(cmd.Context(), c, op, "Syncing replica")
-			}
+			_, _, err := update(cmd.Context(), a, args[0], api.ReplicaPost{Action: api.ReplicaSync}, "Syncing replica")
 			return err
 		},
 	}
@@ -155,15 +163,8 @@ func verifyCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteInstances(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, name, err := a.ConnectInstance(args[0])
+			name, op, err := update(cmd.Context(), a, args[0], api.ReplicaPost{Action: api.ReplicaVerify}, "Verifying replica")
 			if err != nil {
-				return err
-			}
-			op, err := c.UpdateReplica(cmd.Context(), name, api.ReplicaPost{Action: api.ReplicaVerify})
-			if err != nil {
-				return err
-			}
-			if op, err = a.WaitOrCancel(cmd.Context(), c, op, "Verifying replica"); err != nil {
 				return err
 			}
 			if difference, _ := op.Metadata["difference"].(string); difference != "" {
