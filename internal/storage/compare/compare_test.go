@@ -104,9 +104,10 @@ func overwrite(path string, at int64, data []byte) error {
 	})
 }
 
-// awaitSettled waits until a change at this moment has a settled stamp.
+// awaitSettled waits until a change at this moment has a settled stamp. It reads the exact clock, because since Linux 6.13 a change
+// time can be ahead of kernelTime.
 func awaitSettled() {
-	changed := unix.NsecToTimespec(kernelTime().UnixNano() | 1)
+	changed := unix.NsecToTimespec(time.Now().UnixNano() | 1)
 	for ticks := time.Tick(5 * time.Millisecond); !isSettled(changed); {
 		<-ticks
 	}

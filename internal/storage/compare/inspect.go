@@ -82,10 +82,11 @@ func evict(fd int) error {
 	return nil
 }
 
-// settle ends the writes that would change a file without changing its stamp. Seeking waits for a write call in progress, which
-// has set the change time when it began. Writeback makes the next store through a shared mapping set the time.
+// settle ends the writes that would change a file without changing its stamp. A write call in progress has set the change time
+// when it began, and holds the lock of the inode. The removal of an attribute waits for that lock on every file system, and then
+// fails, because the name is in no namespace. Writeback makes the next store through a shared mapping set the time.
 func settle(fd int) error {
-	_, _ = unix.Seek(fd, 0, unix.SEEK_DATA)
+	_ = unix.Fremovexattr(fd, "incusd")
 	_ = unix.SyncFileRange(fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT) // the read decides whether the file is readable
 	return nil
 }
