@@ -3611,7 +3611,7 @@ paths:
       operationId: networks_post
       tags: [networks]
       summary: Create a network
-      description: 'With `target`, the request only stores that member''s keys; a final request without it creates the object on all members. Access: trusted clients; a restricted client only within its projects.'
+      description: 'A request without `target` creates the object on all members. Member-specific keys need an earlier request with `target` for each member, which only stores them. Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: project
           in: query
@@ -4928,7 +4928,7 @@ paths:
       operationId: storage_pools_post
       tags: [storage-pools]
       summary: Create a storage pool
-      description: 'With `target`, the request only stores that member''s keys; a final request without it creates the object on all members. Access: unrestricted clients.'
+      description: 'A request without `target` creates the object on all members. Member-specific keys need an earlier request with `target` for each member, which only stores them. Access: unrestricted clients.'
       parameters:
         - name: target
           in: query

@@ -142,7 +142,6 @@ func TestBridgeWithoutAddressesIsGivenThem(t *testing.T) {
 func TestTwoStepsWithTheTextsOfTheProtocol(t *testing.T) {
 	b := newCluster(t, "node1", "node2")
 	const pools = "/1.0/storage-pools"
-	wantRefusal(t, b.do(request{method: "POST", path: pools, body: `{"name":"local","driver":"dir"}`}), 500, api.BadRequest, "Pool not pending on any node (use --target <node> first)")
 	b.send("POST", pools+"?target=node1", `{"name":"local","driver":"dir","config":{"source":"/a"}}`, 201)
 	wantRefusal(t, b.do(request{method: "POST", path: pools + "?target=node1", body: `{"name":"local","driver":"dir"}`}), 400, api.BadRequest, `The storage pool already defined on member "node1"`)
 	wantRefusal(t, b.do(request{method: "POST", path: pools + "?target=node2", body: `{"name":"local","driver":"dir","config":{"user.a":"b"}}`}), 500, api.BadRequest, `Config key "user.a" may not be used as member-specific key`)
@@ -158,7 +157,7 @@ func TestTwoStepsWithTheTextsOfTheProtocol(t *testing.T) {
 	}
 	wantRefusal(t, b.do(request{method: "PUT", path: pools + "/local", body: `{"config":{"user.a":"b"}}`}), 400, api.BadRequest, "Cannot update storage pool global config when not in created state")
 	const networks = "/1.0/networks"
-	wantRefusal(t, b.do(request{method: "POST", path: networks, body: `{"name":"br0"}`}), 500, api.BadRequest, "Network not pending on any node (use --target <node> first)")
+	wantRefusal(t, b.do(request{method: "POST", path: networks, body: `{"name":"br0","type":"physical"}`}), 500, api.BadRequest, "Network not pending on any node (use --target <node> first)")
 	b.send("POST", networks+"?target=node1", `{"name":"br0"}`, 201)
 	wantRefusal(t, b.do(request{method: "POST", path: networks + "?target=node1", body: `{"name":"br0"}`}), 409, api.Conflict, `Network "br0" is already defined on member "node1"`)
 	wantRefusal(t, b.do(request{method: "POST", path: networks, body: `{"name":"br0"}`}), 500, api.BadRequest, "Network not defined on nodes: node2")

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -91,80 +90,6 @@ func alone(view *raftstore.View) (*state.Member, bool) {
 		return nil, false
 	}
 	return members[0], true
-}
-
-// create creates a pool or network. If there are several members, it does one of the two steps.
-func (s *Service) create(ctx context.Context, view *raftstore.View, row state.Entity, target string, by *api.EventRequestor) error {
-	own, global := split(row.Kind, row.Type, row.Config)
-	if target != "" {
-		return s.define(ctx, view, row, target, own, global, by)
-	}
-	body := state.EntityCreate{
-		ID: uuid.NewString(), Kind: row.Kind, Project: row.Project, Name: row.Name, Type: row.Type,
-		Description: row.Description, Config: global, SharedParent: s.sharesParent(view, &row),
-	}
-	member, single := alone(view)
-	switch {
-	case single:
-		body.MemberID, body.MemberConfig = member.ID, own
-		if err := s.checkHere(ctx, view, row); err != nil {
-			return err
-		}
-	case len(own) > 0:
-		return api.Errorf(api.BadRequest, "Config key %q is cluster member specific", first(own)).WithCode(http.StatusInternalServerError).
-			WithHint("set it with --target for each member, then run the command without that key")
-	}
-	made, err := s.propose(ctx, state.KindEntityCreate, body, by)
-	if err != nil {
-		return err
-	}
-	err = s.awaitReports(ctx, made)
-	if single && made.ID == body.ID && errors.Is(err, api.EntityFailed) {
-		return s.rollBackCreate(ctx, made, err)
-	}
-	return err
-}
-
-// checkHere checks that a single server can create the entity, before anything is committed.
-func (s *Service) checkHere(ctx context.Context, view *raftstore.View, row state.Entity) error {
-	var part state.EntityMember
-	if found := view.Named(row.Kind, row.Project, "", row.Name); len(found) > 0 && !found[0].Deleting {
-		if found[0].Created {
-			return nil // the command rejects it, or tries again what has failed
-		}
-		part = found[0].Members[s.store.ID()]
-	}
-	// The values of the first step hold, unless the row has others.
-	row.Config = merged(part.Config, row.Config)
-	return s.machine.check(ctx, goalOf(&row, state.EntityMember{}, s.store.ID()))
-}
-
-// rollBackCreate removes an entity that its only member failed to create. It proposes without a requestor, whose
-// permissions may have been revoked by now.
-func (s *Service) rollBackCreate(ctx context.Context, row state.EntityResult, why error) error {
-	if _, err := s.propose(ctx, state.KindEntityDelete, state.EntityDelete{ID: row.ID}, nil); err != nil {
-		s.log.Warn("cannot roll back a failed creation; the entity stays Errored", "kind", row.Kind, "name", row.Name, "err", err)
-	}
-	return why
-}
-
-// define does the first step of a creation in two steps.
-func (s *Service) define(ctx context.Context, view *raftstore.View, row state.Entity, target string, own, global map[string]string, by *api.EventRequestor) error {
-	switch {
-	case len(global) > 0:
-		return api.Errorf(api.BadRequest, "Config key %q may not be used as member-specific key", first(global)).WithCode(http.StatusInternalServerError).
-			WithHint("set it in the final step, without --target")
-	case row.Description != "":
-		return api.Errorf(api.BadRequest, "The %s description cannot be set for a specific member", kindText(row.Kind))
-	}
-	m, err := targeted(view, target)
-	if err != nil {
-		return err
-	}
-	_, err = s.propose(ctx, state.KindEntityDefine, state.EntityDefine{
-		ID: uuid.NewString(), Kind: row.Kind, Project: row.Project, Name: row.Name, Type: row.Type, MemberID: m.ID, Config: own,
-	}, by)
-	return err
 }
 
 // update gives a row a description and a configuration. With target, the configuration is that of one member. When it

@@ -38,7 +38,7 @@ func (s *Service) CreateVolume(ctx context.Context, at VolumeAt, post api.Storag
 	err = s.awaitReports(ctx, made)
 	if made.ID == row.ID && errors.Is(err, api.EntityFailed) {
 		// A volume that was there before the call, and was only tried again, may have data. It is not removed.
-		return "", s.rollBackCreate(ctx, made, err)
+		return "", s.rollBackCreate(ctx, made, err, true)
 	}
 	return member.Name, err
 }

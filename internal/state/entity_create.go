@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -84,8 +85,8 @@ func checkDefine(e *Entity, b *EntityDefine, m *Member) error {
 
 // EntityCreate is the body of "entity.create", version 1. If the cluster has one member, or for a volume, it creates
 // the entity in one step on the member MemberID. MemberConfig then adds to the member-specific keys of an earlier
-// "entity.define". Otherwise it is the second step, after one "entity.define" for each member. If it is repeated
-// without Config, the members that are EntityErrored retry. The result is an EntityResult.
+// "entity.define". Otherwise it is the second step, after one "entity.define" for each member, unless AllMembers applies.
+// If it is repeated without Config, the members that are EntityErrored retry. The result is an EntityResult.
 type EntityCreate struct {
 	ID          string            `json:"id"`
 	Kind        string            `json:"kind"`
@@ -103,9 +104,14 @@ type EntityCreate struct {
 	// Filling sets Entity.Filling of a volume, and CreatedAt, unless it is zero, its creation time.
 	Filling   bool      `json:"filling,omitempty"`
 	CreatedAt time.Time `json:"created_at,omitzero"`
+	// AllMembers creates a pool or network that no member has defined in one step, without member-specific keys.
+	AllMembers bool `json:"all_members,omitempty"`
 }
 
 func (b *EntityCreate) requiredVersion() int {
+	if b.AllMembers {
+		return 4
+	}
 	if b.Filling || !b.CreatedAt.IsZero() || b.Config["bridge.mode"] == "overlay" {
 		return 3
 	}
@@ -171,6 +177,12 @@ func (tx *transaction) placeEntity(e *Entity, b *EntityCreate, defined bool) err
 			return api.Errorf(api.NotFound, "Storage pool not found")
 		}
 	}
+	if e.Kind != EntityVolume && b.AllMembers && !defined {
+		for _, m := range members {
+			e.Members[m.ID] = EntityMember{Status: EntityPending}
+		}
+		return nil
+	}
 	if e.Kind == EntityVolume || len(members) == 1 && (!defined || b.MemberID != "") {
 		return tx.placeOn(e, b)
 	}
@@ -193,6 +205,12 @@ func (tx *transaction) placeEntity(e *Entity, b *EntityCreate, defined bool) err
 		return refusal
 	}
 	return nil
+}
+
+// IsUndefined reports whether err rejects the second step of a creation because members lack the first.
+func IsUndefined(err error) bool {
+	return errors.Is(err, api.BadRequest) &&
+		(strings.Contains(err.Error(), " not pending on any node ") || strings.Contains(err.Error(), " not defined on nodes: "))
 }
 
 // placeOn gives a new entity its part on one member. Member-specific keys that were defined before stay, unless the

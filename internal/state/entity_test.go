@@ -2,6 +2,7 @@ package state
 
 import (
 	"encoding/json"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -79,6 +80,26 @@ func TestPoolIsCreatedInTwoSteps(t *testing.T) {
 	}
 	w.says(api.Conflict, "The storage pool is already created", KindEntityCreate, create)
 	w.says(api.Conflict, "Storage pool is not in pending state", KindEntityDefine, definition("local", "id1"))
+}
+
+func TestPoolIsCreatedOnAllMembersUnlessOneHasDefinedIt(t *testing.T) {
+	t.Parallel()
+	w := three(t)
+	create := EntityCreate{ID: "x", Kind: EntityPool, Name: "plain", Type: "dir", AllMembers: true}
+	if e := w.entity(w.must(KindEntityCreate, create)); !e.Created || len(e.Members) != 3 || e.Members["id3"].Status != EntityPending {
+		t.Errorf("%+v", e)
+	}
+	w.says(api.Conflict, "The storage pool is already created", KindEntityCreate, create)
+
+	w.must(KindEntityDefine, definition("local", "id1"))
+	create.ID, create.Name = "y", "local"
+	if err := w.refused(api.BadRequest, KindEntityCreate, create); !IsUndefined(err) {
+		t.Errorf("after the first step on one member: %v", err)
+	}
+	cmd := sampleCommand(t, sample{kind: KindEntityCreate, version: 1, body: create})
+	if err := Check(&cmd, clusterAtVersion(t, 3).s.View()); !errors.Is(err, api.UpgradeUnfinished) {
+		t.Errorf("beside an older member: %v", err)
+	}
 }
 
 func TestOnlyMemberNeedsOneStep(t *testing.T) {

@@ -115,7 +115,7 @@ func samples() []sample {
 		{KindCertificateRemove, 1, CertificateRemove{Fingerprint: "fp3"}},
 		{KindEntityDefine, 1, EntityDefine{ID: "e1", Kind: EntityNetwork, Project: "web", Name: "br0", Type: "bridge", MemberID: "id1", Config: options}},
 		{KindEntityCreate, 1, EntityCreate{ID: "e1", Kind: EntityVolume, Project: "web", Pool: "local", Name: "v1", Type: "filesystem", Description: "text",
-			Config: options, MemberID: "id1", MemberConfig: options, SharedParent: true, Filling: true, CreatedAt: day}},
+			Config: options, MemberID: "id1", MemberConfig: options, SharedParent: true, Filling: true, CreatedAt: day, AllMembers: true}},
 		{KindEntityUpdate, 1, EntityUpdate{Leases: map[string][]string{"10:66:6a:00:00:01": {"10.0.0.2"}}, ID: "e1", Expect: "hash", Description: "text", Config: options, Members: map[string]map[string]string{"id1": options},
 			Hidden: map[string][]string{"id1": {Description, "user.c"}}, SharedParent: true}},
 		{KindEntityRename, 1, EntityRename{ID: "e1", Name: "br1"}},
@@ -228,7 +228,7 @@ func samples() []sample {
 // additions names the newest golden file of each kind that got a field without a new version. The earlier files stay.
 var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate: "-former",
 	KindTokenIssue: "-witness", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-kept",
-	KindMemberMaintenance: "-mode", KindEntityCreate: "-filling", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
+	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindInstanceCreate: "-addresses", KindSnapshotCreate: "-startup", KindSnapshotAdd: "-imported",
 	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation"}

@@ -197,7 +197,7 @@ func storageEndpoints() map[string]endpoint {
 	}
 }
 
-const pendingNote note = "With `target`, the request only stores that member's keys; a final request without it creates the object on all members."
+const pendingNote note = "A request without `target` creates the object on all members. Member-specific keys need an earlier request with `target` for each member, which only stores them."
 
 func networkEndpoints() map[string]endpoint {
 	return map[string]endpoint{

@@ -93,6 +93,9 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 		expect("list -c LS -f csv d", s.Name+",1")
 		incus("delete d")
 	}
+	if said, err := first.Try(t.Context(), "storage", "create", "new", "dir"); err == nil || !strings.Contains(said, "new dir --target MEMBER") {
+		t.Errorf("a creation in one step says %q, %v", said, err)
+	}
 	if format := storeFormat(first); format != "3" {
 		t.Errorf("the mixed cluster has the format %s", format)
 	}

@@ -41,11 +41,11 @@ func (r *Type[O, P]) ReadNew(pairs []string, description string) (P, error) {
 // read reads a resource from stdin. It returns the zero value if stdin is a terminal.
 func (r *Type[O, P]) read() (O, error) { return cli.ReadObject[O](r.App) }
 
-// TwoPhaseHelp is the help text for resources that must first be defined on each member. Its %s takes examples of
+// TwoPhaseHelp is the help text for resources that can be defined on each member first. Its %s takes examples of
 // member-specific keys.
-const TwoPhaseHelp = "\n\nIn a cluster with several members, creation has two phases. First run the command for each member\n" +
-	"with --target and the member-specific keys, such as %s. Then run it once without --target.\n" +
-	"If a member fails, repeat the last command without keys to retry.\n\n" +
+const TwoPhaseHelp = "\n\nIn a cluster, one command creates it on all members, unless they need member-specific keys, such as\n" +
+	"%s. In that case, first run the command for each member with --target and only those keys.\n" +
+	"Then run it once without --target. If a member fails that last command, repeat it without keys to retry.\n\n" +
 	"If stdin is not a terminal, the description and configuration are read from it as YAML."
 
 // PrintCreated confirms either phase of a creation: pending on target, or created.
