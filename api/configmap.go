@@ -39,16 +39,22 @@ func (m *ConfigMap) UnmarshalJSON(data []byte) error {
 
 // UnmarshalYAML accepts scalars of any type as strings.
 func (m *ConfigMap) UnmarshalYAML(node *yaml.Node) error {
-	for _, scalar := range node.Content {
-		if scalar.Tag == "!!timestamp" {
-			scalar.Tag = "!!str"
-		}
-	}
+	datesAsStrings(node)
 	var raw map[string]any
 	if err := node.Decode(&raw); err != nil {
 		return err
 	}
 	return m.fill(raw)
+}
+
+// datesAsStrings keeps the text of dates, also in merged mappings.
+func datesAsStrings(node *yaml.Node) {
+	if node.Tag == "!!timestamp" {
+		node.Tag = "!!str"
+	}
+	for _, child := range node.Content {
+		datesAsStrings(child)
+	}
 }
 
 func (m *ConfigMap) fill(raw map[string]any) error {

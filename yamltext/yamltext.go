@@ -1,7 +1,9 @@
-// Package yamltext writes YAML that reads back as the same values.
+// Package yamltext reads YAML at a cost that is proportional to its size, and writes YAML that reads back as the same values.
+// All YAML of the programs goes through this package.
 //
-// The YAML library does not guarantee that. It writes a text of several lines that begins with a tab in a form that its own
-// parser rejects, and the key "<<" as the merge key. All YAML that the programs write goes through this package.
+// The YAML library guarantees neither. Its time and memory grow quadratically with the keys of a mapping, with tag directives,
+// and with comments after nested blocks, and exponentially with aliases. It writes a text of several lines that begins with a
+// tab in a form that its own parser rejects, and the key "<<" as the merge key.
 package yamltext
 
 import (

@@ -6,13 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
-	"go.yaml.in/yaml/v3"
 	"golang.org/x/term"
 
 	"incusd/api"
@@ -59,24 +60,45 @@ func edit(cmd *cobra.Command, s *recovery.Server) error {
 	if err != nil {
 		return err
 	}
-	var edited databaseText
-	dec := yaml.NewDecoder(strings.NewReader(text))
-	dec.KnownFields(true)
-	if err := dec.Decode(&edited); err != nil && !errors.Is(err, io.EOF) {
+	members, err := parseMembers(text)
+	if err != nil {
 		return api.Errorf(api.BadRequest, "cannot parse the member list: %v", err)
 	}
-	if err := s.Edit(edited.Members); err != nil {
+	if err := s.Edit(members); err != nil {
 		return err
 	}
 	fmt.Fprintln(cmd.OutOrStdout(), "Addresses recorded. Apply the same list on all other members while they are stopped, then start them.")
 	return nil
 }
 
+// parseMembers decodes a databaseText. It refuses unknown keys, because a misspelled one would not take effect.
+func parseMembers(text string) (members []api.ClusterDatabaseMember, err error) {
+	var edited struct {
+		Members []struct {
+			Known   api.ClusterDatabaseMember `yaml:",inline"`
+			Unknown map[string]any            `yaml:",inline"`
+		} `yaml:"members"`
+		Unknown map[string]any `yaml:",inline"`
+	}
+	if err := yamltext.Unmarshal([]byte(text), &edited); err != nil {
+		return nil, err
+	}
+	unknown := slices.Collect(maps.Keys(edited.Unknown))
+	for _, m := range edited.Members {
+		members = append(members, m.Known)
+		unknown = slices.AppendSeq(unknown, maps.Keys(m.Unknown))
+	}
+	if len(unknown) > 0 {
+		return nil, fmt.Errorf("unknown key %.80q", slices.Min(unknown))
+	}
+	return members, nil
+}
+
 func editedText(in io.Reader, before string) (string, error) {
 	if f, ok := in.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		return runEditor(before)
 	}
-	data, err := io.ReadAll(in)
+	data, err := io.ReadAll(io.LimitReader(in, yamltext.MaxSize+1))
 	return string(data), err
 }
 

@@ -7,8 +7,6 @@ import (
 	"path"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
-
 	"incusd/api"
 	"incusd/internal/durable"
 	"incusd/yamltext"
@@ -21,13 +19,15 @@ const TemplatesDir = templates
 // the instance was created without an image.
 func ReadOwn(folder *os.Root) (api.ImageMetadata, error) {
 	var m api.ImageMetadata
-	text, err := folder.ReadFile(metadataFile)
+	file, err := folder.Open(metadataFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, nil
 	}
-	if err == nil {
-		err = yaml.Unmarshal(text, &m)
+	if err != nil {
+		return m, err
 	}
+	defer file.Close()
+	err = yamltext.Read(file, &m)
 	return m, err
 }
 
@@ -44,6 +44,9 @@ func WriteOwn(folder *os.Root, m api.ImageMetadata) error {
 	text, err := yamltext.Marshal(m)
 	if err != nil {
 		return err
+	}
+	if _, err := yamltext.Parse(text); err != nil { // the instance could not start any more
+		return api.Errorf(api.TooLarge, "The metadata is too large: %v", err).WithHint("remove properties or templates")
 	}
 	return durable.WriteFileIn(folder, metadataFile, text, 0o666)
 }

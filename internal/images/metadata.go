@@ -10,9 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"go.yaml.in/yaml/v3"
-
 	"incusd/api"
+	"incusd/yamltext"
 )
 
 const (
@@ -41,7 +40,7 @@ func parseMetadata(data []byte) (*Metadata, error) {
 		ExpiryDate   int64             `yaml:"expiry_date"`
 		Properties   map[string]string `yaml:"properties"`
 	}
-	if err := yaml.Unmarshal(data, &file); err != nil {
+	if err := yamltext.Unmarshal(data, &file); err != nil {
 		return nil, api.Errorf(api.BadRequest, "metadata.yaml of the image cannot be read: %v", err)
 	}
 	arch, ok := api.Architecture(file.Architecture)

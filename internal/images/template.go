@@ -13,10 +13,10 @@ import (
 	"strconv"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/yamltext"
 )
 
 const (
@@ -54,17 +54,18 @@ type rule struct {
 // Templates and root file system are untrusted: a template has no access to files and bounded time and memory, and no
 // link leads out of the root file system.
 func ApplyTemplates(ctx context.Context, dir string, triggers []string, about TemplateData) error {
-	data, err := os.ReadFile(filepath.Join(dir, metadataFile))
+	metadata, err := os.Open(filepath.Join(dir, metadataFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // the instance was created without an image
 	}
 	if err != nil {
 		return err
 	}
+	defer metadata.Close()
 	var file struct {
 		Templates map[string]rule `yaml:"templates"`
 	}
-	if err := yaml.Unmarshal(data, &file); err != nil {
+	if err := yamltext.Read(metadata, &file); err != nil {
 		return api.Errorf(api.BadRequest, "metadata.yaml of the instance cannot be read: %v", err)
 	}
 	root, err := os.OpenFile(filepath.Join(dir, rootfs), unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)

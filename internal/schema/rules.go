@@ -12,11 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"go.yaml.in/yaml/v3"
-
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/snapshots/policy"
+	"incusd/yamltext"
 )
 
 // A rule checks a value that is not empty. Its error says why the value is refused, in the words of the protocol if it
@@ -185,7 +184,7 @@ func encoded(value string) error {
 }
 
 func document(value string) error {
-	if err := yaml.Unmarshal([]byte(value), new(any)); err != nil {
+	if err := yamltext.Unmarshal([]byte(value), new(any)); err != nil {
 		return fmt.Errorf("Invalid value: not valid YAML: %w", err)
 	}
 	return nil

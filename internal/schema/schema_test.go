@@ -97,7 +97,9 @@ func TestInstanceKeys(t *testing.T) {
 		"snapshots.schedule=0 6 * sun *": "cron", "snapshots.schedule=0 noon * * *": "cron", "snapshots.schedule=0 6 * *": "cron",
 		"snapshots.expiry=1w": "", "snapshots.expiry=soon": "Invalid expiry expression",
 		"cloud-init.user-data=#cloud-config\na: [": "not valid YAML", "cloud-init.user-data=#!/bin/sh\na: [": "",
-		"systemd.credential-binary.x=?": "base64", "security.syscalls.intercept.mount=x": "Invalid value for a boolean",
+		"cloud-init.user-data=#cloud-config\n" + strings.Repeat("k: 1\n", 2000): `not valid YAML: line 3: mapping key "k" already defined at line 2`,
+		"cloud-init.network-config={" + strings.Repeat("k,", 10_000) + "}":      "not valid YAML: line 1",
+		"systemd.credential-binary.x=?":                                         "base64", "security.syscalls.intercept.mount=x": "Invalid value for a boolean",
 		"cluster.evacuate=run":   `Invalid value "run"`,
 		"limit.cpu=2":            "Unknown configuration key: limit.cpu",
 		"limit.cpu=":             "Unknown configuration key: limit.cpu", // what is unset may be misspelt, too

@@ -11,17 +11,12 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
-
 	"incusd/internal/durable"
 	"incusd/yamltext"
 )
 
-const (
-	// btrfsHeaderEntry lists the subvolumes of each state, since each has a stream of its own.
-	btrfsHeaderEntry = "backup/optimized_header.yaml"
-	maxBtrfsHeader   = 4 << 20 // bytes
-)
+// btrfsHeaderEntry lists the subvolumes of each state, since each has a stream of its own.
+const btrfsHeaderEntry = "backup/optimized_header.yaml"
 
 type btrfsHeader struct {
 	Subvolumes []btrfsSubvolume `yaml:"subvolumes"`
@@ -213,11 +208,9 @@ func readBtrfsHeader(r *nativeReader, states []nativeState) (map[string][]btrfsS
 		for _, state := range states {
 			header.Subvolumes = append(header.Subvolumes, btrfsSubvolume{Path: "/", Snapshot: state.name})
 		}
-	case head.Size > maxBtrfsHeader:
-		return nil, corruptArchive("its header has %d bytes", head.Size)
 	default:
 		r.peeked = nil
-		if err := yaml.NewDecoder(r).Decode(&header); err != nil {
+		if err := yamltext.Read(r, &header); err != nil {
 			return nil, r.explain(err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/internal/archive"
 	"incusd/internal/state"
+	"incusd/yamltext"
 )
 
 // limits has the numbers of the tables in docs/limits.md, each by the words before it.
@@ -43,6 +44,13 @@ var limits = map[string]string{
 	"Levels of directories; an instance's `/` is the second":     number(archive.MaxDepth),
 	"Total length of the sparse files, with their holes":         fmt.Sprintf("%d TiB", archive.MaxSparse>>40),
 	"Request body": size(api.MaxBody),
+
+	"Size of the text": size(yamltext.MaxSize),
+	"Lines, list entries, commas and opening brackets together": number(yamltext.MaxEntries),
+	"Levels of nesting": number(yamltext.MaxDepth),
+	"Data that aliases repeat, with 64 bytes for each key and value": number(yamltext.AliasFactor) + " times the size of the text, and " + size(yamltext.MaxSize),
+	"Comment lines times the deepest indentation":                    number(yamltext.CommentFactor) + " times the size of the text",
+	"`%TAG` directives": number(yamltext.MaxTagDirectives) + " bytes",
 }
 
 func number(n int) string {

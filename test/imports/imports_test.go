@@ -108,7 +108,7 @@ var allowed = map[string][]string{
 	"internal/tokens":      {"internal/config", "internal/trust", "internal/raftstore", "internal/state", "api"},
 	"internal/raftstore":   {"internal/wait", "internal/keyedmutex", "internal/durable", "buildinfo", "internal/state", "endorsement", "api"},
 	"internal/state":       {"internal/lease", "api"},
-	"internal/schema":      {"internal/proxy/relay", "internal/snapshots/policy", "internal/support", "internal/config", "api"},
+	"internal/schema":      {"yamltext", "internal/proxy/relay", "internal/snapshots/policy", "internal/support", "internal/config", "api"},
 
 	"internal/snapshots":        {"internal/snapshots/policy", "internal/storage", "internal/raftstore", "internal/state", "api"},
 	"internal/snapshots/policy": {"api"},
@@ -157,7 +157,7 @@ var allowed = map[string][]string{
 	"internal/storage/compare": {},
 	// What a fingerprint leads to is the same question on both sides.
 	"endorsement": {},
-	// Both sides write YAML.
+	// Both sides read and write YAML.
 	"yamltext": {},
 
 	// The command line's side: it knows the daemon by the wire only.
@@ -208,7 +208,7 @@ var allowed = map[string][]string{
 	cli + "session":     {cli + "cpace", "api"},
 	cli + "cpace":       {},
 	cli + "conf":        {"yamltext", "api"},
-	cli + "document":    {},
+	cli + "document":    {"yamltext"},
 	cli + "gate":        {},
 	cli + "pack":        {},
 	cli + "table":       {"yamltext"},
@@ -290,7 +290,7 @@ var libraries = map[string][]string{
 	"github.com/vishvananda/netlink": {"internal/fence", "internal/guard", "internal/firewall", "internal/forwards", "internal/network", "internal/runtime", "test/bench", "test/ownnet"},
 	"github.com/vishvananda/netns":   {"internal/network", "internal/runtime", "test/bench"},
 	"go.etcd.io/bbolt":               {"internal/localstore", "internal/raftstore"},
-	"go.yaml.in/yaml/v3":             {"api", "internal/backups/format", "yamltext", cli + "conf", cli + "document", "cmd/incusd", "internal/images", "internal/schema", "internal/storage", "test/openapi"},
+	"go.yaml.in/yaml/v3":             {"api", "yamltext", cli + "conf", cli + "document", "test/openapi"},
 	"golang.org/x/crypto":            {"internal/trust", cli + "cmd/file"},
 	"golang.org/x/sync":              {"internal/api", "internal/catalog", "internal/instances"},
 	"golang.org/x/sys":               {"internal/fence", "internal/guard", "internal/proxy", "internal/proxy/relay", "internal/firewall", "internal/forwards", "client", cli + "cli", cli + "cmd/instance", cli + "cmd/remote", cli + "pack", "internal/api", "internal/archive", "internal/durable", "internal/images", "internal/instances/spec", "internal/network", "internal/raftstore", "internal/resources", "internal/runtime", "internal/storage", "internal/storage/compare", "internal/storage/delta", "test/bench", "test/ownnet", "test/powerloss"},

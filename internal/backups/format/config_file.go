@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/yamltext"
 )
 
 // A plain archive has the settings of an instance twice: in its index, and in its ConfigFile. Incus imports those of the
@@ -25,7 +26,7 @@ func (x *Index) hasConfigFile() bool { return x.Type == api.InstanceContainer &&
 
 // parseConfigFile returns the instance and the snapshots in the text of a ConfigFile. It takes from the index what that lacks.
 func (x *Index) parseConfigFile(text []byte) (Config, error) {
-	if isTooLarge(text) && x.Config.Container != nil { // it also lists the snapshots that were not exported
+	if yamltext.CheckSize(text) != nil && x.Config.Container != nil { // it also lists the snapshots that were not exported
 		return x.Config, nil
 	}
 	var c Config

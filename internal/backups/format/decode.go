@@ -1,97 +1,24 @@
 package format
 
 import (
-	"bytes"
-	"fmt"
 	"regexp"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
-
 	"incusd/api"
+	"incusd/yamltext"
 )
-
-// These bound the memory and time of the YAML parser, which needs about 200 bytes per node, and compares all keys of a mapping
-// with each other.
-const (
-	maxDocument = 4 << 20 // bytes
-	maxNodes    = 300_000
-	maxKeys     = 10_000
-)
-
-// isTooLarge estimates the number of nodes by the indicators that can begin one.
-func isTooLarge(text []byte) bool {
-	nodes := 0
-	for _, indicator := range []string{"\n", "\r", ",", "[", "{", "- ", "? ", "-\t", "?\t", "\u0085", "\u2028", "\u2029"} {
-		nodes += bytes.Count(text, []byte(indicator))
-	}
-	return len(text) > maxDocument || nodes > maxNodes
-}
 
 // decode parses the YAML file with this name in an archive.
 func decode(name string, text []byte, into any) error {
-	if isTooLarge(text) {
-		return api.Errorf(api.TooLarge, "The file %s in the archive is too large", name).WithHint("export it again without snapshots")
+	if err := yamltext.CheckSize(text); err != nil {
+		return api.Errorf(api.TooLarge, "The file %s in the archive is too large: %v", name, err).WithHint("export it again without snapshots")
 	}
-	var root yaml.Node
-	err := yaml.Unmarshal(text, &root)
+	err := yamltext.Unmarshal(text, into)
 	if err != nil && strings.Contains(err.Error(), "found a tab character") {
-		err = yaml.Unmarshal(withIndentationIndicators(text), &root)
-	}
-	if err == nil {
-		err = new(expansion).check(&root)
-	}
-	if err == nil {
-		err = root.Decode(into)
+		err = yamltext.Unmarshal(withIndentationIndicators(text), into)
 	}
 	if err != nil {
-		return invalid("%s: %.300v", name, err).WithHint("correct that file, or export it again")
-	}
-	return nil
-}
-
-// An expansion is the size of a document whose aliases are replaced by their values.
-type expansion struct{ nodes, bytes int }
-
-// check bounds what decoding a node costs.
-func (e *expansion) check(n *yaml.Node) error {
-	e.nodes++
-	e.bytes += len(n.Value)
-	switch {
-	case e.nodes > 3*maxNodes || e.bytes > 2*maxDocument:
-		return fmt.Errorf("the aliases up to line %d make it too large", n.Line)
-	case n.Kind == yaml.AliasNode && n.Alias.Anchor == "":
-		return fmt.Errorf("the alias in line %d is part of its own value", n.Line)
-	case n.Kind == yaml.AliasNode:
-		return e.check(n.Alias)
-	case n.Kind == yaml.MappingNode:
-		if err := checkKeys(n); err != nil {
-			return err
-		}
-	}
-	anchor := n.Anchor
-	n.Anchor = "" // marks the ancestors of the current node
-	for _, child := range n.Content {
-		if err := e.check(child); err != nil {
-			return err
-		}
-	}
-	n.Anchor = anchor
-	return nil
-}
-
-// checkKeys refuses a duplicate key before the library does, which would describe every pair of them.
-func checkKeys(mapping *yaml.Node) error {
-	if len(mapping.Content) > 2*maxKeys {
-		return fmt.Errorf("the mapping in line %d has more than %d keys", mapping.Line, maxKeys)
-	}
-	seen := map[string]bool{}
-	for n := 0; n < len(mapping.Content); n += 2 {
-		key := mapping.Content[n]
-		if seen[key.Value] {
-			return fmt.Errorf("line %d repeats the key %.80q", key.Line, key.Value)
-		}
-		seen[key.Value] = true
+		return invalid("%s: %v", name, err).WithHint("correct that file, or export it again")
 	}
 	return nil
 }

@@ -266,20 +266,15 @@ func TestInvalidArchivesAreRefused(t *testing.T) {
 	needRoot(t)
 	outside := t.TempDir()
 	root := dir("container/rootfs")
-	var keys strings.Builder
-	for n := range maxKeys + 1 {
-		fmt.Fprintf(&keys, "k%d: v\n", n)
-	}
 	for want, archive := range map[string][]byte{
 		"missing required information":           tarOf(t, "{name: c, type: container}"),
 		"virtual machine":                        tarOf(t, "{type: virtual-machine}"),
 		"part of its own value":                  tarOf(t, "{name: &a [*a]}"),
-		"make it too large":                      tarOf(t, "[&a "+strings.Repeat("a", 1<<20)+strings.Repeat(", *a", 10)+"]"),
-		"repeats the key":                        tarOf(t, strings.Repeat("k: v\n", 5000)),
+		"repeat too much":                        tarOf(t, "[&a "+strings.Repeat("a", 1<<20)+strings.Repeat(", *a", 10)+"]"),
+		"already defined":                        tarOf(t, strings.Repeat("k: v\n", 5000)),
 		"version 3 of LXD":                       tarOf(t, "{config: {version: 3}}"),
 		"is missing at":                          tarOfEntries(t, root),
-		"more than 10000 keys":                   tarOf(t, keys.String()),
-		"index.yaml in the archive is too large": tarOf(t, "["+strings.Repeat("a,", maxNodes)+"]"),
+		"index.yaml in the archive is too large": tarOf(t, "["+strings.Repeat("a,", 300_000)+"]"),
 		`"../s" is not a file name`:              tarOf(t, strings.Replace(volumeIndex, "[s]", "[../s]", 1)),
 		"listed twice":                           tarOf(t, strings.Replace(volumeIndex, "[s]", "[s, s]", 1)),
 		"it lacks backup/volume-snapshots/s":     tarOf(t, volumeIndex, dir("volume")),

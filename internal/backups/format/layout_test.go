@@ -96,7 +96,7 @@ func TestAConfigFileThatDiffersTooLateIsRefused(t *testing.T) {
 	for config, want := range map[string]string{
 		configWith("false"): `backup/index.yaml and backup/container/backup.yaml of the archive differ in "boot.autostart"`,
 		strings.Replace(configWith("true"), "c/_tmp", "_tmp, profiles: [p]", 1): `differ in "_tmp/profiles"`,
-		"{container: [": "backup.yaml: yaml",
+		"{container: [": "backup.yaml: line 1",
 		configWith("true, volatile.last_state.power: RUNNING"): "<nil>",
 	} {
 		edited := file("container/backup.yaml", config)

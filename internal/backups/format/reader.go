@@ -14,6 +14,7 @@ import (
 	"incusd/api"
 	"incusd/internal/archive"
 	"incusd/internal/compression"
+	"incusd/yamltext"
 )
 
 const (
@@ -102,7 +103,7 @@ func (r *Reader) readDocument() ([]byte, error) {
 	if r.documentsRead++; r.documentsRead > maxDocuments {
 		return nil, invalid("it has more than %d files with settings", maxDocuments).WithHint("%s", repackHint)
 	}
-	text, err := io.ReadAll(io.LimitReader(r.tar, maxDocument+1))
+	text, err := io.ReadAll(io.LimitReader(r.tar, yamltext.MaxSize+1))
 	if err != nil {
 		return nil, unreadable(err)
 	}
@@ -182,7 +183,7 @@ func (r *Reader) skip(head *tar.Header) error {
 	if head.Name != configEntry {
 		r.skippedBytes += min(head.Size, maxPadding+1)
 	} else {
-		r.skippedBytes += min(head.Size, maxDocument)
+		r.skippedBytes += min(head.Size, yamltext.MaxSize)
 	}
 	if r.skipped > maxSkipped || r.skippedBytes > maxPadding {
 		return unexpected(head)

@@ -7,11 +7,12 @@ import (
 
 	"incusd/api"
 	"incusd/internal/archive"
+	"incusd/yamltext"
 )
 
 // spoolMemory is the size of a spool's buffer, in bytes. It holds an index and a ConfigFile, so an archive that can be
 // streamed never needs a file.
-const spoolMemory = 2*maxDocument + 1<<20
+const spoolMemory = 2*yamltext.MaxSize + 1<<20
 
 // A SpoolDisk provides the temporary file for an archive that cannot be streamed.
 type SpoolDisk interface {

@@ -27,7 +27,7 @@ func NewWriter(to io.Writer, index *Index) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if isTooLarge(text) {
+	if yamltext.CheckSize(text) != nil {
 		return nil, api.Errorf(api.TooLarge, "The configuration of %q and its %d snapshots is too large for an archive", index.Name, len(index.Snapshots)).
 			WithHint("delete snapshots, or export it without them")
 	}

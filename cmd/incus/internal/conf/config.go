@@ -67,11 +67,11 @@ func readYAML(dir string, root *yaml.Node) (bool, error) {
 	case err != nil:
 		return false, err
 	}
-	var document yaml.Node
-	if err := yaml.Unmarshal(data, &document); err != nil {
+	document, err := yamltext.Parse(data)
+	if err != nil {
 		return false, invalidConfigError(dir, err.Error())
 	}
-	*root = document
+	*root = *document
 	if document.Kind == yaml.DocumentNode {
 		*root = *document.Content[0]
 		root.HeadComment = cmp.Or(root.HeadComment, document.HeadComment)
@@ -112,7 +112,7 @@ func (c *Config) collect(dir string, root *yaml.Node, global bool) error {
 		case node.Kind != yaml.MappingNode:
 			return notMappingError(dir, node)
 		default:
-			if err := node.Decode(&e); err != nil {
+			if err := yamltext.Decode(node, &e); err != nil {
 				return invalidConfigError(dir, err.Error())
 			}
 		}

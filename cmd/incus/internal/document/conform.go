@@ -10,6 +10,14 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"incusd/yamltext"
+)
+
+// These keep the error about a large document short.
+const (
+	maxErrors  = 10
+	maxMessage = 200 // characters
 )
 
 // conform checks a document against t and rejects whatever t cannot hold. It coerces values where that is unambiguous:
@@ -17,6 +25,9 @@ import (
 func conform(root *yaml.Node, t reflect.Type) (notes []string, err error) {
 	f := &checker{seen: map[visit]bool{}}
 	f.value(root, t, &location{t: t})
+	if len(f.errors) > maxErrors {
+		return nil, errors.New(strings.Join(sortedTexts(f.errors[:maxErrors]), "; ") + "; and more errors")
+	}
 	if len(f.errors) > 0 {
 		return nil, errors.New(strings.Join(sortedTexts(f.errors), "; "))
 	}
@@ -28,7 +39,7 @@ func sortedTexts(diagnostics []diagnostic) []string {
 	slices.SortStableFunc(diagnostics, func(a, b diagnostic) int { return cmp.Compare(a.line, b.line) })
 	lines := make([]string, len(diagnostics))
 	for i, m := range diagnostics {
-		lines[i] = fmt.Sprintf("line %d: %s", m.line, m.text)
+		lines[i] = fmt.Sprintf("line %d: %.*s", m.line, maxMessage, m.text)
 	}
 	return slices.Compact(lines)
 }
@@ -44,7 +55,7 @@ type diagnostic struct {
 	text string
 }
 
-// A visit is a node already checked against a type. Aliases may reach a node repeatedly, or form a cycle.
+// A visit is a node already checked against a type. Aliases may reach a node repeatedly.
 type visit struct {
 	node *yaml.Node
 	t    reflect.Type
@@ -62,7 +73,7 @@ func (f *checker) value(n *yaml.Node, t reflect.Type, p *location) {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
-	if f.seen[visit{n, t}] {
+	if f.seen[visit{n, t}] || len(f.errors) > maxErrors {
 		return
 	}
 	f.seen[visit{n, t}] = true
@@ -105,6 +116,9 @@ func (f *checker) hasNames(n *yaml.Node, t reflect.Type, p *location) bool {
 func (f *checker) entries(n *yaml.Node, t reflect.Type, each func(key, value *yaml.Node)) {
 	first := map[string]int{}
 	for i, key := range keysOf(n) {
+		if len(f.errors) > maxErrors {
+			return
+		}
 		value := n.Content[2*i+1]
 		if key.Tag == "!!merge" {
 			f.merged(value, t, each)
@@ -197,7 +211,7 @@ func (f *checker) asText(n *yaml.Node, key string) {
 	var number any
 	switch n.Tag {
 	case "!!int", "!!float":
-		if n.Decode(&number) != nil {
+		if yamltext.Decode(n, &number) != nil {
 			return
 		}
 	case "!!timestamp":
@@ -258,7 +272,7 @@ func (f *checker) plain(n *yaml.Node, t reflect.Type, p *location) {
 		return
 	}
 	bare := yaml.Node{Kind: yaml.ScalarNode, Value: strings.TrimSpace(n.Value)}
-	if err := bare.Decode(reflect.New(t).Interface()); err != nil {
+	if err := yamltext.Decode(&bare, reflect.New(t).Interface()); err != nil {
 		f.errorf(n, "%s is %s, and not %q", p.name(), describeType(t), printable(n.Value))
 		return
 	}

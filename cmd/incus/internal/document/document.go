@@ -3,12 +3,12 @@ package document
 import (
 	"errors"
 	"fmt"
-	"io"
 	"reflect"
 	"slices"
-	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"incusd/yamltext"
 )
 
 // A Document is a parsed YAML document with line information.
@@ -28,6 +28,9 @@ func Decode[T any](data []byte) (T, error) {
 // Read is Decode, and also returns the document for line numbers in later errors.
 func Read[T any](data []byte) (T, *Document, error) {
 	text, err := Text(data)
+	if err == nil {
+		err = yamltext.CheckSize([]byte(text)) // before the repairs split it into lines
+	}
 	if err != nil {
 		var none T
 		return none, nil, err
@@ -49,24 +52,19 @@ func read[T any](text string) (object T, doc *Document, err error) {
 	if doc.Notes, err = conform(doc.root, reflect.TypeFor[T]()); err != nil {
 		return object, doc, err
 	}
-	if err := doc.root.Decode(&object); err != nil {
-		return object, doc, errors.New(strings.TrimPrefix(err.Error(), "yaml: "))
-	}
-	return object, doc, nil
+	err = yamltext.Decode(doc.root, &object)
+	return object, doc, err
 }
 
 // parse returns the only non-empty document. Empty ones, such as after a trailing "---", are ignored.
 func parse(text string) (*Document, error) {
 	doc := &Document{}
-	d := yaml.NewDecoder(strings.NewReader(text))
-	for {
-		var next yaml.Node
-		err := d.Decode(&next)
-		switch {
-		case errors.Is(err, io.EOF):
-			return doc, nil
+	for next, err := range yamltext.Documents([]byte(text)) {
+		switch syntax, isSyntax := errors.AsType[*yamltext.SyntaxError](err); {
+		case isSyntax:
+			return nil, explain(text, syntax)
 		case err != nil:
-			return nil, explain(text, err)
+			return nil, err
 		case len(next.Content) == 0 || isNull(next.Content[0]):
 		case doc.root != nil:
 			return nil, fmt.Errorf("line %d: a second YAML document begins here: use one file for each, or delete the line \"---\" above", next.Content[0].Line)
@@ -74,6 +72,7 @@ func parse(text string) (*Document, error) {
 			doc.root = next.Content[0]
 		}
 	}
+	return doc, nil
 }
 
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!!null" }

@@ -161,6 +161,22 @@ func TestAliasesAreFollowed(t *testing.T) {
 	}
 }
 
+func TestErrorsAboutLargeDocumentsAreShort(t *testing.T) {
+	long := strings.Repeat("k", 100_000)
+	for want, text := range map[string]string{
+		"first in line 1: delete one of them; and more errors": strings.Repeat("limit: 1\n", 2000),
+		`line 1: unknown key "k"`:                              "{" + strings.Repeat("k,", 10_000) + "}",
+		`line 1: unknown key "kkk`:                             "? " + long,
+		"line 1 has no colon":                                  long + "\na: 1",
+		"aliases repeat too much":                              "members: [&a " + long + strings.Repeat(", *a", 100) + "]",
+		"more than 300000 lines":                               strings.Repeat("\n", 300_001),
+	} {
+		if _, err := Decode[server]([]byte(text)); err == nil || !strings.Contains(err.Error(), want) || len(err.Error()) > 1000 {
+			t.Errorf("got %.1000v, want %q", err, want)
+		}
+	}
+}
+
 func TestLineLocatesValues(t *testing.T) {
 	_, doc, err := Read[server]([]byte("# a file\nstorage_pools:\n- name: a\n- driver: dir\n  name: b\n"))
 	if err != nil {

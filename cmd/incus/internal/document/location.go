@@ -61,7 +61,7 @@ func (p *location) misplaced(key string, value *yaml.Node) string {
 	_, hasConfig := fields["config"]
 	_, hasDevices := fields["devices"]
 	_, topHasConfig := fieldsOf(p.root().t)["config"]
-	near := Nearest(key, slices.Sorted(maps.Keys(fields)))
+	near := Nearest(printable(key), slices.Sorted(maps.Keys(fields)))
 	home := ""
 	switch {
 	case hasConfig && isConfigKey(key):

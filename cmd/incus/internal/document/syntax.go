@@ -2,18 +2,17 @@ package document
 
 import (
 	"fmt"
-	"io"
 	"regexp"
 	"strconv"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"incusd/yamltext"
 )
 
 // explain turns a syntax error into one with the exact line and a fix. The YAML library reports the line where the
 // enclosing object starts; the error lies between that line and the last one read.
-func explain(text string, err error) error {
-	message := strings.TrimPrefix(err.Error(), "yaml: ")
+func explain(text string, err *yamltext.SyntaxError) error {
+	message := err.Error()
 	first := 1
 	if number, rest, ok := strings.Cut(strings.TrimPrefix(message, "line "), ": "); ok {
 		if n, err := strconv.Atoi(number); err == nil {
@@ -21,7 +20,7 @@ func explain(text string, err error) error {
 		}
 	}
 	lines := withoutBlocks(strings.Split(text, "\n"))
-	last := min(readLines(text), len(lines))
+	last := min(lineAt(text, max(0, err.Offset()-1)), len(lines))
 	for last > first && isBlank(lines[last-1]) {
 		last--
 	}
@@ -29,7 +28,7 @@ func explain(text string, err error) error {
 	if cause == "" {
 		return fmt.Errorf("line %d does not fit the lines above it (%s): check its indentation", last, message)
 	}
-	return fmt.Errorf("line %d %s", line, cause)
+	return fmt.Errorf("line %d %.*s", line, maxMessage, cause)
 }
 
 // findErrorLine finds the line that causes an error at the end of lines, and describes the problem.
@@ -85,31 +84,6 @@ func indentOf(line string) string { return line[:len(line)-len(strings.TrimLeft(
 func isBlank(line string) bool {
 	line = strings.TrimSpace(line)
 	return line == "" || line[0] == '#'
-}
-
-// readLines returns the number of lines that the YAML library consumes before failing, by feeding it one byte at a
-// time.
-func readLines(text string) int {
-	r := &slowReader{text: text}
-	for d := yaml.NewDecoder(r); ; {
-		if err := d.Decode(new(yaml.Node)); err != nil {
-			return lineAt(text, max(0, r.read-1))
-		}
-	}
-}
-
-type slowReader struct {
-	text string
-	read int
-}
-
-func (r *slowReader) Read(p []byte) (int, error) {
-	if r.read == len(r.text) || len(p) == 0 {
-		return 0, io.EOF
-	}
-	p[0] = r.text[r.read]
-	r.read++
-	return 1, nil
 }
 
 // pair matches a line with a key and a value.
@@ -189,6 +163,6 @@ func diagnose(line, message string) string {
 }
 
 func parses(text string) bool {
-	var n yaml.Node
-	return yaml.Unmarshal([]byte(text), &n) == nil
+	_, err := yamltext.Parse([]byte(text))
+	return err == nil
 }
