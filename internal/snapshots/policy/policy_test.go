@@ -48,6 +48,12 @@ func TestScheduleRuns(t *testing.T) {
 		{"10/90,20-20/1 6 * */12,oct/3 mon-tue/7", autumn, 72, "26 06:10 CET, 26 06:20 CET"},
 		{"0 6 0/5 * *", autumn, 168, "25 06:00 CET, 30 06:00 CET"},
 		{"0 6 * * friL", autumn, 168, "30 06:00 CET"},
+		{"0 6 * * 7/3", autumn, 168, "25 06:00 CET, 28 06:00 CET, 31 06:00 CET"},
+		{"+5 6-7-8 * * jan", autumn, 72, "26 06:05 CET, 26 07:05 CET"},
+		{"0 6 32W * 12L,1#6", autumn, 168, "30 06:00 CET"},
+		{"0 6 26 * 8#1", autumn, 168, "26 06:00 CET"},
+		{"0 6 * * 8#1, 0 24/99 * * *, 0 6 0/40 * *", autumn, 168, ""},
+		{strings.Repeat("0-59/1,", 20) + "*/60 6 31 * *", autumn, 1, ""},
 		{"@30minutes", spring, 1, "29 01:30 CET"},
 		{"0 0 30 2 *", autumn, 25, ""}, // a common way to say never
 		{"@startup, @never", autumn, 25, ""},
@@ -74,7 +80,8 @@ func TestScheduleAfterAClockJump(t *testing.T) {
 }
 
 func TestInvalidSchedules(t *testing.T) {
-	for _, text := range []string{"daily", "* * * *", "* * * * * *", "0 0-24/24 * * *", "0 x/24 * * *", "@every 1s", "TZ=UTC * * * *", "1,,2 * * * *", "@daily, ", "*/0 * * * *"} {
+	for _, text := range []string{"daily", "* * * *", "* * * * * *", "0 0-24/24 * * *", "0 x/24 * * *", "@every 1s", "TZ=UTC * * * *", "1,,2 * * * *", "@daily, ", "*/0 * * * *",
+		"0 25/2 * * x", "0 5-99999999999999999999/2 * * *"} {
 		if _, err := ParseSchedule(text, "id"); err == nil {
 			t.Errorf("%q is accepted", text)
 		}

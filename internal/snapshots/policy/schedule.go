@@ -32,9 +32,9 @@ var intervals = map[string]string{
 var (
 	parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Extended | cron.DowOrDom).WithMaxSearchYears(8)
 	// lastWeekday matches 5L, the last Friday of a month, which the library spells 5#L.
-	lastWeekday = regexp.MustCompile(`([0-7]|SUN|MON|TUE|WED|THU|FRI|SAT)L`)
+	lastWeekday = regexp.MustCompile(`(\d|SUN|MON|TUE|WED|THU|FRI|SAT|JAN|FEB|MAR|APR|MAY|JUN|JUL|AUG|SEP|OCT|NOV|DEC)L`)
 	// field matches a field without empty list elements, which the library would skip.
-	field = regexp.MustCompile(`^[0-9A-Z*/#-]+(,[0-9A-Z*/#-]+)*$`)
+	field = regexp.MustCompile(`^[0-9A-Z*/#+-]+(,[0-9A-Z*/#+-]+)*$`)
 )
 
 // A Schedule is a parsed snapshots.schedule. The zero value is never due.
@@ -75,29 +75,35 @@ func ParseSchedule(text, parent string) (s Schedule, err error) {
 		if err != nil {
 			return Schedule{}, err
 		}
-		s.lines = append(s.lines, l)
+		if l.Schedule != nil {
+			s.lines = append(s.lines, l)
+		}
 	}
 	return s, nil
 }
 
+// parseLine returns the zero line for an expression with a field that matches nothing.
 func parseLine(text string) (line, error) {
 	invalid := fmt.Errorf("Error parsing cron expr: %s", text) //nolint // text of the protocol
 	fields := strings.Fields(strings.ToUpper(strings.ReplaceAll(text, "?", "*")))
 	if len(fields) != 5 || slices.ContainsFunc(fields, func(f string) bool { return !field.MatchString(f) }) {
 		return line{}, invalid
 	}
-	fields[4] = lastWeekday.ReplaceAllString(fields[4], "$1#L")
+	fields[weekdayField] = lastWeekday.ReplaceAllString(fields[weekdayField], "$1#L")
 	parsed, err := parser.Parse(strings.Join(fields, " "))
-	if err != nil { // the library is stricter than Incus about steps
-		for n, f := range fields {
-			fields[n] = fieldRanges[n].expandSteps(f)
-		}
-		parsed, err = parser.Parse(strings.Join(fields, " "))
+	never := false
+	if err != nil { // the library is stricter than Incus
+		var expanded []string
+		expanded, never = expandFields(fields)
+		parsed, err = parser.Parse(strings.Join(expanded, " "))
 	}
-	if err != nil {
+	switch {
+	case err != nil:
 		return line{}, fmt.Errorf("%w: %v", invalid, err)
+	case never:
+		return line{}, nil
 	}
-	return line{parsed, strings.HasPrefix(fields[1], "*")}, nil
+	return line{parsed, strings.HasPrefix(fields[hourField], "*")}, nil
 }
 
 // Due reports whether a run lies after last and not after now, in the zone of now. However many do, one snapshot serves them.
