@@ -7,6 +7,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"io"
+	"regexp"
+	"slices"
 	"syscall"
 	"testing"
 
@@ -44,7 +46,8 @@ func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
 func TestOnlyACompleteStreamCanBeRead(t *testing.T) {
 	want := sampleTar(t)
-	for _, name := range []string{"gzip", "zstd -1", "xz -1", "lzma -1", "bzip2 -1", "lz4"} {
+	for _, name := range []string{"gzip", "zstd -1", "xz -1", "lzma -1", "bzip2 -1", "lz4",
+		"zstd -T0", "pigz  -p 1 --best", "gzip --rsyncable -1 -T2", "zstd --rsyncable --threads=2", "xz -0e -T 999", "lz4 -12"} {
 		t.Run(name, func(t *testing.T) {
 			a, err := Parse(name)
 			if errors.Is(err, api.DriverUnavailable) {
@@ -83,9 +86,21 @@ func TestOnlyACompleteStreamCanBeRead(t *testing.T) {
 }
 
 func TestParseRefusesUnknownAlgorithmsAndOptions(t *testing.T) {
-	for _, text := range []string{"", "squashfs", "/bin/sh", "gzip -10", "gzip 9", "xz -o /etc/passwd", "none -1"} {
+	for _, text := range []string{"", "squashfs", "/bin/sh", "gzip -10", "gzip 9", "xz -o /etc/passwd", "none -1",
+		"zstd --long=31", "zstd -T", "zstd -T-1", "zstd -22", "xz --rsyncable", "gzip -9e", "bzip2 -T2", "none --fast", "gzip -1 file"} {
 		if _, err := Parse(text); !errors.Is(err, api.BadRequest) {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
+}
+
+func FuzzParse(f *testing.F) {
+	f.Add("xz -9e -T 0 --fast")
+	f.Add("zstd --threads=2 --rsyncable")
+	safe := regexp.MustCompile(`^(-[czn]|-T?\d+|--format=lzma|--extreme|--rsyncable)$`)
+	f.Fuzz(func(t *testing.T, text string) {
+		if a, err := Parse(text); err == nil && slices.ContainsFunc(a.arguments(), func(arg string) bool { return !safe.MatchString(arg) }) {
+			t.Errorf("%q yields the arguments %q", text, a.arguments())
+		}
+	})
 }

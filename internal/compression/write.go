@@ -5,15 +5,10 @@ import (
 	"context"
 	"io"
 	"runtime"
-	"slices"
-	"strconv"
-	"strings"
 	"sync/atomic"
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/klauspost/pgzip"
-
-	"incusd/api"
 )
 
 const (
@@ -23,61 +18,51 @@ const (
 	maxBlocks = 8
 )
 
-// An Algorithm is a compression with its level.
+// An Algorithm is a compression with its options.
 type Algorithm struct {
 	// names are those of its programs.
 	names []string
-	// level is between 1 and best.
-	level, best int
-	// Either open or program is set.
-	open    func(w io.Writer, level int) (io.WriteCloser, error)
+	// level is between fastest and best.
+	level, fastest, best int
+	// threads is at most the number of CPUs; 0 selects the default.
+	threads            int
+	extreme, rsyncable bool
+	// These say which options the algorithm has.
+	hasThreads, hasExtreme, hasRsyncable bool
+	// open is the built-in compressor. Without it, program runs with args.
+	open    func(w io.Writer, a Algorithm) (io.WriteCloser, error)
 	program Program
 	args    []string
 }
 
 var algorithms = []Algorithm{
-	{names: []string{"gzip", "pigz"}, level: 5, best: 9, open: func(w io.Writer, level int) (io.WriteCloser, error) {
-		z, err := pgzip.NewWriterLevel(w, level)
-		if err != nil {
-			return nil, err
-		}
-		return z, z.SetConcurrency(blockSize, min(2*runtime.GOMAXPROCS(0), maxBlocks))
-	}},
-	{names: []string{"zstd", "pzstd"}, level: 3, best: 19, open: func(w io.Writer, level int) (io.WriteCloser, error) {
-		return zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.EncoderLevelFromZstd(level)))
-	}},
-	{names: []string{"xz", "pxz"}, level: 6, best: 9, program: Program{"xz", "xz-utils"}},
-	{names: []string{"lzma"}, level: 6, best: 9, program: Program{"xz", "xz-utils"}, args: []string{"--format=lzma"}},
-	{names: []string{"bzip2"}, level: 9, best: 9, program: Program{"bzip2", "bzip2"}},
-	{names: []string{"lz4"}, level: 1, best: 9, program: Program{"lz4", "lz4"}},
-	{names: []string{"none"}, open: func(w io.Writer, _ int) (io.WriteCloser, error) { return uncompressed{w}, nil }},
+	{names: []string{"gzip", "pigz"}, level: 5, fastest: 1, best: 9, hasThreads: true, hasRsyncable: true,
+		open: newGzipWriter, program: Program{"gzip", "gzip"}, args: []string{"-n"}},
+	{names: []string{"zstd", "pzstd"}, level: 3, fastest: 1, best: 19, hasThreads: true, hasRsyncable: true,
+		open: newZstdWriter, program: Program{"zstd", "zstd"}},
+	{names: []string{"xz", "pxz"}, level: 6, best: 9, hasThreads: true, hasExtreme: true, program: Program{"xz", "xz-utils"}},
+	{names: []string{"lzma"}, level: 6, best: 9, hasExtreme: true, program: Program{"xz", "xz-utils"}, args: []string{"--format=lzma"}},
+	{names: []string{"bzip2"}, level: 9, fastest: 1, best: 9, program: Program{"bzip2", "bzip2"}},
+	{names: []string{"lz4"}, level: 1, fastest: 1, best: 12, program: Program{"lz4", "lz4"}, args: []string{"-z"}},
+	{names: []string{"none"}, open: func(w io.Writer, _ Algorithm) (io.WriteCloser, error) { return uncompressed{w}, nil }},
+}
+
+func newGzipWriter(w io.Writer, a Algorithm) (io.WriteCloser, error) {
+	z, err := pgzip.NewWriterLevel(w, a.level)
+	if err != nil {
+		return nil, err
+	}
+	return z, z.SetConcurrency(blockSize, min(cmp.Or(a.threads, 2*runtime.GOMAXPROCS(0)), maxBlocks))
+}
+
+func newZstdWriter(w io.Writer, a Algorithm) (io.WriteCloser, error) {
+	threads := cmp.Or(a.threads, runtime.GOMAXPROCS(0))
+	return zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.EncoderLevelFromZstd(a.level)), zstd.WithEncoderConcurrency(threads))
 }
 
 type uncompressed struct{ io.Writer }
 
 func (uncompressed) Close() error { return nil }
-
-// Parse returns the algorithm for a name with an optional level, such as "zstd -19". It fails with api.BadRequest, or with
-// api.DriverUnavailable if the program is not installed.
-func Parse(text string) (Algorithm, error) {
-	name, option, _ := strings.Cut(strings.TrimSpace(text), " ")
-	i := slices.IndexFunc(algorithms, func(a Algorithm) bool { return slices.Contains(a.names, name) })
-	if i < 0 {
-		return Algorithm{}, api.Errorf(api.BadRequest, "Unsupported compression algorithm %q", name).WithHint("choose gzip, zstd, xz, lzma, bzip2, lz4 or none")
-	}
-	a := algorithms[i]
-	if option = strings.TrimSpace(option); option != "" {
-		n, err := strconv.Atoi(strings.TrimPrefix(option, "-"))
-		if err != nil || !strings.HasPrefix(option, "-") || n < 1 || n > a.best {
-			return a, api.Errorf(api.BadRequest, "The compression %q has no option %q", name, option).WithHint("the only option is a level: -1 to -9, for zstd up to -19")
-		}
-		a.level = n
-	}
-	if a.open == nil {
-		return a, a.program.Check()
-	}
-	return a, nil
-}
 
 // A Writer compresses a stream. Either Close or Abort must be called; neither closes the writer below.
 type Writer struct {
@@ -89,9 +74,9 @@ type Writer struct {
 func (a Algorithm) NewWriter(ctx context.Context, w io.Writer) (_ *Writer, err error) {
 	z := &Writer{sink: &sink{w: w}}
 	if a.open != nil {
-		z.compressor, err = a.open(z.sink, a.level)
+		z.compressor, err = a.open(z.sink, a)
 	} else {
-		z.compressor, err = a.program.input(ctx, z.sink, append([]string{"-z", "-c", "-" + strconv.Itoa(a.level)}, a.args...)...)
+		z.compressor, err = a.program.input(ctx, z.sink, a.arguments()...)
 	}
 	return z, err
 }

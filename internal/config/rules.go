@@ -12,6 +12,7 @@ import (
 	"unicode"
 
 	"incusd/api"
+	"incusd/internal/compression"
 )
 
 // These rules have the error texts of the protocol, where it has one.
@@ -127,15 +128,13 @@ func macPatternRule(value string) error {
 	return nil
 }
 
-// compressors has the programs that Incus knows. Options may follow the name.
-var compressors = []string{"bzip2", "gzip", "lz4", "lzma", "none", "pigz", "pzstd", "squashfs", "tar2sqfs", "xz", "zstd"}
-
+// compressorRule accepts what an export or a publication on this member can use.
 func compressorRule(value string) error {
-	fields := strings.Fields(value)
-	if len(fields) == 0 {
-		return oneOf(compressors...)(value)
+	if _, err := compression.Parse(value); err != nil {
+		refusal := api.AsError(err)
+		return fmt.Errorf("%s: %s", refusal.Message, refusal.Hint)
 	}
-	return oneOf(compressors...)(fields[0])
+	return nil
 }
 
 // architectures has the kernel's names and the usual aliases.

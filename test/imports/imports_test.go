@@ -128,7 +128,7 @@ var allowed = map[string][]string{
 	"internal/archive":       {"api"},
 	"buildinfo":              {},
 	"internal/compression":   {"api"},
-	"internal/config":        {"internal/support", "api"},
+	"internal/config":        {"internal/compression", "internal/support", "api"},
 	"internal/durable":       {},
 	"internal/reserve":       {"internal/durable", "api"},
 	"internal/events":        {"api"},
