@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-var errExpiry = errors.New("Invalid expiry expression")
+var errExpiry = errors.New("Invalid expiry expression: expected whole numbers with the units S (seconds), M (minutes), H (hours), " +
+	`d (days), w (weeks), m (months) or y (years), each at most once, such as "24H" or "1d 12H"`)
 
 // maxYears is the longest expiry. A later date is as good as never, and a year beyond 9999 cannot be written down.
 const maxYears = 1000

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -37,7 +38,7 @@ func TestExpiryAddsByTheCalendar(t *testing.T) {
 
 func TestExpiryRefusesWhatItCannotRead(t *testing.T) {
 	for _, expr := range []string{"5sec", "5", "H", "3h", "3D", "-1H", "+1H", "1.5H", "1H1M", "1H,1M", "1H 2H", "1H 1", "H1", "٣H", "1É", "1001y", "9999999999S", "999999999m", "999999999d", "999999999999999999999y"} {
-		if got, err := Expiry(expr, time.Unix(0, 0).UTC()); err == nil || err.Error() != "Invalid expiry expression" {
+		if got, err := Expiry(expr, time.Unix(0, 0).UTC()); err == nil || !strings.Contains(err.Error(), "H (hours)") {
 			t.Errorf("%q: got %s, %v", expr, got, err)
 		}
 	}

@@ -12,9 +12,12 @@ const (
 	maxReplicationInterval = 7 * 24 * time.Hour
 )
 
+// durationUnits are named in errors because they differ from those of snapshots.expiry.
+const durationUnits = "in the units s (seconds), m (minutes) or h (hours)"
+
 func replicationInterval(value string) error {
 	if d, err := time.ParseDuration(value); err != nil || d < minReplicationInterval || d > maxReplicationInterval {
-		return fmt.Errorf("Invalid value %q: expected a duration from 10s to 168h, such as 30s, 5m or 1h", value)
+		return fmt.Errorf("Invalid value %q: expected a duration from 10s to 168h %s, such as 30s, 5m or 24h", value, durationUnits)
 	}
 	return nil
 }
@@ -24,7 +27,7 @@ func memberOrGroup(value string) error { return name(strings.TrimPrefix(value, "
 
 func replicationMaxAge(value string) error {
 	if d, err := time.ParseDuration(value); err != nil || d < 2*minReplicationInterval {
-		return fmt.Errorf("Invalid value %q: expected a duration of at least 20s, such as 5m or 1h", value)
+		return fmt.Errorf("Invalid value %q: expected a duration of at least 20s %s, such as 5m or 24h", value, durationUnits)
 	}
 	return nil
 }

@@ -24,6 +24,9 @@ func TestErrorsIncludeTheLine(t *testing.T) {
 		// Syntax.
 		"config:\n  a: [::]:8443\n":                                         `line 2 has [::]:8443: quote a value that begins with [`,
 		"config:\n  a: @x\n  b: 1\n":                                        `line 2 has @x: quote a value that begins with @`,
+		"config:\n  a: */5 * * * *\n  b: 1\n":                               `line 2 has */5 * * * *: quote a value that begins with *`,
+		"config:\n  a: * * * * *\n":                                         `line 2 has * * * * *: quote a value that begins with *`,
+		"config:\n  a: *.example.com\n":                                     `line 2 has *.example.com: quote a value that begins with *`,
 		"config:\n  a: x: y\n  b: 1\n":                                      `line 2 has a second colon after "a:": quote the value`,
 		"config:\n  a: \"x\n  b: 1\nmembers: []\n":                          `line 2 has an unclosed quote after "a:"`,
 		"config:\n  a: 'it's'\n  b: 1\n":                                    `line 2 has text after the closing quote of "a": quote the whole value`,

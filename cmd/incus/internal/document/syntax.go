@@ -89,6 +89,9 @@ func isBlank(line string) bool {
 // pair matches a line with a key and a value.
 var pair = regexp.MustCompile(`^[ -]*([^\s:#'"\[{][^:]*):(\s+(.*))?$`)
 
+// alias matches a value that is a YAML alias, unlike a cron expression.
+var alias = regexp.MustCompile(`^\*[\w-]+\s*([,\]}#].*)?$`)
+
 // These match line prefixes with a missing space or a typographic dash.
 var (
 	noSpace     = regexp.MustCompile(`^[ -]*([a-z_]+:)[^\s:/]`)
@@ -144,8 +147,8 @@ func diagnose(line, message string) string {
 	}
 	key, value := found[1], strings.TrimSpace(found[3])
 	switch first := value[0]; {
-	case first == '*' && !strings.Contains(message, "unknown anchor"):
-		return "" // a YAML alias
+	case alias.MatchString(value) && !strings.Contains(message, "unknown anchor"):
+		return ""
 	case first == '"' && strings.Contains(value, `\`):
 		return fmt.Sprintf(`has a \ between the quotes of %q: write \\, or use single quotes`, key)
 	case (first == '"' || first == '\'') && strings.Count(value, string(first)) == 1:
