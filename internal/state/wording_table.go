@@ -36,6 +36,10 @@ var rewordings = []struct{ released, current string }{
 		"The joining server supports command version %d, but the cluster requires version %d",
 	},
 	{
+		"detach the volume from one of them, or unset %s",
+		"detach the volume from one of them, or unset %s; a copy can omit it with -d DEVICE,type=none, or use another with -d DEVICE,source=VOLUME",
+	},
+	{
 		"shorten what is longest",
 		"shorten the longest values",
 	},

@@ -30,7 +30,7 @@ func copyCommand(a *cli.App) *cobra.Command {
 		Use: "copy [<remote>:]<source>[/<snapshot>] [[<remote>:]<destination>]", Aliases: []string{"cp"}, Short: "Copy an instance",
 		Long: "Copy an instance.\n\n" +
 			"The copy is created stopped. It has the files, configuration, devices and snapshots of the source, and\n" +
-			"new MAC addresses.",
+			"new MAC addresses. --device NAME,type=none removes a device.",
 		Example: "  incus copy web1 web2\n  incus copy web1/snap0 web2\n  incus copy web1 prod:\n  incus copy web1 web2 --target server2 --storage fast\n" +
 			"  incus copy web1 web2 -c limits.memory=1GiB -d root,size=20GiB",
 		Args:              cli.ArgsRange(1, 2),

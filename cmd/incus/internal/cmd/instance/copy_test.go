@@ -33,6 +33,7 @@ func TestCopyRequestReflectsTheFlags(t *testing.T) {
 		"copy c1 c2 -p web -p db":        {`["default"]`, `["web","db"]`},
 		"copy c1 c2 -c user.a= -c x=1=2": {`"user.a":"1","volatile.base_image":"00ff"`, `"user.a":"","volatile.base_image":"00ff","x":"1=2"`},
 		"copy c1 c2 -s fast":             {`"devices":{}`, `"devices":{"root":{"path":"/","pool":"fast","type":"disk"}}`},
+		"copy c1 c2 -d root,type=none":   {`"devices":{}`, `"devices":{"root":{"type":"none"}}`},
 		"copy c1 c2 -s fast -d root,size=1GiB": {
 			`"devices":{}`, `"devices":{"root":{"path":"/","pool":"fast","size":"1GiB","type":"disk"}}`},
 		"copy c1 c2 --instance-only --allow-inconsistent": {

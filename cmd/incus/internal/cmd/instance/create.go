@@ -249,6 +249,9 @@ func overrideDevices(ctx context.Context, c *client.Client, put *api.InstancePut
 			}
 			put.Devices[name] = maps.Clone(inherited[name])
 		}
+		if key == "type" && value == "none" { // that type has none of the former options
+			put.Devices[name] = api.ConfigMap{}
+		}
 		put.Devices[name][key] = value
 	}
 	return nil
