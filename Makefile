@@ -45,8 +45,15 @@ install: $(BUILT) ## install programs, units, manual pages and completions below
 uninstall: $(BUILT) ## remove these files again, and keep all data
 	@$(INSTALL) remove
 
-package: build ## build a Debian package in dist/
-	@BIN="$(BIN)" DIST="$(DIST)" VERSION="$(VERSION)" scripts/package
+# The programs write their own manual pages and completions, so a package for another architecture also needs those of this host.
+HOSTARCH = $(shell $(GO) env GOHOSTARCH)
+ARCH     = $(or $(GOARCH),$(shell $(GO) env GOARCH))
+CROSSBIN = $(if $(filter-out $(HOSTARCH),$(ARCH)),$(BIN)/$(ARCH))
+
+package: ## build a Debian package in dist/; GOARCH=arm64 selects another architecture
+	GOARCH=$(HOSTARCH) $(GOBUILD) -o "$(BIN)/" ./cmd/incusd ./cmd/incus
+	$(if $(CROSSBIN),GOARCH=$(ARCH) $(GOBUILD) -o "$(CROSSBIN)/" ./cmd/incusd ./cmd/incus)
+	@BIN="$(BIN)" CROSSBIN="$(CROSSBIN)" GOARCH=$(ARCH) DIST="$(DIST)" VERSION="$(VERSION)" scripts/package
 
 check: ## build, vet, formatting and the quick tests, in a minute or two
 	$(GO) build ./...
