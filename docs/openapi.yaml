@@ -3456,7 +3456,7 @@ paths:
     get:
       operationId: metadata_configuration_get
       tags: [metadata]
-      summary: Describe the server's configuration keys
+      summary: Describe the configuration keys of the server and of instances
       description: 'Access: trusted clients; a restricted client only within its projects.'
       responses:
         "200":

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"incusd/internal/config"
+	"incusd/internal/schema"
 )
 
 // A configurationKey describes a key as GET /1.0/metadata/configuration does.
@@ -20,8 +21,8 @@ type configurationGroup struct {
 	Keys []map[string]configurationKey `json:"keys"`
 }
 
-// configurationGet describes the keys of the server's configuration: GET /1.0/metadata/configuration. Command lines
-// use it to complete keys. It leaves out keys that this daemon refuses.
+// configurationGet describes the keys of the server, and names those of instances: GET /1.0/metadata/configuration.
+// Command lines use it to complete keys. It leaves out keys that this daemon refuses.
 func (s *Server) configurationGet(*call) (reply, error) {
 	groups := map[string]*configurationGroup{}
 	for _, k := range config.Keys() {
@@ -40,5 +41,14 @@ func (s *Server) configurationGet(*call) (reply, error) {
 			k.Name: {Default: k.Default, Long: k.Values, Scope: scope, Short: k.Doc, Type: k.Type.String()},
 		})
 	}
-	return reply{metadata: map[string]any{"configs": map[string]any{"server": groups}}}, nil
+	return reply{metadata: map[string]any{"configs": map[string]any{"server": groups, "instance": instanceKeyGroups()}}}, nil
+}
+
+func instanceKeyGroups() map[string]configurationGroup {
+	groups := map[string]configurationGroup{}
+	for _, name := range schema.InstanceKeys() {
+		about, _, _ := strings.Cut(name, ".")
+		groups[about] = configurationGroup{append(groups[about].Keys, map[string]configurationKey{name: {Scope: "global", Type: "string"}})}
+	}
+	return groups
 }

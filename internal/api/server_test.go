@@ -305,13 +305,14 @@ func TestMemberMovesToAnotherAddress(t *testing.T) {
 func TestKeysOfTheConfigurationAreDescribed(t *testing.T) {
 	w := newBed(t).do(request{method: "GET", path: "/1.0/metadata/configuration"})
 	for _, want := range []string{
-		`"configs":{"server":{`, `{"cluster.max_voters":{"defaultdesc":"3","longdesc":"odd, at least 3","scope":"global"`, `"core.https_address":{"longdesc"`,
+		`"configs":{"instance":{`, `{"limits.cpu":{`, `{"user.*":{`, `"server":{`,
+		`{"cluster.max_voters":{"defaultdesc":"3","longdesc":"odd, at least 3","scope":"global"`, `"core.https_address":{"longdesc"`,
 	} {
 		if !strings.Contains(w.Body.String(), want) {
 			t.Errorf("%s is missing in %s", want, w.Body)
 		}
 	}
-	if strings.Contains(w.Body.String(), `"oidc.issuer"`) {
-		t.Error("it offers a key that is refused")
+	if strings.Contains(w.Body.String(), `"oidc.issuer"`) || strings.Contains(w.Body.String(), `"raw.qemu"`) {
+		t.Error("it offers a key that is refused, or has no effect")
 	}
 }

@@ -70,6 +70,17 @@ func (a *App) Completions(cmd *cobra.Command, remoteArg, toComplete string, pref
 	return found
 }
 
+// A KeyLister returns the keys that can be set.
+type KeyLister func(*client.Client, context.Context) ([]string, error)
+
+// CompleteSettings is Completions for KEY=VALUE. It completes the key and the "=", after which the shell adds no space.
+func (a *App) CompleteSettings(cmd *cobra.Command, remoteArg, toComplete string, prefixed bool, list KeyLister) ([]string, cobra.ShellCompDirective) {
+	return a.Completions(cmd, remoteArg, toComplete, prefixed, func(ctx context.Context, c *client.Client) ([]string, error) {
+		keys, err := list(c, ctx)
+		return NamesOf(keys, func(key string) string { return key + "=" }), err
+	}), NoFiles | cobra.ShellCompDirectiveNoSpace
+}
+
 // An ArgCompleter returns the candidates for the argument after args. The remote prefix is stripped from args[0].
 type ArgCompleter func(ctx context.Context, c *client.Client, args []string) ([]string, error)
 

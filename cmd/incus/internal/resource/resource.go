@@ -44,6 +44,8 @@ type Type[O, P any] struct {
 	Located bool
 	// Names completes the names of existing resources.
 	Names cli.ArgCompleter
+	// Keys completes the keys of the set command. It is nil if the server does not list them.
+	Keys cli.KeyLister
 	// MissingKeyFormat is the error format for an unset key; it takes the key and the resource name. If it is empty,
 	// get prints nothing, or an empty line with BlankIfUnset.
 	MissingKeyFormat string
@@ -200,8 +202,12 @@ func (r *Type[O, P]) SetCommand() *cobra.Command {
 	}
 	cmd.Example = r.Example("set", r.ExamplePair) + "\n" + r.Example("set", "-p description=\"Used in production\"")
 	r.addPropertyFlag(cmd, &isProperty, properties[P]())
-	// Keys are not completed here: the shell would add a space after the key, but key=value is one argument.
-	cmd.ValidArgsFunction = r.App.CompleteArgs(r.Names)
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
+		if len(args) == 0 || r.Keys == nil || isProperty {
+			return r.App.CompleteArgs(r.Names)(cmd, args, toComplete)
+		}
+		return r.App.CompleteSettings(cmd, args[0], toComplete, false, r.Keys)
+	}
 	return cmd
 }
 

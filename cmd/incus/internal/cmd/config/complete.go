@@ -11,20 +11,21 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// completeSettings completes the settable keys, each with a trailing "=".
+// completeSettings completes instance names and the settable keys of the server, and after an instance, those of instances.
 func completeSettings(a *cli.App) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
-		remoteArg := toComplete
-		if len(args) > 0 {
-			remoteArg = args[0]
+		switch {
+		case len(args) > 0 && isInstanceArg(args[0]):
+			return a.CompleteSettings(cmd, args[0], toComplete, false, (*client.Client).InstanceConfigurationKeys)
+		case len(args) > 0:
+			return a.CompleteSettings(cmd, args[0], toComplete, false, (*client.Client).ConfigurationKeys)
 		}
-		return a.Completions(cmd, remoteArg, toComplete, len(args) == 0, func(ctx context.Context, c *client.Client) ([]string, error) {
-			keys, err := c.ConfigurationKeys(ctx)
-			for i := range keys {
-				keys[i] += "="
-			}
-			return keys, err
-		}), cli.NoFiles | cobra.ShellCompDirectiveNoSpace
+		keys, directive := a.CompleteSettings(cmd, toComplete, toComplete, true, (*client.Client).ConfigurationKeys)
+		names, _ := a.CompleteInstances(0)(cmd, args, toComplete)
+		if len(keys) == 0 {
+			directive = cli.NoFiles // a space follows the name of an instance
+		}
+		return append(keys, names...), directive
 	}
 }
 

@@ -157,15 +157,21 @@ func TestCompletionOffersMembersTokensAndKeys(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("GET /1.0/metadata/configuration", json.RawMessage(`{"configs": {"server": {
 		"cluster": {"keys": [{"cluster.max_voters": {"type": "integer"}}]},
-		"core": {"keys": [{"core.https_address": {}}, {"core.*.x": {}}]}}}}`))
+		"core": {"keys": [{"core.https_address": {}}, {"core.*.x": {}}]}},
+		"instance": {"limits": {"keys": [{"limits.cpu": {}}, {"limits.kernel.*": {}}]}}}}`))
+	s.Reply("GET /1.0/instances", []string{"/1.0/instances/db"})
 	for args, want := range map[string]string{
-		"cluster show ":          "node1\nnode2\nnode3\n",
-		"info --target node3":    "node3\n",
-		"cluster revoke-token ":  "goldB\ngoldA\n",
-		"config get cl":          "cluster.https_address\n",
-		"config set clus":        "cluster.max_voters=\n",
-		"config set a=b core":    "core.https_address=\n",
-		"cluster list --format ": "csv\njson\ntable\nyaml\ncompact\nmarkdown\n",
+		"cluster show ":            "node1\nnode2\nnode3\n",
+		"info --target node3":      "node3\n",
+		"cluster revoke-token ":    "goldB\ngoldA\n",
+		"config get cl":            "cluster.https_address\n",
+		"config set clus":          "cluster.max_voters=\n",
+		"config set d":             "db\n",
+		"config set db lim":        "limits.cpu=\n",
+		"config set local:db a=b ": "limits.cpu=\n",
+		"profile set default lim":  "limits.cpu=\n",
+		"config set a=b core":      "core.https_address=\n",
+		"cluster list --format ":   "csv\njson\ntable\nyaml\ncompact\nmarkdown\n",
 	} {
 		words := strings.Split(args, " ")
 		s.Run("", append([]string{"__complete"}, words...)...)
