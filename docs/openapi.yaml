@@ -6982,6 +6982,31 @@ paths:
                         $ref: '#/components/schemas/AuditLog'
         default:
           $ref: '#/components/responses/Error'
+  /internal/cluster/members/{name}/empty:
+    post:
+      operationId: internal_cluster_members_name_empty_post
+      tags: [internal]
+      summary: Move all instances and volumes off a cluster member
+      description: 'It evacuates the member for its removal, and fails before any change if something cannot move. Access: unrestricted clients.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
   /internal/cluster/members/{name}/evacuation:
     get:
       operationId: internal_cluster_members_name_evacuation_get

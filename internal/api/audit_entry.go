@@ -50,6 +50,7 @@ var actions = map[string]string{
 	"PUT /internal/cluster/restore":                     "restore",
 	"PUT /internal/cluster/address":                     "set-address",
 	"POST /internal/cluster/transfer-leader":            "transfer-leader",
+	"POST /internal/cluster/members/{name}/empty":       "empty",
 	"POST /internal/cluster/rotate-key":                 "rotate-key",
 	"POST /internal/cluster/reset":                      "reset",
 	"POST /internal/recover/validate":                   "scan",

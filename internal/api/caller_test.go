@@ -256,6 +256,7 @@ var mayCall = map[string]Callers{
 	"POST /internal/cluster/rotate-key":             administrators,
 
 	"GET /internal/cluster/members/{name}/evacuation": administrators,
+	"POST /internal/cluster/members/{name}/empty":     administrators,
 }
 
 // callers returns, for each kind of caller, a request with the right certificate.

@@ -74,6 +74,38 @@ func (s *Server) evacuationGet(c *call) (reply, error) {
 	return reply{metadata: steps}, err
 }
 
+// memberEmptyPost moves all instances and custom volumes off a member that is about to be removed: POST
+// /internal/cluster/members/NAME/empty. The member itself handles the request if it has any.
+func (s *Server) memberEmptyPost(c *call) (reply, error) {
+	view, m, err := s.findMember(c, s.read)
+	if err != nil {
+		return reply{}, err
+	}
+	if m.Removal != nil { // a repeated request: the removal hands over the rest
+		return begun(s.cfg.Operations.Run(emptyingMember, nil, false, func(context.Context, *operations.Op) error { return nil }))
+	}
+	if err := membership.CheckRemoval(view.View, m, s.awaitOnline(c.Context(), m)); err != nil {
+		return reply{}, err
+	}
+	if evacuation.HasData(view.View, m.ID) {
+		if mover, err := s.other(c, s.cfg.Store.Local(), m.Name); err != nil || mover != nil {
+			return s.forward(c, mover), err
+		}
+		c.caller.record.HasSteps()
+	}
+	req := evacuation.Request{Member: m.ID, By: c.caller.requestor()}
+	return begun(s.cfg.Operations.Run(emptyingMember, nil, true, func(ctx context.Context, op *operations.Op) error {
+		req.Progress = func(text string) { op.SetMetadata(map[string]any{evacuation.ProgressKey: text}) }
+		notes, err := s.cfg.Evacuation.Empty(ctx, req)
+		if len(notes) > 0 {
+			op.SetMetadata(map[string]any{"remains": strings.Join(notes, "\n")})
+		}
+		return err
+	}))
+}
+
+const emptyingMember = "Emptying cluster member"
+
 // evacuatingMember returns m if the evacuation has to be forwarded to it, and nil if this member handles it.
 func (s *Server) evacuatingMember(c *call, view *raftstore.View, m *state.Member, mode string) (*state.Member, error) {
 	if err := membership.CheckEvacuation(mode, len(view.Hosts())); err != nil || !evacuation.MovesOut(view.View, m.ID, mode) {

@@ -333,6 +333,7 @@ func routeTable() []Route {
 		{"GET", "/internal/cluster/doctor", administrators, anyMember, (*Server).doctorGet},
 		{"PUT", "/internal/cluster/address", administrators, thisMember, confirmed((*Server).addressPut)},
 		{"GET", "/internal/cluster/members/{name}/evacuation", administrators, longRunning, (*Server).evacuationGet},
+		{"POST", "/internal/cluster/members/{name}/empty", administrators, anyMember, confirmed((*Server).memberEmptyPost)},
 		{"GET", "/internal/cluster/roles", trusted, anyMember, (*Server).rolesGet},
 		{"POST", "/internal/cluster/transfer-leader", administrators, anyMember, confirmed((*Server).leaderTransfer)},
 		{"POST", "/internal/cluster/rotate-key", administrators, anyMember, (*Server).rotateKeyPost},

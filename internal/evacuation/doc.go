@@ -6,4 +6,6 @@
 // owner. The containers that stay are stopped by their runners once the member is evacuated.
 //
 // If a move fails, the others continue, and the member returns to service with the remaining containers running.
+//
+// Before a removal, Empty moves all instances and the custom volumes too, or refuses.
 package evacuation

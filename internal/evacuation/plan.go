@@ -22,6 +22,8 @@ type step struct {
 	// requested says that a user has asked for the stop, which then needs no explanation.
 	requested bool
 	reason    string
+	// hint is the remedy for the first refusal by a target, if no member can take the instance.
+	hint string
 	// target is set for api.EvacuationMigrate.
 	target   *state.Member
 	excluded []placement.Exclusion
@@ -85,13 +87,16 @@ func (s *Service) planDeparture(ctx context.Context, view *state.View, planner *
 
 // place returns the step that moves an instance. If no member can take it, the step stops it, or waits if that may change.
 func (s *Service) place(ctx context.Context, view *state.View, planner *placement.Planner, i *state.Instance, tried *attempt) step {
-	isTransient := false
+	isTransient, hint := false, ""
 	move := placement.Move{Instance: i, Verify: func(ctx context.Context, m *state.Member) (map[string]int64, error) {
 		if tried != nil && slices.Contains(tried.targets, m.ID) {
 			return nil, errors.New("the move to it has failed")
 		}
 		needed, err := s.cfg.Instances.VerifyMove(ctx, view, i, departure(view, i, m))
 		isTransient = isTransient || s.isBusy(i, err) || isRestarting(view, i, err)
+		if err != nil && hint == "" {
+			hint = api.AsError(err).Hint
+		}
 		return needed, err
 	}}
 	move.Memory, move.Disk = s.cfg.Instances.Status.Footprint(ctx, view, i)
@@ -105,7 +110,7 @@ func (s *Service) place(ctx context.Context, view *state.View, planner *placemen
 	case isTransient || d.MayChange():
 		return step{instance: i, action: api.EvacuationWait, reason: "no member can take it at the moment (" + d.Explain() + ")", excluded: d.Excluded}
 	}
-	return step{instance: i, action: api.EvacuationStop, reason: "no member can take it (" + d.Explain() + ")", excluded: d.Excluded}
+	return step{instance: i, action: api.EvacuationStop, reason: "no member can take it (" + d.Explain() + ")", hint: hint, excluded: d.Excluded}
 }
 
 // isRestarting reports whether the refusal of a move says that its target or the quorum is gone for the moment. A target that

@@ -50,6 +50,7 @@ type Config struct {
 	Store      Store
 	Members    Members
 	Instances  *instances.Service
+	Volumes    Volumes
 	Placement  *placement.Service
 	Operations *operations.Registry
 	// Peer returns a transport to another member.
@@ -65,10 +66,14 @@ type Service struct {
 	cfg Config
 	// busy is held by the evacuation or restoration that moves this member's instances.
 	busy chan struct{}
+	// emptying is held by Empty, around busy.
+	emptying chan struct{}
 }
 
 // New returns a Service. It resumes nothing until Run is called.
-func New(cfg Config) *Service { return &Service{cfg: cfg, busy: make(chan struct{}, 1)} }
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, busy: make(chan struct{}, 1), emptying: make(chan struct{}, 1)}
+}
 
 // A Request is an evacuation or a restoration.
 type Request struct {

@@ -42,7 +42,7 @@ func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotat
 	}
 	if !force && m.Removal == nil && !m.Offline && !s.answers(ctx, m) {
 		// The cluster detects an offline member only after a delay.
-		return withOfflineHint(api.Errorf(api.MemberOffline, "Member %q is unreachable, and cannot hand over its roles and data", m.Name), m)
+		return errUnreachable(m)
 	}
 	if err := s.propose(ctx, state.KindMemberRemove, requestor, state.MemberRemove{ID: m.ID, Force: force, RotateKey: rotate}, nil); err != nil {
 		return withRemovalHint(err, m)
@@ -64,6 +64,22 @@ func (s *Admissions) RemoveMember(ctx context.Context, name string, force, rotat
 	return nil
 }
 
+// CheckRemoval returns why a member could not be removed gracefully after its instances and volumes have moved away. responds
+// says whether the member is reachable.
+func CheckRemoval(view *state.View, m *state.Member, responds bool) error {
+	if err := view.CheckRemovalWhenEmpty(m); err != nil {
+		return withRemovalHint(err, m)
+	}
+	if !responds {
+		return errUnreachable(m)
+	}
+	return nil
+}
+
+func errUnreachable(m *state.Member) error {
+	return withOfflineHint(api.Errorf(api.MemberOffline, "Member %q is unreachable, and cannot hand over its roles and data", m.Name), m)
+}
+
 // removeAwaited is RemoveMember for a member that a restore has dropped.
 func (s *Admissions) removeAwaited(ctx context.Context, view *raftstore.View, name string, force, rotate bool, requestor *api.EventRequestor) error {
 	awaited := view.AwaitedMembers()
@@ -83,8 +99,8 @@ func withRemovalHint(err error, m *state.Member) error {
 	switch {
 	case errors.Is(err, api.MemberOffline):
 		return withOfflineHint(api.AsError(err), m)
-	case errors.Is(err, api.InUse) && strings.Contains(err.Error(), "volumes"): // else it has instances, and says so
-		return api.AsError(err).WithHint("back up the data that you need, then delete them: incus storage volume delete POOL VOLUME --target %s", m.Name)
+	case errors.Is(err, api.InUse) && strings.HasPrefix(err.Error(), "Node still has"): // instances or volumes, not replicas
+		return api.AsError(err).WithHint("move them to other members, which restarts running containers: incus cluster remove %s --evacuate", m.Name)
 	case errors.Is(err, api.QuorumNeeded):
 		return api.AsError(err).WithHint("another member must be eligible as a voter: bring one online, or add one; see incus cluster doctor")
 	}

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -123,8 +124,8 @@ func applyMemberRemove(tx *transaction, b *MemberRemove) (any, error) {
 // unavailable reports whether the member is not currently participating in the cluster.
 func (m *Member) unavailable() bool { return m.Offline || m.Fenced > 0 }
 
-// checkRemoval returns why the removal of m may not begin; nil if it may.
-func (tx *transaction) checkRemoval(m *Member, force bool) error {
+// checkRemainingMembers rejects a removal after which the cluster could not work, even if it is forced.
+func (tx *transaction) checkRemainingMembers(m *Member) error {
 	if !clusterOf(tx.Txn).Enabled {
 		return refuse(api.NotClustered)
 	}
@@ -135,7 +136,20 @@ func (tx *transaction) checkRemoval(m *Member, force bool) error {
 	if err := checkRemainingHosts(m, others); err != nil {
 		return err
 	}
-	if err := tx.checkRemainingVoters(m, others); err != nil {
+	return tx.checkRemainingVoters(m, others)
+}
+
+// CheckRemovalWhenEmpty returns why the graceful removal of a member would be rejected even if the member were online, and
+// had no instances and volumes.
+func (v *View) CheckRemovalWhenEmpty(m *Member) error {
+	tx := &transaction{Txn: v.txn}
+	tx.needed = neededVersion(v.txn)
+	return rewordError(cmp.Or(tx.checkRemainingMembers(m), tx.checkReplicasExpendable(m)))
+}
+
+// checkRemoval returns why the removal of m may not begin; nil if it may.
+func (tx *transaction) checkRemoval(m *Member, force bool) error {
+	if err := tx.checkRemainingMembers(m); err != nil {
 		return err
 	}
 	if force || m.Removal != nil {
@@ -256,6 +270,9 @@ func (tx *transaction) removeMember(m *Member) *Removed {
 	tx.promoteReplicasOf(m)
 	tx.dropMember(m, "")
 	tx.dropInstances(m.ID)
+	if tx.supports(4) && m.IsHandingOver() {
+		tx.forgetOrigin(m.Name)
+	}
 	if m.Removal != nil && m.Removal.RotateKey {
 		c := clusterOf(tx.Txn)
 		c.RotateKey = true
@@ -269,6 +286,18 @@ func (tx *transaction) removeMember(m *Member) *Removed {
 	tx.emit("cluster-member-removed", source("/1.0/cluster/members", m.Name), nil)
 	tx.events[len(tx.events)-1].Requestor = r.Requestor
 	return r
+}
+
+// forgetOrigin makes the instances that were evacuated from a member stay where they are. Otherwise the restoration of a later
+// member with that name would fetch them.
+func (tx *transaction) forgetOrigin(name string) {
+	for _, i := range instanceTable.list(tx.Txn, primary) {
+		if i.Config[EvacuationOriginKey] == name {
+			i = i.Clone()
+			delete(i.Config, EvacuationOriginKey)
+			instanceTable.put(tx, i)
+		}
+	}
 }
 
 func (tx *transaction) dropInstances(member string) {

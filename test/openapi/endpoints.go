@@ -399,6 +399,8 @@ func internalEndpoints() map[string]endpoint {
 		"GET /internal/cluster/roles":  describe("Explain the members' database roles", returns[[]api.ClusterMemberRole]()),
 		"GET /internal/cluster/members/{name}/evacuation": describe("Plan the evacuation of a cluster member",
 			query("mode", "string", "The mode, as for the evacuation."), returns[[]api.ClusterEvacuationStep]()),
+		"POST /internal/cluster/members/{name}/empty": describe("Move all instances and volumes off a cluster member",
+			note("It evacuates the member for its removal, and fails before any change if something cannot move."), async),
 		"GET /internal/cluster/log": describe("Read the audit log", filter,
 			query("after", "integer", "Return only what follows this position, the `last` of an earlier response."),
 			query("wait", "boolean", "Wait up to 20 seconds for a new entry."), returns[api.AuditLog]()),

@@ -93,10 +93,15 @@ func (o *maintenanceOptions) run(ctx context.Context, a *cli.App, c *client.Clie
 	if err != nil {
 		return err
 	}
+	printRemarks(a, ended)
+	return nil
+}
+
+// printRemarks prints the notes of a finished evacuation or restoration.
+func printRemarks(a *cli.App, ended *api.Operation) {
 	if text, _ := ended.Metadata["remains"].(string); text != "" && !a.Quiet {
 		fmt.Fprintln(a.Stderr, text)
 	}
-	return nil
 }
 
 func (o *maintenanceOptions) printPlan(ctx context.Context, a *cli.App, c *client.Client, name string) error {

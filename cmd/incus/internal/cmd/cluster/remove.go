@@ -2,10 +2,13 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
+	"incusd/api"
+	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/clusterops"
 )
@@ -20,9 +23,8 @@ for instances with a replica, which is promoted, and those that were moved to
 it but have not started there, which return to their source. If the server or
 its disks will return, use "incus cluster replace" instead.
 
-When possible, a graceful removal should be preferred, this will require you to
-move any affected instance, image or storage volume to another server prior to
-the server being cleanly removed from the cluster.
+If the server still runs, use --evacuate instead, which moves its instances and
+storage volumes to other members before it removes the server.
 
 The --force flag should only be used if the server has died, been reinstalled
 or is otherwise never expected to come back up.
@@ -30,26 +32,37 @@ or is otherwise never expected to come back up.
 Are you really sure you want to force removing %s? (yes/no): `
 
 func removeCommand(a *cli.App) *cobra.Command {
-	var force, rotate, yes bool
+	var evacuate, force, rotate, yes bool
 	cmd := &cobra.Command{
 		Use:     "remove [<remote>:]<member>",
 		Aliases: []string{"rm", "delete"},
 		Short:   "Remove a member from the cluster",
 		Long: "Remove a member from the cluster.\n\n" +
-			"The member hands over its roles and becomes an empty standalone server. Use --force for a member\n" +
-			"that is permanently lost: it lists the member's instances and volumes, and deletes their records.\n" +
-			"An instance with a complete replica is promoted on its holder instead.\n" +
+			"The member hands over its roles, images and replicas, and becomes an empty standalone server. If it\n" +
+			"has instances or custom volumes, --evacuate moves them to other members first, which restarts running\n" +
+			"containers. It deletes nothing, and changes nothing if one of them cannot move.\n\n" +
+			"Use --force for a member that is permanently lost: it lists the member's instances and volumes, and\n" +
+			"deletes their records. An instance with a complete replica is promoted on its holder instead.\n" +
 			"Their data stays on the server's disks. The command also gives up a member that has not returned\n" +
 			"since a restore.",
-		Example:           "  incus cluster remove node3\n  incus cluster remove node3 --force",
+		Example:           "  incus cluster remove node3\n  incus cluster remove node3 --evacuate\n  incus cluster remove node3 --force",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteMembers(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if evacuate && force {
+				return api.Errorf(api.BadRequest, "--evacuate cannot be combined with --force").
+					WithHint("omit --force: --evacuate moves the data of a running member, and does not prompt")
+			}
 			c, name, err := a.Connect(args[0])
 			if err != nil {
 				return err
 			}
 			ctx := cmd.Context()
+			if evacuate {
+				if err := emptyMember(ctx, a, c, name); err != nil {
+					return err
+				}
+			}
 			if force {
 				data, err := clusterops.DataOf(ctx, c, name)
 				if err != nil {
@@ -73,10 +86,33 @@ func removeCommand(a *cli.App) *cobra.Command {
 			return nil
 		},
 	}
+	cmd.Flags().BoolVar(&evacuate, "evacuate", false, "Move the member's instances and volumes to other members first")
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "Remove the member even if it is offline or not empty")
 	cmd.Flags().BoolVar(&rotate, "rotate-key", false, "Rotate the cluster key after the removal")
 	cmd.Flags().BoolVar(&yes, "yes", false, "Do not prompt for confirmation")
 	return cmd
+}
+
+// emptyMember moves the instances and custom volumes of a member to other members.
+func emptyMember(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+	op, err := c.EmptyMember(ctx, name)
+	switch {
+	case errors.Is(err, api.MemberNotFound):
+		return nil // the removal says so, or knows the member as one that a restore has dropped
+	case errors.Is(err, api.NotFound):
+		return api.Errorf(api.NotImplemented, "A cluster member is too old for --evacuate; nothing was changed").
+			WithHint("upgrade all members, or run: incus cluster evacuate %[1]s, then incus cluster remove %[1]s", name)
+	case err != nil:
+		return err
+	}
+	ended, err := a.Wait(ctx, c, op, "Evacuating cluster member")
+	if ctx.Err() != nil && err != nil {
+		return api.AsError(err).WithHint("the moves continue, but the member stays; repeat the command to remove it")
+	}
+	if err == nil {
+		printRemarks(a, ended)
+	}
+	return err
 }
 
 func replaceCommand(a *cli.App) *cobra.Command {

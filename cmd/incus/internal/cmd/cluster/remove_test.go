@@ -30,6 +30,20 @@ func TestClusterRemoveRequests(t *testing.T) {
 	}
 }
 
+func TestRemovalWithEvacuateNeverFallsBackToAnotherKind(t *testing.T) {
+	s := clitest.NewShell(t)
+	s.Reply("DELETE /1.0/cluster/members/node2", nil)
+	for args, want := range map[string]string{
+		"cluster remove node2 --evacuate --force --yes": "cannot be combined with --force",
+		"cluster remove node2 --evacuate":               "too old for --evacuate; nothing was changed",
+	} {
+		if s.Run("", strings.Fields(args)...) || !strings.Contains(s.Stderr.String(), want) {
+			t.Errorf("incus %s: %s", args, &s.Stderr)
+		}
+	}
+	s.WantRequests(t, "POST /internal/cluster/members/node2/empty")
+}
+
 func TestForcedRemovalRequiresALiteralYes(t *testing.T) {
 	s := clitest.NewShell(t)
 	s.Reply("DELETE /1.0/cluster/members/node2", nil)
