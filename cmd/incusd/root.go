@@ -92,7 +92,10 @@ func runDaemon(o options) error {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGPWR)
 	signal.Ignore(syscall.SIGHUP)
-	cfg := daemon.Config{Paths: daemon.DefaultPaths(), Group: o.group, UI: uiFromEnvironment(logger), Timing: timing, Logger: logger}
+	cfg := daemon.Config{
+		Paths: daemon.DefaultPaths(), Group: o.group, UI: uiFromEnvironment(logger), Timing: timing, Logger: logger,
+		HostStopping: machineStops,
+	}
 	if err := useActivation(&cfg); err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ import (
 	"incusd/internal/trust"
 )
 
-// Config is what a Server works with. All fields but Authority, UI and Activated are required.
+// Config is what a Server works with. All fields but Authority, UI, Activated and HostStopping are required.
 type Config struct {
 	Store  Store
 	Tokens Tokens
@@ -84,6 +84,8 @@ type Config struct {
 	UI string
 	// Activated is what api.ShutdownResult says.
 	Activated bool
+	// HostStopping reports whether the host is shutting down, which begins before the daemon is told to stop.
+	HostStopping func() bool
 	// Now is the clock by which certificates and claims are checked.
 	Now func() time.Time
 	Log *slog.Logger

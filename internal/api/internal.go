@@ -37,10 +37,14 @@ func (s *Server) readyGet(c *call) (reply, error) {
 	}
 	select {
 	case <-s.cfg.Daemon.Ready():
-		return empty, nil
 	case <-ctx.Done():
 		return reply{}, api.Errorf(api.Unavailable, "Daemon not ready yet")
 	}
+	// The reason is not ShuttingDown, which tells "incus admin shutdown" that this daemon has yet to exit.
+	if s.cfg.HostStopping != nil && s.cfg.HostStopping() {
+		return reply{}, api.Errorf(api.Unavailable, "The host is shutting down")
+	}
+	return empty, nil
 }
 
 // shutdownPut stops the daemon: PUT /internal/shutdown. It answers when the operations have ended.

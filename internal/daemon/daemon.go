@@ -62,6 +62,8 @@ type Config struct {
 	Group string
 	// Activated is true if a service manager holds the unix socket, and starts the daemon on demand.
 	Activated bool
+	// HostStopping, if set, reports whether the host is shutting down.
+	HostStopping func() bool
 	// UI, if set, is the directory of a web interface, which is served in place of the daemon's own page.
 	UI string
 	// Timing has the intervals of the replicated store.
@@ -399,6 +401,7 @@ func (d *Daemon) buildServices() error {
 		Peer:            d.peers.To,
 		UI:              d.cfg.UI,
 		Activated:       d.cfg.Activated,
+		HostStopping:    d.cfg.HostStopping,
 		Authority:       d.authority,
 		Now:             d.cfg.Now,
 		Log:             d.log,

@@ -15,7 +15,8 @@
 //	until PATTERN CMD...   run a command until what it prints matches; it must do so soon
 //
 // and these variables: ADDR1 to ADDR5, free loopback addresses with a port, and HOST1 to
-// HOST5, the same without it; ARCH is the machine's architecture in the protocol's words.
+// HOST5, the same without it; ARCH is the machine's architecture in the protocol's words;
+// DOCS is the directory of the manual.
 package cli
 
 import (
@@ -107,6 +108,11 @@ func setup(env *testscript.Env) error {
 	env.Setenv("INCUS_CONF", filepath.Join(env.WorkDir, "client"))
 	env.Setenv("INCUS_GLOBAL_CONF", filepath.Join(env.WorkDir, "global")) // not that of this machine
 	env.Setenv("TZ", "UTC")
+	manual, err := filepath.Abs("../../docs")
+	if err != nil {
+		return err
+	}
+	env.Setenv("DOCS", manual)
 	env.Setenv("ARCH", cmp.Or(architectures[runtime.GOARCH], runtime.GOARCH))
 	for i := 1; i <= 5; i++ {
 		address, err := loopback.Take()
