@@ -67,3 +67,30 @@ func TestHintsOfARefusedCreationNameTheMissingStep(t *testing.T) {
 		}
 	})
 }
+
+func TestInstanceCannotUseAPendingNetworkOrPool(t *testing.T) {
+	t.Parallel()
+	virtual(t, func(t *testing.T) {
+		b := newEvacuationBed(t, nil)
+		b.launch("old", "m1")
+		must(t, b.m1.Do(b.Context(), "POST", "/1.0/networks?target=m1", api.NetworksPost{Name: "pend"}, nil))
+		define(t, b.m1, "pend", b.m1)
+		for _, c := range []struct {
+			name   string
+			device api.ConfigMap
+		}{
+			{"eth1", api.ConfigMap{"type": "nic", "network": "pend"}},
+			{"eth1", api.ConfigMap{"type": "nic", "nictype": "bridged", "parent": "pend"}},
+			{"root", api.ConfigMap{"type": "disk", "path": "/", "pool": "pend"}},
+		} {
+			post := emptyInstance("new")
+			post.Devices[c.name] = c.device
+			for _, target := range []string{"", "?target=m1", "?target=m2"} {
+				requireMentions(t, b.m1.Run(b.Context(), "POST", "/1.0/instances"+target, post), `"pend" is not fully created`)
+			}
+			patch := map[string]any{"devices": map[string]api.ConfigMap{c.name: c.device}}
+			requireMentions(t, b.m1.Do(b.Context(), "PATCH", "/1.0/instances/old", patch, nil), `"pend" is not fully created`)
+		}
+		b.want(b.m1, ": old*")
+	})
+}

@@ -8,8 +8,8 @@ import (
 	"incusd/internal/state"
 )
 
-// checkDisks refuses a second root disk, and a new or changed disk without a path or on an unknown pool. Devices of
-// profiles count.
+// checkDisks refuses a second root disk, and a new or changed disk without a path or on an unknown or pending pool.
+// Devices of profiles count.
 func checkDisks(view *state.View, before, after *state.Instance) error {
 	_, had := view.Expand(before)
 	_, has := view.Expand(after)
@@ -30,9 +30,14 @@ func checkDisks(view *state.View, before, after *state.Instance) error {
 		if device["pool"] == "" {
 			continue
 		}
-		if _, ok := view.Pool(device["pool"]); !ok {
+		pool, ok := view.Pool(device["pool"])
+		if !ok {
 			err := api.Errorf(api.NotFound, "Failed to get storage pool %q: Storage pool not found", device["pool"]).WithHint("see incus storage list")
 			return DeviceError(name, err)
+		}
+		if !pool.Created {
+			return DeviceError(name, api.Errorf(api.BadRequest, "Storage pool %q is not fully created", pool.Name).
+				WithHint("finish its creation: incus storage create %s %s", pool.Name, pool.Type))
 		}
 	}
 	return nil

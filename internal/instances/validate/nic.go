@@ -1,6 +1,7 @@
 package validate
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -47,7 +48,7 @@ func checkNICs(view *state.View, before, after *state.Instance) error {
 // checkNIC refuses a new or changed NIC that does not fit its network. before is nil for a new one. onBridge has the
 // instance's NICs by bridge ID.
 func checkNIC(view *state.View, i *state.Instance, name string, before, device map[string]string, onBridge map[string][]string) error {
-	if err := checkAddresses(view, i, name, before, device); err != nil {
+	if err := cmp.Or(checkCreated(view, i, device), checkAddresses(view, i, name, before, device)); err != nil {
 		return err
 	}
 	bridge := view.BridgeOf(i.Project, device)
@@ -61,6 +62,19 @@ func checkNIC(view *state.View, i *state.Instance, name string, before, device m
 		}
 	}
 	return nil
+}
+
+// checkCreated refuses a NIC on a network whose creation in two steps is unfinished.
+func checkCreated(view *state.View, i *state.Instance, device map[string]string) error {
+	row, ok := view.Network(view.Owner(i.Project, state.FeatureNetworks), device["network"])
+	if !ok {
+		row = view.BridgeOf(i.Project, device)
+	}
+	if row == nil || row.Created {
+		return nil
+	}
+	return api.Errorf(api.BadRequest, "Network %q is not fully created", row.Name).
+		WithHint("finish its creation: incus network create %s --type %s", row.Name, row.Type)
 }
 
 // hasDNSRecords reports whether a bridge, which may be nil, publishes the names of instances.
@@ -85,6 +99,10 @@ func checkAddresses(view *state.View, i *state.Instance, name string, before, de
 // Earlier versions checked neither the addresses nor the DNS name of a NIC with parent=. To keep such instances
 // startable, an unusable address is only logged, and the name is checked only at the first start.
 func NICAtStart(view *state.View, i *state.Instance, name string, device map[string]string, log *slog.Logger) error {
+	// A profile may have added the NIC. With parent=, it may mean a bridge of the host that has the same name.
+	if err := checkCreated(view, i, device); err != nil && device["network"] != "" {
+		return err
+	}
 	if e, ok := view.EndpointOf(i.ID, name); ok && e.Problem != "" {
 		return errTaken("%s", e.Problem).WithHint("rename the instance, or change the NIC's addresses; incus network list-leases shows those in use")
 	}
