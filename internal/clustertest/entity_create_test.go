@@ -94,3 +94,33 @@ func TestInstanceCannotUseAPendingNetworkOrPool(t *testing.T) {
 		b.want(b.m1, ": old*")
 	})
 }
+
+func TestUsedByListsInstancesWhoseDevicesComeFromAProfile(t *testing.T) {
+	t.Parallel()
+	virtual(t, func(t *testing.T) {
+		b := newEvacuationBed(t, nil)
+		b.createVolume("data", "m1")
+		shared := emptyInstance("")
+		attaching("data")(&shared)
+		shared.Devices["eth0"] = api.ConfigMap{"type": "nic", "network": "br0"}
+		must(t, b.m1.Do(b.Context(), "POST", "/1.0/profiles", map[string]any{"name": "p", "devices": shared.Devices}, nil))
+		b.launch("inherits", "m1", func(post *api.InstancesPost) { post.Profiles, post.Devices = []string{"p"}, nil })
+		b.launch("overrides", "m1", func(post *api.InstancesPost) {
+			post.Profiles, post.Devices = []string{"p"}, map[string]api.ConfigMap{"eth0": {"type": "none"}, "data": {"type": "none"}}
+		})
+		const users = "/1.0/instances/inherits /1.0/profiles/p"
+		for path, want := range map[string]string{
+			"/1.0/networks/br0":        users,
+			customVolumes + "/data":    users,
+			"/1.0/storage-pools/local": "/1.0/instances/inherits /1.0/instances/overrides /1.0/profiles/p " + customVolumes + "/data?target=m1",
+		} {
+			var object struct {
+				UsedBy []string `json:"used_by"`
+			}
+			must(t, b.m1.Do(b.Context(), "GET", path, nil, &object))
+			if got := strings.Join(object.UsedBy, " "); got != want {
+				t.Errorf("%s is used by %s, want %s", path, got, want)
+			}
+		}
+	})
+}

@@ -12,9 +12,24 @@ import (
 // The devices of a profile refer to pools, networks and volumes by name. The index "use" maps each name to those
 // profiles, so that finding the users of an object does not scan all profiles.
 
-// UsedBy returns the URLs of everything that uses the pool, network or volume, in order.
-func (v *View) UsedBy(e *Entity) []string { return usersOf(v.txn, e) }
+// UsedBy returns the URLs of everything that uses the pool, network or volume, in order. That includes the instances whose
+// device comes from a profile.
+func (v *View) UsedBy(e *Entity) []string {
+	users, seen := usersOf(v.txn, e), map[string]bool{}
+	for _, p := range candidateUsers(v.txn, e) {
+		for _, i := range instancesByProfile(v.txn, p) {
+			if !seen[i.ID] && i.Phase != InstanceDeleting && isLocalTo(i, e) && profileUses(v.txn, expanded(v.txn, i), e) {
+				users = append(users, i.URL())
+			}
+			seen[i.ID] = true
+		}
+	}
+	slices.Sort(users)
+	return slices.Compact(users)
+}
 
+// usersOf is UsedBy for commands, which need to know only whether there are users. It omits the instances of a profile that
+// is a user itself.
 func usersOf(txn *memdb.Txn, e *Entity) []string {
 	var users []string
 	for _, p := range candidateUsers(txn, e) {
