@@ -71,6 +71,8 @@ type Store struct {
 	cfg StoreConfig
 	// wake tells Run of a new expiry date.
 	wake chan struct{}
+	// space shares the free space of Dir among concurrent backups.
+	space *reserve.Keeper
 
 	mu sync.Mutex
 	// complete and writing are by parent and name, and garbage by ID.
@@ -80,7 +82,10 @@ type Store struct {
 
 // OpenStore reads the records. It logs and skips those that it cannot read.
 func OpenStore(cfg StoreConfig) *Store {
-	s := &Store{cfg: cfg, wake: make(chan struct{}, 1), complete: map[string]map[string]Stored{}, writing: map[string]map[string]Stored{}, garbage: map[string]Stored{}}
+	s := &Store{
+		cfg: cfg, wake: make(chan struct{}, 1), space: &reserve.Keeper{Database: cfg.Dir},
+		complete: map[string]map[string]Stored{}, writing: map[string]map[string]Stored{}, garbage: map[string]Stored{},
+	}
 	files, err := os.ReadDir(cfg.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		cfg.Log.Error("cannot list the stored backups", "err", err)
@@ -177,7 +182,7 @@ func (s *Store) checkName(parent, name string) error {
 		return api.Errorf(api.NameInvalid, "Invalid backup name: %v", err)
 	}
 	if s.complete[parent][name].ID != "" || s.writing[parent][name].ID != "" {
-		return api.Errorf(api.Conflict, "Backup %q already exists", name).WithHint("choose another name, or delete that one first")
+		return api.Errorf(api.Conflict, "Backup %q already exists", name).WithHint("choose another name, or rename that backup first")
 	}
 	return nil
 }

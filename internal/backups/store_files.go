@@ -86,8 +86,7 @@ func (s *Store) guard(ctx context.Context, b Stored) (*reserve.Guard, error) {
 	if disk, err := durable.SpaceOf(s.cfg.Dir); err == nil && disk.Free < disk.Headroom() {
 		return nil, reserve.DatabaseFull(disk)
 	}
-	keeper := &reserve.Keeper{Database: s.cfg.Dir}
-	return keeper.Guard(reserve.Destination{Dir: s.cfg.Dir, Flush: durable.SyncFS}), nil
+	return s.space.Guard(reserve.Destination{Dir: s.cfg.Dir, Flush: durable.SyncFS}), nil
 }
 
 type guardedFile struct {
