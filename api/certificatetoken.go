@@ -19,7 +19,7 @@ type CertificateAddToken struct {
 // String returns the token's text: standard base64 of its JSON.
 func (t *CertificateAddToken) String() string { return tokenText(t) }
 
-// ParseCertificateAddToken reads a certificate add token. It ignores white space around and inside the text. It fails
+// ParseCertificateAddToken reads a certificate add token. It ignores the same additions as ParseJoinToken. It fails
 // with TokenMalformed, also for join tokens.
 func ParseCertificateAddToken(text string) (*CertificateAddToken, error) {
 	var t CertificateAddToken

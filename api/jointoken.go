@@ -1,10 +1,7 @@
 package api
 
 import (
-	"encoding/base64"
-	"encoding/json"
 	"fmt"
-	"strings"
 	"time"
 )
 
@@ -23,32 +20,8 @@ func (t *ClusterMemberJoinToken) CheckName(name string) error {
 	return Errorf(TokenWrongName, "Join token is for the member name %q, not for %q", t.ServerName, name)
 }
 
-func tokenText(token any) string {
-	data, err := json.Marshal(token)
-	if err != nil {
-		return "" // cannot happen: strings and a time can always be encoded
-	}
-	return base64.StdEncoding.EncodeToString(data)
-}
-
-// readTokenText reads a text that tokenText made; words name the kind of token in errors. It ignores white space
-// around and inside the text, for example from a wrapped line in a terminal. It fails with TokenMalformed.
-func readTokenText(text, words string, token any) *Error {
-	if len(text) > MaxJoinToken {
-		return Errorf(TokenMalformed, "Invalid %s: longer than %d bytes", words, MaxJoinToken)
-	}
-	data, err := base64.StdEncoding.DecodeString(strings.Join(strings.Fields(text), ""))
-	if err != nil {
-		return Errorf(TokenMalformed, "Invalid %s: not base64", words)
-	}
-	if err := json.Unmarshal(data, token); err != nil {
-		return Errorf(TokenMalformed, "Invalid %s: malformed JSON object", words)
-	}
-	return nil
-}
-
-// ParseJoinToken reads a join token. It ignores white space around and inside the text, for example from a wrapped
-// line in a terminal. It fails with TokenMalformed.
+// ParseJoinToken reads a join token. It ignores what mail programs and terminals add: white space, quotes, and the
+// heading that was printed with the token. It fails with TokenMalformed.
 func ParseJoinToken(text string) (*ClusterMemberJoinToken, error) {
 	var t ClusterMemberJoinToken
 	if err := readTokenText(text, "join token", &t); err != nil {

@@ -25,6 +25,9 @@ func FuzzParseJoinToken(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		got, err := ParseJoinToken(text)
+		if err == nil && IsTokenCutOff(text) {
+			t.Fatal("a whole token counts as cut off")
+		}
 		if err != nil {
 			if !errors.Is(err, TokenMalformed) {
 				t.Fatalf("error without its reason: %v", err)

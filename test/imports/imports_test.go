@@ -202,7 +202,7 @@ var allowed = map[string][]string{
 	cli + "instanceops": withClient("cli"),
 	cli + "listing":     withClient("cli", "jsonfield", "table"),
 	cli + "cli":         withClient("conf", "document", "prompt", "table"),
-	cli + "prompt":      {},
+	cli + "prompt":      {"api"},
 	cli + "jsonfield":   {},
 
 	cli + "session":     {cli + "cpace", "api"},

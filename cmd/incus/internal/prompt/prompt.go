@@ -3,12 +3,17 @@ package prompt
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
+	"time"
 )
+
+// pasteGap is the longest pause between two lines of one paste.
+const pasteGap = 500 * time.Millisecond
 
 // ErrInputEnded is the cause of a question's failure at the end of the input.
 var ErrInputEnded = errors.New("the input ended")
@@ -19,6 +24,13 @@ type Prompter struct {
 	Out, ErrOut io.Writer
 	// readPassword calls ask and reads a line with echo disabled. It is nil without a terminal.
 	readPassword func(ask func()) (string, error)
+	// pending delivers the next line while a read is in progress, or has ended and its line was only peeked at. Otherwise it is nil.
+	pending chan answer
+}
+
+type answer struct {
+	text string
+	err  error
 }
 
 // New returns a prompter that writes questions to out and validation errors to errOut. readPassword reads a
@@ -27,17 +39,51 @@ func New(in io.Reader, out, errOut io.Writer, readPassword func(ask func()) (str
 	return &Prompter{in: bufio.NewReader(in), Out: out, ErrOut: errOut, readPassword: readPassword}
 }
 
+// IsTerminal reports whether a person types the answers.
+func (p *Prompter) IsTerminal() bool { return p.readPassword != nil }
+
 // Line asks question and returns the trimmed answer. It fails at the end of the input.
 func (p *Prompter) Line(ctx context.Context, question string) (string, error) {
-	return p.read(ctx, question, func() (string, error) {
-		text, err := p.in.ReadString('\n')
-		return strings.TrimSpace(text), err
-	})
+	return p.read(ctx, question, p.readLine)
+}
+
+func (p *Prompter) readLine() (string, error) {
+	text, err := p.in.ReadString('\n')
+	return strings.TrimSpace(text), err
+}
+
+// PeekAhead returns the next line without consuming it, if the line was pasted or piped together with the previous one.
+func (p *Prompter) PeekAhead(ctx context.Context) (line string, ok bool) {
+	if !p.hasBufferedLine() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, pasteGap)
+		defer cancel()
+	}
+	return p.peek(ctx)
+}
+
+func (p *Prompter) hasBufferedLine() bool {
+	if p.pending != nil { // a read in progress owns the buffer
+		return len(p.pending) > 0
+	}
+	buffered, _ := p.in.Peek(p.in.Buffered()) // it reads nothing
+	return bytes.Contains(buffered, []byte("\n"))
+}
+
+// peek returns the next line without consuming it. It reports false if the input or ctx ends first.
+func (p *Prompter) peek(ctx context.Context) (line string, ok bool) {
+	select {
+	case a := <-p.startRead(p.readLine):
+		p.pending <- a
+		return a.text, a.err == nil || a.text != ""
+	case <-ctx.Done():
+		return "", false
+	}
 }
 
 // Secret is Line with echo disabled.
 func (p *Prompter) Secret(ctx context.Context, question string) (string, error) {
-	if p.readPassword == nil {
+	if !p.IsTerminal() || p.pending != nil {
 		return p.Line(ctx, question)
 	}
 	text, err := p.read(ctx, "", func() (string, error) {
@@ -47,21 +93,25 @@ func (p *Prompter) Secret(ctx context.Context, question string) (string, error) 
 	return text, err
 }
 
+// startRead calls get in the background, unless a line is pending. A terminal read cannot be interrupted, and Ctrl-C must not
+// wait for it. The goroutine may remain blocked until the process exits.
+func (p *Prompter) startRead(get func() (string, error)) <-chan answer {
+	if p.pending == nil {
+		answers := make(chan answer, 1)
+		p.pending = answers
+		go func() {
+			text, err := get()
+			answers <- answer{text, err}
+		}()
+	}
+	return p.pending
+}
+
 func (p *Prompter) read(ctx context.Context, question string, get func() (string, error)) (string, error) {
 	fmt.Fprint(p.Out, question)
-	type answer struct {
-		text string
-		err  error
-	}
-	answers := make(chan answer, 1)
-	// A terminal read cannot be interrupted, and Ctrl-C must not wait for it. The goroutine may remain blocked until
-	// the process exits.
-	go func() {
-		text, err := get()
-		answers <- answer{text, err}
-	}()
 	select {
-	case a := <-answers:
+	case a := <-p.startRead(get):
+		p.pending = nil
 		switch {
 		case errors.Is(a.err, io.EOF) && a.text != "": // the last line has no newline
 			return a.text, nil

@@ -131,7 +131,7 @@ func (d *adder) run(ctx context.Context, targets []string) error {
 		return cli.UnsupportedAuthError(d.flags.authType)
 	}
 	if token != nil {
-		return d.addByToken(ctx, token, targets[0])
+		return d.addByToken(ctx, token)
 	}
 	addrs, err := normalizeAddresses(targets)
 	if err != nil {
@@ -307,18 +307,19 @@ func (d *adder) authenticate(ctx context.Context) error {
 	token := d.flags.token
 	if token == "" {
 		var err error
-		if token, err = d.Line(ctx, fmt.Sprintf("Trust token for %s: ", d.name)); err != nil {
+		if token, err = d.Token(ctx, fmt.Sprintf("Trust token for %s: ", d.name)); err != nil {
 			return err
 		}
 		if token == "" {
 			return api.Errorf(api.NotAuthorized, "The server does not trust this client, and no token was given").
 				WithHint("ask an administrator of the server to issue one: incus config trust add NAME; nothing was added")
 		}
-		if _, err := parseAddToken(token); err != nil {
-			return err
-		}
 	}
-	if err := d.redeem(ctx, api.CertificatesPost{Type: api.CertificateClient, TrustToken: stripSpace(token)}); err != nil {
+	parsed, err := parseAddToken(token)
+	if err != nil {
+		return err
+	}
+	if err := d.redeem(ctx, api.CertificatesPost{Type: api.CertificateClient, TrustToken: parsed.String()}); err != nil {
 		return err
 	}
 	server, _, err := d.client.Server(ctx)
@@ -332,9 +333,6 @@ func (d *adder) authenticate(ctx context.Context) error {
 	d.app.Infof("Client certificate now trusted by server: %s", d.name)
 	return nil
 }
-
-// stripSpace removes the white space from a token pasted across several lines.
-func stripSpace(token string) string { return strings.Join(strings.Fields(token), "") }
 
 // redeem adds the client certificate to the server's trust store. If that fails but the client is already trusted, an
 // earlier attempt succeeded and its response was lost.
@@ -352,7 +350,7 @@ func (d *adder) redeem(ctx context.Context, post api.CertificatesPost) error {
 }
 
 // addByToken adds a remote from the addresses in a trust token, and redeems the token.
-func (d *adder) addByToken(ctx context.Context, token *api.CertificateAddToken, text string) error {
+func (d *adder) addByToken(ctx context.Context, token *api.CertificateAddToken) error {
 	if err := d.loadClientCert(true); err != nil {
 		return err
 	}
@@ -383,7 +381,7 @@ func (d *adder) addByToken(ctx context.Context, token *api.CertificateAddToken, 
 			return err
 		}
 	}
-	if err := d.redeem(ctx, api.CertificatesPost{TrustToken: stripSpace(text)}); err != nil {
+	if err := d.redeem(ctx, api.CertificatesPost{TrustToken: token.String()}); err != nil {
 		return fmt.Errorf("Failed to create certificate: %w", err)
 	}
 	d.remote.AuthType = cli.AuthTLS

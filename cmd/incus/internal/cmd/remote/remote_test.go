@@ -155,7 +155,7 @@ func TestInvalidTrustTokensAreNotSent(t *testing.T) {
 	cut := f.Token("s3cret", f.Address)[:120]
 	const (
 		notForClients = "Error: A join token admits a server to the cluster, not a client\nHint: issue a trust token instead: incus config trust add NAME\n"
-		isCut         = "Error: Invalid certificate add token: malformed JSON object\nHint: copy the whole token, as incus config trust add printed it\n"
+		isCut         = "Error: Invalid certificate add token: it is cut off after 120 characters\nHint: copy the whole token, as incus config trust add printed it\n"
 		none          = "Error: The server does not trust this client, and no token was given\n" +
 			"Hint: ask an administrator of the server to issue one: incus config trust add NAME; nothing was added\n"
 	)
