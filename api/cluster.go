@@ -63,6 +63,25 @@ type ClusterAddressPut struct {
 	Force bool `json:"force,omitempty"`
 }
 
+// AddressTrial is GET /internal/cluster/address-trial: whether a server could be a member at an address. Incus does not have this
+// call.
+type AddressTrial struct {
+	// Problem is one of the Address constants, or empty if the server knows none.
+	Problem string `json:"problem,omitempty"`
+	// Message describes the problem.
+	Message string `json:"message,omitempty"`
+}
+
+// The problems of an AddressTrial.
+const (
+	// AddressUnusable says that the server cannot resolve the name, or cannot listen on the port.
+	AddressUnusable = "unusable"
+	// AddressLoopbackName says that the name has only loopback addresses on this server. Others may resolve it differently.
+	AddressLoopbackName = "loopback_name"
+	// AddressNotLocal says that no interface has the address. That is a mistake, unless a router translates it.
+	AddressNotLocal = "not_local"
+)
+
 // ClusterCertificatePut is PUT /1.0/cluster/certificate. Both fields are PEM.
 type ClusterCertificatePut struct {
 	ClusterCertificate    string `json:"cluster_certificate"`

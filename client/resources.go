@@ -223,6 +223,15 @@ func (c *Client) SetAddress(ctx context.Context, address string, force bool) err
 	return err
 }
 
+// TryAddress asks whether the server that answers could be a member at an address. It changes nothing.
+func (c *Client) TryAddress(ctx context.Context, address string) (*api.AddressTrial, error) {
+	var trial api.AddressTrial
+	if _, err := c.get(ctx, "/internal/cluster/address-trial?address="+url.QueryEscape(address), &trial); err != nil {
+		return nil, err
+	}
+	return &trial, nil
+}
+
 // Shutdown stops the daemon and blocks until it has stopped or ctx ends. With force it does not wait for running
 // operations. If the connection ends without an answer, the daemon counts as stopped.
 func (c *Client) Shutdown(ctx context.Context, force bool) error {

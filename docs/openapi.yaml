@@ -6843,6 +6843,31 @@ paths:
                         type: object
         default:
           $ref: '#/components/responses/Error'
+  /internal/cluster/address-trial:
+    get:
+      operationId: internal_cluster_address_trial_get
+      tags: [internal]
+      summary: Check an address for this server
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: address
+          in: query
+          description: An IP address or DNS name, with an optional port.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/AddressTrial'
+        default:
+          $ref: '#/components/responses/Error'
   /internal/cluster/backup:
     get:
       operationId: internal_cluster_backup_get
@@ -7434,6 +7459,16 @@ components:
           type: string
         role:
           description: '`role` is admin for an unrestricted client, and operator for a restricted one.'
+          type: string
+    AddressTrial:
+      description: 'AddressTrial is GET /internal/cluster/address-trial: whether a server could be a member at an address. Incus does not have this call.'
+      type: object
+      properties:
+        message:
+          description: '`message` describes the problem.'
+          type: string
+        problem:
+          description: '`problem` is one of the Address constants, or empty if the server knows none.'
           type: string
     AsyncResponse:
       description: The envelope of a background operation. operation is its URL.

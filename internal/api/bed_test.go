@@ -226,6 +226,10 @@ func (d *fakeDaemon) Stopping() bool {
 	return d.stopping
 }
 
+func (d *fakeDaemon) TryAddress(_ context.Context, address string) (api.AddressTrial, error) {
+	return api.AddressTrial{Problem: api.AddressNotLocal, Message: address}, nil
+}
+
 func (d *fakeDaemon) SetAddress(_ context.Context, address string, unseen bool) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

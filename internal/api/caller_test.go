@@ -249,6 +249,7 @@ var mayCall = map[string]Callers{
 	"DELETE /internal/unknown-images/{fingerprint}": administrators,
 	"GET /internal/images/{fingerprint}":            Member,
 	"GET /internal/cluster/health":                  trusted,
+	"GET /internal/cluster/address-trial":           administrators,
 	"GET /internal/cluster/data":                    administrators,
 	"GET /internal/cluster/doctor":                  administrators,
 	"GET /internal/cluster/roles":                   trusted,

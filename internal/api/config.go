@@ -197,6 +197,8 @@ type Daemon interface {
 	Shutdown(ctx context.Context, force bool) error
 	// SetAddress moves this member to another address. With unseen, the other members need not reach it there yet.
 	SetAddress(ctx context.Context, address string, unseen bool) error
+	// TryAddress reports whether this server could be a member at an address. It changes nothing.
+	TryAddress(ctx context.Context, address string) (api.AddressTrial, error)
 	// UpdateCertificate replaces the certificate of this server, which is in no cluster.
 	UpdateCertificate(ctx context.Context, certPEM, keyPEM string) error
 }

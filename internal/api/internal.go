@@ -75,6 +75,12 @@ func (s *Server) addressPut(c *call) (reply, error) {
 	return empty, s.cfg.Daemon.SetAddress(c.Context(), req.Address, req.Force)
 }
 
+// addressTrialGet says whether this server could be a member at an address: GET /internal/cluster/address-trial?address=.
+func (s *Server) addressTrialGet(c *call) (reply, error) {
+	trial, err := s.cfg.Daemon.TryAddress(c.Context(), c.param("address"))
+	return reply{metadata: trial}, err
+}
+
 // resetPost makes this server an empty standalone one: POST /internal/cluster/reset.
 func (s *Server) resetPost(c *call) (reply, error) {
 	force, err := boolean(c, "force")

@@ -332,6 +332,7 @@ func routeTable() []Route {
 		{"GET", "/internal/cluster/log", administrators, longRunning, (*Server).auditGet},
 		{"GET", "/internal/cluster/doctor", administrators, anyMember, (*Server).doctorGet},
 		{"PUT", "/internal/cluster/address", administrators, thisMember, confirmed((*Server).addressPut)},
+		{"GET", "/internal/cluster/address-trial", administrators, anyMember, (*Server).addressTrialGet},
 		{"GET", "/internal/cluster/members/{name}/evacuation", administrators, longRunning, (*Server).evacuationGet},
 		{"POST", "/internal/cluster/members/{name}/empty", administrators, anyMember, confirmed((*Server).memberEmptyPost)},
 		{"GET", "/internal/cluster/roles", trusted, anyMember, (*Server).rolesGet},

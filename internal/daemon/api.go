@@ -26,6 +26,10 @@ func (c control) SetAddress(ctx context.Context, address string, skipProbe bool)
 	return c.daemon.announcer.SetAddress(ctx, address, skipProbe)
 }
 
+func (c control) TryAddress(ctx context.Context, address string) (api.AddressTrial, error) {
+	return c.daemon.listeners.Try(ctx, address)
+}
+
 func (c control) UpdateCertificate(ctx context.Context, certPEM, keyPEM string) error {
 	return c.daemon.renewer.Replace(ctx, certPEM, keyPEM)
 }

@@ -408,6 +408,8 @@ func internalEndpoints() map[string]endpoint {
 		"PUT /internal/cluster/address":          describe("Change a member's cluster address", target, accepts[api.ClusterAddressPut](), done),
 		"POST /internal/cluster/transfer-leader": describe("Transfer the leadership", accepts[api.ClusterLeader](), returns[api.ClusterLeader]()),
 		"POST /internal/cluster/rotate-key":      describe("Generate a new cluster key and certificate", done),
+		"GET /internal/cluster/address-trial": describe("Check an address for this server",
+			query("address", "string", "An IP address or DNS name, with an optional port."), returns[api.AddressTrial]()),
 		"GET /internal/cluster/data": describe("List the instances and volumes of a member",
 			query("member", "string", "A current or awaited member. Default: this server's disks, including data without records."), returns[api.MemberData]()),
 		"POST /internal/cluster/reset": describe("Reset this member to a standalone server",

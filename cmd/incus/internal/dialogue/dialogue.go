@@ -2,11 +2,11 @@
 package dialogue
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 
@@ -26,6 +26,8 @@ type Dialogue struct {
 	app    *cli.App
 	client *client.Client
 	server *api.Server
+	// discardMissing says that a join gives up the records of the pools that this server lacks.
+	discardMissing bool
 }
 
 // New returns a dialogue about server, which c is connected to.
@@ -34,8 +36,9 @@ func New(a *cli.App, p *prompt.Prompter, c *client.Client, server *api.Server) *
 }
 
 // Run asks all questions of the dialogue.
-func Run(ctx context.Context, a *cli.App, c *client.Client, server *api.Server) (*preseed.Preseed, error) {
+func Run(ctx context.Context, a *cli.App, c *client.Client, server *api.Server, discardMissing bool) (*preseed.Preseed, error) {
 	d := New(a, a.Prompter(), c, server)
+	d.discardMissing = discardMissing
 	clustering, err := d.YesNo(ctx, "Would you like to use Incus clustering? (yes/no) [default=no]: ", false)
 	if err != nil {
 		return nil, err
@@ -66,7 +69,9 @@ func (d *Dialogue) askCluster(ctx context.Context) (*preseed.Preseed, error) {
 	if d.server.Environment.ServerClustered && !d.mayReturn(ctx) {
 		return nil, d.errClustered()
 	}
-	address, err := d.AskAddress(ctx)
+	p := &preseed.Preseed{Cluster: &preseed.Cluster{}}
+	p.Cluster.Enabled = true
+	address, err := d.AskAddress(ctx, p)
 	if err != nil {
 		return nil, err
 	}
@@ -75,12 +80,13 @@ func (d *Dialogue) askCluster(ctx context.Context) (*preseed.Preseed, error) {
 		return nil, err
 	}
 	if joining {
-		return d.askJoin(ctx, address)
+		p.Cluster.ServerAddress = address
+		return p, d.askJoin(ctx, p)
 	}
 	if d.server.Environment.ServerClustered {
 		return nil, d.errClustered()
 	}
-	return d.askBootstrap(ctx, address)
+	return p, d.askBootstrap(ctx, p, address)
 }
 
 // mayReturn reports whether this member may need to rejoin with a replacement token: its cluster lacks a quorum, or a
@@ -94,31 +100,6 @@ func (d *Dialogue) errClustered() error {
 	return cli.Errorf(api.AlreadyClustered, "This server is already clustered, as %q", d.server.Environment.ServerName)
 }
 
-// AskAddress asks for the address of this server and returns it with a port.
-func (d *Dialogue) AskAddress(ctx context.Context) (string, error) {
-	var current, fallback string
-	if addresses := d.server.Environment.Addresses; len(addresses) > 0 {
-		current = addresses[0]
-		fallback, _, _ = net.SplitHostPort(current)
-	}
-	if fallback == "" {
-		fallback = d.app.LocalAddress()
-	}
-	question := "What IP address or DNS name should be used to reach this server?"
-	if fallback != "" {
-		question += " [default=" + fallback + "]"
-	}
-	address, err := d.Text(ctx, question+": ", fallback, cli.ValidateAddress)
-	if err != nil {
-		return "", err
-	}
-	// If the server already listens on this host and the answer has no port, keep the current port.
-	if host, _, err := net.SplitHostPort(current); err == nil && address == host {
-		return current, nil
-	}
-	return client.CanonicalAddress(address), nil
-}
-
 // AskMemberName asks for this server's name in the cluster.
 func (d *Dialogue) AskMemberName(ctx context.Context) (string, error) {
 	fallback := d.server.Environment.ServerName
@@ -127,23 +108,18 @@ func (d *Dialogue) AskMemberName(ctx context.Context) (string, error) {
 }
 
 // askBootstrap asks for the settings of a cluster's first member.
-func (d *Dialogue) askBootstrap(ctx context.Context, address string) (*preseed.Preseed, error) {
-	name, err := d.AskMemberName(ctx)
-	if err != nil {
-		return nil, err
+func (d *Dialogue) askBootstrap(ctx context.Context, p *preseed.Preseed, address string) (err error) {
+	if p.Cluster.ServerName, err = d.AskMemberName(ctx); err != nil {
+		return err
 	}
-	p := &preseed.Preseed{
-		Config:  api.ConfigMap{"core.https_address": address, "cluster.https_address": address},
-		Cluster: &preseed.Cluster{},
-	}
-	p.Cluster.ServerName, p.Cluster.Enabled = name, true
+	p.SetConfig("core.https_address", cmp.Or(p.Config["core.https_address"], address))
+	p.SetConfig("cluster.https_address", address)
 	byPassword, err := d.YesNo(ctx, "Setup password authentication on the cluster? (yes/no) [default=no]: ", false)
 	if err != nil || !byPassword {
-		return p, err
+		return err
 	}
-	password, err := d.askNewPassword(ctx)
-	p.Config["core.trust_password"] = password
-	return p, err
+	p.Config["core.trust_password"], err = d.askNewPassword(ctx)
+	return err
 }
 
 // askNewPassword asks for a password twice, until both answers are the same.
@@ -169,23 +145,20 @@ func (d *Dialogue) askNewPassword(ctx context.Context) (string, error) {
 
 // askJoin asks for the settings of a joining server. It runs the preflight check first, so that the user does not
 // confirm the data loss for a join that cannot succeed. It does not claim the token.
-func (d *Dialogue) askJoin(ctx context.Context, address string) (*preseed.Preseed, error) {
-	token, err := d.askToken(ctx)
-	if err != nil {
-		return nil, err
+func (d *Dialogue) askJoin(ctx context.Context, p *preseed.Preseed) (err error) {
+	if p.Token, err = d.askToken(ctx); err != nil {
+		return err
 	}
-	p := &preseed.Preseed{Cluster: &preseed.Cluster{}, Token: token}
-	p.Cluster.Enabled, p.Cluster.ServerAddress = true, address
 	var report *api.JoinReport
-	if token != nil {
+	if p.Token != nil {
 		report, err = d.joinByToken(ctx, p)
 	} else {
 		report, err = d.joinByPassword(ctx, p)
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return p, d.ConfirmJoin(ctx, p, report)
+	return d.ConfirmJoin(ctx, p, report)
 }
 
 // ConfirmJoin asks the user to confirm the join, then for the member-specific keys of the pools and networks that this
@@ -196,9 +169,7 @@ func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *
 		return err
 	}
 	question := "All existing data is lost when joining a cluster, continue? (yes/no) [default=no] "
-	if report.Witness {
-		fmt.Fprintf(d.Out, "%s joins as a witness: it votes, and has no instances, storage pools, networks or images.\n", report.Name)
-	}
+	d.printIdentity(p, report)
 	switch {
 	case preseed.Returns(d.server, local, report):
 		question = "This server keeps its instances and volumes, and adopts the cluster's configuration, continue? (yes/no) [default=no] "
@@ -206,12 +177,16 @@ func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *
 		return api.Errorf(api.AlreadyClustered, "This server still has the data of member %q, and can only join with a replacement token", d.server.Environment.ServerName).
 			WithHint("to rejoin with its instances and volumes, use a token from: incus cluster replace %s", d.server.Environment.ServerName)
 	case report.Replacement && !report.Witness:
-		fmt.Fprintf(d.Out, "The storage pools of %s are reused with their data. An empty source selects the one that it had.\n", report.Name)
+		fmt.Fprintf(d.Out, "It replaces the former %s. Storage pools of that member that are on this server's disks are reused with their data,\n"+
+			"and an empty source selects the former one. The next question is only about what this server has now.\n", report.Name)
 		fallthrough
 	default:
 		if len(local.Instances) == 0 { // otherwise the join is refused
 			clusterops.PrintData(d.app, "Joining a cluster permanently deletes", local)
 		}
+	}
+	if d.discardMissing {
+		preseed.PrintDiscarded(d.app, report)
 	}
 	confirmed, err := d.YesNo(ctx, question, false)
 	if err != nil {
@@ -220,11 +195,23 @@ func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *
 	if !confirmed {
 		return errors.New("User aborted configuration")
 	}
+	p.Confirmed = true
 	keys := slices.DeleteFunc(slices.Clone(report.MemberConfig), func(k api.ClusterMemberConfigKey) bool {
 		return slices.ContainsFunc(report.Entities, func(e api.JoinEntity) bool { return e.Kind == k.Entity && e.Name == k.Name && preseed.Has(local, e) })
 	})
 	p.Cluster.MemberConfig, err = d.askMemberConfig(ctx, keys)
 	return err
+}
+
+// printIdentity says under which name the server joins. The name comes from the token, which may be meant for another server.
+func (d *Dialogue) printIdentity(p *preseed.Preseed, report *api.JoinReport) {
+	fmt.Fprintf(d.Out, "Joining as %s, with the address %s.\n", report.Name, p.Cluster.ServerAddress)
+	if own := d.server.Environment.ServerName; p.Token != nil && own != report.Name {
+		fmt.Fprintf(d.Out, "That name is from the token; this server is called %s.\n", own)
+	}
+	if report.Witness {
+		fmt.Fprintf(d.Out, "%s joins as a witness: it votes, and has no instances, storage pools, networks or images.\n", report.Name)
+	}
 }
 
 // joinByToken locates the cluster in the token and runs the preflight check.
@@ -343,7 +330,7 @@ func (d *Dialogue) askMemberConfig(ctx context.Context, keys []api.ClusterMember
 // answer, as in Incus 7.3.
 func (d *Dialogue) askToken(ctx context.Context) (*api.ClusterMemberJoinToken, error) {
 	for {
-		text, err := d.Line(ctx, "Do you have a join token? (yes/no/[token]) [default=no]: ")
+		text, err := d.Token(ctx, "Do you have a join token? (yes/no/[token]) [default=no]: ")
 		if err != nil {
 			return nil, err
 		}
@@ -364,10 +351,15 @@ func (d *Dialogue) askToken(ctx context.Context) (*api.ClusterMemberJoinToken, e
 
 // readToken prompts until the answer is a valid token.
 func (d *Dialogue) readToken(ctx context.Context) (*api.ClusterMemberJoinToken, error) {
-	var token *api.ClusterMemberJoinToken
-	_, err := d.Text(ctx, "Please provide join token: ", "", func(text string) (err error) {
-		token, err = api.ParseJoinToken(text)
-		return err
-	})
-	return token, err
+	for {
+		text, err := d.Token(ctx, "Please provide join token: ")
+		if err != nil {
+			return nil, err
+		}
+		token, err := api.ParseJoinToken(text)
+		if err == nil {
+			return token, nil
+		}
+		d.PrintInvalid(err)
+	}
 }

@@ -89,10 +89,13 @@ func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	if err != nil {
 		return err
 	}
+	if err := p.listenOnWildcard(ctx, c); err != nil {
+		return err
+	}
 	if ignored := p.sections(); len(ignored) > 0 {
 		a.Warnf("ignored: %s. A joining server adopts the cluster's configuration", strings.Join(ignored, ", "))
 	}
-	if err := announceLosses(ctx, a, c, put); err != nil {
+	if err := p.announceLosses(ctx, a, c, put); err != nil {
 		return err
 	}
 	op, err := c.UpdateCluster(ctx, *put, "")
@@ -107,6 +110,22 @@ func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	return awaitJoin(ctx, a, c, op)
 }
 
+// listenOnWildcard applies a wildcard in core.https_address before a join, and removes the key from p. A server behind NAT needs
+// it, because it cannot listen on its own cluster address. Any other value may be meant for the first member.
+func (p *Preseed) listenOnWildcard(ctx context.Context, c *client.Client) error {
+	const key = "core.https_address"
+	address := p.Config[key]
+	if WildcardPort(address) == "" {
+		return nil
+	}
+	delete(p.Config, key)
+	server, _, err := c.Server(ctx)
+	if err != nil || server.Config[key] == address {
+		return err
+	}
+	return cli.SetServerConfig(ctx, c, api.ConfigMap{key: address})
+}
+
 // rejoin is Join for a server that already has the member name and the cluster certificate. The daemon decides whether
 // it is a member; if it has just been removed, it joins again.
 func rejoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
@@ -117,7 +136,7 @@ func rejoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error
 	if put.DiscardMissing {
 		resolved, err := resolveJoin(ctx, a, p)
 		if err == nil {
-			err = announceLosses(ctx, a, c, resolved)
+			err = p.announceLosses(ctx, a, c, resolved)
 		}
 		if err != nil {
 			return err

@@ -13,7 +13,10 @@ import (
 )
 
 // announceLosses names the volumes and records that a join may delete. It leaves refusals to the daemon.
-func announceLosses(ctx context.Context, a *cli.App, c *client.Client, put *api.ClusterPut) error {
+func (p *Preseed) announceLosses(ctx context.Context, a *cli.App, c *client.Client, put *api.ClusterPut) error {
+	if p.Confirmed {
+		return nil
+	}
 	local, err := clusterops.DataOf(ctx, c, "")
 	if err != nil {
 		return err
@@ -39,12 +42,19 @@ func announceLosses(ctx context.Context, a *cli.App, c *client.Client, put *api.
 	if !Returns(server, local, report) && !server.Environment.ServerClustered && len(local.Instances) == 0 {
 		clusterops.PrintData(a, "Joining a cluster permanently deletes", local)
 	}
+	if put.DiscardMissing {
+		PrintDiscarded(a, report)
+	}
+	return nil
+}
+
+// PrintDiscarded names the records that a join with discard_missing may delete.
+func PrintDiscarded(a *cli.App, report *api.JoinReport) {
 	for _, e := range report.Entities {
-		if put.DiscardMissing && len(e.Contents) > 0 {
+		if len(e.Contents) > 0 {
 			fmt.Fprintf(a.Stderr, "If this server lacks storage pool %q, the join deletes the records of: %s\n", e.Name, strings.Join(e.Contents, ", "))
 		}
 	}
-	return nil
 }
 
 // Returns reports whether a server with the resources local keeps its data when it joins the cluster of report.

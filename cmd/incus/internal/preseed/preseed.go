@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"maps"
+	"net"
 	"os"
 	"strconv"
 	"strings"
@@ -31,6 +32,8 @@ type Preseed struct {
 
 	// Token is the decoded join token, or nil.
 	Token *api.ClusterMemberJoinToken `yaml:"-"`
+	// Confirmed says that the user has seen what a join deletes, and has agreed.
+	Confirmed bool `yaml:"-"`
 	// Source is the parsed document, or nil if the preseed was not read from a file.
 	Source *document.Document `yaml:"-"`
 }
@@ -82,6 +85,15 @@ func (p *Preseed) sections() []string {
 	return names
 }
 
+// WildcardPort returns the port of an address that stands for all addresses of a host, and "" for any other address.
+func WildcardPort(address string) string {
+	host, port, err := net.SplitHostPort(client.CanonicalAddress(address))
+	if address == "" || err != nil || host != "" && !net.ParseIP(host).IsUnspecified() {
+		return ""
+	}
+	return port
+}
+
 // bootstraps reports whether the server should become the first member of a cluster.
 func (p *Preseed) bootstraps() bool {
 	return p.Cluster != nil && p.Cluster.Enabled && !p.Joins()
@@ -107,7 +119,7 @@ func (p *Preseed) configFor(clustered bool) api.ConfigMap {
 
 // Parse parses and validates a preseed without contacting a server.
 func Parse(data []byte) (*Preseed, error) {
-	p, source, err := document.Read[Preseed](data)
+	p, source, err := document.Read[Preseed](withUnwrappedToken(data))
 	if err != nil {
 		return nil, api.Errorf(api.BadRequest, "Failed to parse the preseed: %v", err).
 			WithHint("correct the file; keys are listed in docs/form-a-cluster.md")
@@ -287,7 +299,7 @@ func (p *Preseed) validateJoin() error {
 			return p.invalidValueError("cluster_token", "", err)
 		}
 		p.Token = token
-		c.ClusterToken = strings.Join(strings.Fields(c.ClusterToken), "")
+		c.ClusterToken = token.String() // as members of every version read it
 	}
 	return p.validateClusterCertificate()
 }

@@ -116,40 +116,40 @@ func (f *initFlags) validate(cmd *cobra.Command, args []string) error {
 
 func run(ctx context.Context, a *cli.App, f initFlags) error {
 	c := a.ConnectLocal().WithProject("") // setup ignores the current project
-	switch {
-	case f.dump:
+	if f.dump {
 		return preseed.Dump(ctx, a, c)
+	}
+	p, err := obtainPreseed(ctx, a, c, f)
+	if err != nil {
+		return err
+	}
+	if p.Joins() {
+		p.Cluster.DiscardMissing = p.Cluster.DiscardMissing || f.discardMissing
+	} else if f.discardMissing || p.Cluster != nil && p.Cluster.DiscardMissing {
+		return errDiscardWithoutJoin()
+	}
+	if err := preseed.Apply(ctx, a, c, p); err != nil {
+		return err
+	}
+	if a.StdoutIsTerminal && !a.Quiet {
+		printResult(ctx, a, c)
+	}
+	return nil
+}
+
+// obtainPreseed returns the preseed from the file, the flags or the dialogue.
+func obtainPreseed(ctx context.Context, a *cli.App, c *client.Client, f initFlags) (*preseed.Preseed, error) {
+	switch {
 	case f.preseed != "":
-		p, err := preseed.Read(a, f.preseed)
-		if err != nil {
-			return err
-		}
-		return apply(ctx, a, c, p, f.discardMissing)
+		return preseed.Read(a, f.preseed)
 	case f.auto || f.minimal:
-		p, err := preseed.Auto(ctx, a, c, &f.AutoOptions)
-		if err != nil {
-			return err
-		}
-		return preseed.Apply(ctx, a, c, p)
+		return preseed.Auto(ctx, a, c, &f.AutoOptions)
 	}
 	server, _, err := c.Server(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	p, err := dialogue.Run(ctx, a, c, server)
-	if err != nil {
-		return err
-	}
-	return apply(ctx, a, c, p, f.discardMissing)
-}
-
-func apply(ctx context.Context, a *cli.App, c *client.Client, p *preseed.Preseed, discardMissing bool) error {
-	if p.Joins() {
-		p.Cluster.DiscardMissing = p.Cluster.DiscardMissing || discardMissing
-	} else if discardMissing || p.Cluster != nil && p.Cluster.DiscardMissing {
-		return errDiscardWithoutJoin()
-	}
-	return preseed.Apply(ctx, a, c, p)
+	return dialogue.Run(ctx, a, c, server, f.discardMissing)
 }
 
 func errDiscardWithoutJoin() error {

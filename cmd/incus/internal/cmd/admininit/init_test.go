@@ -43,7 +43,10 @@ const (
 	askImages     = "Would you like stale cached images to be updated automatically? (yes/no) [default=yes]: "
 	askHasToken   = "Do you have a join token? (yes/no/[token]) [default=no]: "
 	askToken      = "Please provide join token: "
-	askLoss       = "All existing data is lost when joining a cluster, continue? (yes/no) [default=no] "
+	joiningAs     = "Joining as server2, with the address 192.0.2.7:8443.\n"
+	tryAddress    = "GET /internal/cluster/address-trial?address=192.0.2.7%3A8443"
+	askLoss       = joiningAs + "That name is from the token; this server is called server1.\n" + confirmLoss
+	confirmLoss   = "All existing data is lost when joining a cluster, continue? (yes/no) [default=no] "
 	askPrint      = `Would you like a YAML "incus admin init" preseed to be printed? (yes/no) [default=no]: `
 )
 
@@ -110,7 +113,7 @@ func TestDialogueBootstraps(t *testing.T) {
 	if diff := cmp.Diff(askClustering+askAddress+askJoining+askName+askPassword+askLocal+askRemote+askInterface+askImages+askPrint, got); diff != "" {
 		t.Error(diff)
 	}
-	s.WantRequests(t, "GET /1.0", "GET /1.0/cluster", "GET /1.0", "PATCH /1.0", "PUT /1.0/cluster", "GET /1.0/operations/9e871762", "GET /internal/cluster/doctor")
+	s.WantRequests(t, "GET /1.0", tryAddress, "GET /1.0/cluster", "GET /1.0", "PATCH /1.0", "PUT /1.0/cluster", "GET /1.0/operations/9e871762", "GET /internal/cluster/doctor")
 	want := `{"config":{"cluster.https_address":"192.0.2.7:8443","core.https_address":"192.0.2.7:8443"}}`
 	if diff := cmp.Diff(want, s.Body(t, "PATCH /1.0")); diff != "" {
 		t.Error(diff)
@@ -154,7 +157,7 @@ func TestDialogueJoins(t *testing.T) {
 				t.Error(diff)
 			}
 			const data = "GET /internal/cluster/data?member="
-			s.WantRequests(t, "GET /1.0", data, "GET /1.0", data, "PUT /1.0/cluster", "GET /1.0/operations/9e871762", data)
+			s.WantRequests(t, "GET /1.0", tryAddress, data, "GET /1.0", "PUT /1.0/cluster", "GET /1.0/operations/9e871762", data)
 			if diff := cmp.Diff(c.put(nil), s.SentPut(t)); diff != "" {
 				t.Error(diff)
 			}
@@ -480,7 +483,7 @@ func TestInvalidPreseedChangesNothing(t *testing.T) {
 		{"cluster: {enabled: true, server_name: a, cluster_certificate: x}", "cluster: the join keys require cluster_token or cluster_address"},
 		{"cluster: {server_address: a, cluster_token: TOKEN}", "cluster: a join needs enabled: true"},
 		{"cluster: {enabled: true, cluster_token: TOKEN}", "cluster: a join needs server_address, the address under which members reach this server"},
-		{"cluster: {enabled: true, server_address: a, cluster_token: abc}", "line 1: Invalid join token: not base64"},
+		{"cluster: {enabled: true, server_address: a, cluster_token: abc}", "line 1: Invalid join token: malformed JSON object"},
 		{"cluster: {enabled: true, server_address: a, cluster_address: b}", "cluster: a join needs cluster_token, or cluster_address and cluster_certificate"},
 		{"cluster: {enabled: true, server_address: a, cluster_token: TOKEN, cluster_certificate: x}", "cluster: cluster_certificate is given without cluster_address"},
 		{"cluster: {enabled: true, server_address: a, cluster_address: b, cluster_certificate: x}", `line 1: cluster_certificate: it is not PEM, which begins with a line "-----BEGIN …-----"`},
@@ -647,7 +650,7 @@ func TestDialogueJoinsByPassword(t *testing.T) {
 		default:
 			return nil, api.PasswordWrong
 		}
-		return &api.JoinReport{MemberConfig: []api.ClusterMemberConfigKey{
+		return &api.JoinReport{Name: req.Name, MemberConfig: []api.ClusterMemberConfigKey{
 			{Entity: "storage-pool", Name: "local", Key: "source", Description: "\"source\" property for storage pool \"local\""},
 		}}, nil
 	}
@@ -660,7 +663,7 @@ func TestDialogueJoinsByPassword(t *testing.T) {
 	const ofWhom = "IP address or FQDN of an existing cluster member (may include port): "
 	want := askClustering + askAddress + askJoining + askHasToken + askName + ofWhom + ofWhom + "Cluster fingerprint: " + fingerprint + "\n" +
 		"You can validate this fingerprint by running \"incus info\" locally on an existing cluster member.\n" + isCorrect + isCorrect +
-		strings.Repeat("Cluster trust password: ", 3) + askLoss + "Choose \"source\" property for storage pool \"local\": " + askPrint
+		strings.Repeat("Cluster trust password: ", 3) + joiningAs + confirmLoss + "Choose \"source\" property for storage pool \"local\": " + askPrint
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}

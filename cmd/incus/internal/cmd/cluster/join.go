@@ -75,7 +75,7 @@ func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) erro
 	d := dialogue.New(a, a.Prompter(), server, joining)
 	p := &preseed.Preseed{Cluster: &preseed.Cluster{}}
 	p.Cluster.Enabled = true
-	if p.Cluster.ServerAddress, err = d.AskAddress(ctx); err != nil {
+	if p.Cluster.ServerAddress, err = d.AskAddress(ctx, p); err != nil {
 		return err
 	}
 	if p.Cluster.ServerName, err = d.AskMemberName(ctx); err != nil {
