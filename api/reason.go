@@ -149,7 +149,7 @@ var reasons = map[Reason]reasonInfo{
 	DriverUnavailable: {http.StatusBadRequest, "The driver isn't available on this host", "install the missing dependency, or choose another driver; incus info lists the available drivers"},
 	CopyDiffers:       {http.StatusInternalServerError, "The copy differs from its source", "the source is intact; check the disks and the kernel log of the target, then try again"},
 	SourceUnreadable:  {http.StatusInternalServerError, "The source of a copy cannot be read", "check its disks and its kernel log; restore the file from a snapshot, a replica or an export, or delete it"},
-	InUse:             {http.StatusBadRequest, "The object is in use", "remove the objects that use it first; its used_by field lists them"},
+	InUse:             {http.StatusBadRequest, "The object is in use", "detach it from the objects that use it; its used_by field lists them"},
 	VolumeAmbiguous:   {http.StatusInternalServerError, "More than one cluster member has a volume of that name", "specify the member that holds the volume: --target MEMBER, or target= in the API"},
 	NotPermitted:      {http.StatusForbidden, "The daemon lacks the required privileges on this host", "run incusd as root"},
 	EntityFailed:      {http.StatusInternalServerError, "The change failed on some members", "fix the reported problem on those members, then run the same command again"},

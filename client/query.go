@@ -208,7 +208,7 @@ func (c *Client) notReached(op *net.OpError, err error) error {
 		switch {
 		case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, syscall.ENOENT):
 			return api.Errorf(api.Unavailable, "The incus daemon doesn't appear to be started (socket path: %s)", c.peer).
-				WithHint("start incusd, or set INCUS_DIR to the state directory of a running one")
+				WithHint("start incusd (systemctl start incus), or set INCUS_DIR to the state directory of a running one")
 		case errors.Is(err, syscall.EACCES):
 			return api.Errorf(api.NotAuthorized, "You don't have the needed permissions to talk to the incus daemon (socket path: %s)", c.peer).
 				WithHint("run the command as root, or as a member of the socket's group")

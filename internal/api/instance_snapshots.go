@@ -126,7 +126,7 @@ func (s *Server) instanceSnapshotPost(c *call) (reply, error) {
 		return reply{}, err
 	}
 	if _, taken := view.SnapshotNamed(i.ID, post.Name); taken {
-		return reply{}, api.Errorf(api.Conflict, "Name '%s/%s' already in use", i.Name, post.Name).WithHint("choose another name, or delete that snapshot first")
+		return reply{}, api.Errorf(api.Conflict, "Name '%s/%s' already in use", i.Name, post.Name).WithHint("choose another name, or rename that snapshot first")
 	}
 	by := c.caller.requestor()
 	return s.runSnapshotOperation("Renaming snapshot", i, view.SnapshotURL(snap), func(ctx context.Context, _ *operations.Op) error {

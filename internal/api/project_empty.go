@@ -41,7 +41,7 @@ func (s *Server) removeInstance(ctx context.Context, c *call, view *raftstore.Vi
 	kill := api.InstanceStatePut{Action: "stop", Force: true}
 	isHere := m == nil || m.ID == s.cfg.Store.ID()
 	if !isHere && m.Offline {
-		return api.Errorf(api.MemberOffline, "Cluster member %q is offline", m.Name).WithHint("it hosts the instance %s; try again when it is online, or remove the member", i.Name)
+		return api.Errorf(api.MemberOffline, "Cluster member %q is offline", m.Name).WithHint("it hosts the instance %s; try again when it is online", i.Name)
 	}
 	var err error
 	switch path := "/1.0/instances/" + url.PathEscape(i.Name); {

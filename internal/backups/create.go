@@ -38,7 +38,7 @@ func (c *Creation) Run(ctx context.Context, progress func(string)) error {
 		c.Cancel(ctx)
 	}
 	if durable.IsFull(err) {
-		return api.Errorf(api.DiskFull, "The backup does not fit on its disk").WithHint("delete old backups, or enlarge storage.backups_volume")
+		return api.Errorf(api.DiskFull, "The backup does not fit on its disk").WithHint("enlarge storage.backups_volume, or download and delete old backups")
 	}
 	return err
 }

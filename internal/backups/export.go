@@ -193,7 +193,7 @@ func (e *Export) writeFiles(ctx context.Context, from *source, w *format.Writer)
 		switch err := add(format.State(n), from.volume.Snapshot(snap.ID), nil); {
 		case errors.Is(err, api.TooLarge):
 			return api.Errorf(api.TooLarge, "Snapshot %q: %v", snap.Name, err).
-				WithHint("delete that snapshot, or export without snapshots or with --optimized-storage")
+				WithHint("export without snapshots, or with --optimized-storage")
 		case err != nil:
 			return cfg.Snapshots.Explain(ctx, snap, err)
 		}

@@ -82,7 +82,7 @@ func diskWarnings(view *raftstore.View, m health.Member) []state.Problem {
 	}
 	return []state.Problem{{
 		Type: state.WarnDiskFull, Member: m.ID, Severity: api.WarningHigh,
-		Message: "No space left on the disk of the state directory; delete files, instances, volumes or images",
+		Message: "No space left on the disk of the state directory; enlarge it, or delete unused images or files",
 	}}
 }
 

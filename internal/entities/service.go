@@ -205,7 +205,7 @@ func hiddenKeys(row *state.Entity, member, description string, global map[string
 func (s *Service) remove(ctx context.Context, row *state.Entity, by *api.EventRequestor) error {
 	next, err := s.propose(ctx, state.KindEntityDelete, state.EntityDelete{ID: row.ID}, by)
 	if err != nil {
-		return err
+		return explainInUse(row, err)
 	}
 	err = s.awaitReports(ctx, next)
 	if now, there := s.store.Local().Entity(row.ID); there {

@@ -371,7 +371,7 @@ var cases = []struct {
 	{
 		"a full disk", 3,
 		func(e *Evidence) { e.member("m2").Report.Disk.FreeBytes = 100 << 20 },
-		[]string{"error disk_full m2"}, []string{"stop and delete an instance"},
+		[]string{"error disk_full m2"}, []string{"stop the instance that fills it"},
 	},
 	{
 		"a write that waits for space", 3,

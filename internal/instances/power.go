@@ -109,13 +109,13 @@ func (r *runner) setFrozen(ctx context.Context, frozen bool, by *api.EventReques
 	case err != nil:
 		return err
 	case status == api.Stopped && frozen:
-		return api.Errorf(api.BadRequest, "The instance isn't running")
+		return api.Errorf(api.BadRequest, "The instance isn't running").WithHint("only a running instance can be paused")
 	case status == api.Stopped:
-		return api.Errorf(api.BadRequest, "The container isn't running")
+		return api.Errorf(api.BadRequest, "The container isn't running").WithHint("use incus start; resume is for a paused instance")
 	case status == api.Frozen && frozen:
-		return api.Errorf(api.BadRequest, "The container is already frozen")
+		return api.Errorf(api.BadRequest, "The container is already frozen").WithHint("nothing to do")
 	case status != api.Frozen && !frozen:
-		return api.Errorf(api.BadRequest, "The container is already running")
+		return api.Errorf(api.BadRequest, "The container is already running").WithHint("nothing to do")
 	}
 	change, event := r.cfg.Runtime.Unfreeze, "resumed"
 	if frozen {

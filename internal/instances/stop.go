@@ -59,7 +59,9 @@ func (r *runner) cancelFailedStart(ctx context.Context, i *state.Instance, by *a
 	return r.propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation}, by)
 }
 
-func errAlreadyStopped() error { return api.Errorf(api.BadRequest, "The instance is already stopped") }
+func errAlreadyStopped() error {
+	return api.Errorf(api.BadRequest, "The instance is already stopped").WithHint("nothing to do")
+}
 
 // handleRestart stops an instance for a user and starts it again. A timeout of 0 kills it.
 func (r *runner) handleRestart(ctx context.Context, timeout time.Duration, by *api.EventRequestor) error {

@@ -181,7 +181,8 @@ func (s *Service) PrepareRename(view *state.View, i *state.Instance, post api.In
 			if err != nil {
 				return err
 			}
-			if err := r.checkStopped(i.ID, api.Errorf(api.BadRequest, "Renaming of running instance not allowed")); err != nil {
+			refusal := api.Errorf(api.BadRequest, "Renaming of running instance not allowed").WithHint("stop it first: incus stop %s", commandTarget(i))
+			if err := r.checkStopped(i.ID, refusal); err != nil {
 				return err
 			}
 			return r.propose(ctx, state.KindInstanceRename, state.InstanceRename{ID: i.ID, Generation: i.Generation, Name: post.Name}, by)

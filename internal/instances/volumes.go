@@ -24,7 +24,8 @@ func (h *host) rootVolume(view *state.View, i *state.Instance) (rootVolume, erro
 	name, disk := state.RootDisk(devices)
 	if disk == nil {
 		return rootVolume{}, api.Errorf(api.BadRequest, "Failed getting root disk: No root device could be found").
-			WithHint("no profile of the instance has a root disk: add one to the profile default, or use --storage POOL")
+			WithHint("on a new server, run: incus admin init. Otherwise use --storage POOL, or give the profile a root disk: " +
+				"incus profile device add default root disk path=/ pool=POOL")
 	}
 	pool, err := h.cfg.Pool(disk["pool"])
 	volume := storage.ContainerVolume(i.Root())

@@ -26,7 +26,7 @@ func (s *Admissions) UpdateMember(ctx context.Context, id string, put api.Cluste
 	}
 	if slices.Contains(put.Roles, api.RoleWitness) != m.Witness {
 		return api.Errorf(api.BadRequest, "The %q role cannot be added or dropped", api.RoleWitness).
-			WithHint("remove the member, and add it again with or without --witness")
+			WithHint("remove the member with incus cluster remove --evacuate, and add it again with or without --witness")
 	}
 	roles, err := storedRoles(put.Roles, view.IsVoter(id))
 	if err != nil {

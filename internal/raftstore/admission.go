@@ -98,5 +98,5 @@ func (s *Store) diskFull() *api.Error {
 		disk += " on " + name
 	}
 	return api.Errorf(api.DiskFull, "No space left on the disk that holds %s; nothing was changed", disk).
-		WithHint("free space on that disk, for example by stopping and deleting instances, or deleting volumes or images; then try again")
+		WithHint("stop whatever fills that disk, and enlarge it or free space, for example with incus image delete; then try again")
 }

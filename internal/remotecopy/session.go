@@ -194,7 +194,7 @@ func (s *session) send(m message) error {
 		return err
 	case len(data) > maxMessage:
 		return api.Errorf(api.TooLarge, "The configuration of the snapshots exceeds %d MiB", maxMessage>>20).
-			WithHint("delete some snapshots, or omit them with --instance-only or --volume-only")
+			WithHint("omit the snapshots with --instance-only or --volume-only, or delete those that are not needed")
 	}
 	if s.write(data) != nil {
 		return s.errLost()

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"strings"
@@ -108,6 +109,9 @@ func (l *Lifecycle) commitRestore(view *state.View, self *state.Member) error {
 	to := localstore.Switch{Replica: rep, Peers: []localstore.Peer{}}
 	if self.Address != "" {
 		release, err := l.holdAddress(self.Address)
+		if errors.Is(err, api.AddressInUse) {
+			return api.AsError(err).WithHint("give an address of this server with --address ADDRESS")
+		}
 		if err != nil {
 			return err
 		}

@@ -49,7 +49,8 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport) (formerID string, err error)
 	if shared {
 		return "", refusal.WithHint("%s", state.ReturnHint("NAME"))
 	}
-	return "", refusal.WithHint("delete them first, or bootstrap a cluster on this server: incus cluster enable NAME")
+	return "", refusal.WithHint("move them into the cluster first: add it with incus remote add, then run incus move NAME REMOTE: for each; " +
+		"or bootstrap a cluster on this server: incus cluster enable NAME")
 }
 
 // hasPoolOfPredecessor reports whether this server has a pool of the member that the token replaces. The names differ if

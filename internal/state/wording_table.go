@@ -45,7 +45,8 @@ var rewordings = []struct{ released, current string }{
 	},
 	{
 		"the instance is on member %s, and the volume must be there, too: see incus storage volume list %s",
-		"the volume must be on the instance's member, %s; see incus storage volume list %s",
+		"the volume must be on the instance's member, %s. If incus storage volume list %s shows it on another, move it: " +
+			"incus storage volume move POOL/VOLUME POOL/VOLUME --target FROM --destination-target TO",
 	},
 	{
 		"The files that the instance had before are not removed yet",
@@ -185,7 +186,7 @@ var rewordings = []struct{ released, current string }{
 	},
 	{
 		"%s is %d; delete one, or let an administrator raise the limit",
-		"%s is %d; delete an instance, or ask an administrator to raise the limit",
+		"%s is %d; ask an administrator to raise the limit, or delete an instance that is not needed",
 	},
 	{
 		"choose another name, or end that join: incus cluster revoke-token %s",
@@ -273,7 +274,19 @@ var rewordings = []struct{ released, current string }{
 	},
 	{
 		"instances have it: %s",
-		"it is used by: %s",
+		"it is used by %s; take it from each: incus profile remove INSTANCE PROFILE",
+	},
+	{
+		"choose another name, or delete that one first: incus delete %s",
+		"choose another name, or rename that instance: incus rename %s NEW-NAME",
+	},
+	{
+		"choose another name, or delete that snapshot first",
+		"choose another name, or rename that snapshot first",
+	},
+	{
+		"delete unused instances, since stopped ones keep their addresses, or enlarge %s",
+		"detach unused instances, since stopped ones keep their addresses, or enlarge %s",
 	},
 	{
 		"try again when it is made",

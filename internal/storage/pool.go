@@ -230,7 +230,7 @@ func (m *Manager) checkUnused(ctx context.Context, d driver, p Pool) error {
 	}
 	if len(found) > 0 {
 		return api.Errorf(api.InUse, "The storage pool %q still has %d volumes, such as %s", p.Name, len(found), found[0].Key()).
-			WithHint("delete them first; incus admin recover lists those that the database does not know")
+			WithHint("move them to another pool first; incus admin recover finds those that the database does not know")
 	}
 	m.sweepInterrupted(ctx, d, p)
 	snapshots, err := listSnapshots(ctx, d, p)

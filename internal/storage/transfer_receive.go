@@ -132,7 +132,7 @@ func explainFull(err error, p Pool, v Volume) error {
 	if !archive.IsFull(err) {
 		return err
 	}
-	enlarge := "give the root disk a larger size: -d root,size=SIZE"
+	enlarge := "give the root disk a larger size (for a copy or a move: -d root,size=SIZE)"
 	if v.Kind == KindCustom {
 		enlarge = "give the volume a larger size"
 	}

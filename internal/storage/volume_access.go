@@ -47,13 +47,15 @@ func requireVolume(ctx context.Context, d VolumeDriver, p Pool, v Volume) error 
 			WithHint("restore the pool's disk, or delete the snapshot")
 	case v.Kind != KindCustom:
 		return api.Errorf(api.NotFound, "The files of the instance aren't in the storage pool %q (its ID is %s)", p.Name, v.ID).
-			WithHint("if the instance was rebuilt after the database was backed up, run incus admin recover; otherwise restore the pool's disk")
+			WithHint("if the instance was rebuilt after the database was backed up, run incus admin recover; otherwise restore the pool's disk. " +
+				"If the disk is lost, promote the instance's replica, or import its export under another name")
 	}
 	subject := "storage volume"
 	if filepath.IsAbs(location) {
 		subject = "storage volume's directory"
 	}
-	return api.Errorf(api.NotFound, "The %s '%s' is missing", subject, location).WithHint("restore it, or delete the volume and create it again; incus admin recover finds one that was renamed after a backup")
+	return api.Errorf(api.NotFound, "The %s '%s' is missing", subject, location).
+		WithHint("restore it; incus admin recover finds one that was renamed after a backup. If it is lost, delete the volume, and import its export")
 }
 
 // VolumeUsage returns the bytes that a volume uses, or -1 if the driver cannot tell, and its size limit, or 0 if it has

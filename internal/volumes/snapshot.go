@@ -36,7 +36,7 @@ func (s *Service) CheckSnapshot(view *state.View, volume *state.Entity, requeste
 		return "", err
 	}
 	if _, taken := view.SnapshotNamed(volume.ID, requested); taken {
-		return "", api.Errorf(api.Conflict, "Snapshot %q already in use", name).WithHint("choose another name, or delete that snapshot first")
+		return "", api.Errorf(api.Conflict, "Snapshot %q already in use", name).WithHint("choose another name, or rename that snapshot first")
 	}
 	return name, view.PermitSnapshots(parent.Project, parent.Pool, parent.Size, 1)
 }

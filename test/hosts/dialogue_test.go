@@ -48,5 +48,5 @@ func TestDialogueForgivesMistakesOnATerminal(t *testing.T) {
 	for _, command := range regexp.MustCompile(`(?m)^    incus network .*$`).FindAllString(say.text(), -1) {
 		two.sh(command, "")
 	}
-	one.sh("incus profile device get default eth0 network", "^incusbr0\n$")
+	one.sh("incus profile device get default eth0 network", "^incusbr0$")
 }

@@ -29,7 +29,7 @@ func NewWriter(to io.Writer, index *Index) (*Writer, error) {
 	}
 	if yamltext.CheckSize(text) != nil {
 		return nil, api.Errorf(api.TooLarge, "The configuration of %q and its %d snapshots is too large for an archive", index.Name, len(index.Snapshots)).
-			WithHint("delete snapshots, or export it without them")
+			WithHint("export it without snapshots: --instance-only or --volume-only")
 	}
 	if _, err := parseIndex(text); err != nil {
 		return nil, fmt.Errorf("The configuration of %q could not be imported again: %w", index.Name, err) //nolint // shown to the user

@@ -115,7 +115,7 @@ func Name(view *state.View, project, name string) error {
 		return err
 	}
 	if _, taken := view.InstanceNamed(project, name); taken {
-		return api.Errorf(api.Conflict, "Instance %q already exists", name).WithHint("choose another name, or delete that one first: incus delete %s", name)
+		return api.Errorf(api.Conflict, "Instance %q already exists", name).WithHint("choose another name, or rename that instance: incus rename %s NEW-NAME", name)
 	}
 	return nil
 }

@@ -183,7 +183,7 @@ func (s *participant) reportAlreadyMember(ctx context.Context, initiatorName str
 		return nil
 	}
 	return api.Errorf(api.AlreadyClustered, "This server is a member of another cluster, as %q, without %q", s.name, initiatorName).
-		WithHint("remove it there first: incus cluster remove %s", s.name)
+		WithHint("remove it there first, which moves its instances to the other members: incus cluster remove %s --evacuate", s.name)
 }
 
 func otherMembers(members []string, own string) []string {
@@ -207,7 +207,7 @@ func (s *participant) confirmDataLoss(ctx context.Context) error {
 	names := cli.NamesOf(pools, func(p api.StoragePool) string { return p.Name })
 	if !s.app.StdinIsTerminal {
 		return api.Errorf(api.Conflict, "This server has storage pools (%s), which are lost when it joins a cluster", strings.Join(names, ", ")).
-			WithHint("delete them first, or run the command interactively")
+			WithHint("export the volumes that you need; then run the command on a terminal to confirm the loss, or delete the pools")
 	}
 	yes, err := s.app.Prompter().YesNo(ctx, fmt.Sprintf("This server has storage pools (%s). All existing data is lost when joining a cluster, continue? (yes/no) [default=no] ", strings.Join(names, ", ")), false)
 	if err == nil && !yes {

@@ -109,7 +109,8 @@ func InstanceSources(ctx context.Context, a *cli.App, c *client.Client, arg, ima
 	found, _, err := c.Image(ctx, name)
 	switch {
 	case errors.Is(err, api.NotFound):
-		return nil, api.Errorf(api.NotFound, "Image %q not found", name).WithHint("see incus image list")
+		return nil, api.Errorf(api.NotFound, "Image %q not found", name).
+			WithHint("see incus image list; an image of the public server needs the prefix images:, as in images:debian/13")
 	case err != nil:
 		return nil, err
 	case kind != found.Type && found.Type == api.InstanceContainer:

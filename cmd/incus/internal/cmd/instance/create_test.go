@@ -79,7 +79,7 @@ func TestCreateWarnsOfAMissingNetwork(t *testing.T) {
 
 func TestFailedCreateReportsTheCause(t *testing.T) {
 	for args, want := range map[string]string{
-		"create nope c1":                    "Error: Image \"nope\" not found\nHint: see incus image list\n",
+		"create nope c1":                    "Error: Image \"nope\" not found\nHint: see incus image list; an image of the public server needs the prefix images:, as in images:debian/13\n",
 		"create bb c1 -n nope":              "Error: Failed loading network \"nope\": Network not found\n",
 		"create bb c1 -s nope":              "Error: Failed loading storage pool \"nope\": Storage pool not found\n",
 		"create bb c1 -d data,size=1GiB":    "Error: Cannot override config for device \"data\": Device not found in profile devices\n",

@@ -48,14 +48,15 @@ func runRebuild(ctx context.Context, a *cli.App, imageRef, arg string, force boo
 	}
 	running := instanceops.IsActive(instance.StatusCode)
 	if running && !force {
-		return errors.New("Instance must be stopped to be rebuilt")
+		return api.Errorf(api.BadRequest, "Instance must be stopped to be rebuilt").WithHint("stop it first: incus stop %s", arg)
 	}
 	if err := checkUnprotected(instance); err != nil {
 		return err
 	}
 	if running { // the server would refuse only after the stop
 		if snapshots, _ := c.InstanceSnapshots(ctx, name); len(snapshots) > 0 {
-			return api.Errorf(api.BadRequest, "Cannot remove an instance volume that has snapshots").WithHint("delete them first; see incus snapshot list %s", arg)
+			return api.Errorf(api.BadRequest, "Cannot remove an instance volume that has snapshots").
+				WithHint("they would be lost. Create a new instance instead; or export this one, and delete its snapshots: see incus snapshot list %s", arg)
 		}
 	}
 	sources, err := image.InstanceSources(ctx, a, c, arg, imageRef, instance.Type)

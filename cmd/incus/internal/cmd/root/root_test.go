@@ -100,7 +100,7 @@ func TestWithoutDaemonTheErrorNamesTheSocket(t *testing.T) {
 	path := filepath.Join(s.Dir, "no.socket")
 	s.System.LocalClient = func(opts client.Options) *client.Client { return client.Unix(path, opts) }
 	s.MustFail(t, "Error: The incus daemon doesn't appear to be started (socket path: "+path+")\n"+
-		"Hint: start incusd, or set INCUS_DIR to the state directory of a running one\n", "", "cluster", "list")
+		"Hint: start incusd (systemctl start incus), or set INCUS_DIR to the state directory of a running one\n", "", "cluster", "list")
 	if got := s.MustRun(t, "", "version"); got != "Client version: 7.3\nServer version: unreachable\nClient build: 0.0.0+unknown\nServer build: unreachable\n" {
 		t.Errorf("got %q", got)
 	}
