@@ -116,8 +116,8 @@ func Assign(view *state.View, i *state.Instance) error {
 	if isolated, _ := api.ParseBool(config["security.idmap.isolated"]); isolated {
 		var taken []Range
 		for _, other := range view.InstancesOn(i.MemberID) {
-			if other.ID != i.ID && cmp.Or(other.Config["volatile.idmap.base"], "0") != "0" {
-				taken = append(taken, usedRanges(other)...)
+			if other.ID != i.ID {
+				taken = append(taken, isolatedRanges(host, other)...)
 			}
 		}
 		var err error
@@ -137,15 +137,29 @@ func Assign(view *state.View, i *state.Instance) error {
 	return nil
 }
 
-// usedRanges returns the host IDs that an instance uses, or will use after its next start.
-func usedRanges(i *state.Instance) []Range {
+// isolatedRanges returns the host IDs that an instance has to itself, now or after its next start. The two maps are
+// independent, because a change of security.idmap.isolated takes effect only at the next start.
+func isolatedRanges(host Range, i *state.Instance) []Range {
+	var ids runtime.IDs
+	if cmp.Or(i.Config["volatile.idmap.base"], "0") != "0" {
+		ids = decode(i.Config["volatile.idmap.next"])
+	}
+	if current := decode(i.Config["volatile.idmap.current"]); i.Running && !isShared(host, current) {
+		ids = append(ids, current...)
+	}
 	var all []Range
-	for _, key := range []string{"volatile.idmap.next", "volatile.idmap.current"} {
-		for _, r := range decode(i.Config[key]) {
-			all = append(all, Range{uint64(r.Outside), uint64(r.Size)})
-		}
+	for _, r := range ids {
+		all = append(all, Range{uint64(r.Outside), uint64(r.Size)})
 	}
 	return all
+}
+
+// isShared reports whether a map is the one that containers without isolation share. raw.idmap may have split it, so
+// one part suffices. The test of the size recognizes a map from before a change of the host's range.
+func isShared(host Range, ids runtime.IDs) bool {
+	return slices.ContainsFunc(ids, func(r runtime.IDRange) bool {
+		return uint64(r.Outside) == host.Base+uint64(r.Inside) || uint64(r.Size) >= host.Size
+	})
 }
 
 // isolate allocates an isolated range: the configured one, the previous one if it is still free, or the first free one.

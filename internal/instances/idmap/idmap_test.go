@@ -2,6 +2,7 @@ package idmap
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -94,5 +95,37 @@ func TestClientsCannotChangeOrRemoveTheMap(t *testing.T) {
 	delete(next.Config, "volatile.idmap.base")
 	if err := Keep(before, next); !errors.Is(err, api.BadRequest) || api.AsError(err).Error() != "Volatile idmap keys can't be deleted by the user" {
 		t.Error(err)
+	}
+}
+
+func TestOnlyIsolatedMapsAreTaken(t *testing.T) {
+	host, own, former := Range{1_000_000, 1_000_000_000}, Range{1_065_536, 65_536}, Range{1_131_072, 65_536}
+	encoded := func(r Range, raw string) string {
+		ids, err := withRawMap(r, raw)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return Encode(ids)
+	}
+	for name, c := range map[string]struct {
+		running             bool
+		base, current, next string
+		want                []Range
+	}{
+		"shared":                       {true, "0", encoded(host, ""), encoded(host, ""), nil},
+		"isolated while running":       {true, "1065536", encoded(host, ""), encoded(own, ""), []Range{own}},
+		"the same with raw.idmap":      {true, "1065536", encoded(host, "both 1000 0\nboth 50 70"), encoded(own, ""), []Range{own}},
+		"the host's range has changed": {true, "1065536", encoded(Range{500_000, host.Size}, ""), encoded(own, ""), []Range{own}},
+		"shared from the next start":   {true, "0", encoded(former, ""), encoded(host, ""), []Range{former}},
+		"another range at next start":  {true, "1065536", encoded(former, ""), encoded(own, ""), []Range{own, former}},
+		"stopped":                      {false, "1065536", encoded(former, ""), encoded(own, ""), []Range{own}},
+		"privileged":                   {true, "1065536", "[]", "[]", nil},
+	} {
+		i := &state.Instance{Running: c.running, Config: map[string]string{
+			"volatile.idmap.base": c.base, "volatile.idmap.current": c.current, "volatile.idmap.next": c.next,
+		}}
+		if diff := cmp.Diff(c.want, slices.Compact(isolatedRanges(host, i))); diff != "" {
+			t.Errorf("%s: %s", name, diff)
+		}
 	}
 }
