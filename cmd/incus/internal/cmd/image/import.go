@@ -95,7 +95,7 @@ func parseImportArgs(args []string) (importSource, error) {
 			src.url = arg
 		case isPair && i > 0:
 			src.properties[key] = value
-		case strings.HasSuffix(arg, ":") && src.remote == "":
+		case (i > 0 && arg == "" || strings.HasSuffix(arg, ":")) && src.remote == "":
 			src.remote = arg
 		case src.url != "":
 			return src, api.Errorf(api.BadRequest, "Unexpected argument %q: a URL specifies the whole image", arg)

@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,14 +63,15 @@ func publishRequest(a *cli.App, args []string, f publishFlags) (api.ImagesPost, 
 	}
 	post.Source.Name = name
 	rest := args[1:]
-	if len(rest) > 0 && strings.HasSuffix(rest[0], ":") && !strings.Contains(rest[0], "=") {
+	// An empty argument is the default remote: Packer passes one if it has no remote.
+	if len(rest) > 0 && (rest[0] == "" || strings.HasSuffix(rest[0], ":") && !strings.Contains(rest[0], "=")) {
 		to, _, err := a.ParseRemote(rest[0])
 		if err != nil {
 			return post, err
 		}
 		if to != from {
 			return post, api.Errorf(api.NotImplemented, "The image is created on the server of the instance, not on %q", to).
-				WithHint("omit %s; then copy the image: incus image copy %s:IMAGE %s", rest[0], from, rest[0])
+				WithHint("omit %s; then copy the image: incus image copy %s:IMAGE %s:", cmp.Or(rest[0], "the empty argument"), from, to)
 		}
 		rest = rest[1:]
 	}

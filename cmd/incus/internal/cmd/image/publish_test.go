@@ -47,6 +47,14 @@ func TestPublishRequestReflectsTheFlags(t *testing.T) {
 	}
 }
 
+func TestPublishTakesAnEmptyArgumentAsTheDefaultRemote(t *testing.T) {
+	s := withPublishableInstance(t)
+	s.MustRun(t, "", "publish", "halt", "", "--alias", "built", "description=x")
+	if body := s.Body(t, "POST /1.0/images"); !strings.Contains(body, `"properties":{"description":"x"}`) {
+		t.Error(body)
+	}
+}
+
 func TestPublishRestartsTheInstanceEvenOnFailure(t *testing.T) {
 	for _, name := range []string{"run", "once"} {
 		for _, fails := range []bool{false, true} {
