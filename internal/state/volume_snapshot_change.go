@@ -127,7 +127,7 @@ func authorizeSnapshotAdd(tx *transaction, p *principal, body any) error {
 // insertSnapshot validates and stores a new row. If its time is less than tolerance before that of the newest one, it is
 // moved right behind that, so that snapshots with the same time keep their order.
 func (tx *transaction) insertSnapshot(p SnapshotParent, s Snapshot, tolerance time.Duration) error {
-	s.Parent, s.Project, s.Pool, s.CreatedAt, s.ExpiresAt = p.ID, p.Project, p.Pool, s.CreatedAt.UTC(), s.ExpiresAt.UTC()
+	s.Parent, s.Project, s.Pool, s.CreatedAt, s.ExpiresAt = p.ID, p.Project, p.Pool, s.CreatedAt.UTC(), tx.storedExpiry(s.ExpiresAt)
 	if err := checkKey("snapshot ID", s.ID); err != nil {
 		return err
 	}
@@ -274,6 +274,15 @@ type SnapshotUpdate struct {
 	ExpiresAt   time.Time `json:"expires_at,omitzero"`
 }
 
+// storedExpiry returns an expiry as a row has it. From command version 4 on it keeps its UTC offset, so that a client reads
+// back the text that it has written.
+func (tx *transaction) storedExpiry(t time.Time) time.Time {
+	if _, offset := t.Zone(); tx.supports(4) && offset != 0 && !t.IsZero() {
+		return t.In(time.FixedZone("", offset)) // decoding may have chosen this host's time zone
+	}
+	return t.UTC()
+}
+
 // Hash is a SHA-256 of what "snapshot.update" writes, in hex.
 func (s *Snapshot) Hash() string { return hashOf(s.Description, s.ExpiresAt) }
 
@@ -293,7 +302,7 @@ func applySnapshotUpdate(tx *transaction, b *SnapshotUpdate) (any, error) {
 			return nil, err
 		}
 	}
-	s.Description, s.ExpiresAt = b.Description, b.ExpiresAt.UTC()
+	s.Description, s.ExpiresAt = b.Description, tx.storedExpiry(b.ExpiresAt)
 	snapshotTable.put(tx, s)
 	tx.emitSnapshot(p, s, "updated", nil, nil)
 	return nil, nil
