@@ -28,10 +28,7 @@ func launchOf(view *raftstore.View, project string, post api.InstancesPost, sour
 		maps.Copy(i.Devices, source.Devices)
 	} else if post.Source.Type == "image" && post.Source.Server == "" {
 		if image, err := images.FindSource(view, project, post.Source); err == nil {
-			i.Profiles, l.Size = view.ImageProfiles(image, project), image.Size
-			if i.Architecture == "" {
-				i.Architecture = image.Architecture
-			}
+			i.Architecture, i.Profiles, l.Size = image.Architecture, view.ImageProfiles(image, project), image.Size
 		}
 	}
 	if post.Profiles != nil {

@@ -2,7 +2,10 @@ package entities
 
 import (
 	"context"
+	"fmt"
 	"maps"
+	"slices"
+	"strings"
 
 	"incusd/api"
 	"incusd/internal/raftstore"
@@ -61,9 +64,33 @@ func (s *Service) UpdateProfile(ctx context.Context, project, name string, chang
 		if err := checkProfile(ctx, view, row.Project, now.ProfilePut, put); err != nil {
 			return err
 		}
+		if err := checkUsersCredentials(view, row, put.Config); err != nil {
+			return err
+		}
 		_, err = s.decide(ctx, state.KindProfileUpdate, state.ProfileUpdate{Profile: profileRow(row.Project, name, put), Expect: row.Hash()}, by)
 		return markStale(err)
 	})
+}
+
+// checkUsersCredentials refuses a profile's new configuration if an instance would get two values for a systemd credential.
+func checkUsersCredentials(view *raftstore.View, p *state.Profile, config map[string]string) error {
+	addsCredential := func(key string) bool { return strings.HasPrefix(key, "systemd.credential") && p.Config[key] == "" }
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(config)), addsCredential) {
+		return nil
+	}
+	for _, i := range view.Instances("") {
+		if !slices.Contains(i.Profiles, p.Name) || view.Owner(i.Project, state.FeatureProfiles) != p.Project {
+			continue
+		}
+		without := *i
+		without.Profiles = slices.DeleteFunc(slices.Clone(i.Profiles), func(name string) bool { return name == p.Name })
+		before, _ := view.Expand(i)
+		others, _ := view.Expand(&without)
+		if err := schema.CheckCredentials(before, merged(config, others)); err != nil {
+			return fmt.Errorf("an instance of the profile has the other key: %w", err)
+		}
+	}
+	return nil
 }
 
 // RenameProfile gives a profile another name.

@@ -20,9 +20,12 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 	if post.Name == "" {
 		post.Name = RandomName(view.View, project)
 	}
+	if err := validate.NewVolatile(view.View, project, post.Name, post.Config); err != nil {
+		return "", nil, err
+	}
 	var draft *state.Instance
 	if post.Source.Server == "" {
-		draft, err = s.draft(ctx, view, project, post, by, func(string) {})
+		draft, err = s.draftNew(ctx, view, project, post, by, func(string) {})
 	} else { // the image may have to be downloaded, which is part of the task
 		_, err = parseInstanceType(post.InstanceType)
 		err = cmp.Or(view.PermitOneMore(project), validate.Name(view.View, project, post.Name), err)
@@ -33,7 +36,7 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 	return post.Name, func(ctx context.Context, progress Progress) (err error) {
 		i := draft
 		if i == nil {
-			if i, err = s.draft(ctx, view, project, post, by, progress.under(progressDownload)); err != nil {
+			if i, err = s.draftNew(ctx, view, project, post, by, progress.under(progressDownload)); err != nil {
 				return err
 			}
 		}

@@ -1,6 +1,7 @@
 package instances
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"incusd/internal/instances/validate"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/support"
 )
 
 // draft returns the validated row of a new instance on this member. It changes nothing, but may have to download the
@@ -58,11 +60,10 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 			i.Profiles = view.ImageProfiles(image, project)
 		}
 	}
-	if i.Architecture == "" {
+	if image != nil {
+		i.Architecture = image.Architecture
+	} else if i.Architecture == "" {
 		i.Architecture = h.cfg.Architecture
-		if image != nil {
-			i.Architecture = image.Architecture
-		}
 	}
 	if name, ok := api.Architecture(i.Architecture); ok {
 		i.Architecture = name
@@ -70,6 +71,9 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 	if !slices.Contains(api.RunnableArchitectures(h.cfg.Architecture), i.Architecture) {
 		return nil, api.Errorf(api.BadRequest, "Requested architecture isn't supported by this host").
 			WithHint("the host is %s, and the instance is %s", h.cfg.Architecture, i.Architecture)
+	}
+	if requested, _ := api.Architecture(post.Architecture); post.Architecture != "" && requested != i.Architecture {
+		support.Warn(ctx, []string{`"architecture" has no effect: an instance has the architecture of its image`})
 	}
 	if err := validate.Profiles(view.View, project, i.Profiles); err != nil {
 		return nil, err
@@ -121,10 +125,25 @@ func (h *host) draftCopy(ctx context.Context, view *raftstore.View, source *stat
 	return i, nil
 }
 
+// identityKeys have the UUIDs that identify an instance to its guest.
+var identityKeys = []string{"volatile.uuid", "volatile.uuid.generation", state.CloudInitIDKey}
+
+// draftNew is draft for an instance that is no copy, and so gets the identity that the request names.
+func (h *host) draftNew(ctx context.Context, view *raftstore.View, project string, post api.InstancesPost, by *api.EventRequestor, progress func(string)) (*state.Instance, error) {
+	i, err := h.draft(ctx, view, project, post, by, progress)
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range identityKeys {
+		i.Config[key] = cmp.Or(post.Config[key], i.Config[key])
+	}
+	return i, nil
+}
+
 // missingIdentity returns new values for the identifying keys that a user has unset.
 func missingIdentity(i *state.Instance) map[string]string {
 	missing := map[string]string{}
-	for _, key := range []string{"volatile.uuid", "volatile.uuid.generation", state.CloudInitIDKey} {
+	for _, key := range identityKeys {
 		if i.Config[key] == "" {
 			missing[key] = uuid.NewString()
 		}

@@ -2,6 +2,8 @@ package schema
 
 import (
 	"errors"
+	"maps"
+	"slices"
 	"strings"
 
 	"incusd/api"
@@ -201,6 +203,21 @@ func checkKeys(before, after map[string]string) error {
 		if err := check.of(after[key]); err != nil {
 			return api.Errorf(api.ConfigInvalid, "Invalid value for configuration key %q: %v", key, err).
 				WithHint("correct the value, or set an empty value to unset the key")
+		}
+	}
+	return CheckCredentials(before, after)
+}
+
+// CheckCredentials refuses a change that gives a systemd credential both a text and a binary value. It fails with
+// api.ConfigInvalid.
+func CheckCredentials(before, after map[string]string) error {
+	for _, text := range slices.Sorted(maps.Keys(after)) {
+		name, ok := strings.CutPrefix(text, "systemd.credential.")
+		binary := "systemd.credential-binary." + name
+		hasBoth := func(config map[string]string) bool { return config[text] != "" && config[binary] != "" }
+		if ok && hasBoth(after) && !hasBoth(before) {
+			return api.Errorf(api.ConfigInvalid, "Mutually exclusive keys %s and %s are set", text, binary).
+				WithHint("a credential has one value; unset one of the keys, on the instance or its profile")
 		}
 	}
 	return nil

@@ -25,6 +25,11 @@ func Config(view *state.View, before, after *state.Instance) error {
 		}
 		return err
 	}
+	expandedBefore, _ := view.Expand(before)
+	expanded, _ := view.Expand(after)
+	if err := schema.CheckCredentials(expandedBefore, expanded); err != nil {
+		return err
+	}
 	if err := cmp.Or(view.CheckPlacementGroup(after.Config), view.CheckReplicationKeys(after.Config)); err != nil {
 		return err
 	}

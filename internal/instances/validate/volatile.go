@@ -54,12 +54,18 @@ func permitVolatile(view *state.View, before, next *state.Instance) error {
 	return nil
 }
 
-// DropUnsafeVolatile removes what permitVolatile would refuse from a new instance, whose configuration may be a copy.
-// The cluster group is the daemon's own record of the placement.
+// NewVolatile is permitVolatile for the configuration that a client sends for a new instance. The cluster group is the
+// daemon's own record of the placement.
+func NewVolatile(view *state.View, project, name string, config map[string]string) error {
+	placed := &state.Instance{Config: map[string]string{state.ClusterGroupKey: config[state.ClusterGroupKey]}}
+	return permitVolatile(view, placed, &state.Instance{Project: project, Name: name, Config: config})
+}
+
+// DropUnsafeVolatile removes what NewVolatile would refuse from a copy or an import, whose keys the daemon has set.
 func DropUnsafeVolatile(view *state.View, i *state.Instance) {
 	if !view.AllowsLowLevel(i.Project) {
 		maps.DeleteFunc(i.Config, func(key, _ string) bool {
-			return state.IsVolatile(key) && !isSafeVolatile(key) && key != "volatile.cluster.group"
+			return state.IsVolatile(key) && !isSafeVolatile(key) && key != state.ClusterGroupKey
 		})
 	}
 }
