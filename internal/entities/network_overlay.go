@@ -10,16 +10,6 @@ import (
 
 func isOverlayKey(key string) bool { return key == "bridge.mode" || strings.HasPrefix(key, "overlay.") }
 
-// checkOverlayKeys rejects the keys of overlays while a member runs a build that does not know them.
-func checkOverlayKeys(view *raftstore.View, config map[string]string) error {
-	for key := range config {
-		if view.CommandVersion() < 3 && isOverlayKey(key) {
-			return api.Errorf(api.UpgradeUnfinished, "The key %q cannot be set until all members are upgraded", key)
-		}
-	}
-	return nil
-}
-
 // leasesToKeep returns the dynamic leases of a bridge that becomes an overlay, as state.EntityUpdate.Leases. byMember has
 // the leases of the members that have answered, by ID. The addresses of running containers on any other member are
 // unknown, so that is an error.

@@ -51,7 +51,7 @@ func (s *Service) CreateNetwork(ctx context.Context, project string, post api.Ne
 func networkConfig(view *raftstore.View, kind, name string, config, stored map[string]string) (map[string]string, error) {
 	checked, err := network.Validate(kind, name, config, stored)
 	if err == nil {
-		err = checkOverlayKeys(view, checked)
+		err = checkKeyVersions(view, checked)
 	}
 	if err != nil || view.CommandVersion() >= 2 {
 		return checked, err

@@ -1,6 +1,7 @@
 package entities
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -38,7 +39,7 @@ func (s *Service) CreatePool(ctx context.Context, post api.StoragePoolsPost, tar
 func poolConfig(view *raftstore.View, driver string, before, config map[string]string) (map[string]string, error) {
 	checked, err := storage.ValidatePool(driver, before, config)
 	if err == nil {
-		err = schema.CheckSnapshots("volume.", before, config)
+		err = cmp.Or(schema.CheckSnapshots("volume.", before, config), checkKeyVersions(view, checked))
 	}
 	if err == nil && view.CommandVersion() < 2 {
 		return storage.NormalizeBooleans(driver, checked), nil

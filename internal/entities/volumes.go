@@ -60,7 +60,7 @@ func (s *Service) newVolume(view *raftstore.View, at VolumeAt, post api.StorageV
 	if err != nil {
 		return body, nil, err
 	}
-	if err := schema.CheckSnapshots("", nil, post.Config); err != nil {
+	if err := cmp.Or(schema.CheckSnapshots("", nil, post.Config), checkKeyVersions(view, config)); err != nil {
 		return body, nil, err
 	}
 	member, err := targeted(view, at.Target)
@@ -99,7 +99,7 @@ func (s *Service) UpdateVolume(ctx context.Context, at VolumeAt, change func(api
 		if err != nil {
 			return err
 		}
-		if err := schema.CheckSnapshots("", row.Config, put.Config); err != nil {
+		if err := cmp.Or(schema.CheckSnapshots("", row.Config, put.Config), checkKeyVersions(view, config)); err != nil {
 			return err
 		}
 		return s.change(ctx, row, state.KindEntityUpdate, state.EntityUpdate{

@@ -74,6 +74,7 @@ func (m *Manager) setUpBridge(n Network) (missing []string, err error) {
 	for _, step := range []func() error{
 		func() error { return m.setHardwareAddress(link, n) },
 		func() error { return m.setBridgeMTU(link, n) },
+		func() error { return setSnooping(link, n.Config[snoopingKey]) },
 		func() error { return configureIPv6(n) },
 		func() error { return setAddresses(link, n) },
 		func() error { return netlink.LinkSetUp(link) },
@@ -164,6 +165,22 @@ func setMTU(link netlink.Link, text string) error {
 	}
 	if err := netlink.LinkSetMTU(link, mtu); err != nil {
 		return fmt.Errorf("set the MTU of %s to %d: %w", link.Attrs().Name, mtu, err)
+	}
+	return nil
+}
+
+const snoopingKey = "bridge.multicast_snooping"
+
+// setSnooping turns multicast snooping on or off. Without a value, the bridge keeps its setting.
+func setSnooping(link netlink.Link, value string) error {
+	if value == "" {
+		return nil
+	}
+	// netlink would send all attributes of link again, including an MTU or a MAC address that has changed since.
+	bridge := &netlink.Bridge{LinkAttrs: netlink.NewLinkAttrs()}
+	bridge.Name, bridge.Index = link.Attrs().Name, link.Attrs().Index
+	if err := netlink.BridgeSetMcastSnoop(bridge, value == "true"); err != nil {
+		return fmt.Errorf("set multicast snooping of %s: %w", bridge.Name, err)
 	}
 	return nil
 }

@@ -39,6 +39,9 @@ func (m *Manager) serverArgs(n Network) ([]string, error) {
 	if os.Geteuid() == 0 {
 		args = append(args, "--user=nobody")
 	}
+	if n.Config["dns.include_hosts"] == "false" {
+		args = append(args, "--no-hosts")
+	}
 	if n.Config["dns.mode"] == "none" {
 		args = append(args, "--dhcp-ignore-names")
 	} else {
@@ -107,8 +110,15 @@ func dhcp6(n Network) []string {
 	if expiry == "" {
 		expiry = "1h"
 	}
-	args := append(resolverOptions(n, 6), "--enable-ra")
+	args, advertises := resolverOptions(n, 6), n.Config["ipv6.ra"] != "false"
+	if advertises {
+		args = append(args, "--enable-ra")
+	}
 	switch {
+	case !advertises && n.Config["ipv6.dhcp"] == "false":
+		return nil
+	case !advertises && n.Config["ipv6.dhcp.stateful"] != "true":
+		return append(args, "--dhcp-range=::,static") // stateless DHCPv6; the ra-* modes would advertise
 	case n.Config["ipv6.dhcp"] == "false":
 		return append(args, "--dhcp-range=::,constructor:"+n.Name+",ra-only")
 	case n.Config["ipv6.dhcp.stateful"] == "true" && isOverlay(n):

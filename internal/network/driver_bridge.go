@@ -20,11 +20,14 @@ var bridgeKeys = map[string]rule{
 	"ipv6.firewall": boolean, "ipv6.nat": boolean, "ipv6.nat.address": ip(6), "ipv6.nat.order": oneOf("before", "after"),
 	"ipv6.routes": listOf(subnet(6)), "ipv6.routing": boolean, "ipv6.ovn.ranges": listOf(ipRange(6)),
 	"bgp.ipv4.nexthop": ip(4), "bgp.ipv6.nexthop": ip(6), "raw.dnsmasq": anyText,
+	"bgp.ipv4.instances": boolean, "bgp.ipv6.instances": boolean, "bridge.multicast_snooping": boolean, "ipv6.ra": boolean,
+	"dns.include_hosts": boolean, "dns.zone.forward": anyText, "dns.zone.reverse.ipv4": anyText, "dns.zone.reverse.ipv6": anyText,
 	"bridge.mode": oneOf("standard", "overlay"), "overlay.address": tunnelAddress, "overlay.port": number(1, 65535), "overlay.vni": number(1, 1<<24-1),
 }
 
 var (
 	ownTable  = support.Gap{Reason: "the NAT rules are in a separate nftables table"}
+	noZones   = support.Gap{Reason: "network zones are not supported"}
 	noOverlay = support.Gap{Reason: "bridge.mode is not overlay", When: func(s support.Setting) bool { return s.Config["bridge.mode"] != "overlay" }}
 	noIPv4    = support.Gap{Reason: "ipv4.address is none", When: func(s support.Setting) bool { return s.Config["ipv4.address"] == "none" }}
 	noIPv6    = support.Gap{Reason: "ipv6.address is none", When: func(s support.Setting) bool { return s.Config["ipv6.address"] == "none" }}
@@ -38,9 +41,10 @@ var (
 
 var bridgeGaps = map[string]support.Gap{
 	"ipv4.nat.order": ownTable, "ipv6.nat.order": ownTable, "ipv4.ovn.ranges": support.NoOVN, "ipv6.ovn.ranges": support.NoOVN,
-	"bgp.ipv4.nexthop": noBGP, "bgp.ipv6.nexthop": noBGP,
+	"bgp.ipv4.nexthop": noBGP, "bgp.ipv6.nexthop": noBGP, "bgp.ipv4.instances": noBGP, "bgp.ipv6.instances": noBGP,
+	"dns.zone.forward": noZones, "dns.zone.reverse.ipv4": noZones, "dns.zone.reverse.ipv6": noZones,
 	"overlay.port": noOverlay, "overlay.vni": noOverlay,
-	"ipv4.routes": noIPv4, "ipv6.routes": noIPv6,
+	"ipv4.routes": noIPv4, "ipv6.routes": noIPv6, "ipv6.ra": noIPv6,
 	"ipv4.dhcp.expiry": noDHCPv4, "ipv4.dhcp.gateway": noDHCPv4, "ipv4.dhcp.ranges": noDHCPv4, "ipv4.dhcp.routes": noDHCPv4,
 	"ipv6.dhcp.expiry": noStatefulDHCPv6, "ipv6.dhcp.ranges": noStatefulDHCPv6,
 }
@@ -137,12 +141,17 @@ func (bridgeDriver) pruneLinks(before, next Network) error {
 			}
 		}
 	}
-	if before.Config["bridge.mtu"] == "" || next.Config["bridge.mtu"] != "" || isOverlay(next) {
-		return nil
-	}
 	link, err := find(next.Name)
 	if err != nil || link == nil {
 		return err
+	}
+	if before.Config[snoopingKey] != "" && next.Config[snoopingKey] == "" {
+		if err := setSnooping(link, "true"); err != nil {
+			return err
+		}
+	}
+	if before.Config["bridge.mtu"] == "" || next.Config["bridge.mtu"] != "" || isOverlay(next) {
+		return nil
 	}
 	return setMTU(link, strconv.Itoa(defaultMTU))
 }

@@ -32,7 +32,11 @@ var refused = map[string]string{
 	"tunnel.":       "tunnels are not supported; bridge.mode=overlay connects the members of a cluster",
 	"bgp.peers.":    "BGP is not supported",
 	"fan.":          "fan networking is not supported",
+	"vlan.tagged":   "VLAN filtering is not supported, so containers would not be confined to these VLANs",
 }
+
+// Refused returns why options are refused, by the prefix of their names.
+func Refused() map[string]string { return maps.Clone(refused) }
 
 // ValidateName rejects reserved names, and names that the type cannot use. It fails with api.NameInvalid.
 func ValidateName(kind, name string) error {
@@ -101,7 +105,8 @@ func Normalize(kind string, config map[string]string) map[string]string {
 func unknown(name, key string) error {
 	for prefix, why := range refused {
 		if strings.HasPrefix(key, prefix) {
-			return api.Errorf(api.ConfigInvalid, "Invalid option for network %q option %q: %s", name, key, why)
+			return api.Errorf(api.ConfigInvalid, "Cannot set option %q of network %q: %s", key, name, why).
+				WithHint("omit the option; docs/unsupported.md lists the unsupported ones")
 		}
 	}
 	return api.Errorf(api.ConfigInvalid, "Invalid option for network %q option %q", name, key).WithHint("docs/configuration.md lists the options of each type; custom keys must start with user.")

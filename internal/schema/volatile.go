@@ -13,6 +13,8 @@ var volatileKeys = map[string]rule{
 	"container.oci": boolean, "cpu.nodes": anything, "evacuate.origin": anything, "idmap.base": anything, "idmap.current": anything,
 	"idmap.next": anything, "last_state.idmap": anything, "last_state.power": anything, "last_state.ready": boolean,
 	"rebalance.last_move": number, "selinux.context": anything, "uuid": uuid, "uuid.generation": uuid, "vm.": anything, "vsock_id": number,
+	"last_state.agent": anything, "last_state.agent.once": boolean,
+	"cloud_init.instance-id": uuid, // the spelling of Incus's manual
 }
 
 // volatileDeviceKeys has the same for volatile.DEVICE.KEY.

@@ -194,7 +194,7 @@ func (d *btrfsDriver) ReceiveNative(ctx context.Context, p Pool, states []native
 		if err := assemble(dir.Name(), received[state], to.pathIn(d.root(p)), to.Kind == KindSnapshot); err != nil {
 			return r.explain(err)
 		}
-		return d.limitNew(ctx, p, to, false)
+		return d.configureNew(ctx, p, to, false)
 	}, nil
 }
 

@@ -20,8 +20,10 @@ func (d *btrfsDriver) CheckVolume(_ context.Context, p Pool, v Volume) error {
 
 func (d *btrfsDriver) CreateVolume(ctx context.Context, p Pool, v Volume, fill Filler) error {
 	err := createDirectory(ctx, d.root(p), p, v, fill, func(path string) error {
-		_, err := d.run(ctx, "btrfs", "subvolume", "create", path)
-		return err
+		if _, err := d.run(ctx, "btrfs", "subvolume", "create", path); err != nil {
+			return err
+		}
+		return d.setCompression(p, v) // before the content, which inherits it
 	})
 	switch {
 	case err != nil:
@@ -29,14 +31,14 @@ func (d *btrfsDriver) CreateVolume(ctx context.Context, p Pool, v Volume, fill F
 	case v.Kind == KindSnapshot:
 		return setReadOnly(v.pathIn(d.root(p)))
 	}
-	return d.limitNew(ctx, p, v, fill != nil)
+	return d.configureNew(ctx, p, v, fill != nil)
 }
 
 func (d *btrfsDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) error {
 	if err := d.Snapshot(ctx, p, from, to); err != nil {
 		return err
 	}
-	return d.limitNew(ctx, p, to, false)
+	return d.configureNew(ctx, p, to, false)
 }
 
 // Snapshot needs no syncfs, which would wait for the writes of other containers: the kernel flushes the source and commits
@@ -47,6 +49,15 @@ func (d *btrfsDriver) Snapshot(_ context.Context, p Pool, source, snapshot Volum
 		return err
 	}
 	return snapshotTree(source.pathIn(root), snapshot.pathIn(root), snapshot.Kind == KindSnapshot)
+}
+
+// configureNew applies the options of a new volume, whose content may have brought along those of its source. uncommitted is
+// as for limitNew.
+func (d *btrfsDriver) configureNew(ctx context.Context, p Pool, v Volume, uncommitted bool) error {
+	if err := d.setCompression(p, v); err != nil {
+		return err
+	}
+	return d.limitNew(ctx, p, v, uncommitted)
 }
 
 // limitNew sets the quota of a new volume, if it has one. uncommitted is set if it may have data that the kernel has not

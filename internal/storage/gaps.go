@@ -15,6 +15,10 @@ var (
 	noRsync        = support.Gap{Reason: "files are not copied with rsync"}
 	keepsSnapshots = support.Gap{Reason: "a restore keeps newer snapshots"}
 	noDelegation   = support.Gap{Reason: "ZFS delegation is not supported"}
+	noDependents   = support.Gap{Reason: "the snapshots, exports and deletion of an instance never include its volumes"}
+	noLVMCluster   = support.Gap{Reason: "it applies to the lvmcluster driver, which is not supported"}
+	noMkfsOptions  = support.Gap{Reason: "options for mkfs are not supported, because they can read files of the host"}
+	noBlockMode    = support.Gap{Reason: "on ZFS it needs zfs.block_mode, which is not supported", When: func(s support.Setting) bool { return s.Driver == "zfs" }}
 	staysImported  = support.Gap{Reason: "with true, zpools still stay imported when the daemon stops", When: func(s support.Setting) bool { return !isOff(s.Config, "zfs.export") }}
 	onlyThin       = support.Gap{Reason: "it needs lvm.use_thinpool", When: func(s support.Setting) bool { return isOff(s.Config, "lvm.use_thinpool") }}
 	thinStripes    = support.Gap{Reason: "a thin volume has the stripes that its pool was created with", When: func(s support.Setting) bool { return s.Driver == thinLVM }}

@@ -22,6 +22,7 @@ type key struct {
 	perMember bool   // member-specific
 	fixed     bool   // immutable after creation
 	driver    string // restricts a volume key to one driver
+	storedBy  string // a second driver that accepts the volume key, without effect
 	content   string // restricts a volume key to one content type
 	initial   bool   // applied only when a volume is created
 	gap       support.Gap
@@ -50,6 +51,7 @@ var poolKeys = map[string][]key{
 		{name: "lvm.use_thinpool", rule: boolean, fixed: true},
 		{name: "lvm.thinpool_metadata_size", rule: size, fixed: true, gap: onlyThin},
 		{name: "lvm.metadata_size", rule: size, fixed: true, gap: newGroup},
+		{name: "block.type", rule: oneOf("raw", "qcow2"), gap: noLVMCluster},
 	},
 	"zfs": {
 		{name: "size", rule: size, perMember: true, gap: onlyLoop},
@@ -72,8 +74,13 @@ var volumeKeys = []key{
 	{name: "initial.uid", rule: number, content: api.VolumeFilesystem, initial: true},
 	{name: "initial.gid", rule: number, content: api.VolumeFilesystem, initial: true},
 	{name: "initial.mode", rule: mode, content: api.VolumeFilesystem, initial: true},
-	{name: "block.filesystem", rule: oneOf("btrfs", "ext4", "xfs"), driver: "lvm", content: api.VolumeFilesystem, fixed: true},
-	{name: "block.mount_options", rule: text, driver: "lvm", content: api.VolumeFilesystem},
+	{name: "dependent", rule: boolean, gap: noDependents},
+	{name: compressionKey, rule: compression, driver: "btrfs"},
+	{name: "block.filesystem", rule: oneOf("btrfs", "ext4", "xfs"), driver: "lvm", storedBy: "zfs", content: api.VolumeFilesystem, fixed: true, gap: noBlockMode},
+	{name: "block.mount_options", rule: text, driver: "lvm", storedBy: "zfs", content: api.VolumeFilesystem, gap: noBlockMode},
+	{name: "block.create_options", rule: text, driver: "lvm", storedBy: "zfs", content: api.VolumeFilesystem, gap: noMkfsOptions},
+	{name: "block.type", rule: oneOf("raw", "qcow2"), driver: "lvm", gap: noLVMCluster},
+	{name: "lvmcluster.remove_snapshots", rule: boolean, driver: "lvm", gap: noLVMCluster},
 	{name: "lvm.stripes", rule: number, driver: "lvm", fixed: true, gap: thinStripes},
 	{name: "lvm.stripes.size", rule: size, driver: "lvm", fixed: true, gap: thinStripes},
 	{name: "zfs.blocksize", rule: blocksize, driver: "zfs"},
@@ -86,6 +93,17 @@ var volumeKeys = []key{
 
 const volumePrefix = "volume."
 
+// refusedVolumeKeys has the reasons why documented volume keys of Incus cannot be set.
+var refusedVolumeKeys = map[string]string{"security.size": `it would not limit the volume, whose quota is the option "size"`}
+
+// RefusedVolumeKeys returns why volume keys are refused, by name.
+func RefusedVolumeKeys() map[string]string { return maps.Clone(refusedVolumeKeys) }
+
+// acceptedBy reports whether the volumes of a driver can have the key.
+func (k key) acceptedBy(driver string) bool {
+	return k.driver == "" || k.driver == driver || k.storedBy == driver
+}
+
 // findPoolKey looks up an option of a driver's pools.
 func findPoolKey(driver, name string) (key, bool) {
 	if strings.HasPrefix(name, "user.") && len(name) > len("user.") {
@@ -94,7 +112,7 @@ func findPoolKey(driver, name string) (key, bool) {
 	if option, ok := strings.CutPrefix(name, volumePrefix); ok {
 		k, ok := findKey(volumeKeys, option)
 		k.fixed = false // a change affects only new volumes
-		return k, ok && (k.driver == "" || k.driver == driver)
+		return k, ok && k.acceptedBy(driver)
 	}
 	return findKey(slices.Concat(poolKeys[""], poolKeys[driver]), name)
 }
@@ -105,7 +123,7 @@ func findVolumeKey(driver, contentType, name string) (key, bool) {
 		return key{name: name, rule: anything}, true
 	}
 	k, ok := findKey(volumeKeys, name)
-	return k, ok && (k.driver == "" || k.driver == driver) && (k.content == "" || k.content == contentType)
+	return k, ok && k.acceptedBy(driver) && (k.content == "" || k.content == contentType)
 }
 
 func findKey(keys []key, name string) (key, bool) {
@@ -201,7 +219,7 @@ func VolumeDefaults(driver, contentType string, pool map[string]string) map[stri
 	return out
 }
 
-// PortableConfig returns the keys of a volume's configuration that a volume on another driver can have.
+// PortableConfig returns the keys of a volume's configuration without those that belong to other drivers.
 func PortableConfig(driver, contentType string, config map[string]string) map[string]string {
 	out := merged(config, nil)
 	maps.DeleteFunc(out, func(name, _ string) bool {
@@ -220,6 +238,10 @@ func validate(before, config map[string]string, find func(string) (key, bool)) (
 		}
 		if now := before[name]; now != "" && (value == now || value == "") {
 			continue // an unchanged value may stay, and any value may be unset
+		}
+		if why := refusedVolumeKeys[strings.TrimPrefix(name, volumePrefix)]; why != "" {
+			return nil, api.Errorf(api.ConfigInvalid, "Cannot set option %q: %s", name, why).
+				WithHint("omit the option; docs/unsupported.md lists the unsupported ones")
 		}
 		k, ok := find(name)
 		if !ok {

@@ -39,7 +39,18 @@ func TestUnsupportedPageIsCurrent(t *testing.T) {
 			page += "\n## " + strings.ToUpper(object[:1]) + object[1:] + "\n\n| Key | Result | Reason |\n|---|---|---|\n" + rows
 		}
 	}
+	page += "\n## Refused keys\n\nThese keys cannot be set, nor can those of OVN networks and of remote storage drivers.\n\n" +
+		"| Object | Key | Reason |\n|---|---|---|\n" +
+		refusalRows("Network", "*", network.Refused()) + refusalRows("Storage volume", "", storage.RefusedVolumeKeys())
 	generated(t, "docs/unsupported.md", page)
+}
+
+// refusalRows returns a table row for each refused key. suffix marks the names as prefixes.
+func refusalRows(object, suffix string, reasons map[string]string) (rows string) {
+	for _, key := range slices.Sorted(maps.Keys(reasons)) {
+		rows += "| " + object + " | `" + key + suffix + "` | " + reasons[key] + " |\n"
+	}
+	return rows
 }
 
 // gapRows returns a table row for each group of keys with the same gap.
