@@ -61,9 +61,11 @@ type ResourcesStoragePoolInodes struct {
 	Total uint64 `json:"total" yaml:"total"`
 }
 
-// The type of storage volumes, and their types of content.
+// The types of storage volumes, and their types of content. A volume of the type VolumeContainer is the root disk of the
+// instance with its name.
 const (
 	VolumeCustom     = "custom"
+	VolumeContainer  = "container"
 	VolumeFilesystem = "filesystem"
 	VolumeBlock      = "block"
 )
@@ -119,6 +121,11 @@ type StorageVolumePost struct {
 // StorageVolumeURL returns the path of a custom volume in the API. member is the cluster member that has the volume,
 // because other members may have a volume of the same name. It is "" or "none" for a standalone server.
 func StorageVolumeURL(pool, name, project, member string) string {
+	return StorageVolumeURLOfType(pool, VolumeCustom, name, project, member)
+}
+
+// StorageVolumeURLOfType is StorageVolumeURL for a volume of any type.
+func StorageVolumeURLOfType(pool, kind, name, project, member string) string {
 	query := url.Values{}
 	if project != "" && project != DefaultProject {
 		query.Set("project", project)
@@ -126,14 +133,14 @@ func StorageVolumeURL(pool, name, project, member string) string {
 	if member != "" && member != "none" {
 		query.Set("target", member)
 	}
-	path := "/1.0/storage-pools/" + url.PathEscape(pool) + "/volumes/" + VolumeCustom + "/" + url.PathEscape(name)
+	path := "/1.0/storage-pools/" + url.PathEscape(pool) + "/volumes/" + url.PathEscape(kind) + "/" + url.PathEscape(name)
 	if len(query) == 0 {
 		return path
 	}
 	return path + "?" + query.Encode()
 }
 
-// StorageVolume is a custom storage volume. Each volume is on one member.
+// StorageVolume is a custom storage volume or the root disk of an instance. Each volume is on one member.
 type StorageVolume struct {
 	StorageVolumePut `yaml:",inline"`
 	Name             string    `json:"name" yaml:"name"`

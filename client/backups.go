@@ -23,7 +23,7 @@ func (c *Client) ExportInstance(ctx context.Context, name string, post api.Insta
 
 // ExportStorageVolume is ExportInstance for a custom volume.
 func (c *Client) ExportStorageVolume(ctx context.Context, pool, name string, post api.StorageVolumeBackupsPost, w io.Writer) error {
-	return c.copyArchive(ctx, http.MethodPost, post, w, "storage-pools", pool, "volumes", api.VolumeCustom, name, "backups")
+	return c.copyArchive(ctx, http.MethodPost, post, w, c.volumePath(pool, name, "backups")...)
 }
 
 func (c *Client) copyArchive(ctx context.Context, method string, body any, w io.Writer, parts ...string) error {
@@ -125,7 +125,7 @@ func (c *Client) InstanceBackups(instance string) Backups[api.InstanceBackup, ap
 
 // StorageVolumeBackups returns the stored backups of a custom volume.
 func (c *Client) StorageVolumeBackups(pool, volume string) Backups[api.StorageVolumeBackup, api.StorageVolumeBackupsPost] {
-	return Backups[api.StorageVolumeBackup, api.StorageVolumeBackupsPost]{c, []string{"storage-pools", pool, "volumes", api.VolumeCustom, volume, "backups"}}
+	return Backups[api.StorageVolumeBackup, api.StorageVolumeBackupsPost]{c, c.volumePath(pool, volume, "backups")}
 }
 
 func (b Backups[B, Post]) below(parts ...string) []string { return slices.Concat(b.path, parts) }

@@ -66,6 +66,8 @@ type Client struct {
 	project string
 	target  string
 	filter  string
+	// volumeType is empty for custom volumes.
+	volumeType string
 }
 
 // Unix returns a client of the daemon that listens on the unix socket at path. It does not connect yet.

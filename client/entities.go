@@ -124,12 +124,12 @@ func (c *Client) StorageVolumes(ctx context.Context, pool string, all bool) ([]a
 
 // StorageVolume reads a custom volume, and the ETag for UpdateStorageVolume.
 func (c *Client) StorageVolume(ctx context.Context, pool, name string) (*api.StorageVolume, string, error) {
-	return one[api.StorageVolume](ctx, c, "storage-pools", pool, "volumes", api.VolumeCustom, name)
+	return one[api.StorageVolume](ctx, c, c.volumePath(pool, name)...)
 }
 
 // StorageVolumeState says how full a custom volume is.
 func (c *Client) StorageVolumeState(ctx context.Context, pool, name string) (*api.StorageVolumeState, error) {
-	state, _, err := one[api.StorageVolumeState](ctx, c, "storage-pools", pool, "volumes", api.VolumeCustom, name, "state")
+	state, _, err := one[api.StorageVolumeState](ctx, c, c.volumePath(pool, name, "state")...)
 	return state, err
 }
 
@@ -140,22 +140,22 @@ func (c *Client) CreateStorageVolume(ctx context.Context, pool string, post api.
 
 // UpdateStorageVolume replaces the writable part of a custom volume.
 func (c *Client) UpdateStorageVolume(ctx context.Context, pool, name string, put api.StorageVolumePut, etag string) error {
-	return c.send(ctx, http.MethodPut, put, etag, "storage-pools", pool, "volumes", api.VolumeCustom, name)
+	return c.send(ctx, http.MethodPut, put, etag, c.volumePath(pool, name)...)
 }
 
 // RenameStorageVolume gives a custom volume another name.
 func (c *Client) RenameStorageVolume(ctx context.Context, pool, name, newName string) error {
-	return c.send(ctx, http.MethodPost, api.StorageVolumePost{Name: newName}, "", "storage-pools", pool, "volumes", api.VolumeCustom, name)
+	return c.send(ctx, http.MethodPost, api.StorageVolumePost{Name: newName}, "", c.volumePath(pool, name)...)
 }
 
 // MoveStorageVolume returns the operation that moves a custom volume to another pool, project or member.
 func (c *Client) MoveStorageVolume(ctx context.Context, pool, name string, post api.StorageVolumePost) (*api.Operation, error) {
-	return c.begin(ctx, http.MethodPost, post, "", "storage-pools", pool, "volumes", api.VolumeCustom, name)
+	return c.begin(ctx, http.MethodPost, post, "", c.volumePath(pool, name)...)
 }
 
 // DeleteStorageVolume removes a custom volume.
 func (c *Client) DeleteStorageVolume(ctx context.Context, pool, name string) error {
-	return c.send(ctx, http.MethodDelete, nil, "", "storage-pools", pool, "volumes", api.VolumeCustom, name)
+	return c.send(ctx, http.MethodDelete, nil, "", c.volumePath(pool, name)...)
 }
 
 // Networks lists the networks of the client's project, or of all projects, and the interfaces of the member that

@@ -53,7 +53,7 @@ func (r RemoteCopy) Instance(ctx context.Context, name string, post api.Instance
 // Volume copies a custom volume, or VOLUME/SNAPSHOT, to a pool. source has its pool and name, and the options.
 func (r RemoteCopy) Volume(ctx context.Context, source api.StorageVolumeSource, pool string, post api.StorageVolumesPost) error {
 	parent, snapshot, isSnapshot := strings.Cut(source.Name, "/")
-	path, send := volumePath(source.Pool, parent), api.RemoteCopyPost{Name: parent, VolumeOnly: source.VolumeOnly}
+	path, send := r.Source.volumePath(source.Pool, parent), api.RemoteCopyPost{Name: parent, VolumeOnly: source.VolumeOnly}
 	if isSnapshot {
 		path, send.Name = append(path, "snapshots", snapshot), snapshot
 	}

@@ -5244,7 +5244,7 @@ paths:
       operationId: storage_pools_name_volumes_type_get
       tags: [storage-pools]
       summary: List storage volumes of a type
-      description: 'Only `custom` volumes are listed. Access: trusted clients; a restricted client only within its projects.'
+      description: 'The types are `custom`, and `container` for the root disks of instances, which are read-only here. Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
           in: path
@@ -6536,92 +6536,6 @@ paths:
                     properties:
                       metadata:
                         $ref: '#/components/schemas/StorageVolumeState'
-        default:
-          $ref: '#/components/responses/Error'
-  /1.0/storage-pools/{name}/volumes/container/{volume}/snapshots:
-    get:
-      operationId: storage_pools_name_volumes_container_volume_snapshots_get
-      tags: [storage-pools]
-      summary: List an instance's snapshots as those of its root volume
-      description: 'Access: trusted clients; a restricted client only within its projects.'
-      parameters:
-        - name: name
-          in: path
-          required: true
-          schema: {type: string}
-        - name: volume
-          in: path
-          required: true
-          schema: {type: string}
-        - name: project
-          in: query
-          description: Project name. The default is `default`.
-          schema: {type: string}
-        - name: recursion
-          in: query
-          description: With 1, return objects instead of URLs.
-          schema: {type: integer}
-        - name: filter
-          in: query
-          description: Filter expression, such as `name eq web1`.
-          schema: {type: string}
-      responses:
-        "200":
-          description: Success.
-          content:
-            application/json:
-              schema:
-                allOf:
-                  - $ref: '#/components/schemas/SyncResponse'
-                  - type: object
-                    properties:
-                      metadata:
-                        anyOf:
-                          - type: array
-                            nullable: true
-                            items:
-                              type: string
-                          - type: array
-                            nullable: true
-                            items:
-                              $ref: '#/components/schemas/StorageVolumeSnapshot'
-        default:
-          $ref: '#/components/responses/Error'
-  /1.0/storage-pools/{name}/volumes/container/{volume}/snapshots/{snapshot}:
-    get:
-      operationId: storage_pools_name_volumes_container_volume_snapshots_snapshot_get
-      tags: [storage-pools]
-      summary: Get an instance snapshot as one of its root volume
-      description: 'Access: trusted clients; a restricted client only within its projects.'
-      parameters:
-        - name: name
-          in: path
-          required: true
-          schema: {type: string}
-        - name: volume
-          in: path
-          required: true
-          schema: {type: string}
-        - name: snapshot
-          in: path
-          required: true
-          schema: {type: string}
-        - name: project
-          in: query
-          description: Project name. The default is `default`.
-          schema: {type: string}
-      responses:
-        "200":
-          description: Success.
-          content:
-            application/json:
-              schema:
-                allOf:
-                  - $ref: '#/components/schemas/SyncResponse'
-                  - type: object
-                    properties:
-                      metadata:
-                        $ref: '#/components/schemas/StorageVolumeSnapshot'
         default:
           $ref: '#/components/responses/Error'
   /1.0/warnings:
@@ -10894,7 +10808,7 @@ components:
         name:
           type: string
     StorageVolume:
-      description: StorageVolume is a custom storage volume. Each volume is on one member.
+      description: StorageVolume is a custom storage volume or the root disk of an instance. Each volume is on one member.
       type: object
       required: [config, description, name, pool, type, used_by, location, content_type, project, created_at]
       properties:

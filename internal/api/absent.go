@@ -136,7 +136,11 @@ func inPool(s *Server, c *call) (*raftstore.View, error) {
 }
 
 func inVolume(s *Server, c *call) (*raftstore.View, error) {
-	if err := customOnly(c.name("type")); err != nil {
+	if c.name("type") == api.VolumeContainer {
+		view, _, err := s.findByRootVolume(c)
+		return view, err
+	}
+	if err := customOnly(c); err != nil {
 		return nil, err
 	}
 	view, scope, err := s.scoped(c)

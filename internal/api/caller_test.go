@@ -199,8 +199,6 @@ var mayCall = map[string]Callers{
 	"PATCH /1.0/instances/{name}/snapshots/{snapshot}":                              trusted,
 	"POST /1.0/instances/{name}/snapshots/{snapshot}":                               trusted,
 	"DELETE /1.0/instances/{name}/snapshots/{snapshot}":                             trusted,
-	"GET /1.0/storage-pools/{name}/volumes/container/{volume}/snapshots":            trusted,
-	"GET /1.0/storage-pools/{name}/volumes/container/{volume}/snapshots/{snapshot}": trusted,
 	"GET /1.0/storage-pools/{name}/volumes/{type}/{volume}/sftp":                    trusted,
 	"GET /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                   trusted,
 	"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                  trusted,

@@ -83,8 +83,6 @@ var ofProjects = map[string]string{
 	"PATCH /1.0/instances/{name}/snapshots/{snapshot}":                              "own",
 	"POST /1.0/instances/{name}/snapshots/{snapshot}":                               "own",
 	"DELETE /1.0/instances/{name}/snapshots/{snapshot}":                             "own",
-	"GET /1.0/storage-pools/{name}/volumes/container/{volume}/snapshots":            "view",
-	"GET /1.0/storage-pools/{name}/volumes/container/{volume}/snapshots/{snapshot}": "view",
 	"GET /1.0/storage-pools/{name}/volumes/{type}/{volume}/sftp":                    "view",
 	"GET /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                   "view",
 	"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                  "change",

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"net/url"
 
 	"incusd/api"
 	"incusd/internal/instances"
@@ -160,51 +159,4 @@ func (s *Server) instanceRestore(c *call, view *raftstore.View, i *state.Instanc
 
 func (s *Server) runSnapshotOperation(description string, i *state.Instance, snapshotURL string, run func(context.Context, *operations.Op) error) (reply, error) {
 	return begun(s.cfg.Operations.RunIn(i.Project, description, map[string][]string{"instances": {i.URL()}, snapshotResource: {snapshotURL}}, false, run))
-}
-
-// findByRootVolume returns the instance whose root volume the path names.
-func (s *Server) findByRootVolume(c *call) (*raftstore.View, *state.Instance, error) {
-	view, project, err := s.changing(c)
-	if err != nil {
-		return nil, nil, err
-	}
-	if i, ok := view.InstanceNamed(project, c.name("volume")); ok && c.caller.mayUse(project) == nil {
-		if parent, _ := view.SnapshotParent(i.ID); parent.Pool == c.name("name") {
-			return view, i, nil
-		}
-	}
-	return nil, nil, unlessStale(view, api.Errorf(api.NotFound, "Storage pool volume not found"))
-}
-
-func showRootSnapshot(name string, snap *state.Snapshot) api.StorageVolumeSnapshot {
-	return api.StorageVolumeSnapshot{
-		StorageVolumeSnapshotPut: api.StorageVolumeSnapshotPut{ExpiresAt: &snap.ExpiresAt}, Name: name, Config: api.ConfigMap{}, ContentType: api.VolumeFilesystem, CreatedAt: snap.CreatedAt,
-	}
-}
-
-// rootSnapshotsGet lists an instance's snapshots as those of its root volume: GET /1.0/storage-pools/POOL/volumes/container/NAME/snapshots.
-func (s *Server) rootSnapshotsGet(c *call) (reply, error) {
-	view, i, err := s.findByRootVolume(c)
-	if err != nil {
-		return reply{}, err
-	}
-	list, err := listed(c, view.Snapshots(i.ID), func(snap *state.Snapshot) string {
-		return api.InProject(c.URL.EscapedPath()+"/"+url.PathEscape(snap.Name), i.Project)
-	}, func(snap *state.Snapshot) api.StorageVolumeSnapshot {
-		return showRootSnapshot(i.Name+"/"+snap.Name, snap)
-	})
-	return ok(view, list), err
-}
-
-// rootSnapshotGet shows one item of that list.
-func (s *Server) rootSnapshotGet(c *call) (reply, error) {
-	view, i, err := s.findByRootVolume(c)
-	if err != nil {
-		return reply{}, err
-	}
-	snap, err := findSnapshot(view, i, c.name("snapshot"))
-	if err != nil {
-		return reply{}, err
-	}
-	return ok(view, showRootSnapshot(snap.Name, snap)), nil
 }

@@ -13,7 +13,7 @@ import (
 
 // findVolume returns the custom volume that the path names.
 func (s *Server) findVolume(c *call) (*raftstore.View, *state.Entity, error) {
-	if err := customOnly(c.name("type")); err != nil {
+	if err := customOnly(c); err != nil {
 		return nil, nil, err
 	}
 	view, project, err := s.changing(c)

@@ -19,7 +19,7 @@ const pathVolumeStates = "/internal/volumes/states"
 // volumeStateGet says how full a volume is: GET /1.0/storage-pools/NAME/volumes/custom/VOLUME/state. The member that has
 // the volume answers.
 func (s *Server) volumeStateGet(c *call) (reply, error) {
-	if err := customOnly(c.name("type")); err != nil {
+	if err := customOnly(c); err != nil {
 		return reply{}, err
 	}
 	view, scope, err := s.scoped(c)

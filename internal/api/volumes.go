@@ -1,10 +1,16 @@
 package api
 
 import (
+	"cmp"
+	"slices"
+	"strings"
+	"sync"
+
 	"incusd/api"
 	"incusd/internal/entities"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/volumes"
 )
 
 func volumeTag(v api.StorageVolume) any { return []any{v.Name, v.Type, v.Description, v.Config} }
@@ -13,19 +19,59 @@ func volumePart(v api.StorageVolume) volumePutBody {
 	return volumePutBody{StorageVolumePut: v.StorageVolumePut}
 }
 
-// volumeTypes are the protocol's types of volumes. This daemon has only custom ones.
-var volumeTypes = map[string]bool{api.VolumeCustom: true, "container": false, "virtual-machine": false, "image": false}
-
-// customOnly refuses types of volumes that this daemon does not have.
-func customOnly(kind string) error {
-	custom, known := volumeTypes[kind]
-	switch {
-	case !known:
+// checkVolumeType refuses a type of volumes that the protocol does not have.
+func checkVolumeType(kind string) error {
+	if !slices.Contains([]string{api.VolumeCustom, api.VolumeContainer, "virtual-machine", "image"}, kind) {
 		return api.Errorf(api.BadRequest, "Invalid storage volume type %q", kind)
-	case !custom:
-		return api.Errorf(api.NotFound, "Storage pool volume not found")
 	}
 	return nil
+}
+
+// customOnly refuses a call about a volume that is not a custom one.
+func customOnly(c *call) error {
+	switch kind := c.name("type"); kind {
+	case api.VolumeCustom:
+		return nil
+	case api.VolumeContainer:
+		return errRootVolume(c)
+	default:
+		return cmp.Or[error](checkVolumeType(kind), api.Errorf(api.NotFound, "Storage pool volume not found"))
+	}
+}
+
+// A volumeRow is an item of a list of volumes: either a custom volume or the instance whose root disk it is.
+type volumeRow struct {
+	custom   *state.Entity
+	instance *state.Instance
+}
+
+// volumeRows returns the root disks and custom volumes that a list has in one project, or in all.
+func (s *Server) volumeRows(c *call, view *raftstore.View, project string, all bool) ([]volumeRow, error) {
+	pool, kind, target := c.name("name"), c.name("type"), s.on(c, view)
+	custom, err := entities.VolumeRows(view, pool, project, all, target) // also checks the pool and the target
+	if err == nil && kind != "" {
+		err = checkVolumeType(kind)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if all {
+		project = ""
+	}
+	var rows []volumeRow
+	if kind == "" || kind == api.VolumeContainer {
+		for _, i := range view.Instances(project) {
+			if hasRootVolume(view, i, pool, target) {
+				rows = append(rows, volumeRow{instance: i})
+			}
+		}
+	}
+	if kind == "" || kind == api.VolumeCustom {
+		for _, e := range custom {
+			rows = append(rows, volumeRow{custom: e})
+		}
+	}
+	return rows, nil
 }
 
 // volumesGet lists the volumes on a pool: GET /1.0/storage-pools/NAME/volumes[/TYPE].
@@ -34,61 +80,99 @@ func (s *Server) volumesGet(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	url := func(e *state.Entity) string {
-		return api.StorageVolumeURL(e.Pool, e.Name, e.Project, entities.Location(view, e))
+	pool, show := c.name("name"), entities.Show(view)
+	url := func(row volumeRow) string {
+		if i := row.instance; i != nil {
+			return api.StorageVolumeURLOfType(pool, api.VolumeContainer, i.Name, i.Project, view.MemberName(i.MemberID))
+		}
+		return api.StorageVolumeURL(pool, row.custom.Name, row.custom.Project, entities.Location(view, row.custom))
 	}
-	rows := inProjects(c, scope, url, func(project string, all bool) (rows []*state.Entity) {
-		rows, err = entities.VolumeRows(view, c.name("name"), project, all, s.on(c, view))
+	object := func(row volumeRow) api.StorageVolume {
+		if row.instance != nil {
+			return showRootVolume(view, row.instance)
+		}
+		v := show.Volume(row.custom)
+		v.UsedBy = c.caller.visible(v.UsedBy)
+		return v
+	}
+	rows := inProjects(c, scope, url, func(project string, all bool) (rows []volumeRow) {
+		rows, err = s.volumeRows(c, view, project, all)
 		return rows
 	})
 	if err != nil {
 		return reply{}, unlessStale(view, api.AsError(err))
 	}
-	if kind := c.name("type"); kind != "" && kind != api.VolumeCustom {
-		if _, known := volumeTypes[kind]; !known {
-			return reply{}, customOnly(kind)
-		}
-		rows = nil
-	}
-	show := entities.Show(view)
-	object := func(e *state.Entity) api.StorageVolume {
-		v := show.Volume(e)
-		v.UsedBy = c.caller.visible(v.UsedBy)
-		return v
-	}
+	var list any
 	if c.param("recursion") == "2" {
-		now := s.volumeStates(c.Context(), view, rows, c.name("name"), "")
-		stored := s.volumeBackups(c.Context(), view, rows, now)
-		list, err := listed(c, rows, url, func(e *state.Entity) api.StorageVolumeFull {
-			return stored.addToVolume(fullVolume(view, e, object(e), now[e.ID]), e.ID)
-		})
-		return ok(view, list), err
+		list, err = listed(c, rows, url, s.fullVolumes(c, view, rows, object))
+	} else {
+		list, err = listed(c, rows, url, object)
 	}
-	list, err := listed(c, rows, url, object)
 	return ok(view, list), err
+}
+
+// fullVolumes asks the members about the volumes of a list, and returns the function that builds their full objects.
+func (s *Server) fullVolumes(c *call, view *raftstore.View, rows []volumeRow, object func(volumeRow) api.StorageVolume) func(volumeRow) api.StorageVolumeFull {
+	var custom []*state.Entity
+	var owners []*state.Instance
+	for _, row := range rows {
+		if row.instance != nil {
+			owners = append(owners, row.instance)
+		} else {
+			custom = append(custom, row.custom)
+		}
+	}
+	var rootStates map[string]api.InstanceState
+	var roots sync.WaitGroup // so that the timeouts for a hung member overlap
+	roots.Go(func() { rootStates = s.states(c.Context(), view, owners, true) })
+	now := s.volumeStates(c.Context(), view, custom, c.name("name"), "")
+	stored := s.volumeBackups(c.Context(), view, custom, now)
+	roots.Wait()
+	return func(row volumeRow) api.StorageVolumeFull {
+		if row.instance != nil {
+			return fullRootVolume(view, row.instance, rootStates)
+		}
+		return stored.addToVolume(fullVolume(view, row.custom, object(row), now[row.custom.ID]), row.custom.ID)
+	}
 }
 
 // volumeGet shows a volume: GET /1.0/storage-pools/NAME/volumes/custom/VOLUME.
 func (s *Server) volumeGet(c *call) (reply, error) {
-	if err := customOnly(c.name("type")); err != nil {
+	if err := customOnly(c); err != nil {
 		return reply{}, err
 	}
 	view, scope, err := s.scoped(c)
 	if err != nil {
 		return reply{}, err
 	}
-	row, err := entities.VolumeRow(view, s.volumeAt(c, view, scope.name))
+	at := s.volumeAt(c, view, scope.name)
+	name, snapshot, isSnapshot := strings.Cut(at.Name, "/")
+	at.Name = name
+	row, err := entities.VolumeRow(view, at)
 	if err != nil {
 		return reply{}, unlessStale(view, api.AsError(err))
 	}
 	v := entities.Show(view).Volume(row)
 	v.UsedBy = c.caller.visible(v.UsedBy)
+	if isSnapshot {
+		return snapshotAsVolume(view, row, v, snapshot)
+	}
 	if !c.recursive() {
 		return ok(view, v).tag(volumeTag(v)), nil
 	}
 	now := s.volumeStates(c.Context(), view, []*state.Entity{row}, row.Pool, row.ID)
 	full := s.volumeBackups(c.Context(), view, []*state.Entity{row}, now).addToVolume(fullVolume(view, row, v, now[row.ID]), row.ID)
 	return ok(view, full).tag(volumeTag(v)), nil
+}
+
+// snapshotAsVolume shows a snapshot of v as the volume VOLUME/SNAPSHOT, as Incus does.
+func snapshotAsVolume(view *raftstore.View, row *state.Entity, v api.StorageVolume, name string) (reply, error) {
+	snap, err := volumes.FindSnapshot(view.View, row, name)
+	if err != nil {
+		return reply{}, unlessStale(view, api.AsError(err))
+	}
+	v.Name, v.Description, v.Config, v.CreatedAt, v.UsedBy = v.Name+"/"+name, snap.Description, snap.Config, snap.CreatedAt, []string{}
+	return ok(view, v), nil
 }
 
 // volumesPost makes a volume: POST /1.0/storage-pools/NAME/volumes[/TYPE].
@@ -138,7 +222,7 @@ func (s *Server) volumeAt(c *call, view *raftstore.View, project string) entitie
 
 // volumeToChange is volumeAt for a change.
 func (s *Server) volumeToChange(c *call) (entities.VolumeAt, error) {
-	if err := customOnly(c.name("type")); err != nil {
+	if err := customOnly(c); err != nil {
 		return entities.VolumeAt{}, err
 	}
 	view, project, err := s.changing(c)
@@ -152,6 +236,9 @@ func (s *Server) volumeToChange(c *call) (entities.VolumeAt, error) {
 func (s *Server) volumePut(c *call) (reply, error) {
 	if peekBody[volumePutBody](c).Restore != "" {
 		return confirmed(streamToHome((*Server).volumeRestore))(s, c)
+	}
+	if c.name("type") == api.VolumeContainer {
+		return s.rootVolumePut(c)
 	}
 	at, err := s.volumeToChange(c)
 	if err != nil {
@@ -189,10 +276,6 @@ func (s *Server) volumePost(c *call) (reply, error) {
 
 // volumeDelete removes a volume: DELETE /1.0/storage-pools/NAME/volumes/custom/VOLUME.
 func (s *Server) volumeDelete(c *call) (reply, error) {
-	if c.name("type") == "container" {
-		return reply{}, api.Errorf(api.BadRequest, `Storage volumes of type "container" cannot be deleted with the storage API`).
-			WithHint("delete the instance: incus delete %s", c.name("volume"))
-	}
 	at, err := s.volumeToChange(c)
 	if err != nil {
 		return reply{}, err

@@ -120,7 +120,7 @@ func TestCopiesToAndFromIncusPointToExportAndImport(t *testing.T) {
 			}
 		}
 	}
-	for list, want := range map[string]string{"list": "c", "storage volume list p": "v"} {
+	for list, want := range map[string]string{"list": "c", "storage volume list p type=custom": "v"} {
 		if _, got := ours.try("incus " + list + " -c n -f csv"); got != want {
 			t.Errorf("%s: %s", list, got)
 		}

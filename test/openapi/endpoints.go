@@ -177,7 +177,7 @@ func storageEndpoints() map[string]endpoint {
 		"GET " + pool + "/resources": describe("Get a storage pool's usage on a member", target, returns[api.ResourcesStoragePool]()),
 
 		"GET " + pool + "/volumes":         describe("List storage volumes", volumes),
-		"GET " + pool + "/volumes/{type}":  describe("List storage volumes of a type", note("Only `custom` volumes are listed."), volumes),
+		"GET " + pool + "/volumes/{type}":  describe("List storage volumes of a type", note("The types are `custom`, and `container` for the root disks of instances, which are read-only here."), volumes),
 		"POST " + pool + "/volumes":        describe("Create a storage volume", note("A `source` of the type `copy` starts an operation."), newVolume),
 		"POST " + pool + "/volumes/{type}": describe("Create a storage volume of a type", note("The type must be `custom`."), newVolume),
 		"GET " + volume:                    describe("Get a storage volume", project, target, withState, object[api.StorageVolume]().or(returns[api.StorageVolumeFull]())),
@@ -321,7 +321,7 @@ func backupEndpoints[Backup, Post any](parent, noun string, scope part) map[stri
 
 func instanceEndpoints() map[string]endpoint {
 	const one = "/1.0/instances/{name}"
-	const snapshot, rootSnapshots = one + "/snapshots/{snapshot}", "/1.0/storage-pools/{name}/volumes/container/{volume}/snapshots"
+	const snapshot = one + "/snapshots/{snapshot}"
 	return map[string]endpoint{
 		"GET /1.0/instances": describe("List instances", project, allProjects,
 			query("snapshots", "string", "With `count`, `recursion=2` returns `snapshot_count` instead of the snapshots."), listWithState[api.Instance, api.InstanceFull]()),
@@ -354,13 +354,11 @@ func instanceEndpoints() map[string]endpoint {
 		"GET " + one + "/snapshots": describe("List an instance's snapshots", note("The oldest comes first. `size` is -1 in lists."), project, list[api.InstanceSnapshot]()),
 		"POST " + one + "/snapshots": describe("Create a snapshot of an instance",
 			note("The finished operation has the snapshot's URL in the resource `instances_snapshots`."), project, accepts[api.InstanceSnapshotsPost](), async),
-		"GET " + snapshot:                      describe("Get an instance snapshot", project, object[api.InstanceSnapshot]()),
-		"PUT " + snapshot:                      describe("Replace an instance snapshot's expiry", project, ifMatch, accepts[api.InstanceSnapshotPut](), async),
-		"PATCH " + snapshot:                    describe("Update an instance snapshot's expiry", project, ifMatch, accepts[api.InstanceSnapshotPut](), async),
-		"POST " + snapshot:                     describe("Rename an instance snapshot, or send it to another cluster", project, accepts[api.InstanceSnapshotPost](), accepts[api.RemoteCopyPost](), async),
-		"DELETE " + snapshot:                   describe("Delete an instance snapshot", project, async),
-		"GET " + rootSnapshots:                 describe("List an instance's snapshots as those of its root volume", project, list[api.StorageVolumeSnapshot]()),
-		"GET " + rootSnapshots + "/{snapshot}": describe("Get an instance snapshot as one of its root volume", project, returns[api.StorageVolumeSnapshot]()),
+		"GET " + snapshot:    describe("Get an instance snapshot", project, object[api.InstanceSnapshot]()),
+		"PUT " + snapshot:    describe("Replace an instance snapshot's expiry", project, ifMatch, accepts[api.InstanceSnapshotPut](), async),
+		"PATCH " + snapshot:  describe("Update an instance snapshot's expiry", project, ifMatch, accepts[api.InstanceSnapshotPut](), async),
+		"POST " + snapshot:   describe("Rename an instance snapshot, or send it to another cluster", project, accepts[api.InstanceSnapshotPost](), accepts[api.RemoteCopyPost](), async),
+		"DELETE " + snapshot: describe("Delete an instance snapshot", project, async),
 
 		"POST " + one + "/exec": describe("Run a command in an instance",
 			note("The operation's metadata holds the WebSocket secrets as `fds`, the URLs of recorded output as `output`, and the exit status as `return`."),

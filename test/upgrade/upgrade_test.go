@@ -146,7 +146,7 @@ func fill(members []*servers.Server) {
 
 // paths lead to all that a cluster configures.
 var paths = []string{
-	"/1.0/storage-pools?recursion=1", "/1.0/storage-pools/local/volumes?recursion=1&all-projects=true", "/1.0/projects?recursion=1",
+	"/1.0/storage-pools?recursion=1", "/1.0/storage-pools/local/volumes/custom?recursion=1&all-projects=true", "/1.0/projects?recursion=1",
 	"/1.0/profiles?recursion=1&all-projects=true", "/1.0/certificates?recursion=1",
 }
 

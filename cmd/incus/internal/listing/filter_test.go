@@ -47,7 +47,7 @@ func TestFiltersBecomeExpressions(t *testing.T) {
 func TestListsAcceptFilters(t *testing.T) {
 	lists := map[string]string{
 		"storage list": "/1.0/storage-pools", "network list": "/1.0/networks", "profile list": "/1.0/profiles", "project list": "/1.0/projects",
-		"cluster group list": "/1.0/cluster/groups", "storage volume list local": "/1.0/storage-pools/local/volumes/custom",
+		"cluster group list": "/1.0/cluster/groups", "storage volume list local": "/1.0/storage-pools/local/volumes",
 	}
 	for command, path := range lists {
 		s := clitest.Clustered(t)

@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"incusd/api"
 	"incusd/cmd/incus/internal/jsonfield"
@@ -22,7 +23,7 @@ func getProperty(object any, noun, name, key string) (string, error) {
 	return fmt.Sprint(field.Interface()), nil
 }
 
-// setProperty sets a writable string or list field. List items are separated by commas.
+// setProperty sets a writable string, list or time field. List items are separated by commas.
 func setProperty(writable any, noun, name, key, value string) error {
 	switch field := jsonfield.Lookup(reflect.ValueOf(writable).Elem(), key); {
 	case !field.IsValid():
@@ -31,6 +32,13 @@ func setProperty(writable any, noun, name, key, value string) error {
 		return nil
 	case field.Type() == reflect.TypeFor[[]string]():
 		field.Set(reflect.ValueOf(strings.FieldsFunc(value, func(r rune) bool { return r == ',' })))
+		return nil
+	case field.Type() == reflect.TypeFor[time.Time]():
+		var t time.Time
+		if value != "" && t.UnmarshalText([]byte(value)) != nil {
+			return api.Errorf(api.BadRequest, "Invalid time %q for the property %q", value, key).WithHint("write it like this: 2030-12-31T00:00:00Z")
+		}
+		field.Set(reflect.ValueOf(t))
 		return nil
 	}
 	return unknownPropertyError(writable, noun, name, key)

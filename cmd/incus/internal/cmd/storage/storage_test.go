@@ -87,18 +87,11 @@ func TestVolumeMoveRenames(t *testing.T) {
 	s.WantRequests(t)
 }
 
-func TestInstanceVolumesAreRejected(t *testing.T) {
-	s := clitest.NewShell(t)
-	s.MustFail(t, "Error: This version has commands for custom volumes only, and not for container/c1\n"+
-		"Hint: the root disk of an instance is one of its devices: incus config show c1 --expanded\n", "", "storage", "volume", "show", "local", "container/c1")
-	s.WantRequests(t)
-}
-
 func TestLocationIsAColumnInClustersOnly(t *testing.T) {
 	alone := clitest.BackupsVolume()
 	alone.Location = "none"
 	s := clitest.Standalone(t, nil)
-	s.Reply("GET /1.0/storage-pools/local/volumes/custom", []api.StorageVolume{alone})
+	s.Reply("GET /1.0/storage-pools/local/volumes", []api.StorageVolume{alone})
 	if got := s.MustRun(t, "", "storage", "volume", "list", "local", "-f", "csv"); got != "custom,backups,nightly,filesystem,1\n" {
 		t.Errorf("got %s", got)
 	}
@@ -293,15 +286,18 @@ func TestFailedCreateNamesTheMembersAndAHint(t *testing.T) {
 	}
 }
 
+const anyType = "/1.0/storage-pools/local/volumes"
+
 func withVolume(t *testing.T) *clitest.Shell {
 	s := clitest.WithResource(t, clitest.VolumePath, clitest.BackupsVolume())
+	s.Reply("GET "+anyType, []any{clitest.BackupsVolume()})
 	s.Reply("GET "+clitest.VolumePath+"/snapshots", []api.StorageVolumeSnapshot{})
 	s.Reply("GET "+clitest.VolumePath+"/backups", []api.StorageVolumeBackup{})
 	return s
 }
 
 func TestStorageVolumeIsCreatedChangedAndDeleted(t *testing.T) {
-	const all = "/1.0/storage-pools/local/volumes/custom"
+	const all = anyType + "/custom"
 	clitest.RunSteps(t, withVolume, []clitest.Step{
 		{Args: "storage volume create local backups size=10GiB", Stdout: "Storage volume backups created\n",
 			Request: "POST " + all, Body: `{"config":{"size":"10GiB"},"description":"","name":"backups","type":"custom","content_type":"filesystem","source":null}`},
@@ -319,11 +315,11 @@ func TestStorageVolumeIsCreatedChangedAndDeleted(t *testing.T) {
 		{Args: "storage volume delete local backups", Stdout: "Storage volume backups deleted\n", Request: "DELETE " + clitest.VolumePath},
 		{Args: "storage volume info local backups", Stdout: "Name: backups\nDescription: nightly\nType: custom\nContent type: filesystem\nPool: local\n" +
 			"Project: default\nLocation: node2\nSize: 10GiB\nCreated: 2026/11/22 08:57 UTC\nUsed by:\n  - /1.0/profiles/default\n", Request: "GET " + clitest.VolumePath + "/backups?recursion=1"},
-		{Args: "storage volume list local -f csv", Stdout: "custom,backups,nightly,filesystem,1,node2\n", Request: "GET " + all + "?recursion=1"},
-		{Args: "storage volume list local -f csv --target node2", Stdout: "custom,backups,nightly,filesystem,1,node2\n", Request: "GET " + all + "?recursion=1&target=node2"},
+		{Args: "storage volume list local -f csv", Stdout: "custom,backups,nightly,filesystem,1,node2\n", Request: "GET " + anyType + "?recursion=1"},
+		{Args: "storage volume list local -f csv --target node2", Stdout: "custom,backups,nightly,filesystem,1,node2\n", Request: "GET " + anyType + "?recursion=1&target=node2"},
 		{Args: "storage volume list local -f csv --all-projects", Stdout: "default,custom,backups,nightly,filesystem,1,node2\n",
-			Request: "GET " + all + "?all-projects=true&recursion=1"},
-		{Args: "storage volume list local -f csv --all-projects -c n --project shop", Stdout: "backups\n", Request: "GET " + all + "?all-projects=true&recursion=1"},
+			Request: "GET " + anyType + "?all-projects=true&recursion=1"},
+		{Args: "storage volume list local -f csv --all-projects -c n --project shop", Stdout: "backups\n", Request: "GET " + anyType + "?all-projects=true&recursion=1"},
 	})
 	for command, request := range map[string]string{
 		"show local backups": "GET", "get local backups size": "GET", "set local backups size=1GiB": "PUT",

@@ -17,7 +17,7 @@ import (
 	"incusd/cmd/incus/internal/resource"
 )
 
-// volumeResource is the resource type of custom volumes. The pool is a separate argument.
+// volumeResource is the resource type of volumes, whose names are [TYPE/]NAME. The pool is a separate argument.
 type volumeResource = resource.Type[api.StorageVolume, api.StorageVolumePut]
 
 // volumeType returns the resource type for the custom volumes of a pool. *pool is set when a command runs.
@@ -28,15 +28,19 @@ func volumeType(a *cli.App, pool *string) *volumeResource {
 		ExampleYAML:   "description: Last week's backups\nconfig:\n  size: 10GiB\n",
 		DeletedFormat: "Storage volume %s deleted", RenamedFormat: "Renamed storage volume from %q to %q",
 		Get: func(c *client.Client, ctx context.Context, name string) (*api.StorageVolume, string, error) {
+			c, name = withVolumeType(c, name)
 			return c.StorageVolume(ctx, *pool, name)
 		},
 		Put: func(c *client.Client, ctx context.Context, name string, put api.StorageVolumePut, etag string) error {
+			c, name = withVolumeType(c, name)
 			return c.UpdateStorageVolume(ctx, *pool, name, put, etag)
 		},
 		Delete: func(c *client.Client, ctx context.Context, name string) error {
+			c, name = withVolumeType(c, name)
 			return c.DeleteStorageVolume(ctx, *pool, name)
 		},
 		Rename: func(c *client.Client, ctx context.Context, name, to string) error {
+			c, name = withVolumeType(c, name)
 			return c.RenameStorageVolume(ctx, *pool, name, to)
 		},
 		Writable: func(v *api.StorageVolume) *api.StorageVolumePut { return &v.StorageVolumePut },
@@ -58,11 +62,13 @@ func volumeNames(ctx context.Context, c *client.Client, args []string) ([]string
 // volumeCommand returns "incus storage volume".
 func volumeCommand(a *cli.App) *cobra.Command {
 	profiles, instances := device.ProfileOwner(a), device.InstanceOwner(a)
-	return cli.NewGroup("volume", "Manage custom storage volumes",
+	return cli.NewGroup("volume", "Manage storage volumes",
 		volumeAttachCommand(a, profiles), volumeDetachCommand(a, profiles), volumeAttachCommand(a, instances), volumeDetachCommand(a, instances),
 		volumeCreateCommand(a), volumeListCommand(a), withPoolArg(a, volumeInfoCommand),
-		withSnapshotArg(a, withPoolArg(a, (*volumeResource).ShowCommand), volumeRef.showSnapshot), withPoolArg(a, (*volumeResource).GetCommand),
-		withPoolArg(a, (*volumeResource).SetCommand), withPoolArg(a, (*volumeResource).UnsetCommand),
+		withSnapshotArg(a, withPoolArg(a, (*volumeResource).ShowCommand), volumeRef.showSnapshot),
+		withKeyArgs(a, (*volumeResource).GetCommand, (*snapshotResource).GetCommand),
+		withKeyArgs(a, (*volumeResource).SetCommand, (*snapshotResource).SetCommand),
+		withKeyArgs(a, (*volumeResource).UnsetCommand, (*snapshotResource).UnsetCommand),
 		withSnapshotArg(a, withPoolArg(a, (*volumeResource).EditCommand), volumeRef.editSnapshot), withPoolArg(a, volumeDeleteCommand),
 		withPoolArg(a, volumeRenameCommand), volumeMoveCommand(a), volumeCopyCommand(a), volumeSnapshotCommand(a), file.NewVolumeCommand(a),
 		volumeExportCommand(a), volumeImportCommand(a))
@@ -76,10 +82,6 @@ func withPoolArg(a *cli.App, command func(*volumeResource) *cobra.Command) *cobr
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) < 2 {
 			return cli.ArgsRange(2, -1)(cmd, args)
-		}
-		if kind, name, _ := strings.Cut(args[1], "/"); slices.Contains([]string{"container", "virtual-machine", "image"}, kind) {
-			return api.Errorf(api.NotImplemented, "This version has commands for custom volumes only, and not for %s/%s", kind, name).
-				WithHint("the root disk of an instance is one of its devices: incus config show %s --expanded", name)
 		}
 		return check(cmd, args[1:])
 	}
@@ -131,7 +133,22 @@ func volumeRenameCommand(n *volumeResource) *cobra.Command {
 	return cmd
 }
 
-// volumeName strips the optional prefix "custom/", the only supported volume type.
+// splitVolumeType splits [TYPE/]NAME. The default type is custom.
+func splitVolumeType(arg string) (kind, name string) {
+	kind, name, found := strings.Cut(arg, "/")
+	if !found || !slices.Contains([]string{api.VolumeCustom, api.VolumeContainer, "virtual-machine", "image"}, kind) {
+		return api.VolumeCustom, arg
+	}
+	return kind, name
+}
+
+// withVolumeType returns a client for the type in [TYPE/]NAME, and the name.
+func withVolumeType(c *client.Client, arg string) (*client.Client, string) {
+	kind, name := splitVolumeType(arg)
+	return c.WithVolumeType(kind), name
+}
+
+// volumeName strips the optional prefix "custom/".
 func volumeName(arg string) string { return strings.TrimPrefix(arg, api.VolumeCustom+"/") }
 
 func volumeCreateCommand(a *cli.App) *cobra.Command {
@@ -193,9 +210,10 @@ func volumeListCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list [<remote>:]<pool> [<filter>...]",
 		Aliases: []string{"ls"},
-		Short:   "List the custom volumes in a storage pool",
-		Long: "List the custom volumes in a storage pool, on all members or only on --target.\n\n" +
-			listing.FilterHelp("content_type=block") + listing.ColumnHelp(usageByVolume{}.columns()),
+		Short:   "List the volumes in a storage pool",
+		Long: "List the volumes in a storage pool, on all members or only on --target.\n\n" +
+			"A volume of the type container is the root disk of an instance. show, get and info take it as container/NAME.\n\n" +
+			listing.FilterHelp("type=custom") + listing.ColumnHelp(usageByVolume{}.columns()),
 		Example: "  incus storage volume list local\n  incus storage volume list local backup --all-projects -f csv\n" +
 			"  incus storage volume list local --target server1",
 		Args:              cli.ArgsRange(1, -1),
@@ -217,7 +235,7 @@ func volumeListCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			volumes, err := listing.FetchFiltered(cmd.Context(), a, c, args[1:], func(ctx context.Context, c *client.Client) ([]api.StorageVolume, error) {
-				return c.StorageVolumes(ctx, pool, flags.AllProjects)
+				return c.AllStorageVolumes(ctx, pool, flags.AllProjects)
 			})
 			if err != nil {
 				return err

@@ -60,6 +60,10 @@ func deviceAndPath(volume *api.StorageVolume, args []string) (device, path strin
 
 // findVolume returns the named custom volume from any member that has one.
 func findVolume(ctx context.Context, c *client.Client, pool, name string) (*api.StorageVolume, error) {
+	if kind, _ := splitVolumeType(name); kind != api.VolumeCustom {
+		return nil, api.Errorf(api.BadRequest, "Only custom volumes can be attached, and not %s", name).
+			WithHint("to share files between instances, create one: incus storage volume create %s NAME", pool)
+	}
 	volumes, err := c.StorageVolumes(ctx, pool, false)
 	if err != nil {
 		return nil, err

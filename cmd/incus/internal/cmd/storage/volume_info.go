@@ -16,8 +16,8 @@ import (
 // usageByVolume holds the formatted usage of volumes, by volumeKey. It is fetched only if the column is shown.
 type usageByVolume map[string]string
 
-// volumeKey identifies a volume within a pool. Names are unique only per project and member.
-func volumeKey(v api.StorageVolume) string { return v.Project + "/" + v.Location + "/" + v.Name }
+// volumeKey identifies a volume within a pool. Names are unique only per project, member and type.
+func volumeKey(v api.StorageVolume) string { return path.Join(v.Project, v.Location, v.Type, v.Name) }
 
 // fetch fills s from the server. Volumes with unknown usage are omitted.
 func (s usageByVolume) fetch(ctx context.Context, c *client.Client, pool string, volumes []api.StorageVolume) error {
@@ -34,7 +34,7 @@ func (s usageByVolume) fetch(ctx context.Context, c *client.Client, pool string,
 }
 
 func volumeState(ctx context.Context, c *client.Client, pool string, v api.StorageVolume) (*api.StorageVolumeState, error) {
-	c = c.WithProject(v.Project)
+	c = c.WithProject(v.Project).WithVolumeType(v.Type)
 	if v.Location != "none" {
 		c = c.WithTarget(v.Location)
 	}
@@ -48,6 +48,7 @@ func volumeInfoCommand(n *volumeResource) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			c = c.WithVolumeType(volume.Type)
 			printVolume(n.App, volume, volumeUsage(ctx, c, *volume))
 			if err := printSnapshots(ctx, n.App, c, *volume); err != nil {
 				return err
@@ -78,7 +79,7 @@ func printSnapshots(ctx context.Context, a *cli.App, c *client.Client, v api.Sto
 
 // printBackups prints the table of a volume's stored backups. Like its usage, they are omitted if its member cannot be asked.
 func printBackups(ctx context.Context, a *cli.App, c *client.Client, v api.StorageVolume) error {
-	if v.Pool == "" { // an Incus server
+	if v.Pool == "" || v.Type != api.VolumeCustom { // an Incus server has no Pool
 		return nil
 	}
 	all, _ := c.StorageVolumeBackups(v.Pool, v.Name).List(ctx)

@@ -25,7 +25,7 @@ func volumeSnapshotCommand(a *cli.App) *cobra.Command {
 		snapshotRenameCommand(a), snapshotRestoreCommand(a), snapshotDeleteCommand(a))
 }
 
-// A volumeRef is a custom volume, with a client for its member.
+// A volumeRef is a volume, with a client for its member and type.
 type volumeRef struct {
 	*client.Client
 	pool, name string
@@ -38,7 +38,8 @@ func snapshotCommand(a *cli.App, verb, rest, short, example string, minArgs, max
 		if minArgs == 0 {
 			return nil, nil
 		}
-		return c.Names(ctx, "storage-pools", args[0], "volumes", api.VolumeCustom, volumeName(args[1]), "snapshots")
+		kind, name := splitVolumeType(args[1])
+		return c.Names(ctx, "storage-pools", args[0], "volumes", kind, name, "snapshots")
 	}
 	cmd := &cobra.Command{
 		Use: verb + " [<remote>:]<pool> <volume>" + rest, Short: short, Example: "  incus storage volume snapshot " + verb + " local data" + example,
@@ -51,7 +52,8 @@ func snapshotCommand(a *cli.App, verb, rest, short, example string, minArgs, max
 			if err != nil {
 				return err
 			}
-			return run(cmd.Context(), volumeRef{c, pool, volumeName(args[1])}, args[2:])
+			c, name := withVolumeType(c, args[1])
+			return run(cmd.Context(), volumeRef{c, pool, name}, args[2:])
 		},
 	}
 	a.AddTargetFlag(cmd, &target)
@@ -244,7 +246,8 @@ func snapshotDeleteCommand(a *cli.App) *cobra.Command {
 func withSnapshotArg(a *cli.App, cmd *cobra.Command, run func(volumeRef, context.Context, *cli.App, string) error) *cobra.Command {
 	forVolume := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		volume, snapshot, found := strings.Cut(volumeName(args[1]), "/")
+		kind, name := splitVolumeType(args[1])
+		volume, snapshot, found := strings.Cut(name, "/")
 		if !found {
 			return forVolume(cmd, args)
 		}
@@ -255,7 +258,7 @@ func withSnapshotArg(a *cli.App, cmd *cobra.Command, run func(volumeRef, context
 		if err != nil {
 			return err
 		}
-		return run(volumeRef{c, pool, volume}, cmd.Context(), a, snapshot)
+		return run(volumeRef{c.WithVolumeType(kind), pool, volume}, cmd.Context(), a, snapshot)
 	}
 	return cmd
 }
