@@ -27,8 +27,10 @@ type MemberReport struct {
 	ShutOut string `json:"shut_out,omitempty" yaml:"shut_out,omitempty"`
 	// ShutOutReason is the reason code for ShutOut.
 	ShutOutReason Reason `json:"shut_out_reason,omitempty" yaml:"shut_out_reason,omitempty"`
-	// AddressProblem says why other servers cannot reach the member's address, as far as its host can tell.
+	// AddressProblem says why the member's host does not have its address.
 	AddressProblem string `json:"address_problem,omitempty" yaml:"address_problem,omitempty"`
+	// ListensOnAll is true if the member listens on a wildcard address, so that a router may translate its address.
+	ListensOnAll bool `json:"listens_on_all,omitempty" yaml:"listens_on_all,omitempty"`
 	// Raft is nil while the replicated store is being opened.
 	Raft         *MemberRaft         `json:"raft" yaml:"raft"`
 	Disk         MemberDisk          `json:"disk" yaml:"disk"`

@@ -101,6 +101,15 @@ type JoinEntity struct {
 	Former []FormerPool `json:"former,omitempty"`
 	// Contents names the instances and volumes that the cluster has recorded in the pool for those members.
 	Contents []string `json:"contents,omitempty"`
+	// Peers are the members of an overlay, in the order in which they joined.
+	Peers []OverlayPeer `json:"peers,omitempty"`
+}
+
+// An OverlayPeer is a member of an overlay network.
+type OverlayPeer struct {
+	// Address is the member's cluster address, and Tunnel the IP address of its tunnel, if it has one.
+	Address string `json:"address"`
+	Tunnel  string `json:"tunnel,omitempty"`
 }
 
 // FormerPool is a storage pool on the disks of an offline or former member.

@@ -8,6 +8,9 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"net"
+	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -76,13 +79,18 @@ func FindMember(ctx context.Context, dial DialFunc, token *api.ClusterMemberJoin
 	}
 	mismatch := false
 	var problems []string
+	var hint string
 	for range token.Addresses {
 		r := <-results
-		switch {
+		if r.err == nil && endorsement.Follow(r.chain, token.Fingerprint, time.Now()) == nil {
+			return r.address, r.chain[0], nil
+		}
+		switch cause := nameProblem(ctx, dial, r.address, r.err); {
+		case cause != "":
+			problems = append(problems, fmt.Sprintf("%s: name resolution failed: %s", r.address, cause))
+			hint = "make the members' names resolve to their addresses on this host (DNS or /etc/hosts)"
 		case r.err != nil:
 			problems = append(problems, fmt.Sprintf("%s: %v", r.address, plain(r.err)))
-		case endorsement.Follow(r.chain, token.Fingerprint, time.Now()) == nil:
-			return r.address, r.chain[0], nil
 		default:
 			mismatch = true
 			problems = append(problems, fmt.Sprintf("%s: presented certificate %s, expected %s", r.address, Fingerprint(r.chain[0]), token.Fingerprint))
@@ -95,5 +103,23 @@ func FindMember(ctx context.Context, dial DialFunc, token *api.ClusterMemberJoin
 	if mismatch {
 		reason = api.FingerprintMatch
 	}
-	return "", nil, withNextStep(api.Errorf(reason, "%s (%s)", reason.Error(), strings.Join(problems, "; ")))
+	return "", nil, withNextStep(api.Errorf(reason, "%s (%s)", reason.Error(), strings.Join(problems, "; ")).WithHint("%s", hint))
+}
+
+// nameProblem says why name resolution has kept the member at address from being found; "" if it has not. err is nil if
+// another server has answered.
+func nameProblem(ctx context.Context, dial DialFunc, address string, err error) string {
+	var unknown *net.DNSError
+	if errors.As(err, &unknown) {
+		return fmt.Sprintf("%q cannot be resolved", unknown.Name)
+	}
+	host, _, _ := net.SplitHostPort(address)
+	if dial != nil || host == "localhost" || net.ParseIP(host) != nil { // another dialer may have another resolver
+		return ""
+	}
+	found, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if len(found) == 0 || slices.ContainsFunc(found, func(ip netip.Addr) bool { return !ip.IsLoopback() }) {
+		return ""
+	}
+	return fmt.Sprintf("%q resolves to the loopback address %s", host, found[0].Unmap())
 }

@@ -9395,7 +9395,7 @@ components:
         address:
           type: string
         address_problem:
-          description: '`address_problem` says why other servers cannot reach the member''s address, as far as its host can tell.'
+          description: '`address_problem` says why the member''s host does not have its address.'
           type: string
         build:
           type: string
@@ -9418,6 +9418,9 @@ components:
             - $ref: '#/components/schemas/MemberHost'
         id:
           type: string
+        listens_on_all:
+          description: '`listens_on_all` is true if the member listens on a wildcard address, so that a router may translate its address.'
+          type: boolean
         name:
           description: '`name` is empty while the server is not a member.'
           type: string

@@ -58,5 +58,8 @@ func (o *Overlays) ForgetOverlay(id string) {
 	delete(o.endpoints, id)
 }
 
+// RouteSource implements overlay.Host. No host has routes.
+func (*Overlays) RouteSource(...netip.Addr) netip.Addr { return netip.Addr{} }
+
 // UnderlayMTU implements overlay.Host. Every host has jumbo frames.
 func (*Overlays) UnderlayMTU(netip.Addr) (int, error) { return 9000, nil }

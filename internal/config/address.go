@@ -137,6 +137,12 @@ func Covers(listen, addr string) bool {
 	return wildcard.Is6() || err != nil || ip.Is4()
 }
 
+// ListensOnAll reports whether core.https_address in the local keys is a wildcard that covers address. Only then can
+// address be one that a router translates to this host.
+func ListensOnAll(local map[string]string, address string) bool {
+	return IsWildcard(local[CoreAddress]) && Covers(local[CoreAddress], address)
+}
+
 // isZone reports whether an IPv6 zone can be the name of a network interface and stand between the brackets of an
 // address. The zone may be empty.
 func isZone(zone string) bool {

@@ -39,7 +39,7 @@ func (d *Daemon) buildCluster() {
 		Store: raftstore.Config{
 			Host: d.host.Latest, OnWrite: d.metrics.Wrote, OnCommit: d.metrics.Committed,
 			Timing: d.cfg.Timing, SnapshotEvery: d.cfg.SnapshotEvery, WrapLog: d.cfg.WrapLog, ApplyLag: d.cfg.ApplyLag,
-			Reserve: d.cfg.Reserve, Ballast: d.ballast(),
+			Reserve: d.cfg.Reserve, Ballast: d.ballast(), Lookup: d.cfg.Lookup,
 		},
 		Membership:     d.cfg.Membership,
 		Architecture:   resources.Architecture(),
@@ -50,6 +50,7 @@ func (d *Daemon) buildCluster() {
 		ConfigLock:     d.settings,
 		SetLocalConfig: d.settings.SetLocal,
 		Dial:           d.cfg.Dial,
+		VerifyNames:    d.cfg.Interfaces != nil,
 		Connect: func(address string, cert *x509.Certificate) join.Cluster {
 			return join.NewRemote(address, d.peers.Pinned("", trust.Fingerprint(cert)))
 		},
@@ -70,6 +71,6 @@ func (d *Daemon) buildCluster() {
 	d.clones = presence.CloneDetector{Replica: d.current, Peers: d.peers, KeyPair: d.keys.Server, Process: d.process, Dir: d.cfg.Paths.Dir}
 	d.announcer = presence.NewAnnouncer(presence.Config{
 		Replica: d.current, Local: d.local, ConfigLock: d.settings, Listeners: d.listeners, Clones: d.clones,
-		Addresses: d.addressCheck(), Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+		Addresses: d.addressCheck(), CheckTunnels: d.tunnels.CheckAddress, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 }

@@ -39,6 +39,7 @@ import (
 	"incusd/internal/moves"
 	"incusd/internal/network"
 	"incusd/internal/operations"
+	"incusd/internal/overlay"
 	"incusd/internal/peer"
 	"incusd/internal/placement"
 	"incusd/internal/presence"
@@ -46,6 +47,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/replica"
 	"incusd/internal/replication"
+	"incusd/internal/resolve"
 	"incusd/internal/resources"
 	"incusd/internal/settings"
 	"incusd/internal/snapshots"
@@ -128,9 +130,7 @@ func (c *Config) setDefaults() {
 		c.Dial = (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 15 * time.Second}).DialContext
 	}
 	if c.Lookup == nil {
-		c.Lookup = func(ctx context.Context, host string) ([]netip.Addr, error) {
-			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-		}
+		c.Lookup = resolve.System
 	}
 	if c.Reserve == 0 {
 		c.Reserve = 4 << 20
@@ -181,6 +181,7 @@ type Daemon struct {
 	applier     *entities.Applier
 	builder     *entities.Builder
 	forwarder   *forwards.Reconciler // nil with injected network drivers
+	tunnels     *overlay.Planner     // nil with network drivers that have no overlays
 	images      *images.Service
 	instances   *instances.Service
 	failover    *failover.Service
@@ -346,6 +347,7 @@ func (d *Daemon) buildServices() error {
 	d.openMachine()
 	d.placement = placement.New(placement.Config{Store: d.current, Peer: d.peers.To, Memory: d.cfg.Memory, PoolResources: d.entities.PoolResources})
 	d.tokens = tokens.New(d.current, d.cfg.Now, d.log)
+	d.cfg.Membership.Lookup = d.cfg.Lookup
 	d.admission = membership.NewAdmissions(d.current, d.peers, d.tokens, entities.Inventory{}, d.cfg.Membership, d.cfg.Now, d.log)
 	d.buildEvacuation()
 	d.listeners = listen.NewReconciler(d.local.Config, d.cfg.Lookup, d.log)
@@ -462,7 +464,7 @@ func (d *Daemon) replaceClonedKey() error {
 }
 
 func (d *Daemon) serveHTTPS() error {
-	d.listeners.Start(d.current.Local().Cluster().Enabled)
+	d.listeners.Reconcile()
 	return nil
 }
 

@@ -2,8 +2,11 @@ package daemon
 
 import (
 	"context"
+	"slices"
+	"strings"
 
 	"incusd/api"
+	"incusd/internal/config"
 	"incusd/internal/doctor"
 	"incusd/internal/health"
 	"incusd/internal/hostcheck"
@@ -17,7 +20,7 @@ func (d *Daemon) buildObservers() {
 	if d.cfg.Runtime == nil {
 		checker := hostcheck.New(func() error { return d.cfg.Runtime.Check() }) // openMachine creates the runtime
 		d.host = doctor.NewHostMonitor(func(ctx context.Context) []api.HostProblem {
-			return append(checker.Check(ctx, d.current.Local().View, d.current.ID()), d.poolProblems()...)
+			return slices.Concat(checker.Check(ctx, d.current.Local().View, d.current.ID()), d.poolProblems(), d.listenerProblems())
 		})
 	}
 	own := &doctor.Reporter{
@@ -51,8 +54,28 @@ func (d *Daemon) poolProblems() (problems []api.HostProblem) {
 	return problems
 }
 
+// listenerProblems returns one problem for all configured addresses that are not bound.
+func (d *Daemon) listenerProblems() []api.HostProblem {
+	var causes []string
+	for _, err := range d.listeners.Unavailable() {
+		causes = append(causes, err.Error())
+	}
+	if len(causes) == 0 {
+		return nil
+	}
+	return []api.HostProblem{{
+		Severity: api.SeverityWarning, Code: string(health.NotListening),
+		Cause:  "a configured address is unavailable: " + strings.Join(causes, "; "),
+		Remedy: "add the address to the host or free its port, and the daemon binds it within a second; or configure another address",
+	}}
+}
+
 func (d *Daemon) addressCheck() doctor.AddressCheck {
-	return doctor.AddressCheck{Lookup: d.cfg.Lookup, Interfaces: d.cfg.Interfaces}
+	return doctor.AddressCheck{Lookup: d.cfg.Lookup, Interfaces: d.cfg.Interfaces, ListensOnAll: d.listensOnAll}
+}
+
+func (d *Daemon) listensOnAll(address string) bool {
+	return config.ListensOnAll(d.local.Config(), address)
 }
 
 // eventApplied publishes and counts an event of an applied log entry.

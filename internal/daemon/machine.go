@@ -67,7 +67,11 @@ func (d *Daemon) openMachine() {
 	d.wg.Go(func() { d.cfg.Storage.Supported() })
 	locks := new(volumelock.Table)
 	needed := func(pool, volume string) string { return entities.VolumeKey(d.local.Config(), pool, volume) }
+	if host, ok := d.cfg.Network.(overlay.Host); ok {
+		d.tunnels = &overlay.Planner{Host: host, Lookup: d.cfg.Lookup, ListensOnAll: d.listensOnAll}
+	}
 	d.machine = entities.NewMachine(entities.MachineConfig{
+		Tunnels: d.tunnels,
 		Records: d.local, Storage: d.cfg.Storage, Network: d.cfg.Network, Failpoint: d.cfg.Failpoint,
 		Locks:            locks,
 		PurgeSnapshots:   func(ctx context.Context, id string) error { return d.snapshots.Purge(ctx, id) },
@@ -175,8 +179,8 @@ func (p poolImages) DeleteImage(ctx context.Context, fingerprint string) (proble
 
 // runOverlays keeps the overlay networks in step with the cluster, unless the network drivers are a fake without them.
 func (d *Daemon) runOverlays() {
-	if host, ok := d.cfg.Network.(overlay.Host); ok {
-		overlay.Run(d.ctx, overlay.Config{Store: d.current, Host: host, Lookup: d.cfg.Lookup, Now: d.cfg.Now, Log: d.log})
+	if d.tunnels != nil {
+		overlay.Run(d.ctx, overlay.Config{Store: d.current, Planner: d.tunnels, Now: d.cfg.Now, Log: d.log})
 	}
 }
 

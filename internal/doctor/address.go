@@ -8,41 +8,35 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"incusd/internal/resolve"
 )
 
 // An AddressCheck checks addresses against those of this machine.
 type AddressCheck struct {
 	// Lookup returns the addresses of a name.
-	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
+	Lookup resolve.Func
 	// Interfaces returns the addresses of this machine. If it is nil, nothing is checked.
 	Interfaces func() ([]net.Addr, error)
+	// ListensOnAll reports whether a wildcard listener covers an address.
+	ListensOnAll func(address string) bool
 }
 
-// Problem returns the reason why other servers cannot reach this one at address; "" if this machine knows none.
-// Loopback addresses are used to try out a cluster on one machine. So they are a problem only if the address is a
-// name that turns out to mean a loopback address.
+// Problem returns the reason why this host does not have address; "" if it knows none. Other servers may reach it there
+// all the same, through a router that translates the address. A loopback address is no problem: either the cluster
+// runs on one host, or the address is a name, for which the member listens on all addresses.
 func (c AddressCheck) Problem(ctx context.Context, address string) string {
 	host, _, err := net.SplitHostPort(address)
-	if err != nil || c.Interfaces == nil || host == "localhost" {
+	if err != nil || c.Interfaces == nil || resolve.IsLocalhost(host) {
 		return ""
 	}
-	found, name := []netip.Addr(nil), false
-	if ip, err := netip.ParseAddr(host); err == nil {
-		found = []netip.Addr{ip}
-	} else {
-		name = true
-		ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
-		defer cancel()
-		if found, err = c.Lookup(ctx, host); err != nil || len(found) == 0 {
-			return fmt.Sprintf("this host cannot resolve the name %q", host)
-		}
-	}
+	ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+	defer cancel()
+	found, err := c.Lookup.Addresses(ctx, host)
 	switch {
-	case slices.ContainsFunc(found, netip.Addr.IsUnspecified):
-		return ""
-	case name && !slices.ContainsFunc(found, func(ip netip.Addr) bool { return !ip.Unmap().IsLoopback() }):
-		return fmt.Sprintf("%s resolves to %s on this host (see /etc/hosts), which other hosts cannot reach", host, joined(found))
-	case !slices.ContainsFunc(found, c.isOwn):
+	case err != nil:
+		return fmt.Sprintf("this host cannot resolve the name %q", host)
+	case !slices.ContainsFunc(found, netip.Addr.IsUnspecified) && !slices.ContainsFunc(found, c.isOwn):
 		return fmt.Sprintf("this host does not have the address %s", joined(found))
 	}
 	return ""

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// A cluster that is tried out on loopback addresses has no problem. A member whose name means a loopback address has
-// one, and so has a member whose machine has another address now.
+// A cluster that is tried out on loopback addresses has no problem. Nor has a member whose name means a loopback
+// address, since it listens on all addresses. A member whose machine has another address has one.
 func TestAddressThatNobodyElseReachesIsFound(t *testing.T) {
 	names := map[string]string{"catfish": "127.0.1.1", "node1": "10.0.0.1", "moved": "10.0.0.9"}
 	c := AddressCheck{
@@ -29,7 +29,7 @@ func TestAddressThatNobodyElseReachesIsFound(t *testing.T) {
 	}
 	for address, says := range map[string]string{
 		"127.0.0.11:8443": "", "localhost:8443": "", "10.0.0.1:8443": "", "[2001:db8::1]:8443": "", "node1:8443": "", "[::1]:8443": "",
-		"catfish:8443":       "catfish resolves to 127.0.1.1 on this host (see /etc/hosts)",
+		"catfish:8443":       "",
 		"10.0.0.9:8443":      "does not have the address 10.0.0.9",
 		"moved:8443":         "does not have the address 10.0.0.9",
 		"[2001:db8::2]:8443": "does not have the address 2001:db8::2",

@@ -57,6 +57,12 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 		data := view.DataOf(r.ID)
 		e.Awaited = append(e.Awaited, health.Awaited{Name: r.Name, Instances: len(data.Instances), Volumes: len(data.Volumes)})
 	}
+	e.Overlays = map[string]health.Overlay{}
+	for _, n := range view.Entities(state.EntityNetwork) {
+		if ipv6 := n.Config["ipv6.address"]; n.IsOverlay() {
+			e.Overlays[n.Name] = health.Overlay{IPv6: ipv6 != "" && ipv6 != "none", Payload: view.OverlayPayload(n)}
+		}
+	}
 	for _, u := range entities.AllUnfinished(view) {
 		e.Entities = append(e.Entities, health.Entity{
 			Kind: entityWords[u.Kind], Name: u.Name, Member: u.Member.Name, Errored: u.Errored, Reason: u.Reason,

@@ -44,6 +44,7 @@ func (r *Reporter) Report(ctx context.Context, asker string) api.MemberReport {
 	report := r.report(func(report *api.MemberReport, store *raftstore.Store) {
 		if report.ID != "" {
 			report.AddressProblem = r.Addresses.Problem(ctx, report.Address)
+			report.ListensOnAll = r.Addresses.ListensOnAll(report.Address)
 		}
 		view := store.Local()
 		members := probed(view, store.ID(), asker)
@@ -52,7 +53,7 @@ func (r *Reporter) Report(ctx context.Context, asker string) api.MemberReport {
 		if r.Host != nil {
 			tunnels.Go(func() { report.Tunnels = probeTunnels(ctx, view.View, store.ID(), members) })
 		}
-		report.Peers = probe(ctx, store, members)
+		report.Peers = r.probe(ctx, store, members)
 	})
 	report.Host = <-host
 	report.Time, report.TookMS = r.Now(), milliseconds(time.Since(began))
@@ -122,7 +123,7 @@ func probed(view *raftstore.View, own, asker string) []*state.Member {
 }
 
 // probe makes a new connection to each of the members, all at the same time.
-func probe(ctx context.Context, store *raftstore.Store, members []*state.Member) []api.PeerReach {
+func (r *Reporter) probe(ctx context.Context, store *raftstore.Store, members []*state.Member) []api.PeerReach {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
 	out := make([]api.PeerReach, len(members))
@@ -131,8 +132,12 @@ func probe(ctx context.Context, store *raftstore.Store, members []*state.Member)
 		wg.Go(func() {
 			took, err := store.Probe(ctx, m.ID)
 			out[i] = api.PeerReach{Name: m.Name, ID: m.ID, Address: m.Address, Reached: err == nil, TookMS: milliseconds(took)}
-			if err != nil {
-				out[i].Problem, out[i].Detail = health.Problem(err), err.Error()
+			if err == nil {
+				return
+			}
+			out[i].Problem, out[i].Detail = health.Problem(err), err.Error()
+			if cause := r.Addresses.Lookup.Explain(ctx, m.Address, err); cause != "" {
+				out[i].Problem, out[i].Detail = api.ReachFailed, cause
 			}
 		})
 	}

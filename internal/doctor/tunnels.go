@@ -14,7 +14,7 @@ import (
 )
 
 // probeTunnels probes the tunnels of all overlays to the given members, concurrently. It skips the members that have not
-// finished configuring a tunnel.
+// finished configuring a tunnel, and those with an unusable address, which the network's status reports.
 func probeTunnels(ctx context.Context, view *state.View, own string, members []*state.Member) []api.TunnelReach {
 	var all []*api.TunnelReach
 	var probes sync.WaitGroup
@@ -23,8 +23,11 @@ func probeTunnels(ctx context.Context, view *state.View, own string, members []*
 		if !ok || !e.IsOverlay() {
 			continue
 		}
+		from := o.Tunnels[own].Addr()
 		ready := func(id string) bool {
-			return e.Members[id].Revision == e.Revision && o.Tunnels[id].Address != "" && (id == own || o.Tunnels[id].Address != o.Tunnels[own].Address)
+			at := o.Tunnels[id].Addr()
+			usable := at.IsValid() && !at.IsLoopback() && at.Is4() == from.Is4()
+			return e.Members[id].Revision == e.Revision && usable && (id == own || at != from)
 		}
 		for _, m := range members {
 			host, ok := view.HostEndpoint(e.ID, m.ID)

@@ -11,8 +11,8 @@ import (
 	"incusd/internal/state"
 )
 
-// MemberWarnings returns the warnings about slow members, full disks, blocked bridges and problems of pools. It is for the leader,
-// and costs one small call to each online member, on a connection that is open anyway.
+// MemberWarnings returns the warnings about slow members, full disks, blocked bridges, listeners and pools. It is for
+// the leader, and costs one small call to each online member, on a connection that is open anyway.
 // It blocks for as long as such a call may take.
 func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.Problem) {
 	view := store.Local()
@@ -32,8 +32,9 @@ func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.P
 	for _, m := range evidence.Members {
 		seen = append(seen, firewallWarnings(view, m)...)
 		seen = append(seen, diskWarnings(view, m)...)
-		seen = append(seen, poolWarnings(view, m, health.PoolCleanup, state.WarnPoolCleanup, api.WarningLow)...)
-		seen = append(seen, poolWarnings(view, m, health.ZFSEncryption, state.WarnZFSEncryption, api.WarningHigh)...)
+		seen = append(seen, hostWarnings(view, m, health.PoolCleanup, state.WarnPoolCleanup, api.WarningLow)...)
+		seen = append(seen, hostWarnings(view, m, health.ZFSEncryption, state.WarnZFSEncryption, api.WarningHigh)...)
+		seen = append(seen, hostWarnings(view, m, health.NotListening, state.WarnListener, api.WarningModerate)...)
 	}
 	return seen
 }
@@ -56,8 +57,8 @@ func firewallWarnings(view *raftstore.View, m health.Member) (seen []state.Probl
 	return seen
 }
 
-// poolWarnings returns a warning for each pool of a member that has the problem with a code. Without an answer, the open ones stay.
-func poolWarnings(view *raftstore.View, m health.Member, code health.Code, kind, severity string) (seen []state.Problem) {
+// hostWarnings returns a warning for each of a member's host problems with a code. Without an answer, the open ones stay.
+func hostWarnings(view *raftstore.View, m health.Member, code health.Code, kind, severity string) (seen []state.Problem) {
 	if m.Report == nil {
 		return slices.DeleteFunc(view.OpenWarnings(kind), func(s state.Problem) bool { return s.Member != m.ID })
 	}

@@ -76,7 +76,7 @@ func (b *Builder) Make(ctx context.Context, rec *localstore.JoinRecord, view *ra
 }
 
 func joinOptions(req api.ClusterPut, replacement bool) JoinOptions {
-	return JoinOptions{Values: req.MemberConfig, Replacement: replacement, DiscardMissing: req.DiscardMissing, Name: req.ServerName}
+	return JoinOptions{Values: req.MemberConfig, Replacement: replacement, DiscardMissing: req.DiscardMissing, Name: req.ServerName, Address: req.ServerAddress}
 }
 
 // SetFates records the fate of each entity on this host. It must be called before the replica is replaced.

@@ -23,6 +23,8 @@ type JoinOptions struct {
 	DiscardMissing bool
 	// Name is the member name, for hints.
 	Name string
+	// Address is the server's cluster address.
+	Address string
 }
 
 // CheckJoin returns every reason why a cluster's pools and networks could not be created or reused on this host. It
@@ -62,6 +64,9 @@ func (m *Machine) CheckJoin(ctx context.Context, rows []api.JoinEntity, opt Join
 // checkJoining is CheckJoin for one entity. existing holds this server's records, and held the resources of the
 // entities that the join creates.
 func (m *Machine) checkJoining(ctx context.Context, existing []localstore.Made, held map[string]bool, j joining) error {
+	if err := m.checkTunnel(ctx, j); err != nil {
+		return err
+	}
 	j, err := m.locate(ctx, j)
 	if err != nil || j.reused != nil {
 		return err
@@ -73,6 +78,11 @@ func (m *Machine) checkJoining(ctx context.Context, existing []localstore.Made, 
 		return nil // the rest can only be checked when those are there, or this one is gone
 	}
 	return m.check(ctx, j.goal)
+}
+
+// checkTunnel rejects a join that would leave this server off an overlay.
+func (m *Machine) checkTunnel(ctx context.Context, j joining) error {
+	return m.cfg.Tunnels.CheckJoin(ctx, j.entity, j.opt.Address, j.own["overlay.address"])
 }
 
 // A joining is a cluster entity whose part a joining server must create.
@@ -162,6 +172,9 @@ func (m *Machine) createAllForJoin(ctx context.Context, owner string, view *raft
 	for _, entity := range JoinEntities(view, opt.Name, replaced) {
 		row, _ := view.Entity(entity.ID)
 		j, err := newJoining(goalOf(row, state.EntityMember{}, owner), entity, opt)
+		if err == nil { // an older member omits the tunnels from its preflight report
+			err = m.checkTunnel(ctx, j)
+		}
 		if err != nil {
 			return nil, j.named(err)
 		}

@@ -10,6 +10,7 @@ import (
 	"incusd/internal/keyedmutex"
 	"incusd/internal/localstore"
 	"incusd/internal/network"
+	"incusd/internal/overlay"
 	"incusd/internal/state"
 	"incusd/internal/storage"
 	"incusd/internal/volumelock"
@@ -72,6 +73,8 @@ type NetworkDrivers interface {
 
 // MachineConfig is what a Machine works with. Records, Storage and Network are required.
 type MachineConfig struct {
+	// Tunnels checks the tunnel addresses of overlays. It may be nil.
+	Tunnels *overlay.Planner
 	Records Records
 	Storage StorageDrivers
 	Network NetworkDrivers

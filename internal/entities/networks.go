@@ -40,6 +40,11 @@ func (s *Service) CreateNetwork(ctx context.Context, project string, post api.Ne
 			return err
 		}
 	}
+	if target == "" && config["bridge.mode"] == "overlay" && isNew(view, owner, post.Name) {
+		if err := s.machine.cfg.Tunnels.CheckMembers(ctx, view.View, owner, post.Name); err != nil {
+			return err
+		}
+	}
 	return s.create(ctx, view, state.Entity{
 		Kind: state.EntityNetwork, Project: owner, Name: post.Name, Type: post.Type, Description: post.Description, Config: config,
 	}, target, by)
@@ -52,6 +57,9 @@ func networkConfig(view *raftstore.View, kind, name string, config, stored map[s
 	checked, err := network.Validate(kind, name, config, stored)
 	if err == nil {
 		err = checkKeyVersions(view, checked)
+	}
+	if err == nil && view.CommandVersion() < 4 && network.TooNarrowForIPv6(checked) && checked["bridge.mtu"] != stored["bridge.mtu"] {
+		err = api.Errorf(api.UpgradeUnfinished, "A bridge.mtu below %d cannot be set until all members are upgraded", network.MinIPv6MTU)
 	}
 	if err != nil || view.CommandVersion() >= 2 {
 		return checked, err
@@ -119,6 +127,9 @@ func (s *Service) UpdateNetwork(ctx context.Context, project, name, target strin
 		}
 		body, err := updateOf(view, row, target, put.Description, config)
 		if err != nil {
+			return err
+		}
+		if err := s.machine.cfg.Tunnels.CheckMembers(ctx, view.View, row.Project, row.Name); err != nil {
 			return err
 		}
 		if body.Leases, err = leasesToKeep(view, row, leases(view)); err != nil {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/overlay"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -335,6 +336,7 @@ func JoinEntities(view *raftstore.View, name, replaced string) []api.JoinEntity 
 		if e.Kind == state.EntityPool {
 			entity.Former, entity.Contents = view.FormerPools(e, name, replaced), contents[e.Name]
 		}
+		entity.Peers = overlay.Peers(view.View, e, replaced)
 		out = append(out, entity)
 	}
 	return out

@@ -54,6 +54,7 @@ const (
 	AppArmorDisabled      Code = "apparmor_disabled"
 	AppArmorParserMissing Code = "apparmor_parser_missing"
 	FirewallBlocks        Code = "firewall_blocks"
+	NotListening          Code = "not_listening"
 	PoolCleanup           Code = "pool_cleanup"
 	ZFSEncryption         Code = "zfs_encryption"
 	HostUnchecked         Code = "host_unchecked"
@@ -67,6 +68,6 @@ func Codes() []Code {
 		TooFewVoters, NoSlack, Fenced, Copied, Rival, Removed, NotReturned, RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, UnknownData,
 		ReplicaDegraded, DivergedCopy, Unprotected, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
-		PoolCleanup, ZFSEncryption,
+		NotListening, PoolCleanup, ZFSEncryption,
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/resolve"
 )
 
 // now is the time by By's clock in all tests.
@@ -513,11 +514,43 @@ var cases = []struct {
 		[]string{"warning maintenance_long m2"}, []string{"m2 is evacuating since"},
 	},
 	{
-		"a name that means this machine alone", 3,
+		"an address that the host has lost", 1,
+		func(e *Evidence) { e.member("m1").Report.AddressProblem = "this host does not have the address" },
+		[]string{"error address_wrong m1", "notice no_slack m1"},
+		[]string{"Other servers cannot reach m1 at", "on m1, set an IP address that the other members can reach: incus admin cluster set-address"},
+	},
+	{
+		"a translated address that the others reach", 3,
+		func(e *Evidence) { e.member("m2").Report.AddressProblem = "this host does not have the address" },
+		nil, nil,
+	},
+	{
+		"an address that may be translated, without another member to try it", 1,
 		func(e *Evidence) {
-			e.member("m2").Report.AddressProblem = "m2 resolves to 127.0.1.1 on this host (see /etc/hosts), which other hosts cannot reach"
+			report := e.member("m1").Report
+			report.AddressProblem, report.ListensOnAll = "this host does not have the address", true
 		},
-		[]string{"error address_wrong m2"}, []string{"Other servers cannot reach m2 at", "on m2, set an IP address that the other members can reach: incus admin cluster set-address"},
+		[]string{"notice address_wrong m1", "notice no_slack m1"}, []string{"one-to-one NAT"},
+	},
+	{
+		"a name that one member cannot resolve", 3,
+		func(e *Evidence) {
+			e.member("m3").Report.Peers = []api.PeerReach{{Name: "m2", Problem: api.ReachFailed, Detail: resolve.Failure + `: "m2" cannot be resolved`}}
+		},
+		[]string{"error one_way m2 m3"}, []string{`"m2" cannot be resolved`, "/etc/hosts"},
+	},
+	{
+		"underlays that are too narrow for IPv6", 3,
+		func(e *Evidence) {
+			e.Overlays = map[string]Overlay{"a": {IPv6: true, Payload: 1230}, "b": {IPv6: true, Payload: 1450}, "c": {Payload: 1450}}
+			e.Members[0].Report.Tunnels = []api.TunnelReach{
+				{Network: "a", Member: "m2", Reached: true, MTU: 1280, PathMTU: 1230},
+				{Network: "b", Member: "m2", Reached: true, MTU: 1280, PathMTU: 1230},
+				{Network: "c", Member: "m3", Reached: true, MTU: 1450, PathMTU: 1230},
+			}
+		},
+		[]string{"error tunnel_mtu m1 m2", "error tunnel_mtu m1 m3", "notice tunnel_mtu m1 m2"},
+		[]string{"set a bridge.mtu=1230 ipv6.address=none`", "set b bridge.mtu=1230 ipv6.address=none`", "set c bridge.mtu=1230`"},
 	},
 	{
 		"asked on a copy of a member's machine", 3, func(e *Evidence) { e.Out, e.Stale = api.MemberCopied, true },
@@ -596,7 +629,7 @@ var cases = []struct {
 			m := &e.Members[1]
 			m.HasInstances, m.HasPrivileged, m.Report.Host = true, true, &api.MemberHost{}
 			for _, code := range []Code{LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks,
-				PoolCleanup, ZFSEncryption} {
+				PoolCleanup, ZFSEncryption, NotListening} {
 				problem := api.HostProblem{Severity: api.SeverityError, Code: string(code), Cause: "a check fails", Remedy: "repair the host"}
 				m.Report.Host.Problems = append(m.Report.Host.Problems, problem)
 			}
@@ -604,7 +637,7 @@ var cases = []struct {
 		},
 		[]string{
 			"error lxc_unavailable m2", "error id_range m2", "error cgroup_missing m2", "error apparmor_disabled m2", "error apparmor_parser_missing m2",
-			"error firewall_blocks m2", "error pool_cleanup m2", "error zfs_encryption m2", "notice host_unchecked m3",
+			"error firewall_blocks m2", "error pool_cleanup m2", "error zfs_encryption m2", "error not_listening m2", "notice host_unchecked m3",
 		}, []string{"On m2, a check fails", "repair the host"},
 	},
 }

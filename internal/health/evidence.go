@@ -21,6 +21,15 @@ type Evidence struct {
 	Members  []Member
 	Entities []Entity
 	Awaited  []Awaited
+	// Overlays has the overlay networks, by name.
+	Overlays map[string]Overlay
+}
+
+// An Overlay has the settings of an overlay network that decide which MTU it can have.
+type Overlay struct {
+	IPv6 bool
+	// Payload is the largest IP packet that the members' underlay interfaces carry without fragmentation.
+	Payload int
 }
 
 // Awaited is a member that a restore has dropped, with the number of its instances and volumes.

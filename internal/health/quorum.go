@@ -82,7 +82,7 @@ func (d *diagnosis) quorum() {
 	if slices.ContainsFunc(startable, d.mayBeLost) {
 		next += "; if their disks are permanently lost, see docs/recover.md; if the cluster was restored elsewhere, see docs/rejoin.md"
 	}
-	if by, ok := d.member(d.By); ok && by.Report != nil && by.Report.AddressProblem != "" {
+	if by, ok := d.member(d.By); ok && d.addressWrong(by) {
 		next = fmt.Sprintf("fix the address of %s first, see below; if all members have new addresses, stop all daemons, and set the new list on each with incus admin cluster edit, see docs/recover.md", d.By)
 	}
 	if len(answer)+len(startable) < need {

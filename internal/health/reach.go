@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/resolve"
 )
 
 // A link is the direction from one member to another. Members are named.
@@ -44,16 +45,30 @@ func (d *diagnosis) from(to Member, match func(api.PeerReach) bool) []string {
 	return out
 }
 
-// addresses finds members that other servers cannot reach at the address that the cluster has for them. A cluster
-// that is tried out on one machine has no such problem.
+// addresses finds members whose host does not have the address that the cluster has for them. That is no problem if
+// another member reaches them there, as behind one-to-one NAT.
 func (d *diagnosis) addresses() {
 	for _, m := range d.reported() {
-		if m.Report.AddressProblem != "" {
+		next := fmt.Sprintf("on %s, set an IP address that the other members can reach: incus admin cluster set-address ADDRESS", m.Name)
+		switch {
+		case d.addressWrong(m):
 			d.found(api.SeverityError, AddressWrong, []string{m.Name},
-				fmt.Sprintf("Other servers cannot reach %s at %s: %s", m.Name, m.Address, m.Report.AddressProblem),
-				fmt.Sprintf("on %s, set an IP address that the other members can reach: incus admin cluster set-address ADDRESS", m.Name))
+				fmt.Sprintf("Other servers cannot reach %s at %s: %s", m.Name, m.Address, m.Report.AddressProblem), next)
+		case m.Report.AddressProblem != "" && len(d.reachedBy(m)) == 0:
+			d.found(api.SeverityNotice, AddressWrong, []string{m.Name},
+				fmt.Sprintf("No other member confirms that %s is reachable at %s: %s", m.Name, m.Address, m.Report.AddressProblem),
+				"if a router translates the address to this host (one-to-one NAT), nothing is wrong; otherwise, "+next)
 		}
 	}
+}
+
+// addressWrong reports whether the evidence rules out that m is reachable at its address.
+func (d *diagnosis) addressWrong(m Member) bool {
+	if m.Report == nil || m.Report.AddressProblem == "" || len(d.reachedBy(m)) > 0 {
+		return false
+	}
+	failed := d.from(m, func(p api.PeerReach) bool { return !p.Reached })
+	return len(failed) > 0 || !m.Report.ListensOnAll
 }
 
 // absent judges the members that did not answer. Some are reached by no other member; others accept connections, but
@@ -233,6 +248,13 @@ func (d *diagnosis) linkFinding(g linkGroup) {
 		d.wrongServer(to, detail)
 	case g.problem == api.ReachRejected:
 		d.refuses(to, g.from, detail)
+	case strings.HasPrefix(detail, resolve.Failure):
+		code := OneWay
+		if g.both {
+			code = LinkBroken
+		}
+		d.found(d.linkSeverity(g), code, all,
+			fmt.Sprintf("%s %s not reach %s at %s: %s", list(g.from), verb(g.from, "does", "do"), g.to, to.Address, detail), resolve.Hint)
 	case g.both:
 		d.found(d.linkSeverity(g), LinkBroken, all,
 			fmt.Sprintf("%s and %s cannot reach each other (%s), although they are running", g.to, list(g.from), inWords[g.problem]),

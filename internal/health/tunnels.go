@@ -60,12 +60,25 @@ func (d *diagnosis) tunnels() {
 }
 
 func (d *diagnosis) narrowTunnels(network string, paths []tunnelPath) {
-	const minMTU = 1280
+	const minIPv4MTU, minIPv6MTU = 576, 1280
 	members, pairs := describePaths(paths)
-	p := slices.MinFunc(paths, func(a, b tunnelPath) int { return a.PathMTU - b.PathMTU })
+	p, overlay := slices.MinFunc(paths, func(a, b tunnelPath) int { return a.PathMTU - b.PathMTU }), d.Overlays[network]
+	settings := fmt.Sprintf("bridge.mtu=%d", p.PathMTU)
+	if p.PathMTU < minIPv6MTU && overlay.IPv6 {
+		settings += " ipv6.address=none"
+	}
+	lower := fmt.Sprintf("run `incus network set %s %s`", network, settings)
+	// The network is as narrow as IPv6 allows, and the limit is an interface of a member, whose kernel therefore handles
+	// larger packets.
+	if p.MTU == minIPv6MTU && p.PathMTU >= overlay.Payload && overlay.Payload > 0 {
+		d.found(api.SeverityNotice, TunnelMTU, members,
+			fmt.Sprintf("The tunnel of network %s carries only %d bytes %s, so larger packets up to the network's MTU of %d depend on "+
+				"fragmentation or path MTU discovery", network, p.PathMTU, pairs, p.MTU), "to avoid that, "+lower)
+		return
+	}
 	next := fmt.Sprintf("raise the MTU of the path between the members by %d bytes", p.MTU-p.PathMTU)
-	if p.PathMTU >= minMTU {
-		next += fmt.Sprintf(", or run `incus network set %s bridge.mtu=%d`", network, p.PathMTU)
+	if p.PathMTU >= minIPv4MTU {
+		next = lower + ", or " + next
 	}
 	d.found(api.SeverityError, TunnelMTU, members,
 		fmt.Sprintf("The tunnel of network %s drops packets of more than %d bytes %s, but the network's MTU is %d", network, p.PathMTU, pairs, p.MTU), next)

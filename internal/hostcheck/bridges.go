@@ -65,7 +65,7 @@ func tunnelOf(view *state.View, e *state.Entity, member string) firewall.Tunnel 
 	}
 	tunnel := firewall.Tunnel{Local: local, Port: e.OverlayPort()}
 	for _, id := range slices.Sorted(maps.Keys(o.Tunnels)) {
-		if peer, err := netip.ParseAddr(o.Tunnels[id].Address); err == nil && peer != local && peer.Is4() == local.Is4() {
+		if peer, err := netip.ParseAddr(o.Tunnels[id].Address); err == nil && peer != local && !peer.IsLoopback() && peer.Is4() == local.Is4() {
 			tunnel.Peers = append(tunnel.Peers, peer)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"incusd/api"
 	"incusd/endorsement"
 	"incusd/internal/peer"
+	"incusd/internal/resolve"
 	"incusd/internal/trust"
 )
 
@@ -24,7 +25,7 @@ func (a *attempt) find(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	address, cert, err := findMember(ctx, a.cfg.Dial, a.withoutExcluded(addresses), known, a.cfg.Now())
+	address, cert, err := findMember(ctx, a.cfg.Dial, a.cfg.Lookup, a.withoutExcluded(addresses), known, a.cfg.Now())
 	if err != nil {
 		return err
 	}
@@ -77,7 +78,8 @@ func (a *attempt) target() (addresses, known []string, err error) {
 // every known fingerprint. It fails with api.FingerprintMatch if only other servers answered, and with
 // api.NoMemberReachable if none did.
 func findMember(
-	ctx context.Context, dial func(context.Context, string, string) (net.Conn, error), addresses, known []string, now time.Time,
+	ctx context.Context, dial func(context.Context, string, string) (net.Conn, error), lookup resolve.Func,
+	addresses, known []string, now time.Time,
 ) (string, *x509.Certificate, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
@@ -94,24 +96,31 @@ func findMember(
 		}()
 	}
 	var failed []string
+	var hint string
 	var mismatch *api.Error
 	for range addresses {
 		r := <-answers
-		if r.err != nil {
+		unknown := ""
+		if r.err == nil {
+			if unknown = notLedTo(r.chain, known, now); unknown == "" {
+				return r.address, r.chain[0], nil
+			}
+		}
+		switch cause := lookup.Explain(ctx, r.address, r.err); {
+		case cause != "":
+			failed, hint = append(failed, fmt.Sprintf("%s: %s", r.address, cause)), resolve.Hint
+		case r.err != nil:
 			failed = append(failed, fmt.Sprintf("%s: %v", r.address, r.err))
-			continue
-		}
-		if unknown := notLedTo(r.chain, known, now); unknown != "" {
+		default:
 			mismatch = wrongMember(r.address, unknown, trust.Fingerprint(r.chain[0]))
-			continue
 		}
-		return r.address, r.chain[0], nil
 	}
 	if mismatch != nil {
 		return "", nil, mismatch
 	}
 	slices.Sort(failed)
-	return "", nil, api.Errorf(api.NoMemberReachable, "Unable to connect to any of the cluster members specified in join token: %s", strings.Join(failed, "; "))
+	return "", nil, api.Errorf(api.NoMemberReachable, "Unable to connect to any of the cluster members specified in join token: %s", strings.Join(failed, "; ")).
+		WithHint("%s", hint)
 }
 
 // notLedTo returns a known fingerprint that does not lead to the shown certificate; "" if all do.

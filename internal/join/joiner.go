@@ -14,6 +14,7 @@ import (
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
+	"incusd/internal/resolve"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )
@@ -23,6 +24,7 @@ const (
 	probeTime = 5 * time.Second  // to find one member and its certificate
 	stepTime  = 15 * time.Second // for one step, whichever member answers
 	callTime  = 8 * time.Second  // for one call to one member
+	nameTime  = 3 * time.Second  // for the other members to answer the check of host names
 	askPause  = 50 * time.Millisecond
 	fillTime  = 10 * time.Minute // to fill the replica
 	buildTime = 10 * time.Minute // to make storage pools and networks on this server
@@ -99,6 +101,10 @@ type Config struct {
 	Vet func(report *api.JoinReport) (formerID string, err error)
 	// Dial opens a plain connection to host:port.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// Lookup resolves the name of a member that cannot be reached, to explain the failure.
+	Lookup resolve.Func
+	// VerifyNames makes the preflight check that this server and all members in the token resolve each other's host names.
+	VerifyNames bool
 	// Connect returns the member at address, which must show exactly cert.
 	Connect func(address string, cert *x509.Certificate) Cluster
 	// Listen makes this server reachable under address, until release is called.

@@ -2,10 +2,14 @@ package join
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"slices"
+	"strings"
+	"sync"
 
 	"incusd/api"
+	"incusd/internal/resolve"
 	"incusd/internal/state"
 )
 
@@ -77,11 +81,49 @@ func (a *attempt) checkWithCluster(ctx context.Context) (newKey bool, err error)
 		return false, err
 	}
 	problems := append(report.Problems, a.cfg.Builder.Check(ctx, report, a.req)...)
+	if len(report.Problems) == 0 {
+		problems = append(problems, a.verifyNames(ctx)...)
+	}
 	isKey := func(p api.Error) bool { return p.Reason == api.CertTaken }
 	if others := slices.DeleteFunc(slices.Clone(problems), isKey); report.NewKey && a.cfg.Own().Generated() && len(others) > 0 {
 		return false, asOne(others) // the server will make a new key when these problems are solved
 	}
 	return report.NewKey, asOne(problems)
+}
+
+// verifyNames returns the problems of name resolution between this server and the token's other members. Each has its own
+// /etc/hosts, so the member that has run the preflight cannot speak for them.
+func (a *attempt) verifyNames(ctx context.Context) []api.Error {
+	if !a.cfg.VerifyNames || a.token == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, nameTime)
+	defer cancel()
+	found, problems := a.found.Load(), make([][]api.Error, len(a.token.Addresses))
+	var asking sync.WaitGroup
+	for i, address := range a.token.Addresses {
+		if address != found.address && (resolve.Name(address) != "" || resolve.Name(a.req.ServerAddress) != "") {
+			asking.Go(func() { problems[i] = a.verifyNamesWith(ctx, address, found.cert) })
+		}
+	}
+	asking.Wait()
+	return slices.Concat(problems...)
+}
+
+// verifyNamesWith is verifyNames for one member. A member that is merely offline is no problem.
+func (a *attempt) verifyNamesWith(ctx context.Context, address string, cert *x509.Certificate) []api.Error {
+	report, err := a.cfg.Connect(address, cert).Preflight(ctx, a.joinRequest())
+	if err == nil {
+		return slices.DeleteFunc(report.Problems, func(p api.Error) bool { return !strings.Contains(p.Message, resolve.Failure) })
+	}
+	if name := resolve.Name(address); name != "" && ctx.Err() == nil {
+		_, err = a.cfg.Lookup(ctx, name)
+		if cause := a.cfg.Lookup.Explain(ctx, address, err); cause != "" {
+			return []api.Error{*api.Errorf(api.AddressUnreach, "This server cannot reach the member at %s: %s", address, cause).
+				WithHint("fix the name on this host (DNS or /etc/hosts); if that member has been removed, issue a new token")}
+		}
+	}
+	return nil
 }
 
 func (a *attempt) joinRequest() api.JoinRequest {

@@ -5,15 +5,18 @@ import (
 	"crypto/tls"
 	"errors"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
+	"incusd/internal/resolve"
 )
 
 // Func opens a listener, as net.Listen does.
@@ -43,6 +46,8 @@ type Listeners struct {
 	open map[string]net.Listener // by configured address
 	// held has the addresses that a running join needs besides the configured ones, and how often each is needed.
 	held map[string]int
+	// unavailable has the errors of the configured addresses that could not be opened.
+	unavailable map[string]error
 	// closed is true after Close. Then no address may be opened any more.
 	closed bool
 	wg     sync.WaitGroup
@@ -81,16 +86,17 @@ func networkOf(address string) string {
 // addresses before it closes the old ones. If one cannot be opened, nothing changes. It fails with api.AddressInUse,
 // with api.AddressInvalid for an unknown name, and with api.ShuttingDown after Close.
 func (l *Listeners) Set(addresses ...string) error {
-	return l.Follow(func() []string { return addresses })
+	return l.follow(func() []string { return addresses }, func(string) bool { return true })
 }
 
-// Follow is Set with the addresses that are configured when Follow has its turn. So if two calls follow one change
-// after another, the last call never sets older addresses than the first.
-func (l *Listeners) Follow(configured func() []string) error {
+// follow is Set with the addresses that are configured when follow has its turn. So if two calls follow one change
+// after another, the last call never sets older addresses than the first. An address that is not required is skipped
+// if it cannot be opened; see Unavailable.
+func (l *Listeners) follow(configured func() []string, required func(address string) bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	want := needed(configured())
-	opened := make(map[string]net.Listener)
+	want := needed(append(slices.Sorted(maps.Keys(l.held)), configured()...))
+	opened, unavailable := make(map[string]net.Listener), make(map[string]error)
 	var gone []string
 	for _, a := range want {
 		if l.open[a] != nil {
@@ -98,15 +104,20 @@ func (l *Listeners) Follow(configured func() []string) error {
 		}
 		ln, inTheWay, err := l.openOne(a, want)
 		gone = append(gone, inTheWay...)
-		if err != nil {
+		switch {
+		case err == nil:
+			opened[a] = ln
+		case !required(a):
+			unavailable[a] = err
+		default:
 			for _, o := range opened {
 				o.Close()
 			}
 			l.reopen(gone)
 			return err
 		}
-		opened[a] = ln
 	}
+	l.unavailable = unavailable
 	for a, ln := range opened {
 		l.serve(a, ln)
 	}
@@ -117,6 +128,17 @@ func (l *Listeners) Follow(configured func() []string) error {
 		}
 	}
 	return nil
+}
+
+// Unavailable returns the errors of the configured addresses that are not open, sorted by address.
+func (l *Listeners) Unavailable() []error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var problems []error
+	for _, address := range slices.Sorted(maps.Keys(l.unavailable)) {
+		problems = append(problems, l.unavailable[address])
+	}
+	return problems
 }
 
 // needed returns the addresses without empty ones, and without those that another one covers.
@@ -157,14 +179,28 @@ func (l *Listeners) openOne(address string, want []string) (ln net.Listener, gon
 	if len(gone) > 0 {
 		ln, err = l.cfg.Listen(networkOf(address), address)
 	}
-	var unknown *net.DNSError
-	if errors.As(err, &unknown) {
-		return nil, gone, api.Errorf(api.AddressInvalid, "Couldn't resolve %q: %v", unknown.Name, unknown.Err)
-	}
 	if err != nil {
-		return nil, gone, api.Errorf(api.AddressInUse, "Cannot listen on %s: %v", address, err)
+		return nil, gone, listenError(address, err)
 	}
 	return ln, gone, nil
+}
+
+func listenError(address string, err error) error {
+	var unknown *net.DNSError
+	if errors.As(err, &unknown) {
+		return api.Errorf(api.AddressInvalid, "Couldn't resolve %q: %v", unknown.Name, unknown.Err).WithHint("%s", resolve.Hint)
+	}
+	problem := api.Errorf(api.AddressInUse, "Cannot listen on %s: %v", address, err)
+	if errors.Is(err, syscall.EADDRNOTAVAIL) {
+		return problem.WithHint("choose an address of this host (ip address); if a router translates this one to the host (one-to-one NAT), "+
+			"first listen on all addresses: incus config set core.https_address=%s", ":"+portOf(address))
+	}
+	return problem
+}
+
+func portOf(address string) string {
+	_, port, _ := net.SplitHostPort(address) // the addresses are canonical
+	return port
 }
 
 // reopen listens again on addresses that were closed for a change that then failed.
@@ -189,8 +225,8 @@ func (l *Listeners) serve(address string, ln net.Listener) {
 	l.cfg.Log.Info("listening", "address", address)
 }
 
-// Hold listens on an address while a join needs it, unless an open listener covers it. After release the next Set or
-// Follow closes the address, if it is not configured by then.
+// Hold listens on an address while a join needs it, unless an open listener covers it. After release the next Set
+// closes the address, if it is not configured by then.
 func (l *Listeners) Hold(address string) (release func(), err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

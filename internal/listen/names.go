@@ -5,14 +5,13 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-)
 
-// A LookupFunc returns the addresses of a name.
-type LookupFunc func(ctx context.Context, host string) ([]netip.Addr, error)
+	"incusd/internal/resolve"
+)
 
 // Moved lists the configured addresses whose name now has another IP address than the listener. If a name cannot be
 // resolved at the moment, Moved leaves it out.
-func (l *Listeners) Moved(ctx context.Context, lookup LookupFunc) []string {
+func (l *Listeners) Moved(ctx context.Context, lookup resolve.Func) []string {
 	var out []string
 	for address, at := range l.Bound() {
 		host, _, err := net.SplitHostPort(address)
@@ -40,7 +39,7 @@ func (l *Listeners) Bound() map[string]netip.AddrPort {
 	return out
 }
 
-// Drop closes listeners, so that the next Set or Follow opens them again. Existing connections continue.
+// Drop closes listeners, so that the next Set opens them again. Existing connections continue.
 func (l *Listeners) Drop(addresses []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

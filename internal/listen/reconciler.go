@@ -4,10 +4,15 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
+	"incusd/api"
 	"incusd/internal/config"
+	"incusd/internal/resolve"
 	"incusd/internal/wait"
 )
 
@@ -28,13 +33,15 @@ type Reconciler struct {
 	HTTPS, Metrics *Listeners
 
 	config func() map[string]string
-	lookup LookupFunc
+	lookup resolve.Func
 	log    *slog.Logger
 	retry  chan struct{} // wakes retryBinding
+	// loopback records, by host name, whether the last successful lookup has returned a loopback address.
+	loopback sync.Map
 }
 
 // NewReconciler returns a Reconciler for the local configuration that localConfig returns.
-func NewReconciler(localConfig func() map[string]string, lookup LookupFunc, log *slog.Logger) *Reconciler {
+func NewReconciler(localConfig func() map[string]string, lookup resolve.Func, log *slog.Logger) *Reconciler {
 	return &Reconciler{config: localConfig, lookup: lookup, log: log, retry: make(chan struct{}, 1)}
 }
 
@@ -57,17 +64,43 @@ func metricsAddress(local map[string]string) string {
 	return ""
 }
 
-// Start binds the configured addresses. A member whose addresses are not all available binds the others, and Run keeps
-// retrying: a missing client network must not keep a voter out of its cluster. A standalone server only logs the error.
-func (r *Reconciler) Start(member bool) {
-	switch err := r.bind(); {
-	case err == nil:
-	case member:
-		r.log.Warn("cannot listen on all addresses; retrying", "err", err)
-		r.bindPartially()
-	default:
-		r.log.Error("the server is not available on the network", "err", err)
+// reachableAt returns the address to listen on, so that other members reach this one at address. That is the wildcard
+// address if this host resolves the name to a loopback address: the others resolve it to an address that is unknown here.
+func (r *Reconciler) reachableAt(address string, local map[string]string) string {
+	name := resolve.Name(address)
+	if name == "" || config.ListensOnAll(local, address) {
+		return address
 	}
+	if loopback, _ := r.loopback.Load(name); loopback == true {
+		return net.JoinHostPort("::", portOf(address))
+	}
+	return address
+}
+
+// lookUp resolves the name in a member's address for reachableAt, and reports whether the result has changed.
+func (r *Reconciler) lookUp(ctx context.Context, address string) (changed bool) {
+	name := resolve.Name(address)
+	if name == "" {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	defer cancel()
+	found, err := r.lookup.Addresses(ctx, name)
+	if err != nil {
+		return false
+	}
+	loopback := slices.ContainsFunc(found, netip.Addr.IsLoopback)
+	before, _ := r.loopback.Swap(name, loopback)
+	return (before == true) != loopback
+}
+
+// httpsAddresses returns the addresses to listen on for a local configuration.
+func (r *Reconciler) httpsAddresses(local map[string]string) []string {
+	return []string{addressOf(local, config.CoreAddress), r.reachableAt(addressOf(local, config.ClusterAddress), local)}
+}
+
+func addressOf(local map[string]string, key string) string {
+	return config.CanonicalAddress(local[key], config.DefaultPort)
 }
 
 // Run retries unavailable addresses and follows changes in DNS, until ctx ends.
@@ -80,41 +113,70 @@ func (r *Reconciler) Run(ctx context.Context) {
 	}
 }
 
-// Reconcile makes the listeners match the saved configuration. It logs a failure.
+// Reconcile makes the listeners match the saved configuration. It binds the available addresses, and Run retries the
+// others: an interface may appear after the daemon has started, and a missing client network must not keep a voter out
+// of its cluster.
 func (r *Reconciler) Reconcile() {
-	if err := r.bind(); err != nil {
-		r.log.Error("cannot listen on the configured addresses", "err", err)
+	r.lookUp(context.Background(), addressOf(r.config(), config.ClusterAddress))
+	if err := r.bind(); err != nil && !errors.Is(err, api.ShuttingDown) {
+		r.log.Warn("cannot listen on all addresses; retrying", "err", err)
 	}
 }
 
-// Apply makes the listeners match a configuration that is not saved yet. On failure they stay as they were.
+// Unavailable returns the errors of the configured addresses that are not bound; nil if there are none.
+func (r *Reconciler) Unavailable() []error {
+	return append(r.HTTPS.Unavailable(), r.Metrics.Unavailable()...)
+}
+
+// Apply makes the listeners match a configuration that is not saved yet. On failure they stay as they were. An unchanged
+// address for clients or metrics may be unavailable, so that it does not prevent the change of another.
 func (r *Reconciler) Apply(local map[string]string) error {
-	if err := r.HTTPS.Set(Addresses(local)...); err != nil {
+	saved := r.config()
+	r.lookUp(context.Background(), addressOf(local, config.ClusterAddress))
+	https := r.httpsAddresses(local)
+	err := r.HTTPS.follow(func() []string { return https }, func(address string) bool {
+		return address != addressOf(saved, config.CoreAddress) || config.Covers(address, addressOf(local, config.ClusterAddress))
+	})
+	if err != nil {
 		return err
 	}
-	if err := r.Metrics.Set(metricsAddress(local)); err != nil {
+	metrics := []string{metricsAddress(local)}
+	err = r.Metrics.follow(func() []string { return metrics }, func(address string) bool { return address != metricsAddress(saved) })
+	if err != nil {
 		r.Reconcile()
-		return err
 	}
-	return nil
+	return err
 }
 
-// Hold listens on an additional HTTPS address; see Listeners.Hold.
-func (r *Reconciler) Hold(address string) (release func(), err error) { return r.HTTPS.Hold(address) }
+// Hold makes this server reachable for other members at an additional address; see Listeners.Hold.
+func (r *Reconciler) Hold(address string) (release func(), err error) {
+	local := r.config()
+	r.lookUp(context.Background(), address)
+	address = r.reachableAt(address, local)
+	if current := addressOf(local, config.ClusterAddress); r.reachableAt(current, local) != current && !config.ListensOnAll(local, address) {
+		// The wildcard listener of the current address covers any address, but it is closed when the member has moved.
+		ln, err := r.HTTPS.cfg.Listen(networkOf(address), net.JoinHostPort(Host(address), "0"))
+		if err != nil {
+			return nil, listenError(address, err)
+		}
+		ln.Close()
+	}
+	return r.HTTPS.Hold(address)
+}
 
 // Resolve rebinds the listeners whose configured host name resolves to another IP address than they are bound to.
 func (r *Reconciler) Resolve(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
+	changed := r.lookUp(ctx, addressOf(r.config(), config.ClusterAddress))
 	moved := append(r.HTTPS.Moved(ctx, r.lookup), r.Metrics.Moved(ctx, r.lookup)...)
-	if len(moved) == 0 {
+	if !changed && len(moved) == 0 {
 		return
 	}
 	r.HTTPS.Drop(moved)
 	r.Metrics.Drop(moved)
 	if err := r.bind(); err != nil {
 		r.log.Warn("cannot listen on the new IP address of a host name; retrying", "names", moved, "err", err)
-		r.bindPartially()
 		return
 	}
 	r.log.Info("listening on the new IP address of a host name", "names", moved)
@@ -126,25 +188,21 @@ func (r *Reconciler) Close(ctx context.Context) {
 	r.Metrics.Close(ctx)
 }
 
+// bind binds the available addresses, and schedules another attempt if any is unavailable.
 func (r *Reconciler) bind() error {
-	return errors.Join(
-		r.HTTPS.Follow(func() []string { return Addresses(r.config()) }),
-		r.Metrics.Follow(func() []string { return []string{metricsAddress(r.config())} }),
+	optional := func(string) bool { return false }
+	err := errors.Join(
+		r.HTTPS.follow(func() []string { return r.httpsAddresses(r.config()) }, optional),
+		r.Metrics.follow(func() []string { return []string{metricsAddress(r.config())} }, optional),
+		errors.Join(r.Unavailable()...),
 	)
-}
-
-// bindPartially binds the available HTTPS addresses, and schedules another attempt at all addresses.
-func (r *Reconciler) bindPartially() {
-	var bound []string
-	for _, a := range Addresses(r.config()) {
-		if err := r.HTTPS.Set(append(bound, a)...); err == nil {
-			bound = append(bound, a)
+	if err != nil {
+		select {
+		case r.retry <- struct{}{}:
+		default:
 		}
 	}
-	select {
-	case r.retry <- struct{}{}:
-	default:
-	}
+	return err
 }
 
 func (r *Reconciler) retryBinding(ctx context.Context) {
@@ -157,9 +215,7 @@ func (r *Reconciler) retryBinding(ctx context.Context) {
 		if !wait.Sleep(ctx, retryInterval) {
 			return
 		}
-		if err := r.bind(); err != nil {
-			r.bindPartially()
-		} else {
+		if r.bind() == nil {
 			r.log.Info("listening on all addresses")
 		}
 	}

@@ -4,7 +4,9 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,7 +29,7 @@ func TestMemberBindsAnAddressWhenItBecomesAvailable(t *testing.T) {
 		r.HTTPS, r.Metrics = New(cfg), New(cfg)
 		defer r.Close(context.Background())
 
-		r.Start(true)
+		r.Reconcile()
 		go r.Run(t.Context())
 		retries := func(n time.Duration) {
 			<-time.After(n * retryInterval) // on the bubble's clock
@@ -43,4 +45,34 @@ func TestMemberBindsAnAddressWhenItBecomesAvailable(t *testing.T) {
 			t.Errorf("bound %v after the address became available", got)
 		}
 	})
+}
+
+func TestOnlyAClusterNameThatResolvesToLoopbackListensOnAllAddresses(t *testing.T) {
+	lookup := func(_ context.Context, host string) ([]netip.Addr, error) {
+		if host == "other" {
+			return []netip.Addr{netip.MustParseAddr("192.0.2.1")}, nil
+		}
+		return []netip.Addr{netip.MustParseAddr("127.0.1.1")}, nil
+	}
+	for _, c := range []struct{ core, cluster, want string }{
+		{"self", "self", "[::]:8443"},
+		{"192.0.2.1", "self", "[::]:8443"},
+		{"192.0.2.1:443", "self", "192.0.2.1:443 [::]:8443"},
+		{"0.0.0.0", "self", "0.0.0.0:8443"},
+		{"self", "", "self:8443"},
+		{"", "other", "other:8443"},
+		{"", "localhost", "localhost:8443"},
+		{"", "127.0.1.1", "127.0.1.1:8443"},
+	} {
+		m, log := listentest.NewMachine(), slog.New(slog.DiscardHandler)
+		local := map[string]string{config.CoreAddress: c.core, config.ClusterAddress: c.cluster}
+		r := NewReconciler(func() map[string]string { return local }, lookup, log)
+		cfg := Config{Listen: m.Listen, Proxies: func() string { return "" }, Handler: http.NotFoundHandler(), Log: log}
+		r.HTTPS, r.Metrics = New(cfg), New(cfg)
+		r.Reconcile()
+		if got := strings.Join(m.Addresses(), " "); got != c.want {
+			t.Errorf("%+v: listens on %s", c, got)
+		}
+		r.Close(t.Context())
+	}
 }

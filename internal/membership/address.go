@@ -11,6 +11,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
+	"incusd/internal/resolve"
 	"incusd/internal/state"
 )
 
@@ -55,8 +56,12 @@ func CheckReached(ctx context.Context, n Neighbours, name func(id string) string
 		return nil
 	}
 	slices.Sort(problems)
-	return api.Errorf(api.AddressUnreach, "This server is unreachable at %s from: %s", address, strings.Join(problems, "; ")).
-		WithHint("open the port in the firewalls between the servers, or use --force if the address will become reachable later")
+	all := strings.Join(problems, "; ")
+	hint := "open the port in the firewalls between the servers, or use --force if the address will become reachable later"
+	if strings.Contains(all, resolve.Failure) {
+		hint = resolve.Hint
+	}
+	return api.Errorf(api.AddressUnreach, "This server is unreachable at %s from: %s", address, all).WithHint("%s", hint)
 }
 
 // announceStagger is how long announceTo waits for one member before it also contacts the next. A shorter delay makes

@@ -14,6 +14,7 @@ import (
 	"incusd/buildinfo"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
+	"incusd/internal/resolve"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
@@ -47,7 +48,7 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 	a.checkVersion(view)
 	s.checkKey(ctx, view, a)
 	if a.dialBack {
-		s.dialBack(ctx, a)
+		s.dialBack(ctx, view, a)
 	}
 	offline := ""
 	if m, ok := view.Member(a.replaces()); ok && m.Fenced == 0 {
@@ -252,11 +253,18 @@ func (a *applicant) checkVersion(view *raftstore.View) {
 }
 
 // dialBack checks that this member reaches the joining server at the address that the server gave.
-func (s *Admissions) dialBack(ctx context.Context, a *applicant) {
+func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *applicant) {
 	probeCtx, cancel := context.WithTimeout(ctx, s.set.ProbeTimeout)
 	defer cancel()
 	got, err := s.prober.Probe(probeCtx, a.address)
+	cause := ""
+	if err != nil || got != a.fingerprint {
+		cause = s.set.Lookup.Explain(ctx, a.address, err)
+	}
 	switch {
+	case cause != "":
+		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from member %s: %s", a.address, view.MemberName(s.store.ID()), cause).
+			WithHint("%s", resolve.Hint))
 	case probeCtx.Err() != nil:
 		a.add(api.Errorf(api.AddressUnreach, "Address %s did not answer within %s", a.address, s.set.ProbeTimeout))
 	case err != nil:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"incusd/internal/resolve"
 	"incusd/internal/state"
 )
 
@@ -32,6 +33,8 @@ type Settings struct {
 	// SweepInterval is how often the leader looks for tokens and joins that ran out. It also looks at the next known
 	// deadline. Default 10 s.
 	SweepInterval time.Duration
+	// Lookup resolves the name of a joining server that cannot be reached, to explain the failure. It may be nil.
+	Lookup resolve.Func
 	// LostAfter is how long a joining member whose deadline has passed must have been silent before it is removed.
 	// Default 30 s.
 	LostAfter time.Duration

@@ -29,7 +29,7 @@ const (
 func (t *term) reconcileWarnings(ctx context.Context) {
 	ends := make(trust.Ends)
 	var polled []state.Problem
-	for _, kind := range []string{state.WarnSlow, state.WarnFirewall, state.WarnDiskFull, state.WarnPoolCleanup, state.WarnZFSEncryption} {
+	for _, kind := range []string{state.WarnSlow, state.WarnFirewall, state.WarnDiskFull, state.WarnPoolCleanup, state.WarnZFSEncryption, state.WarnListener} {
 		polled = append(polled, t.store.Local().OpenWarnings(kind)...)
 	}
 	due := time.Now().Add(2 * t.set.SweepInterval)

@@ -11,7 +11,7 @@ import (
 )
 
 var bridgeKeys = map[string]rule{
-	"bridge.driver": oneOf("native"), "bridge.external_interfaces": interfaces, "bridge.hwaddr": mac, "bridge.mtu": mtu,
+	"bridge.driver": oneOf("native"), "bridge.external_interfaces": interfaces, "bridge.hwaddr": mac, "bridge.mtu": number(minIPv4MTU, maxMTU),
 	"dns.domain": domain, "dns.mode": oneOf("none", "managed", "dynamic"), "dns.nameservers": listOf(anyIP), "dns.search": domains,
 	"ipv4.address": cidr(4), "ipv4.dhcp": boolean, "ipv4.dhcp.expiry": leaseTime, "ipv4.dhcp.gateway": gateway, "ipv4.dhcp.ranges": listOf(ipRange(4)),
 	"ipv4.dhcp.routes": dhcpRoutes, "ipv4.firewall": boolean, "ipv4.nat": boolean, "ipv4.nat.address": ip(4),
@@ -74,7 +74,7 @@ func (bridgeDriver) validateName(name string) error {
 }
 
 func (bridgeDriver) validate(config, stored map[string]string) error {
-	return cmp.Or(validateOverlay(config), checkRouterRanges(config, stored))
+	return cmp.Or(validateOverlay(config), validateMTU(config), checkRouterRanges(config, stored))
 }
 
 func (bridgeDriver) fillIn(config map[string]string) (map[string]string, error) {

@@ -430,7 +430,7 @@ func TestSchema(t *testing.T) {
 		"ipv4.address=10.0.0.0/24": "is the network address", "ipv4.address=fd42::1/64": "not an IPv4 address",
 		"ipv4.address=10.0.0.1": "not an IPv4 address", "bridge.mtu=12": "not a number from", "bridge.hwaddr=x": "not a MAC address", "ipv4.nat=perhaps": "not a boolean",
 		"ipv4.dhcp.ranges=10.0.0.2": "range", "ipv4.dhcp.ranges=10.0.0.9-10.0.0.2": "range", "ipv4.dhcp.expiry=1day": "not a lease time",
-		"bridge.mtu=100": "not a number from 1280", "volatile.x=1": "Invalid option", "ipv4.routes=10.0.0.1/24": "not an IPv4 network", "dns.nameservers=one": "not an IP address",
+		"bridge.mtu=575": "not a number from 576", "volatile.x=1": "Invalid option", "ipv4.routes=10.0.0.1/24": "not an IPv4 network", "dns.nameservers=one": "not an IP address",
 		"ipv4.dhcp.routes=10.1.0.0/16": "subnet and gateway pairs", "bridge.external_interfaces=eth1.2/eth1/5000": "VLAN ID from 1 to 4094",
 		"ipv4.address=10.0.0.1/32": "is the network address", "tunnel.a.protocol=gre": "tunnels are not supported", "security.acls=x": "would not be enforced",
 		"parent=eth0": `Invalid option for network "br0" option "parent"`, "bridge.driver=openvswitch": "not supported", "bridge.external_interfaces=a/b": "neither an interface name nor",

@@ -10,6 +10,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"incusd/api"
 )
 
 // mtuOption is the content of optionsFile.
@@ -20,8 +22,34 @@ func (m *Manager) lastOverlayMTU(n Network) int {
 	mtu := defaultMTU - 50
 	text, _ := os.ReadFile(filepath.Join(m.dir(n), optionsFile))
 	_, _ = fmt.Sscanf(string(text), mtuOption, &mtu) // a new overlay has no file
+	return usableMTU(n, mtu)
+}
+
+// usableMTU raises an MTU that would switch off a network's IPv6. An overlay's MTU and its configuration arrive separately,
+// so for a moment they may not match.
+func usableMTU(n Network, mtu int) int {
+	if address(n, "ipv6.address") != "" {
+		return max(mtu, MinIPv6MTU)
+	}
 	return mtu
 }
+
+// TooNarrowForIPv6 reports whether the bridge.mtu in a configuration rules out IPv6.
+func TooNarrowForIPv6(config map[string]string) bool {
+	mtu, err := strconv.Atoi(config["bridge.mtu"])
+	return err == nil && mtu < MinIPv6MTU
+}
+
+// validateMTU rejects an IPv6 address on a bridge that is too narrow for it.
+func validateMTU(config map[string]string) error {
+	if !TooNarrowForIPv6(config) || address(Network{Config: config}, "ipv6.address") == "" {
+		return nil
+	}
+	return api.Errorf(api.ConfigInvalid, "IPv6 needs a bridge.mtu of at least %d, not %s", MinIPv6MTU, config["bridge.mtu"]).
+		WithHint("raise bridge.mtu, or also set ipv6.address=none")
+}
+
+func (o *overlay) mtu() int { return usableMTU(o.network, o.cluster.MTU) }
 
 // standardMTU returns the MTU of a bridge that is not an overlay.
 func standardMTU(n Network) int {
@@ -33,8 +61,8 @@ func standardMTU(n Network) int {
 
 // reconcileMTU applies the overlay's MTU to the interfaces, and announces it by DHCP.
 func (o *overlay) reconcileMTU() error {
-	problems := o.m.resizeBridge(o.network, o.cluster.MTU)
-	option := fmt.Sprintf(mtuOption, o.cluster.MTU)
+	problems := o.m.resizeBridge(o.network, o.mtu())
+	option := fmt.Sprintf(mtuOption, o.mtu())
 	if text, _ := os.ReadFile(filepath.Join(o.m.dir(o.network), optionsFile)); string(text) != option {
 		problems = errors.Join(problems, o.publish(optionsFile, option))
 		o.m.servers.reload(o.network.ID)
@@ -55,6 +83,7 @@ func (m *Manager) resizeBridge(n Network, mtu int) (problems error) {
 	}
 	var nics map[string]nicRecord
 	for _, link := range links {
+		regainsIPv6 := link.Attrs().MTU < MinIPv6MTU && mtu >= MinIPv6MTU
 		switch attrs := link.Attrs(); {
 		case attrs.MTU == mtu:
 		case attrs.Name == TunnelLink(n.Name), attrs.Name == HostLink(n.Name), attrs.Name == hostPort(n.Name):
@@ -71,6 +100,9 @@ func (m *Manager) resizeBridge(n Network, mtu int) (problems error) {
 			if err := m.resizeNIC(record.NIC, link, mtu); err != nil {
 				m.cfg.Log.Warn("cannot set the MTU of a NIC", "network", n.Name, "id", record.NIC.Container, "device", record.NIC.Device, "err", err)
 			}
+		}
+		if regainsIPv6 && link.Attrs().MasterIndex == bridge.Attrs().Index { // the kernel has reset the port's IPv6 settings
+			problems = errors.Join(problems, disableIPv6(link.Attrs().Name))
 		}
 	}
 	return errors.Join(problems, setMTU(bridge, strconv.Itoa(mtu)))

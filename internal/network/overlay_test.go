@@ -296,6 +296,23 @@ func TestForwardingFollowsEndpointsAndMembers(t *testing.T) {
 	}
 }
 
+func TestBadAddressOfOneMemberLeavesTheOtherTunnelsAlone(t *testing.T) {
+	m, n, cluster, _ := overlayLab(t, "192.0.2.", nil)
+	for address, warning := range map[string]string{
+		"127.0.1.1": "", "::1": "", "2001:db8::3": "", "192.0.2.11": "also belongs to this host", "10.60.0.1": "also belongs to this host",
+	} {
+		cluster.Tunnels = maps.Clone(cluster.Tunnels)
+		cluster.Tunnels["three"] = netip.MustParseAddr(address)
+		m.SetOverlay(t.Context(), n.ID, cluster, nil)
+		if got := forwarding(t); got != "00:00:00:00:00:00 dst 192.0.2.2" {
+			t.Errorf("with a member at %s: %s", address, got)
+		}
+		if err := m.Start(t.Context(), n); (err == nil) != (warning == "") || !strings.Contains(fmt.Sprint(err), warning) {
+			t.Errorf("with a member at %s: %v", address, err)
+		}
+	}
+}
+
 // Allocations stand for the cost, because they do not depend on the load of the machine.
 func TestThousandthEndpointCostsAtMostTwiceTheHundredth(t *testing.T) {
 	m, n, _, _ := overlayLab(t, "192.0.2.", nil)

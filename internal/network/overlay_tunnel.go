@@ -34,13 +34,14 @@ func (o *overlay) reconcileTunnel(ctx context.Context) error {
 	if o.cluster.Problem != nil && !o.cluster.Tunnels[o.cluster.Member].IsValid() {
 		return o.cluster.Problem
 	}
+	mtuErr := o.reconcileMTU() // first, since the interfaces may be too narrow for their IPv6 addresses
 	u, err := o.findUnderlay()
 	if o.peers = u.peers; u.address.IsValid() {
 		err = errors.Join(err, o.setUpTunnel(ctx, u))
 	} else if o.tunnel, o.host = nil, nil; hasLink(TunnelLink(o.network.Name)) {
 		err = errors.Join(err, o.m.removeTunnel(ctx, o.network))
 	}
-	return errors.Join(o.cluster.Problem, err, o.reconcileMTU())
+	return errors.Join(o.cluster.Problem, err, mtuErr)
 }
 
 func hasLink(name string) bool {
@@ -88,7 +89,7 @@ func (o *overlay) createTunnel(address netip.Addr) (link netlink.Link, created b
 		return nil, false, err
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU = name, o.cluster.MTU
+	attrs.Name, attrs.MTU = name, o.mtu()
 	err = netlink.LinkAdd(&netlink.Vxlan{LinkAttrs: attrs, VxlanId: o.cluster.VNI, Port: o.cluster.Port, SrcAddr: address.AsSlice(), UDPCSum: true})
 	if errors.Is(err, syscall.EEXIST) {
 		return nil, false, api.Errorf(api.Conflict, "Another VXLAN interface uses VNI %d on port %d", o.cluster.VNI, o.cluster.Port).

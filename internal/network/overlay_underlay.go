@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -18,8 +19,8 @@ import (
 
 // An underlay is the path between this member and the others.
 type underlay struct {
-	// address is this member's tunnel address. It is zero if the member needs no tunnel: it is standalone, or shares its
-	// network namespace, and so its bridge, with the other members.
+	// address is this host's end of the tunnel; behind NAT it differs from the published one. It is zero if the member needs
+	// no tunnel: it is standalone, or shares its network namespace, and so its bridge, with all other members.
 	address netip.Addr
 	// peers holds the other members' tunnel addresses, by ID.
 	peers map[string]netip.Addr
@@ -27,45 +28,68 @@ type underlay struct {
 	sources map[string][]netip.Addr
 }
 
-// findUnderlay looks up the routes to the other members. The result is usable even with an error, which names the members
-// that cannot be reached.
-func (o *overlay) findUnderlay() (u underlay, problems error) {
+// findUnderlay looks up the routes to the other members. It leaves out those whose address cannot be used from here, so
+// that they do not affect the others. The result is usable even with an error.
+func (o *overlay) findUnderlay() (u underlay, problem error) {
 	own := o.cluster.Tunnels[o.cluster.Member]
 	u = underlay{peers: map[string]netip.Addr{}, sources: map[string][]netip.Addr{}}
 	// If the address is missing for a moment, the routes still name the interfaces.
 	ownLink, _ := linkWithAddress(own)
-	shared := !own.IsValid() || own.IsLoopback()
+	var local, otherVersion, usable []netip.Addr
 	for _, member := range slices.Sorted(maps.Keys(o.cluster.Tunnels)) {
 		address := o.cluster.Tunnels[member]
 		if member == o.cluster.Member {
 			continue
 		}
-		links, local := linksTo(address)
+		links, isLocal := linksTo(address)
 		switch {
-		case local:
-			shared = true
+		case isLocal:
+			local = append(local, address)
 			continue
-		case own.IsValid() && address.Is4() != own.Is4():
-			problems = api.Errorf(api.ConfigInvalid, "The tunnel addresses %s and %s have different IP versions", own, address).
-				WithHint("set overlay.address for one of the members")
+		case own.IsValid() && !own.IsLoopback() && address.Is4() != own.Is4():
+			otherVersion = append(otherVersion, address)
 			continue
 		case ownLink != nil:
 			links = append(links, ownLink.Attrs().Name)
 		}
-		u.peers[member] = address
+		u.peers[member], usable = address, append(usable, address)
 		for _, name := range slices.Compact(slices.Sorted(slices.Values(links))) {
 			if name != "lo" && name != o.network.Name {
 				u.sources[name] = append(u.sources[name], address)
 			}
 		}
 	}
-	if !shared {
-		u.address = own
-	} else if own.IsValid() && len(u.peers) > 0 {
-		problems = api.Errorf(api.ConfigInvalid, "The tunnel address %s is a loopback address, or another member runs on this host", own).
-			WithHint("an overlay needs all members in one network namespace, or each in its own")
+	switch {
+	case own.IsLoopback() && len(usable) > 0:
+		return u, api.Errorf(api.ConfigInvalid, "The tunnel address %s is a loopback address; set the member's overlay.address", own)
+	case !own.IsValid(), own.IsLoopback(), len(local) > 0 && len(usable)+len(otherVersion) == 0:
+		return u, nil
 	}
-	return u, problems
+	u.address = own
+	if ownLink == nil && o.cluster.Translated {
+		u.address = cmp.Or(o.m.RouteSource(append(usable, own)...), own)
+	}
+	// A member with a loopback address, or with the less common IP version, reports that itself.
+	if len(otherVersion) > len(usable) {
+		return u, api.Errorf(api.ConfigInvalid, "The tunnel addresses %s and %s have different IP versions; set overlay.address for one of the members",
+			own, otherVersion[0])
+	}
+	if local = slices.DeleteFunc(local, netip.Addr.IsLoopback); len(local) > 0 {
+		return u, api.Errorf(api.ConfigInvalid, "Another member's tunnel address %s also belongs to this host; set that member's overlay.address", local[0])
+	}
+	return u, nil
+}
+
+// RouteSource returns the address from which this host sends to the first of the addresses that it has a route to; the
+// zero value if there is none.
+func (*Manager) RouteSource(to ...netip.Addr) netip.Addr {
+	for _, address := range to {
+		routes, _ := netlink.RouteGet(address.AsSlice()) // an error means that there is no route
+		if len(routes) > 0 && toAddr(routes[0].Src).IsGlobalUnicast() {
+			return toAddr(routes[0].Src)
+		}
+	}
+	return netip.Addr{}
 }
 
 // linksTo returns the interfaces of the route to an address, if there is one, and whether the address is this host's.

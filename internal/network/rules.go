@@ -56,8 +56,15 @@ func between(value string, least, most int) (string, error) {
 	return value, nil
 }
 
-// mtu has 1280 as its lower limit, since the kernel switches IPv6 off on an interface with less.
-func mtu(value string) (string, error) { return between(value, 1280, 16384) }
+const (
+	// MinIPv6MTU is the smallest MTU of an interface with IPv6; the kernel switches IPv6 off below it.
+	MinIPv6MTU = 1280
+	// minIPv4MTU is the size of the packets that every IPv4 host must accept.
+	minIPv4MTU = 576
+	maxMTU     = 16384
+)
+
+func mtu(value string) (string, error) { return between(value, MinIPv6MTU, maxMTU) }
 
 func number(least, most int) rule {
 	return func(value string) (string, error) { return between(value, least, most) }

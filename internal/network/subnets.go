@@ -24,7 +24,7 @@ func chooseSubnets(config map[string]string) (map[string]string, error) {
 		if config[key] != "" && config[key] != "auto" {
 			continue
 		}
-		if family == "ipv6" && !hasIPv6() {
+		if family == "ipv6" && (!hasIPv6() || TooNarrowForIPv6(config)) {
 			config[key] = "none"
 			continue
 		}

@@ -36,16 +36,15 @@ type Host interface {
 	UpdateEndpoints(ctx context.Context, id string, changed map[string]network.Endpoint)
 	ForgetOverlay(id string)
 	UnderlayMTU(address netip.Addr) (int, error)
+	RouteSource(to ...netip.Addr) netip.Addr
 }
 
 // Config configures Run. All fields are required.
 type Config struct {
 	Store Store
-	Host  Host
-	// Lookup resolves a member's address if that is a host name.
-	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
-	Now    func() time.Time
-	Log    *slog.Logger
+	*Planner
+	Now func() time.Time
+	Log *slog.Logger
 }
 
 // Run reconciles the overlays until ctx ends.
@@ -136,6 +135,7 @@ func (s *syncer) clusterOf(view *state.View, e *state.Entity, self string) netwo
 			cluster.Tunnels[member] = address
 		}
 	}
+	cluster.Translated = s.cfg.translated(sourceOf(view, e, self))
 	cluster.Problem = s.reporter.problem(e.ID)
 	return cluster
 }

@@ -11,6 +11,7 @@ import (
 	"incusd/internal/doctor"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
+	"incusd/internal/state"
 )
 
 const (
@@ -57,8 +58,10 @@ type Config struct {
 	Clones     CloneDetector
 	// Addresses checks whether this host has an address.
 	Addresses doctor.AddressCheck
-	Now       func() time.Time
-	Log       *slog.Logger
+	// CheckTunnels rejects an address that would disconnect this member from an overlay.
+	CheckTunnels func(ctx context.Context, view *state.View, member, address string) error
+	Now          func() time.Time
+	Log          *slog.Logger
 	// Failpoint is called at each Point. It may return an error or block. It is for tests.
 	Failpoint func(point string) error
 }
@@ -76,7 +79,7 @@ func NewAnnouncer(cfg Config) *Announcer { return &Announcer{cfg: cfg, retry: ma
 // SetAddress moves this member to another address. The steps are:
 //
 //  1. Listen on the new address as well as the old one.
-//  2. Unless skipProbe is set, let the other members probe it.
+//  2. Unless skipProbe is set, let the other members probe it, and check that the overlays can use it.
 //  3. Save it in the local configuration.
 //  4. Announce it to the cluster.
 //  5. Close the old address.
@@ -113,6 +116,9 @@ func (a *Announcer) SetAddress(ctx context.Context, address string, skipProbe bo
 	if !skipProbe {
 		probe = membership.LookDone
 		if err := membership.CheckReached(ctx, store, a.memberName, address); err != nil {
+			return err
+		}
+		if err := a.cfg.CheckTunnels(ctx, store.Local().View, store.ID(), address); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -68,7 +69,7 @@ func (s *Store) ReachAt(ctx context.Context, id, address string) error {
 	defer cancel()
 	conn, err := s.dialPeer(ctx, peer, purposeCall, Link.open)
 	if err != nil {
-		return api.Errorf(api.AddressUnreach, "%v", err)
+		return api.Errorf(api.AddressUnreach, "%s", cmp.Or(s.cfg.Lookup.Explain(ctx, address, err), err.Error()))
 	}
 	if m, ok := s.fsm.state.View().Member(id); ok {
 		s.moves.found(id, m.Address, address)

@@ -14,6 +14,7 @@ import (
 	"incusd/api"
 	"incusd/endorsement"
 	"incusd/internal/durable"
+	"incusd/internal/resolve"
 	"incusd/internal/state"
 )
 
@@ -112,6 +113,8 @@ type Config struct {
 	SyncCommitHint func(index uint64)
 	// Dial opens a plain connection to host:port.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
+	// Lookup resolves a new address of another member that cannot be reached, to explain the failure. It may be nil.
+	Lookup resolve.Func
 	// OnEvents, if set, gets the events of each newly applied entry, in order. It must not block.
 	OnEvents func([]state.Event)
 	// OnReady, if set, is called on the leader when a new member says that it listens.

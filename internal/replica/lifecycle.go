@@ -77,6 +77,7 @@ type Config struct {
 	// SetLocalConfig changes local keys and the listeners. It is called with ConfigLock held.
 	SetLocalConfig func(set map[string]string) (undo func() error, err error)
 	Dial           func(ctx context.Context, network, address string) (net.Conn, error)
+	VerifyNames    bool // see join.Config
 	// Connect returns a client for the cluster at address, which must present cert.
 	Connect func(address string, cert *x509.Certificate) join.Cluster
 
@@ -132,6 +133,8 @@ func New(ctx context.Context, cfg Config) *Lifecycle {
 		NewKey:       cfg.RegenerateKey,
 		Vet:          l.vetJoin,
 		Dial:         cfg.Dial,
+		Lookup:       cfg.Store.Lookup,
+		VerifyNames:  cfg.VerifyNames,
 		Connect:      cfg.Connect,
 		Listen:       l.holdAddress,
 		Open:         l.openJoining,

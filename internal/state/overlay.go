@@ -76,10 +76,20 @@ func (v *View) OverlayMTU(e *Entity) int {
 	if mtu, err := strconv.Atoi(e.Config["bridge.mtu"]); err == nil {
 		return mtu
 	}
+	return min(max(v.OverlayPayload(e), minOverlayMTU), maxOverlayMTU)
+}
+
+// OverlayPayload returns the largest IP packet that all members' underlay interfaces carry without fragmentation. It
+// ignores the members whose address keeps them off the overlay.
+func (v *View) OverlayPayload(e *Entity) int {
 	var payloads []int
 	if o, ok := v.Overlay(e.ID); ok {
+		var addresses []netip.Addr
 		for _, id := range slices.Sorted(maps.Keys(o.Tunnels)) {
-			if t := o.Tunnels[id]; t.Address != "" {
+			addresses = append(addresses, o.Tunnels[id].Addr())
+		}
+		for _, id := range slices.Sorted(maps.Keys(o.Tunnels)) {
+			if t := o.Tunnels[id]; t.Addr().IsValid() && !t.Addr().IsLoopback() && !Outnumbered(t.Addr(), addresses) {
 				payloads = append(payloads, t.payload())
 			}
 		}
@@ -87,13 +97,35 @@ func (v *View) OverlayMTU(e *Entity) int {
 	if len(payloads) == 0 {
 		return Tunnel{}.payload()
 	}
-	return min(max(slices.Min(payloads), minOverlayMTU), maxOverlayMTU)
+	return slices.Min(payloads)
+}
+
+// Outnumbered reports whether more tunnel addresses have the other IP version than that of address. Zero and loopback
+// addresses do not count.
+func Outnumbered(address netip.Addr, tunnels []netip.Addr) bool {
+	lead := 0
+	for _, t := range tunnels {
+		switch {
+		case !t.IsValid() || t.IsLoopback():
+		case t.Is4() == address.Is4():
+			lead++
+		default:
+			lead--
+		}
+	}
+	return lead < 0
+}
+
+// Addr returns the tunnel's address; the zero value if it has none.
+func (t Tunnel) Addr() netip.Addr {
+	address, _ := netip.ParseAddr(t.Address)
+	return address
 }
 
 // payload returns the largest IP packet that the tunnel carries without fragmentation.
 func (t Tunnel) payload() int {
 	overhead := 50 // IPv4, UDP, VXLAN and Ethernet headers
-	if address, err := netip.ParseAddr(t.Address); err == nil && address.Is6() {
+	if t.Addr().Is6() {
 		overhead = 70
 	}
 	return cmp.Or(t.MTU, defaultUnderlayMTU) - overhead

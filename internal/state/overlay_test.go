@@ -329,7 +329,8 @@ func TestOverlayMTUIsThatOfTheNarrowestMember(t *testing.T) {
 		want   int
 	}{
 		{"id1", Tunnel{}, 1450}, {"id1", Tunnel{"192.0.2.1", 9000}, 8950}, {"id2", Tunnel{"192.0.2.2", 1500}, 1450},
-		{"id3", Tunnel{"2001:db8::3", 1420}, 1350}, {"id3", Tunnel{"192.0.2.3", 1280}, 1280}, {"gone", Tunnel{"192.0.2.4", 9000}, 1280},
+		{"id3", Tunnel{"2001:db8::3", 1420}, 1450}, {"id2", Tunnel{"2001:db8::2", 1500}, 1350}, {"id2", Tunnel{"127.0.1.1", 0}, 1350},
+		{"id3", Tunnel{"192.0.2.3", 1280}, 1280}, {"gone", Tunnel{"192.0.2.4", 9000}, 1280},
 	} {
 		w.must(KindOverlayReport, OverlayReport{NetworkID: "br0", MemberID: step.member, Tunnel: step.tunnel})
 		if got := w.s.View().OverlayMTU(e); got != step.want {

@@ -27,6 +27,7 @@ const (
 	WarnImage              = "Unknown image"
 	WarnDiskFull           = "Disk full"
 	WarnFirewall           = "Network blocked by firewall"
+	WarnListener           = "Unable to listen on an address"
 	WarnPoolCleanup        = "Failed to free the space of deleted volumes"
 	WarnZFSEncryption      = "Encrypted pool on an unsafe ZFS version"
 	// WarnMoveCleanup is raised by its member, and resolved by the leader.

@@ -256,7 +256,7 @@ var bridgeKeys = []keyDoc{
 	{"bridge.external_interfaces", "list of interfaces, such as ´eth1,vlan10/eth2/10´", "", "Host interfaces without addresses to add as ports; ´NAME/PARENT/VLAN´ creates a VLAN interface"},
 	{"bridge.hwaddr", "MAC address", "generated", "MAC address of the bridge"},
 	{"bridge.mode", "´standard´, ´overlay´", "´standard´", "Whether each member's bridge is separate, or all form [one network](overlay.md)"},
-	{"bridge.mtu", mtu, "´1500´; derived on an overlay", "MTU of the bridge; if set or derived, it is also announced by DHCPv4"},
+	{"bridge.mtu", mtu + "; from ´576´ without IPv6", "´1500´; derived on an overlay", "MTU of the bridge; if set or derived, it is also announced by DHCPv4"},
 	{"bridge.multicast_snooping", boolean, on, "Whether the bridge sends multicast only to the ports that have joined the group"},
 	{"dns.domain", "domain", "´incus´", "Domain of the containers' DNS records"},
 	{"dns.include_hosts", boolean, on, "Whether DNS also serves the records in the host's ´/etc/hosts´"},

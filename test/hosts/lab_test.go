@@ -38,6 +38,8 @@ type lab struct {
 	dir string
 	hub netns.NsHandle // has the bridge that joins the hosts
 	env []string       // added to the environment of all programs
+	// etcHosts has the /etc/hosts of the hosts that have their own, by name. They have no DNS server.
+	etcHosts map[string]string
 }
 
 func newLab(t *testing.T) *lab {
@@ -138,6 +140,9 @@ func (l *lab) host(name, address string) *host {
 	l.must(h.links.AddrAdd(eth0, subnet))
 	l.up(h.links, "eth0")
 	l.must(os.MkdirAll(h.state, 0o711))
+	if text, ok := l.etcHosts[name]; ok {
+		l.must(os.WriteFile(h.state+".hosts", []byte("127.0.0.1 localhost\n"+text+"\n"), 0o644))
+	}
 	l.t.Cleanup(h.end)
 	h.start()
 	return h
@@ -190,6 +195,10 @@ func (h *host) processes() map[int]string {
 func (h *host) command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	if name == "incus" {
 		name = filepath.Join(binaries.Dir, name)
+	}
+	if _, ok := h.etcHosts[h.name]; ok {
+		const script = `mount --bind "$0" /etc/hosts && mount --bind /dev/null /etc/resolv.conf && exec "$@"`
+		name, args = "unshare", append([]string{"--mount", "sh", "-c", script, h.state + ".hosts", name}, args...)
 	}
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Env = []string{

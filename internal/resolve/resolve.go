@@ -1,0 +1,95 @@
+// Package resolve interprets the host names in the addresses of members.
+//
+// A name may resolve differently on each host. Debian, for example, maps a host's own name to 127.0.1.1 in /etc/hosts,
+// while all other hosts resolve it to the address of an interface.
+package resolve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Failure begins every text of Explain, so that the text can be recognized after it has passed between members.
+const Failure = "name resolution failed"
+
+// Hint is the next step after a Failure.
+const Hint = "make the name resolve to its server's address on every member (DNS or /etc/hosts), or use an IP address"
+
+// explainTimeout limits the lookup of Explain.
+const explainTimeout = time.Second
+
+// Func returns the addresses of a host name.
+type Func func(ctx context.Context, host string) ([]netip.Addr, error)
+
+// System is the Func of the host's resolver.
+func System(ctx context.Context, host string) ([]netip.Addr, error) {
+	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+}
+
+// Name returns the host name in host:port. It returns "" for an IP address, and for localhost, which is meant to be a
+// loopback address everywhere.
+func Name(address string) string {
+	host, _, err := net.SplitHostPort(address)
+	if _, notIP := netip.ParseAddr(host); err != nil || notIP == nil || IsLocalhost(host) {
+		return ""
+	}
+	return host
+}
+
+// IsLocalhost reports whether host is a name that is reserved, or customary, for the loopback addresses.
+func IsLocalhost(host string) bool {
+	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	return strings.HasSuffix(host, ".localhost") ||
+		slices.Contains([]string{"localhost", "localhost.localdomain", "localhost4", "localhost6", "ip6-localhost", "ip6-loopback"}, host)
+}
+
+// Addresses returns the addresses of a host, which is a name or an IP address, with IPv4 first. Unless it fails, there
+// is at least one.
+func (f Func) Addresses(ctx context.Context, host string) ([]netip.Addr, error) {
+	literal, err := netip.ParseAddr(host)
+	found := []netip.Addr{literal}
+	if err != nil {
+		if found, err = f(ctx, host); err != nil {
+			return nil, err
+		}
+	}
+	if len(found) == 0 {
+		return nil, &net.DNSError{Name: host, Err: "no such host", IsNotFound: true}
+	}
+	var addresses []netip.Addr
+	for _, address := range found {
+		addresses = append(addresses, address.Unmap().WithZone(""))
+	}
+	slices.SortFunc(addresses, netip.Addr.Compare)
+	return addresses, nil
+}
+
+// Remote returns the addresses that are not loopback addresses.
+func Remote(addresses []netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(addresses), netip.Addr.IsLoopback)
+}
+
+// Explain says why name resolution is the cause of a failed connection to another host at address; "" if it is not. err
+// is nil if the wrong server has answered. A nil Func recognizes only unknown names.
+func (f Func) Explain(ctx context.Context, address string, err error) string {
+	var unknown *net.DNSError
+	if errors.As(err, &unknown) {
+		return fmt.Sprintf("%s: %q cannot be resolved", Failure, unknown.Name)
+	}
+	name := Name(address)
+	if name == "" || f == nil {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
+	defer cancel()
+	if found, err := f.Addresses(ctx, name); err == nil && len(Remote(found)) == 0 {
+		return fmt.Sprintf("%s: %q resolves to the loopback address %s", Failure, name, found[0])
+	}
+	return ""
+}
