@@ -1,7 +1,7 @@
 package api
 
 // ForwardTargetKey is the configuration key of a forward's default target, which receives all traffic that no port
-// specification matches.
+// specification matches. Its value is like NetworkForwardPort.TargetAddress.
 const ForwardTargetKey = "target_address"
 
 // NetworkForwardPort is a port specification of a forward.
@@ -12,7 +12,8 @@ type NetworkForwardPort struct {
 	// ListenPort is a list of ports and ranges, such as "80,8000-8010".
 	ListenPort string `json:"listen_port" yaml:"listen_port"`
 	// TargetPort is empty to leave the port unchanged, one port, or as many as ListenPort.
-	TargetPort    string `json:"target_port" yaml:"target_port"`
+	TargetPort string `json:"target_port" yaml:"target_port"`
+	// TargetAddress is an IP address. A request may name an instance of its project instead, whose address is then stored.
 	TargetAddress string `json:"target_address" yaml:"target_address"`
 	// SNAT gives connections that the target opens from a target port the listen address and port.
 	SNAT bool `json:"snat" yaml:"snat"`

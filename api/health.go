@@ -43,6 +43,8 @@ type MemberReport struct {
 	Peers []PeerReach `json:"peers" yaml:"peers"`
 	// Tunnels has the probes of the overlays' tunnels to those members.
 	Tunnels []TunnelReach `json:"tunnels,omitempty" yaml:"tunnels,omitempty"`
+	// DeadTargets has the targets of network forwards that lead nowhere from this member.
+	DeadTargets []DeadTarget `json:"dead_targets,omitempty" yaml:"dead_targets,omitempty"`
 }
 
 // TunnelReach is the result of a probe through an overlay's tunnel to another member.
@@ -58,6 +60,16 @@ type TunnelReach struct {
 	PathMTU int `json:"path_mtu" yaml:"path_mtu"`
 	// Detail says why the probe could not be run; empty if it was.
 	Detail string `json:"detail,omitempty" yaml:"detail,omitempty"`
+}
+
+// DeadTarget is a target of a network forward at which nothing answers, and which is not the fixed address of an instance.
+type DeadTarget struct {
+	Project string `json:"project" yaml:"project"`
+	Network string `json:"network" yaml:"network"`
+	Listen  string `json:"listen_address" yaml:"listen_address"`
+	// Target is empty if the forward has no target at all.
+	Target      string `json:"target_address" yaml:"target_address"`
+	ClusterWide bool   `json:"cluster_wide" yaml:"cluster_wide"`
 }
 
 // MemberHost is the result of a member's checks of its host.

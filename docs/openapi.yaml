@@ -7991,6 +7991,22 @@ components:
         unknown:
           description: '`unknown` is true if the server has the resource, but the database has no record of it.'
           type: boolean
+    DeadTarget:
+      description: DeadTarget is a target of a network forward at which nothing answers, and which is not the fixed address of an instance.
+      type: object
+      required: [project, network, listen_address, target_address, cluster_wide]
+      properties:
+        cluster_wide:
+          type: boolean
+        listen_address:
+          type: string
+        network:
+          type: string
+        project:
+          type: string
+        target_address:
+          description: '`target_address` is empty if the forward has no target at all.'
+          type: string
     DiagnosedMember:
       description: A DiagnosedMember is a member with its report, or with the reason why there is none.
       type: object
@@ -9408,6 +9424,12 @@ components:
           description: '`command_version` is the highest version of the store''s commands that the member can apply.'
           type: integer
           format: int64
+        dead_targets:
+          description: '`dead_targets` has the targets of network forwards that lead nowhere from this member.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/DeadTarget'
         disk:
           $ref: '#/components/schemas/MemberDisk'
         host:
@@ -9559,6 +9581,7 @@ components:
           description: '`snat` gives connections that the target opens from a target port the listen address and port.'
           type: boolean
         target_address:
+          description: '`target_address` is an IP address. A request may name an instance of its project instead, whose address is then stored.'
           type: string
         target_port:
           description: '`target_port` is empty to leave the port unchanged, one port, or as many as `listen_port`.'

@@ -14,7 +14,9 @@ func forwardTag(f api.NetworkForward) any { return []any{f.ListenAddress, f.Netw
 func forwardPart(f api.NetworkForward) api.NetworkForwardPut { return f.NetworkForwardPut }
 
 func (s *Server) forwardRef(c *call, project string) forwards.Ref {
-	return forwards.Ref{Project: project, Network: c.name("name"), Listen: c.name("address"), Target: s.targetOf(c)}
+	return forwards.Ref{
+		Project: project, Network: c.name("name"), Listen: c.name("address"), Target: s.targetOf(c), Leases: s.leasesByMember(c, project),
+	}
 }
 
 // networkForwardsGet lists a network's forwards on all members: GET /1.0/networks/NAME/forwards. Like its leases, they are

@@ -147,7 +147,13 @@ func (s *Server) networkPut(c *call) (reply, error) {
 		}
 		return put, err
 	}
-	leases := func(view *raftstore.View) map[string][]api.NetworkLease {
+	leases := s.leasesByMember(c, project)
+	return empty, s.cfg.Entities.UpdateNetwork(c.Context(), project, c.name("name"), s.targetOf(c), allowed, leases, c.caller.requestor())
+}
+
+// leasesByMember returns a function that collects the leases of the request's network from the members that answer, by member ID.
+func (s *Server) leasesByMember(c *call, project string) func(*raftstore.View) map[string][]api.NetworkLease {
+	return func(view *raftstore.View) map[string][]api.NetworkLease {
 		byMember := map[string][]api.NetworkLease{}
 		if own, err := s.cfg.Entities.NetworkLeases(c.Context(), project, c.name("name")); err == nil {
 			byMember[s.cfg.Store.ID()] = own
@@ -157,7 +163,6 @@ func (s *Server) networkPut(c *call) (reply, error) {
 		}
 		return byMember
 	}
-	return empty, s.cfg.Entities.UpdateNetwork(c.Context(), project, c.name("name"), s.targetOf(c), allowed, leases, c.caller.requestor())
 }
 
 // networkPost renames a network: POST /1.0/networks/NAME.

@@ -57,7 +57,7 @@ func (d *Doctor) Diagnose(ctx context.Context, view *raftstore.View) api.Diagnos
 	return diagnosisOf(evidenceOf(view, d.cfg.Now(), d.cfg.ID(), d.examine(ctx, view)))
 }
 
-// diagnoseStandalone checks only the host and its storage, since all other checks concern a cluster.
+// diagnoseStandalone checks only the host, its storage and its forwards, since all other checks concern a cluster.
 func (d *Doctor) diagnoseStandalone(ctx context.Context, view *raftstore.View) api.Diagnosis {
 	report := d.cfg.Report(ctx, "")
 	e := evidenceOf(view, d.cfg.Now(), "", map[string]examination{d.cfg.ID(): {report: &report}})
@@ -65,7 +65,9 @@ func (d *Doctor) diagnoseStandalone(ctx context.Context, view *raftstore.View) a
 		e.Members[i].Name = e.By
 	}
 	out := diagnosisOf(e)
-	out.Findings, out.Checked = append(health.StorageFindings(e), health.HostFindings(e)...), []string{"the disk", health.HostChecks}
+	out.Findings = append(health.StorageFindings(e), health.HostFindings(e)...)
+	out.Findings = append(out.Findings, health.ForwardFindings(e)...)
+	out.Checked = []string{"the disk", "network forwards", health.HostChecks}
 	return out
 }
 

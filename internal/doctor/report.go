@@ -48,11 +48,12 @@ func (r *Reporter) Report(ctx context.Context, asker string) api.MemberReport {
 		}
 		view := store.Local()
 		members := probed(view, store.ID(), asker)
-		var tunnels sync.WaitGroup
-		defer tunnels.Wait()
+		var probes sync.WaitGroup
+		defer probes.Wait()
 		if r.Host != nil {
-			tunnels.Go(func() { report.Tunnels = probeTunnels(ctx, view.View, store.ID(), members) })
+			probes.Go(func() { report.Tunnels = probeTunnels(ctx, view.View, store.ID(), members) })
 		}
+		probes.Go(func() { report.DeadTargets = r.deadTargets(ctx, view.View, store.ID()) })
 		report.Peers = r.probe(ctx, store, members)
 	})
 	report.Host = <-host

@@ -49,6 +49,8 @@ type Ref struct {
 	Project, Network, Listen string
 	// Target is the name of a member, or empty.
 	Target string
+	// Leases returns the network's DHCP leases by member ID. Create and Update need it for targets that are instance names.
+	Leases func(*raftstore.View) map[string][]api.NetworkLease
 }
 
 // network returns the network of a reference.
@@ -173,16 +175,14 @@ func (s *Service) prepare(ctx context.Context, view *raftstore.View, network *st
 	case isOwn:
 		key.MemberID = owner.ID
 	}
-	f = rowOf(key, put)
+	if f, err = resolveNames(ctx, view, ref, key, put); err != nil {
+		return f, err
+	}
 	// An older member cannot be inspected. The leader rejects the command then, and names that member.
 	if err = view.CheckNewForward(f); err == nil && view.CommandVersion() >= 3 {
 		f.MemberID, err = s.locate(ctx, view, key, listen)
 	}
 	return f, err
-}
-
-func rowOf(key state.ForwardKey, put api.NetworkForwardPut) state.Forward {
-	return state.Forward{ForwardKey: key, Description: put.Description, Config: put.Config, Ports: put.Ports}
 }
 
 // Update replaces the writable part of a forward with the result of change, which may be called repeatedly.
@@ -200,7 +200,10 @@ func (s *Service) Update(ctx context.Context, ref Ref, change func(api.NetworkFo
 		if err != nil {
 			return err
 		}
-		err = s.commit(ctx, f.ForwardKey, state.KindForwardUpdate, state.ForwardUpdate{Forward: rowOf(f.ForwardKey, put), Expect: f.Hash()}, by)
+		next, err := resolveNames(ctx, view, ref, f.ForwardKey, put)
+		if err == nil {
+			err = s.commit(ctx, f.ForwardKey, state.KindForwardUpdate, state.ForwardUpdate{Forward: next, Expect: f.Hash()}, by)
+		}
 		if attempt == maxAttempts || !errors.Is(err, api.PreconditionFail) {
 			return failed("updating", err)
 		}

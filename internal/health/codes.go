@@ -43,6 +43,7 @@ const (
 	ReplicaDegraded Code = "replica_degraded"
 	DivergedCopy    Code = "diverged_copy"
 	Unprotected     Code = "unprotected"
+	ForwardDead     Code = "forward_dead"
 
 	TunnelBlocked   Code = "tunnel_blocked"
 	TunnelMTU       Code = "tunnel_mtu"
@@ -66,7 +67,7 @@ func Codes() []Code {
 		NoQuorum, MemberOffline, MemberHangs, MemberSlow, MemberUnheard, MemberRefuses, WrongServer, AddressWrong, OneWay, LinkBroken, Partition, ClockSkew,
 		VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag, CertExpired, CertNotYetValid, CertExpires,
 		TooFewVoters, NoSlack, Fenced, Copied, Rival, Removed, NotReturned, RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, UnknownData,
-		ReplicaDegraded, DivergedCopy, Unprotected, TunnelBlocked, TunnelMTU, TunnelUnchecked,
+		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
 		NotListening, PoolCleanup, ZFSEncryption,
 	}

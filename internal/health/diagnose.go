@@ -17,7 +17,7 @@ func Diagnose(e Evidence) []api.Finding {
 		return d.findings // its knowledge of the other members is out of date
 	}
 	for _, look := range []func(){
-		d.quorum, d.addresses, d.absent, d.slow, d.links, d.tunnels, d.leaders, d.clocks, d.versions, d.disks, d.lag, d.certificates, d.voters, d.transitions, d.awaited, d.entities, d.unknownData, d.replicas, d.hosts,
+		d.quorum, d.addresses, d.absent, d.slow, d.links, d.tunnels, d.leaders, d.clocks, d.versions, d.disks, d.lag, d.certificates, d.voters, d.transitions, d.awaited, d.entities, d.unknownData, d.replicas, d.forwards, d.hosts,
 	} {
 		look()
 	}

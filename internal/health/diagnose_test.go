@@ -612,6 +612,13 @@ var cases = []struct {
 		[]string{"warning unprotected m2"}, []string{"replication.failover=manual"},
 	},
 	{
+		"a forward that leads nowhere", 3,
+		func(e *Evidence) {
+			e.Members[1].Report.DeadTargets = []api.DeadTarget{{Project: "default", Network: "br0", Listen: "192.0.2.50", Target: "10.0.0.2"}}
+		},
+		[]string{"warning forward_dead m2"}, []string{"incus network forward edit br0 192.0.2.50"},
+	},
+	{
 		"tunnels that are blocked, narrow and unverified", 3,
 		func(e *Evidence) {
 			to := func(network, member string, reached bool, pathMTU int) api.TunnelReach {

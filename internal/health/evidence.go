@@ -93,7 +93,7 @@ func Checked() []string {
 	return []string{
 		"quorum", "unreachable or slow members", "connectivity in both directions", "agreement on the leader", "clocks", "versions",
 		"disks", "replication lag", "certificates", "number of voters", "recovery, removal and maintenance",
-		"storage pools, networks and volumes", "overlay tunnels", HostChecks,
+		"storage pools, networks and volumes", "overlay tunnels", "network forwards", HostChecks,
 	}
 }
 

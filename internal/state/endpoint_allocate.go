@@ -25,6 +25,8 @@ type allocator struct {
 	// readdress has the IDs of the networks whose addressing has changed.
 	readdress map[string]bool
 	pools     map[string]*addressPool // by network ID and family
+	// reserved caches transaction.reservedTargets, by network ID.
+	reserved map[string]map[netip.Addr]bool
 	// instances holds the IDs of the instances whose stored endpoints are being replaced.
 	instances map[string]bool
 	claimed   map[string]*Endpoint // by claimKey
@@ -48,6 +50,7 @@ type overlayNIC struct {
 func newAllocator(tx *transaction, readdress map[string]bool) *allocator {
 	return &allocator{
 		tx: tx, readdress: readdress, pools: map[string]*addressPool{}, instances: map[string]bool{}, claimed: map[string]*Endpoint{},
+		reserved: map[string]map[netip.Addr]bool{},
 	}
 }
 
@@ -276,13 +279,22 @@ func (a *allocator) pickAddress(n *overlayNIC, f family) {
 	if n.device[string(f)+".address"] != "" || len(pool.dynamic) == 0 {
 		return
 	}
-	address, ok := pool.pick(n.next.Key(), func(address netip.Addr) bool { return a.holder(n, address.String()) == nil })
+	if a.reserved[n.network.ID] == nil {
+		a.reserved[n.network.ID] = a.tx.reservedTargets(n.network.ID)
+	}
+	unheld := func(address netip.Addr) bool { return a.holder(n, address.String()) == nil }
+	address, ok := pool.pick(n.next.Key(), func(address netip.Addr) bool { return unheld(address) && !a.reserved[n.network.ID][address] })
 	if ok {
 		a.take(n, f.address(&n.next), address.String())
 		return
 	}
-	a.reject(n, api.Errorf(api.BadRequest, "No free %s address on network %q for %s", f.title(), n.network.Name, a.describe(&n.next)).
-		WithHint("delete unused instances, since stopped ones keep their addresses, or enlarge %[1]s.address or %[1]s.dhcp.ranges", f))
+	err := api.Errorf(api.BadRequest, "No free %s address on network %q for %s", f.title(), n.network.Name, a.describe(&n.next)).
+		WithHint("delete unused instances, since stopped ones keep their addresses, or enlarge %[1]s.address or %[1]s.dhcp.ranges", f)
+	if _, onlyReserved := pool.pick(n.next.Key(), unheld); onlyReserved {
+		err = err.WithHint("the unused ones are targets of network forwards; set one as the NIC's %[1]s.address, or enlarge the network's "+
+			"%[1]s.address or %[1]s.dhcp.ranges", f)
+	}
+	a.reject(n, err)
 }
 
 // checkForwarded rejects a change of a network that would take from a NIC the address to which a forward leads.
@@ -373,9 +385,10 @@ func (a *allocator) store(ids []string, nics []*overlayNIC) {
 // goes without an address until one is released.
 func (tx *transaction) allocateHosts(network *Entity) {
 	pools := map[family]*addressPool{ipv4: poolOf(network, ipv4), ipv6: poolOf(network, ipv6)}
+	reserved := tx.reservedTargets(network.ID)
 	free := func(address netip.Addr) bool {
 		_, taken := endpointTable.get(tx.Txn, "claim", claimKey(network.ID, address.String()))
-		return !taken
+		return !taken && !reserved[address]
 	}
 	for _, member := range network.memberIDs() {
 		sum := sha256.Sum256([]byte(hostKey(network.ID, member)))

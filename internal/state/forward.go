@@ -105,7 +105,7 @@ func applyForwardCreate(tx *transaction, b *ForwardCreate) (any, error) {
 // CheckNewForward returns the error with which "forward.create" would reject f.
 func (v *View) CheckNewForward(f Forward) error {
 	_, _, err := (&transaction{Txn: v.txn, counts: v.counts}).checkNewForward(f)
-	return err
+	return rewordError(err)
 }
 
 // ForwardUpdate is the body of "forward.update", version 1.

@@ -4,6 +4,14 @@ package state
 // in the same order.
 var rewordings = []struct{ released, current string }{
 	{
+		"use an IP address; incus list shows those of the instances",
+		"use the name of an instance, or an IP address",
+	},
+	{
+		"to listen on all addresses of a host, use a proxy device",
+		"use an address of a member or, on an overlay, an unused address of the members' LAN; only a proxy device listens on all addresses",
+	},
+	{
 		"choose another, or let one be chosen: %s=auto",
 		"choose another address, or set %s=auto",
 	},

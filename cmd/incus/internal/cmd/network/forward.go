@@ -16,11 +16,14 @@ import (
 // forwardResource is the resource type of forwards, whose names are their listen addresses.
 type forwardResource = resource.Type[api.NetworkForward, api.NetworkForwardPut]
 
+// targetHelp explains the targets of a forward.
+const targetHelp = "A target is an IP address, or the name of an instance, which is replaced with its address on the network."
+
 // forwardType returns the resource type for the forwards of a network. *network is set when a command runs.
 func forwardType(a *cli.App, network *string) *forwardResource {
 	return &forwardResource{
 		App: a, Path: "network forward", Noun: "network forward", Argument: "<network> <listen-address>", Located: true,
-		ExampleName: "incusbr0 192.0.2.50", ExamplePair: "target_address=10.1.2.10",
+		ExampleName: "incusbr0 192.0.2.50", ExamplePair: "target_address=web",
 		ExampleYAML: "description: Web server\nconfig:\n  target_address: 10.1.2.10\nports:\n- protocol: tcp\n  listen_port: 80,8000-8010\n" +
 			"  target_address: 10.1.2.11\n  target_port: \"80\"\n",
 		DeletedFormat: "Network forward %s deleted",
@@ -43,21 +46,21 @@ func forwardType(a *cli.App, network *string) *forwardResource {
 
 // forwardCommand returns "incus network forward".
 func forwardCommand(a *cli.App) *cobra.Command {
-	cmds := []*cobra.Command{forwardCreateCommand(a), forwardListCommand(a),
-		cli.NewGroup("port", "Manage the ports of a network forward", withNetworkArg(a, portAddCommand), withNetworkArg(a, portRemoveCommand))}
+	network := new(string) // only one command runs
+	r := forwardType(a, network)
+	cmds := []*cobra.Command{forwardCreateCommand(a), forwardListCommand(a), cli.NewGroup("port", "Manage the ports of a network forward",
+		withNetworkArg(a, network, portAddCommand(r, network)), withNetworkArg(a, network, portRemoveCommand(r)))}
 	for _, command := range []func(*forwardResource) *cobra.Command{
 		(*forwardResource).ShowCommand, (*forwardResource).GetCommand, (*forwardResource).SetCommand, (*forwardResource).UnsetCommand,
 		(*forwardResource).EditCommand, forwardDeleteCommand,
 	} {
-		cmds = append(cmds, withNetworkArg(a, command))
+		cmds = append(cmds, withNetworkArg(a, network, command(r)))
 	}
 	return cli.NewGroup("forward", "Manage network forwards", cmds...)
 }
 
-// withNetworkArg adapts a generic resource command to take the network before the listen address.
-func withNetworkArg(a *cli.App, command func(*forwardResource) *cobra.Command) *cobra.Command {
-	network := new(string)
-	cmd := command(forwardType(a, network))
+// withNetworkArg adapts a generic resource command to take the network before the listen address, and to store it in *network.
+func withNetworkArg(a *cli.App, network *string, cmd *cobra.Command) *cobra.Command {
 	check, run, complete := cmd.Args, cmd.RunE, cmd.ValidArgsFunction
 	// shift removes the network from args. The address always gets a remote prefix, since it may contain colons.
 	shift := func(args []string) (rest []string, err error) {
@@ -114,6 +117,7 @@ func forwardCreateCommand(a *cli.App) *cobra.Command {
 	cmd.Long = cmd.Short + ".\n\n" +
 		"On an overlay the forward is cluster-wide, and the member that runs its target announces the listen address.\n" +
 		"On other bridges, or with --target, it belongs to one member, which must already receive the traffic for the address.\n\n" +
+		targetHelp + "\n\n" +
 		"If stdin is not a terminal, the description, configuration and ports are read from it as YAML."
 	cmd.Example = r.Example("create", "") + "\n" + r.Example("create", r.ExamplePair)
 	r.AddDescriptionFlag(cmd, &description)

@@ -2,6 +2,7 @@ package network
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -25,24 +26,45 @@ func changePorts(ctx context.Context, r *forwardResource, c *client.Client, addr
 	})
 }
 
-func portAddCommand(r *forwardResource) *cobra.Command {
+func portAddCommand(r *forwardResource, network *string) *cobra.Command {
 	var port api.NetworkForwardPort
-	cmd := r.MemberCommand(r.Usage("add")+" <protocol> <listen-ports> <target-address> [<target-ports>]", "Add ports to a network forward", 4, 5,
+	var create bool
+	cmd := r.MemberCommand(r.Usage("add")+" <protocol> <listen-ports> <target> [<target-ports>]", "Add ports to a network forward", 4, 5,
 		func(ctx context.Context, c *client.Client, address string, args []string) error {
 			port.Protocol, port.ListenPort, port.TargetAddress = args[0], args[1], args[2]
 			if len(args) > 3 {
 				port.TargetPort = args[3]
 			}
-			return changePorts(ctx, r, c, address, func(ports []api.NetworkForwardPort) ([]api.NetworkForwardPort, error) {
+			add := func(ports []api.NetworkForwardPort) ([]api.NetworkForwardPort, error) {
 				return append(ports, port), nil
-			})
+			}
+			err := changePorts(ctx, r, c, address, add)
+			if !isMissingForward(err) {
+				return err
+			}
+			if !create {
+				return api.AsError(err).WithHint("add --create to create it, or see incus network forward list %s", *network)
+			}
+			post := api.NetworkForwardsPost{ListenAddress: address}
+			post.Ports = []api.NetworkForwardPort{port}
+			if err := c.CreateNetworkForward(ctx, *network, post); err != nil {
+				return err
+			}
+			r.App.Infof("Network forward %s created", address)
+			return nil
 		})
 	cmd.Aliases = []string{"create"}
 	cmd.Long = cmd.Short + ".\n\nThe protocol is tcp or udp. Ports are lists such as 80,443,8000-8010. Give no target port to leave the port\n" +
-		"unchanged, one, or as many as listen ports."
-	cmd.Example = r.Example("port add", "tcp 80,443 10.1.2.10") + "\n" + r.Example("port add", "tcp 2222 10.1.2.11 22")
+		"unchanged, one, or as many as listen ports.\n\n" + targetHelp
+	cmd.Example = r.Example("port add", "tcp 80,443 web --create") + "\n" + r.Example("port add", "tcp 2222 10.1.2.11 22")
 	cmd.Flags().StringVar(&port.Description, "description", "", "Set the description of the ports to `TEXT`")
+	cmd.Flags().BoolVar(&create, "create", false, "Create the forward if it does not exist")
 	return cmd
+}
+
+// isMissingForward reports whether a GET has found the network, but not the forward. Only the protocol's text tells them apart.
+func isMissingForward(err error) bool {
+	return errors.Is(err, api.NotFound) && api.AsError(err).Message == "Network forward not found"
 }
 
 func portRemoveCommand(r *forwardResource) *cobra.Command {

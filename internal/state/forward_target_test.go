@@ -1,0 +1,41 @@
+package state
+
+import (
+	"strings"
+	"testing"
+
+	"incusd/api"
+)
+
+func TestTargetOfAForwardIsNotAllocatedToAnotherInstance(t *testing.T) {
+	w := withOverlay(t, "ipv4.dhcp.ranges=10.0.0.2-10.0.0.3")
+	w.forward("", "192.0.2.1", "tcp 80 10.0.0.2")
+	w.launchOnBridge(1, "id1")
+	if got := w.endpoint("i1").IPv4; got != "10.0.0.3" {
+		t.Errorf("the instance has %s", got)
+	}
+	if err := w.refused(api.BadRequest, KindInstanceCreate, onBridge(2, "id1")); !strings.Contains(err.Hint, "targets of network forwards") {
+		t.Errorf("hint: %s", err.Hint)
+	}
+	if warnings := w.importOnBridge(2, []string{"10.0.0.2"}); len(warnings) > 0 || w.endpoint("i2").IPv4 != "10.0.0.2" {
+		t.Errorf("an import got %s: %q", w.endpoint("i2").IPv4, warnings)
+	}
+}
+
+func TestTargetOfAForwardIsNotAllocatedToAMember(t *testing.T) {
+	w := withOverlay(t)
+	w.forward("", "192.0.2.1", "target_address=10.0.0.251")
+	w.joinOverlay("4")
+	if host, ok := w.s.View().HostEndpoint("br0", "id4"); !ok || host.IPv4 != "10.0.0.250" {
+		t.Errorf("the new member has %+v", host)
+	}
+}
+
+func TestRecoveredInstanceGetsTheTargetOfAForward(t *testing.T) {
+	w := withOverlay(t, "ipv4.dhcp.ranges=10.0.0.2-10.0.0.2")
+	w.forward("", "192.0.2.1", "tcp 80 10.0.0.2")
+	w.must(KindInstanceRecover, InstanceRecover{Instance: onBridge(1, "id1").Instance})
+	if got := w.endpoint("i1").IPv4; got != "10.0.0.2" {
+		t.Errorf("the instance has %s", got)
+	}
+}
