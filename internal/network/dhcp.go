@@ -36,6 +36,9 @@ func (m *Manager) serverArgs(n Network) ([]string, error) {
 	} else {
 		args = append(args, "--dhcp-hostsfile="+m.hosts(n.Name))
 	}
+	if !configuresLogging(n) {
+		args = append(args, "--quiet-dhcp", "--quiet-dhcp6", "--quiet-ra") // errors are still logged
+	}
 	if os.Geteuid() == 0 {
 		args = append(args, "--user=nobody")
 	}

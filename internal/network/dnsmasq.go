@@ -61,6 +61,9 @@ func (m *Manager) startServer(n Network) error {
 		network: n, pidFile: filepath.Join(m.dir(n), pidFile), processFile: filepath.Join(m.dir(n), processFile), adopted: adopted,
 		shared: func() bool { return m.servedByAnother(n) }, onHealthChange: func() { m.healthChanged(n.ID) },
 	}
+	if !configuresLogging(n) {
+		s.logFile = filepath.Join(m.dir(n), logFile)
+	}
 	err = s.start()
 	if isPortTaken(err) && n.Config["dns.mode"] == "none" { // the host may have a DNS server of its own
 		s.log.Warn("a port is in use; starting dnsmasq without DNS", "err", err)

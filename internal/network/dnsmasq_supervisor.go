@@ -39,6 +39,8 @@ type server struct {
 	key     string // what it was started with; see serverKey
 	raw     string // the file with the administrator's own lines
 	pidFile string
+	// logFile receives the log of the process; empty if that is left to syslog.
+	logFile string
 	// processFile is written for each process; see adoptable.
 	processFile string
 	// adopted is the PID of a process that already runs; 0 if one must be started.
@@ -64,6 +66,7 @@ func (s *server) start() error {
 	first := make(chan error, 1)
 	go func() {
 		defer close(s.exited)
+		defer s.relayLog()()
 		s.run(first)
 	}()
 	return <-first
@@ -178,7 +181,8 @@ func (s *server) runOnce(ready, stable func()) (served bool, err error) {
 	if err := errors.Join(ignoreMissing(os.Remove(s.pidFile)), ignoreMissing(os.Remove(s.processFile))); err != nil {
 		return false, err
 	}
-	cmd := exec.Command("dnsmasq", s.args...)
+	cmd := exec.Command("dnsmasq", slices.Concat(s.args, s.logArgs())...)
+	cmd.Env = append(os.Environ(), "LC_ALL=C") // its messages are matched in English
 	output := new(tailBuffer)
 	cmd.Stderr, cmd.WaitDelay = output, time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // signals for the daemon's process group must not reach it

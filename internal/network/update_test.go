@@ -52,7 +52,7 @@ func (m *Manager) seen(t *testing.T, n Network) string {
 	hosts, err := filepath.Glob(m.hosts(n.Name) + "/*")
 	must(t, err)
 	for _, file := range append(files, hosts...) {
-		if file == m.hosts(n.Name) || filepath.Base(file) == processFile {
+		if file == m.hosts(n.Name) || filepath.Base(file) == processFile || filepath.Base(file) == logFile {
 			continue
 		}
 		content, err := os.ReadFile(file)
