@@ -27,6 +27,8 @@ type DNAT struct {
 	Subnet netip.Prefix
 	// SNAT gives connections that the target opens from a target port the listen address and port.
 	SNAT bool
+	// Resolvers are local addresses whose DNS port an unspecified Listen does not match.
+	Resolvers []netip.Addr
 }
 
 // ForwardOwner begins the owners whose rules precede the others. A proxy device that listens on all addresses would otherwise
@@ -119,6 +121,9 @@ func dnatChains(owner, link string, rules []DNAT) []chain {
 	in, out, post := empty("dnat.", "prerouting priority "+priority), empty("dnatout.", "output priority "+priority), empty("snat.", "postrouting priority 99")
 	hairpins := map[netip.Addr]bool{}
 	for _, r := range rules {
+		for _, a := range r.Resolvers {
+			in.rules = append(in.rules, fmt.Sprintf("%s daddr %s %s dport %d accept", r.header(), a, r.Protocol, dnsPort))
+		}
 		in.rules = append(in.rules, r.redirects()...)
 		if r.SNAT {
 			post.rules = append(post.rules, r.sourceRules()...)

@@ -68,6 +68,7 @@ func (s staleFlows) translate(rules []DNAT, protocol uint8, to netip.AddrPort) (
 	for _, r := range rules {
 		switch {
 		case r.Listen != to.Addr() && !(r.Listen.IsUnspecified() && r.Listen.Is4() == to.Addr().Is4() && s.local[to.Addr()]):
+		case to.Port() == dnsPort && slices.Contains(r.Resolvers, to.Addr()):
 		case r.Protocol == "":
 			return netip.AddrPortFrom(r.Target, to.Port()), true
 		case r.Protocol == "udp" && protocol == unix.IPPROTO_UDP && r.ListenPorts.Contains(to.Port()):

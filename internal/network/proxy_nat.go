@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -23,18 +24,24 @@ import (
 // Without a static address, dynamic is true, and the caller repeats the call to follow the NIC's current address. It
 // fails with api.BadRequest, and removes the rules, if no NIC fits. A loopback listen address, from which the kernel
 // routes nothing, gets no rules.
+//
+// A wildcard listen address leaves the bridges their DNS servers. Since bridges come and go, dynamic is true then, too.
 func (m *Manager) SetProxyNAT(ctx context.Context, container, device string, rule DNAT) (dynamic bool, err error) {
 	owner := proxyOwner(container, device)
 	nics, err := m.bridgedNICs(container)
 	if err != nil {
 		return false, err
 	}
+	sparesDNS := rule.Listen.IsUnspecified() && rule.ListenPorts.Contains(dnsPort)
+	if sparesDNS {
+		rule.Resolvers = slices.SortedFunc(maps.Keys(m.serverAddresses(rule.Listen.Is4())), netip.Addr.Compare)
+	}
 	family := map[bool]string{true: "IPv4", false: "IPv6"}[rule.Target.Is4()]
 	for _, nic := range nics {
 		text := map[bool]string{true: nic.NIC.Settings.Host.IPv4, false: nic.NIC.Settings.Host.IPv6}[rule.Target.Is4()]
 		if static, err := netip.ParseAddr(text); err == nil && (rule.Target == static || rule.Target.IsUnspecified()) {
 			rule.Target = static
-			return false, m.setNATTarget(ctx, owner, nic, rule)
+			return sparesDNS, m.setNATTarget(ctx, owner, nic, rule)
 		}
 	}
 	if !rule.Target.IsUnspecified() {

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path"
 	"strings"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 
@@ -66,28 +65,6 @@ func errListen(endpoint string, cause error) error {
 		return err.WithHint("choose another address or port, or stop the program that listens there")
 	}
 	return err
-}
-
-// probe fails if a program on the host listens on one of the device's ports.
-func probe(d Device) error {
-	// A process that is forked meanwhile would hold the port until its exec.
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
-	network := d.Listen.Network
-	if d.NAT && d.Listen.IP.Is4() { // rules serve one family
-		network += "4"
-	} else if d.NAT {
-		network += "6"
-	}
-	for _, endpoint := range d.Listen.Endpoints() {
-		socket, err := relay.Listen(network, endpoint)
-		if err == nil {
-			socket.Close()
-		} else if !d.NAT || errors.Is(err, unix.EADDRINUSE) { // an address that is only routed here suffices for rules
-			return errListen(endpoint, err)
-		}
-	}
-	return nil
 }
 
 // openDirectory opens the directory of a socket file. In a container, no link can lead out of its root.

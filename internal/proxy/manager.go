@@ -32,6 +32,7 @@ const stepTimeout = 30 * time.Second
 type NAT interface {
 	SetProxyNAT(ctx context.Context, container, device string, rule network.DNAT) (dynamic bool, err error)
 	RemoveProxyNAT(ctx context.Context, container, device string) error
+	ServerAt(protocol string, endpoint netip.AddrPort) (bridge string)
 }
 
 // Config configures a Manager.
@@ -223,7 +224,7 @@ func (m *Manager) checkPorts(container, name string, devices map[string]Device) 
 	if err := m.checkClaims(d, ""); err != nil {
 		return err
 	}
-	return probe(d)
+	return m.probe(d)
 }
 
 // checkClaims fails if another device has one of the ports. Rules bind no socket, so the kernel cannot tell. It ignores
@@ -257,7 +258,7 @@ func (m *Manager) start(ctx context.Context, container, name string, d Device) e
 	p := &proxy{container: container, name: name, record: record{Device: d, Init: init.pid}, init: init}
 	m.mu.Lock()
 	if err = m.checkClaims(d, ""); err == nil && d.usesRules() {
-		err = probe(d)
+		err = m.probe(d)
 	}
 	if err == nil {
 		m.add(p)

@@ -22,3 +22,24 @@ func TestDNSMasqLogsOnlyItsProblems(t *testing.T) {
 		}
 	}
 }
+
+func TestNATProxySharesPort53WithTheBridges(t *testing.T) {
+	h := withContainers(t)
+	client := h.outside().site()
+	const add = "incus config device add a "
+	h.incus("launch", "tiny", "a", "-n", "br0")
+	h.sh("incus config device set a eth0 ipv4.address="+h.addressOf("a"), "")
+	h.siteOf("a").serve("container", "udp", ":53")
+	h.site().serve("stub", "udp", "127.0.0.53:53")
+	h.sh("! "+add+"dns proxy listen=udp:0.0.0.0:53 connect=udp:127.0.0.1:53", `dnsmasq of network "br0"(?s).*nat=true`)
+	h.sh("! "+add+"dns proxy nat=true listen=udp:10.9.0.1:53 connect=udp:0.0.0.0:53", `dnsmasq of network "br0"`)
+	h.sh("! "+add+"dhcp proxy nat=true listen=udp:0.0.0.0:67 connect=udp:0.0.0.0:67", `dnsmasq of network "br0"(?s).*DHCP`)
+	h.site().serve("host", "tcp", "192.0.2.101:53")
+	h.sh("! "+add+"dns proxy nat=true listen=tcp:0.0.0.0:53 connect=tcp:0.0.0.0:53", "192.0.2.101:53(?s).*stop the program")
+
+	h.sh(add+"dns proxy nat=true listen=udp:0.0.0.0:53 connect=udp:0.0.0.0:53", "")
+	client.reaches("udp", "192.0.2.101:53", "container 192.0.2.1")
+	h.sh("incus exec a -- busybox nslookup -type=a a.incus 10.9.0.1", `Address: 10\.9\.0\.`)
+	h.sh("incus network create br1 ipv4.address=10.8.0.1/24 ipv6.address=none", "")
+	h.await("timeout 1 busybox nslookup -type=a _gateway.incus 10.8.0.1", `Address: 10\.8\.0\.1`)
+}
