@@ -25,7 +25,7 @@ type tutorialStep struct {
 // includes its here-document.
 func parseTutorial(t *testing.T, page string) []tutorialStep {
 	t.Helper()
-	prompt := regexp.MustCompile(`^(server\d)# (.+)`)
+	prompt := regexp.MustCompile(`^(server\d|client)# (.+)`)
 	var steps []tutorialStep
 	for _, block := range regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)\n```$").FindAllStringSubmatch(page, -1) {
 		if block[1] != "console" || !prompt.MatchString(block[2]) {
