@@ -25,6 +25,11 @@ func TestIncusClientManagesForwards(t *testing.T) {
 		network forward list fwd0 -f csv => 2001:db8::1,,fd97::2,1
 		network forward show fwd0 2001:db8::1 => target_port: 90,91
 		network forward port remove fwd0 2001:db8::1 udp 80-81
+		storage create local dir
+		create --empty web -s local -n fwd0
+		network forward port add fwd0 2001:db8::1 tcp 80 web
+		network forward show fwd0 2001:db8::1 => target_address: fd97::1266:
+		delete web
 		network forward delete fwd0 2001:db8::1 => Network forward 2001:db8::1 deleted
 		network delete fwd0`) {
 		step, want, _ := strings.Cut(strings.TrimSpace(line), " => ")
