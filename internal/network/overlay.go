@@ -24,7 +24,7 @@ type Overlay struct {
 	Port, VNI, MTU int
 	// Tunnels holds the known tunnel addresses, including this member's, by member ID.
 	Tunnels map[string]netip.Addr
-	// Translated is true if this member's tunnel address may be one that a router translates to this host.
+	// Translated is true if a router translates this member's tunnel address to this host.
 	Translated bool
 	// Problem says why this member has no usable tunnel address. It makes the network degraded.
 	Problem error

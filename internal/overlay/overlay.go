@@ -135,7 +135,7 @@ func (s *syncer) clusterOf(view *state.View, e *state.Entity, self string) netwo
 			cluster.Tunnels[member] = address
 		}
 	}
-	cluster.Translated = s.cfg.translated(sourceOf(view, e, self))
+	cluster.Translated = row.Tunnels[self].Translated
 	cluster.Problem = s.reporter.problem(e.ID)
 	return cluster
 }

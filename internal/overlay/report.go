@@ -2,11 +2,13 @@ package overlay
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"reflect"
 	"sync"
 	"time"
 
+	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
@@ -88,7 +90,11 @@ func (r *reporter) report(ctx context.Context, id string, s source) error {
 		return err
 	}
 	body := state.OverlayReport{NetworkID: id, MemberID: s.member, Tunnel: tunnel}
-	if _, err := raftstore.Propose(ctx, r.cfg.Store, state.KindOverlayReport, r.cfg.Now(), nil, body); err != nil {
+	_, err = raftstore.Propose(ctx, r.cfg.Store, state.KindOverlayReport, r.cfg.Now(), nil, body)
+	if errors.Is(err, api.UpgradeUnfinished) {
+		return api.Errorf(api.UpgradeUnfinished, "A tunnel behind NAT needs all members to be upgraded")
+	}
+	if err != nil {
 		r.cfg.Log.Debug("cannot report the tunnel address; retrying", "network", id, "err", err)
 	}
 	return nil

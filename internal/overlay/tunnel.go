@@ -89,8 +89,12 @@ func (s source) peerTunnels() (tunnels []netip.Addr) {
 	return tunnels
 }
 
-// translated reports whether the tunnel address may be one that a router translates to this host.
-func (p *Planner) translated(s source) bool { return s.configured == "" && p.ListensOnAll(s.address) }
+// mayBeTranslated reports whether a router may translate an address that this host lacks to it. An address that the host has had
+// is only missing, such as that of a VPN that is down. Sending from another address would then bypass the VPN.
+func (p *Planner) mayBeTranslated(s source, address netip.Addr) bool {
+	wasOwn := s.reported.Addr() == address && !s.reported.Translated
+	return !wasOwn && s.configured == "" && p.ListensOnAll(s.address)
+}
 
 // findTunnel returns this member's end of an overlay. Of several addresses it prefers those with the IP version of most
 // other members, then the reported one, then IPv4, so that members whose names have both versions agree.
@@ -119,13 +123,13 @@ func (p *Planner) findTunnel(ctx context.Context, s source) (state.Tunnel, error
 			return state.Tunnel{Address: address.String(), MTU: mtu}, nil
 		}
 	}
-	if !p.translated(s) {
+	public := candidates[0]
+	if !p.mayBeTranslated(s, public) {
 		return state.Tunnel{}, err
 	}
-	public := candidates[0]
 	peers = slices.DeleteFunc(peers, func(peer netip.Addr) bool { return peer.Is4() != public.Is4() })
 	mtu, _ := p.Host.UnderlayMTU(p.Host.RouteSource(append(peers, public)...)) // without a route the MTU is unknown
-	return state.Tunnel{Address: public.String(), MTU: mtu}, nil
+	return state.Tunnel{Address: public.String(), MTU: mtu, Translated: true}, nil
 }
 
 // candidates returns the addresses that the member's tunnel could have. There are none if it needs no tunnel.

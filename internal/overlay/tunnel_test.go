@@ -77,6 +77,7 @@ func TestTunnelHasAnAddressThatTheOthersReach(t *testing.T) {
 		{"gone:8443", "", "", "error"},
 		{"203.0.113.1:8443", "", "peer:8443=192.0.2.2", "error"},
 		{"203.0.113.1:1", "", "peer:8443=192.0.2.2", "203.0.113.1"},
+		{"203.0.113.1:1", "203.0.113.1", "peer:8443=192.0.2.2", "error"}, // the address of a VPN that is down
 	} {
 		tunnel, err := testPlanner().findTunnel(t.Context(), source{address: c.address, reported: state.Tunnel{Address: c.reported}, peers: peersOf(c.peers)})
 		if err != nil {

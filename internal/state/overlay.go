@@ -36,6 +36,8 @@ type Tunnel struct {
 	Address string `json:"address,omitempty"`
 	// MTU is that of the interface with Address; 0 if there is none.
 	MTU int `json:"mtu,omitempty"`
+	// Translated says that a router translates Address to the member, which has another one. It is set from version 4 on.
+	Translated bool `json:"translated,omitempty"`
 }
 
 var overlayTable = &table[Overlay]{
@@ -137,6 +139,13 @@ type OverlayReport struct {
 	NetworkID string `json:"network_id"`
 	MemberID  string `json:"member_id"`
 	Tunnel    Tunnel `json:"tunnel"`
+}
+
+func (b *OverlayReport) requiredVersion() int {
+	if b.Tunnel.Translated {
+		return 4
+	}
+	return 3
 }
 
 func applyOverlayReport(tx *transaction, b *OverlayReport) (any, error) {
