@@ -3,7 +3,9 @@ package join
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -118,9 +120,12 @@ func (a *attempt) verifyNamesWith(ctx context.Context, address string, cert *x50
 	}
 	if name := resolve.Name(address); name != "" && ctx.Err() == nil {
 		_, err = a.cfg.Lookup(ctx, name)
+		if failure := new(net.DNSError); errors.As(err, &failure) && !failure.IsNotFound { // a slow or failing DNS server
+			return nil
+		}
 		if cause := a.cfg.Lookup.Explain(ctx, address, err); cause != "" {
 			return []api.Error{*api.Errorf(api.AddressUnreach, "This server cannot reach the member at %s: %s", address, cause).
-				WithHint("fix the name on this host (DNS or /etc/hosts); if that member has been removed, issue a new token")}
+				WithHint("fix the name on this host (DNS or /etc/hosts); if that member is offline or has been removed, issue a new token")}
 		}
 	}
 	return nil

@@ -95,7 +95,8 @@ func (l *Listeners) Set(addresses ...string) error {
 func (l *Listeners) follow(configured func() []string, required func(address string) bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	want := needed(append(slices.Sorted(maps.Keys(l.held)), configured()...))
+	all := append(slices.Sorted(maps.Keys(l.held)), configured()...)
+	want := needed(all)
 	opened, unavailable := make(map[string]net.Listener), make(map[string]error)
 	var gone []string
 	for _, a := range want {
@@ -109,6 +110,7 @@ func (l *Listeners) follow(configured func() []string, required func(address str
 			opened[a] = ln
 		case !required(a):
 			unavailable[a] = err
+			want = append(want, l.openCovered(a, all, opened)...)
 		default:
 			for _, o := range opened {
 				o.Close()
@@ -128,6 +130,24 @@ func (l *Listeners) follow(configured func() []string, required func(address str
 		}
 	}
 	return nil
+}
+
+// openCovered adds to opened the addresses that an unavailable wildcard would have covered, as far as they are available. It
+// returns all those addresses.
+func (l *Listeners) openCovered(wildcard string, addresses []string, opened map[string]net.Listener) (covered []string) {
+	for _, a := range addresses {
+		if a == wildcard || !config.Covers(wildcard, a) || l.closed {
+			continue
+		}
+		covered = append(covered, a)
+		if l.open[a] != nil || opened[a] != nil {
+			continue
+		}
+		if ln, err := l.cfg.Listen(networkOf(a), a); err == nil {
+			opened[a] = ln
+		}
+	}
+	return covered
 }
 
 // Unavailable returns the errors of the configured addresses that are not open, sorted by address.

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -66,9 +67,14 @@ func metricsAddress(local map[string]string) string {
 
 // reachableAt returns the address to listen on, so that other members reach this one at address. That is the wildcard
 // address if this host resolves the name to a loopback address: the others resolve it to an address that is unknown here.
+// An IP address with the same port in core.https_address is taken for that address, because it was chosen to exclude others.
 func (r *Reconciler) reachableAt(address string, local map[string]string) string {
 	name := resolve.Name(address)
 	if name == "" || config.ListensOnAll(local, address) {
+		return address
+	}
+	core, err := netip.ParseAddrPort(addressOf(local, config.CoreAddress))
+	if err == nil && core.Addr().IsGlobalUnicast() && strconv.Itoa(int(core.Port())) == portOf(address) {
 		return address
 	}
 	if loopback, _ := r.loopback.Load(name); loopback == true {
@@ -89,7 +95,8 @@ func (r *Reconciler) lookUp(ctx context.Context, address string) (changed bool) 
 	if err != nil {
 		return false
 	}
-	loopback := slices.ContainsFunc(found, netip.Addr.IsLoopback)
+	// net.Listen prefers IPv4, so ::1 beside an IPv4 address does no harm.
+	loopback := slices.ContainsFunc(found, func(ip netip.Addr) bool { return ip.IsLoopback() && ip.Is4() == found[0].Is4() })
 	before, _ := r.loopback.Swap(name, loopback)
 	return (before == true) != loopback
 }

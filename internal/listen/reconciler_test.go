@@ -47,6 +47,28 @@ func TestMemberBindsAnAddressWhenItBecomesAvailable(t *testing.T) {
 	})
 }
 
+func TestClusterAddressIsBoundWhileTheWildcardIsUnavailable(t *testing.T) {
+	m, log := listentest.NewMachine(), slog.New(slog.DiscardHandler)
+	other, err := m.Listen("tcp", "127.0.0.1:8443")
+	if err != nil {
+		t.Fatal(err)
+	}
+	local := map[string]string{config.CoreAddress: ":8443", config.ClusterAddress: "10.0.0.1:8443"}
+	r := NewReconciler(func() map[string]string { return local }, nil, log)
+	cfg := Config{Listen: m.Listen, Proxies: func() string { return "" }, Handler: http.NotFoundHandler(), Log: log}
+	r.HTTPS, r.Metrics = New(cfg), New(cfg)
+	defer r.Close(t.Context())
+	for range 2 {
+		if r.Reconcile(); !slices.Contains(m.Addresses(), "10.0.0.1:8443") || len(r.Unavailable()) != 1 {
+			t.Errorf("bound %v; unavailable: %v", m.Addresses(), r.Unavailable())
+		}
+	}
+	other.Close()
+	if r.Reconcile(); !slices.Equal(m.Addresses(), []string{"[::]:8443"}) {
+		t.Errorf("bound %v after the port became free", m.Addresses())
+	}
+}
+
 func TestOnlyAClusterNameThatResolvesToLoopbackListensOnAllAddresses(t *testing.T) {
 	lookup := func(_ context.Context, host string) ([]netip.Addr, error) {
 		if host == "other" {
@@ -56,7 +78,8 @@ func TestOnlyAClusterNameThatResolvesToLoopbackListensOnAllAddresses(t *testing.
 	}
 	for _, c := range []struct{ core, cluster, want string }{
 		{"self", "self", "[::]:8443"},
-		{"192.0.2.1", "self", "[::]:8443"},
+		{"192.0.2.1", "self", "192.0.2.1:8443 self:8443"},
+		{"127.0.0.1", "self", "[::]:8443"},
 		{"192.0.2.1:443", "self", "192.0.2.1:443 [::]:8443"},
 		{"0.0.0.0", "self", "0.0.0.0:8443"},
 		{"self", "", "self:8443"},

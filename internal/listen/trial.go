@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"slices"
 	"strings"
 	"syscall"
 
 	"incusd/api"
 	"incusd/internal/config"
+	"incusd/internal/resolve"
 )
 
 // Try reports whether this server could be a member at an address. It opens the address for a moment, and changes nothing.
@@ -22,22 +22,21 @@ func (r *Reconciler) Try(ctx context.Context, address string) (api.AddressTrial,
 	if err != nil || config.IsWildcard(address) {
 		return api.AddressTrial{}, api.Errorf(api.AddressInvalid, "Invalid address %q", address)
 	}
-	ip, err := netip.ParseAddr(host)
-	if err == nil {
+	if ip, err := netip.ParseAddr(host); err == nil { // with its zone
 		return r.HTTPS.try([]netip.Addr{ip}, port), nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
-	found, err := r.lookup(ctx, host)
-	if err != nil || len(found) == 0 {
+	found, err := r.lookup.Addresses(ctx, host)
+	if err != nil {
 		return problem(api.AddressUnusable, "This server cannot resolve the name %q", host), nil
 	}
-	if strings.EqualFold(host, "localhost") { // a cluster on one host
+	if resolve.IsLocalhost(host) { // a cluster on one host
 		return r.HTTPS.try(found, port), nil
 	}
-	outward := slices.DeleteFunc(slices.Clone(found), netip.Addr.IsLoopback)
+	outward := resolve.Remote(found)
 	if len(outward) == 0 {
-		return problem(api.AddressLoopbackName, "On this server %s resolves to %s (see /etc/hosts), which other servers cannot reach",
+		return problem(api.AddressLoopbackName, "On this server %s resolves to the loopback address %s (see /etc/hosts)",
 			host, found[0].Unmap()), nil
 	}
 	return r.HTTPS.try(outward, port), nil
