@@ -39,7 +39,7 @@ func (d *Dialogue) AskAddress(ctx context.Context, p *preseed.Preseed) (string, 
 				p.SetConfig("core.https_address", d.wildcardFor(address))
 			}
 			return address, nil
-		case !d.canAskAgain(ctx):
+		case !d.canAskAgain(ctx, address, trial):
 			return d.decideForScript(p, address, trial)
 		}
 		if text == fallback {
@@ -89,25 +89,33 @@ func (d *Dialogue) tryAddress(ctx context.Context, address string) (*api.Address
 }
 
 // canAskAgain reports whether a repeated question would get its own answer. The next line of a script may instead be the answer
-// to the next question, which is yes or no.
-func (d *Dialogue) canAskAgain(ctx context.Context) bool {
+// to the next question, which is yes or no. A script that has sent no line yet is only asked again if the address cannot work.
+func (d *Dialogue) canAskAgain(ctx context.Context, address string, trial *api.AddressTrial) bool {
 	if d.IsTerminal() {
 		return true
 	}
 	next, ok := d.PeekAhead(ctx)
+	if !ok {
+		return !d.mayWork(address, trial)
+	}
 	_, isAnswer := prompt.ParseYesNo(next, false)
-	return !ok || !isAnswer
+	return !isAnswer
 }
 
-// decideForScript accepts an address with a problem if it can work as the server is, and otherwise fails.
+// mayWork reports whether an address can work in spite of its problem, without a change of the server.
+func (d *Dialogue) mayWork(address string, trial *api.AddressTrial) bool {
+	listensOnAll := d.server.Config["core.https_address"] == d.wildcardFor(address)
+	return trial.Problem == api.AddressLoopbackName || trial.Problem == api.AddressNotLocal && listensOnAll
+}
+
+// decideForScript accepts an address with a problem if it may work, and otherwise fails.
 func (d *Dialogue) decideForScript(p *preseed.Preseed, address string, trial *api.AddressTrial) (string, error) {
-	listen := d.server.Config["core.https_address"]
 	switch {
 	case trial.Problem == api.AddressLoopbackName:
 		d.app.Warnf("%s; all other servers must resolve the name to this server", trial.Message)
 		return address, nil
-	case trial.Problem == api.AddressNotLocal && listen == d.wildcardFor(address):
-		p.SetConfig("core.https_address", listen)
+	case d.mayWork(address, trial):
+		p.SetConfig("core.https_address", d.wildcardFor(address))
 		return address, nil
 	case trial.Problem == api.AddressNotLocal:
 		return "", api.Errorf(api.AddressInUse, "%s", trial.Message).

@@ -89,9 +89,21 @@ func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	if err != nil {
 		return err
 	}
-	if err := p.listenOnWildcard(ctx, c); err != nil {
+	undo, err := p.listenOnWildcard(ctx, c)
+	if err != nil {
 		return err
 	}
+	err = requestJoin(ctx, a, c, p, put)
+	if err != nil && ctx.Err() == nil && !errors.Is(err, api.OutcomeUnknown) { // the daemon has given up the join
+		if undoErr := undo(); undoErr != nil {
+			a.Warnf("this server still listens on all its addresses: %v", undoErr)
+		}
+	}
+	return err
+}
+
+// requestJoin sends the result of resolveJoin to the daemon, and waits for the join.
+func requestJoin(ctx context.Context, a *cli.App, c *client.Client, p *Preseed, put *api.ClusterPut) error {
 	if ignored := p.sections(); len(ignored) > 0 {
 		a.Warnf("ignored: %s. A joining server adopts the cluster's configuration", strings.Join(ignored, ", "))
 	}
@@ -112,18 +124,19 @@ func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 
 // listenOnWildcard applies a wildcard in core.https_address before a join, and removes the key from p. A server behind NAT needs
 // it, because it cannot listen on its own cluster address. Any other value may be meant for the first member.
-func (p *Preseed) listenOnWildcard(ctx context.Context, c *client.Client) error {
+func (p *Preseed) listenOnWildcard(ctx context.Context, c *client.Client) (undo func() error, err error) {
 	const key = "core.https_address"
-	address := p.Config[key]
+	address, unchanged := p.Config[key], func() error { return nil }
 	if WildcardPort(address) == "" {
-		return nil
+		return unchanged, nil
 	}
 	delete(p.Config, key)
 	server, _, err := c.Server(ctx)
 	if err != nil || server.Config[key] == address {
-		return err
+		return unchanged, err
 	}
-	return cli.SetServerConfig(ctx, c, api.ConfigMap{key: address})
+	set := func(value string) error { return cli.SetServerConfig(ctx, c, api.ConfigMap{key: value}) }
+	return func() error { return set(server.Config[key]) }, set(address)
 }
 
 // rejoin is Join for a server that already has the member name and the cluster certificate. The daemon decides whether

@@ -9,7 +9,8 @@ import (
 )
 
 var (
-	tokenKey = regexp.MustCompile(`^([ \t]*cluster_token:)(.*)$`)
+	sectionKey = regexp.MustCompile(`^(\w+):`)
+	tokenKey   = regexp.MustCompile(`^([ \t]*cluster_token:)(.*)$`)
 	// tokenPart matches the result of api.BareToken for a line of a token. A line with a key has a colon.
 	tokenPart = regexp.MustCompile(`^[A-Za-z0-9+/]*$`)
 )
@@ -22,9 +23,13 @@ func withUnwrappedToken(data []byte) []byte {
 		return data // reading the document reports it
 	}
 	lines := strings.Split(text, "\n")
+	var section string
 	for i, line := range lines {
+		if match := sectionKey.FindStringSubmatch(line); match != nil {
+			section = match[1]
+		}
 		match := tokenKey.FindStringSubmatch(line)
-		if match == nil {
+		if match == nil || section != "cluster" { // a profile's cloud-init data may contain a preseed
 			continue
 		}
 		parts := []string{api.BareToken(match[2])}

@@ -11,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/client/clienttest"
 	"incusd/cmd/incus/internal/clitest"
+	"incusd/cmd/incus/internal/preseed"
 )
 
 func wrap(text string, width int, separator string) string {
@@ -54,8 +55,8 @@ func TestCutTokenIsReported(t *testing.T) {
 	if s.Run("yes\n\nyes\nyes\n"+token[:100]+"\nyes\nno\n", "admin", "init") || !strings.HasPrefix(s.Stderr.String(), cut) {
 		t.Errorf("the dialogue says: %s", &s.Stderr)
 	}
-	preseed := "cluster:\n  enabled: true\n  cluster_token: " + wrap(token[:100], 60, "\n") + "\n  server_address: 192.0.2.7\n"
-	if s.Run(preseed, "admin", "init", "--preseed") || !strings.HasPrefix(s.Stderr.String(), "Error: line 3: "+cut) {
+	file := "cluster:\n  enabled: true\n  cluster_token: " + wrap(token[:100], 60, "\n") + "\n  server_address: 192.0.2.7\n"
+	if s.Run(file, "admin", "init", "--preseed") || !strings.HasPrefix(s.Stderr.String(), "Error: line 3: "+cut) {
 		t.Errorf("the preseed gives: %s", &s.Stderr)
 	}
 	s.WantNoWrites(t)
@@ -111,5 +112,23 @@ func TestJoinBehindNATListensOnAWildcard(t *testing.T) {
 		if got := s.Body(t, "PATCH /1.0"); got != `{"config":{"core.https_address":":8443"}}` || s.SentPut(t).ServerAddress != "203.0.113.9:8443" {
 			t.Errorf("sent %s and %+v", got, s.SentPut(t))
 		}
+	}
+}
+
+func TestRefusedJoinDoesNotLeaveTheWildcard(t *testing.T) {
+	c := newFakeCluster(t)
+	s := c.joiner(t)
+	s.Refuse("PUT /1.0/cluster", http.StatusForbidden, "Join token has expired", nil)
+	file := "config: {core.https_address: ':8443'}\ncluster: {enabled: true, server_address: 203.0.113.9, cluster_token: " + c.token.String() + "}"
+	if s.Run(file, "admin", "init", "--preseed") || s.Body(t, "PATCH /1.0") != `{"config":{"core.https_address":""}}` {
+		t.Errorf("requests: %q; %s", s.Lines(), &s.Stderr)
+	}
+}
+
+func TestTokenInCloudInitDataIsLeftAlone(t *testing.T) {
+	data := "cat <<EOF\n  cluster_token: " + newFakeCluster(t).token.String() + "\nEOF\nreboot\n"
+	p, err := preseed.Parse([]byte("profiles:\n- name: p\n  config:\n    user.data: |\n      " + strings.ReplaceAll(data, "\n", "\n      ")))
+	if err != nil || p.Profiles[0].Config["user.data"] != data {
+		t.Errorf("got %+v, %v", p, err)
 	}
 }
