@@ -7,6 +7,7 @@ import (
 	"io"
 	"iter"
 	"strings"
+	"sync"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -61,7 +62,7 @@ func parseEach(text []byte, each func(*yaml.Node) bool) error {
 	parser, aliases := yaml.NewDecoder(bytes.NewReader(text)), newExpansion(text)
 	for {
 		document := new(yaml.Node)
-		switch err := decodeWith(parser.Decode, document); {
+		switch err := parseNext(parser, document, len(text)); {
 		case errors.Is(err, io.EOF):
 			return nil
 		case err != nil:
@@ -71,6 +72,20 @@ func parseEach(text []byte, each func(*yaml.Node) bool) error {
 			return err
 		}
 	}
+}
+
+// largeParse admits one parse of a large text at a time, so that concurrent requests do not multiply its memory. The holder
+// waits for nothing but the CPU.
+var largeParse sync.Mutex
+
+// parseNext parses the next document of a text of size bytes.
+func parseNext(parser *yaml.Decoder, document *yaml.Node, size int) error {
+	const large = 16 << 10
+	if size > large {
+		largeParse.Lock()
+		defer largeParse.Unlock()
+	}
+	return decodeWith(parser.Decode, document)
 }
 
 // Decode decodes a node that Parse or Documents has returned, or a part of one.
