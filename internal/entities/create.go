@@ -54,6 +54,9 @@ func (s *Service) create(ctx context.Context, view *raftstore.View, row state.En
 	if created.ID == body.ID && errors.Is(err, api.EntityFailed) {
 		return s.rollBackCreate(ctx, created, err, single)
 	}
+	if now, exists := s.store.Local().Entity(created.ID); err == nil && (!exists || now.Deleting) {
+		return api.Errorf(api.Conflict, "Another request has deleted %q, or has undone its creation", row.Name).WithHint("repeat the command")
+	}
 	return err
 }
 

@@ -154,12 +154,14 @@ func isolatedRanges(host Range, i *state.Instance) []Range {
 	return all
 }
 
-// isShared reports whether a map is the one that containers without isolation share. raw.idmap may have split it, so
-// one part suffices. The test of the size recognizes a map from before a change of the host's range.
+// isShared reports whether a map is the one that containers without isolation share. raw.idmap may have split it, and may
+// add any part, so the largest one decides. The test of the size recognizes a map from before a change of the host's range.
 func isShared(host Range, ids runtime.IDs) bool {
-	return slices.ContainsFunc(ids, func(r runtime.IDRange) bool {
-		return uint64(r.Outside) == host.Base+uint64(r.Inside) || uint64(r.Size) >= host.Size
-	})
+	if len(ids) == 0 {
+		return false
+	}
+	r := slices.MaxFunc(ids, func(a, b runtime.IDRange) int { return cmp.Compare(a.Size, b.Size) })
+	return uint64(r.Outside) == host.Base+uint64(r.Inside) || uint64(r.Size) >= host.Size
 }
 
 // isolate allocates an isolated range: the configured one, the previous one if it is still free, or the first free one.

@@ -135,7 +135,7 @@ func (n node) write(m metadata, buffer []byte) error {
 	}
 	present, err := n.attributeNames(buffer) // a new node may have inherited ACLs
 	for _, name := range present {
-		if _, keep := m.attributes[name]; !keep && err == nil {
+		if _, keep := m.attributes[name]; !keep && err == nil && !strings.HasPrefix(name, "btrfs.") { // the volume's compression
 			err = n.removeAttribute(name)
 		}
 	}
