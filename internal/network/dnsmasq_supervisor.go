@@ -182,7 +182,7 @@ func (s *server) runOnce(ready, stable func()) (served bool, err error) {
 		return false, err
 	}
 	cmd := exec.Command("dnsmasq", slices.Concat(s.args, s.logArgs())...)
-	cmd.Env = append(os.Environ(), "LC_ALL=C") // its messages are matched in English
+	cmd.Env = append(os.Environ(), "LC_ALL=C.UTF-8", "LANGUAGE=") // its messages are matched in English; names may be international
 	output := new(tailBuffer)
 	cmd.Stderr, cmd.WaitDelay = output, time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // signals for the daemon's process group must not reach it

@@ -34,7 +34,7 @@ func (m *Manager) SetProxyNAT(ctx context.Context, container, device string, rul
 	}
 	sparesDNS := rule.Listen.IsUnspecified() && rule.ListenPorts.Contains(dnsPort)
 	if sparesDNS {
-		rule.Resolvers = slices.SortedFunc(maps.Keys(m.serverAddresses(rule.Listen.Is4())), netip.Addr.Compare)
+		rule.Resolvers = slices.SortedFunc(maps.Keys(m.serverAddresses(rule.Listen.Is4(), dnsPort)), netip.Addr.Compare)
 	}
 	family := map[bool]string{true: "IPv4", false: "IPv6"}[rule.Target.Is4()]
 	for _, nic := range nics {
