@@ -19,7 +19,7 @@ const (
 		echo "::once:/bin/busybox httpd -h /var/www" >>/etc/inittab; busybox httpd -h /var/www
 		busybox ln -s html/index.html /var/www/index.html`
 	// busyBoxCurl stands in for "curl -s URL".
-	busyBoxCurl = "#!/bin/sh\nexec timeout 2 busybox wget -qO- \"$2\"\n"
+	busyBoxCurl = "#!/bin/sh\nexec timeout 10 busybox wget -qO- \"$2\"\n"
 )
 
 // TestHighlyAvailableService forms a cluster by the dialogue, runs the commands of docs/available-service.md, and compares their

@@ -15,7 +15,8 @@ func TestSnapshotsAndExports(t *testing.T) {
 			in := "p=" + pool + "; " + functions
 			g.sh(in + `volume create $p v size=32MiB; incus launch tiny c -s $p; volume attach $p v c /data
 				for s in one two; do write $s; incus snapshot create c $s; volume snapshot create $p v $s; done; write three`)
-			g.says(in+"incus snapshot restore c one; incus exec c -- cat /marker; incus snapshot list c -f csv -c n", "^one\none\ntwo$")
+			g.says(in+"incus snapshot restore c one; incus exec c -- cat /marker; incus snapshot list c -f csv -c n",
+				"^Warning: the attached volume \"v\" was not restored.*\none\none\ntwo$")
 			g.says(in+"incus stop -f c; volume snapshot restore $p v one; volume file pull $p v/marker -", "^one$")
 			g.says(in+"volume copy -q $p/v/two $p/w >/dev/null; volume file pull $p w/marker -; volume delete $p w >/dev/null", "^two$")
 
