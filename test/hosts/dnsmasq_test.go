@@ -2,6 +2,7 @@ package hosts
 
 import (
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -16,8 +17,10 @@ func TestDNSMasqLogsOnlyItsProblems(t *testing.T) {
 	h.await("cat "+h.state+".log", "dnsmasq reported a problem.*overlay/options")
 	log, err := os.ReadFile(h.state + ".log")
 	h.must(err)
+	// Other problems depend on the host and on timing, such as a link-local address that appears after dnsmasq has started.
+	routine := regexp.MustCompile(`dnsmasq reported.*(overlay/(dhcp|dns)/|message="(read|started|using|DHCP,|DHCPACK|RTR|exiting))`)
 	for line := range strings.Lines(string(log)) {
-		if strings.Contains(line, "dnsmasq reported") && !strings.Contains(line, "overlay/options") && !strings.Contains(line, "resolv.conf") {
+		if routine.MatchString(line) {
 			t.Errorf("a routine message is in the daemon's log: %s", line)
 		}
 	}
