@@ -55,7 +55,7 @@ package: ## build a Debian package in dist/; GOARCH=arm64 selects another archit
 	$(if $(CROSSBIN),GOARCH=$(ARCH) $(GOBUILD) -o "$(CROSSBIN)/" ./cmd/incusd ./cmd/incus)
 	@BIN="$(BIN)" CROSSBIN="$(CROSSBIN)" GOARCH=$(ARCH) DIST="$(DIST)" VERSION="$(VERSION)" scripts/package
 
-check: ## build, vet, formatting and the quick tests, in a minute or two
+check: ## build, vet, formatting and the quick tests, in a few minutes
 	$(GO) build ./...
 	@$(MAKE) --no-print-directory vet
 	$(GO) test $$($(GO) list ./... | grep -vE '$(SLOW)')
