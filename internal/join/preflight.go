@@ -120,7 +120,7 @@ func (a *attempt) verifyNamesWith(ctx context.Context, address string, cert *x50
 	}
 	if name := resolve.Name(address); name != "" && ctx.Err() == nil {
 		_, err = a.cfg.Lookup(ctx, name)
-		if failure := new(net.DNSError); errors.As(err, &failure) && !failure.IsNotFound { // a slow or failing DNS server
+		if failure := new(net.DNSError); errors.As(err, &failure) && failure.IsTimeout { // a slow DNS server proves nothing
 			return nil
 		}
 		if cause := a.cfg.Lookup.Explain(ctx, address, err); cause != "" {
