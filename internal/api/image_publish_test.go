@@ -58,7 +58,7 @@ func TestImagesThatCannotBeMadeFromAnInstanceAreRefused(t *testing.T) {
 	for change, want := range map[string]string{
 		`"name":"c2" "name":"c1"`:                  "Cannot export a running instance as an image",
 		`algorithm":"" algorithm":"rar"`:           `Unsupported compression algorithm "rar"`,
-		`algorithm":"" algorithm":"gzip\t-x"`:      `Unsupported compression algorithm "gzip\t-x"`,
+		`algorithm":"" algorithm":"gzip\t-x"`:      `The compression "gzip" has no option "-x"`,
 		`algorithm":"" algorithm":"zstd\u0020-99"`: `The compression "zstd" has no option "-99"`,
 	} {
 		from, to, _ := strings.Cut(change, " ")

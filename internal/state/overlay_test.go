@@ -320,6 +320,7 @@ func TestConversionNamesConflictsAndKeepsLeases(t *testing.T) {
 }
 
 func TestOverlayMTUIsThatOfTheNarrowestMember(t *testing.T) {
+	tunnel := func(address string, mtu int) Tunnel { return Tunnel{Address: address, MTU: mtu} }
 	t.Parallel()
 	w := withOverlay(t, "overlay.vni=7")
 	e, _ := w.s.View().Entity("br0")
@@ -328,9 +329,9 @@ func TestOverlayMTUIsThatOfTheNarrowestMember(t *testing.T) {
 		tunnel Tunnel
 		want   int
 	}{
-		{"id1", Tunnel{}, 1450}, {"id1", Tunnel{"192.0.2.1", 9000}, 8950}, {"id2", Tunnel{"192.0.2.2", 1500}, 1450},
-		{"id3", Tunnel{"2001:db8::3", 1420}, 1450}, {"id2", Tunnel{"2001:db8::2", 1500}, 1350}, {"id2", Tunnel{"127.0.1.1", 0}, 1350},
-		{"id3", Tunnel{"192.0.2.3", 1280}, 1280}, {"gone", Tunnel{"192.0.2.4", 9000}, 1280},
+		{"id1", Tunnel{}, 1450}, {"id1", tunnel("192.0.2.1", 9000), 8950}, {"id2", tunnel("192.0.2.2", 1500), 1450},
+		{"id3", tunnel("2001:db8::3", 1420), 1450}, {"id2", tunnel("2001:db8::2", 1500), 1350}, {"id2", tunnel("127.0.1.1", 0), 1350},
+		{"id3", tunnel("192.0.2.3", 1280), 1280}, {"gone", tunnel("192.0.2.4", 9000), 1280},
 	} {
 		w.must(KindOverlayReport, OverlayReport{NetworkID: "br0", MemberID: step.member, Tunnel: step.tunnel})
 		if got := w.s.View().OverlayMTU(e); got != step.want {
@@ -356,5 +357,13 @@ func TestThousandthAddressCostsAtMostTwiceTheHundredth(t *testing.T) {
 	}
 	if early, late := costAt(100), costAt(1000); late > 2*early {
 		t.Errorf("%.0f allocations for the 100th address, %.0f for the 1000th", early, late)
+	}
+}
+
+func TestTranslatedTunnelNeedsVersion4(t *testing.T) {
+	for translated, want := range map[bool]int{false: 3, true: 4} {
+		if got := (&OverlayReport{Tunnel: Tunnel{Translated: translated}}).requiredVersion(); got != want {
+			t.Errorf("translated %v: version %d", translated, got)
+		}
 	}
 }
