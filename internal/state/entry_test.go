@@ -121,7 +121,7 @@ func samples() []sample {
 		{KindEntityRename, 1, EntityRename{ID: "e1", Name: "br1"}},
 		{KindEntityDelete, 1, EntityDelete{ID: "e1"}},
 		{KindEntityReport, 1, EntityReport{ID: "e1", MemberID: "id1", Revision: 3, Status: EntityErrored, Reason: "disk full", Config: options, Gone: true, NotCreated: true, Kept: true}},
-		{KindOverlayReport, 1, OverlayReport{NetworkID: "e1", MemberID: "id1", Tunnel: Tunnel{Address: "192.0.2.1", MTU: 1500}}},
+		{KindOverlayReport, 1, OverlayReport{NetworkID: "e1", MemberID: "id1", Tunnel: Tunnel{Address: "192.0.2.1", MTU: 1500, Translated: true}}},
 		{KindForwardCreate, 1, ForwardCreate{Forward: forward}},
 		{KindForwardUpdate, 1, ForwardUpdate{Forward: forward, Expect: "hash"}},
 		{KindForwardDelete, 1, ForwardDelete{Forward: forward.ForwardKey}},
@@ -231,7 +231,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindInstanceCreate: "-addresses", KindSnapshotCreate: "-startup", KindSnapshotAdd: "-imported",
-	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation"}
+	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation", KindOverlayReport: "-translated"}
 
 func sampleCommand(t testing.TB, s sample) Command {
 	t.Helper()
