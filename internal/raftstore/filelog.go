@@ -21,6 +21,8 @@ type fileLog struct {
 	mu   sync.RWMutex
 	path string
 	db   *raftboltdb.BoltStore
+	// readLock is set if the log is only read.
+	readLock *readLock
 	// syncDir is durable.Sync, except in tests.
 	syncDir func(paths ...string) error
 	// unusable, once set, is returned by every write.
@@ -85,6 +87,7 @@ func (l *fileLog) free() int {
 func (l *fileLog) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.readLock.release()
 	return l.db.Close()
 }
 

@@ -8,6 +8,7 @@ import (
 	"net"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -48,4 +49,30 @@ func TestStartEndsWhenTheTermCannotBeWritten(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
+}
+
+// A child process has a copy of each descriptor from its fork until its exec. Dup stands in for that.
+func TestClosedReaderHoldsNoLockThroughACopyOfItsDescriptor(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "raft.db")
+	writer, err := openFileLog(path, writeOptions())
+	if err != nil {
+		t.Fatal(err)
+	}
+	writer.Close()
+	options, lock := readOptions()
+	reader, err := openFileLog(path, options)
+	if err != nil {
+		t.Fatal(err)
+	}
+	reader.readLock = lock
+	inherited, err := syscall.Dup(int(lock.file.Fd()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer syscall.Close(inherited)
+	reader.Close()
+	if writer, err = openFileLog(path, writeOptions()); err != nil {
+		t.Fatal(err)
+	}
+	writer.Close()
 }

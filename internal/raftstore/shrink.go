@@ -21,11 +21,13 @@ const (
 // copy is complete and on the disk before it gets the file's name, so a crash at any moment leaves either the old
 // file or the new one. After an error the log is as it was. The caller must sync the directory.
 func shrinkLog(path string) error {
-	old, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, Timeout: lockTime})
+	options, lock := readOptions()
+	old, err := bbolt.Open(path, 0o600, options)
 	if err != nil {
 		return err
 	}
 	defer old.Close()
+	defer lock.release()
 	fresh := path + shrunkSuffix
 	if err := copyLog(fresh, old); err != nil {
 		return errors.Join(err, os.Remove(fresh))

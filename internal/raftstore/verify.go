@@ -70,10 +70,12 @@ func openForReading(dir string, logger hclog.Logger) (*disk, error) {
 	if err := verifyFile(logFile(dir)); err != nil {
 		return nil, err
 	}
-	db, err := openFileLog(logFile(dir), &bbolt.Options{ReadOnly: true, Timeout: lockTime})
+	options, lock := readOptions()
+	db, err := openFileLog(logFile(dir), options)
 	if err != nil {
 		return nil, err
 	}
+	db.readLock = lock
 	d := &disk{dir: dir, db: db}
 	if d.journal, err = d.readJournal(); err != nil {
 		return nil, errors.Join(err, d.close())
@@ -129,11 +131,13 @@ func verifyBegun(path string) error {
 // its own, where a damaged page would end the process.
 func verifyLog(path string, check func(tx *bbolt.Tx) error) error {
 	err := guard(func() error {
-		db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, Timeout: lockTime})
+		options, lock := readOptions()
+		db, err := bbolt.Open(path, 0o600, options)
 		if err != nil {
 			return err
 		}
 		defer db.Close()
+		defer lock.release()
 		return db.View(func(tx *bbolt.Tx) error {
 			if err := check(tx); err != nil {
 				return err
