@@ -25,8 +25,8 @@ func FuzzParseJoinToken(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		got, err := ParseJoinToken(text)
-		if err == nil && IsTokenCutOff(text) {
-			t.Fatal("a whole token counts as cut off")
+		if err == nil && IsTokenTruncated(text) {
+			t.Fatal("a whole token counts as truncated")
 		}
 		if err != nil {
 			if !errors.Is(err, TokenMalformed) {

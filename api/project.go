@@ -16,6 +16,15 @@ func InProject(path, project string) string {
 	return path + "?project=" + url.QueryEscape(project)
 }
 
+// ProjectFlag returns the end of a command line in a hint: " --project NAME", or "" for the default project. Without it, the
+// command could act on a namesake.
+func ProjectFlag(project string) string {
+	if project == "" || project == DefaultProject {
+		return ""
+	}
+	return " --project " + project
+}
+
 // ProjectPut is the writable part of a project.
 type ProjectPut struct {
 	Config      ConfigMap `json:"config" yaml:"config"`

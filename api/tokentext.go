@@ -35,7 +35,7 @@ func BareToken(text string) string {
 	return strings.TrimSuffix(text, ".")
 }
 
-// decodeToken decodes the result of BareToken. A last character that makes no whole byte is ignored, as in a token that is cut off.
+// decodeToken decodes the result of BareToken. A last character that makes no whole byte is ignored, as in a truncated token.
 func decodeToken(bare string) ([]byte, error) {
 	if len(bare)%4 == 1 {
 		bare = bare[:len(bare)-1]
@@ -43,12 +43,12 @@ func decodeToken(bare string) ([]byte, error) {
 	return base64.RawStdEncoding.DecodeString(bare)
 }
 
-// IsTokenCutOff reports whether text is the beginning of a token, so that the lines that follow it may complete it.
-func IsTokenCutOff(text string) bool {
-	bare := BareToken(text)
+// IsTokenTruncated reports whether text is the beginning of a token, so that the lines that follow it may complete it.
+func IsTokenTruncated(text string) bool {
 	if len(text) > MaxJoinToken || strings.TrimSpace(text) == "" {
 		return false
 	}
+	bare := BareToken(text)
 	const beginning = "eyJ" // of every JSON object with a key in lower case
 	if strings.HasPrefix(beginning, bare) {
 		return true
@@ -82,7 +82,7 @@ func readTokenText(text, words string, token any) *Error {
 		return Errorf(TokenMalformed, "Invalid %s: not base64", words)
 	case json.Unmarshal(data, token) == nil:
 		return nil
-	case IsTokenCutOff(bare):
+	case IsTokenTruncated(bare):
 		return Errorf(TokenMalformed, "Invalid %s: it is cut off after %d characters", words, len(bare))
 	case !bytes.HasPrefix(data, []byte("{")) && isTokenEnd(bare):
 		return Errorf(TokenMalformed, "Invalid %s: its beginning is cut off", words)

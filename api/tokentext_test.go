@@ -28,7 +28,7 @@ func TestTokenSurvivesMailAndTerminals(t *testing.T) {
 		"```\n" + text + "\n```", "Member server2 join token:\n" + text, strings.TrimRight(text, "="), "\uFEFF" + text,
 		wrapped("\r\n"), wrapped("\u00A0"), wrapped("\u200B"), wrapped("\u00AD\n"), wrapped(" \\\n  "), wrapped("=\r\n"), "> " + wrapped("\n> "),
 	} {
-		if got, err := ParseJoinToken(pasted); err != nil || !reflect.DeepEqual(got, pastedToken) || IsTokenCutOff(pasted) {
+		if got, err := ParseJoinToken(pasted); err != nil || !reflect.DeepEqual(got, pastedToken) || IsTokenTruncated(pasted) {
 			t.Errorf("%q: got %+v, %v", pasted, got, err)
 		}
 	}
@@ -37,7 +37,7 @@ func TestTokenSurvivesMailAndTerminals(t *testing.T) {
 func TestEveryCutOfATokenIsNamed(t *testing.T) {
 	text := BareToken(pastedToken.String())
 	for n := 1; n < len(text); n++ {
-		if _, err := ParseJoinToken(text[:n]); !IsTokenCutOff(text[:n]) || err == nil || !strings.Contains(err.Error(), "it is cut off after") {
+		if _, err := ParseJoinToken(text[:n]); !IsTokenTruncated(text[:n]) || err == nil || !strings.Contains(err.Error(), "it is cut off after") {
 			t.Errorf("the first %d characters: %v", n, err)
 		}
 		if _, err := ParseJoinToken(text[n:]); n < len(text)-8 && (err == nil || !strings.Contains(err.Error(), "its beginning is cut off")) {
@@ -45,7 +45,7 @@ func TestEveryCutOfATokenIsNamed(t *testing.T) {
 		}
 	}
 	for _, other := range []string{"", " ", "yes", "y", "no", "192.0.2.1", "server2"} {
-		if IsTokenCutOff(other) {
+		if IsTokenTruncated(other) {
 			t.Errorf("%q counts as the beginning of a token", other)
 		}
 	}

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"net/http"
@@ -124,7 +123,7 @@ func (s *Server) rootVolumePut(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	config := state.WithoutEmpty(put.Config)
+	config, projectFlag := state.WithoutEmpty(put.Config), api.ProjectFlag(c.param("project"))
 	refusal := api.Errorf(api.BadRequest, `Storage volumes of type "container" have no settings of their own`)
 	if size := config["size"]; size != now.Config["size"] {
 		device, _ := rootDevice(view, i)
@@ -132,17 +131,17 @@ func (s *Server) rootVolumePut(c *call) (reply, error) {
 		if i.Devices[device] == nil {
 			verb = "override"
 		}
-		return reply{}, refusal.WithHint("resize the root disk: incus config device %s %s %s size=%.40s%s", verb, i.Name, device, size, projectFlag(c))
+		return reply{}, refusal.WithHint("resize the root disk: incus config device %s %s %s size=%.40s%s", verb, i.Name, device, size, projectFlag)
 	}
 	for _, key := range slices.Sorted(maps.Keys(config)) {
 		if strings.HasPrefix(key, "user.") || strings.HasPrefix(key, "snapshots.") {
-			return reply{}, refusal.WithHint("set the key on the instance: incus config set %s %.80s=VALUE%s", i.Name, key, projectFlag(c))
+			return reply{}, refusal.WithHint("set the key on the instance: incus config set %s %.80s=VALUE%s", i.Name, key, projectFlag)
 		} else if key != "size" {
 			return reply{}, refusal.WithHint("new root disks get the pool's defaults: incus storage set %s volume.%.80s=VALUE", now.Pool, key)
 		}
 	}
 	if put.Description != "" {
-		return reply{}, refusal.WithHint("describe the instance: incus config set %s --property description=TEXT%s", i.Name, projectFlag(c))
+		return reply{}, refusal.WithHint("describe the instance: incus config set %s --property description=TEXT%s", i.Name, projectFlag)
 	}
 	return empty, nil
 }
@@ -167,16 +166,9 @@ func errRootVolume(c *call) error {
 	case c.Method != http.MethodPost:
 		what, command = "restored", "incus snapshot restore %s SNAPSHOT"
 	}
+	command = fmt.Sprintf(command, c.name("volume")) + api.ProjectFlag(c.param("project"))
 	return api.Errorf(api.BadRequest, `Storage volumes of type "container" cannot be %s with the storage API`, what).
-		WithHint("the volume is an instance's root disk; for the instance, use: %s%s", fmt.Sprintf(command, c.name("volume")), projectFlag(c))
-}
-
-// projectFlag returns the flag that a command in a hint needs to address the project of the call.
-func projectFlag(c *call) string {
-	if project := cmp.Or(c.param("project"), defaultName); project != defaultName {
-		return " --project " + project
-	}
-	return ""
+		WithHint("the volume is an instance's root disk; for the instance, use: %s", command)
 }
 
 func showRootSnapshot(name string, snap *state.Snapshot) api.StorageVolumeSnapshot {

@@ -32,7 +32,7 @@ func TestStopDoesNotWaitForIdleConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := d.listeners.HTTPS.Set("127.0.0.1:0"); err != nil {
+	if _, err := d.listeners.HTTPS.Hold("127.0.0.1:0"); err != nil {
 		t.Fatal(err)
 	}
 	address := d.listeners.HTTPS.Bound()["127.0.0.1:0"].String()

@@ -59,7 +59,8 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	}
 	e.Overlays = map[string]health.Overlay{}
 	for _, n := range view.Entities(state.EntityNetwork) {
-		if ipv6 := n.Config["ipv6.address"]; n.IsOverlay() {
+		if n.IsOverlay() {
+			ipv6 := n.Config["ipv6.address"]
 			e.Overlays[n.Name] = health.Overlay{IPv6: ipv6 != "" && ipv6 != "none", Payload: view.OverlayPayload(n)}
 		}
 	}

@@ -109,7 +109,7 @@ func (s *Service) instanceObstacles(ctx context.Context, view *state.View, membe
 		case st.action == api.EvacuationMigrate:
 			targets[i.ID] = st.target.ID
 		case actionOf(view, i, state.ModeAuto).kind != api.EvacuationMigrate:
-			hint := fmt.Sprintf("if it can run on another member: incus config set %s cluster.evacuate=migrate%s", i.Name, projectFlag(i))
+			hint := fmt.Sprintf("if it can run on another member: incus config set %s cluster.evacuate=migrate%s", i.Name, api.ProjectFlag(i.Project))
 			all = append(all, obstacle{"instance " + describe(i), st.reason, hint})
 		case view.BusyWith(i) == "": // the evacuation waits for a busy instance
 			all = append(all, obstacle{"instance " + describe(i), st.reason, st.hint})
@@ -132,7 +132,7 @@ func replicaObstacles(view *state.View, member string, targets map[string]string
 				view.CheckHolder(r, m.ID) == nil && (switchesOver || m.MatchesTarget(view.ReplicaTarget(r)))
 		}) {
 			hint := fmt.Sprintf("add a member or change %s; to do without a replica: incus config unset %s %s%s",
-				state.ReplicationTarget, i.Name, state.ReplicationInterval, projectFlag(i))
+				state.ReplicationTarget, i.Name, state.ReplicationInterval, api.ProjectFlag(i.Project))
 			all = append(all, obstacle{"replica of " + describe(i), "no other member can hold it", hint})
 		}
 	}
@@ -190,12 +190,4 @@ func volumesOn(view *state.View, member string) []*state.Entity {
 
 func describeVolume(e *state.Entity) string {
 	return fmt.Sprintf("volume \"%s/%s\" in project %q", e.Pool, e.Name, e.Project)
-}
-
-// projectFlag returns the end of a command about an instance.
-func projectFlag(i *state.Instance) string {
-	if i.Project == api.DefaultProject {
-		return ""
-	}
-	return " --project " + i.Project
 }

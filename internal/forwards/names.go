@@ -123,8 +123,5 @@ func (r *resolver) pinCommand(i *state.Instance, nic state.BridgedNIC, address s
 		verb = "override"
 	}
 	command := fmt.Sprintf("incus config device %s %s %s %s.address=%s", verb, i.Name, nic.Device, strings.ToLower(r.version()), address)
-	if i.Project != api.DefaultProject {
-		command += " --project " + i.Project
-	}
-	return command
+	return command + api.ProjectFlag(i.Project)
 }

@@ -36,10 +36,7 @@ func (d *diagnosis) forwards() {
 
 // deadTarget adds the finding for a target. owner is the cluster member that the forward belongs to, if any.
 func (d *diagnosis) deadTarget(t api.DeadTarget, members []string, owner string) {
-	args, where := t.Network+" "+t.Listen, "network "+t.Network
-	if t.Project != api.DefaultProject {
-		args += " --project " + t.Project
-	}
+	args, where := t.Network+" "+t.Listen+api.ProjectFlag(t.Project), "network "+t.Network
 	if owner != "" {
 		args, where = args+" --target "+owner, where+" on "+owner
 	}

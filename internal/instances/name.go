@@ -34,8 +34,5 @@ func RandomName(view *state.View, project string) string {
 // commandTarget returns the arguments by which a command in a hint names an instance. Without the project, the command
 // could act on a namesake.
 func commandTarget(i *state.Instance) string {
-	if i.Project == api.DefaultProject {
-		return i.Name
-	}
-	return i.Name + " --project " + i.Project
+	return i.Name + api.ProjectFlag(i.Project)
 }

@@ -21,7 +21,8 @@ func (s *Service) PrepareRebuild(view *raftstore.View, i *state.Instance, source
 		return nil, errRebuildRunning(i)
 	}
 	if view.SnapshotCount(i.ID) > 0 { // as in Incus; snapshots do not depend on the root volume
-		return nil, api.Errorf(api.BadRequest, "Cannot remove an instance volume that has snapshots").WithHint("they would be lost. Create a new instance instead; or export this one, and delete its snapshots: see incus snapshot list %s", i.Name)
+		return nil, api.Errorf(api.BadRequest, "Cannot remove an instance volume that has snapshots").
+			WithHint("they would be lost. Create a new instance instead; or export this one, and delete its snapshots: see incus snapshot list %s", i.Name)
 	}
 	return func(ctx context.Context, progress Progress) error {
 		return s.runners.do(ctx, i.ID, opRebuild, func(r *runner) error {

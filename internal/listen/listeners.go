@@ -82,16 +82,12 @@ func networkOf(address string) string {
 	return "tcp"
 }
 
-// Set makes the server listen on exactly the given addresses, besides those that a join holds. It opens the new
-// addresses before it closes the old ones. If one cannot be opened, nothing changes. It fails with api.AddressInUse,
-// with api.AddressInvalid for an unknown name, and with api.ShuttingDown after Close.
-func (l *Listeners) Set(addresses ...string) error {
-	return l.follow(func() []string { return addresses }, func(string) bool { return true })
-}
-
-// follow is Set with the addresses that are configured when follow has its turn. So if two calls follow one change
-// after another, the last call never sets older addresses than the first. An address that is not required is skipped
-// if it cannot be opened; see Unavailable.
+// follow makes the server listen on exactly the configured addresses, besides those that a join holds. It opens the new
+// addresses before it closes the old ones. If a required one cannot be opened, nothing changes, and follow fails with
+// api.AddressInUse, with api.AddressInvalid for an unknown name, or with api.ShuttingDown after Close. Any other address is
+// skipped; see Unavailable.
+//
+// It calls configured when it has the lock, so the last of two concurrent calls never sets older addresses than the first.
 func (l *Listeners) follow(configured func() []string, required func(address string) bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -245,7 +241,7 @@ func (l *Listeners) serve(address string, ln net.Listener) {
 	l.cfg.Log.Info("listening", "address", address)
 }
 
-// Hold listens on an address while a join needs it, unless an open listener covers it. After release the next Set
+// Hold listens on an address while a join needs it, unless an open listener covers it. After release the next follow
 // closes the address, if it is not configured by then.
 func (l *Listeners) Hold(address string) (release func(), err error) {
 	l.mu.Lock()

@@ -40,17 +40,17 @@ func TestFailedChangeOfListenersKeepsTheOldOnes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m, l := newMachine(t, taken)
-			if err := l.Set("10.0.0.1:8443", "10.0.0.2:8443"); err != nil {
+			if err := l.set("10.0.0.1:8443", "10.0.0.2:8443"); err != nil {
 				t.Fatal(err)
 			}
 			before := m.Addresses()
-			if err := l.Set(want...); !errors.Is(err, api.AddressInUse) {
+			if err := l.set(want...); !errors.Is(err, api.AddressInUse) {
 				t.Fatalf("got %v", err)
 			}
 			if after := m.Addresses(); !slices.Equal(after, before) {
 				t.Errorf("listening on %v, before on %v", after, before)
 			}
-			if err := l.Set("0.0.0.0:8443"); err != nil {
+			if err := l.set("0.0.0.0:8443"); err != nil {
 				t.Errorf("a wildcard in place of two addresses: %v", err)
 			}
 			if after := m.Addresses(); !slices.Equal(after, []string{"0.0.0.0:8443", taken}) {
@@ -65,7 +65,7 @@ func TestUnknownHostNameIsNotReportedAsAddressInUse(t *testing.T) {
 	l.cfg.Listen = func(string, string) (net.Listener, error) {
 		return nil, &net.OpError{Op: "listen", Err: &net.DNSError{Name: "nowhere.invalid", Err: "no such host"}}
 	}
-	if err := l.Set("nowhere.invalid:8443"); !errors.Is(err, api.AddressInvalid) || err.Error() != `Couldn't resolve "nowhere.invalid": no such host` {
+	if err := l.set("nowhere.invalid:8443"); !errors.Is(err, api.AddressInvalid) || err.Error() != `Couldn't resolve "nowhere.invalid": no such host` {
 		t.Errorf("got %v; listening on %v", err, m.Addresses())
 	}
 }
@@ -73,7 +73,7 @@ func TestUnknownHostNameIsNotReportedAsAddressInUse(t *testing.T) {
 func TestNothingIsOpenedAfterClose(t *testing.T) {
 	m, l := newMachine(t, "10.0.0.1:9999")
 	l.Close(t.Context())
-	if err := l.Set("10.0.0.1:8443"); !errors.Is(err, api.ShuttingDown) {
+	if err := l.set("10.0.0.1:8443"); !errors.Is(err, api.ShuttingDown) {
 		t.Errorf("set: %v", err)
 	}
 	if _, err := l.Hold("10.0.0.1:8443"); !errors.Is(err, api.ShuttingDown) {
@@ -110,4 +110,9 @@ func TestOnlyOneGroupMayOpenTheSocket(t *testing.T) {
 	if _, err := net.Dial("unix", other); err == nil {
 		t.Error("the socket is open all the same")
 	}
+}
+
+// set is follow for addresses that are all required.
+func (l *Listeners) set(addresses ...string) error {
+	return l.follow(func() []string { return addresses }, func(string) bool { return true })
 }

@@ -39,7 +39,7 @@ func (l *Listeners) Bound() map[string]netip.AddrPort {
 	return out
 }
 
-// Drop closes listeners, so that the next Set opens them again. Existing connections continue.
+// Drop closes listeners, so that the next follow opens them again. Existing connections continue.
 func (l *Listeners) Drop(addresses []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -37,7 +37,7 @@ func (r *Reconciler) Try(ctx context.Context, address string) (api.AddressTrial,
 	outward := resolve.Remote(found)
 	if len(outward) == 0 {
 		return problem(api.AddressLoopbackName, "On this server %s resolves to the loopback address %s (see /etc/hosts)",
-			host, found[0].Unmap()), nil
+			host, found[0]), nil
 	}
 	return r.HTTPS.try(outward, port), nil
 }

@@ -39,8 +39,8 @@ func Unanswered(ctx context.Context, bridge string, addresses []netip.Addr) []ne
 func ipsOf(link netlink.Link) (all []netip.Addr) {
 	addresses, _ := addressesOf(link)
 	for _, a := range addresses {
-		if ip, ok := netip.AddrFromSlice(a.IP); ok {
-			all = append(all, ip.Unmap())
+		if ip := toAddr(a.IP); ip.IsValid() {
+			all = append(all, ip)
 		}
 	}
 	return all

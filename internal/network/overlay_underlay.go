@@ -52,7 +52,8 @@ func (o *overlay) findUnderlay() (u underlay, problem error) {
 		case ownLink != nil:
 			links = append(links, ownLink.Attrs().Name)
 		}
-		u.peers[member], usable = address, append(usable, address)
+		u.peers[member] = address
+		usable = append(usable, address)
 		for _, name := range slices.Compact(slices.Sorted(slices.Values(links))) {
 			if name != "lo" && name != o.network.Name {
 				u.sources[name] = append(u.sources[name], address)

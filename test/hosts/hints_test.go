@@ -20,7 +20,7 @@ type mistake struct {
 	then string
 }
 
-// hintCommand returns the command of a hint that begins with verb. It ends at punctuation or at a conjunction.
+// hintCommand returns the command of a hint that begins with verb. It ends at punctuation.
 func hintCommand(t *testing.T, output, verb string) string {
 	t.Helper()
 	_, hint, _ := strings.Cut(output, "\nHint: ")
@@ -108,14 +108,11 @@ func TestHintsSolveCommonErrors(t *testing.T) {
 		mistake{command: "incus cluster add server2", says: "cluster", verb: "cluster enable", fills: []string{"NAME", "server1"}},
 	)
 
-	join := func(token string) string {
-		return "echo 'cluster: {enabled: true, server_address: 192.0.2.102, cluster_token: " + token + "}' | incus admin init --preseed"
-	}
 	tokenIn := regexp.MustCompile(`eyJ\S+`).FindString
 	revoked := one.token("server2")
 	one.incus("cluster", "revoke-token", "server2")
-	issued := two.follow(mistake{command: join(revoked), says: "revoked", verb: "cluster add", fills: []string{"NAME", "server2"}}, one)
-	two.sh(join(tokenIn(issued)), "")
+	issued := two.follow(mistake{command: joinScript(revoked, two.address, ""), says: "revoked", verb: "cluster add", fills: []string{"NAME", "server2"}}, one)
+	two.sh(joinScript(tokenIn(issued), two.address, ""), "")
 
 	const confirm = "echo yes | incus"
 	one.solve(

@@ -33,11 +33,11 @@ func Auto(ctx context.Context, a *cli.App, c *client.Client, f *AutoOptions) (*P
 	if err != nil {
 		return nil, err
 	}
-	if hasDevice(profile, func(d api.ConfigMap) bool { return d["type"] == "disk" && d["path"] == "/" }) {
+	if HasRootDisk(profile) {
 		pool = ""
 	}
 	var nic api.ConfigMap
-	if !hasDevice(profile, func(d api.ConfigMap) bool { return d["type"] == "nic" }) {
+	if !HasNIC(profile) {
 		bridge, err := autoBridge(ctx, c, p)
 		if err != nil {
 			return nil, err
@@ -48,6 +48,16 @@ func Auto(ctx context.Context, a *cli.App, c *client.Client, f *AutoOptions) (*P
 	}
 	p.AddDevices(pool, nic)
 	return p, nil
+}
+
+// HasRootDisk reports whether a profile gives its instances a root disk.
+func HasRootDisk(p *api.Profile) bool {
+	return hasDevice(p, func(d api.ConfigMap) bool { return d["type"] == "disk" && d["path"] == "/" })
+}
+
+// HasNIC reports whether a profile gives its instances a NIC.
+func HasNIC(p *api.Profile) bool {
+	return hasDevice(p, func(d api.ConfigMap) bool { return d["type"] == "nic" })
 }
 
 func hasDevice(p *api.Profile, is func(api.ConfigMap) bool) bool {
@@ -113,21 +123,27 @@ func autoBridge(ctx context.Context, c *client.Client, p *Preseed) (string, erro
 	if err != nil {
 		return "", err
 	}
-	taken, isManaged := map[string]bool{}, false
+	isManaged := false
 	for _, n := range networks {
 		if n.Managed && n.Type == "bridge" {
 			return n.Name, nil
 		}
-		taken[n.Name], isManaged = true, isManaged || n.Managed
+		isManaged = isManaged || n.Managed
 	}
 	if isManaged {
 		return "", nil
 	}
+	name := FreeBridgeName(networks)
+	p.Networks = []Network{{NetworksPost: api.NetworksPost{Name: name}}}
+	return name, nil
+}
+
+// FreeBridgeName returns the first name incusbrN that none of the networks has.
+func FreeBridgeName(networks []api.Network) string {
 	for n := 0; ; n++ {
 		name := "incusbr" + strconv.Itoa(n)
-		if !taken[name] {
-			p.Networks = []Network{{NetworksPost: api.NetworksPost{Name: name}}}
-			return name, nil
+		if !slices.ContainsFunc(networks, func(other api.Network) bool { return other.Name == name }) {
+			return name
 		}
 	}
 }

@@ -17,7 +17,7 @@ func (p *Prompter) Token(ctx context.Context, question string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	for lines := 1; lines < maxTokenLines && api.IsTokenCutOff(text); lines++ {
+	for lines := 1; lines < maxTokenLines && api.IsTokenTruncated(text); lines++ {
 		next, ok := p.peekContinuation(ctx)
 		if !ok {
 			return text, nil
@@ -39,10 +39,10 @@ func (p *Prompter) Token(ctx context.Context, question string) (string, error) {
 func beginsToken(text string) bool {
 	const long = 8 // a shorter beginning could also be a part of the middle
 	bare := api.BareToken(text)
-	return len(bare) >= long && api.IsTokenCutOff(bare[:long])
+	return len(bare) >= long && api.IsTokenTruncated(bare[:long])
 }
 
-// peekContinuation returns the next line if it continues a token that is cut off so far. An empty line does so only within a paste,
+// peekContinuation returns the next line if it continues a token that is incomplete so far. An empty line does so only within a paste,
 // where a carriage return causes one. After a pause, it says that there is no more.
 func (p *Prompter) peekContinuation(ctx context.Context) (line string, ok bool) {
 	line, ok = p.PeekAhead(ctx)

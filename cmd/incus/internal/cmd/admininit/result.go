@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"time"
 
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/cmd/incus/internal/preseed"
 )
 
 // A setup is the state of a server after its initialization.
@@ -86,7 +86,7 @@ func (s setup) print(w io.Writer) {
 
 // storageCommands returns the commands that give the default profile a root disk, if it has none.
 func (s setup) storageCommands() []string {
-	if s.hasDevice(func(d api.ConfigMap) bool { return d["type"] == "disk" && d["path"] == "/" }) {
+	if preseed.HasRootDisk(s.profile) {
 		return nil
 	}
 	const add = "incus profile device add default root disk path=/ pool="
@@ -98,24 +98,17 @@ func (s setup) storageCommands() []string {
 
 // networkCommands returns the commands that give the default profile a NIC, if it has none.
 func (s setup) networkCommands() []string {
-	if s.hasDevice(func(d api.ConfigMap) bool { return d["type"] == "nic" }) {
+	if preseed.HasNIC(s.profile) {
 		return nil
 	}
 	attach := func(name string) string { return "incus network attach-profile " + name + " default eth0" }
 	if i := slices.IndexFunc(s.networks, func(n api.Network) bool { return n.Managed }); i >= 0 {
 		return []string{attach(s.networks[i].Name)}
 	}
-	name := "incusbr0"
-	for n := 1; slices.ContainsFunc(s.networks, func(other api.Network) bool { return other.Name == name }); n++ {
-		name = fmt.Sprint("incusbr", n)
-	}
+	name := preseed.FreeBridgeName(s.networks)
 	create := "incus network create " + name
 	if s.members > 0 {
 		create += "    # with bridge.mode=overlay it connects containers on all members"
 	}
 	return []string{create, attach(name)}
-}
-
-func (s setup) hasDevice(matches func(api.ConfigMap) bool) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(s.profile.Devices)), matches)
 }
