@@ -1,67 +1,15 @@
 package instances
 
 import (
-	"cmp"
 	"context"
-	"fmt"
-	"maps"
-	"net"
-	"slices"
-	"time"
 
 	"incusd/api"
-	"incusd/internal/instances/spec"
 	"incusd/internal/state"
 )
-
-// quiesceTimeout is how long a round of replication waits for another operation on its instance.
-const quiesceTimeout = time.Minute
 
 // Replicas creates the volumes of promoted instances; *replication.Service implements it.
 type Replicas interface {
 	Activate(ctx context.Context, view *state.View, id string) error
-}
-
-// Quiesce freezes an instance's container, or keeps it from starting, until resume is called. It waits for any operation but a
-// copy, and requests wait for it.
-func (s *Service) Quiesce(ctx context.Context, id string) (resume func(), err error) {
-	waiting, cancel := context.WithTimeout(ctx, quiesceTimeout)
-	defer cancel()
-	op := newOperation(opReplicate)
-	op.copies.readers = 1
-	r, holder, err := s.runners.lock(waiting, id, op, func(holder *operation) bool { return !holder.joinCopy() })
-	if err != nil {
-		return nil, api.Errorf(api.Conflict, "The instance has been busy with another operation for %v", quiesceTimeout).WithHint("see incus operation list")
-	}
-	lock := &readLock{r: r, op: holder}
-	status, err := s.status(id)
-	if err == nil && isActive(status) {
-		err = lock.freeze(ctx)
-	}
-	if err != nil {
-		lock.unlock()
-		return nil, err
-	}
-	return lock.unlock, nil
-}
-
-// CheckTakeover reports why this host could not start another member's instance: it lacks LXC, a network or a parent interface.
-func (s *Service) CheckTakeover(view *state.View, id string) error {
-	i, ok := view.Instance(id)
-	if !ok {
-		return errNotFound()
-	}
-	_, devices := view.Expand(i)
-	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		parent := devices[name]["parent"]
-		if _, managed := view.Network(view.Owner(i.Project, state.FeatureNetworks), parent); parent == "" || managed || !spec.IsAttachedNIC(devices[name]) {
-			continue
-		}
-		if _, err := net.InterfaceByName(parent); err != nil {
-			return fmt.Errorf("it lacks the parent %q of NIC %q", parent, name)
-		}
-	}
-	return cmp.Or(checkNetworksOn(view, i, s.cfg.Store.ID()), s.cfg.Runtime.Check())
 }
 
 // activate completes the promotion of an instance to this member. The container is then started like one that an evacuation

@@ -223,33 +223,6 @@ func ErrHolderOffline(name string) error {
 		WithHint("start that member. While the owner is online, another takes its place if one can; see incus replica list")
 }
 
-func (s *Service) outgoing(view *state.View, call RoundCall) (storage.Outgoing, error) {
-	out, atomic := storage.Outgoing{Checkpoint: true}, len(call.Content.Volumes) == 1
-	for _, v := range call.Content.Volumes {
-		p, _ := view.SnapshotParent(v.Parent)
-		source := storage.Source{Name: p.Name, Chain: state.ReplicaChain(call.Instance, v.Parent)}
-		var err error
-		if p.Volume != nil {
-			source.Pool, source.Volume, err = s.cfg.Volumes.LocalVolume(p.Volume)
-		} else {
-			source.Volume, _ = volumeOf(view, v.Parent)
-			source.Pool, err = s.cfg.Pool(v.Pool)
-		}
-		if err != nil {
-			return out, err
-		}
-		for _, snap := range view.Snapshots(v.Parent) {
-			source.Snapshots = append(source.Snapshots, storage.NamedSnapshot{Name: snap.Name, ID: snap.ID})
-		}
-		out.Sources = append(out.Sources, source)
-		atomic = atomic && !s.cfg.Storage.NeedsFreeze(source.Pool, source.Volume)
-	}
-	if !atomic {
-		out.Freeze = func(ctx context.Context) (func(), error) { return s.cfg.Instances().Quiesce(ctx, call.Instance) }
-	}
-	return out, nil
-}
-
 // dial opens a round or a scrub. The context of the request is cancelled only if it takes too long, so that the
 // connection outlives it.
 func (s *Service) dial(ctx context.Context, holder *state.Member, path string, call RoundCall) (io.ReadWriteCloser, error) {

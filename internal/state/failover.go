@@ -1,7 +1,6 @@
 package state
 
 import (
-	"fmt"
 	"time"
 
 	"incusd/api"
@@ -91,60 +90,6 @@ func (v *View) Unconfirmed(r *Replication) string {
 func (v *View) FailoverIsPaused() bool {
 	paused, _ := api.ParseBool(v.ConfigOf(FailoverPaused)[FailoverPaused])
 	return paused
-}
-
-// FailoverObstacle returns why the lease of an instance must not be armed, or "".
-func (v *View) FailoverObstacle(r *Replication) string {
-	i, _ := v.Instance(r.Instance)
-	switch p := r.Protection; {
-	case !p.Auto:
-		return "failover is manual"
-	case v.Unconfirmed(r) != "":
-		return fmt.Sprintf("member %q may have taken over before the cluster was recovered", v.Unconfirmed(r))
-	case v.FailoverIsPaused():
-		return FailoverPaused + " is set"
-	case p.Escape != "":
-		return p.Escape
-	case len(v.Members()) < minFailoverMembers:
-		return "the cluster needs three members, of which one may be a witness"
-	case !i.Running || i.Failure != "":
-		return "the instance is stopped"
-	case r.Last == nil || r.Holder == "":
-		return "there is no complete replica"
-	case r.Verification.Damaged:
-		return "the replica is damaged"
-	case r.Last.Obstacle != "":
-		return "the holder could not start it: " + r.Last.Obstacle
-	case p.Draining || r.Activating != nil:
-		return "the instance is being promoted"
-	}
-	return ""
-}
-
-// OwnerIsEvacuated reports whether an instance's member runs no instances. That is a reason for the owner to disarm, but no
-// obstacle to a claim, because healing evacuates a member that has failed.
-func (v *View) OwnerIsEvacuated(r *Replication) bool {
-	owner, ok := v.Member(r.Owner)
-	return ok && !owner.RunsInstances()
-}
-
-// CheckClaim reports why the holder must not begin to take over an armed instance at this time. The holder's clock has dated
-// the replica, so only the holder enforces its maximum age: a leader with a wrong clock must not prevent a takeover.
-func (v *View) CheckClaim(r *Replication, now time.Time) error {
-	if err := v.checkTakeOver(r); err != nil {
-		return err
-	}
-	if now.Sub(r.Last.CapturedAt) > r.Protection.MaxAge && !r.Protection.Claimed {
-		return api.Errorf(api.Conflict, "the replica is older than %s (%s)", ReplicationMaxAge, r.Protection.MaxAge)
-	}
-	return nil
-}
-
-func (v *View) checkTakeOver(r *Replication) error {
-	if obstacle := v.FailoverObstacle(r); obstacle != "" {
-		return api.Errorf(api.Conflict, "%s", obstacle)
-	}
-	return v.CheckPromotable(r)
 }
 
 // followProtection derives the settings of r.Protection from an instance's expanded configuration. If strict is set, it

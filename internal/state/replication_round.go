@@ -1,0 +1,123 @@
+package state
+
+import (
+	"slices"
+	"time"
+
+	"incusd/api"
+)
+
+// A ReplicaRound is a consistent state of an instance's volumes.
+type ReplicaRound struct {
+	// Number is that of the checkpoints.
+	Number uint64 `json:"number"`
+	// CapturedAt is a time, by the holder's clock, before which all writes are in the round.
+	CapturedAt time.Time       `json:"captured_at"`
+	Content    *ReplicaContent `json:"content,omitempty"`
+	// Obstacle is why the holder could not have started the container at that time. Only automatic failover asks.
+	Obstacle string `json:"obstacle,omitempty"`
+}
+
+// A ReplicaContent describes the data of a round, with the settings that belong to them.
+type ReplicaContent struct {
+	// Image is the instance's, and Config has its keys that describe the root volume.
+	Image  string            `json:"image,omitempty"`
+	Config map[string]string `json:"config,omitempty"`
+	// Volumes has the root volume first.
+	Volumes []ReplicaVolume `json:"volumes"`
+}
+
+// A ReplicaVolume is a volume in a round.
+type ReplicaVolume struct {
+	Parent string `json:"parent"`
+	Pool   string `json:"pool"`
+	// Devices are the disk devices that mount a custom volume, by name.
+	Devices map[string]map[string]string `json:"devices,omitempty"`
+	// Snapshots has the IDs of the parent's snapshots, oldest first. They have the same IDs on the holder.
+	Snapshots []string `json:"snapshots,omitempty"`
+}
+
+func hasVolume(volumes []ReplicaVolume, parent string) bool {
+	return slices.ContainsFunc(volumes, func(v ReplicaVolume) bool { return v.Parent == parent })
+}
+
+// Equal reports whether two descriptions are the same.
+func (c *ReplicaContent) Equal(other *ReplicaContent) bool { return hashOf(c) == hashOf(other) }
+
+// ReplicaReport is the body of "replica.report", version 1: the results of a member's rounds. Outdated results are ignored.
+type ReplicaReport struct {
+	Results []RoundResult `json:"results"`
+}
+
+// A RoundResult is either a round that is on the holder's disks, or a failure.
+type RoundResult struct {
+	Instance string `json:"instance"`
+	// Epoch and Rounds are those of the row before the round. A delayed result therefore cannot name deleted checkpoints.
+	Epoch  uint64 `json:"epoch"`
+	Rounds uint64 `json:"rounds,omitempty"`
+	// Round has no Content if that is the same as in the last round.
+	Round   *ReplicaRound `json:"round,omitempty"`
+	Failure string        `json:"failure,omitempty"`
+}
+
+func applyReplicaReport(tx *transaction, b *ReplicaReport) (any, error) {
+	for _, result := range b.Results {
+		r, ok := replicationTable.get(tx.Txn, primary, result.Instance)
+		if !ok || r.Epoch != result.Epoch || r.Rounds != result.Rounds {
+			continue
+		}
+		next := *r
+		if next.Failure = TruncateReason(result.Failure); result.Round != nil {
+			round := tx.acceptedRound(r, *result.Round)
+			if round == nil {
+				continue
+			}
+			if next.Recovered = false; r.NextHolder != "" {
+				tx.replaceHolder(&next, r.NextHolder)
+			}
+			next.Last = round
+			if next.Rounds++; result.Round.Content != nil { // a detached volume may have left the replica
+				tx.replicated = append(tx.replicated, r.Instance)
+			}
+		}
+		replicationTable.put(tx, &next)
+	}
+	return nil, nil
+}
+
+// acceptedRound returns a round with its content, or nil if the holder may be deleting part of it.
+func (tx *transaction) acceptedRound(r *Replication, round ReplicaRound) *ReplicaRound {
+	if round.Content == nil && r.Last != nil {
+		round.Content = r.Last.Content
+	}
+	c := round.Content
+	switch {
+	case tx.cmd.Origin != "" && tx.cmd.Origin != r.Receiver(), r.Holder == "", c == nil, len(c.Volumes) == 0, c.Volumes[0].Parent != r.Instance,
+		slices.ContainsFunc(c.Volumes, func(v ReplicaVolume) bool { return !r.Covers(v.Parent, v.Pool) }),
+		isCleaning(tx.Txn, r, r.Receiver()):
+		return nil
+	}
+	round.CapturedAt, round.Obstacle = round.CapturedAt.UTC(), TruncateReason(round.Obstacle)
+	return &round
+}
+
+// CheckRound reports why no round of a replication may begin now.
+func (v *View) CheckRound(r *Replication) error {
+	i, _ := v.Instance(r.Instance)
+	switch {
+	case i.Phase != InstanceCreated:
+		return ErrInstanceBusy("create")
+	case r.Holder == "":
+		return api.Errorf(api.Unavailable, "No member can hold the replica of instance %q", i.Name).WithHint("see incus replica list")
+	}
+	if err := checkNotMoving(v.txn, i.ID); err != nil {
+		return err
+	}
+	for _, member := range []string{r.Owner, r.Receiver()} {
+		if awaitsCleanup(v.txn, i.ID, member) || isCleaning(v.txn, r, member) || isDiverging(v.txn, i.ID, member) {
+			return api.Errorf(api.Conflict, "Member %q has yet to clean up earlier data of instance %q", v.MemberName(member), i.Name).
+				WithHint("try again when that member is online")
+		}
+	}
+	return nil
+}
