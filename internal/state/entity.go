@@ -82,6 +82,9 @@ type EntityMember struct {
 	// NotCreated is true if creation failed on the member and left nothing behind. The configuration can be corrected
 	// until creation is retried.
 	NotCreated bool `json:"unmade,omitempty"`
+	// Failed is true, with EntityUnavailable, if a probe has shown that the disk of a pool has failed. It is false for a
+	// pool that cannot be mounted, and for one that is full or slow.
+	Failed bool `json:"failed,omitempty"`
 	// Mark is the ID of a former member that this one has replaced. That member's disks may still be there, with
 	// pools and volumes that are marked with its ID.
 	Mark string `json:"mark,omitempty"`

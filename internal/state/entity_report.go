@@ -28,11 +28,16 @@ type EntityReport struct {
 	NotCreated bool `json:"unmade,omitempty"`
 	// Kept reports that a volume to be removed is still in use, and unchanged. Its deletion is rolled back.
 	Kept bool `json:"kept,omitempty"`
+	// Failed has the same meaning as in EntityMember.
+	Failed bool `json:"failed,omitempty"`
 }
 
 // requiredVersion returns the command version that every member must support for the fields that are set.
 func (b *EntityReport) requiredVersion() int {
-	if b.NotCreated || b.Kept {
+	switch {
+	case b.Failed:
+		return 4
+	case b.NotCreated || b.Kept:
 		return 2
 	}
 	return 1
@@ -87,6 +92,7 @@ func (e *Entity) reported(part EntityMember, b *EntityReport) EntityMember {
 	if err := checkOwn(next.Config); err != nil {
 		next.Config, next.Status, next.Reason = part.Config, EntityErrored, TruncateReason("its own keys do not fit into the row: "+err.Error())
 	}
+	next.Failed = b.Failed && e.Kind == EntityPool && next.Status == EntityUnavailable
 	if e.sizeWith(b.MemberID, next) > MaxEntityRow {
 		next.Config, next.Reason = part.Config, ""
 	}

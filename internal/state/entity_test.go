@@ -141,6 +141,30 @@ func TestRetryAffectsOnlyFailedMembers(t *testing.T) {
 	}
 }
 
+func TestOnlyAnUnavailablePoolIsRecordedAsFailed(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t)
+	w.must(KindEntityCreate, EntityCreate{ID: "pool", Kind: EntityPool, Name: "local", Type: "dir", MemberID: "id1"})
+	w.must(KindEntityCreate, EntityCreate{ID: "net", Kind: EntityNetwork, Project: "default", Name: "br0", Type: "bridge", MemberID: "id1"})
+	for _, c := range []struct {
+		id, status   string
+		failed, want bool
+	}{
+		{"pool", EntityUnavailable, true, true},
+		{"pool", EntityUnavailable, false, false},
+		{"pool", EntityCreated, true, false},
+		{"net", EntityUnavailable, true, false},
+	} {
+		w.must(KindEntityReport, EntityReport{ID: c.id, MemberID: "id1", Revision: 1, Status: c.status, Failed: c.failed})
+		if e, _ := w.s.View().Entity(c.id); e.Members["id1"].Failed != c.want {
+			t.Errorf("%+v: got %+v", c, e.Members["id1"])
+		}
+	}
+	if got := (&EntityReport{Failed: true, Kept: true}).requiredVersion(); got != 4 {
+		t.Errorf("a report of a failed pool needs version %d, want 4", got)
+	}
+}
+
 func TestStaleReportsDoNotDescribeCurrentRevision(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t)
