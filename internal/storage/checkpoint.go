@@ -114,10 +114,14 @@ func saveIndex(path string, index io.Reader) error {
 }
 
 // DeleteCheckpoints deletes the checkpoints of a chain and their remains, except those of the round keep, which may be 0.
-// It is idempotent. No round of the chain may be in progress. Unless keep is 0, a scrub may finish reading its checkpoint.
+// It is idempotent. Unless keep is 0, it spares the checkpoints of a Retention, and a scrub may finish reading its checkpoint. No
+// other round of the chain may be in progress.
 func (m *Manager) DeleteCheckpoints(ctx context.Context, p Pool, chain string, keep uint64) error {
 	if err := validateChain(chain); err != nil {
 		return err
+	}
+	if keep == 0 {
+		m.chains.forget(p, chain)
 	}
 	return m.usePool(ctx, p, func(d driver) error {
 		return m.deleteCheckpoints(ctx, d, p, chain, func(c checkpoint) bool {
@@ -126,6 +130,9 @@ func (m *Manager) DeleteCheckpoints(ctx context.Context, p Pool, chain string, k
 			}
 			if keep == 0 {
 				return true
+			}
+			if m.chains.isRetained(p, chain, c) {
+				return false
 			}
 			leftToScrub := m.background.supersede(volumeLockKey(p, SnapshotVolume(c.id(chain))))
 			return !leftToScrub

@@ -38,11 +38,17 @@ func (m *Manager) SeedChain(ctx context.Context, p Pool, chain string, v Volume,
 	})
 }
 
-// seedFromChain makes the latest checkpoint of SeedChain the Seed of a target.
-func (t *incoming) seedFromChain(ctx context.Context) error {
+// seedFromChain makes the latest checkpoint of SeedChain the Seed of a target, unless its own chain has a better base.
+func (r *receiver) seedFromChain(ctx context.Context, t *incoming) error {
+	if len(t.offer.Checkpoints) > 0 {
+		r.chains.release(r.Retention, t.Pool, t.SeedChain)
+		return nil
+	}
 	all, err := listCheckpoints(ctx, t.driver, t.Pool, t.SeedChain)
 	if len(all) > 0 {
-		t.Seed = new(t.Volume.Snapshot(all[len(all)-1].id(t.SeedChain)))
+		seed := all[len(all)-1]
+		r.chains.retain(r.Retention, t.Pool, t.SeedChain, seed)
+		t.Seed = new(t.Volume.Snapshot(seed.id(t.SeedChain)))
 	}
 	return err
 }

@@ -45,6 +45,7 @@ type Manager struct {
 	temporary   sync.Map // the IDs of the temporary snapshots in use
 	readers     counter  // the calls that read a snapshot, by volumeLockKey
 	background  backgroundReads
+	chains      chainTable
 	longPaths   sync.Map // the volumeLockKeys of the volumes that btrfs cannot send
 	mountErrors sync.Map // the error of the last MountPool, by Pool.key
 

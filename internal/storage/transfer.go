@@ -35,6 +35,8 @@ type Outgoing struct {
 	Verify *Verification
 	// Idle promises that nothing writes to the sources until the round has ended.
 	Idle bool
+	// Retention, if set, lets other rounds of the chains run beside this one.
+	Retention *Retention
 }
 
 // A Source is a container volume, a custom volume or a snapshot to send. A running container cannot lead the sender out of it.
@@ -61,8 +63,10 @@ type Incoming struct {
 	Untrusted bool
 	// ReadOnly is for the other end of a Scrub.
 	ReadOnly bool
-	Progress func(string)
-	Defer    Deferrer // may be nil
+	// Retention, if set, lets other rounds of the chains and of the seed chains run beside this one.
+	Retention *Retention
+	Progress  func(string)
+	Defer     Deferrer // may be nil
 }
 
 // A Target is a volume to create, with the guarantees of CreateVolume. So are its snapshots, which remain after an error.

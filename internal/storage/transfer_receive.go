@@ -160,16 +160,17 @@ func (r *receiver) prepare(ctx context.Context, target Target) (*incoming, error
 	if err == nil && t.Limit == 0 && r.Untrusted {
 		t.Limit, err = streamLimit(p, Volume{Kind: t.Volume.Kind, Config: t.Volume.Config, EnforceSize: true})
 	}
+	if err == nil {
+		t.offer.Checkpoints, err = listCheckpoints(ctx, d, p, t.Chain)
+		r.chains.retain(r.Retention, p, t.Chain, t.offer.Checkpoints...)
+	}
 	if err == nil && t.SeedChain != "" {
-		err = t.seedFromChain(ctx)
+		err = r.seedFromChain(ctx, t)
 	}
 	if err == nil && t.Seed != nil {
 		if err = t.Seed.validate(); err == nil {
 			_, t.offer.Seed, err = d.FindVolume(ctx, p, *t.Seed)
 		}
-	}
-	if err == nil {
-		t.offer.Checkpoints, err = listCheckpoints(ctx, d, p, t.Chain)
 	}
 	if err != nil || len(t.Snapshots) == 0 {
 		return t, err
@@ -331,6 +332,7 @@ func (r *receiver) start(ctx context.Context, t *incoming, state stateRef) (ok b
 	if !ok || t.work != nil || t.result != nil {
 		return false
 	}
+	r.chains.retain(r.Retention, t.Pool, t.Chain, state.Checkpoint)
 	left := cmp.Or(t.Limit, math.MaxInt64)
 	t.work = &work{state: state, limits: delta.Limits{Devices: !r.Untrusted, Spend: func(n int64) error {
 		if n > left {

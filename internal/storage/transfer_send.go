@@ -3,7 +3,6 @@ package storage
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -41,6 +40,7 @@ type sender struct {
 	Outgoing
 	meter
 	sources  []*outgoing
+	latest   uint64     // the highest round number on both ends
 	next     checkpoint // of this round
 	round    Round
 	cleanups []func()
@@ -129,6 +129,7 @@ func (s *sender) run(ctx context.Context) error {
 		s.next, s.round.Unchanged = current, true
 		s.release()
 	default:
+		s.nameRound()
 		if err := s.sendAll(ctx); err != nil {
 			s.discardCheckpoints(context.WithoutCancel(ctx))
 			return err
@@ -156,7 +157,7 @@ func (s *sender) result() stateRef {
 	return stateRef{}
 }
 
-// negotiate reads the hello, and names the round's checkpoint.
+// negotiate reads the hello, and finds the checkpoints of both ends.
 func (s *sender) negotiate(ctx context.Context) error {
 	var h hello
 	if err := s.conn.Receive(&h); err != nil {
@@ -165,7 +166,6 @@ func (s *sender) negotiate(ctx context.Context) error {
 	if h.Version != protocolVersion || h.Checkpoint != s.Checkpoint || len(h.Targets) != len(s.Sources) {
 		return link.ErrProtocol
 	}
-	var latest uint64
 	s.round.Verified = true
 	for n, source := range s.Sources {
 		o := &outgoing{Source: source, offer: h.Targets[n], position: n, driver: s.drivers[source.Pool.Driver]}
@@ -180,8 +180,9 @@ func (s *sender) negotiate(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		s.chains.retain(s.Retention, o.Pool, o.Chain, own...)
 		for _, c := range slices.Concat(own, o.Checkpoints) {
-			latest = max(latest, c.round())
+			s.latest = max(s.latest, c.round())
 		}
 		// Those that both ends have come last, so that the last one is the best base.
 		slices.SortStableFunc(o.Checkpoints, func(a, b checkpoint) int {
@@ -189,7 +190,6 @@ func (s *sender) negotiate(ctx context.Context) error {
 		})
 		s.planVerification(o)
 	}
-	s.next = checkpoint(fmt.Sprintf("%d-%.10s", latest+1, rand.Text()))
 	return nil
 }
 
