@@ -153,6 +153,9 @@ func TestFailedPoolOfTheOwnerNeitherStopsTheRoundsNorCostsTheReplica(t *testing.
 		m2, m3 := b.Servers()[1], b.Servers()[2]
 		b.attachLogs()
 		b.failPool(m2, "fast")
+		if err := b.post(m2, api.ReplicaSync); !errors.Is(err, api.Unavailable) || !strings.Contains(err.Error(), `"fast"`) {
+			t.Errorf("a round while the volume is attached: %v", err)
+		}
 		b.setLogsDevice("c1", api.ConfigMap{"type": "none"})
 		b.mustSync()
 		b.requireLogs(m3, "snapshots/round-*")

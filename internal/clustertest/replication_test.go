@@ -60,8 +60,12 @@ func (b replicaBed) replica() (r api.Replica) {
 func (b replicaBed) files(name string) []string {
 	leader := b.Leader()
 	i := row(leader, name)
-	pool := filepath.Join(serverOf(b.Cluster, leader.View().MemberName(i.MemberID)).Dir(), "storage-pools/local")
-	return []string{filepath.Join(pool, "containers", i.Root(), "rootfs/marker"), filepath.Join(pool, "custom/default_"+i.Devices["data"]["source"], "marker")}
+	pools := filepath.Join(serverOf(b.Cluster, leader.View().MemberName(i.MemberID)).Dir(), "storage-pools")
+	_, devices := leader.View().Expand(i)
+	return []string{
+		filepath.Join(pools, state.RootPool(devices), "containers", i.Root(), "rootfs/marker"),
+		filepath.Join(pools, "local/custom/default_"+i.Devices["data"]["source"], "marker"),
+	}
 }
 
 func (b replicaBed) write(text string) {

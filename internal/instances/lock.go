@@ -56,6 +56,8 @@ type operation struct {
 
 	// copies is the state of opCopy, which several requests can hold at once.
 	copies copies
+	// rounds is the state of opMove, which rounds of replication can join.
+	rounds moveRounds
 }
 
 func newOperation(name string) *operation {

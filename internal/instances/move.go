@@ -214,10 +214,12 @@ func (r *runner) move(ctx context.Context, req MoveRequest, by *api.EventRequest
 	}
 	d := &departure{runner: r, view: view, row: i, onStop: req.OnStop, release: func() {}}
 	defer func() { d.release() }()
+	r.admitRounds()
 	err = r.cfg.Moves.Move(ctx, moves.Request{
 		Begin: draftMove(view, i, req), By: by, Progress: progress.under(progressCopy), Precopy: isActive(status), Stop: d.stop,
 		Arrive: func(ctx context.Context, m *state.Move) error { return r.arrive(m, i.Generation) },
 	})
+	r.excludeRounds()
 	if err == nil || errors.Is(err, api.OutcomeUnknown) {
 		return err
 	}
@@ -266,8 +268,10 @@ func (d *departure) stop(ctx context.Context) error {
 		return errExitedDuringMove(d.row)
 	case status != api.Stopped:
 		config, _ := d.view.Expand(d.row)
+		d.excludeRounds() // a frozen container could not shut down
 		d.endRun()
-		if d.halted, d.evacuated = true, true; d.onStop != nil {
+		d.halted, d.evacuated = true, true
+		if d.onStop != nil {
 			d.onStop()
 		}
 		err = d.halt(d.ctx, d.op, d.id, config, "") // a cancellation must not cut the shutdown short

@@ -108,6 +108,7 @@ func (l *readLock) unlock() {
 	l.once.Do(func() {
 		r := l.r
 		l.thaw()
+		l.op.leaveMove()
 		r.set.mu.Lock()
 		defer r.set.mu.Unlock()
 		if l.op.copies.readers--; l.op.copies.readers == 0 {

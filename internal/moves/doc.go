@@ -10,6 +10,7 @@
 //     and a mark in its local store keeps a stale replica from doing so after a restart.
 //   - The source asks for the switch only after a comparison has found the target's copy equal to it.
 //   - The source's data is deleted only in the phase done, and the target's only in the phase aborted.
+//   - Rounds of replication run beside a move until its downtime. A move deletes no checkpoint of the replica.
 //   - A move that no request drives any more is aborted, unless it has switched.
 //
 // The package knows nothing of containers, which [Instances] stops and starts, nor of authorization.

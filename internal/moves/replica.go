@@ -7,16 +7,86 @@ import (
 
 	"incusd/api"
 	"incusd/internal/state"
+	"incusd/internal/storage"
 )
 
 // Replicas orders moves with the replication of their instances; *replication.Service implements it.
 type Replicas interface {
-	// EndRound interrupts this member's part of a round, and waits for its end. No other begins during a move.
-	EndRound(ctx context.Context, instance string) error
+	// PauseRounds interrupts this member's part of a round, and waits for its end. No other begins until resume is called.
+	PauseRounds(ctx context.Context, instance string) (resume func(), err error)
+	// CompleteReplica runs a round unless the receiver of the rounds has all volumes and snapshots.
+	CompleteReplica(ctx context.Context, instance string, progress func(string)) error
 	// AwaitLeftovers waits for a limited time until a member has cleaned up after a replica.
 	AwaitLeftovers(ctx context.Context, parent, member string)
 	// ReportDifference schedules the verification of an instance's replica.
 	ReportDifference(ctx context.Context, instance string, difference error)
+}
+
+// A roundGate controls the rounds of replication on the source of a move.
+type roundGate struct {
+	replicas Replicas
+	instance string
+	// resume is nil unless the rounds are paused.
+	resume func()
+}
+
+// pause interrupts the round in progress, and keeps others from beginning until open is called.
+func (g *roundGate) pause(ctx context.Context) (err error) {
+	if g.resume == nil {
+		g.resume, err = g.replicas.PauseRounds(ctx, g.instance)
+	}
+	return err
+}
+
+func (g *roundGate) open() {
+	if g.resume != nil {
+		g.resume()
+		g.resume = nil
+	}
+}
+
+// interrupt ends a round or a verification that has begun before the move. Such a round may be waiting for the instance's lock.
+func (g *roundGate) interrupt(ctx context.Context) error {
+	defer g.open()
+	return g.pause(ctx)
+}
+
+// prepareRounds lets the rounds of replication continue beside the transfer of a move. If both go to the same member, a round
+// first sends what the replica lacks, so that the two never write the same snapshot.
+func (s *Service) prepareRounds(ctx context.Context, m *state.Move, gate *roundGate, progress func(string)) error {
+	if err := gate.interrupt(ctx); err != nil {
+		return err
+	}
+	view := s.cfg.Store.Local()
+	r, ok := view.Replication(m.Subject())
+	if !ok || r.Receiver() != m.Target || !view.HasRoundsDuringMoves() {
+		return nil
+	}
+	err := s.cfg.Replicas.CompleteReplica(ctx, m.Subject(), progress)
+	if err == nil || ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	s.cfg.Log.Warn("replication has failed, and is paused until the end of the move", "id", m.ID, "err", err)
+	return gate.pause(ctx)
+}
+
+// retention returns what keeps the checkpoints of a move from the rounds of replication on this member.
+func (s *Service) retention(id string) *storage.Retention {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.retentions[id] == nil {
+		s.retentions[id] = new(storage.Retention)
+	}
+	return s.retentions[id]
+}
+
+func (s *Service) releaseRetention(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if retention := s.retentions[id]; retention != nil {
+		retention.Release()
+		delete(s.retentions, id)
+	}
 }
 
 // chainOf returns the chain of a move's nth volume in a round, and the chain that seeds it. A move to the holder of a replica

@@ -77,7 +77,9 @@ func nameOf(view *state.View, v state.MovedVolume) string {
 // send carries out a round, and returns how many bytes it has sent or, if that is more, compared.
 func (s *Service) send(ctx context.Context, m *state.Move, r round, verify *storage.Verification, progress func(string)) (sent int64, err error) {
 	view := s.cfg.Store.Local().View
-	out := storage.Outgoing{Checkpoint: r.Precopy, Progress: progress, Defer: s.purgeLater, Verify: verify, Idle: !r.Precopy}
+	out := storage.Outgoing{
+		Checkpoint: r.Precopy, Progress: progress, Defer: s.purgeLater, Verify: verify, Idle: !r.Precopy, Retention: s.retention(m.ID),
+	}
 	for n, v := range m.Volumes {
 		pool, err := s.cfg.Pool(v.From.Pool)
 		switch {
@@ -165,8 +167,12 @@ func (s *Service) incoming(ctx context.Context, call RoundCall) (storage.Incomin
 	if err != nil {
 		return in, err
 	}
-	if err := s.cfg.Replicas.EndRound(ctx, m.Subject()); err != nil {
-		return in, err
+	in.Retention = s.retention(m.ID)
+	if m.Source != m.Target && !view.HasRoundsDuringMoves() { // an older source may use the number of that round
+		gate := roundGate{replicas: s.cfg.Replicas, instance: m.Subject()}
+		if err := gate.interrupt(ctx); err != nil {
+			return in, err
+		}
 	}
 	for n, v := range m.Volumes {
 		if !streams(m, v) {

@@ -165,6 +165,7 @@ func (s *Service) execute(ctx context.Context, id string) (step, error) {
 
 func (s *Service) cleanUp(ctx context.Context, view *state.View, m *state.Move) error {
 	defer s.writing.Lock(m.ID)()
+	s.releaseRetention(m.ID)
 	if err := s.failpoint(PointEnded); err != nil {
 		return err
 	}

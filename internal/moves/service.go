@@ -122,13 +122,15 @@ type Service struct {
 	mu sync.Mutex
 	// driven has the moves that a request of this daemon drives, and busy those that Run is working on.
 	driven, busy map[string]bool
+	// retentions is by the ID of a move, until its cleanup.
+	retentions map[string]*storage.Retention
 }
 
 // New returns a Service. It cleans up nothing until Run is called.
 func New(cfg Config) *Service {
 	return &Service{
 		cfg: cfg, departures: loadDepartures(cfg.Records, cfg.Log), wake: make(chan struct{}, 1), purges: make(chan func(), queuedPurges),
-		driven: map[string]bool{}, busy: map[string]bool{},
+		driven: map[string]bool{}, busy: map[string]bool{}, retentions: map[string]*storage.Retention{},
 	}
 }
 

@@ -65,8 +65,10 @@ func (s *Service) Move(ctx context.Context, req Request) error {
 	for _, v := range m.Volumes { // a backup may have begun since Check
 		err = cmp.Or(err, s.checkLeaving(m, v))
 	}
+	gate := &roundGate{replicas: s.cfg.Replicas, instance: m.Subject()}
+	defer gate.open()
 	if err == nil {
-		err = s.suspectReplica(ctx, m, s.transfer(ctx, m, req))
+		err = s.suspectReplica(ctx, m, s.transfer(ctx, m, req, gate))
 	}
 	if err == nil {
 		err = s.requestSwitch(ctx, m, req)
@@ -126,11 +128,12 @@ func (s *Service) checkUnmounted(m *state.Move, v state.MovedVolume) error {
 	return err
 }
 
-// transfer brings all data to the target, and verifies them. It fails when another member aborts the move.
-func (s *Service) transfer(ctx context.Context, m *state.Move, req Request) error {
+// transfer brings all data to the target, and verifies them. It fails when another member aborts the move. The rounds of
+// replication continue until a running container is stopped, or else until the end. They are paused when transfer succeeds.
+func (s *Service) transfer(ctx context.Context, m *state.Move, req Request, gate *roundGate) error {
 	ctx, stop := s.whileCopying(ctx, m.ID)
 	defer stop()
-	if err := s.cfg.Replicas.EndRound(ctx, m.Subject()); err != nil {
+	if err := s.prepareRounds(ctx, m, gate, req.Progress); err != nil {
 		return err
 	}
 	if err := s.failpoint(PointRecorded); err != nil {
@@ -139,6 +142,9 @@ func (s *Service) transfer(ctx context.Context, m *state.Move, req Request) erro
 	verify := &storage.Verification{Existing: true}
 	if req.Precopy {
 		if err := s.precopy(ctx, m, verify, req.Progress); err != nil {
+			return err
+		}
+		if err := gate.pause(ctx); err != nil {
 			return err
 		}
 	}
@@ -154,6 +160,9 @@ func (s *Service) transfer(ctx context.Context, m *state.Move, req Request) erro
 		return err
 	}
 	if _, err := s.send(ctx, m, round{Chained: req.Precopy}, verify, req.Progress); err != nil {
+		return err
+	}
+	if err := gate.pause(ctx); err != nil {
 		return err
 	}
 	return s.failpoint(PointSent)

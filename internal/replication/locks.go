@@ -90,14 +90,10 @@ func (l *locks) acquire(ctx context.Context, id string, preempt bool, interrupt 
 	}
 }
 
-// EndRound interrupts this member's part of a round of an instance, and waits for its end. A move calls it on both ends once its
-// row keeps further rounds from beginning.
-func (s *Service) EndRound(ctx context.Context, instance string) error {
-	unlock, err := s.locks.preempt(ctx, instance)
-	if err == nil {
-		unlock()
-	}
-	return err
+// PauseRounds interrupts this member's part of a round or a verification of an instance, and waits for the end of both. No round
+// begins until resume is called.
+func (s *Service) PauseRounds(ctx context.Context, instance string) (resume func(), err error) {
+	return s.locks.preempt(ctx, instance)
 }
 
 // AwaitLeftovers waits until a member has cleaned up after the replica of an instance or a custom volume, or is offline. It

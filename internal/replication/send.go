@@ -59,6 +59,20 @@ func (s *Service) Sync(ctx context.Context, id string, progress func(string)) er
 	return err
 }
 
+// CompleteReplica runs a round of an instance of this member unless the receiver has all its volumes and snapshots.
+func (s *Service) CompleteReplica(ctx context.Context, id string, progress func(string)) error {
+	view := s.cfg.Store.Local()
+	r, ok := view.Replication(id)
+	if !ok {
+		return nil
+	}
+	if i, _ := view.Instance(id); r.NextHolder == "" && r.Last != nil && r.Last.Content.Equal(view.ReplicaContentOf(i)) {
+		return nil
+	}
+	_, _, err := s.round(ctx, id, nil, progress)
+	return err
+}
+
 // prepareRequest waits until a requested round or verification can begin, and reports whether its project is restricted.
 func (s *Service) prepareRequest(ctx context.Context, id string) (restricted bool) {
 	s.await(ctx, returnTimeout, func(view *state.View) bool {
@@ -71,7 +85,8 @@ func (s *Service) prepareRequest(ctx context.Context, id string) (restricted boo
 			return true
 		}
 		holder, _ := chooseHolder(view, r, false)
-		return holder == r.Receiver() && (!isOnline(view, holder) || view.CheckRound(r) == nil)
+		settled := holder == r.Receiver() || view.CheckNotMoving(id) != nil // a move delays the choice
+		return settled && (!isOnline(view, r.Receiver()) || view.CheckRound(r) == nil || view.CheckRoundPools(r) != nil)
 	})
 	view := s.cfg.Store.Local()
 	if i, ok := view.Instance(id); ok && view.IsRestricted(i.Project) {

@@ -44,7 +44,7 @@ func (s *Service) Verify(ctx context.Context, id string, progress func(string)) 
 // scheduledVerification verifies a replica, and returns when to try again if that has failed.
 func (s *Service) scheduledVerification(ctx context.Context, r *state.Replication) (due time.Time, err error) {
 	_, err = s.verify(ctx, r.Instance, verifier{background: !r.Verification.Damaged})
-	if err == nil || errors.Is(err, errInterrupted) {
+	if err == nil || errors.Is(err, errInterrupted) || state.IsInstanceBusy(err) {
 		return time.Now().Add(retryInterval), nil
 	}
 	if errors.Is(err, api.CopyDiffers) || errors.Is(err, api.SourceUnreadable) {
@@ -111,6 +111,9 @@ func (s *Service) verify(ctx context.Context, id string, v verifier) (difference
 	}
 	view, r, err := s.readReady(ctx, id)
 	if err != nil || !v.requested && time.Now().Before(r.Verification.Due) {
+		return "", err
+	}
+	if err := view.CheckNotMoving(id); err != nil { // a repair would replace snapshots that the move has verified
 		return "", err
 	}
 	v.Service, v.row, v.seen = s, r, &storage.Verification{Existing: true, Repair: true}

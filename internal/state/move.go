@@ -58,7 +58,8 @@ type MovedVolume struct {
 	Snapshots []string `json:"snapshots,omitempty"`
 	// DropSnapshots says that the snapshots are deleted instead of moved.
 	DropSnapshots bool `json:"drop_snapshots,omitempty"`
-	// Replicated says that the target holds a replica of the volume in the same pool. Both members keep the snapshots.
+	// Replicated says that the target has a replica of the volume in the same pool. Both members keep the snapshots. A move
+	// that is done has it only if the source has become the holder; see withReversal.
 	Replicated bool `json:"replicated,omitempty"`
 	// ContentType and Config are those of a custom volume in its new pool.
 	ContentType string            `json:"content_type,omitempty"`

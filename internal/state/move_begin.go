@@ -156,7 +156,8 @@ func (tx *transaction) draftMove(b *MoveBegin) (*Move, error) {
 		return nil, err
 	}
 	r, isReplicated := replicationTable.get(tx.Txn, primary, p.ID)
-	if isReplicated && r.Holder == m.Target {
+	toHolder := isReplicated && (r.Holder == m.Target || tx.supports(4) && r.NextHolder == m.Target)
+	if toHolder {
 		if interval, _ := time.ParseDuration(expanded(tx.Txn, m.Change.Apply(p.Instance)).Config[ReplicationInterval]); interval <= 0 {
 			return nil, api.Errorf(api.BadRequest, "A move to the holder of the replica cannot end the replication").
 				WithHint("unset %s before the move, or keep it with -c %[1]s=%s", ReplicationInterval, r.Interval)
@@ -166,7 +167,7 @@ func (tx *transaction) draftMove(b *MoveBegin) (*Move, error) {
 		if err := tx.checkMovable(m, v); err != nil {
 			return nil, err
 		}
-		m.Volumes[n].Replicated = isReplicated && r.Holder == m.Target && r.Covers(v.Parent, v.To.Pool)
+		m.Volumes[n].Replicated = toHolder && r.Covers(v.Parent, v.To.Pool)
 		for _, s := range snapshotsOf(tx.Txn, v.Parent) {
 			if s.Phase == SnapshotCreating {
 				return nil, api.Errorf(api.Conflict, "Snapshot %q is being created", s.Name).WithHint("try again when it is complete")

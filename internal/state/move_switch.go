@@ -228,7 +228,7 @@ func (tx *transaction) finishMove(m *Move) {
 			}
 		}
 	}
-	tx.endMove(m, MoveDone, "")
+	tx.endMove(tx.withReversal(m), MoveDone, "")
 	view := &View{txn: tx.Txn}
 	for _, v := range m.Volumes {
 		context := map[string]any{"old_location": view.MemberName(m.Source), "location": view.MemberName(m.Target), "old_pool": v.From.Pool, "pool": v.To.Pool}
@@ -241,6 +241,23 @@ func (tx *transaction) finishMove(m *Move) {
 		}
 		tx.events[len(tx.events)-1].Requestor = m.By
 	}
+}
+
+// withReversal returns a finished move whose source keeps only what it needs as the new holder. Since the move has begun, a round
+// may have replaced the holder, or a profile may have ended the replication.
+func (tx *transaction) withReversal(m *Move) *Move {
+	if !tx.supports(4) {
+		return m
+	}
+	// The replication follows the instance at the end of the command that has the switch, which may be this one.
+	r, ok := replicationTable.get(tx.Txn, primary, m.Subject())
+	reverses := ok && (r.Owner == m.Source && r.Holder == m.Target || r.Owner == m.Target && r.Holder == m.Source)
+	next := *m
+	next.Volumes = slices.Clone(m.Volumes)
+	for n, v := range m.Volumes {
+		next.Volumes[n].Replicated = v.Replicated && reverses && r.Covers(v.Parent, v.To.Pool)
+	}
+	return &next
 }
 
 // endMove records the outcome of a move, and frees its instance.

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/go-memdb"
+
 	"incusd/api"
 )
 
@@ -85,7 +87,7 @@ func applyReplicaReport(tx *transaction, b *ReplicaReport) (any, error) {
 	return nil, nil
 }
 
-// acceptedRound returns a round with its content, or nil if the holder may be deleting part of it.
+// acceptedRound returns a round with its content, or nil if part of it may be deleted or damaged.
 func (tx *transaction) acceptedRound(r *Replication, round ReplicaRound) *ReplicaRound {
 	if round.Content == nil && r.Last != nil {
 		round.Content = r.Last.Content
@@ -95,6 +97,8 @@ func (tx *transaction) acceptedRound(r *Replication, round ReplicaRound) *Replic
 	case tx.cmd.Origin != "" && tx.cmd.Origin != r.Receiver(), r.Holder == "", c == nil, len(c.Volumes) == 0, c.Volumes[0].Parent != r.Instance,
 		slices.ContainsFunc(c.Volumes, func(v ReplicaVolume) bool { return !r.Covers(v.Parent, v.Pool) }),
 		isCleaning(tx.Txn, r, r.Receiver()):
+		return nil
+	case tx.supports(4) && checkPoolsOfRound(tx.Txn, r, c.Volumes) != nil: // the pool has failed during the round
 		return nil
 	}
 	round.CapturedAt, round.Obstacle = round.CapturedAt.UTC(), TruncateReason(round.Obstacle)
@@ -110,13 +114,46 @@ func (v *View) CheckRound(r *Replication) error {
 	case r.Holder == "":
 		return api.Errorf(api.Unavailable, "No member can hold the replica of instance %q", i.Name).WithHint("see incus replica list")
 	}
-	if err := checkNotMoving(v.txn, i.ID); err != nil {
+	m, moving := moveOf(v.txn, i.ID)
+	besideMove := moving && m.Phase == MoveCopying && v.HasRoundsDuringMoves()
+	if err := checkNotMoving(v.txn, i.ID); err != nil && !besideMove {
+		return err
+	}
+	if err := v.CheckRoundPools(r); err != nil {
 		return err
 	}
 	for _, member := range []string{r.Owner, r.Receiver()} {
-		if awaitsCleanup(v.txn, i.ID, member) || isCleaning(v.txn, r, member) || isDiverging(v.txn, i.ID, member) {
+		// A move does not begin before its members have cleaned up after earlier ones.
+		hasLeftovers := awaitsCleanup(v.txn, i.ID, member) && !(besideMove && m.Awaits(member))
+		if hasLeftovers || isCleaning(v.txn, r, member) || isDiverging(v.txn, i.ID, member) {
 			return api.Errorf(api.Conflict, "Member %q has yet to clean up earlier data of instance %q", v.MemberName(member), i.Name).
 				WithHint("try again when that member is online")
+		}
+	}
+	return nil
+}
+
+// HasRoundsDuringMoves reports whether rounds may run while their instance is being copied for a move.
+func (v *View) HasRoundsDuringMoves() bool { return v.CommandVersion() >= 4 }
+
+// CheckRoundPools rejects a round while the pool of an attached volume is unavailable on the owner or on the receiver. A failing
+// disk could otherwise replace a good replica with damaged data.
+func (v *View) CheckRoundPools(r *Replication) error {
+	if !slices.ContainsFunc(r.Volumes, func(volume ReplicatedVolume) bool {
+		return hasFailedPool(v.txn, r.Owner, volume.Pool) || hasFailedPool(v.txn, r.Receiver(), volume.Pool)
+	}) {
+		return nil // the usual case, without expanding the instance
+	}
+	i, _ := v.Instance(r.Instance)
+	return checkPoolsOfRound(v.txn, r, v.ReplicaContentOf(i).Volumes)
+}
+
+func checkPoolsOfRound(txn *memdb.Txn, r *Replication, volumes []ReplicaVolume) error {
+	for _, id := range []string{r.Owner, r.Receiver()} {
+		for _, volume := range volumes {
+			if m, ok := activeMember(txn, id); ok && hasFailedPool(txn, id, volume.Pool) {
+				return errPoolUnavailable(volume.Pool, m)
+			}
 		}
 	}
 	return nil
