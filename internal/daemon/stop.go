@@ -42,7 +42,7 @@ func (d *Daemon) abort(err error) {
 }
 
 // StopContainers evacuates or stops the containers of this server for a host shutdown; see instances.Service.Shutdown.
-// From then on the daemon accepts no new work. An operation reports the progress to clients.
+// It then brings their replicas up to date. The daemon accepts no new work any more. An operation reports the progress to clients.
 func (d *Daemon) StopContainers(ctx context.Context) {
 	d.stopping.Store(true)
 	d.containersStopped.Store(true)
@@ -57,10 +57,12 @@ func (d *Daemon) StopContainers(ctx context.Context) {
 		if err := d.failover.Retire(ctx); err != nil {
 			d.log.Warn("cannot disarm automatic failover; other members may take over the protected instances", "err", err)
 		}
-		d.instances.Shutdown(ctx, func(text string) {
+		report := func(text string) {
 			d.log.Info(text)
 			progress(text)
-		})
+		}
+		d.instances.Shutdown(ctx, report)
+		d.replication.SendLastRounds(ctx, report)
 		return nil
 	})
 	if err != nil {
