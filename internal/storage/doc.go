@@ -42,6 +42,8 @@
 // A pool also stores a record about itself and each volume; see [Manager.WriteRecords]. [Manager.OpenPool] finds a pool by
 // its marker alone. Together they allow a recovery without the database.
 //
+// [Manager.ProbePool] checks a pool with a synced write, and tells a failed disk from a full or slow one.
+//
 // The tests run dir and btrfs for real, and LVM and ZFS against fakes of their tools. test/vm runs the conformance suite
 // on all four real drivers.
 //

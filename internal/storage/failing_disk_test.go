@@ -363,11 +363,7 @@ func TestConformanceFullDiskUnderALoopFileRefusesWrites(t *testing.T) {
 
 func TestConformanceFullPoolRefusesWrites(t *testing.T) {
 	withDiskBeds(t, 192*mebibyte, func(b *diskBed) {
-		const queueing = "/sys/module/dm_thin_pool/parameters/no_space_timeout" // in seconds
-		if before, err := os.ReadFile(queueing); err == nil && b.pool.Driver == "lvm" {
-			must(b.T, os.WriteFile(queueing, []byte("1"), 0))
-			b.Cleanup(func() { _ = os.WriteFile(queueing, before, 0) })
-		}
+		shortenThinQueueing(b.T)
 		resources, err := b.m.PoolResources(b.Context(), b.pool)
 		must(b.T, err)
 		free := resources.Space.Total - resources.Space.Used

@@ -35,11 +35,12 @@ type Manager struct {
 	reserve *reserve.Keeper // nil in the tests of failing disks
 
 	// The locks are acquired in this order.
-	pools   keyedmutex.Mutex // by pool name
-	sources keyedmutex.Mutex // by Pool.sourceLockKey
-	inUse   keyedmutex.Mutex // by pool name; operations on volumes share it
-	volumes keyedmutex.Mutex // by volumeLockKey, in ascending order
-	records keyedmutex.Mutex // by pool name; never held together with one of volumes
+	pools      keyedmutex.Mutex // by pool name
+	sources    keyedmutex.Mutex // by Pool.sourceLockKey
+	probeLocks keyedmutex.Mutex // by pool name; held during the write of a probe
+	inUse      keyedmutex.Mutex // by pool name; operations on volumes share it
+	volumes    keyedmutex.Mutex // by volumeLockKey, in ascending order
+	records    keyedmutex.Mutex // by pool name; never held together with one of volumes
 
 	available   sync.Map // the names of the drivers that have passed CheckDriver
 	temporary   sync.Map // the IDs of the temporary snapshots in use
@@ -48,6 +49,8 @@ type Manager struct {
 	chains      chainTable
 	longPaths   sync.Map // the volumeLockKeys of the volumes that btrfs cannot send
 	mountErrors sync.Map // the error of the last MountPool, by Pool.key
+	probers     sync.Map // a *prober by Pool.key
+	kernel      kernelFiles
 
 	imageDigests imageDigests
 	upkeep       upkeep
@@ -66,7 +69,7 @@ func newManager(cfg Config, run runner) *Manager {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	h := host{cfg.Dir, run}
-	return &Manager{cfg: cfg, host: h, reserve: &reserve.Keeper{Database: cfg.DatabaseDir}, drivers: map[string]driver{
+	return &Manager{cfg: cfg, host: h, kernel: "/", reserve: &reserve.Keeper{Database: cfg.DatabaseDir}, drivers: map[string]driver{
 		"dir":   &dirDriver{h},
 		"btrfs": &btrfsDriver{h},
 		"lvm":   &lvmDriver{h},
@@ -148,8 +151,11 @@ func (m *Manager) withVolumes(ctx context.Context, p Pool, from, to Volume, lock
 func volumeLockKey(p Pool, v Volume) string { return p.Name + "/" + v.path() }
 
 // checkPresent fails with api.Unavailable if the pool is not present. If mounting it has failed, the error names that
-// cause.
+// cause. It also fails if I/O on the pool is known to hang.
 func (m *Manager) checkPresent(ctx context.Context, d driver, p Pool) error {
+	if err := m.checkResponsive(p); err != nil {
+		return err
+	}
 	err := d.CheckPresent(ctx, p)
 	stored, _ := m.mountErrors.Load(p.key())
 	switch cause, _ := stored.(error); {

@@ -106,6 +106,10 @@ func (m *Manager) CheckAvailable(ctx context.Context, p Pool) error {
 // It is idempotent. It fails with api.Unavailable if the pool is missing, for example because its disk is not mounted.
 func (m *Manager) MountPool(ctx context.Context, p Pool) error {
 	return m.withPool(ctx, p, func(d driver) error {
+		if err := m.checkResponsive(p); err != nil {
+			return err
+		}
+		m.proberOf(p).released.Store(false)
 		if err := d.MountPool(ctx, p); err != nil {
 			m.mountErrors.Store(p.key(), err)
 			return err
@@ -163,6 +167,12 @@ func (m *Manager) ReplacementConfig(p Pool) map[string]string {
 // ReleasePool stops using a pool on this host. Its data stay on the disk, where FindPool finds them.
 func (m *Manager) ReleasePool(ctx context.Context, p Pool) error {
 	return m.withPool(ctx, p, func(d driver) error {
+		resume, err := m.pauseProbes(ctx, p)
+		if err != nil {
+			return err
+		}
+		defer resume()
+		m.proberOf(p).released.Store(true)
 		m.background.preempt(ctx, p.Name)
 		defer m.inUse.Lock(p.Name)()
 		if err := d.CheckPresent(ctx, p); errors.Is(err, api.Unavailable) {
@@ -194,6 +204,11 @@ func (m *Manager) DeletePool(ctx context.Context, p Pool) error {
 		if key := p.sourceLockKey(); key != anyDirectory { // the marker keeps other pools out of a directory
 			defer m.sources.Lock(key)()
 		}
+		resume, err := m.pauseProbes(ctx, p)
+		if err != nil {
+			return err
+		}
+		defer resume()
 		m.background.preempt(ctx, p.Name)
 		defer m.inUse.Lock(p.Name)()
 		if err := m.checkUnused(ctx, d, p); err != nil {
@@ -203,6 +218,7 @@ func (m *Manager) DeletePool(ctx context.Context, p Pool) error {
 			return err
 		}
 		m.mountErrors.Delete(p.key())
+		m.probers.Delete(p.key())
 		return m.syncPool(ctx, d, p)
 	})
 }

@@ -1,0 +1,242 @@
+package storage
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"incusd/api"
+)
+
+const (
+	// probeFile is among the records, because every release removes those with the pool, and none takes it for a volume.
+	probeFile = "probe"
+	// probeBlock is the size of a probe's write in bytes.
+	probeBlock = 4096
+	// stackAge is how long the devices below a pool are cached. An administrator may replace the disks of a mounted pool.
+	stackAge = 10 * time.Minute
+)
+
+// lvmProbeVolume returns the logical volume that the probe overwrites. It has no file system, which would stay read-only after
+// the thin pool has been full. Overwriting its one block allocates nothing, and so changes no metadata.
+func lvmProbeVolume() Volume {
+	v := lvmRecordVolume("records-probe")
+	v.Config = map[string]string{"size": "4MiB"}
+	return v
+}
+
+// A probeTarget is the file or logical volume that the probes of a pool overwrite.
+type probeTarget struct {
+	// path is "" until locate has succeeded.
+	path string
+	// device is the open logical volume. It stays open, because udev examines a device whenever a writer closes it.
+	device *os.File
+	// setupErr is why the target could not be created at setupAt.
+	setupErr error
+	setupAt  time.Time
+	// stackOf identifies the device whose stack was found at stackAt.
+	stackOf uint64
+	stackAt time.Time
+	// btrfsErrors is the number of device errors that the pool's btrfs had counted before the last successful write.
+	btrfsErrors uint64
+}
+
+func (t *probeTarget) reset() {
+	t.closeDevice()
+	*t = probeTarget{}
+}
+
+func (t *probeTarget) closeDevice() {
+	if t.device != nil {
+		_ = t.device.Close() // each write has been synced, or has failed
+		t.device = nil
+	}
+}
+
+// rootOf returns the directory of a pool that is one file system, and otherwise "".
+func (m *Manager) rootOf(p Pool) string {
+	if d, ok := m.drivers[p.Driver].(interface{ root(Pool) string }); ok {
+		return d.root(p)
+	}
+	return ""
+}
+
+// locate finds or creates the target. It fails with api.Unavailable if the pool is not mounted. It runs no tools while the pool
+// stays mounted.
+func (t *probeTarget) locate(ctx context.Context, m *Manager, p Pool) error {
+	d, err := m.driver(ctx, p)
+	if err != nil {
+		return err
+	}
+	if found, err := t.find(ctx, m, d, p); found || err != nil {
+		return err
+	}
+	if t.setupErr != nil && time.Since(t.setupAt) < setupRetry {
+		return t.setupErr
+	}
+	if err := d.CheckPresent(ctx, p); err != nil {
+		return err
+	}
+	err = t.create(ctx, m, d, p)
+	t.setupErr, t.setupAt = nil, time.Now()
+	if !errors.Is(err, api.Unavailable) && !isDiskError(err) {
+		t.setupErr = err
+	}
+	return err
+}
+
+// find reports whether the target is ready for a write.
+func (t *probeTarget) find(ctx context.Context, m *Manager, d driver, p Pool) (found bool, err error) {
+	dir := recordVolume.pathIn(m.host.mountpoint(p))
+	switch d.(type) {
+	case *lvmDriver:
+		if t.device != nil || t.path == "" {
+			return t.device != nil, nil
+		}
+		t.device, err = os.OpenFile(t.path, os.O_WRONLY, 0)
+		if errors.Is(err, fs.ErrNotExist) {
+			return false, nil
+		}
+		return err == nil, err
+	case *zfsDriver:
+		_, found, err = mountedAt(dir)
+	default:
+		if err := d.CheckPresent(ctx, p); err != nil {
+			return false, err
+		}
+		dir, err = d.RecordDir(ctx, p, false)
+		found = dir != ""
+	}
+	if found {
+		t.path = filepath.Join(dir, probeFile)
+	}
+	return found, err
+}
+
+// create creates the target in a pool that is present, unless it exists.
+func (t *probeTarget) create(ctx context.Context, m *Manager, d driver, p Pool) error {
+	lvm, isLVM := d.(*lvmDriver)
+	if !isLVM {
+		defer m.records.Lock(p.Name)()
+		dir, err := d.RecordDir(ctx, p, true)
+		if err == nil {
+			t.path = filepath.Join(dir, probeFile)
+		}
+		return err
+	}
+	v := lvmProbeVolume()
+	all, err := lvm.logicalVolumes(ctx, p)
+	switch tags, found := all[logicalName(v)]; {
+	case err != nil:
+	case !found:
+		err = lvm.createLogical(ctx, p, v)
+	case !slices.Contains(tags, lvm.tag(p)):
+		err = fmt.Errorf("the logical volume '%s' lacks the pool's tag", lvm.logical(p, v))
+	}
+	if err != nil {
+		return err
+	}
+	t.path = lvm.device(p, v)
+	t.device, err = os.OpenFile(t.path, os.O_WRONLY, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return api.Errorf(api.Unavailable, "The volume group '%s' is not active", lvm.group(p))
+	}
+	return err
+}
+
+// write overwrites the first block of the target with data that cannot be compressed, and syncs it.
+//
+// A child process tries first: a thread that waits for a frozen file system or a dead disk cannot be killed, and would keep the
+// daemon's locks and sockets open after its exit. If the child fails, the disk does answer, and this process repeats the write to
+// learn the error. That also covers a dd that is missing or on the failed disk.
+func (t *probeTarget) write() error {
+	child := command(context.Background(), "dd", "if=/dev/urandom", "bs="+decimal(probeBlock), "count=1", "conv=notrunc,fsync")
+	child.Dir = "/"
+	if t.device == nil {
+		child.Args = append(child.Args, "of="+absolute(t.path))
+	} else if _, err := t.device.Seek(0, io.SeekStart); err != nil {
+		return err
+	} else {
+		child.Stdout = t.device
+	}
+	if child.Run() == nil {
+		return nil
+	}
+	if t.device != nil {
+		defer t.closeDevice() // an administrator may have to deactivate the volume group
+		return writeBlock(t.device)
+	}
+	file, err := os.OpenFile(t.path, os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	return writeBlock(file)
+}
+
+func writeBlock(file *os.File) error {
+	block := make([]byte, probeBlock)
+	_, _ = rand.Read(block) // never fails
+	if _, err := file.WriteAt(block, 0); err != nil {
+		return err
+	}
+	return file.Sync()
+}
+
+// stack finds the devices below a mounted pool, unless the last result is still valid.
+func (t *probeTarget) stack(ctx context.Context, m *Manager, p Pool) (stack diskStack, changed bool) {
+	path := t.path
+	if root := m.rootOf(p); root != "" {
+		path = filepath.Join(root, markerFile) // which the mount point of a missing disk lacks
+	}
+	zfs, isZFS := m.drivers[p.Driver].(*zfsDriver)
+	var device uint64
+	if isZFS {
+		if m.kernel.zpoolState(zfs.zpool(p)) == "" {
+			return stack, false
+		}
+	} else if info, err := os.Stat(path); err != nil {
+		return stack, false
+	} else {
+		device = deviceOf(info)
+	}
+	if !t.stackAt.IsZero() && device == t.stackOf && time.Since(t.stackAt) < stackAge {
+		return stack, false
+	}
+	t.stackOf, t.stackAt = device, time.Now()
+	stack.kernel = m.kernel
+	switch {
+	case !isZFS:
+		stack.addPath(path)
+	case m.host.isLoop(p):
+		stack.addLoopFile(m.host.loopFile(p))
+	default:
+		out, _ := zfs.run(ctx, "zpool", "list", "-H", "-P", "-v", "-o", "name", zfs.zpool(p)) // without devices, only its state counts
+		for _, vdev := range strings.Fields(out) {
+			if isBlockDevice(vdev) && filepath.IsAbs(vdev) {
+				stack.addPath(vdev)
+			} else if filepath.IsAbs(vdev) {
+				stack.addLoopFile(vdev)
+			}
+		}
+	}
+	return stack, true
+}
+
+// deviceOf returns the number of a block device, or that of the file system of any other file.
+func deviceOf(info fs.FileInfo) uint64 {
+	stat := info.Sys().(*syscall.Stat_t)
+	if info.Mode()&fs.ModeDevice != 0 {
+		return uint64(stat.Rdev)
+	}
+	return uint64(stat.Dev)
+}
