@@ -43,7 +43,8 @@ func (fakeDrivers) CheckPool(context.Context, storage.Pool) error { return nil }
 func (fakeDrivers) CreatePool(_ context.Context, p storage.Pool) (map[string]string, error) {
 	return map[string]string{"source": "/pools/" + p.Name}, nil
 }
-func (fakeDrivers) MountPool(context.Context, storage.Pool) error { return nil }
+func (fakeDrivers) ProbePool(context.Context, storage.Pool) storage.Health { return storage.Health{} }
+func (fakeDrivers) MountPool(context.Context, storage.Pool) error          { return nil }
 func (fakeDrivers) UpdatePool(context.Context, storage.Pool, storage.Pool) (map[string]string, error) {
 	return nil, nil
 }

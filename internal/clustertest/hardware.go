@@ -23,10 +23,11 @@ type Hardware struct {
 	fault  func(action, thing string) error
 	memory api.ResourcesMemory
 	pools  api.ResourcesStoragePool
+	health map[string]storage.Health // by the pool's name
 }
 
 func newHardware() *Hardware {
-	return &Hardware{made: map[string]map[string]string{}, inUse: map[string]bool{}}
+	return &Hardware{made: map[string]map[string]string{}, inUse: map[string]bool{}, health: map[string]storage.Health{}}
 }
 
 // FailOn makes each step ask f first. action is "check", "create", "start", "update" or "delete",
@@ -161,6 +162,28 @@ func (h *Hardware) CreatePool(_ context.Context, p storage.Pool) (map[string]str
 }
 
 func (h *Hardware) MountPool(_ context.Context, p storage.Pool) error { return h.start(pool(p)) }
+
+// ProbePool returns what SetPoolHealth has set.
+func (h *Hardware) ProbePool(_ context.Context, p storage.Pool) storage.Health {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.health[p.Name]
+}
+
+// SetPoolHealth sets the result of the probes of a pool. The pool can still be mounted.
+func (h *Hardware) SetPoolHealth(name string, health storage.Health) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.health[name] = health
+}
+
+// FailPool makes the probes of a pool find a failed disk. Volumes keep working; see instancestest.Host.SetPoolError.
+func (h *Hardware) FailPool(name string) {
+	h.SetPoolHealth(name, storage.Health{Condition: storage.Failed, Cause: "has failed: input/output error", Remedy: "repair the disk"})
+}
+
+// RepairPool undoes FailPool.
+func (h *Hardware) RepairPool(name string) { h.SetPoolHealth(name, storage.Health{}) }
 
 // FindPool finds none: this hardware has no disks that outlive it.
 func (h *Hardware) FindPool(context.Context, storage.Pool) (map[string]string, bool, error) {

@@ -62,7 +62,7 @@ func (d *Daemon) buildCluster() {
 		},
 		OnEvent:   d.eventApplied,
 		OnSwap:    d.replicaSwapped,
-		OnFailure: d.abort,
+		OnFailure: d.storeFailed,
 		Stopping:  d.stopping.Load,
 		Now:       d.cfg.Now,
 		Log:       d.log,

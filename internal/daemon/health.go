@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -39,11 +40,17 @@ func (d *Daemon) maintainPools() {
 	}
 }
 
-// poolProblems returns what maintainPools has found.
+// poolProblems returns what the probes and maintainPools have found in pools that have not failed.
 func (d *Daemon) poolProblems() (problems []api.HostProblem) {
+	for _, p := range d.entities.DegradedPools() {
+		problems = append(problems, api.HostProblem{
+			Severity: api.SeverityWarning, Code: string(health.PoolDegraded), PoolID: p.ID,
+			Cause: fmt.Sprintf("the storage pool %q %s", p.Name, p.Cause), Remedy: p.Remedy,
+		})
+	}
 	manager, ok := d.cfg.Storage.(*storage.Manager)
 	if !ok {
-		return nil
+		return problems
 	}
 	codes := map[storage.ProblemKind]health.Code{storage.CleanupFailed: health.PoolCleanup, storage.UnsafeEncryption: health.ZFSEncryption}
 	for _, p := range manager.Problems() {

@@ -66,7 +66,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	}
 	for _, u := range entities.AllUnfinished(view) {
 		e.Entities = append(e.Entities, health.Entity{
-			Kind: entityWords[u.Kind], Name: u.Name, Member: u.Member.Name, Errored: u.Errored, Reason: u.Reason,
+			Kind: entityWords[u.Kind], Name: u.Name, Member: u.Member.Name, Errored: u.Errored, Reason: u.Reason, Failed: u.Failed,
 		})
 	}
 	return e

@@ -33,6 +33,7 @@ func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.P
 		seen = append(seen, firewallWarnings(view, m)...)
 		seen = append(seen, diskWarnings(view, m)...)
 		seen = append(seen, hostWarnings(view, m, health.PoolCleanup, state.WarnPoolCleanup, api.WarningLow)...)
+		seen = append(seen, hostWarnings(view, m, health.PoolDegraded, state.WarnPoolDegraded, api.WarningModerate)...)
 		seen = append(seen, hostWarnings(view, m, health.ZFSEncryption, state.WarnZFSEncryption, api.WarningHigh)...)
 		seen = append(seen, hostWarnings(view, m, health.NotListening, state.WarnListener, api.WarningModerate)...)
 	}

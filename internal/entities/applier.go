@@ -96,6 +96,7 @@ func (a *Applier) wake() {
 // Run works until ctx ends and all steps in progress have ended.
 func (a *Applier) Run(ctx context.Context) {
 	defer a.working.Wait()
+	a.working.Go(func() { a.watchPools(ctx) })
 	for ctx.Err() == nil {
 		view := a.store.Local()
 		a.scan(view)

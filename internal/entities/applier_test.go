@@ -184,8 +184,9 @@ func (disks) Volumes(context.Context, storage.Pool) ([]storage.Volume, error) { 
 func (disks) LatestCheckpoints(context.Context, storage.Pool, string) ([]storage.Volume, error) {
 	return nil, nil
 }
-func (d disks) MountPool(context.Context, storage.Pool) error      { return nil }
-func (d disks) DeletePool(_ context.Context, p storage.Pool) error { return d.b.do("delete " + p.Name) }
+func (d disks) ProbePool(context.Context, storage.Pool) storage.Health { return storage.Health{} }
+func (d disks) MountPool(context.Context, storage.Pool) error          { return nil }
+func (d disks) DeletePool(_ context.Context, p storage.Pool) error     { return d.b.do("delete " + p.Name) }
 func (d disks) CreateVolume(_ context.Context, _ storage.Pool, v storage.Volume, _ storage.Filler) error {
 	return d.b.do("create " + v.Name)
 }

@@ -7,6 +7,7 @@
 //     reports.
 //   - An Applier reconciles each member's host. It plans steps with a pure function of the changed rows and the
 //     member's local records. A Machine executes and records the steps, with one driver per kind of entity.
+//     It also probes the member's pools, and reports those whose disk has failed.
 //
 // Invariants:
 //

@@ -43,6 +43,7 @@ type StorageDrivers interface {
 	CheckPool(ctx context.Context, p storage.Pool) error
 	CreatePool(ctx context.Context, p storage.Pool) (map[string]string, error)
 	MountPool(ctx context.Context, p storage.Pool) error
+	ProbePool(ctx context.Context, p storage.Pool) storage.Health
 	FindPool(ctx context.Context, p storage.Pool) (config map[string]string, found bool, err error)
 	ReleasePool(ctx context.Context, p storage.Pool) error
 	ReplacementConfig(p storage.Pool) map[string]string
@@ -105,6 +106,7 @@ type Machine struct {
 	// filling holds the IDs of the volumes that a request is creating. recheck is Applier.Recheck.
 	filling idSet
 	recheck func(id string)
+	health  poolHealth
 }
 
 // NewMachine returns a Machine.
@@ -112,7 +114,7 @@ func NewMachine(cfg MachineConfig) *Machine {
 	if cfg.Locks == nil {
 		cfg.Locks = new(volumelock.Table)
 	}
-	return &Machine{cfg: cfg}
+	return &Machine{cfg: cfg, health: poolHealth{pools: map[string]*probeHistory{}, failures: make(chan struct{}, 1)}}
 }
 
 func (m *Machine) failpoint(point string) error {

@@ -276,7 +276,7 @@ func (s Renderer) status(e *state.Entity, m *state.Member) (status, message stri
 // partStatus returns the status of a member's part. It is pending if the member has not reported on the latest
 // revision.
 func partStatus(e *state.Entity, part state.EntityMember) string {
-	if part.Revision < e.Revision && part.Status != state.EntityErrored {
+	if part.Revision < e.Revision && part.Status != state.EntityErrored && !part.Failed {
 		return api.EntityPending
 	}
 	return part.Status

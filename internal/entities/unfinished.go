@@ -16,6 +16,8 @@ type Unfinished struct {
 	// Errored is true if the member failed to create the entity, or it is degraded. Reason says why.
 	Errored bool
 	Reason  string
+	// Failed is true if the entity is a pool whose disk has failed.
+	Failed bool
 }
 
 // AllUnfinished lists all of them by kind and name, each with its members in the order in which they joined. It leaves
@@ -41,7 +43,7 @@ func unfinishedOf(view *raftstore.View, e *state.Entity) []Unfinished {
 		}
 		switch status := partStatus(e, part); {
 		case status == api.EntityErrored, status == state.EntityUnavailable, status == api.EntityCreated && part.Reason != "":
-			out = append(out, Unfinished{Kind: e.Kind, Name: e.Name, Member: m, Errored: true, Reason: part.Reason})
+			out = append(out, Unfinished{Kind: e.Kind, Name: e.Name, Member: m, Errored: true, Reason: part.Reason, Failed: part.Failed})
 		case status == api.EntityPending:
 			out = append(out, Unfinished{Kind: e.Kind, Name: e.Name, Member: m})
 		}

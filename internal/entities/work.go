@@ -86,6 +86,9 @@ func (a *Applier) execute(ctx context.Context, s step) outcome {
 	case doAbandon:
 		return a.abandon(ctx, s)
 	case doChange:
+		if failure := a.machine.health.failure(s.id()); failure != nil {
+			return a.failed(s, failure)
+		}
 		made, err := a.change(work, s)
 		return a.settle(ctx, s, made, err)
 	case doStart:
@@ -219,6 +222,9 @@ func (a *Applier) start(ctx, work context.Context, s step) outcome {
 			return outcome{again: true}
 		}
 	}
+	if a.machine.health.hangs(record.ID) {
+		return outcome{again: true} // watchPools reports it
+	}
 	err := a.machine.start(work, record)
 	if errors.Is(err, api.Unavailable) && record.Kind == state.EntityPool {
 		view, self := a.store.Local(), s.goal.Member
@@ -231,6 +237,8 @@ func (a *Applier) start(ctx, work context.Context, s step) outcome {
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return outcome{}
+	case a.staysFailed(work, s, record, err):
+		return outcome{again: true}
 	case s.part.Status == state.EntityErrored:
 		// A change of the entity has failed. Usable or not, the entity is not what the row says, so the row stays Errored.
 		return outcome{again: err != nil}
@@ -255,6 +263,9 @@ func (a *Applier) report(ctx context.Context, s step, body state.EntityReport) e
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	body.ID, body.MemberID, body.Revision = s.row.ID, s.goal.Member, s.row.Revision
+	if failure := a.machine.health.failure(body.ID); failure != nil && !s.row.Deleting && body.Status != state.EntityErrored {
+		markFailed(&body, a.store.Local(), failure)
+	}
 	_, err := raftstore.Propose(ctx, a.store, state.KindEntityReport, a.now(), nil, body)
 	if err != nil {
 		a.log.Debug("cannot send entity report; retrying", "kind", s.row.Kind, "name", s.row.Name, "err", err)

@@ -39,6 +39,7 @@ const (
 	NoneInService   Code = "none_in_service"
 	EntityErrored   Code = "entity_errored"
 	EntityPending   Code = "entity_pending"
+	PoolFailed      Code = "pool_failed"
 	UnknownData     Code = "unknown_data"
 	ReplicaDegraded Code = "replica_degraded"
 	DivergedCopy    Code = "diverged_copy"
@@ -57,6 +58,7 @@ const (
 	FirewallBlocks        Code = "firewall_blocks"
 	NotListening          Code = "not_listening"
 	PoolCleanup           Code = "pool_cleanup"
+	PoolDegraded          Code = "pool_degraded"
 	ZFSEncryption         Code = "zfs_encryption"
 	HostUnchecked         Code = "host_unchecked"
 )
@@ -69,6 +71,6 @@ func Codes() []Code {
 		TooFewVoters, NoSlack, Fenced, Copied, Rival, Removed, NotReturned, RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, UnknownData,
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, HostUnchecked,
-		NotListening, PoolCleanup, ZFSEncryption,
+		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption,
 	}
 }

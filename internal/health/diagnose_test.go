@@ -580,6 +580,13 @@ var cases = []struct {
 		[]string{"warning none_in_service m1 m2 m3"}, []string{"All reachable members are evacuated", "incus cluster restore m1"},
 	},
 	{
+		"a pool whose disk has failed", 3,
+		func(e *Evidence) {
+			e.Entities = []Entity{{Kind: "storage pool", Name: "local", Member: "m2", Errored: true, Failed: true, Reason: "I/O error"}}
+		},
+		[]string{"error pool_failed m2"}, []string{"storage pool local has failed on m2: I/O error"},
+	},
+	{
 		"a pool that could not be made", 3,
 		func(e *Evidence) {
 			e.Entities = []Entity{{Kind: "storage pool", Name: "local", Member: "m2", Errored: true, Reason: "no btrfs"}}
@@ -636,7 +643,7 @@ var cases = []struct {
 			m := &e.Members[1]
 			m.HasInstances, m.HasPrivileged, m.Report.Host = true, true, &api.MemberHost{}
 			for _, code := range []Code{LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks,
-				PoolCleanup, ZFSEncryption, NotListening} {
+				PoolCleanup, PoolDegraded, ZFSEncryption, NotListening} {
 				problem := api.HostProblem{Severity: api.SeverityError, Code: string(code), Cause: "a check fails", Remedy: "repair the host"}
 				m.Report.Host.Problems = append(m.Report.Host.Problems, problem)
 			}
@@ -644,7 +651,8 @@ var cases = []struct {
 		},
 		[]string{
 			"error lxc_unavailable m2", "error id_range m2", "error cgroup_missing m2", "error apparmor_disabled m2", "error apparmor_parser_missing m2",
-			"error firewall_blocks m2", "error pool_cleanup m2", "error zfs_encryption m2", "error not_listening m2", "notice host_unchecked m3",
+			"error firewall_blocks m2", "error pool_cleanup m2", "error pool_degraded m2", "error zfs_encryption m2",
+			"error not_listening m2", "notice host_unchecked m3",
 		}, []string{"On m2, a check fails", "repair the host"},
 	},
 }

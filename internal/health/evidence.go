@@ -86,6 +86,8 @@ type Entity struct {
 	Member  string
 	Errored bool
 	Reason  string
+	// Failed is true if the entity is a pool whose disk has failed.
+	Failed bool
 }
 
 // Checked lists what Diagnose checks.

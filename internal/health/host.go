@@ -85,7 +85,7 @@ func hostProblems(m Member) []api.HostProblem {
 // affects reports whether a problem matters for the way in which the member is used.
 func affects(m Member, code Code) bool {
 	switch code {
-	case FirewallBlocks, NotListening, PoolCleanup, ZFSEncryption:
+	case FirewallBlocks, NotListening, PoolCleanup, PoolDegraded, ZFSEncryption:
 		return true
 	case AppArmorDisabled:
 		return m.HasPrivileged

@@ -128,10 +128,15 @@ func (d *diagnosis) disks() {
 	}
 }
 
-// StorageFindings returns the findings about a standalone server's disk and the unknown data on it. The result is never nil.
+// StorageFindings returns the findings about a standalone server's disk, failed pools and unknown data. It never returns nil.
 func StorageFindings(e Evidence) []api.Finding {
 	d := newDiagnosis(e)
 	d.disks()
+	for _, pool := range e.Entities {
+		if pool.Failed {
+			d.poolFailed(pool.Name, e.By, pool.Reason)
+		}
+	}
 	d.unknownData()
 	for i, f := range d.findings {
 		if f.Code == string(UnknownData) { // a member that has lost its database starts as a standalone server

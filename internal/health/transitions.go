@@ -125,6 +125,8 @@ func (d *diagnosis) entities() {
 	for _, e := range d.Entities {
 		m, ok := d.member(e.Member)
 		switch {
+		case e.Failed:
+			d.poolFailed(e.Name, e.Member, e.Reason)
 		case e.Errored:
 			reason := e.Reason
 			if reason == "" {
@@ -143,4 +145,10 @@ func (d *diagnosis) entities() {
 				fmt.Sprintf("retry in a minute; if the problem persists, check the log of %s", e.Member))
 		}
 	}
+}
+
+func (d *diagnosis) poolFailed(pool, member, reason string) {
+	d.found(api.SeverityError, PoolFailed, []string{member},
+		fmt.Sprintf("The disk of the storage pool %s has failed on %s: %s", pool, member, reason),
+		"repair or replace the disk; incus replica list shows the instances that have a replica on another member")
 }

@@ -29,7 +29,10 @@ const (
 func (t *term) reconcileWarnings(ctx context.Context) {
 	ends := make(trust.Ends)
 	var polled []state.Problem
-	for _, kind := range []string{state.WarnSlow, state.WarnFirewall, state.WarnDiskFull, state.WarnPoolCleanup, state.WarnZFSEncryption, state.WarnListener} {
+	for _, kind := range []string{
+		state.WarnSlow, state.WarnFirewall, state.WarnDiskFull, state.WarnPoolCleanup, state.WarnPoolDegraded, state.WarnZFSEncryption,
+		state.WarnListener,
+	} {
 		polled = append(polled, t.store.Local().OpenWarnings(kind)...)
 	}
 	due := time.Now().Add(2 * t.set.SweepInterval)
@@ -164,7 +167,7 @@ func unavailable(view *state.View, kind, warning string) []state.Problem {
 		for _, m := range members {
 			part, has := e.Members[m.ID]
 			// A pool or network that works except for some part has the status created, and a reason.
-			fails := part.Status == state.EntityErrored || part.Reason != "" && part.Revision == e.Revision
+			fails := part.Status == state.EntityErrored || part.Failed || part.Reason != "" && part.Revision == e.Revision
 			if has && fails && e.Created && !e.Deleting {
 				seen = append(seen, state.Problem{Type: warning, Member: m.ID, Project: e.Project, Entity: e.ID, Severity: api.WarningHigh,
 					Message: fmt.Sprintf("%s on %s: %s", e.Name, m.Name, part.Reason)})

@@ -47,6 +47,7 @@ func (m *Metrics) addCluster(ctx context.Context, s *samples, view *raftstore.Vi
 		return
 	}
 	s.addMembers(view)
+	s.addPools(view)
 	if known, err := m.cfg.Health(ctx, view); err == nil { // it fails only while the daemon starts
 		s.addContacts(known)
 	}
@@ -115,6 +116,18 @@ func (s *samples) addMembers(view *raftstore.View) {
 		}
 		for cause, is := range causes {
 			s.gauge("incus_cluster_member_slow", "1 if the member is slow for the given cause.", is, "member", m.Name, "cause", cause)
+		}
+	}
+}
+
+func (s *samples) addPools(view *raftstore.View) {
+	members := view.Members()
+	for _, pool := range view.Entities(state.EntityPool) {
+		for _, m := range members {
+			if part, ok := pool.Members[m.ID]; ok && !pool.Deleting {
+				s.gauge("incus_storage_pool_failed", "1 if the disk of the storage pool has failed on the member.", one(part.Failed),
+					"pool", pool.Name, "member", m.Name)
+			}
 		}
 	}
 }

@@ -49,6 +49,12 @@ func applyEntityReport(tx *transaction, b *EntityReport) (any, error) {
 		return nil, nil
 	}
 	part, ok := e.Members[b.MemberID]
+	if ok && b.Failed && !e.Deleting && b.Revision < part.Revision {
+		// The member's replica may be on the failed disk, and then never learns of the newer revision.
+		current := *b
+		current.Revision = part.Revision
+		b = &current
+	}
 	if !ok || b.Revision < part.Revision || b.Revision > e.Revision {
 		return nil, nil
 	}

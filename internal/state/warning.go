@@ -29,6 +29,7 @@ const (
 	WarnFirewall           = "Network blocked by firewall"
 	WarnListener           = "Unable to listen on an address"
 	WarnPoolCleanup        = "Failed to free the space of deleted volumes"
+	WarnPoolDegraded       = "Storage pool full or slow"
 	WarnZFSEncryption      = "Encrypted pool on an unsafe ZFS version"
 	// WarnMoveCleanup is raised by its member, and resolved by the leader.
 	WarnMoveCleanup = "Failed to clean up after a move"

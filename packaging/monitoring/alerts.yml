@@ -94,6 +94,13 @@ groups:
           summary: "{{ $labels.warning }} in {{ $labels.job }}"
           description: "For details, run: incus cluster doctor"
 
+      - alert: IncusPoolFailed
+        expr: max by (job, pool, member) (incus_storage_pool_failed) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of the storage pool {{ $labels.pool }} has failed on {{ $labels.member }}"
+          description: "For the cause and the next step, run: incus cluster doctor"
+
       - alert: IncusReplicaDegraded
         expr: max by (job, project, name) (incus_replica_degraded) > 0
         for: 5m

@@ -41,6 +41,7 @@ var causes = map[string]cause{
 	"IncusReplicaDegraded":          {members: 1, labels: `name="db"`, begin: replicateAlone},
 	"IncusInstanceTakenOver":        {members: 2, begin: takeOver},
 	"IncusInstanceUnprotected":      {members: 1, labels: `name="db"`, begin: protectAlone},
+	"IncusPoolFailed":               {members: 1, labels: `pool="local"`, begin: breakPool},
 	"IncusPoolOrNetworkUnavailable": {members: 1, labels: `warning="Storage pool unavailable"`, begin: losePool},
 }
 
@@ -196,4 +197,19 @@ func losePool(t *testing.T, all cluster) func() {
 		must(t, os.Rename(disk+".away", disk))
 		all[0].Restart(binaries.Dir)
 	}
+}
+
+// breakPool makes the disk of a pool read-only, as a file system does after an I/O error.
+func breakPool(t *testing.T, all cluster) func() {
+	disk := all[0].Dir + ".disk"
+	must(t, os.Mkdir(disk, 0o711))
+	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=16m"); err != nil {
+		t.Skip("a small disk cannot be mounted: ", err)
+	}
+	t.Cleanup(func() { must(t, syscall.Unmount(disk, syscall.MNT_DETACH)) })
+	all[0].Incus("storage", "create", "local", "dir", "source="+disk)
+	servers.Await(t, "<nil>", func() string { // it is busy while a file is being written
+		return fmt.Sprint(syscall.Mount("", disk, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
+	})
+	return func() { must(t, syscall.Mount("", disk, "", syscall.MS_REMOUNT, "")) }
 }

@@ -93,7 +93,7 @@ var allowed = map[string][]string{
 	"internal/peer":        {"internal/trust", "internal/state", "api"},
 	"internal/failover":    {"internal/keyedmutex", "internal/wait", "internal/guard", "internal/lease", "internal/durable", "internal/peer", "internal/raftstore", "internal/state", "api"},
 	"internal/guard":       {"internal/fence", "internal/lease", "internal/durable", "internal/peer", "internal/runtime", "internal/state"},
-	"internal/entities":    {"internal/overlay", "internal/volumelock", "internal/support", "internal/schema", "internal/storage", "internal/network", "internal/keyedmutex", "internal/localstore", "internal/raftstore", "internal/state", "api"},
+	"internal/entities":    {"internal/wait", "internal/overlay", "internal/volumelock", "internal/support", "internal/schema", "internal/storage", "internal/network", "internal/keyedmutex", "internal/localstore", "internal/raftstore", "internal/state", "api"},
 	"internal/images":      {"internal/reserve", "yamltext", "internal/egress", "internal/compression", "internal/durable", "internal/archive", "internal/config", "internal/peer", "simplestreams", "internal/keyedmutex", "internal/raftstore", "internal/state", "api"},
 	"internal/replication": {"internal/wait", "internal/migration", "internal/peer", "internal/storage", "internal/raftstore", "internal/state", "api"},
 	"internal/moves":       {"internal/archive", "internal/keyedmutex", "internal/migration", "internal/peer", "internal/storage", "internal/volumelock", "internal/raftstore", "internal/state", "api"},
