@@ -61,9 +61,12 @@ type Replica struct {
 	AgeSeconds int64     `json:"age_seconds" yaml:"age_seconds"`
 	// Failure is why the latest round, the choice of a holder or the promotion has failed.
 	Failure string `json:"failure,omitempty" yaml:"failure,omitempty"`
-	// Failover is the state of automatic failover. FailoverReason explains FailoverUnprotected.
+	// Failover is the state of automatic failover. FailoverReason explains FailoverUnprotected, or a delay of the takeover.
 	Failover       string `json:"failover" yaml:"failover"`
 	FailoverReason string `json:"failover_reason,omitempty" yaml:"failover_reason,omitempty"`
+	// FailoverTimeout is the number of seconds from a failure of the owner to the takeover, which follows
+	// cluster.failover_timeout; 0 unless failover is armed.
+	FailoverTimeout int64 `json:"failover_timeout,omitempty" yaml:"failover_timeout,omitempty"`
 	// VerifiedAt is when the replica was last found or made equal to the instance's volumes; zero if never. Difference names the
 	// files that have differed, until a verification finds none.
 	VerifiedAt time.Time `json:"verified_at,omitzero" yaml:"verified_at,omitempty"`

@@ -10116,10 +10116,14 @@ components:
           type: integer
           format: uint64
         failover:
-          description: '`failover` is the state of automatic failover. `failover_reason` explains FailoverUnprotected.'
+          description: '`failover` is the state of automatic failover. `failover_reason` explains FailoverUnprotected, or a delay of the takeover.'
           type: string
         failover_reason:
           type: string
+        failover_timeout:
+          description: '`failover_timeout` is the number of seconds from a failure of the owner to the takeover, which follows cluster.failover_timeout; 0 unless failover is armed.'
+          type: integer
+          format: int64
         failure:
           description: '`failure` is why the latest round, the choice of a holder or the promotion has failed.'
           type: string

@@ -1,7 +1,10 @@
 package api
 
 import (
+	"time"
+
 	"incusd/api"
+	"incusd/internal/failover"
 	"incusd/internal/guard"
 )
 
@@ -20,4 +23,10 @@ func (s *Server) leasesPost(c *call) (reply, error) {
 }
 
 // leasesGet lists the members whose guards this one hears: GET /internal/cluster/leases.
-func (s *Server) leasesGet(*call) (reply, error) { return reply{metadata: s.cfg.Failover.Heard()}, nil }
+func (s *Server) leasesGet(c *call) (reply, error) {
+	if c.param(failover.Within) == failover.SinceBoot {
+		return reply{metadata: s.cfg.Failover.Seen()}, nil
+	}
+	within, _ := time.ParseDuration(c.param(failover.Within)) // older members send none
+	return reply{metadata: s.cfg.Failover.Heard(within)}, nil
+}

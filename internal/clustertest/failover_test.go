@@ -140,7 +140,7 @@ func (b *failoverBed) runsOn(s *clustertest.Server) bool {
 // requireUndisturbed fails if the instances leave the owner's network for a moment in the time that a takeover would need.
 func (b *failoverBed) requireUndisturbed() {
 	b.t.Helper()
-	for end := time.Now().Add(2 * lease.Wait); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(2 * lease.DefaultTimeout.Wait()); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		if !slices.Equal(b.onNetwork(b.id), []string{b.owner.Host}) {
 			b.t.Fatalf("db0 is on %v, with %+v", b.onNetwork(b.id), b.replication(b.id))
 		}
@@ -150,7 +150,7 @@ func (b *failoverBed) requireUndisturbed() {
 // requireNoTakeover waits for the time that one would need.
 func (b *failoverBed) requireNoTakeover() {
 	b.t.Helper()
-	time.Sleep(2 * lease.Wait)
+	time.Sleep(2 * lease.DefaultTimeout.Wait())
 	if r := b.replication(b.id); r.Promotion != nil {
 		b.t.Fatalf("db0 was promoted: %+v", r.Promotion)
 	}
@@ -163,7 +163,7 @@ func (b *failoverBed) awaitTakeover(limit time.Duration) {
 
 func (b *failoverBed) awaitFrozen() {
 	b.t.Helper()
-	b.within(lease.Term+time.Second, "db0 is fenced and frozen", func() bool {
+	b.within(lease.DefaultTimeout.Term()+time.Second, "db0 is fenced and frozen", func() bool {
 		return !b.owner.OnNetwork(b.id) && b.status(b.owner, b.id) == api.Frozen
 	})
 }
@@ -248,7 +248,7 @@ func TestHolderTakesOverFromAFailedOwner(t *testing.T) {
 			b.awaitTakeover(30 * time.Second)
 			b.isolateOwner()
 			b.owner.MustStart()
-			time.Sleep(lease.Wait)
+			time.Sleep(lease.DefaultTimeout.Wait())
 			if err := b.power("start", false); !errors.Is(err, api.NoQuorum) {
 				b.t.Errorf("starting without a lease: %v", err)
 			}
@@ -264,7 +264,7 @@ func TestHolderTakesOverFromAFailedOwner(t *testing.T) {
 		"holder restarts during its claim": func(b *failoverBed) {
 			b.isolateOwner()
 			b.within(10*time.Second, "a claim", func() bool { return b.replication(b.id).Protection.Claimed })
-			time.Sleep(lease.Wait / 2)
+			time.Sleep(lease.DefaultTimeout.Wait() / 2)
 			b.holder.PowerCut()
 			b.holder.MustStart()
 			b.awaitTakeover(40 * time.Second)
@@ -277,7 +277,7 @@ func TestHolderTakesOverFromAFailedOwner(t *testing.T) {
 		"promotion after a recovery waits for the lease": func(b *failoverBed) {
 			b.third.PowerCut()
 			b.owner.Kill()
-			time.Sleep(lease.Term) // the guard lives on the holder's promise
+			time.Sleep(lease.DefaultTimeout.Term()) // the guard lives on the holder's promise
 			recoverOn(b.Cluster, b.holder)
 			must(b.t, b.holder.Propose(b.Context(), state.KindReplicaPromote, state.ReplicaPromote{Instance: b.id, Epoch: b.replication(b.id).Epoch}))
 			b.awaitTakeover(30 * time.Second)
@@ -332,7 +332,7 @@ func TestSingleFailuresDoNotDisturbAProtectedInstance(t *testing.T) {
 				}
 			}))
 			must(b.t, b.power("restart", true))
-			b.within(lease.RenewInterval, "the new guard's first renewal", func() bool { return b.runsOn(b.owner) })
+			b.within(lease.DefaultTimeout.RenewInterval(), "the new guard's first renewal", func() bool { return b.runsOn(b.owner) })
 		}),
 		"certificates renewed while the guard is alone": undisturbed(func(b *failoverBed) {
 			former := formers(b.t, b.Cluster)
@@ -349,7 +349,7 @@ func TestSingleFailuresDoNotDisturbAProtectedInstance(t *testing.T) {
 			b.isolateOwner()
 			b.requireNoTakeover()
 			b.Net.Heal()
-			time.Sleep(lease.Term)
+			time.Sleep(lease.DefaultTimeout.Term())
 			b.owner.Kill()
 			b.third.PowerCut()
 		}),
@@ -439,7 +439,7 @@ func TestDisarmedInstanceIsNotTakenOver(t *testing.T) {
 		"paused while the owner's daemon is dead": func(b *failoverBed) {
 			b.owner.Kill()
 			b.Eventually("the pause", func() error { return set(b.third, state.FailoverPaused, "true") })
-			time.Sleep(2 * lease.RenewInterval)
+			time.Sleep(2 * lease.DefaultTimeout.RenewInterval())
 			b.isolateOwner()
 			b.requireUndisturbed()
 		},
@@ -514,7 +514,7 @@ func TestProtectionFollowsAnInstance(t *testing.T) {
 			}
 			b.owner.Kill()
 			b.owner.Guard.Kill()
-			b.within(lease.Term, "the fence closes", func() bool { return !b.owner.OnNetwork(b.id) })
+			b.within(lease.DefaultTimeout.Term(), "the fence closes", func() bool { return !b.owner.OnNetwork(b.id) })
 		}
 	}
 	failoverTest(t, 1, map[string]func(*failoverBed){
@@ -568,7 +568,7 @@ func TestRecoveryThatForgetsATakeoverDoesNotRenew(t *testing.T) {
 		if err := b.power("unfreeze", false); !errors.Is(err, api.Conflict) {
 			b.t.Errorf("resuming after the recovery: %v", err)
 		}
-		time.Sleep(lease.Wait)
+		time.Sleep(lease.DefaultTimeout.Wait())
 	}
 	failoverTest(t, 1, map[string]func(*failoverBed){
 		"until a forced start": func(b *failoverBed) {

@@ -50,6 +50,8 @@ var table = []Key{
 	{Name: offlineThreshold, Scope: Cluster, Type: Int, Default: "20", Unit: time.Second, Doc: "Seconds without a response after which a member is considered offline", Values: "more than 10", Validate: offlineRule},
 	{Name: healingThreshold, Scope: Cluster, Type: Int, Default: "0", Unit: time.Second, Doc: "Seconds after which an offline member is evacuated, at least the offline threshold; 0 disables healing", Values: "0 or more", Validate: atMost(time.Second)},
 	{Name: "cluster.failover_paused", Scope: Cluster, Type: Bool, Default: "false", Doc: "Whether automatic failover and the fences of protected instances are suspended, for maintenance"},
+	{Name: "cluster.failover_timeout", Scope: Cluster, Type: Int, Default: "23", Unit: time.Second, Doc: "Seconds from the failure of a member to the takeover of its protected instances", Values: "6 to 180", Validate: between(6, 180)},
+	{Name: "cluster.failover_grace", Scope: Cluster, Type: Int, Default: "300", Unit: time.Second, Doc: "Seconds that automatic failover waits for a member to boot after all members have lost power; 0 disables the wait", Values: "0 to 86400", Validate: between(0, 86400)},
 	{Name: "cluster.images_minimal_replica", Scope: Cluster, Type: Int, Default: "3", Doc: "Number of members that keep a copy of each image; -1 means all", Values: "at least 1, or -1", Validate: imageReplicaRule},
 	{Name: "cluster.rebalance.batch", Scope: Cluster, Type: Int, Default: "1", Doc: "Maximum number of instances moved in one rebalancing run", Values: "0 or more", Validate: between(0, 1_000_000), Stored: true},
 	{Name: "cluster.rebalance.cooldown", Scope: Cluster, Default: "6H", Doc: "Minimum time between two moves of an instance", Values: expiryForm, Validate: expiryRule, Stored: true},

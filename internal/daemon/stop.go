@@ -90,6 +90,9 @@ func (d *Daemon) stop(ctx context.Context) {
 	d.drainRequests()
 	d.audit.Flush()
 	d.close()
+	if d.failover != nil {
+		d.failover.SaveMemory()
+	}
 }
 
 // drainTimeout limits how long a stop waits for in-flight requests, which usually take milliseconds.

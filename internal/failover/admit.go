@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// renewalTimeout is how long a start waits for a lease.
-	renewalTimeout = 2*lease.RenewInterval + time.Second
-	// drainTimeout is how long a start waits for the expiry of a former owner's lease.
-	drainTimeout = 2 * lease.Wait
+	// renewalTimeout is how long a start waits for a lease: two rounds of the guard at its slowest pace.
+	renewalTimeout = 5 * time.Second
+	// drainSlack is how long a start waits beyond the expiry of a former owner's lease, for the store to record it.
+	drainSlack   = 18 * time.Second
 	pollInterval = 100 * time.Millisecond
 )
 
@@ -42,7 +42,7 @@ func (o *Owner) Admit(ctx context.Context, i *state.Instance, force bool) error 
 	view := o.cfg.Store.Local().View
 	r, replicated := view.Replication(i.ID)
 	if replicated && r.Protection.Draining {
-		if err := o.awaitDrained(ctx, i); err != nil && !force {
+		if err := o.awaitDrained(ctx, i, r.Protection.Timeout); err != nil && !force {
 			return err
 		}
 	}
@@ -82,8 +82,8 @@ func (o *Owner) force(ctx context.Context, view *state.View, i *state.Instance) 
 	return err
 }
 
-func (o *Owner) awaitDrained(ctx context.Context, i *state.Instance) error {
-	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+func (o *Owner) awaitDrained(ctx context.Context, i *state.Instance, timeout lease.Timeout) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout.Wait()+drainSlack)
 	defer cancel()
 	for ; ctx.Err() == nil; wait.Sleep(ctx, pollInterval) {
 		if r, ok := o.cfg.Store.Local().Replication(i.ID); !ok || !r.Protection.Draining {

@@ -28,6 +28,16 @@ func (o *Owner) trackedIDs() []string {
 	return slices.Collect(maps.Keys(o.tracked))
 }
 
+// shortest returns the shortest among a Timeout and those of the leases.
+func (o *Owner) shortest(timeout lease.Timeout) lease.Timeout {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, s := range o.tracked {
+		timeout = lease.Shorter(timeout, s.Timeout)
+	}
+	return timeout
+}
+
 // update describes some instances to the guard, and all those that it may not know: a new guard does not renew a fence before
 // that. The caller holds o.updating.
 func (o *Owner) update(ctx context.Context, view *state.View, instances []guard.Instance) (guard.Report, error) {
@@ -43,7 +53,7 @@ func (o *Owner) update(ctx context.Context, view *state.View, instances []guard.
 			i.Row, i.Stopped = &row, row.Owner != u.Member && o.cfg.Stopped(i.ID)
 		}
 		if i.Links, err = o.cfg.Links(i.ID); err != nil {
-			i.Arm, unfenceable[i.ID] = false, err.Error()
+			i.Arm, i.Shorten, unfenceable[i.ID] = false, false, err.Error()
 		}
 		u.Instances = append(u.Instances, i)
 	}
@@ -92,6 +102,8 @@ func (o *Owner) track(instances []guard.Instance) (unknown []guard.Instance) {
 func (o *Owner) envelope(view *state.View) (u guard.Update, err error) {
 	own := o.cfg.Own()
 	u.Member, u.Chain = o.cfg.Store.ID(), own.Certificate
+	u.Timeout = view.FailoverTimeout()
+	u.Shortest = o.shortest(u.Timeout)
 	u.Floating = o.cfg.Floating(view, u.Member)
 	if u.Key, err = x509.MarshalPKCS8PrivateKey(own.PrivateKey); err != nil {
 		return u, fmt.Errorf("encode the server key: %w", err)

@@ -1,9 +1,12 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"net/http"
+	"net/url"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,8 +16,12 @@ import (
 	"incusd/internal/state"
 )
 
-// askTimeout is how long a holder waits for other members to say whether they hear an owner.
-const askTimeout = time.Second
+// A GET of guard.Path lists the members that were heard. Its parameter Within is a duration for Heard, or SinceBoot for Seen.
+// Members before command version 4 ignore it, and answer as for the default timeout.
+const (
+	Within    = "within"
+	SinceBoot = "boot"
+)
 
 // Renew answers the guard of a member.
 func (h *Holder) Renew(ctx context.Context, owner string, request guard.Renewal) (guard.Answer, error) {
@@ -32,7 +39,7 @@ func (h *Holder) Renew(ctx context.Context, owner string, request guard.Renewal)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.heard[owner] = time.Now()
+	h.heard[owner], h.seen[owner] = time.Now(), true
 	view := h.cfg.Store.Local()
 	for id, seq := range request.Promise {
 		if row, _ := view.Lease(id); row.Owner == owner && !(row.Claimed && row.Seq > seq) && h.holderOf(id).Promise(seq) {
@@ -42,13 +49,14 @@ func (h *Holder) Renew(ctx context.Context, owner string, request guard.Renewal)
 	return answer, nil
 }
 
-// Heard returns the IDs of the members whose guards this member has heard within lease.Silence.
-func (h *Holder) Heard() []string {
+// Heard returns the IDs of the members whose guards this member has heard within a time; 0 means the default.
+func (h *Holder) Heard(within time.Duration) []string {
+	within = cmp.Or(within, lease.DefaultTimeout.Silence())
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	ids := []string{}
 	for id := range h.heard {
-		if h.silence(id) < lease.Silence {
+		if h.silence(id) < within {
 			ids = append(ids, id)
 		}
 	}
@@ -63,33 +71,57 @@ func (h *Holder) silence(member string) time.Duration {
 	return math.MaxInt64
 }
 
+// isSilent reports whether this member has not heard the owner of an armed row for long enough. The caller holds h.mu.
+func (h *Holder) isSilent(r *state.Replication) bool {
+	since, armed := h.armed[r.Instance]
+	return armed && min(time.Since(since), h.silence(r.Owner)) >= r.Protection.Timeout.Silence()
+}
+
 // failedOwners returns the owners of armed rows whose guards neither this member nor any reader has heard, by ID.
 func (h *Holder) failedOwners(ctx context.Context, view *state.View, rows []*state.Replication) map[string]bool {
 	failed := map[string]bool{}
+	var silence time.Duration
 	h.mu.Lock()
 	for _, r := range rows {
-		if since, armed := h.armed[r.Instance]; armed && min(time.Since(since), h.silence(r.Owner)) >= lease.Silence {
-			failed[r.Owner] = true
+		if h.isSilent(r) {
+			failed[r.Owner], silence = true, max(silence, r.Protection.Timeout.Silence())
 		}
 	}
 	h.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	var calls sync.WaitGroup
-	members := readers(view)
-	heard := make([][]string, len(members))
-	for n, m := range members {
-		if len(failed) > 0 && m.ID != h.cfg.Store.ID() && !(failed[m.ID] && len(failed) == 1) {
-			calls.Go(func() { // a member that does not answer has heard nobody
-				_ = peer.Do(ctx, h.cfg.Peer(m), peer.Call{Method: http.MethodGet, Address: m.Address, Path: guard.Path, Agent: peer.Agent}, &heard[n])
-			})
-		}
+	if len(failed) == 0 {
+		return failed
 	}
-	calls.Wait()
-	for _, ids := range heard {
+	others := slices.DeleteFunc(readers(view), func(m *state.Member) bool { return failed[m.ID] && len(failed) == 1 })
+	for _, ids := range h.ask(ctx, others, silence.String(), min(silence/5, time.Second)) {
 		for _, id := range ids {
 			delete(failed, id)
 		}
 	}
 	return failed
+}
+
+// ask returns the members that each of some other members has heard, by ID. It omits those that do not answer in time.
+func (h *Holder) ask(ctx context.Context, members []*state.Member, within string, timeout time.Duration) map[string][]string {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	path := guard.Path + "?" + url.Values{Within: {within}}.Encode()
+	answers := map[string][]string{}
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	for _, m := range members {
+		if m.ID == h.cfg.Store.ID() {
+			continue
+		}
+		calls.Go(func() {
+			var heard []string
+			call := peer.Call{Method: http.MethodGet, Address: m.Address, Path: path, Agent: peer.Agent}
+			if peer.Do(ctx, h.cfg.Peer(m), call, &heard) == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				answers[m.ID] = heard
+			}
+		})
+	}
+	calls.Wait()
+	return answers
 }

@@ -29,12 +29,17 @@ type Holder struct {
 	mu sync.Mutex
 	// heard has the last request of each guard, by member ID.
 	heard map[string]time.Time
+	// seen has the IDs of the members that Seen returns. graceBegun is when inGrace first met an owner that is not among them.
+	seen       map[string]bool
+	graceBegun time.Time
 	// holders has the instances that this member has claimed, by ID.
 	holders map[string]*lease.Holder
 }
 
 func newHolder(cfg Config, retiring *atomic.Bool) *Holder {
 	h := &Holder{cfg: cfg, started: time.Now(), retiring: retiring, heard: map[string]time.Time{}, holders: map[string]*lease.Holder{}}
+	h.seen = map[string]bool{}
+	h.restoreMemory()
 	var err error
 	if h.saved, err = readClaims(cfg.Dir); err != nil {
 		cfg.Log.Error("ignoring damaged records of failover claims", "err", err)
@@ -86,6 +91,9 @@ func (h *Holder) pass(ctx context.Context, view *state.View) (busy bool, err err
 	for _, c := range changes {
 		if i, _ := view.Instance(c.Instance); c.Verb == lease.Claim || c.Verb == lease.TakeOver {
 			h.cfg.Log.Warn("the owner of a protected instance is silent", "instance", i.Name, "project", i.Project, "member", view.MemberName(i.MemberID), "step", c.Verb)
+		} else if c.Verb == state.LeaseAwait {
+			h.cfg.Log.Warn("the owner of a protected instance has not booted since all members lost power; waiting for it",
+				"instance", i.Name, "project", i.Project, "member", view.MemberName(i.MemberID), "grace", view.FailoverGrace())
 		}
 	}
 	return true, errors.Join(unsaved, h.cfg.propose(ctx, changes))
@@ -111,9 +119,9 @@ func (h *Holder) attended(view *state.View) (rows []*state.Replication) {
 	return rows
 }
 
-// wants reports whether this member should take over an instance.
+// wants reports whether this member should take over an instance, apart from the grace period. The caller holds h.mu.
 func (h *Holder) wants(view *state.View, r *state.Replication, failed map[string]bool) bool {
-	return failed[r.Owner] && !h.retiring.Load() && time.Since(h.armed[r.Instance]) >= lease.Silence && view.CheckClaim(r, h.cfg.Now()) == nil
+	return failed[r.Owner] && !h.retiring.Load() && h.isSilent(r) && view.CheckClaim(r, h.cfg.Now()) == nil
 }
 
 // isDue reports whether a row needs more than promises.
@@ -121,7 +129,8 @@ func (h *Holder) isDue(view *state.View, r *state.Replication, failed map[string
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	p := r.Protection
-	return !p.Armed || p.Claimed || p.Seq < h.holderOf(r.Instance).Claim || view.FailoverObstacle(r) != "" || h.wants(view, r, failed)
+	pending := p.Claimed || p.Awaiting || p.Seq < h.holderOf(r.Instance).Claim || p.Timeout.Less(view.FailoverTimeout())
+	return !p.Armed || pending || view.FailoverObstacle(r) != "" || h.wants(view, r, failed)
 }
 
 // step returns the changes to propose. The claims among them must be saved first.
@@ -134,14 +143,13 @@ func (h *Holder) step(view *state.View, rows []*state.Replication, failed map[st
 		switch {
 		case draining && since.IsZero():
 			holder.Claim = max(holder.Claim, r.Protection.Seq)
-		case draining && time.Since(since) >= lease.Wait:
+		case draining && time.Since(since) >= r.Protection.Timeout.Wait():
 			changes = append(changes, change(r, state.LeaseDrained))
 		case !r.Protection.Armed || r.Holder != holder.Member:
 		case view.FailoverObstacle(r) != "": // the owner's daemon may be dead
 			changes = append(changes, change(r, state.LeaseDisarm))
 		default:
-			wanted := h.wants(view, r, failed) && h.silence(r.Owner) >= lease.Silence
-			if command, ok := holder.Step(r.Lease(), wanted, time.Since(h.started)); ok {
+			if command, ok := h.stepArmed(view, r, holder, h.wants(view, r, failed)); ok {
 				changes = append(changes, state.LeaseChange{Instance: id, Command: command})
 			}
 		}
@@ -150,6 +158,23 @@ func (h *Holder) step(view *state.View, rows []*state.Replication, failed map[st
 		}
 	}
 	return changes
+}
+
+// stepArmed returns the next command for an armed lease. The caller holds h.mu.
+func (h *Holder) stepArmed(view *state.View, r *state.Replication, holder *lease.Holder, wanted bool) (lease.Command, bool) {
+	p := r.Protection
+	if wanted && h.inGrace(view, r.Owner) {
+		return lease.Command{Verb: state.LeaseAwait, Seq: p.Seq}, !p.Awaiting
+	}
+	command, ok := holder.Step(r.Lease(), wanted, time.Since(h.started))
+	switch {
+	case ok || wanted:
+		return command, ok
+	case p.Awaiting: // the owner's daemon cancels it too, but may be dead
+		return lease.Command{Verb: lease.Cancel, Seq: p.Seq}, h.silence(r.Owner) < p.Timeout.Silence()
+	}
+	timeout := view.FailoverTimeout()
+	return lease.Command{Verb: lease.Extend, Seq: p.Seq, Timeout: timeout}, p.Timeout.Less(timeout)
 }
 
 // save writes the claims if they have changed, without those of deleted instances. view must be linearizable. Promises do

@@ -11,6 +11,7 @@ import (
 
 	"incusd/internal/guard"
 	"incusd/internal/keyedmutex"
+	"incusd/internal/lease"
 	"incusd/internal/state"
 )
 
@@ -96,8 +97,9 @@ func (o *Owner) reconcile(ctx context.Context, view *state.View, added []string)
 		r, replicated := view.Replication(id)
 		arm := replicated && !row.Armed && o.wantsArmed(view, r) && o.failed[id].IsZero()
 		settled := s.Known && s.Problem == "" && s.Seq == row.Seq && row.Armed && row.Owner == member
-		if arm || !settled && (tracked || row.Armed) {
-			due = append(due, guard.Instance{ID: id, Arm: arm})
+		shorten := row.Armed && (view.FailoverTimeout().Less(row.Timeout) || s.Timeout != row.Timeout)
+		if arm || shorten || !settled && (tracked || row.Armed) {
+			due = append(due, guard.Instance{ID: id, Arm: arm, Shorten: shorten})
 		}
 	}
 	var report guard.Report
@@ -120,6 +122,8 @@ func (o *Owner) reconcile(ctx context.Context, view *state.View, added []string)
 			changes = append(changes, state.LeaseChange{Instance: r.Instance, Command: s.Command})
 		case p.Armed && !o.wantsArmed(view, r), s.Fenced && s.Seq == p.Seq+1 && !p.Armed && !o.wantsArmed(view, r):
 			changes = append(changes, disarm) // the second case ends an Arm that has not been accepted
+		case p.Awaiting:
+			changes = append(changes, change(r, lease.Cancel))
 		}
 	}
 	return changes, err

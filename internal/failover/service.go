@@ -19,12 +19,13 @@ import (
 	"incusd/internal/wait"
 )
 
-const (
-	// passInterval is the time between two passes of the owner's and of the holder's loop.
-	passInterval = 500 * time.Millisecond
-	// storeTimeout bounds a read or a proposal.
-	storeTimeout = 3 * time.Second
-)
+// storeTimeout bounds a read or a proposal.
+const storeTimeout = 3 * time.Second
+
+// passInterval is the time between two passes of a loop. Each step of a takeover may wait for a pass.
+func passInterval(view *state.View) time.Duration {
+	return min(view.FailoverTimeout().RenewInterval()/2, 500*time.Millisecond)
+}
 
 // Store is the replicated store.
 type Store interface {
@@ -80,6 +81,7 @@ func New(cfg Config) *Service {
 func (s *Service) Run(ctx context.Context) {
 	var loops sync.WaitGroup
 	loops.Go(func() { repeat(ctx, s.Holder.cfg, s.Holder.pass) })
+	loops.Go(func() { repeat(ctx, s.Holder.cfg, s.Holder.survey) })
 	repeat(ctx, s.Owner.cfg, s.Owner.pass)
 	loops.Wait()
 	s.Owner.disconnect()
@@ -103,7 +105,7 @@ func repeat(ctx context.Context, cfg Config, pass func(context.Context, *state.V
 			case <-ctx.Done():
 			}
 		}
-		wait.Sleep(ctx, passInterval)
+		wait.Sleep(ctx, passInterval(view.View))
 	}
 }
 

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"net/netip"
 	"time"
-
-	"incusd/internal/lease"
 )
 
 // enforceAll brings the host and the records in line with the leases. The caller holds g.mu.
@@ -29,7 +27,7 @@ func (g *Guard) enforceAll() {
 func (g *Guard) enforce(id string, e *entry) (problems error) {
 	now, deadline := g.cfg.Host.Now(), e.Deadline
 	if e.forced = e.forced && now >= deadline; e.forced {
-		deadline = now.Truncate(lease.RenewInterval) + lease.Term
+		deadline = now.Truncate(e.Timeout.RenewInterval()) + e.Timeout.Term()
 	}
 	if deadline != e.written {
 		for _, f := range e.fences {
@@ -51,7 +49,7 @@ func (g *Guard) enforce(id string, e *entry) (problems error) {
 		}
 		e.expired = false
 		return errors.Join(problems, g.thaw(id, e))
-	case deadline == 0 && now < g.started+lease.RenewInterval: // without a link, a predecessor leaves no deadline
+	case deadline == 0 && now < g.started+firstRenewalTimeout: // without a link, a predecessor leaves no deadline
 		return problems
 	case !e.expired:
 		g.cfg.Log.Warn("lease expired; freezing the container", "id", id)

@@ -13,8 +13,12 @@ import (
 	"incusd/internal/lease"
 )
 
-// enforceInterval is the longest delay between an expiry and the freeze.
-const enforceInterval = 250 * time.Millisecond
+const (
+	// enforceInterval is the longest delay between an expiry and the freeze.
+	enforceInterval = 250 * time.Millisecond
+	// firstRenewalTimeout is how long a new guard waits before it freezes a container whose deadline it does not know.
+	firstRenewalTimeout = 2 * time.Second
+)
 
 // Config has the dependencies of a Guard. All are required.
 type Config struct {
@@ -81,26 +85,50 @@ func New(cfg Config) *Guard {
 // Run renews and enforces the leases until ctx ends. The fences keep their deadlines afterwards.
 func (g *Guard) Run(ctx context.Context) {
 	defer g.peers.pool.Close()
-	defer g.awaitSaved()
+	defer g.awaitSaved(lease.DefaultTimeout)
 	var rounds sync.WaitGroup
 	defer rounds.Wait()
-	renew, enforce := time.NewTicker(lease.RenewInterval), time.NewTicker(enforceInterval)
+	renew, enforce := time.NewTicker(g.shortest().RenewInterval()), time.NewTicker(enforceInterval)
 	defer renew.Stop()
 	defer enforce.Stop()
+	begin := func() {
+		interval := g.shortest().RenewInterval()
+		renew.Reset(interval)
+		rounds.Go(func() { g.renew(ctx, interval) })
+	}
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-renew.C:
-			rounds.Go(func() { g.renew(ctx) })
+			begin()
 		case <-g.due:
-			rounds.Go(func() { g.renew(ctx) })
+			begin()
 		case <-enforce.C:
 			g.mu.Lock()
 			g.enforceAll()
 			g.mu.Unlock()
 		}
 	}
+}
+
+// renewSoon makes Run begin a round. It does not block.
+func (g *Guard) renewSoon() {
+	select {
+	case g.due <- struct{}{}:
+	default:
+	}
+}
+
+// shortest returns the Timeout that sets the pace of the renewals. No Timeout has a slower one than the default.
+func (g *Guard) shortest() lease.Timeout {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	shortest := lease.DefaultTimeout
+	for _, e := range g.leases {
+		shortest = lease.Shorter(shortest, e.Timeout)
+	}
+	return shortest
 }
 
 // Idle reports whether the guard has no leases, and no records to write.

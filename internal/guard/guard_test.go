@@ -22,14 +22,19 @@ type fakeHost struct {
 	expiry map[netip.Addr]time.Time
 }
 
-type fakeFence struct{ deadline lease.Time }
+type fakeFence struct {
+	deadline lease.Time
+	broken   error
+}
 
 func (f *fakeFence) Deadline() (lease.Time, error) { return f.deadline, nil }
 func (f *fakeFence) Close() error                  { return nil }
 
 func (f *fakeFence) SetDeadline(deadline lease.Time) error {
-	f.deadline = deadline
-	return nil
+	if f.broken == nil {
+		f.deadline = deadline
+	}
+	return f.broken
 }
 
 func (h *fakeHost) Now() lease.Time      { return time.Since(h.booted) }
@@ -41,7 +46,9 @@ func (h *fakeHost) Fence(link Link, deadline lease.Time) (Fence, error) {
 	if link.Name == "gone" {
 		return nil, syscall.ENODEV
 	}
-	h.fences[link.Name] = &fakeFence{deadline}
+	if h.fences[link.Name] == nil {
+		h.fences[link.Name] = &fakeFence{deadline: deadline}
+	}
 	return h.fences[link.Name], nil
 }
 
@@ -64,6 +71,7 @@ type bed struct {
 	host     *fakeHost
 	key      []byte
 	floating map[string][]netip.Addr
+	timeout  lease.Timeout
 }
 
 var address = netip.MustParseAddr("192.0.2.1")
@@ -93,7 +101,7 @@ func arming(id string) Instance {
 
 func (b *bed) update(i Instance) Status {
 	b.t.Helper()
-	report, err := b.Update(Update{Member: "a", Key: b.key, Floating: b.floating, Instances: []Instance{i}})
+	report, err := b.Update(Update{Member: "a", Key: b.key, Floating: b.floating, Timeout: b.timeout, Instances: []Instance{i}})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -118,12 +126,12 @@ func TestStalledDiskDelaysArmingButNoRenewal(t *testing.T) {
 			<-stall
 			return write(r)
 		}
-		for end := time.Now().Add(2 * lease.Term); time.Now().Before(end); b.promise() {
+		for end := time.Now().Add(2 * lease.DefaultTimeout.Term()); time.Now().Before(end); b.promise() {
 			begun := time.Now()
 			if s := b.update(arming("web")); s.Command.Verb != "" || s.Problem != "" {
 				b.t.Fatalf("without a record: %+v", s)
 			}
-			if time.Since(begun) >= answerTimeout || !b.onNetwork("db") {
+			if time.Since(begun) >= answerTimeout(lease.DefaultTimeout) || !b.onNetwork("db") {
 				b.t.Fatalf("the update took %s, and db is on the network: %t", time.Since(begun), b.onNetwork("db"))
 			}
 		}
@@ -142,7 +150,7 @@ func TestFullDiskPreventsArmingButNotDisarming(t *testing.T) {
 			b.t.Errorf("arming: %+v", s)
 		}
 		b.update(described("db", lease.Row{Seq: 3, Owner: "a", Holder: "b"}))
-		if time.Sleep(lease.Term); !b.onNetwork("db") {
+		if time.Sleep(lease.DefaultTimeout.Term()); !b.onNetwork("db") {
 			b.t.Error("the disarmed instance is fenced")
 		}
 	})
@@ -159,7 +167,7 @@ func TestLinkThatHasVanishedIsNoProblem(t *testing.T) {
 // An owner that was partitioned after it saw a claim describes the instance in every pass.
 func TestFloatingAddressExpiresWithAClaimedLease(t *testing.T) {
 	withBed(t, func(b *bed) {
-		takeover := time.Now().Add(lease.Wait)
+		takeover := time.Now().Add(lease.DefaultTimeout.Wait())
 		for ; time.Now().Before(takeover); time.Sleep(500 * time.Millisecond) {
 			b.update(described("db", lease.Row{Seq: 3, Owner: "a", Holder: "b", Armed: true, Claimed: true}))
 		}
@@ -172,7 +180,7 @@ func TestFloatingAddressExpiresWithAClaimedLease(t *testing.T) {
 func TestFloatingAddressLastsAsLongAsTheLease(t *testing.T) {
 	withBed(t, func(b *bed) {
 		time.Sleep(time.Second)
-		end := time.Now().Add(lease.Term)
+		end := time.Now().Add(lease.DefaultTimeout.Term())
 		r, byHolder := b.beginRound()
 		time.Sleep(10 * time.Millisecond)
 		b.applyAnswer(r, Renewal{Promise: byHolder["b"]}, Answer{Promised: byHolder["b"]})
@@ -191,6 +199,42 @@ func TestFloatingAddressBecomesPermanentOnlyIfItStaysOnTheHost(t *testing.T) {
 			b.update(described("db", lease.Row{Seq: 3, Owner: "b", Holder: "a"}))
 			if permanent := b.host.expiry[address].IsZero(); permanent != stays {
 				b.t.Errorf("it stays: %t, and is permanent: %t", stays, permanent)
+			}
+		})
+	}
+}
+
+// shorten lowers the timeout to the minimum, and describes the armed row of db.
+func (b *bed) shorten() Status {
+	b.timeout = lease.MinTimeout
+	i := described("db", lease.Row{Seq: 2, Owner: "a", Holder: "b", Armed: true})
+	i.Shorten = true
+	return b.update(i)
+}
+
+func TestShorterTimeoutIsProposedOnlyWhenTheHostObeysIt(t *testing.T) {
+	for name, c := range map[string]struct {
+		prepare  func(b *bed)
+		proposed bool
+	}{
+		"same guard":   {func(*bed) {}, true},
+		"new guard":    {func(b *bed) { b.Guard = New(b.cfg) }, true},
+		"full disk":    {func(b *bed) { b.write = func(records) error { return syscall.ENOSPC } }, false},
+		"broken fence": {func(b *bed) { b.host.fences["db"].broken = syscall.EBADF }, false},
+	} {
+		withBed(t, func(b *bed) {
+			c.prepare(b)
+			s := b.shorten()
+			if proposed := s.Command == (lease.Command{Verb: lease.Shorten, Seq: 2, Timeout: lease.MinTimeout}); proposed != c.proposed {
+				b.t.Fatalf("%s: %+v", name, s)
+			}
+			if !b.onNetwork("db") {
+				b.t.Errorf("%s: the change has closed the fence", name)
+			}
+			end := time.Now().Add(lease.MinTimeout.Term())
+			time.Sleep(time.Until(end))
+			if c.proposed && (b.onNetwork("db") || b.host.expiry[address].After(end.Add(time.Second))) {
+				b.t.Errorf("%s: the fence or the floating address outlasts the shorter lease", name)
 			}
 		})
 	}

@@ -11,16 +11,21 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/internal/lease"
 )
 
 const (
-	// answerTimeout is how long a guard may take for an Update before it is replaced. That must fit into a lease.
-	answerTimeout = 5 * time.Second
 	// startTimeout is answerTimeout for a new guard.
 	startTimeout = 15 * time.Second
 	// maxLog is the size in bytes beyond which a new guard begins a new log.
 	maxLog = 1 << 20
 )
+
+// answerTimeout is how long a guard may take for an Update before it is replaced. That must fit into the shortest lease.
+func answerTimeout(shortest lease.Timeout) time.Duration {
+	return lease.Shorter(shortest, lease.DefaultTimeout).Term() / 3
+}
 
 // A Process is the daemon's handle of its guard. It starts a guard on demand, which replaces that of an earlier daemon, or
 // one that has hung. It is not safe for concurrent use.
@@ -34,7 +39,7 @@ type Process struct {
 
 // Update calls Guard.Update in the guard process. After an error it may or may not have taken effect.
 func (p *Process) Update(ctx context.Context, u Update) (report Report, err error) {
-	timeout := answerTimeout
+	timeout := answerTimeout(u.Shortest)
 	if p.control == nil {
 		if err := p.start(); err != nil {
 			return nil, fmt.Errorf("start the failover guard: %w", err)

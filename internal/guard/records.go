@@ -15,9 +15,6 @@ import (
 	"incusd/internal/lease"
 )
 
-// saveTimeout is how long an Update waits for the disk. It is well below answerTimeout.
-const saveTimeout = 2 * time.Second
-
 // A Record is the durable part of a lease on its owner.
 type Record struct {
 	lease.OwnerRecord
@@ -95,15 +92,15 @@ func (g *Guard) save() {
 	}()
 }
 
-// awaitSaved waits up to saveTimeout for a write that is in progress.
-func (g *Guard) awaitSaved() {
+// awaitSaved waits for a write that is in progress, but ends well before answerTimeout.
+func (g *Guard) awaitSaved(shortest lease.Timeout) {
 	g.mu.Lock()
 	writing := g.writing
 	g.mu.Unlock()
 	if writing != nil {
 		select {
 		case <-writing:
-		case <-time.After(saveTimeout):
+		case <-time.After(answerTimeout(shortest) * 2 / 5):
 		}
 	}
 }

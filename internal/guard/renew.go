@@ -10,13 +10,6 @@ import (
 	"incusd/internal/lease"
 )
 
-const (
-	// roundTimeout bounds one round of renewals. Rounds overlap, so a slow answer still counts.
-	roundTimeout = 8 * time.Second
-	// promiseTimeout is how long a round waits for the holders before it also asks for reads.
-	promiseTimeout = 500 * time.Millisecond
-)
-
 // A round is one attempt to renew all leases. Guard.mu protects pending.
 type round struct {
 	renewals map[string]lease.Renewal
@@ -25,7 +18,9 @@ type round struct {
 }
 
 // renew asks each holder for its promises, and then all readers for the rows of the leases that are left.
-func (g *Guard) renew(ctx context.Context) {
+func (g *Guard) renew(ctx context.Context, interval time.Duration) {
+	// Rounds overlap, so that a slow answer still counts.
+	roundTimeout, promiseTimeout := 4*interval, interval/4
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
 	r, byHolder := g.beginRound()

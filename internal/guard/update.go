@@ -16,7 +16,7 @@ func (g *Guard) Update(u Update) (Report, error) {
 		return nil, err
 	}
 	g.apply(u)
-	g.awaitSaved()
+	g.awaitSaved(u.Shortest)
 	return g.report(), nil
 }
 
@@ -34,7 +34,7 @@ func (g *Guard) apply(u Update) {
 		unsupported = g.cfg.Host.Check()
 	}
 	for _, i := range u.Instances {
-		e := g.observe(i, unsupported)
+		e := g.observe(i, u.Timeout, unsupported)
 		e.problem = errors.Join(e.problem, g.attach(e, i.Links))
 	}
 	g.setAddresses(u.Floating)
@@ -67,7 +67,7 @@ func (g *Guard) setAddresses(floating map[string][]netip.Addr) {
 }
 
 // observe applies the row of an instance to its entry, which it creates if necessary.
-func (g *Guard) observe(i Instance, unsupported error) *entry {
+func (g *Guard) observe(i Instance, timeout lease.Timeout, unsupported error) *entry {
 	e := g.leases[i.ID]
 	if e == nil {
 		e = &entry{Owner: lease.Owner{Member: g.member}}
@@ -77,12 +77,18 @@ func (g *Guard) observe(i Instance, unsupported error) *entry {
 	if i.Row == nil {
 		return e
 	}
+	before := e.Timeout
 	command, ok := e.Observe(*i.Row)
 	e.Fenced = e.Fenced || ok // a claimed row whose record was lost
 	if i.Arm && unsupported != nil {
 		e.problem = fmt.Errorf("the fence does not work on this member: %w", unsupported)
 	} else if i.Arm {
-		command, ok = e.Arm(*i.Row, g.cfg.Host.Now())
+		command, ok = e.Arm(*i.Row, timeout, g.cfg.Host.Now())
+	} else if i.Shorten && !ok {
+		command, ok = e.Shorten(*i.Row, timeout, g.cfg.Host.Now())
+	}
+	if e.Timeout.Less(before) { // the next regular round may be too late
+		g.renewSoon()
 	}
 	if ok {
 		e.command = command
@@ -119,15 +125,12 @@ func (g *Guard) attach(e *entry, links []Link) (problems error) {
 			continue
 		}
 		e.fences[link] = f
-		if earlier, err := f.Deadline(); err == nil && first && e.Holder != "" && !e.forced { // the predecessor's renewal
-			e.Deadline = max(e.Deadline, earlier)
+		if earlier, err := f.Deadline(); err == nil && first && !e.forced {
+			e.Inherit(earlier, g.cfg.Host.Now())
 		}
 	}
 	if first || !e.Allowed(g.cfg.Host.Now()) {
-		select {
-		case g.due <- struct{}{}:
-		default:
-		}
+		g.renewSoon()
 	}
 	return problems
 }
@@ -139,12 +142,17 @@ func (g *Guard) report() Report {
 	now, report := g.cfg.Host.Now(), make(Report, len(g.leases))
 	for id, e := range g.leases {
 		s := Status{Record: Record{e.OwnerRecord, e.forced}, Known: e.known, Remaining: e.Deadline - now}
-		switch saved := g.saved.Member == g.member && g.saved.Leases[id].OwnerRecord == e.OwnerRecord; {
+		saved := g.saved.Member == g.member && g.saved.Leases[id].OwnerRecord == e.OwnerRecord
+		switch {
 		case e.problem != nil:
 			s.Problem = e.problem.Error()
-		case saved || e.command.Verb != lease.Arm:
+		case e.command.Verb != lease.Arm && e.command.Verb != lease.Shorten:
 			s.Command = e.command
-		case g.saveErr != nil:
+		case e.written != e.Deadline && !e.forced: // the holder would rely on a deadline that the kernel does not have
+			s.Problem = "cannot set the deadline of the fence"
+		case saved:
+			s.Command = e.command
+		case g.saveErr != nil && e.command.Verb == lease.Arm: // an armed lease just keeps its Timeout
 			s.Problem = "save the lease records: " + g.saveErr.Error()
 		}
 		report[id], e.command = s, lease.Command{}

@@ -33,6 +33,9 @@ type Update struct {
 	Chain [][]byte
 	Key   []byte
 	Peers []Peer
+	// Timeout is the configured one. Shortest is the shortest among that and those of the last Report; it determines how
+	// soon the guard must answer.
+	Timeout, Shortest lease.Timeout
 	// Floating has all floating addresses of the host, by the ID of the instance that they follow.
 	Floating map[string][]netip.Addr
 	// Instances may omit those that are Known and have not changed.
@@ -53,8 +56,8 @@ type Instance struct {
 	Row *lease.Row
 	// Links has the host side of all the container's interfaces.
 	Links []Link
-	// Arm asks to fence the instance of a disarmed Row.
-	Arm bool
+	// Arm asks to fence the instance of a disarmed Row, and Shorten to apply Update.Timeout to an armed one.
+	Arm, Shorten bool
 	// Force keeps the instance on the network without a lease, until it has one again or is known to have another owner.
 	Force bool
 	// Stopped says that the container has no processes.

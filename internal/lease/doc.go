@@ -9,23 +9,15 @@
 // Every change advances the Row's sequence number, and every command names the number that it expects. A delayed command
 // therefore has no effect, and the number identifies a claim.
 //
+// The Row has the Timeout from which the periods derive, and the owner never renews for a longer one. The owner therefore
+// applies a shorter Timeout before it proposes it, and a longer one only after it has seen it in the Row.
+//
 // The package is pure. Its callers supply the time, persist the fields that say so, and carry the messages. Safety depends
 // only on monotonic clocks whose rates differ by less than Wait differs from Term: not on elections, wall clocks or the
 // detection of failures.
 package lease
 
 import "time"
-
-const (
-	// RenewInterval is how often an owner renews.
-	RenewInterval = 2 * time.Second
-	// Term is how long a renewal lasts, counted from before the owner asks for it.
-	Term = 15 * time.Second
-	// Silence is how long nobody must have heard an owner before the holder claims its instance.
-	Silence = 5 * time.Second
-	// Wait is how long a claim must stand before the takeover.
-	Wait = 18 * time.Second
-)
 
 // A Time is a reading of a member's monotonic clock, which must keep running while the host is suspended.
 type Time = time.Duration

@@ -24,16 +24,16 @@ func (h *Holder) Step(r Row, wanted bool, now Time) (Command, bool) {
 		return Command{}, false
 	case r.Claimed && !own, !wanted && (own || r.Seq < h.Claim):
 		// Promises resume when the owner has seen the next Row.
-		return Command{Cancel, r.Seq}, true
+		return Command{Verb: Cancel, Seq: r.Seq}, true
 	case !wanted:
 		return Command{}, false
 	case !own:
 		if h.Claim != r.Seq+1 {
 			h.Claim, h.waiting, h.until = r.Seq+1, false, 0
 		}
-		return Command{Claim, r.Seq}, true
+		return Command{Verb: Claim, Seq: r.Seq}, true
 	case !h.waiting:
-		h.waiting, h.until = true, now+Wait
+		h.waiting, h.until = true, now+r.Timeout.Wait()
 	}
-	return Command{TakeOver, r.Seq}, now >= h.until
+	return Command{Verb: TakeOver, Seq: r.Seq}, now >= h.until
 }

@@ -19,6 +19,9 @@ func Render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 		shown.NextHolder = view.MemberName(r.NextHolder)
 	}
 	shown.Failover, shown.FailoverReason = view.FailoverState(r, now)
+	if r.Protection.Armed {
+		shown.FailoverTimeout = int64(r.Protection.Timeout.Duration().Seconds())
+	}
 	if age, ok := r.Age(now); ok {
 		shown.Round, shown.CapturedAt, shown.AgeSeconds = r.Last.Number, r.Last.CapturedAt, int64(age.Seconds())
 	}

@@ -4,6 +4,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/lease"
 )
 
 // Standalone is the name of the only member while clustering is not enabled.
@@ -31,6 +32,9 @@ type Cluster struct {
 	Restored bool `json:"restored,omitempty"`
 	// LeaseSeq is the sequence number of the leases of instances without a replication. Command version 3 introduced it.
 	LeaseSeq uint64 `json:"lease_seq,omitempty"`
+	// LongestTimeout is the longest that cluster.failover_timeout has been, and at least the default. Command version 4
+	// introduced it.
+	LongestTimeout lease.Timeout `json:"longest_timeout,omitempty"`
 	// NextNumber is the wire number of the next member.
 	NextNumber int `json:"next_number"`
 	// Leader and Term are those of the last "leader.elected".

@@ -59,6 +59,9 @@ type ConfigSet struct {
 }
 
 func (b *ConfigSet) requiredVersion() int {
+	if b.Set[FailoverTimeout] != "" || b.Set[FailoverGrace] != "" {
+		return 4
+	}
 	if b.Set[FailoverPaused] != "" {
 		return 3
 	}
@@ -89,6 +92,7 @@ func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
 			WithHint("unset or shorten keys that take much: incus config show")
 	}
 	if changed {
+		tx.recordLongestTimeout()
 		tx.emit("config-updated", "/1.0", nil)
 	}
 	return nil, nil

@@ -206,7 +206,7 @@ func samples() []sample {
 		{KindReplicaVerify, 1, ReplicaVerify{Instance: "i1", Epoch: 2, Outcome: VerifiedRepaired, Difference: "d"}},
 		{KindReplicaClean, 1, ReplicaClean{Done: []ReplicaCleanup{{Member: "id2", Instance: "i1", Parent: "v1", Pool: "local", Checkpoints: true, Snapshots: []string{"s1"}}}}},
 		{KindReplicaPromote, 1, ReplicaPromote{Instance: "i1", Epoch: 2}},
-		{KindLeaseChange, 1, LeaseChanges{Member: "id1", Changes: []LeaseChange{{Instance: "i1", Command: lease.Command{Verb: LeaseDisarm, Seq: 3}, Problem: "no fence"}}}},
+		{KindLeaseChange, 1, LeaseChanges{Member: "id1", Changes: []LeaseChange{{Instance: "i1", Command: lease.Command{Verb: LeaseDisarm, Seq: 3, Timeout: 6}, Problem: "no fence"}}}},
 		{KindReplicaActivate, 1, ReplicaActivate{ID: "i1", Generation: 2, Config: options}},
 		{KindDivergedSettle, 1, DivergedSettle{ID: "d1", Phase: DivergedPending}},
 		{KindDivergedRecover, 1, DivergedRecover{ID: "d1", Name: "c"}},
@@ -230,6 +230,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindTokenIssue: "-witness", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-failed",
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
+	KindLeaseChange:    "-timeout",
 	KindInstanceCreate: "-addresses", KindSnapshotCreate: "-startup", KindSnapshotAdd: "-imported",
 	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation", KindOverlayReport: "-translated"}
 

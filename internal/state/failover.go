@@ -33,10 +33,14 @@ type Protection struct {
 	MaxAge time.Duration `json:"max_age,omitempty"`
 	Escape string        `json:"escape,omitempty"`
 
-	// Seq, Armed and Claimed are those of the lease.Row.
-	Seq     uint64 `json:"seq,omitempty"`
-	Armed   bool   `json:"armed,omitempty"`
-	Claimed bool   `json:"claimed,omitempty"`
+	// Seq, Armed, Claimed and Timeout are those of the lease.Row. Timeout is set from command version 4 on.
+	Seq     uint64        `json:"seq,omitempty"`
+	Armed   bool          `json:"armed,omitempty"`
+	Claimed bool          `json:"claimed,omitempty"`
+	Timeout lease.Timeout `json:"timeout,omitempty"`
+	// Awaiting says that the holder would have claimed the instance, but waits for the owner to boot after a power failure of
+	// all members. It ends with the next change of the lease, and is set from command version 4 on.
+	Awaiting bool `json:"awaiting,omitempty"`
 	// Problem is why the owner cannot fence the instance.
 	Problem string `json:"problem,omitempty"`
 	// Draining says that the instance was armed when it was promoted without a claim, or its holder was recovered. It must not
@@ -49,12 +53,13 @@ type Protection struct {
 // Lease returns the replicated part of the instance's lease.
 func (r *Replication) Lease() lease.Row {
 	p := r.Protection
-	return lease.Row{Seq: p.Seq, Owner: r.Owner, Holder: r.Holder, Armed: p.Armed, Claimed: p.Claimed}
+	return lease.Row{Seq: p.Seq, Owner: r.Owner, Holder: r.Holder, Armed: p.Armed, Claimed: p.Claimed, Timeout: p.Timeout}
 }
 
 func (r *Replication) setLease(row lease.Row) {
 	p := &r.Protection
-	p.Seq, p.Armed, p.Claimed = row.Seq, row.Armed, row.Claimed
+	p.Awaiting = p.Awaiting && p.Seq == row.Seq
+	p.Seq, p.Armed, p.Claimed, p.Timeout = row.Seq, row.Armed, row.Claimed, row.Timeout
 }
 
 // Lease returns the lease of any instance. Without a replication it is disarmed, and its sequence number lies between those of
@@ -129,10 +134,11 @@ func (tx *transaction) raiseLeaseSeq(seq uint64) {
 }
 
 // forgetLease prepares a lease for a restore or a quorum recovery, after which members may know later rows than the state.
-func (r *Replication) forgetLease(survivor string) {
+// The owner may have a lease for any Timeout that the survivor has known; see lease.Extend.
+func (r *Replication) forgetLease(survivor string, longest lease.Timeout) {
 	r.Protection.Seq += forgottenChanges
 	if r.Protection.Armed && r.Holder == survivor { // it can be promoted while the owner's lease lasts
-		r.Protection.Draining = true
+		r.Protection.Draining, r.Protection.Timeout = true, longest
 	}
 	if r.Protection.Auto && r.Holder != "" {
 		r.Protection.Unconfirmed = r.Holder

@@ -12,6 +12,8 @@ const (
 	// LeaseDrained clears Protection.Draining, and LeaseConfirm Protection.Unconfirmed.
 	LeaseDrained lease.Verb = "drained"
 	LeaseConfirm lease.Verb = "confirm"
+	// LeaseAwait is lease.Cancel that sets Protection.Awaiting. Only the holder may propose it.
+	LeaseAwait lease.Verb = "await"
 )
 
 // LeaseChanges is the body of "lease.change", version 1. Changes that do not apply are ignored.
@@ -27,6 +29,15 @@ type LeaseChange struct {
 	lease.Command
 	// Problem is that of the owner, for LeaseDisarm.
 	Problem string `json:"problem,omitempty"`
+}
+
+func (b *LeaseChanges) requiredVersion() int {
+	for _, c := range b.Changes {
+		if c.Timeout != lease.DefaultTimeout || c.Verb == lease.Shorten || c.Verb == lease.Extend || c.Verb == LeaseAwait {
+			return 4
+		}
+	}
+	return 3
 }
 
 func applyLeaseChanges(tx *transaction, b *LeaseChanges) (any, error) {
@@ -51,6 +62,13 @@ func (tx *transaction) changeLease(r *Replication, member string, c LeaseChange)
 	case lease.Arm:
 		accepted = accepted && member == r.Owner && view.FailoverObstacle(r) == ""
 		event, next.Protection.Problem, next.Protection.Unconfirmed = "failover-armed", "", ""
+	case lease.Shorten:
+		accepted = accepted && member == r.Owner
+	case lease.Extend:
+		accepted = accepted && member == r.Holder && c.Timeout == view.FailoverTimeout()
+	case LeaseAwait:
+		row, _ = r.Lease().Apply(lease.Command{Verb: lease.Cancel, Seq: c.Seq})
+		accepted, event = member == r.Holder && r.Protection.Armed, keyIf(r.Protection.Claimed, "failover-cancelled")
 	case lease.Claim:
 		accepted = accepted && member == r.Holder && view.checkTakeOver(r) == nil
 		event = "failover-claimed"
@@ -73,6 +91,9 @@ func (tx *transaction) changeLease(r *Replication, member string, c LeaseChange)
 		return nil
 	}
 	next.setLease(row)
+	if c.Verb == LeaseAwait {
+		next.Protection.Awaiting = true
+	}
 	replicationTable.put(tx, &next)
 	if event != "" {
 		i, _ := view.Instance(r.Instance)

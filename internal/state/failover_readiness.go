@@ -48,7 +48,7 @@ func (v *View) CheckClaim(r *Replication, now time.Time) error {
 	if err := v.checkTakeOver(r); err != nil {
 		return err
 	}
-	if now.Sub(r.Last.CapturedAt) > r.Protection.MaxAge && !r.Protection.Claimed {
+	if now.Sub(r.Last.CapturedAt) > r.Protection.MaxAge && !r.Protection.Claimed && !r.Protection.Awaiting {
 		return api.Errorf(api.Conflict, "the replica is older than %s (%s)", ReplicationMaxAge, r.Protection.MaxAge)
 	}
 	return nil

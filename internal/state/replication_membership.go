@@ -166,7 +166,7 @@ func (tx *transaction) forgetReplicas(survivor string) {
 		if r.Holder != survivor {
 			next.Last, next.Recovered = nil, true
 		}
-		next.forgetLease(survivor)
+		next.forgetLease(survivor, clusterOf(tx.Txn).LongestTimeout)
 		tx.assign(&next, r.Owner, r.Holder)
 		replicationTable.put(tx, &next)
 	}
