@@ -33,8 +33,9 @@ type scope struct {
 var (
 	twoHolders  = scope{changes: maxSeq, holders: 2, timeouts: []Timeout{DefaultTimeout}}
 	twoTimeouts = scope{changes: 4, holders: 1, timeouts: []Timeout{long, short}}
-	// oneClaim is a part of twoTimeouts, in which a weakening is found sooner.
-	oneClaim = scope{changes: 2, holders: 1, timeouts: twoTimeouts.timeouts}
+	// These are parts of the scopes above, in which a weakening is found sooner.
+	oneHolder = scope{changes: maxSeq, holders: 1, timeouts: twoHolders.timeouts}
+	oneClaim  = scope{changes: 2, holders: 1, timeouts: twoTimeouts.timeouts}
 )
 
 // A weakening removes one of the protocol's precautions.
@@ -311,11 +312,11 @@ func TestNoInterleavingPutsTwoOwnersOnTheNetwork(t *testing.T) {
 
 func TestEachWeakeningPutsTwoOwnersOnTheNetwork(t *testing.T) {
 	for name, m := range map[string]model{
-		"counting from the answer":                          {twoHolders, weakening{countFromAnswer: true}},
-		"arming before the record is saved":                 {twoHolders, weakening{armBeforeSaving: true}},
-		"a stale read":                                      {twoHolders, weakening{staleRead: true}},
-		"the claim in memory":                               {twoHolders, weakening{claimInMemory: true}},
-		"claims without IDs":                                {twoHolders, weakening{claimsWithoutIDs: true}},
+		"counting from the answer":                          {oneHolder, weakening{countFromAnswer: true}},
+		"arming before the record is saved":                 {oneHolder, weakening{armBeforeSaving: true}},
+		"a stale read":                                      {oneHolder, weakening{staleRead: true}},
+		"the claim in memory":                               {oneHolder, weakening{claimInMemory: true}},
+		"claims without IDs":                                {oneHolder, weakening{claimsWithoutIDs: true}},
 		"the leader replacing the holder of an armed row":   {twoHolders, weakening{replaceHolderWhileArmed: true}},
 		"the leader shortening the timeout":                 {oneClaim, weakening{shortenByAnyone: true}},
 		"shortening before the record is saved":             {oneClaim, weakening{shortenBeforeSaving: true}},
