@@ -31,9 +31,10 @@ table ip partition {
 }
 EOF`
 
-// TestFailover protects a container on ZFS. Its owner is server2; server1 has its replica, and a witness as a second daemon.
+// TestFailover protects the container db on ZFS, and the container thin and its custom volume on thin LVM. Their owner is
+// server2; server1 has their replicas, and a witness as a second daemon.
 func TestFailover(t *testing.T) {
-	one, two := newPair(t, "zfs", "")
+	one, two := newPair(t, "zfs", "incus storage create thin lvm size=2GiB volume.size=64MiB")
 	const witness, emulated = "INCUS_DIR=/srv/witness", "INCUS_ELECTION_TIMEOUT=2000"
 	for _, g := range []*guest{two, one} {
 		g.sh("echo " + emulated + " >/etc/default/incusd; systemctl restart incus; incus admin waitready")
@@ -45,10 +46,15 @@ func TestFailover(t *testing.T) {
 	one.sh(`incus launch tiny plain --target server2; incus create tiny db --target server2 -c boot.host_shutdown_timeout=5
 		(incus file pull db/etc/inittab -; echo '::respawn:/bin/busybox ping 192.0.2.101') >inittab; incus file push inittab db/etc/
 		incus start db; incus config set db replication.interval=1m replication.failover=auto`)
-	const roles, plainPID = "incus replica list -f csv", "incus list plain -f csv -c p"
+	one.sh(`incus storage volume create thin data size=32MiB --target server2
+		incus launch tiny thin -s thin --target server2 -c boot.host_shutdown_timeout=5; incus storage volume attach thin data thin /srv
+		incus config set thin replication.interval=1m replication.failover=auto`)
+	// roles prints one line if both containers have the same owner, holder and state of failover.
+	const roles, plainPID = "incus replica list -f csv -c ohf | sort -u", "incus list plain -f csv -c p"
 	protect := func(g *guest, text string) {
-		g.await(roles, "server2,server1,.*,PROTECTED")
+		g.await(roles, "^server2,server1,PROTECTED$")
 		g.sh("incus exec db -- sh -c 'echo " + text + " >/marker'; incus replica sync -q db")
+		g.sh("incus exec thin -- sh -c 'echo " + text + " >/marker; echo " + text + " >/srv/marker'; incus replica sync -q thin")
 	}
 	requireAudible := func(g *guest) {
 		g.sh("nft reset counter ip observer remote")
@@ -58,14 +64,15 @@ func TestFailover(t *testing.T) {
 	outlast := func(g *guest) {
 		<-time.After(35 * time.Second)
 		requireAudible(g)
-		g.says(roles+"; nft list set ip observer local | grep -c elements || true", `server2,server1,.*\n0$`)
+		g.says(roles+"; nft list set ip observer local | grep -c elements || true", `^(server2,server1,.*\n)+0$`)
 	}
 	requireTakeover := func(g *guest, text string) {
 		g.await("nft list set ip observer local", "elements")
 		g.await("incus exec db -- cat /marker", "^"+text+"$")
+		g.await("incus exec thin -- cat /marker /srv/marker | xargs", "^"+text+" "+text+"$")
 	}
 	requireReturn := func(g *guest) {
-		g.await(roles, "server1,server2,.*,PROTECTED")
+		g.await(roles, "^server1,server2,PROTECTED$")
 		g.says("nft list counter ip observer twice", "packets 0 ")
 	}
 	protect(one, "first")
@@ -102,13 +109,13 @@ func TestFailover(t *testing.T) {
 		g.says(plainPID, "^"+plain+"$")
 	})
 	step("a power cut", func(g *guest) {
-		g.sh("incus replica promote -q db; " + observer)
+		g.sh("incus replica promote -q db; incus replica promote -q thin; " + observer)
 		protect(g, "third")
 		requireAudible(g)
 		two.on(g).control("cut")
 		requireTakeover(g, "third")
 		two.on(g).control("up")
 		requireReturn(g)
-		g.await("incus list -f csv -c nsL | xargs", "^db,RUNNING,server1 plain,RUNNING,server2$")
+		g.await("incus list -f csv -c nsL | xargs", "^db,RUNNING,server1 plain,RUNNING,server2 thin,RUNNING,server1$")
 	})
 }
