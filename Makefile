@@ -101,9 +101,9 @@ failures: build ## let one and two members fail at every step, in clusters of ev
 	FAILURES_EVERY=$${FAILURES_EVERY:-1} $(GO) test ./internal/clustertest -run TestEveryFailureAtEachStep -count=1 -timeout 24h
 
 test-failover: build ## fail real containers over after deaths, partitions and hangs; needs root, and several minutes
-	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_ALL=1 $(GO) test ./test/hosts -run 'TestFailoverScenarios|TestKernelFences' -count=1 -v -parallel 8 -timeout 30m
+	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_ALL=1 $(GO) test ./test/hosts -run 'TestFailoverScenarios|TestKernelFences|TestServiceAnswersWithin' -count=1 -v -parallel 8 -timeout 30m
 
-test-saturation: build ## check that saturated CPUs cause no failover, for SATURATION (20m); needs root
+test-saturation: build ## check that saturated CPUs cause no failover at the shortest timeout, for SATURATION (20m); needs root
 	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_SATURATION="$(SATURATION)" $(GO) test ./test/hosts -run TestSaturatedCPUs -count=1 -v -timeout 24h
 
 bench: build ## measure a cluster of three processes; prints a table

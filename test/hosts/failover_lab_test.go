@@ -14,6 +14,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/fence"
+	"incusd/internal/lease"
 	"incusd/test/servers"
 )
 
@@ -41,6 +42,8 @@ type failoverLab struct {
 	writes  int
 	// reported is the capture time of the newest replica that the test has seen reported.
 	reported time.Time
+	// poweredOff is the time just before the last powerOff took effect.
+	poweredOff time.Time
 }
 
 // newFailoverLab returns a lab of three servers, which the third one leads.
@@ -113,6 +116,14 @@ func (l *failoverLab) awaitProtected() {
 	l.t.Helper()
 	l.holder.await("incus replica sync db && incus replica list -f csv -c nf", "db,PROTECTED")
 	l.replica()
+}
+
+// setTimeout sets cluster.failover_timeout, and waits until the lease of db has it.
+func (l *failoverLab) setTimeout(timeout lease.Timeout) {
+	l.t.Helper()
+	seconds := fmt.Sprint(timeout.Duration().Seconds())
+	l.holder.incus("config", "set", "cluster.failover_timeout="+seconds)
+	l.holder.await("incus replica list -f yaml", "failover_timeout: "+seconds+`\b`)
 }
 
 func (l *failoverLab) awaitVoters() {
@@ -205,6 +216,7 @@ func (l *failoverLab) powerOff(h *host) {
 			inits = append(inits, pid)
 		}
 	}
+	l.poweredOff = time.Now()
 	l.isolate(h)
 	l.signalAll(h, syscall.SIGKILL)
 	h.kill()

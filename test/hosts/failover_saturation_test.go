@@ -8,10 +8,11 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/lease"
 )
 
 // TestSaturatedCPUsCauseNoFailover runs two containers per CPU, and db itself, with two busy loops each. A container is a
-// control group, which the scheduler weighs as it does a whole daemon.
+// control group, which the scheduler weighs as it does a whole daemon. The failover timeout is the shortest one.
 func TestSaturatedCPUsCauseNoFailover(t *testing.T) {
 	if os.Getenv("FAILOVER_SATURATION") == "" {
 		t.Skip("run make test-saturation")
@@ -22,6 +23,7 @@ func TestSaturatedCPUsCauseNoFailover(t *testing.T) {
 	}
 	l := formFailoverLab(t, "") // with the default election timeout
 	l.owner.incus("config", "set", "db", "replication.interval=10s")
+	l.setTimeout(lease.MinTimeout)
 	busy := []string{"db"}
 	for n := range 2 * runtime.NumCPU() {
 		busy = append(busy, fmt.Sprint("busy", n))

@@ -60,6 +60,8 @@ func TestFailoverScenarios(t *testing.T) {
 		{"daemon dies during a round", newFailoverLab, daemonDiesDuringRound},
 		{"guard hangs, then daemon hangs", newFailoverLab, guardThenDaemonHangs},
 		{"frozen and thawed", newFailoverLab, frozenAndThawed},
+		{"timeout changes, then the owner hangs", newFailoverLab, timeoutChanges},
+		{"all members lose power", newFailoverLab, allLosePower},
 		{"rolling upgrade", newFailoverLab, rollingUpgrade},
 		{"witness: rolling upgrade", newWitnessLab, rollingUpgrade},
 		{"witness: owner dies as leader", newWitnessLab, ledBy(owner, ownerDies)},
