@@ -47,6 +47,8 @@ type Replica struct {
 	OwnerOnline  bool   `json:"owner_online" yaml:"owner_online"`
 	Holder       string `json:"holder" yaml:"holder"`
 	HolderOnline bool   `json:"holder_online" yaml:"holder_online"`
+	// OwnerUnavailablePool names a pool of the instance that is unavailable on the owner, which then allows a takeover.
+	OwnerUnavailablePool string `json:"owner_unavailable_pool,omitempty" yaml:"owner_unavailable_pool,omitempty"`
 	// NextHolder is receiving its first round, after which it replaces Holder.
 	NextHolder string `json:"next_holder,omitempty" yaml:"next_holder,omitempty"`
 	// Epoch changes with each of these members.
@@ -82,6 +84,8 @@ type ReplicaPromotion struct {
 	From       string    `json:"from" yaml:"from"`
 	CapturedAt time.Time `json:"captured_at" yaml:"captured_at"`
 	Cause      string    `json:"cause" yaml:"cause"`
+	// Undone says that From has got the instance back with all its data, because the container had not started on the holder.
+	Undone bool `json:"undone,omitempty" yaml:"undone,omitempty"`
 }
 
 // Actions of a ReplicaPost.
@@ -93,7 +97,8 @@ const (
 	ReplicaVerify = "verify"
 	// ReplicaSwitchOver moves the instance to the holder, which loses no data. The owner must be online.
 	ReplicaSwitchOver = "switchover"
-	// ReplicaTakeOver makes the holder the owner with the data of the last round. The owner must be unreachable.
+	// ReplicaTakeOver makes the holder the owner with the data of the last round. The owner must be unreachable, or lack
+	// a pool of the instance.
 	ReplicaTakeOver = "takeover"
 )
 
@@ -102,6 +107,8 @@ type ReplicaPost struct {
 	Action string `json:"action" yaml:"action"`
 	// Epoch, if not 0, makes a takeover fail if the Replica has another one.
 	Epoch uint64 `json:"epoch,omitempty" yaml:"epoch,omitempty"`
+	// SkipReadiness allows a takeover although the replica lacks a volume, or the holder could not start the container.
+	SkipReadiness bool `json:"skip_readiness,omitempty" yaml:"skip_readiness,omitempty"`
 }
 
 // A DivergedCopy is what the former owner of a promoted instance has of it, including the writes that were not replicated.

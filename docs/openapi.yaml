@@ -10144,6 +10144,9 @@ components:
           type: string
         owner_online:
           type: boolean
+        owner_unavailable_pool:
+          description: '`owner_unavailable_pool` names a pool of the instance that is unavailable on the owner, which then allows a takeover.'
+          type: string
         project:
           type: string
         promotion:
@@ -10172,6 +10175,9 @@ components:
           description: '`epoch`, if not 0, makes a takeover fail if the Replica has another one.'
           type: integer
           format: uint64
+        skip_readiness:
+          description: '`skip_readiness` allows a takeover although the replica lacks a volume, or the holder could not start the container.'
+          type: boolean
     ReplicaPromotion:
       description: A ReplicaPromotion is a takeover by the holder of a replica.
       type: object
@@ -10188,6 +10194,9 @@ components:
         from:
           description: '`from` is the former owner. Its writes after `captured_at` were not in the replica.'
           type: string
+        undone:
+          description: '`undone` says that `from` has got the instance back with all its data, because the container had not started on the holder.'
+          type: boolean
     Resources:
       description: 'Resources describes the hardware of a host: GET /1.0/resources. Lists are never null.'
       type: object

@@ -226,6 +226,7 @@ var mayCall = map[string]Callers{
 	"POST /internal/moves/round":                    Member,
 	"POST /internal/replication/round":              Member,
 	"POST /internal/replication/scrub":              Member,
+	"POST /internal/replication/readiness":          Member,
 	"POST /internal/moves/switch":                   Member,
 	"GET /internal/instances/adapt":                 Member,
 	"POST /1.0/images":                              trusted,

@@ -25,6 +25,8 @@ type Replication interface {
 	Sync(ctx context.Context, id string, progress func(string)) error
 	Verify(ctx context.Context, id string, progress func(string)) (difference string, err error)
 	TakeOver(ctx context.Context, r *state.Replication, by *api.EventRequestor) error
+	CheckReady(ctx context.Context, view *state.View, r *state.Replication) error
+	Obstacle(ctx context.Context, view *state.View, r *state.Replication) string
 	AwaitReversal(ctx context.Context, id string)
 	Receive(ctx context.Context, call replication.RoundCall, conn io.ReadWriteCloser) error
 	ReceiveScrub(ctx context.Context, call replication.RoundCall, conn io.ReadWriteCloser) error
@@ -63,6 +65,9 @@ func (s *Server) showReplica(c *call, view *raftstore.View, r *state.Replication
 	shown := replication.Render(view.View, r, s.cfg.Now())
 	if shown.Failure != "" {
 		shown.Failure = refusalOf(c.caller.maskPlaces(api.Errorf(api.Internal, "%s", shown.Failure))).Message
+	}
+	if shown.FailoverReason != "" {
+		shown.FailoverReason = refusalOf(c.caller.maskPlaces(api.Errorf(api.Internal, "%s", shown.FailoverReason))).Message
 	}
 	return shown
 }
@@ -159,7 +164,7 @@ func (s *Server) replicaTakeOver(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	if err := s.checkTakeOver(c.Context(), view, r, post.Epoch); err != nil {
+	if err := s.checkTakeOver(c.Context(), view, r, post); err != nil {
 		return reply{}, err
 	}
 	by := c.caller.requestor()
@@ -168,8 +173,8 @@ func (s *Server) replicaTakeOver(c *call) (reply, error) {
 }
 
 // checkTakeOver refuses a takeover that would lose data needlessly, or that the holder could not complete.
-func (s *Server) checkTakeOver(ctx context.Context, view *raftstore.View, r *state.Replication, epoch uint64) error {
-	if epoch != 0 && epoch != r.Epoch {
+func (s *Server) checkTakeOver(ctx context.Context, view *raftstore.View, r *state.Replication, post api.ReplicaPost) error {
+	if post.Epoch != 0 && post.Epoch != r.Epoch {
 		return api.Errorf(api.PreconditionFail, "The owner or the holder of the replica has changed").WithHint("see incus replica list")
 	}
 	if err := view.CheckPromotable(r); err != nil {
@@ -178,11 +183,31 @@ func (s *Server) checkTakeOver(ctx context.Context, view *raftstore.View, r *sta
 	if !s.answers(ctx, view, r.Holder) {
 		return replication.ErrHolderOffline(view.MemberName(r.Holder))
 	}
-	if s.answers(ctx, view, r.Owner) {
+	if pool, _ := view.UnavailablePool(r, r.Owner); pool == "" && s.answers(ctx, view, r.Owner) {
 		return api.Errorf(api.MemberOnline, "The owner of the instance, %q, is online", view.MemberName(r.Owner)).
-			WithHint("a switchover loses no data: run incus replica promote again. If the owner's disk has failed, stop its daemon first")
+			WithHint("a switchover loses no data: run incus replica promote again. If the owner's data are damaged, stop its daemon first")
 	}
-	return nil
+	if post.SkipReadiness {
+		return nil
+	}
+	return s.cfg.Replication.CheckReady(ctx, view.View, r)
+}
+
+// replicaReadiness says why this member could not start an instance: POST /internal/replication/readiness.
+func (s *Server) replicaReadiness(c *call) (reply, error) {
+	question, err := decode[replication.ReadinessCall](c)
+	if err != nil {
+		return reply{}, err
+	}
+	view, err := s.cfg.Store.Read(c.Context())
+	if err != nil {
+		return reply{}, err
+	}
+	r, found := view.Replication(question.Instance)
+	if !found {
+		return reply{}, api.Errorf(api.NotFound, "The instance is not replicated")
+	}
+	return ok(view, s.cfg.Replication.Obstacle(c.Context(), view.View, r)), nil
 }
 
 // answers reports whether a member is online and responds to this one.

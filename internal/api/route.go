@@ -306,6 +306,7 @@ func routeTable() []Route {
 		{"GET", pathVolumeStates, Member, anyMember, (*Server).volumeStatesGet},
 		{"POST", migration.VolumePath + "{id}", Member, anyMember, (*Server).volumeSend},
 		{"POST", replication.RoundPath, Member, longRunning, (*Server).replicaRound},
+		{"POST", replication.ReadinessPath, Member, anyMember, (*Server).replicaReadiness},
 		{"POST", replication.ScrubPath, Member, longRunning, (*Server).replicaScrub},
 		{"POST", moves.CheckPath, Member, longRunning, (*Server).moveCheck},
 		{"POST", moves.RoundPath, Member, longRunning, (*Server).moveRound},

@@ -34,8 +34,11 @@ func addReplicas(known map[string]bool, view *state.View, member, pool string) {
 	for _, d := range view.DivergedCopiesOn(member) {
 		for n, v := range d.Volumes {
 			places := []state.VolumePlace{d.Place(n)}
-			if d.Phase == state.DivergedPending {
+			if d.IsInPlace() {
 				places = append(places, v.From)
+			}
+			if d.Phase == state.DivergedUndone {
+				places = append(places, state.VolumePlace{Pool: v.From.Pool, Project: v.From.Project, Name: d.Former.PromotedVolumeName(n)})
 			}
 			for _, place := range slices.DeleteFunc(places, func(p state.VolumePlace) bool { return p.Pool != pool }) {
 				known[placeKey(place)] = true

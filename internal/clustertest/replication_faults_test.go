@@ -41,7 +41,11 @@ func TestReplicaSurvivesACrashAtEachStep(t *testing.T) {
 			b.Eventually("only the owner is offline", func() error {
 				return map[bool]error{false: errors.New("not yet")}[b.Leader().Offline(owner.Host) && !b.Leader().Offline(holder)]
 			})
-			b.crashAt(step[1], takeOver).MustStart()
+			promoted := b.crashAt(step[1], takeOver)
+			promoted.MustStart()
+			b.Eventually("the takeover cannot be undone any more", func() error {
+				return map[bool]error{true: errors.New("not yet")}[len(promoted.Containers.Running()) == 0]
+			})
 			b.crashAt(step[2], owner.MustStart).MustStart()
 			b.requireRoles(holder, owner.Host)
 			b.requireData("c1", map[bool]string{true: "committed", false: step[0]}[step[0] == replication.PointReceived])

@@ -1,12 +1,14 @@
 package daemon
 
 import (
+	"context"
 	"crypto/tls"
 
 	"incusd/api"
 	"incusd/internal/failover"
 	"incusd/internal/forwards"
 	"incusd/internal/guard"
+	"incusd/internal/state"
 )
 
 // openFailover constructs the service that maintains the leases.
@@ -19,6 +21,9 @@ func (d *Daemon) openFailover() {
 		Stopped: func(id string) bool {
 			now, err := d.cfg.Runtime.State(id)
 			return err == nil && now.Status == api.Stopped
+		},
+		Obstacle: func(ctx context.Context, view *state.View, r *state.Replication) string {
+			return d.replication.Obstacle(ctx, view, r)
 		},
 		OnRenewal: func() {
 			d.instances.TriggerReconcile()

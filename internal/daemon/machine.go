@@ -95,7 +95,7 @@ func (d *Daemon) openMachine() {
 	})
 	d.replication = replication.New(replication.Config{
 		Store: d.current, Storage: d.cfg.Volumes, Volumes: d.entities, Instances: func() replication.Instances { return d.instances },
-		Pool: pool, Peer: d.peers.To, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
+		Pool: pool, Memory: d.cfg.Memory, Peer: d.peers.To, Now: d.cfg.Now, Log: d.log, Failpoint: d.cfg.Failpoint,
 	})
 	d.moves = moves.New(moves.Config{
 		Store: d.current, Storage: d.cfg.Volumes, Pools: d.cfg.Storage, Records: d.local, Locks: locks, Pool: pool, Peer: d.peers.To,

@@ -74,6 +74,10 @@ func (h *Holder) pass(ctx context.Context, view *state.View) (busy bool, err err
 	}
 	rows = h.attended(view)
 	changes := h.step(view, rows, failed)
+	changes = slices.DeleteFunc(changes, func(c state.LeaseChange) bool { // the host may have changed since its last report
+		r, _ := view.Replication(c.Instance)
+		return c.Verb == lease.TakeOver && h.cfg.Obstacle(ctx, view, r) != ""
+	})
 	unsaved := h.save(view)
 	if unsaved != nil { // the other changes need no record, and a Cancel lets the promises resume
 		changes = slices.DeleteFunc(changes, func(c state.LeaseChange) bool { return c.Verb == lease.Claim })

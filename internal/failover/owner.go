@@ -77,7 +77,7 @@ func (o *Owner) pass(ctx context.Context, view *state.View) (busy bool, err erro
 
 // wantsArmed reports whether the lease of an instance should be armed by this member.
 func (o *Owner) wantsArmed(view *state.View, r *state.Replication) bool {
-	return r.Owner == o.cfg.Store.ID() && !o.retiring.Load() && !view.OwnerIsEvacuated(r) && view.FailoverObstacle(r) == ""
+	return r.Owner == o.cfg.Store.ID() && !o.retiring.Load() && view.MayArm(r)
 }
 
 func (o *Owner) needsRecord(view *state.View, r *state.Replication) bool {

@@ -56,6 +56,8 @@ type Config struct {
 	Stopped func(container string) bool
 	// Floating returns the floating addresses that a member has for its instances, by instance ID.
 	Floating func(view *state.View, member string) map[string][]netip.Addr
+	// Obstacle returns why this host could not start another member's instance now, or "".
+	Obstacle func(ctx context.Context, view *state.View, r *state.Replication) string
 	// OnRenewal is called when an instance that had no valid lease has one again, or needs none any more.
 	OnRenewal func()
 	// Own returns this server's certificate, and Peer the transport to another member.

@@ -59,7 +59,16 @@ func EvacuationTimeout(view *state.View, member string) time.Duration {
 // Footprint returns the bytes that an instance of this member uses, as far as they are known: in memory without the page
 // cache, and in the pool of its root volume.
 func (s Status) Footprint(ctx context.Context, view *state.View, i *state.Instance) (memory int64, disk map[string]int64) {
-	metrics, _ := s.cfg.Runtime.Metrics(i.ID) // the container may just have exited
+	if root, err := s.rootVolume(view, i); err == nil {
+		if used, _, err := s.cfg.Volumes.VolumeUsage(ctx, root.pool, root.volume); err == nil && used > 0 {
+			disk = map[string]int64{root.pool.Name: used}
+		}
+	}
+	return s.memoryUsage(i.ID), disk
+}
+
+func (h *host) memoryUsage(id string) (memory int64) {
+	metrics, _ := h.cfg.Runtime.Metrics(id) // the container may just have exited
 	for _, m := range metrics {
 		switch m.Name {
 		case "memory_MemTotal_bytes":
@@ -68,10 +77,5 @@ func (s Status) Footprint(ctx context.Context, view *state.View, i *state.Instan
 			memory -= int64(m.Value)
 		}
 	}
-	if root, err := s.rootVolume(view, i); err == nil {
-		if used, _, err := s.cfg.Volumes.VolumeUsage(ctx, root.pool, root.volume); err == nil && used > 0 {
-			disk = map[string]int64{root.pool.Name: used}
-		}
-	}
-	return max(memory, 0), disk
+	return max(memory, 0)
 }

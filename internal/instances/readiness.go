@@ -1,22 +1,54 @@
 package instances
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"net"
 	"slices"
 
+	"incusd/internal/instances/idmap"
 	"incusd/internal/instances/spec"
+	"incusd/internal/proxy"
 	"incusd/internal/state"
 )
 
-// CheckTakeover reports why this host could not start another member's instance: it lacks LXC, a network or a parent interface.
+// CheckTakeover reports why this host could not start another member's instance if it had the volumes: for lack of LXC, a
+// network, a device, a port or an ID range.
 func (s *Service) CheckTakeover(view *state.View, id string) error {
 	i, ok := view.Instance(id)
 	if !ok {
 		return errNotFound()
 	}
+	if err := checkParents(view, i); err != nil {
+		return err
+	}
+	if err := checkNetworksOn(view, i, s.cfg.Store.ID()); err != nil {
+		return err
+	}
+	next := i.Clone()
+	next.MemberID = s.cfg.Store.ID()
+	setConfig(next, nil)
+	if _, err := spec.AssignNICs(view, next); err != nil {
+		return err
+	}
+	if err := idmap.Assign(view, next); err != nil {
+		return err
+	}
+	if err := s.checkDevices(view, next); err != nil {
+		return err
+	}
+	if err := s.checkPorts(id, spec.Proxies(view, next)); err != nil {
+		return err
+	}
+	config, _ := view.Expand(next)
+	if err := spec.CheckStartable(config); err != nil {
+		return err
+	}
+	return s.cfg.Runtime.Check()
+}
+
+// checkParents fails if this host lacks an unmanaged interface that a NIC attaches to.
+func checkParents(view *state.View, i *state.Instance) error {
 	_, devices := view.Expand(i)
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		parent := devices[name]["parent"]
@@ -27,5 +59,20 @@ func (s *Service) CheckTakeover(view *state.View, id string) error {
 			return fmt.Errorf("it lacks the parent %q of NIC %q", parent, name)
 		}
 	}
-	return cmp.Or(checkNetworksOn(view, i, s.cfg.Store.ID()), s.cfg.Runtime.Check())
+	return nil
 }
+
+// checkPorts fails if a port of the proxy devices is taken on this host. It probes only those of NAT devices, because the relay of
+// the running container may share this network namespace.
+func (s *Service) checkPorts(id string, devices map[string]proxy.Device) error {
+	if s.cfg.Proxies == nil {
+		return nil
+	}
+	if err := s.cfg.Proxies.CheckClaims(id, devices); err != nil {
+		return err
+	}
+	return s.cfg.Proxies.Check(id, devices, func(name string) bool { return devices[name].NAT && !devices[name].Listen.IP.IsLoopback() })
+}
+
+// MemoryUsage returns the bytes that an instance's container uses without the page cache; 0 if it does not run.
+func (s *Service) MemoryUsage(id string) int64 { return s.memoryUsage(id) }

@@ -2,6 +2,7 @@ package instances
 
 import (
 	"context"
+	"errors"
 
 	"incusd/api"
 	"incusd/internal/state"
@@ -10,6 +11,8 @@ import (
 // Replicas creates the volumes of promoted instances; *replication.Service implements it.
 type Replicas interface {
 	Activate(ctx context.Context, view *state.View, id string) error
+	// CheckPools fails if a protected instance is to be handed over because a pool has failed.
+	CheckPools(ctx context.Context, view *state.View, id string) error
 }
 
 // activate completes the promotion of an instance to this member. The container is then started like one that an evacuation
@@ -46,4 +49,33 @@ func (r *runner) isUnconfirmed(view *state.View) bool {
 func errMayBePromoted(i *state.Instance) error {
 	return api.Errorf(api.NoQuorum, "No quorum: the replica of instance %q may have been promoted on another member", i.Name).
 		WithHint("it can start when this member reaches the cluster again. If you are sure that it runs nowhere else: incus start --force %s", commandTarget(i))
+}
+
+// beginFirstStart records that the container of a promoted instance may run from now on, which keeps the former owner from
+// taking it back. view is that of i, because the takeover may have been undone since. If the start fails, the caller passes the
+// error to the returned function.
+func (r *runner) beginFirstStart(ctx context.Context, view *state.View, i *state.Instance) (failed func(error), err error) {
+	replication, ok := view.Replication(r.id)
+	if !ok || replication.Takeover == nil {
+		return func(error) {}, nil
+	}
+	step := state.ReplicaTakeover{Instance: i.ID, Generation: i.Generation, Step: state.TakeoverStarting}
+	if replication.Takeover.Starting { // the outcome of an earlier attempt is unknown
+		step.Step = state.TakeoverKeep
+	}
+	if err := r.propose(ctx, state.KindReplicaTakeover, step, nil); err != nil {
+		return nil, err
+	}
+	return func(failure error) {
+		// An interrupted start may continue without this daemon.
+		if status, err := r.status(r.id); err != nil || isActive(status) || r.run != nil || errors.Is(ctx.Err(), context.Canceled) {
+			return
+		}
+		ctx, cancel := cleanupContext(ctx)
+		defer cancel()
+		step.Step, step.Failure = state.TakeoverFailed, api.AsError(failure).Message
+		if err := r.propose(ctx, state.KindReplicaTakeover, step, nil); err != nil {
+			r.cfg.Log.Warn("cannot record a failed start after a takeover", "instance", i.Name, "project", i.Project, "err", err)
+		}
+	}, nil
 }

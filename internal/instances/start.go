@@ -70,6 +70,23 @@ func (r *runner) awaitInit(ctx context.Context) (api.StatusCode, error) {
 // not start, the desired state is rolled back.
 func (r *runner) start(ctx context.Context, view *state.View, i *state.Instance, event string, by *api.EventRequestor) error {
 	r.op.starting.Store(true)
+	if err := r.checkMayRun(view, i); err != nil {
+		return err
+	}
+	if err := r.admit(ctx, i); err != nil {
+		return err
+	}
+	failed, err := r.beginFirstStart(ctx, view, i)
+	if err != nil {
+		return err
+	}
+	if err = r.startAdmitted(ctx, view, i, event, by); err != nil {
+		failed(err)
+	}
+	return err
+}
+
+func (r *runner) startAdmitted(ctx context.Context, view *state.View, i *state.Instance, event string, by *api.EventRequestor) error {
 	view, i, err := r.prepareStart(ctx, view, i)
 	if err != nil {
 		return err
@@ -100,15 +117,9 @@ func (r *runner) start(ctx context.Context, view *state.View, i *state.Instance,
 	return r.reportStart(ctx, next, event, hostNames, by)
 }
 
-// prepareStart refuses an instance that must not start. Otherwise it returns the row to start from, which an interrupted
+// prepareStart refuses an instance whose settings prevent a start. Otherwise it returns the row to start from, which an interrupted
 // restore may have changed, and takes the snapshot that is due before a start.
 func (r *runner) prepareStart(ctx context.Context, view *state.View, i *state.Instance) (*state.View, *state.Instance, error) {
-	if err := r.checkMayRun(view, i); err != nil {
-		return nil, nil, err
-	}
-	if err := r.admit(ctx, i); err != nil {
-		return nil, nil, err
-	}
 	view, i, err := r.fixRoot(ctx, view, i)
 	if err != nil {
 		return nil, nil, err
@@ -128,7 +139,7 @@ func (r *runner) checkMayRun(view *state.View, i *state.Instance) error {
 	if err := cmp.Or(checkNotEvacuated(view, i), r.checkMayStart(i)); err != nil || r.arriving {
 		return err
 	}
-	return view.CheckNotMoving(i.ID)
+	return view.CheckStartable(i.ID)
 }
 
 // recordStart sets the desired state to running, together with the volatile keys that the container will depend on. It

@@ -6,6 +6,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/state"
+	"incusd/internal/storage"
 )
 
 // settleTimeout is how long a request waits for the member of a diverged copy.
@@ -46,11 +47,17 @@ func (s *Service) settleDiverged(ctx context.Context, id string) error {
 		return err
 	}
 	d, ok := view.DivergedCopy(id)
-	switch {
-	case !ok || d.Phase == state.DivergedKept:
+	if !ok || d.Phase == state.DivergedKept || awaitsTakeover(view.View, d) {
 		return nil
-	case d.Phase == state.DivergedPending:
+	}
+	if r, open := view.OpenTakeover(d); open {
+		return s.decideTakeover(ctx, view.View, r, d)
+	}
+	switch d.Phase {
+	case state.DivergedPending:
 		err = s.setAside(ctx, view.View, d)
+	case state.DivergedUndone:
+		err = s.removeUndone(ctx, view.View, d)
 	default:
 		err = s.dispose(ctx, view.View, d)
 	}
@@ -88,12 +95,7 @@ func (s *Service) setVolumeAside(ctx context.Context, view *state.View, d *state
 	if err != nil {
 		return err
 	}
-	from, to := volumeAt(v.From, v.Config), volumeAt(d.Place(n), v.Config)
-	if row, ok := view.Entity(v.Parent); ok {
-		if _, recorded, err := s.cfg.Volumes.LocalVolume(row); err == nil { // it may have missed a rename
-			from.Name = recorded.Name
-		}
-	}
+	from, to := s.formerVolume(view, v), volumeAt(d.Place(n), v.Config)
 	renamed, err := s.cfg.Storage.HasVolume(ctx, pool, to)
 	if err == nil && !renamed {
 		if renamed, err = s.cfg.Storage.HasVolume(ctx, pool, from); renamed {
@@ -111,6 +113,17 @@ func (s *Service) setVolumeAside(ctx context.Context, view *state.View, d *state
 	return err
 }
 
+// formerVolume returns a volume of a pending diverged copy as this member has it.
+func (s *Service) formerVolume(view *state.View, v state.DivergedVolume) storage.Volume {
+	volume := volumeAt(v.From, v.Config)
+	if row, ok := view.Entity(v.Parent); ok {
+		if _, recorded, err := s.cfg.Volumes.LocalVolume(row); err == nil { // it may have missed a rename
+			volume.Name = recorded.Name
+		}
+	}
+	return volume
+}
+
 // dispose deletes the volumes of a diverged copy or hands them to their new instance, and deletes the snapshots that its row has left.
 func (s *Service) dispose(ctx context.Context, view *state.View, d *state.DivergedCopy) error {
 	for n, v := range d.Volumes {
@@ -125,7 +138,21 @@ func (s *Service) dispose(ctx context.Context, view *state.View, d *state.Diverg
 		case n > 0:
 			err = s.cfg.Volumes.RecordMoved(view, d.VolumeID(n))
 		}
-		if err == nil && len(v.Snapshots) > 0 {
+		if err != nil {
+			return err
+		}
+	}
+	return s.deleteSnapshotsOf(ctx, view, d)
+}
+
+// deleteSnapshotsOf deletes the snapshots that the row of a diverged copy has.
+func (s *Service) deleteSnapshotsOf(ctx context.Context, view *state.View, d *state.DivergedCopy) error {
+	for _, v := range d.Volumes {
+		if row, ok := view.Pool(v.From.Pool); !ok || row.Deleting || len(v.Snapshots) == 0 {
+			continue
+		}
+		pool, err := s.cfg.Pool(v.From.Pool)
+		if err == nil {
 			err = s.cfg.Storage.DeleteSnapshots(ctx, pool, v.SnapshotIDs())
 		}
 		if err != nil {

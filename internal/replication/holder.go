@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/state"
@@ -17,12 +19,24 @@ type assignment struct {
 	lost     bool
 }
 
-// isDue reports whether the review would change the row.
-func (a assignment) isDue(view *state.View, r *state.Replication) bool {
+// refusalMemory is how long a member that was not ready for an instance is not asked again.
+const refusalMemory = time.Minute
+
+// A candidate is a member as the possible holder of an instance's replica.
+type candidate struct{ instance, member string }
+
+// A refusal is a candidate's obstacle at one time.
+type refusal struct {
+	obstacle string
+	at       time.Time
+}
+
+// isReviewDue reports whether a review would change the row, or ask a candidate.
+func (s *Service) isReviewDue(view *state.View, r *state.Replication, a assignment) bool {
 	if view.CheckNotMoving(r.Instance) != nil {
 		return false
 	}
-	holder, why := chooseHolder(view, r, a.lost)
+	holder, why := s.chooseHolder(view, r, a.lost)
 	return holder != r.Receiver() || holder == "" && state.TruncateReason(why) != r.Failure
 }
 
@@ -33,15 +47,17 @@ func (s *Service) assignHolders(ctx context.Context, all []assignment) error {
 	}
 	var failures []error
 	var unassigned state.ReplicaReport
+	silent := map[string]bool{}
 	for _, a := range all {
 		view := s.cfg.Store.Local().View
 		r, ok := view.Replication(a.instance)
-		if !ok || r.Owner != s.cfg.Store.ID() || !a.isDue(view, r) {
+		if !ok || r.Owner != s.cfg.Store.ID() || !s.isReviewDue(view, r, a) {
 			continue
 		}
-		if holder, why := chooseHolder(view, r, a.lost && !isFit(view, r)); holder == "" && r.Holder == "" {
+		switch holder, why := s.chooseReadyHolder(ctx, view, r, a.lost && !isFit(view, r), silent); {
+		case holder == "" && r.Holder == "":
 			unassigned.Results = append(unassigned.Results, state.RoundResult{Instance: r.Instance, Epoch: r.Epoch, Rounds: r.Rounds, Failure: why})
-		} else {
+		case holder != r.Receiver():
 			failures = append(failures, s.propose(ctx, state.KindReplicaAssign, state.ReplicaAssign{Instance: r.Instance, Epoch: r.Epoch, Holder: holder}, nil))
 		}
 	}
@@ -51,35 +67,90 @@ func (s *Service) assignHolders(ctx context.Context, all []assignment) error {
 	return errors.Join(failures...)
 }
 
-// isFit reports whether the receiver of the rounds can keep its role. An evacuated member is expected back, even if it is offline.
+// chooseReadyHolder is chooseHolder, but asks each new candidate whether it is ready. silent has the members that have not
+// answered during this review, and are not asked again.
+func (s *Service) chooseReadyHolder(ctx context.Context, view *state.View, r *state.Replication, lost bool, silent map[string]bool) (holder, why string) {
+	for {
+		holder, why = s.chooseHolder(view, r, lost)
+		m, ok := view.Member(holder)
+		if !ok || holder == r.Holder || holder == r.NextHolder || s.refusalOf(r.Instance, holder) != "" {
+			return holder, why
+		}
+		obstacle := "it does not answer"
+		if !silent[holder] {
+			answer, err := s.askObstacle(ctx, view, r, m)
+			if err == nil {
+				obstacle = answer
+			}
+			silent[holder] = err != nil
+		}
+		if obstacle == "" {
+			return holder, why
+		}
+		s.recordRefusal(r.Instance, holder, obstacle)
+	}
+}
+
+func (s *Service) recordRefusal(instance, member, obstacle string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.refusals, func(_ candidate, r refusal) bool { return time.Since(r.at) >= refusalMemory })
+	s.refusals[candidate{instance, member}] = refusal{obstacle, time.Now()}
+}
+
+// refusalOf returns the obstacle that a member has named within refusalMemory, or "".
+func (s *Service) refusalOf(instance, member string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r := s.refusals[candidate{instance, member}]; time.Since(r.at) < refusalMemory {
+		return r.obstacle
+	}
+	return ""
+}
+
+// isFit reports whether the receiver of the rounds can keep its role. An evacuated member is expected back, even if it is
+// offline, but automatic failover cannot wait for that.
 func isFit(view *state.View, r *state.Replication) bool {
 	m, ok := view.Member(r.Receiver())
-	return ok && (m.Maintenance != "" || isOnline(view, m.ID) && view.CheckHolder(r, m.ID) == nil)
+	if ok && m.Maintenance != "" {
+		return !r.Protection.Auto
+	}
+	return ok && isUsable(view, r, m) && view.MemberObstacle(r, m.ID) == ""
+}
+
+// isUsable reports whether a member can receive the rounds now.
+func isUsable(view *state.View, r *state.Replication, m *state.Member) bool {
+	return isOnline(view, m.ID) && view.CheckHolder(r, m.ID) == nil
 }
 
 // chooseHolder returns the member that should receive the rounds, or why there is none. A holder is replaced only by a better
 // one: if it is lost, is not the replication.target, or shares the owner's failure domain. One that qualifies again before its
-// successor has a complete round keeps its role. One that is leaving the cluster loses it even without a successor.
-func chooseHolder(view *state.View, r *state.Replication, lost bool) (holder, why string) {
+// successor has a complete round keeps its role. One that is leaving the cluster loses it even without a successor. A member that
+// is not ready to start the container is chosen only if the rounds could otherwise go nowhere.
+func (s *Service) chooseHolder(view *state.View, r *state.Replication, lost bool) (holder, why string) {
 	owner, ok := view.Member(r.Owner)
 	if !ok {
 		return r.Holder, ""
 	}
-	c := choice{view, r, owner, view.ReplicaTarget(r)}
+	c := choice{view: view, r: r, owner: owner, target: view.ReplicaTarget(r)}
+	c.isReady = func(m *state.Member) bool {
+		return view.MemberObstacle(r, m.ID) == "" && s.refusalOf(r.Instance, m.ID) == ""
+	}
 	if c.holderQualifiesAgain() {
 		return r.Holder, ""
 	}
 	receiver, ok := view.Member(r.Receiver())
 	if ok && !lost && !receiver.IsHandingOver() && receiver.MatchesTarget(c.target) {
 		if c.rank(receiver) == sameDomain && receiver.Maintenance == "" {
-			if best, _ := c.best(otherDomain); best != nil {
+			if best, _ := c.best(otherDomain); best != nil && c.isReady(best) {
 				return best.ID, ""
 			}
 		}
 		return receiver.ID, ""
 	}
 	best, reasons := c.best(sameDomain)
-	if best != nil {
+	staysUsable := ok && !receiver.IsHandingOver() && receiver.MatchesTarget(c.target) && (receiver.Maintenance != "" || isUsable(view, r, receiver))
+	if best != nil && (c.isReady(best) || !staysUsable) {
 		return best.ID, ""
 	}
 	if m, ok := view.Member(r.Holder); ok && m.IsHandingOver() {
@@ -94,6 +165,8 @@ type choice struct {
 	r      *state.Replication
 	owner  *state.Member
 	target string
+	// isReady reports whether a member has no known obstacle.
+	isReady func(*state.Member) bool
 }
 
 // Ranks of a member's failure domain relative to the owner's. Lower is better.
@@ -113,20 +186,26 @@ func (c choice) rank(m *state.Member) int {
 func (c choice) holderQualifiesAgain() bool {
 	m, hasHolder := c.view.Member(c.r.Holder)
 	next, hasNext := c.view.Member(c.r.NextHolder)
-	return hasHolder && hasNext && !m.IsHandingOver() && isOnline(c.view, m.ID) && c.view.CheckHolder(c.r, m.ID) == nil &&
-		m.MatchesTarget(c.target) && c.rank(m) <= c.rank(next)
+	return hasHolder && hasNext && !m.IsHandingOver() && isUsable(c.view, c.r, m) && c.view.MemberObstacle(c.r, m.ID) == "" &&
+		(m.Maintenance == "" || !c.r.Protection.Auto) && m.MatchesTarget(c.target) && c.rank(m) <= c.rank(next)
 }
 
 // best returns the best successor of the receiver, or nil, and why the other members that match the target are excluded.
 func (c choice) best(maxRank int) (best *state.Member, reasons []string) {
 	load := func(m *state.Member) int { return len(c.view.ReplicationsOn(m.ID)) }
+	unready := func(m *state.Member) int {
+		if c.isReady(m) {
+			return 0
+		}
+		return 1
+	}
 	for _, m := range c.view.Hosts() {
 		if m.ID == c.owner.ID || m.ID == c.r.Receiver() || !m.MatchesTarget(c.target) || c.rank(m) > maxRank {
 			continue
 		}
 		if reason := exclusion(c.view, c.r, m); reason != "" {
 			reasons = append(reasons, reason)
-		} else if best == nil || cmp.Or(c.rank(m)-c.rank(best), load(m)-load(best), m.Number-best.Number) < 0 {
+		} else if best == nil || cmp.Or(unready(m)-unready(best), c.rank(m)-c.rank(best), load(m)-load(best), m.Number-best.Number) < 0 {
 			best = m
 		}
 	}

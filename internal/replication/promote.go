@@ -35,22 +35,30 @@ func (s *Service) TakeOver(ctx context.Context, r *state.Replication, by *api.Ev
 		return err
 	}
 	var failure string
+	undone := false
 	done := s.await(ctx, startTimeout, func(view *state.View) bool {
-		i, ok := view.Instance(r.Instance)
-		if !ok {
+		i, exists := view.Instance(r.Instance)
+		now, replicated := view.Replication(r.Instance)
+		undone = replicated && now.Promotion != nil && now.Promotion.Undone
+		switch {
+		case !exists || undone:
 			return true
-		}
-		if now, ok := view.Replication(i.ID); ok && now.Activating != nil {
+		case replicated && now.Activating != nil:
 			failure = now.Failure
 			return failure != ""
 		}
 		failure = i.Failure
 		return failure != "" || !i.Running || i.Config[state.PowerKey] == state.PowerRunning
 	})
-	holder := s.cfg.Store.Local().MemberName(r.Holder)
+	view := s.cfg.Store.Local()
+	holder := view.MemberName(r.Holder)
 	switch {
+	case undone:
+		return api.Errorf(api.Conflict, "The takeover was undone: member %q has returned before the container started on %q", view.MemberName(r.Owner), holder).
+			WithHint("no data was lost. For a switchover, run incus replica promote again")
 	case failure != "":
-		return api.Errorf(api.Unavailable, "Member %q owns the instance, but cannot start it: %s", holder, failure).WithHint("fix the cause; see incus replica list")
+		return api.Errorf(api.Unavailable, "Member %q owns the instance, but cannot start it: %s", holder, failure).
+			WithHint("fix the cause and run incus start, or start the former owner, which takes the instance back; see incus replica list")
 	case !done:
 		return api.Errorf(api.OutcomeUnknown, "Member %q owns the instance, but has not reported its start", holder).WithHint("see incus list and incus replica list")
 	}
@@ -81,25 +89,35 @@ func (s *Service) Activate(ctx context.Context, view *state.View, id string) err
 	return fmt.Errorf("activate round %d: %w", r.Activating.Number, err)
 }
 
+// An activation is one volume of a promoted instance. It is created as staged, which for the root volume is also its final name.
+type activation struct {
+	pool          storage.Pool
+	parent, chain string
+	staged, final storage.Volume
+}
+
+func (a activation) isRoot() bool { return a.final.Kind == storage.KindContainer }
+
+// activationOf describes the nth volume of the promoted instance i.
+func (s *Service) activationOf(i *state.Instance, n int, parent, pool string, final storage.Volume) (a activation, err error) {
+	a = activation{parent: parent, chain: state.ReplicaChain(i.ID, parent), staged: final, final: final}
+	if n > 0 {
+		a.staged.Name = i.PromotedVolumeName(n)
+	}
+	a.pool, err = s.cfg.Pool(pool)
+	return a, err
+}
+
 // activate creates the custom volumes under names that are unique to the promotion, then the root volume, and then gives the
 // custom volumes their names. After a crash, unknown data of such a name can therefore not be mistaken for the replica.
 func (s *Service) activate(ctx context.Context, view *state.View, r *state.Replication) error {
 	i, _ := view.Instance(r.Instance)
-	type activation struct {
-		pool          storage.Pool
-		chain         string
-		staged, final storage.Volume
-	}
 	var all []activation
 	for n, v := range r.Activating.Content.Volumes {
-		pool, err := s.cfg.Pool(v.Pool)
+		final, _ := volumeOf(view, v.Parent)
+		a, err := s.activationOf(i, n, v.Parent, v.Pool, final)
 		if err != nil {
 			return err
-		}
-		a := activation{pool: pool, chain: state.ReplicaChain(i.ID, v.Parent)}
-		a.final, _ = volumeOf(view, v.Parent)
-		if a.staged = a.final; n > 0 {
-			a.staged.Name = i.PromotedVolumeName(n)
 		}
 		all = append(all, a)
 	}

@@ -25,6 +25,8 @@ type RoundCall struct {
 	Instance string                `json:"instance"`
 	Epoch    uint64                `json:"epoch"`
 	Content  *state.ReplicaContent `json:"content"`
+	// Memory is that of the state.ReplicaRound.
+	Memory int64 `json:"memory,omitempty"`
 }
 
 // Receive is the holder's end of a round. It closes conn, commits the round, and deletes the earlier ones.
@@ -42,6 +44,7 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 	}
 	capturedAt := s.cfg.Now() // the owner captures the volumes only after this end has spoken
 	result, err := s.cfg.Storage.Receive(ctx, conn, in)
+	s.recordReceived(ctx, r.Instance, err)
 	if err != nil {
 		return err
 	}
@@ -52,10 +55,10 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 	if r.Last != nil && r.Last.Content.Equal(round.Content) {
 		round.Content = nil
 	}
-	if r.Protection.Auto {
-		if err := s.cfg.Instances().CheckTakeover(s.cfg.Store.Local().View, r.Instance); err != nil {
-			round.Obstacle = api.AsError(err).Message
-		}
+	if view := s.cfg.Store.Local().View; view.CommandVersion() >= 4 {
+		round.Memory = call.Memory
+	} else if r.Protection.Auto {
+		round.Obstacle = s.Obstacle(ctx, view, r)
 	}
 	if err := s.report(ctx, state.RoundResult{Instance: r.Instance, Epoch: r.Epoch, Rounds: r.Rounds, Round: round}); err != nil {
 		return err

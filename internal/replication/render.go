@@ -15,6 +15,7 @@ func Render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 		Epoch: r.Epoch, State: r.State(now), Interval: r.Interval.String(), AgeSeconds: -1, Failure: r.Failure,
 	}
 	shown.HolderOnline = isOnline(view, r.Holder)
+	shown.OwnerUnavailablePool, _ = view.UnavailablePool(r, r.Owner)
 	if r.NextHolder != "" {
 		shown.NextHolder = view.MemberName(r.NextHolder)
 	}
@@ -27,7 +28,7 @@ func Render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 	}
 	shown.VerifiedAt, shown.Difference = r.Verification.At, r.Verification.Difference
 	if p := r.Promotion; p != nil {
-		shown.Promotion = &api.ReplicaPromotion{At: p.At, From: p.From, CapturedAt: p.CapturedAt, Cause: p.Cause}
+		shown.Promotion = &api.ReplicaPromotion{At: p.At, From: p.From, CapturedAt: p.CapturedAt, Cause: p.Cause, Undone: p.Undone}
 	}
 	return shown
 }

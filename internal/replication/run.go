@@ -39,6 +39,8 @@ type scheduler struct {
 	tasks sync.WaitGroup
 	// unfit is when each instance's holder was first seen to be offline or unfit.
 	unfit map[string]time.Time
+	// unmounted is when a pool of each held instance was first seen to be unavailable on its owner.
+	unmounted map[string]time.Time
 
 	jobsMu sync.Mutex
 	jobs   map[job]*jobState
@@ -51,6 +53,7 @@ func (s *Service) Run(ctx context.Context) {
 	c := &scheduler{Service: s, jobs: map[job]*jobState{}}
 	defer c.tasks.Wait()
 	c.tasks.Go(func() { s.commitReports(ctx) })
+	c.tasks.Go(func() { s.watchReadiness(ctx) })
 	for ctx.Err() == nil {
 		view := s.cfg.Store.Local()
 		if view == nil {
@@ -79,20 +82,23 @@ func (c *scheduler) scan(ctx context.Context, view *state.View) bool {
 	c.jobsMu.Lock()
 	defer c.jobsMu.Unlock()
 	c.next = time.Time{}
-	member, unfit := c.cfg.Store.ID(), map[string]time.Time{}
+	member, unfit, unmounted := c.cfg.Store.ID(), map[string]time.Time{}, map[string]time.Time{}
 	var assign []assignment
 	for _, r := range view.ReplicationsOn(member) {
+		if r.Holder == member {
+			c.wantHandover(ctx, view, r, unmounted)
+		}
 		if r.Owner != member {
 			continue
 		}
-		if a := (assignment{r.Instance, c.isLost(view, r, unfit)}); a.isDue(view, r) {
+		if a := (assignment{r.Instance, c.isLost(view, r, unfit)}); c.isReviewDue(view, r, a) {
 			assign = append(assign, a)
 		} else if view.CheckRound(r) == nil && isOnline(view, r.Receiver()) {
-			c.want(ctx, job{"round", r.Instance}, [3]any{r.Epoch, r.Interval, r.Protection.Auto}, func(ctx context.Context) (time.Time, error) { return c.scheduledRound(ctx, r) })
+			c.want(ctx, job{"round", r.Instance}, roundVersionOf(view, r), func(ctx context.Context) (time.Time, error) { return c.scheduledRound(ctx, r) })
 			c.wantVerification(ctx, view, r)
 		}
 	}
-	c.unfit = unfit
+	c.unfit, c.unmounted = unfit, unmounted
 	if len(assign) > 0 {
 		c.wantStep(ctx, job{kind: "assign"}, func(ctx context.Context) error { return c.assignHolders(ctx, assign) })
 	}
@@ -104,7 +110,7 @@ func (c *scheduler) scan(ctx context.Context, view *state.View) bool {
 		}
 	}
 	for _, d := range view.DivergedCopiesOn(member) {
-		if d.Phase != state.DivergedKept {
+		if d.Phase != state.DivergedKept && !awaitsTakeover(view, d) {
 			c.wantStep(ctx, job{"settle diverged copy", d.ID}, func(ctx context.Context) error { return c.settleDiverged(ctx, d.ID) })
 		}
 	}
@@ -117,6 +123,24 @@ func (c *scheduler) scan(ctx context.Context, view *state.View) bool {
 	return len(c.jobs) > 0
 }
 
+// A roundVersion has the settings whose change starts a round at once.
+type roundVersion struct {
+	epoch    uint64
+	interval time.Duration
+	auto     bool
+	// volumes has the IDs of the root volume and of the custom volumes.
+	volumes string
+}
+
+func roundVersionOf(view *state.View, r *state.Replication) roundVersion {
+	i, _ := view.Instance(r.Instance)
+	version := roundVersion{epoch: r.Epoch, interval: r.Interval, auto: r.Protection.Auto, volumes: i.Root()}
+	for _, v := range r.Volumes[1:] {
+		version.volumes += v.Parent
+	}
+	return version
+}
+
 // wantVerification starts the verification of a complete replica if that is due.
 func (c *scheduler) wantVerification(ctx context.Context, view *state.View, r *state.Replication) {
 	complete := r.Last != nil && r.NextHolder == "" && !r.Recovered
@@ -125,7 +149,8 @@ func (c *scheduler) wantVerification(ctx context.Context, view *state.View, r *s
 	}
 }
 
-// isLost reports whether a holder has been offline or unfit for holderGrace. It adds such a holder to unfit.
+// isLost reports whether a holder has been offline or unfit for holderGrace, or is not expected to recover that soon. It adds an
+// unfit holder to unfit.
 func (c *scheduler) isLost(view *state.View, r *state.Replication, unfit map[string]time.Time) bool {
 	if r.Holder == "" || isFit(view, r) {
 		return false
@@ -135,7 +160,13 @@ func (c *scheduler) isLost(view *state.View, r *state.Replication, unfit map[str
 		since = time.Now()
 	}
 	unfit[r.Instance] = since
-	return c.isDue(since.Add(holderGrace))
+	m, _ := view.Member(r.Receiver())
+	_, failed := view.UnavailablePool(r, r.Receiver())
+	if !failed && (m == nil || m.Maintenance == "") && !c.isDue(since.Add(holderGrace)) {
+		return false
+	}
+	c.isDue(time.Now().Add(refusalMemory)) // the members that have refused are then asked again
+	return true
 }
 
 // isDue reports whether a time has come. If not, the scan is repeated then.

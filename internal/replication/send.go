@@ -51,6 +51,9 @@ func nextRound(now time.Time, interval, took time.Duration) time.Time {
 
 // Sync runs a round of an instance of this member. When it returns nil, the holder has all writes from before the call.
 func (s *Service) Sync(ctx context.Context, id string, progress func(string)) error {
+	if err := s.forgetFailedTakeover(ctx, id); err != nil {
+		return err
+	}
 	s.prepareRequest(ctx, id)
 	_, _, err := s.round(ctx, id, nil, progress)
 	if errors.Is(err, errInterrupted) {
@@ -84,7 +87,7 @@ func (s *Service) prepareRequest(ctx context.Context, id string) (restricted boo
 		if !ok || r.Owner != s.cfg.Store.ID() {
 			return true
 		}
-		holder, _ := chooseHolder(view, r, false)
+		holder, _ := s.chooseHolder(view, r, false)
 		settled := holder == r.Receiver() || view.CheckNotMoving(id) != nil // a move delays the choice
 		return settled && (!isOnline(view, r.Receiver()) || view.CheckRound(r) == nil || view.CheckRoundPools(r) != nil)
 	})
@@ -199,7 +202,7 @@ func (s *Service) readReady(ctx context.Context, id string) (*state.View, *state
 	case !ok || r.Owner != s.cfg.Store.ID():
 		return nil, nil, errInterrupted
 	case r.Holder == "":
-		_, why := chooseHolder(view.View, r, false)
+		_, why := s.chooseHolder(view.View, r, false)
 		return nil, nil, api.Errorf(api.Unavailable, "%s", cmp.Or(why, "The replica has no holder yet")).WithHint("see incus cluster list")
 	case !isOnline(view.View, r.Receiver()):
 		return nil, nil, ErrHolderOffline(view.MemberName(r.Receiver()))
@@ -219,7 +222,7 @@ func (s *Service) send(ctx context.Context, id string, verify *storage.Verificat
 		return nil, out, result, err
 	}
 	i, _ := view.Instance(id)
-	call := RoundCall{Instance: id, Epoch: r.Epoch, Content: view.ReplicaContentOf(i)}
+	call := RoundCall{Instance: id, Epoch: r.Epoch, Content: view.ReplicaContentOf(i), Memory: s.cfg.Instances().MemoryUsage(id)}
 	if out, err = s.outgoing(view, call); err != nil {
 		return r, out, result, err
 	}

@@ -33,6 +33,7 @@ type Storage interface {
 	ActivateCheckpoint(ctx context.Context, p storage.Pool, chain string, round uint64, v storage.Volume) error
 	SeedChain(ctx context.Context, p storage.Pool, chain string, v storage.Volume, consume bool) error
 	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
+	CheckSpace(ctx context.Context, p storage.Pool) error
 	HasVolume(ctx context.Context, p storage.Pool, v storage.Volume) (bool, error)
 	UpdateVolume(ctx context.Context, p storage.Pool, before, next storage.Volume) error
 	ResizeVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
@@ -46,6 +47,8 @@ type Instances interface {
 	Quiesce(ctx context.Context, id string) (resume func(), err error)
 	// CheckTakeover reports why this host could not start another member's instance.
 	CheckTakeover(view *state.View, id string) error
+	// MemoryUsage returns the bytes that an instance's container uses without the page cache.
+	MemoryUsage(id string) int64
 	// RemoveDeparted kills the container of another member's instance, and removes its runtime files.
 	RemoveDeparted(ctx context.Context, id string) error
 }
@@ -54,6 +57,8 @@ type Instances interface {
 type Volumes interface {
 	// LocalVolume returns a volume as it is recorded, and fails if it is not.
 	LocalVolume(row *state.Entity) (storage.Pool, storage.Volume, error)
+	// ProbePool fails if the disk of a pool has failed.
+	ProbePool(ctx context.Context, name string) error
 	// RecordMoved updates the record of a volume from its row, which may be another member's or gone.
 	RecordMoved(view *state.View, id string) error
 }
@@ -67,6 +72,8 @@ type Config struct {
 	Instances func() Instances
 	// Pool returns a storage pool with this member's configuration.
 	Pool func(name string) (storage.Pool, error)
+	// Memory measures the memory of this host.
+	Memory func() (api.ResourcesMemory, error)
 	// Peer returns the transport to another member.
 	Peer func(*state.Member) http.RoundTripper
 	Now  func() time.Time
@@ -77,14 +84,15 @@ type Config struct {
 
 // Failpoints. Each is named after the step that precedes it.
 const (
-	PointReceived  = "replica.received"  // on the holder: a round is on disk, and not committed
-	PointCommitted = "replica.committed" // on the holder: the older checkpoints still exist
-	PointSent      = "replica.sent"      // on the owner: it has seen the commit, and its older checkpoints still exist
-	PointDamaged   = "replica.damaged"   // on the owner: a difference is recorded, and not repaired
-	PointActivated = "replica.activated" // on the new owner: one more volume exists
-	PointRenamed   = "replica.renamed"   // on the new owner: one more custom volume has its name
-	PointSetAside  = "replica.set-aside" // on the former owner: one more volume has been renamed
-	PointCleaned   = "replica.cleaned"   // on any member: data are deleted, and that is not reported
+	PointReceived    = "replica.received"    // on the holder: a round is on disk, and not committed
+	PointCommitted   = "replica.committed"   // on the holder: the older checkpoints still exist
+	PointSent        = "replica.sent"        // on the owner: it has seen the commit, and its older checkpoints still exist
+	PointDamaged     = "replica.damaged"     // on the owner: a difference is recorded, and not repaired
+	PointActivated   = "replica.activated"   // on the new owner: one more volume exists
+	PointRenamed     = "replica.renamed"     // on the new owner: one more custom volume has its name
+	PointSetAside    = "replica.set-aside"   // on the former owner: one more volume has been renamed
+	PointDeactivated = "replica.deactivated" // after an undone takeover: one more of its volumes is removed
+	PointCleaned     = "replica.cleaned"     // on any member: data are deleted, and that is not reported
 )
 
 // Limits on the concurrent rounds that a member sends. The classes are separate, so that neither full transfers nor tenants
@@ -107,6 +115,11 @@ type Service struct {
 	scrubs chan struct{}
 
 	mu sync.Mutex
+	// space has the latest check of each pool, and failures the failed rounds, by instance ID.
+	space    map[string]*spaceCheck
+	failures map[string]roundFailure
+	// refusals has the members that were recently not ready for an instance.
+	refusals map[candidate]refusal
 	// synced is when the latest requested round of each instance in a restricted project has begun.
 	synced map[string]time.Time
 }
@@ -116,7 +129,7 @@ func New(cfg Config) *Service {
 	return &Service{
 		cfg: cfg, wake: make(chan struct{}, 1), reports: make(chan report), locks: locks{held: map[string]*heldLock{}}, synced: map[string]time.Time{},
 		rounds: make(chan struct{}, maxRounds), firstRounds: make(chan struct{}, maxFirstRounds), restrictedRounds: make(chan struct{}, maxRestrictedRounds),
-		scrubs: make(chan struct{}, 1),
+		scrubs: make(chan struct{}, 1), space: map[string]*spaceCheck{}, failures: map[string]roundFailure{}, refusals: map[candidate]refusal{},
 	}
 }
 

@@ -22,6 +22,9 @@ const (
 	DivergedRecovering = "recovering"
 	// DivergedDiscarding: the member deletes the volumes.
 	DivergedDiscarding = "discarding"
+	// DivergedUndone: the member's takeover was undone, and it removes the volumes that it has made of the replica. They have no
+	// writes of their own, and no user sees the row. Command version 4 introduced it.
+	DivergedUndone = "undone"
 )
 
 // A DivergedCopy is what the former owner of a promoted instance has of it, including the writes that were never replicated.
@@ -106,6 +109,11 @@ func (d *DivergedCopy) AwaitsDecision() bool {
 	return d.Phase == DivergedPending || d.Phase == DivergedKept
 }
 
+// IsInPlace reports whether the volumes may still be where the instance has had them.
+func (d *DivergedCopy) IsInPlace() bool {
+	return d.Phase == DivergedPending || d.Phase == DivergedUndone
+}
+
 // IsOnFailedPool reports whether the member of a pending copy is online, but cannot set it aside because a pool is unavailable.
 func (v *View) IsOnFailedPool(d *DivergedCopy) bool {
 	m, ok := v.Member(d.Member)
@@ -117,7 +125,7 @@ func (v *View) IsOnFailedPool(d *DivergedCopy) bool {
 // isDiverging reports whether a member still has an instance or a custom volume in its place from before a promotion.
 func isDiverging(txn *memdb.Txn, parent, member string) bool {
 	return slices.ContainsFunc(divergedTable.list(txn, "member", member), func(d *DivergedCopy) bool {
-		return d.Phase == DivergedPending && slices.ContainsFunc(d.Volumes, func(v DivergedVolume) bool { return v.Parent == parent })
+		return d.IsInPlace() && slices.ContainsFunc(d.Volumes, func(v DivergedVolume) bool { return v.Parent == parent })
 	})
 }
 
@@ -125,7 +133,7 @@ func isDiverging(txn *memdb.Txn, parent, member string) bool {
 func isDivergedPlace(txn *memdb.Txn, member string, place VolumePlace) bool {
 	for _, d := range divergedTable.list(txn, "member", member) {
 		for n, v := range d.Volumes {
-			if place == d.Place(n) || place == v.From && d.Phase == DivergedPending {
+			if place == d.Place(n) || place == v.From && d.IsInPlace() {
 				return true
 			}
 		}
@@ -160,6 +168,7 @@ func applyDivergedSettle(tx *transaction, b *DivergedSettle) (any, error) {
 		next := *d
 		next.Phase = DivergedKept
 		divergedTable.put(tx, &next)
+		tx.endTakeover(d)
 	default:
 		divergedTable.drop(tx, d)
 	}
@@ -175,6 +184,7 @@ func (tx *transaction) endDiverged(id, phase string) (*DivergedCopy, error) {
 		return nil, api.Errorf(api.NotFound, "Diverged copy not found").WithHint("see incus replica diverged list")
 	case view.IsOnFailedPool(d) && phase == DivergedDiscarding: // whatever is left of it becomes unknown data
 		divergedTable.drop(tx, d)
+		tx.endTakeover(d)
 		return d, nil
 	case view.IsOnFailedPool(d):
 		return nil, api.Errorf(api.Unavailable, "A storage pool of the diverged copy is unavailable on member %q", view.MemberName(d.Member)).
@@ -246,17 +256,29 @@ func (tx *transaction) recoverSnapshots(d *DivergedCopy) error {
 				next.Volumes[n].Snapshots = append(next.Volumes[n].Snapshots, s)
 				continue
 			}
-			row := Snapshot{ID: s.ID, Name: s.Name, Phase: SnapshotCreated, CreatedAt: s.CreatedAt, Config: p.Config, Size: p.Size}
-			if i := p.Instance; i != nil {
-				row.Config, row.Instance = i.Config, &InstanceSnapshot{Architecture: i.Architecture, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image}
-			}
-			if err := cmp.Or(tx.permitSnapshots(p.Project, p.Pool, p.Size, 1), tx.insertSnapshot(p, row, 0)); err != nil {
+			if err := cmp.Or(tx.permitSnapshots(p.Project, p.Pool, p.Size, 1), tx.insertSnapshot(p, recoveredSnapshot(p, s), 0)); err != nil {
 				return err
 			}
 		}
 	}
 	divergedTable.put(tx, &next)
 	return nil
+}
+
+// recoveredSnapshot returns a row for a snapshot of a diverged copy, with the settings of its parent. One that was being created
+// or deleted is to be deleted.
+func recoveredSnapshot(p SnapshotParent, s DivergedSnapshot) Snapshot {
+	row := Snapshot{
+		ID: s.ID, Parent: p.ID, Project: p.Project, Pool: p.Pool, Name: s.Name, Phase: SnapshotCreated, CreatedAt: s.CreatedAt,
+		Config: p.Config, Size: p.Size,
+	}
+	if s.Name == "" {
+		row.Phase = SnapshotDeleting
+	}
+	if i := p.Instance; i != nil {
+		row.Config, row.Instance = i.Config, &InstanceSnapshot{Architecture: i.Architecture, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image}
+	}
+	return row
 }
 
 // recoveredInstance returns the row for a diverged copy, without what would make it collide with the promoted instance: its

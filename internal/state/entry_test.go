@@ -199,13 +199,16 @@ func samples() []sample {
 		{KindMoveClean, 1, MoveClean{ID: "m1", MemberID: "id2"}},
 		{KindReplicaAssign, 1, ReplicaAssign{Instance: "i1", Epoch: 2, Holder: "id2"}},
 		{KindReplicaReport, 1, ReplicaReport{Results: []RoundResult{{Instance: "i1", Epoch: 2, Rounds: 3, Failure: "f", Round: &ReplicaRound{
-			Number: 4, CapturedAt: day, Content: &ReplicaContent{Image: "fp", Config: options, Volumes: []ReplicaVolume{
+			Number: 4, CapturedAt: day, Memory: 5, Content: &ReplicaContent{Image: "fp", Config: options, Volumes: []ReplicaVolume{
 				{Parent: "v1", Pool: "local", Devices: map[string]map[string]string{"d": options}, Snapshots: []string{"s1"}},
 			}},
 		}}}}},
 		{KindReplicaVerify, 1, ReplicaVerify{Instance: "i1", Epoch: 2, Outcome: VerifiedRepaired, Difference: "d"}},
 		{KindReplicaClean, 1, ReplicaClean{Done: []ReplicaCleanup{{Member: "id2", Instance: "i1", Parent: "v1", Pool: "local", Checkpoints: true, Snapshots: []string{"s1"}}}}},
-		{KindReplicaPromote, 1, ReplicaPromote{Instance: "i1", Epoch: 2}},
+		{KindReplicaPromote, 1, ReplicaPromote{Instance: "i1", Epoch: 2, PoolFailed: true}},
+		{KindReplicaReadiness, 1, ReplicaReadiness{Member: "id2", Obstacles: map[string]string{"i1": "full"}}},
+		{KindReplicaRetry, 1, ReplicaRetry{Instance: "i1"}},
+		{KindReplicaTakeover, 1, ReplicaTakeover{Instance: "i1", Generation: 2, Step: TakeoverFailed, Failure: "f"}},
 		{KindLeaseChange, 1, LeaseChanges{Member: "id1", Changes: []LeaseChange{{Instance: "i1", Command: lease.Command{Verb: LeaseDisarm, Seq: 3, Timeout: 6}, Problem: "no fence"}}}},
 		{KindReplicaActivate, 1, ReplicaActivate{ID: "i1", Generation: 2, Config: options}},
 		{KindDivergedSettle, 1, DivergedSettle{ID: "d1", Phase: DivergedPending}},
@@ -232,7 +235,8 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindLeaseChange:    "-timeout",
 	KindInstanceCreate: "-addresses", KindSnapshotCreate: "-startup", KindSnapshotAdd: "-imported",
-	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation", KindOverlayReport: "-translated"}
+	KindInstanceSettle: "-start", KindInstanceRebuild: "-generation", KindOverlayReport: "-translated",
+	KindReplicaReport: "-memory", KindReplicaPromote: "-pool"}
 
 func sampleCommand(t testing.TB, s sample) Command {
 	t.Helper()

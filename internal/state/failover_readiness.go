@@ -21,18 +21,25 @@ func (v *View) FailoverObstacle(r *Replication) string {
 		return p.Escape
 	case len(v.Members()) < minFailoverMembers:
 		return "the cluster needs three members, of which one may be a witness"
-	case !i.Running || i.Failure != "":
+	case !v.shouldRun(r, i):
 		return "the instance is stopped"
 	case r.Last == nil || r.Holder == "":
 		return "there is no complete replica"
 	case r.Verification.Damaged:
 		return "the replica is damaged"
 	case r.Last.Obstacle != "":
-		return "the holder could not start it: " + r.Last.Obstacle
+		return holderCannotStart + r.Last.Obstacle
 	case p.Draining || r.Activating != nil:
 		return "the instance is being promoted"
 	}
 	return ""
+}
+
+// MayArm reports whether the owner of an instance should keep its lease armed. A holder that is not ready is a reason for the
+// owner to disarm, so that a partition does not fence the only usable copy. The lease of a silent owner stays armed, and the
+// takeover follows when the holder is ready again.
+func (v *View) MayArm(r *Replication) bool {
+	return !v.OwnerIsEvacuated(r) && v.FailoverObstacle(r) == "" && v.HolderObstacle(r) == "" && !v.AwaitsReadiness(r)
 }
 
 // OwnerIsEvacuated reports whether an instance's member runs no instances. That is a reason for the owner to disarm, but no
@@ -48,6 +55,9 @@ func (v *View) CheckClaim(r *Replication, now time.Time) error {
 	if err := v.checkTakeOver(r); err != nil {
 		return err
 	}
+	if obstacle := v.HolderObstacle(r); obstacle != "" { // before command version 4, Apply does not enforce this
+		return api.Errorf(api.Conflict, "%s", obstacle)
+	}
 	if now.Sub(r.Last.CapturedAt) > r.Protection.MaxAge && !r.Protection.Claimed && !r.Protection.Awaiting {
 		return api.Errorf(api.Conflict, "the replica is older than %s (%s)", ReplicationMaxAge, r.Protection.MaxAge)
 	}
@@ -56,6 +66,9 @@ func (v *View) CheckClaim(r *Replication, now time.Time) error {
 
 func (v *View) checkTakeOver(r *Replication) error {
 	if obstacle := v.FailoverObstacle(r); obstacle != "" {
+		return api.Errorf(api.Conflict, "%s", obstacle)
+	}
+	if obstacle := v.HolderObstacle(r); obstacle != "" && v.CommandVersion() >= 4 {
 		return api.Errorf(api.Conflict, "%s", obstacle)
 	}
 	return v.CheckPromotable(r)

@@ -13,6 +13,8 @@ func (v *View) FailoverState(r *Replication, now time.Time) (state, reason strin
 	switch {
 	case !p.Auto:
 		return api.FailoverManual, ""
+	case r.TakeoverFailure() != "":
+		return api.FailoverUnprotected, "it has not started after its takeover: " + r.TakeoverFailure()
 	case p.Claimed:
 		return api.FailoverClaimed, ""
 	case v.FailoverIsPaused() && !unconfirmed:

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/hashicorp/go-memdb"
@@ -174,8 +175,13 @@ func awaitsCleanup(txn *memdb.Txn, id, member string) bool {
 	})
 }
 
-// CheckNotMoving rejects the use of an instance or a custom volume whose move or promotion is in progress.
-func (v *View) CheckNotMoving(id string) error { return checkNotMoving(v.txn, id) }
+// CheckNotMoving rejects the use of an instance or a custom volume whose move or promotion is in progress, or may be undone.
+func (v *View) CheckNotMoving(id string) error {
+	return cmp.Or(checkNotMoving(v.txn, id), checkTakeoverFinal(v.txn, id))
+}
+
+// CheckStartable is CheckNotMoving for the start of an instance, which completes a promotion.
+func (v *View) CheckStartable(id string) error { return checkNotMoving(v.txn, id) }
 
 func checkNotMoving(txn *memdb.Txn, id string) error {
 	if _, moving := moveOf(txn, id); !moving {

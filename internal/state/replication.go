@@ -53,6 +53,11 @@ type Replication struct {
 	Activating *ReplicaRound `json:"activating,omitempty"`
 	// Promotion is the latest takeover; nil if there was none.
 	Promotion *Promotion `json:"promotion,omitempty"`
+	// Takeover is set while Promotion can be undone. Like the next two fields, it needs command version 4.
+	Takeover       *Takeover      `json:"takeover,omitempty"`
+	FailedTakeover FailedTakeover `json:"failed_takeover,omitzero"`
+	// Obstacles has the reports of Holder and NextHolder, by member ID; see ReplicaReadiness.
+	Obstacles map[string]string `json:"obstacles,omitempty"`
 	// Protection is the state of automatic failover.
 	Protection Protection `json:"protection,omitzero"`
 	// Verification is about the replica on Holder. It is set from command version 4 on.
@@ -133,7 +138,8 @@ func (m *Member) MatchesTarget(target string) bool {
 // alone. r is a copy, which the caller stores.
 func (tx *transaction) setNextHolder(r *Replication, member string) {
 	tx.releaseReplica(r, r.NextHolder)
-	r.NextHolder, r.Failure = member, ""
+	r.NextHolder, r.Failure, r.Takeover = member, "", nil
+	r.keepObstaclesOf(r.Holder)
 	r.Epoch, r.Since = r.Epoch+1, tx.now
 	tx.topics |= topicEntities
 }
@@ -148,10 +154,13 @@ func (tx *transaction) assign(r *Replication, owner, holder string) {
 	if holder == r.NextHolder { // it keeps what it has received
 		r.NextHolder = ""
 	}
-	tx.setNextHolder(r, "")
 	r.setLease(r.Lease().Assign(owner, holder))
 	r.Protection.Problem = ""
 	r.Owner, r.Holder = owner, holder
+	tx.setNextHolder(r, "")
+	if r.FailedTakeover.Member == owner {
+		r.FailedTakeover = FailedTakeover{}
+	}
 }
 
 // CheckHolder reports why a member cannot have the replica of an instance. It does not consider whether the member is

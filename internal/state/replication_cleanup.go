@@ -165,7 +165,7 @@ func (tx *transaction) checkPoolNotReplicating(e *Entity) error {
 		return nil
 	}
 	for _, d := range divergedTable.list(tx.Txn, primary) {
-		if slices.ContainsFunc(d.Volumes, func(v DivergedVolume) bool { return v.From.Pool == e.Name }) {
+		if d.Phase != DivergedUndone && slices.ContainsFunc(d.Volumes, func(v DivergedVolume) bool { return v.From.Pool == e.Name }) {
 			return api.Errorf(api.InUse, "The storage pool has a diverged copy of instance %q", d.Former.Name).WithHint("see incus replica diverged list --all-projects")
 		}
 	}

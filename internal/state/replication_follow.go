@@ -78,15 +78,20 @@ func (tx *transaction) followReplication(id string, strict bool) error {
 	if !existed || r.Owner != i.MemberID {
 		tx.followOwner(&r, i.MemberID)
 	}
+	tx.followTakeover(&r, i)
 	if err := tx.followProtection(&r, i, all.Config, all.Devices, strict); err != nil {
 		return err
+	}
+	if r.Protection.Auto != old.Protection.Auto { // the holder checks more for automatic failover
+		r.Obstacles = nil
 	}
 	if strict {
 		if err := cmp.Or(tx.checkReplicationTarget(old, &r), tx.checkVolumesOwned(&r, i), tx.permitReplica(old, &r)); err != nil {
 			return err
 		}
 	}
-	if r.Epoch != old.Epoch || r.Protection != old.Protection || r.Interval != old.Interval || r.Target != old.Target || r.Last != old.Last || old.Activating != nil || !slices.Equal(r.Volumes, old.Volumes) {
+	if r.Epoch != old.Epoch || r.Protection != old.Protection || r.Interval != old.Interval || r.Target != old.Target ||
+		r.Last != old.Last || r.Takeover != old.Takeover || old.Activating != nil || !slices.Equal(r.Volumes, old.Volumes) {
 		replicationTable.put(tx, &r)
 	}
 	return nil

@@ -24,13 +24,21 @@ func (tx *transaction) checkReplicasExpendable(m *Member) error {
 	return nil
 }
 
-// checkReplicaExpendable rejects giving up a complete replica while its owner is offline.
+// checkReplicaExpendable rejects giving up a complete replica while its owner is offline, or cannot use one of its pools.
 func (tx *transaction) checkReplicaExpendable(r *Replication) error {
 	owner, ok := activeMember(tx.Txn, r.Owner)
-	if !ok || !owner.unavailable() || r.Last == nil {
+	if !ok || r.Last == nil {
 		return nil
 	}
 	i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
+	if !owner.unavailable() {
+		pool, _ := (&View{txn: tx.Txn}).UnavailablePool(r, r.Owner)
+		if pool == "" || !tx.supports(4) {
+			return nil
+		}
+		return api.Errorf(api.InUse, "The replica of instance %q may be its only copy, because storage pool %q is unavailable on member %q", i.Name, pool, owner.Name).
+			WithHint("repair the pool first, or take over: incus replica promote %s --project %s", i.Name, i.Project)
+	}
 	return api.Errorf(api.InUse, "The replica of instance %q may be its only copy, because member %q is offline", i.Name, owner.Name).
 		WithHint("start that member first, or take over: incus replica promote %s --project %s", i.Name, i.Project)
 }
@@ -82,7 +90,7 @@ func (v *View) OnlyCopiesOn(member string) map[string][]string {
 		}
 	}
 	for _, r := range v.ReplicationsOn(member) {
-		if i, _ := v.Instance(r.Instance); r.Holder == member && (&transaction{Txn: v.txn}).checkReplicaExpendable(r) != nil {
+		if i, _ := v.Instance(r.Instance); r.Holder == member && (&transaction{Txn: v.txn, needed: v.CommandVersion()}).checkReplicaExpendable(r) != nil {
 			for _, volume := range r.Last.Content.Volumes {
 				add(volume.Pool, "replica", i)
 			}

@@ -16,6 +16,8 @@ import (
 const (
 	PromotedManually  = "manual"
 	PromotedByRemoval = "removal"
+	// PromotedByPoolFailure: a pool of the instance has failed on the owner, which may be online.
+	PromotedByPoolFailure = "pool-failure"
 )
 
 // A Promotion is a takeover by the holder of a replica. The writes between CapturedAt and the owner's failure are not in it.
@@ -27,6 +29,8 @@ type Promotion struct {
 	Cause      string    `json:"cause"`
 	// Count includes the earlier promotions of the replication.
 	Count int `json:"count"`
+	// Undone says that the former owner has got the instance back. Command version 4 introduced it.
+	Undone bool `json:"undone,omitempty"`
 }
 
 // ReplicaPromote is the body of "replica.promote", version 1: the holder takes over without the owner. The command is
@@ -34,6 +38,16 @@ type Promotion struct {
 type ReplicaPromote struct {
 	Instance string `json:"instance"`
 	Epoch    uint64 `json:"epoch"`
+	// PoolFailed makes this an automatic handover, which needs an armed lease, a ready holder, and an unavailable pool on the
+	// owner. Command version 4 introduced it.
+	PoolFailed bool `json:"pool_failed,omitempty"`
+}
+
+func (b *ReplicaPromote) requiredVersion() int {
+	if b.PoolFailed {
+		return 4
+	}
+	return 3
 }
 
 func applyReplicaPromote(tx *transaction, b *ReplicaPromote) (any, error) {
@@ -41,7 +55,17 @@ func applyReplicaPromote(tx *transaction, b *ReplicaPromote) (any, error) {
 	if !ok || r.Epoch != b.Epoch {
 		return nil, api.Errorf(api.PreconditionFail, "The owner or the holder of the replica has changed").WithHint("see incus replica list")
 	}
-	return nil, tx.promoteReplica(r, PromotedManually)
+	if !b.PoolFailed {
+		return nil, tx.promoteReplica(r, PromotedManually)
+	}
+	view := &View{txn: tx.Txn}
+	if pool, _ := view.UnavailablePool(r, r.Owner); pool == "" || !r.Protection.Armed {
+		return nil, refuse(api.PreconditionFail)
+	}
+	if err := view.checkTakeOver(r); err != nil {
+		return nil, err
+	}
+	return nil, tx.promoteReplica(r, PromotedByPoolFailure)
 }
 
 // CheckPromotable reports why the holder of a replica cannot take over.
@@ -108,8 +132,11 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 		memberTable.put(tx, holder)
 	}
 	former, _ := instanceTable.get(tx.Txn, primary, r.Instance)
+	view := &View{txn: tx.Txn}
+	running := view.shouldRun(r, former)
 	content := *r.Last.Content
 	content.Volumes = tx.promotedVolumes(r, former)
+	dropped := unreplicatedSnapshots(tx.Txn, content.Volumes)
 	diverged := &DivergedCopy{
 		ID: tx.derivedID("diverged", former.ID), Member: r.Owner, Phase: DivergedPending, Former: former, Since: r.Last.CapturedAt, CreatedAt: tx.now,
 	}
@@ -120,13 +147,13 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 
 	i := tx.withOwner(former, r.Holder)
 	i.RootID, i.Image, i.Failure, i.Pending = tx.derivedID("root", i.ID), content.Image, "", PendingOperation{Kind: OperationPromote}
-	i.Running = former.Running && former.Failure == ""
+	i.Running = running
 	maps.DeleteFunc(i.Config, func(key, _ string) bool { return describesRoot(key) && key != "volatile.apply_template" })
 	i.setConfig(content.Config)
 	tx.attachRound(i, content.Volumes[1:])
 	instanceTable.put(tx, i)
 
-	view, next := &View{txn: tx.Txn}, *r
+	next := *r
 	next.Activating = &ReplicaRound{Number: r.Last.Number, CapturedAt: r.Last.CapturedAt, Content: &content}
 	next.Promotion = &Promotion{At: tx.now, From: view.MemberName(r.Owner), CapturedAt: r.Last.CapturedAt, Cause: cause, Count: 1}
 	if r.Promotion != nil {
@@ -135,6 +162,9 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 	next.Protection.Draining = r.Protection.Draining || r.Protection.Armed && cause != PromotedByFailover
 	tx.assign(&next, r.Holder, r.Owner)
 	next.Volumes = tx.abandonUnpromoted(r)
+	if tx.supports(4) && cause != PromotedByRemoval {
+		next.Takeover = &Takeover{Diverged: diverged.ID, Volumes: volumesDigest(tx.Txn, i), Snapshots: dropped}
+	}
 	replicationTable.put(tx, &next)
 
 	location := view.MemberName(i.MemberID)
@@ -142,12 +172,17 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 		"old_location": next.Promotion.From, "location": location, "cause": cause, "captured_at": r.Last.CapturedAt.Format(time.RFC3339),
 	})
 	if cause != PromotedManually { // which has the entry of its request
-		tx.audit(api.AuditEntry{
-			ID: tx.derivedID("audit", i.ID), Number: tx.logs.lastAudit(), User: location, Protocol: "cluster", Member: location,
-			Action: "promote", Object: "instances/" + i.Name, Project: i.Project, Detail: cause, Result: api.AuditSuccess,
-		})
+		tx.auditPromotion(i, location, cause)
 	}
 	return nil
+}
+
+// auditPromotion records that a member has become the owner of an instance without a user's request.
+func (tx *transaction) auditPromotion(i *Instance, member, detail string) {
+	tx.audit(api.AuditEntry{
+		ID: tx.derivedID("audit", i.ID), Number: tx.logs.lastAudit(), User: member, Protocol: "cluster", Member: member,
+		Action: "promote", Object: "instances/" + i.Name, Project: i.Project, Detail: detail, Result: api.AuditSuccess,
+	})
 }
 
 // abandonUnpromoted returns r.Volumes without those of the last round that a promotion has left on the former owner. The

@@ -17,7 +17,10 @@ type ReplicaRound struct {
 	CapturedAt time.Time       `json:"captured_at"`
 	Content    *ReplicaContent `json:"content,omitempty"`
 	// Obstacle is why the holder could not have started the container at that time. Only automatic failover asks.
+	// From command version 4 on, Replication.Obstacles replaces it.
 	Obstacle string `json:"obstacle,omitempty"`
+	// Memory is what the container used, in bytes, without the page cache. Command version 4 introduced it.
+	Memory int64 `json:"memory,omitempty"`
 }
 
 // A ReplicaContent describes the data of a round, with the settings that belong to them.
@@ -49,6 +52,13 @@ func (c *ReplicaContent) Equal(other *ReplicaContent) bool { return hashOf(c) ==
 // ReplicaReport is the body of "replica.report", version 1: the results of a member's rounds. Outdated results are ignored.
 type ReplicaReport struct {
 	Results []RoundResult `json:"results"`
+}
+
+func (b *ReplicaReport) requiredVersion() int {
+	if slices.ContainsFunc(b.Results, func(r RoundResult) bool { return r.Round != nil && r.Round.Memory != 0 }) {
+		return 4
+	}
+	return 3
 }
 
 // A RoundResult is either a round that is on the holder's disks, or a failure.

@@ -79,6 +79,9 @@ func (v *View) replicaProblem(r *Replication, now time.Time) string {
 		if err := v.CheckHolder(r, r.Holder); err != nil {
 			return "the holder could not take over: " + api.AsError(err).Message
 		}
+		if obstacle := v.MemberObstacle(r, r.Holder); obstacle != "" && !r.Protection.Auto { // otherwise WarnFailover has it
+			return "the holder could not take over: " + obstacle
+		}
 		if target := v.ReplicaTarget(r); r.NextHolder == "" && !holder.MatchesTarget(target) && now.Sub(r.Since) > replicaSlack {
 			return "the replica stays on " + holder.Name + ", because no available member matches " + ReplicationTarget + "=" + target
 		}

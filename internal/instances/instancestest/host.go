@@ -37,9 +37,11 @@ type Host struct {
 	containers map[string]*container
 	nics       map[string]network.NIC // by "container/device"
 	indexes    map[string]int         // of the host-side interfaces, by the same key
-	fault      func(action, name string) error
-	held       map[string]bool
-	chains     map[string]uint64 // the latest round of each
+	// memory is that of SetMemoryUsage.
+	memory int64
+	fault  func(action, name string) error
+	held   map[string]bool
+	chains map[string]uint64 // the latest round of each
 }
 
 type container struct {
@@ -353,12 +355,21 @@ func (m *Host) Usage(name string) (api.InstanceState, error) {
 	return out, err
 }
 
+// SetMemoryUsage adds a number of bytes to the memory that each running container uses.
+func (m *Host) SetMemoryUsage(bytes int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.memory = bytes
+}
+
 func (m *Host) Metrics(name string) ([]runtime.Metric, error) {
 	if now, err := m.State(name); err != nil || now.PID == 0 {
 		return nil, err
 	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	return []runtime.Metric{
-		{Name: "memory_MemTotal_bytes", Value: 1 << 20}, {Name: "memory_MemAvailable_bytes", Value: 1 << 19},
+		{Name: "memory_MemTotal_bytes", Value: float64(1<<20 + m.memory)}, {Name: "memory_MemAvailable_bytes", Value: 1 << 19},
 		{Name: "cpu_seconds_total", Labels: []string{"cpu", "0", "mode", "user"}, Value: 2},
 	}, nil
 }

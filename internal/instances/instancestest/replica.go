@@ -2,6 +2,7 @@ package instancestest
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"incusd/api"
@@ -41,5 +42,13 @@ func (m *Host) UpdateVolume(_ context.Context, _ storage.Pool, before, next stor
 
 // SeedChain does nothing: the Host's transfers have no base.
 func (m *Host) SeedChain(context.Context, storage.Pool, string, storage.Volume, bool) error {
+	return nil
+}
+
+// CheckSpace calls the hook of FailOn with "space" and the name of the pool.
+func (m *Host) CheckSpace(_ context.Context, p storage.Pool) error {
+	if err := m.runHook("space", p.Name); errors.Is(err, api.DiskFull) {
+		return err
+	}
 	return nil
 }

@@ -49,6 +49,17 @@ var (
 	errStalled     = api.Errorf(api.Unavailable, "The transfer stalled: the other end stopped responding").WithHint("check both servers and their network, then retry")
 )
 
+// A peerFailure is an error that the peer has sent.
+type peerFailure struct{ error }
+
+func (f peerFailure) Unwrap() error { return f.error }
+
+// IsPeerFailure reports whether a transfer has failed because of the peer or the connection, and not because of this end.
+func IsPeerFailure(err error) bool {
+	sent, _ := errors.AsType[*api.Error](err)
+	return errors.As(err, new(peerFailure)) || sent == errInterrupted || sent == errStalled || sent == ErrProtocol
+}
+
 type frame struct {
 	kind    byte
 	payload []byte
@@ -193,10 +204,10 @@ func (c *Conn) readFrame() (frame, error) {
 		return f, ErrProtocol
 	}
 	if filter, ok := c.stream.(Filter); ok {
-		return f, filter.FilterReceived(&failure)
+		return f, peerFailure{filter.FilterReceived(&failure)}
 	}
 	failure.Code = 0 // the peer does not choose an HTTP status
-	return f, &failure
+	return f, peerFailure{&failure}
 }
 
 func (c *Conn) buffer(size int) []byte {

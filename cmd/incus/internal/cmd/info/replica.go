@@ -37,7 +37,11 @@ func writeReplica(ctx context.Context, a *cli.App, c *client.Client, i *api.Inst
 		o.line("Failover", strings.ToUpper(r.Failover))
 		o.line("Reason", r.FailoverReason)
 		if p := r.Promotion; p != nil {
-			o.line("Last promotion", fmt.Sprintf("%s from %s (%s), with a replica %s old", a.FormatTime(p.At), p.From, p.Cause, p.At.Sub(p.CapturedAt).Round(time.Second)))
+			outcome := fmt.Sprintf("with a replica %s old", p.At.Sub(p.CapturedAt).Round(time.Second))
+			if p.Undone {
+				outcome = "undone without a loss"
+			}
+			o.line("Last promotion", fmt.Sprintf("%s from %s (%s), %s", a.FormatTime(p.At), p.From, p.Cause, outcome))
 		}
 	})
 	return nil

@@ -15,15 +15,18 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
+type promoteFlags struct{ yes, skipReadiness bool }
+
 func promoteCommand(a *cli.App) *cobra.Command {
-	var yes bool
+	var flags promoteFlags
 	cmd := &cobra.Command{
 		Use:   "promote [<remote>:]<instance>",
 		Short: "Run an instance on the holder of its replica",
 		Long: "Run an instance on the holder of its replica, and reverse the replication.\n\n" +
 			"If the owner is online, this is a switchover: the container is restarted on the holder, and no data is lost.\n" +
-			"Otherwise it is a takeover with the data of the last round, which needs a confirmation. If the owner returns,\n" +
-			"it keeps its unreplicated writes as a diverged copy.",
+			"If it is offline, or its pool is unavailable, this is a takeover with the data of the last round, which needs a\n" +
+			"confirmation. If the owner returns, it keeps its unreplicated writes as a diverged copy, or takes the instance\n" +
+			"back if the container has not started yet.",
 		Example:           "  incus replica promote db\n  incus replica promote db --yes",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteInstances(0),
@@ -32,20 +35,21 @@ func promoteCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return promote(cmd.Context(), a, c, name, yes)
+			return promote(cmd.Context(), a, c, name, flags)
 		},
 	}
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Take over without asking for confirmation")
-	cmd.Flags().BoolVarP(&yes, "force", "f", false, "Same as --yes")
+	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "Take over without asking for confirmation")
+	cmd.Flags().BoolVarP(&flags.yes, "force", "f", false, "Same as --yes")
+	cmd.Flags().BoolVar(&flags.skipReadiness, "skip-readiness", false, "Take over even if a volume is missing or the container could not start")
 	return cmd
 }
 
-func promote(ctx context.Context, a *cli.App, c *client.Client, name string, yes bool) error {
+func promote(ctx context.Context, a *cli.App, c *client.Client, name string, flags promoteFlags) error {
 	r, err := c.Replica(ctx, name)
 	if err != nil {
 		return err
 	}
-	if r.OwnerOnline {
+	if r.OwnerOnline && r.OwnerUnavailablePool == "" {
 		op, err := c.UpdateReplica(ctx, name, api.ReplicaPost{Action: api.ReplicaSwitchOver})
 		if err == nil {
 			if _, err = a.WaitOrCancel(ctx, c, op, "Switching over"); err == nil {
@@ -60,7 +64,7 @@ func promote(ctx context.Context, a *cli.App, c *client.Client, name string, yes
 			return err
 		}
 	}
-	return takeOver(ctx, a, c, r, yes)
+	return takeOver(ctx, a, c, r, flags)
 }
 
 // isOwnerUnreachable reports whether a switchover has failed because its request could not be forwarded. The leader declares a
@@ -69,22 +73,29 @@ func isOwnerUnreachable(err error, r *api.Replica) bool {
 	return errors.Is(err, api.MemberOffline) && strings.Contains(api.AsError(err).Message, strconv.Quote(r.Owner))
 }
 
-func takeOver(ctx context.Context, a *cli.App, c *client.Client, r *api.Replica, yes bool) error {
-	if r.AgeSeconds < 0 {
-		return api.Errorf(api.Conflict, "The owner of instance %q, %s, is unreachable, and there is no complete replica", r.Instance, r.Owner).
-			WithHint("start that member; see incus replica list")
+func takeOver(ctx context.Context, a *cli.App, c *client.Client, r *api.Replica, flags promoteFlags) error {
+	lacksPool := r.OwnerOnline && r.OwnerUnavailablePool != ""
+	problem, remedy := "is unreachable", "start that member"
+	if lacksPool {
+		problem, remedy = fmt.Sprintf("cannot use the storage pool %q", r.OwnerUnavailablePool), "repair the pool"
 	}
-	fmt.Fprintf(a.Stdout, "The owner of %s, %s, is unreachable. The replica on %s is %s old.\n", r.Instance, r.Owner, r.Holder, age(*r))
+	if r.AgeSeconds < 0 {
+		return api.Errorf(api.Conflict, "The owner of instance %q, %s, %s, and there is no complete replica", r.Instance, r.Owner, problem).
+			WithHint("%s; see incus replica list", remedy)
+	}
+	fmt.Fprintf(a.Stdout, "The owner of %s, %s, %s. The replica on %s is %s old.\n", r.Instance, r.Owner, problem, r.Holder, age(*r))
 	fmt.Fprintf(a.Stdout, "Data written after %s may be lost. If %s returns, it keeps that data as a diverged copy.\n",
 		r.CapturedAt.UTC().Format(time.DateTime+" MST"), r.Owner)
-	fmt.Fprintf(a.Stdout, "If %s is only partitioned, or only its daemon is down, its container runs until it reaches the cluster again.\n", r.Owner)
+	if !lacksPool {
+		fmt.Fprintf(a.Stdout, "If %s is only partitioned, or only its daemon is down, its container runs until it reaches the cluster again.\n", r.Owner)
+	}
 	if r.State == api.ReplicaDamaged {
 		fmt.Fprintf(a.Stdout, "The replica is damaged. %s\n", r.Difference)
 	}
-	if err := a.ConfirmUnless(ctx, yes, fmt.Sprintf("Take over on %s? (yes/no) [default=no]: ", r.Holder)); err != nil {
+	if err := a.ConfirmUnless(ctx, flags.yes, fmt.Sprintf("Take over on %s? (yes/no) [default=no]: ", r.Holder)); err != nil {
 		return err
 	}
-	op, err := c.UpdateReplica(ctx, r.Instance, api.ReplicaPost{Action: api.ReplicaTakeOver, Epoch: r.Epoch})
+	op, err := c.UpdateReplica(ctx, r.Instance, api.ReplicaPost{Action: api.ReplicaTakeOver, Epoch: r.Epoch, SkipReadiness: flags.skipReadiness})
 	if err != nil {
 		return err
 	}

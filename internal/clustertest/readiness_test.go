@@ -1,0 +1,222 @@
+package clustertest_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/clustertest"
+	"incusd/internal/replication"
+	"incusd/internal/state"
+	"incusd/internal/storage"
+)
+
+// failOn makes one action of a server's containers and volumes fail.
+func failOn(s *clustertest.Server, action string, err error) {
+	s.Containers.FailOn(func(now, _ string) error {
+		if now == action {
+			return err
+		}
+		return nil
+	})
+}
+
+var errPoolFull = api.Errorf(api.DiskFull, "the pool is full")
+
+func (b *failoverBed) unpin() {
+	must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationTarget: ""}}))
+}
+
+func (b *failoverBed) awaitHolder(s *clustertest.Server) {
+	b.t.Helper()
+	b.within(3*time.Minute, s.Host+" holds the replica", func() bool { return b.third.View().MemberName(b.replication(b.id).Holder) == s.Host })
+	b.awaitState(b.third, api.FailoverProtected, "")
+}
+
+func (b *failoverBed) takeOver(post api.ReplicaPost) error {
+	post.Action = api.ReplicaTakeOver
+	return b.third.Run(b.Context(), "POST", "/1.0/instances/db0/replica", post)
+}
+
+func TestHolderThatIsNotReadyDoesNotTakeOver(t *testing.T) {
+	// The owner disarms, so a partition does not even fence the only usable copy.
+	unready := func(cause func(*failoverBed), reason string) func(*failoverBed) {
+		return func(b *failoverBed) {
+			cause(b)
+			b.awaitState(b.third, api.FailoverUnprotected, reason)
+			b.awaitArmed(false)
+			b.isolateOwner()
+			b.requireUndisturbed()
+			b.Net.Heal()
+			b.Eventually("the owner reaches the cluster", func() error {
+				return b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationTarget: ""}})
+			})
+			b.awaitHolder(b.third)
+		}
+	}
+	failoverTest(t, 1, map[string]func(*failoverBed){
+		"full pool": unready(func(b *failoverBed) { failOn(b.holder, "space", errPoolFull) }, "the pool is full"),
+		"rounds fail on its storage": unready(func(b *failoverBed) {
+			failOn(b.holder, "receive", errors.New("input/output error"))
+			time.Sleep(2 * time.Minute)
+		}, "cannot store the rounds"),
+		"no memory": unready(func(b *failoverBed) {
+			b.owner.Containers.SetMemoryUsage(2 << 30)
+			b.holder.Hardware.SetFree(1<<30, 1<<39)
+			time.Sleep(time.Minute)
+		}, "lacks the memory"),
+		"rounds that fail on the owner do not count": func(b *failoverBed) {
+			failOn(b.owner, "send", errors.New("input/output error"))
+			time.Sleep(4 * time.Minute)
+			b.owner.PowerCut()
+			b.awaitTakeover(30 * time.Second)
+		},
+		"the takeover follows when it is ready again": func(b *failoverBed) {
+			b.owner.PowerCut()
+			b.within(10*time.Second, "a claim", func() bool { return b.replication(b.id).Protection.Claimed })
+			failOn(b.holder, "space", errPoolFull)
+			b.requireNoTakeover()
+			if err := b.takeOver(api.ReplicaPost{}); !errors.Is(err, api.Conflict) || !strings.Contains(err.Error(), "the pool is full") {
+				b.t.Errorf("a manual takeover: %v", err)
+			}
+			b.holder.Containers.FailOn(nil)
+			b.awaitTakeover(40 * time.Second)
+		},
+		"it stays the holder if no other member is ready": func(b *failoverBed) {
+			failOn(b.third, "space", errPoolFull)
+			failOn(b.holder, "space", errPoolFull)
+			b.unpin()
+			epoch := b.replication(b.id).Epoch
+			time.Sleep(5 * time.Minute)
+			if r := b.replication(b.id); r.Epoch != epoch {
+				b.t.Fatalf("the holder has changed: %+v", r)
+			}
+			b.third.Containers.FailOn(nil)
+			b.awaitHolder(b.third)
+		},
+		"an evacuated holder is replaced": func(b *failoverBed) {
+			b.unpin()
+			must(b.t, b.third.Run(b.Context(), "POST", "/1.0/cluster/members/m3/state", api.ClusterMemberStatePost{Action: "evacuate"}))
+			b.awaitHolder(b.third)
+		},
+	})
+}
+
+func TestInstancesOfOneOwnerShareTheMemoryOfTheirHolder(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newFailoverBed(t, 3)
+		b.owner.Containers.SetMemoryUsage(2 << 30)
+		b.holder.Hardware.SetFree(5<<30, 1<<39)
+		b.within(2*time.Minute, "two of three are protected", func() bool {
+			view, protected := b.third.View(), 0
+			for _, r := range view.Replications() {
+				if now, _ := view.FailoverState(r, time.Now()); now == api.FailoverProtected {
+					protected++
+				}
+			}
+			return protected == 2
+		})
+	})
+}
+
+func TestAttachedVolumeIsReplicatedAtOnceAndCountsForProtection(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newReplicaBed(t)
+		m1, m2 := b.Servers()[0], b.Servers()[1]
+		b.configure(state.ReplicationFailover, "auto")
+		b.awaitFailover(api.FailoverProtected, "")
+		must(t, m2.Do(b.Context(), "POST", "/1.0/storage-pools/fast/volumes/custom", api.StorageVolumesPost{Name: "logs"}, nil))
+		must(t, os.WriteFile(filepath.Join(m2.Dir(), "storage-pools/fast/custom/default_logs/marker"), []byte("logs"), 0o600))
+		round := &heldPoint{point: replication.PointReceived, caught: make(chan struct{}), release: make(chan error, 1)}
+		b.hold.Store(round)
+		b.setLogsDevice("c1", api.ConfigMap{"type": "disk", "pool": "fast", "source": "logs", "path": "/var/log"})
+		if r := b.replica(); r.Failover != api.FailoverUnprotected || !strings.Contains(r.FailoverReason, `"logs"`) {
+			t.Errorf("before the round: %+v", r)
+		}
+		select {
+		case <-round.caught:
+			round.release <- nil
+		case <-time.After(time.Minute):
+			t.Fatal("no round has begun")
+		}
+		b.awaitFailover(api.FailoverProtected, "")
+		m2.PowerCut()
+		b.requireLogs(b.Servers()[2], "custom/default_logs")
+		if row(m1, "c1").Devices["logs"] == nil {
+			t.Error("the device is gone")
+		}
+	})
+}
+
+func (b replicaBed) awaitFailover(want, reason string) {
+	b.t.Helper()
+	b.Eventually(want+": "+reason, func() error {
+		if r := b.replica(); r.Failover != want || !strings.Contains(r.FailoverReason, reason) {
+			return fmt.Errorf("it is %+v", r)
+		}
+		return nil
+	})
+}
+
+func TestFailoverThatCannotStartReturnsToThePartitionedOwner(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		b := newFailoverBed(t, 1)
+		b.unpin()
+		failOn(b.holder, "start", errors.New("no such cgroup"))
+		b.isolateOwner()
+		b.awaitState(b.third, api.FailoverUnprotected, "has not started after its takeover")
+		b.Net.Heal()
+		b.within(30*time.Second, "the owner runs it again", func() bool { return b.runsOn(b.owner) })
+		b.awaitHolder(b.third)
+	})
+}
+
+func TestOwnerWithAFailedPoolHandsOver(t *testing.T) {
+	failPool := func(b *failoverBed, s *clustertest.Server) { s.Hardware.FailPool(b.replication(b.id).Volumes[0].Pool) }
+	handedOver := func(b *failoverBed) {
+		b.awaitTakeover(45 * time.Second)
+		if cause := b.replication(b.id).Promotion.Cause; cause != state.PromotedByPoolFailure {
+			b.t.Errorf("the cause is %q", cause)
+		}
+	}
+	failoverTest(t, 1, map[string]func(*failoverBed){
+		"and the third member gets the next replica": func(b *failoverBed) {
+			b.unpin()
+			failPool(b, b.owner)
+			handedOver(b)
+			b.awaitHolder(b.third)
+		},
+		"although the container has died with its disk": func(b *failoverBed) {
+			failPool(b, b.owner)
+			must(b.t, b.owner.Containers.Kill(b.Context(), b.id))
+			handedOver(b)
+		},
+		"but not to a holder whose pool has failed too": func(b *failoverBed) {
+			failPool(b, b.holder)
+			b.awaitState(b.third, api.FailoverUnprotected, "unavailable")
+			failPool(b, b.owner)
+			b.requireNoTakeover()
+		},
+		"but not for a full or slow pool": func(b *failoverBed) {
+			for _, condition := range []storage.Condition{storage.Full, storage.Slow} {
+				b.owner.Hardware.SetPoolHealth(b.replication(b.id).Volumes[0].Pool, storage.Health{Condition: condition})
+				b.requireUndisturbed()
+			}
+		},
+		"on request if failover is manual, and keeps the replica until then": func(b *failoverBed) {
+			must(b.t, b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationFailover: ""}}))
+			failPool(b, b.owner)
+			b.requireNoTakeover()
+			if err := b.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationInterval: ""}}); !errors.Is(err, api.InUse) {
+				b.t.Errorf("ending the replication: %v", err)
+			}
+			must(b.t, b.takeOver(api.ReplicaPost{}))
+			b.awaitTakeover(time.Second)
+		},
+	})
+}

@@ -1,0 +1,54 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/state"
+)
+
+// wantHandover takes over a protected instance whose pool is unavailable on its owner. The holder does that, because the disk of
+// the owner's database may have failed too. As after a manual takeover, the container starts when the owner's lease has expired.
+// A pool that only cannot be mounted gets the grace period, because disks may appear late after a boot. The caller holds jobsMu.
+func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state.Replication, unmounted map[string]time.Time) {
+	if !r.Protection.Armed {
+		return
+	}
+	pool, failed := view.UnavailablePool(r, r.Owner)
+	if pool == "" || view.CommandVersion() < 4 {
+		return
+	}
+	unmounted[r.Instance] = cmp.Or(c.unmounted[r.Instance], time.Now())
+	if !failed && !c.isDue(unmounted[r.Instance].Add(view.FailoverGrace())) || view.CheckClaim(r, c.cfg.Now()) != nil {
+		return
+	}
+	c.wantStep(ctx, job{"hand over", r.Instance}, func(ctx context.Context) error {
+		if obstacle := c.Obstacle(ctx, view, r); obstacle != "" {
+			return errors.New(obstacle)
+		}
+		i, _ := view.Instance(r.Instance)
+		c.cfg.Log.Warn("the pool of a protected instance is unavailable on its owner; taking over",
+			"instance", i.Name, "project", i.Project, "member", view.MemberName(r.Owner), "pool", pool)
+		ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+		defer cancel()
+		return c.propose(ctx, state.KindReplicaPromote, state.ReplicaPromote{Instance: r.Instance, Epoch: r.Epoch, PoolFailed: true}, nil)
+	})
+}
+
+// CheckPools fails if the lease of an instance of this member is armed, and the disk of one of its pools has failed.
+func (s *Service) CheckPools(ctx context.Context, view *state.View, id string) error {
+	r, ok := view.Replication(id)
+	if !ok || !r.Protection.Armed {
+		return nil
+	}
+	i, _ := view.Instance(id)
+	for _, v := range view.ReplicaContentOf(i).Volumes {
+		if err := s.cfg.Volumes.ProbePool(ctx, v.Pool); errors.Is(err, api.Unavailable) {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,155 @@
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"incusd/api"
+)
+
+// A member is ready for an instance if it could start the container now. The tables show one part of that, such as the
+// status of its pools. The member checks the other part on its host, such as free space and ports, and reports it.
+
+// A FailedTakeover is a takeover that was undone because the container did not start. The member counts as not ready until a
+// user asks for another attempt, or until it reports an obstacle, which is then taken for the cause.
+type FailedTakeover struct {
+	Member string `json:"member"`
+	Reason string `json:"reason"`
+}
+
+// ReplicaReadiness is the body of "replica.readiness", version 1: a member has checked its host for the instances whose
+// replicas it holds or receives. Other instances are ignored.
+type ReplicaReadiness struct {
+	Member string `json:"member"`
+	// Obstacles has, by instance ID, why the member could not start the container; "" if it could.
+	Obstacles map[string]string `json:"obstacles"`
+}
+
+func applyReplicaReadiness(tx *transaction, b *ReplicaReadiness) (any, error) {
+	if tx.cmd.Origin != "" && tx.cmd.Origin != b.Member {
+		return nil, refuse(api.NotOwner)
+	}
+	for _, id := range slices.Sorted(maps.Keys(b.Obstacles)) {
+		r, ok := replicationTable.get(tx.Txn, primary, id)
+		if !ok || b.Member != r.Holder && b.Member != r.NextHolder {
+			continue
+		}
+		next := *r
+		next.Obstacles = map[string]string{}
+		maps.Copy(next.Obstacles, r.Obstacles)
+		next.Obstacles[b.Member] = TruncateReason(b.Obstacles[id])
+		if b.Obstacles[id] != "" && r.FailedTakeover.Member == b.Member {
+			next.FailedTakeover = FailedTakeover{}
+		}
+		replicationTable.put(tx, &next)
+	}
+	return nil, nil
+}
+
+// keepObstaclesOf drops the reports of all other members. r is a copy, which the caller stores.
+func (r *Replication) keepObstaclesOf(members ...string) {
+	r.Obstacles = maps.Clone(r.Obstacles)
+	maps.DeleteFunc(r.Obstacles, func(member, _ string) bool { return !slices.Contains(members, member) })
+}
+
+// ReplicaRetry is the body of "replica.retry", version 1: it clears Replication.FailedTakeover.
+type ReplicaRetry struct {
+	Instance string `json:"instance"`
+}
+
+func applyReplicaRetry(tx *transaction, b *ReplicaRetry) (any, error) {
+	if r, ok := replicationTable.get(tx.Txn, primary, b.Instance); ok {
+		next := *r
+		next.FailedTakeover = FailedTakeover{}
+		replicationTable.put(tx, &next)
+	}
+	return nil, nil
+}
+
+// MemberObstacle returns why a member could not start an instance even with a complete replica, as far as the tables show; ""
+// if they show no reason.
+func (v *View) MemberObstacle(r *Replication, member string) string {
+	if obstacle := v.poolObstacle(r, member); obstacle != "" {
+		return obstacle
+	}
+	if r.FailedTakeover.Member == member && member != "" {
+		return r.FailedTakeover.Reason + " (at the last takeover; after a repair, run incus replica sync)"
+	}
+	return r.Obstacles[member]
+}
+
+func (v *View) poolObstacle(r *Replication, member string) string {
+	for _, volume := range v.replicatedVolumes(r) {
+		if hasFailedPool(v.txn, member, volume.Pool) {
+			return fmt.Sprintf("storage pool %q is unavailable", volume.Pool)
+		}
+	}
+	return ""
+}
+
+// replicatedVolumes returns the root volume of a replicated instance, and the custom volumes that it has attached now.
+func (v *View) replicatedVolumes(r *Replication) []ReplicaVolume {
+	i, _ := v.Instance(r.Instance)
+	_, devices := v.Expand(i)
+	return append([]ReplicaVolume{{Parent: i.ID, Pool: RootPool(devices)}}, attachedVolumes(v.txn, i, devices)...)
+}
+
+// HolderObstacle returns why the holder could not start an instance with all its volumes now, or "". The state of failover,
+// the claim and a manual takeover depend on it.
+func (v *View) HolderObstacle(r *Replication) string {
+	if obstacle := v.MemberObstacle(r, r.Holder); obstacle != "" {
+		return holderCannotStart + obstacle
+	}
+	return v.MissingVolume(r)
+}
+
+const holderCannotStart = "the holder could not start it: "
+
+// MissingVolume describes an attached volume that a takeover would leave behind; "" if there is none, or no replica.
+func (v *View) MissingVolume(r *Replication) string {
+	if r.Last == nil {
+		return ""
+	}
+	i, _ := v.Instance(r.Instance)
+	promoted := (&transaction{Txn: v.txn}).promotedVolumes(r, i)
+	for _, volume := range v.replicatedVolumes(r)[1:] {
+		if e, _ := v.Entity(volume.Parent); !hasVolume(promoted, volume.Parent) {
+			return fmt.Sprintf("the replica lacks the volume %q", e.Name)
+		}
+	}
+	return ""
+}
+
+// AwaitsReadiness reports whether the holder of an instance with automatic failover has yet to check its host.
+func (v *View) AwaitsReadiness(r *Replication) bool {
+	_, checked := r.Obstacles[r.Holder]
+	return !checked && !r.Protection.Armed && v.CommandVersion() >= 4
+}
+
+// UnavailablePool returns the name of a pool of an instance that is unavailable on a member, or "". failed says that a probe has
+// shown its disk to have failed.
+func (v *View) UnavailablePool(r *Replication, member string) (name string, failed bool) {
+	for _, volume := range v.replicatedVolumes(r) {
+		pool, ok := v.Pool(volume.Pool)
+		if !ok || pool.Members[member].Status != EntityUnavailable {
+			continue
+		}
+		if pool.Members[member].Failed {
+			return pool.Name, true
+		}
+		name = cmp.Or(name, pool.Name)
+	}
+	return name, false
+}
+
+// shouldRun reports whether a replicated instance is meant to run. One whose autostart has given up is not, unless the
+// cause may be an unavailable pool, which another member would not have.
+func (v *View) shouldRun(r *Replication, i *Instance) bool {
+	if !i.Running || i.Failure == "" {
+		return i.Running
+	}
+	pool, _ := v.UnavailablePool(r, r.Owner)
+	return pool != "" && v.CommandVersion() >= 4
+}

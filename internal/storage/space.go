@@ -1,0 +1,43 @@
+package storage
+
+import (
+	"context"
+
+	"incusd/api"
+)
+
+// startSpace is the free space that a container needs to start and to write for a while, unless its pool is very small.
+const startSpace = 64 << 20
+
+// CheckSpace fails with api.DiskFull if a pool, or the disk under its loop file, is too full to start a container in it.
+func (m *Manager) CheckSpace(ctx context.Context, p Pool) error {
+	return m.inspect(ctx, p, func(d driver) error {
+		resources, err := d.PoolResources(ctx, p)
+		if err != nil {
+			return err
+		}
+		space, inodes := resources.Space, resources.Inodes
+		free := space.Total - min(space.Used, space.Total)
+		switch d := d.(type) { // a file system may keep blocks back
+		case *dirDriver:
+			free, err = freeSpace(d.root(p))
+		case *btrfsDriver:
+			free, err = freeSpace(d.root(p))
+		case *lvmDriver:
+			if d.thinPool(p) == "" { // the volumes have their extents already
+				return nil
+			}
+		}
+		switch {
+		case err != nil:
+			return err
+		case free < min(startSpace, space.Total/20):
+			return api.Errorf(api.DiskFull, "storage pool %q is full", p.Name)
+		case inodes.Total > 0 && inodes.Used >= inodes.Total:
+			return api.Errorf(api.DiskFull, "storage pool %q has no free inodes", p.Name)
+		}
+		guard := m.Guard(ctx, p)
+		defer guard.Close()
+		return guard.Check(int64(min(startSpace, space.Total/20)))
+	})
+}
